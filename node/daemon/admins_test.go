@@ -1,6 +1,9 @@
 package daemon_test
 
 import (
+	"fmt"
+	"os"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
@@ -10,32 +13,44 @@ import (
 	"piccolo.io/piccolo/node/pki"
 )
 
-// remote asks the first master with an administrator's token.
+// remote returns a client for the first master that authenticates with an API token.
 func remote(t testing.TB, c *nodetest.Cluster, token string) *client.HTTP {
 	t.Helper()
 	return remoteWith(t, c, token, token)
 }
 
-// remoteWith pins the cluster's CA by one token, and shows another.
+// remoteWith checks that the API token pin identifies the cluster's CA, and authenticates with token.
 func remoteWith(t testing.TB, c *nodetest.Cluster, pin, token string) *client.HTTP {
 	t.Helper()
 	parsed, err := auth.ParseAPIToken(pin)
+	if err != nil || parsed.Fingerprint != c.Init.Fingerprint {
+		t.Fatalf("the token has fingerprint %q: %v", parsed.Fingerprint, err)
+	}
+	return dial(t, c, c.Init.API, token)
+}
+
+// overTLS returns a client for the API port of n, with the admin token that init wrote.
+func overTLS(t testing.TB, c *nodetest.Cluster, n *nodetest.Node) *client.HTTP {
+	t.Helper()
+	token, err := os.ReadFile(c.Init.AdminToken)
 	ok(t, err)
+	return dial(t, c, fmt.Sprintf("127.0.0.1:%d", n.Options.APIPort), strings.TrimSpace(string(token)))
+}
+
+func dial(t testing.TB, c *nodetest.Cluster, address, token string) *client.HTTP {
+	t.Helper()
 	clock, err := pki.NewClock(pki.ClockOptions{})
 	ok(t, err)
-	config, _, err := pki.EnrolTLS(parsed.Fingerprint, clock)
+	config, _, err := pki.EnrolTLS(c.Init.Fingerprint, clock)
 	ok(t, err)
-	conn, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + c.Init.API, TLS: config, Token: auth.Secret(token)})
+	conn, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + address, TLS: config, Token: auth.Secret(token)})
 	ok(t, err)
 	t.Cleanup(conn.Close)
 	return conn
 }
 
-// TestAdminTokenIsMade: root on a master makes an administrator another token, with
-// which that makes no other, and takes it back.
-func TestAdminTokenIsMade(t *testing.T) {
-	t.Parallel()
-	c := nodetest.With(t, 1, nodetest.Options{})
+// adminToken checks that root can create and revoke an admin token, and that the token cannot create another.
+func adminToken(t *testing.T, c *nodetest.Cluster) {
 	master := c.Master()
 	made, err := master.API().CreateAdminToken(bounded(t), api.AdminTokenRequest{User: "anna"})
 	ok(t, err)

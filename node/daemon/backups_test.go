@@ -1,45 +1,31 @@
 package daemon_test
 
 import (
-	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/workload"
 )
 
-// TestHeldBackupOfADamagedSnapshot: a snapshot that the card has damaged since it
-// was verified is not what a sub gets to hold, in place of one that was good: the
-// sub cannot look into it.
+// A snapshot that was corrupted after its verification is not sent to a sub, which could not detect the damage.
 func TestHeldBackupOfADamagedSnapshot(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
 	key := recoveryKeyOf(t, c.Master())
 	ok(t, c.Master().API().SaveBackup(bounded(t), io.Discard))
-	snapshots, err := filepath.Glob(filepath.Join(c.Master().Options.DataDir, "snapshots", "*.db"))
-	ok(t, err)
-	if len(snapshots) == 0 {
-		t.Fatal("no snapshot was left")
-	}
-	for _, path := range snapshots {
+	for _, path := range waitFiles(t, c.Master(), "snapshots/*.db") {
 		b, err := os.ReadFile(path)
 		ok(t, err)
 		b[len(b)/2] ^= 1
 		ok(t, os.WriteFile(path, b, 0o600))
 	}
 	sub := c.Add("late")
-	nodetest.Eventually(t, nodetest.Patience, "the sub holds a backup", func() error {
-		list, err := sub.API().Backups(bounded(t))
-		if err == nil && len(list.Value.Held) == 0 {
-			err = fmt.Errorf("it holds none")
-		}
-		return err
-	})
-	held, err := os.Open(filepath.Join(sub.Options.DataDir, "held", "backup.piccolo"))
+	await(t, sub, "it holds a backup", sub.API().Backups, func(b workload.Backups) bool { return len(b.Held) > 0 })
+	held, err := os.Open(sub.Path("held", "backup.piccolo"))
 	ok(t, err)
 	defer held.Close()
 	v, err := setup.VerifyBackup(t.Context(), held, &key)
@@ -49,8 +35,7 @@ func TestHeldBackupOfADamagedSnapshot(t *testing.T) {
 	}
 }
 
-// TestRecoveryKeyOnASub: the key that a demotion has left on a board is told of,
-// there and at the master.
+// A recovery key left on a demoted node is reported there and on the master.
 func TestRecoveryKeyOnASub(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
@@ -60,16 +45,11 @@ func TestRecoveryKeyOnASub(t *testing.T) {
 	if list.Value.KeyFile != "" {
 		t.Errorf("a key is told of that is not there: %s", list.Value.KeyFile)
 	}
-	path := filepath.Join(sub.Options.DataDir, datadir.RecoveryKeyFile)
+	path := sub.Path(datadir.RecoveryKeyFile)
 	ok(t, os.WriteFile(path, []byte("a secret"), 0o600))
 	if list, err = sub.API().Backups(bounded(t)); err != nil || list.Value.KeyFile != path {
 		t.Errorf("the key in %s is not told of, but %q: %v", path, list.Value.KeyFile, err)
 	}
 	sub.Restart()
-	nodetest.Eventually(t, nodetest.Patience, "the master is told", func() error {
-		if n := alerts(t, c, "Readiness/recovery_key"); n != 1 {
-			return fmt.Errorf("%d alerts", n)
-		}
-		return nil
-	})
+	waitAlerts(t, c.Master(), "Readiness/recovery_key", 1)
 }

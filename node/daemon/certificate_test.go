@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -24,10 +24,9 @@ func expires(t testing.TB, n *nodetest.Node) time.Time {
 	return st.Value.Self.CertificateExpires
 }
 
-// TestRenewalInPlace: with certificates of a minute, each node has a new one
-// after 40 s, and nobody notices.
+// With a certificate lifetime of one minute, each node renews after about 40s and stays ready.
 func TestRenewalInPlace(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{CertificateLifetime: time.Minute})
 	first := []time.Time{expires(t, c.Node(0)), expires(t, c.Node(1))}
 	for i := range 2 {
@@ -51,13 +50,11 @@ func TestRenewalInPlace(t *testing.T) {
 	c.WaitStatus(c.Node(1), topology.StatusReady)
 }
 
-// later makes a node believe that so much time has passed: a binary that was
-// built then is proof.
+// later advances a node's clock by setting its build time, which is the clock's lower bound.
 func later(n *nodetest.Node, d time.Duration) { n.Options.BuildTime = time.Now().Add(d) }
 
-// TestReturnAfterExpiry: the whole cluster was off until every certificate had
-// run out. It comes back by itself: the master signs its own, and the sub
-// proves that it holds the key that the cluster knows.
+// The cluster recovers by itself after all certificates expired while it was off: the master signs its own, and the
+// sub proves possession of its key.
 func TestReturnAfterExpiry(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
@@ -65,9 +62,6 @@ func TestReturnAfterExpiry(t *testing.T) {
 	for i := range 2 {
 		ok(t, c.Node(i).Stop())
 		later(c.Node(i), away)
-		if first := c.Node(i).Options.BuildTime; first.IsZero() {
-			t.Fatal("no time has passed")
-		}
 	}
 	c.Master().Start()
 	ok(t, c.Master().Err())
@@ -92,20 +86,17 @@ func TestReturnAfterExpiry(t *testing.T) {
 	c.Master().Start()
 	sub.Restart()
 	waitMode(t, sub, "Removed", "sub-1 was removed by")
-	var e *api.Error
-	if _, err := c.Record(sub); !errors.As(err, &e) || e.Kind != api.KindNotFound {
-		t.Errorf("it is back: %v", err)
-	}
+	_, err = c.Record(sub)
+	refused(t, err, api.KindNotFound, "")
 }
 
-// TestLostCertificate: it is missing or damaged, and the key is good. The master
-// signs its own, the sub proves its key, and a sub without a master starts all
-// the same. A key that is another node's is refused.
+// A missing or corrupt certificate is replaced, and a sub starts without one even when offline. Another node's key is
+// refused.
 func TestLostCertificate(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	master, sub := c.Master(), c.Node(1)
-	crt := func(n *nodetest.Node) string { return filepath.Join(n.Options.DataDir, "node.crt") }
+	crt := func(n *nodetest.Node) string { return n.Path("node.crt") }
 	ok(t, sub.Stop())
 	ok(t, master.Stop())
 	ok(t, os.Remove(crt(sub)))
@@ -125,21 +116,18 @@ func TestLostCertificate(t *testing.T) {
 	}
 
 	ok(t, sub.Stop())
-	b, err := os.ReadFile(filepath.Join(master.Options.DataDir, "node.key"))
+	b, err := os.ReadFile(master.Path("node.key"))
 	ok(t, err)
 	ok(t, os.Remove(crt(sub)))
-	ok(t, os.WriteFile(filepath.Join(sub.Options.DataDir, "node.key"), b, 0o600))
+	ok(t, os.WriteFile(sub.Path("node.key"), b, 0o600))
 	var h interface{ Hint() string }
 	if err := daemon.Run(bounded(t), sub.Options); err == nil || !strings.Contains(err.Error(), master.ID) || !errors.As(err, &h) || !strings.Contains(h.Hint(), "piccolo node rm sub-1") {
 		t.Errorf("with another node's key: %v", err)
 	}
 }
 
-// TestClockFarAhead: a board whose clock is in another decade cannot check the
-// master's certificate, and is told what to do before it has changed anything.
-func TestClockFarAhead(t *testing.T) {
-	t.Parallel()
-	c := nodetest.New(t, 1)
+// clockFarAhead checks that join fails with a hint, and changes nothing, if the board's clock is decades ahead.
+func clockFarAhead(t *testing.T, c *nodetest.Cluster) {
 	n := c.Prepare("dreamer")
 	later(n, 20*365*24*time.Hour)
 	_, err := setup.Join(bounded(t), c.JoinOptions(n))

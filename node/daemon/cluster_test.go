@@ -1,7 +1,6 @@
 package daemon_test
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -15,34 +14,16 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
-	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
 )
 
-// bounded is the context of a few calls.
-func bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func ok(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func ptr[T any](v T) *T { return &v }
-
-// TestCluster goes through what a person does with a new cluster.
+// TestCluster covers the everyday use of one cluster. The subtests share it and run in order.
 func TestCluster(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
@@ -53,13 +34,9 @@ func TestCluster(t *testing.T) {
 		}
 	}
 	t.Run("status", func(t *testing.T) {
-		var st client.Answer[api.Status]
-		nodetest.Eventually(t, nodetest.Patience, "the master's own agent is online", func() (err error) {
-			if st, err = c.Master().API().Status(bounded(t)); err == nil && st.Value.Self.Mode != "Online" {
-				err = fmt.Errorf("it is %s", st.Value.Self.Mode)
-			}
-			return err
-		})
+		waitMode(t, c.Master(), "Online", "")
+		st, err := c.Master().API().Status(bounded(t))
+		ok(t, err)
 		if st.Value.Nodes[topology.StatusReady] != 3 || len(st.Value.Cluster.SubNodes) != 2 || st.AsOf != nil {
 			t.Errorf("%+v", st)
 		}
@@ -68,16 +45,11 @@ func TestCluster(t *testing.T) {
 	t.Run("configuration", func(t *testing.T) { configuration(t, c) })
 	t.Run("over the network", func(t *testing.T) { overTheNetwork(t, c) })
 	t.Run("on a sub", func(t *testing.T) { onASub(t, c) })
-	t.Run("join twice", func(t *testing.T) {
-		before := tree(t, c.Node(1).Options.DataDir)
-		res, err := setup.Join(bounded(t), c.JoinOptions(c.Node(1)))
-		if err != nil || !res.Already || res.NodeID != c.Node(1).ID || res.Name != "sub-1" {
-			t.Errorf("%+v, %v", res, err)
-		}
-		if after := tree(t, c.Node(1).Options.DataDir); before["node.json"] != after["node.json"] || before["node.key"] != after["node.key"] {
-			t.Error("the identity changed")
-		}
-	})
+	t.Run("join again", func(t *testing.T) { joinAgain(t, c) })
+	t.Run("admin token", func(t *testing.T) { adminToken(t, c) })
+	t.Run("check of a member", func(t *testing.T) { checkOfAMember(t, c) })
+	t.Run("interrupted checks", func(t *testing.T) { interruptedChecks(t, c) })
+	t.Run("clock far ahead", func(t *testing.T) { clockFarAhead(t, c) })
 	t.Run("two daemons", func(t *testing.T) {
 		for i := range 2 {
 			o := c.Node(i).Options
@@ -97,7 +69,7 @@ func TestCluster(t *testing.T) {
 	})
 }
 
-// private walks a data directory: files 0600, directories 0700.
+// private checks that only the owner can access the files in dir.
 func private(t *testing.T, dir string) {
 	t.Helper()
 	ok(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -115,22 +87,13 @@ func private(t *testing.T, dir string) {
 	}))
 }
 
-// containers: what Podman runs on a board is seen at the master, and its end.
+// containers checks that the master reports the containers of a sub, and their exit.
 func containers(t *testing.T, c *nodetest.Cluster) {
 	sub := c.Node(1)
 	id := sub.Podman.Run(t, podmantest.Spec{Name: "web"})
 	see := func(want string) {
-		nodetest.Eventually(t, nodetest.Patience, "container on "+sub.Name, func() error {
-			list, err := c.Master().API().Containers(bounded(t), "", true)
-			if err != nil {
-				return err
-			}
-			for _, x := range list.Value {
-				if x.ID == id && x.State == want && x.NodeName == "sub-1" && (want != "running" || x.Stats != nil) {
-					return nil
-				}
-			}
-			return fmt.Errorf("%+v", list.Value)
+		waitContainer(t, c.Master(), "container "+want, func(x workload.Container) bool {
+			return x.ID == id && x.State == want && x.NodeName == "sub-1" && (want != "running" || x.Stats != nil)
 		})
 	}
 	see("running")
@@ -138,11 +101,10 @@ func containers(t *testing.T, c *nodetest.Cluster) {
 	see("exited")
 }
 
-// configuration: what is set through the API reaches every node, is obeyed and
-// confirmed.
+// configuration checks that every node applies and confirms the settings made through the API.
 func configuration(t *testing.T, c *nodetest.Cluster) {
 	api1 := c.Master().API()
-	n, err := api1.PatchNode(bounded(t), "sub-1", api.NodePatch{Labels: map[string]*string{"zone": ptr("kitchen")}, LogLevel: ptr("debug")})
+	n, err := api1.PatchNode(bounded(t), "sub-1", api.NodePatch{Labels: map[string]*string{"zone": new("kitchen")}, LogLevel: new("debug")})
 	ok(t, err)
 	if n.Labels["zone"] != "kitchen" {
 		t.Errorf("%+v", n)
@@ -152,43 +114,18 @@ func configuration(t *testing.T, c *nodetest.Cluster) {
 	topo.Value.Config.HeartbeatInterval, topo.Value.Config.LogLevel = topology.Duration(5*time.Second), "error"
 	_, err = api1.PutTopology(bounded(t), topo.Value)
 	ok(t, err)
-	nodetest.Eventually(t, nodetest.Patience, "every node has obeyed", func() error {
-		list, err := api1.Nodes(bounded(t))
-		if err != nil {
-			return err
-		}
-		for _, n := range list.Value {
-			if n.AppliedRevision != n.PlanRevision || n.ApplyError != "" {
-				return fmt.Errorf("%s obeys %d of %d: %s", n.Name, n.AppliedRevision, n.PlanRevision, n.ApplyError)
-			}
-		}
-		if a, b := c.Node(1).Level.Level(), c.Node(2).Level.Level(); a != slog.LevelDebug || b != slog.LevelError {
-			return fmt.Errorf("they log %s and %s", a, b)
-		}
-		return nil
+	await(t, c.Master(), "every node has applied its plan", api1.Nodes, func(all []topology.Node) bool {
+		behind := slices.ContainsFunc(all, func(n topology.Node) bool { return n.AppliedRevision != n.PlanRevision || n.ApplyError != "" })
+		return !behind && c.Node(1).Level.Level() == slog.LevelDebug && c.Node(2).Level.Level() == slog.LevelError
 	})
-	var e *api.Error
 	topo.Value.Config.HeartbeatInterval, topo.Value.Revision = topology.Duration(time.Second), 0
-	if _, err := api1.PutTopology(bounded(t), topo.Value); !errors.As(err, &e) || e.Kind != api.KindInvalid || !strings.Contains(err.Error(), "minimum is 5s") {
-		t.Errorf("a heartbeat each second: %v", err)
-	}
+	_, err = api1.PutTopology(bounded(t), topo.Value)
+	refused(t, err, api.KindInvalid, "minimum is 5s")
 }
 
-// overTheNetwork: an administrator needs the token that init has left.
+// overTheNetwork checks that remote access requires the admin token that init wrote.
 func overTheNetwork(t *testing.T, c *nodetest.Cluster) {
-	clock, err := pki.NewClock(pki.ClockOptions{})
-	ok(t, err)
-	dial := func(token string) *client.HTTP {
-		config, _, err := pki.EnrolTLS(c.Init.Fingerprint, clock)
-		ok(t, err)
-		h, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + c.Init.API, TLS: config, Token: auth.Secret(token)})
-		ok(t, err)
-		t.Cleanup(h.Close)
-		return h
-	}
-	b, err := os.ReadFile(c.Init.AdminToken)
-	ok(t, err)
-	admin := dial(strings.TrimSpace(string(b)))
+	admin := overTLS(t, c, c.Master())
 	list, err := admin.Nodes(bounded(t))
 	if err != nil || len(list.Value) != 3 {
 		t.Errorf("%+v, %v", list, err)
@@ -201,16 +138,12 @@ func overTheNetwork(t *testing.T, c *nodetest.Cluster) {
 		}
 	}
 	ok(t, admin.Ready(bounded(t)))
-	var e *api.Error
-	for name, h := range map[string]*client.HTTP{"without a token": dial(""), "with the join token": dial(c.Init.JoinToken)} {
-		if _, err := h.Nodes(bounded(t)); !errors.As(err, &e) || e.Kind != api.KindUnauthenticated {
-			t.Errorf("%s: %v", name, err)
-		}
+	for _, token := range []string{"", c.Init.JoinToken} {
+		_, err := dial(t, c, c.Init.API, token).Nodes(bounded(t))
+		refused(t, err, api.KindUnauthenticated, "")
 	}
-	if err := admin.Leave(bounded(t)); !errors.As(err, &e) || e.Kind != api.KindDenied {
-		t.Errorf("leave over the network: %v", err)
-	}
-	// A token created now lets a board in.
+	refused(t, admin.Leave(bounded(t)), api.KindDenied, "")
+	// A deleted token admits no board.
 	created, err := admin.CreateToken(bounded(t), api.TokenRequest{Description: "garage"})
 	if err != nil || !strings.HasPrefix(created.JoinCommand, "piccolo join "+c.Init.API+" --token pic1.") {
 		t.Errorf("%+v, %v", created, err)
@@ -234,11 +167,10 @@ func overTheNetwork(t *testing.T, c *nodetest.Cluster) {
 	}
 }
 
-// onASub: its socket answers what it knows, and refuses the rest with the way
-// to a master.
+// onASub checks that a sub answers from its cached view, and refers other requests to a master.
 func onASub(t *testing.T, c *nodetest.Cluster) {
 	sub := c.Node(1).API()
-	nodetest.Eventually(t, nodetest.Patience, "the sub knows the cluster's settings", func() error {
+	eventually(t, "the sub knows the cluster's settings", func() error {
 		here, err := sub.Topology(bounded(t))
 		there, err2 := c.Master().API().Topology(bounded(t))
 		if err = errors.Join(err, err2); err != nil {
@@ -261,10 +193,8 @@ func onASub(t *testing.T, c *nodetest.Cluster) {
 	if err != nil || len(own.Value) != 1 {
 		t.Errorf("%+v, %v", own, err)
 	}
-	var e *api.Error
-	if _, err := sub.RemoveNode(bounded(t), "sub-2"); !errors.As(err, &e) || e.Kind != api.KindUnavailable || !strings.Contains(err.Error(), c.Init.API) {
-		t.Errorf("a sub removes another: %v", err)
-	}
+	_, err = sub.RemoveNode(bounded(t), "sub-2")
+	refused(t, err, api.KindUnavailable, c.Init.API)
 	metrics, err := sub.Metrics(bounded(t))
 	if err != nil || !strings.Contains(string(metrics), "piccolo_online 1") || strings.Contains(string(metrics), "etcd_") {
 		t.Errorf("metrics of a sub: %v", err)

@@ -95,7 +95,7 @@ func TestConsoleSession(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	first, sub, second := c.Master(), c.Node(1), c.AddMaster("second")
-	ask(t, second, second, topology.StatusReady)
+	waitState(t, second, second, topology.StatusReady)
 	sub.Options.APIPort, sub.Options.SubConsole = nodetest.FreePort(t), true
 	sub.Restart()
 	stranger := newBrowser(t)
@@ -125,15 +125,10 @@ func TestConsoleSession(t *testing.T) {
 	for _, n := range []*nodetest.Node{sub, first} {
 		b.expect(403, "trusted_origins", n, "DELETE", sessionPath, "", "Origin", proxy)
 	}
-	var cluster topology.ClusterTopology
-	_, err := first.API().Do(bounded(t), "GET", "/api/v1/topology", nil, &cluster)
-	ok(t, err)
-	cluster.Config.TrustedOrigins, cluster.Revision = proxy+"/", 0
-	_, err = first.API().Do(bounded(t), "PUT", "/api/v1/topology", cluster, nil)
-	ok(t, err)
+	configure(t, first, func(c *topology.Config) { c.TrustedOrigins = proxy + "/" })
 	moved.expect(204, "", first, "DELETE", sessionPath, "", "Origin", proxy)
 
-	_, err = first.API().AddUser(bounded(t), api.UserRequest{Name: "ben", Rights: auth.Rights{Role: auth.RoleOperator}})
+	_, err := first.API().AddUser(bounded(t), api.UserRequest{Name: "ben", Rights: auth.Rights{Role: auth.RoleOperator}})
 	ok(t, err)
 	_, err = first.API().PatchUser(bounded(t), "ben", api.UserPatch{Password: new("correct horse")})
 	ok(t, err)
@@ -165,7 +160,7 @@ func TestSubLeavesItsPortToContainers(t *testing.T) {
 		b.expect(200, "style-nonce", sub, "GET", "/ui/", "")
 		_, err := master.Deploy(bounded(t), app, false)
 		ok(t, err)
-		nodetest.Eventually(t, nodetest.Patience, "the port is free for "+app.Name, func() error {
+		eventually(t, "the port is free for "+app.Name, func() error {
 			if answer := b.ask(sub, "GET", "/ui/", ""); !strings.Contains(answer, "connection refused") {
 				return fmt.Errorf("%.80s", answer)
 			}
@@ -185,7 +180,7 @@ func TestConsoleDeployAndTerminal(t *testing.T) {
 	ok(t, err)
 	m.Options.ReadUpload = []string{self, "read-upload"}
 	m.Restart()
-	ask(t, m, m, topology.StatusReady)
+	waitState(t, m, m, topology.StatusReady)
 	operator, _ := signedIn(t, c, m, "ben", auth.Rights{Role: auth.RoleOperator, Apps: []string{"shop"}, Exec: true})
 	viewer, _ := signedIn(t, c, m, "anna", auth.Rights{Role: auth.RoleViewer})
 	upload := func(b browser, status int, says, query, more string) {
@@ -234,12 +229,12 @@ func TestConsoleDeployAndTerminal(t *testing.T) {
 		}
 	}
 	for want, got := range map[string]string{
-		"bye\n" + `{"exit":3}`:      terminal(operator, originOf(m), "command=exit&command=3", ""),
-		"|true|30x100":              terminal(operator, originOf(m), "command=env&rows=30&cols=100", ""),
-		"50x132\n" + `{"exit":0}`:   terminal(operator, originOf(m), "command=size", "\x04"),
-		"not a valid terminal size": terminal(operator, originOf(m), "rows=-1", ""),
-		"anna lacks containers:ex":  terminal(viewer, originOf(m), "", ""),
-		"but got 403":               terminal(operator, "https://127.0.0.1:1", "command=exit&command=0", ""),
+		"bye\n" + `{"exit":3}`:     terminal(operator, originOf(m), "command=exit&command=3", ""),
+		"|true|30x100":             terminal(operator, originOf(m), "command=env&rows=30&cols=100", ""),
+		"50x132\n" + `{"exit":0}`:  terminal(operator, originOf(m), "command=size", "\x04"),
+		"between 0 and 65535":      terminal(operator, originOf(m), "rows=-1", ""),
+		"anna lacks containers:ex": terminal(viewer, originOf(m), "", ""),
+		"but got 403":              terminal(operator, "https://127.0.0.1:1", "command=exit&command=0", ""),
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the terminal shows %q, want %q", got, want)

@@ -12,18 +12,14 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
-// spoil writes over the middle of the newest log file of a node's store, where
-// something is written.
+// spoil corrupts the newest WAL file of a node's store.
 func spoil(t testing.TB, n *nodetest.Node) {
 	t.Helper()
-	logs, err := filepath.Glob(filepath.Join(n.Options.DataDir, "etcd", "member", "wal", "*.wal"))
-	ok(t, err)
-	if len(logs) == 0 {
-		t.Fatal("there is no log")
-	}
+	logs := waitFiles(t, n, "etcd/member/wal/*.wal")
 	f, err := os.OpenFile(logs[len(logs)-1], os.O_RDWR, 0)
 	ok(t, err)
 	_, err = f.WriteAt([]byte("power was cut, and this is what a bad card has made of it"), 300)
@@ -33,164 +29,106 @@ func spoil(t testing.TB, n *nodetest.Node) {
 // spoilDB makes the database unreadable.
 func spoilDB(t testing.TB, n *nodetest.Node) {
 	t.Helper()
-	ok(t, os.Truncate(filepath.Join(n.Options.DataDir, "etcd", "member", "snap", "db"), 20000))
+	ok(t, os.Truncate(n.Path("etcd", "member", "snap", "db"), 20000))
 }
 
-// event waits until a node's log tells of something.
-func event(t testing.TB, n *nodetest.Node, kind, part string) {
-	t.Helper()
-	nodetest.Eventually(t, nodetest.Patience, "event "+kind, func() error {
-		list, err := n.API().Events(bounded(t), api.EventQuery{})
-		if err != nil {
-			return errors.Join(err, n.Err())
-		}
-		for _, e := range list.Value {
-			if e.Kind == kind && strings.Contains(e.Message, part) {
-				return nil
-			}
-		}
-		return fmt.Errorf("only %v", list.Value)
-	})
-}
-
-// lossAlert is the alert that says what was lost.
-func lossAlert(t testing.TB, n *nodetest.Node) string {
-	t.Helper()
-	st, err := n.API().Status(bounded(t))
-	ok(t, err)
-	for _, a := range st.Value.Alerts {
-		if a.Kind == "StoreRestored" {
-			return a.Message
-		}
-	}
-	return ""
-}
-
-// TestDamagedAlone: a master alone comes back by itself from its own database, and from
-// a snapshot and its log where that is damaged too, and says that nothing is lost.
+// A single master rebuilds its store from its database, or else from a snapshot and its log, and reports that nothing
+// is lost.
 func TestDamagedAlone(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 1, nodetest.Options{})
 	m := c.Master()
 	annotate(t, m, m.Name, "one")
 	ok(t, m.Stop())
+	// It must not wait for former masters that node.json still lists.
+	editMembership(t, m, func(m *datadir.Membership) { m.Masters = []string{"127.0.0.1:1", "127.0.0.1:2"} })
 	spoil(t, m)
 	m.Start()
-	stands(t, m, api.StoreServing, 2)
-	hasLabel(t, m, m.Name, "one")
-	event(t, m, "StoreBack", "own database")
-	nodetest.Eventually(t, nodetest.Patience, "a snapshot of the new epoch", func() error {
-		found, err := filepath.Glob(filepath.Join(m.Options.DataDir, "snapshots", "*-1000000*.db"))
-		if err == nil && len(found) == 0 {
-			err = errors.New("there is none")
-		}
-		return err
-	})
+	waitStore(t, m, api.StoreServing, 2)
+	waitNote(t, m, m.Name, "one")
+	waitEvent(t, m, "StoreBack", "own database")
+	waitFiles(t, m, "snapshots/*-1000000*.db")
 	annotate(t, m, m.Name, "two") // no snapshot has this
 	ok(t, m.Stop())
 	spoilDB(t, m)
 	m.Start()
-	stands(t, m, api.StoreServing, 3)
-	hasLabel(t, m, m.Name, "two")
-	nodetest.Eventually(t, nodetest.Patience, "an alert says what is lost", func() error {
-		if got := lossAlert(t, m); !strings.Contains(got, "the snapshot of 20") || !strings.Contains(got, "lost: nothing;") {
-			return fmt.Errorf("it says %q", got)
-		}
-		return nil
-	})
-	isKind(t, m.API().AcknowledgeAlert(bounded(t), "nothing"), api.KindNotFound)
+	waitStore(t, m, api.StoreServing, 3)
+	waitNote(t, m, m.Name, "two")
+	waitLossAlert(t, m, "the snapshot of 20", "lost: nothing;")
+	refused(t, m.API().AcknowledgeAlert(bounded(t), "nothing"), api.KindNotFound, "")
 	ok(t, m.API().AcknowledgeAlert(bounded(t), "StoreRestored-"+m.ID))
-	nodetest.Eventually(t, nodetest.Patience, "the alert is gone", func() error {
-		if got := lossAlert(t, m); got != "" {
-			return fmt.Errorf("it says %q", got)
-		}
-		return nil
-	})
+	waitAlerts(t, m, "StoreRestored", 0)
 }
 
-// TestDamagedLeftAlone: the masters that there were when it became one are none any
-// more, and it does not wait for them.
-func TestDamagedLeftAlone(t *testing.T) {
-	t.Parallel()
-	c := nodetest.With(t, 1, nodetest.Options{})
-	m := c.Master()
-	annotate(t, m, m.Name, "one")
-	ok(t, m.Stop())
-	editMembership(t, m, func(m *datadir.Membership) { m.Masters = []string{"127.0.0.1:1", "127.0.0.1:2"} })
-	spoil(t, m)
-	m.Start()
-	stands(t, m, api.StoreServing, 2)
-	hasLabel(t, m, m.Name, "one")
-}
-
-// isKind checks what kind of error the API gave.
-func isKind(t testing.TB, err error, want api.Kind) {
-	t.Helper()
-	var e *api.Error
-	if !errors.As(err, &e) || e.Kind != want {
-		t.Errorf("the error is %v, want one of kind %s", err, want)
-	}
-}
-
-// TestDamagedStandby comes back from the active master, with nothing lost.
+// A standby with a corrupt store rejoins from the active master and loses nothing.
 func TestDamagedStandby(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
-	standby := c.AddMaster("standby")
-	c.WaitStatus(standby, topology.StatusReady)
+	standby := addStandby(c)
 	ok(t, standby.Stop())
 	annotate(t, m, m.Name, "meanwhile")
 	spoil(t, standby)
 	standby.Start()
-	event(t, standby, "StoreBack", "damaged")
-	stands(t, standby, api.StoreServing, 1)
-	hasLabel(t, standby, m.Name, "meanwhile")
-	nodetest.Eventually(t, nodetest.Patience, "an alert says that files were damaged", func() error {
-		if got := lossAlert(t, standby); !strings.Contains(got, "damaged") {
-			return fmt.Errorf("it says %q", got)
-		}
-		return nil
-	})
+	waitEvent(t, standby, "StoreBack", "damaged")
+	waitStore(t, standby, api.StoreServing, 1)
+	waitNote(t, standby, m.Name, "meanwhile")
+	waitLossAlert(t, standby, "damaged")
 	ok(t, standby.API().AcknowledgeAlert(bounded(t), "StoreRestored-"+standby.ID))
-	if aside, _ := filepath.Glob(filepath.Join(standby.Options.DataDir, "etcd.aside-*")); len(aside) != 1 {
+	if aside, _ := filepath.Glob(standby.Path("etcd.aside-*")); len(aside) != 1 {
 		t.Errorf("set aside: %v", aside)
 	}
 	c.WaitStatus(standby, topology.StatusReady)
+
+	// A corrupt store key can be copied from another master.
+	ok(t, standby.Stop())
+	ok(t, os.WriteFile(standby.Path("store.key"), []byte("half a fi"), 0o600))
+	err := daemon.Run(bounded(t), standby.Options)
+	var h interface{ Hint() string }
+	if !errors.As(err, &h) || !strings.Contains(h.Hint(), "any other master") || strings.Contains(h.Hint(), "deletes this cluster") {
+		t.Errorf("%v; it says %v", err, h)
+	}
 }
 
-// TestDamagedActive: the only voter has lost what its standby knows; that takes
-// over by itself.
+// If the only voter loses its data, the standby takes over by itself.
 func TestDamagedActive(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
-	standby := c.AddMaster("standby")
-	c.WaitStatus(standby, topology.StatusReady)
+	standby := addStandby(c)
 	annotate(t, m, standby.Name, "kept")
-	hasLabel(t, standby, standby.Name, "kept")
+	waitNote(t, standby, standby.Name, "kept")
 	ok(t, m.Stop())
 	spoilDB(t, m)
 	spoil(t, m)
 	m.Start()
-	stands(t, standby, api.StoreServing, 2)
-	stands(t, m, api.StoreServing, 2)
-	hasLabel(t, m, standby.Name, "kept")
+	waitStore(t, standby, api.StoreServing, 2)
+	waitStore(t, m, api.StoreServing, 2)
+	waitNote(t, m, standby.Name, "kept")
 	annotate(t, m, standby.Name, "on")
 }
 
-// TestDamagedKeyOfASecondMaster: the other masters have the same key, and nothing is
-// lost with this one.
-func TestDamagedKeyOfASecondMaster(t *testing.T) {
+// With a new last line in store.key, the old records stay readable and new ones can be written.
+func TestStoreKeyReplacedByHand(t *testing.T) {
 	t.Parallel()
-	c := nodetest.New(t, 1)
-	second := c.AddMaster("second")
-	c.WaitStatus(second, topology.StatusReady)
-	ok(t, second.Stop())
-	ok(t, os.WriteFile(filepath.Join(second.Options.DataDir, "store.key"), []byte("half a fi"), 0o600))
-	err := daemon.Run(bounded(t), second.Options)
-	var h interface{ Hint() string }
-	if !errors.As(err, &h) || !strings.Contains(h.Hint(), "any other master") || strings.Contains(h.Hint(), "deletes this cluster") {
-		t.Errorf("%v; it says %v", err, h)
+	m := nodetest.New(t, 1).Master()
+	annotate(t, m, m.Name, "old")
+	ok(t, m.Stop())
+	f, err := os.OpenFile(m.Path("store.key"), os.O_APPEND|os.O_WRONLY, 0)
+	ok(t, err)
+	_, err = fmt.Fprintf(f, "key1 %s\n", strings.Repeat("5a", 32))
+	ok(t, errors.Join(err, f.Close()))
+	m.Start()
+	waitState(t, m, m, topology.StatusReady)
+	waitNote(t, m, m.Name, "old")
+	annotate(t, m, m.Name, "new")
+	m.Restart()
+	waitNote(t, m, m.Name, "new")
+}
+
+func waitLossAlert(t testing.TB, n *nodetest.Node, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		waitStatus(t, n, "alert "+part, func(s api.Status) bool { return strings.Contains(fmt.Sprint(alerts(s, "StoreRestored")), part) })
 	}
 }

@@ -27,6 +27,7 @@ import (
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/podman/podmantest"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -58,10 +59,9 @@ func talker(t testing.TB, says string) string {
 	return l.Addr().String()
 }
 
-// TestJoinRefuses: every kind of wrong token, master and name has a message of
-// its own and leaves a machine that belongs to nothing.
+// Each invalid token, master address and name has its own message, and the failed join leaves no files.
 func TestJoinRefuses(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	c, other := nodetest.New(t, 2), nodetest.New(t, 1)
 	https := httptest.NewUnstartedServer(http.NotFoundHandler())
 	https.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
@@ -190,8 +190,7 @@ func TestInitRefuses(t *testing.T) {
 	}
 }
 
-// TestDirectories: what lies in a data directory that is somebody else's, or
-// another cluster's, is never touched.
+// A data directory that holds foreign files or another cluster is never modified.
 func TestDirectories(t *testing.T) {
 	t.Parallel()
 	o := machine(t)
@@ -234,12 +233,20 @@ func TestDirectories(t *testing.T) {
 		t.Errorf("run of nothing: %v", err)
 	}
 	ok(t, setup.Reset(bounded(t), o.Options))
+	traces := func(want bool) {
+		t.Helper()
+		if got, err := setup.Traces(o.Options); err != nil || got != want {
+			t.Errorf("Traces = %v, %v", got, err)
+		}
+	}
+	traces(false)
 	res, err := setup.Init(bounded(t), o)
 	ok(t, err)
 	if res.Name != "main" || res.Cluster != setup.DefaultCluster || !strings.HasPrefix(res.JoinCommand, "piccolo join 127.0.0.1:") {
 		t.Errorf("%+v", res)
 	}
 	private(t, o.DataDir)
+	traces(true)
 	before = tree(t, o.DataDir)
 	if _, err := setup.Init(bounded(t), o); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "piccolo reset") {
 		t.Errorf("init twice: %v", err)
@@ -258,12 +265,13 @@ func TestDirectories(t *testing.T) {
 	if len(left) != 1 || left["note.txt"] == "" {
 		t.Errorf("after the reset: %v", left)
 	}
+	ok(t, os.Remove(filepath.Join(o.DataDir, "note.txt")))
+	traces(false)
 }
 
 func second[T any](_ T, err error) error { return err }
 
-// TestDamage: each file of the data directory that is missing, damaged or open
-// to others keeps the daemon from starting, is named, and stays as it is.
+// A missing, corrupt or world-readable file prevents the start. The error names the file, which stays unchanged.
 func TestDamage(t *testing.T) {
 	t.Parallel()
 	garbage := func(name string) func(string) error {
@@ -320,14 +328,13 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// TestStoreWithoutNode: the store is there and node.json is not. That is no
-// half-written init: nothing may be cleared away.
+// A store without node.json is not the remainder of an interrupted init, so nothing may be deleted.
 func TestStoreWithoutNode(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
 	m := c.Master()
 	ok(t, m.Stop())
-	path := filepath.Join(m.Options.DataDir, "node.json")
+	path := m.Path("node.json")
 	b, err := os.ReadFile(path)
 	ok(t, err)
 	ok(t, os.Remove(path))
@@ -344,22 +351,18 @@ func TestStoreWithoutNode(t *testing.T) {
 
 	// A damaged store of which no copy is left says so and stays as it is.
 	ok(t, m.Stop())
-	db := filepath.Join(m.Options.DataDir, "etcd", "member", "snap", "db")
+	db := m.Path("etcd", "member", "snap", "db")
 	ok(t, os.WriteFile(db, []byte("half a database"), 0o600))
 	m.Start()
-	nodetest.Eventually(t, nodetest.Patience, "it asks for a backup", func() error {
-		st, err := m.API().Status(bounded(t))
-		if err == nil && (st.Value.Self.Store == nil || st.Value.Self.Store.State != api.StoreAway || !strings.Contains(st.Value.Self.Store.Reason, "restore a backup")) {
-			err = fmt.Errorf("its store is %+v", st.Value.Self.Store)
-		}
-		return errors.Join(err, m.Err())
+	waitStatus(t, m, "it asks for a backup", func(s api.Status) bool {
+		return s.Self.Store != nil && s.Self.Store.State == api.StoreAway && strings.Contains(s.Self.Store.Reason, "restore a backup")
 	})
 	if b, err := os.ReadFile(db); err != nil || string(b) != "half a database" {
 		t.Errorf("the database was touched: %q, %v", b, err)
 	}
 }
 
-// TestPortTaken: the daemon says which, and starts when it is free.
+// The daemon names a port that is in use, and starts once it is free.
 func TestPortTaken(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)

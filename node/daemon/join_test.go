@@ -3,8 +3,8 @@ package daemon_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -17,15 +17,14 @@ import (
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/readiness"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
-// TestJoinAgainRefusesWhatItDoesNotDo: a member that is told to be another
-// says so, and one that is asked for nothing new stays as it is.
-func TestJoinAgainRefusesWhatItDoesNotDo(t *testing.T) {
-	t.Parallel()
-	c := nodetest.New(t, 2)
+// joinAgain checks that join changes nothing on a member, and fails if its options differ from the membership.
+func joinAgain(t *testing.T, c *nodetest.Cluster) {
 	sub := c.Node(1)
+	before := tree(t, sub.Options.DataDir)
 	for what, try := range map[string]struct {
 		change func(*setup.JoinOptions)
 		want   string // empty where nothing is refused
@@ -33,40 +32,36 @@ func TestJoinAgainRefusesWhatItDoesNotDo(t *testing.T) {
 		"as it is":        {func(*setup.JoinOptions) {}, ""},
 		"nothing said":    {func(o *setup.JoinOptions) { o.Name, o.Role, o.Advertise = "", "", netip.AddrPort{} }, ""},
 		"no token":        {func(o *setup.JoinOptions) { o.Token = "" }, ""},
-		"another name":    {func(o *setup.JoinOptions) { o.Name = "other" }, "the name other"},
-		"another role":    {func(o *setup.JoinOptions) { o.Role = topology.RoleMaster }, "the role master"},
-		"another address": {func(o *setup.JoinOptions) { o.Advertise = netip.MustParseAddrPort("127.0.0.77:0") }, "the address 127.0.0.77"},
+		"another name":    {func(o *setup.JoinOptions) { o.Name = "other" }, "its name to other"},
+		"another role":    {func(o *setup.JoinOptions) { o.Role = topology.RoleMaster }, "its role to master"},
+		"another address": {func(o *setup.JoinOptions) { o.Advertise = netip.MustParseAddrPort("127.0.0.77:0") }, "its address to 127.0.0.77"},
 	} {
 		o := c.JoinOptions(sub)
 		o.Name = "sub-1"
 		try.change(&o)
 		res, err := setup.Join(bounded(t), o)
 		switch {
-		case try.want == "" && (err != nil || !res.Already || res.Role != topology.RoleSub || res.Warnings == nil):
+		case try.want == "" && (err != nil || !res.Already || res.NodeID != sub.ID || res.Name != sub.Name || res.Role != topology.RoleSub || res.Warnings == nil):
 			t.Errorf("%s: %+v, %v", what, res, err)
 		case try.want != "" && (!errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), try.want)):
 			t.Errorf("%s: %v", what, err)
 		}
 	}
+	if after := tree(t, sub.Options.DataDir); before["node.json"] != after["node.json"] || before["node.key"] != after["node.key"] {
+		t.Error("the identity changed")
+	}
 }
 
-// TestInterruptedMasterJoinsAgain: the power goes while a board joins as a master, and
-// it comes back when the cluster waits for it no longer.
+// A board loses power while joining as a master, and joins again after the cluster has stopped waiting for it.
 func TestInterruptedMasterJoinsAgain(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true, SeatLimit: time.Second})
 	m := c.Master()
 	second := c.AddMaster("second", func(n *nodetest.Node) {
 		dir, err := datadir.Open(n.Options.DataDir)
 		ok(t, err)
-		ok(t, errors.Join(dir.Clear(pki.NodeKeyFile), dir.Close())) // all that counts before the end
-		nodetest.Eventually(t, nodetest.Patience, "it is a sub", func() error {
-			a, err := m.API().Node(bounded(t), n.ID)
-			if err == nil && a.Value.Role != topology.RoleSub {
-				err = fmt.Errorf("it is a %s", a.Value.Role)
-			}
-			return err
-		})
+		ok(t, errors.Join(dir.Clear(pki.NodeKeyFile), dir.Close())) // an interrupted join leaves only the key
+		waitNode(t, m, n.ID, "demoted", func(n topology.Node) bool { return n.Role == topology.RoleSub })
 		ok(t, m.Stop())
 		m.Options.SeatLimit = 0 // a busy machine needs longer
 		m.Start()
@@ -81,13 +76,7 @@ func TestInterruptedMasterJoinsAgain(t *testing.T) {
 		}
 	})
 	c.WaitStatus(second, topology.StatusReady)
-	nodetest.Eventually(t, nodetest.Patience, "it has all data", func() error {
-		n, err := c.Record(second)
-		if err == nil && n.Seat != topology.SeatStandby {
-			err = fmt.Errorf("it is a %s, %q", n.Role, n.Seat)
-		}
-		return err
-	})
+	waitNode(t, m, second.ID, "standby", func(n topology.Node) bool { return n.Seat == topology.SeatStandby })
 }
 
 func TestInitWarnsOfAForeignAddress(t *testing.T) {
@@ -103,8 +92,8 @@ func TestInitWarnsOfAForeignAddress(t *testing.T) {
 	}
 }
 
-// TestCheckOfPodmanSaysItOnce: what is wrong, and once what to try.
-func TestCheckOfPodmanSaysItOnce(t *testing.T) {
+// Without Podman, init reports the problem and its remedy once, and leaves no data directory.
+func TestInitWithoutPodman(t *testing.T) {
 	t.Parallel()
 	o := machine(t)
 	o.PodmanSocket = "/nowhere/podman.sock"
@@ -112,6 +101,9 @@ func TestCheckOfPodmanSaysItOnce(t *testing.T) {
 	const want = "the Podman socket is not responding: podman socket not found (/nowhere/podman.sock)"
 	if !errors.Is(err, preflight.ErrNotReady) || strings.Contains(err.Error(), "try:") || strings.Count(err.Error(), "join") != 1 {
 		t.Errorf("%v", err)
+	}
+	if _, err := os.Stat(o.DataDir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("it left behind %v, %v", tree(t, o.DataDir), err)
 	}
 	report, _, err := preflight.Check(bounded(t), o.Options, preflight.CheckOptions{})
 	ok(t, err)
@@ -122,10 +114,8 @@ func TestCheckOfPodmanSaysItOnce(t *testing.T) {
 	}
 }
 
-// TestInterruptedChecksBlameNoBoard, neither in a join nor by themselves.
-func TestInterruptedChecksBlameNoBoard(t *testing.T) {
-	t.Parallel()
-	c := nodetest.New(t, 1)
+// interruptedChecks checks that canceled readiness checks report the cancellation, not a fault of the board.
+func interruptedChecks(t *testing.T, c *nodetest.Cluster) {
 	ctx, cancel := context.WithCancel(bounded(t))
 	defer cancel()
 	o := c.JoinOptions(c.Prepare("newcomer"))
@@ -145,10 +135,8 @@ func TestInterruptedChecksBlameNoBoard(t *testing.T) {
 	}
 }
 
-// TestCheckOfAMemberMakesEveryCheck though its own daemon holds the ports.
-func TestCheckOfAMemberMakesEveryCheck(t *testing.T) {
-	t.Parallel()
-	c := nodetest.New(t, 1)
+// checkOfAMember checks that a member gets a result for every check, although its own daemon holds the ports.
+func checkOfAMember(t *testing.T, c *nodetest.Cluster) {
 	stranger := machine(t)
 	before, _, err := preflight.Check(bounded(t), stranger.Options, preflight.CheckOptions{})
 	ok(t, err)
@@ -162,22 +150,4 @@ func TestCheckOfAMemberMakesEveryCheck(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	}
-}
-
-// TestTraces: what a reset would find.
-func TestTraces(t *testing.T) {
-	t.Parallel()
-	o := machine(t)
-	traces := func(want bool) {
-		t.Helper()
-		if got, err := setup.Traces(o.Options); err != nil || got != want {
-			t.Errorf("%v, %v", got, err)
-		}
-	}
-	traces(false)
-	_, err := setup.Init(bounded(t), o)
-	ok(t, err)
-	traces(true)
-	ok(t, setup.Reset(bounded(t), o.Options))
-	traces(false)
 }

@@ -2,7 +2,6 @@ package daemon_test
 
 import (
 	"fmt"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -13,7 +12,7 @@ import (
 
 func keyring(t testing.TB, n *nodetest.Node) gossip.Keyring {
 	t.Helper()
-	k, err := gossip.LoadKeyring(filepath.Join(n.Options.DataDir, "gossip.keys"))
+	k, err := gossip.LoadKeyring(n.Path("gossip.keys"))
 	ok(t, err)
 	return k
 }
@@ -38,7 +37,7 @@ func TestKeysAfterRemoval(t *testing.T) {
 		}
 	}
 	for _, n := range []*nodetest.Node{c.Master(), c.Node(3)} {
-		nodetest.Eventually(t, nodetest.Patience, "the new key", renewed(n))
+		eventually(t, "the new key", renewed(n))
 	}
 	if !keyring(t, c.Master()).Equal(keyring(t, c.Node(3))) {
 		t.Error("the nodes have different keys")
@@ -48,6 +47,6 @@ func TestKeysAfterRemoval(t *testing.T) {
 	}
 	away.Start()
 	c.WaitStatus(away, topology.StatusReady)
-	nodetest.Eventually(t, nodetest.Patience, "the new key", renewed(away))
+	eventually(t, "the new key", renewed(away))
 	c.WaitStatus(c.Node(3), topology.StatusReady)
 }

@@ -1,10 +1,8 @@
 package daemon_test
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -13,268 +11,151 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
-// ask waits until a node answers for the state of another one as wanted.
-func ask(t testing.TB, asked, about *nodetest.Node, status topology.NodeStatus) {
-	t.Helper()
-	nodetest.Eventually(t, nodetest.Patience, about.Name+" as "+asked.Name+" knows it", func() error {
-		a, err := asked.API().Node(bounded(t), about.ID)
-		if err != nil {
-			return err
-		}
-		if a.Value.Status != status {
-			return fmt.Errorf("it is %s (%s)", a.Value.Status, a.Value.Reasons)
-		}
-		return nil
-	})
-}
-
-// TestThreeMasters: one is lost, whichever leads, and the others go on.
+// TestThreeMasters runs its subtests in order on one cluster.
 func TestThreeMasters(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
-	first, sub := c.Master(), c.Node(1)
-	second := c.AddMaster("second")
-	c.WaitStatus(second, topology.StatusReady)
-	third := c.AddMaster("third")
-	c.WaitStatus(third, topology.StatusReady)
-	nodetest.Eventually(t, nodetest.Patience, "three votes", func() error {
-		if n := votes(t, first); n != 3 {
-			return fmt.Errorf("%d vote", n)
-		}
-		return nil
-	})
-	for _, m := range []*nodetest.Node{first, second, third} {
-		for _, n := range []*nodetest.Node{first, second, third, sub} {
-			ask(t, m, n, topology.StatusReady)
-		}
-	}
-	first.Kill()
-	ask(t, second, first, topology.StatusNotReady)
-	ask(t, third, sub, topology.StatusReady)
-	nodetest.Eventually(t, nodetest.Patience, "a write", func() error {
-		_, err := third.API().PatchNode(bounded(t), sub.Name, api.NodePatch{Labels: map[string]*string{"room": new(string)}})
-		return err
-	})
-	waitMode(t, sub, "Online", "")
-	first.Restart()
-	ask(t, second, first, topology.StatusReady)
-}
-
-// votes counts the masters that vote, as a node tells.
-func votes(t testing.TB, n *nodetest.Node) int {
-	t.Helper()
-	list, err := n.API().Nodes(bounded(t))
-	ok(t, err)
-	votes := 0
-	for _, m := range list.Value {
-		if m.Seat == topology.SeatVoter {
-			votes++
-		}
-	}
-	return votes
-}
-
-// TestPromoteAndDemote: a sub becomes a master and a sub again, and what only
-// masters hold goes with its leadership.
-func TestPromoteAndDemote(t *testing.T) {
-	t.Parallel()
-	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	sub := c.Node(1)
-	master, back := topology.RoleMaster, topology.RoleSub
-	sub.Options.APIPort, sub.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
-	sub.Restart()
-	c.WaitStatus(sub, topology.StatusReady)
-	_, err := c.Master().API().PatchNode(bounded(t), sub.Name, api.NodePatch{Role: &master})
-	ok(t, err)
-	nodetest.Eventually(t, nodetest.Patience, "it serves the whole cluster", func() error {
-		st, err := sub.API().Status(bounded(t))
-		if err != nil {
-			return err
-		}
-		if st.Value.Self.Role != topology.RoleMaster || st.AsOf != nil {
-			return fmt.Errorf("it is a %s, as of %v", st.Value.Self.Role, st.AsOf)
-		}
-		return nil
-	})
-	ask(t, sub, c.Node(2), topology.StatusReady)
-	c.WaitStatus(sub, topology.StatusReady)
-	if _, err := os.Stat(filepath.Join(sub.Options.DataDir, "ca.key")); err != nil {
-		t.Error(err)
-	}
-	_, err = c.Master().API().PatchNode(bounded(t), sub.Name, api.NodePatch{Role: &back})
-	ok(t, err)
-	nodetest.Eventually(t, nodetest.Patience, "it is a sub again", func() error {
-		st, err := sub.API().Status(bounded(t))
-		if err != nil {
-			return errors.Join(err, sub.Err())
-		}
-		if st.Value.Self.Role != topology.RoleSub || st.Value.Self.Mode != "Online" {
-			return fmt.Errorf("it is a %s, %s: %s", st.Value.Self.Role, st.Value.Self.Mode, st.Value.Self.ModeReason)
-		}
-		return nil
-	})
-	c.WaitStatus(sub, topology.StatusReady)
-	for _, name := range []string{"ca.key", "store.key", "etcd"} {
-		if _, err := os.Stat(filepath.Join(sub.Options.DataDir, name)); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s: %v", name, err)
+	first, second, third := threeMasters(t, c)
+	masters := []*nodetest.Node{first, second, third}
+	for _, m := range masters {
+		for _, n := range append(masters, sub) {
+			waitState(t, m, n, topology.StatusReady)
 		}
 	}
+	t.Run("failover", func(t *testing.T) {
+		first.Kill()
+		waitState(t, second, first, topology.StatusNotReady)
+		waitState(t, third, sub, topology.StatusReady)
+		annotate(t, third, sub.Name, "without-the-first")
+		waitMode(t, sub, "Online", "")
+		first.Restart()
+		waitState(t, second, first, topology.StatusReady)
+		annotate(t, first, sub.Name, "through-the-first")
+	})
+	t.Run("a master with a wrong clock follows the others", func(t *testing.T) {
+		ok(t, third.Stop())
+		third.Options.Wall = func() time.Time { return time.Now().AddDate(0, 0, 200) } // after the certificates expire
+		third.Start()
+		ok(t, third.Err())
+		c.WaitStatus(third, topology.StatusReady)
+		eventually(t, "a token with the time of the others", func() error { return tokenIsCurrent(t, third) })
+	})
 }
 
-// TestOneMasterStays: masters that are demoted at once, each through another one,
-// are not all let go.
+// If all masters are demoted concurrently, each through another master, at least one remains.
 func TestOneMasterStays(t *testing.T) {
-	t.Parallel()
-	c := nodetest.With(t, 1, nodetest.Options{Log: true})
-	masters := []*nodetest.Node{c.Master(), c.AddMaster("second"), c.AddMaster("third")}
-	nodetest.Eventually(t, nodetest.Patience, "three votes", func() error {
-		if n := votes(t, c.Master()); n != 3 {
-			return fmt.Errorf("%d vote", n)
-		}
-		return nil
-	})
-	sub := topology.RoleSub
+	storetest.Slow(t)
+	first, second, third := threeMasters(t, nodetest.With(t, 1, nodetest.Options{Log: true}))
+	masters := []*nodetest.Node{first, second, third}
 	var all sync.WaitGroup
 	refusals := make([]error, len(masters))
 	for i, n := range masters {
 		all.Go(func() {
-			_, refusals[i] = masters[(i+1)%len(masters)].API().PatchNode(bounded(t), n.Name, api.NodePatch{Role: &sub})
+			_, refusals[i] = masters[(i+1)%len(masters)].API().PatchNode(bounded(t), n.Name, api.NodePatch{Role: new(topology.RoleSub)})
 		})
 	}
 	all.Wait()
-	var kept *nodetest.Node
-	for i, err := range refusals {
+	for i, err := range slices.Backward(refusals) {
 		if err != nil {
-			kept = masters[i]
+			annotate(t, masters[i], masters[i].Name, "goes-on")
+			return
 		}
 	}
-	if kept == nil {
-		t.Fatal("all of them are let go")
-	}
-	annotate(t, kept, kept.Name, "goes-on")
+	t.Fatal("all masters were demoted")
 }
 
-// TestSurvivalAfterAPowerCut: of two masters only the active one comes back. It
-// does not count on the other one because of what was stored of it.
-func TestSurvivalAfterAPowerCut(t *testing.T) {
+func TestPromoteAndDemote(t *testing.T) {
 	t.Parallel()
-	c := nodetest.With(t, 1, nodetest.Options{Log: true})
-	m := c.Master()
-	standby := c.AddMaster("standby")
-	c.WaitStatus(standby, topology.StatusReady)
-	advises(t, m, "can tolerate the loss of its standby")
-	m.Kill()
-	standby.Kill()
-	m.Restart()
-	nodetest.Eventually(t, nodetest.Patience, "the standby is lost", func() error {
-		st, err := m.API().Status(bounded(t))
-		if err != nil {
-			return err
-		}
-		said := strings.Join(st.Value.Advice, "\n")
-		if strings.Contains(said, "can tolerate the loss of its standby") {
-			t.Fatalf("nobody has heard it, and it counts: %s", said)
-		}
-		if !strings.Contains(said, "The standby is lost") {
-			return fmt.Errorf("%q", said)
-		}
-		return nil
-	})
-}
-
-// TestStoreKeyReplacedByHand: with a new last line in store.key everything that
-// was there is read, and what is new is sealed with that line.
-func TestStoreKeyReplacedByHand(t *testing.T) {
-	t.Parallel()
-	c := nodetest.New(t, 1)
-	m := c.Master()
-	annotate(t, m, m.Name, "old")
-	ok(t, m.Stop())
-	f, err := os.OpenFile(filepath.Join(m.Options.DataDir, "store.key"), os.O_APPEND|os.O_WRONLY, 0)
-	ok(t, err)
-	_, err = fmt.Fprintf(f, "key1 %s\n", strings.Repeat("5a", 32))
-	ok(t, errors.Join(err, f.Close()))
-	m.Start()
-	ok(t, m.Err())
-	c.WaitStatus(m, topology.StatusReady)
-	hasLabel(t, m, m.Name, "old")
-	annotate(t, m, m.Name, "new")
-	m.Restart()
-	hasLabel(t, m, m.Name, "new")
-}
-
-// TestTwoOfThree: where three masters become two, one of them becomes a standby
-// that can be lost, and that knows everything when the other one is.
-func TestTwoOfThree(t *testing.T) {
-	t.Parallel()
-	c := nodetest.With(t, 1, nodetest.Options{Log: true, PairPatience: time.Second})
-	masters := []*nodetest.Node{c.Master(), c.AddMaster("second"), c.AddMaster("third")}
-	seats(t, masters[0], masters...)
-	c.WaitStatus(masters[2], topology.StatusReady)
-	sub := topology.RoleSub
-	_, err := masters[0].API().PatchNode(bounded(t), masters[2].Name, api.NodePatch{Role: &sub})
-	ok(t, err)
-	left := masters[:2]
-	var active, standby *nodetest.Node
-	nodetest.Eventually(t, nodetest.Patience, "one of the two is the standby", func() error {
-		list, err := left[0].API().Nodes(bounded(t))
-		if err != nil {
-			return errors.Join(err, left[0].Err(), left[1].Err())
-		}
-		active, standby = nil, nil
-		for _, n := range list.Value {
-			for _, m := range left {
-				switch {
-				case m.ID == n.ID && n.Seat == topology.SeatVoter:
-					active = m
-				case m.ID == n.ID && n.Seat == topology.SeatStandby && n.Status == topology.StatusReady:
-					standby = m
-				}
-			}
-		}
-		if active == nil || standby == nil {
-			return fmt.Errorf("they are %v", list.Value)
-		}
-		return nil
-	})
-	advises(t, active, "can tolerate the loss of its standby")
-	aside, err := filepath.Glob(filepath.Join(standby.Options.DataDir, "etcd.aside-*"))
-	snapshots, snapErr := filepath.Glob(filepath.Join(standby.Options.DataDir, "snapshots", "*.db"))
-	if errors.Join(err, snapErr) != nil || len(aside) != 1 || len(snapshots) == 0 {
-		t.Errorf("it keeps %q and %q of what it had: %v", aside, snapshots, errors.Join(err, snapErr))
-	}
-	annotate(t, standby, standby.Name, "through-the-standby")
-	standby.Kill()
-	ask(t, active, standby, topology.StatusNotReady)
-	annotate(t, active, standby.Name, "without-the-standby")
-	standby.Restart()
-	ask(t, active, standby, topology.StatusReady)
-	hasLabel(t, standby, standby.Name, "without-the-standby")
-	active.Kill()
-	stands(t, standby, api.StoreNoMajority, 1)
-	recovers(t, standby, 2)
-	hasLabel(t, standby, standby.Name, "without-the-standby")
-}
-
-// TestMovedBeforeItsFirstStart: a new master that has another address by then than it
-// took its seat with takes it again.
-func TestMovedBeforeItsFirstStart(t *testing.T) {
-	t.Parallel()
-	c := nodetest.With(t, 1, nodetest.Options{Log: true})
-	second := c.AddMaster("second", func(n *nodetest.Node) {
-		dir, err := datadir.Open(n.Options.DataDir)
-		ok(t, err)
-		_, err = dir.Change(func(m *datadir.Membership) { m.Address = "127.0.1.99" })
-		ok(t, errors.Join(err, dir.Close()))
-	})
-	nodetest.Eventually(t, nodetest.Patience, "it is the standby", func() error {
-		n, err := c.Record(second)
-		if err == nil && (n.Seat != topology.SeatStandby || n.Status != topology.StatusReady || n.IP != "127.0.1.99") {
-			err = fmt.Errorf("it is %s, %s, at %s", n.Seat, n.Status, n.IP)
+	c := nodetest.With(t, 3, nodetest.Options{Log: true})
+	sub := c.Node(1)
+	restartWithPorts(t, sub)
+	c.WaitStatus(sub, topology.StatusReady)
+	patch(t, c.Master(), sub.Name, api.NodePatch{Role: new(topology.RoleMaster)})
+	eventually(t, "it serves the whole cluster", func() error {
+		st, err := sub.API().Status(bounded(t))
+		if err == nil && (st.Value.Self.Role != topology.RoleMaster || st.AsOf != nil) {
+			err = fmt.Errorf("it is a %s, as of %v", st.Value.Self.Role, st.AsOf)
 		}
 		return err
 	})
+	waitState(t, sub, c.Node(2), topology.StatusReady)
+	c.WaitStatus(sub, topology.StatusReady)
+	waitFiles(t, sub, "ca.key")
+	patch(t, c.Master(), sub.Name, api.NodePatch{Role: new(topology.RoleSub)})
+	waitDemoted(t, sub)
+	c.WaitStatus(sub, topology.StatusReady)
+}
+
+// After a power cut only the active master returns. It must not rely on the standby's stored status.
+func TestSurvivalAfterAPowerCut(t *testing.T) {
+	storetest.Slow(t)
+	c := nodetest.With(t, 1, nodetest.Options{Log: true})
+	m := c.Master()
+	standby := addStandby(c)
+	waitAdvice(t, m, "can tolerate the loss of its standby")
+	m.Kill()
+	standby.Kill()
+	m.Restart()
+	waitStatus(t, m, "the standby is lost", func(s api.Status) bool {
+		advice := strings.Join(s.Advice, "\n")
+		if strings.Contains(advice, "can tolerate the loss of its standby") {
+			t.Fatalf("the master relies on a standby that has not responded: %s", advice)
+		}
+		return strings.Contains(advice, "The standby is lost")
+	})
+}
+
+// When three masters become two, one becomes a standby. The cluster tolerates its loss and can be recovered from it.
+func TestTwoOfThree(t *testing.T) {
+	storetest.Slow(t)
+	c := nodetest.With(t, 1, nodetest.Options{Log: true, PairPatience: time.Second})
+	active, standby, third := threeMasters(t, c)
+	patch(t, active, third.Name, api.NodePatch{Role: new(topology.RoleSub)})
+	await(t, active, "one of the two is the standby", active.API().Nodes, func(all []topology.Node) bool {
+		has := func(voter, other *nodetest.Node) bool {
+			return slices.ContainsFunc(all, func(n topology.Node) bool { return n.ID == voter.ID && n.Seat == topology.SeatVoter }) &&
+				slices.ContainsFunc(all, func(n topology.Node) bool { return n.ID == other.ID && isReadyStandby(n) })
+		}
+		if has(standby, active) {
+			active, standby = standby, active
+		}
+		return has(active, standby)
+	})
+	waitAdvice(t, active, "can tolerate the loss of its standby")
+	waitFiles(t, standby, "snapshots/*.db")
+	if aside := waitFiles(t, standby, "etcd.aside-*"); len(aside) != 1 {
+		t.Errorf("set aside: %v", aside)
+	}
+	annotate(t, standby, standby.Name, "through-the-standby")
+	standby.Kill()
+	waitState(t, active, standby, topology.StatusNotReady)
+	annotate(t, active, standby.Name, "without-the-standby")
+	standby.Restart()
+	waitState(t, active, standby, topology.StatusReady)
+	waitNote(t, standby, standby.Name, "without-the-standby")
+	active.Kill()
+	waitStore(t, standby, api.StoreNoMajority, 1)
+	recovers(t, standby, 2)
+	waitNote(t, standby, standby.Name, "without-the-standby")
+}
+
+// A new master whose address changes between join and its first start joins the store again.
+func TestMovedBeforeItsFirstStart(t *testing.T) {
+	storetest.Slow(t)
+	c := nodetest.With(t, 1, nodetest.Options{Log: true})
+	second := c.AddMaster("second", func(n *nodetest.Node) {
+		editMembership(t, n, func(m *datadir.Membership) { m.Address = "127.0.1.99" })
+	})
+	waitNode(t, c.Master(), second.ID, "standby at its new address", func(n topology.Node) bool {
+		return isReadyStandby(n) && n.IP == "127.0.1.99"
+	})
+}
+
+func isReadyStandby(n topology.Node) bool {
+	return n.Seat == topology.SeatStandby && n.Status == topology.StatusReady
 }

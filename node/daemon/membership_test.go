@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"strings"
 	"testing"
@@ -13,8 +14,8 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/daemon/nodetest"
-	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -22,9 +23,12 @@ func TestRemoved(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
 	sub := c.Node(1)
+	if silentPort(sub) == nil {
+		t.Fatal("gossip does not listen on a member")
+	}
 	_, err := c.Master().API().RemoveNode(bounded(t), "sub-1")
 	ok(t, err)
-	nodetest.Eventually(t, nodetest.Patience, "the record goes", func() error {
+	eventually(t, "the record goes", func() error {
 		var e *api.Error
 		if n, err := c.Record(sub); !errors.As(err, &e) || e.Kind != api.KindNotFound {
 			return fmt.Errorf("%s, %w", n.Status, err)
@@ -32,9 +36,12 @@ func TestRemoved(t *testing.T) {
 		return nil
 	})
 	const reason = "sub-1 was removed by root on the master"
-	waitMode(t, sub, "Removed", reason)
-	sub.Restart()
-	waitMode(t, sub, "Removed", reason)
+	for range 2 { // before and after a restart
+		waitMode(t, sub, "Removed", reason)
+		waitAdvice(t, sub, "piccolo leave")
+		eventually(t, "gossip stops", func() error { return silentPort(sub) })
+		sub.Restart()
+	}
 	ok(t, sub.Stop())
 	lost := c.Node(2)
 	_, err = c.Master().API().RemoveNode(bounded(t), "sub-2")
@@ -56,22 +63,27 @@ func TestRemoved(t *testing.T) {
 	sub.ID = res.NodeID
 	sub.Start()
 	c.WaitStatus(sub, topology.StatusReady)
-	var e *api.Error
-	if _, err := c.Master().API().RemoveNode(bounded(t), "main"); !errors.As(err, &e) || e.Kind != api.KindConflict {
-		t.Errorf("the master was removed: %v", err)
-	}
+	_, err = c.Master().API().RemoveNode(bounded(t), "main")
+	refused(t, err, api.KindConflict, "")
 }
 
 func TestLeave(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
-	sub := c.Node(1)
-	var e *api.Error
-	if err := c.Master().API().Leave(bounded(t)); !errors.As(err, &e) || e.Kind != api.KindConflict || !strings.Contains(e.Message, "piccolo reset") {
-		t.Errorf("the only master leaves: %v", err)
-	}
+	sub, log := c.Node(1), &lines{}
+	sub.Options.Logger = slog.New(slog.NewTextHandler(log, nil))
+	sub.Restart()
+	waitMode(t, sub, "Online", "")
+	refused(t, c.Master().API().Leave(bounded(t)), api.KindConflict, "piccolo reset")
 	ok(t, os.WriteFile(sub.Options.DataDir+"/note.txt", []byte("mine"), 0o600))
-	ok(t, sub.API().Leave(bounded(t)))
+	both := make(chan error, 2)
+	for range 2 {
+		go func() { both <- sub.API().Leave(bounded(t)) }()
+	}
+	if one, other := <-both, <-both; (one == nil) == (other == nil) {
+		t.Errorf("two concurrent requests: %v, %v", one, other)
+	}
+	ok(t, silentPort(sub))
 	if err := setup.Member(sub.Options); !errors.Is(err, datadir.ErrNotMember) {
 		t.Errorf("when leave has answered: %v", err)
 	}
@@ -81,9 +93,11 @@ func TestLeave(t *testing.T) {
 		t.Fatal("the daemon goes on")
 	}
 	ok(t, sub.Err())
-	if _, err := c.Record(sub); !errors.As(err, &e) || e.Kind != api.KindNotFound {
-		t.Errorf("the master still knows it: %v", err)
+	if text := log.String(); strings.Contains(text, "level=ERROR") || !strings.Contains(text, "confirmed that this node is leaving") {
+		t.Errorf("log:\n%s", text)
 	}
+	_, err := c.Record(sub)
+	refused(t, err, api.KindNotFound, "")
 	left := tree(t, sub.Options.DataDir)
 	delete(left, "lock")
 	if len(left) != 1 || !strings.HasSuffix(left["note.txt"], "mine") {
@@ -114,15 +128,25 @@ func TestLeave(t *testing.T) {
 }
 
 func TestApproval(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	c := nodetest.New(t, 1)
 	h := c.Master().API()
-	topo, err := h.Topology(bounded(t))
-	ok(t, err)
-	topo.Value.Config.Approval = topology.ApprovalManual
-	_, err = h.PutTopology(bounded(t), topo.Value)
-	ok(t, err)
-	ask := func(name string) (*nodetest.Node, <-chan error) {
+	configure(t, c.Master(), func(c *topology.Config) { c.Approval = topology.ApprovalManual })
+	// giveUp cancels a join as soon as it waits for approval.
+	giveUp := func(n *nodetest.Node) {
+		ctx, cancel := context.WithCancel(bounded(t))
+		defer cancel()
+		o := c.JoinOptions(n)
+		o.Progress = func(step string, _ bool) {
+			if strings.Contains(step, "waiting for an administrator") {
+				cancel()
+			}
+		}
+		if _, err := setup.Join(ctx, o); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "approval") {
+			t.Errorf("given up: %v", err)
+		}
+	}
+	apply := func(name string) (*nodetest.Node, <-chan error) {
 		n := c.Prepare(name)
 		ended := make(chan error, 1)
 		ctx := bounded(t)
@@ -131,13 +155,7 @@ func TestApproval(t *testing.T) {
 			n.ID = res.NodeID
 			ended <- err
 		}()
-		nodetest.Eventually(t, nodetest.Patience, name+" waits", func() error {
-			got, err := h.Node(ctx, name)
-			if err == nil && got.Value.Status != topology.StatusPending {
-				err = fmt.Errorf("it is %s", got.Value.Status)
-			}
-			return err
-		})
+		waitNode(t, c.Master(), name, "pending", func(n topology.Node) bool { return n.Status == topology.StatusPending })
 		return n, ended
 	}
 	wait := func(ended <-chan error) error {
@@ -149,15 +167,14 @@ func TestApproval(t *testing.T) {
 			return nil
 		}
 	}
-	good, ended := ask("good")
-	_, err = h.PatchNode(bounded(t), "good", api.NodePatch{Status: ptr(topology.StatusInitializing)})
-	ok(t, err)
+	good, ended := apply("good")
+	patch(t, c.Master(), "good", api.NodePatch{Status: new(topology.StatusInitializing)})
 	ok(t, wait(ended))
 	good.Start()
 	c.WaitStatus(good, topology.StatusReady)
 
-	bad, ended := ask("bad")
-	_, err = h.RemoveNode(bounded(t), "bad")
+	bad, ended := apply("bad")
+	_, err := h.RemoveNode(bounded(t), "bad")
 	ok(t, err)
 	if err := wait(ended); !errors.Is(err, topology.ErrRemoved) || !strings.Contains(err.Error(), "rejected by") {
 		t.Errorf("rejected: %v", err)
@@ -166,13 +183,9 @@ func TestApproval(t *testing.T) {
 		t.Errorf("it left behind %v", left)
 	}
 
-	// Who gives up waiting keeps the key, and goes on with it.
+	// A board that stops waiting keeps its key and resumes with it.
 	tired := c.Prepare("tired")
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
-	defer cancel()
-	if _, err := setup.Join(ctx, c.JoinOptions(tired)); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "approval") {
-		t.Errorf("given up: %v", err)
-	}
+	giveUp(tired)
 	left := tree(t, tired.Options.DataDir)
 	if delete(left, "lock"); len(left) != 1 || left["node.key"] == "" {
 		t.Errorf("it left behind %v", left)
@@ -202,8 +215,7 @@ func TestApproval(t *testing.T) {
 		t.Fatalf("join again: %v", err)
 	}
 	c.Master().Restart()
-	_, err = h.PatchNode(bounded(t), "tired", api.NodePatch{Status: ptr(topology.StatusInitializing)})
-	ok(t, err)
+	patch(t, c.Master(), "tired", api.NodePatch{Status: new(topology.StatusInitializing)})
 	ok(t, wait(rejoined))
 	if tired.ID != waits.Value.ID {
 		t.Errorf("it was %s and became %s", waits.Value.ID, tired.ID)
@@ -211,14 +223,9 @@ func TestApproval(t *testing.T) {
 	tired.Start()
 	c.WaitStatus(tired, topology.StatusReady)
 
-	// A key that the cluster has put out meanwhile is of no use any more.
+	// A key that was rejected in the meantime is deleted.
 	outcast := c.Prepare("outcast")
-	ctx, cancel = context.WithTimeout(t.Context(), 4*time.Second)
-	defer cancel()
-	_, err = setup.Join(ctx, c.JoinOptions(outcast))
-	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("given up: %v", err)
-	}
+	giveUp(outcast)
 	_, err = h.RemoveNode(bounded(t), "outcast")
 	ok(t, err)
 	var e *api.Error
@@ -228,17 +235,5 @@ func TestApproval(t *testing.T) {
 	left = tree(t, outcast.Options.DataDir)
 	if delete(left, "lock"); len(left) > 0 {
 		t.Errorf("it left behind %v", left)
-	}
-}
-
-func TestFailedInitLeavesNoDirectory(t *testing.T) {
-	t.Parallel()
-	o := machine(t)
-	o.PodmanSocket = "/nowhere/podman.sock"
-	if _, err := setup.Init(bounded(t), o); !errors.Is(err, preflight.ErrNotReady) {
-		t.Errorf("init without Podman: %v", err)
-	}
-	if _, err := os.Stat(o.DataDir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it left behind %v, %v", tree(t, o.DataDir), err)
 	}
 }

@@ -1,7 +1,6 @@
 package daemon_test
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,10 +14,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestColdBootAlone: a sub loses its power and its masters, and comes back with a
-// clock in 1970 and a certificate that has run out. All its work starts, with its
-// secrets; root acts on it on the machine itself; what only masters do is refused by
-// name; and when a master is there again its plan counts.
+// A sub boots without masters, with its clock in 1970 and an expired certificate. Its apps start with their secrets,
+// and root can control them locally. When a master returns, its plan applies again.
 func TestColdBootAlone(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
@@ -30,12 +27,9 @@ func TestColdBootAlone(t *testing.T) {
 	_, err = master.API().Deploy(bounded(t), app, false)
 	ok(t, err)
 	waitRunning(t, sub, "shop")
-	nodetest.Eventually(t, nodetest.Patience, "a sealed copy", func() error {
-		if list, err := filepath.Glob(filepath.Join(sub.Options.DataDir, "sealed", "secret-db-password-*")); err != nil || len(list) != 1 {
-			return fmt.Errorf("%v, %v", list, err)
-		}
-		return nil
-	})
+	if sealed := waitFiles(t, sub, "sealed/secret-db-password-*"); len(sealed) != 1 {
+		t.Errorf("sealed copies: %v", sealed)
+	}
 
 	before, err := sub.API().Containers(bounded(t), sub.Name, false)
 	ok(t, err)
@@ -70,7 +64,7 @@ func TestColdBootAlone(t *testing.T) {
 	c.WaitStatus(sub, topology.StatusReady)
 }
 
-// actAlone is what root does on a sub without masters; it leaves the app stopped.
+// actAlone runs the commands that work on a sub without masters. It leaves the app stopped.
 func actAlone(t *testing.T, sub *nodetest.Node) {
 	t.Helper()
 	d, err := sub.API().RestartApp(bounded(t), "shop", []string{"web"})
@@ -81,7 +75,7 @@ func actAlone(t *testing.T, sub *nodetest.Node) {
 	if err != nil || d.Node != sub.Name || !d.Changed {
 		t.Errorf("stop: %+v, %v", d, err)
 	}
-	nodetest.Eventually(t, nodetest.Patience, "it is stopped", func() error {
+	eventually(t, "it is stopped", func() error {
 		list, err := sub.API().Instances(bounded(t), "shop")
 		if err != nil {
 			return err
@@ -99,28 +93,22 @@ func actAlone(t *testing.T, sub *nodetest.Node) {
 	if ok(t, err); len(st.Value.Self.StoppedLocally) != 1 {
 		t.Errorf("%+v", st.Value.Self)
 	}
-	if _, err := sub.API().StopApp(bounded(t), "other"); !isKindOf(err, api.KindNotFound) {
-		t.Errorf("an app that it does not have: %v", err)
-	}
+	_, err = sub.API().StopApp(bounded(t), "other")
+	refused(t, err, api.KindNotFound, "")
 	for what, try := range map[string]func() error{
 		"change apps, secrets or configs": func() error { _, err := sub.API().Deploy(bounded(t), everywhere("more"), false); return err },
 		"change the cluster's nodes": func() error {
-			_, err := sub.API().PatchNode(bounded(t), sub.Name, api.NodePatch{Labels: map[string]*string{"a": ptr("b")}})
+			_, err := sub.API().PatchNode(bounded(t), sub.Name, api.NodePatch{Labels: map[string]*string{"a": new("b")}})
 			return err
 		},
 		"create or revoke tokens": func() error { _, err := sub.API().CreateToken(bounded(t), api.TokenRequest{}); return err },
 	} {
-		if err := try(); !isKindOf(err, api.KindUnavailable) || !strings.Contains(err.Error(), "cannot reach a master; only masters can "+what) || !strings.Contains(err.Error(), "piccolo app stop|start|restart") {
-			t.Errorf("%s: %v", what, err)
-		}
+		err := try()
+		refused(t, err, api.KindUnavailable, "cannot reach a master; only masters can "+what)
+		refused(t, err, api.KindUnavailable, "piccolo app stop|start|restart")
 	}
 	events, err := sub.API().Events(bounded(t), api.EventQuery{})
 	if text := fmt.Sprint(events.Value); err != nil || !strings.Contains(text, "stop shop on "+sub.Name) || strings.Contains(text, "more") {
 		t.Errorf("%v, %s", err, text)
 	}
-}
-
-func isKindOf(err error, kind api.Kind) bool {
-	var e *api.Error
-	return errors.As(err, &e) && e.Kind == kind
 }

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/storetest"
 )
 
 // clusterToken is one with which a cluster joins the one of n.
@@ -30,7 +31,7 @@ func clusterToken(t *testing.T, n *nodetest.Node) string {
 // childIs waits until a child is as want says, as this node tells.
 func childIs(t *testing.T, n *nodetest.Node, name, what string, want func(workload.ChildCluster) bool) (c workload.ChildCluster) {
 	t.Helper()
-	nodetest.Eventually(t, nodetest.Patience, fmt.Sprintf("%s tells that %s is %s", n.Name, name, what), func() (err error) {
+	eventually(t, fmt.Sprintf("%s tells that %s is %s", n.Name, name, what), func() (err error) {
 		if c, err = n.API().ChildCluster(bounded(t), name); err == nil && !want(c) {
 			err = fmt.Errorf("it is %+v", c)
 		}
@@ -40,14 +41,6 @@ func childIs(t *testing.T, n *nodetest.Node, name, what string, want func(worklo
 }
 
 func live(c workload.ChildCluster) bool { return c.Connected && len(c.Summary.Nodes) > 0 }
-
-// refusedAs holds that an error is of a kind and says something.
-func refusedAs(t *testing.T, what string, err error, kind api.Kind, says string) {
-	t.Helper()
-	if e := api.Classify(err); e == nil || e.Kind != kind || !strings.Contains(e.Error(), says) {
-		t.Errorf("%s: %v, not %s with %q", what, err, kind, says)
-	}
-}
 
 // TestClustersJoinAtOnce: none is turned away because of the others, and a name still goes to one only.
 func TestClustersJoinAtOnce(t *testing.T) {
@@ -68,7 +61,7 @@ func TestClustersJoinAtOnce(t *testing.T) {
 	if (errs[3] == nil) == (errs[4] == nil) {
 		t.Fatalf("two of one name: %v", errs[3:])
 	}
-	refusedAs(t, "the second of one name", cmp.Or(errs[3:]...), api.KindConflict, "is called shop")
+	refused(t, cmp.Or(errs[3:]...), api.KindConflict, "is called shop")
 }
 
 // TestParentCluster: a cluster joins another one, which sees it, asks it, and loses it again; any master will do.
@@ -81,11 +74,11 @@ func TestParentCluster(t *testing.T) {
 		return err
 	}
 	token, back := clusterToken(t, parent.Master()), clusterToken(t, child.Master())
-	refusedAs(t, "a cluster that joins itself", join(parent, parent.Init.API, token, "loop"), api.KindInvalid, "own parent")
-	refusedAs(t, "a node's token", join(child, parent.Init.API, parent.Init.JoinToken, "farm"), api.KindDenied, "role")
+	refused(t, join(parent, parent.Init.API, token, "loop"), api.KindInvalid, "own parent")
+	refused(t, join(child, parent.Init.API, parent.Init.JoinToken, "farm"), api.KindDenied, "role")
 	ok(t, join(child, parent.Init.API, token, "farm"))
-	refusedAs(t, "a second parent", join(child, parent.Init.API, token, "farm"), api.KindConflict, "piccolo cluster detach")
-	refusedAs(t, "a circle", join(parent, child.Init.API, back, "home"), api.KindConflict, "cannot be both a parent and a child")
+	refused(t, join(child, parent.Init.API, token, "farm"), api.KindConflict, "piccolo cluster detach")
+	refused(t, join(parent, child.Init.API, back, "home"), api.KindConflict, "cannot be both a parent and a child")
 
 	for _, n := range []*nodetest.Node{parent.Master(), other} {
 		if c := childIs(t, n, "farm", "connected", live); len(c.Summary.Nodes) != 2 || c.Summary.Version != "test" {
@@ -98,12 +91,12 @@ func TestParentCluster(t *testing.T) {
 			t.Errorf("by way of %s its nodes are %+v", n.Name, nodes.Value)
 		}
 		_, err = below.CreateToken(bounded(t), api.TokenRequest{})
-		refusedAs(t, "a token of the child", err, api.KindDenied, "only the cluster's own administrators")
+		refused(t, err, api.KindDenied, "only the cluster's own administrators")
 		_, err = n.API().Below("nowhere").Nodes(bounded(t))
-		refusedAs(t, "a cluster that there is not", err, api.KindNotFound, "piccolo cluster ls")
+		refused(t, err, api.KindNotFound, "piccolo cluster ls")
 	}
 	_, err := child.Master().API().CreateToken(bounded(t), api.TokenRequest{Role: auth.RoleCluster})
-	refusedAs(t, "a token for the child's children", err, api.KindConflict, "cannot have children")
+	refused(t, err, api.KindConflict, "cannot have children")
 	topo, err := parent.Master().API().Topology(bounded(t))
 	ok(t, err)
 	if !slices.Equal(topo.Value.ChildClusters, []string{"farm"}) {
@@ -111,8 +104,8 @@ func TestParentCluster(t *testing.T) {
 	}
 
 	third := nodetest.New(t, 1)
-	refusedAs(t, "a used token", join(third, parent.Init.API, token, "barn"), api.KindDenied, "tokens are single-use")
-	refusedAs(t, "a name that is taken", join(third, parent.Init.API, clusterToken(t, parent.Master()), "farm"), api.KindConflict, "--name")
+	refused(t, join(third, parent.Init.API, token, "barn"), api.KindDenied, "tokens are single-use")
+	refused(t, join(third, parent.Init.API, clusterToken(t, parent.Master()), "farm"), api.KindConflict, "--name")
 
 	ok(t, child.Master().Stop())
 	away := childIs(t, other, "farm", "away", func(c workload.ChildCluster) bool { return !c.Connected })
@@ -120,18 +113,18 @@ func TestParentCluster(t *testing.T) {
 		t.Errorf("what is told of it while it is away: %+v", away)
 	}
 	_, err = other.API().Below("farm").Nodes(bounded(t))
-	refusedAs(t, "a cluster that is away", err, api.KindUnavailable, "last seen at")
+	refused(t, err, api.KindUnavailable, "last seen at")
 	child.Master().Start()
 	childIs(t, other, "farm", "back", live)
 
 	ok(t, child.Master().API().LeaveParent(bounded(t)))
 	_, err = other.API().ChildCluster(bounded(t), "farm")
-	refusedAs(t, "a child that has left", err, api.KindNotFound, "")
+	refused(t, err, api.KindNotFound, "")
 	ok(t, join(child, parent.Init.API, clusterToken(t, parent.Master()), "farm"))
 	childIs(t, other, "farm", "back", live)
 
 	ok(t, other.API().RemoveCluster(bounded(t), "farm"))
-	nodetest.Eventually(t, nodetest.Patience, "the child hears that it was removed", func() error {
+	eventually(t, "the child hears that it was removed", func() error {
 		list, err := child.Master().API().Clusters(bounded(t))
 		if err == nil && (list.Parent == nil || list.Parent.Connected || !strings.Contains(list.Parent.Trouble, "no longer registered with its parent")) {
 			err = fmt.Errorf("its parent is %+v", list.Parent)
@@ -146,7 +139,7 @@ func TestParentCluster(t *testing.T) {
 // clusterAppIs waits until a parent tells this of an app in its one child.
 func clusterAppIs(t *testing.T, parent *nodetest.Node, name, what string, want func(workload.ClusterAppState) bool) {
 	t.Helper()
-	nodetest.Eventually(t, nodetest.Patience, fmt.Sprintf("%s is %s", name, what), func() error {
+	eventually(t, fmt.Sprintf("%s is %s", name, what), func() error {
 		list, err := parent.API().ClusterApps(bounded(t))
 		if err != nil {
 			return err
@@ -167,7 +160,7 @@ func hasReason(reason string) func(workload.ClusterAppState) bool {
 
 // TestRestoredParent: what a child was given or has lost since the parent's backup stays so, until somebody deploys again.
 func TestRestoredParent(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 1)
 	burnt, there := parent.Master(), child.Master().API()
 	_, err := there.JoinParent(bounded(t), workload.ParentRequest{Master: parent.Init.API, Token: clusterToken(t, burnt), Name: "farm"})
@@ -212,7 +205,7 @@ func TestRestoredParent(t *testing.T) {
 // TestClusterApps: a parent's app runs in the clusters that match, and what is done to it there stands until there is a
 // newer revision.
 func TestClusterApps(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 2)
 	here, there := parent.Master().API(), child.Master().API()
 	_, err := there.JoinParent(bounded(t), workload.ParentRequest{Master: parent.Init.API, Token: clusterToken(t, parent.Master()), Name: "farm", Labels: map[string]string{"site": "farm"}})
@@ -251,7 +244,7 @@ func TestClusterApps(t *testing.T) {
 	}
 
 	_, err = here.PutClusterApp(bounded(t), workload.ClusterApp{App: everywhere("shop"), Selector: map[string]string{"site": "fram"}})
-	refusedAs(t, "a mistyped selector", err, api.KindInvalid, "no child cluster matches site=fram")
+	refused(t, err, api.KindInvalid, "no child cluster matches site=fram")
 
 	_, err = there.StopApp(bounded(t), "shop")
 	ok(t, err)
@@ -277,7 +270,7 @@ func TestClusterApps(t *testing.T) {
 
 	_, err = here.PatchCluster(bounded(t), "farm", api.ClusterPatch{Labels: map[string]*string{"site": nil}})
 	ok(t, err)
-	nodetest.Eventually(t, nodetest.Patience, "the app goes with the label", func() error {
+	eventually(t, "the app goes with the label", func() error {
 		if app, err := there.App(bounded(t), "shop"); err == nil {
 			return fmt.Errorf("it is %s", app.Value.State)
 		}

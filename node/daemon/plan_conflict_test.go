@@ -2,7 +2,7 @@ package daemon_test
 
 import (
 	"bytes"
-	"errors"
+	"context"
 	"fmt"
 	"maps"
 	"strings"
@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -44,7 +46,7 @@ func running(t testing.TB, n *nodetest.Node) map[string]time.Time {
 func waitRunning(t testing.TB, n *nodetest.Node, apps ...string) map[string]time.Time {
 	t.Helper()
 	var got map[string]time.Time
-	nodetest.Eventually(t, nodetest.Patience, "what runs on "+n.Name, func() error {
+	eventually(t, "what runs on "+n.Name, func() error {
 		got = running(t, n)
 		for _, app := range apps {
 			if _, ok := got[app]; !ok || len(got) != len(apps) {
@@ -59,24 +61,17 @@ func waitRunning(t testing.TB, n *nodetest.Node, apps ...string) map[string]time
 // waitPlan waits for what a master says of a node's plan.
 func waitPlan(t testing.TB, master, n *nodetest.Node, contested bool, start, stop int) workload.NodePlan {
 	t.Helper()
-	var p workload.NodePlan
-	nodetest.Eventually(t, nodetest.Patience, "the plan of "+n.Name, func() error {
-		a, err := master.API().NodePlan(bounded(t), n.Name)
-		if err != nil {
-			return err
-		}
-		if p = a.Value; p.Contested != contested || len(p.Start) != start || len(p.Stop) != stop {
-			return fmt.Errorf("it is %+v", p)
-		}
-		return nil
+	get := func(ctx context.Context) (client.Answer[workload.NodePlan], error) {
+		return master.API().NodePlan(ctx, n.Name)
+	}
+	return await(t, master, "the plan of "+n.Name, get, func(p workload.NodePlan) bool {
+		return p.Contested == contested && len(p.Start) == start && len(p.Stop) == stop
 	})
-	return p
 }
 
-// TestRestoredFromOlderBackup: what the nodes know and the masters have lost is not
-// undone. Both ways out are an administrator's.
+// After a restore from an older backup, nodes keep their newer plans until an administrator chooses one of the two.
 func TestRestoredFromOlderBackup(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	burnt, subs := c.Master(), []*nodetest.Node{c.Node(1), c.Node(2)}
 	deploy := func(m *nodetest.Node, app workload.App) {
@@ -104,19 +99,15 @@ func TestRestoredFromOlderBackup(t *testing.T) {
 	var plan workload.NodePlan
 	for _, sub := range subs {
 		waitMode(t, sub, "Online", "")
-		ask(t, fresh, sub, topology.StatusReady)
+		waitState(t, fresh, sub, topology.StatusReady)
 		plan = waitPlan(t, fresh, sub, true, 1, 1)
 		if plan.Start[0].App != "old" || plan.Stop[0].App != "new" || plan.Applied >= plan.Revision {
 			t.Errorf("the plan of %s is %+v", sub.Name, plan)
 		}
-		event(t, fresh, "Instance", plan.Stop[0].Instance+" is Running") // it began after the backup
+		waitEvent(t, fresh, "Instance", plan.Stop[0].Instance+" is Running") // it began after the backup
 	}
-	nodetest.Eventually(t, nodetest.Patience, "the alerts", func() error {
-		st, err := fresh.API().Status(bounded(t))
-		if text := fmt.Sprint(st.Value.Alerts); err == nil && strings.Count(text, "would stop 1 of its containers and start 1") != 2 {
-			err = fmt.Errorf("they are %s", text)
-		}
-		return err
+	waitStatus(t, fresh, "the alerts", func(s api.Status) bool {
+		return strings.Count(fmt.Sprint(s.Alerts), "would stop 1 of its containers and start 1") == 2
 	})
 	waiting, err := fresh.API().Instances(bounded(t), "old")
 	if text := fmt.Sprint(waiting.Value); err != nil || strings.Count(text, "runs a plan that the masters have lost: see `piccolo node plan") != 2 {
@@ -136,11 +127,7 @@ func TestRestoredFromOlderBackup(t *testing.T) {
 	if now := running(t, newcomer); !maps.Equal(now, ran) {
 		t.Errorf("on the newcomer %v runs, and before it was %v", now, ran)
 	}
-	st, err := newcomer.API().Status(bounded(t))
-	ok(t, err)
-	if text := strings.Join(st.Value.Advice, "\n"); !strings.Contains(text, "before it joined. To add it again as a new node, run `systemctl stop piccolo && piccolo reset`") {
-		t.Errorf("it advises %s", text)
-	}
+	waitAdvice(t, newcomer, "before it joined. To add it again as a new node, run `systemctl stop piccolo && piccolo reset`")
 	alerts, err := fresh.API().Alerts(bounded(t))
 	ok(t, err)
 	if text := fmt.Sprint(alerts.Value); !strings.Contains(text, "UnknownNode-"+newcomer.ID) {
@@ -150,12 +137,9 @@ func TestRestoredFromOlderBackup(t *testing.T) {
 
 	// On one node the masters' plan counts, at an administrator's word.
 	plan = waitPlan(t, fresh, subs[0], true, 1, 1)
-	var refused *api.Error
-	if _, err := fresh.API().PatchNode(bounded(t), subs[0].Name, api.NodePatch{Supersedes: ptr(plan.Applied + 1)}); !errors.As(err, &refused) || refused.Kind != api.KindConflict {
-		t.Errorf("a plan that the node does not keep was given up: %v", err)
-	}
-	_, err = fresh.API().PatchNode(bounded(t), subs[0].Name, api.NodePatch{Supersedes: ptr(plan.Applied)})
-	ok(t, err)
+	_, err = fresh.API().PatchNode(bounded(t), subs[0].Name, api.NodePatch{Supersedes: new(plan.Applied + 1)})
+	refused(t, err, api.KindConflict, "")
+	patch(t, fresh, subs[0].Name, api.NodePatch{Supersedes: new(plan.Applied)})
 	waitRunning(t, subs[0], "old")
 	waitPlan(t, fresh, subs[0], false, 0, 0)
 
@@ -167,11 +151,5 @@ func TestRestoredFromOlderBackup(t *testing.T) {
 		t.Errorf("on %s %v runs, and before it was %v", subs[1].Name, now, before[subs[1]])
 	}
 	waitRunning(t, subs[0], "new")
-	nodetest.Eventually(t, nodetest.Patience, "the alerts' end", func() error {
-		st, err := fresh.API().Status(bounded(t))
-		if text := fmt.Sprint(st.Value.Alerts); err == nil && strings.Contains(text, "PlanContested") {
-			err = fmt.Errorf("they are %s", text)
-		}
-		return err
-	})
+	waitAlerts(t, fresh, "PlanContested", 0)
 }

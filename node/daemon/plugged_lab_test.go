@@ -55,7 +55,7 @@ func TestPluggedAgain(t *testing.T) {
 	t.Cleanup(func() { cancel(); ok(t, <-ended) })
 	found := func(when string) {
 		t.Helper()
-		nodetest.Eventually(t, nodetest.Patience, "the master is found at "+home+" "+when, func() error {
+		eventually(t, "the master is found at "+home+" "+when, func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience/10)
 			defer cancel()
 			at := netip.Addr{}
@@ -69,7 +69,7 @@ func TestPluggedAgain(t *testing.T) {
 	found("at first")
 	ok(t, netlink.LinkDel(cable))
 	plug(t, "wlan0", "10.42.0.1/24")
-	nodetest.Eventually(t, nodetest.Patience, "the master has seen it", func() error {
+	eventually(t, "the master has seen it", func() error {
 		if all := log.String(); !strings.Contains(all, "address disappeared") {
 			return errors.New(all)
 		}

@@ -3,42 +3,37 @@ package daemon_test
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
 // recoveryKeyOf reads what init left.
 func recoveryKeyOf(t testing.TB, n *nodetest.Node) backup.Key {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(n.Options.DataDir, datadir.RecoveryKeyFile))
+	text, err := os.ReadFile(n.Path(datadir.RecoveryKeyFile))
 	ok(t, err)
 	key, err := backup.ParseKey(text)
 	ok(t, err)
 	return key
 }
 
-// TestAllMastersLost: the only master burns, and the cluster comes back on a
-// fresh board, at another address, from the backup that a sub holds. The subs
-// find it by themselves.
+// The only master is destroyed, and the cluster is restored on a new board from a sub's backup. The subs find the new
+// address by themselves.
 func TestAllMastersLost(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	burnt, subs := c.Master(), []*nodetest.Node{c.Node(1), c.Node(2)}
 	key := recoveryKeyOf(t, burnt)
 	before := c.Init
-	room := "attic"
-	_, err := burnt.API().PatchNode(bounded(t), subs[0].Name, api.NodePatch{Labels: map[string]*string{"room": &room}})
-	ok(t, err)
+	annotate(t, burnt, subs[0].Name, "attic")
 
 	var saved bytes.Buffer
 	ok(t, burnt.API().SaveBackup(bounded(t), &saved))
@@ -47,14 +42,8 @@ func TestAllMastersLost(t *testing.T) {
 	if !v.Opened || v.Records < 5 || !v.Complete || v.ClusterID != before.ClusterID {
 		t.Errorf("the backup is %+v", v)
 	}
-	held := filepath.Join(subs[1].Options.DataDir, "held", "backup.piccolo")
-	nodetest.Eventually(t, nodetest.Patience, "two subs hold a backup", func() error {
-		list, err := burnt.API().Backups(bounded(t))
-		if err == nil && len(list.Value.Held) != 2 {
-			err = fmt.Errorf("they are %v, of snapshots %v", list.Value.Held, list.Value.Snapshots)
-		}
-		return err
-	})
+	held := subs[1].Path("held", "backup.piccolo")
+	await(t, burnt, "two subs hold a backup", burnt.API().Backups, func(b workload.Backups) bool { return len(b.Held) == 2 })
 	own, err := subs[1].API().Backups(bounded(t))
 	ok(t, err)
 	if len(own.Value.Held) != 1 || own.Value.Held[0].Path != held {
@@ -70,38 +59,21 @@ func TestAllMastersLost(t *testing.T) {
 	if res.ClusterID != before.ClusterID || res.Fingerprint != before.Fingerprint || len(res.Subs) != 2 || len(res.Masters) != 1 {
 		t.Errorf("restored is %+v", res)
 	}
-	if _, err := os.Stat(filepath.Join(fresh.Options.DataDir, datadir.RestoreFile)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(fresh.Path(datadir.RestoreFile)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the backup's snapshot is left: %v", err)
 	}
 	for _, sub := range subs {
-		ask(t, fresh, sub, topology.StatusReady)
+		waitState(t, fresh, sub, topology.StatusReady)
 		waitMode(t, sub, "Online", "")
 	}
-	ask(t, fresh, fresh, topology.StatusReady)
-	ask(t, fresh, burnt, topology.StatusNotReady)
+	waitState(t, fresh, fresh, topology.StatusReady)
+	waitState(t, fresh, burnt, topology.StatusNotReady)
 	if _, err := fresh.API().Node(bounded(t), burnt.ID); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestRestoreAgain: the power goes before the end of a restore, and it is done again.
-func TestRestoreAgain(t *testing.T) {
-	t.Parallel()
-	c := nodetest.New(t, 1)
-	var saved bytes.Buffer
-	ok(t, c.Master().API().SaveBackup(bounded(t), &saved))
-	n := c.Prepare("fresh")
-	n.Options.APIPort, n.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
-	for range 2 {
-		_, err := setup.Restore(t.Context(), setup.RestoreOptions{
-			InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(saved.Bytes()), Key: recoveryKeyOf(t, c.Master()),
-		})
-		ok(t, err)
-		ok(t, os.Remove(filepath.Join(n.Options.DataDir, datadir.MemberFile))) // it is written last
-	}
-}
-
-// TestRestoreRefuses: nothing is left of a restore that failed.
+// A failed restore leaves no files, and an interrupted one can be repeated.
 func TestRestoreRefuses(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 1)
@@ -131,5 +103,12 @@ func TestRestoreRefuses(t *testing.T) {
 	_, err = setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: c.Master().Options, Name: "main"}, Backup: bytes.NewReader(saved.Bytes()), Key: key})
 	if !errors.Is(err, datadir.ErrLocked) && !errors.Is(err, datadir.ErrMember) {
 		t.Errorf("on a member: %v", err)
+	}
+	for range 2 {
+		_, err := setup.Restore(t.Context(), setup.RestoreOptions{
+			InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(saved.Bytes()), Key: key,
+		})
+		ok(t, err)
+		ok(t, os.Remove(n.Path(datadir.MemberFile))) // written last, so this simulates a power cut
 	}
 }

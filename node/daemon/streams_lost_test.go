@@ -2,7 +2,6 @@ package daemon_test
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -10,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -23,12 +23,10 @@ func TestStreamsThroughAnotherMaster(t *testing.T) {
 	id := instance(t, c.Node(1), "shop", "web", 1, 1, "one")
 	own := instance(t, second, "shop", "web", 2, 2, "two")
 	conn := overTLS(t, c, second)
-	seen(t, conn, "sub-1", "second")
+	seen(t, second, "sub-1", "second")
+	seen(t, c.Master(), "sub-1", "second")
 	for _, at := range []*client.HTTP{conn, overTLS(t, c, c.Master())} {
-		got, err := texts(func(d func(workload.LogLine) error) error {
-			_, err := at.AppLogs(bounded(t), "shop", "", all, d)
-			return err
-		})
+		got, err := appLogs(t, at, "shop", "", all)
 		if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout one,second web stdout two" {
 			t.Errorf("%v", got)
 		}
@@ -47,7 +45,7 @@ func TestStreamsAndALostNode(t *testing.T) {
 	conn := c.Master().API()
 	id := instance(t, c.Node(1), "shop", "web", 1, 1, "one")
 	other := instance(t, c.Node(2), "shop", "web", 2, 2, "two")
-	seen(t, conn, "sub-1", "sub-2")
+	seen(t, c.Master(), "sub-1", "sub-2")
 	r := all
 	r.Follow = true
 	f := follow(t, func(ctx context.Context, d func(workload.LogLine) error) error {
@@ -61,12 +59,7 @@ func TestStreamsAndALostNode(t *testing.T) {
 		_, _, err := run(bounded(t), conn, "sub-1", workload.ExecRequest{Container: id, Command: []string{"hang"}}, "")
 		hanging <- err
 	}()
-	nodetest.Eventually(t, nodetest.Patience, "the command", func() error {
-		if open, _ := c.Node(1).Talk.Open(); open != 2 {
-			return fmt.Errorf("%d streams are open", open)
-		}
-		return nil
-	})
+	waitStreams(t, c.Node(1), 2)
 	c.Node(1).Kill()
 	if err := <-hanging; api.Classify(err).Kind != api.KindUnavailable {
 		t.Errorf("the command: %v", err)
@@ -97,25 +90,22 @@ func TestStreamsAndALostNode(t *testing.T) {
 	f.stop()
 	<-f.ended
 	for _, n := range []*nodetest.Node{c.Node(1), c.Node(2)} {
-		idle(t, n)
+		waitStreams(t, n, 0)
 	}
 }
 
-// TestLogsOfASilentNode keep nobody waiting for long.
+// A node that sends no lines delays an app's log only until a timeout.
 func TestLogsOfASilentNode(t *testing.T) {
-	t.Parallel()
+	storetest.Slow(t)
 	c := nodetest.New(t, 2)
 	conn := c.Master().API()
 	instance(t, c.Node(1), "shop", "web", 1, 1, "one")
 	instance(t, c.Master(), "shop", "db", 1, 2, "two")
-	seen(t, conn, "sub-1", "main")
+	seen(t, c.Master(), "sub-1", "main")
 	c.Node(1).Talk.Silence()
-	got, err := texts(func(d func(workload.LogLine) error) error {
-		_, err := conn.AppLogs(bounded(t), "shop", "", all, d)
-		return err
-	})
+	got, err := appLogs(t, conn, "shop", "", all)
 	if ok(t, err); len(got) != 2 || !strings.HasPrefix(got[0], "sub-1 web piccolo ") || got[1] != "main db stdout two" {
 		t.Errorf("%q", got)
 	}
-	idle(t, c.Node(1))
+	waitStreams(t, c.Node(1), 0)
 }

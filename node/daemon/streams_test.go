@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -15,29 +13,10 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/daemon/nodetest"
-	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
 )
-
-// overTLS is the API of a master over TLS, with the first administrator's token.
-func overTLS(t testing.TB, c *nodetest.Cluster, n *nodetest.Node) *client.HTTP {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(c.Master().Options.DataDir, "admin.token"))
-	ok(t, err)
-	token, err := auth.ParseAPIToken(strings.TrimSpace(string(text)))
-	ok(t, err)
-	clock, err := pki.NewClock(pki.ClockOptions{})
-	ok(t, err)
-	config, _, err := pki.EnrolTLS(token.Fingerprint, clock)
-	ok(t, err)
-	conn, err := client.NewHTTP(client.HTTPOptions{Server: fmt.Sprintf("https://127.0.0.1:%d", n.Options.APIPort), TLS: config, Token: auth.Secret(token.Reveal())})
-	ok(t, err)
-	t.Cleanup(conn.Close)
-	return conn
-}
 
 // instance runs a container of an app on a node, which has written lines: each a
 // second and its text.
@@ -56,25 +35,12 @@ func line(second int, text string) workload.LogLine {
 	return workload.LogLine{Time: time.Unix(1_700_000_000+int64(second), 0).UTC(), Stream: "stdout", Text: text}
 }
 
-// seen waits until a master knows the containers of the nodes.
-func seen(t testing.TB, conn *client.HTTP, nodes ...string) {
+// seen waits until a master reports a container on each of the named nodes.
+func seen(t testing.TB, master *nodetest.Node, nodes ...string) {
 	t.Helper()
-	nodetest.Eventually(t, nodetest.Patience, "containers at the master", func() error {
-		list, err := conn.Containers(bounded(t), "", false)
-		if err != nil {
-			return err
-		}
-		known := map[string]bool{}
-		for _, c := range list.Value {
-			known[c.NodeName] = true
-		}
-		for _, n := range nodes {
-			if !known[n] {
-				return fmt.Errorf("that of %s is not known", n)
-			}
-		}
-		return nil
-	})
+	for _, name := range nodes {
+		waitContainer(t, master, "a container on "+name, func(c workload.Container) bool { return c.NodeName == name })
+	}
 }
 
 var all = workload.LogRequest{Tail: workload.AllLines}
@@ -88,7 +54,15 @@ func texts(read func(func(workload.LogLine) error) error) ([]string, error) {
 	return out, err
 }
 
-// lines that are followed.
+// appLogs returns the log lines of an app, or of one of its services, in the form of texts.
+func appLogs(t testing.TB, conn *client.HTTP, app, service string, r workload.LogRequest) ([]string, error) {
+	return texts(func(d func(workload.LogLine) error) error {
+		_, err := conn.AppLogs(bounded(t), app, service, r, d)
+		return err
+	})
+}
+
+// followed collects the lines of a followed log.
 type followed struct {
 	mu    sync.Mutex
 	lines []workload.LogLine
@@ -115,7 +89,7 @@ func follow(t testing.TB, read func(context.Context, func(workload.LogLine) erro
 func (f *followed) wait(t testing.TB, text string) workload.LogLine {
 	t.Helper()
 	var found workload.LogLine
-	nodetest.Eventually(t, nodetest.Patience, "line "+text, func() error {
+	eventually(t, "line "+text, func() error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		for _, l := range f.lines {
@@ -129,10 +103,11 @@ func (f *followed) wait(t testing.TB, text string) workload.LogLine {
 	return found
 }
 
-func idle(t testing.TB, n *nodetest.Node) {
+// waitStreams waits until n has exactly count open streams.
+func waitStreams(t testing.TB, n *nodetest.Node, count int) {
 	t.Helper()
-	nodetest.Eventually(t, nodetest.Patience, "the streams of "+n.Name+" to end", func() error {
-		if open, _ := n.Talk.Open(); open > 0 {
+	eventually(t, fmt.Sprint(count, " streams on ", n.Name), func() error {
+		if open, _ := n.Talk.Open(); open != count {
 			return fmt.Errorf("%d are open", open)
 		}
 		return nil
@@ -147,20 +122,14 @@ func TestLogsAndExec(t *testing.T) {
 	web1 := instance(t, c.Node(1), "shop", "web", 1, 1, "one", 4, "four")
 	instance(t, c.Node(2), "shop", "web", 2, 2, "two", 5, "five")
 	instance(t, c.Master(), "shop", "db", 1, 3, "three")
-	seen(t, conn, "sub-1", "sub-2", "main")
+	seen(t, c.Master(), "sub-1", "sub-2", "main")
 	t.Run("merged", func(t *testing.T) {
-		got, err := texts(func(d func(workload.LogLine) error) error {
-			_, err := conn.AppLogs(bounded(t), "shop", "", all, d)
-			return err
-		})
+		got, err := appLogs(t, conn, "shop", "", all)
 		want := "sub-1 web stdout one,sub-2 web stdout two,main db stdout three,sub-1 web stdout four,sub-2 web stdout five"
 		if ok(t, err); strings.Join(got, ",") != want {
 			t.Errorf("%v", got)
 		}
-		got, err = texts(func(d func(workload.LogLine) error) error {
-			_, err := conn.AppLogs(bounded(t), "shop", "web", workload.LogRequest{Tail: 1}, d)
-			return err
-		})
+		got, err = appLogs(t, conn, "shop", "web", workload.LogRequest{Tail: 1})
 		if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout four,sub-2 web stdout five" {
 			t.Errorf("tail: %v", got)
 		}
@@ -195,11 +164,8 @@ func TestLogsAndExec(t *testing.T) {
 			instance(t, c.Node(2), "farm", "hen", slot, 100-slot, fmt.Sprint(slot))
 			want = append(want, fmt.Sprint("sub-2 hen stdout ", slot))
 		}
-		nodetest.Eventually(t, nodetest.Patience, "all lines, in order", func() error {
-			got, err := texts(func(d func(workload.LogLine) error) error {
-				_, err := conn.AppLogs(bounded(t), "farm", "", all, d)
-				return err
-			})
+		eventually(t, "all lines, in order", func() error {
+			got, err := appLogs(t, conn, "farm", "", all)
 			if err == nil && !slices.Equal(got, want) {
 				err = fmt.Errorf("got %q", got)
 			}
@@ -266,7 +232,7 @@ func execution(t *testing.T, conn *client.HTTP, n *nodetest.Node, container stri
 	if _, _, err := run(ctx, conn, n.Name, workload.ExecRequest{Container: container, Command: []string{"hang"}}, ""); err == nil {
 		t.Error("a hanging command ended")
 	}
-	idle(t, n)
+	waitStreams(t, n, 0)
 }
 
 type writerFunc func([]byte)
@@ -295,12 +261,7 @@ func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container s
 			}
 		})
 	}
-	nodetest.Eventually(t, nodetest.Patience, "all streams", func() error {
-		if open, _ := n.Talk.Open(); open != workload.MaxNodeStreams {
-			return fmt.Errorf("%d are open", open)
-		}
-		return nil
-	})
+	waitStreams(t, n, workload.MaxNodeStreams)
 	if _, _, err := run(bounded(t), conn, n.Name, hang, ""); api.Classify(err).Kind != api.KindTooMany {
 		t.Errorf("one more: %v", err)
 	}
@@ -309,8 +270,8 @@ func streamBounds(t *testing.T, conn *client.HTTP, n *nodetest.Node, container s
 	}
 	cancel()
 	all.Wait()
-	idle(t, n)
-	nodetest.Eventually(t, nodetest.Patience, "a place", func() error {
+	waitStreams(t, n, 0)
+	eventually(t, "a place", func() error {
 		_, _, err := run(bounded(t), conn, n.Name, workload.ExecRequest{Container: container, Command: []string{"exit", "0"}}, "")
 		return err
 	})
@@ -327,7 +288,7 @@ func stalled(t *testing.T, conn *client.HTTP, n *nodetest.Node, container string
 		_, _ = conn.Exec(ctx, n.Name, workload.ExecRequest{Container: container, Command: []string{"flood"}}, client.Terminal{Stdout: out, Stderr: out})
 	}()
 	last, since := int64(-1), time.Now()
-	nodetest.Eventually(t, nodetest.Patience, "the command to stand still", func() error {
+	eventually(t, "the command to stand still", func() error {
 		_, written := n.Talk.Open()
 		if written != last || written == before {
 			last, since = written, time.Now()
@@ -346,5 +307,5 @@ func stalled(t *testing.T, conn *client.HTTP, n *nodetest.Node, container string
 	cancel()
 	close(release)
 	<-ended
-	idle(t, n)
+	waitStreams(t, n, 0)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -129,3 +130,8 @@ func (n *Node) Restart() {
 
 // API is the node's own local socket, as root uses it.
 func (n *Node) API() *client.HTTP { return n.api }
+
+// Path returns the path of a file in the node's data directory.
+func (n *Node) Path(elem ...string) string {
+	return filepath.Join(n.Options.DataDir, filepath.Join(elem...))
+}
