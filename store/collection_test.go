@@ -252,7 +252,7 @@ func TestFull(t *testing.T) {
 				return err != nil
 			})
 			wantErr(t, "Put", err, store.ErrFull)
-			for i := 1; i < records; i++ {
+			for i := 1; i < min(records, written-1); i++ { // it may be full before all records are written
 				if err := c.Delete(bg(), fmt.Sprint("k", i), store.AnyRevision); err != nil {
 					t.Errorf("a delete is refused: %v", err)
 				}

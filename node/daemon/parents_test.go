@@ -61,7 +61,7 @@ func TestClustersJoinAtOnce(t *testing.T) {
 	if (errs[3] == nil) == (errs[4] == nil) {
 		t.Fatalf("two of one name: %v", errs[3:])
 	}
-	refused(t, cmp.Or(errs[3:]...), api.KindConflict, "is called shop")
+	refused(t, cmp.Or(errs[3:]...), api.KindConflict, "has a child cluster named shop")
 }
 
 // TestParentCluster: a cluster joins another one, which sees it, asks it, and loses it again; any master will do.

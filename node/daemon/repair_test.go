@@ -33,7 +33,7 @@ func eligible(t testing.TB, c *nodetest.Cluster, n *nodetest.Node) {
 // sub.
 func TestSelfRepair(t *testing.T) {
 	storetest.Slow(t)
-	c := nodetest.With(t, 4, nodetest.Options{Log: true, ReplaceAfter: 5 * time.Second})
+	c := nodetest.With(t, 4, nodetest.Options{Log: true, ReplaceAfter: 10 * time.Second}) // longer than a slow promotion
 	first, second, third, spare := c.Node(0), c.Node(1), c.Node(2), c.Node(3)
 	configure(t, first, func(c *topology.Config) { c.Masters = 3 })
 	waitAdvice(t, first, "3 masters are configured but there is 1, and no other node is eligible to be promoted")
