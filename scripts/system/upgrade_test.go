@@ -203,7 +203,7 @@ func TestRollingUpgrade(t *testing.T) {
 	before, stop := f.running(f.Boards()...), f.load()
 
 	broken := f.put(master, script("v98.0.0", "exit 1"))
-	f.piccolo(master, fails(1, "stopped at board2: the new binary exited; rolled back to "+f.version), "upgrade "+broken+quickGate)
+	f.piccolo(master, fails(1, "stopped at board2: the new binary exited; the node rolled back to "+f.version), "upgrade "+broken+quickGate)
 	f.run(f.version, master, sub)
 	f.shows(master, "alert ls", "the new binary exited.*UpgradeStopped")
 
