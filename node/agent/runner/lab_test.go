@@ -52,10 +52,12 @@ func newBench(t *testing.T, root string) *bench {
 
 func (b *bench) start() (stop func()) {
 	var err error
+	// The extra level lets the checker's Healthcheck hide the engine's deprecated one.
+	type nested struct{ *podman.Engine }
 	containers := struct {
-		*podman.Engine
+		nested
 		*podman.HealthChecker
-	}{b.engine, podman.NewHealthChecker(podman.HealthOptions{Dir: b.t.TempDir(), Exec: b.engine.Exec})}
+	}{nested{b.engine}, podman.NewHealthChecker(podman.HealthOptions{Dir: b.t.TempDir(), Exec: b.engine.Exec})}
 	b.Runner, err = New(testOptions(b.t, containers))
 	if err != nil {
 		b.t.Fatal(err)
