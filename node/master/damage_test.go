@@ -128,12 +128,3 @@ func TestEmptyStore(t *testing.T) {
 		t.Errorf("it ends with %v", err)
 	}
 }
-
-// TestUnknownNode is not told that it was removed.
-func TestUnknownNode(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, nil)
-	if err := newBoard(t, c, "stranger").refused(); errors.Is(err, topology.ErrRemoved) || !errors.Is(err, store.ErrNotFound) {
-		t.Errorf("refused with %v", err)
-	}
-}

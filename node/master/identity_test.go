@@ -162,9 +162,9 @@ func TestLastCallsOfTheOldConnection(t *testing.T) {
 	}
 }
 
-// TestOutrun: that a newer epoch has begun counts only from who has proven to be a node
+// TestNodeAhead: that a newer epoch has begun counts only from who has proven to be a node
 // of this cluster.
-func TestOutrun(t *testing.T) {
+func TestNodeAhead(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	known, stranger := c.join("kitchen"), newBoard(t, c, "stranger")

@@ -107,7 +107,7 @@ func TestAttachesAboveThePace(t *testing.T) {
 	b.detach()
 	c.tight(b.id, time.Hour)
 	c.stats.paces.of(b.id).attaches.reserve(time.Now(), 2)
-	if err := b.refused(); !errors.Is(err, topology.ErrTooOften) || !strings.Contains(err.Error(), "too often") {
+	if err := b.refused(); !errors.Is(err, topology.ErrTooOften) || !strings.Contains(err.Error(), "too many requests") {
 		t.Errorf("refused with %v", err)
 	}
 }

@@ -33,7 +33,7 @@ func TestRename(t *testing.T) {
 	if err != nil || n.Name != "kitchen" || !c.node(one.id).Called("one") {
 		t.Fatalf("%+v, %v", n, err)
 	}
-	for name, want := range map[string]string{"kitchen": "belongs to node kitchen", "one": "belongs to node kitchen", "a b": "is not valid"} {
+	for name, want := range map[string]string{"kitchen": "belongs to node kitchen", "one": "belongs to node kitchen", "a b": "invalid name"} {
 		if n, err := rename(two.id, name); err == nil || !strings.Contains(err.Error(), want) || c.node(two.id).Name != "two" {
 			t.Errorf("two as %s: %+v, %v, want %s", name, n, err, want)
 		}

@@ -252,7 +252,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		"plan":      second(c.NextPlan(t.Context(), b.connection, b.id, 0, "")),
 		"leave":     c.Leave(t.Context(), b.connection, b.id),
 	} {
-		if !errors.Is(err, store.ErrNotFound) || !errors.Is(err, topology.ErrUnknownNode) {
+		if !errors.Is(err, store.ErrNotFound) || !errors.Is(err, topology.ErrUnknownNode) || errors.Is(err, topology.ErrRemoved) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -49,7 +49,7 @@ func TestRemovedWithVolume(t *testing.T) {
 	if _, err := c.opts.Store.Commit(t.Context(), ops...); err != nil {
 		t.Fatal(err)
 	}
-	runtest.Eventually(t, "it waits for its volume", is(": its volume was on shed, which was removed"))
+	runtest.Eventually(t, "it waits for its volume", is(": its volume was on removed node shed"))
 	if missed, err := c.StartWithout(t.Context(), "shop"); err != nil || !missed {
 		t.Errorf("it missed something: %v, %v", missed, err)
 	}
