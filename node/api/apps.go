@@ -25,9 +25,9 @@ type Apps interface {
 	Revisions(name string) []workload.App
 	// PutApp makes app the desired revision and reports whether anything changed.
 	PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error)
-	// Understandable returns app without the optional settings that older nodes do not support, and notes about that
+	// Adapt returns app without the optional settings that older nodes do not support, and notes about that
 	// for the user.
-	Understandable(app workload.App) (workload.App, []string)
+	Adapt(app workload.App) (workload.App, []string)
 	// ReviseApp is like PutApp but applies edit to the desired revision or, after a rollback, to the restored one. It
 	// does not start a stopped app. edit may be called more than once.
 	ReviseApp(ctx context.Context, name, by, reason string, edit func(*workload.App) error) (workload.App, bool, error)
@@ -188,7 +188,7 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 		return s.tryDeploy(ctx, app, r.Changes)
 	}
 	app.Parent = r.parent
-	app, notes := s.AppRecords.Understandable(app)
+	app, notes := s.AppRecords.Adapt(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app))
 	app, changed, err := s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
 	d := s.deployment(app, changed)
@@ -269,7 +269,7 @@ func (s *Service) tryDeploy(ctx context.Context, app workload.App, changes []str
 	if err := ctx.Err(); err != nil {
 		return Deployment{}, Classify(err)
 	}
-	app, notes := s.AppRecords.Understandable(app)
+	app, notes := s.AppRecords.Adapt(app)
 	tried, missing, err := s.AppStatus.TryApp(app, changes)
 	if err != nil {
 		return Deployment{}, Classify(err)

@@ -28,7 +28,7 @@ func (d *deployed) Revisions(string) []workload.App {
 	return []workload.App{{Name: "shop", Revision: 2, Services: service("new")}, {Name: "shop", Revision: 1, Services: service("old")}}
 }
 
-func (d *deployed) Understandable(app workload.App) (workload.App, []string) { return app, nil }
+func (d *deployed) Adapt(app workload.App) (workload.App, []string) { return app, nil }
 
 func (d *deployed) PutApp(_ context.Context, app workload.App, _, _ string) (workload.App, bool, error) {
 	d.put, d.record.Stopped = app, false

@@ -60,7 +60,7 @@ func (r neighbourRecords) Revisions(name string) []workload.App {
 	return nil
 }
 
-func (neighbourRecords) Understandable(a workload.App) (workload.App, []string) { return a, nil }
+func (neighbourRecords) Adapt(a workload.App) (workload.App, []string) { return a, nil }
 
 func (neighbourRecords) PutApp(_ context.Context, a workload.App, _, _ string) (workload.App, bool, error) {
 	return a, true, nil

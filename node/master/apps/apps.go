@@ -384,9 +384,9 @@ func (m *Manager) understood(app workload.App) error {
 	return topology.Understood(nodes, needs.Format, needs.Key)
 }
 
-// Understandable adapts an app to what this cluster's nodes can run, and returns notes for the user about the changes.
+// Adapt reduces an app to what this cluster's nodes can run, and returns notes for the user about the changes.
 // If a node is too old for tmpfs options, they are dropped, as in the first release.
-func (m *Manager) Understandable(app workload.App) (workload.App, []string) {
+func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(app)
 	var old *topology.OutdatedError
 	reduced, options := app.WithoutTmpfsOptions()

@@ -97,11 +97,11 @@ func TestTmpfsOptionsWithOlderNodes(t *testing.T) {
 		for _, id := range []string{c.self, board.ID} {
 			c.change(id, func(n *topology.Node) { n.Format = topology.Format })
 		}
-		if got, notes := c.Understandable(app); len(notes) > 0 || len(got.Services[0].Spec.Mounts[0].Options) != 1 {
+		if got, notes := c.Adapt(app); len(notes) > 0 || len(got.Services[0].Spec.Mounts[0].Options) != 1 {
 			t.Errorf("without older nodes: %+v, %q", got.Services[0].Spec.Mounts, notes)
 		}
 		c.change(old, func(n *topology.Node) { n.Format = 0 })
-		got, notes := c.Understandable(app)
+		got, notes := c.Adapt(app)
 		if len(notes) != 1 || !strings.HasPrefix(notes[0], "ignoring tmpfs options (noexec)") {
 			t.Errorf("the notes are %q", notes)
 		}
@@ -110,7 +110,7 @@ func TestTmpfsOptionsWithOlderNodes(t *testing.T) {
 		}
 	}
 	app.Services[0].Spec.NetworkMode = "service:vpn"
-	if got, notes := c.Understandable(app); len(notes) > 0 || len(got.Services[0].Spec.Mounts[0].Options) != 1 {
+	if got, notes := c.Adapt(app); len(notes) > 0 || len(got.Services[0].Spec.Mounts[0].Options) != 1 {
 		t.Errorf("what is refused anyhow is changed: %+v, %q", got.Services[0].Spec.Mounts, notes)
 	}
 }

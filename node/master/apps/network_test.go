@@ -39,7 +39,7 @@ func tcp(port int) []workload.PublishedPort {
 
 // deploy is what the API does with an app.
 func (c *cluster) deploy(app workload.App) error {
-	app, _ = c.Understandable(app)
+	app, _ = c.Adapt(app)
 	_, _, err := c.PutApp(c.t.Context(), app, "admin", "deploy")
 	return err
 }
@@ -117,7 +117,7 @@ func TestPortsOfOthers(t *testing.T) {
 		{named("shop", []workload.PublishedPort{{HostPort: 7947, ContainerPort: 80, Protocol: "udp"}}), "piccolo uses 7947/udp"},
 		{named("shop", tcp(82), tcp(82)), "a and b both publish 82/tcp"},
 	} {
-		_, _, tried := c.TryApp(first(c.Understandable(x.app)), nil)
+		_, _, tried := c.TryApp(first(c.Adapt(x.app)), nil)
 		for way, err := range map[string]error{"deploy": c.deploy(x.app), "dry run": tried} {
 			if !errors.Is(err, topology.ErrPortTaken) || !strings.Contains(err.Error(), x.want) {
 				t.Errorf("%s: %v, not %q", way, err, x.want)
@@ -206,7 +206,7 @@ func TestSharedNetworks(t *testing.T) {
 		{"made", false, "network made was created manually on board"},
 		{"fixed", false, ""},
 	} {
-		app, notes := c.Understandable(joins("shop", x.network, external))
+		app, notes := c.Adapt(joins("shop", x.network, external))
 		if app.OnCluster() != x.leads || len(notes) > 1 || !strings.HasPrefix(strings.Join(notes, ""), x.note) || x.note == "" && notes != nil {
 			t.Errorf("%s: leads to all boards: %t, %q", x.network, app.OnCluster(), notes)
 		}
@@ -214,7 +214,7 @@ func TestSharedNetworks(t *testing.T) {
 	if err := c.deploy(joins("web", "proxy", external)); err != nil {
 		t.Fatal(err)
 	}
-	if _, notes := c.Understandable(joins("shop", "proxy", external)); notes != nil {
+	if _, notes := c.Adapt(joins("shop", "proxy", external)); notes != nil {
 		t.Errorf("on a network that another app is on: %q", notes)
 	}
 }
@@ -236,7 +236,7 @@ func TestNetworkOfAnotherApp(t *testing.T) {
 		{tool, true, ""},
 		{named("iot", nil), false, ""},
 	} {
-		app, notes := c.Understandable(x.app)
+		app, notes := c.Adapt(x.app)
 		if app.Networks["default"].OfApp != x.joins || !app.OnCluster() || strings.Join(notes, "; ") != x.note {
 			t.Errorf("%s: %+v, %q", app.Name, app.Networks, notes)
 		}

@@ -44,7 +44,7 @@ func TestHosts(t *testing.T) {
 		{at(named("blog", tcp(80)), "blog.example.org"), topology.ErrPortTaken, "a of app blog publishes 80/tcp"},
 		{alone, topology.ErrInvalid, "the networks of a are local to one node"},
 	} {
-		_, _, tried := c.TryApp(first(c.Understandable(x.app)), nil)
+		_, _, tried := c.TryApp(first(c.Adapt(x.app)), nil)
 		for way, err := range map[string]error{"deploy": c.deploy(x.app), "dry run": tried} {
 			if !errors.Is(err, x.is) || !strings.Contains(err.Error(), x.want) {
 				t.Errorf("%s: %v, not %q", way, err, x.want)

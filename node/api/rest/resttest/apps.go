@@ -67,8 +67,8 @@ func (a *Apps) PutApp(_ context.Context, app workload.App, by, reason string) (w
 	return app, true, nil
 }
 
-// Understandable leaves the app as it is.
-func (a *Apps) Understandable(app workload.App) (workload.App, []string) { return app, nil }
+// Adapt leaves the app as it is.
+func (a *Apps) Adapt(app workload.App) (workload.App, []string) { return app, nil }
 
 // ReviseApp adds one that edit makes of the newest.
 func (a *Apps) ReviseApp(ctx context.Context, name, by, reason string, edit func(*workload.App) error) (workload.App, bool, error) {
