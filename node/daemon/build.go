@@ -125,7 +125,10 @@ func (d *daemon) buildMesh(context.Context) error {
 }
 
 func (d *daemon) buildAgent(ctx context.Context) error {
-	engine, err := podman.New(podman.Options{Socket: d.opts.PodmanSocket, Usable: func() error { return preflight.Mounted(d.opts.PodmanRoot) }, Logger: d.opts.Logger})
+	engine, err := podman.New(podman.Options{
+		Socket: d.opts.PodmanSocket, Root: d.opts.PodmanFS, Logger: d.opts.Logger,
+		Usable: func() error { return preflight.Mounted(d.opts.PodmanRoot) },
+	})
 	if err != nil {
 		return err
 	}
