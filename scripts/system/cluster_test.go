@@ -261,10 +261,10 @@ func (c *cluster) shows(b *lab.Board, words string, says ...string) {
 }
 
 // online waits until a board reports that it is connected to a master.
-func (c *cluster) online(b *lab.Board) { c.t.Helper(); c.shows(b, "status", "Online since") }
+func (c *cluster) online(b *lab.Board) { c.t.Helper(); c.shows(b, "status", "Online (for|since)") }
 
 // offline waits until a board reports that it has no master.
-func (c *cluster) offline(b *lab.Board) { c.t.Helper(); c.shows(b, "status", "Offline since") }
+func (c *cluster) offline(b *lab.Board) { c.t.Helper(); c.shows(b, "status", "Offline (for|since)") }
 
 // apply changes the cluster's configuration the way a person does: shows it,
 // edits it, applies it.

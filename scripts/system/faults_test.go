@@ -59,7 +59,7 @@ func unplugged(c *cluster) {
 	// Its own user is told, and when it was.
 	c.Eventually(ready, "board3 knows that it is alone", func() error {
 		got := b.Do("piccolo", "status")
-		if got.Code != 0 || !strings.Contains(got.Out, "Offline since") || !strings.Contains(got.Err, "as of 2") {
+		if got.Code != 0 || !strings.Contains(got.Out, "Offline for") || !strings.Contains(got.Err, "as of 2") {
 			return fmt.Errorf("it says: %s%s", got.Out, got.Err)
 		}
 		return nil
