@@ -16,7 +16,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// adapt converts a feature's command.
 func (a *app) adapt(from op.Command) command {
 	cmd := command{path: from.Path, args: from.Args, usage: from.Usage, help: from.Help, examples: from.Examples}
 	if from.Action.Run == nil {

@@ -32,11 +32,11 @@ func (a *app) alertCommands() []command {
 			if err != nil {
 				return err
 			}
-			stands := ""
+			note := ""
 			if answer.Stands {
-				stands = " It stays active until its cause is resolved, but no reminders are sent."
+				note = " It stays active until its cause is resolved, but no reminders are sent."
 			}
-			return a.printLine(op.Outcome{Done: "acknowledged"}, "Alert %s acknowledged.%s\n", arg[0], stands)
+			return a.printLine(op.Outcome{Done: "acknowledged"}, "Alert %s acknowledged.%s\n", arg[0], note)
 		},
 	}, {
 		path: "alert config", usage: "print the channels, rules and routes as input for `alert apply`",

@@ -40,7 +40,7 @@ func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string)
 		return api.Invalidf("%s: %w", file, err)
 	}
 	config, err = conn.PutAlertConfig(c.Context, config, c.Bool("dry-run"))
-	if e := (*api.Error)(nil); errors.As(err, &e) && e.Kind == api.KindInvalid {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid {
 		if place := placeOfError.FindString(e.Message); place != "" {
 			return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
 		}

@@ -146,7 +146,6 @@ func (a *app) appPage(w io.Writer, d api.AppDetail) {
 // maxEndpoints limits the list so that the page fits on one screen.
 const maxEndpoints = 10
 
-// endpointLines prints the URLs of an app.
 func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 	for i, e := range list {
 		if i == maxEndpoints && !a.wide() {

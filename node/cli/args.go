@@ -147,8 +147,7 @@ func (w *walk) readFlag(rest []string) ([]string, error) {
 
 func takesValue(f ucli.Flag) bool {
 	shown, ok := f.(ucli.DocGenerationFlag)
-	isBool := ok && !shown.TakesValue()
-	return !isBool
+	return !ok || shown.TakesValue()
 }
 
 // unglue splits "-ojson" into a flag and its value, or "-it" into separate boolean flags. It returns nil if arg has

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/renameio/v2"
@@ -134,7 +135,6 @@ func (b backupOutput) lines(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Public key  %s\n", b.Recipient)
 }
 
-// size formats a byte count.
 func size(n int64) string {
 	switch {
 	case n < 10_000:
@@ -186,35 +186,30 @@ func (a *app) warnIncomplete(info backup.Info) {
 }
 
 // fetchBackup streams a backup to out and verifies its checksum.
-func (a *app) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer) (backup.Info, error) {
+func (a *app) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer) (info backup.Info, err error) {
 	a.step("taking a snapshot on the master")
 	r, w := io.Pipe()
-	type checked struct {
-		info backup.Info
-		err  error
-	}
-	done := make(chan checked, 1)
-	go func() {
-		info, err := backup.Check(r)
+	var checkErr error
+	var checking sync.WaitGroup
+	checking.Go(func() {
+		info, checkErr = backup.Check(r)
 		_, _ = io.Copy(io.Discard, r) // drain the rest of a damaged backup
-		done <- checked{info, err}
-	}()
-	p := &progress{a: a, w: out, now: a.now}
-	err := conn.SaveBackup(ctx, io.MultiWriter(p, w))
+	})
+	p := &progress{a: a, w: out}
+	err = conn.SaveBackup(ctx, io.MultiWriter(p, w))
 	_ = w.CloseWithError(err)
 	p.end()
-	result := <-done
-	if err == nil && errors.Is(result.err, backup.ErrDamaged) {
-		err = api.Unavailablef("the backup download is incomplete or corrupt: %w", result.err).WithHint("discard the partial output and try again")
+	checking.Wait()
+	if err == nil && errors.Is(checkErr, backup.ErrDamaged) {
+		err = api.Unavailablef("the backup download is incomplete or corrupt: %w", checkErr).WithHint("discard the partial output and try again")
 	}
-	return result.info, cmp.Or(err, result.err) // a failed download also fails the check
+	return info, cmp.Or(err, checkErr) // a failed download also fails the check
 }
 
 // progress is a writer that shows the number of bytes written on a terminal.
 type progress struct {
 	a     *app
 	w     io.Writer
-	now   func() time.Time
 	n     int64
 	shown time.Time
 }
@@ -222,7 +217,7 @@ type progress struct {
 func (p *progress) Write(b []byte) (int, error) {
 	n, err := p.w.Write(b)
 	p.n += int64(n)
-	if now := p.now(); p.a.terminal(p.a.streams.Err) && now.Sub(p.shown) > 200*time.Millisecond {
+	if now := p.a.now(); p.a.terminal(p.a.streams.Err) && now.Sub(p.shown) > 200*time.Millisecond {
 		fmt.Fprintf(p.a.streams.Err, "\r· %s ", size(p.n))
 		p.shown = now
 	}

@@ -106,7 +106,6 @@ func (a *app) prepareCard(c *ucli.Context) error {
 	return a.print(answer, answer.page)
 }
 
-// cardJoin parses and validates the flags.
 func (a *app) cardJoin(c *ucli.Context) (j card.Join, err error) {
 	d, err := a.describe(c)
 	if err != nil {
@@ -219,7 +218,7 @@ func (a *app) cardWarnings(found *card.Card, answer cardOutput) {
 }
 
 func (r cardOutput) page(w io.Writer) {
-	way := map[card.Kind]string{
+	mechanisms := map[card.Kind]string{
 		card.Firstrun:  "a line in firstrun.sh, started from cmdline.txt",
 		card.CloudInit: "cloud-init, via a line in user-data",
 		card.Cmdline:   "systemd.run in cmdline.txt",
@@ -237,7 +236,7 @@ func (r cardOutput) page(w io.Writer) {
 		master = sanitize(r.Master) + ", otherwise " + master
 	}
 	fmt.Fprintf(w, "Found       %s\n", r.System)
-	fmt.Fprintf(w, "First boot  %s\n", way[r.Kind])
+	fmt.Fprintf(w, "First boot  %s\n", mechanisms[r.Kind])
 	fmt.Fprintf(w, "Piccolo     %s for %s (%.1f MB)\n", sanitize(r.Version), strings.Join(r.Arches, " and "), float64(r.Bytes)/1e6)
 	fmt.Fprintf(w, "Token       %s\n", token)
 	fmt.Fprintf(w, "Master      %s\n\n", master)

@@ -34,8 +34,8 @@ func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
 	return g
 }
 
-// deployBelow deploys an app to the child clusters.
-func (a *app) deployBelow(c *ucli.Context, conn *client.HTTP, files []string) error {
+// deployToChildren deploys an app to the child clusters.
+func (a *app) deployToChildren(c *ucli.Context, conn *client.HTTP, files []string) error {
 	for _, other := range []string{"dry-run", "build", "push"} {
 		if c.IsSet(other) {
 			return api.Invalidf("flags --clusters and --%s cannot be combined", other).WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)

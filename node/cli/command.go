@@ -63,7 +63,7 @@ func (a *app) mount(root *ucli.Command, cmd command) {
 	if cmd.examples == nil {
 		cmd.examples = []string{strings.TrimSpace("piccolo " + cmd.path + " " + cmd.args)}
 	}
-	c.Usage, c.ArgsUsage, c.Description = cmd.usage, cmp.Or(cmd.synopsis, cmd.args), examples(cmd.examples...)
+	c.Usage, c.ArgsUsage, c.Description = cmd.usage, cmp.Or(cmd.synopsis, cmd.args), "Examples:\n  "+strings.Join(cmd.examples, "\n  ")
 	if cmd.help != "" {
 		c.Description = cmd.help + "\n\n" + c.Description
 	}

@@ -250,7 +250,6 @@ func (a *app) servicesOfApp(ctx context.Context, w *walk) []string {
 	})
 }
 
-// completionTimeout is the timeout of a completion request.
 const completionTimeout = time.Second
 
 // offered matches the names that are safe to pass to a shell.
@@ -274,13 +273,7 @@ func (a *app) known(ctx context.Context, w *walk, request func(context.Context, 
 	if err != nil {
 		return nil
 	}
-	var names []string
-	for _, name := range found {
-		if offered.MatchString(name) {
-			names = append(names, name)
-		}
-	}
-	return names
+	return slices.DeleteFunc(found, func(name string) bool { return !offered.MatchString(name) })
 }
 
 func nodeNames(ctx context.Context, conn *client.HTTP) (names []string, err error) {

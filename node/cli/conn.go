@@ -97,7 +97,6 @@ func withPort(server string) string {
 	return "https://" + u.Host + ":" + strconv.Itoa(config.DefaultAPIPort)
 }
 
-// dialLocal returns a client for the local daemon.
 func (a *app) dialLocal() (*client.HTTP, error) {
 	return client.NewHTTP(client.HTTPOptions{Socket: a.settings.options().Socket()})
 }
@@ -224,7 +223,6 @@ func (a *app) request(c *ucli.Context, names []string, do serverFunc) error {
 	})
 }
 
-// clockTimeout is the timeout for reading a node's clock.
 const clockTimeout = 2 * time.Second
 
 // nodeClock returns the clock of the node behind conn. A node's clock may be far off, so its timestamps must be

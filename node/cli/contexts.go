@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -113,7 +114,7 @@ func (a *app) readContexts() (c contexts, err error) {
 }
 
 func parseContexts(path string, text []byte) (c contexts, err error) {
-	d := yaml.NewDecoder(strings.NewReader(string(text)))
+	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
 	if err := d.Decode(&c); err != nil && !errors.Is(err, io.EOF) {
 		// Do not include err: it may quote a token.
@@ -121,7 +122,7 @@ func parseContexts(path string, text []byte) (c contexts, err error) {
 			WithHint("delete the file and log in again")
 	}
 	for _, s := range c.Contexts {
-		if checkServer(s.Server) != nil || s.Server == "" || s.Name == "" {
+		if checkServer(s.Server) != nil || s.Name == "" {
 			return contexts{}, api.Invalidf("cannot read contexts from %s: context %q has no valid server", path, topology.Shorten(s.Name)).WithHint("delete the file and log in again")
 		}
 	}

@@ -28,6 +28,7 @@ import (
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/unit"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network/tunnel"
 	"piccolo.io/piccolo/readiness"
 )
@@ -196,7 +197,7 @@ func (a *app) startFailed(ctx context.Context, err error, code int) int {
 	}
 	if wait := startPause(countFailure(record)); wait > 0 {
 		a.notef("Retrying in %v.", wait)
-		pause(ctx, wait)
+		wake.Sleep(ctx, wait)
 	}
 	return code
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	ucli "github.com/urfave/cli/v2"
@@ -47,7 +48,7 @@ func (a *app) deployCommand() command {
 		},
 		run: func(c *ucli.Context, conn *client.HTTP, files []string) error {
 			if c.IsSet("clusters") {
-				return a.deployBelow(c, conn, files)
+				return a.deployToChildren(c, conn, files)
 			}
 			read, err := a.readCompose(c, conn, files)
 			if err != nil {
@@ -65,7 +66,10 @@ func (a *app) deployCommand() command {
 			if err := a.build(c.Context, conn, read.Builds); err != nil {
 				return err
 			}
-			app, err := a.putFiles(c, conn, read.App, read.Files)
+			app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, read.App, read.Files)
+			for _, f := range changes {
+				a.step("saved " + f.What)
+			}
 			if err != nil {
 				return err
 			}
@@ -109,9 +113,7 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 		EnvFiles: c.StringSlice("env-file"), Env: a.environment(), Profiles: c.StringSlice("profile"), Build: c.Bool("build"),
 		Keep: func(app, service string) compose.Home {
 			home, err := a.home(c.Context, conn, app, service)
-			if homeErr == nil {
-				homeErr = err
-			}
+			homeErr = cmp.Or(homeErr, err)
 			return home
 		},
 	})
@@ -145,15 +147,6 @@ func (a *app) notes(all []compose.Finding) {
 	for _, line := range deploy.Notes(all, "; use -o wide to list them") {
 		a.notef("note: %s", sanitize(line))
 	}
-}
-
-// putFiles stores the configs and secrets defined in the Compose files, and returns app with their stored names.
-func (a *app) putFiles(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) (workload.App, error) {
-	app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, app, files)
-	for _, f := range changes {
-		a.step("saved " + f.What)
-	}
-	return app, err
 }
 
 // changed prints the result of a change. Unless --detach is set, it first waits for the app to settle.
@@ -296,13 +289,12 @@ func appColor(s workload.AppState) color {
 	return yellow
 }
 
-// scaleArgs parses SERVICE=NUMBER arguments.
 func scaleArgs(words []string) (map[string]int, error) {
 	out := map[string]int{}
 	for _, w := range words {
 		name, text, ok := strings.Cut(w, "=")
-		var n int
-		if _, err := fmt.Sscanf(text, "%d", &n); !ok || err != nil || fmt.Sprint(n) != text || name == "" {
+		n, err := strconv.Atoi(text)
+		if !ok || err != nil || strconv.Itoa(n) != text || name == "" {
 			return nil, api.Invalidf("invalid argument %q: must be SERVICE=NUMBER, such as web=3", topology.Shorten(w))
 		}
 		out[name] = n
@@ -382,7 +374,7 @@ func (a *app) home(ctx context.Context, conn *client.HTTP, app, service string) 
 		self = st.Value.Self.Name
 	}
 	revisions, err := conn.Revisions(ctx, app)
-	if err != nil && classify(err).Kind != api.KindNotFound {
+	if err != nil && !notFound(err) {
 		return compose.Home{}, err
 	}
 	return deploy.Home(revisions.Value, service, self, func(ref string) (topology.Node, error) {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"maps"
@@ -40,7 +39,6 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 			return err
 		}
 	}
-	p := &pusher{a: a, conn: conn, from: program, pause: sendPause}
 	for _, b := range builds {
 		a.notef("Building %s with %s …", sanitize(b.Service), program)
 		args, env := buildArgs(program, b)
@@ -52,14 +50,13 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 		} else if err != nil {
 			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, err).WithHint("see the build output above; nothing was deployed")
 		}
-		if _, err := p.push(ctx, b.Image); err != nil {
+		if err := a.pushFrom(ctx, conn, program, b.Image); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// builder returns the local command that builds images.
 func builder() (string, error) {
 	for _, program := range []string{"podman", "docker"} {
 		if _, err := exec.LookPath(program); err == nil {
@@ -170,7 +167,7 @@ func (a *app) pushBuilt(ctx context.Context, conn *client.HTTP, app workload.App
 			return err
 		}
 		if len(known) > 0 && known[0].Registry == "" || e.built(ctx, image) {
-			if err := a.pushFrom(ctx, conn, e, image); err != nil {
+			if err := a.pushFrom(ctx, conn, e.name(), image); err != nil {
 				return err
 			}
 		}
@@ -178,8 +175,8 @@ func (a *app) pushBuilt(ctx context.Context, conn *client.HTTP, app workload.App
 	return nil
 }
 
-func (a *app) pushFrom(ctx context.Context, conn *client.HTTP, e engine, image string) error {
-	p := &pusher{a: a, conn: conn, from: e.name(), pause: sendPause}
+func (a *app) pushFrom(ctx context.Context, conn *client.HTTP, from, image string) error {
+	p := &pusher{a: a, conn: conn, from: from, pause: sendPause}
 	_, err := p.push(ctx, image)
 	return err
 }
@@ -199,7 +196,7 @@ func (a *app) deployPushed(ctx context.Context, conn *client.HTTP, app workload.
 	sent := false
 	for _, image := range d.Loose {
 		if e := a.engineWith(ctx, image); e != nil {
-			if err := a.pushFrom(ctx, conn, e, image); err != nil {
+			if err := a.pushFrom(ctx, conn, e.name(), image); err != nil {
 				return d, err
 			}
 			sent = true
@@ -229,6 +226,3 @@ func (a *app) checkLocalOnly(ctx context.Context, d api.Deployment, i workload.I
 	return api.NotFoundf("image %s exists only on this machine: run `piccolo image push %s`", sanitize(i.Image), sanitize(i.Image)).
 		WithHint("run `piccolo deploy --push` to push and deploy in one step")
 }
-
-// hasLocalName reports whether tags includes a localhost/ name, which Podman gives to the images that it builds.
-func hasLocalName(tags []byte) bool { return bytes.Contains(tags, []byte(`"localhost/`)) }

@@ -35,16 +35,14 @@ const unavailableTimeout = 5 * time.Minute
 
 // following tracks the state of an app during a rollout.
 type following struct {
-	app *app
-	// there returns nil if the app exists on the master.
-	there func() error
-	// lacksImage returns an error if an instance is waiting for an image that exists only on this machine.
-	lacksImage func(i workload.InstanceStatus) error
-	want       api.Deployment
-	status     workload.AppStatus
-	known      bool
-	synced     bool
-	instances  map[string]workload.InstanceStatus
+	app  *app
+	conn *client.HTTP
+	// want starts as deployed, and moves on to a revision of the parent cluster that was waiting for it.
+	deployed, want api.Deployment
+	status         workload.AppStatus
+	known          bool
+	synced         bool
+	instances      map[string]workload.InstanceStatus
 	// shown is the live table, and drawn is the time of its last redraw.
 	shown    screen
 	drawn    time.Time
@@ -54,13 +52,8 @@ type following struct {
 // followApp shows the progress of an app until it settles: as a live table on a terminal, otherwise as one line per
 // change.
 func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
-	f := &following{app: a, want: d, instances: map[string]workload.InstanceStatus{}, reported: map[string]workload.InstanceState{}, shown: screen{out: a.streams.Err}}
-	f.there = func() error {
-		_, err := retryUnavailable(ctx, func() (client.Answer[api.AppDetail], error) { return conn.App(ctx, d.App) })
-		return err
-	}
-	f.lacksImage = func(i workload.InstanceStatus) error { return a.checkLocalOnly(ctx, d, i) }
-	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", f.change)
+	f := &following{app: a, conn: conn, deployed: d, want: d, instances: map[string]workload.InstanceStatus{}, reported: map[string]workload.InstanceState{}, shown: screen{out: a.streams.Err}}
+	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error { return f.change(ctx, ch) })
 	f.draw(true)
 	switch {
 	case errors.Is(err, errSettled):
@@ -73,7 +66,7 @@ func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment
 	return f.status, err
 }
 
-func (f *following) change(ch feed.Change) error {
+func (f *following) change(ctx context.Context, ch feed.Change) error {
 	switch {
 	case ch.Type == feed.TypeReset:
 		f.known, f.synced, f.instances = false, false, map[string]workload.InstanceStatus{}
@@ -83,7 +76,8 @@ func (f *following) change(ch feed.Change) error {
 			break
 		}
 		// A master that has just started may not list any apps yet.
-		if err := f.there(); notFound(err) {
+		_, err := retryUnavailable(ctx, func() (client.Answer[api.AppDetail], error) { return f.conn.App(ctx, f.want.App) })
+		if notFound(err) {
 			return f.removed()
 		} else if err != nil {
 			return err
@@ -105,7 +99,7 @@ func (f *following) change(ch feed.Change) error {
 		}
 		if i.App == f.want.App {
 			f.instances[ch.Key] = i
-			if err := f.lacksImage(i); err != nil {
+			if err := f.app.checkLocalOnly(ctx, f.deployed, i); err != nil {
 				return err
 			}
 			f.printChange(i)
@@ -162,7 +156,6 @@ func (f *following) printChange(i workload.InstanceStatus) {
 
 func (f *following) live() bool { return f.app.terminal(f.app.streams.Err) }
 
-// draw redraws the live table.
 func (f *following) draw(last bool) {
 	if !f.live() || !last && time.Since(f.drawn) < redrawInterval {
 		return
@@ -181,7 +174,7 @@ func (f *following) draw(last bool) {
 		return cmp.Or(strings.Compare(a.Service, b.Service), cmp.Compare(len(a.Slot), len(b.Slot)), strings.Compare(a.Slot, b.Slot), strings.Compare(a.ID, b.ID))
 	})
 	for _, i := range list {
-		g.add(i.Service, slotText(i), orDash(i.NodeName), string(i.State), clipText(i.Reason, 60))
+		g.add(i.Service, slotText(i), i.NodeName, string(i.State), clipText(i.Reason, 60))
 	}
 	var page bytes.Buffer
 	fmt.Fprintf(&page, "%s: revision %d is %s\n", sanitize(f.want.App), f.want.Revision, f.status.State)
@@ -202,7 +195,6 @@ func slotText(i workload.InstanceStatus) string {
 	return i.Slot
 }
 
-// clipText truncates s to the given number of characters.
 func clipText(s string, most int) string {
 	if r := []rune(s); len(r) > most {
 		return string(r[:most-1]) + "…"

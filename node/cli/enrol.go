@@ -155,15 +155,13 @@ type place struct {
 }
 
 func (a *app) choosePlace(ctx context.Context, foreground bool) (place, error) {
-	if foreground {
+	switch {
+	case foreground:
 		return place{}, nil
-	}
-	if !a.booted() || !a.root() {
-		why := "this machine does not use systemd"
-		if a.booted() {
-			why = "only root can install the service"
-		}
-		return place{why: why}, nil
+	case !a.booted():
+		return place{why: "this machine does not use systemd"}, nil
+	case !a.root():
+		return place{why: "only root can install the service"}, nil
 	}
 	u, err := a.unit()
 	if err != nil {
@@ -299,10 +297,8 @@ func (a *app) waitReady(ctx context.Context, nodeID string, limit time.Duration)
 }
 
 const (
-	// removalInterval is the interval for polling whether the node was removed.
 	removalInterval = 300 * time.Millisecond
-	// onlineInterval is the interval for polling whether the node is connected to a master.
-	onlineInterval = 50 * time.Millisecond
+	onlineInterval  = 50 * time.Millisecond
 )
 
 // untilSelf polls the local daemon until its status satisfies wanted.
@@ -310,14 +306,14 @@ func (a *app) untilSelf(ctx context.Context, pause time.Duration, wanted func(ap
 	tick := time.NewTicker(pause)
 	defer tick.Stop()
 	for {
-		self, err := a.selfStatus(ctx)
-		if err == nil && wanted(self) {
-			return self, nil
+		st, err := a.localStatus(ctx)
+		if err == nil && wanted(st.Self) {
+			return st.Self, nil
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return self, ctx.Err()
+			return st.Self, ctx.Err()
 		}
 	}
 }
@@ -325,8 +321,8 @@ func (a *app) untilSelf(ctx context.Context, pause time.Duration, wanted func(ap
 // notInTime returns the error for a node that did not become Ready in time. If the node is not connected to a master,
 // its mode is reported instead of last.
 func (a *app) notInTime(ctx context.Context, took time.Duration, last string) error {
-	if self, err := a.selfStatus(context.WithoutCancel(ctx)); err == nil && !self.Attached {
-		last = "mode is " + self.Mode + ": " + sanitize(self.ModeReason)
+	if st, err := a.localStatus(context.WithoutCancel(ctx)); err == nil && !st.Self.Attached {
+		last = "mode is " + st.Self.Mode + ": " + sanitize(st.Self.ModeReason)
 	}
 	return api.Unavailablef("the node is running but not Ready after %s: %s", took.Round(time.Second), strings.TrimSuffix(last, ": ")).
 		WithHint("the node keeps trying; run `piccolo status` and `piccolo check` for details")
@@ -340,16 +336,11 @@ func (a *app) nameCluster(ctx context.Context, err error) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	conn, dialErr := a.dialLocal()
-	if dialErr != nil {
-		return err
-	}
-	defer conn.Close()
-	st, askErr := conn.Status(ctx)
+	st, askErr := a.localStatus(ctx)
 	if askErr != nil {
 		return err
 	}
-	return fmt.Errorf("%w: it is running as node %s of cluster %s", datadir.ErrMember, sanitize(st.Value.Self.Name), sanitize(st.Value.Cluster.Name))
+	return fmt.Errorf("%w: it is running as node %s of cluster %s", datadir.ErrMember, sanitize(st.Self.Name), sanitize(st.Cluster.Name))
 }
 
 var errNotReadyInTime = errors.New("not Ready in time")
@@ -559,8 +550,8 @@ func (a *app) announceJoin(res setup.JoinResult) func(time.Duration) error {
 
 // joinedAlready handles a join on a node that has already joined, and starts its daemon if it is not running.
 func (a *app) joinedAlready(c *ucli.Context, p place, res setup.JoinResult) error {
-	self, err := a.selfStatus(c.Context)
-	switch {
+	st, err := a.localStatus(c.Context)
+	switch self := st.Self; {
 	case err != nil && classify(err).Kind != api.KindUnavailable:
 		return err
 	case err != nil:
@@ -595,18 +586,16 @@ func errRemoved(self api.SelfStatus) error {
 		Hint: "run `piccolo leave` (or `piccolo reset` if the daemon is not running), then join again"}
 }
 
-// selfTimeout is the timeout of a status request to the local daemon.
 const selfTimeout = 2 * time.Second
 
-// selfStatus returns the status of the local daemon.
-func (a *app) selfStatus(ctx context.Context) (api.SelfStatus, error) {
+func (a *app) localStatus(ctx context.Context) (api.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, selfTimeout)
 	defer cancel()
 	conn, err := a.dialLocal()
 	if err != nil {
-		return api.SelfStatus{}, err
+		return api.Status{}, err
 	}
 	defer conn.Close()
 	st, err := conn.Status(ctx)
-	return st.Value.Self, err
+	return st.Value, err
 }

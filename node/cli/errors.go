@@ -23,8 +23,7 @@ import (
 // classify converts err to an API error with a kind and a hint for the user.
 func classify(err error) *api.Error {
 	e := classifyCause(err)
-	var dns *net.DNSError
-	if errors.As(err, &dns) && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
+	if dns, ok := errors.AsType[*net.DNSError](err); ok && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
 		local := *e
 		return local.WithHint(".local names cannot be resolved here; use the IP address from `piccolo discover`, or run `piccolo join` without an address to find the master automatically")
 	}
@@ -33,8 +32,7 @@ func classify(err error) *api.Error {
 
 // classifyCause extends api.Classify with the sentinel errors of the node packages.
 func classifyCause(err error) *api.Error {
-	var known *api.Error
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*api.Error](err); ok {
 		return known
 	}
 	if errors.Is(err, auth.ErrBadToken) {
@@ -65,7 +63,6 @@ func badToken(err error) *api.Error {
 	return e.WithHint("copy the whole token again, or run `piccolo token create` on a master to get a new one")
 }
 
-// badAPIToken is like badToken, with a hint for API tokens.
 func badAPIToken(err error) *api.Error {
 	return badToken(err).WithHint("copy the whole token again (the initial token is in admin.token in the first master's data directory), or run `piccolo token create --admin` on a master to get a new one")
 }
@@ -115,7 +112,7 @@ const exitInterrupted = 130
 
 // interrupted prints the error of a command that the user canceled with Ctrl-C, and returns the exit code.
 func (a *app) interrupted(err error) int {
-	if silent := exitCode(0); errors.As(err, &silent) {
+	if _, silent := errors.AsType[exitCode](err); silent {
 		return exitInterrupted
 	}
 	e := *classify(err)
@@ -130,8 +127,7 @@ func (a *app) interrupted(err error) int {
 
 // fail prints err to stderr and returns the exit code.
 func (a *app) fail(err error) int {
-	var silent exitCode
-	if errors.As(err, &silent) {
+	if silent, ok := errors.AsType[exitCode](err); ok {
 		return int(silent)
 	}
 	e := classify(err)

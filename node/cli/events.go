@@ -178,10 +178,9 @@ func (t *eventTail) keep(events ...api.Event) {
 	}
 }
 
-// followed prints one streamed event.
 func (a *app) followed(e api.Event) error {
-	program, err := a.printNext(e)
-	if !program {
+	structured, err := a.printNext(e)
+	if !structured {
 		a.eventLine(a.streams.Out, e)
 	}
 	return err

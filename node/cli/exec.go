@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	ucli "github.com/urfave/cli/v2"
@@ -100,9 +101,8 @@ func (a *app) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *clien
 	changed, sizes := make(chan os.Signal, 1), make(chan [2]uint16)
 	signal.Notify(changed, syscall.SIGWINCH)
 	ctx, cancel := context.WithCancel(ctx)
-	gone := make(chan struct{})
-	go func() {
-		defer close(gone)
+	var resizing sync.WaitGroup
+	resizing.Go(func() {
 		for {
 			select {
 			case <-changed:
@@ -115,12 +115,12 @@ func (a *app) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *clien
 				return
 			}
 		}
-	}()
+	})
 	t.Resize = sizes
 	return func() {
 		signal.Stop(changed)
 		cancel()
-		<-gone
+		resizing.Wait()
 		_ = term.Restore(fd, before) // best effort
 	}, nil
 }

@@ -8,7 +8,6 @@ import (
 	"piccolo.io/piccolo/node/feature/silence"
 )
 
-// featureCommands returns the commands of the packages in node/feature.
 func featureCommands() []op.Command {
 	return slices.Concat(
 		expected.Commands(),

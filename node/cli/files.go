@@ -15,7 +15,6 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// fileCommands returns the secret and config commands.
 func (a *app) fileCommands() []command {
 	secret, config := workload.KindSecret, workload.KindConfig
 	return []command{

@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/images/archive"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -168,7 +169,6 @@ const (
 	verifyTimeout = 5 * time.Minute
 )
 
-// pusher uploads local images to the cluster.
 type pusher struct {
 	a                    *app
 	conn                 *client.HTTP
@@ -329,7 +329,7 @@ func (p *pusher) send(ctx context.Context, name string, i archive.Image) (status
 
 // sendBlobs uploads the missing blobs of an image and returns the number of bytes sent.
 func (p *pusher) sendBlobs(ctx context.Context, i archive.Image) (sent int64, err error) {
-	bar := &progress{a: p.a, w: io.Discard, now: p.a.now}
+	bar := &progress{a: p.a, w: io.Discard}
 	defer bar.end()
 	for _, b := range i.Blobs {
 		n, err := p.sendBlob(ctx, b, bar)
@@ -370,7 +370,7 @@ func (p *pusher) sendBlob(ctx context.Context, b archive.Blob, bar *progress) (s
 		if idle++; err != nil && (ctx.Err() != nil || idle >= sendTries || !retryable(err)) {
 			return sent, err
 		}
-		if !pause(ctx, wait.NextBackOff()) {
+		if !wake.Sleep(ctx, wait.NextBackOff()) {
 			return sent, ctx.Err()
 		}
 	}
@@ -398,7 +398,7 @@ func (p *pusher) awaitCopy(ctx context.Context, status *api.ImageStatus) {
 	defer cancel()
 	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 1.5, MaxInterval: 2 * time.Second}
 	for len(status.HeldBy) < want {
-		if !pause(ctx, wait.NextBackOff()) {
+		if !wake.Sleep(ctx, wait.NextBackOff()) {
 			p.a.notef("Warning: only %s has %s so far. The other masters are still fetching it; until they finish, losing that master loses the image.", strings.Join(status.HeldBy, ", "), sanitize(status.Ref))
 			return
 		}
@@ -421,7 +421,6 @@ func (p *pusher) page(w io.Writer, list []api.ImageStatus) {
 	}
 }
 
-// dockerTimeout is the timeout for inspecting an image in Docker.
 const dockerTimeout = 10 * time.Second
 
 // engine is a local container engine that stores images.
@@ -466,8 +465,9 @@ func (p podmanCommand) has(ctx context.Context, image string) error {
 }
 
 func (p podmanCommand) built(ctx context.Context, image string) bool {
-	var tags bytes.Buffer
-	return p.run(ctx, &tags, "image", "inspect", "--format", "{{json .RepoTags}}", image) == nil && hasLocalName(tags.Bytes())
+	var tags strings.Builder
+	err := p.run(ctx, &tags, "image", "inspect", "--format", "{{json .RepoTags}}", image)
+	return err == nil && strings.Contains(tags.String(), `"localhost/`) // Podman gives such a name to the images that it builds
 }
 
 func (p podmanCommand) save(ctx context.Context, image string, w io.Writer) error {
@@ -535,7 +535,7 @@ func (d docker) get(ctx context.Context, image, what string, w io.Writer) error 
 	}
 	answer, err := d.client.Do(request)
 	if err != nil {
-		if dial := new(net.OpError); errors.As(err, &dial) {
+		if dial, ok := errors.AsType[*net.OpError](err); ok {
 			err = dial.Err // avoid repeating the path
 		}
 		return fmt.Errorf("cannot connect to Docker at %s: %w", d.path, err)

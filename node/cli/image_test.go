@@ -204,7 +204,7 @@ func TestSlowCard(t *testing.T) {
 			a, now := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}), time.Now()
 			a.now = func() time.Time { now = now.Add(x.each); return now }
 			p := &pusher{a: a, conn: b.client(), pause: time.Millisecond}
-			_, err := p.sendBlob(t.Context(), blob, &progress{a: a, w: io.Discard, now: a.now})
+			_, err := p.sendBlob(t.Context(), blob, &progress{a: a, w: io.Discard})
 			if tries != x.want || (err == nil) != (x.want > sendTries) {
 				t.Errorf("after %d tries, want %d: %v", tries, x.want, err)
 			}

@@ -90,24 +90,21 @@ func (a *app) addNodes(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	conn, err := a.dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	st, err := conn.Status(c.Context)
-	if err == nil {
-		_, err = conn.Tokens(c.Context) // check the permission to add nodes before changing any board
-	}
-	if err != nil {
-		return a.noDaemon(err)
-	}
-	o.Join, o.JoinID, o.Name = joinable{conn}, st.Value.Cluster.ID, st.Value.Cluster.Name
-	report, err := provision.Run(c.Context, o)
-	if err != nil {
-		return err
-	}
-	return a.printInstalled(installOutput{Report: report})
+	return a.connect(c, func(conn *client.HTTP) error {
+		st, err := conn.Status(c.Context)
+		if err == nil {
+			_, err = conn.Tokens(c.Context) // check the permission to add nodes before changing any board
+		}
+		if err != nil {
+			return err
+		}
+		o.Join, o.JoinID, o.Name = joinable{conn}, st.Value.Cluster.ID, st.Value.Cluster.Name
+		report, err := provision.Run(c.Context, o)
+		if err != nil {
+			return err
+		}
+		return a.printInstalled(installOutput{Report: report})
+	})
 }
 
 // joinable adapts the API client to provision.Cluster.

@@ -55,9 +55,7 @@ func (a *app) leaveCommand() command {
 			if err := a.disableService(c.Context); err != nil {
 				return err
 			}
-			return a.print(op.Outcome{Done: "left"}, func(w io.Writer) {
-				fmt.Fprintln(w, text, "Run `piccolo join` to join a cluster again.")
-			})
+			return a.printLine(op.Outcome{Done: "left"}, "%s Run `piccolo join` to join a cluster again.\n", text)
 		},
 	}
 }

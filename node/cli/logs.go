@@ -91,7 +91,6 @@ func parseWhen(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("invalid time %q", topology.Shorten(text))
 }
 
-// logs prints the logs of an app, service or container.
 func (a *app) logs(c *ucli.Context, conn *client.HTTP, target string, r workload.LogRequest) error {
 	p := &logPrinter{a: a, times: c.Bool("timestamps")}
 	var partly bool
@@ -143,7 +142,6 @@ func (a *app) otherLogs(c *ucli.Context, conn *client.HTTP, name string, r workl
 	return conn.AppLogs(c.Context, app, name, r, p.line)
 }
 
-// logPrinter prints log lines as they arrive.
 type logPrinter struct {
 	a *app
 	// times adds a timestamp to each line, and prefix adds the instance name.
@@ -153,7 +151,7 @@ type logPrinter struct {
 
 func (p *logPrinter) line(l workload.LogLine) error {
 	a, out := p.a, p.a.streams.Out
-	if program, err := a.printNext(l); program {
+	if structured, err := a.printNext(l); structured {
 		return err
 	}
 	if l.Stream == workload.FromPiccolo {

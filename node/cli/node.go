@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -235,7 +236,6 @@ func (a *app) removeNode(c *ucli.Context, conn *client.HTTP, arg []string) error
 	return nil
 }
 
-// nodeDone prints the result of a change to a node.
 func (a *app) nodeDone(n topology.Node, err error, did string) error {
 	if err != nil {
 		return err
@@ -275,11 +275,7 @@ func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
 		if n.LastHeartbeat != nil {
 			heartbeat = ago(*n.LastHeartbeat, a.now())
 		}
-		role := roleOf(n)
-		if leader == n.Name {
-			role += " (leader)"
-		}
-		cells := []string{n.Name, role, statusCell(n), n.Reasons.String(), n.IP, n.Version, heartbeat, age(n.CreatedAt, a.now())}
+		cells := []string{n.Name, roleCell(n, leader), statusCell(n), n.Reasons.String(), n.IP, n.Version, heartbeat, age(n.CreatedAt, a.now())}
 		if offline {
 			cells = slices.Insert(cells, 3, reachedCell(n), planCell(n))
 		}
@@ -320,6 +316,13 @@ func roleOf(n topology.Node) string {
 		return string(n.Role)
 	}
 	return fmt.Sprintf("%s (%s)", n.Role, n.Seat)
+}
+
+func roleCell(n topology.Node, leader string) string {
+	if n.Name == leader {
+		return roleOf(n) + " (leader)"
+	}
+	return roleOf(n)
 }
 
 // degradedSuffix follows the status of a node that some other nodes cannot reach.
@@ -432,7 +435,6 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	}
 }
 
-// offeredPorts describes a node's list of ports.
 func offeredPorts(l topology.PortList) string {
 	switch {
 	case l == "":
@@ -534,8 +536,8 @@ func (a *app) planPages(w io.Writer, plans []workload.NodePlan) {
 		default:
 			fmt.Fprintf(w, "Node %s has not applied the masters' plan yet: revision %d instead of %d.\n", sanitize(p.Name), p.Applied, p.Revision)
 		}
-		a.planLines(w, "start", p.Start)
-		a.planLines(w, "stop", p.Stop)
+		planLines(w, "start", p.Start)
+		planLines(w, "stop", p.Stop)
 		fmt.Fprintf(w, "  %d unchanged\n", p.Same)
 		if p.Contested {
 			fmt.Fprintf(w, "Run `piccolo node plan %s --accept` to apply the masters' plan.\n", sanitize(p.Name))
@@ -543,7 +545,7 @@ func (a *app) planPages(w io.Writer, plans []workload.NodePlan) {
 	}
 }
 
-func (*app) planLines(w io.Writer, verb string, list []workload.PlanChange) {
+func planLines(w io.Writer, verb string, list []workload.PlanChange) {
 	for _, x := range list {
 		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n", verb, sanitize(x.Instance), sanitize(x.App), sanitize(x.Service), sanitize(x.Image))
 	}
@@ -577,8 +579,5 @@ func nodesOf(plans []workload.NodePlan) string {
 	for _, p := range plans {
 		names = append(names, sanitize(p.Name))
 	}
-	if len(names) == 0 {
-		return "no nodes: none has a conflicting plan"
-	}
-	return strings.Join(names, ", ")
+	return cmp.Or(strings.Join(names, ", "), "no nodes: none has a conflicting plan")
 }

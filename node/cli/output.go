@@ -101,7 +101,7 @@ func (a *app) printLine(value any, format string, args ...any) error {
 }
 
 // printNext writes one item of a stream if the output format is JSON or YAML, and reports whether it is.
-func (a *app) printNext(value any) (program bool, err error) {
+func (a *app) printNext(value any) (structured bool, err error) {
 	switch a.format() {
 	case "json":
 		return true, encodeJSON(a.streams.Out, value, "")
@@ -193,7 +193,6 @@ func (a *app) printTable(value any, g *grid, none string) error {
 	return err
 }
 
-// grid is a text table.
 type grid struct {
 	app  *app
 	head []string
@@ -288,8 +287,6 @@ func span(d time.Duration) string {
 	switch {
 	case d < 0:
 		return "-" + span(-d)
-	case d < time.Second:
-		return "0s"
 	case d < 2*time.Minute:
 		return fmt.Sprintf("%ds", d/time.Second)
 	case d < 2*time.Hour:

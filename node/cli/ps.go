@@ -14,6 +14,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -58,13 +59,9 @@ func ofApp(list []workload.Container, want string) []workload.Container {
 		return list
 	}
 	app, service, _ := strings.Cut(want, "/")
-	out := []workload.Container{}
-	for _, c := range list {
-		if c.Labels[workload.LabelApp] == app && (service == "" || c.Labels[workload.LabelService] == service) {
-			out = append(out, c)
-		}
-	}
-	return out
+	return slices.DeleteFunc(append([]workload.Container{}, list...), func(c workload.Container) bool {
+		return c.Labels[workload.LabelApp] != app || service != "" && c.Labels[workload.LabelService] != service
+	})
 }
 
 // alive returns the containers that have a process or that need the user's intervention to run.
@@ -161,8 +158,7 @@ func (a *app) topCommand() command {
 			if c.IsSet("since") {
 				return a.topSince(c, conn, arg[0])
 			}
-			live := !c.Bool("no-stream") && a.terminal(a.streams.Out) && (a.format() == "table" || a.format() == "wide")
-			if live {
+			if !c.Bool("no-stream") && a.terminal(a.streams.Out) && (a.format() == "table" || a.wide()) {
 				return a.topLive(c, conn, arg[0])
 			}
 			list, g, err := a.topPage(c, conn, arg[0])
@@ -194,21 +190,9 @@ func (a *app) topLive(c *ucli.Context, conn *client.HTTP, target string) error {
 		if err := shown.draw(page.String(), false); err != nil {
 			return fmt.Errorf("cannot write output: %w", err)
 		}
-		if !pause(c.Context, topInterval) {
+		if !wake.Sleep(c.Context, topInterval) {
 			return nil
 		}
-	}
-}
-
-// pause sleeps for d. It returns false if ctx is done first.
-func pause(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

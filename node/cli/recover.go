@@ -65,8 +65,7 @@ func (a *app) recover(c *ucli.Context) error {
 // notRunning adds a hint to err if the daemon is not running.
 func (a *app) notRunning(err error) error {
 	err = a.notMember(err)
-	var known *api.Error
-	if errors.As(err, &known) && notListening(err) {
+	if known, ok := errors.AsType[*api.Error](err); ok && notListening(err) {
 		return &api.Error{Kind: known.Kind, Message: known.Message, Err: err, Hint: "start the daemon with `systemctl start piccolo` (or `piccolo run`), then try again"}
 	}
 	return err

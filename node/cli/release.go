@@ -56,7 +56,7 @@ func readReleaseKeys(text string) (keys []string, err error) {
 	if key, err := release.ParseKey(string(content)); err == nil || len(strings.Fields(string(content))) == 0 {
 		return []string{key}, err
 	}
-	for _, line := range strings.Fields(string(content)) {
+	for line := range strings.FieldsSeq(string(content)) {
 		key, err := release.ParseKey(line)
 		if err != nil {
 			return nil, err

@@ -77,8 +77,7 @@ type app struct {
 // Run executes a command line, where args[0] is the binary name. It returns the exit code: 0 success, 1 other error, 2
 // invalid usage or input, 3 not found, 4 conflict, 5 unavailable, 6 denied, 130 interrupted.
 func Run(ctx context.Context, args []string, s Streams, env Environment) int {
-	a := newApp(s, env)
-	return a.run(ctx, args)
+	return newApp(s, env).run(ctx, args)
 }
 
 func newApp(s Streams, env Environment) *app {
@@ -204,8 +203,7 @@ func (a *app) resolve(c *ucli.Context) error {
 		a.settings = settings{"output": c.String("output")}
 		return nil
 	}
-	var unknown unknownKeys
-	if errors.As(err, &unknown) && c.Command.Name == "run" {
+	if unknown, ok := errors.AsType[unknownKeys](err); ok && c.Command.Name == "run" {
 		// The file may be from a newer release, and a node that was rolled back must still start.
 		a.settings = s
 		log := a.daemonOptions().Logger
@@ -267,13 +265,4 @@ func positionals(c *ucli.Context, names ...string) ([]string, error) {
 		return nil, api.Invalidf("%s: unexpected argument %q", c.Command.HelpName, topology.Shorten(got[len(names)])).WithHint("%s", hint)
 	}
 	return append(got, make([]string, len(names)-len(got))...), nil
-}
-
-// examples formats the examples section of a help page.
-func examples(lines ...string) string {
-	out := "Examples:"
-	for _, l := range lines {
-		out += "\n  " + l
-	}
-	return out
 }

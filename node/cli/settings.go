@@ -45,7 +45,7 @@ func settingTable() []setting {
 		return setting{name: name, usage: usage, value: strconv.Itoa(value), check: checkPort, node: true}
 	}
 	choice := func(s setting, words ...string) setting {
-		s.words, s.check = words, oneOf(s.value, words...)
+		s.words, s.check = words, oneOf(words)
 		return s
 	}
 	return []setting{
@@ -61,7 +61,7 @@ func settingTable() []setting {
 		choice(setting{name: "discovery", usage: "mDNS discovery `MODE`, on or off: masters announce themselves, so that nodes can find a master whose address changed", value: "on", node: true}, "on", "off"),
 		{name: "network", usage: "address `RANGE` of a new cluster's network, a private /16 such as 10.9.0.0/16; by default a free range is chosen", check: checkRange, node: true},
 		{name: "server", usage: "`URL` of the master (https://HOST:7443) or socket (unix:///PATH) to connect to", check: checkServer},
-		{name: "cluster", usage: "`NAME` of the child cluster to run the command against (see piccolo cluster ls)", check: checkCluster},
+		{name: "cluster", usage: "`NAME` of the child cluster to run the command against (see piccolo cluster ls)", check: topology.ValidateName},
 		choice(setting{name: "output", alias: "o", usage: "output `FORMAT`: table, wide, json, yaml", value: "table"}, "table", "wide", "json", "yaml"),
 		choice(setting{name: "log-level", usage: "log `LEVEL` of this node: debug, info, warn or error; overrides the level set in the cluster (see piccolo node log-level)", node: true}, logLevels()...),
 		choice(setting{name: "log-format", usage: "log `FORMAT`: text or json", value: "text", node: true}, "text", "json"),
@@ -108,8 +108,7 @@ func resolve(flag, lookup func(string) (string, bool)) (settings, error) {
 		return nil, api.Invalidf("%s: %w", origin, err)
 	}
 	file, err := readFile(path, origin != "")
-	var unknown unknownKeys
-	if err != nil && !errors.As(err, &unknown) {
+	if _, unknown := errors.AsType[unknownKeys](err); err != nil && !unknown {
 		return nil, err
 	}
 	for _, s := range table {
@@ -117,7 +116,7 @@ func resolve(flag, lookup func(string) (string, bool)) (settings, error) {
 		if f, ok := file[s.key()]; ok && origin == "" {
 			value, origin = f.value, fmt.Sprintf("%s:%d: %s", path, f.line, s.key())
 		}
-		if origin != "" && s.check != nil {
+		if value != s.value { // a default is always valid, even if it is empty
 			if err := s.check(value); err != nil {
 				return nil, api.Invalidf("%s: %w", origin, err)
 			}
@@ -158,18 +157,8 @@ func checkPort(v string) error {
 }
 
 func checkRange(v string) error {
-	if v == "" {
-		return nil
-	}
 	_, err := topology.ParseNetworkRange(v)
 	return err
-}
-
-func checkCluster(v string) error {
-	if v == "" {
-		return nil
-	}
-	return topology.ValidateName(v)
 }
 
 func checkPath(v string) error {
@@ -193,9 +182,6 @@ func checkLifetime(v string) error {
 
 // checkServer accepts https://HOST[:PORT] and unix:///PATH.
 func checkServer(v string) error {
-	if v == "" {
-		return nil
-	}
 	u, err := url.Parse(v)
 	switch {
 	case err != nil:
@@ -212,10 +198,9 @@ func checkServer(v string) error {
 	return nil
 }
 
-// oneOf returns a validator that accepts words and the default value, which need not be among them.
-func oneOf(value string, words ...string) func(string) error {
+func oneOf(words []string) func(string) error {
 	return func(v string) error {
-		if v == value || slices.Contains(words, v) {
+		if slices.Contains(words, v) {
 			return nil
 		}
 		return fmt.Errorf("invalid value %q: must be one of %s", topology.Shorten(v), strings.Join(words, ", "))
@@ -330,13 +315,12 @@ func unknownKey(path string, key *yaml.Node, known []string) *api.Error {
 
 // yamlError describes a YAML syntax error, with its line number if possible.
 func yamlError(path string, text []byte, err error) error {
-	if inWords := compose.SyntaxError(path, text); inWords != nil {
-		return inWords
+	if syntax := compose.SyntaxError(path, text); syntax != nil {
+		return syntax
 	}
 	return fmt.Errorf("%s: %w", path, err)
 }
 
-// fileKeys returns the valid keys of the configuration file.
 func fileKeys() []string {
 	var out []string
 	for _, s := range settingTable() {
@@ -356,7 +340,6 @@ func keyLine(key, value string) (string, error) {
 	return strings.TrimRight(string(quoted), "\n"), err
 }
 
-// listOf formats settings for a message.
 func listOf(set map[string]string) string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(set)) {

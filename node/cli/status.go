@@ -60,7 +60,6 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	}
 }
 
-// selfLines prints the status of the queried node.
 func (a *app) selfLines(line func(name, format string, args ...any), self api.SelfStatus, now time.Time) {
 	who := "This node"
 	if a.remote {

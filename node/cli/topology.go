@@ -193,17 +193,17 @@ func (a *app) compareTopology(ctx context.Context, conn *client.HTTP, t topology
 // parseTopology parses YAML or JSON and rejects unknown fields. It drops the node lists, which are read-only.
 func parseTopology(file string, text []byte) (t topology.ClusterTopology, err error) {
 	var doc yaml.Node
-	var any map[string]any
+	var fields map[string]any
 	if err := yaml.Unmarshal(text, &doc); err != nil {
 		return t, api.Invalidf("cannot read topology: %w", yamlError(file, text, err))
 	}
-	if err := doc.Decode(&any); len(doc.Content) > 0 && err != nil {
+	if err := doc.Decode(&fields); len(doc.Content) > 0 && err != nil {
 		return t, api.Invalidf("cannot read topology %s: %w", file, err)
 	}
-	if len(any) == 0 {
+	if len(fields) == 0 {
 		return t, api.Invalidf("cannot read topology %s: the file is empty", file)
 	}
-	j, err := json.Marshal(any)
+	j, err := json.Marshal(fields)
 	if err != nil {
 		return t, api.Invalidf("cannot read topology %s: %w", file, err)
 	}

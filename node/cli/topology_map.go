@@ -45,13 +45,6 @@ func (m siteMap) at(site string) []topology.Node {
 	return out
 }
 
-func (m siteMap) role(n topology.Node) string {
-	if n.Name == m.leader {
-		return roleOf(n) + " (leader)"
-	}
-	return roleOf(n)
-}
-
 // link describes the link from the queried node to n, or returns "" if there is no data.
 func (m siteMap) link(n topology.Node) string {
 	i := slices.IndexFunc(m.links, func(l api.NetworkLink) bool { return l.To == n.Name })
@@ -87,13 +80,12 @@ func (m siteMap) draw(a *app, w io.Writer) {
 			if len(m.links) > 0 && m.links[0].From == n.Name {
 				link = "(measured here)"
 			}
-			g.add(branch+n.Name, m.role(n), statusCell(n), link)
+			g.add(branch+n.Name, roleCell(n, m.leader), statusCell(n), link)
 		}
 	}
 	g.write(w)
 }
 
-// dot writes the map in Graphviz format.
 func (m siteMap) dot(w io.Writer) {
 	quoted := func(s string) string {
 		return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(sanitize(s)) + `"`
@@ -106,7 +98,7 @@ func (m siteMap) dot(w io.Writer) {
 			if n.Role == topology.RoleMaster {
 				shape = "box"
 			}
-			fmt.Fprintf(w, "    %s [shape=%s, tooltip=%s]\n", quoted(n.Name), shape, quoted(m.role(n)+", "+statusCell(n)))
+			fmt.Fprintf(w, "    %s [shape=%s, tooltip=%s]\n", quoted(n.Name), shape, quoted(roleCell(n, m.leader)+", "+statusCell(n)))
 		}
 		fmt.Fprintln(w, "  }")
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -14,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -130,9 +132,8 @@ func (a *app) startUpgrade(c *ucli.Context, conn *client.HTTP, args []string) er
 		if err != nil {
 			return api.Invalidf("%w", err)
 		}
-		b := archive.Blob{Path: path}
-		b.Digest, b.Size = u.Tarballs[arch].Digest, u.Tarballs[arch].Size
-		tarballs = append(tarballs, b)
+		t := u.Tarballs[arch]
+		tarballs = append(tarballs, archive.Blob{Blob: workload.Blob{Digest: t.Digest, Size: t.Size}, Path: path})
 	}
 	if c.Bool("dry-run") || len(tarballs) == 0 && running.State != workload.UpgradeStopped && running.State != workload.UpgradePaused {
 		return a.print(u, func(w io.Writer) { a.upgradePlanPage(w, u) })
@@ -194,7 +195,7 @@ func (a *app) followUpgrade(c *ucli.Context, conn *client.HTTP, u workload.Upgra
 		reported[s.Node] = stepText(s)
 	}
 	for !c.Bool("detach") && u.State == workload.UpgradeRunning {
-		if !pause(c.Context, upgradePoll) {
+		if !wake.Sleep(c.Context, upgradePoll) {
 			a.notef("The upgrade continues in the background. Run `piccolo upgrade pause` to pause it.")
 			return c.Context.Err()
 		}
@@ -228,10 +229,7 @@ func stepText(s workload.UpgradeStep) string {
 	text := map[workload.StepState]string{
 		workload.StepFetching: "fetching the release", workload.StepPrepared: "prepared", workload.StepInstalling: "installing and monitoring " + s.To, workload.StepDone: "running " + s.To,
 	}[s.State]
-	if text == "" {
-		text = strings.ToLower(string(s.State))
-	}
-	return strings.TrimSuffix(text+": "+s.Message, ": ")
+	return strings.TrimSuffix(cmp.Or(text, strings.ToLower(string(s.State)))+": "+s.Message, ": ")
 }
 
 func upgradeSummary(u workload.Upgrade) string {

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/host/unit"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -138,7 +139,7 @@ func (a *app) boardOrder(c *ucli.Context) (o workload.UpgradeOrder, tarball stri
 
 // awaitTrial waits for this node's upgrade trial to end. Interrupting it does not stop the trial.
 func (a *app) awaitTrial(ctx context.Context) error {
-	for pause(ctx, upgradePoll/4) {
+	for wake.Sleep(ctx, upgradePoll/4) {
 		switch t, err := thisBoard.Trial(); {
 		case err != nil:
 			return err

@@ -74,7 +74,6 @@ type fileUse struct {
 	workload.SecretUse
 }
 
-// certificatesOf returns the certificate files of the hosts that have one.
 func certificatesOf(hosts []workload.Web) []fileUse {
 	var out []fileUse
 	for _, w := range hosts {
@@ -249,9 +248,8 @@ func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 		return content, err
 	}
 	_, content, err := link.File(ctx, f.opts.Node, workload.KindSecret, secret)
-	var answer *api.Error
 	// A master that pulls this node's images from another registry withholds the credentials.
-	if errors.As(err, &answer) && (answer.Kind == api.KindNotFound || answer.Kind == api.KindConflict) {
+	if e, ok := errors.AsType[*api.Error](err); ok && (e.Kind == api.KindNotFound || e.Kind == api.KindConflict) {
 		return nil, nil
 	}
 	if err == nil {
@@ -292,10 +290,9 @@ func (f *Files) Wake() {
 	f.mu.Lock()
 	whole := f.whole
 	f.mu.Unlock()
-	if whole {
-		return
+	if !whole {
+		wake.Up(f.changed)
 	}
-	wake.Up(f.changed)
 }
 
 // Run caches every file used by the plan's instances or by existing containers, and removes all other copies, until ctx

@@ -2,6 +2,7 @@ package images
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -119,11 +120,7 @@ func (d describer) manifest(digest string, platform *v1.Platform) error {
 		return errors.New("nested image indexes are not supported")
 	}
 	for _, child := range m.children() {
-		p := child.Platform
-		if p == nil {
-			p = &v1.Platform{}
-		}
-		if err := d.manifest(child.Digest.String(), p); err != nil {
+		if err := d.manifest(child.Digest.String(), cmp.Or(child.Platform, &v1.Platform{})); err != nil {
 			return err
 		}
 	}

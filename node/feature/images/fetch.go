@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 const (
@@ -20,8 +22,7 @@ const (
 	// fetchRounds is the number of consecutive rounds through all sources without progress after which a fetch fails.
 	fetchRounds = 3
 	// fetchPause is the delay between rounds.
-	fetchPause = time.Second
-	// progressEvery is the interval between progress reports.
+	fetchPause    = time.Second
 	progressEvery = time.Second
 )
 
@@ -57,9 +58,6 @@ type Fetcher struct {
 // NewFetcher returns a Fetcher that calls sources for each missing blob and tries the results in order. A source that
 // implements Guide is first asked for neighbors.
 func NewFetcher(store *Store, sources func(digest string) []Source, logger *slog.Logger) *Fetcher {
-	if logger == nil {
-		logger = slog.New(slog.DiscardHandler)
-	}
 	return &Fetcher{
 		store: store, sources: sources, slots: semaphore.NewWeighted(maxFetches), logger: logger, now: time.Now,
 		pause: fetchPause, neighbourPause: neighbourPause, flights: map[string]chan struct{}{}, shunned: map[string]time.Time{},
@@ -102,8 +100,7 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, progress func(string
 		return err
 	}
 	defer f.slots.Release(1)
-	release := f.store.Hold(digest)
-	defer release()
+	defer f.store.Hold(digest)()
 	var errs error
 	for idle := 0; idle < fetchRounds; {
 		before, absent, denied := f.store.Partial(digest), true, false
@@ -142,9 +139,7 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, progress func(string
 		if idle++; have > before {
 			idle = 0
 		}
-		select {
-		case <-time.After(f.pause):
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, f.pause) {
 			return context.Cause(ctx)
 		}
 	}
@@ -190,7 +185,6 @@ func (f *Fetcher) from(ctx context.Context, s Source, digest string, progress fu
 	return err
 }
 
-// progressReader is a reader that reports progress.
 type progressReader struct {
 	r            io.Reader
 	have, size   int64
@@ -294,9 +288,7 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 		if progress != nil && moved.Equal(now) {
 			progress(fmt.Sprintf("blob %s: waiting for %s, which has %d KB", Short(digest), n.Name(), have/1000))
 		}
-		select {
-		case <-time.After(f.neighbourPause):
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, f.neighbourPause) {
 			return context.Cause(ctx)
 		}
 	}

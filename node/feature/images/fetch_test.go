@@ -16,7 +16,7 @@ func fetcher(t *testing.T, limit int64, peers ...*peer) (*Fetcher, *Store) {
 			out = append(out, p)
 		}
 		return out
-	}, nil)
+	}, s.opts.Logger)
 	f.pause, f.neighbourPause = time.Microsecond, time.Microsecond
 	return f, s
 }

@@ -62,9 +62,6 @@ func NewLocal(o LocalOptions) *Local {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
 	return &Local{opts: o, unused: map[string]time.Time{}}
 }
 
@@ -164,7 +161,7 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 	if err != nil {
 		return podman.Image{}, fmt.Errorf("fetch image %s: %w", ref, err)
 	}
-	if !slices.ContainsFunc(platforms, func(p podman.Platform) bool { return want.Runs(p) }) {
+	if !slices.ContainsFunc(platforms, want.Runs) {
 		var are []string
 		for _, p := range platforms {
 			are = append(are, p.String())
@@ -176,8 +173,8 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 		return podman.Image{}, err
 	}
 	defer end()
-	insecure := false // the registry is this process
-	image, err := l.opts.Engine.Pull(ctx, lent, podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, TLSVerify: &insecure}, progress)
+	// The registry is this process, so TLS is not needed.
+	image, err := l.opts.Engine.Pull(ctx, lent, podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, TLSVerify: new(false)}, progress)
 	if err != nil {
 		l.verify(i.Digest)
 		return image, fmt.Errorf("fetch image %s: %w", ref, err)
@@ -303,11 +300,11 @@ var lentName = regexp.MustCompile(`^127\.0\.0\.1:[0-9]+/[a-z0-9]{20,40}/image:le
 
 // Prune removes the image names that Piccolo added to Podman and that refs has not included for the grace period. An
 // image is deleted with its last name. Images used by a container and names added by the user are kept. Prune returns
-// the number of names removed and when the next removal is due, or zero if none is. It is not safe for concurrent use.
-func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (removed int, next time.Time, err error) {
+// when the next removal is due, or zero if none is. It is not safe for concurrent use.
+func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (next time.Time, err error) {
 	images, err := l.opts.Engine.Images(ctx)
 	if err != nil {
-		return 0, next, err
+		return next, err
 	}
 	wanted := map[string]bool{}
 	for _, r := range refs {
@@ -333,15 +330,13 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 			}
 			gone, err := l.unname(ctx, i, name)
 			errs = errors.Join(errs, err)
-			if gone {
-				removed++
-			} else {
+			if !gone {
 				seen[name] = now // retry after another grace period
 			}
 		}
 	}
 	l.unused = seen
-	return removed, next, errs
+	return next, errs
 }
 
 // repair removes an image that is corrupt on disk, so that it is pulled again. It does not remove images that the user

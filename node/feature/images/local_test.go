@@ -73,6 +73,7 @@ func newRig(t *testing.T) *rig {
 	f, s := fetcher(t, 1<<20, r.peer)
 	r.store = s
 	r.Local = NewLocal(LocalOptions{
+		Logger: s.opts.Logger,
 		Engine: r.engine, Store: s, Fetcher: f, Platform: podman.Platform{OS: "linux", Architecture: "arm64"}, Now: func() time.Time { return r.clock.now },
 		Resolve: func(_ context.Context, ref string) (workload.Image, bool, error) {
 			i, ok := r.index[ref]
@@ -294,14 +295,14 @@ func TestPrune(t *testing.T) {
 	r.engine.names["127.0.0.1:4711/abcdefghijklmnopqrstuvwxyz/image:lent"] = "1"
 	r.engine.used["2"] = true
 	before := len(r.engine.all())
-	prune := func(refs ...string) (int, time.Time) {
+	prune := func(refs ...string) time.Time {
 		t.Helper()
-		n, next, err := r.Prune(t.Context(), refs, time.Hour)
+		next, err := r.Prune(t.Context(), refs, time.Hour)
 		must(t, err)
-		return n, next
+		return next
 	}
-	if n, next := prune(ref); n != 0 || !next.Equal(r.clock.now.Add(time.Hour)) || len(r.engine.all()) != before {
-		t.Errorf("at once: %d, %s", n, next)
+	if next := prune(ref); !next.Equal(r.clock.now.Add(time.Hour)) || len(r.engine.all()) != before {
+		t.Errorf("at once: %v, %s", r.engine.all(), next)
 	}
 	r.clock.pass(time.Hour)
 	prune(ref)

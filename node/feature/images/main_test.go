@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"testing"
 	"time"
@@ -44,7 +45,7 @@ func (c *clock) pass(d time.Duration) { c.now = c.now.Add(d) }
 func newStore(t testing.TB, limit int64, change ...func(*Options)) (*Store, *clock) {
 	t.Helper()
 	c := &clock{now: time.Now()}
-	o := Options{Dir: t.TempDir(), Limit: limit, Free: func() (int64, error) { return 1 << 40, nil }, Now: func() time.Time { return c.now }}
+	o := Options{Logger: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Limit: limit, Free: func() (int64, error) { return 1 << 40, nil }, Now: func() time.Time { return c.now }}
 	for _, f := range change {
 		f(&o)
 	}

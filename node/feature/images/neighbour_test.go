@@ -40,7 +40,7 @@ func newVillage(t *testing.T, boards int, blobs ...[]byte) *village {
 	for n := range boards {
 		b := &board{v: v, n: n}
 		b.store, _ = newStore(t, 100<<20)
-		b.fetcher = NewFetcher(b.store, func(string) []Source { return []Source{townHall{b}} }, nil)
+		b.fetcher = NewFetcher(b.store, func(string) []Source { return []Source{townHall{b}} }, b.store.opts.Logger)
 		b.fetcher.pause, b.fetcher.neighbourPause = time.Millisecond, time.Millisecond
 		v.boards = append(v.boards, b)
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -96,11 +97,11 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 		return err
 	}
 	host := ref.Context().RegistryStr()
-	way, err := o.transport(host, place.Insecure)
+	direct, err := o.transport(host, place.Insecure)
 	if err != nil {
 		return err
 	}
-	defer way.CloseIdleConnections()
+	defer direct.CloseIdleConnections()
 	user, password, err := o.Login(ctx, strings.Replace(host, "index.docker.io", "docker.io", 1))
 	if err != nil {
 		return fmt.Errorf("read registry credentials: %w", err)
@@ -109,7 +110,7 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	if user != "" {
 		auth = &authn.Basic{Username: user, Password: password}
 	}
-	registry, err := remote.NewPuller(remote.WithAuth(auth), remote.WithTransport(guarded{way, place.Insecure}), remote.WithRetryPredicate(func(error) bool { return false }))
+	registry, err := remote.NewPuller(remote.WithAuth(auth), remote.WithTransport(guarded{direct, place.Insecure}), remote.WithRetryPredicate(func(error) bool { return false }))
 	if err != nil {
 		return err
 	}
@@ -122,23 +123,23 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	}
 	got, err := registry.Get(ctx, ref)
 	if err != nil {
-		return answerOf(err)
+		return registryError(err)
 	}
 	out.Digest, out.Platforms = got.Digest.String(), []string{}
 	return platformsOf(got, out)
 }
 
-// answerOf shortens a registry's error response.
-func answerOf(err error) error {
-	var said *transport.Error
-	if !errors.As(err, &said) {
+// registryError shortens a registry's error response.
+func registryError(err error) error {
+	response, ok := errors.AsType[*transport.Error](err)
+	if !ok {
 		return err
 	}
-	text := http.StatusText(said.StatusCode)
-	if len(said.Errors) > 0 && said.Errors[0].Message != "" {
-		text = fmt.Sprintf("%.200s", said.Errors[0].Message)
+	text := http.StatusText(response.StatusCode)
+	if len(response.Errors) > 0 && response.Errors[0].Message != "" {
+		text = fmt.Sprintf("%.200s", response.Errors[0].Message)
 	}
-	switch said.StatusCode {
+	switch response.StatusCode {
 	case http.StatusNotFound:
 		return fmt.Errorf("%w: %s", ErrNotFound, text)
 	case http.StatusUnauthorized, http.StatusForbidden:
@@ -146,10 +147,9 @@ func answerOf(err error) error {
 	case http.StatusTooManyRequests:
 		return fmt.Errorf("rate limit exceeded: %s", text)
 	}
-	return fmt.Errorf("registry returned status %d: %s", said.StatusCode, text)
+	return fmt.Errorf("registry returned status %d: %s", response.StatusCode, text)
 }
 
-// platformsOf adds the image's platforms to out.
 func platformsOf(got *remote.Descriptor, out *workload.Image) error {
 	m, err := readManifest(got.Manifest)
 	if err != nil {
@@ -221,7 +221,7 @@ type registries struct {
 
 // readRegistries reads registries.conf and registries.conf.d in dir. Missing files are ignored.
 func readRegistries(dir string) (registries, error) {
-	var all registries
+	all := registries{Aliases: map[string]string{}}
 	files, err := filepath.Glob(filepath.Join(dir, "registries.conf.d", "*.conf"))
 	if err != nil {
 		return all, err
@@ -241,12 +241,7 @@ func readRegistries(dir string) (registries, error) {
 		if one.Search != nil {
 			all.Search = one.Search
 		}
-		for short, long := range one.Aliases {
-			if all.Aliases == nil {
-				all.Aliases = map[string]string{}
-			}
-			all.Aliases[short] = long
-		}
+		maps.Copy(all.Aliases, one.Aliases)
 	}
 	return all, nil
 }

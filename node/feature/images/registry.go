@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -99,15 +100,14 @@ func lend(store *Store, fetch Fetch, digest string, logger *slog.Logger) (ref st
 	}
 	g := &registry{store: store, fetch: fetch, name: strings.ToLower(rand.Text()) + "/image", tag: "lent", root: digest}
 	server := &http.Server{Handler: g, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug)}
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
+	var serving sync.WaitGroup
+	serving.Go(func() {
 		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			logger.Warn("temporary registry for Podman stopped", "error", err)
 		}
-	}()
+	})
 	return fmt.Sprintf("%s/%s:%s", l.Addr(), g.name, g.tag), func() {
 		_ = server.Close()
-		<-ended
+		serving.Wait()
 	}, nil
 }

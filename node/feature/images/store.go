@@ -97,9 +97,6 @@ func Open(o Options) (*Store, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
 	if o.Free == nil {
 		o.Free = func() (int64, error) { free, _, err := disk.Space(o.Dir); return free, err }
 	}
@@ -286,9 +283,9 @@ func (s *Store) remove(dir, digest string) bool {
 	return true
 }
 
-// Sweep removes unneeded blobs that have been idle for the duration unused. It returns the number removed and when the
-// next removal is due, or zero if none is.
-func (s *Store) Sweep(unused time.Duration) (removed int, next time.Time) {
+// Sweep removes unneeded blobs that have been idle for the duration unused. It returns when the next removal is due,
+// or zero if none is.
+func (s *Store) Sweep(unused time.Duration) (next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.opts.Now()
@@ -298,24 +295,21 @@ func (s *Store) Sweep(unused time.Duration) (removed int, next time.Time) {
 		}
 		due := b.used.Add(unused)
 		if !now.Before(due) {
-			if s.remove(blobsDir, digest) {
-				removed++
-			}
+			s.remove(blobsDir, digest)
 		} else if next.IsZero() || due.Before(next) {
 			next = due
 		}
 	}
-	removed += s.dropParts(min(unused, partLife))
-	return removed, next
+	s.dropParts(min(unused, partLife))
+	return next
 }
 
-func (s *Store) dropParts(age time.Duration) (removed int) {
+func (s *Store) dropParts(age time.Duration) {
 	for digest, p := range s.parts {
-		if !s.needed(digest) && s.opts.Now().Sub(p.used) >= age && s.remove(partsDir, digest) {
-			removed++
+		if !s.needed(digest) && s.opts.Now().Sub(p.used) >= age {
+			s.remove(partsDir, digest)
 		}
 	}
-	return removed
 }
 
 // Digests returns the sorted digests of all complete blobs.
@@ -349,8 +343,7 @@ func (s *Store) Write(digest string, offset, size int64, r io.Reader) (have int6
 	if err != nil || done {
 		return have, err
 	}
-	name := s.path(partsDir, digest)
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(s.path(partsDir, digest), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		s.end(digest, offset)
 		return offset, fmt.Errorf("write blob %s: %w", Short(digest), err)
@@ -361,7 +354,7 @@ func (s *Store) Write(digest string, offset, size int64, r io.Reader) (have int6
 	}
 	err = w.copyFrom(r, size)
 	if err == nil && w.have == size {
-		err = w.finish(digest)
+		err = w.finish()
 	}
 	err = errors.Join(err, f.Close())
 	return s.finishPart(digest, size, w.have, err)
@@ -416,7 +409,6 @@ func (s *Store) makeRoom(digest string, size, need int64) error {
 	}
 }
 
-// advance records the progress of a write.
 func (s *Store) advance(digest string, have int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -522,21 +514,21 @@ func (w *partWriter) copyFrom(r io.Reader, size int64) error {
 }
 
 // finish verifies the digest and syncs the file.
-func (w *partWriter) finish(digest string) error {
+func (w *partWriter) finish() error {
 	if w.sum == nil {
 		w.sum = sha256.New()
 		if _, err := io.Copy(w.sum, io.NewSectionReader(w.f, 0, w.have)); err != nil {
 			return err
 		}
 	}
-	if got := "sha256:" + hex.EncodeToString(w.sum.Sum(nil)); got != digest {
+	if got := "sha256:" + hex.EncodeToString(w.sum.Sum(nil)); got != w.digest {
 		return fmt.Errorf("%w: got %s", ErrDigest, Short(got))
 	}
 	return w.f.Sync()
 }
 
-// Verify checks blobs against their digests, removes the corrupt ones, and returns their digests.
-func (s *Store) Verify(digests ...string) (damaged []string) {
+// Verify checks blobs against their digests and removes the corrupt ones.
+func (s *Store) Verify(digests ...string) {
 	for _, d := range digests {
 		f, _, err := s.Open(d)
 		if err != nil {
@@ -548,12 +540,10 @@ func (s *Store) Verify(digests ...string) (damaged []string) {
 			continue
 		}
 		s.opts.Logger.Warn("removing a damaged image blob", "digest", d, "error", err)
-		damaged = append(damaged, d)
 		s.mu.Lock()
 		s.remove(blobsDir, d)
 		s.mu.Unlock()
 	}
-	return damaged
 }
 
 // Read returns the content of a small blob, such as a manifest. It fails if the blob is larger than most bytes.

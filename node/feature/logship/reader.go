@@ -127,9 +127,9 @@ func (r *reader) read(ctx context.Context) error {
 
 func (r *reader) put(ctx context.Context, l line) error {
 	if !r.queue.tryPut(l) {
-		patient, cancel := context.WithTimeout(ctx, r.patience)
+		limited, cancel := context.WithTimeout(ctx, r.block)
 		defer cancel()
-		if r.queue.put(patient, l) != nil {
+		if r.queue.put(limited, l) != nil {
 			r.at.Complete = false
 			return errBlocked
 		}

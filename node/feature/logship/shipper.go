@@ -72,8 +72,8 @@ type cursor struct {
 type Shipper struct {
 	opts    Options
 	changed chan struct{}
-	// patience and abandon are blockTimeout and abandonAfter, except in tests.
-	patience, abandon time.Duration
+	// block and abandon are blockTimeout and abandonAfter, except in tests.
+	block, abandon time.Duration
 
 	mu      sync.Mutex
 	cursors map[string]cursor // last delivered position, by container ID
@@ -84,7 +84,7 @@ type Shipper struct {
 // New returns a Shipper. Call Run to start it.
 func New(o Options) *Shipper {
 	return &Shipper{
-		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), patience: blockTimeout, abandon: abandonAfter,
+		opts: o, changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), block: blockTimeout, abandon: abandonAfter,
 		cursors: map[string]cursor{}, failing: map[topology.LogTarget]string{},
 	}
 }
@@ -171,7 +171,6 @@ type work struct {
 	queues  map[topology.LogTarget]*queue
 }
 
-// reconcile starts and stops readers and queues.
 func (w *work) reconcile(ctx context.Context, sources []Source) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -70,7 +70,7 @@ func newBoard(t *testing.T) *board {
 
 func (b *board) start() {
 	b.shipper = New(b.opts)
-	b.shipper.patience, b.shipper.abandon = 50*time.Millisecond, cmp.Or(b.abandon, abandonAfter)
+	b.shipper.block, b.shipper.abandon = 50*time.Millisecond, cmp.Or(b.abandon, abandonAfter)
 	b.stop = runtest.Run(b.t, "the shipper", b.shipper.Run)
 }
 

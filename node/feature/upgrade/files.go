@@ -35,7 +35,6 @@ func (r Root) has(k Kept) bool {
 	return k.Dir != "" && err == nil
 }
 
-// restore reinstalls saved files.
 func (r Root) restore(k Kept) error {
 	if !r.has(k) {
 		return fmt.Errorf("the saved files of %s are missing from %s", k.Version, r.path(stateDir))

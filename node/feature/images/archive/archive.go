@@ -354,9 +354,7 @@ func (p *picker) addManifest(d v1.Descriptor, depth int) error {
 	if m.Manifests != nil {
 		return p.index(b, m.Manifests, depth)
 	}
-	var parts []v1.Descriptor
-	parts = append(append(parts, m.Layers...), m.Config)
-	for _, part := range parts {
+	for _, part := range append(m.Layers, m.Config) {
 		blob, ok := p.blobs[part.Digest.String()]
 		if !ok {
 			return fmt.Errorf("blob %s is missing", part.Digest)

@@ -68,7 +68,6 @@ func (k *Images) Describe(ref, digest string) (workload.Image, error) {
 	return i, blobError(err)
 }
 
-// blobError converts a blob store error to an API error.
 func blobError(err error) error {
 	switch {
 	case err == nil:
@@ -137,8 +136,7 @@ const (
 // blobServer is the server from which a sub shares blobs with its neighbors. It runs while the sub has or is fetching
 // blobs, or while the console uses it. A master serves blobs through its API instead.
 type blobServer struct {
-	k    *Images
-	port int
+	k *Images
 
 	mu sync.Mutex
 	// ctx is the context of Images.Run, or nil outside Run.
@@ -169,17 +167,17 @@ func (d *blobServer) open() int {
 		return 0
 	}
 	if d.cancel != nil {
-		return d.port
+		return d.k.opts.Port
 	}
 	if !d.failed.IsZero() && time.Since(d.failed) < serverRetry {
 		return 0
 	}
 	if err := d.serve(); err != nil {
 		d.failed = time.Now()
-		d.k.opts.Logger.Warn("cannot serve the console or share images; neighbors will fetch images from a master", "port", d.port, "error", err)
+		d.k.opts.Logger.Warn("cannot serve the console or share images; neighbors will fetch images from a master", "port", d.k.opts.Port, "error", err)
 		return 0
 	}
-	return d.port
+	return d.k.opts.Port
 }
 
 func (d *blobServer) serve() error {
@@ -192,7 +190,7 @@ func (d *blobServer) serve() error {
 		h = d.k.opts.Console(h)
 	}
 	server, err := rest.New(rest.Options{
-		Handler: h, Listen: machine.AnyAddress(uint16(d.port)).String(), TLS: pki.ServerTLS(d.k.opts.Source, d.k.opts.Clock),
+		Handler: h, Listen: machine.AnyAddress(uint16(d.k.opts.Port)).String(), TLS: pki.ServerTLS(d.k.opts.Source, d.k.opts.Clock),
 		MaxConnections: serverConnections, MaxConnectionsPerIP: serverPerIP, Logger: d.k.opts.Logger,
 	})
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 
@@ -28,11 +29,11 @@ func layer(n byte) (digest string, content []byte) {
 // no room, and not by the loss of those before it.
 func TestPushWithoutRoom(t *testing.T) {
 	t.Parallel()
-	s, err := images.Open(images.Options{Dir: t.TempDir(), Limit: 3000})
+	s, err := images.Open(images.Options{Dir: t.TempDir(), Limit: 3000, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := &Images{store: s, fetch: images.NewFetcher(s, nil, nil)}
+	k := &Images{store: s, fetch: images.NewFetcher(s, nil, slog.New(slog.DiscardHandler))}
 	var layers []string
 	for n := range byte(4) {
 		d, b := layer(n)
@@ -80,7 +81,7 @@ func (m slowMaster) Blob(context.Context, string, int64) (io.ReadCloser, int64, 
 func TestPushDuringFetch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, err := images.Open(images.Options{Dir: t.TempDir(), Limit: 1500})
+		s, err := images.Open(images.Options{Dir: t.TempDir(), Limit: 1500, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +90,7 @@ func TestPushDuringFetch(t *testing.T) {
 		known := &index{}
 		known.add(old)
 		k := &Images{store: s, master: known, changed: make(chan struct{}, 1)}
-		k.fetch = images.NewFetcher(s, func(string) []images.Source { return []images.Source{far} }, nil)
+		k.fetch = images.NewFetcher(s, func(string) []images.Source { return []images.Source{far} }, slog.New(slog.DiscardHandler))
 		whole := make(chan bool)
 		go func() { whole <- k.gather(t.Context()) }()
 		synctest.Wait()

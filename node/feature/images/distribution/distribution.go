@@ -117,7 +117,7 @@ func (e Engine) Create(ctx context.Context, s podman.Spec) (string, error) {
 // New opens the blob store on disk.
 func New(o Options) (*Images, error) {
 	k := &Images{opts: o, shares: images.NewShares(), changed: make(chan struct{}, 1), links: map[string]*client.HTTP{}}
-	k.blobs = &blobServer{k: k, port: o.Port}
+	k.blobs = &blobServer{k: k}
 	var err error
 	if k.store, err = images.Open(images.Options{Dir: o.Dir, Logger: o.Logger}); err != nil {
 		return nil, err
@@ -300,14 +300,13 @@ func (k *Images) tidy(ctx context.Context) (next time.Time) {
 	if k.master != nil && !k.gather(ctx) {
 		sooner(time.Now().Add(fetchAgain))
 	}
-	_, at := k.store.Sweep(unusedBlobs)
-	sooner(at)
+	sooner(k.store.Sweep(unusedBlobs))
 	k.blobs.tidy()
 	k.mu.Lock()
 	refs, known := k.refs, k.known
 	k.mu.Unlock()
 	if known {
-		_, at, err := k.local.Prune(ctx, refs, unusedImages)
+		at, err := k.local.Prune(ctx, refs, unusedImages)
 		sooner(at)
 		if err != nil && ctx.Err() == nil {
 			k.opts.Logger.Debug("cannot remove unused images", "error", err)

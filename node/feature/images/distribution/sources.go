@@ -50,7 +50,6 @@ func (k *Images) link(address, id string) (*client.HTTP, error) {
 	return c, err
 }
 
-// blobFrom opens a blob on another node.
 func (k *Images) blobFrom(ctx context.Context, address, id, digest string, offset int64) (io.ReadCloser, int64, error) {
 	c, err := k.link(address, id)
 	if err != nil {
@@ -67,8 +66,8 @@ func (k *Images) blobFrom(ctx context.Context, address, id, digest string, offse
 }
 
 func isKind(err error, kind api.Kind) bool {
-	var e *api.Error
-	return errors.As(err, &e) && e.Kind == kind
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Kind == kind
 }
 
 // imageSource is a master that may have blobs and knows which other nodes have them.
@@ -80,7 +79,7 @@ type imageSource struct {
 }
 
 func (s imageSource) Name() string      { return cmp.Or(s.node.Name, s.address) }
-func (s imageSource) Unreachable() bool { return !lives(s.node) }
+func (s imageSource) Unreachable() bool { return !reachable(s.node) }
 
 func (s imageSource) Blob(ctx context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
 	return s.k.blobFrom(ctx, s.address, "", digest, offset)
@@ -175,7 +174,7 @@ func (k *Images) sources(digest string) []images.Source {
 		return h.Sum64()
 	}
 	slices.SortStableFunc(list, func(a, b imageSource) int {
-		return cmp.Or(first(lives(a.node), lives(b.node)), first(network(a.node.IP) == own, network(b.node.IP) == own), first(a.node.ID == "", b.node.ID == ""), cmp.Compare(rank(a), rank(b)))
+		return cmp.Or(first(reachable(a.node), reachable(b.node)), first(network(a.node.IP) == own, network(b.node.IP) == own), first(a.node.ID == "", b.node.ID == ""), cmp.Compare(rank(a), rank(b)))
 	})
 	var out []images.Source
 	for _, s := range list {
@@ -184,7 +183,7 @@ func (k *Images) sources(digest string) []images.Source {
 	return out
 }
 
-func lives(n topology.Node) bool { return !n.Reasons.Has(topology.ReasonUnreachable) }
+func reachable(n topology.Node) bool { return !n.Reasons.Has(topology.ReasonUnreachable) }
 
 // own returns this node's address as the masters know it.
 func (k *Images) own() string {

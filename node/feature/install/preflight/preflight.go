@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/readiness"
@@ -122,9 +123,7 @@ const startDelay = 3 * time.Second
 
 // Start logs failed readiness checks after the daemon has started. A failed check never stops the node.
 func Start(ctx context.Context, o config.Options, m datadir.Membership) error {
-	select {
-	case <-time.After(startDelay):
-	case <-ctx.Done():
+	if !wake.Sleep(ctx, startDelay) {
 		return nil
 	}
 	m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0 // the daemon is binding them concurrently
@@ -187,7 +186,6 @@ func (e podmanError) Error() string { return e.text }
 func (e podmanError) Unwrap() error { return e.error }
 func (e podmanError) Hint() string  { return podman.Hint(e.error) }
 
-// nodePorts returns the ports that the node will listen on.
 func nodePorts(m datadir.Membership) []readiness.Port {
 	var out []readiness.Port
 	add := func(name, network string, port int) {

@@ -76,7 +76,6 @@ func assess(address string, f *facts, m release.Manifest) (work, error) {
 	return w, checkSpace(f, size)
 }
 
-// sshAddress formats an address for the ssh command line.
 func sshAddress(address string) string {
 	if args, _ := sshTarget(address); slices.Contains(args, "-p") {
 		return "ssh://" + strings.TrimPrefix(address, "ssh://")

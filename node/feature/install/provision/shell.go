@@ -171,14 +171,14 @@ func (sh *shell) trySudo(ctx context.Context, sudo, password string) (bool, erro
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	res, err := sh.run(ctx, sudo+"sh -c true", strings.NewReader(password+"\n"), nil)
-	said := strings.ToLower(res.stderr)
+	message := strings.ToLower(res.stderr)
 	switch {
 	case err != nil:
 		return false, err
 	case res.code == 0:
 		sh.sudo, sh.password = sudo, password
 		return true, nil
-	case strings.Contains(said, "password"), strings.Contains(said, "authentication"):
+	case strings.Contains(message, "password"), strings.Contains(message, "authentication"):
 		return false, nil
 	}
 	return false, &api.Error{Kind: api.KindDenied, Message: "the user is not allowed to use sudo: " + lastLines(res.stderr, 2),

@@ -155,7 +155,7 @@ func (c *connection) awaitEnd(ctx context.Context, limit time.Duration) bool {
 
 // loginError converts ssh's error output to an error with a hint.
 func loginError(address, stderr string) error {
-	said := strings.TrimPrefix(lastLines(stderr, 2), "ssh: ")
+	message := strings.TrimPrefix(lastLines(stderr, 2), "ssh: ")
 	switch {
 	case strings.Contains(stderr, "IDENTIFICATION HAS CHANGED"):
 		return &api.Error{Kind: api.KindDenied, Err: errHostKey, Message: "the host key has changed",
@@ -167,7 +167,7 @@ func loginError(address, stderr string) error {
 		return &api.Error{Kind: api.KindDenied, Message: "the login was refused: " + lastLines(stderr, 1),
 			Hint: "check the user name, run `ssh-copy-id` to install your key on the board, or select another key with -i FILE"}
 	}
-	return api.Unavailablef("ssh cannot connect: %s", said).WithHint("check that %s is powered on and has SSH enabled", address)
+	return api.Unavailablef("ssh cannot connect: %s", message).WithHint("check that %s is powered on and has SSH enabled", address)
 }
 
 // result holds the exit code and output of a remote command.

@@ -142,7 +142,7 @@ func (b *target) check(ctx context.Context, mayReboot bool) (reboot bool, err er
 }
 
 func judgeCheck(results []readiness.Result, mayReboot bool) (reboot bool, err error) {
-	var found, mends []string
+	var found, fixes []string
 	for _, res := range results {
 		switch {
 		case res.Severity != readiness.SeverityError:
@@ -150,11 +150,11 @@ func judgeCheck(results []readiness.Result, mayReboot bool) (reboot bool, err er
 		case res.RebootNeeded && res.Fix == "" && mayReboot:
 			reboot = true
 		default:
-			found, mends = append(found, res.Check+": "+res.Found), append(mends, res.Mend)
+			found, fixes = append(found, res.Check+": "+res.Found), append(fixes, res.Mend)
 		}
 	}
 	if len(found) > 0 {
-		return false, api.Unavailablef("the board is not ready: %s", strings.Join(found, "; ")).WithHint("%s", strings.Join(mends, "; "))
+		return false, api.Unavailablef("the board is not ready: %s", strings.Join(found, "; ")).WithHint("%s", strings.Join(fixes, "; "))
 	}
 	return reboot, nil
 }
@@ -191,15 +191,12 @@ func (r *run) relogin(ctx context.Context, b *target) error {
 	return err
 }
 
-// enrolment is the JSON output of init and join.
-type enrolment struct {
-	NodeID   string   `json:"node_id"`
-	Warnings []string `json:"warnings"`
-}
-
 // enrol runs init or join. It writes the origin first, so that every enrolled board has one.
 func (r *run) enrol(ctx context.Context, b *target, token string, args ...string) error {
-	var answer enrolment
+	var answer struct {
+		NodeID   string   `json:"node_id"`
+		Warnings []string `json:"warnings"`
+	}
 	err := b.shell.ask(ctx, script{
 		text: `echo "$1" >/usr/local/share/piccolo/ORIGIN && sync /usr/local/share/piccolo/ORIGIN && shift && piccolo -o json "$@"`,
 		args: slices.Concat([]string{r.origin}, args, b.flags()), stdin: strings.NewReader(token), timeout: joinTimeout,
@@ -233,7 +230,6 @@ func (r *run) join(ctx context.Context, b *target, role topology.Role) error {
 
 func joinStep(role topology.Role) string { return "join as a " + string(role) }
 
-// awaitReady waits until the masters report the board's node as Ready.
 func (r *run) awaitReady(ctx context.Context, b *target) error {
 	n, err := backoff.Retry(ctx, func() (topology.Node, error) {
 		nodes, err := r.cluster.Nodes(ctx)

@@ -135,17 +135,13 @@ func (e *enrolment) ask(ctx context.Context, link *masterLink, identity *pki.Ide
 
 // refused reports whether the master rejected the request without creating a record.
 func refused(err error) bool {
-	var e *api.Error
-	if !errors.As(err, &e) {
-		return false
-	}
-	return e.Kind != api.KindUnavailable && e.Kind != api.KindTooMany && e.Kind != api.KindInternal
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Kind != api.KindUnavailable && e.Kind != api.KindTooMany && e.Kind != api.KindInternal
 }
 
 // transient reports whether an error from a previously reachable master is worth retrying.
 func transient(err error) bool {
-	var answer *api.Error
-	if errors.As(err, &answer) {
+	if answer, ok := errors.AsType[*api.Error](err); ok {
 		return answer.Kind == api.KindUnavailable || answer.Kind == api.KindTooMany
 	}
 	var network *net.OpError

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,10 +92,10 @@ func initialize(ctx context.Context, o InitOptions) (res InitResult, err error) 
 	return res, err
 }
 
-// createFirst runs the readiness checks, calls make to set this board up as the first node of a cluster, and returns
-// the checks' warnings. It clears the data directory before make and again after a failure, except for the files in
+// createFirst runs the readiness checks, calls create to set this board up as the first node of a cluster, and returns
+// the checks' warnings. It clears the data directory before create and again after a failure, except for the files in
 // keep.
-func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(InitOptions, *datadir.Dir, datadir.Membership) error) (warned []string, err error) {
+func (o InitOptions) createFirst(ctx context.Context, keep []string, create func(InitOptions, *datadir.Dir, datadir.Membership) error) (warned []string, err error) {
 	m, err := o.membership()
 	if err != nil {
 		return nil, err
@@ -128,7 +129,7 @@ func (o InitOptions) createFirst(ctx context.Context, keep []string, make func(I
 			err = errors.Join(err, dir.Clear(keep...))
 		}
 	}()
-	return append(preflight.Warnings(report), append(notOurs(o.Advertise), exposed(m.Name, o.Advertise)...)...), make(o, dir, m)
+	return warnings(report, m.Name, o.Advertise), create(o, dir, m)
 }
 
 // membership validates the options and fills in defaults.
@@ -138,7 +139,7 @@ func (o InitOptions) membership() (datadir.Membership, error) {
 	}
 	o.Options = o.WithDefaults()
 	m := datadir.Membership{
-		Name: o.Name, Role: topology.RoleMaster, Cluster: o.Cluster,
+		Name: o.Name, Role: topology.RoleMaster, Cluster: cmp.Or(o.Cluster, DefaultCluster),
 		APIPort: o.APIPort, GossipPort: o.GossipPort, EtcdPeerPort: o.EtcdPeerPort,
 		Address: o.Advertise.Addr().String(), Fixed: o.Advertise.IsValid(), Link: o.Link,
 	}
@@ -147,9 +148,6 @@ func (o InitOptions) membership() (datadir.Membership, error) {
 		if m.Name, err = machine.HostName(); err != nil {
 			return m, err
 		}
-	}
-	if m.Cluster == "" {
-		m.Cluster = DefaultCluster
 	}
 	if err := topology.ValidateName(m.Name); err != nil {
 		return m, topology.Invalidf("node: %w", err)
@@ -175,13 +173,14 @@ func (o InitOptions) membership() (datadir.Membership, error) {
 	return m, nil
 }
 
-// notOurs returns a warning if this machine does not have the advertised address. That is not an error, because a
-// router may forward the address.
-func notOurs(advertise netip.AddrPort) []string {
-	if !advertise.IsValid() || isOurs(advertise.Addr()) {
-		return nil
+// warnings lists the problems that did not prevent the node from being set up. An advertised address that this machine
+// does not have is not an error, because a router may forward it.
+func warnings(report readiness.Report, name string, advertise netip.AddrPort) []string {
+	out := preflight.Warnings(report)
+	if advertise.IsValid() && !isOurs(advertise.Addr()) {
+		out = append(out, fmt.Sprintf("no interface of this machine has the address %s: other nodes can use it only if a router forwards it (see: ip address)", advertise.Addr()))
 	}
-	return []string{fmt.Sprintf("no interface of this machine has the address %s: other nodes can use it only if a router forwards it (see: ip address)", advertise.Addr())}
+	return append(out, exposed(name, advertise)...)
 }
 
 // isOurs reports whether an interface of this machine has the address.
@@ -240,13 +239,13 @@ func found(ctx context.Context, dir *datadir.Dir, o InitOptions, m datadir.Membe
 		NodeID: m.ID, Name: m.Name, Cluster: m.Cluster, ClusterID: m.ClusterID, API: m.Masters[0], Fingerprint: m.Fingerprint,
 		JoinToken: join.Reveal(), JoinCommand: "piccolo join " + m.Masters[0] + " --token " + join.Reveal(),
 		AdminToken: dir.Join(datadir.AdminTokenFile), RecoveryKey: dir.Join(datadir.RecoveryKeyFile),
-		Warnings: doubtful(clock, seed.JoinToken),
+		Warnings: clockWarning(clock, seed.JoinToken),
 	}, nil
 }
 
-// doubtful returns a warning if the clock is not trusted. Correcting the clock later fixes everything except the first
+// clockWarning returns a warning if the clock is not trusted. Correcting the clock later fixes everything except the first
 // join token, whose expiry is based on the wrong time.
-func doubtful(clock *pki.Clock, join auth.JoinRecord) []string {
+func clockWarning(clock *pki.Clock, join auth.JoinRecord) []string {
 	doubt := clock.Doubt()
 	if doubt == "" {
 		return nil

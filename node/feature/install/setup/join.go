@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -49,9 +50,9 @@ type JoinOptions struct {
 	Labels    map[string]string
 	// SetClock, if not nil, is called with the master's time if this board's clock is far off.
 	SetClock func(time.Time) error
-	// Progress, if not nil, is called with a description of each step. patient marks a message that must be shown to
+	// Progress, if not nil, is called with a description of each step. slow marks a message that must be shown to
 	// the user, such as a wait for approval that may take hours.
-	Progress func(step string, patient bool)
+	Progress func(step string, slow bool)
 }
 
 // JoinResult describes a successful join.
@@ -143,15 +144,12 @@ func (o JoinOptions) again(known datadir.Membership) (JoinResult, error) {
 
 // membership validates the options before anything is written or dialed.
 func (o *JoinOptions) membership() (auth.Token, datadir.Membership, error) {
-	m := datadir.Membership{Name: o.Name, Role: o.Role, Fixed: o.Advertise.IsValid(), Link: o.Link}
+	m := datadir.Membership{Name: o.Name, Role: cmp.Or(o.Role, topology.RoleSub), Fixed: o.Advertise.IsValid(), Link: o.Link}
 	if err := o.Validate(); err != nil {
 		return auth.Token{}, m, err
 	}
 	d := o.WithDefaults()
 	m.APIPort, m.GossipPort, m.EtcdPeerPort = d.APIPort, d.GossipPort, d.EtcdPeerPort
-	if m.Role == "" {
-		m.Role = topology.RoleSub
-	}
 	if !m.Role.Valid() {
 		return auth.Token{}, m, topology.Invalidf("invalid role %q: must be sub or master", m.Role)
 	}
@@ -181,7 +179,6 @@ func (o *JoinOptions) membership() (auth.Token, datadir.Membership, error) {
 	return token, m, nil
 }
 
-// enrolment is one join in progress.
 type enrolment struct {
 	opts  JoinOptions
 	dir   *datadir.Dir
@@ -234,8 +231,7 @@ func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
 	if err != nil {
 		return JoinResult{}, err
 	}
-	res := JoinResult{NodeID: e.m.ID, Name: e.m.Name, Cluster: e.m.Cluster, Role: e.m.Role, Master: e.opts.Master, Warnings: append(preflight.Warnings(report), notOurs(e.opts.Advertise)...)}
-	res.Warnings = append(res.Warnings, exposed(e.m.Name, e.opts.Advertise)...)
+	res := JoinResult{NodeID: e.m.ID, Name: e.m.Name, Cluster: e.m.Cluster, Role: e.m.Role, Master: e.opts.Master, Warnings: warnings(report, e.m.Name, e.opts.Advertise)}
 	res.Warnings = append(res.Warnings, clearLeftovers(ctx, e.opts.Options, e.m.ClusterID)...)
 	if admission.Plan.Network != nil {
 		if found, err := preflight.Overlap(admission.Plan.Network.Range); err == nil && found != "" {
@@ -296,7 +292,7 @@ func (e *enrolment) meet(ctx context.Context) (time.Time, error) {
 // greetBusy is like greet but retries while the master is too busy to respond. It retries only on the default port: a
 // silent listener on another port is probably not a master.
 func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
-	told := false
+	reported := false
 	_, port, err := net.SplitHostPort(e.opts.Master)
 	if err != nil || port != strconv.Itoa(config.DefaultAPIPort) {
 		return e.greet(ctx)
@@ -306,8 +302,8 @@ func (e *enrolment) greetBusy(ctx context.Context) (time.Time, error) {
 		if err != nil && !errors.Is(err, pki.ErrSilent) {
 			return at, backoff.Permanent(err)
 		}
-		if err != nil && !told {
-			told = true
+		if err != nil && !reported {
+			reported = true
 			e.opts.Progress(busyText(e.opts.Master), true)
 		}
 		return at, err
@@ -359,10 +355,7 @@ func greetError(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return unanswered{accepts: errors.Is(err, pki.ErrSilent)}
 	}
-	if inner := errors.Unwrap(err); inner != nil {
-		return inner
-	}
-	return err
+	return cmp.Or(errors.Unwrap(err), err)
 }
 
 // unanswered is the error for a master that did not respond in time. accepts is set if the TCP connection succeeded.

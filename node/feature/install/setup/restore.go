@@ -93,7 +93,6 @@ func restore(ctx context.Context, o RestoreOptions) (res RestoreResult, err erro
 	return res, err
 }
 
-// restoration is one restore in progress.
 type restoration struct {
 	opts  RestoreOptions
 	dir   *datadir.Dir
