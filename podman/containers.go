@@ -84,7 +84,7 @@ func (e *Engine) List(ctx context.Context) ([]Container, error) {
 	if err != nil {
 		return nil, err
 	}
-	seen, err := e.details(ctx, rows, e.limits.Act)
+	seen, err := e.details(ctx, rows, e.limits.Act, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -105,15 +105,15 @@ func (e *Engine) List(ctx context.Context) ([]Container, error) {
 // maxInspects limits concurrent inspections, since a board has only a few cores.
 const maxInspects = 4
 
-// detail is the result of inspecting one container. err, if set, matches ErrNotFound, ErrRejected or ErrBadAnswer.
+// detail is the result of inspecting one container. err, if set, affects only that container.
 type detail struct {
 	container Container
 	err       error
 }
 
 // details inspects the containers in rows and returns the results in the same order. It returns an error only if Podman
-// is unusable.
-func (e *Engine) details(ctx context.Context, rows []row, limit time.Duration) ([]detail, error) {
+// is unusable and the error does not match tolerated, which may be nil.
+func (e *Engine) details(ctx context.Context, rows []row, limit time.Duration, tolerated error) ([]detail, error) {
 	out := make([]detail, len(rows))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxInspects)
@@ -121,7 +121,7 @@ func (e *Engine) details(ctx context.Context, rows []row, limit time.Duration) (
 		g.Go(func() error {
 			c, err := e.inspect(ctx, rows[i].ID, &rows[i], limit)
 			out[i] = detail{c, err}
-			if answered(err) || errors.Is(err, ErrNotFound) {
+			if answered(err) || errors.Is(err, ErrNotFound) || errors.Is(err, tolerated) {
 				return nil
 			}
 			return err
@@ -362,9 +362,7 @@ func toPort(inside, hostIP, hostPort string) (Port, bool) {
 	if !ok || err != nil || err2 != nil {
 		return Port{}, false
 	}
-	if hostIP == "" { // 4.x reports "", 5.x "0.0.0.0"
-		hostIP = "0.0.0.0"
-	}
+	hostIP = cmp.Or(hostIP, "0.0.0.0") // 4.x reports "", 5.x "0.0.0.0"
 	return Port{HostIP: hostIP, HostPort: uint16(out), ContainerPort: uint16(in), Protocol: protocol}, true
 }
 
@@ -387,7 +385,7 @@ func (e *Engine) Start(ctx context.Context, id string) error {
 // It waits up to grace plus Timeouts.Act for the container to exit, and succeeds if the container is not running.
 // Errors match ErrNotFound, ErrRejected or ErrDown.
 func (e *Engine) Stop(ctx context.Context, id string, grace time.Duration) error {
-	seconds := *wholeSeconds(grace)
+	seconds := wholeSeconds(grace)
 	err := e.ask(ctx, request{
 		op: "stop container " + id, method: http.MethodPost, path: "/containers/%s/stop", values: []string{id},
 		query: url.Values{"timeout": {strconv.FormatUint(uint64(seconds), 10)}},

@@ -134,7 +134,7 @@ func (e *Engine) gateway(ctx context.Context, s Spec) (string, error) {
 		networks = []NetworkUse{{Name: "podman"}} // Podman's default network
 	}
 	for _, use := range networks {
-		n, err := e.network(ctx, use.Name)
+		n, err := fetch(ctx, e, inspectNetwork(use.Name), decodeNetwork)
 		if err != nil {
 			return "", err
 		}
@@ -189,12 +189,11 @@ func (h HealthCheck) over(image *HealthCheck) HealthCheck {
 		return h
 	}
 	filled := *image
-	for _, d := range []struct{ to, from *time.Duration }{
-		{&filled.Timeout, &h.Timeout}, {&filled.StartPeriod, &h.StartPeriod},
-	} {
-		if *d.from > 0 {
-			*d.to = *d.from
-		}
+	if h.Timeout > 0 {
+		filled.Timeout = h.Timeout
+	}
+	if h.StartPeriod > 0 {
+		filled.StartPeriod = h.StartPeriod
 	}
 	if h.Retries > 0 {
 		filled.Retries = h.Retries

@@ -1,6 +1,7 @@
 package podman
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -100,23 +102,6 @@ type request struct {
 	missing error         // the error for HTTP 404; default ErrNotFound
 }
 
-// content returns the request's body and headers.
-func (r request) content() (io.Reader, http.Header, error) {
-	header := r.header.Clone()
-	if header == nil {
-		header = http.Header{}
-	}
-	if r.body == nil {
-		return nil, header, nil
-	}
-	b, err := json.Marshal(r.body)
-	if err != nil {
-		return nil, nil, fmt.Errorf("encode the request: %w", err)
-	}
-	header.Set("Content-Type", "application/json")
-	return strings.NewReader(string(b)), header, nil
-}
-
 // stalled is how late a timeout may fire. A longer delay means that this process was suspended or starved of CPU, and
 // Podman may have responded in time.
 const stalled = 250 * time.Millisecond
@@ -142,6 +127,24 @@ func fetch[T any](ctx context.Context, e *Engine, r request, decode func(body []
 		return err
 	})
 	return answer, err
+}
+
+// ensure looks up an object and sends create if it does not exist. It checks an existing object with differs.
+func ensure[T any](ctx context.Context, e *Engine, lookup, create request, decode func([]byte) (T, error), differs func(T) error) (T, error) {
+	found, err := fetch(ctx, e, lookup, decode)
+	if err == nil {
+		return found, differs(found)
+	}
+	if !errors.Is(err, ErrNotFound) {
+		return found, err
+	}
+	found, err = fetch(ctx, e, create, decode)
+	if errors.Is(err, ErrConflict) { // possibly created concurrently
+		if existing, err := fetch(ctx, e, lookup, decode); err == nil {
+			return existing, differs(existing)
+		}
+	}
+	return found, err
 }
 
 func decodeJSON[T any](body []byte) (answer T, err error) {
@@ -207,9 +210,16 @@ func wake(c chan<- struct{}) {
 
 // send sends a request and verifies that a supported Podman responded. It leaves the response body unread.
 func (e *Engine) send(ctx context.Context, r request) (*bindings.APIResponse, error) {
-	body, header, err := r.content()
-	if err != nil {
-		return nil, err
+	var body io.Reader
+	header := http.Header{}
+	maps.Copy(header, r.header)
+	if r.body != nil {
+		b, err := json.Marshal(r.body)
+		if err != nil {
+			return nil, fmt.Errorf("encode the request: %w", err)
+		}
+		body = bytes.NewReader(b)
+		header.Set("Content-Type", "application/json")
 	}
 	resp, err := e.conn.DoRequest(ctx, body, cmp.Or(r.method, http.MethodGet), r.path, r.query, header, r.values...)
 	if err != nil {
@@ -244,12 +254,7 @@ func identify(h http.Header) error {
 	return nil
 }
 
-// stream opens a streaming response. It must start within Timeouts.Call; after that, only ctx limits it.
-func (e *Engine) stream(ctx context.Context, r request) (io.ReadCloser, error) {
-	return e.streamWithin(ctx, r, e.limits.Call)
-}
-
-// streamWithin is like stream, but begin is the timeout for the response to start.
+// streamWithin opens a streaming response. It must start within begin; after that, only ctx limits it.
 func (e *Engine) streamWithin(ctx context.Context, r request, begin time.Duration) (io.ReadCloser, error) {
 	op := r.op + " on " + e.socket
 	opening, cancel := context.WithCancelCause(ctx)
@@ -367,9 +372,7 @@ func (o *Options) validate() error {
 		if *f.value < 0 {
 			return fmt.Errorf("podman options: Timeouts.%s is negative (%s)", f.name, *f.value)
 		}
-		if *f.value == 0 {
-			*f.value = f.preset
-		}
+		*f.value = cmp.Or(*f.value, f.preset)
 	}
 	return nil
 }

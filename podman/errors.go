@@ -72,13 +72,10 @@ func Cause(err error) string {
 	return err.Error()
 }
 
-// down returns an error of kind k for an unusable Podman. cause may be nil.
+// down returns an error of kind k for an unusable Podman.
 func down(op string, k, cause error) error {
-	if cause == nil {
-		return fmt.Errorf("%s: %w; try: %s", op, k, Hint(k))
-	}
 	if errors.Is(cause, context.DeadlineExceeded) { // k's message already mentions the timeout
-		return &late{down(op, k, nil)}
+		return &late{fmt.Errorf("%s: %w; try: %s", op, k, Hint(k))}
 	}
 	return fmt.Errorf("%s: %w (%w); try: %s", op, k, cause, Hint(k))
 }
@@ -93,7 +90,7 @@ func (l *late) Unwrap() []error { return []error{l.error, context.DeadlineExceed
 func classify(ctx context.Context, op string, err error) error {
 	var timeout interface{ Timeout() bool }
 	switch {
-	case ctx.Err() != nil && errors.Is(ctx.Err(), context.Canceled):
+	case errors.Is(ctx.Err(), context.Canceled):
 		return fmt.Errorf("%s: %w", op, context.Canceled)
 	case errors.Is(err, ErrBadAnswer), errors.Is(err, ErrDown):
 		return fmt.Errorf("%s: %w", op, err)
@@ -106,9 +103,7 @@ func classify(ctx context.Context, op string, err error) error {
 	case errors.Is(err, syscall.EAGAIN):
 		// On a Unix socket, connect(2) returns EAGAIN when the backlog is full: Podman has stopped accepting.
 		return down(op, ErrTimeout, err)
-	case errors.Is(err, context.DeadlineExceeded):
-		return down(op, ErrTimeout, context.DeadlineExceeded)
-	case errors.As(err, &timeout) && timeout.Timeout():
+	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		return down(op, ErrTimeout, context.DeadlineExceeded)
 	case strings.Contains(err.Error(), "malformed HTTP"):
 		return down(op, ErrNotPodman, err)
@@ -244,20 +239,16 @@ func (r request) rejection(status int, body []byte) error {
 			text += ": " + model.Because
 		}
 	}
+	missing := status == http.StatusNotFound
 	for _, t := range errorPatterns { // a 404 may refer to another object, such as a new container's image
-		if status == http.StatusNotFound && errors.Is(t.means, ErrNotFound) && strings.Contains(text, t.words) {
+		if strings.Contains(text, t.words) && (!missing || errors.Is(t.means, ErrNotFound)) {
 			return refused(t.means, status, text)
 		}
 	}
-	if status == http.StatusNotFound {
+	switch status {
+	case http.StatusNotFound:
 		return refused(cmp.Or(r.missing, ErrNotFound), status, text)
-	}
-	for _, t := range errorPatterns {
-		if strings.Contains(text, t.words) {
-			return refused(t.means, status, text)
-		}
-	}
-	if status == http.StatusConflict {
+	case http.StatusConflict:
 		return refused(ErrConflict, status, text)
 	}
 	return refused(ErrRejected, status, text)

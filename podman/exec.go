@@ -94,6 +94,10 @@ func (e *Engine) execCreate(ctx context.Context, op, id string, o ExecOptions) (
 // connection carries raw data after the headers and must support half-close.
 func (e *Engine) execStart(ctx context.Context, op, session string, o ExecOptions) (*net.UnixConn, *bufio.Reader, error) {
 	op += " on " + e.socket
+	body, err := json.Marshal(map[string]any{"Detach": false, "Tty": o.TTY, "h": o.Size.Rows, "w": o.Size.Columns})
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s: encode the request: %w", op, err)
+	}
 	bounded, cancel := context.WithTimeout(ctx, e.limits.Call)
 	defer cancel()
 	raw, err := new(net.Dialer).DialContext(bounded, "unix", e.socket)
@@ -102,11 +106,6 @@ func (e *Engine) execStart(ctx context.Context, op, session string, o ExecOption
 	}
 	conn := raw.(*net.UnixConn)
 	defer context.AfterFunc(bounded, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	body, err := json.Marshal(map[string]any{"Detach": false, "Tty": o.TTY, "h": o.Size.Rows, "w": o.Size.Columns})
-	if err != nil {
-		conn.Close()
-		return nil, nil, fmt.Errorf("%s: encode the request: %w", op, err)
-	}
 	fail := func(err error) (*net.UnixConn, *bufio.Reader, error) {
 		conn.Close()
 		if bounded.Err() != nil && ctx.Err() == nil {
@@ -152,19 +151,15 @@ func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio
 	if o.TTY && o.Resize != nil {
 		resizing.Go(func() { e.resize(ctx, session, o.Resize) })
 	}
-	out, err := cmp.Or(o.Stdout, io.Discard), cmp.Or(o.Stderr, io.Discard)
-	if o.TTY {
-		_, failed := io.Copy(out, output)
-		return failed
+	to := map[Stream]io.Writer{StreamOut: cmp.Or(o.Stdout, io.Discard), StreamErr: cmp.Or(o.Stderr, io.Discard)}
+	forward := func(s Stream, content io.Reader) error {
+		_, err := io.Copy(to[s], content)
+		return err
 	}
-	return readFrames(output, func(s Stream, content io.Reader) error {
-		to := out
-		if s == StreamErr {
-			to = err
-		}
-		_, failed := io.Copy(to, content)
-		return failed
-	})
+	if o.TTY {
+		return forward(StreamOut, output)
+	}
+	return readFrames(output, forward)
 }
 
 // resize forwards terminal size changes. Errors are ignored: a failed resize should not abort the command.

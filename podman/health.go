@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -254,9 +255,7 @@ func (t *tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.text = append(t.text, p[max(0, len(p)-maxHealthOutput):]...)
-	if over := len(t.text) - maxHealthOutput; over > 0 {
-		t.text = append(t.text[:0], t.text[over:]...)
-	}
+	t.text = slices.Delete(t.text, 0, max(0, len(t.text)-maxHealthOutput))
 	return len(p), nil
 }
 

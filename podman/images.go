@@ -355,7 +355,7 @@ func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Pl
 		}
 		r.header = http.Header{"X-Registry-Auth": {base64.URLEncoding.EncodeToString(text)}}
 	}
-	answer, err := e.stream(ctx, r)
+	answer, err := e.streamWithin(ctx, r, e.limits.Call)
 	if err != nil {
 		return "", err
 	}
@@ -464,13 +464,13 @@ func pullFailure(text string) error {
 // power cut or on a failing SD card. Use CheckImage to confirm.
 func Suspicious(text string) bool {
 	text = strings.ToLower(text)
-	for _, tell := range []string{
+	for _, symptom := range []string{
 		"exec format error", "file too short", "invalid elf header", // caused by empty files
 		ErrContainerDamaged.Error(), "creating container storage", "layer not known", "error locating item", "/overlay/", "/vfs/dir/",
 		"integrity checksum", "unexpected eof", "input/output error", "bad message", "structure needs cleaning",
 		"nil pointer dereference", // Podman 4.3, if an image's layer is missing
 	} {
-		if strings.Contains(text, tell) {
+		if strings.Contains(text, symptom) {
 			return true
 		}
 	}

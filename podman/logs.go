@@ -292,10 +292,7 @@ func (e *Engine) logSource(ctx context.Context, id string) (logSource, error) {
 	}
 	log := in.HostConfig.LogConfig
 	source := logSource{driver: log.Type}
-	switch toState(in.State.Status) {
-	case StateRunning, StatePaused, StateStopping:
-		source.running = true
-	}
+	source.running = slices.Contains([]State{StateRunning, StatePaused, StateStopping}, toState(in.State.Status))
 	if (log.Type == "k8s-file" || log.Type == "json-file") && log.Path != "" {
 		source.file = filepath.Join(e.mountRoot(), log.Path)
 	}

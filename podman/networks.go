@@ -52,21 +52,8 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 		return Network{}, fmt.Errorf("create network %s: %w", n.Name, err)
 	}
 	n = toNetwork(wire) // normalize for comparison
-	found, err := e.network(ctx, n.Name)
-	if unless(err, ErrNotFound) != nil {
-		return Network{}, err
-	}
-	if err == nil {
-		return found, n.differs(found)
-	}
-	r := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire, limit: e.limits.Act}
-	found, err = fetch(ctx, e, r, decodeNetwork)
-	if errors.Is(err, ErrConflict) { // possibly created concurrently
-		if quicker, looked := e.network(ctx, n.Name); looked == nil {
-			return quicker, n.differs(quicker)
-		}
-	}
-	return found, err
+	create := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire, limit: e.limits.Act}
+	return ensure(ctx, e, inspectNetwork(n.Name), create, decodeNetwork, n.differs)
 }
 
 // Networks returns all networks, including Podman's default network, sorted by name.
@@ -107,9 +94,8 @@ func (e *Engine) RemoveNetwork(ctx context.Context, name string) error {
 	return unless(err, ErrNotFound)
 }
 
-func (e *Engine) network(ctx context.Context, name string) (Network, error) {
-	r := request{op: "inspect network " + name, path: "/networks/%s/json", values: []string{name}, missing: ErrNetworkNotFound}
-	return fetch(ctx, e, r, decodeNetwork)
+func inspectNetwork(name string) request {
+	return request{op: "inspect network " + name, path: "/networks/%s/json", values: []string{name}, missing: ErrNetworkNotFound}
 }
 
 // wire converts n to Podman's type. It translates Docker's option names, because Podman 4.3 accepts none of them and

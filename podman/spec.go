@@ -168,9 +168,8 @@ const cpuPeriod = 100_000
 func (s Spec) resources(g *createRequest) error {
 	limits := &specs.LinuxResources{}
 	if s.Limits.CPU > 0 {
-		period, quota := uint64(cpuPeriod), int64(math.Ceil(s.Limits.CPU*cpuPeriod))
-		quota = max(quota, 1000) // the kernel's minimum is 1 ms
-		limits.CPU = &specs.LinuxCPU{Period: &period, Quota: &quota}
+		quota := max(int64(math.Ceil(s.Limits.CPU*cpuPeriod)), 1000) // the kernel's minimum is 1 ms
+		limits.CPU = &specs.LinuxCPU{Period: new(uint64(cpuPeriod)), Quota: &quota}
 	}
 	if s.Limits.Memory > 0 {
 		limits.Memory = &specs.LinuxMemory{Limit: &s.Limits.Memory}
@@ -218,8 +217,7 @@ func (s Spec) capabilities() []string {
 func (s Spec) security(g *createRequest) error {
 	g.Privileged, g.CapAdd, g.CapDrop = yes(s.Privileged), s.capabilities(), s.CapDrop
 	if s.ReadOnly {
-		no := false
-		g.ReadOnlyFilesystem, g.ReadWriteTmpfs = &s.ReadOnly, &no
+		g.ReadOnlyFilesystem, g.ReadWriteTmpfs = new(true), new(false)
 	}
 	if s.PIDHost {
 		g.PidNS.NSMode = "host"
@@ -286,8 +284,7 @@ func put(m map[string]string, key, value string) map[string]string {
 	return m
 }
 
-// logDrivers maps Podman's log drivers to whether Logs can read them.
-var logDrivers = map[string]bool{"journald": true, "k8s-file": true, "json-file": true, "none": false, "passthrough": false}
+var logDrivers = []string{"journald", "json-file", "k8s-file", "none", "passthrough"}
 
 // maxLogSize is the default size limit for the file log drivers; an unlimited log would eventually fill the SD card. If
 // no driver is set, the machine's configuration applies.
@@ -297,28 +294,25 @@ func (s Spec) logging(g *createRequest) error {
 	if s.LogDriver == "" && len(s.LogOptions) == 0 {
 		return nil
 	}
-	if _, known := logDrivers[s.LogDriver]; !known && s.LogDriver != "" {
-		return bad("LogDriver", "unknown driver %q: must be one of %s", s.LogDriver, strings.Join(slices.Sorted(maps.Keys(logDrivers)), ", "))
+	if !slices.Contains(logDrivers, s.LogDriver) && s.LogDriver != "" {
+		return bad("LogDriver", "unknown driver %q: must be one of %s", s.LogDriver, strings.Join(logDrivers, ", "))
 	}
 	c := &logConfig{Driver: s.LogDriver}
 	if s.LogDriver == "json-file" || s.LogDriver == "k8s-file" {
 		c.Size = maxLogSize
 	}
 	for name, value := range s.LogOptions {
-		switch name {
-		case "max-size":
+		switch {
+		case name == "max-size":
 			size, ok := sizeOf(value)
 			if !ok {
 				return bad("LogOptions", "max-size %q must be a size such as 10m", value)
 			}
 			c.Size = size
-		case "path":
+		case name == "path":
 			c.Path = value
-		case "tag":
-			if s.LogDriver != "journald" {
-				return bad("LogOptions", "tag requires the journald driver") // the container would not start
-			}
-			c.Options = put(c.Options, name, value)
+		case name == "tag" && s.LogDriver != "journald":
+			return bad("LogOptions", "tag requires the journald driver") // the container would not start
 		default:
 			c.Options = put(c.Options, name, value)
 		}
@@ -342,7 +336,7 @@ func sizeOf(text string) (int64, bool) {
 
 func (s Spec) stopping(g *createRequest) error {
 	if s.StopTimeout > 0 {
-		g.StopTimeout = wholeSeconds(s.StopTimeout)
+		g.StopTimeout = new(wholeSeconds(s.StopTimeout))
 	}
 	if s.StopSignal == "" {
 		return nil
@@ -356,10 +350,7 @@ func (s Spec) stopping(g *createRequest) error {
 }
 
 // wholeSeconds rounds up, so that a container is never killed early.
-func wholeSeconds(d time.Duration) *uint {
-	n := uint(math.Ceil(max(d, 0).Seconds()))
-	return &n
-}
+func wholeSeconds(d time.Duration) uint { return uint(math.Ceil(max(d, 0).Seconds())) }
 
 // The range of real-time signals as numbered by glibc and Podman; see signal(7).
 const (
@@ -376,17 +367,12 @@ func signal(text string) (syscall.Signal, bool) {
 	if n := unix.SignalNum(name); n != 0 {
 		return n, true
 	}
-	for _, base := range []struct {
-		name string
-		from int
-	}{{"SIGRTMIN", rtMin}, {"SIGRTMAX", rtMax}} {
-		rest, found := strings.CutPrefix(name, base.name)
-		if !found {
-			continue
+	for prefix, base := range map[string]int{"SIGRTMIN": rtMin, "SIGRTMAX": rtMax} {
+		if rest, found := strings.CutPrefix(name, prefix); found {
+			offset, err := strconv.Atoi(cmp.Or(rest, "0"))
+			n := base + offset
+			return syscall.Signal(n), err == nil && n >= rtMin && n <= rtMax
 		}
-		offset, err := strconv.Atoi(cmp.Or(rest, "0"))
-		n := base.from + offset
-		return syscall.Signal(n), err == nil && n >= rtMin && n <= rtMax
 	}
 	return 0, false
 }
@@ -396,12 +382,8 @@ func (s Spec) network(g *createRequest) (err error) {
 	switch {
 	case shared && of != "":
 		g.NetNS = namespace{NSMode: "container", Value: of}
-	case s.NetworkMode == NetworkHost:
-		g.NetNS.NSMode = "host"
-	case s.NetworkMode == NetworkNone:
-		g.NetNS.NSMode = "none"
-	case s.NetworkMode == "":
-		g.NetNS.NSMode = "bridge"
+	case s.NetworkMode == NetworkHost, s.NetworkMode == NetworkNone, s.NetworkMode == "":
+		g.NetNS.NSMode = cmp.Or(s.NetworkMode, "bridge")
 	default:
 		return bad("NetworkMode", "%q must be host, none or container:ID", s.NetworkMode)
 	}

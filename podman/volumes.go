@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -26,24 +25,12 @@ type Volume struct {
 // error matches ErrConflict; labels are not compared. Other errors match ErrNoSpace, ErrRejected or ErrDown.
 func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	v.Driver = cmp.Or(v.Driver, "local")
-	found, err := e.volume(ctx, v.Name)
-	if unless(err, ErrNotFound) != nil {
-		return Volume{}, err
-	}
-	if err == nil {
-		return found, v.differs(found)
-	}
-	r := request{
+	lookup := request{op: "inspect volume " + v.Name, path: "/volumes/%s/json", values: []string{v.Name}, missing: ErrVolumeNotFound}
+	create := request{
 		op: "create volume " + v.Name, method: http.MethodPost, path: "/volumes/create", limit: e.limits.Act,
 		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": v.Options, "Labels": v.Labels},
 	}
-	found, err = fetch(ctx, e, r, decodeVolume)
-	if errors.Is(err, ErrConflict) { // possibly created concurrently
-		if quicker, looked := e.volume(ctx, v.Name); looked == nil {
-			return quicker, v.differs(quicker)
-		}
-	}
-	return found, err
+	return ensure(ctx, e, lookup, create, decodeVolume, v.differs)
 }
 
 // differs returns an error if found has a different driver or options than v.
@@ -102,22 +89,10 @@ func (e *Engine) Volumes(ctx context.Context) ([]Volume, error) {
 	})
 }
 
-func (e *Engine) volume(ctx context.Context, name string) (Volume, error) {
-	r := request{op: "inspect volume " + name, path: "/volumes/%s/json", values: []string{name}, missing: ErrVolumeNotFound}
-	return fetch(ctx, e, r, decodeVolume)
-}
-
 func decodeVolume(body []byte) (Volume, error) {
-	var in struct {
-		Name, Driver, Mountpoint string
-		Labels, Options          map[string]string
-		Anonymous                bool
-	}
-	if err := json.Unmarshal(body, &in); err != nil || in.Name == "" {
+	v, err := decodeJSON[Volume](body) // Podman's field names differ only in case
+	if err != nil || v.Name == "" {
 		return Volume{}, fmt.Errorf("%w: not a volume: %.200s", ErrBadAnswer, body)
 	}
-	return Volume{
-		Name: in.Name, Driver: in.Driver, Options: in.Options, Labels: in.Labels, Mountpoint: in.Mountpoint,
-		Anonymous: in.Anonymous,
-	}, nil
+	return v, nil
 }

@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 )
 
@@ -153,21 +152,13 @@ func (w *watcher) snapshot(err error) Snapshot {
 // delaying the others; the ping detects whether Podman is hung.
 func (w *watcher) inspectChanged(ctx context.Context, events map[string]time.Time) error {
 	maps.DeleteFunc(events, func(id string, last time.Time) bool { return w.known[id].at.After(last) })
-	ids, at := slices.Collect(maps.Keys(events)), time.Now()
-	out := make([]detail, len(ids))
-	g, asking := errgroup.WithContext(ctx)
-	g.SetLimit(maxInspects)
-	for i, id := range ids {
-		g.Go(func() error {
-			c, err := w.engine.inspect(asking, id, nil, w.engine.limits.Call)
-			out[i] = detail{c, err}
-			if answered(err) || errors.Is(err, ErrNotFound) || errors.Is(err, ErrTimeout) {
-				return nil
-			}
-			return err
-		})
+	var rows []row
+	for id := range events {
+		rows = append(rows, row{ID: id}) // without a state, so that inspect does not rely on the row
 	}
-	if err := g.Wait(); err != nil {
+	at := time.Now()
+	out, err := w.engine.details(ctx, rows, w.engine.limits.Call, ErrTimeout)
+	if err != nil {
 		return err
 	}
 	for i, d := range out {
@@ -175,14 +166,14 @@ func (w *watcher) inspectChanged(ctx context.Context, events map[string]time.Tim
 		case errors.Is(d.err, ErrTimeout):
 			continue
 		case errors.Is(d.err, ErrNotFound):
-			w.forget(ids[i])
+			w.forget(rows[i].ID)
 		case d.err != nil:
 			// One broken container must not hide the others.
 			w.log.Warn("cannot inspect container", "error", d.err)
 		default:
 			w.remember(d.container, d.container.key(), at)
 		}
-		delete(events, ids[i])
+		delete(events, rows[i].ID)
 	}
 	return nil
 }
@@ -208,7 +199,7 @@ func (w *watcher) relist(ctx context.Context) error {
 		}
 	}
 	at := time.Now()
-	details, err := w.engine.details(ctx, changed, limit)
+	details, err := w.engine.details(ctx, changed, limit, nil)
 	if err != nil {
 		return err
 	}
@@ -236,9 +227,7 @@ func (w *watcher) relist(ctx context.Context) error {
 
 func (w *watcher) remember(c Container, r rowKey, at time.Time) {
 	old, seen := w.known[c.ID]
-	if !seen || !reflect.DeepEqual(old.container, c) {
-		w.changed = true
-	}
+	w.changed = w.changed || !seen || !reflect.DeepEqual(old.container, c)
 	w.known[c.ID] = sighting{c, r, at}
 }
 

@@ -2,20 +2,10 @@ package readiness
 
 import (
 	"context"
-	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 )
-
-// shortTime formats whole minutes as "5 min" instead of "5m0s".
-func shortTime(d time.Duration) string {
-	if d%time.Minute == 0 && d < time.Hour {
-		return fmt.Sprintf("%d min", d/time.Minute)
-	}
-	return d.String()
-}
 
 // checkClock never raises a condition. A node with a wrong clock can still run its containers, and nothing in the
 // cluster is ordered by wall clock time.
@@ -47,7 +37,7 @@ func (c *Checker) checkClock(ctx context.Context, _ Gate) finding {
 	if skew.Abs() > clockSkew {
 		return fail(mend+"; if the master's clock is wrong, set that one instead", "the clock shows %s, %s %s the master's", said, skew.Abs().Round(time.Second), direction(skew))
 	}
-	return ok("%s, within %s of the master's", said, shortTime(clockSkew))
+	return ok("%s, within %d min of the master's", said, clockSkew/time.Minute)
 }
 
 func direction(skew time.Duration) string {
@@ -62,37 +52,19 @@ func direction(skew time.Duration) string {
 var timeServices = []string{"systemd-timesyn", "chronyd", "ntpd"}
 
 func (c *Checker) checkTimeService(ctx context.Context, _ Gate) finding {
-	if name := c.running(ctx, timeServices); name != "" {
-		return ok("%s is running", name)
+	for _, file := range c.glob("proc/[0-9]*/comm") {
+		if ctx.Err() != nil {
+			break
+		}
+		if name := strings.TrimSpace(c.read(file)); slices.Contains(timeServices, name) {
+			return ok("%s is running", name)
+		}
 	}
 	if synced, err := c.probe.clockSynced(); err == nil && synced {
 		return ok("no time service found, but the kernel clock is synchronized")
 	}
-	for _, dir := range []string{"/usr/lib/systemd/system", "/lib/systemd/system"} {
-		if c.exists(filepath.Join(dir, "systemd-timesyncd.service")) {
-			return c.withSystemd(warn("systemctl enable --now systemd-timesyncd", "systemd-timesyncd is installed but not running"), FixTimeService)
-		}
+	if c.find("systemd-timesyncd.service", "/usr/lib/systemd/system", "/lib/systemd/system") != "" {
+		return c.withSystemd(warn("systemctl enable --now systemd-timesyncd", "systemd-timesyncd is installed but not running"), FixTimeService)
 	}
 	return warn("apt-get install -y systemd-timesyncd", "no time service is running: a board without a clock battery loses the time when powered off")
-}
-
-// running returns the name of a running process that is in names, or "".
-func (c *Checker) running(ctx context.Context, names []string) string {
-	found, err := filepath.Glob(c.path("/proc/[0-9]*/comm"))
-	if err != nil {
-		return ""
-	}
-	for _, path := range found {
-		if ctx.Err() != nil {
-			return ""
-		}
-		relative, err := filepath.Rel(c.opts.Root, path)
-		if err != nil {
-			return ""
-		}
-		if comm := strings.TrimSpace(c.read(relative)); slices.Contains(names, comm) {
-			return comm
-		}
-	}
-	return ""
 }

@@ -1,12 +1,11 @@
 package readiness
 
 import (
-	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -46,10 +45,9 @@ func hasFilesystem(text, name string) bool {
 
 func (c *Checker) checkFirewall(context.Context, Gate) finding {
 	nft, iptables := c.module("nf_tables", "CONFIG_NF_TABLES"), c.module("ip_tables", "CONFIG_IP_NF_IPTABLES")
-	if nft == featureAbsent && iptables == featureAbsent {
-		return fail("boot a kernel with CONFIG_NF_TABLES, such as your distribution's", "the kernel has neither nf_tables nor ip_tables; only containers on the host network would work")
-	}
 	switch {
+	case nft == featureAbsent && iptables == featureAbsent:
+		return fail("boot a kernel with CONFIG_NF_TABLES, such as your distribution's", "the kernel has neither nf_tables nor ip_tables; only containers on the host network would work")
 	case nft > featureAbsent:
 		return ok("nf_tables in the kernel")
 	case iptables > featureAbsent:
@@ -107,15 +105,11 @@ func listsModule(text, name string) bool {
 }
 
 func gunzip(text string) string {
-	z, err := gzip.NewReader(bytes.NewReader([]byte(text)))
+	z, err := gzip.NewReader(strings.NewReader(text))
 	if err != nil {
 		return ""
 	}
-	out, err := io.ReadAll(io.LimitReader(z, maxFile))
-	if err != nil {
-		return ""
-	}
-	return string(out)
+	return readAll(z)
 }
 
 // board holds the properties that the architecture check compares with the binary.
@@ -168,15 +162,9 @@ var machines = map[string]string{
 func judgeArchitecture(goarch, goarm string, b board) finding {
 	release := goarch
 	if goarch == "arm" {
-		release = "armv" + goarm
-		if goarm == "" {
-			release = "armv7"
-		}
+		release = "armv" + cmp.Or(goarm, "7")
 	}
-	suits, known := machines[b.machine]
-	if !known {
-		suits = b.machine
-	}
+	suits := cmp.Or(machines[b.machine], b.machine)
 	if suits == "arm64" && b.userland == 32 {
 		suits = "armv7"
 	}
@@ -227,7 +215,7 @@ func (c *Checker) checkMemoryCgroup(context.Context, Gate) finding {
 		return fail("let systemd mount it: remove systemd.legacy_systemd_cgroup_controller and similar options from the kernel command line, then reboot",
 			"the kernel has the memory cgroup, but it is neither mounted (v1) nor in cgroup.controllers (v2)")
 	}
-	if c.raspberry() == "" {
+	if !c.raspberry() {
 		return fail("remove cgroup_disable=memory from the kernel command line (GRUB: GRUB_CMDLINE_LINUX in /etc/default/grub, then update-grub), add "+cgroupOptions+" if that option was not set, and reboot",
 			"the memory cgroup is disabled")
 	}
@@ -256,10 +244,7 @@ func (c *Checker) raspberryRemedy() finding {
 // bootFile returns the path from which the Raspberry Pi firmware reads a file: /boot/firmware since Debian 12, and
 // /boot before. Debian 12 leaves a placeholder of the same name in /boot.
 func (c *Checker) bootFile(name string) string {
-	if path := filepath.Join("/boot/firmware", name); c.exists(path) || !c.exists(filepath.Join("/boot", name)) {
-		return path
-	}
-	return filepath.Join("/boot", name)
+	return cmp.Or(c.find(name, "/boot/firmware", "/boot"), filepath.Join("/boot/firmware", name))
 }
 
 // memoryController returns the version ("v1" or "v2") of the hierarchy that has the memory controller, or "". It also
@@ -372,12 +357,8 @@ func withoutDisable(word string) string {
 	if !found {
 		return word
 	}
-	names := strings.Split(value, ",")
-	left := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n == "memory" })
-	switch len(left) {
-	case len(names):
-		return word
-	case 0:
+	left := slices.DeleteFunc(strings.Split(value, ","), func(n string) bool { return n == "memory" })
+	if len(left) == 0 {
 		return ""
 	}
 	return "cgroup_disable=" + strings.Join(left, ",")

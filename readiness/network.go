@@ -138,8 +138,11 @@ func (c *Checker) checkHostname(context.Context, Gate) finding {
 	if err != nil {
 		return fail(mend, "%v", err)
 	}
-	if problem := unusable(name); problem != "" {
-		return fail(mend, "%s", problem)
+	if err := topology.ValidateName(name); err != nil {
+		return fail(mend, "%v", err)
+	}
+	if name == "localhost" || name == "localdomain" {
+		return fail(mend, "the name %q is reserved for the local machine", name)
 	}
 	if c.opts.Name == "" {
 		if full, err := c.probe.hostname(); err == nil && net.ParseIP(full) != nil {
@@ -150,15 +153,4 @@ func (c *Checker) checkHostname(context.Context, Gate) finding {
 		return warn(mend, "%q is the OS image's default name; other boards will have the same one", name)
 	}
 	return ok("%q is valid", name)
-}
-
-// unusable returns why name cannot be a node name, or "" if it can.
-func unusable(name string) string {
-	if err := topology.ValidateName(name); err != nil {
-		return err.Error()
-	}
-	if name == "localhost" || name == "localdomain" {
-		return "the name \"" + name + "\" is reserved for the local machine"
-	}
-	return ""
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -73,10 +72,7 @@ func podmanMajor(text string) (int, error) {
 	digits, _, found := strings.Cut(strings.TrimPrefix(text, "v"), ".")
 	major, err := strconv.ParseUint(digits, 10, 16)
 	if err != nil || !found {
-		if len(text) > 40 {
-			text = text[:40]
-		}
-		return 0, fmt.Errorf("invalid version %q", text)
+		return 0, fmt.Errorf("invalid version %q", text[:min(len(text), 40)])
 	}
 	return int(major), nil
 }
@@ -126,12 +122,7 @@ func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 
 // podmanHelper returns the path of a Podman helper binary, or "" if it is not installed.
 func (c *Checker) podmanHelper(name string) string {
-	for _, dir := range []string{"/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman"} { // Podman's search order
-		if path := filepath.Join(dir, name); c.exists(path) {
-			return path
-		}
-	}
-	return ""
+	return c.find(name, "/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman") // Podman's search order
 }
 
 // firewallDriver returns netavark's firewall backend: iptables up to Debian 12, and nftables after that.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -18,7 +19,7 @@ import (
 
 	"github.com/shirou/gopsutil/v3/common"
 	"github.com/shirou/gopsutil/v3/disk"
-	"golang.org/x/sys/unix"
+	"github.com/shirou/gopsutil/v3/host"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -290,18 +291,10 @@ type probe struct {
 // machineProbe returns a probe for the real machine.
 func machineProbe() probe {
 	return probe{
-		now: time.Now, hostname: os.Hostname, machine: unameMachine, clockSynced: ClockSynced,
+		now: time.Now, hostname: os.Hostname, machine: host.KernelArch, clockSynced: ClockSynced,
 		usage: disk.UsageWithContext, readOnly: mountedReadOnly, fsync: timeWrites, await: awaitContent, netavark: netavarkVersion,
 		pageSize: os.Getpagesize(), goarch: runtime.GOARCH, goarm: buildSetting("GOARM"),
 	}
-}
-
-func unameMachine() (string, error) {
-	var u unix.Utsname
-	if err := unix.Uname(&u); err != nil {
-		return "", err
-	}
-	return unix.ByteSliceToString(u.Machine[:]), nil
 }
 
 // buildSetting returns the value of a build setting, such as "6" for GOARM.
@@ -329,7 +322,12 @@ func (c *Checker) read(name string) string {
 		return ""
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxFile))
+	return readAll(f)
+}
+
+// readAll returns up to maxFile bytes from r, or "" on error.
+func readAll(r io.Reader) string {
+	data, err := io.ReadAll(io.LimitReader(r, maxFile))
 	if err != nil {
 		return ""
 	}
@@ -342,14 +340,25 @@ func (c *Checker) exists(name string) bool {
 	return err == nil
 }
 
-// program reports whether a binary is installed in root's default PATH.
-func (c *Checker) program(name string) bool {
-	for _, dir := range []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"} {
-		if c.exists(filepath.Join(dir, name)) {
-			return true
+// glob returns the files under Root that match pattern. The pattern and the results are relative to Root.
+func (c *Checker) glob(pattern string) []string {
+	names, _ := fs.Glob(os.DirFS(c.opts.Root), pattern) // the only error is a bad pattern
+	return names
+}
+
+// find returns the path of name in the first of dirs that contains it, or "".
+func (c *Checker) find(name string, dirs ...string) string {
+	for _, dir := range dirs {
+		if path := filepath.Join(dir, name); c.exists(path) {
+			return path
 		}
 	}
-	return false
+	return ""
+}
+
+// program reports whether a binary is installed in root's default PATH.
+func (c *Checker) program(name string) bool {
+	return c.find(name, "/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin") != ""
 }
 
 // env points gopsutil to Root.
@@ -360,11 +369,7 @@ func (c *Checker) env(ctx context.Context) context.Context {
 	})
 }
 
-// raspberry returns the board's model if it is a Raspberry Pi, and "" otherwise.
-func (c *Checker) raspberry() string {
-	model := strings.TrimRight(c.read("/proc/device-tree/model"), "\x00\n")
-	if !strings.HasPrefix(model, "Raspberry Pi") {
-		return ""
-	}
-	return model
+// raspberry reports whether the board is a Raspberry Pi.
+func (c *Checker) raspberry() bool {
+	return strings.HasPrefix(c.read("/proc/device-tree/model"), "Raspberry Pi")
 }

@@ -169,11 +169,6 @@ func Conditions(standing topology.Reasons, report Report) topology.Reasons {
 			raised = raised.With(res.Condition)
 		}
 	}
-	kept := topology.Reasons{}
-	for _, reason := range standing {
-		if !covered.Has(reason) || held.Has(reason) {
-			kept = kept.With(reason)
-		}
-	}
-	return kept.With(raised...)
+	cleared := covered.Without(held...)
+	return raised.With(standing.Without(cleared...)...)
 }

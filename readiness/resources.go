@@ -1,6 +1,7 @@
 package readiness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,8 +36,8 @@ func (c *Checker) checkMemorySize(ctx context.Context, _ Gate) finding {
 		return ok("%s", mib(m.Total))
 	}
 	mend := "use a board with at least 512 MB"
-	if c.raspberry() != "" {
-		mend = fmt.Sprintf("use a board with at least 512 MB; if this one has 512 MB, reduce the GPU's share: set gpu_mem=16 in %s, then reboot", c.bootFile("config.txt"))
+	if c.raspberry() {
+		mend += fmt.Sprintf("; if this one has 512 MB, reduce the GPU's share: set gpu_mem=16 in %s, then reboot", c.bootFile("config.txt"))
 	}
 	return fail(mend, "%s, less than the %s that Linux reports on a 512 MB board", mib(m.Total), mib(memorySize))
 }
@@ -251,9 +252,7 @@ func timeWrites(ctx context.Context, dir string) (took []time.Duration, err erro
 	}
 	defer func() {
 		f.Close()
-		if gone := os.Remove(f.Name()); gone != nil && err == nil {
-			err = gone
-		}
+		err = cmp.Or(err, os.Remove(f.Name()))
 	}()
 	block := make([]byte, fsyncBytes)
 	for len(took) == 0 || (len(took) < fsyncWrites && ctx.Err() == nil) {

@@ -11,12 +11,9 @@ import (
 func (c *Checker) checkVoltage(context.Context, Gate) finding {
 	const mend = "use the board's official power supply (5.1 V) and a short, thick cable; low voltage corrupts SD cards"
 	file := c.voltageAlarmFile()
-	alarm := file != "" && raised(c.read(file))
-	if alarm {
-		c.undervoltage.Store(true)
-	}
 	switch {
-	case alarm:
+	case file != "" && raised(c.read(file)):
+		c.undervoltage.Store(true)
 		return warn(mend, "the voltage is too low now")
 	case c.undervoltage.Load():
 		return warn(mend, "the voltage has dropped too low since piccolo started")
@@ -44,10 +41,8 @@ func (c *Checker) AwaitVoltageAlarm(ctx context.Context) bool {
 
 // voltageAlarmFile returns the alarm file of the raspberrypi-hwmon driver, or "" if the driver is absent.
 func (c *Checker) voltageAlarmFile() string {
-	names, _ := filepath.Glob(c.path("/sys/class/hwmon/hwmon*/name")) // the only error is a bad pattern
-	for _, path := range names {
-		name, err := filepath.Rel(c.opts.Root, path)
-		if err != nil || strings.TrimSpace(c.read(name)) != "rpi_volt" {
+	for _, name := range c.glob("sys/class/hwmon/hwmon*/name") {
+		if strings.TrimSpace(c.read(name)) != "rpi_volt" {
 			continue
 		}
 		if file := filepath.Join(filepath.Dir(name), "in0_lcrit_alarm"); c.read(file) != "" {

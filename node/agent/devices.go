@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 const (
@@ -150,7 +151,7 @@ func eachChange(ctx context.Context, events *machine.FolderEvents, look func()) 
 		case <-ctx.Done():
 			return nil
 		}
-		if wait(ctx, folderSettle) != nil {
+		if !wake.Sleep(ctx, folderSettle) {
 			return nil
 		}
 	}

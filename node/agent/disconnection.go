@@ -116,7 +116,7 @@ func (a *Agent) recordDisconnection() time.Duration {
 	switch {
 	case mode.Attached():
 		if s.kept && s.heard {
-			a.saveDisconnection(func() error { return a.opts.Cache.Remove(silenceName) }, false, silenceFirst)
+			a.disconnectionSaved(a.opts.Cache.Remove(silenceName), false, silenceFirst)
 		}
 		return 0
 	case s.kept && !s.heard && s.counts > longest: // past every instance's StopAfter
@@ -128,12 +128,13 @@ func (a *Agent) recordDisconnection() time.Duration {
 		a.keepView()
 	}
 	r := disconnectionRecord{Since: since.at, Up: since.up, Boot: a.opts.BootID, From: s.from, Counts: following(length)}
-	a.saveDisconnection(func() error { _, err := cache.Save(a.opts.Cache, silenceName, r); return err }, true, r.Counts)
+	_, err := cache.Save(a.opts.Cache, silenceName, r)
+	a.disconnectionSaved(err, true, r.Counts)
 	return s.from + r.Counts
 }
 
-func (a *Agent) saveDisconnection(save func() error, kept bool, due time.Duration) {
-	err := save()
+// disconnectionSaved handles the result of writing (kept) or removing the record.
+func (a *Agent) disconnectionSaved(err error, kept bool, due time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.disconnection.due = due

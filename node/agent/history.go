@@ -13,6 +13,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"golang.org/x/time/rate"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/outbox"
 	"piccolo.io/piccolo/topology"
@@ -241,8 +242,8 @@ func (s *session) history(ctx context.Context) error {
 		entries, err := box.Range(s.a.received.Load(), historyBytes)
 		if err != nil {
 			s.a.opts.Logger.Warn("cannot read node events for upload; retrying", "error", err)
-			if err := wait(ctx, historyRetryMax); err != nil {
-				return err
+			if !wake.Sleep(ctx, historyRetryMax) {
+				return ctx.Err()
 			}
 			continue
 		}
@@ -272,8 +273,8 @@ func (s *session) history(ctx context.Context) error {
 			pause = 0
 			s.a.applySignal(SignalCaughtUp, "", nil) // the backlog is sent; newer entries follow
 		}
-		if err := wait(ctx, pause); err != nil {
-			return err
+		if !wake.Sleep(ctx, pause) {
+			return ctx.Err()
 		}
 	}
 }
@@ -305,8 +306,8 @@ func (s *session) sendHistory(ctx context.Context, h workload.History) (workload
 			return reply, nil
 		}
 		s.a.opts.Logger.Debug("cannot send node events; retrying", "error", err)
-		if err := wait(ctx, pause.NextBackOff()); err != nil {
-			return reply, err
+		if !wake.Sleep(ctx, pause.NextBackOff()) {
+			return reply, ctx.Err()
 		}
 	}
 }
@@ -338,13 +339,4 @@ func Past(entries []outbox.Entry, now workload.Past) []workload.Past {
 	}
 	workload.CorrectTimes(out, now)
 	return out
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

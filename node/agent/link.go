@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,12 +118,7 @@ func (a *Agent) masters() []string {
 	if a.opts.Elsewhere == nil {
 		return out
 	}
-	var found []string
-	for _, m := range a.opts.Elsewhere.Found() {
-		if !slices.Contains(out, m) {
-			found = append(found, m)
-		}
-	}
+	found := slices.DeleteFunc(slices.Clone(a.opts.Elsewhere.Found()), func(m string) bool { return slices.Contains(out, m) })
 	return append(found, out...)
 }
 
@@ -215,10 +211,7 @@ func (a *Agent) session(ctx context.Context, master string) error {
 func (a *Agent) address(own string) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.advertise != "" {
-		return a.advertise
-	}
-	return own
+	return cmp.Or(a.advertise, own)
 }
 
 func (a *Agent) hello(own string) workload.Hello {

@@ -125,19 +125,11 @@ func (a *Agent) setLocalStops(stops map[string]localStop) error {
 	a.mu.Lock()
 	a.stops, a.stopsUnkept = stops, err != nil
 	a.mu.Unlock()
-	a.applyLocalStops(stops)
+	a.work.Suspend(slices.Collect(maps.Keys(stops)))
 	if err != nil {
 		return fmt.Errorf("save local stops: %w", err)
 	}
 	return nil
-}
-
-func (a *Agent) applyLocalStops(stops map[string]localStop) {
-	ids := map[string]bool{}
-	for id := range stops {
-		ids[id] = true
-	}
-	a.work.Suspend(ids)
 }
 
 // Halt keeps the plan's instances stopped until the daemon exits. Otherwise a node that is leaving would restart the
@@ -146,12 +138,12 @@ func (a *Agent) Halt() {
 	a.acting.Lock()
 	defer a.acting.Unlock()
 	a.mu.Lock()
-	stops := map[string]localStop{}
+	var ids []string
 	for _, i := range a.plan.Instances {
-		stops[i.ID] = localStop{}
+		ids = append(ids, i.ID)
 	}
 	a.mu.Unlock()
-	a.applyLocalStops(stops)
+	a.work.Suspend(ids)
 }
 
 // loadLocalStops restores the local stops saved by a previous daemon.
@@ -159,16 +151,12 @@ func (a *Agent) loadLocalStops() {
 	a.stops = map[string]localStop{}
 	stops, err := cache.Load[map[string]localStop](a.opts.Cache, localName)
 	switch {
-	case errors.Is(err, cache.ErrNotFound):
-		return
-	case err != nil:
+	case err == nil:
+		maps.Copy(a.stops, stops.Value)
+		a.work.Suspend(slices.Collect(maps.Keys(a.stops)))
+	case !errors.Is(err, cache.ErrNotFound):
 		a.opts.Logger.Error("cannot read local stops; following the plan", "error", err)
-		return
 	}
-	if stops.Value != nil {
-		a.stops = stops.Value
-	}
-	a.applyLocalStops(a.stops)
 }
 
 // endLocalStops removes the local stops of instances that the plan has removed or stopped. If a master has confirmed

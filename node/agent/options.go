@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -86,15 +87,9 @@ func (o *Options) complete() {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.Clock == nil {
-		o.Clock = runner.MachineClock()
-	}
-	if o.DeviceDir == "" {
-		o.DeviceDir = "/dev"
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.Clock = cmp.Or(o.Clock, runner.MachineClock())
+	o.DeviceDir = cmp.Or(o.DeviceDir, "/dev")
 }
 
 // Node is the agent's interface to the rest of the daemon. Only Apply, SaveEpoch, CheckAddress and Drain may block.

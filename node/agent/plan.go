@@ -56,13 +56,12 @@ func (a *Agent) loadPlan() {
 		a.plan, a.takenAt = plan.Value.Plan, plan.Value.TakenAt
 	}
 	view, err := cache.Load[workload.View](a.opts.Cache, viewName)
-	if err != nil {
-		if !errors.Is(err, cache.ErrNotFound) {
-			a.opts.Logger.Warn("cannot read the saved cluster view", "error", err)
-		}
-		return
+	switch {
+	case err == nil:
+		a.view, a.lastContact = view.Value, moment{at: view.Value.AsOf}
+	case !errors.Is(err, cache.ErrNotFound):
+		a.opts.Logger.Warn("cannot read the saved cluster view", "error", err)
 	}
-	a.view, a.lastContact = view.Value, moment{at: view.Value.AsOf}
 }
 
 // planTrouble records a problem with the saved plan. It remains until a master sends or confirms a plan.

@@ -150,12 +150,7 @@ func (a *Agent) watchVoltage(ctx context.Context) error {
 
 // checked handles the check results and returns the delay until the next run.
 func (a *Agent) checked(report readiness.Report) time.Duration {
-	var findings []readiness.Result
-	for _, r := range report.Results {
-		if r.Severity != readiness.SeverityOK {
-			findings = append(findings, r)
-		}
-	}
+	findings := slices.DeleteFunc(slices.Clone(report.Results), func(r readiness.Result) bool { return r.Severity == readiness.SeverityOK })
 	a.mu.Lock()
 	before := a.conditions
 	// The PodmanDown condition comes from the Podman watch; the checks do not query Podman.
@@ -163,7 +158,7 @@ func (a *Agent) checked(report readiness.Report) time.Duration {
 	if before.Has(topology.ReasonPodmanDown) {
 		a.conditions = a.conditions.With(topology.ReasonPodmanDown)
 	}
-	changed := before.String() != a.conditions.String() || !slices.Equal(checks(a.findings), checks(findings))
+	changed := before.String() != a.conditions.String() || !slices.EqualFunc(a.findings, findings, sameFinding)
 	if changed {
 		a.findings = findings
 	}
@@ -180,14 +175,8 @@ func (a *Agent) checked(report readiness.Report) time.Duration {
 	return checkInterval
 }
 
-// checks returns the name and severity of each finding. It omits the measured values, which change constantly.
-func checks(findings []readiness.Result) []string {
-	out := make([]string, len(findings))
-	for i, f := range findings {
-		out[i] = f.Check + " " + string(f.Severity)
-	}
-	return out
-}
+// sameFinding ignores the measured values, which change constantly.
+func sameFinding(a, b readiness.Result) bool { return a.Check == b.Check && a.Severity == b.Severity }
 
 // alerts returns the node's active alerts. The caller must hold mu.
 func (a *Agent) alerts() []workload.Alert {
@@ -257,14 +246,11 @@ func (a *Agent) SetUpgrade(p *workload.UpgradeProgress) {
 
 // stats answers a master's query for container usage.
 func (a *Agent) stats(ctx context.Context, query uint64) *workload.StatsAnswer {
-	answer := &workload.StatsAnswer{Query: query, Stats: map[string]workload.ContainerStats{}}
 	stats, err := a.Stats(ctx)
 	if err != nil {
-		answer.Error = err.Error()
-	} else {
-		answer.Stats = stats
+		return &workload.StatsAnswer{Query: query, Stats: map[string]workload.ContainerStats{}, Error: err.Error()}
 	}
-	return answer
+	return &workload.StatsAnswer{Query: query, Stats: stats}
 }
 
 // Stats returns the usage of the node's running containers, by container ID.

@@ -54,22 +54,20 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	gone := make(chan struct{})
+	var watching sync.WaitGroup
 	end := workload.StreamEnd{Fault: workload.FaultTooMany, Message: fmt.Sprintf("too many open streams on this node: the limit is %d", maxStreams)}
 	select {
 	case a.streaming <- struct{}{}:
-		go func() { // exits when the stream ends
-			defer close(gone)
+		watching.Go(func() {
 			select {
 			case <-c.Done():
 				cancel()
 			case <-ctx.Done():
 			}
-		}()
+		})
 		end = a.answer(ctx, c, r)
 		<-a.streaming
 	default:
-		close(gone)
 	}
 	// If the session has ended, the reader should see that, not the resulting command error.
 	if ctx.Err() == nil && c.End(end) == nil {
@@ -80,7 +78,7 @@ func (a *Agent) serve(ctx context.Context, w workload.Wire, r workload.StreamReq
 		}
 	}
 	cancel()
-	<-gone
+	watching.Wait()
 }
 
 // answer executes a stream request and returns its outcome.
@@ -88,12 +86,11 @@ func (a *Agent) answer(ctx context.Context, c *stream.Conn, r workload.StreamReq
 	var code int
 	err := r.Validate()
 	switch {
-	case r.Free != "" && err == nil:
+	case err != nil:
+	case r.Free != "":
 		if err := a.opts.Node.CheckAddress(ctx, r.Free); err != nil {
 			return workload.StreamEnd{Fault: workload.FaultConflict, Message: err.Error()}
 		}
-		return workload.StreamEnd{}
-	case err != nil:
 	case r.Scrape != nil:
 		err = a.scrape(ctx, c.Writer(workload.PieceStdout), *r.Scrape)
 	case r.Logs != nil:

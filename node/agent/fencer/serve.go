@@ -171,7 +171,7 @@ const (
 // state is the fencer's state machine.
 type state struct {
 	lease Lease
-	// held is true while the daemon that sent word is connected.
+	// held is true while the daemon that sent the lease is connected.
 	held bool
 	// hurried is when the fencer was asked to exit, or 0. If no daemon is connected, it stops the containers first.
 	hurried time.Duration
@@ -209,7 +209,8 @@ func (w *state) step(now time.Duration) (time.Duration, bool) {
 			at = now + again
 		case !w.held && !w.asked[c.Container]:
 			w.asked[c.Container] = true
-			left += w.send(c, cmp.Or(unix.SignalNum(name(c.Signal)), unix.SIGTERM))
+			name := "SIG" + strings.TrimPrefix(strings.ToUpper(c.Signal), "SIG") // Compose allows omitting the prefix
+			left += w.send(c, cmp.Or(unix.SignalNum(name), unix.SIGTERM))
 		default:
 			left++
 		}
@@ -229,11 +230,6 @@ func (w *state) send(c Target, s unix.Signal) int {
 		w.log.Warn("stopping exclusive container on behalf of the daemon", "container", c.Container, "signal", unix.SignalName(s), "processes", n)
 	}
 	return n
-}
-
-// name returns the canonical name of a signal. Compose allows omitting the SIG prefix.
-func name(signal string) string {
-	return "SIG" + strings.TrimPrefix(strings.ToUpper(signal), "SIG")
 }
 
 // signalAll sends s to all processes in a container's cgroups and returns their number.

@@ -1,6 +1,7 @@
 package hostpath
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,17 +77,11 @@ type Paths struct {
 
 // New returns a Paths. Call Run to watch for changes.
 func New(opts Options) *Paths {
-	if opts.Etc == "" {
-		opts.Etc = "/etc"
-	}
+	opts.Etc = cmp.Or(opts.Etc, "/etc")
+	opts.Mountinfo = cmp.Or(opts.Mountinfo, "/proc/self/mountinfo")
+	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	if opts.Cleared == nil {
 		opts.Cleared = []string{"/tmp", "/var/tmp", "/run"}
-	}
-	if opts.Mountinfo == "" {
-		opts.Mountinfo = "/proc/self/mountinfo"
-	}
-	if opts.Logger == nil {
-		opts.Logger = slog.New(slog.DiscardHandler)
 	}
 	p := &Paths{opts: opts, changed: make(chan struct{}, 1)}
 	p.later = time.AfterFunc(volumeDelay, p.notify)
@@ -308,13 +303,8 @@ func (p *Paths) Retain(plan []workload.Instance) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	next := Memory{Mounts: p.memory.Mounts}
-	for _, key := range p.memory.Had {
-		if used[key] {
-			next.Had = append(next.Had, key)
-		}
-	}
-	p.keep(next)
+	had := slices.DeleteFunc(slices.Clone(p.memory.Had), func(key string) bool { return !used[key] })
+	p.keep(Memory{had, p.memory.Mounts})
 }
 
 // Run watches for changes until ctx is done. It does not poll.

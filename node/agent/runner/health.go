@@ -262,16 +262,10 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 
 func lastLine(s string) string {
 	s = strings.TrimSpace(s)
-	if i := strings.LastIndexByte(s, '\n'); i >= 0 {
-		s = s[i+1:]
-	}
-	return clip(s, workload.MaxFailureLine)
+	return clip(s[strings.LastIndexByte(s, '\n')+1:], workload.MaxFailureLine)
 }
 
 // clip truncates s to the given number of bytes and keeps it valid UTF-8.
 func clip(s string, most int) string {
-	if len(s) > most {
-		s = s[:most]
-	}
-	return strings.ToValidUTF8(s, "")
+	return strings.ToValidUTF8(s[:min(len(s), most)], "")
 }

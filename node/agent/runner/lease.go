@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,14 +60,13 @@ func (w *Runner) mayNotRun(u *unit) string {
 	switch {
 	case i.Stopped:
 		return "stopped by the node's plan"
-	case w.resting[u.id]:
+	case slices.Contains(w.resting, u.id):
 		return workload.StoppedLocally
 	case i.Exclusive && !w.lease.heard:
 		return "exclusive: waiting for a master to acknowledge this node"
 	case i.Exclusive && w.now >= w.lease.until():
 		return fmt.Sprintf("exclusive: no master has acknowledged this node for %s", span(w.lease.lasts))
-	}
-	if i.Spec.StopAfter > 0 && w.now >= w.lease.silent()+time.Duration(i.Spec.StopAfter) {
+	case i.Spec.StopAfter > 0 && w.now >= w.lease.silent()+time.Duration(i.Spec.StopAfter):
 		return fmt.Sprintf("stopped: no master has acknowledged this node for %s", span(time.Duration(i.Spec.StopAfter)))
 	}
 	return ""

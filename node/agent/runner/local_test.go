@@ -15,7 +15,7 @@ func TestStoppedLocally(t *testing.T) {
 		db, web := instance("db"), instance("web", needs("db", workload.ConditionStarted))
 		r.obey(db, web)
 		r.after(5 * time.Second)
-		r.Suspend(map[string]bool{db.ID: true, web.ID: true})
+		r.Suspend([]string{db.ID, web.ID})
 		r.after(5 * time.Second)
 		if s := r.want("db", workload.StateStopped, workload.StoppedLocally); s.Halted {
 			t.Error("the masters may believe that their plan stopped it")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -26,12 +27,8 @@ const (
 var errLasting = errors.New("manual fix required")
 
 func lasting(i workload.ContainerSpec, err error) bool {
-	for _, l := range []error{errLasting, podman.ErrBadSpec, podman.ErrWrongPlatform} {
-		if errors.Is(err, l) {
-			return true
-		}
-	}
-	return i.PullPolicy == workload.PullNever && errors.Is(err, podman.ErrImageNotFound)
+	return errors.Is(err, errLasting) || errors.Is(err, podman.ErrBadSpec) || errors.Is(err, podman.ErrWrongPlatform) ||
+		i.PullPolicy == workload.PullNever && errors.Is(err, podman.ErrImageNotFound)
 }
 
 // plain formats err as a single-line status reason.
@@ -289,9 +286,8 @@ func (w *Runner) present(ctx context.Context, i workload.Instance) error {
 // lacks records the result of a path check made when pathChanges was asOf, and reports whether the unit must wait for
 // its data.
 func (w *Runner) lacks(u *unit, err error, asOf int) bool {
-	var gone *hostpath.MissingError
 	u.missing, u.missingAt = "", asOf
-	if errors.As(err, &gone) {
+	if gone, ok := errors.AsType[*hostpath.MissingError](err); ok {
 		u.missing = gone.Error()
 	}
 	return u.missing != ""
@@ -333,11 +329,7 @@ func (w *Runner) suspectImage(u *unit, says ...string) {
 	if at, looked := w.imagesChecked[image]; looked && w.now-at < checkAgain {
 		return
 	}
-	for i, at := range w.imagesChecked {
-		if w.now-at >= checkAgain {
-			delete(w.imagesChecked, i)
-		}
-	}
+	maps.DeleteFunc(w.imagesChecked, func(_ string, at time.Duration) bool { return w.now-at >= checkAgain })
 	w.imagesChecked[image] = w.now
 	w.opts.Logger.Warn("image may be damaged on disk; verifying it", "instance", u.id, "image", image, "says", says)
 	u.suspect = true

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"reflect"
@@ -41,10 +42,7 @@ func (w *Runner) assign(back bool) {
 	hints := map[string]*podman.Container{}
 	for i := range w.picture {
 		c := &w.picture[i]
-		id := c.Labels[workload.LabelInstance]
-		if id == "" {
-			id = c.Name
-		}
+		id := cmp.Or(c.Labels[workload.LabelInstance], c.Name)
 		if other := hints[id]; other != nil { // created manually with another container's labels
 			if c.Name == id {
 				c, hints[id] = other, c

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"time"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -58,11 +57,4 @@ func (w *Runner) restoreRoutes(u *unit) bool {
 		})
 	}
 	return needed
-}
-
-// forgetRoutes makes restoreRoutes set all routes again.
-func (w *Runner) forgetRoutes() {
-	for _, u := range w.order {
-		u.routed = time.Time{}
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -106,7 +107,7 @@ type Runner struct {
 	pictured, begun bool
 	seen            bool // a snapshot with Up set has arrived
 	picture         []podman.Container
-	resting         map[string]bool // by instance ID; see Suspend
+	resting         []string // instance IDs; see Suspend
 	lease           lease
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
@@ -143,7 +144,7 @@ type inbox struct {
 	// spoken is the send time of the latest heartbeat that a master answered.
 	spoken time.Duration
 	// resting and again hold local stop and restart requests.
-	resting *map[string]bool
+	resting *[]string
 	again   []string
 	// networks means that Podman's networks may have changed.
 	networks bool
@@ -192,7 +193,7 @@ func (w *Runner) Observe(s podman.Snapshot) { w.changed(func(in *inbox) { in.sna
 
 // Acknowledged records that a master acknowledged the heartbeat sent at Clock time sent. The node's lease is valid for
 // lasts from that time; 0 grants no lease. The masters' plan as of that heartbeat must already have been passed to
-// Obey.
+// Apply.
 func (w *Runner) Acknowledged(sent, lasts time.Duration) {
 	w.changed(func(in *inbox) { in.acked = &lease{heard: true, sent: sent, lasts: lasts} })
 }
@@ -321,7 +322,9 @@ func (w *Runner) read() {
 		w.assign(false)
 	}
 	if in.networks {
-		w.forgetRoutes()
+		for _, u := range w.order {
+			u.routed = time.Time{} // so that restoreRoutes sets them again
+		}
 	}
 	if in.networks && w.up {
 		w.survey()
@@ -370,11 +373,7 @@ func (w *Runner) unit(id string) *unit {
 }
 
 func (w *Runner) reorder() {
-	w.order = w.order[:0:0]
-	for _, u := range w.units {
-		w.order = append(w.order, u)
-	}
-	slices.SortFunc(w.order, func(a, b *unit) int { return strings.Compare(a.id, b.id) })
+	w.order = slices.SortedFunc(maps.Values(w.units), func(a, b *unit) int { return strings.Compare(a.id, b.id) })
 }
 
 // publish updates the result of Statuses and reports whether it changed.
@@ -394,7 +393,7 @@ func (w *Runner) publish() (changed bool) {
 
 // Suspend keeps the given instances stopped at the local user's request, regardless of the plan. It replaces the set from
 // the previous call.
-func (w *Runner) Suspend(ids map[string]bool) { w.changed(func(in *inbox) { in.resting = &ids }) }
+func (w *Runner) Suspend(ids []string) { w.changed(func(in *inbox) { in.resting = &ids }) }
 
 // Restart restarts the given instances at the local user's request. Failed instances are retried immediately. Instances
 // that may not run are skipped.
@@ -415,7 +414,9 @@ func (w *Runner) readLocal(in inbox) {
 }
 
 // stoppedLocally reports whether a planned unit was stopped on request, either by the plan or by Suspend.
-func (w *Runner) stoppedLocally(u *unit) bool { return u.want.Stopped || w.resting[u.id] }
+func (w *Runner) stoppedLocally(u *unit) bool {
+	return u.want.Stopped || slices.Contains(w.resting, u.id)
+}
 
 // resetBackoff clears the failure state of a unit that the user restarts.
 func (u *unit) resetBackoff() {

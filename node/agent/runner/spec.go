@@ -59,10 +59,8 @@ func networkOf(cluster, app, name string, n workload.Network) podman.Network {
 
 // labelled merges two sets of labels. Piccolo's labels take precedence.
 func labelled(own, piccolos map[string]string) map[string]string {
-	out := maps.Clone(own)
-	if out == nil {
-		out = map[string]string{}
-	}
+	out := map[string]string{}
+	maps.Copy(out, own)
 	maps.Copy(out, piccolos)
 	return out
 }

@@ -153,7 +153,7 @@ func runs(c *podman.Container) bool {
 	return false
 }
 
-// running returns the container if either box or hint shows it running. The snapshot may be more recent while an
+// running returns the container if either ctr or hint shows it running. The snapshot may be more recent while an
 // inspection is slow.
 func (u *unit) running() *podman.Container {
 	for _, c := range []*podman.Container{u.ctr, u.hint} {
@@ -228,10 +228,10 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 	}
 	if u.ctr != nil {
 		s.Container = u.ctr.ID
-		if u.runs() {
-			s.PID, s.Paused = u.ctr.PID, u.ctr.State == podman.StatePaused
-		}
-		if at := u.ctr.StartedAt; !at.IsZero() && u.runs() {
+	}
+	if u.runs() {
+		s.PID, s.Paused = u.ctr.PID, u.ctr.State == podman.StatePaused
+		if at := u.ctr.StartedAt; !at.IsZero() {
 			s.StartedAt = &at
 		}
 	}
