@@ -402,15 +402,15 @@ func connect(socket string, listener *atomic.Int32) (*bindings.Connection, *http
 	}
 	return &bindings.Connection{
 		URI:    &url.URL{Scheme: "unix", Path: socket},
-		Client: &http.Client{Transport: patient{base}},
+		Client: &http.Client{Transport: noRetry{base}},
 	}, base
 }
 
-// patient disguises a failed round trip as a response. Otherwise DoRequest would make three attempts and sleep for 600
+// noRetry disguises a failed round trip as a response. Otherwise DoRequest would make three attempts and sleep for 600
 // ms in total, ignoring the context, and a dead Podman must be detected within a second.
-type patient struct{ base http.RoundTripper }
+type noRetry struct{ base http.RoundTripper }
 
-func (p patient) RoundTrip(req *http.Request) (*http.Response, error) {
+func (p noRetry) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := p.base.RoundTrip(req)
 	if err != nil {
 		return &http.Response{Request: req, Header: http.Header{}, Body: failure{err}}, nil

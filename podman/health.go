@@ -231,13 +231,13 @@ func (h *HealthChecker) await(ctx context.Context, ended <-chan int, path, id st
 		return code, nil
 	case <-ctx.Done():
 	}
-	patience := time.After(killTimeout)
+	timeout := time.After(killTimeout)
 	for {
 		killNoted(path+".pid", id) // repeated, because the runtime may not have started the check yet
 		select {
 		case <-ended:
 			return 0, ctx.Err()
-		case <-patience:
+		case <-timeout:
 			h.opts.Logger.Warn("cannot kill timed-out health check", "container", id)
 			return 0, ctx.Err()
 		case <-time.After(20 * time.Millisecond):

@@ -109,32 +109,32 @@ type watcher struct {
 	log     *slog.Logger
 	deliver func(Snapshot)
 
-	known   map[string]sighting
-	version string
-	changed bool      // since the last delivery
-	told    bool      // a snapshot has been delivered
-	up      bool      // Up in the last snapshot
-	held    time.Time // when listing started to time out; zero if it works
-	reason  string
+	known     map[string]sighting
+	version   string
+	changed   bool      // since the last delivery
+	delivered bool      // a snapshot has been delivered
+	up        bool      // Up in the last snapshot
+	held      time.Time // when listing started to time out; zero if it works
+	reason    string
 }
 
 func (w *watcher) down(err error) {
-	if w.told && !w.up && w.reason == err.Error() {
+	if w.delivered && !w.up && w.reason == err.Error() {
 		return
 	}
 	w.log.Warn("podman is down", "error", err)
-	w.told, w.up, w.reason = true, false, err.Error()
+	w.delivered, w.up, w.reason = true, false, err.Error()
 	w.deliver(w.snapshot(err))
 }
 
 func (w *watcher) publish() {
-	if w.told && w.up && !w.changed {
+	if w.delivered && w.up && !w.changed {
 		return
 	}
 	if !w.up {
 		w.log.Info("podman is up", "socket", w.engine.socket, "version", w.version, "containers", len(w.known))
 	}
-	w.told, w.up, w.reason, w.changed = true, true, "", false
+	w.delivered, w.up, w.reason, w.changed = true, true, "", false
 	w.deliver(w.snapshot(nil))
 }
 

@@ -320,7 +320,7 @@ func TestArchitecture(t *testing.T) {
 		{"loong64", "", board{"loongarch64", 64, 16384}, e, "loongarch64"},
 	} {
 		f := judgeArchitecture(tt.goarch, tt.goarm, tt.board)
-		if f.severity != tt.want || !strings.Contains(f.mend, tt.mend) {
+		if f.severity != tt.want || !strings.Contains(f.remedy, tt.mend) {
 			t.Errorf("%s%s on %+v: %+v, want %s", tt.goarch, tt.goarm, tt.board, f, tt.want)
 		}
 	}

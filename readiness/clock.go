@@ -11,33 +11,33 @@ import (
 // cluster is ordered by wall clock time.
 func (c *Checker) checkClock(ctx context.Context, _ Gate) finding {
 	// systemd rejects set-time while NTP is enabled.
-	const mend = "set the clock: timedatectl set-ntp false; timedatectl set-time 'YYYY-MM-DD HH:MM:SS UTC'; timedatectl set-ntp true"
+	const remedy = "set the clock: timedatectl set-ntp false; timedatectl set-time 'YYYY-MM-DD HH:MM:SS UTC'; timedatectl set-ntp true"
 	now, floor := c.probe.now(), c.opts.BuildTime
-	said := now.UTC().Format("2006-01-02 15:04:05 UTC")
+	shown := now.UTC().Format("2006-01-02 15:04:05 UTC")
 	if now.Before(floor.Add(-clockSkew)) {
-		return fail(mend, "the clock shows %s, but this binary was built on %s", said, floor.UTC().Format("2006-01-02"))
+		return fail(remedy, "the clock shows %s, but this binary was built on %s", shown, floor.UTC().Format("2006-01-02"))
 	}
 	if now.After(floor.Add(clockHorizon)) {
-		return fail(mend, "the clock shows %s, %d years after this binary was built", said, now.Sub(floor)/year)
+		return fail(remedy, "the clock shows %s, %d years after this binary was built", shown, now.Sub(floor)/year)
 	}
 	if c.opts.ClockDoubt != nil {
-		if doubt := c.opts.ClockDoubt(); doubt != "" {
-			return fail(mend, "the clock shows %s and is not trusted: %s", said, doubt)
+		if reason := c.opts.ClockDoubt(); reason != "" {
+			return fail(remedy, "the clock shows %s and is not trusted: %s", shown, reason)
 		}
 	}
 	if c.opts.MasterTime == nil {
-		return ok("%s", said)
+		return ok("%s", shown)
 	}
 	masters, err := c.opts.MasterTime(ctx)
 	if err != nil {
-		return warn("see the 'master' check", "%s; cannot get the master's time: %v", said, err)
+		return warn("see the 'master' check", "%s; cannot get the master's time: %v", shown, err)
 	}
 	// Read the clock again, because the request to the master may have been slow.
 	skew := c.probe.now().Sub(masters)
 	if skew.Abs() > clockSkew {
-		return fail(mend+"; if the master's clock is wrong, set that one instead", "the clock shows %s, %s %s the master's", said, skew.Abs().Round(time.Second), direction(skew))
+		return fail(remedy+"; if the master's clock is wrong, set that one instead", "the clock shows %s, %s %s the master's", shown, skew.Abs().Round(time.Second), direction(skew))
 	}
-	return ok("%s, within %d min of the master's", said, clockSkew/time.Minute)
+	return ok("%s, within %d min of the master's", shown, clockSkew/time.Minute)
 }
 
 func direction(skew time.Duration) string {

@@ -168,31 +168,31 @@ func judgeArchitecture(goarch, goarm string, b board) finding {
 	if suits == "arm64" && b.userland == 32 {
 		suits = "armv7"
 	}
-	says := fmt.Sprintf("%s binary on %s, %d KiB pages", release, b.machine, b.pageSize/1024)
+	found := fmt.Sprintf("%s binary on %s, %d KiB pages", release, b.machine, b.pageSize/1024)
 	if b.userland != 0 {
-		says += fmt.Sprintf(", %d-bit userland", b.userland)
+		found += fmt.Sprintf(", %d-bit userland", b.userland)
 	}
 	take := fmt.Sprintf("install the %s tarball", suits)
 	switch {
 	case b.pageSize > maxPageSize:
-		return fail("boot a kernel with a page size of 4, 16 or 64 KiB", "%s: the page size is too large", says)
+		return fail("boot a kernel with a page size of 4, 16 or 64 KiB", "%s: the page size is too large", found)
 	// SystemCallArchitectures=native in piccolo.service allows only the system calls of systemd's own architecture.
 	case release == "arm64" && b.machine == "aarch64" && b.userland == 32:
-		return fail("install a 64-bit system, or the armv7 tarball", "%s: systemd would kill the service (SIGSYS)", says)
+		return fail("install a 64-bit system, or the armv7 tarball", "%s: systemd would kill the service (SIGSYS)", found)
 	case isArm(release) && suits == "arm64" && b.userland == 64:
-		return fail(take, "%s: systemd would kill the service (SIGSYS)", says)
+		return fail(take, "%s: systemd would kill the service (SIGSYS)", found)
 	case release == "armv7" && suits == "armv6":
-		return fail(take, "%s: the processor lacks instructions that the binary needs", says)
+		return fail(take, "%s: the processor lacks instructions that the binary needs", found)
 	case release != suits && isArm(release) && (isArm(suits) || suits == "arm64"):
-		return warn(take, "%s: works, but is slower than a matching binary", says)
+		return warn(take, "%s: works, but is slower than a matching binary", found)
 	case release != suits && !(release == "386" && suits == "amd64"):
-		return fail(take, "%s: built for a different processor", says)
+		return fail(take, "%s: built for a different processor", found)
 	case isArm(release) && b.pageSize > 4096:
-		return warn("boot the kernel with 4 KiB pages (Raspberry Pi 5: kernel=kernel8.img in config.txt) or install a 64-bit system", "%s: many 32-bit programs in containers fail to start with this page size", says)
+		return warn("boot the kernel with 4 KiB pages (Raspberry Pi 5: kernel=kernel8.img in config.txt) or install a 64-bit system", "%s: many 32-bit programs in containers fail to start with this page size", found)
 	case b.pageSize > 4096:
-		return ok("%s (an image that fails with \"unsupported system page size\" needs kernel=kernel8.img in config.txt)", says)
+		return ok("%s (an image that fails with \"unsupported system page size\" needs kernel=kernel8.img in config.txt)", found)
 	}
-	return ok("%s", says)
+	return ok("%s", found)
 }
 
 func isArm(release string) bool {
@@ -232,9 +232,9 @@ func (c *Checker) raspberryRemedy() finding {
 	edited, err := EnableMemoryCgroup(c.read(file))
 	switch {
 	case err != nil:
-		f.mend += fmt.Sprintf(" (edit it manually: %v)", err)
+		f.remedy += fmt.Sprintf(" (edit it manually: %v)", err)
 	case edited == c.read(file):
-		f.mend = "reboot: " + file + " already has the options. If you have already rebooted, the kernel was booted from another partition"
+		f.remedy = "reboot: " + file + " already has the options. If you have already rebooted, the kernel was booted from another partition"
 	default:
 		f.fix = FixMemoryCgroup
 	}

@@ -23,18 +23,18 @@ func (c *Checker) checkPorts(ctx context.Context, _ Gate) finding {
 	if len(c.opts.Ports) == 0 {
 		return skip("no ports to check (on a node, the daemon itself uses them)")
 	}
-	var free, taken, mend []string
+	var free, taken, remedy []string
 	for _, p := range c.opts.Ports {
 		_, port, _ := net.SplitHostPort(p.Addr)
 		if err := bind(ctx, p); err != nil {
 			taken = append(taken, fmt.Sprintf("%s (%s/%s): %s", p.Name, port, p.Network, bindProblem(err, p.Addr)))
-			mend = append(mend, fmt.Sprintf("find the process with 'ss -Hlnp%c sport = :%s'", p.Network[0], port))
+			remedy = append(remedy, fmt.Sprintf("find the process with 'ss -Hlnp%c sport = :%s'", p.Network[0], port))
 			continue
 		}
 		free = append(free, port+"/"+p.Network)
 	}
 	if len(taken) > 0 {
-		return fail(strings.Join(mend, "; ")+"; stop it, or choose another port", "%s", strings.Join(taken, "; "))
+		return fail(strings.Join(remedy, "; ")+"; stop it, or choose another port", "%s", strings.Join(taken, "; "))
 	}
 	return ok("%s free", strings.Join(free, ", "))
 }
@@ -133,24 +133,24 @@ var imageNames = []string{"raspberrypi", "debian", "ubuntu", "dietpi", "armbian"
 
 // checkHostname validates the node's future name: Options.Name, or the first label of the hostname.
 func (c *Checker) checkHostname(context.Context, Gate) finding {
-	const mend = "hostnamectl set-hostname NAME, or choose another name with --name"
+	const remedy = "hostnamectl set-hostname NAME, or choose another name with --name"
 	name, err := c.nodeName()
 	if err != nil {
-		return fail(mend, "%v", err)
+		return fail(remedy, "%v", err)
 	}
 	if err := topology.ValidateName(name); err != nil {
-		return fail(mend, "%v", err)
+		return fail(remedy, "%v", err)
 	}
 	if name == "localhost" || name == "localdomain" {
-		return fail(mend, "the name %q is reserved for the local machine", name)
+		return fail(remedy, "the name %q is reserved for the local machine", name)
 	}
 	if c.opts.Name == "" {
 		if full, err := c.probe.hostname(); err == nil && net.ParseIP(full) != nil {
-			return fail(mend, "the hostname %q is an IP address", full)
+			return fail(remedy, "the hostname %q is an IP address", full)
 		}
 	}
 	if slices.Contains(imageNames, name) {
-		return warn(mend, "%q is the OS image's default name; other boards will have the same one", name)
+		return warn(remedy, "%q is the OS image's default name; other boards will have the same one", name)
 	}
 	return ok("%q is valid", name)
 }

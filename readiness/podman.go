@@ -50,13 +50,13 @@ func (c *Checker) checkPodman(ctx context.Context, _ Gate) finding {
 // podmanSilent returns the finding for a Podman that is installed but does not respond. If err carries a hint other
 // than enabling the socket, that hint is the remedy and no automatic fix is offered.
 func (c *Checker) podmanSilent(err error) finding {
-	const mend = "systemctl enable --now podman.socket"
+	const remedy = "systemctl enable --now podman.socket"
 	found := fmt.Sprintf("the Podman socket is not responding: %v", err)
 	var known interface{ Hint() string }
-	if errors.As(err, &known) && known.Hint() != "" && known.Hint() != mend {
+	if errors.As(err, &known) && known.Hint() != "" && known.Hint() != remedy {
 		return fail(known.Hint(), "%s", found)
 	}
-	return c.withSystemd(fail(mend, "%s", found), FixPodmanSocket)
+	return c.withSystemd(fail(remedy, "%s", found), FixPodmanSocket)
 }
 
 // withSystemd adds a fix that needs systemd, but only if systemd is running.

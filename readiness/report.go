@@ -151,9 +151,9 @@ func (r Report) Err() error {
 //
 // An error raises its reason, and a held reason keeps its previous state. Any other reason that the report's checks
 // cover is cleared. Reasons that they do not cover pass through unchanged. Only GateRunning reports have any effect.
-func Conditions(standing topology.Reasons, report Report) topology.Reasons {
+func Conditions(active topology.Reasons, report Report) topology.Reasons {
 	if report.Gate != GateRunning {
-		return standing.With()
+		return active.With()
 	}
 	raised, held := topology.Reasons{}, topology.Reasons{}
 	covered := topology.Reasons{}
@@ -170,5 +170,5 @@ func Conditions(standing topology.Reasons, report Report) topology.Reasons {
 		}
 	}
 	cleared := covered.Without(held...)
-	return raised.With(standing.Without(cleared...)...)
+	return raised.With(active.Without(cleared...)...)
 }

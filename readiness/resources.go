@@ -35,11 +35,11 @@ func (c *Checker) checkMemorySize(ctx context.Context, _ Gate) finding {
 	if m.Total >= memorySize {
 		return ok("%s", mib(m.Total))
 	}
-	mend := "use a board with at least 512 MB"
+	remedy := "use a board with at least 512 MB"
 	if c.raspberry() {
-		mend += fmt.Sprintf("; if this one has 512 MB, reduce the GPU's share: set gpu_mem=16 in %s, then reboot", c.bootFile("config.txt"))
+		remedy += fmt.Sprintf("; if this one has 512 MB, reduce the GPU's share: set gpu_mem=16 in %s, then reboot", c.bootFile("config.txt"))
 	}
-	return fail(mend, "%s, less than the %s that Linux reports on a 512 MB board", mib(m.Total), mib(memorySize))
+	return fail(remedy, "%s, less than the %s that Linux reports on a 512 MB board", mib(m.Total), mib(memorySize))
 }
 
 func (c *Checker) checkMemoryAvailable(ctx context.Context, gate Gate) finding {
@@ -48,16 +48,16 @@ func (c *Checker) checkMemoryAvailable(ctx context.Context, gate Gate) finding {
 		return warn("mount /proc", "cannot read the available memory: %v", err).
 			raising("", zoneHold)
 	}
-	const mend = "stop unneeded processes; list the largest with 'ps -eo rss,args --sort -rss | head'"
+	const remedy = "stop unneeded processes; list the largest with 'ps -eo rss,args --sort -rss | head'"
 	z := memoryPressure.of(float64(m.Available))
 	found := fmt.Sprintf("%s of %s available", mib(m.Available), mib(m.Total))
 	switch {
 	case gate != GateRunning && m.Available < memoryJoin:
-		return fail(mend, "%s, at least %s are needed", found, mib(memoryJoin))
+		return fail(remedy, "%s, at least %s are needed", found, mib(memoryJoin))
 	case gate == GateRunning && z == zoneOver:
-		return fail(mend, "%s, limit %.0f MiB", found, memoryPressure.Enter/MiB).raising(topology.ReasonMemoryPressure, z)
+		return fail(remedy, "%s, limit %.0f MiB", found, memoryPressure.Enter/MiB).raising(topology.ReasonMemoryPressure, z)
 	case m.Available < memoryWarn || z != zoneClear:
-		return warn(mend, "%s", found).raising(topology.ReasonMemoryPressure, z)
+		return warn(remedy, "%s", found).raising(topology.ReasonMemoryPressure, z)
 	}
 	return ok("%s", found)
 }
@@ -99,14 +99,14 @@ func Hottest(ctx context.Context) (hottest host.TemperatureStat) {
 }
 
 func (c *Checker) checkTemperature(ctx context.Context, _ Gate) finding {
-	const mend = "add a heat sink or a fan, or improve the airflow; the CPU throttles when it is too hot"
+	const remedy = "add a heat sink or a fan, or improve the airflow; the CPU throttles when it is too hot"
 	hottest := Hottest(c.env(ctx))
 	found := "the kernel reports no temperature"
 	if hottest.Temperature > 0 {
 		found = fmt.Sprintf("%.0f °C (%s)", hottest.Temperature, hottest.SensorKey)
 	}
 	if hottest.Temperature >= temperatureWarn {
-		return warn(mend, "%s, limit %.0f °C", found, temperatureWarn)
+		return warn(remedy, "%s, limit %.0f °C", found, temperatureWarn)
 	}
 	return ok("%s", found)
 }
@@ -115,7 +115,7 @@ func (c *Checker) checkTemperature(ctx context.Context, _ Gate) finding {
 type diskLimits struct {
 	join, warn uint64
 	pressure   Band
-	mend       string
+	remedy     string
 }
 
 // String describes the thresholds for the documentation.
@@ -162,14 +162,14 @@ func judgeDisk(gate Gate, found string, free uint64, inodes float64, l diskLimit
 	z := max(l.pressure.of(float64(free)), inodesPressure.of(inodes))
 	switch {
 	case gate != GateRunning && free < l.join:
-		return fail(l.mend, "%s: at least %s are needed", found, mib(l.join))
+		return fail(l.remedy, "%s: at least %s are needed", found, mib(l.join))
 	case gate != GateRunning && inodes <= inodesPressure.Enter:
-		return fail(l.mend+"; many small files use up the inodes", "%s: more than %g %% of inodes must be free", found, inodesPressure.Enter)
+		return fail(l.remedy+"; many small files use up the inodes", "%s: more than %g %% of inodes must be free", found, inodesPressure.Enter)
 	case gate == GateRunning && z == zoneOver:
-		return fail(l.mend, "%s: limit %.0f MiB and %g %% of inodes", found, l.pressure.Enter/MiB, inodesPressure.Enter).
+		return fail(l.remedy, "%s: limit %.0f MiB and %g %% of inodes", found, l.pressure.Enter/MiB, inodesPressure.Enter).
 			raising(topology.ReasonDiskPressure, z)
 	case free < l.warn || inodes < inodesWarn || z != zoneClear:
-		return warn(l.mend, "%s", found).raising(topology.ReasonDiskPressure, z)
+		return warn(l.remedy, "%s", found).raising(topology.ReasonDiskPressure, z)
 	}
 	return ok("%s", found)
 }

@@ -12,7 +12,7 @@ import (
 type finding struct {
 	severity Severity
 	found    string
-	mend     string
+	remedy   string
 	fix      FixID
 	reboot   bool
 	// reason and zone apply only at GateRunning. zoneHold without a reason means that the check was inconclusive, so
@@ -30,12 +30,12 @@ func skip(format string, args ...any) finding {
 	return finding{severity: SeveritySkipped, found: fmt.Sprintf(format, args...)}
 }
 
-func warn(mend, format string, args ...any) finding {
-	return finding{severity: SeverityWarning, found: fmt.Sprintf(format, args...), mend: mend}
+func warn(remedy, format string, args ...any) finding {
+	return finding{severity: SeverityWarning, found: fmt.Sprintf(format, args...), remedy: remedy}
 }
 
-func fail(mend, format string, args ...any) finding {
-	return finding{severity: SeverityError, found: fmt.Sprintf(format, args...), mend: mend}
+func fail(remedy, format string, args ...any) finding {
+	return finding{severity: SeverityError, found: fmt.Sprintf(format, args...), remedy: remedy}
 }
 
 // with returns f with a remedy that Fix can apply.
@@ -84,7 +84,7 @@ func (s spec) limit(gate Gate) Severity {
 func (s spec) result(gate Gate, f finding) Result {
 	r := Result{
 		Check: s.name, Severity: f.severity.atMost(s.limit(gate)),
-		Found: f.found, Mend: f.mend, Fix: f.fix, RebootNeeded: f.reboot,
+		Found: f.found, Mend: f.remedy, Fix: f.fix, RebootNeeded: f.reboot,
 	}
 	if gate != GateRunning || f.zone == zoneClear {
 		return r
@@ -101,11 +101,11 @@ func (s spec) hung(after time.Duration, why string) finding {
 	if s.computes {
 		return warn("run 'piccolo check' again when the board is less busy", "timed out after %s", after.Round(time.Millisecond))
 	}
-	mend := "the board is busy: run 'piccolo check' again; if it also times out on an idle board, check 'dmesg | tail' for disk and mount errors"
+	remedy := "the board is busy: run 'piccolo check' again; if it also times out on an idle board, check 'dmesg | tail' for disk and mount errors"
 	if s.hangRaises {
-		mend = podmanHangs
+		remedy = podmanHangs
 	}
-	f := fail(mend, "no result after %s: %s", after.Round(time.Millisecond), why)
+	f := fail(remedy, "no result after %s: %s", after.Round(time.Millisecond), why)
 	switch {
 	case len(s.reasons) == 0:
 		return f

@@ -9,14 +9,14 @@ import (
 
 // checkVoltage remembers past alarms, because the driver clears the firmware's sticky flag every 2s.
 func (c *Checker) checkVoltage(context.Context, Gate) finding {
-	const mend = "use the board's official power supply (5.1 V) and a short, thick cable; low voltage corrupts SD cards"
+	const remedy = "use the board's official power supply (5.1 V) and a short, thick cable; low voltage corrupts SD cards"
 	file := c.voltageAlarmFile()
 	switch {
 	case file != "" && raised(c.read(file)):
 		c.undervoltage.Store(true)
-		return warn(mend, "the voltage is too low now")
+		return warn(remedy, "the voltage is too low now")
 	case c.undervoltage.Load():
-		return warn(mend, "the voltage has dropped too low since piccolo started")
+		return warn(remedy, "the voltage has dropped too low since piccolo started")
 	case file != "":
 		return ok("no alarm")
 	}

@@ -92,12 +92,12 @@ type Status struct {
 // Agent is the node agent. Create it with New and call Run once.
 type Agent struct {
 	opts    Options
-	figures *boardStats
+	board   *boardStats
 	work    *runner.Runner
 	paths   *hostpath.Paths
 	devices *devices
 	wake    struct {
-		report, plan, doubt, interval, connect, check, moved, silence chan struct{}
+		report, plan, suspect, interval, connect, check, moved, silence chan struct{}
 	}
 
 	// watched is marked after Podman's first snapshot or failure, examined after the first readiness checks.
@@ -107,12 +107,12 @@ type Agent struct {
 	// exitRecords is owned by watchExitRecords.
 	exitRecords exitRecords
 
-	// taking is held while the plan is being replaced.
-	taking sync.Mutex
+	// replacing is held while the plan is being replaced.
+	replacing sync.Mutex
 	// acting is held while local stops change. Acquire it before mu.
 	acting sync.Mutex
-	// telling is held while the container list is published. Acquire it before mu.
-	telling sync.Mutex
+	// publishing is held while the container list is published. Acquire it before mu.
+	publishing sync.Mutex
 
 	mu     sync.Mutex
 	status Status
@@ -126,13 +126,13 @@ type Agent struct {
 	// loggedReasons holds the kinds of reasons already logged in the current mode.
 	loggedReasons map[string]bool
 	epoch         workload.Epoch
-	// epochUnkept is true if SaveEpoch failed for epoch.
-	epochUnkept bool
-	plan        workload.Plan
-	stops       map[string]localStop // by instance ID
-	// stopsUnkept is true if stops could not be saved.
-	stopsUnkept bool
-	takenAt     time.Time // when the plan was received from a master
+	// epochUnsaved is true if SaveEpoch failed for epoch.
+	epochUnsaved bool
+	plan         workload.Plan
+	stops        map[string]localStop // by instance ID
+	// stopsUnsaved is true if stops could not be saved.
+	stopsUnsaved bool
+	takenAt      time.Time // when the plan was received from a master
 	// view is the latest view from the masters. Its AsOf comes from lastContact, the time of the last message from a
 	// master.
 	view        workload.View
@@ -171,11 +171,11 @@ type Agent struct {
 // New returns an Agent with the plan and view loaded from disk.
 func New(o Options) (*Agent, error) {
 	o.complete()
-	a := &Agent{opts: o, epoch: o.Epoch, loggedReasons: map[string]bool{}, warnings: map[string]warning{}, raised: map[string]moment{}, figures: newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now), advertise: o.Identity.Advertise}
+	a := &Agent{opts: o, epoch: o.Epoch, loggedReasons: map[string]bool{}, warnings: map[string]warning{}, raised: map[string]moment{}, board: newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now), advertise: o.Identity.Advertise}
 	a.refusals = &backoff.ExponentialBackOff{InitialInterval: 10 * time.Second, Multiplier: 2, MaxInterval: 10 * time.Minute}
 	a.streaming = make(chan struct{}, maxStreams)
 	a.watched.done, a.examined.done = make(chan struct{}), make(chan struct{})
-	for _, c := range []*chan struct{}{&a.wake.report, &a.wake.plan, &a.wake.doubt, &a.wake.interval, &a.wake.connect, &a.wake.check, &a.wake.moved, &a.wake.silence} {
+	for _, c := range []*chan struct{}{&a.wake.report, &a.wake.plan, &a.wake.suspect, &a.wake.interval, &a.wake.connect, &a.wake.check, &a.wake.moved, &a.wake.silence} {
 		*c = make(chan struct{}, 1)
 	}
 	a.status = Status{Mode: ModeOffline, Reason: "not connected to a master yet"}
@@ -207,12 +207,12 @@ func New(o Options) (*Agent, error) {
 // Run runs the agent until ctx is done. It applies the saved plan before connecting to a master, and stops reconnecting
 // once the node is removed from the cluster.
 func (a *Agent) Run(ctx context.Context) error {
-	kept := a.inForce()
+	kept := a.appliedPlan()
 	switch {
 	case kept.Revision == 0 && kept.Older:
 		a.work.Apply(nil, true)
 	case kept.Revision > 0:
-		if err := a.obey(kept); err != nil {
+		if err := a.applyPlan(kept); err != nil {
 			a.opts.Logger.Error("cannot apply the saved plan", "revision", kept.Revision, "error", err)
 			a.mu.Lock()
 			a.plan, a.status.ApplyError = workload.Plan{}, err.Error() // a master will resend it
@@ -241,7 +241,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.stayConnected(ctx) })
 	err := g.Wait()
 	a.saveExitRecords()
-	a.keepView() // for a cold start without a master
+	a.saveView() // for a cold start without a master
 	if err != nil && outer.Err() == nil {
 		return fmt.Errorf("run agent: %w", err)
 	}
@@ -318,16 +318,16 @@ func (a *Agent) AllContainers() (_ []workload.Container, complete bool) {
 // FlashMBPerDay returns the average write rate since the daemon started, in MB (10^6 bytes) per day. It covers all
 // processes on the disks that hold the data directory, Podman's storage and the journal. It is 0 for the first ten
 // minutes.
-func (a *Agent) FlashMBPerDay(ctx context.Context) float64 { return a.figures.FlashMBPerDay(ctx) }
+func (a *Agent) FlashMBPerDay(ctx context.Context) float64 { return a.board.FlashMBPerDay(ctx) }
 
 // ProgramMemory returns the memory used by piccolo, Podman and their helper processes, in bytes by process name.
-func (a *Agent) ProgramMemory() map[string]uint64 { return a.figures.programMemory() }
+func (a *Agent) ProgramMemory() map[string]uint64 { return a.board.programMemory() }
 
 // MemoryOverhead returns the sum of ProgramMemory in MiB.
-func (a *Agent) MemoryOverhead() int { return a.figures.memoryOverhead() }
+func (a *Agent) MemoryOverhead() int { return a.board.memoryOverhead() }
 
 // CheckMaster makes the agent probe its master immediately. Call it when the master is suspected to be down.
-func (a *Agent) CheckMaster() { wake.Up(a.wake.doubt) }
+func (a *Agent) CheckMaster() { wake.Up(a.wake.suspect) }
 
 // Abandon closes the session with master, which gossip has found unreachable, so that the agent tries another one. It
 // does nothing if the agent is attached to a different master.

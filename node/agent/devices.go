@@ -141,11 +141,11 @@ func (d *devices) watch(ctx context.Context, onChange func()) error {
 	})
 }
 
-// eachChange calls look immediately and after each debounced event, until ctx is done. It closes events.
-func eachChange(ctx context.Context, events *machine.FolderEvents, look func()) error {
+// eachChange calls scan immediately and after each debounced event, until ctx is done. It closes events.
+func eachChange(ctx context.Context, events *machine.FolderEvents, scan func()) error {
 	defer events.Close()
 	for {
-		look()
+		scan()
 		select {
 		case <-events.C:
 		case <-ctx.Done():

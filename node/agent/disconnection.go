@@ -125,7 +125,7 @@ func (a *Agent) recordDisconnection() time.Duration {
 		return s.from + s.due
 	}
 	if !s.kept || s.heard { // save the latest view in case of a power cut
-		a.keepView()
+		a.saveView()
 	}
 	r := disconnectionRecord{Since: since.at, Up: since.up, Boot: a.opts.BootID, From: s.from, Counts: following(length)}
 	_, err := cache.Save(a.opts.Cache, silenceName, r)

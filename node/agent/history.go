@@ -24,8 +24,8 @@ const (
 	// to the SD card, so a crash loop costs 0.25 MB a day. The next entry reports how many were dropped.
 	eventBurst = 20
 	eventEvery = 30 * time.Minute
-	// maxTellers limits the subjects with their own rate limit. Further subjects share one.
-	maxTellers = 600
+	// maxSubjects limits the subjects with their own rate limit. Further subjects share one.
+	maxSubjects = 600
 )
 
 // eventLimiter rate-limits the entries about one subject.
@@ -48,7 +48,7 @@ func (t *eventLimiters) allow(about string, up time.Duration) (ok bool, quiet in
 	if t.about == nil {
 		t.about = map[string]*eventLimiter{}
 	}
-	if _, known := t.about[about]; !known && len(t.about) >= maxTellers {
+	if _, known := t.about[about]; !known && len(t.about) >= maxSubjects {
 		about = ""
 	}
 	x := t.about[about]
@@ -170,12 +170,12 @@ func (a *Agent) recordAlerts() {
 	now := map[string]workload.Alert{}
 	for _, alert := range a.alerts() {
 		now[alert.Kind] = alert
-		if _, stands := a.alerting[alert.Kind]; !stands {
+		if _, active := a.alerting[alert.Kind]; !active {
 			a.recordAlert(alert, "raised")
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(a.alerting)) {
-		if _, stands := now[kind]; !stands {
+		if _, active := now[kind]; !active {
 			a.recordAlert(a.alerting[kind], "cleared")
 		}
 	}

@@ -249,7 +249,7 @@ func TestTellersForget(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for n := range 2 * maxTellers {
+	for n := range 2 * maxSubjects {
 		id := fmt.Sprintf("shop-web-1-%08x", n)
 		a.instances = map[string]recordedInstance{id: {state: workload.StateRunning}}
 		if ok, _ := a.eventLimiters.allow("instance "+id, 0); !ok {

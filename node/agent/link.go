@@ -43,7 +43,7 @@ var errUnresponsive = errors.New("master is not responding")
 func (a *Agent) stayConnected(ctx context.Context) error {
 	pause := backoff.NewExponentialBackOff()
 	pause.InitialInterval, pause.MaxInterval, pause.RandomizationFactor = retryMin, retryMax, 0.3
-	var word answer
+	var rejected answer
 	for turn := 0; ; turn++ {
 		masters := a.masters()
 		err := errors.New("no known masters")
@@ -57,7 +57,7 @@ func (a *Agent) stayConnected(ctx context.Context) error {
 				pause.Reset()
 			}
 			if a.Status().Mode != ModeOffline {
-				word = answer{} // a master accepted this node in the meantime
+				rejected = answer{} // a master accepted this node in the meantime
 			}
 		}
 		switch {
@@ -71,7 +71,7 @@ func (a *Agent) stayConnected(ctx context.Context) error {
 			turn = -1 // start over with the most likely master
 			continue
 		}
-		a.applySignal(SignalLost, "", word.over(err, len(masters)))
+		a.applySignal(SignalLost, "", rejected.over(err, len(masters)))
 		if len(masters) > 0 && (turn+1)%len(masters) != 0 {
 			continue // try the next master without a delay
 		}
@@ -218,7 +218,7 @@ func (a *Agent) hello(own string) workload.Hello {
 	i := a.opts.Identity
 	return workload.Hello{
 		Node: i.ID, Instance: i.Instance, MachineID: i.MachineID, IP: own, GossipPort: i.GossipPort, APIPort: i.APIPort,
-		Version: i.Version, Format: topology.Format, AppliedRevision: a.inForce().Revision, Time: a.opts.Now(), Epoch: a.Epoch(),
+		Version: i.Version, Format: topology.Format, AppliedRevision: a.appliedPlan().Revision, Time: a.opts.Now(), Epoch: a.Epoch(),
 	}
 }
 

@@ -48,14 +48,14 @@ func (a *Agent) Act(app string, services []string, do workload.LocalAction) (don
 	}
 	a.mu.Lock()
 	stops := maps.Clone(a.stops)
-	word := localStop{At: a.opts.Now(), Offline: !a.status.Mode.Attached()}
+	stop := localStop{At: a.opts.Now(), Offline: !a.status.Mode.Attached()}
 	a.mu.Unlock()
 	changed := []string{}
 	for _, id := range ids {
 		had, stopped := stops[id]
 		switch {
-		case do == workload.LocalStop && (!stopped || had.Offline && !word.Offline): // make an offline stop permanent
-			stops[id] = word
+		case do == workload.LocalStop && (!stopped || had.Offline && !stop.Offline): // make an offline stop permanent
+			stops[id] = stop
 			changed = append(changed, id)
 		case do != workload.LocalStop && stopped:
 			delete(stops, id)
@@ -111,7 +111,7 @@ func (a *Agent) StoppedLocally() []string {
 // setLocalStops saves stops and applies them even if saving fails. The caller must hold acting.
 func (a *Agent) setLocalStops(stops map[string]localStop) error {
 	a.mu.Lock()
-	same := maps.Equal(stops, a.stops) && !a.stopsUnkept
+	same := maps.Equal(stops, a.stops) && !a.stopsUnsaved
 	a.mu.Unlock()
 	if same {
 		return nil
@@ -123,7 +123,7 @@ func (a *Agent) setLocalStops(stops map[string]localStop) error {
 		_, err = cache.Save(a.opts.Cache, localName, stops)
 	}
 	a.mu.Lock()
-	a.stops, a.stopsUnkept = stops, err != nil
+	a.stops, a.stopsUnsaved = stops, err != nil
 	a.mu.Unlock()
 	a.work.Suspend(slices.Collect(maps.Keys(stops)))
 	if err != nil {

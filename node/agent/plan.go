@@ -31,8 +31,8 @@ type keptPlan struct {
 	Older bool `json:"older,omitempty"`
 }
 
-// inForce returns the applied plan. Its revision is 0 if there is none.
-func (a *Agent) inForce() keptPlan {
+// appliedPlan returns the applied plan. Its revision is 0 if there is none.
+func (a *Agent) appliedPlan() keptPlan {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return keptPlan{a.plan, a.takenAt, a.status.PlanTrouble != ""}
@@ -78,14 +78,14 @@ func olderTrouble(revision int64) string {
 // again without the mark.
 func (a *Agent) confirmed() {
 	a.endLocalStops(true)
-	kept := a.inForce()
+	kept := a.appliedPlan()
 	if !kept.Older || kept.Revision == 0 {
 		return
 	}
 	kept.Older = false
 	_, err := cache.Save(a.opts.Cache, planName, kept)
 	if err == nil {
-		err = a.obey(kept)
+		err = a.applyPlan(kept)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -121,15 +121,15 @@ func (a *Agent) fetchNewerPlan(revision int64) {
 // stays in effect and on disk.
 func (a *Agent) acceptPlan(p workload.Plan) bool {
 	defer a.publishLease()
-	a.taking.Lock()
-	defer a.taking.Unlock()
+	a.replacing.Lock()
+	defer a.replacing.Unlock()
 	if a.keepsOwnPlan(p) {
 		return false
 	}
 	return a.acceptKnownPlan(keptPlan{Plan: p, TakenAt: a.opts.Now()})
 }
 
-// acceptKnownPlan is like acceptPlan, but does not check for a contested plan. The caller must hold taking.
+// acceptKnownPlan is like acceptPlan, but does not check for a contested plan. The caller must hold replacing.
 func (a *Agent) acceptKnownPlan(p keptPlan) (applied bool) {
 	defer func() {
 		if applied && !p.Older { // an outdated plan may lack instances that the latest one has
@@ -168,11 +168,11 @@ func (a *Agent) saveAndApply(p keptPlan) error {
 	if _, err := cache.Save(a.opts.Cache, planName, p); err != nil {
 		return fmt.Errorf("save plan %d: %w", p.Revision, err)
 	}
-	err := a.obey(p)
+	err := a.applyPlan(p)
 	if err == nil {
 		return nil
 	}
-	before := a.inForce()
+	before := a.appliedPlan()
 	if before.Revision == 0 && !before.Older {
 		return errors.Join(err, a.opts.Cache.Remove(planName))
 	}
@@ -181,9 +181,9 @@ func (a *Agent) saveAndApply(p keptPlan) error {
 	return errors.Join(err, saveErr)
 }
 
-// obey applies a plan. If the plan may be outdated, containers that it does not list are left alone and the node keeps
-// its role.
-func (a *Agent) obey(p keptPlan) error {
+// applyPlan applies a plan. If the plan may be outdated, containers that it does not list are left alone and the node
+// keeps its role.
+func (a *Agent) applyPlan(p keptPlan) error {
 	if p.Older {
 		p.Role = ""
 	}
@@ -219,13 +219,13 @@ func (a *Agent) setView(v workload.View) {
 	a.view, a.lastContact = v, at
 	a.mu.Unlock()
 	if moved {
-		a.keepView()
+		a.saveView()
 	}
 	a.opts.Node.SetView(v)
 }
 
-// keepView saves the view with the time of the last message from a master.
-func (a *Agent) keepView() {
+// saveView saves the view with the time of the last message from a master.
+func (a *Agent) saveView() {
 	v := a.View()
 	if v.Revision == 0 {
 		return
@@ -260,9 +260,9 @@ var ErrNotNewer = errors.New("plan is not newer than the applied plan")
 // A plan from a newer epoch is accepted only if it reverts nothing in the node's plan. Otherwise it must come directly
 // from a master, so that the node can contest it.
 func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signed time.Time) error {
-	a.taking.Lock()
-	defer a.taking.Unlock()
-	alone, own := a.Isolated(), a.inForce()
+	a.replacing.Lock()
+	defer a.replacing.Unlock()
+	alone, own := a.Isolated(), a.appliedPlan()
 	switch {
 	case !alone, p.Revision <= own.Revision:
 		return ErrNotNewer
@@ -283,7 +283,7 @@ func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signe
 }
 
 // keepsOwnPlan reports whether the node contests p and keeps its own plan. It logs the conflict once. The caller must
-// hold taking.
+// hold replacing.
 func (a *Agent) keepsOwnPlan(p workload.Plan) bool {
 	a.mu.Lock()
 	own, before := a.plan, a.status.Contested
@@ -321,7 +321,7 @@ func (a *Agent) checkEpoch(theirs workload.Epoch) error {
 	mine := a.Epoch()
 	switch {
 	case theirs.Newer(mine):
-		if err := a.keepEpoch(theirs); err != nil {
+		if err := a.saveEpoch(theirs); err != nil {
 			a.opts.Logger.Warn("cannot save the new epoch; retrying with each heartbeat", "epoch", theirs, "error", err)
 		}
 		a.opts.Logger.Warn("new cluster epoch", "epoch", theirs.Number, "reason", theirs.Reason)
@@ -334,13 +334,13 @@ func (a *Agent) checkEpoch(theirs workload.Epoch) error {
 	return nil
 }
 
-// keepEpoch saves the epoch and adopts it even if saving fails.
-func (a *Agent) keepEpoch(e workload.Epoch) error {
+// saveEpoch saves the epoch and adopts it even if saving fails.
+func (a *Agent) saveEpoch(e workload.Epoch) error {
 	err := a.opts.Node.SaveEpoch(e)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.epoch.Newer(e) {
-		a.epoch, a.epochUnkept = e, err != nil
+		a.epoch, a.epochUnsaved = e, err != nil
 	}
 	return err
 }
@@ -348,12 +348,12 @@ func (a *Agent) keepEpoch(e workload.Epoch) error {
 // retryEpoch saves the epoch if the previous attempt failed.
 func (a *Agent) retryEpoch() {
 	a.mu.Lock()
-	epoch, unkept := a.epoch, a.epochUnkept
+	epoch, unsaved := a.epoch, a.epochUnsaved
 	a.mu.Unlock()
-	if !unkept {
+	if !unsaved {
 		return
 	}
-	if err := a.keepEpoch(epoch); err != nil {
+	if err := a.saveEpoch(epoch); err != nil {
 		a.opts.Logger.Debug("still cannot save the new epoch", "epoch", epoch, "error", err)
 	}
 }

@@ -49,11 +49,11 @@ func (a *Agent) report() workload.Report {
 // awaitFirstChecks waits for the first Podman snapshot and the first readiness checks, so that the first report is
 // complete. It waits at most callTimeout in case a check hangs.
 func (a *Agent) awaitFirstChecks(ctx context.Context) error {
-	patience := time.After(callTimeout)
+	timeout := time.After(callTimeout)
 	for _, first := range []<-chan struct{}{a.watched.done, a.examined.done, a.work.Listed()} {
 		select {
 		case <-first:
-		case <-patience:
+		case <-timeout:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -119,8 +119,8 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 
 // publishContainers passes the container list to the Node. The lock ensures that the latest list arrives last.
 func (a *Agent) publishContainers() {
-	a.telling.Lock()
-	defer a.telling.Unlock()
+	a.publishing.Lock()
+	defer a.publishing.Unlock()
 	a.opts.Node.SetContainers(a.Containers())
 }
 
@@ -181,14 +181,14 @@ func sameFinding(a, b readiness.Result) bool { return a.Check == b.Check && a.Se
 // alerts returns the node's active alerts. The caller must hold mu.
 func (a *Agent) alerts() []workload.Alert {
 	out := []workload.Alert{}
-	standing := map[string]moment{}
+	active := map[string]moment{}
 	add := func(kind string, severity workload.Severity, message, hint string) {
 		at, ok := a.raised[kind]
 		if !ok {
 			at = a.moment()
 		}
 		at = a.redated(at)
-		standing[kind] = at
+		active[kind] = at
 		out = append(out, workload.Alert{
 			ID: kind + "-" + a.opts.Identity.ID, Kind: kind, Node: a.opts.Identity.ID, NodeName: a.opts.Identity.Name,
 			Severity: severity, Message: message, Hint: hint, RaisedAt: at.at,
@@ -211,7 +211,7 @@ func (a *Agent) alerts() []workload.Alert {
 		}
 		add("Readiness/"+f.Check, workload.Severity(f.Severity), f.Check+": "+f.Found, f.Mend)
 	}
-	a.raised = standing
+	a.raised = active
 	return out
 }
 

@@ -101,7 +101,7 @@ func (s *session) heartbeats(ctx context.Context) error {
 func (s *session) confirmMaster(ctx context.Context) error {
 	for {
 		select {
-		case <-s.a.wake.doubt:
+		case <-s.a.wake.suspect:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -116,11 +116,11 @@ func (s *session) confirmMaster(ctx context.Context) error {
 func (s *session) heartbeat(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	standing := s.a.Status()
+	status := s.a.Status()
 	sent := s.a.opts.Clock.Now()
 	reply, err := s.link.Heartbeat(ctx, workload.Heartbeat{
-		Node: s.a.opts.Identity.ID, Sequence: s.last.Add(1), Usage: s.a.figures.usage(ctx),
-		AppliedRevision: standing.PlanRevision, ApplyError: standing.ApplyError, Held: s.a.opts.Node.HeldBackup(),
+		Node: s.a.opts.Identity.ID, Sequence: s.last.Add(1), Usage: s.a.board.usage(ctx),
+		AppliedRevision: status.PlanRevision, ApplyError: status.ApplyError, Held: s.a.opts.Node.HeldBackup(),
 	})
 	if err != nil {
 		if ctx.Err() != nil {
@@ -139,7 +139,7 @@ func (s *session) heartbeat(ctx context.Context, timeout time.Duration) error {
 	s.a.retryEpoch()
 	s.a.opts.Node.SetNewestPlan(reply.NewestPlan)
 	if set { // the saved view was dated before the clock was set
-		s.a.keepView()
+		s.a.saveView()
 	}
 	return nil
 }
@@ -188,10 +188,10 @@ func (s *session) plans(ctx context.Context) error {
 // fetchPlan applies plans until the master has no newer one or a plan is rejected.
 func (s *session) fetchPlan(ctx context.Context) error {
 	for {
-		standing := s.a.Status()
+		status := s.a.Status()
 		var plan *workload.Plan
 		err := s.call(ctx, func(ctx context.Context) (err error) {
-			plan, err = s.link.Plan(ctx, s.a.opts.Identity.ID, standing.PlanRevision, standing.ApplyError)
+			plan, err = s.link.Plan(ctx, s.a.opts.Identity.ID, status.PlanRevision, status.ApplyError)
 			return err
 		})
 		if err != nil {
@@ -204,9 +204,9 @@ func (s *session) fetchPlan(ctx context.Context) error {
 		}
 		if !s.a.acceptPlan(*plan) {
 			// Report why the plan was rejected, and ignore the reply until the next attempt.
-			standing = s.a.Status()
+			status = s.a.Status()
 			return s.call(ctx, func(ctx context.Context) error {
-				_, err := s.link.Plan(ctx, s.a.opts.Identity.ID, standing.PlanRevision, standing.ApplyError)
+				_, err := s.link.Plan(ctx, s.a.opts.Identity.ID, status.PlanRevision, status.ApplyError)
 				return err
 			})
 		}

@@ -67,9 +67,9 @@ type Paths struct {
 	changed chan struct{}
 	later   *time.Timer // fires volumeDelay after the last change
 
-	mu     sync.Mutex
-	memory Memory
-	unkept bool // memory has not been saved
+	mu      sync.Mutex
+	memory  Memory
+	unsaved bool // memory has not been saved
 	// folders watches the awaited paths. It is nil unless Run is running.
 	folders *machine.FolderEvents
 	awaited []string
@@ -109,7 +109,7 @@ func (p *Paths) adopt(plan []workload.Instance) {
 			}
 		}
 	}
-	p.memory, p.unkept = found, true // Run saves it even if empty, so that the next daemon does not adopt again
+	p.memory, p.unsaved = found, true // Run saves it even if empty, so that the next daemon does not adopt again
 }
 
 // neverMade reports whether s is a volume that Podman has not created yet, perhaps because its instance is waiting for
@@ -280,12 +280,12 @@ func (p *Paths) remember(found Memory) {
 // keep replaces the memory and saves it before it is used. A failed save does not block containers; it is retried on
 // the next check. The caller must hold mu.
 func (p *Paths) keep(next Memory) {
-	if !p.unkept && slices.Equal(next.Had, p.memory.Had) && slices.Equal(next.Mounts, p.memory.Mounts) {
+	if !p.unsaved && slices.Equal(next.Had, p.memory.Had) && slices.Equal(next.Mounts, p.memory.Mounts) {
 		return
 	}
 	p.memory = next
 	err := p.opts.Keep(next)
-	if p.unkept = err != nil; p.unkept {
+	if p.unsaved = err != nil; p.unsaved {
 		p.opts.Logger.Warn("cannot save the host paths used by apps", "error", err)
 	}
 }

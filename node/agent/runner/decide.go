@@ -140,7 +140,7 @@ func (u *unit) finished() bool {
 		return false
 	case u.judged.Equal(u.ctr.StartedAt):
 		return u.verdict == verdictDone || u.verdict == verdictFailed && !u.want.Stopped
-	case u.want.Exclusive && !u.tended && (u.ctr.CutOff || u.ctr.ExitCode > signalled): // most likely fenced when the lease expired
+	case u.want.Exclusive && !u.seenRunning && (u.ctr.CutOff || u.ctr.ExitCode > signalled): // most likely fenced when the lease expired
 		return false
 	}
 	return u.want.Spec.Restart.Policy == workload.RestartNo
@@ -172,19 +172,19 @@ func (w *Runner) reconcileRunning(u *unit) {
 	if w.followLender(u) || w.restarted(u) || w.restoreRoutes(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
 		return
 	}
-	ill := w.examine(u)
-	if ill && u.want.Spec.Restart.Policy != workload.RestartNo {
-		w.setState(u, u.state, u.illness+"; restarting")
-		w.stop(u, endingIll, grace(u))
+	unhealthy := w.examine(u)
+	if unhealthy && u.want.Spec.Restart.Policy != workload.RestartNo {
+		w.setState(u, u.state, u.unhealthyReason+"; restarting")
+		w.stop(u, endingUnhealthy, grace(u))
 		return
 	}
 	checked := effective(u.want.Spec.Health, u.image) != nil
-	if u.failures > 0 && !ill && (u.passed || !checked) {
-		well := u.runsSince + forgetFailuresAfter(u.want.Spec.Restart)
-		if w.now >= well {
+	if u.failures > 0 && !unhealthy && (u.passed || !checked) {
+		steady := u.runsSince + forgetFailuresAfter(u.want.Spec.Restart)
+		if w.now >= steady {
 			u.exitHistory.forget()
 		} else {
-			w.deadline(well)
+			w.deadline(steady)
 		}
 	}
 }

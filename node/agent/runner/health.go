@@ -41,8 +41,8 @@ type healthState struct {
 	// next is when the next check is due.
 	next time.Duration
 	checkHistory
-	// illness is the reason why the unit is Unhealthy, or empty.
-	illness string
+	// unhealthyReason is the reason why the unit is Unhealthy, or empty.
+	unhealthyReason string
 }
 
 // checkHistory summarizes the health checks of one run.
@@ -54,7 +54,7 @@ type checkHistory struct {
 
 // count records a check result and reports whether the container is unhealthy. lasted is the time since the run started
 // or became healthy. Failures during startup do not count until a check has passed.
-func (t *checkHistory) count(c *workload.HealthCheck, passed bool, lasted time.Duration) (ill bool) {
+func (t *checkHistory) count(c *workload.HealthCheck, passed bool, lasted time.Duration) (unhealthy bool) {
 	switch {
 	case passed:
 		t.passed, t.failed = true, 0
@@ -125,18 +125,18 @@ func checksCountAfter(c *workload.HealthCheck) time.Duration {
 }
 
 // examine starts a health check of a running container if one is due, and reports whether the container is unhealthy.
-func (w *Runner) examine(u *unit) (ill bool) {
-	found := !u.tended && !u.touched
+func (w *Runner) examine(u *unit) (unhealthy bool) {
+	found := !u.seenRunning && !u.touched
 	if u.run != u.ctr.StartedAt {
 		u.reset()
 		u.run = u.ctr.StartedAt
 	}
-	u.tended = true
+	u.seenRunning = true
 	c := effective(u.want.Spec.Health, u.image)
 	if c == nil || u.ctr.State != podman.StateRunning {
 		return false
 	}
-	if u.illness != "" {
+	if u.unhealthyReason != "" {
 		return true
 	}
 	if found { // it started before this daemon: trust the recorded result, but verify it now
@@ -173,7 +173,7 @@ func (w *Runner) least(u *unit) time.Duration {
 // reset clears the state of the previous run.
 func (d *healthState) reset() {
 	d.stop()
-	d.next, d.checkHistory, d.illness = 0, checkHistory{}, ""
+	d.next, d.checkHistory, d.unhealthyReason = 0, checkHistory{}, ""
 }
 
 func (d *healthState) stop() {
@@ -239,7 +239,7 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 		return
 	}
 	first := !u.passed
-	ill := u.count(&c, f.Passed, w.now-u.runsSince)
+	unhealthy := u.count(&c, f.Passed, w.now-u.runsSince)
 	if f.Passed {
 		if first {
 			u.runsSince = w.now // measure from when it became healthy
@@ -247,16 +247,16 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 		w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, "")
 		return
 	}
-	if !ill {
+	if !unhealthy {
 		return
 	}
 	output := f.Output
 	if f.TimedOut {
 		output = "timed out after " + time.Duration(c.Timeout).String()
 	}
-	u.illness, u.log = workload.CheckFailed(u.failed, lastLine(output)), f.log
+	u.unhealthyReason, u.log = workload.CheckFailed(u.failed, lastLine(output)), f.log
 	if u.state != workload.StateUnhealthy {
-		w.signal(u, workload.LifeIll, u.illness)
+		w.signal(u, workload.LifeIll, u.unhealthyReason)
 	}
 }
 

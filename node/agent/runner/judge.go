@@ -102,7 +102,7 @@ func span(d time.Duration) string {
 // excused reports whether the container's last exit does not count as a failure, because it happened while the node or
 // the daemon was down.
 func (u *unit) excused(r workload.Restart) bool {
-	return u.ending == endingNone && !u.tended && !u.touched && (u.ctr.CutOff || judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry)
+	return u.ending == endingNone && !u.seenRunning && !u.touched && (u.ctr.CutOff || judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry)
 }
 
 // succeeded reports whether the container completed successfully, in which case its logs need not be read.
@@ -130,8 +130,8 @@ func (w *Runner) judge(u *unit, log []string) {
 		return
 	}
 	why, failed := ended(u.ctr), u.exit != 0
-	if cause == endingIll {
-		why, failed = u.illness, true
+	if cause == endingUnhealthy {
+		why, failed = u.unhealthyReason, true
 	}
 	u.failures++
 	u.verdict = judgement(restart, failed, u.failures)

@@ -26,18 +26,18 @@ type lease struct {
 	lasts time.Duration
 	// began is when the daemon started, and before is how long the node had then been without contact with a master.
 	began, before time.Duration
-	// spoken is the send time of the latest heartbeat that a master answered, with or without a lease, or 0.
-	spoken time.Duration
+	// answered is the send time of the latest heartbeat that a master answered, with or without a lease, or 0.
+	answered time.Duration
 }
 
 // readLease updates the lease from the inbox.
 func (w *Runner) readLease(in inbox) {
-	spoken := max(w.lease.spoken, in.spoken)
+	answered := max(w.lease.answered, in.answered)
 	if in.acked != nil {
 		in.acked.began = w.lease.began
 		w.lease = *in.acked
 	}
-	w.lease.spoken = spoken
+	w.lease.answered = answered
 }
 
 // until returns when the lease expires.
@@ -47,9 +47,9 @@ func (l lease) until() time.Duration { return l.sent + l.lasts }
 func (l lease) silent() time.Duration {
 	switch {
 	case l.heard:
-		return max(l.sent, l.spoken)
-	case l.spoken > 0:
-		return l.spoken
+		return max(l.sent, l.answered)
+	case l.answered > 0:
+		return l.answered
 	}
 	return l.began - l.before
 }
@@ -60,7 +60,7 @@ func (w *Runner) mayNotRun(u *unit) string {
 	switch {
 	case i.Stopped:
 		return "stopped by the node's plan"
-	case slices.Contains(w.resting, u.id):
+	case slices.Contains(w.suspended, u.id):
 		return workload.StoppedLocally
 	case i.Exclusive && !w.lease.heard:
 		return "exclusive: waiting for a master to acknowledge this node"
@@ -185,7 +185,7 @@ const fencerRetry = 5 * time.Second
 
 // guarded tracks what was last sent to the fencer.
 type guarded struct {
-	told  fencer.Lease
+	sent  fencer.Lease
 	known bool
 	// why is the error from the last Hold, if any, and retry is the time of the next attempt.
 	why   string
@@ -215,10 +215,10 @@ func (w *Runner) updateFencer() {
 	if len(grant.Targets) == 0 {
 		grant.Until = 0
 	}
-	if g.known && reflect.DeepEqual(grant, g.told) {
+	if g.known && reflect.DeepEqual(grant, g.sent) {
 		return
 	}
-	g.told, g.known, g.why = grant, true, ""
+	g.sent, g.known, g.why = grant, true, ""
 	if err := w.opts.Guard.Hold(grant); err != nil {
 		g.known, g.why, g.retry = false, plain(err), w.now+fencerRetry
 		w.opts.Logger.Error("exclusive containers are not guarded", "error", err)

@@ -23,11 +23,11 @@ const (
 	pullStall = 3 * time.Minute
 )
 
-// errLasting marks an error that retrying cannot fix.
-var errLasting = errors.New("manual fix required")
+// errPermanent marks an error that retrying cannot fix.
+var errPermanent = errors.New("manual fix required")
 
-func lasting(i workload.ContainerSpec, err error) bool {
-	return errors.Is(err, errLasting) || errors.Is(err, podman.ErrBadSpec) || errors.Is(err, podman.ErrWrongPlatform) ||
+func permanent(i workload.ContainerSpec, err error) bool {
+	return errors.Is(err, errPermanent) || errors.Is(err, podman.ErrBadSpec) || errors.Is(err, podman.ErrWrongPlatform) ||
 		i.PullPolicy == workload.PullNever && errors.Is(err, podman.ErrImageNotFound)
 }
 
@@ -240,7 +240,7 @@ func (w *Runner) made(ctx context.Context, i workload.Instance, conflict error) 
 	case err != nil:
 		return "", conflict
 	case !w.belongsToCluster(c):
-		return "", fmt.Errorf("name %s is in use by a container that this cluster does not manage: %w", i.ID, errLasting)
+		return "", fmt.Errorf("name %s is in use by a container that this cluster does not manage: %w", i.ID, errPermanent)
 	}
 	return c.ID, nil
 }
@@ -304,7 +304,7 @@ func (w *Runner) awaitData(u *unit) bool {
 		return true
 	}
 	i, asOf := *u.want, w.pathChanges
-	w.operation(u, opInspect, w.looks, patience, func(ctx context.Context) func() {
+	w.operation(u, opInspect, w.inspects, operationTimeout, func(ctx context.Context) func() {
 		err := w.present(ctx, i)
 		return func() { w.lacks(u, err, asOf) }
 	})
@@ -315,10 +315,10 @@ func (w *Runner) awaitData(u *unit) bool {
 // a full pull.
 const checkAgain = time.Hour
 
-// suspectImage marks the unit's image for verification if the messages in says suggest disk corruption. The image is
+// suspectImage marks the unit's image for verification if the messages suggest disk corruption. The image is
 // verified, and pulled again if damaged, before the next container is created, at most once per checkAgain.
-func (w *Runner) suspectImage(u *unit, says ...string) {
-	if u.want == nil || u.suspect || !slices.ContainsFunc(says, podman.Suspicious) {
+func (w *Runner) suspectImage(u *unit, messages ...string) {
+	if u.want == nil || u.suspect || !slices.ContainsFunc(messages, podman.Suspicious) {
 		return
 	}
 	image := u.want.Spec.Image
@@ -326,12 +326,12 @@ func (w *Runner) suspectImage(u *unit, says ...string) {
 		w.removeBroken(image)
 		return
 	}
-	if at, looked := w.imagesChecked[image]; looked && w.now-at < checkAgain {
+	if at, checked := w.imagesChecked[image]; checked && w.now-at < checkAgain {
 		return
 	}
 	maps.DeleteFunc(w.imagesChecked, func(_ string, at time.Duration) bool { return w.now-at >= checkAgain })
 	w.imagesChecked[image] = w.now
-	w.opts.Logger.Warn("image may be damaged on disk; verifying it", "instance", u.id, "image", image, "says", says)
+	w.opts.Logger.Warn("image may be damaged on disk; verifying it", "instance", u.id, "image", image, "says", messages)
 	u.suspect = true
 	w.removeBroken(image)
 }

@@ -90,7 +90,7 @@ func (w *Runner) survey() {
 	}
 	w.surveying = true
 	w.operations.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, patience)
+		ctx, cancel := context.WithTimeout(w.ctx, operationTimeout)
 		defer cancel()
 		volumes, err := w.opts.Podman.Volumes(ctx)
 		var networks []podman.Network
@@ -193,7 +193,7 @@ func (w *Runner) sweep(networks []podman.Network) {
 		return
 	}
 	w.operations.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, patience)
+		ctx, cancel := context.WithTimeout(w.ctx, operationTimeout)
 		defer cancel()
 		for _, n := range unused {
 			if err := w.opts.Podman.RemoveNetwork(ctx, n.Name); err != nil && !errors.Is(err, podman.ErrInUse) {

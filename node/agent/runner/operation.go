@@ -26,19 +26,19 @@ const (
 )
 
 const (
-	// patience is the timeout for an operation, in addition to any grace period.
-	patience = 30 * time.Second
+	// operationTimeout is the timeout for an operation, in addition to any grace period.
+	operationTimeout = 30 * time.Second
 	// exitReasonTime is the timeout for reading a failed container's last lines. It is short because the restart waits.
 	exitReasonTime = 3 * time.Second
 )
 
 // Concurrency limits per kind of operation.
 const (
-	maxPulls  = 1
-	maxStarts = 4
-	maxStops  = 8
-	maxChecks = 4
-	maxLooks  = 4
+	maxPulls    = 1
+	maxStarts   = 4
+	maxStops    = 8
+	maxChecks   = 4
+	maxInspects = 4
 )
 
 // operation runs do in the background, then calls the function that do returns on the main loop. The timeout, limit,
@@ -85,7 +85,7 @@ func (w *Runner) inspect(u *unit) {
 		ids = []string{u.id}
 	}
 	u.uncertain = false
-	w.operation(u, opInspect, w.looks, patience, func(ctx context.Context) func() {
+	w.operation(u, opInspect, w.inspects, operationTimeout, func(ctx context.Context) func() {
 		var c podman.Container
 		var err error
 		for _, id := range ids {
@@ -134,7 +134,7 @@ func (w *Runner) put(u *unit, c *podman.Container) {
 		return
 	}
 	u.fetched = u.fetched || u.outdated != "" // skip the pull: the registry may not resolve while a DNS container is recreated
-	u.judged, u.failedStarts, u.refused, u.outdated, u.placeless = time.Time{}, 0, 0, "", 0
+	u.judged, u.failedStarts, u.refused, u.outdated, u.addressFailures = time.Time{}, 0, 0, "", 0
 	if u.verdict != verdictDone { // a completed unit stays completed
 		u.verdict = verdictNone
 	}
@@ -164,7 +164,7 @@ func (w *Runner) start(u *unit) {
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
 	id, again := u.ctr.ID, !u.ctr.StartedAt.IsZero()
 	i, asOf := *u.want, w.pathChanges
-	w.operation(u, opStart, w.starts, patience, func(ctx context.Context) func() {
+	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
 		err := w.launch(ctx, id, i)
 		return w.after(ctx, u, id, func() {
 			if w.lacks(u, err, asOf) {
@@ -174,7 +174,7 @@ func (w *Runner) start(u *unit) {
 				w.unstarted(u, err)
 				return
 			}
-			u.failedStarts, u.refusal, u.placeless = 0, "", 0
+			u.failedStarts, u.refusal, u.addressFailures = 0, "", 0
 			if u.ctr != nil {
 				u.routed = u.ctr.StartedAt
 			}
@@ -233,7 +233,7 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 		slots = nil // do not queue: another node may take over after a fixed time
 	}
 	i := u.instance()
-	w.operation(u, opStop, slots, grace+patience, func(ctx context.Context) func() {
+	w.operation(u, opStop, slots, grace+operationTimeout, func(ctx context.Context) func() {
 		if why == endingGone {
 			w.opts.Drain(ctx, i)
 		}
@@ -249,7 +249,7 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 // remove removes the unit's container and its anonymous volumes.
 func (w *Runner) remove(u *unit) {
 	id := u.ctr.ID
-	w.operation(u, opRemove, w.stops, patience, func(ctx context.Context) func() {
+	w.operation(u, opRemove, w.stops, operationTimeout, func(ctx context.Context) func() {
 		err := w.opts.Podman.Remove(ctx, id, true, true)
 		return w.after(ctx, u, id, func() {
 			if err != nil && !errors.Is(err, podman.ErrNotFound) {
@@ -262,7 +262,7 @@ func (w *Runner) remove(u *unit) {
 // collectExitReason reads the last lines of an exited container, then calls judge.
 func (w *Runner) collectExitReason(u *unit) {
 	id, run := u.ctr.ID, u.ctr.StartedAt
-	w.operation(u, opCollectExitReason, w.looks, exitReasonTime, func(ctx context.Context) func() {
+	w.operation(u, opCollectExitReason, w.inspects, exitReasonTime, func(ctx context.Context) func() {
 		lines := w.lastLines(ctx, id)
 		return func() {
 			if u.want != nil && u.ctr != nil && u.ctr.ID == id && u.ctr.StartedAt.Equal(run) && !u.runs() {
@@ -314,7 +314,7 @@ func (w *Runner) fetchHealthCheck(u *unit) bool {
 		return false
 	}
 	u.learnAt = w.now + learnAgain
-	w.operation(u, opLearn, w.looks, patience, func(ctx context.Context) func() {
+	w.operation(u, opLearn, w.inspects, operationTimeout, func(ctx context.Context) func() {
 		image, err := w.opts.Podman.Image(ctx, ref)
 		return func() {
 			switch {
@@ -353,7 +353,7 @@ func (w *Runner) failed(u *unit, err error) {
 	case errors.Is(err, podman.ErrLeftovers):
 		why = u.refusal
 	}
-	if lasting(u.want.Spec, err) {
+	if permanent(u.want.Spec, err) {
 		delay, why = longestDelay, why+"; retrying alone will not fix this"
 	}
 	if u.ctr != nil {
@@ -371,7 +371,7 @@ func (w *Runner) syncStorage() {
 	}
 	w.unsettled, w.settling = false, true
 	w.operations.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, patience)
+		ctx, cancel := context.WithTimeout(w.ctx, operationTimeout)
 		defer cancel()
 		err := w.opts.Settle(ctx)
 		w.post(w.ctx, func() {

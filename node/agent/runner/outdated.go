@@ -135,7 +135,7 @@ func (w *Runner) compareNetworks() {
 	}
 	w.comparing = true
 	w.operations.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, patience)
+		ctx, cancel := context.WithTimeout(w.ctx, operationTimeout)
 		defer cancel()
 		changed := map[string]bool{}
 		var failed error
@@ -320,10 +320,10 @@ const (
 
 // delayAfter returns the delay before retrying a start that failed with err.
 func (u *unit) delayAfter(err error, s workload.ContainerSpec) time.Duration {
-	if !errors.Is(err, podman.ErrNoAddress) || !podman.ServesDNS(portsOf(s)) || u.placeless >= addressTries {
+	if !errors.Is(err, podman.ErrNoAddress) || !podman.ServesDNS(portsOf(s)) || u.addressFailures >= addressTries {
 		return u.nextDelay(s.Restart)
 	}
-	u.placeless++
+	u.addressFailures++
 	u.placeAt = 0 // the node may have a different address by then
 	return addressDelay
 }
@@ -331,7 +331,7 @@ func (u *unit) delayAfter(err error, s workload.ContainerSpec) time.Duration {
 // checkDNSAddresses periodically checks that a DNS container is published on the node's current addresses. It reports
 // whether it started a check.
 func (w *Runner) checkDNSAddresses(u *unit) bool {
-	has, refused := u.ctr.Ports, u.placeless >= addressWaits
+	has, refused := u.ctr.Ports, u.addressFailures >= addressWaits
 	if !podman.ServesDNS(portsOf(u.want.Spec)) || len(has) == 0 { // no ports: Podman has not reported them
 		return false
 	}
@@ -340,7 +340,7 @@ func (w *Runner) checkDNSAddresses(u *unit) bool {
 		return false
 	}
 	u.placeAt = w.now + placeAgain
-	w.operation(u, opInspect, w.looks, patience, func(ctx context.Context) func() {
+	w.operation(u, opInspect, w.inspects, operationTimeout, func(ctx context.Context) func() {
 		displaced, err := w.opts.Podman.Displaced(ctx, has, refused)
 		return func() {
 			if displaced {

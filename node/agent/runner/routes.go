@@ -51,7 +51,7 @@ func (w *Runner) restoreRoutes(u *unit) bool {
 	u.routed = u.ctr.StartedAt
 	r, needed := routesOf(*u.want)
 	if id := u.ctr.ID; needed {
-		w.operation(u, opRoute, w.looks, patience, func(ctx context.Context) func() {
+		w.operation(u, opRoute, w.inspects, operationTimeout, func(ctx context.Context) func() {
 			w.route(ctx, u.id, id, r)
 			return func() {}
 		})

@@ -81,17 +81,17 @@ type Options struct {
 
 // Runner runs the instances of a node's plan. Create it with New and call Run once.
 type Runner struct {
-	opts                                Options
-	pulls, starts, stops, checks, looks *semaphore.Weighted
-	news                                chan func()
-	wake                                chan struct{}
-	operations                          sync.WaitGroup
-	first                               chan struct{}   // see Listed
-	ctx                                 context.Context // set by Run
+	opts                                   Options
+	pulls, starts, stops, checks, inspects *semaphore.Weighted
+	news                                   chan func()
+	wake                                   chan struct{}
+	operations                             sync.WaitGroup
+	first                                  chan struct{}   // see Listed
+	ctx                                    context.Context // set by Run
 
 	// mu guards the inputs and outputs shared with other goroutines.
 	mu                    sync.Mutex
-	told                  inbox
+	pending               inbox
 	statuses              []workload.InstanceStatus
 	volumes               []string
 	networkNames          []string
@@ -107,7 +107,7 @@ type Runner struct {
 	pictured, begun bool
 	seen            bool // a snapshot with Up set has arrived
 	picture         []podman.Container
-	resting         []string // instance IDs; see Suspend
+	suspended       []string // instance IDs; see Suspend
 	lease           lease
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
@@ -141,11 +141,11 @@ type inbox struct {
 	older    bool // the plan is stale
 	snapshot *podman.Snapshot
 	acked    *lease
-	// spoken is the send time of the latest heartbeat that a master answered.
-	spoken time.Duration
-	// resting and again hold local stop and restart requests.
-	resting *[]string
-	again   []string
+	// answered is the send time of the latest heartbeat that a master answered.
+	answered time.Duration
+	// suspended and again hold local stop and restart requests.
+	suspended *[]string
+	again     []string
 	// networks means that Podman's networks may have changed.
 	networks bool
 }
@@ -162,7 +162,7 @@ func New(o Options) (*Runner, error) {
 	return &Runner{
 		opts: o, unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
 		pulls: semaphore.NewWeighted(maxPulls), starts: semaphore.NewWeighted(maxStarts), stops: semaphore.NewWeighted(maxStops),
-		checks: semaphore.NewWeighted(maxChecks), looks: semaphore.NewWeighted(maxLooks),
+		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects),
 	}, nil
 }
 
@@ -201,12 +201,12 @@ func (w *Runner) Acknowledged(sent, lasts time.Duration) {
 // MasterSeen records that a master answered the heartbeat sent at Clock time sent. It grants no lease, but resets the
 // StopAfter timeout of instances.
 func (w *Runner) MasterSeen(sent time.Duration) {
-	w.changed(func(in *inbox) { in.spoken = max(in.spoken, sent) })
+	w.changed(func(in *inbox) { in.answered = max(in.answered, sent) })
 }
 
 func (w *Runner) changed(f func(*inbox)) {
 	w.mu.Lock()
-	f(&w.told)
+	f(&w.pending)
 	w.mu.Unlock()
 	wake.Up(w.wake)
 }
@@ -305,8 +305,8 @@ func (w *Runner) step() {
 // read processes and clears the inbox.
 func (w *Runner) read() {
 	w.mu.Lock()
-	in := w.told
-	w.told = inbox{}
+	in := w.pending
+	w.pending = inbox{}
 	w.mu.Unlock()
 	w.readLease(in)
 	if in.planned {
@@ -393,7 +393,7 @@ func (w *Runner) publish() (changed bool) {
 
 // Suspend keeps the given instances stopped at the local user's request, regardless of the plan. It replaces the set from
 // the previous call.
-func (w *Runner) Suspend(ids []string) { w.changed(func(in *inbox) { in.resting = &ids }) }
+func (w *Runner) Suspend(ids []string) { w.changed(func(in *inbox) { in.suspended = &ids }) }
 
 // Restart restarts the given instances at the local user's request. Failed instances are retried immediately. Instances
 // that may not run are skipped.
@@ -403,8 +403,8 @@ func (w *Runner) Restart(ids []string) {
 
 // readLocal processes local stop and restart requests.
 func (w *Runner) readLocal(in inbox) {
-	if in.resting != nil {
-		w.resting = *in.resting
+	if in.suspended != nil {
+		w.suspended = *in.suspended
 	}
 	for _, id := range in.again {
 		if u := w.units[id]; u != nil && u.want != nil && w.mayNotRun(u) == "" {
@@ -415,7 +415,7 @@ func (w *Runner) readLocal(in inbox) {
 
 // stoppedLocally reports whether a planned unit was stopped on request, either by the plan or by Suspend.
 func (w *Runner) stoppedLocally(u *unit) bool {
-	return u.want.Stopped || slices.Contains(w.resting, u.id)
+	return u.want.Stopped || slices.Contains(w.suspended, u.id)
 }
 
 // resetBackoff clears the failure state of a unit that the user restarts.

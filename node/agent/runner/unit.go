@@ -44,8 +44,8 @@ type unit struct {
 	addresses []string
 	// routed is the start time of the run whose routes are set; see restoreRoutes.
 	routed time.Time
-	// placeless counts consecutive starts that failed because a host address was missing.
-	placeless int
+	// addressFailures counts consecutive starts that failed because a host address was missing.
+	addressFailures int
 	// missing describes the host data that the unit is waiting for, or is empty. missingAt is the value of
 	// Runner.pathChanges at the last check.
 	missing   string
@@ -88,8 +88,8 @@ type exitHistory struct {
 	log                []string
 	delays             *backoff.ExponentialBackOff
 	ending             ending
-	// tended means that this daemon has seen the container running.
-	tended bool
+	// seenRunning means that this daemon has seen the container running.
+	seenRunning bool
 	// runsSince is when the current run was first seen, or when it became healthy.
 	runsSince time.Duration
 }
@@ -101,8 +101,8 @@ const (
 	endingNone ending = ""
 	// endingRest means that the container must not run for now.
 	endingRest ending = "rest"
-	// endingIll means that the container is unhealthy.
-	endingIll ending = "ill"
+	// endingUnhealthy means that the container is unhealthy.
+	endingUnhealthy ending = "ill"
 	// endingGone means that the container is being removed.
 	endingGone ending = "gone"
 )

@@ -36,7 +36,7 @@ func (w *Runner) blockedBy(u *unit) string {
 // prerequisites returns the dependencies that the unit's next start waits for. They apply to a deploy and a cold start,
 // but not to a replacement or a restart after a failure.
 func (u *unit) prerequisites() []workload.Dependency {
-	if u.want.NoWait || u.tended && u.failures > 0 && u.retryAt > 0 {
+	if u.want.NoWait || u.seenRunning && u.failures > 0 && u.retryAt > 0 {
 		return nil
 	}
 	return u.want.DependsOn
@@ -356,7 +356,7 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 	w.containerGone(u, ended(u.ctr))
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
 	id := u.ctr.ID
-	w.operation(u, opStart, w.starts, patience, func(ctx context.Context) func() {
+	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
 		err := w.launch(ctx, id, next)
 		return w.after(ctx, u, id, func() {
 			if err != nil {
