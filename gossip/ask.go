@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"sync"
 	"syscall"
@@ -255,7 +254,8 @@ func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
 	}
 	sent := make(chan error, 1)
 	r.wg.Go(func() { // bounded by the stream's deadline
-		sent <- r.list.SendReliable(&memberlist.Node{Name: to.ID, Addr: net.IP(to.Addr.Addr().AsSlice()), Port: to.Addr.Port()}, append([]byte{wordMark}, word...))
+		node := &memberlist.Node{Name: to.ID, Addr: to.Addr.Addr().AsSlice(), Port: to.Addr.Port()}
+		sent <- r.list.SendReliable(node, append([]byte{wordMark}, word...))
 	})
 	r.end()
 	select {

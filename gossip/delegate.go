@@ -24,13 +24,6 @@ type delegate struct {
 	told  atomic.Pointer[[]byte] // this node's meta as memberlist currently advertises it
 }
 
-var (
-	_ memberlist.Delegate         = (*delegate)(nil)
-	_ memberlist.EventDelegate    = (*delegate)(nil)
-	_ memberlist.ConflictDelegate = (*delegate)(nil)
-	_ memberlist.PingDelegate     = (*delegate)(nil)
-)
-
 func addrOf(n *memberlist.Node) netip.AddrPort {
 	ip, _ := netip.AddrFromSlice(n.Addr)
 	return netip.AddrPortFrom(ip.Unmap(), n.Port)
@@ -55,18 +48,13 @@ func (d *delegate) tells() bool {
 }
 
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
-	t := idConflict{existing.Name, addrOf(existing), addrOf(other)}
 	select {
-	case d.m.conflicts <- t:
+	case d.m.conflicts <- idConflict{existing.Name, addrOf(existing), addrOf(other)}:
 	default:
 	}
 }
 
-func (d *delegate) NodeMeta(int) []byte {
-	d.m.mu.Lock()
-	defer d.m.mu.Unlock()
-	return d.m.rawMeta
-}
+func (d *delegate) NodeMeta(int) []byte { return d.m.raw(d.m.opts.ID) }
 
 func (d *delegate) AckPayload() []byte { return nil }
 
@@ -172,10 +160,7 @@ func newLibraryLog(to *slog.Logger) *log.Logger {
 
 func (l *libraryLog) Write(line []byte) (int, error) {
 	level, text := parseLine(line)
-	if !l.to.Enabled(context.Background(), level) {
-		return len(line), nil
-	}
-	if level < slog.LevelWarn || l.limit.Allow() {
+	if l.to.Enabled(context.Background(), level) && (level < slog.LevelWarn || l.limit.Allow()) {
 		l.to.Log(context.Background(), level, text)
 	}
 	return len(line), nil

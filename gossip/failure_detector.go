@@ -23,10 +23,9 @@ const (
 // failureDetector sends beats to this node's watchers and monitors the beats of the nodes that it watches. It pings a
 // node that misses its beats, and reports the node to the observers if it does not reply.
 type failureDetector struct {
-	m     *Mesh
-	beats time.Duration // beat interval when not idle
-	born  time.Time
-	wake  chan struct{} // capacity 1; a deadline may have expired
+	m    *Mesh
+	born time.Time
+	wake chan struct{} // capacity 1; a deadline may have expired
 
 	turns atomic.Int64 // when the next beat is due, in nanoseconds since born
 	woke  atomic.Int64 // when the last local stall ended, or 0
@@ -71,7 +70,7 @@ func (s *subject) end() {
 func (s *subject) asking() asking { return asking{s.limit / 18, s.limit / 3} }
 
 func newFailureDetector(m *Mesh) *failureDetector {
-	return &failureDetector{m: m, beats: m.tune.beat, born: time.Now(), wake: make(chan struct{}, 1), subjects: map[string]*subject{}}
+	return &failureDetector{m: m, born: time.Now(), wake: make(chan struct{}, 1), subjects: map[string]*subject{}}
 }
 
 func (w *failureDetector) run(ctx context.Context, r *running) {
@@ -150,10 +149,10 @@ func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoin
 		s.deaf, s.tell = true, true
 		wake(w.wake)
 	}
-	if s.views.due(w.view, b.view, w.beats) {
+	if s.views.due(w.view, b.view, w.m.tune.beat) {
 		w.m.exchange(r, b.id, from)
 	}
-	if time.Until(w.next) < w.beats/4 {
+	if time.Until(w.next) < w.m.tune.beat/4 {
 		return w.beat(r)
 	}
 	return outgoing{}
@@ -251,15 +250,15 @@ func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing
 		}
 		asking, stop := context.WithCancel(ctx)
 		s.stop = stop
-		how, began := s.asking(), now
+		how := s.asking()
 		r.wg.Go(func() {
 			defer stop()
 			w.checkConnectivity(asking, r, id, how)
 			err := w.m.ping(asking, r, id, o.Addr, how)
-			if errors.Is(err, ErrUnreachable) && w.m.unplugged(r, began.Add(how.every)) {
+			if errors.Is(err, ErrUnreachable) && w.m.unplugged(r, now.Add(how.every)) {
 				err = ErrNoPath
 			}
-			w.recordAnswer(ctx, r, o, s, began, err)
+			w.recordAnswer(ctx, r, o, s, now, err)
 		})
 	}
 	w.arm()

@@ -83,12 +83,11 @@ func (r Keyring) keys() []Key { return append([]Key{r.Primary}, r.Others...) }
 
 // Encode returns the text form that is used in files and on the wire: one base64 key per line, primary first.
 func (r Keyring) Encode() []byte {
-	var b bytes.Buffer
+	var b []byte
 	for _, k := range r.keys() {
-		b.WriteString(base64.StdEncoding.EncodeToString(k[:]))
-		b.WriteByte('\n')
+		b = append(base64.StdEncoding.AppendEncode(b, k[:]), '\n')
 	}
-	return b.Bytes()
+	return b
 }
 
 // ParseKeyring parses the output of Encode, ignoring empty lines and lines that start with #. Errors include the line

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -27,15 +28,7 @@ const (
 )
 
 func (s State) String() string {
-	switch s {
-	case Alive:
-		return "alive"
-	case Lost:
-		return "lost"
-	case Left:
-		return "left"
-	}
-	return "unknown"
+	return cmp.Or(map[State]string{Alive: "alive", Lost: "lost", Left: "left"}[s], "unknown")
 }
 
 // Member is another node as this one sees it.
@@ -77,25 +70,11 @@ const (
 )
 
 func (k Kind) String() string {
-	switch k {
-	case Joined:
-		return "joined"
-	case Updated:
-		return "updated"
-	case Died:
-		return "lost"
-	case Departed:
-		return "left"
-	case Conflict:
-		return "conflict"
-	case Silent:
-		return "silent"
-	case Rewired:
-		return "rewired"
-	case Asked:
-		return "asked"
+	names := map[Kind]string{
+		Joined: "joined", Updated: "updated", Died: "lost", Departed: "left",
+		Conflict: "conflict", Silent: "silent", Rewired: "rewired", Asked: "asked",
 	}
-	return "unknown"
+	return cmp.Or(names[k], "unknown")
 }
 
 // Event is a membership change. Member is the state after the change.

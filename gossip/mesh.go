@@ -315,16 +315,12 @@ func (m *Mesh) stop(r *running) {
 // is indistinguishable from a failure.
 func (m *Mesh) sayGoodbye(r *running) {
 	note := encodeNote([]farewell{{m.opts.ID, m.Meta().Instance}})
-	var told bool
-	for _, o := range m.view.list() {
-		if o.State != Alive {
-			continue
-		}
-		told = true
+	alive := m.view.some(func(e *entry) bool { return e.State == Alive })
+	for _, o := range alive {
 		// The broadcast below makes up for lost packets.
 		_ = r.list.SendToAddress(memberlist.Address{Addr: o.Addr.String(), Name: o.ID}, note)
 	}
-	if told {
+	if len(alive) > 0 {
 		r.notes.QueueBroadcast(broadcast{m.opts.ID, note})
 		<-time.After(min(m.tune.gossip, noteAhead)) // let the note arrive before memberlist's leave
 	}
@@ -345,23 +341,14 @@ type Stats struct {
 
 // Stats returns the current metrics. They are all zero before Run.
 func (m *Mesh) Stats() Stats {
-	s := Stats{Dials: m.dials.Load(), Rejoins: m.rejoins.Load()}
+	count := map[State]int{}
 	for _, o := range m.view.list() {
-		switch o.State {
-		case Alive:
-			s.Alive++
-		case Lost:
-			s.Lost++
-		case Left:
-			s.Left++
-		}
+		count[o.State]++
 	}
-	r := m.run.Load()
-	if r == nil {
-		return s
+	s := Stats{Alive: count[Alive], Lost: count[Lost], Left: count[Left], Dials: m.dials.Load(), Rejoins: m.rejoins.Load()}
+	if r := m.run.Load(); r != nil {
+		s.Health = r.list.GetHealthScore()
+		s.BytesIn, s.BytesOut = r.wire.bytesIn.Load(), r.wire.bytesOut.Load()
 	}
-	s.Health = r.list.GetHealthScore()
-	t := &r.wire.traffic
-	s.BytesIn, s.BytesOut = t.bytesIn.Load(), t.bytesOut.Load()
 	return s
 }

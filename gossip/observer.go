@@ -185,8 +185,7 @@ func (v *view) silent(id, by string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	e := v.members[id]
-	if v.closed || e == nil || !e.lives() {
-		return
+	if !v.closed && e != nil && e.lives() {
+		v.publish(Event{Kind: Silent, Member: e.Member, By: by})
 	}
-	v.publish(Event{Kind: Silent, Member: e.Member, By: by})
 }

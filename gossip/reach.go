@@ -271,7 +271,6 @@ func Probe(ctx context.Context, o Options, addr netip.AddrPort, id string) error
 	if err != nil {
 		return fmt.Errorf("probe gossip: %w", err)
 	}
-	m.began.Store(true)
 	r, err := m.start()
 	if err != nil {
 		return fmt.Errorf("probe gossip: %w", err)

@@ -60,12 +60,7 @@ type transport struct {
 	mu   sync.Mutex
 	open map[*stream]struct{}
 
-	traffic traffic
-}
-
-// traffic counts the bytes transferred, excluding IP, UDP and TCP headers.
-type traffic struct {
-	bytesIn, bytesOut atomic.Uint64
+	bytesIn, bytesOut atomic.Uint64 // excluding IP, UDP and TCP headers
 }
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
@@ -134,7 +129,7 @@ func (t *transport) readPackets() {
 		if n == 0 {
 			continue
 		}
-		t.traffic.bytesIn.Add(uint64(n))
+		t.bytesIn.Add(uint64(n))
 		t.lastIn.Store(int64(now.Sub(t.born)))
 		if buf[0] == ownMark {
 			if content, ok := t.box.open(buf[:n]); ok {
@@ -142,7 +137,7 @@ func (t *transport) readPackets() {
 			}
 			continue
 		}
-		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: now}
+		p := &memberlist.Packet{Buf: slices.Clone(buf[:n]), From: from, Timestamp: now}
 		select {
 		case t.packets <- p:
 		case <-t.ctx.Done():
@@ -229,7 +224,7 @@ func (t *transport) write(b []byte, to netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
-	t.traffic.bytesOut.Add(uint64(n))
+	t.bytesOut.Add(uint64(n))
 	return nil
 }
 
@@ -319,13 +314,13 @@ func (s *stream) Read(b []byte) (int, error) {
 	}
 	n, err := s.Conn.Read(b[:min(len(b), s.left)])
 	s.left -= n
-	s.t.traffic.bytesIn.Add(uint64(n))
+	s.t.bytesIn.Add(uint64(n))
 	return n, err
 }
 
 func (s *stream) Write(b []byte) (int, error) {
 	n, err := s.Conn.Write(b)
-	s.t.traffic.bytesOut.Add(uint64(n))
+	s.t.bytesOut.Add(uint64(n))
 	return n, err
 }
 

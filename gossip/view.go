@@ -133,7 +133,10 @@ func (v *view) gone(id string) {
 		e.State = Lost
 		v.publish(Event{Kind: Died, Member: e.Member})
 	}
-	v.drop(e)
+	if len(e.broken) > 0 {
+		e.broken = nil
+		v.publish(Event{Kind: Rewired})
+	}
 	v.trim()
 	v.wakeFollowers()
 }
@@ -150,14 +153,6 @@ func (v *view) release(id string) {
 	default:
 		e.held = false
 		v.publish(Event{Kind: Died, Member: e.Member})
-	}
-}
-
-// drop clears the broken links of a member that is gone.
-func (v *view) drop(e *entry) {
-	if len(e.broken) > 0 {
-		e.broken = nil
-		v.publish(Event{Kind: Rewired})
 	}
 }
 
@@ -192,17 +187,13 @@ func (v *view) conflict(id string, held, other netip.AddrPort) {
 	}
 }
 
+// trim drops the oldest Lost and Left members beyond maxGone. The caller holds mu.
 func (v *view) trim() {
-	gone := []*entry{}
-	for _, e := range v.members {
-		if e.State != Alive {
-			gone = append(gone, e)
-		}
-	}
+	gone := v.matching(func(e *entry) bool { return e.State != Alive })
 	if len(gone) <= maxGone {
 		return
 	}
-	slices.SortFunc(gone, func(a, b *entry) int { return a.Since.Compare(b.Since) })
+	slices.SortFunc(gone, func(a, b Member) int { return a.Since.Compare(b.Since) })
 	for _, e := range gone[:len(gone)-maxGone] {
 		delete(v.members, e.ID)
 	}
@@ -220,6 +211,11 @@ func (v *view) living() []Member {
 func (v *view) some(which func(*entry) bool) []Member {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	return v.matching(which)
+}
+
+// matching returns the selected members, sorted by ID. The caller holds mu.
+func (v *view) matching(which func(*entry) bool) []Member {
 	out := make([]Member, 0, len(v.members))
 	for _, e := range v.members {
 		if which(e) {
@@ -316,13 +312,8 @@ func (v *view) population() int {
 func (v *view) departed() []farewell {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	var left []*entry
-	for _, e := range v.members {
-		if e.State == Left {
-			left = append(left, e)
-		}
-	}
-	slices.SortFunc(left, func(a, b *entry) int { return b.Since.Compare(a.Since) })
+	left := v.matching(func(e *entry) bool { return e.State == Left })
+	slices.SortFunc(left, func(a, b Member) int { return b.Since.Compare(a.Since) })
 	out := make([]farewell, 0, min(len(left), maxFarewells))
 	for _, e := range left[:min(len(left), maxFarewells)] {
 		out = append(out, farewell{e.ID, e.Meta.Instance})
@@ -407,20 +398,10 @@ func (m *Mesh) Follow(ctx context.Context, fn func(Event)) error {
 func (v *view) follow(f *follower) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	all := make([]Event, 0, len(v.members))
-	for _, e := range v.members {
-		kind := Joined
-		switch e.State {
-		case Lost:
-			kind = Died
-		case Left:
-			kind = Departed
-		}
-		all = append(all, Event{Kind: kind, Member: e.Member, Snapshot: true})
-	}
-	slices.SortFunc(all, func(a, b Event) int { return cmp.Compare(a.Member.ID, b.Member.ID) })
-	for _, e := range all {
-		f.put(e)
+	kinds := map[State]Kind{Alive: Joined, Lost: Died, Left: Departed}
+	for _, id := range slices.Sorted(maps.Keys(v.members)) {
+		o := v.members[id].Member
+		f.put(Event{Kind: kinds[o.State], Member: o, Snapshot: true})
 	}
 	v.followers[f] = struct{}{}
 }

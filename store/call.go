@@ -69,14 +69,9 @@ func call[R any](parent context.Context, m *Member, fn func(context.Context, *cl
 		}
 		return r, err
 	}, backoff.WithBackOff(backoff.NewConstantBackOff(retryPause)), backoff.WithMaxElapsedTime(0))
-	if err == nil {
-		return r, nil
-	}
-	var permanent *backoff.PermanentError
-	if errors.As(err, &permanent) {
-		err = permanent.Unwrap()
-	}
 	switch {
+	case err == nil:
+		return r, nil
 	case m.life.Err() != nil:
 		return zero, ErrClosed
 	case errors.Is(parent.Err(), context.Canceled):
@@ -140,14 +135,19 @@ func try[R any](ctx context.Context, m *Member, fn func(context.Context, *client
 		case <-ctx.Done():
 		}
 	}
-	grace := time.NewTimer(answerGrace)
-	defer grace.Stop()
 	select {
 	case res := <-results:
 		return res.r, res.err
-	case <-grace.C:
+	case <-time.After(answerGrace):
 		return zero, ctx.Err()
 	}
+}
+
+// get is a call that reads key.
+func (m *Member) get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	return call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.GetResponse, error) {
+		return c.Get(ctx, key, opts...)
+	})
 }
 
 // stopping reports whether etcd has begun to stop. Its backend panics if it is used after that.

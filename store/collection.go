@@ -61,9 +61,7 @@ func (c *Collection[T]) get(ctx context.Context, key string, opts ...clientv3.Op
 		return Record[T]{}, nil, fmt.Errorf("get from %s: %w", c.prefix, err)
 	}
 	full := c.prefix + key
-	resp, err := call(ctx, c.m, func(ctx context.Context, cl *clientv3.Client) (*clientv3.GetResponse, error) {
-		return cl.Get(ctx, full, opts...)
-	})
+	resp, err := c.m.get(ctx, full, opts...)
 	if err == nil && len(resp.Kvs) == 0 {
 		err = ErrNotFound
 	}
@@ -83,7 +81,7 @@ func (c *Collection[T]) open(kv *mvccpb.KeyValue) (Record[T], []byte, error) {
 // List returns all records in key order, and the store's revision. If some records are unreadable, it returns the rest
 // along with an error that wraps ErrUnreadable and names each of them.
 func (c *Collection[T]) List(ctx context.Context) ([]Record[T], int64, error) {
-	records, unreadable, rev, err := c.list(ctx, false)
+	records, unreadable, rev, err := c.list(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -94,15 +92,8 @@ func (c *Collection[T]) List(ctx context.Context) ([]Record[T], int64, error) {
 	return records, rev, errors.Join(errs...)
 }
 
-// list reads only this member's local copy if stale is set.
-func (c *Collection[T]) list(ctx context.Context, stale bool) ([]Record[T], []Unreadable, int64, error) {
-	opts := []clientv3.OpOption{clientv3.WithPrefix()}
-	if stale {
-		opts = append(opts, clientv3.WithSerializable())
-	}
-	resp, err := call(ctx, c.m, func(ctx context.Context, cl *clientv3.Client) (*clientv3.GetResponse, error) {
-		return cl.Get(ctx, c.prefix, opts...)
-	})
+func (c *Collection[T]) list(ctx context.Context, opts ...clientv3.OpOption) ([]Record[T], []Unreadable, int64, error) {
+	resp, err := c.m.get(ctx, c.prefix, append(opts, clientv3.WithPrefix())...)
 	if err != nil {
 		return nil, nil, 0, fmt.Errorf("list %s: %w", c.prefix, err)
 	}
@@ -289,7 +280,7 @@ func ValidateKey(key string) error {
 		if segment == "" || segment == "." || segment == ".." {
 			return fmt.Errorf("key %q contains the segment %q: %w", key, segment, ErrInvalid)
 		}
-		if i := strings.IndexFunc(segment, notInKey); i >= 0 {
+		if strings.ContainsFunc(segment, notInKey) {
 			return fmt.Errorf("key %q: only letters, digits and . _ : @ + - are allowed in a segment: %w", key, ErrInvalid)
 		}
 	}
@@ -297,9 +288,5 @@ func ValidateKey(key string) error {
 }
 
 func notInKey(r rune) bool {
-	switch {
-	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
-		return false
-	}
-	return !strings.ContainsRune("._:@+-", r)
+	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._:@+-", r))
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/url"
 	"runtime"
@@ -145,7 +146,7 @@ var knownWarnings = map[string]bool{
 
 // With implements zapcore.Core.
 func (c slogCore) With(fields []zapcore.Field) zapcore.Core {
-	c.fields = append(c.fields[:len(c.fields):len(c.fields)], fields...)
+	c.fields = slices.Concat(c.fields, fields)
 	return c
 }
 
@@ -170,8 +171,7 @@ func (c slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	if e.Level >= zapcore.ErrorLevel {
 		level = slog.LevelError
 	}
-	attrs := make([]slog.Attr, 0, len(enc.Fields)+1)
-	attrs = append(attrs, slog.String("part", "etcd"))
+	attrs := []slog.Attr{slog.String("part", "etcd")}
 	for k, v := range enc.Fields {
 		attrs = append(attrs, slog.Any(k, v))
 	}
@@ -190,21 +190,12 @@ func (h deathHook) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	err := errors.New(ce.Message)
 	for _, f := range fields {
 		if cause, ok := f.Interface.(error); ok && f.Type == zapcore.ErrorType {
-			err = etcdDeath{ce.Message, cause}
+			err = fmt.Errorf("%s: %w", ce.Message, cause)
 		}
 	}
 	h.report(err)
 	runtime.Goexit()
 }
-
-// etcdDeath is a fatal etcd log message and its cause.
-type etcdDeath struct {
-	message string
-	cause   error
-}
-
-func (e etcdDeath) Error() string { return e.message + ": " + e.cause.Error() }
-func (e etcdDeath) Unwrap() error { return e.cause }
 
 // etcd warns every few seconds while a peer is unreachable. At most sameWarnings identical warnings are logged per
 // sameWarningsSpan.

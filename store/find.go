@@ -42,12 +42,6 @@ func newAddressOverrides() *addressOverrides {
 	return &addressOverrides{at: map[types.ID]string{}, first: make(chan struct{}, 1), attempts: map[types.ID]attempt{}}
 }
 
-func (s *addressOverrides) of(id types.ID) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.at[id]
-}
-
 // nowhere returns the placeholder address of a displaced member. It is derived from name, keeps the port, and is in the
 // discard-only prefix (RFC 6666).
 func nowhere(address, name string) string {
@@ -257,8 +251,10 @@ func (m *Member) shareOverrides() bool {
 
 // found returns p's verified address if it differs from the one in the membership, and "" otherwise.
 func (m *Member) found(p *membership.Member) string {
-	at, known := m.seen.of(p.ID), addressOf(p)
-	if at == known {
+	m.seen.mu.Lock()
+	at := m.seen.at[p.ID]
+	m.seen.mu.Unlock()
+	if at == addressOf(p) {
 		return ""
 	}
 	return at

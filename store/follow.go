@@ -131,11 +131,11 @@ func (f *follower[T]) session(ctx context.Context) error {
 }
 
 func (f *follower[T]) list(ctx context.Context) error {
-	records, unreadable, rev, err := f.c.list(ctx, false)
+	records, unreadable, rev, err := f.c.list(ctx)
 	if errors.Is(err, ErrNoQuorum) {
 		// Fall back to the local copy and watch from there. Skip this on a new member that has not replicated anything
 		// yet, which would wrongly report an empty collection.
-		if r, u, known, staleErr := f.c.list(ctx, true); staleErr == nil && known > 1 {
+		if r, u, known, staleErr := f.c.list(ctx, clientv3.WithSerializable()); staleErr == nil && known > 1 {
 			records, unreadable, rev, err = r, u, known, nil
 		}
 	}

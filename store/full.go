@@ -145,7 +145,7 @@ func (m *Member) transferLeadership(ctx context.Context) {
 	}
 	var heir Peer
 	for _, p := range r.peers {
-		if p.Learner || p.Leader || p.Health == nil || !p.Health.CaughtUp || heir.Name != "" && heir.Health.Match >= p.Health.Match {
+		if p.Learner || p.Leader || !p.ready() || heir.Name != "" && heir.Health.Match >= p.Health.Match {
 			continue
 		}
 		full, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (bool, error) {

@@ -294,11 +294,7 @@ func (r *dbReader) unseal(kv *mvccpb.KeyValue) bool {
 // lacksKey reports whether sealed refers to a key that is not in the key file. That points to a problem with the key
 // file, not the value.
 func (s *Sealer) lacksKey(sealed []byte) bool {
-	if len(sealed) < sealHead || !bytes.HasPrefix(sealed, []byte(sealMagic)) {
-		return false
-	}
-	_, has := s.keys[keyID(sealed[len(sealMagic):sealHead])]
-	return !has
+	return isSealed(sealed) && s.keys[keyID(sealed[len(sealMagic):])] == nil
 }
 
 // namesOf formats up to maxNamed keys for an error message.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // MaxExtraOps is the maximum number of operations that an Interceptor may add to a Commit.
@@ -32,7 +33,7 @@ func (m *Member) intercept(ctx context.Context, i Interceptor, ops []Op, fence i
 		if len(extra) > MaxExtraOps {
 			return 0, fmt.Errorf("commit: %d added operations, the limit is %d: %w", len(extra), MaxExtraOps, ErrInvalid)
 		}
-		all := ops[:len(ops):len(ops)]
+		all := slices.Clip(ops)
 		for _, op := range extra {
 			if op.err != nil {
 				return 0, fmt.Errorf("%s %s: %w", op.verb, op.key, op.err)

@@ -85,16 +85,6 @@ func (l *leadership) lastLed() time.Time {
 	return l.led
 }
 
-// leaderless returns when the leader was lost. It is zero if there is a leader or there never was one.
-func (l *leadership) leaderless() time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.now.id != raft.None {
-		return time.Time{}
-	}
-	return l.led
-}
-
 func (l *leadership) set(v leaderView) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,11 +139,13 @@ func (m *Member) LeaderChanged() <-chan struct{} {
 // Leaderless returns how long ago this member lost its leader. It returns 0 if there is a leader or there has been none
 // since startup. It does not contact other members.
 func (m *Member) Leaderless() time.Duration {
-	since := m.leads.leaderless()
-	if since.IsZero() {
+	l := m.leads
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.now.id != raft.None || l.led.IsZero() {
 		return 0
 	}
-	return time.Since(since)
+	return time.Since(l.led)
 }
 
 // leaderKey is the key of the leader record. The leader writes it once per term, before anything else, and every write
@@ -226,12 +218,10 @@ func (m *Member) Lead(ctx context.Context, work func(ctx context.Context, term T
 // leadTerm runs work for one term and returns its error, or nil if the term or parent has ended.
 func (m *Member) leadTerm(parent context.Context, v leaderView, work func(context.Context, Term) error) error {
 	ctx, cancel := context.WithCancelCause(parent)
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		cancel(m.untilOver(ctx, v))
-	}()
-	defer func() { cancel(nil); <-watched }()
+	var watcher sync.WaitGroup
+	watcher.Go(func() { cancel(m.untilOver(ctx, v)) })
+	defer watcher.Wait()
+	defer cancel(nil)
 
 	term, err := m.claim(ctx, v)
 	if err == nil {
@@ -289,9 +279,7 @@ func (m *Member) claim(ctx context.Context, v leaderView) (Term, error) {
 
 // tryClaim returns ErrConflict if the record was modified concurrently.
 func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte) (fence int64, err error) {
-	resp, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.GetResponse, error) {
-		return c.Get(ctx, leaderKey)
-	})
+	resp, err := m.get(ctx, leaderKey)
 	if err != nil {
 		return 0, fmt.Errorf("read %s: %w", leaderKey, err)
 	}
@@ -386,9 +374,7 @@ const contactTicks = 10
 // NewestRevision returns the cluster's current revision, which includes every write acknowledged by any member before
 // the call. It is a quorum read: one message per member and no write. It fails with ErrNoQuorum.
 func (m *Member) NewestRevision(ctx context.Context) (int64, error) {
-	resp, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.GetResponse, error) {
-		return c.Get(ctx, leaderKey, clientv3.WithCountOnly())
-	})
+	resp, err := m.get(ctx, leaderKey, clientv3.WithCountOnly())
 	if err == nil {
 		err = m.opts.ConfirmLeadership(ctx)
 	}

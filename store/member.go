@@ -170,8 +170,7 @@ func (m *Member) start(ctx context.Context) (*embed.Etcd, error) {
 	results := make(chan startResult, 1)
 	go m.startEtcd(joins, results)
 
-	timeout := time.NewTimer(m.opts.StartTimeout)
-	defer timeout.Stop()
+	timeout := time.After(m.opts.StartTimeout)
 	cancelled := ctx.Done()
 	for {
 		select {
@@ -186,7 +185,7 @@ func (m *Member) start(ctx context.Context) (*embed.Etcd, error) {
 			return r.etcd, nil
 		case err := <-m.died:
 			return nil, damage(err)
-		case <-timeout.C:
+		case <-timeout:
 			return nil, fmt.Errorf("etcd did not start within %v (the disk may be failing, or another process may be using the directory): %w", m.opts.StartTimeout, ErrAccess)
 		case <-cancelled:
 			cancelled = nil // startup cannot be interrupted: let it finish, then stop etcd
@@ -214,16 +213,11 @@ func (m *Member) startEtcd(joins map[string]string, results chan<- startResult) 
 
 // serve blocks until ctx is done or etcd stops.
 func (m *Member) serve(ctx context.Context) error {
-	compacted := make(chan struct{})
+	var compactor sync.WaitGroup
 	loopCtx, stopLoop := context.WithCancel(m.life)
-	go func() {
-		defer close(compacted)
-		m.compactLoop(loopCtx)
-	}()
-	defer func() {
-		stopLoop()
-		<-compacted
-	}()
+	compactor.Go(func() { m.compactLoop(loopCtx) })
+	defer compactor.Wait()
+	defer stopLoop()
 	serving := make(chan struct{})
 	// These loops exit when m.life is canceled, and stop waits for them.
 	m.watches.Go(m.campaignAlone)
@@ -295,8 +289,7 @@ func (m *Member) resign() {
 	ctx, cancel := context.WithTimeout(m.life, resignTime*electionTicks*m.opts.Heartbeat)
 	defer cancel()
 	r, err := m.roster(ctx, false)
-	heir := func(p Peer) bool { return !p.Learner && !p.Leader && p.reachable() }
-	if err != nil || !r.leads || !slices.ContainsFunc(r.peers, heir) {
+	if err != nil || !r.leads || !slices.ContainsFunc(r.peers, Peer.canLead) {
 		return
 	}
 	if err := m.handOver(ctx, r); !errors.Is(err, ErrNotLeader) {
@@ -319,14 +312,20 @@ func (m *Member) stop(limit time.Duration) error {
 		m.etcd.Close()
 		m.watches.Wait()
 	}()
-	timeout := time.NewTimer(limit)
-	defer timeout.Stop()
 	select {
 	case <-done:
 		return nil
-	case <-timeout.C:
+	case <-time.After(limit):
 		return fmt.Errorf("etcd did not stop within %v: exit the process; all acknowledged writes are on disk", limit)
 	}
+}
+
+// notFound adds ErrNotFound to an error about a missing file.
+func notFound(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: %w", ErrNotFound, err)
+	}
+	return err
 }
 
 // explain wraps err with the matching sentinel error, or with otherwise if none matches.

@@ -60,6 +60,7 @@ type Health struct {
 
 func (p Peer) reachable() bool { return p.Health != nil && p.Health.Reachable }
 func (p Peer) ready() bool     { return p.Health != nil && p.Health.CaughtUp }
+func (p Peer) canLead() bool   { return !p.Learner && !p.Leader && p.reachable() }
 
 // Peers returns this member's view of the membership, sorted by name. It needs no quorum, so the result may be stale on
 // a partitioned member. On the leader, it may wait a few heartbeats to recheck inactive members.
@@ -172,7 +173,7 @@ func (m *Member) notLeader() error {
 func (m *Member) handOver(ctx context.Context, r roster) error {
 	var heir Peer
 	for _, p := range r.peers {
-		if !p.Learner && !p.Leader && p.reachable() && (heir.Health == nil || p.Health.Match > heir.Health.Match) {
+		if p.canLead() && (heir.Health == nil || p.Health.Match > heir.Health.Match) {
 			heir = p
 		}
 	}
@@ -280,10 +281,8 @@ func (m *Member) roster(ctx context.Context, current bool) (roster, error) {
 	if err != nil || !slices.ContainsFunc(r.peers, func(p Peer) bool { return p.Health != nil && !p.Health.Reachable }) {
 		return r, err
 	}
-	pause := time.NewTimer(secondLook * m.opts.Heartbeat)
-	defer pause.Stop()
 	select {
-	case <-pause.C:
+	case <-time.After(secondLook * m.opts.Heartbeat):
 	case <-ctx.Done():
 		return roster{}, ctx.Err()
 	case <-m.life.Done():
@@ -426,8 +425,8 @@ func (m *Member) decided(ctx context.Context, urls []string) error {
 		Cluster string `json:"etcdcluster"`
 	}
 	for _, u := range urls {
-		var failed error
-		if _, failed = getJSON(ctx, client, u+"/version", &v); failed == nil && v.Cluster != notDecided {
+		_, failed := getJSON(ctx, client, u+"/version", &v)
+		if failed == nil && v.Cluster != notDecided {
 			return nil
 		}
 		err = errors.Join(err, failed)

@@ -36,18 +36,9 @@ type Quarantined struct {
 // create an empty cluster.
 func Quarantine(dir string, now time.Time) (Quarantined, error) {
 	dir = filepath.Clean(dir)
-	path, err := quarantineName(dir, now)
-	if err == nil {
-		err = idle(dir)
-	}
-	if err == nil {
-		err = os.Rename(dir, path)
-	}
+	path, err := moveAside(dir, dir, now)
 	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("%w: %w", ErrNotFound, err)
-		}
-		return Quarantined{}, fmt.Errorf("set aside %s: %w", dir, err)
+		return Quarantined{}, fmt.Errorf("set aside %s: %w", dir, notFound(err))
 	}
 	aside, err := tidyQuarantine(dir, path)
 	if err != nil {
@@ -60,13 +51,7 @@ func Quarantine(dir string, now time.Time) (Quarantined, error) {
 // leaves the old directory under a name that startup deletes; one just before the swap leaves the new directory under
 // the quarantine name. A nil error means that the swap happened.
 func exchange(made, old string, now time.Time) (Quarantined, error) {
-	path, err := quarantineName(old, now)
-	if err == nil {
-		err = idle(old)
-	}
-	if err == nil {
-		err = os.Rename(made, path)
-	}
+	path, err := moveAside(made, old, now)
 	if err != nil {
 		return Quarantined{}, err
 	}
@@ -92,14 +77,21 @@ func idle(dir string) error {
 	return nil
 }
 
-// quarantineName returns the next quarantine name for dir.
-func quarantineName(dir string, now time.Time) (string, error) {
+// moveAside renames from to the next quarantine name for dir, unless a member is running in dir.
+func moveAside(from, dir string, now time.Time) (path string, err error) {
 	list, err := quarantined(dir)
+	if err == nil {
+		err = idle(dir)
+	}
+	if err != nil {
+		return "", err
+	}
 	number := 1
 	if len(list) > 0 {
 		number = list[0].number + 1
 	}
-	return fmt.Sprintf("%s.aside-%04d-%s", dir, number, now.UTC().Format(snapshotTime)), err
+	path = fmt.Sprintf("%s.aside-%04d-%s", dir, number, now.UTC().Format(snapshotTime))
+	return path, os.Rename(from, path)
 }
 
 // tidyQuarantine syncs the rename to path and deletes older quarantined directories.

@@ -205,23 +205,22 @@ func (r *restorer) vacant() error {
 // choose selects and reads the source before anything is built.
 func (r *restorer) choose() (err error) {
 	if r.from.Snapshot != "" {
-		info, err := VerifySnapshot(r.ctx, r.from.Snapshot, r.opts.Sealer)
-		if err != nil {
+		if _, err := VerifySnapshot(r.ctx, r.from.Snapshot, r.opts.Sealer); err != nil {
 			return err
 		}
-		r.source, r.done.From = r.from.Snapshot, info.Revision
 	}
+	r.source = r.from.Snapshot
 	log := r.from.Log
 	if r.from.Directory != "" {
 		r.source, log = dbPath(r.from.Directory), r.from.Directory
 	}
-	if r.source != "" && log != "" {
+	if r.source == "" {
+		return fmt.Errorf("no source specified: %w", ErrInvalid)
+	}
+	if log != "" {
 		if err := r.catchUp(log); err != nil {
 			return err
 		}
-	}
-	if r.source == "" {
-		return fmt.Errorf("no source specified: %w", ErrInvalid)
 	}
 	if r.state, err = readDB(r.ctx, r.source, r.opts.Sealer, nil); err != nil {
 		return err
@@ -301,10 +300,14 @@ func (r *restorer) build(lg *zap.Logger) error {
 	}
 	r.done.ClusterID = uint64(cluster.ID())
 	member := cluster.MemberByName(r.opts.Name)
-	if err := r.buildDB(member); err != nil {
+	record, err := json.Marshal(member)
+	if err != nil {
 		return err
 	}
-	return r.buildWAL(lg, cluster, member)
+	if err := r.buildDB(member.ID, record); err != nil {
+		return err
+	}
+	return r.buildWAL(lg, member.ID, record)
 }
 
 // position returns index 1 and a term higher than any earlier one.
@@ -314,13 +317,13 @@ func confStateOf(member types.ID) *raftpb.ConfState {
 	return &raftpb.ConfState{Voters: []uint64{uint64(member)}}
 }
 
-func (r *restorer) buildDB(member *membership.Member) (err error) {
+func (r *restorer) buildDB(member types.ID, record []byte) (err error) {
 	db, err := bolt.Open(dbPath(r.dir), 0o600, &bolt.Options{NoFreelistSync: true})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	if err := db.Update(func(tx *bolt.Tx) error { return r.fillMeta(tx, member) }); err != nil {
+	if err := db.Update(func(tx *bolt.Tx) error { return r.fillMeta(tx, member, record) }); err != nil {
 		return err
 	}
 	w := &recordWriter{db: db, revision: r.done.Revision}
@@ -331,28 +334,21 @@ func (r *restorer) buildDB(member *membership.Member) (err error) {
 }
 
 // fillMeta writes everything except the records.
-func (r *restorer) fillMeta(tx *bolt.Tx, member *membership.Member) error {
-	buckets := map[string]*bolt.Bucket{}
+func (r *restorer) fillMeta(tx *bolt.Tx, member types.ID, record []byte) error {
 	for _, b := range schema.AllBuckets {
-		made, err := tx.CreateBucket(b.Name())
-		if err != nil {
+		if _, err := tx.CreateBucket(b.Name()); err != nil {
 			return err
 		}
-		buckets[string(b.Name())] = made
 	}
-	record, err := json.Marshal(member)
-	if err != nil {
-		return err
-	}
-	confState, err := json.Marshal(confStateOf(member.ID))
+	confState, err := json.Marshal(confStateOf(member))
 	if err != nil {
 		return err
 	}
 	index, term := r.position()
 	compacted := mvcc.RevToBytes(mvcc.Revision{Main: r.done.Revision}, mvcc.NewRevBytes())
-	meta := buckets[string(schema.Meta.Name())]
+	meta := tx.Bucket(schema.Meta.Name())
 	return errors.Join(
-		buckets[string(schema.Members.Name())].Put(schema.BackendMemberKey(member.ID), record),
+		tx.Bucket(schema.Members.Name()).Put(schema.BackendMemberKey(member), record),
 		meta.Put(schema.MetaConsistentIndexKeyName, binary.BigEndian.AppendUint64(nil, index)),
 		meta.Put(schema.MetaTermKeyName, binary.BigEndian.AppendUint64(nil, term)),
 		meta.Put(schema.MetaConfStateName, confState),
@@ -409,13 +405,9 @@ func (w *recordWriter) rollback() error {
 	return w.tx.Rollback()
 }
 
-func (r *restorer) buildWAL(lg *zap.Logger, cluster *membership.RaftCluster, member *membership.Member) (err error) {
-	id, clusterID := uint64(member.ID), uint64(cluster.ID())
-	metadata, err := proto.Marshal(&etcdserverpb.Metadata{NodeID: &id, ClusterID: &clusterID})
-	if err != nil {
-		return err
-	}
-	record, err := json.Marshal(member)
+func (r *restorer) buildWAL(lg *zap.Logger, member types.ID, record []byte) (err error) {
+	id := uint64(member)
+	metadata, err := proto.Marshal(&etcdserverpb.Metadata{NodeID: &id, ClusterID: &r.done.ClusterID})
 	if err != nil {
 		return err
 	}
@@ -434,7 +426,7 @@ func (r *restorer) buildWAL(lg *zap.Logger, cluster *membership.RaftCluster, mem
 	if err != nil {
 		return err
 	}
-	return w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: &term, ConfState: confStateOf(member.ID)})
+	return w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: &term, ConfState: confStateOf(member)})
 }
 
 // replayedDB is the temporary database copy, inside the new directory, to which the log is applied.

@@ -83,10 +83,9 @@ func (s *Sealer) Derive(purpose string) (*Sealer, error) {
 }
 
 // idOf returns an identifier for key that does not reveal it.
-func idOf(key []byte) (id keyID) {
+func idOf(key []byte) keyID {
 	sum := sha256.Sum256(append([]byte("piccolo store key id\x00"), key...))
-	copy(id[:], sum[:])
-	return id
+	return keyID(sum[:])
 }
 
 // Seal encrypts plain. context binds the result to its storage location and must also be passed to Open.
@@ -100,11 +99,10 @@ func (s *Sealer) Seal(context, plain []byte) []byte {
 
 // Open decrypts the output of Seal. It returns ErrUnreadable if the data was altered or context differs.
 func (s *Sealer) Open(context, sealed []byte) ([]byte, error) {
-	if len(sealed) < sealHead || !bytes.HasPrefix(sealed, []byte(sealMagic)) {
+	if !isSealed(sealed) {
 		return nil, fmt.Errorf("not an encrypted value: %w", ErrUnreadable)
 	}
-	var id keyID
-	copy(id[:], sealed[len(sealMagic):])
+	id := keyID(sealed[len(sealMagic):])
 	aead, ok := s.keys[id]
 	if !ok {
 		return nil, fmt.Errorf("encrypted with key %s, which is not in the key file %s: %w", id, s.path, ErrUnreadable)
@@ -115,6 +113,8 @@ func (s *Sealer) Open(context, sealed []byte) ([]byte, error) {
 	}
 	return plain, nil
 }
+
+func isSealed(b []byte) bool { return len(b) >= sealHead && bytes.HasPrefix(b, []byte(sealMagic)) }
 
 // additional returns the AEAD additional data: the header and the context.
 func additional(head, context []byte) []byte {
@@ -142,12 +142,14 @@ const (
 // CreateKeyFile creates a key file with mode 0600 and one random key. It never overwrites an existing file, because a
 // store is unreadable without its keys.
 func CreateKeyFile(path string) error {
-	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("create key file %s: %w", path, ErrExists)
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("create key file %s: %w", path, err)
+	_, err := os.Lstat(path)
+	switch {
+	case err == nil:
+		err = ErrExists
+	case errors.Is(err, fs.ErrNotExist):
+		err = writeNewKey(path)
 	}
-	if err := writeKeys(path, [][]byte{newKey()}); err != nil {
+	if err != nil {
 		return fmt.Errorf("create key file %s: %w", path, err)
 	}
 	return nil
@@ -165,12 +167,6 @@ func LoadKeyFile(path string) (*Sealer, error) {
 		return nil, fmt.Errorf("load key file %s: %w: %w", path, err, ErrKeyFile)
 	}
 	return s, nil
-}
-
-func newKey() []byte {
-	key := make([]byte, keyBytes)
-	rand.Read(key) //nolint:errcheck // never fails: crypto/rand ends the process instead
-	return key
 }
 
 func readKeys(path string) ([][]byte, error) {
@@ -222,14 +218,12 @@ func parseKeys(text []byte) ([][]byte, error) {
 	return keys, nil
 }
 
-func writeKeys(path string, keys [][]byte) error {
-	var text bytes.Buffer
-	text.WriteString(keyFileComment)
-	for _, key := range keys {
-		fmt.Fprintf(&text, "%s%x\n", keyFilePrefix, key)
-	}
+func writeNewKey(path string) error {
+	key := make([]byte, keyBytes)
+	rand.Read(key) //nolint:errcheck // never fails: crypto/rand ends the process instead
+	text := fmt.Appendf(nil, "%s%s%x\n", keyFileComment, keyFilePrefix, key)
 	dir := filepath.Dir(path)
-	if err := renameio.WriteFile(path, text.Bytes(), 0, renameio.WithTempDir(dir), renameio.WithStaticPermissions(0o600)); err != nil {
+	if err := renameio.WriteFile(path, text, 0, renameio.WithTempDir(dir), renameio.WithStaticPermissions(0o600)); err != nil {
 		return err
 	}
 	return cache.SyncDir(dir)
@@ -294,15 +288,6 @@ func sealRecord(s *Sealer, fullKey, kind string, value any) ([]byte, error) {
 	return sealData(s, fullKey, kind, data)
 }
 
-// openData is the reverse of sealData.
-func openData(s *Sealer, fullKey, kind string, sealed []byte) (json.RawMessage, error) {
-	plain, err := s.Open([]byte(fullKey), sealed)
-	if err != nil {
-		return nil, err
-	}
-	return decodeEnvelope(kind, plain)
-}
-
 func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
 	var e envelope
 	if err := json.Unmarshal(plain, &e); err != nil {
@@ -323,7 +308,10 @@ func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
 
 // decodeRecord decrypts and decodes a sealed value, and also returns its JSON.
 func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value T, data json.RawMessage, err error) {
-	data, err = openData(s, fullKey, kind, sealed)
+	plain, err := s.Open([]byte(fullKey), sealed)
+	if err == nil {
+		data, err = decodeEnvelope(kind, plain)
+	}
 	if err == nil {
 		if jsonErr := json.Unmarshal(data, &value); jsonErr != nil {
 			err = fmt.Errorf("%w: %w", jsonErr, ErrUnreadable)

@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"time"
 
@@ -39,7 +37,7 @@ type SnapshotInfo struct {
 
 // String returns the revision, the size and a prefix of the checksum.
 func (i SnapshotInfo) String() string {
-	return fmt.Sprintf("revision %d, %d bytes, sha256 %s…", i.Revision, i.Bytes, hex.EncodeToString(i.SHA256[:4]))
+	return fmt.Sprintf("revision %d, %d bytes, sha256 %x…", i.Revision, i.Bytes, i.SHA256[:4])
 }
 
 // Snapshot streams a point-in-time copy of this member's database to w. It does not contact other members, so it works
@@ -75,9 +73,7 @@ func (m *Member) snapshot(ctx context.Context, w io.Writer) (SnapshotInfo, error
 	if err != nil {
 		return SnapshotInfo{}, explain(err, nil)
 	}
-	info := SnapshotInfo{Revision: frozen.revision, Bytes: n + sha256.Size}
-	copy(info.SHA256[:], sum.Sum(nil))
-	return info, nil
+	return SnapshotInfo{Revision: frozen.revision, Bytes: n + sha256.Size, SHA256: [sha256.Size]byte(sum.Sum(nil))}, nil
 }
 
 // frozen is a read-only view of the database and the latest revision that it is guaranteed to contain.
@@ -200,10 +196,7 @@ func verifySnapshot(ctx context.Context, path string, sealer *Sealer) (SnapshotI
 func verifyChecksum(ctx context.Context, path string) (info SnapshotInfo, err error) {
 	f, err := os.Open(path)
 	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("%w: %w", ErrNotFound, err)
-		}
-		return info, err
+		return info, notFound(err)
 	}
 	defer f.Close()
 	stat, err := f.Stat()
@@ -253,11 +246,8 @@ func (s stopped) Revision(ctx context.Context) (int64, error) {
 // Size returns the size of the database.
 func (s stopped) Size(context.Context) (int64, error) {
 	info, err := os.Stat(dbPath(s.dir))
-	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%w: %w", ErrNotFound, err)
-	}
 	if err != nil {
-		return 0, fmt.Errorf("read the store's size: %w", err)
+		return 0, fmt.Errorf("read the store's size: %w", notFound(err))
 	}
 	return info.Size(), nil
 }

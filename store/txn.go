@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -169,11 +170,9 @@ func (op Op) holds(kv *mvccpb.KeyValue) error {
 	switch {
 	case op.all && kv != nil:
 		return fmt.Errorf("%s was written after revision %d: %w", kv.Key, op.rev, ErrConflict)
-	case op.all:
-		return nil
 	case op.rev == 0 && kv != nil:
 		return ErrExists
-	case op.rev == 0:
+	case op.all, op.rev == 0:
 		return nil
 	case kv == nil:
 		return ErrNotFound
@@ -191,9 +190,7 @@ func (op Op) with(o writeOptions) Op {
 	}
 	fence := o.term.Fence()
 	op.fence = fence.fence
-	if op.err == nil {
-		op.err = fence.err
-	}
+	op.err = cmp.Or(op.err, fence.err)
 	return op
 }
 
@@ -315,7 +312,7 @@ func (t *txn) moved(resp *clientv3.TxnResponse, leader, since int64) bool {
 	newer := false
 	for i, op := range t.ops {
 		kv := found(resp, i)
-		if !op.actsOnAny() || revisionOf(kv) <= since {
+		if !op.actsOnAny() || kv.GetModRevision() <= since {
 			continue
 		}
 		if t.open.Load() > 0 && kv.CreateRevision > since {
@@ -326,7 +323,7 @@ func (t *txn) moved(resp *clientv3.TxnResponse, leader, since int64) bool {
 	if newer { // the swap fails if another attempt has already advanced since
 		t.since.CompareAndSwap(since, resp.Header.Revision)
 	}
-	now := revisionOf(found(resp, len(t.ops)))
+	now := found(resp, len(t.ops)).GetModRevision()
 	if t.fence != 0 || now == leader {
 		return newer
 	}
@@ -389,7 +386,7 @@ func (t *txn) allDeleted(resp *clientv3.TxnResponse) bool {
 
 // refusal returns ErrDeposed if the term has ended, or else an error for the first operation whose condition failed.
 func (t *txn) refusal(resp *clientv3.TxnResponse) error {
-	if now := revisionOf(found(resp, len(t.ops))); t.fence != 0 && now != t.fence {
+	if now := found(resp, len(t.ops)).GetModRevision(); t.fence != 0 && now != t.fence {
 		return fmt.Errorf("%s: %w", describe(t.ops), ErrDeposed)
 	}
 	for i, op := range t.ops {
@@ -410,11 +407,4 @@ func found(resp *clientv3.TxnResponse, i int) *mvccpb.KeyValue {
 		return nil
 	}
 	return kvs[0]
-}
-
-func revisionOf(kv *mvccpb.KeyValue) int64 {
-	if kv == nil {
-		return 0
-	}
-	return kv.ModRevision
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
-	"fmt"
 	"hash/crc32"
 	"slices"
 	"strings"
@@ -110,10 +109,7 @@ func (e *Entry) follow(before Entry) {
 }
 
 func clip(s string, n int) string {
-	if len(s) > n {
-		s = s[:n]
-	}
-	return strings.ToValidUTF8(s, "\uFFFD")
+	return strings.ToValidUTF8(s[:min(len(s), n)], "\uFFFD")
 }
 
 // fold replaces events, alerts and existing gaps with a single gap. If everything is set, it replaces audit entries
@@ -249,17 +245,13 @@ func (e Entry) encode(buf []byte, acked uint64) []byte {
 	return appendFrame(buf, byte(kind), e.Sequence, acked, payload)
 }
 
-// entry decodes the payload.
-func (f frame) entry() (Entry, error) {
-	var e Entry
-	if int(f.kind) >= len(kinds) {
-		return e, fmt.Errorf("entry %d has unknown kind %d", f.sequence, f.kind)
-	}
-	if err := json.Unmarshal(f.payload, &e); err != nil {
-		return e, fmt.Errorf("entry %d: %w", f.sequence, err)
+// entry decodes the payload. It returns false for a file's head, an unknown kind or invalid JSON.
+func (f frame) entry() (e Entry, ok bool) {
+	if int(f.kind) >= len(kinds) || json.Unmarshal(f.payload, &e) != nil {
+		return Entry{}, false
 	}
 	e.Sequence, e.Kind = f.sequence, kinds[f.kind]
-	return e, nil
+	return e, true
 }
 
 func encodeHead(h fileHead) []byte {

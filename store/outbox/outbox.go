@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 )
@@ -247,8 +248,7 @@ func (b *Outbox) Run(ctx context.Context) error {
 
 // linger waits for more entries to batch, unless an Append is waiting.
 func (b *Outbox) linger(ctx context.Context) {
-	timer := time.NewTimer(b.opts.Linger)
-	defer timer.Stop()
+	over := time.After(b.opts.Linger)
 	for {
 		b.mu.Lock()
 		hurry := b.urgent || len(b.pending) > maxPending/2
@@ -258,7 +258,7 @@ func (b *Outbox) linger(ctx context.Context) {
 		}
 		select {
 		case <-b.wake:
-		case <-timer.C:
+		case <-over:
 			return
 		case <-ctx.Done():
 			return
@@ -285,9 +285,7 @@ func (b *Outbox) close() {
 func (b *Outbox) flush() error {
 	b.io.Lock()
 	defer b.io.Unlock()
-	if err := b.pruneSent(); err != nil {
-		b.opts.Logger.Warn("cannot prune the outbox", "error", err)
-	}
+	b.pruneSent()
 	return b.drain()
 }
 
@@ -319,7 +317,7 @@ func (b *Outbox) drain() error {
 // written records that the first done entries of batch are durable, requeues the rest and notifies waiters.
 func (b *Outbox) written(batch []Entry, done int, err error) {
 	b.mu.Lock()
-	b.writing, b.pending = nil, append(append([]Entry(nil), batch[done:]...), b.pending...)
+	b.writing, b.pending = nil, slices.Concat(batch[done:], b.pending)
 	b.bound()
 	news := (err == nil) != (b.trouble == nil)
 	b.trouble = err

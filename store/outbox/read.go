@@ -245,7 +245,7 @@ func (b *Outbox) readSegment(s *segment, after uint64, maxBytes int) (out []Entr
 			whole = false
 			return
 		}
-		if e, err := f.entry(); err == nil {
+		if e, ok := f.entry(); ok {
 			out = append(out, e)
 			size += headBytes + len(f.payload)
 			newest = e.Sequence

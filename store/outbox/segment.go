@@ -56,18 +56,11 @@ func (d machineDisk) Replace(path string, data []byte) error {
 			return err
 		}
 	}
-	f, err := renameio.NewPendingFile(path, renameio.WithTempDir(filepath.Dir(path)), renameio.WithStaticPermissions(0o600))
-	if err != nil {
+	dir := filepath.Dir(path)
+	if err := renameio.WriteFile(path, data, 0o600, renameio.WithTempDir(dir), renameio.WithStaticPermissions(0o600)); err != nil {
 		return err
 	}
-	defer f.Cleanup() //nolint:errcheck // after a success there is nothing to clean up
-	if _, err := f.Write(data); err != nil {
-		return err
-	}
-	if err := f.CloseAtomicallyReplace(); err != nil {
-		return err
-	}
-	return cache.SyncDir(filepath.Dir(path))
+	return cache.SyncDir(dir)
 }
 
 func (machineDisk) Remove(path string) error { return os.Remove(path) }
@@ -106,7 +99,7 @@ func (b *Outbox) load() error {
 	if err != nil {
 		return err
 	}
-	var names []string
+	var names []string // sorted, as ReadDir returns them
 	for _, l := range leftovers {
 		switch name := l.Name(); {
 		case strings.HasPrefix(name, "."): // left by an interrupted Replace
@@ -121,7 +114,6 @@ func (b *Outbox) load() error {
 	if err := b.loadKept(); err != nil {
 		return err
 	}
-	slices.Sort(names)
 	b.upBase = b.opts.Now().Up
 	for n, name := range names {
 		if err := b.loadSegment(filepath.Join(b.opts.Dir, name), n == len(names)-1); err != nil {
@@ -157,14 +149,12 @@ func (b *Outbox) loadSegment(path string, newest bool) error {
 		b.acked = max(b.acked, f.acked)
 	})
 	s.end = end
-	if head.Log != "" {
-		b.log = head.Log
-	}
+	b.log = cmp.Or(head.Log, b.log)
 	torn = torn || hole > end || len(data) < head.Size
 	if s.count == 0 && !torn || s.last <= b.through && s.count > 0 {
 		return b.opts.disk.Remove(path) // unused, or already merged into the kept file
 	}
-	if e, err := newestFrame.entry(); s.count > 0 && err == nil {
+	if e, ok := newestFrame.entry(); s.count > 0 && ok {
 		s.ran, b.newest = e.Run, e
 		b.runBase, b.upBase = e.Run, b.opts.Now().Up
 		if e.Boot == b.opts.Boot {
@@ -215,7 +205,7 @@ func (b *Outbox) clearEnd(s *segment) error {
 
 func (f frame) head() fileHead {
 	var h fileHead
-	if f.kind != kindHead || json.Unmarshal(f.payload, &h) != nil {
+	if json.Unmarshal(f.payload, &h) != nil {
 		return fileHead{}
 	}
 	return h
@@ -305,9 +295,7 @@ func missing(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 // entries, keeping audit and gap entries longest. Failures are retried when the next file is created. The caller must
 // hold io, except in New.
 func (b *Outbox) prune() {
-	if err := b.pruneSent(); err != nil {
-		b.opts.Logger.Warn("cannot prune the outbox", "error", err)
-	}
+	b.pruneSent()
 	for len(b.segments) > 1 {
 		why := ""
 		switch oldest := b.segments[0]; {
@@ -315,8 +303,7 @@ func (b *Outbox) prune() {
 			why = whyFull
 		case b.Ran()-oldest.ran > b.opts.MaxAge:
 			why = whyOld
-		}
-		if why == "" {
+		default:
 			return
 		}
 		if err := b.evict(why); err != nil {
@@ -327,7 +314,7 @@ func (b *Outbox) prune() {
 }
 
 // pruneSent deletes the oldest fully acknowledged files beyond KeepSent. The caller must hold io.
-func (b *Outbox) pruneSent() error {
+func (b *Outbox) pruneSent() {
 	acked := b.Stats().Acknowledged
 	sent := int64(0)
 	for _, s := range b.segments {
@@ -338,10 +325,10 @@ func (b *Outbox) pruneSent() error {
 	for len(b.segments) > 1 && b.segments[0].last <= acked && sent > b.opts.KeepSent {
 		sent -= int64(b.segments[0].size)
 		if err := b.drop(); err != nil {
-			return err
+			b.opts.Logger.Warn("cannot prune the outbox", "error", err)
+			return
 		}
 	}
-	return nil
 }
 
 // drop removes the oldest file.
@@ -410,10 +397,7 @@ func (b *Outbox) readKept() ([]Entry, error) {
 	}
 	var out []Entry
 	scan(data, func(f frame) {
-		if f.kind == kindHead {
-			return
-		}
-		if e, err := f.entry(); err == nil {
+		if e, ok := f.entry(); ok {
 			out = append(out, e)
 		}
 	})

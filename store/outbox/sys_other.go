@@ -2,8 +2,6 @@
 
 package outbox
 
-import (
-	"os"
-)
+import "os"
 
 func syncData(f *os.File) error { return f.Sync() }
