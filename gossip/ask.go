@@ -72,22 +72,22 @@ func decodeMessage(b []byte) (message, bool) {
 // errStalled means that this node was stalled too often to draw a conclusion about another node.
 var errStalled = errors.New("this node was stalled")
 
-// asking is a retry policy: a request is resent at the interval every until it is answered or span has elapsed. Time
-// during which this node was stalled does not count toward span, so that peers can still reply after a stall.
-type asking struct{ every, span time.Duration }
+// retryPolicy resends a request at the interval every until it is answered or span has elapsed. Time during which
+// this node was stalled does not count toward span, so that peers can still reply after a stall.
+type retryPolicy struct{ every, span time.Duration }
 
-// questions tracks this node's outstanding requests.
-type questions struct {
+// requests tracks this node's outstanding requests.
+type requests struct {
 	mu      sync.Mutex
 	next    uint64
 	waiting map[uint64]chan bool // capacity 1
 }
 
-func newQuestions() *questions {
-	return &questions{next: rand.Uint64(), waiting: map[uint64]chan bool{}}
+func newRequests() *requests {
+	return &requests{next: rand.Uint64(), waiting: map[uint64]chan bool{}}
 }
 
-func (a *questions) open() (uint64, <-chan bool) {
+func (a *requests) open() (uint64, <-chan bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.next++
@@ -96,13 +96,13 @@ func (a *questions) open() (uint64, <-chan bool) {
 	return a.next, c
 }
 
-func (a *questions) close(seq uint64) {
+func (a *requests) close(seq uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.waiting, seq)
 }
 
-func (a *questions) answered(seq uint64, yes bool) {
+func (a *requests) answered(seq uint64, yes bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	select {
@@ -113,10 +113,10 @@ func (a *questions) answered(seq uint64, yes bool) {
 
 // ask sends a request to an address and returns the reply. Without a reply it returns [ErrUnreachable], [ErrNoPath],
 // [ErrNotRunning], errStalled or ctx's error.
-func (m *Mesh) ask(ctx context.Context, r *running, to netip.AddrPort, q message, how asking) (bool, error) {
+func (m *Mesh) ask(ctx context.Context, r *running, to netip.AddrPort, q message, how retryPolicy) (bool, error) {
 	var answer <-chan bool
-	q.Seq, answer = m.questions.open()
-	defer m.questions.close(q.Seq)
+	q.Seq, answer = m.requests.open()
+	defer m.requests.close(q.Seq)
 	content := q.encode()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -164,7 +164,7 @@ func unanswered(err error) error {
 	return ErrUnreachable
 }
 
-func (m *Mesh) ping(ctx context.Context, r *running, id string, at netip.AddrPort, how asking) error {
+func (m *Mesh) ping(ctx context.Context, r *running, id string, at netip.AddrPort, how retryPolicy) error {
 	_, err := m.ask(ctx, r, at, message{Kind: kindHere, To: id}, how)
 	return err
 }
@@ -174,7 +174,7 @@ func (m *Mesh) ping(ctx context.Context, r *running, id string, at netip.AddrPor
 func (m *Mesh) handleMessage(r *running, q message, from netip.AddrPort) {
 	switch {
 	case q.Kind == kindYes || q.Kind == kindNo:
-		m.questions.answered(q.Seq, q.Kind == kindYes)
+		m.requests.answered(q.Seq, q.Kind == kindYes)
 	case q.To != m.opts.ID:
 	case q.Kind == kindHere:
 		r.answer(from, q, kindYes)
@@ -202,7 +202,7 @@ func (m *Mesh) relay(r *running, q message, from netip.AddrPort) {
 	}
 	r.wg.Go(func() {
 		defer end()
-		switch err := m.ping(r.wire.ctx, r, q.About, plain(q.At), asking{span / reachTries, span}); {
+		switch err := m.ping(r.wire.ctx, r, q.About, plain(q.At), retryPolicy{span / reachTries, span}); {
 		case err == nil:
 			r.answer(from, q, kindYes)
 		case errors.Is(err, ErrUnreachable): // not a local failure
@@ -234,15 +234,15 @@ func (a *relays) begin(seq uint64) (end func(), ok bool) {
 // MaxWord is the maximum size of a [Mesh.Tell] payload in bytes.
 const MaxWord = 512 << 10
 
-// wordMark is the first byte of a Tell payload. A note starts with '{'.
-const wordMark = 'W'
+// payloadMark is the first byte of a Tell payload. A note starts with '{'.
+const payloadMark = 'W'
 
 // Tell sends a payload to a live member over TCP, encrypted with the mesh's keys. It returns once the kernel has
 // accepted the data, which does not confirm delivery. Any holder of the keys can send any payload, so the receiver must
 // authenticate it. Tell returns [ErrUnreachable] if the member is not alive.
-func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
-	if len(word) > MaxWord {
-		return fmt.Errorf("send to %s: %w message size %d: the limit is %d bytes", id, ErrInvalid, len(word), MaxWord)
+func (m *Mesh) Tell(ctx context.Context, id string, payload []byte) error {
+	if len(payload) > MaxWord {
+		return fmt.Errorf("send to %s: %w message size %d: the limit is %d bytes", id, ErrInvalid, len(payload), MaxWord)
 	}
 	to, lives := m.view.member(id)
 	if !lives {
@@ -255,7 +255,7 @@ func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
 	sent := make(chan error, 1)
 	r.wg.Go(func() { // bounded by the stream's deadline
 		node := &memberlist.Node{Name: to.ID, Addr: to.Addr.Addr().AsSlice(), Port: to.Addr.Port()}
-		sent <- r.list.SendReliable(node, append([]byte{wordMark}, word...))
+		sent <- r.list.SendReliable(node, append([]byte{payloadMark}, payload...))
 	})
 	r.end()
 	select {
@@ -269,9 +269,9 @@ func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
 	}
 }
 
-// decodeWord returns a copy of the payload, because memberlist may reuse the buffer.
-func decodeWord(b []byte) ([]byte, bool) {
-	if len(b) < 2 || b[0] != wordMark || len(b) > MaxWord+1 {
+// decodePayload returns a copy of the payload, because memberlist may reuse the buffer.
+func decodePayload(b []byte) ([]byte, bool) {
+	if len(b) < 2 || b[0] != payloadMark || len(b) > MaxWord+1 {
 		return nil, false
 	}
 	return bytes.Clone(b[1:]), true

@@ -18,10 +18,10 @@ import (
 // delegate receives memberlist's callbacks. Most are called under memberlist's lock, so they copy their input and
 // return quickly.
 type delegate struct {
-	m     *Mesh
-	wire  *transport
-	notes *memberlist.TransmitLimitedQueue
-	told  atomic.Pointer[[]byte] // this node's meta as memberlist currently advertises it
+	m       *Mesh
+	wire    *transport
+	notes   *memberlist.TransmitLimitedQueue
+	current atomic.Pointer[[]byte] // this node's meta as memberlist currently advertises it
 }
 
 func addrOf(n *memberlist.Node) netip.AddrPort {
@@ -35,16 +35,16 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) { d.m.view.gone(n.Name) }
 func (d *delegate) NotifyUpdate(n *memberlist.Node) {
 	if n.Name == d.m.opts.ID {
 		meta := bytes.Clone(n.Meta)
-		d.told.Store(&meta)
+		d.current.Store(&meta)
 		return
 	}
 	d.m.view.alive(n.Name, addrOf(n), n.Meta)
 }
 
-// tells reports whether memberlist advertises this node's latest meta.
-func (d *delegate) tells() bool {
-	told := d.told.Load()
-	return told != nil && bytes.Equal(*told, d.NodeMeta(0))
+// advertised reports whether memberlist advertises this node's latest meta.
+func (d *delegate) advertised() bool {
+	current := d.current.Load()
+	return current != nil && bytes.Equal(*current, d.NodeMeta(0))
 }
 
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
@@ -64,8 +64,8 @@ func (d *delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []b
 }
 
 func (d *delegate) NotifyMsg(b []byte) {
-	if word, ok := decodeWord(b); ok {
-		d.m.opts.Hear(word)
+	if payload, ok := decodePayload(b); ok {
+		d.m.opts.Hear(payload)
 		return
 	}
 	for _, f := range decodeNote(b) {

@@ -43,13 +43,13 @@ type failureDetector struct {
 // subject is a node that this node watches, either because the ring assigns it or because it sends beats here. The two
 // can differ until the views converge.
 type subject struct {
-	limit time.Duration      // silence timeout
-	due   time.Time          // when to start pinging
-	mine  bool               // assigned by this node's ring
-	deaf  bool               // the last beat had the deaf flag
-	tell  bool               // report it as deaf at the next check, even after a normal beat, since packets can be reordered
-	stop  context.CancelFunc // cancels the ping in progress; nil if there is none
-	views difference
+	limit  time.Duration      // silence timeout
+	due    time.Time          // when to start pinging
+	mine   bool               // assigned by this node's ring
+	deaf   bool               // the last beat had the deaf flag
+	report bool               // report it as deaf at the next check, even after a normal beat, since packets can be reordered
+	stop   context.CancelFunc // cancels the ping in progress; nil if there is none
+	views  difference
 }
 
 // heard restarts the silence timeout. Its last third is reserved for pings.
@@ -66,8 +66,8 @@ func (s *subject) end() {
 	}
 }
 
-// asking returns the retry policy: six pings in a third of the timeout.
-func (s *subject) asking() asking { return asking{s.limit / 18, s.limit / 3} }
+// retryPolicy allows six pings in a third of the timeout.
+func (s *subject) retryPolicy() retryPolicy { return retryPolicy{s.limit / 18, s.limit / 3} }
 
 func newFailureDetector(m *Mesh) *failureDetector {
 	return &failureDetector{m: m, born: time.Now(), wake: make(chan struct{}, 1), subjects: map[string]*subject{}}
@@ -146,7 +146,7 @@ func (w *failureDetector) heard(r *running, b beat, from netip.AddrPort) outgoin
 	case !b.deaf || w.stalled(s.limit): // a local stall explains why the sender received nothing
 		s.heard()
 	case !s.deaf:
-		s.deaf, s.tell = true, true
+		s.deaf, s.report = true, true
 		wake(w.wake)
 	}
 	if s.views.due(w.view, b.view, w.m.tune.beat) {
@@ -236,9 +236,9 @@ func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing
 		due = w.beat(r)
 	}
 	for id, s := range w.subjects {
-		if s.tell {
-			s.tell = false
-			w.m.reportSilence(ctx, r, id, s.asking())
+		if s.report {
+			s.report = false
+			w.m.reportSilence(ctx, r, id, s.retryPolicy())
 		}
 		if s.stop != nil || now.Before(s.due) {
 			continue
@@ -248,13 +248,13 @@ func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing
 			delete(w.subjects, id)
 			continue
 		}
-		asking, stop := context.WithCancel(ctx)
+		probing, stop := context.WithCancel(ctx)
 		s.stop = stop
-		how := s.asking()
+		how := s.retryPolicy()
 		r.wg.Go(func() {
 			defer stop()
-			w.checkConnectivity(asking, r, id, how)
-			err := w.m.ping(asking, r, id, o.Addr, how)
+			w.checkConnectivity(probing, r, id, how)
+			err := w.m.ping(probing, r, id, o.Addr, how)
 			if errors.Is(err, ErrUnreachable) && w.m.unplugged(r, now.Add(how.every)) {
 				err = ErrNoPath
 			}
@@ -266,7 +266,7 @@ func (w *failureDetector) inspect(ctx context.Context, r *running) (due outgoing
 }
 
 // checkConnectivity pings a few other members to find out whether this node can still receive packets.
-func (w *failureDetector) checkConnectivity(ctx context.Context, r *running, id string, how asking) {
+func (w *failureDetector) checkConnectivity(ctx context.Context, r *running, id string, how retryPolicy) {
 	var delay time.Duration
 	if w.m.link(id).metered() { // a single lost beat triggers pings here, and the first ones usually succeed
 		delay = how.span / 2
@@ -314,7 +314,7 @@ func (w *failureDetector) suspect(ctx context.Context, r *running, o Member, s *
 		w.m.reportSilenceLocally(o.ID)
 		return
 	}
-	w.m.reportSilence(ctx, r, o.ID, s.asking())
+	w.m.reportSilence(ctx, r, o.ID, s.retryPolicy())
 	r.wg.Go(func() { _ = w.m.Reach(ctx, o.ID, o.Addr) }) // Reach records it if only this link is broken
 }
 

@@ -13,10 +13,10 @@ import (
 type Link struct{ From, To string }
 
 const (
-	// mendedAfter is the interval between checks of a broken link.
-	mendedAfter = 500 * time.Millisecond
-	// mendTries is the number of pings per check.
-	mendTries = 3
+	// recheckEvery is the interval between checks of a broken link.
+	recheckEvery = 500 * time.Millisecond
+	// recheckTries is the number of pings per check.
+	recheckTries = 3
 	// stale is the number of memberlist probe rounds without a direct ack after which this node checks a member itself.
 	// A round probes each member once in random order, and memberlist reports only successful probes.
 	stale = 2
@@ -99,20 +99,20 @@ func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 		pause := stale * m.tune.probe
 		broken := m.links.all()
 		if len(broken) > 0 {
-			pause = mendedAfter
+			pause = recheckEvery
 		}
-		var doubtful []Member
+		var suspects []Member
 		select {
 		case <-time.After(pause):
-			m.mend(ctx, r, broken)
-			doubtful = m.unanswering(ctx, r)
+			m.recheckLinks(ctx, r, broken)
+			suspects = m.unresponsive(ctx, r)
 		case <-m.view.accused:
-			doubtful = m.view.accusers()
+			suspects = m.view.accusers()
 		case <-m.links.wake:
 		case <-ctx.Done():
 			return
 		}
-		for _, o := range doubtful {
+		for _, o := range suspects {
 			if !slices.Contains(broken, o.ID) {
 				_ = m.Reach(ctx, o.ID, o.Addr) // Reach records the state of the link
 			}
@@ -120,8 +120,8 @@ func (m *Mesh) watchLinks(ctx context.Context, r *running) {
 	}
 }
 
-// unanswering returns the members that have not replied directly for longer than the probe schedule explains.
-func (m *Mesh) unanswering(ctx context.Context, r *running) []Member {
+// unresponsive returns the members that have not replied directly for longer than the probe schedule explains.
+func (m *Mesh) unresponsive(ctx context.Context, r *running) []Member {
 	distant := m.view.distant(stale * time.Duration(m.view.population()-1) * m.tune.probe)
 	if m.sparedLinks() == 0 {
 		return distant
@@ -140,8 +140,8 @@ func (m *Mesh) unanswering(ctx context.Context, r *running) []Member {
 	})
 }
 
-// mend pings over the broken links and clears those that work again.
-func (m *Mesh) mend(ctx context.Context, r *running, broken []string) {
+// recheckLinks pings over the broken links and clears those that work again.
+func (m *Mesh) recheckLinks(ctx context.Context, r *running, broken []string) {
 	var wg sync.WaitGroup
 	for _, id := range broken {
 		o, lives := m.view.member(id)
@@ -151,7 +151,7 @@ func (m *Mesh) mend(ctx context.Context, r *running, broken []string) {
 		}
 		wg.Go(func() {
 			span := m.link(id).reach / 2
-			if m.ping(ctx, r, id, o.Addr, asking{span / mendTries, span}) == nil {
+			if m.ping(ctx, r, id, o.Addr, retryPolicy{span / recheckTries, span}) == nil {
 				m.reached(id)
 			}
 		})

@@ -31,18 +31,18 @@ const (
 // Mesh is this node's membership in the gossip mesh. Its methods are safe for concurrent use before, during and after
 // Run.
 type Mesh struct {
-	opts      Options
-	tune      tuning
-	box       box
-	view      *view
-	detector  *failureDetector
-	observer  *observer
-	questions *questions
-	links     links
-	activity  *activity
-	ready     chan struct{}
-	began     atomic.Bool
-	run       atomic.Pointer[running]
+	opts     Options
+	tune     tuning
+	box      box
+	view     *view
+	detector *failureDetector
+	observer *observer
+	requests *requests
+	links    links
+	activity *activity
+	ready    chan struct{}
+	began    atomic.Bool
+	run      atomic.Pointer[running]
 
 	metaChanged chan struct{}   // capacity 1
 	redialNow   chan struct{}   // capacity 1
@@ -61,13 +61,13 @@ type Mesh struct {
 
 // running holds the state that exists only during Run.
 type running struct {
-	list   *memberlist.Memberlist
-	log    *log.Logger // memberlist's logger
-	wire   *transport
-	notes  *memberlist.TransmitLimitedQueue
-	relays relays
-	update func(wait time.Duration) error // makes list advertise the latest meta
-	tells  func() bool                    // reports whether list advertises the latest meta
+	list       *memberlist.Memberlist
+	log        *log.Logger // memberlist's logger
+	wire       *transport
+	notes      *memberlist.TransmitLimitedQueue
+	relays     relays
+	update     func(wait time.Duration) error // makes list advertise the latest meta
+	advertised func() bool                    // reports whether list advertises the latest meta
 
 	mu    sync.Mutex
 	ended bool
@@ -99,7 +99,7 @@ func New(o Options) (*Mesh, error) {
 		return nil, err
 	}
 	m := &Mesh{
-		opts: o, tune: o.Profile.tuning(), view: newView(o.ID), questions: newQuestions(), activity: newActivity(),
+		opts: o, tune: o.Profile.tuning(), view: newView(o.ID), requests: newRequests(), activity: newActivity(),
 		links:       links{wake: make(chan struct{}, 1)},
 		ready:       make(chan struct{}),
 		metaChanged: make(chan struct{}, 1),
@@ -257,7 +257,7 @@ func (m *Mesh) start() (*running, error) {
 	if r.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(err, wire.Shutdown())
 	}
-	r.update, r.tells = r.list.UpdateNode, d.tells
+	r.update, r.advertised = r.list.UpdateNode, d.advertised
 	return r, nil
 }
 
@@ -282,7 +282,7 @@ func (m *Mesh) announce(ctx context.Context, r *running) {
 		case <-m.metaChanged:
 		}
 		// Retry, because memberlist drops an update that races with refuting this node's death.
-		for told := false; !told && ctx.Err() == nil; told = r.tells() {
+		for done := false; !done && ctx.Err() == nil; done = r.advertised() {
 			if err := r.update(announceLimit); err != nil {
 				m.opts.Logger.Debug("gossip: new meta is still being sent", "error", err)
 			}
@@ -293,7 +293,7 @@ func (m *Mesh) announce(ctx context.Context, r *running) {
 // stop leaves the mesh and shuts it down. It does not wait for memberlist's last probe, which could take seconds. That
 // probe is harmless, because the view, the sockets and the log are closed by then.
 func (m *Mesh) stop(r *running) {
-	m.sayGoodbye(r)
+	m.announceLeave(r)
 	if err := r.list.Leave(leaveLimit); err != nil {
 		m.opts.Logger.Debug("gossip: leave was not broadcast to all members", "error", err)
 	}
@@ -311,9 +311,9 @@ func (m *Mesh) stop(r *running) {
 	r.wg.Wait()
 }
 
-// sayGoodbye notifies all live members that this instance is leaving. In memberlist's callbacks, its own leave message
+// announceLeave notifies all live members that this instance is leaving. In memberlist's callbacks, its own leave message
 // is indistinguishable from a failure.
-func (m *Mesh) sayGoodbye(r *running) {
+func (m *Mesh) announceLeave(r *running) {
 	note := encodeNote([]farewell{{m.opts.ID, m.Meta().Instance}})
 	alive := m.view.some(func(e *entry) bool { return e.State == Alive })
 	for _, o := range alive {

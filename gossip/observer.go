@@ -68,7 +68,7 @@ func (m *Mesh) audience(id string) []string {
 }
 
 // reportSilence notifies the audience that a node is silent, retrying until each report is acknowledged or times out.
-func (m *Mesh) reportSilence(ctx context.Context, r *running, id string, how asking) {
+func (m *Mesh) reportSilence(ctx context.Context, r *running, id string, how retryPolicy) {
 	m.reportSilenceLocally(id)
 	how.span *= 6
 	for _, to := range m.audience(id) {
@@ -119,8 +119,8 @@ func (o *observer) recordSilence(id, by string) {
 func (o *observer) isSilent(id string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	until, told := o.silent[id]
-	return told && time.Now().Before(until)
+	until, reported := o.silent[id]
+	return reported && time.Now().Before(until)
 }
 
 // heard clears a node's silent mark.
@@ -133,7 +133,7 @@ func (o *observer) heard(id string) {
 // run publishes Silent events for nodes that have no watcher left: immediately, and then once per silence timeout. It
 // sleeps while no node is silent.
 func (o *observer) run(ctx context.Context) {
-	told := map[string]time.Time{}
+	reported := map[string]time.Time{}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -145,20 +145,20 @@ func (o *observer) run(ctx context.Context) {
 		}
 		now := time.Now()
 		for _, id := range o.unwatched(now) {
-			if now.Sub(told[id]) >= o.m.tune.silence {
-				told[id] = now
+			if now.Sub(reported[id]) >= o.m.tune.silence {
+				reported[id] = now
 				o.m.view.silent(id, Unwatched)
 			}
 		}
-		if o.anybody() {
+		if o.anySilent() {
 			timer.Reset(o.m.tune.silence)
 		} else {
-			clear(told)
+			clear(reported)
 		}
 	}
 }
 
-func (o *observer) anybody() bool {
+func (o *observer) anySilent() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return len(o.silent) > 0

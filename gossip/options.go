@@ -37,7 +37,7 @@ type Options struct {
 	Peers []netip.AddrPort
 	// Hear receives the payloads that other members send with [Mesh.Tell]. It must not block. By default they are
 	// dropped.
-	Hear func(word []byte)
+	Hear func(payload []byte)
 	// Logger receives the logs of this package and of memberlist. By default they are discarded.
 	Logger *slog.Logger
 	// Network carries packets and streams. It defaults to the host's UDP and TCP.
@@ -198,7 +198,7 @@ func (t tuning) suspecting() time.Duration {
 }
 
 // reaching returns the retry policy for Reach.
-func (t tuning) reaching() asking { return asking{t.reach / reachTries, t.reach} }
+func (t tuning) reaching() retryPolicy { return retryPolicy{t.reach / reachTries, t.reach} }
 
 // ParseProfile validates a profile name. The error lists the valid names.
 func ParseProfile(s string) (Profile, error) {

@@ -93,19 +93,19 @@ func (m *Mesh) Reach(ctx context.Context, id string, addr netip.AddrPort) error 
 }
 
 func (m *Mesh) reach(ctx context.Context, r *running, id string, addr netip.AddrPort) error {
-	asking, cancel := context.WithCancel(ctx)
+	probing, cancel := context.WithCancel(ctx)
 	defer cancel()
-	asked, knocked := make(chan error, 1), make(chan error, maxKnocks)
-	helped, how := m.askHelpers(asking, r, id, addr), m.link(id).reaching()
+	asked, probed := make(chan error, 1), make(chan error, maxTCPProbes)
+	helped, how := m.askHelpers(probing, r, id, addr), m.link(id).reaching()
 	first := time.Now().Add(how.every)
-	r.wg.Go(func() { asked <- m.ping(asking, r, id, addr, how) })
-	r.wg.Go(func() { r.probeTCP(asking, addr, m.link(id).reach/maxKnocks, knocked) })
+	r.wg.Go(func() { asked <- m.ping(probing, r, id, addr, how) })
+	r.wg.Go(func() { r.probeTCP(probing, addr, m.link(id).reach/maxTCPProbes, probed) })
 	tcp := "no response over TCP either"
 	for {
 		select {
 		case err := <-asked:
 			return m.verdict(ctx, err, tcp, helped, func() bool { return m.unplugged(r, first) })
-		case err := <-knocked:
+		case err := <-probed:
 			switch {
 			case errors.Is(err, syscall.ECONNREFUSED):
 				return acked(asked)
@@ -132,7 +132,7 @@ func (m *Mesh) PingOnce(ctx context.Context, id string, addr netip.AddrPort) err
 	}
 	defer r.end()
 	span := m.link(id).reach
-	if err := m.ping(ctx, r, id, plain(addr), asking{span / 2, span}); err != nil {
+	if err := m.ping(ctx, r, id, plain(addr), retryPolicy{span / 2, span}); err != nil {
 		return fmt.Errorf("ping node %s at %s: %w", id, addr, err)
 	}
 	m.reached(id)
@@ -232,14 +232,14 @@ func acked(asked <-chan error) error {
 	return ErrRefused
 }
 
-// maxKnocks is the maximum number of TCP dials per Reach.
-const maxKnocks = 4
+// maxTCPProbes is the maximum number of TCP dials per Reach.
+const maxTCPProbes = 4
 
 // probeTCP dials the TCP port and sends each result to outcome. It holds an accepted connection and redials when it
 // closes, because an exiting process may accept one connection and refuse the next. Such a process may also reset or
 // ignore a half-open connection. The kernel would wait a second to retry, so each dial times out after within.
 func (r *running) probeTCP(ctx context.Context, addr netip.AddrPort, within time.Duration, outcome chan<- error) {
-	for range maxKnocks {
+	for range maxTCPProbes {
 		dialing, cancel := context.WithTimeout(ctx, within)
 		c, err := r.wire.dial(dialing, addr)
 		silent := err != nil && dialing.Err() != nil

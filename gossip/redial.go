@@ -30,8 +30,8 @@ type target struct {
 	answered int
 }
 
-// dialled is the result of one dial.
-type dialled struct {
+// dialResult is the result of one dial.
+type dialResult struct {
 	to  netip.AddrPort
 	err error
 }
@@ -40,7 +40,7 @@ type dialled struct {
 // node again once it has forgotten it. Only this goroutine accesses the targets.
 func (m *Mesh) redial(ctx context.Context, r *running) {
 	targets := map[netip.AddrPort]*target{}
-	done := make(chan dialled, maxDials)
+	done := make(chan dialResult, maxDials)
 	busy := 0
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -66,7 +66,7 @@ func (m *Mesh) redial(ctx context.Context, r *running) {
 				t.due = time.Now().Add(redialEvery*9/10 + rand.N(redialEvery/5))
 				go func() {
 					defer r.end()
-					done <- dialled{to, m.dial(r, to)}
+					done <- dialResult{to, m.dial(r, to)}
 				}()
 			}
 		}
@@ -119,7 +119,7 @@ func (m *Mesh) retarget(targets map[netip.AddrPort]*target, want []netip.AddrPor
 }
 
 // finish records the result of a dial. A target that joined is dropped by the next retarget.
-func (m *Mesh) finish(t *target, d dialled) {
+func (m *Mesh) finish(t *target, d dialResult) {
 	t.busy = false
 	if d.err != nil {
 		m.opts.Logger.Debug("gossip: cannot reach peer", "peer", d.to, "error", d.err)
@@ -145,10 +145,10 @@ func schedule(timer *time.Timer, targets map[netip.AddrPort]*target, busy int) {
 }
 
 const (
-	// twinsSilence is how long repeated reports of the same conflict are suppressed.
-	twinsSilence = time.Minute
-	// maxTold limits the number of remembered conflicts, which are cleared when the limit is reached.
-	maxTold = 64
+	// conflictQuiet is how long repeated reports of the same conflict are suppressed.
+	conflictQuiet = time.Minute
+	// maxConflicts limits the number of remembered conflicts, which are cleared when the limit is reached.
+	maxConflicts = 64
 	// claimLasts is how long the new address of a moved node is dialed. In every profile, it must exceed the time
 	// needed to declare the old address dead.
 	claimLasts = 15 * time.Second
@@ -163,7 +163,7 @@ type idConflict struct {
 // resolveIDConflicts probes both addresses of each conflict in turn. If both reply, two machines share an identity and
 // it publishes a Conflict. If the known address does not reply, the node has moved.
 func (m *Mesh) resolveIDConflicts(ctx context.Context) {
-	told := map[idConflict]time.Time{}
+	reported := map[idConflict]time.Time{}
 	for {
 		var t idConflict
 		select {
@@ -171,7 +171,7 @@ func (m *Mesh) resolveIDConflicts(ctx context.Context) {
 			return
 		case t = <-m.conflicts:
 		}
-		if at, ok := told[t]; ok && time.Since(at) < twinsSilence {
+		if at, ok := reported[t]; ok && time.Since(at) < conflictQuiet {
 			continue
 		}
 		if t.id != m.opts.ID && m.Reach(ctx, t.id, t.held) != nil {
@@ -181,10 +181,10 @@ func (m *Mesh) resolveIDConflicts(ctx context.Context) {
 		if m.Reach(ctx, t.id, t.other) != nil {
 			continue
 		}
-		if len(told) >= maxTold {
-			clear(told)
+		if len(reported) >= maxConflicts {
+			clear(reported)
 		}
-		told[t] = time.Now()
+		reported[t] = time.Now()
 		m.opts.Logger.Warn("two machines have the same node ID", "id", t.id, "addr", t.held, "other", t.other)
 		m.view.conflict(t.id, t.held, t.other)
 	}
@@ -195,7 +195,7 @@ func (m *Mesh) resolveIDConflicts(ctx context.Context) {
 func (m *Mesh) claim(to netip.AddrPort) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, known := m.claims[to]; known || len(m.claims) < maxTold {
+	if _, known := m.claims[to]; known || len(m.claims) < maxConflicts {
 		m.claims[to] = time.Now().Add(claimLasts)
 		wake(m.view.changed)
 	}

@@ -15,8 +15,8 @@ import (
 const (
 	// maxGone is the maximum number of Lost and Left members kept. The oldest are dropped first.
 	maxGone = 128
-	// lostDialled is how long a Lost member's address is dialed even if it is not in SetPeers.
-	lostDialled = 10 * time.Minute
+	// redialLostFor is how long a Lost member's address is dialed even if it is not in SetPeers.
+	redialLostFor = 10 * time.Minute
 )
 
 // entry is a Member with the view's internal state.
@@ -268,7 +268,7 @@ func (v *view) unseen(known []netip.AddrPort, self netip.AddrPort) []netip.AddrP
 		want[a] = struct{}{}
 	}
 	for _, e := range v.members {
-		if e.State == Lost && time.Since(e.Since) < lostDialled {
+		if e.State == Lost && time.Since(e.Since) < redialLostFor {
 			want[e.Addr] = struct{}{}
 		}
 	}

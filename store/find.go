@@ -30,10 +30,10 @@ const (
 // addressOverrides holds verified member addresses that differ from those in the membership. Raft messages are sent to
 // them. They are never persisted.
 type addressOverrides struct {
-	mu    sync.Mutex
-	at    map[types.ID]string // "IP:port"
-	told  uint64              // applied index when the transport was last updated
-	first chan struct{}       // signaled when an override is added; capacity 1
+	mu      sync.Mutex
+	at      map[types.ID]string // "IP:port"
+	applied uint64              // applied index when the transport was last updated
+	first   chan struct{}       // signaled when an override is added; capacity 1
 	// attempts holds the latest connection attempt for each member that Find located.
 	attempts map[types.ID]attempt
 }
@@ -117,9 +117,9 @@ func (m *Member) find(ctx context.Context, name string, addresses []string) (str
 }
 
 // candidates returns the addresses to probe, starting with known and excluding this member's own.
-func (m *Member) candidates(known string, rumoured []string) []string {
+func (m *Member) candidates(known string, reported []string) []string {
 	out := []string{known}
-	for _, a := range rumoured {
+	for _, a := range reported {
 		if _, err := parseAddr(a); err == nil && a != m.opts.PeerAdvertise && !slices.Contains(out, a) && len(out) < maxAddresses {
 			out = append(out, a)
 		}
@@ -191,10 +191,10 @@ func (m *Member) overrideAddress(p *membership.Member, at string) {
 		s.at[p.ID] = at
 	}
 	if at != before && (at != known || before != "") { // the member has moved
-		s.attempts[p.ID] = attempt{}.next(m.deafPatience())
+		s.attempts[p.ID] = attempt{}.next(m.reconnectGrace())
 		m.reconnect(p.ID, at)
 	} else if last := s.attempts[p.ID]; m.transport.ActiveSince(p.ID).IsZero() && !last.pending() {
-		s.attempts[p.ID] = last.next(m.deafPatience())
+		s.attempts[p.ID] = last.next(m.reconnectGrace())
 		m.reconnect(p.ID, at)
 	}
 	s.mu.Unlock()
@@ -204,17 +204,17 @@ func (m *Member) overrideAddress(p *membership.Member, at string) {
 	}
 }
 
-// saveOverrides reapplies the overrides to the transport, because any log entry or snapshot that names a member resets
+// keepOverrides reapplies the overrides to the transport, because any log entry or snapshot that names a member resets
 // its address. It is idle while there are no overrides.
-func (m *Member) saveOverrides() {
+func (m *Member) keepOverrides() {
 	for {
 		select {
 		case <-m.seen.first:
 		case <-m.life.Done():
 			return
 		}
-		tick := time.NewTicker(secondLook * m.opts.Heartbeat)
-		for m.shareOverrides() {
+		tick := time.NewTicker(recheckBeats * m.opts.Heartbeat)
+		for m.applyOverrides() {
 			select {
 			case <-tick.C:
 				continue
@@ -226,14 +226,14 @@ func (m *Member) saveOverrides() {
 	}
 }
 
-// shareOverrides reapplies the overrides if an entry was applied since the last call, and reports whether any remain.
-func (m *Member) shareOverrides() bool {
+// applyOverrides reapplies the overrides if an entry was applied since the last call, and reports whether any remain.
+func (m *Member) applyOverrides() bool {
 	applied := m.etcd.Server.AppliedIndex()
 	others := m.others()
 	m.seen.mu.Lock()
 	defer m.seen.mu.Unlock()
-	news := applied != m.seen.told
-	m.seen.told = applied
+	changed := applied != m.seen.applied
+	m.seen.applied = applied
 	left := make(map[types.ID]string, len(m.seen.at))
 	for _, p := range others {
 		at, ok := m.seen.at[p.ID]
@@ -241,7 +241,7 @@ func (m *Member) shareOverrides() bool {
 			continue
 		}
 		left[p.ID] = at
-		if news {
+		if changed {
 			m.transport.UpdatePeer(p.ID, []string{m.opts.peerURL(at)})
 		}
 	}

@@ -23,8 +23,8 @@ const (
 	// whose keys continue with a slash.
 	fullRoot = root + "full:"
 	fullKind = "full"
-	// roomLook is the interval between free space checks. Each costs one system call and one local read.
-	roomLook = time.Second
+	// spaceCheckEvery is the interval between free space checks. Each costs one system call and one local read.
+	spaceCheckEvery = time.Second
 )
 
 // fullRecord is the value stored at fullRoot plus a member's name.
@@ -65,11 +65,11 @@ func (m *Member) isFull(ctx context.Context, name string) (full bool, label stri
 	if err != nil || len(r.KVs) == 0 {
 		return false, name, err
 	}
-	said, _, err := decodeRecord[fullRecord](m.opts.Sealer, key, fullKind, r.KVs[0].Value)
+	value, _, err := decodeRecord[fullRecord](m.opts.Sealer, key, fullKind, r.KVs[0].Value)
 	if err != nil { // the record's existence is enough
 		return true, name, nil
 	}
-	return true, said.Label, nil
+	return true, value.Label, nil
 }
 
 // watchRoom runs until the member stops. It publishes whether this member's disk is full, transfers leadership while it
@@ -81,7 +81,7 @@ func (m *Member) watchRoom() {
 	case <-ctx.Done():
 		return
 	}
-	tick := time.NewTicker(roomLook)
+	tick := time.NewTicker(spaceCheckEvery)
 	defer tick.Stop()
 	for kept := false; ; {
 		full := errors.Is(roomBy(m.opts.FreeSpace, m.opts.Dir), ErrDiskFull)
@@ -107,8 +107,8 @@ func (m *Member) watchRoom() {
 func (m *Member) writeFullRecord(ctx context.Context, full bool) error {
 	key := fullRoot + m.opts.Name
 	revision, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (int64, error) {
-		told, _, err := m.isFull(ctx, m.opts.Name)
-		if err != nil || told == full {
+		marked, _, err := m.isFull(ctx, m.opts.Name)
+		if err != nil || marked == full {
 			return 0, err
 		}
 		change := clientv3.OpDelete(key)
@@ -137,15 +137,15 @@ func (m *Member) transferLeadership(ctx context.Context) {
 	if !v.Self || m.alone.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, roomLook)
+	ctx, cancel := context.WithTimeout(ctx, spaceCheckEvery)
 	defer cancel()
 	r, err := m.readMembership(ctx, false, nil)
 	if err != nil {
 		return
 	}
-	var heir Peer
+	var successor Peer
 	for _, p := range r.peers {
-		if p.Learner || p.Leader || !p.ready() || heir.Name != "" && heir.Health.Match >= p.Health.Match {
+		if p.Learner || p.Leader || !p.ready() || successor.Name != "" && successor.Health.Match >= p.Health.Match {
 			continue
 		}
 		full, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (bool, error) {
@@ -153,12 +153,12 @@ func (m *Member) transferLeadership(ctx context.Context) {
 			return full, err
 		})
 		if err == nil && !full {
-			heir = p
+			successor = p
 		}
 	}
-	if heir.Name != "" {
-		m.opts.Logger.Warn("disk is full; transferring leadership", "member", heir.Name)
-		m.node.TransferLeadership(ctx, v.id, uint64(r.ids[heir.Name]))
+	if successor.Name != "" {
+		m.opts.Logger.Warn("disk is full; transferring leadership", "member", successor.Name)
+		m.node.TransferLeadership(ctx, v.id, uint64(r.ids[successor.Name]))
 	}
 }
 
@@ -253,7 +253,7 @@ func roomBy(ask func(string) (uint64, error), dir string) error {
 
 // prepare readies a verified directory for etcd. On a full disk it releases the space that keepSpares reserved.
 func prepare(dir string, log *logState) error {
-	if err := log.mend(); err != nil {
+	if err := log.repair(); err != nil {
 		return err
 	}
 	if err := removeUsedSpares(walDir(dir)); err != nil {

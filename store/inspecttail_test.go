@@ -148,7 +148,7 @@ func TestPowerCut(t *testing.T) {
 		if alone && s.end.promised > s.last().index {
 			t.Fatalf("entry %d is said to be lost, the last one is %d", s.end.promised, s.last().index)
 		}
-		check(t, s.mend())
+		check(t, s.repair())
 		got := reopen(t, dir)
 		if !slices.Equal(got, s.entries) {
 			t.Fatalf("etcd reads %v, inspect read %v", got, s.entries)
@@ -176,7 +176,7 @@ func TestFlippedBits(t *testing.T) {
 		if err != nil || alone && s.end.promised > s.last().index {
 			return
 		}
-		check(t, s.mend())
+		check(t, s.repair())
 		got := reopen(t, dir)
 		if want := l.entries[len(l.entries)-1]; !slices.Equal(got, want) {
 			t.Fatalf("%v were synced, found %v", want, got)

@@ -279,7 +279,7 @@ func (s *logState) checkTail(f *os.File) error {
 	return nil
 }
 
-// wasCut reports whether the file is shorter than a full segment and etcd did not truncate it. logState.mend ensures
+// wasCut reports whether the file is shorter than a full segment and etcd did not truncate it. logState.repair ensures
 // that a member never writes to a short file.
 func (s *logState) wasCut() bool {
 	_, err := os.Stat(s.end.path + ".broken")
@@ -458,10 +458,10 @@ func commitOf(data []byte) uint64 {
 	return state.GetCommit()
 }
 
-// mend zeroes the torn tail and extends the file to a full segment. etcd's own repair first copies the file,
+// repair zeroes the torn tail and extends the file to a full segment. etcd's own repair first copies the file,
 // for which there may be no space, and then truncates it. Records appended to a truncated file can be torn in other
 // ways.
-func (s *logState) mend() error {
+func (s *logState) repair() error {
 	end := s.end
 	if end.torn == 0 && end.size >= walSegmentBytes {
 		return nil

@@ -23,8 +23,8 @@ import (
 // for a slot until their deadline.
 const maxCalls = 128
 
-// deadStop is how long etcd gets to stop after it has failed. It usually cannot, and waiting would delay the restart.
-const deadStop = time.Second
+// failedStopTimeout is how long etcd gets to stop after it has failed. It usually cannot, and waiting would delay the restart.
+const failedStopTimeout = time.Second
 
 // resignTime is how many election timeouts a stopping leader waits for its successor.
 const resignTime = 2
@@ -124,7 +124,7 @@ func (m *Member) Run(ctx context.Context) error {
 	m.end(ErrClosed)
 	limit := m.opts.StopTimeout
 	if err != nil {
-		limit = min(limit, deadStop)
+		limit = min(limit, failedStopTimeout)
 	}
 	if stopErr := m.stop(limit); err == nil {
 		err = stopErr
@@ -223,7 +223,7 @@ func (m *Member) serve(ctx context.Context) error {
 	m.watches.Go(m.campaignAlone)
 	m.watches.Go(m.watchLeader)
 	m.watches.Go(m.watchRoom)
-	m.watches.Go(m.saveOverrides)
+	m.watches.Go(m.keepOverrides)
 	m.watches.Go(m.keepConnected)
 	m.watches.Go(func() { m.firstRead(serving) })
 	for {

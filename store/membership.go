@@ -30,9 +30,9 @@ const (
 	announced = "piccolo:announced"
 	// caughtUpEntries is the maximum lag at which a learner counts as caught up.
 	caughtUpEntries = catchUpEntries / 2
-	// secondLook is the number of heartbeats after which an inactive member is checked again. Raft resets its record of
+	// recheckBeats is the number of heartbeats after which an inactive member is checked again. Raft resets its record of
 	// active members at every election timeout.
-	secondLook = 2
+	recheckBeats = 2
 )
 
 // Peer describes a cluster member, which may be the local one.
@@ -171,10 +171,10 @@ func (m *Member) notLeader() error {
 // handOver transfers leadership to the most up-to-date reachable voter, which avoids an election when the leader
 // leaves. Raft abandons a transfer after an election timeout, so handOver repeats it.
 func (m *Member) handOver(ctx context.Context, r roster) error {
-	var heir Peer
+	var successor Peer
 	for _, p := range r.peers {
-		if p.canLead() && (heir.Health == nil || p.Health.Match > heir.Health.Match) {
-			heir = p
+		if p.canLead() && (successor.Health == nil || p.Health.Match > successor.Health.Match) {
+			successor = p
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.opts.RequestTimeout)
@@ -184,14 +184,14 @@ func (m *Member) handOver(ctx context.Context, r roster) error {
 	for {
 		v, changed := m.leads.get()
 		if !v.Self {
-			return fmt.Errorf("leadership was transferred to %s; send the request there: %w", heir.Name, ErrNotLeader)
+			return fmt.Errorf("leadership was transferred to %s; send the request there: %w", successor.Name, ErrNotLeader)
 		}
-		m.node.TransferLeadership(ctx, v.id, uint64(r.ids[heir.Name]))
+		m.node.TransferLeadership(ctx, v.id, uint64(r.ids[successor.Name]))
 		select {
 		case <-changed:
 		case <-again.C:
 		case <-ctx.Done():
-			return fmt.Errorf("transfer leadership to %s: %w", heir.Name, ErrNoQuorum)
+			return fmt.Errorf("transfer leadership to %s: %w", successor.Name, ErrNoQuorum)
 		case <-m.life.Done():
 			return ErrClosed
 		}
@@ -282,7 +282,7 @@ func (m *Member) roster(ctx context.Context, current bool) (roster, error) {
 		return r, err
 	}
 	select {
-	case <-time.After(secondLook * m.opts.Heartbeat):
+	case <-time.After(recheckBeats * m.opts.Heartbeat):
 	case <-ctx.Done():
 		return roster{}, ctx.Err()
 	case <-m.life.Done():
@@ -337,8 +337,8 @@ func addressOf(p *membership.Member) string {
 const (
 	// joinPause is the delay between attempts to fetch the membership.
 	joinPause = 200 * time.Millisecond
-	// hearsayTime is how long peers may still report an outdated address for the joining member.
-	hearsayTime = 10 * time.Second
+	// staleAddressTimeout is how long peers may still report an outdated address for the joining member.
+	staleAddressTimeout = 10 * time.Second
 	// askTimeout limits one request to a peer.
 	askTimeout = 2 * time.Second
 	// maxAnswerBytes limits the size of a peer's response.
@@ -371,7 +371,7 @@ func (m *Member) findCluster(ctx context.Context) (map[string]string, error) {
 		case refused.IsZero():
 			refused = time.Now()
 		}
-		if errors.Is(err, ErrDamaged) || !refused.IsZero() && time.Since(refused) > hearsayTime {
+		if errors.Is(err, ErrDamaged) || !refused.IsZero() && time.Since(refused) > staleAddressTimeout {
 			return nil, err
 		}
 		if err == nil {

@@ -10,14 +10,16 @@ import (
 )
 
 const (
-	// deafTime is the number of election timeouts without a leader after which connections are considered dead. An
+	// leaderlessTimeouts is the number of election timeouts without a leader after which connections are considered dead. An
 	// election takes one or two. It is also the minimum time that a new connection is given.
-	deafTime = 4
-	// maxDeafPause is the maximum delay between reconnection attempts. Each costs two TLS handshakes per member.
-	maxDeafPause = time.Minute
+	leaderlessTimeouts = 4
+	// maxReconnectPause is the maximum delay between reconnection attempts. Each costs two TLS handshakes per member.
+	maxReconnectPause = time.Minute
 )
 
-func (m *Member) deafPatience() time.Duration { return deafTime * electionTicks * m.opts.Heartbeat }
+func (m *Member) reconnectGrace() time.Duration {
+	return leaderlessTimeouts * electionTicks * m.opts.Heartbeat
+}
 
 // attempt is a reconnection to a member that was just verified. It is not interrupted during its grace period;
 // otherwise busy nodes would keep aborting each other's handshakes and never elect a leader.
@@ -33,7 +35,7 @@ func (a attempt) next(least time.Duration) attempt {
 	if time.Since(a.began) > 4*a.grace {
 		return attempt{time.Now(), least}
 	}
-	return attempt{time.Now(), min(2*a.grace, maxDeafPause)}
+	return attempt{time.Now(), min(2*a.grace, maxReconnectPause)}
 }
 
 // Reconnect signals that the network may be back after an outage. A member without a leader then immediately reconnects
@@ -43,21 +45,21 @@ func (m *Member) Reconnect() { wake(m.reachable) }
 // keepConnected recreates connections while there is no leader. After an outage of several seconds, TCP waits about as
 // long again before it retransmits (RFC 6298, 5.5), and etcd would wait for that.
 func (m *Member) keepConnected() {
-	patience := m.deafPatience()
-	pause := &backoff.ExponentialBackOff{InitialInterval: patience, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: maxDeafPause}
+	grace := m.reconnectGrace()
+	pause := &backoff.ExponentialBackOff{InitialInterval: grace, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: maxReconnectPause}
 	due := time.NewTimer(pause.NextBackOff())
 	defer due.Stop()
-	deaf := true
-	var told time.Time // when Reconnect last took effect
+	leaderless := true
+	var forced time.Time // when Reconnect last took effect
 	for {
 		v, changed := m.leads.get()
-		switch was := deaf; {
+		switch was := leaderless; {
 		case v.id != raft.None:
-			deaf = false
+			leaderless = false
 			pause.Reset()
 			due.Stop()
 		case !was:
-			deaf = true
+			leaderless = true
 			due.Reset(pause.NextBackOff())
 		}
 		select {
@@ -65,10 +67,10 @@ func (m *Member) keepConnected() {
 			continue
 		case <-due.C:
 		case <-m.reachable:
-			if !deaf && !v.learner || time.Since(told) < patience {
+			if !leaderless && !v.learner || time.Since(forced) < grace {
 				continue
 			}
-			told = time.Now()
+			forced = time.Now()
 			pause.Reset()
 			m.seen.mu.Lock()
 			clear(m.seen.attempts) // made while the network was down
@@ -76,15 +78,15 @@ func (m *Member) keepConnected() {
 		case <-m.life.Done():
 			return
 		}
-		m.connectAnew(patience)
-		if deaf {
+		m.reconnectAll(grace)
+		if leaderless {
 			due.Reset(pause.NextBackOff())
 		}
 	}
 }
 
-// connectAnew reconnects to all other members, except those connected for less than young or with a pending attempt.
-func (m *Member) connectAnew(young time.Duration) {
+// reconnectAll reconnects to all other members, except those connected for less than young or with a pending attempt.
+func (m *Member) reconnectAll(young time.Duration) {
 	for _, p := range m.others() {
 		if since := m.transport.ActiveSince(p.ID); !since.IsZero() && time.Since(since) < young {
 			continue

@@ -319,7 +319,7 @@ func (b *Outbox) written(batch []Entry, done int, err error) {
 	b.mu.Lock()
 	b.writing, b.pending = nil, slices.Concat(batch[done:], b.pending)
 	b.bound()
-	news := (err == nil) != (b.trouble == nil)
+	changed := (err == nil) != (b.trouble == nil)
 	b.trouble = err
 	tried := batch[len(batch)-1].Sequence
 	durable := tried
@@ -339,7 +339,7 @@ func (b *Outbox) written(batch []Entry, done int, err error) {
 	}
 	b.waiting = later
 	b.mu.Unlock()
-	if news {
+	if changed {
 		b.opts.OnTrouble(err)
 	}
 	if done > 0 {

@@ -303,8 +303,8 @@ func fill(entries []Entry, before uint64) []Entry {
 		if e.Gap != nil {
 			first = min(first, e.Gap.From)
 		}
-		told := slices.ContainsFunc(gaps, func(g Gap) bool { return g.From <= before+1 && first-1 <= g.To })
-		if first > before+1 && !told {
+		covered := slices.ContainsFunc(gaps, func(g Gap) bool { return g.From <= before+1 && first-1 <= g.To })
+		if first > before+1 && !covered {
 			to := first - 1
 			for _, g := range gaps { // a gap that starts later covers the rest
 				if g.From > before+1 {
