@@ -45,6 +45,10 @@ func seeApp(p auth.Principal, a *workload.AppStatus) bool {
 	if a.Reason = seeReason(p, a.Reason); !may(p, auth.LogsRead) {
 		a.Log = nil
 	}
+	a.Services = visible(p, a.Services, func(p auth.Principal, s *workload.ServiceStatus) bool {
+		s.Down = seeReason(p, s.Down)
+		return true
+	})
 	return p.Sees(a.Name)
 }
 
@@ -68,6 +72,9 @@ func seeContainer(p auth.Principal, c *workload.Container) bool {
 
 // seeAlert shows node alerts to all users, because a node's problems affect their apps too.
 func seeAlert(p auth.Principal, a *workload.Alert) bool {
+	if p.Limited() && a.App != "" {
+		a.Message = placement.WithoutOtherApps(a.Message)
+	}
 	return p.Sees(a.App) || a.App == "" && a.Node != ""
 }
 

@@ -59,3 +59,20 @@ func TestNamesOfOtherApps(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// TestOtherAppsInOutages checks the texts that quote an instance's reason.
+func TestOtherAppsInOutages(t *testing.T) {
+	const outage = "shop/web is down: it is pending on a: waiting for %s to release port 80/tcp"
+	full := fmt.Sprintf(outage, "zoo-cat-1-0123abcd")
+	for want, apps := range map[string][]string{full: nil, fmt.Sprintf(outage, "another instance"): {"shop"}} {
+		p := auth.Holder("ci", auth.Rights{Role: auth.RoleViewer, Apps: apps})
+		shared := []workload.ServiceStatus{{Down: full}}
+		app, alert := workload.AppStatus{Name: "shop", Services: shared}, workload.Alert{App: "shop", Message: full}
+		if !seeApp(p, &app) || !seeAlert(p, &alert) || app.Services[0].Down != want || alert.Message != want {
+			t.Errorf("apps %v: got %q and %q, want %q", apps, app.Services[0].Down, alert.Message, want)
+		}
+		if shared[0].Down != full {
+			t.Errorf("apps %v: the shared status was modified", apps)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/podman"
 )
 
@@ -87,4 +88,31 @@ func TestReasonStays(t *testing.T) {
 			t.Fatal(why)
 		}
 	}
+}
+
+// TestReasonsCanHideOtherApps checks that the API's filter recognizes each reason that names another app.
+func TestReasonsCanHideOtherApps(t *testing.T) {
+	web := workload.Instance{ID: "shop-web-1-0123abcd", App: "shop", Networks: map[string]workload.Network{"lan": {Name: "lan"}}}
+	cat := web
+	cat.ID, cat.App = "zoo-cat-1-0123abcd", "zoo"
+	check := func(reason string) {
+		t.Helper()
+		if shown := placement.WithoutOtherApps(reason); !strings.Contains(reason, "zoo") || strings.Contains(shown, "zoo") {
+			t.Errorf("%q is shown as %q", reason, shown)
+		}
+	}
+	for _, spec := range []workload.ContainerSpec{
+		{Ports: []workload.PublishedPort{{HostPort: 80, Protocol: "tcp"}}},
+		{Networks: []workload.NetworkUse{{Name: "lan", IPv4Address: "10.0.0.2"}}},
+		{Devices: []workload.Device{{Source: "/dev/null"}}},
+	} {
+		web.Spec, cat.Spec = spec, spec
+		check(collision(&web, &unit{id: cat.ID, was: &cat}))
+	}
+	check(collision(&web, &unit{id: cat.ID, ctr: &podman.Container{}})) // its devices are unknown
+
+	web.Spec.Networks = []workload.NetworkUse{{Name: "lan"}}
+	cat.Spec = web.Spec
+	w := &Runner{joined: map[string]string{"shop/lan": "lan"}, order: []*unit{{want: &cat, was: &cat, ctr: &podman.Container{}}}}
+	check(w.unchanged(&web))
 }

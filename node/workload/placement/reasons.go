@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -16,12 +17,31 @@ const namesShown = 5
 // noNetwork is the prefix of the reason for a missing network. The network's name follows.
 const noNetwork = "has no network "
 
-// otherApps matches the parts of a pending instance's reason that may name another app's instance or service. Earlier
-// releases write "is taken by".
-var otherApps = regexp.MustCompile(`( is (?:in use|taken)) by [^\s;]+|; on \S+ \S+/\S+ reserves [^;]*`)
+// redaction rewrites the part of a reason that may name another app, or one of its services or instances.
+type redaction struct {
+	pattern     *regexp.Regexp
+	replacement string
+}
 
-// WithoutOtherApps removes the names of other apps from a text that contains a pending instance's reason.
-func WithoutOtherApps(text string) string { return otherApps.ReplaceAllString(text, "$1") }
+// redactions covers the reasons of the scheduler and of the nodes' runners. The second wording in a pattern is that of
+// earlier releases.
+var redactions = sync.OnceValue(func() []redaction {
+	return []redaction{
+		{regexp.MustCompile(`( is in use| is taken) by \w+-[\w-]+`), "$1"},
+		{regexp.MustCompile(`; on \S+ \S+/\S+ reserves [^;]*`), ""},
+		{regexp.MustCompile(`when app \S+ (stops using it|has left it)`), "when another app $1"},
+		{regexp.MustCompile(`(waiting|waits) for \S+ (to release|to end, which holds) `), "$1 for another instance $2 "},
+		{regexp.MustCompile(`(waiting|waits) for \S+ (to stop: it may|to end, which may) `), "$1 for another instance $2 "},
+	}
+})
+
+// WithoutOtherApps removes the names of other apps from a text that contains an instance's reason.
+func WithoutOtherApps(text string) string {
+	for _, r := range redactions() {
+		text = r.pattern.ReplaceAllString(text, r.replacement)
+	}
+	return text
+}
 
 // explain returns why each node rejects an instance, grouping nodes with the same reason.
 func (p *planner) explain(q ask, homes []home) string {
