@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -122,10 +123,7 @@ func (c Config) Trusts(origin string) bool {
 
 // ReplacesAfter returns ReplaceAfter, or its default if unset.
 func (c Config) ReplacesAfter() time.Duration {
-	if c.ReplaceAfter == 0 {
-		return DefaultReplaceAfter
-	}
-	return time.Duration(c.ReplaceAfter)
+	return cmp.Or(time.Duration(c.ReplaceAfter), DefaultReplaceAfter)
 }
 
 // DefaultConfig returns the configuration of a new cluster.

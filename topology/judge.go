@@ -36,17 +36,14 @@ func (f Facts) reasons(standing Reasons) Reasons {
 			}
 		}
 	}
-	for _, own := range []struct {
-		reason Reason
-		stands bool
-	}{
-		{ReasonUnreachable, f.Unreachable},
-		{ReasonHeartbeatMissed, f.HeartbeatMissed},
-		{ReasonReadinessFailed, standing.Has(ReasonReadinessFailed) && !f.Configured},
-	} {
-		if own.stands {
-			out = out.With(own.reason)
-		}
+	if f.Unreachable {
+		out = out.With(ReasonUnreachable)
+	}
+	if f.HeartbeatMissed {
+		out = out.With(ReasonHeartbeatMissed)
+	}
+	if standing.Has(ReasonReadinessFailed) && !f.Configured {
+		out = out.With(ReasonReadinessFailed)
 	}
 	return out
 }

@@ -143,22 +143,20 @@ func (n Node) Clone() Node {
 	n.FormerNames = slices.Clone(n.FormerNames)
 	n.Labels = maps.Clone(n.Labels)
 	n.Degraded = slices.Clone(n.Degraded)
-	if n.Reached != nil {
-		n.Reached = new(*n.Reached)
-	}
-	if n.LastHeartbeat != nil {
-		n.LastHeartbeat = new(*n.LastHeartbeat)
-	}
-	if n.LostSince != nil {
-		n.LostSince = new(*n.LostSince)
-	}
-	if n.Usage != nil {
-		n.Usage = new(*n.Usage)
-		if t := n.Usage.Temperature; t != nil {
-			n.Usage.Temperature = new(*t)
-		}
+	n.Reached = clone(n.Reached)
+	n.LastHeartbeat = clone(n.LastHeartbeat)
+	n.LostSince = clone(n.LostSince)
+	if n.Usage = clone(n.Usage); n.Usage != nil {
+		n.Usage.Temperature = clone(n.Usage.Temperature)
 	}
 	return n
+}
+
+func clone[T any](p *T) *T {
+	if p == nil {
+		return nil
+	}
+	return new(*p)
 }
 
 // Lost reports whether n is unreachable or has missed its heartbeats.

@@ -3,6 +3,7 @@ package topology
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -413,11 +414,7 @@ func (j *Joiners) Look(nodes []Standing, running, limit time.Duration) (late Nod
 	if j.since == nil {
 		j.since, j.failed = map[string]time.Duration{}, map[string]bool{}
 	}
-	for id := range j.since {
-		if _, ok := joining[id]; !ok {
-			delete(j.since, id)
-		}
-	}
+	maps.DeleteFunc(j.since, func(id string, _ time.Duration) bool { _, ok := joining[id]; return !ok })
 	for id, n := range joining {
 		since, ok := j.since[id]
 		if !ok || missing {

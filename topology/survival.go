@@ -2,6 +2,7 @@ package topology
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -27,10 +28,7 @@ type electorate struct {
 
 // electorateOf counts the masters. If no Seat has been recorded yet, it assumes the expected number of voters.
 func electorateOf(nodes []Node) (e electorate) {
-	known := false
-	for _, n := range nodes {
-		known = known || n.Seat != SeatNone
-	}
+	known := slices.ContainsFunc(nodes, func(n Node) bool { return n.Seat != SeatNone })
 	for _, n := range nodes {
 		master := n.Role == RoleMaster && n.Status != StatusPending && n.Status != StatusTerminating
 		if master {

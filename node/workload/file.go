@@ -69,25 +69,20 @@ func ValidateFileName(name string) error {
 func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []string) {
 	var missing []string
 	fill := func(kind FileKind, uses []SecretUse) []SecretUse {
-		out := make([]SecretUse, len(uses))
+		out := slices.Clone(uses)
 		for n, u := range uses {
 			v, ok := version(kind, u.Name)
 			if !ok && !slices.Contains(missing, string(kind)+" "+u.Name) {
 				missing = append(missing, string(kind)+" "+u.Name)
 			}
-			u.Version = v
-			out[n] = u
+			out[n].Version = v
 		}
 		return out
 	}
 	services := make([]Service, len(a.Services))
 	for n, s := range a.Services {
-		if len(s.Spec.Secrets) > 0 {
-			s.Spec.Secrets = fill(KindSecret, s.Spec.Secrets)
-		}
-		if len(s.Spec.Configs) > 0 {
-			s.Spec.Configs = fill(KindConfig, s.Spec.Configs)
-		}
+		s.Spec.Secrets = fill(KindSecret, s.Spec.Secrets)
+		s.Spec.Configs = fill(KindConfig, s.Spec.Configs)
 		if s.Web != nil && s.Web.Secret != "" { // the version is not part of the container spec
 			fill(KindSecret, []SecretUse{{Name: s.Web.Secret}})
 		}

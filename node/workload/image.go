@@ -160,10 +160,7 @@ func LocalImage(ref string) string {
 	if err != nil || r.Digest == "" {
 		return ref
 	}
-	tag := r.Tag
-	if len(tag) > 100 {
-		tag = tag[:100]
-	}
+	tag := r.Tag[:min(len(r.Tag), 100)]
 	if tag != "" {
 		tag += "-"
 	}

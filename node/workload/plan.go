@@ -40,10 +40,7 @@ type Plan struct {
 // PlanFor computes a node's plan from the cluster configuration and the node's record. It is deterministic, and leaves
 // Revision 0 for the store to set.
 func PlanFor(config topology.Config, n topology.Node) Plan {
-	level := config.LogLevel
-	if n.LogLevel != "" {
-		level = n.LogLevel
-	}
+	level := cmp.Or(n.LogLevel, config.LogLevel)
 	labels := make(map[string]string, len(n.Labels))
 	maps.Copy(labels, n.Labels)
 	role := n.Role

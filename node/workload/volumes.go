@@ -111,9 +111,8 @@ func KeptVolumes(names []string, revisions []App, planned []Instance) []KeptVolu
 	}
 	used := map[string][]string{}
 	for _, i := range planned {
-		for _, m := range i.Spec.Mounts {
-			name := VolumeName(i.App, m.Source, i.Volumes[m.Source])
-			if m.Type == MountVolume && m.Source != "" && !slices.Contains(used[name], i.ID) {
+		for _, name := range MountedVolumes([]Instance{i}) {
+			if !slices.Contains(used[name], i.ID) {
 				used[name] = append(used[name], i.ID)
 			}
 		}

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -67,9 +68,7 @@ func (s *service) build() bool {
 		Platform: s.in.Platform, Target: in.Target, Network: in.Network, Args: map[string]string{}, Labels: in.Labels,
 		Contexts: maps.Clone(in.AdditionalContexts), ExtraHosts: in.ExtraHosts.AsList(":"), NoCache: in.NoCache, Pull: in.Pull,
 	}
-	if b.Image == "" {
-		b.Image = "localhost/" + s.app.Name + "-" + s.out.Name
-	}
+	b.Image = cmp.Or(b.Image, "localhost/"+s.app.Name+"-"+s.out.Name)
 	for name, value := range in.Args {
 		if value != nil {
 			b.Args[name] = *value
@@ -120,9 +119,8 @@ func (s *service) dockerfile(b *Build) {
 
 // image converts the image and the pull policy.
 func (s *service) image() {
-	built := s.build()
 	switch {
-	case built:
+	case s.build():
 		s.out.Spec.Image = s.builds[len(s.builds)-1].Image
 	case s.in.Image == "" && s.in.Provider == nil && !s.misspelt():
 		s.fail("no image specified", "add image: or build:")

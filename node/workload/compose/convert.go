@@ -146,9 +146,8 @@ func (p *project) written(name string) string {
 
 // volumes adds the volumes that the services use to the app.
 func (p *project) volumes() {
-	floating := map[string]bool{}
 	for _, key := range slices.Sorted(maps.Keys(p.compose.Volumes)) {
-		floating[key] = p.volumeExtension(key, p.compose.Volumes[key].Extensions)
+		p.volumeExtension(key)
 	}
 	for _, s := range p.app.Services {
 		for _, m := range s.Spec.Mounts {
@@ -162,7 +161,7 @@ func (p *project) volumes() {
 			}
 			p.app.Volumes[m.Source] = workload.Volume{
 				Name: p.ownName(v.Name, m.Source, bool(v.External)), External: bool(v.External), Driver: v.Driver,
-				DriverOpts: v.DriverOpts, Labels: v.Labels, Floating: floating[m.Source],
+				DriverOpts: v.DriverOpts, Labels: v.Labels, Floating: p.floating(m.Source),
 			}
 		}
 	}

@@ -31,21 +31,17 @@ func (s *service) extension() {
 			continue
 		}
 		s.out.MoveAfter = topology.Duration(moveVolumes)
-		if x, _ := s.compose.Volumes[m.Source].Extensions[extension].(map[string]any); !isTrue(x["floating"]) {
+		if !s.floating(m.Source) {
 			bound = m.Source
 		}
 	}
 	if x, _ := s.compose.Extensions[extension].(map[string]any); x["logs"] != nil { // app-wide default
 		s.out.Logs, _ = logTarget(x["logs"]) // appExtension reports the error
 	}
-	value, ok := s.in.Extensions[extension]
-	if !ok || value == nil {
-		return
-	}
+	value := s.in.Extensions[extension]
 	keys, ok := value.(map[string]any)
-	if !ok {
+	if !ok && value != nil {
 		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, site, devices, metrics, logs and host", extension)
-		return
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if s.setting(key, keys) && key == "move_after" && bound != "" {
@@ -241,31 +237,25 @@ func (p *project) appExtension() {
 	}
 }
 
-// volumeExtension parses a volume's x-piccolo and reports whether the volume is floating.
-func (p *project) volumeExtension(name string, extensions map[string]any) (floating bool) {
-	value, ok := extensions[extension]
-	if !ok || value == nil {
-		return false
-	}
+// volumeExtension validates a volume's x-piccolo.
+func (p *project) volumeExtension(name string) {
+	value := p.compose.Volumes[name].Extensions[extension]
 	keys, ok := value.(map[string]any)
-	if !ok {
+	if !ok && value != nil {
 		p.fail("must be a mapping", "the only valid key is floating", "volumes", name, extension)
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		on, good := boolean(keys[key])
-		switch {
-		case key != "floating":
+		if key != "floating" {
 			p.fail("unknown key: use floating", "", "volumes", name, extension, key)
-		case !good:
+		} else if _, ok := boolean(keys[key]); !ok {
 			p.fail("must be true or false", "", "volumes", name, extension, key)
-		default:
-			floating = on
 		}
 	}
-	return floating
 }
 
-func isTrue(value any) bool {
-	on, _ := boolean(value)
+// floating reports whether a volume's x-piccolo marks it as floating.
+func (p *project) floating(volume string) bool {
+	x, _ := p.compose.Volumes[volume].Extensions[extension].(map[string]any)
+	on, _ := boolean(x["floating"])
 	return on
 }

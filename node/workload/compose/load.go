@@ -178,10 +178,7 @@ func (p *project) prepare(o Options) error {
 	if len(p.profiles) == 0 {
 		p.profiles = strings.FieldsFunc(p.env["COMPOSE_PROFILES"], func(r rune) bool { return r == ',' || r == ' ' })
 	}
-	p.name = o.ProjectName
-	if p.name == "" {
-		p.name = p.env["COMPOSE_PROJECT_NAME"]
-	}
+	p.name = cmp.Or(o.ProjectName, p.env["COMPOSE_PROJECT_NAME"])
 	if p.explicit = p.name != ""; !p.explicit {
 		p.name = loader.NormalizeProjectName(filepath.Base(p.dir))
 	}
@@ -243,10 +240,7 @@ func (p *project) checkLineEnds(path string) error {
 // defaults returns the files to read if none was specified.
 func (p *project) defaults() ([]string, error) {
 	if list := p.env["COMPOSE_FILE"]; list != "" {
-		separator := p.env["COMPOSE_PATH_SEPARATOR"]
-		if separator == "" {
-			separator = string(os.PathListSeparator)
-		}
+		separator := cmp.Or(p.env["COMPOSE_PATH_SEPARATOR"], string(os.PathListSeparator))
 		var files []string
 		for _, f := range strings.Split(list, separator) {
 			if f != "-" && !filepath.IsAbs(f) {
@@ -260,7 +254,7 @@ func (p *project) defaults() ([]string, error) {
 	for _, names := range [][]string{defaultFiles, defaultOverrides} {
 		var there []string
 		for _, n := range names {
-			if _, err := p.folder.stat(filepath.Join(p.dir, n)); err == nil {
+			if p.folder.exists(filepath.Join(p.dir, n)) {
 				there = append(there, n)
 			}
 		}

@@ -256,16 +256,10 @@ func (s *service) tmpfs(line string) {
 
 func (s *service) devices() {
 	for _, in := range s.in.Devices {
-		out := workload.Device{Source: clean(in.Source), Target: clean(in.Target), Permissions: in.Permissions}
+		out := workload.Device{Source: clean(in.Source), Target: clean(cmp.Or(in.Target, in.Source)), Permissions: cmp.Or(in.Permissions, "rwm")}
 		if !strings.HasPrefix(out.Source, "/dev/") {
 			s.fail(fmt.Sprintf("%q is not a path under /dev", in.Source), "use the device's path on the node, such as /dev/ttyUSB0", "devices", "~"+in.Source)
 			continue
-		}
-		if out.Target == "" {
-			out.Target = out.Source
-		}
-		if out.Permissions == "" {
-			out.Permissions = "rwm"
 		}
 		s.out.Spec.Devices = append(s.out.Spec.Devices, out)
 	}
@@ -355,10 +349,8 @@ func (s *service) bound(m workload.Mount) string {
 	if m.Type != workload.MountVolume {
 		return ""
 	}
-	v := s.compose.Volumes[m.Source]
-	x, _ := v.Extensions[extension].(map[string]any)
-	path := workload.Volume{DriverOpts: v.DriverOpts}.Bound()
-	if isTrue(x["floating"]) || onEveryBoard(path) {
+	path := workload.Volume{DriverOpts: s.compose.Volumes[m.Source].DriverOpts}.Bound()
+	if s.floating(m.Source) || onEveryBoard(path) {
 		return ""
 	}
 	return path

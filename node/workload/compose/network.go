@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -12,11 +13,7 @@ import (
 // networking converts ports, networks, aliases and extra hosts.
 func (s *service) networking() {
 	spec := &s.out.Spec
-	spec.ExtraHosts = s.in.ExtraHosts.AsList(":")
-	slices.Sort(spec.ExtraHosts)
-	if len(spec.ExtraHosts) == 0 {
-		spec.ExtraHosts = nil
-	}
+	spec.ExtraHosts = slices.Sorted(slices.Values(s.in.ExtraHosts.AsList(":")))
 	switch mode := s.in.NetworkMode; {
 	case mode == "":
 	case len(s.in.Networks) > 0:
@@ -107,10 +104,8 @@ func (s *service) otherNames() {
 // ports converts published ports. They are served on every node or, with mode: host, only where the service runs.
 func (s *service) ports() {
 	for _, in := range s.in.Ports {
-		out := workload.PublishedPort{HostIP: in.HostIP, ContainerPort: int(in.Target), Protocol: strings.ToLower(in.Protocol), OwnNode: in.Mode == "host"}
-		if out.Protocol == "" {
-			out.Protocol = "tcp"
-		}
+		out := workload.PublishedPort{HostIP: in.HostIP, ContainerPort: int(in.Target), OwnNode: in.Mode == "host"}
+		out.Protocol = cmp.Or(strings.ToLower(in.Protocol), "tcp")
 		if in.Published != "" {
 			n, err := strconv.Atoi(in.Published)
 			if err != nil {

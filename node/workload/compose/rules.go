@@ -46,8 +46,7 @@ const (
 
 // topRules returns the rules for top-level keys.
 func topRules() map[string]rule {
-	return with(used("name", "services"), map[string]rule{
-		"include":  {},
+	return with(used("name", "services", "include"), map[string]rule{
 		"models":   {no: noRoom, hint: "run the model as a service"},
 		"volumes":  each(used("name", "driver", "driver_opts", "external", "labels")),
 		"networks": each(networkRules()),
@@ -61,19 +60,15 @@ func networkRules() map[string]rule {
 	for key, value := range bridgeDefaults() {
 		options[key] = rule{no: noRoom, same: value}
 	}
-	return with(used("name", "driver", "external", "internal", "labels", "enable_ipv6"), map[string]rule{
+	return with(used("name", "driver", "external", "internal", "labels", "enable_ipv4", "enable_ipv6"), map[string]rule{
 		"driver_opts": {keys: options},
 		"attachable":  {skip: "is ignored: only the app's containers use its networks"},
-		"enable_ipv4": {},
 		"ipam": {keys: map[string]rule{
 			"driver":  {skip: "is ignored: Podman assigns the addresses"},
 			"options": {no: noRoom},
-			"config": {keys: map[string]rule{
-				"subnet":        {},
-				"gateway":       {},
-				"ip_range":      {},
+			"config": {keys: with(used("subnet", "gateway", "ip_range"), map[string]rule{
 				"aux_addresses": {no: noRoom, hint: "assign service addresses with ipv4_address"},
-			}},
+			})},
 		}},
 	})
 }
@@ -196,9 +191,6 @@ func (p *project) check(model map[string]any) {
 	rules := topRules()
 	for _, key := range slices.Sorted(maps.Keys(model)) {
 		r, known := rules[key]
-		if key == "services" {
-			continue
-		}
 		p.apply(r, known, model[key], key)
 	}
 	services, _ := model["services"].(map[string]any)
@@ -247,9 +239,8 @@ func (p *project) apply(r rule, known bool, value any, path ...string) {
 	case strings.HasPrefix(key, "x-") || strings.HasPrefix(key, "#"):
 		return
 	case !known:
-		r = rule{no: noRoom}
-	}
-	switch {
+		p.fail(noRoom, "", path...)
+		return
 	case r.same != "" && value == r.same:
 		return
 	case r.no != "":

@@ -147,9 +147,8 @@ func (s *service) environment() {
 // namespaces converts the PID and IPC modes.
 func (s *service) namespaces() {
 	switch s.in.Pid {
-	case "":
-	case "host":
-		s.out.Spec.PIDMode = "host"
+	case "", "host":
+		s.out.Spec.PIDMode = s.in.Pid
 	default:
 		s.fail(fmt.Sprintf("%q is not supported", s.in.Pid), "use host or remove the key", "pid")
 	}
@@ -246,14 +245,9 @@ func (s *service) health() {
 		out.Interval, out.Timeout = topology.Duration(30*time.Second), topology.Duration(30*time.Second)
 		out.StartInterval, out.Retries = topology.Duration(5*time.Second), 3
 	}
-	for _, d := range []struct {
-		in  *types.Duration
-		out *topology.Duration
-	}{{in.Interval, &out.Interval}, {in.Timeout, &out.Timeout}, {in.StartInterval, &out.StartInterval}} {
-		if length(d.in) != 0 {
-			*d.out = length(d.in)
-		}
-	}
+	out.Interval = cmp.Or(length(in.Interval), out.Interval)
+	out.Timeout = cmp.Or(length(in.Timeout), out.Timeout)
+	out.StartInterval = cmp.Or(length(in.StartInterval), out.StartInterval)
 	if in.Retries != nil && *in.Retries > 0 {
 		out.Retries = int(min(*in.Retries, 1<<30))
 	}
@@ -286,11 +280,8 @@ func (s *service) dependencies() {
 		if _, _, own := s.sources.at("services", s.written, "depends_on", written, "restart"); d.Restart && own {
 			s.warnAt("is ignored: restarting a service does not restart its dependents", "", "depends_on", written, "restart")
 		}
-		out := workload.Dependency{Service: name, Condition: workload.Condition(d.Condition), Optional: !d.Required}
-		if out.Condition == "" {
-			out.Condition = workload.ConditionStarted
-		}
-		s.out.DependsOn = append(s.out.DependsOn, out)
+		condition := cmp.Or(workload.Condition(d.Condition), workload.ConditionStarted)
+		s.out.DependsOn = append(s.out.DependsOn, workload.Dependency{Service: name, Condition: condition, Optional: !d.Required})
 	}
 	slices.SortFunc(s.out.DependsOn, func(a, b workload.Dependency) int { return strings.Compare(a.Service, b.Service) })
 }
@@ -318,11 +309,8 @@ func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o 
 		return workload.SecretUse{}, false
 	}
 	name, ok := s.object(kind, use.Source, o)
-	out := workload.SecretUse{Name: name, Target: use.Target, Mode: 0o444}
-	switch {
-	case out.Target == "":
-		out.Target = below + use.Source
-	case !strings.HasPrefix(out.Target, "/"):
+	out := workload.SecretUse{Name: name, Target: cmp.Or(use.Target, use.Source), Mode: 0o444}
+	if !strings.HasPrefix(use.Target, "/") {
 		out.Target = below + out.Target
 	}
 	if use.Mode != nil {
@@ -354,10 +342,7 @@ const defaultMonitor = 5 * time.Second
 
 // deploy converts the deploy section.
 func (s *service) deploy() {
-	d := s.in.Deploy
-	if d == nil {
-		d = &types.DeployConfig{}
-	}
+	d := cmp.Or(s.in.Deploy, &types.DeployConfig{})
 	if d.EndpointMode != "" && d.EndpointMode != "vip" {
 		s.warnAt(d.EndpointMode+" is ignored: the service name resolves to one address for all instances", "use tasks."+s.out.Name+" to look up the addresses of the instances", "deploy", "endpoint_mode")
 	}
@@ -547,9 +532,7 @@ func (s *service) update(in *types.UpdateConfig, action workload.FailureAction, 
 		out.Parallelism = int(min(*in.Parallelism, 1<<30))
 	}
 	out.Delay = topology.Duration(in.Delay)
-	if in.Monitor != 0 {
-		out.Monitor = topology.Duration(in.Monitor)
-	}
+	out.Monitor = cmp.Or(topology.Duration(in.Monitor), out.Monitor)
 	out.MaxFailureRatio = exact(in.MaxFailureRatio)
 	switch a := workload.FailureAction(in.FailureAction); {
 	case a == "":

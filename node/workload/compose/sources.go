@@ -161,9 +161,7 @@ func (all sources) drop(path []string) bool {
 			if n == nil || !s.main {
 				continue
 			}
-			if n.Alias != nil {
-				n = n.Alias
-			}
+			n = cmp.Or(n.Alias, n)
 			last := path[len(path)-1]
 			for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 				if n.Content[i].Value == last {
@@ -246,9 +244,7 @@ func display(path, dir string) string {
 // child looks up a key in a mapping, including merged keys, or an item in a sequence. An item is selected by index, or
 // by "~text" for the first item that contains the text. For an item, key is nil.
 func child(n *yaml.Node, name string, depth int) (key, value *yaml.Node) {
-	if n.Kind == yaml.AliasNode && n.Alias != nil {
-		n = n.Alias
-	}
+	n = cmp.Or(n.Alias, n)
 	switch n.Kind {
 	case yaml.SequenceNode:
 		if text, ok := strings.CutPrefix(name, "~"); ok {

@@ -3,6 +3,7 @@ package placement
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
@@ -91,7 +92,7 @@ func (b *board) lacks(s *workload.Service) string {
 		return "has not reported its devices yet"
 	}
 	for _, d := range s.Spec.Devices {
-		if !b.has[d.Source] {
+		if !slices.Contains(b.Devices, d.Source) {
 			return "has no " + d.Source
 		}
 	}
@@ -146,14 +147,10 @@ func (p *planner) mustLeave(it *item) string {
 	if why := p.calledBack(it); why != "" || it.def == nil {
 		return why
 	}
-	if why := it.slot.service.apart(it.def, b); why != "" {
+	if why := cmp.Or(it.slot.service.apart(it.def, b), forbids(it.def, b.Node), it.misses(it.def)); why != "" {
 		return b.Node.Name + " " + why
 	}
-	why := cmp.Or(forbids(it.def, b.Node), it.misses(it.def))
-	if why == "" {
-		return ""
-	}
-	return b.Node.Name + " " + why
+	return ""
 }
 
 // misses returns a reason if the node has lost a device that the service needs and the instance has stopped serving.

@@ -20,7 +20,6 @@ type board struct {
 	devices           map[string][]*item
 	// onNetwork counts the containers on each cluster-wide network, by network name.
 	onNetwork map[string]int
-	has       map[string]bool
 	// perNetwork is the maximum number of containers on one network.
 	perNetwork int
 	// claims counts the services that can run here and on few other nodes.
@@ -42,10 +41,7 @@ const billion = 1e9
 func nano(cpu float64) int64 { return int64(math.Round(cpu * billion)) }
 
 func newBoard(index int, b Board) *board {
-	out := &board{Board: b, index: index, ports: map[int][]*item{}, devices: map[string][]*item{}, onNetwork: map[string]int{}, has: make(map[string]bool, len(b.Devices))}
-	for _, d := range b.Devices {
-		out.has[d] = true
-	}
+	out := &board{Board: b, index: index, ports: map[int][]*item{}, devices: map[string][]*item{}, onNetwork: map[string]int{}}
 	out.cpuAll = int64(b.Node.Resources.CPU) * billion
 	memory := int64(b.Node.Resources.Memory) << 20
 	reserve := min(max(memory/10, reserveLeast), reserveMost)

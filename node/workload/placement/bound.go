@@ -24,19 +24,11 @@ func (p *planner) open() []*service {
 		return nil
 	}
 	p.findClaims()
-	ready := p.ready()
-	narrow := func(s *service) int {
-		if s.def.Mode == workload.ModeGlobal {
-			return 0
-		}
-		if n := len(p.candidates(s)); n < ready {
-			return n
-		}
-		return ready
-	}
 	width := map[*service]int{}
 	for _, s := range out {
-		width[s] = narrow(s)
+		if s.def.Mode != workload.ModeGlobal {
+			width[s] = len(p.candidates(s))
+		}
 	}
 	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) } // placed after the service whose network it shares
 	slices.SortStableFunc(out, func(x, y *service) int {
@@ -141,5 +133,5 @@ func (p *planner) couldMove(it *item) bool {
 		return false
 	}
 	q := ask{slot: it.slot, def: &s.def}
-	return slices.ContainsFunc(p.candidates(s), func(b *board) bool { return b != it.board && !anyOf(b.short(q), b.collides(q)) })
+	return slices.ContainsFunc(p.candidates(s), func(b *board) bool { return b != it.board && b.fits(q) })
 }

@@ -59,7 +59,7 @@ func (p *planner) start(sl *slot, from *item) bool {
 		was = from.board
 		why = cmp.Or(from.away, from.board.Node.Name+" is lost")
 	}
-	i := sl.service.instance(sl, workload.Instance{}, def, of)
+	i := sl.service.instance(sl, def, of)
 	to, reason := p.find(p.opening(sl, def, of))
 	if to == nil {
 		p.wait(sl, i, reason)
@@ -143,7 +143,7 @@ func (p *planner) leave(sl *slot, it *item, b *budget) {
 // another node in the same schedule. If no node fits, the instance keeps running and stopAndMove returns the reason.
 func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, b *budget) string {
 	sl := it.slot
-	i := sl.service.instance(sl, workload.Instance{}, def, of)
+	i := sl.service.instance(sl, def, of)
 	to, reason := p.find(ask{slot: sl, def: def, volumes: of.Volumes, instead: it})
 	switch {
 	case to == nil:

@@ -41,8 +41,13 @@ func (it *item) finished() bool {
 
 // runningSince returns when the leader first saw the instance serving.
 func (p *planner) runningSince(it *item) time.Duration {
-	if since, ok := p.Progress.Good[it.key()]; ok {
-		return since
+	return p.timeOf(p.Progress.Good, it.key())
+}
+
+// timeOf returns the time recorded for key, or the current time if there is none.
+func (p *planner) timeOf(times map[string]time.Duration, key string) time.Duration {
+	if at, ok := times[key]; ok {
+		return at
 	}
 	return p.Elapsed
 }
@@ -54,10 +59,7 @@ func (it *item) runKey() string {
 
 // firstSeen returns when the leader first saw the container's current run.
 func (p *planner) firstSeen(it *item) time.Duration {
-	if at, ok := p.Progress.Seen[it.runKey()]; ok {
-		return at
-	}
-	return p.Elapsed
+	return p.timeOf(p.Progress.Seen, it.runKey())
 }
 
 // compareAge sorts the longer-running container first, because it may hold state in memory. Node clocks only break
@@ -144,10 +146,7 @@ func (it *item) unproven() bool {
 
 // words formats a status as its state and reason.
 func words(st workload.InstanceStatus) string {
-	state := string(st.State)
-	if state == "" {
-		state = "no status reported"
-	}
+	state := cmp.Or(string(st.State), "no status reported")
 	if st.Reason == "" {
 		return state
 	}

@@ -91,22 +91,15 @@ func (q ask) better(x, y candidate) bool {
 			return nx < ny
 		}
 	}
-	if nx, ny := s.count[x.index], s.count[y.index]; nx != ny {
-		return nx < ny
-	}
-	if nx, ny := s.app.count[x.index], s.app.count[y.index]; nx != ny {
-		return nx < ny
-	}
-	if x.claims != y.claims {
-		return x.claims < y.claims
-	}
-	if sx, sy := x.share(), y.share(); sx != sy {
-		return sx < sy
-	}
-	if nx, ny := len(x.items), len(y.items); nx != ny {
-		return nx < ny
-	}
-	return cmp.Or(cmp.Compare(x.rank, y.rank), cmp.Compare(x.Node.ID, y.Node.ID)) < 0
+	return cmp.Or(
+		cmp.Compare(s.count[x.index], s.count[y.index]),
+		cmp.Compare(s.app.count[x.index], s.app.count[y.index]),
+		cmp.Compare(x.claims, y.claims),
+		cmp.Compare(x.share(), y.share()),
+		cmp.Compare(len(x.items), len(y.items)),
+		cmp.Compare(x.rank, y.rank),
+		cmp.Compare(x.Node.ID, y.Node.ID),
+	) < 0
 }
 
 // runs reports whether the node is running this exact instance although no plan contains it. That happens when an app
@@ -136,7 +129,7 @@ func (p *planner) refuses(q ask, b *board, homes []home) string {
 	if why := q.refusal(b); why != "" {
 		return why
 	}
-	if why := b.older(workload.Instance{DataOn: p.dataOn(q.slot)}.Requires()); why != "" {
+	if why := b.older(workload.Instance{DataOn: p.leftSlots[q.slot.key()]}.Requires()); why != "" {
 		return why
 	}
 	if why := q.unconnected(b); why != "" {
@@ -204,6 +197,9 @@ func (q ask) unconnected(b *board) string {
 	return ""
 }
 
+// fits reports whether b has the resources, ports and devices for the instance.
+func (b *board) fits(q ask) bool { return cmp.Or(b.short(q), b.collides(q)) == "" }
+
 // short returns a reason if b has too little unreserved memory or CPU.
 func (b *board) short(q ask) string {
 	want := q.def.Spec.Reservations
@@ -236,7 +232,7 @@ func (b *board) collides(q ask) string {
 			return fmt.Sprintf("port %s is reserved by piccolo", p)
 		}
 		for _, it := range b.ports[p.HostPort] {
-			if it != q.instead && slices.ContainsFunc(it.Spec.Ports, func(o workload.PublishedPort) bool { return p.Meets(o) }) {
+			if it != q.instead && slices.ContainsFunc(it.Spec.Ports, p.Meets) {
 				return fmt.Sprintf("port %s is in use by %s", p, it.ID)
 			}
 		}
@@ -274,9 +270,7 @@ type home struct {
 
 func (h home) refuses(b *board) string {
 	switch {
-	case h.boards[b]:
-		return ""
-	case len(h.boards) == 0 && !h.external:
+	case h.boards[b], len(h.boards) == 0 && !h.external:
 		return ""
 	case len(h.boards) == 0:
 		return "has no volume " + h.name
@@ -336,7 +330,7 @@ func (p *planner) homes(q ask) []home {
 func (q ask) fitsInsteadOf(it *item) bool {
 	q.instead = it
 	b := it.board
-	return !anyOf(b.short(q), b.collides(q)) && (!b.Reported || b.lacks(q.def) == "")
+	return b.fits(q) && (!b.Reported || b.lacks(q.def) == "")
 }
 
 // trace is a slot's container that a node still reports, possibly after it has left the node's plan.
@@ -440,9 +434,4 @@ func (q ask) lacksData(homes []home) string {
 		return why
 	}
 	return ""
-}
-
-// dataOn returns the name of the removed node that held a slot's files, or "".
-func (p *planner) dataOn(sl *slot) string {
-	return p.leftSlots[sl.key()]
 }

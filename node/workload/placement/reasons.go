@@ -106,11 +106,9 @@ func sentence(names []string, why string, all int) string {
 	return who + ": " + why
 }
 
-// andList joins names as "a, b and c", abbreviating long lists.
+// andList joins one or more names as "a, b and c", abbreviating long lists.
 func andList(names []string) string {
 	switch n := len(names); {
-	case n == 0:
-		return ""
 	case n == 1:
 		return names[0]
 	case n > namesShown+1:
@@ -134,10 +132,7 @@ func (p *planner) wait(s *slot, i workload.Instance, why string) {
 // since returns the time of the first attempt for key, or the current time if there was none, and records it for the
 // next schedule.
 func (p *planner) since(key string) time.Duration {
-	since, ok := p.Progress.Trying[key]
-	if !ok {
-		since = p.Elapsed
-	}
+	since := p.timeOf(p.Progress.Trying, key)
 	p.out.Progress.Trying[key] = since
 	return since
 }

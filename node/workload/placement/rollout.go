@@ -102,11 +102,8 @@ func (p *planner) judge(a *app) {
 		failures, reason, log := 0, "", []string(nil)
 		for _, sl := range s.wanted {
 			for _, it := range sl.items {
-				why := ""
-				if it.want {
-					why = p.failed(it)
-				}
-				if why == "" {
+				why := p.failed(it)
+				if !it.want || why == "" {
 					continue
 				}
 				if failures++; reason == "" {
@@ -348,25 +345,21 @@ func (s *service) surplus(it *item) string {
 func (p *planner) renewIdle(a *app) {
 	for _, s := range a.services {
 		for _, sl := range s.wanted {
-			if len(sl.items) != 1 || !sl.items[0].idle() || sl.items[0].want || s.gone {
+			if len(sl.items) != 1 || !sl.items[0].idle() || sl.items[0].want {
 				continue
 			}
 			old := sl.items[0]
 			q := ask{slot: sl, def: &s.def, volumes: a.def.Volumes, instead: old, only: old.board}
-			if anyOf(old.board.short(q), old.board.collides(q), forbids(&s.def, old.board.Node), old.board.older(s.requires)) {
+			if !old.board.fits(q) || forbids(&s.def, old.board.Node) != "" || old.board.older(s.requires) != "" {
 				continue
 			}
 			p.remove(old, "")
-			i := s.instance(sl, workload.Instance{}, &s.def, a.def)
+			i := s.instance(sl, &s.def, a.def)
 			old.inherit(&i)
 			p.put(&item{Instance: i, board: old.board, slot: sl, want: true, def: &s.def}, old.board,
 				fmt.Sprintf("revision %d, when %s is back", a.def.Revision, old.board.Node.Name))
 		}
 	}
-}
-
-func anyOf(words ...string) bool {
-	return slices.ContainsFunc(words, func(w string) bool { return w != "" })
 }
 
 // lastGood returns when the service's newest instance of the target revision began serving.

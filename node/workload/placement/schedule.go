@@ -12,8 +12,7 @@ import (
 )
 
 // Schedule computes the next step from the current state toward the desired state. It is pure: equal situations give
-// equal schedules, regardless of the order of their elements. Correctly placed instances are not moved. See DESIGN.md
-// for the rules.
+// equal schedules, regardless of the order of their elements. Correctly placed instances are not moved.
 func (s Situation) Schedule() Schedule {
 	p := newPlanner(s)
 	for _, a := range p.apps {
@@ -46,7 +45,8 @@ type planner struct {
 	traces map[string][]trace
 	// volumes holds the nodes that have each volume, by Podman's name for it.
 	volumes map[string]map[*board]bool
-	// leftVolumes (by Podman's name) and leftSlots hold what was on removed nodes.
+	// leftVolumes holds the volumes of removed nodes, by Podman's name. leftSlots names the removed node that held a
+	// slot's files.
 	leftVolumes map[string]leftVolume
 	leftSlots   map[string]string
 	// changes counts placements and removals. A failed search is not repeated until it increases.
@@ -179,7 +179,7 @@ func (p *planner) group() {
 			if a == nil {
 				a = p.removed(i.App)
 			}
-			s := a.service(i.Service, len(p.boards)).slot(i.Slot)
+			s := a.service(i.Service).slot(i.Slot)
 			it := &item{Instance: *i, board: b, slot: s}
 			it.status, it.known = b.Statuses[i.ID]
 			s.items = append(s.items, it)
@@ -201,11 +201,11 @@ func (p *planner) newApp(t Target) *app {
 	return a
 }
 
-// service returns the named service, creating it with counters for n nodes if necessary.
-func (a *app) service(name string, n int) *service {
+// service returns the named service, creating it if necessary.
+func (a *app) service(name string) *service {
 	s := a.byName[name]
 	if s == nil {
-		s = &service{app: a, name: name, slots: map[string]*slot{}, count: make([]int, n)}
+		s = &service{app: a, name: name, slots: map[string]*slot{}, count: make([]int, len(a.count))}
 		a.byName[name] = s
 	}
 	return s
@@ -287,7 +287,7 @@ func (p *planner) result() Schedule {
 			i.StopMark = it.stopMark()
 			i.Hold, i.NoWait = p.startOrder(it)
 			i.Missing = it.missing()
-			i.DataOn = p.dataOn(it.slot)
+			i.DataOn = p.leftSlots[it.slot.key()]
 			p.reportStop(it, i.Stopped)
 			list = append(list, i)
 			p.remember(it)
@@ -327,10 +327,7 @@ func (it *item) stopMark() int64 {
 
 // reportStop records a move for an instance that is stopped or resumed in place.
 func (p *planner) reportStop(it *item, stop bool) {
-	was := it.Instance.Stopped
-	if it.added {
-		was = false
-	}
+	was := it.Instance.Stopped && !it.added
 	switch {
 	case stop == was:
 	case !stop:

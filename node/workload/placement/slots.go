@@ -21,13 +21,13 @@ func (p *planner) adopt(a *app) {
 	for _, s := range a.byName {
 		s.gone, s.def = true, workload.Service{Name: s.name}
 	}
-	for _, d := range a.Wanted.Services {
-		p.define(a, d)
-	}
+	all := a.Wanted.Services
 	if a.Good != nil {
-		for _, d := range a.Good.Services {
-			p.define(a, d)
-		}
+		all = slices.Concat(all, a.Good.Services)
+	}
+	for _, d := range all {
+		s := a.service(d.Name)
+		s.def, s.gone = d, true
 	}
 	for _, d := range a.def.Services {
 		s := a.byName[d.Name]
@@ -40,14 +40,6 @@ func (p *planner) adopt(a *app) {
 		s.applyDefinition(p)
 	}
 	a.findCompany()
-}
-
-// define registers a service of the wanted or the good revision.
-func (p *planner) define(a *app, d workload.Service) {
-	s := a.service(d.Name, len(p.boards))
-	if s.gone || s.def.Name == "" {
-		s.def, s.gone = d, true
-	}
 }
 
 // applyDefinition derives the service's state from its target definition: how it differs from the good revision, which
@@ -100,10 +92,11 @@ func (s *service) recognize(it *item) {
 	switch {
 	case !s.gone && it.ID == it.slot.id(s.hash):
 		it.want, it.def = true, &s.def
-		told := it.Exclusive
-		it.Instance = s.instance(it.slot, it.Instance, &s.def, s.app.def)
+		old := it.Instance
+		it.Instance = s.instance(it.slot, &s.def, s.app.def)
+		it.Stopped, it.StopMark, it.Hold, it.NoWait, it.Lingers = old.Stopped, old.StopMark, old.Hold, old.NoWait, old.Lingers
 		if it.board.Lost {
-			it.Exclusive = told
+			it.Exclusive = old.Exclusive
 		}
 		if it.status.Container != "" && it.status.Revision == it.Revision {
 			it.Lingers = 0 // its container is only created after the predecessor's is gone
@@ -113,12 +106,10 @@ func (s *service) recognize(it *item) {
 	}
 }
 
-// instance builds a slot's instance from a revision. Fields that do not come from the revision are copied from old.
-func (s *service) instance(sl *slot, old workload.Instance, def *workload.Service, of workload.App) workload.Instance {
+// instance builds a slot's instance from a revision.
+func (s *service) instance(sl *slot, def *workload.Service, of workload.App) workload.Instance {
 	i := of.Instance(*def)
 	i.App, i.Service, i.Slot, i.ID = s.app.Record.Name, s.name, sl.name, sl.id(s.hash)
-	i.Stopped, i.StopMark, i.Hold, i.Lingers = old.Stopped, old.StopMark, old.Hold, old.Lingers
-	i.NoWait = old.NoWait
 	if def == s.good {
 		i.ID = sl.id(s.goodHash)
 	}

@@ -41,12 +41,8 @@ func (p *planner) tidySlot(sl *slot) {
 		}
 	}
 	staying, leaving = p.single(staying), p.single(leaving)
-	works := p.replaced(staying)
-	if !works {
-		works = slices.ContainsFunc(p.oneOld(staying), p.good)
-	}
 	switch {
-	case works:
+	case p.replaced(staying) || slices.ContainsFunc(p.oneOld(staying), p.good):
 		for _, it := range leaving {
 			p.release(it, it.away)
 		}

@@ -203,7 +203,7 @@ func (p *planner) replace(old *item, b *budget) {
 		}
 		b.busy--
 		if s.config().Order == workload.OrderStartFirst {
-			p.wait(sl, s.instance(sl, workload.Instance{}, &s.def, of), reason)
+			p.wait(sl, s.instance(sl, &s.def, of), reason)
 			p.unplaced(s.app, sl, reason)
 			return
 		}
@@ -215,7 +215,7 @@ func (p *planner) replace(old *item, b *budget) {
 		return
 	}
 	if s.def.Mode == workload.ModeGlobal {
-		p.wait(sl, s.instance(sl, workload.Instance{}, &s.def, of), why)
+		p.wait(sl, s.instance(sl, &s.def, of), why)
 		p.unplaced(s.app, sl, why)
 		return
 	}
@@ -239,7 +239,7 @@ func (p *planner) beside(old *item) (*board, string) {
 // swap places the new instance and, if stop is set, removes the old one.
 func (p *planner) swap(old *item, to *board, stop bool) {
 	sl, s := old.slot, old.slot.service
-	i := s.instance(sl, workload.Instance{}, &s.def, s.app.def)
+	i := s.instance(sl, &s.def, s.app.def)
 	var was *board
 	if stop {
 		was = old.board
