@@ -25,12 +25,12 @@ type Facts struct {
 
 // reasons derives the node's reasons from f. A ReadinessFailed that the masters raised for a late node stays active
 // until the node is configured and does not report that reason itself.
-func (f Facts) reasons(standing Reasons) Reasons {
+func (f Facts) reasons(active Reasons) Reasons {
 	out := Reasons{}
 	if f.Reported {
 		out = out.With(f.Conditions...)
 	} else {
-		for _, r := range standing {
+		for _, r := range active {
 			if r.FromNode() {
 				out = out.With(r)
 			}
@@ -42,7 +42,7 @@ func (f Facts) reasons(standing Reasons) Reasons {
 	if f.HeartbeatMissed {
 		out = out.With(ReasonHeartbeatMissed)
 	}
-	if standing.Has(ReasonReadinessFailed) && !f.Configured {
+	if active.Has(ReasonReadinessFailed) && !f.Configured {
 		out = out.With(ReasonReadinessFailed)
 	}
 	return out

@@ -118,7 +118,7 @@ type census struct {
 	missing          []Standing // voters that are lost or silent
 	waiting          []Standing // non-voting masters that are not lost
 	leaving          []Standing // store members that are no longer masters
-	heirs            []Standing // subs that can be promoted, best first
+	candidates       []Standing // subs that can be promoted, best first
 	again            time.Duration
 }
 
@@ -139,8 +139,8 @@ func censusOf(f RepairFacts) census {
 		switch {
 		case !master && n.Seat != SeatNone:
 			c.leaving = append(c.leaving, n)
-		case !master && n.mayRise():
-			c.heirs = append(c.heirs, n)
+		case !master && n.promotable():
+			c.candidates = append(c.candidates, n)
 		}
 		if !master {
 			continue
@@ -160,7 +160,7 @@ func censusOf(f RepairFacts) census {
 	for _, n := range c.masters {
 		sites[n.Site()] = true
 	}
-	slices.SortFunc(c.heirs, func(a, b Standing) int { // prefer the masters' site, so that writes avoid slow links
+	slices.SortFunc(c.candidates, func(a, b Standing) int { // prefer the masters' site, so that writes avoid slow links
 		return cmp.Or(rank(a.Failed)-rank(b.Failed), rank(!sites[a.Site()])-rank(!sites[b.Site()]), better(a, b))
 	})
 	slices.SortFunc(c.pending, longest)
@@ -185,8 +185,8 @@ func longest(a, b Standing) int {
 	return cmp.Or(cmp.Compare(b.LostFor, a.LostFor), cmp.Compare(a.ID, b.ID))
 }
 
-// mayRise reports whether n can be promoted: it is labeled as eligible, healthy, up to date and directly reachable.
-func (n Standing) mayRise() bool {
+// promotable reports whether n can be promoted: it is labeled as eligible, healthy, up to date and directly reachable.
+func (n Standing) promotable() bool {
 	return n.Labels[MasterEligible] == "true" && n.Status == StatusReady && !n.Lost() && n.Seat == SeatNone && !n.Outdated && n.TunnelIP == ""
 }
 
@@ -213,18 +213,18 @@ func (c census) replace() (RepairStep, bool) {
 	if step, refused := c.endangered(lost, since); refused {
 		return step, true
 	}
-	need := c.heirsFor(lost)
-	if need > len(c.heirs) {
+	need := c.promotionsFor(lost)
+	if need > len(c.candidates) {
 		if lost.Seat == SeatStandby && len(c.masters) < c.f.Masters {
 			return RepairStep{}, false // adding a master takes priority over replacing a standby
 		}
-		nobody := c.nobody("replace it")
-		return RepairStep{Kind: RepairStuck, Words: since + ", and " + nobody, Reason: "master " + lost.Name + " is lost, and " + nobody}, true
+		why := c.tooFewEligible("replace it")
+		return RepairStep{Kind: RepairStuck, Words: since + ", and " + why, Reason: "master " + lost.Name + " is lost, and " + why}, true
 	}
 	step := RepairStep{Kind: RepairReplace, Node: lost.Node, Words: since + ": it is being demoted.", Reason: "it was lost for " + Roughly(lost.LostFor)}
 	if need > 0 {
-		step.Words = since + ": " + c.heirs[0].Name + " is replacing it."
-		step.Reason += ", and " + c.heirs[0].Name + " replaces it"
+		step.Words = since + ": " + c.candidates[0].Name + " is replacing it."
+		step.Reason += ", and " + c.candidates[0].Name + " replaces it"
 	}
 	return step, true
 }
@@ -256,9 +256,9 @@ func (c census) overdueVoters() []Standing {
 
 // endangered reports whether missing voters currently prevent the replacement, and returns a step that explains why.
 func (c census) endangered(lost Standing, since string) (RepairStep, bool) {
-	there := c.voters - len(c.missing)
-	if 2*there <= c.voters {
-		few := fmt.Sprintf("it cannot be replaced because only %d of %d voters can be reached.", there, c.voters)
+	reachable := c.voters - len(c.missing)
+	if 2*reachable <= c.voters {
+		few := fmt.Sprintf("it cannot be replaced because only %d of %d voters can be reached.", reachable, c.voters)
 		return RepairStep{Kind: RepairStuck, Words: since + ": " + few, Reason: "master " + lost.Name + " is lost: " + few}, true
 	}
 	for _, n := range c.missing {
@@ -269,22 +269,22 @@ func (c census) endangered(lost Standing, since string) (RepairStep, bool) {
 	return RepairStep{}, false
 }
 
-// heirsFor returns the number of subs to promote when lost is removed. All overdue voters are removed together.
-func (c census) heirsFor(lost Standing) int {
-	goes, keep := 1, min(c.f.Masters, len(c.masters))
+// promotionsFor returns the number of subs to promote when lost is removed. All overdue voters are removed together.
+func (c census) promotionsFor(lost Standing) int {
+	removed, keep := 1, min(c.f.Masters, len(c.masters))
 	switch lost.Seat {
 	case SeatJoining:
 		return 0 // it holds no data and may be blocking other nodes from joining
 	case SeatVoter:
-		goes = max(goes, len(c.overdueVoters()))
+		removed = max(removed, len(c.overdueVoters()))
 	case SeatStandby:
 		if c.standbys < maxStandbys { // it blocks no other node and may come back
 			keep = c.f.Masters
 		}
 	}
-	need := keep - (len(c.masters) - goes)
+	need := keep - (len(c.masters) - removed)
 	if lost.Seat == SeatVoter {
-		need = max(need, goes-len(c.waiting)) // each removed voter needs a successor
+		need = max(need, removed-len(c.waiting)) // each removed voter needs a successor
 	}
 	return max(need, 0)
 }
@@ -295,21 +295,21 @@ func (c census) grow() (RepairStep, bool) {
 		return RepairStep{}, false
 	}
 	wanted := fmt.Sprintf("%d masters are configured but there %s", c.f.Masters, isAre(len(c.masters)))
-	if n, ok := c.underWay(); ok {
+	if n, ok := c.inProgress(); ok {
 		return RepairStep{Kind: RepairWait, Words: wanted + ": " + n}, true
 	}
-	if len(c.heirs) == 0 {
-		words := wanted + ", and " + c.nobody("be promoted")
+	if len(c.candidates) == 0 {
+		words := wanted + ", and " + c.tooFewEligible("be promoted")
 		return RepairStep{Kind: RepairStuck, Words: words, Reason: words}, true
 	}
 	if len(c.missing) > 0 {
 		n := c.missing[0]
-		return RepairStep{Kind: RepairWait, Words: fmt.Sprintf("%s: %s will be promoted when %s is back or replaced.", wanted, c.heirs[0].Name, n.Name)}, true
+		return RepairStep{Kind: RepairWait, Words: fmt.Sprintf("%s: %s will be promoted when %s is back or replaced.", wanted, c.candidates[0].Name, n.Name)}, true
 	}
-	heir := c.heirs[0]
-	why := fmt.Sprintf("the eligible node with the most memory, %d MB", heir.Resources.Memory)
+	candidate := c.candidates[0]
+	why := fmt.Sprintf("the eligible node with the most memory, %d MB", candidate.Resources.Memory)
 	return RepairStep{
-		Kind: RepairPromote, Node: heir.Node, Words: wanted + ": " + heir.Name + " is being promoted.",
+		Kind: RepairPromote, Node: candidate.Node, Words: wanted + ": " + candidate.Name + " is being promoted.",
 		Reason: wanted + ", and this is " + why,
 	}, true
 }
@@ -321,8 +321,8 @@ func isAre(n int) string {
 	return fmt.Sprintf("are %d", n)
 }
 
-// underWay describes a membership change that is still in progress, if any.
-func (c census) underWay() (string, bool) {
+// inProgress describes a membership change that is still in progress, if any.
+func (c census) inProgress() (string, bool) {
 	due := c.voters < Voters(c.voters+len(c.waiting))
 	for _, n := range c.waiting {
 		switch {
@@ -342,30 +342,30 @@ func (c census) underWay() (string, bool) {
 // progress.
 func (c census) waitStep() RepairStep {
 	if len(c.pending) == 0 {
-		if n, ok := c.underWay(); ok {
+		if n, ok := c.inProgress(); ok {
 			return RepairStep{Kind: RepairWait, Words: "A membership change is in progress: " + n}
 		}
 		return RepairStep{}
 	}
 	n := c.pending[0]
 	words := fmt.Sprintf("Master %s has been lost for %s", n.Name, Roughly(n.LostFor))
-	need, left := c.heirsFor(n), Roughly(c.again)
+	need, left := c.promotionsFor(n), Roughly(c.again)
 	switch {
-	case need > len(c.heirs):
-		words += ", and " + c.nobody("replace it in "+left)
+	case need > len(c.candidates):
+		words += ", and " + c.tooFewEligible("replace it in "+left)
 	case need > 0:
-		words += ": " + c.heirs[0].Name + " will replace it in " + left + " unless it comes back."
+		words += ": " + c.candidates[0].Name + " will replace it in " + left + " unless it comes back."
 	default:
 		words += ": it will be demoted in " + left + " unless it comes back."
 	}
 	return RepairStep{Kind: RepairWait, Node: n.Node, Words: words}
 }
 
-// nobody returns a message that explains why too few subs are eligible for the action what, and how to fix that.
-func (c census) nobody(what string) string {
+// tooFewEligible returns a message that explains why too few subs are eligible for the action what, and how to fix that.
+func (c census) tooFewEligible(what string) string {
 	var not []string
 	for _, n := range c.f.Nodes {
-		if n.Role == RoleSub && n.Labels[MasterEligible] == "true" && !n.mayRise() {
+		if n.Role == RoleSub && n.Labels[MasterEligible] == "true" && !n.promotable() {
 			why := " is " + n.Status.Word()
 			switch {
 			case n.Outdated:
@@ -377,7 +377,7 @@ func (c census) nobody(what string) string {
 		}
 	}
 	words := "no other node is eligible to " + what
-	if len(c.heirs) > 0 {
+	if len(c.candidates) > 0 {
 		words = "too few other nodes are eligible to " + what
 	}
 	if len(not) > 0 {

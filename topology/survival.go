@@ -18,10 +18,10 @@ func Voters(masters int) int {
 
 // electorate counts the masters by membership and reachability.
 type electorate struct {
-	masters       int
-	voters, heard int // heard counts the voters that are not lost
-	standbys      int // non-voting masters that hold all data and are not lost
-	joining       int // masters that do not hold all data yet
+	masters           int
+	voters, reachable int // reachable counts the voters that are not lost
+	standbys          int // non-voting masters that hold all data and are not lost
+	joining           int // masters that do not hold all data yet
 	// lost names one lost voter, and lostStandby one lost non-voting master.
 	lost, lostStandby string
 }
@@ -40,7 +40,7 @@ func electorateOf(nodes []Node) (e electorate) {
 			if n.Lost() {
 				e.lost = n.Name
 			} else {
-				e.heard++
+				e.reachable++
 			}
 		case master && n.Lost():
 			e.lostStandby = n.Name
@@ -51,10 +51,10 @@ func electorateOf(nodes []Node) (e electorate) {
 		}
 	}
 	if !known {
-		there := e.heard
+		available := e.reachable
 		e.voters = Voters(e.masters)
-		e.heard = min(there, e.voters)
-		e.standbys = there - e.heard
+		e.reachable = min(available, e.voters)
+		e.standbys = available - e.reachable
 		if e.standbys < e.masters-e.voters {
 			e.lostStandby = e.lost
 		}
@@ -62,7 +62,7 @@ func electorateOf(nodes []Node) (e electorate) {
 	return e
 }
 
-func (e electorate) spare() int { return e.heard - (e.voters/2 + 1) }
+func (e electorate) spare() int { return e.reachable - (e.voters/2 + 1) }
 
 // Survival describes how many more master failures the cluster can tolerate, and what the user can do about it. A
 // non-empty repair, which describes what self-repair is doing, replaces the advice while there is quorum.
@@ -71,20 +71,20 @@ func Survival(nodes []Node, repair string) string {
 	if e.masters == 0 || e.voters == 0 {
 		return ""
 	}
-	stands, todo := e.words()
+	state, advice := e.describe()
 	if repair != "" && e.spare() >= 0 {
-		todo = repair
+		advice = repair
 	}
-	if e.joining > 0 && e.spare() >= 0 && strings.Contains(todo, promote) {
-		todo = "Another master is joining."
+	if e.joining > 0 && e.spare() >= 0 && strings.Contains(advice, promote) {
+		advice = "Another master is joining."
 	}
-	return strings.TrimSpace(stands + " " + todo)
+	return strings.TrimSpace(state + " " + advice)
 }
 
 const promote = "`piccolo node promote NODE`"
 
-// words returns a description of the fault tolerance, and advice for the user.
-func (e electorate) words() (stands, todo string) {
+// describe returns a description of the fault tolerance, and advice for the user.
+func (e electorate) describe() (state, advice string) {
 	instead := func(lost string) string {
 		return "Bring " + lost + " back, or run `piccolo node rm " + lost + "` and then " + promote + "."
 	}

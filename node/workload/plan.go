@@ -156,10 +156,10 @@ type PlanChange struct {
 	Image    string `json:"image"`
 }
 
-// Compare fills in the changes that plan would make on a node that reported the instances in told.
-func (p *NodePlan) Compare(plan []Instance, told []InstanceStatus) {
-	there := make(map[string]InstanceStatus, len(told))
-	for _, s := range told {
+// Compare fills in the changes that plan would make on a node with the reported instances.
+func (p *NodePlan) Compare(plan []Instance, reported []InstanceStatus) {
+	there := make(map[string]InstanceStatus, len(reported))
+	for _, s := range reported {
 		there[s.ID] = s
 	}
 	for _, i := range plan {

@@ -183,21 +183,21 @@ func (a App) cycles(f findings) {
 		}
 	}
 	done := map[string]bool{}
-	var way []string
+	var chain []string
 	var visit func(name string)
 	visit = func(name string) {
-		if i := slices.Index(way, name); i >= 0 {
-			f.add("service %s: depends_on: dependency cycle detected: %s", name, strings.Join(append(slices.Clone(way[i:]), name), " → "))
+		if i := slices.Index(chain, name); i >= 0 {
+			f.add("service %s: depends_on: dependency cycle detected: %s", name, strings.Join(append(slices.Clone(chain[i:]), name), " → "))
 			return
 		}
 		if done[name] {
 			return
 		}
-		way = append(way, name)
+		chain = append(chain, name)
 		for _, next := range waits[name] {
 			visit(next)
 		}
-		way, done[name] = way[:len(way)-1], true
+		chain, done[name] = chain[:len(chain)-1], true
 	}
 	for _, s := range a.Services {
 		visit(s.Name)

@@ -43,12 +43,12 @@ func buildRules() map[string]rule {
 		"cache_from": {skip: "is ignored: the builder uses its own cache"},
 		"cache_to":   {skip: "is ignored: the builder uses its own cache"},
 		"tags":       {skip: "is ignored: the service uses only one image name"},
-		"provenance": {skip: leftOut}, "sbom": {skip: leftOut}, "shm_size": {skip: leftOut}, "ulimits": {skip: leftOut},
-		"no_cache_filter": {skip: leftOut, hint: "use no_cache: true to rebuild everything"},
-		"secrets":         {no: noRoom, hint: own},
-		"ssh":             {no: noRoom, hint: own},
-		"privileged":      {no: noRoom, hint: own},
-		"entitlements":    {no: noRoom, hint: own},
+		"provenance": {skip: ignored}, "sbom": {skip: ignored}, "shm_size": {skip: ignored}, "ulimits": {skip: ignored},
+		"no_cache_filter": {skip: ignored, hint: "use no_cache: true to rebuild everything"},
+		"secrets":         {no: unsupported, hint: own},
+		"ssh":             {no: unsupported, hint: own},
+		"privileged":      {no: unsupported, hint: own},
+		"entitlements":    {no: unsupported, hint: own},
 		"isolation":       {no: "is supported only on Windows"},
 	})
 }
@@ -122,7 +122,7 @@ func (s *service) image() {
 	switch {
 	case s.build():
 		s.out.Spec.Image = s.builds[len(s.builds)-1].Image
-	case s.in.Image == "" && s.in.Provider == nil && !s.misspelt():
+	case s.in.Image == "" && s.in.Provider == nil && !s.misspelled():
 		s.fail("no image specified", "add image: or build:")
 	case s.in.Build != nil:
 		s.warnAt("is ignored without `piccolo deploy --build`: the image is pulled from the cluster or its registry", "", "build")

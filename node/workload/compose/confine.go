@@ -31,8 +31,8 @@ func (f folder) stat(path string) (fs.FileInfo, error) {
 	return os.Stat(path)
 }
 
-// leadsDown reports whether a path stays inside its base directory, whatever that is.
-func leadsDown(path string) bool {
+// staysInside reports whether a path stays inside its base directory, whatever that is.
+func staysInside(path string) bool {
 	return path == "" || filepath.IsLocal(path) && !strings.HasPrefix(path, "~")
 }
 
@@ -50,7 +50,7 @@ func confine(o *loader.Options) {
 	// Every string in an include is a path, and compose-go matches its keys case-insensitively.
 	for _, pattern := range []tree.Path{"include.*", "include.*.*", "include.*.*.*"} {
 		casts[pattern] = func(path string) (any, error) {
-			if !leadsDown(path) {
+			if !staysInside(path) {
 				return nil, outside(path)
 			}
 			return path, nil
@@ -64,7 +64,7 @@ func confine(o *loader.Options) {
 // refuseOutside is a resource loader that rejects included or extended files outside the base directory.
 type refuseOutside struct{}
 
-func (refuseOutside) Accept(path string) bool { return !leadsDown(path) }
+func (refuseOutside) Accept(path string) bool { return !staysInside(path) }
 
 func (refuseOutside) Load(_ context.Context, path string) (string, error) { return "", outside(path) }
 
@@ -86,7 +86,7 @@ func (p *project) mayReadFiles(model map[string]any) bool {
 				if long, ok := entry.(map[string]any); ok {
 					entry = long["path"]
 				}
-				if path, ok := entry.(string); p.folder != "" && (!ok || !p.folder.has(path) && !leadsDown(path)) {
+				if path, ok := entry.(string); p.folder != "" && (!ok || !p.folder.has(path) && !staysInside(path)) {
 					p.fail("refers to a file that was not uploaded", outsideHint, "services", name, key)
 					may = false
 				} else if err := p.checkSize(path); err != nil {

@@ -201,7 +201,7 @@ func (p *project) network(key string, n types.NetworkConfig) workload.Network {
 		p.fail("is not supported as a network", "use network_mode: "+out.Name+" in the service", "networks", key)
 	}
 	if n.EnableIPv4 != nil && !*n.EnableIPv4 {
-		p.fail(noRoom, "", "networks", key, "enable_ipv4")
+		p.fail(unsupported, "", "networks", key, "enable_ipv4")
 	}
 	switch out.Driver {
 	case "overlay":

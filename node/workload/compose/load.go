@@ -82,7 +82,7 @@ var (
 // the Result still holds the warnings.
 func Load(ctx context.Context, o Options) (Result, error) {
 	logrus.SetLevel(logrus.ErrorLevel) // compose-go's relevant warnings are reported as Findings
-	p := &project{folder: folder(o.Within), keep: o.Keep, buildAll: o.Build, carriedOf: map[string]string{}}
+	p := &project{folder: folder(o.Within), keep: o.Keep, buildAll: o.Build, uploaded: map[string]string{}}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
 		return Result{}, err
 	} else if err != nil {
@@ -120,14 +120,14 @@ type project struct {
 	names   map[string]string // service name in the file → name in the cluster
 	app     workload.App
 	files   []File
-	// carriedOf maps a config key to the project file that is uploaded under it.
-	carriedOf map[string]string
-	keep      func(app, service string) Home
-	dirs      []string
-	buildAll  bool
-	builds    []Build
-	errors    []Finding
-	warnings  []Finding
+	// uploaded maps a config key to the project file that is uploaded under it.
+	uploaded map[string]string
+	keep     func(app, service string) Home
+	dirs     []string
+	buildAll bool
+	builds   []Build
+	errors   []Finding
+	warnings []Finding
 	// partial means that invalid parts were dropped from the files, and the rest may depend on them.
 	partial bool
 }

@@ -90,7 +90,7 @@ func hasDrive(path string) bool {
 
 // binds warns about the host paths that the service mounts, and pins the service to the node that has them.
 func (s *service) binds() {
-	s.out.Spec.Mounts = slices.DeleteFunc(s.out.Spec.Mounts, s.carried)
+	s.out.Spec.Mounts = slices.DeleteFunc(s.out.Spec.Mounts, s.uploadAsConfig)
 	home := s.home()
 	s.portNotes(home)
 	for i := range s.out.Spec.Mounts {
@@ -104,9 +104,9 @@ func (s *service) binds() {
 	s.out.Placement.Node = cmp.Or(s.out.Placement.Node, home.Node)
 }
 
-// carried converts a read-only bind mount of a project file to a config, because the nodes do not have the file. It
+// uploadAsConfig converts a read-only bind mount of a project file to a config, because the nodes do not have the file. It
 // reports whether it did so.
-func (s *service) carried(m workload.Mount) bool {
+func (s *service) uploadAsConfig(m workload.Mount) bool {
 	if m.Type != workload.MountBind || !m.ReadOnly || onEveryBoard(m.Source) {
 		return false
 	}
@@ -135,12 +135,12 @@ func (p *project) keyOf(path string) string {
 	key := base
 	for n := 2; base != ""; n++ {
 		_, named := p.compose.Configs[key]
-		if of, taken := p.carriedOf[key]; !named && (!taken || of == path) {
+		if of, taken := p.uploaded[key]; !named && (!taken || of == path) {
 			break
 		}
 		key = fmt.Sprintf("%s-%d", base, n)
 	}
-	p.carriedOf[key] = path
+	p.uploaded[key] = path
 	return key
 }
 

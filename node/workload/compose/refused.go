@@ -91,7 +91,7 @@ func (p *project) complaint(text string) (again bool) {
 			again = p.sources.drop(full) || again
 			continue
 		}
-		hint := meant(full)
+		hint := suggestKey(full)
 		if len(path) == 0 && hint == "" {
 			hint = "define services under services:"
 		}
@@ -135,8 +135,8 @@ func complaints(text string) []string {
 // bracketed matches the location syntax in some compose-go errors.
 var bracketed = regexp.MustCompile(`'(\w+)\[([^\]]+)\]\.([^\s']+)'`)
 
-// meant returns a hint that suggests the closest valid key for a misspelled one, or "".
-func meant(path []string) string {
+// suggestKey returns a hint that suggests the closest valid key for a misspelled one, or "".
+func suggestKey(path []string) string {
 	rules := map[string]rule{"services": each(serviceRules())}
 	for _, name := range path[:len(path)-1] {
 		r, ok := rules[name]
@@ -194,10 +194,10 @@ func (p *project) validate() {
 	if !ok {
 		return
 	}
-	told := len(p.errors) > 0
+	failed := len(p.errors) > 0
 	for _, e := range list.Unwrap() {
 		f := p.placed(e.Error())
-		if told && (f.Key == "" || f.Message == "is defined twice" || strings.HasPrefix(f.Message, "undefined ") || strings.HasSuffix(f.Key, ".image")) {
+		if failed && (f.Key == "" || f.Message == "is defined twice" || strings.HasPrefix(f.Message, "undefined ") || strings.HasSuffix(f.Key, ".image")) {
 			continue // follows from an earlier error
 		}
 		p.errors = append(p.errors, f)

@@ -40,14 +40,14 @@ func with(m map[string]rule, more map[string]rule) map[string]rule {
 func each(keys map[string]rule) rule { return rule{keys: map[string]rule{"*": {keys: keys}}} }
 
 const (
-	noRoom  = "is not supported"
-	leftOut = "is not supported and is ignored"
+	unsupported = "is not supported"
+	ignored     = "is not supported and is ignored"
 )
 
 // topRules returns the rules for top-level keys.
 func topRules() map[string]rule {
 	return with(used("name", "services", "include"), map[string]rule{
-		"models":   {no: noRoom, hint: "run the model as a service"},
+		"models":   {no: unsupported, hint: "run the model as a service"},
 		"volumes":  each(used("name", "driver", "driver_opts", "external", "labels")),
 		"networks": each(networkRules()),
 		"secrets":  each(fileRules()),
@@ -58,16 +58,16 @@ func topRules() map[string]rule {
 func networkRules() map[string]rule {
 	options := map[string]rule{"*": {}}
 	for key, value := range bridgeDefaults() {
-		options[key] = rule{no: noRoom, same: value}
+		options[key] = rule{no: unsupported, same: value}
 	}
 	return with(used("name", "driver", "external", "internal", "labels", "enable_ipv4", "enable_ipv6"), map[string]rule{
 		"driver_opts": {keys: options},
 		"attachable":  {skip: "is ignored: only the app's containers use its networks"},
 		"ipam": {keys: map[string]rule{
 			"driver":  {skip: "is ignored: Podman assigns the addresses"},
-			"options": {no: noRoom},
+			"options": {no: unsupported},
 			"config": {keys: with(used("subnet", "gateway", "ip_range"), map[string]rule{
-				"aux_addresses": {no: noRoom, hint: "assign service addresses with ipv4_address"},
+				"aux_addresses": {no: unsupported, hint: "assign service addresses with ipv4_address"},
 			})},
 		}},
 	})
@@ -84,9 +84,9 @@ func bridgeDefaults() map[string]string {
 
 func fileRules() map[string]rule {
 	return with(used("name", "file", "environment", "content", "external", "labels"), map[string]rule{
-		"driver":          {no: noRoom, hint: "remove it: piccolo stores the content itself"},
-		"driver_opts":     {no: noRoom},
-		"template_driver": {no: noRoom, hint: "use Compose variables in the content instead"},
+		"driver":          {no: unsupported, hint: "remove it: piccolo stores the content itself"},
+		"driver_opts":     {no: unsupported},
+		"template_driver": {no: unsupported, hint: "use Compose variables in the content instead"},
 	})
 }
 
@@ -100,8 +100,8 @@ func serviceRules() map[string]rule {
 	m["healthcheck"] = rule{keys: used("disable", "interval", "retries", "test", "timeout", "start_period", "start_interval")}
 	m["depends_on"] = each(used("condition", "required", "restart"))
 	m["networks"] = each(with(used("aliases", "ipv4_address", "ipv6_address", "mac_address", "priority"), map[string]rule{
-		"interface_name": {no: noRoom}, "link_local_ips": {no: noRoom}, "driver_opts": {no: noRoom},
-		"gw_priority": {no: noRoom, hint: "use priority: the first network provides the default gateway"},
+		"interface_name": {no: unsupported}, "link_local_ips": {no: unsupported}, "driver_opts": {no: unsupported},
+		"gw_priority": {no: unsupported, hint: "use priority: the first network provides the default gateway"},
 	}))
 	m["ports"] = rule{keys: with(used("mode", "host_ip", "target", "published", "protocol"), map[string]rule{
 		"name":         {skip: "has no effect"},
@@ -109,8 +109,8 @@ func serviceRules() map[string]rule {
 	})}
 	m["volumes"] = rule{keys: with(used("type", "source", "target", "read_only"), map[string]rule{
 		"consistency": {skip: "has no effect on Linux"},
-		"bind":        {keys: with(used("propagation", "create_host_path", "selinux"), map[string]rule{"recursive": {no: noRoom, hint: "bind mounts are always recursive"}})},
-		"volume":      {keys: with(used("nocopy", "subpath"), map[string]rule{"labels": {no: noRoom, hint: "use a named volume and set its labels under the top-level volumes key"}})},
+		"bind":        {keys: with(used("propagation", "create_host_path", "selinux"), map[string]rule{"recursive": {no: unsupported, hint: "bind mounts are always recursive"}})},
+		"volume":      {keys: with(used("nocopy", "subpath"), map[string]rule{"labels": {no: unsupported, hint: "use a named volume and set its labels under the top-level volumes key"}})},
 		"tmpfs":       {keys: used("size", "mode")},
 		"image":       {},
 	})}
@@ -133,8 +133,8 @@ func deployRules() map[string]rule {
 		"resources": {keys: map[string]rule{
 			"limits": {keys: used("cpus", "memory", "pids")},
 			"reservations": {keys: with(used("cpus", "memory"), map[string]rule{
-				"devices":           {no: noRoom, hint: "list the node's devices under devices, such as /dev/dri/renderD128"},
-				"generic_resources": {no: noRoom, hint: "label the nodes that have the resource and use a node.labels.… constraint"},
+				"devices":           {no: unsupported, hint: "list the node's devices under devices, such as /dev/dri/renderD128"},
+				"generic_resources": {no: unsupported, hint: "label the nodes that have the resource and use a node.labels.… constraint"},
 			})},
 		}},
 	})
@@ -154,35 +154,35 @@ func skippedRules() map[string]rule {
 func refusedRules() map[string]rule {
 	const gpu = "list the node's devices under devices, such as /dev/dri/renderD128"
 	return map[string]rule{
-		"blkio_config":        {skip: leftOut},
-		"cgroup":              {no: noRoom, same: "private", hint: "remove it: each container has its own cgroup namespace"},
-		"cgroup_parent":       {skip: leftOut},
-		"cpu_count":           {no: noRoom, hint: "use cpus"},
-		"cpu_percent":         {no: noRoom, hint: "use cpus"},
-		"cpu_rt_period":       {no: noRoom},
-		"cpu_rt_runtime":      {no: noRoom},
-		"cpu_shares":          {skip: leftOut, hint: "use deploy.resources.reservations.cpus to reserve CPU for the service"},
-		"cpuset":              {skip: leftOut, hint: "use cpus to limit CPU usage"},
+		"blkio_config":        {skip: ignored},
+		"cgroup":              {no: unsupported, same: "private", hint: "remove it: each container has its own cgroup namespace"},
+		"cgroup_parent":       {skip: ignored},
+		"cpu_count":           {no: unsupported, hint: "use cpus"},
+		"cpu_percent":         {no: unsupported, hint: "use cpus"},
+		"cpu_rt_period":       {no: unsupported},
+		"cpu_rt_runtime":      {no: unsupported},
+		"cpu_shares":          {skip: ignored, hint: "use deploy.resources.reservations.cpus to reserve CPU for the service"},
+		"cpuset":              {skip: ignored, hint: "use cpus to limit CPU usage"},
 		"credential_spec":     {no: "is supported only on Windows"},
-		"device_cgroup_rules": {skip: leftOut, hint: "list the devices under devices, or set privileged: true to also allow devices that are plugged in later"},
-		"external_links":      {no: noRoom, hint: "attach both containers to an external network"},
-		"gpus":                {no: noRoom, hint: gpu},
+		"device_cgroup_rules": {skip: ignored, hint: "list the devices under devices, or set privileged: true to also allow devices that are plugged in later"},
+		"external_links":      {no: unsupported, hint: "attach both containers to an external network"},
+		"gpus":                {no: unsupported, hint: gpu},
 		"isolation":           {no: "is supported only on Windows"},
-		"mem_swappiness":      {skip: leftOut},
-		"memswap_limit":       {skip: leftOut, hint: "mem_limit still applies"},
-		"models":              {no: noRoom, hint: "run the model as a service"},
-		"oom_kill_disable":    {skip: leftOut, hint: "use oom_score_adj to make the container the last to be killed"},
-		"post_start":          {no: noRoom, hint: "use a separate service with depends_on"},
-		"pre_start":           {no: noRoom, hint: "use a separate service and depends_on with condition: service_completed_successfully"},
-		"pre_stop":            {no: noRoom, hint: "handle stop_signal in the container within stop_grace_period"},
-		"provider":            {no: noRoom, hint: "run it as a service"},
-		"pull_refresh_after":  {no: noRoom, hint: "use pull_policy: always"},
-		"runtime":             {no: noRoom, same: "runc", hint: "set it in the node's containers.conf"},
-		"storage_opt":         {no: noRoom},
-		"use_api_socket":      {no: noRoom, hint: "mount /run/podman/podman.sock"},
-		"userns_mode":         {no: noRoom, same: "host", hint: "set user instead"},
-		"uts":                 {no: noRoom, hint: "use hostname"},
-		"volumes_from":        {no: noRoom, hint: "mount the same named volumes in both services"},
+		"mem_swappiness":      {skip: ignored},
+		"memswap_limit":       {skip: ignored, hint: "mem_limit still applies"},
+		"models":              {no: unsupported, hint: "run the model as a service"},
+		"oom_kill_disable":    {skip: ignored, hint: "use oom_score_adj to make the container the last to be killed"},
+		"post_start":          {no: unsupported, hint: "use a separate service with depends_on"},
+		"pre_start":           {no: unsupported, hint: "use a separate service and depends_on with condition: service_completed_successfully"},
+		"pre_stop":            {no: unsupported, hint: "handle stop_signal in the container within stop_grace_period"},
+		"provider":            {no: unsupported, hint: "run it as a service"},
+		"pull_refresh_after":  {no: unsupported, hint: "use pull_policy: always"},
+		"runtime":             {no: unsupported, same: "runc", hint: "set it in the node's containers.conf"},
+		"storage_opt":         {no: unsupported},
+		"use_api_socket":      {no: unsupported, hint: "mount /run/podman/podman.sock"},
+		"userns_mode":         {no: unsupported, same: "host", hint: "set user instead"},
+		"uts":                 {no: unsupported, hint: "use hostname"},
+		"volumes_from":        {no: unsupported, hint: "mount the same named volumes in both services"},
 	}
 }
 
@@ -239,7 +239,7 @@ func (p *project) apply(r rule, known bool, value any, path ...string) {
 	case strings.HasPrefix(key, "x-") || strings.HasPrefix(key, "#"):
 		return
 	case !known:
-		p.fail(noRoom, "", path...)
+		p.fail(unsupported, "", path...)
 		return
 	case r.same != "" && value == r.same:
 		return
@@ -248,7 +248,7 @@ func (p *project) apply(r rule, known bool, value any, path ...string) {
 		return
 	case r.skip != "":
 		f := p.finding(r.skip, r.hint, path...)
-		f.Minor = r.skip != leftOut
+		f.Minor = r.skip != ignored
 		p.warn(f)
 		return
 	case r.keys == nil:

@@ -73,8 +73,8 @@ func (s *service) convert() {
 	s.binds()
 }
 
-// misspelt reports whether the service has an unknown key, which may be a misspelling of image.
-func (s *service) misspelt() bool {
+// misspelled reports whether the service has an unknown key, which may be a misspelling of image.
+func (s *service) misspelled() bool {
 	return slices.ContainsFunc(s.errors, func(f Finding) bool { return f.Service == s.written && f.Message == noSuchKey })
 }
 

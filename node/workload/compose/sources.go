@@ -43,7 +43,7 @@ func parse(path, name string, content []byte) (*source, error) {
 	if len(content) > maxFile {
 		return nil, fmt.Errorf("%s: the file is too large (%d bytes): the limit is %d", name, len(content), maxFile)
 	}
-	if err := noText(name, content); err != nil {
+	if err := checkEncoding(name, content); err != nil {
 		return nil, err
 	}
 	s, reader := &source{path: path, name: name}, &bytewise{content: content}
@@ -55,7 +55,7 @@ func parse(path, name string, content []byte) (*source, error) {
 			return s, nil
 		}
 		if err != nil {
-			return nil, unreadable(name, reader, err)
+			return nil, syntaxError(name, reader, err)
 		}
 		if err := bounded(name, &doc, func(text string) string { return text }); err != nil {
 			return nil, err
@@ -63,7 +63,7 @@ func parse(path, name string, content []byte) (*source, error) {
 		if n := root(&doc); n.ShortTag() == "!!null" {
 			continue // empty document
 		}
-		if err := shapeless(name, &doc); err != nil {
+		if err := checkShape(name, &doc); err != nil {
 			return nil, err
 		}
 		spellNulls(&doc)
@@ -459,8 +459,8 @@ func (r *bytewise) line() (int, string) {
 	return strings.Count(before, "\n") + 1, strings.TrimRight(text, "\r")
 }
 
-// noText returns an error unless content is UTF-8 text or starts with a UTF-16 byte order mark.
-func noText(name string, content []byte) error {
+// checkEncoding returns an error unless content is UTF-8 text or starts with a UTF-16 byte order mark.
+func checkEncoding(name string, content []byte) error {
 	if bytes.HasPrefix(content, []byte{0xff, 0xfe}) || bytes.HasPrefix(content, []byte{0xfe, 0xff}) {
 		return nil
 	}
@@ -488,7 +488,7 @@ const saveAsUTF8 = "save it as UTF-8 text"
 
 // SyntaxError returns a user-friendly error if content is not valid YAML, and nil otherwise.
 func SyntaxError(name string, content []byte) error {
-	if err := noText(name, content); err != nil {
+	if err := checkEncoding(name, content); err != nil {
 		return err
 	}
 	reader := &bytewise{content: content}
@@ -497,13 +497,13 @@ func SyntaxError(name string, content []byte) error {
 		if errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return unreadable(name, reader, err)
+			return syntaxError(name, reader, err)
 		}
 	}
 }
 
-// unreadable converts a YAML parser error to a user-friendly one.
-func unreadable(name string, r *bytewise, err error) error {
+// syntaxError converts a YAML parser error to a user-friendly one.
+func syntaxError(name string, r *bytewise, err error) error {
 	line, text := r.line()
 	f := Finding{File: name, Line: line, Message: strings.TrimPrefix(err.Error(), "yaml: ")}
 	var at *yaml.ParserError
@@ -527,7 +527,7 @@ func unreadable(name string, r *bytewise, err error) error {
 	case strings.Contains(indent(text), "\t"):
 		f.Message, f.Hint = "the line is indented with a tab", "indent with spaces"
 	case strings.Contains(indent(text), nonBreaking):
-		f.Message, f.Hint = webSpaces, typeOrdinary
+		f.Message, f.Hint = webSpaces, useRegularSpaces
 	case strings.Contains(at.Message, "cannot start any token") && value != "":
 		f.Message, f.Hint = fmt.Sprintf("a value cannot begin with %c", []rune(value)[0]), "put it in quotes"
 	case strings.Contains(at.Message, "mapping values are not allowed"):
@@ -542,8 +542,8 @@ func unreadable(name string, r *bytewise, err error) error {
 	return wrong(f)
 }
 
-// shapeless returns an error if a YAML document cannot be a Compose file, because it is not a mapping or has bad keys.
-func shapeless(name string, doc *yaml.Node) error {
+// checkShape returns an error if a YAML document cannot be a Compose file, because it is not a mapping or has bad keys.
+func checkShape(name string, doc *yaml.Node) error {
 	if n := root(doc); n.Kind != yaml.MappingNode {
 		return wrong(Finding{File: name, Line: max(n.Line, 1), Message: "not a Compose file", Hint: "start the file with services: on a line of its own"})
 	}
@@ -567,7 +567,7 @@ func badKeys(name string, n *yaml.Node, found []Finding) []Finding {
 		}
 		_, again := first[c.Value]
 		if strings.HasPrefix(c.Value, nonBreaking) && c.Style == 0 {
-			f.Message, f.Hint, again = webSpaces, typeOrdinary, true
+			f.Message, f.Hint, again = webSpaces, useRegularSpaces, true
 		}
 		if again {
 			found = append(found, f)
@@ -580,9 +580,9 @@ func badKeys(name string, n *yaml.Node, found []Finding) []Finding {
 
 // Text copied from web pages often contains non-breaking spaces, which YAML does not treat as whitespace.
 const (
-	nonBreaking  = "\u00a0"
-	webSpaces    = "the line is indented with non-breaking spaces, probably copied from a web page"
-	typeOrdinary = "replace them with regular spaces"
+	nonBreaking      = "\u00a0"
+	webSpaces        = "the line is indented with non-breaking spaces, probably copied from a web page"
+	useRegularSpaces = "replace them with regular spaces"
 )
 
 // webSpaceAfter returns f with the message for a non-breaking space after key.

@@ -144,7 +144,7 @@ func (p *planner) mustLeave(it *item) string {
 	case b.Node.Status == topology.StatusMaintenance:
 		return b.Node.Name + " is in Maintenance"
 	}
-	if why := p.calledBack(it); why != "" || it.def == nil {
+	if why := p.yieldsToCopy(it); why != "" || it.def == nil {
 		return why
 	}
 	if why := cmp.Or(it.slot.service.apart(it.def, b), forbids(it.def, b.Node), it.misses(it.def)); why != "" {

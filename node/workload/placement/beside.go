@@ -78,10 +78,10 @@ func (q ask) near(b *board) int {
 	return n
 }
 
-// has reports whether any of the service's instances satisfies such.
-func (s *service) has(such func(*item) bool) bool {
+// has reports whether any of the service's instances satisfies match.
+func (s *service) has(match func(*item) bool) bool {
 	for _, sl := range s.slots {
-		if slices.ContainsFunc(sl.items, such) {
+		if slices.ContainsFunc(sl.items, match) {
 			return true
 		}
 	}
@@ -107,10 +107,10 @@ func (it *item) besideData() bool {
 	return slices.ContainsFunc(bonded, func(o *service) bool { return o.has(bound) })
 }
 
-// calledBack returns why an instance should yield to its copy on a node that is no longer lost, or "". The copy must be
+// yieldsToCopy returns why an instance should yield to its copy on a node that is no longer lost, or "". The copy must be
 // next to its data and must not have failed. An exclusive instance never yields, because it cannot keep running until
 // the copy is ready.
-func (p *planner) calledBack(it *item) string {
+func (p *planner) yieldsToCopy(it *item) string {
 	for _, x := range it.slot.items {
 		if x.ID == it.ID && x.board != it.board && !x.idle() && x.besideData() && it.serves() && !it.Exclusive && p.failed(x) == "" {
 			return x.board.Node.Name + " is back and runs the services that reach it by name"

@@ -126,7 +126,7 @@ func (p *planner) remove(it *item, why string) {
 // release removes an instance without replacing it. An exclusive instance stays in the plan, stopped, until it has
 // definitely exited. Otherwise its slot could be filled elsewhere while it still runs.
 func (p *planner) release(it *item, why string) {
-	if it.Exclusive && !it.board.Released && !it.stoppedForSure() {
+	if it.Exclusive && !it.board.Released && !it.stopConfirmed() {
 		it.stopping = why
 		return
 	}

@@ -63,16 +63,16 @@ func (p *planner) candidates(s *service) []*board {
 
 // besideVolumes returns a function that reports whether a node has all of the service's existing volumes.
 func (p *planner) besideVolumes(s *service) func(*board) bool {
-	lies := []map[*board]bool{}
+	locations := []map[*board]bool{}
 	if s.def.Mode != workload.ModeGlobal {
 		for _, v := range s.def.Spec.HomeVolumes(s.app.def.Volumes) {
 			if on := p.volumes[workload.VolumeName(s.app.Record.Name, v, s.app.def.Volumes[v])]; len(on) > 0 {
-				lies = append(lies, on)
+				locations = append(locations, on)
 			}
 		}
 	}
 	return func(b *board) bool {
-		return !slices.ContainsFunc(lies, func(on map[*board]bool) bool { return !on[b] })
+		return !slices.ContainsFunc(locations, func(on map[*board]bool) bool { return !on[b] })
 	}
 }
 

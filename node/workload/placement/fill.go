@@ -149,7 +149,7 @@ func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, 
 	case to == nil:
 		p.wait(sl, i, reason)
 		return reason
-	case it.stoppedForSure():
+	case it.stopConfirmed():
 		p.remove(it, "")
 		p.put(&item{Instance: i, board: to, slot: sl, want: def == &sl.service.def, def: def}, it.board,
 			cmp.Or(it.away, fmt.Sprintf("revision %d", of.Revision)))

@@ -96,8 +96,8 @@ func (s *service) config() workload.Update {
 
 // A new instance counts as failed after this many consecutive crashes, or failures to create its container.
 const (
-	crashes = 3
-	unmade  = 2
+	crashes        = 3
+	createFailures = 2
 )
 
 // minReadyTimeout is the minimum timeout for a new instance to become good.
@@ -128,14 +128,14 @@ func (p *planner) failed(it *item) string {
 	case it.idle() || it.board.Node.Status != topology.StatusReady || it.serves():
 		return ""
 	case st.State == workload.StateFailed, st.State == workload.StateUnhealthy,
-		st.State == workload.StateBackOff && (st.Failures >= crashes || st.Failures >= unmade && st.Container == ""):
-		return words(st)
+		st.State == workload.StateBackOff && (st.Failures >= crashes || st.Failures >= createFailures && st.Container == ""):
+		return describeStatus(st)
 	}
 	since, ok := p.Progress.Trying[it.tryKey()]
 	if left := since + it.readyTimeout() - p.Elapsed; !ok || left > 0 {
 		return ""
 	}
-	return "not ready after " + topology.Roughly(it.readyTimeout()) + ": " + words(st)
+	return "not ready after " + topology.Roughly(it.readyTimeout()) + ": " + describeStatus(st)
 }
 
 // unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.
@@ -144,8 +144,8 @@ func (it *item) unproven() bool {
 	return it.want && it.board.Lost && !it.finished() && st != workload.StateHealthy && (st != workload.StateRunning || it.checked())
 }
 
-// words formats a status as its state and reason.
-func words(st workload.InstanceStatus) string {
+// describeStatus formats a status as its state and reason.
+func describeStatus(st workload.InstanceStatus) string {
 	state := cmp.Or(string(st.State), "no status reported")
 	if st.Reason == "" {
 		return state

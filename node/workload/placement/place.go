@@ -32,12 +32,12 @@ type search struct {
 func (p *planner) find(q ask) (*board, string) {
 	s := q.slot.service
 	plain := q.instead == nil && q.only == nil && len(q.slot.items) == 0 && q.def == &s.def
-	if plain && s.vain.why != "" && s.vain.changes == p.changes {
-		return nil, s.vain.why
+	if plain && s.failedSearch.why != "" && s.failedSearch.changes == p.changes {
+		return nil, s.failedSearch.why
 	}
 	var best candidate
 	homes := p.homes(q)
-	if why := q.lacksData(homes); why != "" {
+	if why := q.missingData(homes); why != "" {
 		return nil, why
 	}
 	for _, b := range p.boards {
@@ -54,7 +54,7 @@ func (p *planner) find(q ask) (*board, string) {
 	}
 	why := p.explain(q, homes)
 	if plain {
-		s.vain = search{changes: p.changes, why: why}
+		s.failedSearch = search{changes: p.changes, why: why}
 	}
 	return nil, why
 }
@@ -377,9 +377,9 @@ func (p *planner) traced(q ask, b *board) string {
 	return ""
 }
 
-// stoppedForSure reports whether the node has confirmed the latest stop request and the instance's predecessor has
+// stopConfirmed reports whether the node has confirmed the latest stop request and the instance's predecessor has
 // exited too. Confirmation of an earlier request does not count, because the instance may have been started since.
-func (it *item) stoppedForSure() bool {
+func (it *item) stopConfirmed() bool {
 	st := it.status
 	if !it.Instance.Stopped || it.board.Lost || !it.known || !st.Halted || st.StopMark != it.StopMark {
 		return false
@@ -420,8 +420,8 @@ func (p *planner) findLeft() {
 	}
 }
 
-// lacksData returns a reason if a volume that the instance needs exists only on a removed node.
-func (q ask) lacksData(homes []home) string {
+// missingData returns a reason if a volume that the instance needs exists only on a removed node.
+func (q ask) missingData(homes []home) string {
 	for _, h := range homes {
 		if len(h.boards) > 0 || h.left == "" {
 			continue

@@ -11,12 +11,12 @@ import (
 // runner covers the current wording.
 func TestWithoutOtherApps(t *testing.T) {
 	for text, want := range map[string]string{
-		"network piccolo-shop-net changes when app zoo has left it":    "network piccolo-shop-net changes when another app has left it",
-		"waits for zoo-cat-1-0123abcd to end, which holds port 80/tcp": "waits for another instance to end, which holds port 80/tcp",
-		"waits for zoo-cat-1-0123abcd to end, which may hold a device": "waits for another instance to end, which may hold a device",
+		"network piccolo-shop-net changes when app zoo has left it":     "network piccolo-shop-net changes when another app has left it",
+		"waits for zoo-cat-1-0123abcd to end, which holds port 80/tcp":  "waits for another instance to end, which holds port 80/tcp",
+		"waits for zoo-cat-1-0123abcd to end, which may hold a device":  "waits for another instance to end, which may hold a device",
 		"a: /dev/i2c-1 is taken by zoo-cat-n-01ab-0123abcd; b: is lost": "a: /dev/i2c-1 is taken; b: is lost",
 
-		"waiting for db to be healthy": "",
+		"waiting for db to be healthy":     "",
 		"waits for db to end successfully": "",
 		"name shop-web-1-0123abcd is in use by a container that this cluster does not manage": "",
 	} {

@@ -149,7 +149,7 @@ func (a *app) returns() bool {
 // ready.
 func (p *planner) unplaced(a *app, sl *slot, why string) {
 	s := sl.service
-	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.underWay(a) || p.excused(sl) {
+	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.hasViable(a) || p.excused(sl) {
 		return
 	}
 	if left := p.since(sl.roomKey()) + s.readyTimeout(nil) - p.Elapsed; left > 0 {
@@ -168,12 +168,12 @@ func (p *planner) unplaced(a *app, sl *slot, why string) {
 	}
 }
 
-// underWay reports whether the app has new instances that may still become good.
-func (p *planner) underWay(a *app) bool {
-	hope := func(it *item) bool {
+// hasViable reports whether the app has new instances that may still become good.
+func (p *planner) hasViable(a *app) bool {
+	viable := func(it *item) bool {
 		return it.want && it.board.unready() == "" && it.Instance.Hold == "" && !p.good(it) && p.failed(it) == ""
 	}
-	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed && s.has(hope) })
+	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed && s.has(viable) })
 }
 
 // excused reports whether the revision is not at fault when the slot's next instance cannot be placed. Either the old

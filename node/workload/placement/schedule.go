@@ -96,7 +96,7 @@ type service struct {
 	spread        []map[string]int
 	static        []string
 	staticDone    []bool
-	vain          search
+	failedSearch  search
 }
 
 // slot is the position of one replica in a service.

@@ -34,7 +34,7 @@ func (p *planner) budget(s *service) *budget {
 
 // inMotion reports whether the slot's instance is being replaced or moved and may still become good.
 func (p *planner) inMotion(sl *slot, live []*item) bool {
-	leaving, hope, arrived, fresh := false, false, false, false
+	leaving, viable, arrived, fresh := false, false, false, false
 	for _, it := range live {
 		switch {
 		case it.Instance.Stopped && !it.added:
@@ -44,10 +44,10 @@ func (p *planner) inMotion(sl *slot, live []*item) bool {
 		case p.good(it):
 			arrived = true
 		case it.def != nil && p.failed(it) == "": // otherwise it has failed or belongs to an abandoned revision
-			hope, fresh = true, fresh || it.want
+			viable, fresh = true, fresh || it.want
 		}
 	}
-	return leaving && hope && !arrived || fresh && sl.service.app.moving()
+	return leaving && viable && !arrived || fresh && sl.service.app.moving()
 }
 
 // reserve takes one slot from the budget and reports whether it could. stops means that the instance stops before its

@@ -55,9 +55,9 @@ func (p *planner) upgrade(s *service) []*board {
 	return out
 }
 
-// on reports whether an instance on b in one of the service's wanted slots satisfies such.
-func (s *service) on(b *board, such func(*item) bool) bool {
+// on reports whether an instance on b in one of the service's wanted slots satisfies match.
+func (s *service) on(b *board, match func(*item) bool) bool {
 	return slices.ContainsFunc(s.wanted, func(sl *slot) bool {
-		return slices.ContainsFunc(sl.items, func(it *item) bool { return it.board == b && such(it) })
+		return slices.ContainsFunc(sl.items, func(it *item) bool { return it.board == b && match(it) })
 	})
 }
