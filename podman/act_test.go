@@ -63,7 +63,7 @@ func TestCreateOverRemains(t *testing.T) {
 // What is done has its own bound, longer than that of a question, and a stop its grace beside it.
 func TestActsHaveDeadlines(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{Call: 100 * time.Millisecond, Act: 100 * time.Millisecond, Transfer: 100 * time.Millisecond})
+	e := fakeEngine(t, f, podman.Timeouts{Call: 100 * time.Millisecond, Act: 100 * time.Millisecond, Transfer: 100 * time.Millisecond})
 	id := create(t, e, podman.Spec{Name: "web"})
 	serial := 0
 	fresh := func() string { // what hung happens afterwards
@@ -113,7 +113,7 @@ func TestActsHaveDeadlines(t *testing.T) {
 // Podman's own timer of health checks needs systemd: it is off, whether the check is the file's or the image's.
 func TestPodmanRunsNoHealthChecksAndNoRestarts(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	for name, s := range map[string]podman.Spec{
 		"own":   {Health: &podman.HealthCheck{Test: []string{"CMD", "x"}, Interval: time.Minute, StartInterval: time.Second}},
 		"image": {Image: podmantest.CheckedImage},
@@ -144,7 +144,7 @@ func TestPodmanRunsNoHealthChecksAndNoRestarts(t *testing.T) {
 // A board need not have /etc/timezone, and nothing is made in its place.
 func TestMountOfTheTimeZone(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	made := f.Made(create(t, engine(t, f.Socket(), podman.Timeouts{}), podman.Spec{Name: "a", Mounts: []podman.Mount{
+	made := f.Made(create(t, fakeEngine(t, f, podman.Timeouts{}), podman.Spec{Name: "a", Mounts: []podman.Mount{
 		{Type: podman.MountBind, Source: "/etc/timezone", Target: "/etc/timezone", ReadOnly: true, CreatePath: true},
 	}}))
 	_, err := os.Stat("/etc/timezone")
@@ -167,7 +167,7 @@ func TestAPartOfAVolumeNeedsPodman5(t *testing.T) {
 
 func TestPullFillsTheName(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	f.RefusePull("redis:7", `short-name "redis:7" did not resolve to an alias and no unqualified-search registries are defined`)
 	f.Publish(podman.Image{Names: []string{"docker.io/library/redis:7"}})
 	if image, err := e.Pull(t.Context(), "redis:7", podman.PullOptions{}, nil); err != nil || image.Names[0] != "docker.io/library/redis:7" {
@@ -178,7 +178,7 @@ func TestPullFillsTheName(t *testing.T) {
 // A frozen Podman is not an unhealthy container.
 func TestHealthcheckOfAFrozenPodman(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{Ping: 50 * time.Millisecond})
+	e := fakeEngine(t, f, podman.Timeouts{Ping: 50 * time.Millisecond})
 	id := create(t, e, podman.Spec{Name: "a", Image: podmantest.CheckedImage})
 	if err := e.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
@@ -202,7 +202,7 @@ func TestHealthcheckOfAFrozenPodman(t *testing.T) {
 
 func TestExecEndsWithItsWriter(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	id := create(t, e, podman.Spec{Name: "a"})
 	if err := e.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
@@ -216,7 +216,7 @@ func TestExecEndsWithItsWriter(t *testing.T) {
 		t.Errorf("a writer that fails: %v, want its error", err)
 	}
 	f.Hang(podmantest.OpExecStart)
-	hasty := engine(t, f.Socket(), podman.Timeouts{Call: 100 * time.Millisecond})
+	hasty := fakeEngine(t, f, podman.Timeouts{Call: 100 * time.Millisecond})
 	if _, err := hasty.Exec(t.Context(), id, podman.ExecOptions{Command: []string{"/app", "cat"}}); !errors.Is(err, podman.ErrTimeout) {
 		t.Errorf("a command that does not begin: %v, want ErrTimeout", err)
 	}
@@ -229,7 +229,7 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 // TestCauseOfARefusedStart: a person reads why a container does not start, not which request has failed.
 func TestCauseOfARefusedStart(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	id := create(t, e, podman.Spec{Name: "web"})
 	f.Fail(podmantest.OpStart, errors.New("crun: executable file `nosuch` not found in $PATH: No such file or directory: OCI runtime attempted to invoke a command that was not found"))
 	err := e.Start(t.Context(), id)

@@ -10,7 +10,7 @@ import (
 // TestDisplacedAsksOnce: as long as the machine has the same addresses, nobody wakes Podman's service for its networks.
 func TestDisplacedAsksOnce(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	for range 3 {
 		if _, err := e.Displaced(t.Context(), nil, false); err != nil {
 			t.Fatal(err)

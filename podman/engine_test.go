@@ -17,7 +17,17 @@ import (
 
 func engine(t testing.TB, socket string, limits podman.Timeouts) *podman.Engine {
 	t.Helper()
-	e, err := podman.New(podman.Options{Socket: socket, Timeouts: limits})
+	return newEngine(t, podman.Options{Socket: socket, Timeouts: limits})
+}
+
+func fakeEngine(t testing.TB, f *podmantest.Fake, limits podman.Timeouts) *podman.Engine {
+	t.Helper()
+	return newEngine(t, podman.Options{Socket: f.Socket(), Root: f.Root(), Timeouts: limits})
+}
+
+func newEngine(t testing.TB, o podman.Options) *podman.Engine {
+	t.Helper()
+	e, err := podman.New(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +138,8 @@ func TestUnusablePodman(t *testing.T) {
 		})), podman.ErrTimeout, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := engine(t, c.socket, podman.Timeouts{Call: 300 * time.Millisecond, Act: 300 * time.Millisecond, Ping: 300 * time.Millisecond})
+			limits := podman.Timeouts{Call: 300 * time.Millisecond, Act: 300 * time.Millisecond, Ping: 300 * time.Millisecond}
+			e := newEngine(t, podman.Options{Socket: c.socket, Root: t.TempDir(), Timeouts: limits})
 			_, err := e.List(t.Context())
 			if !errors.Is(err, c.want) || !errors.Is(err, podman.ErrDown) {
 				t.Fatalf("error is %v, want %v", err, c.want)
@@ -169,7 +180,7 @@ func TestCallersContextIsNotPodmansFault(t *testing.T) {
 	f.Hang(podmantest.OpList)
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(20*time.Millisecond, cancel)
-	_, err := engine(t, f.Socket(), podman.Timeouts{}).List(ctx)
+	_, err := fakeEngine(t, f, podman.Timeouts{}).List(ctx)
 	if !errors.Is(err, context.Canceled) || errors.Is(err, podman.ErrDown) {
 		t.Errorf("error is %v, want context.Canceled", err)
 	}
@@ -179,7 +190,7 @@ func TestListSurvivesABrokenContainer(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	id := f.Run(t, podmantest.Spec{Name: "web"})
 	f.Fail(podmantest.OpInspect, errors.New("layer not known"))
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	all, err := e.List(t.Context())
 	if err != nil || len(all) != 1 || all[0].ID != id || all[0].State != podman.StateRunning || all[0].Name != "web" {
 		t.Errorf("list is %+v, error %v", all, err)
@@ -193,7 +204,7 @@ func TestListSurvivesABrokenContainer(t *testing.T) {
 // been set in between.
 func TestCutOff(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	for _, later := range []time.Duration{-time.Hour, time.Hour} {
 		for _, want := range []bool{true, false} {
 			id, now := strings.Repeat("a", 64), time.Now()
@@ -209,7 +220,7 @@ func TestStatsMeasuresNow(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	id := f.Run(t, podmantest.Spec{Name: "busy"})
 	f.Use(podman.Usage{ID: id, CPUPercent: 150, MemoryBytes: 7 << 20, MemoryLimit: 9 << 20})
-	got, err := engine(t, f.Socket(), podman.Timeouts{}).Stats(t.Context())
+	got, err := fakeEngine(t, f, podman.Timeouts{}).Stats(t.Context())
 	if err != nil || len(got) != 1 {
 		t.Fatalf("stats are %+v, error %v", got, err)
 	}

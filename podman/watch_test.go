@@ -42,7 +42,7 @@ func TestWatchFaultByFault(t *testing.T) {
 			t.Parallel()
 			f := podmantest.NewFake(t, "")
 			id := f.Run(t, podmantest.Spec{Name: "web"})
-			w := podmantest.Watch(t, engine(t, f.Socket(), podman.Timeouts{
+			w := podmantest.Watch(t, fakeEngine(t, f, podman.Timeouts{
 				Call: 200 * time.Millisecond, Act: 200 * time.Millisecond, Ping: 200 * time.Millisecond, Reconnect: 100 * time.Millisecond,
 			}))
 			w.Until(t, "the first picture", podmantest.In(id, podman.StateRunning))
@@ -64,7 +64,7 @@ func TestWatchFaultByFault(t *testing.T) {
 // TestWatchHearsOfDoubts: whoever finds that Podman hangs has the watch look.
 func TestWatchHearsOfDoubts(t *testing.T) {
 	f := podmantest.NewFake(t, "")
-	e := engine(t, f.Socket(), podman.Timeouts{Call: 100 * time.Millisecond, Ping: 100 * time.Millisecond})
+	e := fakeEngine(t, f, podman.Timeouts{Call: 100 * time.Millisecond, Ping: 100 * time.Millisecond})
 	w := podmantest.Watch(t, e)
 	w.Until(t, "the first picture", isUp)
 	f.Freeze()
@@ -84,7 +84,7 @@ func TestWatchAsksOnlyOfChanges(t *testing.T) {
 	for i := range 20 {
 		ids = append(ids, f.Run(t, podmantest.Spec{Name: fmt.Sprint("c", i)}))
 	}
-	w := podmantest.Watch(t, engine(t, f.Socket(), podman.Timeouts{}))
+	w := podmantest.Watch(t, fakeEngine(t, f, podman.Timeouts{}))
 	s, _ := w.Until(t, "the first picture", isUp)
 	if len(s.Containers) != 20 {
 		t.Fatalf("the first picture has %d containers", len(s.Containers))
@@ -129,11 +129,7 @@ func withExitFiles(t *testing.T, f *podmantest.Fake, limits podman.Timeouts) (*p
 	if err := os.MkdirAll(x.exits, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	e, err := podman.New(podman.Options{Socket: f.Socket(), Root: root, Timeouts: limits})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e, x
+	return newEngine(t, podman.Options{Socket: f.Socket(), Root: root, Timeouts: limits}), x
 }
 
 func (x exitFiles) ended(id string) {
@@ -184,7 +180,7 @@ func TestWatchFirstPicture(t *testing.T) {
 	for i := range 20 {
 		f.Put(podman.Container{ID: fmt.Sprint("c", i), Name: fmt.Sprint("c", i), State: podman.StateExited, StartedAt: began, FinishedAt: began.Add(time.Minute), CutOff: i%2 == 0})
 	}
-	w := podmantest.Watch(t, engine(t, f.Socket(), podman.Timeouts{}))
+	w := podmantest.Watch(t, fakeEngine(t, f, podman.Timeouts{}))
 	podmantest.Eventually(t, "four inspections at a time", func() bool { return f.Calls(podmantest.OpInspect) == 4 })
 	f.Heal(podmantest.OpInspect)
 	s, _ := w.Until(t, "the first picture", isUp)
@@ -206,7 +202,7 @@ func TestWatchStorm(t *testing.T) {
 	last := make(chan podman.Snapshot, 10000)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	e := engine(t, f.Socket(), podman.Timeouts{})
+	e := fakeEngine(t, f, podman.Timeouts{})
 	go func() {
 		defer close(done)
 		first := true
@@ -250,7 +246,7 @@ func TestWatchStorm(t *testing.T) {
 func TestWatchWaitsForStarts(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	id := f.Run(t, podmantest.Spec{Name: "web"})
-	w := podmantest.Watch(t, engine(t, f.Socket(), podman.Timeouts{
+	w := podmantest.Watch(t, fakeEngine(t, f, podman.Timeouts{
 		Call: 100 * time.Millisecond, Settle: 20 * time.Millisecond,
 	}))
 	w.Until(t, "the first picture", isUp)
@@ -270,7 +266,7 @@ func TestWatchShowsABrokenContainer(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	f.Fail(podmantest.OpInspect, errors.New("layer not known"))
 	id := f.Run(t, podmantest.Spec{Name: "web"})
-	w := podmantest.Watch(t, engine(t, f.Socket(), podman.Timeouts{}))
+	w := podmantest.Watch(t, fakeEngine(t, f, podman.Timeouts{}))
 	w.Until(t, "what the list says", podmantest.In(id, podman.StateRunning))
 	f.Heal(podmantest.OpInspect)
 	f.Touch()
@@ -283,7 +279,7 @@ func TestWatchSeesAReturn(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	id := f.Run(t, podmantest.Spec{Name: "web"})
 	f.Hang(podmantest.OpInspect)
-	w := podmantest.Watch(t, engine(t, f.Socket(), podman.Timeouts{}))
+	w := podmantest.Watch(t, fakeEngine(t, f, podman.Timeouts{}))
 	podmantest.Eventually(t, "the inspection", func() bool { return f.Calls(podmantest.OpInspect) == 1 })
 	f.Hang(podmantest.OpList)
 	f.Act(t, podmantest.Pause, id, "")

@@ -291,7 +291,9 @@ func newBoard(t testing.TB, change func(*Options)) *board {
 	if b.disk, err = cache.New(cache.Options{Dir: filepath.Join(b.dir, "cache")}); err != nil {
 		t.Fatal(err)
 	}
-	engine, err := podman.New(podman.Options{Socket: b.podman.Socket(), Timeouts: podman.Timeouts{Settle: 20 * time.Millisecond}})
+	engine, err := podman.New(podman.Options{
+		Socket: b.podman.Socket(), Root: b.podman.Root(), Timeouts: podman.Timeouts{Settle: 20 * time.Millisecond},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

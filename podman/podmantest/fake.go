@@ -81,7 +81,8 @@ func NewFake(t testing.TB, version string) *Fake {
 		database.Close()
 		os.RemoveAll(dir)
 	})
-	if err := f.Start(); err != nil {
+	link := filepath.Join(f.Root(), dir)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link), f.Start()); err != nil {
 		t.Fatal(err)
 	}
 	return f
@@ -90,8 +91,9 @@ func NewFake(t testing.TB, version string) *Fake {
 // Socket is the path of the API socket, the same through every Stop and Start.
 func (f *Fake) Socket() string { return f.socket }
 
-// Root is this machine's.
-func (f *Fake) Root() string { return "/" }
+// Root is a file system root that contains only the fake's directory. It hides the directories of a real Podman, which
+// only root may watch.
+func (f *Fake) Root() string { return filepath.Join(filepath.Dir(f.socket), "fs") }
 
 // Start listens again after Stop. It does nothing when it listens already.
 func (f *Fake) Start() error {

@@ -126,7 +126,7 @@ func (c *Cluster) Prepare(name string) *Node {
 	n.Options = config.Options{
 		DataDir: filepath.Join(c.t.TempDir(), "data"), RunDir: run, PodmanSocket: n.Podman.Socket(), PodmanRoot: c.t.TempDir(),
 		GossipPort: c.port, Network: n.host, Streams: n.Talk, Level: n.Level, Logger: logger, CertificateLifetime: c.opts.CertificateLifetime, KeyringStep: c.opts.KeyringStep, ReplaceAfter: c.opts.ReplaceAfter, SeatLimit: c.opts.SeatLimit, PairPatience: c.opts.PairPatience, SnapshotEvery: c.opts.SnapshotEvery, Version: "test",
-		LocalUser: uint32(os.Getuid()), PodmanFS: podmanFS(c.t, n.Podman),
+		LocalUser: uint32(os.Getuid()), PodmanFS: n.Podman.Root(),
 		BuildTime: time.Now().AddDate(0, -1, 0), // no machine's clock is doubted
 	}
 	if n.api, err = client.NewHTTP(client.HTTPOptions{Socket: n.Options.Socket()}); err != nil {
@@ -223,16 +223,4 @@ func (c *Cluster) WaitStatus(n *Node, status topology.NodeStatus, reasons ...top
 		return nil
 	})
 	return got
-}
-
-// podmanFS returns a file system root that contains only the fake's directory. It hides the directories of a real
-// Podman, which only root may watch.
-func podmanFS(t testing.TB, f *podmantest.Fake) string {
-	t.Helper()
-	root, dir := t.TempDir(), filepath.Dir(f.Socket())
-	link := filepath.Join(root, dir)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link)); err != nil {
-		t.Fatal(err)
-	}
-	return root
 }
