@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -42,8 +43,16 @@ func TestAllMastersLost(t *testing.T) {
 	if !v.Opened || v.Records < 5 || !v.Complete || v.ClusterID != before.ClusterID {
 		t.Errorf("the backup is %+v", v)
 	}
+	// A sub may hold a backup from before the last join, and keeps it for most of an hour unless the key changes.
+	key, err = backup.NewKey(key.Cluster, key.Fingerprint, time.Now())
+	ok(t, err)
+	_, err = burnt.API().SetRecoveryKey(bounded(t), key.Recipient(), true)
+	ok(t, err)
 	held := subs[1].Path("held", "backup.piccolo")
-	await(t, burnt, "two subs hold a backup", burnt.API().Backups, func(b workload.Backups) bool { return len(b.Held) == 2 })
+	await(t, burnt, "two subs hold a backup that has both", burnt.API().Backups, func(b workload.Backups) bool {
+		stale := func(h workload.HeldBackup) bool { return h.Recipient != key.Recipient() || h.Revision < v.Revision }
+		return len(b.Held) == 2 && !slices.ContainsFunc(b.Held, stale)
+	})
 	own, err := subs[1].API().Backups(bounded(t))
 	ok(t, err)
 	if len(own.Value.Held) != 1 || own.Value.Held[0].Path != held {
