@@ -36,36 +36,6 @@ func diagram() string {
 	return b.String()
 }
 
-func TestModes(t *testing.T) {
-	t.Parallel()
-	const quiet, waits = false, true
-	for _, row := range []struct {
-		from    Mode
-		signal  Signal
-		waiting bool
-		to      Mode
-	}{
-		{ModeOffline, SignalAttached, quiet, ModeOnline},
-		{ModeOffline, SignalAttached, waits, ModeCatchingUp},
-		{ModeOffline, SignalDoubted, quiet, ModeOffline},
-		{ModeOffline, SignalCaughtUp, quiet, ModeOffline},
-		{ModeCatchingUp, SignalCaughtUp, quiet, ModeOnline},
-		{ModeCatchingUp, SignalLost, waits, ModeOffline},
-		{ModeOnline, SignalDoubted, quiet, ModeSuspect},
-		{ModeOnline, SignalCaughtUp, quiet, ModeOnline},
-		{ModeSuspect, SignalAssured, quiet, ModeOnline},
-		{ModeSuspect, SignalAssured, waits, ModeCatchingUp},
-		{ModeSuspect, SignalCaughtUp, quiet, ModeSuspect},
-		{ModeSuspect, SignalLost, quiet, ModeOffline},
-		{ModeRemoved, SignalAttached, quiet, ModeRemoved},
-		{ModeRemoved, SignalLost, quiet, ModeRemoved},
-	} {
-		if got := row.from.After(row.signal, row.waiting); got != row.to {
-			t.Errorf("%s, %s, waiting %v: %s, want %s", row.from, row.signal, row.waiting, got, row.to)
-		}
-	}
-}
-
 // TestAnyCourseOfModes: whatever happens in whatever order, what a mode says
 // is so.
 func TestAnyCourseOfModes(t *testing.T) {

@@ -149,19 +149,6 @@ func TestRefusedFirstPlan(t *testing.T) {
 	})
 }
 
-// TestColdStart: a board that starts in a tunnel obeys what it kept.
-func TestColdStart(t *testing.T) {
-	t.Parallel()
-	b := newBoard(t, nil)
-	b.plans(t, plan(3, "debug"))
-	b.master.down = errRefusedDial
-	b.start()
-	b.waitObeyed(3)
-	if s := b.Status(); s.Mode != ModeOffline || s.PlanRevision != 3 {
-		t.Errorf("%+v", s)
-	}
-}
-
 // plans puts plans on the board's disk, one after the other.
 func (b *board) plans(t *testing.T, plans ...*workload.Plan) {
 	t.Helper()

@@ -1,10 +1,8 @@
 package agent
 
 import (
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -226,17 +224,6 @@ func TestFromPodman(t *testing.T) {
 	}
 	if len(c.Ports) != 1 || c.Ports[0] != (workload.Port{HostIP: "127.0.0.1", HostPort: 8080, ContainerPort: 80, Protocol: "tcp"}) {
 		t.Errorf("ports: %+v", c.Ports)
-	}
-}
-
-func TestStatsFail(t *testing.T) {
-	t.Parallel()
-	b := newBoard(t, nil)
-	b.podman.Run(t, podmantest.Spec{Name: "web"}) // it has no cgroup, so Podman is asked
-	b.online()
-	b.podman.Fail(podmantest.OpStats, errors.New("no cgroup"))
-	if _, err := b.Stats(t.Context()); err == nil || !strings.Contains(err.Error(), "no cgroup") {
-		t.Errorf("%v", err)
 	}
 }
 

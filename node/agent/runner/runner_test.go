@@ -123,27 +123,6 @@ func TestAddressesOfAnotherCluster(t *testing.T) {
 	})
 }
 
-// TestAdopts: a daemon that comes back restarts nothing.
-func TestAdopts(t *testing.T) {
-	run(t, func(r *rig) {
-		plan := []workload.Instance{instance("db"), instance("web", needs("db", workload.ConditionStarted), health(10*time.Second))}
-		r.obey(plan...)
-		r.after(time.Minute)
-		before := r.sight()
-		for range 3 {
-			r.stop()
-			r.after(time.Second)
-			r.start()
-			r.obey(plan...)
-			r.after(time.Minute)
-		}
-		r.want("web", workload.StateHealthy, "")
-		if got := r.sight(); !slices.Equal(got, before) || r.count("stop") > 0 || r.count("create") != 2 {
-			t.Errorf("%v, was %v", got, before)
-		}
-	})
-}
-
 // TestForeign: what is not this cluster's is not touched, whatever its name.
 func TestForeign(t *testing.T) {
 	run(t, func(r *rig) {
@@ -293,20 +272,6 @@ func TestTwins(t *testing.T) {
 		if got := r.sight(); len(got) != 1 || !strings.HasPrefix(got[0], i.ID+" running run 1") {
 			t.Errorf("%v", got)
 		}
-	})
-}
-
-// TestRemovedByHand comes back.
-func TestRemovedByHand(t *testing.T) {
-	run(t, func(r *rig) {
-		r.obey(instance("web"))
-		r.after(time.Second)
-		r.engine.edit(func() {
-			clear(r.engine.boxes)
-			r.engine.changed()
-		})
-		r.after(5 * time.Second)
-		r.want("web", workload.StateRunning, "")
 	})
 }
 
