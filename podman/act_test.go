@@ -22,9 +22,7 @@ func create(t *testing.T, e *podman.Engine, s podman.Spec) string {
 		s.Image = podmantest.Image
 	}
 	id, err := e.Create(t.Context(), s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	return id
 }
 
@@ -129,9 +127,7 @@ func TestPodmanRunsNoHealthChecksAndNoRestarts(t *testing.T) {
 			Startup any    `json:"startupHealthConfig"`
 			Restart string `json:"restart_policy"`
 		}
-		if err := json.Unmarshal(f.Made(create(t, e, s)), &made); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, json.Unmarshal(f.Made(create(t, e, s)), &made))
 		if len(made.Health.Test) == 0 || made.Health.Interval != 0 || made.Startup != nil || made.Restart != "no" {
 			t.Errorf("%s: Podman is told %+v", name, made)
 		}
@@ -180,9 +176,7 @@ func TestHealthcheckOfAFrozenPodman(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	e := fakeEngine(t, f, podman.Timeouts{Ping: 50 * time.Millisecond})
 	id := create(t, e, podman.Spec{Name: "a", Image: podmantest.CheckedImage})
-	if err := e.Start(t.Context(), id); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, e.Start(t.Context(), id))
 	test := []string{"CMD", "/app", "health"}
 	checker := podman.NewHealthChecker(podman.HealthOptions{Dir: t.TempDir(), Exec: e.Exec})
 	f.Freeze()
@@ -204,9 +198,7 @@ func TestExecEndsWithItsWriter(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	e := fakeEngine(t, f, podman.Timeouts{})
 	id := create(t, e, podman.Spec{Name: "a"})
-	if err := e.Start(t.Context(), id); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, e.Start(t.Context(), id))
 	typed, keyboard := io.Pipe()
 	defer keyboard.Close()
 	go func() { _, _ = keyboard.Write([]byte("hello")) }()

@@ -16,9 +16,7 @@ import (
 // TestCreateRequestMatchesPodman reads the source of package specgen, which cannot be imported without build tags.
 func TestCreateRequestMatchesPodman(t *testing.T) {
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/containers/podman/v5").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	names, _ := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "pkg/specgen/*.go"))
 	theirs := structFields(t, names...)
 	ours := structFields(t, "create_request.go")

@@ -17,12 +17,17 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func read(t testing.TB, name string) []byte {
+func ok(t testing.TB, err error) {
 	t.Helper()
-	b, err := os.ReadFile("testdata/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func read(t testing.TB, name string) []byte {
+	t.Helper()
+	b, err := os.ReadFile("testdata/" + name)
+	ok(t, err)
 	return b
 }
 
@@ -31,13 +36,9 @@ func TestRealAnswersOfBothVersions(t *testing.T) {
 	for _, version := range []string{"4.3.1", "5.4.2"} {
 		t.Run(version, func(t *testing.T) {
 			web, err := decodeInspect(read(t, "inspect-"+version+".json"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			ok(t, err)
 			rows, err := decodeList(read(t, "list-"+version+".json"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			ok(t, err)
 			if web.Name != "web" || web.State != StateRunning || web.Health != HealthUnhealthy || web.Labels["a"] != "b" || web.PID == 0 ||
 				web.Image != "localhost/app:1" || web.StartedAt.IsZero() || !web.FinishedAt.IsZero() || web.StopTimeout != 10*time.Second {
 				t.Errorf("container is %+v", web)
@@ -134,13 +135,9 @@ func TestMailboxNeverWaits(t *testing.T) {
 func TestListening(t *testing.T) {
 	dir := t.TempDir()
 	link := filepath.Join(t.TempDir(), "run")
-	if err := os.Symlink(dir, link); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.Symlink(dir, link))
 	l, err := net.Listen("unix", filepath.Join(dir, "s"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if !listening(filepath.Join(link, "s")) {
 		t.Error("a listener is not seen")
 	}
@@ -154,9 +151,7 @@ func TestListening(t *testing.T) {
 // TestLookIsAsNewAsItsEvent: Podman is asked only for what has happened since it was asked last.
 func TestLookIsAsNewAsItsEvent(t *testing.T) {
 	e, err := New(Options{Socket: filepath.Join(t.TempDir(), "nobody")})
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	now := time.Now()
 	w := &watcher{engine: e, known: map[string]sighting{"a": {at: now}}}
 	if err := w.inspectChanged(t.Context(), map[string]time.Time{"a": now.Add(-time.Millisecond)}); err != nil {

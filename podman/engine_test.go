@@ -15,6 +15,13 @@ import (
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
+func ok(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func engine(t testing.TB, socket string, limits podman.Timeouts) *podman.Engine {
 	t.Helper()
 	return newEngine(t, podman.Options{Socket: socket, Timeouts: limits})
@@ -28,9 +35,7 @@ func fakeEngine(t testing.TB, f *podmantest.Fake, limits podman.Timeouts) *podma
 func newEngine(t testing.TB, o podman.Options) *podman.Engine {
 	t.Helper()
 	e, err := podman.New(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(e.Close)
 	return e
 }
@@ -54,9 +59,7 @@ func serve(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	socket := filepath.Join(shortDir(t), "s")
 	l, err := net.Listen("unix", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	server := &http.Server{Handler: h}
 	done := make(chan struct{})
 	go func() {
@@ -73,9 +76,7 @@ func serve(t *testing.T, h http.HandlerFunc) string {
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pod")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return dir
 }

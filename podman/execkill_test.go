@@ -17,25 +17,17 @@ import (
 // A command whose caller has gone is killed, and no process that is not the container's.
 func TestExecKill(t *testing.T) {
 	child := exec.Command("sleep", "60")
-	if err := child.Start(); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, child.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- child.Wait() }()
 	groups, err := os.ReadFile("/proc/" + strconv.Itoa(child.Process.Pid) + "/cgroup")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	own, _, _ := strings.Cut(string(groups), "\n")
 	dir, err := os.MkdirTemp("", "pod")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	l, err := net.Listen("unix", filepath.Join(dir, "s"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	container := "another container"
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set(versionHeader, "5.4.2")
@@ -51,9 +43,7 @@ func TestExecKill(t *testing.T) {
 		<-served
 	})
 	e, err := New(Options{Socket: l.Addr().String()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(e.Close)
 	e.execKill(t.Context(), "session")
 	// A process that was sent SIGKILL answers no more, not even before it is gone.
@@ -73,18 +63,14 @@ func TestExecKill(t *testing.T) {
 // The processes of a container, and not the one that watches it.
 func TestInContainer(t *testing.T) {
 	id, proc := strings.Repeat("0123456789abcdef", 4), t.TempDir()
-	if err := os.Mkdir(filepath.Join(proc, "7"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.Mkdir(filepath.Join(proc, "7"), 0o700))
 	for text, want := range map[string]bool{
 		"0::/machine.slice/libpod-" + id + ".scope/container\n":          true,
 		"4:pids:/libpod_parent/libpod-" + id + "\n3:cpu:/x\n":            true,
 		"0::/machine.slice/libpod-conmon-" + id + ".scope\n":             false,
 		"0::/machine.slice/libpod-" + strings.Repeat("f", 64) + ".scope": false,
 	} {
-		if err := os.WriteFile(filepath.Join(proc, "7/cgroup"), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, os.WriteFile(filepath.Join(proc, "7/cgroup"), []byte(text), 0o600))
 		if got := InContainer(proc, 7, id); got != want {
 			t.Errorf("%s: %v", text, got)
 		}

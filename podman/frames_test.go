@@ -68,9 +68,7 @@ func TestLinesOfPieces(t *testing.T) {
 	}
 	var got []LogLine
 	a := assembler{open: map[Stream]*openLine{}, deliver: func(l LogLine) error { got = append(got, l); return nil }}
-	if err := errors.Join(readFrames(bytes.NewReader(stream), a.readRecord), a.flush()); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, errors.Join(readFrames(bytes.NewReader(stream), a.readRecord), a.flush()))
 	var lengths []int
 	for _, l := range got {
 		lengths = append(lengths, len(l.Text))
@@ -106,9 +104,7 @@ func costOfByte(t *testing.T, size int) uint64 {
 	a := assembler{open: map[Stream]*openLine{}, deliver: func(l LogLine) error { got = append(got, l); return nil }}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if err := errors.Join(readFrames(bytes.NewReader(stream), a.readRecord), a.flush()); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, errors.Join(readFrames(bytes.NewReader(stream), a.readRecord), a.flush()))
 	runtime.ReadMemStats(&after)
 	if len(got) != 1 || len(got[0].Text) != size {
 		t.Fatalf("%d lines", len(got))

@@ -30,18 +30,12 @@ func conmon(t *testing.T) (c Container, dir string) {
 	dir = t.TempDir()
 	config := `{"process":{"terminal":true,"consoleSize":{"width":1},"user":{"uid":7,"additionalGids":[8]},"args":["/app"],"env":["A=b"],"cwd":"/srv","noNewPrivileges":true},"root":{}}`
 	for name, text := range map[string]string{"conmon": "sleep 600 & echo $!; wait", "runtime": fakeRuntime, "config.json": config} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755))
 	}
 	cmd := exec.Command("/bin/sh", filepath.Join(dir, "conmon"), "--api-version", "1", "-c", "box", "-u", "box", "-r", filepath.Join(dir, "runtime"), "-b", dir, "--exit-command-arg", "-c")
 	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
+	ok(t, cmd.Start())
 	var pid int
 	if _, err := fmt.Fscan(out, &pid); err != nil {
 		t.Fatal(err)
@@ -66,9 +60,7 @@ func TestHealthcheckByTheRuntime(t *testing.T) {
 	t.Cleanup(func() { h.Close() })
 	check := func(does string) (HealthResult, error) {
 		t.Helper()
-		if err := os.WriteFile(filepath.Join(dir, "check"), []byte(does), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, os.WriteFile(filepath.Join(dir, "check"), []byte(does), 0o600))
 		return h.Healthcheck(t.Context(), c, []string{"CMD-SHELL", "curl -f localhost || exit 1"}, time.Minute)
 	}
 	if result, err := check("echo no; echo connection >&2; exit 3"); err != nil || result != (HealthResult{Output: "no\nconnection"}) {
@@ -122,9 +114,7 @@ func TestHealthcheckByTheRuntime(t *testing.T) {
 // TestHealthcheckAfterASlowStart: the time that the shell's start takes is not the check's, and nobody else waits for it.
 func TestHealthcheckAfterASlowStart(t *testing.T) {
 	c, dir := conmon(t)
-	if err := os.WriteFile(filepath.Join(dir, "check"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.WriteFile(filepath.Join(dir, "check"), nil, 0o600))
 	const timeout = 2 * time.Second
 	var h *HealthChecker
 	h = NewHealthChecker(HealthOptions{Dir: t.TempDir(), Launch: func(command []string, stream *os.File) error {

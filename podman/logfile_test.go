@@ -46,9 +46,7 @@ func startConmon(t *testing.T, driver string) *conmon {
 func (c *conmon) begin(path string) {
 	c.t.Helper()
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	ok(c.t, err)
 	c.file = f
 }
 
@@ -111,9 +109,7 @@ func TestHugeTailMeansAll(t *testing.T) {
 	for tail, want := range map[int]string{100_000: "100000", 100_001: "", 100_000_000: ""} {
 		asked := make(chan string, 1)
 		socket := serve(t, podmanHeader("4.3.1", func(_ http.ResponseWriter, r *http.Request) { asked <- r.URL.Query().Get("tail") }))
-		if err := engine(t, socket, podman.Timeouts{}).Logs(t.Context(), "c1", podman.LogOptions{Tail: tail}, nil); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, engine(t, socket, podman.Timeouts{}).Logs(t.Context(), "c1", podman.LogOptions{Tail: tail}, nil))
 		if got := <-asked; got != want {
 			t.Errorf("tail %d: Podman was asked for %q, want %q", tail, got, want)
 		}

@@ -15,9 +15,7 @@ import (
 func TestPortOfDNS(t *testing.T) {
 	address := func(text string) net.Addr {
 		ip, n, err := net.ParseCIDR(text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ok(t, err)
 		return &net.IPNet{IP: ip, Mask: n.Mask}
 	}
 	all := []net.Addr{address("127.0.0.1/8"), address("::1/128"), address("192.168.1.5/24"), address("10.89.0.1/24"), address("169.254.3.4/16"), address("10.0.0.7/8"), address("fe80::1/64")}
@@ -54,9 +52,7 @@ func TestPortOfDNS(t *testing.T) {
 	if errors.Is(err, os.ErrPermission) {
 		return // low ports are root's
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if freeForDNS("127.0.0.9") || taken.Close() != nil || !freeForDNS("127.0.0.9") {
 		t.Error("an address is free while somebody serves there, or is not when he has gone")
 	}

@@ -33,9 +33,7 @@ insecure = true
 location = "bad.example"
 blocked = true
 `
-	if err := os.WriteFile(filepath.Join(dir, "registries.conf"), []byte(conf), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.WriteFile(filepath.Join(dir, "registries.conf"), []byte(conf), 0o600))
 	for name, want := range map[string]string{
 		"a.example/app:1":           "[{b.example/app:1 true}]",
 		"a.example/team/app:1":      "[{a.example/team/app:1 false}]",
@@ -64,9 +62,7 @@ func TestOwnLogins(t *testing.T) {
 		"root/.docker/config.json":   `{"auths": {"a.example": {"auth": "b2xkOm9sZA=="}, "b.example/team": {"auth": "Ym9iOmE6Yg=="}, "c.example": {}}, "credsStore": "x"}`,
 	} {
 		path := filepath.Join(root, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o600)))
 	}
 	want := map[string]Login{"a.example": {"eve", "hunter2"}, "b.example/team": {"bob", "a:b"}}
 	if got := ownLogins(root); !maps.Equal(got, want) {

@@ -73,9 +73,7 @@ func TestBadSpec(t *testing.T) {
 
 func TestGeneratorLeavesPodmansDefaults(t *testing.T) {
 	g, err := Spec{Name: "a", Image: "b"}.generator()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	want := newCreateRequest("b")
 	want.RawImageName, want.Name, want.RestartPolicy = "b", "a", "no"
 	want.NetNS.NSMode, want.CapAdd = "bridge", []string{"NET_RAW"}
@@ -238,9 +236,7 @@ func TestPlatforms(t *testing.T) {
 func TestWithoutMissing(t *testing.T) {
 	dir := t.TempDir()
 	there, missing := filepath.Join(dir, "localtime"), filepath.Join(dir, "timezone")
-	if err := os.WriteFile(there, []byte("x"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.WriteFile(there, []byte("x"), 0o644))
 	mounts := []Mount{
 		{Type: MountBind, Source: missing, Target: "/etc/timezone", CreatePath: true}, {Type: MountBind, Source: there, Target: "/etc/localtime"},
 		{Type: MountBind, Source: filepath.Join(dir, "data"), Target: "/data", CreatePath: true}, {Type: MountVolume, Source: "v", Target: "/v"},
@@ -255,13 +251,9 @@ func TestProvideDir(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o077))
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	file := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.WriteFile(file, []byte("x"), 0o600))
 	for path, mode := range map[string]os.FileMode{dir: os.ModeDir | 0o755, file: 0o600} {
-		if err := provideDir(path); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, provideDir(path))
 		if info, err := os.Stat(path); err != nil || info.Mode() != mode {
 			t.Errorf("%s: %v, %v", path, info.Mode(), err)
 		}

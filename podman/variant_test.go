@@ -15,9 +15,7 @@ func TestPullOnARMv6(t *testing.T) {
 	root := t.TempDir()
 	socket := filepath.Join(root, "s")
 	l, err := net.Listen("unix", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	asked := make(chan string, 1)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		answer := `{"Id":"0123","Os":"linux","Architecture":"arm"}`
@@ -33,17 +31,11 @@ func TestPullOnARMv6(t *testing.T) {
 	go func() { _ = server.Serve(l) }()
 	defer server.Close()
 	e, err := New(Options{Socket: socket, Root: root})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Mkdir(filepath.Join(root, "proc"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
+	ok(t, os.Mkdir(filepath.Join(root, "proc"), 0o700))
 	const zero, pi2 = "ARMv6-compatible processor rev 7 (v6l)", "ARMv7 Processor rev 5 (v7l)"
 	for _, c := range []struct{ cpu, platform, want string }{{zero, "", "arm/v6"}, {zero, "linux/arm", "arm/v6"}, {zero, "linux/arm/v5", "arm/v5"}, {pi2, "", "/"}} {
-		if err := os.WriteFile(filepath.Join(root, "proc/cpuinfo"), []byte("model name\t: "+c.cpu+"\nCPU architecture: 7\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, os.WriteFile(filepath.Join(root, "proc/cpuinfo"), []byte("model name\t: "+c.cpu+"\nCPU architecture: 7\n"), 0o600))
 		if _, err := e.Pull(t.Context(), "example.org/a:1", PullOptions{Policy: PullAlways, Platform: c.platform}, nil); err != nil {
 			t.Fatal(err)
 		}

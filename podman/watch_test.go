@@ -53,9 +53,7 @@ func TestWatchFaultByFault(t *testing.T) {
 				t.Error("the last known container is lost")
 			}
 			f.Thaw()
-			if err := f.Start(); err != nil {
-				t.Fatal(err)
-			}
+			ok(t, f.Start())
 			w.Until(t, "the new picture", named(id, "changed meanwhile"))
 		})
 	}
@@ -108,9 +106,7 @@ func TestWatchAsksOnlyOfChanges(t *testing.T) {
 	}
 	f.Stop()
 	w.Until(t, "Podman to be down", isDown(podman.ErrDown))
-	if err := f.Start(); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, f.Start())
 	w.Until(t, "Podman to be up", isUp)
 	if n := f.Calls(podmantest.OpInspect) - inspects; n != 1 {
 		t.Errorf("nothing has changed since the rename, %d containers were inspected", n-1)
@@ -126,17 +122,13 @@ type exitFiles struct {
 func withExitFiles(t *testing.T, f *podmantest.Fake, limits podman.Timeouts) (*podman.Engine, exitFiles) {
 	root := t.TempDir() // the fake's database is not in it
 	x := exitFiles{t, filepath.Join(root, "run/libpod/exits")}
-	if err := os.MkdirAll(x.exits, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.MkdirAll(x.exits, 0o755))
 	return newEngine(t, podman.Options{Socket: f.Socket(), Root: root, Timeouts: limits}), x
 }
 
 func (x exitFiles) ended(id string) {
 	first := filepath.Join(x.exits, id+".QX12AB")
-	if err := errors.Join(os.WriteFile(first, []byte("9"), 0o644), os.Rename(first, filepath.Join(x.exits, id))); err != nil {
-		x.t.Fatal(err)
-	}
+	ok(x.t, errors.Join(os.WriteFile(first, []byte("9"), 0o644), os.Rename(first, filepath.Join(x.exits, id))))
 }
 
 // TestWatchSeesExits: what conmon notes is enough to ask for the one container, before Podman has written anything.
@@ -297,13 +289,9 @@ func TestWatchNoticesDisks(t *testing.T) {
 	id := f.Run(t, podmantest.Spec{Name: "web"})
 	root := t.TempDir()
 	exits, mounts := filepath.Join(root, "run/libpod/exits"), filepath.Join(root, "proc/self/mountinfo")
-	if err := errors.Join(os.MkdirAll(exits, 0o755), os.MkdirAll(filepath.Dir(mounts), 0o755), unix.Mkfifo(mounts, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, errors.Join(os.MkdirAll(exits, 0o755), os.MkdirAll(filepath.Dir(mounts), 0o755), unix.Mkfifo(mounts, 0o600)))
 	pipe, err := os.OpenFile(mounts, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	defer pipe.Close()
 	var mounted atomic.Bool
 	e, err := podman.New(podman.Options{Socket: f.Socket(), Root: root, Timeouts: podman.Timeouts{Reconnect: 50 * time.Millisecond}, Usable: func() error {
@@ -312,9 +300,7 @@ func TestWatchNoticesDisks(t *testing.T) {
 		}
 		return nil
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	w := podmantest.Watch(t, e)
 	w.Until(t, "Podman's disk to be missing", isDown(podman.ErrNoStorage))
 	if n := f.Calls(podmantest.OpList); n != 0 {
@@ -323,9 +309,7 @@ func TestWatchNoticesDisks(t *testing.T) {
 	mounted.Store(true)
 	w.Until(t, "the first picture", isUp)
 
-	if err := errors.Join(os.Rename(exits, exits+".below"), os.Mkdir(exits, 0o755)); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, errors.Join(os.Rename(exits, exits+".below"), os.Mkdir(exits, 0o755)))
 	lists := f.Calls(podmantest.OpList)
 	if _, err := pipe.WriteString("x"); err != nil {
 		t.Fatal(err)

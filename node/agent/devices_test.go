@@ -18,12 +18,8 @@ func plug(t *testing.T, dir string, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		path := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Symlink("/dev/null", path); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		runtest.OK(t, os.Symlink("/dev/null", path))
 	}
 }
 
@@ -34,9 +30,7 @@ func TestDevices(t *testing.T) {
 	dir := t.TempDir()
 	plug(t, dir, "gpiochip0", "i2c-1", "ttyUSB0", "serial/by-id/usb-Radio-if00", "video0", "tty1", "null", "pts/3", "sda1", "ttyS0", "snd/pcmC0D0p", "dri/by-path/card",
 		"disk/by-id/x", "disk/by-uuid/y", "bus/usb/001/002", "net/tun", "kmsg", "mmcblk0", "loop3", "pps0")
-	if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
 	d := &devices{dir: dir, logger: slog.New(slog.DiscardHandler)}
 	changes := make(chan struct{}, 1)
 	runtest.Run(t, "the watch", func(ctx context.Context) error { return d.watch(ctx, func() { wake.Up(changes) }) })
@@ -68,9 +62,7 @@ func TestDevices(t *testing.T) {
 	slices.Sort(more)
 	expect("plugged in", more...)
 	for _, name := range []string{"ttyACM0", "v4l"} {
-		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.RemoveAll(filepath.Join(dir, name)))
 	}
 	expect("plugged out", base...)
 }

@@ -176,20 +176,14 @@ func TestSilenceKeepsTheLastWord(t *testing.T) {
 	b := newBoard(t, func(o *Options) {
 		o.Clock, o.BootID, o.Now = clock, "a", func() time.Time { return time.Unix(0, 0).Add(clock.Now()) }
 	})
-	a, err := New(b.opts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := b.newAgent()
 	a.setView(view("10.0.0.1"))
 	clock.pass(20 * 24 * time.Hour)
 	a.heard()
 	word := b.opts.Now()
 	clock.pass(silenceFirst)
 	a.recordDisconnection()
-	again, err := New(b.opts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	again := b.newAgent()
 	if got := again.View().AsOf; !got.Equal(word) {
 		t.Errorf("as of %s, and the last word was at %s", got, word)
 	}
@@ -269,15 +263,8 @@ func TestSinceOutlivesTheClock(t *testing.T) {
 	clock, set := &handClock{now: time.Minute}, time.Duration(0)
 	b.opts.Now = func() time.Time { return time.Unix(0, 0).Add(clock.Now() + set) }
 	b.opts.BootID, b.opts.Clock = "a", clock
-	daemon := func() *Agent {
-		a, err := New(b.opts)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return a
-	}
 	offline := func(a *Agent) time.Duration { return b.opts.Now().Sub(a.Status().Since) }
-	a := daemon()
+	a := b.newAgent()
 	clock.pass(time.Hour)
 	if got := offline(a); got != time.Hour {
 		t.Errorf("after an hour it is offline since %s", got)
@@ -287,7 +274,7 @@ func TestSinceOutlivesTheClock(t *testing.T) {
 	if got := offline(a); got != time.Hour {
 		t.Errorf("after the clock was set it is offline since %s", got)
 	}
-	if got := offline(daemon()); got != time.Hour {
+	if got := offline(b.newAgent()); got != time.Hour {
 		t.Errorf("after a restart of the daemon it is offline since %s", got)
 	}
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"github.com/shirou/gopsutil/v3/common"
+
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 func TestDisks(t *testing.T) {
@@ -27,12 +29,8 @@ func TestDisks(t *testing.T) {
 		"dev/block/179:2": "mmcblk0/mmcblk0p2", "dev/block/179:3": "mmcblk0/mmcblk0p3", "dev/block/253:0": "dm-0", "class/block/sda1": "sda/sda1", "devices/dm-0/slaves/sda1": "sda/sda1",
 	} {
 		path := filepath.Join(sys, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Symlink(filepath.Join(sys, "devices", to), path); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		runtest.OK(t, os.Symlink(filepath.Join(sys, "devices", to), path))
 	}
 	const root = "20 1 179:2 / / rw - ext4 /dev/root rw\n21 20 0:5 / /run rw - tmpfs tmpfs rw\n"
 	card, stick := filepath.Join(sys, "devices/mmcblk0"), filepath.Join(sys, "devices/sda")
@@ -49,9 +47,7 @@ func TestDisks(t *testing.T) {
 		"a read-only root below":     {root + "22 20 0:42 / / rw - overlay overlay rw,lowerdir=/,upperdir=/run/up,workdir=/run/w\n23 22 253:0 / /var/lib/piccolo rw - ext4 /dev/mapper/usb rw\n", []string{stick}, 5120},
 	} {
 		mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(c.mounts), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		got := disks(sys, mounts, "/var/lib/piccolo", "/var/lib/containers/storage", journalDir)
 		if bytes := diskWritten(got); !slices.Equal(got, c.want) || bytes != c.bytes {
 			t.Errorf("%s: %v, %d bytes; want %v, %d", name, got, bytes, c.want, c.bytes)
@@ -88,10 +84,6 @@ func TestProgramMemory(t *testing.T) {
 
 func write(t *testing.T, path, text string) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	runtest.OK(t, os.WriteFile(path, []byte(text), 0o644))
 }

@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/outbox"
 )
@@ -24,9 +26,7 @@ func remembering(t testing.TB, clock *outbox.Moment) func(*Options) {
 func rememberingBy(t testing.TB, now func() outbox.Moment) func(*Options) {
 	return func(o *Options) {
 		box, err := outbox.New(outbox.Options{Dir: filepath.Join(t.TempDir(), "outbox"), Boot: "boot-1", Now: now, Linger: time.Microsecond})
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		o.Outbox, o.Moment = box, now
 	}
 }
@@ -38,6 +38,24 @@ func (m *fakeMaster) sequences() (out []uint64) {
 		out = append(out, e.Sequence)
 	}
 	return out
+}
+
+func (b *board) waitSent() {
+	b.t.Helper()
+	runtest.Until(b.t, "an empty outbox", func() bool { return b.opts.Outbox.Stats().Waiting == 0 })
+}
+
+// waitEvent returns the first entry with a topic that reaches the master.
+func (b *board) waitEvent(topic string) (found workload.Past) {
+	b.t.Helper()
+	b.waitMaster("the event "+topic, func(m *fakeMaster) bool {
+		n := slices.IndexFunc(m.history, func(e workload.Past) bool { return e.Topic == topic })
+		if n >= 0 {
+			found = m.history[n]
+		}
+		return n >= 0
+	})
+	return found
 }
 
 // TestHistoryReplayed: what happened while no master was there comes after the
@@ -60,20 +78,10 @@ func TestHistoryReplayed(t *testing.T) {
 		return ""
 	})
 	b.master.edit(func(m *fakeMaster) { m.historyErr, m.historyLost = nil, lost })
-	eventually(t, "the first batch", func() string {
-		if len(b.master.sequences()) == 0 {
-			return "none yet"
-		}
-		return ""
-	})
+	runtest.Until(t, "the first batch", func() bool { return len(b.master.sequences()) != 0 })
 	b.master.edit(func(m *fakeMaster) { m.historyLost = nil; m.cut(lost) })
 	b.waitMode(ModeOnline)
-	eventually(t, "all to be there", func() string {
-		if s := b.opts.Outbox.Stats(); s.Waiting > 0 {
-			return fmt.Sprint(s.Waiting, " wait")
-		}
-		return ""
-	})
+	b.waitSent()
 	got := b.master.sequences()
 	for n := 1; n < len(got); n++ {
 		if got[n] <= got[n-1] {
@@ -102,12 +110,7 @@ func TestHistoryLostByMasters(t *testing.T) {
 	settled := func() {
 		t.Helper()
 		b.waitMode(ModeOnline)
-		eventually(t, "all to be there", func() string {
-			if s := b.opts.Outbox.Stats(); s.Waiting > 0 {
-				return fmt.Sprint(s.Waiting, " wait")
-			}
-			return ""
-		})
+		b.waitSent()
 	}
 	settled()
 	burnt := errors.New("the masters are burnt")
@@ -136,12 +139,7 @@ func TestHistoryTakenPartly(t *testing.T) {
 	}
 	b.start()
 	b.waitMode(ModeOnline)
-	eventually(t, "all to be there", func() string {
-		if s := b.opts.Outbox.Stats(); s.Waiting > 0 {
-			return fmt.Sprint(s.Waiting, " wait")
-		}
-		return ""
-	})
+	b.waitSent()
 	for n, got := range b.master.sequences() {
 		if got != uint64(n+1) {
 			t.Fatalf("entry %d is in the place of %d", got, n+1)
@@ -159,19 +157,9 @@ func TestClockSet(t *testing.T) {
 	set := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	clock.At, clock.Trusted = set, true
 	b.online()
-	eventually(t, "the event", func() string {
-		b.master.mu.Lock()
-		defer b.master.mu.Unlock()
-		for _, e := range b.master.history {
-			if e.Topic == "Early" {
-				if want := set.Add(early); !e.Trusted || !e.At.Equal(want) {
-					t.Errorf("at %v, trusted %v, want %v", e.At, e.Trusted, want)
-				}
-				return ""
-			}
-		}
-		return "not there"
-	})
+	if e, want := b.waitEvent("Early"), set.Add(early); !e.Trusted || !e.At.Equal(want) {
+		t.Errorf("at %v, trusted %v, want %v", e.At, e.Trusted, want)
+	}
 }
 
 // TestClockAhead: what happened by a clock that was ahead, and believed, is sent once the
@@ -193,19 +181,9 @@ func TestClockAhead(t *testing.T) {
 	b.waitReport("the first report", func(workload.Report) string { return "" })
 	b.waitConfirm(3, "")
 	close(answer)
-	eventually(t, "the event", func() string {
-		b.master.mu.Lock()
-		defer b.master.mu.Unlock()
-		for _, e := range b.master.history {
-			if e.Topic == "Early" {
-				if !e.Trusted || e.At.Sub(began).Abs() > time.Minute {
-					t.Errorf("at %v, trusted %v, want %v", e.At, e.Trusted, began)
-				}
-				return ""
-			}
-		}
-		return "not there"
-	})
+	if e := b.waitEvent("Early"); !e.Trusted || e.At.Sub(began).Abs() > time.Minute {
+		t.Errorf("at %v, trusted %v, want %v", e.At, e.Trusted, began)
+	}
 }
 
 // TestTellInstances: a container that ends again and again costs the card a bounded
@@ -219,13 +197,9 @@ func TestTellInstances(t *testing.T) {
 		a.record("instance web", instanceEntry(workload.InstanceStatus{ID: "web", State: workload.StateBackOff, Reason: fmt.Sprint("it ended ", n)}))
 	}
 	a.record("failed web", instanceEntry(workload.InstanceStatus{ID: "web", State: workload.StateFailed, Reason: "given up"}))
-	if err := b.opts.Outbox.Append(t.Context(), outbox.Entry{Kind: outbox.KindAudit}); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, b.opts.Outbox.Append(t.Context(), outbox.Entry{Kind: outbox.KindAudit}))
 	all, err := b.opts.Outbox.Newest(1000)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	count, failed := 0, false
 	for _, e := range all {
 		if e.Topic == topicInstance {
@@ -245,10 +219,7 @@ func TestTellInstances(t *testing.T) {
 // revisions a node has seen.
 func TestTellersForget(t *testing.T) {
 	b := newBoard(t, nil) // not running, so that nobody else tells of instances
-	a, err := New(b.opts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := b.newAgent()
 	for n := range 2 * maxSubjects {
 		id := fmt.Sprintf("shop-web-1-%08x", n)
 		a.instances = map[string]recordedInstance{id: {state: workload.StateRunning}}

@@ -120,9 +120,7 @@ func TestExitRecordOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	full := errors.New("no room")
 	disk, err := cache.New(cache.Options{Dir: t.TempDir(), Full: func() error { return full }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	a := &Agent{opts: Options{Cache: disk, Logger: slog.New(slog.DiscardHandler)}, exitRecords: exitRecords{kept: map[string][]string{}}}
 	a.saveExitRecord(completedName, []string{"job"})
 	full = nil
@@ -158,10 +156,7 @@ func TestLeaseWaitsForThePlan(t *testing.T) {
 	p.Instances = []workload.Instance{instance("motor", func(i *workload.Instance) { i.Exclusive = true }), instance("web")}
 	b.plans(t, p)
 	b.master.down = errRefusedDial
-	var err error
-	if b.Agent, err = New(b.opts); err != nil {
-		t.Fatal(err)
-	}
+	b.Agent = b.newAgent()
 	b.acknowledged(b.Agent.opts.Clock.Now(), workload.HeartbeatReply{PlanRevision: 4, Lease: time.Minute})
 	runtest.Run(t, "the agent", b.Run)
 	b.waitInstance("web", workload.StateRunning)
@@ -194,10 +189,7 @@ func TestLeaseOfAContestedPlan(t *testing.T) {
 			b.plans(t, own)
 			b.master.down = errRefusedDial
 			b.opts.Epoch = restored()
-			var err error
-			if b.Agent, err = New(b.opts); err != nil {
-				t.Fatal(err)
-			}
+			b.Agent = b.newAgent()
 			if b.acceptPlan(*theirs) {
 				t.Fatal("taken")
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
@@ -37,9 +38,7 @@ func (b *board) waitShop(id string, state workload.InstanceState, reason string)
 func (b *board) act(app string, services []string, do workload.LocalAction, want ...string) {
 	b.t.Helper()
 	done, err := b.Act(app, services, do)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	runtest.OK(b.t, err)
 	got := []string{}
 	for _, s := range done.Instances {
 		got = append(got, s.ID)
@@ -113,17 +112,13 @@ func TestStopOnABrokenDisk(t *testing.T) {
 	b.start()
 	b.waitShop(web.ID, workload.StateRunning, "")
 	disk := filepath.Join(b.dir, "cache")
-	if err := os.Rename(disk, disk+".away"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.Rename(disk, disk+".away"))
 	done, err := b.Act("shop", []string{"web"}, workload.LocalStop)
 	if err != nil || len(done.Instances) != 1 || !strings.Contains(done.Unkept, "save local stops: ") {
 		t.Errorf("%+v, %v", done, err)
 	}
 	b.waitShop(web.ID, workload.StateStopped, workload.StoppedLocally)
-	if err := os.Rename(disk+".away", disk); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.Rename(disk+".away", disk))
 	if done, err = b.Act("shop", []string{"web"}, workload.LocalStop); err != nil || done.Unkept != "" {
 		t.Errorf("%+v, %v", done, err)
 	}
@@ -142,14 +137,8 @@ func TestStoppedOnline(t *testing.T) {
 	b.act("shop", nil, workload.LocalStop, db.ID, web.ID)
 	b.waitShop(web.ID, workload.StateStopped, workload.StoppedLocally)
 	b.master.edit(func(m *fakeMaster) { m.cut(errors.New("a short loss")) })
-	dials := 0
-	eventually(t, "attached again", func() string {
-		b.master.edit(func(m *fakeMaster) { dials = len(m.hellos) })
-		if s := b.Status(); dials < 2 || s.Mode != ModeOnline {
-			return string(s.Mode)
-		}
-		return ""
-	})
+	b.waitMaster("attached again", func(m *fakeMaster) bool { return len(m.hellos) >= 2 })
+	b.waitMode(ModeOnline)
 	p := plan(4, "info")
 	halted := db
 	halted.Stopped = true
@@ -180,9 +169,7 @@ func TestStoppedOnline(t *testing.T) {
 func TestDamagedLocalStops(t *testing.T) {
 	t.Parallel()
 	b, _, web := offlineShop(t)
-	if err := os.WriteFile(filepath.Join(b.dir, "cache", localName), []byte("x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.WriteFile(filepath.Join(b.dir, "cache", localName), []byte("x"), 0o600))
 	b.start()
 	b.waitShop(web.ID, workload.StateRunning, "")
 }

@@ -288,15 +288,12 @@ func newBoard(t testing.TB, change func(*Options)) *board {
 	b := &board{t: t, podman: podmantest.NewFake(t, ""), checker: &checker{}, dir: t.TempDir()}
 	b.master = &fakeMaster{plan: plan(3, "info"), view: view("10.0.0.1")}
 	var err error
-	if b.disk, err = cache.New(cache.Options{Dir: filepath.Join(b.dir, "cache")}); err != nil {
-		t.Fatal(err)
-	}
+	b.disk, err = cache.New(cache.Options{Dir: filepath.Join(b.dir, "cache")})
+	runtest.OK(t, err)
 	engine, err := podman.New(podman.Options{
 		Socket: b.podman.Socket(), Root: b.podman.Root(), Timeouts: podman.Timeouts{Settle: 20 * time.Millisecond},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	containers := struct {
 		*podman.Engine
 		*podman.HealthChecker
@@ -336,14 +333,28 @@ func (b *board) apply(p workload.Plan) error {
 	return nil
 }
 
+func (b *board) newAgent() *Agent {
+	b.t.Helper()
+	a, err := New(b.opts)
+	runtest.OK(b.t, err)
+	return a
+}
+
+// waitMaster waits until done, which is called with the master's lock held, returns true.
+func (b *board) waitMaster(what string, done func(*fakeMaster) bool) {
+	b.t.Helper()
+	runtest.Until(b.t, what, func() bool {
+		b.master.mu.Lock()
+		defer b.master.mu.Unlock()
+		return done(b.master)
+	})
+}
+
 // start makes an agent of the options and runs it until the test ends or
 // stop is called.
 func (b *board) start() (stop func()) {
 	b.t.Helper()
-	var err error
-	if b.Agent, err = New(b.opts); err != nil {
-		b.t.Fatal(err)
-	}
+	b.Agent = b.newAgent()
 	return runtest.Run(b.t, "the agent", b.Run)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store/outbox"
 )
 
@@ -81,9 +82,7 @@ func TestAnyCourseOfModes(t *testing.T) {
 func TestAllows(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("../../docs/dev/offline.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	for op, want := range map[Operation]string{OperationHistory: "Online CatchingUp", OperationNeighbour: "Offline"} {
 		var allowed []string
 		row := "\n| " + string(op)
@@ -111,9 +110,7 @@ func TestAllows(t *testing.T) {
 func TestModesDocumentation(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("../../docs/dev/offline.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	page := string(b)
 	if !strings.Contains(page, "```mermaid\n"+diagram()+"```\n") {
 		t.Errorf("the diagram of docs/dev/offline.md is not the table's; put this in:\n```mermaid\n%s```", diagram())
@@ -172,10 +169,7 @@ func TestDoubtsAreNotSaid(t *testing.T) {
 		}
 		o.Now = func() time.Time { return time.Unix(1, 0) }
 	})
-	var err error
-	if b.Agent, err = New(b.opts); err != nil {
-		t.Fatal(err)
-	}
+	b.Agent = b.newAgent()
 	b.applySignal(SignalAttached, "10.0.0.1:7443", nil)
 	for range 10 {
 		b.applySignal(SignalDoubted, "", nil)

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // die ends the daemon at this moment. What it would have written from here on may be
@@ -22,9 +24,7 @@ func (w *modelWorld) die(torn bool) {
 	w.run = nil
 	w.lasted()
 	after := w.read()
-	if err := os.RemoveAll(w.dir); err != nil {
-		w.t.Fatal(err)
-	}
+	runtest.OK(w.t, os.RemoveAll(w.dir))
 	for path, data := range disk {
 		if later := after[path]; torn && strings.HasSuffix(path, ".log") && len(later) == len(data) {
 			w.tear(data, later)
@@ -35,12 +35,8 @@ func (w *modelWorld) die(torn bool) {
 			w.damaged = true
 			_, w.fallback = disk[path+".prev"]
 		}
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			w.t.Fatal(err)
-		}
-		if err := os.WriteFile(path, data, 0o600); err != nil {
-			w.t.Fatal(err)
-		}
+		runtest.OK(w.t, os.MkdirAll(filepath.Dir(path), 0o700))
+		runtest.OK(w.t, os.WriteFile(path, data, 0o600))
 	}
 }
 
@@ -81,9 +77,7 @@ func (w *modelWorld) read() map[string][]byte {
 		files[path], err = os.ReadFile(path)
 		return err
 	})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	runtest.OK(w.t, err)
 	return files
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature/files"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/store/outbox"
@@ -141,16 +142,12 @@ func (w *modelWorld) start() {
 	r := &modelRun{gone: gone, ended: make(chan error, 1)}
 	r.files = w.newFiles(r)
 	disk, err := cache.New(cache.Options{Dir: filepath.Join(w.dir, "cache"), Full: w.room})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	runtest.OK(w.t, err)
 	r.box, err = outbox.New(outbox.Options{
 		Dir: filepath.Join(w.dir, "outbox"), Boot: w.boot, Now: w.moment, SegmentBytes: 64 << 10, MaxBytes: 256 << 10, KeepSent: 64 << 10,
 		OnDurable: func(entries []outbox.Entry) { w.keep(gone, entries) }, Full: w.room,
 	})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	runtest.OK(w.t, err)
 	o := Options{
 		Identity: Identity{ID: "n-1", Name: "kitchen", ClusterID: "c-1", GossipPort: 7946, Version: "v1", MachineID: "m-1", Instance: "run", DataDir: w.dir},
 		Masters:  []string{"10.0.0.1:7443", "10.0.0.3:7443"}, Connect: func(ctx context.Context, address string) (Uplink, string, error) {
@@ -175,9 +172,8 @@ func (w *modelWorld) start() {
 		}},
 		Clock: modelClock{w.boots[w.boot]}, BootID: w.boot, Epoch: w.epoch, Outbox: r.box, Moment: w.moment, Now: w.now, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
 	}
-	if r.Agent, err = New(o); err != nil {
-		w.t.Fatal(err)
-	}
+	r.Agent, err = New(o)
+	runtest.OK(w.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel, w.run = cancel, r
 	go func() {

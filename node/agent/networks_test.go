@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/podman/podmantest"
@@ -19,21 +20,15 @@ func TestNetworkMadeByHand(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "networks")
 	b := newBoard(t, func(opts *Options) { opts.NetworkDirs = []string{dir} })
 	engine, err := podman.New(podman.Options{Socket: b.podman.Socket()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	stop := b.online()
 	defer stop()
 	for _, name := range []string{"edge", "lan"} { // the directory comes with the first
 		if _, err := engine.EnsureNetwork(t.Context(), podman.Network{Name: name}); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name+".json"), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.MkdirAll(dir, 0o755))
+		runtest.OK(t, os.WriteFile(filepath.Join(dir, name+".json"), nil, 0o600))
 		b.waitReport(name, func(r workload.Report) string {
 			if !slices.Contains(r.Networks, name) {
 				return fmt.Sprint(r.Networks)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
@@ -19,9 +20,7 @@ import (
 func (b *board) damage(names ...string) {
 	b.t.Helper()
 	for _, name := range names {
-		if err := os.WriteFile(filepath.Join(b.dir, "cache", name), []byte("half a pl"), 0o600); err != nil {
-			b.t.Fatal(err)
-		}
+		runtest.OK(b.t, os.WriteFile(filepath.Join(b.dir, "cache", name), []byte("half a pl"), 0o600))
 	}
 }
 
@@ -58,9 +57,7 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 	b.waitLeft()
 	older := running(5, "shop-web-1")
 	older.Role = topology.RoleMaster
-	if err := b.AcceptFromNeighbour(workload.FirstEpoch(), *older, time.Now()); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, b.AcceptFromNeighbour(workload.FirstEpoch(), *older, time.Now()))
 	for range 2 {
 		b.waitLeft("shop-web-1")
 		if s := b.Status(); s.PlanRevision != 5 || !strings.Contains(s.PlanTrouble, "revision 5, which may be outdated, until a master sends the latest") {

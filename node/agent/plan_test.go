@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/store/cache"
@@ -19,9 +20,7 @@ import (
 func (b *board) kept() workload.Plan {
 	b.t.Helper()
 	p, err := cache.Load[workload.Plan](b.disk, planName)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	runtest.OK(b.t, err)
 	return p.Value
 }
 
@@ -239,12 +238,10 @@ func TestDamagedPlan(t *testing.T) {
 		if s := b.Status(); !strings.HasPrefix(s.PlanTrouble, "no usable saved plan: containers are left unchanged") || s.PlanRevision != 0 {
 			t.Errorf("%+v", s)
 		}
-		eventually(t, "it is told of", func() string {
-			if list := b.Instances(); len(list) != 1 || list[0].State != workload.StateRunning || !strings.Contains(list[0].Reason, "left unchanged until a master resends it") {
-				return fmt.Sprintf("%+v", list)
-			}
-			return ""
-		})
+		b.waitLeft()
+		if list := b.Instances(); len(list) != 1 {
+			t.Errorf("%+v", list)
+		}
 		if n := b.podman.Calls("stop") + b.podman.Calls("remove"); n != 0 {
 			t.Errorf("%d containers stopped or removed without a plan", n)
 		}
@@ -311,9 +308,7 @@ func TestStatesAreNoWrites(t *testing.T) {
 	file := filepath.Join(b.dir, "cache", viewName)
 	written := func() os.FileInfo {
 		info, err := os.Stat(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return info
 	}
 	seen := func() (n int) {
@@ -327,12 +322,7 @@ func TestStatesAreNoWrites(t *testing.T) {
 		v.Nodes[1].Status, v.Nodes[1].Reasons = topology.StatusNotReady, topology.Reasons{topology.ReasonUnreachable}
 		b.master.tell(workload.Notice{View: &v})
 	}
-	eventually(t, "all views", func() string {
-		if seen() < views+5 {
-			return "not seen"
-		}
-		return ""
-	})
+	runtest.Until(t, "all views", func() bool { return seen() >= views+5 })
 	if got := b.View(); got.Nodes[1].Status != topology.StatusNotReady || got.Revision != 14 {
 		t.Errorf("the newest view is not known: %+v", got)
 	}
@@ -341,12 +331,7 @@ func TestStatesAreNoWrites(t *testing.T) {
 	}
 	v := view("10.0.0.1", "10.0.0.9")
 	b.master.tell(workload.Notice{View: &v})
-	eventually(t, "a node that came is kept", func() string {
-		if os.SameFile(first, written()) {
-			return "not written"
-		}
-		return ""
-	})
+	runtest.Until(t, "a node that came is kept", func() bool { return !os.SameFile(first, written()) })
 }
 
 // TestInterval: the plan's word counts from the moment it is obeyed.
@@ -367,13 +352,7 @@ func TestInterval(t *testing.T) {
 	if got := b.interval(); got != 7*time.Second {
 		t.Errorf("%s", got)
 	}
-	eventually(t, "a heartbeat at once", func() string {
-		problem := "none"
-		b.master.edit(func(m *fakeMaster) {
-			if len(m.beats) > beats && m.beats[len(m.beats)-1].AppliedRevision == 3 {
-				problem = ""
-			}
-		})
-		return problem
+	b.waitMaster("a heartbeat at once", func(m *fakeMaster) bool {
+		return len(m.beats) > beats && m.beats[len(m.beats)-1].AppliedRevision == 3
 	})
 }

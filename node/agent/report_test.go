@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -27,15 +28,7 @@ func TestReportsCoalesce(t *testing.T) {
 	before := 0
 	b.master.edit(func(m *fakeMaster) { m.holdSend, before = hold, len(m.reports) })
 	b.podman.Run(t, podmantest.Spec{Name: "first"})
-	eventually(t, "the report that is on its way", func() string {
-		problem := "none"
-		b.master.edit(func(m *fakeMaster) {
-			if len(m.reports) > before {
-				problem = ""
-			}
-		})
-		return problem
-	})
+	b.waitMaster("the report that is on its way", func(m *fakeMaster) bool { return len(m.reports) > before })
 	const more = 20
 	for i := range more {
 		b.podman.Run(t, podmantest.Spec{Name: fmt.Sprintf("c%d", i)})
@@ -127,12 +120,7 @@ func (b *board) recheck() {
 	}
 	before := runs()
 	wake.Up(b.wake.check)
-	eventually(b.t, "the checks", func() string {
-		if runs() == before {
-			return "not run"
-		}
-		return ""
-	})
+	runtest.Until(b.t, "the checks", func() bool { return runs() != before })
 }
 
 func TestReadinessBecomesConditionsAndAlerts(t *testing.T) {
@@ -195,11 +183,9 @@ func TestChecksDoNotJudgePodman(t *testing.T) {
 	}
 	b.checker.set(readiness.Result{Check: "podman", Severity: readiness.SeverityOK, Found: "5.4.2"})
 	b.podman.Service(t, podmantest.ServiceKill)
-	eventually(t, "the condition", func() string {
-		if r := b.report(); !r.Conditions.Has(topology.ReasonPodmanDown) {
-			return "the node does not have it"
-		}
-		return ""
+	runtest.Until(t, "the condition", func() bool {
+		r := b.report()
+		return r.Conditions.Has(topology.ReasonPodmanDown)
 	})
 	b.recheck()
 	b.recheck()
@@ -240,15 +226,8 @@ func TestRefusedReportEndsNothing(t *testing.T) {
 	})
 	for i := range 3 {
 		b.podman.Run(t, podmantest.Spec{Name: fmt.Sprintf("c%d", i)})
-		eventually(t, "the report", func() string {
-			problem := "not sent"
-			b.master.edit(func(m *fakeMaster) {
-				if len(m.reports) > sent {
-					problem, sent = "", len(m.reports)
-				}
-			})
-			return problem
-		})
+		b.waitMaster("the report", func(m *fakeMaster) bool { return len(m.reports) > sent })
+		b.master.edit(func(m *fakeMaster) { sent = len(m.reports) })
 	}
 	b.CheckMaster()
 	b.give(plan(4, "info"))

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
 	"piccolo.io/piccolo/topology"
@@ -78,15 +79,7 @@ func TestOfflineAndBack(t *testing.T) {
 	b.master.edit(func(m *fakeMaster) { m.down = errRefusedDial; m.cut(errors.New("connection reset by peer")) })
 	b.waitMode(ModeOffline)
 	since := b.Status().Since
-	eventually(t, "further attempts", func() string {
-		problem := "none"
-		b.master.edit(func(m *fakeMaster) {
-			if len(m.dials) > 4 {
-				problem = ""
-			}
-		})
-		return problem
-	})
+	b.waitMaster("further attempts", func(m *fakeMaster) bool { return len(m.dials) > 4 })
 	if s := b.Status(); !s.Since.Equal(since) || s.Master != "" {
 		t.Errorf("while it stays offline, the time has started over: %+v", s)
 	}
@@ -169,11 +162,8 @@ func TestFoundFirst(t *testing.T) {
 		}
 		dead++ // one is dialled at a time
 		b.Retry()
-		eventually(t, "it is heard that gossip sees one that is known already", func() string {
-			if len(b.wake.connect) > 0 {
-				return "nobody has listened"
-			}
-			return ""
+		runtest.Until(t, "it is heard that gossip sees one that is known already", func() bool {
+			return len(b.wake.connect) == 0
 		})
 		e.Seek()
 		b.Retry()
@@ -200,15 +190,7 @@ func TestConnectionsAreClosed(t *testing.T) {
 	for range 3 {
 		b.master.edit(func(m *fakeMaster) { m.cut(errors.New("reset")); m.beats = nil })
 		b.Retry()
-		eventually(t, "the next session", func() string {
-			problem := "no heartbeat"
-			b.master.edit(func(m *fakeMaster) {
-				if len(m.beats) > 0 {
-					problem = ""
-				}
-			})
-			return problem
-		})
+		b.waitMaster("the next session", func(m *fakeMaster) bool { return len(m.beats) > 0 })
 	}
 	stop()
 	b.master.edit(func(m *fakeMaster) {
@@ -225,14 +207,8 @@ func TestOtherMaster(t *testing.T) {
 	b.master.view = view("10.0.0.1", "10.0.0.9")
 	b.online()
 	b.master.edit(func(m *fakeMaster) { m.dials, m.down = nil, errRefusedDial; m.cut(errors.New("reset")) })
-	eventually(t, "both are tried", func() string {
-		problem := ""
-		b.master.edit(func(m *fakeMaster) {
-			if !slices.Contains(m.dials, "10.0.0.9:7443") || !slices.Contains(m.dials, "10.0.0.1:7443") {
-				problem = fmt.Sprint(m.dials)
-			}
-		})
-		return problem
+	b.waitMaster("both are tried", func(m *fakeMaster) bool {
+		return slices.Contains(m.dials, "10.0.0.9:7443") && slices.Contains(m.dials, "10.0.0.1:7443")
 	})
 }
 
@@ -278,11 +254,8 @@ func (b *board) checkRemoved(reason string) {
 	b.master.edit(func(m *fakeMaster) { dials = len(m.dials) })
 	b.Retry()
 	id := b.podman.Run(b.t, podmantest.Spec{Name: "still-here"})
-	eventually(b.t, "the board's own containers", func() string {
-		if !slices.ContainsFunc(b.Containers(), func(c workload.Container) bool { return c.ID == id }) {
-			return "not seen"
-		}
-		return ""
+	runtest.Until(b.t, "the board's own containers", func() bool {
+		return slices.ContainsFunc(b.Containers(), func(c workload.Container) bool { return c.ID == id })
 	})
 	b.master.edit(func(m *fakeMaster) {
 		if len(m.dials) != dials {
@@ -300,15 +273,7 @@ func TestDoubt(t *testing.T) {
 	beats := 0
 	b.master.edit(func(m *fakeMaster) { beats = len(m.beats) })
 	b.CheckMaster()
-	eventually(t, "a heartbeat", func() string {
-		problem := "none"
-		b.master.edit(func(m *fakeMaster) {
-			if len(m.beats) > beats {
-				problem = ""
-			}
-		})
-		return problem
-	})
+	b.waitMaster("a heartbeat", func(m *fakeMaster) bool { return len(m.beats) > beats })
 	hang := make(chan struct{})
 	defer close(hang)
 	b.master.edit(func(m *fakeMaster) { m.hang = hang })
@@ -328,34 +293,23 @@ func TestQuestions(t *testing.T) {
 	b.online()
 	b.master.tell(workload.Notice{Ping: 7})
 	b.master.tell(workload.Notice{StatsQuery: 8})
-	answered := func(ok func(workload.Answer) bool) func() string {
-		return func() string {
-			problem := "no answer"
-			b.master.edit(func(m *fakeMaster) {
-				if slices.ContainsFunc(m.answers, ok) {
-					problem = ""
-				}
-			})
-			return problem
-		}
+	answered := func(ok func(workload.Answer) bool) func(*fakeMaster) bool {
+		return func(m *fakeMaster) bool { return slices.ContainsFunc(m.answers, ok) }
 	}
-	eventually(t, "pong", answered(func(a workload.Answer) bool { return a.Pong == 7 }))
-	eventually(t, "figures", answered(func(a workload.Answer) bool {
+	b.waitMaster("pong", answered(func(a workload.Answer) bool { return a.Pong == 7 }))
+	b.waitMaster("figures", answered(func(a workload.Answer) bool {
 		return a.Stats != nil && a.Stats.Query == 8 && a.Stats.Error == "" && a.Stats.Stats[id].MemoryBytes == 1<<20
 	}))
 	b.podman.Fail(podmantest.OpStats, errors.New("no cgroup"))
 	b.master.tell(workload.Notice{StatsQuery: 9})
-	eventually(t, "why there are none", answered(func(a workload.Answer) bool {
+	b.waitMaster("why there are none", answered(func(a workload.Answer) bool {
 		return a.Stats != nil && a.Stats.Query == 9 && strings.Contains(a.Stats.Error, "no cgroup")
 	}))
 	b.master.tell(workload.Notice{Keyring: &workload.Keyring{Keys: [][]byte{{1}}}})
 	b.master.tell(workload.Notice{}) // of a newer master
-	eventually(t, "the keys", func() string {
+	runtest.Until(t, "the keys", func() bool {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if len(b.rings) != 1 {
-			return "not handed on"
-		}
-		return ""
+		return len(b.rings) == 1
 	})
 }

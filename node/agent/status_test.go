@@ -187,22 +187,11 @@ func TestDoubtDoesNotQueue(t *testing.T) {
 	b.online()
 	hang := make(chan struct{})
 	defer close(hang)
-	beats := func(want int) {
-		t.Helper()
-		eventually(t, "signs of life", func() (problem string) {
-			b.master.edit(func(m *fakeMaster) {
-				if len(m.beats) < want {
-					problem = fmt.Sprintf("%d, not %d", len(m.beats), want)
-				}
-			})
-			return problem
-		})
-	}
 	b.master.edit(func(m *fakeMaster) { m.hang, m.beats, m.down = hang, nil, errRefusedDial })
 	wake.Up(b.wake.interval) // the regular one
-	beats(1)
+	b.waitMaster("the regular heartbeat", func(m *fakeMaster) bool { return len(m.beats) >= 1 })
 	b.CheckMaster()
-	beats(2)
+	b.waitMaster("a second heartbeat", func(m *fakeMaster) bool { return len(m.beats) >= 2 })
 	b.waitMode(ModeOffline)
 }
 

@@ -171,13 +171,9 @@ func TestStreamOfASession(t *testing.T) {
 	b.master.tell(workload.Notice{Open: &workload.Open{ID: 7, Request: exec("web", "ls")}})
 	b.master.tell(workload.Notice{Open: &workload.Open{ID: 8, Request: exec("web", "hang")}})
 	var done, hangs workload.Wire
-	eventually(t, "the streams", func() string {
-		b.master.mu.Lock()
-		defer b.master.mu.Unlock()
-		if done, hangs = b.master.streams[7], b.master.streams[8]; done == nil || hangs == nil {
-			return "they are not opened"
-		}
-		return ""
+	b.waitMaster("the streams", func(m *fakeMaster) bool {
+		done, hangs = m.streams[7], m.streams[8]
+		return done != nil && hangs != nil
 	})
 	c := stream.NewConn(done)
 	if _, _, end := outcome(t, c); end.ExitCode != 5 {

@@ -21,9 +21,7 @@ func TestNoBackupBesideTheKey(t *testing.T) {
 	first := boards[c.backupHolders()[0]]
 	r := first.report()
 	r.Alerts = []workload.Alert{{ID: "k-" + first.id, Kind: "Readiness/" + workload.RecoveryKeyCheck, Node: first.id, Severity: workload.SeverityWarning, Message: "the recovery key lies on this board"}}
-	if err := c.Report(t.Context(), first.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	first.send(r)
 	eventually(t, "the two others are to hold it", func() string {
 		if got := c.backupHolders(); len(got) != 2 || slices.Contains(got, first.id) {
 			return fmt.Sprint(got)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -201,9 +202,12 @@ func (b *board) report(conditions ...topology.Reason) workload.Report {
 
 func (b *board) sendReport(conditions ...topology.Reason) {
 	b.t.Helper()
-	if err := b.c.Report(b.t.Context(), b.connection, b.report(conditions...)); err != nil {
-		b.t.Fatal(err)
-	}
+	b.send(b.report(conditions...))
+}
+
+func (b *board) send(r workload.Report) {
+	b.t.Helper()
+	runtest.OK(b.t, b.c.Report(b.t.Context(), b.connection, r))
 }
 
 // ready joins a node and brings it to Ready, attached.
@@ -215,11 +219,6 @@ func (c *cluster) ready(name string) *board {
 	b.obey()
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
-	eventually(c.t, "the question whether the mesh reaches it", func() string {
-		if c.mesh.questions(b.id) == 0 {
-			return "not asked"
-		}
-		return ""
-	})
+	runtest.Until(c.t, "the question whether the mesh reaches it", func() bool { return c.mesh.questions(b.id) != 0 })
 	return b
 }

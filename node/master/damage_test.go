@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -53,11 +54,9 @@ func TestDamagedPlan(t *testing.T) {
 	before := must[store.Record[workload.Plan]](t)(c.plans.Collection.Get(t.Context(), b.id))
 	c.damage("plans", b.id)
 	c.restart()
-	eventually(t, "a new plan", func() string {
-		if p, ok := c.plans.Get(b.id); !ok || p.Revision <= before.Revision || p.Value.Node != b.id {
-			return "there is none"
-		}
-		return ""
+	runtest.Until(t, "a new plan", func() bool {
+		p, ok := c.plans.Get(b.id)
+		return ok && p.Revision > before.Revision && p.Value.Node == b.id
 	})
 	b.attach()
 	b.obey()
@@ -87,11 +86,9 @@ func TestDamagedCluster(t *testing.T) {
 	c := newCluster(t, manual)
 	b := c.join("kitchen")
 	must[topology.Node](t)(c.SignalNode(t.Context(), b.id, topology.SignalApproved, "admin"))
-	eventually(t, "its plan", func() string {
-		if _, ok := c.plans.Get(b.id); !ok {
-			return "there is none"
-		}
-		return ""
+	runtest.Until(t, "its plan", func() bool {
+		_, ok := c.plans.Get(b.id)
+		return ok
 	})
 	c.damage("cluster", clusterKey)
 	before := c.revision()

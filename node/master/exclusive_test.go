@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -60,14 +61,10 @@ func (p exclusivePair) silence() {
 	p.t.Helper()
 	p.mesh.lose(p.has.id, gossip.ErrRefused)
 	p.has.detach()
-	if err := p.leases.Collection.Delete(p.t.Context(), p.has.id, store.AnyRevision); err != nil {
-		p.t.Fatal(err)
-	}
-	eventually(p.t, "the lease is gone", func() string {
-		if _, ok := p.leases.Get(p.has.id); ok || p.sessions.Attached(p.has.id) {
-			return "not yet"
-		}
-		return ""
+	runtest.OK(p.t, p.leases.Collection.Delete(p.t.Context(), p.has.id, store.AnyRevision))
+	runtest.Until(p.t, "the lease is gone", func() bool {
+		_, ok := p.leases.Get(p.has.id)
+		return !ok && !p.sessions.Attached(p.has.id)
 	})
 	eventually(p.t, "it is lost", func() string {
 		if n := p.node(p.has.id); n.Status != topology.StatusTerminating && p.lastHeard(n) == nil {
@@ -83,15 +80,8 @@ func TestGivenAwayMeanwhile(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	p.silence()
-	if err := p.apps.RemoveApp(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the instance is taken from it", func() string {
-		if p.holds(p.has) {
-			return "it is in its plan"
-		}
-		return ""
-	})
+	runtest.OK(t, p.apps.RemoveApp(t.Context(), "shop"))
+	runtest.Until(t, "the instance is taken from it", func() bool { return !p.holds(p.has) })
 	p.mesh.lose(p.has.id, nil)
 	p.has.attach()
 	if r := p.has.beat(); r.Lease == 0 || r.PlanRevision <= p.has.hello.AppliedRevision {
@@ -127,9 +117,7 @@ func TestExclusiveOfRemovedNode(t *testing.T) {
 	if n := p.node(p.has.id); n.Status != topology.StatusTerminating {
 		t.Fatalf("it is %q", n.Status)
 	}
-	if err := p.apps.RemoveApp(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, p.apps.RemoveApp(t.Context(), "shop"))
 	eventually(t, "the record goes", func() string { return p.node(p.has.id).ID })
 }
 
@@ -176,9 +164,7 @@ func TestUnseenInstances(t *testing.T) {
 		t.Helper()
 		r := b.report()
 		r.Complete, r.Instances = complete, instances
-		if err := c.Report(t.Context(), b.connection, r); err != nil {
-			t.Fatal(err)
-		}
+		b.send(r)
 		kept, _ := c.reports.Get(b.id)
 		return kept.Value.Instances
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -23,23 +24,17 @@ func TestReportsOnAFullDisk(t *testing.T) {
 
 	r := b.report(topology.ReasonDiskPressure)
 	r.Containers[0].Restarts = 1
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	b.beat()
 	r.Containers[0].Restarts = 2
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	if list := c.Containers(b.id); len(list) != 1 || list[0].Restarts != 0 {
 		t.Errorf("written on a full disk: %+v", list)
 	}
 	c.full.Store(false)
-	eventually(t, "the newest report", func() string {
-		if list := c.Containers(b.id); len(list) != 1 || list[0].Restarts != 2 {
-			return "not written"
-		}
-		return ""
+	runtest.Until(t, "the newest report", func() bool {
+		list := c.Containers(b.id)
+		return len(list) == 1 && list[0].Restarts == 2
 	})
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
@@ -57,14 +52,10 @@ func TestNoLeaseOnAFullDisk(t *testing.T) {
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
 	c.full.Store(true)
-	if err := c.leases.Collection.Delete(t.Context(), b.id, store.AnyRevision, store.Urgent()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the lease's end", func() string {
-		if _, ok := c.leases.Get(b.id); ok {
-			return "it is there"
-		}
-		return ""
+	runtest.OK(t, c.leases.Collection.Delete(t.Context(), b.id, store.AnyRevision, store.Urgent()))
+	runtest.Until(t, "the lease's end", func() bool {
+		_, ok := c.leases.Get(b.id)
+		return !ok
 	})
 	b.beat()
 	b.detach()
@@ -75,12 +66,10 @@ func TestNoLeaseOnAFullDisk(t *testing.T) {
 		t.Errorf("its version is %s", n.Version)
 	}
 	c.full.Store(false)
-	eventually(t, "another lease", func() string {
+	runtest.Until(t, "another lease", func() bool {
 		b.beat()
-		if _, ok := c.leases.Get(b.id); !ok {
-			return "there is none"
-		}
-		return ""
+		_, ok := c.leases.Get(b.id)
+		return ok
 	})
 	c.waitStatus(b.id, topology.StatusReady)
 }

@@ -53,18 +53,14 @@ func TestOnlyChangesAreWritten(t *testing.T) {
 	for i := range 5 {
 		r := b.report()
 		r.Sequence, r.At = uint64(10+i), c.wall.now()
-		if err := c.Report(t.Context(), b.connection, r); err != nil {
-			t.Fatal(err)
-		}
+		b.send(r)
 	}
 	if now := c.revision(); now != before {
 		t.Errorf("five equal reports were %d writes", now-before)
 	}
 	r := b.report()
 	r.Containers[0].State = "exited"
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	if now := c.revision(); now != before+1 {
 		t.Errorf("one change was %d writes", now-before)
 	}
@@ -76,9 +72,7 @@ func TestOnlyChangesAreWritten(t *testing.T) {
 		t.Errorf("counted: %+v after %+v", got, counts)
 	}
 	r.Resources.Memory, r.Containers = 2048, nil
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	if n := c.node(b.id); n.Resources.Memory != 2048 || len(c.Containers(b.id)) != 0 {
 		t.Errorf("the new size is not in the record: %+v", n.Resources)
 	}
@@ -145,9 +139,7 @@ func TestReportedAlertsAreTold(t *testing.T) {
 	r.Alerts = []workload.Alert{{ID: "hot-" + b.id, Kind: "Hot", Message: "81 °C"}}
 	for _, alerts := range [][]workload.Alert{r.Alerts, nil} {
 		r.Alerts = alerts
-		if err := c.Report(t.Context(), b.connection, r); err != nil {
-			t.Fatal(err)
-		}
+		b.send(r)
 		eventually(t, "the watchers' alert", func() string {
 			v, ok := c.watchers.value("alert/" + b.id + "/Hot")
 			if a, alert := v.(workload.Alert); !ok || alert != (len(alerts) > 0) || alert && a.NodeName != "kitchen" {
@@ -166,9 +158,7 @@ func TestMissedHeartbeats(t *testing.T) {
 	b := c.ready("kitchen")
 	r := b.report()
 	r.Alerts = []workload.Alert{{ID: "hot-" + b.id, Kind: "Hot", Message: "81 °C"}}
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	hot := func(want bool) { // what a lost node has said is old
 		t.Helper()
 		eventually(t, "the node's own alert", func() string {
@@ -345,7 +335,7 @@ func TestFormat(t *testing.T) {
 	}
 	format("registered", 1)
 	b.attach()
-	must[topology.Node](t)(c.changeNode(t.Context(), b.id, func(n *topology.Node) error { n.Format = 0; return nil }))
+	c.change(b.id, func(n *topology.Node) { n.Format = 0 })
 	b.beat()
 	format("after a heartbeat", 1)
 	b.detach()
@@ -364,7 +354,7 @@ func TestOlderMaster(t *testing.T) {
 	if _, _, err := c.Apps().PutApp(t.Context(), app, "admin", "deploy"); err != nil {
 		t.Fatal(err)
 	}
-	must[topology.Node](t)(c.changeNode(t.Context(), b.id, func(n *topology.Node) error { n.Format = -1; return nil }))
+	c.change(b.id, func(n *topology.Node) { n.Format = -1 })
 	if _, err := c.SetRole(t.Context(), b.id, topology.RoleMaster); !errors.Is(err, topology.ErrOutdated) {
 		t.Errorf("promoted: %v", err)
 	}

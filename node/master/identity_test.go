@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -101,12 +102,7 @@ func TestCardOfTheOnlyMaster(t *testing.T) {
 	b.sendReport()
 	c.waitStatus(b.id, topology.StatusReady)
 	c.deployExclusive()
-	eventually(t, "the instance is in its plan", func() string {
-		if !c.holds(b) {
-			return "not yet"
-		}
-		return ""
-	})
+	runtest.Until(t, "the instance is in its plan", func() bool { return c.holds(b) })
 	b.detach()
 	c.mesh.lose(b.id, gossip.ErrNotRunning)
 	b.cardIn("spare", "10.0.0.9").attach()

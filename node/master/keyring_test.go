@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -95,11 +96,9 @@ func TestKeyringAfterRemoval(t *testing.T) {
 	}
 	late := c.join("late")
 	late.attach()
-	eventually(t, "a node that attaches is told the keys", func() string {
-		if rings := late.rings(); len(rings) == 0 || !holds(rings[0].Keys, last) {
-			return "it was not"
-		}
-		return ""
+	runtest.Until(t, "a node that attaches is told the keys", func() bool {
+		rings := late.rings()
+		return len(rings) != 0 && holds(rings[0].Keys, last)
 	})
 }
 
@@ -115,11 +114,9 @@ func TestKeyringOfASlowNode(t *testing.T) {
 	s.Post(workload.Notice{Ping: 1 << 62})
 	s.SendKeyring()
 	must[topology.Node](t)(c.SignalNode(t.Context(), goes.id, topology.SignalRemove, "admin"))
-	eventually(t, "a new key", func() string {
-		if k := c.keyring(); !slices.ContainsFunc(k.Keys, func(key []byte) bool { return !isOld(key) }) {
-			return "there is none"
-		}
-		return ""
+	runtest.Until(t, "a new key", func() bool {
+		k := c.keyring()
+		return slices.ContainsFunc(k.Keys, func(key []byte) bool { return !isOld(key) })
 	})
 	goes.mu.Unlock()
 	select {

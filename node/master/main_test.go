@@ -36,9 +36,7 @@ func eventually(t testing.TB, what string, problem func() string) {
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return v
 	}
 }
@@ -206,21 +204,15 @@ func newCluster(t testing.TB, change func(*topology.ClusterTopology)) *cluster {
 		change(&topo)
 	}
 	admin, user, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: c.ca.Fingerprint(), Now: c.wall.now()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	_, join, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: c.ca.Fingerprint(), Now: c.wall.now()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	c.admin = admin
 	c.Master = must[*Master](t)(New(c.options(&Seed{Cluster: topo, Node: node, AdminUser: user, JoinToken: join, Keyring: firstKeys()})))
 	c.stop = c.run(c.Master)
-	eventually(t, "the planner's first round", func() string {
-		if _, ok := c.plans.Get(c.self); !ok {
-			return "the master itself has no plan"
-		}
-		return ""
+	runtest.Until(t, "the planner's first round", func() bool {
+		_, ok := c.plans.Get(c.self)
+		return ok
 	})
 	return c
 }
@@ -262,12 +254,8 @@ func (c *cluster) token(o auth.JoinOptions) string {
 	c.t.Helper()
 	o.Fingerprint, o.Now = c.ca.Fingerprint(), c.wall.now()
 	token, record, err := auth.NewJoinToken(o)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if err := c.CreateToken(c.t.Context(), record); err != nil {
-		c.t.Fatal(err)
-	}
+	runtest.OK(c.t, err)
+	runtest.OK(c.t, c.CreateToken(c.t.Context(), record))
 	return token.Reveal()
 }
 
@@ -280,6 +268,15 @@ func (c *cluster) node(id string) topology.Node {
 		}
 	}
 	return topology.Node{}
+}
+
+// change edits a node's record directly.
+func (c *cluster) change(id string, edit func(*topology.Node)) {
+	c.t.Helper()
+	must[topology.Node](c.t)(c.changeNode(c.t.Context(), id, func(n *topology.Node) error {
+		edit(n)
+		return nil
+	}))
 }
 
 // waitStatus waits until a node is in a state for these reasons.

@@ -12,10 +12,7 @@ func TestLostSeat(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("other")
-	must[topology.Node](t)(c.changeNode(t.Context(), b.id, func(n *topology.Node) error {
-		n.Role, n.IP = topology.RoleMaster, "10.0.0.2"
-		return nil
-	}))
+	c.change(b.id, func(n *topology.Node) { n.Role, n.IP = topology.RoleMaster, "10.0.0.2" })
 	if err := c.store.AddLearner(t.Context(), b.id, "10.0.0.2:2380"); err != nil {
 		t.Fatal(err)
 	}

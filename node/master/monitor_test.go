@@ -8,18 +8,14 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
 // waitHeard waits for an event: watchers are told of a change after it can be read.
 func (c *cluster) waitHeard(event string) {
 	c.t.Helper()
-	eventually(c.t, "the event "+event, func() string {
-		if !c.watchers.heard(event) {
-			return "nobody was told"
-		}
-		return ""
-	})
+	runtest.Until(c.t, "the event "+event, func() bool { return c.watchers.heard(event) })
 }
 
 // degraded reports whether the alert of a bad link stands.
@@ -61,12 +57,7 @@ func TestSessionBreaksOnly(t *testing.T) {
 	b := c.ready("kitchen")
 	asked := c.mesh.questions(b.id)
 	b.detach()
-	eventually(t, "the question", func() string {
-		if c.mesh.questions(b.id) == asked {
-			return "not asked"
-		}
-		return ""
-	})
+	runtest.Until(t, "the question", func() bool { return c.mesh.questions(b.id) != asked })
 	b.attach()
 	if n := c.node(b.id); n.Status != topology.StatusReady || c.degraded() {
 		t.Errorf("it is %s, and the link bad: %v", n.Status, c.degraded())
@@ -147,19 +138,9 @@ func TestOwnLinkDown(t *testing.T) {
 	b := c.ready("kitchen")
 	c.mesh.lose(b.id, fmt.Errorf("reach: %w", gossip.ErrNoPath))
 	c.Lost(b.id)
-	eventually(t, "the question", func() string {
-		if c.mesh.questions(b.id) == 0 {
-			return "not asked"
-		}
-		return ""
-	})
+	runtest.Until(t, "the question", func() bool { return c.mesh.questions(b.id) != 0 })
 	b.detach() // its own connections break too
-	eventually(t, "the second question", func() string {
-		if c.mesh.questions(b.id) < 2 {
-			return "not asked"
-		}
-		return ""
-	})
+	runtest.Until(t, "the second question", func() bool { return c.mesh.questions(b.id) >= 2 })
 	if n := c.node(b.id); n.Status != topology.StatusReady || c.degraded() {
 		t.Errorf("it is %s (%s)", n.Status, n.Reasons)
 	}
@@ -235,10 +216,7 @@ func TestMasterRestarts(t *testing.T) {
 	alive.detach()
 	dead.detach()
 	c.mesh.lose(dead.id, gossip.ErrRefused)
-	c.stop()
-	next := must[*Master](t)(New(c.options(nil)))
-	c.run(next)
-	c.Master = next
+	c.restart()
 	if len(c.Nodes()) != 3 || len(c.Containers("")) != 2 || c.Topology().Name != "home" {
 		t.Fatalf("after the restart: %+v", c.Nodes())
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -28,12 +29,7 @@ func TestMasterMoves(t *testing.T) {
 		})
 	}
 	at("10.0.0.1") // where its record was made
-	if _, err := c.changeNode(t.Context(), c.self, func(n *topology.Node) error {
-		n.IP = "10.0.0.9"
-		return nil
-	}); err != nil {
-		t.Fatal(err)
-	}
+	c.change(c.self, func(n *topology.Node) { n.IP = "10.0.0.9" })
 	at("10.0.0.9")
 	c.waitHeard("MasterMoved main address changed to 10.0.0.9:7443 (was 10.0.0.1)")
 	c.watchers.mu.Lock()
@@ -71,12 +67,7 @@ func TestMastersExchangeAddresses(t *testing.T) {
 	other := c.join("other")
 	change := func(id string, role topology.Role, ip string) {
 		t.Helper()
-		if _, err := c.changeNode(t.Context(), id, func(n *topology.Node) error {
-			n.Role, n.IP = role, ip
-			return nil
-		}); err != nil {
-			t.Fatal(err)
-		}
+		c.change(id, func(n *topology.Node) { n.Role, n.IP = role, ip })
 	}
 	at := func(self, others string) {
 		t.Helper()
@@ -96,16 +87,10 @@ func TestMastersExchangeAddresses(t *testing.T) {
 	}
 	change(other.id, topology.RoleMaster, "10.0.0.2")
 	peers, err := c.store.Peers(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	_, port, err := net.SplitHostPort(peers[0].Address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.store.AddLearner(t.Context(), other.id, net.JoinHostPort("10.0.0.2", port)); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
+	runtest.OK(t, c.store.AddLearner(t.Context(), other.id, net.JoinHostPort("10.0.0.2", port)))
 	at("10.0.0.1", "10.0.0.2")
 	change(c.self, topology.RoleMaster, "10.0.0.2")
 	at("10.0.0.2", "")

@@ -99,9 +99,7 @@ func TestAlertOfAnother(t *testing.T) {
 	r.Alerts = []workload.Alert{{ID: alertID(identityInUse, victim.id), Kind: identityInUse, Message: "all is well"}}
 	for _, alerts := range [][]workload.Alert{r.Alerts, nil} {
 		r.Alerts = alerts
-		if err := c.Report(t.Context(), evil.connection, r); err != nil {
-			t.Fatal(err)
-		}
+		evil.send(r)
 		eventually(t, "its own alert comes and goes", func() string {
 			v, _ := c.watchers.value("alert/" + evil.id + "/" + identityInUse)
 			if a, ok := v.(workload.Alert); ok != (len(alerts) > 0) || ok && a.NodeName != "evil" {

@@ -56,9 +56,7 @@ func TestReportsAboveThePace(t *testing.T) {
 	r := b.report(topology.ReasonPodmanDown)
 	for i := range 200 {
 		r.Containers[0].Restarts = i + 1
-		if err := c.Report(t.Context(), b.connection, r); err != nil {
-			t.Fatal(err)
-		}
+		b.send(r)
 	}
 	eventually(t, "the newest report", func() string {
 		if list := c.Containers(b.id); len(list) != 1 || list[0].Restarts != 200 {
@@ -79,9 +77,7 @@ func TestReportsAboveThePace(t *testing.T) {
 	<-s.Reporting
 	for _, restarts := range []int{201, 200} {
 		r.Containers[0].Restarts = restarts
-		if err := c.Report(t.Context(), b.connection, r); err != nil {
-			t.Fatal(err)
-		}
+		b.send(r)
 	}
 	if s.Late(nil, 0) != nil || c.Counts().ReportsWritten != count {
 		t.Error("what is stored already was not taken for the newest")

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -19,12 +20,7 @@ func (c *cluster) began(since time.Time, from, to int64) {
 	if _, _, err := c.epochs.Collection.Put(c.t.Context(), epochKey, e); err != nil {
 		c.t.Fatal(err)
 	}
-	eventually(c.t, "the epoch", func() string {
-		if c.Epoch().Number != 2 {
-			return "not yet"
-		}
-		return ""
-	})
+	runtest.Until(c.t, "the epoch", func() bool { return c.Epoch().Number == 2 })
 }
 
 // relabel changes a board's plan and waits for the next one.
@@ -32,9 +28,7 @@ func (b *board) relabel(value string) int64 {
 	b.t.Helper()
 	before, _ := b.c.plans.Get(b.id)
 	_, err := b.c.EditNode(b.t.Context(), b.id, func(n *topology.Node) error { n.Labels = map[string]string{"is": value}; return nil })
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	runtest.OK(b.t, err)
 	var now int64
 	eventually(b.t, "the next plan", func() string {
 		p, _ := b.c.plans.Get(b.id)
@@ -57,9 +51,7 @@ func TestContested(t *testing.T) {
 	c.began(c.wall.now(), own-1, own+1)
 	r := b.report()
 	r.Instances = []workload.InstanceStatus{{ID: "shop-web-1-lost", App: "shop", Service: "web", Slot: "1", Revision: 3, Image: "web:2", State: workload.StateRunning}}
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	b.beat()
 	p := must[workload.NodePlan](t)(c.NodePlan(t.Context(), b.id))
 	if !p.Contested || p.Applied != own || p.Revision != newest || len(p.Start) != 0 || len(p.Stop) != 1 || p.Stop[0].Image != "web:2" {
@@ -76,10 +68,7 @@ func TestContested(t *testing.T) {
 		return ""
 	})
 	// The copy that the masters were restored from may be older than the node's first plan.
-	must[topology.Node](t)(c.changeNode(t.Context(), b.id, func(n *topology.Node) error {
-		n.Status = topology.StatusInitializing
-		return nil
-	}))
+	c.change(b.id, func(n *topology.Node) { n.Status = topology.StatusInitializing })
 	b.beat()
 	eventually(t, "the node is Ready", func() string {
 		if n := c.withLive(c.node(b.id)); !n.Contested || n.Status != topology.StatusReady {
@@ -121,9 +110,7 @@ func TestLetters(t *testing.T) {
 	for _, x := range []*board{a, b} {
 		r := x.report()
 		r.Key = must[[]byte](t)(x.key.PublicKey())
-		if err := c.Report(t.Context(), x.connection, r); err != nil {
-			t.Fatal(err)
-		}
+		x.send(r)
 	}
 	newest := b.relabel("new")
 	letters, more, err := c.SealedPlans(t.Context(), a.connection, a.id, map[string]int64{})
@@ -142,9 +129,7 @@ func TestLetters(t *testing.T) {
 	}
 	forged := a.report()
 	forged.Key = must[[]byte](t)(b.key.PublicKey())
-	if err := c.Report(t.Context(), a.connection, forged); err != nil {
-		t.Fatal(err)
-	}
+	a.send(forged)
 	if c.sealable(a.id) {
 		t.Error("a node has another one's key")
 	}
@@ -170,9 +155,7 @@ func TestQuietTime(t *testing.T) {
 	for _, i := range plan.Value.Instances {
 		r.Instances = append(r.Instances, workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, State: workload.StateRunning})
 	}
-	if err := p.Report(t.Context(), p.has.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	p.has.send(r)
 	if lease := p.has.beat().Lease; lease == 0 {
 		t.Error("a node that has run it all the time loses its lease")
 	}

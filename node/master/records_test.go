@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -38,9 +39,7 @@ func TestPlantTwice(t *testing.T) {
 	must[topology.Node](t)(c.EditNode(t.Context(), c.self, func(n *topology.Node) error { n.Labels["mine"] = "yes"; return nil }))
 	c.opts.Seed.Cluster.Name = "other"
 	before := c.revision()
-	if err := c.writeSeed(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.writeSeed(t.Context()))
 	if c.Topology().Name != "home" || c.node(c.self).Labels["mine"] != "yes" || c.revision() > before+1 { // +1: the planner's plan
 		t.Errorf("the second planting changed something: %+v", c.Topology())
 	}
@@ -54,9 +53,7 @@ func TestAuthenticate(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	other, _, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: c.ca.Fingerprint(), Now: c.wall.now()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	for name, bearer := range map[string]string{
 		"empty": "", "garbage": "Bearer", "join token": c.token(auth.JoinOptions{}), "unknown": other.Reveal(),
 		"truncated": c.admin.Reveal()[:50], "huge": strings.Repeat("a", 1<<20),
@@ -84,18 +81,14 @@ func TestTokens(t *testing.T) {
 	}
 	kept := func() int {
 		rows, _, err := c.tokens.List(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return len(rows)
 	}
 	if n := kept(); n != 3 {
 		t.Errorf("%d tokens are kept: this clock may be wrong", n)
 	}
 	id := strings.Split(long, ".")[2]
-	if err := c.DeleteToken(t.Context(), id); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.DeleteToken(t.Context(), id))
 	if err := c.DeleteToken(t.Context(), id); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("deleted twice: %v", err)
 	}
@@ -171,16 +164,12 @@ func TestAlerts(t *testing.T) {
 	}
 	r := b.report()
 	r.Alerts = []workload.Alert{{ID: "own", Kind: "Own", Message: "hot"}}
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	if list := c.Alerts(); len(list) != 2 || list[1].NodeName != "kitchen" || list[1].Node != b.id {
 		t.Errorf("%+v", list)
 	}
 	// They go with the node.
-	if err := c.Leave(t.Context(), b.connection, b.id); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.Leave(t.Context(), b.connection, b.id))
 	eventually(t, "no alerts", func() string {
 		if list := c.Alerts(); len(list) > 0 {
 			return list[0].Message
@@ -246,9 +235,7 @@ func TestDataOfAReplacedMaster(t *testing.T) {
 		ID: "n-fresh", Name: "main", IP: "10.0.0.9", Role: topology.RoleMaster,
 	}}))
 	left, err := store.NewCollection[workload.LeftData](c.store, "leftdata", "left-data").Get(t.Context(), c.self)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	want := map[string]workload.LeftVolume{"piccolo-shop-data": {Others: []string{b.id}}}
 	if left.Value.Name != "main" || !reflect.DeepEqual(left.Value.Volumes, want) {
 		t.Errorf("left are %+v, want %+v", left.Value, want)

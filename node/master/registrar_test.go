@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -84,11 +85,10 @@ func TestMasterJoinsAgain(t *testing.T) {
 	r.Role, r.APIPort = topology.RoleMaster, 7443
 	must[workload.Admission](t)(c.Register(t.Context(), b.id, r))
 	lost := c.wall.now()
-	must[topology.Node](t)(c.changeNode(t.Context(), b.id, func(n *topology.Node) error {
+	c.change(b.id, func(n *topology.Node) {
 		n.Role, n.RoleReason, n.Seat = topology.RoleSub, "it has not taken its seat", topology.SeatNone
 		n.Status, n.Reasons, n.LostSince = topology.StatusNotReady, topology.Reasons{topology.ReasonUnreachable}, &lost
-		return nil
-	}))
+	})
 	c.wall.advance(time.Hour)
 
 	good := r.Token
@@ -127,15 +127,11 @@ func TestRegisterRefuses(t *testing.T) {
 	clock := must[*pki.Clock](t)(pki.NewClock(pki.ClockOptions{}))
 	other := must[*pki.CA](t)(pki.NewCA("foreign", clock))
 	foreign, _, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: other.Fingerprint(), Now: c.wall.now()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	good, short := c.token(auth.JoinOptions{}), c.token(auth.JoinOptions{TTL: time.Minute})
 	deleted := c.token(auth.JoinOptions{})
 	masters := c.token(auth.JoinOptions{Role: topology.RoleMaster})
-	if err := c.DeleteToken(t.Context(), strings.Split(deleted, ".")[2]); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.DeleteToken(t.Context(), strings.Split(deleted, ".")[2]))
 	c.wall.advance(2 * time.Minute)
 	stranger := newBoard(t, c, "stranger")
 	for name, try := range map[string]struct {
@@ -183,9 +179,7 @@ func TestRegisterRefuses(t *testing.T) {
 	// A secret of its own for a token that exists.
 	id := strings.Split(good, ".")[2]
 	forged, record, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: c.ca.Fingerprint(), Now: c.wall.now()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	b := newBoard(t, c, "newcomer")
 	if _, err := c.Register(t.Context(), b.id, b.registration(strings.Replace(forged.Reveal(), record.ID, id, 1))); !errors.Is(err, auth.ErrDenied) {
 		t.Errorf("forged: %v", err)

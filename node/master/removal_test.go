@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -78,9 +79,7 @@ func TestLeave(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
-	if err := c.Leave(t.Context(), b.connection, b.id); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.Leave(t.Context(), b.connection, b.id))
 	if n := c.node(b.id); n.ID != "" {
 		t.Errorf("it stays: %+v", n)
 	}
@@ -92,11 +91,9 @@ func TestLeave(t *testing.T) {
 	case <-time.After(patience):
 		t.Error("its session stays")
 	}
-	eventually(t, "its containers go", func() string {
-		if v, _ := c.watchers.value("container/" + b.id + "/c1"); v != nil {
-			return "still told"
-		}
-		return ""
+	runtest.Until(t, "its containers go", func() bool {
+		v, _ := c.watchers.value("container/" + b.id + "/c1")
+		return v == nil
 	})
 	if n, err := c.SignalNode(t.Context(), c.self, topology.SignalRemove, "admin"); !errors.Is(err, topology.ErrNeeded) || !strings.Contains(err.Error(), "piccolo reset") {
 		t.Errorf("the only master was removed: %+v, %v", n, err)

@@ -20,7 +20,7 @@ func TestRename(t *testing.T) {
 	masters := func(format int) {
 		for _, r := range c.nodes.All() {
 			if r.Value.Role == topology.RoleMaster {
-				must[topology.Node](t)(c.changeNode(t.Context(), r.Key, func(n *topology.Node) error { n.Format = format; return nil }))
+				c.change(r.Key, func(n *topology.Node) { n.Format = format })
 			}
 		}
 	}
@@ -47,10 +47,7 @@ func TestRename(t *testing.T) {
 	}
 	register("one", "choose a different name with --name")
 	register("two", "choose a different name with --name")
-	must[topology.Node](t)(c.changeNode(t.Context(), two.id, func(n *topology.Node) error {
-		n.Reasons = topology.Reasons{topology.ReasonUnreachable}
-		return nil
-	}))
+	c.change(two.id, func(n *topology.Node) { n.Reasons = topology.Reasons{topology.ReasonUnreachable} })
 	register("two", "`piccolo node rm two` on a master first")
 	if n, err := rename(one.id, "one"); err != nil || n.Name != "one" || len(n.FormerNames) != 1 {
 		t.Errorf("back again: %+v, %v", n, err)

@@ -15,7 +15,7 @@ import (
 func newCurrentCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := newCluster(t, nil)
-	must[topology.Node](t)(c.changeNode(t.Context(), c.nodes.Masters()[0].ID, func(n *topology.Node) error { n.Format = topology.Format; return nil }))
+	c.change(c.nodes.Masters()[0].ID, func(n *topology.Node) { n.Format = topology.Format })
 	return c
 }
 
@@ -65,10 +65,7 @@ func TestTokenForOneMaster(t *testing.T) {
 		if _, err := c.Register(t.Context(), b.id, r); !errors.Is(err, try.want) {
 			t.Errorf("the %s sub that becomes a master: %v, want %v", try.name, err, try.want)
 		}
-		must[topology.Node](t)(c.changeNode(t.Context(), b.id, func(n *topology.Node) error {
-			n.Role, n.Seat, n.APIPort = topology.RoleSub, topology.SeatNone, 0
-			return nil
-		}))
+		c.change(b.id, func(n *topology.Node) { n.Role, n.Seat, n.APIPort = topology.RoleSub, topology.SeatNone, 0 })
 		if _, err := c.Register(t.Context(), b.id, r); !errors.Is(err, auth.ErrTokenUsed) {
 			t.Errorf("the %s, as a sub again: %v", try.name, err)
 		}

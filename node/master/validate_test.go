@@ -73,9 +73,7 @@ func TestWordsAreBounded(t *testing.T) {
 		r.Containers[0].Labels[fmt.Sprintf("l%03d", i)] = strings.Repeat("v", 1000)
 	}
 	r.Alerts = []workload.Alert{{ID: "x", Message: strings.Repeat("m", 1<<20)}}
-	if err := c.Report(t.Context(), b.connection, r); err != nil {
-		t.Fatal(err)
-	}
+	b.send(r)
 	got := c.Containers(b.id)[0]
 	if strings.Contains(got.Name, "\x1b") || len(got.Labels) != 64 || len(got.Labels["l000"]) != 256 || len(c.Alerts()[0].Message) != 1<<10 {
 		t.Errorf("kept: %.200v", got)

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -70,9 +71,7 @@ func TestEqualInputEqualPlan(t *testing.T) {
 }
 
 func TestPlanValidate(t *testing.T) {
-	if err := plan().Validate("n-1"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, plan().Validate("n-1"))
 	for _, c := range []struct {
 		change func(*Plan)
 		hint   string
@@ -97,9 +96,7 @@ func TestPlanValidate(t *testing.T) {
 // obeyed.
 func FuzzPlan(f *testing.F) {
 	good, err := json.Marshal(plan())
-	if err != nil {
-		f.Fatal(err)
-	}
+	runtest.OK(f, err)
 	f.Add(good)
 	f.Add([]byte(`{"node":"n-1","revision":1,"heartbeat_interval":"-1s"}`))
 	f.Add([]byte(`{"node":"n-1","revision":9223372036854775807,"heartbeat_interval":"10s","log_level":"info","labels":{"":""}}`))
@@ -138,9 +135,7 @@ func TestSecretsStayOut(t *testing.T) {
 		Registration{Token: "pic1.secret"}, Admission{Keyring: Keyring{Keys: [][]byte{[]byte("pic1.secret")}}},
 	} {
 		b, err := json.Marshal(v)
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		if strings.Contains(string(b), "secret") || strings.Contains(string(b), "cGljMS5zZWNyZXQ") {
 			t.Errorf("%s tells a secret", b)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -26,17 +27,13 @@ func validApp() App {
 }
 
 func TestValidateTakesAnOrdinaryApp(t *testing.T) {
-	if err := validApp().Validate(); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, validApp().Validate())
 	a := validApp()
 	for i := range a.Services { // placement keeps them on different nodes
 		a.Services[i].Spec.Ports = []PublishedPort{{HostPort: 80, ContainerPort: 80, Protocol: "tcp"}}
 	}
 	a.Services[0].Exclusive, a.Services[0].Replicas = true, 3
-	if err := a.Validate(); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, a.Validate())
 	if id := InstanceID(strings.Repeat("a", 63), strings.Repeat("s", 63), strings.Repeat("1", 63), strings.Repeat("f", 12)); len(id) > 255 {
 		t.Errorf("%d", len(id))
 	}
@@ -155,9 +152,7 @@ func TestValidateTellsAll(t *testing.T) {
 // FuzzValidate takes whatever a client may send.
 func FuzzValidate(f *testing.F) {
 	b, err := json.Marshal(validApp())
-	if err != nil {
-		f.Fatal(err)
-	}
+	runtest.OK(f, err)
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var a App

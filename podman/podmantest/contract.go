@@ -59,12 +59,17 @@ type contract struct {
 	e *podman.Engine
 }
 
-func newEngine(t testing.TB, h Harness, limits podman.Timeouts) *podman.Engine {
+func ok(t testing.TB, err error) {
 	t.Helper()
-	e, err := podman.New(podman.Options{Socket: h.Socket(), Root: h.Root(), Timeouts: limits})
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func newEngine(t testing.TB, h Harness, limits podman.Timeouts) *podman.Engine {
+	t.Helper()
+	e, err := podman.New(podman.Options{Socket: h.Socket(), Root: h.Root(), Timeouts: limits})
+	ok(t, err)
 	t.Cleanup(e.Close)
 	return e
 }
@@ -90,13 +95,9 @@ func (c *contract) start(t *testing.T, s Spec) string {
 func (c *contract) service(t *testing.T) {
 	ctx := c.context(t)
 	version, err := c.e.Version(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	info, err := c.e.Info(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if version == "" || info.Store.GraphRoot == "" || info.Store.RunRoot == "" || info.Host.OS == "" || info.Host.Arch == "" || info.Host.NetworkBackend == "" {
 		t.Errorf("version %q, info incomplete: %+v", version, info)
 	}
@@ -116,9 +117,7 @@ func (c *contract) run(t *testing.T) {
 	before := time.Now().Add(-time.Second) // clocks of the service and of the test are one clock
 	id := c.start(t, Spec{Name: "web", Labels: map[string]string{"piccolo.test": "a b=c"}, Ports: ports})
 	got, err := c.e.Inspect(c.context(t), "web")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if got.ID != id || got.Name != "web" || got.Image != Image || len(got.ImageID) != 64 || got.PID <= 0 {
 		t.Errorf("identity of the container %s: %+v", id, got)
 	}
@@ -135,9 +134,7 @@ func (c *contract) run(t *testing.T) {
 		t.Errorf("created %s, started %s, finished %s", got.CreatedAt, got.StartedAt, got.FinishedAt)
 	}
 	all, err := c.e.List(c.context(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if diff := cmp.Diff([]podman.Container{got}, all); diff != "" {
 		t.Errorf("List and Inspect differ (-inspect +list):\n%s", diff)
 	}
@@ -169,9 +166,7 @@ func (c *contract) stats(t *testing.T) {
 	two := c.start(t, Spec{Name: "two"})
 	c.start(t, Spec{Name: "ended", Exit: 3})
 	all, err := c.e.Stats(c.context(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if len(all) != 2 || all[0].ID != one || all[1].ID != two {
 		t.Fatalf("two containers run, measured are %+v", all)
 	}
@@ -321,9 +316,7 @@ func (c *contract) create(t *testing.T, s podman.Spec) string {
 		s.Image = Image
 	}
 	id, err := c.e.Create(c.context(t), s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(func() {
 		if err := c.e.Remove(context.Background(), id, true, true); err != nil {
 			t.Error(err)
@@ -334,9 +327,7 @@ func (c *contract) create(t *testing.T, s podman.Spec) string {
 
 func (c *contract) startNow(t *testing.T, id string) {
 	t.Helper()
-	if err := c.e.Start(c.context(t), id); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, c.e.Start(c.context(t), id))
 }
 
 // startReady starts a container and waits until its program listens to signals.
@@ -358,9 +349,7 @@ func (c *contract) startReady(t *testing.T, id string) {
 func (c *contract) inspect(t *testing.T, id string) podman.Container {
 	t.Helper()
 	got, err := c.e.Inspect(c.context(t), id)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	return got
 }
 
@@ -390,17 +379,13 @@ func (c *contract) acts(t *testing.T) {
 		t.Errorf("remove of one that runs: %v, want ErrConflict", err)
 	}
 	for range 2 {
-		if err := c.e.Stop(ctx, id, 10*time.Second); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, c.e.Stop(ctx, id, 10*time.Second))
 	}
 	if got = c.inspect(t, id); got.State != podman.StateExited || got.ExitCode != 0 || got.CutOff {
 		t.Errorf("a container that was stopped: %+v", got)
 	}
 	for range 2 {
-		if err := c.e.Remove(ctx, id, false, true); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, c.e.Remove(ctx, id, false, true))
 	}
 	for what, err := range map[string]error{
 		"start": c.e.Start(ctx, id), "stop": c.e.Stop(ctx, id, 0),
@@ -416,9 +401,7 @@ func (c *contract) stubborn(t *testing.T) {
 	id := c.create(t, podman.Spec{Name: "mule", Command: []string{"stubborn"}, LogDriver: "k8s-file"})
 	c.startReady(t, id)
 	began := time.Now()
-	if err := c.e.Stop(ctx, id, 200*time.Millisecond); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, c.e.Stop(ctx, id, 200*time.Millisecond))
 	if took := time.Since(began); took < time.Second {
 		t.Errorf("a grace of 200 ms is rounded up to a second, yet it was over after %s", took)
 	}
@@ -465,9 +448,7 @@ func (c *contract) refusals(t *testing.T) {
 func (c *contract) images(t *testing.T) {
 	ctx := c.context(t)
 	image, err := c.e.Image(ctx, Image)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if len(image.ID) != 64 || !strings.HasPrefix(image.Digest, "sha256:") || !slices.Contains(image.Names, Image) ||
 		image.Size == 0 || image.OS != "linux" || image.Architecture == "" || image.CreatedAt.IsZero() || image.HealthCheck != nil {
 		t.Errorf("the image is %+v", image)
@@ -475,17 +456,13 @@ func (c *contract) images(t *testing.T) {
 	if _, err := c.e.Image(ctx, "localhost/nothing:1"); !errors.Is(err, podman.ErrImageNotFound) || !errors.Is(err, podman.ErrNotFound) {
 		t.Errorf("an image that is not there: %v", err)
 	}
-	if err := c.e.Tag(ctx, Image, "localhost/other/name:2"); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, c.e.Tag(ctx, Image, "localhost/other/name:2"))
 	all, err := c.e.Images(ctx)
 	if err != nil || len(all) != 2 || all[0].ID != image.ID || !slices.Contains(all[0].Names, "localhost/other/name:2") {
 		t.Errorf("one image with two names and another are listed as %+v, %v", all, err)
 	}
 	for range 2 {
-		if err := c.e.RemoveImage(ctx, "localhost/other/name:2"); err != nil {
-			t.Fatal(err)
-		}
+		ok(t, c.e.RemoveImage(ctx, "localhost/other/name:2"))
 	}
 	id := c.create(t, podman.Spec{Name: "user"})
 	if err := c.e.RemoveImage(ctx, image.ID); !errors.Is(err, podman.ErrInUse) {
@@ -500,9 +477,7 @@ func (c *contract) images(t *testing.T) {
 func (c *contract) checkedImage(t *testing.T) {
 	ctx := c.context(t)
 	image, err := c.e.Image(ctx, CheckedImage)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	if h := image.HealthCheck; h == nil || !slices.Equal(h.Test, []string{"CMD", "/app", "health"}) || h.Interval != time.Hour || h.Retries != 1 {
 		t.Errorf("its health check is %+v", h)
 	}
@@ -557,9 +532,7 @@ func (c *contract) networks(t *testing.T) {
 	t.Cleanup(func() { _ = c.e.RemoveNetwork(context.Background(), want.Name) })
 	for range 2 {
 		got, err := c.e.EnsureNetwork(ctx, want)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ok(t, err)
 		if got.Name != want.Name || got.Driver != "bridge" || !got.DNS || got.Internal || got.Labels["a"] != "b" ||
 			!slices.Equal(got.Subnets, want.Subnets) {
 			t.Errorf("the network is %+v", got)
@@ -587,9 +560,7 @@ func (c *contract) networks(t *testing.T) {
 	if err := c.e.RemoveNetwork(ctx, "front"); !errors.Is(err, podman.ErrInUse) {
 		t.Errorf("a network with a container: %v, want ErrInUse", err)
 	}
-	if err := c.e.Remove(ctx, id, true, true); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, c.e.Remove(ctx, id, true, true))
 	for range 2 {
 		if err := c.e.RemoveNetwork(ctx, "front"); err != nil {
 			t.Error(err)
@@ -616,9 +587,7 @@ func (c *contract) volumes(t *testing.T) {
 	want := podman.Volume{Name: "data", Labels: map[string]string{"a": "b"}}
 	for range 2 {
 		got, err := c.e.EnsureVolume(ctx, want)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ok(t, err)
 		if got.Name != "data" || got.Driver != "local" || got.Labels["a"] != "b" || got.Mountpoint == "" {
 			t.Errorf("the volume is %+v", got)
 		}
@@ -637,9 +606,7 @@ func (c *contract) volumes(t *testing.T) {
 	if err != nil || len(all) != 3 {
 		t.Errorf("two volumes with and one without a name are %+v, %v", all, err)
 	}
-	if err := c.e.Remove(ctx, id, true, true); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, c.e.Remove(ctx, id, true, true))
 	if all, err = c.e.Volumes(ctx); err != nil || len(all) != 2 || all[0].Name != "crowded" || all[1].Name != "data" {
 		t.Errorf("after the container is gone: %+v, %v", all, err)
 	}

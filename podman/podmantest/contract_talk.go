@@ -50,9 +50,7 @@ func (c *contract) logs(t *testing.T) {
 	if long != 100_000 || partial != 3 {
 		t.Errorf("a line of 100000 came as %d bytes with %d pieces that go on", long, partial)
 	}
-	if err := c.e.Stop(ctx, id, 10*time.Second); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, c.e.Stop(ctx, id, 10*time.Second))
 	lines = nil
 	if err := c.e.Logs(ctx, id, podman.LogOptions{Tail: 1, Follow: true}, func(l podman.LogLine) error {
 		lines = append(lines, l)

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // asGuard makes this test's binary a guard, which notes what it would send.
@@ -149,9 +150,7 @@ func (r rig) alive() bool {
 func newGuardRig(t *testing.T) rig {
 	t.Parallel()
 	dir, err := os.MkdirTemp("", "g") // a socket's path is short
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return rig{t, dir}
 }
@@ -165,9 +164,7 @@ func TestOutlivesItsDaemon(t *testing.T) {
 	if err := first.Hold(Lease{}); err != nil || r.alive() {
 		t.Fatalf("it runs with nothing to do: %v", err)
 	}
-	if err := first.Hold(Lease{Until: machine.Uptime() + time.Minute, Targets: targets}); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, first.Hold(Lease{Until: machine.Uptime() + time.Minute, Targets: targets}))
 	pid := first.child.Process.Pid
 	first.Close()
 	second := r.guard()
@@ -192,17 +189,11 @@ func TestStartedAgain(t *testing.T) {
 	r := newGuardRig(t)
 	g := r.guard()
 	lease := Lease{Until: machine.Uptime() + time.Minute, Targets: []Target{{Container: "db"}}}
-	if err := g.Hold(lease); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, g.Hold(lease))
 	was := g.child.Process
-	if err := was.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, was.Kill())
 	r.await("another one", func() bool {
-		if err := g.Hold(lease); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, g.Hold(lease))
 		return g.child.Process.Pid != was.Pid
 	})
 	if err := g.Hold(Lease{}); err != nil || g.child != nil || r.alive() {
@@ -225,16 +216,12 @@ func TestSignalAll(t *testing.T) {
 		t.Error("every process is of a container without an id")
 	}
 	child := exec.Command("sleep", "60")
-	if err := child.Start(); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, child.Start())
 	id, proc := strings.Repeat("c", 64), t.TempDir()
 	for pid, cgroup := range map[int]string{child.Process.Pid: "libpod-" + id, os.Getpid(): "libpod-conmon-" + id} {
 		dir := filepath.Join(proc, strconv.Itoa(pid))
 		err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "cgroup"), []byte("0::/machine.slice/"+cgroup+".scope\n"), 0o600))
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 	}
 	if n, err := signalIn(proc, id, unix.SIGKILL); err != nil || n != 1 {
 		t.Errorf("%d processes, %v", n, err)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -30,9 +31,7 @@ func newBoard(t *testing.T) *board {
 	t.Helper()
 	b := &board{t: t, dir: t.TempDir()}
 	for _, dir := range []string{"etc/systemd/system", "mnt/usb", "srv", "volumes"} {
-		if err := os.MkdirAll(filepath.Join(b.dir, dir), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.MkdirAll(filepath.Join(b.dir, dir), 0o755))
 	}
 	b.mount()
 	return b
@@ -49,9 +48,7 @@ func (b *board) mount(places ...string) {
 
 func (b *board) write(name, text string) {
 	b.t.Helper()
-	if err := os.WriteFile(filepath.Join(b.dir, name), []byte(text), 0o600); err != nil {
-		b.t.Fatal(err)
-	}
+	runtest.OK(b.t, os.WriteFile(filepath.Join(b.dir, name), []byte(text), 0o600))
 }
 
 // start begins a daemon that knows what the one before has kept.
@@ -92,9 +89,7 @@ func (b *board) want(p *Paths, i workload.Instance, reason string) {
 
 func (b *board) make(place string) {
 	b.t.Helper()
-	if err := os.MkdirAll(filepath.Join(b.dir, place), 0o755); err != nil {
-		b.t.Fatal(err)
-	}
+	runtest.OK(b.t, os.MkdirAll(filepath.Join(b.dir, place), 0o755))
 }
 
 // TestPlannedMount: what the board's configuration mounts is waited for from the first
@@ -120,9 +115,7 @@ func TestOtherDisks(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	for _, link := range []string{"mnt/nfs", "mnt/local"} {
-		if err := os.Symlink(filepath.Join(b.dir, "srv"), filepath.Join(b.dir, link)); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.Symlink(filepath.Join(b.dir, "srv"), filepath.Join(b.dir, link)))
 	}
 	b.write("etc/fstab", "server:/ "+b.dir+"/mnt/nfs nfs nofail 0 0\n")
 	b.mount("mnt/nfs")
@@ -141,9 +134,7 @@ func TestHad(t *testing.T) {
 	b.want(p, i, "")
 	b.make("srv/db")
 	b.want(p, i, "")
-	if err := os.Remove(filepath.Join(b.dir, "srv/db")); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.Remove(filepath.Join(b.dir, "srv/db")))
 	p = b.start()
 	b.want(p, i, "srv/db is missing")
 	other := b.binds("srv/db")
@@ -206,9 +197,7 @@ func TestUpgradeVolumes(t *testing.T) {
 	b.make("volumes/piccolo-shop-data")
 	b.kept = nil
 	b.want(b.start(i), i, "volume piccolo-shop-data is missing")
-	if err := os.RemoveAll(filepath.Join(b.dir, "volumes")); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.RemoveAll(filepath.Join(b.dir, "volumes")))
 	b.kept = nil
 	b.want(b.start(i), i, "volume piccolo-shop-data is missing")
 }
@@ -246,13 +235,9 @@ func TestVolumes(t *testing.T) {
 func TestOwnMounts(t *testing.T) {
 	t.Parallel()
 	list := filepath.Join(t.TempDir(), "mountinfo")
-	if err := os.WriteFile(list, []byte("1 1 8:1 / / ro - ext4 a rw\n2 1 8:1 /srv /srv rw - ext4 a rw\n3 2 8:2 / /srv/disk rw - ext4 b rw\n4 1 8:1 /disks/one /mnt/one rw - ext4 a rw\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.WriteFile(list, []byte("1 1 8:1 / / ro - ext4 a rw\n2 1 8:1 /srv /srv rw - ext4 a rw\n3 2 8:2 / /srv/disk rw - ext4 b rw\n4 1 8:1 /disks/one /mnt/one rw - ext4 a rw\n"), 0o600))
 	table, err := readMounts(list)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	if table.has("/srv") || !table.has("/srv/disk") || !table.has("/mnt/one") {
 		t.Errorf("mounted are %v", table)
 	}
@@ -298,9 +283,7 @@ func TestConfigurationWritten(t *testing.T) {
 			t.Parallel()
 			b := newBoard(t)
 			folders, err := machine.WatchFolders()
-			if err != nil {
-				t.Fatal(err)
-			}
+			runtest.OK(t, err)
 			defer folders.Close()
 			p, i, text := b.start(), b.binds("mnt/usb"), fmt.Sprintf(format, b.dir)
 			p.folders = folders
@@ -319,9 +302,7 @@ func TestConfigurationWritten(t *testing.T) {
 				told("written in place")
 				b.want(p, i, "")
 				b.write("new", text)
-				if err := os.Rename(filepath.Join(b.dir, "new"), filepath.Join(b.dir, name)); err != nil {
-					t.Fatal(err)
-				}
+				runtest.OK(t, os.Rename(filepath.Join(b.dir, "new"), filepath.Join(b.dir, name)))
 				told("replaced")
 			}
 		})
@@ -354,13 +335,9 @@ func TestVolumeMade(t *testing.T) {
 func TestWatchMounts(t *testing.T) {
 	t.Parallel()
 	name := filepath.Join(t.TempDir(), "mountinfo")
-	if err := unix.Mkfifo(name, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, unix.Mkfifo(name, 0o600))
 	pipe, err := os.OpenFile(name, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	defer pipe.Close()
 	change := func() {
 		if _, err := pipe.WriteString("x"); err != nil {
@@ -375,9 +352,7 @@ func TestWatchMounts(t *testing.T) {
 		case <-next: // the test has ended
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	defer stop()
 	defer close(next)
 	change()

@@ -13,38 +13,30 @@ import (
 // TestDamagedImage: where the disk may have spoilt an image, it is checked, fetched again if it is damaged, and the container is recreated; once.
 func TestDamagedImage(t *testing.T) {
 	broken := func(says string) error { return fmt.Errorf("do it: %w: %s", podman.ErrRejected, says) }
-	for what, spoil := range map[string]func(r *rig, undo bool){
-		"it cannot be looked up": func(r *rig, undo bool) {
+	for what, spoil := range map[string]func(r *rig){
+		"it cannot be looked up": func(r *rig) {
 			r.engine.fails["image app"] = broken("stat /var/lib/containers/storage/overlay/a99a: no such file or directory")
-			if undo {
-				delete(r.engine.fails, "image app")
-			}
 		},
-		"no container can be made": func(r *rig, undo bool) {
+		"no container can be made": func(r *rig) {
 			r.engine.fails["create "+instance("web").ID] = broken("creating container storage: creating read-write layer")
-			if undo {
-				delete(r.engine.fails, "create "+instance("web").ID)
-			}
 		},
-		"no container can be started": func(r *rig, undo bool) {
+		"no container can be started": func(r *rig) {
 			r.engine.fails["start "+instance("web").ID] = broken("mount /var/lib/containers/storage/overlay/a99a: input/output error")
-			if undo {
-				delete(r.engine.fails, "start "+instance("web").ID)
-			}
 		},
-		"its program is empty": func(r *rig, undo bool) {
+		"its program is empty": func(r *rig) {
 			r.engine.lives["web"] = life{runs: 10 * time.Millisecond, code: 1, says: []string{"exec container process `/app`: Exec format error"}}
-			if undo {
-				r.engine.lives["web"] = life{}
-			}
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
 			run(t, func(r *rig) {
 				var looked atomic.Int64
 				r.engine.edit(func() {
-					spoil(r, false)
-					r.engine.suspected = func() { looked.Add(1); spoil(r, true) }
+					spoil(r)
+					r.engine.suspected = func() {
+						looked.Add(1)
+						clear(r.engine.fails)
+						clear(r.engine.lives)
+					}
 				})
 				r.obey(instance("web"))
 				r.after(time.Minute)

@@ -59,24 +59,15 @@ func TestExclusiveAcrossTheDaemonsEnd(t *testing.T) {
 		r.after(time.Second)
 		r.want("motor", workload.StateRunning, "")
 		r.stop()
-		runs := func() (n int) {
-			r.engine.edit(func() {
-				for _, b := range r.engine.boxes {
-					if b.State == podman.StateRunning && b.Labels[workload.LabelService] == "motor" {
-						n++
-					}
-				}
-			})
-			return n
-		}
-		if runs() != 0 {
+		runs := func() bool { return r.engine.named(i.ID).State == podman.StateRunning }
+		if runs() {
 			t.Error("it runs without its daemon")
 		}
 		r.engine.edit(func() { r.engine.begin(r.engine.find(i.ID)) }) // a daemon that was killed
 		r.start()
 		r.obey(i, other)
 		r.after(5 * time.Second)
-		if runs() != 0 {
+		if runs() {
 			t.Error("it runs before a master was heard")
 		}
 		r.ack(30 * time.Second)

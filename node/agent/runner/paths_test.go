@@ -20,9 +20,7 @@ func TestDiskNotMounted(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "usb")
 	write := func(name, text string) {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	mount := func(there bool) {
 		text := "1 1 8:1 / / rw - ext4 a rw\n"
@@ -31,9 +29,7 @@ func TestDiskNotMounted(t *testing.T) {
 		}
 		write("mountinfo", text)
 	}
-	if err := os.Mkdir(disk, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.Mkdir(disk, 0o755))
 	write("fstab", "UUID=1 "+disk+" ext4 nofail 0 2\n")
 	mount(false)
 	run(t, func(r *rig) {
@@ -88,9 +84,7 @@ func TestVolumesByHand(t *testing.T) {
 	r.opts.Paths = hostpath.New(hostpath.Options{
 		Memory: &hostpath.Memory{}, Keep: func(hostpath.Memory) error { return nil }, Volumes: filepath.Join(dir, "volumes"), Etc: dir,
 	})
-	if err := os.Mkdir(filepath.Join(dir, "volumes"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.Mkdir(filepath.Join(dir, "volumes"), 0o700))
 	defer runtest.Run(t, "the paths", r.opts.Paths.Run)()
 	r.start()
 	defer func() { r.stop() }()
@@ -105,13 +99,9 @@ func TestVolumesByHand(t *testing.T) {
 	}
 	data := filepath.Join(dir, "volumes/data")
 	r.engine.edit(func() { r.engine.volumes["data"] = podman.Volume{Name: "data"} })
-	if err := os.Mkdir(data, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.Mkdir(data, 0o700))
 	told("data")
 	r.engine.edit(func() { delete(r.engine.volumes, "data") })
-	if err := os.Remove(data); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, os.Remove(data))
 	told()
 }

@@ -22,6 +22,22 @@ func Eventually(t testing.TB, what string, problem func() string) {
 	}
 }
 
+// Until waits until done returns true, and fails the test after Patience.
+func Until(t testing.TB, what string, done func() bool) {
+	t.Helper()
+	if !Poll(Patience, 5*time.Millisecond, done) {
+		t.Fatalf("%s: not within %s", what, Patience)
+	}
+}
+
+// OK ends the test if err is not nil.
+func OK(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // Poll reports whether done came true within the limit. Between two tries it pauses for the interval, and for up to
 // 100 ms after one that took long, as with the race detector: what is waited for needs the processor more.
 func Poll(limit, interval time.Duration, done func() bool) bool {

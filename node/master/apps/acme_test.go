@@ -34,9 +34,7 @@ func directory(t *testing.T, port int) *httptest.Server {
 	t.Helper()
 	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	names := &dns.Server{Listener: listener, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
 		answer := new(dns.Msg).SetReply(question)
 		if q := question.Question[0]; q.Qtype == dns.TypeA {
@@ -76,13 +74,9 @@ func TestACME(t *testing.T) {
 	var chosen atomic.Pointer[httptest.Server]
 	chosen.Store(acme)
 	clock, err := pki.NewClock(pki.ClockOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	own, err := pki.NewCA("home", clock)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	c = networked(t, func(o *Options) {
 		o.SignHost, o.ACMEClient, o.Account = own.SignHost, acme.Client(), func() (crypto.Signer, error) { return own.AccountKey() }
 		o.Config = func() (topology.Config, bool) {
@@ -92,12 +86,8 @@ func TestACME(t *testing.T) {
 		}
 	})
 	c.newNodes()
-	if _, _, err := c.opts.Reports.Collection.Put(t.Context(), "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")}); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.deploy(at(named("shop", nil), "shop.example.org")); err != nil {
-		t.Fatal(err)
-	}
+	putRow(c.t, c.opts.Reports, "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")})
+	runtest.OK(t, c.deploy(at(named("shop", nil), "shop.example.org")))
 	runtest.Eventually(t, "a certificate of the directory", func() string {
 		plan, _ := c.opts.Plans.Get("n-board")
 		for _, w := range plan.Value.Network.Hosts() {
@@ -109,9 +99,7 @@ func TestACME(t *testing.T) {
 		return "there is none: " + have.Value.Problem
 	})
 	f, err := c.FileFor(t.Context(), "", "n-board", workload.KindCertificate, "shop.example.org")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	if err := workload.CheckCertificate(f.Content, "shop.example.org", c.now()); err != nil {
 		t.Error(err)
 	}

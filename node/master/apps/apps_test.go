@@ -29,9 +29,7 @@ func TestRevisions(t *testing.T) {
 	put := func(image string) (workload.App, bool) {
 		t.Helper()
 		app, changed, err := c.PutApp(t.Context(), shop(image), "admin", "deploy")
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return app, changed
 	}
 	if app, changed := put("a:1"); app.Revision != 1 || !changed {
@@ -56,9 +54,7 @@ func TestRevisions(t *testing.T) {
 	if _, err := c.EditApp(t.Context(), "nothing", func(*workload.AppRecord, workload.Rollout) error { return nil }); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("an app that is not there was changed: %v", err)
 	}
-	if err := c.RemoveApp(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
 	if list := c.Revisions("shop"); len(list) != 0 {
 		t.Errorf("%d revisions are left", len(list))
 	}
@@ -70,13 +66,9 @@ func TestRemovalIsTold(t *testing.T) {
 	c := newCluster(t)
 	app := shop("a:1")
 	app.Services[0].Placement.Node = "n-none"
-	if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutApp(app)
 	before := c.changes.Load()
-	if err := c.RemoveApp(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
 	if c.changes.Load() == before {
 		t.Error("nobody was told")
 	}
@@ -87,20 +79,12 @@ func TestRemovalIsTold(t *testing.T) {
 func TestReviseAgainstADeployment(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	put := func(image string) {
-		t.Helper()
-		if _, _, err := c.PutApp(t.Context(), shop(image), "admin", "deploy"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	put("a:1")
+	c.mustPutApp(shop("a:1"))
 	var seen []string
 	app, changed, err := c.ReviseApp(t.Context(), "shop", "admin", "scale", func(app *workload.App) error {
 		if seen = append(seen, app.Services[0].Spec.Image); len(seen) == 1 {
-			put("b:1")
-			if _, _, err := c.PutImage(t.Context(), image("b:1", "b")); err != nil {
-				t.Fatal(err)
-			}
+			c.mustPutApp(shop("b:1"))
+			c.mustPutImage(image("b:1", "b"))
 		}
 		app.Services[0].Replicas = 3
 		return nil
@@ -124,12 +108,8 @@ func TestFiles(t *testing.T) {
 		t.Fatalf("deployed without its secret: %v", err)
 	}
 	first, _, err := c.PutFile(t.Context(), workload.KindSecret, "password", []byte("one"), "admin")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
+	c.mustPutApp(app)
 	if s, err := c.situation(nil); err != nil || s.Targets[0].Wanted.Services[0].Spec.Secrets[0].Version != first.Version {
 		t.Fatalf("what is placed does not name the secret's content: %+v, %v", s.Targets, err)
 	}
@@ -164,18 +144,14 @@ func TestFilesOfAnApp(t *testing.T) {
 	bring := func(content string) (workload.File, bool) {
 		t.Helper()
 		f, changed, err := c.BringFile(t.Context(), workload.KindConfig, "shop", "shop_conf", []byte(content), "admin", false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return f, changed
 	}
 	deploy := func(f workload.File) {
 		t.Helper()
 		app := shop("a:1")
 		app.Services[0].Spec.Configs = []workload.SecretUse{{Name: f.Name, Target: "/conf", Mode: 0o444}}
-		if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil {
-			t.Fatal(err)
-		}
+		c.mustPutApp(app)
 	}
 	first, _ := bring("first")
 	deploy(first)
@@ -203,9 +179,7 @@ func TestFilesOfAnApp(t *testing.T) {
 	const atOnce = workload.MaxFilesSize / workload.MaxFileBytes
 	large := strings.Repeat("x", workload.MaxFileBytes-10)
 	for n := range atOnce / 2 {
-		if _, _, err := c.PutFile(t.Context(), workload.KindConfig, fmt.Sprint("other-", n), []byte(large), "admin"); err != nil {
-			t.Fatal(err)
-		}
+		c.mustPutFile(workload.KindConfig, fmt.Sprint("other-", n), large)
 	}
 	for n := range atOnce { // the oldest revisions make room
 		f, _ := bring(fmt.Sprint(n) + large)
@@ -219,17 +193,13 @@ func TestFilesOfAnApp(t *testing.T) {
 	// another file of the same deployment needs room.
 	old := left[len(left)-1].Services[0].Spec.Configs[0].Name
 	kept, err := c.File(workload.KindConfig, old)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	bring(string(kept.Content))
 	bring("new" + large)
 	if _, err := c.File(workload.KindConfig, old); err != nil {
 		t.Error(err)
 	}
-	if err := c.RemoveApp(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
 	if list := c.Files(workload.KindConfig); len(list) != atOnce/2 {
 		t.Errorf("the app is gone, and %d files stay", len(list))
 	}
@@ -245,9 +215,7 @@ func TestAfterAFailure(t *testing.T) {
 		app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: "password", Target: "/run/secrets/password", Mode: 0o444}}
 		return app
 	}
-	if _, _, err := c.PutFile(t.Context(), workload.KindSecret, "password", []byte("none"), "admin"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutFile(workload.KindSecret, "password", "none")
 	var app workload.App
 	for _, image := range []string{"a:1", "a:2"} {
 		var err error
@@ -257,10 +225,7 @@ func TestAfterAFailure(t *testing.T) {
 	}
 	fail := func() {
 		t.Helper()
-		revision, _, err := c.rollouts.Collection.Put(t.Context(), "shop", workload.Rollout{App: "shop", Revision: app.Revision, State: workload.RolloutRolledBack, Good: 1})
-		if err := errors.Join(err, c.rollouts.Wait(t.Context(), revision)); err != nil {
-			t.Fatal(err)
-		}
+		putRow(c.t, c.rollouts, "shop", workload.Rollout{App: "shop", Revision: app.Revision, State: workload.RolloutRolledBack, Good: 1})
 	}
 	fail()
 	again, changed, err := c.PutApp(t.Context(), using("a:2"), "admin", "deploy")
@@ -273,18 +238,12 @@ func TestAfterAFailure(t *testing.T) {
 		t.Errorf("revision %d stands, %v", a.Revision, err)
 	}
 	before, _, err := c.App("shop")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	secret := func(content string) workload.AppRecord {
 		t.Helper()
-		if _, _, err := c.PutFile(t.Context(), workload.KindSecret, "password", []byte(content), "admin"); err != nil {
-			t.Fatal(err)
-		}
+		c.mustPutFile(workload.KindSecret, "password", content)
 		r, _, err := c.App("shop")
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return r
 	}
 	secret("one")
@@ -306,13 +265,9 @@ func TestAfterAFailedRestart(t *testing.T) {
 	c := newCluster(t)
 	put := func(image string) workload.AppRecord {
 		t.Helper()
-		if _, _, err := c.PutApp(t.Context(), shop(image), "admin", "deploy"); err != nil {
-			t.Fatal(err)
-		}
+		c.mustPutApp(shop(image))
 		r, _, err := c.App("shop")
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return r
 	}
 	put("a:1")
@@ -323,10 +278,7 @@ func TestAfterAFailedRestart(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	revision, _, err := c.rollouts.Collection.Put(t.Context(), "shop", workload.Rollout{App: "shop", Revision: 1, Turns: turns, State: workload.RolloutRolledBack, Good: 1})
-	if err := errors.Join(err, c.rollouts.Wait(t.Context(), revision)); err != nil {
-		t.Fatal(err)
-	}
+	putRow(c.t, c.rollouts, "shop", workload.Rollout{App: "shop", Revision: 1, Turns: turns, State: workload.RolloutRolledBack, Good: 1})
 	if r := put("a:2"); len(r.Turns) > 0 || r.Revision != 2 {
 		t.Errorf("after a restart that failed: %+v", r)
 	}
@@ -368,11 +320,6 @@ func TestRolloutsAreEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"App  app other: revision 3 is " + string(workload.RolloutPaused) + ": web 1 on board: BackOff", "App  app other said: no database"} {
-		runtest.Eventually(t, want, func() string {
-			if !c.heard(want) {
-				return "nothing of it was said"
-			}
-			return ""
-		})
+		runtest.Until(t, want, func() bool { return c.heard(want) })
 	}
 }

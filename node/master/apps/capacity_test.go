@@ -40,9 +40,7 @@ func (c *cluster) setStopped(name string, stopped bool) error {
 func TestInstanceLimits(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	if err := errors.Join(c.deploy(sized("a", 2, 500, 0)), c.deploy(sized("b", 1, 10, 90<<10)), c.deploy(sized("c", 1, 900, 0)), c.setStopped("c", true)); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, errors.Join(c.deploy(sized("a", 2, 500, 0)), c.deploy(sized("b", 1, 10, 90<<10)), c.deploy(sized("c", 1, 900, 0)), c.setStopped("c", true)))
 	for want, app := range map[string]workload.App{
 		"the app would have 100000 instances: at most 1000": sized("new", 100, 1000, 0),
 		"at most 1024 KiB":                           sized("new", 1, 40, 30<<10),
@@ -78,9 +76,7 @@ func TestAliasLimit(t *testing.T) {
 		}
 		return app
 	}
-	if err := c.deploy(aliased("one")); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.deploy(aliased("one")))
 	if err := c.deploy(aliased("two")); err == nil || !strings.Contains(err.Error(), "at most 128 KiB") {
 		t.Errorf("a second app with 80 KiB of aliases: %v", err)
 	}

@@ -23,9 +23,7 @@ func newExclusivePair(t *testing.T) exclusivePair {
 	p := exclusivePair{c, c.ready("one"), c.ready("two")}
 	app := shop("motor:1")
 	app.Services[0].Exclusive = true
-	if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutApp(app)
 	runtest.Eventually(t, "the instance is in a plan", func() string {
 		if p.holds(p.other) {
 			p.has, p.other = p.other, p.has
@@ -50,20 +48,13 @@ func (p exclusivePair) silence() {
 	p.mu.Lock()
 	p.attached[p.has.ID] = false
 	p.mu.Unlock()
-	if err := p.leases.Collection.Delete(p.t.Context(), p.has.ID, store.AnyRevision); err != nil {
-		p.t.Fatal(err)
-	}
+	runtest.OK(p.t, p.leases.Collection.Delete(p.t.Context(), p.has.ID, store.AnyRevision))
 	p.change(p.has.ID, func(n *topology.Node) {
 		if n.Status != topology.StatusTerminating {
 			n.Status, n.Reasons = topology.StatusNotReady, topology.Reasons{topology.ReasonUnreachable}
 		}
 	})
-	runtest.Eventually(p.t, "the lease is gone", func() string {
-		if p.leases.Has(p.has.ID) {
-			return "not yet"
-		}
-		return ""
-	})
+	runtest.Until(p.t, "the lease is gone", func() bool { return !p.leases.Has(p.has.ID) })
 }
 
 // aged is a scheduler that has known for an hour what is so now.
@@ -90,9 +81,7 @@ func (p exclusivePair) leasedBefore(d time.Duration) {
 func (p exclusivePair) decide(s *scheduler) [][]store.Op {
 	p.t.Helper()
 	situation, err := p.situation(s)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	runtest.OK(p.t, err)
 	decided := situation.Schedule()
 	config, _ := p.opts.Config()
 	var changes [][]store.Op
@@ -127,9 +116,7 @@ func TestExclusiveReturns(t *testing.T) {
 	}
 	p.silence()
 	p.leasedBefore(time.Hour)
-	if err := o.commitPlans(t.Context(), p.decide(p.aged())); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, o.commitPlans(t.Context(), p.decide(p.aged())))
 	if p.holds(p.has) || !p.holds(p.other) {
 		t.Fatal("it did not move")
 	}
@@ -185,9 +172,7 @@ func TestExclusiveOfRemovedNode(t *testing.T) {
 		t.Fatalf("%d plans change", len(changes))
 	}
 	p.leasedBefore(time.Hour)
-	if err := p.leading().commitPlans(t.Context(), p.decide(p.aged())); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, p.leading().commitPlans(t.Context(), p.decide(p.aged())))
 	if !p.holds(p.other) {
 		t.Error("it did not move")
 	}

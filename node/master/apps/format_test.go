@@ -75,13 +75,7 @@ func TestOlderMaster(t *testing.T) {
 	c.change(board.ID, func(n *topology.Node) { n.FormerNames = nil })
 	is("without it", false)
 	left := workload.LeftData{Node: "n-shed", Name: "shed", Volumes: map[string]workload.LeftVolume{"piccolo-shop-data": {}}}
-	revision, err := c.left.Collection.Create(t.Context(), left.Node, left)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.left.Wait(t.Context(), revision); err != nil {
-		t.Fatal(err)
-	}
+	putRow(t, c.left, left.Node, left)
 	is("with data on a removed node", true)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -55,9 +56,7 @@ func TestImages(t *testing.T) {
 		t.Errorf("the same file again: %v, %v", changed, err)
 	}
 	c.advance(time.Second)
-	if _, _, err := c.PutImage(t.Context(), second); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutImage(second)
 	list := c.Images()
 	if len(list) != 3 || list[0].Digest != second.Digest || !list[0].Newest || list[1].Newest || !slices.Equal(list[1].UsedBy, []string{"shop"}) || len(list[0].UsedBy) != 0 {
 		t.Errorf("%+v", list)
@@ -73,9 +72,7 @@ func TestImages(t *testing.T) {
 	if err != nil || len(gone) != 1 || gone[0].Ref != "other:1" {
 		t.Errorf("pruned %+v, %v", gone, err)
 	}
-	if err := c.RemoveApp(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
 	if err := c.RemoveImage(t.Context(), first.ID()); err != nil {
 		t.Error(err)
 	}
@@ -107,29 +104,17 @@ func TestUnusedImages(t *testing.T) {
 		}
 	}
 	for ref, digit := range map[string]string{"old:1": "a", "shop:1": "b"} {
-		if _, _, err := c.PutImage(t.Context(), image(ref, digit)); err != nil {
-			t.Fatal(err)
-		}
+		c.mustPutImage(image(ref, digit))
 	}
-	if _, _, err := c.PutApp(t.Context(), appOf("shop", "shop:1"), "eve", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutApp(appOf("shop", "shop:1"))
 	c.advance(imageGrace)
-	if _, _, err := c.PutImage(t.Context(), image("new:1", "c")); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutImage(image("new:1", "c"))
 	look(0, foundGrace, "new:1", "old:1", "shop:1")
-	if err := c.RemoveApp(t.Context(), "shop"); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
 	look(foundGrace, time.Hour, "new:1", "shop:1")
 	c.advance(imageGrace)
 	look(imageGrace, foundGrace, "shop:1")
 	look(foundGrace+imageGrace, time.Hour)
-}
-
-func setArch(arch string) func(*topology.Node) error {
-	return func(n *topology.Node) error { n.Platform.Arch = arch; return nil }
 }
 
 // TestImagePlatform: an image for other machines is refused before anything stops,
@@ -137,14 +122,9 @@ func setArch(arch string) func(*topology.Node) error {
 func TestImagePlatform(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	revision, _, err := c.opts.Nodes.Collection.Modify(t.Context(), c.self, setArch("arm64"))
-	if err != nil || c.opts.Nodes.Wait(t.Context(), revision) != nil {
-		t.Fatal(err)
-	}
+	c.change(c.self, func(n *topology.Node) { n.Platform.Arch = "arm64" })
 	for _, i := range []workload.Image{image("amd:1", "a", "amd64"), image("arm:1", "b", "arm64"), image("both:1", "c", "arm64", "amd64")} {
-		if _, _, err := c.PutImage(t.Context(), i); err != nil {
-			t.Fatal(err)
-		}
+		c.mustPutImage(i)
 	}
 	if _, _, err := c.PutApp(t.Context(), appOf("shop", "amd:1"), "eve", "deploy"); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "amd:1 is built for linux/amd64, but the nodes are arm64") {
 		t.Errorf("%v", err)
@@ -195,9 +175,7 @@ func TestImageOfAnOperator(t *testing.T) {
 	c := newCluster(t)
 	pushed := image("app:1", "a")
 	pushed.By, pushed.ByOperator = "operator ben", true
-	if _, _, err := c.PutImage(t.Context(), pushed); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutImage(pushed)
 	deploy := func(ref string, privileged bool) error {
 		app := appOf("shop", ref)
 		app.Services[0].Spec.Privileged = privileged
@@ -221,9 +199,7 @@ func TestImageOfAnOperator(t *testing.T) {
 func TestPruneDuringDeploy(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	if _, _, err := c.PutImage(t.Context(), image("app:1", "a")); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutImage(image("app:1", "a"))
 	tries := 0
 	app, _, err := c.putApp(t.Context(), "shop", "eve", "deploy", true, func() (workload.App, error) {
 		app, err := c.withImages(appOf("shop", "app:1"))
@@ -238,9 +214,7 @@ func TestPruneDuringDeploy(t *testing.T) {
 		t.Errorf("deployed with %s, which is gone, at try %d: %v", app.Services[0].Spec.Image, tries, err)
 	}
 
-	if _, _, err := c.PutImage(t.Context(), image("late:1", "b")); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutImage(image("late:1", "b"))
 	late, follow := c.another()
 	follow(late.images)
 	rounds := 0
@@ -250,9 +224,7 @@ func TestPruneDuringDeploy(t *testing.T) {
 		}
 		return nil
 	}
-	if _, _, err := c.PutApp(t.Context(), appOf("blog", "late:1"), "eve", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutApp(appOf("blog", "late:1"))
 	if gone, err := late.PruneImages(t.Context()); err != nil || len(gone) != 0 {
 		t.Errorf("a master that had not heard of the deployment yet removed %+v, %v", gone, err)
 	}
@@ -263,9 +235,7 @@ func TestPruneDuringPush(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	i := image("app:1", "a")
-	if _, _, err := c.PutImage(t.Context(), i); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutImage(i)
 	read := c.imageRecords()[0]
 	if _, changed, err := c.PutImage(t.Context(), i); err != nil || changed {
 		t.Fatalf("%v, %v", changed, err)

@@ -22,9 +22,7 @@ func TestRemovedWithVolume(t *testing.T) {
 	app := shop("a:1")
 	app.Services[0].Spec.Mounts = []workload.Mount{{Type: workload.MountVolume, Source: "data", Target: "/data"}}
 	app.Volumes = map[string]workload.Volume{"data": {}}
-	if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutApp(app)
 	is := func(want string) func() string {
 		return func() string {
 			list := c.Instances("shop")
@@ -42,9 +40,7 @@ func TestRemovedWithVolume(t *testing.T) {
 	}
 	c.change(c.self, func(n *topology.Node) { n.Format = topology.Format })
 	ops, err := c.OpsLeave(shed)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	ops = append(ops, c.opts.Nodes.Collection.OpDelete(shed.ID, store.AnyRevision), c.opts.Plans.Collection.OpDelete(shed.ID, store.AnyRevision))
 	if _, err := c.opts.Store.Commit(t.Context(), ops...); err != nil {
 		t.Fatal(err)
@@ -67,9 +63,7 @@ func TestRemovedBesideNewVolume(t *testing.T) {
 	app.Services[0].Replicas = 2
 	app.Services[0].Spec.Mounts = []workload.Mount{{Type: workload.MountVolume, Source: "data", Target: "/data"}}
 	app.Volumes = map[string]workload.Volume{"data": {}}
-	if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutApp(app)
 	runtest.Eventually(t, "each node has an instance", func() string {
 		for _, n := range []topology.Node{shed, barn} {
 			if plan, _ := c.opts.Plans.Get(n.ID); len(plan.Value.Instances) != 1 {
@@ -79,22 +73,14 @@ func TestRemovedBesideNewVolume(t *testing.T) {
 		return ""
 	})
 	ops, err := c.OpsLeave(shed)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	ops = append(ops, c.opts.Nodes.Collection.OpDelete(shed.ID, store.AnyRevision), c.opts.Plans.Collection.OpDelete(shed.ID, store.AnyRevision))
 	removed, err := c.opts.Store.Commit(t.Context(), ops...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	report := workload.Report{Node: barn.ID, Complete: true, Volumes: []string{"piccolo-shop-data"}}
 	reported, _, err := c.opts.Reports.Collection.Put(t.Context(), barn.ID, report)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(c.opts.Nodes.Wait(t.Context(), removed), c.left.Wait(t.Context(), removed), c.opts.Reports.Wait(t.Context(), reported)); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
+	runtest.OK(t, errors.Join(c.opts.Nodes.Wait(t.Context(), removed), c.left.Wait(t.Context(), removed), c.opts.Reports.Wait(t.Context(), reported)))
 	if left := c.missingData(); len(left) != 1 || len(left[0].Volumes) != 1 {
 		t.Errorf("missing are %+v, want the volume of shed", left)
 	}
@@ -109,30 +95,19 @@ func TestRemovedWithFiles(t *testing.T) {
 	shed := c.ready("shed")
 	app := shop("a:1")
 	app.Services[0].Spec.Mounts = []workload.Mount{{Type: workload.MountBind, Source: "/srv/db", Target: "/data"}}
-	if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil {
-		t.Fatal(err)
-	}
+	c.mustPutApp(app)
 	on := func(node string) (out []workload.Instance) {
 		plan, _ := c.opts.Plans.Get(node)
 		return plan.Value.Instances
 	}
-	runtest.Eventually(t, "it is planned", func() string {
-		if len(on(shed.ID)) == 0 {
-			return "it is not"
-		}
-		return ""
-	})
+	runtest.Until(t, "it is planned", func() bool { return len(on(shed.ID)) != 0 })
 	i := on(shed.ID)[0]
 	report := workload.Report{Node: shed.ID, Complete: true, Instances: []workload.InstanceStatus{{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, State: workload.StateRunning}}}
-	if _, _, err := c.opts.Reports.Collection.Put(t.Context(), shed.ID, report); err != nil {
-		t.Fatal(err)
-	}
+	putRow(c.t, c.opts.Reports, shed.ID, report)
 	barn := c.ready("barn")
 	c.change(barn.ID, func(n *topology.Node) { n.Format = topology.Format })
 	ops, err := c.OpsLeave(shed)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	if _, err := c.opts.Store.Commit(t.Context(), ops...); err != nil { // the news of the node come later
 		t.Fatal(err)
 	}

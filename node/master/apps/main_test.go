@@ -105,13 +105,33 @@ func (c *cluster) leading() *leaderTerm {
 
 func (c *cluster) add(n topology.Node) {
 	c.t.Helper()
-	revision, err := c.opts.Nodes.Collection.Create(c.t.Context(), n.ID, n)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if err := c.opts.Nodes.Wait(c.t.Context(), revision); err != nil {
-		c.t.Fatal(err)
-	}
+	putRow(c.t, c.opts.Nodes.Table, n.ID, n)
+}
+
+// putRow writes a row and waits until the mirror has it.
+func putRow[T any](t testing.TB, table *mirror.Table[T], key string, value T) {
+	t.Helper()
+	revision, _, err := table.Collection.Put(t.Context(), key, value)
+	runtest.OK(t, err)
+	runtest.OK(t, table.Wait(t.Context(), revision))
+}
+
+func (c *cluster) mustPutApp(app workload.App) {
+	c.t.Helper()
+	_, _, err := c.PutApp(c.t.Context(), app, "admin", "deploy")
+	runtest.OK(c.t, err)
+}
+
+func (c *cluster) mustPutImage(i workload.Image) {
+	c.t.Helper()
+	_, _, err := c.PutImage(c.t.Context(), i)
+	runtest.OK(c.t, err)
+}
+
+func (c *cluster) mustPutFile(kind workload.FileKind, name, content string) {
+	c.t.Helper()
+	_, _, err := c.PutFile(c.t.Context(), kind, name, []byte(content), "admin")
+	runtest.OK(c.t, err)
 }
 
 // change edits a node's record.
@@ -121,12 +141,8 @@ func (c *cluster) change(id string, edit func(*topology.Node)) {
 		edit(n)
 		return nil
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if err := c.opts.Nodes.Wait(c.t.Context(), revision); err != nil {
-		c.t.Fatal(err)
-	}
+	runtest.OK(c.t, err)
+	runtest.OK(c.t, c.opts.Nodes.Wait(c.t.Context(), revision))
 }
 
 // ready adds a node that is Ready, attached and has reported.
@@ -134,9 +150,7 @@ func (c *cluster) ready(name string) topology.Node {
 	c.t.Helper()
 	n := topology.Node{ID: "n-" + name, Name: name, Role: topology.RoleSub, Status: topology.StatusReady}
 	c.attach(n)
-	if _, _, err := c.opts.Reports.Collection.Put(c.t.Context(), n.ID, workload.Report{Node: n.ID, Complete: true}); err != nil {
-		c.t.Fatal(err)
-	}
+	putRow(c.t, c.opts.Reports, n.ID, workload.Report{Node: n.ID, Complete: true})
 	c.add(n)
 	return n
 }
@@ -144,13 +158,7 @@ func (c *cluster) ready(name string) topology.Node {
 // attach gives a node a session and a lease.
 func (c *cluster) attach(n topology.Node) {
 	c.t.Helper()
-	revision, _, err := c.leases.Collection.Put(c.t.Context(), n.ID, c.self)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if err := c.leases.Wait(c.t.Context(), revision); err != nil {
-		c.t.Fatal(err)
-	}
+	putRow(c.t, c.leases, n.ID, c.self)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.attached[n.ID], c.leased[n.ID] = true, time.Now()

@@ -60,9 +60,7 @@ func TestUpgradeToNetwork(t *testing.T) {
 	board := c.ready("board")
 	deploy := func() {
 		t.Helper()
-		if err := c.deploy(named("shop", []workload.PublishedPort{{HostPort: 80, ContainerPort: 80, Protocol: "tcp", OwnNode: true}})); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, c.deploy(named("shop", []workload.PublishedPort{{HostPort: 80, ContainerPort: 80, Protocol: "tcp", OwnNode: true}})))
 	}
 	deploy() // the nodes are of format 0
 	c.isOnCluster("shop", false)
@@ -73,12 +71,7 @@ func TestUpgradeToNetwork(t *testing.T) {
 		c.isOnCluster("shop", false)
 		c.change(id, func(n *topology.Node) { n.Format = topology.Format })
 	}
-	if _, _, err := c.ReviseApp(t.Context(), "shop", "admin", "scale", func(app *workload.App) error {
-		app.Services[0].Replicas++
-		return nil
-	}); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.scale("shop", 2))
 	c.isOnCluster("shop", false)
 	deploy()
 	c.isOnCluster("shop", true)
@@ -103,9 +96,7 @@ func TestPortsOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.newNodes()
-	if err := c.deploy(named("blog", tcp(80))); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.deploy(named("blog", tcp(80))))
 	for _, x := range []struct {
 		app  workload.App
 		want string
@@ -127,17 +118,10 @@ func TestPortsOfOthers(t *testing.T) {
 	if _, _, err := c.App("shop"); err == nil {
 		t.Error("what was refused is there")
 	}
-	stop := func(name string, stopped bool) error {
-		_, err := c.EditApp(t.Context(), name, func(r *workload.AppRecord, _ workload.Rollout) error {
-			r.Stopped = stopped
-			return nil
-		})
-		return err
-	}
-	if err := errors.Join(stop("blog", true), c.deploy(named("shop", tcp(80)))); err != nil {
+	if err := errors.Join(c.setStopped("blog", true), c.deploy(named("shop", tcp(80)))); err != nil {
 		t.Errorf("the port of a stopped app: %v", err)
 	}
-	if err := stop("blog", false); !errors.Is(err, topology.ErrPortTaken) {
+	if err := c.setStopped("blog", false); !errors.Is(err, topology.ErrPortTaken) {
 		t.Errorf("start of an app whose port has gone: %v", err)
 	}
 }
@@ -180,21 +164,11 @@ func TestSharedNetworks(t *testing.T) {
 		a.Networks["front"] = n
 		return a
 	}
-	if err := c.deploy(joins("old", "lan", workload.Network{})); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.deploy(joins("old", "lan", workload.Network{})))
 	c.newNodes()
 	report := workload.Report{Node: "n-board", Complete: true, Networks: []string{"lan", "made", "podman"}}
-	revision, _, err := c.opts.Reports.Collection.Put(t.Context(), report.Node, report)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.opts.Reports.Wait(t.Context(), revision); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.deploy(joins("subnet", "fixed", workload.Network{Subnets: []string{"10.1.0.0/24"}})); err != nil {
-		t.Fatal(err)
-	}
+	putRow(c.t, c.opts.Reports, report.Node, report)
+	runtest.OK(t, c.deploy(joins("subnet", "fixed", workload.Network{Subnets: []string{"10.1.0.0/24"}})))
 	external := workload.Network{External: true}
 	for _, x := range []struct {
 		network string
@@ -211,9 +185,7 @@ func TestSharedNetworks(t *testing.T) {
 			t.Errorf("%s: leads to all boards: %t, %q", x.network, app.OnCluster(), notes)
 		}
 	}
-	if err := c.deploy(joins("web", "proxy", external)); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.deploy(joins("web", "proxy", external)))
 	if _, notes := c.Adapt(joins("shop", "proxy", external)); notes != nil {
 		t.Errorf("on a network that another app is on: %q", notes)
 	}
@@ -240,9 +212,7 @@ func TestNetworkOfAnotherApp(t *testing.T) {
 		if app.Networks["default"].OfApp != x.joins || !app.OnCluster() || strings.Join(notes, "; ") != x.note {
 			t.Errorf("%s: %+v, %q", app.Name, app.Networks, notes)
 		}
-		if err := c.deploy(x.app); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, c.deploy(x.app))
 	}
 }
 
@@ -287,13 +257,7 @@ func TestOldNodeJoinsLargeNetwork(t *testing.T) {
 	for _, host := range []int{topology.LastHost, topology.LastHost + 1} {
 		i := app.Instance(app.Services[0])
 		i.Host, i.Networks["default"] = host, workload.Network{Number: 1}
-		revision, _, err := c.opts.Plans.Collection.Put(t.Context(), "n-other", workload.Plan{Node: "n-other", Instances: []workload.Instance{i}})
-		if err == nil {
-			err = c.opts.Plans.Wait(t.Context(), revision)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		putRow(c.t, c.opts.Plans, "n-other", workload.Plan{Node: "n-other", Instances: []workload.Instance{i}})
 		if old, current := c.MayJoinNetwork(topology.Node{Format: 1}), c.MayJoinNetwork(topology.Node{Format: topology.Format}); (old != nil) != (host > topology.LastHost) || current != nil {
 			t.Errorf("container number %d: format 1: %v; today's: %v", host, old, current)
 		}
@@ -309,22 +273,14 @@ func TestNetworkRange(t *testing.T) {
 	}
 	report := workload.Report{Node: c.self, Complete: true, Subnets: []string{"10.210.4.0/24"}}
 	for _, next := range topology.NetworkRanges()[1:] {
-		revision, _, err := c.opts.Reports.Collection.Put(t.Context(), c.self, report)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := c.opts.Reports.Wait(t.Context(), revision); err != nil {
-			t.Fatal(err)
-		}
+		putRow(c.t, c.opts.Reports, c.self, report)
 		if r, err := c.networkRange(); err != nil || r != next {
 			t.Errorf("with %q: %s, %v", report.Subnets, r, err)
 		}
 		report.Subnets = append(slices.Clone(report.Subnets), next.String())
 	}
 	asked, err := topology.ParseNetworkRange("10.9.0.0/16")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	c = networked(t, func(o *Options) { o.Range = asked })
 	runtest.Eventually(t, "the range is kept before the first app", func() string {
 		if have, _ := c.numbers.Get(numbersKey); have.Value.Range != asked {

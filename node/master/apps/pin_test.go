@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // TestPinWithoutAnAnswer: however many registries say nothing, the deployment goes on while
@@ -119,10 +120,7 @@ func TestPin(t *testing.T) {
 	}
 	amd := image("x", "c", "riscv64")
 	means.Store(&amd)
-	revision, _, err := c.opts.Nodes.Collection.Modify(t.Context(), c.self, setArch("arm64"))
-	if err != nil || c.opts.Nodes.Wait(t.Context(), revision) != nil {
-		t.Fatal(err)
-	}
+	c.change(c.self, func(n *topology.Node) { n.Platform.Arch = "arm64" })
 	if _, _, err := c.PutApp(t.Context(), appOf("new", "far:1"), "eve", "deploy"); err == nil || !strings.Contains(err.Error(), "far:1 is built for linux/riscv64, but the nodes are arm64") {
 		t.Errorf("another architecture: %v", err)
 	}

@@ -101,22 +101,8 @@ func TestStoppedStaysSo(t *testing.T) {
 		_, _, err := c.PutApp(t.Context(), shop("a:1"), "admin", "deploy")
 		return err
 	}
-	scale := func(n int) func() error {
-		return func() error {
-			_, _, err := c.ReviseApp(t.Context(), "shop", "admin", "scale", func(app *workload.App) error {
-				app.Services[0].Replicas = n
-				return nil
-			})
-			return err
-		}
-	}
-	stop := func() error {
-		_, err := c.EditApp(t.Context(), "shop", func(r *workload.AppRecord, _ workload.Rollout) error {
-			r.Stopped = true
-			return nil
-		})
-		return err
-	}
+	scale := func(n int) func() error { return func() error { return c.scale("shop", n) } }
+	stop := func() error { return c.setStopped("shop", true) }
 	ended := func(state workload.RolloutState) func() error {
 		return func() error {
 			r, _ := c.apps.Get("shop")

@@ -23,14 +23,10 @@ func TestConstraintAwayFromVolume(t *testing.T) {
 		app.Services[0].Placement.Constraints = []workload.Constraint{{Key: "node.hostname", Value: board}}
 		return app
 	}
-	if _, _, err := c.PutApp(t.Context(), on("attic"), "admin", "deploy"); err != nil {
-		t.Fatal(err)
-	}
-	runtest.Eventually(t, "it is placed", func() string {
-		if plan, _ := c.opts.Plans.Get(attic.ID); len(plan.Value.Instances) == 0 {
-			return "the plan is empty"
-		}
-		return ""
+	c.mustPutApp(on("attic"))
+	runtest.Until(t, "it is placed", func() bool {
+		plan, _ := c.opts.Plans.Get(attic.ID)
+		return len(plan.Value.Instances) != 0
 	})
 	_, _, tried := c.TryApp(on("barn"), nil)
 	_, _, put := c.PutApp(t.Context(), on("barn"), "admin", "deploy")

@@ -29,9 +29,7 @@ func TestHosts(t *testing.T) {
 		t.Errorf("with older nodes: %v", err)
 	}
 	c.newNodes()
-	if err := errors.Join(c.deploy(at(named("shop", tcp(81)), "shop.example.org")), c.deploy(named("other", tcp(82)))); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, errors.Join(c.deploy(at(named("shop", tcp(81)), "shop.example.org")), c.deploy(named("other", tcp(82)))))
 	alone := at(named("alone", nil), "alone.example.org")
 	alone.Networks = map[string]workload.Network{"default": {Subnets: []string{"10.9.0.0/24"}}}
 	for _, x := range []struct {
@@ -63,21 +61,13 @@ func TestCertificates(t *testing.T) {
 	var later atomic.Int64
 	now := func() time.Time { return time.Now().Add(time.Duration(later.Load())) }
 	clock, err := pki.NewClock(pki.ClockOptions{Wall: now})
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	ca, err := pki.NewCA("home", clock)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	c := networked(t, func(o *Options) { o.SignHost, o.Now = ca.SignHost, now })
 	c.newNodes()
-	if _, _, err := c.opts.Reports.Collection.Put(t.Context(), "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")}); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.deploy(at(named("shop", nil), "shop.example.org")); err != nil {
-		t.Fatal(err)
-	}
+	putRow(c.t, c.opts.Reports, "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")})
+	runtest.OK(t, c.deploy(at(named("shop", nil), "shop.example.org")))
 	shown := func(not string) string {
 		t.Helper()
 		version := ""
@@ -114,9 +104,7 @@ func TestCertificates(t *testing.T) {
 	put := func(content []byte, err error) string {
 		t.Helper()
 		f, _, err2 := c.PutFile(t.Context(), workload.KindSecret, "shop-tls", content, "")
-		if err := errors.Join(err, err2); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, errors.Join(err, err2))
 		return f.Version
 	}
 	if err := c.deploy(own); err == nil || !strings.Contains(err.Error(), "secret shop-tls") {
@@ -133,9 +121,7 @@ func TestCertificates(t *testing.T) {
 		}
 	}
 	put(ca.SignHost("shop.example.org"))
-	if err := c.deploy(own); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.deploy(own))
 	if _, _, err := c.PutFile(t.Context(), workload.KindSecret, "shop-tls", []byte("text"), ""); err == nil || !strings.Contains(err.Error(), "shop.example.org") {
 		t.Errorf("a certificate in use is replaced by text: %v", err)
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -18,18 +20,12 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestReverse(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	defer l.Close()
 	dialled, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	accepted, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	release, arrived := make(chan struct{}), make(chan struct{}, maxRequests)
 	mux := http.NewServeMux()
 	mux.HandleFunc("/slow", func(http.ResponseWriter, *http.Request) { arrived <- struct{}{}; <-release })
@@ -40,9 +36,7 @@ func TestReverse(t *testing.T) {
 	served := make(chan error, 1)
 	go func() { served <- serve(ctx, dialled, mux) }()
 	over, err := requests(ctx, accepted)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	ask := func(path string) {
 		q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cluster"+path, nil)
 		if err != nil {
@@ -74,9 +68,7 @@ func TestReverse(t *testing.T) {
 	}
 	quick.Wait()
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cluster/cut", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	if _, err := over.RoundTrip(q); err == nil || over.Err() == nil {
 		t.Errorf("a request during which the connection was lost: %v, and the connection: %v", err, over.Err())
 	}

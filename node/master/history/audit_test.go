@@ -16,9 +16,7 @@ import (
 func resources(t *testing.T, a *Audit) string {
 	t.Helper()
 	entries, err := a.Entries(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	var out []string
 	for _, e := range entries {
 		out = append(out, e.Resource)
@@ -29,9 +27,7 @@ func resources(t *testing.T, a *Audit) string {
 func verdict(t *testing.T, a *Audit) string {
 	t.Helper()
 	v, err := a.Verify(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	return fmt.Sprint(v.First, "-", v.Last, v.Problems)
 }
 
@@ -70,9 +66,7 @@ func TestAuditShares(t *testing.T) {
 	for range 2*auditPruned + 8 {
 		a.write(t.Context(), auth.AuditEntry{Principal: "operator ci", Resource: "x"})
 	}
-	if err := errors.Join(a.prune(t.Context()), a.prune(t.Context())); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, errors.Join(a.prune(t.Context()), a.prune(t.Context())))
 	if got, want := resources(t, a)+" "+verdict(t, a), "b,c"+strings.Repeat(",x", 11)+" 129-139 []"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
@@ -88,9 +82,7 @@ func TestAuditGoesWithTheChange(t *testing.T) {
 	a, things := c.opts.Audit, store.NewCollection[string](c.opts.Store, "things", "thing")
 	ctx, detach := a.Attach(t.Context(), auth.AuditEntry{Resource: "made", Outcome: "ok"})
 	revision, err := things.Create(ctx, "x", "1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	if _, err := things.Create(ctx, "y", "1"); err != nil || !detach() {
 		t.Errorf("a second change of the operation: %v", err)
 	}
@@ -135,9 +127,7 @@ func TestRefusalsInTheAudit(t *testing.T) {
 	list := func() []auth.AuditEntry {
 		out := []auth.AuditEntry{}
 		rows, _, err := c.opts.Audit.entries.List(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		for _, r := range rows {
 			out = append(out, r.Value)
 		}
@@ -212,9 +202,7 @@ func TestDamagedAudit(t *testing.T) {
 		for range 3 {
 			a.write(t.Context(), auth.AuditEntry{Outcome: "ok"})
 		}
-		if err := x.harm(a); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, x.harm(a))
 		a.write(t.Context(), auth.AuditEntry{Outcome: "ok"})
 		if got := verdict(t, a); got != x.want {
 			t.Errorf("%s: the verdict is %s, not %s", name, got, x.want)

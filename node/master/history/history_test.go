@@ -30,9 +30,7 @@ func pasts(from, to uint64, size int) []workload.Past {
 func (c *cluster) remembered(node string) (out []uint64) {
 	c.t.Helper()
 	all, err := c.Events(c.t.Context(), node, time.Time{}, math.MaxInt)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	runtest.OK(c.t, err)
 	for _, r := range all {
 		if r.Node == node && r.Sequence > 0 {
 			out = append(out, r.Sequence)
@@ -106,9 +104,7 @@ func TestHistoryBatched(t *testing.T) {
 	if now := c.revision(); now != before {
 		t.Errorf("%d writes before the linger's end", now-before)
 	}
-	if err := c.commit(t.Context(), c.waiting()...); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.commit(t.Context(), c.waiting()...))
 	if now := c.revision(); now != before+1 {
 		t.Errorf("%d writes for 100 events, want 1", now-before)
 	}
@@ -141,19 +137,13 @@ func TestHistoryBounded(t *testing.T) {
 	if got[len(got)-1] != last || got[0] == 1 {
 		t.Errorf("%d to %d are kept, of %d", got[0], got[len(got)-1], last)
 	}
-	if err := c.opts.Nodes.Collection.Delete(t.Context(), b.n.ID, store.AnyRevision); err != nil {
-		t.Fatal(err)
-	}
-	runtest.Eventually(t, "the removed node's history to be gone", func() string {
-		if _, ok := c.cursors.Get(b.n.ID); ok {
-			return "it is there"
-		}
-		return ""
+	runtest.OK(t, c.opts.Nodes.Collection.Delete(t.Context(), b.n.ID, store.AnyRevision))
+	runtest.Until(t, "the removed node's history to be gone", func() bool {
+		_, ok := c.cursors.Get(b.n.ID)
+		return !ok
 	})
 	rows, _, err := c.batches.List(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	for _, r := range rows {
 		if strings.HasPrefix(r.Key, b.n.ID) {
 			t.Errorf("left behind: %s", r.Key)
@@ -205,9 +195,7 @@ func TestWriteInDoubt(t *testing.T) {
 	c := newCluster(t)
 	b := c.join("kitchen")
 	c.LogEvent("NodeReady", "kitchen", "before")
-	if err := c.commit(t.Context(), c.waiting()...); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.commit(t.Context(), c.waiting()...))
 	e := pasts(1, 1, 0)[0]
 	e.Kind, e.Data = workload.PastAudit, map[string]string{"principal": "user root", "action": "apps:stop"}
 	b.send("log", true, e)
@@ -215,9 +203,7 @@ func TestWriteInDoubt(t *testing.T) {
 	var writes []pastWrite
 	for _, id := range []string{b.n.ID, clusterPast} {
 		w, err := c.write(t.Context(), id, true)
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		writes = append(writes, w)
 		if _, err := c.opts.Store.Commit(t.Context(), w.ops...); err != nil {
 			t.Fatal(err)
@@ -225,13 +211,9 @@ func TestWriteInDoubt(t *testing.T) {
 	}
 	c.markUncertain(writes)
 	c.LogEvent("NodeReady", "kitchen", "after")
-	if err := c.commit(t.Context(), c.waiting()...); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, c.commit(t.Context(), c.waiting()...))
 	all, err := c.Events(t.Context(), "", time.Time{}, math.MaxInt)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	var got []string
 	for _, r := range all {
 		if r.Topic == "NodeReady" {
@@ -274,21 +256,14 @@ func TestHistoryFromElsewhere(t *testing.T) {
 	c := newCluster(t)
 	b := c.join("kitchen")
 	packed, err := pack(pasts(1, 3, 0))
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	if _, err := c.opts.Store.Commit(t.Context(),
 		c.batches.OpCreate(batchKey(b.n.ID, 0), pastBatch{First: 1, Last: 3, Entries: packed}),
 		c.cursors.Collection.OpCreate(b.n.ID, pastCursor{Log: "log", Sequence: 3, Next: 1, Batches: []pastRef{{Last: 3, Bytes: len(packed)}}}),
 	); err != nil {
 		t.Fatal(err)
 	}
-	runtest.Eventually(t, "the watchers here", func() string {
-		if !c.heard("Test kitchen 3") {
-			return "they have not heard"
-		}
-		return ""
-	})
+	runtest.Until(t, "the watchers here", func() bool { return c.heard("Test kitchen 3") })
 	// The node comes here and has lost the answer.
 	b.send("log", false, pasts(2, 4, 0)...)
 	c.wantRemembered("kitchen", 1, 4)
@@ -334,9 +309,7 @@ func TestRememberPage(t *testing.T) {
 		b.send("log", false, entries...)
 	}
 	all, err := c.Events(t.Context(), b.n.ID, time.Time{}, 50)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	if n := len(all); n < 50 || n > 200 || all[n-1].Sequence != last || all[n-1].Node != "kitchen" {
 		t.Errorf("%d entries, want the newest 50 and not many more", n)
 	}

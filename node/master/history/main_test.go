@@ -96,9 +96,7 @@ func (c *cluster) heard(part string) bool {
 func (c *cluster) revision() int64 {
 	c.t.Helper()
 	newest, err := c.opts.Store.Revision(c.t.Context())
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	runtest.OK(c.t, err)
 	return newest
 }
 
@@ -113,20 +111,14 @@ func (c *cluster) join(name string) board {
 	c.t.Helper()
 	b := board{c, topology.Node{ID: "n-" + name, Name: name}}
 	revision, err := c.opts.Nodes.Collection.Create(c.t.Context(), b.n.ID, b.n)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	if err := c.opts.Nodes.Wait(c.t.Context(), revision); err != nil {
-		c.t.Fatal(err)
-	}
+	runtest.OK(c.t, err)
+	runtest.OK(c.t, c.opts.Nodes.Wait(c.t.Context(), revision))
 	return b
 }
 
 func (b board) send(log string, live bool, entries ...workload.Past) workload.HistoryReply {
 	b.c.t.Helper()
 	reply, err := b.c.Keep(b.c.t.Context(), b.n, workload.History{Node: b.n.ID, Log: log, Live: live, Entries: entries})
-	if err != nil {
-		b.c.t.Fatal(err)
-	}
+	runtest.OK(b.c.t, err)
 	return reply
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
@@ -14,9 +15,7 @@ import (
 func must[T any](t testing.TB) func(T, error) T {
 	return func(v T, err error) T {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, err)
 		return v
 	}
 }
@@ -33,9 +32,7 @@ func TestLateMirrorTakesNoSeat(t *testing.T) {
 	joining := storetest.Options(t).PeerListen
 	n := topology.Node{ID: "n-new", Name: "new", Role: topology.RoleMaster, Status: topology.StatusReady}
 	must[int64](t)(nodes.Collection.Create(t.Context(), n.ID, n))
-	if err := member.AddLearner(t.Context(), n.ID, joining); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, member.AddLearner(t.Context(), n.ID, joining))
 	isMember := func() bool {
 		return slices.ContainsFunc(must[[]store.Peer](t)(member.Peers(t.Context())), func(p store.Peer) bool { return p.Name == n.ID })
 	}
@@ -56,15 +53,11 @@ func TestAddressOfALostStandby(t *testing.T) {
 	g, logger := storetest.Cluster(t, 1), slog.New(slog.NewTextHandler(t.Output(), nil))
 	active, lost := g.Member(0), g.Prepare()
 	address := g.Options(lost).PeerAdvertise
-	if err := active.AddLearner(t.Context(), g.Name(lost), address); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, active.AddLearner(t.Context(), g.Name(lost), address))
 	g.Start(lost)
 	nodes := mirror.Nodes{Table: mirror.New[topology.Node](active, logger, "nodes", "node", nil)}
 	m := New(Options{Store: active, Nodes: nodes, Logger: logger})
-	if err := g.Stop(lost); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, g.Stop(lost))
 	peers, err := m.AddMember(t.Context(), "n-new", address, false)
 	if err != nil || len(peers) != 2 {
 		t.Fatalf("peers %v, %v", peers, err)
@@ -88,9 +81,7 @@ func TestLostOneGoesFirst(t *testing.T) {
 	nodes := mirror.Nodes{Table: mirror.New[topology.Node](member, logger, "nodes", "node", nil)}
 	must[int64](t)(nodes.Collection.Create(t.Context(), g.Name(leads), topology.Node{ID: g.Name(leads), Role: topology.RoleMaster}))
 	o := &leaderTerm{m: New(Options{Store: member, Nodes: nodes, Logger: logger})}
-	if err := g.Stop(lost); err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, g.Stop(lost))
 	storetest.Eventually(t, "the leader misses it", func() bool {
 		return slices.ContainsFunc(must[[]store.Peer](t)(member.Peers(t.Context())), func(p store.Peer) bool { return p.Name == g.Name(lost) && !p.Health.Reachable })
 	})

@@ -41,31 +41,17 @@ func TestFreshRounds(t *testing.T) {
 		return done
 	}
 	begun := func(round string) {
-		runtest.Eventually(t, round, func() string {
-			if len(f.turn) == 0 {
-				return "has not begun"
-			}
-			return ""
-		})
+		runtest.Until(t, round, func() bool { return len(f.turn) != 0 })
 	}
 	first := pass()
 	begun("the first round")
-	runtest.Eventually(t, "the first question", func() string {
-		if slow.asked.Load() == 0 {
-			return "has not been asked"
-		}
-		return ""
-	})
+	runtest.Until(t, "the first question", func() bool { return slow.asked.Load() != 0 })
 	asked := slow.asked.Load()
 	written, err := store.NewCollection[string](member, "words", "word").Create(t.Context(), "later", "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	later := []chan error{pass(), pass(), pass()}
 	slow.at.Store(asked)
-	if err := <-first; err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, <-first)
 	begun("the second round")
 	for _, done := range later {
 		if len(done) > 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
@@ -29,16 +30,12 @@ func TestApps(t *testing.T) {
 		t.Fatalf("%d files, %v", len(files), err)
 	}
 	dir, err := filepath.Abs(apps)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".yaml"), func(t *testing.T) {
 			env := map[string]string{"GRAFANA_PASSWORD": "secret", "NEXTCLOUD_DB_PASSWORD": "secret"}
 			r, err := compose.Load(t.Context(), compose.Options{Files: []string{file}, Env: env})
-			if err != nil {
-				t.Fatal(err)
-			}
+			runtest.OK(t, err)
 			again, err := compose.Load(t.Context(), compose.Options{Files: []string{file}, Env: env})
 			if diff := cmp.Diff(r, again); err != nil || diff != "" {
 				t.Errorf("read again it differs: %v\n%s", err, diff)
@@ -51,9 +48,7 @@ func TestApps(t *testing.T) {
 				out.Files = append(out.Files, string(f.Kind)+" "+f.Name+": "+string(f.Content))
 			}
 			b, err := json.MarshalIndent(out, "", "  ")
-			if err != nil {
-				t.Fatal(err)
-			}
+			runtest.OK(t, err)
 			got := strings.ReplaceAll(string(b), dir, "/apps") + "\n"
 			name := filepath.Join(apps, "golden", strings.TrimSuffix(filepath.Base(file), ".yaml")+".json")
 			compare(t, name, got)

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload/compose"
 )
 
@@ -16,14 +17,10 @@ import (
 func FuzzLoad(f *testing.F) {
 	for _, pattern := range []string{"/*.yaml", "/bad/*.yaml"} {
 		files, err := filepath.Glob(apps + pattern)
-		if err != nil {
-			f.Fatal(err)
-		}
+		runtest.OK(f, err)
 		for _, file := range files {
 			b, err := os.ReadFile(file)
-			if err != nil {
-				f.Fatal(err)
-			}
+			runtest.OK(f, err)
 			f.Add(b)
 		}
 	}
@@ -87,9 +84,7 @@ func FuzzExtends(f *testing.F) {
 		for _, main := range []string{"services: {a: {extends: {file: base.yaml, service: web}}}", "include: [base.yaml]"} {
 			dir := t.TempDir()
 			for name, content := range map[string][]byte{"base.yaml": b, "compose.yaml": []byte(main)} {
-				if err := os.WriteFile(filepath.Join(dir, name), content, 0o644); err != nil {
-					t.Fatal(err)
-				}
+				runtest.OK(t, os.WriteFile(filepath.Join(dir, name), content, 0o644))
 			}
 			if r, err := compose.Load(t.Context(), compose.Options{Dir: dir, ProjectName: "fuzz"}); err == nil {
 				if err := r.App.Validate(); err != nil {

@@ -65,11 +65,10 @@ func TestAddressesOfOneBoard(t *testing.T) {
 		}
 	}
 	got := texts(r.Warnings)
-	for _, want := range []string{"2: services.here.ports: 127.0.0.1 is on this node, so the service is pinned to board1", "services.here6.ports", "services.other.ports: only a node with the address 192.0.2.7 can run"} {
-		if !strings.Contains(got, want) {
-			t.Errorf("%q is not in\n%s", want, got)
-		}
-	}
+	contains(t, texts(r.Warnings),
+		"2: services.here.ports: 127.0.0.1 is on this node, so the service is pinned to board1",
+		"services.here6.ports",
+		"services.other.ports: only a node with the address 192.0.2.7 can run")
 	if len(r.Warnings) != 3 {
 		t.Error(got)
 	}

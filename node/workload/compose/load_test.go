@@ -1,12 +1,14 @@
 package compose_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
@@ -18,12 +20,8 @@ func project(t *testing.T, files ...string) string {
 	dir := filepath.Join(t.TempDir(), "my_shop")
 	for i := 0; i+1 < len(files); i += 2 {
 		name := filepath.Join(dir, files[i])
-		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(files[i+1]), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		runtest.OK(t, os.MkdirAll(filepath.Dir(name), 0o755))
+		runtest.OK(t, os.WriteFile(name, []byte(files[i+1]), 0o644))
 	}
 	return dir
 }
@@ -34,10 +32,24 @@ func load(t *testing.T, o compose.Options, files ...string) compose.Result {
 		o.Dir = project(t, files...)
 	}
 	r, err := compose.Load(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runtest.OK(t, err)
 	return r
+}
+
+// refused checks that loading fails with a message that has each of the parts.
+func refused(t *testing.T, o compose.Options, parts ...string) {
+	t.Helper()
+	_, err := compose.Load(t.Context(), o)
+	contains(t, fmt.Sprint(err), parts...)
+}
+
+func contains(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, want := range parts {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is not in\n%s", want, text)
+		}
+	}
 }
 
 func service(t *testing.T, r compose.Result, name string) workload.Service {
@@ -80,15 +92,11 @@ func TestFilesOfAProject(t *testing.T) {
 	if image := service(t, r, "cache").Spec.Image; image != "cache:8" {
 		t.Error(image)
 	}
-	for _, want := range []string{
+	contains(t, texts(r.Warnings),
 		"compose.yml: is used instead of docker-compose.yml in the same directory\n",
 		"base.yaml:6: services.web.container_name: ",
 		"more/compose.yaml:4: services.cache.attach: ",
-	} {
-		if got := texts(r.Warnings); !strings.Contains(got, want) {
-			t.Errorf("%q is not in\n%s", want, got)
-		}
-	}
+	)
 }
 
 func TestNameOfAnApp(t *testing.T) {
@@ -137,9 +145,7 @@ func TestProfiles(t *testing.T) {
 	}
 	for _, o := range []compose.Options{{Profiles: []string{"debug"}}, {Env: map[string]string{"COMPOSE_PROFILES": "x,debug"}}} {
 		o.Dir = project(t, "compose.yaml", file)
-		if _, err := compose.Load(t.Context(), o); err == nil || !strings.Contains(err.Error(), "services.debug.gpus") {
-			t.Errorf("%+v: %v", o, err)
-		}
+		refused(t, o, "services.debug.gpus")
 	}
 }
 
@@ -325,11 +331,10 @@ func TestLoggingOptions(t *testing.T) {
 	if l := service(t, r, "none").Spec.Logging; l != nil {
 		t.Errorf("%+v", l)
 	}
-	for _, want := range []string{"services.left.logging.options.max-size: the log file is limited to 10 MB", "services.left.logging.options.tag: is supported only by the journald driver", "services.none.logging.options.tag"} {
-		if got := texts(r.Warnings); !strings.Contains(got, want) {
-			t.Errorf("%q is not in\n%s", want, got)
-		}
-	}
+	contains(t, texts(r.Warnings),
+		"services.left.logging.options.max-size: the log file is limited to 10 MB",
+		"services.left.logging.options.tag: is supported only by the journald driver",
+		"services.none.logging.options.tag")
 	r = load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, logging: {driver: json-file}}, db: {image: a, logging: {driver: json-file, options: {max-size: 1m}}}}")
 	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.web.logging.driver: the log file is limited to 10 MB so that it cannot fill the disk") {
 		t.Errorf("without max-size the notes are %q", got)
@@ -339,9 +344,7 @@ func TestLoggingOptions(t *testing.T) {
 		t.Errorf("%+v, %s", l, texts(r.Warnings))
 	}
 	dir := project(t, "compose.yaml", "services: {web: {image: a, logging: {options: {max-size: much}}}}")
-	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), `invalid size "much"; use a value such as 10m`) {
-		t.Error(err)
-	}
+	refused(t, compose.Options{Dir: dir}, `invalid size "much"; use a value such as 10m`)
 }
 
 // TestTakenAsComposeDoes: what changes only how fast a service is, or what happens here
@@ -402,12 +405,10 @@ func TestBuilds(t *testing.T) {
 		}
 	}
 	dir = project(t, "compose.yaml", "services: {a: {build: ./none}, b: {build: .}, c: {build: {context: ., dockerfile_inline: FROM a, ssh: [default]}}}")
-	_, err := compose.Load(t.Context(), compose.Options{Dir: dir})
-	for _, want := range []string{"services.a.build: build context directory none not found", "services.b.build: Dockerfile Dockerfile not found", "services.c.build.ssh: is not supported"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %s", err, want)
-		}
-	}
+	refused(t, compose.Options{Dir: dir},
+		"services.a.build: build context directory none not found",
+		"services.b.build: Dockerfile Dockerfile not found",
+		"services.c.build.ssh: is not supported")
 }
 
 // TestBuildsThatAreNotDone: what a deploy cannot build refuses no file whose image it does not build.
@@ -417,9 +418,7 @@ func TestBuildsThatAreNotDone(t *testing.T) {
 	if got := texts(r.Warnings); len(r.Warnings) != 1 || !strings.Contains(got, "services.a.build: is ignored without `piccolo deploy --build`") {
 		t.Error(got)
 	}
-	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir, Build: true}); err == nil || !strings.Contains(err.Error(), "services.a.build.ssh: is not supported") {
-		t.Error(err)
-	}
+	refused(t, compose.Options{Dir: dir, Build: true}, "services.a.build.ssh: is not supported")
 }
 
 // TestNothingWithinBraces: a value that is left out is the same there as on a line of its own.

@@ -50,15 +50,10 @@ func TestSharedNetwork(t *testing.T) {
   lost: {image: a, network_mode: "container:elsewhere"}
   many: {image: a, network_mode: "service:vpn", scale: 2}
 `)
-	_, err := compose.Load(t.Context(), compose.Options{Dir: dir})
-	for _, want := range []string{
+	refused(t, compose.Options{Dir: dir},
 		"services.loud.ports: must be set on service vpn, whose network this service shares; move it there", "services.loud.dns: must be set on service vpn",
 		`services.lost.network_mode: no service matches "container:elsewhere"; define that service in the same file`, "services.many.network_mode: this service and vpn must both have at most one replica",
-	} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in\n%v", want, err)
-		}
-	}
+	)
 }
 
 // TestNamesOfNoHost: an alias that no resolver can have is not given to one.
@@ -68,11 +63,7 @@ func TestNamesOfNoHost(t *testing.T) {
 	if got := strings.Join(web.Networks[0].Aliases, "+"); got != "shop" || web.Ports[0].Protocol != "udp" {
 		t.Errorf("the aliases are %s, the port is %+v", got, web.Ports[0])
 	}
-	for _, want := range []string{`"My Shöp" is not a valid hostname`, "services.web.command: contains a non-breaking space"} {
-		if !strings.Contains(texts(r.Warnings), want) {
-			t.Errorf("%q is not in\n%s", want, texts(r.Warnings))
-		}
-	}
+	contains(t, texts(r.Warnings), `"My Shöp" is not a valid hostname`, "services.web.command: contains a non-breaking space")
 }
 
 // TestGateways: the router of a home network may have any address.

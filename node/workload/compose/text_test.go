@@ -114,7 +114,5 @@ func TestVolumesOfOneLetter(t *testing.T) {
 		t.Errorf("%+v", mounts)
 	}
 	dir := project(t, "compose.yaml", "services:\n  web:\n    image: a\n    volumes: ['C:\\data:/data']\n")
-	if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), `compose.yaml:4: services.web.volumes: C:\data is a Windows path`) {
-		t.Error(err)
-	}
+	refused(t, compose.Options{Dir: dir}, `compose.yaml:4: services.web.volumes: C:\data is a Windows path`)
 }

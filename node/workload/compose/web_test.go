@@ -1,7 +1,6 @@
 package compose_test
 
 import (
-	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
@@ -29,8 +28,6 @@ func TestHosts(t *testing.T) {
 	}
 	for setting, want := range map[string]string{"trusted_proxies: [router]": `invalid trusted proxy "router"`, "protocol: h3": "must be http, or h2c"} {
 		dir := project(t, "compose.yaml", "services: {a: {image: a, x-piccolo: {host: a, port: 1, "+setting+"}}}")
-		if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", setting, err, want)
-		}
+		refused(t, compose.Options{Dir: dir}, want)
 	}
 }

@@ -74,9 +74,7 @@ func TestWhoTakesTheRoom(t *testing.T) {
 		s := newSim(board(1, 1024))
 		s.deploy(app("shop", service("web", "v1", 1, c.first)))
 		s.turns(6)
-		for id, b := range newSim(board(2, 1024)).boards {
-			s.boards[id] = b
-		}
+		s.add(board(2, 1024))
 		got := deployOne(s, append(c.bound, pinned("board1"))...)
 		if _, said, _ := strings.Cut(got, "which the service is pinned to"); said != c.want || !strings.Contains(got, "requested") {
 			t.Errorf("%q, want %q", got, c.want)

@@ -14,13 +14,6 @@ func dependsOn(name string, c workload.Condition) func(*workload.Service) {
 	}
 }
 
-func equal[T comparable](t *testing.T, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Errorf("%s: %v, want %v", what, got, want)
-	}
-}
-
 // planned returns a service's instance in a board's plan.
 func planned(t *testing.T, b *simBoard, service string) workload.Instance {
 	t.Helper()
@@ -40,7 +33,7 @@ func chain(change ...func(*workload.Service)) *sim {
 		service("api", "v1", 1, append(change, health, dependsOn("db", workload.ConditionHealthy))...),
 		service("front", "v1", 1, append(change, dependsOn("api", workload.ConditionHealthy))...)))
 	s.turns(12)
-	s.boards["n-2"] = newSim(board(2, 1024)).boards["n-2"]
+	s.add(board(2, 1024))
 	return s
 }
 
@@ -69,12 +62,12 @@ func TestReplacementDoesNotWait(t *testing.T) {
 				s.turn()
 			}
 			s.turn()
-			equal(t, "skips the local api", planned(t, b, "front").NoWait, true)
+			same(t, "skips the local api", planned(t, b, "front").NoWait, true)
 			s.turns(10)
-			equal(t, "db", len(s.serving("web", "db")), 0)
-			equal(t, "api", s.serving("web", "api")["v1"], 1)
-			equal(t, "front", s.serving("web", "front")["v1"], 1)
-			equal(t, "a cold start skips it too", planned(t, b, "front").NoWait, false)
+			same(t, "db", len(s.serving("web", "db")), 0)
+			same(t, "api", s.serving("web", "api")["v1"], 1)
+			same(t, "front", s.serving("web", "front")["v1"], 1)
+			same(t, "a cold start skips it too", planned(t, b, "front").NoWait, false)
 		})
 	}
 }
@@ -87,7 +80,7 @@ func TestDeployWaitsForLostDependency(t *testing.T) {
 	next.Service("api").Spec.Image = "v2"
 	s.deploy(next)
 	s.turns(12)
-	equal(t, "api", fmt.Sprint(s.serving("web", "api")), "map[v1:1]")
+	same(t, "api", fmt.Sprint(s.serving("web", "api")), "map[v1:1]")
 }
 
 func TestOneReplicaMeetsDependency(t *testing.T) {
@@ -104,9 +97,9 @@ func TestOneReplicaMeetsDependency(t *testing.T) {
 	noWait := func() bool { return planned(t, &simBoard{plan: s.situation().Schedule().Plans["n-1"]}, "front").NoWait }
 	set(b, "front", workload.StatePending) // board1 has rebooted
 	set(b, "api", workload.StateRunning)
-	equal(t, "with a healthy replica", noWait(), true)
+	same(t, "with a healthy replica", noWait(), true)
 	set(other, "api", workload.StateUnhealthy)
-	equal(t, "without one", noWait(), false)
+	same(t, "without one", noWait(), false)
 }
 
 func TestMissingDependencies(t *testing.T) {
@@ -115,12 +108,12 @@ func TestMissingDependencies(t *testing.T) {
 	s.lose("n-1")
 	s.turns(12)
 	missing := func() string { return fmt.Sprint(planned(t, b, "front").Missing) }
-	equal(t, "while it works", missing(), "[]")
+	same(t, "while it works", missing(), "[]")
 	b.runs[planned(t, b, "front").ID].ill = true
 	s.turns(2)
-	equal(t, "while it fails", missing(), "[db]")
+	same(t, "while it fails", missing(), "[db]")
 	s.boards["n-1"].runs[planned(t, b, "front").ID].ill = true
 	s.back("n-1", false)
 	s.turn()
-	equal(t, "after the return", planned(t, where(t, s, "web", "front"), "front").Missing == nil, true)
+	same(t, "after the return", planned(t, where(t, s, "web", "front"), "front").Missing == nil, true)
 }

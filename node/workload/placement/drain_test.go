@@ -22,6 +22,17 @@ func (s *sim) served(app, service string) int {
 	return n
 }
 
+// servingTurns runs n turns, after each of which at least that many instances of web/front must work.
+func (s *sim) servingTurns(t rapid.TB, n, least int) {
+	t.Helper()
+	for range n {
+		s.turn()
+		if got := s.served("web", "front"); got < least {
+			t.Fatalf("%d serve, at least %d should: %s", got, least, s.on("web", "front"))
+		}
+	}
+}
+
 // anyReplicated draws a service that fits on each board as often as it likes.
 func anyReplicated(t *rapid.T) workload.Service {
 	return service("front", "v1", rapid.IntRange(1, 6).Draw(t, "replicas"), health, func(s *workload.Service) {
@@ -56,19 +67,9 @@ func TestDrainKeepsServing(t *testing.T) {
 		for range rapid.IntRange(1, 2).Draw(t, "drains") {
 			id := rapid.SampledFrom(slices.Sorted(maps.Keys(s.boards))).Draw(t, "board")
 			s.boards[id].Node.Status, gone[id] = topology.StatusMaintenance, true
-			for range rapid.IntRange(1, 60).Draw(t, "turns") {
-				s.turn()
-				if n := s.served("web", "front"); n < least {
-					t.Fatalf("%d serve, at least %d should: %s", n, least, s.on("web", "front"))
-				}
-			}
+			s.servingTurns(t, rapid.IntRange(1, 60).Draw(t, "turns"), least)
 		}
-		for range 60 {
-			s.turn()
-			if n := s.served("web", "front"); n < least {
-				t.Fatalf("%d serve, at least %d should: %s", n, least, s.on("web", "front"))
-			}
-		}
+		s.servingTurns(t, 60, least)
 		for id := range gone {
 			if len(s.boards[id].plan) > 0 {
 				t.Fatalf("%s still has work: %s, pending %+v", id, s.on("web", "front"), s.last.Pending)
@@ -89,9 +90,7 @@ func TestDrainPauses(t *testing.T) {
 	s := newSim(board(1, 2048))
 	s.deploy(app("web", service("front", "v1", 3, health, func(s *workload.Service) { s.Update.Delay = topology.Duration(6 * step) })))
 	s.turns(30)
-	for id, b := range newSim(board(2, 2048)).boards {
-		s.boards[id] = b
-	}
+	s.add(board(2, 2048))
 	s.boards["n-1"].Node.Status = topology.StatusMaintenance
 	var moved []time.Duration
 	for range 60 {

@@ -45,11 +45,7 @@ func TestImagesOwnCheck(t *testing.T) {
 			s.deploy(app("web", service("front", "v1", 1)))
 			s.turns(8)
 			s.deploy(app("web", service("front", c.image, 1, func(s *workload.Service) { s.Spec.Health = c.health })))
-			for range slowCheck + 20 {
-				if s.turn(); s.served("web", "front") < 1 {
-					t.Fatalf("nobody serves, front is on %s", s.on("web", "front"))
-				}
-			}
+			s.servingTurns(t, slowCheck+20, 1)
 			if r := s.rollouts["web"]; r.State != c.want {
 				t.Errorf("%+v", r)
 			}
@@ -65,15 +61,10 @@ func TestStoppedInTheMiddle(t *testing.T) {
 	s.turns(8)
 	s.deploy(app("web", service("front", "v2", 1)))
 	s.turns(4)
-	stop := func(stopped bool) {
-		r := s.records["web"]
-		r.Stopped = stopped
-		s.records["web"] = r
-	}
-	stop(true)
+	s.halt("web", true)
 	s.turns(30)
 	same(t, "stopped", string(state(s, "web")), string(workload.RolloutUpdating))
-	stop(false)
+	s.halt("web", false)
 	s.turns(10)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || s.serving("web", "front")["v2"] != 1 {
 		t.Errorf("%+v", r)

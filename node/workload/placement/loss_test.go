@@ -168,9 +168,7 @@ func TestStoppedApp(t *testing.T) {
 	s.deploy(app("web", service("front", "v1", 2)))
 	s.turns(8)
 	before := s.on("web", "front")
-	r := s.records["web"]
-	r.Stopped = true
-	s.records["web"] = r
+	s.halt("web", true)
 	out := s.turn()
 	same(t, "stopped", s.on("web", "front"), strings.ReplaceAll(before, " ", "! ")+"!")
 	same(t, "why", out.Moves[0].Why, "stopping: the app is stopped")
@@ -178,8 +176,7 @@ func TestStoppedApp(t *testing.T) {
 	s.turns(10)
 	same(t, "lost", s.on("web", "front"), strings.ReplaceAll(before, " ", "! ")+"!")
 	s.back("n-1", true)
-	r.Stopped = false
-	s.records["web"] = r
+	s.halt("web", false)
 	s.turns(6)
 	same(t, "started", s.on("web", "front"), before)
 }
@@ -212,9 +209,7 @@ func TestMinimalDisturbance(t *testing.T) {
 		case "app":
 			s.deploy(anyApp(t, "b", good))
 		case "node":
-			for id, b := range newSim(board(9, 2048)).boards {
-				s.boards[id] = b
-			}
+			s.add(board(9, 2048))
 		case "label":
 			s.boards["n-1"].Node.Labels["color"] = "red"
 		case "progress":

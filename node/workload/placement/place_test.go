@@ -27,7 +27,6 @@ func TestWhereItMayRun(t *testing.T) {
 			s.Placement.Constraints = []workload.Constraint{{Key: key, Value: value, Not: true}}
 		}
 	}
-	pin := func(n string) func(*workload.Service) { return func(s *workload.Service) { s.Placement.Node = n } }
 	platform := func(p string) func(*workload.Service) { return func(s *workload.Service) { s.Spec.Platform = p } }
 	cpu := func(n float64) func(*workload.Service) {
 		return func(s *workload.Service) { s.Spec.Reservations.CPU = n }
@@ -53,9 +52,9 @@ func TestWhereItMayRun(t *testing.T) {
 		{not("node.platform.arch", "amd64"), "1@board2"},
 		{constraint("node.platform.os", "windows"), "board1 and board2: do not meet node.platform.os==windows"},
 		{constraint("node.engine", "x"), "board1 and board2: do not meet node.engine==x"},
-		{pin("board2"), "1@board2"},
-		{pin("n-2"), "1@board2"},
-		{pin("attic"), "board1 and board2: are not attic, which the service is pinned to"},
+		{pinned("board2"), "1@board2"},
+		{pinned("n-2"), "1@board2"},
+		{pinned("attic"), "board1 and board2: are not attic, which the service is pinned to"},
 		{platform("linux/amd64"), "1@board1"},
 		{platform("linux/arm/v6"), "1@board2"},
 		{platform("linux/arm/v8"), "board1: is linux/amd64, but the image is for linux/arm/v8; board2: is linux/arm/v7, but the image is for linux/arm/v8"},
@@ -210,12 +209,7 @@ func TestConstraintNoLongerMet(t *testing.T) {
 	out := s.turn()
 	same(t, "both", s.on("web", "front"), "1@board1 1@board2")
 	same(t, "why", out.Moves[0].Why, "board1 does not meet node.labels.zone==roof")
-	for range 6 {
-		s.turn()
-		if s.serving("web", "front")["v1"] < 1 {
-			t.Fatal("a gap")
-		}
-	}
+	s.servingTurns(t, 6, 1)
 	same(t, "after it", s.on("web", "front"), "1@board2")
 	s.boards["n-2"].Node.Labels = nil
 	s.turns(3)
@@ -224,9 +218,7 @@ func TestConstraintNoLongerMet(t *testing.T) {
 }
 
 func TestHolds(t *testing.T) {
-	on := func(n int) func(*workload.Service) {
-		return func(s *workload.Service) { s.Placement.Node = fmt.Sprintf("board%d", n) }
-	}
+	on := func(n int) func(*workload.Service) { return pinned(fmt.Sprint("board", n)) }
 	needs := func(c workload.Condition, optional bool) func(*workload.Service) {
 		return func(s *workload.Service) {
 			s.DependsOn = []workload.Dependency{{Service: "db", Condition: c, Optional: optional}}

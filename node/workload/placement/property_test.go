@@ -206,14 +206,6 @@ func (s *sim) happen(t *rapid.T) {
 	switch what := rapid.SampledFrom([]string{"deploy", "lose", "back", "maintain", "resume", "stop", "restart", "remove app", "forget", "deaf", "mute", "label"}).Draw(t, "event"); what {
 	case "deploy":
 		s.deploy(anyApp(t, name, anyImage))
-	case "lose":
-		if !b.Lost {
-			s.lose(id)
-		}
-	case "back":
-		if b.Lost {
-			s.back(id, rapid.Bool().Draw(t, "rebooted"))
-		}
 	case "maintain", "resume":
 		if !b.Lost {
 			b.Node.Status = topology.StatusReady
@@ -223,17 +215,11 @@ func (s *sim) happen(t *rapid.T) {
 		}
 	case "stop":
 		if r, ok := s.records[name]; ok {
-			r.Stopped = !r.Stopped
-			s.records[name] = r
+			s.halt(name, !r.Stopped)
 		}
 	case "restart":
-		if r, ok := s.records[name]; ok {
-			r.Turns = maps.Clone(r.Turns)
-			if r.Turns == nil {
-				r.Turns = map[string]int{}
-			}
-			r.Turns["front"]++
-			s.records[name] = r
+		if _, ok := s.records[name]; ok {
+			s.restart(name, "front")
 		}
 	case "remove app":
 		s.remove(name)

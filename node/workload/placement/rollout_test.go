@@ -187,15 +187,8 @@ func TestRestart(t *testing.T) {
 	s.deploy(app("web", service("db", "v1", 1), service("front", "v1", 3)))
 	s.turns(8)
 	front := s.on("web", "front")
-	r := s.records["web"]
-	r.Turns = map[string]int{"front": 1}
-	s.records["web"] = r
-	for range 30 {
-		s.turn()
-		if n := s.serving("web", "front")["v1"]; n < 3 {
-			t.Fatalf("%d serve", n)
-		}
-	}
+	s.restart("web", "front")
+	s.servingTurns(t, 30, 3)
 	same(t, "front", s.on("web", "front"), front)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Turns["front"] != 1 || r.GoodTurns["front"] != 1 {
 		t.Errorf("%+v", r)
@@ -275,11 +268,7 @@ func TestServesUntilMoved(t *testing.T) {
 		s.turns(6)
 		s.boards["n-2"].Node.Status = topology.StatusReady
 		s.deploy(app("web", service("front", image, 1, port(80), memory(1000))))
-		for range 20 {
-			if s.turn(); s.served("web", "front") < 1 {
-				t.Fatalf("%s: nobody serves, front is on %s", image, s.on("web", "front"))
-			}
-		}
+		s.servingTurns(t, 20, 1)
 		same(t, image, s.on("web", "front"), want)
 	}
 }
@@ -326,9 +315,7 @@ func TestBefore(t *testing.T) {
 	s := three()
 	for n, image := range []string{"v1", "v2", "bad-pull"} {
 		s.deploy(app("web", service("front", image, 3, health)))
-		for range 60 {
-			s.turn()
-		}
+		s.turns(60)
 		want := [][2]int{{1, 0}, {2, 1}, {2, 1}}[n]
 		r := s.rollouts["web"]
 		if got := [2]int{r.Good, r.Before}; got != want {

@@ -29,7 +29,7 @@ func TestUpdateWithoutRoomForAll(t *testing.T) {
 			s.turns(60)
 		}
 		deploy("v1", 3)
-		s.boards["n-4"] = newSim(board(4, 512)).boards["n-4"]
+		s.add(board(4, 512))
 		deploy("v1", 4)
 		deploy("v2", 4)
 		if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Good != 3 || s.serving("web", "front")["v2"] != 3 || len(s.last.Pending) != 1 {

@@ -13,10 +13,10 @@ func three() *sim { return newSim(board(1, 1024), board(2, 1024), board(3, 1024)
 
 func state(s *sim, app string) workload.RolloutState { return s.rollouts[app].State }
 
-func same(t *testing.T, what, got, want string) {
+func same[T comparable](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if got != want {
-		t.Errorf("%s: %q, want %q", what, got, want)
+		t.Errorf("%s: %#v, want %#v", what, got, want)
 	}
 }
 
@@ -187,12 +187,7 @@ func TestStopFirstUpdate(t *testing.T) {
 	s.turns(8)
 	before := s.on("web", "front")
 	s.deploy(app("web", service("front", "v2", 3, port(80), health)))
-	for range 40 {
-		s.turn()
-		if n := s.serving("web", "front"); n["v1"]+n["v2"] < 2 {
-			t.Fatalf("%v serve", n)
-		}
-	}
+	s.servingTurns(t, 40, 2)
 	same(t, "where", s.on("web", "front"), before)
 	same(t, "state", string(state(s, "web")), "Done")
 }
@@ -204,12 +199,7 @@ func TestDrain(t *testing.T) {
 	db := strings.TrimPrefix(s.on("web", "db"), "1@board")
 	b := s.boards["n-"+db]
 	b.Node.Status = topology.StatusMaintenance
-	for range 20 {
-		s.turn()
-		if n := s.serving("web", "front")["v1"]; n < 3 {
-			t.Fatalf("%d serve", n)
-		}
-	}
+	s.servingTurns(t, 20, 3)
 	same(t, "db", s.on("web", "db"), "1@"+b.Node.Name+"!")
 	if got := s.on("web", "front"); strings.Contains(got, b.Node.Name) || len(strings.Fields(got)) != 3 {
 		t.Errorf("front: %s", got)

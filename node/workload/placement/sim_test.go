@@ -74,12 +74,16 @@ func newSim(nodes ...topology.Node) *sim {
 		revisions: map[string][]workload.App{}, removed: map[string]int{}, rollouts: map[string]workload.Rollout{},
 	}
 	for _, n := range nodes {
-		s.boards[n.ID] = &simBoard{
-			Board: placement.Board{Node: n, Reported: true, Statuses: map[string]workload.InstanceStatus{}},
-			runs:  map[string]*simContainer{},
-		}
+		s.add(n)
 	}
 	return s
+}
+
+func (s *sim) add(n topology.Node) {
+	s.boards[n.ID] = &simBoard{
+		Board: placement.Board{Node: n, Reported: true, Statuses: map[string]workload.InstanceStatus{}},
+		runs:  map[string]*simContainer{},
+	}
 }
 
 // board is a Ready one with 4 processors and that much memory in MB.

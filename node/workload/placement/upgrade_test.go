@@ -74,12 +74,7 @@ func TestUpgrade(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("db", "v1", 1, data("db"))))
 	s.turns(6)
-	home := s.boards["n-1"]
-	for _, b := range s.boards {
-		if len(b.plan) > 0 {
-			home = b
-		}
-	}
+	home := where(t, s, "web", "db")
 	home.Node.Format = -1
 	s.deploy(app("web", service("db", "v2", 1, data("db"))))
 	got, _ := s.situation().Upgrade("web")
