@@ -294,10 +294,11 @@ func newBoard(t testing.TB, change func(*Options)) *board {
 		Socket: b.podman.Socket(), Root: b.podman.Root(), Timeouts: podman.Timeouts{Settle: 20 * time.Millisecond},
 	})
 	runtest.OK(t, err)
+	type nested struct{ *podman.Engine } // so that the checker's Healthcheck hides the engine's
 	containers := struct {
-		*podman.Engine
+		nested
 		*podman.HealthChecker
-	}{engine, podman.NewHealthChecker(podman.HealthOptions{Dir: filepath.Join(b.dir, "health"), Exec: engine.Exec})}
+	}{nested{engine}, podman.NewHealthChecker(podman.HealthOptions{Dir: filepath.Join(b.dir, "health"), Exec: engine.Exec})}
 	b.node = &testNode{
 		apply: b.apply, removed: func(reason string) { b.edit(func() { b.removed = append(b.removed, reason) }) },
 		setKeyring: func(k workload.Keyring) { b.edit(func() { b.rings = append(b.rings, k) }) },
