@@ -39,7 +39,7 @@ type backups struct {
 func (c *backups) List(context.Context) (workload.Backups, error) {
 	out := workload.Backups{Fingerprint: c.m.Fingerprint, Snapshots: []workload.Snapshot{}, Held: []workload.HeldBackup{}}
 	secret := c.dir.Join(datadir.RecoveryKeyFile)
-	if !fileExists(secret) {
+	if _, err := os.Lstat(secret); err != nil {
 		secret = ""
 	}
 	if c.master == nil {
@@ -64,11 +64,6 @@ func (c *backups) List(context.Context) (workload.Backups, error) {
 	return out, nil
 }
 
-func fileExists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
-}
-
 // SetKey sets the recovery key that backups are encrypted to.
 func (c *backups) SetKey(ctx context.Context, recipient string, replace bool) (workload.RecoveryKey, error) {
 	return c.master.SetRecoveryKey(ctx, recipient, replace)
@@ -77,7 +72,7 @@ func (c *backups) SetKey(ctx context.Context, recipient string, replace bool) (w
 // Prepare creates a backup of this master's store. With a quorum, it includes every acknowledged write.
 func (c *backups) Prepare(ctx context.Context) (api.Bundle, error) {
 	complete := c.master.Quorum(ctx) == nil
-	b, err := c.prepare(ctx, complete, func() (store.StoredSnapshot, error) {
+	b, err := c.prepare(complete, func() (store.StoredSnapshot, error) {
 		revision, err := c.member.Revision(ctx)
 		if err != nil {
 			return store.StoredSnapshot{}, err
@@ -111,7 +106,7 @@ func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bu
 	if err := c.master.CheckBackupHolder(ctx, connection, id); err != nil {
 		return nil, err
 	}
-	b, err := c.prepare(ctx, true, func() (store.StoredSnapshot, error) {
+	b, err := c.prepare(true, func() (store.StoredSnapshot, error) {
 		return c.snapshot(ctx, c.master.EpochRevision())
 	})
 	if err != nil {
@@ -120,7 +115,7 @@ func (c *backups) HeldBundle(ctx context.Context, connection, id string) (api.Bu
 	return b, nil
 }
 
-func (c *backups) prepare(_ context.Context, complete bool, choose func() (store.StoredSnapshot, error)) (*bundle, error) {
+func (c *backups) prepare(complete bool, choose func() (store.StoredSnapshot, error)) (*bundle, error) {
 	key, ok := c.master.RecoveryKey()
 	if !ok {
 		return nil, api.Conflictf("the cluster has no recovery key to encrypt the backup with").

@@ -302,7 +302,8 @@ func (d *daemon) buildRenewer(context.Context) (err error) {
 func (d *daemon) buildService(context.Context) error {
 	h := &cachedView{m: d.m, agent: d.agent, mesh: d.mesh}
 	o := api.Options{Self: self{d, h}, Fingerprint: d.m.Fingerprint, Now: d.clock.Now, Logger: d.opts.Logger}
-	o.Recovery, o.EventHistory = d.failover, ownHistory{d}
+	b := &backups{m: d.m, version: d.opts.Version, dir: d.dir, held: d.held, master: d.master, member: d.member, snapshots: d.snapshots, mesh: d.mesh}
+	o.Recovery, o.EventHistory, o.Backups = d.failover, ownHistory{d}, b
 	if d.network != nil {
 		o.Networking = networking{d.paths, d.network, d.hears, d.m.ID}
 	}
@@ -315,15 +316,10 @@ func (d *daemon) buildService(context.Context) error {
 		o.Streams, o.StreamHub, o.Clusters = d.master, d.master, d.master.Clusters()
 		o.Audit, o.Users, o.Notifier, o.HostVolumes, o.UsageHistory = d.master.Audit(), d.master.Users(), d.master.Notifier(), d.master.Apps(), d.master
 		o.Upgrades, o.MasterAddress = d.master.Upgrades(), d.api
+		o.HeldBundles, o.ImageIndex, o.Blobs = b, d.master.Apps(), d.images
 	} else {
 		o.Knowledge, o.Figures = h, h
 		o.Streams, o.LocalWork, o.Recorder = d.agent, localWork{d.agent}, recorder{d}
-	}
-	c := &backups{m: d.m, version: d.opts.Version, dir: d.dir, held: d.held, master: d.master, member: d.member, snapshots: d.snapshots, mesh: d.mesh}
-	o.Backups = c
-	if d.master != nil {
-		o.HeldBundles = c
-		o.ImageIndex, o.Blobs = d.master.Apps(), d.images
 	}
 	var err error
 	if d.service, err = api.New(o); err != nil {

@@ -3,8 +3,7 @@ package daemon
 import (
 	"context"
 	"maps"
-	"sync"
-	"time"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -12,9 +11,6 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
-
-// statsTime is the timeout for collecting container usage during a scrape. Usage from slower nodes is omitted.
-const statsTime = 3 * time.Second
 
 // clusterCollector exports metrics for all nodes, apps and instances. Every master exports the same ones.
 type clusterCollector struct{ m *master.Master }
@@ -62,7 +58,7 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	instances := c.m.Apps().Instances("")
-	stats := c.stats(nodes, instances)
+	stats := c.m.StatsOf(context.Background(), withUsage(nodes, instances))
 	for _, i := range instances {
 		instanceMetrics(emitter{ch, prometheus.Labels{"app": i.App, "service": i.Service, "slot": i.Slot, "node": i.NodeName, "container": i.ID}}, i, stats)
 	}
@@ -113,28 +109,12 @@ func instanceMetrics(e emitter, i workload.InstanceStatus, stats map[string]work
 	}
 }
 
-// stats queries container usage concurrently from the nodes that run instances. It skips nodes on WAN links, which may
-// be metered.
-func (c clusterCollector) stats(nodes []topology.Node, instances []workload.InstanceStatus) map[string]workload.ContainerStats {
-	ctx, cancel := context.WithTimeout(context.Background(), statsTime)
-	defer cancel()
+// withUsage returns the nodes to query for container usage: those that run instances. It skips nodes on WAN links, which
+// may be metered.
+func withUsage(nodes []topology.Node, instances []workload.InstanceStatus) []topology.Node {
 	runs := map[string]bool{}
 	for _, i := range instances {
 		runs[i.Node] = runs[i.Node] || i.State.Runs()
 	}
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	out := map[string]workload.ContainerStats{}
-	for _, n := range nodes {
-		if runs[n.ID] && !n.Lost() && n.Link != "wan" {
-			all.Go(func() {
-				stats, _ := c.m.ContainerStats(ctx, n.ID) // on error, omit this node's usage
-				mu.Lock()
-				defer mu.Unlock()
-				maps.Copy(out, stats)
-			})
-		}
-	}
-	all.Wait()
-	return out
+	return slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool { return !runs[n.ID] || n.Lost() || n.Link == "wan" })
 }

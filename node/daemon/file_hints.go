@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"errors"
 	"os"
 
 	"piccolo.io/piccolo/node/cluster/datadir"
@@ -25,9 +24,6 @@ func (e fileError) Hint() string { return e.hint }
 // withHint adds the recovery hint for the named file to err. It adds none if other users can access the file, because
 // that error already contains advice.
 func (d *daemon) withHint(name string, err error) error {
-	if err == nil {
-		return nil
-	}
 	if info, stat := os.Stat(d.dir.Join(name)); stat == nil && !info.IsDir() && info.Mode().Perm()&0o077 != 0 {
 		return err
 	}
@@ -51,13 +47,4 @@ func (d *daemon) withHint(name string, err error) error {
 		datadir.SeedFile:     "the cluster was only just created: run `piccolo reset`, then `piccolo init` again",
 	}
 	return fileError{err, hints[name]}
-}
-
-// withPKIHint is like withHint, but takes the file name from a pki.FileError.
-func (d *daemon) withPKIHint(err error) error {
-	var file *pki.FileError
-	if errors.As(err, &file) {
-		return d.withHint(file.Name, err)
-	}
-	return err
 }

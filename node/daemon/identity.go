@@ -2,8 +2,11 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/api/client"
@@ -19,7 +22,10 @@ import (
 func (d *daemon) loadIdentity() error {
 	var lost, err error
 	if d.ident, lost, err = pki.LoadMember(d.dir.Path()); err != nil {
-		return d.withPKIHint(err)
+		if file, ok := errors.AsType[*pki.FileError](err); ok {
+			return d.withHint(file.Name, err)
+		}
+		return err
 	}
 	if d.ident.ID() != d.m.ID {
 		return d.withHint(pki.NodeKeyFile, fmt.Errorf("%s is the key of node %s, but %s belongs to node %s", d.dir.Join(pki.NodeKeyFile), d.ident.ID(), datadir.MemberFile, d.m.ID))
@@ -63,12 +69,10 @@ func (d *daemon) replaceOwn(ca *pki.CA) error {
 
 // certified reports whether this master's certificate contains its current address.
 func (d *daemon) certified() bool {
-	for _, ip := range d.source.Current().IPAddresses {
-		if addr, ok := netip.AddrFromSlice(ip); ok && addr.Unmap() == d.address.Get() {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(d.source.Current().IPAddresses, func(ip net.IP) bool {
+		addr, ok := netip.AddrFromSlice(ip)
+		return ok && addr.Unmap() == d.address.Get()
+	})
 }
 
 // profile returns the contents of this master's certificate.

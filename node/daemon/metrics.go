@@ -17,7 +17,7 @@ import (
 func newMetrics(d *daemon) (prometheus.Gatherer, error) {
 	own := prometheus.NewRegistry()
 	for _, c := range []prometheus.Collector{
-		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &collector{d: d, descs: descriptions()},
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector{d},
 	} {
 		if err := own.Register(c); err != nil {
 			return nil, err
@@ -39,106 +39,65 @@ func etcdMetrics() ([]*dto.MetricFamily, error) {
 }
 
 // collector exports the metrics of the daemon's components.
-type collector struct {
-	d     *daemon
-	descs map[string]*prometheus.Desc
-}
+type collector struct{ d *daemon }
 
-func descriptions() map[string]*prometheus.Desc {
-	out := map[string]*prometheus.Desc{}
-	for _, m := range []struct {
-		name, help string
-		labels     []string
-	}{
-		{"piccolo_info", "Always 1, labeled with the version and role of this node.", []string{"version", "role"}},
-		{"piccolo_online", "1 if the agent is attached to a master.", nil},
-		{"piccolo_program_memory_bytes", "Memory used by the cluster's own processes: piccolo, podman, conmon, aardvark-dns.", []string{"program"}},
-		{"piccolo_flash_mb_per_day", "MB (10^6 bytes) written per day by all processes to the disks that hold the data directory, Podman's storage and the journal; 0 for the first ten minutes.", nil},
-		{"piccolo_plan_revision", "Revision of the plan applied on this node.", nil},
-		{"piccolo_plans_carried", "Number of plans that this node stores to relay to other nodes.", nil},
-		{"piccolo_plans_carried_revision", "Latest revision of the plans that this node stores for other nodes.", nil},
-		{"piccolo_containers", "Containers on this node by state.", []string{"state"}},
-		{"piccolo_certificate_expires_seconds", "Expiry of this node's certificate, as a Unix timestamp.", nil},
-		{"piccolo_nodes", "Nodes in the cluster by status.", []string{"status"}},
-		{"piccolo_node_heartbeat_age_seconds", "Seconds since a node's last heartbeat.", []string{"node"}},
-		{"piccolo_heartbeats_total", "Heartbeats received by this master.", nil},
-		{"piccolo_reports_total", "Reports received by this master.", nil},
-		{"piccolo_reports_written_total", "Reports written to the store because their content changed.", nil},
-		{"piccolo_term", "Current leader term as seen by this master.", nil},
-		{"piccolo_leading", "1 if this master is the leader.", nil},
-		{"piccolo_sessions", "Nodes attached to this master.", nil},
-		{"piccolo_gossip_members", "Other members of the gossip mesh by state.", []string{"state"}},
-		{"piccolo_gossip_health", "memberlist's health score of this node; 0 is best.", nil},
-		{"piccolo_gossip_received_bytes_total", "Gossip bytes received, excluding IP, UDP and TCP headers.", nil},
-		{"piccolo_gossip_sent_bytes_total", "Gossip bytes sent, excluding IP, UDP and TCP headers.", nil},
-		{"piccolo_gossip_rejoins_total", "Number of times gossip had to reconnect to a known node.", nil},
-	} {
-		out[m.name] = prometheus.NewDesc(m.name, m.help, m.labels, nil)
-	}
-	return out
-}
-
-// Describe implements prometheus.Collector.
-func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range c.descs {
-		ch <- d
-	}
-}
+// Describe sends no descriptors, because emitter creates them during each scrape.
+func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (c *collector) Collect(ch chan<- prometheus.Metric) {
-	gauge := func(name string, value float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(c.descs[name], prometheus.GaugeValue, value, labels...)
-	}
-	counter := func(name string, value uint64) {
-		ch <- prometheus.MustNewConstMetric(c.descs[name], prometheus.CounterValue, float64(value))
-	}
-	st := c.d.agent.Status()
-	gauge("piccolo_info", 1, c.d.opts.Version, string(c.d.m.Role))
-	gauge("piccolo_online", truth(st.Mode.Attached()))
-	gauge("piccolo_flash_mb_per_day", c.d.agent.FlashMBPerDay(context.Background()))
+func (c collector) Collect(ch chan<- prometheus.Metric) {
+	e, st := emitter{to: ch}, c.d.agent.Status()
+	e.gauge("info", "Always 1, labeled with the version and role of this node.",
+		1, "version", c.d.opts.Version, "role", string(c.d.m.Role))
+	e.gauge("online", "1 if the agent is attached to a master.", truth(st.Mode.Attached()))
+	e.gauge("flash_mb_per_day", "MB (10^6 bytes) written per day by all processes to the disks that hold the data directory, Podman's storage and the journal; 0 for the first ten minutes.",
+		c.d.agent.FlashMBPerDay(context.Background()))
 	for program, bytes := range c.d.agent.ProgramMemory() {
-		gauge("piccolo_program_memory_bytes", float64(bytes), program)
+		e.gauge("program_memory_bytes", "Memory used by the cluster's own processes: piccolo, podman, conmon, aardvark-dns.",
+			float64(bytes), "program", program)
 	}
-	gauge("piccolo_plan_revision", float64(st.PlanRevision))
+	e.gauge("plan_revision", "Revision of the plan applied on this node.", float64(st.PlanRevision))
 	carried, newest := c.d.planRelay.Carried()
-	gauge("piccolo_plans_carried", float64(carried))
-	gauge("piccolo_plans_carried_revision", float64(newest))
-	gauge("piccolo_certificate_expires_seconds", float64(c.d.source.Current().NotAfter.Unix()))
+	e.gauge("plans_carried", "Number of plans that this node stores to relay to other nodes.", float64(carried))
+	e.gauge("plans_carried_revision", "Latest revision of the plans that this node stores for other nodes.", float64(newest))
+	e.gauge("certificate_expires_seconds", "Expiry of this node's certificate, as a Unix timestamp.",
+		float64(c.d.source.Current().NotAfter.Unix()))
 	states := map[string]int{"created": 0, "running": 0, "paused": 0, "exited": 0} // export zeros, so that these series do not disappear
 	for _, container := range c.d.agent.Containers() {
 		states[container.State]++
 	}
 	for state, n := range states {
-		gauge("piccolo_containers", float64(n), state)
+		e.gauge("containers", "Containers on this node by state.", float64(n), "state", state)
 	}
 	mesh := c.d.mesh.Stats()
-	gauge("piccolo_gossip_members", float64(mesh.Alive), "alive")
-	gauge("piccolo_gossip_members", float64(mesh.Lost), "lost")
-	gauge("piccolo_gossip_health", float64(mesh.Health))
-	counter("piccolo_gossip_rejoins_total", mesh.Rejoins)
-	counter("piccolo_gossip_received_bytes_total", mesh.BytesIn)
-	counter("piccolo_gossip_sent_bytes_total", mesh.BytesOut)
+	const members = "Other members of the gossip mesh by state."
+	e.gauge("gossip_members", members, float64(mesh.Alive), "state", "alive")
+	e.gauge("gossip_members", members, float64(mesh.Lost), "state", "lost")
+	e.gauge("gossip_health", "memberlist's health score of this node; 0 is best.", float64(mesh.Health))
+	e.counter("gossip_rejoins_total", "Number of times gossip had to reconnect to a known node.", float64(mesh.Rejoins))
+	e.counter("gossip_received_bytes_total", "Gossip bytes received, excluding IP, UDP and TCP headers.", float64(mesh.BytesIn))
+	e.counter("gossip_sent_bytes_total", "Gossip bytes sent, excluding IP, UDP and TCP headers.", float64(mesh.BytesOut))
 	if c.d.master == nil {
 		return
 	}
 	counts := c.d.master.Counts()
-	counter("piccolo_heartbeats_total", counts.Heartbeats)
-	counter("piccolo_reports_total", counts.Reports)
-	counter("piccolo_reports_written_total", counts.ReportsWritten)
-	gauge("piccolo_sessions", float64(counts.Sessions))
+	e.counter("heartbeats_total", "Heartbeats received by this master.", float64(counts.Heartbeats))
+	e.counter("reports_total", "Reports received by this master.", float64(counts.Reports))
+	e.counter("reports_written_total", "Reports written to the store because their content changed.", float64(counts.ReportsWritten))
+	e.gauge("sessions", "Nodes attached to this master.", float64(counts.Sessions))
 	leader := c.d.member.Leader()
-	gauge("piccolo_term", float64(leader.Term))
-	gauge("piccolo_leading", truth(leader.Self))
+	e.gauge("term", "Current leader term as seen by this master.", float64(leader.Term))
+	e.gauge("leading", "1 if this master is the leader.", truth(leader.Self))
 	byStatus := map[topology.NodeStatus]int{}
 	for _, n := range c.d.master.Nodes() {
 		byStatus[n.Status]++
 		if n.LastHeartbeat != nil {
-			gauge("piccolo_node_heartbeat_age_seconds", max(0, c.d.clock.Now().Sub(*n.LastHeartbeat).Seconds()), n.Name)
+			e.gauge("node_heartbeat_age_seconds", "Seconds since a node's last heartbeat.",
+				max(0, c.d.clock.Now().Sub(*n.LastHeartbeat).Seconds()), "node", n.Name)
 		}
 	}
 	for _, s := range topology.Statuses() {
-		gauge("piccolo_nodes", float64(byStatus[s]), string(s))
+		e.gauge("nodes", "Nodes in the cluster by status.", float64(byStatus[s]), "status", string(s))
 	}
 }
 

@@ -82,8 +82,7 @@ func (p parents) Leave(ctx context.Context, master string, ca []byte, id string,
 // refused maps a denial to clusters.ErrRefused, to distinguish a parent that rejects this cluster from an unreachable
 // one.
 func refused(err error) error {
-	var known *api.Error
-	if errors.As(err, &known) && known.Kind == api.KindDenied {
+	if known, ok := errors.AsType[*api.Error](err); ok && known.Kind == api.KindDenied {
 		return clusters.ErrRefused
 	}
 	return err

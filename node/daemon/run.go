@@ -131,11 +131,9 @@ func (d *daemon) server() (*rest.Server, error) {
 	authenticate := func(context.Context, string) (auth.Principal, error) {
 		return auth.Principal{}, fmt.Errorf("%w: only masters can verify tokens", auth.ErrUnauthenticated)
 	}
-	if d.master != nil {
-		authenticate = d.master.Authenticate
-	}
 	options := rest.HandlerOptions{Service: d.service, Hub: d.hub, Authenticate: authenticate, Ready: d.notReady, Metrics: metrics, Logger: d.opts.Logger}
 	if d.master != nil {
+		options.Authenticate = d.master.Authenticate
 		if options.Leader, err = d.toLeader(); err != nil {
 			return nil, err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -63,8 +64,8 @@ func (s *supervisor) awaitFor(ctx context.Context, limit time.Duration, ready <-
 
 // finish stops the components in reverse order and returns the first failure, or nil after a clean shutdown.
 func (s *supervisor) finish() error {
-	for i := len(s.stop) - 1; i >= 0; i-- {
-		s.stop[i]()
+	for _, stop := range slices.Backward(s.stop) {
+		stop()
 	}
 	s.fail(nil)
 	return s.err

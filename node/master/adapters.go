@@ -75,7 +75,7 @@ func (m *Master) newClusters() *clusters.Manager {
 
 func (m *Master) newMonitor() *monitor.Manager {
 	return monitor.New(monitor.Options{
-		Self: m.opts.Self, Nodes: m.nodes, Leases: m.leases, Prober: m.opts.Prober, Sessions: m.sessions, Cluster: adapters{m}, Alerts: adapters{m},
+		Self: m.opts.Self, Nodes: m.nodes, Leases: m.leases, Prober: m.opts.Prober, Sessions: m.sessions, Cluster: adapters{m},
 		Publish: m.publishNode, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }
@@ -113,96 +113,86 @@ func (m *Master) config() (topology.Config, bool) {
 }
 
 // adapters implements the interfaces that the subpackages need from Master.
-type adapters struct{ m *Master }
+type adapters struct{ *Master }
 
 func (p adapters) CheckConnection(ctx context.Context, connection, node string) error {
-	_, _, err := p.m.sessionNode(ctx, connection, node)
+	_, _, err := p.sessionNode(ctx, connection, node)
 	return err
 }
 
-func (p adapters) Attached(node string) bool { return p.m.sessions.Attached(node) }
+func (p adapters) Attached(node string) bool { return p.sessions.Attached(node) }
 
 func (p adapters) Leased(node string) time.Time {
-	f, _ := p.m.stats.get(node)
+	f, _ := p.stats.get(node)
 	return f.leased
 }
 
-func (p adapters) LeaseTTL() time.Duration { return p.m.leaseTTL() }
+func (p adapters) LeaseTTL() time.Duration { return p.leaseTTL() }
 
 func (p adapters) Applied(node string) int64 {
-	f, _ := p.m.stats.get(node)
+	f, _ := p.stats.get(node)
 	return f.applied
 }
 
-func (p adapters) Restarting(node string) bool { return p.m.restarting(node) }
+func (p adapters) Restarting(node string) bool { return p.restarting(node) }
 
-func (p adapters) LastHeard(n topology.Node) *time.Time { return p.m.lastHeard(n) }
+func (p adapters) LastHeard(n topology.Node) *time.Time { return p.lastHeard(n) }
 
 func (p adapters) ChangeNode(ctx context.Context, id string, change func(*topology.Node) error, opts ...store.WriteOption) (topology.Node, error) {
-	return p.m.changeNode(ctx, id, change, opts...)
+	return p.changeNode(ctx, id, change, opts...)
 }
 
 func (p adapters) HasBadLinks(node string) bool {
-	return p.m.alerts.Has(alertID(monitor.DegradedLink, node))
+	return p.alerts.Has(alertID(monitor.DegradedLink, node))
 }
 
-func (p adapters) CheckMasterFormat(n topology.Node) error { return p.m.apps.CheckMasterFormat(n) }
+func (p adapters) CheckMasterFormat(n topology.Node) error { return p.apps.CheckMasterFormat(n) }
 
-func (p adapters) Raise(ctx context.Context, a workload.Alert) bool { return p.m.raise(ctx, a) }
+func (p adapters) Raise(ctx context.Context, a workload.Alert) bool { return p.raise(ctx, a) }
 
 func (p adapters) Clear(ctx context.Context, kind, node string) bool {
-	return p.m.clear(ctx, alertID(kind, node))
+	return p.clear(ctx, alertID(kind, node))
 }
 
-func (p adapters) Drop(ctx context.Context, id string) bool { return p.m.clear(ctx, id) }
+func (p adapters) Drop(ctx context.Context, id string) bool { return p.clear(ctx, id) }
 
 func (p adapters) Name() string {
-	c, _ := p.m.cluster.Get(clusterKey)
+	c, _ := p.cluster.Get(clusterKey)
 	return c.Value.Name
 }
 
-func (p adapters) Nodes() []topology.Node { return p.m.Nodes() }
+func (p adapters) Apps() []workload.AppStatus { return p.apps.Apps() }
 
-func (p adapters) Apps() []workload.AppStatus { return p.m.apps.Apps() }
-
-func (p adapters) Instances() []workload.InstanceStatus { return p.m.apps.Instances("") }
-
-func (p adapters) Alerts() []workload.Alert { return p.m.Alerts() }
-
-func (p adapters) Fresh(ctx context.Context) error { return p.m.Fresh(ctx) }
-
-func (p adapters) ContainerStats(ctx context.Context, node string) (map[string]workload.ContainerStats, error) {
-	return p.m.ContainerStats(ctx, node)
-}
+func (p adapters) Instances() []workload.InstanceStatus { return p.apps.Instances("") }
 
 func (p adapters) Secret(name string) ([]byte, bool) {
-	f, err := p.m.apps.File(workload.KindSecret, name)
+	f, err := p.apps.File(workload.KindSecret, name)
 	return f.Content, err == nil
 }
 
 func (p adapters) Facts(n topology.Node) topology.Facts {
 	var f topology.Facts
-	if report, ok := p.m.reports.Get(n.ID); ok {
+	if report, ok := p.reports.Get(n.ID); ok {
 		f.Reported, f.Conditions = true, report.Value.Conditions
 	}
-	plan, planned := p.m.plans.Get(n.ID)
-	l, _ := p.m.stats.get(n.ID)
-	f.Configured = planned && !l.at.IsZero() && (l.applied >= plan.Revision || p.m.hasPlanConflict(n.ID))
+	plan, planned := p.plans.Get(n.ID)
+	l, _ := p.stats.get(n.ID)
+	f.Configured = planned && !l.at.IsZero() && (l.applied >= plan.Revision || p.hasPlanConflict(n.ID))
 	return f
 }
 
 func (p adapters) End(ctx context.Context, n topology.Node, fence store.Op) error {
 	if n.Status == topology.StatusPending {
-		_, err := p.m.SignalNode(ctx, n.ID, topology.SignalExpired, "")
+		_, err := p.SignalNode(ctx, n.ID, topology.SignalExpired, "")
 		return err
 	}
-	return p.m.release(ctx, n.ID, fence)
+	return p.release(ctx, n.ID, fence)
 }
 
-func (p adapters) TunnelIP(node string) (ip string, may bool) { return p.m.apps.TunnelIP(node) }
+func (p adapters) TunnelIP(node string) (ip string, may bool) { return p.apps.TunnelIP(node) }
 
 func (p adapters) MayReturn(node string) bool {
-	return p.m.stats.paces.of(node).returns.reserve(time.Now(), 1) == 0
+	return p.stats.paces.of(node).returns.reserve(time.Now(), 1) == 0
 }
 
 // notices supplies the view and keys that are sent to one node.

@@ -44,10 +44,8 @@ func (m *Master) assignBackups(ctx context.Context) error {
 
 // assignBackupsOnce returns the delay until the next check, or 0 to wait for a change.
 func (m *Master) assignBackupsOnce() (wait time.Duration) {
-	newest, key := m.snapshot.Load(), workload.RecoveryKey{}
-	if r, ok := m.recovery.Get(recoveryKey); ok {
-		key = r.Value
-	}
+	newest := m.snapshot.Load()
+	key, _ := m.RecoveryKey()
 	if newest == nil || key.Recipient == "" {
 		return 0
 	}

@@ -208,16 +208,12 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 		return ctx.Err()
 	}
 	cost := 1 + len(content)/reportUnit
-	switch {
-	case m.stored(r.Node, content):
-		s.Late(nil, 0)
-	case m.stats.paces.of(r.Node).reports.reserve(time.Now(), cost) > 0:
+	if !m.stored(r.Node, content) && m.stats.paces.of(r.Node).reports.reserve(time.Now(), cost) > 0 {
 		s.Late(&r, cost)
 		wake.Up(s.Overdue)
 		return nil
-	default:
-		s.Late(nil, 0)
 	}
+	s.Late(nil, 0)
 	err = m.keepReport(ctx, r)
 	if errors.Is(err, store.ErrDiskFull) {
 		s.Late(&r, cost)
@@ -313,13 +309,12 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	if err != nil {
 		return err
 	}
-	content := r
-	content.Sequence, content.At = 0, time.Time{}
+	r.Sequence, r.At = 0, time.Time{}
 	var opts []store.WriteOption
 	if old, ok := m.reports.Get(r.Node); !ok || old.Value.Conditions.String() != r.Conditions.String() {
 		opts = append(opts, store.Urgent()) // one of the conditions is a full disk
 	}
-	written, err := m.putReport(ctx, content, opts)
+	written, err := m.putReport(ctx, r, opts)
 	if err != nil {
 		return fmt.Errorf("store report of node %s: %w", n.Name, err)
 	}
@@ -328,14 +323,12 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 		m.checkPlanConflict(ctx, r.Node)
 	}
 	if n.Resources != r.Resources || n.Platform != r.Platform {
-		if _, err := m.changeNode(ctx, r.Node, func(n *topology.Node) error {
+		_, err = m.changeNode(ctx, r.Node, func(n *topology.Node) error {
 			n.Resources, n.Platform = r.Resources, r.Platform
 			return nil
-		}); err != nil {
-			return err
-		}
+		})
 	}
-	return nil
+	return err
 }
 
 // putReport writes a report unless the node has since attached to another master. A queued or stalled report must not

@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,16 +30,6 @@ func (m *Master) Fresh(ctx context.Context) error {
 	return nil
 }
 
-// AsOf returns when the mirrors were last known to be current, or the zero time if that is unknown. It dates responses
-// that were served without Fresh.
-func (m *Master) AsOf() *time.Time {
-	at := m.fresh.AsOf()
-	if !at.IsZero() { // the wall clock may have changed since
-		at = m.opts.Now().Add(-time.Since(at))
-	}
-	return &at
-}
-
 // Nodes returns all nodes with their current usage.
 func (m *Master) Nodes() []topology.Node {
 	out := m.nodes.Values()
@@ -58,8 +49,7 @@ func (m *Master) withLive(n topology.Node) topology.Node {
 	if l, ok := m.stats.get(n.ID); ok {
 		n.AppliedRevision, n.ApplyError, n.Contested = l.applied, l.applyError, m.hasPlanConflict(n.ID)
 		if !l.at.IsZero() {
-			at, usage := l.at, l.usage
-			n.LastHeartbeat, n.Usage = &at, &usage
+			n.LastHeartbeat, n.Usage = new(l.at), new(l.usage)
 		}
 	}
 	return n
@@ -91,10 +81,7 @@ func (m *Master) lastHeard(n topology.Node) *time.Time {
 	if l, ok := m.stats.get(n.ID); ok && !l.at.IsZero() {
 		at = &l.at
 	}
-	if at == nil {
-		at = new(time.Time)
-	}
-	return at
+	return cmp.Or(at, new(time.Time))
 }
 
 func (m *Master) publishContainers(id string, old, new *workload.Report) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -50,9 +49,6 @@ func TestFresh(t *testing.T) {
 		}
 		return ""
 	})
-	if at := c.AsOf(); at.After(c.wall.now()) || at.Before(c.wall.now().Add(-time.Minute)) {
-		t.Errorf("as of %s, it is %s", at, c.wall.now())
-	}
 }
 
 // frozen is a mirror that goes on when somebody waits for it.

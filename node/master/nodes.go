@@ -63,8 +63,7 @@ func (m *Master) transition(n *topology.Node, signal topology.Signal, reasons to
 // stampHeartbeat copies the last heartbeat time into a record that is being written anyway for a status change.
 func (m *Master) stampHeartbeat(n *topology.Node) {
 	if l, ok := m.stats.get(n.ID); ok && !l.at.IsZero() {
-		at := l.at
-		n.LastHeartbeat = &at
+		n.LastHeartbeat = new(l.at)
 	}
 }
 
@@ -201,10 +200,10 @@ func (m *Master) release(ctx context.Context, id string, fence ...store.Op) erro
 
 func (m *Master) releaseOnce(ctx context.Context, id string, fence []store.Op) error {
 	r, err := m.nodes.Collection.Get(ctx, id)
+	if errors.Is(err, store.ErrNotFound) {
+		return nil
+	}
 	if err != nil {
-		if errors.Is(err, store.ErrNotFound) {
-			return nil
-		}
 		return err
 	}
 	if _, err := topology.Apply(r.Value, topology.SignalReleased, nil, m.opts.Now()); err != nil {

@@ -126,10 +126,8 @@ func (m *Master) NodePlan(ctx context.Context, id string) (workload.NodePlan, er
 	if !ok {
 		return out, fmt.Errorf("plan of node %s: %w", n.Name, store.ErrNotFound)
 	}
-	out.Revision = plan.Revision
-	if l, ok := m.stats.get(id); ok {
-		out.Applied = l.applied
-	}
+	l, _ := m.stats.get(id)
+	out.Revision, out.Applied = plan.Revision, l.applied
 	report, _ := m.reports.Get(id)
 	out.Compare(plan.Value.Instances, report.Value.Instances)
 	return out, nil

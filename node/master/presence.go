@@ -3,6 +3,8 @@ package master
 import (
 	"context"
 	"fmt"
+	"maps"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
@@ -108,6 +110,29 @@ func (m *Master) Inquire(ctx context.Context, master string, q workload.Inquiry)
 // ContainerStats requests the resource usage of a node's containers.
 func (m *Master) ContainerStats(ctx context.Context, id string) (map[string]workload.ContainerStats, error) {
 	return m.sessions.ContainerStats(ctx, id)
+}
+
+// statsTimeout limits StatsOf.
+const statsTimeout = 3 * time.Second
+
+// StatsOf queries the nodes concurrently for the resource usage of their containers. It omits the nodes that fail or do
+// not respond in time.
+func (m *Master) StatsOf(ctx context.Context, nodes []topology.Node) map[string]workload.ContainerStats {
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	out := map[string]workload.ContainerStats{}
+	for _, n := range nodes {
+		all.Go(func() {
+			stats, _ := m.ContainerStats(ctx, n.ID)
+			mu.Lock()
+			defer mu.Unlock()
+			maps.Copy(out, stats)
+		})
+	}
+	all.Wait()
+	return out
 }
 
 // OpenStream opens a stream to a node attached to any master. The stream lasts until it is closed or the node's session

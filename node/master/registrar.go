@@ -102,8 +102,7 @@ func (m *Master) inRole(ctx context.Context, n topology.Node, r workload.Registr
 	return m.changeNode(ctx, n.ID, func(n *topology.Node) error {
 		n.Role, n.RoleReason, n.Seat, n.APIPort = r.Role, "", topology.SeatJoining, r.APIPort
 		if n.Lost() { // the node just made contact, so restart the self-repair timer
-			now := m.opts.Now()
-			n.LostSince = &now
+			n.LostSince = new(m.opts.Now())
 		}
 		return nil
 	})
@@ -175,7 +174,6 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 		signals = append(signals, topology.SignalApproved)
 	}
 	for _, s := range signals {
-		var err error
 		if n, err = topology.Apply(n, s, nil, now); err != nil {
 			return n, err
 		}

@@ -145,6 +145,8 @@ type knowledge struct{ *master.Master }
 
 func (k knowledge) Instances(app string) []workload.InstanceStatus { return k.Apps().Instances(app) }
 
+func (knowledge) AsOf() *time.Time { return new(time.Time) }
+
 // stub replaces the gossip mesh, the event feed and the daemon.
 type stub struct{ role topology.Role }
 

@@ -52,7 +52,7 @@ func (m *Manager) holds(n topology.Node, a netip.Addr) bool {
 // AddressAllowed validates a new cluster address and returns the nodes that can check whether it is in use on its LAN.
 // It returns no nodes if the cluster already has the address.
 func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
-	if _, there := m.addresses.Get(a.String()); there {
+	if m.addresses.Has(a.String()) {
 		return nil, nil
 	}
 	if !m.opts.Network {
@@ -64,13 +64,11 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	if n := len(m.addresses.All()); n >= maxAddresses {
 		return nil, refusef("remove an unused address with `piccolo address rm`", "%w: the limit of %d addresses is reached", topology.ErrClusterFull, n)
 	}
+	var lans []string
 	for _, n := range m.opts.Nodes.Values() {
 		if n.IP == a.String() {
 			return nil, refusef("choose an unused address", "%w", topology.Invalidf("%s is the address of node %s", a, n.Name))
 		}
-	}
-	var lans []string
-	for _, n := range m.opts.Nodes.Values() {
 		report, _ := m.opts.Reports.Get(n.ID)
 		lans = append(lans, report.Value.LANs...)
 	}

@@ -28,20 +28,17 @@ func refusef(hint, format string, args ...any) error {
 // allowed rejects an app that the nodes do not support or that conflicts with other apps on the cluster network. It
 // runs before anything is changed.
 func (m *Manager) allowed(app workload.App) error {
-	err := m.plannable(app)
-	if err == nil {
-		err = m.siteKnown(app)
+	return firstError(app, m.plannable, m.siteKnown, m.portsFree, m.checkHostRouting, m.hostsFree, m.checkNetworkCapacity)
+}
+
+// firstError runs the checks in order until one fails.
+func firstError(app workload.App, checks ...func(workload.App) error) error {
+	for _, check := range checks {
+		if err := check(app); err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		err = m.portsFree(app)
-	}
-	if err == nil {
-		err = m.hostsFree(app)
-	}
-	if err == nil && app.OnCluster() {
-		err = m.checkNetworkCapacity(app)
-	}
-	return err
+	return nil
 }
 
 // staysWithVolumes rejects placement rules that exclude the node that holds a service's data.
@@ -147,6 +144,9 @@ func (m *Manager) ownPort(p workload.PublishedPort) string {
 
 // checkNetworkCapacity rejects an app that exceeds the address space of the cluster network.
 func (m *Manager) checkNetworkCapacity(app workload.App) error {
+	if !app.OnCluster() {
+		return nil
+	}
 	if _, err := m.networkRange(); err != nil {
 		return refusef("set an unused range, such as network: 10.9.0.0/16, in /etc/piccolo/config.yaml on each master and restart piccolo", "%w", err)
 	}
@@ -157,11 +157,11 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 		}
 	}
 	remove, spread := "remove an unused app with `piccolo app rm`, or let this app's services share networks", "put its services on several networks, or add a node"
-	var old *topology.OutdatedError
-	if errors.As(m.overflowUnderstood(), &old) {
+	old, outdated := errors.AsType[*topology.OutdatedError](m.overflowUnderstood())
+	if outdated {
 		remove, spread = old.Hint(), old.Hint()
 	}
-	mostNetworks, mostContainers := topology.NetworkLimits(old == nil)
+	mostNetworks, mostContainers := topology.NetworkLimits(!outdated)
 	networks, services := addressing.Keys(all)
 	if n := len(networks); n > mostNetworks {
 		return refusef(remove, "%w: too many app networks (%d): the limit is %d", topology.ErrClusterFull, n, mostNetworks)
@@ -180,12 +180,8 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 	return nil
 }
 
-// hostsFree rejects a hostname that another app uses or that cannot be routed to its service. It also rejects published
-// ports that conflict with the ports on which nodes serve hostnames.
+// hostsFree rejects a hostname that another app uses, and published ports on which nodes serve hostnames.
 func (m *Manager) hostsFree(app workload.App) error {
-	if err := m.checkHostRouting(app); err != nil {
-		return err
-	}
 	if err := webPortFree(app, app); err != nil {
 		return err
 	}
@@ -246,7 +242,7 @@ func (m *Manager) certificatesFit(app workload.App, secret string, content []byt
 	return nil
 }
 
-// webPortFree returns an error if the app publishes uses a port on which nodes serve the hostnames of the app has.
+// webPortFree returns an error if the first app publishes a port on which nodes serve the hostnames of the second.
 func webPortFree(publishes, has workload.App) error {
 	hosts := has.Hosts()
 	if len(hosts) == 0 {

@@ -106,10 +106,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	if record.Value.Stopped && !start {
 		check = m.plannable
 	}
-	if err := check(app); err != nil {
-		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
-	}
-	if err := m.staysWithVolumes(app); err != nil {
+	if err := firstError(app, check, m.staysWithVolumes); err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	old := m.Revisions(app.Name)
@@ -271,11 +268,6 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 // Instances returns the reported, planned and unplaced instances of an app, or of all apps if app is "".
 func (m *Manager) Instances(app string) []workload.InstanceStatus {
 	out := []workload.InstanceStatus{}
-	add := func(i workload.InstanceStatus) {
-		if app == "" || i.App == app {
-			out = append(out, i)
-		}
-	}
 	for _, n := range m.opts.Nodes.All() {
 		plan, _ := m.opts.Plans.Get(n.Key)
 		report, reported := m.opts.Reports.Get(n.Key)
@@ -287,14 +279,13 @@ func (m *Manager) Instances(app string) []workload.InstanceStatus {
 			if i.Reason == notTakenUp && m.opts.Contested(n.Key) {
 				i.Reason = "the node runs a plan that the masters have lost: see `piccolo node plan " + n.Value.Name + "`"
 			}
-			add(i)
+			out = append(out, i)
 		}
 	}
 	if s, err := m.situation(nil); err == nil && len(s.Targets) > 0 {
-		for _, i := range s.Schedule().Pending {
-			add(i)
-		}
+		out = append(out, s.Schedule().Pending...)
 	}
+	out = slices.DeleteFunc(out, func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
 	slices.SortFunc(out, workload.InstanceStatus.Compare)
 	return out
 }
@@ -335,10 +326,7 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 // TryApp previews a deploy of app as if all changes could be made at once. changes lists the files that will have new
 // content, such as "config NAME". It returns the resulting schedule and the secrets and configs that the cluster lacks.
 func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule, []string, error) {
-	if err := m.allowed(app); err != nil {
-		return placement.Schedule{}, nil, fmt.Errorf("deploy %s: %w", app.Name, err)
-	}
-	if err := m.staysWithVolumes(app); err != nil {
+	if err := firstError(app, m.allowed, m.staysWithVolumes); err != nil {
 		return placement.Schedule{}, nil, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	if _, _, untrusted := m.resolveImages(app); untrusted != nil {

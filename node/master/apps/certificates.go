@@ -252,11 +252,8 @@ func (m *Manager) answered(host string, c workload.Challenge) bool {
 			continue
 		}
 		plan, _ := m.opts.Plans.Get(n.ID)
-		told := false
-		for _, w := range plan.Value.Network.Hosts() {
-			told = told || w.Host == host && w.Challenge != nil && *w.Challenge == c
-		}
-		if !told || m.opts.Sessions.Applied(n.ID) < plan.Revision {
+		serves := func(w workload.Web) bool { return w.Host == host && w.Challenge != nil && *w.Challenge == c }
+		if !slices.ContainsFunc(plan.Value.Network.Hosts(), serves) || m.opts.Sessions.Applied(n.ID) < plan.Revision {
 			return false
 		}
 		some = true

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -186,8 +185,6 @@ func (m *Manager) RemoveFile(ctx context.Context, kind workload.FileKind, name s
 	return nil
 }
 
-var errNotYours = errors.New("not used by this node's plan")
-
 // FileFor returns a file to a node whose plan uses it. The call must use the connection of the node's session.
 func (m *Manager) FileFor(ctx context.Context, connection, node string, kind workload.FileKind, name string) (workload.File, error) {
 	if err := m.opts.Sessions.CheckConnection(ctx, connection, node); err != nil {
@@ -197,24 +194,17 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 	if content, ok := m.certificateFor(plan.Value, kind, name); ok {
 		return content, nil
 	}
-	if kind == workload.KindSecret && plan.Value.PullsWith(name, m.opts.Registries) {
-		return m.File(kind, name)
-	}
 	config, _ := m.opts.Config()
-	if kind == workload.KindSecret && config.Logs.Uses(name) {
+	secret := kind == workload.KindSecret
+	used := secret && (plan.Value.PullsWith(name, m.opts.Registries) || config.Logs.Uses(name))
+	named := func(u workload.SecretUse) bool { return u.Name == name }
+	for _, i := range plan.Value.Instances {
+		used = used || secret && i.Logs.Uses(name) || slices.ContainsFunc(i.Spec.Files(kind), named)
+	}
+	if used {
 		return m.File(kind, name)
 	}
-	for _, i := range plan.Value.Instances {
-		if kind == workload.KindSecret && i.Logs.Uses(name) {
-			return m.File(kind, name)
-		}
-		for _, u := range i.Spec.Files(kind) {
-			if u.Name == name {
-				return m.File(kind, name)
-			}
-		}
-	}
-	return workload.File{}, fmt.Errorf("%s %q: %w: %w", kind, topology.Shorten(name), topology.ErrTransition, errNotYours)
+	return workload.File{}, fmt.Errorf("%s %q: %w: not used by this node's plan", kind, topology.Shorten(name), topology.ErrTransition)
 }
 
 // BringFile stores a file that is deployed with an app, and returns it with its generated name. Each content gets its

@@ -175,17 +175,15 @@ func (o *leaderTerm) keepNumbers(ctx context.Context, revision int64, next addre
 // Networks with custom settings and manually created networks stay local to each node.
 func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	app = app.Clone()
-	everywhere := m.opts.Network && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil
 	leads := map[string]bool{}
 	var notes []string
-	for name := range app.Networks {
-		if !everywhere {
-			continue
-		}
-		notes = append(notes, m.joinOwner(app, name)...)
-		var note string
-		if leads[name], note = m.spansAllNodes(app, name, app.Networks[name]); note != "" {
-			notes = append(notes, note)
+	if m.opts.Network && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil {
+		for name := range app.Networks {
+			notes = append(notes, m.joinOwner(app, name)...)
+			var note string
+			if leads[name], note = m.spansAllNodes(app, name, app.Networks[name]); note != "" {
+				notes = append(notes, note)
+			}
 		}
 	}
 	for i := range app.Services {

@@ -73,8 +73,7 @@ func (s *scheduler) observe(m *Manager) {
 			since[id] = time.Now()
 		}
 	}
-	nodes := m.opts.Nodes.All()
-	for _, n := range nodes {
+	for _, n := range m.opts.Nodes.All() {
 		leased := m.opts.Leases.Has(n.Key)
 		_, wasLost := s.lost[n.Key]
 		if _, back := s.back[n.Key]; !n.Value.Lost() && (wasLost || back && !m.opts.Sessions.Attached(n.Key)) {
@@ -85,11 +84,7 @@ func (s *scheduler) observe(m *Manager) {
 	}
 	maps.DeleteFunc(s.back, func(_ string, at time.Time) bool { return time.Since(at) >= returnTime })
 	for _, since := range []map[string]time.Time{s.lost, s.unleased} {
-		for id := range since {
-			if _, ok := m.opts.Nodes.Get(id); !ok {
-				delete(since, id)
-			}
-		}
+		maps.DeleteFunc(since, func(id string, _ time.Time) bool { return !m.opts.Nodes.Has(id) })
 	}
 	s.stopped.track(s.lost, m.opts.Sessions.Restarting)
 }
@@ -168,11 +163,9 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 // target returns the placement target for an app. An app without a target would be removed, so if its desired revision
 // is unreadable, it keeps the revision of its rollout.
 func (m *Manager) target(record store.Record[workload.AppRecord]) (placement.Target, error) {
-	t := placement.Target{Record: record.Value}
 	name := record.Value.Name
-	if r, ok := m.rollouts.Get(name); ok {
-		t.Rollout = r.Value
-	}
+	rollout, _ := m.rollouts.Get(name)
+	t := placement.Target{Record: record.Value, Rollout: rollout.Value}
 	if g, ok := m.revisions.Get(revisionKey(name, t.Rollout.Good)); ok {
 		good, _ := g.Value.WithFiles(m.fileVersion)
 		t.Good = &good
@@ -268,12 +261,8 @@ func (m *Manager) planChange(ctx context.Context, b placement.Board, want worklo
 func (m *Manager) leftRunning(boards []placement.Board) []store.Op {
 	var ops []store.Op
 	for _, b := range boards {
-		assigned := map[string]bool{}
-		for _, i := range b.Assigned {
-			assigned[i.ID] = true
-		}
 		for id, s := range b.Statuses {
-			if b.Released && s.State.Runs() && !assigned[id] && len(ops) < maxFences {
+			if b.Released && s.State.Runs() && !hasInstance(b.Assigned, id) && len(ops) < maxFences {
 				ops = append(ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
 				break
 			}
@@ -282,19 +271,13 @@ func (m *Manager) leftRunning(boards []placement.Board) []store.Op {
 	return ops
 }
 
-// takesExclusive reports whether an exclusive instance is in before and not in
-// after.
+// takesExclusive reports whether an exclusive instance is in before and not in after.
 func takesExclusive(before, after []workload.Instance) bool {
-	kept := map[string]bool{}
-	for _, i := range after {
-		kept[i.ID] = true
-	}
-	for _, i := range before {
-		if i.Exclusive && !kept[i.ID] {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(before, func(i workload.Instance) bool { return i.Exclusive && !hasInstance(after, i.ID) })
+}
+
+func hasInstance(instances []workload.Instance, id string) bool {
+	return slices.ContainsFunc(instances, func(i workload.Instance) bool { return i.ID == id })
 }
 
 // commitPlans writes plans in as few transactions as possible, so that a move changes both nodes' plans together.

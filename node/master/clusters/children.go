@@ -120,9 +120,7 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 		return none, err
 	}
 	m.opts.LogEvent("ClusterJoined", "", "cluster "+r.Name+" joined as a child")
-	a := workload.ClusterAdmission{ID: own.ID, Name: own.Name}
-	a.Masters = m.masters()
-	return a, nil
+	return workload.ClusterAdmission{ID: own.ID, Name: own.Name, Masters: m.masters()}, nil
 }
 
 // checkToken validates a cluster join token and returns its record.

@@ -152,13 +152,11 @@ func (m *Manager) ParentID() string {
 
 // Names returns the names of the parent ("" if there is none) and of the children.
 func (m *Manager) Names() (parent string, children []string) {
-	if p, ok := m.parent.Get(parentKey); ok {
-		parent = p.Value.Name
-	}
+	p, _ := m.parent.Get(parentKey)
 	for _, c := range m.children.Values() {
 		children = append(children, c.Name)
 	}
-	return parent, children
+	return p.Value.Name, children
 }
 
 // Lead accepts sessions from children and maintains the session with the parent until the term ends.

@@ -2,6 +2,7 @@ package clusters
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -84,9 +85,7 @@ func (m *Manager) JoinParent(ctx context.Context, r workload.ParentRequest) (*wo
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", topology.ErrInvalid, err)
 	}
-	if r.Name == "" {
-		r.Name = own.Name
-	}
+	r.Name = cmp.Or(r.Name, own.Name)
 	secret := auth.Secret(rand.Text() + rand.Text())
 	a, ca, err := m.opts.Parents.Register(ctx, r.Master, token, workload.ClusterRegistration{ID: own.ID, Name: r.Name, Token: token.Reveal(), Credential: auth.HashSecret(secret), Labels: r.Labels})
 	if err != nil {
@@ -173,17 +172,16 @@ func (m *Manager) keepParent(ctx context.Context) error {
 // whileParent runs one session until it ends or the parent changes.
 func (m *Manager) whileParent(ctx context.Context, p parent) (moved bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- m.call(ctx, p) }()
 	select {
-	case err = <-ended:
+	case err := <-ended:
+		return false, err
 	case <-m.moved:
-		moved = true
 		cancel()
-		err = <-ended
+		return true, <-ended
 	}
-	cancel()
-	return moved, err
 }
 
 // call dials the parent's masters in order and serves requests from the first that accepts the session.
@@ -249,8 +247,7 @@ func (m *Manager) handler() http.Handler {
 func (m *Manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 	rc, budget := http.NewResponseController(w), rate.NewLimiter(rate.Every(summaryEvery), summaryBurst)
 	for last := []byte(nil); ; {
-		now := m.summary()
-		if !bytes.Equal(now, last) {
+		if !bytes.Equal(m.summary(), last) {
 			if budget.Wait(r.Context()) != nil {
 				return
 			}

@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
 )
@@ -71,7 +72,7 @@ func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...st
 			return 0, err
 		}
 		next, head := r.Value.Append(e)
-		revision, err := commit(c.entries.OpCreate(entryKey(next.Sequence), next), c.putHead(r.Revision, head))
+		revision, err := commit(c.entries.OpCreate(entryKey(next.Sequence), next), mirror.OpPut(c.head, headKey, r.Revision, head))
 		if !errors.Is(err, store.ErrExtraConflict) {
 			if head.Last-head.First >= c.kept+auditPruned {
 				wake.Up(c.full)
@@ -83,13 +84,6 @@ func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...st
 		}
 		read, before = c.head.Get, r.Revision
 	}
-}
-
-func (c *chain) putHead(revision int64, head auth.AuditHead) store.Op {
-	if revision == 0 {
-		return c.head.OpCreate(headKey, head)
-	}
-	return c.head.OpUpdate(headKey, revision, head)
 }
 
 // appendAlone writes an entry that has no associated change.
@@ -159,7 +153,7 @@ func (c *chain) prune(ctx context.Context) error {
 	ops = ops[:min(len(ops), store.MaxTxnOps-1)] // the next prune deletes the rest
 	// Write the head as an extra operation, which is allowed even when the store is full.
 	ctx = store.WithInterceptor(ctx, func(_ context.Context, commit func(...store.Op) (int64, error)) (int64, error) {
-		return commit(c.putHead(r.Revision, r.Value))
+		return commit(mirror.OpPut(c.head, headKey, r.Revision, r.Value))
 	})
 	_, err = c.store.Commit(ctx, append(ops, c.head.OpCheck("none", 0))...)
 	if errors.Is(err, store.ErrExtraConflict) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrNotFound) {

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -97,15 +98,13 @@ type pastNode struct {
 	received, told uint64
 	pending        []workload.Past
 	bytes          int
-	// markUncertain is the stored sequence number before a failed write that may still have been committed, or nil.
+	// uncertain is the stored sequence number before a failed write that may still have been committed, or nil.
 	doubt *uint64
 }
 
 // New returns a History. It starts no goroutines.
 func New(o Options) *History {
-	if o.Linger == 0 {
-		o.Linger = historyLinger
-	}
+	o.Linger = cmp.Or(o.Linger, historyLinger)
 	h := &History{
 		opts: o, run: rand.Text(), batches: store.NewCollection[pastBatch](o.Store, "history", "history"), turns: make(chan struct{}, historyTurns),
 		important: store.NewCollection[pastBatch](o.Store, "history-important", "history"), kept: historyKept,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )
@@ -47,11 +48,7 @@ func (h *History) keepImportant(ctx context.Context, w *pastWrite, dropped []str
 	}
 	slices.Reverse(kept)
 	packed, err := pack(kept)
-	if have.Revision == 0 {
-		w.ops = append(w.ops, h.important.OpCreate(w.id, pastBatch{Entries: packed}))
-	} else {
-		w.ops = append(w.ops, h.important.OpUpdate(w.id, have.Revision, pastBatch{Entries: packed}))
-	}
+	w.ops = append(w.ops, mirror.OpPut(h.important, w.id, have.Revision, pastBatch{Entries: packed}))
 	return err
 }
 

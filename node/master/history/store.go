@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"time"
 
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/workload"
@@ -184,7 +185,7 @@ func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, 
 			return pastWrite{}, err
 		}
 	}
-	if _, member := h.opts.Nodes.Get(id); !member && id != clusterPast {
+	if !h.opts.Nodes.Has(id) && id != clusterPast {
 		h.mu.Lock()
 		delete(h.auditing, id)
 		delete(h.nodes, id) // discard the history of a removed node
@@ -237,13 +238,10 @@ func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[past
 	}
 	last := w.entries[len(w.entries)-1].Sequence
 	batch := pastBatch{Log: w.log, First: entries[0].Sequence, Last: last, Entries: packed}
-	key := batchKey(w.id, number)
 	if revision == 0 {
 		next.Next++
-		w.ops = append(w.ops, h.batches.OpCreate(key, batch))
-	} else {
-		w.ops = append(w.ops, h.batches.OpUpdate(key, revision, batch))
 	}
+	w.ops = append(w.ops, mirror.OpPut(h.batches, batchKey(w.id, number), revision, batch))
 	next.Batches = append(next.Batches, pastRef{Number: number, Last: last, Bytes: len(packed)})
 	var dropped []string
 	for sizes(next.Batches) > h.kept && len(next.Batches) > 1 {
@@ -347,7 +345,7 @@ func sizeOf(e workload.Past) int {
 // forget deletes the history of removed nodes. Only the leader calls it.
 func (h *History) forget(ctx context.Context, fence store.Op) {
 	for _, c := range h.cursors.All() {
-		if _, ok := h.opts.Nodes.Get(c.Key); ok || c.Key == clusterPast {
+		if h.opts.Nodes.Has(c.Key) || c.Key == clusterPast {
 			continue
 		}
 		ops := []store.Op{fence, h.opts.Nodes.Collection.OpCheck(c.Key, 0), h.cursors.Collection.OpDelete(c.Key, c.Revision)}
@@ -402,9 +400,8 @@ func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastC
 
 // present returns the stored entries of a node's current log that follow the sequence number after.
 func (h *History) present(ctx context.Context, c store.Record[pastCursor], after uint64) ([]workload.Past, error) {
-	now := c
-	now.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), func(r pastRef) bool { return r.Number < c.Value.Began || r.Last <= after })
-	entries, err := h.read(ctx, now, math.MaxInt)
+	c.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), func(r pastRef) bool { return r.Number < c.Value.Began || r.Last <= after })
+	entries, err := h.read(ctx, c, math.MaxInt)
 	return slices.DeleteFunc(entries, func(e workload.Past) bool { return e.Sequence <= after }), err
 }
 
@@ -444,10 +441,8 @@ type Event struct {
 func (h *History) Events(ctx context.Context, node string, since time.Time, limit int) ([]Event, error) {
 	var out []Event
 	for _, c := range h.cursors.All() {
-		name := ""
-		if n, ok := h.opts.Nodes.Get(c.Key); ok {
-			name = n.Value.Name
-		}
+		n, _ := h.opts.Nodes.Get(c.Key)
+		name := n.Value.Name
 		if node != "" && c.Key != clusterPast && node != name && node != c.Key {
 			continue
 		}

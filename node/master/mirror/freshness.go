@@ -34,10 +34,9 @@ type Freshness struct {
 	round singleflight.Group
 	turn  chan struct{} // held by the round in progress
 
-	mu     sync.Mutex
-	proven time.Time // start of the last successful round
-	failed time.Time // end of the last round if it failed, otherwise zero
-	cause  error     // error of the failed round
+	mu    sync.Mutex
+	ended time.Time // end of the last round
+	cause error     // error of the last round, or nil
 }
 
 // NewFreshness returns a Freshness for the given mirrors.
@@ -61,7 +60,7 @@ func (f *Freshness) Pass(ctx context.Context) error {
 		if err := f.failure(); err != nil {
 			return nil, err
 		}
-		return nil, f.recordRound(time.Now(), f.ask())
+		return nil, f.recordRound(f.ask())
 	})
 	select {
 	case r := <-round:
@@ -92,21 +91,17 @@ func (f *Freshness) ask() error {
 func (f *Freshness) failure() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.failed.IsZero() || time.Since(f.failed) > failureHolds {
+	if time.Since(f.ended) > failureHolds {
 		return nil
 	}
 	return f.cause
 }
 
-func (f *Freshness) recordRound(began time.Time, err error) error {
+func (f *Freshness) recordRound(err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err != nil {
-		f.failed, f.cause = time.Now(), err
-		return err
-	}
-	f.proven, f.failed, f.cause = began, time.Time{}, nil
-	return nil
+	f.ended, f.cause = time.Now(), err
+	return err
 }
 
 // catchUp blocks until all mirrors have reached revision. A mirror of an idle collection needs a progress notification
@@ -129,16 +124,4 @@ func (f *Freshness) catchUp(ctx context.Context, revision int64) error {
 			return fmt.Errorf("%w: %w", store.ErrNoQuorum, ctx.Err())
 		}
 	}
-}
-
-// AsOf returns the time of the last successful round or of the last contact with the quorum, whichever is later. A
-// member in contact receives every write within one heartbeat.
-func (f *Freshness) AsOf() time.Time {
-	contact := f.store.Contact()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.proven.After(contact) {
-		return f.proven
-	}
-	return contact
 }

@@ -146,10 +146,15 @@ func (t *Table[T]) OpCheck(key string, revision int64) store.Op {
 
 // OpPut returns an operation that updates the row read at revision, or creates the row if revision is 0.
 func (t *Table[T]) OpPut(key string, revision int64, value T, opts ...store.WriteOption) store.Op {
+	return OpPut(t.Collection, key, revision, value, opts...)
+}
+
+// OpPut is like [Table.OpPut] for a collection without a mirror.
+func OpPut[T any](c *store.Collection[T], key string, revision int64, value T, opts ...store.WriteOption) store.Op {
 	if revision == 0 {
-		return t.Collection.OpCreate(key, value, opts...)
+		return c.OpCreate(key, value, opts...)
 	}
-	return t.Collection.OpUpdate(key, revision, value, opts...)
+	return c.OpUpdate(key, revision, value, opts...)
 }
 
 // Commit commits ops and waits until the mirror has seen the write.

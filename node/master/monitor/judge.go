@@ -113,13 +113,9 @@ func (j *stateJudge) judge(ctx context.Context, id string) error {
 	if _, changed, err := topology.Judge(r.Value, facts, m.opts.Now()); err != nil || !changed {
 		return err
 	}
-	_, err := m.opts.Cluster.ChangeNode(ctx, id, func(n *topology.Node) error {
-		next, _, err := topology.Judge(*n, facts, m.opts.Now())
-		if err != nil {
-			return err
-		}
-		*n = next
-		return nil
+	_, err := m.opts.Cluster.ChangeNode(ctx, id, func(n *topology.Node) (err error) {
+		*n, _, err = topology.Judge(*n, facts, m.opts.Now())
+		return err
 	}, store.WithTerm(j.leader.term), store.Urgent())
 	if errors.Is(err, store.ErrNotFound) {
 		return nil

@@ -146,10 +146,10 @@ func (m *Manager) alertOfLinks(ctx context.Context) bool {
 		n := r.Value
 		links, stands := faults[n.ID]
 		if !stands {
-			done = m.opts.Alerts.Clear(ctx, DegradedLink, n.ID) && done
+			done = m.opts.Cluster.Clear(ctx, DegradedLink, n.ID) && done
 			continue
 		}
-		stands = m.opts.Alerts.Raise(ctx, workload.Alert{
+		stands = m.opts.Cluster.Raise(ctx, workload.Alert{
 			Kind: DegradedLink, Node: n.ID, Severity: workload.SeverityWarning, Message: linkText(links),
 			Hint: "check the board's cable, Wi-Fi signal, power supply and firewall (TCP and UDP on the gossip port)",
 		})
@@ -174,11 +174,10 @@ func (m *Manager) faultOfLinks() map[string][]topology.Link {
 	}
 	rank := func(id string) int { // on a tie, masters rank lower
 		n, _ := m.opts.Nodes.Get(id)
-		masters := 0
 		if n.Value.Role == topology.RoleMaster {
-			masters = 1
+			return 2*len(rest[n.Value.Name]) - 1
 		}
-		return 2*len(rest[n.Value.Name]) - masters
+		return 2 * len(rest[n.Value.Name])
 	}
 	out := map[string][]topology.Link{}
 	for len(ids) > 0 {

@@ -60,7 +60,7 @@ func newCluster(t testing.TB, ttl time.Duration) *cluster {
 		}
 	})}
 	c.Manager = New(Options{
-		Self: "n-main", Nodes: nodes, Leases: c.leases, Prober: c, Sessions: c, Cluster: c, Alerts: c, Publish: func(string) {}, Now: time.Now, Logger: logger,
+		Self: "n-main", Nodes: nodes, Leases: c.leases, Prober: c, Sessions: c, Cluster: c, Publish: func(string) {}, Now: time.Now, Logger: logger,
 	})
 	runtest.Run(t, "the monitor", func(ctx context.Context) error {
 		g, ctx := errgroup.WithContext(ctx)

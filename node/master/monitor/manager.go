@@ -58,10 +58,6 @@ type Cluster interface {
 	TunnelIP(node string) (ip string, may bool)
 	// LeaseTTL returns how long a node may go without a heartbeat.
 	LeaseTTL() time.Duration
-}
-
-// Alerts raises and clears user-visible alerts.
-type Alerts interface {
 	// Raise activates an alert until Clear is called.
 	Raise(ctx context.Context, a workload.Alert) (stands bool)
 	Clear(ctx context.Context, kind, node string) (gone bool)
@@ -76,7 +72,6 @@ type Options struct {
 	Prober   Prober
 	Sessions Sessions
 	Cluster  Cluster
-	Alerts   Alerts
 	// Publish sends a node's current state to watchers.
 	Publish func(node string)
 	Now     func() time.Time

@@ -33,11 +33,11 @@ const (
 // monitor detects node failures. A closed session or a gossip failure is only a suspicion, which the monitor confirms
 // by probing the node.
 type monitor struct {
-	leader *leaderTerm
-	m      *Manager
-	// due receives the IDs of nodes whose state has timed out.
+	leader     *leaderTerm
+	m          *Manager
 	suspicions chan suspicion
-	due        chan string
+	// due receives the IDs of nodes whose state has timed out.
+	due chan string
 	// gone signals that a node is lost or mute. It has capacity 1.
 	gone chan struct{}
 

@@ -2,7 +2,7 @@ package notifier
 
 import (
 	"context"
-	"maps"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -20,8 +20,6 @@ import (
 const (
 	// evaluateEvery matches the interval of the node heartbeats, which carry the metrics.
 	evaluateEvery = 10 * time.Second
-	// statsTime is the timeout for fetching container metrics.
-	statsTime = 3 * time.Second
 	// lookPause is the minimum interval between passes, which coalesces bursts of changes.
 	lookPause = 200 * time.Millisecond
 	// storeAgain is the retry delay after a store error.
@@ -73,10 +71,12 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 		return err
 	}
 	for _, r := range rows {
-		if _, ok := l.c.Channel(r.Key); !ok {
-			if err := l.outboxes.Delete(ctx, r.Key, r.Revision, store.WithTerm(l.term)); !gone(err) {
-				return err
-			}
+		if _, ok := l.c.Channel(r.Key); ok {
+			continue
+		}
+		err := l.outboxes.Delete(ctx, r.Key, r.Revision, store.WithTerm(l.term))
+		if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrConflict) { // not a concurrent change
+			return err
 		}
 	}
 	for _, a := range l.opts.Cluster.Alerts() {
@@ -103,7 +103,7 @@ func (l *leader) evaluate(ctx context.Context) {
 		nodes := cluster.Nodes()
 		var stats map[string]workload.ContainerStats
 		if e.NeedsStats() {
-			stats = l.stats(ctx)
+			stats = cluster.StatsOf(ctx, l.opts.Nodes.Values()) // without metrics, a rule's alerts stay unchanged
 		}
 		due := e.Evaluate(alerting.FactsOf(nodes, cluster.Apps(), cluster.Instances(), stats), standing, time.Now())
 		for _, a := range due {
@@ -118,25 +118,6 @@ func (l *leader) evaluate(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// stats returns the container metrics of all nodes that respond.
-func (l *leader) stats(ctx context.Context) map[string]workload.ContainerStats {
-	ctx, cancel := context.WithTimeout(ctx, statsTime)
-	defer cancel()
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	out := map[string]workload.ContainerStats{}
-	for _, n := range l.opts.Nodes.Values() {
-		all.Go(func() {
-			stats, _ := l.opts.Cluster.ContainerStats(ctx, n.ID) // without metrics, a rule's alerts stay unchanged
-			mu.Lock()
-			defer mu.Unlock()
-			maps.Copy(out, stats)
-		})
-	}
-	all.Wait()
-	return out
 }
 
 // beat periodically calls the external heartbeat URL. It logs only the first of consecutive failures.

@@ -2,7 +2,6 @@ package notifier
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -25,8 +24,8 @@ type Cluster interface {
 	Nodes() []topology.Node
 	Apps() []workload.AppStatus
 	Instances() []workload.InstanceStatus
-	// ContainerStats fetches the container metrics of the node with the given ID.
-	ContainerStats(ctx context.Context, node string) (map[string]workload.ContainerStats, error)
+	// StatsOf returns the container metrics of the nodes that respond.
+	StatsOf(ctx context.Context, nodes []topology.Node) map[string]workload.ContainerStats
 	// Alerts returns the active alerts. Raise and Drop report whether they succeeded.
 	Alerts() []workload.Alert
 	Raise(ctx context.Context, a workload.Alert) bool
@@ -174,9 +173,4 @@ func (m *Manager) MarkSilenced(alerts []workload.Alert) {
 	for i, a := range alerts {
 		alerts[i].Silenced, _ = s.Silenced(a)
 	}
-}
-
-// gone reports whether a delete succeeded or failed only because of a concurrent change.
-func gone(err error) bool {
-	return err == nil || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrConflict)
 }

@@ -193,17 +193,15 @@ func (s *Sessions) ContainerStats(ctx context.Context, id string) (map[string]wo
 }
 
 // SendView schedules sending the cluster view to the node.
-func (s *Session) SendView() {
-	s.mu.Lock()
-	s.view = true
-	s.mu.Unlock()
-	wake.Up(s.wake)
-}
+func (s *Session) SendView() { s.schedule(func() { s.view = true }) }
 
 // SendKeyring schedules sending the gossip keyring to the node.
-func (s *Session) SendKeyring() {
+func (s *Session) SendKeyring() { s.schedule(func() { s.keyring = true }) }
+
+// schedule updates the mailbox under the lock and wakes Serve.
+func (s *Session) schedule(update func()) {
 	s.mu.Lock()
-	s.keyring = true
+	update()
 	s.mu.Unlock()
 	wake.Up(s.wake)
 }
@@ -261,8 +259,7 @@ func (s *Session) drain() []workload.Notice {
 		s.plan = 0
 	}
 	if s.view {
-		view := s.told.View()
-		out = append(out, workload.Notice{View: &view})
+		out = append(out, workload.Notice{View: new(s.told.View())})
 		s.view = false
 	}
 	return out
@@ -305,12 +302,7 @@ func (s *Session) Runs(instance string) bool {
 }
 
 // Hold schedules a request for the node to store a backup.
-func (s *Session) Hold(revision int64) {
-	s.mu.Lock()
-	s.holds = revision
-	s.mu.Unlock()
-	wake.Up(s.wake)
-}
+func (s *Session) Hold(revision int64) { s.schedule(func() { s.holds = revision }) }
 
 // MayFetch reports whether the node was asked to store a backup. Each request permits one fetch.
 func (s *Session) MayFetch() bool {
@@ -324,10 +316,7 @@ func (s *Session) MayFetch() bool {
 // Serve sends queued notices to the node until ctx is done.
 func (s *Session) Serve(ctx context.Context, send func(workload.Notice) error) error {
 	for {
-		select {
-		case <-s.wake:
-		case <-ctx.Done():
-		}
+		loop.Wait(ctx, s.wake, 0)
 		for _, n := range s.drain() {
 			if ctx.Err() != nil {
 				break

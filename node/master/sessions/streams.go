@@ -113,10 +113,6 @@ type pendingStreams struct {
 	over    bool
 }
 
-// Accept passes a stream that the node has opened to the caller that requested it. It returns false if no caller is
-// waiting.
-func (s *Session) Accept(id uint64, w workload.Wire) bool { return s.opens.hand(id, w) }
-
 // openStream requests a stream from the node and waits until the node opens it.
 func (s *Session) openStream(ctx context.Context, id uint64, r workload.StreamRequest) (workload.Wire, error) {
 	handed, err := s.opens.expect(id)
@@ -161,8 +157,10 @@ func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
 	return handed, nil
 }
 
-// hand delivers a stream and reports whether a caller was waiting for it.
-func (o *pendingStreams) hand(id uint64, w workload.Wire) bool {
+// Accept passes a stream that the node has opened to the caller that requested it. It returns false if no caller is
+// waiting.
+func (s *Session) Accept(id uint64, w workload.Wire) bool {
+	o := &s.opens
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	handed, ok := o.waiting[id]

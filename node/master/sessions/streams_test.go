@@ -25,7 +25,7 @@ func TestOpenInTime(t *testing.T) {
 			t.Errorf("told: %+v", n)
 		}
 		late, _ := stream.Pipe()
-		if s.opens.hand(1, late) {
+		if s.Accept(1, late) {
 			t.Error("a late stream was taken")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -48,7 +48,7 @@ func TestStreamsOfASession(t *testing.T) {
 			near, far := stream.Pipe()
 			go func() {
 				synctest.Wait()
-				for !s.opens.hand(id, near) {
+				for !s.Accept(id, near) {
 				}
 			}()
 			w, err := s.openStream(t.Context(), id, workload.StreamRequest{})

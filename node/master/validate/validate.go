@@ -63,10 +63,6 @@ func validPlatform(p topology.Platform) error {
 	return validTexts("platform.os", p.OS, "platform.arch", p.Arch, "platform.variant", p.Variant, "platform.kernel", p.Kernel, "platform.model", p.Model)
 }
 
-func validHardware(h topology.Hardware) error {
-	return validTexts("hardware.serial", h.Serial, "hardware.macs", strings.Join(h.MACs, " "))
-}
-
 func validResources(r topology.Resources) error {
 	if r.CPU < 0 || r.Memory < 0 || r.Disk < 0 {
 		return topology.Invalidf("resources must not be negative")
@@ -94,10 +90,8 @@ func tidy(s string, limit int) string {
 
 // Hello validates the first message of a session.
 func Hello(h workload.Hello) error {
-	if err := validTexts("node_id", h.Node, "instance", h.Instance, "machine_id", h.MachineID, "version", h.Version); err != nil {
-		return err
-	}
-	return validAddress("ip_address", h.IP)
+	texts := validTexts("node_id", h.Node, "instance", h.Instance, "machine_id", h.MachineID, "version", h.Version)
+	return cmp.Or(texts, validAddress("ip_address", h.IP))
 }
 
 // Heartbeat rejects non-finite usage values and sanitizes the error message.
@@ -218,7 +212,7 @@ func Registration(r workload.Registration) error {
 	if err := cmp.Or(validAddress("ip_address", r.IP), texts, validPlatform(r.Platform), validResources(r.Resources)); err != nil {
 		return err
 	}
-	if err := validHardware(r.Hardware); err != nil {
+	if err := validTexts("hardware.serial", r.Hardware.Serial, "hardware.macs", strings.Join(r.Hardware.MACs, " ")); err != nil {
 		return err
 	}
 	if len(r.Readiness) > maxFindings {
@@ -271,11 +265,9 @@ func validWork(r workload.Report) error {
 			return err
 		}
 	}
-	for _, names := range [][]string{r.Devices, r.Volumes, r.Networks, r.Subnets, r.LANs, r.Addresses} {
-		for _, name := range names {
-			if err := validText("name", name); err != nil {
-				return err
-			}
+	for _, name := range slices.Concat(r.Devices, r.Volumes, r.Networks, r.Subnets, r.LANs, r.Addresses) {
+		if err := validText("name", name); err != nil {
+			return err
 		}
 	}
 	return nil
