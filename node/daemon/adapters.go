@@ -61,7 +61,9 @@ func (n failoverNode) View() workload.View             { return n.d.agent.View()
 func (n failoverNode) Epoch() workload.Epoch           { return n.d.agent.Epoch() }
 func (n failoverNode) Leaving() bool                   { return n.d.leaving.Load() }
 
-func (n failoverNode) CompareClocks(link *client.Agent, s workload.Standing) { n.d.confer(link, s) }
+func (n failoverNode) CompareClocks(link *client.Agent, s workload.Standing) {
+	n.d.checkPeerClock(link, s)
+}
 
 func (n failoverNode) Log(kind, message string) {
 	publisher(n).Log(kind, n.d.m.Name, message)
@@ -116,14 +118,14 @@ func (k *knowledge) Nodes() []topology.Node {
 			continue
 		}
 		if since := k.failover.DiskFullSince(); !since.IsZero() {
-			nodes[i] = crowded(nodes[i], since)
+			nodes[i] = withDiskPressure(nodes[i], since)
 		}
 	}
 	return nodes
 }
 
-// crowded marks a master as under disk pressure when its disk is too full to store that status.
-func crowded(n topology.Node, since time.Time) topology.Node {
+// withDiskPressure marks a master as under disk pressure when its disk is too full to store that status.
+func withDiskPressure(n topology.Node, since time.Time) topology.Node {
 	if n.Status == topology.StatusReady {
 		n.Status, n.StatusSince = topology.StatusNotReady, since
 	}

@@ -156,7 +156,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		Advertise: d.advertised(), Key: key, TunnelKey: d.tunnelKey,
 	}
 	masters := d.m.Masters
-	d.finder = discovery.NewFinder(d.lookout(), d.links.IsMaster, func() { d.agent.Retry() })
+	d.finder = discovery.NewFinder(d.discoveryOptions(), d.links.IsMaster, func() { d.agent.Retry() })
 	if d.failover.UsesStore() {
 		// A master's own agent connects over loopback.
 		masters = []string{workload.HostPort("127.0.0.1", d.m.APIPort)}
@@ -198,8 +198,8 @@ type containers struct {
 	*podman.HealthChecker
 }
 
-// lookout returns the options for discovering masters.
-func (d *daemon) lookout() discovery.Options {
+// discoveryOptions returns the options for discovering masters.
+func (d *daemon) discoveryOptions() discovery.Options {
 	o := discovery.Options{Mesh: d.mesh, Fingerprint: d.m.Fingerprint, Logger: d.opts.Logger}
 	if !d.address.Get().IsLoopback() && !d.opts.NoDiscovery {
 		o.Browse = mdns.Browse
@@ -270,7 +270,7 @@ func (d *daemon) buildMaster(context.Context) error {
 	if d.member, err = store.New(stored); err != nil {
 		return err
 	}
-	d.seeker = discovery.NewSeeker(d.lookout(), d.member, d.agent.View, d.failover.CheckEpochs)
+	d.seeker = discovery.NewSeeker(d.discoveryOptions(), d.member, d.agent.View, d.failover.CheckEpochs)
 	seed, err := d.seed()
 	if err != nil {
 		return d.withHint(datadir.SeedFile, err)

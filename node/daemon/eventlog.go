@@ -17,8 +17,8 @@ import (
 	"piccolo.io/piccolo/store/outbox"
 )
 
-// auditPatience is how long a request waits for its audit entry to reach the disk.
-const auditPatience = 2 * time.Second
+// auditTimeout is how long a request waits for its audit entry to reach the disk.
+const auditTimeout = 2 * time.Second
 
 // buildOutbox opens the node's event log, which includes the events of earlier runs.
 func (d *daemon) buildOutbox() error {
@@ -67,7 +67,7 @@ func (d *daemon) recordEvent(kind, message string) {
 // keepAudit writes an audit entry to the outbox and waits for it to reach the disk. It is uploaded to the cluster's
 // audit log with the node's other events.
 func (d *daemon) keepAudit(e auth.AuditEntry) {
-	ctx, cancel := context.WithTimeout(context.Background(), auditPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), auditTimeout)
 	defer cancel()
 	err := d.outbox.Append(ctx, outbox.Entry{
 		Kind: outbox.KindAudit, Topic: "Audit", Message: e.Principal + " " + e.Action + " " + e.Resource + ": " + e.Outcome,

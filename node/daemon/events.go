@@ -46,7 +46,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 	d.logs.setPlan(p)
 	if d.network != nil {
 		d.network.SetPlan(p.Network, p.Instances)
-		d.obeyWeb(p.Network)
+		d.setWebRoutes(p.Network)
 		d.addresses.SetPlan(p.Network)
 	}
 	if err := d.mesh.SetPlan(p.Revision); err != nil {
@@ -189,13 +189,13 @@ func (d *daemon) onGossipEvent(e gossip.Event) {
 		}
 	case gossip.Silent, gossip.Died, gossip.Departed:
 		if isMaster {
-			d.doubtMaster(e.Member)
+			d.suspectMaster(e.Member)
 		}
 	}
 }
 
-// doubtMaster triggers a probe if o is the attached master.
-func (d *daemon) doubtMaster(o gossip.Member) {
+// suspectMaster triggers a probe if o is the attached master.
+func (d *daemon) suspectMaster(o gossip.Member) {
 	at := d.agent.Status().Master
 	if attached, err := netip.ParseAddrPort(at); err != nil || attached != o.Meta.API {
 		return // another master, or one addressed by name, which is left to the connection's keepalives
@@ -206,8 +206,8 @@ func (d *daemon) doubtMaster(o gossip.Member) {
 	}
 }
 
-// askMaster probes the attached master whenever gossip suspects it, and abandons the session if it is unreachable.
-func (d *daemon) askMaster(ctx context.Context) error {
+// probeMaster probes the attached master whenever gossip suspects it, and abandons the session if it is unreachable.
+func (d *daemon) probeMaster(ctx context.Context) error {
 	for {
 		var o gossip.Member
 		select {
@@ -270,7 +270,7 @@ func (d *daemon) deleteSeed() error {
 // buildPlanRelay creates the component that relays plans between nodes when no master is reachable.
 func (d *daemon) buildPlanRelay(kept *cache.Cache) {
 	o := planrelay.Options{
-		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Apply: d.obeyNeighbour,
+		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Apply: d.applyRelayedPlan,
 		Own:   func() (uint64, int64) { return d.agent.Epoch().Known().Number, d.agent.Status().PlanRevision },
 		Known: d.knows, Neighbours: d.neighbours, Tell: d.mesh.Tell, Logger: d.opts.Logger,
 	}
@@ -313,7 +313,7 @@ func (d *daemon) fetchPlans(ctx context.Context, have map[string]int64) ([][]byt
 	return link.Plans(ctx, d.m.ID, have)
 }
 
-func (d *daemon) obeyNeighbour(epoch workload.Epoch, p workload.Plan, signed time.Time) error {
+func (d *daemon) applyRelayedPlan(epoch workload.Epoch, p workload.Plan, signed time.Time) error {
 	if err := d.agent.AcceptFromNeighbour(epoch, p, signed); !errors.Is(err, agent.ErrNotNewer) {
 		return err
 	}

@@ -83,8 +83,8 @@ func (d *daemon) profile() pki.NodeProfile {
 // clockEvery is the interval at which masters compare clocks.
 const clockEvery = 30 * time.Second
 
-// confer compares the local clock with the time reported by the master at the other end of link.
-func (d *daemon) confer(link *client.Agent, s workload.Standing) {
+// checkPeerClock compares the local clock with the time reported by the master at the other end of link.
+func (d *daemon) checkPeerClock(link *client.Agent, s workload.Standing) {
 	if s.Wall.IsZero() || d.m.Role != topology.RoleMaster {
 		return
 	}
@@ -119,6 +119,6 @@ func (d *daemon) compareClocks(ctx context.Context, link *client.Agent) {
 			d.opts.Logger.Debug("cannot query another master's clock", "error", err)
 			continue
 		}
-		d.confer(link, s)
+		d.checkPeerClock(link, s)
 	}
 }

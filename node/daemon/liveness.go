@@ -15,9 +15,9 @@ const (
 	// aliveInterval is the interval between watchdog notifications. systemd's watchdog timeout must be several times
 	// longer.
 	aliveInterval = 4 * time.Second
-	// alivePatience is how long the components may take to respond. It is generous because a busy machine or a slow SD
+	// aliveTimeout is how long the components may take to respond. It is generous because a busy machine or a slow SD
 	// card delays them, and a restart would only add load.
-	alivePatience = time.Minute
+	aliveTimeout = time.Minute
 )
 
 // The daemon releases unused memory settleTime after startup or a container change. It does so again every settleAgain
@@ -79,20 +79,20 @@ func (l liveness) run(ctx context.Context) {
 		go func() { answers <- l.ask(ctx) }()
 		return time.Now()
 	}
-	asked, waiting, told := ask(), true, ""
+	asked, waiting, shown := ask(), true, ""
 	for {
 		select {
 		case text := <-answers:
 			waiting = false
-			if text != told {
+			if text != shown {
 				l.status(text)
-				told = text
+				shown = text
 			}
 		case <-tick.C:
 			if !waiting {
 				asked, waiting = ask(), true
 			}
-			if late := time.Since(asked); late > alivePatience {
+			if late := time.Since(asked); late > aliveTimeout {
 				l.logger.Error("daemon components are not responding; the systemd watchdog will kill the daemon", "for", late.Round(time.Second))
 				continue
 			}

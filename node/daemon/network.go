@@ -243,8 +243,8 @@ func (d *daemon) buildWeb() {
 	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, OnListen: d.webListens, Logger: d.opts.Logger})
 }
 
-// obeyWeb updates the proxy routes from a plan. n is nil if there is no cluster network.
-func (d *daemon) obeyWeb(n *workload.ClusterNetwork) {
+// setWebRoutes updates the proxy routes from a plan. n is nil if there is no cluster network.
+func (d *daemon) setWebRoutes(n *workload.ClusterNetwork) {
 	routes := map[string]web.Route{}
 	if n != nil && n.Slot > 0 {
 		for _, v := range n.Services {

@@ -88,8 +88,8 @@ func refused(err error) error {
 	return err
 }
 
-// leaderPatience is the timeout for the leader's response headers.
-const leaderPatience = 30 * time.Second
+// leaderTimeout is the timeout for the leader's response headers.
+const leaderTimeout = 30 * time.Second
 
 // toLeader returns a function that resolves the current leader for request forwarding.
 func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
@@ -99,7 +99,7 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 	}
 	config.NextProtos = []string{"http/1.1"} // protocol upgrades require HTTP/1.1
 	via := &http.Transport{
-		IdleConnTimeout: 30 * time.Second, ResponseHeaderTimeout: leaderPatience,
+		IdleConnTimeout: 30 * time.Second, ResponseHeaderTimeout: leaderTimeout,
 		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) { return pki.Dial(ctx, address, config) },
 	}
 	return func() (rest.Leader, error) {

@@ -22,7 +22,7 @@ func (d *daemon) announceReturn(ctx context.Context) error {
 	if d.opts.Stopping == nil || d.leaving.Load() || d.opts.Stopping() {
 		return nil
 	}
-	told, cancel := context.WithTimeout(context.WithoutCancel(ctx), returnTime)
+	sendCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), returnTime)
 	defer cancel()
 	var sending sync.WaitGroup
 	defer sending.Wait()
@@ -31,7 +31,7 @@ func (d *daemon) announceReturn(ctx context.Context) error {
 			continue
 		}
 		sending.Go(func() {
-			if err := d.mesh.Tell(told, n.ID, append([]byte{returnKind}, d.m.ID...)); err != nil {
+			if err := d.mesh.Tell(sendCtx, n.ID, append([]byte{returnKind}, d.m.ID...)); err != nil {
 				d.opts.Logger.Debug("cannot notify master of the daemon restart", "master", n.Name, "error", err)
 			}
 		})

@@ -209,7 +209,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 		// The masters may need to discover each other before they can form a quorum.
 		s.start("announcement", d.announceSelf)
 		s.start("moved master discovery", d.seeker.Run)
-		switch ready, alive := s.awaitFor(ctx, storePatience, d.master.Ready()); {
+		switch ready, alive := s.awaitFor(ctx, storeTimeout, d.master.Ready()); {
 		case !alive:
 			return server.Close()
 		case !ready:
@@ -225,7 +225,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	s.start("API", server.Run)
 	s.start("gossip", mesh)
 	s.start("gossip events", func(ctx context.Context) error { return ended(ctx, d.mesh.Follow(ctx, d.onGossipEvent)) })
-	s.start("master probe", d.askMaster)
+	s.start("master probe", d.probeMaster)
 	s.start("agent", func(ctx context.Context) error {
 		err := d.agent.Run(ctx)
 		if err == nil && ctx.Err() == nil {
@@ -280,9 +280,9 @@ func (d *daemon) startNetwork() {
 	})
 }
 
-// storePatience is how long startup waits for the store. Without a quorum, the daemon continues so that it can report
+// storeTimeout is how long startup waits for the store. Without a quorum, the daemon continues so that it can report
 // that to the user.
-const storePatience = 3 * time.Second
+const storeTimeout = 3 * time.Second
 
 // notReady returns the reasons why the node is not ready.
 func (d *daemon) notReady() []string {

@@ -223,16 +223,16 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 	return err
 }
 
-// withUnseen adds the previously reported instances that are missing from told. An agent that restarts while Podman is
+// withUnseen adds the instances of an earlier report that the new one lacks. An agent that restarts while Podman is
 // unresponsive cannot see them.
-func withUnseen(told, before []workload.InstanceStatus) []workload.InstanceStatus {
+func withUnseen(reported, before []workload.InstanceStatus) []workload.InstanceStatus {
 	for _, i := range before {
-		if len(told) < validate.MaxInstances && !slices.ContainsFunc(told, func(s workload.InstanceStatus) bool { return s.ID == i.ID }) {
+		if len(reported) < validate.MaxInstances && !slices.ContainsFunc(reported, func(s workload.InstanceStatus) bool { return s.ID == i.ID }) {
 			i.Halted = false
-			told = append(slices.Clip(told), i)
+			reported = append(slices.Clip(reported), i)
 		}
 	}
-	return told
+	return reported
 }
 
 // reportContent encodes a report for comparison, without its sequence number and time.

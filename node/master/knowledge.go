@@ -133,8 +133,8 @@ func (m *Master) withNodes(t topology.ClusterTopology, revision int64) topology.
 	return t.WithNodes(m.nodes.Values())
 }
 
-// maxAlertsTold limits the number of alerts in a summary.
-const maxAlertsTold = 10
+// maxSummaryAlerts limits the number of alerts in a summary.
+const maxSummaryAlerts = 10
 
 // summary returns the status that this cluster reports to its parent.
 func (m *Master) summary() workload.ClusterSummary {
@@ -153,7 +153,7 @@ func (m *Master) summary() workload.ClusterSummary {
 	alerts := m.Alerts()
 	slices.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })
 	s.AlertCount = len(alerts)
-	for _, a := range alerts[:min(len(alerts), maxAlertsTold)] {
+	for _, a := range alerts[:min(len(alerts), maxSummaryAlerts)] {
 		s.Alerts = append(s.Alerts, workload.AlertSummary{Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt})
 	}
 	return s

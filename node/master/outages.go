@@ -36,7 +36,7 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 				case i.State == workload.StateLost:
 					c.Node, c.Hint = i.Node, "check the power, cable and Wi-Fi of "+i.NodeName+"; "+showHint(app.Name)
 				case i.Node != "":
-					c.patience = workload.TroublePatience // a replacement is starting
+					c.delay = workload.TroublePatience // a replacement is starting
 					failing, pending = failing || i.Failures > 0, pending || i.State == workload.StatePending
 				}
 			}

@@ -31,7 +31,7 @@ func TestOutages(t *testing.T) {
 	} {
 		got := ""
 		for _, o := range outages([]workload.AppStatus{{Name: "iot", Services: []workload.ServiceStatus{{Name: "db", Down: c.down}}}}, c.instances, c.standing) {
-			got += fmt.Sprint(o.ID, " ", o.Node, " ", o.Message, " ", o.patience)
+			got += fmt.Sprint(o.ID, " ", o.Node, " ", o.Message, " ", o.delay)
 		}
 		if got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)

@@ -159,7 +159,7 @@ func failedUpdates(apps []workload.AppStatus) (due []workload.Alert) {
 // condition is an alert that is raised once its cause has lasted for a minimum time.
 type condition struct {
 	workload.Alert
-	patience time.Duration
+	delay time.Duration
 }
 
 // conditions returns the conditions that currently hold.
@@ -216,7 +216,7 @@ func (o *leaderTerm) lasting(conditions []condition, standing map[string]workloa
 	seen := map[string]time.Time{}
 	for _, c := range conditions {
 		seen[c.ID] = cmp.Or(o.seen[c.ID], now)
-		if left := c.patience - now.Sub(seen[c.ID]); left > 0 && standing[c.ID].ID == "" {
+		if left := c.delay - now.Sub(seen[c.ID]); left > 0 && standing[c.ID].ID == "" {
 			next = loop.Earlier(next, left)
 		} else {
 			due = append(due, c.Alert)

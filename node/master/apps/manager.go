@@ -174,26 +174,26 @@ func (m *Manager) Changed() {
 
 // Run publishes the status of apps and instances after each change, until ctx is done. The feed drops unchanged values.
 func (m *Manager) Run(ctx context.Context) error {
-	told := map[[2]string]bool{}
+	published := map[[2]string]bool{}
 	for {
 		now := map[[2]string]bool{}
-		tell := func(kind, key string, value any) {
+		publish := func(kind, key string, value any) {
 			now[[2]string{kind, key}] = true
 			m.opts.Watchers.Publish(kind, key, value)
 		}
 		instances := m.Instances("")
 		for _, a := range m.describeAll(instances) {
-			tell("app", a.Name, a)
+			publish("app", a.Name, a)
 		}
 		for _, i := range instances {
-			tell("instance", i.Node+"/"+i.ID, i)
+			publish("instance", i.Node+"/"+i.ID, i)
 		}
-		for key := range told {
+		for key := range published {
 			if !now[key] {
 				m.opts.Watchers.Publish(key[0], key[1], nil)
 			}
 		}
-		told = now
+		published = now
 		if !loop.Wait(ctx, m.statusChanged, 0) {
 			return nil
 		}

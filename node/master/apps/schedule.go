@@ -300,13 +300,13 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 			ops = append(ops, m.rollouts.Collection.OpDelete(r.Key, r.Revision))
 		}
 	}
-	var told []workload.Rollout
+	var changed []workload.Rollout
 	for name, want := range rollouts {
 		have, ok := m.rollouts.Get(name)
 		if ok && sameRollout(have.Value, want) {
 			continue
 		}
-		ops, told = append(ops, m.rollouts.OpPut(name, have.Revision, want)), append(told, want)
+		ops, changed = append(ops, m.rollouts.OpPut(name, have.Revision, want)), append(changed, want)
 	}
 	if len(ops) == 1 {
 		return nil
@@ -315,7 +315,7 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 	if err != nil {
 		return fmt.Errorf("store rollouts: %w", err)
 	}
-	for _, r := range told {
+	for _, r := range changed {
 		m.opts.Logger.Info("app state changed", "app", r.App, "state", r.State, "revision", r.Revision, "reason", r.Reason)
 	}
 	return m.rollouts.Wait(ctx, revision)

@@ -204,9 +204,9 @@ func (m *Manager) stateOf(s *session, name string) workload.AppState {
 
 // dueApps returns the apps that must be deployed to, updated on or removed from a child.
 func (m *Manager) dueApps(id string, s *session) []workload.ClusterApp {
-	told := m.lastSummary(s)
+	summary := m.lastSummary(s)
 	c, ok := m.children.Get(id)
-	if told == nil || !ok {
+	if summary == nil || !ok {
 		return nil
 	}
 	var out []workload.ClusterApp
@@ -214,10 +214,10 @@ func (m *Manager) dueApps(id string, s *session) []workload.ClusterApp {
 		if m.lostSince(a, id) {
 			continue
 		}
-		has, given := told.ParentApps[a.App.Name]
-		app, runs := appOf(*told, a.App.Name)
+		has, given := summary.ParentApps[a.App.Name]
+		app, runs := appOf(*summary, a.App.Name)
 		switch wanted := a.For(c.Value.Name, c.Value.Labels); {
-		case wanted && (!given || a.Revision.After(has)) && keeps(*told, a.App.Name) == "":
+		case wanted && (!given || a.Revision.After(has)) && keeps(*summary, a.App.Name) == "":
 			out = append(out, a)
 		case !wanted && given && runs && !app.Own && !has.After(a.Revision):
 			out = append(out, workload.ClusterApp{App: workload.App{Name: a.App.Name}, Removed: true, Revision: a.Revision, By: a.By})

@@ -161,8 +161,8 @@ func (m *Manager) Children() []workload.ChildCluster {
 		c := workload.ChildCluster{ID: r.Key, Name: r.Value.Name, Labels: r.Value.Labels, JoinedAt: r.Value.JoinedAt, AsOf: r.Value.HeardAt, Summary: r.Value.Summary}
 		if s := open[r.Key]; s != nil {
 			c.Connected, c.AsOf = true, time.Time{}
-			if told := m.lastSummary(s); told != nil {
-				c.Summary = *told
+			if summary := m.lastSummary(s); summary != nil {
+				c.Summary = *summary
 			}
 		}
 		out = append(out, c)
@@ -336,12 +336,12 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 	body := &io.LimitedReader{R: res.Body}
 	for lines := json.NewDecoder(body); ; {
 		body.N = maxSummary
-		told := new(workload.ClusterSummary)
-		if err := lines.Decode(told); err != nil {
+		summary := new(workload.ClusterSummary)
+		if err := lines.Decode(summary); err != nil {
 			return err
 		}
 		m.mu.Lock()
-		s.summary = told
+		s.summary = summary
 		m.mu.Unlock()
 		wake.Up(s.news)
 		if r, ok := m.children.Get(id); ok && m.opts.Now().Sub(r.Value.HeardAt) > rememberEvery {
@@ -357,11 +357,11 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 func (m *Manager) saveChild(ctx context.Context, id string, s *session) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	told := m.lastSummary(s)
+	summary := m.lastSummary(s)
 	_, _, err := m.children.Collection.Modify(ctx, id, func(c *child) error {
 		c.HeardAt = m.opts.Now().Add(-time.Since(time.Unix(0, s.conn.at.Load())))
-		if told != nil {
-			c.Summary = *told
+		if summary != nil {
+			c.Summary = *summary
 		}
 		return nil
 	})

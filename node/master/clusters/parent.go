@@ -114,10 +114,10 @@ func (m *Manager) LeaveParent(ctx context.Context) error {
 		return err
 	}
 	if own, ok := m.opts.Cluster(); ok {
-		told, cancel := context.WithTimeout(ctx, leaveTimeout)
+		leaveCtx, cancel := context.WithTimeout(ctx, leaveTimeout)
 		defer cancel()
 		for _, master := range r.Value.Masters {
-			err := m.opts.Parents.Leave(told, master, r.Value.CA, own.ID, auth.Secret(r.Value.Secret))
+			err := m.opts.Parents.Leave(leaveCtx, master, r.Value.CA, own.ID, auth.Secret(r.Value.Secret))
 			if err == nil || errors.Is(err, ErrRefused) {
 				break
 			}

@@ -94,12 +94,12 @@ type History struct {
 // pastNode is this master's buffered history for one node.
 type pastNode struct {
 	log string
-	// received is the latest sequence number received, and told the latest one published to local watchers.
-	received, told uint64
-	pending        []workload.Past
-	bytes          int
+	// received is the latest sequence number received, and published the latest one sent to local watchers.
+	received, published uint64
+	pending             []workload.Past
+	bytes               int
 	// uncertain is the stored sequence number before a failed write that may still have been committed, or nil.
-	doubt *uint64
+	uncertain *uint64
 }
 
 // New returns a History. It starts no goroutines.
@@ -210,13 +210,13 @@ func (h *History) receive(n topology.Node, in workload.History) (full bool) {
 	}
 	p.pending = append(p.pending, fresh...)
 	full = p.bytes > historyWait/4
-	tell := fresh
-	for len(tell) > 0 && tell[0].Sequence <= p.told {
-		tell = tell[1:]
+	unpublished := fresh
+	for len(unpublished) > 0 && unpublished[0].Sequence <= p.published {
+		unpublished = unpublished[1:]
 	}
-	p.told = max(p.told, p.received)
+	p.published = max(p.published, p.received)
 	h.mu.Unlock()
-	h.publish(n.Name, tell, !in.Live)
+	h.publish(n.Name, unpublished, !in.Live)
 	wake.Up(h.wake)
 	return full
 }
@@ -300,9 +300,9 @@ func (h *History) moved(id string, _, c *pastCursor) {
 	}
 	n := h.of(id, c.Log)
 	if !mirror.Closed(h.opts.Ready) { // initial sync, not new entries
-		n.told = c.Sequence
+		n.published = c.Sequence
 	}
-	if id != clusterPast && c.Sequence > n.told {
+	if id != clusterPast && c.Sequence > n.published {
 		h.news[id] = true
 		wake.Up(h.wake)
 	}
@@ -334,8 +334,8 @@ func (h *History) readNews(ctx context.Context) {
 		}
 		h.mu.Lock()
 		p := h.of(id, c.Value.Log)
-		after := p.told
-		p.told = max(p.told, c.Value.Sequence)
+		after := p.published
+		p.published = max(p.published, c.Value.Sequence)
 		h.mu.Unlock()
 		entries, err := h.present(ctx, c, after)
 		if err != nil {

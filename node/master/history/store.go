@@ -151,18 +151,18 @@ func (h *History) markUncertain(writes []pastWrite) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, w := range writes {
-		if n := h.nodes[w.id]; n != nil && n.log == w.log && n.doubt == nil {
-			n.doubt = &w.at
+		if n := h.nodes[w.id]; n != nil && n.log == w.log && n.uncertain == nil {
+			n.uncertain = &w.at
 		}
 	}
 }
 
 // dropStored removes from w the entries that are already stored.
-func (h *History) dropStored(ctx context.Context, w *pastWrite, c store.Record[pastCursor], doubt *uint64) error {
-	own := doubt != nil && c.Value.Writer == h.run
-	landed := func(e workload.Past) bool { return own && e.Sequence > *doubt && e.Sequence <= w.at }
-	if w.id == clusterPast && doubt != nil { // cluster events get sequence numbers only when written
-		have, err := h.present(ctx, c, *doubt)
+func (h *History) dropStored(ctx context.Context, w *pastWrite, c store.Record[pastCursor], uncertain *uint64) error {
+	own := uncertain != nil && c.Value.Writer == h.run
+	landed := func(e workload.Past) bool { return own && e.Sequence > *uncertain && e.Sequence <= w.at }
+	if w.id == clusterPast && uncertain != nil { // cluster events get sequence numbers only when written
+		have, err := h.present(ctx, c, *uncertain)
 		if err != nil {
 			return err
 		}
@@ -199,9 +199,9 @@ func (h *History) write(ctx context.Context, id string, fresh bool) (pastWrite, 
 		return pastWrite{}, nil
 	}
 	w := pastWrite{id: id, log: n.log, at: c.Value.of(n.log), entries: slices.Clone(n.pending), taken: len(n.pending)}
-	doubt := n.doubt
+	uncertain := n.uncertain
 	h.mu.Unlock()
-	if err := h.dropStored(ctx, &w, c, doubt); err != nil {
+	if err := h.dropStored(ctx, &w, c, uncertain); err != nil {
 		return w, err
 	}
 	if id == clusterPast { // continue the previous leader's numbering
@@ -272,7 +272,7 @@ func (h *History) written(w pastWrite) {
 	h.mu.Lock()
 	if n := h.nodes[w.id]; n != nil && n.log == w.log {
 		n.pending = append([]workload.Past(nil), n.pending[min(w.taken, len(n.pending)):]...)
-		n.bytes, n.doubt = 0, nil
+		n.bytes, n.uncertain = 0, nil
 		for _, e := range n.pending {
 			n.bytes += sizeOf(e)
 		}

@@ -64,16 +64,16 @@ func (m *Manager) AddMember(ctx context.Context, master, peerAddress string, los
 // done or the term ends. It makes one change at a time and retries rejected changes.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term, began: time.Now()}
-	told := ""
+	logged := ""
 	for {
 		again, err := o.reconcile(ctx)
 		switch {
 		case errors.Is(err, store.ErrDeposed):
 			return err
 		case err == nil:
-			told = ""
-		case ctx.Err() == nil && err.Error() != told:
-			told = err.Error()
+			logged = ""
+		case ctx.Err() == nil && err.Error() != logged:
+			logged = err.Error()
 			o.m.opts.Logger.Warn("cannot reconcile masters, retrying", "error", err)
 		}
 		if !loop.Wait(ctx, o.m.wake, again) {
@@ -394,12 +394,12 @@ const (
 // loses quorum. The master is removed from the store and rejoins by itself as a learner. again is the delay until the
 // next check, or 0 for none.
 func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) (again time.Duration, err error) {
-	second, two, well := o.secondOfTwo(peers)
+	second, two, ready := o.secondOfTwo(peers)
 	switch {
 	case !two:
 		o.pair = time.Time{}
 		return 0, nil
-	case !well:
+	case !ready:
 		o.pair = time.Time{}
 		return pairPause, nil
 	case o.pair.IsZero():
@@ -417,9 +417,9 @@ func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) 
 	return pairPause, nil
 }
 
-// secondOfTwo returns the follower if the cluster has exactly two masters and both vote. well reports whether the
+// secondOfTwo returns the follower if the cluster has exactly two masters and both vote. ready reports whether the
 // follower is ready and caught up.
-func (o *leaderTerm) secondOfTwo(peers []store.Peer) (id string, two, well bool) {
+func (o *leaderTerm) secondOfTwo(peers []store.Peer) (id string, two, ready bool) {
 	if len(o.m.opts.Nodes.Masters()) != 2 || len(peers) != 2 {
 		return "", false, false
 	}
@@ -430,10 +430,10 @@ func (o *leaderTerm) secondOfTwo(peers []store.Peer) (id string, two, well bool)
 			return "", false, false
 		case !p.Leader:
 			id = p.Name
-			well = n.Value.Status == topology.StatusReady && p.Started && p.Health.CaughtUp
+			ready = n.Value.Status == topology.StatusReady && p.Started && p.Health.CaughtUp
 		}
 	}
-	return id, id != "", well
+	return id, id != "", ready
 }
 
 // moveMember updates the store's peer address of one master whose IP address has changed. The new IP address comes from

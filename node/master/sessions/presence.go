@@ -49,8 +49,8 @@ func (s *Sessions) Changed(id string) {
 	}
 }
 
-// Follow calls tell for every node attached to this master and then for every change, until ctx is done or tell fails.
-func (s *Sessions) Follow(ctx context.Context, tell func(id string) error) error {
+// Follow calls send for every node attached to this master and then for every change, until ctx is done or send fails.
+func (s *Sessions) Follow(ctx context.Context, send func(id string) error) error {
 	p, f := s.presences, loop.NewMarks()
 	p.mu.Lock()
 	p.followers[f] = true
@@ -69,7 +69,7 @@ func (s *Sessions) Follow(ctx context.Context, tell func(id string) error) error
 			return ctx.Err()
 		}
 		for _, id := range ids {
-			if err := tell(id); err != nil {
+			if err := send(id); err != nil {
 				return err
 			}
 		}

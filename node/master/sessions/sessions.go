@@ -52,7 +52,7 @@ type Session struct {
 	End context.CancelCauseFunc
 	// Reporting is a semaphore held while a report is stored. Overdue signals that a deferred report is waiting.
 	Reporting, Overdue chan struct{}
-	told               News
+	news               News
 	wake               chan struct{}
 
 	mu sync.Mutex
@@ -85,10 +85,10 @@ type News interface {
 }
 
 // NewSession returns an unregistered session on the given connection. Calling end terminates it.
-func NewSession(h workload.Hello, connection string, end context.CancelCauseFunc, told News) *Session {
+func NewSession(h workload.Hello, connection string, end context.CancelCauseFunc, news News) *Session {
 	gone := make(chan struct{})
 	return &Session{
-		Hello: h, told: told, Connection: connection, End: end, wake: make(chan struct{}, 1), Reporting: make(chan struct{}, 1), Overdue: make(chan struct{}, 1),
+		Hello: h, news: news, Connection: connection, End: end, wake: make(chan struct{}, 1), Reporting: make(chan struct{}, 1), Overdue: make(chan struct{}, 1),
 		waiting: map[uint64]chan workload.Answer{}, gone: gone, depart: sync.OnceFunc(func() { close(gone) }),
 	}
 }
@@ -249,7 +249,7 @@ func (s *Session) drain() []workload.Notice {
 		s.holds, s.mayFetch = 0, s.holds
 	}
 	if s.keyring {
-		if keys := s.told.Keyring(); keys != nil {
+		if keys := s.news.Keyring(); keys != nil {
 			out = append(out, workload.Notice{Keyring: keys})
 		}
 		s.keyring = false
@@ -259,7 +259,7 @@ func (s *Session) drain() []workload.Notice {
 		s.plan = 0
 	}
 	if s.view {
-		out = append(out, workload.Notice{View: new(s.told.View())})
+		out = append(out, workload.Notice{View: new(s.news.View())})
 		s.view = false
 	}
 	return out
