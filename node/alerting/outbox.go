@@ -142,9 +142,7 @@ func (n Notice) stands(a workload.Alert, d delivery, s Situation) (Notice, time.
 	}
 	at := s.Now
 	switch {
-	case !n.Due.IsZero():
-		return n, time.Time{}
-	case n.Count > 0 && d.repeat == 0:
+	case !n.Due.IsZero(), n.Count > 0 && d.repeat == 0:
 		return n, time.Time{}
 	case n.Count > 0:
 		at = n.Sent.Add(min(d.repeat<<min(n.Count-1, 11), maxRepeat))

@@ -114,11 +114,8 @@ func (c segment) send() error {
 	}
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 0)
 	set(unix.SOL_TCP, unix.TCP_REPAIR, 1) // close without sending FIN or RST
-	if errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EHOSTUNREACH) {
-		return nil // that end is gone
-	}
-	if errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return nil // another socket uses these ports
+	if errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.EADDRNOTAVAIL) {
+		return nil // that end is gone, or another socket uses these ports
 	}
 	return err
 }

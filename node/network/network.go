@@ -130,14 +130,10 @@ const drainTime = time.Second
 // the service has no other ready instance.
 func (n *Network) Drain(ctx context.Context, i workload.Instance) {
 	s := n.State()
-	if !slices.ContainsFunc(s.Network.Services, func(v workload.NetworkService) bool {
+	if slices.ContainsFunc(s.Network.Services, func(v workload.NetworkService) bool {
 		return v.App == i.App && v.Name == i.Service && slices.ContainsFunc(v.Endpoints, func(e workload.Endpoint) bool { return e.Instance != i.ID && s.Serves(e) })
 	}) {
-		return
-	}
-	select {
-	case <-time.After(drainTime):
-	case <-ctx.Done():
+		wake.Sleep(ctx, drainTime)
 	}
 }
 

@@ -63,7 +63,7 @@ type Clock struct {
 // NewClock returns a Clock initialized from the saved time, if any. The file is optional, so corrupt or implausible
 // content is ignored. An unreadable file is an error.
 func NewClock(o ClockOptions) (*Clock, error) {
-	if o.Build.IsZero() || o.Build.Before(oldestBuild) {
+	if o.Build.Before(oldestBuild) {
 		o.Build = oldestBuild
 	}
 	if o.Wall == nil {
@@ -72,7 +72,7 @@ func NewClock(o ClockOptions) (*Clock, error) {
 	if o.Synced == nil {
 		o.Synced = func() bool { return false }
 	}
-	c := &Clock{build: o.Build.Round(0), path: o.Path, wall: o.Wall, synced: o.Synced, saved: o.Build.Round(0)}
+	c := &Clock{build: o.Build.Round(0), path: o.Path, wall: o.Wall, synced: o.Synced, saved: o.Build.Round(0), words: map[string]word{}}
 	c.Raise(c.build)
 	if o.Path == "" {
 		return c, nil
@@ -134,6 +134,11 @@ func (c *Clock) Raise(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.raise(t)
+	c.prove(t)
+}
+
+// prove advances the time to persist.
+func (c *Clock) prove(t time.Time) {
 	if t.After(c.proven) {
 		c.proven = t.Round(0)
 	}
@@ -162,12 +167,9 @@ func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 	if t.Sub(master.NotBefore) <= MaxLifetime {
 		c.raise(t)
 	}
-	if !c.agreed() {
-		return nil
-	}
-	c.sure, c.sureAt = c.wall().Round(0), time.Now()
-	if t.After(c.proven) {
-		c.proven = t.Round(0)
+	if c.agreed() {
+		c.sure, c.sureAt = c.wall().Round(0), time.Now()
+		c.prove(t)
 	}
 	return nil
 }
@@ -231,9 +233,7 @@ func (c *Clock) Save() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.agreed() {
-		if w := c.wall().Round(0); w.After(c.proven) {
-			c.proven = w
-		}
+		c.prove(c.wall().Round(0))
 	}
 	if c.path == "" || !c.proven.After(c.saved) {
 		return nil
@@ -293,9 +293,6 @@ func (c *Clock) sound() bool {
 func (c *Clock) Confer(master string, w Word) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.words == nil {
-		c.words = map[string]word{}
-	}
 	c.words[master] = word{Word{w.Wall.Round(0), w.Sound}, time.Now()}
 	var times []time.Time
 	wall := c.wall().Round(0)
@@ -330,9 +327,7 @@ func (c *Clock) Confer(master string, w Word) {
 func (c *Clock) agree(wall time.Time) {
 	now := time.Now()
 	c.hint, c.hintAt, c.sure, c.sureAt = wall, now, wall, now
-	if wall.After(c.proven) {
-		c.proven = wall
-	}
+	c.prove(wall)
 }
 
 // follow adopts the time of other masters in place of the system clock. That time is not persisted.

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 const (
@@ -64,10 +67,7 @@ func NewRenewer(o RenewerOptions) (*Renewer, error) {
 func (r *Renewer) Run(ctx context.Context) error {
 	var next gate
 	pause := r.pauses()
-	for {
-		if !r.wait(ctx, next) {
-			return nil
-		}
+	for r.wait(ctx, next) {
 		err := r.once(ctx)
 		if ctx.Err() != nil {
 			return nil
@@ -86,6 +86,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 		next = gate{due: time.Now().Add(r.rest(leaf)), unsaved: time.Now().Add(pause.InitialInterval)}
 		r.opts.Logger.Info("certificate renewed", "serial", serialHex(leaf), "not_after", leaf.NotAfter)
 	}
+	return nil
 }
 
 // gate holds the earliest times for the next attempt. They are monotonic, so clock steps do not affect them. Without
@@ -114,12 +115,8 @@ func (r *Renewer) wait(ctx context.Context, next gate) bool {
 		if d <= 0 {
 			return ctx.Err() == nil
 		}
-		timer := time.NewTimer(min(d, longestSleep))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if !wake.Sleep(ctx, min(d, longestSleep)) {
 			return false
-		case <-timer.C:
 		}
 	}
 }
@@ -156,10 +153,7 @@ func (r *Renewer) once(ctx context.Context) error {
 }
 
 func (r *Renewer) pauses() *backoff.ExponentialBackOff {
-	l := life(r.opts.Source.Current())
-	if l == 0 {
-		l = DefaultLifetime // a lost certificate has no lifetime
-	}
+	l := cmp.Or(life(r.opts.Source.Current()), DefaultLifetime) // a lost certificate has no lifetime
 	b := backoff.NewExponentialBackOff()
 	b.InitialInterval = min(max(l/100, time.Second/2), time.Minute)
 	b.MaxInterval = min(max(l/10, b.InitialInterval), time.Hour)

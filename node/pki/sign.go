@@ -2,6 +2,7 @@ package pki
 
 import (
 	"bytes"
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -121,9 +122,7 @@ func parseCSR(der []byte) (*x509.CertificateRequest, string, error) {
 // certificate is backdated by up to an hour, or to the last proven time if the system clock is suspect. It never
 // outlives the CA.
 func (ca *CA) SignNode(csrDER []byte, p NodeProfile) ([]byte, error) {
-	if p.Lifetime == 0 {
-		p.Lifetime = DefaultLifetime
-	}
+	p.Lifetime = cmp.Or(p.Lifetime, DefaultLifetime)
 	csr, id, err := parseCSR(csrDER)
 	if err != nil {
 		return nil, fmt.Errorf("sign certificate of node %.32s: %w", p.ID, err)

@@ -55,19 +55,8 @@ func (a *Address) Get() netip.Addr { return *a.addr.Load() }
 // Attached records the local address from which a master was reached.
 func (a *Address) Attached(own string) {
 	addr, err := netip.ParseAddr(own)
-	if err != nil || addr.IsLoopback() {
-		return
-	}
-	for {
-		select {
-		case a.attached <- addr.Unmap():
-			return
-		default:
-		}
-		select {
-		case <-a.attached:
-		default:
-		}
+	if err == nil && !addr.IsLoopback() {
+		wake.Latest(a.attached, addr.Unmap())
 	}
 }
 
@@ -95,11 +84,11 @@ func (a *Address) Follow(ctx context.Context, moved func() error, changed func()
 			case <-ctx.Done():
 				return nil
 			}
-			isElsewhere, again := a.update()
+			hasMoved, again := a.update()
 			if late = nil; again > 0 {
 				late = time.After(again)
 			}
-			if isElsewhere {
+			if hasMoved {
 				if err := a.move(moved); err != nil {
 					return err
 				}

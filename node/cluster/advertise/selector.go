@@ -58,12 +58,9 @@ func successor(of netmon.Place, own []netmon.Place, ways func() []netip.Addr) (n
 	if i := slices.IndexFunc(own, func(p netmon.Place) bool { return p.Addr == of.Addr }); i >= 0 {
 		return own[i], true
 	}
-	var near []netmon.Place
-	for _, p := range own {
-		if p.Addr.BitLen() == of.Addr.BitLen() && (p.Interface == of.Interface || of.Interface == "") {
-			near = append(near, p)
-		}
-	}
+	near := slices.DeleteFunc(slices.Clone(own), func(p netmon.Place) bool {
+		return p.Addr.BitLen() != of.Addr.BitLen() || of.Interface != "" && p.Interface != of.Interface
+	})
 	if len(near) == 0 {
 		return netmon.Place{}, false
 	}

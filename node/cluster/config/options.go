@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -120,23 +121,14 @@ type Options struct {
 
 // WithDefaults returns o with unset fields set to their defaults.
 func (o Options) WithDefaults() Options {
-	set := func(field *string, value string) {
-		if *field == "" {
-			*field = value
-		}
-	}
-	set(&o.DataDir, DefaultDataDir)
-	set(&o.RunDir, DefaultRunDir)
-	set(&o.PodmanSocket, DefaultPodmanSocket)
-	set(&o.PodmanRoot, "/var/lib/containers/storage")
-	port := func(field *int, value int) {
-		if *field == 0 {
-			*field = value
-		}
-	}
-	port(&o.APIPort, DefaultAPIPort)
-	port(&o.GossipPort, DefaultGossipPort)
-	port(&o.EtcdPeerPort, DefaultEtcdPeerPort)
+	o.DataDir = cmp.Or(o.DataDir, DefaultDataDir)
+	o.RunDir = cmp.Or(o.RunDir, DefaultRunDir)
+	o.PodmanSocket = cmp.Or(o.PodmanSocket, DefaultPodmanSocket)
+	o.PodmanRoot = cmp.Or(o.PodmanRoot, "/var/lib/containers/storage")
+	o.APIPort = cmp.Or(o.APIPort, DefaultAPIPort)
+	o.GossipPort = cmp.Or(o.GossipPort, DefaultGossipPort)
+	o.EtcdPeerPort = cmp.Or(o.EtcdPeerPort, DefaultEtcdPeerPort)
+	o.Version = cmp.Or(o.Version, "dev")
 	if o.Level == nil {
 		o.Level = new(slog.LevelVar)
 	}
@@ -151,9 +143,6 @@ func (o Options) WithDefaults() Options {
 	}
 	if o.Alive == nil {
 		o.Alive = func() {}
-	}
-	if o.Version == "" {
-		o.Version = "dev"
 	}
 	return o
 }

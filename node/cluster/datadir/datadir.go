@@ -257,15 +257,12 @@ func own(name string) bool {
 	if rest, hidden := strings.CutPrefix(name, "."); hidden {
 		name = strings.TrimRight(rest, "0123456789")
 	}
-	if strings.HasPrefix(name, asidePrefix) {
-		return true
-	}
 	switch name {
 	case checkFile, lockFile, MemberFile, GossipFile, StoreKeyFile, SeedFile, ClockFile, CacheDir, OutboxDir, EtcdDir, restoringDir, SnapshotsDir, HeldDir, SealedDir, ImagesDir, RestoreFile, AdminTokenFile, RecoveryKeyFile,
 		pki.NodeKeyFile, pki.NodeCrtFile, pki.CACrtFile, pki.CAKeyFile:
 		return true
 	}
-	return false
+	return strings.HasPrefix(name, asidePrefix)
 }
 
 // Foreign returns an error if the directory contains a file that is not Piccolo's. It changes nothing and accepts a

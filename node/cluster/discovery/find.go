@@ -113,15 +113,13 @@ func (f *Finder) Run(ctx context.Context) error {
 			continue
 		}
 		f.search(ctx)
-		select {
-		case <-time.After(pause.NextBackOff()):
-			last = time.Now()
-			select {
-			case <-f.sought: // drop the stale request; the agent repeats it if needed
-			default:
-			}
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, pause.NextBackOff()) {
 			return nil
+		}
+		last = time.Now()
+		select {
+		case <-f.sought: // drop the stale request; the agent repeats it if needed
+		default:
 		}
 	}
 }
@@ -197,7 +195,7 @@ type Seeker struct {
 // NewSeeker returns a Seeker. view returns this node's view of the cluster. met is called when mDNS finds a master at a
 // new address.
 func NewSeeker(o Options, members Members, view func() workload.View, met func()) *Seeker {
-	return &Seeker{opts: o, store: members, view: view, met: met, moved: make(chan struct{}, 1)}
+	return &Seeker{opts: o, store: members, view: view, met: met, moved: make(chan struct{}, 1), near: map[string]string{}}
 }
 
 // Moved triggers an immediate search because a master may have changed address.
@@ -335,9 +333,6 @@ func (s *Seeker) candidates(p store.Peer) (out []netip.Addr) {
 func (s *Seeker) recordAPI(id, api string) {
 	s.mu.Lock()
 	news := s.near[id] != api
-	if s.near == nil {
-		s.near = map[string]string{}
-	}
 	s.near[id] = api
 	s.mu.Unlock()
 	if news {

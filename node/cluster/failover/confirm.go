@@ -35,11 +35,6 @@ type outage struct {
 	settled, tried time.Time
 }
 
-func (a *outage) networkBack() {
-	now := time.Now()
-	a.plugged.Store(&now)
-}
-
 // mustConfirm reports whether an outage that ended at away requires a query now.
 func (a *outage) mustConfirm(away, now time.Time) bool {
 	return away.After(a.settled) && (away.After(a.tried) || now.Sub(a.tried) >= confirmPause)
@@ -54,7 +49,7 @@ func (a *outage) recordAnswer(away, now time.Time, answered bool) {
 }
 
 // NetworkBack records that the machine's network is up again.
-func (c *Controller) NetworkBack() { c.outage.networkBack() }
+func (c *Controller) NetworkBack() { c.outage.plugged.Store(new(time.Now())) }
 
 // ConfirmLeadership checks the other masters' epochs after an outage. The store calls it before it acknowledges a
 // change. If no master responds, this master continues alone and repeats the check for a limited time.

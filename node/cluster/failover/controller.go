@@ -134,7 +134,7 @@ func (c *Controller) ChooseStore(ctx context.Context) (datadir.Membership, error
 		}
 		othersAsked = c.failed == ""
 	}
-	c.health.began(c.opts.Dir.Join(datadir.EtcdDir))
+	c.health.revisionAt = newestLog(c.opts.Dir.Join(datadir.EtcdDir))
 	var answers []masterStatus
 	if !othersAsked && c.m.Damage == "" && !c.outdated() {
 		answers = c.askAllMasters(ctx)

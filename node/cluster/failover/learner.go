@@ -31,11 +31,8 @@ func (c *Controller) followAfterRemoval(ctx context.Context) (bool, error) {
 		}
 		return false, errors.New("cannot reach a master with a quorum")
 	}
-	switch wanted, err := c.wantedAsMaster(ctx, lead); {
-	case err != nil:
+	if wanted, err := c.wantedAsMaster(ctx, lead); err != nil || !wanted {
 		return false, err
-	case !wanted:
-		return false, nil
 	}
 	dir := c.opts.Dir.Join(datadir.EtcdDir)
 	if err := c.saveSnapshotOnce(ctx, store.Stopped(dir, c.opts.Sealer)); err != nil {

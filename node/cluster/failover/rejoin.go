@@ -119,8 +119,12 @@ func (r *rejoin) describe() string {
 func (r *rejoin) tryOnce(ctx context.Context) error {
 	mine := workload.Standing{Epoch: r.c.epoch()}
 	if r.c.m.Damage != "" {
-		if err := r.findRemedy(ctx); err != nil {
-			return err
+		if r.remedy == nil { // the files do not change while the store is unused
+			left, err := store.FindRemedy(ctx, r.c.opts.Dir.Join(datadir.EtcdDir), r.c.opts.Snapshots)
+			if err != nil {
+				return err
+			}
+			r.remedy = &left
 		}
 		mine.Damaged, mine.Revision = true, r.remedy.Revision
 	}
@@ -163,11 +167,9 @@ func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return err
 	}
-	if aside.Path != "" {
-		c.logger.Warn("moved the local store aside", "path", aside.Path, "bytes", aside.Bytes, "removed", aside.Removed)
-	}
 	epoch, notice := c.epoch(), fmt.Sprintf("%s; the store was restored from the other masters", r.reason)
 	if aside.Path != "" {
+		c.logger.Warn("moved the local store aside", "path", aside.Path, "bytes", aside.Bytes, "removed", aside.Removed)
 		notice += ", and the old files are in " + aside.Path
 	}
 	_, err = c.opts.Dir.Change(func(m *datadir.Membership) {
@@ -176,19 +178,6 @@ func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 		m.Follow(epoch)
 	})
 	return err
-}
-
-// findRemedy inspects the local data once; it does not change while the store is unused.
-func (r *rejoin) findRemedy(ctx context.Context) error {
-	if r.remedy != nil {
-		return nil
-	}
-	left, err := store.FindRemedy(ctx, r.c.opts.Dir.Join(datadir.EtcdDir), r.c.opts.Snapshots)
-	if err != nil {
-		return err
-	}
-	r.remedy = &left
-	return nil
 }
 
 // Rejoin recovers a master that is not using its store. It returns ErrRestart when the store is usable again.

@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/masterconn"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -17,19 +18,7 @@ import (
 
 // WantRole sets the role requested by a plan. The latest call wins, because a node starts with its cached plan and may
 // then receive a newer one.
-func (c *Controller) WantRole(role topology.Role) {
-	for {
-		select {
-		case c.role <- role:
-			return
-		default:
-		}
-		select {
-		case <-c.role:
-		default:
-		}
-	}
-}
+func (c *Controller) WantRole(role topology.Role) { wake.Latest(c.role, role) }
 
 // ChangeRole waits until a different role is requested and switches to it. It returns ErrRestart after a switch or when
 // a restart is requested.
@@ -54,8 +43,8 @@ func (c *Controller) ChangeRole(ctx context.Context) error {
 		if !c.isUnseated() {
 			c.logger.Info("changing role", "role", want)
 		}
-		switch took := c.tryRole(ctx, want); {
-		case took:
+		switch {
+		case c.tryRole(ctx, want):
 			return ErrRestart
 		case ctx.Err() != nil:
 			return nil // the next start reads the plan again
@@ -68,7 +57,6 @@ func (c *Controller) ChangeRole(ctx context.Context) error {
 // reports whether to restart.
 func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 	pause := &backoff.ExponentialBackOff{InitialInterval: 200 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: 10 * time.Second}
-	pause.Reset()
 	for {
 		err := c.changeRole(ctx, want)
 		if err == nil {
@@ -78,19 +66,15 @@ func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 			return false
 		}
 		c.logger.Warn("cannot change role yet; retrying", "role", want, "error", err)
-		again := time.NewTimer(pause.NextBackOff())
 		select {
 		case now := <-c.role:
-			again.Stop()
 			if now == c.m.Role && !c.isUnseated() {
 				return false
 			}
 		case <-c.restart:
-			again.Stop()
 			return true
-		case <-again.C:
+		case <-time.After(pause.NextBackOff()):
 		case <-ctx.Done():
-			again.Stop()
 			return false
 		}
 	}

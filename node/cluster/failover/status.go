@@ -28,12 +28,9 @@ type health struct {
 	revision   int64
 	revisionAt time.Time
 	rival      string
-	// crowded is when the disk became too full for writes, or zero.
-	crowded time.Time
+	// fullSince is when the disk became too full for writes, or zero.
+	fullSince time.Time
 }
-
-// began initializes revisionAt from the files of the previous run.
-func (m *health) began(dir string) { m.revisionAt = newestLog(dir) }
 
 // setRivals records a conflicting epoch with the same number. An empty text clears it.
 func (m *health) setRivals(text string, logger *slog.Logger) {
@@ -59,8 +56,7 @@ func (m *health) missing() *time.Time {
 	if m.lost.IsZero() {
 		return nil
 	}
-	at := m.lost
-	return &at
+	return new(m.lost)
 }
 
 // newest returns the latest local revision and when it was received.
@@ -173,9 +169,8 @@ func (c *Controller) partial() bool {
 }
 
 func (c *Controller) whyNoMajority() string {
-	lost := c.lostMasters()
 	var who []string
-	for _, m := range lost {
+	for _, m := range c.lostMasters() {
 		when := "not seen since this node started"
 		if !m.HeardAt.IsZero() {
 			when = "last seen at " + m.HeardAt.UTC().Format(time.DateTime+" UTC")
@@ -190,13 +185,7 @@ func (c *Controller) whyNoMajority() string {
 }
 
 func joined(texts ...string) string {
-	var out []string
-	for _, t := range texts {
-		if t != "" {
-			out = append(out, t)
-		}
-	}
-	return strings.Join(out, "; ")
+	return strings.Join(slices.DeleteFunc(texts, func(t string) bool { return t == "" }), "; ")
 }
 
 // DiskFullSince returns when the disk became too full for writes, or zero if it has space.
@@ -209,11 +198,11 @@ func (m *health) room(full bool, now time.Time) time.Time {
 	defer m.mu.Unlock()
 	switch {
 	case !full:
-		m.crowded = time.Time{}
-	case m.crowded.IsZero():
-		m.crowded = now
+		m.fullSince = time.Time{}
+	case m.fullSince.IsZero():
+		m.fullSince = now
 	}
-	return m.crowded
+	return m.fullSince
 }
 
 // Live reports whether the control plane has loaded its state.

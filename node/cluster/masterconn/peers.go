@@ -113,9 +113,7 @@ func (p *Peers) follow(ctx context.Context, id, address string, to Listener) {
 		if time.Since(began) > pause.MaxInterval {
 			pause.Reset()
 		}
-		select {
-		case <-time.After(pause.NextBackOff()):
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, pause.NextBackOff()) {
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -138,13 +139,9 @@ const (
 
 // question returns the query packet for masters.
 func question(id uint16) ([]byte, error) {
-	name, err := dnsmessage.NewName(browsed)
-	if err != nil {
-		return nil, err
-	}
 	m := dnsmessage.Message{
 		Header:    dnsmessage.Header{ID: id},
-		Questions: []dnsmessage.Question{{Name: name, Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | unicast}},
+		Questions: []dnsmessage.Question{{Name: nameOf(browsed), Type: dnsmessage.TypePTR, Class: dnsmessage.ClassINET | unicast}},
 	}
 	return m.Pack()
 }
@@ -167,10 +164,9 @@ func answer(packet []byte, id uint16) []Master {
 	r := records{map[string]dnsmessage.SRVResource{}, map[string][]string{}, map[string][]netip.Addr{}}
 	room := maxRecords
 	r.read(&room, p.AnswerHeader, p.SkipAnswer, &p)
-	if p.SkipAllAnswers() != nil || p.SkipAllAuthorities() != nil {
-		return r.masters()
+	if p.SkipAllAnswers() == nil && p.SkipAllAuthorities() == nil {
+		r.read(&room, p.AdditionalHeader, p.SkipAdditional, &p)
 	}
-	r.read(&room, p.AdditionalHeader, p.SkipAdditional, &p)
 	return r.masters()
 }
 
@@ -217,18 +213,13 @@ func (r records) masters() []Master {
 	var out []Master
 	for name, srv := range r.servers {
 		id, ok := strings.CutSuffix(name, "."+browsed)
-		if !ok {
-			continue
-		}
 		m := Master{ID: id}
-		if m.readText(r.texts[name]) != nil {
+		if !ok || m.readText(r.texts[name]) != nil {
 			continue
 		}
-		for _, a := range r.hosts[strings.ToLower(srv.Target.String())] {
-			if netmon.Dialable(a) {
-				m.API = netip.AddrPortFrom(a, srv.Port)
-				break
-			}
+		addresses := r.hosts[strings.ToLower(srv.Target.String())]
+		if i := slices.IndexFunc(addresses, netmon.Dialable); i >= 0 {
+			m.API = netip.AddrPortFrom(addresses[i], srv.Port)
 		}
 		if m.validate() == nil {
 			out = append(out, m)

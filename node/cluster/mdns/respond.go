@@ -225,16 +225,11 @@ func (z masterZone) topicOf(q dnsmessage.Question) topic {
 }
 
 func (z masterZone) isKnown(about topic, known []dnsmessage.Resource) bool {
-	if about != aboutService {
-		return false
-	}
-	for _, r := range known {
+	return about == aboutService && slices.ContainsFunc(known, func(r dnsmessage.Resource) bool {
 		ptr, ok := r.Body.(*dnsmessage.PTRResource)
-		if ok && r.Header.TTL >= announcementTTL/2 && strings.EqualFold(r.Header.Name.String(), browsed) && strings.EqualFold(ptr.PTR.String(), z.instance) {
-			return true
-		}
-	}
-	return false
+		return ok && r.Header.TTL >= announcementTTL/2 &&
+			strings.EqualFold(r.Header.Name.String(), browsed) && strings.EqualFold(ptr.PTR.String(), z.instance)
+	})
 }
 
 func (z masterZone) announced(ttl uint32) ([]topic, dnsmessage.Message) {

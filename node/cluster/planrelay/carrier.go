@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -316,18 +317,12 @@ func (b *planCache) load(c *cache.Cache, ca *x509.Certificate) error {
 	return all
 }
 
-// put replaces a node's sealed plan.
+// put replaces a node's sealed plan, and evicts the oldest plans that exceed maxCarried.
 func (b *planCache) put(l SealedPlan, raw []byte) {
 	b.plans[l.Node] = carried{l, slices.Clone(raw)}
 	b.dirty = true
-	b.bound()
-}
-
-// bound evicts the oldest plans that exceed maxCarried.
-func (b *planCache) bound() {
-	all := b.sorted()
 	total := 0
-	for _, c := range all {
+	for _, c := range b.sorted() {
 		if total += len(c.raw); total > maxCarried {
 			delete(b.plans, c.Node)
 		}
@@ -336,14 +331,9 @@ func (b *planCache) bound() {
 
 // sorted returns the plans, newest first.
 func (b *planCache) sorted() []carried {
-	all := make([]carried, 0, len(b.plans))
-	for _, c := range b.plans {
-		all = append(all, c)
-	}
-	slices.SortFunc(all, func(x, y carried) int {
+	return slices.SortedFunc(maps.Values(b.plans), func(x, y carried) int {
 		return cmp.Or(cmp.Compare(y.Epoch, x.Epoch), cmp.Compare(y.Revision, x.Revision), cmp.Compare(x.Node, y.Node))
 	})
-	return all
 }
 
 // keepOnly drops the plans of removed nodes.

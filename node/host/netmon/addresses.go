@@ -9,6 +9,9 @@ import (
 	"slices"
 )
 
+// Mark is the comment on the rules that Piccolo adds to other programs' chains.
+const Mark = "piccolo"
+
 // LAN is an IPv4 network that this machine is directly connected to.
 type LAN struct {
 	netip.Prefix

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"syscall"
 	"time"
 
@@ -236,16 +237,10 @@ func TableThere(name string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("look up firewall table: %w", err)
 	}
-	for _, table := range all {
-		if table.family == unix.NFPROTO_INET && text(table.attributes[unix.NFTA_TABLE_NAME].Value) == name {
-			return true, nil
-		}
-	}
-	return false, nil
+	return slices.ContainsFunc(all, func(table firewallItem) bool {
+		return table.family == unix.NFPROTO_INET && text(table.attributes[unix.NFTA_TABLE_NAME].Value) == name
+	}), nil
 }
-
-// Mark is the comment on the rules that Piccolo adds to other programs' chains.
-const Mark = "piccolo"
 
 // Closed returns the chains that have a drop policy, like those of Docker and ufw, and no rule with Mark. Each has the
 // form "ip filter FORWARD".

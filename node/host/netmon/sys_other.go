@@ -9,9 +9,6 @@ import (
 	"net/netip"
 )
 
-// Mark is the comment on the rules that Piccolo adds to other programs' chains.
-const Mark = "piccolo"
-
 // Without netlink only the interface list is available, which is enough for `piccolo discover`.
 func containerBridges() (map[int]bool, error) { return nil, nil }
 

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 const (
@@ -42,9 +45,7 @@ func persist(ctx context.Context, logger *slog.Logger, what string, subscription
 		if time.Since(began) > wait.MaxInterval {
 			wait.Reset()
 		}
-		select {
-		case <-time.After(wait.NextBackOff()):
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, wait.NextBackOff()) {
 			return nil
 		}
 		missed()
@@ -236,7 +237,7 @@ func hairpin(ctx context.Context, logger *slog.Logger, ours func(netip.Addr) boo
 		switch {
 		case u.Header.Type == unix.RTM_DELLINK || bridge == 0:
 			delete(bridges, port)
-		case bridges[port] != bridge && has(bridge, ours):
+		case bridges[port] != bridge && hasAddress(bridge, ours):
 			bridges[port] = bridge
 			if err := netlink.LinkSetHairpin(u.Link, true); err != nil {
 				logger.Warn("cannot enable hairpin mode; the container cannot reach itself at its service address", "port", u.Attrs().Name, "error", err)
@@ -245,16 +246,11 @@ func hairpin(ctx context.Context, logger *slog.Logger, ours func(netip.Addr) boo
 	})
 }
 
-// has reports whether a link has an IPv4 address accepted by those.
-func has(link int, those func(netip.Addr) bool) bool {
+// hasAddress reports whether a link has an IPv4 address that match accepts. It returns false if the link was removed.
+func hasAddress(link int, match func(netip.Addr) bool) bool {
 	all, err := netlink.AddrList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: link}}, netlink.FAMILY_V4)
-	if err != nil {
-		return false // the link was removed
-	}
-	for _, a := range all {
-		if ip, ok := netip.AddrFromSlice(a.IP.To4()); ok && those(ip) {
-			return true
-		}
-	}
-	return false
+	return err == nil && slices.ContainsFunc(all, func(a netlink.Addr) bool {
+		ip, ok := netip.AddrFromSlice(a.IP.To4())
+		return ok && match(ip)
+	})
 }

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"sync"
@@ -289,19 +290,14 @@ func Relay(node, asker workload.Wire, fault func(error) workload.StreamEnd) erro
 	}
 	_ = n.Close()
 	if to == nil {
-		timer := time.NewTimer(EndTimeout)
-		defer timer.Stop()
 		select { // give the sent pieces time to arrive
 		case <-asked:
-		case <-timer.C:
+		case <-time.After(EndTimeout):
 		}
 	}
 	_ = asker.Close() // the stream has already ended
 	<-asked
-	if from == nil {
-		return to
-	}
-	return from
+	return cmp.Or(from, to)
 }
 
 // pass forwards pieces until either side fails. Both errors are nil if it forwarded the last piece.

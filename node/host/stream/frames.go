@@ -24,14 +24,13 @@ var errFrame = errors.New("invalid " + Protocol + " frame")
 // a payload. The payload is raw data, rows and columns (two bytes each), a credit (four bytes), or the StreamEnd as
 // JSON. Frames reads from r, which may hold bytes already buffered from c.
 func Frames(c io.ReadWriteCloser, r io.Reader) workload.Wire {
-	return &frames{c: c, r: bufio.NewReaderSize(r, workload.MaxPiece)}
+	return &frames{c: c, r: bufio.NewReaderSize(r, workload.MaxPiece), close: sync.OnceValue(c.Close)}
 }
 
 type frames struct {
 	c     io.ReadWriteCloser
 	r     *bufio.Reader
-	once  sync.Once
-	close error
+	close func() error
 }
 
 func (f *frames) Send(p workload.Piece) error {
@@ -45,10 +44,7 @@ func (f *frames) Send(p workload.Piece) error {
 
 func (f *frames) Receive() (workload.Piece, error) { return decode(f.r) }
 
-func (f *frames) Close() error {
-	f.once.Do(func() { f.close = f.c.Close() })
-	return f.close
-}
+func (f *frames) Close() error { return f.close() }
 
 func encode(p workload.Piece) ([]byte, error) {
 	b := make([]byte, headSize, headSize+len(p.Data)+8)

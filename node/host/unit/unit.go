@@ -2,6 +2,7 @@ package unit
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
@@ -95,12 +96,8 @@ func New(o Options) (*Unit, error) {
 	if err := o.validate(); err != nil {
 		return nil, fmt.Errorf("invalid unit options: %w", err)
 	}
-	if o.Program == "" {
-		o.Program = DefaultProgram
-	}
-	if o.Root == "" {
-		o.Root = "/"
-	}
+	o.Program = cmp.Or(o.Program, DefaultProgram)
+	o.Root = cmp.Or(o.Root, "/")
 	if o.Manager == nil {
 		o.Manager = machineManager{}
 	}
@@ -315,9 +312,7 @@ func (m machineManager) Reload(ctx context.Context) error {
 func (m machineManager) Outdated(ctx context.Context, unit string) (outdated bool, err error) {
 	err = m.with(ctx, func(c *dbus.Conn) error {
 		p, err := c.GetUnitPropertiesContext(ctx, unit)
-		if err == nil {
-			outdated = p["LoadState"] != "loaded" || p["NeedDaemonReload"] != false
-		}
+		outdated = err == nil && (p["LoadState"] != "loaded" || p["NeedDaemonReload"] != false)
 		return err
 	})
 	return outdated, err

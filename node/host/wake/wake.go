@@ -13,6 +13,17 @@ func Up(c chan<- struct{}) {
 	}
 }
 
+// Latest puts v on c, which must have capacity 1, replacing any pending value. It never blocks.
+func Latest[T any](c chan T, v T) {
+	for {
+		select {
+		case c <- v:
+			return
+		case <-c:
+		}
+	}
+}
+
 // Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	select {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 const (
@@ -28,7 +29,6 @@ const (
 
 // shared returns the link and netlink address for a. Addresses go on lo, where the kernel answers ARP for them on every
 // link. On other interfaces, DHCP clients, NetworkManager and systemd-networkd would remove them.
-
 func shared(a netip.Addr) (netlink.Link, *netlink.Addr, error) {
 	lo, err := netlink.LinkByName("lo")
 	return lo, &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)}, Label: label}, err
@@ -131,9 +131,7 @@ func probe(ctx context.Context, where map[netip.Addr]netmon.LAN, times int) (map
 				return nil, fmt.Errorf("cannot send an ARP request for %s: %w", a, err)
 			}
 		}
-		select {
-		case <-time.After(answerTime):
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, answerTime) {
 			return nil, ctx.Err()
 		}
 		for a, l := range where {

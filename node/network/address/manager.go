@@ -219,13 +219,12 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 	}
 	var errs []error
 	for _, a := range s.plan.Addresses {
-		_, open := where[a.Address]
+		if _, probed := where[a.Address]; !probed {
+			continue
+		}
 		answer := Free
 		if taken[a.Address] != "" {
 			answer = Taken
-		}
-		if !open {
-			continue
 		}
 		switch m.decide(s, a, answer) { // reachability may have changed during the probe
 		case Wait:

@@ -353,9 +353,7 @@ func (t *Table) send(ctx context.Context, id string) {
 		t.mu.Lock()
 		t.nodes[id].outdated = true
 		t.mu.Unlock()
-		select {
-		case <-time.After(sendRetry):
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, sendRetry) {
 			return
 		}
 	}

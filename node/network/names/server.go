@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -85,7 +86,7 @@ func (s *Server) serve(ctx context.Context, udp net.PacketConn, tcp net.Listener
 		if err != nil {
 			return fmt.Errorf("cannot serve DNS: %w", err)
 		}
-		question := append([]byte(nil), buffer[:n]...)
+		question := slices.Clone(buffer[:n])
 		s.answer(ctx, "udp", question, addressOf(from), func(answer []byte) {
 			_, _ = udp.WriteTo(answer, from) // the client is gone or will retry
 		})

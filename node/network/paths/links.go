@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
@@ -30,12 +29,7 @@ func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 		known[node.ID] = node
 	}
 	others := slices.DeleteFunc(slices.Clone(plan.Nodes), func(o workload.NetworkNode) bool { return o.Slot == plan.Slot })
-	passages := make([]network.Passage, len(others))
-	var probing sync.WaitGroup
-	for i, other := range others {
-		probing.Go(func() { passages[i] = network.Probe(ctx, plan.Range, other.Slot) })
-	}
-	probing.Wait()
+	passages := concurrently(others, func(o workload.NetworkNode) network.Passage { return network.Probe(ctx, plan.Range, o.Slot) })
 	device, err := tunnel.Device(rules.Tunnel)
 	if err != nil {
 		return nil, err

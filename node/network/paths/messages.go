@@ -54,19 +54,25 @@ func (p *Paths) pass(message []byte) {
 	if err != nil {
 		return
 	}
-	select {
-	case p.passing <- struct{}{}:
-	default:
-		return
-	}
-	go func() {
-		defer func() { <-p.passing }()
+	p.spawn(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), passTime)
 		defer cancel()
 		if err := p.opts.Mesh.Tell(ctx, id, rest); err != nil {
 			p.opts.Logger.Debug("cannot relay message", "node", id, "error", err)
 		}
-	}()
+	})
+}
+
+// spawn runs f in a new goroutine, unless maxPassed are already running. The sender of a dropped message retries.
+func (p *Paths) spawn(f func()) {
+	select {
+	case p.passing <- struct{}{}:
+		go func() {
+			defer func() { <-p.passing }()
+			f()
+		}()
+	default:
+	}
 }
 
 // passed parses a message to relay. Only endpoint reports may be relayed.
@@ -134,20 +140,14 @@ func (p *Paths) onEndpointMessage(message []byte) {
 		p.addCandidate(w.Of, w.At)
 		return
 	}
-	select {
-	case p.passing <- struct{}{}:
-	default: // the sender will retry
-		return
-	}
-	go func() {
-		defer func() { <-p.passing }()
+	p.spawn(func() {
 		seen, err := p.observedEndpoints(w.From, w.Of)
 		if err != nil || len(seen) < 2 {
 			return
 		}
 		p.sendEndpointMessage(context.Background(), w.From, endpointMessage{From: w.From, Of: w.Of, At: seen[w.Of]})
 		p.sendEndpointMessage(context.Background(), w.Of, endpointMessage{From: w.Of, Of: w.From, At: seen[w.From]})
-	}()
+	})
 }
 
 // observedEndpoints returns the source addresses of the given nodes' tunnels as this node sees them.

@@ -99,12 +99,7 @@ func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan wo
 
 // filterNodes returns the nodes that satisfy is, checking them concurrently.
 func filterNodes(nodes []topology.Node, is func(topology.Node) bool) []topology.Node {
-	found := make([]bool, len(nodes))
-	var asking sync.WaitGroup
-	for i, n := range nodes {
-		asking.Go(func() { found[i] = is(n) })
-	}
-	asking.Wait()
+	found := concurrently(nodes, is)
 	var out []topology.Node
 	for i, n := range nodes {
 		if found[i] {
@@ -112,6 +107,17 @@ func filterNodes(nodes []topology.Node, is func(topology.Node) bool) []topology.
 		}
 	}
 	return out
+}
+
+// concurrently calls f for all items in parallel and returns the results in the same order.
+func concurrently[T, R any](items []T, f func(T) R) []R {
+	results := make([]R, len(items))
+	var all sync.WaitGroup
+	for i, item := range items {
+		all.Go(func() { results[i] = f(item) })
+	}
+	all.Wait()
+	return results
 }
 
 // punch performs NAT hole punching. Each node sends to the address at which a relay sees the other's tunnel, and most

@@ -149,12 +149,7 @@ func (p *Paths) check(ctx context.Context, monitor *tunnel.Monitor, ended map[st
 	if plan.Slot == 0 || len(nodes) == 0 {
 		return nil
 	}
-	answered := make([]bool, len(nodes))
-	var probing sync.WaitGroup
-	for i, n := range nodes {
-		probing.Go(func() { answered[i] = network.Probe(ctx, plan.Range, n.Slot).Loss < 100 })
-	}
-	probing.Wait()
+	answered := concurrently(nodes, func(n workload.NetworkNode) bool { return network.Probe(ctx, plan.Range, n.Slot).Loss < 100 })
 	peers, _ := monitor.Peers(rules.Tunnel) // without a tunnel there is nothing to reset
 	for i, n := range nodes {
 		if !answered[i] {

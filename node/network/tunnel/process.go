@@ -86,9 +86,6 @@ func (s *socket) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 	s.conn = c
 	receive := func(packets [][]byte, sizes []int, from []conn.Endpoint) (int, error) {
 		n, addr, err := c.ReadFromUDPAddrPort(packets[0])
-		if errors.Is(err, net.ErrClosed) {
-			return 0, net.ErrClosed
-		}
 		if err != nil {
 			return 0, err
 		}

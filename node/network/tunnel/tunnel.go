@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 // head is WireGuard's encapsulation overhead. MTU is the tunnel's MTU over a 1500-byte link.
@@ -75,10 +77,8 @@ func retry(ctx context.Context, f func() error) error {
 		if err == nil || !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) && !errors.As(err, &netlink.LinkNotFoundError{}) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wake.Sleep(ctx, 20*time.Millisecond) {
 			return fmt.Errorf("the tunnel process is not ready: %w", err)
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

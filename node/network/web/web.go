@@ -79,10 +79,9 @@ func (s *Server) Set(routes map[string]Route) {
 	same := reflect.DeepEqual(s.routes, routes)
 	s.routes = routes
 	s.mu.Unlock()
-	if same {
-		return
+	if !same {
+		wake.Up(s.wake)
 	}
-	wake.Up(s.wake)
 }
 
 // ServeHTTP proxies a request to the service for its host.
