@@ -70,7 +70,7 @@ func TestRule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var standing []workload.Alert
+	var active []workload.Alert
 	const hot = "roof: hot (temperature 80)"
 	for _, step := range []struct {
 		minute, temperature float64
@@ -85,8 +85,8 @@ func TestRule(t *testing.T) {
 		} else if e, err = NewEvaluator(rules); err != nil {
 			t.Fatal(err)
 		}
-		standing = e.Evaluate(FactsOf(nodes, nil, nil, nil), standing, at(step.minute))
-		if got := messages(standing); got != step.want || got != "" && standing[0].Node != "n-1" {
+		active = e.Evaluate(FactsOf(nodes, nil, nil, nil), active, at(step.minute))
+		if got := messages(active); got != step.want || got != "" && active[0].Node != "n-1" {
 			t.Errorf("minute %v (%s): %q, want %q", step.minute, step.why, got, step.want)
 		}
 	}

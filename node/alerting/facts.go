@@ -53,7 +53,7 @@ type Instance struct {
 	Memory   float64 `expr:"memory"` // MiB
 
 	slot, nodeID string
-	unheard      bool
+	noData       bool
 }
 
 // FactsOf converts the cluster state to Facts. stats is keyed by container ID, and is nil if usage was not collected.
@@ -90,7 +90,7 @@ func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workl
 		if measured {
 			out.CPU, out.Memory = s.CPUPercent, float64(s.MemoryBytes)/(1<<20)
 		}
-		out.unheard = lost[i.Node] || stats != nil && !measured && i.State.Runs()
+		out.noData = lost[i.Node] || stats != nil && !measured && i.State.Runs()
 		f.Instances = append(f.Instances, out)
 	}
 	return f
@@ -118,14 +118,14 @@ func (i Instance) about() about {
 	}
 	return about{key: i.App + ":" + i.Service + ":" + i.slot, name: name, node: i.nodeID, app: i.App}
 }
-func (i Instance) unknown() bool { return i.unheard }
+func (i Instance) unknown() bool { return i.noData }
 
 // theCluster is the subject of cluster-wide alerts. It is unknown until a newly started master has usage from all live
 // nodes.
-type theCluster struct{ unheard bool }
+type theCluster struct{ noData bool }
 
 func (theCluster) about() about    { return about{} }
-func (c theCluster) unknown() bool { return c.unheard }
+func (c theCluster) unknown() bool { return c.noData }
 
 // failure is the subject of the alert raised when a rule cannot be evaluated.
 type failure struct{}

@@ -85,13 +85,13 @@ func (r Route) matches(a workload.Alert, labels map[string]string) bool {
 // or zero for never.
 func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox, next time.Time) {
 	after = Outbox{}
-	standing := map[string]bool{}
+	active := map[string]bool{}
 	for _, a := range s.Alerts {
-		standing[a.ID] = true
+		active[a.ID] = true
 	}
 	for id, n := range before {
 		switch {
-		case standing[id]:
+		case active[id]:
 		case n.Count == 0 && (!n.Tried || n.Alert.Kind == ChannelFailing): // never sent, so no resolution is needed
 			continue
 		case !n.Over.IsZero():
@@ -116,7 +116,7 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 		if delete(after, a.ID); !routed || !had && len(after) >= maxNotices {
 			continue
 		}
-		n, again := n.stands(a, d, s)
+		n, again := n.updateActive(a, d, s)
 		if n.Count > 0 || n.Tried || !n.Due.IsZero() {
 			after[a.ID] = n
 		}
@@ -127,8 +127,8 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 	return after, next
 }
 
-// stands updates the notice of an active alert. If it is not yet due, stands also returns when it will be.
-func (n Notice) stands(a workload.Alert, d delivery, s Situation) (Notice, time.Time) {
+// updateActive updates the notice of an active alert. If it is not yet due, it also returns when it will be.
+func (n Notice) updateActive(a workload.Alert, d delivery, s Situation) (Notice, time.Time) {
 	if !n.Over.IsZero() && n.Count > 0 { // raised again before its resolution was sent
 		n.Due = time.Time{}
 	}

@@ -214,12 +214,12 @@ func (e *Evaluator) NeedsStats() bool {
 	})
 }
 
-// Evaluate returns the rule alerts that should be active now, given the currently active ones in standing. Active
+// Evaluate returns the rule alerts that should be active now, given those that are already active. Active
 // alerts keep their message and stay active while their subject's metrics are unknown.
-func (e *Evaluator) Evaluate(f Facts, standing []workload.Alert, now time.Time) (due []workload.Alert) {
+func (e *Evaluator) Evaluate(f Facts, active []workload.Alert, now time.Time) (due []workload.Alert) {
 	since := map[string]time.Time{}
 	for _, r := range e.rules {
-		own := slices.DeleteFunc(slices.Clone(standing), func(a workload.Alert) bool { return a.Kind != RuleKind+r.Name })
+		own := slices.DeleteFunc(slices.Clone(active), func(a workload.Alert) bool { return a.Kind != RuleKind+r.Name })
 		holds, err := r.when.run(f)
 		var cleared []subject
 		if err == nil && r.Clear != "" {
@@ -232,16 +232,16 @@ func (e *Evaluator) Evaluate(f Facts, standing []workload.Alert, now time.Time) 
 			continue
 		}
 		due = append(due, slices.DeleteFunc(slices.Clone(own), func(a workload.Alert) bool { return r.ends(a, f, holds, cleared) })...)
-		patience := time.Minute
+		pending := time.Minute
 		if r.For != nil {
-			patience = time.Duration(*r.For)
+			pending = time.Duration(*r.For)
 		}
 		for _, s := range holds[:min(len(holds), maxSubjects)] {
 			a := r.alert(s)
 			if slices.ContainsFunc(own, func(o workload.Alert) bool { return o.ID == a.ID }) {
 				continue
 			}
-			if since[a.ID] = cmp.Or(e.since[a.ID], now); now.Sub(since[a.ID]) >= patience {
+			if since[a.ID] = cmp.Or(e.since[a.ID], now); now.Sub(since[a.ID]) >= pending {
 				due = append(due, a)
 			}
 		}

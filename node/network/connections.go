@@ -47,8 +47,8 @@ type schedule struct {
 // stale entries and probes both ends of TCP connections. Each end answers a probe with an ACK to the other. That renews
 // the entry if the connection still works and triggers a reset if not, so no connection stays half-open.
 type connections struct {
-	// led holds the endpoints that may have connections. silent marks those that were not running.
-	led    map[netip.Addr]workload.Endpoint
+	// routed holds the endpoints that may have connections. silent marks those that were not running.
+	routed map[netip.Addr]workload.Endpoint
 	silent map[netip.Addr]bool
 	// before is the state of the last update, and checked the time of the last check.
 	before  rules.State
@@ -91,7 +91,7 @@ func (c *connections) review(s rules.State) review {
 		newlyLost: without(s.Lost, c.before.Lost), started: without(s.HostUDP, c.before.HostUDP),
 	}
 	leads := s.Leads()
-	for a, e := range c.led {
+	for a, e := range c.routed {
 		_, on := leads[a]
 		switch runs := s.Runs(e); {
 		case !runs && !on:
@@ -112,14 +112,14 @@ func without[T comparable](all, except []T) []T {
 }
 
 func (c *connections) remember(s rules.State) {
-	led := s.Leads()
-	for a, e := range c.led {
-		if _, on := led[a]; !on && s.Runs(e) {
-			led[a] = e
+	routed := s.Leads()
+	for a, e := range c.routed {
+		if _, on := routed[a]; !on && s.Runs(e) {
+			routed[a] = e
 		}
 	}
-	c.led, c.silent, c.before = led, map[netip.Addr]bool{}, s
-	for a, e := range led {
+	c.routed, c.silent, c.before = routed, map[netip.Addr]bool{}, s
+	for a, e := range routed {
 		c.silent[a] = !s.Runs(e)
 	}
 }
@@ -137,7 +137,7 @@ func (c *connections) check(r review, local []netip.Addr, now time.Time, forget 
 			return false
 		}
 		ended := r.ended(f)
-		if f.open && (ended || r.doubtful(f)) {
+		if f.open && (ended || r.needsProbe(f)) {
 			c.probe(r, f.ends, now)
 		}
 		if f.open && !ended && f.dialed != f.server {
@@ -163,9 +163,9 @@ func (r review) ended(f flow) bool {
 	return r.gone[server] || r.inSlots(server, r.Lost) || f.connecting && r.inSlots(server, r.Unreachable)
 }
 
-// doubtful reports whether one end may have closed unnoticed, or the entry expires soon. The kernel
+// needsProbe reports whether one end may have closed unnoticed, or the entry expires soon. The kernel
 // keeps an idle entry for five days, but only for five minutes after repeated ACKs without a reply.
-func (r review) doubtful(f flow) bool {
+func (r review) needsProbe(f flow) bool {
 	return r.back[f.server.Addr()] || r.inSlots(f.server.Addr(), r.returned) || r.inSlots(f.client.Addr(), r.returned) ||
 		f.expiresIn < 2*checkEvery && f.dialed != f.server
 }

@@ -54,8 +54,8 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 	r.close()
 	ctx, cancel := context.WithCancel(ctx)
 	owner := exec.CommandContext(ctx, "nft", "-i") // owns the table until it exits
-	complaints := make(firstWrite, 1)
-	owner.Stderr = complaints
+	stderr := make(firstWrite, 1)
+	owner.Stderr = stderr
 	input, err := owner.StdinPipe()
 	if err == nil {
 		err = owner.Start()
@@ -77,7 +77,7 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 	})
 	r.at, r.works, r.stop = at, ctx, func() { cancel(); running.Wait() }
 	if _, err = io.WriteString(input, fmt.Sprintf(diversion, s.Ranges(), at)); err == nil {
-		err = r.awaitTable(ctx, complaints)
+		err = r.awaitTable(ctx, stderr)
 	}
 	if err != nil {
 		r.close()
@@ -88,18 +88,18 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 
 // awaitTable waits until the diversion table is loaded. `nft -i` prints no confirmation, and keeps running after it
 // rejects a line.
-func (r *resolver) awaitTable(ctx context.Context, complaints <-chan string) error {
-	timeout, complaint := time.After(nftTime), "timed out waiting for nft to load the table"
+func (r *resolver) awaitTable(ctx context.Context, stderr <-chan string) error {
+	timeout, reason := time.After(nftTime), "timed out waiting for nft to load the table"
 	for {
 		if there, err := r.loaded(namesTable); there || err != nil {
 			return err
 		}
 		select {
-		case text := <-complaints: // may be only a warning
-			complaint, timeout = fmt.Sprintf("nft rejected the table: %.300s", strings.TrimSpace(text)), time.After(time.Second)
-			complaints = nil
+		case text := <-stderr: // may be only a warning
+			reason, timeout = fmt.Sprintf("nft rejected the table: %.300s", strings.TrimSpace(text)), time.After(time.Second)
+			stderr = nil
 		case <-timeout:
-			return errors.New(complaint)
+			return errors.New(reason)
 		case <-ctx.Done():
 			return errors.New("nft or the DNS server exited")
 		case <-time.After(10 * time.Millisecond):

@@ -53,11 +53,11 @@ type Clock struct {
 	saved  time.Time
 	// hint is the master's time, as of the monotonic time hintAt.
 	hint, hintAt time.Time
-	// sure is the last confirmed time, as of the monotonic time sureAt: either the system clock agreed with a master,
+	// confirmed is the last confirmed time, as of the monotonic time confirmedAt: either the system clock agreed with a master,
 	// or this master adopted the time of the others. It is zero if neither has happened.
-	sure, sureAt time.Time
-	// words holds the clock readings of the other masters, by node ID.
-	words map[string]word
+	confirmed, confirmedAt time.Time
+	// readings holds the clock readings of the other masters, by node ID.
+	readings map[string]reading
 }
 
 // NewClock returns a Clock initialized from the saved time, if any. The file is optional, so corrupt or implausible
@@ -72,7 +72,7 @@ func NewClock(o ClockOptions) (*Clock, error) {
 	if o.Synced == nil {
 		o.Synced = func() bool { return false }
 	}
-	c := &Clock{build: o.Build.Round(0), path: o.Path, wall: o.Wall, synced: o.Synced, saved: o.Build.Round(0), words: map[string]word{}}
+	c := &Clock{build: o.Build.Round(0), path: o.Path, wall: o.Wall, synced: o.Synced, saved: o.Build.Round(0), readings: map[string]reading{}}
 	c.Raise(c.build)
 	if o.Path == "" {
 		return c, nil
@@ -114,9 +114,9 @@ func (c *Clock) Now() time.Time {
 
 func (c *Clock) now() time.Time {
 	now := c.wall().Round(0)
-	if !c.sure.IsZero() {
-		if sure := c.sure.Add(time.Since(c.sureAt)); now.Sub(sure) > clockTolerance {
-			now = sure
+	if !c.confirmed.IsZero() {
+		if confirmed := c.confirmed.Add(time.Since(c.confirmedAt)); now.Sub(confirmed) > clockTolerance {
+			now = confirmed
 		}
 	}
 	if f := c.floorNow(); now.Before(f) {
@@ -168,7 +168,7 @@ func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 		c.raise(t)
 	}
 	if c.agreed() {
-		c.sure, c.sureAt = c.wall().Round(0), time.Now()
+		c.confirmed, c.confirmedAt = c.wall().Round(0), time.Now()
 		c.prove(t)
 	}
 	return nil
@@ -261,13 +261,13 @@ type Word struct {
 	Sound bool
 }
 
-// word is a Word with the monotonic time at which it was received.
-type word struct {
+// reading is a Word with the monotonic time at which it was received.
+type reading struct {
 	Word
 	at time.Time
 }
 
-func (w word) now() time.Time { return w.Wall.Add(time.Since(w.at)) }
+func (w reading) now() time.Time { return w.Wall.Add(time.Since(w.at)) }
 
 // Say returns the clock reading to send to the other masters.
 func (c *Clock) Say() Word {
@@ -293,14 +293,14 @@ func (c *Clock) sound() bool {
 func (c *Clock) Confer(master string, w Word) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.words[master] = word{Word{w.Wall.Round(0), w.Sound}, time.Now()}
+	c.readings[master] = reading{Word{w.Wall.Round(0), w.Sound}, time.Now()}
 	var times []time.Time
 	wall := c.wall().Round(0)
 	behind := wall.Before(c.floorNow().Add(-clockTolerance))
-	for id, other := range c.words {
+	for id, other := range c.readings {
 		switch {
 		case time.Since(other.at) > readingValidity:
-			delete(c.words, id)
+			delete(c.readings, id)
 		case !behind && other.now().Sub(wall).Abs() <= clockTolerance:
 			c.agree(wall)
 			return
@@ -326,20 +326,20 @@ func (c *Clock) Confer(master string, w Word) {
 // agree marks the system clock as confirmed.
 func (c *Clock) agree(wall time.Time) {
 	now := time.Now()
-	c.hint, c.hintAt, c.sure, c.sureAt = wall, now, wall, now
+	c.hint, c.hintAt, c.confirmed, c.confirmedAt = wall, now, wall, now
 	c.prove(wall)
 }
 
 // follow adopts the time of other masters in place of the system clock. That time is not persisted.
 func (c *Clock) follow(t time.Time) {
 	now := time.Now()
-	c.hint, c.hintAt, c.sure, c.sureAt = t, now, t, now
+	c.hint, c.hintAt, c.confirmed, c.confirmedAt = t, now, t, now
 	c.raise(t)
 }
 
 // isSuspect reports whether the system clock is far ahead of the floor and unconfirmed.
 func (c *Clock) isSuspect() bool {
-	return c.sure.IsZero() && c.wall().Round(0).Sub(c.floorNow()) > maxAbsence && !c.synced()
+	return c.confirmed.IsZero() && c.wall().Round(0).Sub(c.floorNow()) > maxAbsence && !c.synced()
 }
 
 // Doubt returns the reason why the system clock is not trusted, or "" if there is none.
@@ -380,10 +380,10 @@ func (c *Clock) issueFrom() time.Time {
 	return c.now()
 }
 
-// maybe reports whether a certificate that expires at t may still be valid: either t is not in the past, or the clock
+// mayBeValid reports whether a certificate that expires at t may still be valid: either t is not in the past, or the clock
 // is unconfirmed and the floor has not passed t.
-func (c *Clock) maybe(t time.Time) bool {
+func (c *Clock) mayBeValid(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.now().After(t) || c.sure.IsZero() && !c.floorNow().After(t)
+	return !c.now().After(t) || c.confirmed.IsZero() && !c.floorNow().After(t)
 }

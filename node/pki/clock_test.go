@@ -252,7 +252,7 @@ func TestClockProperty(t *testing.T) {
 		if err != nil {
 			rt.Fatal(err)
 		}
-		floor, sure := built, false
+		floor, confirmed := built, false
 		for range rapid.IntRange(1, 30).Draw(rt, "steps") {
 			at := built.Add(time.Duration(rapid.Int64Range(-1e18, 1e18).Draw(rt, "at")))
 			switch rapid.IntRange(0, 2).Draw(rt, "what") {
@@ -271,9 +271,9 @@ func TestClockProperty(t *testing.T) {
 				if at.After(floor) {
 					floor = at
 				}
-				sure = sure || c.skew().Abs() <= clockTolerance
+				confirmed = confirmed || c.skew().Abs() <= clockTolerance
 			}
-			if now := c.Now(); now.Before(floor) || !sure && now.Before(wall) {
+			if now := c.Now(); now.Before(floor) || !confirmed && now.Before(wall) {
 				rt.Fatalf("Now %s is before the floor %s or the wall %s", now, floor, wall)
 			}
 		}

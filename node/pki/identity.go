@@ -330,7 +330,7 @@ func (s *Source) GetCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) 
 // certificate for its key renewed.
 func (s *Source) GetClientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	cert := s.current.Load()
-	if !s.clock.maybe(cert.Leaf.NotAfter) {
+	if !s.clock.mayBeValid(cert.Leaf.NotAfter) {
 		return new(tls.Certificate), nil
 	}
 	return cert, nil

@@ -107,7 +107,7 @@ func ClientTLS(o ClientOptions) (*tls.Config, error) {
 		if behind := o.Clock.Now().Before(leaf.NotBefore); behind {
 			o.Clock.Raise(leaf.NotBefore)
 		}
-		if err := checkTime(leaf, o.Clock.Now()); err != nil && !(o.Doubting && o.Clock.maybe(leaf.NotAfter)) {
+		if err := checkTime(leaf, o.Clock.Now()); err != nil && !(o.Doubting && o.Clock.mayBeValid(leaf.NotAfter)) {
 			return fmt.Errorf("check certificate of master %s: %w", peer.ID, err)
 		}
 		return nil
@@ -210,13 +210,13 @@ func findCA(chain []*x509.Certificate, fingerprint string) (*x509.Certificate, e
 	return nil, fmt.Errorf("%w: the peer has %s, the token has %s (the token is for another cluster, or the connection is being intercepted)", ErrWrongFingerprint, found, fingerprint)
 }
 
-// knockAgain is the retry interval for an unanswered connection attempt. The kernel retransmits after 1, 2 and 4
+// redialAfter is the retry interval for an unanswered connection attempt. The kernel retransmits after 1, 2 and 4
 // seconds, which is too slow when a link comes back.
-const knockAgain = 700 * time.Millisecond
+const redialAfter = 700 * time.Millisecond
 
-// knock dials address and retries on timeouts until ctx is done.
-func knock(ctx context.Context, address string) (net.Conn, error) {
-	d := net.Dialer{Timeout: knockAgain}
+// dialTCP dials address and retries on timeouts until ctx is done.
+func dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	d := net.Dialer{Timeout: redialAfter}
 	for {
 		conn, err := d.DialContext(ctx, "tcp", address)
 		if late := (net.Error)(nil); err == nil || ctx.Err() != nil || !errors.As(err, &late) || !late.Timeout() {
@@ -233,7 +233,7 @@ var ErrSilent = errors.New("no response")
 func Dial(ctx context.Context, address string, config *tls.Config) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
 	defer cancel()
-	raw, err := knock(ctx, address)
+	raw, err := dialTCP(ctx, address)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}

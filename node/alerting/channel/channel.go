@@ -48,16 +48,16 @@ func (s *Sender) Send(ctx context.Context, m alerting.Message) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	if s.Type == alerting.Email {
-		return s.safely(s.mail(ctx, m))
+		return s.redact(s.mail(ctx, m))
 	}
-	return s.safely(s.exchange(ctx, s.request(m)))
+	return s.redact(s.exchange(ctx, s.request(m)))
 }
 
 // Call sends a heartbeat as a GET request to the channel's URL.
 func (s *Sender) Call(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	_, err := s.safely(s.exchange(ctx, request{method: "GET", url: s.address()}))
+	_, err := s.redact(s.exchange(ctx, request{method: "GET", url: s.address()}))
 	return err
 }
 
@@ -68,8 +68,8 @@ func (s *Sender) address() string {
 	return s.URL
 }
 
-// safely redacts credentials from a response or error, because servers may echo the request.
-func (s *Sender) safely(answer string, err error) (string, error) {
+// redact removes credentials from a response or error, because servers may echo the request.
+func (s *Sender) redact(answer string, err error) (string, error) {
 	var failed *url.Error
 	if errors.As(err, &failed) { // its text includes the URL
 		err = failed.Err

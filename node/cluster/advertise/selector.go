@@ -24,15 +24,15 @@ type selector struct {
 	since time.Time
 }
 
-// update selects an address from own, preferring the order of ways. The current address is kept while the machine has
+// update selects an address from own, in the order of preferred. The current address is kept while the machine has
 // it or has no other. A new address of the same interface and family replaces a lost one immediately. If again is
 // nonzero, call update after that delay even if no address changes.
-func (a *selector) update(own []netmon.Place, ways func() []netip.Addr, now time.Time) (again time.Duration) {
-	if p, ok := successor(a.previous, own, ways); ok {
+func (a *selector) update(own []netmon.Place, preferred func() []netip.Addr, now time.Time) (again time.Duration) {
+	if p, ok := successor(a.previous, own, preferred); ok {
 		*a = selector{current: p}
 		return 0
 	}
-	if p, ok := successor(a.current, own, ways); ok {
+	if p, ok := successor(a.current, own, preferred); ok {
 		a.current, a.since = p, time.Time{}
 		return 0
 	}
@@ -49,12 +49,12 @@ func (a *selector) update(own []netmon.Place, ways func() []netip.Addr, now time
 	if !a.previous.Addr.IsValid() {
 		a.previous = a.current
 	}
-	a.current, a.since = first(own, ways()), time.Time{}
+	a.current, a.since = first(own, preferred()), time.Time{}
 	return 0
 }
 
 // successor returns of if the machine still has that address, or else an address of the same interface and family.
-func successor(of netmon.Place, own []netmon.Place, ways func() []netip.Addr) (netmon.Place, bool) {
+func successor(of netmon.Place, own []netmon.Place, preferred func() []netip.Addr) (netmon.Place, bool) {
 	if i := slices.IndexFunc(own, func(p netmon.Place) bool { return p.Addr == of.Addr }); i >= 0 {
 		return own[i], true
 	}
@@ -64,13 +64,13 @@ func successor(of netmon.Place, own []netmon.Place, ways func() []netip.Addr) (n
 	if len(near) == 0 {
 		return netmon.Place{}, false
 	}
-	return first(near, ways()), true
+	return first(near, preferred()), true
 }
 
-// first returns the place that matches the earliest address in ways, or else places[0].
-func first(places []netmon.Place, ways []netip.Addr) netmon.Place {
-	for _, way := range ways {
-		if i := slices.IndexFunc(places, func(p netmon.Place) bool { return p.Addr == way }); i >= 0 {
+// first returns the place that matches the earliest address in preferred, or else places[0].
+func first(places []netmon.Place, preferred []netip.Addr) netmon.Place {
+	for _, addr := range preferred {
+		if i := slices.IndexFunc(places, func(p netmon.Place) bool { return p.Addr == addr }); i >= 0 {
 			return places[i]
 		}
 	}

@@ -27,8 +27,8 @@ var (
 	ErrDamaged = errors.New("the file is damaged")
 )
 
-// memberStamp is the format version of node.json.
-const memberStamp = 1
+// memberVersion is the format version of node.json.
+const memberVersion = 1
 
 // Membership is the content of node.json: the node's identity and cluster. It is written last, so a board that loses
 // power during init or join belongs to no cluster.
@@ -115,13 +115,13 @@ func ReadMembership(dir string) (Membership, error) {
 		return m, fmt.Errorf("read %s: %w", path, err)
 	}
 	var stamp struct{ Version int }
-	if err := json.Unmarshal(b, &stamp); err == nil && stamp.Version > memberStamp {
+	if err := json.Unmarshal(b, &stamp); err == nil && stamp.Version > memberVersion {
 		return m, fmt.Errorf("read %s: %w", path, ErrNewer)
 	}
 	if err := json.Unmarshal(b, &m); err != nil {
 		return m, fmt.Errorf("read %s: %w: %w; %s", path, ErrDamaged, err, unreadable(dir))
 	}
-	if m.Version != memberStamp || m.ID == "" || !m.Role.Valid() {
+	if m.Version != memberVersion || m.ID == "" || !m.Role.Valid() {
 		return m, fmt.Errorf("read %s: %w; %s", path, ErrDamaged, unreadable(dir))
 	}
 	return m, nil
@@ -143,12 +143,12 @@ func (d *Dir) Membership() (Membership, error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
 	m, err := ReadMembership(d.path)
-	d.recall(&m)
+	d.applyNewestEpoch(&m)
 	return m, err
 }
 
-// recall applies the epoch passed to RaiseEpoch to m. The caller must hold d.changing.
-func (d *Dir) recall(m *Membership) {
+// applyNewestEpoch applies the epoch passed to RaiseEpoch to m. The caller must hold d.changing.
+func (d *Dir) applyNewestEpoch(m *Membership) {
 	if d.newestEpoch.Newer(m.Epoch) {
 		m.Epoch = d.newestEpoch
 	}
@@ -168,7 +168,7 @@ func (d *Dir) RaiseEpoch(e workload.Epoch) error {
 
 // Keep writes m to node.json.
 func (d *Dir) Keep(m Membership) error {
-	m.Version = memberStamp
+	m.Version = memberVersion
 	return d.WriteJSON(MemberFile, m)
 }
 
@@ -184,7 +184,7 @@ func (d *Dir) Change(edit func(*Membership)) (Membership, error) {
 	if err != nil {
 		return m, err
 	}
-	d.recall(&m)
+	d.applyNewestEpoch(&m)
 	edit(&m)
 	after, err := json.Marshal(m)
 	if err != nil || bytes.Equal(before, after) {

@@ -29,8 +29,8 @@ const (
 	// seekDelay is how long a node must be without a master before it queries the network. A restarting master
 	// returns sooner.
 	seekDelay = 3 * time.Second
-	// seekForgets is the idle time after which a search counts as finished and its backoff is reset.
-	seekForgets = 15 * time.Second
+	// seekReset is the idle time after which a search counts as finished and its backoff is reset.
+	seekReset = 15 * time.Second
 	// browseTime is the duration of an mDNS query. verifyTime is the timeout for authenticating a master.
 	browseTime = 2500 * time.Millisecond
 	verifyTime = 3 * time.Second
@@ -49,10 +49,10 @@ type Options struct {
 // Finder gives the agent the addresses of masters that have moved, taken from gossip and mDNS. Both sources can be
 // forged, so only a certificate identifies a master.
 type Finder struct {
-	opts   Options
-	verify func(ctx context.Context, address string) error
-	found  func()
-	sought chan struct{} // capacity 1
+	opts      Options
+	verify    func(ctx context.Context, address string) error
+	found     func()
+	requested chan struct{} // capacity 1
 
 	mu sync.Mutex
 	// near holds the verified masters on the local network.
@@ -62,7 +62,7 @@ type Finder struct {
 // NewFinder returns a Finder. verify dials an address and returns nil if a master of this cluster responds. found is
 // called for each verified master.
 func NewFinder(o Options, verify func(ctx context.Context, address string) error, found func()) *Finder {
-	return &Finder{opts: o, verify: verify, found: found, sought: make(chan struct{}, 1)}
+	return &Finder{opts: o, verify: verify, found: found, requested: make(chan struct{}, 1)}
 }
 
 // Found returns the addresses of the masters that are alive in gossip, followed by those found by mDNS.
@@ -92,7 +92,7 @@ func (f *Finder) Found() []string {
 }
 
 // Seek requests an mDNS search. Masters seen in gossip need no search.
-func (f *Finder) Seek() { wake.Up(f.sought) }
+func (f *Finder) Seek() { wake.Up(f.requested) }
 
 // Run searches the local network, with backoff, for as long as Seek keeps being called. It returns when ctx is done.
 func (f *Finder) Run(ctx context.Context) error {
@@ -100,12 +100,12 @@ func (f *Finder) Run(ctx context.Context) error {
 	var first, last time.Time
 	for {
 		select {
-		case <-f.sought:
+		case <-f.requested:
 		case <-ctx.Done():
 			return nil
 		}
 		now := time.Now()
-		if now.Sub(last) > seekForgets {
+		if now.Sub(last) > seekReset {
 			first = now
 			pause.Reset()
 		}
@@ -118,7 +118,7 @@ func (f *Finder) Run(ctx context.Context) error {
 		}
 		last = time.Now()
 		select {
-		case <-f.sought: // drop the stale request; the agent repeats it if needed
+		case <-f.requested: // drop the stale request; the agent repeats it if needed
 		default:
 		}
 	}
@@ -222,7 +222,7 @@ func (s *Seeker) Run(ctx context.Context) error {
 		}
 		now := time.Now()
 		for _, p := range away {
-			if now.Sub(missed[p.Name]) > seekForgets {
+			if now.Sub(missed[p.Name]) > seekReset {
 				next = time.Time{}
 				pause.Reset()
 			}
@@ -332,10 +332,10 @@ func (s *Seeker) candidates(p store.Peer) (out []netip.Addr) {
 // recordAPI saves a master's API address for Found.
 func (s *Seeker) recordAPI(id, api string) {
 	s.mu.Lock()
-	news := s.near[id] != api
+	isNew := s.near[id] != api
 	s.near[id] = api
 	s.mu.Unlock()
-	if news {
+	if isNew {
 		s.met()
 	}
 }

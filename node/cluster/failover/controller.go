@@ -84,10 +84,10 @@ type Controller struct {
 	logger *slog.Logger
 	m      datadir.Membership
 
-	// role holds the role requested by the newest plan (capacity 1). unseated is closed when this master is removed
+	// role holds the role requested by the newest plan (capacity 1). removed is closed when this master is removed
 	// from the store.
-	role     chan topology.Role
-	unseated chan struct{}
+	role    chan topology.Role
+	removed chan struct{}
 	// restart requests a restart of all components, and checkEpochs a check of the other masters' epochs. Both have
 	// capacity 1.
 	restart, checkEpochs chan struct{}
@@ -114,7 +114,7 @@ type Controller struct {
 func New(o Options) *Controller {
 	return &Controller{
 		opts: o, logger: o.Config.Logger, m: o.Membership, started: time.Now(),
-		role: make(chan topology.Role, 1), unseated: make(chan struct{}), restart: make(chan struct{}, 1), checkEpochs: make(chan struct{}, 1),
+		role: make(chan topology.Role, 1), removed: make(chan struct{}), restart: make(chan struct{}, 1), checkEpochs: make(chan struct{}, 1),
 	}
 }
 
@@ -124,7 +124,7 @@ func (c *Controller) ChooseStore(ctx context.Context) (datadir.Membership, error
 	if c.m.Role != topology.RoleMaster {
 		return c.m, nil
 	}
-	if err := c.dropStaleOrder(ctx); err != nil {
+	if err := c.dropStaleRequest(ctx); err != nil {
 		return c.m, err
 	}
 	othersAsked := c.m.Begin != nil // they were queried before the rebuild was requested
@@ -170,7 +170,7 @@ func (c *Controller) StoreOptions() store.Options {
 }
 
 // Unseated returns a channel that is closed when this master is removed from the store.
-func (c *Controller) Unseated() <-chan struct{} { return c.unseated }
+func (c *Controller) Unseated() <-chan struct{} { return c.removed }
 
 // RunStore runs this master's store member. If the member is removed, ChangeRole makes the node rejoin or become a sub,
 // which then learns whether it is still in the cluster. If the files are damaged, RunStore returns ErrRestart to start
@@ -180,7 +180,7 @@ func (c *Controller) RunStore(ctx context.Context) error {
 	switch {
 	case errors.Is(err, store.ErrRemoved):
 		c.logger.Warn("this master was removed from the store", "reason", err)
-		close(c.unseated)
+		close(c.removed)
 		<-ctx.Done()
 		return nil
 	case (errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrNotJoined)) && !c.storeWasReady():

@@ -44,7 +44,7 @@ func (c *Controller) saveNewestEpoch(answers []masterStatus) workload.Epoch {
 			rival = fmt.Sprintf("the master at %s leads a conflicting epoch %s, which began while the two masters were disconnected; run `piccolo recover` on the master whose data you want to keep", s.address, s.Epoch)
 		}
 	}
-	c.health.setRivals(rival, c.logger)
+	c.health.setConflict(rival, c.logger)
 	return newest
 }
 
@@ -65,16 +65,16 @@ func (c *Controller) WatchEpochs(ctx context.Context) error {
 	defer tick.Stop()
 	asked := time.Time{}
 	for {
-		doubt := false
+		requested := false
 		select {
 		case <-tick.C:
 		case <-c.checkEpochs:
-			doubt = true
+			requested = true
 		case <-ctx.Done():
 			return nil
 		}
 		lost := c.checkMajority(ctx)
-		if !doubt && !lost || time.Since(asked) < epochPause {
+		if !requested && !lost || time.Since(asked) < epochPause {
 			continue
 		}
 		asked = time.Now()
@@ -110,9 +110,9 @@ func (c *Controller) ExchangeEpochs(ctx context.Context, link *client.Agent) err
 	return nil
 }
 
-// reportHolds is how long a node's report of a newer epoch stays valid. The node tries to attach again within that
+// reportLifetime is how long a node's report of a newer epoch stays valid. The node tries to attach again within that
 // time.
-const reportHolds = time.Minute
+const reportLifetime = time.Minute
 
 // newerEpochReport records that a node follows a newer epoch, started by a master that is now lost. The report alone
 // never makes this master step down, or any node could depose it. The user is notified and decides.
@@ -133,7 +133,7 @@ func (c *Controller) ReportNewerEpoch(node string, knows workload.Epoch) {
 // values if there is none.
 func (c *Controller) newerEpochElsewhere() (workload.Epoch, string) {
 	r := c.reportedEpoch.Load()
-	if r == nil || time.Since(r.at) > reportHolds {
+	if r == nil || time.Since(r.at) > reportLifetime {
 		return workload.Epoch{}, ""
 	}
 	return r.epoch, fmt.Sprintf("%s and possibly other nodes no longer accept this master's plans: they follow epoch %s, which began without it (%s). Bring back the master of that epoch; changes made here until then will be lost. "+

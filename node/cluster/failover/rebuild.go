@@ -14,10 +14,10 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// dropStaleOrder discards a rebuild request left by an earlier process (for example, after a power failure) if another
+// dropStaleRequest discards a rebuild request left by an earlier process (for example, after a power failure) if another
 // master now has a quorum in an epoch at least as new. Running the request would split the cluster. So would using a
 // store that the earlier process may already have rebuilt.
-func (c *Controller) dropStaleOrder(ctx context.Context) error {
+func (c *Controller) dropStaleRequest(ctx context.Context) error {
 	if c.m.Begin == nil || c.m.Begin.Process == c.opts.Dir.Process() {
 		return nil
 	}
@@ -25,14 +25,14 @@ func (c *Controller) dropStaleOrder(ctx context.Context) error {
 		if !s.Quorum || c.m.Epoch.Newer(s.Epoch) {
 			continue
 		}
-		told := fmt.Sprintf("the request to start a new epoch (%s) was discarded: this master stopped before completing it, and the master at %s now leads epoch %s", c.m.Begin.Reason, s.address, s.Epoch)
+		notice := fmt.Sprintf("the request to start a new epoch (%s) was discarded: this master stopped before completing it, and the master at %s now leads epoch %s", c.m.Begin.Reason, s.address, s.Epoch)
 		c.logger.Warn("discarding a stale request to start a new epoch", "order", c.m.Begin.Reason, "leads", s.address)
 		var err error
 		c.m, err = c.opts.Dir.Change(func(m *datadir.Membership) {
 			if m.Begin.From > 0 {
-				m.Damage, m.Joining = told, true
+				m.Damage, m.Joining = notice, true
 			}
-			m.Begin, m.Notice, m.Loss = nil, told, false
+			m.Begin, m.Notice, m.Loss = nil, notice, false
 		})
 		return err
 	}

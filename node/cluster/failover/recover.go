@@ -58,7 +58,7 @@ func (c *Controller) outlookOfStore(ctx context.Context, f *Facts, out *api.Reco
 		out.Epoch = after.Number + 1
 		out.Warnings = append(out.Warnings, fmt.Sprintf("epoch %s began on another master (%s): all changes made in that epoch will be lost", after, after.Reason))
 	}
-	f.Disputed = c.health.rivalry() != "" || otherEpoch != ""
+	f.Disputed = c.health.conflict() != "" || otherEpoch != ""
 	if out.Revision, out.RevisionAt = c.health.newest(); out.Revision == 0 { // not sampled yet
 		out.Revision, _ = c.member.Revision(ctx)
 	}
@@ -139,11 +139,11 @@ func (c *Controller) Recover(ctx context.Context, asked auth.AuditEntry) (api.Re
 	if err != nil {
 		return out, err
 	}
-	return out, c.orderEpoch(fmt.Sprintf("recovered on %s by an administrator", out.Node), &asked)
+	return out, c.requestEpoch(fmt.Sprintf("recovered on %s by an administrator", out.Node), &asked)
 }
 
-// orderEpoch saves the request for a new epoch and restarts the components to carry it out.
-func (c *Controller) orderEpoch(reason string, asked *auth.AuditEntry) error {
+// requestEpoch saves the request for a new epoch and restarts the components to carry it out.
+func (c *Controller) requestEpoch(reason string, asked *auth.AuditEntry) error {
 	after, _ := c.newerEpochElsewhere()
 	if _, err := c.opts.Dir.Change(func(m *datadir.Membership) {
 		m.Begin = &datadir.Begin{Reason: reason, Process: c.opts.Dir.Process(), After: after, Audit: asked}
@@ -182,7 +182,7 @@ func (c *Controller) ReportStoreEvents(ctx context.Context) {
 
 // TakeOver makes this standby the active master, after the active master has reported losing data that the standby has.
 func (c *Controller) TakeOver(from string) {
-	if err := c.orderEpoch(fmt.Sprintf("%s lost its data, and %s had a newer copy", from, c.m.Name), nil); err != nil {
+	if err := c.requestEpoch(fmt.Sprintf("%s lost its data, and %s had a newer copy", from, c.m.Name), nil); err != nil {
 		c.logger.Error("cannot take over from the active master", "from", from, "error", err)
 	}
 }

@@ -17,9 +17,9 @@ const (
 	// rejoinMin and rejoinMax bound the backoff between attempts to rejoin.
 	rejoinMin = 500 * time.Millisecond
 	rejoinMax = 5 * time.Second
-	// roomEvery is how often a full disk is checked, at the cost of one system call. The other masters are queried
+	// spaceEvery is how often a full disk is checked, at the cost of one system call. The other masters are queried
 	// every leadersEvery checks.
-	roomEvery    = time.Second
+	spaceEvery   = time.Second
 	leadersEvery = 10
 )
 
@@ -74,9 +74,9 @@ func (r *rejoin) run(ctx context.Context) error {
 // awaitSpace returns ErrRestart when the disk has space again, or when this master is needed anyway because no other
 // master has a quorum.
 func (r *rejoin) awaitSpace(ctx context.Context) error {
-	tick := time.NewTicker(roomEvery)
+	tick := time.NewTicker(spaceEvery)
 	defer tick.Stop()
-	for looks := 1; ; looks++ {
+	for checks := 1; ; checks++ {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -85,7 +85,7 @@ func (r *rejoin) awaitSpace(ctx context.Context) error {
 		if r.c.diskFull() == "" {
 			return ErrRestart
 		}
-		if looks%leadersEvery != 0 {
+		if checks%leadersEvery != 0 {
 			continue
 		}
 		answers := r.c.askMasters(ctx, r.c.reachable(), workload.Standing{Epoch: r.c.epoch()})

@@ -28,7 +28,7 @@ func (c *Controller) ChangeRole(ctx context.Context) error {
 		for want == c.m.Role {
 			select {
 			case want = <-c.role:
-			case <-c.unseated:
+			case <-c.removed:
 				want = topology.RoleSub
 			case <-c.restart:
 				return ErrRestart
@@ -40,7 +40,7 @@ func (c *Controller) ChangeRole(ctx context.Context) error {
 			<-ctx.Done()
 			return nil
 		}
-		if !c.isUnseated() {
+		if !c.isRemoved() {
 			c.logger.Info("changing role", "role", want)
 		}
 		switch {
@@ -68,7 +68,7 @@ func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 		c.logger.Warn("cannot change role yet; retrying", "role", want, "error", err)
 		select {
 		case now := <-c.role:
-			if now == c.m.Role && !c.isUnseated() {
+			if now == c.m.Role && !c.isRemoved() {
 				return false
 			}
 		case <-c.restart:
@@ -80,13 +80,13 @@ func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
 	}
 }
 
-// isUnseated reports whether this master was removed from the store, regardless of the plan.
-func (c *Controller) isUnseated() bool { return isClosed(c.unseated) }
+// isRemoved reports whether this master was removed from the store, regardless of the plan.
+func (c *Controller) isRemoved() bool { return isClosed(c.removed) }
 
 func (c *Controller) changeRole(ctx context.Context, role topology.Role) error {
 	ctx, cancel := context.WithTimeout(ctx, masterconn.JoinTimeout)
 	defer cancel()
-	if role == topology.RoleSub && c.isUnseated() {
+	if role == topology.RoleSub && c.isRemoved() {
 		if again, err := c.followAfterRemoval(ctx); again || err != nil {
 			return err
 		}

@@ -32,18 +32,18 @@ type health struct {
 	fullSince time.Time
 }
 
-// setRivals records a conflicting epoch with the same number. An empty text clears it.
-func (m *health) setRivals(text string, logger *slog.Logger) {
+// setConflict records a conflicting epoch with the same number. An empty text clears it.
+func (m *health) setConflict(text string, logger *slog.Logger) {
 	m.mu.Lock()
-	news := text != m.rival
+	isNew := text != m.rival
 	m.rival = text
 	m.mu.Unlock()
-	if news && text != "" {
+	if isNew && text != "" {
 		logger.Error("split brain: two masters lead conflicting epochs", "other", text)
 	}
 }
 
-func (m *health) rivalry() string {
+func (m *health) conflict() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.rival
@@ -145,7 +145,7 @@ func (c *Controller) Status() *api.StoreStatus {
 		return &api.StoreStatus{State: api.StoreAway, Since: &c.rejoin.since, Reason: joined(c.failed, c.rejoin.describe())}
 	}
 	_, newer := c.newerEpochElsewhere()
-	s := &api.StoreStatus{State: api.StoreServing, Reason: joined(c.failed, c.health.rivalry(), newer)}
+	s := &api.StoreStatus{State: api.StoreServing, Reason: joined(c.failed, c.health.conflict(), newer)}
 	s.Since = c.health.missing()
 	if s.Since == nil && !c.Live() {
 		s.Since = &c.started
@@ -190,10 +190,10 @@ func joined(texts ...string) string {
 
 // DiskFullSince returns when the disk became too full for writes, or zero if it has space.
 func (c *Controller) DiskFullSince() time.Time {
-	return c.health.room(c.diskFull() != "", c.opts.Clock.Now())
+	return c.health.recordFull(c.diskFull() != "", c.opts.Clock.Now())
 }
 
-func (m *health) room(full bool, now time.Time) time.Time {
+func (m *health) recordFull(full bool, now time.Time) time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {

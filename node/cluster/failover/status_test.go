@@ -39,16 +39,16 @@ func TestFullSince(t *testing.T) {
 	ready := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	full := ready.Add(time.Hour)
 	var m health
-	if since := m.room(false, ready); !since.IsZero() {
+	if since := m.recordFull(false, ready); !since.IsZero() {
 		t.Errorf("there is space, and it is full since %s", since)
 	}
-	m.room(true, full)
-	since := m.room(true, full.Add(4*time.Second))
+	m.recordFull(true, full)
+	since := m.recordFull(true, full.Add(4*time.Second))
 	if !since.Equal(full) {
 		t.Errorf("it is full since %s", since)
 	}
-	m.room(false, full.Add(time.Minute))
-	if since := m.room(true, full.Add(time.Hour)); !since.Equal(full.Add(time.Hour)) {
+	m.recordFull(false, full.Add(time.Minute))
+	if since := m.recordFull(true, full.Add(time.Hour)); !since.Equal(full.Add(time.Hour)) {
 		t.Errorf("full again, since %s", since)
 	}
 }

@@ -182,9 +182,9 @@ func silenceLimitOf(link string) time.Duration {
 	return silenceLimit
 }
 
-// watchSilence calls doubt repeatedly while the master has been silent for longer than limit. It returns when ctx is
+// watchSilence calls suspect repeatedly while the master has been silent for longer than limit. It returns when ctx is
 // done.
-func watchSilence(ctx context.Context, limit time.Duration, silence func() time.Duration, doubt func()) {
+func watchSilence(ctx context.Context, limit time.Duration, silence func() time.Duration, suspect func()) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	for {
@@ -195,7 +195,7 @@ func watchSilence(ctx context.Context, limit time.Duration, silence func() time.
 		}
 		rest := limit - silence()
 		if rest <= 0 {
-			doubt()
+			suspect()
 			rest = limit // allow time for a response
 		}
 		timer.Reset(rest)

@@ -31,19 +31,19 @@ type Subject interface {
 // failed once and keeps retrying.
 func Announce[S Subject](ctx context.Context, now func() S, changed <-chan struct{}, failed func(error)) error {
 	wait := &backoff.ExponentialBackOff{InitialInterval: time.Second, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: 10 * time.Minute}
-	told := false
+	reported := false
 	var server *announcer
 	for {
 		var again <-chan time.Time
 		var err error
 		if server, err = announce(server, now()); err != nil {
-			if !told {
+			if !reported {
 				failed(err)
 			}
-			told = true
+			reported = true
 			again = time.After(wait.NextBackOff())
 		} else {
-			told = false
+			reported = false
 			wait.Reset()
 		}
 		select {

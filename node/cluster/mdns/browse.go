@@ -162,17 +162,17 @@ func answer(packet []byte, id uint16) []Master {
 		return nil
 	}
 	r := records{map[string]dnsmessage.SRVResource{}, map[string][]string{}, map[string][]netip.Addr{}}
-	room := maxRecords
-	r.read(&room, p.AnswerHeader, p.SkipAnswer, &p)
+	budget := maxRecords
+	r.read(&budget, p.AnswerHeader, p.SkipAnswer, &p)
 	if p.SkipAllAnswers() == nil && p.SkipAllAuthorities() == nil {
-		r.read(&room, p.AdditionalHeader, p.SkipAdditional, &p)
+		r.read(&budget, p.AdditionalHeader, p.SkipAdditional, &p)
 	}
 	return r.masters()
 }
 
-// read reads up to *room records from one section.
-func (r records) read(room *int, next func() (dnsmessage.ResourceHeader, error), skip func() error, p *dnsmessage.Parser) {
-	for ; *room > 0; *room-- {
+// read reads up to *budget records from one section.
+func (r records) read(budget *int, next func() (dnsmessage.ResourceHeader, error), skip func() error, p *dnsmessage.Parser) {
+	for ; *budget > 0; *budget-- {
 		h, err := next()
 		if err != nil {
 			return // end of section, or malformed data

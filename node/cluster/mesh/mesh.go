@@ -162,8 +162,8 @@ func (m *Mesh) SetPlan(revision int64) error {
 }
 
 // Tell calls [gossip.Mesh.Tell] on the current mesh.
-func (m *Mesh) Tell(ctx context.Context, id string, word []byte) error {
-	return m.current().Tell(ctx, id, word)
+func (m *Mesh) Tell(ctx context.Context, id string, message []byte) error {
+	return m.current().Tell(ctx, id, message)
 }
 
 // Instance returns the ID by which other nodes identify this run of the mesh.

@@ -74,11 +74,11 @@ type Options struct {
 // Carrier stores and relays the plans of other nodes, and requests this node's plan from them.
 type Carrier struct {
 	opts Options
-	// inbox queues messages from other nodes. newest is the last revision passed to Newest. told and woken signal
+	// inbox queues messages from other nodes. newest is the last revision passed to Newest. updated and woken signal
 	// calls to Newest and Wake, and have capacity 1.
-	inbox       chan []byte
-	newest      atomic.Int64
-	told, woken chan struct{}
+	inbox          chan []byte
+	newest         atomic.Int64
+	updated, woken chan struct{}
 
 	// carried holds the results of Carried.
 	carried atomic.Pointer[[2]int64]
@@ -92,7 +92,7 @@ type Carrier struct {
 
 // New returns a Carrier. Run loads its saved plans.
 func New(o Options) *Carrier {
-	return &Carrier{opts: o, inbox: make(chan []byte, maxInbox), told: make(chan struct{}, 1), woken: make(chan struct{}, 1)}
+	return &Carrier{opts: o, inbox: make(chan []byte, maxInbox), updated: make(chan struct{}, 1), woken: make(chan struct{}, 1)}
 }
 
 // Receive queues a message from another node. It does not block.
@@ -109,7 +109,7 @@ func (c *Carrier) Receive(message []byte) {
 // Newest sets the newest revision that the masters hold of any other node's plan. It does not block.
 func (c *Carrier) Newest(revision int64) {
 	c.newest.Store(revision)
-	wake.Up(c.told)
+	wake.Up(c.updated)
 }
 
 // Wake signals that a node appeared or that the masters became reachable or unreachable. It does not block.
@@ -146,7 +146,7 @@ func (c *Carrier) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			c.save()
 			return nil
-		case <-c.told:
+		case <-c.updated:
 			c.fetch(ctx, c.newest.Load())
 		case message := <-c.inbox:
 			c.handle(ctx, message)

@@ -52,7 +52,7 @@ func followFirewall(ctx context.Context, logger *slog.Logger, repair func(contex
 	}
 	lost, none := false, false // none: a repair added no rules, as with macvlan or iptables-legacy
 	var repaired time.Time
-	judge := time.After(0) // check for changes missed while unsubscribed; nil when no check is due
+	check := time.After(0) // check for changes missed while unsubscribed; nil when no check is due
 	for {
 		select {
 		case removed, open := <-changes.updates:
@@ -62,12 +62,12 @@ func followFirewall(ctx context.Context, logger *slog.Logger, repair func(contex
 			for _, table := range known {
 				lost = lost || table == removed
 			}
-			if judge == nil {
-				judge = time.After(max(reloadTime, repairPause-time.Since(repaired)))
+			if check == nil {
+				check = time.After(max(reloadTime, repairPause-time.Since(repaired)))
 			}
 			continue
-		case <-judge:
-			judge = nil
+		case <-check:
+			check = nil
 		case <-ctx.Done():
 			return nil
 		}
@@ -144,8 +144,8 @@ func tableName(family byte, name []byte) string {
 // text converts a NUL-terminated kernel string.
 func text(b []byte) string { return string(bytes.TrimRight(b, "\x00")) }
 
-// ways matches the permanent chains of netavark, Podman's network backend, that the base chains jump to.
-var ways = regexp.MustCompile(`NETAVARK(-HOSTPORT-DNAT|[-_](FORWARD|INPUT|ISOLATION))`)
+// podmanChains matches the permanent chains of netavark, Podman's network backend, that the base chains jump to.
+var podmanChains = regexp.MustCompile(`NETAVARK(-HOSTPORT-DNAT|[-_](FORWARD|INPUT|ISOLATION))`)
 
 // containerRules returns the rules that jump to Podman's chains, each mapped to its table.
 func containerRules() (map[string]string, error) {
@@ -153,7 +153,7 @@ func containerRules() (map[string]string, error) {
 	rules := map[string]string{}
 	for _, r := range all {
 		chain := r.attributes[unix.NFTA_RULE_CHAIN].Value
-		if ways.Match(r.attributes[unix.NFTA_RULE_EXPRESSIONS].Value) && !ways.Match(chain) {
+		if podmanChains.Match(r.attributes[unix.NFTA_RULE_EXPRESSIONS].Value) && !podmanChains.Match(chain) {
 			table := tableName(r.family, r.attributes[unix.NFTA_RULE_TABLE].Value)
 			rules[fmt.Sprintf("%s %s %x", table, text(chain), r.attributes[unix.NFTA_RULE_HANDLE].Value)] = table
 		}

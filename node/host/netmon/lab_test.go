@@ -49,7 +49,7 @@ func TestWatch(t *testing.T) {
 		case 1:
 			change()
 		case 2:
-			time.AfterFunc(2*calm, cancel) // what came too much would have come by then
+			time.AfterFunc(2*debounce, cancel) // what came too much would have come by then
 		}
 	})
 	if err = errors.Join(err, <-done); err != nil || calls != 2 {

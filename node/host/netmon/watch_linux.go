@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// calm is the debounce interval for address changes. A new DHCP lease removes the old address, adds the new one and
+	// debounce is how long address changes must settle. A new DHCP lease removes the old address, adds the new one and
 	// then adds its routes.
-	calm = 200 * time.Millisecond
-	// restless is the maximum delay that debouncing may add.
-	restless = 2 * time.Second
+	debounce = 200 * time.Millisecond
+	// maxDebounce is the maximum delay that debouncing may add.
+	maxDebounce = 2 * time.Second
 )
 
 // Watch calls changed after this machine's addresses have changed and settled. It also calls changed once after
@@ -101,7 +101,7 @@ func watch(ctx context.Context, changed func()) error {
 		return err
 	}
 	defer s.close()
-	since, settled := time.Now(), time.After(calm)
+	since, settled := time.Now(), time.After(debounce)
 	for {
 		select {
 		case u, open := <-s.updates:
@@ -114,7 +114,7 @@ func watch(ctx context.Context, changed func()) error {
 			if settled == nil {
 				since = time.Now()
 			}
-			settled = time.After(min(calm, restless-time.Since(since)))
+			settled = time.After(min(debounce, maxDebounce-time.Since(since)))
 		case <-settled:
 			settled = nil
 			changed()

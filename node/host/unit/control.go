@@ -95,8 +95,8 @@ func RunOnce(ctx context.Context, name, description, scratch string, command []s
 		return err
 	}
 	err = startTransient(ctx, name, description, command, dbus.PropType("oneshot"), property("StandardOutputFileDescriptor", godbus.UnixFD(out.Fd())), property("StandardError", "journal"))
-	if said, _ := io.ReadAll(io.NewSectionReader(out, 0, 1<<10)); err != nil && len(said) > 0 {
-		return errors.New(strings.TrimSpace(string(said)))
+	if output, _ := io.ReadAll(io.NewSectionReader(out, 0, 1<<10)); err != nil && len(output) > 0 {
+		return errors.New(strings.TrimSpace(string(output)))
 	}
 	return err
 }

@@ -87,8 +87,8 @@ func (o Options) validate() error {
 // Unit is piccolo.service on this machine.
 type Unit struct {
 	opts Options
-	// unread is set until systemd has reloaded the files that Install changed.
-	unread bool
+	// needsReload is set until systemd has reloaded the files that Install changed.
+	needsReload bool
 }
 
 // New validates the options and returns a Unit. It changes nothing on the machine.
@@ -169,7 +169,7 @@ func (u *Unit) enable(ctx context.Context, on bool) error {
 	if err := u.opts.Manager.Enable(ctx, Name, on); err != nil {
 		return fmt.Errorf("%s %s: %w", what, Name, err)
 	}
-	u.unread = true
+	u.needsReload = true
 	if !reload {
 		return nil
 	}
@@ -182,13 +182,13 @@ func (u *Unit) enable(ctx context.Context, on bool) error {
 // Reload makes systemd load the drop-ins that Install wrote for other units. Until then, Podman logs every request to
 // the journal. The daemon can be started before Reload.
 func (u *Unit) Reload(ctx context.Context) error {
-	if !u.unread {
+	if !u.needsReload {
 		return nil
 	}
 	if err := u.opts.Manager.Reload(ctx); err != nil {
 		return fmt.Errorf("reload systemd: %w", err)
 	}
-	u.unread = false
+	u.needsReload = false
 	return nil
 }
 

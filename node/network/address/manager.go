@@ -19,10 +19,10 @@ import (
 const (
 	// renewAfter gives a busy machine two more chances to renew an address before it expires.
 	renewAfter = life / 3
-	// waitAgain is the interval between probes of an address that is in use. After patience, when a dead daemon's
+	// waitAgain is the interval between probes of an address that is in use. After conflictTimeout, when a dead daemon's
 	// address would have expired, the interval is waitLonger.
 	waitAgain, waitLonger = 500 * time.Millisecond, 10 * time.Second
-	patience              = 2 * life
+	conflictTimeout       = 2 * life
 	// takeoverProbes is the number of probes before a takeover, while clients are waiting. addProbes is the number
 	// before an address is added to the cluster.
 	takeoverProbes, addProbes = 3, 10
@@ -233,7 +233,7 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 				w = &wait{since: time.Now()}
 				waits[a.Address] = w
 			}
-			if again = waitAgain; time.Since(w.since) < patience {
+			if again = waitAgain; time.Since(w.since) < conflictTimeout {
 				continue
 			}
 			again = waitLonger

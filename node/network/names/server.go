@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// mostAtOnce limits concurrent forwarded queries and, separately, TCP connections.
-	mostAtOnce = 128
+	// maxConcurrent limits concurrent forwarded queries and, separately, TCP connections.
+	maxConcurrent = 128
 	// idleTimeout is how long a TCP connection may wait for a query.
 	idleTimeout = 10 * time.Second
 	// Service addresses are stable, but container addresses are not.
 	serviceTTL, containerTTL = 60, 5
-	// mostBytes is the size limit of a UDP message. plainUDP is the size that every client accepts.
-	mostBytes, plainUDP = 4096, 512
+	// maxUDP is the size limit of a UDP message. plainUDP is the size that every client accepts.
+	maxUDP, plainUDP = 4096, 512
 )
 
 // Server serves DNS over UDP and TCP.
@@ -41,7 +41,7 @@ type Server struct {
 
 // NewServer returns a Server. It fails all queries until Set is called.
 func NewServer(logger *slog.Logger) *Server {
-	return &Server{logger: logger, waiting: make(chan struct{}, mostAtOnce), upstream: upstream{stagger: stagger}, board: boardConf}
+	return &Server{logger: logger, waiting: make(chan struct{}, maxConcurrent), upstream: upstream{stagger: stagger}, board: boardConf}
 }
 
 // Set replaces the server's records.
@@ -78,7 +78,7 @@ func (s *Server) serve(ctx context.Context, udp net.PacketConn, tcp net.Listener
 	stop := context.AfterFunc(ctx, func() { udp.Close(); tcp.Close() })
 	defer stop()
 	go s.serveTCP(ctx, tcp)
-	for buffer := make([]byte, mostBytes); ; {
+	for buffer := make([]byte, maxUDP); ; {
 		n, from, err := udp.ReadFrom(buffer)
 		if ctx.Err() != nil {
 			return nil
@@ -98,9 +98,9 @@ func addressOf(a net.Addr) netip.Addr {
 	return p.Addr().Unmap()
 }
 
-// serveTCP serves up to mostAtOnce TCP connections, each one query at a time.
+// serveTCP serves up to maxConcurrent TCP connections, each one query at a time.
 func (s *Server) serveTCP(ctx context.Context, l net.Listener) {
-	open := make(chan struct{}, mostAtOnce)
+	open := make(chan struct{}, maxConcurrent)
 	accept.Loop(l, func(c net.Conn) {
 		select {
 		case open <- struct{}{}:

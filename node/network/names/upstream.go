@@ -188,7 +188,7 @@ func askOne(ctx context.Context, network, server string, packet []byte) ([]byte,
 	if _, err := c.Write(packet); err != nil {
 		return nil, err
 	}
-	for answer := make([]byte, mostBytes); ; {
+	for answer := make([]byte, maxUDP); ; {
 		n, err := c.Read(answer)
 		if err != nil {
 			return nil, err

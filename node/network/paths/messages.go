@@ -33,7 +33,7 @@ func (p *Paths) Send(ctx context.Context, id string, message []byte) error {
 	return p.opts.Mesh.Tell(ctx, by, slices.Concat([]byte{passKind, byte(len(id))}, []byte(id), message))
 }
 
-var errNotToPass = errors.New("invalid relay message")
+var errInvalidRelay = errors.New("invalid relay message")
 
 // Receive handles a message from another node's Paths. It returns false for any other kind of message.
 func (p *Paths) Receive(message []byte) bool {
@@ -78,15 +78,15 @@ func (p *Paths) spawn(f func()) {
 // passed parses a message to relay. Only endpoint reports may be relayed.
 func passed(message []byte) (id string, rest []byte, err error) {
 	if len(message) < 2 || message[0] != passKind {
-		return "", nil, errNotToPass
+		return "", nil, errInvalidRelay
 	}
 	end := 2 + int(message[1]) // end of the ID
 	if len(message) <= end {
-		return "", nil, errNotToPass
+		return "", nil, errInvalidRelay
 	}
 	id, rest = string(message[2:end]), message[end:]
 	if rest[0] != endpoints.Kind {
-		return "", nil, errNotToPass
+		return "", nil, errInvalidRelay
 	}
 	return id, rest, nil
 }

@@ -61,12 +61,12 @@ func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan wo
 		slots[n.ID] = n.Slot
 	}
 	var open, routed []topology.Node
-	ways := map[string]netip.AddrPort{}
+	routes := map[string]netip.AddrPort{}
 	for _, n := range view.Nodes {
 		switch at, direct := p.address(n.ID); {
 		case n.ID == p.opts.Self.ID || slots[n.ID] == 0:
 		case n.Lost() && direct: // the same route will probably work when it returns
-			ways[n.ID] = at
+			routes[n.ID] = at
 		case n.Lost():
 		case n.TunnelIP == "":
 			open = append(open, n)
@@ -89,12 +89,12 @@ func (p *Paths) findDirectPaths(ctx context.Context, view workload.View, plan wo
 		p.addCandidate(n.ID, netip.AddrPortFrom(n.GossipAddress().Addr(), config.TunnelPort))
 		return true
 	}) {
-		ways[n.ID], _ = p.address(n.ID)
+		routes[n.ID], _ = p.address(n.ID)
 	}
-	if p.setDirect(ways) {
+	if p.setDirect(routes) {
 		p.opts.Refresh()
 	}
-	return slices.DeleteFunc(routed, func(n topology.Node) bool { _, direct := ways[n.ID]; return direct })
+	return slices.DeleteFunc(routed, func(n topology.Node) bool { _, direct := routes[n.ID]; return direct })
 }
 
 // filterNodes returns the nodes that satisfy is, checking them concurrently.
@@ -128,13 +128,13 @@ func (p *Paths) punch(ctx context.Context, plan workload.ClusterNetwork, far []t
 		return
 	}
 	late := time.After(punchTime)
-	look := time.NewTicker(punchEvery)
-	defer look.Stop()
+	poll := time.NewTicker(punchEvery)
+	defer poll.Stop()
 	for p.opts.Refresh(); len(far) > 0; {
 		select {
 		case <-p.found:
 			p.opts.Refresh()
-		case <-look.C:
+		case <-poll.C:
 			now, err := tunnel.Device(rules.Tunnel)
 			if err != nil {
 				return

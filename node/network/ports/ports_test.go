@@ -227,7 +227,7 @@ func TestIdlePortsHoldNoBuffers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if each := (heap() - before) / ports; each > largest/2 {
+	if each := (heap() - before) / ports; each > maxPacket/2 {
 		t.Errorf("a port with one client holds %d bytes", each)
 	}
 }

@@ -14,10 +14,10 @@ const (
 	// maxClients limits the UDP clients that a node relays across all ports. A new client evicts the one that has been
 	// idle longest.
 	maxClients = 1000
-	// silence is a client's idle timeout. It is longer than most retransmission intervals.
-	silence = 90 * time.Second
-	// largest is the maximum size of a UDP packet.
-	largest = 64 << 10
+	// idleTimeout ends a silent client's session. It is longer than most retransmission intervals.
+	idleTimeout = 90 * time.Second
+	// maxPacket is the maximum size of a UDP packet.
+	maxPacket = 64 << 10
 )
 
 // client identifies a sender on one listening socket.
@@ -41,7 +41,7 @@ type clients struct {
 }
 
 func newClients() *clients {
-	return &clients{buffers: sync.Pool{New: func() any { return new([largest]byte) }}, sessions: map[client]*session{}}
+	return &clients{buffers: sync.Pool{New: func() any { return new([maxPacket]byte) }}, sessions: map[client]*session{}}
 }
 
 // listen relays packets to and from a target until end is called.
@@ -79,7 +79,7 @@ func (all *clients) receive(socket *net.UDPConn, handle func(packet []byte, from
 		if err != nil || failed != nil {
 			return
 		}
-		buffer := all.buffers.Get().(*[largest]byte)
+		buffer := all.buffers.Get().(*[maxPacket]byte)
 		var n int
 		var from netip.AddrPort
 		if n, from, err = socket.ReadFromUDPAddrPort(buffer[:]); err == nil {
@@ -126,7 +126,7 @@ func (all *clients) answer(c client, s *session) {
 // touch extends the session's idle timeout. The caller holds mu.
 func (s *session) touch() {
 	s.used = time.Now()
-	_ = s.socket.SetReadDeadline(s.used.Add(silence)) // fails only if the socket is closed
+	_ = s.socket.SetReadDeadline(s.used.Add(idleTimeout)) // fails only if the socket is closed
 }
 
 // idlest returns the least recently used session. The caller holds mu.

@@ -10,8 +10,8 @@ type transport struct{ http1, h2c *http.Transport }
 
 func newTransport() transport {
 	// Compression is left to the client and the service.
-	http1 := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: mostKept, IdleConnTimeout: keptTime, DisableCompression: true}
-	h2c := &http.Transport{DialContext: dial, IdleConnTimeout: keptTime, DisableCompression: true, Protocols: new(http.Protocols)}
+	http1 := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout, DisableCompression: true}
+	h2c := &http.Transport{DialContext: dial, IdleConnTimeout: idleConnTimeout, DisableCompression: true, Protocols: new(http.Protocols)}
 	h2c.Protocols.SetUnencryptedHTTP2(true)
 	h2c.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: streamBuffer} // the default is 4 MB for each slow client
 	return transport{http1, h2c}

@@ -281,11 +281,11 @@ const (
 	dialTime    = time.Second
 	dialTimeout = 5 * time.Second
 	dialPause   = 100 * time.Millisecond
-	// keptTime is shorter than the idle timeout of common servers. A request is lost if the server closes the
+	// idleConnTimeout is shorter than the idle timeout of common servers. A request is lost if the server closes the
 	// connection just as it is sent.
-	keptTime  = 3 * time.Second
-	mostKept  = 16
-	copyBytes = 32 << 10
+	idleConnTimeout = 3 * time.Second
+	maxIdleConns    = 16
+	copyBytes       = 32 << 10
 )
 
 // target is the context key for a request value.
