@@ -71,7 +71,7 @@ func Commands() []op.Command {
 }
 
 func TestNotes(t *testing.T) {
-	c, ctx, note := featuretest.Start(t, Serve), t.Context(), Note{"wifi", "ask Anna"}
+	c, ctx, note := featuretest.Start(t, Serve), t.Context(), Note{"wifi", "see the router"}
 	_, err := Put.Call(ctx, c.As(auth.RoleViewer), note)
 	c.WantError(err, api.KindDenied, "lacks notes:write, which requires the operator role")
 	_, err = Put.Call(ctx, c.As(auth.RoleOperator), note)

@@ -1,57 +1,57 @@
 # Configuration of the Piccolo node on this machine.
 #
-# Every line is optional, and what is commented out is the default. The command
-# line wins over the environment (PICCOLO_DATA_DIR, …), and the environment over
-# this file. `piccolo init` and `piccolo join` write here what they were told
-# beyond the defaults. After a change: systemctl restart piccolo
+# Every setting is optional; the commented values are the defaults. Flags override
+# environment variables (PICCOLO_DATA_DIR, …), which override this file.
+# `piccolo init` and `piccolo join` save their non-default settings here.
+# After a change, run: systemctl restart piccolo
 
-# The node's identity and data; on a master the cluster's, too. Give it a good
-# card or an SSD. systemd lets the service write only where its drop-in
-# piccolo.service.d/machine.conf says. So, to move the data of a node:
-# systemctl stop piccolo, move the directory, change this line, and then
-# `piccolo join`, with nothing else: it writes the drop-in and starts the service.
+# The node's identity and data, and on a master the cluster's store. Use a good SD
+# card or an SSD. The service may write only to the paths in its systemd drop-in,
+# piccolo.service.d/machine.conf. To move the data, stop the service, move the
+# directory, change this line and run `piccolo join` without arguments, which
+# updates the drop-in and starts the service.
 #data_dir: /var/lib/piccolo
 
-# The local socket, through which root talks to the node. Change it as data_dir.
+# The directory of the local API socket. Change it in the same way as data_dir.
 #run_dir: /run/piccolo
 
-# Podman's own socket: systemctl enable --now podman.socket
+# Podman's API socket. Enable it with: systemctl enable --now podman.socket
 #podman_socket: /run/podman/podman.sock
 
-# The API on a master: TCP. Subs dial it.
+# The API port of a master (TCP). Subs connect to it.
 #api_port: 7443
 
-# The gossip mesh of all nodes: TCP and UDP.
+# The gossip port of every node (TCP and UDP).
 #gossip_port: 7946
 
-# Masters' etcd among themselves: TCP.
+# The port for etcd traffic between masters (TCP).
 #etcd_peer_port: 2380
 
-# How this node's silence is judged: lan, wifi, wan, or auto. When empty, what
-# was said to `init` or `join`, which is auto if nothing was.
+# The link profile, which sets the failure detection timeouts: lan, wifi, wan or auto.
+# If empty, the value given to `init` or `join` applies, by default auto.
 #link: ""
 
-# The range of the cluster's own network, by which containers on different boards reach each
-# other: a private /16 such as 10.9.0.0/16. Only `piccolo init` reads it. When empty, it chooses
-# a range that is free.
+# The address range of the cluster network, which connects containers across nodes:
+# a private /16 such as 10.9.0.0/16. Only `piccolo init` reads it, and chooses a
+# free range if it is empty.
 #network: ""
 
-# on, or off: nothing is said, answered or asked by mDNS on this board's network.
+# mDNS on the local network: on or off.
 #discovery: "on"
 
-# debug, info, warn or error: this node's log, whatever the cluster says. When
-# empty, the cluster decides, and `piccolo node log-level` changes it at run time.
+# This node's log level: debug, info, warn or error. It overrides the cluster's setting.
+# If empty, `piccolo node log-level` changes the level at run time.
 #log_level: ""
 
-# text or json.
+# The log format: text or json.
 #log_format: text
 
-# Whom commands talk to: https://HOST:7443, or unix:///PATH. When empty, the
-# context of `piccolo login`, or else the node on this machine.
+# The server for commands: https://HOST:7443 or unix:///PATH. If empty, commands use
+# the context of `piccolo login`, or else the node on this machine.
 #server: ""
 
-# A cluster below that one, which answers in its place (piccolo cluster ls).
+# The child cluster that commands act on (see `piccolo cluster ls`).
 #cluster: ""
 
-# How commands answer: table, wide, json or yaml.
+# The output format of commands: table, wide, json or yaml.
 #output: table
