@@ -103,7 +103,7 @@ func (c *Checker) checkGossip(context.Context, Gate) finding {
 }
 
 // OverlapMend is the remedy for a cluster network that overlaps one of the board's networks.
-const OverlapMend = "give the board's network another range, at its router; a new cluster can have another one with 'piccolo init --network'"
+const OverlapMend = "change the local network's address range on its router, or create the cluster with another range: 'piccolo init --network'"
 
 // checkClusterNetwork only warns, because an app on a single node works without the cluster network.
 func (c *Checker) checkClusterNetwork(context.Context, Gate) finding {
