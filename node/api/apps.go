@@ -530,20 +530,16 @@ func (s *Service) restartApp(ctx context.Context, p auth.Principal, req RestartR
 				}
 			}
 		}
-		names := []string{}
-		for _, have := range app.Services {
-			names = append(names, have.Name)
-		}
 		wanted := services
-		if len(wanted) == 0 {
-			wanted = names
+		if len(services) == 0 {
+			for _, have := range app.Services {
+				wanted = append(wanted, have.Name)
+			}
 		}
-		turns := maps.Clone(r.Turns)
-		if turns == nil {
-			turns = map[string]int{}
-		}
+		turns := map[string]int{}
+		maps.Copy(turns, r.Turns)
 		for _, w := range wanted {
-			if !slices.Contains(names, w) {
+			if app.Service(w) == nil {
 				return NotFoundf("app %s has no service %q", name, topology.Shorten(w)).WithHint("run `piccolo app show %s` to list the services", name)
 			}
 			turns[w] = max(turns[w], failed[w]) + 1

@@ -277,7 +277,7 @@ func (s *Service) ReachCluster(p auth.Principal, name string) (to http.RoundTrip
 	if p.Kind == auth.KindUser { // the user's rights are forwarded to the child
 		need = auth.HealthRead
 	}
-	if err := s.authorizeChange(p, need); err != nil {
+	if err := s.authorizeOn(p, need, auth.Cluster()); err != nil {
 		return nil, "", err
 	}
 	to, err = s.Clusters.Reach(name)

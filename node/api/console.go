@@ -58,7 +58,7 @@ func (s *Service) ConsoleSession(p auth.Principal) (ConsoleSession, error) {
 		out.Role, out.Apps = p.Rights.Role, append(out.Apps, p.Rights.Apps...)
 	}
 	for _, action := range auth.Actions() {
-		if auth.Authorize(p, action, auth.Filtered()) == nil {
+		if may(p, action) {
 			out.Actions = append(out.Actions, action)
 		}
 	}

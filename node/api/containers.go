@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api/op"
@@ -69,32 +70,25 @@ func (s *Service) addStats(ctx context.Context, list []workload.Container) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	type answer struct {
-		node  string
-		stats map[string]workload.ContainerStats
-	}
 	nodes := map[string]bool{}
 	for _, c := range list {
 		nodes[c.Node] = true
 	}
-	answers := make(chan answer, len(nodes))
+	var queries sync.WaitGroup
 	for id := range nodes {
-		go func() {
+		queries.Go(func() {
 			stats, err := s.Figures.ContainerStats(ctx, id)
 			if err != nil {
 				s.Logger.Info("cannot fetch container stats", "node", id, "error", err)
 			}
-			answers <- answer{id, stats}
-		}()
-	}
-	for range nodes {
-		a := <-answers
-		for i := range list {
-			if st, ok := a.stats[list[i].ID]; ok && list[i].Node == a.node {
-				list[i].Stats = &st
+			for i := range list { // each goroutine writes only to its node's containers
+				if st, ok := stats[list[i].ID]; ok && list[i].Node == id {
+					list[i].Stats = &st
+				}
 			}
-		}
+		})
 	}
+	queries.Wait()
 }
 
 func (s *Service) serveContainers() {

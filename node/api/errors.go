@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,11 +155,10 @@ func Classify(err error) *Error {
 	if err == nil {
 		return nil
 	}
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}
-	e = &Error{Kind: kindOf(err), Message: err.Error(), Err: err}
+	e := &Error{Kind: kindOf(err), Message: err.Error(), Err: err}
 	var h hinter
 	switch {
 	case errors.As(err, &h):
@@ -277,15 +277,10 @@ func ProblemOf(e *Error, status int, path string) Problem {
 
 // Err converts a received problem back to an error. If the kind is unknown, it is derived from the status.
 func (p Problem) Err() *Error {
-	e := &Error{Kind: p.Kind, Message: p.Detail, Hint: p.Hint}
+	message := cmp.Or(p.Detail, strings.TrimSpace(p.Title), "the server returned "+http.StatusText(p.Status))
+	e := &Error{Kind: p.Kind, Message: message, Hint: p.Hint}
 	if p.Kind.Codes().Kind != p.Kind {
 		e.Kind = KindOfHTTP(p.Status)
-	}
-	if e.Message == "" {
-		e.Message = strings.TrimSpace(p.Title)
-	}
-	if e.Message == "" {
-		e.Message = "the server returned " + http.StatusText(p.Status)
 	}
 	return e
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -49,9 +50,7 @@ func (s *Service) listEvents(ctx context.Context, p auth.Principal, q EventsRequ
 	if q.Limit < 0 || q.Limit > MaxEvents {
 		return nil, Invalidf("list events: invalid limit %d: must be between 0 (all events) and %d", q.Limit, MaxEvents)
 	}
-	if q.Limit == 0 {
-		q.Limit = MaxEvents
-	}
+	q.Limit = cmp.Or(q.Limit, MaxEvents)
 	name := q.Node
 	for _, n := range s.Knowledge.Nodes() {
 		if n.ID == q.Node {
@@ -146,22 +145,15 @@ func (s *Service) AuthorizeWatch(p auth.Principal, kinds []string) error {
 	if len(kinds) == 0 {
 		kinds = WatchKinds()
 	}
+	needs := map[string]auth.Action{
+		"container": auth.ContainersRead, "app": auth.AppsRead, "instance": auth.AppsRead,
+		"topology": auth.TopologyRead, "event": auth.EventsRead,
+	}
 	for _, kind := range kinds {
 		if !slices.Contains(WatchKinds(), kind) {
 			return Invalidf("watch: unknown kind %q", topology.Shorten(kind)).WithHint("use any of %s, separated by commas", strings.Join(WatchKinds(), ", "))
 		}
-		action := auth.NodesRead
-		switch kind {
-		case "container":
-			action = auth.ContainersRead
-		case "app", "instance":
-			action = auth.AppsRead
-		case "topology":
-			action = auth.TopologyRead
-		case "event":
-			action = auth.EventsRead
-		}
-		if err := auth.Authorize(p, action, auth.Filtered()); err != nil {
+		if err := auth.Authorize(p, cmp.Or(needs[kind], auth.NodesRead), auth.Filtered()); err != nil {
 			return Classify(err)
 		}
 	}
@@ -178,8 +170,4 @@ type Version struct {
 	Go   string `json:"go"`
 	OS   string `json:"os"`
 	Arch string `json:"arch"`
-}
-
-func (s *Service) serveEvents() {
-	op.Handle(s.Router, ListEvents, s.listEvents)
 }

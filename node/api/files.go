@@ -151,9 +151,9 @@ func (s *Service) tryFile(ctx context.Context, p auth.Principal, kind workload.F
 		return FileChanged{}, err
 	}
 	if in.App != "" {
-		out, err := s.tryBrought(kind, name, in)
+		out := s.tryAppFile(kind, name, in)
 		out.UsedBy = seeApps(p, out.UsedBy)
-		return out, err
+		return out, nil
 	}
 	f, err := s.FileStore.File(kind, name)
 	if errors.Is(err, store.ErrNotFound) {
@@ -164,8 +164,8 @@ func (s *Service) tryFile(ctx context.Context, p auth.Principal, kind workload.F
 	return FileChanged{f, changed}, classified(err)
 }
 
-// tryBrought implements tryFile for a file that is deployed with an app.
-func (s *Service) tryBrought(kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
+// tryAppFile implements tryFile for a file that is deployed with an app.
+func (s *Service) tryAppFile(kind workload.FileKind, name string, in FileContent) FileChanged {
 	out := FileChanged{workload.File{Name: name}, true}
 	for _, have := range s.FileStore.Files(kind) {
 		if have.App != in.App || have.Of != name {
@@ -173,11 +173,11 @@ func (s *Service) tryBrought(kind workload.FileKind, name string, in FileContent
 		}
 		f, err := s.FileStore.File(kind, have.Name)
 		if err == nil && bytes.Equal(f.Content, in.Content) {
-			return FileChanged{have, false}, nil
+			return FileChanged{have, false}
 		}
 		out.Version = have.Version
 	}
-	return out, nil
+	return out
 }
 
 func (s *Service) mayPutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) error {

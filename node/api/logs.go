@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -50,11 +51,11 @@ func (s *Service) AppLogs(ctx context.Context, p auth.Principal, r AppLogRequest
 		return Invalidf("read logs of %s: too many containers (%d): the limit is %d", what, len(list), workload.MaxLogSources).WithHint("specify a service: %s/SERVICE", r.App)
 	}
 	ctx, cancel := context.WithCancel(ctx)
+	m := &merge{s: s, r: r, deliver: deliver, items: make(chan item), live: map[*source]bool{}, progress: map[string]*progress{}}
+	defer m.readers.Wait()
 	defer cancel()
-	m := newMerge(ctx, s, r, deliver)
-	defer m.end(cancel)
 	for _, c := range list {
-		m.start(c, r.LogRequest, past{})
+		m.start(ctx, c, r.LogRequest)
 	}
 	return m.run(ctx)
 }
@@ -100,20 +101,19 @@ type merge struct {
 	s       *Service
 	r       AppLogRequest
 	deliver func(workload.LogLine) error
-	ctx     context.Context // for the readers
 	items   chan item
 	readers sync.WaitGroup
 
-	live map[*source]bool
-	past map[string]past // by key
+	live     map[*source]bool
+	progress map[string]*progress // by key
 	// again is the time of the next rescan, or zero if none is scheduled.
 	again time.Time
-	empty *time.Timer
 }
 
 // source is a container whose log is being read.
 type source struct {
 	c     workload.Container
+	read  *progress
 	stop  context.CancelFunc
 	queue []item
 	room  *semaphore.Weighted
@@ -131,8 +131,8 @@ type item struct {
 	err  error
 }
 
-// past is the read progress of a container.
-type past struct {
+// progress is how far a container's log has been read.
+type progress struct {
 	c        workload.Container
 	began    time.Time
 	last     time.Time // timestamp of the newest line
@@ -144,24 +144,15 @@ type past struct {
 	broken bool
 }
 
-func newMerge(ctx context.Context, s *Service, r AppLogRequest, deliver func(workload.LogLine) error) *merge {
-	return &merge{s: s, r: r, deliver: deliver, ctx: ctx, items: make(chan item), live: map[*source]bool{}, past: map[string]past{}}
-}
-
-// end cancels the readers and waits for them.
-func (m *merge) end(cancel context.CancelFunc) {
-	cancel()
-	m.readers.Wait()
-}
-
 // start reads a container's log, skipping the lines already read.
-func (m *merge) start(c workload.Container, r workload.LogRequest, read past) {
-	ctx, cancel := context.WithCancel(m.ctx)
-	src := &source{c: c, stop: cancel, room: semaphore.NewWeighted(maxWaiting), since: time.Now()}
+func (m *merge) start(parent context.Context, c workload.Container, r workload.LogRequest) {
+	p := cmp.Or(m.progress[key(c)], &progress{})
+	m.progress[key(c)] = p
+	read := *p // the reader's own copy
+	ctx, cancel := context.WithCancel(parent)
+	src := &source{c: c, read: p, stop: cancel, room: semaphore.NewWeighted(maxWaiting), since: time.Now()}
 	m.live[src] = true
-	p := m.past[key(c)]
 	p.c, p.began, p.asked = c, src.since, r
-	m.past[key(c)] = p
 	n := topology.Node{ID: c.Node, Name: c.NodeName}
 	m.readers.Go(func() {
 		defer cancel()
@@ -178,7 +169,7 @@ func (m *merge) start(c workload.Container, r workload.LogRequest, read past) {
 			}
 			return m.put(ctx, item{from: src, line: l})
 		})
-		_ = m.put(m.ctx, item{from: src, end: true, err: err})
+		_ = m.put(parent, item{from: src, end: true, err: err})
 	})
 }
 
@@ -193,17 +184,17 @@ func (m *merge) put(ctx context.Context, it item) error {
 
 // run delivers lines until all sources end, ctx is done, or deliver fails.
 func (m *merge) run(ctx context.Context) error {
-	m.empty = time.NewTimer(time.Hour)
-	defer m.empty.Stop()
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
 	for {
-		wait, err := m.emit()
+		wait, err := m.emit(ctx)
 		if err != nil {
 			return err
 		}
 		if len(m.live) == 0 && !m.r.Follow {
 			return nil
 		}
-		m.empty.Reset(wait)
+		timer.Reset(wait)
 		select {
 		case it := <-m.items:
 			if err := m.enqueue(it); err != nil {
@@ -211,7 +202,7 @@ func (m *merge) run(ctx context.Context) error {
 			}
 		case <-m.r.Changed:
 			m.again = time.Now()
-		case <-m.empty.C:
+		case <-timer.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -238,12 +229,11 @@ func (m *merge) enqueue(it item) error {
 		m.again = it.at.Add(restartPause)
 	}
 	problem := Classify(it.err)
-	p := m.past[key(src.c)]
+	p := src.read
 	p.broken = problem != nil && (p.broken || problem.Kind == KindUnavailable)
 	if problem == nil && p.asked.Tail > 0 {
 		p.asked.Tail = workload.AllLines // the tail was read, so all further lines are new
 	}
-	m.past[key(src.c)] = p
 	if problem == nil {
 		return nil
 	}
@@ -252,22 +242,20 @@ func (m *merge) enqueue(it item) error {
 
 // reportOnce reports why a container cannot be read, unless that was already reported.
 func (m *merge) reportOnce(src *source, why string) error {
-	p := m.past[key(src.c)]
-	if p.reported {
+	if src.read.reported {
 		return nil
 	}
-	p.reported = true
-	m.past[key(src.c)] = p
+	src.read.reported = true
 	return m.deliver(notice(src.c, m.s.Now(), "%s", why))
 }
 
 // emit delivers all lines that are ready, and returns how long to wait if no new item arrives.
-func (m *merge) emit() (time.Duration, error) {
+func (m *merge) emit(ctx context.Context) (time.Duration, error) {
 	for {
 		now := time.Now()
 		wait := time.Hour
 		if m.r.Follow && !m.again.IsZero() && !now.Before(m.again) {
-			m.rescan(now)
+			m.rescan(ctx, now)
 			if err := m.reportRemoved(); err != nil {
 				return 0, err
 			}
@@ -278,25 +266,19 @@ func (m *merge) emit() (time.Duration, error) {
 		first, missing := m.earliest()
 		if !m.r.Follow {
 			rest, err := m.giveUp(missing, now)
-			if err != nil || rest == 0 {
-				if err != nil {
-					return 0, err
-				}
+			if err != nil {
+				return 0, err
+			}
+			if rest == 0 {
 				continue
 			}
 			wait = min(wait, rest)
 		}
-		if first == nil {
+		if first == nil || len(missing) > 0 && !m.r.Follow {
 			return wait, nil
 		}
-		if len(missing) > 0 {
-			rest := reorderWindow - now.Sub(first.queue[0].at)
-			if !m.r.Follow || rest > 0 {
-				if m.r.Follow {
-					wait = min(wait, rest)
-				}
-				return wait, nil
-			}
+		if rest := reorderWindow - now.Sub(first.queue[0].at); len(missing) > 0 && rest > 0 {
+			return min(wait, rest), nil
 		}
 		if err := m.next(first, missing); err != nil {
 			return 0, err
@@ -323,10 +305,7 @@ func (m *merge) earliest() (first *source, missing []*source) {
 }
 
 func before(a, b workload.LogLine) bool {
-	if !a.Time.Equal(b.Time) {
-		return a.Time.Before(b.Time)
-	}
-	return a.Container < b.Container
+	return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Container, b.Container)) < 0
 }
 
 // giveUp drops a source that has timed out and returns 0. Otherwise it returns the time until the next timeout. It is
@@ -349,7 +328,7 @@ func (m *merge) giveUp(missing []*source, now time.Time) (time.Duration, error) 
 func (m *merge) next(src *source, missing []*source) error {
 	it := src.queue[0]
 	src.queue = src.queue[1:]
-	p := m.past[key(src.c)]
+	p := src.read
 	if p.reported {
 		if err := m.deliver(notice(src.c, m.s.Now(), "reconnected: the missed lines follow")); err != nil {
 			return err
@@ -362,7 +341,6 @@ func (m *merge) next(src *source, missing []*source) error {
 	case it.line.Time.Equal(p.last):
 		p.same++
 	}
-	m.past[key(src.c)] = p
 	began := time.Now()
 	err := m.deliver(it.line)
 	src.room.Release(weight(it.line))
@@ -378,14 +356,15 @@ func (m *merge) next(src *source, missing []*source) error {
 
 // rescan starts reading the app's containers that have no reader: new ones, restarted ones, and those on a previously
 // lost node, even if they are not running.
-func (m *merge) rescan(now time.Time) {
+func (m *merge) rescan(ctx context.Context, now time.Time) {
 	m.again = time.Time{}
 	read := map[string]bool{}
 	for src := range m.live {
 		read[key(src.c)] = true
 	}
 	for _, c := range m.s.instances(m.r.App, m.r.Service) {
-		p, known := m.past[key(c)]
+		p, known := m.progress[key(c)]
+		p = cmp.Or(p, &progress{})
 		if read[key(c)] || c.State != "running" && !p.broken || c.AsOf != nil || len(m.live) >= workload.MaxLogSources {
 			continue
 		}
@@ -397,12 +376,12 @@ func (m *merge) rescan(now time.Time) {
 		if r.Tail = workload.AllLines; known {
 			r = p.rest()
 		}
-		m.start(c, r, p)
+		m.start(ctx, c, r)
 	}
 }
 
 // rest returns the request that resumes a followed log. If no line has arrived yet, it repeats the previous request.
-func (p past) rest() workload.LogRequest {
+func (p *progress) rest() workload.LogRequest {
 	r, from := p.asked, p.last
 	if from.IsZero() && r.Tail == 0 {
 		from = p.began // only new lines, including those written since the first attempt
@@ -425,12 +404,11 @@ func (m *merge) reportRemoved() error {
 	for src := range m.live {
 		there[key(src.c)] = true
 	}
-	for k, p := range m.past {
+	for k, p := range m.progress {
 		if !p.broken || there[k] {
 			continue
 		}
 		p.broken = false
-		m.past[k] = p
 		since := p.last
 		if since.IsZero() {
 			since = p.c.CreatedAt

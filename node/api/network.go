@@ -212,12 +212,11 @@ func (w networkView) silent(e workload.Endpoint) string {
 		}
 		return string(i.State)
 	case w.serves(e):
+		return ""
 	case known && i.Checked(nil):
 		return "health check has not passed yet"
-	default:
-		return "container is not running or is paused"
 	}
-	return ""
+	return "container is not running or is paused"
 }
 
 // Addresses stores the cluster addresses, at which clients reach the cluster. It is available only on masters.
@@ -342,8 +341,7 @@ func (s *Service) addressFree(ctx context.Context, a netip.Addr, near []topology
 		}
 		end, err := endOf(ctx, w)
 		if err == nil {
-			err = FromStreamEnd(a.String()+" is not free", end)
-			if e := Classify(err); e != nil {
+			if e := Classify(FromStreamEnd(a.String()+" is not free", end)); e != nil {
 				return e.WithHint("choose an unused address outside your router's DHCP range")
 			}
 			return nil

@@ -109,8 +109,7 @@ func (s *Service) setRole(ctx context.Context, n topology.Node, patch NodePatch)
 	case !patch.Role.Valid():
 		return n, Invalidf("change node %s: invalid role %q: must be sub or master", n.Name, *patch.Role)
 	}
-	n, err := s.Administration.SetRole(ctx, n.ID, *patch.Role)
-	return n, classified(err)
+	return s.Administration.SetRole(ctx, n.ID, *patch.Role)
 }
 
 // edits reports whether the patch sets a field that edit applies.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"strings"
@@ -32,16 +33,14 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 		if len(n.Degraded) > 0 {
 			st.Degraded++
 		}
+		if n.ID == st.Self.Leader {
+			st.Self.Leader = n.Name
+		}
 	}
 	for _, c := range visible(p, s.Knowledge.Containers(""), seeContainer) {
 		st.Containers++
 		if c.State == "running" && c.AsOf == nil { // AsOf is set if the node is lost
 			st.Running++
-		}
-	}
-	for _, n := range nodes {
-		if n.ID == st.Self.Leader {
-			st.Self.Leader = n.Name
 		}
 	}
 	st.Advice = advice(st.Self, st.Cluster.Config, nodes, instances, s.Now())
@@ -157,10 +156,7 @@ func refusals() map[auth.Action]string {
 // refusal returns the error for a master-only action. It explains why this node cannot perform the action and what to
 // do instead.
 func (s *Service) refusal(action auth.Action) *Error {
-	what := refusals()[action]
-	if what == "" {
-		what = "perform this operation"
-	}
+	what := cmp.Or(refusals()[action], "perform this operation")
 	self := s.Self.Status()
 	if self.Attached || self.Mode == "" {
 		is := "this node is a sub"

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,9 +87,7 @@ func New(o Options) (*Service, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	s := &Service{Options: o}
 	s.Router = &op.Router{Gate: s.gate}
 	s.serveAlerts()
@@ -98,7 +97,7 @@ func New(o Options) (*Service, error) {
 	s.serveClusters()
 	s.serveCommands()
 	s.serveContainers()
-	s.serveEvents()
+	op.Handle(s.Router, ListEvents, s.listEvents)
 	s.serveFiles()
 	s.serveImages()
 	s.serveMetrics()
@@ -115,13 +114,8 @@ func New(o Options) (*Service, error) {
 // IsMaster reports whether this node can change the cluster.
 func (s *Service) IsMaster() bool { return s.Administration != nil }
 
-// authorizeChange authorizes an operation that only a master can perform. On a sub it refers the caller to a master,
+// authorizeOn authorizes an operation that only a master can perform. On a sub it refers the caller to a master,
 // because "permission denied" would not help root.
-func (s *Service) authorizeChange(p auth.Principal, action auth.Action) error {
-	return s.authorizeOn(p, action, auth.Cluster())
-}
-
-// authorizeOn is like authorizeChange for a specific resource.
 func (s *Service) authorizeOn(p auth.Principal, action auth.Action, resource auth.Resource) error {
 	err := auth.Authorize(p, action, resource)
 	if !s.IsMaster() && (err == nil || p.Kind == auth.KindLocal) {

@@ -176,8 +176,7 @@ func (s *Service) container(node, ref string) (found workload.Container, ok bool
 
 // open opens a stream to a node.
 func (s *Service) open(ctx context.Context, n topology.Node, r workload.StreamRequest) (workload.Wire, error) {
-	switch {
-	case s.Streams == nil, !s.IsMaster() && n.ID != s.Self.Status().ID:
+	if s.Streams == nil || !s.IsMaster() && n.ID != s.Self.Status().ID {
 		return nil, s.notAMaster()
 	}
 	w, err := s.Streams.OpenStream(ctx, n.ID, r)
@@ -219,8 +218,7 @@ func (s *Service) readLog(ctx context.Context, n topology.Node, c workload.Conta
 
 // LostStream returns the error for a stream that closed without a final piece.
 func LostStream(doing string, err error) error {
-	var known *Error
-	if errors.As(err, &known) && known.Kind != KindInternal {
+	if known, ok := errors.AsType[*Error](err); ok && known.Kind != KindInternal {
 		return &Error{Kind: known.Kind, Message: doing + ": " + known.Message, Hint: known.Hint, Err: err}
 	}
 	return Unavailablef("%s: lost connection to the node", doing)
@@ -266,11 +264,7 @@ func FromStreamEnd(doing string, e workload.StreamEnd) error {
 	if e.Fault == "" {
 		return nil
 	}
-	kind, ok := faults()[e.Fault]
-	if !ok {
-		kind = KindInternal
-	}
-	return &Error{Kind: kind, Message: doing + ": " + e.Message}
+	return &Error{Kind: cmp.Or(faults()[e.Fault], KindInternal), Message: doing + ": " + e.Message}
 }
 
 // ToStreamEnd converts an error to the end of a stream.

@@ -32,13 +32,8 @@ var CreateToken = op.Op[TokenRequest, TokenCreated]{
 }
 
 func (s *Service) createToken(ctx context.Context, _ auth.Principal, r TokenRequest) (TokenCreated, error) {
-	if r.Role == "" {
-		r.Role = topology.RoleSub
-	}
-	ttl := time.Duration(r.TTL)
-	if ttl == 0 {
-		ttl = DefaultTokenTTL
-	}
+	r.Role = cmp.Or(r.Role, topology.RoleSub)
+	ttl := cmp.Or(time.Duration(r.TTL), DefaultTokenTTL)
 	switch {
 	case !r.Role.Valid() && r.Role != auth.RoleCluster:
 		return TokenCreated{}, Invalidf("create token: invalid role %q: must be sub, master or cluster", r.Role)

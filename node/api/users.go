@@ -118,7 +118,7 @@ func rightsText(r *auth.Rights) string {
 func (s *Service) mayGrant(p auth.Principal) func(auth.Rights) error {
 	return func(r auth.Rights) error {
 		if r.Role == auth.RoleAdmin {
-			return s.authorizeChange(p, auth.AdminsWrite)
+			return s.authorizeOn(p, auth.AdminsWrite, auth.Cluster())
 		}
 		return nil
 	}

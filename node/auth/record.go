@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -91,12 +92,8 @@ type JoinOptions struct {
 }
 
 func (o *JoinOptions) validate() error {
-	if o.Role == "" {
-		o.Role = topology.RoleSub
-	}
-	if o.TTL == 0 {
-		o.TTL = DefaultJoinTTL
-	}
+	o.Role = cmp.Or(o.Role, topology.RoleSub)
+	o.TTL = cmp.Or(o.TTL, DefaultJoinTTL)
 	switch {
 	case !o.Role.Valid() && o.Role != RoleCluster:
 		return fmt.Errorf("invalid option Role %.32q: must be %q, %q or %q", o.Role, topology.RoleMaster, topology.RoleSub, RoleCluster)
@@ -187,9 +184,7 @@ type APIOptions struct {
 }
 
 func (o *APIOptions) validate() error {
-	if o.User == "" {
-		o.User = "admin"
-	}
+	o.User = cmp.Or(o.User, "admin")
 	switch {
 	case o.TTL < 0:
 		return fmt.Errorf("option TTL %v is negative", o.TTL)

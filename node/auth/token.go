@@ -104,11 +104,8 @@ func newToken(kind Kind, fingerprint string) (Token, error) {
 	}
 	id := make([]byte, 7)
 	raw := make([]byte, randomBytes, randomBytes+checkBytes)
-	for _, b := range [][]byte{id, raw} {
-		if _, err := rand.Read(b); err != nil {
-			return Token{}, fmt.Errorf("generate random bytes: %w", err)
-		}
-	}
+	_, _ = rand.Read(id) // never fails
+	_, _ = rand.Read(raw)
 	t := Token{Kind: kind, Fingerprint: fingerprint, ID: encoding.EncodeToString(id)[:idLength]}
 	t.Secret = Secret(encoding.EncodeToString(append(raw, t.checkSum(raw)...)))
 	return t, nil

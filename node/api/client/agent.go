@@ -59,7 +59,7 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 		return nil, errors.Join(err, conn.Close())
 	}
 	// The TLS handshake is already done, so give gRPC this connection exactly once.
-	in := listen(conn)
+	in := &listened{Conn: conn, began: time.Now()}
 	only := make(chan net.Conn, 1)
 	only <- in
 	dial := func(context.Context, string) (net.Conn, error) {
@@ -87,7 +87,9 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 
 // Silence returns the time since data was last received from the master. With a healthy master it barely exceeds
 // api.SignOfLife.
-func (a *Agent) Silence() time.Duration { return time.Since(a.in.last()) }
+func (a *Agent) Silence() time.Duration {
+	return time.Since(a.in.began) - time.Duration(a.in.after.Load())
+}
 
 // Close closes the connection and cancels all calls.
 func (a *Agent) Close() error {
@@ -372,8 +374,6 @@ type listened struct {
 	after atomic.Int64 // nanoseconds since began
 }
 
-func listen(c net.Conn) *listened { return &listened{Conn: c, began: time.Now()} }
-
 func (l *listened) Read(p []byte) (int, error) {
 	n, err := l.Conn.Read(p)
 	if n > 0 {
@@ -381,6 +381,3 @@ func (l *listened) Read(p []byte) (int, error) {
 	}
 	return n, err
 }
-
-// last returns the time of the last read, or the creation time if there was none.
-func (l *listened) last() time.Time { return l.began.Add(time.Duration(l.after.Load())) }

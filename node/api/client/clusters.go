@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"net/http"
 	"net/url"
@@ -77,10 +76,8 @@ func (c *HTTP) OpenClusterSession(ctx context.Context, id string) (conn net.Conn
 	if err != nil {
 		return nil, nil, err
 	}
-	if secure, ok := upgraded.Conn.(*tls.Conn); ok {
-		if tcp, ok := secure.NetConn().(*net.TCPConn); ok {
-			_ = tcp.SetKeepAlive(false) // HTTP/2 sends its own pings, and the link may be metered
-		}
+	if tcp := tcpOf(upgraded.Conn); tcp != nil {
+		_ = tcp.SetKeepAlive(false) // HTTP/2 sends its own pings, and the link may be metered
 	}
 	if list := head.Get(workload.MastersHeader); list != "" {
 		masters = strings.Split(list, ",")

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -61,12 +62,8 @@ type HTTPOptions struct {
 }
 
 func (o *HTTPOptions) validate() error {
-	if o.Timeout == 0 {
-		o.Timeout = 15 * time.Second
-	}
-	if o.Silence == 0 {
-		o.Silence = 40 * time.Second
-	}
+	o.Timeout = cmp.Or(o.Timeout, 15*time.Second)
+	o.Silence = cmp.Or(o.Silence, 40*time.Second)
 	switch {
 	case (o.Socket == "") == (o.Server == ""):
 		return errors.New("client: exactly one of Socket and Server is required")
@@ -316,8 +313,7 @@ func (c *HTTP) explain(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
 	}
-	var wrapped *url.Error
-	if errors.As(err, &wrapped) {
+	if wrapped, ok := errors.AsType[*url.Error](err); ok {
 		err = wrapped.Err // drop the method and the placeholder URL
 	}
 	err = pki.Explain(err)

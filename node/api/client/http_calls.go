@@ -45,12 +45,6 @@ func (c *HTTP) Below(cluster string) *HTTP {
 	return &b
 }
 
-func get[T any](ctx context.Context, c *HTTP, path string) (a Answer[T], err error) {
-	a.Stale = c.stale
-	a.AsOf, err = c.Do(ctx, http.MethodGet, path, nil, &a.Value)
-	return a, err
-}
-
 // Read is like o.Call, but also returns whether the response is live.
 func Read[In, Out any](ctx context.Context, c *HTTP, o op.Op[In, Out], in In) (a Answer[Out], err error) {
 	a.Stale = c.stale
@@ -60,10 +54,7 @@ func Read[In, Out any](ctx context.Context, c *HTTP, o op.Op[In, Out], in In) (a
 
 func errOf(_ op.None, err error) error { return err }
 
-// valueOf unwraps an Answer that is always live because only masters serve it.
-func valueOf[T any](a Answer[T], err error) (T, error) { return a.Value, err }
-
-// do sends a mutating request and returns the decoded response.
+// do sends a request and returns the decoded response.
 func do[T any](ctx context.Context, c *HTTP, method, path string, in any) (out T, err error) {
 	_, err = c.Do(ctx, method, path, in, &out)
 	return out, err
@@ -161,7 +152,7 @@ func (c *HTTP) DeleteToken(ctx context.Context, id string) error {
 
 // ExpectedNodes lists the expected boards, including those that have joined.
 func (c *HTTP) ExpectedNodes(ctx context.Context) ([]topology.ExpectedNode, error) {
-	return valueOf(get[[]topology.ExpectedNode](ctx, c, expectedPath))
+	return do[[]topology.ExpectedNode](ctx, c, http.MethodGet, expectedPath, nil)
 }
 
 // ExpectNode allows a board to join once with a token for expected boards.
@@ -206,7 +197,7 @@ func (c *HTTP) Ready(ctx context.Context) error {
 
 // Metrics returns the server's metrics in the Prometheus text format.
 func (c *HTTP) Metrics(ctx context.Context) ([]byte, error) {
-	return valueOf(get[[]byte](ctx, c, "/metrics"))
+	return do[[]byte](ctx, c, http.MethodGet, "/metrics", nil)
 }
 
 // Apps lists the apps.

@@ -93,8 +93,10 @@ func (c *HTTP) TestChannel(ctx context.Context, name string) (alerting.TestResul
 }
 
 // Silences lists the silences that have not expired.
-func (c *HTTP) Silences(ctx context.Context) (Answer[[]alerting.Silence], error) {
-	return get[[]alerting.Silence](ctx, c, silencesPath)
+func (c *HTTP) Silences(ctx context.Context) (a Answer[[]alerting.Silence], err error) {
+	a.Stale = c.stale
+	a.AsOf, err = c.Do(ctx, http.MethodGet, silencesPath, nil, &a.Value)
+	return a, err
 }
 
 // AddSilence creates a silence.

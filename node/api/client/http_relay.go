@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"net/http"
 	"strings"
@@ -22,12 +21,13 @@ func (c *HTTP) Relay() http.RoundTripper {
 			ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 			defer cancel()
 			conn, err := dial(ctx, network, address)
-			if secure, ok := conn.(*tls.Conn); ok && err == nil {
-				if tcp, ok := secure.NetConn().(*net.TCPConn); ok { // keepalives only speed up the detection of a lost master
-					_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 4 * time.Second, Interval: 2 * time.Second, Count: 3})
-				}
+			if err != nil {
+				return nil, err
 			}
-			return conn, err
+			if tcp := tcpOf(conn); tcp != nil { // keepalives only speed up the detection of a lost master
+				_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 4 * time.Second, Interval: 2 * time.Second, Count: 3})
+			}
+			return conn, nil
 		}
 	}
 	return relay{c, t}

@@ -191,13 +191,9 @@ const lossTimeout = 20 * time.Second
 // detectLoss makes the kernel close the connection if the master loses power or its link. A command that does not read
 // its input does not trigger this, because the master accepts all data that the stream's window allows.
 func detectLoss(conn net.Conn) error {
-	secure, ok := conn.(*tls.Conn)
-	if !ok {
+	tcp := tcpOf(conn)
+	if tcp == nil {
 		return nil // local socket
-	}
-	tcp, ok := secure.NetConn().(*net.TCPConn)
-	if !ok {
-		return nil
 	}
 	if err := tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}); err != nil {
 		return err
@@ -206,12 +202,15 @@ func detectLoss(conn net.Conn) error {
 	if err != nil {
 		return err
 	}
-	if e := raw.Control(func(fd uintptr) {
-		err = setUserTimeout(fd, lossTimeout)
-	}); e != nil {
-		return e
+	return stream.SetUserTimeout(raw, lossTimeout)
+}
+
+// tcpOf returns the TCP connection beneath a TLS connection, or nil if there is none.
+func tcpOf(conn net.Conn) (tcp *net.TCPConn) {
+	if secure, ok := conn.(*tls.Conn); ok {
+		tcp, _ = secure.NetConn().(*net.TCPConn)
 	}
-	return err
+	return tcp
 }
 
 // openExec opens a dedicated connection for the command. After the upgrade, canceling ctx no longer closes it.
@@ -303,11 +302,9 @@ func (c *HTTP) Watch(ctx context.Context, kinds []string, lastID string, on func
 		if heard {
 			wait.Reset()
 		}
-		pause := time.NewTimer(wait.NextBackOff())
 		select {
-		case <-pause.C:
+		case <-time.After(wait.NextBackOff()):
 		case <-ctx.Done():
-			pause.Stop()
 			return ctx.Err()
 		}
 	}
@@ -377,8 +374,7 @@ func (w *watch) once(ctx context.Context) (heard bool, err error) {
 
 // cause returns the idle timeout error if that canceled ctx, and err otherwise.
 func (w *watch) cause(ctx context.Context, err error) error {
-	var own *api.Error
-	if errors.As(context.Cause(ctx), &own) {
+	if own, ok := errors.AsType[*api.Error](context.Cause(ctx)); ok {
 		return own
 	}
 	return err

@@ -2,6 +2,7 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"crypto/rand"
 	"crypto/sha256"
@@ -46,10 +47,7 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head.Set("Cross-Origin-Opener-Policy", "same-origin")
 	head.Set("Cross-Origin-Resource-Policy", "same-origin")
 	head.Set("Content-Security-Policy", closedPolicy)
-	name := strings.TrimPrefix(r.URL.Path, Path)
-	if name == "" {
-		name = "index.html"
-	}
+	name := cmp.Or(strings.TrimPrefix(r.URL.Path, Path), "index.html")
 	content, err := web.ReadFile("web/" + name)
 	if name == "ca.crt" && f.opts.CA != nil {
 		content, err = f.opts.CA, nil

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -45,17 +46,11 @@ type Options struct {
 const defaultSubscribers = 64
 
 func (o Options) withDefaults() Options {
-	for _, f := range []struct {
-		field *int
-		value int
-	}{{&o.History, 1024}, {&o.Events, 500}, {&o.Queue, 256}, {&o.MaxSubscribers, defaultSubscribers}} {
-		if *f.field == 0 {
-			*f.field = f.value
-		}
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.History = cmp.Or(o.History, 1024)
+	o.Events = cmp.Or(o.Events, 500)
+	o.Queue = cmp.Or(o.Queue, 256)
+	o.MaxSubscribers = cmp.Or(o.MaxSubscribers, defaultSubscribers)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	return o
 }
 

@@ -267,7 +267,7 @@ func FromNotice(n workload.Notice) *MasterMessage {
 	case n.Hold != 0:
 		return &MasterMessage{Message: &MasterMessage_Hold{n.Hold}}
 	case n.Open != nil:
-		return &MasterMessage{Message: &MasterMessage_Open{fromOpen(*n.Open)}}
+		return &MasterMessage{Message: &MasterMessage_Open{&Open{Id: n.Open.ID, Request: FromStreamRequest(n.Open.Request)}}}
 	}
 	return &MasterMessage{Message: &MasterMessage_PlanRevision{n.PlanRevision}}
 }
@@ -276,8 +276,7 @@ func FromNotice(n workload.Notice) *MasterMessage {
 func (x *MasterMessage) Notice() workload.Notice {
 	switch m := x.GetMessage().(type) {
 	case *MasterMessage_View:
-		v := m.View.ToView()
-		return workload.Notice{View: &v}
+		return workload.Notice{View: new(m.View.ToView())}
 	case *MasterMessage_Keyring:
 		return workload.Notice{Keyring: &workload.Keyring{Keys: m.Keyring.GetKeys()}}
 	case *MasterMessage_StatsQuery:
@@ -289,7 +288,7 @@ func (x *MasterMessage) Notice() workload.Notice {
 	case *MasterMessage_Hold:
 		return workload.Notice{Hold: m.Hold}
 	case *MasterMessage_Open:
-		return workload.Notice{Open: m.Open.toOpen()}
+		return workload.Notice{Open: &workload.Open{ID: m.Open.GetId(), Request: m.Open.GetRequest().ToStreamRequest()}}
 	case *MasterMessage_PlanRevision:
 		return workload.Notice{PlanRevision: m.PlanRevision}
 	}
@@ -385,11 +384,7 @@ func FromPlan(p workload.Plan) *Plan {
 	x := &Plan{Node: p.Node, Revision: p.Revision, Name: p.Name, Labels: p.Labels,
 		HeartbeatInterval: durationpb.New(time.Duration(p.HeartbeatInterval)), LogLevel: p.LogLevel, Role: string(p.Role), Supersedes: p.Supersedes}
 	for _, i := range p.Instances {
-		b, err := json.Marshal(i)
-		if err != nil {
-			panic(err) // cannot happen for a struct of plain values
-		}
-		x.Instances = append(x.Instances, b)
+		x.Instances = append(x.Instances, optionalJSON(&i))
 	}
 	x.Network, x.Upgrade = optionalJSON(p.Network), optionalJSON(p.Upgrade)
 	return x
@@ -465,8 +460,7 @@ func toDurationPtr(x *durationpb.Duration) *topology.Duration {
 	if x == nil {
 		return nil
 	}
-	d := topology.Duration(x.AsDuration())
-	return &d
+	return new(topology.Duration(x.AsDuration()))
 }
 
 // FromHeartbeat converts h to its wire form.
@@ -486,7 +480,7 @@ func (x *HeartbeatRequest) Heartbeat() workload.Heartbeat {
 		MemoryUsed: int(u.GetMemoryUsed()), MemoryAvailable: int(u.GetMemoryAvailable()), DiskUsedPercent: u.GetDiskUsedPercent(),
 		NetworkReceived: u.GetNetworkReceived(), NetworkSent: u.GetNetworkSent(), DeviceWritten: u.GetDeviceWritten(),
 		FlashMBPerDay: u.GetFlashMbPerDay(), UptimeSeconds: u.GetUptimeSeconds(), MemoryOverhead: int(u.GetMemoryOverhead())}
-	if u != nil && u.Temperature != nil {
+	if u != nil {
 		usage.Temperature = u.Temperature
 	}
 	return workload.Heartbeat{Node: x.GetNodeId(), Sequence: x.GetSequence(), Usage: usage,
@@ -623,14 +617,6 @@ func (x *HeldBackup) toHeld() *workload.Held {
 		return nil
 	}
 	return &workload.Held{Revision: x.GetRevision(), Epoch: x.GetEpoch(), Time: toTime(x.GetTime()), Bytes: x.GetBytes(), Recipient: x.GetRecipient()}
-}
-
-func fromOpen(o workload.Open) *Open {
-	return &Open{Id: o.ID, Request: FromStreamRequest(o.Request)}
-}
-
-func (x *Open) toOpen() *workload.Open {
-	return &workload.Open{ID: x.GetId(), Request: x.GetRequest().ToStreamRequest()}
 }
 
 // FromStreamRequest converts r to its wire form.

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"net/http"
 	"reflect"
 	"strconv"
@@ -31,10 +32,7 @@ func (c call) bind(s *op.Spec, in any) (err error) {
 
 func (c call) bindQuery(p op.Param, v reflect.Value) (err error) {
 	query := c.URL.Query()
-	text, want := query.Get(p.Name), ""
-	if text == "" {
-		text = p.Field.Tag.Get("default")
-	}
+	text, want := cmp.Or(query.Get(p.Name), p.Field.Tag.Get("default")), ""
 	switch into := v.Addr().Interface().(type) {
 	case *bool:
 		*into, err = flag(c.Request, p.Name)

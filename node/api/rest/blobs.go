@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"log/slog"
@@ -99,9 +100,7 @@ func NewBlobsHandler(o BlobsOptions) (*BlobsHandler, error) {
 	if o.Upload == nil || o.Open == nil || o.Member == nil {
 		return nil, errors.New("rest: Upload, Open and Member are required")
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	h := &BlobsHandler{opts: o, mux: http.NewServeMux()}
 	h.mux.HandleFunc(api.GetBlob.Route, h.blob)
 	h.mux.HandleFunc(api.GetBlobUpload.Route, h.upload)
@@ -148,12 +147,9 @@ func (h *BlobsHandler) blob(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *BlobsHandler) upload(w http.ResponseWriter, r *http.Request) {
-	b, err := api.JSON(h.opts.Upload(r.PathValue("digest")))
-	if err != nil {
+	if err := (call{w: w}).json(http.StatusOK, h.opts.Upload(r.PathValue("digest"))); err != nil {
 		writeError(w, r, err)
-		return
 	}
-	writeBytes(w, http.StatusOK, "application/json", append(b, '\n'))
 }
 
 // saveBackup streams a backup. An error before the first byte gets a normal error response. A later error aborts the

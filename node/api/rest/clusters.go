@@ -194,13 +194,9 @@ func (h *Handler) clusterSession(c call, id string) error {
 	quiet(conn)
 	ctx, cancel := context.WithCancel(c.Context())
 	defer cancel()
-	go func() {
-		select {
-		case <-stopping(c.Context()):
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
+	if streams, ok := ctx.Value(streamsKey{}).(context.Context); ok { // end the session at shutdown
+		defer context.AfterFunc(streams, cancel)()
+	}
 	h.opts.Service.Clusters.Hold(ctx, id, &bufferedConn{conn, buffered})
 	return nil
 }

@@ -79,9 +79,8 @@ func readBody(c call, limit int64, types ...string) ([]byte, error) {
 			api.Invalidf("unsupported content type %q", topology.Shorten(header)).WithHint("send %s", strings.Join(types, " or "))}
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(c.w, c.Body, limit))
-	var tooLarge *http.MaxBytesError
 	switch {
-	case errors.As(err, &tooLarge):
+	case errors.As(err, new(*http.MaxBytesError)):
 		return nil, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the body is larger than %d bytes", limit)}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, &statusError{http.StatusRequestTimeout, api.Invalidf("timed out reading the body")}
@@ -133,6 +132,8 @@ type walker struct {
 type structFields struct {
 	names []string
 	types map[string]reflect.Type
+	// other is the type of every field if types is nil. It is nil if that type is unknown.
+	other reflect.Type
 }
 
 func (w *walker) value(t reflect.Type, path string, depth int) error {
@@ -177,7 +178,7 @@ func (w *walker) object(t reflect.Type, path string, depth int) error {
 	if depth > maxDepth {
 		return tooDeep(path)
 	}
-	known, of := w.fields(t)
+	fields := w.fields(t)
 	seen := map[string]bool{}
 	for w.dec.More() {
 		token, err := w.dec.Token()
@@ -193,9 +194,11 @@ func (w *walker) object(t reflect.Type, path string, depth int) error {
 			return api.Invalidf("duplicate field %q", at)
 		}
 		seen[key] = true
-		next, ok := of(key)
-		if !ok {
-			return api.Invalidf("unknown field %q", at).WithHint("valid fields: %s", strings.Join(known, ", "))
+		next, ok := fields.types[key]
+		if fields.types == nil {
+			next = fields.other
+		} else if !ok {
+			return api.Invalidf("unknown field %q", at).WithHint("valid fields: %s", strings.Join(fields.names, ", "))
 		}
 		if err := w.value(next, at, depth); err != nil {
 			return err
@@ -209,25 +212,17 @@ func tooDeep(path string) error {
 	return api.Invalidf("field %s is nested deeper than %d levels", topology.Shorten(path), maxDepth)
 }
 
-// fields returns the field names of t and a function that looks up their types. Types other than structs accept any
-// name.
-func (w *walker) fields(t reflect.Type) ([]string, func(string) (reflect.Type, bool)) {
+// fields returns the fields of t. Types other than structs accept any name.
+func (w *walker) fields(t reflect.Type) structFields {
 	t = indirect(t)
 	switch {
 	case t != nil && t.Kind() == reflect.Map:
-		return nil, func(string) (reflect.Type, bool) { return t.Elem(), true }
+		return structFields{other: t.Elem()}
 	case t == nil || t.Kind() != reflect.Struct:
-		return nil, func(string) (reflect.Type, bool) { return nil, true }
+		return structFields{}
+	case w.known[t].types != nil:
+		return w.known[t]
 	}
-	f, ok := w.known[t]
-	if !ok {
-		f = fieldsOf(t)
-		w.known[t] = f
-	}
-	return f.names, func(key string) (reflect.Type, bool) { ft, ok := f.types[key]; return ft, ok }
-}
-
-func fieldsOf(t reflect.Type) structFields {
 	out := structFields{types: map[string]reflect.Type{}}
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -237,6 +232,7 @@ func fieldsOf(t reflect.Type) structFields {
 		out.names = append(out.names, name)
 		out.types[name] = f.Type
 	}
+	w.known[t] = out
 	return out
 }
 
@@ -259,7 +255,6 @@ func indirect(t reflect.Type) reflect.Type {
 func explainJSON(err error) error {
 	var syntax *json.SyntaxError
 	var mismatch *json.UnmarshalTypeError
-	var notBase64 base64.CorruptInputError
 	switch {
 	case err == nil:
 		return nil
@@ -267,7 +262,7 @@ func explainJSON(err error) error {
 		return api.Invalidf("the body is not valid JSON: %s, at byte %d", syntax, syntax.Offset)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return api.Invalidf("the body is not valid JSON: unexpected end of input")
-	case errors.As(err, &notBase64):
+	case errors.As(err, new(base64.CorruptInputError)):
 		return api.Invalidf("the content is not valid base64").WithHint("encode it with `base64 -w0 FILE`")
 	case errors.As(err, &mismatch) && mismatch.Field == "": // encoding/json reports no field name for map values
 		return api.Invalidf("a value cannot be %s: expected %s", given(mismatch.Value), wanted(mismatch.Type))

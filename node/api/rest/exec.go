@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -37,11 +38,8 @@ func (h *Handler) exec(c call) error {
 		return err
 	}
 	asker := wire.Frames(conn, buffered)
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		h.whileAllowed(ctx, c, h.mayExec(c), func() {}, cancel)
-	}()
+	var checking sync.WaitGroup
+	checking.Go(func() { h.whileAllowed(ctx, c, h.mayExec(c), func() {}, cancel) })
 	defer context.AfterFunc(ctx, func() { _ = node.Close() })()
 	doing := "run a command on " + c.PathValue("id")
 	err = wire.Relay(node, asker, func(err error) workload.StreamEnd {
@@ -51,7 +49,7 @@ func (h *Handler) exec(c call) error {
 		return api.ToStreamEnd(api.LostStream(doing, err))
 	})
 	cancel(nil)
-	<-watched
+	checking.Wait()
 	h.opts.Logger.Debug("exec ended", "by", c.principal.String(), "from", c.RemoteAddr, "error", err)
 	return nil
 }

@@ -77,17 +77,10 @@ func (o HandlerOptions) withDefaults() HandlerOptions {
 	if o.Ready == nil {
 		o.Ready = func() []string { return nil }
 	}
-	for _, f := range []struct {
-		field *time.Duration
-		value time.Duration
-	}{{&o.Heartbeat, 15 * time.Second}, {&o.WriteTimeout, 10 * time.Second}, {&o.BodyTimeout, 10 * time.Second}} {
-		if *f.field == 0 {
-			*f.field = f.value
-		}
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Heartbeat = cmp.Or(o.Heartbeat, 15*time.Second)
+	o.WriteTimeout = cmp.Or(o.WriteTimeout, 10*time.Second)
+	o.BodyTimeout = cmp.Or(o.BodyTimeout, 10*time.Second)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	return o
 }
 
@@ -126,9 +119,8 @@ func NewHandler(o HandlerOptions) (*Handler, error) {
 		h.metrics = promhttp.HandlerFor(o.Metrics, promhttp.HandlerOpts{MaxRequestsInFlight: 4, ErrorHandling: promhttp.ContinueOnError})
 	}
 	for _, route := range h.routes() {
-		h.mux.Handle(route.method+" "+route.path, h.serve(route))
+		h.mux.Handle(route.Route, h.serve(route))
 	}
-	h.mux.Handle("/clusters/{cluster}/", h.serve(route{relays: true, leader: true, do: h.askCluster}))
 	h.serveConsole()
 	return h, nil
 }
@@ -142,15 +134,7 @@ type call struct {
 
 // route is one API endpoint.
 type route struct {
-	method, path string
-	// query lists the allowed parameters of a mutating route. Others are rejected.
-	query []string
-	// leader routes need state that only the leader has, so other masters forward them.
-	leader bool
-	// relays routes forward requests unchanged and accept any parameters.
-	relays bool
-	// open routes skip authentication.
-	open bool
+	*op.Spec // In is nil if the route forwards requests unchanged and accepts any parameters
 	// do either writes the response, or returns an error without writing anything.
 	do func(call) error
 }
@@ -194,44 +178,40 @@ func (h *Handler) limitTime(w http.ResponseWriter, r *http.Request) {
 // serve returns a handler that authenticates the caller and runs the route.
 func (h *Handler) serve(route route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c := call{Request: r.WithContext(api.WithOrigin(r.Context(), h.origin(r))), w: w}
-		if !route.open {
-			p, err := h.Principal(r)
-			if err != nil {
-				writeError(w, r, err)
-				return
-			}
-			if p.Kind == auth.KindAnonymous { // reject before reading the body
-				writeError(w, r, fmt.Errorf("%w: %s %s requires a token or a client certificate", auth.ErrUnauthenticated, route.method, route.path))
-				return
-			}
-			c.principal = p
-			if rec, ok := w.(*recorder); ok {
-				rec.principal = p.String()
-			}
-		}
-		if route.leader {
-			if passed, err := h.passToLeader(&c); err != nil {
-				writeError(w, r, err)
-				return
-			} else if passed {
-				return
-			}
-		}
-		if err := cmp.Or(route.checkQuery(r), c.readStale()); err != nil {
-			writeError(w, r, err)
-			return
-		}
-		if asOf := h.opts.Service.AsOf(c.Context()); asOf != nil && !route.open {
-			w.Header().Set(api.AsOfHeader, asOf.UTC().Format(time.RFC3339Nano))
-		}
-		if err := route.do(c); err != nil {
-			if r.Method == http.MethodGet { // the service audits mutations itself
-				h.opts.Service.RecordRefusal(c.Context(), c.principal, r.URL.Path, err)
-			}
+		if err := h.run(route, w, r); err != nil {
 			writeError(w, r, err)
 		}
 	})
+}
+
+func (h *Handler) run(route route, w http.ResponseWriter, r *http.Request) (err error) {
+	c := call{Request: r.WithContext(api.WithOrigin(r.Context(), h.origin(r))), w: w}
+	if !route.Is(op.Public) {
+		if c.principal, err = h.Principal(r); err != nil {
+			return err
+		}
+		if c.principal.Kind == auth.KindAnonymous { // reject before reading the body
+			return fmt.Errorf("%w: %s requires a token or a client certificate", auth.ErrUnauthenticated, route.Route)
+		}
+		if rec, ok := w.(*recorder); ok {
+			rec.principal = c.principal.String()
+		}
+	}
+	if route.ServedBy == op.Leader {
+		if passed, err := h.passToLeader(&c); err != nil || passed {
+			return err
+		}
+	}
+	if err := cmp.Or(route.checkQuery(r), c.readStale()); err != nil {
+		return err
+	}
+	if asOf := h.opts.Service.AsOf(c.Context()); asOf != nil && !route.Is(op.Public) {
+		w.Header().Set(api.AsOfHeader, asOf.UTC().Format(time.RFC3339Nano))
+	}
+	if err = route.do(c); err != nil && r.Method == http.MethodGet { // the service audits mutations itself
+		h.opts.Service.RecordRefusal(c.Context(), c.principal, r.URL.Path, err)
+	}
+	return err
 }
 
 // origin returns the source of a request for the audit log. fromHeader is trusted only from a master or the parent
@@ -254,39 +234,50 @@ func (h *Handler) origin(r *http.Request) string {
 	return host
 }
 
-// sameRights fails if the caller's rights have changed since a long-running call started.
-func (c call) sameRights(now auth.Principal) error {
+// recheck authenticates and authorizes a long-running call again, since a token may have been removed or a certificate
+// may have expired. It also fails if the caller's rights have changed since the call started.
+func (h *Handler) recheck(c call, allowed func(auth.Principal) error) error {
+	now, err := h.Principal(c.Request)
+	if err != nil {
+		return err
+	}
 	if !reflect.DeepEqual(now.Rights, c.principal.Rights) {
 		return fmt.Errorf("%w: the rights of %s have changed: retry the request", auth.ErrDenied, now)
 	}
-	return nil
+	return allowed(now)
 }
 
 // checkQuery rejects unknown parameters on a mutating request. Otherwise a typo such as dryrun for dry_run would apply
 // the change.
 func (route route) checkQuery(r *http.Request) error {
-	if r.Method == http.MethodGet || r.Method == http.MethodHead || route.relays {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead || route.In == nil {
 		return nil
 	}
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return api.Invalidf("invalid query parameters: %w", err)
 	}
+	var allowed []string
+	for _, p := range route.Params() {
+		if p.In == op.InQuery {
+			allowed = append(allowed, p.Name)
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if slices.Contains(route.query, name) {
+		if slices.Contains(allowed, name) {
 			continue
 		}
 		refusal := api.Invalidf("unknown parameter %q: nothing was changed", topology.Shorten(name))
 		plain := func(s string) string { return strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(s)) }
-		for _, known := range route.query {
+		for _, known := range allowed {
 			if plain(known) == plain(name) {
 				return refusal.WithHint("did you mean %s?", known)
 			}
 		}
-		if len(route.query) == 0 {
-			return refusal.WithHint("%s %s has no parameters", route.method, route.path)
+		if len(allowed) == 0 {
+			return refusal.WithHint("%s has no parameters", route.Route)
 		}
-		return refusal.WithHint("valid parameters: %s", strings.Join(route.query, ", "))
+		return refusal.WithHint("valid parameters: %s", strings.Join(allowed, ", "))
 	}
 	return nil
 }
@@ -329,8 +320,7 @@ func writeBytes(w http.ResponseWriter, status int, contentType string, b []byte)
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
 	w.WriteHeader(status)
-	// The write fails only if the client is gone.
-	_, _ = bytes.NewReader(b).WriteTo(w)
+	_, _ = w.Write(b) // fails only if the client is gone
 }
 
 // recorder records the response status and size for the log.
@@ -464,9 +454,8 @@ func (e *statusError) Unwrap() error { return e.cause }
 
 // writeError writes err as a problem document.
 func writeError(w http.ResponseWriter, r *http.Request, err error) {
-	var special *statusError
 	status := 0
-	if errors.As(err, &special) {
+	if special, ok := errors.AsType[*statusError](err); ok {
 		status = special.status
 	}
 	if errors.Is(err, topology.ErrBehind) {

@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -87,21 +86,16 @@ func (h *Handler) appLogs(c call, q appLogQuery) error {
 			var all sync.WaitGroup
 			defer all.Wait()
 			defer sub.Close()
-			request.Changed = changes(sub, &all)
+			changed := make(chan struct{}, 1)
+			request.Changed = changed
+			all.Go(func() {
+				for range sub.Changes() {
+					wake.Up(changed)
+				}
+			})
 		}
 		return h.opts.Service.AppLogs(ctx, c.principal, request, deliver)
 	})
-}
-
-// changes returns a channel that is signaled on changes until sub ends.
-func changes(sub *feed.Subscription, all *sync.WaitGroup) <-chan struct{} {
-	changed := make(chan struct{}, 1)
-	all.Go(func() {
-		for range sub.Changes() {
-			wake.Up(changed)
-		}
-	})
-	return changed
 }
 
 // lines streams log lines as they arrive. Nothing is buffered: a slow client applies backpressure to the source. An
@@ -147,11 +141,7 @@ func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Pr
 		case <-first.C:
 			sign()
 		case <-tick.C:
-			p, err := h.Principal(c.Request)
-			if err == nil {
-				err = cmp.Or(c.sameRights(p), allowed(p))
-			}
-			if kind := api.Classify(err); err != nil && kind.Kind != api.KindUnavailable {
+			if err := h.recheck(c, allowed); err != nil && api.Classify(err).Kind != api.KindUnavailable {
 				cancel(err)
 				return
 			}

@@ -23,6 +23,7 @@ func (h *Handler) routes() []route {
 		api.GetBlob.ID: h.blob, api.WriteBlob.ID: h.writeBlob,
 	}
 	routes := []route{
+		{&op.Spec{Route: "/clusters/{cluster}/", ServedBy: op.Leader}, h.askCluster},
 		byHand(h, registerNode, h.register),
 		byHand(h, openClusterSession, h.clusterSession),
 		byHand(h, endClusterSession, h.endClusterSession),
@@ -43,7 +44,7 @@ func (h *Handler) routes() []route {
 		if do == nil {
 			do = func(c call) error { return h.serveJSON(c, s) }
 		}
-		routes = append(routes, routeOf(s, do))
+		routes = append(routes, route{s, do})
 	}
 	return routes
 }
@@ -53,22 +54,12 @@ func (h *Handler) Specs() []*op.Spec {
 	return slices.Concat(h.opts.Service.Router.Specs(), h.own.Specs())
 }
 
-func routeOf(s *op.Spec, do func(call) error) route {
-	r := route{method: s.Method(), path: s.Path(), leader: s.ServedBy == op.Leader, open: s.Is(op.Public), do: do}
-	for _, p := range s.Params() {
-		if p.In == op.InQuery {
-			r.query = append(r.query, p.Name)
-		}
-	}
-	return r
-}
-
 // byHand returns the route of an operation that exists only over HTTP. Once the caller is admitted, do writes the
 // response.
 func byHand[In, Out any](h *Handler, o op.Op[In, Out], do func(call, In) error) route {
 	s := o.Spec()
 	h.own.Guard(s)
-	return routeOf(s, func(c call) error {
+	return route{s, func(c call) error {
 		var in In
 		if err := c.bind(s, &in); err != nil {
 			return err
@@ -77,7 +68,7 @@ func byHand[In, Out any](h *Handler, o op.Op[In, Out], do func(call, In) error) 
 			return err
 		}
 		return do(c, in)
-	})
+	}}
 }
 
 // serveJSON decodes a request, runs its operation and writes the result.
@@ -100,8 +91,7 @@ func (h *Handler) serveJSON(c call, s *op.Spec) error {
 	case err != nil:
 		return err
 	case s.Out == reflect.TypeFor[op.None]():
-		c.w.WriteHeader(http.StatusNoContent)
-		return nil
+		return noContent(c, nil)
 	case s.Creates():
 		c.w.Header().Set("Location", c.URL.Path+"/"+url.PathEscape(s.CreatedID(out)))
 		return c.json(http.StatusCreated, out)

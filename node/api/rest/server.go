@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -26,6 +27,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/console"
+	wire "piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/pki"
 )
 
@@ -75,20 +77,11 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	for _, f := range []struct {
-		field *int
-		value int
-	}{{&o.MaxConnections, 256}, {&o.MaxConnectionsPerIP, 64}, {&o.Burst, 200}} {
-		if *f.field == 0 {
-			*f.field = f.value
-		}
-	}
-	if o.Rate == 0 {
-		o.Rate = 100
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.MaxConnections = cmp.Or(o.MaxConnections, 256)
+	o.MaxConnectionsPerIP = cmp.Or(o.MaxConnectionsPerIP, 64)
+	o.Rate = cmp.Or(o.Rate, 100)
+	o.Burst = cmp.Or(o.Burst, 200)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	return o
 }
 
@@ -299,15 +292,7 @@ func listenTCP(address string, max, maxPerIP int) (net.Listener, error) {
 	config := net.ListenConfig{
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3},
 		// Accepted connections inherit the option from the listener.
-		Control: func(_, _ string, c syscall.RawConn) error {
-			var err error
-			if e := c.Control(func(fd uintptr) {
-				err = setUserTimeout(fd, userTimeout)
-			}); e != nil {
-				return e
-			}
-			return err
-		},
+		Control: func(_, _ string, c syscall.RawConn) error { return wire.SetUserTimeout(c, userTimeout) },
 	}
 	l, err := config.Listen(context.Background(), "tcp", address)
 	if err != nil {

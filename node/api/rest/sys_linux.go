@@ -4,15 +4,9 @@ import (
 	"errors"
 	"net"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
-
-// setUserTimeout makes the kernel close the connection if sent data stays unacknowledged for d.
-func setUserTimeout(fd uintptr, d time.Duration) error {
-	return unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d/time.Millisecond))
-}
 
 func peerUID(c net.Conn) (uint32, error) {
 	sc, ok := c.(syscall.Conn)

@@ -86,7 +86,7 @@ func (h *Handler) stream(c call, kinds []string, sub *feed.Subscription, s *stre
 				return err
 			}
 		case <-tick.C:
-			if err := h.stillAllowed(c, kinds); err != nil {
+			if err := h.recheck(c, func(p auth.Principal) error { return h.opts.Service.AuthorizeWatch(p, kinds) }); err != nil {
 				return s.cut(err)
 			}
 			if err := s.heartbeat(); err != nil {
@@ -109,15 +109,6 @@ func waiting(sub *feed.Subscription) []feed.Change {
 		out = append(out, change)
 	}
 	return out
-}
-
-// stillAllowed rechecks the credential, since a token may have been removed or a certificate may have expired.
-func (h *Handler) stillAllowed(c call, kinds []string) error {
-	p, err := h.Principal(c.Request)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(c.sameRights(p), h.opts.Service.AuthorizeWatch(p, kinds))
 }
 
 // watchKinds parses ?kinds=node,alert. An empty list means all kinds.
@@ -220,10 +211,7 @@ func (s *stream) flush() error {
 // writeChange writes one event. The ID precedes the data, so a client that received the data also has the complete ID.
 // The JSON contains no line breaks.
 func writeChange(w io.Writer, c feed.Change) error {
-	name, id := c.Kind, ""
-	if name == "" {
-		name = streamEvent
-	}
+	name, id := cmp.Or(c.Kind, streamEvent), ""
 	if c.ID != "" || c.Type == feed.TypeReset {
 		// An empty ID clears the client's last event ID.
 		id = "id:" + c.ID + "\n"

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -42,9 +43,7 @@ type Identify func(*http.Request) (auth.Principal, error)
 // New returns a handler that serves the gRPC services over HTTP/2 (content type application/grpc). Nodes are
 // authenticated by their TLS client certificate, and callers of TopologyService by identify.
 func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
-	if logger == nil {
-		logger = slog.New(slog.DiscardHandler)
-	}
+	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	g := grpc.NewServer(
 		grpc.MaxRecvMsgSize(MaxMessage),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (resp any, err error) {
@@ -194,12 +193,10 @@ func firstMessage(stream piccolov1.NodeAgentService_AttachServer) (*piccolov1.Ag
 		m, err := stream.Recv()
 		first <- received{m, err}
 	}()
-	timer := time.NewTimer(helloTimeout)
-	defer timer.Stop()
 	select {
 	case r := <-first:
 		return r.m, r.err
-	case <-timer.C:
+	case <-time.After(helloTimeout):
 		return nil, api.Invalidf("attach: no hello received within %s", helloTimeout)
 	case <-stream.Context().Done():
 		return nil, stream.Context().Err()
@@ -286,7 +283,7 @@ func toStatus(err error) error {
 	if err == nil {
 		return nil
 	}
-	if _, ok := status.FromError(err); ok && !isAPI(err) {
+	if _, ok := status.FromError(err); ok && !errors.As(err, new(*api.Error)) {
 		return err
 	}
 	e := api.Classify(err)
@@ -307,11 +304,6 @@ func toStatus(err error) error {
 	return detailed.Err()
 }
 
-func isAPI(err error) bool {
-	var e *api.Error
-	return errors.As(err, &e)
-}
-
 // masters serves the other masters.
 type masters struct {
 	piccolov1.UnimplementedMasterServiceServer
@@ -330,10 +322,7 @@ func (s *masters) Inquire(ctx context.Context, x *piccolov1.Inquiry) (*piccolov1
 
 func (s *masters) FetchSecrets(ctx context.Context, _ *piccolov1.FetchSecretsRequest) (*piccolov1.Secrets, error) {
 	secrets, err := s.service.FetchSecrets(ctx, principal(ctx))
-	if err != nil {
-		return nil, err
-	}
-	return &piccolov1.Secrets{CaKey: secrets.CAKey, StoreKey: secrets.StoreKey}, nil
+	return &piccolov1.Secrets{CaKey: secrets.CAKey, StoreKey: secrets.StoreKey}, err
 }
 
 func (s *masters) TakeSeat(ctx context.Context, x *piccolov1.TakeSeatRequest) (*piccolov1.TakeSeatResponse, error) {
@@ -389,8 +378,6 @@ func (s *masters) Stream(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, p
 func opened(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.StreamPiece]) (*wire, *piccolov1.StreamOpening, error) {
 	w := &wire{calls: calls, in: make(chan received), over: make(chan struct{})}
 	go w.run() // exits when the call ends
-	timer := time.NewTimer(helloTimeout)
-	defer timer.Stop()
 	select {
 	case r := <-w.in:
 		if r.err != nil || r.piece.GetOpening() != nil {
@@ -398,7 +385,7 @@ func opened(calls grpc.BidiStreamingServer[piccolov1.StreamPiece, piccolov1.Stre
 		}
 		w.close()
 		return nil, nil, api.Invalidf("open a stream: the first message must identify the stream")
-	case <-timer.C:
+	case <-time.After(helloTimeout):
 		w.close()
 		return nil, nil, api.Invalidf("open a stream: no message received within %s", helloTimeout)
 	}
