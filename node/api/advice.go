@@ -60,10 +60,10 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 			pending++
 		}
 	}
-	out = append(out, unwell(instances, now)...)
+	out = append(out, unhealthyApps(instances, now)...)
 	repair := topology.Repair(topology.KnownFacts(config, nodes, now))
 	survival := topology.Survival(counted, repair.Words)
-	if name := unheard(self, nodes); name != "" {
+	if name := silentMaster(self, nodes); name != "" {
 		survival = "No heartbeat from master " + name + " since this node started. The cluster's fault tolerance will be known shortly."
 	}
 	if survival != "" && storeAdvice(self) == "" && self.Mode != "Offline" && self.Mode != "Removed" {
@@ -103,9 +103,9 @@ func versions(nodes []topology.Node) string {
 	return ""
 }
 
-// unheard returns the name of a master that is not marked lost but has sent no heartbeat since this master started. It
-// returns "" on a sub, which receives no heartbeats.
-func unheard(self SelfStatus, nodes []topology.Node) string {
+// silentMaster returns the name of a master that is not marked lost but has sent no heartbeat since this master
+// started. It returns "" on a sub, which receives no heartbeats.
+func silentMaster(self SelfStatus, nodes []topology.Node) string {
 	if self.Role != topology.RoleMaster {
 		return ""
 	}
@@ -141,11 +141,11 @@ const restartTimeout = 40 * time.Second
 // restartsAsMaster reports whether a node is down only for the restart that follows its promotion. Its store starts
 // first, so it may already be a standby or a voter. Its API port is recorded when it first attaches as a master.
 func restartsAsMaster(n topology.Node, nodes []topology.Node, now time.Time) bool {
-	heard := n.LostAt()
+	lastSeen := n.LostAt()
 	if n.LastHeartbeat != nil { // always nil on a sub
-		heard = *n.LastHeartbeat
+		lastSeen = *n.LastHeartbeat
 	}
-	if n.Role != topology.RoleMaster || !n.Lost() || now.Sub(heard) >= restartTimeout {
+	if n.Role != topology.RoleMaster || !n.Lost() || now.Sub(lastSeen) >= restartTimeout {
 		return false
 	}
 	masters, voters := 0, 0
@@ -181,21 +181,21 @@ func notReady(n topology.Node, now time.Time) string {
 	return fmt.Sprintf("%s is NotReady%s (%s): %s", n.Name, since, strings.ReplaceAll(reasons.String(), ",", ", "), strings.ReplaceAll(strings.Join(remedies, "; "), "NODE", n.Name))
 }
 
-// maxUnwellApps limits how many apps the advice lists.
-const maxUnwellApps = 5
+// maxUnhealthyApps limits how many apps the advice lists.
+const maxUnhealthyApps = 5
 
-// unwell returns a line for each app with unhealthy instances, giving the reason of the first such instance.
-func unwell(instances []workload.InstanceStatus, now time.Time) []string {
+// unhealthyApps returns a line for each app with unhealthy instances, giving the reason of the first such instance.
+func unhealthyApps(instances []workload.InstanceStatus, now time.Time) []string {
 	byApp := map[string][]workload.InstanceStatus{}
 	for _, i := range workload.Unwell(instances, now) {
 		byApp[i.App] = append(byApp[i.App], i)
 	}
 	var out []string
 	for _, app := range slices.Sorted(maps.Keys(byApp)) {
-		if len(out) == maxUnwellApps {
+		if len(out) == maxUnhealthyApps {
 			return append(out, fmt.Sprintf("%d apps in total are unhealthy: run `piccolo app ls` to list them", len(byApp)))
 		}
-		line := trouble(byApp[app][0], now)
+		line := describeInstance(byApp[app][0], now)
 		if n := len(byApp[app]); n > 1 {
 			line = fmt.Sprintf("%d instances are unhealthy; %s", n, line)
 		}
@@ -204,8 +204,8 @@ func unwell(instances []workload.InstanceStatus, now time.Time) []string {
 	return out
 }
 
-// trouble describes an instance's state, its duration and its reason.
-func trouble(i workload.InstanceStatus, now time.Time) string {
+// describeInstance describes an instance's state, its duration and its reason.
+func describeInstance(i workload.InstanceStatus, now time.Time) string {
 	name, state := i.SlotName(), string(i.State)
 	if i.Slot == i.Node { // global service
 		name = i.App + "/" + i.Service + " on " + i.NodeName

@@ -25,7 +25,7 @@ type HostVolumes interface {
 	HostVolume(ctx context.Context, name string) (bool, error)
 }
 
-func beyond(p auth.Principal, format string, args ...any) error {
+func forbidden(p auth.Principal, format string, args ...any) error {
 	return Classify(fmt.Errorf("%w: %s may not do this: %s", auth.ErrDenied, p, fmt.Sprintf(format, args...))).WithHint("ask an administrator")
 }
 
@@ -34,7 +34,7 @@ func withHostAccess(p auth.Principal, app workload.App) error {
 		return nil
 	}
 	if what := app.HostAccess(); what != "" {
-		return beyond(p, "in app %s, %s, which grants host access", app.Name, what)
+		return forbidden(p, "in app %s, %s, which grants host access", app.Name, what)
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (s *Service) inUse(name string) usage {
 // mayReach checks that p may change or exec into the app in its current state.
 func (u usage) mayReach(p auth.Principal, name string) error {
 	if !p.Sees(name) {
-		return beyond(p, "access is limited to these apps: %s", strings.Join(p.Rights.Apps, ", "))
+		return forbidden(p, "access is limited to these apps: %s", strings.Join(p.Rights.Apps, ", "))
 	}
 	for _, app := range u[name] {
 		if err := withHostAccess(p, app); err != nil {
@@ -94,13 +94,13 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 	app, cluster := c.Labels[workload.LabelApp], c.Labels[workload.LabelCluster]
 	used := s.inUse(app)
 	if len(used[app]) == 0 || cluster != "" && cluster != s.Knowledge.Topology().ID {
-		return beyond(p, "the container does not belong to an app")
+		return forbidden(p, "the container does not belong to an app")
 	}
 	if err := used.mayReach(p, app); err != nil {
 		return err
 	}
 	if c.Labels[workload.LabelHostAccess] != "" {
-		return beyond(p, "container %s has host access", c.Name)
+		return forbidden(p, "container %s has host access", c.Name)
 	}
 	// Nodes of format 1 do not set that label.
 	plan, err := s.Plans.NodePlan(ctx, node)
@@ -108,7 +108,7 @@ func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c
 		return Classify(err)
 	}
 	if slices.ContainsFunc(plan.Stop, func(x workload.PlanChange) bool { return x.Instance == c.Labels[workload.LabelInstance] }) {
-		return beyond(p, "container %s is being stopped", c.Name)
+		return forbidden(p, "container %s is being stopped", c.Name)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	now := used[app.Name] // the app may keep what an administrator has granted it
 	for _, service := range app.Services {
 		if service.Logs.Remote() && !slices.ContainsFunc(now, func(a workload.App) bool { return a.SendsLogs(service.Logs) }) {
-			return beyond(p, "service %s sends its logs to a custom address", service.Name)
+			return forbidden(p, "service %s sends its logs to a custom address", service.Name)
 		}
 	}
 	for _, kind := range []workload.FileKind{workload.KindSecret, workload.KindConfig} {
@@ -234,11 +234,11 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 	}
 	for _, service := range app.Services {
 		image := service.Spec.Image
-		poses := func(o workload.Service) bool { // a local image name contains only a prefix of the digest
+		impersonates := func(o workload.Service) bool { // a local image name contains only a prefix of the digest
 			return workload.LocalImage(o.Spec.Image) == workload.LocalImage(image) && digestOf(o.Spec.Image) != digestOf(image)
 		}
-		if slices.ContainsFunc(others, func(a workload.App) bool { return slices.ContainsFunc(a.Services, poses) }) {
-			return beyond(p, "image %s has the same local name as another app's image", image)
+		if slices.ContainsFunc(others, func(a workload.App) bool { return slices.ContainsFunc(a.Services, impersonates) }) {
+			return forbidden(p, "image %s has the same local name as another app's image", image)
 		}
 	}
 	for key, v := range app.Volumes {
@@ -248,9 +248,9 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		case err != nil:
 			return Classify(err)
 		case ofHost:
-			return beyond(p, "volume %s was created with a driver or driver_opts, which still apply", name)
+			return forbidden(p, "volume %s was created with a driver or driver_opts, which still apply", name)
 		case slices.ContainsFunc(others, has):
-			return beyond(p, "volume %s is also used by another app", name)
+			return forbidden(p, "volume %s is also used by another app", name)
 		}
 	}
 	for key, n := range app.Networks {
@@ -259,11 +259,11 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		switch {
 		case slices.ContainsFunc(now, func(a workload.App) bool { return uses(a) && a.Networks[a.NetworkNamed(name)].Name == n.Name }):
 		case slices.ContainsFunc(others, uses):
-			return beyond(p, "network %s is also used by another app", name)
+			return forbidden(p, "network %s is also used by another app", name)
 		case n.External || n.Name != "": // root may have created it on a node, with any driver
 			known := slices.ContainsFunc(slices.Concat(slices.Collect(maps.Values(used))...), uses)
 			if !known && (n.External || strings.HasPrefix(n.Name, "piccolo-")) || p.Limited() {
-				return beyond(p, "network %s does not belong to the app", name)
+				return forbidden(p, "network %s does not belong to the app", name)
 			}
 		}
 	}
@@ -279,16 +279,16 @@ func digestOf(image string) string {
 func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.File) error {
 	switch {
 	case !p.Sees(f.App):
-		return beyond(p, "%s %s was not deployed with any of these apps: %s", kind, f.Name, strings.Join(p.Rights.Apps, ", "))
+		return forbidden(p, "%s %s was not deployed with any of these apps: %s", kind, f.Name, strings.Join(p.Rights.Apps, ", "))
 	case kind == workload.KindSecret && f.App == "" && strings.HasPrefix(f.Name, workload.RegistrySecret("")):
-		return beyond(p, "secret %s holds registry credentials", f.Name)
+		return forbidden(p, "secret %s holds registry credentials", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
 		if user == workload.UsedByAlerts || user == workload.UsedByLogs || user != "" && u.mayReach(p, user) != nil {
 			if !p.Sees(user) {
 				user = "another app"
 			}
-			return beyond(p, "%s %s is used by %s", kind, f.Name, user)
+			return forbidden(p, "%s %s is used by %s", kind, f.Name, user)
 		}
 	}
 	return nil
@@ -319,17 +319,17 @@ func (s *Service) mayPush(ctx context.Context, p auth.Principal, ref workload.Im
 		return err
 	}
 	if p.Limited() && !namedAfterOwnApp(p, ref) {
-		return beyond(p, "the image name must start with the app name, such as %s-web", p.Rights.Apps[0])
+		return forbidden(p, "the image name must start with the app name, such as %s-web", p.Rights.Apps[0])
 	}
 	used := s.inUse("")
 	for _, name := range used.outOfReach(p) {
 		if slices.ContainsFunc(used[name], func(a workload.App) bool { return slices.Contains(imagesOf(a), ref.Tagged()) }) {
-			return beyond(p, "image %s belongs to another app", ref.Tagged())
+			return forbidden(p, "image %s belongs to another app", ref.Tagged())
 		}
 	}
 	pushed := slices.DeleteFunc(s.ImageIndex.Images(), func(i workload.Image) bool { return i.By != p.String() })
 	if p.Limited() && len(pushed) >= maxOwnImages {
-		return beyond(p, "this user has reached the limit of %d images; ask an administrator to remove unused images", len(pushed))
+		return forbidden(p, "this user has reached the limit of %d images; ask an administrator to remove unused images", len(pushed))
 	}
 	return nil
 }

@@ -87,8 +87,8 @@ func notice(c workload.Container, at time.Time, format string, args ...any) work
 const (
 	// reorderWindow is how long a followed line waits for earlier lines from other containers.
 	reorderWindow = 200 * time.Millisecond
-	// silenceOfNode is the timeout for a node's next line when not following.
-	silenceOfNode = 10 * time.Second
+	// nodeTimeout is the timeout for a node's next line when not following.
+	nodeTimeout = 10 * time.Second
 	// restartPause is the minimum interval between attempts to read a container.
 	restartPause = 2 * time.Second
 	// maxWaiting limits the queued lines of one container, in bytes. Each line counts as its length plus lineCost.
@@ -112,12 +112,12 @@ type merge struct {
 
 // source is a container whose log is being read.
 type source struct {
-	c     workload.Container
-	read  *progress
-	stop  context.CancelFunc
-	queue []item
-	room  *semaphore.Weighted
-	ended bool
+	c        workload.Container
+	read     *progress
+	stop     context.CancelFunc
+	queue    []item
+	capacity *semaphore.Weighted
+	ended    bool
 	// since is when the merge started waiting for this source.
 	since time.Time
 }
@@ -138,8 +138,8 @@ type progress struct {
 	last     time.Time // timestamp of the newest line
 	same     int       // number of lines with that timestamp
 	reported bool      // a read failure has been reported
-	// asked is the request of the last read.
-	asked workload.LogRequest
+	// request is what the last read asked the node for.
+	request workload.LogRequest
 	// broken is set if the node was lost during the read, so lines may be missing.
 	broken bool
 }
@@ -150,9 +150,9 @@ func (m *merge) start(parent context.Context, c workload.Container, r workload.L
 	m.progress[key(c)] = p
 	read := *p // the reader's own copy
 	ctx, cancel := context.WithCancel(parent)
-	src := &source{c: c, read: p, stop: cancel, room: semaphore.NewWeighted(maxWaiting), since: time.Now()}
+	src := &source{c: c, read: p, stop: cancel, capacity: semaphore.NewWeighted(maxWaiting), since: time.Now()}
 	m.live[src] = true
-	p.c, p.began, p.asked = c, src.since, r
+	p.c, p.began, p.request = c, src.since, r
 	n := topology.Node{ID: c.Node, Name: c.NodeName}
 	m.readers.Go(func() {
 		defer cancel()
@@ -164,7 +164,7 @@ func (m *merge) start(parent context.Context, c workload.Container, r workload.L
 				read.same--
 				return nil
 			}
-			if err := src.room.Acquire(ctx, weight(l)); err != nil {
+			if err := src.capacity.Acquire(ctx, weight(l)); err != nil {
 				return err
 			}
 			return m.put(ctx, item{from: src, line: l})
@@ -231,8 +231,8 @@ func (m *merge) enqueue(it item) error {
 	problem := Classify(it.err)
 	p := src.read
 	p.broken = problem != nil && (p.broken || problem.Kind == KindUnavailable)
-	if problem == nil && p.asked.Tail > 0 {
-		p.asked.Tail = workload.AllLines // the tail was read, so all further lines are new
+	if problem == nil && p.request.Tail > 0 {
+		p.request.Tail = workload.AllLines // the tail was read, so all further lines are new
 	}
 	if problem == nil {
 		return nil
@@ -313,11 +313,11 @@ func before(a, b workload.LogLine) bool {
 func (m *merge) giveUp(missing []*source, now time.Time) (time.Duration, error) {
 	rest := time.Hour
 	for _, src := range missing {
-		left := silenceOfNode - now.Sub(src.since)
+		left := nodeTimeout - now.Sub(src.since)
 		if left <= 0 {
 			delete(m.live, src)
 			src.stop()
-			return 0, m.reportOnce(src, "no response from node "+src.c.NodeName+" for "+silenceOfNode.String()+": some lines are missing")
+			return 0, m.reportOnce(src, "no response from node "+src.c.NodeName+" for "+nodeTimeout.String()+": some lines are missing")
 		}
 		rest = min(rest, left)
 	}
@@ -343,7 +343,7 @@ func (m *merge) next(src *source, missing []*source) error {
 	}
 	began := time.Now()
 	err := m.deliver(it.line)
-	src.room.Release(weight(it.line))
+	src.capacity.Release(weight(it.line))
 	took := time.Since(began)
 	for _, other := range missing {
 		other.since = other.since.Add(took)
@@ -382,7 +382,7 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 
 // rest returns the request that resumes a followed log. If no line has arrived yet, it repeats the previous request.
 func (p *progress) rest() workload.LogRequest {
-	r, from := p.asked, p.last
+	r, from := p.request, p.last
 	if from.IsZero() && r.Tail == 0 {
 		from = p.began // only new lines, including those written since the first attempt
 	}

@@ -196,12 +196,12 @@ func (s *Service) findFresh(ctx context.Context, ref string) (topology.Node, err
 // find looks up a node by ID, then by name, then by a former name.
 func (s *Service) find(ref string) (topology.Node, error) {
 	nodes := s.Knowledge.Nodes()
-	for _, meant := range []func(topology.Node) bool{
+	for _, matches := range []func(topology.Node) bool{
 		func(n topology.Node) bool { return n.ID == ref },
 		func(n topology.Node) bool { return n.Name == ref },
 		func(n topology.Node) bool { return n.Called(ref) },
 	} {
-		if i := slices.IndexFunc(nodes, meant); i >= 0 {
+		if i := slices.IndexFunc(nodes, matches); i >= 0 {
 			return nodes[i], nil
 		}
 	}

@@ -92,8 +92,8 @@ func parseKey(text []byte) (k Key, err error) {
 	if len(text) > MaxKeyFile {
 		return k, fmt.Errorf("the file is larger than %d bytes", MaxKeyFile)
 	}
-	public, said := "", map[string]*string{"cluster": &k.Cluster, "cluster id": &k.ClusterID, "fingerprint": &k.Fingerprint}
-	said["public key"], said["created"] = &public, new(string)
+	public, comments := "", map[string]*string{"cluster": &k.Cluster, "cluster id": &k.ClusterID, "fingerprint": &k.Fingerprint}
+	comments["public key"], comments["created"] = &public, new(string)
 	n := 0
 	for line := range strings.Lines(string(text)) {
 		n++
@@ -101,8 +101,8 @@ func parseKey(text []byte) (k Key, err error) {
 		switch {
 		case line == "":
 		case strings.HasPrefix(line, "#"):
-			if m := commentPattern.FindStringSubmatch(line); m != nil && said[m[1]] != nil {
-				*said[m[1]] = m[2]
+			if m := commentPattern.FindStringSubmatch(line); m != nil && comments[m[1]] != nil {
+				*comments[m[1]] = m[2]
 			}
 		case k.identity != nil:
 			return Key{}, fmt.Errorf("line %d has a second key: the file must contain only one", n)
@@ -121,7 +121,7 @@ func parseKey(text []byte) (k Key, err error) {
 	if err := k.validate(); err != nil {
 		return Key{}, fmt.Errorf("the comments that identify the cluster are missing or invalid: %w", err)
 	}
-	k.Created, _ = time.Parse(time.RFC3339, *said["created"])
+	k.Created, _ = time.Parse(time.RFC3339, *comments["created"])
 	return k, nil
 }
 

@@ -38,7 +38,7 @@ const (
 // Agent is a connection from a node to a master.
 type Agent struct {
 	tls  *tls.Conn
-	in   *listened
+	in   *timedConn
 	conn *grpc.ClientConn
 	rpc  piccolov1.NodeAgentServiceClient
 	// Own is the local address of the connection.
@@ -59,7 +59,7 @@ func DialAgent(ctx context.Context, address string, config *tls.Config) (*Agent,
 		return nil, errors.Join(err, conn.Close())
 	}
 	// The TLS handshake is already done, so give gRPC this connection exactly once.
-	in := &listened{Conn: conn, began: time.Now()}
+	in := &timedConn{Conn: conn, began: time.Now()}
 	only := make(chan net.Conn, 1)
 	only <- in
 	dial := func(context.Context, string) (net.Conn, error) {
@@ -367,14 +367,14 @@ func (w *wire) Close() error {
 	return nil
 }
 
-// listened is a connection that records the time of its last successful read.
-type listened struct {
+// timedConn is a connection that records the time of its last successful read.
+type timedConn struct {
 	net.Conn
 	began time.Time
 	after atomic.Int64 // nanoseconds since began
 }
 
-func (l *listened) Read(p []byte) (int, error) {
+func (l *timedConn) Read(p []byte) (int, error) {
 	n, err := l.Conn.Read(p)
 	if n > 0 {
 		l.after.Store(int64(time.Since(l.began)))

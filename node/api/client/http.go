@@ -174,7 +174,7 @@ func (c *HTTP) call(ctx context.Context, method, path string, in, out any, idemp
 		if last = err; err == nil {
 			return asOf, nil
 		}
-		if !again.worth || !idempotent && !again.unbegun {
+		if !again.possible || !idempotent && !again.notStarted {
 			return asOf, backoff.Permanent(err)
 		}
 		if again.after > 0 {
@@ -188,17 +188,17 @@ func (c *HTTP) call(ctx context.Context, method, path string, in, out any, idemp
 	return asOf, err
 }
 
-// repeat describes whether and when a failed call can be retried.
-type repeat struct {
-	worth bool
-	// unbegun is true if the server has not started the operation.
-	unbegun bool
+// retry describes whether and when a failed call can be retried.
+type retry struct {
+	possible bool
+	// notStarted is true if the server has not started the operation.
+	notStarted bool
 	// after is the Retry-After value in seconds, or 0.
 	after int
 }
 
 // once makes a single attempt.
-func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out any) (*time.Time, repeat, error) {
+func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out any) (*time.Time, retry, error) {
 	res, again, err := c.send(ctx, method, path, body, http.Header{"Accept": {"application/json"}})
 	if err != nil {
 		return nil, again, err
@@ -206,27 +206,27 @@ func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out a
 	defer res.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer+1))
 	if err != nil {
-		return nil, repeat{worth: true}, c.explain(ctx, err)
+		return nil, retry{possible: true}, c.explain(ctx, err)
 	}
 	if len(text) > maxAnswer {
-		return nil, repeat{}, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the response from %s is larger than %d bytes", c.name, maxAnswer)}
+		return nil, retry{}, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the response from %s is larger than %d bytes", c.name, maxAnswer)}
 	}
 	asOf := readAsOf(res)
 	if out == nil {
-		return asOf, repeat{}, nil
+		return asOf, retry{}, nil
 	}
 	if raw, ok := out.(*[]byte); ok {
 		*raw = text
-		return asOf, repeat{}, nil
+		return asOf, retry{}, nil
 	}
 	if err := json.Unmarshal(text, out); err != nil {
-		return nil, repeat{}, c.notPiccolo(fmt.Errorf("cannot decode the response: %w", err))
+		return nil, retry{}, c.notPiccolo(fmt.Errorf("cannot decode the response: %w", err))
 	}
-	return asOf, repeat{}, nil
+	return asOf, retry{}, nil
 }
 
 // send sends a request and returns the response if its status is 2xx. The caller must close the body.
-func (c *HTTP) send(ctx context.Context, method, path string, body []byte, head http.Header) (*http.Response, repeat, error) {
+func (c *HTTP) send(ctx context.Context, method, path string, body []byte, head http.Header) (*http.Response, retry, error) {
 	if body != nil {
 		head.Set("Content-Type", "application/json")
 		if method == http.MethodPatch {
@@ -235,7 +235,7 @@ func (c *HTTP) send(ctx context.Context, method, path string, body []byte, head 
 	}
 	r, err := c.request(ctx, method, path, bytes.NewReader(body), head)
 	if err != nil {
-		return nil, repeat{}, err
+		return nil, retry{}, err
 	}
 	return c.exchange(r)
 }
@@ -255,13 +255,13 @@ func (c *HTTP) request(ctx context.Context, method, path string, body io.Reader,
 }
 
 // exchange sends r and returns the response if its status is 2xx. The caller must close the body.
-func (c *HTTP) exchange(r *http.Request) (*http.Response, repeat, error) {
+func (c *HTTP) exchange(r *http.Request) (*http.Response, retry, error) {
 	res, err := c.http.Do(r)
 	if err != nil {
-		return nil, repeat{worth: broken(err)}, c.explain(r.Context(), err)
+		return nil, retry{possible: broken(err)}, c.explain(r.Context(), err)
 	}
 	if res.StatusCode >= 200 && res.StatusCode < 300 {
-		return res, repeat{}, nil
+		return res, retry{}, nil
 	}
 	defer res.Body.Close()
 	again, err := c.refusal(res)
@@ -277,21 +277,21 @@ func readAsOf(res *http.Response) *time.Time {
 }
 
 // refusal returns the error in a response and whether to retry.
-func (c *HTTP) refusal(res *http.Response) (repeat, error) {
+func (c *HTTP) refusal(res *http.Response) (retry, error) {
 	text, err := io.ReadAll(io.LimitReader(res.Body, maxProblem))
 	if res.StatusCode == http.StatusRequestedRangeNotSatisfiable { // sent by http.ServeContent, without a problem document
-		return repeat{}, api.Conflictf("request to %s: the requested range is beyond the end of the data", c.name)
+		return retry{}, api.Conflictf("request to %s: the requested range is beyond the end of the data", c.name)
 	}
 	media, _, _ := mime.ParseMediaType(res.Header.Get("Content-Type"))
 	var p api.Problem
 	if err != nil || media != api.ProblemType || json.Unmarshal(text, &p) != nil {
-		return repeat{}, c.notPiccolo(fmt.Errorf("unexpected status %s", res.Status))
+		return retry{}, c.notPiccolo(fmt.Errorf("unexpected status %s", res.Status))
 	}
 	p.Status = res.StatusCode
-	again := repeat{worth: res.StatusCode == http.StatusTooManyRequests || res.StatusCode == http.StatusServiceUnavailable}
+	again := retry{possible: res.StatusCode == http.StatusTooManyRequests || res.StatusCode == http.StatusServiceUnavailable}
 	if n, err := strconv.Atoi(res.Header.Get("Retry-After")); err == nil && n > 0 {
 		again.after = n
-		again.unbegun = res.StatusCode == http.StatusServiceUnavailable
+		again.notStarted = res.StatusCode == http.StatusServiceUnavailable
 	}
 	return again, p.Err()
 }

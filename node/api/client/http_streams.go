@@ -288,18 +288,18 @@ func (c *HTTP) Watch(ctx context.Context, kinds []string, lastID string, on func
 	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, RandomizationFactor: 0.3, MaxInterval: 5 * time.Second}
 	wait.Reset()
 	for {
-		heard, err := w.once(ctx)
-		w.began = w.began || heard
+		received, err := w.once(ctx)
+		w.began = w.began || received
 		var own *callerError
 		switch {
 		case errors.As(err, &own):
 			return own.err
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case !w.began || !passing(err):
+		case !w.began || !transient(err):
 			return err
 		}
-		if heard {
+		if received {
 			wait.Reset()
 		}
 		select {
@@ -310,8 +310,8 @@ func (c *HTTP) Watch(ctx context.Context, kinds []string, lastID string, on func
 	}
 }
 
-// passing reports whether err is transient.
-func passing(err error) bool {
+// transient reports whether a retry may succeed after err.
+func transient(err error) bool {
 	var e *api.Error
 	return !errors.As(err, &e) || e.Kind == api.KindUnavailable || e.Kind == api.KindTooMany
 }
@@ -332,7 +332,7 @@ type watch struct {
 }
 
 // once reads one stream to its end and reports whether it received any event.
-func (w *watch) once(ctx context.Context) (heard bool, err error) {
+func (w *watch) once(ctx context.Context) (received bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	// The timer also cancels a connection attempt that hangs.
@@ -351,25 +351,25 @@ func (w *watch) once(ctx context.Context) (heard bool, err error) {
 	body := &alive{r: res.Body, timer: timer, silence: w.c.opts.Silence}
 	for event, err := range sse.Read(body, &sse.ReadConfig{MaxEventSize: maxChange}) {
 		if err != nil {
-			return heard, w.cause(ctx, w.c.explain(ctx, err))
+			return received, w.cause(ctx, w.c.explain(ctx, err))
 		}
 		change, ok := parseChange(event)
 		if !ok {
 			break // truncated event
 		}
-		heard = true
+		received = true
 		if change.Type == feed.TypeCut {
-			return heard, &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("watch %s: the server ended the stream: %s", w.c.name, change.Reason)}
+			return received, &api.Error{Kind: api.KindUnavailable, Message: fmt.Sprintf("watch %s: the server ended the stream: %s", w.c.name, change.Reason)}
 		}
 		// Time spent in the callback does not count as idle.
 		timer.Stop()
 		if err := w.on(change); err != nil {
-			return heard, &callerError{err}
+			return received, &callerError{err}
 		}
 		timer.Reset(w.c.opts.Silence)
 		w.lastID = change.ID
 	}
-	return heard, w.cause(ctx, w.c.explain(ctx, io.ErrUnexpectedEOF))
+	return received, w.cause(ctx, w.c.explain(ctx, io.ErrUnexpectedEOF))
 }
 
 // cause returns the idle timeout error if that canceled ctx, and err otherwise.

@@ -58,7 +58,7 @@ func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler 
 		return api.Unavailablef("%s is a sub and cannot reach a master", name).
 			WithHint("its containers keep running; try again in a moment, or run `piccolo status` on %s for details", name)
 	})
-	room := make(chan struct{}, maxRelayed)
+	slots := make(chan struct{}, maxRelayed)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, noCookie := r.Cookie(CookieName)
 		switch {
@@ -71,8 +71,8 @@ func OnSub(name string, via http.RoundTripper, nodes http.Handler) http.Handler 
 			return
 		}
 		select {
-		case room <- struct{}{}:
-			defer func() { <-room }()
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
 			r = r.Clone(r.Context())
 			r.Header.Del("Authorization") // tokens must be sent directly to a master
 			master.ServeHTTP(timedWriter{w}, r)

@@ -106,8 +106,8 @@ func (w *relayWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, buffered, conn.SetDeadline(time.Time{})
 }
 
-// askCluster forwards a request to the API of a child cluster.
-func (h *Handler) askCluster(c call) error {
+// forwardToChild forwards a request to the API of a child cluster.
+func (h *Handler) forwardToChild(c call) error {
 	name := c.PathValue("cluster")
 	prefix := "/clusters/" + name
 	if !strings.HasPrefix(c.URL.Path, prefix+"/api/") {
@@ -132,7 +132,7 @@ func (h *Handler) askCluster(c call) error {
 			return err
 		}, func() {}, cancel)
 	})
-	relay(c, childAnswers{to}, func(r *httputil.ProxyRequest) {
+	relay(c, childTransport{to}, func(r *httputil.ProxyRequest) {
 		r.Out.URL = &url.URL{
 			Scheme: "http", Host: "cluster", RawQuery: c.URL.RawQuery,
 			Path: strings.TrimPrefix(c.URL.Path, prefix), RawPath: strings.TrimPrefix(c.URL.RawPath, prefix),
@@ -151,10 +151,10 @@ func (h *Handler) askCluster(c call) error {
 	return nil
 }
 
-// childAnswers prevents a child cluster from running scripts or setting cookies in the console's origin.
-type childAnswers struct{ http.RoundTripper }
+// childTransport prevents a child cluster from running scripts or setting cookies in the console's origin.
+type childTransport struct{ http.RoundTripper }
 
-func (t childAnswers) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t childTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	res, err := t.RoundTripper.RoundTrip(r)
 	if err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func (h *Handler) clusterSession(c call, id string) error {
 		return err
 	}
 	markKnown(conn)
-	quiet(conn)
+	disableKeepalives(conn)
 	ctx, cancel := context.WithCancel(c.Context())
 	defer cancel()
 	if streams, ok := ctx.Value(streamsKey{}).(context.Context); ok { // end the session at shutdown
@@ -201,8 +201,8 @@ func (h *Handler) clusterSession(c call, id string) error {
 	return nil
 }
 
-// quiet disables TCP keepalives, which cost more than HTTP/2 pings on a metered link.
-func quiet(conn net.Conn) {
+// disableKeepalives disables TCP keepalives, which cost more than HTTP/2 pings on a metered link.
+func disableKeepalives(conn net.Conn) {
 	if t, ok := conn.(*tls.Conn); ok {
 		if counted, ok := t.NetConn().(*countedConn); ok {
 			if tcp, ok := counted.Conn.(*net.TCPConn); ok {

@@ -37,12 +37,12 @@ func (h *Handler) exec(c call) error {
 		_ = node.Close() // never used
 		return err
 	}
-	asker := wire.Frames(conn, buffered)
+	client := wire.Frames(conn, buffered)
 	var checking sync.WaitGroup
 	checking.Go(func() { h.whileAllowed(ctx, c, h.mayExec(c), func() {}, cancel) })
 	defer context.AfterFunc(ctx, func() { _ = node.Close() })()
 	doing := "run a command on " + c.PathValue("id")
-	err = wire.Relay(node, asker, func(err error) workload.StreamEnd {
+	err = wire.Relay(node, client, func(err error) workload.StreamEnd {
 		if cause := context.Cause(ctx); cause != nil {
 			err = api.Classify(cause)
 		}

@@ -19,8 +19,8 @@ import (
 // linesType is the media type of logs: one JSON object per line. An empty line is a keepalive.
 const linesType = "application/x-ndjson"
 
-// firstSign is the delay after which the response starts even if there are no lines yet.
-const firstSign = time.Second
+// firstKeepalive is the delay after which the response starts even if there are no lines yet.
+const firstKeepalive = time.Second
 
 type logQuery struct {
 	// Follow keeps the stream open for new lines.
@@ -108,17 +108,17 @@ func (h *Handler) lines(c call, allowed func(auth.Principal) error, read func(co
 		cancel(nil)
 		return err
 	}
-	var signs sync.WaitGroup
-	signs.Go(func() { h.whileAllowed(ctx, c, allowed, w.sign, cancel) })
+	var checking sync.WaitGroup
+	checking.Go(func() { h.whileAllowed(ctx, c, allowed, w.keepalive, cancel) })
 	err := read(ctx, w.line)
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
 	cancel(nil)
-	signs.Wait()
+	checking.Wait()
 	switch {
 	case err == nil:
-		w.sign()
+		w.keepalive()
 		return nil
 	case !w.begun():
 		return err
@@ -129,23 +129,23 @@ func (h *Handler) lines(c call, allowed func(auth.Principal) error, read func(co
 	panic(http.ErrAbortHandler)
 }
 
-// whileAllowed calls sign periodically until ctx is done. It calls cancel if the caller loses access, for example
+// whileAllowed calls keepalive periodically until ctx is done. It calls cancel if the caller loses access, for example
 // because a token was removed or a certificate expired.
-func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Principal) error, sign func(), cancel context.CancelCauseFunc) {
-	first := time.NewTimer(firstSign)
+func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Principal) error, keepalive func(), cancel context.CancelCauseFunc) {
+	first := time.NewTimer(firstKeepalive)
 	defer first.Stop()
 	tick := time.NewTicker(h.opts.Heartbeat)
 	defer tick.Stop()
 	for {
 		select {
 		case <-first.C:
-			sign()
+			keepalive()
 		case <-tick.C:
 			if err := h.recheck(c, allowed); err != nil && api.Classify(err).Kind != api.KindUnavailable {
 				cancel(err)
 				return
 			}
-			sign()
+			keepalive()
 		case <-stopping(c.Context()):
 			cancel(api.Unavailablef("the server is shutting down"))
 			return
@@ -179,8 +179,8 @@ func (w *lineWriter) line(l workload.LogLine) error {
 	return w.write(append(b, '\n'))
 }
 
-// sign writes a keepalive, unless a write is in progress.
-func (w *lineWriter) sign() {
+// keepalive writes a keepalive, unless a write is in progress.
+func (w *lineWriter) keepalive() {
 	if w.mu.TryLock() {
 		defer w.mu.Unlock()
 		_ = w.write([]byte("\n")) // the next line reports the error

@@ -23,7 +23,7 @@ func (h *Handler) routes() []route {
 		api.GetBlob.ID: h.blob, api.WriteBlob.ID: h.writeBlob,
 	}
 	routes := []route{
-		{&op.Spec{Route: "/clusters/{cluster}/", ServedBy: op.Leader}, h.askCluster},
+		{&op.Spec{Route: "/clusters/{cluster}/", ServedBy: op.Leader}, h.forwardToChild},
 		byHand(h, registerNode, h.register),
 		byHand(h, openClusterSession, h.clusterSession),
 		byHand(h, endClusterSession, h.endClusterSession),

@@ -61,7 +61,7 @@ func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 	piccolov1.RegisterTopologyServiceServer(g, &topologyServer{service: s})
 	// gRPC buffers a call's messages before any handler runs, so unauthenticated calls go to a separate server without
 	// their body.
-	strangers := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+	unauthenticated := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		return toStatus(stream.Context().Value(refusalKey{}).(error))
 	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +69,7 @@ func New(s *api.Service, identify Identify, logger *slog.Logger) http.Handler {
 		if err != nil {
 			r.Body = http.NoBody
 			err = fmt.Errorf("%s: %w", path.Base(r.URL.Path), err)
-			strangers.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), refusalKey{}, err)))
+			unauthenticated.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), refusalKey{}, err)))
 			return
 		}
 		from, _, _ := net.SplitHostPort(r.RemoteAddr) // empty if there is no address
