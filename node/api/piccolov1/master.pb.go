@@ -4,8 +4,7 @@
 // 	protoc        v3.21.12
 // source: node/api/piccolov1/master.proto
 
-// The conversation between masters. Each dials every other one, with the
-// certificate of a master.
+// The protocol between masters. Each master dials every other master, using its master certificate.
 
 package piccolov1
 
@@ -29,13 +28,12 @@ const (
 type Standing struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Epoch    *Epoch                 `protobuf:"bytes,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Revision int64                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // of the newest write that this master knows
-	Quorum   bool                   `protobuf:"varint,3,opt,name=quorum,proto3" json:"quorum,omitempty"`     // a majority has answered this master just now
-	// damaged: the master's files are damaged; revision is what it could still
-	// bring back by itself.
+	Revision int64                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // latest write on this master
+	Quorum   bool                   `protobuf:"varint,3,opt,name=quorum,proto3" json:"quorum,omitempty"`     // this master has just reached a quorum
+	// damaged is set if the master's files are damaged. revision is then the latest write that it can recover on
+	// its own.
 	Damaged bool `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"`
-	// wall is what the master's own clock says, and sound whether nothing that it
-	// knows speaks against that.
+	// wall is the master's own clock, and sound is set if there is no evidence that the clock is wrong.
 	Wall          *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=wall,proto3" json:"wall,omitempty"`
 	Sound         bool                   `protobuf:"varint,6,opt,name=sound,proto3" json:"sound,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -154,7 +152,7 @@ type Presence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Attached      bool                   `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
-	HeardAgo      *durationpb.Duration   `protobuf:"bytes,3,opt,name=heard_ago,json=heardAgo,proto3" json:"heard_ago,omitempty"` // absent: never heard there
+	HeardAgo      *durationpb.Duration   `protobuf:"bytes,3,opt,name=heard_ago,json=heardAgo,proto3" json:"heard_ago,omitempty"` // absent if this master has received no heartbeat
 	Heartbeat     *HeartbeatRequest      `protobuf:"bytes,4,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -361,7 +359,7 @@ func (x *Secrets) GetStoreKey() []byte {
 type TakeSeatRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	PeerAddress   string                 `protobuf:"bytes,1,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"` // IP:port of the caller's etcd peer port
-	Lost          bool                   `protobuf:"varint,16,opt,name=lost,proto3" json:"lost,omitempty"`                                // the caller has lost what it knew as a member
+	Lost          bool                   `protobuf:"varint,16,opt,name=lost,proto3" json:"lost,omitempty"`                                // the caller was a member but has lost its data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

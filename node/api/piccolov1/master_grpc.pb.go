@@ -4,8 +4,7 @@
 // - protoc             v3.21.12
 // source: node/api/piccolov1/master.proto
 
-// The conversation between masters. Each dials every other one, with the
-// certificate of a master.
+// The protocol between masters. Each master dials every other master, using its master certificate.
 
 package piccolov1
 
@@ -34,22 +33,18 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type MasterServiceClient interface {
-	// FollowPresence tells first of every node that is attached to the master
-	// that is asked, and then of every change.
+	// FollowPresence streams the presence of every node attached to the called master, and then every change.
 	FollowPresence(ctx context.Context, in *FollowPresenceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Presence], error)
-	// Inquire asks a node that is attached there whether it answers, or for the
-	// figures of its containers.
+	// Inquire pings a node attached to the called master, or fetches its container stats.
 	Inquire(ctx context.Context, in *Inquiry, opts ...grpc.CallOption) (*StatsAnswer, error)
-	// Stream opens a stream to a node that is attached there; the caller's first
-	// piece says which, and what for.
+	// Stream opens a stream to a node attached to the called master. The caller's first piece names the node and
+	// the request.
 	Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamPiece, StreamPiece], error)
-	// FetchSecrets gives a new master what every master holds.
+	// FetchSecrets returns the keys that all masters share, for a new master.
 	FetchSecrets(ctx context.Context, in *FetchSecretsRequest, opts ...grpc.CallOption) (*Secrets, error)
-	// TakeSeat makes room for the caller among the members of the store. Only
-	// the leader can; another master answers with FAILED_PRECONDITION.
+	// TakeSeat adds the caller as a member of the store. Masters other than the leader return FAILED_PRECONDITION.
 	TakeSeat(ctx context.Context, in *TakeSeatRequest, opts ...grpc.CallOption) (*TakeSeatResponse, error)
-	// Stand exchanges how two masters stand: the one of the lower epoch must not
-	// lead.
+	// Stand exchanges the status of two masters. The master with the lower epoch must not lead.
 	Stand(ctx context.Context, in *Standing, opts ...grpc.CallOption) (*Standing, error)
 }
 
@@ -137,22 +132,18 @@ func (c *masterServiceClient) Stand(ctx context.Context, in *Standing, opts ...g
 // All implementations must embed UnimplementedMasterServiceServer
 // for forward compatibility.
 type MasterServiceServer interface {
-	// FollowPresence tells first of every node that is attached to the master
-	// that is asked, and then of every change.
+	// FollowPresence streams the presence of every node attached to the called master, and then every change.
 	FollowPresence(*FollowPresenceRequest, grpc.ServerStreamingServer[Presence]) error
-	// Inquire asks a node that is attached there whether it answers, or for the
-	// figures of its containers.
+	// Inquire pings a node attached to the called master, or fetches its container stats.
 	Inquire(context.Context, *Inquiry) (*StatsAnswer, error)
-	// Stream opens a stream to a node that is attached there; the caller's first
-	// piece says which, and what for.
+	// Stream opens a stream to a node attached to the called master. The caller's first piece names the node and
+	// the request.
 	Stream(grpc.BidiStreamingServer[StreamPiece, StreamPiece]) error
-	// FetchSecrets gives a new master what every master holds.
+	// FetchSecrets returns the keys that all masters share, for a new master.
 	FetchSecrets(context.Context, *FetchSecretsRequest) (*Secrets, error)
-	// TakeSeat makes room for the caller among the members of the store. Only
-	// the leader can; another master answers with FAILED_PRECONDITION.
+	// TakeSeat adds the caller as a member of the store. Masters other than the leader return FAILED_PRECONDITION.
 	TakeSeat(context.Context, *TakeSeatRequest) (*TakeSeatResponse, error)
-	// Stand exchanges how two masters stand: the one of the lower epoch must not
-	// lead.
+	// Stand exchanges the status of two masters. The master with the lower epoch must not lead.
 	Stand(context.Context, *Standing) (*Standing, error)
 	mustEmbedUnimplementedMasterServiceServer()
 }

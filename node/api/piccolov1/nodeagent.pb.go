@@ -4,9 +4,8 @@
 // 	protoc        v3.21.12
 // source: node/api/piccolov1/nodeagent.proto
 
-// The conversation between a node's agent and a master. The node always
-// dials. Field numbers below 16 are the published contract of the service;
-// what this implementation needs beside it starts at 16.
+// The protocol between a node's agent and a master. The node always dials. Field numbers below 16 are the published
+// contract of the service; implementation-specific fields start at 16.
 
 package piccolov1
 
@@ -44,9 +43,9 @@ type NodeRegistrationRequest struct {
 	ApiPort       uint32                 `protobuf:"varint,22,opt,name=api_port,json=apiPort,proto3" json:"api_port,omitempty"`
 	Time          *timestamppb.Timestamp `protobuf:"bytes,23,opt,name=time,proto3" json:"time,omitempty"`
 	Readiness     []*Finding             `protobuf:"bytes,24,rep,name=readiness,proto3" json:"readiness,omitempty"`
-	Epoch         *Epoch                 `protobuf:"bytes,32,opt,name=epoch,proto3" json:"epoch,omitempty"`    // the newest that the node has heard of
-	Format        uint32                 `protobuf:"varint,33,opt,name=format,proto3" json:"format,omitempty"` // of the node's program; see topology.Format
-	Serial        string                 `protobuf:"bytes,34,opt,name=serial,proto3" json:"serial,omitempty"`  // this and macs: what a board is expected by
+	Epoch         *Epoch                 `protobuf:"bytes,32,opt,name=epoch,proto3" json:"epoch,omitempty"`    // latest epoch that the node has seen
+	Format        uint32                 `protobuf:"varint,33,opt,name=format,proto3" json:"format,omitempty"` // format of the node's binary; see topology.Format
+	Serial        string                 `protobuf:"bytes,34,opt,name=serial,proto3" json:"serial,omitempty"`  // serial and macs identify an expected board
 	Macs          []string               `protobuf:"bytes,35,rep,name=macs,proto3" json:"macs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -220,9 +219,9 @@ func (x *NodeRegistrationRequest) GetMacs() []string {
 type Epoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // tells two epochs of one number apart
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // distinguishes epochs with the same number
 	Since         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	By            string                 `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"` // id of the node that began it
+	By            string                 `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"` // ID of the node that started the epoch
 	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	Gaps          string                 `protobuf:"bytes,6,opt,name=gaps,proto3" json:"gaps,omitempty"` // revisions that were lost: "from-to,from-to"
 	unknownFields protoimpl.UnknownFields
@@ -363,10 +362,10 @@ func (x *ResourceInfo) GetDisk() uint32 {
 
 type Credentials struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Token string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"` // join token; empty for a node that comes back
+	Token string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"` // join token; empty for a rejoining node
 	Csr   []byte                 `protobuf:"bytes,2,opt,name=csr,proto3" json:"csr,omitempty"`     // DER, signed by the node's own key
-	// proof, for a node that comes back: the key's signature over what binds
-	// this TLS connection (tls-exporter of RFC 9266).
+	// proof is set by a rejoining node. It is the node key's signature over this connection's TLS channel binding
+	// (tls-exporter, RFC 9266).
 	Proof         []byte `protobuf:"bytes,16,opt,name=proof,proto3" json:"proof,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -694,7 +693,7 @@ func (x *NodeRegistrationResponse) GetMasterTime() *timestamppb.Timestamp {
 type StatusReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Status        string                 `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // "ok", or the conditions that stand, joined by commas
+	Status        string                 `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // "ok", or the active conditions, comma-separated
 	Metrics       map[string]string      `protobuf:"bytes,3,rep,name=metrics,proto3" json:"metrics,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Containers    []*ContainerStatus     `protobuf:"bytes,4,rep,name=containers,proto3" json:"containers,omitempty"`
 	Alerts        []*AlertInfo           `protobuf:"bytes,5,rep,name=alerts,proto3" json:"alerts,omitempty"`
@@ -710,14 +709,14 @@ type StatusReport struct {
 	Devices       []string               `protobuf:"bytes,25,rep,name=devices,proto3" json:"devices,omitempty"`                      // paths below /dev
 	Volumes       []string               `protobuf:"bytes,26,rep,name=volumes,proto3" json:"volumes,omitempty"`                      // Podman's names
 	Key           []byte                 `protobuf:"bytes,27,opt,name=key,proto3" json:"key,omitempty"`                              // the node's public key, PKIX in DER
-	Format        uint32                 `protobuf:"varint,28,opt,name=format,proto3" json:"format,omitempty"`                       // of the node's program
-	Networks      []string               `protobuf:"bytes,29,rep,name=networks,proto3" json:"networks,omitempty"`                    // Podman's names; none: not known
-	TunnelKey     []byte                 `protobuf:"bytes,30,opt,name=tunnel_key,json=tunnelKey,proto3" json:"tunnel_key,omitempty"` // the node's public key of WireGuard
-	Subnets       []string               `protobuf:"bytes,31,rep,name=subnets,proto3" json:"subnets,omitempty"`                      // that the board is in or has a route to
-	Lans          []string               `protobuf:"bytes,32,rep,name=lans,proto3" json:"lans,omitempty"`                            // IPv4 networks that it is in with a working link
-	Addresses     []string               `protobuf:"bytes,33,rep,name=addresses,proto3" json:"addresses,omitempty"`                  // of the cluster, that it holds now
-	Slot          uint32                 `protobuf:"varint,34,opt,name=slot,proto3" json:"slot,omitempty"`                           // its number on the cluster's network
-	Upgrade       *UpgradeProgress       `protobuf:"bytes,35,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                      // absent while its plan has no upgrade
+	Format        uint32                 `protobuf:"varint,28,opt,name=format,proto3" json:"format,omitempty"`                       // format of the node's binary
+	Networks      []string               `protobuf:"bytes,29,rep,name=networks,proto3" json:"networks,omitempty"`                    // Podman's names; empty if unknown
+	TunnelKey     []byte                 `protobuf:"bytes,30,opt,name=tunnel_key,json=tunnelKey,proto3" json:"tunnel_key,omitempty"` // the node's WireGuard public key
+	Subnets       []string               `protobuf:"bytes,31,rep,name=subnets,proto3" json:"subnets,omitempty"`                      // subnets that the node is in or has a route to
+	Lans          []string               `protobuf:"bytes,32,rep,name=lans,proto3" json:"lans,omitempty"`                            // directly connected IPv4 networks with a working link
+	Addresses     []string               `protobuf:"bytes,33,rep,name=addresses,proto3" json:"addresses,omitempty"`                  // cluster addresses that the node holds
+	Slot          uint32                 `protobuf:"varint,34,opt,name=slot,proto3" json:"slot,omitempty"`                           // the node's slot on the cluster network
+	Upgrade       *UpgradeProgress       `protobuf:"bytes,35,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                      // absent if the plan has no upgrade
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -933,7 +932,7 @@ type InstanceStatus struct {
 	App           string                 `protobuf:"bytes,2,opt,name=app,proto3" json:"app,omitempty"`
 	Service       string                 `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
 	Slot          string                 `protobuf:"bytes,4,opt,name=slot,proto3" json:"slot,omitempty"`
-	Revision      int64                  `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // of the app
+	Revision      int64                  `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // app revision
 	Image         string                 `protobuf:"bytes,6,opt,name=image,proto3" json:"image,omitempty"`
 	State         string                 `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"` // Pending, Pulling, …
 	Reason        string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -944,10 +943,10 @@ type InstanceStatus struct {
 	Restarts      uint32                 `protobuf:"varint,13,opt,name=restarts,proto3" json:"restarts,omitempty"`
 	Failures      uint32                 `protobuf:"varint,14,opt,name=failures,proto3" json:"failures,omitempty"`
 	Log           []string               `protobuf:"bytes,15,rep,name=log,proto3" json:"log,omitempty"`
-	Halted        bool                   `protobuf:"varint,16,opt,name=halted,proto3" json:"halted,omitempty"`                                   // the plan's word to stop is obeyed, and nothing runs
-	StopMark      int64                  `protobuf:"varint,17,opt,name=stop_mark,json=stopMark,proto3" json:"stop_mark,omitempty"`               // of that word
-	HealthyWithin *durationpb.Duration   `protobuf:"bytes,18,opt,name=healthy_within,json=healthyWithin,proto3" json:"healthy_within,omitempty"` // 0: no health check is made; absent: not known
-	Completed     bool                   `protobuf:"varint,19,opt,name=completed,proto3" json:"completed,omitempty"`                             // it ended well and is not started again
+	Halted        bool                   `protobuf:"varint,16,opt,name=halted,proto3" json:"halted,omitempty"`                                   // the plan's stop order is applied and nothing is running
+	StopMark      int64                  `protobuf:"varint,17,opt,name=stop_mark,json=stopMark,proto3" json:"stop_mark,omitempty"`               // identifies that stop order
+	HealthyWithin *durationpb.Duration   `protobuf:"bytes,18,opt,name=healthy_within,json=healthyWithin,proto3" json:"healthy_within,omitempty"` // 0 if there is no health check; absent if unknown
+	Completed     bool                   `protobuf:"varint,19,opt,name=completed,proto3" json:"completed,omitempty"`                             // exited successfully and will not be restarted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1450,7 +1449,7 @@ type HeartbeatRequest struct {
 	Usage           *Usage                 `protobuf:"bytes,3,opt,name=usage,proto3" json:"usage,omitempty"`
 	AppliedRevision int64                  `protobuf:"varint,4,opt,name=applied_revision,json=appliedRevision,proto3" json:"applied_revision,omitempty"`
 	ApplyError      string                 `protobuf:"bytes,5,opt,name=apply_error,json=applyError,proto3" json:"apply_error,omitempty"`
-	Held            *HeldBackup            `protobuf:"bytes,16,opt,name=held,proto3" json:"held,omitempty"` // absent where the node holds none
+	Held            *HeldBackup            `protobuf:"bytes,16,opt,name=held,proto3" json:"held,omitempty"` // absent if the node holds no backup
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1527,14 +1526,14 @@ func (x *HeartbeatRequest) GetHeld() *HeldBackup {
 	return nil
 }
 
-// HeldBackup is the sealed backup of the cluster that a sub holds.
+// HeldBackup describes the encrypted cluster backup that a sub holds.
 type HeldBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // of the store
+	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // store revision
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"` // of the snapshot in it
+	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"` // time of the snapshot
 	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Recipient     string                 `protobuf:"bytes,5,opt,name=recipient,proto3" json:"recipient,omitempty"` // public half of the key that opens it
+	Recipient     string                 `protobuf:"bytes,5,opt,name=recipient,proto3" json:"recipient,omitempty"` // public recovery key
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1651,7 +1650,7 @@ func (x *FetchBackupRequest) GetNodeId() string {
 type FetchPlansRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Have          map[string]int64       `protobuf:"bytes,2,rep,name=have,proto3" json:"have,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // revisions by the nodes' ids
+	Have          map[string]int64       `protobuf:"bytes,2,rep,name=have,proto3" json:"have,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // plan revisions by node ID
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1702,8 +1701,8 @@ func (x *FetchPlansRequest) GetHave() map[string]int64 {
 
 type FetchPlansResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Letters       [][]byte               `protobuf:"bytes,1,rep,name=letters,proto3" json:"letters,omitempty"` // each a sealed plan; see package planrelay
-	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`      // there are others, for which there was no room
+	Letters       [][]byte               `protobuf:"bytes,1,rep,name=letters,proto3" json:"letters,omitempty"` // encrypted plans; see package planrelay
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`      // the response was truncated
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2052,12 +2051,11 @@ type HeartbeatResponse struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	PlanRevision int64                  `protobuf:"varint,1,opt,name=plan_revision,json=planRevision,proto3" json:"plan_revision,omitempty"`
 	MasterTime   *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=master_time,json=masterTime,proto3" json:"master_time,omitempty"`
-	// From the moment at which the heartbeat was sent, for so long nobody else
-	// runs the node's exclusive instances.
+	// No other node runs this node's exclusive instances for this long, counted from when the heartbeat was sent.
 	Lease *durationpb.Duration `protobuf:"bytes,16,opt,name=lease,proto3" json:"lease,omitempty"`
-	// The newest revision of any other node's plan; see FetchPlans.
+	// The highest plan revision of any other node; see FetchPlans.
 	NewestPlan    int64            `protobuf:"varint,17,opt,name=newest_plan,json=newestPlan,proto3" json:"newest_plan,omitempty"`
-	History       *HistoryResponse `protobuf:"bytes,18,opt,name=history,proto3" json:"history,omitempty"` // how far the masters have the node's history
+	History       *HistoryResponse `protobuf:"bytes,18,opt,name=history,proto3" json:"history,omitempty"` // how much of the node's history the masters have
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2130,8 +2128,8 @@ func (x *HeartbeatResponse) GetHistory() *HistoryResponse {
 type ConfigRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	NodeId          string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	AppliedRevision int64                  `protobuf:"varint,2,opt,name=applied_revision,json=appliedRevision,proto3" json:"applied_revision,omitempty"` // what the node obeys now
-	ApplyError      string                 `protobuf:"bytes,3,opt,name=apply_error,json=applyError,proto3" json:"apply_error,omitempty"`                 // why it could not obey the newest one
+	AppliedRevision int64                  `protobuf:"varint,2,opt,name=applied_revision,json=appliedRevision,proto3" json:"applied_revision,omitempty"` // revision of the applied plan
+	ApplyError      string                 `protobuf:"bytes,3,opt,name=apply_error,json=applyError,proto3" json:"apply_error,omitempty"`                 // why the latest plan could not be applied
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2189,7 +2187,7 @@ func (x *ConfigRequest) GetApplyError() string {
 
 type ConfigResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Plan          *Plan                  `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"` // absent when applied_revision is the newest
+	Plan          *Plan                  `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"` // absent if applied_revision is the latest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2240,11 +2238,11 @@ type Plan struct {
 	HeartbeatInterval *durationpb.Duration   `protobuf:"bytes,5,opt,name=heartbeat_interval,json=heartbeatInterval,proto3" json:"heartbeat_interval,omitempty"`
 	LogLevel          string                 `protobuf:"bytes,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`
 	Role              string                 `protobuf:"bytes,7,opt,name=role,proto3" json:"role,omitempty"`
-	// Each is the JSON of an instance, as masters and nodes keep it.
+	// Each element is an instance as JSON, in the form that masters and nodes store.
 	Instances     [][]byte `protobuf:"bytes,16,rep,name=instances,proto3" json:"instances,omitempty"`
-	Supersedes    int64    `protobuf:"varint,17,opt,name=supersedes,proto3" json:"supersedes,omitempty"` // a plan of a lost part of the history, given up by a person
-	Network       []byte   `protobuf:"bytes,18,opt,name=network,proto3" json:"network,omitempty"`        // the cluster's own network, as JSON; absent where there is none
-	Upgrade       []byte   `protobuf:"bytes,19,opt,name=upgrade,proto3" json:"upgrade,omitempty"`        // the node's part in an upgrade, as JSON; absent for none
+	Supersedes    int64    `protobuf:"varint,17,opt,name=supersedes,proto3" json:"supersedes,omitempty"` // revision of a plan from lost history that a user has discarded
+	Network       []byte   `protobuf:"bytes,18,opt,name=network,proto3" json:"network,omitempty"`        // the cluster network as JSON; absent if there is none
+	Upgrade       []byte   `protobuf:"bytes,19,opt,name=upgrade,proto3" json:"upgrade,omitempty"`        // the node's upgrade order as JSON; absent if there is none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2358,7 +2356,7 @@ func (x *Plan) GetUpgrade() []byte {
 
 type UpgradeProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // of the order that it answers
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // ID of the upgrade order
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2423,7 +2421,7 @@ type View struct {
 	Nodes         []*NodeInfo            `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Revision      int64                  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	Config        *ClusterConfig         `protobuf:"bytes,5,opt,name=config,proto3" json:"config,omitempty"`
-	Epoch         *Epoch                 `protobuf:"bytes,16,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the masters that say so
+	Epoch         *Epoch                 `protobuf:"bytes,16,opt,name=epoch,proto3" json:"epoch,omitempty"` // epoch of the sending master
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2508,7 +2506,7 @@ type ClusterConfig struct {
 	Masters           uint32                 `protobuf:"varint,10,opt,name=masters,proto3" json:"masters,omitempty"`
 	ReplaceAfter      *durationpb.Duration   `protobuf:"bytes,11,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"`
 	AcmeDirectory     string                 `protobuf:"bytes,12,opt,name=acme_directory,json=acmeDirectory,proto3" json:"acme_directory,omitempty"`
-	Logs              []byte                 `protobuf:"bytes,13,opt,name=logs,proto3" json:"logs,omitempty"` // the cluster's target for logs, as JSON; absent where there is none
+	Logs              []byte                 `protobuf:"bytes,13,opt,name=logs,proto3" json:"logs,omitempty"` // the cluster's log target as JSON; absent if there is none
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2869,7 +2867,7 @@ type isAgentMessage_Message interface {
 }
 
 type AgentMessage_Hello struct {
-	Hello *Hello `protobuf:"bytes,1,opt,name=hello,proto3,oneof"` // always the first, and only once
+	Hello *Hello `protobuf:"bytes,1,opt,name=hello,proto3,oneof"` // sent once, as the first message
 }
 
 type AgentMessage_Pong struct {
@@ -2897,8 +2895,8 @@ type Hello struct {
 	Version         string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
 	AppliedRevision int64                  `protobuf:"varint,8,opt,name=applied_revision,json=appliedRevision,proto3" json:"applied_revision,omitempty"`
 	Time            *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=time,proto3" json:"time,omitempty"`
-	Epoch           *Epoch                 `protobuf:"bytes,16,opt,name=epoch,proto3" json:"epoch,omitempty"`    // the newest that the node has heard of
-	Format          uint32                 `protobuf:"varint,17,opt,name=format,proto3" json:"format,omitempty"` // of the node's program
+	Epoch           *Epoch                 `protobuf:"bytes,16,opt,name=epoch,proto3" json:"epoch,omitempty"`    // latest epoch that the node has seen
+	Format          uint32                 `protobuf:"varint,17,opt,name=format,proto3" json:"format,omitempty"` // format of the node's binary
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3285,7 +3283,7 @@ type MasterMessage_Removed struct {
 }
 
 type MasterMessage_Hold struct {
-	Hold int64 `protobuf:"varint,20,opt,name=hold,proto3,oneof"` // fetch the backup of this revision of the store, and keep it
+	Hold int64 `protobuf:"varint,20,opt,name=hold,proto3,oneof"` // fetch and keep the backup of this store revision
 }
 
 type MasterMessage_Open struct {
@@ -3459,7 +3457,7 @@ type StreamRequest_Exec struct {
 }
 
 type StreamRequest_Free struct {
-	Free string `protobuf:"bytes,3,opt,name=free,proto3,oneof"` // is this address of the node's LAN?
+	Free string `protobuf:"bytes,3,opt,name=free,proto3,oneof"` // check whether this address is free on the node's LAN
 }
 
 type StreamRequest_Scrape struct {
@@ -3474,7 +3472,7 @@ func (*StreamRequest_Free) isStreamRequest_Request() {}
 
 func (*StreamRequest_Scrape) isStreamRequest_Request() {}
 
-// The own metrics of an instance, on stdout.
+// ScrapeRequest requests an instance's metrics, which are returned on stdout.
 type ScrapeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Instance      string                 `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
@@ -3539,7 +3537,7 @@ type LogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Container     string                 `protobuf:"bytes,1,opt,name=container,proto3" json:"container,omitempty"` // id or name
 	Follow        bool                   `protobuf:"varint,2,opt,name=follow,proto3" json:"follow,omitempty"`
-	Tail          int64                  `protobuf:"varint,3,opt,name=tail,proto3" json:"tail,omitempty"` // newest lines to begin with; -1: all
+	Tail          int64                  `protobuf:"varint,3,opt,name=tail,proto3" json:"tail,omitempty"` // number of recent lines to start with; -1 for all
 	Since         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
 	Until         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=until,proto3" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3719,11 +3717,11 @@ func (x *ExecRequest) GetCols() uint32 {
 	return 0
 }
 
-// StreamPiece is one message of a stream. Each end may send 128 KiB of pieces,
-// each counted with 64 bytes beside its data, before the other end gives credit.
+// StreamPiece is one message of a stream. Each side may send 128 KiB before it must wait for credit from the other
+// side. A piece counts as its data plus 64 bytes.
 type StreamPiece struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Opening       *StreamOpening         `protobuf:"bytes,1,opt,name=opening,proto3" json:"opening,omitempty"` // of the caller's first piece, which has nothing else
+	Opening       *StreamOpening         `protobuf:"bytes,1,opt,name=opening,proto3" json:"opening,omitempty"` // the only field of the caller's first piece
 	Kind          uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`      // 1 stdin, 2 stdout, 3 stderr, 4 stdin ends, 5 resize, 6 credit, 7 end
 	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`       // at most 32 KiB
 	Rows          uint32                 `protobuf:"varint,4,opt,name=rows,proto3" json:"rows,omitempty"`
@@ -3816,8 +3814,8 @@ func (x *StreamPiece) GetEnd() *StreamEnd {
 type StreamOpening struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Id            uint64                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`          // from an agent: that of the Open
-	Request       *StreamRequest         `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"` // from a master: what is asked of the node
+	Id            uint64                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`          // from an agent: the id of the Open
+	Request       *StreamRequest         `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"` // from a master: the request for the node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3876,7 +3874,7 @@ func (x *StreamOpening) GetRequest() *StreamRequest {
 type StreamEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ExitCode      int32                  `protobuf:"varint,1,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"`
-	Fault         string                 `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"` // empty where the node did what was asked for
+	Fault         string                 `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"` // empty on success
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3933,7 +3931,7 @@ func (x *StreamEnd) GetMessage() string {
 	return ""
 }
 
-// The keys of the gossip mesh; the first one encrypts.
+// Keyring holds the gossip keys. The first key is used for encryption.
 type Keyring struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          [][]byte               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
@@ -4077,8 +4075,8 @@ func (x *RenewResponse) GetCa() []byte {
 type HistoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Log           string                 `protobuf:"bytes,2,opt,name=log,proto3" json:"log,omitempty"`    // random name of the node's outbox: another one counts from one
-	Live          bool                   `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"` // may wait for others that go to the disk with it
+	Log           string                 `protobuf:"bytes,2,opt,name=log,proto3" json:"log,omitempty"`    // random name of the node's outbox; a new outbox starts at sequence 1
+	Live          bool                   `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"` // the write may be delayed and batched with others
 	Entries       []*Past                `protobuf:"bytes,4,rep,name=entries,proto3" json:"entries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4142,20 +4140,20 @@ func (x *HistoryRequest) GetEntries() []*Past {
 	return nil
 }
 
-// Past is one thing that happened on a node.
+// Past is an entry in a node's history.
 type Past struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Boot          string                 `protobuf:"bytes,2,opt,name=boot,proto3" json:"boot,omitempty"` // random for each boot of the machine
 	Up            *durationpb.Duration   `protobuf:"bytes,3,opt,name=up,proto3" json:"up,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
-	Trusted       bool                   `protobuf:"varint,5,opt,name=trusted,proto3" json:"trusted,omitempty"` // the clock was believed
+	Trusted       bool                   `protobuf:"varint,5,opt,name=trusted,proto3" json:"trusted,omitempty"` // the node's clock was trusted
 	Kind          string                 `protobuf:"bytes,6,opt,name=kind,proto3" json:"kind,omitempty"`        // event, alert, audit or gap
 	Severity      string                 `protobuf:"bytes,7,opt,name=severity,proto3" json:"severity,omitempty"`
 	Topic         string                 `protobuf:"bytes,8,opt,name=topic,proto3" json:"topic,omitempty"`
 	Message       string                 `protobuf:"bytes,9,opt,name=message,proto3" json:"message,omitempty"`
 	Data          map[string]string      `protobuf:"bytes,10,rep,name=data,proto3" json:"data,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Gap           *Gap                   `protobuf:"bytes,11,opt,name=gap,proto3" json:"gap,omitempty"` // of a gap
+	Gap           *Gap                   `protobuf:"bytes,11,opt,name=gap,proto3" json:"gap,omitempty"` // set if kind is gap
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4267,12 +4265,12 @@ func (x *Past) GetGap() *Gap {
 	return nil
 }
 
-// Gap stands for entries that the node could not keep.
+// Gap represents entries that the node could not keep.
 type Gap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
 	To            uint64                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
-	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"` // 0: nobody knows
+	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"` // 0 if unknown
 	Why           string                 `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4338,9 +4336,9 @@ func (x *Gap) GetWhy() string {
 
 type HistoryResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Received      uint64                 `protobuf:"varint,1,opt,name=received,proto3" json:"received,omitempty"`         // need not be sent again over this connection
-	Acknowledged  uint64                 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"` // is in the store
-	Boots         []*PastBoot            `protobuf:"bytes,3,rep,name=boots,proto3" json:"boots,omitempty"`                // of what was received, oldest first
+	Received      uint64                 `protobuf:"varint,1,opt,name=received,proto3" json:"received,omitempty"`         // last sequence that need not be resent on this connection
+	Acknowledged  uint64                 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"` // last sequence written to the store
+	Boots         []*PastBoot            `protobuf:"bytes,3,rep,name=boots,proto3" json:"boots,omitempty"`                // boots of the received entries, oldest first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4396,7 +4394,7 @@ func (x *HistoryResponse) GetBoots() []*PastBoot {
 	return nil
 }
 
-// PastBoot says of which boot a history's entries are, from a sequence on.
+// PastBoot identifies the boot of the history entries from sequence first onward.
 type PastBoot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Boot          string                 `protobuf:"bytes,1,opt,name=boot,proto3" json:"boot,omitempty"`

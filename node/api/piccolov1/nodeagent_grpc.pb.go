@@ -4,9 +4,8 @@
 // - protoc             v3.21.12
 // source: node/api/piccolov1/nodeagent.proto
 
-// The conversation between a node's agent and a master. The node always
-// dials. Field numbers below 16 are the published contract of the service;
-// what this implementation needs beside it starts at 16.
+// The protocol between a node's agent and a master. The node always dials. Field numbers below 16 are the published
+// contract of the service; implementation-specific fields start at 16.
 
 package piccolov1
 
@@ -41,38 +40,34 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type NodeAgentServiceClient interface {
-	// RegisterNode asks to join, or proves a known key to come back with an
-	// expired certificate. The only call that needs no client certificate.
+	// RegisterNode requests to join, or to rejoin with an expired certificate by proving possession of a known key.
+	// It is the only call that needs no client certificate.
 	RegisterNode(ctx context.Context, in *NodeRegistrationRequest, opts ...grpc.CallOption) (*NodeRegistrationResponse, error)
-	// ReportStatus tells everything that the node says of itself, when it
-	// changed.
+	// ReportStatus sends the node's full status whenever it changes.
 	ReportStatus(ctx context.Context, in *StatusReport, opts ...grpc.CallOption) (*StatusAck, error)
-	// Heartbeat is a sign of life with live figures; nothing of it is stored.
+	// Heartbeat signals that the node is alive and carries its current usage. It is never stored.
 	Heartbeat(ctx context.Context, in *HeartbeatRequest, opts ...grpc.CallOption) (*HeartbeatResponse, error)
-	// ReceiveConfig fetches the node's newest plan and confirms what it obeys.
+	// ReceiveConfig fetches the node's latest plan and confirms the applied revision.
 	ReceiveConfig(ctx context.Context, in *ConfigRequest, opts ...grpc.CallOption) (*ConfigResponse, error)
-	// Attach is the open session of a node with a master: notices come down,
-	// answers go up, and its end tells at once that the process is gone.
+	// Attach is a node's session with a master. The master sends notices and the node sends answers. A closed
+	// stream signals immediately that the process has exited.
 	Attach(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AgentMessage, MasterMessage], error)
 	// RenewCertificate signs a new certificate for the caller's own key.
 	RenewCertificate(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
-	// FetchBackup gives the caller the backup that it was asked to hold: a whole
-	// bundle, in pieces of at most 64 KiB.
+	// FetchBackup streams the backup bundle that the caller was asked to hold, in pieces of at most 64 KiB.
 	FetchBackup(ctx context.Context, in *FetchBackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupPiece], error)
-	// FetchFile gives the caller a secret or a config that an instance of its plan
-	// uses.
+	// FetchFile returns a secret or config used by an instance in the caller's plan.
 	FetchFile(ctx context.Context, in *FetchFileRequest, opts ...grpc.CallOption) (*FetchFileResponse, error)
-	// FetchPlans gives the caller the newest plans of the other nodes, each
-	// sealed to its node and signed, so that it can hand them on where no master
-	// is reached.
+	// FetchPlans returns the latest plans of the other nodes, each signed and encrypted for its node, so that the
+	// caller can relay them when no master is reachable.
 	FetchPlans(ctx context.Context, in *FetchPlansRequest, opts ...grpc.CallOption) (*FetchPlansResponse, error)
-	// Stream carries what a master has asked of the node with an Open: the
-	// caller's first piece names it, and then pieces go both ways.
+	// Stream carries a stream that a master requested with an Open. The caller's first piece identifies the
+	// request; pieces then flow in both directions.
 	Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamPiece, StreamPiece], error)
-	// SendHistory hands over what has happened on the node, in order. What comes
-	// twice has its effect once. Without entries it asks how far the masters have it.
+	// SendHistory uploads the node's events in order. It is idempotent. A request without entries queries how much
+	// the masters have received.
 	SendHistory(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
-	// Leave takes the caller out of the cluster.
+	// Leave removes the caller from the cluster.
 	Leave(ctx context.Context, in *LeaveRequest, opts ...grpc.CallOption) (*LeaveResponse, error)
 }
 
@@ -223,38 +218,34 @@ func (c *nodeAgentServiceClient) Leave(ctx context.Context, in *LeaveRequest, op
 // All implementations must embed UnimplementedNodeAgentServiceServer
 // for forward compatibility.
 type NodeAgentServiceServer interface {
-	// RegisterNode asks to join, or proves a known key to come back with an
-	// expired certificate. The only call that needs no client certificate.
+	// RegisterNode requests to join, or to rejoin with an expired certificate by proving possession of a known key.
+	// It is the only call that needs no client certificate.
 	RegisterNode(context.Context, *NodeRegistrationRequest) (*NodeRegistrationResponse, error)
-	// ReportStatus tells everything that the node says of itself, when it
-	// changed.
+	// ReportStatus sends the node's full status whenever it changes.
 	ReportStatus(context.Context, *StatusReport) (*StatusAck, error)
-	// Heartbeat is a sign of life with live figures; nothing of it is stored.
+	// Heartbeat signals that the node is alive and carries its current usage. It is never stored.
 	Heartbeat(context.Context, *HeartbeatRequest) (*HeartbeatResponse, error)
-	// ReceiveConfig fetches the node's newest plan and confirms what it obeys.
+	// ReceiveConfig fetches the node's latest plan and confirms the applied revision.
 	ReceiveConfig(context.Context, *ConfigRequest) (*ConfigResponse, error)
-	// Attach is the open session of a node with a master: notices come down,
-	// answers go up, and its end tells at once that the process is gone.
+	// Attach is a node's session with a master. The master sends notices and the node sends answers. A closed
+	// stream signals immediately that the process has exited.
 	Attach(grpc.BidiStreamingServer[AgentMessage, MasterMessage]) error
 	// RenewCertificate signs a new certificate for the caller's own key.
 	RenewCertificate(context.Context, *RenewRequest) (*RenewResponse, error)
-	// FetchBackup gives the caller the backup that it was asked to hold: a whole
-	// bundle, in pieces of at most 64 KiB.
+	// FetchBackup streams the backup bundle that the caller was asked to hold, in pieces of at most 64 KiB.
 	FetchBackup(*FetchBackupRequest, grpc.ServerStreamingServer[BackupPiece]) error
-	// FetchFile gives the caller a secret or a config that an instance of its plan
-	// uses.
+	// FetchFile returns a secret or config used by an instance in the caller's plan.
 	FetchFile(context.Context, *FetchFileRequest) (*FetchFileResponse, error)
-	// FetchPlans gives the caller the newest plans of the other nodes, each
-	// sealed to its node and signed, so that it can hand them on where no master
-	// is reached.
+	// FetchPlans returns the latest plans of the other nodes, each signed and encrypted for its node, so that the
+	// caller can relay them when no master is reachable.
 	FetchPlans(context.Context, *FetchPlansRequest) (*FetchPlansResponse, error)
-	// Stream carries what a master has asked of the node with an Open: the
-	// caller's first piece names it, and then pieces go both ways.
+	// Stream carries a stream that a master requested with an Open. The caller's first piece identifies the
+	// request; pieces then flow in both directions.
 	Stream(grpc.BidiStreamingServer[StreamPiece, StreamPiece]) error
-	// SendHistory hands over what has happened on the node, in order. What comes
-	// twice has its effect once. Without entries it asks how far the masters have it.
+	// SendHistory uploads the node's events in order. It is idempotent. A request without entries queries how much
+	// the masters have received.
 	SendHistory(context.Context, *HistoryRequest) (*HistoryResponse, error)
-	// Leave takes the caller out of the cluster.
+	// Leave removes the caller from the cluster.
 	Leave(context.Context, *LeaveRequest) (*LeaveResponse, error)
 	mustEmbedUnimplementedNodeAgentServiceServer()
 }

@@ -4,7 +4,7 @@
 // 	protoc        v3.21.12
 // source: node/api/piccolov1/topology.proto
 
-// The cluster as a whole, for programs: what /api/v1/topology is in REST.
+// The cluster topology for API clients: the gRPC equivalent of /api/v1/topology.
 
 package piccolov1
 
@@ -109,14 +109,13 @@ type ClusterTopology struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Type  string                 `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"` // basic, edge-cloud, multi-cluster or geo-distributed
-	// These four are names, and follow from who has joined whom. An update
-	// leaves them out, or as they are.
+	// These four fields hold names and are read-only. An update must omit them or leave them unchanged.
 	MasterNodes   []string        `protobuf:"bytes,4,rep,name=master_nodes,json=masterNodes,proto3" json:"master_nodes,omitempty"`
 	SubNodes      []string        `protobuf:"bytes,5,rep,name=sub_nodes,json=subNodes,proto3" json:"sub_nodes,omitempty"`
 	ParentCluster string          `protobuf:"bytes,6,opt,name=parent_cluster,json=parentCluster,proto3" json:"parent_cluster,omitempty"`
 	ChildClusters []string        `protobuf:"bytes,7,rep,name=child_clusters,json=childClusters,proto3" json:"child_clusters,omitempty"`
 	Config        *TopologyConfig `protobuf:"bytes,8,opt,name=config,proto3" json:"config,omitempty"`
-	Revision      int64           `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"` // an update that has one is refused unless it is the newest
+	Revision      int64           `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"` // if set in an update, must be the current revision
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,11 +218,11 @@ type TopologyConfig struct {
 	HeartbeatInterval *durationpb.Duration   `protobuf:"bytes,1,opt,name=heartbeat_interval,json=heartbeatInterval,proto3" json:"heartbeat_interval,omitempty"`
 	LogLevel          string                 `protobuf:"bytes,2,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"` // debug, info, warn or error
 	Approval          string                 `protobuf:"bytes,3,opt,name=approval,proto3" json:"approval,omitempty"`                 // token or manual
-	Masters           int32                  `protobuf:"varint,4,opt,name=masters,proto3" json:"masters,omitempty"`                  // how many the cluster keeps by itself; 0 for no self-repair
+	Masters           int32                  `protobuf:"varint,4,opt,name=masters,proto3" json:"masters,omitempty"`                  // number of masters to maintain automatically; 0 disables self-repair
 	ReplaceAfter      *durationpb.Duration   `protobuf:"bytes,5,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"`
 	AcmeDirectory     string                 `protobuf:"bytes,6,opt,name=acme_directory,json=acmeDirectory,proto3" json:"acme_directory,omitempty"`
 	Logs              *LogTarget             `protobuf:"bytes,7,opt,name=logs,proto3" json:"logs,omitempty"`
-	TrustedOrigins    string                 `protobuf:"bytes,8,opt,name=trusted_origins,json=trustedOrigins,proto3" json:"trusted_origins,omitempty"` // with commas between them
+	TrustedOrigins    string                 `protobuf:"bytes,8,opt,name=trusted_origins,json=trustedOrigins,proto3" json:"trusted_origins,omitempty"` // comma-separated
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }

@@ -4,7 +4,7 @@
 // - protoc             v3.21.12
 // source: node/api/piccolov1/topology.proto
 
-// The cluster as a whole, for programs: what /api/v1/topology is in REST.
+// The cluster topology for API clients: the gRPC equivalent of /api/v1/topology.
 
 package piccolov1
 
@@ -29,8 +29,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TopologyService takes the credentials that REST takes: the metadata
-// "authorization: Bearer TOKEN", or a node's certificate.
+// TopologyService accepts the same credentials as the REST API: the metadata "authorization: Bearer TOKEN", or a node
+// certificate.
 type TopologyServiceClient interface {
 	GetTopology(ctx context.Context, in *GetTopologyRequest, opts ...grpc.CallOption) (*ClusterTopology, error)
 	// UpdateTopology replaces name, type and config, and returns the result.
@@ -69,8 +69,8 @@ func (c *topologyServiceClient) UpdateTopology(ctx context.Context, in *UpdateTo
 // All implementations must embed UnimplementedTopologyServiceServer
 // for forward compatibility.
 //
-// TopologyService takes the credentials that REST takes: the metadata
-// "authorization: Bearer TOKEN", or a node's certificate.
+// TopologyService accepts the same credentials as the REST API: the metadata "authorization: Bearer TOKEN", or a node
+// certificate.
 type TopologyServiceServer interface {
 	GetTopology(context.Context, *GetTopologyRequest) (*ClusterTopology, error)
 	// UpdateTopology replaces name, type and config, and returns the result.
