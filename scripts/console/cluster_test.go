@@ -75,7 +75,7 @@ func (c *cluster) startLab(nodes, masters int) {
 	for _, b := range c.lab.Boards() {
 		b.Exec("sh", "-c", "echo 0.10 0.10 0.10 1/100 1 >/run/loadavg && mount --bind /run/loadavg /proc/loadavg")
 	}
-	first, host := c.lab.Board(1), c.lab.Hosts(1, timeout)[0]
+	first, host := c.lab.Board(1), c.lab.Host(1, timeout)
 	c.t.Cleanup(host.Close)
 	first.Spawn("piccolo", "init", "--name", first.Name, "--advertise", first.Address(), "--foreground")
 	c.must(host.NodeReady(ctx, timeout, first.Name))

@@ -2,8 +2,6 @@ package lab
 
 import (
 	"context"
-	"fmt"
-	"path/filepath"
 	"strconv"
 	"time"
 
@@ -50,16 +48,13 @@ func (c *Cluster) Boot(ctx context.Context, n int, network string, callTimeout t
 		return err
 	}
 	for i := range n {
-		name := fmt.Sprintf("board%d", i+1)
-		c.Hosts = append(c.Hosts, &Host{
-			Name: name, Address: fmt.Sprintf("10.77.0.%d", 11+i),
-			dir: filepath.Join(c.Dir(), "boards", name), callTime: callTimeout,
-		})
+		h := c.Host(i+1, callTimeout)
+		c.Hosts = append(c.Hosts, h)
 		if !c.Systemd {
 			continue
 		}
 		// A degraded system has finished booting too.
-		if err := c.Do(ctx, "exec", name, "--", "sh", "-c", "systemctl is-system-running --wait || true"); err != nil {
+		if err := c.Do(ctx, "exec", h.Name, "--", "sh", "-c", "systemctl is-system-running --wait || true"); err != nil {
 			return err
 		}
 	}

@@ -39,6 +39,12 @@ type Host struct {
 	api *client.HTTP // nil before the first call
 }
 
+// Host returns board n, counting from 1. callTimeout limits each API call; 0 selects the client's default.
+func (s Script) Host(n int, callTimeout time.Duration) *Host {
+	name := fmt.Sprintf("board%d", n)
+	return &Host{Name: name, Address: fmt.Sprintf("10.77.0.%d", 10+n), dir: filepath.Join(s.Dir(), "boards", name), callTime: callTimeout}
+}
+
 // Init returns the host PID of the board's init, or ErrOff.
 func (h *Host) Init() (int, error) {
 	text, err := os.ReadFile(filepath.Join(h.dir, "init.pid"))
