@@ -211,7 +211,7 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 }
 
 // Format is the version of the stored and exchanged data that this binary supports. Each node reports its own format.
-// The first release reports none and counts as 0. See docs/dev/testing.md for when to increase it.
+// Formats 0 (which reports none) and 1 are released. See docs/dev/testing.md for when to increase it.
 const Format = 2
 
 // ErrOutdated matches any [OutdatedError].

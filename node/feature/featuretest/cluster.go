@@ -124,7 +124,8 @@ func (c *Cluster) WantError(err error, kind api.Kind, text string) {
 }
 
 // WantAudit waits until the audit log has exactly these entries, in any order. The form of an entry is
-// "USER ACTION OPERATION RESOURCE: OUTCOME".
+// "USER ACTION OPERATION RESOURCE: OUTCOME". Only a user's first denial in a minute gets its own entry,
+// and all clients of one role are the same user.
 func (c *Cluster) WantAudit(want ...string) {
 	c.t.Helper()
 	runtest.Eventually(c.t, "the audit log", func() string {
