@@ -17,8 +17,11 @@ func TestMastersRestored(t *testing.T) {
 		r.must(KindEvent, strings.Repeat("x", 1000))
 	}
 	r.b.Ack(150)
-	r.must(KindEvent, "one more") // the oldest files go
+	r.must(KindEvent, "one more")
 	r.b.Ack(151)
+	if err := r.b.flush(); err != nil { // prunes the oldest files, which Run would do only eventually
+		t.Fatal(err)
+	}
 	for range 2 {
 		r.b.Resume(20, bootOne)
 		entries, err := r.b.Range(0, math.MaxInt)
