@@ -76,19 +76,26 @@ func (c *Cluster) Init(ctx context.Context) error {
 	if err := first.NodeReady(ctx, startTimeout, first.Name); err != nil {
 		return err
 	}
-	conn, err := first.Client()
+	var err error
+	c.Tokens, err = first.JoinTokens(ctx)
+	return err
+}
+
+// JoinTokens creates a join token for each role.
+func (h *Host) JoinTokens(ctx context.Context) (map[topology.Role]string, error) {
+	conn, err := h.Client()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	c.Tokens = map[topology.Role]string{}
+	tokens := map[topology.Role]string{}
 	for _, role := range []topology.Role{topology.RoleMaster, topology.RoleSub} {
 		created, err := conn.CreateToken(ctx, api.TokenRequest{Role: role, Description: "boards"})
 		if err != nil {
-			return err
+			return nil, err
 		}
-		c.Tokens[role] = created.Token
+		tokens[role] = created.Token
 	}
-	return nil
+	return tokens, nil
 }
 
 // Join starts `piccolo join` on h. The caller waits for the node to become Ready.
