@@ -320,7 +320,7 @@ func (e *Engine) mountRoot() string {
 	return "/"
 }
 
-// followFile passes the records of a log file to take, in Podman's format, until the container exits.
+// followFile reads a Podman log file and calls take for each record until the container exits.
 func (e *Engine) followFile(ctx context.Context, id string, file *os.File, opts LogOptions, take func(Stream, io.Reader) error) error {
 	log := logFile{file: file, from: bufio.NewReader(file), opts: opts, take: take}
 	defer func() { log.file.Close() }()

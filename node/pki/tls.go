@@ -253,7 +253,7 @@ func Dial(ctx context.Context, address string, config *tls.Config) (*tls.Conn, e
 }
 
 // NeighbourTLS returns the configuration for connecting to the node with the given ID, which need not be a master.
-// Source and Clock are required. Unlike ClientTLS, it does not raise the clock from the peer's certificate.
+// Source and Clock are required. Unlike ClientTLS, it does not use the peer's certificate to advance the clock.
 func NeighbourTLS(o ClientOptions, id string) (*tls.Config, error) {
 	if err := o.validate(); err != nil {
 		return nil, fmt.Errorf("configure TLS for a node connection: %w", err)

@@ -42,8 +42,8 @@ func (u *unit) prerequisites() []workload.Dependency {
 	return u.want.DependsOn
 }
 
-// endBackOff lets a failing unit retry immediately if a missing dependency is available again in next. The failures
-// still count toward max_attempts.
+// endBackOff lets a failing unit retry immediately if the updated instance, next, shows that a missing dependency
+// is back. The failures still count toward max_attempts.
 func (w *Runner) endBackOff(u *unit, next workload.Instance) {
 	if u.want != nil && slices.ContainsFunc(u.want.Missing, func(name string) bool { return !slices.Contains(next.Missing, name) }) {
 		u.retryAt, u.delays = min(u.retryAt, w.now), nil
