@@ -209,7 +209,7 @@ func TestFilesOfAnApp(t *testing.T) {
 // the revision that came back.
 func TestAfterAFailure(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
+	c := startCluster(t, false)
 	using := func(image string) workload.App {
 		app := shop(image)
 		app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: "password", Target: "/run/secrets/password", Mode: 0o444}}
@@ -262,7 +262,7 @@ func TestAfterAFailure(t *testing.T) {
 // TestAfterAFailedRestart: what is deployed next does not ask for that restart again.
 func TestAfterAFailedRestart(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
+	c := startCluster(t, false)
 	put := func(image string) workload.AppRecord {
 		t.Helper()
 		c.mustPutApp(shop(image))
@@ -313,7 +313,7 @@ func TestMovesHaveNames(t *testing.T) {
 // leads.
 func TestRolloutsAreEvents(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
+	c := startCluster(t, false)
 	// As another master writes it, that leads.
 	r := workload.Rollout{App: "other", Revision: 3, State: workload.RolloutPaused, Reason: "web 1 on board: BackOff", Log: []string{"no database"}}
 	if _, _, err := c.rollouts.Collection.Put(t.Context(), "other", r); err != nil {

@@ -47,6 +47,12 @@ type cluster struct {
 
 func newCluster(t testing.TB, edit ...func(*Options)) *cluster {
 	t.Helper()
+	return startCluster(t, true, edit...)
+}
+
+// startCluster with lead false runs no scheduler, so that a test can write the scheduler's records itself.
+func startCluster(t testing.TB, lead bool, edit ...func(*Options)) *cluster {
+	t.Helper()
 	c := &cluster{t: t, self: "n-main", term: make(chan store.Term, 1), attached: map[string]bool{}, leased: map[string]time.Time{}}
 	s, logger := storetest.New(t), slog.New(slog.NewTextHandler(t.Output(), nil))
 	ready := make(chan struct{})
@@ -73,6 +79,9 @@ func newCluster(t testing.TB, edit ...func(*Options)) *cluster {
 			close(ready)
 			g.Go(func() error { return c.Run(ctx) })
 			g.Go(func() error {
+				if !lead {
+					return nil
+				}
 				return s.Lead(ctx, func(ctx context.Context, term store.Term) error {
 					c.term <- term
 					return c.Lead(ctx, term)

@@ -96,7 +96,7 @@ func TestDeployAfterAPause(t *testing.T) {
 // nothing is not written.
 func TestStoppedStaysSo(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
+	c := startCluster(t, false)
 	deploy := func() error {
 		_, _, err := c.PutApp(t.Context(), shop("a:1"), "admin", "deploy")
 		return err
