@@ -319,8 +319,8 @@ func TestVolumeMade(t *testing.T) {
 	p := b.start()
 	b.run(p)
 	b.want(p, i, "volume piccolo-shop-data is missing")
+	made, deadline := time.Now(), time.After(volumeDelay+10*time.Second) // before the watcher can start its timer
 	b.make("volumes/piccolo-shop-data")
-	made, deadline := time.Now(), time.After(volumeDelay+10*time.Second) // a busy machine is late
 	for time.Since(made) < volumeDelay {
 		select {
 		case <-p.Changed():
