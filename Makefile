@@ -68,7 +68,7 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
 test-long: build bin/piccolo-arm64 ## Run the slow tests and half an hour of chaos, before a release (root)
-	scripts/deps lab rootfs release arm kernel browser
+	scripts/deps lab rootfs release arm kernel browser backup
 	scripts/lab/prepare
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
 	$(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30

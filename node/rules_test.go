@@ -60,6 +60,8 @@ var owners = []struct {
 	{"github.com/wneessen/go-mail", []string{"node/alerting/channel"}},
 	{"aead.dev/minisign", []string{"node/host/release", "scripts/release"}},
 	{"filippo.io/age", []string{"node/api/backup"}},
+	{"github.com/aws/", []string{"node/feature/volume/target"}},
+	{"github.com/pkg/sftp", []string{"node/feature/volume/target"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
 	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},
 	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent"}},

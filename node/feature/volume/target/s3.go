@@ -1,0 +1,303 @@
+package target
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"path"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/aws/smithy-go/aws-http-auth/credentials"
+	"github.com/aws/smithy-go/aws-http-auth/sigv4"
+	v4 "github.com/aws/smithy-go/aws-http-auth/v4"
+
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// One part is held in memory. S3 takes at most maxParts parts of at least smallPart, so only a large object
+	// continues with large parts.
+	smallPart, largePart = 5 << 20, 16 << 20
+	smallParts, maxParts = 1000, 10_000
+	maxObjectGiB         = (smallParts*smallPart + (maxParts-smallParts)*largePart) >> 30
+	// maxResponse limits an XML response. A page of 1,000 keys has about 400 KB.
+	maxResponse = 2 << 20
+	attempts    = 4
+)
+
+// bucket is a Target on an S3 server. The S3 libraries hold several copies of each part, or add megabytes to the
+// binary, so only the signature comes from one.
+type bucket struct {
+	config Config
+	url    *url.URL
+	prefix string // empty, or ends in a slash
+	client *http.Client
+}
+
+func newBucket(c Config, u *url.URL) (Target, error) {
+	if c.Region = cmp.Or(c.Region, "us-east-1"); c.Now == nil {
+		c.Now = time.Now
+	}
+	if c.Endpoint = cmp.Or(c.Endpoint, "s3."+c.Region+".amazonaws.com"); !strings.Contains(c.Endpoint, "://") {
+		c.Endpoint = "https://" + c.Endpoint
+	}
+	b := &bucket{config: c, prefix: strings.Trim(u.Path, "/")}
+	endpoint, err := url.Parse(c.Endpoint)
+	switch {
+	case u.User != nil || !validName(path.Join(u.Host, b.prefix)) || strings.Contains(b.prefix, ".."):
+		return nil, topology.Invalidf("invalid target: must be s3://BUCKET/PREFIX, with only letters, digits, '.', '_' and '-'; the server's address is the endpoint")
+	case !validName(c.Region) || strings.Contains(c.Region, "/"):
+		return nil, topology.Invalidf("invalid region %.80q", c.Region)
+	case err != nil || endpoint.Host == "" || endpoint.User != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https":
+		return nil, topology.Invalidf("invalid endpoint: must be https://HOST[:PORT] or http://HOST[:PORT]")
+	case c.AccessKey == "" || c.SecretKey == "":
+		return nil, topology.Invalidf("an s3:// target needs an access key and a secret key")
+	}
+	if b.prefix != "" {
+		b.prefix += "/"
+	}
+	endpoint.Path = path.Join("/", endpoint.Path, u.Host)
+	b.url, b.client = endpoint, &http.Client{
+		Transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSClientConfig: &tls.Config{Time: c.Now}, DisableCompression: true,
+		},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	return b, nil
+}
+
+// s3Error is an error response. Its text comes from the server, so it is quoted.
+type s3Error struct {
+	Code, Message string
+	status        int
+}
+
+func (e *s3Error) Error() string {
+	text := fmt.Sprintf("the server returned status %d", e.status)
+	if e.Code != "" {
+		text += fmt.Sprintf(", %.200q", e.Code+": "+e.Message)
+	}
+	switch e.Code {
+	case "NoSuchBucket":
+		return text + ": create the bucket first"
+	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "AccessDenied":
+		return text + ": check the keys, and that they may list, read, write and delete"
+	case "RequestTimeTooSkewed":
+		return text + ": check the node's clock"
+	case "PermanentRedirect", "AuthorizationHeaderMalformed":
+		return text + ": check the region and the endpoint"
+	}
+	return text
+}
+
+func (e *s3Error) Is(err error) bool { return err == fs.ErrNotExist && e.Code == "NoSuchKey" }
+
+// do sends a request about an object, or about the bucket if name is empty. It retries after temporary failures.
+func (b *bucket) do(ctx context.Context, method, name string, query url.Values, body []byte) (*http.Response, error) {
+	u := *b.url
+	if u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20"); name != "" {
+		u.Path += "/" + b.prefix + name
+	}
+	sum := sha256.Sum256(body)
+	signer := sigv4.New(func(o *v4.SignerOptions) { o.DisableDoublePathEscape, o.AddPayloadHashHeader = true, true })
+	for attempt := 1; ; attempt++ {
+		req, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(body))
+		if err == nil {
+			err = signer.SignRequest(&sigv4.SignRequestInput{
+				Request: req, PayloadHash: sum[:], Service: "s3", Region: b.config.Region, Time: b.config.Now(),
+				Credentials: credentials.Credentials{AccessKeyID: b.config.AccessKey, SecretAccessKey: b.config.SecretKey},
+			})
+		}
+		if err != nil {
+			return nil, err
+		}
+		resp, err := b.client.Do(req)
+		if err == nil {
+			if resp.StatusCode/100 == 2 {
+				return resp, nil
+			}
+			failure := &s3Error{status: resp.StatusCode}
+			_ = decode(resp, failure) // a proxy's error is not XML
+			if err = failure; resp.StatusCode < 500 && resp.StatusCode != http.StatusTooManyRequests {
+				return nil, err
+			}
+		}
+		if attempt == attempts || !wake.Sleep(ctx, time.Duration(attempt*attempt)*500*time.Millisecond) {
+			return nil, err
+		}
+	}
+}
+
+func decode(resp *http.Response, into any) error {
+	defer resp.Body.Close()
+	if into == nil {
+		return nil
+	}
+	if err := xml.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(into); err != nil {
+		return fmt.Errorf("invalid response (%.100q): check that the endpoint is an S3 server", err)
+	}
+	return nil
+}
+
+// call is like do, and decodes the response unless into is nil.
+func (b *bucket) call(ctx context.Context, method, name string, query url.Values, body []byte, into any) error {
+	resp, err := b.do(ctx, method, name, query, body)
+	if err != nil {
+		return err
+	}
+	return decode(resp, into)
+}
+
+// fill reads until part has the given size or r ends. Unlike io.ReadFull, it reports a truncated source as an error.
+func fill(part *bytes.Buffer, r io.Reader, size int) (last bool, err error) {
+	part.Reset()
+	n, err := part.ReadFrom(io.LimitReader(r, 64<<10))
+	if n == 64<<10 && err == nil { // small objects need no large buffer
+		part.Grow(size - part.Len() + bytes.MinRead)
+		_, err = part.ReadFrom(io.LimitReader(r, int64(size)-n))
+	}
+	return part.Len() < size, err
+}
+
+func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	var part bytes.Buffer
+	last, err := fill(&part, r, smallPart)
+	if err == nil && last {
+		err = b.call(ctx, http.MethodPut, name, nil, part.Bytes(), nil)
+	} else if err == nil {
+		err = b.putParts(ctx, name, &part, r)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	return nil
+}
+
+// putParts uploads part and then the rest of r.
+func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, r io.Reader) (err error) {
+	var upload struct {
+		ID string `xml:"UploadId"`
+	}
+	if err := b.call(ctx, http.MethodPost, name, url.Values{"uploads": {""}}, nil, &upload); err != nil {
+		return err
+	}
+	id := url.Values{"uploadId": {upload.ID}}
+	defer func() {
+		if err != nil { // the server would keep the parts, and charge for them
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dialTimeout)
+			defer cancel()
+			_ = b.call(ctx, http.MethodDelete, name, id, nil, nil)
+		}
+	}()
+	type uploaded struct {
+		PartNumber int
+		ETag       string
+	}
+	var list struct {
+		XMLName xml.Name `xml:"CompleteMultipartUpload"`
+		Part    []uploaded
+	}
+	for n, size := 1, smallPart; part.Len() > 0; n++ {
+		if n > maxParts {
+			return fmt.Errorf("too large for an S3 target: the limit is %d GiB", maxObjectGiB)
+		}
+		resp, err := b.do(ctx, http.MethodPut, name, url.Values{"uploadId": {upload.ID}, "partNumber": {strconv.Itoa(n)}}, part.Bytes())
+		if err != nil {
+			return err
+		}
+		resp.Body.Close()
+		list.Part = append(list.Part, uploaded{n, fmt.Sprintf("%.128s", resp.Header.Get("ETag"))})
+		if n == smallParts {
+			size = largePart
+		}
+		if _, err := fill(part, r, size); err != nil {
+			return err
+		}
+	}
+	body, err := xml.Marshal(list)
+	if err != nil {
+		return err
+	}
+	result := &s3Error{status: http.StatusOK} // this request reports some failures with status 200
+	if err := b.call(ctx, http.MethodPost, name, id, body, result); err != nil || result.Code == "" {
+		return err
+	}
+	return result
+}
+
+func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	if err := checkName(name); err != nil {
+		return nil, err
+	}
+	resp, err := b.do(ctx, http.MethodGet, name, nil, nil)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	return resp.Body, nil
+}
+
+func (b *bucket) List(ctx context.Context, dir string) ([]Object, error) {
+	if dir != "" {
+		if err := checkName(dir); err != nil {
+			return nil, err
+		}
+		dir += "/"
+	}
+	var out []Object
+	query := url.Values{"list-type": {"2"}, "prefix": {b.prefix + dir}}
+	for seen := 0; seen <= maxObjects; {
+		var page struct {
+			XMLName               xml.Name `xml:"ListBucketResult"`
+			NextContinuationToken string
+			IsTruncated           bool
+			Contents              []struct {
+				Key  string
+				Size int64
+			}
+		}
+		if err := b.call(ctx, http.MethodGet, "", query, nil, &page); err != nil {
+			return nil, fmt.Errorf("list %s: %w", b.prefix+dir, err)
+		}
+		for _, c := range page.Contents {
+			if name, ok := strings.CutPrefix(c.Key, b.prefix); ok && strings.HasPrefix(name, dir) && validName(name) {
+				out = append(out, Object{name, c.Size})
+			}
+		}
+		if !page.IsTruncated {
+			return sorted(out), nil
+		}
+		seen += max(len(page.Contents), 100) // empty pages must end too
+		query.Set("continuation-token", page.NextContinuationToken)
+	}
+	return nil, fmt.Errorf("list %s: %w", b.prefix+dir, errTooMany)
+}
+
+func (b *bucket) Delete(ctx context.Context, name string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	if err := b.call(ctx, http.MethodDelete, name, nil, nil, nil); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("delete %s: %w", name, err)
+	}
+	return nil
+}
+
+func (b *bucket) Close() error {
+	b.client.CloseIdleConnections()
+	return nil
+}

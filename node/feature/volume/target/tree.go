@@ -1,0 +1,184 @@
+package target
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+	"time"
+)
+
+const (
+	// partialPrefix begins the names of unfinished uploads. List skips them.
+	partialPrefix = ".partial-"
+	// abandonedAfter is the time without a write after which an unfinished upload is removed.
+	abandonedAfter = 24 * time.Hour
+)
+
+// fileSystem is a local or remote directory. Names are relative to it.
+type fileSystem interface {
+	// write creates a private file and syncs it.
+	write(name string, r io.Reader) error
+	// rename replaces to, and creates its parent directories.
+	rename(from, to string) error
+	open(name string) (io.ReadCloser, error)
+	readDir(ctx context.Context, name string) ([]fs.FileInfo, error)
+	// remove removes a file or an empty directory.
+	remove(name string) error
+	Close() error
+}
+
+// tree is a Target in a file system.
+type tree struct{ fileSystem }
+
+func (t tree) Put(ctx context.Context, name string, r io.Reader) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	// Partial files lie in the root, where the next upload finds those that a power failure left behind.
+	partial := partialPrefix + rand.Text()
+	err := t.write(partial, contextReader{ctx, r})
+	if err == nil {
+		t.removeAbandoned(ctx, partial)
+		err = t.rename(partial, name)
+	}
+	if err != nil {
+		_ = t.remove(partial) // or a later Put does
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	return nil
+}
+
+// removeAbandoned removes partial files much older than fresh. Both times are from the target's clock.
+func (t tree) removeAbandoned(ctx context.Context, fresh string) {
+	files, _ := t.readDir(ctx, ".") // best effort
+	var now time.Time
+	for _, f := range files {
+		if f.Name() == fresh {
+			now = f.ModTime()
+		}
+	}
+	for _, f := range files {
+		if rest, ok := strings.CutPrefix(f.Name(), partialPrefix); ok && validName(rest) && now.Sub(f.ModTime()) > abandonedAfter {
+			_ = t.remove(f.Name())
+		}
+	}
+}
+
+func (t tree) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	if err := checkName(name); err != nil {
+		return nil, err
+	}
+	f, err := t.open(name)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{contextReader{ctx, f}, f}, nil
+}
+
+func (t tree) List(ctx context.Context, dir string) ([]Object, error) {
+	if err := checkName(dir); err != nil && dir != "" {
+		return nil, err
+	}
+	var out []Object
+	for todo, seen := []string{path.Clean(dir)}, 0; len(todo) > 0; todo = todo[1:] {
+		files, err := t.readDir(ctx, todo[0])
+		if seen += len(files); seen > maxObjects {
+			err = errTooMany
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("list %s: %w", todo[0], err)
+		}
+		for _, f := range files {
+			switch name := path.Join(todo[0], f.Name()); {
+			case !validName(f.Name()) || !validName(name):
+			case f.IsDir():
+				todo = append(todo, name)
+			case f.Mode().IsRegular():
+				out = append(out, Object{name, f.Size()})
+			}
+		}
+	}
+	return sorted(out), nil
+}
+
+func (t tree) Delete(_ context.Context, name string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	if err := t.remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("delete %s: %w", name, err)
+	}
+	if dir := path.Dir(name); dir != "." {
+		_ = t.remove(dir) // fails unless it is empty
+	}
+	return nil
+}
+
+// directory is a local fileSystem.
+type directory struct{ *os.Root }
+
+func openDirectory(dir string) (Target, error) {
+	root, err := os.OpenRoot(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("directory %s does not exist: create it, or mount its disk", dir)
+	} else if err != nil {
+		return nil, err
+	}
+	return tree{directory{root}}, nil
+}
+
+func (d directory) write(name string, r io.Reader) error {
+	f, err := d.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	if _, err = io.Copy(f, r); err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}
+
+func (d directory) rename(from, to string) error {
+	if err := d.MkdirAll(path.Dir(to), 0o700); err != nil {
+		return err
+	}
+	if err := d.Rename(from, to); err != nil {
+		return err
+	}
+	for dir := to; dir != "."; {
+		dir = path.Dir(dir)
+		f, err := d.Open(dir)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d directory) open(name string) (io.ReadCloser, error) { return d.Open(name) }
+func (d directory) remove(name string) error                { return d.Remove(name) }
+
+func (d directory) readDir(_ context.Context, name string) ([]fs.FileInfo, error) {
+	f, err := d.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	files, err := f.Readdir(maxObjects + 1)
+	if err == io.EOF {
+		err = nil
+	}
+	return files, err
+}
