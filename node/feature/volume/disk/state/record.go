@@ -1,9 +1,16 @@
 package state
 
-import "piccolo.io/piccolo/topology"
+import (
+	"slices"
+
+	"piccolo.io/piccolo/topology"
+)
+
+// clusterShift is the position of the cluster's epoch in a Version.
+const clusterShift = 32
 
 // Record is the masters' record of one disk. It changes only by compare-and-swap. Every node that it names receives it
-// whole, and ignores it if it has seen a higher Epoch, or a higher Version of the same Epoch.
+// whole and passes it to [Local.Apply].
 type Record struct {
 	// ID is random and never reused. It names the disk's directory on its nodes.
 	ID  string `json:"id"`
@@ -12,15 +19,33 @@ type Record struct {
 	Size    int64             `json:"size"`
 	History int64             `json:"history"`
 	MaxLoss topology.Duration `json:"max_loss,omitempty"`
-	// Epoch increases whenever the writer or its image is replaced, and Version with every change.
+	// Version increases with every change. Its upper half is the cluster's epoch, so that restored masters never reuse
+	// a version. Epoch is the Version at which the writer or its image was last replaced.
 	Epoch   uint64 `json:"epoch"`
 	Version uint64 `json:"version"`
 	Phase   Phase  `json:"phase"`
 	// Writer is the ID of the only node that may mount the disk in this epoch.
 	Writer string `json:"writer"`
 	Copies []Copy `json:"copies,omitempty"`
-	// Successor is a copy that must fence this epoch, so that it can become the writer of the next one.
+	// Successor is a copy that must stop acknowledging, so that it can become the writer of the next epoch.
 	Successor string `json:"successor,omitempty"`
+	// Forked is the latest Epoch that may have begun without some acknowledged writes.
+	Forked uint64 `json:"forked,omitempty"`
+	// Asking is the cluster's epoch while restored masters wait for the nodes' own records. The other fields may then
+	// be outdated, and nodes do not apply them.
+	Asking uint64 `json:"asking,omitempty"`
+
+	// The remaining fields concern only the masters.
+
+	// Fenced means that the successor has stopped acknowledging. Grace is how long the writer can continue after that:
+	// the highest MaxLoss that it may be using.
+	Fenced bool              `json:"fenced,omitempty"`
+	Grace  topology.Duration `json:"grace,omitempty"`
+	// Target is the node to which the writer is being moved. Stopping means that the disk's users must stop for it.
+	Target   string `json:"target,omitempty"`
+	Stopping bool   `json:"stopping,omitempty"`
+	// Former lists the nodes that must delete their copy.
+	Former []string `json:"former,omitempty"`
 }
 
 // Phase is what the writer must do with the disk.
@@ -38,45 +63,65 @@ const (
 // Copy is a node that mirrors a disk.
 type Copy struct {
 	Node string `json:"node"`
-	// Current is the ticket under which the copy has every acknowledged write, or 0 if it may lack some.
-	Current uint64 `json:"current,omitempty"`
+	// Current means that the copy last reported an unreleased ticket, so it has every acknowledged write.
+	Current bool `json:"current,omitempty"`
 	// Released lets the writer stop waiting for this copy under tickets up to this one.
 	Released uint64 `json:"released,omitempty"`
 }
 
+// Copy returns the entry of node in Copies.
+func (r Record) Copy(node string) (Copy, bool) {
+	if i := slices.IndexFunc(r.Copies, func(c Copy) bool { return c.Node == node }); i >= 0 {
+		return r.Copies[i], true
+	}
+	return Copy{}, false
+}
+
+// Nodes returns the writer, followed by the copies.
+func (r Record) Nodes() []string {
+	nodes := []string{r.Writer}
+	for _, c := range r.Copies {
+		nodes = append(nodes, c.Node)
+	}
+	return nodes
+}
+
 // Status is what a node reports about a disk. Reports are stored, so it changes only with the disk's state, never with
-// ordinary writes.
+// ordinary writes. [Local.Status] fills in the fields that follow from the stored state.
 type Status struct {
 	ID string `json:"id"`
 	// Epoch and Version identify the newest record that the node has stored and applied.
 	Epoch   uint64 `json:"epoch"`
 	Version uint64 `json:"version"`
-	// Fenced is the highest epoch whose writer this node will never acknowledge again. It is stored before it is
-	// reported.
-	Fenced uint64 `json:"fenced,omitempty"`
+	// Promised and Record answer a record's Asking: the node ignores the masters of earlier cluster epochs, and this
+	// is the record that it has stored.
+	Promised uint64  `json:"promised,omitempty"`
+	Record   *Record `json:"record,omitempty"`
 	// Holds is the ticket under which this copy has every write that it acknowledged, or 0. A crash resets it, because
-	// a copy acknowledges from memory. With Fenced, it also means that those writes are in the image and synced.
+	// a copy acknowledges from memory. A successor reports it only when those writes are synced.
 	Holds uint64 `json:"holds,omitempty"`
 	// Usable means that the image is a state that the disk once had, so a takeover could use it.
 	Usable bool `json:"usable,omitempty"`
+	// Keeps means that the node has, or is about to make, a snapshot. Such a copy is never removed automatically.
+	Keeps bool `json:"keeps,omitempty"`
 	// Links is set by the writer.
 	Links []Link `json:"links,omitempty"`
 	// Mounted means that the writer has mounted the disk. Drained means that it has unmounted it for Releasing, and
 	// that every copy it waits for has every write.
 	Mounted bool `json:"mounted,omitempty"`
 	Drained bool `json:"drained,omitempty"`
+	// Failed means that the writer cannot serve the disk, because its image is missing or returns errors. The masters
+	// then fail over as if the node were lost.
+	Failed bool `json:"failed,omitempty"`
 	// Problem explains why the node cannot do what the record asks.
 	Problem string `json:"problem,omitempty"`
 }
 
-// Link is the writer's view of one copy.
+// Link is the writer's view of one copy that it waits for.
 type Link struct {
-	Node string `json:"node"`
-	// Ticket is the number that the writer stored before it began to make flushes wait for this copy, or 0. Tickets
-	// increase, also across epochs and restarts.
-	Ticket uint64 `json:"ticket,omitempty"`
-	// InSync means that the copy has acknowledged everything that was written before Ticket was stored.
-	InSync bool `json:"in_sync,omitempty"`
-	// Silent asks the masters to release Ticket, because the copy does not respond or cannot continue.
+	Node   string `json:"node"`
+	Ticket uint64 `json:"ticket"`
+	// Silent asks the masters to release Ticket, because the copy does not respond, cannot continue, or needs a long
+	// time to catch up.
 	Silent bool `json:"silent,omitempty"`
 }

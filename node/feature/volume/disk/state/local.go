@@ -1,0 +1,133 @@
+package state
+
+import (
+	"maps"
+	"time"
+)
+
+// Local is what a node stores about a disk. Its methods never modify it. A node must store a new value durably before
+// it acts on it or reports it.
+type Local struct {
+	Node   string `json:"node"`
+	Record Record `json:"record"`
+	// Promised is the highest Asking received. Asked means that no ordinary record has been applied since.
+	Promised uint64 `json:"promised,omitempty"`
+	Asked    bool   `json:"asked,omitempty"`
+	// Tickets holds the writer's latest ticket for each copy. A ticket is the record's Version at the time when flushes
+	// began to wait for the copy.
+	Tickets map[string]uint64 `json:"tickets,omitempty"`
+	// Holds is the copy's ticket while its log is synced and it acknowledges nothing: as a successor, or after a clean
+	// stop. The copy must store 0 before it acknowledges again, and keep the ticket only in memory.
+	Holds uint64 `json:"holds,omitempty"`
+	// Stale means that the image may have acknowledged writes that the writer lacks. The node must keep the image as a
+	// snapshot, and then store false, before it accepts a writer.
+	Stale bool `json:"stale,omitempty"`
+}
+
+// Apply returns the state after receiving r, and whether it differs from l. If the new state no longer accepts the
+// connected writer, the node must stop acknowledging before it stores the state.
+func (l Local) Apply(r Record) (Local, bool) {
+	if r.Asking != 0 {
+		if r.Asking < l.Promised || r.Asking == l.Promised && l.Asked {
+			return l, false
+		}
+		l.Promised, l.Asked = r.Asking, true
+		return l, true
+	}
+	old := l.Record
+	if r.Version <= old.Version || r.Version>>clusterShift < l.Promised {
+		return l, false
+	}
+	l.Record, l.Asked = r, false
+	if r.Epoch != old.Epoch {
+		l.Tickets, l.Holds = nil, 0
+		l.Stale = r.Writer != l.Node && (l.Stale || old.Writer == l.Node && r.Forked > old.Version)
+	}
+	return l, true
+}
+
+// Writes reports whether the node is the writer. If not, or if the epoch has changed, requests must fail.
+func (l Local) Writes() bool { return l.Record.Writer == l.Node }
+
+// Fenced reports whether the node is the successor. It must then sync its log and store Holds before it reports.
+func (l Local) Fenced() bool { return l.Record.Successor == l.Node }
+
+// Accepts reports whether the node may take writes from peer, which claims to be the writer of epoch, and acknowledge
+// them.
+func (l Local) Accepts(peer string, epoch uint64) bool {
+	_, isCopy := l.Record.Copy(l.Node)
+	return isCopy && peer == l.Record.Writer && epoch == l.Record.Epoch && !l.Fenced() && !l.Stale
+}
+
+// Ticket returns the writer's unreleased ticket for a copy, or 0 if flushes need not wait for that copy.
+func (l Local) Ticket(node string) uint64 {
+	if c, ok := l.Record.Copy(node); ok && l.Tickets[node] > c.Released {
+		return l.Tickets[node]
+	}
+	return 0
+}
+
+// Await returns the state in which the writer has an unreleased ticket for a copy, and whether it differs from l.
+// The writer calls it when the copy has nearly caught up. It stores the state, sends every write that the copy still
+// lacks, and only then sends the ticket, which the copy reports as Holds.
+func (l Local) Await(node string) (Local, bool) {
+	if _, ok := l.Record.Copy(node); !ok || l.Ticket(node) != 0 {
+		return l, false
+	}
+	tickets := map[string]uint64{}
+	maps.Copy(tickets, l.Tickets)
+	tickets[node] = l.Record.Version
+	l.Tickets = tickets
+	return l, true
+}
+
+// Answer describes the newest mark that a copy has acknowledged to this run of the writer. Acknowledging a mark means
+// that the copy has every earlier write.
+type Answer struct {
+	// Marked is false if there is no such mark. Covers means that the mark follows every write of the flush in question.
+	Marked, Covers bool
+	// Age is the time since the mark was sent, by a clock that also runs during suspend.
+	Age time.Duration
+}
+
+// MayFlush reports whether a flush may complete, once the writer's own image is synced.
+func (l Local) MayFlush(answer func(node string) Answer) bool {
+	return l.answered(answer, func(a Answer) bool { return a.Covers || a.Age < time.Duration(l.Record.MaxLoss) })
+}
+
+// MayMount reports whether the writer may mount the disk. After a reboot its record may be outdated, so it first needs
+// an answer from every copy that could have replaced it.
+func (l Local) MayMount(answer func(node string) Answer) bool {
+	return l.Record.Phase != Releasing && l.answered(answer, func(Answer) bool { return true })
+}
+
+// Drained reports whether every copy that the writer waits for has every write. MaxLoss does not apply.
+func (l Local) Drained(answer func(node string) Answer) bool {
+	return l.answered(answer, func(a Answer) bool { return a.Covers })
+}
+
+func (l Local) answered(answer func(node string) Answer, enough func(Answer) bool) bool {
+	for _, c := range l.Record.Copies {
+		if l.Ticket(c.Node) == 0 {
+			continue
+		}
+		if a := answer(c.Node); !a.Marked || !enough(a) {
+			return false
+		}
+	}
+	return l.Writes()
+}
+
+// Status returns the part of the status that follows from l. The writer supplies silent, which decides [Link.Silent].
+func (l Local) Status(silent func(node string) bool) Status {
+	s := Status{ID: l.Record.ID, Epoch: l.Record.Epoch, Version: l.Record.Version, Holds: l.Holds, Keeps: l.Stale}
+	if l.Asked {
+		s.Promised, s.Record = l.Promised, &l.Record
+	}
+	for _, c := range l.Record.Copies {
+		if t := l.Ticket(c.Node); t != 0 {
+			s.Links = append(s.Links, Link{Node: c.Node, Ticket: t, Silent: silent(c.Node)})
+		}
+	}
+	return s
+}

@@ -1,0 +1,286 @@
+package state
+
+import (
+	"reflect"
+	"slices"
+	"time"
+)
+
+// ReplaceAfter is how long a copy's node may be lost before another node gets a copy.
+const ReplaceAfter = 10 * time.Minute
+
+// Facts is what the leader knows when it decides about a disk.
+type Facts struct {
+	// Cluster is the number of the cluster's epoch.
+	Cluster uint64
+	// Nodes holds the cluster's nodes by ID. A node that is missing has been removed.
+	Nodes map[string]Node
+	// Unchanged is how long this leader has seen the record's current Version.
+	Unchanged time.Duration
+	// MoveAfter is how long the writer must be lost before a failover.
+	MoveAfter time.Duration
+	// Copies is the number of copies wanted. Spare lists the nodes that could take one, best first.
+	Copies int
+	Spare  []string
+	// Filled means that the writer has created the volumes' directories. InUse means that a container may be using them.
+	Filled, InUse bool
+}
+
+// Node is what the leader knows about one node.
+type Node struct {
+	Lost    bool
+	LostFor time.Duration
+	// Status is the zero value if the node reports nothing about the disk.
+	Status Status
+}
+
+func (f Facts) up(id string) bool {
+	n, ok := f.Nodes[id]
+	return ok && !n.Lost
+}
+
+// New returns the first record of a disk. Step adds the copies.
+func New(r Record, cluster uint64) Record {
+	r.Version = cluster<<clusterShift + 1
+	r.Epoch, r.Phase, r.Grace = r.Version, Creating, r.MaxLoss
+	return r
+}
+
+// Verified reports whether r was written in the cluster's current epoch. If not, the nodes may have a newer record.
+func (r Record) Verified(cluster uint64) bool {
+	return r.Asking == 0 && r.Version>>clusterShift >= cluster
+}
+
+// Edit returns r as changed by change, with the next Version if anything differs. r must be verified.
+func (r Record) Edit(change func(*Record)) Record {
+	next := r
+	next.Copies, next.Former = slices.Clone(r.Copies), slices.Clone(r.Former)
+	change(&next)
+	if next.Phase != Releasing {
+		next.Grace = max(next.Grace, next.MaxLoss)
+	}
+	if !reflect.DeepEqual(next, r) {
+		next.Version++
+	}
+	return next
+}
+
+// Promote starts a new epoch with node as the writer. It is for use inside Edit. forked must be true unless node is
+// known to have every acknowledged write.
+func (r *Record) Promote(node string, forked bool) {
+	nodes := r.Nodes()
+	r.Epoch, r.Writer, r.Phase, r.Copies = r.Version+1, node, Serving, nil
+	r.Successor, r.Fenced, r.Grace, r.Stopping = "", false, 0, false
+	for _, id := range nodes {
+		if id != node {
+			r.addCopy(id)
+		}
+	}
+	if forked {
+		r.Forked = r.Epoch
+	}
+}
+
+func (r *Record) addCopy(node string) {
+	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return id == node })
+	r.Copies = append(r.Copies, Copy{Node: node, Released: r.Version})
+}
+
+// Takeover returns the record in which node is the writer, whatever writes it lacks. It needs the user's consent.
+func Takeover(r Record, f Facts, node string) Record {
+	if !r.Verified(f.Cluster) {
+		r = verified(newest(r, f), f.Cluster)
+	}
+	return r.Edit(func(r *Record) {
+		r.Promote(node, true)
+		r.Target = ""
+	})
+}
+
+// Step returns the next record, which equals r if there is nothing to do, and the time after which the leader must look
+// again even if no fact changes, or 0.
+func Step(r Record, f Facts) (Record, time.Duration) {
+	if !r.Verified(f.Cluster) {
+		return verify(r, f), 0
+	}
+	s := step{Facts: f}
+	next := r.Edit(func(r *Record) {
+		s.r = r
+		s.run()
+	})
+	return next, s.again
+}
+
+// newest returns the newest among r and the records that nodes have sent in this cluster epoch.
+func newest(r Record, f Facts) Record {
+	for _, n := range f.Nodes {
+		if s := n.Status; s.Promised == f.Cluster && s.Record != nil && s.Record.Version > r.Version {
+			r = *s.Record
+		}
+	}
+	return r
+}
+
+// Unheard returns the nodes whose records restored masters still need. Any of them may have become the writer.
+func Unheard(r Record, f Facts) []string {
+	nodes := r.Nodes()
+	if stored := f.Nodes[r.Writer].Status.Record; stored != nil && stored.Writer != "" {
+		nodes = append(nodes, stored.Nodes()...) // the writer may never have received r
+	}
+	slices.Sort(nodes)
+	return slices.DeleteFunc(slices.Compact(nodes), func(id string) bool { return f.Nodes[id].Status.Promised == f.Cluster })
+}
+
+func verify(r Record, f Facts) Record {
+	r = newest(r, f)
+	if r.Asking = f.Cluster; len(Unheard(r, f)) > 0 {
+		return r
+	}
+	return verified(r, f.Cluster)
+}
+
+func verified(r Record, cluster uint64) Record {
+	r.Asking, r.Version = 0, max(r.Version+1, cluster<<clusterShift)
+	return r
+}
+
+// step changes a verified record. Version is still that of the stored record.
+type step struct {
+	Facts
+	r     *Record
+	again time.Duration
+}
+
+// elapsed reports whether have has reached need. If not, it asks for another step at that time.
+func (s *step) elapsed(have, need time.Duration) bool {
+	if left := need - have; left > 0 && (s.again == 0 || left < s.again) {
+		s.again = left
+	}
+	return have >= need
+}
+
+func (s *step) run() {
+	r, writer := s.r, s.Nodes[s.r.Writer]
+	for i, c := range r.Copies {
+		r.Copies[i].Current = s.Nodes[c.Node].Status.Holds > c.Released
+	}
+	_, member := s.Nodes[r.Writer]
+	failed := writer.Status.Failed && (writer.Status.Epoch == r.Epoch || writer.Status.Epoch == 0)
+	dead := !member || failed || writer.Lost && s.elapsed(writer.LostFor, s.MoveAfter)
+	switch {
+	case r.Successor != "":
+		s.succeed(dead || writer.Lost)
+	case dead && r.Phase != Creating:
+		s.failOver()
+	case !dead && !writer.Lost:
+		applied := writer.Status.Version == r.Version
+		if applied {
+			r.Grace = r.MaxLoss
+		}
+		s.release(writer.Status.Links)
+		s.replace()
+		s.advance(writer.Status, applied)
+	}
+}
+
+// ready reports whether node is a current copy that can be reached.
+func (s *step) ready(node string) bool {
+	c, _ := s.r.Copy(node)
+	return c.Current && s.up(node)
+}
+
+// failOver names a successor, preferably the target of a move.
+func (s *step) failOver() {
+	nodes := append([]string{s.r.Target}, s.r.Nodes()...)
+	if i := slices.IndexFunc(nodes, s.ready); i >= 0 {
+		s.r.Successor = nodes[i]
+	}
+}
+
+// succeed promotes the successor, or gives up on it.
+func (s *step) succeed(writerLost bool) {
+	r := s.r
+	moving := r.Phase == Releasing && r.Grace == 0 && r.Successor == r.Target
+	switch {
+	case !s.ready(r.Successor) || !writerLost && !moving:
+		r.Successor, r.Fenced = "", false
+	case !r.Fenced && s.Nodes[r.Successor].Status.Version != r.Version:
+	case r.Grace == 0:
+		r.Promote(r.Successor, false)
+	case !r.Fenced:
+		r.Fenced = true
+	case s.elapsed(s.Unchanged, time.Duration(r.Grace+r.Grace/100)): // the writer's clock may be slow
+		r.Promote(r.Successor, true)
+	}
+}
+
+// release lets the writer continue without its silent copies.
+func (s *step) release(links []Link) {
+	for i, c := range s.r.Copies {
+		if slices.ContainsFunc(links, func(l Link) bool { return l.Node == c.Node && l.Silent && l.Ticket > c.Released }) {
+			s.r.Copies[i] = Copy{Node: c.Node, Released: s.r.Version}
+		}
+	}
+}
+
+// replace adds and removes copies. A lost copy stays in the record, because it may have writes that must be kept when
+// it returns. A copy is deleted only when enough others are current.
+func (s *step) replace() {
+	r := s.r
+	removed := func(id string) bool { _, ok := s.Nodes[id]; return !ok }
+	r.Copies = slices.DeleteFunc(r.Copies, func(c Copy) bool { return removed(c.Node) })
+	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return s.Nodes[id].Status.ID == "" })
+	if _, ok := r.Copy(r.Target); !ok && s.up(r.Target) && r.Target != r.Writer {
+		r.addCopy(r.Target)
+	}
+	alive, ready := 0, 0
+	for _, c := range r.Copies {
+		if n := s.Nodes[c.Node]; !n.Lost || !s.elapsed(n.LostFor, ReplaceAfter) {
+			alive++
+		}
+		if s.ready(c.Node) {
+			ready++
+		}
+	}
+	for _, id := range s.Spare {
+		if alive < s.Copies && !slices.Contains(r.Nodes(), id) && !slices.Contains(r.Former, id) {
+			r.addCopy(id)
+			alive++
+		}
+	}
+	if r.Target != "" || ready < s.Copies {
+		return
+	}
+	for _, c := range slices.Backward(r.Copies) {
+		status := s.Nodes[c.Node].Status
+		if s.up(c.Node) && status.Epoch == r.Epoch && !status.Keeps && (!c.Current || ready > s.Copies) {
+			r.Copies = slices.DeleteFunc(r.Copies, func(other Copy) bool { return other.Node == c.Node })
+			r.Former = append(r.Former, c.Node)
+			return
+		}
+	}
+}
+
+// advance takes the next step of creating or moving the disk.
+func (s *step) advance(writer Status, applied bool) {
+	r := s.r
+	if r.Target == r.Writer || !s.up(r.Target) {
+		r.Target = ""
+	}
+	switch {
+	case r.Phase == Creating:
+		// A service starts protected, unless a copy cannot be made now.
+		catchingUp := func(c Copy) bool { return !c.Current && s.up(c.Node) && s.Nodes[c.Node].Status.Problem == "" }
+		if writer.Mounted && s.Filled && !slices.ContainsFunc(r.Copies, catchingUp) {
+			r.Phase = Serving
+		}
+	case !s.ready(r.Target):
+		r.Phase, r.Stopping = Serving, false
+	case !r.Stopping:
+		r.Stopping = true
+	case r.Phase == Serving && !s.InUse:
+		r.Phase = Releasing
+	case r.Phase == Releasing && applied && writer.Drained:
+		r.Successor, r.Grace = r.Target, 0
+	}
+}
