@@ -1,0 +1,320 @@
+package chain
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+)
+
+// MaxPins is the limit of pins in one log.
+const MaxPins = 64
+
+// ErrGone means that the history does not contain a point.
+var ErrGone = errors.New("not in the history")
+
+// Chain is a base and the frames that follow it. It can restore every Whole frame from Start to End.
+type Chain struct {
+	// ID is random, so it is unique across nodes.
+	ID string `json:"id"`
+	// Size is the size of the image when the base was made, and Bytes the size of the base.
+	Size  int64 `json:"size"`
+	Bytes int64 `json:"bytes"`
+	// The base was read while the frames from From to Start were applied, so it is consistent only with them.
+	From  Position `json:"from"`
+	Start Point    `json:"start"`
+	End   Point    `json:"end"`
+	// Until is the time at which the chain ended, in Unix milliseconds, or 0 if it still grows.
+	Until int64 `json:"until,omitempty"`
+}
+
+// Contains reports whether the chain can restore a position.
+func (c Chain) Contains(p Position) bool { return c.Start.Position <= p && p <= c.End.Position }
+
+// Pin is a named point that is never deleted automatically.
+type Pin struct {
+	Name string `json:"name"`
+	Point
+	// Created is in Unix milliseconds.
+	Created int64 `json:"created"`
+}
+
+// span is a part of the log that is being read.
+type span struct{ from, to Position }
+
+// History describes what a log can restore.
+type History struct {
+	// Chains and Pins are ordered from oldest to newest.
+	Chains []Chain `json:"chains,omitempty"`
+	Pins   []Pin   `json:"pins,omitempty"`
+	Bytes  int64   `json:"bytes"`
+}
+
+// History returns the chains and pins.
+func (l *Log) History() History {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return History{l.chains(), slices.Clone(l.index.Pins), l.bytes()}
+}
+
+// chains returns a copy of the chains, in which the growing one ends at End. The caller holds mu.
+func (l *Log) chains() []Chain {
+	chains := slices.Clone(l.index.Chains)
+	if n := len(chains); n > 0 && chains[n-1].Until == 0 {
+		chains[n-1].End = l.end
+	}
+	return chains
+}
+
+// closed returns a copy of the chains, in which the growing one has ended. The caller holds mu.
+func (l *Log) closed(at Point) []Chain {
+	chains := slices.Clone(l.index.Chains)
+	if n := len(chains); n > 0 && chains[n-1].Until == 0 {
+		chains[n-1].End, chains[n-1].Until = at, max(time.Now().UnixMilli(), at.Time, 1)
+	}
+	return chains
+}
+
+// live returns the growing chain, or nil.
+func (l *Log) live() *Chain {
+	if chains := l.History().Chains; len(chains) > 0 && chains[len(chains)-1].Until == 0 {
+		return &chains[len(chains)-1]
+	}
+	return nil
+}
+
+func (l *Log) bytes() int64 {
+	var sum int64
+	for _, size := range l.segments {
+		sum += size
+	}
+	for _, c := range l.index.Chains {
+		sum += c.Bytes
+	}
+	return sum
+}
+
+// between returns the number of bytes between two positions. The caller holds mu.
+func (l *Log) between(from, to Position) int64 {
+	sum := to.offset() - from.offset()
+	for n := from.segment(); n < to.segment(); n++ {
+		sum += l.segments[n]
+	}
+	return sum
+}
+
+// Due reports whether Base should be called: frames have no base, or have outgrown it.
+func (l *Log) Due() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.basing || time.Now().Before(l.retryAt) {
+		return false
+	}
+	if n := len(l.index.Chains); n > 0 && l.index.Chains[n-1].Until == 0 {
+		c := l.index.Chains[n-1]
+		return l.between(c.Start.Position, l.end.Position) > max(c.Bytes, l.limit/8, segmentSize)
+	}
+	return l.end.Position.offset() > 0
+}
+
+// Base starts a new chain from the image, and returns its Start. Append and Apply may continue meanwhile. If the image
+// is ahead of the log, settle must wait until End includes all writes so far; otherwise it is nil.
+func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle func() error) (Point, error) {
+	l.mu.Lock()
+	if l.basing {
+		l.mu.Unlock()
+		return Point{}, errors.New("another base is being written")
+	}
+	c, breaks := Chain{ID: rand.Text()[:16], Size: size, From: l.applied.Position}, l.breaks
+	l.basing = true
+	defer l.hold(c.From, Forever)()
+	l.mu.Unlock()
+
+	err := l.writeBase(ctx, &c, image)
+	if err == nil && settle != nil {
+		err = settle()
+	}
+	l.mu.Lock()
+	if c.Start = l.end; c.Start.Position.offset() == 0 {
+		c.Start.Time = time.Now().UnixMilli() // no frame tells when the image was last written
+	}
+	if err == nil && breaks != l.breaks {
+		err = errors.New("the image was replaced")
+	}
+	if err != nil {
+		_ = os.Remove(l.basePath(c.ID)) // Open tries again
+	} else if err = l.save(index{l.index.Applied, append(l.closed(c.Start), c), l.index.Pins}); err == nil {
+		l.notify()
+	}
+	if l.basing = false; err != nil && ctx.Err() == nil && breaks == l.breaks {
+		l.retryAt = time.Now().Add(10 * time.Minute)
+	}
+	l.mu.Unlock()
+	if err != nil {
+		return Point{}, fmt.Errorf("cannot write a base in %s: %w", l.dir, err)
+	}
+	return c.Start, nil
+}
+
+// writeBase writes all blocks of the image that are not zero as frames.
+func (l *Log) writeBase(ctx context.Context, c *Chain, image io.ReaderAt) error {
+	file, err := os.OpenFile(l.basePath(c.ID), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	var f Frame
+	var out []byte
+	in, zero, synced := make([]byte, maxData/4), make([]byte, BlockSize), int64(0)
+	for at := int64(0); at < c.Size; at += int64(len(in)) {
+		in = in[:min(int64(len(in)), c.Size-at)]
+		if _, err := image.ReadAt(in, at); err != nil || ctx.Err() != nil {
+			return errors.Join(err, ctx.Err())
+		}
+		for i := 0; i+BlockSize <= len(in); i += BlockSize {
+			if block := in[i : i+BlockSize]; !bytes.Equal(block, zero) {
+				f.Put(at+int64(i), block)
+			}
+		}
+		if f.Whole = at+int64(len(in)) == c.Size; f.Len() == 0 && !f.Whole {
+			continue
+		}
+		out = f.encode(l.encoder, out)
+		if err := l.withRoom(func() error { _, err := file.WriteAt(out, c.Bytes); return err }); err != nil {
+			return err
+		}
+		f.Reset()
+		// Small syncs keep the card free for the log.
+		if c.Bytes += int64(len(out)); f.Whole || c.Bytes-synced > segmentSize {
+			if err := file.Sync(); err != nil {
+				return err
+			}
+			synced = c.Bytes
+		}
+	}
+	return nil
+}
+
+// hold keeps a part of the log from being deleted until release is called. The caller holds mu, but not for release.
+func (l *Log) hold(from, to Position) (release func()) {
+	s := &span{from, to}
+	l.holds = append(l.holds, s)
+	return func() {
+		l.mu.Lock()
+		l.holds = slices.DeleteFunc(l.holds, func(other *span) bool { return other == s })
+		l.mu.Unlock()
+		l.prune()
+	}
+}
+
+// Pin names a point and keeps it restorable. It fails if the name exists.
+func (l *Log) Pin(name string, at Point) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case slices.ContainsFunc(l.index.Pins, func(p Pin) bool { return p.Name == name }):
+		return fmt.Errorf("snapshot %q: %w", name, fs.ErrExist)
+	case len(l.index.Pins) >= MaxPins:
+		return fmt.Errorf("too many snapshots: the limit is %d", MaxPins)
+	case !slices.ContainsFunc(l.chains(), func(c Chain) bool { return c.Contains(at.Position) }):
+		return ErrGone
+	}
+	return l.save(index{l.index.Applied, l.index.Chains, append(slices.Clone(l.index.Pins), Pin{name, at, time.Now().UnixMilli()})})
+}
+
+// Unpin removes a pin, if it exists.
+func (l *Log) Unpin(name string) error {
+	defer l.prune()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	pins := slices.DeleteFunc(slices.Clone(l.index.Pins), func(p Pin) bool { return p.Name == name })
+	if len(pins) == len(l.index.Pins) {
+		return nil
+	}
+	return l.save(index{l.index.Applied, l.index.Chains, pins})
+}
+
+// SetLimit changes the size above which old history is deleted.
+func (l *Log) SetLimit(limit int64) {
+	l.mu.Lock()
+	l.limit = limit
+	l.mu.Unlock()
+	l.prune()
+}
+
+// prune deletes old history until the log is within its limit, or only pinned chains and the newest one are left.
+func (l *Log) prune() {
+	for {
+		l.mu.Lock()
+		l.sweep()
+		over := l.bytes() > l.limit
+		l.mu.Unlock()
+		if !over || !l.shrink() {
+			return
+		}
+	}
+}
+
+// shrink deletes the oldest chain, or its part after the last pin. It reports whether it found anything to delete.
+func (l *Log) shrink() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.sweep() {
+		return true
+	}
+	chains := slices.Clone(l.index.Chains)
+	for i := 0; i < len(chains)-1; i++ {
+		c, last := chains[i], Pin{}
+		pinned := false
+		for _, pin := range l.index.Pins {
+			if c.Contains(pin.Position) && pin.Position >= last.Position {
+				last, pinned = pin, true
+			}
+		}
+		switch {
+		case !pinned:
+			// The base goes first, because a full card has no room for the new index. Read reports a missing base.
+			if err := os.Remove(l.basePath(c.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return false
+			}
+			chains = slices.Delete(chains, i, i+1)
+		case last.Position < c.End.Position:
+			chains[i].End, chains[i].Until = last.Point, max(last.Created, last.Time, 1)
+		default:
+			continue
+		}
+		if l.save(index{l.index.Applied, chains, l.index.Pins}) == nil {
+			l.sweep()
+			return true
+		}
+		chains = slices.Clone(l.index.Chains)
+	}
+	return false
+}
+
+// sweep deletes the segments that nothing needs, and reports whether there were any. The caller holds mu.
+func (l *Log) sweep() (found bool) {
+	needed := []span{{l.index.Applied.Position, Forever}}
+	for _, c := range l.chains() {
+		needed = append(needed, span{c.From, c.End.Position})
+	}
+	for _, s := range l.holds {
+		needed = append(needed, *s)
+	}
+	for n := range l.segments {
+		if slices.ContainsFunc(needed, func(s span) bool { return s.from.segment() <= n && n <= s.to.segment() }) {
+			continue
+		}
+		if err := os.Remove(l.segmentPath(n)); err == nil || errors.Is(err, fs.ErrNotExist) {
+			delete(l.segments, n)
+			found = true
+		}
+	}
+	return found
+}

@@ -1,0 +1,431 @@
+package chain
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"piccolo.io/piccolo/node/host/disk"
+)
+
+const (
+	segmentSize = 8 << 20
+	offsetBits  = 24
+	// checkpointSize bounds what a takeover must sync, and what recovery must apply again.
+	checkpointSize = 2 << 20
+	indexName      = "index.json"
+)
+
+// Position is a place in the log: a segment's number and an offset in that segment.
+type Position uint64
+
+func position(segment uint64, offset int64) Position {
+	return Position(segment<<offsetBits | uint64(offset))
+}
+func (p Position) segment() uint64 { return uint64(p) >> offsetBits }
+func (p Position) offset() int64   { return int64(p & (1<<offsetBits - 1)) }
+
+// Point is a position at which the disk had a certain state.
+type Point struct {
+	Position Position `json:"position"`
+	Stamp
+}
+
+// index is the stored description of the log.
+type index struct {
+	// Applied is the checkpoint: the synced image has every frame before it.
+	Applied Point   `json:"applied"`
+	Chains  []Chain `json:"chains,omitempty"`
+	Pins    []Pin   `json:"pins,omitempty"`
+}
+
+// Log is the log of one disk on one node.
+type Log struct {
+	dir     string
+	encoder *zstd.Encoder
+
+	// The locks are taken in the order of their declaration.
+	applying sync.Mutex
+	parser   parser
+	unsynced int64 // the work since the checkpoint, in bytes
+
+	appending sync.Mutex
+	file      *os.File // the last segment; nil after Close or a failed rewind
+	tail      Position
+	whole     Point // the last Whole frame, which may not be synced
+	out       []byte
+
+	mu       sync.Mutex
+	index    index
+	limit    int64
+	end      Point            // the last synced Whole frame
+	applied  Point            // what the image has, which may not be synced
+	segments map[uint64]int64 // sizes by number
+	holds    []*span
+	breaks   int
+	basing   bool
+	retryAt  time.Time // when a base is due again after a failure
+	changed  chan struct{}
+}
+
+// Open opens or creates the log in dir, and drops everything after its last Whole frame. Call Apply next, to repair
+// the image. Old history is deleted when the log exceeds limit bytes.
+func Open(dir string, limit int64) (*Log, error) {
+	encoder, err := newEncoder()
+	if err != nil {
+		return nil, err
+	}
+	l := &Log{dir: dir, encoder: encoder, limit: limit, segments: map[uint64]int64{}, changed: make(chan struct{})}
+	if err := l.load(); err != nil {
+		return nil, fmt.Errorf("cannot open the log in %s: %w", dir, err)
+	}
+	return l, nil
+}
+
+func (l *Log) load() error {
+	if err := os.MkdirAll(l.dir, 0o700); err != nil {
+		return err
+	}
+	data, err := os.ReadFile(filepath.Join(l.dir, indexName))
+	if err == nil {
+		err = json.Unmarshal(data, &l.index)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = errors.Join(disk.SyncDir(filepath.Dir(l.dir)), l.save(index{}))
+	}
+	if err != nil {
+		return err
+	}
+	if err := l.list(); err != nil {
+		return err
+	}
+	l.applied, l.end = l.index.Applied, l.index.Applied
+	last := l.end.Position.segment()
+	for n := range l.segments {
+		last = max(last, n)
+	}
+	for n := l.end.Position.segment(); n <= last; n++ {
+		from := max(l.end.Position, position(n, 0))
+		r := l.frames(from, position(n, l.segments[n]))
+		length, stamp, err := Seek(r, Forever)
+		r.Close()
+		if length > 0 {
+			l.end = Point{from + Position(length), stamp}
+		}
+		if err != nil && !errors.Is(err, ErrDamaged) {
+			return err
+		}
+		// A power cut tears only the last segment. Other damage stays in the log, so that Apply reports it.
+		if _, found := l.segments[n]; n < last && (err != nil || !found) {
+			l.end.Position = position(last, l.segments[last])
+			break
+		}
+	}
+	if at := l.end.Position; l.segments[at.segment()] < at.offset() {
+		l.end.Position = position(last+1, 0) // likewise for a segment that is shorter than the checkpoint
+	}
+	return l.rewind(l.end)
+}
+
+// list finds the segments, and deletes unfinished and expired bases.
+func (l *Log) list() error {
+	entries, err := os.ReadDir(l.dir)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		name, kind, _ := strings.Cut(entry.Name(), ".")
+		if kind == "base" && !slices.ContainsFunc(l.index.Chains, func(c Chain) bool { return c.ID == name }) {
+			_ = os.Remove(l.basePath(name)) // the next Open tries again
+		}
+		if n, err := strconv.ParseUint(name, 10, 64-offsetBits); err == nil && kind == "segment" {
+			info, err := entry.Info()
+			if err != nil {
+				return err
+			}
+			l.segments[n] = min(info.Size(), segmentSize)
+		}
+	}
+	return nil
+}
+
+func (l *Log) segmentPath(n uint64) string {
+	return filepath.Join(l.dir, fmt.Sprintf("%010d.segment", n))
+}
+func (l *Log) basePath(id string) string { return filepath.Join(l.dir, id+".base") }
+
+// save stores and adopts an index. The caller holds mu.
+func (l *Log) save(next index) error {
+	data, err := json.Marshal(next)
+	if err == nil {
+		err = disk.WriteFile(filepath.Join(l.dir, indexName), data)
+	}
+	if err == nil {
+		l.index = next
+	}
+	return err
+}
+
+// rewind makes a point the synced end of the log. The caller holds appending.
+func (l *Log) rewind(to Point) error {
+	l.closeSegment()
+	l.mu.Lock()
+	last := to.Position.segment()
+	for n := range l.segments {
+		last = max(last, n)
+	}
+	// The newest goes first, so that an interruption leaves no gap.
+	for ; last > to.Position.segment(); last-- {
+		if err := os.Remove(l.segmentPath(last)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			l.mu.Unlock()
+			return err
+		}
+		delete(l.segments, last)
+	}
+	l.mu.Unlock()
+	l.whole = to
+	if err := l.openSegment(to.Position); err != nil {
+		return err
+	}
+	return l.sync()
+}
+
+func (l *Log) openSegment(at Position) error {
+	f, err := os.OpenFile(l.segmentPath(at.segment()), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.Truncate(at.offset()), disk.SyncDir(l.dir)); err != nil {
+		return errors.Join(err, f.Close())
+	}
+	l.closeSegment()
+	l.file = f
+	l.advance(at)
+	return nil
+}
+
+func (l *Log) closeSegment() {
+	if l.file != nil {
+		_ = l.file.Close() // what counts has been synced
+		l.file = nil
+	}
+}
+
+func (l *Log) advance(tail Position) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.tail, l.segments[tail.segment()] = tail, tail.offset()
+}
+
+// Append adds a frame without syncing it. On a full card it deletes old chains to make room. After an error the log
+// ends at End.
+func (l *Log) Append(f *Frame) error {
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	l.out = f.encode(l.encoder, l.out)
+	if err := l.withRoom(func() error { return l.write(l.out) }); err != nil {
+		return l.failed(err)
+	}
+	if f.Whole {
+		l.whole = Point{l.tail, f.Stamp}
+	}
+	return nil
+}
+
+func (l *Log) write(frame []byte) error {
+	if l.file == nil {
+		return fs.ErrClosed
+	}
+	if l.tail.offset()+int64(len(frame)) > segmentSize {
+		if err := l.sync(); err != nil {
+			return fmt.Errorf("cannot sync: %v", err) // not wrapped: a failed sync must never be retried
+		}
+		if err := l.openSegment(position(l.tail.segment()+1, 0)); err != nil {
+			return err
+		}
+		l.prune()
+	}
+	if _, err := l.file.WriteAt(frame, l.tail.offset()); err != nil {
+		return err
+	}
+	l.advance(l.tail + Position(len(frame)))
+	return nil
+}
+
+// withRoom repeats a write while the card is full and old history can be deleted.
+func (l *Log) withRoom(write func() error) error {
+	for {
+		err := write()
+		if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) || !l.shrink() {
+			return err
+		}
+	}
+}
+
+func (l *Log) failed(err error) error {
+	if l.file != nil {
+		err = errors.Join(err, l.rewind(l.End()))
+	}
+	return fmt.Errorf("cannot write the log in %s: %w", l.dir, err)
+}
+
+// Sync makes the appended frames durable. After an error the log ends at End.
+func (l *Log) Sync() error {
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	if err := l.sync(); err != nil {
+		return l.failed(err)
+	}
+	return nil
+}
+
+func (l *Log) sync() error {
+	if err := l.file.Sync(); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.end != l.whole {
+		l.end = l.whole
+		l.notify()
+	}
+	return nil
+}
+
+// Discard drops the frames after the last Whole one, and syncs the rest.
+func (l *Log) Discard() error {
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	if err := l.rewind(l.whole); err != nil {
+		return l.failed(err)
+	}
+	return nil
+}
+
+// End returns the end of the last synced Whole frame, or the last Break if that is later.
+func (l *Log) End() Point {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.end
+}
+
+// Changed returns a channel that is closed at the next change of End or of the chains.
+func (l *Log) Changed() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.changed
+}
+
+func (l *Log) notify() {
+	close(l.changed)
+	l.changed = make(chan struct{})
+}
+
+// Image is the file that a log is applied to.
+type Image interface {
+	io.WriterAt
+	Sync() error
+}
+
+// Apply brings the image to End and returns that point. It syncs the image if sync is set, and after every few
+// megabytes. After an error the image is not usable until Apply succeeds. ErrDamaged lasts until Break.
+func (l *Log) Apply(image Image, sync bool) (Point, error) {
+	l.applying.Lock()
+	defer l.applying.Unlock()
+	l.mu.Lock()
+	from, to, saved := l.applied, l.end, l.index.Applied
+	l.mu.Unlock()
+
+	r := l.frames(from.Position, to.Position)
+	defer r.Close()
+	_, blocks, err := l.parser.replay(r, image, math.MaxInt64)
+	// Blocks count as well, because a few bytes of log can stand for many of them.
+	l.unsynced += max(r.read, blocks*BlockSize/8)
+	checkpoint := to != saved && (sync || l.unsynced >= checkpointSize)
+	if err == nil && checkpoint {
+		err = image.Sync()
+	}
+	if err == nil {
+		err = l.withRoom(func() error { return l.setApplied(to, checkpoint) })
+	}
+	if err != nil {
+		// A failed sync may have dropped any write since the checkpoint.
+		return saved, errors.Join(fmt.Errorf("cannot apply the log in %s: %w", l.dir, err), l.setApplied(saved, false))
+	}
+	if checkpoint {
+		l.unsynced = 0
+	}
+	return to, nil
+}
+
+// Skip replaces Apply for an image that is written directly, and so is ahead of the log. Such a log needs a Break after
+// a crash.
+func (l *Log) Skip() error {
+	l.applying.Lock()
+	defer l.applying.Unlock()
+	l.mu.Lock()
+	to, saved := l.end, l.index.Applied
+	l.mu.Unlock()
+	return l.withRoom(func() error { return l.setApplied(to, to.Position.segment() != saved.Position.segment()) })
+}
+
+func (l *Log) setApplied(to Point, checkpoint bool) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.applied = to; !checkpoint {
+		return nil
+	}
+	return l.save(index{to, l.index.Chains, l.index.Pins})
+}
+
+// Break ends the newest chain. Call it before anything but Apply writes to the image: earlier frames are never applied
+// again. The stamp becomes that of End.
+func (l *Log) Break(stamp Stamp) error {
+	l.applying.Lock()
+	defer l.applying.Unlock()
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	next := Point{position(l.tail.segment()+1, 0), stamp}
+	if l.tail == l.End().Position && l.tail.offset() == 0 && l.live() == nil {
+		next.Position = l.tail
+	}
+	err := l.withRoom(func() error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if err := l.save(index{next, l.closed(l.end), l.index.Pins}); err != nil {
+			return err
+		}
+		l.applied, l.end, l.retryAt = next, next, time.Time{}
+		l.breaks++
+		l.notify()
+		return nil
+	})
+	if err == nil {
+		l.unsynced, l.parser, l.out = 0, parser{}, nil // a writer does not need the buffers
+		err = l.rewind(next)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write the log in %s: %w", l.dir, err)
+	}
+	return nil
+}
+
+// Close closes the log without syncing it.
+func (l *Log) Close() error {
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	l.closeSegment()
+	return nil
+}

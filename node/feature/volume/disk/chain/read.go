@@ -1,0 +1,117 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+)
+
+// reader reads the frames between two positions, across segments.
+type reader struct {
+	log     *Log
+	at, to  Position
+	file    *os.File
+	read    int64
+	release func()
+}
+
+func (l *Log) frames(from, to Position) *reader { return &reader{log: l, at: from, to: to} }
+
+func (r *reader) Read(p []byte) (int, error) {
+	for r.at < r.to {
+		if r.file == nil {
+			file, err := os.Open(r.log.segmentPath(r.at.segment()))
+			if errors.Is(err, fs.ErrNotExist) {
+				return 0, fmt.Errorf("%w: segment %d is missing", ErrDamaged, r.at.segment())
+			} else if err != nil {
+				return 0, err
+			}
+			r.file = file
+		}
+		n, err := r.file.ReadAt(p[:min(Position(len(p)), r.to-r.at)], r.at.offset())
+		r.at, r.read = r.at+Position(n), r.read+int64(n)
+		if n > 0 || !errors.Is(err, io.EOF) {
+			if errors.Is(err, io.EOF) {
+				err = nil
+			}
+			return n, err
+		}
+		// A segment is followed by another only if the next frame did not fit.
+		if info, err := r.file.Stat(); err != nil {
+			return 0, err
+		} else if r.at.segment() == r.to.segment() || info.Size() < max(r.at.offset(), segmentSize-headerSize-maxBody) {
+			return 0, fmt.Errorf("%w: segment %d is truncated", ErrDamaged, r.at.segment())
+		}
+		r.file.Close()
+		r.file, r.at = nil, position(r.at.segment()+1, 0)
+	}
+	return 0, io.EOF
+}
+
+func (r *reader) Close() error {
+	if r.release != nil {
+		r.release()
+	}
+	if r.file != nil {
+		return r.file.Close()
+	}
+	return nil
+}
+
+// find returns a chain by its ID. The caller holds mu.
+func (l *Log) find(id string) (Chain, error) {
+	chains := l.chains()
+	if i := slices.IndexFunc(chains, func(c Chain) bool { return c.ID == id }); i >= 0 {
+		return chains[i], nil
+	}
+	return Chain{}, ErrGone
+}
+
+// ReadBase opens the base of a chain.
+func (l *Log) ReadBase(id string) (io.ReadCloser, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, err := l.find(id); err != nil {
+		return nil, err
+	}
+	file, err := os.Open(l.basePath(id))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, ErrGone
+	}
+	return file, err
+}
+
+// Read opens the frames of a chain between two positions. They are not deleted until the reader is closed.
+func (l *Log) Read(id string, from, to Position) (io.ReadCloser, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c, err := l.find(id); err != nil || from < c.From || from > to || !c.Contains(to) {
+		return nil, ErrGone
+	}
+	r := l.frames(from, to)
+	r.release = l.hold(from, to)
+	return r, nil
+}
+
+// At returns the last point of a chain that is not later than the given time, or else the chain's Start.
+func (l *Log) At(c Chain, until int64) (Point, error) {
+	r, err := l.Read(c.ID, c.Start.Position, c.End.Position)
+	if err != nil {
+		return Point{}, err
+	}
+	defer r.Close()
+	length, stamp, err := Seek(r, until)
+	if err != nil || length == 0 {
+		return c.Start, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n, offset := c.Start.Position.segment(), c.Start.Position.offset()+length
+	for ; n < c.End.Position.segment() && offset > l.segments[n]; n++ {
+		offset -= l.segments[n]
+	}
+	return Point{position(n, offset), stamp}, nil
+}
