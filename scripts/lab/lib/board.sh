@@ -109,6 +109,19 @@ disks_free() {
   done
 }
 
+# loop_nodes: prints a directory with the device nodes that boards copy. Their /dev does not get new ones from the kernel.
+loop_nodes() {
+  local dir=$CACHE/loop-nodes new number
+  if [[ ! -d $dir ]]; then
+    mkdir -p "$CACHE"
+    new=$(mktemp -d "$dir.XXXXXX")
+    mknod -m 600 "$new/loop-control" c 10 237
+    for number in {0..255}; do mknod -m 600 "$new/loop$number" b 7 "$number"; done
+    mv -T "$new" "$dir" 2>/dev/null || rm -r "$new" # another lab was faster
+  fi
+  echo "$dir"
+}
+
 boot_begin() {
   local dir=$LAB/boards/$1 base lower=/
   base=$(<"$dir/base")
@@ -127,7 +140,7 @@ boot_begin() {
     cgroup_enter "$1"
     spawn "$dir/console.log" nsenter --net="/run/netns/$NS-$1" -- \
       unshare --cgroup --mount --uts --ipc --pid --fork --kill-child --propagation private \
-      "$here/boot" "$1" "$base" "$lower" "$dir" "$(realpath -m "$BIN")" "$CGROUP"
+      "$here/boot" "$1" "$base" "$lower" "$dir" "$(realpath -m "$BIN")" "$CGROUP" "$(loop_nodes)"
     echo "$SPAWNED" >"$dir/outer.pid"
   )
 }

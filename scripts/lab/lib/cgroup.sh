@@ -79,7 +79,27 @@ cgroup_enter() {
   done
 }
 
-frozen() { [[ $(<"$1/freezer.state") == "$2" ]]; }
+# fuse_connections [BOARD]: the numbers of the FUSE connections that a board, or the whole lab, serves.
+fuse_connections() {
+  local pid infos=()
+  for pid in $(cgroup_procs "${1:-}"); do infos+=("/proc/$pid/fdinfo"); done
+  ((${#infos[@]})) || return 0
+  { grep -rsh '^fuse_connection:' "${infos[@]}" || true; } | cut -f2 | sort -u
+}
+
+# fuse_abort [BOARD]: fails their requests. Otherwise a process that waits for a killed server could never exit.
+fuse_abort() {
+  local numbers
+  numbers=$(fuse_connections "${1:-}")
+  [[ $numbers ]] || return 0
+  # shellcheck disable=SC2016,SC2086 # the inner shell expands them; a list of numbers
+  unshare --mount --propagation private sh -c 'cd /sys/fs/fuse && mount -t fusectl fusectl connections 2>/dev/null
+    for number; do echo 1 >"connections/$number/abort"; done' sh $numbers 2>/dev/null || true
+}
+
+# frozen DIRECTORY BOARD. With version 1, a process that waits for the board's frozen FUSE server never counts as frozen,
+# although it cannot run either.
+frozen() { [[ $(<"$1/freezer.state") == FROZEN || $(fuse_connections "$2") ]]; }
 
 # cgroup_freeze BOARD: every process of the board stops, between two instructions.
 cgroup_freeze() {
@@ -90,7 +110,7 @@ cgroup_freeze() {
     wait_until 10 "$1 freezes" grep -qx 'frozen 1' "$dir/cgroup.events"
   else
     echo FROZEN >"$dir/freezer.state"
-    wait_until 10 "$1 freezes" frozen "$dir" FROZEN
+    wait_until 10 "$1 freezes" frozen "$dir" "$1"
   fi
 }
 
@@ -105,6 +125,7 @@ cgroup_thaw() {
 cgroup_kill() {
   local pids deadline=$((SECONDS + 20))
   while pids=$(cgroup_procs "${1:-}" && disk_holders "${1:-}") && [[ $pids ]]; do
+    fuse_abort "${1:-}"
     # shellcheck disable=SC2086 # a list of numbers
     kill -9 $pids 2>/dev/null || true
     local board
