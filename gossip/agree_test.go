@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // agreed waits until all nodes that run see all the others, and the same of each, and gives how long that took.
@@ -40,7 +41,7 @@ func (c *cluster) node(id string) *node {
 
 // However long a cut lasts, and whatever news was missed meanwhile, all views agree within 3 s of its end.
 func TestViewsAgreeSoonAfterACut(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	cuts := []time.Duration{2 * time.Second, 7 * time.Second, time.Minute}
 	if *measure {
 		cuts = append(cuts, 15*time.Minute)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // measure makes the tests run as long as DESIGN.md's figures need.
@@ -17,15 +18,6 @@ var measure = flag.Bool("measure", false, "take many samples, and print them")
 // sampled reports whether a case of a test matrix runs. Without -measure, one case in n runs. Pass the sum of the
 // case's indexes, so that each value of each dimension is still tested.
 func sampled(index, n int) bool { return *measure || index%n == 0 }
-
-// slow runs t in parallel, or skips it with -short. Use it for a long scenario whose concurrency other tests exercise.
-func slow(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("slow scenario")
-	}
-	t.Parallel()
-}
 
 // faults by name; each is ended by mend.
 var faults = map[string]func(*cluster, *node){
@@ -63,7 +55,7 @@ func report(t *testing.T, what string, took []time.Duration) {
 
 // A node's stall is none if it is short, and all nodes' at once.
 func TestShortStallsAreNoLoss(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	rounds := 20
 	if *measure {
 		rounds = 300

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // idle runs f with nodes on a LAN and, after them, nodes on metered links, when all have had time to spare those.
@@ -57,7 +58,7 @@ func TestIdleMeshFindsLossesInTime(t *testing.T) {
 
 // Neither pair watches each other. The pause of the probes does not delay what is found on the LAN.
 func TestIdleMeshFindsBrokenLinks(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	for other, limit := range map[int]time.Duration{0: 25 * time.Second, 6: 7 * time.Minute} {
 		idle(t, 6, 1, func(t *testing.T, c *cluster) {
 			a, b := c.nodes[3], c.nodes[other]

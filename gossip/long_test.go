@@ -13,10 +13,11 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/gossip"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 func TestLossIsFoundInTime(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	limits := map[gossip.Profile]time.Duration{gossip.ProfileLAN: time.Second, gossip.ProfileWiFi: 3 * time.Second, gossip.ProfileWAN: 10 * time.Second}
 	samples := 3
 	if *measure {
@@ -65,7 +66,7 @@ func TestLossIsFoundInTime(t *testing.T) {
 }
 
 func TestNobodyIsCondemnedForLostPackets(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	span, losses := 2*time.Minute, []float64{0.2}
 	if *measure {
 		span, losses = 60*time.Minute, []float64{0.1, 0.2}
@@ -96,7 +97,7 @@ func TestNobodyIsCondemnedForLostPackets(t *testing.T) {
 
 // An observer that was stalled itself suspects nobody when it wakes.
 func TestObserverDoubtsItselfFirst(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	rounds := 2
 	if *measure {
 		rounds = 5
@@ -122,7 +123,7 @@ func TestObserverDoubtsItselfFirst(t *testing.T) {
 }
 
 func TestDelayAndJitterAreNoLossInWAN(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	for _, size := range []int{2, 5, 10} {
 		watched(t, size, gossip.ProfileWAN, func(t *testing.T, c *cluster, j *judge) {
 			c.net.Delay(150*time.Millisecond, 50*time.Millisecond)
@@ -135,7 +136,7 @@ func TestDelayAndJitterAreNoLossInWAN(t *testing.T) {
 }
 
 func TestBrokenLinksAreKnownToAllUntilTheyAreMended(t *testing.T) {
-	slow(t)
+	runtest.Slow(t)
 	// A watcher finds its link broken in the time of a silence, and tells the other end. Otherwise it takes two rounds
 	// of memberlist's probes over nine others.
 	short := map[gossip.Profile]time.Duration{gossip.ProfileLAN: 4 * time.Second, gossip.ProfileWiFi: 7 * time.Second, gossip.ProfileWAN: 14 * time.Second}

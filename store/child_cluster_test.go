@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -246,7 +247,7 @@ func execute(m *store.Member, words []string) string {
 // TestFrozenLeader: a leader's process is stopped, in the middle of its writes,
 // and goes on when another has led for a while. It believes that it leads still.
 func TestFrozenLeader(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	old, others := leaderOf(t, processes(t, 3)...)
 	old.hear(t, "lead ")
 	for range 3 {

@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
 
 // Every member, including a learner, reads an acknowledged write immediately. Without a quorum, reads time out.
 func TestReadsEverywhere(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	learner := add4th(t, g)
 	for i := range 20 {
@@ -94,7 +95,7 @@ func TestStandby(t *testing.T) {
 // TestFollowCutOff: a follower on a member that is cut off shows what that knew,
 // and catches up when it is healed, be it far behind.
 func TestFollowCutOff(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
 	away := (leader + 1) % 3
@@ -227,7 +228,7 @@ func TestNothingLostNothingTwice(t *testing.T) {
 // that is healed, and is passed on to the new one. By then it is not wanted any
 // more: it was made again in the meantime, and others have deleted it.
 func TestLateProposals(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	for i := range 3 {
 		_ = lead(t, g.Member(i))
@@ -273,7 +274,7 @@ func TestLateProposals(t *testing.T) {
 
 // TestNothingLostWithAProcess is the same with real deaths and real freezes.
 func TestNothingLostWithAProcess(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	all := processes(t, 3, quiet)
 	all[0].ask(t, "set count 0")
 	acknowledged, unknown := 0, 0

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
-	"piccolo.io/piccolo/store/storetest"
 )
 
 const crashes = 3 // of each kind
@@ -109,7 +109,7 @@ func wantHistory(t *testing.T, n int, out []byte, err error) {
 
 // TestPowerCutDisk: whatever the moment, all that was acknowledged is on the disk.
 func TestPowerCutDisk(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	for range crashes {
 		dir := t.TempDir()
 		moment := 1 + rand.IntN(2500)
@@ -123,7 +123,7 @@ func TestPowerCutDisk(t *testing.T) {
 
 // TestKilledWriting: the same for kill -9.
 func TestKilledWriting(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	for range crashes {
 		dir := t.TempDir()
 		said := kill(t, childCommand(t, "history", dir), 1+rand.IntN(2500), 0)
@@ -134,7 +134,7 @@ func TestKilledWriting(t *testing.T) {
 
 // TestKilledRestoring: there is nothing, or all of it.
 func TestKilledRestoring(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	dir := snapshotDir(t)
 	for range 2 * crashes {
 		said := kill(t, childCommand(t, "restore", dir), 1+rand.IntN(4), time.Duration(rand.IntN(60))*time.Millisecond)
@@ -162,7 +162,7 @@ func TestKilledRestoring(t *testing.T) {
 
 // TestKilledReplacing: there is the old one or the new one.
 func TestKilledReplacing(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	dir := snapshotDir(t)
 	for range 2 * crashes {
 		kill(t, childCommand(t, "replace", dir), 1+rand.IntN(4), time.Duration(rand.IntN(60))*time.Millisecond)
@@ -172,7 +172,7 @@ func TestKilledReplacing(t *testing.T) {
 
 // TestPowerCutReplacing: the same on a disk.
 func TestPowerCutReplacing(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	for range crashes {
 		dir := snapshotDir(t)
 		image, _ := cutPower(t, childCommand(t, "replace", dir), newImage(t), 1+rand.IntN(6))
@@ -187,7 +187,7 @@ func TestPowerCutReplacing(t *testing.T) {
 
 // TestKilledShelving: every snapshot that bears a name is good.
 func TestKilledShelving(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	dir := t.TempDir()
 	for range crashes {
 		kill(t, childCommand(t, "shelve", dir), 1+rand.IntN(5), time.Duration(rand.IntN(30))*time.Millisecond)

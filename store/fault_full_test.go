@@ -10,15 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
-	"piccolo.io/piccolo/store/storetest"
 )
 
 // TestDiskFull: writes are refused in time, reads go on, what etcd does by itself
 // too, a start on a full disk succeeds, and nobody has to do anything when there
 // is space again.
 func TestDiskFull(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	for _, disk := range []string{"tmpfs", "ext4"} {
 		t.Run(disk, func(t *testing.T) {
 			cmd := childCommand(t, "full", t.TempDir())

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -103,7 +104,7 @@ func flipBit(b []byte) []byte {
 }
 
 func TestDamagedDirectory(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	good := goodDir(t)
 	for name, c := range map[string]struct {
 		spoil func(t *testing.T, dir string)
@@ -165,7 +166,7 @@ func TestDamagedDirectory(t *testing.T) {
 
 // TestHealsItself: what a power cut leaves needs nobody.
 func TestHealsItself(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	good := goodDir(t)
 	for name, spoil := range map[string]func(t *testing.T, dir string){
 		"nothing": func(*testing.T, string) {},
@@ -218,7 +219,7 @@ func TestHealsItself(t *testing.T) {
 // TestDatabaseFromTheLeader: a power cut between the arrival of a newer database
 // and the moment when it takes the place of the old one.
 func TestDatabaseFromTheLeader(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	dir := t.TempDir()
 	write := func(n int) {
 		err := runMember(dir, func(m *store.Member) {
@@ -262,7 +263,7 @@ func TestDatabaseFromTheLeader(t *testing.T) {
 
 // TestFirstStartInterrupted: an empty database and no log yet.
 func TestFirstStartInterrupted(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	dir := t.TempDir()
 	check(t, runMember(dir, func(*store.Member) {}))
 	check(t, os.RemoveAll(filepath.Dir(walOf(t, dir))))
@@ -274,7 +275,7 @@ func TestFirstStartInterrupted(t *testing.T) {
 
 // TestNotDamage: what the system refuses says nothing of the files, and harms none.
 func TestNotDamage(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	dir := copyDir(t, goodDir(t))
 	for files := 6; files < 14; files++ {
 		cmd := childCommand(t, "starve", dir)
@@ -312,7 +313,7 @@ func runStarve(dir string) int {
 }
 
 func TestInUse(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	opts := storetest.Options(t)
 	_, _ = storetest.Start(t, opts)
 	opts.PeerListen = storetest.FreeAddr(t)

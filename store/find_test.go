@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -161,7 +162,7 @@ func (b *band) known() {
 
 // Three members whose addresses all changed find each other at the addresses passed to Find, and only there.
 func TestAllRenumbered(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	b := newBand(t)
 	first := b.addresses()
 	b.ca.issue(t, "n-sub")
@@ -198,7 +199,7 @@ func TestAllRenumbered(t *testing.T) {
 // TestExchanged: three members that have got each other's addresses. What reaches
 // the wrong one is refused, and nobody stops because of that.
 func TestExchanged(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	b := newBand(t)
 	was := b.addresses()
 	b.renumber([3]string{was[1], was[2], was[0]})
@@ -242,7 +243,7 @@ func TestStandbyFound(t *testing.T) {
 
 // TestSlowMemberIsGivenTime: to find a member again and again does not end the connections that it has not answered yet.
 func TestSlowMemberIsGivenTime(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	b := newBand(t)
 	seeker, slow := b.members[0], b.opts[2]
 	b.stops[2]()

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -13,7 +14,7 @@ import (
 // TestFullLeader: a leader whose disk is full hands leadership to a member that
 // has space, and everybody else goes on writing.
 func TestFullLeader(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	full := g.Leader()
 	put := func(i int, opts ...store.WriteOption) error {

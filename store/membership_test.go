@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -41,7 +42,7 @@ func add(t *testing.T, g *storetest.Group, changes ...func(*store.Options)) int 
 // TestJoinServesAtOnce: a new member is given a snapshot, and often that tells it
 // of its own announcement. It must not wait for an answer to that.
 func TestJoinServesAtOnce(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 1)
 	leader := g.Member(0)
 	for i := range 1200 { // more than etcd keeps for who was away
@@ -201,7 +202,7 @@ func TestChangesRepeated(t *testing.T) {
 
 // TestRemovedWhileAway: it learns so when it comes back, and can be added again.
 func TestRemovedWhileAway(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	away := (g.Leader() + 1) % 3
 	g.Kill(away)
@@ -222,7 +223,7 @@ func TestRemovedWhileAway(t *testing.T) {
 
 // TestLeaderRemovesItself: it hands its leadership on first.
 func TestLeaderRemovesItself(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	old := g.Leader()
 	wantErr(t, "Remove of the leader itself", g.Member(old).Remove(bg(), g.Name(old)), store.ErrNotLeader)
@@ -254,7 +255,7 @@ func TestEmptyMemberDoesNotJoin(t *testing.T) {
 
 // TestMove: a member is found again at its new address.
 func TestMove(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
 	moved := (leader + 1) % 3
@@ -275,7 +276,7 @@ func TestMove(t *testing.T) {
 // TestUnknownAddress: a member that the others cannot dial, because nobody has
 // told them its new address, dials them, and takes part.
 func TestUnknownAddress(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
 	moved, third := (leader+1)%3, (leader+2)%3

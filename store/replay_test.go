@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -62,7 +63,7 @@ func TestReplaceWithoutLog(t *testing.T) {
 // its log. Of a log that is damaged what comes before the damage counts, and what is
 // lost is told.
 func TestDamagedDatabase(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	const atSnapshot, writes = 100, 700 // etcd cuts the log after 250
 	dir := t.TempDir()
 	shelfOf := func(dir string) *store.SnapshotStore {

@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
-	"piccolo.io/piccolo/store/storetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -26,7 +26,7 @@ func expires(t testing.TB, n *nodetest.Node) time.Time {
 
 // With a certificate lifetime of one minute, each node renews after about 40s and stays ready.
 func TestRenewalInPlace(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{CertificateLifetime: time.Minute})
 	first := []time.Time{expires(t, c.Node(0)), expires(t, c.Node(1))}
 	for i := range 2 {

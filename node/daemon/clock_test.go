@@ -10,7 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/daemon/nodetest"
-	"piccolo.io/piccolo/store/storetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -19,7 +19,7 @@ func yearsAhead() time.Time { return time.Now().AddDate(10, 0, 0) }
 // The only master starts with a wrong clock. Its subs stay online, and no wrong time remains once the clock is
 // corrected.
 func TestOnlyMasterYearsAhead(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	m, sub := c.Master(), c.Node(1)
 	ok(t, m.Stop())

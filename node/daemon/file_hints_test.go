@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/daemon/nodetest"
-	"piccolo.io/piccolo/store/storetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -92,7 +92,7 @@ func TestDamagedStandby(t *testing.T) {
 
 // If the only voter loses its data, the standby takes over by itself.
 func TestDamagedActive(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
 	standby := addStandby(c)

@@ -25,9 +25,9 @@ import (
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/podman/podmantest"
-	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -61,7 +61,7 @@ func talker(t testing.TB, says string) string {
 
 // Each invalid token, master address and name has its own message, and the failed join leaves no files.
 func TestJoinRefuses(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c, other := nodetest.New(t, 2), nodetest.New(t, 1)
 	https := httptest.NewUnstartedServer(http.NotFoundHandler())
 	https.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)

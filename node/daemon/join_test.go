@@ -15,9 +15,9 @@ import (
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/readiness"
-	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -54,7 +54,7 @@ func joinAgain(t *testing.T, c *nodetest.Cluster) {
 
 // A board loses power while joining as a master, and joins again after the cluster has stopped waiting for it.
 func TestInterruptedMasterJoinsAgain(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true, SeatLimit: time.Second})
 	m := c.Master()
 	second := c.AddMaster("second", func(n *nodetest.Node) {

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
-	"piccolo.io/piccolo/store/storetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -49,7 +49,7 @@ func TestThreeMasters(t *testing.T) {
 
 // If all masters are demoted concurrently, each through another master, at least one remains.
 func TestOneMasterStays(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	first, second, third := threeMasters(t, nodetest.With(t, 1, nodetest.Options{Log: true}))
 	masters := []*nodetest.Node{first, second, third}
 	var all sync.WaitGroup
@@ -93,7 +93,7 @@ func TestPromoteAndDemote(t *testing.T) {
 
 // After a power cut only the active master returns. It must not rely on the standby's stored status.
 func TestSurvivalAfterAPowerCut(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
 	standby := addStandby(c)
@@ -112,7 +112,7 @@ func TestSurvivalAfterAPowerCut(t *testing.T) {
 
 // When three masters become two, one becomes a standby. The cluster tolerates its loss and can be recovered from it.
 func TestTwoOfThree(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true, PairPatience: time.Second})
 	active, standby, third := threeMasters(t, c)
 	patch(t, active, third.Name, api.NodePatch{Role: new(topology.RoleSub)})
@@ -146,7 +146,7 @@ func TestTwoOfThree(t *testing.T) {
 
 // A new master whose address changes between join and its first start joins the store again.
 func TestMovedBeforeItsFirstStart(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	second := c.AddMaster("second", func(n *nodetest.Node) {
 		editMembership(t, n, func(m *datadir.Membership) { m.Address = "127.0.1.99" })

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
-	"piccolo.io/piccolo/store/storetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -128,7 +128,7 @@ func TestLeave(t *testing.T) {
 }
 
 func TestApproval(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.New(t, 1)
 	h := c.Master().API()
 	configure(t, c.Master(), func(c *topology.Config) { c.Approval = topology.ApprovalManual })

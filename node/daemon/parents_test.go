@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store/storetest"
 )
 
 // clusterToken is one with which a cluster joins the one of n.
@@ -160,7 +160,7 @@ func hasReason(reason string) func(workload.ClusterAppState) bool {
 
 // TestRestoredParent: what a child was given or has lost since the parent's backup stays so, until somebody deploys again.
 func TestRestoredParent(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 1)
 	burnt, there := parent.Master(), child.Master().API()
 	_, err := there.JoinParent(bounded(t), workload.ParentRequest{Master: parent.Init.API, Token: clusterToken(t, burnt), Name: "farm"})
@@ -205,7 +205,7 @@ func TestRestoredParent(t *testing.T) {
 // TestClusterApps: a parent's app runs in the clusters that match, and what is done to it there stands until there is a
 // newer revision.
 func TestClusterApps(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 2)
 	here, there := parent.Master().API(), child.Master().API()
 	_, err := there.JoinParent(bounded(t), workload.ParentRequest{Master: parent.Init.API, Token: clusterToken(t, parent.Master()), Name: "farm", Labels: map[string]string{"site": "farm"}})

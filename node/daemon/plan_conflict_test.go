@@ -12,9 +12,9 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman/podmantest"
-	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -71,7 +71,7 @@ func waitPlan(t testing.TB, master, n *nodetest.Node, contested bool, start, sto
 
 // After a restore from an older backup, nodes keep their newer plans until an administrator chooses one of the two.
 func TestRestoredFromOlderBackup(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 3, nodetest.Options{Log: true})
 	burnt, subs := c.Master(), []*nodetest.Node{c.Node(1), c.Node(2)}
 	deploy := func(m *nodetest.Node, app workload.App) {

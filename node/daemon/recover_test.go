@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
@@ -85,7 +86,7 @@ func TestRecoverStandby(t *testing.T) {
 // A master that has received no data must not start an empty history, which all other nodes would follow. It may
 // recover from a snapshot.
 func TestRecoverNothing(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true, SnapshotEvery: time.Second})
 	standby := addStandby(c)
 	snapshots, away := standby.Path("snapshots"), filepath.Join(t.TempDir(), "snapshots")
@@ -142,7 +143,7 @@ func editMembership(t testing.TB, n *nodetest.Node, edit func(*datadir.Membershi
 // The old master returns after its successor is lost. It reports that the nodes reject its plans, and the user can
 // recover on it. Apps deployed by the successor keep running.
 func TestOvertaken(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	first, sub := c.Master(), c.Node(1)
 	second := addStandby(c)
@@ -174,7 +175,7 @@ func TestOvertaken(t *testing.T) {
 // A master that starts with an unfinished recovery request while another master leads discards the request, even if
 // it had already rebuilt its store.
 func TestOldOrder(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	standby := addStandby(c)
 	ok(t, standby.Stop())
@@ -203,7 +204,7 @@ func TestOldOrder(t *testing.T) {
 
 // Two of three masters are lost and the third is recovered. The two return and become voters again.
 func TestRecoverLastOfThree(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	first, second, third := threeMasters(t, c)
 	annotate(t, third, third.Name, "before")
@@ -229,7 +230,7 @@ func TestRecoverLastOfThree(t *testing.T) {
 
 // On a master with corrupt files, recover names a master that has more data, and fails if no data remains.
 func TestRecoverDamaged(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	first, second, damaged := threeMasters(t, c)
 	ok(t, damaged.Stop())
@@ -260,7 +261,7 @@ func TestRecoverDamaged(t *testing.T) {
 
 // Two disconnected masters were both recovered. When they meet, both report the conflict, and the user chooses one.
 func TestTwoHistories(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	first, second, third := threeMasters(t, c)
 	first.Kill()

@@ -8,8 +8,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -96,7 +96,7 @@ func TestStreamsAndALostNode(t *testing.T) {
 
 // A node that sends no lines delays an app's log only until a timeout.
 func TestLogsOfASilentNode(t *testing.T) {
-	storetest.Slow(t)
+	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	conn := c.Master().API()
 	instance(t, c.Node(1), "shop", "web", 1, 1, "one")

@@ -39,12 +39,3 @@ func (d draining) Run() int {
 	}
 	return code
 }
-
-// Slow runs t in parallel, or skips it with -short. Use it for a long scenario whose concurrency other tests exercise.
-func Slow(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("slow scenario")
-	}
-	t.Parallel()
-}

@@ -91,3 +91,12 @@ func NoTemporaryFiles(t testing.TB) {
 		}
 	})
 }
+
+// Slow runs t in parallel, or skips it with -short. Use it for a long scenario whose concurrency other tests exercise.
+func Slow(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow scenario")
+	}
+	t.Parallel()
+}
