@@ -92,6 +92,7 @@ func TestShortStallsAreNoLoss(t *testing.T) {
 
 // Watchers that are lost together with whom they watch leave nobody to tell of it.
 func TestSeveralBoardsAtOnce(t *testing.T) {
+	runtest.Slow(t)
 	for _, tc := range []struct{ size, from, n int }{{3, 1, 2}, {4, 1, 2}, {5, 1, 3}, {5, 2, 3}, {10, 1, 9}, {10, 3, 3}, {10, 4, 5}, {10, 8, 2}} {
 		t.Run(fmt.Sprintf("%d of %d", tc.n, tc.size), func(t *testing.T) {
 			watched(t, tc.size, gossip.ProfileLAN, func(t *testing.T, c *cluster, j *judge) {

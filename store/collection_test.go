@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
@@ -290,7 +291,7 @@ func TestOtherKindAndOtherPlace(t *testing.T) {
 }
 
 func TestHistoryIsCompacted(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	m := storetest.New(t)
 	c := fruits(m)
 	for i := range 1100 {

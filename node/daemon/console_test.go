@@ -92,7 +92,7 @@ func signedIn(t *testing.T, c *nodetest.Cluster, at *nodetest.Node, name string,
 
 // TestConsoleSession: a session is good at every master and through a sub, with its own rights, until it is revoked.
 func TestConsoleSession(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	first, sub, second := c.Master(), c.Node(1), c.AddMaster("second")
 	waitState(t, second, second, topology.StatusReady)

@@ -35,7 +35,7 @@ func spoilDB(t testing.TB, n *nodetest.Node) {
 // A single master rebuilds its store from its database, or else from a snapshot and its log, and reports that nothing
 // is lost.
 func TestDamagedAlone(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{})
 	m := c.Master()
 	annotate(t, m, m.Name, "one")
@@ -62,7 +62,7 @@ func TestDamagedAlone(t *testing.T) {
 
 // A standby with a corrupt store rejoins from the active master and loses nothing.
 func TestDamagedStandby(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
 	standby := addStandby(c)

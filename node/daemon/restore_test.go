@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -84,7 +85,7 @@ func TestAllMastersLost(t *testing.T) {
 
 // A failed restore leaves no files, and an interrupted one can be repeated.
 func TestRestoreRefuses(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := nodetest.New(t, 1)
 	key := recoveryKeyOf(t, c.Master())
 	var saved bytes.Buffer

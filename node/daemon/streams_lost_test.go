@@ -16,7 +16,7 @@ import (
 // TestStreamsThroughAnotherMaster: whichever master is asked, the node's stream
 // comes from the one that it is attached to.
 func TestStreamsThroughAnotherMaster(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	second := c.AddMaster("second")
 	c.WaitStatus(second, topology.StatusReady)

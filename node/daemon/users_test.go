@@ -39,7 +39,7 @@ func kindOf(err error) api.Kind {
 
 // TestEveryRouteWithEveryRole asks a running cluster. Names in the paths are of nothing, so that nothing is harmed.
 func TestEveryRouteWithEveryRole(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := nodetest.New(t, 1)
 	roles := map[rune]*client.HTTP{
 		'm': holder(t, c, "m", auth.Rights{Role: auth.RoleMetrics}), 'v': holder(t, c, "v", auth.Rights{Role: auth.RoleViewer}),
@@ -152,7 +152,7 @@ func withSecret(name string) func(*workload.App, *workload.ContainerSpec) {
 
 // TestOperatorIsNotRoot tries each way from an operator's rights to a board, or to another one's app.
 func TestOperatorIsNotRoot(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := nodetest.New(t, 1)
 	root, ctx := c.Master().API(), t.Context()
 	operator := holder(t, c, "ben", auth.Rights{Role: auth.RoleOperator, Exec: true})

@@ -218,7 +218,7 @@ func TestTokenUses(t *testing.T) {
 }
 
 func TestClusterIsFull(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := newCluster(t, nil)
 	token := c.token(auth.JoinOptions{})
 	for i := range maxNodes - 1 {

@@ -139,7 +139,7 @@ func TestFiles(t *testing.T) {
 // TestFilesOfAnApp: each content that comes with an app is a file of its own, which
 // is there as long as a revision has it.
 func TestFilesOfAnApp(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := newCluster(t)
 	bring := func(content string) (workload.File, bool) {
 		t.Helper()

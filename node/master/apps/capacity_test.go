@@ -84,7 +84,7 @@ func TestAliasLimit(t *testing.T) {
 
 // TestStoredAboveTheLimits: such an app is planned, and can do everything but grow.
 func TestStoredAboveTheLimits(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := newCluster(t)
 	board := c.ready("board")
 	app := sized("old", 3, 700, 400)
@@ -109,7 +109,7 @@ func TestStoredAboveTheLimits(t *testing.T) {
 
 // TestShareOfFiles: a limited user's app makes room in its own history, and cannot take the other apps' room.
 func TestShareOfFiles(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := newCluster(t)
 	bring := func(app string, n int, limited bool) (workload.File, error) {
 		content := []byte(strings.Repeat(string(rune('a'+n)), workload.MaxFileBytes))

@@ -117,7 +117,7 @@ func TestHistoryBatched(t *testing.T) {
 
 // TestHistoryBounded: the oldest goes first.
 func TestHistoryBounded(t *testing.T) {
-	t.Parallel()
+	runtest.Slow(t)
 	c := newCluster(t)
 	b := c.join("kitchen")
 	last := uint64(0)
