@@ -30,6 +30,21 @@ func TestReleaseForOtherMachines(t *testing.T) {
 	t.Run("Mac", r.testMac)
 }
 
+// TestReleaseRareEvents covers the watchdog, newer data, a missing mount, Debian 13 and uninstalling.
+func TestReleaseRareEvents(t *testing.T) {
+	t.Setenv("PICCOLO_BIN", "/nonexistent")
+	r := &releases{dir: t.TempDir(), made: map[string]string{}}
+	tarball := r.tarball(t, runtime.GOARCH)
+	c := installedCluster(t, tarball)
+	c.Board(2).Containers(1)
+	c.hung()
+	c.newer()
+	c.replaced()
+	c.unmounted()
+	c.trixie(tarball)
+	c.uninstalled(tarball)
+}
+
 func (r *releases) testMac(t *testing.T) {
 	dist, top := t.TempDir(), "piccolo-"+testVersion+"-darwin-arm64"
 	r.makeRelease(projectRoot(t), dist, "ARCH="+runtime.GOARCH+",darwin-arm64").must(t)

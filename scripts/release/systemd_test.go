@@ -24,11 +24,8 @@ import (
 // the kernel whether its clock is kept right, which it is for.
 const maxExposure = 3.5
 
-// testSystemd is the life of a node on boards that systemd runs: Debian 12
-// with Podman 4.3 (board1, the master, and board2), Debian 13 with Podman 5.4
-// (board3).
-func (r *releases) testSystemd(t *testing.T) {
-	tarball := r.tarball(t, runtime.GOARCH)
+// installedCluster returns a master and a sub with Debian 12, installed from the tarball and run by systemd.
+func installedCluster(t *testing.T, tarball string) *cluster {
 	c := &cluster{t: t, Lab: lab.Up(t, 2, lab.Options{Base: "bookworm", DataMB: 2048})}
 	c.master = c.Board(1)
 	for _, b := range c.Boards() {
@@ -38,20 +35,20 @@ func (r *releases) testSystemd(t *testing.T) {
 		}
 	}
 	c.initAndJoin()
+	return c
+}
+
+// testSystemd checks the service's sandbox, and that nodes and apps come back after a crash or a reboot.
+func (r *releases) testSystemd(t *testing.T) {
+	c := installedCluster(t, r.tarball(t, runtime.GOARCH))
 	c.exposure()
 	c.clock()
 	c.deployed()
 	c.checked()
 	c.killed()
-	c.hung()
 	c.stopped()
-	c.newer()
-	c.replaced()
-	c.unmounted()
 	c.rebooted()
 	c.equipped()
-	c.trixie(tarball)
-	c.uninstalled(tarball)
 }
 
 var readyAfter = regexp.MustCompile(`(?m)^Ready after ([0-9.]+) s\.$`)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/alerting/channel/channeltest"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
@@ -279,4 +280,74 @@ func set(field, value string) func(string) string {
 	return func(text string) string {
 		return regexp.MustCompile(`(?m)^( *`+field+`:).*$`).ReplaceAllString(text, "$1 "+value)
 	}
+}
+
+// confirmed is nil when the node obeys the newest plan there is for it.
+func (c *cluster) confirmed(b *lab.Board) error {
+	n, err := c.find(b)
+	if err == nil && (n.PlanRevision == 0 || n.PlanRevision != n.AppliedRevision) {
+		err = fmt.Errorf("its plan is at revision %d, it has applied %d", n.PlanRevision, n.AppliedRevision)
+	}
+	return err
+}
+
+// seen waits until one board knows another in a state.
+func (c *cluster) seen(from, of *lab.Board, want string) {
+	c.t.Helper()
+	c.Eventually(ready, of.Name+" as "+from.Name+" knows it", func() error {
+		n, err := c.api(from).Node(c.t.Context(), of.Name)
+		if err != nil {
+			return err
+		}
+		if got := state(n.Value); got != want {
+			return fmt.Errorf("it is %s, not %s; its console ends:\n%s\nand that of %s:\n%s", got, want, tail(of.Console(), 15), from.Name, tail(from.Console(), 25))
+		}
+		return nil
+	})
+}
+
+// promoted makes boards of a cluster masters, and waits until all vote.
+func (c *cluster) promoted(boards ...*lab.Board) {
+	c.t.Helper()
+	for _, b := range boards[1:] {
+		c.piccolo(boards[0], ok(), "node promote "+b.Name)
+		c.Eventually(ready, b.Name+" is a master", func() error {
+			n, err := c.api(b).Node(c.t.Context(), b.Name)
+			if err == nil && (n.Value.Role != topology.RoleMaster || n.Value.Status != topology.StatusReady || n.AsOf != nil) {
+				err = fmt.Errorf("it is a %s, %s", n.Value.Role, state(n.Value))
+			}
+			return err
+		})
+	}
+	if len(boards) >= 3 {
+		c.threeVote(boards[0])
+	}
+}
+
+// leader returns the board of the leader, as board1 knows it.
+func (c *cluster) leader() *lab.Board {
+	c.t.Helper()
+	status, err := c.api(c.Board(1)).Status(c.t.Context())
+	for _, b := range c.Boards() {
+		if b.Name == status.Value.Self.Leader {
+			return b
+		}
+	}
+	c.t.Fatalf("no master leads: %v", err)
+	return nil
+}
+
+func count(in *channeltest.Inbox, text string) int {
+	return strings.Count(strings.Join(in.All(), "\n"), text)
+}
+
+// hears waits until an inbox has a text.
+func (c *cluster) hears(in *channeltest.Inbox, deadline time.Duration, text string) {
+	c.t.Helper()
+	c.Eventually(deadline, "a message with "+text, func() error {
+		if count(in, text) == 0 {
+			return fmt.Errorf("these have come:\n%s", tail(strings.Join(in.All(), "\n"), 30))
+		}
+		return nil
+	})
 }

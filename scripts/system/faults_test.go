@@ -1,4 +1,4 @@
-//go:build lab
+//go:build lab && long
 
 package system
 
@@ -131,13 +131,4 @@ func (c *cluster) reattached() {
 	if events := c.piccolo(c.Board(1), ok(), "events").Out; strings.Contains(events, "NotReady") {
 		c.t.Errorf("a node was lost while the master returned:\n%s", events)
 	}
-}
-
-// confirmed is nil when the node obeys the newest plan there is for it.
-func (c *cluster) confirmed(b *lab.Board) error {
-	n, err := c.find(b)
-	if err == nil && (n.PlanRevision == 0 || n.PlanRevision != n.AppliedRevision) {
-		err = fmt.Errorf("its plan is at revision %d, it has applied %d", n.PlanRevision, n.AppliedRevision)
-	}
-	return err
 }

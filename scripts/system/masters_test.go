@@ -1,4 +1,4 @@
-//go:build lab
+//go:build lab && long
 
 package system
 
@@ -12,21 +12,6 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
-
-// seen waits until one board knows another in a state.
-func (c *cluster) seen(from, of *lab.Board, want string) {
-	c.t.Helper()
-	c.Eventually(ready, of.Name+" as "+from.Name+" knows it", func() error {
-		n, err := c.api(from).Node(c.t.Context(), of.Name)
-		if err != nil {
-			return err
-		}
-		if got := state(n.Value); got != want {
-			return fmt.Errorf("it is %s, not %s; its console ends:\n%s\nand that of %s:\n%s", got, want, tail(of.Console(), 15), from.Name, tail(from.Console(), 25))
-		}
-		return nil
-	})
-}
 
 // catchesUp shows that a master which was cut off for a while, without losing its
 // link, has the others' news soon. TCP by itself would try its connections again

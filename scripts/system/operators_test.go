@@ -1,4 +1,4 @@
-//go:build lab
+//go:build lab && long
 
 package system
 
@@ -39,21 +39,6 @@ func (c *cluster) outside(b *lab.Board) *outside {
 	return o
 }
 
-func count(in *channeltest.Inbox, text string) int {
-	return strings.Count(strings.Join(in.All(), "\n"), text)
-}
-
-// hears waits until an inbox has a text.
-func (c *cluster) hears(in *channeltest.Inbox, deadline time.Duration, text string) {
-	c.t.Helper()
-	c.Eventually(deadline, "a message with "+text, func() error {
-		if count(in, text) == 0 {
-			return fmt.Errorf("these have come:\n%s", tail(strings.Join(in.All(), "\n"), 30))
-		}
-		return nil
-	})
-}
-
 // alerts is the cluster's file. Warnings stay out: a busy machine makes some.
 func (o *outside) alerts(rules string) string {
 	return strings.ReplaceAll(`channels:
@@ -90,18 +75,6 @@ func watchedCluster(t *testing.T) (*cluster, *outside) {
 	c.Board(4).Containers(0)
 	c.deploy(strings.ReplaceAll(watched, "HOST", o.Address()), ok("App shop is running"))
 	return c, o
-}
-
-func (c *cluster) leader() *lab.Board {
-	c.t.Helper()
-	status, err := c.api(c.Board(1)).Status(c.t.Context())
-	for _, b := range c.Boards() {
-		if b.Name == status.Value.Self.Leader {
-			return b
-		}
-	}
-	c.t.Fatalf("no master leads: %v", err)
-	return nil
 }
 
 // TestOperators: what the people who run a cluster are told, and what they can ask it.

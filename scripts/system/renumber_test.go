@@ -1,4 +1,4 @@
-//go:build lab
+//go:build lab && long
 
 package system
 
@@ -10,26 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
-	"piccolo.io/piccolo/topology"
 )
-
-// promoted makes boards of a cluster masters, and waits until all vote.
-func (c *cluster) promoted(boards ...*lab.Board) {
-	c.t.Helper()
-	for _, b := range boards[1:] {
-		c.piccolo(boards[0], ok(), "node promote "+b.Name)
-		c.Eventually(ready, b.Name+" is a master", func() error {
-			n, err := c.api(b).Node(c.t.Context(), b.Name)
-			if err == nil && (n.Value.Role != topology.RoleMaster || n.Value.Status != topology.StatusReady || n.AsOf != nil) {
-				err = fmt.Errorf("it is a %s, %s", n.Value.Role, state(n.Value))
-			}
-			return err
-		})
-	}
-	if len(boards) >= 3 {
-		c.threeVote(boards[0])
-	}
-}
 
 // renumber gives every board the address that stands beside it, though another of
 // them may have it still.
