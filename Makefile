@@ -22,8 +22,12 @@ export GORACE ?= atexit_sleep_ms=10
 STATICCHECK := bin/staticcheck-v0.8.2
 # Packages are tested in the order given, so the slowest come first.
 PACKAGES := ./node/daemon ./store ./gossip ./node/agent ./node/master ./node/cli ./...
-# These packages have no goroutines, so the race detector would only slow them down.
 PURE := ./topology ./node/workload/...
+# The race detector runs on the packages that start goroutines or use locks, except for those that run one command
+# at a time. The slowest come first here too.
+RACE = ./node/daemon ./store ./gossip ./node/master $(shell grep -rlE --include='*.go' --exclude='*_test.go' \
+	'^\s*go |\.Go\b|sync\.(RW)?Mutex|atomic\.' ./gossip ./node ./podman ./store | xargs dirname | sort -u | \
+	grep -vE '^\./node/(cli|api/deploy|feature/install)|test($$|/)')
 # Tests spend about half of their time waiting, so two packages run per CPU. lint runs vet.
 UNIT_TEST = go test -vet=off -timeout 20m -p $$((2 * $$(getconf _NPROCESSORS_ONLN)))
 # Go's test cache does not track the binary under test.
@@ -34,7 +38,7 @@ tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
 only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
 	$(shell dirname $(tagged) | sort -ru)
 
-.PHONY: help build bin/piccolo-arm64 demo test test-race test-lab test-long lint lint-tools bench chaos release proto clean
+.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-lab test-long lint lint-tools bench chaos release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -55,9 +59,13 @@ demo: build ## Run a cluster of NODES boards on this machine until Ctrl-C; TOPOL
 test: ## Run the tests that need only Go, with real etcd, memberlist and gRPC
 	$(UNIT_TEST) $(PACKAGES)
 
+test-users: ## Run the same tests as the user nobody, then the few that need root (root)
+	$(UNIT_TEST) -exec "'$(CURDIR)/scripts/unprivileged'" $(PACKAGES)
+	$(UNIT_TEST) -run 'AsRoot$$' $$(grep -rlE --include='*_test.go' '^func Test\w+AsRoot\(' . | xargs dirname | sort -u)
+
 test-race: ## Run the short tests with the race detector (needs a C compiler)
 	@echo go test -race -short
-	@CGO_ENABLED=1 $(UNIT_TEST) -race -short $$(go list $(PACKAGES) | grep -vxF "$$(go list $(PURE))")
+	@CGO_ENABLED=1 $(UNIT_TEST) -race -short $(RACE)
 
 # Everything is built and synced first: a compiler or a large write-back next to a test stalls its etcd.
 # TestIoT needs two CPUs for itself, so it runs alone, even if another test has failed.
@@ -68,9 +76,10 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
 test-long: build bin/piccolo-arm64 ## Run the slow tests and half an hour of chaos, before a release (root)
-	scripts/deps lab rootfs release arm kernel browser backup
+	scripts/deps lab rootfs race release arm kernel browser backup
 	scripts/lab/prepare
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
+	$(MAKE) --no-print-directory test-race RACE=./...
 	$(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30
 	$(LAB_TEST) -tags lab,long -timeout 120m -p 1 -parallel $$(nproc) $(call only,lab && long)
 	$(MAKE) --no-print-directory chaos MINUTES=30

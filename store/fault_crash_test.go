@@ -21,7 +21,7 @@ import (
 
 const crashes = 3 // of each kind
 
-// ownMounts lets a child mount what only it sees.
+// ownMounts gives a child its own mount namespace. The name of the calling test must end in AsRoot.
 func ownMounts(t testing.TB) *syscall.SysProcAttr {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -107,8 +107,8 @@ func wantHistory(t *testing.T, n int, out []byte, err error) {
 	}
 }
 
-// TestPowerCutDisk: whatever the moment, all that was acknowledged is on the disk.
-func TestPowerCutDisk(t *testing.T) {
+// TestPowerCutDiskAsRoot: whatever the moment, all that was acknowledged is on the disk.
+func TestPowerCutDiskAsRoot(t *testing.T) {
 	runtest.Slow(t)
 	for range crashes {
 		dir := t.TempDir()
@@ -170,8 +170,8 @@ func TestKilledReplacing(t *testing.T) {
 	}
 }
 
-// TestPowerCutReplacing: the same on a disk.
-func TestPowerCutReplacing(t *testing.T) {
+// TestPowerCutReplacingAsRoot: the same on a disk.
+func TestPowerCutReplacingAsRoot(t *testing.T) {
 	runtest.Slow(t)
 	for range crashes {
 		dir := snapshotDir(t)

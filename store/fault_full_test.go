@@ -14,10 +14,10 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// TestDiskFull: writes are refused in time, reads go on, what etcd does by itself
+// TestDiskFullAsRoot: writes are refused in time, reads go on, what etcd does by itself
 // too, a start on a full disk succeeds, and nobody has to do anything when there
 // is space again.
-func TestDiskFull(t *testing.T) {
+func TestDiskFullAsRoot(t *testing.T) {
 	runtest.Slow(t)
 	for _, disk := range []string{"tmpfs", "ext4"} {
 		t.Run(disk, func(t *testing.T) {
@@ -61,8 +61,8 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestDiskTooSmall: a new member says what it needs.
-func TestDiskTooSmall(t *testing.T) {
+// TestDiskTooSmallAsRoot: a new member says what it needs.
+func TestDiskTooSmallAsRoot(t *testing.T) {
 	t.Parallel()
 	cmd := childCommand(t, "small", t.TempDir())
 	cmd.SysProcAttr = ownMounts(t)

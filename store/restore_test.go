@@ -252,9 +252,9 @@ func TestReplaceFails(t *testing.T) {
 	}
 }
 
-// TestReplacedButNotTidy: once the stores have changed places it is done, even if an
+// TestReplacedButNotTidyAsRoot: once the stores have changed places it is done, even if an
 // older one that was set aside cannot be removed: something is mounted there.
-func TestReplacedButNotTidy(t *testing.T) {
+func TestReplacedButNotTidyAsRoot(t *testing.T) {
 	t.Parallel()
 	dir := snapshotDir(t)
 	cmd := childCommand(t, "untidy", dir)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -26,9 +25,6 @@ func (l *leader) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestPassedToTheLeader: a master passes on what only the leader knows, and nobody gets more rights by that.
 func TestPassedToTheLeader(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Fatal("this test needs root, whom alone the local socket serves")
-	}
 	c, l := resttest.New(t, true), &leader{}
 	const viewersKey = "key-of-anna"
 	h := c.Handler(t, func(o *rest.HandlerOptions) {

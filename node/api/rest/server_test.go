@@ -2,6 +2,7 @@ package rest_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,9 +49,6 @@ func TestWhoMayDoWhatOverTLS(t *testing.T) {
 }
 
 func TestLocalSocket(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Fatal("this test needs root, whom alone the local socket serves")
-	}
 	c := resttest.New(t, true)
 	_, socket, stop := c.Serve(t, nil)
 	info, err := os.Stat(socket)
@@ -62,12 +60,6 @@ func TestLocalSocket(t *testing.T) {
 	if nodes := decode[[]topology.Node](t, x.ask("GET", "/api/v1/nodes", "")); len(nodes) != 2 {
 		t.Errorf("nodes %v", nodes)
 	}
-	// Even where the mode were wrong, the kernel's word counts.
-	must(t, os.Chmod(socket, 0o666))
-	for dir := filepath.Dir(socket); dir != os.TempDir() && dir != "/"; dir = filepath.Dir(dir) {
-		must(t, os.Chmod(dir, 0o755))
-	}
-	isProblem(t, asUser(t, 65534, socket, "/api/v1/nodes"), 403, api.KindDenied, "not user 65534")
 	if res := x.ask("POST", "/api/v1/self/leave", ""); res.StatusCode != 204 || !c.State.Left() {
 		t.Errorf("leave: %s, left %v", res.Status, c.State.Left())
 	}
@@ -75,6 +67,19 @@ func TestLocalSocket(t *testing.T) {
 	if _, err := os.Stat(socket); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the socket is still there: %v", err)
 	}
+}
+
+// TestLocalSocketRefusesOtherUsers checks that the kernel's peer credentials decide, not the mode of the socket.
+func TestLocalSocketRefusesOtherUsers(t *testing.T) {
+	c := resttest.New(t, true)
+	h := c.Handler(t, func(o *rest.HandlerOptions) { o.LocalUser = 0 })
+	_, socket, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	must(t, os.Chmod(socket, 0o666))
+	for dir := filepath.Dir(socket); dir != os.TempDir() && dir != "/"; dir = filepath.Dir(dir) {
+		must(t, os.Chmod(dir, 0o755))
+	}
+	uid := cmp.Or(os.Getuid(), 65534)
+	isProblem(t, asUser(t, uid, socket, "/api/v1/nodes"), 403, api.KindDenied, fmt.Sprint("not user ", uid))
 }
 
 // asUser asks over a socket with another user's identity. Only one thread has

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -141,6 +142,7 @@ func (c *Cluster) Handler(t testing.TB, change func(*rest.HandlerOptions)) *rest
 	counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "piccolo_test_total", Help: "Only for tests."})
 	registry.MustRegister(counter)
 	o := rest.HandlerOptions{Service: c.Service, Hub: c.Hub, Authenticate: c.Authenticate, Metrics: registry}
+	o.LocalUser = uint32(os.Getuid())
 	if change != nil {
 		change(&o)
 	}
