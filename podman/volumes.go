@@ -33,6 +33,16 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	return ensure(ctx, e, lookup, create, decodeVolume, v.differs)
 }
 
+// RemoveVolume deletes a volume and its files. It does nothing if the volume does not exist, and fails if a container,
+// even a stopped one, uses it.
+func (e *Engine) RemoveVolume(ctx context.Context, name string) error {
+	r := request{
+		op: "remove volume " + name, method: http.MethodDelete, path: "/volumes/%s", values: []string{name},
+		limit: e.limits.Act, missing: ErrVolumeNotFound,
+	}
+	return unless(e.call(ctx, r, func(http.Header, []byte) error { return nil }), ErrNotFound)
+}
+
 // differs returns an error if found has a different driver or options than v.
 func (v Volume) differs(found Volume) error {
 	if v.Driver == found.Driver && maps.Equal(kept(v.Options), found.Options) {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -22,6 +23,15 @@ func (v View) App(name string) (workload.App, error) {
 	_, app, err := v.s.AppRecords.App(name)
 	return app, noApp(name, err)
 }
+
+// Volumes returns the named volumes that the nodes report, sorted by app, name and node.
+func (v View) Volumes() []workload.KeptVolume { return v.s.AppStatus.Volumes() }
+
+// Instances returns the instances of an app, including stopped ones.
+func (v View) Instances(app string) []workload.InstanceStatus { return v.s.Knowledge.Instances(app) }
+
+// MayReach returns an error if the app is not one of p's apps, or has host access that p must not gain.
+func (v View) MayReach(p auth.Principal, app string) error { return v.s.mayReach(p, app) }
 
 // Alerts returns the active alerts.
 func (v View) Alerts() []workload.Alert { return v.s.Knowledge.Alerts() }

@@ -3,12 +3,16 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"io"
 	"net/http"
 	"reflect"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/jedib0t/go-pretty/v6/text"
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api/client"
@@ -43,20 +47,78 @@ func (a *app) adapt(from op.Command) command {
 		if from.Stale {
 			server = staleReader{a, c, conn}
 		}
-		out, err := from.Action.Run(c.Context, server, request)
-		switch {
-		case err != nil:
+		steps := &steps{a: a}
+		out, err := from.Action.Run(op.WithProgress(op.WithTerminal(c.Context, a.terminalOf(c)), steps.show), server, request)
+		steps.show(op.Progress{})
+		if err != nil || out.Quiet {
 			return err
-		case out.Columns == nil:
-			return a.printLine(out.Value, "%s\n", out.Text)
 		}
-		g := &grid{app: a, head: out.Columns}
-		for _, row := range out.Rows {
-			g.addValues(row...)
-		}
-		return a.printTable(out.Value, g, sanitize(out.Text))
+		return a.printOutput(out)
 	}
 	return cmd
+}
+
+func (a *app) terminalOf(c *ucli.Context) op.Terminal {
+	return op.Terminal{
+		In: a.streams.In, Out: a.streams.Out, InIsTerminal: a.terminal(a.streams.In), OutIsTerminal: a.terminal(a.streams.Out),
+		Note:    func(line string) { a.notef("%s", sanitize(line)) },
+		Confirm: func(question string) error { return a.confirm(c, sanitize(question)) },
+	}
+}
+
+func (a *app) printOutput(out op.Output) error {
+	g := &grid{app: a, head: out.Columns}
+	for _, row := range out.Rows {
+		g.addValues(row...)
+	}
+	switch {
+	case out.Page != nil:
+		return a.print(out.Value, func(w io.Writer) {
+			for _, line := range out.Page {
+				fmt.Fprintln(w, sanitize(line))
+			}
+			if len(g.rows) > 0 {
+				fmt.Fprintln(w)
+				g.write(w)
+			}
+		})
+	case out.Columns == nil:
+		return a.printLine(out.Value, "%s\n", out.Text)
+	}
+	return a.printTable(out.Value, g, sanitize(out.Text))
+}
+
+// steps shows the progress of an operation on stderr: a line for each step, and on a terminal also its bytes.
+type steps struct {
+	a     *app
+	mu    sync.Mutex
+	step  string
+	shown time.Time
+}
+
+// show prints p. The zero Progress ends the last line.
+func (s *steps) show(p op.Progress) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	terminal, next := s.a.terminal(s.a.streams.Err), p.Text != s.step
+	if next && terminal && s.step != "" {
+		s.a.notef("")
+	}
+	s.step = p.Text
+	switch line := "· " + sanitize(p.Text); {
+	case p.Text == "":
+	case !terminal && next:
+		s.a.notef("%s", line)
+	case terminal && (next || time.Since(s.shown) > 200*time.Millisecond):
+		if p.Done > 0 {
+			line += ": " + size(p.Done)
+		}
+		if p.Done > 0 && p.Total > p.Done {
+			line += " of about " + size(p.Total)
+		}
+		s.shown = time.Now()
+		fmt.Fprint(s.a.streams.Err, "\r"+line+text.EraseLine.Sprint())
+	}
 }
 
 // inputsOf returns the parts of a request that arguments and flags fill.
@@ -65,7 +127,7 @@ func inputsOf(request reflect.Value) (arguments []reflect.Value, flags []reflect
 		return []reflect.Value{request}, nil
 	}
 	for _, f := range reflect.VisibleFields(request.Type()) {
-		if f.Tag.Get(op.InPath) != "" {
+		if _, arg := f.Tag.Lookup("arg"); arg || f.Tag.Get(op.InPath) != "" {
 			arguments = append(arguments, request.FieldByIndex(f.Index))
 		} else if f.Tag.Get("help") != "" {
 			flags = append(flags, f)

@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -135,15 +136,7 @@ func (b backupOutput) lines(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Public key  %s\n", b.Recipient)
 }
 
-func size(n int64) string {
-	switch {
-	case n < 10_000:
-		return fmt.Sprintf("%d bytes", n)
-	case n < 10_000_000:
-		return fmt.Sprintf("%d KB", n/1000)
-	}
-	return fmt.Sprintf("%.1f MB", float64(n)/1e6)
-}
+func size(n int64) string { return op.Bytes(n).String() }
 
 func (a *app) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	ctx, file := c.Context, arg[0]

@@ -123,6 +123,12 @@ func (g *generator) tag(path string) string {
 func (g *generator) request(s *op.Spec, o object) object {
 	parameters, unfilled := object{}, s.Path()
 	for _, p := range s.Params() {
+		if p.In == op.InUpload {
+			o["requestBody"] = object{"required": true, "content": binaryContent()}
+		}
+		if p.In == op.InUpload || p.In == op.InDownload {
+			continue
+		}
 		schema := g.schema(p.Field.Type)
 		if p.In == op.InBody {
 			content := object{"application/json": object{"schema": schema}}
@@ -168,7 +174,14 @@ func ordered(s *op.Spec, parameters object) (list []any) {
 	return list
 }
 
+func binaryContent() object {
+	return object{"application/octet-stream": object{"schema": object{"type": "string", "format": "binary"}}}
+}
+
 func (g *generator) response(s *op.Spec, reads bool) object {
+	if slices.ContainsFunc(s.Params(), func(p op.Param) bool { return p.In == op.InDownload }) {
+		return object{"200": object{"description": "OK", "content": binaryContent()}}
+	}
 	if s.Out == reflect.TypeFor[op.None]() {
 		return object{"204": object{"description": "No content"}}
 	}

@@ -2,14 +2,15 @@ package op
 
 import (
 	"context"
+	"io"
 	"time"
 )
 
 // Command declares a command of the piccolo CLI. Package cli adds what all commands share: help, completion, argument
 // errors, --cluster, -o json and yaml, exit codes, and the removal of control characters from text.
 //
-// The command line fills the request of the Action. Arguments fill its `path` fields in order, or the request itself if
-// it is a string. Each field with a `help` tag is a flag:
+// The command line fills the request of the Action. Arguments fill its `path` and `arg` fields in order, or the request
+// itself if it is a string. Each field with a `help` tag is a flag:
 //
 //	For    topology.Duration `help:"{DURATION} of the silence" default:"1h"` // --for DURATION
 //	Labels map[string]string `help:"label as {KEY=VALUE}" flag:"label"`      // --label KEY=VALUE, repeatable
@@ -44,11 +45,40 @@ type Output struct {
 	// Value is printed with -o json and -o yaml.
 	Value any
 	// Text is one line, printed if there are no Columns. With Columns, it goes to stderr if there are no Rows.
-	Text    string
+	Text string
+	// Page has lines of text that are printed instead of Text. The rows follow them, if there are any.
+	Page []string
+	// Quiet prints nothing, because the command has used the standard output for data.
+	Quiet   bool
 	Columns []string
 	// Rows has one cell per column. A time.Time is shown relative to now ("5m ago"), an Age as "5m", labels as
 	// "a=1,b=2", a []string with commas, and an empty value as "-".
 	Rows [][]any
+}
+
+// Terminal is the user's side of a command.
+type Terminal struct {
+	In  io.Reader
+	Out io.Writer
+	// InIsTerminal and OutIsTerminal are set if the stream is neither a file nor a pipe.
+	InIsTerminal, OutIsTerminal bool
+	// Note prints a line to stderr.
+	Note func(text string)
+	// Confirm returns an error unless the user agrees or the command's --yes flag is set.
+	Confirm func(question string) error
+}
+
+type terminalKey struct{}
+
+// WithTerminal returns the context for an Action.
+func WithTerminal(ctx context.Context, t Terminal) context.Context {
+	return context.WithValue(ctx, terminalKey{}, t)
+}
+
+// TerminalOf returns the terminal of an Action's context.
+func TerminalOf(ctx context.Context) Terminal {
+	t, _ := ctx.Value(terminalKey{}).(Terminal)
+	return t
 }
 
 // Age is a table cell that shows the time elapsed since it.

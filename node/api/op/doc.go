@@ -10,6 +10,11 @@
 //	Patch  Patch  `body:"json"`              // the whole JSON body
 //	Role   string `json:"role"`              // without a body field, the request itself is the JSON body
 //
+// The request of a Long operation may also have one of these fields:
+//
+//	From io.Reader `json:"-" upload:"binary"`   // the request body
+//	To   io.Writer `json:"-" download:"binary"` // the response body
+//
 // A query parameter is a string, []string, bool, integer, time.Duration or time.Time. A request with dry_run set is not
 // audited.
 //

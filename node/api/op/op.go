@@ -60,6 +60,9 @@ const (
 	OwnNode
 	// HandlerAudits records only refusals, also of dry runs. Once the request is admitted, the handler writes the audit entry.
 	HandlerAudits
+	// Long operations have no timeout, and are canceled if the caller disconnects. They may upload or download a stream,
+	// and may call Report.
+	Long
 )
 
 // Filtered is the On of an operation whose handler hides or refuses the apps that the caller may not see.

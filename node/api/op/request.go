@@ -11,12 +11,14 @@ import (
 
 // The parts of an HTTP request, which are also the names of the struct tags.
 const (
-	InPath  = "path"
-	InQuery = "query"
-	InBody  = "body"
+	InPath     = "path"
+	InQuery    = "query"
+	InBody     = "body"
+	InUpload   = "upload"
+	InDownload = "download"
 )
 
-// Param is a path parameter, a query parameter or the JSON body of a request.
+// Param is a path parameter, a query parameter, a stream or the JSON body of a request.
 type Param struct {
 	In, Name string
 	// Field has no Index if the parameter is the whole request.
@@ -46,6 +48,10 @@ func (s *Spec) Params() (params []Param) {
 			params = append(params, Param{InPath, tag(InPath), f})
 		case tag(InQuery) != "":
 			params = append(params, Param{InQuery, tag(InQuery), f})
+		case tag(InUpload) != "":
+			params = append(params, Param{In: InUpload, Field: f})
+		case tag(InDownload) != "":
+			params = append(params, Param{In: InDownload, Field: f})
 		case tag(InBody) != "":
 			body = f
 		case tag("json") != "" && tag("json") != "-" && body.Type == nil:
@@ -65,8 +71,9 @@ func (s *Spec) Encode(in any) (path string, body any) {
 		switch v := p.Of(reflect.ValueOf(in)); {
 		case p.In == InPath:
 			path = strings.Replace(path, "{"+p.Name+"}", url.PathEscape(v.String()), 1)
-		case p.In == InBody:
+		case p.In == InBody, p.In == InUpload:
 			body = v.Interface()
+		case p.In == InDownload:
 		case !v.IsZero() || p.Field.Tag.Get("default") != "":
 			query[p.Name] = queryValues(v.Interface())
 		}
@@ -105,5 +112,13 @@ func (s *Spec) Send(ctx context.Context, c Doer, in, out any) (asOf *time.Time, 
 		out = nil
 	}
 	path, body := s.Encode(in)
+	if streamer, ok := c.(Streamer); ok && s.Is(Long) {
+		for _, p := range s.Params() {
+			if p.In == InDownload {
+				out = p.Of(reflect.ValueOf(in)).Interface()
+			}
+		}
+		return nil, streamer.Stream(ctx, s.Method(), path, body, out)
+	}
 	return c.Do(ctx, s.Method(), path, body, out)
 }

@@ -41,7 +41,9 @@ func (h *Handler) routes() []route {
 	}
 	for _, s := range h.opts.Service.Router.Specs() {
 		do := adapters[s.ID]
-		if do == nil {
+		if s.Is(op.Long) {
+			do = func(c call) error { return h.serveLong(c, s) }
+		} else if do == nil {
 			do = func(c call) error { return h.serveJSON(c, s) }
 		}
 		routes = append(routes, route{s, do})

@@ -1,0 +1,70 @@
+package op
+
+import (
+	"context"
+	"fmt"
+	"io"
+)
+
+// Progress is the state of a Long operation.
+type Progress struct {
+	// Text describes the current step, such as "copying shop/db".
+	Text string `json:"text"`
+	// Done and Total are the step's bytes. Total is an estimate, and 0 if it is unknown.
+	Done  int64 `json:"done,omitempty"`
+	Total int64 `json:"total,omitempty"`
+}
+
+type progressKey struct{}
+
+// WithProgress returns a context in which Report calls show, which must be safe for concurrent use.
+func WithProgress(ctx context.Context, show func(Progress)) context.Context {
+	return context.WithValue(ctx, progressKey{}, show)
+}
+
+// Report passes progress to the caller of an operation, if the caller wants it.
+func Report(ctx context.Context, p Progress) {
+	if show, ok := ctx.Value(progressKey{}).(func(Progress)); ok {
+		show(p)
+	}
+}
+
+// Counting starts a step, and returns a writer that writes to w and reports the bytes written.
+func Counting(ctx context.Context, text string, total int64, w io.Writer) io.Writer {
+	c := &counter{ctx, Progress{Text: text, Total: total}, w}
+	Report(ctx, c.progress)
+	return c
+}
+
+type counter struct {
+	ctx      context.Context
+	progress Progress
+	w        io.Writer
+}
+
+func (c *counter) Write(b []byte) (int, error) {
+	n, err := c.w.Write(b)
+	c.progress.Done += int64(n)
+	Report(c.ctx, c.progress)
+	return n, err
+}
+
+// Streamer is a Doer that supports Long operations. in may be an io.Reader, and out an io.Writer.
+type Streamer interface {
+	Stream(ctx context.Context, method, path string, in, out any) error
+}
+
+// Bytes is a size that is printed with a unit.
+type Bytes int64
+
+func (n Bytes) String() string {
+	switch {
+	case n < 10_000:
+		return fmt.Sprintf("%d bytes", n)
+	case n < 10_000_000:
+		return fmt.Sprintf("%d KB", n/1000)
+	case n < 10_000_000_000:
+		return fmt.Sprintf("%.1f MB", float64(n)/1e6)
+	}
+	return fmt.Sprintf("%.1f GB", float64(n)/1e9)
+}
