@@ -20,7 +20,7 @@ type Local struct {
 	// stop. The copy must store 0 before it acknowledges again, and keep the ticket only in memory.
 	Holds uint64 `json:"holds,omitempty"`
 	// Stale means that the image may have acknowledged writes that the writer lacks. The node must keep the image as a
-	// snapshot, and then store false, before it accepts a writer.
+	// snapshot, if it is usable, and then store false, before it accepts a writer.
 	Stale bool `json:"stale,omitempty"`
 }
 
@@ -31,7 +31,7 @@ func (l Local) Apply(r Record) (Local, bool) {
 		if r.Asking < l.Promised || r.Asking == l.Promised && l.Asked {
 			return l, false
 		}
-		l.Promised, l.Asked = r.Asking, true
+		l.Promised, l.Asked, l.Record.ID = r.Asking, true, r.ID
 		return l, true
 	}
 	old := l.Record
@@ -41,7 +41,7 @@ func (l Local) Apply(r Record) (Local, bool) {
 	l.Record, l.Asked = r, false
 	if r.Epoch != old.Epoch {
 		l.Tickets, l.Holds = nil, 0
-		l.Stale = r.Writer != l.Node && (l.Stale || old.Writer == l.Node && r.Forked > old.Version)
+		l.Stale = r.Writer != l.Node && (l.Stale || old.Version != 0 && r.Forked > old.Version)
 	}
 	return l, true
 }

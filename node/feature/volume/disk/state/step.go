@@ -86,6 +86,15 @@ func (r *Record) addCopy(node string) {
 	r.Copies = append(r.Copies, Copy{Node: node, Released: r.Version})
 }
 
+// MayTakeOver reports whether node has an image that could become the writer's.
+func MayTakeOver(r Record, f Facts, node string) bool {
+	s := f.Nodes[node].Status
+	if !r.Verified(f.Cluster) {
+		return f.up(node) && s.Usable && s.Promised == f.Cluster
+	}
+	return f.up(node) && s.Usable && r.Phase != Creating && slices.Contains(r.Nodes(), node)
+}
+
 // Takeover returns the record in which node is the writer, whatever writes it lacks. It needs the user's consent.
 func Takeover(r Record, f Facts, node string) Record {
 	if !r.Verified(f.Cluster) {
