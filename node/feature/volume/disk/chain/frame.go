@@ -104,7 +104,7 @@ func newEncoder() (*zstd.Encoder, error) {
 
 // encode returns the stored form of f, reusing out.
 func (f *Frame) encode(z *zstd.Encoder, out []byte) []byte {
-	out = reserve(out[:0], headerSize+len(f.data)+2*BlockSize, headerSize+maxBody)[:headerSize]
+	out = reserve(out[:0], headerSize+maxBody-maxData+len(f.data), headerSize+maxBody)[:headerSize]
 	for _, offset := range f.offsets {
 		out = binary.LittleEndian.AppendUint64(out, uint64(offset))
 	}
