@@ -38,9 +38,11 @@ type Record struct {
 	// The remaining fields concern only the masters.
 
 	// Fenced means that the successor has stopped acknowledging. Grace is how long the writer can continue after that:
-	// the highest MaxLoss that it may be using.
+	// the highest MaxLoss that it may be using. Lossy means that it may have acknowledged writes that a current copy
+	// lacks, because MaxLoss has been set during this epoch.
 	Fenced bool              `json:"fenced,omitempty"`
 	Grace  topology.Duration `json:"grace,omitempty"`
+	Lossy  bool              `json:"lossy,omitempty"`
 	// Target is the node to which the writer is being moved. Stopping means that the disk's users must stop for it.
 	Target   string `json:"target,omitempty"`
 	Stopping bool   `json:"stopping,omitempty"`

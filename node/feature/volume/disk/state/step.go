@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -42,7 +43,7 @@ func (f Facts) up(id string) bool {
 // New returns the first record of a disk. Step adds the copies.
 func New(r Record, cluster uint64) Record {
 	r.Version = cluster<<clusterShift + 1
-	r.Epoch, r.Phase, r.Grace = r.Version, Creating, r.MaxLoss
+	r.Epoch, r.Phase = r.Version, Creating
 	return r
 }
 
@@ -57,7 +58,7 @@ func (r Record) Edit(change func(*Record)) Record {
 	next.Copies, next.Former = slices.Clone(r.Copies), slices.Clone(r.Former)
 	change(&next)
 	if next.Phase != Releasing {
-		next.Grace = max(next.Grace, next.MaxLoss)
+		next.Grace, next.Lossy = max(next.Grace, next.MaxLoss), next.Lossy || next.MaxLoss > 0
 	}
 	if !reflect.DeepEqual(next, r) {
 		next.Version++
@@ -70,7 +71,7 @@ func (r Record) Edit(change func(*Record)) Record {
 func (r *Record) Promote(node string, forked bool) {
 	nodes := r.Nodes()
 	r.Epoch, r.Writer, r.Phase, r.Copies = r.Version+1, node, Serving, nil
-	r.Successor, r.Fenced, r.Grace, r.Stopping = "", false, 0, false
+	r.Successor, r.Fenced, r.Grace, r.Lossy, r.Stopping = "", false, 0, false, false
 	for _, id := range nodes {
 		if id != node {
 			r.addCopy(id)
@@ -90,7 +91,7 @@ func (r *Record) addCopy(node string) {
 func MayTakeOver(r Record, f Facts, node string) bool {
 	s := f.Nodes[node].Status
 	if !r.Verified(f.Cluster) {
-		return f.up(node) && s.Usable && s.Promised == f.Cluster
+		return f.up(node) && s.Usable && s.Promised == f.Cluster && newest(r, f).Phase != Creating
 	}
 	return f.up(node) && s.Usable && r.Phase != Creating && slices.Contains(r.Nodes(), node)
 }
@@ -133,8 +134,12 @@ func newest(r Record, f Facts) Record {
 // Unheard returns the nodes whose records restored masters still need. Any of them may have become the writer.
 func Unheard(r Record, f Facts) []string {
 	nodes := r.Nodes()
-	if stored := f.Nodes[r.Writer].Status.Record; stored != nil && stored.Writer != "" {
-		nodes = append(nodes, stored.Nodes()...) // the writer may never have received r
+	switch stored := f.Nodes[r.Writer].Status.Record; {
+	case stored == nil:
+	case stored.Writer == "": // the disk may have moved on, and the writer deleted its copy
+		nodes = slices.Collect(maps.Keys(f.Nodes))
+	default: // the writer may never have received r
+		nodes = append(nodes, stored.Nodes()...)
 	}
 	slices.Sort(nodes)
 	return slices.DeleteFunc(slices.Compact(nodes), func(id string) bool { return f.Nodes[id].Status.Promised == f.Cluster })
@@ -215,11 +220,11 @@ func (s *step) succeed(writerLost bool) {
 		r.Successor, r.Fenced = "", false
 	case !r.Fenced && s.Nodes[r.Successor].Status.Version != r.Version:
 	case r.Grace == 0:
-		r.Promote(r.Successor, false)
+		r.Promote(r.Successor, r.Lossy)
 	case !r.Fenced:
 		r.Fenced = true
 	case s.elapsed(s.Unchanged, time.Duration(r.Grace+r.Grace/100)): // the writer's clock may be slow
-		r.Promote(r.Successor, true)
+		r.Promote(r.Successor, r.Lossy)
 	}
 }
 
@@ -290,6 +295,6 @@ func (s *step) advance(writer Status, applied bool) {
 	case r.Phase == Serving && !s.InUse:
 		r.Phase = Releasing
 	case r.Phase == Releasing && applied && writer.Drained:
-		r.Successor, r.Grace = r.Target, 0
+		r.Successor, r.Grace, r.Lossy = r.Target, 0, false
 	}
 }

@@ -226,7 +226,7 @@ func (w *world) report(b *board, impatient bool) {
 		c := w.board(node)
 		return impatient || c.off || c.cut || b.cut || c.session == nil
 	})
-	s.Holds, s.Usable, s.Mounted, s.Keeps = b.holds, b.image != nil, b.mounted, s.Keeps || len(b.kept) > 0
+	s.Holds, s.Usable, s.Mounted, s.Keeps = b.holds, b.disk != nil, b.mounted, s.Keeps || len(b.kept) > 0
 	s.Failed = b.local.Writes() && b.image == nil
 	s.Drained = b.local.Record.Phase == Releasing && !b.mounted && b.image != nil &&
 		(b.local.Drained(b.answer(w.now, b.image)) || w.bug == "a move does not drain")
@@ -291,7 +291,8 @@ func (w *world) serve(b *board) {
 			b.pending.acked = w.now
 			w.acked = append(w.acked, b.pending)
 			for epoch, m := range w.mounts {
-				if epoch > r.Epoch && !w.consented(r.Epoch, epoch) {
+				// An acknowledgement that was sent before the fence may arrive late. The successor has that write.
+				if epoch > r.Epoch && !w.consented(r.Epoch, epoch) && !m.image.has(b.pending) {
 					w.failf("two writers: %s acknowledged in epoch %x after epoch %x was mounted at %s", b.id, r.Epoch, epoch, m.at)
 				}
 			}
