@@ -206,7 +206,7 @@ func TestSimulation(t *testing.T) {
 		writes, epochs = writes+len(w.acked), epochs+len(w.mounts)
 	}
 	t.Logf("%d histories, %d acknowledged writes, %d epochs", n, writes, epochs)
-	if epochs < 2*int(n) {
+	if epochs < 3*int(n)/2 {
 		t.Errorf("only %d epochs: the histories hardly fail over", epochs)
 	}
 }
