@@ -3,10 +3,12 @@ package agent
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"log/slog"
 	"time"
 
 	"piccolo.io/piccolo/node/agent/runner"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/store/outbox"
@@ -29,8 +31,10 @@ type Options struct {
 	PodmanRoot string
 	// Streams provides container logs and exec.
 	Streams Streams
-	Checker Checker
-	Cache   *cache.Cache
+	// Features adds to reports and serves streams. Default: none.
+	Features Features
+	Checker  Checker
+	Cache    *cache.Cache
 	// Files provides the secrets and configs for the plan's instances.
 	Files runner.Files
 	// Volumes is the directory of Podman's named volumes. Default: mount sources are not checked.
@@ -59,6 +63,12 @@ type Options struct {
 	// Now returns the trusted time. Default: time.Now.
 	Now    func() time.Time
 	Logger *slog.Logger
+}
+
+// Features is the part of the features that runs on every node. feature.Node implements it.
+type Features interface {
+	Reports() map[string]json.RawMessage
+	Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequest) workload.StreamEnd
 }
 
 // Identity describes the node to the masters.

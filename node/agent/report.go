@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"reflect"
@@ -30,6 +31,10 @@ const maxReported = 1000
 // report builds the next report.
 func (a *Agent) report() workload.Report {
 	subnets, lans, addresses := a.opts.Node.Subnets(), a.opts.Node.LANs(), a.opts.Node.HeldAddresses()
+	var features map[string]json.RawMessage
+	if a.opts.Features != nil {
+		features = a.opts.Features.Reports()
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.reportSeq++
@@ -38,7 +43,7 @@ func (a *Agent) report() workload.Report {
 		slot = a.plan.Network.Slot
 	}
 	return workload.Report{
-		Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey,
+		Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features,
 		Node: a.opts.Identity.ID, Sequence: a.reportSeq, At: a.opts.Now(), Conditions: a.conditions, Containers: a.known(a.containers),
 		Complete: a.complete, Alerts: a.alerts(), Resources: a.resources, Platform: a.opts.Identity.Platform,
 		Version: a.opts.Identity.Version, Format: topology.Format, PodmanVersion: a.podmanVer,

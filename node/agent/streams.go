@@ -87,6 +87,10 @@ func (a *Agent) answer(ctx context.Context, c *stream.Conn, r workload.StreamReq
 	err := r.Validate()
 	switch {
 	case err != nil:
+	case r.Feature != nil && a.opts.Features == nil:
+		err = topology.Invalidf("this node has no features")
+	case r.Feature != nil:
+		return a.opts.Features.Serve(ctx, c, *r.Feature)
 	case r.Free != "":
 		if err := a.opts.Node.CheckAddress(ctx, r.Free); err != nil {
 			return workload.StreamEnd{Fault: workload.FaultConflict, Message: err.Error()}

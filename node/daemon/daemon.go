@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/cluster/planrelay"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/backupreplica"
 	"piccolo.io/piccolo/node/feature/files"
 	"piccolo.io/piccolo/node/feature/images/distribution"
@@ -65,6 +66,7 @@ type daemon struct {
 	health    *podman.HealthChecker
 	images    *distribution.Images
 	files     *files.Files
+	features  *feature.Node
 	logs      *logShipping
 	planRelay *planrelay.Carrier
 	held      *backupreplica.Holder

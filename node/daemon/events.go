@@ -41,6 +41,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 	if err := d.files.Apply(p.Instances, p.Network.Hosts()); err != nil {
 		d.opts.Logger.Warn("cannot remove the in-memory files of a removed container", "error", err)
 	}
+	d.features.Apply(p)
 	d.images.Apply(p)
 	d.installer.SetOrder(p.Upgrade)
 	d.logs.setPlan(p)

@@ -1,16 +1,41 @@
 package daemon
 
 import (
+	"os"
+
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
 )
 
 // ServeFeatures adds the features to a node's API and control plane. m is nil on a sub.
-func ServeFeatures(s *api.Service, m *master.Master) {
+func ServeFeatures(s *api.Service, m *master.Master, identity *pki.Identity) {
 	h := feature.NewHost(s, m)
+	h.Identity = identity
 	expected.Serve(h)
 	silence.Serve(h)
+}
+
+// serveNode adds the parts of the features that run on every node.
+func serveNode(n *feature.Node) {
+	_ = n
+}
+
+// buildFeatures creates what serveNode needs. Its functions may be called once the agent exists.
+func (d *daemon) buildFeatures(engine *podman.Engine) {
+	program, err := os.Executable() // before an upgrade can replace the file
+	if err != nil {
+		d.opts.Logger.Warn("cannot find the piccolo binary", "error", err)
+	}
+	d.features = &feature.Node{
+		ID: d.m.ID, ClusterID: d.m.ClusterID, DataDir: d.dir.Path(), RunDir: d.opts.RunDir, Program: program,
+		Start: d.opts.Start, Launch: d.opts.Launch, Podman: engine, PodmanRoot: d.opts.PodmanRoot,
+		Identity: d.ident, Source: d.source, Clock: d.clock, Logger: d.opts.Logger,
+		View: func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
+	}
 }

@@ -236,6 +236,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	if d.network != nil {
 		d.startNetwork()
 	}
+	s.start("features", d.features.Run)
 	s.start("logs", d.logs.Run)
 	s.start("images", d.images.Run)
 	s.start("upgrades", d.asMember.scoped(d.installer.Run))

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/store"
 )
 
@@ -29,13 +30,18 @@ type Host struct {
 	// Now is the trusted clock.
 	Now    func() time.Time
 	Logger *slog.Logger
+	// Backups makes the cluster's own backups, and Identity is this node's key and certificate.
+	Backups  api.Backups
+	Identity *pki.Identity
 
-	master *master.Master
+	master  *master.Master
+	streams api.Streams
 }
 
 // NewHost returns the Host of a node. m is nil on a sub, and otherwise must not be running yet.
 func NewHost(s *api.Service, m *master.Master) *Host {
 	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m}
+	h.Backups, h.streams = s.Backups, s.Streams
 	if m != nil {
 		h.Store, h.Hooks = m.Store(), &m.Hooks
 	}

@@ -48,6 +48,7 @@ func Open[T any](m *Master, k records.Kind) *records.Set[T] {
 		Store: m.opts.Store, Masters: m.nodes.Masters, Changed: func() { m.Notify(RecordsChanged) }, Logger: m.opts.Logger,
 	}, k)
 	m.Add(Controller{Mirrors: []mirror.Any{set.Table}})
+	m.apps.Hooks.Fences = append(m.apps.Hooks.Fences, func() store.Op { return set.Collection.OpCheckAll(set.Seen()) })
 	return set
 }
 
@@ -61,8 +62,8 @@ func (m *Master) builtinControllers() []Controller {
 	signal := func(c chan struct{}) func() { return func() { wake.Up(c) } }
 	return []Controller{
 		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings}},
-		{Mirrors: m.apps.Mirrors(), Run: m.apps.Run, Lead: m.apps.Lead, Wake: m.apps.Replan, WakeOn: status | ConfigChanged},
-		{Wake: m.apps.Changed, WakeOn: status}, // losing a node changes the state of its instances even if no plan changes
+		{Mirrors: m.apps.Mirrors(), Run: m.apps.Run, Lead: m.apps.Lead, Wake: m.apps.Replan, WakeOn: status | ConfigChanged | RecordsChanged},
+		{Wake: m.apps.Changed, WakeOn: status | RecordsChanged}, // losing a node changes the state of its instances even if no plan changes
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},
 		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
 		{Mirrors: m.clusters.Mirrors(), Lead: m.clusters.Lead, Wake: m.clusters.Wake, WakeOn: alerts},
@@ -75,7 +76,7 @@ func (m *Master) builtinControllers() []Controller {
 		{Run: m.users.Run},
 		{Lead: m.inTerm((*leaderTerm).keepEpoch)},
 		{Lead: m.inTerm((*leaderTerm).rotateKeys)},
-		{Lead: m.inTerm((*leaderTerm).watchTrouble), Wake: signal(m.trouble), WakeOn: status | ConfigChanged | AppsChanged},
+		{Lead: m.inTerm((*leaderTerm).watchTrouble), Wake: signal(m.trouble), WakeOn: status | ConfigChanged | AppsChanged | RecordsChanged},
 	}
 }
 

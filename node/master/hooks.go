@@ -1,9 +1,14 @@
 package master
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
+	"time"
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/auth"
@@ -20,7 +25,41 @@ type Hooks struct {
 	// ClaimBoard admits a board that joins with a token for expected boards, and may change its name and labels. The
 	// returned operation is committed together with the new node.
 	ClaimBoard func(context.Context, workload.Registration) (workload.Registration, store.Op, error)
+	// Alerts return the features' current alerts.
+	Alerts []AlertSource
 }
+
+// AlertSource lists a feature's current alerts. Each is raised once it has been listed for Delay.
+type AlertSource struct {
+	Delay time.Duration
+	List  func() []workload.Alert
+}
+
+// featureAlert is the prefix of the IDs of the features' alerts, by which a new leader recognizes them.
+const featureAlert = "feature."
+
+func (m *Master) featureConditions() (out []condition) {
+	for _, source := range m.Hooks.Alerts {
+		for _, a := range source.List() {
+			id := alertID(a.Kind, cmp.Or(a.ID, a.Node))
+			if strings.Contains(id, "/") || store.ValidateKey(featureAlert+id) != nil { // the ID is also part of a route
+				id = fmt.Sprintf("%s-%.6x", a.Kind, sha256.Sum256([]byte(id)))
+			}
+			a.ID = featureAlert + id
+			out = append(out, condition{a, source.Delay})
+		}
+	}
+	return out
+}
+
+// FeatureReport returns a feature's part of a node's last report, or nil.
+func (m *Master) FeatureReport(node, name string) json.RawMessage {
+	r, _ := m.reports.Get(node)
+	return r.Value.Features[name]
+}
+
+// LogEvent adds a line to the cluster log, and to the history if this master is the leader. node is a node name.
+func (m *Master) LogEvent(kind, node, message string) { m.log(kind, node, message) }
 
 func (m *Master) silences() []alerting.Silence {
 	if m.Hooks.Silences == nil {

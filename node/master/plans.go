@@ -28,6 +28,7 @@ func (m *Master) ensurePlan(ctx context.Context, n topology.Node) (workload.Plan
 	revision, _, err := m.plans.Put(ctx, n.ID, func(have workload.Plan) workload.Plan {
 		want = workload.PlanFor(c.Value.Config, n)
 		want.Instances, want.Network, want.Upgrade = have.Instances, have.Network, have.Upgrade
+		want.Standby, want.Features = have.Standby, have.Features
 		if want.Network == nil { // the node is not on the network yet, and checks the range for conflicts
 			want.Network = m.apps.NetworkRange()
 		}

@@ -51,7 +51,7 @@ func (o *leaderTerm) watchTrouble(ctx context.Context) error {
 func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	m, standing := o.m, map[string]workload.Alert{}
 	for _, r := range m.alerts.All() {
-		if slices.Contains(troubleKinds, r.Value.Kind) {
+		if slices.Contains(troubleKinds, r.Value.Kind) || strings.HasPrefix(r.Key, featureAlert) {
 			standing[r.Key] = r.Value
 		}
 	}
@@ -165,7 +165,7 @@ type condition struct {
 // conditions returns the conditions that currently hold.
 func (m *Master) conditions(now time.Time) []condition {
 	config, _ := m.config()
-	out := missingMasters(m.nodes.Masters(), config)
+	out := append(missingMasters(m.nodes.Masters(), config), m.featureConditions()...)
 	if newest := m.snapshot.Load(); len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
 	}

@@ -21,6 +21,8 @@ type App struct {
 	// Volumes and Networks hold those that the services use, keyed by their name in the file.
 	Volumes  map[string]Volume  `json:"volumes,omitempty"`
 	Networks map[string]Network `json:"networks,omitempty"`
+	// Protections is keyed by Mount.Source: a volume's name in the file, or a host path. Changing it restarts nothing.
+	Protections map[string]Protection `json:"protections,omitempty"`
 	// CreatedAt, By (a principal) and Reason ("deploy", "rollback to 3", …) are
 	// set by the masters.
 	CreatedAt time.Time `json:"created_at,omitzero"`

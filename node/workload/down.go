@@ -89,6 +89,8 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) str
 func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) string {
 	board := i.NodeName + ", which is " + i.absence()
 	switch volumes := s.Spec.HomeVolumes(a.Volumes); {
+	case len(volumes) > 0 && !slices.ContainsFunc(volumes, func(v string) bool { return !a.Protections[v].Mirrored() }):
+		return ": it is on " + board + ", and no copy of its data has taken over"
 	case len(volumes) == 1:
 		return cannotMove + "its volume " + volumes[0] + " is on " + board
 	case len(volumes) > 1:

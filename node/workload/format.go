@@ -26,6 +26,7 @@ func (r *Requirement) instance(i Instance) {
 	r.need(1, "the cluster network", i.Spec.OnCluster())
 	r.need(1, "tracking of data left on a removed node", i.DataOn != "")
 	r.need(1, "x-piccolo: {logs: …}", i.Logs.To != "")
+	r.need(2, "protected or moved data", len(i.Homes) > 0)
 	r.need(2, "a template such as {{.Task.Slot}}", i.Spec.Templates)
 	r.need(2, "another app's network", slices.ContainsFunc(i.Spec.Networks, func(use NetworkUse) bool { return i.Networks[use.Name].OfApp }))
 }
@@ -43,6 +44,7 @@ func (r *Requirement) service(s Service) {
 // Requires returns the format that every master must support to store the app.
 func (a App) Requires() Requirement {
 	var r Requirement
+	r.need(2, "x-piccolo: {copies: …} and {backup: …}", len(a.Protections) > 0)
 	for _, s := range a.Services {
 		r.service(s)
 		r.instance(a.Instance(s))

@@ -48,6 +48,10 @@ type Instance struct {
 	// DataOn names the removed node that held the instance's data. While it is set, missing bind mount directories are
 	// not created.
 	DataOn string `json:"data_on,omitempty"`
+	// Homes overrides the sources of mounts, by Mount.Source. A change recreates the container. Wait, if set, is why a
+	// Home keeps the instance stopped.
+	Homes map[string]MountHome `json:"homes,omitempty"`
+	Wait  string               `json:"wait,omitempty"`
 	// Exclusive instances are stopped when the node's lease expires without contact with a master.
 	Exclusive bool `json:"exclusive,omitempty"`
 	// Stopped means that the container should exist but not run. StopMark distinguishes successive stop requests: it is
@@ -110,6 +114,8 @@ const (
 	LabelNetwork = "io.piccolo.network"
 	// LabelDevices holds the major and minor numbers of the container's devices.
 	LabelDevices = "io.piccolo.devices"
+	// LabelHomes is the Instance.HomesMark that the container was created with.
+	LabelHomes = "io.piccolo.homes"
 	// LabelDefinition is set on networks and holds the app's network definition as JSON.
 	LabelDefinition = "io.piccolo.definition"
 )
@@ -213,6 +219,8 @@ type InstanceStatus struct {
 	// StopMark is the Instance.StopMark of that plan.
 	Halted   bool  `json:"halted,omitempty"`
 	StopMark int64 `json:"stop_mark,omitempty"`
+	// Homes is the Instance.HomesMark of the node's plan.
+	Homes string `json:"homes,omitempty"`
 	// HealthyWithin is the Deadline of the container's health check, from the Compose file or the image. It is 0 if
 	// there is no check and nil if the node does not report it.
 	HealthyWithin *topology.Duration `json:"healthy_within,omitempty"`

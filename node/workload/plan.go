@@ -2,6 +2,7 @@ package workload
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -35,7 +36,18 @@ type Plan struct {
 	Network *ClusterNetwork `json:"network,omitempty"`
 	// Upgrade is the node's part in a cluster upgrade, or nil.
 	Upgrade *UpgradeOrder `json:"upgrade,omitempty"`
+	// Standby lists the services that the node may have to take over, with only their images.
+	Standby []Instance `json:"standby,omitempty"`
+	// Features holds what features ask of the node, by their names.
+	Features map[string]json.RawMessage `json:"features,omitempty"`
 }
+
+const (
+	// FeatureFormat is the first format with Plan.Features, Report.Features and StreamRequest.Feature.
+	FeatureFormat = 2
+	// MaxFeatureBytes limits a feature's part of a report, and its stream requests.
+	MaxFeatureBytes = 128 << 10
+)
 
 // PlanFor computes a node's plan from the cluster configuration and the node's record. It is deterministic, and leaves
 // Revision 0 for the store to set.
@@ -70,15 +82,15 @@ func (p Plan) ExclusiveIn(next Plan) bool {
 	return true
 }
 
-// sameWork reports whether a and b run and stop the same containers. Comparing IDs is enough, because an ID includes
-// the hash of the spec.
+// sameWork reports whether a and b run and stop the same containers. An ID includes the hash of the spec, but not
+// the location of the data.
 func sameWork(a, b []Instance) bool {
-	stopped := make(map[string]bool, len(a))
+	before := make(map[string]Instance, len(a))
 	for _, i := range a {
-		stopped[i.ID] = i.Stopped
+		before[i.ID] = i
 	}
 	for _, i := range b {
-		if was, ok := stopped[i.ID]; !ok || was != i.Stopped {
+		if was, ok := before[i.ID]; !ok || was.Stopped != i.Stopped || !maps.Equal(was.Homes, i.Homes) {
 			return false
 		}
 	}
@@ -171,6 +183,8 @@ func (p *NodePlan) Compare(plan []Instance, reported []InstanceStatus) {
 			p.Start = append(p.Start, change)
 		case ok && !s.Halted && i.Stopped:
 			p.Stop = append(p.Stop, change)
+		case ok && s.Homes != i.HomesMark():
+			p.Stop, p.Start = append(p.Stop, change), append(p.Start, change)
 		default:
 			p.Same++
 		}

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"encoding/json"
 	"net"
 	"slices"
 	"strconv"
@@ -145,6 +146,8 @@ type Report struct {
 	// that it currently holds.
 	LANs      []string `json:"lans,omitempty"`
 	Addresses []string `json:"addresses,omitempty"`
+	// Features holds the state of features on the node, by their names.
+	Features map[string]json.RawMessage `json:"features,omitempty"`
 }
 
 // Heartbeat is a node's periodic liveness message, with its current usage.

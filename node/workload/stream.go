@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"encoding/json"
 	"net/netip"
 	"strings"
 	"time"
@@ -81,8 +82,15 @@ type StreamRequest struct {
 	Logs *LogRequest  `json:"logs,omitempty"`
 	Exec *ExecRequest `json:"exec,omitempty"`
 	// Free asks the node to check that this address is unused on its LAN.
-	Free   string         `json:"free,omitempty"`
-	Scrape *ScrapeRequest `json:"scrape,omitempty"`
+	Free    string          `json:"free,omitempty"`
+	Scrape  *ScrapeRequest  `json:"scrape,omitempty"`
+	Feature *FeatureRequest `json:"feature,omitempty"`
+}
+
+// FeatureRequest calls the handler that a feature has registered on a node.
+type FeatureRequest struct {
+	Name string          `json:"name"`
+	Body json.RawMessage `json:"body"`
 }
 
 // Container returns the container that a logs or exec request refers to.
@@ -98,6 +106,12 @@ func (r StreamRequest) Container() string {
 
 // Validate rejects requests that no node could serve. The error wraps topology.ErrInvalid.
 func (r StreamRequest) Validate() error {
+	if f := r.Feature; f != nil {
+		if f.Name == "" || len(f.Name)+len(f.Body) > MaxFeatureBytes || r != (StreamRequest{Feature: f}) {
+			return topology.Invalidf("a feature request must have a name, at most %d bytes, and no other fields", MaxFeatureBytes)
+		}
+		return nil
+	}
 	if r.Scrape != nil {
 		if err := r.Scrape.Endpoint.Validate(); err != nil || r != (StreamRequest{Scrape: r.Scrape}) {
 			return topology.Invalidf("a scrape request must have a valid port and path, and no other fields")
@@ -182,6 +196,8 @@ type StreamEnd struct {
 	// Fault is empty on success. Otherwise Message describes the failure.
 	Fault   Fault  `json:"fault,omitempty"`
 	Message string `json:"message,omitempty"`
+	// Hint suggests what to do about the failure of a feature request.
+	Hint string `json:"hint,omitempty"`
 }
 
 // Fault classifies the failure of a stream request.

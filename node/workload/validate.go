@@ -81,6 +81,9 @@ func (a App) Validate() error {
 	}
 	a.cycles(f)
 	a.hosts(f)
+	for _, p := range a.ProtectionProblems() {
+		f.add("data %.200s: %s: %s", p.Source, p.Key, p.Message)
+	}
 	for _, name := range slices.Sorted(maps.Keys(a.Volumes)) {
 		a.Volumes[name].validate(f.at("volume %.70s", name), name)
 	}

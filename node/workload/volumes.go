@@ -88,7 +88,7 @@ func MountedVolumes(instances []Instance) []string {
 	var names []string
 	for _, i := range instances {
 		for _, m := range i.Spec.Mounts {
-			if m.Type == MountVolume && m.Source != "" {
+			if m.Type == MountVolume && m.Source != "" && i.Homes[m.Source].Dir == "" {
 				names = append(names, VolumeName(i.App, m.Source, i.Volumes[m.Source]))
 			}
 		}
@@ -191,6 +191,7 @@ func Leaves(n topology.Node, at time.Time, kept []KeptVolume, planned []Instance
 		slot := SlotName(i.App, i.Service, i.Slot)
 		for _, m := range i.Spec.Mounts {
 			switch {
+			case i.Homes[m.Source].Dir != "": // the feature that set the Home tracks this data
 			case m.Type == MountVolume && m.Source != "":
 				note(VolumeName(i.App, m.Source, i.Volumes[m.Source]))
 			case m.Type == MountBind && !m.ReadOnly && !OnEveryBoard(m.Source) && !slices.Contains(d.Slots, slot):

@@ -152,6 +152,14 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 	if p == nil {
 		return nil
 	}
+	for _, h := range i.Homes {
+		if h.Dir == "" {
+			continue
+		}
+		if there, err := p.exists(source{path: h.Dir}, h.Dir, nil); err != nil || !there {
+			return missing("waiting for the disk with its data to be mounted")
+		}
+	}
 	sources := sourcesOf(i)
 	if len(sources) == 0 {
 		return nil
@@ -370,6 +378,7 @@ func sourcesOf(i workload.Instance) []source {
 	for _, m := range i.Spec.Mounts {
 		path := ""
 		switch {
+		case i.Homes[m.Source].Dir != "":
 		case m.Type == workload.MountBind:
 			path = m.Source
 		case m.Type == workload.MountVolume && m.Source != "":

@@ -11,6 +11,7 @@ import (
 
 // decide takes the next action for a unit, if any, and sets a deadline for revisiting it.
 func (w *Runner) decide(u *unit) {
+	w.compareHomes(u)
 	switch {
 	case u.busy != "":
 		w.interrupt(u)

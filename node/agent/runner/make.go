@@ -192,7 +192,11 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 	if err := w.opts.Files.Provide(ctx, i); err != nil {
 		return "", err
 	}
-	for name, v := range usedVolumes(i) {
+	homed, err := w.withHomes(ctx, i)
+	if err != nil {
+		return "", err
+	}
+	for name, v := range usedVolumes(homed) {
 		found, err := w.opts.Podman.EnsureVolume(ctx, volumeOf(w.opts.Cluster, i.App, name, v))
 		if err != nil {
 			return "", err
@@ -201,10 +205,11 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 			return "", fmt.Errorf("volume %s on this node belongs to another app; rename %s in the Compose file", found.Name, name)
 		}
 	}
-	spec, err := specOf(w.opts.Cluster, i, w.opts.Files)
+	spec, err := specOf(w.opts.Cluster, homed, w.opts.Files)
 	if err != nil {
 		return "", err
 	}
+	spec.Labels[workload.LabelHash] = i.Spec.Hash()
 	if i.HostAccess() {
 		spec.Labels[workload.LabelHostAccess] = "true"
 	}

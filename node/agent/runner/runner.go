@@ -341,7 +341,7 @@ func (w *Runner) plan(instances []workload.Instance) {
 	for _, i := range instances {
 		wanted[i.ID] = true
 		u := w.unit(i.ID)
-		if u.want == nil || u.want.DataOn != i.DataOn {
+		if u.want == nil || u.want.DataOn != i.DataOn || !maps.Equal(u.want.Homes, i.Homes) {
 			u.missingAt = -1 // force a new path check
 		}
 		w.endBackOff(u, i)

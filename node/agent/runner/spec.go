@@ -118,6 +118,9 @@ func labels(cluster string, i workload.Instance) map[string]string {
 		workload.LabelCluster: cluster, workload.LabelApp: i.App, workload.LabelService: i.Service, workload.LabelSlot: i.Slot,
 		workload.LabelInstance: i.ID, workload.LabelHash: i.Spec.Hash(), workload.LabelRevision: fmt.Sprint(i.Revision),
 	}
+	if mark := i.HomesMark(); mark != "" {
+		own[workload.LabelHomes] = mark
+	}
 	if i.Exclusive {
 		own[workload.LabelExclusive] = "true"
 	}

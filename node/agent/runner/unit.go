@@ -221,7 +221,7 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 	s := workload.InstanceStatus{
 		ID: u.id, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image, State: u.state, Reason: u.reason,
 		Since: u.since, Halted: w.halted(u), StopMark: i.StopMark, HealthyWithin: u.healthyWithin(i.Spec.Health), ExitCode: u.exit, Restarts: u.restarts, Failures: u.failures, Log: slices.Clone(u.log),
-		Completed: u.completed(),
+		Completed: u.completed(), Homes: i.HomesMark(),
 	}
 	if s.Reason == "" {
 		s.Reason = w.unchanged(u.want)

@@ -108,6 +108,7 @@ func FromReport(r workload.Report) *StatusReport {
 	}
 	x.Devices, x.Volumes, x.Networks, x.Subnets, x.Key, x.TunnelKey = r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey
 	x.Lans, x.Addresses, x.Slot = r.LANs, r.Addresses, uint32(r.Slot)
+	x.Features = convertValues[[]byte](r.Features)
 	if u := r.Upgrade; u != nil {
 		x.Upgrade = &UpgradeProgress{Id: u.ID, State: string(u.State), Message: u.Message}
 	}
@@ -147,6 +148,7 @@ func (x *StatusReport) Report() (workload.Report, error) {
 	}
 	r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey = x.GetDevices(), x.GetVolumes(), x.GetNetworks(), x.GetSubnets(), x.GetKey(), x.GetTunnelKey()
 	r.LANs, r.Addresses, r.Slot = x.GetLans(), x.GetAddresses(), int(x.GetSlot())
+	r.Features = convertValues[json.RawMessage](x.GetFeatures())
 	if u := x.GetUpgrade(); u != nil {
 		r.Upgrade = &workload.UpgradeProgress{ID: u.GetId(), State: workload.StepState(u.GetState()), Message: u.GetMessage()}
 	}
@@ -387,7 +389,23 @@ func FromPlan(p workload.Plan) *Plan {
 		x.Instances = append(x.Instances, optionalJSON(&i))
 	}
 	x.Network, x.Upgrade = optionalJSON(p.Network), optionalJSON(p.Upgrade)
+	x.Features = convertValues[[]byte](p.Features)
+	if len(p.Standby) > 0 {
+		x.Standby = optionalJSON(&p.Standby)
+	}
 	return x
+}
+
+// convertValues converts between maps of byte slices. It returns nil for an empty map.
+func convertValues[To, From ~[]byte](in map[string]From) map[string]To {
+	if len(in) == 0 {
+		return nil
+	}
+	out := make(map[string]To, len(in))
+	for key, value := range in {
+		out[key] = To(value)
+	}
+	return out
 }
 
 // optionalJSON encodes value as JSON. It returns nil for nil.
@@ -422,6 +440,12 @@ func (x *Plan) ToPlan() (workload.Plan, error) {
 			return p, fmt.Errorf("plan %d: network: %w: %w", p.Revision, topology.ErrInvalid, err)
 		}
 	}
+	p.Features = convertValues[json.RawMessage](x.GetFeatures())
+	if b := x.GetStandby(); len(b) > 0 {
+		if err := json.Unmarshal(b, &p.Standby); err != nil {
+			return p, fmt.Errorf("plan %d: standby: %w: %w", p.Revision, topology.ErrInvalid, err)
+		}
+	}
 	if b := x.GetUpgrade(); len(b) > 0 {
 		if err := json.Unmarshal(b, &p.Upgrade); err != nil {
 			return p, fmt.Errorf("plan %d: upgrade: %w: %w", p.Revision, topology.ErrInvalid, err)
@@ -435,7 +459,7 @@ func fromInstance(s workload.InstanceStatus) *InstanceStatus {
 		Id: s.ID, App: s.App, Service: s.Service, Slot: s.Slot, Revision: int64(s.Revision), Image: s.Image, State: string(s.State),
 		Reason: s.Reason, Since: fromTime(s.Since), Container: s.Container, StartedAt: fromTimePtr(s.StartedAt),
 		ExitCode: int32(s.ExitCode), Restarts: count(s.Restarts), Failures: count(s.Failures), Log: s.Log,
-		Halted: s.Halted, StopMark: s.StopMark, HealthyWithin: fromDurationPtr(s.HealthyWithin), Completed: s.Completed,
+		Halted: s.Halted, StopMark: s.StopMark, Homes: s.Homes, HealthyWithin: fromDurationPtr(s.HealthyWithin), Completed: s.Completed,
 	}
 }
 
@@ -444,7 +468,7 @@ func (x *InstanceStatus) status() workload.InstanceStatus {
 		ID: x.GetId(), App: x.GetApp(), Service: x.GetService(), Slot: x.GetSlot(), Revision: int(x.GetRevision()), Image: x.GetImage(),
 		State: workload.InstanceState(x.GetState()), Reason: x.GetReason(), Since: toTime(x.GetSince()), Container: x.GetContainer(),
 		StartedAt: toTimePtr(x.GetStartedAt()), ExitCode: int(x.GetExitCode()), Restarts: int(x.GetRestarts()),
-		Failures: int(x.GetFailures()), Log: x.GetLog(), Halted: x.GetHalted(), StopMark: x.GetStopMark(),
+		Failures: int(x.GetFailures()), Log: x.GetLog(), Halted: x.GetHalted(), StopMark: x.GetStopMark(), Homes: x.GetHomes(),
 		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(),
 	}
 }
@@ -633,6 +657,8 @@ func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
 		}}}
 	case r.Scrape != nil:
 		return &StreamRequest{Request: &StreamRequest_Scrape{&ScrapeRequest{Instance: r.Scrape.Instance, Port: count(r.Scrape.Endpoint.Port), Path: r.Scrape.Endpoint.Path}}}
+	case r.Feature != nil:
+		return &StreamRequest{Request: &StreamRequest_Feature{&FeatureRequest{Name: r.Feature.Name, Body: r.Feature.Body}}}
 	case r.Free != "":
 		return &StreamRequest{Request: &StreamRequest_Free{r.Free}}
 	}
@@ -656,6 +682,8 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 	case *StreamRequest_Scrape:
 		s := m.Scrape
 		return workload.StreamRequest{Scrape: &workload.ScrapeRequest{Instance: s.GetInstance(), Endpoint: workload.MetricsEndpoint{Port: int(s.GetPort()), Path: s.GetPath()}}}
+	case *StreamRequest_Feature:
+		return workload.StreamRequest{Feature: &workload.FeatureRequest{Name: m.Feature.GetName(), Body: m.Feature.GetBody()}}
 	case *StreamRequest_Free:
 		return workload.StreamRequest{Free: m.Free}
 	}
@@ -666,7 +694,7 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 func FromPiece(p workload.Piece) *StreamPiece {
 	x := &StreamPiece{Kind: uint32(p.Kind), Data: p.Data, Rows: uint32(p.Rows), Cols: uint32(p.Cols), Credit: p.Credit}
 	if p.Kind == workload.PieceEnd {
-		x.End = &StreamEnd{ExitCode: int32(clampInt(int64(p.End.ExitCode))), Fault: string(p.End.Fault), Message: p.End.Message}
+		x.End = &StreamEnd{ExitCode: int32(clampInt(int64(p.End.ExitCode))), Fault: string(p.End.Fault), Message: p.End.Message, Hint: p.End.Hint}
 	}
 	return x
 }
@@ -678,7 +706,7 @@ func (x *StreamPiece) ToPiece() workload.Piece {
 	}
 	p := workload.Piece{Kind: workload.PieceKind(x.GetKind()), Data: x.GetData(), Rows: side(x.GetRows()), Cols: side(x.GetCols()), Credit: x.GetCredit()}
 	if p.Kind == workload.PieceEnd {
-		p.End = workload.StreamEnd{ExitCode: int(x.GetEnd().GetExitCode()), Fault: workload.Fault(x.GetEnd().GetFault()), Message: x.GetEnd().GetMessage()}
+		p.End = workload.StreamEnd{ExitCode: int(x.GetEnd().GetExitCode()), Fault: workload.Fault(x.GetEnd().GetFault()), Message: x.GetEnd().GetMessage(), Hint: x.GetEnd().GetHint()}
 	}
 	return p
 }

@@ -706,17 +706,18 @@ type StatusReport struct {
 	Version       string                 `protobuf:"bytes,22,opt,name=version,proto3" json:"version,omitempty"`
 	PodmanVersion string                 `protobuf:"bytes,23,opt,name=podman_version,json=podmanVersion,proto3" json:"podman_version,omitempty"`
 	Instances     []*InstanceStatus      `protobuf:"bytes,24,rep,name=instances,proto3" json:"instances,omitempty"`
-	Devices       []string               `protobuf:"bytes,25,rep,name=devices,proto3" json:"devices,omitempty"`                      // paths below /dev
-	Volumes       []string               `protobuf:"bytes,26,rep,name=volumes,proto3" json:"volumes,omitempty"`                      // Podman's names
-	Key           []byte                 `protobuf:"bytes,27,opt,name=key,proto3" json:"key,omitempty"`                              // the node's public key, PKIX in DER
-	Format        uint32                 `protobuf:"varint,28,opt,name=format,proto3" json:"format,omitempty"`                       // format of the node's binary
-	Networks      []string               `protobuf:"bytes,29,rep,name=networks,proto3" json:"networks,omitempty"`                    // Podman's names; empty if unknown
-	TunnelKey     []byte                 `protobuf:"bytes,30,opt,name=tunnel_key,json=tunnelKey,proto3" json:"tunnel_key,omitempty"` // the node's WireGuard public key
-	Subnets       []string               `protobuf:"bytes,31,rep,name=subnets,proto3" json:"subnets,omitempty"`                      // subnets that the node is in or has a route to
-	Lans          []string               `protobuf:"bytes,32,rep,name=lans,proto3" json:"lans,omitempty"`                            // directly connected IPv4 networks with a working link
-	Addresses     []string               `protobuf:"bytes,33,rep,name=addresses,proto3" json:"addresses,omitempty"`                  // cluster addresses that the node holds
-	Slot          uint32                 `protobuf:"varint,34,opt,name=slot,proto3" json:"slot,omitempty"`                           // the node's slot on the cluster network
-	Upgrade       *UpgradeProgress       `protobuf:"bytes,35,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                      // absent if the plan has no upgrade
+	Devices       []string               `protobuf:"bytes,25,rep,name=devices,proto3" json:"devices,omitempty"`                                                                             // paths below /dev
+	Volumes       []string               `protobuf:"bytes,26,rep,name=volumes,proto3" json:"volumes,omitempty"`                                                                             // Podman's names
+	Key           []byte                 `protobuf:"bytes,27,opt,name=key,proto3" json:"key,omitempty"`                                                                                     // the node's public key, PKIX in DER
+	Format        uint32                 `protobuf:"varint,28,opt,name=format,proto3" json:"format,omitempty"`                                                                              // format of the node's binary
+	Networks      []string               `protobuf:"bytes,29,rep,name=networks,proto3" json:"networks,omitempty"`                                                                           // Podman's names; empty if unknown
+	TunnelKey     []byte                 `protobuf:"bytes,30,opt,name=tunnel_key,json=tunnelKey,proto3" json:"tunnel_key,omitempty"`                                                        // the node's WireGuard public key
+	Subnets       []string               `protobuf:"bytes,31,rep,name=subnets,proto3" json:"subnets,omitempty"`                                                                             // subnets that the node is in or has a route to
+	Lans          []string               `protobuf:"bytes,32,rep,name=lans,proto3" json:"lans,omitempty"`                                                                                   // directly connected IPv4 networks with a working link
+	Addresses     []string               `protobuf:"bytes,33,rep,name=addresses,proto3" json:"addresses,omitempty"`                                                                         // cluster addresses that the node holds
+	Slot          uint32                 `protobuf:"varint,34,opt,name=slot,proto3" json:"slot,omitempty"`                                                                                  // the node's slot on the cluster network
+	Upgrade       *UpgradeProgress       `protobuf:"bytes,35,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                                                                             // absent if the plan has no upgrade
+	Features      map[string][]byte      `protobuf:"bytes,36,rep,name=features,proto3" json:"features,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // JSON, by feature name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -926,6 +927,13 @@ func (x *StatusReport) GetUpgrade() *UpgradeProgress {
 	return nil
 }
 
+func (x *StatusReport) GetFeatures() map[string][]byte {
+	if x != nil {
+		return x.Features
+	}
+	return nil
+}
+
 type InstanceStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -947,6 +955,7 @@ type InstanceStatus struct {
 	StopMark      int64                  `protobuf:"varint,17,opt,name=stop_mark,json=stopMark,proto3" json:"stop_mark,omitempty"`               // identifies that stop order
 	HealthyWithin *durationpb.Duration   `protobuf:"bytes,18,opt,name=healthy_within,json=healthyWithin,proto3" json:"healthy_within,omitempty"` // 0 if there is no health check; absent if unknown
 	Completed     bool                   `protobuf:"varint,19,opt,name=completed,proto3" json:"completed,omitempty"`                             // exited successfully and will not be restarted
+	Homes         string                 `protobuf:"bytes,20,opt,name=homes,proto3" json:"homes,omitempty"`                                      // digest of the directories that the plan mounts in place of volumes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1112,6 +1121,13 @@ func (x *InstanceStatus) GetCompleted() bool {
 		return x.Completed
 	}
 	return false
+}
+
+func (x *InstanceStatus) GetHomes() string {
+	if x != nil {
+		return x.Homes
+	}
+	return ""
 }
 
 type ContainerStatus struct {
@@ -2239,10 +2255,12 @@ type Plan struct {
 	LogLevel          string                 `protobuf:"bytes,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`
 	Role              string                 `protobuf:"bytes,7,opt,name=role,proto3" json:"role,omitempty"`
 	// Each element is an instance as JSON, in the form that masters and nodes store.
-	Instances     [][]byte `protobuf:"bytes,16,rep,name=instances,proto3" json:"instances,omitempty"`
-	Supersedes    int64    `protobuf:"varint,17,opt,name=supersedes,proto3" json:"supersedes,omitempty"` // revision of a plan from lost history that a user has discarded
-	Network       []byte   `protobuf:"bytes,18,opt,name=network,proto3" json:"network,omitempty"`        // the cluster network as JSON; absent if there is none
-	Upgrade       []byte   `protobuf:"bytes,19,opt,name=upgrade,proto3" json:"upgrade,omitempty"`        // the node's upgrade order as JSON; absent if there is none
+	Instances     [][]byte          `protobuf:"bytes,16,rep,name=instances,proto3" json:"instances,omitempty"`
+	Supersedes    int64             `protobuf:"varint,17,opt,name=supersedes,proto3" json:"supersedes,omitempty"`                                                                      // revision of a plan from lost history that a user has discarded
+	Network       []byte            `protobuf:"bytes,18,opt,name=network,proto3" json:"network,omitempty"`                                                                             // the cluster network as JSON; absent if there is none
+	Upgrade       []byte            `protobuf:"bytes,19,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                                                                             // the node's upgrade order as JSON; absent if there is none
+	Features      map[string][]byte `protobuf:"bytes,20,rep,name=features,proto3" json:"features,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // JSON, by feature name
+	Standby       []byte            `protobuf:"bytes,21,opt,name=standby,proto3" json:"standby,omitempty"`                                                                             // the services that the node may have to take over, as JSON; absent if there are none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2350,6 +2368,20 @@ func (x *Plan) GetNetwork() []byte {
 func (x *Plan) GetUpgrade() []byte {
 	if x != nil {
 		return x.Upgrade
+	}
+	return nil
+}
+
+func (x *Plan) GetFeatures() map[string][]byte {
+	if x != nil {
+		return x.Features
+	}
+	return nil
+}
+
+func (x *Plan) GetStandby() []byte {
+	if x != nil {
+		return x.Standby
 	}
 	return nil
 }
@@ -3366,6 +3398,7 @@ type StreamRequest struct {
 	//	*StreamRequest_Exec
 	//	*StreamRequest_Free
 	//	*StreamRequest_Scrape
+	//	*StreamRequest_Feature
 	Request       isStreamRequest_Request `protobuf_oneof:"request"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3444,6 +3477,15 @@ func (x *StreamRequest) GetScrape() *ScrapeRequest {
 	return nil
 }
 
+func (x *StreamRequest) GetFeature() *FeatureRequest {
+	if x != nil {
+		if x, ok := x.Request.(*StreamRequest_Feature); ok {
+			return x.Feature
+		}
+	}
+	return nil
+}
+
 type isStreamRequest_Request interface {
 	isStreamRequest_Request()
 }
@@ -3464,6 +3506,10 @@ type StreamRequest_Scrape struct {
 	Scrape *ScrapeRequest `protobuf:"bytes,4,opt,name=scrape,proto3,oneof"`
 }
 
+type StreamRequest_Feature struct {
+	Feature *FeatureRequest `protobuf:"bytes,5,opt,name=feature,proto3,oneof"`
+}
+
 func (*StreamRequest_Logs) isStreamRequest_Request() {}
 
 func (*StreamRequest_Exec) isStreamRequest_Request() {}
@@ -3471,6 +3517,61 @@ func (*StreamRequest_Exec) isStreamRequest_Request() {}
 func (*StreamRequest_Free) isStreamRequest_Request() {}
 
 func (*StreamRequest_Scrape) isStreamRequest_Request() {}
+
+func (*StreamRequest_Feature) isStreamRequest_Request() {}
+
+// FeatureRequest calls the handler that a feature has registered on the node.
+type FeatureRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Body          []byte                 `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"` // JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FeatureRequest) Reset() {
+	*x = FeatureRequest{}
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FeatureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FeatureRequest) ProtoMessage() {}
+
+func (x *FeatureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FeatureRequest.ProtoReflect.Descriptor instead.
+func (*FeatureRequest) Descriptor() ([]byte, []int) {
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *FeatureRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FeatureRequest) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
 
 // ScrapeRequest requests an instance's metrics, which are returned on stdout.
 type ScrapeRequest struct {
@@ -3484,7 +3585,7 @@ type ScrapeRequest struct {
 
 func (x *ScrapeRequest) Reset() {
 	*x = ScrapeRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3597,7 @@ func (x *ScrapeRequest) String() string {
 func (*ScrapeRequest) ProtoMessage() {}
 
 func (x *ScrapeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[37]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3610,7 @@ func (x *ScrapeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrapeRequest.ProtoReflect.Descriptor instead.
 func (*ScrapeRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{37}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ScrapeRequest) GetInstance() string {
@@ -3546,7 +3647,7 @@ type LogRequest struct {
 
 func (x *LogRequest) Reset() {
 	*x = LogRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3558,7 +3659,7 @@ func (x *LogRequest) String() string {
 func (*LogRequest) ProtoMessage() {}
 
 func (x *LogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[38]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3571,7 +3672,7 @@ func (x *LogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogRequest.ProtoReflect.Descriptor instead.
 func (*LogRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{38}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LogRequest) GetContainer() string {
@@ -3626,7 +3727,7 @@ type ExecRequest struct {
 
 func (x *ExecRequest) Reset() {
 	*x = ExecRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3638,7 +3739,7 @@ func (x *ExecRequest) String() string {
 func (*ExecRequest) ProtoMessage() {}
 
 func (x *ExecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[39]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3651,7 +3752,7 @@ func (x *ExecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecRequest.ProtoReflect.Descriptor instead.
 func (*ExecRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{39}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ExecRequest) GetContainer() string {
@@ -3734,7 +3835,7 @@ type StreamPiece struct {
 
 func (x *StreamPiece) Reset() {
 	*x = StreamPiece{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +3847,7 @@ func (x *StreamPiece) String() string {
 func (*StreamPiece) ProtoMessage() {}
 
 func (x *StreamPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[40]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +3860,7 @@ func (x *StreamPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamPiece.ProtoReflect.Descriptor instead.
 func (*StreamPiece) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{40}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StreamPiece) GetOpening() *StreamOpening {
@@ -3822,7 +3923,7 @@ type StreamOpening struct {
 
 func (x *StreamOpening) Reset() {
 	*x = StreamOpening{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3834,7 +3935,7 @@ func (x *StreamOpening) String() string {
 func (*StreamOpening) ProtoMessage() {}
 
 func (x *StreamOpening) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[41]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3847,7 +3948,7 @@ func (x *StreamOpening) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOpening.ProtoReflect.Descriptor instead.
 func (*StreamOpening) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{41}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StreamOpening) GetNodeId() string {
@@ -3876,13 +3977,14 @@ type StreamEnd struct {
 	ExitCode      int32                  `protobuf:"varint,1,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"`
 	Fault         string                 `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"` // empty on success
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Hint          string                 `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StreamEnd) Reset() {
 	*x = StreamEnd{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3894,7 +3996,7 @@ func (x *StreamEnd) String() string {
 func (*StreamEnd) ProtoMessage() {}
 
 func (x *StreamEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[42]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3907,7 +4009,7 @@ func (x *StreamEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamEnd.ProtoReflect.Descriptor instead.
 func (*StreamEnd) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{42}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StreamEnd) GetExitCode() int32 {
@@ -3931,6 +4033,13 @@ func (x *StreamEnd) GetMessage() string {
 	return ""
 }
 
+func (x *StreamEnd) GetHint() string {
+	if x != nil {
+		return x.Hint
+	}
+	return ""
+}
+
 // Keyring holds the gossip keys. The first key is used for encryption.
 type Keyring struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3941,7 +4050,7 @@ type Keyring struct {
 
 func (x *Keyring) Reset() {
 	*x = Keyring{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4062,7 @@ func (x *Keyring) String() string {
 func (*Keyring) ProtoMessage() {}
 
 func (x *Keyring) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[43]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4075,7 @@ func (x *Keyring) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keyring.ProtoReflect.Descriptor instead.
 func (*Keyring) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{43}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Keyring) GetKeys() [][]byte {
@@ -3985,7 +4094,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4106,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[44]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4119,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{44}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RenewRequest) GetCsr() []byte {
@@ -4030,7 +4139,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4042,7 +4151,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[45]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4164,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{45}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -4084,7 +4193,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4096,7 +4205,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[46]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4109,7 +4218,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{46}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HistoryRequest) GetNodeId() string {
@@ -4160,7 +4269,7 @@ type Past struct {
 
 func (x *Past) Reset() {
 	*x = Past{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4172,7 +4281,7 @@ func (x *Past) String() string {
 func (*Past) ProtoMessage() {}
 
 func (x *Past) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[47]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4185,7 +4294,7 @@ func (x *Past) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Past.ProtoReflect.Descriptor instead.
 func (*Past) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{47}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Past) GetSequence() uint64 {
@@ -4278,7 +4387,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4290,7 +4399,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[48]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4303,7 +4412,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{48}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Gap) GetFrom() uint64 {
@@ -4345,7 +4454,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4357,7 +4466,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[49]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4370,7 +4479,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{49}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HistoryResponse) GetReceived() uint64 {
@@ -4405,7 +4514,7 @@ type PastBoot struct {
 
 func (x *PastBoot) Reset() {
 	*x = PastBoot{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4417,7 +4526,7 @@ func (x *PastBoot) String() string {
 func (*PastBoot) ProtoMessage() {}
 
 func (x *PastBoot) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[50]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4430,7 +4539,7 @@ func (x *PastBoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastBoot.ProtoReflect.Descriptor instead.
 func (*PastBoot) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{50}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PastBoot) GetBoot() string {
@@ -4456,7 +4565,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4468,7 +4577,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[51]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4481,7 +4590,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{51}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LeaveRequest) GetNodeId() string {
@@ -4499,7 +4608,7 @@ type LeaveResponse struct {
 
 func (x *LeaveResponse) Reset() {
 	*x = LeaveResponse{}
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[52]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +4620,7 @@ func (x *LeaveResponse) String() string {
 func (*LeaveResponse) ProtoMessage() {}
 
 func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[52]
+	mi := &file_node_api_piccolov1_nodeagent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4524,7 +4633,7 @@ func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
 func (*LeaveResponse) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{52}
+	return file_node_api_piccolov1_nodeagent_proto_rawDescGZIP(), []int{53}
 }
 
 var File_node_api_piccolov1_nodeagent_proto protoreflect.FileDescriptor
@@ -4598,7 +4707,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\vretry_after\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12;\n" +
 	"\vmaster_time\x18\x17 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"masterTime\"\xc1\a\n" +
+	"masterTime\"\xc2\b\n" +
 	"\fStatusReport\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\tR\x06status\x12?\n" +
@@ -4629,10 +4738,14 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x04lans\x18  \x03(\tR\x04lans\x12\x1c\n" +
 	"\taddresses\x18! \x03(\tR\taddresses\x12\x12\n" +
 	"\x04slot\x18\" \x01(\rR\x04slot\x125\n" +
-	"\aupgrade\x18# \x01(\v2\x1b.piccolo.v1.UpgradeProgressR\aupgrade\x1a:\n" +
+	"\aupgrade\x18# \x01(\v2\x1b.piccolo.v1.UpgradeProgressR\aupgrade\x12B\n" +
+	"\bfeatures\x18$ \x03(\v2&.piccolo.v1.StatusReport.FeaturesEntryR\bfeatures\x1a:\n" +
 	"\fMetricsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc7\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
+	"\rFeaturesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xdd\x04\n" +
 	"\x0eInstanceStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x18\n" +
@@ -4654,7 +4767,8 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x06halted\x18\x10 \x01(\bR\x06halted\x12\x1b\n" +
 	"\tstop_mark\x18\x11 \x01(\x03R\bstopMark\x12@\n" +
 	"\x0ehealthy_within\x18\x12 \x01(\v2\x19.google.protobuf.DurationR\rhealthyWithin\x12\x1c\n" +
-	"\tcompleted\x18\x13 \x01(\bR\tcompleted\"\x89\x04\n" +
+	"\tcompleted\x18\x13 \x01(\bR\tcompleted\x12\x14\n" +
+	"\x05homes\x18\x14 \x01(\tR\x05homes\"\x89\x04\n" +
 	"\x0fContainerStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -4756,7 +4870,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\vapply_error\x18\x03 \x01(\tR\n" +
 	"applyError\"6\n" +
 	"\x0eConfigResponse\x12$\n" +
-	"\x04plan\x18\x01 \x01(\v2\x10.piccolo.v1.PlanR\x04plan\"\xa8\x03\n" +
+	"\x04plan\x18\x01 \x01(\v2\x10.piccolo.v1.PlanR\x04plan\"\xbb\x04\n" +
 	"\x04Plan\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x12\n" +
@@ -4770,10 +4884,15 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"supersedes\x18\x11 \x01(\x03R\n" +
 	"supersedes\x12\x18\n" +
 	"\anetwork\x18\x12 \x01(\fR\anetwork\x12\x18\n" +
-	"\aupgrade\x18\x13 \x01(\fR\aupgrade\x1a9\n" +
+	"\aupgrade\x18\x13 \x01(\fR\aupgrade\x12:\n" +
+	"\bfeatures\x18\x14 \x03(\v2\x1e.piccolo.v1.Plan.FeaturesEntryR\bfeatures\x12\x18\n" +
+	"\astandby\x18\x15 \x01(\fR\astandby\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
+	"\rFeaturesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"Q\n" +
 	"\x0fUpgradeProgress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x18\n" +
@@ -4870,13 +4989,17 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\amessage\"K\n" +
 	"\x04Open\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x123\n" +
-	"\arequest\x18\x02 \x01(\v2\x19.piccolo.v1.StreamRequestR\arequest\"\xc2\x01\n" +
+	"\arequest\x18\x02 \x01(\v2\x19.piccolo.v1.StreamRequestR\arequest\"\xfa\x01\n" +
 	"\rStreamRequest\x12,\n" +
 	"\x04logs\x18\x01 \x01(\v2\x16.piccolo.v1.LogRequestH\x00R\x04logs\x12-\n" +
 	"\x04exec\x18\x02 \x01(\v2\x17.piccolo.v1.ExecRequestH\x00R\x04exec\x12\x14\n" +
 	"\x04free\x18\x03 \x01(\tH\x00R\x04free\x123\n" +
-	"\x06scrape\x18\x04 \x01(\v2\x19.piccolo.v1.ScrapeRequestH\x00R\x06scrapeB\t\n" +
-	"\arequest\"S\n" +
+	"\x06scrape\x18\x04 \x01(\v2\x19.piccolo.v1.ScrapeRequestH\x00R\x06scrape\x126\n" +
+	"\afeature\x18\x05 \x01(\v2\x1a.piccolo.v1.FeatureRequestH\x00R\afeatureB\t\n" +
+	"\arequest\"8\n" +
+	"\x0eFeatureRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04body\x18\x02 \x01(\fR\x04body\"S\n" +
 	"\rScrapeRequest\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\tR\binstance\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x12\n" +
@@ -4909,11 +5032,12 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\rStreamOpening\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x123\n" +
-	"\arequest\x18\x03 \x01(\v2\x19.piccolo.v1.StreamRequestR\arequest\"X\n" +
+	"\arequest\x18\x03 \x01(\v2\x19.piccolo.v1.StreamRequestR\arequest\"l\n" +
 	"\tStreamEnd\x12\x1b\n" +
 	"\texit_code\x18\x01 \x01(\x05R\bexitCode\x12\x14\n" +
 	"\x05fault\x18\x02 \x01(\tR\x05fault\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\"\x1d\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12\x12\n" +
+	"\x04hint\x18\x04 \x01(\tR\x04hint\"\x1d\n" +
 	"\aKeyring\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\" \n" +
 	"\fRenewRequest\x12\x10\n" +
@@ -4984,7 +5108,7 @@ func file_node_api_piccolov1_nodeagent_proto_rawDescGZIP() []byte {
 	return file_node_api_piccolov1_nodeagent_proto_rawDescData
 }
 
-var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	(*NodeRegistrationRequest)(nil),  // 0: piccolo.v1.NodeRegistrationRequest
 	(*Epoch)(nil),                    // 1: piccolo.v1.Epoch
@@ -5023,140 +5147,146 @@ var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	(*MasterMessage)(nil),            // 34: piccolo.v1.MasterMessage
 	(*Open)(nil),                     // 35: piccolo.v1.Open
 	(*StreamRequest)(nil),            // 36: piccolo.v1.StreamRequest
-	(*ScrapeRequest)(nil),            // 37: piccolo.v1.ScrapeRequest
-	(*LogRequest)(nil),               // 38: piccolo.v1.LogRequest
-	(*ExecRequest)(nil),              // 39: piccolo.v1.ExecRequest
-	(*StreamPiece)(nil),              // 40: piccolo.v1.StreamPiece
-	(*StreamOpening)(nil),            // 41: piccolo.v1.StreamOpening
-	(*StreamEnd)(nil),                // 42: piccolo.v1.StreamEnd
-	(*Keyring)(nil),                  // 43: piccolo.v1.Keyring
-	(*RenewRequest)(nil),             // 44: piccolo.v1.RenewRequest
-	(*RenewResponse)(nil),            // 45: piccolo.v1.RenewResponse
-	(*HistoryRequest)(nil),           // 46: piccolo.v1.HistoryRequest
-	(*Past)(nil),                     // 47: piccolo.v1.Past
-	(*Gap)(nil),                      // 48: piccolo.v1.Gap
-	(*HistoryResponse)(nil),          // 49: piccolo.v1.HistoryResponse
-	(*PastBoot)(nil),                 // 50: piccolo.v1.PastBoot
-	(*LeaveRequest)(nil),             // 51: piccolo.v1.LeaveRequest
-	(*LeaveResponse)(nil),            // 52: piccolo.v1.LeaveResponse
-	nil,                              // 53: piccolo.v1.NodeRegistrationRequest.LabelsEntry
-	nil,                              // 54: piccolo.v1.StatusReport.MetricsEntry
-	nil,                              // 55: piccolo.v1.ContainerStatus.LabelsEntry
-	nil,                              // 56: piccolo.v1.FetchPlansRequest.HaveEntry
-	nil,                              // 57: piccolo.v1.Plan.LabelsEntry
-	nil,                              // 58: piccolo.v1.NodeInfo.LabelsEntry
-	nil,                              // 59: piccolo.v1.StatsAnswer.StatsEntry
-	nil,                              // 60: piccolo.v1.Past.DataEntry
-	(*timestamppb.Timestamp)(nil),    // 61: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 62: google.protobuf.Duration
+	(*FeatureRequest)(nil),           // 37: piccolo.v1.FeatureRequest
+	(*ScrapeRequest)(nil),            // 38: piccolo.v1.ScrapeRequest
+	(*LogRequest)(nil),               // 39: piccolo.v1.LogRequest
+	(*ExecRequest)(nil),              // 40: piccolo.v1.ExecRequest
+	(*StreamPiece)(nil),              // 41: piccolo.v1.StreamPiece
+	(*StreamOpening)(nil),            // 42: piccolo.v1.StreamOpening
+	(*StreamEnd)(nil),                // 43: piccolo.v1.StreamEnd
+	(*Keyring)(nil),                  // 44: piccolo.v1.Keyring
+	(*RenewRequest)(nil),             // 45: piccolo.v1.RenewRequest
+	(*RenewResponse)(nil),            // 46: piccolo.v1.RenewResponse
+	(*HistoryRequest)(nil),           // 47: piccolo.v1.HistoryRequest
+	(*Past)(nil),                     // 48: piccolo.v1.Past
+	(*Gap)(nil),                      // 49: piccolo.v1.Gap
+	(*HistoryResponse)(nil),          // 50: piccolo.v1.HistoryResponse
+	(*PastBoot)(nil),                 // 51: piccolo.v1.PastBoot
+	(*LeaveRequest)(nil),             // 52: piccolo.v1.LeaveRequest
+	(*LeaveResponse)(nil),            // 53: piccolo.v1.LeaveResponse
+	nil,                              // 54: piccolo.v1.NodeRegistrationRequest.LabelsEntry
+	nil,                              // 55: piccolo.v1.StatusReport.MetricsEntry
+	nil,                              // 56: piccolo.v1.StatusReport.FeaturesEntry
+	nil,                              // 57: piccolo.v1.ContainerStatus.LabelsEntry
+	nil,                              // 58: piccolo.v1.FetchPlansRequest.HaveEntry
+	nil,                              // 59: piccolo.v1.Plan.LabelsEntry
+	nil,                              // 60: piccolo.v1.Plan.FeaturesEntry
+	nil,                              // 61: piccolo.v1.NodeInfo.LabelsEntry
+	nil,                              // 62: piccolo.v1.StatsAnswer.StatsEntry
+	nil,                              // 63: piccolo.v1.Past.DataEntry
+	(*timestamppb.Timestamp)(nil),    // 64: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 65: google.protobuf.Duration
 }
 var file_node_api_piccolov1_nodeagent_proto_depIdxs = []int32{
 	2,  // 0: piccolo.v1.NodeRegistrationRequest.resources:type_name -> piccolo.v1.ResourceInfo
 	3,  // 1: piccolo.v1.NodeRegistrationRequest.credentials:type_name -> piccolo.v1.Credentials
 	4,  // 2: piccolo.v1.NodeRegistrationRequest.platform:type_name -> piccolo.v1.Platform
-	53, // 3: piccolo.v1.NodeRegistrationRequest.labels:type_name -> piccolo.v1.NodeRegistrationRequest.LabelsEntry
-	61, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
+	54, // 3: piccolo.v1.NodeRegistrationRequest.labels:type_name -> piccolo.v1.NodeRegistrationRequest.LabelsEntry
+	64, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
 	5,  // 5: piccolo.v1.NodeRegistrationRequest.readiness:type_name -> piccolo.v1.Finding
 	1,  // 6: piccolo.v1.NodeRegistrationRequest.epoch:type_name -> piccolo.v1.Epoch
-	61, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
-	43, // 8: piccolo.v1.NodeRegistrationResponse.keyring:type_name -> piccolo.v1.Keyring
+	64, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
+	44, // 8: piccolo.v1.NodeRegistrationResponse.keyring:type_name -> piccolo.v1.Keyring
 	27, // 9: piccolo.v1.NodeRegistrationResponse.view:type_name -> piccolo.v1.View
 	25, // 10: piccolo.v1.NodeRegistrationResponse.plan:type_name -> piccolo.v1.Plan
-	62, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
-	61, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
-	54, // 13: piccolo.v1.StatusReport.metrics:type_name -> piccolo.v1.StatusReport.MetricsEntry
+	65, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
+	64, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
+	55, // 13: piccolo.v1.StatusReport.metrics:type_name -> piccolo.v1.StatusReport.MetricsEntry
 	9,  // 14: piccolo.v1.StatusReport.containers:type_name -> piccolo.v1.ContainerStatus
 	11, // 15: piccolo.v1.StatusReport.alerts:type_name -> piccolo.v1.AlertInfo
-	61, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
+	64, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
 	2,  // 17: piccolo.v1.StatusReport.resources:type_name -> piccolo.v1.ResourceInfo
 	4,  // 18: piccolo.v1.StatusReport.platform:type_name -> piccolo.v1.Platform
 	8,  // 19: piccolo.v1.StatusReport.instances:type_name -> piccolo.v1.InstanceStatus
 	26, // 20: piccolo.v1.StatusReport.upgrade:type_name -> piccolo.v1.UpgradeProgress
-	61, // 21: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
-	61, // 22: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
-	62, // 23: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
-	10, // 24: piccolo.v1.ContainerStatus.ports:type_name -> piccolo.v1.Port
-	61, // 25: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
-	61, // 26: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
-	61, // 27: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
-	55, // 28: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
-	61, // 29: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
-	21, // 30: piccolo.v1.HeartbeatRequest.usage:type_name -> piccolo.v1.Usage
-	14, // 31: piccolo.v1.HeartbeatRequest.held:type_name -> piccolo.v1.HeldBackup
-	61, // 32: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
-	56, // 33: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
-	61, // 34: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
-	61, // 35: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
-	62, // 36: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
-	49, // 37: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
-	25, // 38: piccolo.v1.ConfigResponse.plan:type_name -> piccolo.v1.Plan
-	57, // 39: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
-	62, // 40: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
-	29, // 41: piccolo.v1.View.nodes:type_name -> piccolo.v1.NodeInfo
-	28, // 42: piccolo.v1.View.config:type_name -> piccolo.v1.ClusterConfig
-	1,  // 43: piccolo.v1.View.epoch:type_name -> piccolo.v1.Epoch
-	62, // 44: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
-	62, // 45: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
-	2,  // 46: piccolo.v1.NodeInfo.resources:type_name -> piccolo.v1.ResourceInfo
-	58, // 47: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
-	4,  // 48: piccolo.v1.NodeInfo.platform:type_name -> piccolo.v1.Platform
-	61, // 49: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
-	61, // 50: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
-	61, // 51: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
-	61, // 52: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
-	31, // 53: piccolo.v1.AgentMessage.hello:type_name -> piccolo.v1.Hello
-	32, // 54: piccolo.v1.AgentMessage.stats:type_name -> piccolo.v1.StatsAnswer
-	61, // 55: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
-	1,  // 56: piccolo.v1.Hello.epoch:type_name -> piccolo.v1.Epoch
-	59, // 57: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
-	27, // 58: piccolo.v1.MasterMessage.view:type_name -> piccolo.v1.View
-	43, // 59: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
-	35, // 60: piccolo.v1.MasterMessage.open:type_name -> piccolo.v1.Open
-	36, // 61: piccolo.v1.Open.request:type_name -> piccolo.v1.StreamRequest
-	38, // 62: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
-	39, // 63: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
-	37, // 64: piccolo.v1.StreamRequest.scrape:type_name -> piccolo.v1.ScrapeRequest
-	61, // 65: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
-	61, // 66: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
-	41, // 67: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
-	42, // 68: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
-	36, // 69: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
-	47, // 70: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
-	62, // 71: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
-	61, // 72: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
-	60, // 73: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
-	48, // 74: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
-	50, // 75: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
-	33, // 76: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
-	0,  // 77: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
-	7,  // 78: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
-	13, // 79: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
-	23, // 80: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
-	30, // 81: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
-	44, // 82: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
-	15, // 83: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
-	18, // 84: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
-	16, // 85: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
-	40, // 86: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
-	46, // 87: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
-	51, // 88: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
-	6,  // 89: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
-	12, // 90: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
-	22, // 91: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
-	24, // 92: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
-	34, // 93: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
-	45, // 94: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
-	20, // 95: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
-	19, // 96: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
-	17, // 97: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
-	40, // 98: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
-	49, // 99: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
-	52, // 100: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
-	89, // [89:101] is the sub-list for method output_type
-	77, // [77:89] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	56, // 21: piccolo.v1.StatusReport.features:type_name -> piccolo.v1.StatusReport.FeaturesEntry
+	64, // 22: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
+	64, // 23: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
+	65, // 24: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
+	10, // 25: piccolo.v1.ContainerStatus.ports:type_name -> piccolo.v1.Port
+	64, // 26: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
+	64, // 27: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
+	64, // 28: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
+	57, // 29: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
+	64, // 30: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
+	21, // 31: piccolo.v1.HeartbeatRequest.usage:type_name -> piccolo.v1.Usage
+	14, // 32: piccolo.v1.HeartbeatRequest.held:type_name -> piccolo.v1.HeldBackup
+	64, // 33: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
+	58, // 34: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
+	64, // 35: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
+	64, // 36: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
+	65, // 37: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
+	50, // 38: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
+	25, // 39: piccolo.v1.ConfigResponse.plan:type_name -> piccolo.v1.Plan
+	59, // 40: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
+	65, // 41: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
+	60, // 42: piccolo.v1.Plan.features:type_name -> piccolo.v1.Plan.FeaturesEntry
+	29, // 43: piccolo.v1.View.nodes:type_name -> piccolo.v1.NodeInfo
+	28, // 44: piccolo.v1.View.config:type_name -> piccolo.v1.ClusterConfig
+	1,  // 45: piccolo.v1.View.epoch:type_name -> piccolo.v1.Epoch
+	65, // 46: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
+	65, // 47: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
+	2,  // 48: piccolo.v1.NodeInfo.resources:type_name -> piccolo.v1.ResourceInfo
+	61, // 49: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
+	4,  // 50: piccolo.v1.NodeInfo.platform:type_name -> piccolo.v1.Platform
+	64, // 51: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
+	64, // 52: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
+	64, // 53: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
+	64, // 54: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
+	31, // 55: piccolo.v1.AgentMessage.hello:type_name -> piccolo.v1.Hello
+	32, // 56: piccolo.v1.AgentMessage.stats:type_name -> piccolo.v1.StatsAnswer
+	64, // 57: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
+	1,  // 58: piccolo.v1.Hello.epoch:type_name -> piccolo.v1.Epoch
+	62, // 59: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
+	27, // 60: piccolo.v1.MasterMessage.view:type_name -> piccolo.v1.View
+	44, // 61: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
+	35, // 62: piccolo.v1.MasterMessage.open:type_name -> piccolo.v1.Open
+	36, // 63: piccolo.v1.Open.request:type_name -> piccolo.v1.StreamRequest
+	39, // 64: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
+	40, // 65: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
+	38, // 66: piccolo.v1.StreamRequest.scrape:type_name -> piccolo.v1.ScrapeRequest
+	37, // 67: piccolo.v1.StreamRequest.feature:type_name -> piccolo.v1.FeatureRequest
+	64, // 68: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
+	64, // 69: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
+	42, // 70: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
+	43, // 71: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
+	36, // 72: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
+	48, // 73: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
+	65, // 74: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
+	64, // 75: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
+	63, // 76: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
+	49, // 77: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
+	51, // 78: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
+	33, // 79: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
+	0,  // 80: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
+	7,  // 81: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
+	13, // 82: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
+	23, // 83: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
+	30, // 84: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
+	45, // 85: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
+	15, // 86: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
+	18, // 87: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
+	16, // 88: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
+	41, // 89: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
+	47, // 90: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
+	52, // 91: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
+	6,  // 92: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
+	12, // 93: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
+	22, // 94: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
+	24, // 95: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
+	34, // 96: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
+	46, // 97: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
+	20, // 98: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
+	19, // 99: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
+	17, // 100: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
+	41, // 101: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
+	50, // 102: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
+	53, // 103: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
+	92, // [92:104] is the sub-list for method output_type
+	80, // [80:92] is the sub-list for method input_type
+	80, // [80:80] is the sub-list for extension type_name
+	80, // [80:80] is the sub-list for extension extendee
+	0,  // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_node_api_piccolov1_nodeagent_proto_init() }
@@ -5185,6 +5315,7 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 		(*StreamRequest_Exec)(nil),
 		(*StreamRequest_Free)(nil),
 		(*StreamRequest_Scrape)(nil),
+		(*StreamRequest_Feature)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -5192,7 +5323,7 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_api_piccolov1_nodeagent_proto_rawDesc), len(file_node_api_piccolov1_nodeagent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   61,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -47,7 +47,9 @@ func (c *Conn) Next() (workload.Piece, error) {
 	if c.last = 0; c.owed >= Window/4 {
 		c.in.allow(uint32(c.owed))
 		if err := c.send(workload.Piece{Kind: workload.PieceCredit, Credit: uint32(c.owed)}); err != nil {
-			return workload.Piece{}, c.reason(err)
+			if _, complete := c.Ending(); !complete { // otherwise all remaining pieces are queued
+				return workload.Piece{}, c.reason(err)
+			}
 		}
 		c.owed = 0
 	}
@@ -64,6 +66,13 @@ func (c *Conn) reason(err error) error {
 		return c.in.err
 	}
 	return err
+}
+
+// Ending returns the peer's last piece, or false if it has not arrived. Earlier pieces may still be unread.
+func (c *Conn) Ending() (workload.StreamEnd, bool) {
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
+	return c.in.end, c.in.complete
 }
 
 // Done returns a channel that is closed when the peer has stopped sending.
@@ -174,6 +183,9 @@ type inbox struct {
 	queue []workload.Piece
 	room  int
 	err   error
+	// complete means that end has arrived.
+	end      workload.StreamEnd
+	complete bool
 }
 
 func newInbox(w workload.Wire, credit func(uint32)) *inbox {
@@ -220,6 +232,7 @@ func (b *inbox) put(p workload.Piece) error {
 	}
 	b.queue = append(b.queue, p)
 	if p.Kind == workload.PieceEnd {
+		b.end, b.complete = p.End, true
 		return io.EOF
 	}
 	return nil

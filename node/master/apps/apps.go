@@ -189,6 +189,9 @@ func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.
 		if !reflect.DeepEqual(kept, *r) {
 			r.Generation = kept.Generation + 1
 			check := m.understood
+			if r.Revision != kept.Revision {
+				check = func(app workload.App) error { return firstError(app, m.understood, m.Hooks.admit) }
+			}
 			if kept.Stopped {
 				check = m.allowed
 			}
@@ -303,6 +306,9 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 			s.State, s.Since, s.Reason = workload.StateLost, n.LostAt(), "node lost (last state: "+string(s.State)+")"
 		} else if s.Halted && n.Status == topology.StatusMaintenance {
 			s.Reason = workload.StoppedInMaintenance
+		}
+		if at := slices.IndexFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Wait != "" }); at >= 0 && s.Halted && !lost {
+			s.Reason = plan.Instances[at].Wait
 		}
 		out = append(out, s)
 	}

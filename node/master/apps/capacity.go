@@ -11,7 +11,7 @@ import (
 // plannable rejects an app that the masters cannot plan, whether it is running or stopped. The size is checked first
 // because the other checks may plan the app.
 func (m *Manager) plannable(app workload.App) error {
-	return firstError(app, m.withinLimits, m.withinPortLimit, m.withinAliasLimit, m.namesFree, m.understood)
+	return firstError(app, m.withinLimits, m.withinPortLimit, m.withinAliasLimit, m.namesFree, m.understood, m.Hooks.admit)
 }
 
 // maxPorts limits the ports that every node serves. Each port is in every plan and uses two sockets in every daemon.

@@ -27,7 +27,7 @@ const (
 	// maxFences limits the extra checks in a plan transaction.
 	maxFences = 5
 	// plansAtOnce limits the plans in one transaction; see store.MaxTxnOps.
-	plansAtOnce = 40
+	plansAtOnce = 25
 )
 
 // scheduler is the leader's placement state. Only the planning loop uses it.
@@ -131,6 +131,7 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 		}
 		out.Targets = append(out.Targets, t)
 	}
+	out.Homes = m.Hooks.homes() // after the targets, so that features see at least the same revisions
 	for _, r := range m.opts.Nodes.All() {
 		n := r.Value
 		plan, _ := m.opts.Plans.Get(n.ID)
@@ -192,7 +193,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		return 0, ErrNoCluster
 	}
 	s.observe(m)
-	seen := m.left.Seen()
+	seen, fences := m.left.Seen(), m.Hooks.fences()
 	situation, err := m.situation(s)
 	if err != nil {
 		return 0, err
@@ -220,6 +221,12 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		if m.opts.Upgrade != nil {
 			want.Upgrade = m.opts.Upgrade(b.Node)
 		}
+		if b.Node.Format >= workload.FeatureFormat {
+			want.Standby = decided.Standby[b.Node.ID]
+			if want.Features, err = m.Hooks.featurePlans(b.Node); err != nil {
+				return 0, err
+			}
+		}
 		if change := m.planChange(ctx, b, want); change != nil {
 			changes = append(changes, change)
 		}
@@ -227,7 +234,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	if len(changes) > 0 {
 		changes[0] = append(changes[0], m.leftRunning(situation.Boards)...)
 	}
-	if err := o.commitPlans(ctx, changes, m.left.Collection.OpCheckAll(seen)); err != nil {
+	if err := o.commitPlans(ctx, changes, append(fences, m.left.Collection.OpCheckAll(seen))...); err != nil {
 		return 0, err
 	}
 	for _, move := range decided.Moves {

@@ -2,6 +2,7 @@ package validate
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"math"
 	"net/netip"
@@ -25,6 +26,7 @@ const (
 	maxContainerPorts  = 256
 	maxNodeAlerts      = 64
 	maxFindings        = 64
+	maxFeatures        = 8
 	// maxCSR is in bytes, well above the size of a request for an Ed25519 or RSA key.
 	maxCSR = 16 << 10
 )
@@ -128,6 +130,11 @@ func Report(r workload.Report) (workload.Report, error) {
 		return r, topology.Invalidf("too many containers in report (%d): the limit is %d", len(r.Containers), maxContainers)
 	case len(r.Alerts) > maxNodeAlerts:
 		return r, topology.Invalidf("too many alerts in report (%d): the limit is %d", len(r.Alerts), maxNodeAlerts)
+	}
+	for name, b := range r.Features {
+		if len(r.Features) > maxFeatures || validText("feature", name) != nil || len(b) > workload.MaxFeatureBytes || !json.Valid(b) {
+			return r, topology.Invalidf("invalid report of feature %q", topology.Shorten(name))
+		}
 	}
 	for _, c := range r.Conditions {
 		if !c.FromNode() {
@@ -261,7 +268,7 @@ func validWork(r workload.Report) error {
 		}
 	}
 	for _, i := range r.Instances {
-		if err := validTexts("instance id", i.ID, "app", i.App, "service", i.Service, "slot", i.Slot, "state", string(i.State), "container", i.Container); err != nil {
+		if err := validTexts("instance id", i.ID, "app", i.App, "service", i.Service, "slot", i.Slot, "state", string(i.State), "container", i.Container, "homes", i.Homes); err != nil {
 			return err
 		}
 	}

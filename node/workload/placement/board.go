@@ -105,6 +105,7 @@ func (s *service) counted(b *board, n int) {
 // put places a new instance.
 func (p *planner) put(it *item, from *board, why string) {
 	it.added = true
+	p.settle(it)
 	it.slot.items = append(it.slot.items, it)
 	it.slot.pending = false
 	it.board.add(it)
@@ -145,8 +146,9 @@ func (it *item) parked() bool {
 	return it.board.Node.Status == topology.StatusMaintenance && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
 }
 
-// idle reports whether the instance is parked or its node is lost. Idle instances are neither moved nor evaluated.
-func (it *item) idle() bool { return it.board.Lost || it.parked() }
+// idle reports whether the instance is parked, waits for its data, or is on a lost node. Idle instances are neither
+// replaced nor evaluated.
+func (it *item) idle() bool { return it.board.Lost || it.Wait != "" || it.parked() }
 
 // pinned reports whether the instance, or one that it must run with, is bound to its node.
 func (it *item) pinned() bool { return it.bound() || it.besideData() }
@@ -157,7 +159,7 @@ func (it *item) bound() bool {
 	return it.hasData() || s.Placement.Node != "" && forbids(s, it.board.Node) == ""
 }
 
-func (it *item) hasData() bool { return len(it.Spec.HomeVolumes(it.Volumes)) > 0 }
+func (it *item) hasData() bool { return it.homed || len(it.Spec.HomeVolumes(it.Volumes)) > 0 }
 
 // findVolumes indexes the nodes that have, or will have, each named volume.
 func (p *planner) findVolumes() {

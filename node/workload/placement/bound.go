@@ -15,7 +15,7 @@ func (p *planner) open() []*service {
 	var out []*service
 	for _, a := range p.apps {
 		for _, s := range a.services {
-			if !a.Record.Stopped && slices.ContainsFunc(s.wanted, func(sl *slot) bool { return !settledIn(sl.live()) }) {
+			if !a.Record.Stopped && slices.ContainsFunc(s.wanted, (*slot).open) {
 				out = append(out, s)
 			}
 		}
@@ -36,6 +36,11 @@ func (p *planner) open() []*service {
 		return cmp.Or(cmp.Compare(guest(x), guest(y)), cmp.Compare(width[x], width[y]), cmp.Compare(x.app.Record.Name, y.app.Record.Name), cmp.Compare(ry.CPU, rx.CPU), cmp.Compare(ry.Memory, rx.Memory))
 	})
 	return out
+}
+
+// open reports whether the slot has an instance to place or to move.
+func (s *slot) open() bool {
+	return !settledIn(s.live()) || slices.ContainsFunc(s.items, func(it *item) bool { return it.astray })
 }
 
 // ready counts the nodes that accept new instances.

@@ -16,7 +16,7 @@ func (p *planner) fill(s *service) {
 	for _, sl := range s.wanted {
 		live := sl.live()
 		switch {
-		case settledIn(live):
+		case p.followData(sl), settledIn(live):
 		case len(live) > 0:
 			if b == nil {
 				b = p.budget(s)
@@ -94,7 +94,7 @@ func (p *planner) boardOf(id string) *board {
 func (p *planner) afterLoss(sl *slot) {
 	s := sl.service
 	stays := func(it *item) bool {
-		return it.pinned() || it.finished() || it.board.Answering[it.ID] && !it.Exclusive // an exclusive instance stops when its lease expires
+		return it.Wait != "" || it.pinned() || it.finished() || it.board.Answering[it.ID] && !it.Exclusive // an exclusive instance stops when its lease expires
 	}
 	if s.def.Mode == workload.ModeGlobal || slices.ContainsFunc(sl.items, stays) {
 		return

@@ -37,7 +37,7 @@ func (p *planner) find(q ask) (*board, string) {
 	}
 	var best candidate
 	homes := p.homes(q)
-	if why := q.missingData(homes); why != "" {
+	if why := cmp.Or(p.awaitsData(q), q.missingData(homes)); why != "" {
 		return nil, why
 	}
 	for _, b := range p.boards {
@@ -126,7 +126,7 @@ func (p *planner) refuses(q ask, b *board, homes []home) string {
 	if q.only != nil && b != q.only {
 		return "is not a candidate"
 	}
-	if why := q.refusal(b); why != "" {
+	if why := cmp.Or(q.refusal(b), p.awayFromData(q, b)); why != "" {
 		return why
 	}
 	if why := b.older(workload.Instance{DataOn: p.leftSlots[q.slot.key()]}.Requires()); why != "" {
@@ -295,7 +295,7 @@ func (p *planner) homes(q ask) []home {
 	}
 	var out []home
 	for _, it := range q.slot.items {
-		if it.besideData() && q.fitsInsteadOf(it) {
+		if !it.astray && it.besideData() && q.fitsInsteadOf(it) {
 			out = append(out, home{boards: map[*board]bool{it.board: true}})
 			break
 		}
@@ -303,6 +303,9 @@ func (p *planner) homes(q ask) []home {
 	for _, v := range q.def.Spec.HomeVolumes(q.volumes) {
 		volume := q.volumes[v]
 		h := home{name: workload.VolumeName(s.app.Record.Name, v, volume), boards: map[*board]bool{}, external: volume.External}
+		if p.Homes[h.name].Node != "" {
+			continue
+		}
 		for _, it := range q.slot.items {
 			if slices.Contains(it.Spec.HomeVolumes(it.Volumes), v) {
 				h.boards[it.board] = true

@@ -69,7 +69,7 @@ func (a *app) seen() bool {
 	return !unseen
 }
 
-// live returns the slot's instances that are neither lost nor parked.
+// live returns the slot's instances that are not idle.
 func (s *slot) live() []*item {
 	var out []*item
 	for _, it := range s.items {
@@ -149,7 +149,7 @@ func (a *app) returns() bool {
 // ready.
 func (p *planner) unplaced(a *app, sl *slot, why string) {
 	s := sl.service
-	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.hasViable(a) || p.excused(sl) {
+	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.hasViable(a) || p.waitsForData(sl) || p.excused(sl) {
 		return
 	}
 	if left := p.since(sl.roomKey()) + s.readyTimeout(nil) - p.Elapsed; left > 0 {
@@ -252,6 +252,9 @@ const (
 // settled returns whether a slot has reached the state that the revision wants, as far as is known.
 func (p *planner) settled(sl *slot) verdict {
 	s := sl.service
+	if s.changed && p.waitsForData(sl) {
+		return notYet
+	}
 	live := sl.live()
 	if len(live) == 0 && len(sl.items) > 0 {
 		back := s.app.rollout.State == workload.RolloutRollingBack // the good revision is already proven
@@ -345,7 +348,7 @@ func (s *service) surplus(it *item) string {
 func (p *planner) renewIdle(a *app) {
 	for _, s := range a.services {
 		for _, sl := range s.wanted {
-			if len(sl.items) != 1 || !sl.items[0].idle() || sl.items[0].want {
+			if len(sl.items) != 1 || !sl.items[0].idle() || sl.items[0].want || sl.items[0].Wait != "" {
 				continue
 			}
 			old := sl.items[0]

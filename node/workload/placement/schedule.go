@@ -49,6 +49,8 @@ type planner struct {
 	// slot's files.
 	leftVolumes map[string]leftVolume
 	leftSlots   map[string]string
+	// protected holds the keys of the data that should have copies.
+	protected map[string]bool
 	// changes counts placements and removals. A failed search is not repeated until it increases.
 	changes int
 	out     Schedule
@@ -125,6 +127,8 @@ type item struct {
 	// means that this schedule placed it.
 	stopping string
 	added    bool
+	// homed means that a Home determines the instance's node, and astray that this is another node.
+	homed, astray bool
 }
 
 // key returns the slot's key in Progress.
@@ -140,7 +144,7 @@ func (s *slot) roomKey() string {
 func newPlanner(s Situation) *planner {
 	p := &planner{Situation: s, byName: map[string]*app{}}
 	p.out = Schedule{
-		Plans: map[string][]workload.Instance{}, Rollouts: map[string]workload.Rollout{},
+		Plans: map[string][]workload.Instance{}, Standby: map[string][]workload.Instance{}, Rollouts: map[string]workload.Rollout{},
 		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}, Seen: map[string]time.Duration{}},
 	}
 	sorted := slices.SortedFunc(slices.Values(s.Boards), func(a, b Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
@@ -158,6 +162,7 @@ func newPlanner(s Situation) *planner {
 		p.newApp(t)
 	}
 	p.findLeft()
+	p.findProtected()
 	p.group()
 	return p
 }
@@ -243,6 +248,7 @@ func (p *planner) account() {
 				}
 			}
 		}
+		p.reserveStandby(a)
 	}
 	p.findTraces()
 	p.findVolumes()
@@ -311,7 +317,7 @@ func (m Move) compare(o Move) int {
 
 // toStop reports whether the container should exist but not run.
 func (it *item) toStop() bool {
-	return it.slot.service.app.Record.Stopped || it.stopping != "" || it.parked()
+	return it.slot.service.app.Record.Stopped || it.stopping != "" || it.Wait != "" || it.parked()
 }
 
 // stopMark returns the mark of the current stop request, or 0 if there is none.
@@ -334,8 +340,8 @@ func (p *planner) reportStop(it *item, stop bool) {
 		p.move(it.Instance, nil, it.board, "resuming")
 	case it.slot.service.app.Record.Stopped:
 		p.move(it.Instance, it.board, nil, "stopping: the app is stopped")
-	case it.stopping != "":
-		p.move(it.Instance, it.board, nil, "stopping: "+it.stopping)
+	case it.stopping != "" || it.Wait != "":
+		p.move(it.Instance, it.board, nil, "stopping: "+cmp.Or(it.stopping, it.Wait))
 	case it.slot.service.def.Mode == workload.ModeGlobal:
 		p.move(it.Instance, it.board, nil, "stopping: "+it.board.Node.Name+" is in Maintenance")
 	default:

@@ -52,6 +52,8 @@ type Situation struct {
 	Boards  []Board
 	// Left is the app data that was on removed nodes and is still missing.
 	Left []workload.LeftData
+	// Homes overrides where data is, by workload.Data.Key.
+	Homes map[string]workload.Home
 	// Progress is from this leader's previous schedule.
 	Progress Progress
 }
@@ -74,6 +76,8 @@ type Progress struct {
 type Schedule struct {
 	// Plans holds the instances of each node, by node ID, sorted by instance ID.
 	Plans map[string][]workload.Instance
+	// Standby holds each node's workload.Plan.Standby.
+	Standby map[string][]workload.Instance
 	// Rollouts holds the rollout of each app, whether or not it changed.
 	Rollouts map[string]workload.Rollout
 	// Pending lists the instances that cannot be placed, with the reason for each node.

@@ -53,12 +53,14 @@ func (s *service) applyDefinition(p *planner) {
 	}
 	s.def.Spec.Turn = a.turns[s.name]
 	s.hash = s.def.Spec.Hash()
+	p.unpin(s, &s.def, a.def.Volumes)
 	s.requires = a.def.Instance(s.def).Requires()
 	s.good, s.goodHash, s.changed, s.rewired = nil, "", true, false
 	if a.Good != nil {
 		if of := a.Good.Service(s.name); of != nil {
 			good := *of
 			good.Spec.Turn = a.Rollout.GoodTurns[s.name]
+			p.unpin(s, &good, a.Good.Volumes)
 			s.good, s.goodHash, s.goodRequires = &good, good.Spec.Hash(), a.Good.Instance(good).Requires()
 		}
 		s.changed = s.goodHash != HashOf(a.Wanted, s.name, a.Record.Turns)
@@ -69,6 +71,7 @@ func (s *service) applyDefinition(p *planner) {
 	for _, sl := range s.slots {
 		for _, it := range sl.items {
 			s.recognize(it)
+			p.settle(it)
 		}
 	}
 	s.choose(p)
@@ -95,6 +98,7 @@ func (s *service) recognize(it *item) {
 		old := it.Instance
 		it.Instance = s.instance(it.slot, &s.def, s.app.def)
 		it.Stopped, it.StopMark, it.Hold, it.NoWait, it.Lingers = old.Stopped, old.StopMark, old.Hold, old.NoWait, old.Lingers
+		it.Homes = old.Homes
 		if it.board.Lost {
 			it.Exclusive = old.Exclusive
 		}

@@ -1,0 +1,78 @@
+package runner
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// rehomed is the reason for recreating a container whose data was moved or replaced.
+const rehomed = "its data has changed; recreating the container"
+
+// compareHomes marks a container as outdated if it mounts other directories than the plan says. A stale plan may name
+// an earlier location of the data, so it changes nothing. A stopped unit keeps its container until it may run again.
+func (w *Runner) compareHomes(u *unit) {
+	if u.want == nil || u.ctr == nil || u.ctr.Labels == nil || u.want.Stopped || w.older || u.outdated != "" {
+		return
+	}
+	if u.ctr.Labels[workload.LabelHomes] != u.want.HomesMark() {
+		u.outdated = rehomed
+	}
+}
+
+// withHomes returns i with the directories of its Homes in place of the volumes and host paths that they override.
+//
+// A volume becomes a bind mount, because Podman resets the owner of a volume on its first use on each node. Only an empty
+// directory, which gets the image's files, and a subpath, which Podman must resolve, need a volume that binds it.
+func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.Instance, error) {
+	if len(i.Homes) == 0 {
+		return i, nil
+	}
+	i.Spec.Mounts, i.Volumes = slices.Clone(i.Spec.Mounts), maps.Clone(i.Volumes)
+	for n, m := range i.Spec.Mounts {
+		h := i.Homes[m.Source]
+		if h.Dir == "" {
+			continue
+		}
+		empty, err := isEmpty(h.Dir)
+		switch {
+		case m.Type == workload.MountBind:
+			m.Source, m.CreatePath = h.Dir, false
+		case err != nil:
+			return i, err
+		case empty || m.Subpath != "":
+			v := podman.Volume{
+				Name:    fmt.Sprintf("piccolo_home_%.8x", sha256.Sum256(fmt.Append(nil, h))),
+				Options: map[string]string{"type": "none", "o": "bind", "device": h.Dir},
+			}
+			if _, err := w.opts.Podman.EnsureVolume(ctx, v); err != nil {
+				return i, err
+			}
+			i.Volumes[m.Source] = workload.Volume{Name: v.Name, External: true}
+		default:
+			m = workload.Mount{Type: workload.MountBind, Source: h.Dir, Target: m.Target, ReadOnly: m.ReadOnly, SELinux: "z"}
+		}
+		i.Spec.Mounts[n] = m
+	}
+	return i, nil
+}
+
+func isEmpty(dir string) (bool, error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	if _, err = f.Readdirnames(1); errors.Is(err, io.EOF) {
+		return true, nil
+	}
+	return false, err
+}

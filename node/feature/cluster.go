@@ -1,0 +1,119 @@
+package feature
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"piccolo.io/piccolo/node/host/stream"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// Homes lets a feature override where data is. homes returns the overrides by [workload.Data.Key], and the overrides of
+// several callers are combined in order by [workload.Home.Merge]. It is called for every schedule, concurrently and on
+// every master, so it must not block, nor call Candidates or ask for the status of apps.
+//
+// No plan is written from records that have changed since. So once a record with a Wait is stored and Fresh has
+// returned, Users can only shrink.
+func (h *Host) Homes(homes func() map[string]workload.Home) {
+	if h.master != nil {
+		hooks := &h.master.Apps().Hooks
+		hooks.Homes = append(hooks.Homes, homes)
+	}
+}
+
+// Plan adds the JSON form of plan's result to each node's plan, unless it is null. [Node.OnPlan] receives it. Nodes of
+// an older format get nothing. The rules for the function are those of Homes.
+func (h *Host) Plan(name string, plan func(node string) any) {
+	if h.master != nil {
+		h.master.Apps().Hooks.Plans[name] = plan
+	}
+}
+
+// Admit lets a feature refuse a deploy, dry run, scaling or rollback before anything changes.
+func (h *Host) Admit(check func(workload.App) error) {
+	if h.master != nil {
+		hooks := &h.master.Apps().Hooks
+		hooks.Admit = append(hooks.Admit, check)
+	}
+}
+
+// Alerts keeps each alert that list returns active until list stops returning it. An alert's ID must distinguish it from
+// the others of its Kind, and defaults to its Node. The leader calls list after any change, and at least hourly.
+func (h *Host) Alerts(list func() []workload.Alert) { h.AlertsAfter(0, list) }
+
+// AlertsAfter is like Alerts, but raises an alert only once list has returned it for the given time.
+func (h *Host) AlertsAfter(delay time.Duration, list func() []workload.Alert) {
+	h.Hooks.Alerts = append(h.Hooks.Alerts, master.AlertSource{Delay: delay, List: list})
+}
+
+// Changed makes this master evaluate the functions passed to Homes, Plan, Alerts and Reconcile again. Changes of records
+// do that automatically.
+func (h *Host) Changed() { h.master.Notify(master.RecordsChanged) }
+
+// Fresh blocks until this master's memory has every write that any master has acknowledged.
+func (h *Host) Fresh(ctx context.Context) error { return h.master.Fresh(ctx) }
+
+// Reported returns the value that a node last passed to [Node.Report], or false if there is none. The report of a lost
+// node stays available.
+func Reported[T any](h *Host, node, name string) (T, bool) {
+	var value T
+	err := json.Unmarshal(h.master.FeatureReport(node, name), &value)
+	return value, err == nil
+}
+
+// Apps returns the revisions that the apps run or are changing to, sorted by name. For an app that was rolled back
+// automatically, that is the earlier revision. An app whose revision is unreadable or still being loaded is omitted.
+func (h *Host) Apps() []workload.App { return h.master.Apps().Standing() }
+
+// Rollout returns an app's record and rollout, or false if there is no such app.
+func (h *Host) Rollout(app string) (workload.AppRecord, workload.Rollout, bool) {
+	return h.master.Apps().Rollout(app)
+}
+
+// Candidates returns the IDs of the Ready nodes that can run the given services together, regardless of their data.
+// Nodes that already run them come first, then a node that they are pinned to. The app need not be deployed.
+func (h *Host) Candidates(app workload.App, services []string) []string {
+	return h.master.Apps().Candidates(app, services)
+}
+
+// Users returns the IDs of the nodes, including lost ones, on which an instance that mounts the data with the given key
+// is planned to run or is not known to have stopped.
+func (h *Host) Users(key string) []string { return h.master.Apps().Users(key) }
+
+// Epoch returns the cluster's epoch.
+func (h *Host) Epoch() workload.Epoch { return h.master.Epoch() }
+
+// Event adds a line to the cluster's events. node is a node name, or empty. A message that begins with "app NAME: " is
+// also shown to users who are limited to that app.
+func (h *Host) Event(kind, node, message string) { h.master.LogEvent(kind, node, message) }
+
+// Open calls the handler that a node has registered with [Node.Handle], from any master. node is an ID. The stream ends
+// when ctx is done, and the caller must close it.
+func (h *Host) Open(ctx context.Context, node, name string, request any) (Stream, error) {
+	n, err := h.Cluster.Node(node)
+	if err != nil {
+		return nil, err
+	}
+	if err := topology.Understood([]topology.Node{n}, workload.FeatureFormat, "this operation"); err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(request)
+	if err != nil {
+		return nil, fmt.Errorf("encode the %s request: %w", name, err)
+	}
+	r := workload.StreamRequest{Feature: &workload.FeatureRequest{Name: name, Body: body}}
+	if err := r.Validate(); err != nil {
+		return nil, err
+	}
+	w, err := h.streams.OpenStream(ctx, n.ID, r)
+	if err != nil {
+		return nil, err
+	}
+	c := stream.NewConn(w)
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	return &call{duplex: duplex{conn: c, out: workload.PieceStdin}, ctx: ctx, node: n.Name, stop: stop}, nil
+}

@@ -1,0 +1,148 @@
+package feature
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/host/stream"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// Node is what every node, master or sub, gives the part of a feature that works on the board. OnPlan, Handle and Go
+// may only be called from the feature's ServeNode.
+type Node struct {
+	ID, ClusterID string
+	// DataDir also holds the node's key and certificates; see [pki.LoadIdentity].
+	DataDir, RunDir string
+	// Program is the path of the piccolo binary.
+	Program string
+	// Start runs a command as a service, and Launch runs one that is connected to stream, both outside the daemon's
+	// sandbox. They are nil unless the daemon runs under systemd.
+	Start  func(name, description string, command []string) error
+	Launch func(command []string, stream *os.File) error
+	Podman *podman.Engine
+	// PodmanRoot is Podman's storage directory.
+	PodmanRoot string
+	Identity   *pki.Identity
+	// Source has the current certificate, and Clock the trusted time.
+	Source *pki.Source
+	Clock  *pki.Clock
+	// View returns the node's latest view of the cluster.
+	View func() workload.View
+	// OnReport is called when the result of Reports has changed.
+	OnReport func()
+	Logger   *slog.Logger
+
+	planners []func(workload.Plan)
+	handlers map[string]Handler
+	loops    []func(context.Context) error
+
+	mu      sync.Mutex
+	reports map[string]json.RawMessage
+}
+
+// Handler serves a call of [Host.Open]. Reading s returns io.EOF only after the master's CloseWrite. ctx is done when
+// the master closes the stream or the node loses its session.
+type Handler func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error
+
+// OnPlan calls apply with the feature's part of every plan that the node applies, or with nil if the plan has none. The
+// first plan is the saved one, which may be outdated. apply must not block.
+func (n *Node) OnPlan(name string, apply func(json.RawMessage)) {
+	n.planners = append(n.planners, func(p workload.Plan) { apply(p.Features[name]) })
+}
+
+// Handle registers the handler for a name.
+func (n *Node) Handle(name string, h Handler) {
+	if n.handlers == nil {
+		n.handlers = map[string]Handler{}
+	}
+	n.handlers[name] = h
+}
+
+// Go runs loop until the daemon stops. If loop fails, its error is logged and it is restarted after a pause.
+func (n *Node) Go(loop func(context.Context) error) { n.loops = append(n.loops, loop) }
+
+// Report sets the feature's part of the node's report to the JSON form of value, or removes it if that is null. Every
+// change is written to the masters' disks. After a restart of the daemon, the part is missing until it is set again.
+func (n *Node) Report(name string, value any) {
+	b, err := json.Marshal(value)
+	if err != nil || len(b) > workload.MaxFeatureBytes {
+		n.Logger.Error("cannot report the state of a feature", "feature", name, "bytes", len(b), "error", err)
+		return
+	}
+	n.mu.Lock()
+	before := n.reports[name]
+	next := map[string]json.RawMessage{name: b}
+	if string(b) == "null" {
+		delete(next, name)
+	}
+	for other, report := range n.reports {
+		if other != name {
+			next[other] = report
+		}
+	}
+	n.reports = next
+	n.mu.Unlock()
+	if !bytes.Equal(before, next[name]) {
+		n.OnReport()
+	}
+}
+
+// Reports returns the features' parts of the node's report. The caller must not modify them.
+func (n *Node) Reports() map[string]json.RawMessage {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.reports
+}
+
+// Apply passes a plan to the features.
+func (n *Node) Apply(p workload.Plan) {
+	for _, apply := range n.planners {
+		apply(p)
+	}
+}
+
+// Serve runs the handler for a request and returns the last piece of its stream.
+func (n *Node) Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequest) workload.StreamEnd {
+	err := error(api.Invalidf("this version of piccolo does not support %.40q", r.Name))
+	if h := n.handlers[r.Name]; h != nil {
+		err = h(ctx, r.Body, &duplex{conn: c, out: workload.PieceStdout})
+	}
+	if err == nil {
+		return workload.StreamEnd{}
+	}
+	e, end := api.Classify(err), api.ToStreamEnd(err)
+	end.Message, end.Hint = e.Message, e.Hint
+	return end
+}
+
+// restartPause is the delay before a failed loop is restarted.
+const restartPause = 5 * time.Second
+
+// Run runs the features' loops until ctx is done.
+func (n *Node) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	for _, loop := range n.loops {
+		running.Go(func() {
+			for err := loop(ctx); err != nil && ctx.Err() == nil; err = loop(ctx) {
+				n.Logger.Error("feature failed; restarting it", "error", err)
+				if !wake.Sleep(ctx, restartPause) {
+					return
+				}
+			}
+		})
+	}
+	<-ctx.Done()
+	running.Wait()
+	return nil
+}

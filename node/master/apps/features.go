@@ -1,0 +1,126 @@
+package apps
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// Hooks are the points at which the scheduler consults features. They must be set before the Manager runs. The functions
+// are called concurrently, on every master, and must not block.
+type Hooks struct {
+	// Homes return overrides of where data is, by workload.Data.Key.
+	Homes []func() map[string]workload.Home
+	// Plans return a feature's part of a node's plan, or nil, by feature name.
+	Plans map[string]func(node string) any
+	// Admit may refuse an app before it is stored.
+	Admit []func(workload.App) error
+	// Fences return checks that fail if a feature's records have changed since the call. Plans are written with them.
+	Fences []func() store.Op
+}
+
+func (h *Hooks) homes() map[string]workload.Home {
+	all := map[string]workload.Home{}
+	for _, list := range h.Homes {
+		for key, home := range list() {
+			all[key] = all[key].Merge(home)
+		}
+	}
+	return all
+}
+
+func (h *Hooks) fences() []store.Op {
+	var ops []store.Op
+	for _, fence := range h.Fences {
+		ops = append(ops, fence())
+	}
+	return ops
+}
+
+func (h *Hooks) admit(app workload.App) error { return firstError(app, h.Admit...) }
+
+// featurePlans returns the features' parts of a node's plan.
+func (h *Hooks) featurePlans(n topology.Node) (map[string]json.RawMessage, error) {
+	all := map[string]json.RawMessage{}
+	for name, plan := range h.Plans {
+		b, err := json.Marshal(plan(n.ID))
+		if err != nil {
+			return nil, fmt.Errorf("plan %s for %s: %w", name, n.Name, err)
+		}
+		if string(b) != "null" {
+			all[name] = b
+		}
+	}
+	return all, nil
+}
+
+// Standing returns copies of the revisions that the apps run or are changing to, sorted by name.
+func (m *Manager) Standing() []workload.App {
+	var out []workload.App
+	for _, r := range m.apps.All() {
+		if app, err := m.standing(r.Key); err == nil {
+			out = append(out, app)
+		}
+	}
+	return out
+}
+
+// Rollout returns an app's record and rollout, or false if there is no such app.
+func (m *Manager) Rollout(app string) (workload.AppRecord, workload.Rollout, bool) {
+	record, ok := m.apps.Get(app)
+	rollout, _ := m.rollouts.Get(app)
+	return record.Value, rollout.Value, ok
+}
+
+// Candidates returns the IDs of the nodes that can run some services of app together, best first, regardless of their
+// data. The app need not be deployed.
+func (m *Manager) Candidates(app workload.App, services []string) []string {
+	s, _, err := m.changeApp(app, nil)
+	if err != nil {
+		return nil
+	}
+	return s.Candidates(app.Name, services)
+}
+
+// Users returns the IDs of the nodes on which a container that mounts the data with the given key may be running.
+func (m *Manager) Users(key string) []string {
+	var out []string
+	for _, n := range m.opts.Nodes.All() {
+		plan, _ := m.opts.Plans.Get(n.Key)
+		report, _ := m.opts.Reports.Get(n.Key)
+		statuses := report.Value.Instances
+		planned := func(i workload.Instance) bool {
+			halted := func(s workload.InstanceStatus) bool { return s.ID == i.ID && s.Halted && s.StopMark == i.StopMark }
+			return mounts(i, key) && (!i.Stopped || !slices.ContainsFunc(statuses, halted))
+		}
+		leaving := func(s workload.InstanceStatus) bool {
+			return !s.Halted && !hasInstance(plan.Value.Instances, s.ID) && m.mayMount(s, key)
+		}
+		if slices.ContainsFunc(plan.Value.Instances, planned) || slices.ContainsFunc(statuses, leaving) {
+			out = append(out, n.Key)
+		}
+	}
+	return out
+}
+
+func mounts(i workload.Instance, key string) bool {
+	return slices.ContainsFunc(i.Spec.Mounts, func(m workload.Mount) bool { return m.DataKey(i.App, i.Volumes) == key })
+}
+
+// mayMount reports whether an instance that is in no plan mounts the data in any revision of its app. For a removed app,
+// only the key can show that.
+func (m *Manager) mayMount(s workload.InstanceStatus, key string) bool {
+	revisions := m.Revisions(s.App)
+	if len(revisions) == 0 {
+		return strings.HasPrefix(key, s.App+":") || strings.HasPrefix(key, workload.VolumeName(s.App, "", workload.Volume{}))
+	}
+	return slices.ContainsFunc(revisions, func(a workload.App) bool {
+		service := a.Service(s.Service)
+		return service != nil && mounts(a.Instance(*service), key)
+	})
+}

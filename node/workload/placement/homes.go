@@ -1,0 +1,266 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// lodging is the combined effect of the Homes of the data that a container mounts.
+type lodging struct {
+	// node is the ID of the only node that may run the container, and wait is why it may not run. Both may be empty.
+	node, wait string
+	// unprepared means that some of the data should have copies, but has no Home yet.
+	unprepared bool
+	// revisions lists the values of Home.Revision.
+	revisions []int
+	standby   []string
+	mounts    map[string]workload.MountHome
+}
+
+const (
+	waitUnprepared = "waiting for its protected data to be set up"
+	waitRevision   = "waiting for its data to be prepared for another revision"
+)
+
+// findProtected collects the keys of the data that should have copies.
+func (p *planner) findProtected() {
+	p.protected = map[string]bool{}
+	for _, t := range p.Targets {
+		standing := t.Wanted
+		if t.Good != nil && t.Rollout.WentBack(t.Record) {
+			standing = *t.Good
+		}
+		for source, protection := range standing.Protections {
+			if protection.Copies != nil {
+				p.protected[workload.VolumeName(standing.Name, source, standing.Volumes[source])] = true
+				p.protected[standing.Name+":"+source] = true
+			}
+		}
+	}
+}
+
+// lodge returns the lodging of a container of s with the given spec and volumes.
+func (p *planner) lodge(s *service, spec workload.ContainerSpec, volumes map[string]workload.Volume) (l lodging) {
+	if len(p.Homes)+len(p.protected) == 0 {
+		return l
+	}
+	for _, m := range spec.Mounts {
+		key := m.DataKey(s.app.Record.Name, volumes)
+		h := p.Homes[key]
+		l.unprepared = l.unprepared || p.protected[key] && h.Dir == ""
+		l.wait, l.standby = cmp.Or(l.wait, h.Wait), append(l.standby, h.Standby...)
+		if h.Revision != 0 {
+			l.revisions = append(l.revisions, h.Revision)
+		}
+		if h.Node != "" && s.def.Mode != workload.ModeGlobal {
+			if l.node = cmp.Or(l.node, h.Node); l.node != h.Node {
+				l.wait = cmp.Or(l.wait, "its volumes are on different nodes: move them to one with `piccolo volume move`")
+			}
+		}
+		if h.Dir != "" || h.Generation != 0 {
+			if l.mounts == nil {
+				l.mounts = map[string]workload.MountHome{}
+			}
+			l.mounts[m.Source] = workload.MountHome{Dir: h.Dir, Generation: h.Generation}
+		}
+	}
+	return l
+}
+
+// preparedFor reports whether the data allows new containers of an app revision.
+func (l lodging) preparedFor(revision int) bool {
+	return !slices.ContainsFunc(l.revisions, func(r int) bool { return r != revision })
+}
+
+// unpin drops the pin of a service that follows its data, unless it also mounts a host path that stays behind.
+func (p *planner) unpin(s *service, def *workload.Service, volumes map[string]workload.Volume) {
+	behind := func(m workload.Mount) bool {
+		key := m.DataKey(s.app.Record.Name, volumes)
+		return m.Type == workload.MountBind && key != "" && p.Homes[key].Node == ""
+	}
+	if p.lodge(s, def.Spec, volumes).node != "" && !slices.ContainsFunc(def.Spec.Mounts, behind) {
+		def.Placement.Node = ""
+	}
+}
+
+// settle applies the Homes to an instance.
+func (p *planner) settle(it *item) {
+	s, had := it.slot.service, it.Homes
+	l := p.lodge(s, it.Spec, it.Volumes)
+	it.Homes, it.Wait, it.homed = l.mounts, l.wait, l.node != ""
+	if it.astray = it.homed && l.node != it.board.Node.ID; it.astray {
+		it.Homes, it.Wait = had, cmp.Or(l.wait, "its data is on "+p.nameOf(l.node))
+		return
+	}
+	for source, h := range had {
+		if l.unprepared && h.Dir != "" && l.mounts[source].Dir == "" { // never go back to the plain data
+			it.Homes, it.Wait = had, cmp.Or(it.Wait, waitUnprepared)
+		}
+	}
+	if !it.want && !s.gone && s.app.moving() && !l.preparedFor(s.app.def.Revision) {
+		it.Wait = cmp.Or(it.Wait, waitRevision)
+	}
+	if why := it.board.older(workload.Instance{Homes: it.Homes}.Requires()); why != "" {
+		it.Wait = cmp.Or(it.Wait, it.board.Node.Name+" "+why)
+	}
+}
+
+func (p *planner) nameOf(node string) string {
+	if b := p.boardOf(node); b != nil {
+		return b.Node.Name
+	}
+	return "node " + node + ", which is not in the cluster"
+}
+
+// awaitsData returns why no node may run the requested instance for now, or "".
+func (p *planner) awaitsData(q ask) string {
+	s := q.slot.service
+	l := p.lodge(s, q.def.Spec, q.volumes)
+	moves := slices.ContainsFunc(q.slot.items, func(it *item) bool { return it.def == q.def })
+	switch {
+	case l.wait != "":
+		return l.wait
+	case l.unprepared:
+		return waitUnprepared
+	case l.node != "" && p.boardOf(l.node) == nil:
+		return "its data is on " + p.nameOf(l.node)
+	case q.def == &s.def && s.app.moving() && !moves && !l.preparedFor(s.app.def.Revision):
+		return waitRevision
+	}
+	return ""
+}
+
+// awayFromData returns a reason if the Homes rule out b for the requested instance.
+func (p *planner) awayFromData(q ask, b *board) string {
+	l := p.lodge(q.slot.service, q.def.Spec, q.volumes)
+	if l.node != "" && l.node != b.Node.ID {
+		return "does not have its data, which is on " + p.nameOf(l.node)
+	}
+	return b.older(workload.Instance{Homes: l.mounts}.Requires())
+}
+
+// waitsForData reports whether the slot's instance is stopped, or cannot be placed, because of a Home.
+func (p *planner) waitsForData(sl *slot) bool {
+	s := sl.service
+	return slices.ContainsFunc(sl.items, func(it *item) bool { return it.Wait != "" }) ||
+		sl.pending && p.awaitsData(ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes}) != ""
+}
+
+// followData moves a slot whose data is now on another node, and reports whether the slot has such an instance.
+func (p *planner) followData(sl *slot) bool {
+	astray := slices.DeleteFunc(slices.Clone(sl.items), func(it *item) bool { return !it.astray })
+	if len(astray) == 0 {
+		return false
+	}
+	for _, it := range astray {
+		fenced := it.board.Released || !it.Exclusive && !sl.service.def.Exclusive
+		if !it.stopConfirmed() && !(it.board.Lost && fenced) {
+			return true
+		}
+	}
+	from := astray[0]
+	if len(astray) == len(sl.items) {
+		def, of := sl.service.source(from)
+		i := sl.service.instance(sl, def, of)
+		to, reason := p.find(ask{slot: sl, def: def, volumes: of.Volumes, instead: from})
+		if to == nil {
+			p.wait(sl, i, reason)
+			return true
+		}
+		p.remove(from, "")
+		p.put(&item{Instance: i, board: to, slot: sl, want: def == &sl.service.def, def: def}, from.board, from.Wait)
+		astray = astray[1:]
+	}
+	for _, it := range astray {
+		p.remove(it, it.Wait)
+	}
+	return true
+}
+
+// reserveStandby charges each service's memory to the nodes that stand by for its data, and lists its image for them.
+func (p *planner) reserveStandby(a *app) {
+	for _, s := range a.services {
+		if len(s.wanted) == 0 {
+			continue
+		}
+		l := p.lodge(s, s.def.Spec, a.def.Volumes)
+		for _, b := range p.boards {
+			if !slices.Contains(l.standby, b.Node.ID) || b.Node.ID == l.node {
+				continue
+			}
+			if s.count[b.index] == 0 {
+				b.memory += s.def.Spec.Reservations.Memory
+			}
+			spec := workload.ContainerSpec{Image: s.def.Spec.Image, Platform: s.def.Spec.Platform, PullPolicy: s.def.Spec.PullPolicy}
+			p.out.Standby[b.Node.ID] = append(p.out.Standby[b.Node.ID], workload.Instance{App: a.Record.Name, Service: s.name, Spec: spec})
+		}
+	}
+}
+
+// Candidates returns the IDs of the nodes that can run the given services of an app together, regardless of where their
+// data is. Nodes that already run them come first, then a node that they are pinned to, then the least loaded ones.
+func (s Situation) Candidates(name string, services []string) []string {
+	p := newPlanner(s)
+	for _, a := range p.apps {
+		p.begin(a)
+	}
+	p.account()
+	a := p.byName[name]
+	if a == nil {
+		return nil
+	}
+	var found []*board
+	near := map[*board]int{}
+	for _, b := range p.boards {
+		fits := b.unready() == ""
+		for _, it := range slices.Clone(b.items) {
+			if it.App == name && slices.Contains(services, it.Service) {
+				b.drop(it)
+				near[b] += 2
+			}
+		}
+		for _, def := range a.def.Services {
+			if !slices.Contains(services, def.Name) {
+				continue
+			}
+			sv := a.byName[def.Name]
+			if def.Placement.Node != "" && forbids(&def, b.Node) == "" {
+				near[b]++
+			}
+			if pinnedForData(def) {
+				def.Placement.Node = ""
+			}
+			if !slices.ContainsFunc(p.out.Standby[b.Node.ID], func(i workload.Instance) bool { return i.App == name && i.Service == def.Name }) {
+				b.memory += def.Spec.Reservations.Memory
+			}
+			b.cpu += nano(def.Spec.Reservations.CPU)
+			room := (def.Spec.Reservations.Memory == 0 || b.memory <= b.memoryAll) && (def.Spec.Reservations.CPU == 0 || b.cpu <= b.cpuAll)
+			q := ask{slot: &slot{service: sv}, def: &def}
+			fits = fits && room && cmp.Or(forbids(&def, b.Node), b.older(sv.requires), b.lacks(&def), q.unconnected(b), b.collides(q)) == ""
+		}
+		if fits {
+			found = append(found, b)
+		}
+	}
+	slices.SortStableFunc(found, func(x, y *board) int {
+		return cmp.Or(cmp.Compare(near[y], near[x]), cmp.Compare(x.share(), y.share()), cmp.Compare(len(x.items), len(y.items)))
+	})
+	var out []string
+	for _, b := range found {
+		out = append(out, b.Node.ID)
+	}
+	return out
+}
+
+// pinnedForData reports whether a service's pin only records where its writable host paths are. Those can be moved,
+// unlike read-only paths and node addresses.
+func pinnedForData(s workload.Service) bool {
+	fixed := func(m workload.Mount) bool {
+		return m.Type == workload.MountBind && m.ReadOnly && !workload.OnEveryBoard(m.Source)
+	}
+	return slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountBind && holdsData(m) }) &&
+		!slices.ContainsFunc(s.Spec.Mounts, fixed) &&
+		!slices.ContainsFunc(s.Spec.Ports, func(p workload.PublishedPort) bool { return p.HostIP != "" && p.HostIP != "0.0.0.0" })
+}
