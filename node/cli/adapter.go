@@ -155,6 +155,8 @@ func flagOf(f reflect.StructField) ucli.Flag {
 		}
 	case kind == reflect.String:
 		return &ucli.StringFlag{Name: name, Usage: usage, Value: value}
+	case kind == reflect.Bool && name == "yes":
+		return yesFlag()
 	case kind == reflect.Bool:
 		return &ucli.BoolFlag{Name: name, Usage: usage}
 	case kind == reflect.Int:

@@ -27,6 +27,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network/tunnel"
@@ -61,6 +62,12 @@ func (a *app) daemonCommands() []command {
 		path: "read-upload", hidden: true, usage: "parse Compose files uploaded through the console (started by the daemon)",
 		help:  "Receives the location of the files from the daemon and returns the parsed app.",
 		local: func(c *ucli.Context) error { return deploy.Main(c.Context, a.streams.In, a.streams.Out) },
+	}, {
+		path: transfer.Command, args: "JOB", hidden: true, usage: "read, replace or remove a volume's files (started by the daemon)",
+		help: "JOB is JSON.",
+		local: func(c *ucli.Context) error {
+			return transfer.Main(c.Context, c.Args().First(), a.streams.In, a.streams.Out, a.streams.Err)
+		},
 	}, {
 		path: "upgrade-begin", args: "TRIAL", hidden: true,
 		usage: "save the current binary and start piccolo-upgrade.service (started by the daemon)",

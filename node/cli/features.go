@@ -6,11 +6,13 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/silence"
+	"piccolo.io/piccolo/node/feature/volume"
 )
 
 func featureCommands() []op.Command {
 	return slices.Concat(
 		expected.Commands(),
 		silence.Commands(),
+		volume.Commands(),
 	)
 }

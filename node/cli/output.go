@@ -212,20 +212,28 @@ func (g *grid) add(cells ...string) {
 func (g *grid) addValues(values ...any) {
 	cells := make([]string, len(values))
 	for i, value := range values {
-		switch v := value.(type) {
-		case time.Time:
-			cells[i] = ago(v, g.app.now())
-		case op.Age:
-			cells[i] = age(time.Time(v), g.app.now())
-		case map[string]string:
-			cells[i] = labelText(v)
-		case []string:
-			cells[i] = strings.Join(v, ", ")
-		default:
-			cells[i] = fmt.Sprint(v)
-		}
+		cells[i] = g.cell(value)
 	}
 	g.add(cells...)
+}
+
+func (g *grid) cell(value any) (joined string) {
+	switch v := value.(type) {
+	case time.Time:
+		return ago(v, g.app.now())
+	case op.Age:
+		return age(time.Time(v), g.app.now())
+	case map[string]string:
+		return labelText(v)
+	case []string:
+		return strings.Join(v, ", ")
+	case []any:
+		for _, part := range v {
+			joined += g.cell(part)
+		}
+		return joined
+	}
+	return fmt.Sprint(value)
 }
 
 // write renders the table without borders, like kubectl and docker.

@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/silence"
+	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -19,11 +20,12 @@ func ServeFeatures(s *api.Service, m *master.Master, identity *pki.Identity) {
 	h.Identity = identity
 	expected.Serve(h)
 	silence.Serve(h)
+	volume.Serve(h)
 }
 
 // serveNode adds the parts of the features that run on every node.
 func serveNode(n *feature.Node) {
-	_ = n
+	volume.ServeNode(n)
 }
 
 // buildFeatures creates what serveNode needs. Its functions may be called once the agent exists.

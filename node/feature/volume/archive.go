@@ -1,0 +1,133 @@
+package volume
+
+import (
+	"context"
+	"io"
+	"slices"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/topology"
+)
+
+// ExportRequest selects the files to export.
+type ExportRequest struct {
+	Volume string `json:"-" path:"volume"`
+	// Node selects one copy, which may be an old one. It is required if the volume has files on several nodes.
+	Node string `json:"-" query:"node" help:"export the copy on {NODE}"`
+	// Stop stops the volume's services during the export, so that the archive is consistent.
+	Stop bool      `json:"-" query:"stop" help:"stop the volume's services during the export"`
+	To   io.Writer `json:"-" download:"binary"`
+}
+
+// Export downloads a volume as a tar archive. If it fails after the first byte, the connection is aborted.
+var Export = op.Op[ExportRequest, op.None]{
+	ID: "exportVolume", Route: "POST /api/v1/volumes/{volume}/export", Summary: "download a volume as a tar archive",
+	Needs: auth.ContainersExec, On: func(r ExportRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
+	Audit: func(r ExportRequest) (string, string) { return "export volume", r.Volume },
+}
+
+// ImportRequest carries an archive.
+type ImportRequest struct {
+	Volume string `json:"-" path:"volume"`
+	// Node is required if the volume has files on several nodes, or on none.
+	Node string `json:"-" query:"node" help:"import into the copy on {NODE}"`
+	// Strip is the number of leading components to remove from each path.
+	Strip int       `json:"-" query:"strip_components" flag:"strip-components" help:"remove {N} leading components from each path, as tar does"`
+	From  io.Reader `json:"-" upload:"binary"`
+}
+
+// Imported is the result of an import.
+type Imported struct {
+	// Node is the name of the node.
+	Node string `json:"node"`
+	// Replaced is the path on that node of the previous contents, if there were any.
+	Replaced string `json:"replaced,omitempty"`
+}
+
+// Import replaces the contents of a volume with a tar archive, which may be compressed with gzip or zstd. No service
+// may be running with the volume. The previous contents are kept.
+var Import = op.Op[ImportRequest, Imported]{
+	ID: "importVolume", Route: "POST /api/v1/volumes/{volume}/import", Summary: "replace a volume's files with a tar archive",
+	Needs: auth.ContainersExec, On: func(r ImportRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
+	Audit: func(r ImportRequest) (string, string) { return "import volume", r.Volume },
+	Check: func(r ImportRequest) error {
+		if r.Strip < 0 {
+			return api.Invalidf("invalid number of components to strip %d: must not be negative", r.Strip)
+		}
+		return nil
+	},
+}
+
+// nodeOf returns the node that the user has named, or else the only one that has the volume.
+func (s *server) nodeOf(v place.Volume, name string) (topology.Node, error) {
+	if name != "" {
+		return s.Cluster.Node(name)
+	}
+	n, err := s.places.Where(v.Data)
+	if err != nil && !n.Lost() {
+		return n, api.Classify(err).WithHint("choose a node with --node")
+	}
+	return n, err
+}
+
+func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) error {
+	v, err := s.find(p, r.Volume)
+	if err != nil {
+		return err
+	}
+	if v.Protection.Copies != nil {
+		return protected(v)
+	}
+	n, err := s.nodeOf(v, r.Node)
+	if err != nil {
+		return err
+	}
+	if r.Stop {
+		hold, err := s.places.Hold(ctx, "exporting its data", v.Data)
+		if err != nil {
+			return err
+		}
+		defer hold.Release()
+		ctx = hold.Context()
+	}
+	return transfer.On(s.Host, n.ID).Export(ctx, v.Place, r.To)
+}
+
+func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRequest) (out Imported, err error) {
+	v, err := s.find(p, r.Volume)
+	if err != nil {
+		return out, err
+	}
+	if v.Protection.Copies != nil {
+		return out, protected(v)
+	}
+	if len(s.Users(v.Key)) > 0 {
+		return out, api.Conflictf("volume %s is in use", r.Volume).WithHint("run `piccolo app stop %s` first", v.App)
+	}
+	hold, err := s.places.Hold(ctx, "importing its data", v.Data) // in case the app is started meanwhile
+	if err != nil {
+		return out, err
+	}
+	defer hold.Release()
+	n, err := s.nodeOf(v, r.Node)
+	if err != nil {
+		return out, err
+	}
+	nodes := s.places.Nodes(v.Data)
+	if len(nodes) > 0 && !slices.Contains(nodes, n.ID) {
+		return out, api.Conflictf("volume %s is not on node %s", r.Volume, n.Name).WithHint("move it there with `piccolo volume move`")
+	}
+	if err := s.sharedPath(n.ID, v.Place, s.together(v)...); err != nil {
+		return out, err
+	}
+	out.Node = n.Name
+	out.Replaced, err = transfer.On(s.Host, n.ID).Import(hold.Context(), v.Place, r.From, transfer.Options{Strip: r.Strip})
+	if err == nil && len(nodes) == 0 {
+		err = hold.Set(n.ID, v.Data)
+	}
+	return out, err
+}

@@ -1,0 +1,249 @@
+package volume
+
+import (
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/google/renameio/v2"
+	"github.com/klauspost/compress/zstd"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+)
+
+// Commands returns the feature's commands.
+func Commands() []op.Command {
+	return []op.Command{{
+		Path: "volume", Usage: "manage the data of apps",
+		Help:     "A volume is a named volume or a writable bind mount. Commands name it APP/VOLUME, as `piccolo volume ls` shows it.",
+		Examples: []string{"piccolo volume ls", "piccolo volume move shop/db board-3"},
+	}, {
+		Path: "volume ls", Usage: "list the volumes of apps and the nodes that store them", Stale: true,
+		Help:     "A volume without an app is left over from a removed app. Run `piccolo volume rm NAME` to delete its files.",
+		Examples: []string{"piccolo volume ls", "piccolo volume ls --app shop", "piccolo volume ls -o json"},
+		Action:   op.Custom(runList),
+	}, {
+		Path: "volume show", Args: "VOLUME", Usage: "describe a volume and its copies", Examples: []string{"piccolo volume show shop/db"},
+		Action: op.Custom(runShow),
+	}, {
+		Path: "volume move", Args: "VOLUME [NODE]", Usage: "move a volume and its services to another node",
+		Help: "The services stop while their files are copied, and all their volumes move together. The source keeps an old copy " +
+			"until you run `piccolo volume rm --old`. If the move fails or is interrupted, the services start again on the source.",
+		Examples: []string{"piccolo volume move shop/db board-3"},
+		Action:   op.Custom(runMove),
+	}, {
+		Path: "volume export", Args: "VOLUME FILE", Usage: "save a volume as a tar archive",
+		Help:     "FILE is compressed if its name ends in .gz, .tgz or .zst. Use - for standard output. Use --stop for a database.",
+		Examples: []string{"piccolo volume export shop/db db.tar.zst --stop", "piccolo volume export shop/uploads - | tar t"},
+		Action:   op.Custom(runExport),
+	}, {
+		Path: "volume import", Args: "VOLUME FILE", Usage: "replace a volume's files with a tar archive",
+		Help: "The app must be stopped. The archive may be compressed with gzip or zstd. Use - for standard input. The previous " +
+			"contents are kept until you run `piccolo volume rm --old`.",
+		Examples: []string{"piccolo volume import shop/db db.tar.zst", "piccolo volume import shop/db - < db.tar"},
+		Action:   op.Custom(runImport),
+	}, {
+		Path: "volume rm", Args: "VOLUME", Usage: "delete the files of a volume",
+		Help:     "The current files of a volume can be deleted only if no service mounts it.",
+		Examples: []string{"piccolo volume rm shop/db --old", "piccolo volume rm piccolo-shop-db"},
+		Action:   op.Custom(runRemove),
+	}}
+}
+
+func runList(ctx context.Context, c op.Doer, q VolumeQuery) (op.Output, error) {
+	q.Sizes = true
+	list, err := List.Call(ctx, c, q)
+	if err != nil && api.Classify(err).Kind == api.KindNotFound { // older masters list only named volumes
+		_, err = api.ListVolumes.Spec().Send(ctx, c, api.AppQuery{App: q.App}, &list)
+	}
+	out := op.Output{Value: list, Text: "No volumes found.", Columns: []string{"APP", "VOLUME", "NODE", "NAME", "IN USE BY", "SIZE", "NOTE"}}
+	for _, v := range list {
+		out.Rows = append(out.Rows, []any{v.App, v.Volume, v.node(), v.Name, v.UsedBy, v.size(), v.notes()})
+	}
+	return out, err
+}
+
+func (c VolumeCopy) node() any {
+	if c.AsOf != nil { // the node is lost
+		return []any{c.NodeName, " (as of ", *c.AsOf, ")"}
+	}
+	return c.NodeName
+}
+
+func (c VolumeCopy) size() any {
+	if c.Bytes == nil {
+		return ""
+	}
+	return op.Bytes(*c.Bytes)
+}
+
+func (c VolumeCopy) notes() (notes []string) {
+	if c.Old {
+		notes = append(notes, "old copy")
+	}
+	if len(c.Replaced) > 0 {
+		notes = append(notes, "keeps replaced contents")
+	}
+	return notes
+}
+
+func runShow(ctx context.Context, c op.Doer, ref string) (op.Output, error) {
+	d, err := Show.Call(ctx, c, ref)
+	out := op.Output{Value: d, Columns: []string{"NODE", "NAME", "IN USE BY", "SIZE", "NOTE"}}
+	line := func(label, text string) { out.Page = append(out.Page, fmt.Sprintf("%-12s%s", label, text)) }
+	line("Volume", ref)
+	if d.Data != nil {
+		line("Services", strings.Join(d.Data.Services, ", "))
+	}
+	for _, v := range d.Copies {
+		out.Rows = append(out.Rows, []any{v.node(), v.Name, v.UsedBy, v.size(), v.notes()})
+		for _, path := range v.Replaced {
+			line("Replaced", path+" on "+v.NodeName)
+		}
+	}
+	return out, err
+}
+
+// consent is the flag of a command that asks for confirmation.
+type consent struct {
+	Yes bool `help:"do not prompt for confirmation"`
+}
+
+func runMove(ctx context.Context, c op.Doer, r struct {
+	MoveRequest
+	consent
+}) (op.Output, error) {
+	if r.NoCopy && r.Node != "" {
+		question := fmt.Sprintf("The services of %s will use the files on %s, which may be old or missing. Continue?", r.Volume, r.Node)
+		if err := op.TerminalOf(ctx).Confirm(question); err != nil {
+			return op.Output{}, err
+		}
+	}
+	m, err := Move.Call(ctx, c, r.MoveRequest)
+	return op.Output{Value: m, Text: m.String()}, err
+}
+
+// String describes the move in a sentence or two.
+func (m Moved) String() string {
+	text := fmt.Sprintf("Moved %s to %s.", strings.Join(m.Volumes, ", "), m.To)
+	if m.From != "" && m.Bytes > 0 {
+		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run `piccolo volume rm VOLUME --old`.", m.From, op.Bytes(m.Bytes))
+	}
+	return text
+}
+
+// archiveFile is the second argument of export and import.
+type archiveFile struct {
+	File string `arg:""`
+}
+
+func runExport(ctx context.Context, c op.Doer, r struct {
+	ExportRequest
+	archiveFile
+}) (op.Output, error) {
+	t := op.TerminalOf(ctx)
+	if r.File == "-" && t.OutIsTerminal {
+		return op.Output{}, api.Invalidf("refusing to write an archive to a terminal").WithHint("specify a file, or redirect standard output")
+	}
+	d, err := Show.Call(ctx, c, r.Volume)
+	if err != nil {
+		return op.Output{}, err
+	}
+	var total int64
+	if i := slices.IndexFunc(d.Copies, func(v VolumeCopy) bool { return !v.Old && v.Bytes != nil }); i >= 0 && r.Node == "" {
+		total = *d.Copies[i].Bytes
+	}
+	if d.InUse && !r.Stop && r.Node == "" {
+		t.Note("Warning: the volume is in use, so files may change during the export. Use --stop for a database.")
+	}
+	download := func(w io.Writer) error {
+		r.To = op.Counting(ctx, "exporting "+r.Volume, total, w)
+		_, err := Export.Call(ctx, c, r.ExportRequest)
+		return err
+	}
+	if r.File == "-" {
+		return op.Output{Quiet: true}, download(t.Out)
+	}
+	return op.Output{Value: op.Outcome{Done: "exported"}, Text: "Saved as " + r.File + "."}, save(r.File, download)
+}
+
+// save creates or replaces a file only if fill succeeds. It compresses according to the file's extension.
+func save(name string, fill func(io.Writer) error) error {
+	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
+		return api.Invalidf("%s is not a regular file", name).WithHint("use - and redirect standard output")
+	}
+	f, err := renameio.NewPendingFile(name, renameio.WithTempDir(filepath.Dir(name)), renameio.WithStaticPermissions(0o600))
+	if err != nil {
+		return api.Invalidf("cannot save the archive: %w", err)
+	}
+	defer func() { _ = f.Cleanup() }() // no-op after a successful replace
+	switch filepath.Ext(name) {
+	case ".gz", ".tgz":
+		w := gzip.NewWriter(f)
+		err = errors.Join(fill(w), w.Close())
+	case ".zst":
+		w, _ := zstd.NewWriter(f, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20)) // the options are valid
+		err = errors.Join(fill(w), w.Close())
+	default:
+		err = fill(f)
+	}
+	if err != nil {
+		return err
+	}
+	return f.CloseAtomicallyReplace()
+}
+
+func runImport(ctx context.Context, c op.Doer, r struct {
+	ImportRequest
+	archiveFile
+}) (op.Output, error) {
+	t := op.TerminalOf(ctx)
+	in, total := t.In, int64(0)
+	if r.File != "-" {
+		f, err := os.Open(r.File)
+		if err != nil {
+			return op.Output{}, api.Invalidf("cannot read the archive: %w", err)
+		}
+		defer f.Close()
+		if info, err := f.Stat(); err == nil && info.IsDir() {
+			return op.Output{}, api.Invalidf("%s is a directory", r.File).WithHint("pipe `tar -c -C %s .` to this command, with - as FILE", r.File)
+		} else if err == nil {
+			total = info.Size()
+		}
+		in = f
+	} else if t.InIsTerminal {
+		return op.Output{}, api.Invalidf("refusing to read an archive from a terminal").WithHint("specify a file, or redirect standard input")
+	}
+	r.From = io.TeeReader(in, op.Counting(ctx, "importing "+r.Volume, total, io.Discard))
+	done, err := Import.Call(ctx, c, r.ImportRequest)
+	text := fmt.Sprintf("Imported %s on %s.", r.Volume, done.Node)
+	if done.Replaced != "" {
+		text += fmt.Sprintf(" The previous contents are kept in %s until you run `piccolo volume rm %s --old`.", done.Replaced, r.Volume)
+	}
+	return op.Output{Value: done, Text: text}, err
+}
+
+func runRemove(ctx context.Context, c op.Doer, r struct {
+	RemoveRequest
+	consent
+}) (op.Output, error) {
+	what := "all files of " + r.Volume
+	if r.Old {
+		what = "the old copies and replaced contents of " + r.Volume
+	}
+	if r.Node != "" {
+		what += " on " + r.Node
+	}
+	if err := op.TerminalOf(ctx).Confirm("This permanently deletes " + what + ". Continue?"); err != nil {
+		return op.Output{}, err
+	}
+	done, err := Remove.Call(ctx, c, r.RemoveRequest)
+	return op.Output{Value: done, Text: "Deleted " + what + "."}, err
+}

@@ -1,0 +1,203 @@
+package volume
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// VolumeCopy is the files of a volume on one node. For a bind mount, Name is the host path.
+type VolumeCopy struct {
+	workload.KeptVolume
+	// Path is the host path of a bind mount.
+	Path string `json:"path,omitempty"`
+	// Old means that the volume has moved to another node. No service uses this copy again.
+	Old bool `json:"old,omitempty"`
+	// Bytes is the size without holes. It is absent unless it was requested and the node measured it in time.
+	Bytes *int64 `json:"bytes,omitempty"`
+	// Replaced lists the paths of the earlier contents that imports, moves and restores have kept. It comes with Bytes.
+	Replaced []string `json:"replaced,omitempty"`
+
+	// key is that of workload.Data.
+	key   string
+	place transfer.Place
+}
+
+// Ref returns the volume's name on the command line: "APP/NAME", or Name if no app defines it.
+func (c VolumeCopy) Ref() string {
+	if c.App == "" {
+		return c.Name
+	}
+	return c.App + "/" + c.Volume
+}
+
+// VolumeQuery selects the volumes to list.
+type VolumeQuery struct {
+	// App limits the list to one app.
+	App string `query:"app" help:"show only volumes of {APP}"`
+	// Sizes asks the nodes to measure the files, for up to three seconds.
+	Sizes bool `query:"sizes"`
+}
+
+// List lists the named volumes and writable bind mounts on each node, including old copies and those of removed apps.
+var List = op.Op[VolumeQuery, []VolumeCopy]{
+	ID: "listVolumeCopies", Route: "GET /api/v1/volumes/copies", Summary: "list the volumes and bind mounts on each node",
+	Needs: auth.AppsRead, On: op.Filtered[VolumeQuery],
+}
+
+// VolumeDetail describes a volume.
+type VolumeDetail struct {
+	// Data is absent if no service mounts the volume.
+	Data *workload.Data `json:"data,omitempty"`
+	// InUse means that a service is running with the volume, or is about to.
+	InUse  bool         `json:"in_use"`
+	Copies []VolumeCopy `json:"copies"`
+}
+
+// Show describes a volume, which is named APP/NAME with an escaped slash. The nodes measure it for up to ten seconds.
+var Show = op.Op[string, VolumeDetail]{
+	ID: "getVolume", Route: "GET /api/v1/volumes/{volume}", Summary: "describe a volume", Needs: auth.AppsRead, On: OfVolume,
+}
+
+// listTime and showTime limit the measurements, and maxMeasuring is how many of them a request runs at a time.
+const listTime, showTime, maxMeasuring = 3 * time.Second, 10 * time.Second, 8
+
+func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]VolumeCopy, error) {
+	list := slices.DeleteFunc(s.copies(), func(c VolumeCopy) bool { return q.App != "" && c.App != q.App || !p.Sees(c.App) })
+	if q.Sizes {
+		s.measure(ctx, list, listTime)
+	}
+	return list, nil
+}
+
+func (s *server) show(ctx context.Context, p auth.Principal, ref string) (VolumeDetail, error) {
+	d := VolumeDetail{Copies: slices.DeleteFunc(s.copiesOf(ref), func(c VolumeCopy) bool { return !p.Sees(c.App) })}
+	if v, err := s.places.Find(ref); err == nil {
+		d.Data, d.InUse = &v.Data, len(s.Users(v.Key)) > 0
+	} else if len(d.Copies) == 0 {
+		return d, err
+	}
+	s.measure(ctx, d.Copies, showTime)
+	return d, nil
+}
+
+func (s *server) copiesOf(ref string) []VolumeCopy {
+	return slices.DeleteFunc(s.copies(), func(c VolumeCopy) bool { return c.Ref() != ref })
+}
+
+// copies returns all copies of all volumes, without sizes.
+func (s *server) copies() []VolumeCopy {
+	list, volumes := []VolumeCopy{}, s.places.All()
+	for _, kept := range s.Cluster.Volumes() {
+		c := VolumeCopy{KeptVolume: kept, key: kept.Name, place: transfer.Place{Volume: kept.Name}}
+		if i := slices.IndexFunc(volumes, func(v place.Volume) bool { return v.Ref() == c.Ref() && v.Key == c.key }); i >= 0 {
+			c.place = volumes[i].Place
+		}
+		list = append(list, c)
+	}
+	for _, l := range s.places.Locations() {
+		if l.Path != "" && !slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.Key == l.Key }) {
+			volumes = append(volumes, place.Volume{Data: workload.Data{Key: l.Key, Path: l.Path}, Place: transfer.Place{Path: l.Path}})
+		}
+	}
+	for _, v := range volumes {
+		if v.Path != "" {
+			list = append(list, s.bindCopies(v)...)
+		}
+	}
+	for i, c := range list {
+		l, moved := s.places.Location(c.key)
+		list[i].Old = moved && l.Node != c.Node
+	}
+	slices.SortFunc(list, func(a, b VolumeCopy) int { return a.Compare(b.KeptVolume) })
+	return list
+}
+
+func (s *server) bindCopies(v place.Volume) (list []VolumeCopy) {
+	l, _ := s.places.Location(v.Key)
+	for _, id := range slices.Concat(s.places.Nodes(v.Data), l.Old) {
+		n, err := s.Cluster.Node(id)
+		if err != nil { // removed
+			continue
+		}
+		c := VolumeCopy{Path: v.Path, key: v.Key, place: v.Place}
+		c.KeptVolume = workload.KeptVolume{Name: v.Path, App: v.App, Volume: v.Name, Node: id, NodeName: n.Name}
+		if n.Lost() {
+			c.AsOf = new(n.LostAt())
+		}
+		for _, i := range s.Cluster.Instances(v.App) {
+			if i.Node == id && slices.Contains(v.Services, i.Service) {
+				c.UsedBy = append(c.UsedBy, i.ID)
+			}
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// measure adds the sizes that the nodes report in time.
+func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var g errgroup.Group
+	g.SetLimit(maxMeasuring)
+	for i, c := range list {
+		if c.AsOf != nil {
+			continue
+		}
+		g.Go(func() error {
+			u, _ := transfer.On(s.Host, c.Node).Stat(ctx, c.place) // zero after an error
+			if list[i].Replaced = u.Kept; u.Exists {
+				list[i].Bytes = &u.Bytes
+			}
+			return nil
+		})
+	}
+	_ = g.Wait() // always nil
+}
+
+// sharedPath returns an error if a service on the node mounts a host path that is, or is inside, the place's path.
+// Services of the volumes in own do not count.
+func (s *server) sharedPath(node string, p transfer.Place, own ...place.Volume) error {
+	for _, app := range s.Apps() {
+		for _, i := range s.Cluster.Instances(app.Name) {
+			if i.Node != node || slices.ContainsFunc(own, func(v place.Volume) bool { return v.App == i.App && slices.Contains(v.Services, i.Service) }) {
+				continue
+			}
+			for _, path := range hostPaths(app, i.Service) {
+				if within(path, p.Path) {
+					return api.Conflictf("service %s/%s on node %s also mounts %s", i.App, i.Service, i.NodeName, path)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// hostPaths returns the host paths that a service mounts, except those that every node has.
+func hostPaths(app workload.App, service string) (paths []string) {
+	for _, s := range app.Services {
+		for _, m := range s.Spec.Mounts {
+			path := m.Source
+			if m.Type != workload.MountBind {
+				path = app.Volumes[m.Source].Bound()
+			}
+			if s.Name == service && path != "" && !workload.OnEveryBoard(path) {
+				paths = append(paths, path)
+			}
+		}
+	}
+	return paths
+}
+
+func within(path, dir string) bool { return dir != "" && strings.HasPrefix(path+"/", dir+"/") }

@@ -1,0 +1,313 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// MoveRequest names a volume and its destination.
+type MoveRequest struct {
+	Volume string `json:"-" path:"volume"`
+	// Node is the destination. The default is the best node that can run the services.
+	Node string `json:"node,omitempty" arg:""`
+	// NoCopy makes the services use whatever the destination has: an older copy, or nothing.
+	NoCopy bool `json:"no_copy,omitempty" flag:"no-copy" help:"use the files that NODE already has, even if they are old or missing"`
+}
+
+// Moved is the result of a move.
+type Moved struct {
+	// Volumes lists the volumes that moved together, as APP/NAME.
+	Volumes []string `json:"volumes"`
+	// From and To are node names. From is empty if nothing was copied.
+	From  string `json:"from,omitempty"`
+	To    string `json:"to"`
+	Bytes int64  `json:"bytes"`
+}
+
+// Move stops the services of a volume, copies all their volumes to another node and starts them there. The source
+// keeps an old copy. If the move fails or the caller disconnects, the services start again on the source.
+var Move = op.Op[MoveRequest, Moved]{
+	ID: "moveVolume", Route: "POST /api/v1/volumes/{volume}/move", Summary: "move a volume and its services to another node",
+	Needs: auth.AppsWrite, On: func(r MoveRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
+	Audit: func(r MoveRequest) (string, string) {
+		operation := "move volume to " + topology.Shorten(cmp.Or(r.Node, "another node"))
+		if r.NoCopy {
+			operation += " without copying"
+		}
+		return operation, r.Volume
+	},
+}
+
+func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
+	v, err := s.find(p, r.Volume)
+	if err != nil {
+		return Moved{}, err
+	}
+	if v.Protection.Copies != nil {
+		return Moved{}, protected(v)
+	}
+	m := &move{server: s, volumes: s.together(v)}
+	if err := m.prepare(p, r); err != nil {
+		return Moved{}, err
+	}
+	out := Moved{From: m.from.Name, To: m.to.Name}
+	for _, v := range m.volumes {
+		out.Volumes = append(out.Volumes, v.Ref())
+	}
+	if r.NoCopy {
+		lock, err := s.places.Lock(ctx, m.keys()...)
+		if err != nil {
+			return out, err
+		}
+		defer lock.Release()
+		return out, lock.Set(m.to.ID, m.data()...)
+	}
+	if out.Bytes, err = m.check(ctx); err != nil {
+		return out, err
+	}
+	return out, m.run(ctx)
+}
+
+// together returns v and the volumes that must be on the same node, because services mount several or share one.
+func (s *server) together(v place.Volume) []place.Volume {
+	group, all := []place.Volume{v}, s.places.All()
+	for i := 0; i < len(group); i++ {
+		for _, o := range all {
+			shares := func(service string) bool { return o.App == group[i].App && slices.Contains(group[i].Services, service) }
+			known := slices.ContainsFunc(group, func(g place.Volume) bool { return g.Ref() == o.Ref() })
+			if !known && !o.Remote && !o.Place.Definition.Floating && (o.Key == group[i].Key || slices.ContainsFunc(o.Services, shares)) {
+				group = append(group, o)
+			}
+		}
+	}
+	return group
+}
+
+// move is a move of plain volumes.
+type move struct {
+	*server
+	volumes  []place.Volume
+	from, to topology.Node
+	// parts lists what to copy.
+	parts []part
+}
+
+type part struct {
+	place.Volume
+	// isNew means that the destination did not have the place.
+	isNew bool
+}
+
+func (m *move) data() (data []workload.Data) {
+	for _, v := range m.volumes {
+		data = append(data, v.Data)
+	}
+	return data
+}
+
+func (m *move) keys() (keys []string) {
+	for _, v := range m.volumes {
+		keys = append(keys, v.Key)
+	}
+	return keys
+}
+
+// prepare checks the request against the masters' state, and chooses the nodes.
+func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
+	if !r.NoCopy {
+		if m.from, err = m.places.Where(m.volumes[0].Data); err != nil {
+			return err
+		}
+	}
+	candidates := m.candidates(m.volumes[0])
+	for _, v := range m.volumes {
+		if err := cmp.Or(m.places.Allow(p, v.Data), m.movable(v)); err != nil {
+			return err
+		}
+		allowed := m.candidates(v)
+		candidates = slices.DeleteFunc(candidates, func(id string) bool { return id == m.from.ID || !slices.Contains(allowed, id) })
+	}
+	const hint = "the node must be Ready and satisfy the services' pin, constraints, platform and reservations"
+	switch {
+	case r.Node == "" && r.NoCopy:
+		return api.Invalidf("a move without copying requires a node")
+	case r.Node == "" && len(candidates) == 0:
+		return api.Conflictf("no other node can run the services of volume %s", r.Volume).WithHint(hint)
+	case r.Node == "":
+		r.Node = candidates[0]
+	}
+	switch m.to, err = m.Cluster.Node(r.Node); {
+	case err != nil:
+		return err
+	case m.to.ID == m.from.ID:
+		return api.Conflictf("volume %s is already on node %s", r.Volume, m.to.Name)
+	case !slices.Contains(candidates, m.to.ID):
+		return api.Conflictf("node %s cannot run the services of volume %s", m.to.Name, r.Volume).WithHint(hint)
+	}
+	return nil
+}
+
+func (m *move) candidates(v place.Volume) []string {
+	app, err := m.Cluster.App(v.App)
+	if err != nil { // just removed
+		return nil
+	}
+	return m.Candidates(app, v.Services)
+}
+
+func (m *move) movable(v place.Volume) error {
+	app, err := m.Cluster.App(v.App)
+	global := func(s workload.Service) bool {
+		return s.Mode == workload.ModeGlobal && slices.Contains(v.Services, s.Name)
+	}
+	elsewhere := func(id string) bool { return m.from.ID != "" && id != m.from.ID }
+	switch {
+	case err != nil:
+		return err
+	case v.Protection.Copies != nil:
+		return api.Conflictf("volume %s has copies, but another volume of its service does not", v.Ref()).
+			WithHint("give them the same x-piccolo settings")
+	case v.Place.Definition.Floating, slices.ContainsFunc(app.Services, global):
+		return api.Conflictf("volume %s is floating or belongs to a global service, so each node has its own", v.Ref())
+	case slices.ContainsFunc(m.places.Nodes(v.Data), elsewhere):
+		return api.Conflictf("volume %s must move too, but it is not only on node %s", v.Ref(), m.from.Name)
+	}
+	return nil
+}
+
+// check asks the nodes whether the move can succeed, while the services still run. It returns the bytes to copy.
+func (m *move) check(ctx context.Context) (total int64, err error) {
+	op.Report(ctx, op.Progress{Text: "checking " + m.from.Name + " and " + m.to.Name})
+	from, to := transfer.On(m.Host, m.from.ID), transfer.On(m.Host, m.to.ID)
+	for i, v := range m.volumes {
+		contains := func(o place.Volume) bool { return o.Place.Path != v.Place.Path && within(v.Place.Path, o.Place.Path) }
+		same := func(o place.Volume) bool { return o.Place.String() == v.Place.String() }
+		if slices.ContainsFunc(m.volumes, contains) || slices.ContainsFunc(m.volumes[:i], same) {
+			continue
+		}
+		if err := cmp.Or(m.sharedPath(m.from.ID, v.Place, m.volumes...), m.sharedPath(m.to.ID, v.Place)); err != nil {
+			return 0, err
+		}
+		source, err := from.Stat(ctx, v.Place)
+		if err != nil {
+			return 0, err
+		} else if !source.Exists {
+			return 0, api.NotFoundf("node %s does not have the files of volume %s", m.from.Name, v.Ref()).
+				WithHint("mount their disk, or use --no-copy to move the services without any files")
+		}
+		there, err := to.Stat(ctx, v.Place)
+		if err != nil {
+			return 0, err
+		}
+		if total += source.Bytes; there.Free < total+transfer.Reserve {
+			return 0, api.Conflictf("not enough disk space on node %s: %s needed, %s free", m.to.Name, op.Bytes(total+transfer.Reserve), op.Bytes(there.Free)).
+				WithHint("free up space there, for example with `podman image prune --all`")
+		}
+		m.parts = append(m.parts, part{v, !there.Exists})
+	}
+	return total, m.checkReadOnly(ctx)
+}
+
+// checkReadOnly checks that the destination has the services' other host paths, which do not move.
+func (m *move) checkReadOnly(ctx context.Context) error {
+	for _, v := range m.volumes {
+		app, _ := m.Cluster.App(v.App) // checked by movable
+		for _, service := range v.Services {
+			for _, path := range hostPaths(app, service) {
+				if slices.ContainsFunc(m.volumes, func(o place.Volume) bool { return within(path, o.Place.Path) }) {
+					continue
+				}
+				if exists, err := transfer.On(m.Host, m.to.ID).Exists(ctx, transfer.Place{Path: path}); err != nil {
+					return err
+				} else if !exists {
+					return api.Conflictf("service %s/%s mounts %s read-only, which node %s does not have", v.App, service, path, m.to.Name).
+						WithHint("copy it there first: only writable paths move")
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (m *move) run(ctx context.Context) error {
+	op.Report(ctx, op.Progress{Text: "stopping the services"})
+	hold, err := m.places.Hold(ctx, "moving its data to "+m.to.Name, m.data()...)
+	if err != nil {
+		return err
+	}
+	defer hold.Release()
+	if err := m.movable(m.volumes[0]); err != nil { // another move may have finished before the hold began
+		return err
+	}
+	if err := hold.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
+		return err
+	}
+	if err := m.copy(hold.Context()); err != nil {
+		m.undo(ctx)
+		e := *api.Classify(err)
+		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
+		return &e
+	}
+	return hold.Set(m.to.ID, m.data()...)
+}
+
+// copy replaces nothing on the destination until all parts have arrived.
+func (m *move) copy(ctx context.Context) error {
+	from, to := transfer.On(m.Host, m.from.ID), transfer.On(m.Host, m.to.ID)
+	var all []*transfer.Staged
+	for _, p := range m.parts {
+		before, err := from.Stat(ctx, p.Place)
+		if err != nil {
+			return err
+		}
+		r, w := io.Pipe()
+		go func() {
+			text := fmt.Sprintf("copying %s to %s", p.Ref(), m.to.Name)
+			_ = w.CloseWithError(from.Export(ctx, p.Place, op.Counting(ctx, text, before.Bytes, w)))
+		}()
+		staged, err := to.Stage(ctx, p.Place, r, transfer.Options{Size: before.Bytes, File: before.File})
+		_ = r.Close() // ends the export
+		if err != nil {
+			return err
+		}
+		defer staged.Discard(ctx)
+		all = append(all, staged)
+		if after, err := from.Stat(ctx, p.Place); err != nil {
+			return err
+		} else if after.Fingerprint != before.Fingerprint {
+			return api.Conflictf("the files of volume %s changed while they were copied", p.Ref()).WithHint("stop whatever else writes to them")
+		}
+	}
+	for _, staged := range all {
+		if _, err := staged.Commit(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// undo removes the empty volumes that a failed move has created. Whatever remains is listed as an old copy.
+func (m *move) undo(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), showTime)
+	defer cancel()
+	to := transfer.On(m.Host, m.to.ID)
+	for _, p := range m.parts {
+		if !p.isNew {
+			continue
+		}
+		if u, err := to.Stat(ctx, p.Place); err == nil && (!u.Exists || u.Empty && to.Remove(ctx, p.Place) == nil) {
+			_ = m.places.Forget(ctx, p.Key, m.to.ID) // otherwise `volume rm` does
+		}
+	}
+}

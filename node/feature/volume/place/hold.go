@@ -1,0 +1,151 @@
+package place
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+)
+
+const (
+	// A hold expires after leaseTime. Its owner gives up after giveUp without a renewal, which leaves it time to stop.
+	leaseTime, renewEvery, giveUp = 30 * time.Second, 3 * time.Second, 20 * time.Second
+	// stopTimeout is how long Hold waits for the services to stop, and stopPoll how often it checks.
+	stopTimeout, stopPoll = 5 * time.Minute, 100 * time.Millisecond
+	releaseTimeout        = 10 * time.Second
+)
+
+type holdRecord struct {
+	Keys []string `json:"keys"`
+	// Reason is why the services wait. It is empty if they keep running.
+	Reason string `json:"reason,omitempty"`
+}
+
+// Hold is exclusive access to volumes.
+type Hold struct {
+	s      *Service
+	id     string
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+}
+
+// Lock excludes other holds on the data with the given keys, and leaves their services running.
+func (s *Service) Lock(ctx context.Context, keys ...string) (*Hold, error) {
+	return s.acquire(ctx, holdRecord{Keys: keys})
+}
+
+// Hold stops the services that use the data, and waits until they have stopped. reason is shown as their status.
+func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data) (*Hold, error) {
+	record := holdRecord{Reason: reason}
+	for _, d := range data {
+		record.Keys = append(record.Keys, d.Key)
+	}
+	h, err := s.acquire(ctx, record)
+	if err != nil {
+		return nil, err
+	}
+	err = s.h.Fresh(h.ctx) // no later plan starts the services
+	for i := 0; i < len(data) && err == nil; i++ {
+		err = h.awaitStop(data[i])
+	}
+	if err != nil {
+		h.Release()
+		return nil, err
+	}
+	return h, nil
+}
+
+func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error) {
+	if err := s.understood(); err != nil {
+		return nil, err
+	}
+	renewed := time.Now()
+	lease, err := s.h.Store.Grant(ctx, leaseTime)
+	if err != nil {
+		return nil, err
+	}
+	h := &Hold{s: s, id: rand.Text()}
+	err = loop.Retry(func() error {
+		others, revision, err := records.Readable(ctx, s.holds.Collection)
+		if err != nil {
+			return err
+		}
+		if len(others) >= maxHolds {
+			return api.Conflictf("too many volume operations: the limit is %d", maxHolds).WithHint("try again later")
+		}
+		for _, other := range others {
+			if slices.ContainsFunc(other.Value.Keys, func(key string) bool { return slices.Contains(record.Keys, key) }) {
+				return api.Conflictf("another operation on this volume is in progress").
+					WithHint("try again when it has finished; an interrupted one ends within %s", leaseTime)
+			}
+		}
+		return s.holds.Commit(ctx, s.holds.Collection.OpCheckAll(revision), s.holds.OpPut(h.id, 0, record, store.WithLease(lease)))
+	}, store.ErrConflict)
+	if err != nil {
+		return nil, err
+	}
+	h.ctx, h.cancel = context.WithCancelCause(ctx)
+	go h.renew(lease, renewed)
+	return h, nil
+}
+
+func (h *Hold) renew(lease store.LeaseID, renewed time.Time) {
+	lost := api.Unavailablef("this master lost contact with the others").WithHint("run `piccolo status`, then try again")
+	expiry := time.AfterFunc(giveUp-time.Since(renewed), func() { h.cancel(lost) })
+	defer expiry.Stop()
+	for wake.Sleep(h.ctx, renewEvery) {
+		sent := time.Now()
+		if err := h.s.h.Store.KeepAlive(h.ctx, lease); err == nil {
+			expiry.Reset(giveUp - time.Since(sent))
+		} else if errors.Is(err, store.ErrNotFound) {
+			h.cancel(lost)
+		}
+	}
+}
+
+func (h *Hold) awaitStop(d workload.Data) error {
+	for deadline := time.Now().Add(stopTimeout); ; {
+		users := h.s.h.Users(d.Key)
+		if len(users) == 0 {
+			return nil
+		}
+		for _, id := range users {
+			switch n, _ := h.s.h.Cluster.Node(id); { // a removed node's instances are about to leave the list
+			case n.Lost():
+				return api.Unavailablef("cannot stop the services of volume %s/%s: node %s is lost", d.App, d.Name, n.Name)
+			case time.Now().After(deadline):
+				return api.Unavailablef("the services of volume %s/%s on node %s did not stop within %s", d.App, d.Name, n.Name, stopTimeout)
+			}
+		}
+		if !wake.Sleep(h.ctx, stopPoll) {
+			return context.Cause(h.ctx)
+		}
+	}
+}
+
+// Context returns a context that is done when the hold ends. Use it for all work on the volumes.
+func (h *Hold) Context() context.Context { return h.ctx }
+
+// Set is like Service.Set, but fails if the hold has ended.
+func (h *Hold) Set(node string, data ...workload.Data) error { return h.Pin(node, "", data...) }
+
+// Pin is like Set, and also records that the node next is about to get a copy, which the services must not use yet.
+func (h *Hold) Pin(node, next string, data ...workload.Data) error {
+	return h.s.set(h.ctx, []store.Op{h.s.holds.OpCheck(h.id, store.AnyRevision)}, node, next, data)
+}
+
+// Release lets the services start again. It may be called more than once.
+func (h *Hold) Release() {
+	h.cancel(nil)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.ctx), releaseTimeout)
+	defer cancel()
+	_ = h.s.holds.Remove(ctx, h.id) // otherwise it expires
+}

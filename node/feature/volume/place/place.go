@@ -1,0 +1,266 @@
+package place
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// format is the format that introduced locations and holds.
+	format = 2
+	// maxLocations and maxHolds limit the records.
+	maxLocations, maxHolds = 1000, 32
+)
+
+// Volume is a named volume or writable bind mount of an app.
+type Volume struct {
+	workload.Data
+	Place transfer.Place
+}
+
+// Ref returns the volume's name on the command line.
+func (v Volume) Ref() string { return v.App + "/" + v.Name }
+
+// Location records the node that has the current files of a volume.
+type Location struct {
+	// Key is that of workload.Data. Path is set for a bind mount.
+	Key  string `json:"key"`
+	Path string `json:"path,omitempty"`
+	// Node is the ID of the node. Old lists the nodes that may have an older or incomplete copy.
+	Node string   `json:"node"`
+	Old  []string `json:"old,omitempty"`
+}
+
+// Service finds, locates and holds volumes. It works on every master.
+type Service struct {
+	h         *feature.Host
+	locations *records.Set[Location]
+	holds     *records.Set[holdRecord]
+}
+
+// New adds the records and their effect on placement to a node.
+func New(h *feature.Host) *Service {
+	s := &Service{
+		h: h,
+		locations: feature.Open[Location](h, records.Kind{
+			Prefix: "volumelocations", Tag: "volume-location", Noun: "moved volume", List: "piccolo volume ls", Format: format,
+		}),
+		holds: feature.Open[holdRecord](h, records.Kind{
+			Prefix: "volumeholds", Tag: "volume-hold", Noun: "volume operation", List: "piccolo volume ls", Format: format,
+		}),
+	}
+	h.Homes(s.homes)
+	h.Admit(s.admit)
+	return s
+}
+
+// admit refuses a new pin that a Location would override.
+func (s *Service) admit(app workload.App) error {
+	before, _ := s.h.Cluster.App(app.Name) // zero for a new app
+	for _, d := range app.Data() {
+		l, ok := s.Location(d.Key)
+		for _, name := range d.Services {
+			pin := app.Service(name).Placement.Node
+			unchanged := slices.ContainsFunc(before.Services, func(o workload.Service) bool { return o.Name == name && o.Placement.Node == pin })
+			if !ok || pin == "" || unchanged || before.Name == "" || d.Protection.Copies != nil {
+				continue
+			}
+			if n, err := s.h.Cluster.Node(pin); err == nil && n.ID != l.Node {
+				return api.Conflictf("service %s is pinned to %s, but volume %s/%s was moved to another node", name, pin, d.App, d.Name).
+					WithHint("run `piccolo volume move %s/%s %s` first", d.App, d.Name, pin)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *Service) homes() map[string]workload.Home {
+	homes := map[string]workload.Home{}
+	for _, l := range s.locations.Values() {
+		homes[l.Key] = workload.Home{Node: l.Node}
+	}
+	if len(homes) > 0 {
+		for _, v := range s.All() {
+			home, ok := homes[v.Key]
+			if v.Protection.Copies != nil || v.Remote { // its plain files no longer count
+				delete(homes, v.Key)
+			} else if _, err := s.h.Cluster.Node(home.Node); ok && err != nil {
+				home.Wait = fmt.Sprintf("volume %s was on a removed node: restore it, or run `piccolo volume move %[1]s NODE --no-copy`", v.Ref())
+				homes[v.Key] = home
+			}
+		}
+	}
+	for _, hold := range s.holds.Values() {
+		for _, key := range hold.Keys {
+			if home := homes[key]; hold.Reason != "" {
+				home.Wait = hold.Reason
+				homes[key] = home
+			}
+		}
+	}
+	return homes
+}
+
+// All returns the volumes of all apps.
+func (s *Service) All() (all []Volume) {
+	for _, app := range s.h.Apps() {
+		for _, d := range app.Data() {
+			all = append(all, Volume{d, transfer.PlaceOf(app, d)})
+		}
+	}
+	return all
+}
+
+// Find returns the volume named "APP/NAME", or an error for the user.
+func (s *Service) Find(ref string) (Volume, error) {
+	for _, v := range s.All() {
+		if v.Ref() == ref {
+			return v, nil
+		}
+	}
+	return Volume{}, NotFound(ref)
+}
+
+// NotFound returns the error for an unknown volume.
+func NotFound(ref string) error {
+	return api.NotFoundf("volume %q not found", topology.Shorten(ref)).WithHint("use the form APP/VOLUME, as listed by `piccolo volume ls`")
+}
+
+// Allow returns an error unless p may change every app that uses the data. Operators may not if an app has host access.
+func (s *Service) Allow(p auth.Principal, d workload.Data) error {
+	for _, v := range s.All() {
+		if v.Key == d.Key && !p.Sees(v.App) {
+			return fmt.Errorf("%w: volume %s/%s is also used by another app", auth.ErrDenied, d.App, d.Name)
+		} else if v.Key == d.Key {
+			if err := s.h.Cluster.MayReach(p, v.App); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// recordKey returns the store's key for a Data.Key, which may contain any character.
+func recordKey(key string) string {
+	sum := sha256.Sum256([]byte(key))
+	return hex.EncodeToString(sum[:16])
+}
+
+// Location returns the record for a Data.Key, if there is one.
+func (s *Service) Location(key string) (Location, bool) {
+	r, ok := s.locations.Get(recordKey(key))
+	return r.Value, ok
+}
+
+// Locations returns all records, including those of removed apps.
+func (s *Service) Locations() []Location { return s.locations.Values() }
+
+// Nodes returns the IDs of the nodes that have current files of the data. Each replica of a service may have its own.
+func (s *Service) Nodes(d workload.Data) []string {
+	if l, ok := s.Location(d.Key); ok {
+		return []string{l.Node}
+	}
+	var have, use []string
+	for _, v := range s.h.Cluster.Volumes() {
+		if v.Name == d.Volume {
+			if have = append(have, v.Node); len(v.UsedBy) > 0 {
+				use = append(use, v.Node)
+			}
+		}
+	}
+	if len(have) == 0 { // a bind mount, or a volume that its first container has yet to create
+		for _, i := range s.h.Cluster.Instances(d.App) {
+			if i.Node != "" && slices.Contains(d.Services, i.Service) {
+				use = append(use, i.Node)
+			}
+		}
+	}
+	if len(use) == 0 {
+		use = have
+	}
+	return slices.Compact(slices.Sorted(slices.Values(use)))
+}
+
+// Where returns the only node that has the data. It fails if there is none or several, or if that node is lost.
+func (s *Service) Where(d workload.Data) (topology.Node, error) {
+	var nodes []topology.Node
+	var names []string
+	for _, id := range s.Nodes(d) {
+		if n, err := s.h.Cluster.Node(id); err == nil {
+			nodes, names = append(nodes, n), append(names, n.Name)
+		}
+	}
+	switch {
+	case len(nodes) == 0:
+		return topology.Node{}, api.NotFoundf("no node has volume %s/%s", d.App, d.Name)
+	case len(nodes) > 1:
+		return topology.Node{}, api.Conflictf("volume %s/%s has separate files on several nodes: %s", d.App, d.Name, strings.Join(names, ", "))
+	case nodes[0].Lost():
+		return nodes[0], api.Unavailablef("volume %s/%s is on node %s, which is lost", d.App, d.Name, names[0])
+	}
+	return nodes[0], nil
+}
+
+// Set records in one write that node has the current files of the data. The nodes that had them keep old copies.
+func (s *Service) Set(ctx context.Context, node string, data ...workload.Data) error {
+	return s.set(ctx, nil, node, "", data)
+}
+
+// set commits ops together with the locations. Unless it is empty, also is a node that is about to get a copy.
+func (s *Service) set(ctx context.Context, ops []store.Op, node, also string, data []workload.Data) error {
+	if err := s.understood(); err != nil {
+		return err
+	}
+	count, seen := len(s.locations.All()), map[string]bool{}
+	for _, d := range data {
+		if seen[d.Key] { // shared by several apps
+			continue
+		}
+		seen[d.Key] = true
+		r, exists := s.locations.Get(recordKey(d.Key))
+		if !exists {
+			if count++; count > maxLocations {
+				return api.Conflictf("too many moved volumes: the limit is %d", maxLocations).WithHint("remove old copies with `piccolo volume rm`")
+			}
+		}
+		old := slices.DeleteFunc(slices.Concat(r.Value.Old, s.Nodes(d), []string{also}), func(id string) bool {
+			return id == node || !slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.ID == id })
+		})
+		l := Location{Key: d.Key, Path: d.Path, Node: node, Old: slices.Compact(slices.Sorted(slices.Values(old)))}
+		ops = append(ops, s.locations.OpPut(recordKey(d.Key), r.Revision, l))
+	}
+	return s.locations.Commit(ctx, ops...)
+}
+
+func (s *Service) understood() error {
+	masters := slices.DeleteFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.Role != topology.RoleMaster })
+	return topology.Understood(masters, format, "volume operations")
+}
+
+// Forget records that a node no longer has a copy. Remove the current copy last. The Location is deleted with the
+// last copy, or already with the last old copy of a named volume, which the nodes' reports then locate.
+func (s *Service) Forget(ctx context.Context, key, node string) error {
+	r, ok := s.locations.Get(recordKey(key))
+	if !ok {
+		return nil
+	}
+	l := r.Value
+	l.Old = slices.DeleteFunc(slices.Clone(l.Old), func(id string) bool { return id == node })
+	if len(l.Old) == 0 && (l.Node == node || l.Path == "") {
+		return s.locations.Commit(ctx, s.locations.Collection.OpDelete(r.Key, r.Revision))
+	}
+	return s.locations.Commit(ctx, s.locations.OpPut(r.Key, r.Revision, l))
+}

@@ -1,0 +1,129 @@
+package volume
+
+import (
+	"context"
+	"slices"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/topology"
+)
+
+// RemoveRequest selects the files to delete.
+type RemoveRequest struct {
+	// Volume is APP/NAME, or the Podman name or host path of a volume that no app defines.
+	Volume string `json:"-" path:"volume"`
+	// Old deletes only old copies and replaced contents.
+	Old bool `json:"-" query:"old" help:"delete only the old copies and replaced contents"`
+	// Node limits the removal to one node.
+	Node string `json:"-" query:"node" help:"delete only the files on {NODE}"`
+}
+
+// Removed is the result of a removal.
+type Removed struct {
+	// Nodes lists the names of the nodes on which files were deleted.
+	Nodes []string `json:"nodes"`
+}
+
+// Remove deletes the files of a volume. It refuses to delete the current files of a volume that a service mounts.
+var Remove = op.Op[RemoveRequest, Removed]{
+	ID: "removeVolume", Route: "DELETE /api/v1/volumes/{volume}", Summary: "delete a volume's files",
+	Needs: auth.NewAction("volumes:remove", auth.RoleAdmin), Flags: op.Long,
+	On: func(r RemoveRequest) auth.Resource { return OfVolume(r.Volume) },
+	Audit: func(r RemoveRequest) (string, string) {
+		operation := "remove volume"
+		if r.Old {
+			operation = "remove old copies of volume"
+		}
+		if r.Node != "" {
+			operation += " on " + topology.Shorten(r.Node)
+		}
+		return operation, r.Volume
+	},
+}
+
+func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) (Removed, error) {
+	out := Removed{Nodes: []string{}}
+	var keys []string
+	for _, c := range s.copiesOf(r.Volume) {
+		keys = append(keys, c.key)
+	}
+	if len(keys) == 0 {
+		return out, place.NotFound(r.Volume)
+	}
+	lock, err := s.places.Lock(ctx, keys...)
+	if err != nil {
+		return out, err
+	}
+	defer lock.Release()
+	copies, err := s.removable(r)
+	if err != nil {
+		return out, err
+	}
+	ctx = lock.Context()
+	for _, c := range copies {
+		node := transfer.On(s.Host, c.Node)
+		op.Report(ctx, op.Progress{Text: "deleting files on " + c.NodeName})
+		if r.Old && !c.Old {
+			err = node.RemoveOld(ctx, c.place)
+		} else if err = s.removeCopy(ctx, node, c); err == nil {
+			err = s.places.Forget(ctx, c.key, c.Node)
+		}
+		if err != nil {
+			return out, err
+		}
+		out.Nodes = append(out.Nodes, c.NodeName)
+	}
+	return out, nil
+}
+
+func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCopy) error {
+	if c.Path == "" && c.place.Path != "" { // a named volume that is bound to a host path
+		if err := node.Remove(ctx, transfer.Place{Volume: c.Name}); err != nil || !c.Old {
+			return err
+		}
+	}
+	return node.Remove(ctx, c.place)
+}
+
+// removable returns the copies that the request selects, old ones first, or an error if one of them must stay.
+func (s *server) removable(r RemoveRequest) ([]VolumeCopy, error) {
+	copies := s.copiesOf(r.Volume)
+	if r.Node != "" {
+		n, err := s.Cluster.Node(r.Node)
+		if err != nil {
+			return nil, err
+		}
+		if copies = slices.DeleteFunc(copies, func(c VolumeCopy) bool { return c.Node != n.ID }); len(copies) == 0 {
+			return nil, api.NotFoundf("volume %s has no files on node %s", r.Volume, n.Name)
+		}
+	}
+	var old, current []VolumeCopy
+	for _, c := range copies {
+		needs := func(v place.Volume) bool { return v.Key == c.key && slices.Contains(s.places.Nodes(v.Data), c.Node) }
+		n, err := s.Cluster.Node(c.Node)
+		switch {
+		case err != nil:
+			return nil, err
+		case n.Lost():
+			return nil, api.Unavailablef("volume %s has files on node %s, which is lost", r.Volume, n.Name).WithHint("choose another node with --node")
+		case r.Old && !c.Old:
+		case len(c.UsedBy) > 0 || slices.ContainsFunc(s.places.All(), needs):
+			return nil, api.Conflictf("the files of volume %s on node %s belong to a service", r.Volume, n.Name).
+				WithHint("use --old to delete only old copies, or remove the app first")
+		default:
+			if err := s.sharedPath(c.Node, c.place); err != nil {
+				return nil, err
+			}
+		}
+		if c.Old {
+			old = append(old, c)
+		} else {
+			current = append(current, c)
+		}
+	}
+	return append(old, current...), nil
+}

@@ -1,0 +1,312 @@
+package transfer
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/host/disk"
+)
+
+const (
+	// maxWindow limits the memory that a zstd stream may demand, and maxFile the size of a file including its holes.
+	maxWindow = 64 << 20
+	maxFile   = 4 << 40
+	// maxDepth limits the nesting of directories, and maxName the length of a path.
+	maxDepth, maxName = 256, 4096
+	// block is the size of the smallest hole. checkEvery is the number of bytes between checks of the free space.
+	block      = 4096
+	checkEvery = 4 << 20
+)
+
+// extract unpacks a tar archive, which may be compressed, into dir. It reads in to the end, and never writes outside dir.
+func extract(ctx context.Context, dir string, in io.Reader, strip int) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	x := &extractor{ctx: ctx, root: root, strip: strip, buffer: make([]byte, 64*block)}
+	switch err = x.all(in); {
+	case err == nil:
+		return nil
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
+		return api.Conflictf("not enough disk space in %s: an import leaves at least %s free", path.Dir(dir), op.Bytes(Reserve)).
+			WithHint("free up space, for example with `podman image prune --all`")
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return api.Invalidf("the archive is truncated, or is not a tar file")
+	}
+	return api.Invalidf("cannot extract the archive: %w", err)
+}
+
+type extractor struct {
+	ctx    context.Context
+	root   *os.Root
+	strip  int
+	buffer []byte
+	// open holds the directories around the current entry. Their attributes are set after their contents are written.
+	open []*tar.Header
+	// unchecked is the number of bytes written since the free space was checked.
+	unchecked int
+}
+
+func decompress(in io.Reader) (io.ReadCloser, error) {
+	r := bufio.NewReaderSize(in, 64<<10)
+	switch magic, _ := r.Peek(4); { // a later read fails too
+	case bytes.HasPrefix(magic, []byte{0x1f, 0x8b}):
+		return gzip.NewReader(r)
+	case bytes.Equal(magic, []byte{0x28, 0xb5, 0x2f, 0xfd}):
+		d, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(maxWindow))
+		if err != nil {
+			return nil, err
+		}
+		return d.IOReadCloser(), nil
+	}
+	return io.NopCloser(r), nil
+}
+
+// unending turns EOF into an error. Package tar would accept an archive that is cut off between two entries.
+type unending struct{ io.Reader }
+
+func (u unending) Read(b []byte) (int, error) {
+	n, err := u.Reader.Read(b)
+	switch {
+	case !errors.Is(err, io.EOF):
+		return n, err
+	case n > 0:
+		return n, nil
+	}
+	return 0, io.ErrUnexpectedEOF
+}
+
+func (x *extractor) all(in io.Reader) error {
+	plain, err := decompress(in)
+	if err != nil {
+		return err
+	}
+	defer plain.Close()
+	archive, found := tar.NewReader(unending{plain}), false
+	for {
+		h, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return err
+		}
+		name := h.Name
+		written, err := x.entry(h, archive)
+		if err != nil {
+			return fmt.Errorf("%.200q: %w", name, err)
+		}
+		found = found || written
+	}
+	if !found {
+		return errors.New("it contains no files")
+	}
+	for { // verifies the checksum of a compressed archive
+		n, err := plain.Read(x.buffer)
+		switch {
+		case !isZero(x.buffer[:n]):
+			return errors.New("it has data after its end marker")
+		case errors.Is(err, io.EOF):
+			return x.leave("")
+		case err != nil:
+			return err
+		}
+	}
+}
+
+func isZero(b []byte) bool { return bytes.Count(b, []byte{0}) == len(b) }
+
+// local returns the path of an entry in the volume, or "" if all of it is stripped.
+func (x *extractor) local(name string) (string, error) {
+	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
+	switch {
+	case path.IsAbs(name), slices.Contains(parts, ".."):
+		return "", errors.New("the path leads outside the volume")
+	case len(parts) > maxDepth || len(name) > maxName:
+		return "", fmt.Errorf("the path is too long: the limit is %d bytes and %d levels", maxName, maxDepth)
+	case len(parts) < x.strip:
+		return "", nil
+	}
+	return path.Clean(strings.Join(parts[x.strip:], "/")), nil
+}
+
+func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err error) {
+	if h.Typeflag == tar.TypeXGlobalHeader {
+		return false, nil
+	}
+	if h.Name, err = x.local(h.Name); err != nil {
+		return false, err
+	}
+	if h.Typeflag != tar.TypeDir && (h.Name == "" || h.Name == ".") {
+		return false, errors.New("nothing is left of its name")
+	} else if h.Name == "" {
+		return false, nil
+	}
+	if err := errors.Join(x.leave(h.Name), x.spend(block), x.root.MkdirAll(path.Dir(h.Name), 0o755)); err != nil {
+		return false, err
+	}
+	// A later entry replaces an earlier one. It never writes through a link.
+	if old, err := x.root.Lstat(h.Name); err == nil && (!old.IsDir() || h.Typeflag != tar.TypeDir) {
+		if err := x.root.Remove(h.Name); err != nil {
+			return false, err
+		}
+	}
+	switch h.Typeflag {
+	case tar.TypeDir:
+		x.open = append(x.open, &tar.Header{
+			Typeflag: h.Typeflag, Name: h.Name, Uid: h.Uid, Gid: h.Gid, Mode: h.Mode, ModTime: h.ModTime, PAXRecords: h.PAXRecords,
+		})
+		return true, x.root.MkdirAll(h.Name, 0o700)
+	case tar.TypeLink:
+		target, err := x.local(h.Linkname)
+		if err != nil {
+			return false, err
+		}
+		return true, x.root.Link(target, h.Name)
+	case tar.TypeReg, tar.TypeGNUSparse:
+		err = x.file(h, content)
+	case tar.TypeSymlink: // only a container follows it, so it may point anywhere
+		err = x.root.Symlink(h.Linkname, h.Name)
+	case tar.TypeFifo:
+		err = x.at(h.Name, func(name string) error { return unix.Mkfifo(name, 0o600) })
+	case tar.TypeChar, tar.TypeBlock:
+		err = errors.New("device nodes are not allowed")
+	default:
+		err = fmt.Errorf("unsupported entry type %q", h.Typeflag)
+	}
+	if err != nil {
+		return false, err
+	}
+	return true, x.attributes(h)
+}
+
+// leave sets the attributes of the open directories that do not contain name, or of all of them for "".
+func (x *extractor) leave(name string) error {
+	for len(x.open) > 0 {
+		dir := x.open[len(x.open)-1]
+		if dir.Name == "." && name != "" && name != "." || strings.HasPrefix(name, dir.Name+"/") {
+			break
+		}
+		if err := x.attributes(dir); err != nil {
+			return fmt.Errorf("directory %.200q: %w", dir.Name, err)
+		}
+		x.open = x.open[:len(x.open)-1]
+	}
+	return nil
+}
+
+// spend accounts for n more bytes. It fails before the disk is full, because the node needs that disk too.
+func (x *extractor) spend(n int) error {
+	if x.unchecked += n; x.unchecked < checkEvery {
+		return x.ctx.Err()
+	}
+	x.unchecked = 0
+	free, _, err := disk.Space(x.root.Name())
+	if err == nil && free < Reserve {
+		return unix.ENOSPC
+	}
+	return err
+}
+
+func (x *extractor) file(h *tar.Header, content io.Reader) (err error) {
+	if h.Size > maxFile {
+		return fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)
+	}
+	f, err := x.root.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	// Zeros in other files stay allocated: a database reserves space that way.
+	sparse := h.Typeflag == tar.TypeGNUSparse || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.size"] != ""
+	step := len(x.buffer)
+	if sparse {
+		step = block
+		if err := f.Truncate(h.Size); err != nil {
+			return err
+		}
+	}
+	for at := int64(0); at < h.Size; {
+		data := x.buffer[:min(int64(step), h.Size-at)]
+		if _, err := io.ReadFull(content, data); err != nil {
+			return err
+		}
+		if !sparse || !isZero(data) {
+			if _, err := f.WriteAt(data, at); err != nil {
+				return err
+			}
+			if err := x.spend(len(data)); err != nil {
+				return err
+			}
+		}
+		at += int64(len(data))
+	}
+	return nil
+}
+
+// at calls do with a path for name whose directory has been resolved inside the root. do must not follow a symlink.
+func (x *extractor) at(name string, do func(string) error) error {
+	dir, err := x.root.OpenFile(path.Dir(name), os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return do(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), path.Base(name)))
+}
+
+// attributes sets the owner first, because that clears the setuid bit and the capabilities.
+func (x *extractor) attributes(h *tar.Header) error {
+	if min(h.Uid, h.Gid) < 0 || int64(max(h.Uid, h.Gid)) >= math.MaxUint32 {
+		return fmt.Errorf("invalid owner %d:%d", h.Uid, h.Gid)
+	}
+	for _, kind := range []string{"access", "default"} {
+		text := h.PAXRecords["SCHILY.acl."+kind] // has a mask unless it only repeats the mode
+		if text != "" && (kind == "default" || strings.Contains(text, "mask:")) && h.PAXRecords[xattr+"system.posix_acl_"+kind] == "" {
+			return errors.New("ACLs in text form are not supported: create the archive with --xattrs --xattrs-include='*' instead of --acls")
+		}
+	}
+	if err := x.root.Lchown(h.Name, h.Uid, h.Gid); err != nil {
+		return err
+	}
+	if h.Typeflag != tar.TypeSymlink {
+		if err := x.root.Chmod(h.Name, h.FileInfo().Mode()&^fs.ModeType); err != nil {
+			return err
+		}
+	}
+	return x.at(h.Name, func(name string) error {
+		for key, value := range h.PAXRecords {
+			if key, ok := strings.CutPrefix(key, xattr); ok && key != "security.selinux" {
+				key = strings.NewReplacer("%3D", "=", "%25", "%").Replace(key)
+				if err := unix.Lsetxattr(name, key, []byte(value), 0); err != nil {
+					return fmt.Errorf("set attribute %.80q: %w", key, err)
+				}
+			}
+		}
+		modified, err := unix.TimeToTimespec(h.ModTime)
+		if err != nil { // after 2038 on a 32-bit node
+			return nil
+		}
+		return unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{modified, modified}, unix.AT_SYMLINK_NOFOLLOW)
+	})
+}
+
+// xattr starts the PAX record of an extended attribute.
+const xattr = "SCHILY.xattr."

@@ -1,0 +1,272 @@
+package transfer
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/host/disk"
+)
+
+// A staging directory and the replaced contents are named after their place, followed by one of these and an ID or time.
+const newSuffix, oldSuffix = ".piccolo-new-", ".piccolo-old-"
+
+func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string, err error) {
+	path, staging := j.Place.Path, j.Place.Path+newSuffix+j.ID
+	if j.Do == doExport {
+		return "", export(ctx, path, out)
+	}
+	if err := replaceable(path); err != nil {
+		return "", err
+	}
+	switch j.Do {
+	case doStage:
+		return "", stage(ctx, path, staging, in, j.Options)
+	case doCommit:
+		return commit(path, staging, j.Options)
+	case doSetAside:
+		kept = keptName(path)
+		if err := os.Rename(path, kept); errors.Is(err, fs.ErrNotExist) {
+			return "", nil
+		} else if err != nil {
+			return "", err
+		}
+		return kept, disk.SyncDir(filepath.Dir(path))
+	case doDiscard:
+		return "", os.RemoveAll(staging)
+	case doRemoveOld:
+		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
+	case doRemove:
+		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix), []string{path}))
+	}
+	return "", api.Invalidf("unknown job %.40q", j.Do)
+}
+
+// replaceable returns an error if path must not be renamed or removed.
+func replaceable(path string) error {
+	system := strings.Fields("/ /bin /boot /dev /etc /home /lib /media /mnt /opt /proc /root /run /sbin /srv /sys /tmp /usr " +
+		"/usr/local /var /var/lib /var/lib/containers /var/lib/piccolo /var/log /var/tmp")
+	if slices.Contains(system, path) || !filepath.IsAbs(path) {
+		return api.Invalidf("%s is a system directory, which Piccolo never replaces or removes", path)
+	}
+	if isMountPoint(path) {
+		return api.Invalidf("%s is a mount point, so it cannot be replaced or removed", path).
+			WithHint("keep the app's data in a subdirectory of that disk")
+	}
+	return nil
+}
+
+func isMountPoint(path string) bool {
+	var st unix.Statx_t
+	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+}
+
+// siblings returns the paths that consist of path, suffix and any text, in sorted order.
+func siblings(path, suffix string) []string {
+	quoted := strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(path)
+	found, _ := filepath.Glob(quoted + suffix + "*") // the pattern is valid
+	return found
+}
+
+// removeAll deletes paths. It renames each one first, so that an interruption leaves no partial copy under its name.
+func removeAll(place string, paths []string) error {
+	for _, path := range paths {
+		err := filepath.WalkDir(path, func(below string, d fs.DirEntry, err error) error {
+			if err == nil && d.IsDir() && isMountPoint(below) {
+				return api.Conflictf("cannot remove %s: %s is a mount point", path, below).WithHint("unmount it first")
+			}
+			return nil
+		})
+		doomed := place + newSuffix + newID()
+		if err == nil {
+			err = os.Rename(path, doomed)
+		}
+		if err == nil {
+			err = os.RemoveAll(doomed)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+func export(ctx context.Context, path string, out io.Writer) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return api.NotFoundf("cannot read the volume: %w", err)
+	}
+	dir, name := path, "."
+	if !info.IsDir() {
+		dir, name = filepath.Dir(path), "./"+filepath.Base(path)
+	}
+	// ACLs and capabilities are extended attributes. SELinux labels are valid only on this node.
+	tar := exec.CommandContext(ctx, "tar", "--create", "--file=-", "--format=posix", "--blocking-factor=64", "--numeric-owner",
+		"--sparse", "--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--pax-option=delete=atime,delete=ctime",
+		"--warning=none", "--no-unquote", name)
+	complaints := &head{}
+	tar.Dir, tar.Env, tar.Stdout, tar.Stderr = dir, []string{"LC_ALL=C"}, out, complaints
+	// Exit code 1 without a message means that files changed while they were read, which is normal while the service runs.
+	if err := tar.Run(); err != nil && (tar.ProcessState.ExitCode() != 1 || len(*complaints) > 0) {
+		return api.Unavailablef("cannot archive %s with GNU tar: %w: %s", path, err, strings.TrimSpace(string(*complaints)))
+	}
+	return nil
+}
+
+// head keeps the first 500 bytes that are written to it.
+type head []byte
+
+func (h *head) Write(b []byte) (int, error) {
+	*h = append(*h, b[:min(len(b), 500-len(*h))]...)
+	return len(b), nil
+}
+
+// stage extracts an archive to a new directory and syncs it. It leaves nothing behind if it fails.
+func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (err error) {
+	unix.Umask(0o022)
+	if err := errors.Join(removeAll(path, siblings(path, newSuffix)), os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
+		return err
+	}
+	if free, _, err := disk.Space(filepath.Dir(path)); err == nil && o.Size > 0 && free-Reserve < o.Size {
+		return api.Conflictf("not enough disk space for %s: %s needed, %s free", path, op.Bytes(o.Size+Reserve), op.Bytes(free)).
+			WithHint("free up space, for example with `podman image prune --all`")
+	}
+	if err := os.Mkdir(staging, 0o755); err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			_ = os.RemoveAll(staging) // the next import tries again
+		}
+	}()
+	_ = unix.Removexattr(staging, "system.posix_acl_default") // inherited from the parent, if it has one
+	_ = unix.Removexattr(staging, "system.posix_acl_access")
+	if old := (unix.Stat_t{}); unix.Stat(path, &old) == nil && old.Mode&unix.S_IFMT == unix.S_IFDIR { // unless the archive has "."
+		if err := errors.Join(os.Chown(staging, int(old.Uid), int(old.Gid)), unix.Chmod(staging, old.Mode&0o7777)); err != nil {
+			return err
+		}
+	}
+	dir, err := os.Open(staging) // opened first, so that Syncfs reports all later write errors
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := extract(ctx, staging, in, o.Strip); err != nil {
+		return err
+	}
+	return os.NewSyscallError("sync "+staging, unix.Syncfs(int(dir.Fd())))
+}
+
+// commit replaces path with what was staged, and returns the new path of the previous contents if there were any.
+func commit(path, staging string, o Options) (kept string, err error) {
+	staged := staging
+	old, err := os.Lstat(path)
+	if o.File || err == nil && !old.IsDir() {
+		staged = filepath.Join(staging, filepath.Base(path))
+		defer os.RemoveAll(staging)
+		if info, err := os.Lstat(staged); err != nil || !info.Mode().IsRegular() {
+			return "", api.Invalidf("%s is a single file, but the archive has no file of that name", path)
+		}
+	}
+	// A plain rename replaces an empty directory, but it would also replace a file.
+	if err == nil && (staged != staging || !isEmpty(path)) {
+		kept = keptName(path)
+		// In this order, the old contents never have the name of a staging directory, which is deleted without asking.
+		if err = unix.Renameat2(unix.AT_FDCWD, staged, unix.AT_FDCWD, kept, unix.RENAME_NOREPLACE); err == nil {
+			if err = unix.Renameat2(unix.AT_FDCWD, kept, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE); err != nil {
+				_ = os.Rename(kept, staged) // lets the caller discard it
+			}
+		}
+	} else if err == nil || errors.Is(err, fs.ErrNotExist) {
+		err = unix.Rename(staged, path)
+	}
+	if err != nil {
+		return "", fmt.Errorf("replace %s: %w", path, err)
+	}
+	return kept, disk.SyncDir(filepath.Dir(path))
+}
+
+func keptName(path string) string {
+	return path + oldSuffix + time.Now().UTC().Format("20060102T150405.000Z")
+}
+
+func isEmpty(path string) bool {
+	dir, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	_, err = dir.ReadDir(1)
+	return errors.Is(err, io.EOF)
+}
+
+// stat measures path. It needs no privilege except to read all directories.
+func stat(ctx context.Context, path string) (Usage, error) {
+	u := Usage{Path: path, Kept: siblings(path, oldSuffix)}
+	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) { // the nearest directory that exists
+		var err error
+		if u.Free, _, err = disk.Space(dir); err == nil || dir == filepath.Dir(dir) {
+			break
+		}
+	}
+	info, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return u, nil
+	} else if err != nil {
+		return u, err
+	}
+	var sum [sha256.Size]byte
+	err = walk(ctx, path, info, func(name string, st *syscall.Stat_t) {
+		u.Bytes += min(st.Size, st.Blocks*512)
+		one := sha256.Sum256(fmt.Append(nil, name, st.Ino, st.Size, st.Ctim))
+		subtle.XORBytes(sum[:], sum[:], one[:]) // independent of the order
+	})
+	u.Exists, u.File, u.Fingerprint = true, !info.IsDir(), hex.EncodeToString(sum[:])
+	u.Empty = info.IsDir() && isEmpty(path)
+	return u, err
+}
+
+// walk visits path and everything below it. Unlike filepath.Walk, it never holds a whole directory in memory.
+func walk(ctx context.Context, path string, info fs.FileInfo, visit func(string, *syscall.Stat_t)) error {
+	visit(path, info.Sys().(*syscall.Stat_t))
+	if !info.IsDir() {
+		return nil
+	}
+	dir, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if errors.Is(err, fs.ErrNotExist) { // just removed by the service
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer dir.Close()
+	for ctx.Err() == nil {
+		entries, err := dir.Readdir(64)
+		if errors.Is(err, io.EOF) || errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if err := walk(ctx, path+"/"+e.Name(), e, visit); err != nil {
+				return err
+			}
+		}
+	}
+	return context.Cause(ctx)
+}

@@ -1,0 +1,15 @@
+//go:build !linux
+
+package transfer
+
+import (
+	"context"
+	"errors"
+	"io"
+)
+
+func (job) run(context.Context, io.Reader, io.Writer) (string, error) {
+	return "", errors.ErrUnsupported
+}
+
+func stat(context.Context, string) (Usage, error) { return Usage{}, errors.ErrUnsupported }

@@ -1,0 +1,152 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	securejoin "github.com/cyphar/filepath-securejoin"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// maxJobs limits the transfers that the masters run on one node at a time, and separately the measurements.
+const maxJobs = 4
+
+// ServeNode lets the masters run transfers on a node.
+func ServeNode(n *feature.Node) {
+	here, transfers, measurements := Here(n), make(chan struct{}, maxJobs), make(chan struct{}, maxJobs)
+	n.Handle(streamName, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
+		var j job
+		if err := json.Unmarshal(request, &j); err != nil {
+			return err
+		}
+		switch j.Do {
+		case doStat:
+			select {
+			case measurements <- struct{}{}:
+				defer func() { <-measurements }()
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		case doExport, doStage:
+			select {
+			case transfers <- struct{}{}:
+				defer func() { <-transfers }()
+			default:
+				return api.Unavailablef("too many volume transfers on this node: the limit is %d", maxJobs).WithHint("try again later")
+			}
+		}
+		switch j.Do {
+		case doExport:
+			_, err := here.run(ctx, j, nil, s)
+			return err
+		case doStage:
+			return answer(s)(here.run(ctx, j, s, nil))
+		}
+		return answer(s)(here.run(ctx, j, nil, nil))
+	})
+}
+
+func answer(w io.Writer) func(result, error) error {
+	return func(r result, err error) error {
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(w).Encode(r)
+	}
+}
+
+// Here returns the node on which this process runs.
+func Here(n *feature.Node) Node { return Node{local{n}.run} }
+
+type local struct{ *feature.Node }
+
+func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r result, err error) {
+	volume := j.Place.Volume
+	if j.Do == doRemove && volume != "" { // the replaced contents are in the volume's directory too
+		return r, n.Podman.RemoveVolume(ctx, volume)
+	}
+	path, err := n.find(ctx, j.Place)
+	if err == nil && path == "" && j.Do == doStage {
+		path, err = n.create(ctx, j.Place)
+		defer func() {
+			if err != nil && path != "" {
+				err = errors.Join(err, n.Podman.RemoveVolume(context.WithoutCancel(ctx), volume))
+			}
+		}()
+	}
+	switch {
+	case err != nil:
+		return r, err
+	case j.Do == doExists:
+		_, err := os.Stat(path)
+		r.Usage.Exists = err == nil
+		return r, nil
+	case j.Do == doSetAside && path == "":
+		return r, nil
+	case j.Do == doStat && path == "":
+		r.Usage.Free, _, err = disk.Space(n.PodmanRoot)
+		return r, err
+	case j.Do == doStat:
+		r.Usage, err = stat(ctx, path)
+		return r, err
+	case path == "":
+		return r, api.NotFoundf("volume %s not found", volume)
+	}
+	j.Place = Place{Path: path}
+	if in == nil {
+		return privileged(ctx, n.Program, j, nil, out)
+	}
+	source := &source{Reader: in}
+	r, err = privileged(ctx, n.Program, j, source, out)
+	return r, cmp.Or(source.failed(), err)
+}
+
+// find returns the path of a place's files without symlinks, or "" if there is no such Podman volume.
+func (n local) find(ctx context.Context, p Place) (string, error) {
+	if p.Volume == "" {
+		return securejoin.SecureJoin("/", p.Path)
+	}
+	all, err := n.Podman.Volumes(ctx)
+	i := slices.IndexFunc(all, func(v podman.Volume) bool { return v.Name == p.Volume })
+	if err != nil || i < 0 {
+		return "", err
+	}
+	v := all[i]
+	if owner := v.Labels[workload.LabelApp]; p.App != "" && p.Definition.Name == "" && owner != "" && owner != p.App {
+		return "", api.Conflictf("volume %s belongs to another app", v.Name)
+	}
+	if v.Driver != "local" || v.Options["device"] != "" || v.Options["type"] != "" {
+		return "", api.Conflictf("volume %s was created with a driver or driver_opts, so its files are not stored by Podman", v.Name).
+			WithHint("use `podman volume` on its node")
+	}
+	if _, err := os.Stat(filepath.Dir(v.Mountpoint)); err != nil {
+		return "", api.Unavailablef("the files of volume %s are missing: %w", v.Name, err).WithHint("mount their disk")
+	}
+	return securejoin.SecureJoin("/", v.Mountpoint)
+}
+
+// create creates the Podman volume as the agent would, and returns its directory.
+func (n local) create(ctx context.Context, p Place) (string, error) {
+	if d := p.Definition; cmp.Or(d.Driver, "local") != "local" || d.DriverOpts["device"] != "" || d.DriverOpts["type"] != "" {
+		return "", api.Conflictf("volume %s has a driver or driver_opts, so its files are not stored by Podman", p.Volume)
+	}
+	labels := map[string]string{}
+	maps.Copy(labels, p.Definition.Labels)
+	labels[workload.LabelCluster], labels[workload.LabelApp] = n.ClusterID, p.App
+	if _, err := n.Podman.EnsureVolume(ctx, podman.Volume{Name: p.Volume, Options: p.Definition.DriverOpts, Labels: labels}); err != nil {
+		return "", err
+	}
+	return n.find(ctx, p)
+}

@@ -1,0 +1,230 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"io"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// Reserve is the disk space that an import leaves free, in bytes.
+const Reserve = 100_000_000
+
+// Place is a Podman volume or a host path.
+type Place struct {
+	Volume string `json:"volume,omitempty"`
+	Path   string `json:"path,omitempty"`
+	// App and Definition are used to create the volume. App is empty for a volume that no app defines.
+	App        string          `json:"app,omitempty"`
+	Definition workload.Volume `json:"definition,omitzero"`
+}
+
+// PlaceOf returns the place of an app's plain data.
+func PlaceOf(app workload.App, d workload.Data) Place {
+	if d.Volume == "" {
+		return Place{Path: d.Path}
+	}
+	v := app.Volumes[d.Name]
+	if path := v.Bound(); path != "" {
+		return Place{Path: path}
+	}
+	return Place{Volume: d.Volume, App: app.Name, Definition: v}
+}
+
+func (p Place) String() string { return cmp.Or(p.Volume, p.Path) }
+
+// Usage describes the files of a place on one node.
+type Usage struct {
+	// Exists is set if the node has the place. File means that it is a single file instead of a directory.
+	Exists bool `json:"exists,omitempty"`
+	File   bool `json:"file,omitempty"`
+	// Empty means that it is an empty directory.
+	Empty bool `json:"empty,omitempty"`
+	// Path is the location of the files on the node.
+	Path string `json:"path,omitempty"`
+	// Bytes is the size of the files without their holes, and Free the space left on their disk.
+	Bytes int64 `json:"bytes,omitempty"`
+	Free  int64 `json:"free,omitempty"`
+	// Fingerprint changes with the names, sizes and change times of the files. Writes through mmap may go unnoticed.
+	Fingerprint string `json:"fingerprint,omitempty"`
+	// Kept lists the paths of the contents that imports have replaced, oldest first.
+	Kept []string `json:"kept,omitempty"`
+}
+
+// Options configures an import.
+type Options struct {
+	// Size is the space that the files need, if known. The import fails at once if it is not available.
+	Size int64 `json:"size,omitempty"`
+	// Strip is the number of leading components to remove from each path.
+	Strip int `json:"strip,omitempty"`
+	// File is Usage.File of the exported place.
+	File bool `json:"file,omitempty"`
+}
+
+// Node runs transfers on one node. Its methods do not check whether containers use a place.
+type Node struct {
+	// run reads in only for doStage, and writes out only for doExport.
+	run func(ctx context.Context, j job, in io.Reader, out io.Writer) (result, error)
+}
+
+// Stat measures a place. It reads all its directories.
+func (n Node) Stat(ctx context.Context, p Place) (Usage, error) {
+	r, err := n.run(ctx, job{Do: doStat, Place: p}, nil, nil)
+	return r.Usage, err
+}
+
+// Exists reports whether the node has a place.
+func (n Node) Exists(ctx context.Context, p Place) (bool, error) {
+	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
+	return r.Usage.Exists, err
+}
+
+// Export writes an uncompressed tar archive to w. After an error, the archive may look complete but lack files.
+func (n Node) Export(ctx context.Context, p Place, w io.Writer) error {
+	_, err := n.run(ctx, job{Do: doExport, Place: p}, nil, w)
+	return err
+}
+
+// Import calls Stage and Commit.
+func (n Node) Import(ctx context.Context, p Place, r io.Reader, o Options) (kept string, err error) {
+	s, err := n.Stage(ctx, p, r, o)
+	if err != nil {
+		return "", err
+	}
+	defer s.Discard(ctx)
+	return s.Commit(ctx)
+}
+
+// Staged is an archive that has been extracted and synced beside its place.
+type Staged struct {
+	node      Node
+	job       job
+	committed bool
+}
+
+// Stage extracts a tar archive, which may be compressed with gzip or zstd. It succeeds only if r ends with io.EOF. It
+// creates an empty Podman volume if there is none, and discards anything else that was staged for the place.
+func (n Node) Stage(ctx context.Context, p Place, r io.Reader, o Options) (*Staged, error) {
+	s := &Staged{node: n, job: job{Do: doStage, Place: p, ID: newID(), Options: o}}
+	if _, err := n.run(ctx, s.job, r, nil); err != nil {
+		s.Discard(ctx) // the archive may have been complete
+		return nil, err
+	}
+	return s, nil
+}
+
+func newID() string { return rand.Text()[:10] }
+
+// Commit atomically replaces the contents of the place. It returns the new path of the old contents, if there were any.
+func (s *Staged) Commit(ctx context.Context) (kept string, err error) {
+	s.job.Do = doCommit
+	r, err := s.node.run(ctx, s.job, nil, nil)
+	s.committed = err == nil
+	return r.Kept, err
+}
+
+// discardTimeout is how long Discard waits for the node.
+const discardTimeout = 10 * time.Second
+
+// Discard deletes the staged files unless they were committed, even if ctx is done. If that fails, the next import or
+// removal of the place deletes them.
+func (s *Staged) Discard(ctx context.Context) {
+	if !s.committed {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
+		defer cancel()
+		s.job.Do = doDiscard
+		_, _ = s.node.run(ctx, s.job, nil, nil)
+	}
+}
+
+// SetAside renames the files of a place as if an import had replaced them, and returns their new path. The place then
+// does not exist. It returns "" if the place did not exist before.
+func (n Node) SetAside(ctx context.Context, p Place) (kept string, err error) {
+	r, err := n.run(ctx, job{Do: doSetAside, Place: p}, nil, nil)
+	return r.Kept, err
+}
+
+// Remove deletes a place, including the contents that imports have replaced.
+func (n Node) Remove(ctx context.Context, p Place) error {
+	_, err := n.run(ctx, job{Do: doRemove, Place: p}, nil, nil)
+	return err
+}
+
+// RemoveOld deletes only the contents that imports have replaced.
+func (n Node) RemoveOld(ctx context.Context, p Place) error {
+	_, err := n.run(ctx, job{Do: doRemoveOld, Place: p}, nil, nil)
+	return err
+}
+
+// streamName is the name of the node's handler.
+const streamName = "transfer"
+
+// On returns the node with the given ID, as seen from a master.
+func On(h *feature.Host, id string) Node {
+	return Node{func(ctx context.Context, j job, in io.Reader, out io.Writer) (r result, err error) {
+		s, err := h.Open(ctx, id, streamName, j)
+		if err != nil {
+			return r, err
+		}
+		defer s.Close()
+		if out != nil {
+			_, err := io.Copy(out, s)
+			return r, causeIfFailed(ctx, err)
+		}
+		answered := make(chan error, 1)
+		go func() {
+			answer, err := io.ReadAll(io.LimitReader(s, maxStatus))
+			if err == nil {
+				err = json.Unmarshal(answer, &r)
+			}
+			answered <- err
+			_ = s.Close() // stops the upload if the node has refused it
+		}()
+		if in != nil {
+			source := &source{Reader: in}
+			if _, err := io.Copy(s, source); source.failed() != nil {
+				return result{}, causeIfFailed(ctx, source.failed())
+			} else if err == nil {
+				_ = s.CloseWrite() // the read fails too
+			}
+		}
+		err = <-answered
+		return r, causeIfFailed(ctx, err)
+	}}
+}
+
+func causeIfFailed(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	return causeOr(ctx, err)
+}
+
+// source records the error of a reader, to distinguish it from that of the writer.
+type source struct {
+	io.Reader
+	mu  sync.Mutex
+	err error
+}
+
+func (s *source) Read(b []byte) (int, error) {
+	n, err := s.Reader.Read(b)
+	if err != nil && err != io.EOF {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.err = err
+	}
+	return n, err
+}
+
+func (s *source) failed() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err
+}

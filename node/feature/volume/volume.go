@@ -1,0 +1,58 @@
+package volume
+
+import (
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+)
+
+type server struct {
+	*feature.Host
+	places *place.Service
+}
+
+// Serve adds the feature to a node's API and control plane.
+func Serve(h *feature.Host) {
+	s := &server{Host: h, places: place.New(h)}
+	op.Handle(h.Router, List, s.list)
+	op.Handle(h.Router, Show, s.show)
+	op.Handle(h.Router, Move, s.move)
+	op.HandleAction(h.Router, Export, s.export)
+	op.Handle(h.Router, Import, s.importArchive)
+	op.Handle(h.Router, Remove, s.remove)
+}
+
+// ServeNode adds the part of the feature that runs on every node.
+func ServeNode(n *feature.Node) {
+	transfer.ServeNode(n)
+}
+
+// OfVolume returns the resource for "APP/NAME". Any other name belongs to no app.
+func OfVolume(ref string) auth.Resource {
+	if app, _, ok := strings.Cut(ref, "/"); ok {
+		return auth.OfApp(app)
+	}
+	return auth.Cluster()
+}
+
+// find returns a volume whose files p may access.
+func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
+	v, err := s.places.Find(ref)
+	if err != nil {
+		return v, err
+	}
+	if v.Remote {
+		return v, api.Conflictf("volume %s is on a file server", ref).WithHint("manage its files on that server")
+	}
+	return v, s.places.Allow(p, v.Data)
+}
+
+// protected returns the error for an operation that works only on plain volumes.
+func protected(v place.Volume) error {
+	return api.Conflictf("volume %s has copies, so it does not support this operation", v.Ref())
+}
