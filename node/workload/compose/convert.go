@@ -42,7 +42,7 @@ func (p *project) convert(model map[string]any) bool {
 		p.errors = append(p.errors, Finding{Message: "no services defined"})
 		return false
 	}
-	p.names = map[string]string{}
+	p.names, p.mirrored = map[string]string{}, map[string]bool{}
 	taken := map[string]string{}
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		name := p.serviceName(written)
@@ -65,6 +65,11 @@ func (p *project) convert(model map[string]any) bool {
 	p.beside()
 	p.appExtension()
 	p.volumes()
+	p.protections()
+	p.fileServers()
+	for i := range p.app.Services {
+		p.mobility(&p.app.Services[i])
+	}
 	p.networks()
 	return true
 }

@@ -16,37 +16,18 @@ import (
 // extension is the key for Piccolo-specific settings.
 const extension = "x-piccolo"
 
-const (
-	// moveStateless and moveVolumes are the default move_after for services without and with named volumes.
-	moveStateless = time.Second
-	moveVolumes   = 5 * time.Minute
-)
-
 // extension converts the service's x-piccolo settings.
 func (s *service) extension() {
-	s.out.MoveAfter = topology.Duration(moveStateless)
-	bound := ""
-	for _, m := range s.out.Spec.Mounts {
-		if m.Type != workload.MountVolume || m.Source == "" {
-			continue
-		}
-		s.out.MoveAfter = topology.Duration(moveVolumes)
-		if !s.floating(m.Source) {
-			bound = m.Source
-		}
-	}
 	if x, _ := s.compose.Extensions[extension].(map[string]any); x["logs"] != nil { // app-wide default
 		s.out.Logs, _ = logTarget(x["logs"]) // appExtension reports the error
 	}
 	value := s.in.Extensions[extension]
 	keys, ok := value.(map[string]any)
 	if !ok && value != nil {
-		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, site, devices, metrics, logs and host", extension)
+		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, site, devices, metrics, logs, host, copies and backup", extension)
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if s.setting(key, keys) && key == "move_after" && bound != "" {
-			s.warnAt(fmt.Sprintf("the service cannot move: its volume %s is stored on one node", bound), "set x-piccolo: {floating: true} on the volume to let the service start elsewhere with an empty volume", extension, key)
-		}
+		s.setting(key, keys)
 	}
 }
 
@@ -100,10 +81,14 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "protocol":
 		return s.must(text == "http" || text == "h2c", "must be http, or h2c for a service that supports only HTTP/2", key) &&
 			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
+	case "copies", "max_loss", "size", "history", "backup":
+		err := protect(&workload.Protection{}, key, value)
+		return s.must(err == nil, fmt.Sprint(err), key)
 	case "port", "trusted_proxies":
 		return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	}
-	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, host, port, certificate, protocol or trusted_proxies", key)
+	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, host, port, certificate, protocol, trusted_proxies, "+
+		"copies, max_loss, size, history or backup", key)
 }
 
 // trustedProxies parses an address or network, or a list of them, into the service's Web.
@@ -242,11 +227,15 @@ func (p *project) volumeExtension(name string) {
 	value := p.compose.Volumes[name].Extensions[extension]
 	keys, ok := value.(map[string]any)
 	if !ok && value != nil {
-		p.fail("must be a mapping", "the only valid key is floating", "volumes", name, extension)
+		p.fail("must be a mapping", "write x-piccolo: {copies: 1}, for example", "volumes", name, extension)
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if key != "floating" {
-			p.fail("unknown key: use floating", "", "volumes", name, extension, key)
+		if slices.Contains(protectionKeys, key) {
+			if err := protect(&workload.Protection{}, key, keys[key]); err != nil {
+				p.fail(err.Error(), "", "volumes", name, extension, key)
+			}
+		} else if key != "floating" {
+			p.fail("unknown key: use copies, max_loss, size, history, backup or floating", "", "volumes", name, extension, key)
 		} else if _, ok := boolean(keys[key]); !ok {
 			p.fail("must be true or false", "", "volumes", name, extension, key)
 		}

@@ -41,7 +41,7 @@ volumes:
 			want = "services.disk.volumes: /mnt/disk is on this node, so the service is pinned to board1; if the path exists on every node"
 		}
 		got := texts(r.Warnings)
-		if !strings.Contains(got, want) || !strings.Contains(got, "services.old.volumes: /mnt/disk must exist on every node") || len(r.Warnings) != 2 || len(r.Dirs) > 0 {
+		if !strings.Contains(got, want) || !strings.Contains(got, "services.old.volumes: /mnt/disk must exist on every node") || len(r.Warnings) != 3 || len(r.Dirs) > 0 {
 			t.Errorf("%sto be made: %q", got, r.Dirs)
 		}
 	}

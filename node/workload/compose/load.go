@@ -122,6 +122,8 @@ type project struct {
 	files   []File
 	// uploaded maps a config key to the project file that is uploaded under it.
 	uploaded map[string]string
+	// mirrored holds the host paths that the copies key of a service covers.
+	mirrored map[string]bool
 	keep     func(app, service string) Home
 	dirs     []string
 	buildAll bool

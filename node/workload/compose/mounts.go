@@ -95,7 +95,9 @@ func (s *service) binds() {
 	s.portNotes(home)
 	for i := range s.out.Spec.Mounts {
 		m := &s.out.Spec.Mounts[i]
-		if m.Type == workload.MountBind {
+		if m.Type == workload.MountBind && s.mirrors(*m) {
+			s.mirroredBind(m, home)
+		} else if m.Type == workload.MountBind {
 			s.bind(m, home)
 		} else if path := s.bound(*m); path != "" {
 			s.boundNote(path, m.Target, home)
@@ -206,6 +208,17 @@ func (s *service) bind(m *workload.Mount, home Home) {
 		hint = ""
 	}
 	s.warnAt(m.Source+onEach, hint, "volumes", "~"+m.Target)
+}
+
+// mirroredBind is like bind for a directory that gets copies. The pin then only records where its first contents are.
+func (s *service) mirroredBind(m *workload.Mount, home Home) {
+	shown, notes := written(display(m.Source, s.dir)), len(s.warnings)
+	if s.bind(m, home); home.Node != "" {
+		s.warnings = s.warnings[:notes]
+	}
+	s.mirrored[m.Source] = true
+	s.warnAt(shown+" is copied to a protected disk once; after that, the service no longer reads or writes the directory itself",
+		"use `piccolo volume export` to get the current files", "volumes", "~"+m.Target)
 }
 
 // isPersonal reports whether a path, such as ~/data, is under the current user's home directory.
@@ -323,6 +336,7 @@ func (s *service) home() Home {
 	at := s.out.Placement
 	x, _ := s.in.Extensions[extension].(map[string]any)
 	_, moves := x["move_after"]
+	moves = moves && x["copies"] == nil // with copies, the files are taken from the pinned node and then move along
 	if s.keep == nil || moves || at.Node != "" || len(at.Constraints)+len(at.Spread) > 0 || s.out.Mode != workload.ModeReplicated || s.out.Replicas > 1 {
 		return Home{}
 	}

@@ -196,6 +196,9 @@ func (p *project) validate() {
 	}
 	failed := len(p.errors) > 0
 	for _, e := range list.Unwrap() {
+		if strings.HasPrefix(e.Error(), "data ") {
+			continue // protections has reported it
+		}
 		f := p.placed(e.Error())
 		if failed && (f.Key == "" || f.Message == "is defined twice" || strings.HasPrefix(f.Message, "undefined ") || strings.HasSuffix(f.Key, ".image")) {
 			continue // follows from an earlier error
