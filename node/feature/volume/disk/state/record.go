@@ -115,6 +115,8 @@ type Status struct {
 	// Failed means that the writer cannot serve the disk, because its image is missing or returns errors. The masters
 	// then fail over as if the node were lost.
 	Failed bool `json:"failed,omitempty"`
+	// Damaged lists the copies whose image differed from the writer's in the last weekly comparison.
+	Damaged []string `json:"damaged,omitempty"`
 	// Problem explains why the node cannot do what the record asks.
 	Problem string `json:"problem,omitempty"`
 }

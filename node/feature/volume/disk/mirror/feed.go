@@ -1,0 +1,352 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+)
+
+// maxUnapplied limits the frames that wait to be applied, and so the time that a failover takes.
+const maxUnapplied = 16
+
+// feed is the copy's end of one session. One goroutine receives writes into a frame, a second appends frames to the
+// log, and a third applies the log to the image.
+type feed struct {
+	*replica
+	conn   net.Conn
+	in     *parser
+	hello  hello
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	speaking sync.Mutex
+	out      []byte
+	// active wakes reassure. waiting means that the copy is in sync and has nothing to do.
+	active  chan struct{}
+	waiting atomic.Bool
+
+	// direct means that the image is not usable yet, so writes go straight to it instead of through the log.
+	direct, inSync bool
+	free, filled   chan *chain.Frame
+	appended       chan struct{}
+	compares       chan int64
+
+	// filling guards frame, which timer commits a second after its first write.
+	filling sync.Mutex
+	frame   *chain.Frame
+	timer   *time.Timer
+
+	// failure is the first error of the log or the image. Disk.mu guards it.
+	failure error
+}
+
+// serve runs the session. It returns an error only if this node cannot keep the copy.
+func (f *feed) serve() error {
+	interrupted := make(chan struct{})
+	context.AfterFunc(f.ctx, func() {
+		_ = f.conn.SetDeadline(time.Unix(1, 0)) // fails only if conn is closed
+		close(interrupted)
+	})
+	var helpers, pipeline sync.WaitGroup
+	defer func() {
+		f.cancel()
+		helpers.Wait()
+		<-interrupted
+	}()
+	kick(f.active)
+	helpers.Go(f.reassure)
+	f.busy.Lock()
+	defer f.busy.Unlock()
+	if f.ctx.Err() != nil {
+		return nil
+	}
+	at, err := f.prepare()
+	if err != nil {
+		return err
+	}
+
+	f.free, f.filled = make(chan *chain.Frame, 2), make(chan *chain.Frame, 2)
+	f.appended, f.compares, f.frame = make(chan struct{}, maxUnapplied), make(chan int64, 2), new(chain.Frame)
+	f.free <- new(chain.Frame)
+	f.timer = time.AfterFunc(time.Hour, f.cut)
+	pipeline.Go(f.appendFrames)
+	pipeline.Go(f.applyFrames)
+	pipeline.Go(f.answerCompares)
+	f.say(jsonMessage(kindPosition, at))
+	f.receive()
+
+	f.cancel()
+	f.cut()
+	f.filling.Lock()
+	f.timer.Stop()
+	close(f.filled)
+	f.filling.Unlock()
+	pipeline.Wait()
+	f.check(f.d.log.Sync())
+	f.check(f.apply(true))
+	if f.failure != nil {
+		f.run = 0 // the interrupted catch-up is incomplete
+	}
+	return f.failure
+}
+
+// check ends the session if err is not nil, and reports whether the session is free of errors.
+func (f *feed) check(err error) bool {
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
+	if err != nil {
+		f.failure, f.holds = cmp.Or(f.failure, err), 0
+		f.cancel()
+		kick(f.d.changed)
+	}
+	return f.failure == nil
+}
+
+// prepare readies the log and the image for the writer's run, and returns what the copy has.
+func (f *feed) prepare() (at position, err error) {
+	log := f.d.log
+	if f.owner == nil {
+		f.direct = !f.d.snapshot().Usable
+		// A crash must reset Holds from now on.
+		err = f.d.update(func(s *stored) {
+			if s.Holds = 0; f.direct && s.Size > f.hello.Size {
+				s.Size = 0
+			}
+		})
+		if err == nil {
+			err = f.d.grow(f.image, f.hello.Size)
+		}
+		if err != nil {
+			return at, err
+		}
+	}
+	if f.run != f.hello.Run {
+		switch {
+		case f.direct:
+			err = log.Break(chain.Stamp{})
+		case f.owner != nil && log.End().Run != f.hello.Run:
+			err = log.Break(chain.Stamp{Epoch: f.hello.Epoch, Run: f.hello.Run, Seq: f.hello.Seq}) // a base follows
+		default:
+			err = log.Discard()
+		}
+		if err != nil {
+			return at, err
+		}
+		f.run, f.cursor, f.cursorSeq = f.hello.Run, 0, 0
+	}
+	if at = (position{Cursor: f.cursor, CursorSeq: f.cursorSeq}); !f.direct {
+		end := log.End()
+		at.Run, at.Seq = end.Run, end.Seq
+	}
+	return at, f.apply(false)
+}
+
+// receive handles the writer's messages until the session ends.
+func (f *feed) receive() {
+	for passed := false; f.ctx.Err() == nil; {
+		f.waiting.Store(f.inSync)
+		head, err := f.in.in.Peek(4)
+		if f.waiting.Store(false); err != nil {
+			return
+		}
+		if kind(le.Uint32(head)) != kindMark {
+			kick(f.active)
+		}
+		m, err := f.in.next()
+		switch {
+		case err != nil:
+			return
+		case m.kind == kindWrite:
+			f.write(m)
+			// The writer sends data only for chunks that its cursor has passed. Until it passes the place where the last
+			// session ended, only that session's progress is certain.
+			end := (m.offset + int64(len(m.data)) + chunkSize - 1) / chunkSize * chunkSize
+			if passed = passed || end >= f.cursor; passed && !f.inSync {
+				f.cursor, f.cursorSeq = max(f.cursor, end), m.seq
+			}
+		case m.kind == kindMark || m.kind == kindCut:
+			f.acknowledge(m)
+		case m.kind == kindCompare && f.owner == nil && len(f.compares) < cap(f.compares):
+			f.compares <- m.offset
+		default:
+			return
+		}
+	}
+}
+
+// write adds a write to the frame. A frame never ends inside a write.
+func (f *feed) write(m message) {
+	if f.direct {
+		_, err := f.image.WriteAt(m.data, m.offset)
+		if err == nil && m.offset%(4*batchSize) == 0 {
+			err = f.image.Sync() // keeps the last sync short
+		}
+		f.check(err)
+		return
+	}
+	f.filling.Lock()
+	defer f.filling.Unlock()
+	if f.frame.Len()+len(m.data)/blockSize > chain.MaxBlocks {
+		f.commit()
+	}
+	if f.frame.Len() == 0 && f.inSync {
+		f.timer.Reset(f.d.second)
+	}
+	f.frame.Put(m.offset, m.data)
+	f.stamp(m.seq)
+}
+
+func (f *feed) stamp(seq uint64) {
+	f.frame.Whole = f.inSync
+	f.frame.Stamp = chain.Stamp{Epoch: f.hello.Epoch, Run: f.hello.Run, Seq: seq, Time: time.Now().UnixMilli()}
+}
+
+// commit passes the frame on to appendFrames. The caller holds filling.
+func (f *feed) commit() {
+	f.filled <- f.frame
+	f.frame = <-f.free
+}
+
+// cut commits the frame unless it is empty.
+func (f *feed) cut() {
+	f.filling.Lock()
+	defer f.filling.Unlock()
+	if f.frame.Len() > 0 {
+		f.commit()
+	}
+}
+
+// acknowledge answers a mark.
+func (f *feed) acknowledge(m message) {
+	if !f.inSync {
+		f.finishCatchUp(m.seq)
+	}
+	f.d.mu.Lock()
+	ok := f.failure == nil && f.ctx.Err() == nil
+	if ok && f.owner == nil && (f.holds != m.ticket || f.problem != nil) {
+		f.holds, f.problem = m.ticket, nil
+		kick(f.d.changed)
+	}
+	f.d.mu.Unlock()
+	if ok {
+		f.say(message{kind: kindAck, seq: m.seq, ticket: m.ticket, sent: m.sent})
+	}
+	if m.kind == kindCut {
+		f.cut()
+	}
+}
+
+// finishCatchUp makes the catch-up count, and waits until the synced image has it. A failover then has little to do.
+func (f *feed) finishCatchUp(seq uint64) {
+	if f.direct && !f.check(f.image.Sync()) {
+		return
+	}
+	f.filling.Lock()
+	f.inSync, f.cursor, f.cursorSeq = true, 0, 0
+	f.stamp(seq)
+	f.commit()
+	f.free <- <-f.free // returns when the committed frame is appended
+	f.filling.Unlock()
+	if f.check(f.d.log.Sync()) && f.direct {
+		f.direct = false
+		f.check(f.d.update(func(s *stored) { s.Usable = true }))
+	}
+	if f.check(nil) && f.check(f.apply(true)) {
+		f.appended <- struct{}{} // starts the first base
+	}
+}
+
+// appendFrames appends frames to the log. It syncs whenever no other frame is waiting.
+func (f *feed) appendFrames() {
+	defer close(f.appended)
+	for frame := range f.filled {
+		// After an error, no frame may follow the gap.
+		ok, whole := f.check(nil) && f.check(f.d.log.Append(frame)), frame.Whole
+		last := len(f.filled) == 0
+		frame.Reset()
+		f.free <- frame
+		if ok && whole && (!last || f.check(f.d.log.Sync())) {
+			f.appended <- struct{}{}
+		}
+	}
+}
+
+func (f *feed) applyFrames() {
+	for range f.appended {
+		for len(f.appended) > 0 {
+			<-f.appended
+		}
+		if f.check(nil) && f.check(f.apply(false)) && f.d.log.Due() && f.basing.CompareAndSwap(false, true) {
+			f.group.Go(f.base)
+		}
+	}
+}
+
+// answerCompares sends the digests that the writer asks for.
+func (f *feed) answerCompares() {
+	var buf []byte
+	for {
+		m := message{kind: kindDigests}
+		select {
+		case m.offset = <-f.compares:
+		case <-f.ctx.Done():
+			return
+		}
+		f.d.mu.Lock()
+		m.seq = f.applied
+		f.d.mu.Unlock()
+		if buf == nil {
+			buf = make([]byte, chunkSize)
+		}
+		for offset := m.offset; offset < min(m.offset+batchSize, f.hello.Size) && f.ctx.Err() == nil; offset += chunkSize {
+			sum, err := f.image.readChunk(buf, offset)
+			if err != nil {
+				sum = digest{1} // matches nothing: a catch-up rewrites the chunk, and a comparison reports it
+			}
+			m.data = append(m.data, sum[:]...)
+		}
+		f.say(m)
+	}
+}
+
+// reassure tells the writer that the copy is alive, while it has work that delays its acknowledgments.
+func (f *feed) reassure() {
+	for {
+		select {
+		case <-f.active:
+		case <-f.ctx.Done():
+			return
+		}
+		for again := true; again && sleep(f.ctx, f.d.second/4); again = !f.waiting.Load() {
+			f.say(message{kind: kindBusy})
+		}
+	}
+}
+
+func (f *feed) say(m message) {
+	f.speaking.Lock()
+	defer f.speaking.Unlock()
+	if f.ctx.Err() != nil {
+		return
+	}
+	f.out = m.appendTo(f.out[:0])
+	if _, err := f.conn.Write(f.out); err != nil {
+		f.cancel()
+	}
+}
+
+// explain tells the writer why the session ends. It then reads until the writer hangs up, because closing with unread
+// data would reset the connection and could lose the message.
+func (f *feed) explain(k kind, err error) {
+	text := []byte(err.Error())
+	_ = f.conn.SetDeadline(time.Now().Add(f.d.second / 4)) // fails only if conn is closed
+	if _, err := f.conn.Write(message{kind: k, data: text[:min(len(text), maxText)]}.appendTo(nil)); err == nil {
+		_, _ = io.Copy(io.Discard, f.conn)
+	}
+}

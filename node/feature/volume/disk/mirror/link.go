@@ -1,0 +1,365 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	"piccolo.io/piccolo/node/host/machine"
+)
+
+const (
+	// queueSize limits the data that waits for one copy. As much again may be on its way into the connection.
+	queueSize = 512 << 10
+	// caughtUp is a session's cursor after the catch-up.
+	caughtUp = math.MaxInt64
+
+	// These times are in units of Options.second.
+	restartSeconds = 3  // for a copy that is alive to reconnect and catch up, before it is reported silent
+	deadSeconds    = 5  // without any message, before the connection is closed
+	busySeconds    = 20 // for a copy that is alive to acknowledge a mark
+	idleSeconds    = 2  // between marks when nothing is written
+	failedSeconds  = 60 // before a copy that could not continue is tried again
+)
+
+var errCopyFailed = errors.New("the copy cannot continue")
+
+// link connects the writer to one copy, with one session at a time.
+type link struct {
+	w    *writer
+	d    *Disk
+	node string
+	// local is the other end if the link leads to this node's own log.
+	local  *replica
+	ctx    context.Context
+	cancel context.CancelFunc
+	group  sync.WaitGroup
+	wake   chan struct{}
+	// verified is the progress of the weekly comparison, and differs its result so far.
+	verified int64
+	differs  bool
+
+	// Disk.mu guards the rest. Times are uptimes.
+	session *session
+	// marked and acked are the last writes that were followed by a mark in this session, and by an acknowledged one in any.
+	marked, acked uint64
+	// leased is when the last acknowledged mark was sent, and heard when the copy's node last showed that it is alive.
+	leased, heard time.Duration
+	// These times are 0 unless, since then, the copy is not in sync, owes an acknowledgment, or holds up a write.
+	behind, owing, blocked time.Duration
+	silent, failed, dozing bool
+	problem                error
+}
+
+// session is the writer's end of one connection.
+type session struct {
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	size     int64
+	began    uint64
+	pending  chan struct{}
+	position chan position
+	digests  chan message
+
+	// Disk.mu guards the rest.
+	queue []byte
+	// cursor is the progress of the catch-up. Writes before it are forwarded, and it has yet to reach the others.
+	cursor int64
+	// mark is the kind of mark that must follow the queue, or 0. sent and ticket belong to the last one.
+	mark   kind
+	sent   time.Duration
+	ticket uint64
+}
+
+func newLink(w *writer, node string) *link {
+	now := machine.Uptime()
+	l := &link{w: w, d: w.d, node: node, wake: make(chan struct{}, 1), heard: now, behind: now}
+	l.ctx, l.cancel = context.WithCancel(w.ctx)
+	if node == w.d.Node {
+		l.local = newReplica(w.d, w.image, w)
+	}
+	return l
+}
+
+func (l *link) start() {
+	l.group.Go(l.connect)
+	l.group.Go(l.watch)
+}
+
+func (l *link) stop() {
+	l.cancel()
+	if l.local != nil {
+		l.local.stop()
+	}
+	l.group.Wait()
+}
+
+// The caller of the following five methods holds mu.
+
+// wants reports whether a write at offset must be forwarded.
+func (l *link) wants(offset int64) bool { return l.session != nil && offset < l.session.cursor }
+
+func (l *link) put(m message) {
+	l.session.queue = m.appendTo(l.session.queue)
+	l.rouse()
+}
+
+func (l *link) mark(k kind) {
+	if s := l.session; s != nil && s.cursor == caughtUp {
+		s.mark, l.owing = max(s.mark, k), cmp.Or(l.owing, machine.Uptime())
+		l.rouse()
+	}
+}
+
+func (l *link) rouse() {
+	if kick(l.session.pending); l.dozing {
+		l.dozing = false
+		kick(l.wake)
+	}
+}
+
+// drop ends the session, if there is one.
+func (l *link) drop(cause error) {
+	if l.session != nil {
+		l.session.cancel(cause)
+		l.session, l.marked, l.owing, l.blocked = nil, 0, 0, 0
+		if l.behind == 0 {
+			l.behind = machine.Uptime()
+		}
+		l.d.news.Broadcast()
+		kick(l.wake)
+	}
+}
+
+// connect runs one session after another.
+func (l *link) connect() {
+	for delay := time.Duration(0); sleep(l.ctx, delay); {
+		err := l.attempt()
+		l.d.mu.Lock()
+		away, failed := machine.Uptime()-l.behind, errors.Is(err, errCopyFailed)
+		l.failed = l.failed || failed
+		if l.problem == nil && l.ctx.Err() == nil && (failed || away > 2*deadSeconds*l.d.second) {
+			l.problem = fmt.Errorf("cannot mirror to node %s: %w", l.node, err)
+			l.d.Logger.Warn("cannot mirror the disk", "node", l.node, "error", err)
+			kick(l.d.changed)
+		}
+		l.d.mu.Unlock()
+		if delay = min(max(away/8, l.d.second/50), 2*l.d.second); failed {
+			delay = failedSeconds * l.d.second
+		}
+		kick(l.wake)
+	}
+}
+
+func (l *link) dial() (net.Conn, error) {
+	if l.local != nil {
+		near, far := net.Pipe()
+		l.group.Go(func() { l.local.accept(far, l.node) })
+		return near, nil
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, deadSeconds*l.d.second)
+	defer cancel()
+	conn, err := l.d.Dial(ctx, l.node)
+	if err == nil || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) {
+		l.hear() // the node is up, and its process may be restarting
+	}
+	return conn, err
+}
+
+func (l *link) hear() {
+	l.d.mu.Lock()
+	defer l.d.mu.Unlock()
+	l.heard = machine.Uptime()
+}
+
+// attempt runs one session, and returns why it ended.
+func (l *link) attempt() error {
+	conn, err := l.dial()
+	if err != nil {
+		return err
+	}
+	s := &session{pending: make(chan struct{}, 1), position: make(chan position, 1), digests: make(chan message, 2)}
+	s.ctx, s.cancel = context.WithCancelCause(l.ctx)
+	l.d.mu.Lock()
+	s.size, s.began, l.session = l.w.size, l.w.seq, s
+	l.put(jsonMessage(kindHello, hello{protocolVersion, l.w.epoch, l.w.run, s.began, s.size}))
+	l.d.mu.Unlock()
+
+	var group sync.WaitGroup
+	group.Go(func() { l.send(s, conn) })
+	group.Go(func() { s.cancel(l.receive(s, conn)) })
+	group.Go(func() { s.cancel(l.reconcile(s)) })
+	<-s.ctx.Done()
+	l.d.set(func() { l.drop(nil) })
+	_ = conn.SetDeadline(time.Unix(1, 0))
+	group.Wait()
+	go conn.Close() // TLS waits up to 5 seconds if the copy has stopped reading
+	return context.Cause(s.ctx)
+}
+
+// send writes the queue to the connection, followed by a mark if one is wanted. It leaves errors to receive, which may
+// still find the copy's reason for closing the connection.
+func (l *link) send(s *session, conn net.Conn) {
+	var out []byte
+	for {
+		select {
+		case <-s.pending:
+		case <-s.ctx.Done():
+			return
+		}
+		l.d.mu.Lock()
+		if l.session != s {
+			l.d.mu.Unlock()
+			return
+		}
+		if out, s.queue = s.queue, out[:0]; s.mark != 0 {
+			s.sent, s.ticket, l.marked = machine.Uptime(), l.d.stored.Ticket(l.node), l.w.seq
+			out, s.mark = message{kind: s.mark, seq: l.marked, ticket: s.ticket, sent: s.sent}.appendTo(out), 0
+		}
+		if len(out) > queueSize/2 { // only then can a write or the catch-up be waiting
+			l.d.news.Broadcast()
+		}
+		l.d.mu.Unlock()
+		if _, err := conn.Write(out); err != nil {
+			return
+		}
+	}
+}
+
+// receive handles the copy's messages.
+func (l *link) receive(s *session, conn net.Conn) error {
+	for in := newParser(conn, s.size); ; {
+		m, err := in.next()
+		if err != nil {
+			return err
+		}
+		l.hear()
+		var at position
+		switch {
+		case m.kind == kindBusy:
+		case m.kind == kindAck:
+			err = l.acknowledged(s, m)
+		case m.kind == kindPosition && len(s.position) == 0 && json.Unmarshal(m.data, &at) == nil:
+			s.position <- at
+		case m.kind == kindDigests && len(s.digests) < cap(s.digests):
+			m.data = append([]byte(nil), m.data...)
+			s.digests <- m
+		case m.kind == kindRefused:
+			err = fmt.Errorf("refused: %s", m.data)
+		case m.kind == kindFailed:
+			err = fmt.Errorf("%w: %s", errCopyFailed, m.data)
+		default:
+			err = fmt.Errorf("%w: unexpected message of kind %d", errProtocol, m.kind)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// acknowledged handles the answer to a mark. If the copy has no ticket and keeps up, it gets one.
+func (l *link) acknowledged(s *session, m message) error {
+	l.d.mu.Lock()
+	if l.session != s || m.seq == 0 || m.seq > l.marked || m.sent > s.sent {
+		l.d.mu.Unlock()
+		return fmt.Errorf("%w: acknowledgment of an unknown mark", errProtocol)
+	}
+	now := machine.Uptime()
+	if l.behind != 0 {
+		l.behind, l.failed, l.silent, l.problem = 0, false, false, nil
+		kick(l.d.changed)
+	}
+	if l.acked, l.leased, l.owing = m.seq, m.sent, now; m.sent == s.sent && s.mark == 0 {
+		l.owing = 0
+	}
+	await := l.local == nil && l.d.stored.Ticket(l.node) == 0
+	keepsUp := now-m.sent < l.patience()
+	if await && !keepsUp {
+		l.mark(kindMark)
+	}
+	l.d.news.Broadcast()
+	l.d.mu.Unlock()
+	if !await || !keepsUp {
+		return nil
+	}
+	err := l.d.update(func(s *stored) {
+		if s.Local, _ = s.Await(l.node); s.Compared[l.node].Time == 0 {
+			s.compared(l.node, comparison{Time: time.Now().Unix()})
+		}
+	})
+	l.d.set(func() {
+		if l.silent = false; l.d.stored.Ticket(l.node) != 0 {
+			l.mark(kindMark)
+		}
+	})
+	return err
+}
+
+// patience is how long the copy's node may be quiet. With MaxLoss, flushes do not wait meanwhile. The caller holds mu.
+func (l *link) patience() time.Duration {
+	return min(max(l.d.second, time.Duration(l.d.stored.Record.MaxLoss)/2), 10*l.d.second)
+}
+
+// watch sends the periodic marks and notices a copy that does not answer.
+func (l *link) watch() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-l.wake:
+		case <-l.ctx.Done():
+			return
+		}
+		l.d.mu.Lock()
+		timer.Reset(l.check(machine.Uptime()))
+		l.d.mu.Unlock()
+	}
+}
+
+// check returns the time until the next check. The caller holds mu.
+func (l *link) check(now time.Duration) time.Duration {
+	second, s, ticket := l.d.second, l.session, l.d.stored.Ticket(l.node)
+	var quiet time.Duration
+	if since := cmp.Or(l.behind, l.owing); since != 0 {
+		quiet = now - max(since, l.heard)
+	}
+	stuck := l.owing != 0 && now-l.owing > busySeconds*second
+	late := l.behind != 0 && now-l.behind > max(restartSeconds*second, l.patience())
+	if silent := quiet > l.patience() || stuck || late || l.failed; silent != l.silent {
+		l.silent = silent
+		kick(l.d.changed)
+	}
+	switch {
+	case s == nil:
+	case quiet > max(deadSeconds*second, 2*l.patience()):
+		l.drop(errors.New("the copy does not respond"))
+	case l.blocked != 0 && (ticket == 0 && now-l.blocked > l.patience() || now-l.blocked > busySeconds*second):
+		l.drop(errors.New("the copy is too slow"))
+	case l.marked < l.w.seq || s.ticket != ticket || l.local == nil && l.owing == 0 && now-s.sent >= idleSeconds*second:
+		l.mark(kindMark)
+	}
+	if l.dozing = s == nil && l.silent || l.behind == 0 && l.owing == 0; l.dozing {
+		return idleSeconds * second
+	}
+	return second / 10
+}
+
+// live describes the link. The caller holds mu.
+func (l *link) live() LiveLink {
+	live := LiveLink{Node: l.node, InSync: l.behind == 0 && !l.silent}
+	if l.acked < l.w.done {
+		live.Lag = machine.Uptime() - cmp.Or(l.leased, l.behind)
+	}
+	if s := l.session; s != nil {
+		live.Progress = min(float64(s.cursor)/float64(s.size), 1)
+	}
+	return live
+}

@@ -1,0 +1,143 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/host/disk"
+)
+
+const (
+	tableName = "chunks"
+	// tableMagic includes the version of the layout. A table of another version is dropped, which starts a new run.
+	tableMagic = 0x01_6b6e756863_6970
+)
+
+// The table is an array of little-endian 64-bit words. These come first.
+const (
+	wordMagic = iota
+	wordEpoch
+	wordRun
+	wordSeq
+	// The image was in this state of an earlier run when the run began, if that is known.
+	wordParentRun
+	wordParentSeq
+	// wordModified is the image's modification time in a saved table.
+	wordModified
+	// From wordChunks on, each word is the number of the last write to a chunk in this run, or 0.
+	wordChunks = 16
+)
+
+// table is the part of the writer's memory that outlives the process.
+type table struct {
+	memory *os.File
+	mapped []byte
+}
+
+func (t *table) get(word int) uint64        { return le.Uint64(t.mapped[8*word:]) }
+func (t *table) put(word int, value uint64) { le.PutUint64(t.mapped[8*word:], value) }
+func (t *table) last(offset int64) uint64   { return t.get(wordChunks + int(offset/chunkSize)) }
+
+// note records a write before it is sent or performed, and returns its number.
+func (t *table) note(offset int64, length int) uint64 {
+	seq := t.get(wordSeq) + 1
+	for c := offset / chunkSize; c*chunkSize < offset+int64(length); c++ {
+		t.put(wordChunks+int(c), seq)
+	}
+	t.put(wordSeq, seq)
+	return seq
+}
+
+// resize maps the table for an image of the given size.
+func (t *table) resize(size int64) error {
+	length := 8 * (wordChunks + size/chunkSize)
+	if err := t.memory.Truncate(length); err != nil {
+		return err
+	}
+	mapped, err := unix.Mmap(int(t.memory.Fd()), 0, int(length), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
+		return fmt.Errorf("cannot map the table of chunks: %w", err)
+	}
+	_ = unix.Mlock(mapped) // needs CAP_IPC_LOCK, and matters only with swap
+	t.close()
+	t.mapped = mapped
+	return nil
+}
+
+func (t *table) close() {
+	if t.mapped != nil {
+		_ = unix.Munmap(t.mapped) // fails only for a wrong address
+		t.mapped = nil
+	}
+}
+
+// openTable continues the run in memory or in the saved table if it belongs to the epoch. Otherwise it starts a run.
+func openTable(o Options, s stored, parent chain.Stamp) (*table, error) {
+	t, path := &table{memory: o.Memory}, filepath.Join(o.Dir, tableName)
+	if err := t.resize(s.Size); err != nil {
+		return nil, err
+	}
+	valid := func() bool { return t.get(wordMagic) == tableMagic && t.get(wordEpoch) == s.Led }
+	if saved, err := os.ReadFile(path); !errors.Is(err, os.ErrNotExist) {
+		if data, ok := unseal(saved); ok && !valid() && len(data) == len(t.mapped) && le.Uint64(data[8*wordModified:]) == modified(o) {
+			t.put(wordMagic, 0)
+			copy(t.mapped[8:], data[8:])
+			copy(t.mapped, data[:8])
+		}
+		// The next write makes the saved table wrong.
+		if err := os.Remove(path); err != nil {
+			t.close()
+			return nil, err
+		}
+	}
+	if err := disk.SyncDir(o.Dir); err != nil {
+		t.close()
+		return nil, err
+	}
+	if valid() {
+		// A copy may have the last write although the image lacks it, so its chunks count as written again.
+		seq := t.get(wordSeq)
+		for word := wordChunks; word < len(t.mapped)/8; word++ {
+			if t.get(word) >= seq {
+				t.put(word, seq+1)
+			}
+		}
+		t.put(wordSeq, seq+1)
+		return t, nil
+	}
+	t.put(wordMagic, 0)
+	clear(t.mapped)
+	t.put(wordEpoch, s.Led)
+	t.put(wordRun, rand.Uint64()|1)
+	t.put(wordSeq, 1)
+	t.put(wordParentRun, parent.Run)
+	t.put(wordParentSeq, parent.Seq)
+	t.put(wordMagic, tableMagic)
+	return t, nil
+}
+
+// save lets the run continue after a reboot. The image must be synced.
+func (t *table) save(o Options) error {
+	t.put(wordModified, modified(o))
+	return disk.WriteFile(filepath.Join(o.Dir, tableName), seal(t.mapped))
+}
+
+// modified returns the image's modification time, which shows whether anything else has written to it.
+func modified(o Options) uint64 {
+	info, err := os.Stat(filepath.Join(o.Dir, imageName))
+	if err != nil {
+		return 0
+	}
+	return uint64(info.ModTime().UnixNano())
+}
+
+// endRun makes the next writer start a new run. It may be called while the table is in use.
+func endRun(memory *os.File) {
+	_, _ = memory.WriteAt(make([]byte, 8), 8*wordMagic) // memory that is already allocated cannot fail
+}

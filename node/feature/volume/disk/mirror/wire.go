@@ -1,0 +1,147 @@
+package mirror
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+)
+
+const (
+	protocolVersion = 1
+	headerSize      = 40
+	maxWrite        = 256 << 10
+	maxText         = 2 << 10
+	// batchChunks is the number of digests in one answer.
+	batchChunks = 64
+	batchSize   = batchChunks * chunkSize
+)
+
+var errProtocol = errors.New("protocol error")
+
+type kind uint32
+
+// The writer sends the first group, and the copy the second.
+const (
+	kindHello   kind = iota + 1 // hello as JSON
+	kindWrite                   // data for offset, after which the disk is at seq; without data, the progress of a catch-up
+	kindMark                    // the copy now has every write up to seq, under ticket; it must answer with kindAck
+	kindCut                     // like kindMark, and the copy must end its frame
+	kindCompare                 // asks for the digests of the batch at offset
+
+	kindPosition // position as JSON
+	kindAck      // repeats a mark
+	kindDigests  // for the batch at offset, of an image that has every write up to seq
+	kindBusy     // the copy is alive
+	kindRefused  // text: why the copy does not accept this writer
+	kindFailed   // text: why the copy cannot continue
+)
+
+// message is a header of 40 bytes, which has the kind, the length of data and the other fields, followed by data.
+type message struct {
+	kind        kind
+	offset      int64
+	seq, ticket uint64
+	// sent is the writer's uptime when it sent a mark.
+	sent time.Duration
+	data []byte
+}
+
+// hello opens a session.
+type hello struct {
+	Version int    `json:"version"`
+	Epoch   uint64 `json:"epoch"`
+	Run     uint64 `json:"run"`
+	Seq     uint64 `json:"seq"`
+	Size    int64  `json:"size"`
+}
+
+// position tells the writer what the copy has.
+type position struct {
+	// Run and Seq are the state of the image, or zero if it is unknown.
+	Run uint64 `json:"run"`
+	Seq uint64 `json:"seq"`
+	// An interrupted catch-up in the writer's run has brought everything before the offset Cursor to CursorSeq.
+	Cursor    int64  `json:"cursor"`
+	CursorSeq uint64 `json:"cursor_seq"`
+}
+
+func jsonMessage(k kind, value any) message {
+	data, _ := json.Marshal(value) // only numbers
+	return message{kind: k, data: data}
+}
+
+func (m message) appendTo(b []byte) []byte {
+	b = le.AppendUint32(le.AppendUint32(b, uint32(m.kind)), uint32(len(m.data)))
+	b = le.AppendUint64(le.AppendUint64(b, uint64(m.offset)), m.seq)
+	b = le.AppendUint64(le.AppendUint64(b, m.ticket), uint64(m.sent))
+	return append(b, m.data...)
+}
+
+// parser reads the messages of one session. A message's data is valid until the next call.
+type parser struct {
+	in *bufio.Reader
+	// size is the size of the disk, or 0 before the hello.
+	size int64
+	head [headerSize]byte
+	buf  []byte
+}
+
+func newParser(r io.Reader, size int64) *parser {
+	return &parser{in: bufio.NewReader(r), size: size}
+}
+
+// next reads a message. It validates the header before it reads the data.
+func (p *parser) next() (message, error) {
+	h := p.head[:]
+	if _, err := io.ReadFull(p.in, h); err != nil {
+		return message{}, err
+	}
+	m, length := message{kind: kind(le.Uint32(h)), offset: int64(le.Uint64(h[8:]))}, int64(le.Uint32(h[4:]))
+	m.seq, m.ticket, m.sent = le.Uint64(h[16:]), le.Uint64(h[24:]), time.Duration(le.Uint64(h[32:]))
+	if !p.valid(m, length) {
+		return message{}, fmt.Errorf("%w: message of kind %d with %d bytes for offset %d", errProtocol, m.kind, length, m.offset)
+	}
+	if int(length) > len(p.buf) {
+		p.buf = make([]byte, min(2*length, maxWrite))
+	}
+	m.data = p.buf[:length]
+	_, err := io.ReadFull(p.in, m.data)
+	return m, err
+}
+
+func (p *parser) valid(m message, length int64) bool {
+	batch := m.offset >= 0 && m.offset < p.size && m.offset%batchSize == 0
+	switch m.kind {
+	case kindWrite:
+		return length <= maxWrite && m.offset >= 0 && m.offset <= p.size-length && (m.offset|length)%blockSize == 0
+	case kindCompare:
+		return batch && length == 0
+	case kindDigests:
+		return batch && length == min(p.size-m.offset, batchSize)/chunkSize*int64(len(digest{}))
+	case kindMark, kindCut, kindAck, kindBusy:
+		return length == 0
+	case kindHello, kindPosition, kindRefused, kindFailed:
+		return length <= maxText
+	}
+	return false
+}
+
+// hello reads the first message of a session, and adopts its size.
+func (p *parser) hello() (h hello, err error) {
+	m, err := p.next()
+	switch {
+	case err != nil:
+		return h, err
+	case m.kind != kindHello || json.Unmarshal(m.data, &h) != nil:
+		return h, fmt.Errorf("%w: invalid hello", errProtocol)
+	case h.Version != protocolVersion:
+		return h, fmt.Errorf("unsupported protocol version %d: upgrade Piccolo on both nodes", h.Version)
+	case h.Run == 0 || h.Size <= 0 || h.Size > maxSize || h.Size%chunkSize != 0:
+		return h, fmt.Errorf("%w: invalid run or size", errProtocol)
+	}
+	p.size = h.Size
+	return h, nil
+}

@@ -1,0 +1,380 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"syscall"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/host/machine"
+)
+
+var errAbandoned = errors.New("the flush was abandoned before the copies acknowledged it")
+
+// writer is the role of the node that serves the disk in one epoch.
+type writer struct {
+	d          *Disk
+	epoch, run uint64
+	parent     chain.Stamp
+	image      *file
+	ctx        context.Context
+	cancel     context.CancelFunc
+
+	// order makes the copies receive writes in the order in which the image does. It is taken before Disk.mu.
+	order sync.Mutex
+	table *table
+
+	// syncing makes every flush see the error of a sync that covered its writes.
+	syncing sync.Mutex
+	synced  uint64
+
+	// Disk.mu guards the rest.
+	size int64
+	// seq is the last write that the links have queued, and done the last one in the image.
+	seq, done uint64
+	links     map[string]*link
+	// err is returned to all requests. It is broken if the image can no longer be trusted.
+	err, broken error
+	unreadable  error
+	// failures counts the calls of Fail.
+	failures int
+}
+
+func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
+	s := d.snapshot()
+	image, err := d.open(imageName, directIO)
+	if err != nil {
+		return nil, err
+	}
+	t, err := openTable(d.Options, s, parent)
+	if err != nil {
+		return nil, errors.Join(err, image.raw.Close())
+	}
+	w := &writer{d: d, epoch: s.Led, run: t.get(wordRun), image: image, table: t, size: s.Size, links: map[string]*link{}}
+	w.parent = chain.Stamp{Run: t.get(wordParentRun), Seq: t.get(wordParentSeq)}
+	w.seq, w.done = t.get(wordSeq), t.get(wordSeq)
+	w.ctx, w.cancel = context.WithCancel(context.Background())
+	return w, nil
+}
+
+// configure starts and stops links to match the record, and grows the image. Without copies, the only link leads to
+// this node's own log.
+func (w *writer) configure(r state.Record) error {
+	wanted := r.Nodes()
+	if len(wanted) > 1 {
+		wanted = wanted[1:]
+	}
+	for node, l := range w.links { // only Apply changes the map
+		if !slices.Contains(wanted, node) {
+			l.stop()
+			w.d.set(func() { delete(w.links, node) })
+		}
+	}
+	err := w.grow(r.Size)
+	for _, node := range wanted {
+		if w.links[node] == nil {
+			l := newLink(w, node)
+			w.d.set(func() { w.links[node] = l })
+			l.start()
+		}
+	}
+	return err
+}
+
+func (w *writer) grow(size int64) error {
+	if size <= w.size || w.ctx.Err() != nil {
+		return nil
+	}
+	if err := w.d.grow(w.image, size); err != nil {
+		return err
+	}
+	w.d.set(w.unblock)
+	w.order.Lock()
+	defer w.order.Unlock()
+	size = w.d.snapshot().Size
+	if err := w.table.resize(size); err != nil {
+		return err
+	}
+	w.d.set(func() {
+		w.size = size
+		for _, l := range w.links {
+			l.drop(errors.New("the disk has grown")) // the next hello has the new size
+		}
+	})
+	return nil
+}
+
+// unblock ends the sessions that a write is waiting for. The caller holds mu.
+func (w *writer) unblock() {
+	for _, l := range w.links {
+		if l.blocked != 0 {
+			l.drop(errors.New("the copy does not accept more data"))
+		}
+	}
+}
+
+// stop ends the role, and returns the state of the synced image, or zero if it is unknown.
+func (w *writer) stop(cause error) chain.Stamp {
+	w.d.set(func() { w.err = cause })
+	w.cancel()
+	for _, l := range w.links {
+		l.stop()
+	}
+	w.order.Lock()
+	defer w.order.Unlock()
+	defer w.image.raw.Close()
+	defer w.table.close()
+	left := chain.Stamp{Epoch: w.epoch, Run: w.run, Seq: w.table.get(wordSeq)}
+	if w.sync(left.Seq) != nil {
+		return chain.Stamp{}
+	}
+	if errors.Is(cause, ErrStopped) {
+		if err := w.table.save(w.d.Options); err != nil {
+			w.d.Logger.Warn("cannot save the table of chunks; the copies will compare digests after a reboot", "error", err)
+		}
+	}
+	return left
+}
+
+// fail makes all requests fail until the next epoch or process. After a failed write or sync, nothing tells what the
+// image contains, so the copies must not receive any more of it.
+func (w *writer) fail(err error) error {
+	w.d.Logger.Error("the disk has failed", "error", err)
+	endRun(w.d.Memory)
+	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, err), cmp.Or(w.broken, err) })
+	w.cancel()
+	return err
+}
+
+// report adds the writer's part to a status, and returns its problem. The caller holds mu.
+func (w *writer) report(s *state.Status) error {
+	problem := cmp.Or(w.broken, w.unreadable)
+	s.Failed = w.broken != nil
+	for _, node := range slices.Sorted(maps.Keys(w.links)) {
+		l := w.links[node]
+		// A bad sector is a reason to fail over, but without a current copy the rest of the image is still worth serving.
+		s.Failed = s.Failed || w.unreadable != nil && w.d.stored.Ticket(node) != 0 && !l.silent
+		if problem = cmp.Or(problem, l.problem); w.d.stored.Compared[node].Damaged {
+			s.Damaged = append(s.Damaged, node)
+		}
+	}
+	return problem
+}
+
+// serving returns the writer, if it accepts requests. The caller holds mu.
+func (d *Disk) serving() (*writer, error) {
+	switch {
+	case d.stopped:
+		return nil, ErrStopped
+	case d.writer == nil:
+		return nil, ErrNotWriter
+	}
+	return d.writer, d.writer.err
+}
+
+// request returns the writer for a valid read or write.
+func (d *Disk) request(p []byte, offset int64) (*writer, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w, err := d.serving()
+	if length := int64(len(p)); err == nil && (offset < 0 || offset > w.size-length || (offset|length)%blockSize != 0) {
+		err = fmt.Errorf("%w: %d bytes at offset %d", syscall.EINVAL, length, offset)
+	}
+	return w, err
+}
+
+// ReadAt reads from the writer's image, and never waits for a copy. The offset, the length and the address of p must be
+// multiples of 4096.
+func (d *Disk) ReadAt(p []byte, offset int64) (int, error) {
+	w, err := d.request(p, offset)
+	if err != nil {
+		return 0, err
+	}
+	n, err := w.image.ReadAt(p, offset)
+	if err != nil {
+		return 0, w.readFailed(err)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if w.err != nil {
+		return 0, w.err // the image may already belong to the next role
+	}
+	return n, nil
+}
+
+// readFailed reports a failed read of the image, and returns the error for the request.
+func (w *writer) readFailed(err error) error {
+	w.d.set(func() {
+		if w.err != nil {
+			err = w.err
+		} else if !errors.Is(err, syscall.EINVAL) {
+			w.unreadable = cmp.Or(w.unreadable, err)
+		}
+	})
+	return err
+}
+
+// WriteAt writes to the writer's image and queues the data for the copies. It waits only if a queue is full. The rules
+// of ReadAt apply to p and offset.
+func (d *Disk) WriteAt(p []byte, offset int64) (int, error) {
+	w, err := d.request(p, offset)
+	if err == nil && len(p) > 0 && misalignment(p) != 0 {
+		err = fmt.Errorf("%w: unaligned buffer", syscall.EINVAL)
+	}
+	n := 0
+	for err == nil && n < len(p) {
+		piece := p[n:min(n+maxWrite, len(p))]
+		if err = w.write(piece, offset+int64(n)); err == nil {
+			n += len(piece)
+		}
+	}
+	return n, err
+}
+
+func (w *writer) write(p []byte, offset int64) error {
+	w.order.Lock()
+	defer w.order.Unlock()
+	if err := w.queue(p, offset); err != nil {
+		return err
+	}
+	if _, err := w.image.WriteAt(p, offset); err != nil {
+		return w.fail(err)
+	}
+	w.d.mu.Lock()
+	defer w.d.mu.Unlock()
+	w.done = w.seq
+	return nil
+}
+
+// queue numbers a write and gives it to all links at once, so that they send it while the image is written.
+func (w *writer) queue(p []byte, offset int64) error {
+	w.d.mu.Lock()
+	defer w.d.mu.Unlock()
+	for w.err == nil && w.full(len(p), offset) {
+		w.d.news.Wait()
+	}
+	if w.err != nil {
+		return w.err
+	}
+	w.seq = w.table.note(offset, len(p))
+	for _, l := range w.links {
+		if l.blocked = 0; l.wants(offset) {
+			l.put(message{kind: kindWrite, offset: offset, seq: w.seq, data: p[:min(int64(len(p)), l.session.cursor-offset)]})
+		}
+	}
+	return nil
+}
+
+// full reports whether a link has no room for a write.
+func (w *writer) full(length int, offset int64) (full bool) {
+	for _, l := range w.links {
+		if l.wants(offset) && len(l.session.queue)+length > queueSize {
+			l.blocked, full = cmp.Or(l.blocked, machine.Uptime()), true
+		} else {
+			l.blocked = 0
+		}
+	}
+	return full
+}
+
+// sync makes the writes up to seq durable in the image.
+func (w *writer) sync(seq uint64) error {
+	w.syncing.Lock()
+	defer w.syncing.Unlock()
+	w.d.mu.Lock()
+	done, broken := w.done, w.broken
+	w.d.mu.Unlock()
+	if broken != nil || w.synced >= seq {
+		return broken
+	}
+	if err := w.image.Sync(); err != nil {
+		return w.fail(err)
+	}
+	w.synced = done
+	return nil
+}
+
+// Flush returns when the completed writes are synced to the image, and every copy that could replace this node has
+// acknowledged them, or is less than MaxLoss behind. Without such a copy's answer it waits for a release or for Fail.
+func (d *Disk) Flush() error { return d.flush(context.Background(), state.Local.MayFlush) }
+
+// Drain is like Flush, but ignores MaxLoss.
+func (d *Disk) Drain(ctx context.Context) error {
+	defer context.AfterFunc(ctx, func() { d.set(func() {}) })()
+	return d.flush(ctx, state.Local.Drained)
+}
+
+func (d *Disk) flush(ctx context.Context, enough func(state.Local, func(string) state.Answer) bool) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w, err := d.serving()
+	if err != nil {
+		return err
+	}
+	seq, failures := w.done, w.failures
+	for _, l := range w.links {
+		if l.marked < seq && l.local == nil {
+			l.mark(kindMark)
+		}
+	}
+	d.mu.Unlock()
+	err = w.sync(seq)
+	d.mu.Lock()
+	for ; err == nil && w.err == nil && !w.satisfied(seq, enough); d.news.Wait() {
+		if w.failures != failures || ctx.Err() != nil {
+			return cmp.Or(ctx.Err(), errAbandoned)
+		}
+	}
+	return cmp.Or(w.err, err)
+}
+
+// satisfied applies one of the rules of [state.Local] to the writes up to seq. The caller holds mu.
+func (w *writer) satisfied(seq uint64, rule func(state.Local, func(string) state.Answer) bool) bool {
+	return rule(w.d.stored.Local, func(node string) state.Answer {
+		l := w.links[node]
+		if l == nil || l.acked == 0 {
+			return state.Answer{}
+		}
+		return state.Answer{Marked: true, Covers: l.acked >= seq, Age: machine.Uptime() - l.leased}
+	})
+}
+
+// Ready reports whether this node is the writer and may mount the disk.
+func (d *Disk) Ready() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w, err := d.serving()
+	return err == nil && w.satisfied(0, state.Local.MayMount)
+}
+
+// Fail ends the requests that are waiting for a copy: flushes fail, and writes continue without that copy. Later
+// requests are not affected.
+func (d *Disk) Fail() {
+	d.set(func() {
+		if d.writer != nil {
+			d.writer.failures++
+			d.writer.unblock()
+		}
+	})
+}
+
+// Mark returns the writer's current state, and makes every log that is up to date end a frame with it. It returns zero
+// on any other node.
+func (d *Disk) Mark() chain.Stamp {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w, err := d.serving()
+	if err != nil {
+		return chain.Stamp{}
+	}
+	for _, l := range w.links {
+		l.mark(kindCut)
+	}
+	return chain.Stamp{Epoch: w.epoch, Run: w.run, Seq: w.seq}
+}
