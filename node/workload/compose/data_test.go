@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/workload/compose"
 )
@@ -40,7 +41,7 @@ state {"copies":2,"max_loss":"5s","backup":{"to":"nas"}}`
 	if strings.Join(got, "\n") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), want)
 	}
-	if got := fmt.Sprint(service(t, r, "db").MoveAfter, " ", service(t, r, "web").MoveAfter); got != "1s 5m0s" {
+	if got := fmt.Sprint(time.Duration(service(t, r, "db").MoveAfter), " ", time.Duration(service(t, r, "web").MoveAfter)); got != "1s 5m0s" {
 		t.Errorf("move_after is %s", got)
 	}
 	contains(t, texts(r.Warnings), "5: services.db.volumes: ./state is copied to a protected disk", "10: services.web.x-piccolo.backup: files are backed up while")
@@ -98,7 +99,7 @@ func TestFileServerVolumes(t *testing.T) {
 		r := load(t, compose.Options{}, "compose.yaml", "services: {a: {image: a, "+c.service+"}}\n"+
 			"volumes: {local: {}, v: {driver_opts: {type: cifs, device: //nas/a}, "+c.volume+"}}")
 		s := service(t, r, "a")
-		got := map[bool]string{true: "moves "}[r.App.Volumes["v"].Floating] + map[bool]string{true: "exclusive "}[s.Exclusive] + s.MoveAfter.String()
+		got := map[bool]string{true: "moves "}[r.App.Volumes["v"].Floating] + map[bool]string{true: "exclusive "}[s.Exclusive] + time.Duration(s.MoveAfter).String()
 		if got != c.want {
 			t.Errorf("%s %s: got %q, want %q", c.service, c.volume, got, c.want)
 		}
