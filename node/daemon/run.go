@@ -239,6 +239,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	s.start("features", d.features.Run)
 	s.start("logs", d.logs.Run)
 	s.start("images", d.images.Run)
+	s.start("standby images", d.images.FetchStandby)
 	s.start("upgrades", d.asMember.scoped(d.installer.Run))
 	s.start("secrets and configs", d.files.Run)
 	s.start("plan relay", d.asMember.scoped(d.planRelay.Run))

@@ -196,7 +196,8 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 	}
 	config, _ := m.opts.Config()
 	secret := kind == workload.KindSecret
-	used := secret && (plan.Value.PullsWith(name, m.opts.Registries) || config.Logs.Uses(name))
+	pulled := workload.Plan{Instances: slices.Concat(plan.Value.Instances, plan.Value.Standby)}
+	used := secret && (pulled.PullsWith(name, m.opts.Registries) || config.Logs.Uses(name))
 	named := func(u workload.SecretUse) bool { return u.Name == name }
 	for _, i := range plan.Value.Instances {
 		used = used || secret && i.Logs.Uses(name) || slices.ContainsFunc(i.Spec.Files(kind), named)

@@ -83,10 +83,14 @@ type Images struct {
 	blobs  *blobServer
 	// changed signals that the set of wanted images has changed. Capacity 1.
 	changed chan struct{}
+	// standbyChanged wakes FetchStandby. Capacity 1.
+	standbyChanged chan struct{}
 
 	mu    sync.Mutex
 	refs  []string // images of the plan's instances
 	known bool     // true once a plan has set refs
+	// standby maps the images of the plan's standby services to their platforms. It is replaced, never modified.
+	standby map[string]string
 	// portClaimed is true if an instance in the plan may need opts.Port.
 	portClaimed bool
 	links       map[string]*client.HTTP
@@ -117,7 +121,7 @@ func (e Engine) Create(ctx context.Context, s podman.Spec) (string, error) {
 // New opens the blob store on disk.
 func New(o Options) (*Images, error) {
 	k := &Images{opts: o, shares: images.NewShares(), changed: make(chan struct{}, 1), links: map[string]*client.HTTP{}}
-	k.blobs = &blobServer{k: k}
+	k.blobs, k.standbyChanged = &blobServer{k: k}, make(chan struct{}, 1)
 	var err error
 	if k.store, err = images.Open(images.Options{Dir: o.Dir, Logger: o.Logger}); err != nil {
 		return nil, err
@@ -150,8 +154,9 @@ func (k *Images) keep(digests []string) {
 
 // Apply records the images that a plan uses.
 func (k *Images) Apply(p workload.Plan) {
+	k.setStandby(p.Standby)
 	var refs []string
-	for _, i := range p.Instances {
+	for _, i := range slices.Concat(p.Instances, p.Standby) {
 		refs = append(refs, i.Spec.Image)
 	}
 	k.mu.Lock()
