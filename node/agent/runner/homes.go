@@ -36,7 +36,9 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 	if len(i.Homes) == 0 {
 		return i, nil
 	}
-	i.Spec.Mounts, i.Volumes = slices.Clone(i.Spec.Mounts), maps.Clone(i.Volumes)
+	volumes := map[string]workload.Volume{}
+	maps.Copy(volumes, i.Volumes)
+	i.Spec.Mounts, i.Volumes = slices.Clone(i.Spec.Mounts), volumes
 	for n, m := range i.Spec.Mounts {
 		h := i.Homes[m.Source]
 		if h.Dir == "" {

@@ -55,7 +55,7 @@ func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 	c.Master = m
 	c.service = c.serve(m, api.Options{
 		Self: stub{topology.RoleMaster}, Knowledge: knowledge{m}, Freshness: m, Administration: m, Alerting: m, Tokens: m,
-		AppRecords: m.Apps(), AppStatus: m.Apps(), Audit: m.Audit(), Notifier: m.Notifier(),
+		AppRecords: m.Apps(), AppStatus: m.Apps(), Audit: m.Audit(), Notifier: m.Notifier(), Streams: m,
 	})
 	runtest.Run(t, "the master", m.Run)
 	select {

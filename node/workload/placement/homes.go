@@ -102,7 +102,7 @@ func (p *planner) settle(it *item) {
 	if !it.want && !s.gone && s.app.moving() && !l.preparedFor(s.app.def.Revision) {
 		it.Wait = cmp.Or(it.Wait, waitRevision)
 	}
-	if why := it.board.older(workload.Instance{Homes: it.Homes}.Requires()); why != "" {
+	if why := it.board.older(workload.Instance{Homes: it.Homes}.Requires()); why != "" && len(it.Homes) > 0 {
 		it.Wait = cmp.Or(it.Wait, it.board.Node.Name+" "+why)
 	}
 }
