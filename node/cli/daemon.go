@@ -27,6 +27,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/host/wake"
@@ -67,6 +68,22 @@ func (a *app) daemonCommands() []command {
 		help: "JOB is JSON.",
 		local: func(c *ucli.Context) error {
 			return transfer.Main(c.Context, c.Args().First(), a.streams.In, a.streams.Out, a.streams.Err)
+		},
+	}, {
+		path: "disk", args: "NODE DIR", hidden: true, usage: "serve this node's protected volumes (started by piccolo-disk.service)",
+		help: "NODE is the node's ID, and DIR its data directory.",
+		local: func(c *ucli.Context) error {
+			return server.Main(c.Context, c.Args().Get(0), c.Args().Get(1), logger(a.streams.Err, a.settings["log-format"], slog.LevelInfo))
+		},
+	}, {
+		path: "disk-step", args: "STEP", hidden: true, usage: "mount, grow or unmount a protected volume (started by the daemon)",
+		help: "STEP is JSON.",
+		local: func(c *ucli.Context) error {
+			err := server.Step(c.Context, c.Args().First())
+			if err != nil {
+				fmt.Fprintln(a.streams.Out, err) // the daemon reads the error from stdout
+			}
+			return err
 		},
 	}, {
 		path: "upgrade-begin", args: "TRIAL", hidden: true,

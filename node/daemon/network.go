@@ -121,6 +121,7 @@ func (d *daemon) CheckAddress(ctx context.Context, text string) error {
 func (d *daemon) ownPorts() []workload.PublishedPort {
 	return []workload.PublishedPort{
 		{HostPort: config.TunnelPort, Protocol: "udp"}, {HostPort: network.NamesPort, Protocol: "udp"}, {HostPort: network.NamesPort}, {HostPort: d.m.EtcdPeerPort},
+		{HostPort: config.DiskPort},
 	}
 }
 

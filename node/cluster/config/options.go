@@ -29,6 +29,8 @@ const (
 	SocketName = "piccolo.sock"
 	// TunnelPort is the UDP port on which each node receives cluster network traffic.
 	TunnelPort = 7947
+	// DiskPort is the TCP port on which a node with protected volumes receives their writes.
+	DiskPort = 7948
 )
 
 // Options holds the settings shared by all commands that access the local node. Nodes on the same machine differ only

@@ -223,6 +223,8 @@ const (
 	HeldDir      = "held"
 	SealedDir    = "sealed"
 	ImagesDir    = "images"
+	// DisksDir holds the images and history of protected volumes. It is users' data, so Clear leaves it alone.
+	DisksDir = "disks"
 	// RestoreFile holds a backup's snapshot from the start of a restore until the daemon starts. If it exists without
 	// node.json, the restore was interrupted.
 	RestoreFile = "restore.db"
@@ -273,7 +275,7 @@ func Foreign(path string) error {
 		return fmt.Errorf("read data directory: %w", err)
 	}
 	for _, e := range entries {
-		if !own(e.Name()) && e.Name() != "lost+found" {
+		if !own(e.Name()) && e.Name() != "lost+found" && e.Name() != DisksDir {
 			return fmt.Errorf("data directory %s contains %q, which piccolo did not create: choose an empty directory with --data-dir", path, e.Name())
 		}
 	}

@@ -230,18 +230,18 @@ const (
 func (o Options) DropIn() string {
 	var lines []string
 	if o.Program != "" && o.Program != DefaultProgram {
-		lines = append(lines, "ExecStart=", "ExecStart="+quote(o.Program, true)+" run")
+		lines = append(lines, "ExecStart=", "ExecStart="+Quote(o.Program, true)+" run")
 	}
 	if o.Config != "" && o.Config != defaultConfig {
-		lines = append(lines, "Environment="+quote("PICCOLO_CONFIG="+o.Config, false))
+		lines = append(lines, "Environment="+Quote("PICCOLO_CONFIG="+o.Config, false))
 	}
 	for _, d := range o.directories() {
 		// systemd recreates the directories that it manages after a reboot.
 		if rest, ok := strings.CutPrefix(filepath.Clean(d.path), d.base+"/"); ok {
-			lines = append(lines, d.key+"="+quote(rest, false))
+			lines = append(lines, d.key+"="+Quote(rest, false))
 			continue
 		}
-		lines = append(lines, "ReadWritePaths="+quote("-"+d.path, false)) // its disk may be mounted late
+		lines = append(lines, "ReadWritePaths="+Quote("-"+d.path, false)) // its disk may be mounted late
 	}
 	if len(lines) == 0 {
 		return ""
@@ -263,9 +263,9 @@ func (o Options) directories() []directory {
 	return out
 }
 
-// quote quotes a word according to systemd.syntax(7). It escapes '%', which starts a specifier, and in commands also
+// Quote quotes a word according to systemd.syntax(7). It escapes '%', which starts a specifier, and in commands also
 // '$', which starts a variable.
-func quote(word string, command bool) string {
+func Quote(word string, command bool) string {
 	pairs := []string{`\`, `\\`, `"`, `\"`, "%", "%%", "\n", `\n`}
 	if command {
 		pairs = append(pairs, "$", "$$")

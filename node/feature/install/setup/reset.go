@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/network"
 )
 
@@ -49,10 +50,11 @@ func Reset(ctx context.Context, o config.Options) (err error) {
 	return nil
 }
 
-// Clear removes the node's data and the cluster network from this machine.
+// Clear removes the node's data and the cluster network from this machine. It unmounts protected volumes and keeps their
+// images.
 func Clear(ctx context.Context, o config.Options, dir *datadir.Dir) error {
 	if len(o.Tunnel) == 0 {
 		return dir.Clear()
 	}
-	return errors.Join(network.Remove(ctx), dir.Clear())
+	return errors.Join(server.Stop(ctx, dir.Path()), network.Remove(ctx), dir.Clear())
 }

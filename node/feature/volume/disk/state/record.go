@@ -117,6 +117,11 @@ type Status struct {
 	Failed bool `json:"failed,omitempty"`
 	// Damaged lists the copies whose image differed from the writer's in the last weekly comparison.
 	Damaged []string `json:"damaged,omitempty"`
+	// While the disk is mounted, Dirs lists the requested directories that exist, and Capacity is the Size that its file
+	// system has been grown to. NearlyFull is set from 80% of the blocks or inodes, and cleared below 75%.
+	Dirs       []string `json:"dirs,omitempty"`
+	Capacity   int64    `json:"capacity,omitempty"`
+	NearlyFull bool     `json:"nearly_full,omitempty"`
 	// Problem explains why the node cannot do what the record asks.
 	Problem string `json:"problem,omitempty"`
 }

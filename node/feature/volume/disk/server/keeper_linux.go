@@ -1,0 +1,314 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/host/wake"
+)
+
+const (
+	// retryEvery is the pause after a disk could not be opened, changed or removed.
+	retryEvery = 10 * time.Second
+	// A disk that is being stopped fails if it is still mounted after unmountTime, or if one write or flush waits for
+	// stuckTime. Otherwise an unreachable copy would block the shutdown.
+	unmountTime = time.Minute
+	stuckTime   = 5 * time.Second
+)
+
+// keeper runs one disk in the service.
+type keeper struct {
+	*service
+	id      string
+	changed chan struct{}
+	// memory is the mirror's memfd, and inherited the predecessor's device until it is served. Only run accesses them.
+	memory    *os.File
+	inherited *device
+	resuming  bool
+	// changing serializes applying a record with attaching and failing a device.
+	changing sync.Mutex
+
+	// The service's mu guards the remaining fields.
+	engine *mirror.Disk
+	// device is nil unless one is attached and has not failed. Two file systems must never write to one image.
+	device  *device
+	problem string
+	// drained is the version of the record for which the disk has been drained.
+	drained uint64
+}
+
+// replaces reports whether the disk's record ends the given epoch.
+func (d Disk) replaces(epoch uint64) bool { return d.Record.Asking == 0 && d.Record.Epoch > epoch }
+
+// want returns the disk as the daemon last applied it, and whether it must keep running.
+func (k *keeper) want() (Disk, bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	d, ok := k.wanted[k.id]
+	return d, ok && !d.Remove && !k.stopping
+}
+
+func (k *keeper) removing() bool {
+	d, _ := k.want()
+	return d.Remove
+}
+
+func (k *keeper) parts() (*mirror.Disk, *device) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.engine, k.device
+}
+
+// complain sets or clears the disk's problem.
+func (k *keeper) complain(err error) {
+	k.update(func() {
+		previous := k.problem
+		if k.problem = ""; err != nil {
+			k.problem = err.Error()
+		}
+		if err != nil && k.problem != previous {
+			k.logger.Warn("disk has a problem", "disk", k.id, "error", err)
+		}
+	})
+}
+
+func (k *keeper) view() view {
+	want, keep := k.want()
+	k.mu.Lock()
+	engine, d, drained, problem, portProblem := k.engine, k.device, k.drained, k.problem, k.portProblem
+	k.mu.Unlock()
+	v := view{Status: state.Status{ID: k.id}}
+	if engine != nil {
+		v = view{Status: engine.Status(), Record: engine.Record(), Size: engine.Size()}
+		v.Serve = keep && v.Record.Writer == k.node && v.Record.Phase != state.Releasing
+		v.Ready = v.Serve && engine.Ready() && !want.replaces(v.Record.Epoch)
+	}
+	if d != nil {
+		v.Device = d.name
+	}
+	v.Status.ID, v.Status.Drained = k.id, drained != 0 && drained == v.Status.Version
+	v.Status.Problem = cmp.Or(problem, v.Status.Problem, portProblem)
+	return v
+}
+
+// run keeps the disk open while it is wanted, and then deletes it if asked to.
+func (k *keeper) run() {
+	for _, keep := k.want(); keep && k.ctx.Err() == nil; _, keep = k.want() {
+		if err := k.open(); err != nil {
+			k.complain(err)
+			k.adopt(nil)
+			k.pause()
+		}
+	}
+	if k.ctx.Err() != nil {
+		return
+	}
+	k.adopt(nil)
+	if k.memory != nil {
+		k.forget(statePrefix + k.id)
+		k.memory.Close()
+	}
+	if k.removing() {
+		dir := DiskDir(k.dataDir, k.id)
+		if err := errors.Join(os.RemoveAll(dir), disk.SyncDir(filepath.Dir(dir))); err != nil {
+			k.complain(fmt.Errorf("cannot delete the disk: %w", err))
+			k.pause()
+		}
+	}
+	k.update(func() {
+		delete(k.keepers, k.id)
+		k.reconcile()
+	})
+}
+
+func (k *keeper) pause() {
+	select {
+	case <-k.changed:
+	case <-k.ctx.Done():
+	case <-time.After(retryEvery):
+	}
+}
+
+// open runs the mirror until the disk is no longer wanted or the mirror fails.
+func (k *keeper) open() (err error) {
+	if k.memory == nil {
+		if k.memory, err = newMemory(statePrefix + k.id); err != nil {
+			return err
+		}
+	}
+	dir := DiskDir(k.dataDir, k.id)
+	// systemd ignores a file that it already has.
+	if err := errors.Join(store(statePrefix+k.id, k.memory), os.MkdirAll(dir, 0o700), disk.SyncDir(filepath.Dir(dir))); err != nil {
+		return err
+	}
+	engine, err := mirror.Open(mirror.Options{
+		Dir: dir, Node: k.node, Memory: k.memory, Logger: k.logger.With("disk", k.id), Changed: func() { k.update(func() {}) },
+		Dial: func(ctx context.Context, node string) (net.Conn, error) {
+			d, _ := k.want()
+			return k.dial(ctx, k.id, node, d.Addresses[node])
+		},
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(k.ctx)
+	result := make(chan error, 1)
+	go func() { defer cancel(); result <- engine.Run(ctx) }()
+	k.update(func() { k.engine, k.problem = engine, "" })
+	k.adopt(engine)
+	k.follow(ctx, engine)
+	k.retire(ctx, engine)
+	cancel()
+	if err = <-result; k.ctx.Err() != nil {
+		return nil // the successor continues, so the last view stays true
+	}
+	k.update(func() { k.engine = nil })
+	return err
+}
+
+// adopt serves the predecessor's device, if there is one. The device fails unless engine is still its writer.
+func (k *keeper) adopt(engine *mirror.Disk) {
+	if k.resuming {
+		k.resuming = false
+		defer k.opening.Done()
+	}
+	d := k.inherited
+	if d == nil {
+		return
+	}
+	if engine != nil && engine.Record().Writer == k.node && engine.Record().Epoch == d.epoch {
+		d.backend = engine
+		k.update(func() { k.device = d })
+	} else {
+		d.fail()
+	}
+	k.inherited = nil
+	go k.serve(d)
+}
+
+// follow applies records and drains a released disk, until ctx is done or the disk is no longer wanted.
+func (k *keeper) follow(ctx context.Context, engine *mirror.Disk) {
+	var draining sync.WaitGroup
+	defer draining.Wait()
+	for want, keep := k.want(); keep && ctx.Err() == nil; want, keep = k.want() {
+		k.changing.Lock()
+		if _, d := k.parts(); d != nil && want.replaces(d.epoch) {
+			k.fail()
+		}
+		err := engine.Apply(want.Record)
+		k.changing.Unlock()
+		k.complain(err)
+		var retry <-chan time.Time
+		if err != nil {
+			retry = time.After(retryEvery)
+		}
+		scope, cancel := context.WithCancel(ctx)
+		if _, d := k.parts(); d == nil {
+			draining.Go(func() { k.drain(scope, engine) })
+		}
+		select {
+		case <-ctx.Done():
+		case <-k.changed:
+		case <-retry:
+		}
+		cancel()
+	}
+}
+
+// drain waits until the copies of a released disk have every write, and reports that.
+func (k *keeper) drain(ctx context.Context, engine *mirror.Disk) {
+	r := engine.Record()
+	if r.Writer != k.node || r.Phase != state.Releasing {
+		return
+	}
+	for engine.Drain(ctx) != nil {
+		if !wake.Sleep(ctx, time.Second) {
+			return
+		}
+	}
+	k.update(func() {
+		if ctx.Err() == nil {
+			k.drained = r.Version
+		}
+	})
+}
+
+// retire waits a limited time for the disk to be unmounted and for its copies to catch up. A restart skips all of that.
+func (k *keeper) retire(ctx context.Context, engine *mirror.Disk) {
+	_, d := k.parts()
+	var progress uint64
+	began, moved := time.Now(), time.Now()
+	for last := d; last != nil && wake.Sleep(ctx, 50*time.Millisecond); _, last = k.parts() {
+		if now := last.progress.Load(); now != progress || now%2 == 0 {
+			progress, moved = now, time.Now()
+		}
+		if time.Since(began) > unmountTime || time.Since(moved) > stuckTime {
+			k.logger.Warn("disk was not unmounted in time; failing its requests", "disk", k.id)
+			break
+		}
+	}
+	if k.ctx.Err() != nil {
+		return
+	}
+	k.changing.Lock()
+	k.fail()
+	k.changing.Unlock()
+	if d != nil && time.Since(moved) <= stuckTime {
+		ctx, cancel := context.WithTimeout(ctx, stuckTime)
+		defer cancel()
+		_ = engine.Drain(ctx) // a copy that is behind catches up later
+	}
+}
+
+// fail makes the disk's device fail, if it has one. The caller holds k.changing.
+func (k *keeper) fail() {
+	if _, d := k.parts(); d != nil {
+		d.fail()
+		k.update(func() {
+			k.device = nil
+			wake.Up(k.changed)
+		})
+	}
+}
+
+// attach serves the disk on a new FUSE connection.
+func (k *keeper) attach(connection *os.File) (view, error) {
+	k.changing.Lock()
+	defer k.changing.Unlock()
+	engine, _ := k.parts()
+	v := k.view()
+	if engine == nil || !v.Ready {
+		return v, errors.New("this node may not write to the disk now")
+	}
+	k.fail()
+	v.Device = k.id + "." + rand.Text()[:10]
+	memory, err := newMemory(requestsPrefix + v.Device)
+	if err != nil {
+		return v, err
+	}
+	defer memory.Close()
+	d, err := openDevice(v.Device, connection, memory, v.Record.Epoch)
+	if err != nil {
+		return v, err
+	}
+	if err := errors.Join(store(requestsPrefix+d.name, memory), store(connectionPrefix+d.name, connection)); err != nil {
+		k.forget(requestsPrefix+d.name, connectionPrefix+d.name)
+		d.close()
+		return v, err
+	}
+	d.backend = engine
+	k.update(func() { k.device = d })
+	go k.serve(d)
+	return v, nil
+}
