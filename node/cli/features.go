@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/feature/volume/backup"
 )
 
 func featureCommands() []op.Command {
@@ -14,5 +15,6 @@ func featureCommands() []op.Command {
 		expected.Commands(),
 		silence.Commands(),
 		volume.Commands(),
+		backup.Commands(),
 	)
 }

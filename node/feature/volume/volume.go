@@ -7,13 +7,15 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 )
 
 type server struct {
 	*feature.Host
-	places *place.Service
+	places  *place.Service
+	backups *backup.Service
 }
 
 // Serve adds the feature to a node's API and control plane.
@@ -25,11 +27,14 @@ func Serve(h *feature.Host) {
 	op.HandleAction(h.Router, Export, s.export)
 	op.Handle(h.Router, Import, s.importArchive)
 	op.Handle(h.Router, Remove, s.remove)
+	s.backups = backup.Serve(h, s.places)
+	op.Handle(h.Router, Restore, s.restore)
 }
 
 // ServeNode adds the part of the feature that runs on every node.
 func ServeNode(n *feature.Node) {
 	transfer.ServeNode(n)
+	backup.ServeNode(n)
 }
 
 // OfVolume returns the resource for "APP/NAME". Any other name belongs to no app.

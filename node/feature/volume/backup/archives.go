@@ -1,0 +1,132 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/feature/volume/target"
+)
+
+const (
+	clusterDir    = "cluster"
+	clusterSuffix = ".piccolo"
+	volumeSuffix  = ".tar.zst.age"
+	timeLayout    = "20060102T150405Z"
+)
+
+// Archive is one backup on a target.
+type Archive struct {
+	// Name is the file's path in the cluster's directory on the target.
+	Name string `json:"name"`
+	// Number increases with each backup of the same data. Time is from the leader's clock.
+	Number int       `json:"number"`
+	Time   time.Time `json:"time"`
+	Bytes  int64     `json:"bytes"`
+}
+
+var (
+	archiveName = regexp.MustCompile(`^(\d{8})-(\d{8}T\d{6}Z)\.(?:piccolo|tar\.zst\.age)$`)
+	unsafeInDir = regexp.MustCompile(`^\.|[^\w.-]`)
+)
+
+// Dir returns the directory of a volume's archives.
+func Dir(app, volume string) string {
+	if unsafeInDir.MatchString(volume) {
+		volume = fmt.Sprintf("%s-%.4x", unsafeInDir.ReplaceAllString(volume, "_"), sha256.Sum256([]byte(volume)))
+	}
+	return path.Join("volumes", app, volume)
+}
+
+func nameOf(dir string, number int, at time.Time, suffix string) string {
+	return fmt.Sprintf("%s/%08d-%s%s", dir, number, at.UTC().Format(timeLayout), suffix)
+}
+
+// archives returns the archives in dir, oldest first, and separately those without a manifest.
+func (s *Store) archives(ctx context.Context, dir string) (list, partial []Archive, err error) {
+	complete, others, err := s.list(ctx, dir)
+	return parse(dir, complete), parse(dir, others), err
+}
+
+// parse ignores the objects that are not archives in dir.
+func parse(dir string, objects []target.Object) []Archive {
+	list := []Archive{}
+	for _, o := range objects {
+		if m := archiveName.FindStringSubmatch(strings.TrimPrefix(o.Name, dir+"/")); m != nil {
+			number, _ := strconv.Atoi(m[1]) // eight digits
+			if at, err := time.Parse(timeLayout, m[2]); err == nil {
+				list = append(list, Archive{o.Name, number, at, o.Size})
+			}
+		}
+	}
+	return list
+}
+
+// expired returns the archives to delete. It keeps those dated within keep of now, and regardless of their dates the
+// newest ones, at least one, so that a wrong clock cannot empty a target.
+func expired(list []Archive, now time.Time, keep time.Duration, newest int) (names []string) {
+	for _, a := range list[:max(len(list)-max(newest, 1), 0)] {
+		if now.Sub(a.Time).Abs() > keep {
+			names = append(names, a.Name)
+		}
+	}
+	return names
+}
+
+// choose returns the newest archive, or if at is not zero, the newest that was made by then.
+func choose(list []Archive, at time.Time, what string) (Archive, error) {
+	if len(list) == 0 {
+		return Archive{}, api.NotFoundf("the target has no backup of %s", what)
+	}
+	for i := len(list) - 1; i >= 0; i-- {
+		if at.IsZero() || !list[i].Time.After(at) {
+			return list[i], nil
+		}
+	}
+	return Archive{}, api.NotFoundf("the target has no backup of %s from before %s: its backups are from %s to %s",
+		what, stamp(at), stamp(list[0].Time), stamp(list[len(list)-1].Time))
+}
+
+func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// OpenCluster opens the newest backup of key's cluster on a target, or the newest that was made by at. It needs no
+// cluster. The signature is not checked, because only a genuine backup contains the private key of the CA that the
+// recovery key names.
+func OpenCluster(ctx context.Context, c target.Config, key bundle.Key, at time.Time) (_ io.ReadCloser, err error) {
+	t, err := target.Open(ctx, c)
+	if err != nil {
+		return nil, Explain(err, "cannot open the backup target")
+	}
+	st := &Store{target: t, root: rootOf(key.Fingerprint)}
+	var a Archive
+	var r io.ReadCloser
+	list, _, err := st.archives(ctx, clusterDir)
+	if err == nil {
+		a, err = choose(list, at, fmt.Sprintf("cluster %s (%s)", key.Cluster, key.ClusterID))
+	}
+	if err == nil {
+		r, err = t.Get(ctx, path.Join(st.root, a.Name))
+	}
+	if err != nil {
+		st.Close()
+		return nil, Explain(err, "cannot read the cluster's backup")
+	}
+	return download{r, t}, nil
+}
+
+// download is an object that also closes its target.
+type download struct {
+	io.ReadCloser
+	from target.Target
+}
+
+func (d download) Close() error { return errors.Join(d.ReadCloser.Close(), d.from.Close()) }

@@ -1,0 +1,175 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/target"
+)
+
+// Commands returns the subcommands of `piccolo backup` for targets and volumes.
+func Commands() []op.Command {
+	return []op.Command{{
+		Path: "backup target", Usage: "manage the places that backups are sent to",
+		Examples: []string{"piccolo backup target ls"},
+	}, {
+		Path: "backup target add", Args: "NAME URL", Usage: "add an S3 bucket, an SFTP server or a directory as a backup target",
+		Help: "The bucket or directory must exist, and is tested first. Every target receives the cluster's backup. A volume is " +
+			"backed up once its Compose file says `x-piccolo: {backup: NAME}`. For SFTP, the credentials file contains a private " +
+			"key or a password. For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=….",
+		Examples: []string{
+			"piccolo backup target add nas sftp://backup@nas/srv/piccolo --credentials id_ed25519",
+			"piccolo backup target add cloud s3://farm/piccolo --endpoint https://s3.example.com --credentials s3.keys",
+			"piccolo backup target add usb /mnt/usb --node board-2",
+		},
+		Action: op.Custom(runAdd),
+	}, {
+		Path: "backup target ls", Usage: "list the backup targets",
+		Action: op.Table(ListTargets, "No backup targets found.", []string{"NAME", "URL", "ON", "HOST KEY"}, func(t Target) []any {
+			return []any{t.Name, t.URL, t.Node + t.Endpoint, t.HostKey}
+		}),
+	}, {
+		Path: "backup target rm", Args: "NAME", Usage: "remove a backup target, and keep the backups on it",
+		Examples: []string{"piccolo backup target rm nas"},
+		Action: op.Done(RemoveTarget, "removed", func(name string) string {
+			return "Backup target " + name + " removed. The backups on it were kept."
+		}),
+	}, {
+		Path: "backup now", Args: "[VOLUME]", Usage: "back up volumes and the cluster to their targets now",
+		Help: "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. Unchanged data is uploaded too. " +
+			"Protected volumes are skipped, because they follow their own schedule.",
+		Examples: []string{"piccolo backup now", "piccolo backup now shop/db"},
+		Action:   op.Table(Now, "", statusColumns(), statusRow),
+	}, {
+		Path: "backup status", Usage: "show the state of the scheduled backups",
+		Action: op.Table(ListStatus, "No backups are scheduled. To begin, run `piccolo backup target add`.", statusColumns(), statusRow),
+	}, {
+		Path: "backup archives", Args: "VOLUME", Usage: "list the backups of a volume or of the cluster on a target",
+		Help:     "VOLUME is APP/VOLUME or `cluster`.",
+		Examples: []string{"piccolo backup archives shop/db", "piccolo backup archives cluster --from nas"},
+		Action: op.Table(ListArchives, "No backups found.", []string{"TIME", "CREATED", "SIZE", "FILE"}, func(a Archive) []any {
+			return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name}
+		}),
+	}}
+}
+
+func statusColumns() []string { return []string{"NAME", "TARGET", "BACKED UP", "SIZE", "STATE"} }
+
+func statusRow(s Status) []any {
+	state := "ok"
+	switch {
+	case s.Running:
+		state = "running"
+	case s.Error != "":
+		state = "failed: " + s.Error
+	case s.Late:
+		state = "overdue"
+	case s.Last.IsZero():
+		state = "waiting for the first backup"
+	}
+	var size any = ""
+	if s.Archive.Name != "" {
+		size = op.Bytes(s.Archive.Bytes)
+	}
+	return []any{s.Name, s.Target, s.Last, size, state}
+}
+
+// Access holds the flags that describe how to reach a target.
+type Access struct {
+	Credentials string `help:"{FILE} with the S3 keys, or the SFTP private key or password (- for standard input)"`
+	Endpoint    string `help:"{URL} of the S3 server (default: Amazon's)"`
+	Region      string `help:"{REGION} of the S3 bucket"`
+	HostKey     string `help:"{FINGERPRINT} that the SFTP server's key must have, as SHA256:…" flag:"host-key"`
+}
+
+// Config reads the credentials and returns the configuration of the target at url, without a host key.
+func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
+	c := target.Config{URL: url, Endpoint: a.Endpoint, Region: a.Region}
+	if remote := c.Kind() == target.S3 || c.Kind() == target.SFTP; remote && a.Credentials == "" {
+		return c, api.Invalidf("an %s:// target needs credentials", c.Kind()).WithHint("use --credentials FILE")
+	} else if !remote && a.Credentials != "" && c.Validate() == nil {
+		return c, api.Invalidf("a directory target takes no credentials")
+	} else if !remote {
+		return c, c.Validate()
+	}
+	if a.Credentials != "-" {
+		f, err := os.Open(a.Credentials)
+		if err != nil { // the argument may be the secret itself
+			return c, api.Invalidf("cannot open the credentials file: %w", errors.Unwrap(err))
+		}
+		defer func() { _ = f.Close() }() // read-only
+		stdin = f
+	}
+	b, err := io.ReadAll(io.LimitReader(stdin, maxConfig+1))
+	switch text := string(b); {
+	case err != nil:
+		return c, api.Invalidf("cannot read the credentials: %w", err)
+	case len(b) > maxConfig:
+		return c, api.Invalidf("the credentials are too long: the limit is %d bytes", maxConfig)
+	case c.Kind() == target.S3:
+		if c.AccessKey, c.SecretKey = setting(text, "aws_access_key_id"), setting(text, "aws_secret_access_key"); c.AccessKey == "" || c.SecretKey == "" {
+			return c, api.Invalidf("the credentials file must have one line aws_access_key_id=… and one line aws_secret_access_key=…")
+		}
+	case strings.Contains(text, "-----BEGIN"):
+		c.PrivateKey = text
+	default:
+		c.Password = strings.TrimRight(text, "\r\n")
+	}
+	return c, c.Validate()
+}
+
+// setting returns the value of the only line "name = value" in text, or "" if there is none or several.
+func setting(text, name string) string {
+	var found []string
+	for line := range strings.Lines(text) {
+		if key, value, ok := strings.Cut(line, "="); ok && strings.EqualFold(strings.TrimSpace(key), name) {
+			found = append(found, strings.Trim(value, " \t\r\n\"'"))
+		}
+	}
+	if len(found) != 1 {
+		return ""
+	}
+	return found[0]
+}
+
+type addFlags struct {
+	Name string `arg:""`
+	URL  string `arg:""`
+	Access
+	Node    string `help:"{NODE} that has the directory"`
+	Replace bool   `help:"change an existing target"`
+}
+
+func runAdd(ctx context.Context, c op.Doer, f addFlags) (op.Output, error) {
+	config, err := f.Config(f.URL, op.TerminalOf(ctx).In)
+	if err != nil {
+		return op.Output{}, err
+	}
+	t, err := AddTarget.Call(ctx, c, TargetRequest{Name: f.Name, Config: config, Node: f.Node, HostKey: f.HostKey, Replace: f.Replace})
+	page := []string{fmt.Sprintf("Backup target %s added. To back up a volume, give it `x-piccolo: {backup: %[1]s}`.", t.Name)}
+	if t.HostKey != "" {
+		page = append(page, "Only this host key will be accepted from the server: "+t.HostKey)
+	}
+	return op.Output{Value: t, Page: page}, err
+}
+
+// ParseTime parses the value of --at. A time without a zone is local, one without a date is today's, and a date alone
+// means the end of that day. The empty text is the zero time.
+func ParseTime(text string, now time.Time) (time.Time, error) {
+	if t, err := time.Parse(time.RFC3339, text); err == nil || text == "" {
+		return t, nil
+	}
+	for _, full := range []string{text, text + ":00", text + " 23:59:59", now.Format("2006-01-02 ") + text, now.Format("2006-01-02 ") + text + ":00"} {
+		if t, err := time.ParseInLocation(time.DateTime, strings.Replace(full, "T", " ", 1), now.Location()); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, api.Invalidf("invalid time %.40q: must be like 14:03:20, 2026-05-17, \"2026-05-17 14:03\" or 2026-05-17T14:03:20Z", text)
+}

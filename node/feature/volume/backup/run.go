@@ -1,0 +1,254 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"strconv"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// The keys of an archive's Manifest.Meta.
+const (
+	// metaVersion is equal for two backups of unchanged data.
+	metaVersion = "version"
+	// metaSize is the space that the data takes, in bytes. metaFile is "true" if the data is a single file.
+	metaSize, metaFile = "size", "file"
+)
+
+// upload is one attempt at a task.
+type upload struct {
+	task
+	// list has the archives on the target, and partial the remains of interrupted attempts.
+	list, partial []Archive
+	node          transfer.Node
+	place         transfer.Place
+	meta          map[string]string
+	made          Archive
+}
+
+func (t task) dir() string {
+	if t.name == clusterName {
+		return clusterDir
+	}
+	return Dir(t.data.App, t.data.Name)
+}
+
+// run backs up a group of tasks with the same target, and records the outcome. Unless force is set, it uploads nothing
+// if all are unchanged.
+func (s *Service) run(ctx context.Context, group []task, force bool) error {
+	op.Report(ctx, op.Progress{Text: "preparing the backup of " + group[0].what()})
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	var uploads []*upload
+	for _, t := range group {
+		uploads = append(uploads, &upload{task: t})
+		s.update(t, func(st *state) { st.Running = true })
+	}
+	err := s.attempt(ctx, uploads, force)
+	for _, u := range uploads {
+		s.update(u.task, func(st *state) {
+			if st.Running = false; err == nil {
+				st.listed, st.Archive = true, u.list[len(u.list)-1]
+			}
+		})
+		if err == nil || ctx.Err() == nil { // a cancellation is not a failure
+			s.record(u.task, err)
+		}
+	}
+	return Explain(err, "cannot back up %s", group[0].what())
+}
+
+func (s *Service) attempt(ctx context.Context, uploads []*upload, force bool) error {
+	st, err := s.Open(ctx, uploads[0].To)
+	if err != nil {
+		return err
+	}
+	defer st.Close()
+	changed := force
+	for _, u := range uploads {
+		if u.list, u.partial, err = st.archives(ctx, u.dir()); err != nil {
+			return err
+		}
+		if err := s.examine(ctx, u); err != nil {
+			return err
+		}
+		changed = changed || !u.unchanged(ctx, st)
+	}
+	if changed {
+		if err := s.replace(ctx, st, uploads); err != nil {
+			return err
+		}
+	}
+	for _, u := range uploads {
+		now, keep := s.h.Now(), time.Duration(u.Keep)
+		old := expired(u.list, now, keep, int(u.Keep/u.Every))
+		for _, a := range u.partial {
+			if now.Sub(a.Time) > keep && a.Number < u.list[len(u.list)-1].Number {
+				old = append(old, a.Name)
+			}
+		}
+		for _, name := range old {
+			if err := st.Delete(ctx, name); err != nil {
+				return Explain(err, "the backup is stored, but older ones cannot be removed")
+			}
+		}
+	}
+	return nil
+}
+
+// examine finds the data, and sets u.meta from its current state.
+func (s *Service) examine(ctx context.Context, u *upload) error {
+	if u.name == clusterName {
+		revision, err := s.h.Store.Revision(ctx)
+		u.meta = map[string]string{metaVersion: strconv.FormatInt(revision, 10)}
+		return err
+	}
+	v, err := s.places.Find(u.name)
+	if err != nil {
+		return err
+	}
+	node, err := s.places.Where(u.data)
+	if err != nil {
+		return err
+	}
+	u.node, u.place = transfer.On(s.h, node.ID), v.Place
+	usage, err := u.node.Stat(ctx, u.place)
+	if err != nil {
+		return err
+	} else if !usage.Exists {
+		return api.Conflictf("node %s does not have its files", node.Name).WithHint("mount their disk, or run `piccolo volume restore`")
+	}
+	if _, located := s.places.Location(u.data.Key); !located && u.data.Path != "" {
+		// Otherwise the service could fail over to an empty directory, which would then become the newest backup.
+		err = s.locate(ctx, u.data, node.ID)
+	}
+	u.meta = map[string]string{
+		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop),
+		metaSize:    strconv.FormatInt(usage.Bytes, 10), metaFile: strconv.FormatBool(usage.File),
+	}
+	return err
+}
+
+// locate ties the services of a bind mount to the node that has its files, as a named volume does.
+func (s *Service) locate(ctx context.Context, d workload.Data, node string) error {
+	lock, err := s.places.Lock(ctx, d.Key)
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	if _, moved := s.places.Location(d.Key); moved {
+		return api.Conflictf("it has just been moved")
+	}
+	return lock.Set(node, d)
+}
+
+// unchanged reports whether the newest archive has the data's current state, is complete and opens with the current key.
+func (u *upload) unchanged(ctx context.Context, st *Store) bool {
+	if len(u.list) == 0 {
+		return false
+	}
+	newest := u.list[len(u.list)-1]
+	m, err := st.Manifest(ctx, newest.Name)
+	return err == nil && m.Bytes == newest.Bytes && m.Recipient == st.recipient && maps.Equal(m.Meta, u.meta)
+}
+
+// replace uploads new archives and reads them back. If one fails it removes all, so that the newest archives of a
+// group always match.
+func (s *Service) replace(ctx context.Context, st *Store, uploads []*upload) error {
+	err := s.send(ctx, st, uploads)
+	for _, u := range uploads {
+		if err == nil {
+			op.Report(ctx, op.Progress{Text: "verifying the backup of " + u.what()})
+			err = Explain(st.Verify(ctx, u.made.Name), "the target did not return what it had accepted")
+		}
+	}
+	for _, u := range uploads {
+		if err == nil {
+			u.list = append(u.list, u.made)
+		} else if u.made.Name != "" {
+			_ = st.Delete(ctx, u.made.Name) // err is the cause
+		}
+	}
+	return err
+}
+
+// send uploads the archives, with their services stopped if the policy asks for that.
+func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) error {
+	if uploads[0].Stop {
+		var data []workload.Data
+		for _, u := range uploads {
+			data = append(data, u.data)
+		}
+		hold, err := s.places.Hold(ctx, "stopped for a backup", data...)
+		if err != nil {
+			return err
+		}
+		defer hold.Release()
+		ctx = hold.Context()
+		for _, u := range uploads {
+			if err := s.examine(ctx, u); err != nil { // stopping has changed the data
+				return err
+			}
+		}
+	}
+	now := s.h.Now().UTC().Truncate(time.Second)
+	for _, u := range uploads {
+		u.made = Archive{Number: 1, Time: now}
+		s.update(u.task, func(st *state) { u.made.Number += st.Archive.Number })
+		if len(u.list) > 0 {
+			u.made.Number = max(u.made.Number, u.list[len(u.list)-1].Number+1)
+		}
+		put := s.putVolume
+		if u.name == clusterName {
+			put = s.putCluster
+		}
+		m, err := put(ctx, st, u)
+		if u.made.Bytes = m.Bytes; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *Service) putCluster(ctx context.Context, st *Store, u *upload) (Manifest, error) {
+	b, err := s.h.Backups.Prepare(ctx)
+	if err != nil {
+		return Manifest{}, err
+	}
+	defer func() { _ = b.Close() }() // read-only
+	u.made.Name = nameOf(u.dir(), u.made.Number, u.made.Time, clusterSuffix)
+	return st.putSealed(ctx, u.made.Name, u.meta, func(w io.Writer) error {
+		_, err := b.Write(op.Counting(ctx, "backing up the cluster to "+u.To, 0, w))
+		return err
+	})
+}
+
+func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest, error) {
+	size, _ := strconv.ParseInt(u.meta[metaSize], 10, 64) // from examine
+	u.made.Name = nameOf(u.dir(), u.made.Number, u.made.Time, volumeSuffix)
+	return st.Put(ctx, u.made.Name, u.meta, func(w io.Writer) error {
+		// These settings use one core and a few megabytes.
+		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+			zstd.WithWindowSize(1<<20), zstd.WithLowerEncoderMem(true))
+		if err != nil {
+			return err
+		}
+		if err := u.node.Export(ctx, u.place, op.Counting(ctx, "backing up "+u.name+" to "+u.To, size, z)); err != nil {
+			return err
+		}
+		return z.Close()
+	})
+}

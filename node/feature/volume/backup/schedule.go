@@ -1,0 +1,312 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	clusterName = "cluster"
+
+	defaultEvery, defaultKeep = 24 * time.Hour, 7 * 24 * time.Hour
+	clusterEvery, clusterKeep = time.Hour, 48 * time.Hour
+	// settle is the time between data appearing and its first backup, so that a database is not stopped while it
+	// initializes or boots. The cluster's backup follows a deploy after the same time.
+	settle = 5 * time.Minute
+	// A backup is late once it is overdue by its interval, within these bounds.
+	minGrace, maxGrace = 15 * time.Minute, 6 * time.Hour
+
+	alertFailed, alertStale = "BackupFailed", "BackupStale"
+)
+
+// task is data that is backed up to a target.
+type task struct {
+	workload.BackupPolicy
+	name string
+	// data is zero for the cluster's backup.
+	data workload.Data
+}
+
+func taskOf(d workload.Data) task {
+	t := task{d.Protection.Backup, d.App + "/" + d.Name, d}
+	if t.Every == 0 && t.protected() {
+		t.Every = topology.Duration(time.Minute)
+	}
+	t.Every, t.Keep = cmp.Or(t.Every, topology.Duration(defaultEvery)), cmp.Or(t.Keep, topology.Duration(defaultKeep))
+	return t
+}
+
+// tasks returns all tasks. The cluster's come last, so that they know of the volumes that were backed up before.
+func (s *Service) tasks() (list []task) {
+	targets := s.targets.Values()
+	if len(targets) == 0 {
+		return nil
+	}
+	for _, app := range s.h.Apps() {
+		for _, d := range app.Data() {
+			if d.Protection.Backup.To != "" {
+				list = append(list, taskOf(d))
+			}
+		}
+	}
+	for _, r := range targets {
+		policy := workload.BackupPolicy{To: r.Name, Every: topology.Duration(clusterEvery), Keep: topology.Duration(clusterKeep)}
+		list = append(list, task{BackupPolicy: policy, name: clusterName})
+	}
+	return list
+}
+
+func (t task) key() [2]string       { return [2]string{t.name, t.To} }
+func (t task) is(other task) bool   { return t.key() == other.key() }
+func (t task) every() time.Duration { return time.Duration(t.Every) }
+
+// protected reports whether the data is on a mirrored disk, whose log is uploaded instead of archives.
+func (t task) protected() bool { return t.data.Protection.Copies != nil }
+
+// group returns the tasks that run together with t. Volumes that stop the same service are backed up during one stop,
+// so that they match each other.
+func (t task) group(all []task) (group []task) {
+	if !t.Stop {
+		return []task{t}
+	}
+	var candidates []workload.Data
+	for _, o := range all {
+		if o.Stop && o.To == t.To && !o.protected() {
+			candidates = append(candidates, o.data)
+		}
+	}
+	for _, d := range related(t.data, candidates) {
+		group = append(group, taskOf(d))
+	}
+	return group
+}
+
+// related returns d, followed by the data in all that shares a service with it, directly or through other data.
+func related(d workload.Data, all []workload.Data) []workload.Data {
+	found := []workload.Data{d}
+	for i := 0; i < len(found); i++ {
+		for _, o := range all {
+			shares := slices.ContainsFunc(o.Services, func(name string) bool { return slices.Contains(found[i].Services, name) })
+			if shares && o.App == d.App && !slices.ContainsFunc(found, func(f workload.Data) bool { return f.Key == o.Key }) {
+				found = append(found, o)
+			}
+		}
+	}
+	return found
+}
+
+// state is what the leader knows about a task. Except in Status, its times are on the monotonic clock.
+type state struct {
+	Status
+	hint string
+	// revision is that of the target's record.
+	revision int64
+	// listed is set once the target has been asked for the newest archive.
+	listed bool
+	// current is when the backup was last known to match the data.
+	current time.Time
+	// outline changes when the data appears or disappears, or the cluster's apps or nodes change. since is when it did.
+	outline string
+	since   time.Time
+	// failures counts the attempts that have failed in a row, and failed is the time of the last one.
+	failures int
+	failed   time.Time
+}
+
+// update calls change with the state of a task.
+func (s *Service) update(t task, change func(*state)) {
+	r, _ := s.targets.Get(t.To)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := s.states[t.key()]
+	if st == nil || st.revision != r.Revision {
+		now := time.Now()
+		st = &state{Status: Status{Name: t.name, App: t.data.App, Target: t.To}, revision: r.Revision, current: now.Add(-t.every()), since: now}
+		s.states[t.key()] = st
+	}
+	change(st)
+}
+
+// observe notes the task's current outline, which is empty if its data is on no reachable node.
+func (st *state) observe(t task, outline string, now time.Time) {
+	if outline != st.outline && outline != "" {
+		st.since = now
+		if st.failures = min(st.failures, 1); t.name == clusterName && st.outline != "" && st.current.Add(t.every()).After(now) {
+			st.current = now.Add(settle - t.every())
+		}
+	}
+	if st.outline = outline; outline == "" && st.listed && st.Archive.Name == "" { // the app has not created the data yet
+		st.current, st.since = now.Add(-t.every()), now
+	}
+}
+
+// wait returns the time until the task should be attempted.
+func (st *state) wait(t task, now time.Time) time.Duration {
+	var wait time.Duration
+	switch {
+	case st.failures > 0 && t.Stop: // each attempt may stop a service
+		wait = min(time.Minute<<min(2*st.failures, 20), t.every()) - now.Sub(st.failed)
+	case st.failures > 0:
+		wait = min(time.Minute<<min(st.failures-1, 6), t.every()) - now.Sub(st.failed)
+	case st.listed:
+		wait = t.every() - now.Sub(st.current)
+	}
+	if st.listed && t.name != clusterName {
+		wait = max(wait, min(settle, t.every())-now.Sub(st.since))
+	}
+	return wait
+}
+
+func (st *state) late(t task, now time.Time) bool {
+	return now.Sub(st.current) > t.every()+min(max(t.every(), minGrace), maxGrace)
+}
+
+// step attempts the task that has been due for the longest time, and returns the delay until the next step.
+func (s *Service) step(ctx context.Context, _ store.Term) (again time.Duration) {
+	all := s.tasks()
+	s.mu.Lock()
+	for key := range s.states {
+		if s.term != nil && s.term != ctx.Done() || !slices.ContainsFunc(all, func(t task) bool { return t.key() == key }) {
+			delete(s.states, key)
+		}
+	}
+	s.term = ctx.Done()
+	s.mu.Unlock()
+	var due *task
+	var overdue time.Duration
+	var listed bool
+	for _, t := range slices.DeleteFunc(slices.Clone(all), task.protected) {
+		outline := s.outline(t)
+		s.update(t, func(st *state) {
+			now := time.Now()
+			st.observe(t, outline, now)
+			if wait := st.wait(t, now); wait > 0 {
+				again = loop.Earlier(again, wait)
+			} else if due == nil || -wait > overdue {
+				due, overdue, listed = &t, -wait, st.listed
+			}
+		})
+	}
+	switch {
+	case due == nil:
+		return again
+	case listed:
+		_ = s.run(ctx, due.group(all), false) // recorded in the state
+	default:
+		s.inspect(ctx, *due)
+	}
+	return time.Millisecond
+}
+
+// outline returns the node of a task's data, or a summary of the cluster's apps, nodes and data.
+func (s *Service) outline(t task) string {
+	if t.name != clusterName {
+		node, err := s.places.Where(t.data)
+		if err != nil && api.Classify(err).Kind != api.KindConflict { // for several nodes, let an attempt raise the alert
+			return ""
+		}
+		return cmp.Or(node.ID, "several")
+	}
+	var parts []string
+	for _, app := range s.h.Apps() {
+		parts = append(parts, fmt.Sprint(app.Name, "@", app.Revision))
+	}
+	for _, n := range s.h.Cluster.Nodes() {
+		parts = append(parts, n.ID)
+	}
+	for _, l := range s.places.Locations() {
+		parts = append(parts, l.Key+"@"+l.Node)
+	}
+	slices.Sort(parts)
+	return strings.Join(parts, " ")
+}
+
+// inspect learns from the target when a task is due. If the newest archive is dated in the future, it is due now.
+func (s *Service) inspect(ctx context.Context, t task) {
+	st, err := s.Open(ctx, t.To)
+	var list []Archive
+	if err == nil {
+		list, _, err = st.archives(ctx, t.dir())
+		st.Close()
+	}
+	if err != nil {
+		s.record(t, err)
+		return
+	}
+	s.update(t, func(st *state) {
+		st.listed, st.failures, st.Error = true, 0, ""
+		if len(list) == 0 || st.Archive.Name != "" {
+			return
+		}
+		st.Archive = list[len(list)-1]
+		if st.Last = st.Archive.Time; !st.Last.After(s.h.Now()) {
+			st.current = time.Now().Add(-min(s.h.Now().Sub(st.Last), t.every()))
+		}
+	})
+	s.h.Changed()
+}
+
+// Record notes the outcome of an attempt to back up protected data, for the status and the alerts. It must be called on
+// the leader, also when there was nothing to upload.
+func (s *Service) Record(d workload.Data, err error) { s.record(taskOf(d), err) }
+
+func (s *Service) record(t task, err error) {
+	s.update(t, func(st *state) {
+		st.Running = false
+		if err == nil {
+			st.Last, st.current, st.failures, st.Error = s.h.Now().UTC(), time.Now(), 0, ""
+			return
+		}
+		e := api.Classify(err)
+		st.failures, st.failed, st.Error, st.hint = st.failures+1, time.Now(), fmt.Sprintf("%.500s", api.Words(e.Message)), e.Hint
+	})
+	s.h.Changed()
+}
+
+func (s *Service) statuses(tasks []task) []Status {
+	out := []Status{}
+	for _, t := range tasks {
+		s.update(t, func(st *state) {
+			st.Late = st.late(t, time.Now())
+			out = append(out, st.Status)
+		})
+	}
+	return out
+}
+
+func (s *Service) alerts() (out []workload.Alert) {
+	for _, t := range s.tasks() {
+		raise := func(kind string, severity workload.Severity, text, hint string) {
+			out = append(out, workload.Alert{
+				ID: t.name + "/" + t.To, Kind: kind, App: t.data.App, Severity: severity,
+				Message: fmt.Sprintf("the backup of %s to %s %s", t.what(), t.To, text), Hint: hint,
+			})
+		}
+		s.update(t, func(st *state) {
+			if st.Error != "" {
+				raise(alertFailed, workload.SeverityWarning, "failed: "+st.Error, cmp.Or(st.hint, "it is retried automatically"))
+			}
+			if st.late(t, time.Now()) {
+				raise(alertStale, workload.SeverityError, "is overdue", "run `piccolo backup status` to see the cause")
+			}
+		})
+	}
+	return out
+}
+
+func (t task) what() string {
+	if t.name == clusterName {
+		return "the cluster"
+	}
+	return t.name
+}

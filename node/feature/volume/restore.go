@@ -1,0 +1,422 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// RestoreRequest selects volumes and the state to restore.
+type RestoreRequest struct {
+	// Volume is APP/NAME, or APP for all its volumes that have backups. All selects every volume whose data is missing instead.
+	Volume string `json:"volume,omitempty"`
+	All    bool   `json:"all,omitempty"`
+	// From is a backup target. For a plain volume, the default is the one that receives its backups.
+	From string `json:"from,omitempty"`
+	// Key is the content of the recovery key's file. It is never stored.
+	Key string `json:"key,omitempty"`
+	// At selects the newest state from before that time. The default is the newest state.
+	At time.Time `json:"at,omitzero"`
+	// As restores into a new volume of that name, and leaves the original and its services alone.
+	As string `json:"as,omitempty"`
+	// Node receives data that is on no reachable node. The default is the best node that can run the services.
+	Node string `json:"node,omitempty"`
+}
+
+// Restored is the outcome for one volume.
+type Restored struct {
+	Volume string `json:"volume"`
+	// Node is the name of the node that has the volume.
+	Node string `json:"node,omitempty"`
+	// Time is that of the restored state.
+	Time time.Time `json:"time,omitzero"`
+	// Replaced is the path on that node of the previous contents, if there were any.
+	Replaced string `json:"replaced,omitempty"`
+	// Skipped is the reason why the volume was left alone.
+	Skipped string `json:"skipped,omitempty"`
+}
+
+// Restore replaces volumes with an earlier state. Their services stop meanwhile, and the previous contents are kept.
+var Restore = op.Op[RestoreRequest, []Restored]{
+	ID: "restoreVolumes", Route: "POST /api/v1/restores", Summary: "restore volumes",
+	Needs: auth.AppsWrite, On: func(r RestoreRequest) auth.Resource { return OfVolume(r.Volume + "/") },
+	ServedBy: op.Leader, Flags: op.Long,
+	Audit: func(r RestoreRequest) (string, string) { return "restore volume", cmp.Or(r.Volume, "all") },
+	Check: func(r RestoreRequest) error {
+		switch {
+		case r.All == (r.Volume != ""):
+			return api.Invalidf("specify either a volume or --all")
+		case r.As != "" && !strings.Contains(r.Volume, "/"):
+			return api.Invalidf("--as requires a single volume, as APP/VOLUME")
+		case r.As != "":
+			return topology.ValidateName(r.As)
+		}
+		return nil
+	},
+}
+
+func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest) ([]Restored, error) {
+	var plain, mirrored []place.Volume
+	for _, v := range s.places.All() {
+		if v.Remote || !r.All && v.Ref() != r.Volume && (v.App != r.Volume || v.Protection == workload.Protection{}) {
+			continue
+		}
+		if err := s.places.Allow(p, v.Data); err != nil {
+			return nil, err
+		}
+		if v.Protection.Copies != nil {
+			mirrored = append(mirrored, v)
+		} else {
+			plain = append(plain, v)
+		}
+	}
+	if len(plain)+len(mirrored) == 0 && !r.All {
+		return nil, place.NotFound(r.Volume)
+	}
+	out, failures := []Restored{}, []error{}
+	if len(mirrored) > 0 {
+		done, err := s.restoreProtected(ctx, r, mirrored)
+		out, failures = append(out, done...), append(failures, err)
+	}
+	for len(plain) > 0 { // one group's failure must not keep the other apps down
+		together := s.together(plain[0])
+		x := &restore{server: s, RestoreRequest: r, together: together}
+		plain = slices.DeleteFunc(plain, func(v place.Volume) bool {
+			belongs := slices.ContainsFunc(together, func(o place.Volume) bool { return o.Ref() == v.Ref() })
+			if belongs {
+				x.parts = append(x.parts, &restorePart{Volume: v})
+			}
+			return belongs
+		})
+		failures = append(failures, x.run(ctx))
+		out = append(out, x.done...)
+	}
+	return out, backup.Join(failures)
+}
+
+// restoreProtected restores volumes that have copies. With r.All, it must skip those whose data is present.
+func (s *server) restoreProtected(_ context.Context, _ RestoreRequest, volumes []place.Volume) ([]Restored, error) {
+	return nil, protected(volumes[0])
+}
+
+// recoveryKey parses the request's key.
+func (r RestoreRequest) recoveryKey() (bundle.Key, error) {
+	if r.Key == "" {
+		return bundle.Key{}, api.Invalidf("a recovery key is required to read backups").
+			WithHint("use --key FILE; `piccolo init` saved the key as recovery.key")
+	}
+	return bundle.ParseKey([]byte(r.Key))
+}
+
+// restore is a restore of plain volumes that must be on one node. It replaces none of them until all have arrived.
+type restore struct {
+	*server
+	RestoreRequest
+	parts []*restorePart
+	// together also has the volumes on that node that are not restored.
+	together []place.Volume
+	to       topology.Node
+	done     []Restored
+}
+
+type restorePart struct {
+	place.Volume
+	source *backup.Source
+	// missing means that no reachable node has the data.
+	missing bool
+}
+
+func (x *restore) run(ctx context.Context) (err error) {
+	if err := x.survey(ctx); err != nil || len(x.parts) == 0 {
+		return err
+	}
+	var refs []string
+	for _, p := range x.parts {
+		refs = append(refs, p.Ref())
+	}
+	defer func() { err = backup.Explain(err, "cannot restore %s", strings.Join(refs, ", ")) }()
+	key, err := x.recoveryKey()
+	if err != nil {
+		return err
+	}
+	for _, p := range x.parts {
+		if p.source, err = x.backups.Find(ctx, p.Data, x.From, key, x.At); err != nil {
+			return err
+		}
+		defer p.source.Close()
+	}
+	if err := x.chooseNode(); err != nil {
+		return err
+	}
+	if x.As != "" {
+		return x.copy(ctx)
+	}
+	for _, p := range x.parts {
+		if err := x.sharedPath(x.to.ID, p.Place, x.together...); err != nil {
+			return err
+		}
+		if !p.missing { // a damaged backup must not even stop a service
+			if err := p.source.Verify(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return x.replace(ctx)
+}
+
+// survey finds out which parts are missing. With All, it drops the others and those without backups.
+func (x *restore) survey(ctx context.Context) error {
+	var wanted []*restorePart
+	for _, p := range x.parts {
+		n, err := x.places.Where(p.Data)
+		p.missing = n.Lost() || err != nil && api.Classify(err).Kind == api.KindNotFound
+		backedUp := p.Protection.Backup.To != ""
+		if err == nil && backedUp {
+			var exists bool
+			exists, err = transfer.On(x.Host, n.ID).Exists(ctx, p.Place)
+			p.missing = err == nil && !exists
+		}
+		switch {
+		case x.All && !backedUp && p.missing:
+			x.done = append(x.done, Restored{Volume: p.Ref(), Skipped: "its data is missing, and it has no backups"})
+		case x.All && !backedUp:
+		case err != nil && !p.missing:
+			return backup.Explain(err, "cannot restore %s", p.Ref())
+		case x.All && !p.missing:
+			x.done = append(x.done, Restored{Volume: p.Ref(), Node: n.Name, Skipped: "its data is present"})
+		default:
+			wanted = append(wanted, p)
+		}
+	}
+	x.parts = wanted
+	return nil
+}
+
+// chooseNode selects the node that has any of the volumes, or else one that can run their services.
+func (x *restore) chooseNode() (err error) {
+	if x.Node != "" {
+		if x.to, err = x.Cluster.Node(x.Node); err != nil || x.As != "" {
+			return err
+		}
+	}
+	var candidates []string
+	for i, v := range x.together {
+		if n, err := x.places.Where(v.Data); err == nil && x.to.ID != "" && n.ID != x.to.ID {
+			return api.Conflictf("volume %s is on node %s, not on %s", v.Ref(), n.Name, x.to.Name).WithHint("move it with `piccolo volume move`")
+		} else if err == nil {
+			x.to = n
+			return nil
+		}
+		allowed := (&move{server: x.server}).candidates(v)
+		if i == 0 {
+			candidates = allowed
+		}
+		candidates = slices.DeleteFunc(candidates, func(id string) bool { return !slices.Contains(allowed, id) })
+	}
+	if len(candidates) == 0 || x.to.ID != "" && !slices.Contains(candidates, x.to.ID) {
+		return api.Conflictf("its services cannot run on %s", cmp.Or(x.to.Name, "any node")).
+			WithHint("join a node that satisfies the services' pin, constraints, platform and reservations")
+	}
+	x.to, err = x.Cluster.Node(cmp.Or(x.to.ID, candidates[0]))
+	return err
+}
+
+func (x *restore) stage(ctx context.Context, p *restorePart, into transfer.Place) (staged *transfer.Staged, err error) {
+	err = p.source.Read(ctx, func(r io.Reader) (err error) {
+		text := fmt.Sprintf("restoring %s on %s", p.Ref(), x.to.Name)
+		r = io.TeeReader(r, op.Counting(ctx, text, p.source.Bytes, io.Discard))
+		staged, err = transfer.On(x.Host, x.to.ID).Stage(ctx, into, r, p.source.Options)
+		return err
+	})
+	return staged, err
+}
+
+// copy restores the only part into a new volume.
+func (x *restore) copy(ctx context.Context) error {
+	p, node := x.parts[0], transfer.On(x.Host, x.to.ID)
+	into := transfer.Place{Volume: workload.VolumeName(p.App, x.As, workload.Volume{}), App: p.App}
+	lock, err := x.places.Lock(ctx, into.Volume)
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	exists, err := node.Exists(ctx, into)
+	if err != nil {
+		return err
+	}
+	_, located := x.places.Location(into.Volume)
+	if exists || located || slices.ContainsFunc(x.Cluster.Volumes(), func(v workload.KeptVolume) bool { return v.Name == into.Volume }) ||
+		slices.ContainsFunc(x.places.All(), func(v place.Volume) bool { return v.Key == into.Volume }) {
+		return api.Conflictf("volume %s already exists", into.Volume).WithHint("choose another name")
+	}
+	p.source.Options.File = false // a single file goes into the volume's directory
+	staged, err := x.stage(lock.Context(), p, into)
+	if err != nil {
+		return err
+	}
+	defer staged.Discard(ctx)
+	if _, err := staged.Commit(lock.Context()); err != nil {
+		return err
+	}
+	x.done = append(x.done, Restored{Volume: into.Volume, Node: x.to.Name, Time: p.source.Time})
+	return nil
+}
+
+// nowhere is the location of data whose node is unknown. No node has this ID, so the services wait.
+const nowhere = "-"
+
+// hold keeps the services of all parts from running. Those on a lost node cannot be stopped, but are tied to that node.
+func (x *restore) hold(ctx context.Context) (*place.Hold, error) {
+	m := &move{}
+	var users []string
+	for _, p := range x.parts {
+		m.volumes, users = append(m.volumes, p.Volume), append(users, x.Users(p.Key)...)
+	}
+	if len(users) > 0 && !slices.ContainsFunc(users, x.reachable) {
+		return x.places.Lock(ctx, m.keys()...)
+	}
+	return x.places.Hold(ctx, "restoring its data", m.data()...)
+}
+
+func (x *restore) reachable(id string) bool {
+	n, err := x.Cluster.Node(id)
+	return err == nil && !n.Lost()
+}
+
+func (x *restore) replace(ctx context.Context) error {
+	hold, err := x.hold(ctx)
+	if err != nil {
+		return err
+	}
+	defer hold.Release()
+	ctx = hold.Context()
+	var missing []workload.Data
+	for _, p := range x.parts {
+		nodes := append(x.places.Nodes(p.Data), nowhere)
+		if nodes[0] != x.to.ID && x.reachable(nodes[0]) {
+			return api.Conflictf("volume %s has moved meanwhile", p.Ref()).WithHint("try again")
+		} else if nodes[0] == x.to.ID {
+			continue
+		}
+		// Staging creates an empty volume, which must not pass for the lost one if the restore is interrupted.
+		if err := hold.Pin(nodes[0], x.to.ID, p.Data); err != nil {
+			return err
+		}
+		missing = append(missing, p.Data)
+	}
+	staged := make([]*transfer.Staged, len(x.parts))
+	for i, p := range x.parts {
+		contains := func(o *restorePart) bool { return o.Place.Path != p.Place.Path && within(p.Place.Path, o.Place.Path) }
+		same := func(o *restorePart) bool { return o.Place.String() == p.Place.String() }
+		if slices.ContainsFunc(x.parts, contains) || slices.ContainsFunc(x.parts[:i], same) {
+			continue
+		}
+		if staged[i], err = x.stage(ctx, p, p.Place); err != nil {
+			return err
+		}
+		defer staged[i].Discard(ctx)
+	}
+	if slices.ContainsFunc(x.parts, func(p *restorePart) bool { return slices.Contains(x.Users(p.Key), x.to.ID) }) {
+		return api.Conflictf("a service has started meanwhile").WithHint("try again")
+	}
+	for i, p := range x.parts {
+		done := Restored{Volume: p.Ref(), Node: x.to.Name, Time: p.source.Time}
+		if staged[i] != nil {
+			if done.Replaced, err = staged[i].Commit(ctx); err != nil {
+				return err
+			}
+		}
+		x.done = append(x.done, done)
+		x.Event("VolumeRestored", x.to.Name, fmt.Sprintf("app %s: restored volume %s from its backup of %s", p.App, p.Name, done.Time.Format(time.RFC3339)))
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return hold.Set(x.to.ID, missing...)
+}
+
+func restoreCommand() op.Command {
+	return op.Command{
+		Path: "volume restore", Args: "[VOLUME]", Usage: "restore volumes from their backups",
+		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. The services stop meanwhile, and the previous " +
+			"contents are kept until you run `piccolo volume rm --old`. Data that was on a lost or removed node is restored on " +
+			"another one. --all restores only such data, so it is safe to repeat.",
+		Examples: []string{
+			"piccolo volume restore shop/db --key recovery.key",
+			"piccolo volume restore shop/db --from nas --key recovery.key --at 2026-05-17 --as old",
+			"piccolo volume restore --all --key recovery.key",
+		},
+		Action: op.Custom(runRestore),
+	}
+}
+
+type restoreFlags struct {
+	Volume string `arg:""`
+	All    bool   `help:"restore every volume whose data is missing"`
+	From   string `help:"backup {TARGET} to read (default: the volume's)"`
+	Key    string `help:"{FILE} containing the cluster's recovery key"`
+	At     string `help:"restore the newest state from before {TIME}"`
+	As     string `help:"restore into a new volume {NAME}, and leave the original alone"`
+	Node   string `help:"{NODE} for data whose node is gone"`
+	Yes    bool   `help:"do not ask for confirmation"`
+}
+
+func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, err error) {
+	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, As: f.As, Node: f.Node}
+	if r.At, err = backup.ParseTime(f.At, time.Now()); err != nil {
+		return out, err
+	}
+	if f.Key != "" {
+		if r.Key, err = readKey(f.Key); err != nil {
+			return out, err
+		}
+	}
+	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
+		err = op.TerminalOf(ctx).Confirm("Stop the services of " + r.Volume + " and replace its data with an earlier state?")
+	}
+	if err != nil {
+		return out, err
+	}
+	done, err := Restore.Call(ctx, c, r)
+	out = op.Output{Value: done, Text: "No volumes have backups.", Columns: []string{"VOLUME", "NODE", "RESULT"}}
+	for _, d := range done {
+		result := "restored to its state of " + d.Time.Local().Format(time.DateTime)
+		if d.Skipped != "" {
+			result = "skipped: " + d.Skipped
+		} else if d.Replaced != "" {
+			result += "; the previous contents are kept"
+		}
+		out.Rows = append(out.Rows, []any{d.Volume, d.Node, result})
+	}
+	return out, err
+}
+
+// readKey returns the content of a file only if it is a recovery key, so that no other file is sent by mistake.
+func readKey(name string) (string, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return "", api.Invalidf("cannot read the recovery key: %w", err)
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, bundle.MaxKeyFile+1))
+	if err != nil {
+		return "", api.Invalidf("cannot read the recovery key: %w", err)
+	}
+	_, err = bundle.ParseKey(text)
+	return string(text), err
+}
