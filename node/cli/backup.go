@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -26,7 +27,7 @@ import (
 
 func (a *app) backupCommands() []command {
 	return []command{{
-		path: "backup", usage: "create, list, verify and restore cluster backups",
+		path: "backup", usage: "back up the cluster and its volumes, and restore the cluster",
 		help: "A backup restores the cluster after all masters are lost. It is encrypted with the recovery key, which `piccolo " +
 			"init` saves as recovery.key next to admin.token. Move that file off the node and keep it in two safe places. Two " +
 			"subs also hold the latest hourly backup.",
@@ -53,14 +54,16 @@ func (a *app) backupCommands() []command {
 		flags:    []ucli.Flag{keyFlag()},
 		local:    a.verifyBackup,
 	}, {
-		path: "backup restore", args: "FILE|-", usage: "restore the cluster on this board after all masters are lost",
+		path: "backup restore", args: "FILE|URL|-", usage: "restore the cluster on this board after all masters are lost",
 		help: "Run this on a board that is not in a cluster. It becomes the only master of the original cluster, with the same " +
 			"certificates and the state at the time of the backup. A former sub of the cluster needs a new name (--name). Subs " +
 			"reconnect automatically: immediately if this board has the address of a former master, otherwise through gossip. " +
-			"Restore only if no master is running: all changes made since the backup are lost.",
+			"Restore only if no master is running: all changes made since the backup are lost. Given the URL or directory of a " +
+			"backup target, it restores the newest backup there.",
 		examples: []string{"piccolo backup restore farm.piccolo --key recovery.key",
-			"piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo"},
-		flags: append(machineFlags(), keyFlag()),
+			"piccolo backup restore - --key recovery.key --name board-1 --advertise 10.0.0.1 < farm.piccolo",
+			"piccolo backup restore sftp://backup@nas/srv/piccolo --credentials id_ed25519 --key recovery.key"},
+		flags: slices.Concat(machineFlags(), []ucli.Flag{keyFlag()}, sourceFlags()),
 		local: a.restoreCluster,
 	}, {
 		path: "backup key", args: "FILE", usage: "create a recovery key, or replace a lost one",
@@ -345,7 +348,7 @@ func (a *app) restoreCluster(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	in, err := a.openBackup(c.Args().First())
+	in, err := a.openSource(c, key)
 	if err != nil {
 		return err
 	}
@@ -390,4 +393,5 @@ func (a *app) restoredPage(w io.Writer, res setup.RestoreResult, took time.Durat
 		fmt.Fprintf(w, "Replaced      %s (%s): this node took its name; if it is still running, run `systemctl stop piccolo && piccolo reset` on it\n", sanitize(r.Name), r.ID)
 	}
 	fmt.Fprintln(w, "\nChanges made after the backup are lost: nodes that joined since then must join again, and nodes that were removed must be removed again. Run `piccolo backup save` to create a new backup.")
+	fmt.Fprintln(w, "If nodes with app data are lost too, join their replacements and run `piccolo volume restore --all --key FILE`.")
 }
