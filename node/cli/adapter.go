@@ -47,7 +47,7 @@ func (a *app) adapt(from op.Command) command {
 		if from.Stale {
 			server = staleReader{a, c, conn}
 		}
-		steps := &steps{a: a}
+		steps := &stepPrinter{a: a}
 		out, err := from.Action.Run(op.WithProgress(op.WithTerminal(c.Context, a.terminalOf(c)), steps.show), server, request)
 		steps.show(op.Progress{})
 		if err != nil || out.Quiet {
@@ -88,8 +88,8 @@ func (a *app) printOutput(out op.Output) error {
 	return a.printTable(out.Value, g, sanitize(out.Text))
 }
 
-// steps shows the progress of an operation on stderr: a line for each step, and on a terminal also its bytes.
-type steps struct {
+// stepPrinter shows the progress of an operation on stderr: a line for each step, and on a terminal also its bytes.
+type stepPrinter struct {
 	a     *app
 	mu    sync.Mutex
 	step  string
@@ -97,7 +97,7 @@ type steps struct {
 }
 
 // show prints p. The zero Progress ends the last line.
-func (s *steps) show(p op.Progress) {
+func (s *stepPrinter) show(p op.Progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	terminal, next := s.a.terminal(s.a.streams.Err), p.Text != s.step

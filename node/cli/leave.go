@@ -145,6 +145,15 @@ func (a *app) confirm(c *ucli.Context, question string) error {
 	if !isTerminal(a.streams.In) {
 		return api.Invalidf("%s: cannot prompt for confirmation without a terminal", c.Command.HelpName).WithHint("use --yes to confirm")
 	}
+	if a.agrees(c.Context, question) {
+		return nil
+	}
+	a.notef("Nothing was changed.")
+	return exitCode(1)
+}
+
+// agrees asks a question on the terminal.
+func (a *app) agrees(ctx context.Context, question string) bool {
 	fmt.Fprintf(a.streams.Err, "%s [y/N] ", question)
 	answer := make(chan string, 1)
 	go func() { // a terminal read cannot be interrupted
@@ -153,12 +162,9 @@ func (a *app) confirm(c *ucli.Context, question string) error {
 	}()
 	select {
 	case reply := <-answer:
-		if reply == "y" || reply == "yes" {
-			return nil
-		}
-	case <-c.Context.Done():
+		return reply == "y" || reply == "yes"
+	case <-ctx.Done():
 		a.notef("")
+		return false
 	}
-	a.notef("Nothing was changed.")
-	return exitCode(1)
 }

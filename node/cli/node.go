@@ -81,12 +81,13 @@ func (a *app) nodeCommands() []command {
 func (a *app) nodeLifecycleCommands() []command {
 	return []command{{
 		path: "node maintenance", args: "NODE", usage: "drain a node and stop scheduling instances on it",
-		help: "Lists the instances that will move or stop. On a terminal, prompts for confirmation if any will stop, and waits " +
-			"until the node is drained.",
+		help: "Lists the instances that will move or stop. On a terminal, offers to move their volumes, prompts for " +
+			"confirmation if any will stop, and waits until the node is drained.",
 		examples: []string{"piccolo node maintenance board-2", "piccolo node maintenance board-2 --dry-run",
 			"piccolo node maintenance board-2 --yes --wait"},
 		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "dry-run", Usage: "only list what would move and stop"},
+			&ucli.BoolFlag{Name: "move-volumes", Usage: "first move the volumes of services that would stop to other nodes"},
 			&ucli.BoolFlag{Name: "wait", Usage: "wait until the node is drained", DefaultText: "on a terminal"},
 			yesFlag(),
 		},

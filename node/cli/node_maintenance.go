@@ -13,6 +13,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
@@ -43,6 +45,9 @@ func (a *app) maintain(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	if len(steps) > 0 {
 		a.drainTable(steps).write(a.streams.Err)
 	}
+	if steps, err = a.offerMoves(c, conn, n, steps); err != nil {
+		return err
+	}
 	if n.Status != topology.StatusMaintenance || !c.Bool("wait") {
 		if stops := servicesThat(steps, placement.DrainStops); stops != "" && interactive {
 			if err := a.confirm(c, fmt.Sprintf("This stops %s on %s until you resume the node. Continue?", stops, sanitize(n.Name))); err != nil {
@@ -57,6 +62,49 @@ func (a *app) maintain(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		return err
 	}
 	return a.followDrain(c.Context, conn, n, steps)
+}
+
+// offerMoves offers to move the volumes of the instances that would stop, and returns the steps that remain.
+func (a *app) offerMoves(c *ucli.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) ([]placement.DrainStep, error) {
+	if servicesThat(steps, placement.DrainStops) == "" {
+		return steps, nil
+	}
+	requested := c.Bool("move-volumes")
+	copies, err := volume.List.Call(c.Context, conn, volume.VolumeQuery{})
+	if err != nil && requested { // older masters cannot move volumes
+		return nil, err
+	}
+	var moved []string
+	for _, v := range copies {
+		stops := func(s placement.DrainStep) bool {
+			return s.Action == placement.DrainStops && slices.Contains(v.UsedBy, s.Instance)
+		}
+		if v.Node != n.ID || !slices.ContainsFunc(steps, stops) || slices.Contains(moved, v.Ref()) {
+			continue
+		}
+		ref := sanitize(v.Ref())
+		switch {
+		case requested:
+		case !isTerminal(a.streams.In) || c.Bool("yes"):
+			a.notef("To keep its services running, run `piccolo volume move %s`.", ref)
+			continue
+		case !a.agrees(c.Context, "Move volume "+ref+" to another node? Its services stop while it is copied."):
+			continue
+		}
+		shown := &stepPrinter{a: a}
+		m, err := volume.Move.Call(op.WithProgress(c.Context, shown.show), conn, volume.MoveRequest{Volume: v.Ref()})
+		shown.show(op.Progress{})
+		if err != nil {
+			return nil, err
+		}
+		a.notef("%s", sanitize(m.String()))
+		moved = append(moved, m.Volumes...)
+	}
+	return slices.DeleteFunc(steps, func(s placement.DrainStep) bool {
+		return slices.ContainsFunc(copies, func(v volume.VolumeCopy) bool {
+			return slices.Contains(moved, v.Ref()) && slices.Contains(v.UsedBy, s.Instance)
+		})
+	}), nil
 }
 
 func (a *app) drainTable(steps []placement.DrainStep) *grid {

@@ -139,7 +139,6 @@ func (h *head) Write(b []byte) (int, error) {
 
 // stage extracts an archive to a new directory and syncs it. It leaves nothing behind if it fails.
 func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (err error) {
-	unix.Umask(0o022)
 	if err := errors.Join(removeAll(path, siblings(path, newSuffix)), os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
 		return err
 	}
