@@ -21,6 +21,8 @@ type Cluster struct {
 	Script
 	// Systemd selects Debian 13 boards, whose daemons run as services. Set it before Boot.
 	Systemd bool
+	// DataMB is the size of each board's data disk, if not 0. Set it before Boot.
+	DataMB int
 	// Hosts is set by Boot.
 	Hosts []*Host
 	// Tokens holds a join token for each role. It is set by Init.
@@ -43,6 +45,9 @@ func (c *Cluster) Boot(ctx context.Context, n int, network string, callTimeout t
 	up := []string{"up", strconv.Itoa(n), "--switch", network}
 	if c.Systemd {
 		up = append(up, "--base", "trixie")
+	}
+	if c.DataMB != 0 {
+		up = append(up, "--data-mb", strconv.Itoa(c.DataMB))
 	}
 	if err := c.Do(ctx, up...); err != nil {
 		return err
