@@ -52,6 +52,9 @@ func (b *Board) WriteFile(path, content string) {
 	}
 }
 
+// Sync syncs the board's two disks. A plain `sync` would also wait for the protected volumes of other labs.
+func (b *Board) Sync() { b.lab.t.Helper(); b.Exec("sync", "-f", "/.lab/system", "/.lab/data") }
+
 // Spawn starts a command in the background. Its output goes to the console.
 func (b *Board) Spawn(command ...string) {
 	b.lab.t.Helper()

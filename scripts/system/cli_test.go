@@ -233,7 +233,7 @@ func idle(c *cluster) {
 		written, beat := c.storeWrites()+c.keptForOthers(boards[1:]), c.node(boards[1]).LastHeartbeat
 		var before [3]int64
 		for i, b := range boards {
-			b.Exec("sync")
+			b.Sync()
 			before[i] = b.Disk().Written
 		}
 		w.changesOf(boards[1], window)
@@ -247,7 +247,7 @@ func idle(c *cluster) {
 		// 20 MB a day are 7 kB in half a minute, which is less than two blocks;
 		// one put costs 35 kB or more.
 		for i, b := range boards {
-			b.Exec("sync")
+			b.Sync()
 			if n := b.Disk().Written - before[i]; n > 16<<10 {
 				c.t.Errorf("%s wrote %d bytes in %v while nothing happened", b.Name, n, window)
 			}

@@ -75,7 +75,7 @@ func programs(t testing.TB, l *lab.Lab, r released) {
 		b.WriteFile("/root/"+string(r), string(old))
 		choose(b, string(r))
 	}
-	l.Board(1).Exec("sync") // before the cluster starts, so that the write-back does not stall etcd
+	l.Board(1).Sync() // before the cluster starts, so that the write-back does not stall etcd
 }
 
 // choose puts one of a board's two programs in place.

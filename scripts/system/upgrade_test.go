@@ -69,14 +69,14 @@ func (f *fleet) enrol(masters int) {
 		b.Do("systemctl", "is-system-running", "--wait")
 		b.Containers(0)
 	}
-	first.Exec("sync")
+	first.Sync()
 	for _, b := range f.Boards() {
 		if b == first {
 			b.Exec("piccolo", "init")
 		} else {
 			b.Exec(strings.Fields(first.Exec("piccolo", "token", "create"))[:5]...)
 		}
-		b.Exec("sync")
+		b.Sync()
 	}
 	f.states(ready, isReady, f.Boards()...)
 	f.promoted(f.Boards()[:masters]...)
@@ -110,7 +110,7 @@ func (f *fleet) put(b *lab.Board, o releasetest.Options) string {
 	}
 	dir := "/root/" + o.Version
 	releasetest.Write(f.t, onBoard(b, dir), o)
-	b.Exec("sync")
+	b.Sync()
 	return dir
 }
 
