@@ -1,0 +1,436 @@
+package mirror
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	mib   = 1 << 20
+	quick = 40 * time.Millisecond
+)
+
+func pair(t *testing.T, size int64) (c *cluster, a, b *node) {
+	t.Parallel()
+	c = newCluster(t, quick, 1, state.Record{Size: size})
+	return c, c.nodes["a"], c.nodes["b"]
+}
+
+func seeded() *rand.Rand { return rand.New(rand.NewPCG(1, 1)) }
+
+func silent(d *Disk) bool {
+	links := d.Status().Links
+	return len(links) > 0 && links[0].Silent
+}
+
+func flushing(d *Disk) chan error {
+	done := make(chan error, 1)
+	go func() { done <- d.Flush() }()
+	return done
+}
+
+// restore replays the chain that contains a point.
+func (c *cluster) restore(d *Disk, at chain.Point) []byte {
+	c.t.Helper()
+	for _, ch := range d.Log().History().Chains {
+		if ch.Contains(at.Position) {
+			base, err := d.Log().ReadBase(ch.ID)
+			c.must(err)
+			defer base.Close()
+			frames, err := d.Log().Read(ch.ID, ch.From, at.Position)
+			c.must(err)
+			defer frames.Close()
+			image := make(memoryImage, d.Size())
+			_, err = chain.Replay(io.MultiReader(base, frames), image, d.Size())
+			c.must(err)
+			return image
+		}
+	}
+	return nil
+}
+
+func TestFlushWaitsForTheCopyOrARelease(t *testing.T) {
+	c, _, b := pair(t, mib)
+	w, data := c.writer(), noise(blockSize)
+	c.setMaster(false)
+	b.isolated.Store(true)
+	_, err := w.WriteAt(data, 0)
+	c.must(err)
+	done := flushing(w)
+	c.await("silence", func() bool { return silent(w) })
+	if c.expect(w, 0, data); len(done) > 0 {
+		t.Fatalf("the flush returned %v without the copy", <-done)
+	}
+	c.await("Fail", func() bool { w.Fail(); return len(done) > 0 })
+	if err := <-done; err == nil {
+		t.Fatal("an abandoned flush succeeded")
+	}
+	c.setMaster(true)
+	c.fill(w, 0, mib)
+	b.isolated.Store(false)
+	c.equal()
+}
+
+func TestBusyOrRestartingCopyIsNotSilent(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes over a second")
+	}
+	t.Parallel()
+	c := newCluster(t, time.Second, 1, state.Record{Size: mib})
+	w, b, version := c.writer(), c.nodes["b"], c.current().Version
+	var slow sync.Once
+	b.setHook(func(op, name string) error {
+		if op == "write" && name == imageName {
+			slow.Do(func() { time.Sleep(2 * time.Second) })
+		}
+		return nil
+	})
+	for range 40 {
+		c.fill(w, 0, mib/2)
+	}
+	c.must(b.stop())
+	b.start()
+	c.fill(w, 0, blockSize)
+	if got, _ := c.current().Copy("b"); got.Released >= version {
+		t.Errorf("the copy was released: %+v", got)
+	}
+}
+
+func TestMaxLossBoundsAForkAndKeepsIt(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, quick, 1, state.Record{Size: mib, MaxLoss: topology.Duration(time.Hour)})
+	a, w := c.nodes["a"], c.writer()
+	kept := c.fill(w, 0, blockSize)
+	c.must(w.Drain(t.Context()))
+	a.isolated.Store(true)
+	forked := c.fill(w, 0, blockSize)
+
+	w.set(func() { w.writer.links["b"].leased -= time.Hour })
+	done := flushing(w)
+	c.await("silence", func() bool { return silent(w) })
+	if len(done) > 0 {
+		t.Fatalf("the flush returned %v after MaxLoss", <-done)
+	}
+	c.edit(func(r *state.Record) { r.Promote("b", true) })
+	c.expect(c.writer(), 0, kept)
+	a.isolated.Store(false)
+	if err := <-done; !errors.Is(err, ErrNotWriter) {
+		t.Errorf("the old writer's flush returned %v", err)
+	}
+	c.equal()
+	pins := w.Log().History().Pins
+	if len(pins) != 1 || !strings.HasPrefix(pins[0].Name, "stale-") || !w.Status().Keeps {
+		t.Fatalf("got snapshots %+v", pins)
+	}
+	if !bytes.HasPrefix(c.restore(w, pins[0].Point), forked) {
+		t.Error("the snapshot lacks the old writer's last write")
+	}
+}
+
+func TestRebootedWriterNeedsOnlyItsCopy(t *testing.T) {
+	c, a, b := pair(t, mib)
+	data := c.fill(c.writer(), 0, mib/2)
+	c.setMaster(false)
+	a.powerCut(seeded())
+	b.powerCut(seeded())
+	a.start()
+	c.await("silence", func() bool { return silent(c.disk("a")) })
+	if c.disk("a").Ready() {
+		t.Fatal("the writer is ready although its copy may have replaced it")
+	}
+	b.start()
+	if c.expect(c.writer(), 0, data); c.disk("b").Status().Holds == 0 {
+		t.Error("the copy has no ticket")
+	}
+	c.fill(c.writer(), 0, blockSize)
+}
+
+func TestHoldsSurvivesOnlyACleanStop(t *testing.T) {
+	c, a, b := pair(t, mib)
+	c.setMaster(false)
+	c.fill(c.writer(), 0, blockSize)
+	a.isolated.Store(true)
+	if b.reboot(); c.disk("b").Status().Holds == 0 || !bytes.Equal(a.image(), b.image()) {
+		t.Error("a clean stop lost writes or the ticket")
+	}
+	a.isolated.Store(false)
+	c.fill(c.writer(), 0, blockSize)
+	a.isolated.Store(true)
+	b.kill()
+	if b.start(); c.disk("b").Status().Holds != 0 {
+		t.Error("the ticket survived a crash")
+	}
+}
+
+func TestCatchUpReadsAndSendsOnlyWhatChanged(t *testing.T) {
+	c, a, b := pair(t, 2*mib)
+	c.fill(c.writer(), 0, mib)
+	c.equal()
+	for _, test := range []struct {
+		name    string
+		event   func()
+		maxRead int64
+	}{
+		{"nothing", func() {}, chunkSize},
+		{"kill", func() { a.kill(); a.start() }, 2 * chunkSize},
+		{"reboot", a.reboot, 2 * chunkSize},
+		{"power cut", func() { a.powerCut(seeded()); a.start() }, 2 * mib},
+	} {
+		c.must(b.stop())
+		c.fill(c.writer(), 0, blockSize)
+		test.event()
+		a.read.Store(0)
+		a.sent.Store(0)
+		b.start()
+		if c.equal(); a.sent.Load() > 2*chunkSize || a.read.Load() > test.maxRead {
+			t.Errorf("after %s: read %d and sent %d bytes", test.name, a.read.Load(), a.sent.Load())
+		}
+	}
+	c.await("the base", func() bool { return len(c.disk("b").Log().History().Chains) > 0 })
+	b.read.Store(0)
+	c.edit(func(r *state.Record) { r.Target = "b" })
+	c.await("the move", func() bool { return c.current().Writer == "b" })
+	if c.equal(); b.read.Load() > 0 {
+		t.Errorf("after a move: read %d bytes", b.read.Load())
+	}
+}
+
+func TestSavedTableIsDroppedIfTheImageWasEdited(t *testing.T) {
+	c, a, _ := pair(t, mib)
+	c.setMaster(false)
+	c.must(a.stop())
+	path := filepath.Join(a.dir, imageName)
+	c.must(errors.Join(os.WriteFile(path, noise(mib), 0), os.Chtimes(path, time.Time{}, time.Unix(1, 0))))
+	a.reboot()
+	c.equal()
+}
+
+func TestInterruptedCatchUpResumes(t *testing.T) {
+	for name, usable := range map[string]bool{"first copy": false, "later": true} {
+		t.Run(name, func(t *testing.T) {
+			c, a, b := pair(t, 4*mib)
+			c.must(b.stop())
+			before, w := b.image(), c.writer()
+			if !usable {
+				c.must(os.Remove(filepath.Join(b.dir, imageName)))
+			}
+			c.fill(w, 0, 4*mib)
+			var reads atomic.Int64
+			halfway, resume := make(chan struct{}), make(chan struct{})
+			a.setHook(func(op, _ string) error {
+				if op == "read" && reads.Add(1) == 48 {
+					close(halfway)
+					<-resume
+				}
+				return nil
+			})
+			b.start()
+			<-halfway
+			if s := c.disk("b").Status(); s.Usable != usable || usable && !bytes.Equal(b.image(), before) {
+				t.Errorf("halfway, the copy is inconsistent: %+v", s)
+			}
+			b.process.Load().hangUp()
+			close(resume)
+			c.fill(w, 0, blockSize)
+			if c.equal(); reads.Load() > 48+48 {
+				t.Errorf("read %d chunks of 64", reads.Load())
+			}
+		})
+	}
+}
+
+func TestGrowth(t *testing.T) {
+	c, a, _ := pair(t, mib)
+	w := c.writer()
+	c.edit(func(r *state.Record) { r.Size = 2*mib - 1 })
+	c.await("growth", func() bool { return w.Size() == 2*mib })
+	c.fill(w, mib, mib)
+	c.equal()
+	if free, _, err := disk.Space(a.dir); err != nil || free > maxSize/2 {
+		return
+	}
+	c.edit(func(r *state.Record) { r.Size = maxSize })
+	c.await("a problem", func() bool { return strings.Contains(w.Status().Problem, "no space") })
+	if c.fill(w, mib, mib); w.Status().Failed || w.Size() != 2*mib {
+		t.Errorf("got %+v with %d bytes", w.Status(), w.Size())
+	}
+}
+
+func failing(op string, err error) func(string, string) error {
+	return func(have, name string) error {
+		if have == op && name == imageName {
+			return err
+		}
+		return nil
+	}
+}
+
+func TestWriterFailsOverAfterAnIOError(t *testing.T) {
+	for _, op := range []string{"write", "sync"} {
+		t.Run(op, func(t *testing.T) {
+			c, a, _ := pair(t, mib)
+			w := c.writer()
+			data := c.fill(w, 0, blockSize)
+			c.setMaster(false)
+			a.setHook(failing(op, syscall.EIO))
+			_, _ = w.WriteAt(data, blockSize)
+			first := w.Flush()
+			if a.setHook(nil); first == nil || w.Flush() == nil || !w.Status().Failed {
+				t.Fatalf("the error was forgotten: %v, %+v", first, w.Status())
+			}
+			c.setMaster(true)
+			c.await("a failover", func() bool { return c.current().Writer == "b" })
+			c.expect(c.writer(), 0, data)
+			c.equal()
+		})
+	}
+}
+
+func TestFullCopyIsReleasedAndReturns(t *testing.T) {
+	c, _, b := pair(t, mib)
+	w := c.writer()
+	b.setHook(failing("write", syscall.ENOSPC))
+	c.fill(w, 0, mib)
+	c.await("a release", func() bool { return len(w.Status().Links) == 0 })
+	if s := c.disk("b").Status(); s.Holds != 0 || s.Usable || !strings.Contains(s.Problem, "no space") {
+		t.Errorf("got %+v", s)
+	}
+	c.fill(w, 0, mib)
+	b.setHook(nil)
+	c.nodes["a"].reboot() // ends the delay before the next attempt
+	c.equal()
+}
+
+func TestWriterNeverMakesAnEmptyImage(t *testing.T) {
+	for name, damage := range map[string]func(dir string) error{
+		"no directory": os.RemoveAll,
+		"no image":     func(dir string) error { return os.Remove(filepath.Join(dir, imageName)) },
+		"short image":  func(dir string) error { return os.Truncate(filepath.Join(dir, imageName), chunkSize) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, a, _ := pair(t, mib)
+			data := c.fill(c.writer(), mib/2, blockSize)
+			c.must(errors.Join(a.stop(), damage(a.dir)))
+			a.start()
+			c.await("a failover", func() bool { return c.current().Writer == "b" })
+			c.expect(c.writer(), mib/2, data)
+			c.equal()
+		})
+	}
+}
+
+func TestStateSurvivesOneDamagedSlot(t *testing.T) {
+	c, a, _ := pair(t, mib)
+	c.setMaster(false)
+	c.must(a.stop())
+	path := filepath.Join(a.dir, stateName)
+	good, err := os.ReadFile(path)
+	c.must(err)
+	for _, slots := range [][]int{{0}, {1}, {0, 1}} {
+		data := bytes.Clone(good)
+		for _, slot := range slots {
+			data[slot*slotSize+20]++
+		}
+		c.must(os.WriteFile(path, data, 0))
+		f, s, err := openState(Options{Dir: a.dir})
+		if (err != nil) != (len(slots) == 2) || err == nil && (s.Ticket("b") == 0 || f.raw.Close() != nil) {
+			t.Errorf("with slots %v damaged: got %+v, %v", slots, s, err)
+		}
+	}
+}
+
+func TestComparisonFindsDamageAndWritesNothing(t *testing.T) {
+	c, _, b := pair(t, mib)
+	w := c.writer()
+	compare := func() []string {
+		c.must(w.update(func(s *stored) { s.compared("b", comparison{Time: 1}) }))
+		b.process.Load().hangUp()
+		c.await("the comparison", func() bool { return w.snapshot().Compared["b"].Time != 1 })
+		return w.Status().Damaged
+	}
+	var stop atomic.Bool
+	var client sync.WaitGroup
+	client.Go(func() {
+		for i := int64(0); !stop.Load() && i < 2000; i++ {
+			_, _ = w.WriteAt(noise(blockSize), i%8*chunkSize)
+		}
+	})
+	damaged := compare()
+	stop.Store(true)
+	if client.Wait(); damaged != nil {
+		t.Errorf("writes count as damage: %v", damaged)
+	}
+	c.equal()
+	image := b.image()
+	image[mib-1]++
+	c.must(os.WriteFile(filepath.Join(b.dir, imageName), image, 0))
+	if damaged := compare(); len(damaged) != 1 || !bytes.Equal(b.image(), image) {
+		t.Errorf("got %v", damaged)
+	}
+}
+
+func TestHistoryWithoutCopies(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, quick, 0, state.Record{Size: mib})
+	a := c.nodes["a"]
+	for _, event := range []func(){func() {}, func() { a.kill(); a.start() }, func() { a.powerCut(seeded()); a.start() }} {
+		c.fill(c.writer(), 0, mib)
+		event()
+		w := c.writer()
+		c.fill(w, chunkSize, blockSize)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		_, err := w.Reach(ctx, w.Mark())
+		cancel()
+		c.must(err)
+		c.await("the history", func() bool { return bytes.Equal(c.restore(w, w.Log().End()), a.image()) })
+	}
+}
+
+func TestIdleDiskWritesNothing(t *testing.T) {
+	c, a, b := pair(t, mib)
+	w := c.writer()
+	c.fill(w, 0, blockSize)
+	c.equal()
+	sent, written, end := a.sent.Load(), a.written.Load()+b.written.Load(), c.disk("b").Log().End()
+	c.must(w.Flush())
+	c.await("idle marks", func() bool { return a.sent.Load() >= sent+3*headerSize })
+	if a.written.Load()+b.written.Load() != written || c.disk("b").Log().End() != end {
+		t.Error("an idle disk was written to")
+	}
+}
+
+func TestInvalidRequests(t *testing.T) {
+	c, _, _ := pair(t, mib)
+	w, data := c.writer(), noise(2*blockSize)
+	for _, r := range []struct {
+		data   []byte
+		offset int64
+	}{{data, -blockSize}, {data, mib - blockSize}, {data, 512}, {data[:512], 0}, {data[1:][:blockSize], 0}} {
+		if _, err := w.WriteAt(r.data, r.offset); !errors.Is(err, syscall.EINVAL) {
+			t.Errorf("%d bytes at %d: got %v", len(r.data), r.offset, err)
+		}
+	}
+	if _, err := c.disk("b").WriteAt(data, 0); !errors.Is(err, ErrNotWriter) {
+		t.Errorf("on the copy: got %v", err)
+	}
+	c.fill(w, 0, blockSize)
+	if c.must(c.nodes["a"].stop()); !errors.Is(w.Flush(), ErrStopped) {
+		t.Errorf("after Run: got %v", w.Flush())
+	}
+}
