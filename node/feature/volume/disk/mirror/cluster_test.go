@@ -168,6 +168,15 @@ func (c *cluster) setMaster(up bool) {
 	c.noMaster = !up
 }
 
+// withoutMaster stops the master, and waits until the copy on b holds a ticket, which can then no longer be released.
+func (c *cluster) withoutMaster() {
+	c.setMaster(false)
+	c.await("a ticket", func() bool {
+		links := c.disk("a").Status().Links
+		return len(links) == 1 && links[0].Ticket == c.disk("b").Status().Holds
+	})
+}
+
 func (c *cluster) await(what string, done func() bool) {
 	c.t.Helper()
 	for deadline := time.Now().Add(90 * time.Second); !done(); time.Sleep(2 * time.Millisecond) {
@@ -396,14 +405,15 @@ func (f faulty) Sync() error {
 type cable struct {
 	net.Conn
 	from, to *process
-	cut      bool
+	cut      *atomic.Bool
 }
 
 func (c *cable) Write(p []byte) (int, error) {
 	if c.from.dead.Load() {
 		return 0, errDead
 	}
-	if c.cut = c.cut || c.from.n.isolated.Load() || c.to.n.isolated.Load(); c.cut {
+	if c.cut.Load() || c.from.n.isolated.Load() || c.to.n.isolated.Load() {
+		c.cut.Store(true)
 		return len(p), nil
 	}
 	c.from.n.sent.Add(int64(len(p)))
@@ -423,13 +433,14 @@ func (p *process) dial(_ context.Context, id string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	cut := new(atomic.Bool)
 	p.conns.Store(near, nil)
 	peer.conns.Store(far, nil)
 	go func() {
-		peer.Accept(&cable{Conn: far, from: peer, to: p}, p.n.id)
+		peer.Accept(&cable{far, peer, p, cut}, p.n.id)
 		peer.conns.Delete(far)
 	}()
-	return &cable{Conn: near, from: p, to: peer}, nil
+	return &cable{near, p, peer, cut}, nil
 }
 
 func socketPair() (near, far net.Conn, err error) {

@@ -295,7 +295,8 @@ func (l *link) acknowledged(s *session, m message) error {
 		}
 	})
 	l.d.set(func() {
-		if l.silent = false; l.d.stored.Ticket(l.node) != 0 {
+		l.silent, l.heard = false, machine.Uptime() // no message was read meanwhile
+		if l.d.stored.Ticket(l.node) != 0 {
 			l.mark(kindMark)
 		}
 	})
@@ -339,7 +340,7 @@ func (l *link) check(now time.Duration) time.Duration {
 	}
 	switch {
 	case s == nil:
-	case quiet > max(deadSeconds*second, 2*l.patience()):
+	case stuck || quiet > max(deadSeconds*second, 2*l.patience()):
 		l.drop(errors.New("the copy does not respond"))
 	case l.blocked != 0 && (ticket == 0 && now-l.blocked > l.patience() || now-l.blocked > busySeconds*second):
 		l.drop(errors.New("the copy is too slow"))

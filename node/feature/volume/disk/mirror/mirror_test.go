@@ -68,7 +68,7 @@ func (c *cluster) restore(d *Disk, at chain.Point) []byte {
 func TestFlushWaitsForTheCopyOrARelease(t *testing.T) {
 	c, _, b := pair(t, mib)
 	w, data := c.writer(), noise(blockSize)
-	c.setMaster(false)
+	c.withoutMaster()
 	b.isolated.Store(true)
 	_, err := w.WriteAt(data, 0)
 	c.must(err)
@@ -117,6 +117,7 @@ func TestMaxLossBoundsAForkAndKeepsIt(t *testing.T) {
 	c := newCluster(t, quick, 1, state.Record{Size: mib, MaxLoss: topology.Duration(time.Hour)})
 	a, w := c.nodes["a"], c.writer()
 	kept := c.fill(w, 0, blockSize)
+	c.withoutMaster()
 	c.must(w.Drain(t.Context()))
 	a.isolated.Store(true)
 	forked := c.fill(w, 0, blockSize)
@@ -128,6 +129,7 @@ func TestMaxLossBoundsAForkAndKeepsIt(t *testing.T) {
 		t.Fatalf("the flush returned %v after MaxLoss", <-done)
 	}
 	c.edit(func(r *state.Record) { r.Promote("b", true) })
+	c.setMaster(true)
 	c.expect(c.writer(), 0, kept)
 	a.isolated.Store(false)
 	if err := <-done; !errors.Is(err, ErrNotWriter) {
@@ -146,7 +148,7 @@ func TestMaxLossBoundsAForkAndKeepsIt(t *testing.T) {
 func TestRebootedWriterNeedsOnlyItsCopy(t *testing.T) {
 	c, a, b := pair(t, mib)
 	data := c.fill(c.writer(), 0, mib/2)
-	c.setMaster(false)
+	c.withoutMaster()
 	a.powerCut(seeded())
 	b.powerCut(seeded())
 	a.start()
@@ -163,7 +165,7 @@ func TestRebootedWriterNeedsOnlyItsCopy(t *testing.T) {
 
 func TestHoldsSurvivesOnlyACleanStop(t *testing.T) {
 	c, a, b := pair(t, mib)
-	c.setMaster(false)
+	c.withoutMaster()
 	c.fill(c.writer(), 0, blockSize)
 	a.isolated.Store(true)
 	if b.reboot(); c.disk("b").Status().Holds == 0 || !bytes.Equal(a.image(), b.image()) {
@@ -213,7 +215,7 @@ func TestCatchUpReadsAndSendsOnlyWhatChanged(t *testing.T) {
 
 func TestSavedTableIsDroppedIfTheImageWasEdited(t *testing.T) {
 	c, a, _ := pair(t, mib)
-	c.setMaster(false)
+	c.withoutMaster()
 	c.must(a.stop())
 	path := filepath.Join(a.dir, imageName)
 	c.must(errors.Join(os.WriteFile(path, noise(mib), 0), os.Chtimes(path, time.Time{}, time.Unix(1, 0))))
@@ -240,8 +242,10 @@ func TestInterruptedCatchUpResumes(t *testing.T) {
 				}
 				return nil
 			})
+			b.written.Store(0)
 			b.start()
 			<-halfway
+			c.await("half of the disk", func() bool { return b.written.Load()+c.disk("b").Log().History().Bytes > 2*mib })
 			if s := c.disk("b").Status(); s.Usable != usable || usable && !bytes.Equal(b.image(), before) {
 				t.Errorf("halfway, the copy is inconsistent: %+v", s)
 			}
@@ -287,7 +291,7 @@ func TestWriterFailsOverAfterAnIOError(t *testing.T) {
 			c, a, _ := pair(t, mib)
 			w := c.writer()
 			data := c.fill(w, 0, blockSize)
-			c.setMaster(false)
+			c.withoutMaster()
 			a.setHook(failing(op, syscall.EIO))
 			_, _ = w.WriteAt(data, blockSize)
 			first := w.Flush()
@@ -326,8 +330,10 @@ func TestWriterNeverMakesAnEmptyImage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, a, _ := pair(t, mib)
 			data := c.fill(c.writer(), mib/2, blockSize)
+			c.withoutMaster()
 			c.must(errors.Join(a.stop(), damage(a.dir)))
 			a.start()
+			c.setMaster(true)
 			c.await("a failover", func() bool { return c.current().Writer == "b" })
 			c.expect(c.writer(), mib/2, data)
 			c.equal()
@@ -337,7 +343,7 @@ func TestWriterNeverMakesAnEmptyImage(t *testing.T) {
 
 func TestStateSurvivesOneDamagedSlot(t *testing.T) {
 	c, a, _ := pair(t, mib)
-	c.setMaster(false)
+	c.withoutMaster()
 	c.must(a.stop())
 	path := filepath.Join(a.dir, stateName)
 	good, err := os.ReadFile(path)
@@ -403,13 +409,15 @@ func TestHistoryWithoutCopies(t *testing.T) {
 }
 
 func TestIdleDiskWritesNothing(t *testing.T) {
-	c, a, b := pair(t, mib)
-	w := c.writer()
+	t.Parallel()
+	c := newCluster(t, 200*time.Millisecond, 1, state.Record{Size: mib})
+	a, b, w := c.nodes["a"], c.nodes["b"], c.writer()
 	c.fill(w, 0, blockSize)
 	c.equal()
+	c.withoutMaster()
 	sent, written, end := a.sent.Load(), a.written.Load()+b.written.Load(), c.disk("b").Log().End()
 	c.must(w.Flush())
-	c.await("idle marks", func() bool { return a.sent.Load() >= sent+3*headerSize })
+	c.await("idle marks", func() bool { return a.sent.Load() >= sent+2*headerSize })
 	if a.written.Load()+b.written.Load() != written || c.disk("b").Log().End() != end {
 		t.Error("an idle disk was written to")
 	}
