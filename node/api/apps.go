@@ -313,10 +313,11 @@ var RollBackApp = op.Op[RollbackRequest, Deployment]{
 	},
 }
 
-func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackRequest) (Deployment, error) {
+// rollbackTarget returns the revision that r selects.
+func (s *Service) rollbackTarget(r RollbackRequest) (workload.App, error) {
 	name, revision := r.App, r.Revision
 	if _, _, err := s.AppRecords.App(name); err != nil {
-		return Deployment{}, noApp(name, err)
+		return workload.App{}, noApp(name, err)
 	}
 	apps := s.AppStatus.Apps()
 	if i := slices.IndexFunc(apps, func(a workload.AppStatus) bool { return a.Name == name }); revision == 0 && i >= 0 {
@@ -325,21 +326,29 @@ func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackR
 	list := s.AppRecords.Revisions(name)
 	i := slices.IndexFunc(list, func(a workload.App) bool { return a.Revision == revision })
 	if i < 0 && revision == 0 {
-		return Deployment{}, NotFoundf("app %s has no earlier healthy revision", name).WithHint("run `piccolo app history %s` to list the revisions", name)
+		return workload.App{}, NotFoundf("app %s has no earlier healthy revision", name).WithHint("run `piccolo app history %s` to list the revisions", name)
 	}
 	if i < 0 {
-		return Deployment{}, NotFoundf("app %s has no revision %d to roll back to", name, revision).WithHint("run `piccolo app history %s` to list the revisions", name)
+		return workload.App{}, NotFoundf("app %s has no revision %d to roll back to", name, revision).WithHint("run `piccolo app history %s` to list the revisions", name)
 	}
-	if err := s.mayRun(ctx, p, list[i]); err != nil {
+	return list[i], nil
+}
+
+func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackRequest) (Deployment, error) {
+	old, err := s.rollbackTarget(r)
+	if err != nil {
 		return Deployment{}, err
 	}
-	kept := append(s.keptVolumes(list[i]), s.joinedNetworks(list[i])...)
-	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), fmt.Sprintf("rollback to %d", revision), func(app *workload.App) error {
-		*app = list[i]
+	if err := s.mayRun(ctx, p, old); err != nil {
+		return Deployment{}, err
+	}
+	kept := append(s.keptVolumes(old), s.joinedNetworks(old)...)
+	app, changed, err := s.AppRecords.ReviseApp(ctx, r.App, p.String(), fmt.Sprintf("rollback to %d", old.Revision), func(app *workload.App) error {
+		*app = old
 		return nil
 	})
 	if err != nil {
-		return Deployment{}, noApp(name, err)
+		return Deployment{}, noApp(r.App, err)
 	}
 	d := s.deployment(app, changed)
 	d.Notes = kept

@@ -24,6 +24,9 @@ func (v View) App(name string) (workload.App, error) {
 	return app, noApp(name, err)
 }
 
+// RollbackTarget returns the revision that a rollback would deploy, or an error for the user.
+func (v View) RollbackTarget(r RollbackRequest) (workload.App, error) { return v.s.rollbackTarget(r) }
+
 // Volumes returns the named volumes that the nodes report, sorted by app, name and node.
 func (v View) Volumes() []workload.KeptVolume { return v.s.AppStatus.Volumes() }
 

@@ -29,6 +29,9 @@ const newSuffix, oldSuffix = ".piccolo-new-", ".piccolo-old-"
 
 func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string, err error) {
 	path, staging := j.Place.Path, j.Place.Path+newSuffix+j.ID
+	if j.Place.Image != "" {
+		return "", j.inImage(ctx, out)
+	}
 	if j.Do == doExport {
 		return "", export(ctx, path, out)
 	}

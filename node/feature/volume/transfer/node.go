@@ -73,6 +73,13 @@ func Here(n *feature.Node) Node { return Node{local{n}.run} }
 type local struct{ *feature.Node }
 
 func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r result, err error) {
+	if j.Place.Image != "" {
+		r, err = privileged(ctx, n.Program, j, nil, out)
+		if r.Usage.Exists = err == nil; j.Do == doExists && err != nil && api.Classify(err).Kind == api.KindNotFound {
+			err = nil
+		}
+		return r, err
+	}
 	volume := j.Place.Volume
 	if j.Do == doRemove && volume != "" { // the replaced contents are in the volume's directory too
 		return r, n.Podman.RemoveVolume(ctx, volume)

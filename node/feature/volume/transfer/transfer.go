@@ -20,6 +20,8 @@ const Reserve = 100_000_000
 type Place struct {
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path,omitempty"`
+	// Image is a disk image on the node, which Path is then a directory of. Only Export and Exists support it.
+	Image string `json:"image,omitempty"`
 	// App and Definition are used to create the volume. App is empty for a volume that no app defines.
 	App        string          `json:"app,omitempty"`
 	Definition workload.Volume `json:"definition,omitzero"`

@@ -111,7 +111,7 @@ func (f *fixture) restore(c Chain, at Point) {
 	base, err := f.ReadBase(c.ID)
 	f.must(err)
 	defer base.Close()
-	frames, err := f.Read(c.ID, c.From, at.Position)
+	frames, _, err := f.Read(c.ID, c.From, at.Position)
 	f.must(err)
 	defer frames.Close()
 	image := newMemory()

@@ -56,6 +56,14 @@ type History struct {
 	Bytes  int64   `json:"bytes"`
 }
 
+// Growing returns the chain that receives new frames, if there is one.
+func (h History) Growing() (Chain, bool) {
+	if n := len(h.Chains); n > 0 && h.Chains[n-1].Until == 0 {
+		return h.Chains[n-1], true
+	}
+	return Chain{}, false
+}
+
 // History returns the chains and pins.
 func (l *Log) History() History {
 	l.mu.Lock()
@@ -79,14 +87,6 @@ func (l *Log) closed(at Point) []Chain {
 		chains[n-1].End, chains[n-1].Until = at, max(time.Now().UnixMilli(), at.Time, 1)
 	}
 	return chains
-}
-
-// live returns the growing chain, or nil.
-func (l *Log) live() *Chain {
-	if chains := l.History().Chains; len(chains) > 0 && chains[len(chains)-1].Until == 0 {
-		return &chains[len(chains)-1]
-	}
-	return nil
 }
 
 func (l *Log) bytes() int64 {

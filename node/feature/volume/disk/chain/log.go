@@ -398,7 +398,7 @@ func (l *Log) Break(stamp Stamp) error {
 	l.appending.Lock()
 	defer l.appending.Unlock()
 	next := Point{position(l.tail.segment()+1, 0), stamp}
-	if l.tail == l.End().Position && l.tail.offset() == 0 && l.live() == nil {
+	if _, growing := l.History().Growing(); !growing && l.tail == l.End().Position && l.tail.offset() == 0 {
 		next.Position = l.tail
 	}
 	err := l.withRoom(func() error {

@@ -84,21 +84,22 @@ func (l *Log) ReadBase(id string) (io.ReadCloser, error) {
 	return file, err
 }
 
-// Read opens the frames of a chain between two positions. They are not deleted until the reader is closed.
-func (l *Log) Read(id string, from, to Position) (io.ReadCloser, error) {
+// Read opens the frames of a chain between two positions, and returns their size. They are not deleted until the reader
+// is closed.
+func (l *Log) Read(id string, from, to Position) (io.ReadCloser, int64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if c, err := l.find(id); err != nil || from < c.From || from > to || !c.Contains(to) {
-		return nil, ErrGone
+		return nil, 0, ErrGone
 	}
 	r := l.frames(from, to)
 	r.release = l.hold(from, to)
-	return r, nil
+	return r, l.between(from, to), nil
 }
 
 // At returns the last point of a chain that is not later than the given time, or else the chain's Start.
 func (l *Log) At(c Chain, until int64) (Point, error) {
-	r, err := l.Read(c.ID, c.Start.Position, c.End.Position)
+	r, _, err := l.Read(c.ID, c.Start.Position, c.End.Position)
 	if err != nil {
 		return Point{}, err
 	}

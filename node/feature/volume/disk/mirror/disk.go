@@ -203,6 +203,9 @@ func (d *Disk) resign(cause error) (holds uint64) {
 
 // become takes the role that the stored record gives this node. It can be repeated after a failure or a power cut.
 func (d *Disk) become() error {
+	if err := d.restore(); err != nil {
+		return err
+	}
 	s := d.snapshot()
 	if d.writer != nil {
 		return d.writer.configure(s.Record)

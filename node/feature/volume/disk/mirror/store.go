@@ -33,6 +33,8 @@ type stored struct {
 	Usable bool `json:"usable,omitempty"`
 	// Led is the epoch in which this node was last the writer. It is 0 while only the log may change the image.
 	Led uint64 `json:"led,omitempty"`
+	// Restored is the record's Restore from just before its image replaces this one.
+	Restored string `json:"restored,omitempty"`
 	// Compared holds the writer's last comparison with each copy.
 	Compared map[string]comparison `json:"compared,omitempty"`
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
@@ -20,6 +21,8 @@ type request struct {
 	ID string `json:"id,omitempty"`
 	// Disks is the argument of opApply.
 	Disks []Disk `json:"disks,omitempty"`
+	// Query is the argument of opHistory.
+	Query *mirror.Query `json:"query,omitempty"`
 }
 
 const (
@@ -32,6 +35,8 @@ const (
 	// opFail makes a disk's device fail every request.
 	opFail = "fail"
 	opLive = "live"
+	// opHistory has no timeout, and its reply may be followed by data.
+	opHistory = "history"
 )
 
 // callTimeout limits a request other than opApply.
@@ -67,6 +72,12 @@ type view struct {
 // send connects to the service and sends r with the given descriptors. The connection is closed when ctx ends, which the
 // caller must ensure.
 func send(ctx context.Context, r request, descriptors ...int) (*json.Decoder, error) {
+	conn, err := dial(ctx, r, descriptors...)
+	return json.NewDecoder(conn), err
+}
+
+// dial is like send, but returns the connection.
+func dial(ctx context.Context, r request, descriptors ...int) (net.Conn, error) {
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socketPath})
 	if err != nil {
 		return nil, fmt.Errorf("cannot reach %s: %w", serviceName, err)
@@ -79,7 +90,7 @@ func send(ctx context.Context, r request, descriptors ...int) (*json.Decoder, er
 	if _, _, err := conn.WriteMsgUnix([]byte{0}, rights, nil); err != nil {
 		return nil, err
 	}
-	return json.NewDecoder(conn), json.NewEncoder(conn).Encode(r)
+	return conn, json.NewEncoder(conn).Encode(r)
 }
 
 // receive reads the next reply.

@@ -244,6 +244,8 @@ func (s *service) handle(conn *net.UnixConn) {
 	case err != nil:
 	case r.Op == opApply:
 		err = s.apply(conn, r.Disks)
+	case r.Op == opHistory && r.Query != nil:
+		err = s.history(conn, r.ID, *r.Query)
 	default:
 		result, err = s.answer(r, attached)
 	}

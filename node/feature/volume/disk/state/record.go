@@ -31,6 +31,8 @@ type Record struct {
 	Successor string `json:"successor,omitempty"`
 	// Forked is the latest Epoch that may have begun without some acknowledged writes.
 	Forked uint64 `json:"forked,omitempty"`
+	// Restore names the file that replaces the writer's image when this epoch begins, if there is one.
+	Restore string `json:"restore,omitempty"`
 	// Asking is the cluster's epoch while restored masters wait for the nodes' own records. The other fields may then
 	// be outdated, and nodes do not apply them.
 	Asking uint64 `json:"asking,omitempty"`

@@ -1,0 +1,190 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/host/disk"
+)
+
+// RestorePrefix, followed by a record's Restore, is the name of the image that replaces the writer's.
+const RestorePrefix = "restore-"
+
+// Query is a request about the disk's history on this node.
+type Query struct {
+	Do string `json:"do"`
+	// Name is the name of a snapshot.
+	Name string      `json:"name,omitempty"`
+	Mark chain.Stamp `json:"mark,omitzero"`
+	// Chain, From and To select frames. Until is in Unix milliseconds.
+	Chain chain.Chain    `json:"chain,omitzero"`
+	From  chain.Position `json:"from,omitempty"`
+	To    chain.Position `json:"to,omitempty"`
+	Until int64          `json:"until,omitempty"`
+}
+
+// The values of Query.Do.
+const (
+	// DoList returns only the history. DoMark also returns the writer's Mark.
+	DoList = "list"
+	DoMark = "mark"
+	// DoReach waits until the newest chain has Mark, returns that point, and pins it if Name is set.
+	DoReach = "reach"
+	// DoKeep pins the writer's own image, which must be idle. It reads the whole image.
+	DoKeep  = "keep"
+	DoUnpin = "unpin"
+	// DoFind returns the last point of Chain that is not later than Until.
+	DoFind = "find"
+	// DoRead sends the frames from From to To. DoReadAll sends the base, and then all frames up to To.
+	DoRead    = "read"
+	DoReadAll = "read-all"
+)
+
+// Reply is the response to a Query.
+type Reply struct {
+	chain.History
+	Point chain.Point `json:"point,omitzero"`
+	// Length is the number of bytes that follow the reply.
+	Length int64 `json:"length,omitempty"`
+}
+
+// Answer executes a query. It calls send once, unless it fails before.
+func (d *Disk) Answer(ctx context.Context, q Query, send func(Reply, ...io.Reader) error) (err error) {
+	var r Reply
+	switch q.Do {
+	case DoList:
+	case DoMark:
+		if r.Point.Stamp = d.Mark(); r.Point.Run == 0 {
+			err = ErrNotWriter
+		}
+	case DoReach:
+		if r.Point, err = d.restorable(ctx, q.Mark); err == nil && q.Name != "" {
+			err = d.log.Pin(q.Name, r.Point)
+		}
+	case DoKeep:
+		err = d.keep(ctx, q.Name)
+	case DoUnpin:
+		err = d.log.Unpin(q.Name)
+	case DoFind:
+		r.Point, err = d.log.At(q.Chain, q.Until)
+	case DoRead, DoReadAll:
+		return d.read(q, send)
+	default:
+		err = fmt.Errorf("unknown query %.40q", q.Do)
+	}
+	if kick(d.changed); err != nil { // Status.Keeps depends on the pins
+		return err
+	}
+	r.History = d.log.History()
+	return send(r)
+}
+
+// restorable is like Reach, but also waits for the base of the newest chain.
+func (d *Disk) restorable(ctx context.Context, mark chain.Stamp) (chain.Point, error) {
+	if _, err := d.Reach(ctx, mark); err != nil {
+		return chain.Point{}, err
+	}
+	for {
+		changed := d.log.Changed()
+		if c, ok := d.log.History().Growing(); ok {
+			return c.End, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return chain.Point{}, context.Cause(ctx)
+		}
+	}
+}
+
+func (d *Disk) read(q Query, send func(Reply, ...io.Reader) error) error {
+	var parts []io.Reader
+	var length int64
+	if q.Do == DoReadAll {
+		base, err := d.log.ReadBase(q.Chain.ID)
+		if err != nil {
+			return err
+		}
+		defer base.Close()
+		parts, length, q.From = append(parts, base), q.Chain.Bytes, q.Chain.From
+	}
+	frames, size, err := d.log.Read(q.Chain.ID, q.From, q.To)
+	if err != nil {
+		return err
+	}
+	defer frames.Close()
+	return send(Reply{Length: length + size}, append(parts, frames)...)
+}
+
+// keep makes a snapshot of a writer whose copies are away.
+func (d *Disk) keep(ctx context.Context, name string) error {
+	d.mu.Lock()
+	w, err := d.serving()
+	d.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if len(d.Record().Copies) == 0 {
+		return errors.New("the history is not ready") // the log is in use
+	}
+	before := d.Mark()
+	at, err := d.log.Base(ctx, orderedReader{w}, d.Size(), func() error {
+		if d.Mark() != before {
+			return errors.New("the disk was written to meanwhile")
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	d.applying.Lock()
+	defer d.applying.Unlock()
+	if err = d.log.Pin(name, at); d.writer == w {
+		err = errors.Join(err, d.log.Break(chain.Stamp{})) // no frames follow
+	}
+	return err
+}
+
+// restore replaces the image with the one that the record names, if this node has not led its epoch yet. It can be
+// repeated after a power cut.
+func (d *Disk) restore() error {
+	s := d.snapshot()
+	name := s.Record.Restore
+	if name == "" || !s.Writes() || s.Led == s.Record.Epoch {
+		return nil
+	}
+	staged := filepath.Join(d.Dir, RestorePrefix+filepath.Base(name))
+	_, err := os.Stat(staged)
+	if d.left = (chain.Stamp{}); err == nil {
+		if err = d.log.Break(chain.Stamp{}); err == nil {
+			err = d.update(func(s *stored) { s.Restored = name })
+		}
+		if err == nil {
+			err = os.Rename(staged, filepath.Join(d.Dir, imageName))
+		}
+	} else if errors.Is(err, fs.ErrNotExist) && s.Restored == name {
+		err = nil
+	}
+	if err != nil {
+		return fmt.Errorf("cannot use the restored image: %w", err)
+	}
+	image, err := d.open(imageName, 0)
+	if err != nil {
+		return err
+	}
+	defer image.raw.Close()
+	info, err := image.raw.Stat()
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(allocate(image.raw, info.Size()), image.raw.Sync(), disk.SyncDir(d.Dir)); err != nil {
+		return fmt.Errorf("cannot reserve room for the restored image: %w", err)
+	}
+	return d.update(func(s *stored) { s.Led, s.Size, s.Usable, s.Compared = s.Record.Epoch, info.Size(), true, nil })
+}
