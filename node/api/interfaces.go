@@ -255,6 +255,8 @@ type Status struct {
 	Alerts     []workload.Alert `json:"alerts"`
 	// Down has a sentence for each service without a ready instance.
 	Down []string `json:"down,omitempty"`
+	// Unprotected lists the apps that have data with neither a copy on another node nor a backup.
+	Unprotected []string `json:"unprotected,omitempty"`
 	// AsOf is set if the response is stale.
 	AsOf *time.Time `json:"as_of,omitempty"`
 	// Advice describes current problems and how to fix them.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"runtime"
+	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api/op"
@@ -48,8 +49,23 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 		apps := visible(p, s.AppStatus.Apps(), seeApp)
 		st.Down = workload.Outages(apps...)
 		st.Advice = append(st.Advice, unreachable(apps)...)
+		st.Unprotected = s.unprotected(apps)
 	}
 	return st, nil
+}
+
+// unprotected returns the names of the apps that would lose data with a node. Floating volumes are expendable.
+func (s *Service) unprotected(apps []workload.AppStatus) (names []string) {
+	for _, a := range apps {
+		_, app, err := s.AppRecords.App(a.Name)
+		atRisk := func(d workload.Data) bool {
+			return !d.Remote && !app.Volumes[d.Source()].Floating && !d.Protection.Mirrored() && d.Protection.Backup.To == ""
+		}
+		if err == nil && slices.ContainsFunc(app.Data(), atRisk) {
+			names = append(names, a.Name)
+		}
+	}
+	return names
 }
 
 // GetVersion returns the version of the responding node.

@@ -50,6 +50,9 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	}
 	line("Nodes", "%s", nodes)
 	line("Containers", "%d, %d running", st.Containers, st.Running)
+	if len(st.Unprotected) > 0 {
+		line("Data", "no copy and no backup: %s (piccolo volume ls)", sanitize(strings.Join(st.Unprotected, ", ")))
+	}
 	a.selfLines(line, st.Self, now)
 	a.alertLines(w, st.Alerts, now)
 	if len(st.Advice) > 0 {
