@@ -338,9 +338,14 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 	if _, _, untrusted := m.resolveImages(app); untrusted != nil {
 		return placement.Schedule{}, nil, untrusted
 	}
+	app.Protections = nil // the preview must not wait for data that is only set up after the deploy
 	s, missing, err := m.changeApp(app, changes)
 	if err != nil {
 		return placement.Schedule{}, nil, err
+	}
+	for key, h := range s.Homes {
+		h.Revision = 0
+		s.Homes[key] = h
 	}
 	tried := s.Preview()
 	tried.Moves = slices.DeleteFunc(tried.Moves, func(m placement.Move) bool { return m.App != app.Name })
