@@ -299,6 +299,11 @@ uninstall() {
   elsewhere=$(sed -n 's/^data_dir:[[:space:]]*//p' "$config" 2>/dev/null) || elsewhere=
   remove_unit piccolo-upgrade.service # written by an upgrade; it could restart piccolo.service
   remove_unit piccolo.service
+  # These units exist only on a node with protected volumes. They unmount the volumes and remove themselves.
+  if booted && [ -e /run/systemd/system/piccolo-disk.service ]; then
+    systemctl stop piccolo-disk-mounts.service piccolo-disk.service || die "could not stop piccolo-disk.service: see systemctl status piccolo-disk"
+    say "unmounted the protected volumes and stopped the containers that used them"
+  fi
   rm -rf "$destdir/var/lib/piccolo-upgrade"
   # The tunnel process exits when its interface is deleted.
   if booted && ip link show piccolo0 >/dev/null 2>&1; then
@@ -318,7 +323,9 @@ uninstall() {
       say "kept the recovery key as $key: it is required to decrypt the cluster's backups"
     fi
     # Delete the content first: the directory may be a mount point.
-    find "$data" -xdev -mindepth 1 -delete
+    rmdir "$data/disks" 2>/dev/null || true
+    (cd "$data" && find . -xdev -mindepth 1 ! -path ./disks ! -path './disks/*' -delete)
+    if [ -d "$data/disks" ]; then say "kept the protected volumes in $data/disks"; fi
     rmdir "$data" 2>/dev/null || true
   fi
   # After a node has left its cluster, only the lock file remains.

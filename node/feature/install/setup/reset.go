@@ -53,8 +53,9 @@ func Reset(ctx context.Context, o config.Options) (err error) {
 // Clear removes the node's data and the cluster network from this machine. It unmounts protected volumes and keeps their
 // images.
 func Clear(ctx context.Context, o config.Options, dir *datadir.Dir) error {
-	if len(o.Tunnel) == 0 {
-		return dir.Clear()
+	err := server.Stop(ctx, dir.Path())
+	if len(o.Tunnel) > 0 {
+		err = errors.Join(err, network.Remove(ctx))
 	}
-	return errors.Join(server.Stop(ctx, dir.Path()), network.Remove(ctx), dir.Clear())
+	return errors.Join(err, dir.Clear())
 }

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -195,7 +197,11 @@ func (c *Client) run(ctx context.Context, s step) error {
 		return err
 	}
 	command := []string{c.opts.Program, "disk-step", string(text)}
-	return unit.RunOnce(ctx, "piccolo-disk-"+s.Do, "Piccolo disk step: "+s.Do+" "+s.ID, c.opts.RunDir, command)
+	err = unit.RunOnce(ctx, "piccolo-disk-"+s.Do, "Piccolo disk step: "+s.Do+" "+s.ID, c.opts.RunDir, command)
+	if first, _, several := strings.Cut(fmt.Sprint(err), "\n"); several {
+		return errors.New(first) // systemd may append the command's standard error
+	}
+	return err
 }
 
 // update stores the service's views, and starts or wakes their mounters.
@@ -217,6 +223,10 @@ func (c *Client) update(views map[string]view, start func(string, *mounter)) {
 
 // report calls Changed if a status has changed. The caller holds c.mu.
 func (c *Client) report() {
+	opening := func(d Disk) bool { return !d.Remove && c.views[d.Record.ID].Status.ID == "" }
+	if c.reported == nil && slices.ContainsFunc(c.disks, opening) {
+		return // the first report must not suggest that a disk is gone
+	}
 	statuses := []state.Status{}
 	for _, id := range slices.Sorted(maps.Keys(c.views)) {
 		v, m := c.views[id], c.mounters[id]

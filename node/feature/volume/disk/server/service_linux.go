@@ -65,6 +65,7 @@ func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error 
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return fmt.Errorf("this command runs only as %s", serviceName)
 	}
+	signal.Ignore(unix.SIGPIPE) // the journal may stop first at shutdown
 	debug.SetGCPercent(garbage)
 	// Memory allocations of these threads, and of those they create, must not wait for the write-back that they serve.
 	if _, _, errno := syscall.AllThreadsSyscall6(unix.SYS_PRCTL, unix.PR_SET_IO_FLUSHER, 1, 0, 0, 0, 0); errno != 0 {

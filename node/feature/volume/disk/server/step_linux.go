@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -49,7 +50,7 @@ func Step(ctx context.Context, text string) error {
 	case s.Do == doInstall && s.Options != nil:
 		return install(ctx, *s.Options)
 	case s.Do == doUninstall:
-		return uninstall()
+		return uninstall(ctx)
 	}
 	err := checkID(s.ID)
 	for _, d := range s.Dirs {
@@ -430,8 +431,9 @@ func users(id string) (pids []int) {
 }
 
 // uninstall unmounts every disk and removes the units. At shutdown, systemd stops the containers gracefully.
-func uninstall() error {
-	kill := !unit.Stopping()
+func uninstall(ctx context.Context) error {
+	system, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // fails in most states
+	kill := !strings.Contains(string(system), "stopping")
 	sources, err := filepath.Glob(source("*"))
 	for _, path := range sources {
 		err = errors.Join(err, unmount(strings.TrimSuffix(filepath.Base(path), ".dev"), kill))
