@@ -11,6 +11,8 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume"
 )
 
 // recoverTimeout is how long a node may take to become the active master, which involves restarting its components and
@@ -58,6 +60,8 @@ func (a *app) recover(c *ucli.Context) error {
 		return err
 	}
 	done := recovered{outlook, a.now().Sub(began).Seconds()}
+	// --yes consents to the recovery, not to the loss of an app's data.
+	defer volume.OfferTakeovers(op.WithTerminal(c.Context, a.terminalOf(c)), conn, !c.Bool("yes"))
 	return a.printLine(done,
 		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", done.Node, done.Epoch, done.Seconds)
 }

@@ -84,6 +84,9 @@ func (h *Host) Candidates(app workload.App, services []string) []string {
 // is planned to run or is not known to have stopped.
 func (h *Host) Users(key string) []string { return h.master.Apps().Users(key) }
 
+// MissingData returns the app data that was on removed nodes and has not returned.
+func (h *Host) MissingData() []workload.LeftData { return h.master.Apps().MissingData() }
+
 // Epoch returns the cluster's epoch.
 func (h *Host) Epoch() workload.Epoch { return h.master.Epoch() }
 

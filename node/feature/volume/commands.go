@@ -54,7 +54,7 @@ func Commands() []op.Command {
 		Help:     "The current files of a volume can be deleted only if no service mounts it.",
 		Examples: []string{"piccolo volume rm shop/db --old", "piccolo volume rm piccolo-shop-db"},
 		Action:   op.Custom(runRemove),
-	}}
+	}, takeoverCommand()}
 }
 
 func runList(ctx context.Context, c op.Doer, q VolumeQuery) (op.Output, error) {
@@ -85,6 +85,9 @@ func (c VolumeCopy) size() any {
 }
 
 func (c VolumeCopy) notes() (notes []string) {
+	if c.Disk != nil {
+		notes = append(notes, diskNote(*c.Disk))
+	}
 	if c.Old {
 		notes = append(notes, "old copy")
 	}
@@ -101,6 +104,9 @@ func runShow(ctx context.Context, c op.Doer, ref string) (op.Output, error) {
 	line("Volume", ref)
 	if d.Data != nil {
 		line("Services", strings.Join(d.Data.Services, ", "))
+	}
+	if d.Disk != nil {
+		showDisk(*d.Disk, line)
 	}
 	for _, v := range d.Copies {
 		out.Rows = append(out.Rows, []any{v.node(), v.Name, v.UsedBy, v.size(), v.notes()})

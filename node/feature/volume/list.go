@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
@@ -27,6 +29,8 @@ type VolumeCopy struct {
 	Bytes *int64 `json:"bytes,omitempty"`
 	// Replaced lists the paths of the earlier contents that imports, moves and restores have kept. It comes with Bytes.
 	Replaced []string `json:"replaced,omitempty"`
+	// Disk is set for a protected volume. Node is then its writer.
+	Disk *disk.DiskInfo `json:"disk,omitempty"`
 
 	// key is that of workload.Data.
 	key   string
@@ -62,6 +66,8 @@ type VolumeDetail struct {
 	// InUse means that a service is running with the volume, or is about to.
 	InUse  bool         `json:"in_use"`
 	Copies []VolumeCopy `json:"copies"`
+	// Disk is set for a protected volume.
+	Disk *disk.DiskInfo `json:"disk,omitempty"`
 }
 
 // Show describes a volume, which is named APP/NAME with an escaped slash. The nodes measure it for up to ten seconds.
@@ -88,6 +94,9 @@ func (s *server) show(ctx context.Context, p auth.Principal, ref string) (Volume
 		return d, err
 	}
 	s.measure(ctx, d.Copies, showTime)
+	for _, c := range d.Copies {
+		d.Disk = cmp.Or(d.Disk, c.Disk)
+	}
 	return d, nil
 }
 
@@ -111,15 +120,20 @@ func (s *server) copies() []VolumeCopy {
 		}
 	}
 	for _, v := range volumes {
-		if v.Path != "" {
+		_, onDisk := s.disks.Of(v.Key)
+		if _, moved := s.places.Location(v.Key); v.Path != "" && (moved || !onDisk) {
 			list = append(list, s.bindCopies(v)...)
 		}
 	}
 	for i, c := range list {
 		l, moved := s.places.Location(c.key)
 		list[i].Old = moved && l.Node != c.Node
+		if s.disks.Supersedes(c.key) {
+			list[i].Old, list[i].UsedBy = true, nil
+		}
 	}
-	slices.SortFunc(list, func(a, b VolumeCopy) int { return a.Compare(b.KeptVolume) })
+	list = slices.Insert(list, 0, s.protectedCopies()...)
+	slices.SortStableFunc(list, func(a, b VolumeCopy) int { return a.Compare(b.KeptVolume) })
 	return list
 }
 
@@ -156,6 +170,10 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 			continue
 		}
 		g.Go(func() error {
+			if c.Disk != nil {
+				s.measureProtected(ctx, &list[i])
+				return nil
+			}
 			u, _ := transfer.On(s.Host, c.Node).Stat(ctx, c.place) // zero after an error
 			if list[i].Replaced = u.Kept; u.Exists {
 				list[i].Bytes = &u.Bytes

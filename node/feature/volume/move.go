@@ -55,7 +55,7 @@ func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Mov
 		return Moved{}, err
 	}
 	if v.Protection.Copies != nil {
-		return Moved{}, protected(v)
+		return s.moveProtected(ctx, v, r)
 	}
 	m := &move{server: s, volumes: s.together(v)}
 	if err := m.prepare(p, r); err != nil {

@@ -47,11 +47,20 @@ var Remove = op.Op[RemoveRequest, Removed]{
 
 func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) (Removed, error) {
 	out := Removed{Nodes: []string{}}
+	d, key, isProtected := s.diskOf(r.Volume)
+	if isProtected && !r.Old && r.Node == "" {
+		if err := s.disks.Remove(ctx, d.ID, key); err != nil {
+			return out, err
+		}
+		out.Nodes = append(out.Nodes, s.disks.Info(d).Writer)
+	}
 	var keys []string
 	for _, c := range s.copiesOf(r.Volume) {
 		keys = append(keys, c.key)
 	}
-	if len(keys) == 0 {
+	if len(keys) == 0 && isProtected {
+		return out, nil
+	} else if len(keys) == 0 {
 		return out, place.NotFound(r.Volume)
 	}
 	lock, err := s.places.Lock(ctx, keys...)
@@ -91,7 +100,7 @@ func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCop
 
 // removable returns the copies that the request selects, old ones first, or an error if one of them must stay.
 func (s *server) removable(r RemoveRequest) ([]VolumeCopy, error) {
-	copies := s.copiesOf(r.Volume)
+	copies := slices.DeleteFunc(s.copiesOf(r.Volume), func(c VolumeCopy) bool { return c.Disk != nil })
 	if r.Node != "" {
 		n, err := s.Cluster.Node(r.Node)
 		if err != nil {
@@ -103,7 +112,9 @@ func (s *server) removable(r RemoveRequest) ([]VolumeCopy, error) {
 	}
 	var old, current []VolumeCopy
 	for _, c := range copies {
-		needs := func(v place.Volume) bool { return v.Key == c.key && slices.Contains(s.places.Nodes(v.Data), c.Node) }
+		needs := func(v place.Volume) bool {
+			return !c.Old && v.Key == c.key && slices.Contains(s.places.Nodes(v.Data), c.Node)
+		}
 		n, err := s.Cluster.Node(c.Node)
 		switch {
 		case err != nil:

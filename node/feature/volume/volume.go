@@ -8,6 +8,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 )
@@ -16,11 +17,14 @@ type server struct {
 	*feature.Host
 	places  *place.Service
 	backups *backup.Service
+	disks   *disk.Service
 }
 
 // Serve adds the feature to a node's API and control plane.
 func Serve(h *feature.Host) {
 	s := &server{Host: h, places: place.New(h)}
+	s.disks = disk.New(h, s.places)
+	op.Handle(h.Router, TakeOver, s.takeOver)
 	op.Handle(h.Router, List, s.list)
 	op.Handle(h.Router, Show, s.show)
 	op.Handle(h.Router, Move, s.move)
@@ -35,6 +39,7 @@ func Serve(h *feature.Host) {
 func ServeNode(n *feature.Node) {
 	transfer.ServeNode(n)
 	backup.ServeNode(n)
+	disk.ServeNode(n)
 }
 
 // OfVolume returns the resource for "APP/NAME". Any other name belongs to no app.
@@ -53,6 +58,9 @@ func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
 	}
 	if v.Remote {
 		return v, api.Conflictf("volume %s is on a file server", ref).WithHint("manage its files on that server")
+	}
+	if _, onDisk := s.disks.Of(v.Key); onDisk && v.Protection.Copies == nil {
+		return v, api.Conflictf("volume %s is still on a protected volume's disk", ref).WithHint("try again when it has been converted back")
 	}
 	return v, s.places.Allow(p, v.Data)
 }

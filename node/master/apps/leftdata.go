@@ -82,8 +82,8 @@ func (m *Manager) nodeVolumes() []workload.NodeVolumes {
 	return out
 }
 
-// missingData returns the app data from removed nodes that has not been restored.
-func (m *Manager) missingData() []workload.LeftData {
+// MissingData returns the app data from removed nodes that has not been restored.
+func (m *Manager) MissingData() []workload.LeftData {
 	left := m.left.Values()
 	if len(left) == 0 {
 		return nil

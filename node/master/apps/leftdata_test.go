@@ -81,7 +81,7 @@ func TestRemovedBesideNewVolume(t *testing.T) {
 	reported, _, err := c.opts.Reports.Collection.Put(t.Context(), barn.ID, report)
 	runtest.OK(t, err)
 	runtest.OK(t, errors.Join(c.opts.Nodes.Wait(t.Context(), removed), c.left.Wait(t.Context(), removed), c.opts.Reports.Wait(t.Context(), reported)))
-	if left := c.missingData(); len(left) != 1 || len(left[0].Volumes) != 1 {
+	if left := c.MissingData(); len(left) != 1 || len(left[0].Volumes) != 1 {
 		t.Errorf("missing are %+v, want the volume of shed", left)
 	}
 }
@@ -119,7 +119,7 @@ func TestRemovedWithFiles(t *testing.T) {
 		}
 		return ""
 	})
-	if left := c.missingData(); len(left) != 1 || len(left[0].Slots) != 1 {
+	if left := c.MissingData(); len(left) != 1 || len(left[0].Slots) != 1 {
 		t.Errorf("left are %+v", left)
 	}
 }

@@ -115,7 +115,7 @@ var errBehind = fmt.Errorf("store mirror is out of date: %w", store.ErrConflict)
 // situation returns the current input for placement. s is nil for read-only use on any master; lost nodes then count as
 // just lost.
 func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
-	out := placement.Situation{Now: m.opts.Now(), Left: m.missingData()}
+	out := placement.Situation{Now: m.opts.Now(), Left: m.MissingData()}
 	if s != nil {
 		out.Elapsed, out.Progress = time.Since(s.began), s.progress
 	}

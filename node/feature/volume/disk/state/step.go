@@ -194,6 +194,9 @@ func (s *step) run() {
 		s.release(writer.Status.Links)
 		s.replace()
 		s.advance(writer.Status, applied)
+		if applied && writer.Status.Mounted {
+			s.trim()
+		}
 	}
 }
 
@@ -237,41 +240,54 @@ func (s *step) release(links []Link) {
 	}
 }
 
-// replace adds and removes copies. A lost copy stays in the record, because it may have writes that must be kept when
-// it returns. A copy is deleted only when enough others are current.
+// replace adds copies, and drops removed nodes. A lost copy stays in the record, because it may have writes that must
+// be kept when it returns.
 func (s *step) replace() {
 	r := s.r
-	removed := func(id string) bool { _, ok := s.Nodes[id]; return !ok }
-	r.Copies = slices.DeleteFunc(r.Copies, func(c Copy) bool { return removed(c.Node) })
+	r.Copies = slices.DeleteFunc(r.Copies, func(c Copy) bool { _, member := s.Nodes[c.Node]; return !member })
 	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return s.Nodes[id].Status.ID == "" })
 	if _, ok := r.Copy(r.Target); !ok && s.up(r.Target) && r.Target != r.Writer {
 		r.addCopy(r.Target)
 	}
-	alive, ready := 0, 0
-	for _, c := range r.Copies {
-		if n := s.Nodes[c.Node]; !n.Lost || !s.elapsed(n.LostFor, ReplaceAfter) {
-			alive++
+	for _, id := range s.Spare {
+		if s.missing() > 0 && !slices.Contains(r.Nodes(), id) && !slices.Contains(r.Former, id) {
+			r.addCopy(id)
 		}
+	}
+}
+
+// Missing returns the number of copies that the disk needs on nodes from Spare, and when that number will rise.
+func Missing(r Record, f Facts) (int, time.Duration) {
+	s := step{Facts: f, r: &r}
+	n := s.missing()
+	return n, s.again
+}
+
+func (s *step) missing() int {
+	n := s.Copies
+	for _, c := range s.r.Copies {
+		if node, member := s.Nodes[c.Node]; member && (!node.Lost || !s.elapsed(node.LostFor, ReplaceAfter)) {
+			n--
+		}
+	}
+	return n
+}
+
+// trim deletes the oldest copy that can be spared, once enough others are current.
+func (s *step) trim() {
+	r := s.r
+	i := slices.IndexFunc(r.Copies, func(c Copy) bool { return s.up(c.Node) && !s.Nodes[c.Node].Status.Keeps })
+	if i < 0 || r.Target != "" || s.Nodes[r.Copies[i].Node].Status.Epoch != r.Epoch {
+		return
+	}
+	others, ready := slices.Delete(slices.Clone(r.Copies), i, i+1), 0
+	for _, c := range others {
 		if s.ready(c.Node) {
 			ready++
 		}
 	}
-	for _, id := range s.Spare {
-		if alive < s.Copies && !slices.Contains(r.Nodes(), id) && !slices.Contains(r.Former, id) {
-			r.addCopy(id)
-			alive++
-		}
-	}
-	if r.Target != "" || ready < s.Copies {
-		return
-	}
-	for _, c := range slices.Backward(r.Copies) {
-		status := s.Nodes[c.Node].Status
-		if s.up(c.Node) && status.Epoch == r.Epoch && !status.Keeps && (!c.Current || ready > s.Copies) {
-			r.Copies = slices.DeleteFunc(r.Copies, func(other Copy) bool { return other.Node == c.Node })
-			r.Former = append(r.Former, c.Node)
-			return
-		}
+	if ready >= s.Copies {
+		r.Copies, r.Former = others, append(r.Former, r.Copies[i].Node)
 	}
 }
 

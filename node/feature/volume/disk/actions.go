@@ -1,0 +1,169 @@
+package disk
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// progressEvery is the longest interval between two progress reports of a move.
+	progressEvery = time.Second
+	// cancelTimeout limits the write that calls off a move.
+	cancelTimeout = 10 * time.Second
+)
+
+// groupOf returns the group whose disk is r.
+func (s *Service) groupOf(r Record) (group, error) {
+	for _, app := range s.h.Apps() {
+		for _, g := range groups(app, []Record{r}) {
+			if g.has(r) {
+				return g, nil
+			}
+		}
+	}
+	return group{}, api.Conflictf("no service uses volume %s as a protected volume", r.label())
+}
+
+// destination returns the best node for a disk's writer, preferring its copies.
+func (s *Service) destination(ctx context.Context, g group, r Record) (string, error) {
+	for _, id := range s.candidates(g) {
+		if c, _ := r.Copy(id); c.Current {
+			return id, nil
+		}
+	}
+	nodes, err := s.spares(ctx, g, r, 1)
+	if err != nil {
+		return "", api.Conflictf("no other node can run the services of volume %s and hold its data", r.label())
+	}
+	return nodes[0], nil
+}
+
+// Move makes another node the writer of a disk, and returns that node. The services keep running until it has a current
+// copy. ref may be empty to choose a node. If ctx ends first, the move is called off.
+func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.Node, err error) {
+	g, err := s.groupOf(r)
+	if err == nil && ref == "" {
+		ref, err = s.destination(ctx, g, r)
+	}
+	if err == nil {
+		to, err = s.h.Cluster.Node(ref)
+	}
+	switch info := s.Info(r); {
+	case err != nil:
+	case to.ID == r.Writer:
+		err = api.Conflictf("volume %s is already on node %s", r.label(), to.Name)
+	case info.State != stateProtected && info.State != stateUnprotected:
+		err = api.Conflictf("volume %s cannot move while it is %s", r.label(), info.State).WithHint("run `piccolo volume show %s`", r.label())
+	case !slices.Contains(s.candidates(g), to.ID):
+		err = api.Conflictf("node %s cannot run the services of volume %s", to.Name, r.label()).
+			WithHint("the node must be Ready and satisfy the services' pin, constraints, platform and reservations")
+	case !slices.Contains(r.Nodes(), to.ID):
+		err = s.hasRoom(ctx, to.ID, r.Size+r.History)
+	}
+	if err == nil {
+		err = s.Edit(ctx, r.ID, func(r *Record) error { r.Target = to.ID; return nil })
+	}
+	if err != nil {
+		return to, err
+	}
+	if err = s.followMove(ctx, r.ID, to); err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
+		defer cancel()
+		_ = s.Edit(ctx, r.ID, func(r *Record) error { // otherwise the leader completes the move
+			if r.Target == to.ID && r.Successor == "" {
+				r.Target = ""
+			}
+			return nil
+		})
+	}
+	return to, err
+}
+
+// followMove reports the progress of a move until the disk is mounted on its target.
+func (s *Service) followMove(ctx context.Context, id string, to topology.Node) error {
+	for ctx.Err() == nil {
+		seen := s.records.Seen()
+		row, _ := s.records.Get(id)
+		r, status := row.Value, s.Status(to.ID, id)
+		progress := op.Progress{Text: "switching to " + to.Name}
+		switch i := slices.Index(r.Nodes()[1:], to.ID); {
+		case r.Writer == to.ID && r.Target == "":
+			return nil
+		case r.Target != to.ID || r.Deleted():
+			return api.Unavailablef("the move was called off, because node %s was lost or another change interfered", to.Name)
+		case status.Problem != "":
+			return api.Unavailablef("cannot move to %s: %s", to.Name, status.Problem)
+		case !r.Stopping && i >= 0:
+			done := s.Measure(ctx, r).Copies[i].Progress * float64(r.Size)
+			progress = op.Progress{Text: "copying to " + to.Name, Done: int64(done), Total: r.Size}
+		}
+		op.Report(ctx, progress)
+		tick, cancel := context.WithTimeout(ctx, progressEvery)
+		_ = s.records.Wait(tick, seen+1) // the timeout is expected
+		cancel()
+	}
+	return context.Cause(ctx)
+}
+
+// Takeover describes what a takeover keeps and loses.
+type Takeover struct {
+	// Node is the name of the new writer, and Writer that of the old one.
+	Node   string `json:"node"`
+	Writer string `json:"writer"`
+	// Written is the time of the last write that the copy has, by the old writer's clock. It is absent if it is unknown.
+	Written time.Time `json:"written,omitzero"`
+}
+
+// TakeOver makes a node the writer although it may lack acknowledged writes. With dryRun, it only describes that.
+func (s *Service) TakeOver(ctx context.Context, r Record, to topology.Node, dryRun bool) (Takeover, error) {
+	out := Takeover{Node: to.Name, Writer: s.nameOf(r.Writer)}
+	if err := s.mayTakeOver(r, to); err != nil {
+		return out, err
+	}
+	a, err := s.ask(ctx, to.ID, question{ID: r.ID})
+	if out.Written = a.Live.Written; err != nil || dryRun {
+		return out, err
+	}
+	return out, s.update(ctx, r.ID, func(r Record) (Record, error) {
+		if err := s.mayTakeOver(r, to); err != nil {
+			return r, err
+		}
+		r.Record = state.Takeover(r.Record, s.facts(r), to.ID)
+		return r, nil
+	})
+}
+
+func (s *Service) mayTakeOver(r Record, to topology.Node) error {
+	if info := s.Info(r); info.State != StateBlocked && info.State != stateFailingOver {
+		return api.Conflictf("volume %s needs no takeover: its writer %s is available", r.label(), info.Writer).
+			WithHint("use `piccolo volume move`, which loses nothing")
+	}
+	if !state.MayTakeOver(r.Record, s.facts(r), to.ID) {
+		return api.Conflictf("node %s is lost or has no complete copy of volume %s", to.Name, r.label()).
+			WithHint("run `piccolo volume show %s` to list the copies", r.label())
+	}
+	return nil
+}
+
+// Remove deletes a volume that no service mounts. Its files are deleted with the last volume of its disk.
+func (s *Service) Remove(ctx context.Context, id, key string) error {
+	return s.update(ctx, id, func(r Record) (Record, error) {
+		used := func(v Volume) bool {
+			return len(s.h.Users(v.Key)) > 0 || slices.ContainsFunc(s.places.All(), func(o place.Volume) bool { return o.Key == v.Key })
+		}
+		if v, ok := r.Volume(key); ok && used(v) {
+			return r, api.Conflictf("volume %s/%s belongs to a service", r.App, v.Name).
+				WithHint("use --old to delete only old copies, or remove the app first")
+		}
+		r.Volumes, r.Former = slices.Clone(r.Volumes), slices.Clone(r.Former)
+		r.drop(func(v Volume) bool { return v.Key == key })
+		return r, nil
+	})
+}

@@ -1,0 +1,276 @@
+package disk
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// admitTimeout limits the questions to the nodes during a deploy. What takes longer is checked before the service stops.
+const admitTimeout = 8 * time.Second
+
+// admit refuses an app whose protection the cluster cannot provide.
+func (s *Service) admit(app workload.App) error {
+	ctx, cancel := context.WithTimeout(context.Background(), admitTimeout)
+	defer cancel()
+	for _, d := range app.Data() {
+		named := app.Volumes[d.Name].Name != "" || d.External // sharing a volume by name needs host access
+		if r, ok := s.Of(d.Key); ok && r.App != app.Name && (!named || d.Protection.Copies != nil) {
+			return api.Conflictf("volume %s/%s has the name of a protected volume of another app", d.App, d.Name).WithHint("rename the volume")
+		}
+	}
+	for _, g := range groups(app, s.All()) {
+		if err := cmp.Or(g.tied(), s.shared(g)); err != nil {
+			return err
+		}
+		r, err := s.prepare(ctx, g)
+		if err == nil && len(g.disks) == 1 && r.Settings.Copies > g.disks[0].Settings.Copies {
+			missing, _ := state.Missing(r.Record, s.facts(r))
+			_, err = s.spares(ctx, g, r, missing)
+		}
+		if err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tied refuses plain data that would keep a service of the group on one node.
+func (g group) tied() error {
+	for _, d := range g.app.Data() {
+		if d.Protection.Copies != nil || d.Remote || g.app.Volumes[d.Source()].Floating {
+			continue
+		}
+		for _, service := range d.Services {
+			if slices.Contains(g.services, service) && (d.Volume != "" || g.app.Service(service).Placement.Node != "") {
+				return api.Invalidf("volume %s has copies, but service %s also writes to %s, which stays on one node", g.label(), service, d.Source()).
+					WithHint("give both the same copies, or declare the second as a floating volume")
+			}
+		}
+	}
+	return nil
+}
+
+// shared refuses to convert a host path that another app mounts, because that app would keep the original.
+func (s *Service) shared(g group) error {
+	for _, d := range g.added() {
+		for _, v := range s.places.All() {
+			if d.Path != "" && v.App != d.App && strings.HasPrefix(v.Path+"/", d.Path+"/") {
+				return api.Conflictf("%s cannot have copies, because another app also writes to it", d.Path)
+			}
+		}
+	}
+	return nil
+}
+
+// prepare returns the record that a group needs, or why the cluster cannot provide it. It changes nothing. It calls nodes
+// only if the disk must gain volumes or grow.
+func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
+	settings, maxLoss := g.settings()
+	r := Record{Record: state.Record{ID: newID(), App: g.app.Name}}
+	if len(g.disks) > 0 {
+		r = g.disks[0]
+	}
+	switch {
+	case len(g.disks) > 1:
+		return r, api.Conflictf("volumes %s and %s are on separate disks, so one service cannot use both", r.label(), g.disks[1].label()).
+			WithHint("remove copies from one of them and deploy, then add it to the other service")
+	case r.App != g.app.Name:
+		return r, api.Conflictf("volume %s is a protected volume of another app", g.label())
+	case settings.Quota != 0 && settings.Quota+sizeUnit <= r.Size && settings.Quota != r.Settings.Quota && len(g.data) >= len(r.Volumes):
+		return r, api.Invalidf("volume %s cannot shrink from %s to %s", g.label(), op.Bytes(r.Size), op.Bytes(settings.Quota)).
+			WithHint("remove copies and deploy, then add them again with the smaller size")
+	case len(g.disks) == 0 && len(s.records.All()) >= maxDisks:
+		return r, api.Conflictf("too many protected volumes: the limit is %d", maxDisks)
+	}
+	origin, bytes, err := s.survey(ctx, g)
+	if err != nil {
+		return r, err
+	}
+	if origin != "" && r.Writer != "" && origin != r.Writer {
+		return r, api.Conflictf("the new volumes of %s are on %s, but its disk is on %s", g.label(), s.nameOf(origin), s.nameOf(r.Writer)).
+			WithHint("run `piccolo volume move %s %s` first", r.label(), s.nameOf(origin))
+	}
+	next := r
+	next.Settings, next.MaxLoss, next.Volumes = settings, maxLoss, slices.Clone(r.Volumes)
+	if next.resize(settings.size(r.Size, bytes)); bytes > next.Size/100*fillPercent {
+		return r, api.Invalidf("volume %s has %s of data, which does not fit a size of %s", g.label(), op.Bytes(bytes), op.Bytes(next.Size)).
+			WithHint("raise size, or remove it to let the volume grow")
+	}
+	if len(g.disks) == 0 {
+		err = s.choose(ctx, g, &next, origin)
+	} else {
+		err = s.canGrow(ctx, r, next)
+	}
+	for _, d := range g.added() {
+		next.Volumes = append(next.Volumes, Volume{Key: d.Key, Name: d.Name, Path: d.Path, Dir: d.Name + "-" + newID()[:6], Stage: Stopping})
+	}
+	return next, err
+}
+
+func newID() string { return strings.ToLower(rand.Text()[:12]) }
+
+// survey returns the node that has plain data of the group, if any, and its size.
+func (s *Service) survey(ctx context.Context, g group) (origin string, bytes int64, err error) {
+	for _, d := range g.added() {
+		node, err := s.origin(g.app, d)
+		if err != nil {
+			return "", 0, err
+		} else if node == "" {
+			continue
+		}
+		u, err := s.measure(ctx, g.app, d, node)
+		if err != nil {
+			return "", 0, err
+		}
+		if !u.Exists || u.Empty {
+			continue
+		}
+		if origin = cmp.Or(origin, node); origin != node {
+			return "", 0, api.Conflictf("the volumes of %s are on different nodes", g.label()).WithHint("move them to one with `piccolo volume move`")
+		}
+		bytes += u.Bytes
+	}
+	return origin, bytes, nil
+}
+
+// origin returns the ID of the node that may have plain data, or "" if none does.
+func (s *Service) origin(app workload.App, d workload.Data) (string, error) {
+	if _, located := s.places.Location(d.Key); !located {
+		for _, left := range s.h.MissingData() {
+			_, had := left.Volumes[d.Volume]
+			slot := func(name string) bool { return slices.Contains(left.Slots, workload.SlotName(d.App, name, "1")) }
+			if had || d.Path != "" && slices.ContainsFunc(d.Services, slot) {
+				return "", api.Conflictf("volume %s/%s was on node %s, which has been removed", d.App, d.Name, left.Name).
+					WithHint("bring the node back or restore the volume before you add copies")
+			}
+		}
+	}
+	if len(s.places.Nodes(d)) > 0 {
+		n, err := s.places.Where(d)
+		return n.ID, err
+	}
+	if pin := app.Service(d.Services[0]).Placement.Node; d.Path != "" && pin != "" {
+		n, err := s.h.Cluster.Node(pin)
+		return n.ID, err
+	}
+	return "", nil
+}
+
+// measure returns the plain data's usage on a node, or an error if it cannot be converted.
+func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data, node string) (transfer.Usage, error) {
+	u, err := transfer.On(s.h, node).Stat(ctx, transfer.PlaceOf(app, d))
+	switch {
+	case err != nil:
+		return u, err
+	case u.File:
+		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).WithHint("mount its directory instead")
+	case !u.Exists && len(u.Kept) == 0 && d.Path != "" && len(s.places.Nodes(d)) > 0:
+		return u, api.Conflictf("node %s does not have %s", s.nameOf(node), d.Path).WithHint("mount its disk, or create the directory")
+	}
+	return u, nil
+}
+
+// choose makes r the first record of a disk. Its writer is the origin of the data, if there is one.
+func (s *Service) choose(ctx context.Context, g group, r *Record, origin string) error {
+	need := 1 + r.Settings.Copies
+	if origin != "" {
+		if err := s.hasRoom(ctx, origin, r.Size+r.History); err != nil {
+			return err
+		}
+		r.Writer, need = origin, need-1
+	}
+	nodes, err := s.spares(ctx, g, *r, need)
+	if err != nil {
+		return err
+	}
+	if origin == "" {
+		r.Writer = nodes[0]
+	} else if order := s.candidates(g); len(order) > 0 && order[0] != origin && (s.critical(origin) || s.critical(order[0])) {
+		if slices.Contains(nodes, order[0]) {
+			r.Target = order[0] // the writer moves once the data has been copied
+		}
+	}
+	f := s.facts(*r)
+	f.Spare, f.Filled = nodes, false
+	r.Record, _ = state.Step(state.New(r.Record, f.Cluster), f)
+	return nil
+}
+
+// candidates returns the nodes that can run the group's services, in the order of arrange.
+func (s *Service) candidates(g group) []string {
+	settings, _ := g.settings()
+	return arrange(s.h.Candidates(g.app, g.services), s.critical, settings.Copies)
+}
+
+// critical reports whether the masters lose their quorum with this node.
+func (s *Service) critical(id string) bool {
+	voters := slices.DeleteFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.Seat != topology.SeatVoter })
+	return len(voters) < 3 && slices.ContainsFunc(voters, func(n topology.Node) bool { return n.ID == id })
+}
+
+// spares returns the best n nodes that could take a copy of r. If there are fewer, it returns them with an error.
+func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found []string, err error) {
+	for _, id := range s.candidates(g) {
+		if len(found) >= n || slices.Contains(r.Nodes(), id) || slices.Contains(r.Former, id) {
+			continue
+		}
+		if refusal := s.hasRoom(ctx, id, r.Size+r.History); refusal != nil {
+			err = cmp.Or(err, refusal)
+		} else {
+			found = append(found, id)
+		}
+	}
+	if len(found) >= n {
+		return found, nil
+	}
+	few := api.Conflictf("volume %s needs %d nodes that can run %s, but too few are available",
+		g.label(), 1+r.Settings.Copies, strings.Join(g.services, ", ")).
+		WithHint("add a node or lower copies; each node must be Ready and satisfy the pin, constraints, devices and reservations")
+	if cause, ok := errors.AsType[*api.Error](err); ok {
+		few.Hint = cmp.Or(cause.Hint, few.Hint)
+	}
+	if err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies")); err != nil {
+		few.Message += ": " + err.Error()
+	}
+	return found, few
+}
+
+// canGrow returns an error unless every reachable node of a disk has room for the change from r to next.
+func (s *Service) canGrow(ctx context.Context, r, next Record) error {
+	more := next.Size + next.History - r.Size - r.History
+	for _, id := range r.Nodes() {
+		if n, err := s.h.Cluster.Node(id); more > 0 && err == nil && !n.Lost() {
+			if err := s.hasRoom(ctx, id, more); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// hasRoom returns an error unless a node supports disks and has that many bytes free.
+func (s *Service) hasRoom(ctx context.Context, node string, bytes int64) error {
+	a, err := s.ask(ctx, node, question{})
+	switch {
+	case err != nil:
+		return err
+	case a.Unsupported != "":
+		return api.Conflictf("node %s cannot hold protected volumes: %s", s.nameOf(node), a.Unsupported)
+	case a.Free < bytes+transfer.Reserve:
+		return api.Conflictf("not enough disk space on node %s: %s needed, %s free", s.nameOf(node), op.Bytes(bytes+transfer.Reserve), op.Bytes(a.Free)).
+			WithHint("free up space, or lower size or history: each node needs room for both")
+	}
+	return nil
+}

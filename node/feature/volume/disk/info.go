@@ -1,0 +1,201 @@
+package disk
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// DiskInfo describes the disk of a protected volume.
+type DiskInfo struct {
+	// State is creating, protected, unprotected, moving, failing over or blocked.
+	State string `json:"state"`
+	// Problem explains the state, and Hint says what to do about it.
+	Problem string `json:"problem,omitempty"`
+	Hint    string `json:"hint,omitempty"`
+	// Writer is the name of the node that mounts the disk.
+	Writer string     `json:"writer"`
+	Copies []DiskCopy `json:"copies"`
+	// Volumes lists the names of the app's volumes that share the disk.
+	Volumes []string `json:"volumes"`
+	// Size and Used are in bytes. Used is absent unless the writer was asked and responded.
+	Size    int64             `json:"size"`
+	Used    int64             `json:"used,omitempty"`
+	MaxLoss topology.Duration `json:"max_loss"`
+}
+
+// DiskCopy describes a node that mirrors a disk.
+type DiskCopy struct {
+	Node string `json:"node"`
+	// Current means that the copy is reachable and could take over without a user.
+	Current bool `json:"current"`
+	// State is current, catching up, failing or lost.
+	State   string `json:"state"`
+	Problem string `json:"problem,omitempty"`
+	// Lag is the age of the newest state that the copy is known to have. Progress is the share of the disk that a
+	// catch-up has covered, from 0 to 1. Both come with Used.
+	Lag      topology.Duration `json:"lag,omitempty"`
+	Progress float64           `json:"progress,omitempty"`
+}
+
+// The values of DiskInfo.State.
+const (
+	stateCreating    = "creating"
+	stateProtected   = "protected"
+	stateUnprotected = "unprotected"
+	stateMoving      = "moving"
+	stateFailingOver = "failing over"
+	StateBlocked     = "blocked"
+)
+
+// blockedDelay is how long a disk must be blocked before the alert is raised.
+const blockedDelay = 15 * time.Second
+
+// Info describes a disk from the masters' state.
+func (s *Service) Info(r Record) DiskInfo {
+	f := s.facts(r)
+	info := DiskInfo{Writer: s.nameOf(r.Writer), Copies: []DiskCopy{}, Size: r.Size, MaxLoss: r.MaxLoss}
+	for _, v := range r.Volumes {
+		info.Volumes = append(info.Volumes, v.Name)
+	}
+	protected, why := false, "it has no copy"
+	for _, c := range r.Copies {
+		n, member := f.Nodes[c.Node]
+		out := DiskCopy{Node: s.nameOf(c.Node), State: "catching up", Problem: n.Status.Problem}
+		switch {
+		case n.Lost || !member:
+			out.State = "lost"
+		case c.Current && r.Verified(f.Cluster):
+			out.State, out.Current, protected = "current", true, true
+		case out.Problem != "":
+			out.State = "failing"
+		}
+		info.Copies, why = append(info.Copies, out), strings.TrimSuffix(fmt.Sprintf("the copy on %s is %s: %s", out.Node, out.State, out.Problem), ": ")
+	}
+	writer, member := f.Nodes[r.Writer]
+	info.Problem = writer.Status.Problem
+	takeover := fmt.Sprintf("bring the node back, or accept a loss with `piccolo volume takeover %s NODE`", r.label())
+	switch down := !member || writer.Lost || writer.Status.Failed; {
+	case !r.Verified(f.Cluster):
+		var names []string
+		for _, id := range state.Unheard(r.Record, f) {
+			names = append(names, s.nameOf(id))
+		}
+		info.State, info.Hint = StateBlocked, takeover
+		info.Problem = "the masters were recovered or restored, and newer data may be on " + cmp.Or(strings.Join(names, ", "), "another node")
+	case down && (!protected || r.Phase == state.Creating):
+		info.State, info.Hint = StateBlocked, takeover
+		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cmp.Or(info.Problem, "the node is lost"))
+	case down:
+		info.State = stateFailingOver
+	case info.Problem != "" && !writer.Status.Mounted:
+		info.State, info.Hint = StateBlocked, "run `journalctl --namespace +piccolo -u piccolo -u piccolo-disk` on "+info.Writer
+	case slices.ContainsFunc(r.Volumes, func(v Volume) bool { return !v.onDisk() }):
+		info.State = stateCreating
+	case r.Target != "":
+		info.State = stateMoving
+	case protected:
+		info.State = stateProtected
+	default:
+		info.State, info.Problem = stateUnprotected, why
+	}
+	return info
+}
+
+// Measure is like Info, and adds what the writer answers before ctx is done.
+func (s *Service) Measure(ctx context.Context, r Record) DiskInfo {
+	info := s.Info(r)
+	if n, err := s.h.Cluster.Node(r.Writer); err != nil || n.Lost() {
+		return info
+	}
+	a, _ := s.ask(ctx, r.Writer, question{ID: r.ID}) // zero after an error
+	info.Used = a.Live.Used
+	for _, l := range a.Live.Links {
+		if i := slices.Index(r.Nodes()[1:], l.Node); i >= 0 {
+			info.Copies[i].Lag, info.Copies[i].Progress = topology.Duration(l.Lag.Round(time.Millisecond)), l.Progress
+		}
+	}
+	return info
+}
+
+// String describes the copy in a few words.
+func (c DiskCopy) String() string {
+	switch {
+	case c.Current && c.Lag >= topology.Duration(time.Second):
+		return fmt.Sprintf("%s (%s behind)", c.Node, time.Duration(c.Lag).Round(time.Second))
+	case c.State == "catching up" && c.Progress > 0:
+		return fmt.Sprintf("%s (catching up, %.0f%%)", c.Node, 100*c.Progress)
+	}
+	return fmt.Sprintf("%s (%s)", c.Node, c.State)
+}
+
+func alert(kind string, severity workload.Severity, app, id, message, hint string) workload.Alert {
+	return workload.Alert{ID: id, Kind: kind, App: app, Severity: severity, Message: message, Hint: hint}
+}
+
+func (s *Service) blocked() (list []workload.Alert) {
+	for _, r := range s.All() {
+		if info := s.Info(r); info.State == StateBlocked {
+			message := fmt.Sprintf("volume %s is blocked: %s", r.label(), info.Problem)
+			list = append(list, alert("VolumeBlocked", workload.SeverityError, r.App, r.ID, message, info.Hint))
+		}
+	}
+	return list
+}
+
+func (s *Service) warnings() (list []workload.Alert) {
+	for _, r := range s.All() {
+		show := fmt.Sprintf("run `piccolo volume show %s`", r.label())
+		if info := s.Info(r); info.State == stateUnprotected && r.Settings.Copies > 0 {
+			message := fmt.Sprintf("volume %s is unprotected: %s", r.label(), info.Problem)
+			list = append(list, alert("VolumeUnprotected", workload.SeverityWarning, r.App, r.ID, message, show))
+		}
+		if s.Status(r.Writer, r.ID).NearlyFull {
+			message := fmt.Sprintf("volume %s uses more than 80%% of its %s", r.label(), op.Bytes(r.Size))
+			hint := "delete files or raise size; without size, the volume grows when all its nodes have room"
+			list = append(list, alert("VolumeNearlyFull", workload.SeverityWarning, r.App, r.ID, message, hint))
+		}
+	}
+	setbacks := s.currentSetbacks()
+	for _, task := range slices.Sorted(maps.Keys(setbacks)) {
+		b, e := setbacks[task], api.Classify(setbacks[task].err)
+		list = append(list, alert("VolumeProblem", workload.SeverityWarning, b.app, task, "cannot "+task+": "+e.Message, e.Hint))
+	}
+	return list
+}
+
+// announce adds the events for a change of a record.
+func (s *Service) announce(old, r Record) {
+	event := func(kind, node, format string, args ...any) {
+		s.h.Event(kind, s.nameOf(node), fmt.Sprintf("app %s: volume %s ", r.App, old.label())+fmt.Sprintf(format, args...))
+	}
+	switch {
+	case old.ID == "" || r.Asking != 0:
+	case r.Deleted():
+		event("VolumeRemoved", old.Writer, "is no longer a protected volume")
+	case r.Epoch != old.Epoch && r.Forked == r.Epoch:
+		event("VolumeTakenOver", r.Writer, "is now written on %s; writes that only %s had are kept there as a stale snapshot", s.nameOf(r.Writer), s.nameOf(old.Writer))
+	case r.Epoch != old.Epoch:
+		event("VolumeMoved", r.Writer, "is now written on %s instead of %s", s.nameOf(r.Writer), s.nameOf(old.Writer))
+	case r.Size > old.Size:
+		event("VolumeGrown", r.Writer, "has grown to %s", op.Bytes(r.Size))
+	default:
+		for _, c := range r.Copies {
+			if was, _ := old.Copy(c.Node); c.Current && !was.Current {
+				event("VolumeCopy", c.Node, "has a current copy on %s", s.nameOf(c.Node))
+			} else if was.Node != "" && c.Released > was.Released {
+				event("VolumeCopy", c.Node, "continues without its copy on %s, which does not respond", s.nameOf(c.Node))
+			}
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package disk
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	hostdisk "piccolo.io/piccolo/node/host/disk"
+)
+
+const (
+	// name identifies the feature in plans, reports and streams.
+	name = "disks"
+	// askTimeout limits a question to a node, and maxAnswer its answer in bytes.
+	askTimeout = 5 * time.Second
+	maxAnswer  = 64 << 10
+)
+
+// report is a node's part of its report. It is absent if the node has no disks.
+type report struct {
+	// Starting means that the node has disks, but the daemon has not learned their statuses yet.
+	Starting bool           `json:"starting,omitempty"`
+	Disks    []state.Status `json:"disks,omitempty"`
+}
+
+// question asks a node for its room and, if ID is set, about that disk.
+type question struct {
+	ID string `json:"id,omitempty"`
+}
+
+type answer struct {
+	// Unsupported is why the node cannot hold disks. Free is its free space in bytes.
+	Unsupported string      `json:"unsupported,omitempty"`
+	Free        int64       `json:"free"`
+	Live        server.Live `json:"live"`
+}
+
+// ServeNode connects the node's plan and report to its disk service, and returns the service's client.
+func ServeNode(n *feature.Node) *server.Client {
+	client := server.NewClient(server.Options{
+		Node: n.ID, DataDir: n.DataDir, RunDir: n.RunDir, Program: n.Program, Logger: n.Logger,
+		Changed: func(statuses []state.Status) {
+			if len(statuses) == 0 {
+				n.Report(name, nil)
+			} else {
+				n.Report(name, report{Disks: statuses})
+			}
+		},
+	})
+	if hasDisks(n.DataDir) {
+		n.Report(name, report{Starting: true})
+	}
+	n.Go(client.Run)
+	n.OnPlan(name, func(plan json.RawMessage) {
+		var disks []server.Disk
+		if err := json.Unmarshal(plan, &disks); err != nil && plan != nil {
+			n.Logger.Error("cannot read the plan's disks; leaving them as they are", "error", err)
+			return
+		}
+		client.Apply(disks)
+	})
+	n.Handle(name, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) (err error) {
+		var q question
+		if err := json.Unmarshal(request, &q); err != nil {
+			return api.Invalidf("invalid question about disks: %w", err)
+		}
+		a := answer{Unsupported: server.Unsupported()}
+		if a.Free, _, err = hostdisk.Space(n.DataDir); err == nil && q.ID != "" {
+			a.Live, err = client.Live(ctx, q.ID)
+		}
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(s).Encode(a)
+	})
+	return client
+}
+
+func hasDisks(dataDir string) bool {
+	entries, _ := os.ReadDir(server.DiskDir(dataDir, "")) // the directory is usually missing
+	return len(entries) > 0
+}
+
+// ask sends a question to a node.
+func (s *Service) ask(ctx context.Context, node string, q question) (a answer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	stream, err := s.h.Open(ctx, node, name, q)
+	if err != nil {
+		return a, err
+	}
+	defer stream.Close()
+	err = json.NewDecoder(io.LimitReader(stream, maxAnswer)).Decode(&a)
+	return a, err
+}

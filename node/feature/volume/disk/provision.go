@@ -1,0 +1,270 @@
+package disk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// setback is the last failure of a task.
+type setback struct {
+	app, volume string
+	// revision is the app's revision. A new one is tried at once.
+	revision int
+	err      error
+	at       time.Time
+}
+
+// pass is one run of provision.
+type pass struct {
+	*Service
+	ctx    context.Context
+	term   store.WriteOption
+	before map[string]setback
+	failed map[string]setback
+	again  time.Duration
+}
+
+// provision makes the disks follow the apps. A disk whose volumes no app mounts is left as it is.
+func (s *Service) provision(ctx context.Context, term store.Term) time.Duration {
+	p := &pass{Service: s, ctx: ctx, term: store.WithTerm(term), before: s.currentSetbacks(), failed: map[string]setback{}}
+	for _, app := range s.h.Apps() {
+		for _, g := range groups(app, s.All()) {
+			p.group(g)
+		}
+		for _, d := range app.Data() {
+			if r, ok := s.Of(d.Key); ok && r.App == app.Name && r.Verified(s.cluster()) {
+				p.try(app, r.App+"/"+d.Name, "convert", func() error { return p.convert(r, app, d) })
+			}
+		}
+	}
+	s.mu.Lock()
+	s.setbacks = p.failed
+	s.mu.Unlock()
+	if len(p.failed) != len(p.before) {
+		s.h.Changed()
+	}
+	return p.again
+}
+
+// currentSetbacks returns a map that must not be modified.
+func (s *Service) currentSetbacks() map[string]setback {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.setbacks
+}
+
+// try runs a task, unless it failed recently.
+func (p *pass) try(app workload.App, volume, verb string, task func() error) {
+	key := verb + " volume " + volume
+	last := p.before[key]
+	if last.revision != app.Revision || time.Since(last.at) >= probeDelay {
+		err := task()
+		if errors.Is(err, store.ErrConflict) || p.ctx.Err() != nil {
+			p.again = loop.Earlier(p.again, retryDelay)
+			return
+		} else if err == nil {
+			return
+		}
+		if last.err == nil {
+			p.h.Event("VolumeProblem", "", fmt.Sprintf("app %s: cannot %s: %s", app.Name, key, err))
+		}
+		last = setback{app.Name, volume, app.Revision, err, time.Now()}
+	}
+	p.failed[key], p.again = last, loop.Earlier(p.again, max(probeDelay-time.Since(last.at), retryDelay))
+}
+
+func (p *pass) edit(id string, change func(*Record)) error {
+	return p.Edit(p.ctx, id, func(r *Record) error { change(r); return nil }, p.term)
+}
+
+func (p *pass) group(g group) {
+	if len(g.disks) == 0 {
+		p.try(g.app, g.label(), "protect", func() error {
+			r, err := p.prepare(p.ctx, g)
+			if err != nil {
+				return err
+			}
+			return p.commit(p.ctx, store.Record[Record]{}, r, p.term)
+		})
+		return
+	}
+	r := g.disks[0]
+	if !r.Verified(p.cluster()) || r.Successor != "" { // a change would delay the failover
+		return
+	}
+	f := p.facts(r)
+	writer, err := p.h.Cluster.Node(r.Writer)
+	if err != nil && r.Phase == state.Creating { // the originals are untouched, so start over
+		p.try(g.app, g.label(), "protect", func() error { return p.edit(r.ID, func(r *Record) { r.drop(func(Volume) bool { return true }) }) })
+	}
+	if err != nil || writer.Lost() {
+		return
+	}
+	p.try(g.app, g.label(), "change", func() error { return p.amend(g) })
+	missing, wait := state.Missing(r.Record, f)
+	if p.again = loop.Earlier(p.again, wait); missing > 0 {
+		p.try(g.app, g.label(), "add a copy of", func() error { return p.addCopies(g, r, missing) })
+	}
+	if s := f.Nodes[r.Writer].Status; s.NearlyFull && s.Capacity == r.Size && r.Settings.Quota == 0 {
+		p.try(g.app, g.label(), "grow", func() error { return p.grow(r) })
+	}
+	if leaving := writer.Status == topology.StatusMaintenance || writer.Status == topology.StatusTerminating; leaving && r.Target == "" {
+		p.try(g.app, g.label(), "move", func() error {
+			to, err := p.destination(p.ctx, g, r)
+			if err != nil {
+				return err
+			}
+			return p.edit(r.ID, func(r *Record) { r.Target = to })
+		})
+	}
+}
+
+// amend gives an existing disk the group's settings and new volumes.
+func (p *pass) amend(g group) error {
+	r := g.disks[0]
+	next, err := p.prepare(p.ctx, g)
+	if err != nil || next.Settings == r.Settings && next.MaxLoss == r.MaxLoss && len(next.Volumes) == len(r.Volumes) {
+		return err
+	}
+	return p.edit(r.ID, func(r *Record) {
+		r.Settings, r.MaxLoss, r.Volumes = next.Settings, next.MaxLoss, next.Volumes // only this loop changes Volumes
+		r.resize(max(r.Size, next.Size))
+	})
+}
+
+func (p *pass) addCopies(g group, r Record, missing int) error {
+	spare, few := p.spares(p.ctx, g, r, missing)
+	if len(spare) == 0 {
+		return few
+	}
+	return p.update(p.ctx, r.ID, func(r Record) (Record, error) {
+		f := p.facts(r)
+		f.Spare, f.InUse = spare, true // lead decides the rest
+		r.Record, _ = state.Step(r.Record, f)
+		return r, nil
+	}, p.term)
+}
+
+// grow adds half of a disk's size.
+func (p *pass) grow(r Record) error {
+	next := r
+	next.resize(r.Settings.size(r.Size, r.Size/4))
+	if err := p.canGrow(p.ctx, r, next); err != nil {
+		return err
+	}
+	return p.edit(r.ID, func(r *Record) { r.resize(max(r.Size, next.Size)) })
+}
+
+// convert takes the next step of converting a volume, in either direction.
+func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
+	v, _ := r.Volume(d.Key)
+	this := func(other Volume) bool { return other.Key == d.Key }
+	writer, wanted := p.Status(r.Writer, r.ID), d.Protection.Copies != nil
+	switch {
+	case !v.onDisk() && !wanted, v.Stage == Filling && v.Origin != r.Writer:
+		return p.edit(r.ID, func(r *Record) { r.drop(this) })
+	case v.Stage == Stopping && len(p.h.Users(d.Key)) == 0:
+		return p.fill(r, v, app, d)
+	case v.Stage == Filling && r.Phase != state.Creating && slices.Contains(writer.Dirs, v.Dir):
+		v.Stage = Settled
+	case v.Stage == Leaving && wanted:
+		v.Stage = Settled
+	case v.Stage == Settled && !wanted:
+		v.Stage, v.Origin, v.From = Leaving, "", ""
+	case v.Stage == Settled && v.Origin != "":
+		if err := p.setAside(v, app, d); err != nil {
+			return err
+		}
+		v.Origin, v.From = "", ""
+	case v.Stage == Leaving && len(p.h.Users(d.Key)) == 0 && writer.Mounted && writer.Epoch == r.Epoch:
+		return p.leave(r, v, app, d)
+	default:
+		return nil
+	}
+	return p.edit(r.ID, func(r *Record) { r.set(v) })
+}
+
+// fill tells the writer to copy the plain data, which is no longer in use.
+func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error {
+	lock, err := p.places.Lock(p.ctx, d.Key) // waits for a move or an import to end
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	node, err := p.origin(app, d)
+	if err != nil {
+		return err
+	}
+	v.Stage, v.Origin = Filling, r.Writer
+	u, err := p.measure(lock.Context(), app, d, cmp.Or(node, r.Writer))
+	switch {
+	case err != nil:
+		return err
+	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
+		return p.edit(r.ID, func(r *Record) { r.drop(func(other Volume) bool { return other.Key == d.Key }) })
+	case u.Exists && (node == "" || node == r.Writer):
+		v.From = u.Path
+	}
+	return p.edit(r.ID, func(r *Record) { r.set(v) })
+}
+
+// setAside renames the original of a converted volume, so that nothing mistakes it for current data.
+func (p *pass) setAside(v Volume, app workload.App, d workload.Data) error {
+	if _, err := p.h.Cluster.Node(v.Origin); v.From == "" || err != nil {
+		return nil
+	}
+	if err := p.places.Set(p.ctx, v.Origin, d); err != nil { // lists it
+		return err
+	}
+	kept, err := transfer.On(p.h, v.Origin).SetAside(p.ctx, transfer.PlaceOf(app, d))
+	if err != nil && api.Classify(err).Kind != api.KindInvalid { // a mount point stays where it is
+		return err
+	}
+	p.h.Event("VolumeConverted", p.nameOf(v.Origin), fmt.Sprintf(
+		"app %s: volume %[1]s/%s is now protected; its original is no longer used, and stays in %s until you run `piccolo volume rm %[1]s/%[2]s --old`",
+		d.App, d.Name, cmp.Or(kept, v.From)))
+	return nil
+}
+
+// leave copies a volume back to its plain place on the writer's node, and only then drops it from the disk.
+func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) error {
+	lock, err := p.places.Lock(p.ctx, d.Key)
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	ctx, node := lock.Context(), transfer.On(p.h, r.Writer)
+	archive, w := io.Pipe()
+	defer archive.Close()
+	go func() {
+		_ = w.CloseWithError(node.Export(ctx, transfer.Place{Path: path.Join(server.MountDir(r.ID), v.Dir)}, w))
+	}()
+	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, transfer.Options{}); err != nil {
+		return err
+	}
+	if err := lock.Set(r.Writer, d); err != nil {
+		return err
+	}
+	return p.Edit(ctx, r.ID, func(now *Record) error {
+		if now.Epoch != r.Epoch {
+			return api.Unavailablef("its writer changed during the copy")
+		}
+		now.drop(func(other Volume) bool { return other.Key == d.Key })
+		return nil
+	}, p.term)
+}

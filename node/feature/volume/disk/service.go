@@ -1,0 +1,240 @@
+package disk
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+)
+
+// Service keeps the records of the disks. Its methods work on every master.
+type Service struct {
+	h       *feature.Host
+	places  *place.Service
+	records *records.Set[Record]
+	// seen holds the time at which lead first saw each disk's current Version. Only lead accesses it.
+	seen map[string]sighting
+
+	mu sync.Mutex
+	// setbacks holds the failures of provision, by task.
+	setbacks map[string]setback
+}
+
+type sighting struct {
+	version uint64
+	at      time.Time
+}
+
+// New adds the disks to a node's control plane. places must have been created first, so that a disk's Home wins.
+func New(h *feature.Host, places *place.Service) *Service {
+	s := &Service{h: h, places: places, records: feature.Open[Record](h, records.Kind{
+		Prefix: "disks", Tag: "disk", Noun: "protected volume", List: "piccolo volume ls", Format: 2, Limit: maxDisks,
+	})}
+	h.Homes(s.homes)
+	h.Plan(name, s.plan)
+	h.Admit(s.admit)
+	h.Reconcile(master.NodesChanged|master.ReportsChanged, s.lead)
+	h.Reconcile(master.NodesChanged|master.ReportsChanged|master.AppsChanged, s.provision)
+	h.AlertsAfter(blockedDelay, s.blocked)
+	h.AlertsAfter(workload.TroublePatience, s.warnings)
+	return s
+}
+
+// All returns the disks, except those that are being deleted.
+func (s *Service) All() []Record { return slices.DeleteFunc(s.records.Values(), Record.Deleted) }
+
+// Of returns the disk that has the data with the given key.
+func (s *Service) Of(key string) (Record, bool) {
+	for _, r := range s.records.Values() {
+		if _, ok := r.Volume(key); ok {
+			return r, true
+		}
+	}
+	return Record{}, false
+}
+
+// Supersedes reports whether a disk has the data with the given key, so that its plain files are outdated.
+func (s *Service) Supersedes(key string) bool {
+	r, _ := s.Of(key)
+	v, ok := r.Volume(key)
+	return ok && v.Stage == Settled
+}
+
+// Status returns what a node last reported about a disk. Its ID is empty if the node does not have the disk.
+func (s *Service) Status(node, id string) state.Status {
+	r, _ := feature.Reported[report](s.h, node, name)
+	if i := slices.IndexFunc(r.Disks, func(s state.Status) bool { return s.ID == id }); i >= 0 {
+		return r.Disks[i]
+	}
+	if r.Starting {
+		return state.Status{ID: id}
+	}
+	return state.Status{}
+}
+
+func (s *Service) cluster() uint64 { return s.h.Epoch().Known().Number }
+
+// facts returns the facts about a disk, except Unchanged, Spare and InUse.
+func (s *Service) facts(r Record) state.Facts {
+	f := state.Facts{
+		Cluster: s.cluster(), Nodes: map[string]state.Node{}, Copies: r.Settings.Copies, MoveAfter: time.Duration(r.Settings.MoveAfter),
+	}
+	for _, n := range s.h.Cluster.Nodes() {
+		f.Nodes[n.ID] = state.Node{Lost: n.Lost(), LostFor: s.h.Now().Sub(n.LostAt()), Status: s.Status(n.ID, r.ID)}
+	}
+	dirs := f.Nodes[r.Writer].Status.Dirs
+	f.Filled = !slices.ContainsFunc(r.Volumes, func(v Volume) bool { return !slices.Contains(dirs, v.Dir) })
+	return f
+}
+
+// lead applies one step of the rules to every disk.
+func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duration) {
+	seen := map[string]sighting{}
+	for _, row := range s.records.All() {
+		r, f := row.Value, s.facts(row.Value)
+		if seen[r.ID] = s.seen[r.ID]; seen[r.ID].version != r.Version {
+			seen[r.ID] = sighting{r.Version, time.Now()}
+		}
+		f.Unchanged = time.Since(seen[r.ID].at)
+		f.InUse = r.Stopping && slices.ContainsFunc(r.Volumes, func(v Volume) bool { return len(s.h.Users(v.Key)) > 0 })
+		var err error
+		switch {
+		case !r.Deleted():
+			var wait time.Duration
+			r.Record, wait = state.Step(r.Record, f)
+			again, err = loop.Earlier(again, wait), s.commit(ctx, row, r, store.WithTerm(term))
+		case !slices.ContainsFunc(r.Former, func(id string) bool { return f.Nodes[id].Status.ID != "" }):
+			err = s.records.Commit(ctx, s.records.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term)))
+		}
+		if err != nil {
+			again = loop.Earlier(again, retryDelay)
+		}
+	}
+	s.seen = seen
+	return again
+}
+
+// commit replaces a row with next, unless they are equal. It fails with store.ErrConflict if the row is outdated.
+func (s *Service) commit(ctx context.Context, row store.Record[Record], next Record, opts ...store.WriteOption) error {
+	if reflect.DeepEqual(row.Value, next) {
+		return nil
+	}
+	if err := s.records.Commit(ctx, s.records.OpPut(next.ID, row.Revision, next, opts...)); err != nil {
+		return err
+	}
+	s.announce(row.Value, next)
+	return nil
+}
+
+// update replaces a disk's record with the result of next, and retries after a conflict.
+func (s *Service) update(ctx context.Context, id string, next func(Record) (Record, error), opts ...store.WriteOption) error {
+	return loop.Retry(func() error {
+		if err := s.h.Fresh(ctx); err != nil {
+			return err
+		}
+		row, ok := s.records.Get(id)
+		if !ok || row.Value.Deleted() {
+			return api.NotFoundf("the protected volume has been removed")
+		}
+		r, err := next(row.Value)
+		if err != nil {
+			return err
+		}
+		return s.commit(ctx, row, r, opts...)
+	}, store.ErrConflict)
+}
+
+// Edit changes a disk's record. It fails while restored masters wait for the nodes' records.
+func (s *Service) Edit(ctx context.Context, id string, change func(*Record) error, opts ...store.WriteOption) error {
+	return s.update(ctx, id, func(r Record) (next Record, err error) {
+		if !r.Verified(s.cluster()) {
+			return r, api.Unavailablef("the masters were restored, and have not heard from all nodes of volume %s yet", r.label()).
+				WithHint("run `piccolo volume show %s`", r.label())
+		}
+		next = r.edit(func(r *Record) { err = change(r) })
+		return next, err
+	}, opts...)
+}
+
+// Replace makes node the writer, whatever its image has, and then calls change. The old writer's image is kept as a
+// stale snapshot.
+func (s *Service) Replace(ctx context.Context, id, node string, change func(*Record)) error {
+	return s.update(ctx, id, func(r Record) (Record, error) {
+		r.Record, r.Volumes = state.Takeover(r.Record, s.facts(r), node), slices.Clone(r.Volumes)
+		change(&r)
+		return r, nil
+	})
+}
+
+func (s *Service) homes() map[string]workload.Home {
+	homes := map[string]workload.Home{}
+	for _, r := range s.All() {
+		for _, v := range r.Volumes {
+			h := workload.Home{Node: r.Writer, Dir: path.Join(server.MountDir(r.ID), v.Dir), Generation: r.Epoch, Standby: r.Nodes()[1:]}
+			switch {
+			case !v.onDisk():
+				h = workload.Home{Wait: fmt.Sprintf("setting up protected volume %s/%s", r.App, v.Name)}
+			case v.Stage == Leaving:
+				h.Wait = fmt.Sprintf("converting %s/%s back to a plain volume", r.App, v.Name)
+			case r.Stopping:
+				h.Wait = "moving its data to " + s.nameOf(r.Target)
+			}
+			homes[v.Key] = h
+		}
+	}
+	return homes
+}
+
+// plan returns the disks of a node.
+func (s *Service) plan(node string) any {
+	var disks []server.Disk
+	for _, r := range s.records.Values() {
+		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.Nodes(), node)
+		switch {
+		case !r.Deleted() && !r.Verified(s.cluster()):
+			// No node may act on a record that could be outdated, not even before the leader's first step.
+			d.Record.Asking = s.cluster()
+			if f := s.facts(r); !named && f.Nodes[node].Status.ID == "" && !slices.Contains(state.Unheard(r.Record, f), node) {
+				continue
+			}
+		case slices.Contains(r.Former, node):
+			disks = append(disks, server.Disk{Record: state.Record{ID: r.ID}, Remove: true})
+			continue
+		case !named:
+			continue
+		}
+		for _, n := range s.h.Cluster.Nodes() {
+			if n.ID != node && (d.Record.Asking != 0 || slices.Contains(r.Nodes(), n.ID)) {
+				d.Addresses[n.ID] = server.Address(n)
+			}
+		}
+		for _, v := range r.Volumes {
+			if v.Stage == Filling && v.Origin == node && d.Record.Asking == 0 {
+				d.Dirs = append(d.Dirs, server.Dir{Name: v.Dir, From: v.From})
+			}
+		}
+		disks = append(disks, d)
+	}
+	return disks
+}
+
+func (s *Service) nameOf(id string) string {
+	if n, err := s.h.Cluster.Node(id); err == nil {
+		return n.Name
+	}
+	return id
+}
