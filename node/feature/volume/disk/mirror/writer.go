@@ -147,6 +147,7 @@ func (w *writer) stop(cause error) chain.Stamp {
 func (w *writer) fail(err error) error {
 	w.d.Logger.Error("the disk has failed", "error", err)
 	endRun(w.d.Memory)
+	err = fmt.Errorf("%w: check this node's SD card or disk, then reboot the node", err)
 	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, err), cmp.Or(w.broken, err) })
 	w.cancel()
 	return err
