@@ -27,6 +27,8 @@ const (
 	// checkpointSize bounds what a takeover must sync, and what recovery must apply again.
 	checkpointSize = 2 << 20
 	indexName      = "index.json"
+	// The spare file keeps room for a new index, so that a copy on a full SD card can still become the writer.
+	spareName, spareSize = "spare", 64 << 10
 )
 
 // Position is a place in the log: a segment's number and an offset in that segment.
@@ -169,8 +171,15 @@ func (l *Log) basePath(id string) string { return filepath.Join(l.dir, id+".base
 // save stores and adopts an index. The caller holds mu.
 func (l *Log) save(next index) error {
 	data, err := json.Marshal(next)
-	if err == nil {
-		err = disk.WriteFile(filepath.Join(l.dir, indexName), data)
+	if err != nil {
+		return err
+	}
+	path, spare := filepath.Join(l.dir, indexName), filepath.Join(l.dir, spareName)
+	if err = disk.WriteFile(path, data); err != nil && os.Remove(spare) == nil {
+		err = disk.WriteFile(path, data)
+	}
+	if info, missing := os.Stat(spare); missing != nil || info.Size() < spareSize {
+		_ = os.WriteFile(spare, make([]byte, spareSize), 0o600) // keeps as much as there is room for
 	}
 	if err == nil {
 		l.index = next

@@ -53,7 +53,7 @@ func (c *cluster) restore(d *Disk, at chain.Point) []byte {
 			base, err := d.Log().ReadBase(ch.ID)
 			c.must(err)
 			defer base.Close()
-			frames, err := d.Log().Read(ch.ID, ch.From, at.Position)
+			frames, _, err := d.Log().Read(ch.ID, ch.From, at.Position)
 			c.must(err)
 			defer frames.Close()
 			image := make(memoryImage, d.Size())
