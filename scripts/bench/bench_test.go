@@ -48,6 +48,7 @@ func TestVerdict(t *testing.T) {
 		{"kept to the limit", figure{Samples: []float64{1, 2}, promise: atMost(2, "")}, "ok", ""},
 		{"one event over", figure{Samples: []float64{1, 2.1}, promise: atMost(2, "")}, "over", ""},
 		{"one board over", figure{Samples: []float64{2.1, 1, 1}, promise: atMost(2, ""), boards: true}, "over", ""},
+		{"one sample below", figure{Samples: []float64{3, 1.9}, promise: atLeast(2, "")}, "over", ""},
 		{"a missed event", figure{Samples: []float64{1}, Missed: 1, promise: atMost(2, "")}, "over", "1 missed"},
 		{"none is none", figure{Samples: []float64{0}, promise: atMost(0, "")}, "ok", ""},
 	} {

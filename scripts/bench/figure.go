@@ -12,12 +12,18 @@ type promise struct {
 	text  string
 	limit float64
 	made  bool
+	// least makes the limit a lower bound for every sample.
+	least bool
 }
 
 // none is for figures about which nothing was promised.
 var none = promise{}
 
-func atMost(limit float64, text string) promise { return promise{text, limit, true} }
+func atMost(limit float64, text string) promise { return promise{text: text, limit: limit, made: true} }
+
+func atLeast(limit float64, text string) promise {
+	return promise{text: text, limit: limit, made: true, least: true}
+}
 
 // figure is one row of the table.
 type figure struct {
@@ -85,7 +91,11 @@ func (f *figure) compute() {
 	if f.boards {
 		held = f.Max
 	}
-	if f.Missed == 0 && held <= f.promise.limit {
+	kept := held <= f.promise.limit
+	if f.promise.least {
+		kept = quantile(sorted, 0) >= f.promise.limit
+	}
+	if f.Missed == 0 && kept {
 		f.Verdict = "ok"
 	}
 }

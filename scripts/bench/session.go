@@ -34,6 +34,8 @@ type shape struct {
 	systemd bool
 	// late is how many of the boards, the last ones, do not join at the start.
 	late int
+	// dataMB is the size of the data disks, if not the default.
+	dataMB int
 }
 
 func (s shape) String() string {
@@ -76,6 +78,7 @@ const (
 	apart               // in one without containers, whose subs become clusters of their own
 	spread              // in one of six nodes without containers, of which three join at other sites
 	linked              // in one of three nodes for each other profile of links
+	stored              // in one of three nodes with systemd and room for protected volumes
 )
 
 // groups in the order in which they run: the idle cluster before it has been
@@ -102,6 +105,7 @@ func groups() []group {
 		{"clusters", apart, measureClusters},
 		{"sites", spread, measureSites},
 		{"links", linked, measureLinks},
+		{"volumes", stored, measureVolumes},
 	}
 }
 
@@ -162,6 +166,7 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: 2, masters: 1, images: true, systemd: true}, []where{users}})
 	out = append(out, place{shape{nodes: s.opts.children + 1, masters: 1, images: true}, []where{apart}})
 	out = append(out, place{shape{nodes: 6, masters: 1, images: true, late: 3}, []where{spread}})
+	out = append(out, place{shape{nodes: 3, masters: 1, images: true, systemd: true, dataMB: 6144}, []where{stored}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}

@@ -1,0 +1,341 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/scripts/lab/postgres"
+)
+
+const (
+	// onSubs keeps a service off the only master, whose loss would prevent a failover.
+	onSubs = "node.hostname!=board1"
+	// pgbenchSeconds is the length of one throughput run.
+	pgbenchSeconds = "10"
+	// volumeRuns limits the samples of each fault, because every one is followed by a boot and a catch-up.
+	volumeRuns = 3
+	bulkMB     = 200
+)
+
+// volumes measures a cluster of one master and two subs.
+type volumes struct{ *cluster }
+
+// pgResult is what pgbench achieved on one kind of volume.
+type pgResult struct {
+	tps float64
+	// written is the bytes that each board wrote for a fixed number of transactions and a checkpoint.
+	written map[string]float64
+}
+
+// measureVolumes compares a protected volume with a plain one, and takes its boards away.
+func measureVolumes(ctx context.Context, _ *session, c *cluster) error {
+	v := volumes{c}
+	if err := postgres.LoadImage(ctx, c.lab, c.lab.Hosts[1:]); err != nil {
+		return err
+	}
+	plain, replicated, err := v.baseline(ctx)
+	if err != nil {
+		return err
+	}
+	db := postgres.Database{Lab: c.lab, App: "protected"}
+	if err := db.Deploy(ctx, onSubs, "{x-piccolo: {copies: 1, size: 512m, history: 1g}}"); err != nil {
+		return err
+	}
+	holders, err := db.Protected(ctx, waitLimit)
+	if err != nil {
+		return err
+	}
+	mirrored, err := v.pgbench(ctx, db)
+	if err != nil {
+		return err
+	}
+	v.add("protected volume: pgbench, against a plain volume", "%", atLeast(60, "≥ 60 %"), 100*mirrored.tps/plain.tps,
+		"%.0f and %.0f transactions a second", mirrored.tps, plain.tps)
+	v.add("protected volume: pgbench, against synchronous replication", "%", none, 100*mirrored.tps/replicated,
+		"%.0f and %.0f transactions a second", mirrored.tps, replicated)
+	base := plain.written[v.sub(0).Name]
+	v.add("protected volume: bytes written, writer", "times", atMost(1.2, "≤ 1.2 times"), mirrored.written[holders[0]]/base,
+		"a plain volume wrote %.1f MB", base/1e6)
+	v.add("protected volume: bytes written, copy", "times", atMost(1.5, "≤ 1.5 times"), mirrored.written[holders[1]]/base, "with its history")
+	return errors.Join(v.faults(ctx, db), v.threeDisks(ctx, db), v.backup(ctx))
+}
+
+// add reports a figure with a single value.
+func (v volumes) add(name, unit string, p promise, value float64, note string, args ...any) {
+	f := newFigure(v.cluster, name, unit, p)
+	f.value(value)
+	f.note(note, args...)
+	f.add(v.s)
+}
+
+// shell runs a script on a board.
+func (v volumes) shell(ctx context.Context, board, script string) error {
+	return v.lab.Do(ctx, "exec", board, "--", "sh", "-ec", script)
+}
+
+// baseline runs pgbench on a plain volume, alone and then with a synchronous standby on the other sub.
+func (v volumes) baseline(ctx context.Context) (plain pgResult, replicated float64, err error) {
+	db, primary, standby := postgres.Database{Lab: v.lab, App: "plain"}, v.sub(0), v.sub(1)
+	if err := db.Deploy(ctx, "node.hostname=="+primary.Name, "{}"); err != nil {
+		return plain, 0, err
+	}
+	if plain, err = v.pgbench(ctx, db); err != nil {
+		return plain, 0, err
+	}
+	err = v.shell(ctx, standby.Name, `podman run -d --name standby --network host --user postgres -v standby:/var/lib/postgresql `+
+		postgres.Image+` sh -ec 'export PGDATA=/var/lib/postgresql/standby
+pg_basebackup -h `+primary.Address+` -D $PGDATA -R -c fast
+exec postgres -p 5433 -c unix_socket_directories= -c shared_buffers=32MB'`)
+	for _, sql := range []string{"alter system set synchronous_standby_names = 'walreceiver'", "select pg_reload_conf()"} {
+		if err == nil {
+			_, err = db.Query(ctx, sql)
+		}
+	}
+	if err == nil {
+		err = poll(ctx, "the standby is synchronous", 200*time.Millisecond, func() (bool, error) {
+			n, err := db.Query(ctx, "select count(*) from pg_stat_replication where sync_state = 'sync'")
+			return n == "1", err
+		})
+	}
+	if err == nil {
+		replicated, err = throughput(ctx, db)
+	}
+	return plain, replicated, errors.Join(err, v.shell(ctx, standby.Name, "podman rm -ft 0 standby"), v.remove(ctx, db))
+}
+
+// remove removes the database's app and waits until its port is free.
+func (v volumes) remove(ctx context.Context, db postgres.Database) error {
+	h, err := db.Host(ctx)
+	if err == nil {
+		err = v.shell(ctx, v.master().Name, "piccolo app rm "+db.App)
+	}
+	if err != nil {
+		return err
+	}
+	return poll(ctx, "the database has stopped", 200*time.Millisecond, func() (bool, error) {
+		err := v.shell(ctx, h.Name, `test -z "$(podman ps -q --filter label=io.piccolo.app=`+db.App+`)"`)
+		return err == nil, err
+	})
+}
+
+// pgbench creates its tables, and measures the bytes written at a steady rate and then the throughput.
+func (v volumes) pgbench(ctx context.Context, db postgres.Database) (r pgResult, err error) {
+	// read syncs the subs. The pause lets the copy apply and sync its last frame.
+	read := func(script string) (map[string]float64, error) {
+		if _, err := db.Exec(ctx, "sh", "-ec", script+"; psql -c checkpoint; sync -f /data; sleep 2"); err != nil {
+			return nil, err
+		}
+		written := map[string]float64{}
+		for _, b := range v.subs() {
+			now, err := b.read()
+			if err != nil {
+				return nil, err
+			}
+			written[b.Name] = float64(now.written)
+		}
+		return written, nil
+	}
+	// A timed checkpoint in one of the runs would add its own writes.
+	before, err := read(`psql -c "alter system set checkpoint_timeout = '1h'" -c 'select pg_reload_conf()'; pgbench -iq -s 4`)
+	if err != nil {
+		return r, err
+	}
+	if r.written, err = read("pgbench -n --rate 50 --transactions 500 --random-seed 1"); err != nil {
+		return r, err
+	}
+	for name := range r.written {
+		r.written[name] -= before[name]
+	}
+	if _, err := db.Exec(ctx, "psql", "-c", "alter system reset checkpoint_timeout", "-c", "select pg_reload_conf()"); err != nil {
+		return r, err
+	}
+	r.tps, err = throughput(ctx, db)
+	return r, err
+}
+
+// throughput returns the transactions per second of four clients.
+func throughput(ctx context.Context, db postgres.Database) (float64, error) {
+	out, err := db.Exec(ctx, "pgbench", "-n", "--client", "4", "--time", pgbenchSeconds)
+	if err != nil {
+		return 0, err
+	}
+	m := regexp.MustCompile(`tps = ([0-9.]+)`).FindStringSubmatch(out)
+	if m == nil {
+		return 0, fmt.Errorf("pgbench printed no rate: %s", out)
+	}
+	return strconv.ParseFloat(m[1], 64)
+}
+
+// faults measures how long a client waits after each kind of fault, and checks its commits.
+func (v volumes) faults(ctx context.Context, db postgres.Database) error {
+	client := &postgres.Client{Database: db}
+	running, stop := context.WithCancel(ctx)
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer stop()
+	all.Go(func() { client.Run(running) })
+
+	upgrade := newFigure(v.cluster, "protected volume: stall when Piccolo restarts", "s", atMost(1, "≤ 1 s"))
+	upgrade.note("the daemon and the disk server, as in an upgrade; on the writer and on the copy")
+	stall := newFigure(v.cluster, "protected volume: stall when the copy dies", "s", atMost(2, "≤ 2 s"))
+	failover := newFigure(v.cluster, "protected volume: power cut → PostgreSQL starts elsewhere", "s", atMost(5, "≤ 5 s"))
+	recovery := newFigure(v.cluster, "protected volume: PostgreSQL's own recovery", "s", none)
+	for _, f := range []*figure{recovery, failover, stall, upgrade} {
+		defer f.add(v.s)
+	}
+	for range min(v.s.opts.runs, volumeRuns) {
+		for _, step := range []struct {
+			f      *figure
+			holder int // 0 is the writer
+		}{{upgrade, 0}, {upgrade, 1}, {stall, 1}, {failover, 0}} {
+			commits, err := v.fault(ctx, client, step.holder, step.f != upgrade)
+			if err != nil {
+				return fmt.Errorf("%s: %w", step.f.Name, err)
+			}
+			if step.f != failover {
+				step.f.sample(postgres.LongestGap(commits))
+				continue
+			}
+			i := slices.IndexFunc(commits, func(c postgres.Commit) bool { return c.Server != commits[0].Server })
+			if i < 0 {
+				return errors.New("the database did not move after a power cut")
+			}
+			failover.sample(commits[i].Server.Started.Sub(commits[i-1].Acknowledged))
+			recovery.sample(commits[i].Acknowledged.Sub(commits[i].Server.Started))
+		}
+	}
+	commits := client.Commits()
+	lost, err := db.Lost(ctx, commits)
+	if err != nil {
+		return err
+	}
+	v.add("protected volume: acknowledged commits lost", "", atMost(0, "0"), float64(len(lost)), "of %d", len(commits))
+	v.add("protected volume: commits by a second writer", "", atMost(0, "0"), float64(len(postgres.Overlaps(commits))), "")
+	return db.Check(ctx)
+}
+
+// fault cuts the power of the writer or the copy, or restarts its services. It returns the commits from just before the
+// fault until the database works again.
+func (v volumes) fault(ctx context.Context, client *postgres.Client, holder int, powerCut bool) ([]postgres.Commit, error) {
+	holders, err := client.Protected(ctx, waitLimit)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := client.Await(ctx, waitLimit); err != nil {
+		return nil, err
+	}
+	b := v.boards[slices.IndexFunc(v.boards, func(b *board) bool { return b.Name == holders[holder] })]
+	first := len(client.Commits()) - 1
+	if powerCut {
+		err = v.lab.Do(ctx, "power-cut", b.Name)
+	} else {
+		err = v.shell(ctx, b.Name, "systemctl restart piccolo piccolo-disk")
+	}
+	if err == nil {
+		_, err = client.Await(ctx, waitLimit)
+	}
+	commits := client.Commits()[first:]
+	if err != nil || !powerCut {
+		return commits, err
+	}
+	if err := v.lab.Do(ctx, "start", b.Name); err != nil {
+		return nil, err
+	}
+	return commits, errors.Join(b.find(), v.master().NodeReady(ctx, waitLimit, b.Name))
+}
+
+// idleApp takes a name, a placement constraint and the volume's x-piccolo line.
+const idleApp = `
+name: %s
+services:
+  idle:
+    image: ` + postgres.Image + `
+    command: [sleep, infinity]
+    stop_signal: SIGKILL
+    volumes: [data:/data]
+    deploy: {placement: {constraints: [%s]}}
+volumes:
+  data: {x-piccolo: %s}
+`
+
+// deployIdle starts an app that only mounts a volume.
+func (v volumes) deployIdle(ctx context.Context, name, constraint, protection string) error {
+	file := strings.NewReader(fmt.Sprintf(idleApp, name, constraint, protection))
+	_, err := v.lab.Run(ctx, file, "exec", v.master().Name, "--", "piccolo", "deploy", "-f", "-")
+	return err
+}
+
+// threeDisks adds two disks, and measures a bulk write, the disk servers' memory, and their writes once nothing happens.
+func (v volumes) threeDisks(ctx context.Context, db postgres.Database) error {
+	var holders []string
+	for _, name := range []string{"spare", "bulk"} {
+		err := v.deployIdle(ctx, name, onSubs, "{copies: 1, size: 320m}")
+		if err == nil {
+			holders, err = postgres.Database{Lab: v.lab, App: name}.Protected(ctx, waitLimit)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	// Random data cannot be compressed. It is generated first, so that only the write is timed.
+	out, err := v.lab.Run(ctx, nil, "exec", holders[0], "--", "sh", "-ec", fmt.Sprintf(`head -c %dMB /dev/urandom >/tmp/random
+data=/proc/$(podman inspect --format '{{.State.Pid}}' $(podman ps -q --filter label=io.piccolo.app=bulk))/root/data
+began=$(date +%%s%%N)
+dd if=/tmp/random of=$data/random bs=1M conv=fsync status=none
+echo $(($(date +%%s%%N) - began))
+rm /tmp/random
+sync -f $data`, bulkMB))
+	if err != nil {
+		return err
+	}
+	took, err := time.ParseDuration(strings.TrimSpace(out) + "ns")
+	if err != nil {
+		return err
+	}
+	v.add("protected volume: bulk write", "MB/s", atLeast(70, "≥ 70 MB/s"), bulkMB/took.Seconds(), "the target is 70 %% of a 100 MB/s link")
+	memory, err := v.diskServers("status", "RssAnon:")
+	if err != nil {
+		return err
+	}
+	v.add("disk server with three disks: anonymous memory", "MB", atMost(25, "≤ 25 MB"), slices.Max(memory)/1024, "after the bulk write")
+
+	// PostgreSQL itself writes when idle.
+	if err := v.remove(ctx, db); err != nil {
+		return err
+	}
+	var written [2][]float64
+	for i := range written {
+		if err := lab.Sleep(ctx, min(v.s.opts.window, 12*time.Second)); err != nil {
+			return err
+		}
+		if written[i], err = v.diskServers("io", "write_bytes:"); err != nil {
+			return err
+		}
+	}
+	v.add("protected volume: bytes written, idle", "", atMost(0, "0"), written[1][0]-written[0][0]+written[1][1]-written[0][1], "by both disk servers")
+	return nil
+}
+
+// diskServers reads a number from a file in /proc of each sub's disk server.
+func (v volumes) diskServers(file, name string) (values []float64, err error) {
+	for _, b := range v.subs() {
+		pid, err := lab.Process(b.init, "piccolo", "disk")
+		if err != nil {
+			return nil, err
+		}
+		n, err := field(fmt.Sprintf("/proc/%d/%s", pid, file), name, 1)
+		if err != nil {
+			return nil, fmt.Errorf("disk server of %s: %w", b.Name, err)
+		}
+		values = append(values, float64(n))
+	}
+	return values, nil
+}
