@@ -10,6 +10,7 @@ NODES ?= 3
 TOPOLOGY ?= basic
 MINUTES ?= 3
 SEED ?= 0
+FAULTS ?= 0
 
 # All targets use the same flags, so that they share the build cache.
 export GOFLAGS := -buildvcs=false -trimpath
@@ -38,7 +39,7 @@ tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
 only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
 	$(shell dirname $(tagged) | sort -ru)
 
-.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-lab test-long lint lint-tools bench chaos release proto clean
+.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-lab test-long lint lint-tools bench chaos chaos-data release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -75,7 +76,7 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^TestIoT$$' $(call only,lab); status=$$?; \
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
-test-long: build bin/piccolo-arm64 ## Run the slow tests and half an hour of chaos, before a release (root)
+test-long: build bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release (root)
 	scripts/deps lab rootfs race release arm kernel browser backup
 	scripts/lab/prepare
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
@@ -83,6 +84,7 @@ test-long: build bin/piccolo-arm64 ## Run the slow tests and half an hour of cha
 	$(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30
 	$(LAB_TEST) -tags lab,long -timeout 120m -p 1 -parallel $$(nproc) $(call only,lab && long)
 	$(MAKE) --no-print-directory chaos MINUTES=30
+	$(MAKE) --no-print-directory chaos-data FAULTS=1000
 	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
 
 lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
@@ -101,14 +103,19 @@ bin/staticcheck-%:
 	GOBIN='$(CURDIR)/bin' go install honnef.co/go/tools/cmd/staticcheck@$*
 	mv bin/staticcheck $@
 
-bench: build ## Measure the performance targets; prints a table and writes bench.json (root)
+bench: build ## Measure the performance targets, or the groups in ONLY; prints a table and writes bench.json (root)
 	scripts/deps lab rootfs
-	go run ./scripts/bench -binary bin/piccolo -json bench.json
+	go run ./scripts/bench -binary bin/piccolo -json bench.json -only '$(ONLY)'
 
 chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab
 	go build -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -for $(MINUTES)m -seed $(SEED)
+
+chaos-data: build ## The same with PostgreSQL on a protected volume; FAULTS=n injects n faults quickly (root)
+	scripts/deps lab rootfs
+	go build -o bin/chaos ./scripts/chaos
+	bin/chaos -binary bin/piccolo -database -boards 4 -clients 1 -traffic=false -switch bridge -for $(MINUTES)m -faults $(FAULTS) -seed $(SEED)
 
 release: ## Build signed tarballs in dist/ for all targets, or for ARCH=arm64, and dist/piccolo for this machine
 	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'

@@ -30,6 +30,9 @@ type cluster struct {
 
 // start boots the boards and creates the cluster.
 func (c *cluster) start(ctx context.Context, o options) error {
+	if o.database {
+		c.lab.Systemd, c.lab.DataMB = true, 3072
+	}
 	if err := c.lab.Boot(ctx, o.boards, o.network, callTime); err != nil {
 		return err
 	}
@@ -74,6 +77,16 @@ func (c *cluster) replaceProgram(ctx context.Context, board, path string) error 
 	return err
 }
 
+// board returns the board with this name, or nil.
+func (c *cluster) board(name string) *board {
+	for _, b := range c.boards {
+		if b.Name == name {
+			return b
+		}
+	}
+	return nil
+}
+
 func (c *cluster) masters() []*board {
 	var out []*board
 	for _, b := range c.boards {
@@ -89,7 +102,8 @@ func (c *cluster) run(ctx context.Context, b *board) error {
 	b.starting.Lock()
 	defer b.starting.Unlock()
 	b.held = false
-	return c.lab.StartDaemon(ctx, b.Host)
+	// Right after a boot, systemd does not accept commands yet.
+	return lab.Poll(ctx, returnLimit, "the daemon of "+b.Name+" starts", func() error { return c.lab.StartDaemon(ctx, b.Host) })
 }
 
 // supervise starts every daemon that has ended by itself again, as the unit has
@@ -127,6 +141,12 @@ func (c *cluster) again(ctx context.Context, b *board, r *report) error {
 // dumpStacks says how the console of each board ends, and lets each daemon end by
 // writing there what all its goroutines are doing.
 func (c *cluster) dumpStacks(ctx context.Context, r *report) {
+	if c.lab.Systemd {
+		for _, b := range c.boards {
+			r.say("%s:\n%s", b.Name, c.shell(ctx, b, stateScript))
+		}
+		return
+	}
 	for _, b := range c.boards {
 		b.hold()
 		r.say("last output of %s:\n%s", b.Name, b.LastWords(lastLines))
@@ -141,15 +161,30 @@ func (c *cluster) dumpStacks(ctx context.Context, r *report) {
 	}
 }
 
+// stateScript shows a board's view of the cluster and its volumes.
+const stateScript = `piccolo status; piccolo volume show chaos/data; podman ps -a; findmnt -t ext4,fuse; df -m /.lab/data
+podman logs --tail 20 $(podman ps -aq --filter label=io.piccolo.service=db)`
+
+// shell returns the output of a script that collects evidence, whether or not it succeeds.
+func (c *cluster) shell(ctx context.Context, b *board, script string) string {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+	defer cancel()
+	out, _ := c.lab.Output(ctx, nil, "exec", b.Name, "--", "sh", "-c", script)
+	return out.Out + out.Err
+}
+
 // lastLines of a board's console show what kept it from coming back.
 const lastLines = 25
 
 // keep copies what the boards have written, join tokens left out.
-func (c *cluster) keep(dir string) error {
+func (c *cluster) keep(ctx context.Context, dir string) error {
 	for _, b := range c.boards {
 		text, err := b.Console()
 		if err != nil {
 			return err
+		}
+		if c.lab.Systemd {
+			text += c.shell(ctx, b, `journalctl --namespace '*' --no-pager --utc -o short-precise | grep -vE 'pic[1a]\.'`)
 		}
 		if err := os.WriteFile(filepath.Join(dir, b.Name+".log"), []byte(text), 0o600); err != nil {
 			return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -12,6 +13,9 @@ import (
 
 	"piccolo.io/piccolo/scripts/lab"
 )
+
+// errNoTarget means that the board does not run the process that a fault would hit.
+var errNoTarget = errors.New("no such process")
 
 // fault is one way to harm a cluster. do harms it and returns how to end that;
 // on is the board that is hit, and others those that it is parted from, if it is.
@@ -35,12 +39,16 @@ type hit struct {
 
 // faults is what there is to fear: all of it, or only these kinds. The network's are
 // ended by one command for all: their heal is nil.
-func faults(delays bool, only []string) []fault {
+func faults(o options) []fault {
+	powerCuts := 3
+	if o.database {
+		powerCuts = 8
+	}
 	list := []fault{
 		{"kill", 4, true, kill},
 		{"orderly restart", 2, true, restart},
 		{"freeze", 4, true, freeze},
-		{"power cut", 3, true, powerCut},
+		{"power cut", powerCuts, true, powerCut},
 		{"clock step", 3, true, clockStep},
 		{"disk full", 1, true, diskFull},
 		{"unplug", 3, true, unplug},
@@ -49,19 +57,24 @@ func faults(delays bool, only []string) []fault {
 		{"partition", 3, false, partition},
 		{"packet loss", 2, false, loss},
 	}
-	if delays {
+	if o.database {
+		list = append(list, fault{"board freeze", 4, true, freezeBoard}, fault{"disk server kill", 4, true, killDiskServer})
+	}
+	if o.network == "tap" {
 		list = append(list, fault{"delay", 2, false, delay})
 	}
-	if len(only) == 0 {
+	if len(o.kinds) == 0 {
 		return list
 	}
-	return slices.DeleteFunc(list, func(f fault) bool { return !slices.Contains(only, f.kind) })
+	return slices.DeleteFunc(list, func(f fault) bool { return !slices.Contains(o.kinds, f.kind) })
 }
 
 // known refuses a kind of fault that there is not.
-func known(kinds []string) error {
+func known(o options) error {
+	kinds := o.kinds
+	o.kinds = nil
 	var names []string
-	for _, f := range faults(true, nil) {
+	for _, f := range faults(o) {
 		names = append(names, f.kind)
 	}
 	for _, k := range kinds {
@@ -80,8 +93,11 @@ func restart(_ context.Context, h hit) (func(context.Context) error, error) {
 	return h.end(syscall.SIGTERM)
 }
 
-// end is the daemon's, until the fault's.
+// end signals the daemon, which stays down until the fault ends, unless systemd restarts it.
 func (h hit) end(s syscall.Signal) (func(context.Context) error, error) {
+	if h.c.lab.Systemd {
+		return func(ctx context.Context) error { return h.c.run(ctx, h.on) }, h.on.Signal(s)
+	}
 	h.on.hold()
 	return func(ctx context.Context) error {
 		if err := h.on.DaemonEnded(ctx); err != nil {
@@ -93,6 +109,26 @@ func (h hit) end(s syscall.Signal) (func(context.Context) error, error) {
 
 func freeze(_ context.Context, h hit) (func(context.Context) error, error) {
 	return func(context.Context) error { return h.on.Signal(syscall.SIGCONT) }, h.on.Signal(syscall.SIGSTOP)
+}
+
+func freezeBoard(ctx context.Context, h hit) (func(context.Context) error, error) {
+	return func(ctx context.Context) error { return h.c.lab.Do(ctx, "thaw", h.on.Name, "all") }, h.c.lab.Do(ctx, "freeze", h.on.Name, "all")
+}
+
+// killDiskServer kills the process of piccolo-disk.service, which systemd restarts.
+func killDiskServer(_ context.Context, h hit) (func(context.Context) error, error) {
+	init, err := h.on.Init()
+	if err != nil {
+		return nil, err
+	}
+	pid, err := lab.Process(init, "piccolo", "disk")
+	if err != nil {
+		return nil, err
+	}
+	if pid == 0 {
+		return nil, errNoTarget
+	}
+	return nil, syscall.Kill(pid, syscall.SIGKILL)
 }
 
 func powerCut(ctx context.Context, h hit) (func(context.Context) error, error) {

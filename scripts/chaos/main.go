@@ -26,8 +26,9 @@ type options struct {
 	boards, masters, clients int
 	time, within             time.Duration
 	seed                     uint64
-	keep, traffic            bool
-	faults                   []string // empty for all
+	keep, traffic, database  bool
+	faults                   int      // ends the run instead of time, unless 0
+	kinds                    []string // empty for all
 }
 
 var (
@@ -68,7 +69,9 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 	f.DurationVar(&o.within, "within", 3*time.Second, "time in which every node must be Ready after the faults end")
 	f.BoolVar(&o.keep, "keep", false, "keep the logs even if all checks pass")
 	f.BoolVar(&o.traffic, "traffic", true, "run an app and send requests to it")
-	only := f.String("faults", "", "comma-separated kinds of fault (default all)")
+	f.BoolVar(&o.database, "database", false, "run PostgreSQL on a protected volume, on boards with systemd")
+	f.IntVar(&o.faults, "faults", 0, "inject this many faults in quick succession, instead of running for a time")
+	only := f.String("kinds", "", "comma-separated kinds of fault (default all)")
 	f.StringVar(&o.evidence, "evidence", "", "directory for the logs of a failed run (default a new temporary directory)")
 	if err := f.Parse(args); err != nil {
 		return o, err
@@ -84,14 +87,18 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 		return o, fmt.Errorf("invalid -clients %d: must be 1 to 20", o.clients)
 	case o.time <= 0 || o.within <= 0:
 		return o, errors.New("-for and -within must be positive")
+	case o.faults < 0:
+		return o, fmt.Errorf("invalid -faults %d: must not be negative", o.faults)
+	case o.database && o.older != "":
+		return o, errors.New("-database cannot be used with -older")
 	case o.network != "tap" && o.network != "bridge":
 		return o, fmt.Errorf("-switch: %q is neither tap nor bridge", o.network)
 	}
 	if *only != "" {
-		o.faults = strings.Split(*only, ",")
+		o.kinds = strings.Split(*only, ",")
 	}
-	if err := known(o.faults); err != nil {
-		return o, fmt.Errorf("-faults: %w", err)
+	if err := known(o); err != nil {
+		return o, fmt.Errorf("-kinds: %w", err)
 	}
 	for o.seed == 0 {
 		o.seed = rand.Uint64N(1e9)
@@ -115,7 +122,11 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		return errors.New("needs root (try sudo)")
 	}
 	r := newReport(out, o.evidence)
-	r.say("seed %d, %s, %d boards with %d masters, load %.1f", o.seed, o.time, o.boards, o.masters, load())
+	length := o.time.String()
+	if o.faults > 0 {
+		length = fmt.Sprintf("%d faults", o.faults)
+	}
+	r.say("seed %d, %s, %d boards with %d masters, load %.1f", o.seed, length, o.boards, o.masters, load())
 	c := &cluster{lab: o.lab.NewCluster(labOwner, o.binary)}
 	defer func() {
 		if err := c.lab.Down(ctx); err != nil {
@@ -124,7 +135,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	}()
 	if err := c.start(ctx, o); err != nil {
 		if len(c.boards) > 0 && ctx.Err() == nil {
-			err = errors.Join(err, r.keep(newHistory(), c, err.Error()), fmt.Errorf("the boards' logs are in %s", o.evidence))
+			err = errors.Join(err, r.keep(ctx, newHistory(), c, err.Error()), fmt.Errorf("the boards' logs are in %s", o.evidence))
 		}
 		return fmt.Errorf("create the cluster: %w", err)
 	}
@@ -142,7 +153,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	text, ok := r.verdict()
 	fmt.Fprint(out, text)
 	if !ok || o.keep {
-		if err := r.keep(h, c, text); err != nil {
+		if err := r.keep(ctx, h, c, text); err != nil {
 			return fmt.Errorf("save the logs: %w", err)
 		}
 	}
@@ -160,12 +171,9 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 		return fmt.Errorf("read the cluster: %w", err)
 	}
 	w := newWatchers(c, r)
-	var p *traffic
-	if o.traffic {
-		p = &traffic{c: c, w: w, r: r}
-		if err := p.deploy(ctx); err != nil {
-			return fmt.Errorf("deploy an app: %w", err)
-		}
+	n := &nemesis{c: c, w: w, r: r, random: rand.New(rand.NewPCG(o.seed, o.seed)), list: faults(o), within: o.within, fast: o.faults > 0}
+	if err := n.deploy(ctx, o); err != nil {
+		return err
 	}
 	working, stop := context.WithCancel(ctx)
 	calling, hangUp := context.WithCancel(working)
@@ -173,7 +181,9 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 	defer all.Wait()
 	defer stop()
 	all.Go(func() { w.run(working) })
-	all.Go(func() { c.supervise(working, r) })
+	if !c.lab.Systemd {
+		all.Go(func() { c.supervise(working, r) })
+	}
 	callers.Go(func() { load.run(calling, o.seed, o.clients) })
 	defer callers.Wait()
 	defer hangUp()
@@ -182,20 +192,28 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 	if _, err := w.allReady(ctx, time.Now(), startTime); err != nil {
 		return fmt.Errorf("before the first fault: %w", err)
 	}
-	if p != nil {
-		callers.Go(func() { p.ask(calling) })
+	if n.traffic != nil {
+		callers.Go(func() { n.traffic.ask(calling) })
 	}
-	n := &nemesis{c: c, w: w, r: r, traffic: p, random: rand.New(rand.NewPCG(o.seed, o.seed)), list: faults(o.network == "tap", o.faults), within: o.within}
+	if n.database != nil {
+		all.Go(func() { n.database.Run(working) })
+		if err := n.failover(ctx); err != nil {
+			return err
+		}
+	}
 	l := newLeaks()
 	rounds := 0
-	for end := time.Now().Add(o.time); time.Now().Before(end); rounds++ {
-		if rounds%quietEvery == 0 {
+	for end := time.Now().Add(o.time); n.injected < o.faults || !n.fast && time.Now().Before(end); rounds++ {
+		if rounds == 0 || !n.fast && rounds%quietEvery == 0 {
 			if err := l.look(ctx, c, load, r); err != nil {
 				return err
 			}
 		}
 		if err := n.round(ctx); err != nil {
 			return err
+		}
+		if n.fast && rounds%progressEvery == 0 {
+			r.say("%d of %d faults", n.injected, o.faults)
 		}
 	}
 	hangUp()
@@ -204,8 +222,13 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 		return err
 	}
 	l.judge(r)
-	if p != nil {
-		p.judge(ctx)
+	if n.traffic != nil {
+		n.traffic.judge(ctx)
+	}
+	if n.database != nil {
+		if err := n.database.judge(ctx); err != nil {
+			return err
+		}
 	}
 	r.add("%d rounds, %d terms, %d false alarms (NotReady without a fault), %d join tokens", rounds, w.terms(), w.falseAlarms(), len(load.tokens))
 	if err := load.last(ctx); errors.Is(err, errLost) {
@@ -216,5 +239,9 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 	return nil
 }
 
-// quietEvery is how many rounds lie between two quiet points.
-const quietEvery = 5
+const (
+	// quietEvery is how many rounds lie between two quiet points.
+	quietEvery = 5
+	// progressEvery is the number of rounds between two progress lines.
+	progressEvery = 20
+)

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -9,6 +11,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/scripts/lab/postgres"
 )
 
 const (
@@ -21,18 +24,75 @@ const (
 	returnLimit = time.Minute
 	// leaderShare is how many faults in ten hit whoever leads.
 	leaderShare = 4
+	// holderShare is how many faults in ten hit the writer or the copy of the database's volume, if there is one.
+	holderShare = 7
 )
 
 // nemesis harms the cluster, round after round: some faults at once, their end,
 // and the wait until all is well again.
 type nemesis struct {
-	c       *cluster
-	w       *watchers
-	r       *report
-	traffic *traffic // nil without an app
-	random  *rand.Rand
-	list    []fault       // to choose from
-	within  time.Duration // of the promise to be Ready again
+	c        *cluster
+	w        *watchers
+	r        *report
+	traffic  *traffic  // nil without an app
+	database *database // nil without one
+	random   *rand.Rand
+	list     []fault       // to choose from
+	within   time.Duration // of the promise to be Ready again
+	// fast makes every round inject maxFaults, and halves the time for which they last.
+	fast     bool
+	injected int
+}
+
+// deploy starts the apps that the options ask for.
+func (n *nemesis) deploy(ctx context.Context, o options) error {
+	if o.traffic {
+		n.traffic = &traffic{c: n.c, w: n.w, r: n.r}
+		if err := n.traffic.deploy(ctx); err != nil {
+			return fmt.Errorf("deploy an app: %w", err)
+		}
+	}
+	if o.database {
+		n.database = &database{Client: postgres.Client{Database: postgres.Database{Lab: n.c.lab, App: "chaos"}}, r: n.r}
+		if err := n.database.deploy(ctx); err != nil {
+			return fmt.Errorf("deploy the database: %w", err)
+		}
+	}
+	return nil
+}
+
+// failover is the first round with a database.
+func (n *nemesis) failover(ctx context.Context) error {
+	const kind = "power cut of the writer"
+	n.w.touch(n.database.holders[0])
+	heal, err := n.database.failover(ctx, n.c)
+	if err != nil {
+		return err
+	}
+	n.r.fault(kind)
+	return n.heal(ctx, []string{kind}, []func(context.Context) error{heal})
+}
+
+// sleep waits for a random time from least to most, or half of that in fast mode.
+func (n *nemesis) sleep(ctx context.Context, least, most time.Duration) error {
+	d := least + time.Duration(n.random.Int64N(int64(most-least)))
+	if n.fast {
+		d /= 2
+	}
+	return lab.Sleep(ctx, d)
+}
+
+// role returns the suffix for the name of a fault on this board.
+func (n *nemesis) role(board string) string {
+	switch {
+	case n.database != nil && n.database.holders[0] == board:
+		return " of the writer"
+	case n.database != nil && slices.Contains(n.database.holders, board):
+		return " of the copy"
+	case n.w.leader() == board:
+		return " of the leader"
+	}
+	return ""
 }
 
 // round is one.
@@ -47,34 +107,39 @@ func (n *nemesis) round(ctx context.Context) error {
 		}
 	}()
 	touched := map[string]bool{}
-	for range 1 + n.random.IntN(maxFaults) {
+	count := 1 + n.random.IntN(maxFaults)
+	if n.fast {
+		count = maxFaults
+	}
+	for range count {
 		f, h := n.choose(struck)
 		if f.board {
 			struck[h.on.Name] = true
 		}
-		kind := f.kind
-		if h.on.Name == n.w.leader() {
-			kind += " of the leader"
-		}
+		kind := f.kind + n.role(h.on.Name)
 		for _, b := range append(h.others, h.on) {
 			touched[b.Name] = true
 		}
 		n.w.touch(slices.Collect(maps.Keys(touched))...)
 		heal, err := f.do(ctx, h)
+		if errors.Is(err, errNoTarget) {
+			continue
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %s: %w", f.kind, h, err)
 		}
 		n.r.note("%s: %s", kind, h)
 		n.r.fault(kind)
+		n.injected++
 		kinds = append(kinds, kind)
 		if heal != nil {
 			heals = append(heals, heal)
 		}
-		if err := lab.Sleep(ctx, time.Duration(n.random.Int64N(int64(time.Second)))); err != nil {
+		if err := n.sleep(ctx, 0, time.Second); err != nil {
 			return err
 		}
 	}
-	if err := lab.Sleep(ctx, holdMin+time.Duration(n.random.Int64N(int64(holdMax-holdMin)))); err != nil {
+	if err := n.sleep(ctx, holdMin, holdMax); err != nil {
 		return err
 	}
 	todo := heals
@@ -132,6 +197,9 @@ func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context
 		n.traffic.served(ctx, kinds)
 	}
 	n.w.touch()
+	if n.database != nil {
+		return n.database.recovered(ctx, kinds, n.random.IntN(4) > 0)
+	}
 	return ctx.Err()
 }
 
@@ -140,10 +208,11 @@ func (n *nemesis) choose(struck map[string]bool) (fault, hit) {
 	for {
 		f := n.pick()
 		h := hit{c: n.c, random: n.random, on: n.c.boards[n.random.IntN(len(n.c.boards))]}
-		if leader := n.w.leader(); n.random.IntN(10) < leaderShare {
-			if i := slices.IndexFunc(n.c.boards, func(b *board) bool { return b.Name == leader }); i >= 0 {
-				h.on = n.c.boards[i]
-			}
+		if n.random.IntN(10) < leaderShare {
+			h.on = cmp.Or(n.c.board(n.w.leader()), h.on)
+		}
+		if n.database != nil && n.random.IntN(10) < holderShare {
+			h.on = n.c.board(n.database.holders[n.random.IntN(len(n.database.holders))])
 		}
 		if f.board && struck[h.on.Name] {
 			continue

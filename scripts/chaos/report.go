@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -106,7 +107,7 @@ func (r *report) verdict() (text string, ok bool) {
 	fmt.Fprintf(&b, "\n%d faults, and the time from their end until every master reported all nodes Ready:\n", total)
 	for _, kind := range slices.Sorted(maps.Keys(r.counts)) {
 		took := slices.Sorted(slices.Values(r.returns[kind]))
-		fmt.Fprintf(&b, "  %4d %-28s", r.counts[kind], kind)
+		fmt.Fprintf(&b, "  %4d %-32s", r.counts[kind], kind)
 		if len(took) > 0 {
 			fmt.Fprintf(&b, " median %.1f s, worst %.1f s", took[len(took)/2].Seconds(), took[len(took)-1].Seconds())
 		}
@@ -162,7 +163,7 @@ func (r *report) judge(h *history) {
 const checkTime = time.Minute
 
 // keep writes the evidence.
-func (r *report) keep(h *history, c *cluster, verdict string) error {
+func (r *report) keep(ctx context.Context, h *history, c *cluster, verdict string) error {
 	if err := os.MkdirAll(r.dir, 0o700); err != nil {
 		return err
 	}
@@ -178,5 +179,5 @@ func (r *report) keep(h *history, c *cluster, verdict string) error {
 			return err
 		}
 	}
-	return c.keep(r.dir)
+	return c.keep(ctx, r.dir)
 }
