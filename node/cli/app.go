@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -52,9 +53,11 @@ func (a *app) appChangeCommands() []command {
 	}, {
 		path: "app rollback", args: "APP [REVISION]", usage: "roll back to an earlier revision",
 		help:     "Deploys a copy of REVISION, by default the previous one, as a new revision. A stopped app stays stopped.",
-		examples: []string{"piccolo app rollback shop", "piccolo app rollback shop 3"},
-		flags:    []ucli.Flag{detachFlag()},
-		run:      a.appChange(rollBackApp),
+		examples: []string{"piccolo app rollback shop", "piccolo app rollback shop 3", "piccolo app rollback shop --with-data"},
+		flags: []ucli.Flag{
+			&ucli.BoolFlag{Name: "with-data", Usage: "also restore the protected volumes as that revision left them"}, yesFlag(), detachFlag(),
+		},
+		run: a.appChange(a.rollBackApp),
 	}, {
 		path: "app restart", synopsis: "APP [SERVICE…] | SERVICE…",
 		usage: "recreate the containers of an app, or of some services",
@@ -193,13 +196,21 @@ func scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment,
 	return conn.Scale(c.Context, app, replicas)
 }
 
-func rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+func (a *app) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
 	revision, err := strconv.Atoi(arg[1])
 	if arg[1] != "" && (err != nil || revision < 1) {
 		return api.Deployment{}, api.Invalidf("invalid revision %q: run `piccolo app history %s` to list the revisions",
 			topology.Shorten(arg[1]), topology.Shorten(arg[0]))
 	}
-	return conn.RollBack(c.Context, arg[0], revision)
+	if !c.Bool("with-data") {
+		return conn.RollBack(c.Context, arg[0], revision)
+	}
+	if err := a.confirm(c, "Replace the data of "+sanitize(arg[0])+" with its state before the update?"); err != nil {
+		return api.Deployment{}, err
+	}
+	shown := &stepPrinter{a: a}
+	defer shown.show(op.Progress{})
+	return volume.RollBackWithData.Call(op.WithProgress(c.Context, shown.show), conn, api.RollbackRequest{App: arg[0], Revision: revision})
 }
 
 func startApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {

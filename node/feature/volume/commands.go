@@ -54,7 +54,7 @@ func Commands() []op.Command {
 		Help:     "The current files of a volume can be deleted only if no service mounts it.",
 		Examples: []string{"piccolo volume rm shop/db --old", "piccolo volume rm piccolo-shop-db"},
 		Action:   op.Custom(runRemove),
-	}, takeoverCommand()}
+	}, takeoverCommand(), snapshotCommand()}
 }
 
 func runList(ctx context.Context, c op.Doer, q VolumeQuery) (op.Output, error) {
@@ -107,6 +107,9 @@ func runShow(ctx context.Context, c op.Doer, ref string) (op.Output, error) {
 	}
 	if d.Disk != nil {
 		showDisk(*d.Disk, line)
+	}
+	if d.History != nil {
+		showHistory(*d.History, line)
 	}
 	for _, v := range d.Copies {
 		out.Rows = append(out.Rows, []any{v.node(), v.Name, v.UsedBy, v.size(), v.notes()})
@@ -166,7 +169,7 @@ func runExport(ctx context.Context, c op.Doer, r struct {
 	if i := slices.IndexFunc(d.Copies, func(v VolumeCopy) bool { return !v.Old && v.Bytes != nil }); i >= 0 && r.Node == "" {
 		total = *d.Copies[i].Bytes
 	}
-	if d.InUse && !r.Stop && r.Node == "" {
+	if d.InUse && !r.Stop && r.Node == "" && d.Disk == nil {
 		t.Note("Warning: the volume is in use, so files may change during the export. Use --stop for a database.")
 	}
 	download := func(w io.Writer) error {

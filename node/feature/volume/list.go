@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
@@ -68,6 +69,8 @@ type VolumeDetail struct {
 	Copies []VolumeCopy `json:"copies"`
 	// Disk is set for a protected volume.
 	Disk *disk.DiskInfo `json:"disk,omitempty"`
+	// History is set for a protected volume.
+	History *history.VolumeHistory `json:"history,omitempty"`
 }
 
 // Show describes a volume, which is named APP/NAME with an escaped slash. The nodes measure it for up to ten seconds.
@@ -96,6 +99,9 @@ func (s *server) show(ctx context.Context, p auth.Principal, ref string) (Volume
 	s.measure(ctx, d.Copies, showTime)
 	for _, c := range d.Copies {
 		d.Disk = cmp.Or(d.Disk, c.Disk)
+	}
+	if r, _, ok := s.diskOf(ref); ok && d.Disk != nil {
+		d.History = new(s.history.Describe(ctx, r))
 	}
 	return d, nil
 }

@@ -32,6 +32,8 @@ type RestoreRequest struct {
 	Key string `json:"key,omitempty"`
 	// At selects the newest state from before that time. The default is the newest state.
 	At time.Time `json:"at,omitzero"`
+	// Snapshot selects a snapshot of a protected volume. With At but neither From nor Key, its history is used too.
+	Snapshot string `json:"snapshot,omitempty"`
 	// As restores into a new volume of that name, and leaves the original and its services alone.
 	As string `json:"as,omitempty"`
 	// Node receives data that is on no reachable node. The default is the best node that can run the services.
@@ -47,6 +49,8 @@ type Restored struct {
 	Time time.Time `json:"time,omitzero"`
 	// Replaced is the path on that node of the previous contents, if there were any.
 	Replaced string `json:"replaced,omitempty"`
+	// Snapshot has the previous contents of a protected volume.
+	Snapshot string `json:"snapshot,omitempty"`
 	// Skipped is the reason why the volume was left alone.
 	Skipped string `json:"skipped,omitempty"`
 }
@@ -61,6 +65,8 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 		switch {
 		case r.All == (r.Volume != ""):
 			return api.Invalidf("specify either a volume or --all")
+		case r.Snapshot != "" && (!strings.Contains(r.Volume, "/") || !r.At.IsZero() || r.From+r.Key != ""):
+			return api.Invalidf("--snapshot requires a single volume, and cannot be combined with --at, --from or --key")
 		case r.As != "" && !strings.Contains(r.Volume, "/"):
 			return api.Invalidf("--as requires a single volume, as APP/VOLUME")
 		case r.As != "":
@@ -79,7 +85,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		if err := s.places.Allow(p, v.Data); err != nil {
 			return nil, err
 		}
-		if v.Protection.Copies != nil {
+		if v.Protection.Copies != nil || r.Snapshot != "" {
 			mirrored = append(mirrored, v)
 		} else {
 			plain = append(plain, v)
@@ -107,11 +113,6 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		out = append(out, x.done...)
 	}
 	return out, backup.Join(failures)
-}
-
-// restoreProtected restores volumes that have copies. With r.All, it must skip those whose data is present.
-func (s *server) restoreProtected(_ context.Context, _ RestoreRequest, volumes []place.Volume) ([]Restored, error) {
-	return nil, protected(volumes[0])
 }
 
 // recoveryKey parses the request's key.
@@ -248,33 +249,43 @@ func (x *restore) stage(ctx context.Context, p *restorePart, into transfer.Place
 
 // copy restores the only part into a new volume.
 func (x *restore) copy(ctx context.Context) error {
-	p, node := x.parts[0], transfer.On(x.Host, x.to.ID)
-	into := transfer.Place{Volume: workload.VolumeName(p.App, x.As, workload.Volume{}), App: p.App}
-	lock, err := x.places.Lock(ctx, into.Volume)
+	p := x.parts[0]
+	p.source.Options.File = false // a single file goes into the volume's directory
+	name, err := x.newVolume(ctx, x.to.ID, p.App, x.As, func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
+		return x.stage(ctx, p, into)
+	})
+	if err == nil {
+		x.done = append(x.done, Restored{Volume: name, Node: x.to.Name, Time: p.source.Time})
+	}
+	return err
+}
+
+// newVolume creates a plain volume of an app from what stage extracts, and returns its Podman name.
+func (s *server) newVolume(ctx context.Context, node, app, name string,
+	stage func(context.Context, transfer.Place) (*transfer.Staged, error),
+) (string, error) {
+	into := transfer.Place{Volume: workload.VolumeName(app, name, workload.Volume{}), App: app}
+	lock, err := s.places.Lock(ctx, into.Volume)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer lock.Release()
-	exists, err := node.Exists(ctx, into)
+	exists, err := transfer.On(s.Host, node).Exists(ctx, into)
 	if err != nil {
-		return err
+		return "", err
 	}
-	_, located := x.places.Location(into.Volume)
-	if exists || located || slices.ContainsFunc(x.Cluster.Volumes(), func(v workload.KeptVolume) bool { return v.Name == into.Volume }) ||
-		slices.ContainsFunc(x.places.All(), func(v place.Volume) bool { return v.Key == into.Volume }) {
-		return api.Conflictf("volume %s already exists", into.Volume).WithHint("choose another name")
+	_, located := s.places.Location(into.Volume)
+	if exists || located || slices.ContainsFunc(s.copies(), func(c VolumeCopy) bool { return c.key == into.Volume }) ||
+		slices.ContainsFunc(s.places.All(), func(v place.Volume) bool { return v.Key == into.Volume }) {
+		return "", api.Conflictf("volume %s already exists", into.Volume).WithHint("choose another name")
 	}
-	p.source.Options.File = false // a single file goes into the volume's directory
-	staged, err := x.stage(lock.Context(), p, into)
+	staged, err := stage(lock.Context(), into)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer staged.Discard(ctx)
-	if _, err := staged.Commit(lock.Context()); err != nil {
-		return err
-	}
-	x.done = append(x.done, Restored{Volume: into.Volume, Node: x.to.Name, Time: p.source.Time})
-	return nil
+	_, err = staged.Commit(lock.Context())
+	return into.Volume, err
 }
 
 // nowhere is the location of data whose node is unknown. No node has this ID, so the services wait.
@@ -352,13 +363,15 @@ func (x *restore) replace(ctx context.Context) error {
 
 func restoreCommand() op.Command {
 	return op.Command{
-		Path: "volume restore", Args: "[VOLUME]", Usage: "restore volumes from their backups",
+		Path: "volume restore", Args: "[VOLUME]", Usage: "restore volumes from their backups or their history",
 		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. The services stop meanwhile, and the previous " +
 			"contents are kept until you run `piccolo volume rm --old`. Data that was on a lost or removed node is restored on " +
-			"another one. --all restores only such data, so it is safe to repeat.",
+			"another one. --all restores only such data, so it is safe to repeat. Without --key, a protected volume is restored " +
+			"from its history, together with the other volumes on its disk, and its previous state is kept as a snapshot.",
 		Examples: []string{
 			"piccolo volume restore shop/db --key recovery.key",
 			"piccolo volume restore shop/db --from nas --key recovery.key --at 2026-05-17 --as old",
+			"piccolo volume restore shop/db --at 14:03:20",
 			"piccolo volume restore --all --key recovery.key",
 		},
 		Action: op.Custom(runRestore),
@@ -366,18 +379,19 @@ func restoreCommand() op.Command {
 }
 
 type restoreFlags struct {
-	Volume string `arg:""`
-	All    bool   `help:"restore every volume whose data is missing"`
-	From   string `help:"backup {TARGET} to read (default: the volume's)"`
-	Key    string `help:"{FILE} containing the cluster's recovery key"`
-	At     string `help:"restore the newest state from before {TIME}"`
-	As     string `help:"restore into a new volume {NAME}, and leave the original alone"`
-	Node   string `help:"{NODE} for data whose node is gone"`
-	Yes    bool   `help:"do not ask for confirmation"`
+	Volume   string `arg:""`
+	All      bool   `help:"restore every volume whose data is missing"`
+	From     string `help:"backup {TARGET} to read (default: the volume's)"`
+	Key      string `help:"{FILE} containing the cluster's recovery key"`
+	At       string `help:"restore the newest state from before {TIME}"`
+	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
+	As       string `help:"restore into a new volume {NAME}, and leave the original alone"`
+	Node     string `help:"{NODE} for data whose node is gone"`
+	Yes      bool   `help:"do not ask for confirmation"`
 }
 
 func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, err error) {
-	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, As: f.As, Node: f.Node}
+	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, Snapshot: f.Snapshot, As: f.As, Node: f.Node}
 	if r.At, err = backup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}
@@ -400,6 +414,8 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 			result = "skipped: " + d.Skipped
 		} else if d.Replaced != "" {
 			result += "; the previous contents are kept"
+		} else if d.Snapshot != "" {
+			result += "; the previous state is snapshot " + d.Snapshot
 		}
 		out.Rows = append(out.Rows, []any{d.Volume, d.Node, result})
 	}

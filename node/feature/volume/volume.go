@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 )
@@ -18,6 +19,7 @@ type server struct {
 	places  *place.Service
 	backups *backup.Service
 	disks   *disk.Service
+	history *history.Service
 }
 
 // Serve adds the feature to a node's API and control plane.
@@ -33,13 +35,17 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = backup.Serve(h, s.places)
 	op.Handle(h.Router, Restore, s.restore)
+	s.history = history.New(h, s.places, s.disks, s.backups)
+	op.Handle(h.Router, MakeSnapshot, s.makeSnapshot)
+	op.HandleAction(h.Router, RemoveSnapshot, s.removeSnapshot)
+	op.Handle(h.Router, RollBackWithData, s.rollBackWithData)
 }
 
 // ServeNode adds the part of the feature that runs on every node.
 func ServeNode(n *feature.Node) {
 	transfer.ServeNode(n)
 	backup.ServeNode(n)
-	disk.ServeNode(n)
+	history.ServeNode(n, disk.ServeNode(n))
 }
 
 // OfVolume returns the resource for "APP/NAME". Any other name belongs to no app.

@@ -18,7 +18,10 @@ import (
 const (
 	clusterName = "cluster"
 
-	defaultEvery, defaultKeep = 24 * time.Hour, 7 * 24 * time.Hour
+	// DefaultKeep is how long backups are kept unless their policy says otherwise.
+	DefaultKeep  = 7 * 24 * time.Hour
+	defaultEvery = 24 * time.Hour
+
 	clusterEvery, clusterKeep = time.Hour, 48 * time.Hour
 	// settle is the time between data appearing and its first backup, so that a database is not stopped while it
 	// initializes or boots. The cluster's backup follows a deploy after the same time.
@@ -42,7 +45,7 @@ func taskOf(d workload.Data) task {
 	if t.Every == 0 && t.protected() {
 		t.Every = topology.Duration(time.Minute)
 	}
-	t.Every, t.Keep = cmp.Or(t.Every, topology.Duration(defaultEvery)), cmp.Or(t.Keep, topology.Duration(defaultKeep))
+	t.Every, t.Keep = cmp.Or(t.Every, topology.Duration(defaultEvery)), cmp.Or(t.Keep, topology.Duration(DefaultKeep))
 	return t
 }
 

@@ -22,6 +22,9 @@ import (
 
 // Service is the masters' side of backups.
 type Service struct {
+	// Protected backs up protected data on request. It must be set before the node runs.
+	Protected func(context.Context, workload.Data) error
+
 	h       *feature.Host
 	places  *place.Service
 	targets *records.Set[record]
@@ -163,7 +166,11 @@ func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Sta
 	var failures []error
 	for _, t := range all {
 		selected := r.Name == "" || r.Name == t.name || r.Name == t.data.App
-		if !selected || t.protected() || slices.ContainsFunc(done, t.is) {
+		if !selected || slices.ContainsFunc(done, t.is) {
+			continue
+		}
+		if t.protected() {
+			done, failures = append(done, t), append(failures, Explain(s.Protected(ctx, t.data), "cannot back up %s", t.name))
 			continue
 		}
 		group := t.group(all)
@@ -171,7 +178,7 @@ func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Sta
 		failures = append(failures, s.run(ctx, group, true))
 	}
 	if len(done) == 0 {
-		return nil, api.NotFoundf("no scheduled backup of a plain volume or of the cluster matches %.80q", r.Name).
+		return nil, api.NotFoundf("no scheduled backup matches %.80q", r.Name).
 			WithHint("run `piccolo backup status` to list the scheduled backups")
 	}
 	return s.statuses(done), Join(failures)

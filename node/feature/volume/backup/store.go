@@ -62,6 +62,9 @@ type Store struct {
 // Close closes the connection to the target.
 func (s *Store) Close() { _ = s.target.Close() } // every write has already reported its outcome
 
+// Recipient returns the public key that Put encrypts to.
+func (s *Store) Recipient() string { return s.recipient }
+
 // Put encrypts and stores what write produces. The object is listed only if Put succeeds. meta is read after write has
 // returned, so write may add to it.
 func (s *Store) Put(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) (Manifest, error) {

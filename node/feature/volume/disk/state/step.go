@@ -77,7 +77,7 @@ func (r *Record) Promote(node string, forked bool) {
 			r.addCopy(id)
 		}
 	}
-	if forked {
+	if r.Restore = ""; forked {
 		r.Forked = r.Epoch
 	}
 }

@@ -1,0 +1,141 @@
+package history
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	hostdisk "piccolo.io/piccolo/node/host/disk"
+)
+
+const (
+	streamName   = "history"
+	stagedPrefix = "staged-"
+	// syncEvery limits the unsynced bytes of a staged image, which would delay the commits of other disks.
+	syncEvery = 16 << 20
+)
+
+// request is a mirror.Query, or one of the following steps for a staged image.
+type request struct {
+	mirror.Query
+	Disk string `json:"disk"`
+	// Image names the staged image. Size is its size, of which Reserve bytes must be free.
+	Image   string `json:"image,omitempty"`
+	Size    int64  `json:"size,omitempty"`
+	Reserve int64  `json:"reserve,omitempty"`
+}
+
+const (
+	// doStage replays the stream into a new image, and responds with its path as a JSON string.
+	doStage = "stage"
+	// doOffer makes the image available to a record whose Restore names it.
+	doOffer   = "offer"
+	doDiscard = "discard"
+)
+
+var validName = regexp.MustCompile(`^[\w-]{1,64}$`)
+
+// ServeNode lets the masters use the history on a node.
+func ServeNode(n *feature.Node, disks *server.Client) {
+	removeAll(filepath.Join(server.DiskDir(n.DataDir, "*"), stagedPrefix))
+	n.Handle(streamName, func(ctx context.Context, body json.RawMessage, s io.ReadWriter) error {
+		var r request
+		if json.Unmarshal(body, &r) != nil || !validName.MatchString(r.Disk+r.Image) || r.Disk == "" {
+			return api.Invalidf("invalid request for a volume's history")
+		}
+		dir := server.DiskDir(n.DataDir, r.Disk)
+		staged := filepath.Join(dir, stagedPrefix+r.Image)
+		switch r.Do {
+		case doStage:
+			if why := server.Unsupported(); why != "" {
+				return api.Conflictf("the node cannot hold protected volumes: %s", why)
+			}
+			if err := stage(staged, r, s); err != nil {
+				removeAll(staged)
+				return err
+			}
+			return json.NewEncoder(s).Encode(staged)
+		case doOffer:
+			removeAll(filepath.Join(dir, mirror.RestorePrefix))
+			return errors.Join(os.Rename(staged, filepath.Join(dir, mirror.RestorePrefix+r.Image)), hostdisk.SyncDir(dir))
+		case doDiscard:
+			removeAll(staged)
+			_ = os.Remove(dir) // succeeds only if the node does not have the disk
+			return nil
+		case mirror.DoMark:
+			if err := disks.Sync(ctx, r.Disk); err != nil {
+				return err
+			}
+		}
+		return disks.History(ctx, r.Disk, r.Query, s)
+	})
+}
+
+// removeAll removes the files that start with prefix. The next restore tries again.
+func removeAll(prefix string) {
+	paths, _ := filepath.Glob(prefix + "*")
+	for _, path := range paths {
+		_ = os.Remove(path)
+	}
+}
+
+// stage writes a synced image.
+func stage(path string, r request, frames io.Reader) error {
+	dir := filepath.Dir(path)
+	removeAll(filepath.Join(dir, stagedPrefix))
+	err := errors.Join(os.MkdirAll(dir, 0o700), hostdisk.SyncDir(filepath.Dir(dir)), hostdisk.SyncDir(filepath.Dir(filepath.Dir(dir))))
+	if err == nil {
+		err = hasRoom(dir, r.Reserve)
+	}
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := f.Truncate(r.Size); err != nil {
+		return err
+	}
+	if _, err := chain.Replay(frames, &image{File: f}, r.Size); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+func hasRoom(dir string, size int64) error {
+	free, _, err := hostdisk.Space(dir)
+	if err == nil && free < size+transfer.Reserve {
+		return api.Conflictf("not enough disk space for a second image: %s needed, %s free", op.Bytes(size+transfer.Reserve), op.Bytes(free)).
+			WithHint("free up space, for example with `podman image prune --all`")
+	}
+	return err
+}
+
+// image is a staged image. Its writes fail before the node's disk is full.
+type image struct {
+	*os.File
+	unsynced int
+}
+
+func (i *image) WriteAt(p []byte, offset int64) (int, error) {
+	if i.unsynced += len(p); i.unsynced > syncEvery {
+		i.unsynced = 0
+		if err := errors.Join(i.Sync(), hasRoom(filepath.Dir(i.Name()), syncEvery)); err != nil {
+			return 0, err
+		}
+	}
+	return i.File.WriteAt(p, offset)
+}

@@ -1,0 +1,228 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	// mountTimeout is how long a restore waits for the new image to be mounted, and mountPoll how often it checks.
+	mountTimeout, mountPoll = 2 * time.Minute, 100 * time.Millisecond
+	// sizeUnit is a multiple of the mirror's chunk size.
+	sizeUnit = 1 << 20
+)
+
+// Image is a state of a disk that has been written to a file on a node. It must be closed.
+type Image struct {
+	Source
+	s       *Service
+	record  disk.Record
+	node    string
+	request request
+	path    string
+	lock    *place.Hold
+}
+
+// Open writes a state to a node, for Export.
+func (s *Service) Open(ctx context.Context, r disk.Record, src Source, node string) (*Image, error) {
+	return s.stage(ctx, r, src, node, 0)
+}
+
+// Prepare writes a state to a node, for Activate. It fails unless the state has every volume of the disk.
+func (s *Service) Prepare(ctx context.Context, r disk.Record, src Source, node string) (*Image, error) {
+	src.size = max(src.size, r.Size)
+	i, err := s.stage(ctx, r, src, node, src.size)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range r.Volumes {
+		exists, err := transfer.On(s.h, node).Exists(ctx, transfer.Place{Image: i.path, Path: v.Dir})
+		if err == nil && !exists {
+			err = api.Conflictf("volume %s/%s, which shares the disk, was not on it at that time", r.App, v.Name).
+				WithHint("choose a later time, or use --as")
+		}
+		if err != nil {
+			i.Close()
+			return nil, err
+		}
+	}
+	return i, nil
+}
+
+func (s *Service) stage(ctx context.Context, r disk.Record, src Source, node string, reserve int64) (*Image, error) {
+	lock, err := s.places.Lock(ctx, "history:"+r.ID)
+	if err != nil {
+		return nil, err
+	}
+	i := &Image{Source: src, s: s, record: r, node: node, lock: lock}
+	i.request = request{Disk: r.ID, Image: rand.Text()[:10], Size: (src.size + sizeUnit - 1) / sizeUnit * sizeUnit, Reserve: reserve}
+	err = i.step(lock.Context(), doStage, func(w io.Writer) error {
+		return src.read(lock.Context(), op.Counting(ctx, "rebuilding the disk on "+s.nameOf(node), src.bytes, w))
+	})
+	if err != nil {
+		i.Close()
+		return nil, err
+	}
+	return i, nil
+}
+
+// step sends a request about the image. send may be nil. The node sees the end of its data only if send succeeds.
+func (i *Image) step(ctx context.Context, do string, send func(io.Writer) error) error {
+	r := i.request
+	r.Do = do
+	stream, err := i.s.h.Open(ctx, i.node, streamName, r)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	if send != nil {
+		if err := send(stream); err != nil {
+			return err
+		}
+		_ = stream.CloseWrite() // the read fails too
+	}
+	answer, err := io.ReadAll(io.LimitReader(stream, maxReply))
+	if err == nil && send != nil {
+		err = json.Unmarshal(answer, &i.path)
+	}
+	return backup.Explain(err, "node %s", i.s.nameOf(i.node))
+}
+
+// Close deletes the image, unless it has been activated.
+func (i *Image) Close() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(i.lock.Context()), listTimeout)
+	defer cancel()
+	_ = i.step(ctx, doDiscard, nil) // otherwise the next restore or the daemon's next start deletes it
+	i.lock.Release()
+}
+
+// Export writes the files of one volume as a tar archive.
+func (i *Image) Export(ctx context.Context, volume string, w io.Writer) error {
+	return transfer.On(i.s.h, i.node).Export(ctx, transfer.Place{Image: i.path, Path: i.dirs[volume]}, w)
+}
+
+// Hold stops the services that use the disks. Those on a lost node cannot be stopped, but a new epoch fences them.
+func (s *Service) Hold(ctx context.Context, reason string, disks ...disk.Record) (*place.Hold, error) {
+	var data []workload.Data
+	var keys []string
+	for _, r := range disks {
+		for _, v := range r.Volumes {
+			data, keys = append(data, workload.Data{Key: v.Key, App: r.App, Name: v.Name}), append(keys, v.Key)
+		}
+	}
+	if len(disks) == 1 && !s.reachable(disks[0].Writer) {
+		return s.places.Lock(ctx, keys...)
+	}
+	return s.places.Hold(ctx, reason, data...)
+}
+
+// SnapshotName returns the name of an automatic snapshot.
+func (s *Service) SnapshotName(kind string) string {
+	return fmt.Sprintf("%s-%s-%.2x", kind, s.h.Now().UTC().Format("20060102-150405"), rand.Text())
+}
+
+// Keep makes a snapshot of a held disk, even if it has no current copy.
+func (s *Service) Keep(ctx context.Context, r disk.Record, name string) error {
+	op.Report(ctx, op.Progress{Text: "keeping the current state as snapshot " + name})
+	_, err := s.capture(ctx, r, name)
+	if err != nil && len(r.Copies) > 0 {
+		_ = s.askAll(ctx, []string{r.Writer}, r.ID, mirror.Query{Do: mirror.DoMark}, markTimeout) // the disk may not be mounted
+		_, err = s.ask(ctx, r.Writer, r.ID, mirror.Query{Do: mirror.DoKeep, Name: name}, nil)
+	}
+	return backup.Explain(err, "cannot keep its current state")
+}
+
+// Missing reports whether a disk's writer is lost, or has no working image.
+func (s *Service) Missing(r disk.Record) bool {
+	return !s.reachable(r.Writer) || s.disks.Status(r.Writer, r.ID).Failed
+}
+
+// Activate makes the image the disk's writer, and waits until it is mounted. The caller must hold the disk. It returns
+// name if the previous state was kept as a snapshot of that name, which is certain unless the writer was missing.
+func (i *Image) Activate(ctx context.Context, name string) (kept string, err error) {
+	s := i.s
+	changed := api.Conflictf("the volume has moved or changed meanwhile").WithHint("try again")
+	same := func(r disk.Record) bool {
+		return r.Epoch == i.record.Epoch && r.Successor == "" && r.Phase == state.Serving && slices.EqualFunc(r.Volumes, i.record.Volumes,
+			func(a, b disk.Volume) bool { return a.Dir == b.Dir && a.Stage == disk.Settled })
+	}
+	r, _ := s.disks.Of(i.record.Volumes[0].Key) // zero if it was removed
+	missing := s.Missing(r)
+	switch {
+	case r.Epoch != i.record.Epoch || !missing && (!same(r) || i.node != r.Writer):
+		return "", changed
+	case missing:
+		kept = s.keepCopies(ctx, r, name)
+	default:
+		kept, err = name, s.Keep(ctx, r, name)
+	}
+	if err == nil {
+		err = i.step(ctx, doOffer, nil)
+	}
+	if err != nil {
+		return "", err
+	}
+	restore := func(r *disk.Record) { r.Restore, r.Size = i.request.Image, max(r.Size, i.request.Size) }
+	if missing {
+		err = s.disks.Replace(ctx, r.ID, i.node, restore)
+	} else {
+		err = s.disks.Edit(ctx, r.ID, func(r *disk.Record) error {
+			if !same(*r) {
+				return changed
+			}
+			r.Promote(i.node, false)
+			restore(r)
+			return nil
+		})
+	}
+	if err != nil {
+		return "", err
+	}
+	s.h.Event("VolumeRestored", s.nameOf(i.node),
+		fmt.Sprintf("app %s: restored volume %s to its state of %s", r.App, r.Volumes[0].Name, i.Time.Format(time.RFC3339)))
+	return kept, i.awaitMount(ctx, r.Epoch)
+}
+
+// keepCopies pins the last state in every log that responds, and returns name if there was one.
+func (s *Service) keepCopies(ctx context.Context, r disk.Record, name string) (kept string) {
+	for _, p := range s.list(ctx, r) {
+		if c, ok := p.Growing(); ok && c.End.Run != 0 {
+			q := mirror.Query{Do: mirror.DoReach, Mark: c.End.Stamp, Name: name}
+			if s.askAll(ctx, []string{p.node}, r.ID, q, markTimeout)[0].err == nil {
+				kept = name
+			}
+		}
+	}
+	return kept
+}
+
+func (i *Image) awaitMount(ctx context.Context, replaced uint64) error {
+	op.Report(ctx, op.Progress{Text: "mounting the restored disk"})
+	for deadline := time.Now().Add(mountTimeout); ; {
+		status := i.s.disks.Status(i.node, i.record.ID)
+		if status.Epoch > replaced && status.Mounted {
+			return nil
+		}
+		if time.Now().After(deadline) || !wake.Sleep(ctx, mountPoll) {
+			return api.Unavailablef("the restore is recorded, but node %s has not mounted the disk yet: %s",
+				i.s.nameOf(i.node), cmp.Or(status.Problem, "no response")).WithHint("run `piccolo volume show` to see its state")
+		}
+	}
+}

@@ -1,0 +1,289 @@
+package history
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/records"
+)
+
+const (
+	// listTimeout limits a query that needs no I/O. markTimeout limits syncing a disk, and waiting for its copies.
+	listTimeout, markTimeout = 5 * time.Second, time.Minute
+	// maxReply limits a node's reply, in bytes.
+	maxReply = 1 << 20
+)
+
+// Service is the masters' side of the history.
+type Service struct {
+	h       *feature.Host
+	places  *place.Service
+	disks   *disk.Service
+	backups *backup.Service
+	updates *records.Set[updates]
+
+	// turn has capacity 1. Its holder may upload, and owns uploads.
+	turn    chan struct{}
+	uploads map[uploadKey]*upload
+
+	mu sync.Mutex
+	// trials holds, by disk ID, the updates whose services this leader has not seen serving since their snapshot.
+	trials map[string]trial
+}
+
+// New adds the history to a node's control plane.
+func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *backup.Service) *Service {
+	s := &Service{
+		h: h, places: places, disks: disks, backups: backups,
+		turn: make(chan struct{}, 1), uploads: map[uploadKey]*upload{}, trials: map[string]trial{},
+	}
+	s.updates = feature.Open[updates](h, records.Kind{
+		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls", Format: 2,
+	})
+	h.Homes(s.homes)
+	h.Reconcile(master.AppsChanged, s.prepareUpdates)
+	h.Reconcile(master.ReportsChanged|master.NodesChanged, s.watchTrials)
+	h.Reconcile(master.AppsChanged, s.backUpAll)
+	backups.Protected = s.backUpNow
+	return s
+}
+
+// ask sends a query about a disk to a node. Data that follows the reply is copied to w.
+func (s *Service) ask(ctx context.Context, node, id string, q mirror.Query, w io.Writer) (r mirror.Reply, err error) {
+	defer func() { err = backup.Explain(err, "node %s", s.nameOf(node)) }()
+	stream, err := s.h.Open(ctx, node, streamName, request{Query: q, Disk: id})
+	if err != nil {
+		return r, err
+	}
+	defer stream.Close()
+	limited := &io.LimitedReader{R: stream, N: maxReply}
+	in := bufio.NewReader(limited)
+	line, err := in.ReadBytes('\n')
+	if err == nil {
+		err = json.Unmarshal(line, &r)
+	}
+	if err == nil && w != nil {
+		limited.N = r.Length
+		_, err = io.CopyN(w, in, r.Length)
+	}
+	return r, err
+}
+
+func (s *Service) nameOf(node string) string {
+	n, _ := s.h.Cluster.Node(node) // zero if it was removed
+	return cmp.Or(n.Name, node)
+}
+
+func (s *Service) reachable(node string) bool {
+	n, err := s.h.Cluster.Node(node)
+	return err == nil && !n.Lost()
+}
+
+// part is the history on one node.
+type part struct {
+	chain.History
+	node string
+	err  error
+}
+
+// askAll sends a query to several nodes at once.
+func (s *Service) askAll(ctx context.Context, nodes []string, id string, q mirror.Query, timeout time.Duration) []part {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, api.Unavailablef("timed out after %s", timeout))
+	defer cancel()
+	parts := make([]part, len(nodes))
+	var asking sync.WaitGroup
+	for i, node := range nodes {
+		parts[i] = part{node: node, err: api.Unavailablef("node %s is lost", s.nameOf(node))}
+		if s.reachable(node) {
+			asking.Go(func() {
+				r, err := s.ask(ctx, node, id, q, nil)
+				parts[i].History, parts[i].err = r.History, err
+			})
+		}
+	}
+	asking.Wait()
+	return parts
+}
+
+func (s *Service) list(ctx context.Context, r disk.Record) []part {
+	return s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)
+}
+
+// loggers returns the nodes whose logs receive the disk's writes.
+func (s *Service) loggers(r disk.Record) (nodes []string, err error) {
+	if len(r.Copies) == 0 {
+		nodes = []string{r.Writer}
+	}
+	for _, c := range r.Copies {
+		if c.Current && s.reachable(c.Node) {
+			nodes = append(nodes, c.Node)
+		}
+	}
+	if len(nodes) == 0 {
+		err = api.Unavailablef("it has no current copy, and the copy keeps the history").WithHint("run `piccolo volume show` to see its state")
+	}
+	return nodes, err
+}
+
+// capture syncs the disk, and returns the logs that have all its writes. It pins that state unless name is empty.
+func (s *Service) capture(ctx context.Context, r disk.Record, name string) ([]part, error) {
+	nodes, err := s.loggers(r)
+	if err != nil {
+		return nil, err
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, markTimeout, api.Unavailablef("cannot sync the disk within %s", markTimeout))
+	defer cancel()
+	mark, err := s.ask(limited, r.Writer, r.ID, mirror.Query{Do: mirror.DoMark}, nil)
+	if err != nil {
+		return nil, err
+	}
+	parts := s.askAll(ctx, nodes, r.ID, mirror.Query{Do: mirror.DoReach, Mark: mark.Point.Stamp, Name: name}, markTimeout)
+	err = parts[0].err
+	if parts = slices.DeleteFunc(parts, func(p part) bool { return p.err != nil }); len(parts) == 0 {
+		return nil, err
+	}
+	return parts, nil
+}
+
+// VolumeSnapshot is a named state of a protected volume.
+type VolumeSnapshot struct {
+	Name string    `json:"name"`
+	Time time.Time `json:"time"`
+	// Nodes lists the names of the nodes that store it.
+	Nodes []string `json:"nodes"`
+}
+
+// TimeRange is a period to whose every second a protected volume can be restored.
+type TimeRange struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
+// VolumeHistory describes the earlier states of a protected volume.
+type VolumeHistory struct {
+	// Ranges and Snapshots are ordered by time.
+	Ranges    []TimeRange      `json:"ranges"`
+	Snapshots []VolumeSnapshot `json:"snapshots"`
+	// Bytes is the largest size of the history on a node, and Limit the size above which old history is deleted.
+	Bytes int64 `json:"bytes"`
+	Limit int64 `json:"limit"`
+	// Unreachable lists the names of the nodes that did not respond, and may have more.
+	Unreachable []string `json:"unreachable,omitempty"`
+}
+
+// Describe asks the nodes of a disk for its history.
+func (s *Service) Describe(ctx context.Context, r disk.Record) VolumeHistory {
+	return s.describe(r, s.list(ctx, r))
+}
+
+func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
+	h := VolumeHistory{Ranges: []TimeRange{}, Snapshots: []VolumeSnapshot{}, Limit: r.History}
+	var ranges []TimeRange
+	for _, p := range parts {
+		if h.Bytes = max(h.Bytes, p.Bytes); p.err != nil {
+			h.Unreachable = append(h.Unreachable, s.nameOf(p.node))
+		}
+		for _, c := range p.Chains {
+			ranges = append(ranges, s.rangeOf(r, p.node, c))
+		}
+		for _, pin := range p.Pins {
+			i := slices.IndexFunc(h.Snapshots, func(o VolumeSnapshot) bool { return o.Name == pin.Name })
+			if i < 0 {
+				i, h.Snapshots = len(h.Snapshots), append(h.Snapshots, VolumeSnapshot{Name: pin.Name, Time: timeOf(pin.Created)})
+			}
+			h.Snapshots[i].Nodes = append(h.Snapshots[i].Nodes, s.nameOf(p.node))
+		}
+	}
+	slices.SortFunc(h.Snapshots, func(a, b VolumeSnapshot) int { return a.Time.Compare(b.Time) })
+	slices.SortFunc(ranges, func(a, b TimeRange) int { return a.From.Compare(b.From) })
+	for _, next := range ranges {
+		if last := len(h.Ranges) - 1; last < 0 || next.From.After(h.Ranges[last].To) {
+			h.Ranges = append(h.Ranges, next)
+		} else if next.To.After(h.Ranges[last].To) {
+			h.Ranges[last].To = next.To
+		}
+	}
+	return h
+}
+
+// rangeOf returns the period that a chain covers. An idle disk's history reaches the present without any frame.
+func (s *Service) rangeOf(r disk.Record, node string, c chain.Chain) TimeRange {
+	to := max(c.Start.Time, c.End.Time, c.Until)
+	if nodes, _ := s.loggers(r); c.Until == 0 && slices.Contains(nodes, node) {
+		to = max(to, s.h.Now().UnixMilli())
+	}
+	return TimeRange{timeOf(c.Start.Time), timeOf(to)}
+}
+
+func timeOf(milliseconds int64) time.Time { return time.UnixMilli(milliseconds).UTC() }
+
+// Snapshot syncs a disk and names its state.
+func (s *Service) Snapshot(ctx context.Context, r disk.Record, name string) (VolumeSnapshot, error) {
+	parts := s.list(ctx, r)
+	if slices.ContainsFunc(s.describe(r, parts).Snapshots, func(o VolumeSnapshot) bool { return o.Name == name }) {
+		return VolumeSnapshot{}, api.Conflictf("snapshot %s already exists", name).WithHint("choose another name, or remove it with --rm")
+	}
+	for _, p := range parts {
+		if len(p.Pins) > 0 && len(p.Chains) > 1 && p.Bytes > r.History+r.History/8 {
+			return VolumeSnapshot{}, api.Conflictf("snapshots fill its history on node %s", s.nameOf(p.node)).
+				WithHint("remove some with --rm, or raise `history` in the Compose file")
+		}
+	}
+	parts, err := s.capture(ctx, r, name)
+	for _, made := range s.describe(r, parts).Snapshots {
+		if made.Name == name {
+			return made, nil
+		}
+	}
+	return VolumeSnapshot{}, cmp.Or(err, errors.New("the snapshot was removed meanwhile"))
+}
+
+// RemoveSnapshot removes a snapshot from the nodes that respond. Its state stays in the history until that is full.
+func (s *Service) RemoveSnapshot(ctx context.Context, r disk.Record, name string) error {
+	h := s.Describe(ctx, r)
+	if !slices.ContainsFunc(h.Snapshots, func(o VolumeSnapshot) bool { return o.Name == name }) {
+		return h.lacks("snapshot " + name + " not found")
+	}
+	var failures []error
+	for _, p := range s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: name}, markTimeout) {
+		if !slices.Contains(h.Unreachable, s.nameOf(p.node)) {
+			failures = append(failures, p.err)
+		}
+	}
+	return backup.Join(failures)
+}
+
+// lacks returns the error for something that the history does not have.
+func (h VolumeHistory) lacks(text string) *api.Error {
+	if len(h.Unreachable) > 0 {
+		text += "; no response from " + strings.Join(h.Unreachable, ", ")
+	}
+	return api.NotFoundf("%s", text).WithHint("run `piccolo volume show` to see the history")
+}
+
+// Covers describes the ranges in a time zone. It rounds inward to seconds, so that the times can be restored.
+func (h VolumeHistory) Covers(zone *time.Location, layout string) string {
+	var texts []string
+	for _, r := range h.Ranges {
+		if from := r.From.Add(time.Second - 1).Truncate(time.Second); !from.After(r.To) {
+			texts = append(texts, from.In(zone).Format(layout)+" to "+r.To.In(zone).Format(layout))
+		}
+	}
+	return cmp.Or(strings.Join(texts, ", "), "nothing yet")
+}

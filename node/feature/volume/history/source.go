@@ -1,0 +1,104 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+)
+
+// Source is a state of a disk, in a node's log or on a target.
+type Source struct {
+	// Time is that of the last write.
+	Time time.Time
+	// Disk is the disk's ID. A backup may be of an earlier disk of the same volume.
+	Disk string
+	// Node is the ID of the node that has the state, if it is not on a target.
+	Node string
+
+	// dirs has the directory of each volume by name. size is that of the image, and bytes estimates what read writes.
+	dirs        map[string]string
+	size, bytes int64
+	// read writes a base and its frames.
+	read func(context.Context, io.Writer) error
+}
+
+func dirsOf(r disk.Record) map[string]string {
+	dirs := map[string]string{}
+	for _, v := range r.Volumes {
+		dirs[v.Name] = v.Dir
+	}
+	return dirs
+}
+
+func (s *Service) inLog(r disk.Record, node string, c chain.Chain, at chain.Point) Source {
+	return Source{
+		Time: timeOf(cmp.Or(at.Time, c.Start.Time)), Disk: r.ID, Node: node, dirs: dirsOf(r), size: max(r.Size, c.Size),
+		read: func(ctx context.Context, w io.Writer) error {
+			_, err := s.ask(ctx, node, r.ID, mirror.Query{Do: mirror.DoReadAll, Chain: c, To: at.Position}, w)
+			return err
+		},
+	}
+}
+
+// Current returns the present state of a disk.
+func (s *Service) Current(ctx context.Context, r disk.Record) (Source, error) {
+	parts, err := s.capture(ctx, r, "")
+	if err != nil {
+		return Source{}, err
+	}
+	c, ok := parts[0].Growing()
+	if !ok {
+		return Source{}, chain.ErrGone
+	}
+	return s.inLog(r, parts[0].node, c, c.End), nil
+}
+
+// Named returns a snapshot.
+func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src Source, err error) {
+	parts, newest := s.list(ctx, r), int64(0)
+	for _, p := range parts {
+		for _, pin := range p.Pins {
+			for _, c := range p.Chains {
+				if pin.Name == name && pin.Created >= newest && c.Contains(pin.Position) {
+					src, newest = s.inLog(r, p.node, c, pin.Point), pin.Created
+				}
+			}
+		}
+	}
+	if src.read == nil {
+		return src, s.describe(r, parts).lacks(fmt.Sprintf("snapshot %.80q not found", name))
+	}
+	return src, nil
+}
+
+// At returns the last state from before a time. If several chains cover that time, the most advanced state wins: the
+// others are on a copy that was behind, or on a deposed writer.
+func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Source, err error) {
+	parts, best := s.list(ctx, r), chain.Point{}
+	for _, p := range parts {
+		for _, c := range p.Chains {
+			if covered := s.rangeOf(r, p.node, c); at.Before(covered.From) || at.After(covered.To) {
+				continue
+			}
+			found, failed := s.ask(ctx, p.node, r.ID, mirror.Query{Do: mirror.DoFind, Chain: c, Until: at.UnixMilli()}, nil)
+			if err = cmp.Or(err, failed); failed != nil {
+				continue
+			}
+			if src.read == nil || cmp.Or(cmp.Compare(found.Point.Epoch, best.Epoch), cmp.Compare(found.Point.Time, best.Time)) >= 0 {
+				src, best = s.inLog(r, p.node, c, found.Point), found.Point
+			}
+		}
+	}
+	if src.read == nil && err == nil {
+		h := s.describe(r, parts)
+		text := fmt.Sprintf("%s is outside its history, which covers %s", at.UTC().Format(time.RFC3339), h.Covers(time.UTC, time.RFC3339))
+		err = h.lacks(text).WithHint("choose another time, or restore a backup with --key")
+	}
+	return src, err
+}

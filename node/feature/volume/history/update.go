@@ -1,0 +1,252 @@
+package history
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+)
+
+const (
+	// keptUpdates is the number of updates whose snapshots are kept.
+	keptUpdates = 2
+	retryDelay  = time.Second
+)
+
+// updates is the stored record of a disk's updates.
+type updates struct {
+	// Revision is the only revision of the app whose new containers may use the disk.
+	Revision int `json:"revision"`
+	// Spec identifies the containers that write to the disk in that revision.
+	Spec string `json:"spec"`
+	// Snapshots is ordered from oldest to newest.
+	Snapshots []leftBy `json:"snapshots,omitempty"`
+}
+
+// leftBy is a snapshot of the data as the containers with a certain Spec left it.
+type leftBy struct {
+	Name string `json:"name"`
+	Spec string `json:"spec"`
+}
+
+// trial is an update whose new containers have not served yet. Only an unbroken observation can tell, so a new leader
+// or a failover ends it.
+type trial struct {
+	term     store.Term
+	epoch    uint64
+	app      workload.App
+	services []string
+	// before is the snapshot that preceded the update.
+	before leftBy
+}
+
+// usersOf returns the services of a revision that mount a disk, and a digest of their containers' specs.
+func usersOf(app workload.App, r disk.Record) (services []string, spec string) {
+	for _, d := range app.Data() {
+		if _, ok := r.Volume(d.Key); ok {
+			services = append(services, d.Services...)
+		}
+	}
+	services = slices.Compact(slices.Sorted(slices.Values(services)))
+	sum := sha256.New()
+	for _, name := range services {
+		fmt.Fprintln(sum, name, app.Service(name).Spec.Hash())
+	}
+	return services, fmt.Sprintf("%.12x", sum.Sum(nil))
+}
+
+func (s *Service) homes() map[string]workload.Home {
+	homes := map[string]workload.Home{}
+	for _, r := range s.disks.All() {
+		if row, ok := s.updates.Get(r.ID); ok {
+			for _, v := range r.Volumes {
+				homes[v.Key] = workload.Home{Revision: row.Value.Revision}
+			}
+		}
+	}
+	return homes
+}
+
+// prepareUpdates lets each app's revision use its disks.
+func (s *Service) prepareUpdates(ctx context.Context, term store.Term) (again time.Duration) {
+	disks := s.disks.All()
+	for _, row := range s.updates.All() {
+		if !slices.ContainsFunc(disks, func(r disk.Record) bool { return r.ID == row.Key }) {
+			_ = s.updates.Commit(ctx, s.updates.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term))) // the next step retries
+		}
+	}
+	for _, r := range disks {
+		for _, app := range s.h.Apps() {
+			if app.Name == r.App && s.prepareUpdate(ctx, term, r, app) != nil {
+				again = retryDelay
+			}
+		}
+	}
+	return again
+}
+
+// prepareUpdate takes a snapshot first if the revision replaces a container that uses the disk.
+func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Record, app workload.App) error {
+	row, known := s.updates.Get(r.ID)
+	next := updates{Revision: app.Revision, Snapshots: slices.Clone(row.Value.Snapshots)}
+	var services []string
+	if services, next.Spec = usersOf(app, r); known && next.Revision == row.Value.Revision && next.Spec == row.Value.Spec {
+		return nil
+	}
+	save := func(ctx context.Context) error {
+		return s.updates.Commit(ctx, s.updates.OpPut(r.ID, row.Revision, next, store.WithTerm(term)))
+	}
+	if !known || next.Spec == row.Value.Spec || r.Phase == state.Creating {
+		return save(ctx)
+	}
+	if s.Missing(r) {
+		return api.Unavailablef("the writer is missing") // its services cannot start anyway
+	}
+	hold, err := s.Hold(ctx, "taking a snapshot before the update", r)
+	if err != nil {
+		return err
+	}
+	defer hold.Release()
+	ctx = hold.Context()
+	if now, _ := s.updates.Get(r.ID); now.Revision != row.Revision {
+		return store.ErrConflict
+	}
+	made := leftBy{Name: s.SnapshotName("update"), Spec: row.Value.Spec}
+	kept, err := s.undoTrial(ctx, term, r, next.Spec, made.Name)
+	if err != nil {
+		s.warn(r, err, "cannot restore the data of the earlier revision")
+	}
+	if !kept {
+		_, err = s.capture(ctx, r, made.Name)
+	}
+	s.mu.Lock()
+	if delete(s.trials, r.ID); err == nil && !kept {
+		s.trials[r.ID] = trial{term, r.Epoch, app, services, made}
+	}
+	s.mu.Unlock()
+	if err == nil || kept {
+		next.Snapshots = append(next.Snapshots, made)
+	} else {
+		s.warn(r, err, "updating without a snapshot")
+	}
+	for ; len(next.Snapshots) > keptUpdates; next.Snapshots = next.Snapshots[1:] {
+		s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: next.Snapshots[0].Name}, listTimeout)
+	}
+	return save(ctx)
+}
+
+func (s *Service) warn(r disk.Record, err error, what string) {
+	s.h.Event("VolumeSnapshotFailed", "", fmt.Sprintf("app %s: volume %s: %s: %s", r.App, r.Volumes[0].Name, what, api.Classify(err).Message))
+}
+
+// undoTrial restores the snapshot of an update that was rolled back automatically before it served. It reports whether
+// it has kept the update's data as the snapshot name.
+func (s *Service) undoTrial(ctx context.Context, term store.Term, r disk.Record, spec, name string) (kept bool, err error) {
+	s.watchTrials(ctx, term)
+	s.mu.Lock()
+	t, ok := s.trials[r.ID]
+	s.mu.Unlock()
+	if record, rollout, _ := s.h.Rollout(r.App); !ok || !rollout.WentBack(record) || t.before.Spec != spec {
+		return false, nil
+	}
+	src, err := s.Named(ctx, r, t.before.Name)
+	if err != nil {
+		return false, err
+	}
+	image, err := s.Prepare(ctx, r, src, r.Writer)
+	if err != nil {
+		return false, err
+	}
+	defer image.Close()
+	name, err = image.Activate(ctx, name)
+	return name != "", err
+}
+
+// watchTrials ends the trials whose services may have been endpoints.
+func (s *Service) watchTrials(_ context.Context, term store.Term) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.trials, func(id string, t trial) bool {
+		intact := func(r disk.Record) bool { return r.ID == id && r.Epoch == t.epoch && s.reachable(r.Writer) }
+		return t.term != term || !slices.ContainsFunc(s.disks.All(), intact) || slices.ContainsFunc(s.h.Cluster.Instances(t.app.Name), t.served)
+	})
+	return 0
+}
+
+// served reports whether an instance is an endpoint, or may have been one. Without a health check, every run counts.
+func (t trial) served(i workload.InstanceStatus) bool {
+	if !slices.Contains(t.services, i.Service) {
+		return false
+	}
+	ran := i.State.Runs() || i.StartedAt != nil && (i.Failures > 0 || i.Revision == t.app.Revision)
+	return i.State == workload.StateHealthy || ran && !i.Checked(t.app.Service(i.Service).Spec.Health)
+}
+
+// RollBack restores the disks of an app to the state in which an earlier revision left them. It calls deploy once their
+// services have stopped. Disks whose services are the same in that revision stay as they are.
+func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() error) (notes []string, err error) {
+	var images []*Image
+	var disks []disk.Record
+	for _, r := range s.disks.All() {
+		row, _ := s.updates.Get(r.ID) // zero for a new disk
+		services, spec := usersOf(to, r)
+		if r.App != to.Name || len(services) == 0 || spec == row.Value.Spec {
+			continue
+		}
+		image, err := s.prepareRollBack(ctx, r, row.Value, spec)
+		if err != nil {
+			return nil, backup.Explain(err, "cannot roll back volume %s/%s", r.App, r.Volumes[0].Name)
+		}
+		defer image.Close()
+		images, disks = append(images, image), append(disks, r)
+	}
+	if len(disks) == 0 {
+		return nil, api.Conflictf("no service with a protected volume differs in revision %d", to.Revision).
+			WithHint("roll back without --with-data, and use `piccolo volume restore --at` for the data")
+	}
+	hold, err := s.Hold(ctx, "rolling back its data", disks...)
+	if err != nil {
+		return nil, err
+	}
+	defer hold.Release()
+	if err := deploy(); err != nil {
+		return nil, err
+	}
+	for i, r := range disks {
+		kept, err := images[i].Activate(hold.Context(), s.SnapshotName("restore"))
+		if row, _ := s.updates.Get(r.ID); err == nil {
+			_, row.Value.Spec = usersOf(to, r)
+			err = s.updates.Commit(ctx, s.updates.OpPut(r.ID, row.Revision, row.Value))
+		}
+		if err != nil {
+			return nil, backup.Explain(err, "the app was rolled back, but volume %s/%s may not be", r.App, r.Volumes[0].Name)
+		}
+		notes = append(notes, fmt.Sprintf("volume %s/%s has its state of %s; the later data is kept as snapshot %s",
+			r.App, r.Volumes[0].Name, images[i].Time.Format(time.RFC3339), kept))
+	}
+	return notes, nil
+}
+
+func (s *Service) prepareRollBack(ctx context.Context, r disk.Record, u updates, spec string) (*Image, error) {
+	for _, snapshot := range slices.Backward(u.Snapshots) {
+		if snapshot.Spec == spec {
+			src, err := s.Named(ctx, r, snapshot.Name)
+			if err != nil {
+				return nil, err
+			}
+			return s.Prepare(ctx, r, src, r.Writer)
+		}
+	}
+	return nil, api.NotFoundf("it has no snapshot from that revision: those of the last %d updates are kept", keptUpdates).
+		WithHint("roll back without --with-data, and use `piccolo volume restore --at` for the data")
+}

@@ -1,0 +1,233 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"path"
+	"slices"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	diskserver "piccolo.io/piccolo/node/feature/volume/disk/server"
+	"piccolo.io/piccolo/node/feature/volume/history"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+)
+
+// restoreProtected restores volumes that have copies, one disk at a time.
+func (s *server) restoreProtected(ctx context.Context, r RestoreRequest, volumes []place.Volume) (out []Restored, _ error) {
+	var failures []error
+	for len(volumes) > 0 {
+		x := &diskRestore{server: s, RestoreRequest: r, volume: volumes[0]}
+		var err error
+		x.disk, err = s.settled(x.volume)
+		volumes = slices.DeleteFunc(volumes[1:], func(v place.Volume) bool {
+			_, shares := x.disk.Volume(v.Key)
+			if shares && x.volume.Protection.Backup.To == "" {
+				x.volume = v
+			}
+			return shares
+		})
+		done := Restored{Volume: x.volume.Ref(), Skipped: x.skip(err)}
+		if done.Skipped != "" {
+			out = append(out, done)
+			continue
+		}
+		if err == nil {
+			err = backup.Explain(x.run(ctx, &done), "cannot restore %s", x.volume.Ref())
+		}
+		switch failures = append(failures, err); {
+		case err != nil:
+		case r.As != "":
+			out = append(out, done)
+		default:
+			for _, v := range x.disk.Volumes {
+				done.Volume = x.disk.App + "/" + v.Name
+				out = append(out, done)
+			}
+		}
+	}
+	return out, backup.Join(failures)
+}
+
+// diskRestore is the restore of the disk that has a volume.
+type diskRestore struct {
+	*server
+	RestoreRequest
+	volume place.Volume
+	disk   disk.Record
+}
+
+// skip returns why --all must leave the disk alone, or "". unsettled is the error of server.settled.
+func (x *diskRestore) skip(unsettled error) string {
+	switch {
+	case !x.All:
+		return ""
+	case unsettled != nil:
+		return "it is still being set up"
+	case !x.history.Missing(x.disk):
+		return "its data is present"
+	}
+	for _, c := range x.disk.Copies {
+		if n, err := x.Cluster.Node(c.Node); err == nil && !n.Lost() && x.disks.Status(n.ID, x.disk.ID).Usable {
+			return "node " + n.Name + " has a copy: see `piccolo volume takeover`"
+		}
+	}
+	if x.From == "" && x.volume.Protection.Backup.To == "" {
+		return "its data is missing, and it has no backups"
+	}
+	return ""
+}
+
+func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // closes the target
+	src, err := x.source(ctx)
+	if err != nil {
+		return err
+	}
+	node, err := x.destination()
+	if err != nil {
+		return err
+	}
+	n, err := x.Cluster.Node(node)
+	if err != nil {
+		return err
+	}
+	done.Node, done.Time = n.Name, src.Time
+	if x.As != "" || src.Disk != x.disk.ID {
+		return x.copyFiles(ctx, src, n.ID, done)
+	}
+	image, err := x.history.Prepare(ctx, x.disk, src, n.ID)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	hold, err := x.history.Hold(ctx, "restoring its data", x.disk)
+	if err != nil {
+		return err
+	}
+	defer hold.Release()
+	if x.All && !x.history.Missing(x.disk) {
+		return api.Conflictf("its node has returned meanwhile")
+	}
+	done.Snapshot, err = image.Activate(hold.Context(), x.history.SnapshotName("restore"))
+	return err
+}
+
+// source finds the requested state. A connection to a target lasts until ctx ends.
+func (x *diskRestore) source(ctx context.Context) (src history.Source, err error) {
+	switch local := x.From == "" && x.Key == "" && !x.All; {
+	case x.Snapshot != "":
+		return x.history.Named(ctx, x.disk, x.Snapshot)
+	case local && !x.At.IsZero():
+		return x.history.At(ctx, x.disk, x.At)
+	case local:
+		return src, api.Invalidf("no state is selected").WithHint("use --at or --snapshot for its history, or --key for its backups")
+	}
+	key, err := x.recoveryKey()
+	if err != nil {
+		return src, err
+	}
+	target := cmp.Or(x.From, x.volume.Protection.Backup.To)
+	if target == "" {
+		return src, api.Invalidf("it has no backup target").WithHint("use --from to name one, or omit --key to use its history")
+	}
+	st, err := x.backups.Open(ctx, target)
+	if err != nil {
+		return src, err
+	}
+	context.AfterFunc(ctx, st.Close)
+	return x.history.InBackup(ctx, st, key, x.disk, x.volume.Name, x.At)
+}
+
+// destination returns the ID or name of the node that receives the data.
+func (x *diskRestore) destination() (string, error) {
+	if x.As != "" && x.Node != "" {
+		return x.Node, nil
+	}
+	candidates := []string{x.disk.Writer}
+	if x.history.Missing(x.disk) {
+		candidates = (&move{server: x.server}).candidates(x.volume)
+		for _, v := range x.together(x.volume) {
+			allowed := (&move{server: x.server}).candidates(v)
+			candidates = slices.DeleteFunc(candidates, func(id string) bool { return !slices.Contains(allowed, id) })
+		}
+	}
+	if x.Node == "" && len(candidates) > 0 {
+		return candidates[0], nil
+	} else if x.Node == "" {
+		return "", api.Conflictf("its services cannot run on any node").
+			WithHint("join a node that satisfies the services' pin, constraints, platform and reservations")
+	}
+	n, err := x.Cluster.Node(x.Node)
+	if err == nil && !slices.Contains(candidates, n.ID) {
+		err = api.Conflictf("its services cannot use node %s", n.Name).WithHint("omit --node, and use `piccolo volume move` afterward")
+	}
+	return n.ID, err
+}
+
+// copyFiles restores files instead of an image: into a new volume, or from the backup of a disk that was deleted.
+func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node string, done *Restored) error {
+	image, err := x.history.Open(ctx, x.disk, src, node)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	stage := func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
+		r, w := io.Pipe()
+		defer r.Close()
+		go func() { _ = w.CloseWithError(image.Export(ctx, volume, w)) }()
+		return transfer.On(x.Host, node).Stage(ctx, into, r, transfer.Options{})
+	}
+	if x.As != "" {
+		done.Volume, err = x.newVolume(ctx, node, x.disk.App, x.As, func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
+			return stage(ctx, x.volume.Name, into)
+		})
+		return err
+	}
+	done.Snapshot, err = x.replaceFiles(ctx, x.disk, x.disk.Volumes, "restore", stage)
+	return err
+}
+
+// replaceFiles replaces volumes on a mounted disk with what stage extracts, and returns the snapshot of the state before.
+func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk.Volume, kind string,
+	stage func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error),
+) (kept string, err error) {
+	hold, err := s.history.Hold(ctx, "replacing its data", d)
+	if err != nil {
+		return "", err
+	}
+	defer hold.Release()
+	ctx, kept = hold.Context(), s.history.SnapshotName(kind)
+	if !s.disks.Status(d.Writer, d.ID).Mounted || s.history.Missing(d) {
+		return "", api.Unavailablef("its disk is not mounted").WithHint("run `piccolo volume show` to see its state")
+	}
+	if err := s.history.Keep(ctx, d, kept); err != nil {
+		return "", err
+	}
+	staged := make([]*transfer.Staged, len(volumes))
+	for i, v := range volumes {
+		if staged[i], err = stage(ctx, v.Name, mounted(d, v)); err != nil {
+			_ = s.history.RemoveSnapshot(context.WithoutCancel(ctx), d, kept) // nothing has changed
+			return "", err
+		}
+		defer staged[i].Discard(ctx)
+	}
+	for i, v := range volumes {
+		if _, err := staged[i].Commit(ctx); err != nil {
+			return "", err
+		}
+		if err := transfer.On(s.Host, d.Writer).RemoveOld(ctx, mounted(d, v)); err != nil {
+			return "", err
+		}
+	}
+	return kept, nil
+}
+
+// mounted returns the place of a volume on its disk's writer.
+func mounted(d disk.Record, v disk.Volume) transfer.Place {
+	return transfer.Place{Path: path.Join(diskserver.MountDir(d.ID), v.Dir)}
+}
