@@ -146,8 +146,8 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 		}
 		if err != nil {
 			c.opts.Logger.Warn("cannot start or stop the disk service", "error", err)
-			if !outdated && !idle {
-				c.update(unavailable(disks, err), start)
+			if !outdated && !idle && !unit.Stopping() {
+				c.update(c.unavailable(disks, err), start)
 			}
 			wake.Sleep(ctx, pause)
 			pause = min(2*pause, lastRetry)
@@ -156,10 +156,11 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 }
 
 // unavailable returns the views of disks that have no service.
-func unavailable(disks []Disk, err error) map[string]view {
+func (c *Client) unavailable(disks []Disk, err error) map[string]view {
 	views := map[string]view{}
 	for _, d := range disks {
-		views[d.Record.ID] = view{Status: state.Status{ID: d.Record.ID, Problem: err.Error()}, Unknown: true}
+		status := state.Status{ID: d.Record.ID, Failed: d.Record.Writer == c.opts.Node, Problem: err.Error()}
+		views[status.ID] = view{Status: status, Unknown: true}
 	}
 	return views
 }

@@ -62,8 +62,6 @@ type device struct {
 	memory     []byte
 	// epoch is the epoch in which the device was attached. It must fail before another one begins.
 	epoch uint64
-	// ended is closed when the kernel has ended the connection.
-	ended chan struct{}
 	// using is held for reading while a request uses the backend, which is nil if the device started as failed.
 	using   sync.RWMutex
 	backend backend
@@ -80,7 +78,7 @@ func openDevice(name string, connection, memory *os.File, epoch uint64) (*device
 	} else if err == nil && info.Size() != memorySize {
 		err = errors.New("unknown size")
 	}
-	d := &device{name: name, connection: connection, ended: make(chan struct{})}
+	d := &device{name: name, connection: connection}
 	if err == nil {
 		d.memory, err = unix.Mmap(int(memory.Fd()), 0, memorySize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
 	}
@@ -145,7 +143,6 @@ func (d *device) serve() {
 		workers.Go(func() { d.serveSlot(d.memory[pageSize+i*slotSize:][:slotSize]) })
 	}
 	workers.Wait()
-	close(d.ended)
 }
 
 // serveSlot first finishes the predecessor's request. A finished request is never executed again, because a later write

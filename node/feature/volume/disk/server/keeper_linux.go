@@ -88,7 +88,7 @@ func (k *keeper) view() view {
 	k.mu.Lock()
 	engine, d, drained, problem, portProblem := k.engine, k.device, k.drained, k.problem, k.portProblem
 	k.mu.Unlock()
-	v := view{Status: state.Status{ID: k.id}}
+	v := view{Status: state.Status{Failed: keep && problem != "" && want.Record.Writer == k.node}}
 	if engine != nil {
 		v = view{Status: engine.Status(), Record: engine.Record(), Size: engine.Size()}
 		v.Serve = keep && v.Record.Writer == k.node && v.Record.Phase != state.Releasing

@@ -1,0 +1,220 @@
+//go:build lab && long
+
+package system
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/scripts/lab/postgres"
+)
+
+// smallDisk takes the app's name, its placement constraints, the number of copies and the size.
+const smallDisk = `
+name: %s
+services:
+  web:
+    image: localhost/web:1
+    healthcheck: {disable: true}
+    volumes: [data:/data]
+    deploy: {placement: {constraints: [%s]}}
+volumes:
+  data: {x-piccolo: {copies: %d, size: %s, history: 256M}}
+`
+
+const (
+	diskPID = `$(systemctl show -P MainPID piccolo-disk)`
+	// killDisk kills the disk service and waits for its successor.
+	killDisk = `old=` + diskPID + `; kill -9 $old; until [ ` + diskPID + ` != $old ] && systemctl -q is-active piccolo-disk; do sleep 0.05; done`
+	// lastBoot prints what the disk units logged before the last boot.
+	lastBoot = `journalctl --namespace '*' -o cat -u piccolo-disk -u piccolo-disk-mounts`
+)
+
+// diskLab is a master and a sub with PostgreSQL on a protected volume. With two boards, the writer is on the master.
+type diskLab struct {
+	*cluster
+	client *postgres.Client
+}
+
+// TestDiskService restarts, upgrades, shuts down and removes the disk service under PostgreSQL.
+func TestDiskService(t *testing.T) {
+	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 1, lab.Options{Base: "bookworm", DataMB: 4096}), t: t}}
+	f.Add(lab.Options{Base: "trixie", DataMB: 4096})
+	f.enrol(1)
+	f.expect(f.Board(1), fails(4), "systemctl", "status", "piccolo-disk")
+	hosts := &lab.Cluster{Script: f.Script, Hosts: []*lab.Host{f.Host(1, 0), f.Host(2, 0)}}
+	d := diskLab{f.cluster, &postgres.Client{Database: postgres.Database{Lab: hosts, App: "pg"}}}
+	d.must(postgres.LoadImage(t.Context(), hosts, hosts.Hosts))
+	d.must(d.client.Deploy(t.Context(), "", "{x-piccolo: {copies: 1, size: 512M, history: 512M}}"))
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { d.client.Run(ctx) })
+	stop := func() { cancel(); running.Wait(); hosts.Hosts[0].Close() }
+	defer stop()
+
+	d.restarts()
+	d.threeDisks()
+	d.shutdowns()
+	stop()
+	lost, err := d.client.Lost(t.Context(), d.client.Commits())
+	if len(lost) > 0 || err != nil {
+		t.Errorf("lost %d acknowledged commits: %v", len(lost), err)
+	}
+	d.must(d.client.Check(t.Context()))
+
+	for _, b := range f.Boards() { // a copy, then a writer with its containers
+		b.Exec("systemctl", "stop", "piccolo")
+		f.piccolo(b, ok(), "reset --yes")
+		f.expect(b, ok(`^3 0 0\s*$`), "sh", "-c", `echo $(ls /var/lib/piccolo/disks/*/image | wc -l) `+
+			`$(grep -c piccolo-volumes /proc/1/mountinfo) $(ls /run/systemd/system | grep -c piccolo-disk)`)
+	}
+}
+
+func (d diskLab) must(err error) {
+	d.t.Helper()
+	if err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// commits waits for a new commit, and returns the server that acknowledged it.
+func (d diskLab) commits() postgres.Server {
+	d.t.Helper()
+	last, err := d.client.Await(d.t.Context(), emulated)
+	d.must(err)
+	return last.Server
+}
+
+func (d diskLab) protected() {
+	d.t.Helper()
+	_, err := d.client.Protected(d.t.Context(), emulated)
+	d.must(err)
+}
+
+// restarts checks that PostgreSQL notices neither a restart, a kill nor an upgrade of the service.
+func (d diskLab) restarts() {
+	d.protected()
+	b, server := d.Board(1), d.commits()
+	step := func(what string, times int, b *lab.Board, script string) {
+		first := len(d.client.Commits())
+		for range times {
+			b.Exec("sh", "-c", script)
+			if now := d.commits(); now != server {
+				d.t.Fatalf("%s: PostgreSQL was restarted: %v", what, now)
+			}
+		}
+		d.t.Logf("%s: the longest stall was %s", what, postgres.LongestGap(d.client.Commits()[first-1:]))
+	}
+	step("restart", 20, b, "systemctl restart piccolo-disk")
+	step("kill", 20, b, killDisk)
+	step("restart of the copy", 3, d.Board(2), "systemctl restart piccolo-disk")
+	step("restart of the daemon", 1, b, "systemctl restart piccolo")
+	step("upgrade", 1, b, `cd /usr/local/bin; cp piccolo new; sync new; mv new piccolo; systemctl restart piccolo
+		for i in $(seq 600); do [ /proc/`+diskPID+`/exe -ef piccolo ] && exit; sleep 0.1; done; exit 1`)
+	d.expect(b, fails(1), "sh", "-c", `podman logs $(podman ps -q --filter label=io.piccolo.app=pg) 2>&1 | grep -E 'ERROR|PANIC'`)
+}
+
+// threeDisks checks the service's memory after each disk has been written to.
+func (d diskLab) threeDisks() {
+	for _, name := range []string{"second", "third"} {
+		d.deploy(fmt.Sprintf(smallDisk, name, "", 1, "128M"), ok())
+	}
+	d.Board(1).Exec("sh", "-ec", `for dir in /run/piccolo-volumes/*/; do
+		dd if=/dev/urandom of=$dir/bulk bs=1M count=60 conv=fsync status=none; rm $dir/bulk; done`)
+	for _, b := range d.Boards() {
+		text := b.Exec("sh", "-c", `awk '/^Rss(Anon|Shmem)/ { sum += $2 } END { print sum }' /proc/`+diskPID+`/status`)
+		kb, err := strconv.Atoi(strings.TrimSpace(text))
+		if d.t.Logf("%s: the disk service has %d kB of anonymous and shared memory", b.Name, kb); err != nil || kb > 25<<10 {
+			d.t.Errorf("want at most 25 MB: %v", err)
+		}
+	}
+}
+
+// shutdowns checks that systemd never has to give up on the disks, whether or not the copy responds.
+func (d diskLab) shutdowns() {
+	b := d.Board(1)
+	for _, cut := range []bool{false, true} {
+		d.protected()
+		d.commits()
+		if cut {
+			b.Exec("systemctl", "stop", "piccolo") // no master can release the copy
+			d.Board(2).Unplug()
+		}
+		before := len(b.Exec("sh", "-c", lastBoot))
+		b.Reboot()
+		d.Board(2).Plug()
+		b.Do("systemctl", "is-system-running", "--wait")
+		said := b.Exec("sh", "-c", lastBoot)[before:]
+		if !strings.Contains(said, "Stopped piccolo-disk.service") || strings.Contains(said, "Failed") || !cut && strings.Contains(said, "in time") {
+			d.t.Errorf("the disks did not stop cleanly (copy unreachable: %v):\n%s", cut, said)
+		}
+		d.client.Lab.Hosts[0].Close()
+		d.commits()
+	}
+}
+
+// pressure writes and verifies a file while other processes run out of memory and the disk service is killed.
+const pressure = `
+cd /run/piccolo-volumes/*/
+head -c 8M /dev/urandom >/var/sample
+for round in 1 2 3; do
+  (echo 1000 >/proc/self/oom_score_adj; exec tail /dev/zero) &
+  for i in 1 2 3 4 5 6 7 8; do cat /var/sample; done >file
+  ` + killDisk + `
+  sync file
+  wait || true
+done
+`
+
+// verify reads the file past the page cache.
+const verify = `cd /run/piccolo-volumes/*/ && for i in 0 1 2 3 4 5 6 7; do
+  dd if=file iflag=direct bs=8M skip=$i count=1 status=none | cmp - /var/sample || exit; done; echo equal`
+
+// TestDiskOnRealKernel runs a mounted disk on the emulated board with 512 MB.
+func TestDiskOnRealKernel(t *testing.T) {
+	if os.Getenv("PICCOLO_BIN") == "" {
+		if out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "bin/piccolo-arm64").CombinedOutput(); err != nil {
+			t.Fatalf("build piccolo for arm64: %v\n%s", err, out)
+		}
+	}
+	c := start(t, lab.Up(t, 1, lab.Options{}), 1)
+	join, err := c.joinLine()
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := c.Add(lab.Options{Base: "arm64"})
+	b.Load()
+	b.Clock(0)
+	b.Exec(append(join, "--link", "wan")...)
+	c.states(emulated, isReady, c.Boards()...)
+	running := func() { c.t.Helper(); c.prints(b, "small-web", "podman ps --format '{{.Names}}'") }
+	c.deploy(fmt.Sprintf(smallDisk, "small", "node.hostname==board2", 0, "128M"), ok(), "--detach")
+	running()
+
+	c.deploy(fmt.Sprintf(smallDisk, "small", "node.hostname==board2", 0, "256M"), ok(), "--detach")
+	c.prints(b, "grown", `[ $(df -m --output=size /run/piccolo-volumes/*/ | tail -n 1) -gt 200 ] && echo grown`)
+	t.Log("the disk has grown")
+
+	b.Exec("sh", "-ec", pressure+"sync /var/sample")
+	c.expect(b, ok("equal"), "sh", "-c", verify)
+	c.expect(b, ok("Killed process"), "dmesg")
+	c.expect(b, fails(1), "sh", "-c", "dmesg | grep -E 'blocked for|I/O error|EXT4-fs error'")
+	c.expect(b, fails(1), "sh", "-c", lastBoot+" | grep IO_FLUSHER")
+	t.Log("the disk has survived memory pressure")
+
+	b.Exec("sh", "-c", "cp /var/sample $(echo /run/piccolo-volumes/*/)unsynced")
+	b.Reboot()
+	said := b.Exec("sh", "-c", lastBoot+" --boot=-1 --lines=8")
+	if !strings.Contains(said, "Stopped piccolo-disk.service") || strings.Contains(said, "in time") {
+		t.Errorf("the disks did not stop cleanly:\n%s", said)
+	}
+	running()
+	c.expect(b, ok("equal"), "sh", "-c", "cmp /var/sample /run/piccolo-volumes/*/unsynced && "+verify)
+}
