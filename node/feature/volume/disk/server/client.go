@@ -362,9 +362,3 @@ func (c *Client) Live(ctx context.Context, id string) (Live, error) {
 func (c *Client) Sync(ctx context.Context, id string) error {
 	return c.run(ctx, step{Do: doSync, ID: id})
 }
-
-// CopyOut copies a directory of a mounted disk to the host path to, which appears only when the copy is whole and synced.
-// If to exists and is not an empty directory, it is renamed first and kept.
-func (c *Client) CopyOut(ctx context.Context, id, name, to string) error {
-	return c.run(ctx, step{Do: doCopyOut, ID: id, Dirs: []Dir{{Name: name}}, To: to})
-}

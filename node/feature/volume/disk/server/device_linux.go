@@ -65,6 +65,8 @@ type device struct {
 	// using is held for reading while a request uses the backend, which is nil if the device started as failed.
 	using   sync.RWMutex
 	backend backend
+	// broken is called when a write or flush has failed, and with it the device.
+	broken func()
 	// progress increases when a write or flush starts and when it ends, so it is odd while one is waiting.
 	progress atomic.Uint64
 }
@@ -180,7 +182,10 @@ func (d *device) answer(slot []byte) uint32 {
 		}
 		switch {
 		case err != nil:
-			errno = unix.EIO
+			// After a lost write, ext4 stays read-only until it is mounted again.
+			if errno = unix.EIO; opcode != fuseRead && word(d.memory, failedAt).CompareAndSwap(0, 1) && d.broken != nil {
+				go d.broken()
+			}
 		case opcode == fuseRead:
 			at, length = readReplyAt, n
 		case opcode == fuseWrite:

@@ -188,8 +188,7 @@ func (k *keeper) adopt(engine *mirror.Disk) {
 		return
 	}
 	if engine != nil && engine.Record().Writer == k.node && engine.Record().Epoch == d.epoch {
-		d.backend = engine
-		k.update(func() { k.device = d })
+		k.connect(d, engine)
 	} else {
 		d.fail()
 	}
@@ -307,8 +306,20 @@ func (k *keeper) attach(connection *os.File) (view, error) {
 		d.close()
 		return v, err
 	}
-	d.backend = engine
-	k.update(func() { k.device = d })
+	k.connect(d, engine)
 	go k.serve(d)
 	return v, nil
+}
+
+// connect makes d the disk's device.
+func (k *keeper) connect(d *device, engine *mirror.Disk) {
+	d.backend = engine
+	d.broken = func() {
+		k.changing.Lock()
+		defer k.changing.Unlock()
+		if _, current := k.parts(); current == d {
+			k.fail()
+		}
+	}
+	k.update(func() { k.device = d })
 }

@@ -130,6 +130,20 @@ func TestReadsPassAWaitingFlush(t *testing.T) {
 	}
 }
 
+func TestFailedFlushFailsTheDevice(t *testing.T) {
+	k := newKernel(t)
+	d, broken := k.open(), make(chan struct{})
+	d.broken = func() { close(broken) }
+	k.serve(d)
+	k.send(fuseFsync, 1)
+	<-k.disk.flushing
+	k.disk.fails <- struct{}{}
+	k.expect(1, unix.EIO)
+	<-broken
+	k.send(fuseWrite, 2)
+	k.expect(2, unix.EIO)
+}
+
 func TestSuccessorFinishesARequest(t *testing.T) {
 	for name, c := range map[string]struct {
 		before func(d *device, slot []byte)
@@ -245,16 +259,17 @@ func TestPeers(t *testing.T) {
 	}
 }
 
-func TestCopyTreeKeepsWhatItReplaces(t *testing.T) {
-	from, parent := t.TempDir(), t.TempDir()
-	must(0, os.WriteFile(from+"/new", nil, 0o600))
-	must(0, errors.Join(os.MkdirAll(parent+"/to/old", 0o700), os.MkdirAll(parent+"/.to.copying/partial", 0o700)))
-	if err := copyTree(t.Context(), from+"/missing", parent+"/to"); err == nil || !exists(parent+"/to/old") {
-		t.Fatalf("copying a missing directory returned %v", err)
+func TestMakeDirCopiesOnce(t *testing.T) {
+	from, root := t.TempDir(), t.TempDir()
+	must(0, errors.Join(os.Mkdir(from+"/first", 0o700), os.MkdirAll(root+"/.db.copying/partial", 0o700)))
+	if err := makeDir(t.Context(), root+"/db", from+"/missing"); err == nil || exists(root+"/db") {
+		t.Fatalf("a missing source must not become an empty directory, but got %v", err)
 	}
-	must(0, copyTree(t.Context(), from, parent+"/to"))
-	entries := must(os.ReadDir(parent))
-	if len(entries) != 2 || len(must(os.ReadDir(parent+"/to"))) != 1 || !exists(parent+"/to/new") || !exists(parent+"/"+entries[1].Name()+"/old") {
+	must(0, os.MkdirAll(root+"/.db.copying/partial", 0o700))
+	must(0, makeDir(t.Context(), root+"/db", from))
+	must(0, os.Mkdir(from+"/later", 0o700))
+	must(0, makeDir(t.Context(), root+"/db", from))
+	if entries := must(os.ReadDir(root + "/db")); len(entries) != 1 || entries[0].Name() != "first" {
 		t.Errorf("got %v", entries)
 	}
 }

@@ -39,7 +39,6 @@ type step struct {
 	Do   string `json:"do"`
 	ID   string `json:"id,omitempty"`
 	Dirs []Dir  `json:"dirs,omitempty"`
-	To   string `json:"to,omitempty"`
 	// Device is the device that the Client last saw. It only distinguishes a new step from a repeated one.
 	Device  string          `json:"-"`
 	Options *installOptions `json:"options,omitempty"`
@@ -51,7 +50,6 @@ const (
 	doMount     = "mount"
 	doUnmount   = "unmount"
 	doSync      = "sync"
-	doCopyOut   = "copy-out"
 )
 
 type installOptions struct {

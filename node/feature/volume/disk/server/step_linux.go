@@ -78,8 +78,6 @@ func Step(ctx context.Context, text string) error {
 		return errors.New("the disk is not mounted on this node")
 	case s.Do == doSync:
 		return syncFS(MountDir(s.ID))
-	case s.Do == doCopyOut && len(s.Dirs) == 1 && filepath.IsAbs(s.To):
-		return copyTree(ctx, filepath.Join(MountDir(s.ID), s.Dirs[0].Name), filepath.Clean(s.To))
 	}
 	return fmt.Errorf("invalid step %q", s.Do)
 }
@@ -303,54 +301,31 @@ func makeDir(ctx context.Context, path, from string) error {
 	_, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && from != "":
-		return copyTree(ctx, from, path)
+		err = copyTree(ctx, from, path)
 	case errors.Is(err, fs.ErrNotExist):
 		err = os.Mkdir(path, 0o755)
 	}
 	if err != nil {
 		return err
 	}
-	return disk.SyncDir(filepath.Dir(path)) // an interrupted step may not have synced it
+	return disk.SyncDir(filepath.Dir(path)) // also if it exists: an interrupted step may not have synced it
 }
 
-// copyTree copies from to the path to, which appears only when the copy is whole and synced. Data at that path is kept
-// under another name.
+// copyTree copies from to the path to, which appears only when the copy is whole and synced.
 func copyTree(ctx context.Context, from, to string) error {
-	parent := filepath.Dir(to)
-	from, err := filepath.EvalSymlinks(from)
-	if err == nil {
-		err = os.MkdirAll(parent, 0o755)
-	}
-	if err != nil {
-		return fmt.Errorf("cannot copy the data: %w", err)
-	}
-	dir, err := os.Open(parent)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil { // an earlier copy may still be running
-		return err
-	}
-	staged := filepath.Join(parent, "."+filepath.Base(to)+".copying")
+	staged := filepath.Join(filepath.Dir(to), "."+filepath.Base(to)+".copying")
 	defer os.RemoveAll(staged)
-	if err = os.RemoveAll(staged); err == nil {
-		err = command(ctx, "cp", "-a", "--no-target-directory", "--", from, staged)
+	resolved, err := filepath.EvalSymlinks(from)
+	if err = errors.Join(err, os.RemoveAll(staged)); err == nil {
+		err = command(ctx, "cp", "-a", "--no-target-directory", "--", resolved, staged)
 	}
 	if err == nil {
-		err = syncFS(parent)
-	}
-	if err == nil && exists(to) && unix.Rmdir(to) != nil {
-		kept := to + ".kept-" + time.Now().UTC().Format("20060102-150405")
-		err = unix.Renameat2(unix.AT_FDCWD, to, unix.AT_FDCWD, kept, unix.RENAME_NOREPLACE)
-	}
-	if err == nil {
-		err = os.Rename(staged, to)
+		err = syncFS(filepath.Dir(to))
 	}
 	if err != nil {
 		return fmt.Errorf("cannot copy %s: %w", from, err)
 	}
-	return dir.Sync()
+	return os.Rename(staged, to)
 }
 
 // release unmounts a disk. Its containers are killed if the device has failed. Otherwise they must have stopped.
