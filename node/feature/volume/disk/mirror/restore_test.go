@@ -1,0 +1,75 @@
+package mirror
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+)
+
+func TestRestoreSurvivesAPowerCut(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes over a second")
+	}
+	// A restore stores the state three times, with four file operations each.
+	for i := range int64(18) {
+		to, operation := []string{"writer", "copy", "empty node"}[i%3], 2+i/3*2
+		t.Run(fmt.Sprintf("on the %s at operation %d", to, operation), func(t *testing.T) {
+			c, n, b := pair(t, mib)
+			c.fill(c.writer(), 0, mib)
+			c.equal()
+			c.setMaster(false)
+			if to != "writer" {
+				n = b
+			}
+			if to == "empty node" {
+				c.must(n.stop())
+				c.must(os.RemoveAll(n.dir))
+				n.start()
+			}
+			want := noise(mib / 2) // the disk has grown since
+			c.must(os.WriteFile(filepath.Join(n.dir, RestorePrefix+"x"), want, 0o600))
+			c.edit(func(r *state.Record) {
+				r.Promote(n.id, false)
+				r.Restore = "x"
+			})
+			n.process.Load().fuse.Store(operation)
+			_ = c.disk(n.id).Apply(c.current())
+			n.powerCut(seeded())
+			n.start()
+			c.setMaster(true)
+			c.expect(c.writer(), 0, append(want, make([]byte, mib/2)...))
+
+			written := c.fill(c.writer(), 0, blockSize)
+			n.reboot()
+			c.expect(c.writer(), 0, written)
+			c.equal()
+		})
+	}
+}
+
+func TestWriterKeepsSnapshotsWhileItsCopyIsAway(t *testing.T) {
+	c, _, b := pair(t, mib)
+	w, images := c.writer(), map[string][]byte{}
+	c.must(b.stop())
+	var last Reply
+	for _, name := range []string{"first", "second"} {
+		images[name] = c.fill(w, 0, mib)
+		c.must(w.Answer(t.Context(), Query{Do: DoKeep, Name: name}, func(r Reply, _ ...io.Reader) error {
+			last = r
+			return nil
+		}))
+	}
+	if len(last.Pins) != 2 || !w.Status().Keeps {
+		t.Fatalf("got %+v", last)
+	}
+	for _, pin := range last.Pins {
+		if !bytes.Equal(c.restore(w, pin.Point), images[pin.Name]) {
+			t.Errorf("snapshot %q has other data", pin.Name)
+		}
+	}
+}
