@@ -26,7 +26,7 @@ func (a *app) shortCommands() []command {
 			c.run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
 				if c.Bool("volumes") {
 					return api.Invalidf("piccolo does not delete volumes").
-						WithHint("omit --volumes; to delete a volume, find its node with `piccolo volume ls` and run `podman volume rm` there")
+						WithHint("omit --volumes; to delete a volume, find it with `piccolo volume ls` and run `piccolo volume rm`")
 				}
 				return remove(c, conn, args)
 			}

@@ -38,6 +38,7 @@ func TestVolumes(t *testing.T) {
 	want := map[string]string{}
 	for _, dir := range []string{notesData, notesFiles} {
 		transfertest.Fill(t, onBoard(one, dir))
+		one.Exec("sh", "-c", "chown 1234:5678 "+dir+" && chmod 2750 "+dir)
 		want[dir] = transfertest.Describe(t, onBoard(one, dir))
 	}
 	same := func(b *lab.Board, dir string) {

@@ -126,7 +126,7 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 	}
 	out.Node = n.Name
 	out.Replaced, err = transfer.On(s.Host, n.ID).Import(hold.Context(), v.Place, r.From, transfer.Options{Strip: r.Strip})
-	if err == nil && len(nodes) == 0 {
+	if err == nil && len(nodes) == 0 && !v.Place.Definition.Floating {
 		err = hold.Set(n.ID, v.Data)
 	}
 	return out, err

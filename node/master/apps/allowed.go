@@ -59,7 +59,7 @@ func (m *Manager) staysWithVolumes(app workload.App) error {
 	if x == nil {
 		return nil
 	}
-	return refusef("allow "+x.Node.Name+` again, or move the data first: see "Moving a volume" in /usr/local/share/piccolo/docs/apps.md`, "%w",
+	return refusef("allow "+x.Node.Name+" again, or move the data first with `piccolo volume move`", "%w",
 		topology.Invalidf("%s cannot move: its volume %s is on %s, which %s", x.Service, x.Volume, x.Node.Name, x.Why))
 }
 

@@ -95,7 +95,7 @@ func (s *Service) homes() map[string]workload.Home {
 	if len(homes) > 0 {
 		for _, v := range s.All() {
 			home, ok := homes[v.Key]
-			if v.Protection.Copies != nil || v.Remote { // its plain files no longer count
+			if v.Protection.Copies != nil || v.Remote || v.Place.Definition.Floating { // its files no longer tie it to a node
 				delete(homes, v.Key)
 			} else if _, err := s.h.Cluster.Node(home.Node); ok && err != nil {
 				home.Wait = fmt.Sprintf("volume %s was on a removed node: restore it, or run `piccolo volume move %[1]s NODE --no-copy`", v.Ref())
