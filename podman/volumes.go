@@ -19,16 +19,26 @@ type Volume struct {
 	Labels     map[string]string `json:"labels,omitempty"`
 	Mountpoint string            `json:"mountpoint,omitempty"` // output only; empty while unmounted by its driver
 	Anonymous  bool              `json:"anonymous,omitempty"`  // output only; created without a name for one container
+	// KeepOwner stops Podman from resetting the owner and mode of the volume's directory when a container first mounts
+	// it. It is input only, and is ignored if there are Options.
+	KeepOwner bool `json:"-"`
 }
+
+// keepOwner returns the options that implement Volume.KeepOwner. They have no other effect.
+func keepOwner() map[string]string { return map[string]string{"o": "uid=0"} }
 
 // EnsureVolume returns the named volume, creating it if necessary. If it exists with a different driver or options, the
 // error matches ErrConflict; labels are not compared. Other errors match ErrNoSpace, ErrRejected or ErrDown.
 func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	v.Driver = cmp.Or(v.Driver, "local")
+	options := v.Options
+	if v.KeepOwner && len(options) == 0 {
+		options = keepOwner()
+	}
 	lookup := request{op: "inspect volume " + v.Name, path: "/volumes/%s/json", values: []string{v.Name}, missing: ErrVolumeNotFound}
 	create := request{
 		op: "create volume " + v.Name, method: http.MethodPost, path: "/volumes/create", limit: e.limits.Act,
-		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": v.Options, "Labels": v.Labels},
+		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": options, "Labels": v.Labels},
 	}
 	return ensure(ctx, e, lookup, create, decodeVolume, v.differs)
 }
@@ -45,7 +55,8 @@ func (e *Engine) RemoveVolume(ctx context.Context, name string) error {
 
 // differs returns an error if found has a different driver or options than v.
 func (v Volume) differs(found Volume) error {
-	if v.Driver == found.Driver && maps.Equal(kept(v.Options), found.Options) {
+	same := maps.Equal(kept(v.Options), found.Options) || len(v.Options) == 0 && maps.Equal(kept(keepOwner()), found.Options)
+	if v.Driver == found.Driver && same {
 		return nil
 	}
 	return fmt.Errorf("create volume %s: %w: it already exists with driver %s and options %v; "+

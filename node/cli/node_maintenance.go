@@ -86,7 +86,7 @@ func (a *app) offerMoves(c *ucli.Context, conn *client.HTTP, n topology.Node, st
 		switch {
 		case requested:
 		case !isTerminal(a.streams.In) || c.Bool("yes"):
-			a.notef("To keep its services running, run `piccolo volume move %s`.", ref)
+			a.notef("Run `piccolo volume move %s` to move the volume and its services to another node.", ref)
 			continue
 		case !a.agrees(c.Context, "Move volume "+ref+" to another node? Its services stop while it is copied."):
 			continue

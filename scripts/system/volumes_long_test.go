@@ -69,6 +69,17 @@ func TestMovingPostgreSQL(t *testing.T) {
 	s.other.Start()
 	s.states(ready, isReady, s.Boards()...)
 
+	t.Log("the source loses power")
+	moving = s.stalledMove(first)
+	s.on.PowerCut()
+	s.signalTransfer("CONT")
+	if err := <-moving; err == nil || !strings.Contains(err.Error(), "so the services stay on "+s.on.Name) {
+		t.Errorf("got %v", err)
+	}
+	s.on.Start()
+	s.states(ready, isReady, s.Boards()...)
+	s.answers()
+
 	t.Log("the master that runs the move dies")
 	moving = s.stalledMove(first)
 	first.Kill("piccolo")
@@ -102,7 +113,7 @@ func startPlainShop(t *testing.T) *plainShop {
 	if err != nil {
 		t.Fatalf("scripts/lab/images real: %v", err)
 	}
-	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 3, lab.Options{Base: "bookworm"}), t: t}}
+	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 3, lab.Options{Base: "trixie"}), t: t}}
 	first := f.Board(1)
 	for _, file := range []string{strings.TrimSpace(string(archive)), "../../testdata/iot/db.sh"} {
 		if out, err := exec.Command("cp", file, onBoard(first, "/root")).CombinedOutput(); err != nil {

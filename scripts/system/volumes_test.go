@@ -27,9 +27,10 @@ const (
 )
 
 // TestVolumes moves, exports, imports and removes a named volume and a bind mount, from within the daemon's sandbox.
+// It uses Podman 4, which resets the owner of a new volume unless it is told not to.
 func TestVolumes(t *testing.T) {
 	t.Parallel()
-	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "trixie"}), t: t}}
+	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "bookworm"}), t: t}}
 	f.enrol(1)
 	c, one, two := f.cluster, f.Board(1), f.Board(2)
 	one.Exec("mkdir", "-p", "/srv/notes")

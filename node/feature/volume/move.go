@@ -306,7 +306,7 @@ func (m *move) undo(ctx context.Context) {
 		if !p.isNew {
 			continue
 		}
-		if u, err := to.Stat(ctx, p.Place); err == nil && (!u.Exists || u.Empty && to.Remove(ctx, p.Place) == nil) {
+		if u, err := to.Stat(ctx, p.Place); err == nil && (!u.Exists || u.Empty) && len(u.Kept) == 0 && to.Remove(ctx, p.Place) == nil {
 			_ = m.places.Forget(ctx, p.Key, m.to.ID) // otherwise `volume rm` does
 		}
 	}

@@ -100,7 +100,11 @@ func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCop
 
 // removable returns the copies that the request selects, old ones first, or an error if one of them must stay.
 func (s *server) removable(r RemoveRequest) ([]VolumeCopy, error) {
-	copies := slices.DeleteFunc(s.copiesOf(r.Volume), func(c VolumeCopy) bool { return c.Disk != nil })
+	copies := s.copiesOf(r.Volume)
+	if r.Old && r.Node == "" && !slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.Old }) {
+		return nil, api.Conflictf("only old copies of volume %s are left", r.Volume).WithHint("use --node to delete one anyway")
+	}
+	copies = slices.DeleteFunc(copies, func(c VolumeCopy) bool { return c.Disk != nil })
 	if r.Node != "" {
 		n, err := s.Cluster.Node(r.Node)
 		if err != nil {

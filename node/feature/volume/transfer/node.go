@@ -152,7 +152,8 @@ func (n local) create(ctx context.Context, p Place) (string, error) {
 	labels := map[string]string{}
 	maps.Copy(labels, p.Definition.Labels)
 	labels[workload.LabelCluster], labels[workload.LabelApp] = n.ClusterID, p.App
-	if _, err := n.Podman.EnsureVolume(ctx, podman.Volume{Name: p.Volume, Options: p.Definition.DriverOpts, Labels: labels}); err != nil {
+	v := podman.Volume{Name: p.Volume, Options: p.Definition.DriverOpts, Labels: labels, KeepOwner: true}
+	if _, err := n.Podman.EnsureVolume(ctx, v); err != nil {
 		return "", err
 	}
 	return n.find(ctx, p)

@@ -1,0 +1,47 @@
+package place
+
+import (
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/workload"
+)
+
+func TestHoldsAndLocations(t *testing.T) {
+	var s *Service
+	c, ctx := featuretest.Start(t, func(h *feature.Host) { s = New(h) }), t.Context()
+	db, files := workload.Data{Key: "piccolo-shop-db", Volume: "piccolo-shop-db"}, workload.Data{Key: "shop:/srv/a b", Path: "/srv/a b"}
+	hold, err := s.Hold(ctx, "moving", db, files)
+	c.Must(err)
+	_, err = s.Lock(ctx, "other", files.Key)
+	c.WantError(err, api.KindConflict, "another operation")
+	c.Must(hold.Set(featuretest.NodeID, db, files))
+	if home := s.homes()[files.Key]; home.Wait != "moving" || home.Node != featuretest.NodeID {
+		t.Errorf("during the hold: %+v", home)
+	}
+
+	c.Must(s.holds.Remove(ctx, hold.id)) // as if its lease had expired
+	if err := hold.Set("n-000000000002", db); err == nil {
+		t.Error("an expired hold changed a location")
+	}
+	hold.Release()
+	lock, err := s.Lock(ctx, db.Key)
+	c.Must(err)
+	defer lock.Release()
+	if home := s.homes()[db.Key]; home.Wait != "" || home.Node != featuretest.NodeID {
+		t.Errorf("after the hold: %+v", home)
+	}
+
+	c.Must(s.Set(ctx, "n-000000000002", db, files))
+	if l, _ := s.Location(db.Key); strings.Join(l.Old, " ") != featuretest.NodeID {
+		t.Errorf("after a move: %+v", l)
+	}
+	c.Must(s.Forget(ctx, db.Key, featuretest.NodeID))
+	c.Must(s.Forget(ctx, files.Key, featuretest.NodeID))
+	if left := s.Locations(); len(left) != 1 || left[0].Key != files.Key || len(left[0].Old) != 0 {
+		t.Errorf("without old copies: %+v", left)
+	}
+}

@@ -1,0 +1,44 @@
+package volume
+
+import (
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/workload"
+)
+
+func TestRightsOnPlainVolumes(t *testing.T) {
+	c, ctx := featuretest.Start(t, Serve), t.Context()
+	for name, mount := range map[string]workload.Mount{
+		"shop": {Type: workload.MountVolume, Source: "db", Target: "/db"},
+		"host": {Type: workload.MountBind, Source: "/srv/db", Target: "/db"},
+	} {
+		service := workload.Service{Name: "db", Replicas: 1, Spec: workload.ContainerSpec{Image: "localhost/db:1", Mounts: []workload.Mount{mount}}}
+		app := workload.App{Name: name, Services: []workload.Service{service}, Volumes: map[string]workload.Volume{"db": {}}}
+		_, _, err := c.Master.Apps().PutApp(ctx, app, "test", "deploy")
+		c.Must(err)
+	}
+	operator, stranger := c.As(auth.RoleOperator), c.As(auth.RoleOperator, "blog")
+	_, err := Show.Call(ctx, c.As(auth.RoleViewer, "shop"), "shop/db")
+	c.Must(err)
+	for _, ref := range []string{"shop/db", "piccolo-shop-db", "/srv/db"} {
+		_, err = Show.Call(ctx, stranger, ref)
+		c.WantError(err, api.KindDenied, "only for blog")
+	}
+	_, err = Move.Call(ctx, c.As(auth.RoleViewer), MoveRequest{Volume: "shop/db"})
+	c.WantError(err, api.KindDenied, "lacks apps:write")
+	_, err = Move.Call(ctx, stranger, MoveRequest{Volume: "shop/db"})
+	c.WantError(err, api.KindDenied, "only for blog")
+	_, err = Move.Call(ctx, operator, MoveRequest{Volume: "host/db"})
+	c.WantError(err, api.KindDenied, "host access")
+	_, err = Move.Call(ctx, operator, MoveRequest{Volume: "shop/db"})
+	c.WantError(err, api.KindNotFound, "no node has")
+	_, err = Export.Call(ctx, operator, ExportRequest{Volume: "shop/db"})
+	c.WantError(err, api.KindDenied, "lacks containers:exec")
+	_, err = Import.Call(ctx, operator, ImportRequest{Volume: "shop/db"})
+	c.WantError(err, api.KindDenied, "lacks containers:exec")
+	_, err = Remove.Call(ctx, operator, RemoveRequest{Volume: "shop/db"})
+	c.WantError(err, api.KindDenied, "lacks volumes:remove")
+}
