@@ -86,7 +86,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 	}
 	path, err := n.find(ctx, j.Place)
 	if err == nil && path == "" && j.Do == doStage {
-		path, err = n.create(ctx, j.Place)
+		path, err = n.create(context.WithoutCancel(ctx), j.Place) // must finish, or the volume could be left behind
 		defer func() {
 			if err != nil && path != "" {
 				err = errors.Join(err, n.Podman.RemoveVolume(context.WithoutCancel(ctx), volume))
