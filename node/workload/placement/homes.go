@@ -148,6 +148,24 @@ func (p *planner) waitsForData(sl *slot) bool {
 		sl.pending && p.awaitsData(ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes}) != ""
 }
 
+// converting reports whether the update adds or removes the copies of the slot's data, and its instance does not run on
+// the converted data yet.
+func (p *planner) converting(sl *slot) bool {
+	s, a := sl.service, sl.service.app
+	if a.Good == nil || a.rollout.State != workload.RolloutUpdating {
+		return false
+	}
+	return slices.ContainsFunc(s.def.Spec.Mounts, func(m workload.Mount) bool {
+		if (a.Good.Protections[m.Source].Copies == nil) == (a.def.Protections[m.Source].Copies == nil) {
+			return false
+		}
+		key := m.DataKey(a.Record.Name, a.def.Volumes)
+		return p.protected[key] != (p.Homes[key].Dir != "") || slices.ContainsFunc(sl.items, func(it *item) bool {
+			return it.Wait != "" || it.status.Homes != it.HomesMark() || !it.serves() && p.failed(it) == "" && !it.idle()
+		})
+	})
+}
+
 // followData moves a slot whose data is now on another node, and reports whether the slot has such an instance.
 func (p *planner) followData(sl *slot) bool {
 	astray := slices.DeleteFunc(slices.Clone(sl.items), func(it *item) bool { return !it.astray })

@@ -113,8 +113,12 @@ func TestProtectedDataNeverTurnsPlain(t *testing.T) {
 	s.deploy(mirrored(shop("v1", pinned("board1"))))
 	s.turns(10)
 	same(t, "before the conversion", s.on("shop", "db"), "1@board1")
+	same(t, "rollout before the conversion", state(s, "shop"), workload.RolloutUpdating)
 	s.home(workload.Home{Node: "n-1", Dir: "/disk"})
+	s.turn()
+	same(t, "rollout before the node reports", state(s, "shop"), workload.RolloutUpdating)
 	s.turns(3)
+	same(t, "rollout after the conversion", state(s, "shop"), workload.RolloutDone)
 	s.homes = nil
 	s.turns(3)
 	same(t, "after the home has vanished", s.on("shop", "db"), "1@board1!")

@@ -53,6 +53,7 @@ func (t *Target) unbatch() {
 	t.Wanted = atOnce(t.Wanted)
 	if t.Good != nil {
 		t.Good = new(atOnce(*t.Good))
+		t.Good.Protections = t.Wanted.Protections // a preview does not wait for a conversion
 	}
 }
 

@@ -252,7 +252,7 @@ const (
 // settled returns whether a slot has reached the state that the revision wants, as far as is known.
 func (p *planner) settled(sl *slot) verdict {
 	s := sl.service
-	if s.changed && p.waitsForData(sl) {
+	if s.changed && p.waitsForData(sl) || p.converting(sl) {
 		return notYet
 	}
 	live := sl.live()

@@ -286,7 +286,7 @@ func (c *simContainer) status() workload.InstanceStatus {
 	within := topology.Duration(c.check()) * topology.Duration(step)
 	st := workload.InstanceStatus{
 		ID: c.ID, App: c.App, Service: c.Service, Slot: c.Slot, Revision: c.Revision, Image: c.Spec.Image, Container: "c-" + c.ID,
-		Log: []string{"last words of " + c.Spec.Image}, StopMark: c.StopMark, HealthyWithin: &within,
+		Log: []string{"last words of " + c.Spec.Image}, StopMark: c.StopMark, Homes: c.HomesMark(), HealthyWithin: &within,
 	}
 	bad := func(kind string) bool {
 		return !c.mended && strings.HasPrefix(c.Spec.Image, "bad-"+kind) || c.ill && kind == "crash"
