@@ -22,8 +22,10 @@ import (
 
 // Service is the masters' side of backups.
 type Service struct {
-	// Protected backs up protected data on request. It must be set before the node runs.
-	Protected func(context.Context, workload.Data) error
+	// Protected backs up protected data on request, and ProtectedArchives lists its backups. Both must be set before the
+	// node runs.
+	Protected         func(context.Context, workload.Data) error
+	ProtectedArchives func(context.Context, *Store, workload.Data) ([]Archive, error)
 
 	h       *feature.Host
 	places  *place.Service
@@ -118,7 +120,7 @@ var ListStatus = op.Op[op.None, []Status]{
 	Needs: auth.BackupsRead, On: op.Filtered[op.None], ServedBy: op.Leader,
 }
 
-// ListArchives lists the backups of a plain volume or of the cluster on a target, oldest first.
+// ListArchives lists the backups of a volume or of the cluster on a target, oldest first.
 var ListArchives = op.Op[ArchivesRequest, []Archive]{
 	ID: "listBackupArchives", Route: "GET /api/v1/backups/archives", Summary: "list the backups on a target",
 	Needs: auth.BackupsRead, On: func(r ArchivesRequest) auth.Resource { return auth.OfApp(r.App()) }, Flags: op.Long,
@@ -156,6 +158,9 @@ func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r Archives
 		return nil, err
 	}
 	defer st.Close()
+	if v, err := s.places.Find(r.Name); err == nil && v.Protection.Copies != nil {
+		return s.ProtectedArchives(ctx, st, v.Data)
+	}
 	list, _, err := st.archives(ctx, dir)
 	return list, err
 }

@@ -60,7 +60,7 @@ func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *b
 	h.Reconcile(master.AppsChanged, s.prepareUpdates)
 	h.Reconcile(master.ReportsChanged|master.NodesChanged, s.watchTrials)
 	h.Reconcile(master.AppsChanged, s.backUpAll)
-	backups.Protected = s.backUpNow
+	backups.Protected, backups.ProtectedArchives = s.backUpNow, s.archives
 	return s
 }
 

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // The keys of an object's Manifest.Meta: the size of the image, and the directory of each volume as JSON.
@@ -90,6 +91,21 @@ func expired(list []object, now time.Time, keep time.Duration) []object {
 }
 
 func appDir(app string) string { return path.Join("disks", app) }
+
+// archives lists each base of a volume's disk, and the last object that follows it with the size of all its frames.
+func (s *Service) archives(ctx context.Context, st *backup.Store, d workload.Data) ([]backup.Archive, error) {
+	r, _ := s.disks.Of(d.Key) // without a disk, those of all the app's disks are listed
+	files, err := st.List(ctx, path.Join(appDir(d.App), r.ID))
+	list, all := []backup.Archive{}, parse(files)
+	for i, o := range all {
+		a := backup.Archive{Name: o.name(), Number: o.number, Time: timeOf(o.written).Add(time.Second).Truncate(time.Second), Bytes: o.bytes}
+		if i > 0 && !o.base && !all[i-1].base {
+			a.Bytes, list = a.Bytes+list[len(list)-1].Bytes, list[:len(list)-1]
+		}
+		list = append(list, a)
+	}
+	return list, err
+}
 
 // InBackup returns the newest state of a volume on a target, or the last one from before a time. It prefers the backups
 // of the volume's present disk.
