@@ -38,6 +38,8 @@ type Image struct {
 	request request
 	path    string
 	lock    *place.Hold
+	// missing is the result of Service.Missing when the work began.
+	missing bool
 }
 
 // Open writes a state to a node, for Export.
@@ -71,7 +73,7 @@ func (s *Service) stage(ctx context.Context, r disk.Record, src Source, node str
 	if err != nil {
 		return nil, err
 	}
-	i := &Image{Source: src, s: s, record: r, node: node, lock: lock}
+	i := &Image{Source: src, s: s, record: r, node: node, lock: lock, missing: s.Missing(r)}
 	i.request = request{Disk: r.ID, Image: rand.Text()[:10], Size: (src.size + sizeUnit - 1) / sizeUnit * sizeUnit, Reserve: reserve}
 	err = i.step(lock.Context(), doStage, func(w io.Writer) error {
 		return src.read(lock.Context(), op.Counting(ctx, "rebuilding the disk on "+s.nameOf(node), src.bytes, w))
@@ -121,14 +123,10 @@ func (i *Image) Export(ctx context.Context, volume string, w io.Writer) error {
 // Hold stops the services that use the disks. Those on a lost node cannot be stopped, but a new epoch fences them.
 func (s *Service) Hold(ctx context.Context, reason string, disks ...disk.Record) (*place.Hold, error) {
 	var data []workload.Data
-	var keys []string
 	for _, r := range disks {
 		for _, v := range r.Volumes {
-			data, keys = append(data, workload.Data{Key: v.Key, App: r.App, Name: v.Name}), append(keys, v.Key)
+			data = append(data, workload.Data{Key: v.Key, App: r.App, Name: v.Name, Protection: workload.Protection{Copies: &r.Settings.Copies}})
 		}
-	}
-	if len(disks) == 1 && !s.reachable(disks[0].Writer) {
-		return s.places.Lock(ctx, keys...)
 	}
 	return s.places.Hold(ctx, reason, data...)
 }
@@ -166,7 +164,7 @@ func (i *Image) Activate(ctx context.Context, name string) (kept string, err err
 	r, _ := s.disks.Of(i.record.Volumes[0].Key) // zero if it was removed
 	missing := s.Missing(r)
 	switch {
-	case r.Epoch != i.record.Epoch || !missing && (!same(r) || i.node != r.Writer):
+	case r.Epoch != i.record.Epoch || missing != i.missing || !missing && (!same(r) || i.node != r.Writer):
 		return "", changed
 	case missing:
 		kept = s.keepCopies(ctx, r, name)

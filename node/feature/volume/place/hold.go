@@ -114,6 +114,9 @@ func (h *Hold) renew(lease store.LeaseID, renewed time.Time) {
 func (h *Hold) awaitStop(d workload.Data) error {
 	for deadline := time.Now().Add(stopTimeout); ; {
 		users := h.s.h.Users(d.Key)
+		if d.Protection.Copies != nil { // a lost node may be a former writer, which the disk's epoch has fenced
+			users = slices.DeleteFunc(users, func(id string) bool { n, _ := h.s.h.Cluster.Node(id); return n.Lost() })
+		}
 		if len(users) == 0 {
 			return nil
 		}
