@@ -78,11 +78,17 @@ func LoadImage(ctx context.Context, c *lab.Cluster, hosts []*lab.Host) error {
 
 // Deploy starts the server and creates the tables. The constraints and the volume's definition are YAML.
 func (d Database) Deploy(ctx context.Context, constraints, volume string) error {
-	file := strings.NewReader(fmt.Sprintf(app, d.App, constraints, volume))
-	if _, err := d.Lab.Run(ctx, file, "exec", d.Lab.Hosts[0].Name, "--", "piccolo", "deploy", "-f", "-"); err != nil {
+	if err := d.Apply(ctx, constraints, volume); err != nil {
 		return err
 	}
 	_, err := d.Query(ctx, schema)
+	return err
+}
+
+// Apply deploys the app without creating the tables.
+func (d Database) Apply(ctx context.Context, constraints, volume string) error {
+	file := strings.NewReader(fmt.Sprintf(app, d.App, constraints, volume))
+	_, err := d.Lab.Run(ctx, file, "exec", d.Lab.Hosts[0].Name, "--", "piccolo", "deploy", "-f", "-")
 	return err
 }
 

@@ -1,0 +1,297 @@
+//go:build lab && long
+
+package system
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/scripts/lab/postgres"
+)
+
+// databaseTime is the deadline for anything that includes a start of PostgreSQL or a copy of its disk.
+const databaseTime = 2 * time.Minute
+
+// mirrored is a cluster with PostgreSQL, and a client that commits on every board.
+type mirrored struct {
+	*cluster
+	db     postgres.Database
+	client *postgres.Client
+	// master is the board that answers commands.
+	master *lab.Board
+	// checked is the number of commits that earlier checks have covered.
+	checked int
+}
+
+func startMirrored(t *testing.T, boards, masters int, volume string) *mirrored {
+	l := lab.Up(t, boards, lab.Options{Base: "trixie", DataMB: 4096})
+	m := &mirrored{cluster: &cluster{Lab: l, t: t}, master: l.Board(1)}
+	hosts := &lab.Cluster{Script: l.Script}
+	for i, b := range l.Boards() {
+		hosts.Hosts = append(hosts.Hosts, l.Host(i+1, 0))
+		b.Do("systemctl", "is-system-running", "--wait")
+	}
+	m.db = postgres.Database{Lab: hosts, App: "shop"}
+	m.must(postgres.LoadImage(t.Context(), hosts, hosts.Hosts))
+	m.master.Exec("piccolo", "init")
+	for _, b := range l.Boards()[1:] {
+		b.Exec(strings.Fields(m.master.Exec("piccolo", "token", "create"))[:5]...)
+	}
+	m.states(ready, isReady, l.Boards()...)
+	m.promoted(l.Boards()[:masters]...)
+	for _, b := range l.Boards() {
+		b.Exec("sync", "-f", "/etc", dataDir)
+	}
+	t.Cleanup(m.explain)
+	m.must(m.db.Deploy(t.Context(), "", volume))
+	m.client = &postgres.Client{Database: m.db}
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { m.client.Run(ctx) })
+	t.Cleanup(func() { cancel(); running.Wait() })
+	return m
+}
+
+func (m *mirrored) must(err error) {
+	m.t.Helper()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// explain logs the state of a cluster whose test has failed.
+func (m *mirrored) explain() {
+	if !m.t.Failed() {
+		return
+	}
+	const script = "piccolo volume ls; piccolo ps; piccolo events | tail -40; " +
+		"journalctl --namespace '*' -o short-precise --no-hostname -u 'piccolo*' | cut -c1-300 | tail -60"
+	for _, b := range m.Boards() {
+		ctx, cancel := context.WithTimeout(context.Background(), ready)
+		out, err := b.TryExec(ctx, "sh", "-c", script)
+		cancel()
+		m.t.Logf("%s: %v\n%s", b.Name, err, out)
+	}
+}
+
+func (m *mirrored) named(name string) *lab.Board {
+	return m.Boards()[slices.IndexFunc(m.Boards(), func(b *lab.Board) bool { return b.Name == name })]
+}
+
+// reaches waits until the volume has a state, and returns its description.
+func (m *mirrored) reaches(want string) (d disk.DiskInfo) {
+	m.t.Helper()
+	m.Eventually(databaseTime, "the volume is "+want, func() error {
+		out := m.master.Do("piccolo", "volume", "show", "shop/data", "-o", "json")
+		var detail struct{ Disk disk.DiskInfo }
+		err := json.Unmarshal([]byte(out.Out), &detail)
+		if d = detail.Disk; err != nil || d.State != want || want == "protected" && len(d.Copies) != 1 {
+			return fmt.Errorf("it is %+v %s", d, out.Err)
+		}
+		return nil
+	})
+	return d
+}
+
+// roles waits until the volume is protected, and returns its writer and its copy.
+func (m *mirrored) roles() (writer, mirror *lab.Board) {
+	m.t.Helper()
+	d := m.reaches("protected")
+	return m.named(d.Writer), m.named(d.Copies[0].Node)
+}
+
+// commitsOn waits until PostgreSQL commits on a board.
+func (m *mirrored) commitsOn(b *lab.Board) {
+	m.t.Helper()
+	m.Eventually(databaseTime, "PostgreSQL commits on "+b.Name, func() error {
+		c, err := m.client.Await(m.t.Context(), soon)
+		if err == nil && c.Server.Board != b.Name {
+			err = fmt.Errorf("it commits on %s", c.Server.Board)
+		}
+		return err
+	})
+}
+
+// check verifies the database and the commits since the last check. It allows a loss only if lossy is set.
+func (m *mirrored) check(what string, lossy bool) {
+	m.t.Helper()
+	_, err := m.client.Await(m.t.Context(), databaseTime)
+	m.must(err)
+	commits := m.client.Commits()[m.checked:]
+	m.checked += len(commits) - 1
+	lost, err := m.db.Lost(m.t.Context(), commits)
+	m.must(err)
+	m.t.Logf("%s: %d commits, %d lost, longest gap %s", what, len(commits), len(lost), postgres.LongestGap(commits).Round(time.Millisecond))
+	if overlaps := postgres.Overlaps(commits); len(overlaps) > 0 || len(lost) > 0 && !lossy {
+		m.t.Fatalf("%s: %d commits were lost, and %d were acknowledged by a second writer", what, len(lost), len(overlaps))
+	}
+	m.must(m.db.Check(m.t.Context()))
+}
+
+func TestProtectedVolumeFaults(t *testing.T) {
+	m := startMirrored(t, 3, 1, "{x-piccolo: {copies: 1}}")
+	writer, mirror := m.roles()
+	if writer == m.master || mirror == m.master {
+		t.Fatalf("the disk is on %s and %s, but must avoid the only master", writer.Name, mirror.Name)
+	}
+	m.check("start", false)
+
+	writer.PowerCut()
+	m.commitsOn(mirror)
+	m.check("power cut of the writer", false)
+	writer.Start()
+	writer, mirror = m.roles()
+	m.check("return of the old writer", false)
+
+	mirror.PowerCut()
+	m.reaches("unprotected")
+	m.check("power cut of the copy", false)
+	mirror.Start()
+	m.roles()
+
+	writer.Unplug()
+	m.commitsOn(mirror)
+	writer.Plug()
+	writer, mirror = m.roles()
+	m.check("writer cut off", false)
+
+	m.master.Exec("systemctl", "stop", "piccolo")
+	m.commitsOn(writer)
+	writer.PowerCut()
+	writer.Start()
+	m.commitsOn(writer)
+	m.check("reboot of the writer without a master", false)
+	m.master.Exec("systemctl", "start", "piccolo")
+	m.states(ready, isReady, m.Boards()...)
+	writer, mirror = m.roles()
+
+	m.piccolo(m.master, fails(1, "needs no takeover"), "volume takeover shop/data --yes "+mirror.Name)
+	mirror.Unplug() // so that the copy cannot be promoted between the two cuts
+	writer.PowerCut()
+	mirror.PowerCut()
+	mirror.Start()
+	mirror.Plug()
+	m.states(ready, isReady, mirror)
+	m.reaches("blocked")
+	m.shows(m.master, "alert ls", "VolumeBlocked")
+	m.piccolo(m.master, ok("The last write in the copy .* is from"), "volume takeover shop/data --yes "+mirror.Name)
+	m.commitsOn(mirror)
+	m.check("takeover", true)
+	writer.Start()
+	m.roles()
+	m.check("return after the takeover", false)
+	m.piccolo(m.master, ok("kept there as a stale snapshot"), "events")
+}
+
+func TestProtectedVolumeLife(t *testing.T) {
+	m := startMirrored(t, 3, 1, "{}")
+	deploy := func(volume string) error { return m.db.Apply(t.Context(), "", volume) }
+	m.check("plain", false)
+	for volume, want := range map[string]string{
+		"{x-piccolo: {copies: 1, size: 64MiB}}": "does not fit",
+		"{x-piccolo: {copies: 1, size: 20GiB}}": "not enough disk space",
+	} {
+		if err := deploy(volume); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("deploy %s: got %v, want %q", volume, err, want)
+		}
+	}
+	m.must(deploy("{x-piccolo: {copies: 1, size: 512MiB}}"))
+	m.roles()
+	m.check("conversion", false)
+	m.shows(m.master, "volume ls", "protected, copies: board. .current.", "old copy, keeps replaced contents")
+	m.piccolo(m.master, fails(1, "belongs to a service"), "volume rm shop/data --yes")
+	m.piccolo(m.master, ok(), "volume rm shop/data --old --yes")
+
+	m.piccolo(m.master, ok("Moved shop/data to board1"), "volume move shop/data board1")
+	m.commitsOn(m.master)
+	m.check("move to a node without a copy", false)
+	_, mirror := m.roles()
+	m.piccolo(m.master, ok(), "volume move shop/data "+mirror.Name)
+	m.commitsOn(mirror)
+	m.check("move to the copy", false)
+	_, other := m.roles()
+	m.piccolo(m.master, ok(), "node maintenance "+mirror.Name)
+	m.commitsOn(other)
+	m.piccolo(m.master, ok(), "node resume "+mirror.Name)
+	m.check("maintenance", false)
+
+	m.piccolo(m.master, ok(), "app rm shop --yes")
+	m.shows(m.master, "volume ls", "shop +data .*protected")
+	m.must(deploy("{x-piccolo: {copies: 1, size: 512MiB}}"))
+	m.check("removing the app and deploying it again", false)
+
+	m.must(deploy("{}"))
+	m.Eventually(databaseTime, "the disk is deleted", func() error {
+		for _, b := range m.Boards() {
+			if left := b.Do("sh", "-c", "ls "+dataDir+"/disks; systemctl is-active piccolo-disk | grep -x active").Out; left != "" {
+				return fmt.Errorf("%s has %s", b.Name, left)
+			}
+		}
+		return nil
+	})
+	m.check("conversion back", false)
+}
+
+func TestProtectedVolumeMaxLoss(t *testing.T) {
+	m := startMirrored(t, 3, 1, "{x-piccolo: {copies: 1, max_loss: 3s, size: 512MiB}}")
+	writer, mirror := m.roles()
+	m.check("start", false)
+	writer.Unplug()
+	m.commitsOn(mirror)
+	lost, err := m.db.Lost(t.Context(), m.client.Commits())
+	m.must(err)
+	if len(lost) > 0 && lost[len(lost)-1].Sent.Sub(lost[0].Acknowledged) > 3*time.Second {
+		t.Errorf("the lost commits span more than max_loss: from %v to %v", lost[0], lost[len(lost)-1])
+	}
+	m.check("writer cut off", true)
+	writer.Plug()
+	m.roles()
+	m.check("return of the old writer", false)
+	m.shows(m.master, "volume show shop/data", "stale-")
+}
+
+func TestProtectedVolumeTwoBoards(t *testing.T) {
+	m := startMirrored(t, 2, 2, "{x-piccolo: {copies: 1, size: 512MiB}}")
+	writer, standby := m.roles()
+	if writer != m.master {
+		t.Fatalf("the writer is %s, but must be the active master", writer.Name)
+	}
+	if err := m.db.Apply(t.Context(), "", "{x-piccolo: {copies: 2, size: 512MiB}}"); err == nil || !strings.Contains(err.Error(), "needs 3 nodes") {
+		t.Errorf("two copies on two boards: got %v", err)
+	}
+	m.check("start", false)
+	standby.PowerCut()
+	m.reaches("unprotected")
+	m.check("power cut of the standby", false)
+	standby.Start()
+	m.states(ready, isReady, standby)
+	m.roles()
+
+	writer.PowerCut()
+	m.master = standby
+	m.Eventually(databaseTime, "the standby recovers", func() error {
+		out := standby.Do("piccolo", "recover", "--yes")
+		if out.Code != 0 {
+			return fmt.Errorf("%s", out.Err)
+		} else if !strings.Contains(out.Err, "piccolo volume takeover shop/data board2") {
+			t.Errorf("recover does not offer the takeover: %s", out.Err)
+		}
+		return nil
+	})
+	m.piccolo(standby, ok("The last write in the copy"), "volume takeover shop/data board2 --yes")
+	m.commitsOn(standby)
+	m.check("recovery and takeover", false)
+	writer.Start()
+	if now, _ := m.roles(); now != standby {
+		t.Errorf("the writer is %s again", now.Name)
+	}
+	m.check("return of the old master", false)
+}
