@@ -84,6 +84,10 @@ func (h *Host) Candidates(app workload.App, services []string) []string {
 // is planned to run or is not known to have stopped.
 func (h *Host) Users(key string) []string { return h.master.Apps().Users(key) }
 
+// Outlives reports whether an app still runs on a node that is lost only because its daemon is stopped or restarting.
+// No change is signaled when that ends.
+func (h *Host) Outlives(n topology.Node, app string) bool { return h.master.Apps().Outlives(n, app) }
+
 // MissingData returns the app data that was on removed nodes and has not returned.
 func (h *Host) MissingData() []workload.LeftData { return h.master.Apps().MissingData() }
 

@@ -194,6 +194,8 @@ func TestProtectedVolumeFaults(t *testing.T) {
 func TestProtectedVolumeLife(t *testing.T) {
 	m := startMirrored(t, 3, 1, "{}")
 	deploy := func(volume string) error { return m.db.Apply(t.Context(), "", volume) }
+	_, err := m.db.Query(t.Context(), "create table ballast as select generate_series(1, 300000); checkpoint")
+	m.must(err)
 	m.check("plain", false)
 	for volume, want := range map[string]string{
 		"{x-piccolo: {copies: 1, size: 64MiB}}": "does not fit",

@@ -87,6 +87,13 @@ func (m *Manager) Candidates(app workload.App, services []string) []string {
 	return s.Candidates(app.Name, services)
 }
 
+// Outlives reports whether an app still runs on a node that is lost only because its daemon was stopped.
+func (m *Manager) Outlives(n topology.Node, app string) bool {
+	report, _ := m.opts.Reports.Get(n.ID)
+	running := m.outlivingDaemon(n, report.Value)
+	return slices.ContainsFunc(report.Value.Instances, func(i workload.InstanceStatus) bool { return i.App == app && running[i.ID] })
+}
+
 // Users returns the IDs of the nodes on which a container that mounts the data with the given key may be running.
 func (m *Manager) Users(key string) []string {
 	var out []string

@@ -104,7 +104,7 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	}
 	next := r
 	next.Settings, next.MaxLoss, next.Volumes = settings, maxLoss, slices.Clone(r.Volumes)
-	if next.resize(settings.size(r.Size, bytes)); bytes > next.Size/100*fillPercent {
+	if next.resize(settings.size(r.Size, bytes)); bytes > next.Size/100*fillPercent-overhead {
 		return r, api.Invalidf("volume %s has %s of data, which does not fit a size of %s", g.label(), op.Bytes(bytes), op.Bytes(next.Size)).
 			WithHint("raise size, or remove it to let the volume grow")
 	}

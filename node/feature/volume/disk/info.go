@@ -84,8 +84,11 @@ func (s *Service) Info(r Record) DiskInfo {
 	}
 	writer, member := f.Nodes[r.Writer]
 	info.Problem = writer.Status.Problem
+	for _, id := range r.Nodes() {
+		info.Problem = strings.ReplaceAll(info.Problem, id, s.nameOf(id))
+	}
 	takeover := fmt.Sprintf("bring the node back, or accept a loss with `piccolo volume takeover %s NODE`", r.label())
-	switch down := !member || writer.Lost || writer.Status.Failed; {
+	switch down := !member || writer.Lost && writer.LostFor >= 0 || writer.Status.Failed; {
 	case !r.Verified(f.Cluster):
 		var names []string
 		for _, id := range state.Unheard(r.Record, f) {
@@ -107,7 +110,7 @@ func (s *Service) Info(r Record) DiskInfo {
 	case protected:
 		info.State = stateProtected
 	default:
-		info.State, info.Problem = stateUnprotected, why
+		info.State, info.Problem = stateUnprotected, cmp.Or(info.Problem, why)
 	}
 	return info
 }
@@ -156,11 +159,19 @@ func (s *Service) blocked() (list []workload.Alert) {
 func (s *Service) warnings() (list []workload.Alert) {
 	for _, r := range s.All() {
 		show := fmt.Sprintf("run `piccolo volume show %s`", r.label())
+		writer := s.Status(r.Writer, r.ID)
 		if info := s.Info(r); info.State == stateUnprotected && r.Settings.Copies > 0 {
 			message := fmt.Sprintf("volume %s is unprotected: %s", r.label(), info.Problem)
 			list = append(list, alert("VolumeUnprotected", workload.SeverityWarning, r.App, r.ID, message, show))
+		} else if info.State != StateBlocked && info.Problem != "" && info.State != stateUnprotected {
+			list = append(list, alert("VolumeProblem", workload.SeverityWarning, r.App, r.ID, "volume "+r.label()+": "+info.Problem, show))
 		}
-		if s.Status(r.Writer, r.ID).NearlyFull {
+		for _, id := range writer.Damaged {
+			message := fmt.Sprintf("the images of volume %s on %s and %s differ", r.label(), s.nameOf(r.Writer), s.nameOf(id))
+			hint := "one of their disks may be failing: check the app's data, and the kernel logs of both nodes"
+			list = append(list, alert("VolumeDamaged", workload.SeverityError, r.App, r.ID+"-"+id, message, hint))
+		}
+		if writer.NearlyFull {
 			message := fmt.Sprintf("volume %s uses more than 80%% of its %s", r.label(), op.Bytes(r.Size))
 			hint := "delete files or raise size; without size, the volume grows when all its nodes have room"
 			list = append(list, alert("VolumeNearlyFull", workload.SeverityWarning, r.App, r.ID, message, hint))

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -27,6 +28,36 @@ type report struct {
 	// Starting means that the node has disks, but the daemon has not learned their statuses yet.
 	Starting bool           `json:"starting,omitempty"`
 	Disks    []state.Status `json:"disks,omitempty"`
+	// Contents repeats the plan's, by disk ID. Restored masters may not know the disk.
+	Contents map[string]owned `json:"contents,omitempty"`
+}
+
+// planned is one disk in a node's plan.
+type planned struct {
+	server.Disk
+	Contents owned `json:"contents"`
+}
+
+type owned struct {
+	App string `json:"app"`
+	Contents
+}
+
+// reporter keeps a node's report up to date.
+type reporter struct {
+	node *feature.Node
+	mu   sync.Mutex
+	last report
+}
+
+func (r *reporter) update(change func(*report)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if change(&r.last); r.last.Starting || len(r.last.Disks) > 0 {
+		r.node.Report(name, r.last)
+	} else {
+		r.node.Report(name, nil)
+	}
 }
 
 // question asks a node for its room and, if ID is set, about that disk.
@@ -43,26 +74,27 @@ type answer struct {
 
 // ServeNode connects the node's plan and report to its disk service, and returns the service's client.
 func ServeNode(n *feature.Node) *server.Client {
+	reporter := &reporter{node: n}
+	reporter.update(func(r *report) { r.Starting = hasDisks(n.DataDir) })
 	client := server.NewClient(server.Options{
 		Node: n.ID, DataDir: n.DataDir, RunDir: n.RunDir, Program: n.Program, Logger: n.Logger,
 		Changed: func(statuses []state.Status) {
-			if len(statuses) == 0 {
-				n.Report(name, nil)
-			} else {
-				n.Report(name, report{Disks: statuses})
-			}
+			reporter.update(func(r *report) { r.Starting, r.Disks = false, statuses })
 		},
 	})
-	if hasDisks(n.DataDir) {
-		n.Report(name, report{Starting: true})
-	}
 	n.Go(client.Run)
 	n.OnPlan(name, func(plan json.RawMessage) {
-		var disks []server.Disk
-		if err := json.Unmarshal(plan, &disks); err != nil && plan != nil {
+		var list []planned
+		if err := json.Unmarshal(plan, &list); err != nil && plan != nil {
 			n.Logger.Error("cannot read the plan's disks; leaving them as they are", "error", err)
 			return
 		}
+		var disks []server.Disk
+		contents := map[string]owned{}
+		for _, p := range list {
+			disks, contents[p.Record.ID] = append(disks, p.Disk), p.Contents
+		}
+		reporter.update(func(r *report) { r.Contents = contents })
 		client.Apply(disks)
 	})
 	n.Handle(name, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) (err error) {

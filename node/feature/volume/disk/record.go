@@ -10,9 +10,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Record is what the masters store about a disk. Nodes receive only the embedded record.
+// Record is what the masters store about a disk. Nodes act only on the embedded state.Record.
 type Record struct {
 	state.Record
+	Contents
+}
+
+// Contents is the part of a Record that describes the app's use of the disk.
+type Contents struct {
 	// Volumes is empty while the disk is being deleted.
 	Volumes  []Volume `json:"volumes,omitempty"`
 	Settings Settings `json:"settings"`
@@ -178,8 +183,8 @@ const (
 	// defaultSize is the smallest size that is chosen automatically. Sizes are rounded up to sizeUnit.
 	defaultSize int64 = 1 << 30
 	sizeUnit    int64 = 1 << 20
-	// fillPercent is the share of a disk that existing data may take. ext4 needs the rest.
-	fillPercent = 85
+	// Existing data may take fillPercent of a disk, less overhead bytes. ext4 needs the rest.
+	fillPercent, overhead = 85, 16 << 20
 	// maxDisks limits the disks of a cluster.
 	maxDisks = 32
 	// retryDelay is the delay after a store error, and probeDelay the delay after a node could not do something.

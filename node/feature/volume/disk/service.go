@@ -94,7 +94,11 @@ func (s *Service) facts(r Record) state.Facts {
 		Cluster: s.cluster(), Nodes: map[string]state.Node{}, Copies: r.Settings.Copies, MoveAfter: time.Duration(r.Settings.MoveAfter),
 	}
 	for _, n := range s.h.Cluster.Nodes() {
-		f.Nodes[n.ID] = state.Node{Lost: n.Lost(), LostFor: s.h.Now().Sub(n.LostAt()), Status: s.Status(n.ID, r.ID)}
+		node := state.Node{Lost: n.Lost(), LostFor: max(s.h.Now().Sub(n.LostAt()), 0), Status: s.Status(n.ID, r.ID)}
+		if n.ID == r.Writer && s.h.Outlives(n, r.App) {
+			node.LostFor = -retryDelay // the disk needs no daemon, so keep the failover ahead and look again
+		}
+		f.Nodes[n.ID] = node
 	}
 	dirs := f.Nodes[r.Writer].Status.Dirs
 	f.Filled = !slices.ContainsFunc(r.Volumes, func(v Volume) bool { return !slices.Contains(dirs, v.Dir) })
@@ -124,8 +128,32 @@ func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duratio
 			again = loop.Earlier(again, retryDelay)
 		}
 	}
-	s.seen = seen
+	if s.seen = seen; s.adopt(ctx, term) != nil {
+		again = loop.Earlier(again, retryDelay)
+	}
 	return again
+}
+
+// adopt makes a record for each disk that a node has from before a restore of the masters, and that they do not know.
+// Otherwise deploying its app again would start with an empty disk. The record is unverified, so the nodes complete it.
+func (s *Service) adopt(ctx context.Context, term store.Term) error {
+	known := func(v Volume) bool { _, ok := s.Of(v.Key); return ok }
+	for _, n := range s.h.Cluster.Nodes() {
+		rep, _ := feature.Reported[report](s.h, n.ID, name)
+		for _, status := range rep.Disks {
+			c := rep.Contents[status.ID]
+			r := Record{state.Record{ID: status.ID, App: c.App, Writer: n.ID, Version: status.Version}, c.Contents}
+			if n.Lost() || status.Version == 0 || r.Verified(s.cluster()) || r.Deleted() || s.records.Has(r.ID) ||
+				slices.ContainsFunc(r.Volumes, known) || len(s.records.All()) >= maxDisks {
+				continue
+			}
+			r.Version = 0
+			if err := s.commit(ctx, store.Record[Record]{}, r, store.WithTerm(term)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // commit replaces a row with next, unless they are equal. It fails with store.ErrConflict if the row is outdated.
@@ -201,7 +229,7 @@ func (s *Service) homes() map[string]workload.Home {
 
 // plan returns the disks of a node.
 func (s *Service) plan(node string) any {
-	var disks []server.Disk
+	var disks []planned
 	for _, r := range s.records.Values() {
 		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.Nodes(), node)
 		switch {
@@ -212,7 +240,7 @@ func (s *Service) plan(node string) any {
 				continue
 			}
 		case slices.Contains(r.Former, node):
-			disks = append(disks, server.Disk{Record: state.Record{ID: r.ID}, Remove: true})
+			disks = append(disks, planned{Disk: server.Disk{Record: state.Record{ID: r.ID}, Remove: true}})
 			continue
 		case !named:
 			continue
@@ -227,7 +255,7 @@ func (s *Service) plan(node string) any {
 				d.Dirs = append(d.Dirs, server.Dir{Name: v.Dir, From: v.From})
 			}
 		}
-		disks = append(disks, d)
+		disks = append(disks, planned{d, owned{r.App, r.Contents}})
 	}
 	return disks
 }
