@@ -173,7 +173,7 @@ func TestProtectedVolumeFaults(t *testing.T) {
 	m.states(ready, isReady, m.Boards()...)
 	writer, mirror = m.roles()
 
-	m.piccolo(m.master, fails(1, "needs no takeover"), "volume takeover shop/data --yes "+mirror.Name)
+	m.piccolo(m.master, fails(4, "needs no takeover"), "volume takeover shop/data --yes "+mirror.Name)
 	mirror.Unplug() // so that the copy cannot be promoted between the two cuts
 	writer.PowerCut()
 	mirror.PowerCut()
@@ -209,7 +209,7 @@ func TestProtectedVolumeLife(t *testing.T) {
 	m.roles()
 	m.check("conversion", false)
 	m.shows(m.master, "volume ls", "protected, copies: board. .current.", "old copy, keeps replaced contents")
-	m.piccolo(m.master, fails(1, "belongs to a service"), "volume rm shop/data --yes")
+	m.piccolo(m.master, fails(4, "belongs to a service"), "volume rm shop/data --yes")
 	m.piccolo(m.master, ok(), "volume rm shop/data --old --yes")
 
 	m.piccolo(m.master, ok("Moved shop/data to board1"), "volume move shop/data board1")

@@ -49,7 +49,7 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	out := Removed{Nodes: []string{}}
 	d, key, isProtected := s.diskOf(r.Volume)
 	if isProtected && !r.Old && r.Node == "" {
-		if err := s.disks.Remove(ctx, d.ID, key); err != nil {
+		if err := s.disks.Remove(ctx, d, key); err != nil {
 			return out, err
 		}
 		out.Nodes = append(out.Nodes, s.disks.Info(d).Writer)

@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -152,18 +153,23 @@ func (s *Service) mayTakeOver(r Record, to topology.Node) error {
 	return nil
 }
 
-// Remove deletes a volume that no service mounts. Its files are deleted with the last volume of its disk.
-func (s *Service) Remove(ctx context.Context, id, key string) error {
-	return s.update(ctx, id, func(r Record) (Record, error) {
-		used := func(v Volume) bool {
-			return len(s.h.Users(v.Key)) > 0 || slices.ContainsFunc(s.places.All(), func(o place.Volume) bool { return o.Key == v.Key })
-		}
-		if v, ok := r.Volume(key); ok && used(v) {
-			return r, api.Conflictf("volume %s/%s belongs to a service", r.App, v.Name).
-				WithHint("use --old to delete only old copies, or remove the app first")
-		}
-		r.Volumes, r.Former = slices.Clone(r.Volumes), slices.Clone(r.Former)
-		r.drop(func(v Volume) bool { return v.Key == key })
-		return r, nil
-	})
+// Remove deletes a volume that no service mounts, and the disk with its last volume.
+func (s *Service) Remove(ctx context.Context, r Record, key string) error {
+	v, _ := r.Volume(key)
+	if s.inUse(r, v) || slices.ContainsFunc(s.places.All(), func(o place.Volume) bool { return o.Key == key }) {
+		return api.Conflictf("volume %s/%s belongs to a service", r.App, v.Name).
+			WithHint("use --old to delete only old copies, or remove the app first")
+	}
+	if err := s.update(ctx, r.ID, func(r Record) (Record, error) { r.drop(v); return r, nil }); err != nil {
+		return err
+	}
+	return s.sweep(ctx, r, v)
+}
+
+// sweep deletes the files of a volume that was dropped from r, unless the whole disk is being deleted.
+func (s *Service) sweep(ctx context.Context, r Record, v Volume) error {
+	if len(r.Volumes) == 1 {
+		return nil
+	}
+	return transfer.On(s.h, r.Writer).Remove(ctx, transfer.Place{Path: r.Path(v)})
 }

@@ -96,7 +96,10 @@ func (s *Service) Info(r Record) DiskInfo {
 		}
 		info.State, info.Hint = StateBlocked, takeover
 		info.Problem = "the masters were recovered or restored, and newer data may be on " + cmp.Or(strings.Join(names, ", "), "another node")
-	case down && (!protected || r.Phase == state.Creating):
+	case down && r.Phase == state.Creating:
+		info.State, info.Hint = StateBlocked, "bring the node back, or remove it"
+		info.Problem = fmt.Sprintf("%s became unavailable while it was creating the disk: %s", info.Writer, cmp.Or(info.Problem, "the node is lost"))
+	case down && !protected:
 		info.State, info.Hint = StateBlocked, takeover
 		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cmp.Or(info.Problem, "the node is lost"))
 	case down:
@@ -191,9 +194,11 @@ func (s *Service) announce(old, r Record) {
 		s.h.Event(kind, s.nameOf(node), fmt.Sprintf("app %s: volume %s ", r.App, old.label())+fmt.Sprintf(format, args...))
 	}
 	switch {
-	case old.ID == "" || r.Asking != 0:
+	case old.Version == 0 || r.Asking != 0 || r.Epoch != old.Epoch && r.Restore != "":
 	case r.Deleted():
 		event("VolumeRemoved", old.Writer, "is no longer a protected volume")
+	case r.Epoch != old.Epoch && r.Writer == old.Writer:
+		event("VolumeTakenOver", r.Writer, "continues on %s without waiting for its other nodes", s.nameOf(r.Writer))
 	case r.Epoch != old.Epoch && r.Forked == r.Epoch:
 		event("VolumeTakenOver", r.Writer, "is now written on %s; writes that only %s had are kept there as a stale snapshot", s.nameOf(r.Writer), s.nameOf(old.Writer))
 	case r.Epoch != old.Epoch:

@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path"
 	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/master/loop"
@@ -110,7 +108,7 @@ func (p *pass) group(g group) {
 	f := p.facts(r)
 	writer, err := p.h.Cluster.Node(r.Writer)
 	if err != nil && r.Phase == state.Creating { // the originals are untouched, so start over
-		p.try(g.app, g.label(), "protect", func() error { return p.edit(r.ID, func(r *Record) { r.drop(func(Volume) bool { return true }) }) })
+		p.try(g.app, g.label(), "protect", func() error { return p.edit(r.ID, func(r *Record) { r.drop(r.Volumes...) }) })
 	}
 	if err != nil || writer.Lost() {
 		return
@@ -141,8 +139,9 @@ func (p *pass) amend(g group) error {
 	if err != nil || next.Settings == r.Settings && next.MaxLoss == r.MaxLoss && len(next.Volumes) == len(r.Volumes) {
 		return err
 	}
+	added := next.Volumes[len(r.Volumes):]
 	return p.edit(r.ID, func(r *Record) {
-		r.Settings, r.MaxLoss, r.Volumes = next.Settings, next.MaxLoss, next.Volumes // only this loop changes Volumes
+		r.Settings, r.MaxLoss, r.Volumes = next.Settings, next.MaxLoss, append(r.Volumes, added...)
 		r.resize(max(r.Size, next.Size))
 	})
 }
@@ -173,11 +172,10 @@ func (p *pass) grow(r Record) error {
 // convert takes the next step of converting a volume, in either direction.
 func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 	v, _ := r.Volume(d.Key)
-	this := func(other Volume) bool { return other.Key == d.Key }
 	writer, wanted := p.Status(r.Writer, r.ID), d.Protection.Copies != nil
 	switch {
 	case !v.onDisk() && !wanted, v.Stage == Filling && v.Origin != r.Writer:
-		return p.edit(r.ID, func(r *Record) { r.drop(this) })
+		return p.edit(r.ID, func(r *Record) { r.drop(v) })
 	case v.Stage == Stopping && len(p.h.Users(d.Key)) == 0:
 		return p.fill(r, v, app, d)
 	case v.Stage == Filling && r.Phase != state.Creating && slices.Contains(writer.Dirs, v.Dir):
@@ -191,7 +189,7 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 			return err
 		}
 		v.Origin, v.From = "", ""
-	case v.Stage == Leaving && len(p.h.Users(d.Key)) == 0 && writer.Mounted && writer.Epoch == r.Epoch:
+	case v.Stage == Leaving && !p.inUse(r, v) && writer.Mounted && writer.Epoch == r.Epoch:
 		return p.leave(r, v, app, d)
 	default:
 		return nil
@@ -210,16 +208,16 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	if err != nil {
 		return err
 	}
-	v.Stage, v.Origin = Filling, r.Writer
 	u, err := p.measure(lock.Context(), app, d, cmp.Or(node, r.Writer))
 	switch {
 	case err != nil:
 		return err
 	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
-		return p.edit(r.ID, func(r *Record) { r.drop(func(other Volume) bool { return other.Key == d.Key }) })
+		return p.edit(r.ID, func(r *Record) { r.drop(v) })
 	case u.Exists && (node == "" || node == r.Writer):
 		v.From = u.Path
 	}
+	v.Stage, v.Origin = Filling, r.Writer
 	return p.edit(r.ID, func(r *Record) { r.set(v) })
 }
 
@@ -252,7 +250,7 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	archive, w := io.Pipe()
 	defer archive.Close()
 	go func() {
-		_ = w.CloseWithError(node.Export(ctx, transfer.Place{Path: path.Join(server.MountDir(r.ID), v.Dir)}, w))
+		_ = w.CloseWithError(node.Export(ctx, transfer.Place{Path: r.Path(v)}, w))
 	}()
 	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, transfer.Options{}); err != nil {
 		return err
@@ -260,11 +258,15 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	if err := lock.Set(r.Writer, d); err != nil {
 		return err
 	}
-	return p.Edit(ctx, r.ID, func(now *Record) error {
+	err = p.Edit(ctx, r.ID, func(now *Record) error {
 		if now.Epoch != r.Epoch {
 			return api.Unavailablef("its writer changed during the copy")
 		}
-		now.drop(func(other Volume) bool { return other.Key == d.Key })
+		now.drop(v)
 		return nil
 	}, p.term)
+	if err != nil {
+		return err
+	}
+	return p.sweep(ctx, r, v)
 }

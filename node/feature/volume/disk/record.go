@@ -2,9 +2,11 @@ package disk
 
 import (
 	"cmp"
+	"path"
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -71,6 +73,9 @@ func (r Record) Volume(key string) (Volume, bool) {
 	return Volume{}, false
 }
 
+// Path returns where the writer has a volume's files.
+func (r Record) Path(v Volume) string { return path.Join(server.MountDir(r.ID), v.Dir) }
+
 // Deleted reports whether the record only waits for the nodes to delete their files.
 func (r Record) Deleted() bool { return len(r.Volumes) == 0 }
 
@@ -88,13 +93,18 @@ func (r Record) edit(change func(*Record)) Record {
 
 // set replaces the volume that has v's key.
 func (r *Record) set(v Volume) {
-	r.Volumes[slices.IndexFunc(r.Volumes, func(old Volume) bool { return old.Key == v.Key })] = v
+	if i := slices.IndexFunc(r.Volumes, func(old Volume) bool { return old.Key == v.Key }); i >= 0 {
+		r.Volumes[i] = v
+	}
 }
 
-// drop removes the volumes that match. With the last one, it tells the nodes to delete the disk.
-func (r *Record) drop(match func(Volume) bool) {
-	if r.Volumes = slices.DeleteFunc(r.Volumes, match); r.Deleted() {
-		r.Former, r.Writer, r.Copies = append(r.Former, r.Nodes()...), "", nil
+// drop removes volumes. With the last one, it tells the nodes to delete the disk.
+func (r *Record) drop(volumes ...Volume) {
+	for _, v := range volumes {
+		r.Volumes = slices.DeleteFunc(slices.Clone(r.Volumes), func(other Volume) bool { return other.Dir == v.Dir })
+	}
+	if r.Deleted() {
+		r.Former, r.Writer, r.Copies = slices.Concat(r.Former, r.Nodes()), "", nil
 	}
 }
 

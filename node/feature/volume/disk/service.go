@@ -3,7 +3,6 @@ package disk
 import (
 	"context"
 	"fmt"
-	"path"
 	"reflect"
 	"slices"
 	"sync"
@@ -86,6 +85,9 @@ func (s *Service) Status(node, id string) state.Status {
 	return state.Status{}
 }
 
+// inUse reports whether a container may be using a volume on its disk. Containers on former writers cannot.
+func (s *Service) inUse(r Record, v Volume) bool { return slices.Contains(s.h.Users(v.Key), r.Writer) }
+
 func (s *Service) cluster() uint64 { return s.h.Epoch().Known().Number }
 
 // facts returns the facts about a disk, except Unchanged, Spare and InUse.
@@ -114,7 +116,7 @@ func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duratio
 			seen[r.ID] = sighting{r.Version, time.Now()}
 		}
 		f.Unchanged = time.Since(seen[r.ID].at)
-		f.InUse = r.Stopping && slices.ContainsFunc(r.Volumes, func(v Volume) bool { return len(s.h.Users(v.Key)) > 0 })
+		f.InUse = r.Stopping && slices.ContainsFunc(r.Volumes, func(v Volume) bool { return s.inUse(r, v) })
 		var err error
 		switch {
 		case !r.Deleted():
@@ -212,7 +214,7 @@ func (s *Service) homes() map[string]workload.Home {
 	homes := map[string]workload.Home{}
 	for _, r := range s.All() {
 		for _, v := range r.Volumes {
-			h := workload.Home{Node: r.Writer, Dir: path.Join(server.MountDir(r.ID), v.Dir), Generation: r.Epoch, Standby: r.Nodes()[1:]}
+			h := workload.Home{Node: r.Writer, Dir: r.Path(v), Generation: r.Epoch, Standby: r.Nodes()[1:]}
 			switch {
 			case !v.onDisk():
 				h = workload.Home{Wait: fmt.Sprintf("setting up protected volume %s/%s", r.App, v.Name)}
