@@ -120,6 +120,19 @@ func (m *mirrored) commitsOn(b *lab.Board) {
 	})
 }
 
+// deleted waits until no board has a disk or runs the disk service.
+func (m *mirrored) deleted() {
+	m.t.Helper()
+	m.Eventually(databaseTime, "the disk is deleted", func() error {
+		for _, b := range m.Boards() {
+			if left := b.Do("sh", "-c", "ls "+dataDir+"/disks; systemctl is-active piccolo-disk | grep -x active").Out; left != "" {
+				return fmt.Errorf("%s has %s", b.Name, left)
+			}
+		}
+		return nil
+	})
+}
+
 // check verifies the database and the commits since the last check. It allows a loss only if lossy is set.
 func (m *mirrored) check(what string, lossy bool) {
 	m.t.Helper()
@@ -150,6 +163,23 @@ func TestProtectedVolumeFaults(t *testing.T) {
 	writer.Start()
 	writer, mirror = m.roles()
 	m.check("return of the old writer", false)
+
+	before, err := m.client.Await(t.Context(), soon)
+	m.must(err)
+	writer.Exec("systemctl", "stop", "piccolo")
+	m.Eventually(databaseTime, "the writer has been lost for long", func() error {
+		n, err := m.find(writer)
+		if err == nil && (!n.Lost() || time.Since(n.LostAt()) < soon) {
+			err = fmt.Errorf("it is %s", state(n))
+		}
+		return err
+	})
+	writer.Exec("systemctl", "start", "piccolo")
+	m.states(ready, isReady, writer)
+	if after, err := m.client.Await(t.Context(), soon); err != nil || after.Server != before.Server {
+		t.Fatalf("stopping the writer's daemon replaced server %v with %v: %v", before.Server, after.Server, err)
+	}
+	m.roles()
 
 	mirror.PowerCut()
 	m.reaches("unprotected")
@@ -231,14 +261,7 @@ func TestProtectedVolumeLife(t *testing.T) {
 	m.check("removing the app and deploying it again", false)
 
 	m.must(deploy("{}"))
-	m.Eventually(databaseTime, "the disk is deleted", func() error {
-		for _, b := range m.Boards() {
-			if left := b.Do("sh", "-c", "ls "+dataDir+"/disks; systemctl is-active piccolo-disk | grep -x active").Out; left != "" {
-				return fmt.Errorf("%s has %s", b.Name, left)
-			}
-		}
-		return nil
-	})
+	m.deleted()
 	m.check("conversion back", false)
 }
 
@@ -296,4 +319,98 @@ func TestProtectedVolumeTwoBoards(t *testing.T) {
 		t.Errorf("the writer is %s again", now.Name)
 	}
 	m.check("return of the old master", false)
+}
+
+func TestProtectedVolumeRestoredMasters(t *testing.T) {
+	const protected = "{x-piccolo: {copies: 1, size: 512MiB}}"
+	m := startMirrored(t, 3, 1, "{}")
+	m.master.Exec("cp", dataDir+"/recovery.key", "/root/key")
+	save := func() { m.master.Exec("piccolo", "backup", "save", "/root/backup") }
+	restore := func() {
+		m.master.Exec("sh", "-ec", "systemctl stop piccolo; piccolo reset --yes; piccolo backup restore /root/backup --key /root/key --name board1")
+		m.shows(m.master, "node ls", "board2 .* Ready", "board3 .* Ready")
+	}
+	accept := func(what string, done func(volumes string) bool) {
+		m.Eventually(databaseTime, what, func() error {
+			if out := m.master.Do("piccolo", "volume", "ls").Out; !done(out) {
+				m.master.Do("sh", "-c", "piccolo node plan board2 --accept --yes; piccolo node plan board3 --accept --yes")
+				return fmt.Errorf("the volumes are:\n%s", out)
+			}
+			return nil
+		})
+	}
+
+	// The backup predates the disk, and its app has no copies. So the disk is adopted and converted back.
+	save()
+	m.must(m.db.Apply(t.Context(), "", protected))
+	m.roles()
+	m.check("conversion", false)
+	restore()
+	accept("the disk is converted back", func(string) bool {
+		return strings.Contains(m.master.Do("piccolo", "events").Out, "no longer a protected volume")
+	})
+	m.check("restore of a backup without the disk", false)
+
+	// The backup names the writer from before a move.
+	m.must(m.db.Apply(t.Context(), "", protected))
+	_, mirror := m.roles()
+	save()
+	m.piccolo(m.master, ok(), "volume move shop/data "+mirror.Name)
+	m.commitsOn(mirror)
+	m.check("move", false)
+	restore()
+	accept("the masters learn the writer", func(volumes string) bool { return strings.Contains(volumes, "protected, copies") })
+	if writer, _ := m.roles(); writer != mirror {
+		t.Errorf("the writer is %s again", writer.Name)
+	}
+	m.check("restore of an outdated record", false)
+}
+
+// directories takes the service's x-piccolo line.
+const directories = `
+name: site
+services:
+  web:
+    image: ` + postgres.Image + `
+    command: [sleep, infinity]
+    stop_signal: SIGKILL
+    network_mode: none
+    volumes: [cache:/cache, ./pages:/pages]
+    x-piccolo: %s
+volumes: {cache: {}}
+`
+
+func TestProtectedDirectories(t *testing.T) {
+	m := startMirrored(t, 3, 3, "{}")
+	deploy := func(line string) {
+		m.master.WriteFile("/root/compose.yaml", fmt.Sprintf(directories, line))
+		m.expect(m.master, ok(), "sh", "-c", "cd /root && mkdir -p pages && piccolo deploy")
+	}
+	inside := func(script, want string) {
+		m.Eventually(databaseTime, script+" prints "+want, func() error {
+			if out := m.master.Do("piccolo", "exec", "site/web", "--", "sh", "-c", script); out.Code != 0 || strings.TrimSpace(out.Out) != want {
+				return fmt.Errorf("it prints %q %s", out.Out, out.Err)
+			}
+			return nil
+		})
+	}
+	const read = "cat /cache/file /pages/file | xargs"
+	deploy("{}")
+	inside("echo a >/cache/file; echo b >/pages/file", "")
+	deploy("{copies: 2, size: 128MiB}")
+	m.shows(m.master, "volume ls", `site +cache .*protected, copies: board. .current., board. .current.`, `site +pages .*old copy`)
+	inside(read, "a b")
+	inside("echo c >/pages/file; sync -f /pages", "")
+
+	writer := m.named(strings.TrimSpace(m.master.Exec("sh", "-c", "piccolo volume show site/pages | awk '/^Writer/ {print $2}'")))
+	m.master = m.Boards()[(slices.Index(m.Boards(), writer)+1)%3]
+	writer.PowerCut()
+	inside(read, "a c")
+	writer.Start()
+	m.states(ready, isReady, m.Boards()...)
+
+	m.piccolo(m.master, ok(), "app rm site")
+	m.shows(m.master, "volume rm site/cache --yes", "Deleted")
+	m.shows(m.master, "volume rm site/pages --yes", "Deleted")
+	m.deleted()
 }
