@@ -291,8 +291,7 @@ data=/proc/$(podman inspect --format '{{.State.Pid}}' $(podman ps -q --filter la
 began=$(date +%%s%%N)
 dd if=/tmp/random of=$data/random bs=1M conv=fsync status=none
 echo $(($(date +%%s%%N) - began))
-rm /tmp/random
-sync -f $data`, bulkMB))
+rm /tmp/random`, bulkMB))
 	if err != nil {
 		return err
 	}
@@ -307,9 +306,14 @@ sync -f $data`, bulkMB))
 	}
 	v.add("disk server with three disks: anonymous memory", "MB", atMost(25, "≤ 25 MB"), slices.Max(memory)/1024, "after the bulk write")
 
-	// PostgreSQL itself writes when idle.
+	// PostgreSQL itself writes when idle, and the kernel would write earlier changes back during the window.
 	if err := v.remove(ctx, db); err != nil {
 		return err
+	}
+	for _, b := range v.subs() {
+		if err := v.shell(ctx, b.Name, "sync -f $(findmnt -nlt ext4 -o target)"); err != nil {
+			return err
+		}
 	}
 	var written [2][]float64
 	for i := range written {

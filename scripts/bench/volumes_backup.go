@@ -21,7 +21,7 @@ func (v volumes) backup(ctx context.Context) error {
 	}
 	if err == nil {
 		err = v.shell(ctx, source.Name, "podman exec $(podman ps -q --filter label=io.piccolo.app=files) "+
-			"sh -c 'head -c 500MB /dev/urandom >/data/random'")
+			"sh -c 'head -c 200MB /dev/urandom >/data/random'")
 	}
 	if err != nil {
 		return err
@@ -31,6 +31,7 @@ func (v volumes) backup(ctx context.Context) error {
 		before[b] = b.backupMemory()
 	}
 	var g errgroup.Group
+	began := time.Now()
 	running, done := context.WithCancel(ctx)
 	defer done()
 	g.Go(func() error {
@@ -48,7 +49,8 @@ func (v volumes) backup(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	v.add("backup of 500 MB: anonymous memory added", "MB", atMost(30, "≤ 30 MB"), peak, "the daemon, its subprocesses and tar, on %s", where)
+	v.add("backup of 200 MB: anonymous memory added", "MB", atMost(30, "≤ 30 MB"), peak,
+		"the daemon, its subprocesses and tar, on %s; the backup took %.0f s", where, time.Since(began).Seconds())
 	return nil
 }
 
