@@ -115,7 +115,8 @@ chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repe
 chaos-data: build ## The same with PostgreSQL on a protected volume; FAULTS=n injects n faults quickly (root)
 	scripts/deps lab rootfs
 	go build -o bin/chaos ./scripts/chaos
-	bin/chaos -binary bin/piccolo -database -boards 4 -clients 1 -traffic=false -switch bridge -for $(MINUTES)m -faults $(FAULTS) -seed $(SEED)
+	bin/chaos -binary bin/piccolo -database -boards 4 -clients 1 -traffic=false -switch bridge -within 10s \
+		-for $(MINUTES)m -faults $(FAULTS) -seed $(SEED)
 
 release: ## Build signed tarballs in dist/ for all targets, or for ARCH=arm64, and dist/piccolo for this machine
 	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'
