@@ -18,6 +18,8 @@ type ExportRequest struct {
 	Volume string `json:"-" path:"volume"`
 	// Node selects one copy, which may be an old one. It is required if the volume has files on several nodes.
 	Node string `json:"-" query:"node" help:"export the copy on {NODE}"`
+	// Snapshot selects a snapshot of a protected volume.
+	Snapshot string `json:"-" query:"snapshot" help:"export snapshot {NAME} of a protected volume"`
 	// Stop stops the volume's services during the export, so that the archive is consistent.
 	Stop bool      `json:"-" query:"stop" help:"stop the volume's services during the export"`
 	To   io.Writer `json:"-" download:"binary"`
@@ -46,6 +48,8 @@ type Imported struct {
 	Node string `json:"node"`
 	// Replaced is the path on that node of the previous contents, if there were any.
 	Replaced string `json:"replaced,omitempty"`
+	// Snapshot has the previous contents of a protected volume.
+	Snapshot string `json:"snapshot,omitempty"`
 }
 
 // Import replaces the contents of a volume with a tar archive, which may be compressed with gzip or zstd. No service
@@ -79,8 +83,8 @@ func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) 
 	if err != nil {
 		return err
 	}
-	if v.Protection.Copies != nil {
-		return protected(v)
+	if v.Protection.Copies != nil || r.Snapshot != "" {
+		return s.exportProtected(ctx, v, r)
 	}
 	n, err := s.nodeOf(v, r.Node)
 	if err != nil {
@@ -103,7 +107,7 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 		return out, err
 	}
 	if v.Protection.Copies != nil {
-		return out, protected(v)
+		return s.importProtected(ctx, v, r)
 	}
 	if len(s.Users(v.Key)) > 0 {
 		return out, api.Conflictf("volume %s is in use", r.Volume).WithHint("run `piccolo app stop %s` first", v.App)

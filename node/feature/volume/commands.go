@@ -235,6 +235,8 @@ func runImport(ctx context.Context, c op.Doer, r struct {
 	text := fmt.Sprintf("Imported %s on %s.", r.Volume, done.Node)
 	if done.Replaced != "" {
 		text += fmt.Sprintf(" The previous contents are kept in %s until you run `piccolo volume rm %s --old`.", done.Replaced, r.Volume)
+	} else if done.Snapshot != "" {
+		text += " The previous contents are kept as snapshot " + done.Snapshot + "."
 	}
 	return op.Output{Value: done, Text: text}, err
 }

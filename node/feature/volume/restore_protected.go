@@ -231,3 +231,54 @@ func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk
 func mounted(d disk.Record, v disk.Volume) transfer.Place {
 	return transfer.Place{Path: path.Join(diskserver.MountDir(d.ID), v.Dir)}
 }
+
+func (s *server) importProtected(ctx context.Context, v place.Volume, r ImportRequest) (out Imported, err error) {
+	d, err := s.settled(v)
+	if err != nil {
+		return out, err
+	}
+	on, _ := d.Volume(v.Key)
+	if slices.Contains(s.Users(v.Key), d.Writer) {
+		return out, api.Conflictf("volume %s is in use", r.Volume).WithHint("run `piccolo app stop %s` first", v.App)
+	}
+	out.Node = s.disks.Info(d).Writer
+	out.Snapshot, err = s.replaceFiles(ctx, d, []disk.Volume{on}, "import",
+		func(ctx context.Context, _ string, into transfer.Place) (*transfer.Staged, error) {
+			return transfer.On(s.Host, d.Writer).Stage(ctx, into, r.From, transfer.Options{Strip: r.Strip})
+		})
+	return out, err
+}
+
+// exportProtected exports a snapshot or the present state from a temporary image, or with Stop, the live files.
+func (s *server) exportProtected(ctx context.Context, v place.Volume, r ExportRequest) error {
+	d, err := s.settled(v)
+	if err != nil {
+		return err
+	}
+	var src history.Source
+	switch {
+	case r.Snapshot != "":
+		src, err = s.history.Named(ctx, d, r.Snapshot)
+	case r.Stop:
+		hold, err := s.places.Hold(ctx, "exporting its data", v.Data)
+		if err != nil {
+			return err
+		}
+		defer hold.Release()
+		on, _ := d.Volume(v.Key)
+		return transfer.On(s.Host, d.Writer).Export(hold.Context(), mounted(d, on), r.To)
+	default:
+		if src, err = s.history.Current(ctx, d); err != nil {
+			err = api.Classify(backup.Explain(err, "cannot export %s", v.Ref())).WithHint("use --stop to read its files directly")
+		}
+	}
+	if err != nil {
+		return err
+	}
+	image, err := s.history.Open(ctx, d, src, src.Node)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	return image.Export(ctx, v.Name, r.To)
+}
