@@ -62,15 +62,15 @@ func startMasters(t *testing.T, nodes, masters int) *cluster {
 	if *inProcess {
 		c.startLocal(nodes, masters)
 	} else {
-		c.startLab(nodes, masters)
+		c.startLab(nodes, masters, lab.Options{})
 	}
 	return c
 }
 
-func (c *cluster) startLab(nodes, masters int) {
+func (c *cluster) startLab(nodes, masters int, boards lab.Options) {
 	c.t.Helper()
 	ctx := c.t.Context()
-	c.lab = lab.Up(c.t, nodes, lab.Options{})
+	c.lab = lab.Up(c.t, nodes, boards)
 	// The lab's boards share this machine's load average, and would raise alerts about work that is not theirs.
 	for _, b := range c.lab.Boards() {
 		b.Exec("sh", "-c", "echo 0.10 0.10 0.10 1/100 1 >/run/loadavg && mount --bind /run/loadavg /proc/loadavg")

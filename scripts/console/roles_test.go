@@ -47,6 +47,7 @@ func screens(node string) []screen {
 		{"#/apps/shop", "", readers, "sensor", map[string]string{
 			"Restart": operators, "Stop": operators, "Scale": operators, "Logs of": operators, "Terminal of": withExec,
 		}},
+		{"#/volumes", "Volumes", readers, "No volumes found.", nil},
 		{"#/deploy", "Deploy", operators, "Compose", nil},
 		{"#/logs?app=shop", "Logs", operators, "shop", nil},
 		{"#/terminal", "", withExec, "shop", nil},

@@ -10,6 +10,7 @@ const pages = [
   { name: 'topology', label: 'Topology', needs: 'topology:read', icon: 'M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4' },
   { name: 'nodes', label: 'Nodes', needs: 'nodes:read', icon: 'M6 6h12v12H6zM10 10h4v4h-4zM9 3v3M15 3v3M9 18v3M15 18v3M3 9h3M3 15h3M18 9h3M18 15h3' },
   { name: 'apps', label: 'Apps', needs: 'apps:read', icon: 'm12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9' },
+  { name: 'volumes', label: 'Volumes', needs: 'apps:read', icon: 'M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0' },
   { name: 'deploy', label: 'Deploy', needs: 'apps:write', icon: 'M12 16V4M7 9l5-5 5 5M4 16v4h16v-4' },
   { name: 'logs', label: 'Logs', needs: 'logs:read', icon: 'M4 6h16M4 12h16M4 18h10' },
   { name: 'terminal', needs: 'containers:exec' },

@@ -1,0 +1,155 @@
+// Volumes, their copies and history, and backups.
+import { call } from '../api.js';
+import { may, useCluster, useLoad } from '../state.js';
+import { ConfirmButton, Facts, Field, html, link, Loading, Page, Problem, Section, size, State, Table, Time, useTick, Words } from '../ui.js';
+import { actionsColumn, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
+
+const tones = { protected: 'ok', current: 'ok', unprotected: 'warn', blocked: 'bad', failing: 'bad', lost: 'bad' };
+const DiskState = ({ value }) => html`<${State} value=${value} tone=${tones[value] ?? 'busy'} />`;
+const NodeLink = ({ name }) => html`<a href=${link('nodes', name)}>${name}</a>`;
+const Note = ({ text }) => text && html`<small><${Words} text=${text} /></small>`;
+
+const refOf = (v) => (v.app ? `${v.app}/${v.volume}` : v.name);
+const pathOf = (ref) => `/volumes/${encodeURIComponent(ref)}`;
+const bytes = (n) => (n === undefined ? '' : size(n));
+
+// The stream includes neither volumes nor backups, so poll for them.
+const useRefresh = (milliseconds) => [useCluster().alerts, useTick(milliseconds)];
+
+function Protection({ volume: { disk, old }, backups }) {
+  if (old) return 'old copy, not used';
+  const copies = disk?.copies.map((c) => c.node).join(', ');
+  const targets = backups.map((b) => b.target).join(', ');
+  return html`
+    ${disk ? html`<${DiskState} value=${disk.state} />` : !targets && html`<${State} value="no copy or backup" tone="warn" />`}
+    <${Note} text=${copies && `mirrored to ${copies}`} /><${Note} text=${disk?.problem} /><${Note} text=${targets && `backed up to ${targets}`} />`;
+}
+
+function Backups({ rows, error, reload }) {
+  const [outcome, report] = useOutcome();
+  const run = (b) => async () => {
+    const results = await call('POST', `/backups/runs?name=${encodeURIComponent(b.name)}`, {}).finally(reload);
+    const failed = results.find((r) => r.error);
+    report(failed ? `Cannot back up ${failed.name}: ${failed.error}` : `Backed up ${b.name}.`, failed && 'bad');
+  };
+  const stateOf = (b) => (b.running ? ['running', 'busy'] : b.error ? ['failed', 'bad'] : b.late ? ['late', 'warn'] : b.last ? ['ok', 'ok'] : ['waiting', 'idle']);
+  const mayRun = (b) => may('backups:run', b.app) && !b.continuous;
+  const columns = [
+    { title: 'Data', cell: (b) => b.name },
+    { title: 'Target', class: 'word', cell: (b) => b.target },
+    { title: 'State', cell: (b) => html`<${State} value=${stateOf(b)[0]} tone=${stateOf(b)[1]} /><${Note} text=${b.error} />` },
+    { title: 'Last', class: 'tight', cell: (b) => (b.last ? html`<${Time} value=${b.last} />` : 'never') },
+    { title: 'Size', class: 'tight', cell: (b) => bytes(b.archive?.bytes) },
+    rows?.some(mayRun) && actionsColumn((b) => mayRun(b) && html`
+      <${ConfirmButton} label="Back up" name="Back up ${b.name} to ${b.target}" title="Back up ${b.name} now?" run=${run(b)}
+        effect="Keep this page open until the backup ends. A service that is set to stop for its backups stops meanwhile." />`),
+  ];
+  return html`
+    <${Section} title="Backups">
+      ${outcome}
+      <${Problem} error=${error} />
+      ${(rows || !error) && html`
+        <${Table} caption="Backups" columns=${columns} rows=${rows} rowKey=${(b) => `${b.name} ${b.target}`}
+          empty=${html`<${Words} text="No backups are scheduled. Run \`piccolo backup target add\`, then add \`backup: TARGET\` to a volume's \`x-piccolo\`." />`} />`}
+    <//>`;
+}
+
+function Targets() {
+  const { data } = useLoad('/backups/targets');
+  const columns = [
+    { title: 'Name', cell: (t) => t.name },
+    { title: 'Location', cell: (t) => html`<span class="mono">${t.url}</span><${Note} text=${t.endpoint ?? (t.node && `on ${t.node}`)} />` },
+  ];
+  return data?.length > 0 && html`<${Section} title="Backup targets"><${Table} caption="Backup targets" columns=${columns} rows=${data} /><//>`;
+}
+
+function List() {
+  const refresh = useRefresh(5000);
+  const { data, error } = useLoad('/volumes/copies', refresh);
+  const backups = useLoad('/backups/status', refresh);
+  const columns = [
+    { title: 'Volume', cell: (v) => html`<a href=${link('volumes', refOf(v))}>${refOf(v)}</a><${Note} text=${v.path} />` },
+    { title: 'Node', class: 'word', cell: (v) => html`<${NodeLink} name=${v.node_name} />${v.as_of && html`<small>lost</small>`}` },
+    { title: 'Protection', cell: (v) => backups.data && html`<${Protection} volume=${v} backups=${backups.data.filter((b) => b.name === refOf(v))} />` },
+    { title: 'In use', class: 'tight', cell: (v) => (v.used_by?.length ? 'yes' : 'no') },
+  ];
+  const mirrored = new Set(data?.filter((v) => v.disk).map(refOf));
+  return html`
+    <${Page} title="Volumes" lead="Where the apps' data is, and what protects it.">
+      <${Problem} error=${error} />
+      ${(data || !error) && html`<${Table} caption="Volumes" columns=${columns} rows=${data} rowKey=${(v) => `${refOf(v)} ${v.node} ${!v.disk}`} empty="No volumes found." />`}
+      <${Backups} ...${backups} rows=${backups.data?.map((b) => ({ ...b, continuous: mirrored.has(b.name) }))} />
+      <${Targets} />
+    <//>`;
+}
+
+function Actions({ id, volume: { disk, copies }, done }) {
+  const here = disk?.writer ?? copies.find((c) => !c.old)?.node_name;
+  const others = useCluster().nodes.filter((n) => n.name !== here);
+  const move = async (form) => {
+    const moved = await call('POST', `${pathOf(id)}/move`, { node: form.get('node') });
+    done(`Moved ${moved.volumes.join(', ')} to ${moved.to}.`);
+  };
+  const snapshot = async (form) => {
+    const { name } = await call('POST', `${pathOf(id)}/snapshots/${encodeURIComponent(form.get('name').trim())}`, {});
+    done(`Snapshot ${name} created.`);
+  };
+  return html`
+    ${others.length > 0 && html`
+      <${ConfirmButton} label="Move" title="Move ${id}?" run=${move}
+        effect=${disk ? 'Its services stop briefly, once the destination has a copy.' : 'Its services stop while the files are copied. Keep this page open until then. The old files are kept.'}>
+        <${Select} label="To" name="node" options=${[['', 'The best node'], ...named(others)]} />
+      <//>`}
+    ${disk && html`
+      <${ConfirmButton} label="Snapshot" title="Snapshot ${id}?" run=${snapshot} effect="This names the present state, so that you can restore it. Its services keep running.">
+        <${Field} label="Name" name="name" required autocapitalize="none" autocomplete="off" />
+      <//>`}`;
+}
+
+function Disk({ disk, history }) {
+  const copies = [
+    { title: 'Node', cell: (c) => html`<${NodeLink} name=${c.node} />` },
+    { title: 'State', cell: (c) => html`<${DiskState} value=${c.state} />${c.progress > 0 && ` ${Math.floor(c.progress * 100)}%`}<${Note} text=${c.problem} />` },
+  ];
+  const points = [...history?.ranges ?? [], ...history?.snapshots ?? []];
+  const columns = [
+    { title: 'Restore point', cell: (p) => (p.name ? `snapshot ${p.name}` : 'any second') },
+    { title: 'Time', cell: (p) => (p.name ? html`<${Stamp} value=${p.time} />` : html`<${Stamp} value=${p.from} /> to <${Stamp} value=${p.to} />`) },
+  ];
+  return html`
+    <${Problem} error=${disk.problem && { detail: disk.problem, hint: disk.hint }} />
+    <div class="card"><${Facts} items=${[
+      ['State', html`<${DiskState} value=${disk.state} />`], ['Writer', html`<${NodeLink} name=${disk.writer} />`],
+      ['Size', disk.used ? `${size(disk.used)} of ${size(disk.size)}` : size(disk.size)], ['Maximum loss', disk.max_loss],
+    ]} /></div>
+    <${Section} title="Copies"><${Table} caption="Copies" columns=${copies} rows=${disk.copies} empty="No other node has a copy." /><//>
+    <${Section} title="History">
+      <${Table} caption="History" columns=${columns} rows=${points} empty="No history yet." />
+      <p><${Words} text="To restore one, run \`piccolo volume restore\` with \`--at\` or \`--snapshot\`." /></p>
+    <//>`;
+}
+
+function Detail({ id }) {
+  const { data, error, reload } = useLoad(pathOf(id), useRefresh(60000)); // each request makes the nodes measure the files
+  const [outcome, report] = useOutcome();
+  const files = data?.copies.filter((c) => !c.disk);
+  const columns = [
+    { title: 'Node', cell: (c) => html`<${NodeLink} name=${c.node_name} />${c.old && html`<small>old copy, not used</small>`}` },
+    { title: 'Name', cell: (c) => html`<span class="mono">${c.name}</span>` },
+    { title: 'Size', class: 'tight', cell: (c) => bytes(c.bytes) },
+  ];
+  const actions = data?.data && may('apps:write', data.data.app) && html`<${Actions} id=${id} volume=${data} done=${(text) => { report(text); reload(); }} />`;
+  return html`
+    <${Page} title=${id} back=${{ href: link('volumes'), label: 'Volumes' }} actions=${actions}>
+      ${outcome}
+      <${Problem} error=${error} />
+      ${!data && !error && html`<${Loading} />`}
+      ${data?.disk && html`<${Disk} ...${data} />`}
+      ${files?.length > 0 && html`<${Section} title="Files"><${Table} caption="Files" columns=${columns} rows=${files} rowKey=${(c) => c.node} /><//>`}
+    <//>`;
+}
+
+export default function Volumes({ id }) {
+  useRecordsStyle();
+  return id ? html`<${Detail} id=${id} />` : html`<${List} />`;
+}
