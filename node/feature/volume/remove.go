@@ -54,6 +54,11 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 		}
 		out.Nodes = append(out.Nodes, s.disks.Info(d).Writer)
 	}
+	// After a cluster restore, the disk may no longer exist, and the old files may be the only ones.
+	if isProtected && r.Old && r.Node == "" && (!d.Verified(s.Epoch().Number) || !s.disks.Status(d.Writer, d.ID).Mounted) {
+		return out, api.Conflictf("the disk of volume %s is not mounted, so its old copies may be all that is left", r.Volume).
+			WithHint("use --node to delete one anyway")
+	}
 	var keys []string
 	for _, c := range s.copiesOf(r.Volume) {
 		keys = append(keys, c.key)

@@ -67,12 +67,16 @@ func New(h *feature.Host) *Service {
 	return s
 }
 
-// admit refuses a new pin that a Location would override.
+// admit refuses a new pin that a Location would override, and more instances, which it would put on the same files.
 func (s *Service) admit(app workload.App) error {
 	before, _ := s.h.Cluster.App(app.Name) // zero for a new app
 	for _, d := range app.Data() {
 		l, ok := s.Location(d.Key)
 		for _, name := range d.Services {
+			if ok && multiplies(before.Services, *app.Service(name)) && !d.Remote && !transfer.PlaceOf(app, d).Definition.Floating {
+				return api.Conflictf("cannot run more instances of service %s: volume %s/%s was moved or restored, so they would all share its files", name, d.App, d.Name).
+					WithHint("run one instance, or give the service a volume with another name")
+			}
 			pin := app.Service(name).Placement.Node
 			unchanged := slices.ContainsFunc(before.Services, func(o workload.Service) bool { return o.Name == name && o.Placement.Node == pin })
 			if !ok || pin == "" || unchanged || before.Name == "" || d.Protection.Copies != nil {
@@ -85,6 +89,14 @@ func (s *Service) admit(app workload.App) error {
 		}
 	}
 	return nil
+}
+
+// multiplies reports whether next has several instances, and the service of that name in before has at most one.
+func multiplies(before []workload.Service, next workload.Service) bool {
+	several := func(s workload.Service) bool {
+		return s.Name == next.Name && (s.Replicas > 1 || s.Mode == workload.ModeGlobal)
+	}
+	return several(next) && !slices.ContainsFunc(before, several)
 }
 
 func (s *Service) homes() map[string]workload.Home {
