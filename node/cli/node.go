@@ -13,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -463,7 +464,7 @@ func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node)
 			names = append(names, v.App+"/"+v.Volume)
 		}
 	}
-	return awaitedVolumes(names), nil
+	return awaitedVolumes(names) + sanitize(volume.RemovalWarning(ctx, conn, n.Name)), nil
 }
 
 func (a *app) setRole(role topology.Role) serverFunc {

@@ -271,15 +271,14 @@ func TestProtectedVolumeMaxLoss(t *testing.T) {
 	m.check("start", false)
 	writer.Unplug()
 	m.commitsOn(mirror)
+	writer.Plug() // until then, the old server accepts connections and never answers
+	m.roles()
 	lost, err := m.db.Lost(t.Context(), m.client.Commits())
 	m.must(err)
 	if len(lost) > 0 && lost[len(lost)-1].Sent.Sub(lost[0].Acknowledged) > 3*time.Second {
 		t.Errorf("the lost commits span more than max_loss: from %v to %v", lost[0], lost[len(lost)-1])
 	}
 	m.check("writer cut off", true)
-	writer.Plug()
-	m.roles()
-	m.check("return of the old writer", false)
 	m.shows(m.master, "volume show shop/data", "stale-")
 }
 
@@ -327,13 +326,14 @@ func TestProtectedVolumeRestoredMasters(t *testing.T) {
 	m.master.Exec("cp", dataDir+"/recovery.key", "/root/key")
 	save := func() { m.master.Exec("piccolo", "backup", "save", "/root/backup") }
 	restore := func() {
-		m.master.Exec("sh", "-ec", "systemctl stop piccolo; piccolo reset --yes; piccolo backup restore /root/backup --key /root/key --name board1")
+		m.master.Exec("sh", "-ec", "systemctl stop piccolo; piccolo reset --yes")
+		m.piccolo(m.master, ok(), "backup restore /root/backup --key /root/key --name board1")
 		m.shows(m.master, "node ls", "board2 .* Ready", "board3 .* Ready")
 	}
 	accept := func(what string, done func(volumes string) bool) {
 		m.Eventually(databaseTime, what, func() error {
 			if out := m.master.Do("piccolo", "volume", "ls").Out; !done(out) {
-				m.master.Do("sh", "-c", "piccolo node plan board2 --accept --yes; piccolo node plan board3 --accept --yes")
+				m.master.Do("piccolo", "node", "plan", "--all", "--accept", "--yes")
 				return fmt.Errorf("the volumes are:\n%s", out)
 			}
 			return nil

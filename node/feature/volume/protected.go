@@ -170,12 +170,33 @@ func confirmTakeover(ctx context.Context, c op.Doer, r TakeoverRequest) (disk.Ta
 func describeTakeover(volume string, t disk.Takeover) string {
 	switch {
 	case t.Node == t.Writer:
-		return fmt.Sprintf("%s is the last known writer of %s. If another node has replaced it, that node's writes will be missing.", t.Node, volume)
+		return fmt.Sprintf("%s is the last known writer of %s. The writes of any later writer will be missing.", t.Node, volume)
 	case t.Written.IsZero():
 		return fmt.Sprintf("The age of the copy of %s on %s is unknown. Later writes on %s will be missing.", volume, t.Node, t.Writer)
 	}
 	return fmt.Sprintf("The last write in the copy of %s on %s is from %s (%s ago). Later writes on %s will be missing.",
 		volume, t.Node, t.Written.Local().Format(time.DateTime), time.Since(t.Written).Round(time.Second), t.Writer)
+}
+
+// RemovalWarning returns a sentence about the protected volumes whose only current data is on a node, or "".
+func RemovalWarning(ctx context.Context, c op.Doer, node string) string {
+	list, _ := List.Call(ctx, c, VolumeQuery{}) // older masters have no protected volumes
+	var names []string
+	for _, v := range list {
+		if v.Disk == nil {
+			continue
+		}
+		holds := v.Disk.Writer == node || slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Node == node })
+		elsewhere := v.Disk.Writer != node && v.Disk.State != disk.StateBlocked && v.AsOf == nil ||
+			slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Current && c.Node != node })
+		if holds && !elsewhere {
+			names = append(names, v.Ref())
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" No other node has the current data of %s, and a node that joins again cannot use it.", strings.Join(names, ", "))
 }
 
 // offerTime is how long OfferTakeovers waits for the nodes to answer the recovered master, and offerPoll how often it asks.

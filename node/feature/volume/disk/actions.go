@@ -136,6 +136,7 @@ func (s *Service) TakeOver(ctx context.Context, r Record, to topology.Node, dryR
 		if err := s.mayTakeOver(r, to); err != nil {
 			return r, err
 		}
+		r = s.recall(r)
 		r.Record = state.Takeover(r.Record, s.facts(r), to.ID)
 		return r, nil
 	})
@@ -160,7 +161,14 @@ func (s *Service) Remove(ctx context.Context, r Record, key string) error {
 		return api.Conflictf("volume %s/%s belongs to a service", r.App, v.Name).
 			WithHint("use --old to delete only old copies, or remove the app first")
 	}
-	if err := s.update(ctx, r.ID, func(r Record) (Record, error) { r.drop(v); return r, nil }); err != nil {
+	err := s.update(ctx, r.ID, func(r Record) (Record, error) {
+		if r.Verified(s.cluster()) {
+			return r.edit(func(r *Record) { r.drop(v) }), nil
+		}
+		r.drop(v) // a new Version could hide the nodes' records
+		return r, nil
+	})
+	if err != nil {
 		return err
 	}
 	return s.sweep(ctx, r, v)

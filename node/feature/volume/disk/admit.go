@@ -28,6 +28,10 @@ func (s *Service) admit(app workload.App) error {
 		named := app.Volumes[d.Name].Name != "" || d.External // sharing a volume by name needs host access
 		if r, ok := s.Of(d.Key); ok && r.App != app.Name && (!named || d.Protection.Copies != nil) {
 			return api.Conflictf("volume %s/%s has the name of a protected volume of another app", d.App, d.Name).WithHint("rename the volume")
+		} else if ok && r.App == app.Name && d.Protection.Copies == nil {
+			if err := s.canLeave(ctx, r, app, d); err != nil {
+				return err
+			}
 		}
 	}
 	for _, g := range groups(app, s.All()) {
@@ -42,6 +46,22 @@ func (s *Service) admit(app workload.App) error {
 		if err != nil && ctx.Err() == nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// canLeave refuses a conversion to a plain volume for which the writer is known to lack room.
+func (s *Service) canLeave(ctx context.Context, r Record, app workload.App, d workload.Data) error {
+	v, _ := r.Volume(d.Key)
+	if v.Stage != Settled {
+		return nil
+	}
+	node := transfer.On(s.h, r.Writer)
+	from, err := node.Stat(ctx, transfer.Place{Path: r.Path(v)})
+	to, other := node.Stat(ctx, transfer.PlaceOf(app, d))
+	if err == nil && other == nil && to.Free < from.Bytes+transfer.Reserve {
+		return api.Conflictf("not enough disk space on node %s to make %s/%s a plain volume: %s needed, %s free",
+			s.nameOf(r.Writer), d.App, d.Name, op.Bytes(from.Bytes+transfer.Reserve), op.Bytes(to.Free))
 	}
 	return nil
 }
@@ -114,7 +134,8 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 		err = s.canGrow(ctx, r, next)
 	}
 	for _, d := range g.added() {
-		next.Volumes = append(next.Volumes, Volume{Key: d.Key, Name: d.Name, Path: d.Path, Dir: d.Name + "-" + newID()[:6], Stage: Stopping})
+		v := Volume{Key: d.Key, Name: d.Name, Path: d.Path, Dir: d.Name + "-" + newID()[:6], Stage: Stopping}
+		next.Volumes = append(next.Volumes, v)
 	}
 	return next, err
 }
@@ -176,7 +197,10 @@ func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data
 		return u, err
 	case u.File:
 		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).WithHint("mount its directory instead")
-	case !u.Exists && len(u.Kept) == 0 && d.Path != "" && len(s.places.Nodes(d)) > 0:
+	case !u.Exists && len(u.Kept) > 0:
+		return u, api.Conflictf("node %s has only an old copy of volume %s/%s, in %s", s.nameOf(node), d.App, d.Name, u.Kept[len(u.Kept)-1]).
+			WithHint("to start empty, delete it with `piccolo volume rm`; to use it, rename it to %s", u.Path)
+	case !u.Exists && d.Path != "" && len(s.places.Nodes(d)) > 0:
 		return u, api.Conflictf("node %s does not have %s", s.nameOf(node), d.Path).WithHint("mount its disk, or create the directory")
 	}
 	return u, nil
@@ -269,7 +293,8 @@ func (s *Service) hasRoom(ctx context.Context, node string, bytes int64) error {
 	case a.Unsupported != "":
 		return api.Conflictf("node %s cannot hold protected volumes: %s", s.nameOf(node), a.Unsupported)
 	case a.Free < bytes+transfer.Reserve:
-		return api.Conflictf("not enough disk space on node %s: %s needed, %s free", s.nameOf(node), op.Bytes(bytes+transfer.Reserve), op.Bytes(a.Free)).
+		return api.Conflictf("not enough disk space on node %s: %s needed, %s free",
+			s.nameOf(node), op.Bytes(bytes+transfer.Reserve), op.Bytes(a.Free)).
 			WithHint("free up space, or lower size or history: each node needs room for both")
 	}
 	return nil

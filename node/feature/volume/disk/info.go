@@ -80,13 +80,15 @@ func (s *Service) Info(r Record) DiskInfo {
 		case out.Problem != "":
 			out.State = "failing"
 		}
-		info.Copies, why = append(info.Copies, out), strings.TrimSuffix(fmt.Sprintf("the copy on %s is %s: %s", out.Node, out.State, out.Problem), ": ")
+		info.Copies = append(info.Copies, out)
+		why = strings.TrimSuffix(fmt.Sprintf("the copy on %s is %s: %s", out.Node, out.State, out.Problem), ": ")
 	}
 	writer, member := f.Nodes[r.Writer]
 	info.Problem = writer.Status.Problem
 	for _, id := range r.Nodes() {
 		info.Problem = strings.ReplaceAll(info.Problem, id, s.nameOf(id))
 	}
+	cause := cmp.Or(info.Problem, "the node is lost")
 	takeover := fmt.Sprintf("bring the node back, or accept a loss with `piccolo volume takeover %s NODE`", r.label())
 	switch down := !member || writer.Lost && writer.LostFor >= 0 || writer.Status.Failed; {
 	case !r.Verified(f.Cluster):
@@ -98,10 +100,10 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.Problem = "the masters were recovered or restored, and newer data may be on " + cmp.Or(strings.Join(names, ", "), "another node")
 	case down && r.Phase == state.Creating:
 		info.State, info.Hint = StateBlocked, "bring the node back, or remove it"
-		info.Problem = fmt.Sprintf("%s became unavailable while it was creating the disk: %s", info.Writer, cmp.Or(info.Problem, "the node is lost"))
+		info.Problem = fmt.Sprintf("%s became unavailable while it was creating the disk: %s", info.Writer, cause)
 	case down && !protected:
 		info.State, info.Hint = StateBlocked, takeover
-		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cmp.Or(info.Problem, "the node is lost"))
+		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cause)
 	case down:
 		info.State = stateFailingOver
 	case info.Problem != "" && !writer.Status.Mounted:
@@ -200,7 +202,8 @@ func (s *Service) announce(old, r Record) {
 	case r.Epoch != old.Epoch && r.Writer == old.Writer:
 		event("VolumeTakenOver", r.Writer, "continues on %s without waiting for its other nodes", s.nameOf(r.Writer))
 	case r.Epoch != old.Epoch && r.Forked == r.Epoch:
-		event("VolumeTakenOver", r.Writer, "is now written on %s; writes that only %s had are kept there as a stale snapshot", s.nameOf(r.Writer), s.nameOf(old.Writer))
+		event("VolumeTakenOver", r.Writer, "is now written on %s; writes that only %s had are kept there as a stale snapshot",
+			s.nameOf(r.Writer), s.nameOf(old.Writer))
 	case r.Epoch != old.Epoch:
 		event("VolumeMoved", r.Writer, "is now written on %s instead of %s", s.nameOf(r.Writer), s.nameOf(old.Writer))
 	case r.Size > old.Size:

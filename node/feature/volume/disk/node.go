@@ -28,7 +28,7 @@ type report struct {
 	// Starting means that the node has disks, but the daemon has not learned their statuses yet.
 	Starting bool           `json:"starting,omitempty"`
 	Disks    []state.Status `json:"disks,omitempty"`
-	// Contents repeats the plan's, by disk ID. Restored masters may not know the disk.
+	// Contents repeats the plan's, by disk ID. Restored masters may have older contents, or none.
 	Contents map[string]owned `json:"contents,omitempty"`
 }
 
@@ -38,8 +38,10 @@ type planned struct {
 	Contents owned `json:"contents"`
 }
 
+// owned is a disk's Contents at a Version of its record.
 type owned struct {
-	App string `json:"app"`
+	App     string `json:"app"`
+	Version uint64 `json:"version"`
 	Contents
 }
 
@@ -90,11 +92,16 @@ func ServeNode(n *feature.Node) *server.Client {
 			return
 		}
 		var disks []server.Disk
-		contents := map[string]owned{}
-		for _, p := range list {
-			disks, contents[p.Record.ID] = append(disks, p.Disk), p.Contents
-		}
-		reporter.update(func(r *report) { r.Contents = contents })
+		reporter.update(func(r *report) {
+			contents := map[string]owned{}
+			for _, p := range list {
+				disks, contents[p.Record.ID] = append(disks, p.Disk), p.Contents
+				if had := r.Contents[p.Record.ID]; p.Record.Asking != 0 && had.Version > p.Contents.Version {
+					contents[p.Record.ID] = had
+				}
+			}
+			r.Contents = contents
+		})
 		client.Apply(disks)
 	})
 	n.Handle(name, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) (err error) {

@@ -40,14 +40,23 @@ type pass struct {
 // provision makes the disks follow the apps. A disk whose volumes no app mounts is left as it is.
 func (s *Service) provision(ctx context.Context, term store.Term) time.Duration {
 	p := &pass{Service: s, ctx: ctx, term: store.WithTerm(term), before: s.currentSetbacks(), failed: map[string]setback{}}
+	mounted := map[string]bool{}
 	for _, app := range s.h.Apps() {
 		for _, g := range groups(app, s.All()) {
 			p.group(g)
 		}
 		for _, d := range app.Data() {
+			mounted[d.Key] = true
 			if r, ok := s.Of(d.Key); ok && r.App == app.Name && r.Verified(s.cluster()) {
 				p.try(app, r.App+"/"+d.Name, "convert", func() error { return p.convert(r, app, d) })
 			}
+		}
+	}
+	for _, r := range s.All() {
+		// A conversion that no app waits for would block its disk. Its original is untouched.
+		abandoned := slices.DeleteFunc(slices.Clone(r.Volumes), func(v Volume) bool { return v.onDisk() || mounted[v.Key] })
+		if len(abandoned) > 0 && r.Verified(s.cluster()) && p.abandon(r, abandoned...) != nil {
+			p.again = loop.Earlier(p.again, retryDelay)
 		}
 	}
 	s.mu.Lock()
@@ -90,6 +99,23 @@ func (p *pass) edit(id string, change func(*Record)) error {
 	return p.Edit(p.ctx, id, func(r *Record) error { change(r); return nil }, p.term)
 }
 
+// abandon drops volumes whose data is not on the disk yet. It fails if the record has changed since r.
+func (p *pass) abandon(r Record, volumes ...Volume) error {
+	row, _ := p.records.Get(r.ID)
+	if row.Value.Version != r.Version {
+		return store.ErrConflict
+	}
+	if r.Phase != state.Creating && !slices.ContainsFunc(r.Volumes, Volume.onDisk) {
+		// Creating ends only when the volumes are filled, so these contents are from a backup of the masters.
+		return p.commit(p.ctx, row, r.edit(func(r *Record) {
+			for i := range r.Volumes {
+				r.Volumes[i].Stage = Settled
+			}
+		}), p.term)
+	}
+	return p.commit(p.ctx, row, r.edit(func(r *Record) { r.drop(volumes...) }), p.term)
+}
+
 func (p *pass) group(g group) {
 	if len(g.disks) == 0 {
 		p.try(g.app, g.label(), "protect", func() error {
@@ -108,7 +134,7 @@ func (p *pass) group(g group) {
 	f := p.facts(r)
 	writer, err := p.h.Cluster.Node(r.Writer)
 	if err != nil && r.Phase == state.Creating { // the originals are untouched, so start over
-		p.try(g.app, g.label(), "protect", func() error { return p.edit(r.ID, func(r *Record) { r.drop(r.Volumes...) }) })
+		p.try(g.app, g.label(), "protect", func() error { return p.abandon(r, r.Volumes...) })
 	}
 	if err != nil || writer.Lost() {
 		return
@@ -173,13 +199,16 @@ func (p *pass) grow(r Record) error {
 func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 	v, _ := r.Volume(d.Key)
 	writer, wanted := p.Status(r.Writer, r.ID), d.Protection.Copies != nil
-	switch {
+	switch done := p.leaving[v.Dir]; {
+	case len(done) > 0:
+		delete(p.leaving, v.Dir)
+		return <-done
+	case done != nil: // the volume must not change while it is copied
+		return nil
 	case !v.onDisk() && !wanted, v.Stage == Filling && v.Origin != r.Writer:
-		return p.edit(r.ID, func(r *Record) { r.drop(v) })
+		return p.abandon(r, v)
 	case v.Stage == Stopping && len(p.h.Users(d.Key)) == 0:
 		return p.fill(r, v, app, d)
-	case v.Stage == Filling && r.Phase != state.Creating && slices.Contains(writer.Dirs, v.Dir):
-		v.Stage = Settled
 	case v.Stage == Leaving && wanted:
 		v.Stage = Settled
 	case v.Stage == Settled && !wanted:
@@ -190,7 +219,13 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 		}
 		v.Origin, v.From = "", ""
 	case v.Stage == Leaving && !p.inUse(r, v) && writer.Mounted && writer.Epoch == r.Epoch:
-		return p.leave(r, v, app, d)
+		done := make(chan error, 1)
+		p.leaving[v.Dir] = done
+		go func() { // ends with the term
+			done <- p.leave(r, v, app, d)
+			p.h.Changed()
+		}()
+		return nil
 	default:
 		return nil
 	}
@@ -213,7 +248,7 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	case err != nil:
 		return err
 	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
-		return p.edit(r.ID, func(r *Record) { r.drop(v) })
+		return p.abandon(r, v)
 	case u.Exists && (node == "" || node == r.Writer):
 		v.From = u.Path
 	}
@@ -234,7 +269,8 @@ func (p *pass) setAside(v Volume, app workload.App, d workload.Data) error {
 		return err
 	}
 	p.h.Event("VolumeConverted", p.nameOf(v.Origin), fmt.Sprintf(
-		"app %s: volume %[1]s/%s is now protected; its original is no longer used, and stays in %s until you run `piccolo volume rm %[1]s/%[2]s --old`",
+		"app %s: volume %[1]s/%s is now protected; its original is no longer used, and stays in %s "+
+			"until you run `piccolo volume rm %[1]s/%[2]s --old`",
 		d.App, d.Name, cmp.Or(kept, v.From)))
 	return nil
 }
@@ -258,15 +294,26 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	if err := lock.Set(r.Writer, d); err != nil {
 		return err
 	}
+	snapshots := slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps })
 	err = p.Edit(ctx, r.ID, func(now *Record) error {
 		if now.Epoch != r.Epoch {
 			return api.Unavailablef("its writer changed during the copy")
 		}
-		now.drop(v)
+		if snapshots { // only the user deletes those, so the volume stays under a name that no service mounts
+			now.Volumes = append(now.Volumes, Volume{Key: r.App + "/" + v.Dir, Name: v.Dir, Dir: v.Dir})
+			now.Volumes = slices.DeleteFunc(now.Volumes, func(other Volume) bool { return other.Key == v.Key })
+		} else {
+			now.drop(v)
+		}
 		return nil
 	}, p.term)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case snapshots:
+		p.h.Event("VolumeConverted", p.nameOf(r.Writer), fmt.Sprintf("app %s: volume %[1]s/%s is no longer a protected volume; "+
+			"its disk has snapshots, and stays as %[1]s/%[3]s until you remove it", r.App, v.Name, v.Dir))
+		return nil
 	}
 	return p.sweep(ctx, r, v)
 }

@@ -79,7 +79,7 @@ func (r Record) Path(v Volume) string { return path.Join(server.MountDir(r.ID), 
 // Deleted reports whether the record only waits for the nodes to delete their files.
 func (r Record) Deleted() bool { return len(r.Volumes) == 0 }
 
-// edit returns r as changed by change, with the next Version if the nodes' part differs.
+// edit returns r as changed by change, with the next Version if anything differs. r must be verified.
 func (r Record) edit(change func(*Record)) Record {
 	next := r
 	next.Volumes = slices.Clone(r.Volumes)
@@ -88,6 +88,9 @@ func (r Record) edit(change func(*Record)) Record {
 		change(&next)
 		*shared = next.Record
 	})
+	if next.Settings != r.Settings || !slices.Equal(next.Volumes, r.Volumes) {
+		next.Version = r.Version + 1
+	}
 	return next
 }
 

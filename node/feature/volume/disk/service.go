@@ -27,6 +27,9 @@ type Service struct {
 	records *records.Set[Record]
 	// seen holds the time at which lead first saw each disk's current Version. Only lead accesses it.
 	seen map[string]sighting
+	// leaving holds the results of the conversions to plain volumes that run in the background, by Volume.Dir. Only
+	// provision accesses it.
+	leaving map[string]chan error
 
 	mu sync.Mutex
 	// setbacks holds the failures of provision, by task.
@@ -40,7 +43,7 @@ type sighting struct {
 
 // New adds the disks to a node's control plane. places must have been created first, so that a disk's Home wins.
 func New(h *feature.Host, places *place.Service) *Service {
-	s := &Service{h: h, places: places, records: feature.Open[Record](h, records.Kind{
+	s := &Service{h: h, places: places, leaving: map[string]chan error{}, records: feature.Open[Record](h, records.Kind{
 		Prefix: "disks", Tag: "disk", Noun: "protected volume", List: "piccolo volume ls", Format: 2, Limit: maxDisks,
 	})}
 	h.Homes(s.homes)
@@ -120,9 +123,8 @@ func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duratio
 		var err error
 		switch {
 		case !r.Deleted():
-			var wait time.Duration
-			r.Record, wait = state.Step(r.Record, f)
-			again, err = loop.Earlier(again, wait), s.commit(ctx, row, r, store.WithTerm(term))
+			next, wait := s.step(r, f)
+			again, err = loop.Earlier(again, wait), s.commit(ctx, row, next, store.WithTerm(term))
 		case !slices.ContainsFunc(r.Former, func(id string) bool { return f.Nodes[id].Status.ID != "" }):
 			err = s.records.Commit(ctx, s.records.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term)))
 		}
@@ -134,6 +136,36 @@ func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duratio
 		again = loop.Earlier(again, retryDelay)
 	}
 	return again
+}
+
+// step is state.Step, extended to the disk's contents.
+func (s *Service) step(r Record, f state.Facts) (_ Record, wait time.Duration) {
+	r, writer := s.recall(r), f.Nodes[r.Writer].Status
+	if r.Record, wait = state.Step(r.Record, f); r.Phase == state.Creating || !r.Verified(f.Cluster) {
+		return r, wait
+	}
+	return r.edit(func(r *Record) { // in the write that ends Creating, because the writer may move right afterwards
+		for i, v := range r.Volumes {
+			if v.Stage == Filling && slices.Contains(writer.Dirs, v.Dir) {
+				r.Volumes[i].Stage = Settled
+			}
+		}
+	}), wait
+}
+
+// recall gives an unverified record the newest contents that a node reports.
+func (s *Service) recall(r Record) Record {
+	if r.Verified(s.cluster()) {
+		return r
+	}
+	newest := r.Version
+	for _, n := range s.h.Cluster.Nodes() {
+		rep, _ := feature.Reported[report](s.h, n.ID, name)
+		if c := rep.Contents[r.ID]; c.Version > newest && len(c.Volumes) > 0 {
+			newest, r.Contents = c.Version, c.Contents
+		}
+	}
+	return r
 }
 
 // adopt makes a record for each disk that a node has from before a restore of the masters, and that they do not know.
@@ -204,6 +236,7 @@ func (s *Service) Edit(ctx context.Context, id string, change func(*Record) erro
 // stale snapshot.
 func (s *Service) Replace(ctx context.Context, id, node string, change func(*Record)) error {
 	return s.update(ctx, id, func(r Record) (Record, error) {
+		r = s.recall(r)
 		r.Record, r.Volumes = state.Takeover(r.Record, s.facts(r), node), slices.Clone(r.Volumes)
 		change(&r)
 		return r, nil
@@ -257,7 +290,7 @@ func (s *Service) plan(node string) any {
 				d.Dirs = append(d.Dirs, server.Dir{Name: v.Dir, From: v.From})
 			}
 		}
-		disks = append(disks, planned{d, owned{r.App, r.Contents}})
+		disks = append(disks, planned{d, owned{r.App, r.Version, r.Contents}})
 	}
 	return disks
 }

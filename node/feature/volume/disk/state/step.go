@@ -266,7 +266,9 @@ func Missing(r Record, f Facts) (int, time.Duration) {
 func (s *step) missing() int {
 	n := s.Copies
 	for _, c := range s.r.Copies {
-		if node, member := s.Nodes[c.Node]; member && (!node.Lost || !s.elapsed(node.LostFor, ReplaceAfter)) {
+		node, member := s.Nodes[c.Node]
+		failing := !c.Current && node.Status.Problem != ""
+		if member && !failing && (!node.Lost || !s.elapsed(node.LostFor, ReplaceAfter)) {
 			n--
 		}
 	}
