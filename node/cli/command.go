@@ -45,7 +45,7 @@ func (a *app) commands() []command {
 	for _, c := range a.features {
 		list = append(list, a.adapt(c))
 	}
-	return list
+	return append(list, a.unblockCommand())
 }
 
 // mount adds cmd to the tree below root, and creates any missing commands on its path.

@@ -62,6 +62,8 @@ func TestDiskService(t *testing.T) {
 	d.restarts()
 	d.threeDisks()
 	d.shutdowns()
+	d.remounts()
+	d.unblocks()
 	stop()
 	lost, err := d.client.Lost(t.Context(), d.client.Commits())
 	if len(lost) > 0 || err != nil {
@@ -158,6 +160,30 @@ func (d diskLab) shutdowns() {
 		d.client.Lab.Hosts[0].Close()
 		d.commits()
 	}
+}
+
+// remounts checks that PostgreSQL comes back after its disk was taken away.
+func (d diskLab) remounts() {
+	before := d.commits()
+	d.Board(1).Exec("systemctl", "stop", "piccolo-disk-mounts", "piccolo-disk")
+	if d.commits() == before {
+		d.t.Error("PostgreSQL kept running without its disk")
+	}
+}
+
+// unblocks checks that root can continue without the copy and the master, and that protection returns with them.
+func (d diskLab) unblocks() {
+	b := d.Board(1)
+	d.protected()
+	d.piccolo(b, fails(4, "no blocked volume"), "volume unblock pg --yes")
+	b.Exec("systemctl", "stop", "piccolo")
+	d.Board(2).Unplug()
+	d.prints(b, "continue", "piccolo volume unblock pg --yes")
+	d.commits()
+	d.Board(2).Plug()
+	b.Exec("systemctl", "start", "piccolo")
+	d.client.Lab.Hosts[0].Close()
+	d.protected()
 }
 
 // pressure writes and verifies a file while other processes run out of memory and the disk service is killed.

@@ -354,6 +354,16 @@ func (d *Disk) Ready() bool {
 	return err == nil && w.satisfied(0, state.Local.MayMount)
 }
 
+// GoAlone makes the writer stop waiting for its copies. See [state.Local.GoAlone].
+func (d *Disk) GoAlone() error {
+	d.applying.Lock()
+	defer d.applying.Unlock()
+	if d.stopped {
+		return ErrStopped
+	}
+	return d.update(func(s *stored) { s.Local = s.GoAlone() })
+}
+
 // Fail ends the requests that are waiting for a copy: flushes fail, and writes continue without that copy. Later
 // requests are not affected.
 func (d *Disk) Fail() {

@@ -35,6 +35,8 @@ const (
 	// opFail makes a disk's device fail every request.
 	opFail = "fail"
 	opLive = "live"
+	// opUnblock makes the blocked disks of the app named by ID continue without their copies, and returns their number.
+	opUnblock = "unblock"
 	// opHistory has no timeout, and its reply may be followed by data.
 	opHistory = "history"
 )
@@ -114,6 +116,15 @@ func call[T any](ctx context.Context, r request, descriptors ...int) (result T, 
 		return result, err
 	}
 	return receive[T](replies)
+}
+
+// Unblock makes the app's disks on this node continue without the copies that they are waiting for, and returns the number
+// of such disks. It needs root, but neither the daemon nor a master.
+func Unblock(ctx context.Context, app string) (int, error) {
+	if !exists(runDir) {
+		return 0, nil
+	}
+	return call[int](ctx, request{Op: opUnblock, ID: app})
 }
 
 // binaryID identifies the file that this process was started from, even if that file has been replaced.

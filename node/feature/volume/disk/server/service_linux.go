@@ -13,6 +13,7 @@ import (
 	"os/signal"
 	"reflect"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,6 +22,7 @@ import (
 	"github.com/coreos/go-systemd/v22/activation"
 	"golang.org/x/sys/unix"
 
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/host/accept"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/host/wake"
@@ -282,6 +284,8 @@ func readFile(conn *net.UnixConn) (*os.File, error) {
 func (s *service) answer(r request, attached *os.File) (any, error) {
 	k := s.keeper(r.ID)
 	switch {
+	case r.Op == opUnblock:
+		return s.unblock(r.ID)
 	case k == nil && (r.Op == opView || r.Op == opFail):
 		return view{}, nil
 	case k == nil:
@@ -308,6 +312,20 @@ func (s *service) answer(r request, attached *os.File) (any, error) {
 		return Live{Live: engine.Live()}, nil
 	}
 	return nil, fmt.Errorf("unknown request %q", r.Op)
+}
+
+func (s *service) unblock(app string) (count int, err error) {
+	for id, v := range s.snapshot().Disks {
+		k := s.keeper(id)
+		if k == nil || v.Record.App != app || !slices.ContainsFunc(v.Status.Links, func(l state.Link) bool { return l.Silent }) {
+			continue
+		}
+		if engine, _ := k.parts(); engine != nil {
+			s.logger.Warn("root has told the disk to continue without its copies and the masters", "disk", id, "app", app)
+			count, err = count+1, errors.Join(err, engine.GoAlone())
+		}
+	}
+	return count, err
 }
 
 func (s *service) keeper(id string) *keeper {

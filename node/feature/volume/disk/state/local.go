@@ -2,6 +2,7 @@ package state
 
 import (
 	"maps"
+	"slices"
 	"time"
 )
 
@@ -22,6 +23,9 @@ type Local struct {
 	// Stale means that the image may have acknowledged writes that the writer lacks. The node must keep the image as a
 	// snapshot, if it is usable, and then store false, before it accepts a writer.
 	Stale bool `json:"stale,omitempty"`
+	// Alone means that root has told the writer to stop waiting for its copies, without the masters. It lasts until they
+	// have released every ticket. If they fail over instead, the image is stale.
+	Alone bool `json:"alone,omitempty"`
 }
 
 // Apply returns the state after receiving r, and whether it differs from l. If the new state no longer accepts the
@@ -41,9 +45,22 @@ func (l Local) Apply(r Record) (Local, bool) {
 	l.Record, l.Asked = r, false
 	if r.Epoch != old.Epoch {
 		l.Tickets, l.Holds = nil, 0
-		l.Stale = r.Writer != l.Node && (l.Stale || old.Version != 0 && r.Forked > old.Version)
+		l.Stale = r.Writer != l.Node && (l.Stale || l.Alone || old.Version != 0 && r.Forked > old.Version)
 	}
+	l.Alone = l.Alone && l.waits()
 	return l, true
+}
+
+// GoAlone returns the state in which flushes wait for no copy. It needs the user's consent, because another node may
+// already be the writer.
+func (l Local) GoAlone() Local {
+	l.Alone = l.Writes() && l.waits()
+	return l
+}
+
+// waits reports whether any copy has an unreleased ticket.
+func (l Local) waits() bool {
+	return slices.ContainsFunc(l.Record.Copies, func(c Copy) bool { return l.Ticket(c.Node) != 0 })
 }
 
 // Writes reports whether the node is the writer. If not, or if the epoch has changed, requests must fail.
@@ -71,7 +88,7 @@ func (l Local) Ticket(node string) uint64 {
 // The writer calls it when the copy has nearly caught up. It stores the state, sends every write that the copy still
 // lacks, and only then sends the ticket, which the copy reports as Holds.
 func (l Local) Await(node string) (Local, bool) {
-	if _, ok := l.Record.Copy(node); !ok || l.Ticket(node) != 0 {
+	if _, ok := l.Record.Copy(node); !ok || l.Ticket(node) != 0 || l.Alone {
 		return l, false
 	}
 	tickets := map[string]uint64{}
@@ -92,13 +109,13 @@ type Answer struct {
 
 // MayFlush reports whether a flush may complete, once the writer's own image is synced.
 func (l Local) MayFlush(answer func(node string) Answer) bool {
-	return l.answered(answer, func(a Answer) bool { return a.Covers || a.Age < time.Duration(l.Record.MaxLoss) })
+	return l.Alone || l.answered(answer, func(a Answer) bool { return a.Covers || a.Age < time.Duration(l.Record.MaxLoss) })
 }
 
 // MayMount reports whether the writer may mount the disk. After a reboot its record may be outdated, so it first needs
 // an answer from every copy that could have replaced it.
 func (l Local) MayMount(answer func(node string) Answer) bool {
-	return l.Record.Phase != Releasing && l.answered(answer, func(Answer) bool { return true })
+	return l.Record.Phase != Releasing && (l.Alone || l.answered(answer, func(Answer) bool { return true }))
 }
 
 // Drained reports whether every copy that the writer waits for has every write. MaxLoss does not apply.
@@ -126,7 +143,7 @@ func (l Local) Status(silent func(node string) bool) Status {
 	}
 	for _, c := range l.Record.Copies {
 		if t := l.Ticket(c.Node); t != 0 {
-			s.Links = append(s.Links, Link{Node: c.Node, Ticket: t, Silent: silent(c.Node)})
+			s.Links = append(s.Links, Link{Node: c.Node, Ticket: t, Silent: l.Alone || silent(c.Node)})
 		}
 	}
 	return s

@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"fmt"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume/disk/server"
+)
+
+// unblockCommand is not part of the volume feature, because it must work without a daemon.
+func (a *app) unblockCommand() command {
+	return command{
+		path: "volume unblock", args: "APP", usage: "let an app's volumes on this node continue without their copies and the masters",
+		help: "Commits wait while a volume's writer reaches neither its copy nor a master. Run this command as root on that node to " +
+			"continue without protection until they return. If the masters move the volume to another node meanwhile, the " +
+			"writes on this node are kept only as a snapshot named stale-DATE.",
+		examples: []string{"piccolo volume unblock shop"},
+		flags:    []ucli.Flag{yesFlag()},
+		local: func(c *ucli.Context) error {
+			name := c.Args().First()
+			if !a.root() {
+				return &api.Error{Kind: api.KindDenied, Message: "unblocking a volume requires root", Hint: "run it with sudo"}
+			}
+			question := fmt.Sprintf("Another node may already be running %s, and the two sets of data are never merged. Continue here?", sanitize(name))
+			if err := a.confirm(c, question); err != nil {
+				return err
+			}
+			count, err := server.Unblock(c.Context, name)
+			if err != nil {
+				return err
+			}
+			if count == 0 {
+				return api.Conflictf("app %q has no blocked volume on this node", name).WithHint("run this command on the volume's writer")
+			}
+			return a.printLine(op.Outcome{Done: "unblocked"}, "The volumes of %s continue on this node, without their copies.\n", name)
+		},
+	}
+}
