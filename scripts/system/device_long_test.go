@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/scripts/lab/postgres"
@@ -89,8 +90,13 @@ func (d diskLab) must(err error) {
 // commits waits for a new commit, and returns the server that acknowledged it.
 func (d diskLab) commits() postgres.Server {
 	d.t.Helper()
-	last, err := d.client.Await(d.t.Context(), emulated)
-	d.must(err)
+	last, err := d.client.Await(d.t.Context(), 2*time.Minute)
+	if err != nil {
+		const report = `piccolo ps; piccolo volume show pg/data; ps -eo pid,stat,wchan:25,args | grep postgres
+			podman logs --tail 25 $(podman ps -aq --filter label=io.piccolo.app=pg) 2>&1
+			journalctl --namespace '*' -o short -u piccolo -u 'piccolo-disk*' --lines=30`
+		d.t.Fatalf("%v\n%s", err, d.Board(1).Do("sh", "-c", report).Out)
+	}
 	return last.Server
 }
 
