@@ -355,10 +355,10 @@ func unmount(id string, kill bool) error {
 	if err := os.RemoveAll(mountFile(id)); err != nil {
 		return err
 	}
-	for _, m := range slices.Backward(mountsOf("self", id)) { // Podman's bind mounts too
-		if err := unix.Unmount(m.Mountpoint, unix.MNT_DETACH); err != nil && err != unix.EINVAL && err != unix.ENOENT {
-			return fmt.Errorf("unmount %s: %w", m.Mountpoint, err)
-		}
+	// Podman must unmount its own bind mounts, which it does when a container exits. If one vanished, Podman would still
+	// count it as mounted, and start the next container on the empty directory below.
+	if err := unix.Unmount(MountDir(id), unix.MNT_DETACH); err != nil && err != unix.EINVAL && err != unix.ENOENT {
+		return fmt.Errorf("unmount %s: %w", MountDir(id), err)
 	}
 	if kill {
 		for _, pid := range users(id) {
