@@ -193,20 +193,21 @@ func TestPostgresHistory(t *testing.T) {
 	t.Log(a.master.Exec("sh", "-c", "ls -l /mnt/usb/*/disks/shop/*/*.age"))
 
 	// A damaged backup changes nothing.
-	a.master.Exec("sh", "-ec", `cp -a /mnt/usb /root/usb; truncate -s -1 /mnt/usb/*/disks/shop/*/*.base.age`)
+	a.master.Exec("sh", "-ec", `cp -a /mnt/usb /srv/usb; truncate -s -1 /mnt/usb/*/disks/shop/*/*.base.age`)
 	a.do(fails(4, "incomplete or was altered"), "volume restore shop/data --yes"+key)
 	a.do(ok("its data is present"), "volume restore --all"+key)
 
 	fresh := a.Add(lab.Options{Base: "trixie", DataMB: 4096})
 	a.hosts.Hosts = nil
 	a.boot(4)
-	a.must(exec.Command("cp", "-a", onBoard(a.master, "/root/usb"), onBoard(a.master, "/root/recovery.key"), onBoard(fresh, "/root")).Run())
+	a.must(exec.Command("cp", "-a", onBoard(a.master, "/srv/usb"), onBoard(fresh, "/srv")).Run())
+	fresh.WriteFile("/root/recovery.key", a.master.Exec("cat", "/root/recovery.key")+"\n")
 	for _, b := range a.Boards()[:3] {
 		b.PowerCut()
 	}
 	a.master = fresh
-	a.do(ok(), "backup restore /root/usb --name board1"+key)
-	a.do(ok(), "backup target add usb /root/usb --node board1 --replace")
+	a.do(ok(), "backup restore /srv/usb --name board1"+key)
+	a.do(ok(), "backup target add usb /srv/usb --node board1 --replace")
 	a.shows(fresh, "node ls", "board2 +sub +NotReady", "board3 +sub +NotReady")
 	if started := fresh.Exec("podman", "ps", "-aq"); started != "" {
 		t.Fatalf("a service started without its data: %s", started)
@@ -268,7 +269,7 @@ func TestSQLiteHistory(t *testing.T) {
 	a.recording("notes/db")
 
 	// A migration that fails before the service is healthy is undone. One that has served needs consent.
-	deploy("echo broken >/files/schema; exit 1", fails(1))
+	deploy("echo broken >/files/schema; exit 1", fails(4, "rolled back"))
 	schema("1")
 	deploy("echo 2 >/files/schema", ok())
 	schema("2")

@@ -203,7 +203,7 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 		if r.App != to.Name || len(services) == 0 || spec == row.Value.Spec {
 			continue
 		}
-		image, err := s.prepareRollBack(ctx, r, row.Value, spec)
+		image, err := s.prepareRollBack(ctx, r, to, row.Value)
 		if err != nil {
 			return nil, backup.Explain(err, "cannot roll back volume %s/%s", r.App, r.Volumes[0].Name)
 		}
@@ -237,7 +237,14 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 	return notes, nil
 }
 
-func (s *Service) prepareRollBack(ctx context.Context, r disk.Record, u updates, spec string) (*Image, error) {
+func (s *Service) prepareRollBack(ctx context.Context, r disk.Record, to workload.App, u updates) (*Image, error) {
+	for _, d := range to.Data() {
+		if _, ok := r.Volume(d.Key); ok && d.Protection.Copies == nil { // the conversion would delete the history
+			return nil, api.Conflictf("%s has no copies in revision %d", d.Name, to.Revision).
+				WithHint("restore a snapshot with `piccolo volume restore`, then roll back without --with-data")
+		}
+	}
+	_, spec := usersOf(to, r)
 	for _, snapshot := range slices.Backward(u.Snapshots) {
 		if snapshot.Spec == spec {
 			src, err := s.Named(ctx, r, snapshot.Name)
