@@ -291,6 +291,7 @@ func TestSQLiteHistory(t *testing.T) {
 	b.Exec("sh", "-ec", "cd /root; echo imported >schema; tar -cf files.tar schema; head -c 600 files.tar >cut.tar")
 	a.do(fails(4, "in use"), "volume import notes/files /root/files.tar")
 	a.do(ok(), "app stop notes")
+	a.shows(b, "volume show notes/files -o json", `"in_use": false`)
 	a.do(fails(2, "truncated"), "volume import notes/files /root/cut.tar")
 	a.do(ok("kept as snapshot import-"), "volume import notes/files /root/files.tar")
 	a.do(ok(), "app start notes")
