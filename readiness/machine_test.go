@@ -24,8 +24,9 @@ func TestThisMachine(t *testing.T) {
 		DataDir: dir, BuildTime: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), Master: l.Addr().String(),
 		Ports: []Port{{"api", "tcp", "127.0.0.1:0"}, {"gossip", "udp", "127.0.0.1:0"}},
 		PodmanVersion: func(ctx context.Context) (string, error) {
-			out, err := exec.CommandContext(ctx, "podman", "version", "--format", "{{.Client.Version}}").Output()
-			return strings.TrimSpace(string(out)), err
+			// Without root, `podman version` would leave a pause process behind.
+			out, err := exec.CommandContext(ctx, "podman", "--version").Output()
+			return strings.TrimPrefix(strings.TrimSpace(string(out)), "podman version "), err
 		},
 	})
 	if err != nil {
