@@ -405,9 +405,10 @@ func TestProtectedDirectories(t *testing.T) {
 	writer := m.named(strings.TrimSpace(m.master.Exec("sh", "-c", "piccolo volume show site/pages | awk '/^Writer/ {print $2}'")))
 	m.master = m.Boards()[(slices.Index(m.Boards(), writer)+1)%3]
 	writer.PowerCut()
-	inside(read, "a c")
+	m.shows(m.master, "volume show site/pages", writer.Name+" .lost.")
 	writer.Start()
 	m.states(ready, isReady, m.Boards()...)
+	inside(read, "a c")
 
 	m.piccolo(m.master, ok(), "app rm site")
 	m.shows(m.master, "volume rm site/cache --yes", "Deleted")
