@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -67,7 +68,7 @@ func TestBackups(t *testing.T) {
 	v := &vault{f.cluster, dir, strings.TrimSpace(string(image))}
 	v.startServers()
 	f.enrol(1)
-	for _, step := range []func(){v.addTargets, v.deployShop, v.backUp, v.refuseBadBackups, v.restoreInPlace, v.loseDisk, v.restoreEverything} {
+	for _, step := range []func(){v.addTargets, v.deployShop, v.measure, v.backUp, v.refuseBadBackups, v.restoreInPlace, v.loseDisk, v.restoreEverything} {
 		if step(); t.Failed() {
 			t.FailNow()
 		}
@@ -156,37 +157,48 @@ func (v *vault) deployShop() {
 	master.Exec("sh", "-ec", "echo first >/srv/shop/notes/todo; head -c 200M /dev/urandom >"+uploadsPath+"/video; chown 12:34 "+uploadsPath+"/video")
 }
 
-// anonymous returns the anonymous memory of a board's piccolo and tar processes, in bytes.
-func anonymous(b *lab.Board) (total int64) {
+// anonymous returns the anonymous memory of each piccolo and tar process on a board, in bytes, and their sum.
+func anonymous(b *lab.Board) (total int64, each map[string]int64) {
+	each = map[string]int64{}
+	pattern := regexp.MustCompile(`(?s)^Name:\t(piccolo|exe|tar)\n.*\nPid:\t(\d+).*RssAnon:\s+(\d+)`)
 	files, _ := filepath.Glob(onBoard(b, "/proc/[0-9]*/status"))
 	for _, file := range files {
 		text, _ := os.ReadFile(file) // the process may have ended
-		if m := regexp.MustCompile(`(?s)^Name:\t(?:piccolo|exe|tar)\n.*RssAnon:\s+(\d+)`).FindSubmatch(text); m != nil {
-			kb, _ := strconv.ParseInt(string(m[1]), 10, 64)
-			total += kb << 10
+		if m := pattern.FindStringSubmatch(string(text)); m != nil {
+			kb, _ := strconv.ParseInt(m[3], 10, 64)
+			total, each[m[1]+"/"+m[2]] = total+kb<<10, kb<<10
 		}
 	}
-	return total
+	return total, each
+}
+
+// measure backs up a volume that is on the leader to S3, which takes the most memory on one board.
+func (v *vault) measure() {
+	master := v.Board(1)
+	conn := v.api(master)
+	before, idle := anonymous(master)
+	ctx, stop := context.WithCancel(v.t.Context())
+	var most int64
+	var busy map[string]int64
+	var sampling sync.WaitGroup
+	sampling.Go(func() {
+		for lab.Sleep(ctx, 100*time.Millisecond) == nil {
+			if total, each := anonymous(master); total > most {
+				most, busy = total, each
+			}
+		}
+	})
+	_, err := backup.Now.Call(v.t.Context(), conn, backup.Selection{Name: "shop/uploads"})
+	stop()
+	sampling.Wait()
+	v.t.Logf("a backup of 200 MB took %.1f MB of anonymous memory: from %v to %v", float64(most-before)/1e6, idle, busy)
+	if err != nil || most-before > 30e6 {
+		v.t.Errorf("want at most 30 MB and no error, got %v", err)
+	}
 }
 
 func (v *vault) backUp() {
 	master := v.Board(1)
-	conn, before := v.api(master), anonymous(master)
-	ctx, stop := context.WithCancel(v.t.Context())
-	peak := make(chan int64)
-	go func() {
-		var most int64
-		for lab.Sleep(ctx, 50*time.Millisecond) == nil {
-			most = max(most, anonymous(master))
-		}
-		peak <- most
-	}()
-	_, err := backup.Now.Call(v.t.Context(), conn, backup.Selection{Name: "shop/uploads"})
-	stop()
-	used := <-peak - before
-	if v.t.Logf("a backup of 200 MB to S3 took %.1f MB of anonymous memory", float64(used)/1e6); err != nil || used > 30e6 {
-		v.t.Errorf("want at most 30 MB and no error, got %v", err)
-	}
 	v.shows(master, "backup status", `shop/notes +usb`)
 	v.Eventually(backupsLimit, "the schedule backs up the host directory", func() error {
 		if out := master.Exec("piccolo", "backup", "archives", "shop/notes"); !strings.Contains(out, "00000001-") {

@@ -242,7 +242,7 @@ func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest
 	return st.Put(ctx, u.made.Name, u.meta, func(w io.Writer) error {
 		// These settings use one core and a few megabytes.
 		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithWindowSize(1<<20), zstd.WithLowerEncoderMem(true))
+			zstd.WithWindowSize(512<<10), zstd.WithLowerEncoderMem(true))
 		if err != nil {
 			return err
 		}
