@@ -68,11 +68,14 @@ func TestBackups(t *testing.T) {
 	v := &vault{f.cluster, dir, strings.TrimSpace(string(image))}
 	v.startServers()
 	f.enrol(1)
-	for _, step := range []func(){v.addTargets, v.deployShop, v.measure, v.backUp, v.refuseBadBackups, v.restoreInPlace, v.loseDisk, v.restoreEverything} {
-		if step(); t.Failed() {
-			t.FailNow()
-		}
-	}
+	v.addTargets()
+	v.deployShop()
+	v.measure()
+	v.backUp()
+	v.refuseBadBackups()
+	v.restoreInPlace()
+	v.loseDisk()
+	v.restoreEverything()
 }
 
 // host runs a shell script in v.dir on this machine.
@@ -208,7 +211,7 @@ func (v *vault) backUp() {
 	})
 	v.piccolo(master, ok(`shop/db +nas .* ok`), "backup now shop/db")
 	v.query(master, "insert into orders values (0)", "")
-	control := v.host(`mkdir opened; age -d -i recovery.key nas/c-*/volumes/shop/db/*.age | zstd -d | tar x -C opened
+	control := v.host(`mkdir opened; age -d -i recovery.key "$(ls nas/c-*/volumes/shop/db/*.age | tail -1)" | zstd -d | tar x -C opened
 		ls opened/data; grep -c . opened/data/PG_VERSION`)
 	if !strings.Contains(control, "pg_wal") || strings.Contains(control, "postmaster.pid") {
 		v.t.Errorf("the archive does not have a stopped database: %s", control)
@@ -220,7 +223,7 @@ func (v *vault) refuseBadBackups() {
 	v.host(`sed '/^AGE-/d; /^# public key/d' recovery.key >"$1"; age-keygen 2>/dev/null | grep ^AGE- >>"$1"`, onBoard(master, "/root/other.key"))
 	v.piccolo(master, fails(2, "cannot decrypt"), "volume restore shop/db --yes --key /root/other.key")
 	v.piccolo(master, fails(3, "no backup of shop/db from before"), "volume restore shop/db --yes --at 2020-01-01"+withKey)
-	archive := v.host(`f=$(echo nas/c-*/volumes/shop/db/*.age); cp "$f" genuine; echo "$f"`)
+	archive := v.host(`f=$(ls nas/c-*/volumes/shop/db/*.age | tail -1); cp "$f" genuine; echo "$f"`)
 	for _, damage := range []string{
 		`truncate -s -1 "$1"`,
 		`printf altered | dd of="$1" bs=1 seek=70000 conv=notrunc status=none`,
@@ -232,12 +235,15 @@ func (v *vault) refuseBadBackups() {
 		v.host(`cp genuine "$1"`, archive)
 	}
 	v.same(before, v.running(v.Board(2)))
+	v.Board(2).Exec("sh", "-ec", `cd /var/lib/containers; fallocate -l $(($(df -B1 --output=avail . | tail -1) - 120000000)) full`)
+	v.piccolo(master, fails(4, "not enough disk space"), "volume restore shop/db --yes"+withKey)
+	v.Board(2).Exec("rm", "/var/lib/containers/full")
 	v.query(master, "select count(*) from orders", "100001")
 }
 
 func (v *vault) restoreInPlace() {
 	master := v.Board(1)
-	v.piccolo(master, ok("shop/old +board2"), "volume restore shop/db --from nas --as old"+withKey)
+	v.piccolo(master, ok("piccolo-shop-old +board2"), "volume restore shop/db --from nas --as old"+withKey)
 	v.Board(2).Exec("test", "-s", "/var/lib/containers/storage/volumes/piccolo-shop-old/_data/data/PG_VERSION")
 	v.piccolo(master, fails(4, "already exists"), "volume restore shop/db --as old"+withKey)
 	v.piccolo(master, ok("shop/db +board2"), "volume restore shop/db --yes"+withKey)
@@ -298,5 +304,5 @@ func (v *vault) restoreEverything() {
 	v.expect(master, ok("^12:34\n"+video[:64]), "sh", "-c", `stat -c %u:%g "$0"; sha256sum "$0"`, uploadsPath+"/video")
 	v.piccolo(master, ok(), "exec shop/db -- pg_amcheck -h/tmp --install-missing --heapallindexed postgres")
 	v.piccolo(master, ok(`shop/db +nas .* ok`), "backup now shop/db")
-	v.piccolo(master, ok("00000003-"), "backup archives shop/db")
+	v.piccolo(master, ok("0000000[3-9]-"), "backup archives shop/db")
 }

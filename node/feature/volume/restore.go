@@ -164,18 +164,18 @@ func (x *restore) run(ctx context.Context) (err error) {
 	if err := x.chooseNode(); err != nil {
 		return err
 	}
-	if x.As != "" {
-		return x.copy(ctx)
-	}
 	for _, p := range x.parts {
-		if err := x.sharedPath(x.to.ID, p.Place, x.together...); err != nil {
+		if err := x.sharedPath(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
 			return err
 		}
-		if !p.missing { // a damaged backup must not even stop a service
+		if !p.missing || x.As != "" { // a damaged backup must not even stop a service or create a volume
 			if err := p.source.Verify(ctx); err != nil {
 				return err
 			}
 		}
+	}
+	if x.As != "" {
+		return x.copy(ctx)
 	}
 	return x.replace(ctx)
 }

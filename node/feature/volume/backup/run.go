@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"runtime/debug"
 	"strconv"
 	"time"
 
@@ -23,6 +24,9 @@ const (
 	// metaSize is the space that the data takes, in bytes. metaFile is "true" if the data is a single file.
 	metaSize, metaFile = "size", "file"
 )
+
+// garbage is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
+const garbage = 20
 
 // upload is one attempt at a task.
 type upload struct {
@@ -52,6 +56,7 @@ func (s *Service) run(ctx context.Context, group []task, force bool) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	defer debug.SetGCPercent(debug.SetGCPercent(garbage))
 	var uploads []*upload
 	for _, t := range group {
 		uploads = append(uploads, &upload{task: t})
@@ -151,6 +156,11 @@ func (s *Service) locate(ctx context.Context, d workload.Data, node string) erro
 	defer lock.Release()
 	if _, moved := s.places.Location(d.Key); moved {
 		return api.Conflictf("it has just been moved")
+	}
+	for _, t := range s.tasks() {
+		if t.name == clusterName { // a restored cluster needs the location too
+			s.update(t, func(st *state) { st.dueBy(t, time.Now()) })
+		}
 	}
 	return lock.Set(node, d)
 }

@@ -143,13 +143,20 @@ func (s *Service) update(t task, change func(*state)) {
 // observe notes the task's current outline, which is empty if its data is on no reachable node.
 func (st *state) observe(t task, outline string, now time.Time) {
 	if outline != st.outline && outline != "" {
-		st.since = now
-		if st.failures = min(st.failures, 1); t.name == clusterName && st.outline != "" && st.current.Add(t.every()).After(now) {
-			st.current = now.Add(settle - t.every())
+		st.since, st.failures = now, min(st.failures, 1)
+		if t.name == clusterName && st.outline != "" {
+			st.dueBy(t, now.Add(settle))
 		}
 	}
 	if st.outline = outline; outline == "" && st.listed && st.Archive.Name == "" { // the app has not created the data yet
 		st.current, st.since = now.Add(-t.every()), now
+	}
+}
+
+// dueBy brings the next backup forward, unless it is due by then anyway.
+func (st *state) dueBy(t task, at time.Time) {
+	if current := at.Add(-t.every()); current.Before(st.current) {
+		st.current = current
 	}
 }
 
@@ -234,7 +241,8 @@ func (s *Service) outline(t task) string {
 	return strings.Join(parts, " ")
 }
 
-// inspect learns from the target when a task is due. If the newest archive is dated in the future, it is due now.
+// inspect learns from the target when a task is due. It is due now if the clock has gone back or stood still since the
+// newest archive, as it does on a board that starts in 1970.
 func (s *Service) inspect(ctx context.Context, t task) {
 	st, err := s.Open(ctx, t.To)
 	var list []Archive
@@ -252,8 +260,9 @@ func (s *Service) inspect(ctx context.Context, t task) {
 			return
 		}
 		st.Archive = list[len(list)-1]
-		if st.Last = st.Archive.Time; !st.Last.After(s.h.Now()) {
-			st.current = time.Now().Add(-min(s.h.Now().Sub(st.Last), t.every()))
+		st.Last = st.Archive.Time
+		if age := s.h.Now().Sub(st.Last); age > time.Second {
+			st.current = time.Now().Add(-min(age, t.every()))
 		}
 	})
 	s.h.Changed()

@@ -167,6 +167,12 @@ func TestSchedule(t *testing.T) {
 	st.failures, st.failed = 20, now.Add(maxGrace)
 	check("it keeps failing", maxGrace+time.Minute, "", 63*time.Minute, true)
 	check("its node returns", time.Minute, "n-1", settle, true)
+
+	db = task{name: clusterName, BackupPolicy: workload.BackupPolicy{Every: topology.Duration(clusterEvery)}}
+	st = &state{listed: true, current: now}
+	check("after a backup of the cluster", 0, "shop@1", clusterEvery, false)
+	check("a deploy", time.Minute, "shop@2", settle, false)
+	check("another deploy", time.Minute, "shop@3", settle-time.Minute, false)
 }
 
 func TestGroup(t *testing.T) {

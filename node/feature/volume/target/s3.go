@@ -27,11 +27,9 @@ import (
 )
 
 const (
-	// One part is held in memory. S3 takes at most maxParts parts of at least smallPart, so only a large object
-	// continues with large parts.
-	smallPart, largePart = 5 << 20, 16 << 20
-	smallParts, maxParts = 1000, 10_000
-	maxObjectGiB         = (smallParts*smallPart + (maxParts-smallParts)*largePart) >> 30
+	// One part is held in memory, so parts have the smallest size that S3 accepts.
+	partSize, maxParts = 5 << 20, 10_000
+	maxObjectGiB       = maxParts * partSize >> 30
 	// maxResponse limits an XML response. A page of 1,000 keys has about 400 KB.
 	maxResponse = 2 << 20
 	attempts    = 4
@@ -176,7 +174,7 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
 		return err
 	}
 	var part bytes.Buffer
-	last, err := fill(&part, r, smallPart)
+	last, err := fill(&part, r, partSize)
 	if err == nil && last {
 		err = b.call(ctx, http.MethodPut, name, nil, part.Bytes(), nil)
 	} else if err == nil {
@@ -212,7 +210,7 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 		XMLName xml.Name `xml:"CompleteMultipartUpload"`
 		Part    []uploaded
 	}
-	for n, size := 1, smallPart; part.Len() > 0; n++ {
+	for n := 1; part.Len() > 0; n++ {
 		if n > maxParts {
 			return fmt.Errorf("too large for an S3 target: the limit is %d GiB", maxObjectGiB)
 		}
@@ -222,10 +220,7 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 		}
 		resp.Body.Close()
 		list.Part = append(list.Part, uploaded{n, fmt.Sprintf("%.128s", resp.Header.Get("ETag"))})
-		if n == smallParts {
-			size = largePart
-		}
-		if _, err := fill(part, r, size); err != nil {
+		if _, err := fill(part, r, partSize); err != nil {
 			return err
 		}
 	}

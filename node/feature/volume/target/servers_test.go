@@ -90,7 +90,7 @@ func TestSeaweedFS(t *testing.T) {
 		_ = target.(*bucket).call(t.Context(), "PUT", "", nil, nil, nil) // creates the bucket
 		return Check(t.Context(), target)
 	}, command...)
-	contract(t, target, 0, 64<<10, smallPart, 2*smallPart+1)
+	contract(t, target, 0, 64<<10, partSize, 2*partSize+1)
 	c.SecretKey = "wrong"
 	wantError(t, Check(t.Context(), open(t, c)), "check the keys")
 }

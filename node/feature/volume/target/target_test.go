@@ -128,7 +128,7 @@ func TestS3ServerThatLies(t *testing.T) {
 	wantError(t, Check(ctx, serve(200, "<html>Welcome</html>")), "check that the endpoint is an S3 server")
 	wantError(t, Check(ctx, serve(200, "<ListBucketResult/>")), "did not return it unchanged")
 	wantError(t, Check(ctx, serve(403, "<Error><Code>AccessDenied</Code><Message>a&#10;b</Message></Error>")), `a\nb": check the keys`)
-	wantError(t, serve(200, "<Error><Code>InternalError</Code></Error>").Put(ctx, "x", bytes.NewReader(make([]byte, smallPart))), "InternalError")
+	wantError(t, serve(200, "<Error><Code>InternalError</Code></Error>").Put(ctx, "x", bytes.NewReader(make([]byte, partSize))), "InternalError")
 	_, err := serve(200, "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>").List(ctx, "")
 	wantError(t, err, "too many files")
 	if list, err := serve(200, "<ListBucketResult><Contents><Key>../x</Key></Contents></ListBucketResult>").List(ctx, ""); len(list) > 0 || err != nil {
