@@ -54,6 +54,8 @@ type vault struct {
 	*cluster
 	// dir has the servers' files, and those that the administrator keeps.
 	dir, image string
+	// database is the name of the board that runs PostgreSQL. A lost board still lists its container.
+	database string
 }
 
 // TestBackups backs up PostgreSQL, a volume and a host directory to all kinds of target, and restores them: first in
@@ -65,7 +67,7 @@ func TestBackups(t *testing.T) {
 	}
 	dir := t.TempDir() // removed after the lab
 	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "trixie"}), t: t}}
-	v := &vault{f.cluster, dir, strings.TrimSpace(string(image))}
+	v := &vault{cluster: f.cluster, dir: dir, image: strings.TrimSpace(string(image))}
 	v.startServers()
 	f.enrol(1)
 	v.addTargets()
@@ -131,13 +133,14 @@ func (v *vault) addTargets() {
 func (v *vault) loadPostgres(b *lab.Board) {
 	v.host(`cp "$1" "$2"`, v.image, onBoard(b, "/root/real.tar"))
 	b.Exec("podman", "load", "-qi", "/root/real.tar")
+	v.database = b.Name
 }
 
 // query waits until PostgreSQL answers a query with want.
 func (v *vault) query(master *lab.Board, query, want string) {
 	v.t.Helper()
 	v.Eventually(backupsLimit, query, func() error {
-		got, err := master.TryExec(v.t.Context(), "piccolo", "exec", "shop/db", "--", "psql", "-h/tmp", "-qAtc", query)
+		got, err := master.TryExec(v.t.Context(), "piccolo", "exec", "--node", v.database, "shop/db", "--", "psql", "-h/tmp", "-qAtc", query)
 		if err == nil && strings.TrimSpace(got) != want {
 			v.t.Fatalf("%s: got %q, want %q", query, got, want)
 		}
@@ -302,7 +305,7 @@ func (v *vault) restoreEverything() {
 	v.shows(master, "app ls", `shop +Running`)
 	v.expect(master, ok("^second$"), "cat", "/srv/shop/notes/todo")
 	v.expect(master, ok("^12:34\n"+video[:64]), "sh", "-c", `stat -c %u:%g "$0"; sha256sum "$0"`, uploadsPath+"/video")
-	v.piccolo(master, ok(), "exec shop/db -- pg_amcheck -h/tmp --install-missing --heapallindexed postgres")
+	v.piccolo(master, ok(), "exec --node board4 shop/db -- pg_amcheck -h/tmp --install-missing --heapallindexed postgres")
 	v.piccolo(master, ok(`shop/db +nas .* ok`), "backup now shop/db")
 	v.piccolo(master, ok("0000000[3-9]-"), "backup archives shop/db")
 }
