@@ -302,7 +302,7 @@ func (v *vault) restoreEverything() {
 		v.t.Errorf("a service started without its data: %s", master.Exec("podman", "ps", "-a"))
 	}
 	v.piccolo(master, ok("shop/notes +board1"), "volume restore --all"+withKey)
-	v.shows(master, "app ls", `shop +Running`)
+	v.shows(master, "app ls", `shop +1 +Running`)
 	v.expect(master, ok("^second$"), "cat", "/srv/shop/notes/todo")
 	v.expect(master, ok("^12:34\n"+video[:64]), "sh", "-c", `stat -c %u:%g "$0"; sha256sum "$0"`, uploadsPath+"/video")
 	v.piccolo(master, ok(), "exec --node board4 shop/db -- pg_amcheck -h/tmp --install-missing --heapallindexed postgres")

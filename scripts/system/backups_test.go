@@ -30,5 +30,5 @@ func TestBackupToDirectory(t *testing.T) {
 	b.Exec("sh", "-ec", `cp /root/intact /mnt/usb/c-*/volumes/notes/data/*.age`)
 	c.piccolo(b, ok("restored to its state.*previous contents are kept"), restore)
 	c.expect(b, ok("^first$"), "cat", file)
-	c.shows(b, "app ls", "notes +Running")
+	c.shows(b, "app ls", "notes +1 +Running")
 }

@@ -43,7 +43,7 @@ func Commands() []op.Command {
 		}),
 	}, {
 		Path: "backup now", Args: "[VOLUME]", Usage: "back up volumes and the cluster to their targets now",
-		Help: "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. Unchanged data is uploaded too.",
+		Help:     "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. Unchanged data is uploaded too.",
 		Examples: []string{"piccolo backup now", "piccolo backup now shop/db"},
 		Action:   op.Table(Now, "", statusColumns(), statusRow),
 	}, {
