@@ -260,6 +260,21 @@ paths:
       summary: Roll back an app
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/rollback-with-data:
+    post:
+      description: Like the rollback of an app, but also restores its protected volumes to the state in which that revision left them. The later data is kept as a snapshot.
+      operationId: rollBackAppWithData
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/RollbackRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Roll back an app and its data
+      tags: [apps]
+      x-permission: apps:write
   /api/v1/apps/{app}/scale:
     post:
       description: Sets the replica counts of services in a new revision. After a rollback, it starts from the running revision. A stopped app stays stopped.
@@ -349,6 +364,20 @@ paths:
       summary: Create a backup
       tags: [backups]
       x-permission: backups:write
+  /api/v1/backups/archives:
+    get:
+      description: Lists the backups of a volume or of the cluster on a target, oldest first.
+      operationId: listBackupArchives
+      parameters:
+        - {description: '`name` is APP/VOLUME, APP or "cluster".', in: query, name: name, schema: {type: string}}
+        - {in: query, name: from, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Archive'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the backups on a target
+      tags: [backups]
+      x-permission: backups:read
   /api/v1/backups/key:
     put:
       description: Sets the key that encrypts future backups.
@@ -360,6 +389,68 @@ paths:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/RecoveryKey'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
       summary: Set the recovery key
+      tags: [backups]
+      x-permission: backups:write
+  /api/v1/backups/runs:
+    post:
+      description: Backs up the selected data, even if it is unchanged. Without a name it backs up everything.
+      operationId: runBackups
+      parameters:
+        - {description: '`name` is APP/VOLUME, APP or "cluster".', in: query, name: name, schema: {type: string}}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/BackupStatus'}, type: array}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Back up now
+      tags: [backups]
+      x-permission: backups:run
+  /api/v1/backups/status:
+    get:
+      description: Lists the scheduled backups.
+      operationId: listBackupStatus
+      parameters:
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/BackupStatus'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the scheduled backups
+      tags: [backups]
+      x-permission: backups:read
+  /api/v1/backups/targets:
+    get:
+      description: Lists the backup targets.
+      operationId: listBackupTargets
+      parameters:
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Target'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the backup targets
+      tags: [backups]
+      x-permission: backups:read
+  /api/v1/backups/targets/{name}:
+    delete:
+      description: Removes a target that no app uses. The backups on it are kept.
+      operationId: removeBackupTarget
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Remove a backup target
+      tags: [backups]
+      x-permission: backups:write
+    put:
+      description: Checks that a target stores, returns and deletes a file, and then adds it. The credentials are never returned.
+      operationId: addBackupTarget
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/TargetRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Target'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Add a backup target
       tags: [backups]
       x-permission: backups:write
   /api/v1/blobs/{digest}:
@@ -1101,6 +1192,19 @@ paths:
       summary: List the scrape targets
       tags: [figures]
       x-permission: metrics:read
+  /api/v1/restores:
+    post:
+      description: Replaces volumes with an earlier state. Their services stop meanwhile, and the previous contents are kept.
+      operationId: restoreVolumes
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/RestoreRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Restored'}, type: array}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Restore volumes
+      tags: [restores]
+      x-permission: apps:write
   /api/v1/secrets:
     get:
       description: Lists the secrets without their content.
@@ -1477,6 +1581,134 @@ paths:
       summary: List the volumes
       tags: [apps]
       x-permission: apps:read
+  /api/v1/volumes/{volume}:
+    delete:
+      description: Deletes the files of a volume. It refuses to delete the current files of a volume that a service mounts.
+      operationId: removeVolume
+      parameters:
+        - {description: '`volume` is APP/NAME, or the Podman name or host path of a volume that no app defines.', in: path, name: volume, required: true, schema: {type: string}}
+        - {description: '`old` deletes only old copies and replaced contents.', in: query, name: old, schema: {type: boolean}}
+        - {description: '`node` limits the removal to one node.', in: query, name: node, schema: {type: string}}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Removed'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Delete a volume's files
+      tags: [apps]
+      x-permission: volumes:remove
+    get:
+      description: Describes a volume, which is named APP/NAME with an escaped slash. The nodes measure it for up to ten seconds.
+      operationId: getVolume
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/VolumeDetail'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Describe a volume
+      tags: [apps]
+      x-permission: apps:read
+  /api/v1/volumes/{volume}/export:
+    post:
+      description: Downloads a volume as a tar archive. If it fails after the first byte, the connection is aborted.
+      operationId: exportVolume
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {description: '`node` selects one copy, which may be an old one. It is required if the volume has files on several nodes.', in: query, name: node, schema: {type: string}}
+        - {description: '`snapshot` selects a snapshot of a protected volume.', in: query, name: snapshot, schema: {type: string}}
+        - {description: '`stop` stops the volume''s services during the export, so that the archive is consistent.', in: query, name: stop, schema: {type: boolean}}
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Download a volume as a tar archive
+      tags: [apps]
+      x-permission: containers:exec
+  /api/v1/volumes/{volume}/import:
+    post:
+      description: Replaces the contents of a volume with a tar archive, which may be compressed with gzip or zstd. No service may be running with the volume. The previous contents are kept.
+      operationId: importVolume
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {description: '`node` is required if the volume has files on several nodes, or on none.', in: query, name: node, schema: {type: string}}
+        - {description: '`strip_components` is the number of leading components to remove from each path.', in: query, name: strip_components, schema: {type: integer}}
+      requestBody:
+        content: {application/octet-stream: {schema: {format: binary, type: string}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Imported'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Replace a volume's files with a tar archive
+      tags: [apps]
+      x-permission: containers:exec
+  /api/v1/volumes/{volume}/move:
+    post:
+      description: Stops the services of a volume, copies all their volumes to another node and starts them there. The source keeps an old copy. If the move fails or the caller disconnects, the services start again on the source.
+      operationId: moveVolume
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/MoveRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Moved'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Move a volume and its services to another node
+      tags: [apps]
+      x-permission: apps:write
+  /api/v1/volumes/{volume}/snapshots/{name}:
+    delete:
+      description: Removes a snapshot. Only an administrator may remove a stale one.
+      operationId: removeVolumeSnapshot
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Remove a snapshot of a volume
+      tags: [apps]
+      x-permission: apps:write
+    post:
+      description: Names the present state of a protected volume, and of the others on its disk. Its services keep running.
+      operationId: makeVolumeSnapshot
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/VolumeSnapshot'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Make a snapshot of a volume
+      tags: [apps]
+      x-permission: apps:write
+  /api/v1/volumes/{volume}/takeover:
+    post:
+      description: Makes a copy the writer of a blocked volume, although it may lack acknowledged writes. A node that returns with such writes keeps them as a stale snapshot.
+      operationId: takeOverVolume
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+        - {description: '`dry_run` only describes the copy.', in: query, name: dry_run, schema: {type: boolean}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/TakeoverRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Takeover'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Continue with a copy that may be outdated
+      tags: [apps]
+      x-permission: volumes:takeover
+  /api/v1/volumes/copies:
+    get:
+      description: Lists the named volumes and writable bind mounts on each node, including old copies and those of removed apps.
+      operationId: listVolumeCopies
+      parameters:
+        - {description: '`app` limits the list to one app.', in: query, name: app, schema: {type: string}}
+        - {description: '`sizes` asks the nodes to measure the files, for up to three seconds.', in: query, name: sizes, schema: {type: boolean}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/VolumeCopy'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the volumes and bind mounts on each node
+      tags: [apps]
+      x-permission: apps:read
   /api/v1/watch:
     get:
       description: Streams server-sent events. An event is named after the kind of its object, or `stream` if it is about the stream itself. The stream starts with `reset` and a snapshot, or with the missed changes if the last event ID is still known. It continues with `synced` and then every change. A comment is sent every 15 s. A client that cannot keep up receives `cut`, and the stream ends. Each kind also needs its own read permission.
@@ -1701,6 +1933,7 @@ components:
         name: {description: '`name` is an RFC 1123 label, unique in the cluster.', type: string}
         networks: {additionalProperties: {type: object}, type: object}
         parent: {description: '`parent` is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.', type: string}
+        protections: {additionalProperties: {$ref: '#/components/schemas/Protection'}, description: '`protections` is keyed by Mount.Source: a volume''s name in the file, or a host path. Changing it restarts nothing.', type: object}
         reason: {type: string}
         revision: {description: '`revision` starts at 1. It is 0 until the masters accept the app.', type: integer}
         services: {description: '`services` is sorted by name.', items: {$ref: '#/components/schemas/Service'}, type: array}
@@ -1769,6 +2002,16 @@ components:
         state: {type: string}
       required: [name, state]
       type: object
+    Archive:
+      additionalProperties: false
+      description: One backup on a target.
+      properties:
+        bytes: {type: integer}
+        name: {description: '`name` is the file''s path in the cluster''s directory on the target.', type: string}
+        number: {description: '`number` increases with each backup of the same data. `time` is from the leader''s clock.', type: integer}
+        time: {format: date-time, type: string}
+      required: [name, number, time, bytes]
+      type: object
     AuditEntry:
       additionalProperties: false
       description: Records a change or a rejected operation.
@@ -1796,6 +2039,44 @@ components:
         last: {type: integer}
         problems: {description: '`problems` is empty if all entries from `first` to `last` are present and unmodified.', items: {type: string}, type: array}
       required: [first, last, hash, problems]
+      type: object
+    BackupPolicy:
+      additionalProperties: false
+      description: Configures the backups of data. Every and Keep are 0 if the user did not set them.
+      properties:
+        every: {$ref: '#/components/schemas/Duration'}
+        keep: {$ref: '#/components/schemas/Duration'}
+        stop: {description: '`stop` stops the services that use the data during a backup.', type: boolean}
+        to: {description: '`to` is the name of a backup target, or empty for no backups.', type: string}
+      required: [to]
+      type: object
+    BackupStatus:
+      additionalProperties: false
+      description: The state of one volume's backups, or of the cluster's on one target.
+      properties:
+        app: {type: string}
+        archive: {$ref: '#/components/schemas/Archive', description: '`archive` is the newest backup. A protected volume has none.'}
+        error: {description: '`error` is the reason why the last attempt failed.', type: string}
+        last: {description: '`last` is when the data was last uploaded or found unchanged.', format: date-time, type: string}
+        late: {type: boolean}
+        name: {description: '`name` is APP/VOLUME or "cluster".', type: string}
+        running: {type: boolean}
+        target: {type: string}
+      required: [name, target]
+      type: object
+    BackupTargetConfig:
+      additionalProperties: false
+      description: Describes a target and holds its credentials.
+      properties:
+        access_key: {type: string}
+        endpoint: {description: '`endpoint` is the `url` of the S3 server, by default Amazon''s for `region`. The default `region` is us-east-1.', type: string}
+        host_key: {type: string}
+        password: {description: 'SFTP needs a `password` or a `private_key` in PEM form, and the server''s `host_key` as a line of an authorized_keys file.', type: string}
+        private_key: {type: string}
+        region: {type: string}
+        secret_key: {type: string}
+        url: {description: '`url` is s3://BUCKET[/PREFIX], sftp://USER@HOST[:PORT]/PATH or an absolute path. An SFTP path that begins with /~/ is relative to the user''s home.', type: string}
+      required: [url]
       type: object
     Backups:
       additionalProperties: false
@@ -2060,6 +2341,21 @@ components:
         memory_limit: {description: 'The limit in bytes, or 0 for none.', type: integer}
       required: [cpu_percent, memory_bytes, memory_limit]
       type: object
+    Data:
+      additionalProperties: false
+      description: A named volume or a writable bind mount of an app.
+      properties:
+        app: {type: string}
+        external: {type: boolean}
+        key: {description: '`key` identifies the data in the cluster: it is the Podman name of a volume, or "APP:/host/path".', type: string}
+        name: {description: '`name` follows "APP/" on the command line. It is the volume''s key in the Compose file, or derived from `path`.', type: string}
+        path: {type: string}
+        protection: {$ref: '#/components/schemas/Protection'}
+        remote: {description: '`remote` means that the data is on an NFS or CIFS server.', type: boolean}
+        services: {description: '`services` lists the services that mount the data, sorted.', items: {type: string}, type: array}
+        volume: {description: 'Exactly one of `volume`, the Podman name, and `path`, the host path, is set.', type: string}
+      required: [key, app, name, services]
+      type: object
     Deployment:
       additionalProperties: false
       description: The response to a change to an app.
@@ -2080,6 +2376,33 @@ components:
         stopped: {description: '`stopped` is set if the app is stopped. Nothing runs until it is started.', type: boolean}
         unkept: {description: '`unkept` explains why the local change was not saved to disk. The change then lasts until the daemon exits.', type: string}
       required: [app, revision, changed]
+      type: object
+    DiskCopy:
+      additionalProperties: false
+      description: Describes a node that mirrors a disk.
+      properties:
+        current: {description: '`current` means that the copy is reachable and could take over without a user.', type: boolean}
+        lag: {$ref: '#/components/schemas/Duration', description: '`lag` is the age of the newest state that the copy is known to have. `progress` is the share of the disk that a catch-up has covered, from 0 to 1. Both come with Used.'}
+        node: {type: string}
+        problem: {type: string}
+        progress: {type: number}
+        state: {description: '`state` is current, catching up, failing or lost.', type: string}
+      required: [node, current, state]
+      type: object
+    DiskInfo:
+      additionalProperties: false
+      description: Describes the disk of a protected volume.
+      properties:
+        copies: {items: {$ref: '#/components/schemas/DiskCopy'}, type: array}
+        hint: {type: string}
+        max_loss: {$ref: '#/components/schemas/Duration'}
+        problem: {description: '`problem` explains the state, and `hint` says what to do about it.', type: string}
+        size: {description: '`size` and `used` are in bytes. `used` is absent unless the writer was asked and responded.', type: integer}
+        state: {description: '`state` is creating, protected, unprotected, moving, failing over or blocked.', type: string}
+        used: {type: integer}
+        volumes: {description: '`volumes` lists the names of the app''s volumes that share the disk.', items: {type: string}, type: array}
+        writer: {description: '`writer` is the name of the node that mounts the disk.', type: string}
+      required: [state, writer, copies, volumes, size, max_loss]
       type: object
     DrainStep:
       additionalProperties: false
@@ -2257,6 +2580,15 @@ components:
         ref: {type: string}
       required: [ref, digest]
       type: object
+    Imported:
+      additionalProperties: false
+      description: The result of an import.
+      properties:
+        node: {description: '`node` is the name of the node.', type: string}
+        replaced: {description: '`replaced` is the path on that node of the previous contents, if there were any.', type: string}
+        snapshot: {description: '`snapshot` has the previous contents of a protected volume.', type: string}
+      required: [node]
+      type: object
     Instance:
       additionalProperties: false
       description: The status of an instance as reported by its node, or by the masters if it is unscheduled.
@@ -2268,6 +2600,7 @@ components:
         failures: {type: integer}
         halted: {description: '`halted` confirms that the node has applied a plan that stops the instance, and that the container is not running. `stop_mark` is the Instance.StopMark of that plan.', type: boolean}
         healthy_within: {$ref: '#/components/schemas/Duration', description: '`healthy_within` is the Deadline of the container''s health check, from the Compose file or the image. It is 0 if there is no check and nil if the node does not report it.'}
+        homes: {description: '`homes` is the Instance.HomesMark of the node''s plan.', type: string}
         id: {type: string}
         image: {type: string}
         log: {description: '`log` holds the last lines of a failed container, at most MaxFailureLog.', items: {type: string}, type: array}
@@ -2387,6 +2720,23 @@ components:
         to_name: {type: string}
         why: {type: string}
       required: [app, instance, why]
+      type: object
+    MoveRequest:
+      additionalProperties: false
+      description: Names a volume and its destination.
+      properties:
+        no_copy: {description: '`no_copy` makes the services use whatever the destination has: an older copy, or nothing.', type: boolean}
+        node: {description: '`node` is the destination. The default is the best node that can run the services.', type: string}
+      type: object
+    Moved:
+      additionalProperties: false
+      description: The result of a move.
+      properties:
+        bytes: {type: integer}
+        from: {description: '`from` and `to` are node names. `from` is empty if nothing was copied.', type: string}
+        to: {type: string}
+        volumes: {description: '`volumes` lists the volumes that moved together, as APP/NAME.', items: {type: string}, type: array}
+      required: [volumes, to, bytes]
       type: object
     Neighbour:
       additionalProperties: false
@@ -2581,6 +2931,16 @@ components:
         type: {pattern: '^urn:piccolo:problem:', type: string}
       required: [type, title, status, detail, kind]
       type: object
+    Protection:
+      additionalProperties: false
+      description: How the user wants a volume or a host directory to be protected. The zero value is no protection.
+      properties:
+        backup: {$ref: '#/components/schemas/BackupPolicy'}
+        copies: {description: '`copies` is the number of other nodes that mirror the data. It is nil for plain data; 0 keeps only a history.', type: integer}
+        history: {type: integer}
+        max_loss: {$ref: '#/components/schemas/Duration', description: '`max_loss` is the age of the acknowledged writes that a failover may lose.'}
+        size: {description: '`size` is a quota, and `history` is the room for earlier states, in bytes. 0 selects the default.', type: integer}
+      type: object
     PublishedPort:
       additionalProperties: false
       description: Maps a host port to a container port.
@@ -2664,6 +3024,13 @@ components:
         key: {type: string}
       required: [id, key]
       type: object
+    Removed:
+      additionalProperties: false
+      description: The result of a removal.
+      properties:
+        nodes: {description: '`nodes` lists the names of the nodes on which files were deleted.', items: {type: string}, type: array}
+      required: [nodes]
+      type: object
     Resources:
       additionalProperties: false
       description: A node's total capacity.
@@ -2678,6 +3045,31 @@ components:
       description: Selects services of an app.
       properties:
         services: {description: '`services` lists the services to restart. Empty means all services.', items: {type: string}, type: array}
+      type: object
+    RestoreRequest:
+      additionalProperties: false
+      description: Selects volumes and the state to restore.
+      properties:
+        all: {type: boolean}
+        as: {description: '`as` restores into a new volume of that name, and leaves the original and its services alone.', type: string}
+        at: {description: '`at` selects the newest state from before that time. The default is the newest state.', format: date-time, type: string}
+        from: {description: '`from` is a backup target. For a plain volume, the default is the one that receives its backups.', type: string}
+        key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
+        node: {description: '`node` receives data that is on no reachable node. The default is the best node that can run the services.', type: string}
+        snapshot: {description: '`snapshot` selects a snapshot of a protected volume. With `at` but neither `from` nor `key`, its history is used too.', type: string}
+        volume: {description: '`volume` is APP/NAME, or APP for all its volumes that have backups. `all` selects every volume whose data is missing instead.', type: string}
+      type: object
+    Restored:
+      additionalProperties: false
+      description: The outcome for one volume.
+      properties:
+        node: {description: '`node` is the name of the node that has the volume.', type: string}
+        replaced: {description: '`replaced` is the path on that node of the previous contents, if there were any.', type: string}
+        skipped: {description: '`skipped` is the reason why the volume was left alone.', type: string}
+        snapshot: {description: '`snapshot` has the previous contents of a protected volume.', type: string}
+        time: {description: '`time` is that of the restored state.', format: date-time, type: string}
+        volume: {type: string}
+      required: [volume]
       type: object
     Rights:
       additionalProperties: false
@@ -2883,6 +3275,7 @@ components:
         nodes: {additionalProperties: {type: integer}, description: '`nodes` counts the nodes by state.', propertyNames: {$ref: '#/components/schemas/NodeStatus'}, type: object}
         running: {type: integer}
         self: {$ref: '#/components/schemas/Self'}
+        unprotected: {description: '`unprotected` lists the apps that have data with neither a copy on another node nor a backup.', items: {type: string}, type: array}
       required: [cluster, self, nodes, degraded, containers, running, alerts, advice]
       type: object
     Store:
@@ -2894,6 +3287,51 @@ components:
         since: {format: date-time, type: string}
         state: {enum: [Serving, NoMajority, Away]}
       required: [state]
+      type: object
+    Takeover:
+      additionalProperties: false
+      description: Describes what a takeover keeps and loses.
+      properties:
+        node: {description: '`node` is the name of the new writer, and `writer` that of the old one.', type: string}
+        writer: {type: string}
+        written: {description: '`written` is the time of the last write that the copy has, by the old writer''s clock. It is absent if it is unknown.', format: date-time, type: string}
+      required: [node, writer]
+      type: object
+    TakeoverRequest:
+      additionalProperties: false
+      description: Names a blocked volume and the node whose copy replaces it.
+      properties:
+        node: {type: string}
+      required: [node]
+      type: object
+    Target:
+      additionalProperties: false
+      description: Describes a backup target, without its credentials.
+      properties:
+        endpoint: {type: string}
+        host_key: {description: '`host_key` is the fingerprint of the SFTP server''s pinned key.', type: string}
+        name: {type: string}
+        node: {description: '`node` is the name of the node that has the directory.', type: string}
+        url: {type: string}
+      required: [name, url]
+      type: object
+    TargetRequest:
+      additionalProperties: false
+      description: A request to add a target.
+      properties:
+        config: {$ref: '#/components/schemas/BackupTargetConfig'}
+        host_key: {description: '`host_key` is the fingerprint that the SFTP server''s key must have. By default, a new target accepts any key.', type: string}
+        node: {description: '`node` is required for a directory.', type: string}
+        replace: {description: '`replace` allows changing an existing target.', type: boolean}
+      required: [config]
+      type: object
+    TimeRange:
+      additionalProperties: false
+      description: A period to whose every second a protected volume can be restored.
+      properties:
+        from: {format: date-time, type: string}
+        to: {format: date-time, type: string}
+      required: [from, to]
       type: object
     Token:
       additionalProperties: false
@@ -3128,6 +3566,57 @@ components:
         used_by: {description: '`used_by` lists the instances in the node''s plan that mount the volume.', items: {type: string}, type: array}
         volume: {type: string}
       required: [name, node, node_name]
+      type: object
+    VolumeCopy:
+      additionalProperties: false
+      description: The files of a volume on one node. For a bind mount, Name is the host path.
+      properties:
+        app: {type: string}
+        as_of: {description: '`as_of` is when the node was last seen. It is set only while the node is lost.', format: date-time, type: string}
+        bytes: {description: '`bytes` is the size without holes. It is absent unless it was requested and the node measured it in time.', type: integer}
+        disk: {$ref: '#/components/schemas/DiskInfo', description: '`disk` is set for a protected volume. `node` is then its writer.'}
+        external: {type: boolean}
+        floating: {description: '`floating` means that the service may start on another node with an empty volume.', type: boolean}
+        name: {description: '`name` is the Podman name. `app` and `volume` identify the volume in a Compose file, and are empty if no app revision defines it anymore.', type: string}
+        node: {type: string}
+        node_name: {type: string}
+        old: {description: '`old` means that the volume has moved to another node. No service uses this copy again.', type: boolean}
+        path: {description: '`path` is the host path of a bind mount.', type: string}
+        replaced: {description: '`replaced` lists the paths of the earlier contents that imports, moves and restores have kept. It comes with `bytes`.', items: {type: string}, type: array}
+        used_by: {description: '`used_by` lists the instances in the node''s plan that mount the volume.', items: {type: string}, type: array}
+        volume: {type: string}
+      required: [name, node, node_name]
+      type: object
+    VolumeDetail:
+      additionalProperties: false
+      description: Describes a volume.
+      properties:
+        copies: {items: {$ref: '#/components/schemas/VolumeCopy'}, type: array}
+        data: {$ref: '#/components/schemas/Data', description: '`data` is absent if no service mounts the volume.'}
+        disk: {$ref: '#/components/schemas/DiskInfo', description: '`disk` is set for a protected volume.'}
+        history: {$ref: '#/components/schemas/VolumeHistory', description: '`history` is set for a protected volume.'}
+        in_use: {description: '`in_use` means that a service is running with the volume, or is about to.', type: boolean}
+      required: [in_use, copies]
+      type: object
+    VolumeHistory:
+      additionalProperties: false
+      description: Describes the earlier states of a protected volume.
+      properties:
+        bytes: {description: '`bytes` is the largest size of the history on a node, and `limit` the size above which old history is deleted.', type: integer}
+        limit: {type: integer}
+        ranges: {description: '`ranges` and `snapshots` are ordered by time.', items: {$ref: '#/components/schemas/TimeRange'}, type: array}
+        snapshots: {items: {$ref: '#/components/schemas/VolumeSnapshot'}, type: array}
+        unreachable: {description: '`unreachable` lists the names of the nodes that did not respond, and may have more.', items: {type: string}, type: array}
+      required: [ranges, snapshots, bytes, limit]
+      type: object
+    VolumeSnapshot:
+      additionalProperties: false
+      description: A named state of a protected volume.
+      properties:
+        name: {type: string}
+        nodes: {description: '`nodes` lists the names of the nodes that store it.', items: {type: string}, type: array}
+        time: {format: date-time, type: string}
+      required: [name, time, nodes]
       type: object
     Web:
       additionalProperties: false
