@@ -173,7 +173,8 @@ func slotIs(c workload.Container, slot string) bool {
 	return l == slot || l == c.Node && c.NodeName == slot
 }
 
-// instances returns the running containers that match APP/SERVICE[/SLOT], sorted by slot.
+// instances returns the running containers that match APP/SERVICE[/SLOT], sorted by slot. Those on lost nodes,
+// which may have been replaced, are returned only if there are no others.
 func instances(list []workload.Container, target string) ([]workload.Container, error) {
 	parts := strings.Split(target, "/")
 	if len(parts) > 3 || slices.Contains(parts, "") {
@@ -185,6 +186,9 @@ func instances(list []workload.Container, target string) ([]workload.Container, 
 		if c.State == "running" && l[workload.LabelApp] == parts[0] && l[workload.LabelService] == parts[1] && (len(parts) == 2 || slotIs(c, parts[2])) {
 			out = append(out, c)
 		}
+	}
+	if reachable := slices.DeleteFunc(slices.Clone(out), func(c workload.Container) bool { return c.AsOf != nil }); len(reachable) > 0 {
+		out = reachable
 	}
 	slot := func(c workload.Container) int {
 		n, _ := strconv.Atoi(c.Labels[workload.LabelSlot]) // 0 for a global service

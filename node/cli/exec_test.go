@@ -2,6 +2,7 @@ package cli
 
 import (
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
 )
@@ -15,6 +16,9 @@ func TestInstancesByName(t *testing.T) {
 		}}
 	}
 	list := []workload.Container{box("n-1", "2", "agent", "n-1"), box("n-2", "roof", "agent", "n-2"), box("n-1", "2", "web", "1"), box("n-2", "roof", "web", "2")}
+	replaced := box("n-3", "cellar", "web", "1")
+	replaced.Name, replaced.AsOf = "on a lost node", new(time.Time)
+	list = append([]workload.Container{replaced}, list...)
 	for target, want := range map[string]string{
 		"shop/agent/roof": "agentn-2", "shop/agent/n-1": "agentn-1", "shop/agent/2": "agentn-1", "shop/web/2": "web2", "shop/web": "web1", "shop/web/roof": "",
 	} {
