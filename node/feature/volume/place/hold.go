@@ -113,7 +113,12 @@ func (h *Hold) renew(lease store.LeaseID, renewed time.Time) {
 
 func (h *Hold) awaitStop(d workload.Data) error {
 	for deadline := time.Now().Add(stopTimeout); ; {
-		users := h.s.h.Users(d.Key)
+		l, located := h.s.Location(d.Key)
+		// A lost node keeps its last report. If the data was restored elsewhere, that node uses only an old copy.
+		users := slices.DeleteFunc(h.s.h.Users(d.Key), func(id string) bool {
+			n, _ := h.s.h.Cluster.Node(id)
+			return located && d.Protection.Copies == nil && id != l.Node && n.Lost()
+		})
 		if d.Protection.Copies != nil { // a lost node may be a former writer, which the disk's epoch has fenced
 			users = slices.DeleteFunc(users, func(id string) bool { n, _ := h.s.h.Cluster.Node(id); return n.Lost() })
 		}
