@@ -111,6 +111,9 @@ func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 		}
 		f.write(w, http.StatusOK, "application/json", f.instances(r.URL.Query().Get("app")))
 	})
+	mine("GET /api/v1/volumes/copies", func(*http.Request, workload.AppStatus) (any, *api.Error) {
+		return nil, api.NotFoundf("no such route") // as an older master answers
+	})
 	mine("GET /api/v1/volumes", func(r *http.Request, _ workload.AppStatus) (any, *api.Error) {
 		lost := f.past(10 * time.Minute)
 		list := []workload.KeptVolume{

@@ -93,7 +93,10 @@ func equivalentHint(typed []string, known int) string {
 
 // destructive reports whether c stops or deletes something. Such commands are never suggested for a typo.
 func destructive(c *ucli.Command) bool {
-	return slices.Contains([]string{"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance"}, c.Name)
+	return slices.Contains([]string{
+		"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance",
+		"move", "takeover", "unblock", "import",
+	}, c.Name)
 }
 
 // nameDirectoryApp adds a hint to the error for a missing APP argument, naming the app of the Compose file in the

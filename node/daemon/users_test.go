@@ -71,7 +71,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"GET /openapi.yaml", "GET /healthz", "GET /readyz", "POST /nodes/{id}/containers/{container}/exec", "PATCH /blobs/{digest}",
 		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
-	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
+	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
 	page, err := os.ReadFile("../../docs/api-routes.md") // generated from the declarations
 	ok(t, err)
 	asked := 0

@@ -190,7 +190,7 @@ func TestProtectedVolumeFaults(t *testing.T) {
 	writer.Unplug()
 	m.commitsOn(mirror)
 	writer.Plug()
-	writer, mirror = m.roles()
+	writer, _ = m.roles()
 	m.check("writer cut off", false)
 
 	m.master.Exec("systemctl", "stop", "piccolo")
