@@ -95,7 +95,11 @@ func (a *app) offerMoves(c *ucli.Context, conn *client.HTTP, n topology.Node, st
 		m, err := volume.Move.Call(op.WithProgress(c.Context, shown.show), conn, volume.MoveRequest{Volume: v.Ref()})
 		shown.show(op.Progress{})
 		if err != nil {
-			return nil, err
+			if !slices.Contains([]api.Kind{api.KindConflict, api.KindInvalid, api.KindNotFound, api.KindDenied}, classify(err).Kind) {
+				return nil, err
+			}
+			a.notef("Volume %s stays on %s: %s", ref, sanitize(n.Name), sanitize(err.Error()))
+			continue
 		}
 		a.notef("%s", sanitize(m.String()))
 		moved = append(moved, m.Volumes...)

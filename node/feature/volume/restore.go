@@ -60,7 +60,7 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 	ID: "restoreVolumes", Route: "POST /api/v1/restores", Summary: "restore volumes",
 	Needs: auth.AppsWrite, On: func(r RestoreRequest) auth.Resource { return OfVolume(r.Volume + "/") },
 	ServedBy: op.Leader, Flags: op.Long,
-	Audit: func(r RestoreRequest) (string, string) { return "restore volume", cmp.Or(r.Volume, "all") },
+	Audit: func(r RestoreRequest) (string, string) { return r.operation(), cmp.Or(r.Volume, "all") },
 	Check: func(r RestoreRequest) error {
 		switch {
 		case r.All == (r.Volume != ""):
@@ -74,6 +74,24 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 		}
 		return nil
 	},
+}
+
+// operation describes the request for the audit log, without the key.
+func (r RestoreRequest) operation() string {
+	text := "restore volume"
+	if r.From != "" {
+		text += " from " + topology.Shorten(r.From)
+	}
+	if r.Snapshot != "" {
+		text += " to snapshot " + topology.Shorten(r.Snapshot)
+	}
+	if !r.At.IsZero() {
+		text += " at " + r.At.UTC().Format(time.RFC3339)
+	}
+	if r.As != "" {
+		text += " as " + topology.Shorten(r.As)
+	}
+	return text
 }
 
 func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest) ([]Restored, error) {

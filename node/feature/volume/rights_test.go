@@ -2,12 +2,20 @@ package volume
 
 import (
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/workload"
 )
+
+func TestRestoreAudit(t *testing.T) {
+	got, _ := Restore.Audit(RestoreRequest{From: "nas", Key: "secret", At: time.Unix(0, 0), Snapshot: "s", As: "old"})
+	if want := "restore volume from nas to snapshot s at 1970-01-01T00:00:00Z as old"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
 
 func TestRightsOnPlainVolumes(t *testing.T) {
 	c, ctx := featuretest.Start(t, Serve), t.Context()

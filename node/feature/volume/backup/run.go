@@ -28,6 +28,9 @@ const (
 // garbage is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
 const garbage = 20
 
+// measureTimeout limits the listing of a volume's files, during which all other backups wait.
+const measureTimeout = 30 * time.Minute
+
 // upload is one attempt at a task.
 type upload struct {
 	task
@@ -130,7 +133,10 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 		return err
 	}
 	u.node, u.place = transfer.On(s.h, node.ID), v.Place
-	usage, err := u.node.Stat(ctx, u.place)
+	measuring, cancel := context.WithTimeoutCause(ctx, measureTimeout,
+		api.Unavailablef("node %s did not list its files within %s", node.Name, measureTimeout).WithHint("check their disk or mount"))
+	defer cancel()
+	usage, err := u.node.Stat(measuring, u.place)
 	if err != nil {
 		return err
 	} else if !usage.Exists {

@@ -32,7 +32,7 @@ func (s *Service) Find(ctx context.Context, d workload.Data, from string, key bu
 	if t.To = cmp.Or(from, t.To); t.To == "" {
 		return nil, api.Invalidf("it has no backup target").WithHint("use --from to name one")
 	}
-	src := &Source{volume: t.name, key: key}
+	src := &Source{volume: t.name, key: key, Options: transfer.Options{SkipDevices: true}}
 	if src.store, err = s.Open(ctx, t.To); err != nil {
 		return nil, err
 	}

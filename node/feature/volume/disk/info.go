@@ -114,6 +114,8 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.State = stateMoving
 	case protected:
 		info.State = stateProtected
+	case r.Settings.Copies == 0: // as requested
+		info.State = stateUnprotected
 	default:
 		info.State, info.Problem = stateUnprotected, cmp.Or(info.Problem, why)
 	}

@@ -42,7 +42,11 @@ func (s *Service) provision(ctx context.Context, term store.Term) time.Duration 
 	p := &pass{Service: s, ctx: ctx, term: store.WithTerm(term), before: s.currentSetbacks(), failed: map[string]setback{}}
 	mounted := map[string]bool{}
 	for _, app := range s.h.Apps() {
-		for _, g := range groups(app, s.All()) {
+		disks := s.All()
+		if len(disks) == 0 && len(app.Protections) == 0 {
+			continue
+		}
+		for _, g := range groups(app, disks) {
 			p.group(g)
 		}
 		for _, d := range app.Data() {

@@ -30,19 +30,21 @@ const (
 	maxFile   = 4 << 40
 	// maxDepth limits the nesting of directories, and maxName the length of a path.
 	maxDepth, maxName = 256, 4096
+	// maxAttributes limits the extended attributes and ACLs of a directory, which stay in memory while it is open.
+	maxAttributes = 64 << 10
 	// block is the size of the smallest hole. checkEvery is the number of bytes between checks of the free space.
 	block      = 4096
 	checkEvery = 4 << 20
 )
 
 // extract unpacks a tar archive, which may be compressed, into dir. It reads in to the end, and never writes outside dir.
-func extract(ctx context.Context, dir string, in io.Reader, strip int) error {
+func extract(ctx context.Context, dir string, in io.Reader, o Options) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	x := &extractor{ctx: ctx, root: root, strip: strip, buffer: make([]byte, 64*block)}
+	x := &extractor{ctx: ctx, root: root, strip: o.Strip, skipDevices: o.SkipDevices, buffer: make([]byte, 64*block)}
 	switch err = x.all(in); {
 	case err == nil:
 		return nil
@@ -56,10 +58,11 @@ func extract(ctx context.Context, dir string, in io.Reader, strip int) error {
 }
 
 type extractor struct {
-	ctx    context.Context
-	root   *os.Root
-	strip  int
-	buffer []byte
+	ctx         context.Context
+	root        *os.Root
+	strip       int
+	skipDevices bool
+	buffer      []byte
 	// open holds the directories around the current entry. Their attributes are set after their contents are written.
 	open []*tar.Header
 	// unchecked is the number of bytes written since the free space was checked.
@@ -149,7 +152,7 @@ func (x *extractor) local(name string) (string, error) {
 }
 
 func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err error) {
-	if h.Typeflag == tar.TypeXGlobalHeader {
+	if h.Typeflag == tar.TypeXGlobalHeader || x.skipDevices && (h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock) {
 		return false, nil
 	}
 	if h.Name, err = x.local(h.Name); err != nil {
@@ -171,8 +174,12 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 	}
 	switch h.Typeflag {
 	case tar.TypeDir:
+		records, err := attributeRecords(h)
+		if err != nil {
+			return false, err
+		}
 		x.open = append(x.open, &tar.Header{
-			Typeflag: h.Typeflag, Name: h.Name, Uid: h.Uid, Gid: h.Gid, Mode: h.Mode, ModTime: h.ModTime, PAXRecords: h.PAXRecords,
+			Typeflag: h.Typeflag, Name: strings.Clone(h.Name), Uid: h.Uid, Gid: h.Gid, Mode: h.Mode, ModTime: h.ModTime, PAXRecords: records,
 		})
 		return true, x.root.MkdirAll(h.Name, 0o700)
 	case tar.TypeLink:
@@ -180,7 +187,10 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 		if err != nil {
 			return false, err
 		}
-		return true, x.root.Link(target, h.Name)
+		if err = x.root.Link(target, h.Name); x.skipDevices && errors.Is(err, fs.ErrNotExist) { // another name of a device node
+			return false, nil
+		}
+		return true, err
 	case tar.TypeReg, tar.TypeGNUSparse:
 		err = x.file(h, content)
 	case tar.TypeSymlink: // only a container follows it, so it may point anywhere
@@ -196,6 +206,22 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 		return false, err
 	}
 	return true, x.attributes(h)
+}
+
+// attributeRecords returns the PAX records that attributes reads. They are cloned, because all records of a header share
+// one string.
+func attributeRecords(h *tar.Header) (map[string]string, error) {
+	records, size := map[string]string{}, 0
+	for key, value := range h.PAXRecords {
+		if !strings.HasPrefix(key, xattr) && !strings.HasPrefix(key, acl) {
+			continue
+		}
+		if size += len(key) + len(value); size > maxAttributes {
+			return nil, fmt.Errorf("its extended attributes are too large: the limit is %d KiB", maxAttributes>>10)
+		}
+		records[strings.Clone(key)] = strings.Clone(value)
+	}
+	return records, nil
 }
 
 // leave sets the attributes of the open directories that do not contain name, or of all of them for "".
@@ -278,7 +304,7 @@ func (x *extractor) attributes(h *tar.Header) error {
 		return fmt.Errorf("invalid owner %d:%d", h.Uid, h.Gid)
 	}
 	for _, kind := range []string{"access", "default"} {
-		text := h.PAXRecords["SCHILY.acl."+kind] // has a mask unless it only repeats the mode
+		text := h.PAXRecords[acl+kind] // has a mask unless it only repeats the mode
 		if text != "" && (kind == "default" || strings.Contains(text, "mask:")) && h.PAXRecords[xattr+"system.posix_acl_"+kind] == "" {
 			return errors.New("ACLs in text form are not supported: create the archive with --xattrs --xattrs-include='*' instead of --acls")
 		}
@@ -308,5 +334,5 @@ func (x *extractor) attributes(h *tar.Header) error {
 	})
 }
 
-// xattr starts the PAX record of an extended attribute.
-const xattr = "SCHILY.xattr."
+// xattr starts the PAX record of an extended attribute, and acl that of an ACL in text form.
+const xattr, acl = "SCHILY.xattr.", "SCHILY.acl."

@@ -36,7 +36,7 @@ func (j job) inImage(ctx context.Context, out io.Writer) (err error) {
 		return api.NotFoundf("the volume did not exist at that time")
 	}
 	if j.Do == doExport {
-		return export(ctx, path, out)
+		return export(ctx, path, false, out)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 		return "", j.inImage(ctx, out)
 	}
 	if j.Do == doExport {
-		return "", export(ctx, path, out)
+		return "", export(ctx, path, len(j.Place.Binds) > 0, out)
 	}
 	if err := replaceable(path); err != nil {
 		return "", err
@@ -110,7 +110,8 @@ func removeAll(place string, paths []string) error {
 	return nil
 }
 
-func export(ctx context.Context, path string, out io.Writer) error {
+// export archives path. If resolved is set, path had no symlinks, and export fails if it has gained one.
+func export(ctx context.Context, path string, resolved bool, out io.Writer) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return api.NotFoundf("cannot read the volume: %w", err)
@@ -118,6 +119,18 @@ func export(ctx context.Context, path string, out io.Writer) error {
 	dir, name := path, "."
 	if !info.IsDir() {
 		dir, name = filepath.Dir(path), "./"+filepath.Base(path)
+	}
+	if resolved {
+		opened, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+		if err != nil {
+			return api.NotFoundf("cannot read the volume: %w", err)
+		}
+		defer opened.Close()
+		pinned := fmt.Sprintf("/proc/self/fd/%d", opened.Fd())
+		if actual, _ := os.Readlink(pinned); actual != dir {
+			return api.Conflictf("%s has just been moved, or replaced by a symbolic link", dir)
+		}
+		dir = pinned
 	}
 	// ACLs and capabilities are extended attributes. SELinux labels are valid only on this node.
 	tar := exec.CommandContext(ctx, "tar", "--create", "--file=-", "--format=posix", "--blocking-factor=64", "--numeric-owner",
@@ -169,7 +182,7 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 		return err
 	}
 	defer dir.Close()
-	if err := extract(ctx, staging, in, o.Strip); err != nil {
+	if err := extract(ctx, staging, in, o); err != nil {
 		return err
 	}
 	return os.NewSyscallError("sync "+staging, unix.Syncfs(int(dir.Fd())))

@@ -17,6 +17,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"piccolo.io/piccolo/node/feature/volume/transfer/transfertest"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // inProcess returns a Node that runs the jobs of the privileged command in the test's process.
@@ -164,9 +165,12 @@ func badArchives(t testing.TB, outside string) map[string][][]byte {
 			archiveOf(t, link(tar.TypeSymlink, "a", "../outside"), link(tar.TypeLink, "b", "a/file")),
 		},
 		"device nodes": {archiveOf(t, tar.Header{Name: "a", Typeflag: tar.TypeChar}), archiveOf(t, tar.Header{Name: "a", Typeflag: tar.TypeBlock})},
-		"its name":     {archiveOf(t, link(tar.TypeSymlink, ".", outside))},
-		"too long":     {archiveOf(t, tar.Header{Name: strings.Repeat("a/", maxDepth) + "a"})},
-		"--xattrs":     {archiveOf(t, tar.Header{Name: "a", PAXRecords: map[string]string{"SCHILY.acl.access": "user:5:r--\nmask::r--\n"}})},
+		"64 KiB": {archiveOf(t, tar.Header{
+			Name: "a", Typeflag: tar.TypeDir, PAXRecords: map[string]string{xattr + "user.a": strings.Repeat("x", maxAttributes)},
+		})},
+		"its name": {archiveOf(t, link(tar.TypeSymlink, ".", outside))},
+		"too long": {archiveOf(t, tar.Header{Name: strings.Repeat("a/", maxDepth) + "a"})},
+		"--xattrs": {archiveOf(t, tar.Header{Name: "a", PAXRecords: map[string]string{"SCHILY.acl.access": "user:5:r--\nmask::r--\n"}})},
 	}
 }
 
@@ -214,6 +218,55 @@ func TestFileReplacesLinkWithoutFollowingIt(t *testing.T) {
 	}
 }
 
+func TestSkipDevices(t *testing.T) {
+	to := Place{Path: t.TempDir()}
+	archive := archiveOf(t, tar.Header{Name: "null", Typeflag: tar.TypeChar},
+		tar.Header{Name: "link", Typeflag: tar.TypeLink, Linkname: "null"}, tar.Header{Name: "file"})
+	_, err := inProcess().Import(t.Context(), to, bytes.NewReader(archive), Options{SkipDevices: true})
+	if got, _ := os.ReadDir(to.Path); err != nil || len(got) != 1 || got[0].Name() != "file" {
+		t.Errorf("got %v, error %v", got, err)
+	}
+}
+
+func TestLinksBelowWritableBindsAreRefused(t *testing.T) {
+	volume, outside := twoDirectories(t)
+	sub, alias := volume.Path+"/sub", outside+"/alias"
+	must(t, os.Symlink(outside, sub), os.Symlink(volume.Path, alias))
+	mounts := []workload.Mount{{Type: workload.MountBind, Source: alias}, {Type: workload.MountBind, Source: sub}}
+	app := workload.App{Services: []workload.Service{{Spec: workload.ContainerSpec{Mounts: mounts}}}}
+	if _, err := (local{}).find(t.Context(), PlaceOf(app, workload.Data{Path: sub})); err == nil {
+		t.Error("the link was followed")
+	}
+	app.Services[0].Spec.Mounts = mounts[:1]
+	p := PlaceOf(app, workload.Data{Path: alias})
+	path, err := local{}.find(t.Context(), p)
+	must(t, err)
+	want := exported(t, path)
+	var got bytes.Buffer
+	must(t, inProcess().Export(t.Context(), Place{Path: path, Binds: p.Binds}, &got))
+	if !bytes.Equal(got.Bytes(), want.Bytes()) {
+		t.Error("the archives differ")
+	}
+	if inProcess().Export(t.Context(), Place{Path: sub, Binds: p.Binds}, io.Discard) == nil {
+		t.Error("a link that appeared after the check was followed")
+	}
+}
+
+func TestOneTurnPerKey(t *testing.T) {
+	var all turns
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	done, err := all.take(ctx, "a")
+	_, other := all.take(ctx, "b")
+	must(t, err, other)
+	if _, err := all.take(ctx, "a"); err == nil {
+		t.Error("a second caller was admitted")
+	}
+	go done()
+	_, err = all.take(t.Context(), "a")
+	must(t, err)
+}
+
 func TestSystemDirectoriesAreNotReplaceable(t *testing.T) {
 	for _, path := range []string{"/", "/etc", "/var/lib", "relative", ""} {
 		if replaceable(path) == nil {
@@ -232,7 +285,7 @@ func FuzzExtract(f *testing.F) {
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		volume, outside := twoDirectories(t)
 		before := transfertest.Describe(t, outside)
-		_ = extract(t.Context(), volume.Path, bytes.NewReader(archive), 0)
+		_ = extract(t.Context(), volume.Path, bytes.NewReader(archive), Options{})
 		if after := transfertest.Describe(t, outside); after != before {
 			t.Fatalf("outside:\n%s\nbefore:\n%s", after, before)
 		}

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 
 	securejoin "github.com/cyphar/filepath-securejoin"
 
@@ -26,6 +28,7 @@ const maxJobs = 4
 // ServeNode lets the masters run transfers on a node.
 func ServeNode(n *feature.Node) {
 	here, transfers, measurements := Here(n), make(chan struct{}, maxJobs), make(chan struct{}, maxJobs)
+	var measuring turns
 	n.Handle(streamName, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var j job
 		if err := json.Unmarshal(request, &j); err != nil {
@@ -33,6 +36,12 @@ func ServeNode(n *feature.Node) {
 		}
 		switch j.Do {
 		case doStat:
+			// A measurement on a hung mount never returns, so each place may occupy only one slot.
+			done, err := measuring.take(ctx, j.Place.String())
+			if err != nil {
+				return err
+			}
+			defer done()
 			select {
 			case measurements <- struct{}{}:
 				defer func() { <-measurements }()
@@ -56,6 +65,25 @@ func ServeNode(n *feature.Node) {
 		}
 		return answer(s)(here.run(ctx, j, nil, nil))
 	})
+}
+
+// turns admits one caller per key at a time.
+type turns struct{ taken sync.Map }
+
+// take waits until key is free or ctx is done. The caller must call done to free the key.
+func (t *turns) take(ctx context.Context, key string) (done func(), err error) {
+	mine := make(chan struct{})
+	for {
+		other, busy := t.taken.LoadOrStore(key, mine)
+		if !busy {
+			return func() { t.taken.Delete(key); close(mine) }, nil
+		}
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 }
 
 func answer(w io.Writer) func(result, error) error {
@@ -111,7 +139,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 	case path == "":
 		return r, api.NotFoundf("volume %s not found", volume)
 	}
-	j.Place = Place{Path: path}
+	j.Place = Place{Path: path, Binds: j.Place.Binds}
 	if in == nil {
 		return privileged(ctx, n.Program, j, nil, out)
 	}
@@ -123,7 +151,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 // find returns the path of a place's files without symlinks, or "" if there is no such Podman volume.
 func (n local) find(ctx context.Context, p Place) (string, error) {
 	if p.Volume == "" {
-		return securejoin.SecureJoin("/", p.Path)
+		return securejoin.SecureJoinVFS("/", p.Path, guardedLinks(p.Binds))
 	}
 	all, err := n.Podman.Volumes(ctx)
 	i := slices.IndexFunc(all, func(v podman.Volume) bool { return v.Name == p.Volume })
@@ -142,6 +170,25 @@ func (n local) find(ctx context.Context, p Place) (string, error) {
 		return "", api.Unavailablef("the files of volume %s are missing: %w", v.Name, err).WithHint("mount their disk")
 	}
 	return securejoin.SecureJoin("/", v.Mountpoint)
+}
+
+// guardedLinks is the host's file system, except that it refuses to read symlinks below the listed directories.
+type guardedLinks []string
+
+func (guardedLinks) Lstat(name string) (os.FileInfo, error) { return os.Lstat(name) }
+
+func (g guardedLinks) Readlink(name string) (string, error) {
+	for _, bind := range g {
+		dir, err := securejoin.SecureJoin("/", bind)
+		if err != nil {
+			return "", err
+		}
+		if name := filepath.Clean(name); strings.HasPrefix(name, dir+"/") {
+			return "", api.Conflictf("%s is a symbolic link that the app's containers can change, because they mount %s", name, bind).
+				WithHint("replace the link with a directory, or mount its target instead")
+		}
+	}
+	return os.Readlink(name)
 }
 
 // create creates the Podman volume as the agent would, and returns its directory.

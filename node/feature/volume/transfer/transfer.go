@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,6 +23,8 @@ type Place struct {
 	Path   string `json:"path,omitempty"`
 	// Image is a disk image on the node, which Path is then a directory of. Only Export and Exists support it.
 	Image string `json:"image,omitempty"`
+	// Binds lists the host paths that the app's containers can write. Path must not pass through a symlink below them.
+	Binds []string `json:"binds,omitempty"`
 	// App and Definition are used to create the volume. App is empty for a volume that no app defines.
 	App        string          `json:"app,omitempty"`
 	Definition workload.Volume `json:"definition,omitzero"`
@@ -30,13 +33,28 @@ type Place struct {
 // PlaceOf returns the place of an app's plain data.
 func PlaceOf(app workload.App, d workload.Data) Place {
 	if d.Volume == "" {
-		return Place{Path: d.Path}
+		return Place{Path: d.Path, Binds: writableBinds(app)}
 	}
 	v := app.Volumes[d.Name]
 	if path := v.Bound(); path != "" {
-		return Place{Path: path}
+		return Place{Path: path, Binds: writableBinds(app)}
 	}
 	return Place{Volume: d.Volume, App: app.Name, Definition: v}
+}
+
+func writableBinds(app workload.App) (paths []string) {
+	for _, s := range app.Services {
+		for _, m := range s.Spec.Mounts {
+			path := m.Source
+			if m.Type != workload.MountBind {
+				path = app.Volumes[m.Source].Bound()
+			}
+			if path != "" && !m.ReadOnly && !slices.Contains(paths, path) {
+				paths = append(paths, path)
+			}
+		}
+	}
+	return paths
 }
 
 func (p Place) String() string { return cmp.Or(p.Volume, p.Path) }
@@ -67,6 +85,8 @@ type Options struct {
 	Strip int `json:"strip,omitempty"`
 	// File is Usage.File of the exported place.
 	File bool `json:"file,omitempty"`
+	// SkipDevices leaves out device nodes and hard links to them, instead of refusing the archive.
+	SkipDevices bool `json:"skip_devices,omitempty"`
 }
 
 // Node runs transfers on one node. Its methods do not check whether containers use a place.
