@@ -26,7 +26,7 @@ func Commands() []op.Command {
 			"key or a password. For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=….",
 		Examples: []string{
 			"piccolo backup target add nas sftp://backup@nas/srv/piccolo --credentials id_ed25519",
-			"piccolo backup target add cloud s3://farm/piccolo --endpoint https://s3.example.com --credentials s3.keys",
+			"piccolo backup target add cloud s3://backups/piccolo --endpoint https://s3.example.com --credentials s3.keys",
 			"piccolo backup target add usb /mnt/usb --node board-2",
 		},
 		Action: op.Custom(runAdd),

@@ -142,7 +142,7 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 	}
 	l.mu.Lock()
 	if c.Start = l.end; c.Start.Position.offset() == 0 {
-		c.Start.Time = time.Now().UnixMilli() // no frame tells when the image was last written
+		c.Start.Time = time.Now().UnixMilli() // no frame records when the image was last written
 	}
 	if err == nil && breaks != l.breaks {
 		err = errors.New("the image was replaced")

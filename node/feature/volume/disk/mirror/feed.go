@@ -315,7 +315,7 @@ func (f *feed) answerCompares() {
 	}
 }
 
-// reassure tells the writer that the copy is alive, while it has work that delays its acknowledgments.
+// reassure signals to the writer that the copy is alive, while it has work that delays its acknowledgments.
 func (f *feed) reassure() {
 	for {
 		select {
@@ -341,7 +341,7 @@ func (f *feed) say(m message) {
 	}
 }
 
-// explain tells the writer why the session ends. It then reads until the writer hangs up, because closing with unread
+// explain reports to the writer why the session ends. It then reads until the writer hangs up, because closing with unread
 // data would reset the connection and could lose the message.
 func (f *feed) explain(k kind, err error) {
 	text := []byte(err.Error())

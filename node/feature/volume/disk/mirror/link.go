@@ -280,7 +280,7 @@ func (l *link) acknowledged(s *session, m message) error {
 		l.owing = 0
 	}
 	await := l.local == nil && l.d.stored.Ticket(l.node) == 0
-	keepsUp := now-m.sent < l.patience()
+	keepsUp := now-m.sent < l.silenceTimeout()
 	if await && !keepsUp {
 		l.mark(kindMark)
 	}
@@ -303,8 +303,8 @@ func (l *link) acknowledged(s *session, m message) error {
 	return err
 }
 
-// patience is how long the copy's node may be quiet. With MaxLoss, flushes do not wait meanwhile. The caller holds mu.
-func (l *link) patience() time.Duration {
+// silenceTimeout is how long the copy's node may be quiet. With MaxLoss, flushes do not wait meanwhile. The caller holds mu.
+func (l *link) silenceTimeout() time.Duration {
 	return min(max(l.d.second, time.Duration(l.d.stored.Record.MaxLoss)/2), 10*l.d.second)
 }
 
@@ -333,16 +333,16 @@ func (l *link) check(now time.Duration) time.Duration {
 		quiet = now - max(since, l.heard)
 	}
 	stuck := l.owing != 0 && now-l.owing > busySeconds*second
-	late := l.behind != 0 && now-l.behind > max(restartSeconds*second, l.patience())
-	if silent := quiet > l.patience() || stuck || late || l.failed; silent != l.silent {
+	late := l.behind != 0 && now-l.behind > max(restartSeconds*second, l.silenceTimeout())
+	if silent := quiet > l.silenceTimeout() || stuck || late || l.failed; silent != l.silent {
 		l.silent = silent
 		kick(l.d.changed)
 	}
 	switch {
 	case s == nil:
-	case stuck || quiet > max(deadSeconds*second, 2*l.patience()):
+	case stuck || quiet > max(deadSeconds*second, 2*l.silenceTimeout()):
 		l.drop(errors.New("the copy does not respond"))
-	case l.blocked != 0 && (ticket == 0 && now-l.blocked > l.patience() || now-l.blocked > busySeconds*second):
+	case l.blocked != 0 && (ticket == 0 && now-l.blocked > l.silenceTimeout() || now-l.blocked > busySeconds*second):
 		l.drop(errors.New("the copy is too slow"))
 	case l.marked < l.w.seq || s.ticket != ticket || l.local == nil && l.owing == 0 && now-s.sent >= idleSeconds*second:
 		l.mark(kindMark)
