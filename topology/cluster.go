@@ -110,6 +110,9 @@ type Config struct {
 	// TrustedOrigins is a comma-separated list of the origins of reverse proxies in front of the console, such as
 	// https://piccolo.example.org.
 	TrustedOrigins string `json:"trusted_origins,omitempty"`
+	// Rebalance selects the services that are spread again after nodes have come or gone: replicas (the default; only
+	// where replicas share a node), all or off.
+	Rebalance string `json:"rebalance,omitempty"`
 }
 
 func (c Config) trustedOrigins() []string {
@@ -164,6 +167,9 @@ func (c Config) Validate() error {
 	}
 	if len(c.TrustedOrigins) > maxURL {
 		return fmt.Errorf("trusted_origins is too long: at most %d bytes are allowed", maxURL)
+	}
+	if !slices.Contains([]string{"", "replicas", "all", "off"}, c.Rebalance) {
+		return fmt.Errorf("invalid rebalance %q: must be replicas, all or off", Shorten(c.Rebalance))
 	}
 	if err := c.Logs.Validate(); err != nil {
 		return fmt.Errorf("logs.%w", err)

@@ -134,6 +134,10 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 			return forbidden(p, "service %s sends its logs to a custom address", service.Name)
 		}
 	}
+	granted := func(a workload.App) bool { return a.Broker != nil && a.Broker.URL == app.Broker.URL }
+	if app.Broker != nil && app.Broker.URL != "" && !slices.ContainsFunc(now, granted) {
+		return forbidden(p, "x-piccolo.mqtt connects to a custom address")
+	}
 	for _, kind := range []workload.FileKind{workload.KindSecret, workload.KindConfig} {
 		for _, f := range s.FileStore.Files(kind) {
 			uses := func(a workload.App) bool { return len(a.Uses(kind, f.Name)) > 0 }

@@ -23,6 +23,11 @@ type App struct {
 	Networks map[string]Network `json:"networks,omitempty"`
 	// Protections is keyed by Mount.Source: a volume's name in the file, or a host path. Changing it restarts nothing.
 	Protections map[string]Protection `json:"protections,omitempty"`
+	// Timezone is the IANA time zone of the app's rules; empty means UTC.
+	Timezone string `json:"timezone,omitempty"`
+	// Signals holds the values that rules can read, by name. Broker delivers those that have a topic.
+	Signals map[string]Signal `json:"signals,omitempty"`
+	Broker  *Broker           `json:"broker,omitempty"`
 	// CreatedAt, By (a principal) and Reason ("deploy", "rollback to 3", …) are
 	// set by the masters.
 	CreatedAt time.Time `json:"created_at,omitzero"`
@@ -77,6 +82,30 @@ type Service struct {
 	Metrics *MetricsEndpoint `json:"metrics,omitempty"`
 	// Logs overrides the cluster's log target unless it is zero.
 	Logs topology.LogTarget `json:"logs,omitzero"`
+	// Rules and Autoscale are not part of Spec, so changing them restarts nothing.
+	Rules     []Rule     `json:"rules,omitempty"`
+	Autoscale *Autoscale `json:"autoscale,omitempty"`
+	Priority  Priority   `json:"priority,omitempty"`
+}
+
+// Priority decides which services run when the nodes have too little room for all.
+type Priority string
+
+const (
+	PriorityLow    Priority = "low"
+	PriorityNormal Priority = ""
+	PriorityHigh   Priority = "high"
+)
+
+// Rank returns -1 for PriorityLow, 1 for PriorityHigh and 0 otherwise.
+func (p Priority) Rank() int {
+	switch p {
+	case PriorityLow:
+		return -1
+	case PriorityHigh:
+		return 1
+	}
+	return 0
 }
 
 // SendsLogs reports whether any service sends its logs to t.
@@ -267,6 +296,12 @@ type AppRecord struct {
 	Revision int `json:"revision"`
 	// Stopped means that the app's containers should be stopped but not removed.
 	Stopped bool `json:"stopped,omitempty"`
+	// StoppedServices lists the services that are stopped individually, sorted.
+	StoppedServices []string `json:"stopped_services,omitempty"`
+	// Replicas holds the replica counts that rules have chosen, by service. They override those of the revision.
+	Replicas map[string]int `json:"replicas,omitempty"`
+	// Source is set while the app is deployed from a Git repository.
+	Source *Source `json:"source,omitempty"`
 	// Turns counts the requested restarts of each service.
 	Turns map[string]int `json:"turns,omitempty"`
 	// Generation counts the changes that the API made to the record.

@@ -93,6 +93,9 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 		}
 		services[n] = s
 	}
+	if a.Broker != nil && a.Broker.Secret != "" {
+		fill(KindSecret, []SecretUse{{Name: a.Broker.Secret}})
+	}
 	a.Services = services
 	return a, missing
 }
@@ -121,16 +124,27 @@ func (a App) Renamed(kind FileKind, from, to string) App {
 			}
 		}
 	}
+	if a.LogsInWith(kind, from) {
+		a.Broker.Secret = to
+	}
 	return a
 }
 
-// Uses returns the names of the services that refer to the file.
+// LogsInWith reports whether the file holds the login for the app's MQTT broker.
+func (a App) LogsInWith(kind FileKind, name string) bool {
+	return kind == KindSecret && a.Broker != nil && a.Broker.Secret == name && name != ""
+}
+
+// Uses returns the names of the services that refer to the file, and "x-piccolo.mqtt" if it is the broker's login.
 func (a App) Uses(kind FileKind, name string) []string {
 	var out []string
 	for _, s := range a.Services {
 		if s.reads(kind, name) || kind == KindSecret && s.Web != nil && s.Web.Secret == name {
 			out = append(out, s.Name)
 		}
+	}
+	if a.LogsInWith(kind, name) {
+		out = append(out, "x-piccolo.mqtt")
 	}
 	return out
 }

@@ -29,6 +29,9 @@ func (r *Requirement) instance(i Instance) {
 	r.need(2, "protected or moved data", len(i.Homes) > 0)
 	r.need(2, "a template such as {{.Task.Slot}}", i.Spec.Templates)
 	r.need(2, "another app's network", slices.ContainsFunc(i.Spec.Networks, func(use NetworkUse) bool { return i.Networks[use.Name].OfApp }))
+	r.need(2, "x-piccolo: {rules: …}", i.Gate != "")
+	r.need(2, "x-piccolo: {egress: …}", i.Spec.Egress != nil)
+	r.need(2, "a CDI device", len(i.Spec.CDI) > 0)
 }
 
 // service is like instance, for fields that only masters read.
@@ -38,6 +41,9 @@ func (r *Requirement) service(s Service) {
 		r.need(web.Format, web.Key, true)
 	}
 	r.need(1, "x-piccolo: {metrics: …}", s.Metrics != nil)
+	r.need(2, "x-piccolo: {rules: …}", len(s.Rules) > 0)
+	r.need(2, "x-piccolo: {autoscale: …}", s.Autoscale != nil)
+	r.need(2, "x-piccolo: {priority: …}", s.Priority != "")
 	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, func(c Constraint) bool { return c.Key == SiteConstraint }))
 }
 
@@ -45,6 +51,9 @@ func (r *Requirement) service(s Service) {
 func (a App) Requires() Requirement {
 	var r Requirement
 	r.need(2, "x-piccolo: {copies: …} and {backup: …}", len(a.Protections) > 0)
+	r.need(2, "x-piccolo: {timezone: …}", a.Timezone != "")
+	r.need(2, "x-piccolo: {signals: …}", len(a.Signals) > 0)
+	r.need(2, "x-piccolo: {mqtt: …}", a.Broker != nil)
 	for _, s := range a.Services {
 		r.service(s)
 		r.instance(a.Instance(s))

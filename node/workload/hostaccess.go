@@ -10,6 +10,9 @@ import (
 // A user who can deploy such an app, or run a command in it, can become root on a node.
 func (a App) HostAccess() string {
 	for _, s := range a.Services {
+		if s.Priority == PriorityHigh { // displaces other apps
+			return "service " + s.Name + " has priority: high"
+		}
 		if what := s.Spec.hostAccess(); what != "" {
 			return "service " + s.Name + " has " + what
 		}
@@ -68,6 +71,8 @@ func (s ContainerSpec) hostAccess() string {
 		return "ipc: " + s.IPCMode
 	case len(s.Devices) > 0:
 		return "the device " + s.Devices[0].Source
+	case len(s.CDI) > 0:
+		return "the device " + s.CDI[0]
 	case len(s.Annotations) > 0: // annotations control the runtime and its hooks
 		return "annotations"
 	case s.OOMScoreAdj < 0:
@@ -120,6 +125,9 @@ func (a App) Redacted() App {
 		commands := []*[]string{&s.Command, &s.Entrypoint}
 		if s.Health != nil {
 			commands = append(commands, &s.Health.Test)
+		}
+		for n := range a.Services[i].Rules {
+			commands = append(commands, &a.Services[i].Rules[n].Command)
 		}
 		for _, c := range commands {
 			if len(*c) > 0 {

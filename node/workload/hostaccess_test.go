@@ -23,6 +23,7 @@ func TestHostAccess(t *testing.T) {
 		{`"pid_mode":"host"`, "", "pid: host"},
 		{`"ipc_mode":"host"`, "", "ipc: host"},
 		{`"devices":[{"source":"/dev/mem"}]`, "", "/dev/mem"},
+		{`"cdi":["nvidia.com/gpu=all"]`, "", "nvidia.com/gpu=all"},
 		{`"annotations":{"run.oci.hooks.stdout":"/etc/x"}`, "", "annotations"},
 		{`"oom_score_adj":-1000`, "", "oom_score_adj"},
 		{`"ports":[{"host_port":22}]`, "", "port 22"},
@@ -56,7 +57,8 @@ func TestEveryFieldIsJudged(t *testing.T) {
 	for structure, known := range map[reflect.Type]string{
 		reflect.TypeFor[ContainerSpec](): `Privileged NetworkMode PIDMode IPCMode Devices Annotations OOMScoreAdj Ports Mounts CapAdd SecurityOpt Sysctls Logging
 			Image PullPolicy Platform Command Entrypoint Env Labels Hostname Domainname User GroupAdd WorkingDir TTY StdinOpen Init Expose Networks ExtraHosts
-			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Restart StopSignal StopGrace StopAfter Turn Templates`,
+			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Restart StopSignal StopGrace StopAfter Turn Templates
+			Egress CDI`,
 		reflect.TypeFor[Mount]():   "Type Source ReadOnly SELinux Target Size Mode Options Propagation CreatePath NoCopy Subpath",
 		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating",
 		reflect.TypeFor[Network](): "Name Driver DriverOpts Subnets External Internal Labels IPv6 Gateways Number OfApp",

@@ -63,11 +63,22 @@ type Instance struct {
 	Lingers topology.Duration `json:"lingers,omitempty"`
 	// Logs is the service's log target. It is not part of Spec, so changing it restarts nothing.
 	Logs topology.LogTarget `json:"logs,omitzero"`
+	// Gate, if set, keeps the container idle until a rule starts it.
+	Gate Gate `json:"gate,omitempty"`
+	// BrokerSecret is the app's Broker.Secret, if the service has rules that may read MQTT signals on the node.
+	BrokerSecret string `json:"broker_secret,omitempty"`
+	// Priority is that of the service. Displaced means that the instance is stopped to make room for a higher one.
+	Priority  Priority `json:"priority,omitempty"`
+	Displaced bool     `json:"displaced,omitempty"`
 }
 
 // Instance returns an instance with the fields that all instances of s share in this revision.
 func (a App) Instance(s Service) Instance {
 	i := Instance{App: a.Name, Service: s.Name, Revision: a.Revision, Spec: s.Spec, DependsOn: s.DependsOn, Exclusive: s.Exclusive, Logs: s.Logs}
+	i.Gate, i.Priority = s.Gate(), s.Priority
+	if a.Broker != nil && slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.Do.OnNode() && r.When != "" }) {
+		i.BrokerSecret = a.Broker.Secret
+	}
 	for _, m := range s.Spec.Mounts {
 		if v, ok := a.Volumes[m.Source]; ok && m.Type == MountVolume {
 			if i.Volumes == nil {
@@ -165,6 +176,8 @@ const (
 	StateStopping InstanceState = "Stopping"
 	// StateStopped means that the container stopped as intended.
 	StateStopped InstanceState = "Stopped"
+	// StateIdle means that the container exists and waits for a rule to start it.
+	StateIdle InstanceState = "Idle"
 	// StateFailed means that the container failed and will not be restarted.
 	StateFailed InstanceState = "Failed"
 	// StateLost means that the node is lost, so the state is unknown.
@@ -176,12 +189,13 @@ func (s InstanceState) Runs() bool {
 	return s == StateRunning || s == StateHealthy || s == StateUnhealthy || s == StateStopping
 }
 
-// Reasons for instances that the user stopped or restarted directly on their node, or that cannot move off a node in
-// Maintenance.
+// Reasons for instances that the user stopped or restarted directly on their node, that cannot move off a node in
+// Maintenance, or that were displaced.
 const (
 	StoppedLocally       = "stopped locally"
 	RestartedLocally     = "restarted locally"
 	StoppedInMaintenance = "stopped while its node is in Maintenance"
+	StoppedForPriority   = "stopped to make room for a service with a higher priority"
 )
 
 // LocalAction is an action that the user can apply to instances directly on their node, without a master.

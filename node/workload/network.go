@@ -102,14 +102,14 @@ type Endpoint struct {
 	Host int `json:"host,omitempty"`
 }
 
-// Hosts returns the Web settings of all services that have a hostname.
+// Hosts returns the Web settings of the first service of each hostname.
 func (n *ClusterNetwork) Hosts() []Web {
 	if n == nil {
 		return nil
 	}
 	var out []Web
 	for _, v := range n.Services {
-		if v.Web != nil {
+		if v.Web != nil && !slices.ContainsFunc(out, func(w Web) bool { return w.Host == v.Web.Host }) {
 			out = append(out, *v.Web)
 		}
 	}

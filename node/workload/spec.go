@@ -51,11 +51,16 @@ type ContainerSpec struct {
 	DNS        []string `json:"dns,omitempty"`
 	DNSSearch  []string `json:"dns_search,omitempty"`
 	DNSOptions []string `json:"dns_options,omitempty"`
+	// Egress lists the only destinations outside its networks that the container may reach; see ParseEgress. Nil means
+	// no restriction, and an empty list denies all.
+	Egress []string `json:"egress,omitzero"`
 
 	Mounts  []Mount     `json:"mounts,omitempty"`
 	Devices []Device    `json:"devices,omitempty"`
 	Secrets []SecretUse `json:"secrets,omitempty"`
 	Configs []SecretUse `json:"configs,omitempty"`
+	// CDI lists Container Device Interface names, such as nvidia.com/gpu=all.
+	CDI []string `json:"cdi,omitempty"`
 
 	Privileged  bool     `json:"privileged,omitempty"`
 	CapAdd      []string `json:"cap_add,omitempty"`

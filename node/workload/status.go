@@ -174,7 +174,7 @@ func (i InstanceStatus) onTheWay() bool {
 	case StatePending:
 		return i.Node != "" // otherwise no node can run it
 	case StateStopped:
-		return i.Reason != StoppedLocally && i.Reason != StoppedInMaintenance
+		return i.Reason != StoppedLocally && i.Reason != StoppedInMaintenance && i.Reason != StoppedForPriority
 	case StatePulling, StateStarting, StateRunning, StateStopping:
 		return true
 	}

@@ -54,6 +54,8 @@ func (f findings) check(err error) {
 // Validate checks an app received from a client. A valid app can be scheduled and run. The error lists all problems at
 // once.
 //
+// It does not check rules and signals: see rule.Check.
+//
 // Package compose parses the messages, which have the form "KIND NAME: FIELD: problem".
 func (a App) Validate() error {
 	var all []error
@@ -118,6 +120,9 @@ func (a App) service(f findings, s Service) {
 	f.at("logs").check(s.Logs.Validate())
 	if s.Metrics != nil {
 		f.at("metrics").check(s.Metrics.Validate())
+	}
+	if s.Priority != PriorityNormal && s.Priority.Rank() == 0 {
+		f.add("priority: invalid value %.32q: must be low, normal or high", s.Priority)
 	}
 	for _, name := range s.Placement.Beside {
 		if a.Service(name) == nil {
@@ -351,6 +356,7 @@ var (
 	platformPattern = regexp.MustCompile(`^[a-z0-9]+/[a-z0-9_]+(/[a-z0-9]+)?$`)
 	hostPattern     = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?$`)
 	signalPattern   = regexp.MustCompile(`^[A-Za-z0-9+-]{1,16}$`)
+	cdiPattern      = regexp.MustCompile(`^[A-Za-z][\w.-]{0,127}/[A-Za-z][\w.-]{0,63}=[A-Za-z0-9][\w.:-]{0,127}$`)
 	capPattern      = regexp.MustCompile(`^[A-Za-z_]{1,64}$`)
 )
 
@@ -488,6 +494,7 @@ func (s ContainerSpec) network(f findings) {
 			f.add("dns: invalid IP address %.50q", a)
 		}
 	}
+	f.at("egress").check(s.validEgress())
 	list(f, "dns_search", s.DNSSearch)
 	list(f, "dns_options", s.DNSOptions)
 }
@@ -544,6 +551,12 @@ func (s ContainerSpec) files(f findings) {
 		}
 		if d.Permissions == "" || strings.Trim(d.Permissions, "rwm") != "" || len(d.Permissions) > 3 {
 			f.add("devices: invalid permissions %.32q: must be a combination of r, w and m", d.Permissions)
+		}
+	}
+	entries(f, "devices", len(s.CDI))
+	for _, name := range s.CDI {
+		if !cdiPattern.MatchString(name) {
+			f.add("devices: invalid CDI name %.80q: must be VENDOR/CLASS=NAME, such as nvidia.com/gpu=all", name)
 		}
 	}
 	for field, all := range map[string][]SecretUse{"secrets": s.Secrets, "configs": s.Configs} {

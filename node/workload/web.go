@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,6 +18,8 @@ import (
 type Web struct {
 	// Host is a lowercase hostname such as shop.example.org.
 	Host string `json:"host"`
+	// Path limits the route to requests at or below a path such as /api. The longest matching path of a host wins.
+	Path string `json:"path,omitempty"`
 	// Port is the container's HTTP port.
 	Port int `json:"port"`
 	// H2C means that the service accepts only cleartext HTTP/2. gRPC requests always use it.
@@ -123,11 +126,24 @@ func ValidateHost(name string) error {
 	return nil
 }
 
+const maxWebPath = 200
+
+var webPathPattern = regexp.MustCompile(`^(/[A-Za-z0-9._~-]+)*$`)
+
+// ValidateWebPath validates Web.Path. The empty path stands for the whole host.
+func ValidateWebPath(p string) error {
+	if len(p) > maxWebPath || !webPathPattern.MatchString(p) || p != "" && path.Clean(p) != p {
+		return fmt.Errorf("invalid path %.70q: must be like /api or /api/v1, with at most %d letters, digits, '.', '_', '~' and '-'", p, maxWebPath)
+	}
+	return nil
+}
+
 func (w *Web) validate(f findings) {
 	if w == nil {
 		return
 	}
 	f.check(ValidateHost(w.Host))
+	f.check(ValidateWebPath(w.Path))
 	if w.Port < 1 || w.Port > 65535 {
 		f.add("invalid port %d: must be between 1 and 65535", w.Port)
 	}
@@ -160,20 +176,24 @@ func (w Web) Requires() Requirement {
 	r.need(1, "x-piccolo: {host: …}", true)
 	r.need(2, "x-piccolo: {protocol: h2c}", w.H2C)
 	r.need(2, "x-piccolo: {trusted_proxies: …}", w.TrustedProxies != "")
+	r.need(2, "x-piccolo: {path: …}", w.Path != "")
 	return r
 }
 
-// hosts checks that no two services of the app use the same hostname.
+// hosts checks that services that share a hostname have different paths and the same certificate.
 func (a App) hosts(f findings) {
-	of := map[string]string{}
+	of, secrets := map[string]string{}, map[string]string{}
 	for _, s := range a.Services {
 		if s.Web == nil {
 			continue
 		}
-		if other := of[s.Web.Host]; other != "" {
-			f.add("service %s: host %.70s is already used by service %s", s.Name, s.Web.Host, other)
+		route := s.Web.Host + s.Web.Path
+		if other := of[route]; other != "" {
+			f.add("service %s: host %.70s is already used by service %s", s.Name, route, other)
+		} else if secret, shared := secrets[s.Web.Host]; shared && secret != s.Web.Secret {
+			f.add("service %s: all services of host %.70s must name the same certificate", s.Name, s.Web.Host)
 		}
-		of[s.Web.Host] = s.Name
+		of[route], secrets[s.Web.Host] = s.Name, s.Web.Secret
 	}
 }
 
@@ -186,7 +206,7 @@ func (a App) Hosts() []string {
 		}
 	}
 	slices.Sort(out)
-	return out
+	return slices.Compact(out)
 }
 
 // CleanHost normalizes a hostname for comparison.

@@ -75,6 +75,12 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		s.out.Web.Secret, _ = keys["certificate"].(string)
 		s.out.Web.H2C = keys["protocol"] == "h2c"
 		return s.trustedProxies(keys["trusted_proxies"])
+	case "path":
+		if text = strings.TrimSuffix(fmt.Sprint(value), "/"); s.out.Web != nil { // keys are sorted, so host came first
+			s.out.Web.Path = text
+		}
+		err := workload.ValidateWebPath(text)
+		return s.must(err == nil, fmt.Sprint(err), key) && s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	case "certificate":
 		return s.must(text != "", "must be the name of a secret that contains a certificate and its key", key) &&
 			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
@@ -87,7 +93,7 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "port", "trusted_proxies":
 		return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	}
-	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, host, port, certificate, protocol, trusted_proxies, "+
+	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, host, path, port, certificate, protocol, trusted_proxies, "+
 		"copies, max_loss, size, history or backup", key)
 }
 
