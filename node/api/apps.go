@@ -103,7 +103,7 @@ var GetApp = op.Op[string, AppDetail]{
 }
 
 func (s *Service) getApp(_ context.Context, p auth.Principal, name string) (AppDetail, error) {
-	_, app, err := s.AppRecords.App(name)
+	record, app, err := s.AppRecords.App(name)
 	if err != nil {
 		return AppDetail{}, noApp(name, err)
 	}
@@ -114,7 +114,9 @@ func (s *Service) getApp(_ context.Context, p auth.Principal, name string) (AppD
 		return AppDetail{}, noApp(name, store.ErrNotFound)
 	}
 	instances := visible(p, s.Knowledge.Instances(name), seeInstance)
-	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: append(s.hosts(app, instances), s.endpoints(app, instances)...)}, nil
+	scaled := app.WithReplicas(record.Replicas)
+	endpoints := append(s.hosts(scaled, instances), s.endpoints(scaled, instances)...)
+	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: endpoints}, nil
 }
 
 // AppQuery filters a list by app.
@@ -416,6 +418,9 @@ func scale(app *workload.App, service string, n int) error {
 		return NotFoundf("app %s has no service %q", app.Name, topology.Shorten(service)).WithHint("run `piccolo app show %s` to list the services", app.Name)
 	case app.Services[i].Mode == workload.ModeGlobal:
 		return Invalidf("cannot scale %s/%s: a global service runs once on each node that matches its constraints", app.Name, service)
+	case app.Services[i].ScaledByRules():
+		return Invalidf("cannot scale %s/%s: its rules choose the number of replicas", app.Name, service).
+			WithHint("change its autoscale or its grow and shrink rules in the Compose file, and deploy again")
 	case n < 0 || n > workload.MaxReplicas:
 		return Invalidf("scale %s/%s: invalid replica count %d: must be between 0 and %d", app.Name, service, n, workload.MaxReplicas)
 	}

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -69,6 +71,9 @@ func Reported[T any](h *Host, node, name string) (T, bool) {
 // automatically, that is the earlier revision. An app whose revision is unreadable or still being loaded is omitted.
 func (h *Host) Apps() []workload.App { return h.master.Apps().Standing() }
 
+// Manager returns the store of apps, which checks no permissions and writes no audit entries.
+func (h *Host) Manager() *apps.Manager { return h.master.Apps() }
+
 // Rollout returns an app's record and rollout, or false if there is no such app.
 func (h *Host) Rollout(app string) (workload.AppRecord, workload.Rollout, bool) {
 	return h.master.Apps().Rollout(app)
@@ -90,6 +95,22 @@ func (h *Host) Outlives(n topology.Node, app string) bool { return h.master.Apps
 
 // MissingData returns the app data that was on removed nodes and has not returned.
 func (h *Host) MissingData() []workload.LeftData { return h.master.Apps().MissingData() }
+
+// Stats returns the usage of the containers on the given nodes, by container ID. It omits nodes that do not respond.
+func (h *Host) Stats(ctx context.Context, nodes []topology.Node) map[string]workload.ContainerStats {
+	return h.master.StatsOf(ctx, nodes)
+}
+
+// Audited returns a context whose first store transaction also writes e to the audit log. It is for changes that no
+// user has requested.
+func (h *Host) Audited(ctx context.Context, e auth.AuditEntry) context.Context {
+	e.At, e.Outcome = h.Now(), auth.OutcomeOK
+	ctx, _ = h.master.Audit().Attach(ctx, e)
+	return ctx
+}
+
+// Date returns the current date and whether it is known. Schedules must use it instead of Now.
+func (h *Host) Date() (time.Time, bool) { return h.master.Date() }
 
 // Epoch returns the cluster's epoch.
 func (h *Host) Epoch() workload.Epoch { return h.master.Epoch() }

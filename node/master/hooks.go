@@ -61,6 +61,14 @@ func (m *Master) FeatureReport(node, name string) json.RawMessage {
 // LogEvent adds a line to the cluster log, and to the history if this master is the leader. node is a node name.
 func (m *Master) LogEvent(kind, node, message string) { m.log(kind, node, message) }
 
+// Date returns the current date and whether it is known. See [pki.Clock.Date].
+func (m *Master) Date() (time.Time, bool) {
+	if m.opts.Clock == nil {
+		return m.opts.Now(), true
+	}
+	return m.opts.Clock.Date()
+}
+
 func (m *Master) silences() []alerting.Silence {
 	if m.Hooks.Silences == nil {
 		return nil

@@ -123,7 +123,7 @@ func (m *Manager) current(record workload.AppRecord) []workload.App {
 	}
 	for _, n := range slices.Compact(numbers) {
 		if a, ok := m.revisions.Get(revisionKey(record.Name, n)); ok {
-			out = append(out, a.Value)
+			out = append(out, a.Value.WithReplicas(record.Replicas))
 		}
 	}
 	return out

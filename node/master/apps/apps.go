@@ -117,6 +117,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	next := workload.AppRecord{Name: app.Name, Generation: record.Value.Generation + 1, Stopped: record.Value.Stopped && !start}
 	if exists {
 		next.Turns, next.Revision = m.nextTurns(record.Value, rollout.Value, app), record.Value.Revision
+		next.Replicas = m.keptReplicas(record.Value, app)
 	} else { // a removed app with this name may have left a rollout, which must not apply to this app
 		next.Revision = max(rollout.Value.Revision, rollout.Value.Good) + 1
 	}
@@ -126,14 +127,14 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 		if next.Stopped == record.Value.Stopped {
 			return old[i], false, nil
 		}
-		err := m.apps.Commit(ctx, m.apps.OpPut(app.Name, record.Revision, next))
+		err := m.apps.Commit(ctx, append(opsOf(ctx), m.apps.OpPut(app.Name, record.Revision, next))...)
 		return old[i], err == nil, err
 	}
 	if len(old) > 0 {
 		next.Revision = max(next.Revision, old[0].Revision) + 1
 	}
 	app.Revision, app.CreatedAt, app.By, app.Reason = next.Revision, m.opts.Now().UTC(), by, reason
-	ops := []store.Op{m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app)}
+	ops := append(opsOf(ctx), m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app))
 	if app.OnCluster() { // another app may have taken what was free
 		ops = append(ops, m.apps.Collection.OpCheckAll(others))
 	}
@@ -263,7 +264,7 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	}
 	app, _ := m.revisions.Get(revisionKey(record.Name, shown))
 	wanted, _ := m.revisions.Get(revisionKey(record.Name, record.Revision))
-	s := workload.Describe(record, app.Value, rollout.Value, instances)
+	s := workload.Describe(record, app.Value.WithReplicas(record.Replicas), rollout.Value, instances)
 	s.CreatedAt, s.By = wanted.Value.CreatedAt, wanted.Value.By
 	return s
 }
@@ -428,6 +429,7 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 	rollout, _ := m.rollouts.Get(app.Name)
 	app, _, _ = m.resolveImages(app) // the schedule reports images that run on no node
 	app.Revision = record.Value.Revision + 1
+	app = app.WithReplicas(m.keptReplicas(record.Value, app))
 	t := placement.Target{Record: workload.AppRecord{Name: app.Name, Revision: app.Revision, Turns: m.nextTurns(record.Value, rollout.Value, app)}, Wanted: app}
 	if i := slices.IndexFunc(s.Targets, func(have placement.Target) bool { return have.Record.Name == app.Name }); i >= 0 {
 		t.Rollout, t.Good = s.Targets[i].Rollout, s.Targets[i].Good

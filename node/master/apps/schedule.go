@@ -168,7 +168,7 @@ func (m *Manager) target(record store.Record[workload.AppRecord]) (placement.Tar
 	rollout, _ := m.rollouts.Get(name)
 	t := placement.Target{Record: record.Value, Rollout: rollout.Value}
 	if g, ok := m.revisions.Get(revisionKey(name, t.Rollout.Good)); ok {
-		good, _ := g.Value.WithFiles(m.fileVersion)
+		good, _ := g.Value.WithReplicas(record.Value.Replicas).WithFiles(m.fileVersion)
 		t.Good = &good
 	}
 	wanted, ok := m.revisions.Get(revisionKey(name, record.Value.Revision))
@@ -181,7 +181,7 @@ func (m *Manager) target(record store.Record[workload.AppRecord]) (placement.Tar
 			return t, fmt.Errorf("cannot read revision %d of app %s, which blocks all scheduling: redeploy it with `piccolo deploy`, or run `piccolo app rm %s`", record.Value.Revision, name, name)
 		}
 	}
-	t.Wanted, _ = wanted.Value.WithFiles(m.fileVersion)
+	t.Wanted, _ = wanted.Value.WithReplicas(record.Value.Replicas).WithFiles(m.fileVersion)
 	return t, nil
 }
 
