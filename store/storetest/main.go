@@ -23,7 +23,13 @@ func Main(m *testing.M) {
 		_ = flag.Set("test.parallel", strconv.Itoa(runtime.GOMAXPROCS(0)*5/2))
 	}
 	debug.SetGCPercent(300)
-	goleak.VerifyTestMain(draining{m})
+	goleak.VerifyTestMain(draining{m}, stuckInEtcd())
+}
+
+// stuckInEtcd ignores a fault of etcd v3.7, which closes its database before its peer listener. A peer's request for
+// /version in between panics with a lock held, and the next one waits forever. It affects only the stopped server.
+func stuckInEtcd() goleak.Option {
+	return goleak.IgnoreAnyFunction("go.etcd.io/etcd/server/v3/etcdserver.(*EtcdServer).StorageVersion")
 }
 
 // draining waits for connections between members to close before the leak check. They can outlive their server until
@@ -33,7 +39,7 @@ type draining struct{ m *testing.M }
 func (d draining) Run() int {
 	code := d.m.Run()
 	for deadline := time.Now().Add(15 * time.Second); time.Now().Before(deadline); {
-		if goleak.Find() == nil { // Find retries for a while itself
+		if goleak.Find(stuckInEtcd()) == nil { // Find retries for a while itself
 			break
 		}
 	}
