@@ -191,11 +191,13 @@ func (v volumes) faults(ctx context.Context, db postgres.Database) error {
 	for _, f := range []*figure{recovery, failover, stall, upgrade} {
 		defer f.add(v.s)
 	}
-	for range min(v.s.opts.runs, volumeRuns) {
-		for _, step := range []struct {
-			f      *figure
-			holder int // 0 is the writer
-		}{{upgrade, 0}, {upgrade, 1}, {stall, 1}, {failover, 0}} {
+	type fault struct {
+		f      *figure
+		holder int // 0 is the writer
+	}
+	// The restarts come last, because the masters are more patient with a node for 30 s after one.
+	for _, pair := range [][]fault{{{stall, 1}, {failover, 0}}, {{upgrade, 0}, {upgrade, 1}}} {
+		for _, step := range slices.Repeat(pair, min(v.s.opts.runs, volumeRuns)) {
 			commits, err := v.fault(ctx, client, step.holder, step.f != upgrade)
 			if err != nil {
 				return fmt.Errorf("%s: %w", step.f.Name, err)
