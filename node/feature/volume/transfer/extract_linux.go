@@ -49,7 +49,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
-		return api.Conflictf("not enough disk space in %s: an import leaves at least %s free", path.Dir(dir), op.Bytes(Reserve)).
+		return api.Conflictf("not enough disk space: an import leaves at least %s free", op.Bytes(Reserve)).
 			WithHint("free up space, for example with `podman image prune --all`")
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return api.Invalidf("the archive is truncated, or is not a tar file")

@@ -28,7 +28,7 @@ import (
 const newSuffix, oldSuffix = ".piccolo-new-", ".piccolo-old-"
 
 func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string, err error) {
-	path, staging := j.Place.Path, j.Place.Path+newSuffix+j.ID
+	path := j.Place.Path
 	if j.Place.Image != "" {
 		return "", j.inImage(ctx, out)
 	}
@@ -38,6 +38,52 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	if err := replaceable(path); err != nil {
 		return "", err
 	}
+	dir := filepath.Dir(path)
+	if j.Do == doStage {
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return "", err
+		}
+	}
+	opened, pinned, err := pin(dir)
+	if errors.Is(err, fs.ErrNotExist) && j.Do != doCommit {
+		return "", nil // nothing to remove
+	} else if err != nil {
+		return "", err
+	}
+	defer opened.Close()
+	kept, err = j.change(ctx, filepath.Join(pinned, filepath.Base(path)), in)
+	return strings.Replace(kept, pinned, dir, 1), unpin(err, pinned, dir)
+}
+
+// pin opens a directory whose path had no symlinks, and fails if it has gained one. The returned path leads to that
+// directory until the file is closed, whatever a container renames meanwhile.
+func pin(dir string) (*os.File, string, error) {
+	opened, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, "", err
+	}
+	if actual, _ := os.Readlink(pathOf(opened)); actual != dir {
+		opened.Close()
+		return nil, "", api.Conflictf("%s has just been moved, or replaced by a symbolic link", dir)
+	}
+	return opened, pathOf(opened), nil
+}
+
+func pathOf(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
+
+// unpin replaces a pinned path in an error's message.
+func unpin(err error, pinned, dir string) error {
+	if err == nil || !strings.Contains(err.Error(), pinned) {
+		return err
+	}
+	e := *api.Classify(err)
+	e.Message = strings.ReplaceAll(e.Message, pinned, dir)
+	return &e
+}
+
+// change runs a job that replaces or removes path.
+func (j job) change(ctx context.Context, path string, in io.Reader) (kept string, err error) {
+	staging := path + newSuffix + j.ID
 	switch j.Do {
 	case doStage:
 		return "", stage(ctx, path, staging, in, j.Options)
@@ -121,15 +167,11 @@ func export(ctx context.Context, path string, resolved bool, out io.Writer) erro
 		dir, name = filepath.Dir(path), "./"+filepath.Base(path)
 	}
 	if resolved {
-		opened, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+		opened, pinned, err := pin(dir)
 		if err != nil {
-			return api.NotFoundf("cannot read the volume: %w", err)
+			return err
 		}
 		defer opened.Close()
-		pinned := fmt.Sprintf("/proc/self/fd/%d", opened.Fd())
-		if actual, _ := os.Readlink(pinned); actual != dir {
-			return api.Conflictf("%s has just been moved, or replaced by a symbolic link", dir)
-		}
 		dir = pinned
 	}
 	// ACLs and capabilities are extended attributes. SELinux labels are valid only on this node.
@@ -155,7 +197,7 @@ func (h *head) Write(b []byte) (int, error) {
 
 // stage extracts an archive to a new directory and syncs it. It leaves nothing behind if it fails.
 func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (err error) {
-	if err := errors.Join(removeAll(path, siblings(path, newSuffix)), os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
+	if err := removeAll(path, siblings(path, newSuffix)); err != nil {
 		return err
 	}
 	if free, _, err := disk.Space(filepath.Dir(path)); err == nil && o.Size > 0 && free-Reserve < o.Size {
@@ -170,22 +212,24 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 			_ = os.RemoveAll(staging) // the next import tries again
 		}
 	}()
-	_ = unix.Removexattr(staging, "system.posix_acl_default") // inherited from the parent, if it has one
-	_ = unix.Removexattr(staging, "system.posix_acl_access")
-	if old := (unix.Stat_t{}); unix.Stat(path, &old) == nil && old.Mode&unix.S_IFMT == unix.S_IFDIR { // unless the archive has "."
-		if err := errors.Join(os.Chown(staging, int(old.Uid), int(old.Gid)), unix.Chmod(staging, old.Mode&0o7777)); err != nil {
-			return err
-		}
-	}
-	dir, err := os.Open(staging) // opened first, so that Syncfs reports all later write errors
+	// A container may be able to replace the directory by a link. Syncfs also reports only the errors since this Open.
+	dir, err := os.OpenFile(staging, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	if err := extract(ctx, staging, in, o); err != nil {
+	fd := int(dir.Fd())
+	_ = unix.Fremovexattr(fd, "system.posix_acl_default") // inherited from the parent, if it has one
+	_ = unix.Fremovexattr(fd, "system.posix_acl_access")
+	if old := (unix.Stat_t{}); unix.Stat(path, &old) == nil && old.Mode&unix.S_IFMT == unix.S_IFDIR { // unless the archive has "."
+		if err := errors.Join(dir.Chown(int(old.Uid), int(old.Gid)), unix.Fchmod(fd, old.Mode&0o7777)); err != nil {
+			return err
+		}
+	}
+	if err := extract(ctx, pathOf(dir), in, o); err != nil {
 		return err
 	}
-	return os.NewSyscallError("sync "+staging, unix.Syncfs(int(dir.Fd())))
+	return os.NewSyscallError("sync "+staging, unix.Syncfs(fd))
 }
 
 // commit replaces path with what was staged, and returns the new path of the previous contents if there were any.
@@ -193,8 +237,13 @@ func commit(path, staging string, o Options) (kept string, err error) {
 	staged := staging
 	old, err := os.Lstat(path)
 	if o.File || err == nil && !old.IsDir() {
-		staged = filepath.Join(staging, filepath.Base(path))
 		defer os.RemoveAll(staging)
+		dir, err := os.OpenFile(staging, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+		if err != nil {
+			return "", err
+		}
+		defer dir.Close()
+		staged = filepath.Join(pathOf(dir), filepath.Base(path))
 		if info, err := os.Lstat(staged); err != nil || !info.Mode().IsRegular() {
 			return "", api.Invalidf("%s is a single file, but the archive has no file of that name", path)
 		}

@@ -250,6 +250,11 @@ func TestLinksBelowWritableBindsAreRefused(t *testing.T) {
 	if inProcess().Export(t.Context(), Place{Path: sub, Binds: p.Binds}, io.Discard) == nil {
 		t.Error("a link that appeared after the check was followed")
 	}
+	victim := outside + "/victim"
+	must(t, os.Mkdir(victim, 0o755))
+	if _, err := (job{Do: doRemove, Place: Place{Path: sub + "/victim"}}).run(t.Context(), nil, nil); err == nil || !isEmpty(victim) {
+		t.Errorf("a removal followed a link that appeared after the check: %v", err)
+	}
 }
 
 func TestOneTurnPerKey(t *testing.T) {
