@@ -51,6 +51,9 @@ func (l *link) reconcile(s *session) error {
 
 // catchUp sends the chunks that the copy lacks, and then the first mark.
 func (c *scan) catchUp(at position) error {
+	if c.local == nil && c.w.outdated(at, c.seen) {
+		return c.w.withdraw()
+	}
 	since, known := at.Seq, at.Run == c.w.run && at.Seq <= c.seen
 	if at.Run != 0 && at.Run == c.w.parent.Run && at.Seq == c.w.parent.Seq {
 		since, known = 0, true

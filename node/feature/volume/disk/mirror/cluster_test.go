@@ -42,6 +42,7 @@ type node struct {
 	c          *cluster
 	id, dir    string
 	memory     *os.File
+	cloned     bool
 	process    atomic.Pointer[process]
 	isolated   atomic.Bool
 	off        atomic.Bool
@@ -229,6 +230,9 @@ func (c *cluster) equal() {
 	defer cancel()
 	mark, want := w.Mark(), c.nodes[w.Node].image()
 	for id, n := range c.nodes {
+		if c.disk(id).snapshot().Outdated != 0 && !n.cloned {
+			c.t.Errorf("%s was mistaken for a clone", id)
+		}
 		if id != w.Node {
 			_, err := c.disk(id).Reach(ctx, mark)
 			c.must(err)

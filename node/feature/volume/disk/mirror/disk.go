@@ -22,7 +22,8 @@ var (
 	// ErrNotWriter means that this node is not the writer, or not the one to which the request was sent.
 	ErrNotWriter = errors.New("this node is not the disk's writer")
 
-	errNoImage = errors.New("this node has no complete image of the disk")
+	errNoImage  = errors.New("this node has no complete image of the disk")
+	errOutdated = errors.New("a copy has newer data than this node, whose SD card may be an earlier clone")
 )
 
 // Options configures a Disk.
@@ -241,6 +242,8 @@ func (d *Disk) lead(image *file) error {
 	s := d.snapshot()
 	var parent chain.Stamp
 	switch {
+	case s.Outdated == s.Record.Epoch:
+		return errOutdated
 	case s.Led == s.Record.Epoch:
 	case !s.Usable && s.Record.Phase != state.Creating:
 		return errNoImage

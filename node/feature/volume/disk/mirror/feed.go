@@ -142,7 +142,7 @@ func (f *feed) prepare() (at position, err error) {
 	}
 	if at = (position{Cursor: f.cursor, CursorSeq: f.cursorSeq}); !f.direct {
 		end := log.End()
-		at.Run, at.Seq = end.Run, end.Seq
+		at.Epoch, at.Run, at.Seq = end.Epoch, end.Run, end.Seq
 	}
 	return at, f.apply(false)
 }

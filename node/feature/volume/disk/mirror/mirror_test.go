@@ -223,6 +223,42 @@ func TestSavedTableIsDroppedIfTheImageWasEdited(t *testing.T) {
 	c.equal()
 }
 
+func TestCopyDoesNotFollowAClonedWriter(t *testing.T) {
+	t.Parallel()
+	t.Run("same run", func(t *testing.T) { bootClone(t, false) })
+	t.Run("later run", func(t *testing.T) { bootClone(t, true) })
+}
+
+func bootClone(t *testing.T, newRun bool) {
+	c, a, _ := pair(t, mib)
+	clone := t.TempDir()
+	c.fill(c.writer(), 0, blockSize)
+	c.withoutMaster()
+	c.must(a.stop())
+	c.must(os.CopyFS(clone, os.DirFS(a.dir)))
+	image, err := os.Stat(filepath.Join(a.dir, imageName))
+	c.must(errors.Join(err, os.Chtimes(filepath.Join(clone, imageName), time.Time{}, image.ModTime())))
+	if newRun {
+		c.must(os.Remove(filepath.Join(a.dir, tableName)))
+	}
+	a.reboot()
+	newer := c.fill(c.writer(), 0, blockSize)
+
+	c.must(a.stop())
+	a.dir, a.cloned = clone, true
+	for range 2 { // the second boot starts another run
+		a.reboot()
+		c.await("the clone's failure", func() bool { return c.disk("a").Status().Failed })
+		if s := c.disk("a").Status(); c.disk("a").Ready() || s.Problem != errOutdated.Error() {
+			t.Fatalf("got %+v", s)
+		}
+	}
+	c.setMaster(true)
+	c.await("a failover", func() bool { return c.current().Writer == "b" })
+	c.expect(c.writer(), 0, newer)
+	c.equal()
+}
+
 func TestInterruptedCatchUpResumes(t *testing.T) {
 	for name, usable := range map[string]bool{"first copy": false, "later": true} {
 		t.Run(name, func(t *testing.T) {

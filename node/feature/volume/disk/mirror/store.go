@@ -33,6 +33,10 @@ type stored struct {
 	Usable bool `json:"usable,omitempty"`
 	// Led is the epoch in which this node was last the writer. It is 0 while only the log may change the image.
 	Led uint64 `json:"led,omitempty"`
+	// Runs counts the runs that this node has started. Outdated is the epoch in which a copy had newer data than this
+	// writer, because its SD card was replaced by an earlier clone.
+	Runs     uint64 `json:"runs,omitempty"`
+	Outdated uint64 `json:"outdated,omitempty"`
 	// Restored is the record's Restore from just before its image replaces this one.
 	Restored string `json:"restored,omitempty"`
 	// Compared holds the writer's last comparison with each copy.

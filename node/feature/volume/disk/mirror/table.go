@@ -17,6 +17,8 @@ const (
 	tableName = "chunks"
 	// tableMagic includes the version of the layout. A table of another version is dropped, which starts a new run.
 	tableMagic = 0x01_6b6e756863_6970
+	// runShift is the position of stored.Runs in a run's ID. The bits below it are random.
+	runShift = 40
 )
 
 // The table is an array of little-endian 64-bit words. These come first.
@@ -44,8 +46,8 @@ func (t *table) get(word int) uint64        { return le.Uint64(t.mapped[8*word:]
 func (t *table) put(word int, value uint64) { le.PutUint64(t.mapped[8*word:], value) }
 func (t *table) last(offset int64) uint64   { return t.get(wordChunks + int(offset/chunkSize)) }
 
-// note records a write before it is sent or performed, and returns its number.
-func (t *table) note(offset int64, length int) uint64 {
+// record numbers a write before it is sent or performed.
+func (t *table) record(offset int64, length int) uint64 {
 	seq := t.get(wordSeq) + 1
 	for c := offset / chunkSize; c*chunkSize < offset+int64(length); c++ {
 		t.put(wordChunks+int(c), seq)
@@ -78,7 +80,8 @@ func (t *table) close() {
 }
 
 // openTable continues the run in memory or in the saved table if it belongs to the epoch. Otherwise it starts a run.
-func openTable(o Options, s stored, parent chain.Stamp) (*table, error) {
+func openTable(d *Disk, parent chain.Stamp) (*table, error) {
+	o, s := d.Options, d.snapshot()
 	t, path := &table{memory: o.Memory}, filepath.Join(o.Dir, tableName)
 	if err := t.resize(s.Size); err != nil {
 		return nil, err
@@ -111,10 +114,14 @@ func openTable(o Options, s stored, parent chain.Stamp) (*table, error) {
 		t.put(wordSeq, seq+1)
 		return t, nil
 	}
+	if err := d.update(func(s *stored) { s.Runs++ }); err != nil {
+		t.close()
+		return nil, err
+	}
 	t.put(wordMagic, 0)
 	clear(t.mapped)
 	t.put(wordEpoch, s.Led)
-	t.put(wordRun, rand.Uint64()|1)
+	t.put(wordRun, (s.Runs+1)<<runShift|rand.Uint64N(1<<runShift)|1)
 	t.put(wordSeq, 1)
 	t.put(wordParentRun, parent.Run)
 	t.put(wordParentSeq, parent.Seq)

@@ -60,9 +60,10 @@ type hello struct {
 
 // position tells the writer what the copy has.
 type position struct {
-	// Run and Seq are the state of the image, or zero if it is unknown.
-	Run uint64 `json:"run"`
-	Seq uint64 `json:"seq"`
+	// Epoch, Run and Seq are the state of the image, or zero if it is unknown.
+	Epoch uint64 `json:"epoch"`
+	Run   uint64 `json:"run"`
+	Seq   uint64 `json:"seq"`
 	// An interrupted catch-up in the writer's run has brought everything before the offset Cursor to CursorSeq.
 	Cursor    int64  `json:"cursor"`
 	CursorSeq uint64 `json:"cursor_seq"`

@@ -52,7 +52,7 @@ func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := openTable(d.Options, s, parent)
+	t, err := openTable(d, parent)
 	if err != nil {
 		return nil, errors.Join(err, image.raw.Close())
 	}
@@ -151,6 +151,22 @@ func (w *writer) fail(err error) error {
 	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, err), cmp.Or(w.broken, err) })
 	w.cancel()
 	return err
+}
+
+// outdated reports whether a copy has writes of this epoch that the image has never had.
+func (w *writer) outdated(at position, seq uint64) bool {
+	if at.Run == w.run {
+		return at.Seq > seq
+	}
+	return at.Epoch == w.epoch && at.Run>>runShift >= w.run>>runShift
+}
+
+// withdraw makes all requests fail for the rest of the epoch, so that no copy follows an outdated image.
+func (w *writer) withdraw() error {
+	err := w.d.update(func(s *stored) { s.Outdated = w.epoch })
+	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, errOutdated), cmp.Or(w.broken, errOutdated) })
+	w.cancel()
+	return errors.Join(errOutdated, err)
 }
 
 // report adds the writer's part to a status, and returns its problem. The caller holds mu.
@@ -263,7 +279,7 @@ func (w *writer) queue(p []byte, offset int64) error {
 	if w.err != nil {
 		return w.err
 	}
-	w.seq = w.table.note(offset, len(p))
+	w.seq = w.table.record(offset, len(p))
 	for _, l := range w.links {
 		if l.blocked = 0; l.wants(offset) {
 			l.put(message{kind: kindWrite, offset: offset, seq: w.seq, data: p[:min(int64(len(p)), l.session.cursor-offset)]})
