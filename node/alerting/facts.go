@@ -2,59 +2,24 @@ package alerting
 
 import (
 	"math"
-	"slices"
+	"strings"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/topology"
 )
 
-// Facts is the environment of a rule's expressions. An unknown metric is NaN, so that threshold comparisons are false.
-type Facts struct {
-	Nodes     []Node     `expr:"nodes"`
-	Apps      []App      `expr:"apps"`
-	Instances []Instance `expr:"instances"`
-}
-
-// Node is a node as seen by rules. Percentages range from 0 to 100.
-type Node struct {
-	Name            string            `expr:"name"`
-	Role            string            `expr:"role"`
-	Status          string            `expr:"status"`
-	Labels          map[string]string `expr:"labels"`
-	Lost            bool              `expr:"lost"`
-	CPU             float64           `expr:"cpu"`
-	Load            float64           `expr:"load"`
-	Memory          float64           `expr:"memory"`
-	MemoryAvailable float64           `expr:"memory_available"` // MiB
-	Disk            float64           `expr:"disk"`
-	Temperature     float64           `expr:"temperature"`
-	Flash           float64           `expr:"flash"` // MB written per day
-
-	id string
-}
-
-// App is an app as seen by rules.
-type App struct {
-	Name   string `expr:"name"`
-	State  string `expr:"state"`
-	Wanted int    `expr:"wanted"`
-	Good   int    `expr:"good"`
-}
-
-// Instance is an instance as seen by rules.
-type Instance struct {
-	App      string  `expr:"app"`
-	Service  string  `expr:"service"`
-	Node     string  `expr:"node"`
-	State    string  `expr:"state"`
-	Restarts int     `expr:"restarts"`
-	Failures int     `expr:"failures"`
-	CPU      float64 `expr:"cpu"`    // percent of one CPU
-	Memory   float64 `expr:"memory"` // MiB
-
-	slot, nodeID string
-	noData       bool
-}
+type (
+	// Facts is the environment of a rule's expressions. An unknown metric is NaN, so that threshold comparisons are false.
+	Facts = rule.Cluster
+	// Node is a node as seen by rules.
+	Node = rule.Node
+	// App is an app as seen by rules.
+	App = rule.App
+	// Instance is an instance as seen by rules.
+	Instance = rule.Instance
+)
 
 // FactsOf converts the cluster state to Facts. stats is keyed by container ID, and is nil if usage was not collected.
 func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workload.InstanceStatus, stats map[string]workload.ContainerStats) Facts {
@@ -65,7 +30,7 @@ func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workl
 			continue
 		}
 		out := Node{
-			id: n.ID, Name: n.Name, Role: string(n.Role), Status: string(n.Status), Labels: n.Labels, Lost: n.Lost(),
+			ID: n.ID, Name: n.Name, Role: string(n.Role), Status: string(n.Status), Labels: n.Labels, Lost: n.Lost(),
 			CPU: nan, Load: nan, Memory: nan, MemoryAvailable: nan, Disk: nan, Temperature: nan, Flash: nan,
 		}
 		if u := n.Usage; u != nil && !n.Lost() {
@@ -83,58 +48,40 @@ func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workl
 	}
 	for _, i := range instances {
 		out := Instance{
-			slot: i.Slot, nodeID: i.Node, App: i.App, Service: i.Service, Node: i.NodeName, State: string(i.State), Restarts: i.Restarts, Failures: i.Failures,
+			Slot: i.Slot, NodeID: i.Node, App: i.App, Service: i.Service, Node: i.NodeName, State: string(i.State), Restarts: i.Restarts, Failures: i.Failures,
 			CPU: nan, Memory: nan,
+			NoRoom: i.Node == "" && strings.Contains(i.Reason, "insufficient ") || i.Reason == workload.StoppedForPriority,
 		}
 		s, measured := stats[i.Container]
 		if measured {
 			out.CPU, out.Memory = s.CPUPercent, float64(s.MemoryBytes)/(1<<20)
 		}
-		out.noData = lost[i.Node] || stats != nil && !measured && i.State.Runs()
+		out.NoData = lost[i.Node] || stats != nil && !measured && i.State.Runs()
 		f.Instances = append(f.Instances, out)
 	}
 	return f
 }
 
-// subject is the node, app, instance or cluster that a rule's alert is about.
-type subject interface {
-	about() about
-	// unknown reports whether the subject's metrics are unavailable. Its alerts then stay active.
-	unknown() bool
-}
-
-type about struct{ key, name, node, app string }
-
-func (n Node) about() about  { return about{key: n.id, name: n.Name, node: n.id} }
-func (n Node) unknown() bool { return math.IsNaN(n.CPU) }
-
-func (a App) about() about  { return about{key: a.Name, name: "app " + a.Name, app: a.Name} }
-func (a App) unknown() bool { return false }
-
-func (i Instance) about() about {
-	name := i.App + "/" + i.Service + "-" + i.slot
-	if i.slot == i.nodeID { // a service with one instance per node
-		name = i.App + "/" + i.Service + " on " + i.Node
+// SecretsOf converts secrets to Facts.Secrets. It omits the secrets that only earlier revisions of an app use.
+func SecretsOf(secrets []workload.File, now time.Time) (out []rule.Secret) {
+	for _, s := range secrets {
+		if s.App == "" || len(s.UsedBy) > 0 {
+			out = append(out, rule.Secret{Name: s.Name, Age: now.Sub(s.CreatedAt).Hours() / 24})
+		}
 	}
-	return about{key: i.App + ":" + i.Service + ":" + i.slot, name: name, node: i.nodeID, app: i.App}
+	return out
 }
-func (i Instance) unknown() bool { return i.noData }
 
-// theCluster is the subject of cluster-wide alerts. It is unknown until a newly started master has usage from all live
-// nodes.
-type theCluster struct{ noData bool }
-
-func (theCluster) about() about    { return about{} }
-func (c theCluster) unknown() bool { return c.noData }
-
-// failure is the subject of the alert raised when a rule cannot be evaluated.
-type failure struct{}
-
-func (failure) about() about  { return about{key: "@failed"} }
-func (failure) unknown() bool { return false }
+// subject is the node, app, instance, secret or cluster that a rule's alert is about.
+type subject struct {
+	fact                 any
+	key, name, node, app string
+	// unknown means that the subject's metrics are unavailable. Its alerts then stay active.
+	unknown bool
+}
 
 // subjects returns the elements of the named list, or the cluster if list is empty.
-func (f Facts) subjects(list string) []subject {
+func subjects(f Facts, list string) []subject {
 	switch list {
 	case "nodes":
 		return asSubjects(f.Nodes)
@@ -142,14 +89,31 @@ func (f Facts) subjects(list string) []subject {
 		return asSubjects(f.Apps)
 	case "instances":
 		return asSubjects(f.Instances)
+	case "secrets":
+		return asSubjects(f.Secrets)
 	}
-	return []subject{theCluster{slices.ContainsFunc(f.Nodes, func(n Node) bool { return n.unknown() && !n.Lost })}}
+	return asSubjects([]Facts{f})
 }
 
-func asSubjects[T subject](list []T) []subject {
-	out := make([]subject, len(list))
-	for i, s := range list {
-		out[i] = s
+func asSubjects[T any](facts []T) (out []subject) {
+	for _, fact := range facts {
+		switch x := any(fact).(type) {
+		case Node:
+			out = append(out, subject{fact: x, key: x.ID, name: x.Name, node: x.ID, unknown: math.IsNaN(x.CPU)})
+		case App:
+			out = append(out, subject{fact: x, key: x.Name, name: "app " + x.Name, app: x.Name})
+		case Instance:
+			name := x.App + "/" + x.Service + "-" + x.Slot
+			if x.Slot == x.NodeID { // a service with one instance per node
+				name = x.App + "/" + x.Service + " on " + x.Node
+			}
+			key := x.App + ":" + x.Service + ":" + x.Slot
+			out = append(out, subject{fact: x, key: key, name: name, node: x.NodeID, app: x.App, unknown: x.NoData})
+		case rule.Secret:
+			out = append(out, subject{fact: x, key: x.Name, name: "secret " + x.Name})
+		case Facts: // unknown until a newly started master has usage from all live nodes
+			out = append(out, subject{fact: x, unknown: x.Unheard()})
+		}
 	}
 	return out
 }

@@ -212,6 +212,7 @@ func New(o Options) (*Master, error) {
 	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
 	m.notifier = notifier.New(notifier.Options{
 		Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Silences: m.silences, Now: o.Now, Logger: o.Logger,
+		Secrets: func() []workload.File { return m.apps.Files(workload.KindSecret) },
 	})
 	m.upgrades = m.newUpgrades()
 	m.apps, m.members, m.clusters = m.newApps(), m.newMembers(), m.newClusters()

@@ -105,7 +105,9 @@ func (l *leader) evaluate(ctx context.Context) {
 		if e.NeedsStats() {
 			stats = cluster.StatsOf(ctx, l.opts.Nodes.Values()) // without metrics, a rule's alerts stay unchanged
 		}
-		due := e.Evaluate(alerting.FactsOf(nodes, cluster.Apps(), cluster.Instances(), stats), standing, time.Now())
+		facts := alerting.FactsOf(nodes, cluster.Apps(), cluster.Instances(), stats)
+		facts.Secrets = alerting.SecretsOf(l.opts.Secrets(), l.opts.Now())
+		due := e.Evaluate(facts, standing, time.Now())
 		for _, a := range due {
 			cluster.Raise(ctx, a) // the next round retries on failure
 		}

@@ -43,8 +43,10 @@ type Options struct {
 	Cluster Cluster
 	// Silences returns the current silences. The caller must call Wake when they change.
 	Silences func() []alerting.Silence
-	Now      func() time.Time
-	Logger   *slog.Logger
+	// Secrets returns the secrets, without their content.
+	Secrets func() []workload.File
+	Now     func() time.Time
+	Logger  *slog.Logger
 }
 
 // Manager manages the alerting configuration and sends notifications. It is safe for concurrent use.
