@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -287,6 +288,9 @@ func (s *Service) deployable(ctx context.Context, p auth.Principal, app workload
 	app = app.WithoutAssigned()
 	if err := app.Validate(); err != nil {
 		return app, Invalidf("deploy %s: %w", topology.Shorten(app.Name), err)
+	}
+	if problems := rule.Check(app); len(problems) > 0 {
+		return app, Invalidf("deploy %s: %w", app.Name, problems[0])
 	}
 	return app, s.mayRun(ctx, p, app)
 }

@@ -51,7 +51,7 @@ func TestAllFindingsAtOnce(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	f := all.Findings[0]
-	if f.File != "unsupported.yaml" || f.Line != 4 || f.Service != "web" || f.Key != "services.web.gpus" || f.Hint == "" {
+	if f.File != "unsupported.yaml" || f.Line != 4 || f.Service != "web" || f.Key != "services.web.uts" || f.Hint == "" {
 		t.Errorf("%+v", f)
 	}
 	if r.App.Name != "" || r.Files != nil {

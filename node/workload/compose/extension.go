@@ -24,7 +24,7 @@ func (s *service) extension() {
 	value := s.in.Extensions[extension]
 	keys, ok := value.(map[string]any)
 	if !ok && value != nil {
-		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, site, devices, metrics, logs, host, copies and backup", extension)
+		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, site, devices, metrics, logs, host, rules, copies and backup", extension)
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		s.setting(key, keys)
@@ -68,6 +68,17 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		var err error
 		s.out.Logs, err = logTarget(value)
 		return s.must(err == nil, fmt.Sprint(err), key)
+	case "rules":
+		s.rules(value)
+		return true
+	case "autoscale":
+		s.autoscale(value)
+		return true
+	case "priority":
+		return s.priority(text)
+	case "egress":
+		err := assign(&s.out.Spec.Egress, value)
+		return s.must(err == nil, `must be a list, such as ["192.168.1.20:502", "internet:443"]`, key)
 	case "host":
 		if s.out.Web = s.web(text, keys["port"]); s.out.Web == nil {
 			return false
@@ -94,7 +105,7 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	}
 	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, host, path, port, certificate, protocol, trusted_proxies, "+
-		"copies, max_loss, size, history or backup", key)
+		"rules, autoscale, priority, egress, copies, max_loss, size, history or backup", key)
 }
 
 // trustedProxies parses an address or network, or a list of them, into the service's Web.
@@ -215,16 +226,31 @@ func logTarget(value any) (topology.LogTarget, error) {
 	return t, nil
 }
 
-// appExtension validates the top-level x-piccolo.
+// appExtension converts the top-level x-piccolo.
 func (p *project) appExtension() {
-	value, ok := p.compose.Extensions[extension]
-	if !ok {
-		return
+	const valid = "the top level accepts logs, timezone, mqtt and signals"
+	value, set := p.compose.Extensions[extension]
+	keys, ok := value.(map[string]any)
+	if set && !ok {
+		p.fail("must be a mapping", valid, extension)
 	}
-	if keys, _ := value.(map[string]any); len(keys) != 1 || keys["logs"] == nil {
-		p.fail("must be set on a service or volume", "only logs is allowed at the top level, where it applies to all services", extension)
-	} else if _, err := logTarget(keys["logs"]); err != nil {
-		p.fail(err.Error(), "", extension, "logs")
+	for key, value := range keys {
+		var err error
+		switch key {
+		case "logs":
+			_, err = logTarget(value)
+		case "timezone":
+			err = assign(&p.app.Timezone, value)
+		case "mqtt":
+			p.broker(value)
+		case "signals":
+			p.signals(value)
+		default:
+			p.fail("is unknown, or must be set on a service or volume", valid, extension, key)
+		}
+		if err != nil {
+			p.fail(err.Error(), "", extension, key)
+		}
 	}
 }
 

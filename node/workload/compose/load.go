@@ -96,6 +96,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 		p.check(model)
 		if p.mayReadFiles(model) && p.convert(model) {
 			p.validate()
+			p.checkRules()
 		}
 	}
 	if len(p.errors) > 0 {

@@ -139,13 +139,13 @@ func TestStandardInput(t *testing.T) {
 }
 
 func TestProfiles(t *testing.T) {
-	const file = "services:\n  web: {image: a}\n  debug: {image: b, profiles: [debug], gpus: all}\n"
+	const file = "services:\n  web: {image: a}\n  debug: {image: b, profiles: [debug], uts: host}\n"
 	if r := load(t, compose.Options{}, "compose.yaml", file); len(r.App.Services) != 1 {
 		t.Errorf("%+v", r.App.Services)
 	}
 	for _, o := range []compose.Options{{Profiles: []string{"debug"}}, {Env: map[string]string{"COMPOSE_PROFILES": "x,debug"}}} {
 		o.Dir = project(t, "compose.yaml", file)
-		refused(t, o, "services.debug.gpus")
+		refused(t, o, "services.debug.uts")
 	}
 }
 

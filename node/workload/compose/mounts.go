@@ -268,13 +268,40 @@ func (s *service) tmpfs(line string) {
 }
 
 func (s *service) devices() {
+	s.gpus(s.in.Gpus, "gpus")
+	if d := s.in.Deploy; d != nil && d.Resources.Reservations != nil {
+		s.gpus(d.Resources.Reservations.Devices, "deploy", "resources", "reservations", "devices")
+	}
 	for _, in := range s.in.Devices {
+		if strings.Contains(in.Source, "=") && !strings.HasPrefix(in.Source, "/") {
+			s.out.Spec.CDI = append(s.out.Spec.CDI, in.Source)
+			continue
+		}
 		out := workload.Device{Source: clean(in.Source), Target: clean(cmp.Or(in.Target, in.Source)), Permissions: cmp.Or(in.Permissions, "rwm")}
 		if !strings.HasPrefix(out.Source, "/dev/") {
-			s.fail(fmt.Sprintf("%q is not a path under /dev", in.Source), "use the device's path on the node, such as /dev/ttyUSB0", "devices", "~"+in.Source)
+			s.fail(fmt.Sprintf("%q is not a path under /dev", in.Source), "use the device's path on the node, such as /dev/ttyUSB0, or a CDI name", "devices", "~"+in.Source)
 			continue
 		}
 		s.out.Spec.Devices = append(s.out.Spec.Devices, out)
+	}
+}
+
+// gpus converts requests for NVIDIA GPUs to CDI names.
+func (s *service) gpus(requests []types.DeviceRequest, path ...string) {
+	for _, r := range requests {
+		ids := r.IDs
+		if len(ids) == 0 && r.Count <= 1 {
+			ids = []string{"all"}
+			if r.Count == 1 {
+				ids = []string{"0"}
+			}
+		}
+		if len(ids) == 0 || r.Driver != "" && r.Driver != "nvidia" {
+			s.fail("supports only all NVIDIA GPUs, one, or device_ids", "list CDI names under devices, such as nvidia.com/gpu=1", path...)
+		}
+		for _, id := range ids {
+			s.out.Spec.CDI = append(s.out.Spec.CDI, "nvidia.com/gpu="+id)
+		}
 	}
 }
 

@@ -245,7 +245,7 @@ func keyOf(field string) []string {
 		return []string{"stop_grace_period"}
 	case "stop_after":
 		return []string{extension, "offline"}
-	case "move_after":
+	case "move_after", "egress":
 		return []string{extension, field}
 	}
 	return []string{field}

@@ -114,12 +114,15 @@ func serviceRules() map[string]rule {
 		"tmpfs":       {keys: used("size", "mode")},
 		"image":       {},
 	})}
+	m["gpus"] = rule{keys: gpuRules()}
 	m["build"] = rule{keys: buildRules()}
 	m["deploy"] = rule{keys: deployRules()}
 	maps.Copy(m, skippedRules())
 	maps.Copy(m, refusedRules())
 	return m
 }
+
+func gpuRules() map[string]rule { return used("driver", "count", "device_ids", "capabilities") }
 
 func deployRules() map[string]rule {
 	update := used("parallelism", "delay", "failure_action", "monitor", "max_failure_ratio", "order")
@@ -133,7 +136,7 @@ func deployRules() map[string]rule {
 		"resources": {keys: map[string]rule{
 			"limits": {keys: used("cpus", "memory", "pids")},
 			"reservations": {keys: with(used("cpus", "memory"), map[string]rule{
-				"devices":           {no: unsupported, hint: "list the node's devices under devices, such as /dev/dri/renderD128"},
+				"devices":           {keys: gpuRules()},
 				"generic_resources": {no: unsupported, hint: "label the nodes that have the resource and use a node.labels.… constraint"},
 			})},
 		}},
@@ -152,7 +155,6 @@ func skippedRules() map[string]rule {
 
 // refusedRules returns the rules for unsupported service keys that would affect how a container runs.
 func refusedRules() map[string]rule {
-	const gpu = "list the node's devices under devices, such as /dev/dri/renderD128"
 	return map[string]rule{
 		"blkio_config":        {skip: ignored},
 		"cgroup":              {no: unsupported, same: "private", hint: "remove it: each container has its own cgroup namespace"},
@@ -166,7 +168,6 @@ func refusedRules() map[string]rule {
 		"credential_spec":     {no: "is supported only on Windows"},
 		"device_cgroup_rules": {skip: ignored, hint: "list the devices under devices, or set privileged: true to also allow devices that are plugged in later"},
 		"external_links":      {no: unsupported, hint: "attach both containers to an external network"},
-		"gpus":                {no: unsupported, hint: gpu},
 		"isolation":           {no: "is supported only on Windows"},
 		"mem_swappiness":      {skip: ignored},
 		"memswap_limit":       {skip: ignored, hint: "mem_limit still applies"},

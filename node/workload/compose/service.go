@@ -70,6 +70,7 @@ func (s *service) convert() {
 	s.deploy()
 	s.dependencies()
 	s.extension()
+	s.foreignLabels()
 	s.binds()
 }
 

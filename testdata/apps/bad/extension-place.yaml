@@ -1,4 +1,4 @@
-x-piccolo: {}
+x-piccolo: {pin: roof}
 services:
   web:
     image: a

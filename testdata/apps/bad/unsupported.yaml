@@ -1,7 +1,7 @@
 services:
   web:
     image: a
-    gpus: all
+    uts: host
     userns_mode: keep-id
     volumes_from: [db]
     pre_start: [{command: a}]
@@ -11,4 +11,4 @@ services:
     deploy:
       resources:
         reservations:
-          devices: [{capabilities: [gpu]}]
+          devices: [{driver: amd, capabilities: [gpu]}]
