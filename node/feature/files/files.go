@@ -231,12 +231,13 @@ func (f *Files) tryKeep(u fileUse, content []byte) {
 	}
 }
 
-// credentials returns the fileUse for registry credentials. Plans do not version them, so the latest are used.
+// credentials returns the fileUse for the credentials of a registry or broker. Plans do not version them, so the latest are used.
 func credentials(secret string) fileUse {
 	return fileUse{workload.KindSecret, workload.SecretUse{Name: secret, Version: "newest"}}
 }
 
-// Login returns a registry's credentials, or nil if there are none. Without a master it returns the cached copy.
+// Login returns the credentials of a registry or MQTT broker, or nil if there are none. Without a master it returns the
+// cached copy.
 func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 	u := credentials(secret)
 	link := f.opts.Master()
@@ -359,6 +360,9 @@ func (f *Files) gather(ctx context.Context) error {
 			for _, host := range f.opts.Registries(r) {
 				names[credentials(workload.RegistrySecret(host)).entry()] = true
 			}
+		}
+		if i.BrokerSecret != "" {
+			names[credentials(i.BrokerSecret).entry()] = true
 		}
 		uses = append(uses, usesOf(i)...)
 	}

@@ -200,7 +200,7 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 	used := secret && (pulled.PullsWith(name, m.opts.Registries) || config.Logs.Uses(name))
 	named := func(u workload.SecretUse) bool { return u.Name == name }
 	for _, i := range plan.Value.Instances {
-		used = used || secret && i.Logs.Uses(name) || slices.ContainsFunc(i.Spec.Files(kind), named)
+		used = used || secret && (i.Logs.Uses(name) || i.BrokerSecret == name && name != "") || slices.ContainsFunc(i.Spec.Files(kind), named)
 	}
 	if used {
 		return m.File(kind, name)
