@@ -49,11 +49,17 @@ export const useConnection = connection.use;
 // now returns the cluster's time in milliseconds, regardless of this device's clock.
 export const now = () => Date.now() + connection.get().skew;
 
+// everyApp is the argument to may for an action that users limited to some apps do not have.
+export const everyApp = '*';
+
 // may reports whether the session allows an action such as "apps:write", optionally on one app.
 export function may(action, app) {
   const { session } = login.get();
   return !!session?.actions.includes(action) && (!app || !session.apps?.length || session.apps.includes(app));
 }
+
+// isIdle reports whether an instance has no reason to run: it has finished, was stopped, or waits for a rule.
+export const isIdle = (instance) => instance.completed || instance.halted || instance.state === 'Idle';
 
 // mayEnter reports whether the session may open a terminal in a container of app. Containers without an app require admin.
 export const mayEnter = (app) => may('containers:exec', app) && (login.get().session.role === 'admin' || cluster.get().apps.some((a) => a.name === app));

@@ -64,6 +64,9 @@ export function size(bytes) {
 
 export const count = (n, noun) => `${n} ${noun}${n === 1 ? '' : 's'}`;
 
+// imageName drops the digest of an image that has a tag, and shortens any other digest.
+export const imageName = (image) => image.replace(/(:[^/@]+)@.*/, '$1').replace(/(?:sha256:)?([0-9a-f]{12})[0-9a-f]{52}/, '$1');
+
 // link returns the URL of a page: link('nodes', name), link('logs', {app}).
 export function link(page, part) {
   if (!part) return `#/${page}`;
@@ -78,6 +81,8 @@ export function Time({ value }) {
 
 // Words renders an API message, formatting text in backticks as code.
 export const Words = ({ text }) => String(text ?? '').split(/`([^`]+)`/).map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
+
+export const Note = ({ text }) => text && html`<small><${Words} text=${text} /></small>`;
 
 // Keeps the heading focused when a page replaces its loading placeholder.
 let headingHadFocus = false;

@@ -1,6 +1,6 @@
-// Components shared by the events, alerts, users and audit pages.
+// Components shared by the pages that list records.
 import { now } from '../state.js';
-import { Field, html, link, useEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
+import { Field, html, link, Problem, Table, useEffect, useMemo, useRef, useState, useStyle } from '../ui.js';
 
 export const useRecordsStyle = () => useStyle('pages/records.css');
 
@@ -59,6 +59,33 @@ export function useOutcome() {
   const [outcome, setOutcome] = useState();
   const report = (content, tone = 'ok') => setOutcome(content && { content: typeof content === 'string' ? html`<p>${content}</p>` : content, tone });
   return [outcome && html`<${Outcome} ...${outcome} />`, report];
+}
+
+// Loaded is a Table of the result of useLoad, or its error.
+export const Loaded = ({ from: { data, error }, ...table }) => html`
+  <${Problem} error=${error} />${(data || !error) && html`<${Table} rows=${data} ...${table} />`}`;
+
+// UsedBy links to apps. Other users, such as "(alerts)", are in parentheses.
+export const UsedBy = ({ apps }) => (apps?.length
+  ? apps.map((app, i) => html`${i > 0 && ', '}${app.startsWith('(') ? app : html`<a href=${link('apps', app)}>${app}</a>`}`)
+  : html`<span class="muted">unused</span>`);
+
+// Secret shows a text that cannot be displayed again, with a button to copy it.
+export function Secret({ text, noun, children }) {
+  const box = useRef();
+  const [copied, setCopied] = useState('');
+  const copy = async () => {
+    try {
+      await navigator.clipboard.writeText(text);
+      setCopied('Copied.');
+    } catch {
+      getSelection().selectAllChildren(box.current);
+      setCopied(`Cannot access the clipboard. The ${noun} is selected: copy it manually.`);
+    }
+  };
+  return html`
+    <pre class="secret" ref=${box}>${text}</pre>
+    <div class="actions"><button onClick=${copy}>Copy the ${noun}</button>${children}<span>${copied}</span></div>`;
 }
 
 // actionsColumn returns a table column for buttons.

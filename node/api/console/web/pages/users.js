@@ -1,8 +1,8 @@
 // Users and keys. Those with the admin role are read-only here: only root on a master can change them.
 import { call } from '../api.js';
 import { may, now, useLoad } from '../state.js';
-import { ConfirmButton, count, Field, html, Loading, Page, Problem, Section, State, Table, Time, useRef, useState } from '../ui.js';
-import { actionsColumn, Select, useOutcome, useRecordsStyle } from './records.js';
+import { ConfirmButton, count, Field, html, Loading, Page, Section, State, Time, useState } from '../ui.js';
+import { actionsColumn, Loaded, Secret, Select, useOutcome, useRecordsStyle } from './records.js';
 
 const roles = [
   ['viewer', 'Read-only access, except to logs and configs.'],
@@ -79,7 +79,7 @@ function UserButtons({ user, keys, done }) {
     </div>`;
 }
 
-function Users({ users: { data, error }, keys, changed }) {
+function Users({ users, keys, changed }) {
   const [outcome, report] = useOutcome();
   const done = (text) => { report(text); changed(); };
   const columns = [
@@ -92,8 +92,7 @@ function Users({ users: { data, error }, keys, changed }) {
   return html`
     <${Section} title="Users" actions=${may('users:write') && html`<${AddUser} done=${done} />`}>
       ${outcome}
-      <${Problem} error=${error} />
-      ${(data || !error) && html`<${Table} caption="Users" columns=${columns} rows=${data} empty="No users found." />`}
+      <${Loaded} from=${users} caption="Users" columns=${columns} empty="No users found." />
     <//>`;
 }
 
@@ -111,23 +110,11 @@ function KeyFields({ users }) {
 }
 
 function NewKey({ made: { id, name, rights, expires_at: expires, token }, onHide }) {
-  const secret = useRef();
-  const [copied, setCopied] = useState('');
-  const copy = async () => {
-    try {
-      await navigator.clipboard.writeText(token);
-      setCopied('Copied.');
-    } catch {
-      getSelection().selectAllChildren(secret.current);
-      setCopied('Cannot access the clipboard. The key is selected: copy it manually.');
-    }
-  };
   return html`
     <div class="stack">
       <p>Key ${id} for ${name}, role ${rights.role}, ${expires ? `valid until ${new Date(expires).toLocaleString()}` : 'never expires'}.${' '}
         <strong>The key is shown only once. Keep it secret.</strong></p>
-      <pre class="secret" ref=${secret}>${token}</pre>
-      <div class="actions"><button onClick=${copy}>Copy the key</button><button onClick=${onHide}>Hide the key</button><span>${copied}</span></div>
+      <${Secret} text=${token} noun="key"><button onClick=${onHide}>Hide the key</button><//>
     </div>`;
 }
 
@@ -136,7 +123,8 @@ function expiryOf({ expires_at: expires }) {
   return Date.parse(expires) < now() ? html`<${State} value="expired" tone="bad" />` : html`<${Time} value=${expires} />`;
 }
 
-function Keys({ keys: { data, error, reload }, users }) {
+function Keys({ keys, users }) {
+  const { reload } = keys;
   const [outcome, report] = useOutcome();
   const create = async (form) => {
     const owner = form.get('user') ? { name: form.get('user') } : { name: form.get('name').trim(), rights: rightsOf(form) };
@@ -166,8 +154,7 @@ function Keys({ keys: { data, error, reload }, users }) {
   return html`
     <${Section} title="Keys" actions=${actions}>
       ${outcome}
-      <${Problem} error=${error} />
-      ${(data || !error) && html`<${Table} caption="Keys" columns=${columns} rows=${data} empty="No keys found." />`}
+      <${Loaded} from=${keys} caption="Keys" columns=${columns} empty="No keys found." />
     <//>`;
 }
 

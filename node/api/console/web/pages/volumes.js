@@ -1,13 +1,12 @@
 // Volumes, their copies and history, and backups.
 import { call } from '../api.js';
-import { may, useCluster, useLoad } from '../state.js';
-import { ConfirmButton, Facts, Field, html, link, Loading, Page, Problem, Section, size, State, Table, Time, useTick, Words } from '../ui.js';
-import { actionsColumn, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
+import { everyApp, may, useCluster, useLoad } from '../state.js';
+import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, Section, size, State, Table, Time, useState, useTick, Words } from '../ui.js';
+import { actionsColumn, Loaded, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
 
 const tones = { protected: 'ok', current: 'ok', unprotected: 'warn', blocked: 'bad', failing: 'bad', lost: 'bad' };
 const DiskState = ({ value }) => html`<${State} value=${value} tone=${tones[value] ?? 'busy'} />`;
 const NodeLink = ({ name }) => html`<a href=${link('nodes', name)}>${name}</a>`;
-const Note = ({ text }) => text && html`<small><${Words} text=${text} /></small>`;
 
 const refOf = (v) => (v.app ? `${v.app}/${v.volume}` : v.name);
 const pathOf = (ref) => `/volumes/${encodeURIComponent(ref)}`;
@@ -33,7 +32,7 @@ function Backups({ rows, error, reload }) {
     report(failed ? `Cannot back up ${failed.name}: ${failed.error}` : `Backed up ${b.name}.`, failed && 'bad');
   };
   const stateOf = (b) => (b.running ? ['running', 'busy'] : b.error ? ['failed', 'bad'] : b.late ? ['late', 'warn'] : b.last ? ['ok', 'ok'] : ['waiting', 'idle']);
-  const mayRun = (b) => may('backups:run', b.app) && !b.continuous;
+  const mayRun = (b) => may('apps:write', b.app ?? everyApp) && !b.continuous;
   const columns = [
     { title: 'Data', cell: (b) => b.name },
     { title: 'Target', class: 'word', cell: (b) => b.target },
@@ -47,10 +46,8 @@ function Backups({ rows, error, reload }) {
   return html`
     <${Section} title="Backups">
       ${outcome}
-      <${Problem} error=${error} />
-      ${(rows || !error) && html`
-        <${Table} caption="Backups" columns=${columns} rows=${rows} rowKey=${(b) => `${b.name} ${b.target}`}
-          empty=${html`<${Words} text="No backups are scheduled. Run \`piccolo backup target add\`, then add \`backup: TARGET\` to a volume's \`x-piccolo\`." />`} />`}
+      <${Loaded} from=${{ data: rows, error }} caption="Backups" columns=${columns} rowKey=${(b) => `${b.name} ${b.target}`}
+        empty=${html`<${Words} text="No backups are scheduled. Run \`piccolo backup target add\`, then add \`backup: TARGET\` to a volume's \`x-piccolo\`." />`} />
     <//>`;
 }
 
@@ -106,26 +103,44 @@ function Actions({ id, volume: { disk, copies }, done }) {
       <//>`}`;
 }
 
-function Disk({ disk, history }) {
+// localTime formats a time as the value of a datetime-local field.
+const localTime = (ms) => new Date(ms - new Date(ms).getTimezoneOffset() * 60000).toISOString().slice(0, 19);
+
+// Restore returns a disk to a snapshot, or to a second within a range of its history.
+function Restore({ id, point: { name, from, to }, done }) {
+  const run = async (form) => {
+    const restored = await call('POST', '/restores', { volume: id, ...(name ? { snapshot: name } : { at: new Date(form.get('at')) }) });
+    const [{ time, snapshot }] = restored;
+    done(`Restored ${restored.map((r) => r.volume).join(', ')} to ${new Date(time).toLocaleString()}.${snapshot ? ` Snapshot ${snapshot} has the previous contents.` : ''}`);
+  };
+  const [max] = useState(() => to && localTime(Date.parse(to)));
+  return html`
+    <${ConfirmButton} label="Restore" name="Restore ${name ? `snapshot ${name}` : 'a time'}" title="Restore ${id}${name ? ` to snapshot ${name}` : ''}?" danger run=${run}
+      effect="This also restores the other volumes on the same disk. Their services stop meanwhile, and the present contents are kept as a snapshot. Keep this page open until the restore ends.">
+      ${!name && html`<${Field} label="Time" hint="In this device's time zone." name="at" type="datetime-local" step="1" required min=${localTime(Date.parse(from))} defaultValue=${max} />`}
+    <//>`;
+}
+
+function Disk({ id, volume: { disk, history, data }, done }) {
   const copies = [
     { title: 'Node', cell: (c) => html`<${NodeLink} name=${c.node} />` },
-    { title: 'State', cell: (c) => html`<${DiskState} value=${c.state} />${c.progress > 0 && ` ${Math.floor(c.progress * 100)}%`}<${Note} text=${c.problem} />` },
+    { title: 'State', cell: (c) => html`<${DiskState} value=${c.state} />${c.progress > 0 && c.progress < 1 && ` ${Math.floor(c.progress * 100)}%`}<${Note} text=${c.problem} />` },
   ];
   const points = [...history?.ranges ?? [], ...history?.snapshots ?? []];
   const columns = [
     { title: 'Restore point', cell: (p) => (p.name ? `snapshot ${p.name}` : 'any second') },
     { title: 'Time', cell: (p) => (p.name ? html`<${Stamp} value=${p.time} />` : html`<${Stamp} value=${p.from} /> to <${Stamp} value=${p.to} />`) },
+    data && may('apps:write', data.app) && actionsColumn((p) => html`<${Restore} id=${id} point=${p} done=${done} />`),
   ];
   return html`
     <${Problem} error=${disk.problem && { detail: disk.problem, hint: disk.hint }} />
     <div class="card"><${Facts} items=${[
       ['State', html`<${DiskState} value=${disk.state} />`], ['Writer', html`<${NodeLink} name=${disk.writer} />`],
-      ['Size', disk.used ? `${size(disk.used)} of ${size(disk.size)}` : size(disk.size)], ['Maximum loss', disk.max_loss],
+      ['Size', disk.used ? `${size(disk.used)} of ${size(disk.size)}` : size(disk.size)], ['Maximum loss', disk.max_loss === '0s' ? 'none' : disk.max_loss],
     ]} /></div>
     <${Section} title="Copies"><${Table} caption="Copies" columns=${copies} rows=${disk.copies} empty="No other node has a copy." /><//>
     <${Section} title="History">
       <${Table} caption="History" columns=${columns} rows=${points} empty="No history yet." />
-      <p><${Words} text="To restore one, run \`piccolo volume restore\` with \`--at\` or \`--snapshot\`." /></p>
     <//>`;
 }
 
@@ -138,13 +153,14 @@ function Detail({ id }) {
     { title: 'Name', cell: (c) => html`<span class="mono">${c.name}</span>` },
     { title: 'Size', class: 'tight', cell: (c) => bytes(c.bytes) },
   ];
-  const actions = data?.data && may('apps:write', data.data.app) && html`<${Actions} id=${id} volume=${data} done=${(text) => { report(text); reload(); }} />`;
+  const done = (text) => { report(text); reload(); };
+  const actions = data?.data && may('apps:write', data.data.app) && html`<${Actions} id=${id} volume=${data} done=${done} />`;
   return html`
     <${Page} title=${id} back=${{ href: link('volumes'), label: 'Volumes' }} actions=${actions}>
       ${outcome}
       <${Problem} error=${error} />
       ${!data && !error && html`<${Loading} />`}
-      ${data?.disk && html`<${Disk} ...${data} />`}
+      ${data?.disk && html`<${Disk} id=${id} volume=${data} done=${done} />`}
       ${files?.length > 0 && html`<${Section} title="Files"><${Table} caption="Files" columns=${columns} rows=${files} rowKey=${(c) => c.node} /><//>`}
     <//>`;
 }
