@@ -5,7 +5,7 @@ const maxReloads = 3;
 const probeEvery = 1000;
 
 // hasInput reports whether leaving the page would discard the user's input.
-export const hasInput = () => !!document.querySelector('dialog[open]') || [...document.querySelectorAll('textarea')].some((field) => field.value);
+export const hasInput = () => !!document.querySelector('dialog[open]') || [...document.querySelectorAll('textarea')].some((field) => field.value !== field.defaultValue);
 
 // reloadWhenPossible reloads the page once the node responds, and returns a function that cancels the reload.
 // The reload count is stored in history.state, which survives reloads.

@@ -71,13 +71,14 @@ export function Restart(props) {
       run=${() => post(props, 'restart', service ? { services: [service] } : {})} />`;
 }
 
-// StopOrStart is a single button so that it keeps the focus when the app's state changes.
+// StopOrStart acts on one service, or on the whole app if service is not set. It is a single button so that it keeps the focus.
 export function StopOrStart(props) {
-  const { name, state, revision } = props.app;
-  const [label, effect] = state === 'Stopped'
-    ? ['Start', `This starts the containers of revision ${revision}.`]
-    : ['Stop', `This stops ${count(wanted(props.app), 'container')}. Containers and volumes are kept. The app is unavailable until you start it again.`];
+  const { app, service } = props;
+  const name = service ?? app.name;
+  const [label, effect] = (service ? app.services.find((s) => s.name === service).stopped : app.state === 'Stopped')
+    ? ['Start', `This starts the containers of revision ${app.revision}.`]
+    : ['Stop', `This stops ${count(wanted(app, service), 'container')}. Containers and volumes are kept. The ${service ? 'service' : 'app'} is unavailable until you start it again.`];
   return html`
     <${ConfirmButton} label=${label} name="${label} ${name}" title="${label} ${name}?" effect=${effect} danger=${label === 'Stop'}
-      run=${() => post(props, label.toLowerCase())} />`;
+      run=${() => post(props, label.toLowerCase() + (service ? `?${new URLSearchParams({ service })}` : ''))} />`;
 }

@@ -1,5 +1,6 @@
 // Renders the result of a dry run, like `piccolo deploy --dry-run`.
-import { html, State, Table, Words } from '../ui.js';
+import { html, Problem, State, Table, useEffect, useRef, useStyle, Words } from '../ui.js';
+import { visible } from './logs-text.js';
 
 const tones = { starts: 'ok', stops: 'idle', replaces: 'busy', moves: 'busy', waits: 'warn' };
 
@@ -25,7 +26,7 @@ export const Notes = ({ notes }) => notes?.length > 0 && html`
 
 const nothing = (d) => (d.changed ? 'No instance would start, stop or move.' : `App ${d.app} is up to date: nothing would change.`);
 
-export const Plan = ({ deployment }) => html`
+const Plan = ({ deployment }) => html`
   <${Table} caption="Plan" rows=${steps(deployment)} empty=${nothing(deployment)} columns=${[
     { title: 'Instance', cell: (s) => s.what },
     { title: 'Change', cell: (s) => html`<${State} value=${s.change} tone=${tones[s.change]} />` },
@@ -43,4 +44,51 @@ export function ShortPlan({ deployment }) {
         <li><${State} value=${s.change} tone=${tones[s.change]} /> <span>${s.what} <span class="muted">${s.node ? `on ${s.node}` : s.why}</span></span></li>`)}
       ${all.length > 8 && html`<li class="muted">… and ${all.length - 8} more</li>`}
     </ul>`;
+}
+
+// Diff lists changed keys with their old and new values.
+export function Diff({ changes }) {
+  useStyle('pages/deploy.css');
+  return html`
+    <ul class="card diff mono" aria-label="Changes">${changes.map(({ key, from, to }) => html`
+      <li>
+        <strong>${visible(key)}</strong>
+        ${from !== undefined && html`<del class="bad"><span class="sr-only">old: </span>${visible(from)}</del>`}
+        ${to !== undefined && html`<ins class="ok"><span class="sr-only">new: </span>${visible(to)}</ins>`}
+      </li>`)}
+    </ul>`;
+}
+
+export const notesOf = ({ notes, deployment }) => [...new Set([...(notes ?? []), ...(deployment.notes ?? [])])];
+
+// Review shows a dry run with the button that deploys it, or the reason why the file was refused.
+export function Review({ outcome: { plan, busy, error, quotes }, deploy }) {
+  const heading = useRef();
+  useEffect(() => heading.current?.focus(), [plan]);
+  useEffect(() => document.querySelector('#refusal')?.scrollIntoView({ block: 'nearest' }), [error]);
+  if (error) {
+    return html`
+      <div class="stack" id="refusal">
+        <${Problem} error=${error} />
+        ${quotes?.length > 0 && html`<pre>${quotes.map(([place, line]) => `${place}  ${line}`).join('\n')}</pre>`}
+      </div>`;
+  }
+  if (!plan) return null;
+  const { app, missing, diff } = plan.deployment;
+  const lack = missing?.length > 0 && {
+    detail: `App ${app} requires secrets or configs that do not exist: ${missing.join(', ')}.`,
+    hint: 'Add them on the page Secrets and configs, then show the plan again.',
+  };
+  return html`
+    <section>
+      <h2 tabindex="-1" ref=${heading} id="plan">Plan for ${app}</h2>
+      ${diff?.length > 0 && html`<${Diff} changes=${diff} />`}
+      <${Plan} deployment=${plan.deployment} />
+      <${Notes} notes=${notesOf(plan)} />
+      ${lack ? html`<${Problem} error=${lack} />` : html`
+        <div class="actions">
+          <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>
+          <span class="muted">Nothing has changed yet. Instances that are not in the plan keep running.</span>
+        </div>`}
+    </section>`;
 }

@@ -1,13 +1,11 @@
 // The deploy page: choose a Compose file, review the plan, confirm.
 import { call } from '../api.js';
 import { useSession } from '../state.js';
-import { count, Field, html, link, Page, Problem, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
-import { Notes, Plan } from './apps-plan.js';
+import { count, Field, html, link, Page, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
+import { notesOf, Review } from './apps-plan.js';
 import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
 
 const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
-
-const notesOf = ({ notes, deployment }) => [...new Set([...(notes ?? []), ...(deployment.notes ?? [])])];
 
 // keptName drops an app name derived from a folder. Otherwise the next file would replace that app.
 const keptName = ({ project, name }) => (project?.folder ? '' : name);
@@ -123,36 +121,6 @@ function Project({ input, edit }) {
       <//>`}`;
 }
 
-function Outcome({ outcome: { plan, busy, error, quotes }, deploy }) {
-  const heading = useRef();
-  useEffect(() => heading.current?.focus(), [plan]);
-  useEffect(() => document.querySelector('#refusal')?.scrollIntoView({ block: 'nearest' }), [error]);
-  if (error) {
-    return html`
-      <div class="stack" id="refusal">
-        <${Problem} error=${error} />
-        ${quotes?.length > 0 && html`<pre>${quotes.map(([place, line]) => `${place}  ${line}`).join('\n')}</pre>`}
-      </div>`;
-  }
-  if (!plan) return null;
-  const { app, missing } = plan.deployment;
-  const lack = missing?.length > 0 && {
-    detail: `App ${app} requires secrets or configs that do not exist: ${missing.join(', ')}.`,
-    hint: 'Create them with `piccolo secret create` or `piccolo config create`, then show the plan again.',
-  };
-  return html`
-    <section>
-      <h2 tabindex="-1" ref=${heading} id="plan">Plan for ${app}</h2>
-      <${Plan} deployment=${plan.deployment} />
-      <${Notes} notes=${notesOf(plan)} />
-      ${lack ? html`<${Problem} error=${lack} />` : html`
-        <div class="actions">
-          <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>
-          <span class="muted">Nothing has changed yet. Instances that are not in the plan keep running.</span>
-        </div>`}
-    </section>`;
-}
-
 export default function Deploy() {
   useStyle('pages/deploy.css');
   const session = useSession();
@@ -181,6 +149,6 @@ export default function Deploy() {
           <button type="submit" class=${outcome.plan ? '' : 'primary'} aria-disabled=${outcome.busy ? 'true' : null}>${outcome.busy && !outcome.plan ? 'Reading…' : 'Show the plan'}</button>
         </div>
       </form>
-      <${Outcome} outcome=${outcome} deploy=${deploy} />
+      <${Review} outcome=${outcome} deploy=${deploy} />
     <//>`;
 }

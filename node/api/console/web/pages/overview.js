@@ -1,4 +1,4 @@
-import { may, useCluster, useConnection } from '../state.js';
+import { isIdle, may, useCluster, useConnection } from '../state.js';
 import { appState, count, Facts, html, link, Loading, Page, Section, span, State, Time, toneOf, useStyle, Words } from '../ui.js';
 import { isDegraded, NodeLink, NodeState, roleOf, useNodes } from '../boards.js';
 
@@ -76,18 +76,20 @@ const Self = ({ self }) => html`
 
 export default function Overview() {
   const styled = useStyle('pages/overview.css');
-  const { status, apps } = useCluster();
+  const { status, apps, instances } = useCluster();
   const connection = useConnection();
   const nodes = useNodes();
   if (!status || !nodes || !styled) return html`<${Page} title="Overview"><${Loading} /><//>`;
   const { alerts, advice, self, cluster } = status;
+  const idle = instances.filter((i) => i.container && isIdle(i)).length;
   return html`
     <${Page} title="Overview" lead="Cluster ${cluster.name} (${cluster.type})">
       <${Verdict} ...${verdict({ status, nodes, apps, alerts, ...connection })} advice=${advice} from=${self.name} />
       <div class="tiles">
         <${Tile} href="#/nodes" title="Nodes" value=${nodes.filter((n) => n.status === 'Ready').length} of=${nodes.length} word="Ready" />
         <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => a.state === 'Running').length} of=${apps.length} word="Running" />
-        <${Tile} href="#/nodes" title="Containers" value=${status.running} of=${status.containers} word="Running" />
+        <${Tile} href="#/nodes" title="Containers" value=${status.running} of=${Math.max(status.running, status.containers - idle)}
+          word="Running${idle ? `, plus ${idle} idle` : ''}" />
         <${Tile} href="#/alerts" title="Alerts" value=${alerts.length} word=${count(alerts.filter((a) => a.severity === 'error').length, 'error')} />
       </div>
       ${alerts.length > 0 && html`<${Alerts} alerts=${alerts} />`}

@@ -1,0 +1,76 @@
+// The top of an app's page: its state, what is wrong, and what to do.
+import { may, useCluster } from '../state.js';
+import { announce, html, link, useEffect, Words } from '../ui.js';
+import { visible } from './logs-text.js';
+
+const MAX_SERVICES = 3;
+const MAX_LINES = 5;
+
+export const total = (list, number) => list.reduce((sum, item) => sum + number(item), 0);
+
+function summary({ name, state, revision, running_revision: good, services }) {
+  const ready = `${total(services, (s) => s.good)} of ${total(services, (s) => s.wanted)} instances are ready`;
+  return {
+    Running: `App ${name} is running: revision ${revision}, ${ready}.`,
+    Stopped: `App ${name} is stopped.`,
+    Deploying: `Revision ${revision} is being deployed: ${ready}.`,
+    RollingBack: `Revision ${revision} failed and is being rolled back to revision ${good}: ${ready}.`,
+    RolledBack: `Revision ${revision} failed and was rolled back to revision ${good}.`,
+    Paused: `Revision ${revision} failed: ${ready}.`,
+  }[state] ?? `App ${name}: ${ready}.`;
+}
+
+// remedy returns what to do about an instance that is not ready, or nothing if the instance is only starting or waiting.
+function remedy({ app, service, state, reason = '', node_name: node, failures }) {
+  const board = html`<a href=${link('nodes', node)}>${node}</a>`;
+  const logs = may('logs:read', app) ? html`<a href=${link('logs', { app, service })}>the logs of ${service}</a>` : `the logs of ${service}`;
+  const file = may('apps:write', app) ? html`<a href="${link('apps', app)}?tab=compose">the Compose file</a>` : 'the Compose file';
+  if (state === 'Lost') return html`Check the power and network of ${board}.`;
+  if (!node) return html`Change the placement or resources in ${file}, or add a node that fits.`;
+  if (reason.endsWith('in Maintenance')) return html`Resume ${board} when its maintenance is done.`;
+  if (reason === 'stopped locally') return html`Run <code>piccolo app start ${app}</code> on ${board}.`;
+  if (state === 'Unhealthy') return html`Read ${logs}, and compare them with the health check in ${file}.`;
+  if (!['BackOff', 'Failed'].includes(state) && !(failures > 0 && state === 'Starting')) return null;
+  if (/\bpull/.test(reason)) return html`Check the image name in ${file}, and that ${board} can reach the registry.`;
+  return html`Read ${logs}, then fix the cause or change ${file}.`;
+}
+
+const Lines = ({ log }) => log?.length > 0 && html`<pre>${log.slice(-MAX_LINES).map(visible).join('\n')}</pre>`;
+
+function Trouble({ service: { name, down, good, wanted }, instance }) {
+  const text = down ?? `${name} has ${good} of ${wanted} instances ready`;
+  return html`
+    <li>
+      <p><strong><${Words} text=${text} />.</strong></p>
+      ${instance.reason && !text.includes(instance.reason) && html`<p>${instance.state}: <${Words} text=${instance.reason} /></p>`}
+      <${Lines} log=${instance.log} />
+      <p>${remedy(instance)}</p>
+    </li>`;
+}
+
+export function Status({ app, instances }) {
+  const alerts = useCluster().alerts.filter((a) => a.app === app.name && !['AppDown', 'UpdateFailed'].includes(a.kind));
+  const text = summary(app);
+  useEffect(() => announce(text), [text]);
+  // A service on a lost node comes first, because it is the likely cause of other failures.
+  const troubles = app.services.filter((s) => s.good < s.wanted && app.state !== 'Stopped')
+    .map((service) => ({ service, instance: instances.find((i) => i.service === service.name && !i.completed && remedy(i)) }))
+    .filter((t) => t.instance).sort((a, b) => (b.instance.state === 'Lost') - (a.instance.state === 'Lost'));
+  const failed = ['RolledBack', 'Paused'].includes(app.state);
+  const calm = alerts.some((a) => a.severity !== 'info') ? 'warn' : 'ok';
+  const tone = app.services.some((s) => s.down) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
+  return html`
+    <div class="notice ${tone}" id="app-status">
+      <p><strong>${text}</strong></p>
+      ${app.reason && !(troubles.length && ['Degraded', 'Paused'].includes(app.state)) && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${app.log} />`}
+      ${failed && !troubles.length && may('apps:write', app.name) && html`<p>Fix the cause in <a href="${link('apps', app.name)}?tab=compose&revision=${app.revision}">the Compose file</a>.</p>`}
+      ${app.unreachable?.map((line) => html`<p>${line}</p>`)}
+      ${troubles.length + alerts.length > 0 && html`
+        <ul class="troubles">
+          ${troubles.slice(0, MAX_SERVICES).map((t) => html`<${Trouble} key=${t.service.name} ...${t} />`)}
+          ${troubles.length > MAX_SERVICES && html`<li>Also not ready: ${troubles.slice(MAX_SERVICES).map((t) => t.service.name).join(', ')}.</li>`}
+          ${alerts.slice(0, MAX_SERVICES).map((a) => html`<li><p><${Words} text=${a.message} /></p>${a.hint && html`<p>Hint: <${Words} text=${a.hint} /></p>`}</li>`)}
+          ${alerts.length > MAX_SERVICES && html`<li><a href="#/alerts">All alerts</a></li>`}
+        </ul>`}
+    </div>`;
+}
