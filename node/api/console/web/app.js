@@ -1,6 +1,6 @@
 // The application shell: routing, navigation and connection banners.
 import { render, useErrorBoundary } from './vendor/preact.js';
-import { may, signOut, start, useCluster, useLogin } from './state.js';
+import { everyApp, may, signOut, start, useCluster, useLogin } from './state.js';
 import { focusHeading, html, Loading, Page, Problem, useEffect, useRef, useState } from './ui.js';
 import { Banners } from './banners.js';
 import { reloadWhenPossible } from './boot.js';
@@ -9,12 +9,16 @@ const pages = [
   { name: 'overview', path: '', label: 'Overview', needs: 'nodes:read', icon: 'M3 12h4l3-7 4 14 3-7h4' },
   { name: 'topology', label: 'Topology', needs: 'topology:read', icon: 'M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4' },
   { name: 'nodes', label: 'Nodes', needs: 'nodes:read', icon: 'M6 6h12v12H6zM10 10h4v4h-4zM9 3v3M15 3v3M9 18v3M15 18v3M3 9h3M3 15h3M18 9h3M18 15h3' },
-  { name: 'apps', label: 'Apps', needs: 'apps:read', icon: 'm12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9' },
-  { name: 'volumes', label: 'Volumes', needs: 'apps:read', icon: 'M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0' },
+  { name: 'network', label: 'Network', needs: 'apps:read', on: everyApp, icon: 'M4 8h16l-4-4M20 16H4l4 4' },
+  { name: 'upgrades', label: 'Upgrades', needs: 'upgrades:read', icon: 'm6 12 6-6 6 6M6 18l6-6 6 6' },
+  { name: 'apps', label: 'Apps', group: true, needs: 'apps:read', icon: 'm12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9' },
   { name: 'deploy', label: 'Deploy', needs: 'apps:write', icon: 'M12 16V4M7 9l5-5 5 5M4 16v4h16v-4' },
   { name: 'logs', label: 'Logs', needs: 'logs:read', icon: 'M4 6h16M4 12h16M4 18h10' },
+  { name: 'volumes', label: 'Volumes', needs: 'apps:read', icon: 'M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0' },
+  { name: 'secrets', label: 'Secrets, configs', needs: 'apps:read', icon: 'M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4' },
+  { name: 'images', label: 'Images', needs: 'images:list', icon: 'm12 3 9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5' },
   { name: 'terminal', needs: 'containers:exec' },
-  { name: 'events', label: 'Events', needs: 'events:read', icon: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2' },
+  { name: 'events', label: 'Events', group: true, needs: 'events:read', icon: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2' },
   { name: 'alerts', label: 'Alerts', needs: 'nodes:read', icon: 'M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4' },
   { name: 'users', label: 'Users', needs: 'users:read', icon: 'M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0' },
   { name: 'audit', label: 'Audit', needs: 'audit:read', icon: 'm12 3 8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4' },
@@ -76,8 +80,9 @@ function Lazy({ name, ...props }) {
 
 function Content({ route: { page, id, query, followed }, session }) {
   if (!page) return html`<${Refusal} title="Page not found" error=${{ detail: 'the console has no page at this address', hint: 'choose a page from the menu' }} />`;
-  if (!may(page.needs)) {
-    return html`<${Refusal} title="Access denied" error=${{ detail: `the role ${session.role} cannot access this page`, hint: `the page requires ${page.needs}: ask an administrator, or sign in as another user` }} />`;
+  if (!may(page.needs, page.on)) {
+    const hint = `the page requires ${page.needs}${page.on ? ' for all apps' : ''}: ask an administrator, or sign in as another user`;
+    return html`<${Refusal} title="Access denied" error=${{ detail: `the role ${session.role} cannot access this page`, hint }} />`;
   }
   return html`<${Lazy} name=${page.name} id=${id} query=${query} followed=${followed} />`;
 }
@@ -97,8 +102,8 @@ function Sidebar({ route, session, onError }) {
       <a class="brand" href="#/"><img src="icon.svg" alt="" width="32" height="32" /><span><strong>Piccolo</strong> <small>${topology?.name ?? session.cluster}</small></span></a>
       <button class="menu" ref=${menu} aria-expanded=${String(open)} aria-controls="pages" onClick=${() => setOpen(!open)}>Menu</button>
       <nav id="pages" aria-label="Pages">
-        <ul>${pages.filter((p) => p.label && may(p.needs)).map((p) => html`
-          <li key=${p.name}><a href="#/${p.path ?? p.name}" aria-current=${p === route.page ? 'page' : null} onClick=${() => setOpen(false)}>
+        <ul>${pages.filter((p) => p.label && may(p.needs, p.on)).map((p) => html`
+          <li key=${p.name} class=${p.group && 'group'}><a href="#/${p.path ?? p.name}" aria-current=${p === route.page ? 'page' : null} onClick=${() => setOpen(false)}>
             <svg viewBox="0 0 24 24" aria-hidden="true"><path d=${p.icon} /></svg>${p.label}
             ${p.name === 'alerts' && alerts.length > 0 && html` <span class="count">${alerts.length}</span>`}
           </a></li>`)}

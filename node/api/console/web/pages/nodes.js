@@ -1,8 +1,9 @@
 import { call } from '../api.js';
 import { may, mayEnter, useCluster, useLoad } from '../state.js';
-import { ConfirmButton, count, Facts, html, link, Loading, Page, Problem, Section, size, span, State, Table, Time, useTick, Words } from '../ui.js';
+import { ConfirmButton, count, Facts, html, imageName, link, Loading, Page, Problem, Section, size, span, State, Table, Time, useTick, Words } from '../ui.js';
 import { isLost, loadColumns, NodeLink, NodeState, roleOf, siteOf, useNodes } from '../boards.js';
 import { Chart } from '../chart.js';
+import { Join } from './nodes-join.js';
 
 const back = { href: '#/nodes', label: 'Nodes' };
 
@@ -11,7 +12,8 @@ function List({ nodes, site }) {
   const rows = nodes?.filter((node) => !site || siteOf(node) === site);
   const severalSites = new Set(rows?.map(siteOf)).size > 1;
   return html`
-    <${Page} title=${site ? `Nodes at site ${site}` : 'Nodes'} back=${site && { href: '#/topology', label: 'Topology' }}>
+    <${Page} title=${site ? `Nodes at site ${site}` : 'Nodes'} back=${site && { href: '#/topology', label: 'Topology' }}
+      actions=${may('tokens:write') && html`<a class="button primary" href="#/nodes?add">Add a board</a>`}>
       <${Table} caption="Nodes" rows=${rows} empty="No nodes found." columns=${[
         { title: 'Name', cell: (n) => html`<${NodeLink} name=${n.name} /> <small>${n.ip}</small>` },
         { title: 'State', cell: (n) => html`<${NodeState} node=${n} /> <small>${n.reasons.join(', ')}</small>` },
@@ -111,7 +113,7 @@ function Work({ node, instances }) {
   return html`
     <${Section} title="Instances">
       <${Table} caption="Instances on ${node.name}" rows=${instances} empty="No instances on this node." columns=${[
-        { title: 'Instance', cell: (i) => html`<a href=${link('apps', i.app)}>${i.app}/${i.service}${i.slot === node.id ? '' : `/${i.slot}`}</a> <small>${i.image}</small>` },
+        { title: 'Instance', cell: (i) => html`<a href=${link('apps', i.app)}>${i.app}/${i.service}${i.slot === node.id ? '' : `/${i.slot}`}</a> <small>${imageName(i.image)}</small>` },
         { title: 'State', cell: (i) => html`<${State} value=${i.state} /> <small><${Words} text=${i.reason} /></small>` },
         { title: 'Since', cell: (i) => html`<${Time} value=${i.since} />` },
         { title: 'Restarts', class: 'num', cell: (i) => i.restarts },
@@ -120,7 +122,7 @@ function Work({ node, instances }) {
     <//>
     ${others.length > 0 && html`<${Section} title="Other containers">
       <${Table} caption="Other containers on ${node.name}" rows=${others} columns=${[
-        { title: 'Container', cell: (c) => html`${c.name} <small>${c.image}</small>` },
+        { title: 'Container', cell: (c) => html`${c.name} <small>${imageName(c.image)}</small>` },
         { title: 'State', cell: (c) => html`<${State} value=${c.state} tone=${c.as_of && 'idle'} /> <small>${c.as_of ? html`as of <${Time} value=${c.as_of} />` : c.state === 'exited' ? `exit code ${c.exit_code}` : c.health}</small>` },
         { title: 'Ports', cell: (c) => c.ports.map((p) => `${p.host_port}:${p.container_port}/${p.protocol}`).join(', ') || null },
         toolsColumn(node, (c) => ({ container: c.name, app: c.labels?.['io.piccolo.app'], running: c.state === 'running' })),
@@ -167,5 +169,6 @@ function One({ id, nodes }) {
 
 export default function Nodes({ id, query }) {
   const nodes = useNodes();
+  if (query.has('add') && may('tokens:write')) return html`<${Join} nodes=${nodes} back=${back} />`;
   return id ? html`<${One} id=${id} nodes=${nodes} />` : html`<${List} nodes=${nodes} site=${query.get('site')} />`;
 }
