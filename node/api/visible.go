@@ -16,7 +16,10 @@ func may(p auth.Principal, action auth.Action) bool {
 	return auth.Authorize(p, action, auth.Filtered()) == nil
 }
 
-// seeReason removes other apps from a reason, and also health check output unless p may read logs.
+// LastOutput precedes a container's output at the end of an app's alert or event. Viewers get only the text before it.
+const LastOutput = "; last output: "
+
+// seeReason removes other apps from a reason, and also container output unless p may read logs.
 func seeReason(p auth.Principal, reason string) string {
 	if p.Limited() {
 		reason = placement.WithoutOtherApps(reason)
@@ -24,6 +27,7 @@ func seeReason(p auth.Principal, reason string) string {
 	if !p.Confined() || may(p, auth.LogsRead) {
 		return reason
 	}
+	reason, _, _ = strings.Cut(reason, LastOutput)
 	return workload.WithoutCheckOutput(reason)
 }
 
@@ -72,8 +76,8 @@ func seeContainer(p auth.Principal, c *workload.Container) bool {
 
 // seeAlert shows node alerts to all users, because a node's problems affect their apps too.
 func seeAlert(p auth.Principal, a *workload.Alert) bool {
-	if p.Limited() && a.App != "" {
-		a.Message = placement.WithoutOtherApps(a.Message)
+	if a.App != "" {
+		a.Message = seeReason(p, a.Message)
 	}
 	return p.Sees(a.App) || a.App == "" && a.Node != ""
 }

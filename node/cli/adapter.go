@@ -53,7 +53,10 @@ func (a *app) adapt(from op.Command) command {
 		if err != nil || out.Quiet {
 			return err
 		}
-		return a.printOutput(out)
+		if err := a.printOutput(out); err != nil || out.Exit == 0 {
+			return err
+		}
+		return exitCode(out.Exit)
 	}
 	return cmd
 }

@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/feature/volume/backup"
@@ -13,6 +14,7 @@ import (
 func featureCommands() []op.Command {
 	return slices.Concat(
 		expected.Commands(),
+		rules.Commands(),
 		silence.Commands(),
 		volume.Commands(),
 		backup.Commands(),

@@ -6,6 +6,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/master"
@@ -19,6 +20,7 @@ func ServeFeatures(s *api.Service, m *master.Master, identity *pki.Identity) {
 	h := feature.NewHost(s, m)
 	h.Identity = identity
 	expected.Serve(h)
+	rules.Serve(h)
 	silence.Serve(h)
 	volume.Serve(h)
 }

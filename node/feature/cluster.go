@@ -109,6 +109,9 @@ func (h *Host) Audited(ctx context.Context, e auth.AuditEntry) context.Context {
 	return ctx
 }
 
+// OwnPlan returns the plan of this master's node. It must not be modified.
+func (h *Host) OwnPlan() workload.Plan { return h.master.OwnPlan() }
+
 // Date returns the current date and whether it is known. Schedules must use it instead of Now.
 func (h *Host) Date() (time.Time, bool) { return h.master.Date() }
 

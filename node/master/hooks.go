@@ -61,6 +61,13 @@ func (m *Master) FeatureReport(node, name string) json.RawMessage {
 // LogEvent adds a line to the cluster log, and to the history if this master is the leader. node is a node name.
 func (m *Master) LogEvent(kind, node, message string) { m.log(kind, node, message) }
 
+// OwnPlan returns the plan of this master's node.
+func (m *Master) OwnPlan() workload.Plan {
+	plan, _ := m.plans.Get(m.opts.Self)
+	plan.Value.Node = m.opts.Self
+	return plan.Value
+}
+
 // Date returns the current date and whether it is known. See [pki.Clock.Date].
 func (m *Master) Date() (time.Time, bool) {
 	if m.opts.Clock == nil {

@@ -49,7 +49,9 @@ type Output struct {
 	// Page has lines of text that are printed instead of Text. The rows follow them, if there are any.
 	Page []string
 	// Quiet prints nothing, because the command has used the standard output for data.
-	Quiet   bool
+	Quiet bool
+	// Exit is the command's exit code.
+	Exit    int
 	Columns []string
 	// Rows has one cell per column. A time.Time is shown relative to now ("5m ago"), an Age as "5m", labels as
 	// "a=1,b=2", a []string with commas, and an empty value as "-".

@@ -1,0 +1,67 @@
+package rules
+
+import (
+	"cmp"
+	"strings"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// alerts returns the alerts of rules that are on or have failed. It reads only stored state, so a new leader keeps them.
+func (s *server) alerts() (out []workload.Alert) {
+	for _, row := range s.rules.All() {
+		if parts := strings.Split(row.Key, "/"); row.Value.Failure != "" && len(parts) == 3 {
+			out = append(out, failed(Ref{parts[0], parts[1], parts[2]}, "", row.Value.Failure))
+		}
+	}
+	for _, state := range s.Manager().States() {
+		s.eachLevel(state.App, workload.DoAlert, func(ref Ref, r workload.Rule, on bool) {
+			if on {
+				out = append(out, alert(ref, "AppRule", cmp.Or(r.Severity, workload.SeverityWarning), ref.String()+": "+cmp.Or(r.Message, r.When)))
+			}
+		})
+	}
+	return out
+}
+
+// eachLevel calls f for each of an app's alert or set rules, with its stored state.
+func (s *server) eachLevel(app workload.App, do workload.RuleAction, f func(_ Ref, _ workload.Rule, on bool)) {
+	for _, service := range app.Services {
+		for _, r := range service.Rules {
+			if ref := (Ref{app.Name, service.Name, r.Name}); r.Do == do {
+				row, _ := s.rules.Get(ref.key())
+				f(ref, r, row.Value.On)
+			}
+		}
+	}
+}
+
+// problems returns an alert for each of the leader's rules that cannot be evaluated.
+func (s *server) problems() (out []workload.Alert) {
+	l := s.leader.Load()
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for ref, e := range l.entries {
+		if e.state.Problem != "" && e.failure == "" {
+			out = append(out, failed(ref, "", e.state.Problem))
+		}
+	}
+	return out
+}
+
+// failed returns the alert for a failed rule. node is an ID, or empty for the leader.
+func failed(ref Ref, node, why string) workload.Alert {
+	a := alert(ref, "RuleFailed", workload.SeverityError, "rule "+ref.String()+" failed: "+why)
+	a.ID, a.Node = strings.TrimSuffix(a.ID+":"+node, ":"), node
+	return a
+}
+
+func alert(ref Ref, kind string, severity workload.Severity, message string) workload.Alert {
+	return workload.Alert{
+		ID: strings.ReplaceAll(ref.String(), "/", ":"), Kind: kind, App: strings.TrimPrefix(ref.App, none), Severity: severity,
+		Message: message, Hint: "run `piccolo rule show " + ref.String() + "` for details",
+	}
+}

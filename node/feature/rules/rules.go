@@ -1,0 +1,199 @@
+package rules
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// none replaces the app or service that a built-in rule lacks.
+const none = "-"
+
+// Ref identifies a rule. A built-in rule has "-" as its service, and a rule of the cluster also as its app.
+type Ref struct {
+	App     string `path:"app"`
+	Service string `path:"service"`
+	Name    string `path:"name"`
+}
+
+func refOf(app, service, name string) Ref { return Ref{cmp.Or(app, none), cmp.Or(service, none), name} }
+
+func (r Ref) key() string { return r.App + "/" + r.Service + "/" + r.Name }
+
+// String returns the name that commands accept.
+func (r Ref) String() string {
+	return strings.Join(slices.DeleteFunc([]string{r.App, r.Service, r.Name}, func(s string) bool { return s == none }), "/")
+}
+
+func (r Ref) resource() auth.Resource { return auth.OfApp(r.App) }
+
+// List lists the rules of one app or of all apps, each with its last run but without output. A rule that runs on several
+// nodes is listed once for each.
+var List = op.Op[api.AppQuery, []workload.RuleStatus]{
+	ID: "listRules", Route: "GET /api/v1/rules", Summary: "list the rules",
+	Needs: auth.AppsRead, On: op.Filtered[api.AppQuery], ServedBy: op.Leader,
+}
+
+// Get returns a rule with the values that it reads and its last ten runs. Their output requires logs:read. Use "-" as the
+// service of a built-in rule, and as the app of a rule of the cluster.
+var Get = op.Op[Ref, workload.RuleStatus]{
+	ID: "getRule", Route: "GET /api/v1/apps/{app}/rules/{service}/{name}", Summary: "show a rule",
+	Needs: auth.AppsRead, On: Ref.resource, ServedBy: op.Leader,
+}
+
+// Run performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a successful
+// response with an error field.
+var Run = op.Op[Ref, workload.RuleRun]{
+	ID: "runRule", Route: "POST /api/v1/apps/{app}/rules/{service}/{name}/run", Summary: "run a rule",
+	Needs: auth.AppsWrite, On: Ref.resource, ServedBy: op.Leader, Flags: op.Long,
+	Audit: func(r Ref) (string, string) { return "run rule", r.String() },
+}
+
+// stored is the part of a rule's state that outlasts a leader. The zero value has no record.
+type stored struct {
+	// Served is the last due time that was served, in Unix seconds. It applies only to the schedule and zone in Schedule.
+	Served   int64  `json:"served,omitempty"`
+	Schedule string `json:"schedule,omitempty"`
+	// On is the effect of an alert or set rule.
+	On bool `json:"on,omitempty"`
+	// Failure is the first error since the last success.
+	Failure string `json:"failure,omitempty"`
+}
+
+type server struct {
+	*feature.Host
+	table action.Table
+	// rules is keyed by Ref.key, and signals by APP/NAME.
+	rules   *records.Set[stored]
+	signals *records.Set[storedSignal]
+	// leader is nil unless this master leads.
+	leader  atomic.Pointer[leader]
+	changed chan struct{}
+}
+
+// Serve adds the feature to a node.
+func Serve(h *feature.Host) {
+	serve(h)
+}
+
+func serve(h *feature.Host) *server {
+	s := &server{
+		Host: h, changed: make(chan struct{}, 1),
+		rules:   feature.Open[stored](h, records.Kind{Prefix: "rules", Tag: "rule", Noun: "rule", Format: 2}),
+		signals: feature.Open[storedSignal](h, records.Kind{Prefix: "signals", Tag: "signal", Noun: "signal", Format: 2}),
+	}
+	s.table.Do = map[workload.RuleAction]action.Func{
+		workload.DoRestart: s.restart, workload.DoGrow: s.scale, workload.DoShrink: s.scale,
+	}
+	op.Handle(h.Router, List, s.list)
+	op.Handle(h.Router, Get, s.get)
+	op.Handle(h.Router, Run, s.run)
+	op.Handle(h.Router, ListSignals, s.listSignals)
+	op.Handle(h.Router, SetSignal, s.setSignal)
+	h.Add(master.Controller{Lead: s.lead, Wake: s.wake, WakeOn: ^master.AlertsChanged})
+	h.Admit(s.withinLimit)
+	h.Alerts(s.alerts)
+	h.AlertsAfter(time.Minute, s.problems) // the date is often unknown just after a boot
+	return s
+}
+
+func (s *server) wake() { wake.Up(s.changed) }
+
+func (s *server) withinLimit(app workload.App) error {
+	total := app.RuleCount()
+	for _, other := range s.Manager().States() {
+		if other.App.Name != app.Name {
+			total += other.App.RuleCount()
+		}
+	}
+	if app.RuleCount() > 0 && total > workload.MaxClusterRules {
+		return api.Conflictf("the cluster would have %d rules: the limit is %d", total, workload.MaxClusterRules)
+	}
+	return nil
+}
+
+// leading returns the leader's state, after waiting briefly for a term that has just begun.
+func (s *server) leading(ctx context.Context) (*leader, error) {
+	for range 30 {
+		if l := s.leader.Load(); l != nil {
+			return l, nil
+		}
+		wake.Sleep(ctx, 100*time.Millisecond)
+	}
+	return nil, api.Unavailablef("the leader is changing").WithHint("try again in a few seconds")
+}
+
+// statuses returns the rules of the matching apps, sorted by name. The cluster's rules have the app "".
+func (s *server) statuses(ctx context.Context, matches func(app string) bool) ([]workload.RuleStatus, error) {
+	l, err := s.leading(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := l.statuses(matches)
+	slices.SortFunc(all, func(a, b workload.RuleStatus) int {
+		return slices.Compare([]string{a.App, a.Service, a.Name, a.Node}, []string{b.App, b.Service, b.Name, b.Node})
+	})
+	return all, nil
+}
+
+func (s *server) list(ctx context.Context, p auth.Principal, q api.AppQuery) ([]workload.RuleStatus, error) {
+	if _, err := s.Cluster.App(q.App); q.App != "" && p.Sees(q.App) && err != nil {
+		return nil, err
+	}
+	all, err := s.statuses(ctx, func(app string) bool { return p.Sees(app) && (q.App == "" || q.App == app) })
+	for i, r := range all {
+		all[i].Runs = withoutOutput(r.Runs[:min(len(r.Runs), 1)])
+	}
+	return all, err
+}
+
+func withoutOutput(runs []workload.RuleRun) []workload.RuleRun {
+	for i := range runs {
+		runs[i].Output = nil
+	}
+	return runs
+}
+
+// get merges the runs of a rule that runs on several nodes.
+func (s *server) get(ctx context.Context, p auth.Principal, ref Ref) (out workload.RuleStatus, err error) {
+	all, err := s.statuses(ctx, func(app string) bool { return cmp.Or(app, none) == ref.App })
+	all = slices.DeleteFunc(all, func(r workload.RuleStatus) bool { return refOf(r.App, r.Service, r.Name) != ref })
+	if len(all) == 0 {
+		return out, cmp.Or(err, notFound(ref.String()))
+	}
+	out = all[0]
+	for _, r := range all[1:] {
+		out.Node, out.Runs, out.Problem = out.Node+","+r.Node, append(out.Runs, r.Runs...), cmp.Or(out.Problem, r.Problem)
+	}
+	slices.SortStableFunc(out.Runs, func(a, b workload.RuleRun) int { return b.Start.Compare(a.Start) })
+	if out.Runs = out.Runs[:min(len(out.Runs), runsKept)]; auth.Authorize(p, auth.LogsRead, ref.resource()) != nil {
+		out.Runs = withoutOutput(out.Runs)
+	}
+	return out, nil
+}
+
+func notFound(name string) error {
+	return api.NotFoundf("rule %q not found", topology.Shorten(name)).WithHint("run `piccolo rule ls` to list the rules")
+}
+
+func (s *server) run(ctx context.Context, p auth.Principal, ref Ref) (workload.RuleRun, error) {
+	l, err := s.leading(ctx)
+	if err != nil {
+		return workload.RuleRun{}, err
+	}
+	return l.runNow(ctx, p, ref)
+}
