@@ -23,14 +23,13 @@ func (r *Rule) condition(text string, signals map[string]workload.Signal) (*vm.P
 	for name, s := range signals {
 		declared[name] = types.TypeOf(s.Default)
 	}
-	env := types.Map{"signals": declared, "time": types.TypeOf(Time{})}
+	env := map[string]any{"signals": declared, "time": Time{}} // expr cannot compile the fields of a struct inside a types.Map
 	l := language{example: `signals.gear == "park"`}
 	if r.Do.OnNode() {
-		env["node"], env["online"] = types.TypeOf(Host{}), types.Bool
+		env["node"], env["online"] = Host{}, false
 		l.names = fmt.Sprintf("a rule with do: %s runs on a node and can read signals, time, node and online", r.Do)
 	} else {
-		env["service"], env["nodes"] = types.TypeOf(Service{}), types.TypeOf([]Node{})
-		env["apps"], env["instances"] = types.TypeOf([]App{}), types.TypeOf([]Instance{})
+		env["service"], env["nodes"], env["apps"], env["instances"] = Service{}, []Node{}, []App{}, []Instance{}
 		l.names = fmt.Sprintf("a rule with do: %s runs on the leader and can read signals, time, service, nodes, apps and instances", r.Do)
 	}
 	l.options = []expr.Option{expr.Env(env), expr.DisableBuiltin("now")}
@@ -45,7 +44,7 @@ func (r *Rule) condition(text string, signals map[string]workload.Signal) (*vm.P
 
 // noteReads adds the facts that an expression reads to r.reads. Facts must be named literally, so that Step can tell
 // whether they are known.
-func (r *Rule) noteReads(root ast.Node, env types.Map, signals map[string]workload.Signal) error {
+func (r *Rule) noteReads(root ast.Node, env map[string]any, signals map[string]workload.Signal) error {
 	bare := 0 // uses of a record without a field name
 	isRecord := func(name string) bool { return slices.Contains([]string{"signals", "time", "service", "$env"}, name) }
 	ast.Walk(&root, visitor(func(n ast.Node) {
