@@ -2,6 +2,7 @@ package workload
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -28,6 +29,9 @@ type App struct {
 	// Signals holds the values that rules can read, by name. Broker delivers those that have a topic.
 	Signals map[string]Signal `json:"signals,omitempty"`
 	Broker  *Broker           `json:"broker,omitempty"`
+	// StaysLocal keeps an app whose networks are limited to one node, as in the first release, from joining the cluster
+	// network. It is part of a deploy request only, and is never stored.
+	StaysLocal bool `json:"stays_local,omitempty"`
 	// CreatedAt, By (a principal) and Reason ("deploy", "rollback to 3", …) are
 	// set by the masters.
 	CreatedAt time.Time `json:"created_at,omitzero"`
@@ -306,6 +310,19 @@ type AppRecord struct {
 	Turns map[string]int `json:"turns,omitempty"`
 	// Generation counts the changes that the API made to the record.
 	Generation int64 `json:"generation,omitempty"`
+}
+
+// Stops reports whether a service is stopped, either individually or with its app.
+func (r AppRecord) Stops(service string) bool {
+	return r.Stopped || slices.Contains(r.StoppedServices, service)
+}
+
+// Expect returns an error unless revision is 0 or the desired revision.
+func (r AppRecord) Expect(revision int) error {
+	if revision == 0 || revision == r.Revision {
+		return nil
+	}
+	return fmt.Errorf("%w: revision %d is no longer current: load the app's file again and repeat the edit", topology.ErrTransition, revision)
 }
 
 // TakeBack resets the record to the running revision after an automatic rollback, so that starting or restarting the

@@ -37,7 +37,7 @@ func (p *project) beside() {
 				reached = append(reached, name)
 			}
 		}
-		if single {
+		if single && p.settings(s.Name)["beside"] == nil {
 			s.Placement.Beside = reached
 		}
 		p.noteHostGateway(*s)

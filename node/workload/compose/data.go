@@ -116,6 +116,28 @@ func (s *service) mirrors(m workload.Mount) bool {
 	return s.settings(s.out.Name)["copies"] != nil && !m.ReadOnly && !onEveryBoard(m.Source) && inProject && (err != nil || info.IsDir())
 }
 
+// pathExtensions reads the top-level x-piccolo.paths, which holds the protectionKeys of bind mounts by host path.
+func (p *project) pathExtensions(value any) {
+	all, ok := value.(map[string]any)
+	if !ok {
+		p.fail("must be a mapping", "write paths: {/srv/data: {copies: 1}}, for example", extension, "paths")
+	}
+	p.paths = map[string]map[string]any{}
+	for path, value := range all {
+		mounted := slices.ContainsFunc(p.app.Data(), func(d workload.Data) bool { return d.Path == path && path != "" })
+		if p.paths[path], ok = value.(map[string]any); !ok || !mounted {
+			p.fail("must be an absolute path that a service writes to, with keys such as copies", "", extension, "paths", path)
+		}
+		for key, value := range p.paths[path] {
+			if !slices.Contains(protectionKeys, key) {
+				p.fail("unknown key: use copies, max_loss, size, history or backup", "", extension, "paths", path, key)
+			} else if err := protect(&workload.Protection{}, key, value); err != nil {
+				p.fail(err.Error(), "", extension, "paths", path, key)
+			}
+		}
+	}
+}
+
 // protections sets the app's Protections. A volume's own keys take precedence over those of its services.
 func (p *project) protections() {
 	all := p.app.Data()
@@ -123,9 +145,13 @@ func (p *project) protections() {
 	for _, d := range all {
 		keys := map[string]setting{}
 		own, _ := p.compose.Volumes[d.Source()].Extensions[extension].(map[string]any)
+		at := []string{"volumes", d.Name, extension}
+		if d.Path != "" {
+			own, at = p.paths[d.Path], []string{extension, "paths", d.Path}
+		}
 		for _, key := range protectionKeys {
 			if value, ok := own[key]; ok {
-				keys[key] = setting{value, []string{"volumes", d.Name, extension, key}}
+				keys[key] = setting{value, append(at[:3:3], key)}
 			}
 			for _, name := range d.Services {
 				value, ok := p.settings(name)[key]

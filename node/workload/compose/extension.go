@@ -51,6 +51,12 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "pin":
 		s.out.Placement.Node = text
 		return s.must(text != "", "must be a node name or ID", key)
+	case "beside":
+		list, ok := value.([]any)
+		for _, name := range list {
+			s.out.Placement.Beside = append(s.out.Placement.Beside, s.names[fmt.Sprint(name)])
+		}
+		return s.must(ok && !slices.Contains(s.out.Placement.Beside, ""), "must be a list of the app's services", key)
 	case "site":
 		s.out.Placement.Constraints = append(s.out.Placement.Constraints, workload.Constraint{Key: workload.SiteConstraint, Value: text})
 		return s.must(text != "" && topology.ValidateLabel(topology.SiteLabel, text) == nil, "must be a site name (letters, digits, '.', '_' and '-')", key)
@@ -245,6 +251,12 @@ func (p *project) appExtension() {
 			p.broker(value)
 		case "signals":
 			p.signals(value)
+		case "paths":
+			p.pathExtensions(value)
+		case "stay_local":
+			if p.app.StaysLocal, ok = boolean(value); !ok {
+				err = errors.New("must be true or false")
+			}
 		default:
 			p.fail("is unknown, or must be set on a service or volume", valid, extension, key)
 		}

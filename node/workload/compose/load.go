@@ -125,6 +125,8 @@ type project struct {
 	uploaded map[string]string
 	// mirrored holds the host paths that the copies key of a service covers.
 	mirrored map[string]bool
+	// paths holds x-piccolo.paths.
+	paths    map[string]map[string]any
 	keep     func(app, service string) Home
 	dirs     []string
 	buildAll bool

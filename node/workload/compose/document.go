@@ -1,0 +1,150 @@
+package compose
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"go.yaml.in/yaml/v4"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// doc is a mapping of a Compose file. It omits zero and empty values, unless they are behind a pointer.
+type doc map[string]any
+
+// render returns the YAML text of a file's sections.
+func render(sections []doc) (string, error) {
+	var out strings.Builder
+	for _, section := range sections {
+		n := nodeOf(reflect.ValueOf(section), true)
+		if n == nil {
+			continue
+		}
+		e := yaml.NewEncoder(&out)
+		e.SetIndent(2)
+		n.Style = 0
+		if err := e.Encode(n); err != nil {
+			return "", err
+		}
+		if err := e.Close(); err != nil {
+			return "", err
+		}
+	}
+	return escapeInvisible(out.String()), nil
+}
+
+// escapeInvisible escapes the format characters that the encoder leaves in quoted strings, since a terminal or browser
+// would not show them.
+func escapeInvisible(text string) string {
+	var out strings.Builder
+	for _, r := range text {
+		if unicode.Is(unicode.Cf, r) {
+			fmt.Fprintf(&out, `\U%08X`, r)
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
+}
+
+// nodeOf converts a value to YAML. Structs use the keys of their JSON form. If the value is optional and empty, nodeOf
+// returns nil.
+func nodeOf(v reflect.Value, optional bool) *yaml.Node {
+	if v.Kind() == reflect.Interface {
+		v = v.Elem()
+	}
+	if !v.IsValid() || optional && v.IsZero() {
+		return nil
+	}
+	n := &yaml.Node{Kind: yaml.MappingNode}
+	add := func(key string, value *yaml.Node) {
+		if value != nil {
+			n.Content = append(n.Content, textNode(key), value)
+		}
+	}
+	switch v.Kind() {
+	case reflect.Pointer:
+		return nodeOf(v.Elem(), false)
+	case reflect.Map:
+		keys := v.MapKeys()
+		slices.SortFunc(keys, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })
+		for _, key := range keys {
+			add(key.String(), nodeOf(v.MapIndex(key), v.Type() == reflect.TypeFor[doc]()))
+		}
+	case reflect.Struct:
+		for f, value := range v.Fields() {
+			key, _, omit := strings.Cut(f.Tag.Get("json"), ",omit")
+			add(key, nodeOf(value, omit))
+		}
+	case reflect.Slice:
+		n.Kind, n.Style = yaml.SequenceNode, yaml.FlowStyle
+		for _, element := range v.Seq2() {
+			item := nodeOf(element, false)
+			if n.Content = append(n.Content, item); item.Kind != yaml.ScalarNode {
+				n.Style, item.Style = 0, yaml.FlowStyle
+			}
+		}
+	case reflect.String:
+		return textNode(strings.ReplaceAll(v.String(), "$", "$$"))
+	default:
+		if d, ok := reflect.TypeAssert[topology.Duration](v); ok {
+			return textNode(time.Duration(d).String())
+		}
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: fmt.Sprint(v)}
+	}
+	return only(!optional || len(n.Content) > 0, n)
+}
+
+// textNode returns a string that is written on one line, without control characters.
+func textNode(text string) *yaml.Node {
+	special := strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) ||
+		slices.Contains([]string{"y", "n", "yes", "no", "on", "off"}, strings.ToLower(text)) // booleans in YAML 1.1
+	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text, Style: only(special, yaml.DoubleQuotedStyle)}
+}
+
+// Diff returns the values that differ between the results of Export for two apps, sorted by key.
+func Diff(from, to workload.App) []workload.Difference {
+	tree := func(app workload.App) *yaml.Node {
+		all := doc{}
+		for _, section := range describe(app) {
+			maps.Copy(all, section)
+		}
+		all["secrets"], all["configs"] = nil, nil // they only repeat the names in the services
+		return nodeOf(reflect.ValueOf(all), false)
+	}
+	return append([]workload.Difference{}, differences("", tree(from), tree(to))...)
+}
+
+// differences compares two nodes, either of which may be nil.
+func differences(path string, a, b *yaml.Node) (out []workload.Difference) {
+	children := map[string][2]*yaml.Node{}
+	for side, n := range []*yaml.Node{a, b} {
+		for i := 0; n != nil && n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {
+			pair := children[n.Content[i].Value]
+			pair[side] = n.Content[i+1]
+			children[n.Content[i].Value] = pair
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(children)) {
+		out = append(out, differences(path+"."+key, children[key][0], children[key][1])...)
+	}
+	if from, to := oneLine(only(len(children) == 0, a)), oneLine(only(len(children) == 0, b)); from != to {
+		out = append(out, workload.Difference{Key: path[1:], From: from, To: to})
+	}
+	return out
+}
+
+func oneLine(n *yaml.Node) string {
+	if n == nil {
+		return ""
+	}
+	n.Style |= yaml.FlowStyle
+	text, _ := yaml.Marshal(n) // nodeOf returns only valid nodes
+	return strings.TrimSpace(string(text))
+}
