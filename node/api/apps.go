@@ -49,6 +49,12 @@ type Work interface {
 	// TryApp returns what PutApp would do if the files in changes, such as "config NAME", had new content. It also
 	// returns the secrets and configs that would be missing.
 	TryApp(app workload.App, changes []string) (placement.Schedule, []string, error)
+	// Running returns an app's desired revision or, after an automatic rollback, the restored one.
+	Running(name string) (workload.App, error)
+	// Pinned adds the known image digests to an app, as a deploy does. AsWritten returns an app whose deploy results in
+	// the given revision.
+	Pinned(app workload.App) workload.App
+	AsWritten(revision workload.App) workload.App
 }
 
 // AppDetail is an app with its desired revision and its instances.
@@ -77,6 +83,8 @@ type Deployment struct {
 	Missing []string                  `json:"missing,omitempty"`
 	Moves   []placement.Move          `json:"moves,omitempty"`
 	Pending []workload.InstanceStatus `json:"pending,omitempty"`
+	// Diff lists the values of an existing app that a dry run would change.
+	Diff []workload.Difference `json:"diff,omitempty"`
 	// Node is set if root on a sub changed only that sub's instances, which Instances lists.
 	Node      string                    `json:"node,omitempty"`
 	Instances []workload.InstanceStatus `json:"instances,omitempty"`
@@ -167,6 +175,8 @@ type DeployRequest struct {
 	Name string `path:"app"`
 	// DryRun only returns what would start, stop and move.
 	DryRun bool `query:"dry_run"`
+	// IfRevision, unless it is 0, refuses the deploy if the app's desired revision is another one.
+	IfRevision int `query:"if_revision"`
 	// Changes lists the files that a dry run assumes to have new content, such as "config shop_nginx".
 	Changes []string     `query:"changes"`
 	App     workload.App `body:"json"`
@@ -188,9 +198,9 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 		return Deployment{}, err
 	}
 	if r.DryRun {
-		return s.tryDeploy(ctx, app, r.Changes)
+		return s.tryDeploy(ctx, p, app, r)
 	}
-	app.Parent = r.parent
+	app.Parent, app.Revision = r.parent, r.IfRevision
 	app, notes := s.AppRecords.Adapt(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app))
 	app, changed, err := s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
@@ -262,10 +272,14 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 	return notes
 }
 
-// tryDeploy is a dry run. It assumes that the files in changes have new content.
-func (s *Service) tryDeploy(ctx context.Context, app workload.App, changes []string) (Deployment, error) {
+// tryDeploy is a dry run. It assumes that the files in r.Changes have new content.
+func (s *Service) tryDeploy(ctx context.Context, p auth.Principal, app workload.App, r DeployRequest) (Deployment, error) {
 	if err := s.fresh(ctx); err != nil {
 		return Deployment{}, err
+	}
+	record, _, _ := s.AppRecords.App(app.Name) // a new app has revision 0
+	if err := record.Expect(r.IfRevision); err != nil {
+		return Deployment{}, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	s.trying.Lock()
 	defer s.trying.Unlock()
@@ -273,13 +287,14 @@ func (s *Service) tryDeploy(ctx context.Context, app workload.App, changes []str
 		return Deployment{}, Classify(err)
 	}
 	app, notes := s.AppRecords.Adapt(app)
-	tried, missing, err := s.AppStatus.TryApp(app, changes)
+	tried, missing, err := s.AppStatus.TryApp(app, r.Changes)
 	if err != nil {
 		return Deployment{}, Classify(err)
 	}
+	diff := s.changesOf(p, app)
 	return Deployment{
-		App: app.Name, DryRun: true, Changes: changes, Missing: missing, Moves: tried.Moves, Pending: tried.Pending,
-		Changed: len(tried.Moves)+len(changes) > 0, Notes: slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app)),
+		App: app.Name, DryRun: true, Changes: r.Changes, Missing: missing, Moves: tried.Moves, Pending: tried.Pending, Diff: diff,
+		Changed: len(tried.Moves)+len(r.Changes)+len(diff) > 0, Notes: slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app)),
 	}, nil
 }
 
@@ -419,7 +434,7 @@ func scale(app *workload.App, service string, n int) error {
 	i := slices.IndexFunc(app.Services, func(have workload.Service) bool { return have.Name == service })
 	switch {
 	case i < 0:
-		return NotFoundf("app %s has no service %q", app.Name, topology.Shorten(service)).WithHint("run `piccolo app show %s` to list the services", app.Name)
+		return noService(app.Name, service)
 	case app.Services[i].Mode == workload.ModeGlobal:
 		return Invalidf("cannot scale %s/%s: a global service runs once on each node that matches its constraints", app.Name, service)
 	case app.Services[i].ScaledByRules():
@@ -445,23 +460,37 @@ func (s *Service) removeApp(ctx context.Context, p auth.Principal, name string) 
 	return noApp(name, s.AppRecords.RemoveApp(ctx, name))
 }
 
-// StopApp stops an app's containers without removing them.
-var StopApp = op.Op[string, Deployment]{
-	ID: "stopApp", Route: "POST /api/v1/apps/{app}/stop", Summary: "stop an app",
-	Needs: auth.AppsWrite, On: auth.OfApp, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
-	Audit: func(name string) (string, string) { return "stop", name },
+// StopRequest is a request to stop an app or some of its services.
+type StopRequest struct {
+	App string `path:"app"`
+	// Services lists the services to stop. Empty means the whole app.
+	Services []string `query:"service"`
 }
 
-func (s *Service) stopApp(ctx context.Context, p auth.Principal, name string) (Deployment, error) {
+// StopApp stops an app's containers without removing them.
+var StopApp = op.Op[StopRequest, Deployment]{
+	ID: "stopApp", Route: "POST /api/v1/apps/{app}/stop", Summary: "stop an app",
+	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
+	On:    func(r StopRequest) auth.Resource { return auth.OfApp(r.App) },
+	Audit: func(r StopRequest) (string, string) { return withServices("stop", r.Services), r.App },
+}
+
+func withServices(operation string, services []string) string {
+	return strings.Join(append([]string{operation}, services...), " ")
+}
+
+func (s *Service) stopApp(ctx context.Context, p auth.Principal, r StopRequest) (Deployment, error) {
 	if s.actsLocally(p) {
-		return s.actLocally(ctx, p, name, nil, workload.LocalStop)
+		return s.actLocally(ctx, p, r.App, r.Services, workload.LocalStop)
 	}
-	return s.setStopped(ctx, name, true)
+	return s.setStopped(ctx, r.App, r.Services, true)
 }
 
 // StartRequest is a request to start a stopped app.
 type StartRequest struct {
 	App string `path:"app"`
+	// Services lists the services to start. Empty means all services.
+	Services []string `query:"service"`
 	// Empty starts the app even without the data that it had on removed nodes.
 	Empty bool `query:"empty"`
 }
@@ -475,18 +504,20 @@ var StartApp = op.Op[StartRequest, Deployment]{
 		if r.Empty {
 			return "start without its data", r.App
 		}
-		return "start", r.App
+		return withServices("start", r.Services), r.App
 	},
 }
 
 func (s *Service) startApp(ctx context.Context, p auth.Principal, r StartRequest) (d Deployment, err error) {
 	switch {
+	case r.Empty && len(r.Services) > 0:
+		return d, Invalidf("start %s: only a whole app can start without its data", r.App).WithHint("omit the services")
 	case s.actsLocally(p) && r.Empty:
 		return d, s.refusal(auth.AppsWrite)
 	case s.actsLocally(p):
-		return s.actLocally(ctx, p, r.App, nil, workload.LocalStart)
+		return s.actLocally(ctx, p, r.App, r.Services, workload.LocalStart)
 	case !r.Empty:
-		return s.setStopped(ctx, r.App, false)
+		return s.setStopped(ctx, r.App, r.Services, false)
 	}
 	if _, _, err := s.AppRecords.App(r.App); err != nil {
 		return d, noApp(r.App, err)
@@ -495,19 +526,38 @@ func (s *Service) startApp(ctx context.Context, p auth.Principal, r StartRequest
 	if err != nil {
 		return d, err
 	}
-	d, err = s.setStopped(ctx, r.App, false)
+	d, err = s.setStopped(ctx, r.App, nil, false)
 	d.Changed = d.Changed || missed
 	return d, err
 }
 
-func (s *Service) setStopped(ctx context.Context, name string, stop bool) (Deployment, error) {
-	return s.edit(ctx, name, func(r *workload.AppRecord, rollout workload.Rollout, _ workload.App) error {
+// setStopped stops or starts the given services, or the whole app if there are none.
+func (s *Service) setStopped(ctx context.Context, name string, services []string, stop bool) (Deployment, error) {
+	return s.edit(ctx, name, func(r *workload.AppRecord, rollout workload.Rollout, app workload.App) error {
+		if rollout.WentBack(*r) {
+			app, _ = revisionOf(name, s.AppRecords.Revisions(name), rollout.Good) // a missing revision has no services
+		}
+		if i := slices.IndexFunc(services, func(service string) bool { return app.Service(service) == nil }); i >= 0 {
+			return noService(name, services[i])
+		}
 		if r.Stopped && !stop {
 			r.TakeBack(rollout)
 		}
-		r.Stopped = stop
+		var stopped []string
+		for _, have := range app.Services {
+			if named := slices.Contains(services, have.Name); named && stop || !named && len(services) > 0 && r.Stops(have.Name) {
+				stopped = append(stopped, have.Name)
+			}
+		}
+		if r.Stopped, r.StoppedServices = stop && (r.Stopped || len(services) == 0), stopped; r.Stopped {
+			r.StoppedServices = nil
+		}
 		return nil
 	})
+}
+
+func noService(app, service string) error {
+	return NotFoundf("app %s has no service %q", app, topology.Shorten(service)).WithHint("run `piccolo app show %s` to list the services", app)
 }
 
 // RestartRequest selects services of an app.
@@ -522,10 +572,8 @@ type RestartRequest struct {
 var RestartApp = op.Op[RestartRequest, Deployment]{
 	ID: "restartApp", Route: "POST /api/v1/apps/{app}/restart", Summary: "restart services",
 	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
-	On: func(r RestartRequest) auth.Resource { return auth.OfApp(r.App) },
-	Audit: func(r RestartRequest) (string, string) {
-		return strings.Join(append([]string{"restart"}, r.Services...), " "), r.App
-	},
+	On:    func(r RestartRequest) auth.Resource { return auth.OfApp(r.App) },
+	Audit: func(r RestartRequest) (string, string) { return withServices("restart", r.Services), r.App },
 	Check: func(r RestartRequest) error {
 		if len(r.Services) > workload.MaxServices {
 			return tooManyServices("restart", r.App, len(r.Services))
@@ -558,11 +606,12 @@ func (s *Service) restartApp(ctx context.Context, p auth.Principal, req RestartR
 		maps.Copy(turns, r.Turns)
 		for _, w := range wanted {
 			if app.Service(w) == nil {
-				return NotFoundf("app %s has no service %q", name, topology.Shorten(w)).WithHint("run `piccolo app show %s` to list the services", name)
+				return noService(name, w)
 			}
 			turns[w] = max(turns[w], failed[w]) + 1
 		}
 		r.Turns, r.Stopped = turns, false
+		r.StoppedServices = slices.DeleteFunc(slices.Clone(r.StoppedServices), func(s string) bool { return slices.Contains(wanted, s) })
 		return nil
 	})
 }
@@ -600,6 +649,8 @@ func (s *Service) serveApps() {
 	op.Handle(s.Router, ListInstances, s.listInstances)
 	op.Handle(s.Router, ListVolumes, s.listVolumes)
 	op.Handle(s.Router, ListRevisions, s.listRevisions)
+	op.Handle(s.Router, GetAppConfig, s.getAppConfig)
+	op.Handle(s.Router, DiffApp, s.diffApp)
 	op.Handle(s.Router, DeployApp, s.deployApp)
 	op.Handle(s.Router, RollBackApp, s.rollBackApp)
 	op.Handle(s.Router, ScaleApp, s.scaleApp)

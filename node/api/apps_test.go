@@ -77,7 +77,7 @@ func TestRestartAfterARollback(t *testing.T) {
 		t.Errorf("started: %+v, %v", d.record, err)
 	}
 	d, s = apps()
-	if _, err := api.StopApp.Run(t.Context(), s.Router, admin, "shop"); err != nil || d.record.Revision != 2 || !d.record.Stopped {
+	if _, err := api.StopApp.Run(t.Context(), s.Router, admin, api.StopRequest{App: "shop"}); err != nil || d.record.Revision != 2 || !d.record.Stopped {
 		t.Errorf("stopped: %+v, %v", d.record, err)
 	}
 }

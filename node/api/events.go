@@ -32,6 +32,8 @@ type EventQuery struct {
 	Since time.Time `query:"since"`
 	// Node is a node name or ID, or empty for all nodes.
 	Node string `query:"node"`
+	// App selects the events of one app, among the newest 1000.
+	App string `query:"app"`
 }
 
 // EventsRequest is an EventQuery with the live log that supplements the stored history.
@@ -59,8 +61,12 @@ func (s *Service) listEvents(ctx context.Context, p auth.Principal, q EventsRequ
 	}
 	var out []Event
 	if s.EventHistory != nil {
+		limit := q.Limit
+		if q.App != "" {
+			limit = MaxEvents
+		}
 		var err error
-		if out, err = s.EventHistory.Past(ctx, q.Node, q.Since, q.Limit); err != nil {
+		if out, err = s.EventHistory.Past(ctx, q.Node, q.Since, limit); err != nil {
 			return nil, err
 		}
 	}
@@ -74,9 +80,17 @@ func (s *Service) listEvents(ctx context.Context, p auth.Principal, q EventsRequ
 			out = append(out, e)
 		}
 	}
-	out = visible(p, out, seeEvent)
+	out = slices.DeleteFunc(visible(p, out, seeEvent), func(e Event) bool { return q.App != "" && e.App() != q.App })
 	slices.SortStableFunc(out, func(a, b Event) int { return a.At.Compare(b.At) })
 	return out[max(0, len(out)-q.Limit):], nil
+}
+
+// App returns the name of the app that the event is about, or "".
+func (e Event) App() string {
+	if words := strings.Fields(e.Message); e.Kind == "App" && len(words) > 2 { // app NAME: …, or app NAME said: LINE
+		return strings.TrimSuffix(words[1], ":")
+	}
+	return e.Data["app"]
 }
 
 // sameEvent is the maximum difference between two masters' timestamps for the same event.

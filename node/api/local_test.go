@@ -25,10 +25,10 @@ func TestLocalAct(t *testing.T) {
 	s := newService(t, newFake(), false)
 	s.LocalWork = unkeeping{}
 	root := auth.Local("n-sub", topology.RoleSub)
-	if d, err := api.StopApp.Run(t.Context(), s.Router, root, "shop"); err != nil || !d.Changed || d.Unkept != "no space left on device" {
+	if d, err := api.StopApp.Run(t.Context(), s.Router, root, api.StopRequest{App: "shop"}); err != nil || !d.Changed || d.Unkept != "no space left on device" {
 		t.Errorf("%+v, %v", d, err)
 	}
-	_, err := api.StopApp.Run(t.Context(), s.Router, root, "farm")
+	_, err := api.StopApp.Run(t.Context(), s.Router, root, api.StopRequest{App: "farm"})
 	if e := api.Classify(err); e == nil || e.Kind != api.KindNotFound || !strings.Contains(e.Hint, "piccolo app ls") {
 		t.Errorf("%+v", e)
 	}

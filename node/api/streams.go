@@ -96,6 +96,25 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 	return s.open(ctx, n, request)
 }
 
+// Enter returns a running container of a service if p may run commands in it, and writes the audit entry of an
+// operation with the op.HandlerAudits flag. slot is a number, a node name, or empty for the lowest running slot.
+func (v View) Enter(ctx context.Context, p auth.Principal, app, service, slot, operation, resource string) (c workload.Container, err error) {
+	e := v.s.entry(ctx, p, auth.ContainersExec, operation, resource)
+	e.App = topology.Shorten(app)
+	defer func() { v.s.record(p, e, err) }()
+	for _, i := range v.Instances(app) {
+		if i.App != app || i.Service != service || !i.State.Runs() || slot != "" && slot != i.Slot && slot != i.NodeName {
+			continue
+		}
+		if c, ok := v.s.container(i.Node, i.Container); ok {
+			c.Node = i.Node
+			return c, v.s.mayEnter(ctx, p, i.Node, c)
+		}
+	}
+	return c, NotFoundf("no running container of %.200q found", strings.TrimSuffix(app+"/"+service+"/"+slot, "/")).
+		WithHint("run `piccolo ps` to list the running containers")
+}
+
 // Terminal is a command to run in a container with a terminal.
 type Terminal struct {
 	Node      string `path:"id"`

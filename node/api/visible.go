@@ -125,11 +125,9 @@ func seeClusterApp(p auth.Principal, a *workload.ClusterAppStatus) bool {
 }
 
 func seeEvent(p auth.Principal, e *Event) bool {
-	app := e.Data["app"]
-	if words := strings.Fields(e.Message); e.Kind == "App" && len(words) > 2 { // app NAME: …, or app NAME said: LINE
-		if app = strings.TrimSuffix(words[1], ":"); words[2] == "said:" && !may(p, auth.LogsRead) {
-			return false
-		}
+	app := e.App()
+	if words := strings.Fields(e.Message); e.Kind == "App" && len(words) > 2 && words[2] == "said:" && !may(p, auth.LogsRead) {
+		return false
 	}
 	e.Message = seeReason(p, e.Message)
 	return e.Kind != "Audit" && (p.Sees(app) || slices.Contains([]string{"NodeStatus", "NodeRemoved"}, e.Kind))

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -16,7 +15,6 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 func (a *app) appCommands() []command {
@@ -34,7 +32,21 @@ func (a *app) appCommands() []command {
 		flags:    []ucli.Flag{staleFlag()},
 		run:      a.showApp,
 	}, {
-		path: "app history", args: "APP", usage: "list the revisions of an app, newest first",
+		path: "app config", args: "APP [REVISION]", usage: "print an app as a Compose file",
+		help: "Deploying the output changes nothing. It has the values of environment variables, but only the names of secrets " +
+			"and configs. REVISION defaults to the running one.",
+		examples: []string{"piccolo app config shop > shop.yaml", "piccolo app config shop 3"},
+		run:      showPage(a, appConfig, func(w io.Writer, c api.AppConfig) { fmt.Fprint(w, sanitizeLines(c.Compose)) }),
+	}, {
+		path: "app diff", args: "APP [FROM] [TO]", usage: "show the values that differ between two revisions",
+		help:     "TO defaults to the current revision, and FROM to the revision before it.",
+		examples: []string{"piccolo app diff shop", "piccolo app diff shop 3 5"},
+		run: showPage(a, appDiff, func(w io.Writer, d api.AppDiff) {
+			fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n", sanitize(d.App), d.From, d.To, len(d.Changes))
+			a.diffLines(w, d.Changes)
+		}),
+	}, {
+		path: "app history", args: "APP", usage: "list the revisions of an app and what each changed, newest first",
 		examples: []string{"piccolo app history shop", "piccolo app history shop -o wide"},
 		run:      showPage(a, revisionsOf, a.historyPage),
 	}}
@@ -74,16 +86,17 @@ func (a *app) appChangeCommands() []command {
 			return a.request(c, []string{"APP", "[SERVICE…]"}, a.appChange(restartApp))
 		},
 	}, {
-		path: "app stop", args: "APP", usage: "stop an app and keep its containers",
-		help: "On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run " +
+		path: "app stop", args: "APP [SERVICE…]", usage: "stop an app or some services, and keep the containers",
+		help: "The next deploy starts them again.\n" +
+			"On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run " +
 			"`piccolo app start` there or the masters' plan applies again.",
-		examples: []string{"piccolo app stop shop"},
+		examples: []string{"piccolo app stop shop", "piccolo app stop shop worker"},
 		run:      a.stopApp,
 	}, {
-		path: "app start", args: "APP", usage: "start a stopped app",
+		path: "app start", args: "APP [SERVICE…]", usage: "start a stopped app, or some services",
 		help: "On a sub, starts only the containers that were stopped locally. With --empty, instances that are waiting for data " +
 			"on a removed node start without that data.",
-		examples: []string{"piccolo app start shop", "piccolo app start shop --empty"},
+		examples: []string{"piccolo app start shop", "piccolo app start shop worker", "piccolo app start shop --empty"},
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
 		run:      a.appChange(startApp),
 	}, {
@@ -116,12 +129,14 @@ func (a *app) showApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 }
 
 func (a *app) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
-	d, err := conn.StopApp(c.Context, arg[0])
+	d, err := api.StopApp.Call(c.Context, conn, api.StopRequest{App: arg[0], Services: arg[1:]})
 	switch {
 	case err != nil:
 		return err
 	case d.Node != "":
 		return a.changedLocally(d)
+	case len(arg) > 1:
+		return a.printLine(d, "Stopping %s of app %s. Run `piccolo app start %[2]s %[1]s` to undo this.\n", strings.Join(arg[1:], " "), d.App)
 	}
 	return a.printLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", d.App)
 }
@@ -140,6 +155,11 @@ func (a *app) appPage(w io.Writer, d api.AppDetail) {
 	}
 	for _, line := range d.Log {
 		fmt.Fprintf(w, "    %s\n", sanitize(line))
+	}
+	for _, s := range d.Services {
+		if s.Stopped {
+			fmt.Fprintf(w, "  %s is stopped; run `piccolo app start %s %[1]s` to start it\n", sanitize(s.Name), sanitize(d.Name))
+		}
 	}
 	a.instanceTable(d.Instances).write(w)
 	a.endpointLines(w, d.Endpoints)
@@ -197,10 +217,9 @@ func scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment,
 }
 
 func (a *app) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
-	revision, err := strconv.Atoi(arg[1])
-	if arg[1] != "" && (err != nil || revision < 1) {
-		return api.Deployment{}, api.Invalidf("invalid revision %q: run `piccolo app history %s` to list the revisions",
-			topology.Shorten(arg[1]), topology.Shorten(arg[0]))
+	revision, err := revisionArg(arg, 1)
+	if err != nil {
+		return api.Deployment{}, err
 	}
 	if !c.Bool("with-data") {
 		return conn.RollBack(c.Context, arg[0], revision)
@@ -214,10 +233,7 @@ func (a *app) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api
 }
 
 func startApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
-	if c.Bool("empty") {
-		return conn.StartEmpty(c.Context, arg[0])
-	}
-	return conn.StartApp(c.Context, arg[0])
+	return api.StartApp.Call(c.Context, conn, api.StartRequest{App: arg[0], Services: arg[1:], Empty: c.Bool("empty")})
 }
 
 func restartApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
@@ -294,33 +310,6 @@ func (a *app) ownInstances(c *ucli.Context, conn *client.HTTP, app string, refus
 		g.rows[n] = append([]string{sanitize(i.App)}, g.rows[n]...)
 	}
 	return a.print(answer.Value, func(w io.Writer) { g.write(w) })
-}
-
-func revisionsOf(c *ucli.Context, conn *client.HTTP, arg []string) ([]workload.App, error) {
-	answer, err := conn.Revisions(c.Context, arg[0])
-	return answer.Value, err
-}
-
-func (a *app) historyPage(w io.Writer, revisions []workload.App) {
-	g := &grid{app: a, head: []string{"REVISION", "AGE", "BY", "REASON", "IMAGES"}}
-	for _, r := range revisions {
-		var images []string
-		for _, s := range r.Services {
-			image := s.Spec.Image
-			if !a.wide() {
-				image, _, _ = strings.Cut(image[strings.LastIndexByte(image, '/')+1:], "@")
-			}
-			if !slices.Contains(images, image) {
-				images = append(images, image)
-			}
-		}
-		reason, list := r.Reason, strings.Join(images, ", ")
-		if !a.wide() {
-			reason, list = clipText(reason, 40), clipText(list, 60)
-		}
-		g.addValues(r.Revision, op.Age(r.CreatedAt), r.By, reason, list)
-	}
-	g.write(w)
 }
 
 // changedLocally prints the result of a change that affected only this node's instances.

@@ -41,7 +41,7 @@ func (a *app) deployCommand() command {
 			&ucli.StringFlag{Name: "pull", Usage: "image pull `POLICY`: never, missing or always (resolves tags in the registry again)", DefaultText: "the file's pull_policy, or missing"},
 			&ucli.BoolFlag{Name: "build", Usage: "also build services that have an image name in the file"},
 			&ucli.BoolFlag{Name: "push", Usage: "push locally built images to the cluster first"},
-			&ucli.BoolFlag{Name: "dry-run", Usage: "show what would start, stop and move without changing anything"},
+			&ucli.BoolFlag{Name: "dry-run", Usage: "show the changed values and what would start, stop and move, without deploying"},
 			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the app is running"},
 			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
@@ -309,7 +309,11 @@ func scaleArgs(words []string) (map[string]int, error) {
 func servicesCell(st workload.AppStatus) string {
 	var cells []string
 	for _, s := range st.Services {
-		cells = append(cells, fmt.Sprintf("%s %d/%d", s.Name, s.Good, s.Wanted))
+		count := fmt.Sprintf("%d/%d", s.Good, s.Wanted)
+		if s.Stopped {
+			count = "stopped"
+		}
+		cells = append(cells, s.Name+" "+count)
 	}
 	slices.Sort(cells)
 	return strings.Join(cells, ", ")
@@ -333,14 +337,14 @@ func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, fi
 		return err
 	}
 	a.warnings(d.Notes)
-	if err := a.print(d, func(w io.Writer) { dryRunPage(w, g, d) }); err != nil || len(d.Missing) == 0 {
+	if err := a.print(d, func(w io.Writer) { a.dryRunPage(w, g, d) }); err != nil || len(d.Missing) == 0 {
 		return err
 	}
 	return api.Invalidf("%s", workload.NotThere(sanitize(d.App), d.Missing))
 }
 
 // dryRunPage appends the instance changes to g, which already lists the changed secrets and configs, and writes it.
-func dryRunPage(w io.Writer, g *grid, d api.Deployment) {
+func (a *app) dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 	if !d.Changed && len(d.Pending) == 0 {
 		fmt.Fprintf(w, "App %s is up to date: nothing would change.\n", sanitize(d.App))
 		return
@@ -359,6 +363,10 @@ func dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 	}
 	for _, p := range d.Pending {
 		g.add("waits", p.ID, "-", "-", p.Reason)
+	}
+	if a.diffLines(w, d.Diff); len(g.rows) == 0 {
+		fmt.Fprintln(w, "No container would change.")
+		return
 	}
 	g.write(w)
 }

@@ -22,15 +22,16 @@ func (a *app) eventsCommand() command {
 		help: "A master shows the events of all nodes in chronological order, including those recorded while a node was offline. " +
 			"A sub shows only its own events.\nA ~ after a time means that the node's clock was not reliable; the time shown is " +
 			"the earliest possible.\nWith -o json and --follow, prints one JSON object per line.",
-		examples: []string{"piccolo events", "piccolo events -f", "piccolo events --limit 20", "piccolo events --since 3h --node roof"},
+		examples: []string{"piccolo events", "piccolo events -f", "piccolo events --app shop --limit 20", "piccolo events --since 3h --node roof"},
 		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new events until Ctrl-C"},
 			&ucli.IntFlag{Name: "limit", Usage: "show the newest `N` events; 0 for the maximum (1000)", Value: 100},
 			&ucli.StringFlag{Name: "since", Usage: "show events since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
 			&ucli.StringFlag{Name: "node", Usage: "show only events of `NODE` (name or ID)"},
+			&ucli.StringFlag{Name: "app", Usage: "show only events of `APP`"},
 		},
 		local: func(c *ucli.Context) error {
-			q := api.EventQuery{Limit: c.Int("limit"), Node: c.String("node")}
+			q := api.EventQuery{Limit: c.Int("limit"), Node: c.String("node"), App: c.String("app")}
 			if q.Limit < 0 || q.Limit > api.MaxEvents {
 				return api.Invalidf("flag --limit: %d is out of range: must be between 0 and %d", q.Limit, api.MaxEvents)
 			}
@@ -69,6 +70,9 @@ func listEvents(ctx context.Context, conn *client.HTTP, q *api.EventQuery) (clie
 	list, err := conn.Events(ctx, *q)
 	if err == nil && len(list.Value) == 0 { // an unknown node is not an error if it has events: it was removed
 		err = unknown
+	}
+	if err == nil && len(list.Value) == 0 && q.App != "" && !hasApp(ctx, conn, q.App) {
+		_, err = conn.App(ctx, q.App)
 	}
 	return list, err
 }
@@ -127,7 +131,7 @@ func (t *eventTail) change(ctx context.Context, ch feed.Change) error {
 		}
 		if !t.synced {
 			t.snapshot = append(t.snapshot, e)
-		} else if !t.reported.Has(e) && (t.query.Node == "" || e.Node == t.query.Node) {
+		} else if !t.reported.Has(e) && (t.query.Node == "" || e.Node == t.query.Node) && (t.query.App == "" || e.App() == t.query.App) {
 			t.keep(e)
 			return t.app.followed(e)
 		}

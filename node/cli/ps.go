@@ -21,9 +21,9 @@ import (
 
 func (a *app) psCommand() command {
 	return command{
-		path: "ps", args: "[NODE]", usage: "list the containers on all nodes or on one node",
-		help:     "Lists running containers. Use -a to include stopped ones.",
-		examples: []string{"piccolo ps", "piccolo ps -a board-2", "piccolo ps --app shop/web", "piccolo ps --stats -o wide"},
+		path: "ps", args: "[NODE]", synopsis: "[NODE|APP[/SERVICE]]", usage: "list all containers, or those of a node or an app",
+		help:     "Lists running containers. Use -a to include stopped ones. If a node and an app have the same name, use --app for the app.",
+		examples: []string{"piccolo ps", "piccolo ps shop", "piccolo ps -a board-2", "piccolo ps --app shop/web", "piccolo ps --stats -o wide"},
 		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "include stopped containers"},
 			&ucli.StringFlag{Name: "app", Usage: "show only containers of `APP[/SERVICE]`"},
@@ -32,7 +32,12 @@ func (a *app) psCommand() command {
 		},
 		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			answer, err := readState(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
-				return conn.Containers(ctx, arg[0], c.Bool("stats"))
+				answer, err := conn.Containers(ctx, arg[0], c.Bool("stats"))
+				if app, _, _ := strings.Cut(arg[0], "/"); notFound(err) && hasApp(ctx, conn, app) {
+					answer, err = conn.Containers(ctx, "", c.Bool("stats"))
+					answer.Value = ofApp(answer.Value, arg[0])
+				}
+				return answer, err
 			})
 			if err != nil {
 				return err

@@ -54,10 +54,10 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"vloa": "GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
 			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /upgrade, GET /upgrade/keys",
-		"voa": "GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
+		"voa": "GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
 		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /console/deploy",
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
-			"POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
+			"GET /apps/{app}/config, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
 			"POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
 		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /self/leave, GET /self/recovery, POST /self/recovery",
 	} {
@@ -72,6 +72,10 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
+	queries := map[string]string{
+		"GET /logs": "?app=x", "POST /apps/{app}/services/{service}/connect": "?port=1",
+		"GET /apps/{app}/services/{service}/files": "?path=/x", "PUT /apps/{app}/services/{service}/files": "?path=/x",
+	}
 	page, err := os.ReadFile("../../docs/api-routes.md") // generated from the declarations
 	ok(t, err)
 	asked := 0
@@ -86,7 +90,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		if delete(may, route); !named {
 			who = "a"
 		}
-		target := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(path, "x") + map[string]string{"GET /logs": "?app=x"}[route]
+		target := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(path, "x") + queries[route]
 		for role, conn := range roles {
 			asked++
 			kind := outcome(t, conn, method, target, bodies[route])

@@ -65,6 +65,8 @@ type ServiceStatus struct {
 	Good   int `json:"good"`
 	// Down is a sentence that names the service and the cause. It is set while no instance is ready.
 	Down string `json:"down,omitempty"`
+	// Stopped is set if the service is stopped individually. Wanted is then 0.
+	Stopped bool `json:"stopped,omitempty"`
 }
 
 // Settled reports whether no deploy or rollback is in progress.
@@ -87,6 +89,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 	rollingOut := !rollout.of(record) || rollout.State == RolloutUpdating || rollout.State == RolloutRollingBack
 	for _, service := range shown.Services {
 		d := ServiceStatus{Name: service.Name, Image: service.Spec.Image, Mode: service.Mode, Wanted: service.Replicas}
+		d.Stopped = slices.Contains(record.StoppedServices, service.Name)
 		slots, completed := map[string]bool{}, 0
 		for _, i := range instances {
 			if i.Service != service.Name {
@@ -97,6 +100,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 				d.Runs++
 			}
 			switch {
+			case d.Stopped:
 			case i.Good(service):
 				d.Good++
 				if !i.State.Runs() {
@@ -106,7 +110,9 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 				unwell++
 			}
 		}
-		if service.Mode == ModeGlobal {
+		if d.Stopped {
+			d.Wanted = 0
+		} else if service.Mode == ModeGlobal {
 			d.Wanted = len(slots)
 		}
 		if d.Wanted > 0 && d.Good == 0 && !record.Stopped {

@@ -284,7 +284,7 @@ func (c *HTTP) RestartApp(ctx context.Context, name string, services []string) (
 
 // StopApp stops all containers of an app without removing them.
 func (c *HTTP) StopApp(ctx context.Context, name string) (api.Deployment, error) {
-	return api.StopApp.Call(ctx, c, name)
+	return api.StopApp.Call(ctx, c, api.StopRequest{App: name})
 }
 
 // StartApp starts a stopped app.

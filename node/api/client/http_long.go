@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"time"
 
@@ -44,6 +45,9 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 	download, downloads := out.(io.Writer)
 	if downloads {
 		silence = api.LongStall
+	}
+	if downloads && uploads { // a tunnel may be idle
+		silence = math.MaxInt64
 	}
 	timer := time.AfterFunc(silence, func() { cancel(api.Unavailablef("no data received for %s", silence)) })
 	defer timer.Stop()

@@ -61,7 +61,7 @@ const (
 	// HandlerAudits records only refusals, also of dry runs. Once the request is admitted, the handler writes the audit entry.
 	HandlerAudits
 	// Long operations have no timeout, and are canceled if the caller disconnects. They may upload or download a stream,
-	// and may call Report.
+	// and may call Report. A stream that stalls is canceled, unless the operation has both, which makes it a tunnel.
 	Long
 )
 

@@ -29,16 +29,21 @@ func (h *Handler) serveLong(c call, s *op.Spec) error {
 	if strings.Contains(c.Header.Get("Accept"), linesType) {
 		w.media = linesType
 	}
+	var upload reflect.Value
 	for _, p := range s.Params() {
 		switch p.In {
 		case op.InUpload:
 			_ = w.rc.EnableFullDuplex() // HTTP/2 always is
 			c.w.Header().Set("Connection", "close")
-			p.Of(in.Elem()).Set(reflect.ValueOf(&pacedReader{r: c.Body, rc: w.rc, timeout: api.LongStall}))
+			upload = p.Of(in.Elem())
+			upload.Set(reflect.ValueOf(&pacedReader{r: c.Body, rc: w.rc, timeout: api.LongStall}))
 		case op.InDownload:
 			w.media = binaryType
 			p.Of(in.Elem()).Set(reflect.ValueOf(w))
 		}
+	}
+	if upload.IsValid() && w.media == binaryType { // a tunnel may be idle
+		upload.Set(reflect.ValueOf(c.Body))
 	}
 	ctx, cancel := context.WithCancelCause(c.Context())
 	var checking sync.WaitGroup

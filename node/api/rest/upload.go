@@ -25,6 +25,8 @@ const uploadTime, answerTime = time.Minute, 3 * time.Minute
 type uploadQuery struct {
 	// DryRun only returns what would change.
 	DryRun bool `query:"dry_run"`
+	// IfRevision, unless it is 0, refuses the deploy if the app's desired revision is another one.
+	IfRevision int `query:"if_revision"`
 	// Name is the app name. It is required if neither the Compose file nor its directory provides one.
 	Name string `query:"name"`
 	// Files lists the Compose files in the upload. The default is compose.yaml or one of its usual alternatives.
@@ -46,6 +48,12 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if err != nil {
 		return err
 	}
+	request := api.DeployRequest{Name: read.App.Name, App: read.App, DryRun: true, IfRevision: q.IfRevision}
+	if q.IfRevision != 0 && !q.DryRun && len(read.Files) > 0 { // an outdated edit must not change shared files
+		if _, err := api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request); err != nil {
+			return err
+		}
+	}
 	app, changes, err := deploy.PutFiles(c.Context(), func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
 		return h.opts.Service.PutFile(ctx, c.principal, kind, api.FileRequest{Name: name, DryRun: q.DryRun, File: in})
 	}, read.App, read.Files)
@@ -53,7 +61,7 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 		return err
 	}
 	out := api.UploadDeployment{App: app.Name, Notes: deploy.Notes(read.Warnings, "")}
-	request := api.DeployRequest{Name: app.Name, App: app, DryRun: q.DryRun}
+	request.App, request.DryRun = app, q.DryRun
 	if q.DryRun {
 		for _, f := range changes {
 			request.Changes = append(request.Changes, f.What)

@@ -58,12 +58,18 @@ func (m *Manager) Revisions(name string) []workload.App {
 }
 
 // PutApp makes app the desired revision and starts the app if it is stopped. An unchanged app creates no new revision,
-// unless its last rollout failed and is retried.
+// unless its last rollout failed and is retried. If app.Revision is not 0, it must be the desired revision.
 func (m *Manager) PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error) {
 	if err := m.pin(store.WithInterceptor(ctx, nil), app, by); err != nil { // the audit entry is written with the app
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
-	return m.putApp(ctx, app.Name, by, reason, true, func() (workload.App, error) { return m.withImages(app) })
+	return m.putApp(ctx, app.Name, by, reason, true, func() (workload.App, error) {
+		record, _ := m.apps.Get(app.Name)
+		if err := record.Value.Expect(app.Revision); err != nil {
+			return app, fmt.Errorf("deploy %s: %w", app.Name, err)
+		}
+		return m.withImages(app)
+	})
 }
 
 // ReviseApp creates a revision by applying edit to the app's desired revision, or to the one it was rolled back to.
@@ -121,10 +127,13 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	} else { // a removed app with this name may have left a rollout, which must not apply to this app
 		next.Revision = max(rollout.Value.Revision, rollout.Value.Good) + 1
 	}
+	if !start {
+		next.StoppedServices = slices.DeleteFunc(slices.Clone(record.Value.StoppedServices), func(s string) bool { return app.Service(s) == nil })
+	}
 	// An app that stays stopped does not retry a failed rollout, but may request the rolled-back revision again.
 	again := rollout.Value.WentBack(record.Value) || rollout.Value.Failed(record.Value) && !next.Stopped
 	if i := slices.IndexFunc(old, func(a workload.App) bool { return exists && a.Revision == next.Revision }); i >= 0 && sameApp(old[i], app) && !again {
-		if next.Stopped == record.Value.Stopped {
+		if next.Stopped == record.Value.Stopped && slices.Equal(next.StoppedServices, record.Value.StoppedServices) {
 			return old[i], false, nil
 		}
 		err := m.apps.Commit(ctx, append(opsOf(ctx), m.apps.OpPut(app.Name, record.Revision, next))...)
@@ -187,6 +196,9 @@ func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.
 			return err
 		}
 		r.Name = kept.Name
+		if err := understandStops(m.opts.Nodes.Masters(), *r); err != nil {
+			return err
+		}
 		if !reflect.DeepEqual(kept, *r) {
 			r.Generation = kept.Generation + 1
 			check := m.understood
@@ -209,6 +221,14 @@ func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.
 		return out, fmt.Errorf("change app %q: %w", topology.Shorten(name), err)
 	}
 	return out, m.apps.Wait(ctx, revision)
+}
+
+// understandStops returns an error if one of the masters would ignore the record's stopped services.
+func understandStops(masters []topology.Node, r workload.AppRecord) error {
+	if len(r.StoppedServices) == 0 {
+		return nil
+	}
+	return topology.Understood(masters, 2, "stopping single services")
 }
 
 // RemoveApp deletes an app, its revisions and the files deployed with it. The nodes stop and remove its containers but
@@ -406,6 +426,11 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 	}
 	if slices.ContainsFunc(m.opts.Nodes.All(), func(r store.Record[topology.Node]) bool { return len(r.Value.FormerNames) > 0 }) {
 		if err := topology.Understood([]topology.Node{n}, 1, "former node names"); err != nil {
+			return err
+		}
+	}
+	for _, r := range m.apps.All() {
+		if err := understandStops([]topology.Node{n}, r.Value); err != nil {
 			return err
 		}
 	}

@@ -177,7 +177,10 @@ func (m *Manager) onNetwork(app workload.App) (workload.App, []string) {
 	app = app.Clone()
 	leads := map[string]bool{}
 	var notes []string
-	if m.opts.Network && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil {
+	running, err := m.standing(app.Name)
+	local := app.StaysLocal && err == nil && !running.OnCluster()
+	app.StaysLocal = false
+	if m.opts.Network && !local && topology.Understood(m.opts.Nodes.Values(), 1, "") == nil {
 		for name := range app.Networks {
 			notes = append(notes, m.joinOwner(app, name)...)
 			var note string

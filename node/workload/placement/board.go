@@ -141,10 +141,14 @@ func (old *item) inherit(i *workload.Instance) {
 	}
 }
 
-// parked reports whether the instance stays, stopped, on a node in Maintenance until the node resumes.
+// parked reports whether the instance stays, stopped, on its node until its service is started or the node leaves
+// Maintenance.
 func (it *item) parked() bool {
-	return it.board.Node.Status == topology.StatusMaintenance && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
+	return it.slot.service.stopped() || it.board.Node.Status == topology.StatusMaintenance && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
 }
+
+// stopped reports whether the user has stopped the service individually.
+func (s *service) stopped() bool { return slices.Contains(s.app.Record.StoppedServices, s.name) }
 
 // idle reports whether the instance is parked, waits for its data, or is on a lost node. Idle instances are neither
 // replaced nor evaluated.

@@ -9,7 +9,7 @@ import (
 
 // startOrder returns the instance's Hold and NoWait.
 func (p *planner) startOrder(it *item) (hold string, noWait bool) {
-	if len(it.DependsOn) == 0 || it.slot.service.app.Record.Stopped || it.started() {
+	if len(it.DependsOn) == 0 || it.slot.service.app.Record.Stops(it.Service) || it.started() {
 		return "", false
 	}
 	if it.NoWait {

@@ -252,6 +252,9 @@ const (
 // settled returns whether a slot has reached the state that the revision wants, as far as is known.
 func (p *planner) settled(sl *slot) verdict {
 	s := sl.service
+	if s.stopped() {
+		return done
+	}
 	if s.changed && p.waitsForData(sl) || p.converting(sl) {
 		return notYet
 	}

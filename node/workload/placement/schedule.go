@@ -340,6 +340,8 @@ func (p *planner) reportStop(it *item, stop bool) {
 		p.move(it.Instance, nil, it.board, "resuming")
 	case it.slot.service.app.Record.Stopped:
 		p.move(it.Instance, it.board, nil, "stopping: the app is stopped")
+	case it.slot.service.stopped():
+		p.move(it.Instance, it.board, nil, "stopping: the service is stopped")
 	case it.stopping != "" || it.Wait != "":
 		p.move(it.Instance, it.board, nil, "stopping: "+cmp.Or(it.stopping, it.Wait))
 	case it.slot.service.def.Mode == workload.ModeGlobal:

@@ -125,6 +125,18 @@ func instances() []workload.InstanceStatus {
 		State: workload.StateRunning, Since: At(), Container: "c1", Node: "n-1", NodeName: "board"}}
 }
 
+// Running returns the newest revision.
+func (a *Apps) Running(name string) (workload.App, error) {
+	_, app, err := a.App(name)
+	return app, err
+}
+
+// Pinned returns the app unchanged.
+func (a *Apps) Pinned(app workload.App) workload.App { return app }
+
+// AsWritten returns the app unchanged.
+func (a *Apps) AsWritten(app workload.App) workload.App { return app }
+
 // TryApp would start one instance.
 func (a *Apps) TryApp(app workload.App, _ []string) (placement.Schedule, []string, error) {
 	return placement.Schedule{Moves: []placement.Move{{App: app.Name, Instance: app.Name + "-web-1-0123abcd", To: "n-1", ToName: "board", Why: "it is new"}}}, nil, nil

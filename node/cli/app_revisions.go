@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/topology"
+)
+
+// revisionArg parses arg[i] as a revision of the app arg[0]. It returns 0 if the argument is omitted.
+func revisionArg(arg []string, i int) (int, error) {
+	revision, err := strconv.Atoi(arg[i])
+	if arg[i] != "" && (err != nil || revision < 1) {
+		return 0, api.Invalidf("invalid revision %q: run `piccolo app history %s` to list the revisions",
+			topology.Shorten(arg[i]), topology.Shorten(arg[0]))
+	}
+	return revision, nil
+}
+
+func appConfig(c *ucli.Context, conn *client.HTTP, arg []string) (api.AppConfig, error) {
+	revision, err := revisionArg(arg, 1)
+	if err != nil {
+		return api.AppConfig{}, err
+	}
+	return api.GetAppConfig.Call(c.Context, conn, api.AppConfigQuery{App: arg[0], Revision: revision})
+}
+
+func appDiff(c *ucli.Context, conn *client.HTTP, arg []string) (api.AppDiff, error) {
+	from, fromErr := revisionArg(arg, 1)
+	to, toErr := revisionArg(arg, 2)
+	if err := cmp.Or(fromErr, toErr); err != nil {
+		return api.AppDiff{}, err
+	}
+	return api.DiffApp.Call(c.Context, conn, api.AppDiffQuery{App: arg[0], From: from, To: to})
+}
+
+func (a *app) diffLines(w io.Writer, changes []workload.Difference) {
+	for _, c := range changes {
+		if c.From != "" {
+			fmt.Fprintln(w, a.paint(red, sanitize("- "+c.Key+": "+c.From)))
+		}
+		if c.To != "" {
+			fmt.Fprintln(w, a.paint(green, sanitize("+ "+c.Key+": "+c.To)))
+		}
+	}
+}
+
+func revisionsOf(c *ucli.Context, conn *client.HTTP, arg []string) ([]workload.App, error) {
+	answer, err := conn.Revisions(c.Context, arg[0])
+	return answer.Value, err
+}
+
+func (a *app) historyPage(w io.Writer, revisions []workload.App) {
+	g := &grid{app: a, head: []string{"REVISION", "AGE", "BY", "REASON", "IMAGES", "CHANGES"}}
+	for i, r := range revisions {
+		var images, keys []string
+		for _, s := range r.Services {
+			image := s.Spec.Image
+			if !a.wide() {
+				image, _, _ = strings.Cut(image[strings.LastIndexByte(image, '/')+1:], "@")
+			}
+			if !slices.Contains(images, image) {
+				images = append(images, image)
+			}
+		}
+		if i+1 < len(revisions) && revisions[i+1].Revision == r.Revision-1 { // earlier revisions may have been deleted
+			for _, c := range compose.Diff(revisions[i+1], r) {
+				keys = append(keys, strings.TrimPrefix(c.Key, "services."))
+			}
+		}
+		reason, list, changes := r.Reason, strings.Join(images, ", "), strings.Join(keys, ", ")
+		if !a.wide() {
+			reason, list, changes = clipText(reason, 40), clipText(list, 40), clipText(changes, 60)
+		}
+		g.addValues(r.Revision, op.Age(r.CreatedAt), r.By, reason, list, changes)
+	}
+	g.write(w)
+}
