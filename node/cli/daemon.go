@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/discovery"
 	"piccolo.io/piccolo/node/cluster/mdns"
+	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
@@ -69,6 +70,10 @@ func (a *app) daemonCommands() []command {
 		local: func(c *ucli.Context) error {
 			return transfer.Main(c.Context, c.Args().First(), a.streams.In, a.streams.Out, a.streams.Err)
 		},
+	}, {
+		path: container.Command, args: "JOB", hidden: true, usage: "reach a container's files or ports (started by the daemon)",
+		help:  "JOB is JSON.",
+		local: func(c *ucli.Context) error { return container.Main(c.Context, c.Args().First(), a.streams.Err) },
 	}, {
 		path: "disk", args: "NODE DIR", hidden: true, usage: "serve this node's protected volumes (started by piccolo-disk.service)",
 		help: "NODE is the node's ID, and DIR its data directory.",

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/silence"
@@ -13,6 +14,7 @@ import (
 
 func featureCommands() []op.Command {
 	return slices.Concat(
+		container.Commands(),
 		expected.Commands(),
 		rules.Commands(),
 		silence.Commands(),

@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/silence"
@@ -23,11 +24,13 @@ func ServeFeatures(s *api.Service, m *master.Master, identity *pki.Identity) {
 	rules.Serve(h)
 	silence.Serve(h)
 	volume.Serve(h)
+	container.Serve(h)
 }
 
 // serveNode adds the parts of the features that run on every node.
 func serveNode(n *feature.Node) {
 	volume.ServeNode(n)
+	container.ServeNode(n)
 }
 
 // buildFeatures creates what serveNode needs. Its functions may be called once the agent exists.

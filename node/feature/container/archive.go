@@ -1,0 +1,200 @@
+package container
+
+import (
+	"archive/tar"
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	securejoin "github.com/cyphar/filepath-securejoin"
+
+	"piccolo.io/piccolo/node/api"
+)
+
+// tree is the file system of a container or of the user's machine.
+type tree struct {
+	// top is the path of its root. open opens one of its directories by an absolute path without symlinks.
+	top  string
+	open func(dir string) (*os.Root, error)
+	// uid and gid own new files; -1 means this process.
+	uid, gid int
+}
+
+// locate follows the symlinks in path without leaving the tree, and returns the directory and name of the result.
+func (t tree) locate(path string) (dir *os.Root, name string, err error) {
+	full, err := securejoin.SecureJoin(t.top, path)
+	if err != nil {
+		return nil, "", err
+	}
+	parent, name := filepath.Split(filepath.Join("/", strings.TrimPrefix(full, t.top)))
+	dir, err = t.open(parent)
+	return dir, cmp.Or(name, "."), err
+}
+
+// pack writes a file or directory as a tar archive. It skips devices, sockets and pipes in a directory.
+func (t tree) pack(w io.Writer, path string) error {
+	dir, name, err := t.locate(path)
+	if err != nil {
+		return explain("read", path, err)
+	}
+	defer dir.Close()
+	archive := tar.NewWriter(w)
+	err = fs.WalkDir(dir.FS(), name, func(file string, d fs.DirEntry, err error) error {
+		rel, _ := filepath.Rel(name, file) // file is below name
+		switch {
+		case err != nil:
+		case d.Type()&^(fs.ModeDir|fs.ModeSymlink) == 0:
+			err = add(archive, dir, file, filepath.Join(strings.Trim(filepath.Base(path), "/"), rel))
+		case file == name:
+			err = errors.New("not a regular file or directory")
+		}
+		return explain("read", filepath.Join(path, rel), err)
+	})
+	if err != nil {
+		return err
+	}
+	return archive.Close()
+}
+
+// add writes the entry of one file under the given name.
+func add(archive *tar.Writer, dir *os.Root, file, name string) error {
+	info, err := dir.Lstat(file)
+	if err != nil {
+		return err
+	}
+	link, _ := dir.Readlink(file) // empty unless it is a symlink
+	h, err := tar.FileInfoHeader(info, link)
+	if err != nil {
+		return err
+	}
+	h.Name = name
+	if err := archive.WriteHeader(h); err != nil || h.Size == 0 {
+		return err
+	}
+	f, err := dir.OpenFile(file, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may have been replaced by a pipe
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err = io.CopyN(archive, f, h.Size); err == io.EOF {
+		return errors.New("the file shrank during the copy")
+	}
+	return err
+}
+
+// unpack creates path from an archive that pack has written. If path is a directory, unpack creates name in it instead,
+// which defaults to the name in the archive. The archive is untrusted: nothing is written outside that destination.
+func (t tree) unpack(r io.Reader, path, name string) error {
+	archive := tar.NewReader(r)
+	h, err := archive.Next()
+	if err != nil {
+		return explain("write", path, err)
+	}
+	top := h.Name
+	if !filepath.IsLocal(top) || h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeDir {
+		return api.Invalidf("cannot write %s: the archive must begin with a file or directory that has a relative name", path)
+	}
+	if t.isDir(path) || strings.HasSuffix(path, "/") {
+		path += "/" + cmp.Or(name, filepath.Base(top))
+	}
+	parent, name, err := t.locate(path)
+	if path = filepath.Clean(path); err != nil {
+		return explain("write", path, err)
+	}
+	defer parent.Close()
+	if err := t.put(parent, name, h, archive); err != nil || h.Typeflag != tar.TypeDir {
+		return explain("write", path, err)
+	}
+	dir, err := parent.OpenRoot(name)
+	if err != nil {
+		return explain("write", path, err)
+	}
+	defer dir.Close()
+	for h, err = archive.Next(); err == nil; h, err = archive.Next() {
+		rel, _ := filepath.Rel(top, h.Name) // empty on error
+		if !filepath.IsLocal(rel) {
+			return api.Invalidf("cannot write %s: %.200q in the archive is outside the directory", path, h.Name)
+		}
+		if err := t.put(dir, rel, h, archive); err != nil {
+			return explain("write", filepath.Join(path, rel), err)
+		}
+	}
+	if err == io.EOF {
+		return nil
+	}
+	return explain("write", path, err)
+}
+
+func (t tree) isDir(path string) bool {
+	dir, name, err := t.locate(path)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	info, err := dir.Lstat(name)
+	return err == nil && info.IsDir()
+}
+
+// put creates one entry. A file is renamed into place when it is complete, with the owner and mode of its predecessor.
+func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (err error) {
+	uid, gid, mode := t.uid, t.gid, fs.FileMode(h.Mode).Perm()
+	old, _ := dir.Lstat(name) // other errors recur below
+	switch isDir := h.Typeflag == tar.TypeDir; {
+	case isDir && old != nil && old.IsDir():
+		return nil
+	case isDir:
+		if err := dir.Mkdir(name, mode|0o700); err != nil {
+			return err
+		}
+		return dir.Lchown(name, uid, gid)
+	case old == nil, old.Mode().Type() == fs.ModeSymlink:
+	case !old.Mode().IsRegular():
+		return errors.New("it exists and is not a regular file")
+	default:
+		mode = old.Mode().Perm()
+		if stat, ok := old.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
+			uid, gid = int(stat.Uid), int(stat.Gid)
+		}
+	}
+	temporary := filepath.Join(filepath.Dir(name), ".piccolo-cp-"+rand.Text())
+	defer func() { _ = dir.Remove(temporary) }() // fails after the rename
+	switch h.Typeflag {
+	case tar.TypeSymlink:
+		if err = dir.Symlink(h.Linkname, temporary); err == nil {
+			err = dir.Lchown(temporary, uid, gid)
+		}
+	case tar.TypeReg:
+		var f *os.File
+		if f, err = dir.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode); err == nil {
+			err = cmp.Or(f.Chown(uid, gid), pour(f, content), f.Sync(), f.Close())
+		}
+	default:
+		err = errors.New("only files, directories and symlinks can be copied")
+	}
+	if err != nil {
+		return err
+	}
+	return dir.Rename(temporary, name)
+}
+
+// explain turns an error into one for the user, without the paths that the implementation uses.
+func explain(verb, path string, err error) error {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	switch {
+	case err == nil, errors.As(err, new(*api.Error)):
+		return err
+	case errno == syscall.ENOENT:
+		return api.NotFoundf("cannot %s %s: %v", verb, path, errno)
+	case errno == syscall.EBUSY:
+		return api.Conflictf("cannot %s %s: it is a mount point", verb, path).WithHint("change the mounted file at its source")
+	case errno != 0:
+		err = errno
+	}
+	return api.Conflictf("cannot %s %s: %w", verb, path, err)
+}

@@ -1,0 +1,152 @@
+package container
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+)
+
+// Commands returns the feature's commands.
+func Commands() []op.Command {
+	return []op.Command{{
+		Path: "cp", Args: "SOURCE DESTINATION", Usage: "copy a file or directory to or from a container",
+		Help: "One argument is a local path, and the other is APP/SERVICE[/SLOT]:PATH. If DESTINATION is an existing directory, " +
+			"the copy is created in it. A file is replaced only by a complete copy. Requires the right to exec.",
+		Examples: []string{"piccolo cp dump.sql shop/db:/tmp", "piccolo cp shop/web/2:/var/log/nginx ./logs"},
+		Action:   op.Custom(copyFiles),
+	}, {
+		Path: "port-forward", Args: "APP/SERVICE PORTS", Usage: "forward a local TCP port to a container",
+		Help: "PORTS is LOCAL:PORT, or one number for both. Listens on 127.0.0.1 until Ctrl-C; LOCAL 0 selects a free port. The " +
+			"container need not publish the port. APP/SERVICE/SLOT selects an instance. Requires the right to exec.",
+		Examples: []string{"piccolo port-forward shop/db 5432", "piccolo port-forward shop/web/2 8080:80"},
+		Action:   op.Custom(forward),
+	}}
+}
+
+// arguments are the two arguments of either command.
+type arguments struct {
+	First  string `arg:""`
+	Second string `arg:""`
+}
+
+var targetPattern = regexp.MustCompile(`^([a-z0-9-]+)/([a-z0-9-]+)(?:/([\w.-]+))?$`)
+
+func parseTarget(text string) (Target, bool) {
+	if m := targetPattern.FindStringSubmatch(text); m != nil {
+		return Target{m[1], m[2], m[3]}, true
+	}
+	return Target{}, false
+}
+
+// parsePlace splits APP/SERVICE[/SLOT]:PATH. For a local path it returns no target, and makes the path absolute.
+func parsePlace(text string) (t Target, path string) {
+	before, path, found := strings.Cut(text, ":")
+	if t, ok := parseTarget(before); found && ok {
+		return t, path
+	}
+	if dir, err := os.Getwd(); err == nil && !filepath.IsAbs(text) {
+		text = dir + "/" + text
+	}
+	return Target{}, text
+}
+
+func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
+	source, from := parsePlace(arg.First)
+	destination, to := parsePlace(arg.Second)
+	if (source.App == "") == (destination.App == "") {
+		return op.Output{}, api.Invalidf("exactly one argument must be APP/SERVICE:PATH").
+			WithHint("write ./ before a local path that contains a colon")
+	}
+	local := tree{top: "/", open: os.OpenRoot, uid: -1, gid: -1}
+	r, w := io.Pipe()
+	counted := op.Counting(ctx, "copying "+arg.First, 0, w)
+	produce := func() error { return local.pack(counted, from) }
+	consume := func() error {
+		_, err := Write.Call(ctx, c, WriteRequest{destination, to, r})
+		return err
+	}
+	if source.App != "" {
+		produce = func() error {
+			_, err := Read.Call(ctx, c, ReadRequest{source, from, counted})
+			return err
+		}
+		consume = func() error {
+			if err := local.unpack(r, to, filepath.Base(filepath.Clean(from))); err != nil {
+				return err
+			}
+			return pour(io.Discard, r)
+		}
+	} else if _, err := os.Stat(from); err != nil {
+		return op.Output{}, explain("read", arg.First, err)
+	}
+	failed := make(chan error, 1)
+	go func() {
+		err := produce()
+		failed <- err
+		_ = w.CloseWithError(err)
+	}()
+	err := consume()
+	select {
+	case cause := <-failed:
+		err = cmp.Or(cause, err)
+	default:
+	}
+	_ = r.Close() // ends produce
+	return op.Output{Value: op.Outcome{Done: "copied"}, Text: "Copied " + arg.First + " to " + arg.Second + "."}, err
+}
+
+func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
+	target, ok := parseTarget(arg.First)
+	if !ok {
+		return op.Output{}, api.Invalidf("invalid service %.100q: must be APP/SERVICE or APP/SERVICE/SLOT", arg.First)
+	}
+	local, remote, both := strings.Cut(arg.Second, ":")
+	if !both {
+		remote = local
+	}
+	_, localErr := strconv.ParseUint(local, 10, 16)
+	port, err := strconv.ParseUint(remote, 10, 16)
+	if localErr != nil || err != nil {
+		return op.Output{}, api.Invalidf("invalid ports %.100q: must be PORT or LOCAL:PORT, such as 8080:80", arg.Second)
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:"+local)
+	if err != nil {
+		return op.Output{}, api.Conflictf("cannot listen on 127.0.0.1:%s: %v", local, errors.Unwrap(err)).
+			WithHint("choose another local port, or write 0:%d for a free one", port)
+	}
+	defer listener.Close()
+	if _, err := Connect.Call(ctx, c, ConnectRequest{target, int(port), true, strings.NewReader(""), io.Discard}); err != nil {
+		return op.Output{}, err
+	}
+	note := op.TerminalOf(ctx).Note
+	note("Forwarding " + listener.Addr().String() + " to port " + remote + " of " + target.String() + ". Press Ctrl-C to stop.")
+	var open sync.WaitGroup
+	defer open.Wait()
+	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
+	for {
+		conn, err := listener.Accept()
+		if ctx.Err() != nil {
+			return op.Output{Quiet: true}, nil // Ctrl-C is the normal way to stop
+		} else if err != nil {
+			return op.Output{}, err
+		}
+		open.Go(func() {
+			defer conn.Close()
+			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+			if _, err := Connect.Call(ctx, c, ConnectRequest{target, int(port), false, conn, conn}); err != nil && ctx.Err() == nil {
+				note("connection from " + conn.RemoteAddr().String() + ": " + err.Error())
+			}
+		})
+	}
+}
