@@ -149,7 +149,7 @@ func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) [
 		if v.Web == nil || !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Service == v.Name && i.State.Runs() }) {
 			continue
 		}
-		e := Endpoint{Service: v.Name, URL: "https://" + v.Web.Host}
+		e := Endpoint{Service: v.Name, URL: "https://" + v.Web.Host + v.Web.Path}
 		if s.Networking != nil {
 			n, _ := s.Networking.Network()
 			if !slices.ContainsFunc(n.Hosts(), func(w workload.Web) bool { return w.Host == v.Web.Host && w.Trusted }) && v.Web.Secret == "" {

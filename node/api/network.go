@@ -182,7 +182,7 @@ func (w networkView) service(v workload.NetworkService) NetworkService {
 		Networks: []ServiceNames{}, Ports: append([]workload.PublishedPort{}, v.Ports...), Endpoints: []ServiceEndpoint{},
 	}
 	if v.Web != nil {
-		out.Host = v.Web.Host
+		out.Host = v.Web.Host + v.Web.Path
 	}
 	for _, at := range v.Networks {
 		for _, n := range w.Networks {

@@ -250,7 +250,7 @@ func (d *daemon) setWebRoutes(n *workload.ClusterNetwork) {
 	if n != nil && n.Slot > 0 {
 		for _, v := range n.Services {
 			if v.Web != nil {
-				routes[v.Web.Host] = web.Route{Web: *v.Web, To: netip.AddrPortFrom(n.Range.Service(v.Number), uint16(v.Web.Port))}
+				routes[v.Web.Host+v.Web.Path] = web.Route{Web: *v.Web, To: netip.AddrPortFrom(n.Range.Service(v.Number), uint16(v.Web.Port))}
 			}
 		}
 	}

@@ -26,7 +26,7 @@ const certificatesEvery = time.Hour
 // certify sets the current certificate version for each host in n, and issues certificates that are missing or
 // expiring. It returns the delay until the next check, or 0 for none.
 func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (time.Duration, error) {
-	m, used := o.m, map[string]bool{}
+	m, used := o.m, map[string]*workload.Web{}
 	if n == nil {
 		return 0, nil
 	}
@@ -36,7 +36,12 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 			continue
 		}
 		web := *v.Web
-		n.Services[i].Web, used[web.Host] = &web, true
+		n.Services[i].Web = &web
+		if first := used[web.Host]; first != nil { // another path of the host
+			web.Certificate, web.Trusted, web.Challenge = first.Certificate, first.Trusted, first.Challenge
+			continue
+		}
+		used[web.Host] = &web
 		if web.Secret != "" {
 			secret, _ := m.secrets.Get(web.Secret)
 			web.Certificate, web.Trusted = secret.Value.Version, true
@@ -62,7 +67,7 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 		ops = append(ops, m.certificates.OpPut(web.Host, have.Revision, c))
 	}
 	for _, r := range m.certificates.All() {
-		if !used[r.Key] && !m.opts.Now().Before(r.Value.RenewAt()) { // kept until renewal is due, in case its app returns
+		if used[r.Key] == nil && !m.opts.Now().Before(r.Value.RenewAt()) { // kept until renewal is due, in case its app returns
 			ops = append(ops, m.certificates.Collection.OpDelete(r.Key, r.Revision))
 		}
 	}

@@ -12,7 +12,10 @@ import (
 	"net/http/httputil"
 	"net/netip"
 	"net/url"
+	"path"
 	"reflect"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -39,7 +42,7 @@ const (
 	maxPause = time.Minute
 )
 
-// Route is the destination of the requests for a host.
+// Route is the destination of the requests for a host, or for a path of it.
 type Route struct {
 	To  netip.AddrPort
 	Web workload.Web
@@ -63,8 +66,8 @@ type Server struct {
 	forward http.Handler
 
 	mu sync.RWMutex
-	// routes and certificates are keyed by lowercase host name.
-	routes       map[string]Route
+	// routes and certificates are keyed by lowercase host name. A host's routes are in descending order of their paths.
+	routes       map[string][]Route
 	certificates map[string]certificate
 }
 
@@ -73,8 +76,13 @@ func New(o Options) *Server {
 	return &Server{opts: o, wake: make(chan struct{}, 1), forward: forwarder(o.Logger)}
 }
 
-// Set replaces the routes.
-func (s *Server) Set(routes map[string]Route) {
+// Set replaces the routes. Each key is a host name followed by the route's path, if it has one.
+func (s *Server) Set(all map[string]Route) {
+	routes := map[string][]Route{}
+	for _, key := range slices.Backward(slices.Sorted(maps.Keys(all))) {
+		host, _, _ := strings.Cut(key, "/")
+		routes[host] = append(routes[host], all[key])
+	}
 	s.mu.Lock()
 	same := reflect.DeepEqual(s.routes, routes)
 	s.routes = routes
@@ -92,19 +100,29 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	name = workload.CleanHost(name)
 	s.mu.RLock()
-	route, ok := s.routes[name]
+	routes := s.routes[name]
 	_, secure := s.certificates[name]
 	s.mu.RUnlock()
-	from := originOf(r, route.Web)
-	switch {
-	case !ok:
+	if len(routes) == 0 {
 		http.Error(w, "No app is configured for this host name.", http.StatusNotFound)
 		return
+	}
+	// A route must match with and without dot segments, because the service may or may not resolve them.
+	at := slices.IndexFunc(routes, func(route Route) bool {
+		prefix := route.Web.Path + "/"
+		return prefix == "/" || strings.HasPrefix(r.URL.Path+"/", prefix) && strings.HasPrefix(path.Clean(r.URL.Path)+"/", prefix)
+	})
+	route := routes[max(at, 0)] // all routes of a host have the same certificate and challenge
+	from := originOf(r, route.Web)
+	switch {
 	case route.Web.Challenge != nil && r.URL.Path == workload.ChallengePath+route.Web.Challenge.Token:
 		_, _ = io.WriteString(w, route.Web.Challenge.Response) // the ACME server retries
 		return
 	case from.scheme == "http" && secure && route.Web.Trusted:
 		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect) // browsers cache permanent redirects forever
+		return
+	case at < 0:
+		http.Error(w, "No service is configured for this path.", http.StatusNotFound)
 		return
 	}
 	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, request{route, from})))
@@ -241,7 +259,8 @@ func (s *Server) load(ctx context.Context) (missing bool) {
 	routes, have := s.routes, s.certificates
 	s.mu.RUnlock()
 	next := map[string]certificate{}
-	for host, r := range routes {
+	for host, paths := range routes {
+		r := paths[0]
 		c, known := have[host]
 		if r.Web.Certificate != "" && c.version != r.Web.Certificate {
 			pair, err := s.fetch(ctx, r.Web)

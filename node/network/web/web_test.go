@@ -265,3 +265,28 @@ func TestHTTP2Service(t *testing.T) {
 		}
 	}
 }
+
+func TestRoutesByPath(t *testing.T) {
+	s, routes := New(Options{Logger: slog.New(slog.DiscardHandler)}), map[string]Route{}
+	s.forward = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, "to "+r.Context().Value(target{}).(request).route.Web.Path)
+	})
+	challenge := &workload.Challenge{Token: "token", Response: "proof"}
+	for _, w := range []workload.Web{
+		{Host: "shop"}, {Host: "shop", Path: "/api"}, {Host: "shop", Path: "/api/v2"}, {Host: "rpc", Path: "/api", Challenge: challenge},
+	} {
+		routes[w.Host+w.Path] = Route{Web: w}
+	}
+	s.Set(routes)
+	const none = "No service is configured for this path.\n"
+	for url, want := range map[string]string{
+		"shop/": "to ", "shop/apix": "to ", "shop/api": "to /api", "shop/api/?a=b": "to /api", "shop/api/v22": "to /api", "shop/api/v2/x": "to /api/v2",
+		"rpc/": none, "rpc/api/../admin": none, "rpc/api/%2e%2e/admin": none, "rpc/admin/../api": none,
+		"rpc" + workload.ChallengePath + "token": "proof",
+	} {
+		w := httptest.NewRecorder()
+		if s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://"+url, nil)); w.Body.String() != want {
+			t.Errorf("%s: %q, want %q", url, w.Body, want)
+		}
+	}
+}
