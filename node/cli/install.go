@@ -72,6 +72,12 @@ func (a *app) install(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
+	var cleanup func()
+	o.Release, cleanup, err = a.installRelease(c)
+	defer cleanup()
+	if err != nil {
+		return err
+	}
 	o.Name, o.Network, o.Masters = cluster, c.String("network"), c.Int("masters")
 	o.KnowsClusters, o.KeyDir = len(known.Contexts) > 0, filepath.Dir(a.contextsPath())
 	var answer installOutput
@@ -87,6 +93,12 @@ func (a *app) install(c *ucli.Context) error {
 
 func (a *app) addNodes(c *ucli.Context) error {
 	o, err := a.provisionOptions(c)
+	if err != nil {
+		return err
+	}
+	var cleanup func()
+	o.Release, cleanup, err = a.installRelease(c)
+	defer cleanup()
 	if err != nil {
 		return err
 	}
@@ -136,9 +148,6 @@ func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error)
 			}
 			o.SSH = append(o.SSH, f[1], c.String(f[0]))
 		}
-	}
-	if o.Release, err = a.openRelease(c); err != nil {
-		return o, err
 	}
 	if c.IsSet("sudo-password-file") {
 		text, err := a.readFile(c.String("sudo-password-file"))

@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/pack"
 )
 
 // releaseFlags returns the flags of the commands that install a release on a board.
@@ -66,12 +67,41 @@ func readReleaseKeys(text string) (keys []string, err error) {
 	return keys, nil
 }
 
+// unpackedIn returns the directory of this binary if it is an unpacked tarball, and otherwise "".
+func unpackedIn() string {
+	program, err := os.Executable()
+	if _, missing := os.Stat(filepath.Join(filepath.Dir(program), pack.InfoFile)); err != nil || missing != nil {
+		return ""
+	}
+	return filepath.Dir(program)
+}
+
+// errNoRelease means that the default locations have no release.
+var errNoRelease = errors.New("no release (" + release.ManifestFile + ") found")
+
+// installRelease is like openRelease, but falls back to the unpacked tarball that contains this binary. That needs no
+// signature, because the user already runs its code. The caller must call cleanup.
+func (a *app) installRelease(c *ucli.Context) (set *release.Set, cleanup func(), err error) {
+	dir := unpackedIn()
+	if set, err = a.openRelease(c); !errors.Is(err, errNoRelease) || dir == "" || c.IsSet("key") {
+		return set, func() {}, err
+	}
+	tmp, err := os.MkdirTemp("", "piccolo-release")
+	if err == nil {
+		set, err = pack.Repack(dir, tmp)
+	}
+	return set, func() { _ = os.RemoveAll(tmp) }, err
+}
+
 func findRelease(c *ucli.Context) (*release.Set, error) {
 	places := []string{c.String("release")}
 	if !c.IsSet("release") {
 		places = []string{"dist"}
 		if program, err := os.Executable(); err == nil {
 			places = slices.Insert(places, 0, filepath.Dir(program))
+		}
+		if dir := unpackedIn(); dir != "" { // a tarball that was unpacked in the release's directory
+			places = slices.Insert(places, 1, filepath.Dir(dir))
 		}
 	}
 	for _, place := range places {
@@ -83,6 +113,6 @@ func findRelease(c *ucli.Context) (*release.Set, error) {
 			return nil, api.Invalidf("%w", err)
 		}
 	}
-	return nil, api.Invalidf("no release (%s) found in %s", release.ManifestFile, strings.Join(places, " or ")).
+	return nil, api.Invalidf("%w in %s", errNoRelease, strings.Join(places, " or ")).
 		WithHint("specify the release directory with --release, or run `make release` to build one in dist")
 }

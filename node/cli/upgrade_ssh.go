@@ -18,6 +18,9 @@ func (a *app) upgradeOverSSH(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
+	if o.Release, err = a.openRelease(c); err != nil {
+		return err
+	}
 	done, err := provision.Upgrade(c.Context, o, []string{"--watch=" + c.Duration("watch").String(), "--timeout=" + c.Duration("timeout").String(), "--key=" + a.signer(c, o.Release)})
 	if err != nil {
 		return err

@@ -124,7 +124,7 @@ func chooseTarball(f *facts, m release.Manifest) (string, error) {
 		why = "it runs a 32-bit system on a 64-bit kernel"
 	}
 	return "", api.NotFoundf("the board needs the %s tarball (%s), which release %s does not include", arch, why, m.Version).
-		WithHint("run `make release ARCH=%s` to include it", strings.Join(append(slices.Sorted(maps.Keys(m.Tarballs)), arch), ","))
+		WithHint("put that tarball, "+release.ManifestFile+" and its signature next to this binary, or run `make release ARCH=%s`", strings.Join(append(slices.Sorted(maps.Keys(m.Tarballs)), arch), ","))
 }
 
 // checkSpace returns an error if the board would fail `piccolo check` after size more bytes are installed.

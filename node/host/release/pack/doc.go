@@ -1,3 +1,3 @@
-// Package pack writes the files of a release, for `make release` and for tests. Its output is reproducible. It is not
-// linked into the piccolo binary.
+// Package pack writes the files of a release, for `make release` and for tests. Its output is reproducible. The piccolo
+// binary uses only Repack.
 package pack

@@ -3,22 +3,31 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/topology"
 )
 
 // SumsFile is the name of the checksum list in sha256sum format, both inside each tarball and next to the tarballs.
 const SumsFile = "SHA256SUMS"
+
+// InfoFile names the version, architecture and commit time of the tarball that contains it.
+const InfoFile = "RELEASE"
+
+const infoFormat = "version=%s\narch=%s\ntime=%d\n"
 
 const blockSize = 4096
 
@@ -34,10 +43,36 @@ func (f Files) Sums() []byte {
 // Tarball writes the tarball for one architecture into dir and adds it to the manifest.
 func Tarball(dir string, m *release.Manifest, arch string, files Files, level int) (err error) {
 	files = maps.Clone(files)
-	files["RELEASE"] = fmt.Appendf(nil, "version=%s\narch=%s\ntime=%d\n", m.Version, arch, m.Time.Unix())
+	files[InfoFile] = fmt.Appendf(nil, infoFormat, m.Version, arch, m.Time.Unix())
 	files[SumsFile] = files.Sums()
 	m.Tarballs[arch], err = Archive(dir, "piccolo-"+m.Version+"-linux-"+arch, files, m.Time, level)
 	return err
+}
+
+// Repack writes the unpacked tarball in from, which must contain the running binary, into dir as an unsigned release for
+// one architecture. It includes only the files that SumsFile lists, and verifies them.
+func Repack(from, dir string) (*release.Set, error) {
+	source, files := os.DirFS(from), Files{}
+	sums, err := fs.ReadFile(source, SumsFile)
+	for line := range strings.Lines(string(sums)) {
+		_, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "  ")
+		if files[name], err = fs.ReadFile(source, name); err == nil && string(Files{name: files[name]}.Sums()) != line {
+			err = fmt.Errorf("%s does not match %s", name, SumsFile)
+		}
+		if err != nil {
+			break
+		}
+	}
+	m := release.Manifest{Format: topology.Format, OldestFormat: oldestFormat, Tarballs: map[string]release.Tarball{}}
+	arch, seconds := "", int64(0)
+	if err == nil {
+		_, err = fmt.Sscanf(string(files[InfoFile]), infoFormat, &m.Version, &arch, &seconds)
+	}
+	if err = cmp.Or(err, release.CheckVersion(m.Version), release.CheckVersion(arch)); err != nil {
+		return nil, fmt.Errorf("the release in %s is damaged: %w; unpack the tarball again", from, err)
+	}
+	m.Time = time.Unix(seconds, 0).UTC()
+	return &release.Set{Dir: dir, Manifest: m}, Tarball(dir, &m, arch, files, gzip.DefaultCompression)
 }
 
 // Archive writes top.tar.gz into dir at the given gzip level. The files are placed in the directory top, with
