@@ -50,6 +50,14 @@ func CgroupStats(ctx context.Context, root string, containers []Container) ([]Us
 	return all, true
 }
 
+// CgroupCounters returns the CPU time and the memory that a running container has used, from its cgroup files under root.
+func CgroupCounters(root string, c Container) (cpu time.Duration, memory uint64, ok bool) {
+	g := cgroupOf(root, c)
+	cpu, ok = g.cpu()
+	memory, _, known := g.memory()
+	return cpu, memory, ok && known
+}
+
 const cgroupSample = 250 * time.Millisecond
 
 // cgroup holds the cgroup directories of a container: one for cgroup v2, or one per controller for v1.

@@ -258,6 +258,13 @@ func (a *Agent) stats(ctx context.Context, query uint64) *workload.StatsAnswer {
 	return &workload.StatsAnswer{Query: query, Stats: stats}
 }
 
+// Processes returns Podman's latest list of containers. The caller must not modify it.
+func (a *Agent) Processes() []podman.Container {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.processes
+}
+
 // Stats returns the usage of the node's running containers, by container ID.
 func (a *Agent) Stats(ctx context.Context) (map[string]workload.ContainerStats, error) {
 	a.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/feature/volume"
@@ -17,6 +18,7 @@ func featureCommands() []op.Command {
 		container.Commands(),
 		expected.Commands(),
 		rules.Commands(),
+		reboot.Commands(),
 		silence.Commands(),
 		volume.Commands(),
 		backup.Commands(),

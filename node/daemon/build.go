@@ -26,6 +26,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
@@ -173,7 +174,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.images, err = distribution.New(distribution.Options{
 		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.failover.UsesStore(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
 		View: func() workload.View { return d.agent.View() }, Attached: func() string { return d.agent.Status().Master },
-		Console: d.subConsole(), Secret: d.files.Login, Registries: registries, Logger: d.opts.Logger,
+		Console: d.subConsole(), PodmanRoot: d.opts.PodmanRoot, Secret: d.files.Login, Registries: registries, Logger: d.opts.Logger,
 	})
 	if err != nil {
 		return err
@@ -328,5 +329,8 @@ func (d *daemon) buildService(context.Context) error {
 	}
 	ServeFeatures(d.service, d.master, d.ident)
 	serveNode(d.features)
+	if d.master != nil {
+		usagehistory.Keep(d.features, d.master.Usage(), filepath.Join(d.dir.Join(datadir.CacheDir), "usage.gz"))
+	}
 	return nil
 }

@@ -7,8 +7,10 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/silence"
+	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
@@ -22,13 +24,17 @@ func ServeFeatures(s *api.Service, m *master.Master, identity *pki.Identity) {
 	h.Identity = identity
 	expected.Serve(h)
 	rules.Serve(h)
+	reboot.Serve(h)
 	silence.Serve(h)
+	usagehistory.Serve(h)
 	volume.Serve(h)
 	container.Serve(h)
 }
 
 // serveNode adds the parts of the features that run on every node.
 func serveNode(n *feature.Node) {
+	reboot.ServeNode(n)
+	usagehistory.ServeNode(n)
 	volume.ServeNode(n)
 	container.ServeNode(n)
 }
@@ -43,6 +49,7 @@ func (d *daemon) buildFeatures(engine *podman.Engine) {
 		ID: d.m.ID, ClusterID: d.m.ClusterID, DataDir: d.dir.Path(), RunDir: d.opts.RunDir, Program: program,
 		Start: d.opts.Start, Launch: d.opts.Launch, Podman: engine, PodmanRoot: d.opts.PodmanRoot,
 		Identity: d.ident, Source: d.source, Clock: d.clock, Logger: d.opts.Logger,
-		View: func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
+		Containers: func() []podman.Container { return d.agent.Processes() },
+		View:       func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
 	}
 }

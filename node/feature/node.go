@@ -39,6 +39,8 @@ type Node struct {
 	Clock  *pki.Clock
 	// View returns the node's latest view of the cluster.
 	View func() workload.View
+	// Containers returns Podman's latest list of containers, without calling Podman.
+	Containers func() []podman.Container
 	// OnReport is called when the result of Reports has changed.
 	OnReport func()
 	Logger   *slog.Logger

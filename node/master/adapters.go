@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/upgrades"
+	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -54,9 +55,15 @@ func (m *Master) Notifier() *notifier.Manager { return m.notifier }
 // Audit returns the audit log.
 func (m *Master) Audit() *history.Audit { return m.audit }
 
+// Self returns the ID of this master's node.
+func (m *Master) Self() string { return m.opts.Self }
+
+// Usage returns the usage history of nodes and services.
+func (m *Master) Usage() *usage.History { return m.usage }
+
 // UsageSince returns a node's usage over the last span.
 func (m *Master) UsageSince(node string, span time.Duration) workload.UsageHistory {
-	return m.usage.Since(node, span, time.Since(m.began), m.opts.Now().UTC())
+	return m.usage.Since(node, span, time.Since(m.usage.Began), m.opts.Now().UTC())
 }
 
 // Clusters returns the manager of parent and child clusters.

@@ -122,7 +122,7 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 		defer wake.Up(m.reassignBackups)
 	}
 	m.stats.heartbeat(h, m.opts.Now())
-	m.usage.Record(h.Node, h.Usage, time.Since(m.began))
+	m.usage.Record(h.Node, h.Usage, time.Since(m.usage.Began))
 	if n.Format != s.Hello.Format { // a format 0 master wrote the record
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			n.Format, n.FormatOf = s.Hello.Format, n.Version

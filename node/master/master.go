@@ -133,7 +133,7 @@ type Master struct {
 	notifier *notifier.Manager
 	upgrades *upgrades.Manager
 	stats    *runtimeStats
-	usage    usage.History
+	usage    *usage.History
 	// controllers does not change after Run is called.
 	controllers []Controller
 	// fresh lets reads see the writes of other masters.
@@ -191,6 +191,7 @@ func New(o Options) (*Master, error) {
 		revoked:         store.NewCollection[revocation](o.Store, "revoked", "revocation"),
 		stats:           newRuntimeStats(),
 		began:           time.Now(),
+		usage:           usage.New(time.Now()),
 		rotate:          make(chan struct{}, 1),
 		reassignBackups: make(chan struct{}, 1),
 		heldAtLeast:     heldAtLeast,
@@ -309,7 +310,6 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 		m.log("NodeRemoved", old.Name, "removed from the cluster")
 		m.history.Wake() // deletes the node's history
 		m.stats.forget(id)
-		m.usage.Forget(id)
 		m.sealed.forget(id)
 		m.returning.Delete(id)
 		m.monitor.Forget(id)

@@ -123,6 +123,12 @@ func (m *Master) SignalNode(ctx context.Context, id string, signal topology.Sign
 	return m.changeNode(ctx, id, func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) })
 }
 
+// SignalInTerm is like SignalNode for a leader's loop. The signal must not remove the node.
+func (m *Master) SignalInTerm(ctx context.Context, term store.Term, id string, signal topology.Signal) error {
+	_, err := m.changeNode(ctx, id, func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) }, store.WithTerm(term))
+	return err
+}
+
 // SetRole promotes a sub to master or demotes a master to sub.
 func (m *Master) SetRole(ctx context.Context, id string, role topology.Role) (topology.Node, error) {
 	n, err := m.members.SetRole(ctx, id, role)

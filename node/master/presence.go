@@ -45,7 +45,7 @@ func (m *Master) TakePresence(master string, p workload.Presence) {
 	}
 	if p.Heard && m.sessions.Get(p.Node) == nil {
 		m.stats.heard(p.Heartbeat, p.HeardAgo, m.opts.Now())
-		m.usage.Record(p.Node, p.Heartbeat.Usage, max(0, time.Since(m.began)-p.HeardAgo))
+		m.usage.Record(p.Node, p.Heartbeat.Usage, max(0, time.Since(m.usage.Began)-p.HeardAgo))
 		m.publishNode(p.Node)
 	}
 	switch {

@@ -1,8 +1,10 @@
 package usage
 
 import (
+	"maps"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -10,133 +12,167 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// sample holds the metrics in the order of workload.UsageFigures. Unknown values are NaN.
-type sample [8]float32
+const (
+	// maxSubjects limits the memory. A further service gets no history.
+	maxSubjects = 200
+	// origin is added to all times, so that steps from before this master's start have positive numbers too.
+	origin = 32 * 24 * time.Hour
+)
 
-// ring holds the mean of each recent step.
+// ring holds the mean of one metric in each recent step. Unknown values are NaN.
 type ring struct {
 	step time.Duration
 	most int
-	// The final sample belongs to step number last. counts holds the number of known values in each of its means.
-	samples []sample
-	last    int
-	counts  [len(sample{})]int
+	// The final value belongs to step number last, and is the mean of count readings.
+	values      []float32
+	last, count int
 }
 
-type node struct {
-	rings [3]ring
-	// usage is the newest reading and at is its arrival time. Rates are computed between consecutive readings.
+// subject is a node or a service.
+type subject struct {
+	// figures has the rings of each metric, finest first.
+	figures map[string][]ring
+	// usage is a node's newest reading and at is its arrival time. Rates are computed between consecutive readings.
 	usage topology.Usage
 	at    time.Duration
 }
 
-// History holds the usage of all nodes. Its times are monotonic durations since an arbitrary fixed moment. The zero
-// value is empty and ready to use. It is safe for concurrent use.
+// History holds the usage of nodes, by ID, and of services, as "APP/SERVICE". Its times are monotonic durations since
+// Began. It is safe for concurrent use.
 type History struct {
-	mu    sync.Mutex
-	nodes map[string]*node
+	Began time.Time
+
+	mu       sync.Mutex
+	subjects map[string]*subject
+}
+
+// New returns an empty history.
+func New(began time.Time) *History { return &History{Began: began, subjects: map[string]*subject{}} }
+
+// subject returns the subject for a key, and creates it if necessary.
+func (h *History) subject(key string) *subject {
+	if s := h.subjects[key]; s != nil {
+		return s
+	}
+	s, all := &subject{figures: map[string][]ring{}}, workload.UsageFigures()
+	rings := []ring{{step: 10 * time.Second, most: 360}, {step: time.Minute, most: 1440}, {step: time.Hour, most: 31 * 24}}
+	figures, service := all[:], strings.Contains(key, "/")
+	if service {
+		figures, rings = []string{"cpu_percent", "memory_used"}, rings[1:]
+	}
+	for _, name := range figures {
+		s.figures[name] = slices.Clone(rings)
+	}
+	if !service || len(h.subjects) < maxSubjects {
+		h.subjects[key] = s
+	}
+	return s
+}
+
+// Retain deletes the history of all other nodes and services.
+func (h *History) Retain(keys []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.subjects, func(key string, _ *subject) bool { return !slices.Contains(keys, key) })
+}
+
+// RecordService adds a service's usage, in percent of one core and in MiB.
+func (h *History) RecordService(key string, cpu, memory float64, at time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := h.subject(key)
+	s.add("cpu_percent", cpu, at)
+	s.add("memory_used", memory, at)
 }
 
 // Record adds the usage from a heartbeat. It ignores duplicate and out-of-order readings.
 func (h *History) Record(id string, u topology.Usage, at time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	n := h.nodes[id]
-	if n == nil {
-		if h.nodes == nil {
-			h.nodes = map[string]*node{}
-		}
-		n = &node{rings: [...]ring{{step: 10 * time.Second, most: 360}, {step: time.Minute, most: 1440}, {step: time.Hour, most: 31 * 24}}}
-		h.nodes[id] = n
-	} else if u.At.Equal(n.usage.At) || at <= n.at {
+	n := h.subject(id)
+	if n.at != 0 && (u.At.Equal(n.usage.At) || at <= n.at) {
 		return
 	}
-	nan := float32(math.NaN())
-	rate := func(now, before uint64) float32 {
+	rate := func(now, before uint64) float64 {
 		if n.usage.At.IsZero() || now < before || u.UptimeSeconds < n.usage.UptimeSeconds { // the node has rebooted
-			return nan
+			return math.NaN()
 		}
-		return float32(float64(now-before) / (at - n.at).Seconds())
+		return float64(now-before) / (at - n.at).Seconds()
 	}
-	s := sample{
-		float32(u.CPUPercent), float32(u.Load1), float32(u.MemoryUsed), float32(u.DiskUsedPercent), nan,
+	temperature := math.NaN()
+	if u.Temperature != nil {
+		temperature = *u.Temperature
+	}
+	values := [...]float64{
+		u.CPUPercent, u.Load1, float64(u.MemoryUsed), u.DiskUsedPercent, temperature,
 		rate(u.NetworkReceived, n.usage.NetworkReceived), rate(u.NetworkSent, n.usage.NetworkSent), rate(u.DeviceWritten, n.usage.DeviceWritten),
 	}
-	if u.Temperature != nil {
-		s[4] = float32(*u.Temperature)
-	}
 	n.usage, n.at = u, at
-	for i := range n.rings {
-		n.rings[i].add(s, at)
+	for i, name := range workload.UsageFigures() {
+		n.add(name, values[i], at)
 	}
 }
 
-func (r *ring) add(s sample, at time.Duration) {
-	number := int(at / r.step)
-	if len(r.samples) == 0 || number != r.last {
-		var unknown sample
-		for i := range unknown {
-			unknown[i] = float32(math.NaN())
-		}
-		if len(r.samples) > 0 {
-			for range min(number-r.last-1, r.most) {
-				r.push(unknown)
-			}
-		}
-		r.push(unknown)
-		r.last = number
-		clear(r.counts[:])
-	}
-	mean := &r.samples[len(r.samples)-1]
-	for i, v := range s {
-		if isNaN(v) {
+func (s *subject) add(figure string, value float64, at time.Duration) {
+	for i := range s.figures[figure] {
+		r, v := &s.figures[figure][i], float32(value)
+		mean := r.slot(r.number(at))
+		if mean == nil || !known(v) {
 			continue
 		}
-		if r.counts[i]++; r.counts[i] == 1 {
-			mean[i] = v
+		if r.count++; r.count == 1 {
+			*mean = v
 		} else {
-			mean[i] += (v - mean[i]) / float32(r.counts[i])
+			*mean += (v - *mean) / float32(r.count)
 		}
 	}
 }
 
-func (r *ring) push(s sample) {
-	if len(r.samples) == r.most {
-		r.samples = slices.Delete(r.samples, 0, 1)
+func (r *ring) number(at time.Duration) int { return int((origin + at) / r.step) }
+
+// slot returns the value of a step, and extends the ring to include it. It returns nil if the step is too old.
+func (r *ring) slot(number int) *float32 {
+	unknown := func(n int) []float32 { return slices.Repeat([]float32{float32(math.NaN())}, n) }
+	if len(r.values) == 0 {
+		r.last = number - 1
 	}
-	r.samples = append(r.samples, s)
+	if n := min(number-r.last, r.most); n > 0 {
+		r.values = append(slices.Delete(r.values, 0, max(0, len(r.values)+n-r.most)), unknown(n)...)
+		r.last, r.count = number, 0
+	}
+	age := r.last - number
+	if age >= r.most {
+		return nil
+	}
+	r.values = slices.Insert(r.values, 0, unknown(max(0, age+1-len(r.values)))...)
+	return &r.values[len(r.values)-1-age]
 }
 
-func isNaN(v float32) bool { return math.IsNaN(float64(v)) }
+func known(v float32) bool { return !math.IsNaN(float64(v)) && !math.IsInf(float64(v), 0) }
 
-// Forget deletes a node's history.
-func (h *History) Forget(id string) {
+// Since returns the usage of a node or service over the last span, at the finest resolution that covers it. The result
+// starts no earlier than the first reading. now is the wall-clock time that corresponds to at.
+func (h *History) Since(key string, span, at time.Duration, now time.Time) workload.UsageHistory {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.nodes, id)
-}
-
-// Since returns a node's usage over the last span, at the finest resolution that covers it. The result starts no
-// earlier than this master's first reading of the node. now is the wall-clock time that corresponds to at.
-func (h *History) Since(id string, span, at time.Duration, now time.Time) workload.UsageHistory {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	out := workload.UsageHistory{Node: id, From: now, Figures: map[string][]*float32{}}
-	n := h.nodes[id]
-	if n == nil {
+	out := workload.UsageHistory{Node: key, From: now, Figures: map[string][]*float32{}}
+	s := h.subjects[key]
+	if s == nil {
 		return out
 	}
-	r := n.rings[len(n.rings)-1]
-	if i := slices.IndexFunc(n.rings[:], func(r ring) bool { return span <= r.step*time.Duration(r.most) }); i >= 0 {
-		r = n.rings[i]
+	rings := s.figures["cpu_percent"] // all metrics of a subject cover the same steps
+	level := slices.IndexFunc(rings, func(r ring) bool { return span <= r.step*time.Duration(r.most) || r.step == time.Hour })
+	r := rings[level]
+	if len(r.values) == 0 {
+		return out
 	}
-	oldest, newest := r.last-len(r.samples)+1, int(at/r.step)
-	first := max(oldest, newest-int((span+r.step-1)/r.step)+1)
-	out.From, out.StepSeconds = now.Add(time.Duration(first)*r.step-at), int(r.step.Seconds())
-	for f, name := range workload.UsageFigures() {
-		values := make([]*float32, max(0, newest-first+1))
-		for number := first; number <= min(r.last, newest); number++ {
-			if v := r.samples[number-oldest][f]; !isNaN(v) && !math.IsInf(float64(v), 0) {
+	newest := r.number(at)
+	first := max(r.last-len(r.values)+1, newest-int((span+r.step-1)/r.step)+1)
+	out.From, out.StepSeconds = now.Add(time.Duration(first)*r.step-origin-at), int(r.step.Seconds())
+	for name, rings := range s.figures {
+		r, values := rings[level], make([]*float32, max(0, newest-first+1))
+		for i, v := range r.values {
+			if number := r.last - len(r.values) + 1 + i; number >= first && number <= newest && known(v) {
 				values[number-first] = &v
 			}
 		}

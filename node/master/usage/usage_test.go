@@ -1,6 +1,7 @@
 package usage
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
 	"time"
@@ -20,7 +21,7 @@ func text(values []*float32) (out string) {
 }
 
 func TestHistory(t *testing.T) {
-	var h History
+	h := New(time.Now())
 	now := time.Unix(1_800_000_000, 0)
 	beat := func(second int, cpu float64, sent, uptime uint64) {
 		at := time.Duration(second) * time.Second
@@ -48,19 +49,55 @@ func TestHistory(t *testing.T) {
 }
 
 func TestHistoryIsBounded(t *testing.T) {
-	var h History
+	h := New(time.Now())
 	const days = 40 * 24 * time.Hour
 	for at := time.Duration(0); at < days; at += 10 * time.Minute {
 		h.Record("n", topology.Usage{At: time.Unix(1, 0).Add(at), CPUPercent: 5}, at)
 	}
 	samples := 0
-	for _, r := range h.nodes["n"].rings {
-		samples += len(r.samples)
+	for _, r := range h.subjects["n"].figures["load1"] {
+		samples += len(r.values)
 	}
 	if month := h.Since("n", 31*24*time.Hour, days-time.Second, time.Now()).Figures["cpu_percent"]; samples != 360+1440+744 || len(month) != 744 || *month[0] != 5 {
 		t.Errorf("%d samples, a month has %d", samples, len(month))
 	}
 	if lost := h.Since("n", time.Hour, 2*days, time.Now()).Figures["cpu_percent"]; len(lost) != 360 || lost[0] != nil {
 		t.Errorf("of a node that has been silent for long: %s", text(lost))
+	}
+}
+
+// A restarted master gets its earlier history from its own snapshot and the gap from another master's.
+func TestMergeFillsOnlyGaps(t *testing.T) {
+	before, other, after := New(time.Now()), New(time.Now()), New(time.Now())
+	for minute := range 6 {
+		at := time.Duration(minute)*time.Minute + 30*time.Second
+		if other.RecordService("shop/web", 20, 1, at); minute < 2 {
+			before.RecordService("shop/web", 10, 1, at)
+		}
+	}
+	after.RecordService("shop/web", 30, 1, 30*time.Second) // it starts five minutes after the others
+	for _, from := range []struct {
+		h  *History
+		at time.Duration
+	}{{before, 2 * time.Minute}, {other, 350 * time.Second}} {
+		var b bytes.Buffer
+		if err := from.h.Write(&b, from.at); err != nil {
+			t.Fatal(err)
+		}
+		if err := after.Merge(&b, from.at-5*time.Minute); err != nil {
+			t.Fatal(err)
+		}
+	}
+	series := func() string {
+		return text(after.Since("shop/web", time.Hour, 50*time.Second, time.Now()).Figures["cpu_percent"])
+	}
+	if got := series(); got != " 10 10 20 20 20 30" {
+		t.Errorf("merged: %q", got)
+	}
+	if after.Merge(bytes.NewBufferString(`{"key": 1`), 0) == nil {
+		t.Error("a damaged snapshot was accepted")
+	}
+	if after.Retain([]string{"shop/db"}); series() != "" {
+		t.Errorf("a removed service still has %q", series())
 	}
 }

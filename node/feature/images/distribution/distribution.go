@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature/images"
+	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
@@ -28,6 +29,10 @@ const (
 	// unused cached blob.
 	unusedImages = 24 * time.Hour
 	unusedBlobs  = 24 * time.Hour
+	// crowdedImages replaces unusedImages while Podman's storage has less free space than lowSpace or a fifth of its size.
+	// It is long enough for a failed rollout to be rolled back.
+	crowdedImages = 10 * time.Minute
+	lowSpace      = 2 << 30
 	// fetchAgain is the delay before a master retries fetching missing blobs.
 	fetchAgain = 30 * time.Second
 	// holderTime is the timeout for asking another master whether it has an image.
@@ -48,8 +53,10 @@ type Options struct {
 	// Console, if set, keeps Port open and wraps the blob handler to serve the web console.
 	Console func(http.Handler) http.Handler
 	Engine  *podman.Engine
-	Source  *pki.Source
-	Clock   *pki.Clock
+	// PodmanRoot is Podman's storage directory.
+	PodmanRoot string
+	Source     *pki.Source
+	Clock      *pki.Clock
 	// View returns this node's view of the cluster. Attached returns the API address of the attached master.
 	View     func() workload.View
 	Attached func() string
@@ -311,14 +318,24 @@ func (k *Images) tidy(ctx context.Context) (next time.Time) {
 	refs, known := k.refs, k.known
 	k.mu.Unlock()
 	if known {
-		at, err := k.local.Prune(ctx, refs, unusedImages)
-		sooner(at)
+		at, err := k.local.Prune(ctx, refs, imageGrace(disk.Space(k.opts.PodmanRoot)))
+		if sooner(at); !at.IsZero() {
+			sooner(time.Now().Add(time.Hour)) // the disk may fill up before then
+		}
 		if err != nil && ctx.Err() == nil {
 			k.opts.Logger.Debug("cannot remove unused images", "error", err)
 			sooner(time.Now().Add(time.Hour))
 		}
 	}
 	return next
+}
+
+// imageGrace returns how long to keep an unused image, given the result of disk.Space.
+func imageGrace(free, size int64, err error) time.Duration {
+	if err == nil && free < max(lowSpace, size/5) {
+		return crowdedImages
+	}
+	return unusedImages
 }
 
 // gather fetches all images in the index to this master. It reports whether the images listed at the start are

@@ -1,0 +1,229 @@
+package reboot
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/topology"
+)
+
+// stateTimeout limits each state of a step. It allows for an image pull or a file system check on an SD card.
+const stateTimeout = 15 * time.Minute
+
+// The values of RebootStep.State.
+const (
+	stateWaiting   = "waiting"
+	stateDraining  = "draining"
+	stateRebooting = "rebooting"
+	stateStarting  = "starting"
+	stateDone      = "done"
+	stateFailed    = "failed"
+)
+
+// Reboot is a request to reboot nodes one at a time, and its progress. It ends at the first step that fails.
+type Reboot struct {
+	ID    string       `json:"id"`
+	Steps []RebootStep `json:"steps"`
+	// Unready lists the services, as APP/SERVICE, that lacked ready instances at the start. No step waits for them.
+	Unready  []string `json:"unready,omitempty"`
+	Canceled bool     `json:"canceled,omitempty"`
+	// Epoch is the number of the cluster's epoch at the start. A restored backup does not continue a reboot.
+	Epoch uint64 `json:"epoch"`
+}
+
+// RebootStep is the reboot of one node.
+type RebootStep struct {
+	Node string `json:"node"`
+	Name string `json:"name"`
+	// State is waiting, draining, rebooting, starting, done or failed.
+	State string `json:"state"`
+	// Message says what the step is waiting for, or why it failed.
+	Message string `json:"message,omitempty"`
+	// Boot identifies the boot to end, so that a repeated order never causes a second reboot.
+	Boot string `json:"boot"`
+	// Drained means that the step has put the node into maintenance, and must resume it.
+	Drained bool `json:"drained,omitempty"`
+}
+
+func (s RebootStep) text() string { return strings.TrimSuffix(s.State+": "+s.Message, ": ") }
+
+// current returns the step in progress, or nil if the reboot has ended.
+func (r Reboot) current() *RebootStep {
+	i := slices.IndexFunc(r.Steps, func(s RebootStep) bool { return s.State != stateDone })
+	if i < 0 || r.Steps[i].State == stateFailed {
+		return nil
+	}
+	return &r.Steps[i]
+}
+
+// facts is the state of the cluster.
+type facts struct {
+	nodes     []topology.Node
+	apps      []workload.AppStatus
+	instances []workload.InstanceStatus
+	// volumes has the protected volumes, and unreached the IDs of the masters that are disconnected from the store.
+	volumes   []volume.VolumeCopy
+	unreached []string
+	upgrading bool
+	epoch     uint64
+
+	// The other fields describe the current step: the time in its state, the rest of its drain, and its node's answer.
+	waited  time.Duration
+	drain   []placement.DrainStep
+	boot    string
+	refusal error
+}
+
+func (f facts) masters() []topology.Node {
+	return slices.DeleteFunc(slices.Clone(f.nodes), func(n topology.Node) bool { return n.Role != topology.RoleMaster })
+}
+
+// plan orders the nodes: subs, masters, the leader. A bad system update then stops at the least important node.
+func (f facts) plan(nodes []topology.Node, leader string) Reboot {
+	rank := func(n topology.Node) int {
+		return slices.Index([]bool{n.Role != topology.RoleMaster, n.ID != leader, true}, true)
+	}
+	slices.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name, b.Name)) })
+	r := Reboot{Unready: f.unready(nil), Epoch: f.epoch}
+	for _, n := range nodes {
+		r.Steps = append(r.Steps, RebootStep{Node: n.ID, Name: n.Name, State: stateWaiting})
+	}
+	return r
+}
+
+// advance updates the current step, and returns the signal for its node, if any. Both must be stored atomically.
+func (f facts) advance(r *Reboot) (signal topology.Signal) {
+	s := r.current()
+	var n topology.Node
+	if i := slices.IndexFunc(f.nodes, func(n topology.Node) bool { return n.ID == s.Node }); i >= 0 {
+		n = f.nodes[i]
+	}
+	maintained := n.Status == topology.StatusMaintenance
+	next, why := f.next(*r, *s, n)
+	switch {
+	case n.ID == "" || n.Status == topology.StatusTerminating:
+		next, why = stateFailed, "the node has left the cluster"
+	case r.Epoch != f.epoch:
+		next, why = stateFailed, "the masters were restored or recovered"
+	case r.Canceled && (s.State == stateWaiting || s.State == stateDraining):
+		next, why = stateFailed, "canceled"
+	case s.State == stateDraining && !maintained:
+		next, why = stateFailed, "the node was resumed before it was drained"
+	case why != "" && r.Canceled && s.State == stateStarting:
+		next, why = stateDone, ""
+	case why != "" && f.waited >= stateTimeout:
+		next, why = stateFailed, fmt.Sprintf("timed out after %.0f minutes: %s", stateTimeout.Minutes(), why)
+	case why != "":
+		next = s.State
+	}
+	s.State, s.Message = next, why
+	switch {
+	case next == stateDraining && !maintained:
+		s.Drained, signal = true, topology.SignalMaintain
+	case next != stateDraining && next != stateRebooting && s.Drained:
+		// A node that has not returned is resumed too, because maintenance would silence its alerts.
+		if s.Drained = false; maintained {
+			signal = topology.SignalResume
+		}
+	}
+	return signal
+}
+
+// next returns the state that follows s, and the reason why s cannot enter it yet, or "".
+func (f facts) next(r Reboot, s RebootStep, n topology.Node) (state, why string) {
+	lost := ""
+	if n.Lost() {
+		lost = "the node is lost"
+	}
+	switch s.State {
+	case stateWaiting:
+		return stateDraining, cmp.Or(lost, f.missing(), f.unsettled(r.Unready))
+	case stateDraining:
+		busy, bound := f.undrained(n)
+		return stateRebooting, cmp.Or(lost, f.missing(), busy, f.unsettled(append(bound, r.Unready...)))
+	case stateRebooting:
+		switch {
+		case f.refusal != nil && !n.Lost() && f.waited >= stateTimeout:
+			return stateStarting, f.refusal.Error()
+		case f.refusal != nil || f.boot == s.Boot || n.Lost():
+			return stateStarting, "the node has not returned yet"
+		}
+		return stateStarting, ""
+	}
+	if len(n.Reasons) > 0 {
+		return stateDone, "the node is not ready: " + n.Reasons.String()
+	}
+	if n.Status == topology.StatusMaintenance { // a user's choice, so the instances that are bound to the node stay stopped
+		return stateDone, f.missing()
+	}
+	return stateDone, cmp.Or(f.missing(), f.unsettled(r.Unready))
+}
+
+// missing returns the reason why the masters cannot spare a node now, or "".
+func (f facts) missing() string {
+	for _, n := range f.masters() {
+		if n.Lost() || n.Seat != topology.SeatVoter && n.Seat != topology.SeatStandby || slices.Contains(f.unreached, n.ID) {
+			return "master " + n.Name + " is missing"
+		}
+	}
+	if f.upgrading {
+		return "an upgrade is in progress"
+	}
+	return ""
+}
+
+// unready returns the services that lack ready instances, other than those in except.
+func (f facts) unready(except []string) (out []string) {
+	for _, a := range f.apps {
+		for _, s := range a.Services {
+			if ref := a.Name + "/" + s.Name; a.State != workload.AppStopped && s.Good < s.Wanted && !slices.Contains(except, ref) {
+				out = append(out, ref)
+			}
+		}
+	}
+	return out
+}
+
+// unsettled names a service or protected volume that is still recovering, or returns "".
+func (f facts) unsettled(except []string) string {
+	for _, v := range f.volumes {
+		if v.Disk.State == "moving" || v.Disk.State == "failing over" {
+			return "volume " + v.Ref() + " is " + v.Disk.State
+		}
+		for _, c := range v.Disk.Copies {
+			if c.State == "catching up" {
+				return "the copy of " + v.Ref() + " on " + c.Node + " is catching up"
+			}
+		}
+	}
+	if services := f.unready(except); len(services) > 0 {
+		return services[0] + " is not ready"
+	}
+	return ""
+}
+
+// undrained names something that must still leave the node or stop, and returns the services that cannot leave it.
+func (f facts) undrained(n topology.Node) (why string, bound []string) {
+	for _, v := range f.volumes {
+		if v.Disk.Writer == n.Name && v.Disk.State == "protected" {
+			why = "volume " + v.Ref() + " is moving"
+		}
+	}
+	for _, i := range f.instances {
+		stays := func(d placement.DrainStep) bool { return d.Instance == i.ID && d.Action == placement.DrainStays }
+		switch {
+		case i.Node != n.ID:
+		case slices.ContainsFunc(f.drain, stays) || i.Halted:
+			bound = append(bound, i.App+"/"+i.Service)
+		case i.State.Runs():
+			why = i.App + "/" + i.Service + " is still running on the node"
+		}
+	}
+	return why, bound
+}

@@ -1,0 +1,227 @@
+package reboot
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// name identifies the record, the nodes' handler and their part of the report.
+	name = "reboot"
+	// askTime limits a call to a node. pollInterval is the interval between the leader's passes during a reboot, because
+	// no event signals that a store member has reconnected.
+	askTime      = 10 * time.Second
+	pollInterval = 2 * time.Second
+)
+
+// RebootRequest selects the nodes to reboot.
+type RebootRequest struct {
+	// Nodes lists node names or IDs. It must be empty if All is set.
+	Nodes []string `json:"nodes,omitempty"`
+	All   bool     `json:"all,omitempty"`
+}
+
+// Start begins to reboot nodes, one at a time. It changes nothing unless every node responds and can reboot.
+var Start = op.Op[RebootRequest, Reboot]{
+	ID: "startReboot", Route: "POST /api/v1/reboots", Summary: "reboot nodes one at a time", Needs: auth.NodesWrite,
+	Audit: func(r RebootRequest) (string, string) {
+		return "reboot", cmp.Or(strings.Join(r.Nodes, " "), "all nodes")
+	},
+	Check: func(r RebootRequest) error {
+		if r.All == (len(r.Nodes) > 0) {
+			return api.Invalidf("specify either a node or all nodes").WithHint("run `piccolo node reboot NODE` or `piccolo node reboot --all`")
+		}
+		return nil
+	},
+}
+
+// Get returns the latest reboot, which may have ended.
+var Get = op.Op[op.None, Reboot]{
+	ID: "getReboot", Route: "GET /api/v1/reboots", Summary: "show the latest reboot of nodes", Needs: auth.NodesRead,
+}
+
+// Cancel ends the reboot in progress. A node that has already been told to reboot finishes.
+var Cancel = op.Op[op.None, op.None]{
+	ID: "cancelReboot", Route: "DELETE /api/v1/reboots", Summary: "cancel the reboot of the remaining nodes", Needs: auth.NodesWrite,
+	Audit: func(op.None) (string, string) { return "cancel reboot", "" },
+}
+
+type server struct {
+	*feature.Host
+	reboots *records.Set[Reboot]
+	// stage identifies the current state of the current step, and since is when this leader first saw it. Only the
+	// leader's loop uses them. A stored time would be useless after the reboot of a board without a real-time clock.
+	stage string
+	since time.Time
+}
+
+// Serve adds the feature to a node.
+func Serve(h *feature.Host) {
+	s := &server{Host: h, reboots: feature.Open[Reboot](h, records.Kind{
+		Prefix: "reboots", Tag: "reboot", Noun: "reboot", List: "piccolo node reboot", Format: 2, Limit: 1,
+	})}
+	op.Handle(h.Router, Start, s.start)
+	op.Handle(h.Router, Get, s.get)
+	op.HandleAction(h.Router, Cancel, s.cancel)
+	h.Reconcile(master.NodesChanged, s.lead)
+	h.Alerts(s.alerts)
+}
+
+func (s *server) alerts() (out []workload.Alert) {
+	for _, n := range s.Cluster.Nodes() {
+		if required, _ := feature.Reported[bool](s.Host, n.ID, name); required {
+			out = append(out, workload.Alert{
+				Kind: "RebootRequired", Node: n.ID, Severity: workload.SeverityInfo,
+				Message: "the system needs a reboot to finish an update", Hint: "run `piccolo node reboot " + n.Name + "`",
+			})
+		}
+	}
+	return out
+}
+
+func (s *server) get(context.Context, auth.Principal, op.None) (Reboot, error) {
+	r, ok := s.reboots.Get(name)
+	if !ok {
+		return r.Value, api.NotFoundf("no reboot has been started").WithHint("specify a node, or --all")
+	}
+	return r.Value, nil
+}
+
+func (s *server) start(ctx context.Context, _ auth.Principal, q RebootRequest) (Reboot, error) {
+	last, _ := s.reboots.Get(name)
+	if last.Value.current() != nil {
+		return Reboot{}, api.Conflictf("a reboot is already in progress").
+			WithHint("run `piccolo node reboot` to follow it, or `piccolo node reboot --cancel`")
+	}
+	f, err := s.facts(ctx)
+	if err != nil {
+		return Reboot{}, err
+	}
+	if err := topology.Understood(f.masters(), 2, "reboots"); err != nil {
+		return Reboot{}, err
+	}
+	nodes := slices.DeleteFunc(slices.Clone(f.nodes), func(n topology.Node) bool { return !q.All || n.Status == topology.StatusPending })
+	for _, ref := range q.Nodes {
+		n, err := s.Cluster.Node(ref)
+		if err != nil {
+			return Reboot{}, err
+		}
+		if !slices.ContainsFunc(nodes, func(o topology.Node) bool { return o.ID == n.ID }) {
+			nodes = append(nodes, n)
+		}
+	}
+	r := f.plan(nodes, s.Store.Leader().Name)
+	r.ID = strings.ToLower(rand.Text()[:8])
+	if why := f.missing(); why != "" {
+		return Reboot{}, api.Conflictf("cannot reboot now: %s", why).WithHint("run `piccolo status` for advice")
+	}
+	for i, step := range r.Steps {
+		if r.Steps[i].Boot, err = s.ask(ctx, step.Node, ""); err != nil {
+			return Reboot{}, fmt.Errorf("cannot reboot %s: %w", step.Name, err)
+		}
+	}
+	return r, s.reboots.Commit(ctx, s.reboots.OpPut(name, last.Revision, r))
+}
+
+func (s *server) cancel(ctx context.Context, _ auth.Principal, _ op.None) error {
+	if row, _ := s.reboots.Get(name); row.Value.current() == nil {
+		return api.NotFoundf("no reboot is in progress")
+	}
+	_, _, err := s.reboots.Put(ctx, name, func(r Reboot) Reboot { r.Canceled = true; return r }, nil)
+	return err
+}
+
+// ask returns the ID of a node's current boot. If that ID equals boot, the node reboots.
+func (s *server) ask(ctx context.Context, node, boot string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	stream, err := s.Open(ctx, node, name, boot)
+	if err != nil {
+		return "", err
+	}
+	defer stream.Close()
+	answer, err := io.ReadAll(io.LimitReader(stream, 200))
+	if err != nil {
+		return "", err
+	}
+	return string(answer), nil
+}
+
+func (s *server) facts(ctx context.Context) (facts, error) {
+	f := facts{nodes: s.Cluster.Nodes(), apps: s.Manager().Apps(), epoch: s.Epoch().Number, upgrading: s.Upgrading()}
+	peers, err := s.Store.Unreached(ctx)
+	for _, p := range peers {
+		f.unreached = append(f.unreached, p.Name)
+	}
+	volumes, unlisted := volume.List.Run(ctx, s.Router, auth.Admin(name), volume.VolumeQuery{})
+	f.volumes = slices.DeleteFunc(volumes, func(v volume.VolumeCopy) bool { return v.Disk == nil })
+	return f, errors.Join(err, unlisted)
+}
+
+// lead makes one pass over the reboot in progress, if there is one.
+func (s *server) lead(ctx context.Context, term store.Term) time.Duration {
+	row, _ := s.reboots.Get(name)
+	if row.Value.current() == nil {
+		return 0
+	}
+	if err := s.pass(ctx, term, row); err != nil && ctx.Err() == nil {
+		s.Logger.Info("cannot continue the reboot; retrying", "error", err)
+	}
+	return pollInterval
+}
+
+func (s *server) pass(ctx context.Context, term store.Term, row store.Record[Reboot]) error {
+	r := row.Value
+	r.Steps = slices.Clone(r.Steps)
+	step := r.current()
+	before := *step
+	if stage := fmt.Sprint(term, r.ID, step.Node, step.State); stage != s.stage {
+		s.stage, s.since = stage, time.Now()
+	}
+	f, err := s.facts(ctx)
+	if err != nil {
+		return err
+	}
+	f.waited, f.instances = time.Since(s.since), s.Cluster.Instances("")
+	switch {
+	case step.State == stateDraining:
+		f.drain, err = s.Manager().Drain(step.Node)
+	case step.State == stateRebooting && r.Epoch == f.epoch:
+		f.boot, f.refusal = s.ask(ctx, step.Node, step.Boot)
+	}
+	if err != nil {
+		return err
+	}
+	signal := f.advance(&r)
+	if *step == before {
+		return nil
+	}
+	put := s.reboots.OpPut(name, row.Revision, r)
+	if signal == "" {
+		err = s.reboots.Commit(ctx, term.Fence(), put)
+	} else {
+		err = s.Signal(ctx, term, step.Node, signal, put)
+	}
+	if err == nil && step.State != before.State {
+		s.Event("Reboot", step.Name, "reboot: "+step.text())
+	}
+	return err
+}
