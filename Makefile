@@ -54,7 +54,7 @@ bin/piccolo-arm64:
 	GOARCH=arm64 go build -ldflags '$(LDFLAGS)' -o $@ .
 
 demo: build ## Run a cluster of NODES boards on this machine until Ctrl-C; TOPOLOGY=edge-cloud or multi-cluster (root)
-	scripts/deps lab
+	scripts/deps lab rootfs demo
 	scripts/lab/demo $(NODES) $(TOPOLOGY)
 
 test: ## Run the tests that need only Go, with real etcd, memberlist and gRPC
