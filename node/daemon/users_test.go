@@ -53,8 +53,8 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"mvoa":  "GET /metrics",
 		"vloa": "GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
-			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /upgrade, GET /upgrade/keys",
-		"voa": "GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
+			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /reboots, GET /upgrade, GET /upgrade/keys",
+		"voa": "GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /apps/{name}/usage, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
 		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /console/deploy",
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
 			"GET /apps/{app}/config, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
@@ -71,7 +71,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"GET /openapi.yaml", "GET /healthz", "GET /readyz", "POST /nodes/{id}/containers/{container}/exec", "PATCH /blobs/{digest}",
 		"POST /console/session", "DELETE /console/session", "GET /nodes/{id}/containers/{container}/terminal",
 	}
-	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
+	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "POST /reboots": `{"nodes":["x"]}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
 	queries := map[string]string{
 		"GET /logs": "?app=x", "POST /apps/{app}/services/{service}/connect": "?port=1",
 		"GET /apps/{app}/services/{service}/files": "?path=/x", "PUT /apps/{app}/services/{service}/files": "?path=/x",
