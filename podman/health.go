@@ -28,6 +28,8 @@ type HealthResult struct {
 	Passed bool
 	// TimedOut is true if the check exceeded its timeout and was killed.
 	TimedOut bool
+	// ExitCode is valid unless TimedOut is set.
+	ExitCode int
 	// Output is the last 500 bytes of the check's output.
 	Output string
 }
@@ -106,6 +108,18 @@ func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []str
 	if len(command) == 0 {
 		return HealthResult{}, fmt.Errorf("%s: %w", op, ErrNoHealthCheck)
 	}
+	result, err := h.Run(ctx, c, command, timeout)
+	if err != nil {
+		return HealthResult{}, fmt.Errorf("%s: %w", op, err)
+	}
+	if result.Passed {
+		h.recordPassed(c)
+	}
+	return result, nil
+}
+
+// Run runs any command as Healthcheck does, but the result does not count as the container's health.
+func (h *HealthChecker) Run(ctx context.Context, c Container, command []string, timeout time.Duration) (HealthResult, error) {
 	runtime, err := findRuntime("/proc", c)
 	var result HealthResult
 	if err == nil {
@@ -119,13 +133,7 @@ func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []str
 	if errors.Is(err, errNoRuntime) || errors.Is(err, fs.ErrNotExist) {
 		result, err = h.throughPodman(ctx, c.ID, command, timeout)
 	}
-	if err != nil {
-		return HealthResult{}, fmt.Errorf("%s: %w", op, err)
-	}
-	if result.Passed {
-		h.recordPassed(c)
-	}
-	return result, nil
+	return result, err
 }
 
 // healthCommand returns the command line for test, or nil if there is none.
@@ -149,7 +157,7 @@ func (h *HealthChecker) throughPodman(ctx context.Context, id string, command []
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, ErrDown) {
 		return HealthResult{TimedOut: true, Output: output.String()}, nil
 	}
-	return HealthResult{Passed: err == nil && code == 0, Output: output.String()}, err
+	return HealthResult{Passed: err == nil && code == 0, ExitCode: code, Output: output.String()}, err
 }
 
 // recordPassed records that a container is healthy, once per run.
@@ -205,7 +213,7 @@ func (h *HealthChecker) run(ctx context.Context, c Container, runtime ociRuntime
 		return HealthResult{}, err
 	}
 	code, err := h.await(ctx, ended, path, c.ID)
-	result := HealthResult{Passed: err == nil && code == 0, Output: output.end()}
+	result := HealthResult{Passed: err == nil && code == 0, ExitCode: code, Output: output.end()}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		result.TimedOut = true

@@ -63,7 +63,7 @@ func TestHealthcheckByTheRuntime(t *testing.T) {
 		ok(t, os.WriteFile(filepath.Join(dir, "check"), []byte(does), 0o600))
 		return h.Healthcheck(t.Context(), c, []string{"CMD-SHELL", "curl -f localhost || exit 1"}, time.Minute)
 	}
-	if result, err := check("echo no; echo connection >&2; exit 3"); err != nil || result != (HealthResult{Output: "no\nconnection"}) {
+	if result, err := check("echo no; echo connection >&2; exit 3"); err != nil || result != (HealthResult{ExitCode: 3, Output: "no\nconnection"}) {
 		t.Errorf("one that fails: %+v, %v", result, err)
 	}
 	if h.WasHealthy(c) {

@@ -315,6 +315,9 @@ func (a *Agent) AllContainers() (_ []workload.Container, complete bool) {
 	return a.known(a.containers), a.complete
 }
 
+// Runner returns the runner of the plan's instances.
+func (a *Agent) Runner() *runner.Runner { return a.work }
+
 // FlashMBPerDay returns the average write rate since the daemon started, in MB (10^6 bytes) per day. It covers all
 // processes on the disks that hold the data directory, Podman's storage and the journal. It is 0 for the first ten
 // minutes.

@@ -96,6 +96,13 @@ func (a *Agent) event(topic string, severity workload.Severity, message string) 
 	a.record(topic, outbox.Entry{Kind: outbox.KindEvent, Topic: topic, Severity: string(severity), Message: message})
 }
 
+// AppEvent records an event about a part of an app, such as a rule. Each subject has its own rate limit.
+func (a *Agent) AppEvent(topic, app, subject string, severity workload.Severity, message string) {
+	a.record(topic+" "+subject, outbox.Entry{
+		Kind: outbox.KindEvent, Topic: topic, Severity: string(severity), Message: message, Data: map[string]string{"app": app},
+	})
+}
+
 const topicInstance = "Instance"
 
 // recordedInstance is the last recorded state of an instance.
@@ -138,7 +145,8 @@ func (a *Agent) recordInstances() {
 
 func worthRecording(s workload.InstanceState) bool {
 	switch s {
-	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy, workload.StateBackOff, workload.StateStopped, workload.StateFailed:
+	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy, workload.StateBackOff, workload.StateStopped, workload.StateFailed,
+		workload.StateIdle:
 		return true
 	}
 	return false

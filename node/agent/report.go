@@ -44,7 +44,7 @@ func (a *Agent) report() workload.Report {
 	}
 	return workload.Report{
 		Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features,
-		Node: a.opts.Identity.ID, Sequence: a.reportSeq, At: a.opts.Now(), Conditions: a.conditions, Containers: a.known(a.containers),
+		Node: a.opts.Identity.ID, Sequence: a.reportSeq, At: a.opts.Now(), Conditions: a.conditions, Containers: a.withoutRuns(a.known(a.containers)),
 		Complete: a.complete, Alerts: a.alerts(), Resources: a.resources, Platform: a.opts.Identity.Platform,
 		Version: a.opts.Identity.Version, Format: topology.Format, PodmanVersion: a.podmanVer,
 		Instances: a.reportedInstances(), Devices: a.devices.known(), Volumes: a.work.Volumes(), Networks: a.work.Networks(), Subnets: subnets, LANs: lans, Addresses: addresses, Slot: slot, Upgrade: a.upgrade,
@@ -318,6 +318,18 @@ func (a *Agent) known(list []workload.Container) []workload.Container {
 		}
 	}
 	addClusterPorts(list, a.plan.Instances)
+	return list
+}
+
+// withoutRuns shows the containers of Idle instances as only created, so that a short run of a job changes no report.
+func (a *Agent) withoutRuns(list []workload.Container) []workload.Container {
+	for _, s := range a.work.Statuses() {
+		for n := 0; n < len(list) && s.State == workload.StateIdle; n++ {
+			if c := &list[n]; c.ID == s.Container {
+				c.State, c.ExitCode, c.StartedAt, c.FinishedAt = string(podman.StateCreated), 0, nil, nil
+			}
+		}
+	}
 	return list
 }
 

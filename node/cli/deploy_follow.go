@@ -182,9 +182,9 @@ func (f *following) draw(last bool) {
 	_ = f.shown.draw(page.String(), last) // a closed terminal must not abort the wait
 }
 
-// instanceReady reports whether an instance is ready: healthy, or running without a health check.
+// instanceReady reports whether an instance is ready: healthy, idle, or running without a health check.
 func instanceReady(i workload.InstanceStatus) bool {
-	return i.State == workload.StateHealthy || i.State == workload.StateRunning && !i.Checked(nil)
+	return i.State == workload.StateHealthy || i.State == workload.StateIdle || i.State == workload.StateRunning && !i.Checked(nil)
 }
 
 // slotText returns the slot to display. It hides slots that are node IDs, because the node name is already shown.

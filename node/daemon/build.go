@@ -185,7 +185,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.health = podman.NewHealthChecker(podman.HealthOptions{
 		Dir: filepath.Join(d.opts.RunDir, "health"), Launch: d.opts.Launch, Exec: engine.Exec, Logger: d.opts.Logger,
 	})
-	d.buildFeatures(engine)
+	d.buildFeatures(engine, kept)
 	d.agent, err = agent.New(agent.Options{
 		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
@@ -327,7 +327,8 @@ func (d *daemon) buildService(context.Context) error {
 	if d.service, err = api.New(o); err != nil {
 		return err
 	}
-	ServeFeatures(d.service, d.master, d.ident)
+	ServeFeatures(d.service, d.master, d.features)
+	d.features.Runner, d.features.Event = d.agent.Runner(), d.agent.AppEvent
 	serveNode(d.features)
 	if d.master != nil {
 		usagehistory.Keep(d.features, d.master.Usage(), filepath.Join(d.dir.Join(datadir.CacheDir), "usage.gz"))

@@ -98,6 +98,7 @@ func (d *daemon) SetView(v workload.View) {
 // notifies watchers.
 func (d *daemon) SetContainers(containers []workload.Container) {
 	wake.Up(d.containersChanged)
+	wake.Up(d.features.Changed)
 	d.logs.Wake()
 	d.ownInstances()
 	if d.master != nil {
@@ -132,6 +133,7 @@ func (d *daemon) OnEvent(kind, _ string) {
 	if kind == "Mode" {
 		d.mesh.CheckMembers()
 		d.planRelay.Wake()
+		wake.Up(d.features.Changed)
 	}
 }
 

@@ -13,15 +13,15 @@ import (
 	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/master"
-	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/store/cache"
 )
 
 // ServeFeatures adds the features to a node's API and control plane. m is nil on a sub.
-func ServeFeatures(s *api.Service, m *master.Master, identity *pki.Identity) {
+func ServeFeatures(s *api.Service, m *master.Master, n *feature.Node) {
 	h := feature.NewHost(s, m)
-	h.Identity = identity
+	h.Node, h.Identity = n, n.Identity
 	expected.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)
@@ -40,7 +40,7 @@ func serveNode(n *feature.Node) {
 }
 
 // buildFeatures creates what serveNode needs. Its functions may be called once the agent exists.
-func (d *daemon) buildFeatures(engine *podman.Engine) {
+func (d *daemon) buildFeatures(engine *podman.Engine, kept *cache.Cache) {
 	program, err := os.Executable() // before an upgrade can replace the file
 	if err != nil {
 		d.opts.Logger.Warn("cannot find the piccolo binary", "error", err)
@@ -50,6 +50,7 @@ func (d *daemon) buildFeatures(engine *podman.Engine) {
 		Start: d.opts.Start, Launch: d.opts.Launch, Podman: engine, PodmanRoot: d.opts.PodmanRoot,
 		Identity: d.ident, Source: d.source, Clock: d.clock, Logger: d.opts.Logger,
 		Containers: func() []podman.Container { return d.agent.Processes() },
-		View:       func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
+		Checker:    d.health, Cache: kept, Changed: make(chan struct{}, 1), Online: func() bool { return d.agent.Status().Mode.Attached() },
+		View: func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
 	}
 }

@@ -33,6 +33,8 @@ type Host struct {
 	// Backups makes the cluster's own backups, and Identity is this node's key and certificate.
 	Backups  api.Backups
 	Identity *pki.Identity
+	// Node is the part of the features that works on this board.
+	Node *Node
 
 	master  *master.Master
 	streams api.Streams

@@ -10,12 +10,14 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/store/cache"
 )
 
 // Node is what every node, master or sub, gives the part of a feature that works on the board. OnPlan, Handle and Go
@@ -41,6 +43,18 @@ type Node struct {
 	View func() workload.View
 	// Containers returns Podman's latest list of containers, without calling Podman.
 	Containers func() []podman.Container
+	// Online reports whether the node has a session with a master.
+	Online func() bool
+	// Runner runs the plan's instances, and Checker runs commands in their containers without writing to disk.
+	Runner  *runner.Runner
+	Checker *podman.HealthChecker
+	// Changed has capacity 1, and is signaled when Online or the status of an instance may have changed. Only one
+	// feature may receive from it.
+	Changed chan struct{}
+	// Cache stores small values on the node's disk.
+	Cache *cache.Cache
+	// Event records an event about a part of an app, also while offline. Each subject has its own rate limit.
+	Event func(topic, app, subject string, severity workload.Severity, message string)
 	// OnReport is called when the result of Reports has changed.
 	OnReport func()
 	Logger   *slog.Logger
@@ -60,8 +74,11 @@ type Handler func(ctx context.Context, request json.RawMessage, s io.ReadWriter)
 // OnPlan calls apply with the feature's part of every plan that the node applies, or with nil if the plan has none. The
 // first plan is the saved one, which may be outdated. apply must not block.
 func (n *Node) OnPlan(name string, apply func(json.RawMessage)) {
-	n.planners = append(n.planners, func(p workload.Plan) { apply(p.Features[name]) })
+	n.OnWholePlan(func(p workload.Plan) { apply(p.Features[name]) })
 }
+
+// OnWholePlan is like OnPlan, but passes the whole plan, which apply must not modify.
+func (n *Node) OnWholePlan(apply func(workload.Plan)) { n.planners = append(n.planners, apply) }
 
 // Handle registers the handler for a name.
 func (n *Node) Handle(name string, h Handler) {
@@ -70,6 +87,9 @@ func (n *Node) Handle(name string, h Handler) {
 	}
 	n.handlers[name] = h
 }
+
+// Handler returns the handler for a name, so that an operation can call it without a master.
+func (n *Node) Handler(name string) Handler { return n.handlers[name] }
 
 // Go runs loop until the daemon stops. If loop fails, its error is logged and it is restarted after a pause.
 func (n *Node) Go(loop func(context.Context) error) { n.loops = append(n.loops, loop) }

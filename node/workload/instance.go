@@ -291,7 +291,7 @@ const StateNone InstanceState = ""
 func InstanceStates() []InstanceState {
 	return []InstanceState{
 		StatePending, StatePulling, StateStarting, StateRunning, StateHealthy, StateUnhealthy, StateBackOff, StateStopping,
-		StateStopped, StateFailed, StateLost,
+		StateIdle, StateStopped, StateFailed, StateLost,
 	}
 }
 
@@ -308,6 +308,7 @@ const (
 	LifeIll     LifeSignal = "ill"       // the health check used up its retries
 	LifeRetry   LifeSignal = "retry"     // exited or failed to start; will be retried
 	LifeStop    LifeSignal = "stop"      // stopping the container
+	LifeIdle    LifeSignal = "idle"      // waiting for a rule to start the container
 	LifeDone    LifeSignal = "done"      // exited as intended, or does not need to run
 	LifeGivenUp LifeSignal = "given up"  // exited; will not be restarted
 	LifeGone    LifeSignal = "gone"      // the container was removed
@@ -328,7 +329,7 @@ type LifeStep struct {
 // Life returns all valid state transitions.
 func Life() []LifeStep {
 	living := []InstanceState{StateRunning, StateHealthy, StateUnhealthy}
-	resting := []InstanceState{StateBackOff, StateStopped, StateFailed}
+	resting := []InstanceState{StateBackOff, StateIdle, StateStopped, StateFailed}
 	coming := []InstanceState{StatePending, StatePulling, StateStarting}
 	known := slices.DeleteFunc(InstanceStates(), func(s InstanceState) bool { return s == StateLost })
 	return []LifeStep{
@@ -339,10 +340,11 @@ func Life() []LifeStep {
 		{slices.Concat(coming, resting, []InstanceState{StateStopping}), LifeStarted, StateRunning},
 		{[]InstanceState{StateRunning, StateUnhealthy}, LifeWell, StateHealthy},
 		{[]InstanceState{StateRunning, StateHealthy}, LifeIll, StateUnhealthy},
-		{slices.Concat(coming, living, []InstanceState{StateStopping, StateStopped, StateFailed}), LifeRetry, StateBackOff},
+		{slices.Concat(coming, living, []InstanceState{StateStopping, StateIdle, StateStopped, StateFailed}), LifeRetry, StateBackOff},
 		{slices.Concat(coming, living, resting), LifeStop, StateStopping},
-		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateFailed}), LifeDone, StateStopped},
-		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateStopped}), LifeGivenUp, StateFailed},
+		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateStopped, StateFailed}), LifeIdle, StateIdle},
+		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateIdle, StateFailed}), LifeDone, StateStopped},
+		{slices.Concat(coming, living, []InstanceState{StateStopping, StateBackOff, StateIdle, StateStopped}), LifeGivenUp, StateFailed},
 		{known, LifeGone, StateNone},
 		{known, LifeLost, StateLost},
 		{[]InstanceState{StateLost}, LifeHeard, StatePending},

@@ -159,15 +159,15 @@ func stateOf(record AppRecord, rollout Rollout, missing, unwell int) AppState {
 	return AppRunning
 }
 
-// Good reports whether the instance is ready. A job that has completed and will not be restarted counts as ready.
+// Good reports whether the instance is ready. So is one that is Idle, or has completed and will not be restarted.
 func (i InstanceStatus) Good(s Service) bool {
 	switch i.State {
-	case StateHealthy:
+	case StateHealthy, StateIdle:
 		return true
 	case StateRunning:
 		return !i.Checked(s.Spec.Health)
 	case StateStopped:
-		return i.ExitCode == 0 && (s.Spec.Restart.Policy == RestartNo || s.Spec.Restart.Policy == RestartOnFailure)
+		return i.ExitCode == 0 && !s.IsJob() && (s.Spec.Restart.Policy == RestartNo || s.Spec.Restart.Policy == RestartOnFailure)
 	case StateLost:
 		return i.Completed
 	}
@@ -232,7 +232,7 @@ func Unwell(instances []InstanceStatus, now time.Time) []InstanceStatus {
 		switch i.State {
 		case StatePulling, StateStarting, StateStopping:
 			fine[i.App] = true
-		case StateRunning, StateHealthy:
+		case StateRunning, StateHealthy, StateIdle:
 			fine[i.SlotName()] = true
 			if i.State == StateRunning && i.Checked(nil) { // no health check result yet
 				fine[i.App] = true

@@ -32,6 +32,7 @@ func (w *Runner) decide(u *unit) {
 		w.make(u)
 	case u.ctr.State == podman.StateRemoving:
 		w.remove(u)
+	case w.gated(u):
 	case u.runs():
 		w.reconcileRunning(u)
 	default:
@@ -61,6 +62,10 @@ func (w *Runner) stopAndRemove(u *unit) {
 	}
 	if u.ctr == nil {
 		w.forget(u)
+		return
+	}
+	if w.finishes(u) {
+		w.setStopping(u, "kept until its run ends")
 		return
 	}
 	if next, lacks := w.successor(u); u.want == nil && next != nil && (u.runs() || u.interrupted(next, lacks)) {
@@ -137,7 +142,7 @@ func (w *Runner) keepStopped(u *unit, reason string) {
 // running in the meantime. A failed container gets another attempt if the user stops and starts it.
 func (u *unit) finished() bool {
 	switch {
-	case u.ctr == nil, u.ending != endingNone, u.ctr.StartedAt.IsZero():
+	case u.ctr == nil, u.ending != endingNone, u.ctr.StartedAt.IsZero(), u.want.Gate != "":
 		return false
 	case u.judged.Equal(u.ctr.StartedAt):
 		return u.verdict == verdictDone || u.verdict == verdictFailed && !u.want.Stopped

@@ -9,5 +9,8 @@
 // A Podman snapshot may predate an operation. Once an operation has changed or inspected a container, snapshots are
 // therefore only hints, and the runner inspects the container again before it acts.
 //
+// An instance with a gate is created like any other, but its container starts only on request: see [Runner.RunJob] and
+// [Runner.Enable].
+//
 // While Podman is down, the runner draws no conclusions about containers. Without instances, it sets no timer.
 package runner

@@ -133,7 +133,7 @@ func (w *Runner) examine(u *unit) (unhealthy bool) {
 	}
 	u.seenRunning = true
 	c := effective(u.want.Spec.Health, u.image)
-	if c == nil || u.ctr.State != podman.StateRunning {
+	if c == nil || u.ctr.State != podman.StateRunning || u.want.Gate == workload.GateJob { // a job is judged by its exit code
 		return false
 	}
 	if u.unhealthyReason != "" {
@@ -223,7 +223,7 @@ func (w *Runner) healthcheck(ctx context.Context, container podman.Container, c 
 	if f.err == nil && !f.Passed && last {
 		reading, cancel := context.WithTimeout(ctx, exitReasonTime)
 		defer cancel()
-		f.log = w.lastLines(reading, container.ID)
+		f.log = w.lastLines(reading, container.ID, time.Time{})
 	}
 	return f
 }

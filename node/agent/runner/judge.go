@@ -224,7 +224,9 @@ func (w *Runner) markCompleted() {
 }
 
 // completed reports whether a planned unit completed successfully and will not be restarted.
-func (u *unit) completed() bool { return u.want != nil && u.verdict == verdictDone }
+func (u *unit) completed() bool {
+	return u.want != nil && u.want.Gate == "" && u.verdict == verdictDone
+}
 
 // settled reports whether the unit is completed and its container has been removed. A new container is created only if
 // the user restarts the unit.
@@ -254,7 +256,7 @@ func (w *Runner) updateUnfinished() {
 	}
 	ids := slices.Clone(w.unseen)
 	for _, u := range w.order {
-		if u.want == nil || u.ctr == nil || u.want.Spec.Restart.Policy != workload.RestartNo {
+		if u.want == nil || u.ctr == nil || u.want.Gate != "" || u.want.Spec.Restart.Policy != workload.RestartNo {
 			continue
 		}
 		if u.ending == endingRest || !u.runs() && !u.ctr.StartedAt.IsZero() && !u.finished() {

@@ -162,7 +162,7 @@ func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) fun
 func (w *Runner) start(u *unit) {
 	u.restart = false
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
-	id, again := u.ctr.ID, !u.ctr.StartedAt.IsZero()
+	id, again := u.ctr.ID, !u.ctr.StartedAt.IsZero() && (u.want.Gate == "" || u.failures > 0)
 	i, asOf := *u.want, w.pathChanges
 	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
 		err := w.launch(ctx, id, i)
@@ -175,6 +175,7 @@ func (w *Runner) start(u *unit) {
 				return
 			}
 			u.failedStarts, u.refusal, u.addressFailures = 0, "", 0
+			u.jobStarted()
 			if u.ctr != nil {
 				u.routed = u.ctr.StartedAt
 			}
@@ -229,6 +230,9 @@ func (w *Runner) unstarted(u *unit, err error) {
 func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 	id, slots := u.ctr.ID, w.stops
 	u.ending = why
+	if u.job != nil {
+		u.job.problem = u.reason
+	}
 	if why == endingRest {
 		slots = nil // do not queue: another node may take over after a fixed time
 	}
@@ -263,7 +267,7 @@ func (w *Runner) remove(u *unit) {
 func (w *Runner) collectExitReason(u *unit) {
 	id, run := u.ctr.ID, u.ctr.StartedAt
 	w.operation(u, opCollectExitReason, w.inspects, exitReasonTime, func(ctx context.Context) func() {
-		lines := w.lastLines(ctx, id)
+		lines := w.lastLines(ctx, id, time.Time{})
 		return func() {
 			if u.want != nil && u.ctr != nil && u.ctr.ID == id && u.ctr.StartedAt.Equal(run) && !u.runs() {
 				w.judge(u, lines)
@@ -272,10 +276,10 @@ func (w *Runner) collectExitReason(u *unit) {
 	})
 }
 
-// lastLines returns the last log lines of a container, or nil if they cannot be read.
-func (w *Runner) lastLines(ctx context.Context, id string) []string {
+// lastLines returns the last log lines of a container that are not older than since, or nil if they cannot be read.
+func (w *Runner) lastLines(ctx context.Context, id string, since time.Time) []string {
 	var lines []string
-	err := w.opts.Podman.Logs(ctx, id, podman.LogOptions{Tail: workload.MaxFailureLog}, func(l podman.LogLine) error {
+	err := w.opts.Podman.Logs(ctx, id, podman.LogOptions{Tail: workload.MaxFailureLog, Since: since}, func(l podman.LogLine) error {
 		lines = append(lines, clip(l.Text, workload.MaxFailureLine))
 		if len(lines) > workload.MaxFailureLog {
 			lines = lines[1:]

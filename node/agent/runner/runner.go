@@ -108,6 +108,8 @@ type Runner struct {
 	seen            bool // a snapshot with Up set has arrived
 	picture         []podman.Container
 	suspended       []string // instance IDs; see Suspend
+	jobs            []*job
+	enabled         map[string]bool // see Enable
 	lease           lease
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
@@ -146,6 +148,9 @@ type inbox struct {
 	// suspended and again hold local stop and restart requests.
 	suspended *[]string
 	again     []string
+	// jobs and enabled hold the arguments of RunJob and Enable.
+	jobs    []*job
+	enabled map[string]bool
 	// networks means that Podman's networks may have changed.
 	networks bool
 }
@@ -282,6 +287,9 @@ func (w *Runner) step() {
 	for before := -1; w.planned && before != w.turns; {
 		before = w.turns
 		w.next = 0
+		for _, j := range slices.Clone(w.jobs) {
+			w.supervise(j)
+		}
 		for _, u := range slices.Clone(w.order) {
 			w.expiry(u)
 			if w.up {
@@ -314,6 +322,10 @@ func (w *Runner) read() {
 		w.plan(in.plan)
 	}
 	w.readLocal(in)
+	w.jobs = append(w.jobs, in.jobs...)
+	if in.enabled != nil {
+		w.enabled = in.enabled
+	}
 	if in.snapshot != nil {
 		w.setObserved(*in.snapshot)
 		w.pictured = true

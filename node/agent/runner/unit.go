@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology"
 )
 
 // unit holds the state of one instance, which is either in the plan or has a container that must be removed.
@@ -52,6 +53,9 @@ type unit struct {
 	missingAt int
 	// restart means that the user has requested a restart.
 	restart bool
+	// job is the run in progress, or nil. idleSince is when the status became Idle; see hideRun.
+	job       *job
+	idleSince time.Time
 	// fetched means that the image for the next container is present.
 	fetched bool
 	// busy is the name of the operation in progress, or empty. cancel cancels it.
@@ -235,5 +239,9 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 			s.StartedAt = &at
 		}
 	}
+	if i.Gate == workload.GateJob { // see examine
+		s.HealthyWithin = new(topology.Duration)
+	}
+	w.hideRun(u, &s)
 	return s
 }

@@ -16,7 +16,7 @@ func (w *Runner) blockedBy(u *unit) string {
 		return u.want.Hold
 	}
 	for _, o := range w.order {
-		if o != u && o.leaving() && o.held() {
+		if o != u && o.leaving() && o.held() && (u.ctr != nil || !w.finishes(o)) {
 			if why := collision(u.want, o); why != "" {
 				return why
 			}
@@ -172,6 +172,9 @@ func (w *Runner) starting() bool {
 }
 
 func fulfils(o *unit, c workload.Condition) bool {
+	if o.state == workload.StateIdle {
+		return o.reason == disabled && c != workload.ConditionCompleted
+	}
 	switch c {
 	case workload.ConditionHealthy:
 		return o.state == workload.StateHealthy
@@ -211,7 +214,8 @@ func (w *Runner) before(u *unit, seen map[*unit]bool) *unit {
 // ends reports whether the unit is due to be removed or stopped on request, and has not been yet. A paused unit that
 // stays in the plan counts as stopped.
 func (w *Runner) ends(u *unit) bool {
-	return u.want == nil && u.ctr != nil && !w.outlasts(u) || u.want != nil && w.stoppedLocally(u) && u.runs() && u.ctr.State != podman.StatePaused
+	return u.want == nil && u.ctr != nil && !w.outlasts(u) && !w.finishes(u) ||
+		u.want != nil && w.stoppedLocally(u) && u.runs() && u.ctr.State != podman.StatePaused
 }
 
 // dependencyCycle reports whether every stopping unit is waiting for another. That can happen when a new revision of an
@@ -314,7 +318,8 @@ func (w *Runner) keepForHandover(u, next, lacks *unit) {
 // too.
 func (u *unit) interrupted(next, lacks *unit) bool {
 	r := next.want.Spec.Restart
-	if u.exclusive() || r.Policy == workload.RestartNo || !u.ctr.CutOff && u.ctr.State != podman.StateExited {
+	gated := next.want.Gate != "" || u.instance().Gate != ""
+	if gated || u.exclusive() || r.Policy == workload.RestartNo || !u.ctr.CutOff && u.ctr.State != podman.StateExited {
 		return false
 	}
 	return u.excused(r) || lacks.want.Hold != "" && u.ending == endingNone && judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry

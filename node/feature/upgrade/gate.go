@@ -115,5 +115,5 @@ func stoppedOnPurpose(i workload.InstanceStatus) bool {
 }
 
 func healthy(i workload.InstanceStatus) bool {
-	return i.State == workload.StateRunning || i.State == workload.StateHealthy
+	return i.State == workload.StateRunning || i.State == workload.StateHealthy || i.State == workload.StateIdle
 }

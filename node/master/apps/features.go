@@ -17,7 +17,7 @@ type Hooks struct {
 	// Homes return overrides of where data is, by workload.Data.Key.
 	Homes []func() map[string]workload.Home
 	// Plans return a feature's part of a node's plan, or nil, by feature name.
-	Plans map[string]func(node string) any
+	Plans map[string]func(node string, instances map[string][]workload.Instance) any
 	// Admit may refuse an app before it is stored.
 	Admit []func(workload.App) error
 	// Fences return checks that fail if a feature's records have changed since the call. Plans are written with them.
@@ -45,10 +45,10 @@ func (h *Hooks) fences() []store.Op {
 func (h *Hooks) admit(app workload.App) error { return firstError(app, h.Admit...) }
 
 // featurePlans returns the features' parts of a node's plan.
-func (h *Hooks) featurePlans(n topology.Node) (map[string]json.RawMessage, error) {
+func (h *Hooks) featurePlans(n topology.Node, instances map[string][]workload.Instance) (map[string]json.RawMessage, error) {
 	all := map[string]json.RawMessage{}
 	for name, plan := range h.Plans {
-		b, err := json.Marshal(plan(n.ID))
+		b, err := json.Marshal(plan(n.ID, instances))
 		if err != nil {
 			return nil, fmt.Errorf("plan %s for %s: %w", name, n.Name, err)
 		}

@@ -223,7 +223,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		}
 		if b.Node.Format >= workload.FeatureFormat {
 			want.Standby = decided.Standby[b.Node.ID]
-			if want.Features, err = m.Hooks.featurePlans(b.Node); err != nil {
+			if want.Features, err = m.Hooks.featurePlans(b.Node, decided.Plans); err != nil {
 				return 0, err
 			}
 		}
@@ -269,7 +269,7 @@ func (m *Manager) leftRunning(boards []placement.Board) []store.Op {
 	var ops []store.Op
 	for _, b := range boards {
 		for id, s := range b.Statuses {
-			if b.Released && s.State.Runs() && !hasInstance(b.Assigned, id) && len(ops) < maxFences {
+			if b.Released && (s.State.Runs() || s.State == workload.StateIdle) && !hasInstance(b.Assigned, id) && len(ops) < maxFences {
 				ops = append(ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
 				break
 			}

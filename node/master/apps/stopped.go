@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -109,7 +110,7 @@ func (m *Manager) outlivingDaemon(n topology.Node, report workload.Report) map[s
 	}
 	out, probes := map[string]bool{}, m.stopped.Load()
 	for _, i := range report.Instances {
-		out[i.ID] = i.State.Runs() && (probes == nil || !probes.gone(n.ID, i.ID))
+		out[i.ID] = (i.State.Runs() || i.State == workload.StateIdle) && (probes == nil || !probes.gone(n.ID, i.ID))
 	}
 	return out
 }
@@ -170,6 +171,9 @@ func (m *Manager) probeNode(ctx context.Context, id string) (board bool, instanc
 	var mu sync.Mutex
 	instances = map[string]bool{}
 	for instance, address := range containerAddresses(plan.Value.Network) {
+		if slices.ContainsFunc(plan.Value.Instances, func(i workload.Instance) bool { return i.ID == instance && i.Gate != "" }) {
+			continue // it may be Idle
+		}
 		probes.Go(func() {
 			answered := kernelAnswers(ctx, netip.AddrPortFrom(address, probePort))
 			mu.Lock()

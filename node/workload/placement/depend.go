@@ -25,7 +25,7 @@ func (p *planner) startOrder(it *item) (hold string, noWait bool) {
 // started reports whether the instance is past waiting for its dependencies.
 func (it *item) started() bool {
 	st := it.status
-	return st.State.Runs() || st.Completed || st.Container != "" && st.Failures > 0
+	return st.State.Runs() || st.State == workload.StateIdle || st.Completed || st.Container != "" && st.Failures > 0
 }
 
 // replaces reports whether the instance replaces an identical one that has run. It is false for a job that others wait
@@ -164,8 +164,8 @@ func (it *item) meets(c workload.Condition) bool {
 	case workload.ConditionCompleted:
 		return st.State == workload.StateStopped && st.ExitCode == 0 && (st.Container != "" || st.Completed)
 	case workload.ConditionHealthy:
-		return !it.board.Lost && st.State == workload.StateHealthy
+		return !it.board.Lost && (st.State == workload.StateHealthy || st.State == workload.StateIdle)
 	}
-	started := []workload.InstanceState{workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy}
+	started := []workload.InstanceState{workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy, workload.StateIdle}
 	return !it.board.Lost && (slices.Contains(started, st.State) || it.finished())
 }

@@ -14,13 +14,13 @@ func (it *item) key() string {
 	return it.board.Node.ID + "/" + it.ID + "#" + strconv.Itoa(it.status.Restarts)
 }
 
-// serves reports whether the instance is known to be ready, or is a job that has finished.
+// serves reports whether the instance is known to be ready or Idle, or is a job that has finished.
 func (it *item) serves() bool {
 	if it.board.Lost || !it.known || it.toStop() {
 		return false
 	}
 	switch it.status.State {
-	case workload.StateHealthy:
+	case workload.StateHealthy, workload.StateIdle:
 		return true
 	case workload.StateRunning:
 		return !it.checked()
@@ -33,10 +33,10 @@ func (it *item) serves() bool {
 // checked reports whether the instance is known to have a health check.
 func (it *item) checked() bool { return it.status.Checked(it.Spec.Health) }
 
-// finished reports whether the instance is a job that exited successfully.
+// finished reports whether the instance is a job that exited successfully. A job that rules start is never finished.
 func (it *item) finished() bool {
 	once := it.Spec.Restart.Policy == workload.RestartNo || it.Spec.Restart.Policy == workload.RestartOnFailure
-	return once && it.status.State == workload.StateStopped && it.status.ExitCode == 0 && !it.Instance.Stopped
+	return once && it.Gate != workload.GateJob && it.status.State == workload.StateStopped && it.status.ExitCode == 0 && !it.Instance.Stopped
 }
 
 // runningSince returns when the leader first saw the instance serving.
@@ -141,7 +141,8 @@ func (p *planner) failed(it *item) string {
 // unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.
 func (it *item) unproven() bool {
 	st := it.status.State
-	return it.want && it.board.Lost && !it.finished() && st != workload.StateHealthy && (st != workload.StateRunning || it.checked())
+	ready := st == workload.StateHealthy || st == workload.StateIdle || st == workload.StateRunning && !it.checked()
+	return it.want && it.board.Lost && !it.finished() && !ready
 }
 
 // describeStatus formats a status as its state and reason.

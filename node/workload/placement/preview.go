@@ -81,7 +81,7 @@ func (s *Situation) advance(out Schedule) {
 
 // expected returns the status that an instance will reach. A finished or failing instance keeps its state.
 func expected(i workload.Instance, st workload.InstanceStatus) workload.InstanceStatus {
-	stays := []workload.InstanceState{workload.StateStopped, workload.StateFailed, workload.StateBackOff, workload.StateUnhealthy}
+	stays := []workload.InstanceState{workload.StateStopped, workload.StateFailed, workload.StateBackOff, workload.StateUnhealthy, workload.StateIdle}
 	switch {
 	case i.Stopped:
 		st.State = workload.StateStopped

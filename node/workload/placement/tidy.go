@@ -138,7 +138,7 @@ func (p *planner) oneOld(items []*item) []*item {
 
 // stateRank ranks instance states, best first.
 func stateRank(s workload.InstanceState) int {
-	order := []workload.InstanceState{workload.StateHealthy, workload.StateRunning, workload.StateStarting, workload.StatePulling, workload.StatePending, workload.StateUnhealthy, workload.StateBackOff, workload.StateStopped, workload.StateStopping, workload.StateFailed}
+	order := []workload.InstanceState{workload.StateHealthy, workload.StateRunning, workload.StateIdle, workload.StateStarting, workload.StatePulling, workload.StatePending, workload.StateUnhealthy, workload.StateBackOff, workload.StateStopped, workload.StateStopping, workload.StateFailed}
 	if i := slices.Index(order, s); i >= 0 {
 		return i
 	}

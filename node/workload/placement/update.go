@@ -182,7 +182,7 @@ func holdsData(m workload.Mount) bool {
 func (p *planner) replace(old *item, b *budget) {
 	sl, s := old.slot, old.slot.service
 	of := s.app.def
-	if to := cmp.Or(p.closer(old), p.emptier(old)); to != nil {
+	if to := cmp.Or(p.closer(old), p.emptier(old)); to != nil && !s.def.IsJob() { // a move would end the job's run
 		if b.reserve(old, false) {
 			p.swap(old, to, false)
 		}

@@ -1,0 +1,220 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+const (
+	// briefRun is how long a job's status stays Idle during a run. Every reported change is a write on each master.
+	briefRun = 10 * time.Second
+	// disabled is the reason of an instance whose enable rules are off.
+	disabled = "disabled by its rule"
+)
+
+// Job is a request for one run of an instance with workload.GateJob. It names a slot, because the instance may be replaced
+// before the run starts.
+type Job struct {
+	App, Service, Slot string
+	// Timeout includes the wait for the container and its dependencies, and the retries of the restart policy.
+	Timeout time.Duration
+	// Resume, if set, is the system time at which an earlier daemon requested this run. The container is then started
+	// only if its restart policy retries failures.
+	Resume time.Time
+}
+
+// job is a Job in progress.
+type job struct {
+	Job
+	began time.Duration
+	// unit is nil until an instance is able to run. started means that its container has been started for this run.
+	unit    *unit
+	started bool
+	// problem is why the run fails, or empty.
+	problem string
+	done    chan workload.RuleRun // capacity 1
+}
+
+// RunJob runs a job and returns its exit code, error and output. If ctx is done first, it returns an error and the run
+// continues.
+func (w *Runner) RunJob(ctx context.Context, request Job) (workload.RuleRun, error) {
+	j := &job{Job: request, began: w.opts.Clock.Now(), done: make(chan workload.RuleRun, 1)}
+	w.changed(func(in *inbox) { in.jobs = append(in.jobs, j) })
+	select {
+	case run := <-j.done:
+		return run, nil
+	case <-ctx.Done():
+		return workload.RuleRun{}, ctx.Err()
+	}
+}
+
+// Enable sets, by APP/SERVICE, whether instances with workload.GateRule run. The containers of other such services are
+// neither started nor stopped. The caller must not modify on afterward.
+func (w *Runner) Enable(on map[string]bool) { w.changed(func(in *inbox) { in.enabled = on }) }
+
+// gated keeps a unit's container stopped while its gate is closed, and reports whether it has handled the unit.
+func (w *Runner) gated(u *unit) bool {
+	on, known := w.enabled[u.want.App+"/"+u.want.Service]
+	switch {
+	case u.want.Gate == "":
+		return false
+	case u.want.Gate == workload.GateJob:
+		if w.claim(u); u.runs() || u.job != nil && u.job.problem == "" {
+			return false
+		}
+		w.idle(u, "")
+	case on, u.runs() && (!known || u.ctr.State == podman.StatePaused):
+		return false
+	case u.runs():
+		u.stop()
+		w.setStopping(u, disabled)
+		w.stop(u, endingRest, grace(u))
+	case known:
+		w.idle(u, disabled)
+	default:
+		w.idle(u, "")
+	}
+	return true
+}
+
+// idle makes a unit Idle, so that its next start is neither delayed nor counted as a restart.
+func (w *Runner) idle(u *unit, reason string) {
+	u.stop()
+	u.exitHistory.forget()
+	u.judged, u.ending, u.verdict, u.retryAt, u.restart, u.restarts = u.ctr.StartedAt, endingNone, verdictRetry, 0, false, 0
+	w.signalOrExplain(u, workload.StateIdle, workload.LifeIdle, reason)
+}
+
+func (j *job) isFor(i *workload.Instance) bool {
+	return i != nil && i.Gate == workload.GateJob && i.App == j.App && i.Service == j.Service && i.Slot == j.Slot
+}
+
+// claim assigns a waiting job of the unit's slot to the unit.
+func (w *Runner) claim(u *unit) {
+	at := slices.IndexFunc(w.jobs, func(j *job) bool { return j.unit == nil && j.isFor(u.want) })
+	if at < 0 || u.job != nil {
+		return
+	}
+	j := w.jobs[at]
+	j.unit, u.job = u, j
+	w.turns++
+	u.judged, u.ending, u.verdict, u.retryAt = u.ctr.StartedAt, endingNone, verdictRetry, 0
+	switch {
+	case u.runs(), !j.Resume.IsZero() && !u.ctr.StartedAt.Before(j.Resume):
+		u.jobStarted()
+	case !j.Resume.IsZero() && u.want.Spec.Restart.Policy == workload.RestartNo: // Podman may have lost the record of the start
+		j.problem = "interrupted when the node or its daemon went down"
+	}
+}
+
+// jobStarted records that the container's current run belongs to the unit's job, if it has one.
+func (u *unit) jobStarted() {
+	if u.job != nil {
+		u.job.started, u.judged, u.verdict = true, time.Time{}, verdictNone
+	}
+}
+
+// supervise enforces a job's timeout, and ends the job once its result is known.
+func (w *Runner) supervise(j *job) {
+	for _, at := range []time.Duration{j.began + briefRun, j.began + j.Timeout} {
+		if w.now < at {
+			w.deadline(at)
+		}
+	}
+	u, late := j.unit, w.now >= j.began+j.Timeout
+	if u == nil {
+		w.awaitUnit(j, late)
+		return
+	}
+	if u.busy != "" || u.uncertain || !w.up || w.now < u.notBefore {
+		return
+	}
+	barred := u.want == nil || w.mayNotRun(u) != ""
+	switch {
+	case u.runs():
+		if j.started = true; late {
+			w.setStopping(u, "timed out after "+span(j.Timeout))
+			w.stop(u, endingRest, grace(u))
+		}
+	case j.problem != "":
+		w.endJob(j, j.problem)
+	case !j.started && (barred || late):
+		j.unit, u.job = nil, nil
+		w.awaitUnit(j, late)
+	case !j.started:
+		if u.state == workload.StateBackOff && u.want.Spec.Restart.Policy == workload.RestartNo {
+			why, _, _ := strings.Cut(u.reason, "; attempt ")
+			w.endJob(j, why)
+		}
+	case u.ctr == nil:
+		w.endJob(j, "container was removed")
+	case !barred && !late && u.verdict != verdictDone && u.verdict != verdictFailed: // not judged yet, or to be retried
+	case u.ctr.ExitCode != 0 || u.ctr.CutOff:
+		w.endJob(j, ended(u.ctr))
+	default:
+		w.endJob(j, "")
+	}
+}
+
+// awaitUnit ends a job without a unit if it has timed out, or if its instance was removed or stopped on request.
+func (w *Runner) awaitUnit(j *job, late bool) {
+	at := slices.IndexFunc(w.order, func(u *unit) bool { return j.isFor(u.want) && (!w.stoppedLocally(u) || u.want.Wait != "") })
+	switch {
+	case at < 0:
+		w.endJob(j, "stopped before it started")
+	case late:
+		u := w.order[at]
+		w.endJob(j, "did not start within "+span(j.Timeout)+": "+cmp.Or(u.want.Wait, u.reason, string(u.state)))
+	}
+}
+
+// endJob delivers a job's result, after reading the output of its container.
+func (w *Runner) endJob(j *job, problem string) {
+	w.jobs = slices.DeleteFunc(w.jobs, func(o *job) bool { return o == j })
+	run, u := workload.RuleRun{Error: problem}, j.unit
+	if u != nil {
+		if u.job = nil; u.ctr != nil && !u.leaving() && w.mayNotRun(u) == "" {
+			w.idle(u, "")
+		}
+	}
+	if u == nil || u.ctr == nil || !j.started {
+		j.done <- run
+		return
+	}
+	c := *u.ctr
+	w.operation(u, opCollectExitReason, w.inspects, exitReasonTime, func(ctx context.Context) func() {
+		run.ExitCode, run.Output = c.ExitCode, w.lastLines(ctx, c.ID, c.StartedAt)
+		return func() { j.done <- run }
+	})
+}
+
+// finishes reports whether an unplanned unit may complete its run, because a job that does not need its resources has
+// replaced it on this node.
+func (w *Runner) finishes(u *unit) bool {
+	return u.want == nil && u.job != nil && u.runs() && slices.ContainsFunc(w.order, func(next *unit) bool {
+		return u.job.isFor(next.want) && w.mayNotRun(next) == "" && reflect.DeepEqual(u.was.Networks, next.want.Networks) &&
+			!w.contended(u, next)
+	})
+}
+
+// hideRun gives an Idle unit a constant status, which also covers the first seconds of a job's run.
+func (w *Runner) hideRun(u *unit, s *workload.InstanceStatus) {
+	brief := u.job != nil && u.want != nil && w.now < u.job.began+briefRun && w.mayNotRun(u) == ""
+	if !brief && u.state != workload.StateIdle {
+		u.idleSince = time.Time{}
+		return
+	}
+	if brief {
+		s.Reason = ""
+	}
+	u.idleSince = cmp.Or(u.idleSince, u.since)
+	s.State, s.Since, s.StartedAt, s.Log = workload.StateIdle, u.idleSince, nil, nil
+	s.ExitCode, s.Restarts, s.Failures = 0, 0, 0
+}

@@ -1,0 +1,257 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// dump returns an instance of the job "dump".
+func dump(change ...func(*workload.Instance)) workload.Instance {
+	i := instance("dump", append([]func(*workload.Instance){policy(workload.RestartNo, 0)}, change...)...)
+	i.Gate = workload.GateJob
+	return i
+}
+
+// request starts a run of "dump". The returned function checks its error and the number of starts so far.
+func (r *rig) request(timeout time.Duration, resume time.Time) func(problem string, starts int) workload.RuleRun {
+	ctx, cancel := context.WithCancel(context.Background())
+	r.t.Cleanup(cancel)
+	w, done := r.Runner, make(chan workload.RuleRun, 1)
+	go func() {
+		run, _ := w.RunJob(ctx, Job{App: "shop", Service: "dump", Slot: "1", Timeout: timeout, Resume: resume})
+		done <- run
+	}()
+	return func(problem string, starts int) (run workload.RuleRun) {
+		r.t.Helper()
+		select {
+		case run = <-done:
+		default:
+			r.t.Fatalf("the run has not ended: %+v", r.Statuses())
+		}
+		if n := r.count("start shop-dump"); n != starts || !strings.Contains(run.Error, problem) || problem == "" && run.Error != "" {
+			r.t.Errorf("got %+v after %d starts, want %q after %d", run, n, problem, starts)
+		}
+		return run
+	}
+}
+
+func (r *rig) behave(service string, l life) { r.engine.edit(func() { r.engine.lives[service] = l }) }
+
+func TestJobResults(t *testing.T) {
+	run(t, func(r *rig) {
+		r.obey(dump(health(time.Second)))
+		r.after(time.Minute)
+		idle := r.want("dump", workload.StateIdle, "")
+		for n, c := range []struct {
+			life
+			problem string
+		}{
+			{life{runs: 3 * time.Second, says: []string{"done"}}, ""},
+			{life{runs: 3 * time.Second, code: 3, says: []string{"no space"}}, "exited with code 3"},
+			{life{runs: 20 * time.Second, ill: true}, ""},
+			{life{}, "timed out after 1m0s"},
+		} {
+			r.behave("dump", c.life)
+			ended := r.request(time.Minute, time.Time{})
+			for range 7 {
+				r.after(2 * time.Second)
+				s := r.status("dump")
+				if s.PID = 0; n < 2 && !reflect.DeepEqual(s, idle) {
+					t.Errorf("a short run changed the status to %+v", s)
+				}
+			}
+			if n >= 2 && !r.want("dump", workload.StateRunning, "").Good(workload.Service{}) {
+				t.Error("a running job is not ready")
+			}
+			r.after(time.Minute)
+			if run := ended(c.problem, n+1); run.ExitCode != c.code || !slices.Equal(run.Output, c.says) {
+				t.Errorf("got %+v", run)
+			}
+			r.want("dump", workload.StateIdle, "")
+		}
+		if len(r.Completed())+len(r.Unfinished()) > 0 || r.count("create") != 1 {
+			t.Errorf("completed %v, unfinished %v, %d containers", r.Completed(), r.Unfinished(), r.count("create"))
+		}
+	})
+}
+
+func TestJobThatCannotStart(t *testing.T) {
+	run(t, func(r *rig) {
+		job := dump()
+		r.engine.edit(func() { r.engine.fails["start "+job.ID] = fmt.Errorf("%w: no such command", podman.ErrRejected) })
+		r.obey(job)
+		for n := range 3 { // the container is recreated in between
+			ended := r.request(time.Hour, time.Time{})
+			r.after(time.Minute)
+			ended("no such command", n+1)
+			r.want("dump", workload.StateIdle, "")
+		}
+		r.engine.edit(func() { r.engine.fails["pull new"] = errors.New("registry is down") })
+		r.obey(dump(func(i *workload.Instance) { i.Spec.Image = "new" }))
+		ended := r.request(time.Minute, time.Time{})
+		r.after(2 * time.Minute)
+		ended("did not start within", 3)
+	})
+}
+
+func TestJobRetries(t *testing.T) {
+	run(t, func(r *rig) {
+		r.behave("dump", life{runs: time.Second, code: 1})
+		r.obey(dump(policy(workload.RestartOnFailure, 2)))
+		for n := range 2 {
+			ended := r.request(time.Hour, time.Time{})
+			r.after(time.Minute)
+			ended("exited with code 1", 3*(n+1))
+			r.want("dump", workload.StateIdle, "")
+		}
+	})
+}
+
+func TestJobWaitsForDependency(t *testing.T) {
+	run(t, func(r *rig) {
+		db, job := instance("db"), dump(needs("db", workload.ConditionStarted))
+		r.behave("dump", life{runs: time.Second})
+		r.obey(db, job)
+		r.after(time.Second)
+		r.Suspend([]string{db.ID})
+		r.after(time.Second)
+		late := r.request(time.Minute, time.Time{})
+		r.after(2 * time.Minute)
+		late("waiting for db to start", 0)
+		r.want("dump", workload.StateIdle, "")
+		ended := r.request(time.Minute, time.Time{})
+		r.after(30 * time.Second)
+		r.Suspend(nil)
+		r.after(5 * time.Second)
+		ended("", 1)
+	})
+}
+
+func TestJobStopped(t *testing.T) {
+	run(t, func(r *rig) {
+		job, stopped := dump(), dump()
+		stopped.Stopped = true
+		r.obey(job)
+		ended := r.request(time.Hour, time.Time{})
+		r.after(time.Second)
+		r.obey(stopped)
+		r.after(time.Second)
+		ended("stopped by the node's plan", 1) // although it exits with code 0
+		if s := r.status("dump"); !s.Halted {
+			t.Errorf("not halted: %+v", s)
+		}
+		ended = r.request(time.Hour, time.Time{})
+		r.after(time.Second)
+		ended("stopped before it started", 1)
+
+		stopped.Wait = "its volume is being moved"
+		r.behave("dump", life{runs: time.Second})
+		r.obey(stopped)
+		ended = r.request(time.Hour, time.Time{})
+		r.after(time.Minute)
+		r.obey(job)
+		r.after(time.Minute)
+		ended("", 2)
+	})
+}
+
+func TestJobOutlivesUpdate(t *testing.T) {
+	run(t, func(r *rig) {
+		r.behave("dump", life{runs: time.Hour, says: []string{"done"}})
+		r.obey(instance("db"), dump(needs("db", workload.ConditionStarted)))
+		ended := r.request(2*time.Hour, time.Time{})
+		r.after(time.Second)
+		db, job := instance("db", env("V", "2")), dump(env("V", "2"), needs("db", workload.ConditionStarted))
+		r.obey(db, job)
+		r.after(time.Minute)
+		states := map[string]workload.InstanceState{}
+		for _, s := range r.Statuses() {
+			states[s.ID] = s.State
+		}
+		if len(states) != 3 || states[db.ID] != workload.StateRunning || states[job.ID] != workload.StateIdle {
+			t.Errorf("the update waits for the run: %v", states)
+		}
+		r.after(time.Hour)
+		if run := ended("", 1); len(run.Output) != 1 || len(r.Statuses()) != 2 {
+			t.Errorf("got %+v and %+v", run, r.Statuses())
+		}
+		ended = r.request(2*time.Hour, time.Time{})
+		r.after(time.Second)
+		r.obey()
+		r.after(time.Minute)
+		ended("no longer in the node's plan", 2)
+	})
+}
+
+func TestJobResumed(t *testing.T) {
+	for name, c := range map[string]struct {
+		policy    workload.RestartPolicy
+		interrupt func(*rig)
+		problem   string
+		starts    int
+	}{
+		"daemon restart":      {workload.RestartNo, func(r *rig) { r.stop(); r.start() }, "", 1},
+		"ended in between":    {workload.RestartOnFailure, func(r *rig) { r.stop(); r.after(time.Hour); r.start() }, "", 1},
+		"power cut":           {workload.RestartNo, func(r *rig) { r.powerCut(podman.StateCreated) }, "interrupted", 1},
+		"power cut, retry":    {workload.RestartOnFailure, func(r *rig) { r.powerCut(podman.StateExited) }, "", 2},
+		"container lost":      {workload.RestartNo, func(r *rig) { r.powerCut(podman.StateExited); r.prune() }, "interrupted", 1},
+		"container lost, too": {workload.RestartOnFailure, func(r *rig) { r.powerCut(podman.StateExited); r.prune() }, "", 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				job, requested := dump(policy(c.policy, 0)), time.Now()
+				r.behave("dump", life{runs: 5 * time.Minute})
+				r.obey(job)
+				r.request(time.Hour, time.Time{})
+				r.after(time.Second)
+				c.interrupt(r)
+				r.obey(job)
+				r.after(time.Second)
+				ended := r.request(time.Hour, requested)
+				r.after(10 * time.Minute)
+				ended(c.problem, c.starts)
+				r.want("dump", workload.StateIdle, "")
+			})
+		})
+	}
+}
+
+func TestEnable(t *testing.T) {
+	run(t, func(r *rig) {
+		display, web := instance("display"), instance("web", needs("display", workload.ConditionStarted))
+		display.Gate = workload.GateRule
+		set := func(on bool, state workload.InstanceState, reason string) {
+			t.Helper()
+			r.Enable(map[string]bool{"shop/display": on})
+			r.after(time.Second)
+			if s := r.want("display", state, reason); s.Restarts+s.Failures > 0 {
+				t.Errorf("counted as a restart: %+v", s)
+			}
+		}
+		r.obey(display, web)
+		r.after(time.Second)
+		r.want("display", workload.StateIdle, "")
+		r.want("web", workload.StatePending, "waiting for display")
+		for range 2 {
+			set(false, workload.StateIdle, disabled)
+			set(true, workload.StateRunning, "")
+		}
+		r.want("web", workload.StateRunning, "")
+		r.stop()
+		r.start()
+		r.obey(display, web)
+		r.after(time.Minute)
+		if r.want("display", workload.StateRunning, ""); r.count("start "+display.ID) != 2 {
+			t.Errorf("calls: %v", r.order("start", "stop"))
+		}
+	})
+}
