@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
+	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/feature/volume"
@@ -35,6 +36,7 @@ func ServeFeatures(s *api.Service, m *master.Master, n *feature.Node) {
 func serveNode(n *feature.Node) {
 	reboot.ServeNode(n)
 	usagehistory.ServeNode(n)
+	board.ServeNode(n)
 	volume.ServeNode(n)
 	container.ServeNode(n)
 }
@@ -51,6 +53,7 @@ func (d *daemon) buildFeatures(engine *podman.Engine, kept *cache.Cache) {
 		Identity: d.ident, Source: d.source, Clock: d.clock, Logger: d.opts.Logger,
 		Containers: func() []podman.Container { return d.agent.Processes() },
 		Checker:    d.health, Cache: kept, Changed: make(chan struct{}, 1), Online: func() bool { return d.agent.Status().Mode.Attached() },
-		View: func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
+		Secret: d.files.Login,
+		View:   func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
 	}
 }

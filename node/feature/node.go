@@ -51,6 +51,8 @@ type Node struct {
 	// Changed has capacity 1, and is signaled when Online or the status of an instance may have changed. Only one
 	// feature may receive from it.
 	Changed chan struct{}
+	// Secret returns a secret that the node's instances may use, also while offline.
+	Secret func(ctx context.Context, name string) ([]byte, error)
 	// Cache stores small values on the node's disk.
 	Cache *cache.Cache
 	// Event records an event about a part of an app, also while offline. Each subject has its own rate limit.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"strings"
 
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -13,6 +15,12 @@ func (s *server) alerts() (out []workload.Alert) {
 		if parts := strings.Split(row.Key, "/"); row.Value.Failure != "" && len(parts) == 3 {
 			out = append(out, failed(Ref{parts[0], parts[1], parts[2]}, "", row.Value.Failure))
 		}
+	}
+	for _, f := range board.Failures(s.Host) {
+		if len(f.Output) > 0 {
+			f.Error += api.LastOutput + strings.Join(f.Output, " | ")
+		}
+		out = append(out, failed(Ref{f.App, f.Service, f.Name}, f.Node, f.Error))
 	}
 	for _, state := range s.Manager().States() {
 		s.eachLevel(state.App, workload.DoAlert, func(ref Ref, r workload.Rule, on bool) {

@@ -11,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -128,14 +129,18 @@ func runShow(ctx context.Context, c op.Doer, name string) (op.Output, error) {
 }
 
 type runFlags struct {
-	Rule string `arg:"rule"`
+	Rule  string `arg:"rule"`
+	Local bool   `help:"run a job or exec rule on this node, without a master; requires root"`
 }
 
 func runRun(ctx context.Context, c op.Doer, f runFlags) (op.Output, error) {
 	var run workload.RuleRun
 	var ref Ref
 	var err error
-	if ref, err = find(ctx, c, f.Rule); err == nil {
+	if f.Local {
+		parts := append(strings.SplitN(f.Rule, "/", 3), "", "")
+		run, err = board.RunHere.Call(ctx, c, board.Ref{App: parts[0], Service: parts[1], Name: parts[2]})
+	} else if ref, err = find(ctx, c, f.Rule); err == nil {
 		run, err = Run.Call(ctx, c, ref)
 	}
 	out := op.Output{Value: run, Page: append([]string{}, run.Output...)}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
@@ -108,6 +110,7 @@ func serve(h *feature.Host) *server {
 	h.Admit(s.withinLimit)
 	h.Alerts(s.alerts)
 	h.AlertsAfter(time.Minute, s.problems) // the date is often unknown just after a boot
+	board.Serve(h, s.storedValues)
 	return s
 }
 
@@ -143,7 +146,16 @@ func (s *server) statuses(ctx context.Context, matches func(app string) bool) ([
 	if err != nil {
 		return nil, err
 	}
-	all := l.statuses(matches)
+	states := s.Manager().States()
+	onNodes := make([][]workload.RuleStatus, len(states))
+	var asking sync.WaitGroup
+	for i, state := range states {
+		if matches(state.App.Name) && state.App.RuleCount() > 0 {
+			asking.Go(func() { onNodes[i] = board.Status(ctx, s.Host, state.App) })
+		}
+	}
+	asking.Wait()
+	all := append(l.statuses(matches), slices.Concat(onNodes...)...)
 	slices.SortFunc(all, func(a, b workload.RuleStatus) int {
 		return slices.Compare([]string{a.App, a.Service, a.Name, a.Node}, []string{b.App, b.Service, b.Name, b.Node})
 	})
@@ -191,6 +203,11 @@ func notFound(name string) error {
 }
 
 func (s *server) run(ctx context.Context, p auth.Principal, ref Ref) (workload.RuleRun, error) {
+	state, _ := s.Manager().State(ref.App)
+	onNode := func(r workload.Rule) bool { return r.Name == ref.Name && r.Do.OnNode() }
+	if service := state.App.Service(ref.Service); service != nil && slices.ContainsFunc(service.Rules, onNode) {
+		return board.Run(ctx, s.Host, ref.App, ref.Service, ref.Name)
+	}
 	l, err := s.leading(ctx)
 	if err != nil {
 		return workload.RuleRun{}, err

@@ -1,0 +1,259 @@
+package board
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/rules/signal"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/rule"
+	"piccolo.io/piccolo/store/cache"
+)
+
+// maxFailures keeps the node's report within workload.MaxFeatureBytes.
+const maxFailures = 50
+
+// board is the node side of the feature. The fields after runs belong to its loop.
+type board struct {
+	*feature.Node
+	signals *signal.Signals
+	began   time.Time
+	plans   chan workload.Plan // capacity 1
+	calls   chan func(context.Context)
+	runs    sync.WaitGroup
+
+	plan    workload.Plan
+	parts   map[string]part
+	entries []*entry
+	// stored is the content of the disk, by rule.
+	stored map[string]record
+}
+
+// ServeNode runs the rules in the node's plan.
+func ServeNode(n *feature.Node) {
+	b := &board{Node: n, began: time.Now(), plans: make(chan workload.Plan, 1), calls: make(chan func(context.Context))}
+	b.signals = signal.New(signal.Options{Node: n.ID, Changed: func() { wake.Up(n.Changed) }, Secret: n.Secret, Logger: n.Logger})
+	n.OnWholePlan(func(p workload.Plan) { wake.Latest(b.plans, p) })
+	n.Handle(statusCall, b.serveStatus)
+	n.Handle(runCall, b.serveRun)
+	n.Go(b.signals.Run)
+	n.Go(b.run)
+}
+
+func (b *board) run(ctx context.Context) error {
+	defer b.runs.Wait()
+	b.load()
+	select {
+	case <-b.Runner.Listed(): // an enable rule starts from the state of its container
+	case <-ctx.Done():
+	}
+	var due <-chan time.Time
+	for {
+		select {
+		case p := <-b.plans:
+			b.apply(ctx, p)
+		case call := <-b.calls:
+			call(ctx)
+		case <-b.Changed:
+		case <-due:
+		case <-ctx.Done():
+			return nil
+		}
+		if due = nil; b.plan.Revision > 0 && len(b.entries)+len(b.stored)+len(b.Reports()[partName]) > 0 {
+			if again := b.step(ctx); again > 0 {
+				due = time.After(again)
+			}
+		}
+	}
+}
+
+// do runs call on the loop, and returns once it has run or ctx is done.
+func (b *board) do(ctx context.Context, call func(context.Context)) error {
+	done := make(chan struct{})
+	select {
+	case b.calls <- func(ctx context.Context) { call(ctx); close(done) }:
+		<-done
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// load reads the stored records. An older version of them could repeat a run, so it is ignored.
+func (b *board) load() {
+	stored, err := cache.Load[map[string]record](b.Cache, partName)
+	switch {
+	case err == nil && !stored.Fallback:
+		b.stored = stored.Value
+	case !errors.Is(err, cache.ErrNotFound):
+		b.Logger.Warn("cannot read the state of rules; missed runs are not made up", "error", err, "reason", stored.Reason)
+	}
+}
+
+// save stores the records if they have changed.
+func (b *board) save() error {
+	records := map[string]record{}
+	for _, e := range b.entries {
+		if !e.Served.IsZero() || !e.Requested.IsZero() || e.Failed != nil {
+			records[e.String()] = e.record
+		}
+	}
+	if len(records)+len(b.stored) == 0 || reflect.DeepEqual(records, b.stored) {
+		return nil
+	}
+	_, err := cache.Save(b.Cache, partName, records)
+	if err == nil {
+		b.stored = records
+	}
+	return err
+}
+
+// apply updates the entries and the MQTT subscriptions from a plan.
+func (b *board) apply(ctx context.Context, p workload.Plan) {
+	var parts map[string]part
+	if raw := p.Features[partName]; raw != nil {
+		if err := json.Unmarshal(raw, &parts); err != nil {
+			b.Logger.Error("cannot read the rules in the plan; keeping the previous ones", "error", err)
+			parts = b.parts
+		}
+	}
+	old, subscriptions := b.entries, map[string]signal.App{}
+	b.plan, b.parts, b.entries = p, parts, nil
+	for _, app := range slices.Sorted(maps.Keys(parts)) {
+		part := parts[app]
+		if part.Broker != nil {
+			subscriptions[app] = signal.App{Signals: part.Signals, Broker: part.Broker, Address: signal.Address(p.Network, app, part.Broker)}
+		}
+		for _, service := range slices.Sorted(maps.Keys(part.Rules)) {
+			for _, r := range part.Rules[service] {
+				e := &entry{Ref: Ref{app, service, r.Name}}
+				if at := slices.IndexFunc(old, func(o *entry) bool { return o.Ref == e.Ref && o.def.Do == r.Do }); at >= 0 {
+					e = old[at]
+				} else {
+					e.record = b.stored[e.String()]
+					e.state.On = r.Do == workload.DoEnable && slices.ContainsFunc(b.statuses(e), runs)
+				}
+				e.define(r, workload.App{Timezone: part.Timezone, Signals: part.Signals})
+				b.entries = append(b.entries, e)
+				if r.Do == workload.DoRun && !e.running && !e.Requested.IsZero() && e.rule != nil {
+					b.start(ctx, e, e.Requested, nil)
+				}
+			}
+		}
+	}
+	b.signals.Set(subscriptions)
+}
+
+// step evaluates the rules, starts the due runs and reports the failures. It returns when to step again, or 0.
+func (b *board) step(ctx context.Context) (again time.Duration) {
+	facts := rule.Facts{Node: rule.Host{Name: b.plan.Name, Role: string(b.plan.Role), Labels: b.plan.Labels}, Online: b.Online()}
+	clocks := rule.Clocks{Mono: time.Since(b.began)}
+	if date, known := b.Clock.Date(); known {
+		clocks.Date = date
+	}
+	enabled := map[string]bool{}
+	var due []*entry
+	var failures []Failure
+	for _, e := range b.entries {
+		e.suspended = b.suspension(e)
+		if e.rule != nil && (e.suspended == "" || e.def.Do == workload.DoEnable) {
+			facts.Signals = b.values(e.App)
+			act, wait := e.step(facts, clocks)
+			again = loop.Earlier(again, wait)
+			switch service := e.App + "/" + e.Service; {
+			case e.def.Do == workload.DoEnable:
+				enabled[service] = enabled[service] || e.state.On
+			case act && b.busy(e):
+				e.skipped++
+			case act:
+				due = append(due, e)
+				e.request()
+			}
+		}
+		if f := e.failure(); f.Error != "" && e.suspended != stopped && len(failures) < maxFailures {
+			failures = append(failures, f)
+		}
+	}
+	err := b.save()
+	for _, e := range due {
+		if err != nil && e.rule.Durable() { // it would run again after a power cut
+			b.finish(e, workload.RuleRun{Start: clocks.Date, Error: "not started: cannot store the due time: " + err.Error()})
+			wake.Up(b.Changed)
+			continue
+		}
+		b.start(ctx, e, time.Time{}, nil)
+	}
+	b.Runner.Enable(enabled)
+	b.Report(partName, failures)
+	return again
+}
+
+// values returns the current values of an app's signals. Unknown ones are absent.
+func (b *board) values(app string) map[string]any {
+	p, values := b.parts[app], map[string]any{}
+	for name, s := range p.Signals {
+		if s.Topic == "" {
+			values[name] = cmp.Or(p.Values[name], s.Default)
+		}
+	}
+	maps.Copy(values, b.signals.Values(app))
+	return values
+}
+
+// Reasons for not evaluating a rule.
+const (
+	stopped      = "its service is stopped"
+	notAvailable = "its service has no ready container"
+)
+
+// suspension returns why a rule may not act now, or "". A job that waits for its data is not suspended: its run waits.
+func (b *board) suspension(e *entry) string {
+	statuses := b.statuses(e)
+	active := slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool {
+		local := func(s workload.InstanceStatus) bool { return s.ID == i.ID && s.Reason == workload.StoppedLocally }
+		return i.App == e.App && i.Service == e.Service && (!i.Stopped || i.Wait != "") && !slices.ContainsFunc(statuses, local)
+	})
+	switch {
+	case !active:
+		return stopped
+	case e.def.Do == workload.DoExec && !slices.ContainsFunc(statuses, ready):
+		return notAvailable
+	}
+	return ""
+}
+
+// statuses returns the local instances of the rule's service, lowest slot first.
+func (b *board) statuses(e *entry) (out []workload.InstanceStatus) {
+	for _, s := range b.Runner.Statuses() {
+		if s.App == e.App && s.Service == e.Service {
+			out = append(out, s)
+		}
+	}
+	slices.SortFunc(out, workload.InstanceStatus.Compare)
+	return out
+}
+
+func runs(s workload.InstanceStatus) bool { return s.PID != 0 }
+
+// ready reports whether a container has finished starting and is not being stopped.
+func ready(s workload.InstanceStatus) bool {
+	started := s.State == workload.StateRunning && !s.Checked(nil)
+	return runs(s) && !s.Paused && (started || s.State == workload.StateHealthy || s.State == workload.StateUnhealthy)
+}
+
+// busy reports whether the rule's previous run is in progress. All run rules of a service share its container.
+func (b *board) busy(e *entry) bool {
+	return e.running || e.def.Do == workload.DoRun && slices.ContainsFunc(b.entries, func(o *entry) bool {
+		return o.running && o.App == e.App && o.Service == e.Service
+	})
+}

@@ -1,0 +1,113 @@
+package board
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/rule"
+)
+
+const stateUnknown = "unknown"
+
+// record is the state of a rule that survives a power cut.
+type record struct {
+	// Served is the latest due time of a durable rule, and Schedule identifies the schedule that it belongs to.
+	Served   time.Time `json:"served,omitzero"`
+	Schedule string    `json:"schedule,omitempty"`
+	// Requested is the system time at which the job's run in progress was requested.
+	Requested time.Time `json:"requested,omitzero"`
+	// Failed is a failed run that no successful run has followed.
+	Failed *workload.RuleRun `json:"failed,omitempty"`
+}
+
+// entry is a rule and its state.
+type entry struct {
+	Ref
+	record
+	// rule is compiled from def and app. If that failed, it is nil, and state.Problem has the error.
+	def   workload.Rule
+	app   workload.App
+	rule  *rule.Rule
+	state rule.State
+
+	suspended string
+	running   bool
+	skipped   int
+	runs      []workload.RuleRun // newest first
+}
+
+// define compiles the rule if it has changed. A new schedule begins with its next due time.
+func (e *entry) define(r workload.Rule, app workload.App) {
+	if reflect.DeepEqual(r, e.def) && reflect.DeepEqual(app, e.app) {
+		return
+	}
+	if schedule := r.At + " " + app.Timezone; schedule != e.Schedule {
+		e.Schedule, e.Served, e.state = schedule, time.Time{}, rule.State{On: e.state.On}
+	}
+	if e.rule == nil {
+		e.state.Served = e.Served
+	}
+	if r.Every != e.def.Every {
+		e.state = rule.State{On: e.state.On, Served: e.state.Served}
+	}
+	var err error
+	e.def, e.app = r, app
+	if e.rule, err = rule.Compile(r, app); err != nil {
+		e.state.Problem = err.Error()
+	}
+}
+
+// step evaluates the rule. The record must be saved before the rule acts.
+func (e *entry) step(f rule.Facts, c rule.Clocks) (act bool, again time.Duration) {
+	e.state, act, again = e.rule.Step(e.state, f, c)
+	if e.rule.Durable() {
+		e.Served = e.state.Served
+	}
+	return act, again
+}
+
+// request marks the rule as running. A job's container outlives the daemon, so its run is also recorded.
+func (e *entry) request() {
+	if e.running = true; e.def.Do == workload.DoRun {
+		e.Requested = time.Now().UTC().Round(0)
+	}
+}
+
+// failure returns the rule's failure, whose Error is empty if there is none.
+func (e *entry) failure() Failure {
+	if e.state.Problem != "" || e.Failed == nil {
+		return Failure{Ref: e.Ref, Error: e.state.Problem}
+	}
+	return Failure{Ref: e.Ref, Error: e.Failed.Error, Output: e.Failed.Output[max(0, len(e.Failed.Output)-failureLines):]}
+}
+
+func (e *entry) status() workload.RuleStatus {
+	s := workload.RuleStatus{
+		App: e.App, Service: e.Service, Name: e.Name, Do: e.def.Do, Problem: cmp.Or(e.suspended, e.state.Problem),
+		Next: e.state.Next, Skipped: e.skipped, Values: e.state.Values, Runs: slices.Clone(e.runs),
+	}
+	if e.rule != nil {
+		s.Trigger = e.rule.Trigger()
+	}
+	if len(s.Runs) == 0 && e.Failed != nil { // from before the daemon started
+		s.Runs = append(s.Runs, *e.Failed)
+	}
+	switch {
+	case e.running:
+		s.State = "running"
+	case e.suspended != "":
+		s.State, s.Next = "suspended", time.Time{}
+	case e.rule == nil, len(e.state.Unknown) > 0:
+		s.State = stateUnknown
+	case e.def.When == "", e.state.Pending:
+		s.State = "waiting"
+	case e.state.On:
+		s.State = "on"
+	default:
+		s.State = "off"
+	}
+	return s
+}

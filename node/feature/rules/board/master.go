@@ -1,0 +1,239 @@
+package board
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	// partName names the feature's part of plans and reports. The others name the handlers on a node.
+	partName, statusCall, runCall = "rules", "rule-status", "rule-run"
+	statusTimeout                 = 3 * time.Second
+	// maxAnswer limits a node's answer, in bytes.
+	maxAnswer = 4 << 20
+)
+
+// Ref identifies a rule.
+type Ref struct {
+	App     string `json:"app"`
+	Service string `json:"service"`
+	Name    string `json:"name"`
+}
+
+func (r Ref) String() string { return strings.TrimSuffix(r.App+"/"+r.Service+"/"+r.Name, "/") }
+
+// Failure describes a rule that has not succeeded since it failed, or that cannot be evaluated.
+type Failure struct {
+	Ref
+	// Node is the ID of the reporting node.
+	Node  string `json:"-"`
+	Error string `json:"error"`
+	// Output holds the last lines of the failed run.
+	Output []string `json:"output,omitempty"`
+}
+
+// part is what a node needs to run the rules of one app.
+type part struct {
+	Timezone string           `json:"timezone,omitempty"`
+	Broker   *workload.Broker `json:"broker,omitempty"`
+	// Signals has only the signals that the rules mention, so that setting another one changes no plan.
+	Signals map[string]workload.Signal `json:"signals,omitempty"`
+	Values  map[string]any             `json:"values,omitempty"`
+	// Rules is keyed by service.
+	Rules map[string][]workload.Rule `json:"rules"`
+}
+
+// RunHere runs a run or exec rule on the responding node, without a master, and responds when the run has ended. The name
+// may be empty if the service has only one such rule.
+var RunHere = op.Op[Ref, workload.RuleRun]{
+	ID: "runRuleHere", Route: "POST /api/v1/self/rules/run", Summary: "run a rule on this node",
+	Needs: auth.SelfWrite, ServedBy: op.LocalRoot, Flags: op.NoWait | op.Long,
+	Audit: func(r Ref) (string, string) { return fmt.Sprintf("run rule %.200s", r), "" },
+}
+
+// Serve adds the rules to the nodes' plans, and serves RunHere. values returns the stored signal values of an app, and
+// must not block.
+func Serve(h *feature.Host, values func(app string) map[string]any) {
+	h.PlanWith(partName, func(node string, plans map[string][]workload.Instance) any {
+		var parts map[string]part // nil adds nothing to the plan
+		for _, app := range h.Apps() {
+			p := partOf(app, func(service string, do workload.RuleAction) bool {
+				return slices.Contains(nodesFor(h, plans, app.Name, service, do), node)
+			}, values)
+			if len(p.Rules) == 0 {
+				continue
+			}
+			if parts == nil {
+				parts = map[string]part{}
+			}
+			parts[app.Name] = p
+		}
+		return parts
+	})
+	op.Handle(h.Router, RunHere, func(ctx context.Context, _ auth.Principal, ref Ref) (run workload.RuleRun, err error) {
+		var answer bytes.Buffer
+		request, err := json.Marshal(ref)
+		if err == nil {
+			err = h.Node.Handler(runCall)(ctx, request, &answer)
+		}
+		if err == nil {
+			err = json.Unmarshal(answer.Bytes(), &run)
+		}
+		return run, err
+	})
+}
+
+// partOf returns the part with the node rules of app that wanted selects.
+func partOf(app workload.App, wanted func(string, workload.RuleAction) bool, values func(string) map[string]any) part {
+	p := part{app.Timezone, app.Broker, map[string]workload.Signal{}, map[string]any{}, map[string][]workload.Rule{}}
+	conditions := ""
+	for _, s := range app.Services {
+		for _, r := range s.Rules {
+			if r.Do.OnNode() && wanted(s.Name, r.Do) {
+				p.Rules[s.Name] = append(p.Rules[s.Name], r)
+				conditions += r.When + r.Clear
+			}
+		}
+	}
+	if conditions == "" {
+		return p
+	}
+	stored := values(app.Name)
+	for name, s := range app.Signals {
+		if !strings.Contains(conditions, name) {
+			continue
+		}
+		p.Signals[name] = s
+		if v, set := stored[name]; set {
+			p.Values[name] = v
+		}
+	}
+	return p
+}
+
+// nodesFor returns the nodes that run a service's rules with an action: all that have an instance, except that exec goes
+// to the lowest slot of a replicated service. It prefers an instance that may run and whose node is not lost.
+func nodesFor(h *feature.Host, plans map[string][]workload.Instance, app, service string, do workload.RuleAction) []string {
+	var nodes []string
+	var best []int
+	for _, n := range h.Cluster.Nodes() {
+		for _, i := range plans[n.ID] {
+			if i.App != app || i.Service != service {
+				continue
+			}
+			slot, _ := strconv.Atoi(i.Slot)
+			rank := []int{0, slot, i.Revision}
+			if n.Lost() || i.Stopped {
+				rank[0] = 1
+			}
+			switch {
+			case do != workload.DoExec, i.Slot == n.ID:
+				nodes = append(nodes, n.ID)
+			case best == nil, slices.Compare(rank, best) < 0:
+				nodes, best = []string{n.ID}, rank
+			}
+		}
+	}
+	return nodes
+}
+
+// Failures returns the failures that the nodes have reported.
+func Failures(h *feature.Host) (all []Failure) {
+	for _, n := range h.Cluster.Nodes() {
+		failures, _ := feature.Reported[[]Failure](h, n.ID, partName)
+		for _, f := range failures {
+			f.Node = n.ID
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+// Status returns the status of an app's node rules, with one entry for each node that has the rule. A rule that no node
+// answers for has the state unknown.
+func Status(ctx context.Context, h *feature.Host, app workload.App) (all []workload.RuleStatus) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	for _, s := range app.Services {
+		if !slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return r.Do.OnNode() }) {
+			continue
+		}
+		answers, err := ask[[]workload.RuleStatus](ctx, h, statusCall, Ref{App: app.Name, Service: s.Name})
+		found := slices.Concat(answers...)
+		for _, r := range s.Rules {
+			if r.Do.OnNode() && !slices.ContainsFunc(found, func(st workload.RuleStatus) bool { return st.Name == r.Name }) {
+				e := entry{Ref: Ref{app.Name, s.Name, r.Name}}
+				e.define(r, app)
+				st := e.status()
+				st.State, st.Problem = stateUnknown, cmp.Or(err, errNoNode(e.Ref)).Error()
+				found = append(found, st)
+			}
+		}
+		all = append(all, found...)
+	}
+	return all
+}
+
+// Run runs a rule on the nodes that have it, and waits for the runs to end. It returns a failed run if there is one.
+func Run(ctx context.Context, h *feature.Host, app, service, name string) (workload.RuleRun, error) {
+	ref := Ref{app, service, name}
+	runs, err := ask[workload.RuleRun](ctx, h, runCall, ref)
+	if len(runs) == 0 {
+		return workload.RuleRun{}, cmp.Or(err, errNoNode(ref))
+	}
+	run := runs[max(0, slices.IndexFunc(runs, func(r workload.RuleRun) bool { return r.Error != "" }))]
+	if err != nil {
+		run.Message = "some nodes did not run the rule: " + err.Error()
+	}
+	return run, nil
+}
+
+func errNoNode(r Ref) error {
+	return api.Conflictf("no node has rule %s yet", r).WithHint("run `piccolo app show %s` to see its instances", r.App)
+}
+
+// ask calls a handler on all nodes with an instance of the service. It returns their answers, and the first error other
+// than that of a node without the rule.
+func ask[T any](ctx context.Context, h *feature.Host, handler string, ref Ref) (answers []T, err error) {
+	var nodes []string
+	for _, i := range h.Cluster.Instances(ref.App) {
+		if i.Service == ref.Service && i.Node != "" && !slices.Contains(nodes, i.Node) {
+			nodes = append(nodes, i.Node)
+		}
+	}
+	all, errs := make([]T, len(nodes)), make([]error, len(nodes))
+	var calls sync.WaitGroup
+	for n, node := range nodes {
+		calls.Go(func() {
+			var s feature.Stream
+			if s, errs[n] = h.Open(ctx, node, handler, ref); errs[n] == nil {
+				defer s.Close()
+				errs[n] = json.NewDecoder(io.LimitReader(s, maxAnswer)).Decode(&all[n])
+			}
+		})
+	}
+	calls.Wait()
+	for n, e := range errs {
+		if e == nil {
+			answers = append(answers, all[n])
+		} else if err == nil && api.Classify(e).Kind != api.KindNotFound {
+			err = e
+		}
+	}
+	return answers, err
+}
