@@ -59,7 +59,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
 			"GET /apps/{app}/config, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
 			"POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
-		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /self/leave, GET /self/recovery, POST /self/recovery",
+		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /self/leave, POST /self/rules/run, GET /self/recovery, POST /self/recovery",
 	} {
 		for route := range strings.SplitSeq(routes, ", ") {
 			may[route] = who

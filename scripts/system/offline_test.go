@@ -149,8 +149,8 @@ func (c *cluster) coldBoot() {
 }
 
 // runAt starts the daemon of a board whose clock is wrong from the first moment on: it
-// waits for its configuration, a pipe, until the clock is set to that time.
-func (c *cluster) runAt(b *lab.Board, wall time.Time) {
+// waits for its configuration, a pipe, until the clock is set to that time. It returns the offset.
+func (c *cluster) runAt(b *lab.Board, wall time.Time) time.Duration {
 	c.t.Helper()
 	b.Exec("sh", "-c", "rm -f /run/config; mkfifo /run/config")
 	b.Spawn("piccolo", "--config", "/run/config", "run")
@@ -160,8 +160,10 @@ func (c *cluster) runAt(b *lab.Board, wall time.Time) {
 		}
 		return nil
 	})
-	b.Clock(time.Until(wall).Round(time.Second))
+	offset := time.Until(wall).Round(time.Second)
+	b.Clock(offset)
 	b.Exec("sh", "-c", "mv /run/config /run/pipe; : >/run/config; : <>/run/pipe")
+	return offset
 }
 
 // began is when the container with that name was started.

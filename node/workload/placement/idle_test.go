@@ -62,6 +62,23 @@ func TestDrainWithNowhereToGo(t *testing.T) {
 	}
 }
 
+// TestIdleJob checks that a job that waits for its rule completes a rollout, and leaves a lost node.
+func TestIdleJob(t *testing.T) {
+	s := three()
+	for _, image := range []string{"v1", "v2"} {
+		s.deploy(app("web", service("dump", image, 1, health, func(s *workload.Service) {
+			s.Spec.Restart.Policy, s.Rules = workload.RestartNo, []workload.Rule{{Name: "run", Do: workload.DoRun}}
+		})))
+		s.turns(8)
+		same(t, "state", string(state(s, "web")), "Done")
+	}
+	s.lose(where(t, s, "web", "dump").Node.ID)
+	s.turns(20)
+	if boards := s.on("web", "dump"); strings.Count(boards, "@") != 2 {
+		t.Errorf("the job has no replacement: %s", boards)
+	}
+}
+
 // TestFinishedJobIsNotRunAgain when its board is lost or in Maintenance.
 func TestFinishedJobIsNotRunAgain(t *testing.T) {
 	s := three()

@@ -304,6 +304,8 @@ func (c *simContainer) status() workload.InstanceStatus {
 		st.State, st.Failures, st.Reason = workload.StateBackOff, c.age, "it ended with 1"
 	case c.age == 2 || bad("hang"):
 		st.State = workload.StateStarting
+	case c.Gate != "":
+		st.State = workload.StateIdle
 	case c.Spec.Restart.Policy == workload.RestartNo && c.age > 3:
 		st.State, st.Completed = workload.StateStopped, true
 		if c.pruned {

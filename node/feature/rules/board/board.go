@@ -180,7 +180,7 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 				e.request()
 			}
 		}
-		if f := e.failure(); f.Error != "" && e.suspended != stopped && len(failures) < maxFailures {
+		if f := e.failure(clocks.Mono); f.Error != "" && e.suspended != stopped && len(failures) < maxFailures {
 			failures = append(failures, f)
 		}
 	}

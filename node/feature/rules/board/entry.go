@@ -76,10 +76,14 @@ func (e *entry) request() {
 	}
 }
 
-// failure returns the rule's failure, whose Error is empty if there is none.
-func (e *entry) failure() Failure {
-	if e.state.Problem != "" || e.Failed == nil {
+// failure returns the rule's failure, whose Error is empty if there is none. A problem with its trigger does not count
+// in the daemon's first minute, when the date is often unknown.
+func (e *entry) failure(uptime time.Duration) Failure {
+	switch {
+	case e.rule == nil, e.state.Problem != "" && uptime >= time.Minute:
 		return Failure{Ref: e.Ref, Error: e.state.Problem}
+	case e.Failed == nil:
+		return Failure{}
 	}
 	return Failure{Ref: e.Ref, Error: e.Failed.Error, Output: e.Failed.Output[max(0, len(e.Failed.Output)-failureLines):]}
 }
