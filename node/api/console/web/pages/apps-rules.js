@@ -75,9 +75,9 @@ export function Rules({ app }) {
   const detail = rules.data?.find((r) => titleOf(r) === opened);
   return html`
     ${outcome}
-    <${Loaded} from=${rules} caption="Rules" rowKey=${titleOf}
+    <${Loaded} from=${rules} caption="Rules" rowKey=${(r) => `${titleOf(r)} ${r.node}`}
       empty=${html`<${Words} text="This app has no rules. Add \`rules\` to a service's \`x-piccolo\` for jobs, image updates and conditions." />`} columns=${[
-      { title: 'Rule', cell: (r) => html`${titleOf(r)}<${Note} text=${r.do !== r.name && r.do} />` },
+      { title: 'Rule', cell: (r) => html`${titleOf(r)}<${Note} text=${[r.do !== r.name && r.do, r.node && `on ${r.node}`].filter(Boolean).join(' ')} />` },
       { title: 'Trigger', cell: (r) => html`<span class="mono">${r.trigger}</span>` },
       { title: 'State', cell: (r) => html`<${State} value=${r.state} tone=${tones[r.state] ?? 'idle'} /><${Note} text=${r.problem} />` },
       { title: 'Last run', class: 'nowrap', cell: ({ runs }) => runs?.length > 0 && html`<${Result} run=${runs[0]} /> <${Time} value=${runs[0].start} />` },

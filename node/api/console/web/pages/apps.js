@@ -1,6 +1,7 @@
 // The app list and the app detail page.
 import { may, useCluster, useLoad } from '../state.js';
 import { appState, html, link, Loading, Note, Page, Problem, Section, State, Table, Time, useState, useStyle, useTick } from '../ui.js';
+import { Usage } from '../chart.js';
 import { appPath, Restart, StopOrStart } from './apps-changes.js';
 import { Editor } from './apps-editor.js';
 import { Notes } from './apps-plan.js';
@@ -64,6 +65,7 @@ function App({ name, query }) {
   const lead = html`<${State} value=${appState(live)} /> revision ${live.revision} by ${live.by}, <${Time} value=${live.created_at} />`;
   const tabs = {
     Services: html`<${Services} ...${change} instances=${instances} serving=${serving} /><${Addresses} endpoints=${detail.data?.endpoints} />`,
+    Charts: html`<${Usage} app=${name} />`,
     Rules: html`<${Rules} app=${live} />`,
     ...(write && { Compose: html`<${Editor} key=${query.get('revision')} ...${change} revision=${query.get('revision')} />` }),
     Revisions: html`<${Revisions} ...${change} revisions=${revisions} />`,

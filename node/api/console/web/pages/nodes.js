@@ -1,8 +1,8 @@
 import { call } from '../api.js';
 import { may, mayEnter, useCluster, useLoad } from '../state.js';
-import { ConfirmButton, count, Facts, html, imageName, link, Loading, Page, Problem, Section, size, span, State, Table, Time, useTick, Words } from '../ui.js';
+import { ConfirmButton, count, Facts, html, imageName, link, Loading, Page, Problem, Section, size, span, State, Table, Time, Words } from '../ui.js';
 import { isLost, loadColumns, NodeLink, NodeState, roleOf, siteOf, useNodes } from '../boards.js';
-import { Chart } from '../chart.js';
+import { Usage } from '../chart.js';
 import { Join } from './nodes-join.js';
 
 const back = { href: '#/nodes', label: 'Nodes' };
@@ -74,29 +74,6 @@ function Troubles({ node }) {
   return html`<div class="notice ${node.status === 'NotReady' ? 'bad' : 'warn'}">${[...advice, ...others].map((line) => html`<p><${Words} text=${line} /></p>`)}</div>`;
 }
 
-function Metrics({ node }) {
-  const { data, error } = useLoad('/usage?last=1h', [useTick(30000)]);
-  const { figures = {}, step_seconds: step } = data?.find((history) => history.node === node.id) ?? {};
-  const percent = (value) => `${Math.round(value)} %`;
-  const rate = (value) => `${size(value)}/s`;
-  const charts = [
-    ['cpu_percent', 'CPU', percent, 100],
-    ['memory_used', 'Memory', (value) => size(value * 2 ** 20), node.resources.memory],
-    ['disk_used_percent', 'Disk', percent, 100],
-    ['temperature', 'Temperature', (value) => `${Math.round(value)} °C`, 90],
-    ['network_received', 'Received', rate],
-    ['network_sent', 'Sent', rate],
-    ['disk_written', 'Written', rate],
-  ].filter(([key]) => figures[key]?.some((value) => value !== null));
-  if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
-  if (!charts.length) return html`<p class="empty">No metrics yet. A master keeps only the metrics received since it started.</p>`;
-  const finished = (values) => (values.at(-1) === null ? values.slice(0, -1) : values); // the last interval may be incomplete
-  const covered = 1000 * step * figures[charts[0][0]].length;
-  return html`
-    <div class="charts">${charts.map(([key, title, format, max]) => html`<${Chart} key=${key} title=${title} values=${finished(figures[key])} format=${format} max=${max} />`)}</div>
-    ${covered < 55 * 60000 && html`<small>The charts cover ${span(covered)}: this master has no older metrics for the node.</small>`}`;
-}
-
 // toolsColumn links to a container's logs and terminal. describe(row) returns {container, app, running}.
 const toolsColumn = (node, describe) => (may('logs:read') || may('containers:exec')) && {
   title: 'Open',
@@ -161,7 +138,7 @@ function One({ id, nodes }) {
     <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} nodes=${nodes} instances=${instances} /><${Reject} node=${node} />`}
       lead=${html`<${NodeState} node=${node} /> ${facts} · changed <${Time} value=${node.status_since} />`}>
       <${Troubles} node=${node} />
-      <${Section} title="Last hour"><${Metrics} node=${node} /><//>
+      <${Section} title="Usage"><${Usage} node=${node} /><//>
       <${Work} node=${node} instances=${instances} />
       <${Section} title="About"><${About} node=${node} /><//>
     <//>`;
