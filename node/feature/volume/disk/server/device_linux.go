@@ -128,13 +128,15 @@ func (d *device) fail() {
 	d.using.Unlock()
 }
 
-// announceSize tells the kernel the file's size, by storing no bytes at its end.
+// announceSize makes the kernel update the file's size, by storing a last byte in its page cache, which the file never
+// uses. Linux 6.12 ignores an empty store.
 func (d *device) announceSize() {
-	message := make([]byte, replyHeader+24)
+	message := make([]byte, replyHeader+24+1)
 	binary.NativeEndian.PutUint32(message, uint32(len(message)))
 	binary.NativeEndian.PutUint32(message[4:], fuseNotifyStore)
 	binary.NativeEndian.PutUint64(message[replyHeader:], 1)
-	binary.NativeEndian.PutUint64(message[replyHeader+8:], uint64(d.backend.Size()))
+	binary.NativeEndian.PutUint64(message[replyHeader+8:], uint64(d.backend.Size()-1))
+	binary.NativeEndian.PutUint32(message[replyHeader+16:], 1)
 	_, _ = d.connection.Write(message) // on failure, growing the file system reports an error
 }
 
