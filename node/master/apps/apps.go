@@ -331,6 +331,9 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 		if at := slices.IndexFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Wait != "" }); at >= 0 && s.Halted && !lost {
 			s.Reason = plan.Instances[at].Wait
 		}
+		if s.Halted && !lost && slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Displaced }) {
+			s.Reason = workload.StoppedForPriority
+		}
 		out = append(out, s)
 	}
 	for _, i := range plan.Instances {
@@ -384,6 +387,16 @@ func (m *Manager) Drain(node string) ([]placement.DrainStep, error) {
 		return nil, fmt.Errorf("plan the drain of node %s: %w", m.opts.Nodes.NameOf(node), err)
 	}
 	return s.Drain(node), nil
+}
+
+// Unbalanced returns the result of [placement.Situation.Unbalanced] for the current state.
+func (m *Manager) Unbalanced(all bool) (services, rollingOut []string, err error) {
+	s, err := m.situation(nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	services, rollingOut = s.Unbalanced(all)
+	return services, rollingOut, nil
 }
 
 // understood rejects an app that uses a feature unknown to a master or to a node that must run it, because the feature

@@ -88,12 +88,17 @@ func platformName(p topology.Platform) string {
 
 // lacks returns a reason if b is missing a device that the service needs.
 func (b *board) lacks(s *workload.Service) string {
-	if len(s.Spec.Devices) > 0 && !b.Reported {
+	if len(s.Spec.Devices)+len(s.Spec.CDI) > 0 && !b.Reported {
 		return "has not reported its devices yet"
 	}
 	for _, d := range s.Spec.Devices {
 		if !slices.Contains(b.Devices, d.Source) {
 			return "has no " + d.Source
+		}
+	}
+	for _, name := range s.Spec.CDI {
+		if !slices.Contains(b.Devices, name) {
+			return "has no CDI device " + name
 		}
 	}
 	return ""

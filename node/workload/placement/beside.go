@@ -134,13 +134,21 @@ func (p *planner) closer(old *item) *board {
 	return nil
 }
 
-// emptier returns a less loaded node for an instance that the user restarts, or nil. This is the only rebalancing of
-// running instances. The node must have at least two fewer instances, so that the next restart does not move the
-// instance back.
+// emptier returns a less loaded node for an instance that is being restarted, or nil. This is the only rebalancing of
+// running instances.
 func (p *planner) emptier(old *item) *board {
 	s := old.slot.service
-	restarted := s.app.Record.Turns[s.name] != s.app.Rollout.GoodTurns[s.name] && s.app.rollout.State != workload.RolloutRollingBack
-	if !restarted || old.Instance.Stopped || s.def.Mode == workload.ModeGlobal || s.stopsEverywhere() || old.pinned() {
+	if s.app.Record.Turns[s.name] == s.app.Rollout.GoodTurns[s.name] || s.app.rollout.State == workload.RolloutRollingBack {
+		return nil
+	}
+	return p.lighter(old)
+}
+
+// lighter returns the node that a restart would move an instance to, or nil. Unless the move makes room for a displaced
+// instance, the node must have at least two fewer instances, so that the next restart does not move the instance back.
+func (p *planner) lighter(old *item) *board {
+	s := old.slot.service
+	if old.Instance.Stopped || s.def.Mode == workload.ModeGlobal || s.stopsEverywhere() || old.pinned() {
 		return nil
 	}
 	if slices.ContainsFunc(s.def.Spec.Mounts, holdsData) { // do not risk starting it without its data
@@ -151,7 +159,7 @@ func (p *planner) emptier(old *item) *board {
 		return nil
 	}
 	own, all := s.count[old.board.index]-s.count[to.index], len(old.board.items)-len(to.items)
-	if own > 1 || own == 1 && all > 1 {
+	if own > 1 || own == 1 && all > 1 || own > 0 && old.crowds() {
 		return to
 	}
 	return nil

@@ -54,8 +54,7 @@ func newBoard(index int, b Board) *board {
 
 func (b *board) add(it *item) {
 	b.items = append(b.items, it)
-	b.cpu += nano(it.Spec.Reservations.CPU)
-	b.memory += it.Spec.Reservations.Memory
+	it.charge(1)
 	for _, p := range it.Spec.Ports {
 		if p.HostPort > 0 {
 			b.ports[p.HostPort] = append(b.ports[p.HostPort], it)
@@ -73,8 +72,7 @@ func (b *board) add(it *item) {
 func (b *board) drop(it *item) {
 	without := func(list []*item) []*item { return slices.DeleteFunc(list, func(x *item) bool { return x == it }) }
 	b.items = without(b.items)
-	b.cpu -= nano(it.Spec.Reservations.CPU)
-	b.memory -= it.Spec.Reservations.Memory
+	it.charge(-1)
 	for _, p := range it.Spec.Ports {
 		if p.HostPort > 0 {
 			b.ports[p.HostPort] = without(b.ports[p.HostPort])
@@ -141,10 +139,11 @@ func (old *item) inherit(i *workload.Instance) {
 	}
 }
 
-// parked reports whether the instance stays, stopped, on its node until its service is started or the node leaves
-// Maintenance.
+// parked reports whether the instance stays, stopped, on its node until it has room again, its service is started or the
+// node leaves Maintenance.
 func (it *item) parked() bool {
-	return it.slot.service.stopped() || it.board.Node.Status == topology.StatusMaintenance && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
+	return it.Displaced || it.slot.service.stopped() ||
+		it.board.Node.Status == topology.StatusMaintenance && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
 }
 
 // stopped reports whether the user has stopped the service individually.

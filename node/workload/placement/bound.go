@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// open returns the services that have a slot to place, in placement order. Services with the fewest candidate nodes
-// come first, so that others do not fill those nodes. Within an app, the largest reservations come first, because small
-// instances fit in the remaining gaps.
+// open returns the services that have a slot to place, in placement order. Higher priorities come first, then
+// the services with the fewest candidate nodes, so that others do not fill those nodes. Within an app, the largest
+// reservations come first, because small instances fit in the remaining gaps.
 func (p *planner) open() []*service {
 	var out []*service
 	for _, a := range p.apps {
@@ -33,14 +33,15 @@ func (p *planner) open() []*service {
 	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) } // placed after the service whose network it shares
 	slices.SortStableFunc(out, func(x, y *service) int {
 		rx, ry := x.def.Spec.Reservations, y.def.Spec.Reservations
-		return cmp.Or(cmp.Compare(guest(x), guest(y)), cmp.Compare(width[x], width[y]), cmp.Compare(x.app.Record.Name, y.app.Record.Name), cmp.Compare(ry.CPU, rx.CPU), cmp.Compare(ry.Memory, rx.Memory))
+		return cmp.Or(cmp.Compare(guest(x), guest(y)), y.def.Priority.Rank()-x.def.Priority.Rank(), cmp.Compare(width[x], width[y]),
+			cmp.Compare(x.app.Record.Name, y.app.Record.Name), cmp.Compare(ry.CPU, rx.CPU), cmp.Compare(ry.Memory, rx.Memory))
 	})
 	return out
 }
 
-// open reports whether the slot has an instance to place or to move.
+// open reports whether the slot has an instance to place, move or resume.
 func (s *slot) open() bool {
-	return !settledIn(s.live()) || slices.ContainsFunc(s.items, func(it *item) bool { return it.astray })
+	return !settledIn(s.live()) || slices.ContainsFunc(s.items, func(it *item) bool { return it.astray || it.Displaced })
 }
 
 // ready counts the nodes that accept new instances.
@@ -88,7 +89,7 @@ func (p *planner) findClaims() {
 	for _, a := range p.apps {
 		for _, s := range a.services {
 			bound := s.def.Placement.Node != "" || len(s.def.Placement.Constraints) > 0 || len(s.def.Spec.Devices) > 0 || s.def.Spec.Platform != "" ||
-				len(s.def.Spec.HomeVolumes(a.def.Volumes)) > 0
+				len(s.def.Spec.CDI) > 0 || len(s.def.Spec.HomeVolumes(a.def.Volumes)) > 0
 			if s.gone || !bound {
 				continue
 			}
@@ -110,9 +111,9 @@ func (p *planner) crowding(q ask, tight []*board) string {
 		var amount int64
 		cpu := q.def.Spec.Reservations.Memory == 0 || b.memory+q.def.Spec.Reservations.Memory <= b.memoryAll
 		for _, it := range b.items {
-			n := it.Spec.Reservations.Memory
+			n := it.reserved().Memory
 			if cpu {
-				n = nano(it.Spec.Reservations.CPU)
+				n = nano(it.reserved().CPU)
 			}
 			if n > amount && it.slot.service != q.slot.service && p.couldMove(it) {
 				most, amount = it, n

@@ -14,6 +14,7 @@ func (p *planner) fill(s *service) {
 	var b *budget
 	next := false
 	for _, sl := range s.wanted {
+		p.resume(sl)
 		live := sl.live()
 		switch {
 		case p.followData(sl), settledIn(live):
@@ -60,7 +61,11 @@ func (p *planner) start(sl *slot, from *item) bool {
 		why = cmp.Or(from.away, from.board.Node.Name+" is lost")
 	}
 	i := sl.service.instance(sl, def, of)
-	to, reason := p.find(p.opening(sl, def, of))
+	q := p.opening(sl, def, of)
+	to, reason := p.find(q)
+	if to == nil && p.makeRoom(q) {
+		to, reason = p.find(q)
+	}
 	if to == nil {
 		p.wait(sl, i, reason)
 		if from == nil {
@@ -94,7 +99,8 @@ func (p *planner) boardOf(id string) *board {
 func (p *planner) afterLoss(sl *slot) {
 	s := sl.service
 	stays := func(it *item) bool {
-		return it.Wait != "" || it.pinned() || it.finished() || it.board.Answering[it.ID] && !it.Exclusive // an exclusive instance stops when its lease expires
+		return it.Wait != "" || it.pinned() || it.finished() || it.Displaced && !it.board.Lost ||
+			it.board.Answering[it.ID] && !it.Exclusive // an exclusive instance stops when its lease expires
 	}
 	if s.def.Mode == workload.ModeGlobal || slices.ContainsFunc(sl.items, stays) {
 		return

@@ -207,7 +207,11 @@ func TestMinimalDisturbance(t *testing.T) {
 		}
 		switch rapid.SampledFrom([]string{"app", "node", "label", "progress"}).Draw(t, "change") {
 		case "app":
-			s.deploy(anyApp(t, "b", good))
+			b := anyApp(t, "b", good)
+			for i := range b.Services {
+				b.Services[i].Priority = workload.PriorityLow
+			}
+			s.deploy(b)
 		case "node":
 			s.add(board(9, 2048))
 		case "label":

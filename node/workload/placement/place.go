@@ -205,8 +205,8 @@ func (b *board) short(q ask) string {
 	want := q.def.Spec.Reservations
 	memory, cpu := b.memory, b.cpu
 	if q.instead != nil && q.instead.board == b {
-		memory -= q.instead.Spec.Reservations.Memory
-		cpu -= nano(q.instead.Spec.Reservations.CPU)
+		memory -= q.instead.reserved().Memory
+		cpu -= nano(q.instead.reserved().CPU)
 	}
 	switch {
 	case want.Memory > 0 && memory+want.Memory > b.memoryAll:

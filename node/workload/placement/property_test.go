@@ -83,8 +83,10 @@ func (b *simBoard) lawful(s *sim) error {
 		if n > 0 && b.plan[n-1].ID >= i.ID {
 			return fmt.Errorf("%s: %s before %s", b.Node.Name, b.plan[n-1].ID, i.ID)
 		}
-		memory += i.Spec.Reservations.Memory
-		cpu += i.Spec.Reservations.CPU
+		if !i.Displaced {
+			memory += i.Spec.Reservations.Memory
+			cpu += i.Spec.Reservations.CPU
+		}
 		for _, p := range i.Spec.Ports {
 			if ports[p.HostPort] != "" {
 				return fmt.Errorf("%s: %s and %s have port %d", b.Node.Name, ports[p.HostPort], i.ID, p.HostPort)
@@ -175,6 +177,7 @@ func anyApp(t *rapid.T, name string, images []string) workload.App {
 		if other := rapid.SampledFrom(services).Draw(t, "beside").Name; has("company") {
 			services[i].Placement.Beside = []string{other}
 		}
+		services[i].Priority = rapid.SampledFrom([]workload.Priority{"", workload.PriorityLow, workload.PriorityHigh}).Draw(t, "priority")
 	}
 	return app(name, services...)
 }

@@ -346,8 +346,8 @@ func (s *service) surplus(it *item) string {
 	return fmt.Sprintf("scaled to %d", s.def.Replicas)
 }
 
-// renewIdle writes the target revision into the plans of nodes that are lost or in Maintenance. They apply it when they
-// are back.
+// renewIdle writes the target revision into the plans of nodes that are lost or in Maintenance, which apply it when they
+// are back. It also replaces displaced instances.
 func (p *planner) renewIdle(a *app) {
 	for _, s := range a.services {
 		for _, sl := range s.wanted {
@@ -356,12 +356,14 @@ func (p *planner) renewIdle(a *app) {
 			}
 			old := sl.items[0]
 			q := ask{slot: sl, def: &s.def, volumes: a.def.Volumes, instead: old, only: old.board}
-			if !old.board.fits(q) || forbids(&s.def, old.board.Node) != "" || old.board.older(s.requires) != "" {
+			fits := old.board.collides(q) == "" && (old.Displaced || old.board.short(q) == "")
+			if !fits || forbids(&s.def, old.board.Node) != "" || old.board.older(s.requires) != "" {
 				continue
 			}
 			p.remove(old, "")
 			i := s.instance(sl, &s.def, a.def)
 			old.inherit(&i)
+			i.Displaced = old.Displaced
 			p.put(&item{Instance: i, board: old.board, slot: sl, want: true, def: &s.def}, old.board,
 				fmt.Sprintf("revision %d, when %s is back", a.def.Revision, old.board.Node.Name))
 		}

@@ -344,6 +344,8 @@ func (p *planner) reportStop(it *item, stop bool) {
 		p.move(it.Instance, it.board, nil, "stopping: the service is stopped")
 	case it.stopping != "" || it.Wait != "":
 		p.move(it.Instance, it.board, nil, "stopping: "+cmp.Or(it.stopping, it.Wait))
+	case it.Displaced:
+		p.move(it.Instance, it.board, nil, workload.StoppedForPriority)
 	case it.slot.service.def.Mode == workload.ModeGlobal:
 		p.move(it.Instance, it.board, nil, "stopping: "+it.board.Node.Name+" is in Maintenance")
 	default:

@@ -17,6 +17,7 @@ func (p *planner) tidy(a *app) {
 	}
 	for _, s := range a.services {
 		for _, sl := range s.wanted {
+			p.tidyDisplaced(sl)
 			if len(sl.items) > 1 {
 				p.tidySlot(sl)
 			}
