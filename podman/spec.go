@@ -54,6 +54,8 @@ type Spec struct {
 
 	Mounts  []Mount
 	Devices []Device
+	// CDI lists Container Device Interface names, such as nvidia.com/gpu=all.
+	CDI []string
 
 	Privileged bool
 	CapAdd     []string
@@ -528,6 +530,12 @@ func (m Mount) options() []string {
 // devices resolves symlinks first, because Podman uses colons as separators and link names, such as those in
 // /dev/v4l/by-path, may contain colons.
 func (s Spec) devices(g *createRequest) error {
+	for _, name := range s.CDI {
+		if filepath.IsAbs(name) || !strings.Contains(name, "=") {
+			return bad("CDI", "%q is not of the form VENDOR/CLASS=NAME", name)
+		}
+		g.Devices = append(g.Devices, specs.LinuxDevice{Path: name})
+	}
 	for _, d := range s.Devices {
 		source, target := d.Source, cmp.Or(d.Target, d.Source)
 		if found, err := filepath.EvalSymlinks(source); err == nil {

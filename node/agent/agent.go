@@ -181,7 +181,7 @@ func New(o Options) (*Agent, error) {
 	a.status = Status{Mode: ModeOffline, Reason: "not connected to a master yet"}
 	a.since = a.moment()
 	a.resources = Resources(context.Background(), o.Identity.DataDir)
-	a.devices = &devices{dir: o.DeviceDir, logger: o.Logger}
+	a.devices = &devices{dir: o.DeviceDir, cdiDirs: o.CDIDirs, logger: o.Logger}
 	silent := a.loadDisconnection()
 	a.exitRecords = exitRecords{make(chan struct{}, 1), map[string][]string{}}
 	a.loadPlan()

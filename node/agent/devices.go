@@ -48,15 +48,16 @@ func matches(patterns []string, name string) bool {
 }
 
 // devices tracks the paths that containers can request below a directory such as /dev: device nodes, symlinks to them,
-// and their parent directories, such as /dev/snd.
+// and their parent directories, such as /dev/snd. It also tracks the device names that the files in cdiDirs define.
 type devices struct {
-	dir    string
-	logger *slog.Logger
-	mu     sync.Mutex
-	paths  []string
+	dir     string
+	cdiDirs []string
+	logger  *slog.Logger
+	mu      sync.Mutex
+	paths   []string
 }
 
-// known returns the sorted paths, each starting with /dev.
+// known returns the sorted paths, each starting with /dev, and CDI names.
 func (d *devices) known() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -65,7 +66,8 @@ func (d *devices) known() []string {
 
 // rescan refreshes the paths. It returns the directories to watch and reports whether the paths changed.
 func (d *devices) rescan() (dirs []string, changed bool) {
-	paths, folders := []string{}, map[string]bool{}
+	paths, cdi := d.scanCDI()
+	folders := map[string]bool{}
 	err := filepath.WalkDir(d.dir, func(path string, e fs.DirEntry, err error) error {
 		rel, relErr := filepath.Rel(d.dir, path)
 		switch {
@@ -106,7 +108,7 @@ func (d *devices) rescan() (dirs []string, changed bool) {
 	defer d.mu.Unlock()
 	changed = !slices.Equal(paths, d.paths)
 	d.paths = paths
-	return dirs, changed
+	return append(dirs, cdi...), changed
 }
 
 // isDevice reports whether path is a device or a symlink to one.

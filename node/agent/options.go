@@ -52,6 +52,8 @@ type Options struct {
 	BootID string
 	// DeviceDir is the directory of device nodes. Default: /dev.
 	DeviceDir string
+	// CDIDirs lists the directories of Container Device Interface files. Default: none.
+	CDIDirs []string
 	// Node receives plans and notifications from the agent.
 	Node Node
 	// Epoch is the latest epoch known to the node. Masters from an earlier epoch are rejected.

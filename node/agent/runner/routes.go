@@ -2,13 +2,14 @@ package runner
 
 import (
 	"context"
+	"fmt"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
 
 // routesOf returns the routes of an instance. They are needed if it is on both the cluster network and a node-local
-// network, whose gateway may have no route to the cluster.
+// network, whose gateway may have no route to the cluster, or if its outbound traffic is restricted.
 func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 	local := false
 	for _, use := range i.Spec.Networks {
@@ -21,16 +22,24 @@ func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 			r.Via, r.Ranges = name, i.Range.All()
 		}
 	}
-	return r, local && r.Via != ""
+	if !local {
+		r.Via = ""
+	}
+	r.Filter = egressRules(i)
+	return r, r.Via != "" || r.Filter != ""
 }
 
-// startRouted starts a container. Its routes are set first, because its process may connect at once.
+// startRouted starts a container. Its routes and egress rules are set first, because its process may connect at once.
 func (w *Runner) startRouted(ctx context.Context, id string, i workload.Instance) error {
 	if r, needed := routesOf(i); needed {
 		if err := w.opts.Podman.Init(ctx, id); err != nil {
 			return err
 		}
-		w.route(ctx, i.ID, id, r)
+		if r.Filter == "" {
+			w.route(ctx, i.ID, id, r)
+		} else if err := w.opts.Podman.Route(ctx, id, r); err != nil {
+			return fmt.Errorf("cannot load its egress rules; check that nftables and util-linux are installed: %w", err)
+		}
 	}
 	return w.opts.Podman.Start(ctx, id)
 }

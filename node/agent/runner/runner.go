@@ -290,7 +290,7 @@ func (w *Runner) step() {
 		for _, j := range slices.Clone(w.jobs) {
 			w.supervise(j)
 		}
-		for _, u := range slices.Clone(w.order) {
+		for _, u := range w.byPriority() {
 			w.expiry(u)
 			if w.up {
 				w.decide(u)

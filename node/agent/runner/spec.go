@@ -77,7 +77,10 @@ func specOf(cluster string, i workload.Instance, files Files) (podman.Spec, erro
 		Limits:     podman.Limits{CPU: s.Limits.CPU, Memory: s.Limits.Memory, PIDs: s.Limits.PIDs},
 		StopSignal: s.StopSignal, StopTimeout: time.Duration(s.StopGrace), Labels: labels(cluster, i),
 	}
-	out.Ports = portsOf(s)
+	out.Ports, out.CDI = portsOf(s), s.CDI
+	if s.Egress != nil { // packet sockets bypass the rules
+		out.CapDrop = append(slices.Clone(s.CapDrop), "NET_RAW")
+	}
 	for _, n := range s.Networks {
 		out.Networks = append(out.Networks, podman.NetworkUse{
 			Name: workload.NetworkName(i.App, n.Name, i.Networks[n.Name]), Aliases: aliases(i, n), IPv4: n.IPv4Address, IPv6: n.IPv6Address, MAC: n.MACAddress,

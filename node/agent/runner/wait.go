@@ -30,7 +30,7 @@ func (w *Runner) blockedBy(u *unit) string {
 	if name := u.want.Spec.SharesNetwork(); name != "" && w.networkLender(*u.want) == nil {
 		return fmt.Sprintf("waiting for %s to start (shared network)", name)
 	}
-	return ""
+	return w.yields(u)
 }
 
 // prerequisites returns the dependencies that the unit's next start waits for. They apply to a deploy and a cold start,

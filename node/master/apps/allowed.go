@@ -28,7 +28,7 @@ func refusef(hint, format string, args ...any) error {
 // allowed rejects an app that the nodes do not support or that conflicts with other apps on the cluster network. It
 // runs before anything is changed.
 func (m *Manager) allowed(app workload.App) error {
-	return firstError(app, m.plannable, m.siteKnown, m.portsFree, m.checkHostRouting, m.hostsFree, m.checkNetworkCapacity)
+	return firstError(app, m.plannable, m.siteKnown, m.portsFree, m.checkHostRouting, m.hostsFree, m.checkNetworkCapacity, checkEgress)
 }
 
 // firstError runs the checks in order until one fails.
