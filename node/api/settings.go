@@ -25,6 +25,7 @@ func laterSettings() []setting {
 		{"acme_directory", 1, func(next *topology.Config, now topology.Config) { next.ACMEDirectory = now.ACMEDirectory }},
 		{"logs", 1, func(next *topology.Config, now topology.Config) { next.Logs = now.Logs }},
 		{"trusted_origins", 1, func(next *topology.Config, now topology.Config) { next.TrustedOrigins = now.TrustedOrigins }},
+		{"rebalance", 2, func(next *topology.Config, now topology.Config) { next.Rebalance = now.Rebalance }},
 	}
 }
 

@@ -104,6 +104,9 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 	if t.Config.Masters > 0 {
 		line("Self-repair", fmt.Sprintf("keeps %d masters, replaces a lost master after %s", t.Config.Masters, t.Config.ReplacesAfter()))
 	}
+	if t.Config.Rebalance != "" {
+		line("Rebalance", t.Config.Rebalance)
+	}
 	if t.Config.TrustedOrigins != "" {
 		line("Origins", t.Config.TrustedOrigins)
 	}

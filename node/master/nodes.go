@@ -250,6 +250,11 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 			return t, err
 		}
 	}
+	if t.Config.Rebalance != "" {
+		if err := topology.Understood(m.nodes.Masters(), 2, "rebalance"); err != nil {
+			return t, err
+		}
+	}
 	if err := m.checkLogTarget(t.Config.Logs); err != nil {
 		return t, err
 	}

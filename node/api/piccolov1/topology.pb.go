@@ -223,6 +223,7 @@ type TopologyConfig struct {
 	AcmeDirectory     string                 `protobuf:"bytes,6,opt,name=acme_directory,json=acmeDirectory,proto3" json:"acme_directory,omitempty"`
 	Logs              *LogTarget             `protobuf:"bytes,7,opt,name=logs,proto3" json:"logs,omitempty"`
 	TrustedOrigins    string                 `protobuf:"bytes,8,opt,name=trusted_origins,json=trustedOrigins,proto3" json:"trusted_origins,omitempty"` // comma-separated
+	Rebalance         string                 `protobuf:"bytes,9,opt,name=rebalance,proto3" json:"rebalance,omitempty"`                                 // replicas (if empty), all or off
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -313,6 +314,13 @@ func (x *TopologyConfig) GetTrustedOrigins() string {
 	return ""
 }
 
+func (x *TopologyConfig) GetRebalance() string {
+	if x != nil {
+		return x.Rebalance
+	}
+	return ""
+}
+
 type LogTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"` // loki, syslog, file or none
@@ -399,7 +407,7 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0eparent_cluster\x18\x06 \x01(\tR\rparentCluster\x12%\n" +
 	"\x0echild_clusters\x18\a \x03(\tR\rchildClusters\x122\n" +
 	"\x06config\x18\b \x01(\v2\x1a.piccolo.v1.TopologyConfigR\x06config\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x03R\brevision\"\xe8\x02\n" +
+	"\brevision\x18\t \x01(\x03R\brevision\"\x86\x03\n" +
 	"\x0eTopologyConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
@@ -408,7 +416,8 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\rreplace_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\freplaceAfter\x12%\n" +
 	"\x0eacme_directory\x18\x06 \x01(\tR\racmeDirectory\x12)\n" +
 	"\x04logs\x18\a \x01(\v2\x15.piccolo.v1.LogTargetR\x04logs\x12'\n" +
-	"\x0ftrusted_origins\x18\b \x01(\tR\x0etrustedOrigins\"U\n" +
+	"\x0ftrusted_origins\x18\b \x01(\tR\x0etrustedOrigins\x12\x1c\n" +
+	"\trebalance\x18\t \x01(\tR\trebalance\"U\n" +
 	"\tLogTarget\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x16\n" +
