@@ -190,7 +190,7 @@ func (c *cluster) restrictsEgress() {
 		b.Exec("nft", "flush", "ruleset")
 		check(b, "plc", "10.77.0.1:503", denied)
 		for range 3 {
-			c.piccolo(b, ok(), "app restart fenced leak --local")
+			b.Exec("sh", "-c", "podman kill $(podman ps -qf name=fenced-leak)")
 			c.prints(b, "connection refused", "podman logs --since 1s $(podman ps -qf name=fenced-leak)")
 		}
 		b.Reboot()
@@ -201,7 +201,7 @@ func (c *cluster) restrictsEgress() {
 	b := c.Board(2) // without nft, the containers stay down
 	b.Exec("sh", "-ec", `printf '#!/bin/sh\ncase "$1" in *egress*) exit 1;; esac\nexec /usr/sbin/nft "$@"\n' >/usr/local/sbin/nft
 		chmod +x /usr/local/sbin/nft; podman kill $(podman ps -qf name=fenced-leak)`)
-	c.shows(c.Board(1), "app show fenced", "leak.*cannot load its egress rules")
+	c.prints(c.Board(1), "cannot load its egress rules", "piccolo app show fenced")
 	c.expect(b, ok(`^\s*$`), "podman", "ps", "-qf", "name=fenced-leak")
 	b.Exec("rm", "/usr/local/sbin/nft")
 

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/feature/rules/board"
+	"piccolo.io/piccolo/node/feature/rules/rebalance"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
@@ -107,6 +108,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, ListSignals, s.listSignals)
 	op.Handle(h.Router, SetSignal, s.setSignal)
 	h.Add(master.Controller{Lead: s.lead, Wake: s.wake, WakeOn: ^master.AlertsChanged})
+	rebalance.Serve(h, &s.table)
 	h.Admit(s.withinLimit)
 	h.Alerts(s.alerts)
 	h.AlertsAfter(time.Minute, s.problems) // the date is often unknown just after a boot

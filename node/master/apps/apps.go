@@ -389,6 +389,12 @@ func (m *Manager) Drain(node string) ([]placement.DrainStep, error) {
 	return s.Drain(node), nil
 }
 
+// RebalanceSetting returns [topology.Config.Rebalance].
+func (m *Manager) RebalanceSetting() string {
+	config, _ := m.opts.Config() // nothing is scheduled without one
+	return config.Rebalance
+}
+
 // Unbalanced returns the result of [placement.Situation.Unbalanced] for the current state.
 func (m *Manager) Unbalanced(all bool) (services, rollingOut []string, err error) {
 	s, err := m.situation(nil)

@@ -40,7 +40,7 @@ func (it *item) crowds() bool {
 // replica that a rule added may.
 func (sl *slot) mayDisplace() bool {
 	s := sl.service
-	if len(sl.live()) > 0 {
+	if len(sl.live()) > 0 || s.stopped() {
 		return false
 	}
 	if s.app.Record.Replicas[s.name] == 0 {

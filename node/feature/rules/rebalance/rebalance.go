@@ -47,7 +47,7 @@ func (h hosted) state() (setting, nodes string) {
 			nodes += fmt.Sprintln(n.ID, n.StatusSince.UnixNano())
 		}
 	}
-	return h.Cluster.Topology().Config.Rebalance, nodes
+	return h.Manager().RebalanceSetting(), nodes
 }
 
 func (h hosted) unbalanced(all bool) (services, rollingOut []string, err error) {
