@@ -193,12 +193,18 @@ var DeployApp = op.Op[DeployRequest, Deployment]{
 }
 
 func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployRequest) (Deployment, error) {
+	ended, err := s.mayEndSource(ctx, p, r.Name)
+	if err != nil {
+		return Deployment{}, err
+	}
 	app, err := s.deployable(ctx, p, r.App)
 	if err != nil {
 		return Deployment{}, err
 	}
 	if r.DryRun {
-		return s.tryDeploy(ctx, p, app, r)
+		d, err := s.tryDeploy(ctx, p, app, r)
+		d.Notes = append(d.Notes, ended...)
+		return d, err
 	}
 	app.Parent, app.Revision = r.parent, r.IfRevision
 	app, notes := s.AppRecords.Adapt(app)
@@ -206,7 +212,7 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 	app, changed, err := s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
 	d := s.deployment(app, changed)
 	if err == nil {
-		d.Notes = notes
+		d.Notes = append(notes, ended...)
 	}
 	return d, err
 }
@@ -455,6 +461,9 @@ var RemoveApp = op.Op[string, op.None]{
 
 func (s *Service) removeApp(ctx context.Context, p auth.Principal, name string) error {
 	if err := s.mayReach(p, name); err != nil {
+		return err
+	}
+	if _, err := s.mayEndSource(ctx, p, name); err != nil {
 		return err
 	}
 	return noApp(name, s.AppRecords.RemoveApp(ctx, name))

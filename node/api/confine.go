@@ -85,6 +85,23 @@ func (s *Service) mayReach(p auth.Principal, name string) error {
 	return s.inUse(name).mayReach(p, name)
 }
 
+// mayEndSource checks that p may make an app stop following its source, and returns a note if it has one. The source's
+// secret would no longer be in use, and so be within an operator's reach.
+func (s *Service) mayEndSource(ctx context.Context, p auth.Principal, app string) (notes []string, err error) {
+	if p.Confined() {
+		if err := s.fresh(ctx); err != nil {
+			return nil, err
+		}
+	}
+	switch record, _, _ := s.AppRecords.App(app); {
+	case record.Source == nil:
+		return nil, nil
+	case record.Source.Secret != "" && p.Confined():
+		return nil, forbidden(p, "app %s is deployed from Git with a secret", app)
+	}
+	return []string{"after this deploy, app " + app + " no longer follows its Git repository; run `piccolo deploy --from` to follow it again"}, nil
+}
+
 // mayEnter checks that p may run a command in a container. It also checks the container itself, which may be left over
 // from an earlier app with the same name.
 func (s *Service) mayEnter(ctx context.Context, p auth.Principal, node string, c workload.Container) error {
@@ -288,7 +305,8 @@ func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.F
 		return forbidden(p, "secret %s holds registry credentials", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
-		if user == workload.UsedByAlerts || user == workload.UsedByLogs || user != "" && u.mayReach(p, user) != nil {
+		ofPiccolo := user == workload.UsedByAlerts || user == workload.UsedByLogs || user == workload.UsedBySources
+		if ofPiccolo || user != "" && u.mayReach(p, user) != nil {
 			if !p.Sees(user) {
 				user = "another app"
 			}

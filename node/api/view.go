@@ -1,12 +1,14 @@
 package api
 
 import (
+	"context"
+
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-// View is the read-only view of the cluster that features have on a master. It checks no permissions.
+// View is the view of the cluster that features have on a master. Only methods with a principal check permissions.
 type View struct{ s *Service }
 
 // ViewOf returns the view of a service.
@@ -35,6 +37,16 @@ func (v View) Instances(app string) []workload.InstanceStatus { return v.s.Knowl
 
 // MayReach returns an error if the app is not one of p's apps, or has host access that p must not gain.
 func (v View) MayReach(p auth.Principal, app string) error { return v.s.mayReach(p, app) }
+
+// Deployable validates an app, checks that it is within p's limits, and clears the fields that the masters assign.
+func (v View) Deployable(ctx context.Context, p auth.Principal, app workload.App) (workload.App, error) {
+	return v.s.deployable(ctx, p, app)
+}
+
+// Deployment returns the response to a deploy that has stored app.
+func (v View) Deployment(app workload.App, changed bool) Deployment {
+	return v.s.deployment(app, changed)
+}
 
 // Alerts returns the active alerts.
 func (v View) Alerts() []workload.Alert { return v.s.Knowledge.Alerts() }

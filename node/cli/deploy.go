@@ -31,8 +31,9 @@ func (a *app) deployCommand() command {
 			"app.\nUnchanged services keep running. A revision that fails is rolled back.",
 		examples: []string{"piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d",
 			"piccolo deploy -f compose.yaml -f compose.prod.yaml", "piccolo deploy --dry-run",
-			"piccolo deploy -p shop --detach < compose.yaml -f -"},
-		flags: []ucli.Flag{
+			"piccolo deploy -p shop --detach < compose.yaml -f -",
+			"piccolo deploy -p shop --from https://git.example.org/ops/archive/main.tar.gz --path shop"},
+		flags: append([]ucli.Flag{
 			&ucli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "Compose `FILE`; multiple files are merged in order; - for standard input"},
 			&ucli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "`NAME` of the app", DefaultText: "from the file, or the directory name"},
 			&ucli.StringFlag{Name: "project-directory", Usage: "base `DIR` for relative paths in the file", DefaultText: "the directory of the first file"},
@@ -45,8 +46,11 @@ func (a *app) deployCommand() command {
 			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the app is running"},
 			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
-		},
+		}, fromFlags()...),
 		run: func(c *ucli.Context, conn *client.HTTP, files []string) error {
+			if slices.ContainsFunc(fromFlags(), func(f ucli.Flag) bool { return c.IsSet(f.Names()[0]) }) {
+				return a.deployFrom(c, conn, files)
+			}
 			if c.IsSet("clusters") {
 				return a.deployToChildren(c, conn, files)
 			}

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/agent/fencer"
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/cluster/advertise"
 	"piccolo.io/piccolo/node/cluster/config"
@@ -328,7 +329,10 @@ func (d *daemon) buildService(context.Context) error {
 	if d.service, err = api.New(o); err != nil {
 		return err
 	}
-	ServeFeatures(d.service, d.master, d.features)
+	if d.master != nil && len(d.opts.ReadUpload) > 0 {
+		d.uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, "upload"))
+	}
+	ServeFeatures(d.service, d.master, d.features, d.uploads)
 	d.features.Runner, d.features.Event = d.agent.Runner(), d.agent.AppEvent
 	serveNode(d.features)
 	if d.master != nil {

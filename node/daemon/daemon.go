@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/cluster/advertise"
 	"piccolo.io/piccolo/node/cluster/config"
@@ -73,6 +74,7 @@ type daemon struct {
 	installer *upgrade.Installer
 	hub       *feed.Hub
 	service   *api.Service
+	uploads   *deploy.Reader // nil on a sub
 	// containersChanged signals that the node's containers changed. Capacity 1.
 	containersChanged chan struct{}
 

@@ -4,6 +4,7 @@ import (
 	"os"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
@@ -20,9 +21,9 @@ import (
 )
 
 // ServeFeatures adds the features to a node's API and control plane. m is nil on a sub.
-func ServeFeatures(s *api.Service, m *master.Master, n *feature.Node) {
+func ServeFeatures(s *api.Service, m *master.Master, n *feature.Node, uploads *deploy.Reader) {
 	h := feature.NewHost(s, m)
-	h.Node, h.Identity = n, n.Identity
+	h.Node, h.Identity, h.Uploads = n, n.Identity, uploads
 	expected.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)

@@ -7,13 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"runtime/debug"
 	"sync"
 	"time"
 
 	"piccolo.io/piccolo/gossip"
-	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/api/rpc"
 	"piccolo.io/piccolo/node/auth"
@@ -140,10 +138,7 @@ func (d *daemon) server() (*rest.Server, error) {
 		if options.Sealer, err = d.sealer.Derive("console sessions"); err != nil {
 			return nil, err
 		}
-		options.CA = d.ca.PEM()
-		if len(d.opts.ReadUpload) > 0 {
-			options.Uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, "upload"))
-		}
+		options.CA, options.Uploads = d.ca.PEM(), d.uploads
 	}
 	options.LocalUser = d.opts.LocalUser
 	h, err := rest.NewHandler(options)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
@@ -35,6 +36,8 @@ type Host struct {
 	Identity *pki.Identity
 	// Node is the part of the features that works on this board.
 	Node *Node
+	// Uploads parses untrusted Compose files in a separate process. It may be nil.
+	Uploads *deploy.Reader
 
 	master  *master.Master
 	streams api.Streams

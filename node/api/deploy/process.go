@@ -64,7 +64,7 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 		return err
 	}
 	// Map relative bind mounts to a directory on the node that is specific to the app and stable across deploys.
-	home, dir, files := path.Join(appsDir, read.App.Name), inJSON(o.Dir), inJSON(q.Upload.files())
+	home, dir, files := path.Join(AppsDir, read.App.Name), inJSON(o.Dir), inJSON(q.Upload.files())
 	_, err = strings.NewReplacer(
 		dir+"/", home+"/", dir+`"`, home+`"`, files+"/", home+"/.above/", files+`"`, home+`/.above"`, inJSON(string(q.Upload)), "",
 	).WriteString(out, string(text)+"\n")

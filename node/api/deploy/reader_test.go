@@ -144,7 +144,7 @@ func TestBadUploads(t *testing.T) {
 		growing += fmt.Sprintf("\nV%d=%s", i, strings.Repeat(fmt.Sprintf("${V%d}", i-1), 10))
 	}
 	var many []string
-	for i := range maxFiles + 1 {
+	for i := range MaxFiles + 1 {
 		many = append(many, fmt.Sprint(i), "")
 	}
 	for says, files := range map[string][]string{

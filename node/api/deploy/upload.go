@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// Limits on the number of files in an upload, and on the length and depth of each path.
-	maxFiles, maxPath, maxDepth = 500, 255, 12
+	// MaxFiles limits the files in an upload. MaxPath and maxDepth limit the length and depth of each path.
+	MaxFiles, MaxPath, maxDepth = 500, 255, 12
 	// envField is the form field with variables that override those in .env.
 	envField = ":env"
-	// appsDir is the directory on a node for relative bind mounts, with one subdirectory per app.
-	appsDir = "/srv/piccolo"
+	// AppsDir is the directory on a node for relative bind mounts, with one subdirectory per app.
+	AppsDir = "/srv/piccolo"
 	// unnamed is the name of the upload directory, and therefore the default app name.
 	unnamed = "unnamed-upload"
 )
 
-// upload is a local directory that holds the uploaded files under appsDir/unnamed, and a file with the variables.
+// upload is a local directory that holds the uploaded files under AppsDir/unnamed, and a file with the variables.
 type upload string
 
-func (u upload) files() string     { return filepath.Join(string(u), appsDir, unnamed) }
+func (u upload) files() string     { return filepath.Join(string(u), AppsDir, unnamed) }
 func (u upload) variables() string { return filepath.Join(string(u), "variables") }
 
 // save streams the parts to disk. It creates only regular files, so no link can point outside the directory.
@@ -47,8 +47,8 @@ func (u upload) save(parts *multipart.Reader) error {
 			return nil
 		case err != nil:
 			return api.Invalidf("deploy: cannot read the upload: %w", err)
-		case n == maxFiles:
-			return &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("deploy: the upload has more than %d files", maxFiles), Hint: TooLargeHint}
+		case n == MaxFiles:
+			return &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("deploy: the upload has more than %d files", MaxFiles), Hint: TooLargeHint}
 		}
 		name, path := part.FormName(), u.variables()
 		if name != envField {
@@ -72,7 +72,7 @@ func (u upload) save(parts *multipart.Reader) error {
 const TooLargeHint = "choose only the Compose file and the files it references, or use `piccolo deploy`"
 
 func checkPath(name string) error {
-	if !fs.ValidPath(name) || name == "." || len(name) > maxPath || strings.Count(name, "/") >= maxDepth || strings.ContainsRune(name, 0) {
+	if !fs.ValidPath(name) || name == "." || len(name) > MaxPath || strings.Count(name, "/") >= maxDepth || strings.ContainsRune(name, 0) {
 		return api.Invalidf("deploy: %q is not a valid path in the upload", topology.Shorten(name)).WithHint("use a path relative to the uploaded folder, such as conf/app.env")
 	}
 	return nil

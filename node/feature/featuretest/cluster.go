@@ -56,6 +56,7 @@ func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 	c.service = c.serve(m, api.Options{
 		Self: stub{topology.RoleMaster}, Knowledge: knowledge{m}, Freshness: m, Administration: m, Alerting: m, Tokens: m,
 		AppRecords: m.Apps(), AppStatus: m.Apps(), Audit: m.Audit(), Notifier: m.Notifier(), Streams: m,
+		FileStore: m.Apps(), HostVolumes: m.Apps(),
 	})
 	runtest.Run(t, "the master", m.Run)
 	select {

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/BurntSushi/toml"
@@ -88,6 +89,7 @@ func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.
 // ask queries one registry or mirror. It sends only that host's own credentials, regardless of redirections in
 // registries.conf.
 func (o Origin) ask(ctx context.Context, place podman.Source, known string, out *workload.Image) error {
+	var retryAfter atomic.Int64
 	options := []name.Option{name.StrictValidation}
 	if place.Insecure {
 		options = append(options, name.Insecure)
@@ -110,23 +112,48 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	if user != "" {
 		auth = &authn.Basic{Username: user, Password: password}
 	}
-	registry, err := remote.NewPuller(remote.WithAuth(auth), remote.WithTransport(guarded{direct, place.Insecure}), remote.WithRetryPredicate(func(error) bool { return false }))
+	registry, err := remote.NewPuller(remote.WithAuth(auth), remote.WithTransport(guarded{direct, place.Insecure, &retryAfter}), remote.WithRetryPredicate(func(error) bool { return false }))
 	if err != nil {
 		return err
 	}
 	if known != "" {
 		// Fall back to GET on failure: a HEAD response has no error message, and some registries do not support HEAD.
-		if head, err := registry.Head(ctx, ref); err == nil && head.Digest.String() == known {
+		var head *v1.Descriptor
+		if head, err = registry.Head(ctx, ref); err == nil && head.Digest.String() == known {
 			out.Digest, out.Platforms = known, []string{}
 			return nil
 		}
 	}
-	got, err := registry.Get(ctx, ref)
-	if err != nil {
+	var got *remote.Descriptor
+	if err == nil || retryAfter.Load() == 0 {
+		got, err = registry.Get(ctx, ref)
+	}
+	if after := time.Duration(retryAfter.Load()); err != nil && after > 0 {
+		return &RetryError{registryError(err), after}
+	} else if err != nil {
 		return registryError(err)
 	}
 	out.Digest, out.Platforms = got.Digest.String(), []string{}
 	return platformsOf(got, out)
+}
+
+// RetryError is the error of a registry that has sent a Retry-After header.
+type RetryError struct {
+	Err error
+	// After is the requested delay, at most a day.
+	After time.Duration
+}
+
+func (e *RetryError) Error() string { return e.Err.Error() }
+func (e *RetryError) Unwrap() error { return e.Err }
+
+// retryDelay returns the delay in a Retry-After header, or 0 if it has none.
+func retryDelay(header string) time.Duration {
+	delay, err := time.ParseDuration(header + "s")
+	if date, dateErr := http.ParseTime(header); err != nil && dateErr == nil {
+		delay = time.Until(date)
+	}
+	return min(max(delay, 0), 24*time.Hour)
 }
 
 // registryError shortens a registry's error response.
@@ -175,6 +202,8 @@ func platformsOf(got *remote.Descriptor, out *workload.Image) error {
 type guarded struct {
 	*http.Transport
 	insecure bool
+	// retryAfter receives the delay that the last response asked for.
+	retryAfter *atomic.Int64
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -182,7 +211,11 @@ func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "https" && !g.insecure {
 		return nil, errNoTLS
 	}
-	return g.Transport.RoundTrip(r)
+	response, err := g.Transport.RoundTrip(r)
+	if err == nil {
+		g.retryAfter.Store(int64(retryDelay(response.Header.Get("Retry-After"))))
+	}
+	return response, err
 }
 
 var errNoTLS = errors.New("registries.conf does not allow connecting without TLS")

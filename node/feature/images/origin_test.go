@@ -277,3 +277,20 @@ pull-from-mirror = "digest-only"
 		}
 	}
 }
+
+func TestRetryAfter(t *testing.T) {
+	host, origin, server := shop(t)
+	var methods atomic.Value
+	methods.Store("")
+	server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.URL.Path, "/manifests/") {
+			methods.Store(methods.Load().(string) + r.Method)
+			w.Header().Set("Retry-After", "3600")
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+	})
+	_, err := origin.Resolve(t.Context(), workload.ImageRef{Name: host + "/web", Tag: "1", Digest: "sha256:0"})
+	if retry, ok := errors.AsType[*RetryError](err); !ok || retry.After.Hours() != 1 || methods.Load() != "HEAD" {
+		t.Errorf("got %v after the requests %s, want a delay of an hour after one HEAD", err, methods.Load())
+	}
+}

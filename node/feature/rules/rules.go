@@ -16,6 +16,8 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/feature/rules/rebalance"
+	"piccolo.io/piccolo/node/feature/rules/source"
+	"piccolo.io/piccolo/node/feature/rules/update"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
@@ -102,6 +104,8 @@ func serve(h *feature.Host) *server {
 	s.table.Do = map[workload.RuleAction]action.Func{
 		workload.DoRestart: s.restart, workload.DoGrow: s.scale, workload.DoShrink: s.scale,
 	}
+	update.Serve(h, &s.table)
+	source.Serve(h, &s.table)
 	op.Handle(h.Router, List, s.list)
 	op.Handle(h.Router, Get, s.get)
 	op.Handle(h.Router, Run, s.run)

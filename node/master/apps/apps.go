@@ -121,6 +121,9 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	}
 	rollout, _ := m.rollouts.Get(app.Name)
 	next := workload.AppRecord{Name: app.Name, Generation: record.Value.Generation + 1, Stopped: record.Value.Stopped && !start}
+	if next.Source, err = nextSource(ctx, record.Value.Source, start); err != nil {
+		return app, false, err
+	}
 	if exists {
 		next.Turns, next.Revision = m.nextTurns(record.Value, rollout.Value, app), record.Value.Revision
 		next.Replicas = m.keptReplicas(record.Value, app)
@@ -133,7 +136,8 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	// An app that stays stopped does not retry a failed rollout, but may request the rolled-back revision again.
 	again := rollout.Value.WentBack(record.Value) || rollout.Value.Failed(record.Value) && !next.Stopped
 	if i := slices.IndexFunc(old, func(a workload.App) bool { return exists && a.Revision == next.Revision }); i >= 0 && sameApp(old[i], app) && !again {
-		if next.Stopped == record.Value.Stopped && slices.Equal(next.StoppedServices, record.Value.StoppedServices) {
+		sameStops := next.Stopped == record.Value.Stopped && slices.Equal(next.StoppedServices, record.Value.StoppedServices)
+		if sameStops && reflect.DeepEqual(next.Source, record.Value.Source) {
 			return old[i], false, nil
 		}
 		err := m.apps.Commit(ctx, append(opsOf(ctx), m.apps.OpPut(app.Name, record.Revision, next))...)
@@ -438,6 +442,9 @@ func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 // CheckMasterFormat returns an error if a node is too old to be a master, because it would drop unknown fields of apps, missing
 // data records or nodes.
 func (m *Manager) CheckMasterFormat(n topology.Node) error {
+	if err := understandSources(n); err != nil && m.hasSource(func(workload.Source) bool { return true }) {
+		return err
+	}
 	if len(m.left.All()) > 0 {
 		if err := topology.Understood([]topology.Node{n}, 1, "app data on removed nodes"); err != nil {
 			return err

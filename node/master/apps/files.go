@@ -70,6 +70,9 @@ func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 	if kind == workload.KindSecret && logs {
 		out = append(out, workload.UsedByLogs)
 	}
+	if kind == workload.KindSecret && m.hasSource(func(s workload.Source) bool { return s.Secret == name }) {
+		out = append(out, workload.UsedBySources)
+	}
 	if kind == workload.KindSecret && m.opts.AlertsUse != nil && m.opts.AlertsUse(name) {
 		out = append(out, workload.UsedByAlerts)
 	}

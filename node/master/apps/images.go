@@ -81,15 +81,25 @@ func (m *Manager) appsWith(i workload.Image) []string {
 // PutImage points a name at an image whose blobs are on this master or in a registry, and reports whether the name
 // changed its target. Repeating the call has no effect, except that local blobs take precedence over a registry and an
 // unused image gets a new push time.
-func (m *Manager) PutImage(ctx context.Context, i workload.Image) (out workload.Image, changed bool, err error) {
+func (m *Manager) PutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error) {
+	return m.putImage(ctx, i)
+}
+
+// PutImageInTerm is PutImage for the leader. The write does not take the audit entry of ctx.
+func (m *Manager) PutImageInTerm(ctx context.Context, term store.Term, i workload.Image) error {
+	_, _, err := m.putImage(store.WithInterceptor(ctx, nil), i, store.WithTerm(term))
+	return err
+}
+
+func (m *Manager) putImage(ctx context.Context, i workload.Image, opts ...store.WriteOption) (out workload.Image, changed bool, err error) {
 	err = loop.Retry(func() (err error) {
-		out, changed, err = m.tryPutImage(ctx, i)
+		out, changed, err = m.tryPutImage(ctx, i, opts)
 		return err
 	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
 	return out, changed, err
 }
 
-func (m *Manager) tryPutImage(ctx context.Context, i workload.Image) (workload.Image, bool, error) {
+func (m *Manager) tryPutImage(ctx context.Context, i workload.Image, opts []store.WriteOption) (workload.Image, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return i, false, err
 	}
@@ -113,7 +123,7 @@ func (m *Manager) tryPutImage(ctx context.Context, i workload.Image) (workload.I
 		// clock runs behind after a power cut.
 		i.PushedAt = now.PushedAt.Add(1)
 	}
-	if err := m.images.Commit(ctx, m.images.OpPut(i.ID(), have.Revision, i)); err != nil {
+	if err := m.images.Commit(ctx, m.images.OpPut(i.ID(), have.Revision, i, opts...)); err != nil {
 		return i, false, fmt.Errorf("store image %s: %w", i.Ref, err)
 	}
 	return i, !same, nil
@@ -201,16 +211,20 @@ func (m *Manager) withImages(app workload.App) (workload.App, error) {
 	return app, untrusted
 }
 
-// resolveImages pins an app's images to the digests known to the cluster. unfit lists the images that run on no node.
-// untrusted is set if the app must not use an image by name.
-func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []string, untrusted error) {
-	var archs []string
+// architectures returns the sorted architectures of the nodes.
+func (m *Manager) architectures() (archs []string) {
 	for _, n := range m.opts.Nodes.All() {
 		if a := n.Value.Platform.Arch; a != "" && !slices.Contains(archs, a) {
 			archs = append(archs, a)
 		}
 	}
 	slices.Sort(archs)
+	return archs
+}
+
+// resolveImages pins an app's images to the digests known to the cluster. unfit lists the images that run on no node.
+// untrusted is set if the app must not use an image by name.
+func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []string, untrusted error) {
 	find := m.finder(app)
 	app, unfit = app.WithImages(func(ref string) (workload.Image, bool) {
 		i, ok := find(ref)
@@ -220,7 +234,7 @@ func (m *Manager) resolveImages(app workload.App) (_ workload.App, unfit []strin
 				app.Name, topology.Shorten(i.By), i.Ref, i.Ref, i.Digest)
 		}
 		return i, ok
-	}, archs)
+	}, m.architectures())
 	return app, unfit, untrusted
 }
 
@@ -344,12 +358,12 @@ func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
 }
 
 // loose returns the images that have no digest in an app's stored revisions. They stay unpinned until new content is
-// requested, so that redeploying the same file restarts nothing.
+// requested, so that redeploying the same file restarts nothing. An update rule is such a request.
 func (m *Manager) loose(app string) map[string]bool {
 	out := map[string]bool{}
 	for _, a := range m.Revisions(app) {
 		for _, s := range a.Services {
-			if r, err := workload.ParseImageRef(s.Spec.Image); err == nil && r.Digest == "" {
+			if r, err := workload.ParseImageRef(s.Spec.Image); err == nil && r.Digest == "" && !s.Does(workload.DoUpdate) {
 				out[s.Spec.Image] = true
 			}
 		}

@@ -1,0 +1,41 @@
+package cli
+
+import (
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	gitsource "piccolo.io/piccolo/node/feature/rules/source"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// fromFlags returns the flags of `deploy` that describe a source.
+func fromFlags() []ucli.Flag {
+	return []ucli.Flag{
+		&ucli.StringFlag{Name: "from", Usage: "deploy from the Git archive at this HTTPS `URL`, and keep deploying its changes"},
+		&ucli.StringFlag{Name: "path", Usage: "with --from: the `DIR` of the Compose file in the repository"},
+		&ucli.StringFlag{Name: "secret", Usage: "with --from: `NAME` of the secret with a token or USER:PASSWORD"},
+		&ucli.DurationFlag{Name: "every", Usage: "with --from: `DURATION` between fetches", DefaultText: "5m"},
+		&ucli.BoolFlag{Name: "trusted", Usage: "with --from: give later commits the rights of an administrator"},
+	}
+}
+
+func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) error {
+	for _, name := range []string{"file", "project-directory", "env-file", "profile", "pull", "build", "push", "dry-run", "clusters"} {
+		if c.IsSet(name) {
+			return api.Invalidf("flag --%s cannot be used when deploying from Git", name)
+		}
+	}
+	if !c.IsSet("from") || !c.IsSet("project-name") || len(files) > 0 {
+		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").WithHint("run `piccolo deploy -p APP --from URL`")
+	}
+	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Source: workload.Source{
+		URL: c.String("from"), Path: c.String("path"), Secret: c.String("secret"),
+		Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"),
+	}})
+	if err != nil {
+		return err
+	}
+	return a.changed(c, conn, d)
+}

@@ -1,0 +1,177 @@
+package source
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"mime/multipart"
+	"net/http"
+	"path"
+	"regexp"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/workload"
+)
+
+const (
+	fetchTime    = time.Minute
+	maxRedirects = 3
+	// maxUnpacked limits the whole archive, in bytes.
+	maxUnpacked = 32 << 20
+	// trailer is the number of zero bytes that end a tar archive.
+	trailer = 1024
+)
+
+var commitID = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
+
+// archive is the part of a repository that holds an app.
+type archive struct {
+	// commit and etag are empty if the server does not provide them.
+	commit, etag string
+	// form holds the files as an upload with the given boundary.
+	form     bytes.Buffer
+	boundary string
+	// paths has the files and the directories that contain them.
+	paths map[string]bool
+}
+
+// fetch downloads an archive. It returns nil if the archive still has the given ETag. Its errors omit the URL, which may
+// contain a token.
+func fetch(ctx context.Context, transport http.RoundTripper, from workload.Source, credentials, etag string) (*archive, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTime)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from.URL, nil)
+	if err != nil {
+		return nil, err
+	}
+	if user, password, ok := strings.Cut(credentials, ":"); ok {
+		request.SetBasicAuth(user, password)
+	} else if credentials != "" {
+		request.Header.Set("Authorization", "Bearer "+credentials)
+	}
+	if etag != "" {
+		request.Header.Set("If-None-Match", etag)
+	}
+	response, err := (&http.Client{Transport: transport, CheckRedirect: checkRedirect}).Do(request)
+	if err != nil {
+		return nil, errors.Unwrap(err) // a *url.Error
+	}
+	defer response.Body.Close()
+	switch code := response.StatusCode; {
+	case etag != "" && (code == http.StatusNotModified || code == http.StatusOK && response.Header.Get("ETag") == etag):
+		return nil, nil // cgit sends an ETag, but ignores If-None-Match
+	case code != http.StatusOK:
+		return nil, fmt.Errorf("the server returned status %d (%s)", code, http.StatusText(code))
+	}
+	a := &archive{etag: response.Header.Get("ETag"), paths: map[string]bool{".": true}}
+	return a, a.unpack(response.Body, from.Path)
+}
+
+func checkRedirect(r *http.Request, via []*http.Request) error {
+	r.Header.Del("Referer")
+	switch {
+	case len(via) > maxRedirects:
+		return fmt.Errorf("too many redirects: the limit is %d", maxRedirects)
+	case r.URL.Scheme != "https":
+		return errors.New("the server redirects to an address without HTTPS")
+	case r.URL.Host != via[0].URL.Host: // by default, subdomains and other ports get the credentials
+		r.Header.Del("Authorization")
+	}
+	return nil
+}
+
+// unpack keeps the files below dir. It reads the archive to its end, to verify that it is complete.
+func (a *archive) unpack(body io.Reader, dir string) error {
+	buffered := bufio.NewReader(body)
+	content := &io.LimitedReader{R: buffered, N: maxUnpacked + 1}
+	var err error
+	if magic, _ := buffered.Peek(2); string(magic) == "\x1f\x8b" {
+		content.R, err = gzip.NewReader(buffered)
+	}
+	if err == nil {
+		err = a.readEntries(content, dir)
+	}
+	if err == nil {
+		_, err = io.Copy(io.Discard, content) // verifies gzip's checksum
+	}
+	switch {
+	case content.N == 0:
+		return fmt.Errorf("the archive is too large: the limit is %d MiB unpacked", maxUnpacked>>20)
+	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, tar.ErrHeader):
+		return errors.New("the download is incomplete, or is not a tar or tar.gz archive")
+	case err == nil && len(a.paths) == 1:
+		return fmt.Errorf("the archive has no files in the directory %q", path.Clean(dir))
+	}
+	return err
+}
+
+func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
+	entries, form := tar.NewReader(content), multipart.NewWriter(&a.form)
+	a.boundary = form.Boundary()
+	root, files, end := "", 0, content.N-trailer
+	for {
+		h, err := entries.Next()
+		switch {
+		case err == io.EOF && content.N > end: // package tar accepts an archive that is cut between two entries
+			return io.ErrUnexpectedEOF
+		case err == io.EOF:
+			return form.Close()
+		case err != nil:
+			return err
+		}
+		end = content.N - h.Size - trailer
+		if h.Typeflag == tar.TypeXGlobalHeader {
+			a.commit = commitID.FindString(h.PAXRecords["comment"])
+			continue
+		}
+		top, name, nested := strings.Cut(h.Name, "/")
+		if !nested && h.Typeflag != tar.TypeDir || root != "" && top != root {
+			return errors.New("the archive must have a single top-level directory, as with `git archive --prefix=NAME/`")
+		}
+		root = top
+		name, inside := strings.CutPrefix(name, strings.TrimPrefix(dir+"/", "/"))
+		switch {
+		case !inside || h.Typeflag == tar.TypeDir:
+			continue
+		case h.Typeflag != tar.TypeReg || !fs.ValidPath(name) || len(name) > deploy.MaxPath:
+			return fmt.Errorf("%.100q in the archive is a link, a special file or an invalid path", h.Name)
+		case files == deploy.MaxFiles || h.Size > api.MaxUpload-int64(a.form.Len()):
+			return fmt.Errorf("the app has more than %d files or %d MiB: select its directory with --path", deploy.MaxFiles, api.MaxUpload>>20)
+		}
+		files++
+		for at := name; !a.paths[at]; at = path.Dir(at) {
+			a.paths[at] = true
+		}
+		part, err := form.CreateFormField(name)
+		if err == nil {
+			_, err = io.Copy(part, entries)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// checkMounts rejects bind mounts of the repository's own files and directories, which the nodes do not have.
+func (a *archive) checkMounts(app workload.App) error {
+	for _, s := range app.Services {
+		for _, m := range s.Spec.Mounts {
+			name, own := strings.CutPrefix(m.Source+"/", path.Join(deploy.AppsDir, app.Name)+"/")
+			above := !own && strings.HasPrefix(m.Source+"/", deploy.AppsDir+"/") // such as ../common
+			if m.Type == workload.MountBind && (above || own && a.paths[path.Clean(name)]) {
+				return api.Invalidf("service %s mounts a part of the repository at %s, which would be empty on the nodes", s.Name, m.Target).
+					WithHint("mount single files with :ro, or use configs or a named volume")
+			}
+		}
+	}
+	return nil
+}

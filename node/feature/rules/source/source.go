@@ -1,0 +1,285 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"mime/multipart"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	doSync workload.RuleAction = "sync"
+	// defaultEvery and minEvery apply to Source.Every.
+	defaultEvery, minEvery = topology.Duration(5 * time.Minute), topology.Duration(10 * time.Second)
+	maxURL                 = 2048
+)
+
+// Request names an app and its source.
+type Request struct {
+	App    string          `path:"app"`
+	Source workload.Source `body:"json"`
+}
+
+// Follow deploys an app from the archive of a Git repository. From then on, the rule APP/sync deploys each change,
+// until the app is deployed from a file. If the archive cannot be deployed, nothing changes.
+var Follow = op.Op[Request, api.Deployment]{
+	ID: "followSource", Route: "PUT /api/v1/apps/{app}/source", Summary: "deploy an app from Git",
+	Needs: auth.NewAction("sources:write", auth.RoleAdmin), Flags: op.Long,
+	On:    func(r Request) auth.Resource { return auth.OfApp(r.App) },
+	Audit: func(r Request) (string, string) { return "deploy from " + shown(r.Source), r.App },
+	Check: func(r Request) error {
+		if err := topology.ValidateName(r.App); err != nil {
+			return api.Invalidf("invalid app name: %w", err)
+		}
+		return nil
+	},
+}
+
+type syncer struct {
+	h         *feature.Host
+	transport http.RoundTripper
+	// turn has capacity 1, so that only one archive is in memory at a time.
+	turn chan struct{}
+	// etags has, by app, the version that was last found to match the app's source. It is lost with the leader, so that
+	// unrelated commits write nothing.
+	etags sync.Map
+}
+
+type version struct {
+	source workload.Source
+	etag   string
+}
+
+// Serve adds the operation Follow and the built-in rule APP/sync.
+func Serve(h *feature.Host, t *action.Table) {
+	serve(h, t, &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10})
+}
+
+func serve(h *feature.Host, t *action.Table, transport http.RoundTripper) {
+	s := &syncer{h: h, transport: transport, turn: make(chan struct{}, 1)}
+	op.Handle(h.Router, Follow, s.follow)
+	t.Do[doSync], t.Builtins = s.sync, append(t.Builtins, s.rules)
+}
+
+func (s *syncer) rules() (out []action.Builtin) {
+	for _, app := range s.h.Manager().States() {
+		if from := app.Record.Source; from != nil {
+			out = append(out, action.Builtin{
+				App: app.Record.Name, Rule: workload.Rule{Name: string(doSync), Do: doSync, Every: from.Every},
+				Trigger: fmt.Sprintf("every %s, from %s", time.Duration(from.Every), shown(*from)),
+			})
+		}
+	}
+	return out
+}
+
+// shown returns a source's URL without the parts that may contain a token.
+func shown(from workload.Source) string {
+	u, err := url.Parse(from.URL)
+	if err != nil {
+		return "an invalid URL"
+	}
+	return u.Host + u.EscapedPath()
+}
+
+// normalized validates a requested source and applies the defaults.
+func normalized(from workload.Source) (workload.Source, error) {
+	from.Path, from.Every, from.Digest = path.Clean(from.Path), cmp.Or(from.Every, defaultEvery), ""
+	switch u, err := url.Parse(from.URL); {
+	case err != nil || u.Scheme != "https" || u.Host == "" || len(from.URL) > maxURL:
+		return from, api.Invalidf("invalid URL: must be the HTTPS address of a tar archive").
+			WithHint("use an address such as https://git.example.org/ops/archive/main.tar.gz")
+	case u.User != nil:
+		return from, api.Invalidf("the URL must not contain credentials").WithHint("store them with `piccolo secret create`, and use --secret")
+	case !fs.ValidPath(from.Path) || len(from.Path) > deploy.MaxPath:
+		return from, api.Invalidf("invalid path %q: must be a directory in the repository, such as apps/shop", topology.Shorten(from.Path))
+	case from.Every < minEvery:
+		return from, api.Invalidf("invalid interval %s: must be at least %s", time.Duration(from.Every), time.Duration(minEvery))
+	}
+	if from.Path == "." {
+		from.Path = ""
+	}
+	return from, nil
+}
+
+// committer returns the principal that has the rights of a source's commits.
+func committer(app string, from workload.Source) auth.Principal {
+	if from.Trusted {
+		return auth.Admin(app + "/sync")
+	}
+	return auth.Holder(app+"/sync", auth.Rights{Role: auth.RoleOperator, Apps: []string{app}})
+}
+
+func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api.Deployment, err error) {
+	from, err := normalized(r.Source)
+	if err != nil {
+		return d, err
+	}
+	c, err := s.read(ctx, r.App, from, "")
+	if err != nil {
+		return d, err
+	}
+	from.Digest = c.digest
+	app, err := s.prepare(ctx, p, c)
+	if err != nil {
+		return d, err
+	}
+	notes := deploy.Notes(c.Warnings, "")
+	if _, err := s.h.Cluster.Deployable(ctx, committer(r.App, from), app); err != nil { // such as for an external secret
+		notes = append(notes, "this deploy uses your rights, which later commits do not have: "+api.Classify(err).Message)
+	}
+	app, adapted := s.h.Manager().Adapt(app)
+	if app, d.Changed, err = s.h.Manager().PutFromSource(ctx, app, p.String(), c.reason, nil, &from); err != nil {
+		return d, err
+	}
+	d = s.h.Cluster.Deployment(app, d.Changed)
+	d.Notes = append(notes, adapted...)
+	return d, nil
+}
+
+func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
+	name := call.App.Name
+	record, _, _ := s.h.Rollout(name)
+	if record.Stopped && call.Manual {
+		return "", api.Conflictf("app %s is stopped", name).WithHint("run `piccolo app start %s` first", name)
+	} else if record.Stopped || record.Source == nil {
+		return "", nil
+	}
+	from, etag := *record.Source, ""
+	if last, ok := s.etags.Load(name); ok && last.(version).source == from {
+		etag = last.(version).etag
+	}
+	c, err := s.read(ctx, name, from, etag)
+	if err != nil || c == nil {
+		return "", err
+	}
+	next := from
+	if next.Digest = c.digest; next == from {
+		s.etags.Store(name, version{next, c.etag})
+		return "", nil
+	}
+	app, err := s.prepare(ctx, committer(name, from), c)
+	if err == nil {
+		app, _ = s.h.Manager().Adapt(app)
+		app, _, err = s.h.Manager().PutFromSource(ctx, app, call.By, c.reason, &from, &next)
+	}
+	if err != nil {
+		return "", c.failed(err)
+	}
+	s.etags.Store(name, version{next, c.etag})
+	return fmt.Sprintf("revision %d: %s", app.Revision, c.reason), nil
+}
+
+// commit is the app that an archive describes.
+type commit struct {
+	compose.Result
+	// digest identifies the app and its files, and reason is the Reason for its revision.
+	digest, reason, etag string
+}
+
+// failed adds the commit to the message of an error.
+func (c *commit) failed(err error) error {
+	e := *api.Classify(err)
+	e.Message, e.Err = c.reason+": "+e.Message, err
+	return &e
+}
+
+// read fetches and parses an archive. It returns nil if the archive still has the given ETag.
+func (s *syncer) read(ctx context.Context, name string, from workload.Source, etag string) (*commit, error) {
+	if s.h.Uploads == nil {
+		return nil, api.Unavailablef("this master cannot parse Compose files")
+	}
+	secret, err := s.h.Manager().File(workload.KindSecret, from.Secret)
+	if err != nil && from.Secret != "" {
+		return nil, api.Invalidf("secret %q not found", topology.Shorten(from.Secret)).WithHint("run `piccolo secret create` first")
+	}
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	a, err := fetch(ctx, s.transport, from, strings.TrimSpace(string(secret.Content)), etag)
+	if err != nil {
+		return nil, api.Invalidf("cannot fetch %s: %v", shown(from), err).WithHint("check the URL, --path and --secret")
+	} else if a == nil {
+		return nil, nil
+	}
+	c := &commit{reason: "sync", etag: a.etag}
+	if a.commit != "" {
+		c.reason = "commit " + a.commit[:12]
+	}
+	home := func(app, service string) (compose.Home, error) {
+		return deploy.Home(s.h.Manager().Revisions(app), service, "", s.h.Cluster.Node)
+	}
+	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), deploy.Request{Name: name}, home)
+	if err = cmp.Or(err, a.checkMounts(c.App), c.check(name, from)); err != nil {
+		return nil, c.failed(err)
+	}
+	text, err := json.Marshal([]any{c.App, c.Files})
+	c.digest = fmt.Sprintf("%x", sha256.Sum256(text))
+	return c, err
+}
+
+// check rejects, before anything is stored, what an untrusted source must not do even in its first commit.
+func (c *commit) check(name string, from workload.Source) error {
+	what := c.App.HostAccess()
+	if what != "" {
+		what += ", which grants host access"
+	}
+	if from.Secret != "" && len(c.App.Uses(workload.KindSecret, from.Secret)) > 0 {
+		what = "the app uses the secret of its source"
+	}
+	for _, f := range c.Files {
+		if !f.Own {
+			what = fmt.Sprintf("%s %s has a custom name, so other apps may use it", f.Kind, f.Name)
+		}
+	}
+	switch {
+	case c.App.Name != name:
+		return api.Invalidf("the Compose file describes app %s instead of %s", c.App.Name, name)
+	case what != "" && !from.Trusted:
+		return api.Invalidf("%s: the source is not trusted", what).
+			WithHint("if all committers may act as administrators, run `piccolo deploy --from` with --trusted")
+	}
+	return nil
+}
+
+// prepare stores the configs and secrets of a commit as p, and returns its app if p may deploy it.
+func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit) (workload.App, error) {
+	put := func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
+		save := api.PutConfig
+		if kind == workload.KindSecret {
+			save = api.PutSecret
+		}
+		// Try a dry run first, or each retry of a refused commit would add audit entries.
+		if f, err := save.Run(ctx, s.h.Router, p, api.FileRequest{Name: name, File: in, DryRun: true}); err != nil || !f.Changed {
+			return f, err
+		}
+		return save.Run(ctx, s.h.Router, p, api.FileRequest{Name: name, File: in})
+	}
+	app, _, err := deploy.PutFiles(ctx, put, c.App, c.Files)
+	if err != nil {
+		return app, err
+	}
+	return s.h.Cluster.Deployable(ctx, p, app)
+}

@@ -1,0 +1,167 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/workload"
+)
+
+func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == "read-upload" {
+		if deploy.Main(context.Background(), os.Stdin, os.Stdout) != nil {
+			os.Exit(1)
+		}
+		return
+	}
+	os.Exit(m.Run())
+}
+
+// repository is a cluster and the server of its source.
+type repository struct {
+	*featuretest.Cluster
+	t       *testing.T
+	table   action.Table
+	source  workload.Source
+	content atomic.Pointer[[]byte]
+}
+
+func start(t *testing.T) *repository {
+	if testing.Short() {
+		t.Skip("starts a parser process for each commit")
+	}
+	r := &repository{t: t, table: action.Table{Do: map[workload.RuleAction]action.Func{}}}
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(*r.content.Load()) }))
+	t.Cleanup(server.Close)
+	r.source = workload.Source{URL: server.URL + "/ops.tar?token=hidden", Path: "shop/", Secret: "token"}
+	r.Cluster = featuretest.Start(t, func(h *feature.Host) {
+		self, _ := os.Executable()
+		h.Uploads = deploy.NewReader([]string{self, "read-upload"}, t.TempDir())
+		serve(h, &r.table, server.Client().Transport)
+	})
+	for _, name := range []string{"token", "granted", "other"} {
+		_, _, err := r.Master.Apps().PutFile(t.Context(), workload.KindSecret, name, []byte("x"), "test")
+		r.Must(err)
+	}
+	return r
+}
+
+// commit publishes a service with the given keys, and a configuration file.
+func (r *repository) commit(keys, conf string) {
+	file := "services: {web: {image: 'localhost/web:1', " + keys + "}}\n" +
+		"secrets: {token: {external: true}, granted: {external: true}, other: {external: true}, shared: {name: other, file: conf/a}}"
+	content := tarOf(r.t, "ops/shop/compose.yaml", file, "ops/shop/conf/a", conf)
+	r.content.Store(&content)
+}
+
+func (r *repository) follow(role auth.Role) (api.Deployment, error) {
+	return Follow.Call(r.t.Context(), r.As(role), Request{"shop", r.source})
+}
+
+// sync runs the rule, and checks its message or error and the app's revision.
+func (r *repository) sync(want string, revision int) {
+	r.t.Helper()
+	got, err := r.table.Do[doSync](r.t.Context(), action.Call{App: workload.App{Name: "shop"}, By: "rule shop/sync"})
+	if err != nil {
+		got = err.Error()
+	}
+	if record, _, _ := r.Master.Apps().Rollout("shop"); !strings.Contains(got, want) || want == "" && got != "" || record.Revision != revision {
+		r.t.Errorf("got %q and revision %d, want %q and revision %d", got, record.Revision, want, revision)
+	}
+}
+
+func TestSync(t *testing.T) {
+	r, ctx := start(t), t.Context()
+	const keys = "secrets: [granted], volumes: ['./conf/a:/a:ro']"
+	r.commit(keys, "1")
+	_, err := r.follow(auth.RoleOperator)
+	r.WantError(err, api.KindDenied, "only administrators")
+	d, err := r.follow(auth.RoleAdmin)
+	if r.Must(err); !strings.Contains(fmt.Sprint(d.Notes), "secret granted") {
+		t.Errorf("the notes do not name the granted secret: %q", d.Notes)
+	}
+	if rules := r.table.Builtins[0](); len(rules) != 1 || strings.Contains(rules[0].Trigger, "hidden") {
+		t.Errorf("got the rules %+v", rules)
+	}
+	r.sync("", 1)
+	r.commit(keys, "2")
+	r.sync("revision 2: commit 0123456789ab", 2)
+	_, err = api.RollBackApp.Call(ctx, r.As(auth.RoleOperator), api.RollbackRequest{App: "shop", Revision: 1})
+	r.Must(err)
+	r.sync("", 3)
+
+	for keys, want := range map[string]string{
+		"privileged: true":          "host access",
+		"secrets: [other]":          "secret other was not deployed with",
+		"secrets: [token]":          "the secret of its source",
+		"secrets: [shared]":         "custom name",
+		"volumes: ['./conf:/conf']": "would be empty",
+		"volumes: ['../lib:/lib']":  "would be empty",
+		"ports: [":                  "compose.yaml",
+	} {
+		r.commit(keys, "3")
+		r.sync(want, 3)
+	}
+
+	r.commit(keys, "4")
+	_, err = api.StopApp.Call(ctx, r.As(auth.RoleOperator), api.StopRequest{App: "shop"})
+	r.Must(err)
+	r.sync("", 3)
+	_, err = api.StartApp.Call(ctx, r.As(auth.RoleOperator), api.StartRequest{App: "shop"})
+	r.Must(err)
+	_, err = api.StopApp.Call(ctx, r.As(auth.RoleOperator), api.StopRequest{App: "shop", Services: []string{"web"}})
+	r.Must(err)
+	r.sync("revision 4", 4)
+	if record, _, _ := r.Master.Apps().Rollout("shop"); !record.Stops("web") {
+		t.Error("a commit started a stopped service")
+	}
+
+	_, err = api.PutSecret.Call(ctx, r.As(auth.RoleOperator), api.FileRequest{Name: "token", File: api.FileContent{Content: []byte("y")}})
+	r.WantError(err, api.KindDenied, "used by (sources)")
+	_, err = api.RemoveApp.Call(ctx, r.As(auth.RoleOperator), "shop")
+	r.WantError(err, api.KindDenied, "from Git")
+	same := api.DeployRequest{Name: "shop", App: r.Master.Apps().Standing()[0]}
+	_, err = api.DeployApp.Call(ctx, r.As(auth.RoleOperator), same)
+	r.WantError(err, api.KindDenied, "from Git")
+	d, err = api.DeployApp.Call(ctx, r.As(auth.RoleAdmin), same)
+	if r.Must(err); !strings.Contains(fmt.Sprint(d.Notes), "no longer") || len(r.table.Builtins[0]()) > 0 {
+		t.Errorf("a deploy from a file did not end the following: %q", d.Notes)
+	}
+}
+
+func TestTrusted(t *testing.T) {
+	r := start(t)
+	r.commit("privileged: true", "")
+	_, err := r.follow(auth.RoleAdmin)
+	if r.WantError(err, api.KindInvalid, "--trusted"); len(r.Master.Apps().Standing()) > 0 {
+		t.Error("the app was deployed")
+	}
+	r.source.Trusted = true
+	_, err = r.follow(auth.RoleAdmin)
+	r.Must(err)
+	r.commit("privileged: true, secrets: [other]", "")
+	r.sync("revision 2", 2)
+}
+
+func TestInvalidSource(t *testing.T) {
+	for _, from := range []workload.Source{
+		{URL: "http://example.org/a.tar"}, {URL: "https://me:token@example.org/a.tar"}, {URL: "https:///a.tar"},
+		{URL: "https://example.org/a.tar", Path: "../a"}, {URL: "https://example.org/a.tar", Every: minEvery - 1},
+	} {
+		if _, err := normalized(from); err == nil {
+			t.Errorf("accepted %+v", from)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package update
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/images"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+)
+
+const (
+	// askEvery is the minimum interval between scheduled requests for a tag.
+	askEvery = 15 * time.Minute
+	// maxJitter bounds the random delay that keeps clusters with the same schedule from asking at the same instant.
+	maxJitter = 10 * time.Second
+)
+
+// sighting is the stored record of the image that a tag refers to in its registry.
+type sighting struct {
+	Image workload.Image `json:"image"`
+	// Since is when the leader first saw the tag with this digest.
+	Since time.Time `json:"since"`
+}
+
+// request is the outcome of the last request for a tag.
+type request struct {
+	err error
+	// next is the earliest time of another request. If the registry has set it, it also applies to `rule run`.
+	next time.Time
+}
+
+func keyOf(tag string) string { return workload.ImageID(tag, "") }
+
+// latest returns the sighting of a tag. It returns false if there is none, or if a deploy has since resolved the tag to
+// another digest, which may be newer.
+func (u *updater) latest(tag string) (sighting, bool) {
+	row, ok := u.seen.Get(keyOf(tag))
+	pinned, _ := u.h.Manager().FindImage(tag)
+	return row.Value, ok && (pinned.Digest == row.Value.Image.Digest || !pinned.PushedAt.After(row.Value.Since))
+}
+
+// ask refreshes the sighting of a tag, unless the last request was too recent. It downloads the manifest and writes to
+// the store only if the digest has changed. The caller must hold u.mu.
+func (u *updater) ask(ctx context.Context, term store.Term, ref workload.ImageRef, manual bool) error {
+	tag, start := ref.Tagged(), time.Now()
+	last := u.asked[tag]
+	if _, told := errors.AsType[*images.RetryError](last.err); start.Before(last.next) && (told || !manual) {
+		return last.err
+	}
+	row, stored := u.seen.Get(keyOf(tag))
+	known := row.Value.Image
+	if !stored {
+		known, _ = u.h.Manager().FindImage(tag)
+	}
+	ref.Digest = known.Digest
+	image, err := u.resolve(ctx, ref)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	next := start.Add(askEvery - maxJitter) // so that `every: 15m` asks each time, whatever the jitter
+	if retry, ok := errors.AsType[*images.RetryError](err); ok {
+		next = time.Now().Add(retry.After)
+	}
+	if err == nil && image.Digest == known.Digest { // the registry only confirmed the digest
+		image.Platforms = known.Platforms
+	}
+	if have, ok := u.latest(tag); err == nil && (!ok || have.Image.Digest != image.Digest) {
+		put := u.seen.OpPut(keyOf(tag), row.Revision, sighting{image, u.h.Now().UTC()}, store.WithTerm(term))
+		if err := u.seen.Commit(store.WithInterceptor(ctx, nil), put); err != nil { // the audit entry is for the revision
+			return err
+		}
+	}
+	u.asked[tag] = request{err, next}
+	return err
+}

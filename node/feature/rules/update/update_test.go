@@ -1,0 +1,156 @@
+package update
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/images"
+	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const tag = "registry.example/web:1"
+
+func image(n int, platforms ...string) workload.Image {
+	return workload.Image{Ref: tag, Registry: "registry.example", Digest: fmt.Sprintf("sha256:%064x", n), Platforms: platforms}
+}
+
+// shop is a cluster with an app whose two services follow the same tag. They have no replicas, so every rollout succeeds.
+type shop struct {
+	*featuretest.Cluster
+	t    *testing.T
+	u    *updater
+	term store.Term
+	file workload.App
+	// current and refusal are the registry's answer, and requests counts its requests.
+	current  workload.Image
+	refusal  error
+	requests int
+}
+
+func start(t *testing.T, rule workload.Rule) *shop {
+	s := &shop{t: t, current: image(1, "linux/amd64"), file: workload.App{Name: "shop"}}
+	terms := make(chan store.Term, 1)
+	s.Cluster = featuretest.Start(t, func(h *feature.Host) {
+		s.u = serve(h, &action.Table{Do: map[workload.RuleAction]action.Func{}})
+		s.u.resolve = func(_ context.Context, r workload.ImageRef) (workload.Image, error) {
+			i := s.current
+			if s.requests++; r.Digest == i.Digest {
+				i.Platforms = nil
+			}
+			return i, s.refusal
+		}
+		h.Add(master.Controller{Lead: func(_ context.Context, term store.Term) error { terms <- term; return nil }})
+	})
+	s.term = <-terms
+	for _, name := range []string{"api", "web"} {
+		s.file.Services = append(s.file.Services, workload.Service{
+			Name: name, Mode: workload.ModeReplicated, Spec: workload.ContainerSpec{Image: tag}, Rules: []workload.Rule{rule},
+		})
+	}
+	s.pull(s.current)
+	return s
+}
+
+// pull does what `deploy --pull always` does.
+func (s *shop) pull(i workload.Image) {
+	_, _, err := s.Master.Apps().PutImage(s.t.Context(), i)
+	s.Must(err)
+	_, _, err = s.Master.Apps().PutApp(s.t.Context(), s.file, "test", "deploy")
+	s.Must(err)
+}
+
+func (s *shop) run() (string, error) {
+	runtest.Eventually(s.t, "the rollout has ended", func() string {
+		if state, _ := s.Master.Apps().State("shop"); state.RollingOut() {
+			return fmt.Sprint(state.Rollout)
+		}
+		return ""
+	})
+	call := action.Call{App: s.Master.Apps().Standing()[0], By: "rule shop/web/update", Manual: true, Term: s.term}
+	for _, service := range call.App.Services {
+		call.Rules = append(call.Rules, action.Rule{Service: service.Name, Rule: service.Rules[0]})
+	}
+	return s.u.act(s.t.Context(), call)
+}
+
+func (s *shop) want(message string, revision, alerts int) {
+	s.t.Helper()
+	got, err := s.run()
+	record, _, _ := s.Master.Apps().Rollout("shop")
+	if err != nil || !strings.Contains(got, message) || record.Revision != revision || len(s.u.alerts()) != alerts {
+		s.t.Fatalf("got %q, %v, revision %d, alerts %v; want %q, revision %d, %d alerts",
+			got, err, record.Revision, s.u.alerts(), message, revision, alerts)
+	}
+}
+
+func TestUpdate(t *testing.T) {
+	s := start(t, workload.Rule{Name: "update", Do: workload.DoUpdate, Wait: topology.Duration(72 * time.Hour)})
+	s.want("no new image", 1, 0)
+
+	s.current = image(2, "linux/amd64")
+	s.want("has had a new image", 1, 2)
+	s.Skip(48 * time.Hour)
+	s.current = image(3, "linux/amd64", "linux/arm64") // the wait begins again
+	s.want("has had a new image", 1, 2)
+	s.Skip(48 * time.Hour)
+	s.want("has had a new image", 1, 2)
+	s.Skip(25 * time.Hour)
+	s.requests = 0
+	if s.want("revision 2: update api to sha256:000000000000, web to", 2, 0); s.requests != 1 {
+		t.Errorf("%d requests for one tag", s.requests)
+	}
+	if _, changed, err := s.Master.Apps().PutApp(t.Context(), s.file, "test", "deploy"); changed || err != nil {
+		t.Fatalf("deploying the same file changed the app: %v", err)
+	}
+
+	first := s.Master.Apps().Revisions("shop")[1]
+	_, _, err := s.Master.Apps().ReviseApp(t.Context(), "shop", "test", "rollback", func(a *workload.App) error { *a = first; return nil })
+	s.Must(err)
+	s.want("no new image", 3, 0)
+
+	s.Must(s.Master.Apps().RemoveApp(t.Context(), "shop"))
+	runtest.Eventually(t, "the sighting is deleted", func() string {
+		if left := s.u.seen.Values(); len(left) > 0 {
+			return fmt.Sprint(left)
+		}
+		return ""
+	})
+}
+
+func TestCheck(t *testing.T) {
+	s := start(t, workload.Rule{Name: "check", Do: workload.DoCheck})
+	s.current = image(2, "linux/amd64")
+	s.want("has had a new image", 1, 2)
+	if s.pull(image(3, "linux/amd64")); len(s.u.alerts()) > 0 {
+		t.Errorf("an image older than the deployed one is announced: %v", s.u.alerts())
+	}
+
+	ref, _ := workload.ParseImageRef(tag)
+	s.u.mu.Lock()
+	s.requests = 0
+	s.Must(s.u.ask(t.Context(), s.term, ref, false))
+	if s.u.mu.Unlock(); s.requests != 0 {
+		t.Error("a scheduled run asked again within 15 minutes")
+	}
+
+	s.refusal = &images.RetryError{Err: errors.New("rate limit exceeded"), After: time.Hour}
+	for range 2 {
+		if _, err := s.run(); !errors.Is(err, s.refusal) || s.requests != 1 {
+			t.Errorf("got %v after %d requests, want the registry's error after one", err, s.requests)
+		}
+	}
+
+	s.pull(workload.Image{Ref: tag, Digest: image(4).Digest})
+	s.want("is not followed", 3, 0)
+}

@@ -1,0 +1,88 @@
+package apps
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// sourceChange is the key and the value with which PutFromSource passes its arguments to nextSource.
+type sourceChange struct{ from, to *workload.Source }
+
+// PutFromSource is like PutApp, and stores the app's source with it. If from is not nil, the app's source must still be
+// that one, and stopped services stay stopped.
+func (m *Manager) PutFromSource(ctx context.Context, app workload.App, by, reason string, from, to *workload.Source) (workload.App, bool, error) {
+	if err := understandSources(m.opts.Nodes.Masters()...); err != nil {
+		return app, false, err
+	}
+	if err := m.pin(store.WithInterceptor(ctx, nil), app, by); err != nil {
+		return app, false, err
+	}
+	ctx = context.WithValue(ctx, sourceChange{}, sourceChange{from, to})
+	return m.putApp(ctx, app.Name, by, reason, from == nil, func() (workload.App, error) { return m.withImages(app) })
+}
+
+// nextSource returns an app's source after a change. A deploy from a file removes the source.
+func nextSource(ctx context.Context, current *workload.Source, deploy bool) (*workload.Source, error) {
+	switch change, ok := ctx.Value(sourceChange{}).(sourceChange); {
+	case ok && change.from != nil && (current == nil || *current != *change.from):
+		return nil, fmt.Errorf("%w: the app's source has changed", ErrBusy)
+	case ok:
+		return change.to, nil
+	case deploy:
+		return nil, nil
+	}
+	return current, nil
+}
+
+func understandSources(masters ...topology.Node) error {
+	return topology.Understood(masters, 2, "deploys from Git")
+}
+
+// hasSource reports whether any app has a source that matches.
+func (m *Manager) hasSource(match func(workload.Source) bool) bool {
+	return slices.ContainsFunc(m.apps.Values(), func(r workload.AppRecord) bool { return r.Source != nil && match(*r.Source) })
+}
+
+// Resolve asks the registry of an image for its digest; see Options.Origin.
+func (m *Manager) Resolve(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
+	if m.opts.Origin == nil {
+		return workload.Image{}, errors.ErrUnsupported
+	}
+	return m.opts.Origin(ctx, r)
+}
+
+// Image returns the image that a reference with a tag and a digest is pinned to.
+func (m *Manager) Image(r workload.ImageRef) (workload.Image, bool) {
+	row, ok := m.images.Get(workload.ImageID(r.Tagged(), r.Digest))
+	return row.Value, ok
+}
+
+// Repin pins a service of a stored revision to another image with the same tag, exactly as a deploy would. It fails if
+// no node can run the image.
+func (m *Manager) Repin(s *workload.Service, to workload.Image) error {
+	pin := func(s workload.Service, i workload.Image) (workload.Service, []string) {
+		s.Spec.Image = i.Ref
+		find := func(string) (workload.Image, bool) { return i, true }
+		app, unfit := workload.App{Services: []workload.Service{s}}.WithImages(find, m.architectures())
+		return app.Services[0], unfit
+	}
+	ref, _ := workload.ParseImageRef(s.Spec.Image)
+	if old, ok := m.Image(ref); ok { // remove the constraints that came with the old image
+		blank, _ := pin(workload.Service{}, old)
+		have, added := s.Placement.Constraints, blank.Placement.Constraints
+		if n := len(have) - len(added); n >= 0 && slices.Equal(have[n:], added) {
+			s.Placement.Constraints = have[:n]
+		}
+	}
+	var unfit []string
+	if *s, unfit = pin(*s, to); len(unfit) > 0 {
+		return topology.Invalidf("the new image of %s", unfit[0])
+	}
+	return nil
+}
