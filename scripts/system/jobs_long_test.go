@@ -22,7 +22,7 @@ services:
     image: ` + postgres.Image + `
     stop_signal: SIGINT
     volumes: [data:/data]
-    healthcheck: {test: [pg_isready, -h, 127.0.0.1], start_period: 5m, start_interval: 1s}
+    healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], start_period: 5m, start_interval: 1s}
     x-piccolo: {pin: board2}
     command:
       - sh
@@ -113,6 +113,9 @@ func TestDumpJob(t *testing.T) {
 	}
 	c.deploy(nightly, ok())
 	c.piccolo(c.Board(1), ok(), "rule run shop/dump")
+	if t.Failed() {
+		return
+	}
 	d.b.Sync()
 	c.Board(1).PowerCut()
 	due := time.Now().UTC().Truncate(time.Hour).Add(5 * time.Hour)

@@ -48,6 +48,7 @@ func TestJobs(t *testing.T) {
 	c.chapter("run", func(c *cluster) {
 		c.piccolo(b, ok(`^worker: 1\n$`), "rule run chores/dump")
 		c.piccolo(b, ok("worker: 1"), "rule run --local chores/dump")
+		c.shows(b, "ps --all", `chores-dump.*(?i:created)`) // the runs have changed no report
 		c.piccolo(b, fails(2, "usage|app claim|standin"), "rule run chores/web/wrong")
 		c.shows(b, "rule ls", `chores/web/ping .* ok `, `chores/broken/run .* exited with code 3`)
 		c.shows(b, "alert ls", `rule chores/broken/run failed: exited with code 3.*worker: 1`)

@@ -163,11 +163,14 @@ func (w *Runner) supervise(j *job) {
 	}
 }
 
-// awaitUnit ends a job without a unit if it has timed out, or if its instance was removed or stopped on request.
+// awaitUnit ends a job without a unit if it has timed out, or if its instance was removed or stopped on request. The
+// latter waits for briefRun, because a request can arrive just before the plan with its instance.
 func (w *Runner) awaitUnit(j *job, late bool) {
-	at := slices.IndexFunc(w.order, func(u *unit) bool { return j.isFor(u.want) && (!w.stoppedLocally(u) || u.want.Wait != "") })
+	at := slices.IndexFunc(w.order, func(u *unit) bool {
+		return j.isFor(u.want) && (!w.stoppedLocally(u) || u.want.Wait != "")
+	})
 	switch {
-	case at < 0:
+	case at < 0 && (late || w.now >= j.began+briefRun):
 		w.endJob(j, "stopped before it started")
 	case late:
 		u := w.order[at]

@@ -150,13 +150,14 @@ func TestJobStopped(t *testing.T) {
 			t.Errorf("not halted: %+v", s)
 		}
 		ended = r.request(time.Hour, time.Time{})
-		r.after(time.Second)
+		r.after(time.Minute)
 		ended("stopped before it started", 1)
 
 		stopped.Wait = "its volume is being moved"
 		r.behave("dump", life{runs: time.Second})
-		r.obey(stopped)
 		ended = r.request(time.Hour, time.Time{})
+		r.after(time.Second) // the plan may arrive after the request
+		r.obey(stopped)
 		r.after(time.Minute)
 		r.obey(job)
 		r.after(time.Minute)

@@ -35,6 +35,7 @@ type board struct {
 	plan    workload.Plan
 	parts   map[string]part
 	entries []*entry
+	enabled map[string]bool
 	// stored is the content of the disk, by rule.
 	stored map[string]record
 }
@@ -69,7 +70,7 @@ func (b *board) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if due = nil; b.plan.Revision > 0 && len(b.entries)+len(b.stored)+len(b.Reports()[partName]) > 0 {
+		if due = nil; b.plan.Revision > 0 {
 			if again := b.step(ctx); again > 0 {
 				due = time.After(again)
 			}
@@ -132,7 +133,8 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 	for _, app := range slices.Sorted(maps.Keys(parts)) {
 		part := parts[app]
 		if part.Broker != nil {
-			subscriptions[app] = signal.App{Signals: part.Signals, Broker: part.Broker, Address: signal.Address(p.Network, app, part.Broker)}
+			address := signal.Address(p.Network, app, part.Broker)
+			subscriptions[app] = signal.App{Signals: part.Signals, Broker: part.Broker, Address: address}
 		}
 		for _, service := range slices.Sorted(maps.Keys(part.Rules)) {
 			for _, r := range part.Rules[service] {
@@ -193,7 +195,10 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 		}
 		b.start(ctx, e, time.Time{}, nil)
 	}
-	b.Runner.Enable(enabled)
+	if !maps.Equal(enabled, b.enabled) {
+		b.enabled = enabled
+		b.Runner.Enable(enabled)
+	}
 	b.Report(partName, failures)
 	return again
 }
