@@ -188,6 +188,9 @@ func (t trial) served(i workload.InstanceStatus) bool {
 	if !slices.Contains(t.services, i.Service) {
 		return false
 	}
+	if i.State == workload.StateIdle { // a job's short runs are not reported
+		return i.Revision == t.app.Revision
+	}
 	ran := i.State.Runs() || i.StartedAt != nil && (i.Failures > 0 || i.Revision == t.app.Revision)
 	return i.State == workload.StateHealthy || ran && !i.Checked(t.app.Service(i.Service).Spec.Health)
 }
