@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
@@ -57,6 +58,8 @@ type Node struct {
 	Cache *cache.Cache
 	// Event records an event about a part of an app, also while offline. Each subject has its own rate limit.
 	Event func(topic, app, subject string, severity workload.Severity, message string)
+	// Audit adds an entry to the cluster's audit log, also while offline. It waits for the node's disk.
+	Audit func(auth.AuditEntry)
 	// OnReport is called when the result of Reports has changed.
 	OnReport func()
 	Logger   *slog.Logger

@@ -190,6 +190,7 @@ func (d diskLab) unblocks() {
 	b.Exec("systemctl", "start", "piccolo")
 	d.client.Lab.Hosts[0].Close()
 	d.protected()
+	d.prints(b, "unblock volume", "piccolo audit")
 }
 
 // pressure writes and verifies a file while other processes run out of memory and the disk service is killed.

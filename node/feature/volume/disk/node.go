@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
@@ -81,7 +83,10 @@ func ServeNode(n *feature.Node) *server.Client {
 	client := server.NewClient(server.Options{
 		Node: n.ID, DataDir: n.DataDir, RunDir: n.RunDir, Program: n.Program, Logger: n.Logger,
 		Changed: func(statuses []state.Status) {
-			reporter.update(func(r *report) { r.Starting, r.Disks = false, statuses })
+			reporter.update(func(r *report) {
+				auditUnblocked(n, *r, statuses)
+				r.Starting, r.Disks = false, statuses
+			})
 		},
 	})
 	n.Go(client.Run)
@@ -119,6 +124,18 @@ func ServeNode(n *feature.Node) *server.Client {
 		return json.NewEncoder(s).Encode(a)
 	})
 	return client
+}
+
+// auditUnblocked records each `piccolo volume unblock` when its effect shows, because that command bypasses the daemon.
+func auditUnblocked(n *feature.Node, before report, statuses []state.Status) {
+	for _, s := range statuses {
+		if s.Alone && !slices.ContainsFunc(before.Disks, func(old state.Status) bool { return old.ID == s.ID && old.Alone }) {
+			app := before.Contents[s.ID].App
+			go n.Audit(auth.AuditEntry{
+				Principal: "root", Action: "volumes:takeover", Operation: "unblock volume", Resource: app, App: app, Outcome: auth.OutcomeOK,
+			})
+		}
+	}
 }
 
 func hasDisks(dataDir string) bool {

@@ -137,7 +137,7 @@ func (l Local) answered(answer func(node string) Answer, enough func(Answer) boo
 
 // Status returns the part of the status that follows from l. The writer supplies silent, which decides [Link.Silent].
 func (l Local) Status(silent func(node string) bool) Status {
-	s := Status{ID: l.Record.ID, Epoch: l.Record.Epoch, Version: l.Record.Version, Holds: l.Holds, Keeps: l.Stale}
+	s := Status{ID: l.Record.ID, Epoch: l.Record.Epoch, Version: l.Record.Version, Holds: l.Holds, Keeps: l.Stale, Alone: l.Alone}
 	if l.Asked {
 		s.Promised, s.Record = l.Promised, &l.Record
 	}

@@ -108,8 +108,9 @@ type Status struct {
 	Usable bool `json:"usable,omitempty"`
 	// Keeps means that the node has, or is about to make, a snapshot. Such a copy is never removed automatically.
 	Keeps bool `json:"keeps,omitempty"`
-	// Links is set by the writer.
+	// Links and Alone are set by the writer. See [Local.Alone].
 	Links []Link `json:"links,omitempty"`
+	Alone bool   `json:"alone,omitempty"`
 	// Mounted means that the writer has mounted the disk. Drained means that it has unmounted it for Releasing, and
 	// that every copy it waits for has every write.
 	Mounted bool `json:"mounted,omitempty"`
