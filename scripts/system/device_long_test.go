@@ -194,11 +194,12 @@ func (d diskLab) unblocks() {
 }
 
 // pressure writes and verifies a file while other processes run out of memory and the disk service is killed.
+// The victim has its own unit, because systemd stops a unit in which the kernel has killed a process.
 const pressure = `
 cd /run/piccolo-volumes/*/
 head -c 8M /dev/urandom >/var/sample
 for round in 1 2 3; do
-  (echo 1000 >/proc/self/oom_score_adj; exec tail /dev/zero) &
+  systemd-run --quiet --wait --property OOMScoreAdjust=1000 tail /dev/zero &
   for i in 1 2 3 4 5 6 7 8; do cat /var/sample; done >file
   ` + killDisk + `
   sync file
