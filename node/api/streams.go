@@ -96,22 +96,31 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 	return s.open(ctx, n, request)
 }
 
-// Enter returns a running container of a service if p may run commands in it, and writes the audit entry of an
-// operation with the op.HandlerAudits flag. slot is a number, a node name, or empty for the lowest running slot.
-func (v View) Enter(ctx context.Context, p auth.Principal, app, service, slot, operation, resource string) (c workload.Container, err error) {
+// Enter calls use with the IDs of a service's running container and its node, if p may run commands in it. slot is a
+// number, a node name, or empty for the lowest running slot. The operation must have the op.HandlerAudits flag: Enter
+// audits its start, and again if it fails.
+func (v View) Enter(ctx context.Context, p auth.Principal, app, service, slot, operation, resource string,
+	use func(node, container string) error) (err error) {
 	e := v.s.entry(ctx, p, auth.ContainersExec, operation, resource)
 	e.App = topology.Shorten(app)
-	defer func() { v.s.record(p, e, err) }()
+	defer func() {
+		if err != nil {
+			v.s.record(p, e, err)
+		}
+	}()
 	for _, i := range v.Instances(app) {
-		if i.App != app || i.Service != service || !i.State.Runs() || slot != "" && slot != i.Slot && slot != i.NodeName {
+		selected := i.App == app && i.Service == service && (slot == "" || slot == i.Slot || slot == i.NodeName)
+		c, found := v.s.container(i.Node, i.Container)
+		if !selected || !found || !i.State.Runs() || i.State == workload.StateStopping {
 			continue
 		}
-		if c, ok := v.s.container(i.Node, i.Container); ok {
-			c.Node = i.Node
-			return c, v.s.mayEnter(ctx, p, i.Node, c)
+		if err := v.s.mayEnter(ctx, p, i.Node, c); err != nil {
+			return err
 		}
+		v.s.record(p, e, nil)
+		return use(i.Node, c.ID)
 	}
-	return c, NotFoundf("no running container of %.200q found", strings.TrimSuffix(app+"/"+service+"/"+slot, "/")).
+	return NotFoundf("no running container of %.200q found", strings.TrimSuffix(app+"/"+service+"/"+slot, "/")).
 		WithHint("run `piccolo ps` to list the running containers")
 }
 

@@ -50,7 +50,7 @@ func (t tree) pack(w io.Writer, path string) error {
 		switch {
 		case err != nil:
 		case d.Type()&^(fs.ModeDir|fs.ModeSymlink) == 0:
-			err = add(archive, dir, file, filepath.Join(strings.Trim(filepath.Base(path), "/"), rel))
+			err = add(archive, dir, file, filepath.Join(nameOf(path), rel))
 		case file == name:
 			err = errors.New("not a regular file or directory")
 		}
@@ -100,18 +100,19 @@ func (t tree) unpack(r io.Reader, path, name string) error {
 	if !filepath.IsLocal(top) || h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeDir {
 		return api.Invalidf("cannot write %s: the archive must begin with a file or directory that has a relative name", path)
 	}
-	if t.isDir(path) || strings.HasSuffix(path, "/") {
-		path += "/" + cmp.Or(name, filepath.Base(top))
-	}
-	parent, name, err := t.locate(path)
-	if path = filepath.Clean(path); err != nil {
+	parent, base, err := t.locate(path)
+	if err != nil {
 		return explain("write", path, err)
 	}
 	defer parent.Close()
-	if err := t.put(parent, name, h, archive); err != nil || h.Typeflag != tar.TypeDir {
+	if info, err := parent.Lstat(base); err == nil && info.IsDir() || strings.HasSuffix(path, "/") {
+		name = cmp.Or(name, nameOf(top))
+		path, base = filepath.Join(path, name), filepath.Join(base, name)
+	}
+	if err := t.put(parent, base, h, archive); err != nil || h.Typeflag != tar.TypeDir {
 		return explain("write", path, err)
 	}
-	dir, err := parent.OpenRoot(name)
+	dir, err := parent.OpenRoot(base)
 	if err != nil {
 		return explain("write", path, err)
 	}
@@ -131,49 +132,53 @@ func (t tree) unpack(r io.Reader, path, name string) error {
 	return explain("write", path, err)
 }
 
-func (t tree) isDir(path string) bool {
-	dir, name, err := t.locate(path)
-	if err != nil {
-		return false
+// nameOf returns the name that a copy of path gets in a directory. For a path such as "." or "/", it is ".", which
+// copies the contents.
+func nameOf(path string) string {
+	if name := filepath.Base(path); filepath.IsLocal(name) {
+		return name
 	}
-	defer dir.Close()
-	info, err := dir.Lstat(name)
-	return err == nil && info.IsDir()
+	return "."
 }
 
 // put creates one entry. A file is renamed into place when it is complete, with the owner and mode of its predecessor.
 func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (err error) {
 	uid, gid, mode := t.uid, t.gid, fs.FileMode(h.Mode).Perm()
-	old, _ := dir.Lstat(name) // other errors recur below
+	temporary := filepath.Join(filepath.Dir(name), ".piccolo-cp-"+rand.Text())
+	defer func() { _ = dir.Remove(temporary) }() // fails after the rename
+	old, _ := dir.Lstat(name)                    // other errors recur below
+	replaces := old != nil && old.Mode().IsRegular()
 	switch isDir := h.Typeflag == tar.TypeDir; {
 	case isDir && old != nil && old.IsDir():
 		return nil
 	case isDir:
-		if err := dir.Mkdir(name, mode|0o700); err != nil {
-			return err
+		if err = dir.Mkdir(name, mode|0o700); err == nil {
+			_ = dir.Lchown(name, uid, gid) // FAT has no owners
 		}
-		return dir.Lchown(name, uid, gid)
-	case old == nil, old.Mode().Type() == fs.ModeSymlink:
-	case !old.Mode().IsRegular():
+		return err
+	case replaces:
+		// A rename from outside the container would detach a mounted file. A hard link to such a file fails.
+		if errors.Is(dir.Link(name, temporary), syscall.EXDEV) {
+			return errors.New("the file is mounted into the container: change it at its source")
+		}
+		_ = dir.Remove(temporary) // the file system may not support links
+		stat := old.Sys().(*syscall.Stat_t)
+		uid, gid, mode = int(stat.Uid), int(stat.Gid), old.Mode().Perm()
+	case old != nil && old.Mode().Type() != fs.ModeSymlink:
 		return errors.New("it exists and is not a regular file")
-	default:
-		mode = old.Mode().Perm()
-		if stat, ok := old.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
-			uid, gid = int(stat.Uid), int(stat.Gid)
-		}
 	}
-	temporary := filepath.Join(filepath.Dir(name), ".piccolo-cp-"+rand.Text())
-	defer func() { _ = dir.Remove(temporary) }() // fails after the rename
 	switch h.Typeflag {
 	case tar.TypeSymlink:
-		if err = dir.Symlink(h.Linkname, temporary); err == nil {
-			err = dir.Lchown(temporary, uid, gid)
-		}
+		err = dir.Symlink(h.Linkname, temporary)
 	case tar.TypeReg:
 		var f *os.File
-		if f, err = dir.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode); err == nil {
-			err = cmp.Or(f.Chown(uid, gid), pour(f, content), f.Sync(), f.Close())
+		if f, err = dir.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode); err != nil {
+			return err
 		}
+		if _ = f.Chown(uid, gid); replaces { // FAT has no owners or modes
+			_ = f.Chmod(mode)
+		}
+		err = cmp.Or(pour(f, content), f.Sync(), f.Close())
 	default:
 		err = errors.New("only files, directories and symlinks can be copied")
 	}
@@ -191,8 +196,6 @@ func explain(verb, path string, err error) error {
 		return err
 	case errno == syscall.ENOENT:
 		return api.NotFoundf("cannot %s %s: %v", verb, path, errno)
-	case errno == syscall.EBUSY:
-		return api.Conflictf("cannot %s %s: it is a mount point", verb, path).WithHint("change the mounted file at its source")
 	case errno != 0:
 		err = errno
 	}

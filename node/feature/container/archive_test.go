@@ -78,6 +78,14 @@ func TestCopy(t *testing.T) {
 	}
 }
 
+func TestCopyIntoADirectoryDoesNotFollowItsLinks(t *testing.T) {
+	var archive bytes.Buffer
+	runtest.OK(t, newTree(t, map[string]string{"a": "new"}).pack(&archive, "/a"))
+	to := newTree(t, map[string]string{"d/a": "->/good", "good": "good"})
+	runtest.OK(t, to.unpack(&archive, "/d", "a"))
+	wantFiles(t, to, map[string]string{"d/a": "new", "good": "good"})
+}
+
 func TestCutArchiveKeepsTheOldFile(t *testing.T) {
 	var archive bytes.Buffer
 	runtest.OK(t, newTree(t, map[string]string{"a": strings.Repeat("x", 2000)}).pack(&archive, "/a"))

@@ -69,6 +69,8 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 			WithHint("write ./ before a local path that contains a colon")
 	}
 	local := tree{top: "/", open: os.OpenRoot, uid: -1, gid: -1}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	r, w := io.Pipe()
 	counted := op.Counting(ctx, "copying "+arg.First, 0, w)
 	produce := func() error { return local.pack(counted, from) }
@@ -82,7 +84,7 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 			return err
 		}
 		consume = func() error {
-			if err := local.unpack(r, to, filepath.Base(filepath.Clean(from))); err != nil {
+			if err := local.unpack(r, to, nameOf(from)); err != nil {
 				return err
 			}
 			return pour(io.Discard, r)
@@ -97,13 +99,13 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 		_ = w.CloseWithError(err)
 	}()
 	err := consume()
-	select {
-	case cause := <-failed:
+	endedFirst := len(failed) > 0
+	cancel()
+	_ = r.Close()
+	if cause := <-failed; endedFirst {
 		err = cmp.Or(cause, err)
-	default:
 	}
-	_ = r.Close() // ends produce
-	return op.Output{Value: op.Outcome{Done: "copied"}, Text: "Copied " + arg.First + " to " + arg.Second + "."}, err
+	return op.Output{Value: op.Outcome{Done: "copied"}, Text: "Copied " + arg.First + " to " + arg.Second}, err
 }
 
 func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {

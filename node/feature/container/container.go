@@ -110,17 +110,17 @@ type job struct {
 func Serve(h *feature.Host) {
 	// run passes j to the target's node, and calls use with the stream. A nil use only checks the target.
 	run := func(ctx context.Context, p auth.Principal, t Target, operation, resource string, j job, use func(feature.Stream) error) error {
-		c, err := h.Cluster.Enter(ctx, p, t.App, t.Service, t.Slot, operation, resource)
-		if err != nil || use == nil {
-			return err
-		}
-		j.Container = c.ID
-		s, err := h.Open(ctx, c.Node, Command, j)
-		if err != nil {
-			return err
-		}
-		defer s.Close()
-		return use(s)
+		return h.Cluster.Enter(ctx, p, t.App, t.Service, t.Slot, operation, resource, func(node, container string) error {
+			if j.Container = container; use == nil {
+				return nil
+			}
+			s, err := h.Open(ctx, node, Command, j)
+			if err != nil {
+				return err
+			}
+			defer s.Close()
+			return use(s)
+		})
 	}
 	op.HandleAction(h.Router, Read, func(ctx context.Context, p auth.Principal, r ReadRequest) error {
 		operation, resource := Read.Audit(r)

@@ -123,6 +123,9 @@ func Diff(from, to workload.App) []workload.Difference {
 
 // differences compares two nodes, either of which may be nil.
 func differences(path string, a, b *yaml.Node) (out []workload.Difference) {
+	if reflect.DeepEqual(a, b) {
+		return nil
+	}
 	children := map[string][2]*yaml.Node{}
 	for side, n := range []*yaml.Node{a, b} {
 		for i := 0; n != nil && n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {

@@ -30,6 +30,7 @@ func roundTrip(t *testing.T, app workload.App) string {
 }
 
 func TestExportOfEveryFile(t *testing.T) {
+	runtest.Slow(t)
 	var files []string
 	for _, pattern := range []string{"apps/*.yaml", "*/compose.yaml", "export/*.yaml", "released/*/shop.yaml"} {
 		found, _ := filepath.Glob("../../../testdata/" + pattern)
@@ -40,7 +41,7 @@ func TestExportOfEveryFile(t *testing.T) {
 	}
 	env := map[string]string{"GRAFANA_PASSWORD": "secret", "NEXTCLOUD_DB_PASSWORD": "secret", "MASTER": "m", "TOKEN": "hunter2"}
 	pin := func(string, string) compose.Home { return compose.Home{Node: "board1"} }
-	for _, file := range append(files, strings.Fields(os.Getenv("MORE_FILES"))...) {
+	for _, file := range files {
 		t.Run(strings.TrimPrefix(file, "../../../testdata/"), func(t *testing.T) {
 			r, err := compose.Load(t.Context(), compose.Options{Files: []string{file}, Env: env, Keep: pin})
 			runtest.OK(t, err)
@@ -48,7 +49,6 @@ func TestExportOfEveryFile(t *testing.T) {
 			if strings.Contains(text, "hunter2") {
 				t.Errorf("the file has the content of a secret:\n%s", text)
 			}
-			t.Log(text)
 		})
 	}
 }

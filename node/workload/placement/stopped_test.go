@@ -1,0 +1,33 @@
+package placement_test
+
+import "testing"
+
+// TestStoppedService stays on its node, does not hold up an update, and starts with the newest revision.
+func TestStoppedService(t *testing.T) {
+	s := three()
+	stop := func(services ...string) {
+		r := s.records["web"]
+		r.StoppedServices = services
+		s.records["web"] = r
+	}
+	s.deploy(app("web", service("db", "v1", 1, data("db")), service("front", "v1", 2)))
+	s.turns(8)
+	home := s.on("web", "db")
+	stop("db")
+	s.turns(4)
+	if s.serving("web", "db")["v1"] != 0 || s.serving("web", "front")["v1"] != 2 {
+		t.Fatalf("serving %v and %v", s.serving("web", "db"), s.serving("web", "front"))
+	}
+	s.deploy(app("web", service("db", "v2", 1, data("db")), service("front", "v2", 2)))
+	stop("db")
+	s.turns(20)
+	same(t, "state", string(state(s, "web")), "Done")
+	if len(s.serving("web", "db")) != 0 || s.serving("web", "front")["v2"] != 2 {
+		t.Fatalf("serving %v and %v", s.serving("web", "db"), s.serving("web", "front"))
+	}
+	stop()
+	s.turns(8)
+	if same(t, "where", s.on("web", "db"), home); s.serving("web", "db")["v2"] != 1 {
+		t.Errorf("serving %v", s.serving("web", "db"))
+	}
+}
