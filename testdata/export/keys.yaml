@@ -32,8 +32,9 @@ services:
     dns_opt: ["ndots:1"]
     volumes:
       - /anonymous
-      - {type: volume, source: d, target: /d, read_only: true}
-      - {type: volume, source: d, target: /sub, volume: {nocopy: true, subpath: x}}
+      - d:/d
+      - dd:/dd:ro
+      - {type: volume, source: dd, target: /sub, volume: {nocopy: true, subpath: x}}
       - {type: bind, source: "/a:b", target: /colon}
       - {type: bind, source: /mnt, target: /mnt, bind: {propagation: rslave, selinux: z}}
       - /var/run/docker.sock:/var/run/docker.sock
@@ -74,12 +75,13 @@ services:
     image: db:1
     networks: [z, other]
     volumes: [./data:/data, "kept:/kept"]
-    x-piccolo: {copies: 1, max_loss: 5s, backup: {to: nas, every: 1d, keep: 7d, stop: true}}
+    x-piccolo: {copies: 1, max_loss: 5s, backup: {to: nas, every: 1d, keep: 7d}}
   files: {image: "files:1", volumes: ["nfs:/nfs"]}
   cache: {image: "cache:1", volumes: ["cache:/cache", "named:/named"]}
 volumes:
+  dd: {x-piccolo: {backup: {to: nas, stop: true}}}
   d: {labels: {a: b}}
-  kept: {x-piccolo: {copies: 2, size: 2GiB, history: 100m}}
+  kept: {x-piccolo: {copies: 1, size: 2GiB, history: 100m}}
   nfs: {driver_opts: {type: nfs, o: addr=nas, device: ":/files"}}
   cache: {name: the-cache, x-piccolo: {floating: true}}
   named: {external: true}

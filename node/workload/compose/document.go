@@ -104,7 +104,7 @@ func nodeOf(v reflect.Value, optional bool) *yaml.Node {
 // textNode returns a string that is written on one line, without control characters.
 func textNode(text string) *yaml.Node {
 	special := strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) ||
-		slices.Contains([]string{"y", "n", "yes", "no", "on", "off"}, strings.ToLower(text)) // booleans in YAML 1.1
+		slices.Contains([]string{"y", "n", "yes", "no", "on", "off", "<<"}, strings.ToLower(text)) // special in YAML 1.1
 	return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text, Style: only(special, yaml.DoubleQuotedStyle)}
 }
 

@@ -128,7 +128,7 @@ func describeNetworks(uses []workload.NetworkUse) doc {
 
 func describeMount(m workload.Mount) any {
 	bind := m.Type == workload.MountBind
-	plain := len(m.Source) > 1 && m.CreatePath == bind && !m.NoCopy && m.Propagation+m.SELinux+m.Subpath == "" // d:/ is a drive
+	plain := m.Source != "" && m.CreatePath == bind && !m.NoCopy && m.Propagation+m.SELinux+m.Subpath == ""
 	if plain && !strings.Contains(m.Source+m.Target, ":") {
 		return m.Source + ":" + m.Target + only(m.ReadOnly, ":ro")
 	}
