@@ -66,7 +66,7 @@ type dumper struct {
 }
 
 func (d dumper) log() string {
-	return d.b.Do("cat", "/var/lib/containers/storage/volumes/shop_dumps/_data/log").Out
+	return d.b.Do("cat", "/var/lib/containers/storage/volumes/piccolo-shop-dumps/_data/log").Out
 }
 
 func (d dumper) count(word string) int { return strings.Count(d.log(), word) }
@@ -107,7 +107,7 @@ func TestDumpJob(t *testing.T) {
 	l := lab.Up(t, 2, lab.Options{})
 	c := start(t, l, 2)
 	d := dumper{c, c.Board(2)}
-	t.Cleanup(func() { c.explainRules(d.b) })
+	defer c.explainRules(d.b)
 	if err := postgres.LoadImage(t.Context(), &lab.Cluster{Script: l.Script}, []*lab.Host{l.Host(2, 0)}); err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func TestJobs(t *testing.T) {
 	c := start(t, lab.Up(t, 1, lab.Options{}), 1)
 	b := c.Board(1)
 	b.Load()
-	t.Cleanup(func() { c.explainRules(b) })
+	defer c.explainRules(b)
 	c.deploy(fmt.Sprintf(chores, "1ms"), ok())
 	c.shows(b, "app show chores", `dump.* Idle`, `display.* Idle .*disabled by its rule`)
 
