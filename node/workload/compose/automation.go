@@ -64,11 +64,11 @@ func assign(to, value any) error {
 		*to, ok, want = topology.Duration(d), err == nil, "a duration such as 30s, 5m or 72h"
 	case *[]string:
 		items, isList := value.([]any)
-		*to, ok, want = make([]string, len(items)), isList, "a list of words, such as [a, b]"
+		*to, ok, want = make([]string, len(items)), isList, `a list of strings, such as [sleep, "10"]`
 		for i, item := range items {
-			var isScalar bool
-			(*to)[i], isScalar = scalar(item)
-			ok = ok && isScalar
+			var isText bool // YAML would turn 0644 into 420
+			(*to)[i], isText = item.(string)
+			ok = ok && isText
 		}
 	case *any: // a signal's default
 		if _, quoted := value.(string); isNumber && !quoted {
