@@ -52,7 +52,7 @@ export function Editor({ app, revision, onDone }) {
     }, (error) => setOutcome({ error }));
   };
   return html`
-    <form class="stack" onSubmit=${review}>
+    <form class="stack editor" onSubmit=${review}>
       ${draft && base.current !== app.revision && !outcome.busy && html`
         <p class="notice warn" role="status">Revision ${app.revision} was deployed while you were editing. Copy your changes, discard them, and edit the new file.</p>`}
       <${Field} label="Compose file of revision ${base.revision}" hint="Generated from the revision: variables are filled in, and comments are not kept. Your own file does not change.">

@@ -18,7 +18,7 @@ const Output = ({ run }) => run.output?.length > 0 && html`<pre>${run.output.map
 function Runs({ rule, round }) {
   const { data, error } = useLoad(pathOf(rule), [round]);
   const values = Object.entries(data?.values ?? {}).map(([name, value]) => [name, html`<code>${shown(value)}</code>`]);
-  const facts = [['Runs on', data?.node], ['Skipped', data?.skipped > 0 && count(data.skipped, 'run')], ...values];
+  const facts = [['Skipped', data?.skipped > 0 && count(data.skipped, 'run')], ...values];
   return html`
     <${Section} title="Last runs of ${titleOf(rule)}">
       <${Problem} error=${error} />
@@ -81,7 +81,7 @@ export function Rules({ app }) {
       { title: 'Trigger', cell: (r) => html`<span class="mono">${r.trigger}</span>` },
       { title: 'State', cell: (r) => html`<${State} value=${r.state} tone=${tones[r.state] ?? 'idle'} /><${Note} text=${r.problem} />` },
       { title: 'Last run', class: 'nowrap', cell: ({ runs }) => runs?.length > 0 && html`<${Result} run=${runs[0]} /> <${Time} value=${runs[0].start} />` },
-      { title: 'Next', cell: (r) => new Date(r.next) > 0 && html`<${Time} value=${r.next} />` },
+      { title: 'Next', cell: (r) => new Date(r.next) > 0 && html`<${Time} value=${r.next} /><small><${Stamp} value=${r.next} /></small>` },
       actionsColumn(buttons),
     ]} />
     ${detail && html`<${Runs} key=${opened} rule=${detail} round=${round} />`}

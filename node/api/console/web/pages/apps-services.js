@@ -57,11 +57,12 @@ function Service(props) {
   const { name, good, wanted } = service;
   const [open, setOpen] = useState(app.services.length === 1);
   const id = useId();
-  const [state, tone] = stateOf(app, service, instances);
+  const current = instances.some((i) => i.state !== 'Lost') ? instances.filter((i) => i.state !== 'Lost') : instances;
+  const [state, tone] = stateOf(app, service, current);
   const write = may('apps:write', app.name), change = { app, service: name, onDone };
   const facts = [
     ['Ready', tone !== 'idle' && `${good} of ${wanted}`],
-    ['Nodes', [...new Set(instances.map((i) => i.node_name).filter(Boolean))].sort().join(', ')],
+    ['Nodes', [...new Set(current.map((i) => i.node_name).filter(Boolean))].sort().join(', ')],
     ['Image', imageName(service.image)],
     ...usageColumns(statsOf).map((column) => [column.title, column.cell(instances)]),
   ];

@@ -29,11 +29,15 @@ function remedy({ app, service, state, reason = '', node_name: node, failures })
   if (!node) return html`Change the placement or resources in ${file}, or add a node that fits.`;
   if (reason.endsWith('in Maintenance')) return html`Resume ${board} when its maintenance is done.`;
   if (reason === 'stopped locally') return html`Run <code>piccolo app start ${app}</code> on ${board}.`;
+  if (state === 'Stopped' && reason.includes('priority')) return 'It starts again when there is room: add a node, or stop another service.';
   if (state === 'Unhealthy') return html`Read ${logs}, and compare them with the health check in ${file}.`;
   if (!['BackOff', 'Failed'].includes(state) && !(failures > 0 && state === 'Starting')) return null;
   if (/\bpull/.test(reason)) return html`Check the image name in ${file}, and that ${board} can reach the registry.`;
   return html`Read ${logs}, then fix the cause or change ${file}.`;
 }
+
+// worst picks the instance to explain. A lost instance stays listed after it was replaced, so a failing replacement comes first.
+const worst = (list) => list.find((i) => i.node && i.state !== 'Lost') ?? list.find((i) => i.node) ?? list[0];
 
 const Lines = ({ log }) => log?.length > 0 && html`<pre>${log.slice(-MAX_LINES).map(visible).join('\n')}</pre>`;
 
@@ -42,7 +46,7 @@ function Trouble({ service: { name, down, good, wanted }, instance }) {
   return html`
     <li>
       <p><strong><${Words} text=${text} />.</strong></p>
-      ${instance.reason && !text.includes(instance.reason) && html`<p>${instance.state}: <${Words} text=${instance.reason} /></p>`}
+      ${instance.reason && instance.state !== 'Lost' && !text.includes(instance.reason) && html`<p>${instance.state}: <${Words} text=${instance.reason} /></p>`}
       <${Lines} log=${instance.log} />
       <p>${remedy(instance)}</p>
     </li>`;
@@ -54,7 +58,7 @@ export function Status({ app, instances }) {
   useEffect(() => announce(text), [text]);
   // A service on a lost node comes first, because it is the likely cause of other failures.
   const troubles = app.services.filter((s) => s.good < s.wanted && app.state !== 'Stopped')
-    .map((service) => ({ service, instance: instances.find((i) => i.service === service.name && !i.completed && remedy(i)) }))
+    .map((service) => ({ service, instance: worst(instances.filter((i) => i.service === service.name && !i.completed && remedy(i))) }))
     .filter((t) => t.instance).sort((a, b) => (b.instance.state === 'Lost') - (a.instance.state === 'Lost'));
   const failed = ['RolledBack', 'Paused'].includes(app.state);
   const calm = alerts.some((a) => a.severity !== 'info') ? 'warn' : 'ok';

@@ -1,7 +1,7 @@
 // Volumes, their copies and history, and backups.
 import { call } from '../api.js';
 import { everyApp, may, useCluster, useLoad } from '../state.js';
-import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, Section, size, State, Table, Time, useState, useTick, Words } from '../ui.js';
+import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, Section, size, State, Table, Time, useTick, Words } from '../ui.js';
 import { actionsColumn, Loaded, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
 
 const tones = { protected: 'ok', current: 'ok', unprotected: 'warn', blocked: 'bad', failing: 'bad', lost: 'bad' };
@@ -111,13 +111,13 @@ function Restore({ id, point: { name, from, to }, done }) {
   const run = async (form) => {
     const restored = await call('POST', '/restores', { volume: id, ...(name ? { snapshot: name } : { at: new Date(form.get('at')) }) });
     const [{ time, snapshot }] = restored;
-    done(`Restored ${restored.map((r) => r.volume).join(', ')} to ${new Date(time).toLocaleString()}.${snapshot ? ` Snapshot ${snapshot} has the previous contents.` : ''}`);
+    const state = name ? `snapshot ${name}` : `its state of ${new Date(time).toLocaleString()}`;
+    done(`Restored ${restored.map((r) => r.volume).join(', ')} to ${state}.${snapshot ? ` Snapshot ${snapshot} has the previous contents.` : ''}`);
   };
-  const [max] = useState(() => to && localTime(Date.parse(to)));
   return html`
     <${ConfirmButton} label="Restore" name="Restore ${name ? `snapshot ${name}` : 'a time'}" title="Restore ${id}${name ? ` to snapshot ${name}` : ''}?" danger run=${run}
       effect="This also restores the other volumes on the same disk. Their services stop meanwhile, and the present contents are kept as a snapshot. Keep this page open until the restore ends.">
-      ${!name && html`<${Field} label="Time" hint="In this device's time zone." name="at" type="datetime-local" step="1" required min=${localTime(Date.parse(from))} defaultValue=${max} />`}
+      ${!name && html`<${Field} label="Time" hint="In this device's time zone." name="at" type="datetime-local" step="1" required min=${localTime(Date.parse(from))} defaultValue=${localTime(Date.parse(to))} />`}
     <//>`;
 }
 
