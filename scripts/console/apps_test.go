@@ -82,8 +82,12 @@ func TestAppsPage(t *testing.T) {
 		b.open("#/apps")
 		b.lacksControls("Deploy")
 		b.click("blog")
-		b.waitText("web/1", "rollback to 1")
-		b.lacksControls("Scale", "Restart", "Stop", "Roll back", "Logs", "Terminal")
+		b.click("web")
+		b.waitText("web/1")
+		b.lacksControls("Scale", "Restart", "Stop", "Compose", "Logs", "Terminal")
+		b.click("Revisions")
+		b.waitText("rollback to 1", "services.worker.deploy.replicas")
+		b.lacksControls("Roll back", "File")
 		b.check("")
 		for _, page := range []string{"#/deploy", "#/logs?app=blog", "#/terminal"} {
 			b.open(page)
@@ -98,6 +102,8 @@ func changeAppByKeyboard(c *cluster, b *browser) {
 	b.waitText("App blog is running: revision 1, 2 of 2 instances are ready.")
 	b.waitFor(`document.querySelector('.addresses a')?.href.match(/^http:.*:8081\/$/)`)
 
+	b.waitNoText("worker/1")
+	b.enter("worker")
 	b.enter("Scale worker")
 	b.tabTo("Instances")
 	b.fill("Instances", "1001")
@@ -116,6 +122,7 @@ func changeAppByKeyboard(c *cluster, b *browser) {
 	}
 	b.check("app")
 
+	b.enter("Revisions")
 	b.enter("Roll back to revision 1")
 	b.waitFor(`document.querySelectorAll('dialog .plan li').length === 2`)
 	b.waitInDialog("stops")
@@ -197,4 +204,6 @@ func TestServiceThatIsDown(t *testing.T) {
 	b.waitFor(`document.querySelector('.headline p').innerText.startsWith('iot/db is down and cannot move: its volume pgdata is on board2, which is lost')`)
 	b.open("#/apps")
 	b.waitFor(`document.querySelector('td .state.bad')?.innerText === 'Down'`)
+	b.click("iot")
+	b.waitText("its volume pgdata is on board2", "Check the power and network of board2.")
 }

@@ -93,6 +93,16 @@ func (c *cluster) browser() *browser {
 	return b
 }
 
+// part runs a subtest in this browser, so that a failure does not end the other parts.
+func (b *browser) part(c *cluster, name string, run func(*cluster, *browser)) {
+	parent := b.t
+	defer func() { b.t = parent }()
+	parent.Run(name, func(t *testing.T) {
+		b.t = t
+		run(c.with(t), b)
+	})
+}
+
 // record keeps the errors of the browser's console.
 func (b *browser) record(event any) {
 	var text string

@@ -75,9 +75,17 @@ func (c *cluster) startLab(nodes, masters int, boards lab.Options) {
 	for _, b := range c.lab.Boards() {
 		b.Exec("sh", "-c", "echo 0.10 0.10 0.10 1/100 1 >/run/loadavg && mount --bind /run/loadavg /proc/loadavg")
 	}
+	run := func(b *lab.Board, command ...string) {
+		if boards.Base == "" { // no systemd
+			b.Spawn(append(command, "--foreground")...)
+			return
+		}
+		b.Do("systemctl", "is-system-running", "--wait")
+		b.Exec(command...)
+	}
 	first, host := c.lab.Board(1), c.lab.Host(1, timeout)
 	c.t.Cleanup(host.Close)
-	first.Spawn("piccolo", "init", "--name", first.Name, "--advertise", first.Address(), "--foreground")
+	run(first, "piccolo", "init", "--name", first.Name, "--advertise", first.Address())
 	c.must(host.NodeReady(ctx, timeout, first.Name))
 	tokens, err := host.JoinTokens(ctx)
 	c.must(err)
@@ -88,7 +96,7 @@ func (c *cluster) startLab(nodes, masters int, boards lab.Options) {
 			if i < masters {
 				role = topology.RoleMaster
 			}
-			b.Spawn("piccolo", "join", first.Address(), "--token", tokens[role], "--role", string(role), "--name", b.Name, "--foreground")
+			run(b, "piccolo", "join", first.Address(), "--token", tokens[role], "--role", string(role), "--name", b.Name)
 			c.must(host.NodeReady(ctx, timeout, b.Name))
 		}
 		b.Containers(0)

@@ -23,7 +23,9 @@ func TestEventsPage(t *testing.T) {
 	t.Log("events appear as they come")
 	c.deploy(shop)
 	b.waitText("shop")
+	b.waitText("routine events")
 	b.check("events")
+	b.waitFor(`document.body.innerText.includes('assigned to') || document.querySelector('td [aria-expanded=false]')?.click()`)
 
 	t.Log("but not while the page is paused")
 	b.enter("Pause")

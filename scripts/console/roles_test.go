@@ -41,12 +41,15 @@ type screen struct {
 func screens(node string) []screen {
 	return []screen{
 		{"#/topology", "Topology", readers, node, nil},
-		{"#/nodes", "Nodes", readers, node, nil},
+		{"#/nodes", "Nodes", readers, node, map[string]string{"Add a board": admins}},
+		{"#/network", "Network", "viewer " + unlimited, "Services", nil},
+		{"#/upgrades", "Upgrades", readers, node, nil},
 		{"#/nodes/" + node, "", readers, "sensor", map[string]string{"Drain": admins, "Logs of": operators, "Terminal of": withExec}},
 		{"#/apps", "Apps", readers, "shop", map[string]string{"Deploy an app": operators, "blog": "viewer " + unlimited}},
-		{"#/apps/shop", "", readers, "sensor", map[string]string{
-			"Restart": operators, "Stop": operators, "Scale": operators, "Logs of": operators, "Terminal of": withExec,
-		}},
+		{"#/apps/shop", "", readers, "sensor", map[string]string{"Restart": operators, "Stop": operators, "Compose": operators}},
+		{"#/secrets", "Secrets", readers, "No secrets found.", map[string]string{"Add a secret": unlimited}},
+		{"#/apps/shop?tab=rules", "", readers, "This app has no rules", nil},
+		{"#/images", "Images", readers, "No images found.", nil},
 		{"#/volumes", "Volumes", readers, "No volumes found.", nil},
 		{"#/deploy", "Deploy", operators, "Compose", nil},
 		{"#/logs?app=shop", "Logs", operators, "shop", nil},

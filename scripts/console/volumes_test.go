@@ -41,6 +41,15 @@ volumes:
 	b.click("Snapshot")
 	b.waitText("Snapshot before created.", "snapshot before", "any second", "current")
 	b.check("volume")
+	c.waitInContainer("shop-db", "echo later >root/data/file && sync root/data/file && cat root/data/file", "later")
+	b.click("Restore snapshot before")
+	b.click("Restore")
+	b.waitText("Restored shop/db", "has the previous contents")
+	c.waitInContainer("shop-db", "test -d root/data && test ! -e root/data/file && echo gone", "gone")
+	b.click("Restore a time")
+	b.check("volume-restore")
+	b.click("Restore")
+	b.waitNoDialog()
 
 	b.follow("#/volumes/shop%2Fcache")
 	b.click("Move")
@@ -51,7 +60,7 @@ volumes:
 	viewer := c.as(auth.RoleViewer)
 	viewer.open("#/volumes/shop%2Fdb")
 	viewer.waitText("snapshot before")
-	if names := viewer.controls(""); slices.Contains(names, "Move") || slices.Contains(names, "Snapshot") {
+	if names := viewer.controls(""); slices.Contains(names, "Move") || slices.Contains(names, "Snapshot") || slices.Contains(names, "Restore a time") {
 		t.Errorf("a viewer has the controls %q", names)
 	}
 }
