@@ -3,7 +3,6 @@ package rules
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -49,7 +48,7 @@ func autoscaleRules(a *workload.Autoscale) []workload.Rule {
 	total, target := "service.cpu * service.replicas", a.CPU
 	switch {
 	case a.Signal != "":
-		total, target = "signals["+strconv.Quote(a.Signal)+"]", a.PerInstance
+		total, target = "signals."+a.Signal, a.PerInstance
 	case a.Memory > 0:
 		total, target = "service.memory * service.replicas", a.Memory
 	}

@@ -64,17 +64,22 @@ type entry struct {
 	runs      []workload.RuleRun
 }
 
+func (s *server) newLeader(term store.Term) *leader {
+	l := &leader{
+		server: s, term: term, began: time.Now(),
+		entries: map[Ref]*entry{}, busy: map[string]bool{}, writes: map[string]*rate.Limiter{},
+	}
+	l.mqtt = signal.New(signal.Options{Node: s.OwnPlan().Node + "-leader", Changed: s.wake, Secret: s.secret, Logger: s.Logger})
+	return l
+}
+
 func (s *server) lead(ctx context.Context, term store.Term) error {
 	for s.Fresh(ctx) != nil { // a new leader's mirrors may lag
 		if !wake.Sleep(ctx, time.Second) {
 			return nil
 		}
 	}
-	l := &leader{
-		server: s, term: term, began: time.Now(),
-		entries: map[Ref]*entry{}, busy: map[string]bool{}, writes: map[string]*rate.Limiter{},
-	}
-	l.mqtt = signal.New(signal.Options{Node: s.OwnPlan().Node + "-leader", Changed: s.wake, Secret: s.secret, Logger: s.Logger})
+	l := s.newLeader(term)
 	defer l.working.Wait()
 	l.working.Go(func() { _ = l.mqtt.Run(ctx) }) // returns only when ctx is done
 	l.load()
@@ -166,7 +171,7 @@ func (s *server) exists(app string) bool {
 
 // suspended reports whether the rule's service is stopped.
 func (e *entry) suspended() bool {
-	return e.ref.Service != none && (e.app.Record.Stopped || slices.Contains(e.app.Record.StoppedServices, e.ref.Service))
+	return e.ref.Service != none && e.app.Record.Stops(e.ref.Service)
 }
 
 func (e *entry) active() bool { return e.rule != nil && !e.suspended() }

@@ -69,7 +69,7 @@ func (m *Manager) stateOf(record workload.AppRecord) (State, bool) {
 	return State{record, rollout.Value, app.Value}, ok
 }
 
-// Restart recreates the containers of services, as an update does. It fails if the app is stopped or its update is
+// Restart recreates the containers of services, as an update does. It fails if one is stopped or the app's update is
 // paused, and returns ErrBusy during a rollout.
 func (m *Manager) Restart(ctx context.Context, app string, services ...string) error {
 	return m.editSettled(ctx, app, services, func(r *workload.AppRecord, s State) error {
@@ -88,7 +88,7 @@ func (m *Manager) Restart(ctx context.Context, app string, services ...string) e
 }
 
 // SetReplicas sets the replica count of a service that is scaled by rules, without creating a revision. It fails if the
-// app is stopped, and returns ErrBusy during a rollout.
+// service is stopped, and returns ErrBusy during a rollout.
 func (m *Manager) SetReplicas(ctx context.Context, app, service string, n int) error {
 	return m.editSettled(ctx, app, []string{service}, func(r *workload.AppRecord, s State) error {
 		r.Replicas = map[string]int{}
@@ -109,8 +109,8 @@ func (m *Manager) editSettled(ctx context.Context, app string, services []string
 		switch {
 		case !ok || slices.ContainsFunc(services, func(name string) bool { return s.App.Service(name) == nil }):
 			return fmt.Errorf("%w: app %s has changed", ErrBusy, app)
-		case s.Record.Stopped:
-			return fmt.Errorf("%w: app %s is stopped", topology.ErrTransition, app)
+		case slices.ContainsFunc(services, s.Record.Stops):
+			return fmt.Errorf("%w: the service is stopped", topology.ErrTransition)
 		case s.RollingOut():
 			return fmt.Errorf("%w: app %s is being rolled out", ErrBusy, app)
 		}
