@@ -56,7 +56,8 @@ func result(r workload.RuleRun) string { return cmp.Or(r.Error, r.Message, "ok")
 
 func runList(ctx context.Context, c op.Doer, app string) (op.Output, error) {
 	list, err := List.Call(ctx, c, api.AppQuery{App: app})
-	out := op.Output{Value: list, Text: "No rules found.", Columns: []string{"RULE", "DO", "NODE", "STATE", "NEXT", "LAST RUN", "RESULT", "TRIGGER"}}
+	out := op.Output{Value: list, Text: "No rules found."}
+	out.Columns = []string{"RULE", "DO", "NODE", "STATE", "NEXT", "LAST RUN", "RESULT", "TRIGGER"}
 	for _, r := range list {
 		var last time.Time
 		var outcome string

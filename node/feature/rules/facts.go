@@ -88,7 +88,9 @@ func (l *leader) measure(ctx context.Context) time.Duration {
 }
 
 // scrapeAll sums each metric over the running instances of its service. It omits a metric that any of them lacks.
-func (l *leader) scrapeAll(ctx context.Context, metrics map[string]workload.Signal, instances []workload.InstanceStatus) map[string]float64 {
+func (l *leader) scrapeAll(ctx context.Context, metrics map[string]workload.Signal,
+	instances []workload.InstanceStatus,
+) map[string]float64 {
 	sums := map[string]float64{}
 	var mu sync.Mutex
 	var scraping sync.WaitGroup
@@ -187,7 +189,9 @@ func (l *leader) facts() func(*entry) rule.Facts {
 
 // usage returns a service's mean usage, and whether it has all its instances and none of them is warming up. Replicas
 // that fit on no node do not block shrinking, which would otherwise never remove them.
-func (s sample) usage(service workload.Service, instances []workload.InstanceStatus, do workload.RuleAction, now time.Duration) (rule.Service, bool) {
+func (s sample) usage(service workload.Service, instances []workload.InstanceStatus,
+	do workload.RuleAction, now time.Duration,
+) (rule.Service, bool) {
 	out, steady := rule.Service{Replicas: service.Replicas}, true
 	all, running := 0, 0.0
 	for _, i := range instances {

@@ -212,7 +212,8 @@ func TestRunByHand(t *testing.T) {
 		t.Errorf("got %+v, %v", run, err)
 	}
 	c.wantAlerts("RuleFailed rule shop/web/check failed: " + failure)
-	if alerts, err := api.ListAlerts.Call(ctx, c.As(auth.RoleViewer), op.None{}); err != nil || strings.Contains(fmt.Sprint(alerts), "password") {
+	alerts, err := api.ListAlerts.Call(ctx, c.As(auth.RoleViewer), op.None{})
+	if err != nil || strings.Contains(fmt.Sprint(alerts), "password") {
 		t.Errorf("a viewer sees %v, %v", alerts, err)
 	}
 	broken.Store(false)
@@ -221,7 +222,8 @@ func TestRunByHand(t *testing.T) {
 		c.Must(err)
 	}
 	c.wantAlerts()
-	if r, err := Get.Call(ctx, c.As(auth.RoleViewer), grow); err != nil || len(r.Runs) != 2 || r.Runs[1].Message != "scaled from 0 to 1 replicas" {
+	r, err := Get.Call(ctx, c.As(auth.RoleViewer), grow)
+	if err != nil || len(r.Runs) != 2 || r.Runs[1].Message != "scaled from 0 to 1 replicas" {
 		t.Errorf("got %+v, %v", r, err)
 	}
 	const ran = "operator apps:write run rule shop/web/"
