@@ -416,14 +416,15 @@ func restore(path string, text []byte) error {
 const startMemory = 64 << 20
 
 // Start starts a command as a transient service that outlives the daemon. The command may configure the network but
-// cannot modify system files.
+// cannot modify system files. At shutdown it stops after the daemon, which proxies requests through the tunnel until it
+// has handed over the cluster's addresses.
 func Start(name, description string, command []string) error {
 	const netAdmin = 12 // CAP_NET_ADMIN; package unix defines it only on Linux
 	type device struct{ Path, Permissions string }
 	return launch(name, description, command, property("CapabilityBoundingSet", uint64(1<<netAdmin)), property("NoNewPrivileges", true),
 		property("ProtectSystem", "full"), property("ProtectHome", "yes"), property("OOMScoreAdjust", int32(-900)),
 		property("DevicePolicy", "closed"), property("DeviceAllow", []device{{"/dev/net/tun", "rw"}}),
-		property("MemoryMax", uint64(startMemory)), property("TasksMax", uint64(64)))
+		property("MemoryMax", uint64(startMemory)), property("TasksMax", uint64(64)), dbus.PropBefore(Name))
 }
 
 func property(name string, value any) dbus.Property {
