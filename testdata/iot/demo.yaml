@@ -6,7 +6,7 @@ services:
   sensor:
     image: localhost/real:1
     init: true
-    command: [sh, -c, 'while sleep 1; do mosquitto_pub -h mqtt -q 1 -t sensors/roof -m "$$(date +%s)"; done']
+    command: [sh, -c, 'while sleep 1; do mosquitto_pub -h mqtt -q 1 -t sensors/roof -m "$$(date +%s | cut -c 2-)"; done']
     depends_on:
       mqtt: {condition: service_healthy}
 

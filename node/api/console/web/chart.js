@@ -114,13 +114,13 @@ function Plot(props) {
 }
 
 // aligned returns the props of the charts that have values. All histories end at the same step, but may start later.
-function aligned(histories, node, hours) {
+function aligned(histories, node) {
   const length = (h) => h.figures.cpu_percent?.length ?? 0;
   const [longest] = histories.toSorted((a, b) => length(b) - length(a));
   if (!longest) return [];
   const step = longest.step_seconds;
   const times = Array.from({ length: length(longest) }, (_, i) => Date.parse(longest.from) / 1000 + i * step);
-  const period = [times.at(-1) - 3600 * hours, times.at(-1)];
+  const period = [Math.min(times[0], times.at(-1) - 10 * step), times.at(-1)]; // a short history fills the width
   const padded = ([label, values]) => [label, [...Array(times.length - values.length).fill(null), ...values]];
   return chartsOf(histories, node)
     .map((chart) => ({ ...chart, times, step, period, lines: chart.lines.filter(([, values]) => values?.some((v) => v !== null)).map(padded) }))
@@ -135,7 +135,7 @@ export function Usage({ node, app, service }) {
   const styled = [useStyle('vendor/uplot.css'), useStyle('chart.css')].every(Boolean);
   const path = node ? `/nodes/${encodeURIComponent(node.id)}` : `/apps/${encodeURIComponent(app)}`;
   const { data, error } = useLoad(`${path}/usage?last=${hours}h`, [useTick(30000)]);
-  const charts = useMemo(() => data && aligned([data].flat().filter((h) => !service || h.name === service), node, hours), [data, service]);
+  const charts = useMemo(() => data && aligned([data].flat().filter((h) => !service || h.name === service), node), [data, service]);
   let body = error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   if (charts && library && styled) {
     body = charts.length
