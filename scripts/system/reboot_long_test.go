@@ -53,6 +53,9 @@ func TestRebootAll(t *testing.T) {
 	var charted time.Time
 	f.Eventually(3*time.Minute, "api has a usage history", func() (err error) { charted, err = f.chartedSince(first); return err })
 
+	for _, b := range f.Boards() {
+		b.Spawn("journalctl", "--namespace", "+piccolo", "-u", "piccolo", "-f", "-n", "0", "-o", "short-precise")
+	}
 	began := time.Now()
 	first.Spawn("piccolo", "node", "reboot", "--all", "--yes")
 	for waiting := slices.Clone(f.Boards()); len(waiting) > 0; {
@@ -66,7 +69,7 @@ func TestRebootAll(t *testing.T) {
 		if len(off) > 1 || !slices.Contains(waiting, off[0]) {
 			t.Fatalf("%d boards are off, or %s has rebooted twice", len(off), off[0].Name)
 		}
-		t.Logf("%s is off after %.0f s", off[0].Name, time.Since(began).Seconds())
+		t.Logf("%s is off at %s:\n%s", off[0].Name, time.Now().Format(time.StampMilli), tail(off[0].Console(), 15))
 		waiting = slices.DeleteFunc(waiting, func(b *lab.Board) bool { return b == off[0] })
 		off[0].Start()
 	}
@@ -78,9 +81,9 @@ func TestRebootAll(t *testing.T) {
 	})
 	f.states(ready, isReady, f.Boards()...)
 	all, failed := api.since(began)
-	t.Logf("%d requests in %.0f s\n%s", len(all), time.Since(began).Seconds(), tail(first.Console(), 30))
+	t.Logf("%d requests in %.0f s\n%s", len(all), time.Since(began).Seconds(), first.Do("piccolo", "events").Out)
 	for _, a := range failed {
-		t.Errorf("a request failed after %.1f s: %v", a.began.Sub(began).Seconds(), a.err)
+		t.Errorf("a request of %s failed: %v", a.began.Format(time.StampMilli), a.err)
 	}
 	if since, err := f.chartedSince(first); err != nil || since.Sub(charted).Abs() > time.Minute {
 		t.Errorf("the usage history starts at %v instead of %v: %v", since, charted, err)

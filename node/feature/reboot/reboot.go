@@ -87,7 +87,7 @@ func Serve(h *feature.Host) {
 
 func (s *server) alerts() (out []workload.Alert) {
 	for _, n := range s.Cluster.Nodes() {
-		if required, _ := feature.Reported[bool](s.Host, n.ID, name); required {
+		if required, _ := feature.Reported[bool](s.Host, n.ID, name); required && n.Status == topology.StatusReady {
 			out = append(out, workload.Alert{
 				Kind: "RebootRequired", Node: n.ID, Severity: workload.SeverityInfo,
 				Message: "the system needs a reboot to finish an update", Hint: "run `piccolo node reboot " + n.Name + "`",
@@ -204,8 +204,11 @@ func (s *server) pass(ctx context.Context, term store.Term, row store.Record[Reb
 	switch {
 	case step.State == stateDraining:
 		f.drain, err = s.Manager().Drain(step.Node)
-	case step.State == stateRebooting && r.Epoch == f.epoch:
+	case step.State != stateRebooting:
+	case r.Epoch == f.epoch && f.missing() == "":
 		f.boot, f.refusal = s.ask(ctx, step.Node, step.Boot)
+	default:
+		f.boot, f.refusal = s.ask(ctx, step.Node, "")
 	}
 	if err != nil {
 		return err
