@@ -8,10 +8,10 @@ import (
 	"piccolo.io/piccolo/node/auth"
 )
 
-// waitRows waits until the page's tables have rows, and each has the text.
+// waitRows waits until the page's tables have rows, and each has the text. It ignores the summaries of folded events.
 func (b *browser) waitRows(text string) {
 	b.t.Helper()
-	b.waitFor(`((rows) => rows.length && rows.every((row) => row.innerText.includes(` + quote(text) + `)))([...document.querySelectorAll('tbody tr')])`)
+	b.waitFor(`((rows) => rows.length && rows.every((row) => row.innerText.includes(` + quote(text) + `)))([...document.querySelectorAll('tbody tr:not(:has(.disclose))')])`)
 }
 
 func TestEventsPage(t *testing.T) {
