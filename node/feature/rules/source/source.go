@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -264,13 +265,54 @@ func (c *commit) check(name string, from workload.Source) error {
 	return nil
 }
 
+func putOf(kind workload.FileKind) op.Op[api.FileRequest, api.FileChanged] {
+	if kind == workload.KindSecret {
+		return api.PutSecret
+	}
+	return api.PutConfig
+}
+
+// try is a dry run of a commit that changes configs or secrets. Storing those of a refused commit would restart the
+// users of shared files, use up the app's quota and delete its older revisions.
+func (s *syncer) try(ctx context.Context, p auth.Principal, c *commit) error {
+	var changes []string
+	put := func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
+		f, err := putOf(kind).Run(ctx, s.h.Router, p, api.FileRequest{Name: name, File: in, DryRun: true})
+		if f.Changed {
+			if in.App != "" { // stands for the generated name, because another file may have the plain one
+				f.Name = fmt.Sprintf("new-%.8x", sha256.Sum256([]byte(name)))
+			}
+			changes = append(changes, string(kind)+" "+f.Name)
+		}
+		return f, err
+	}
+	app, _, err := deploy.PutFiles(ctx, put, c.App, c.Files)
+	if err != nil || len(changes) == 0 {
+		return err
+	}
+	if app, err = s.h.Cluster.Deployable(ctx, p, app); err != nil {
+		return err
+	}
+	app, _ = s.h.Manager().Adapt(app) // returns a copy
+	for _, service := range app.Services {
+		if service.Web != nil && slices.Contains(changes, string(workload.KindSecret)+" "+service.Web.Secret) {
+			service.Web.Secret = "" // the stored certificate need not fit the new host
+		}
+	}
+	_, missing, err := s.h.Manager().TryApp(app, changes)
+	if err == nil && len(missing) > 0 {
+		return api.Invalidf("%s", workload.NotThere(app.Name, missing))
+	}
+	return err
+}
+
 // prepare stores the configs and secrets of a commit as p, and returns its app if p may deploy it.
 func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit) (workload.App, error) {
+	if err := s.try(ctx, p, c); err != nil {
+		return c.App, err
+	}
 	put := func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
-		save := api.PutConfig
-		if kind == workload.KindSecret {
-			save = api.PutSecret
-		}
+		save := putOf(kind)
 		// Try a dry run first, or each retry of a refused commit would add audit entries.
 		if f, err := save.Run(ctx, s.h.Router, p, api.FileRequest{Name: name, File: in, DryRun: true}); err != nil || !f.Changed {
 			return f, err

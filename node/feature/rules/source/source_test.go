@@ -115,6 +115,13 @@ func TestSync(t *testing.T) {
 		r.sync(want, 3)
 	}
 
+	configs := len(r.Master.Apps().Files(workload.KindConfig))
+	r.commit("secrets: [other], volumes: ['./conf/a:/a:ro']", "refused")
+	r.sync("secret other was not deployed with", 3)
+	if got := len(r.Master.Apps().Files(workload.KindConfig)); got != configs {
+		t.Errorf("got %d configs after a refused commit, want %d", got, configs)
+	}
+
 	r.commit(keys, "4")
 	_, err = api.StopApp.Call(ctx, r.As(auth.RoleOperator), api.StopRequest{App: "shop"})
 	r.Must(err)
