@@ -70,8 +70,9 @@ var RunHere = op.Op[Ref, workload.RuleRun]{
 // must not block.
 func Serve(h *feature.Host, values func(app string) map[string]any) {
 	h.PlanWith(partName, func(node string, plans map[string][]workload.Instance) any {
-		var parts map[string]part // nil adds nothing to the plan
-		for _, app := range h.Apps() {
+		var parts map[string]part                    // nil adds nothing to the plan
+		for _, state := range h.Manager().States() { // h.Apps would copy every app for each node
+			app := state.App
 			p := partOf(app, func(service string, do workload.RuleAction) bool {
 				return slices.Contains(nodesFor(h, plans, app.Name, service, do), node)
 			}, values)
