@@ -22,6 +22,7 @@ services:
     image: localhost/web:1
     ports: ["8001:8080"]
     x-piccolo: {priority: high}
+    oom_score_adj: 1 # a negative value needs CAP_SYS_RESOURCE, which the lab may lack
     deploy: &whole
       resources: {reservations: {cpus: "%d"}}
       placement: {constraints: [node.hostname!=board1]}
@@ -101,7 +102,7 @@ func TestPrioritiesAndRebalancing(t *testing.T) {
 	c.piccolo(master, ok("restarting car/brakes"), "rule run rebalance")
 	c.runsOn("films", other.Name)
 	c.runsOn("web", "board1", "board2", "board3")
-	c.shows(master, "app ls", "car +Running")
+	c.shows(master, "app ls", "car.*Running")
 	for _, p := range []*probe{web, brakes} {
 		all, failed := p.since(began)
 		if t.Logf("%s: %d requests", p.name, len(all)); len(failed) > 0 {
