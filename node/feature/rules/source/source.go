@@ -265,11 +265,11 @@ func (c *commit) check(name string, from workload.Source) error {
 	return nil
 }
 
-func putOf(kind workload.FileKind) op.Op[api.FileRequest, api.FileChanged] {
+func putOf(kind workload.FileKind) *op.Op[api.FileRequest, api.FileChanged] {
 	if kind == workload.KindSecret {
-		return api.PutSecret
+		return &api.PutSecret
 	}
-	return api.PutConfig
+	return &api.PutConfig
 }
 
 // try is a dry run of a commit that changes configs or secrets. Storing those of a refused commit would restart the
