@@ -72,6 +72,7 @@ names:
   node/workload.Health: Scores
   node/workload.InstanceStatus: Instance
   node/workload.KeptVolume: Volume
+  node/workload.Signal: SignalSpec
   topology.ClusterTopology: Topology
   topology.ClusterType: ClusterType
   topology.NodeStatus: NodeStatus

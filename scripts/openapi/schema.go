@@ -25,7 +25,7 @@ func (g *generator) schema(t reflect.Type) object {
 		return g.schema(t.Elem())
 	case t == reflect.TypeFor[time.Time]():
 		return object{"type": "string", "format": "date-time"}
-	case t == reflect.TypeFor[json.RawMessage]():
+	case t == reflect.TypeFor[json.RawMessage](), t == reflect.TypeFor[any]():
 		return object{}
 	case t == reflect.TypeFor[topology.Duration]():
 		return ref("schemas", "Duration")

@@ -207,6 +207,7 @@ paths:
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
         - {description: '`dry_run` only returns what would start, stop and move.', in: query, name: dry_run, schema: {type: boolean}}
+        - {description: '`if_revision`, unless it is 0, refuses the deploy if the app''s desired revision is another one.', in: query, name: if_revision, schema: {type: integer}}
         - {description: '`changes` lists the files that a dry run assumes to have new content, such as "config shop_nginx".', in: query, name: changes, schema: {items: {type: string}, type: array}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/App'}}}
@@ -217,6 +218,35 @@ paths:
       summary: Deploy an app
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/config:
+    get:
+      description: Returns a revision as a Compose file. The file has the values of environment variables, but only the names of secrets and configs.
+      operationId: getAppConfig
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`revision` defaults to the desired revision or, after an automatic rollback, to the restored one.', in: query, name: revision, schema: {type: integer}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/AppConfig'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show an app as a Compose file
+      tags: [apps]
+      x-permission: configs:read
+  /api/v1/apps/{app}/diff:
+    get:
+      description: Compares two revisions. Environment values and commands are compared only if the caller may see them.
+      operationId: diffApp
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`from` defaults to the retained revision before `to`.', in: query, name: from, schema: {type: integer}}
+        - {description: '`to` defaults to the desired revision.', in: query, name: to, schema: {type: integer}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/AppDiff'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Compare two revisions of an app
+      tags: [apps]
+      x-permission: apps:read
   /api/v1/apps/{app}/restart:
     post:
       description: Recreates the containers of services, as an update does. After a rollback, it restarts the running revision.
@@ -275,6 +305,35 @@ paths:
       summary: Roll back an app and its data
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/rules/{service}/{name}:
+    get:
+      description: Returns a rule with the values that it reads and its last ten runs. Their output requires logs:read. Use "-" as the service of a built-in rule, and as the app of a rule of the cluster.
+      operationId: getRule
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: service, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/RuleStatus'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show a rule
+      tags: [apps]
+      x-permission: apps:read
+  /api/v1/apps/{app}/rules/{service}/{name}/run:
+    post:
+      description: Performs a rule's action now, regardless of its trigger, and waits for the result. A run that fails is a successful response with an error field.
+      operationId: runRule
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: service, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/RuleRun'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Run a rule
+      tags: [apps]
+      x-permission: apps:write
   /api/v1/apps/{app}/scale:
     post:
       description: Sets the replica counts of services in a new revision. After a rollback, it starts from the running revision. A stopped app stays stopped.
@@ -290,12 +349,109 @@ paths:
       summary: Scale services
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/services/{service}/connect:
+    post:
+      description: Opens a TCP connection from inside a container to one of its ports. The bodies of the request and the response carry the two directions at the same time.
+      operationId: connectToContainer
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: service, required: true, schema: {type: string}}
+        - {description: '`slot` is a number or a node name. The default is the lowest running slot.', in: query, name: slot, schema: {type: string}}
+        - {in: query, name: port, schema: {type: integer}}
+        - {description: '`check` only verifies that the container runs and that the caller may connect.', in: query, name: check, schema: {type: boolean}}
+      requestBody:
+        content: {application/octet-stream: {schema: {format: binary, type: string}}}
+        required: true
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Connect to a container's port
+      tags: [apps]
+      x-permission: containers:exec
+  /api/v1/apps/{app}/services/{service}/files:
+    get:
+      description: Downloads a file or directory as a tar archive.
+      operationId: readContainerFiles
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: service, required: true, schema: {type: string}}
+        - {description: '`slot` is a number or a node name. The default is the lowest running slot.', in: query, name: slot, schema: {type: string}}
+        - {description: '`path` is absolute.', in: query, name: path, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Copy files from a container
+      tags: [apps]
+      x-permission: containers:exec
+    put:
+      description: Unpacks a tar archive of one file, or of a directory followed by its contents. A file is replaced only by a complete copy.
+      operationId: writeContainerFiles
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: service, required: true, schema: {type: string}}
+        - {description: '`slot` is a number or a node name. The default is the lowest running slot.', in: query, name: slot, schema: {type: string}}
+        - {description: '`path` is absolute. If it is an existing directory, the copy is created in it.', in: query, name: path, schema: {type: string}}
+      requestBody:
+        content: {application/octet-stream: {schema: {format: binary, type: string}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Copy files to a container
+      tags: [apps]
+      x-permission: containers:exec
+  /api/v1/apps/{app}/signals:
+    get:
+      description: Lists an app's signals, sorted by name.
+      operationId: listSignals
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Signal'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List an app's signals
+      tags: [apps]
+      x-permission: apps:read
+  /api/v1/apps/{app}/signals/{name}:
+    put:
+      description: Stores the value of a signal whose source is the API. Setting the current value again writes nothing, not even an audit entry. An app's signals may change 30 times in a row, and then once in five minutes.
+      operationId: setSignal
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/SignalRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Signal'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Set a signal
+      tags: [apps]
+      x-permission: apps:write
+  /api/v1/apps/{app}/source:
+    put:
+      description: Deploys an app from the archive of a Git repository. From then on, the rule APP/sync deploys each change, until the app is deployed from a file. If the archive cannot be deployed, nothing changes.
+      operationId: followSource
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/Source'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Deploy an app from Git
+      tags: [apps]
+      x-permission: sources:write
   /api/v1/apps/{app}/start:
     post:
       description: Starts a stopped app.
       operationId: startApp
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`service` lists the services to start. `empty` means all services.', in: query, name: service, schema: {items: {type: string}, type: array}}
         - {description: '`empty` starts the app even without the data that it had on removed nodes.', in: query, name: empty, schema: {type: boolean}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
@@ -309,12 +465,27 @@ paths:
       operationId: stopApp
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`service` lists the services to stop. Empty means the whole app.', in: query, name: service, schema: {items: {type: string}, type: array}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
       summary: Stop an app
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{name}/usage:
+    get:
+      description: 'Returns one history for each service of an app, with the sums over its instances: cpu_percent, in percent of one core, and memory_used, in MiB. Name is the service''s name, and Node is empty.'
+      operationId: getAppUsage
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`last` is how far back the history goes, such as 24h. The limit is 31 days.', in: query, name: last, schema: {default: 1h, type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/UsageHistory'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show the usage history of an app's services
+      tags: [apps]
+      x-permission: apps:read
   /api/v1/audit:
     get:
       description: Returns the matching audit entries, oldest first.
@@ -695,6 +866,7 @@ paths:
       operationId: deployUpload
       parameters:
         - {description: '`dry_run` only returns what would change.', in: query, name: dry_run, schema: {enum: ["1", "0", "true", "false"]}}
+        - {description: '`if_revision`, unless it is 0, refuses the deploy if the app''s desired revision is another one.', in: query, name: if_revision, schema: {type: integer}}
         - {description: '`name` is the app name. It is required if neither the Compose file nor its directory provides one.', in: query, name: name, schema: {type: string}}
         - {description: '`file` lists the Compose files in the upload. The default is compose.yaml or one of its usual alternatives.', in: query, name: file, schema: {items: {type: string}, type: array}}
       requestBody:
@@ -762,6 +934,7 @@ paths:
         - {description: '`limit` selects only that many of the newest events. Zero means the maximum, 1000.', in: query, name: limit, schema: {maximum: 1000, minimum: 0, type: integer}}
         - {description: '`since` excludes earlier events unless it is zero.', in: query, name: since, schema: {format: date-time, type: string}}
         - {description: '`node` is a node name or ID, or empty for all nodes.', in: query, name: node, schema: {type: string}}
+        - {description: '`app` selects the events of one app, among the newest 1000.', in: query, name: app, schema: {type: string}}
         - {$ref: '#/components/parameters/Stale'}
       responses:
         "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Event'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
@@ -1133,6 +1306,20 @@ paths:
       summary: Show a node's plan
       tags: [nodes]
       x-permission: apps:read
+  /api/v1/nodes/{name}/usage:
+    get:
+      description: Returns the usage history of one node.
+      operationId: getNodeUsage
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`last` is how far back the history goes, such as 24h. The limit is 31 days.', in: query, name: last, schema: {default: 1h, type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/UsageHistory'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show a node's usage history
+      tags: [nodes]
+      x-permission: nodes:read
   /api/v1/nodes/register:
     post:
       description: Admits a new or returning node. The body carries the credential. The request and response are the messages of the RegisterNode gRPC call, encoded as protobuf JSON with the field names of the proto file.
@@ -1192,6 +1379,39 @@ paths:
       summary: List the scrape targets
       tags: [figures]
       x-permission: metrics:read
+  /api/v1/reboots:
+    delete:
+      description: Ends the reboot in progress. A node that has already been told to reboot finishes.
+      operationId: cancelReboot
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Cancel the reboot of the remaining nodes
+      tags: [reboots]
+      x-permission: nodes:write
+    get:
+      description: Returns the latest reboot, which may have ended.
+      operationId: getReboot
+      parameters:
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Reboot'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show the latest reboot of nodes
+      tags: [reboots]
+      x-permission: nodes:read
+    post:
+      description: Begins to reboot nodes, one at a time. It changes nothing unless every node responds and can reboot.
+      operationId: startReboot
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/RebootRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Reboot'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Reboot nodes one at a time
+      tags: [reboots]
+      x-permission: nodes:write
   /api/v1/restores:
     post:
       description: Replaces volumes with an earlier state. Their services stop meanwhile, and the previous contents are kept.
@@ -1205,6 +1425,19 @@ paths:
       summary: Restore volumes
       tags: [restores]
       x-permission: apps:write
+  /api/v1/rules:
+    get:
+      description: Lists the rules of one app or of all apps, each with its last run but without output. A rule that runs on several nodes is listed once for each.
+      operationId: listRules
+      parameters:
+        - {description: '`app` is an app name, or empty for all apps.', in: query, name: app, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/RuleStatus'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the rules
+      tags: [rules]
+      x-permission: apps:read
   /api/v1/secrets:
     get:
       description: Lists the secrets without their content.
@@ -1273,6 +1506,19 @@ paths:
         "202": {content: {application/json: {schema: {$ref: '#/components/schemas/RecoveryOutlook'}}}, description: The recovery has started}
         default: {$ref: '#/components/responses/Problem'}
       summary: Recover the cluster on this node
+      tags: [server]
+      x-permission: self:write
+  /api/v1/self/rules/run:
+    post:
+      description: Runs a run or exec rule on the responding node, without a master, and responds when the run has ended. The name may be empty if the service has only one such rule.
+      operationId: runRuleHere
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/Ref'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/RuleRun'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Run a rule on this node
       tags: [server]
       x-permission: self:write
   /api/v1/sessions:
@@ -1903,7 +2149,7 @@ components:
       type: object
     AlertRule:
       additionalProperties: false
-      description: Defines an alert condition. A condition of the form any(nodes|apps|instances, …) raises one alert per matching element. Any other condition raises one alert for the cluster.
+      description: Defines an alert condition. A condition of the form any(nodes|apps|instances|secrets, …) raises one alert per matching element. Any other condition raises one alert for the cluster.
       properties:
         clear: {description: '`clear` is the condition that resolves the alert. By default, the alert resolves when `when` becomes false. A condition of the form all(LIST, …) is evaluated per element.', type: string}
         for: {$ref: '#/components/schemas/Duration', description: '`for` is how long `when` must be continuously true. Nil means one minute.'}
@@ -1928,6 +2174,7 @@ components:
       additionalProperties: false
       description: One immutable revision of a Compose file, with all variables substituted and all defaults applied that depend only on the file.
       properties:
+        broker: {$ref: '#/components/schemas/Broker'}
         by: {type: string}
         created_at: {description: '`created_at`, `by` (a principal) and `reason` ("deploy", "rollback to 3", …) are set by the masters.', format: date-time, type: string}
         name: {description: '`name` is an RFC 1123 label, unique in the cluster.', type: string}
@@ -1937,8 +2184,21 @@ components:
         reason: {type: string}
         revision: {description: '`revision` starts at 1. It is 0 until the masters accept the app.', type: integer}
         services: {description: '`services` is sorted by name.', items: {$ref: '#/components/schemas/Service'}, type: array}
+        signals: {additionalProperties: {$ref: '#/components/schemas/SignalSpec'}, description: '`signals` holds the values that rules can read, by name. `broker` delivers those that have a topic.', type: object}
+        stays_local: {description: '`stays_local` keeps an app whose networks are limited to one node, as in the first release, from joining the cluster network. It is part of a deploy request only, and is never stored.', type: boolean}
+        timezone: {description: '`timezone` is the IANA time zone of the app''s rules; empty means UTC.', type: string}
         volumes: {additionalProperties: {type: object}, description: '`volumes` and `networks` hold those that the services use, keyed by their name in the file.', type: object}
       required: [name, services]
+      type: object
+    AppConfig:
+      additionalProperties: false
+      description: A revision of an app as a Compose file.
+      properties:
+        app: {type: string}
+        compose: {type: string}
+        current: {description: '`current` is the desired revision. Pass it as if_revision when deploying an edited file.', type: integer}
+        revision: {type: integer}
+      required: [app, revision, current, compose]
       type: object
     AppDetail:
       additionalProperties: false
@@ -1962,6 +2222,16 @@ components:
         state: {enum: [Running, Deploying, Degraded, RollingBack, RolledBack, Paused, Stopped]}
         unreachable: {description: '`unreachable` describes the services that cannot reach a service that they refer to.', items: {type: string}, type: array}
       required: [name, revision, running_revision, state, services, since, created_at, by, spec, instances]
+      type: object
+    AppDiff:
+      additionalProperties: false
+      description: Lists what differs between two revisions of an app.
+      properties:
+        app: {type: string}
+        changes: {items: {$ref: '#/components/schemas/Difference'}, type: array}
+        from: {type: integer}
+        to: {type: integer}
+      required: [app, from, to, changes]
       type: object
     AppNetwork:
       additionalProperties: false
@@ -2039,6 +2309,18 @@ components:
         last: {type: integer}
         problems: {description: '`problems` is empty if all entries from `first` to `last` are present and unmodified.', items: {type: string}, type: array}
       required: [first, last, hash, problems]
+      type: object
+    Autoscale:
+      additionalProperties: false
+      description: 'Shorthand for a grow and a shrink rule. It has exactly one target: CPU, Memory or Signal.'
+      properties:
+        cpu: {description: '`cpu` is the mean usage per instance in percent of one `cpu`, and `memory` in MiB.', type: number}
+        max: {type: integer}
+        memory: {type: number}
+        min: {type: integer}
+        per_instance: {type: number}
+        signal: {description: '`per_instance` is the share of the numeric `signal` that one instance can handle.', type: string}
+      required: [min, max]
       type: object
     BackupPolicy:
       additionalProperties: false
@@ -2130,6 +2412,15 @@ components:
         digest: {type: string}
         offset: {description: '`offset` is the byte offset at which to resume the upload.', type: integer}
       required: [digest, offset, complete]
+      type: object
+    Broker:
+      additionalProperties: false
+      description: 'The MQTT broker of an app''s signals: either a service of the app or a URL.'
+      properties:
+        port: {type: integer}
+        secret: {description: '`secret` names a secret that contains USER:PASSWORD.', type: string}
+        service: {type: string}
+        url: {description: '`url` has the form mqtt://HOST[:PORT] or mqtts://HOST[:PORT].', type: string}
       type: object
     Change:
       additionalProperties: false
@@ -2278,6 +2569,7 @@ components:
         log_level: {$ref: '#/components/schemas/LogLevel', description: '`log_level` is debug, info, warn or error.'}
         logs: {$ref: '#/components/schemas/LogTarget', description: '`logs` is the log target for services that do not set their own.'}
         masters: {description: '`masters` is the number of masters (1, 3 or 5) that self-repair maintains by promoting subs labeled MasterEligible. 0 disables self-repair.', enum: [0, 1, 3, 5], type: integer}
+        rebalance: {description: '`rebalance` selects the services that are spread again after nodes have come or gone: replicas (the default; only where replicas share a node), all or off.', type: string}
         replace_after: {$ref: '#/components/schemas/Duration', description: '`replace_after` is how long a master must be lost before a sub replaces it: 10s to 7 days. 0 means 10m.'}
         trusted_origins: {description: '`trusted_origins` is a comma-separated list of the origins of reverse proxies in front of the console, such as https://piccolo.example.org.', type: string}
       required: [heartbeat_interval, log_level, approval]
@@ -2363,6 +2655,7 @@ components:
         app: {type: string}
         changed: {description: '`changed` is false if the app was already in the requested state.', type: boolean}
         changes: {items: {type: string}, type: array}
+        diff: {description: '`diff` lists the values of an existing app that a dry run would change.', items: {$ref: '#/components/schemas/Difference'}, type: array}
         dry_run: {description: '`dry_run` is set if nothing was applied. `moves` and `pending` are the expected result if the files in `changes`, such as "config shop_nginx", had new content. `missing` lists absent files that would make the deploy fail.', type: boolean}
         generation: {description: '`generation` is the generation of the app''s record. An AppStatus with an older generation does not reflect the change yet.', type: integer}
         instances: {items: {$ref: '#/components/schemas/Instance'}, type: array}
@@ -2376,6 +2669,15 @@ components:
         stopped: {description: '`stopped` is set if the app is stopped. Nothing runs until it is started.', type: boolean}
         unkept: {description: '`unkept` explains why the local change was not saved to disk. The change then lasts until the daemon exits.', type: string}
       required: [app, revision, changed]
+      type: object
+    Difference:
+      additionalProperties: false
+      description: A value that differs between the Compose files of two revisions.
+      properties:
+        from: {description: '`from` and `to` are YAML on one line. `from` is empty for an added key, and `to` for a removed one.', type: string}
+        key: {description: '`key` is the value''s path in the file, such as services.web.environment.MODE.', type: string}
+        to: {type: string}
+      required: [key]
       type: object
     DiskCopy:
       additionalProperties: false
@@ -2613,7 +2915,7 @@ components:
         since: {description: '`since` is when the instance entered its state.', format: date-time, type: string}
         slot: {description: 'The replica number, or the node ID for a global service.', type: string}
         started_at: {format: date-time, type: string}
-        state: {enum: [Pending, Pulling, Starting, Running, Healthy, Unhealthy, BackOff, Stopping, Stopped, Failed, Lost]}
+        state: {enum: [Pending, Pulling, Starting, Running, Healthy, Unhealthy, BackOff, Stopping, Stopped, Idle, Failed, Lost]}
         stop_mark: {type: integer}
       required: [id, app, service, slot, revision, image, state, since, exit_code, restarts, failures]
       type: object
@@ -2955,6 +3257,36 @@ components:
     Reason:
       description: Explains why a node is NotReady. The set of reasons is fixed.
       enum: [Unreachable, HeartbeatMissed, MemoryPressure, DiskPressure, CPUPressure, PodmanDown, ReadinessFailed, ClockSkew, CertificateExpired]
+    Reboot:
+      additionalProperties: false
+      description: A request to reboot nodes one at a time, and its progress. It ends at the first step that fails.
+      properties:
+        canceled: {type: boolean}
+        epoch: {description: '`epoch` is the number of the cluster''s epoch at the start. A restored backup does not continue a reboot.', type: integer}
+        id: {type: string}
+        steps: {items: {$ref: '#/components/schemas/RebootStep'}, type: array}
+        unready: {description: '`unready` lists the services, as APP/SERVICE, that lacked ready instances at the start. No step waits for them.', items: {type: string}, type: array}
+      required: [id, steps, epoch]
+      type: object
+    RebootRequest:
+      additionalProperties: false
+      description: Selects the nodes to reboot.
+      properties:
+        all: {type: boolean}
+        nodes: {description: '`nodes` lists node names or IDs. It must be empty if `all` is set.', items: {type: string}, type: array}
+      type: object
+    RebootStep:
+      additionalProperties: false
+      description: The reboot of one node.
+      properties:
+        boot: {description: '`boot` identifies the boot to end, so that a repeated order never causes a second reboot.', type: string}
+        drained: {description: '`drained` means that the step has put the node into maintenance, and must resume it.', type: boolean}
+        message: {description: '`message` says what the step is waiting for, or why it failed.', type: string}
+        name: {type: string}
+        node: {type: string}
+        state: {description: '`state` is waiting, draining, rebooting, starting, done or failed.', type: string}
+      required: [node, name, state, boot]
+      type: object
     RecoveryKey:
       additionalProperties: false
       description: The cluster's public recovery key.
@@ -2983,6 +3315,15 @@ components:
         revision_at: {format: date-time, type: string}
         warnings: {description: '`warnings` describes what may be lost.', items: {type: string}, type: array}
       required: [node, epoch, revision, lost_masters, warnings]
+      type: object
+    Ref:
+      additionalProperties: false
+      description: Identifies a rule.
+      properties:
+        app: {type: string}
+        name: {type: string}
+        service: {type: string}
+      required: [app, service, name]
       type: object
     Registration:
       additionalProperties: false
@@ -3089,6 +3430,57 @@ components:
       properties:
         revision: {description: '`revision` is the revision to restore, or 0 for the previous healthy one.', minimum: 0, type: integer}
       type: object
+    Rule:
+      additionalProperties: false
+      description: A trigger and an action on the rule's own service. A rule without a trigger acts only on request. Package rule validates and evaluates it.
+      properties:
+        at: {description: '`at` is a schedule of five cron fields, in the app''s time zone.', type: string}
+        clear: {type: string}
+        command: {description: '`command` is the command of DoExec. `timeout` limits a run of DoRun or DoExec; 0 means one hour.', items: {type: string}, type: array}
+        do: {type: string}
+        every: {$ref: '#/components/schemas/Duration', description: '`every` repeats the action while the rule is on.'}
+        for: {$ref: '#/components/schemas/Duration'}
+        late: {$ref: '#/components/schemas/Duration', description: '`late` is the maximum age of a missed due time that is still served; 0 means the action''s default.'}
+        message: {description: '`message` and `severity` describe the alert of DoAlert. `severity` defaults to warning.', type: string}
+        name: {description: '`name` is unique within the service. In a Compose file, it defaults to `do`.', type: string}
+        severity: {enum: [info, warning, error]}
+        signal: {description: '`signal` names the boolean signal of DoSet.', type: string}
+        timeout: {$ref: '#/components/schemas/Duration'}
+        to: {description: '`to` is the number of replicas at which DoGrow and DoShrink stop.', type: integer}
+        wait: {$ref: '#/components/schemas/Duration', description: '`wait` is how long a tag must keep a new digest before DoUpdate adopts it.'}
+        when: {description: '`when` turns the rule on once it has been true for `for`. `clear` turns it off, and defaults to `when` being false.', type: string}
+      required: [name, do]
+      type: object
+    RuleRun:
+      additionalProperties: false
+      description: The result of one action of a rule.
+      properties:
+        duration: {$ref: '#/components/schemas/Duration'}
+        error: {description: '`error` is empty if the run succeeded. `message` describes what the run did.', type: string}
+        exit_code: {type: integer}
+        message: {type: string}
+        output: {description: '`output` holds the last lines of output.', items: {type: string}, type: array}
+        start: {format: date-time, type: string}
+      required: [start, duration, exit_code]
+      type: object
+    RuleStatus:
+      additionalProperties: false
+      description: The status of a rule as shown to users.
+      properties:
+        app: {type: string}
+        do: {type: string}
+        name: {type: string}
+        next: {description: '`next` is the next due time, if there is one.', format: date-time, type: string}
+        node: {description: '`node` is the name of the node that runs the rule. It is empty for the leader''s rules.', type: string}
+        problem: {description: '`problem` explains why the rule cannot be evaluated or cannot act.', type: string}
+        runs: {description: '`runs` lists the latest runs, newest first.', items: {$ref: '#/components/schemas/RuleRun'}, type: array}
+        service: {type: string}
+        skipped: {description: '`skipped` counts the runs that were due while the previous run was still in progress.', type: integer}
+        state: {description: '`state` is on, off, waiting, running, unknown or suspended.', type: string}
+        trigger: {description: '`trigger` describes when the rule acts.', type: string}
+        values: {additionalProperties: {}, description: '`values` holds the values that the rule''s expressions read. An unknown value is nil.', type: object}
+      required: [app, service, name, do, trigger, state]
+      type: object
     Score:
       additionalProperties: false
       description: 'A health score: 100 minus the points of its parts, and at least 0.'
@@ -3161,6 +3553,7 @@ components:
       additionalProperties: false
       description: One service of an App.
       properties:
+        autoscale: {$ref: '#/components/schemas/Autoscale'}
         depends_on: {description: '`depends_on` lists the services of the same app that must start first.', items: {type: object}, type: array}
         exclusive: {description: '`exclusive` guarantees that two instances of a slot never run at once, even during a network partition.', type: boolean}
         logs: {$ref: '#/components/schemas/LogTarget', description: '`logs` overrides the cluster''s log target unless it is zero.'}
@@ -3169,8 +3562,10 @@ components:
         move_after: {$ref: '#/components/schemas/Duration', description: '`move_after` is how long to wait before rescheduling the instances of a lost node. An exclusive service waits at least until its lease expires.'}
         name: {type: string}
         placement: {type: object}
+        priority: {type: string}
         replicas: {description: '`replicas` is the number of instances of a replicated service. It may be 0.', type: integer}
         rollback: {type: object}
+        rules: {description: '`rules` and `autoscale` are not part of `spec`, so changing them restarts nothing.', items: {$ref: '#/components/schemas/Rule'}, type: array}
         spec: {properties: {image: {type: string}}, required: [image], type: object}
         update: {description: '`update` and `rollback` control how instances are replaced by a newer and by an older revision.', type: object}
         web: {$ref: '#/components/schemas/Web', description: '`web` is nil if no hostname is routed to the service.'}
@@ -3205,6 +3600,7 @@ components:
         mode: {enum: [replicated, global]}
         name: {type: string}
         running: {type: integer}
+        stopped: {description: '`stopped` is set if the service is stopped individually. `wanted` is then 0.', type: boolean}
         wanted: {description: '`wanted`, `running` and `good` count the desired, running and ready instances. An instance is ready if it is running and passes its health check, if any.', type: integer}
       required: [name, image, mode, wanted, running, good]
       type: object
@@ -3224,6 +3620,36 @@ components:
         name: {type: string}
         password: {type: string}
       required: [name, password]
+      type: object
+    Signal:
+      additionalProperties: false
+      description: A signal with its current value.
+      properties:
+        default: {}
+        name: {type: string}
+        source: {type: string}
+        type: {description: '`type` is text, number or boolean. `source` is api, mqtt, metric or rule.', type: string}
+        value: {description: '`value` is absent if it is unknown. MQTT and metric signals have one only while a rule reads them.'}
+      required: [name, type, source, default]
+      type: object
+    SignalRequest:
+      additionalProperties: false
+      description: A new value for a signal.
+      properties:
+        value: {description: '`value` has the signal''s type, or is a string that can be parsed as that type.'}
+      required: [value]
+      type: object
+    SignalSpec:
+      additionalProperties: false
+      description: A named value that an app's rules read. It comes from MQTT if Topic is set, from a service's metrics if Metric is set, and from the API otherwise.
+      properties:
+        default: {description: '`default` is a string, float64 or bool, and determines the signal''s type.'}
+        expires: {$ref: '#/components/schemas/Duration', description: '`expires` is the time without a message after which the signal returns to `default`; 0 means never.'}
+        field: {type: string}
+        metric: {type: string}
+        service: {description: '`metric` names a gauge of `service`, which is summed over its instances.', type: string}
+        topic: {description: '`topic` is an exact MQTT topic. `field` selects a field of a JSON payload, with dots between nested names.', type: string}
+      required: [default]
       type: object
     Silence:
       additionalProperties: false
@@ -3260,6 +3686,18 @@ components:
         revision: {type: integer}
         time: {format: date-time, type: string}
       required: [path, revision, time, bytes]
+      type: object
+    Source:
+      additionalProperties: false
+      description: The archive of a Git repository that the leader deploys an app from.
+      properties:
+        digest: {description: '`digest` identifies the app and files that were last deployed from the archive. The masters set it.', type: string}
+        every: {$ref: '#/components/schemas/Duration', description: '`every` is the interval between fetches.'}
+        path: {type: string}
+        secret: {description: '`secret` names the secret with the server''s credentials: a token, or USER:PASSWORD.', type: string}
+        trusted: {description: '`trusted` gives commits the rights of an administrator, instead of those of an operator limited to the app.', type: boolean}
+        url: {description: '`url` is the HTTPS address of a tar archive, and `path` is the directory in it that holds the Compose file.', type: string}
+      required: [url]
       type: object
     Status:
       additionalProperties: false
@@ -3624,6 +4062,7 @@ components:
       properties:
         h2c: {description: '`h2c` means that the service accepts only cleartext HTTP/2. gRPC requests always use it.', type: boolean}
         host: {description: '`host` is a lowercase hostname such as shop.example.org.', type: string}
+        path: {description: '`path` limits the route to requests at or below a path such as /api. The longest matching path of a host wins.', type: string}
         port: {description: '`port` is the container''s HTTP port.', type: integer}
         trusted_proxies: {description: '`trusted_proxies` is a comma-separated list of the addresses and networks whose X-Forwarded headers are trusted. It is a string so that Web stays comparable.', type: string}
       required: [host, port]
