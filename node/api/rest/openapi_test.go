@@ -180,6 +180,8 @@ func exchanges(t *testing.T) []exchange {
 		{"PUT", "/api/v1/apps/{app}", "/api/v1/apps/shop?dry_run=1&changes=config+conf", resttest.App, 200},
 		{"PUT", "/api/v1/apps/{app}", "/api/v1/apps/shop", resttest.App, 200},
 		{"GET", "/api/v1/apps/{app}/revisions", "/api/v1/apps/shop/revisions", "", 200},
+		{"GET", "/api/v1/apps/{app}/config", "/api/v1/apps/shop/config", "", 200},
+		{"GET", "/api/v1/apps/{app}/diff", "/api/v1/apps/shop/diff?from=1&to=1", "", 200},
 		{"POST", "/api/v1/apps/{app}/rollback", "/api/v1/apps/shop/rollback", `{"revision":1}`, 200},
 		{"POST", "/api/v1/apps/{app}/scale", "/api/v1/apps/shop/scale", `{"web":3}`, 200},
 		{"POST", "/api/v1/apps/{app}/restart", "/api/v1/apps/shop/restart", `{"services":["web"]}`, 200},

@@ -18,14 +18,21 @@ import (
 // service answers with what it is sent, and its address.
 func service(t *testing.T) netip.AddrPort {
 	t.Helper()
-	l, err := net.Listen("tcp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := netip.MustParseAddrPort(l.Addr().String())
-	u, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at))
-	if err != nil {
-		t.Fatal(err)
+	var l net.Listener
+	var u *net.UDPConn
+	var at netip.AddrPort
+	for try := 1; u == nil; try++ { // a free TCP port may be in use for UDP
+		var err error
+		if l, err = net.Listen("tcp4", "127.0.0.1:0"); err != nil {
+			t.Fatal(err)
+		}
+		at = netip.MustParseAddrPort(l.Addr().String())
+		if u, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at)); err != nil {
+			l.Close()
+			if try == 10 {
+				t.Fatal(err)
+			}
+		}
 	}
 	t.Cleanup(func() { l.Close(); u.Close() })
 	go func() {

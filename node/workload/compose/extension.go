@@ -24,7 +24,7 @@ func (s *service) extension() {
 	value := s.in.Extensions[extension]
 	keys, ok := value.(map[string]any)
 	if !ok && value != nil {
-		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, site, devices, metrics, logs, host, rules, copies and backup", extension)
+		s.fail("must be a mapping", "valid keys are exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, rules, copies and backup", extension)
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		s.setting(key, keys)
@@ -85,6 +85,21 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "egress":
 		err := assign(&s.out.Spec.Egress, value)
 		return s.must(err == nil, `must be a list, such as ["192.168.1.20:502", "internet:443"]`, key)
+	case "copies", "max_loss", "size", "history", "backup":
+		err := protect(&workload.Protection{}, key, value)
+		return s.must(err == nil, fmt.Sprint(err), key)
+	case "host", "path", "port", "certificate", "protocol", "trusted_proxies":
+		return s.webSetting(key, keys)
+	}
+	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, path, port, "+
+		"certificate, protocol, trusted_proxies, rules, autoscale, priority, egress, copies, max_loss, size, history or backup", key)
+}
+
+// webSetting is like setting, for the keys that describe a website.
+func (s *service) webSetting(key string, keys map[string]any) bool {
+	value := keys[key]
+	text, _ := value.(string)
+	switch key {
 	case "host":
 		if s.out.Web = s.web(text, keys["port"]); s.out.Web == nil {
 			return false
@@ -104,14 +119,8 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "protocol":
 		return s.must(text == "http" || text == "h2c", "must be http, or h2c for a service that supports only HTTP/2", key) &&
 			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
-	case "copies", "max_loss", "size", "history", "backup":
-		err := protect(&workload.Protection{}, key, value)
-		return s.must(err == nil, fmt.Sprint(err), key)
-	case "port", "trusted_proxies":
-		return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	}
-	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, site, devices, metrics, logs, host, path, port, certificate, protocol, trusted_proxies, "+
-		"rules, autoscale, priority, egress, copies, max_loss, size, history or backup", key)
+	return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 }
 
 // trustedProxies parses an address or network, or a list of them, into the service's Web.
