@@ -29,7 +29,8 @@ services:
         - {at: "0 8 * * *", do: grow, to: 3}
   api:
     image: api:1
-    gpus: all
+    gpus: [{device_ids: [all, "0:1", "1:1"]}]
+    devices: [nvidia.com/gpu=all]
     x-piccolo: {metrics: 9100, autoscale: {min: 2, max: 5, signal: queue, per_instance: 2.5}}
 secrets:
   login: {environment: TOKEN}

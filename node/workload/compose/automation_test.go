@@ -1,6 +1,7 @@
 package compose_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -82,4 +83,12 @@ volumes:
 	}
 	contains(t, texts(r.Warnings), "compose.yaml:22: services.dump.x-piccolo.rules.1: starts a container more often",
 		"compose.yaml:29: services.cloud.x-piccolo.rules.1: the tag latest", "add a healthcheck", "the labels of ofelia")
+}
+
+func TestCDINameIsNotCutAtAColon(t *testing.T) {
+	in := strings.NewReader(`{name: ai, services: {detect: {image: x, devices: ["nvidia.com/gpu=0:1"]}}}`)
+	_, err := compose.Load(t.Context(), compose.Options{Files: []string{"-"}, Stdin: in, Dir: t.TempDir()})
+	if err == nil || !strings.Contains(err.Error(), "a CDI device cannot have a target") {
+		t.Errorf("got %v", err)
+	}
 }

@@ -92,7 +92,7 @@ func describeSpec(service workload.Service, configs, secrets doc) doc {
 		"restart": s.Restart.Policy, "stop_signal": s.StopSignal, "stop_grace_period": unless(s.StopGrace, topology.Duration(defaultGrace)),
 		"devices": append(mapped(s.Devices, func(d workload.Device) any {
 			return doc{"source": d.Source, "target": d.Target, "permissions": unless(d.Permissions, "rwm")}
-		}), mapped(s.CDI, func(name string) any { return name })...),
+		}), mapped(s.CDI, describeCDI)...),
 	}
 	if host := s.SharesNetwork(); host != "" && dependencies[host] == nil { // service:NAME would add a dependency
 		d["network_mode"] = "container:" + host
@@ -103,6 +103,13 @@ func describeSpec(service workload.Service, configs, secrets doc) doc {
 	}
 	d["volumes"], d["tmpfs"] = mapped(s.Mounts[:short], describeMount), mapped(s.Mounts[short:], describeTmpfs)
 	return d
+}
+
+func describeCDI(name string) any {
+	if strings.Contains(name, ":") { // the short syntax would split it
+		return doc{"source": name, "target": name}
+	}
+	return name
 }
 
 func describePort(p workload.PublishedPort) any {

@@ -274,6 +274,9 @@ func (s *service) devices() {
 	}
 	for _, in := range s.in.Devices {
 		if strings.Contains(in.Source, "=") && !strings.HasPrefix(in.Source, "/") {
+			if in.Target != "" && in.Target != in.Source { // the short syntax splits gpu=0:1, and gpu=0 is another device
+				s.fail("a CDI device cannot have a target", "if its name contains a colon, write {source: NAME, target: NAME}", "devices", "~"+in.Source)
+			}
 			s.out.Spec.CDI = append(s.out.Spec.CDI, in.Source)
 			continue
 		}
@@ -284,6 +287,8 @@ func (s *service) devices() {
 		}
 		s.out.Spec.Devices = append(s.out.Spec.Devices, out)
 	}
+	slices.Sort(s.out.Spec.CDI)
+	s.out.Spec.CDI = slices.Compact(s.out.Spec.CDI) // gpus and devices may name the same one
 }
 
 // gpus converts requests for NVIDIA GPUs to CDI names.
