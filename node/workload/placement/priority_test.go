@@ -202,7 +202,10 @@ func TestUnbalanced(t *testing.T) {
 	s := newSim(board(1, 1024))
 	job := func(s *workload.Service) { s.Spec.Restart.Policy = workload.RestartNo }
 	s.deploy(app("web", service("front", "v1", 2), service("alone", "v1", 1), service("db", "v1", 2, data("db")),
-		service("first", "v1", 2, order(workload.OrderStopFirst)), service("job", "v1", 2, job)))
+		service("first", "v1", 2, order(workload.OrderStopFirst)), service("job", "v1", 2, job),
+		service("anonymous", "v1", 2, func(s *workload.Service) {
+			s.Spec.Mounts = []workload.Mount{{Type: workload.MountVolume, Target: "/data"}}
+		})))
 	s.turns(15)
 	list := func(all bool) string {
 		services, rollingOut := s.situation().Unbalanced(all)

@@ -40,6 +40,7 @@ func (s Situation) Unbalanced(all bool) (services, rollingOut []string) {
 // restartsUnnoticed reports whether all instances of the service are serving, and would be until their replacements are.
 func (s *service) restartsUnnoticed() bool {
 	steady := func(it *item) bool { return it.serves() && it.status.State.Runs() && it.Gate == "" }
-	return !s.stopsFirst(&s.def) && len(s.bonded) == 0 &&
+	volume := func(m workload.Mount) bool { return m.Type == workload.MountVolume } // a restart deletes an anonymous one
+	return !s.stopsFirst(&s.def) && len(s.bonded) == 0 && !slices.ContainsFunc(s.def.Spec.Mounts, volume) &&
 		!slices.ContainsFunc(s.wanted, func(sl *slot) bool { return len(sl.live()) != 1 || !steady(sl.live()[0]) })
 }

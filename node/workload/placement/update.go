@@ -162,7 +162,7 @@ func (s *service) stopsEverywhere() bool {
 // collidesWithItself reports whether two instances of s would conflict on one node.
 func collidesWithItself(s *workload.Service) bool {
 	spec := s.Spec
-	return spec.NetworkMode == "host" || spec.SharesNetwork() != "" || len(spec.Devices) > 0 ||
+	return spec.NetworkMode == "host" || spec.SharesNetwork() != "" || len(spec.Devices)+len(spec.CDI) > 0 ||
 		slices.ContainsFunc(spec.Ports, func(p workload.PublishedPort) bool { return p.HostPort > 0 && (p.OwnNode || !spec.OnCluster()) }) ||
 		slices.ContainsFunc(spec.Networks, func(n workload.NetworkUse) bool {
 			return n.IPv4Address != "" || n.IPv6Address != "" || n.MACAddress != ""
