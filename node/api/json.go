@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/json"
 	"reflect"
+	"strings"
 )
 
 // JSON encodes v in the API's canonical form, in which arrays and maps are never null. It does not modify v, so
@@ -35,7 +36,10 @@ func fill(v reflect.Value) {
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if v.Type().Field(i).IsExported() {
+			// omitzero on a slice keeps nil apart from empty, as for an egress list, where empty denies everything.
+			f := v.Type().Field(i)
+			absent := f.Type.Kind() == reflect.Slice && v.Field(i).IsNil() && strings.HasSuffix(f.Tag.Get("json"), ",omitzero")
+			if f.IsExported() && !absent {
 				fill(v.Field(i))
 			}
 		}

@@ -52,3 +52,15 @@ func TestJSONOnlyReads(t *testing.T) {
 		t.Errorf("it was written to: %#v, %#v", shared, shared.Pointer)
 	}
 }
+
+// A client that reads an app and deploys it again must not turn "no restriction" into "deny all", or the reverse.
+func TestJSONKeepsNilEgress(t *testing.T) {
+	for _, egress := range [][]string{nil, {}} {
+		spec := workload.ContainerSpec{Egress: egress}
+		data, err := api.JSON(spec)
+		var back workload.ContainerSpec
+		if err != nil || json.Unmarshal(data, &back) != nil || back.Hash() != spec.Hash() {
+			t.Errorf("egress %#v is encoded as %s (%v)", egress, data, err)
+		}
+	}
+}
