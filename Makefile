@@ -39,7 +39,7 @@ tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
 only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
 	$(shell dirname $(tagged) | sort -ru)
 
-.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-lab test-long lint lint-tools bench chaos chaos-data release proto clean
+.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-lab test-long lint lint-tools bench bench-peers chaos chaos-data release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -106,6 +106,10 @@ bin/staticcheck-%:
 bench: build ## Measure the performance targets, or the groups in ONLY; prints a table and writes bench.json (root)
 	scripts/deps lab rootfs
 	go run ./scripts/bench -binary bin/piccolo -json bench.json -only '$(ONLY)'
+
+bench-peers: build ## Compare Piccolo with Swarm, and with Nomad if it is on the PATH; writes bin/peers.json (root)
+	scripts/deps lab rootfs peers
+	go run ./scripts/bench peers -binary bin/piccolo -json bin/peers.json -only '$(ONLY)'
 
 chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab

@@ -115,7 +115,7 @@ type reading struct {
 // read takes the figures after everything written so far has reached the
 // disk.
 func (b *board) read() (r reading, err error) {
-	if err := b.sync(); err != nil {
+	if r.written, err = b.written(); err != nil {
 		return r, err
 	}
 	if r.pid, err = b.mustDaemon(); err != nil {
@@ -140,23 +140,31 @@ func (b *board) read() (r reading, err error) {
 		return r, err
 	}
 	r.received, r.sent = received, sent
+	return r, nil
+}
+
+// written syncs the board's disks and returns the bytes written to them so far.
+func (b *board) written() (bytes uint64, err error) {
+	if err := b.sync(); err != nil {
+		return 0, err
+	}
 	for _, disk := range b.disks {
 		text, err := os.ReadFile(disk)
 		if err != nil {
-			return r, err
+			return 0, err
 		}
 		fields := strings.Fields(string(text))
 		if len(fields) < 7 {
-			return r, fmt.Errorf("read %s: too few fields", disk)
+			return 0, fmt.Errorf("read %s: too few fields", disk)
 		}
 		// In sectors, of 512 bytes whatever the disk's own are.
 		sectors, err := strconv.ParseUint(fields[6], 10, 64)
 		if err != nil {
-			return r, err
+			return 0, err
 		}
-		r.written += sectors * 512
+		bytes += sectors * 512
 	}
-	return r, nil
+	return bytes, nil
 }
 
 // sync writes out what the file systems of the board's disks still hold back.

@@ -37,6 +37,24 @@ func TestBench(t *testing.T) {
 	}
 }
 
+// TestPeers runs every trial once, on Nomad too if it is installed.
+func TestPeers(t *testing.T) {
+	var talk bytes.Buffer
+	binary := cmp.Or(os.Getenv("PICCOLO_BIN"), "../../bin/piccolo")
+	p, err := parsePeers([]string{"-binary", binary, "-runs", "1", "-settle", "0s", "-window", "1s"}, &talk)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := runPeers(t.Context(), p, &talk); err != nil {
+		t.Fatalf("%v\n%s", err, talk.String())
+	}
+	for _, row := range p.report.Compared {
+		if own := row.Results["Piccolo"]; own == nil || len(own.Samples) == 0 {
+			t.Errorf("%s: no samples", row.Name)
+		}
+	}
+}
+
 func checkFile(t *testing.T, path string) {
 	t.Helper()
 	text, err := os.ReadFile(path)

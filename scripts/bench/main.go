@@ -47,7 +47,7 @@ var errNotMeasured = errors.New("not everything could be measured")
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	o, err := parse(os.Args[1:], os.Stderr)
+	measure, err := subcommand(os.Args[1:])
 	if err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return
@@ -55,10 +55,20 @@ func main() {
 		fmt.Fprintf(os.Stderr, "bench: %v\n", err)
 		os.Exit(2)
 	}
-	if err := run(ctx, o, os.Stdout, os.Stderr); err != nil {
+	if err := measure(ctx); err != nil {
 		fmt.Fprintf(os.Stderr, "bench: %v\n", err)
 		os.Exit(1)
 	}
+}
+
+// subcommand parses the arguments and returns the measurement that they select.
+func subcommand(args []string) (func(context.Context) error, error) {
+	if len(args) > 0 && args[0] == "peers" {
+		p, err := parsePeers(args[1:], os.Stderr)
+		return func(ctx context.Context) error { return runPeers(ctx, p, os.Stdout) }, err
+	}
+	o, err := parse(args, os.Stderr)
+	return func(ctx context.Context) error { return run(ctx, o, os.Stdout, os.Stderr) }, err
 }
 
 func parse(args []string, talk io.Writer) (options, error) {
@@ -127,6 +137,11 @@ func (o *options) finish(only, nodes, instances string) error {
 	case o.settle < 0, o.window < time.Second, o.rest < time.Second, o.disturb < time.Second:
 		return errors.New("-window, -rest and -disturb must be at least 1s, and -settle must not be negative")
 	}
+	return o.locate()
+}
+
+// locate finds the binary and the lab's script.
+func (o *options) locate() (err error) {
 	if o.binary, err = filepath.Abs(o.binary); err != nil {
 		return fmt.Errorf("-binary: %w", err)
 	}
@@ -157,17 +172,22 @@ func run(ctx context.Context, o options, answer, talk io.Writer) error {
 	}
 	r := &report{Machine: machineFacts(ctx, o), Began: time.Now(), LoadBegin: lab.LoadAverage()}
 	s := &session{opts: o, report: r, talk: talk}
-	failed := s.all(ctx)
+	s.all(ctx)
+	return r.finish(ctx, o.json, answer)
+}
+
+// finish prints the report and saves it as JSON, unless path is empty.
+func (r *report) finish(ctx context.Context, path string, answer io.Writer) error {
 	r.LoadEnd, r.Seconds = lab.LoadAverage(), time.Since(r.Began).Seconds()
 	fmt.Fprintln(answer, r.text())
-	if err := r.write(o.json); err != nil {
+	if err := r.write(path); err != nil {
 		return err
 	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("%w: interrupted", errNotMeasured)
 	}
-	if failed > 0 {
-		return fmt.Errorf("%w: %d groups failed, see above", errNotMeasured, failed)
+	if len(r.Failures) > 0 {
+		return fmt.Errorf("%w: %d failures, see above", errNotMeasured, len(r.Failures))
 	}
 	return nil
 }

@@ -5,9 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,8 +26,11 @@ type report struct {
 	Seconds   float64    `json:"seconds"`
 	LoadBegin [3]float64 `json:"load_begin"`
 	LoadEnd   [3]float64 `json:"load_end"`
-	Figures   []*figure  `json:"figures"`
-	Failures  []string   `json:"failures,omitempty"`
+	Figures   []*figure  `json:"figures,omitempty"`
+	// Compared and Versions, which is keyed by system, are the results of `bench peers`.
+	Compared []*comparedRow    `json:"compared,omitempty"`
+	Versions map[string]string `json:"versions,omitempty"`
+	Failures []string          `json:"failures,omitempty"`
 }
 
 // machine is where and what was measured.
@@ -104,6 +109,9 @@ func (r *report) facts() []string {
 		fmt.Sprintf("%s, for %.0f minutes; load %.1f at the start, %.1f at the end",
 			r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Seconds/60, r.LoadBegin[0], r.LoadEnd[0]),
 	}
+	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
+		lines = append(lines, name+" boards: "+r.Versions[name])
+	}
 	for _, f := range r.Failures {
 		first, _, _ := strings.Cut(f, "\n")
 		lines = append(lines, "not measured: "+first)
@@ -114,6 +122,9 @@ func (r *report) facts() []string {
 // text is the page for a terminal.
 func (r *report) text() string {
 	t := r.table()
+	if r.Compared != nil {
+		t = comparedTable(r.Compared)
+	}
 	t.SetStyle(table.StyleLight)
 	t.Style().Format.Header = text.FormatDefault
 	return t.Render() + "\n" + strings.Join(r.facts(), "\n")

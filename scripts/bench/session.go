@@ -121,11 +121,9 @@ func (s *session) say(format string, args ...any) {
 	fmt.Fprintf(s.talk, "%s bench: "+format+"\n", append([]any{time.Now().Format(time.TimeOnly)}, args...)...)
 }
 
-// all measures every group in clusters of every size and returns how many
-// failed. A group that fails does not keep the others from running.
-func (s *session) all(ctx context.Context) (failed int) {
+// all measures every group in clusters of every size. A group that fails does not keep the others from running.
+func (s *session) all(ctx context.Context) {
 	fail := func(name string, err error) {
-		failed++
 		s.say("%s: %v", name, err)
 		s.report.Failures = append(s.report.Failures, name+": "+err.Error())
 	}
@@ -143,7 +141,6 @@ func (s *session) all(ctx context.Context) (failed int) {
 			fail(fmt.Sprintf("cluster of %s", p.shape), err)
 		}
 	}
-	return failed
 }
 
 // place is a cluster and what is measured in it.

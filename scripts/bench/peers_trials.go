@@ -1,0 +1,442 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/scripts/lab"
+)
+
+// trial measures one or more rows of the comparison.
+type trial struct {
+	name string
+	// runs is the default number of samples.
+	runs int
+	// except lists the systems that lack the feature.
+	except  []string
+	run     func(c *testbed, ctx context.Context, m []metric, runs int) error
+	metrics []metric
+}
+
+// trials are in the order in which they run. The idle cluster comes first, and the last two add boards.
+func trials() []trial {
+	seconds := func(name string) []metric { return []metric{{Name: name, Unit: "s"}} }
+	requests := func(name string) []metric {
+		return []metric{{Name: name + ": requests", Unit: "a second", Higher: true}, {Name: name + ": p99", Unit: "s"}}
+	}
+	return []trial{
+		{"idle", 1, nil, (*testbed).idle, []metric{
+			{Name: "idle master: CPU of one core", Unit: "%"},
+			{Name: "idle master: written after a deploy settles", Unit: "KB"},
+			{Name: "idle sub, 1 container: memory", Unit: "MB"},
+			{Name: "idle sub, 10 containers: memory", Unit: "MB"},
+		}},
+		{"deploy", 7, nil, (*testbed).deploys, seconds("deploy → the app answers")},
+		{"kill", 3, nil, (*testbed).kills, seconds("container killed → it answers")},
+		{"cable", 3, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
+		{"health", 1, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
+		{"port", 3, nil, (*testbed).port, requests("published port")},
+		{"website", 3, []string{"Swarm", "Nomad"}, (*testbed).website, requests("website by name")},
+		{"cold", 1, nil, (*testbed).coldStarts, seconds("power on → 30 containers run on 3 boards")},
+		{"image", 1, nil, (*testbed).images, seconds("deploy of a 150 MB image → it runs on 5 boards")},
+		{"join", 4, nil, (*testbed).joining, seconds("join → ready")},
+	}
+}
+
+// pinned returns a service with replicas on one board.
+func pinned(name string, b *board, replicas, port int) peerService {
+	return peerService{name: name, image: plainImage, replicas: replicas, operator: "==", board: b.Name, port: port}
+}
+
+// hasReferences reports whether the trials also measure nginx and plain Podman in this cluster.
+func (c *testbed) hasReferences() bool { return c.system.engine() == "podman" }
+
+// observe returns a board's CPU use in percent of one core, and the KB that it writes, during a window.
+func (c *testbed) observe(ctx context.Context, b *board, window time.Duration) (cpu, kb float64, err error) {
+	before, err1 := b.written()
+	began := time.Now()
+	from, err2 := c.cpu(b)
+	err3 := lab.Sleep(ctx, window)
+	to, err4 := c.cpu(b)
+	cpu = 100 * float64(to-from) / float64(time.Since(began))
+	after, err5 := b.written()
+	return cpu, float64(after-before) / 1000, errors.Join(err1, err2, err3, err4, err5)
+}
+
+func (c *testbed) idle(ctx context.Context, m []metric, runs int) error {
+	if _, err := c.deploy(ctx, c.running(11), pinned("one", c.boards[1], 1, 8000), pinned("ten", c.boards[2], 10, 0)); err != nil {
+		return err
+	}
+	if err := lab.Sleep(ctx, c.opts.settle); err != nil {
+		return err
+	}
+	for range runs {
+		cpu, kb, err := c.observe(ctx, c.boards[0], c.opts.window)
+		if err != nil {
+			return err
+		}
+		c.record(m[0], cpu)
+		c.record(m[1], kb)
+		for i, b := range c.boards[1:3] {
+			mb, err := b.resident()
+			if err != nil {
+				return err
+			}
+			c.record(m[2+i], mb-c.bare[b])
+		}
+	}
+	return nil
+}
+
+func (c *testbed) health(ctx context.Context, m []metric, runs int) error {
+	s := pinned("checked", c.boards[1], 20, 0)
+	s.image = checkedImage
+	if _, err := c.deploy(ctx, c.running(20), s); err != nil {
+		return err
+	}
+	if err := lab.Sleep(ctx, c.opts.settle); err != nil {
+		return err
+	}
+	for range runs {
+		cpu, _, err := c.observe(ctx, c.boards[1], c.opts.window/3)
+		if err != nil {
+			return err
+		}
+		c.record(m[0], cpu)
+	}
+	return nil
+}
+
+func (c *testbed) deploys(ctx context.Context, m []metric, runs int) error {
+	b := c.boards[1]
+	for i := range runs {
+		took, err := c.deploy(ctx, c.answer(b, 8100+i), pinned(fmt.Sprint("deploy", i), b, 1, 8100+i))
+		if err = errors.Join(err, pause(ctx)); err != nil {
+			return err
+		}
+		c.record(m[0], took.Seconds())
+		if !c.hasReferences() {
+			continue
+		}
+		took, err = c.timed(ctx, b, "podman run --detach --name plain --publish 8099:8080 "+plainImage+" web", c.answer(b, 8099))
+		if err != nil {
+			return err
+		}
+		c.recordAs("podman run", m[0], took.Seconds())
+		if _, err := c.sh(ctx, b, "podman rm --force plain"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// kills kills each of several containers once, so that no system backs off. The waits for slow restarts overlap.
+func (c *testbed) kills(ctx context.Context, m []metric, runs int) error {
+	const apart = 1500 * time.Millisecond
+	b := c.boards[1]
+	var victims []string
+	for i := range runs {
+		if _, err := c.deploy(ctx, c.answer(b, 8200+i), pinned(fmt.Sprint("kill", i), b, 1, 8200+i)); err != nil {
+			return err
+		}
+		servers, _ := b.processes()
+		servers = slices.DeleteFunc(servers, func(dir string) bool { return slices.Contains(victims, dir) })
+		if len(servers) != 1 {
+			return fmt.Errorf("found %d new containers instead of one", len(servers))
+		}
+		victims = append(victims, servers[0])
+	}
+	took := make([]time.Duration, runs)
+	g, ctx := errgroup.WithContext(ctx)
+	for i, victim := range victims {
+		g.Go(func() error {
+			if err := lab.Sleep(ctx, c.opts.settle+time.Duration(i)*apart); err != nil {
+				return err
+			}
+			dir, err := os.Open(victim)
+			if err != nil {
+				return err
+			}
+			began := time.Now()
+			if err := errors.Join(unix.PidfdSendSignal(int(dir.Fd()), unix.SIGKILL, nil, 0), dir.Close()); err != nil {
+				return err
+			}
+			if err := lab.Sleep(ctx, probeInterval); err != nil { // the process has yet to die
+				return err
+			}
+			seen, err := c.answer(b, 8200+i)(ctx)
+			took[i] = seen.Sub(began)
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	for _, d := range took {
+		c.record(m[0], d.Seconds())
+	}
+	return nil
+}
+
+func (c *testbed) unplugs(ctx context.Context, m []metric, runs int) error {
+	const port = 8300
+	s := peerService{name: "cable", image: plainImage, replicas: 1, operator: "!=", board: c.boards[0].Name, port: port}
+	if _, err := c.deploy(ctx, c.running(1), s); err != nil {
+		return err
+	}
+	for rest := c.opts.settle; runs > 0; runs, rest = runs-1, recoveryTime {
+		if err := errors.Join(lab.Sleep(ctx, rest), pause(ctx)); err != nil {
+			return err
+		}
+		from, to := c.boards[1], c.boards[2]
+		if servers, _ := from.processes(); len(servers) == 0 {
+			from, to = to, from
+		}
+		began := time.Now()
+		if err := c.cables.set(from.Name, "down"); err != nil {
+			return err
+		}
+		// Until the cable is out, Piccolo forwards the port to the old replica.
+		if err := lab.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return err
+		}
+		seen, err := c.answer(to, port)(ctx)
+		if err = errors.Join(err, c.cables.set(from.Name, "up")); err != nil {
+			return err
+		}
+		if servers, _ := to.processes(); len(servers) == 0 {
+			return fmt.Errorf("%s answers, but runs no replica", to.Name)
+		}
+		c.record(m[0], seen.Sub(began).Seconds())
+		if _, err := c.ready(from)(ctx); err != nil {
+			return err
+		}
+		if _, err := c.running(1)(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nginxSetup takes the address of a published port, and proxies port 8088 to it with the headers that Piccolo sets.
+const nginxSetup = `cat >/etc/nginx/nginx.conf <<'END'
+worker_processes auto;
+pid /run/nginx.pid;
+events {}
+http {
+  access_log off;
+  upstream web { server %s:%d; keepalive 64; }
+  server {
+    listen 8088;
+    location / {
+      proxy_pass http://web;
+      proxy_http_version 1.1;
+      proxy_set_header Connection "";
+      proxy_set_header Host $host;
+      proxy_set_header X-Real-IP $remote_addr;
+      proxy_set_header X-Forwarded-For $remote_addr;
+      proxy_set_header X-Forwarded-Proto $scheme;
+      proxy_set_header X-Forwarded-Host $host;
+    }
+  }
+}
+END
+systemctl start nginx`
+
+func (c *testbed) port(ctx context.Context, m []metric, runs int) error {
+	return c.traffic(ctx, m, runs, pinned("port", c.boards[1], 1, 8400), 8400)
+}
+
+func (c *testbed) website(ctx context.Context, m []metric, runs int) error {
+	s := pinned("site", c.boards[1], 1, 8401)
+	s.host = c.boards[1].Name + ".example.org"
+	return c.traffic(ctx, m, runs, s, 80)
+}
+
+// traffic loads a port of the board that runs the service, in turns with nginx on the same board.
+func (c *testbed) traffic(ctx context.Context, m []metric, runs int, s peerService, port int) error {
+	b := c.boards[1]
+	if _, err := c.deploy(ctx, c.answer(b, s.port), s); err != nil {
+		return err
+	}
+	ports := map[string]int{c.system.String(): port}
+	if c.hasReferences() {
+		ports["nginx"] = 8088
+		if _, err := c.sh(ctx, b, fmt.Sprintf(nginxSetup, b.Address, s.port)); err != nil {
+			return err
+		}
+	}
+	if err := lab.Sleep(ctx, time.Second); err != nil { // the rest of the deploy
+		return err
+	}
+	for range runs {
+		for who, port := range ports {
+			out, err := c.lab.Run(ctx, nil, "exec", "switch", "--",
+				"wrk", "--latency", "-t1", "-c32", "-d2s", "-H", "Host: "+b.Name+".example.org", b.url(port))
+			if err != nil {
+				return err
+			}
+			rate, p99, err := parseWrk(out)
+			if err != nil {
+				return fmt.Errorf("load on %s: %w", who, err)
+			}
+			c.recordAs(who, m[0], rate)
+			c.recordAs(who, m[1], p99.Seconds())
+		}
+	}
+	_, err := c.sh(ctx, b, "systemctl stop nginx")
+	return err
+}
+
+func parseWrk(out string) (rate float64, p99 time.Duration, err error) {
+	found := regexp.MustCompile(`(?s)\s99%\s+(\S+).*Requests/sec:\s+(\S+)`).FindStringSubmatch(out)
+	if found == nil || strings.Contains(out, "Non-2xx") || strings.Contains(out, "Socket errors") {
+		return 0, 0, fmt.Errorf("requests failed:\n%s", out)
+	}
+	p99, err1 := time.ParseDuration(found[1])
+	rate, err2 := strconv.ParseFloat(found[2], 64)
+	return rate, p99, errors.Join(err1, err2)
+}
+
+func (c *testbed) coldStarts(ctx context.Context, m []metric, runs int) error {
+	var services []peerService
+	for _, b := range c.boards {
+		services = append(services, pinned("cold-"+b.Name, b, 10, 0))
+	}
+	if _, err := c.deploy(ctx, c.running(30), services...); err != nil {
+		return err
+	}
+	for range runs {
+		if err := lab.Sleep(ctx, c.opts.settle/2); err != nil {
+			return err
+		}
+		// The boards stop together, so that no system reacts to the loss of one.
+		if err := c.each(ctx, func(_ context.Context, b *board) error { return b.sync() }); err != nil {
+			return err
+		}
+		if err := c.each(ctx, func(ctx context.Context, b *board) error { return c.lab.Do(ctx, "freeze", b.Name, "all") }); err != nil {
+			return err
+		}
+		if err := c.each(ctx, func(ctx context.Context, b *board) error { return c.lab.Do(ctx, "power-cut", b.Name) }); err != nil {
+			return err
+		}
+		began := time.Now()
+		for _, b := range c.boards {
+			if err := errors.Join(c.lab.Do(ctx, "start", b.Name), b.find()); err != nil {
+				return err
+			}
+		}
+		seen, err := c.running(30)(ctx)
+		if err != nil {
+			return err
+		}
+		c.record(m[0], seen.Sub(began).Seconds())
+		for _, b := range c.boards {
+			if _, err := c.ready(b)(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// each calls do for all boards at once.
+func (c *testbed) each(ctx context.Context, do func(context.Context, *board) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, b := range c.boards {
+		g.Go(func() error { return do(ctx, b) })
+	}
+	return g.Wait()
+}
+
+// buildImage takes an image name and a command that uploads the image. No board keeps the new layer of random data.
+const buildImage = `podman load --quiet --input /root/images.tar
+mkdir -p /root/big
+cd /root/big
+head -c 150000000 /dev/urandom >data
+printf 'FROM ` + plainImage + `\nCOPY data /\n' >Containerfile
+podman build --quiet --layers=false --format docker --tag %[1]s .
+%[2]s %[1]s
+podman rmi %[1]s
+rm data`
+
+// images times a deploy whose image is only in the cluster (Piccolo) or only in a registry (the others).
+func (c *testbed) images(ctx context.Context, m []metric, runs int) error {
+	if err := c.grow(ctx, 5); err != nil {
+		return err
+	}
+	config := filepath.Join(c.lab.Dir(), "registry.yml")
+	settings := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n",
+		filepath.Join(c.lab.Dir(), "registry"), registryAddress)
+	if err := os.WriteFile(config, []byte(settings), 0o600); err != nil {
+		return err
+	}
+	if err := c.lab.Do(ctx, "exec", "-d", "switch", "--", "docker-registry", "serve", config); err != nil {
+		return err
+	}
+	publish := func(image, command string) error {
+		_, err := c.sh(ctx, c.boards[0], fmt.Sprintf(buildImage, image, command))
+		return errors.Join(err, c.each(ctx, func(_ context.Context, b *board) error { return b.sync() }))
+	}
+	for i := range runs {
+		pulled := fmt.Sprintf("%s/big:%d", registryAddress, i)
+		if err := publish(pulled, "podman push --quiet"); err != nil {
+			return err
+		}
+		s := peerService{name: fmt.Sprint("big", i), image: pulled}
+		if c.hasReferences() {
+			if err := c.pullEverywhere(ctx, m[0], pulled); err != nil {
+				return err
+			}
+			s.image = fmt.Sprint("localhost/big:", i)
+			if err := publish(s.image, "piccolo image push"); err != nil {
+				return err
+			}
+		}
+		took, err := c.deploy(ctx, c.running(5), s)
+		if err != nil {
+			return err
+		}
+		c.record(m[0], took.Seconds())
+		if err := c.clear(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pullEverywhere times `podman run` of a registry's image on all boards at once.
+func (c *testbed) pullEverywhere(ctx context.Context, m metric, image string) error {
+	everywhere := func(script string) error {
+		return c.each(ctx, func(ctx context.Context, b *board) error {
+			_, err := c.sh(ctx, b, script)
+			return err
+		})
+	}
+	began := time.Now()
+	if err := everywhere("podman run --quiet --detach " + image + " web"); err != nil {
+		return err
+	}
+	c.recordAs("podman run, registry", m, time.Since(began).Seconds())
+	return everywhere("podman rmi --force " + image)
+}
+
+// joining reports the joins that built the cluster, and adds boards if these are too few.
+func (c *testbed) joining(ctx context.Context, m []metric, runs int) error {
+	err := c.grow(ctx, runs+1)
+	for _, took := range c.joins {
+		c.record(m[0], took.Seconds())
+	}
+	return err
+}
