@@ -42,7 +42,7 @@ func trials() []trial {
 			{Name: "idle sub, 1 container: memory", Unit: "MB"},
 			{Name: "idle sub, 10 containers: memory", Unit: "MB"},
 		}},
-		{"deploy", 7, nil, (*testbed).deploys, seconds("deploy → the app answers")},
+		{"deploy", 5, nil, (*testbed).deploys, seconds("deploy → the app answers")},
 		{"kill", 3, nil, (*testbed).kills, seconds("container killed → it answers")},
 		{"cable", 3, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
 		{"health", 1, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
@@ -61,6 +61,14 @@ func pinned(name string, b *board, replicas, port int) peerService {
 
 // hasReferences reports whether the trials also measure nginx and plain Podman in this cluster.
 func (c *testbed) hasReferences() bool { return c.system.engine() == "podman" }
+
+// gap is the time between two samples. Podman's service must have exited, as it has on an idle node.
+func (c *testbed) gap() time.Duration {
+	if c.system.engine() == "podman" {
+		return 7 * time.Second
+	}
+	return 1500 * time.Millisecond
+}
 
 // observe returns a board's CPU use in percent of one core, and the KB that it writes, during a window.
 func (c *testbed) observe(ctx context.Context, b *board, window time.Duration) (cpu, kb float64, err error) {
@@ -121,6 +129,9 @@ func (c *testbed) health(ctx context.Context, m []metric, runs int) error {
 func (c *testbed) deploys(ctx context.Context, m []metric, runs int) error {
 	b := c.boards[1]
 	for i := range runs {
+		if err := lab.Sleep(ctx, c.gap()); err != nil {
+			return err
+		}
 		took, err := c.deploy(ctx, c.answer(b, 8100+i), pinned(fmt.Sprint("deploy", i), b, 1, 8100+i))
 		if err = errors.Join(err, pause(ctx)); err != nil {
 			return err
@@ -129,12 +140,15 @@ func (c *testbed) deploys(ctx context.Context, m []metric, runs int) error {
 		if !c.hasReferences() {
 			continue
 		}
-		took, err = c.timed(ctx, b, "podman run --detach --name plain --publish 8099:8080 "+plainImage+" web", c.answer(b, 8099))
+		if _, err := c.sh(ctx, b, "podman network create plain"); err != nil { // with DNS, like an app's network
+			return err
+		}
+		took, err = c.timed(ctx, b, "podman run --detach --network plain --publish 8099:8080 "+plainImage+" web", c.answer(b, 8099))
 		if err != nil {
 			return err
 		}
 		c.recordAs("podman run", m[0], took.Seconds())
-		if _, err := c.sh(ctx, b, "podman rm --force plain"); err != nil {
+		if _, err := c.sh(ctx, b, "podman network rm --force plain"); err != nil {
 			return err
 		}
 	}
@@ -143,7 +157,6 @@ func (c *testbed) deploys(ctx context.Context, m []metric, runs int) error {
 
 // kills kills each of several containers once, so that no system backs off. The waits for slow restarts overlap.
 func (c *testbed) kills(ctx context.Context, m []metric, runs int) error {
-	const apart = 1500 * time.Millisecond
 	b := c.boards[1]
 	var victims []string
 	for i := range runs {
@@ -161,7 +174,7 @@ func (c *testbed) kills(ctx context.Context, m []metric, runs int) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for i, victim := range victims {
 		g.Go(func() error {
-			if err := lab.Sleep(ctx, c.opts.settle+time.Duration(i)*apart); err != nil {
+			if err := lab.Sleep(ctx, c.opts.settle+time.Duration(i)*c.gap()); err != nil {
 				return err
 			}
 			dir, err := os.Open(victim)
@@ -190,8 +203,7 @@ func (c *testbed) kills(ctx context.Context, m []metric, runs int) error {
 }
 
 func (c *testbed) unplugs(ctx context.Context, m []metric, runs int) error {
-	const port = 8300
-	s := peerService{name: "cable", image: plainImage, replicas: 1, operator: "!=", board: c.boards[0].Name, port: port}
+	s := peerService{name: "cable", image: plainImage, replicas: 1, operator: "!=", board: c.boards[0].Name, port: 8300}
 	if _, err := c.deploy(ctx, c.running(1), s); err != nil {
 		return err
 	}
@@ -211,7 +223,7 @@ func (c *testbed) unplugs(ctx context.Context, m []metric, runs int) error {
 		if err := lab.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return err
 		}
-		seen, err := c.answer(to, port)(ctx)
+		seen, err := c.answer(to, s.port)(ctx)
 		if err = errors.Join(err, c.cables.set(from.Name, "up")); err != nil {
 			return err
 		}
