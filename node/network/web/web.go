@@ -303,8 +303,12 @@ const (
 	// idleConnTimeout is shorter than the idle timeout of common servers. A request is lost if the server closes the
 	// connection just as it is sent.
 	idleConnTimeout = 3 * time.Second
-	maxIdleConns    = 16
-	copyBytes       = 32 << 10
+	// maxIdleConns applies to each service. With more concurrent requests than this, some need a new connection.
+	maxIdleConns = 64
+	copyBytes    = 32 << 10
+	// flushDelay lets the headers and body of a short response share one write. It applies only to responses of known
+	// length: streams are flushed immediately.
+	flushDelay = 10 * time.Millisecond
 )
 
 // target is the context key for a request value.
@@ -340,7 +344,7 @@ func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
 		},
 		Transport:      newTransport(),
 		ModifyResponse: grpcStatusAsTrailer,
-		FlushInterval:  -1, // flush immediately, for event streams
+		FlushInterval:  flushDelay,
 		BufferPool:     &buffers{},
 		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
