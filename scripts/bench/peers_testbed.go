@@ -38,6 +38,8 @@ type testbed struct {
 	lab    *lab.Cluster
 	cables *cables
 	boards []*board
+	// created is when the first board became the master.
+	created time.Time
 	// bare is each board's memory before the system was installed, in MB.
 	bare map[*board]float64
 	// joins holds the duration of every join so far.
@@ -80,7 +82,7 @@ func (c *testbed) grow(ctx context.Context, n int) error {
 			if err != nil {
 				return err
 			}
-			c.report.Versions[c.system.String()] = version
+			c.report.Versions[c.system.String()], c.created = version, time.Now()
 			if _, err := c.ready(b)(ctx); err != nil {
 				return err
 			}
@@ -179,13 +181,13 @@ func (c *testbed) timed(ctx context.Context, b *board, script string, wait miles
 	return seen.Sub(time.Unix(0, began)), err
 }
 
-// when returns the milestone at which check first succeeds. A slow check does not delay the next one.
-func when(what string, every time.Duration, check func(context.Context) (bool, error)) milestone {
+// when returns the milestone at which check first succeeds. Up to limit checks run at a time.
+func when(what string, every time.Duration, limit int, check func(context.Context) (bool, error)) milestone {
 	return func(ctx context.Context) (time.Time, error) {
 		ctx, cancel := context.WithTimeout(ctx, peerLimit)
 		defer cancel()
 		var checks errgroup.Group
-		checks.SetLimit(100)
+		checks.SetLimit(limit)
 		var first sync.Once
 		var seen time.Time
 		for tick := time.Tick(every); ctx.Err() == nil; <-tick {
@@ -207,18 +209,18 @@ func when(what string, every time.Duration, check func(context.Context) (bool, e
 
 // ready is reached when the master reports a node as ready.
 func (c *testbed) ready(b *board) milestone {
-	return when(b.Name+" is ready", probeInterval, func(ctx context.Context) (bool, error) { return c.system.ready(ctx, c, b.Name) })
+	return when(b.Name+" is ready", probeInterval, 1, func(ctx context.Context) (bool, error) { return c.system.ready(ctx, c, b.Name) })
 }
 
-// answer is reached at the first HTTP response on a board's port.
+// answer is reached at the first HTTP response on a board's port. A request that hangs does not delay the next.
 func (c *testbed) answer(b *board, port int) milestone {
 	web, url := c.lab.Web(300*time.Millisecond), b.url(port)
-	return when(url+" answers", probeInterval, func(ctx context.Context) (bool, error) { return answers(ctx, web, url) })
+	return when(url+" answers", probeInterval, 50, func(ctx context.Context) (bool, error) { return answers(ctx, web, url) })
 }
 
 // running is reached when the boards together run exactly n web servers.
 func (c *testbed) running(n int) milestone {
-	return when(fmt.Sprintf("%d containers run", n), scanInterval, func(context.Context) (bool, error) {
+	return when(fmt.Sprintf("%d containers run", n), scanInterval, 1, func(context.Context) (bool, error) {
 		found := 0
 		for _, b := range c.boards {
 			servers, _ := b.processes()

@@ -29,21 +29,21 @@ type trial struct {
 	metrics []metric
 }
 
-// trials are in the order in which they run. The idle cluster comes first, and the last two add boards.
+// trials are in the order in which they run. The idle window precedes the heavy loads, and the last two add boards.
 func trials() []trial {
 	seconds := func(name string) []metric { return []metric{{Name: name, Unit: "s"}} }
 	requests := func(name string) []metric {
 		return []metric{{Name: name + ": requests", Unit: "a second", Higher: true}, {Name: name + ": p99", Unit: "s"}}
 	}
 	return []trial{
+		{"deploy", 5, nil, (*testbed).deploys, seconds("deploy → the app answers")},
+		{"kill", 3, nil, (*testbed).kills, seconds("container killed → it answers")},
 		{"idle", 1, nil, (*testbed).idle, []metric{
 			{Name: "idle master: CPU of one core", Unit: "%"},
 			{Name: "idle master: written after a deploy settles", Unit: "KB"},
 			{Name: "idle sub, 1 container: memory", Unit: "MB"},
 			{Name: "idle sub, 10 containers: memory", Unit: "MB"},
 		}},
-		{"deploy", 5, nil, (*testbed).deploys, seconds("deploy → the app answers")},
-		{"kill", 3, nil, (*testbed).kills, seconds("container killed → it answers")},
 		{"cable", 3, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
 		{"health", 1, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
 		{"port", 3, nil, (*testbed).port, requests("published port")},
@@ -86,7 +86,8 @@ func (c *testbed) idle(ctx context.Context, m []metric, runs int) error {
 	if _, err := c.deploy(ctx, c.running(11), pinned("one", c.boards[1], 1, 8000), pinned("ten", c.boards[2], 10, 0)); err != nil {
 		return err
 	}
-	if err := lab.Sleep(ctx, c.opts.settle); err != nil {
+	// A minute after its creation, a Piccolo cluster saves one snapshot. The default wait ends after that.
+	if err := lab.Sleep(ctx, max(2*c.opts.settle, 7*c.opts.settle-time.Since(c.created))); err != nil {
 		return err
 	}
 	for range runs {
