@@ -4,7 +4,7 @@ import { useLoad } from './state.js';
 import { html, Loading, Problem, size, useEffect, useLayoutEffect, useMemo, useRef, useState, useStyle, useTick } from './ui.js';
 
 const ranges = { Hour: 1, '6 hours': 6, Day: 24, Week: 7 * 24, Month: 31 * 24 };
-const HEIGHT = 150;
+const heightOf = (lines) => (lines.length > 2 ? 260 : 150);
 // The colors are in chart.css. Further lines repeat them, dashed.
 const COLORS = 8;
 
@@ -45,7 +45,7 @@ function plotOptions(box, current, onCursor) {
   const known = (values, i) => [values[i - 2], values[i - 1], values[i + 1], values[i + 2]].some((value) => value != null);
   return {
     width: box.clientWidth,
-    height: HEIGHT,
+    height: heightOf(lines),
     padding: [8, 16, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: 'usage' } },
@@ -79,7 +79,7 @@ function Plot(props) {
   const data = [times, ...lines.map(([, values]) => values)];
   useLayoutEffect(() => {
     const made = new uPlot(plotOptions(box.current, () => latest.current, setCursor), data, box.current);
-    const resize = new ResizeObserver(([{ contentRect }]) => made.setSize({ width: contentRect.width, height: HEIGHT }));
+    const resize = new ResizeObserver(([{ contentRect }]) => made.setSize({ width: contentRect.width, height: heightOf(lines) }));
     const theme = matchMedia('(prefers-color-scheme: dark)');
     plot.current = made;
     resize.observe(box.current);

@@ -60,6 +60,8 @@ export function Status({ app, instances }) {
   const troubles = app.services.filter((s) => s.good < s.wanted && app.state !== 'Stopped')
     .map((service) => ({ service, instance: worst(instances.filter((i) => i.service === service.name && !i.completed && remedy(i))) }))
     .filter((t) => t.instance).sort((a, b) => (b.instance.state === 'Lost') - (a.instance.state === 'Lost'));
+  // A service that is only starting or stopping has no remedy, but the notice must still name it.
+  const waiting = app.state === 'Deploying' ? app.services.filter((s) => s.down && !troubles.some((t) => t.service === s)) : [];
   const failed = ['RolledBack', 'Paused'].includes(app.state);
   const calm = alerts.some((a) => a.severity !== 'info') ? 'warn' : 'ok';
   const tone = app.services.some((s) => s.down) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
@@ -68,6 +70,7 @@ export function Status({ app, instances }) {
       <p><strong>${text}</strong></p>
       ${app.reason && !(troubles.length && ['Degraded', 'Paused'].includes(app.state)) && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${app.log} />`}
       ${failed && !troubles.length && may('apps:write', app.name) && html`<p>Fix the cause in <a href="${link('apps', app.name)}?tab=compose&revision=${app.revision}">the Compose file</a>.</p>`}
+      ${waiting.slice(0, MAX_SERVICES).map((s) => html`<p><${Words} text=${s.down} />.</p>`)}
       ${app.unreachable?.map((line) => html`<p>${line}</p>`)}
       ${troubles.length + alerts.length > 0 && html`
         <ul class="troubles">
