@@ -65,7 +65,7 @@ func parsePeers(args []string, talk io.Writer) (*comparison, error) {
 	only := f.String("only", "", "comma-separated trials to run: "+strings.Join(known, ", "))
 	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo binary to measure")
 	f.StringVar(&o.json, "json", "", "write the results and all samples to this file")
-	f.IntVar(&o.runs, "runs", 0, "samples of each trial, up to 30 (default: 1 to 7, depending on the trial)")
+	f.IntVar(&o.runs, "runs", 0, "samples of each trial, up to 30 (default: 1 to 5, depending on the trial)")
 	f.DurationVar(&o.settle, "settle", 11*time.Second, "wait between a deploy and a fault; the other waits are in proportion")
 	f.DurationVar(&o.window, "window", time.Minute, "length of the idle window; that of the health checks is a third")
 	if err := f.Parse(args); err != nil {

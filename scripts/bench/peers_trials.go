@@ -44,7 +44,7 @@ func trials() []trial {
 			{Name: "idle sub, 1 container: memory", Unit: "MB"},
 			{Name: "idle sub, 10 containers: memory", Unit: "MB"},
 		}},
-		{"cable", 3, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
+		{"cable", 1, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
 		{"health", 1, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
 		{"port", 3, nil, (*testbed).port, requests("published port")},
 		{"website", 3, []string{"Swarm", "Nomad"}, (*testbed).website, requests("website by name")},
