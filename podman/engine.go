@@ -116,6 +116,7 @@ func (e *Engine) call(ctx context.Context, r request, read func(http.Header, []b
 		e.log.Info("piccolo stalled while waiting for Podman; retrying", "stalled", time.Since(began))
 		err = e.once(ctx, r, limit, read)
 	}
+	e.log.Debug("podman request", "op", r.op, "took", time.Since(began), "error", err)
 	return err
 }
 
