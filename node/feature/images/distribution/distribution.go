@@ -92,9 +92,11 @@ type Images struct {
 	changed chan struct{}
 	// standbyChanged wakes FetchStandby. Capacity 1.
 	standbyChanged chan struct{}
+	// pruned is owned by Run.
+	pruned pruning
 
 	mu    sync.Mutex
-	refs  []string // images of the plan's instances
+	refs  []string // images of the plan's instances, sorted and unique
 	known bool     // true once a plan has set refs
 	// standby maps the images of the plan's standby services to their platforms. It is replaced, never modified.
 	standby map[string]string
@@ -166,8 +168,9 @@ func (k *Images) Apply(p workload.Plan) {
 	for _, i := range slices.Concat(p.Instances, p.Standby) {
 		refs = append(refs, i.Spec.Image)
 	}
+	slices.Sort(refs)
 	k.mu.Lock()
-	k.refs, k.known = refs, true
+	k.refs, k.known = slices.Compact(refs), true
 	k.portClaimed = slices.ContainsFunc(p.Instances, func(i workload.Instance) bool { return mayListen(i.Spec, k.opts.Port) })
 	k.mu.Unlock()
 	k.Wake()
@@ -318,16 +321,37 @@ func (k *Images) tidy(ctx context.Context) (next time.Time) {
 	refs, known := k.refs, k.known
 	k.mu.Unlock()
 	if known {
-		at, err := k.local.Prune(ctx, refs, imageGrace(disk.Space(k.opts.PodmanRoot)))
-		if sooner(at); !at.IsZero() {
-			sooner(time.Now().Add(time.Hour)) // the disk may fill up before then
-		}
-		if err != nil && ctx.Err() == nil {
-			k.opts.Logger.Debug("cannot remove unused images", "error", err)
-			sooner(time.Now().Add(time.Hour))
-		}
+		sooner(k.prune(ctx, refs, imageGrace(disk.Space(k.opts.PodmanRoot))))
 	}
 	return next
+}
+
+// pruning holds the arguments of the last prune, and the time when the next one is due.
+type pruning struct {
+	refs  []string
+	grace time.Duration
+	due   time.Time
+}
+
+// prune removes unused images from Podman and returns when it is next due. Until then it does nothing unless its arguments
+// change, because a deploy changes the plan of every node, and listing images starts Podman's service.
+func (k *Images) prune(ctx context.Context, refs []string, grace time.Duration) time.Time {
+	if last := k.pruned; slices.Equal(refs, last.refs) && grace == last.grace && time.Now().Before(last.due) {
+		return last.due
+	}
+	due, err := k.local.Prune(ctx, refs, grace)
+	if err != nil && ctx.Err() == nil {
+		k.opts.Logger.Debug("cannot remove unused images", "error", err)
+	}
+	limit := time.Hour // the disk may fill up before a removal is due
+	if due.IsZero() && err == nil {
+		limit = unusedImages
+	}
+	if due.IsZero() || time.Until(due) > limit {
+		due = time.Now().Add(limit)
+	}
+	k.pruned = pruning{refs, grace, due}
+	return due
 }
 
 // imageGrace returns how long to keep an unused image, given the result of disk.Space.
