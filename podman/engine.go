@@ -36,6 +36,7 @@ type Engine struct {
 	limits       Timeouts
 	usable       func() error
 	own          ownCache
+	platform     atomic.Pointer[Platform] // set by Info
 	conn         *bindings.Connection
 	base         *http.Transport
 	listener     atomic.Int32  // PID of the socket's listener: 1 for systemd, 0 if unknown
@@ -85,7 +86,11 @@ type Info struct {
 
 // Info returns Podman's system information. Podman runs several commands to collect it.
 func (e *Engine) Info(ctx context.Context) (Info, error) {
-	return fetch(ctx, e, request{op: "get Podman info", path: "/info", limit: e.limits.Act}, decodeJSON[Info])
+	info, err := fetch(ctx, e, request{op: "get Podman info", path: "/info", limit: e.limits.Act}, decodeJSON[Info])
+	if err == nil {
+		e.platform.Store(&Platform{OS: info.Host.OS, Architecture: info.Host.Arch, Variant: info.Host.Variant})
+	}
+	return info, err
 }
 
 // request describes one API request.

@@ -295,12 +295,15 @@ func (e *Engine) undoPull(ctx context.Context, ref string, had, pulled Image) {
 
 // wanted parses platform or, if it is empty, returns this machine's platform.
 func (e *Engine) wanted(ctx context.Context, platform string) (want Platform, err error) {
-	if platform != "" {
-		want, err = ParsePlatform(platform)
+	if platform == "" && e.platform.Load() == nil {
+		if _, err := e.Info(ctx); err != nil {
+			return want, err
+		}
+	}
+	if platform == "" {
+		want = *e.platform.Load()
 	} else {
-		var info Info
-		info, err = e.Info(ctx)
-		want = Platform{OS: info.Host.OS, Architecture: info.Host.Arch, Variant: info.Host.Variant}
+		want, err = ParsePlatform(platform)
 	}
 	if want.Architecture == "arm" && (platform == "" || want.Variant == "") && e.isARMv6() {
 		want.Variant = "v6"

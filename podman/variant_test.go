@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -17,10 +18,12 @@ func TestPullOnARMv6(t *testing.T) {
 	l, err := net.Listen("unix", socket)
 	ok(t, err)
 	asked := make(chan string, 1)
+	var infos atomic.Int32
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		answer := `{"Id":"0123","Os":"linux","Architecture":"arm"}`
 		switch q := r.URL.Query(); {
 		case strings.HasSuffix(r.URL.Path, "/info"):
+			infos.Add(1)
 			answer = `{"host":{"os":"linux","arch":"arm"}}`
 		case strings.HasSuffix(r.URL.Path, "/pull"):
 			asked <- q.Get("Arch") + "/" + q.Get("Variant")
@@ -42,5 +45,8 @@ func TestPullOnARMv6(t *testing.T) {
 		if got := <-asked; got != c.want {
 			t.Errorf("%s, platform %q: Podman is asked for %s, want %s", c.cpu, c.platform, got, c.want)
 		}
+	}
+	if n := infos.Load(); n != 1 {
+		t.Errorf("got %d requests for the machine's platform, want 1", n)
 	}
 }
