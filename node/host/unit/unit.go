@@ -50,6 +50,8 @@ func Booted() bool { return util.IsRunningSystemd() }
 type Manager interface {
 	// Reload makes systemd reload its unit files. At about 0.2 s, it is the slowest of these operations.
 	Reload(ctx context.Context) error
+	// BeginReload is like Reload, but does not wait for the reload to finish.
+	BeginReload(ctx context.Context) error
 	// Outdated reports whether the unit is not loaded or its files have changed since it was loaded.
 	Outdated(ctx context.Context, unit string) (bool, error)
 	// Enable enables or disables starting the unit at boot.
@@ -169,23 +171,22 @@ func (u *Unit) enable(ctx context.Context, on bool) error {
 	if err := u.opts.Manager.Enable(ctx, Name, on); err != nil {
 		return fmt.Errorf("%s %s: %w", what, Name, err)
 	}
-	u.needsReload = true
-	if !reload {
+	if u.needsReload = !reload; !reload {
 		return nil
 	}
-	if err := u.Reload(ctx); err != nil {
-		return fmt.Errorf("%s %s: %w", what, Name, err)
+	if err := u.opts.Manager.Reload(ctx); err != nil {
+		return fmt.Errorf("%s %s: reload systemd: %w", what, Name, err)
 	}
 	return nil
 }
 
 // Reload makes systemd load the drop-ins that Install wrote for other units. Until then, Podman logs every request to
-// the journal. The daemon can be started before Reload.
+// the journal. The daemon can be started before Reload. Reload does not wait for systemd to finish.
 func (u *Unit) Reload(ctx context.Context) error {
 	if !u.needsReload {
 		return nil
 	}
-	if err := u.opts.Manager.Reload(ctx); err != nil {
+	if err := u.opts.Manager.BeginReload(ctx); err != nil {
 		return fmt.Errorf("reload systemd: %w", err)
 	}
 	u.needsReload = false
@@ -307,6 +308,12 @@ func (machineManager) with(ctx context.Context, do func(*dbus.Conn) error) error
 
 func (m machineManager) Reload(ctx context.Context) error {
 	return m.with(ctx, func(c *dbus.Conn) error { return c.ReloadContext(ctx) })
+}
+
+func (machineManager) BeginReload(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, launchTimeout)
+	defer cancel()
+	return startTransient(ctx, "piccolo-reload", "Load Piccolo's settings for other units", []string{"/bin/sh", "-c", "systemctl daemon-reload"})
 }
 
 func (m machineManager) Outdated(ctx context.Context, unit string) (outdated bool, err error) {

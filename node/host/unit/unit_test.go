@@ -36,6 +36,7 @@ func (f *fakeManager) Reload(context.Context) error {
 	f.known = true
 	return f.do("reload")
 }
+func (f *fakeManager) BeginReload(context.Context) error              { return f.do("begin reload") }
 func (f *fakeManager) Outdated(context.Context, string) (bool, error) { return !f.known, nil }
 func (f *fakeManager) Enable(_ context.Context, unit string, on bool) error {
 	if on {
@@ -84,7 +85,7 @@ func TestInstallTwiceChangesNothing(t *testing.T) {
 		}
 	}
 	// The second time the daemon can start before systemd reads Podman's unit.
-	if want := []string{"enable piccolo.service", "reload", "enable piccolo.service", "reload"}; !slices.Equal(f.did, want) {
+	if want := []string{"enable piccolo.service", "reload", "enable piccolo.service", "begin reload"}; !slices.Equal(f.did, want) {
 		t.Errorf("%q", f.did)
 	}
 	if text, err := os.ReadFile(path); err != nil || !bytes.Equal(text, service) {
