@@ -310,6 +310,11 @@ func (e *engine) Image(ctx context.Context, ref string) (podman.Image, error) {
 }
 
 func (e *engine) Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(string)) (podman.Image, error) {
+	if o.Policy == podman.PullNever {
+		if _, err := e.Image(ctx, ref); err != nil {
+			return podman.Image{}, err
+		}
+	}
 	err := e.call(ctx, "pull", ref)
 	defer e.mu.Unlock()
 	if err != nil {

@@ -155,21 +155,22 @@ func (w *Runner) unmade(u *unit, err error) {
 // true if the image may have been downloaded.
 func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspect bool) (image podman.Image, pulled bool, err error) {
 	o := podman.PullOptions{Policy: podman.PullPolicy(i.Spec.PullPolicy), Platform: i.Spec.Platform, Suspect: suspect}
-	if pulled, err = w.pulling(ctx, i.Spec.Image, o); err != nil {
-		return image, false, err
-	}
-	if pulled {
-		w.post(ctx, func() {
-			w.signalOrExplain(u, workload.StatePulling, workload.LifePull, "")
-			if suspect {
-				w.setState(u, u.state, "image may be damaged on this node's disk; verifying it and pulling it again if needed")
-			}
-		})
-		if err := w.pulls.Acquire(ctx, 1); err != nil {
+	if !suspect && o.Policy != podman.PullAlways {
+		image, err = w.opts.Podman.Pull(ctx, i.Spec.Image, podman.PullOptions{Policy: podman.PullNever, Platform: o.Platform}, func(string) {})
+		if o.Policy == podman.PullNever || !errors.Is(err, podman.ErrImageNotFound) && !errors.Is(err, podman.ErrWrongPlatform) {
 			return image, false, err
 		}
-		defer w.pulls.Release(1)
 	}
+	w.post(ctx, func() {
+		w.signalOrExplain(u, workload.StatePulling, workload.LifePull, "")
+		if suspect {
+			w.setState(u, u.state, "image may be damaged on this node's disk; verifying it and pulling it again if needed")
+		}
+	})
+	if err := w.pulls.Acquire(ctx, 1); err != nil {
+		return image, false, err
+	}
+	defer w.pulls.Release(1)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stall := time.AfterFunc(pullStall, func() { cancel(errStalled) })
@@ -178,7 +179,7 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 	if errors.Is(context.Cause(ctx), errStalled) {
 		err = fmt.Errorf("pull image %s: %w", i.Spec.Image, errStalled)
 	}
-	return image, pulled, err
+	return image, true, err
 }
 
 var errStalled = fmt.Errorf("no progress for %s", span(pullStall))
@@ -373,16 +374,4 @@ func (w *Runner) examined(u *unit) string {
 		}
 	}
 	return ""
-}
-
-// pulling reports whether the image must be pulled rather than only looked up locally.
-func (w *Runner) pulling(ctx context.Context, image string, o podman.PullOptions) (bool, error) {
-	if o.Suspect || o.Policy == podman.PullAlways {
-		return true, nil
-	}
-	_, err := w.opts.Podman.Image(ctx, image)
-	if errors.Is(err, podman.ErrImageNotFound) {
-		return o.Policy != podman.PullNever, nil
-	}
-	return false, err
 }
