@@ -117,6 +117,16 @@ each_file() {
   for file in LICENSE install.sh piccolo.yaml RELEASE; do "$1" "$here/$file" "$own/$file" 644; done
 }
 
+# copy FROM TO copies a file or directory. During an upgrade it links the binary instead, which saves
+# writing it twice: only the upgrade uses that directory. A link would keep the wrong SELinux label.
+copy() {
+  if [ "$1" = "$destdir/var/lib/piccolo-upgrade/unpacked/piccolo" ] && [ ! -e /sys/fs/selinux/enforce ] && ln "$1" "$2" 2>/dev/null; then
+    touch "$2"
+  else
+    cp -R "$1" "$2"
+  fi
+}
+
 # stage FROM TO MODE writes TO.new, unless TO is already identical. The file is synced
 # before it is renamed, so that a power cut leaves either the old file or the new one.
 stage() {
@@ -125,7 +135,7 @@ stage() {
   elif cmp -s "$1" "$2"; then
     return
   fi
-  why=$({ mkdir -p "${2%/*}" && cp -R "$1" "$2.new" && chmod "$3" "$2.new" && sync "$2.new"; } 2>&1) ||
+  why=$({ mkdir -p "${2%/*}" && copy "$1" "$2.new" && chmod "$3" "$2.new" && sync "$2.new"; } 2>&1) ||
     die "could not write $2, and nothing was changed: $(printf '%s\n' "$why" | head -n 1)"
 }
 

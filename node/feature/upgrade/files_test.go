@@ -95,3 +95,22 @@ func TestCheck(t *testing.T) {
 		}
 	}
 }
+
+// TestInstallerLinksTheBinary checks that an upgrade does not write the unpacked binary a second time.
+func TestInstallerLinksTheBinary(t *testing.T) {
+	if _, err := os.Stat("/sys/fs/selinux/enforce"); err == nil {
+		t.Skip("the installer copies under SELinux")
+	}
+	r, set := Root(t.TempDir()), releasetest.Write(t, t.TempDir(), releasetest.Options{})
+	dir := r.state(unpackDir)
+	for _, tarball := range set.Manifest.Tarballs {
+		const script = `mkdir -p "$2" && tar -xzf "$1" -C "$2" --strip-components=1 && sh "$2/install.sh" --destdir "$3"`
+		if err := run(t.Context(), "sh", "-c", script, "sh", filepath.Join(set.Dir, tarball.File), dir, string(r)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	unpacked, _ := os.Stat(filepath.Join(dir, "piccolo"))
+	if installed, err := os.Stat(r.path(programPath)); err != nil || !os.SameFile(unpacked, installed) {
+		t.Errorf("the installed binary is not a link to the unpacked one: %v", err)
+	}
+}

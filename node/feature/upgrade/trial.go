@@ -90,7 +90,7 @@ const (
 	trialFile   = "trial.json"
 	watcherFile = "watcher"
 	keptPrefix  = "kept-"
-	unpackDir   = "unpacked"
+	unpackDir   = "unpacked" // install.sh knows this path
 )
 
 func (r Root) path(names ...string) string {
