@@ -328,3 +328,32 @@ func TestHistoryKeepsReasons(t *testing.T) {
 		t.Errorf("what is to be kept: %v", waiting)
 	}
 }
+
+// TestHistoryRewritesLittle checks that small writes rewrite a small tail, and that a reader with an outdated cursor
+// gets every entry once when the tail is merged.
+func TestHistoryRewritesLittle(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	b := c.join("kitchen")
+	const writes = 60
+	written := 0
+	for n := uint64(1); n <= writes; n++ {
+		stale, _ := c.cursors.Get(b.n.ID)
+		entries := pasts(n, n, 0)
+		entries[0].Message = fmt.Sprintf("%x", noise(400, n))
+		b.send("log", false, entries...)
+		now, _ := c.cursors.Get(b.n.ID)
+		written += now.Value.Batches[len(now.Value.Batches)-1].Bytes
+		if n > 2 {
+			got, err := c.present(t.Context(), stale, n-2)
+			if err != nil || len(got) == 0 || got[0].Sequence != n-1 {
+				t.Fatalf("write %d: the outdated cursor gives %d entries, %v", n, len(got), err)
+			}
+		}
+	}
+	c.wantRemembered("kitchen", 1, writes)
+	rows, _, err := c.batches.List(t.Context())
+	if written/writes > 2*historyTail || len(rows) > 4 || err != nil {
+		t.Errorf("%d bytes per write and %d batches, %v", written/writes, len(rows), err)
+	}
+}

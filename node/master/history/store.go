@@ -28,8 +28,11 @@ const (
 	historyKept = 1 << 20
 	// historyBatch is the compressed size at which a batch is considered full.
 	historyBatch = 24 << 10
+	// historyTail is the compressed size up to which new entries are appended to the newest batch, which is rewritten
+	// each time.
+	historyTail = 2 << 10
 	// historyNodes limits the number of nodes per transaction.
-	historyNodes = 16
+	historyNodes = 12
 	// historyTries limits the write attempts on conflicts with other masters.
 	historyTries = 4
 	// maxPasts and maxPastBytes limit the size of one request from a node.
@@ -81,6 +84,22 @@ func (c pastCursor) of(log string) uint64 {
 		return 0
 	}
 	return c.Sequence
+}
+
+// mergeable returns how many of the newest batches the next write combines with its entries. Most writes rewrite only a
+// small tail. A tail that has outgrown historyTail is merged into the batch before it, unless either is full.
+func (c pastCursor) mergeable() int {
+	below := func(back, bytes int) bool {
+		n := len(c.Batches) - back
+		return n >= 0 && c.Batches[n].Number >= c.Began && c.Batches[n].Bytes < bytes
+	}
+	switch {
+	case below(1, historyTail):
+		return 1
+	case below(1, historyBatch) && below(2, historyBatch):
+		return 2
+	}
+	return 0
 }
 
 func batchKey(id string, number uint64) string { return fmt.Sprintf("%s/%012d", id, number) }
@@ -223,14 +242,21 @@ func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[past
 		next.Log, next.Began, next.Boots = w.log, next.Next, nil
 	}
 	entries, number, revision := w.entries, next.Next, int64(0)
-	if n := len(next.Batches) - 1; n >= 0 && next.Batches[n].Number >= next.Began && next.Batches[n].Bytes < historyBatch {
+	for range next.mergeable() {
+		n := len(next.Batches) - 1
 		have, err := h.batches.Get(ctx, batchKey(w.id, next.Batches[n].Number))
-		if old, unpackErr := unpack(have.Value.Entries); err == nil && unpackErr == nil {
-			entries, number, revision = append(old, entries...), next.Batches[n].Number, have.Revision
-			next.Batches = next.Batches[:n]
-		} else if errors.Is(err, store.ErrNoQuorum) {
+		if errors.Is(err, store.ErrNoQuorum) {
 			return err
 		}
+		old, unpackErr := unpack(have.Value.Entries)
+		if err != nil || unpackErr != nil {
+			break
+		}
+		if revision != 0 {
+			w.ops = append(w.ops, h.batches.OpDelete(batchKey(w.id, number), revision))
+		}
+		entries, number, revision = append(old, entries...), next.Batches[n].Number, have.Revision
+		next.Batches = next.Batches[:n]
 	}
 	packed, err := pack(entries)
 	if err != nil {
@@ -400,7 +426,11 @@ func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastC
 
 // present returns the stored entries of a node's current log that follow the sequence number after.
 func (h *History) present(ctx context.Context, c store.Record[pastCursor], after uint64) ([]workload.Past, error) {
-	c.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), func(r pastRef) bool { return r.Number < c.Value.Began || r.Last <= after })
+	c.Value.Batches = slices.DeleteFunc(slices.Clone(c.Value.Batches), func(r pastRef) bool { return r.Number < c.Value.Began })
+	// Read one batch more, because the tail may have been merged into it since the cursor was read.
+	for len(c.Value.Batches) > 1 && c.Value.Batches[1].Last <= after {
+		c.Value.Batches = c.Value.Batches[1:]
+	}
 	entries, err := h.read(ctx, c, math.MaxInt)
 	return slices.DeleteFunc(entries, func(e workload.Past) bool { return e.Sequence <= after }), err
 }
@@ -409,6 +439,7 @@ func (h *History) present(ctx context.Context, c store.Record[pastCursor], after
 // memory use. It skips unreadable batches, so that they do not hide the remaining history.
 func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit int) ([]workload.Past, error) {
 	var out []workload.Past
+	var newer pastBatch
 	for _, r := range slices.Backward(c.Value.Batches) {
 		if len(out) >= limit {
 			break
@@ -425,7 +456,10 @@ func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit in
 			h.opts.Logger.Error("skipping unreadable batch of node history", "node", c.Key, "last", r.Last, "error", err)
 			continue
 		}
-		out = append(entries, out...)
+		if r.Last < newer.First && newer.First <= b.Value.Last { // the newer batch was merged into this one after it was read
+			out = nil
+		}
+		out, newer = append(entries, out...), b.Value
 	}
 	return out, nil
 }
