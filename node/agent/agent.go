@@ -155,7 +155,6 @@ type Agent struct {
 	lease leaseGrant
 	// agreed is true if the contested plan contains all exclusive instances of the node's own plan.
 	agreed    bool
-	reportSeq uint64
 	raised    map[string]moment // by alert kind
 	resources topology.Resources
 	// alerting holds the alerts recorded in the outbox as raised, by kind.
@@ -163,6 +162,7 @@ type Agent struct {
 
 	// received is the sequence number of the last outbox entry that the attached master has, or 0 if unknown.
 	received      atomic.Uint64
+	reportSeq     atomic.Uint64
 	eventLimiters eventLimiters
 	// instances holds the last recorded state of each instance. It is owned by the runner's goroutine.
 	instances map[string]recordedInstance

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"time"
 
@@ -150,6 +151,9 @@ func (a *Agent) acceptKnownPlan(p keptPlan) (applied bool) {
 		a.event("PlanRefused", workload.SeverityError, fmt.Sprintf("cannot apply plan %d: %v", p.Revision, err))
 		return false
 	}
+	if !reflect.DeepEqual(a.plan.Instances, p.Instances) { // one setting or another node's service changes every plan
+		a.event("Plan", workload.SeverityInfo, fmt.Sprintf("plan %d applied", p.Revision))
+	}
 	// The master is authoritative, even if its revision is lower than before.
 	a.plan, a.newestPlan, a.status.ApplyError, a.status.PlanTrouble, a.status.Contested = p.Plan, p.Revision, "", "", 0
 	if p.Older {
@@ -158,7 +162,6 @@ func (a *Agent) acceptKnownPlan(p keptPlan) (applied bool) {
 	a.takenAt = p.TakenAt
 	a.refusals.Reset()
 	a.opts.Logger.Info("plan applied", "revision", p.Revision)
-	a.event("Plan", workload.SeverityInfo, fmt.Sprintf("plan %d applied", p.Revision))
 	wake.Up(a.wake.interval) // the heartbeat interval may have changed
 	wake.Up(a.wake.silence)  // so may an instance's StopAfter
 	return true

@@ -28,7 +28,7 @@ const (
 // maxReported is the most containers that the masters accept in one report.
 const maxReported = 1000
 
-// report builds the next report.
+// report builds a report without its sequence number.
 func (a *Agent) report() workload.Report {
 	subnets, lans, addresses := a.opts.Node.Subnets(), a.opts.Node.LANs(), a.opts.Node.HeldAddresses()
 	var features map[string]json.RawMessage
@@ -37,14 +37,13 @@ func (a *Agent) report() workload.Report {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.reportSeq++
 	slot := 0
 	if a.plan.Network != nil {
 		slot = a.plan.Network.Slot
 	}
 	return workload.Report{
 		Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features,
-		Node: a.opts.Identity.ID, Sequence: a.reportSeq, At: a.opts.Now(), Conditions: a.conditions, Containers: a.withoutRuns(a.known(a.containers)),
+		Node: a.opts.Identity.ID, At: a.opts.Now(), Conditions: a.conditions, Containers: a.withoutRuns(a.known(a.containers)),
 		Complete: a.complete, Alerts: a.alerts(), Resources: a.resources, Platform: a.opts.Identity.Platform,
 		Version: a.opts.Identity.Version, Format: topology.Format, PodmanVersion: a.podmanVer,
 		Instances: a.reportedInstances(), Devices: a.devices.known(), Volumes: a.work.Volumes(), Networks: a.work.Networks(), Subnets: subnets, LANs: lans, Addresses: addresses, Slot: slot, Upgrade: a.upgrade,

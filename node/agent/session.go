@@ -150,8 +150,9 @@ func (s *session) reports(ctx context.Context) error {
 	if err := s.a.awaitFirstChecks(ctx); err != nil {
 		return err
 	}
-	for first := true; ; {
-		err := s.call(ctx, func(ctx context.Context) error { return s.link.Report(ctx, s.a.report()) })
+	for r, first := s.a.report(), true; ; first = false {
+		r.Sequence = s.a.reportSeq.Add(1)
+		err := s.call(ctx, func(ctx context.Context) error { return s.link.Report(ctx, r) })
 		switch {
 		case errors.Is(err, topology.ErrInvalid):
 			s.a.opts.Logger.Error("master rejected the node's report", "error", err)
@@ -161,11 +162,8 @@ func (s *session) reports(ctx context.Context) error {
 			wake.Up(s.a.wake.interval)
 		}
 		s.reported.mark()
-		first = false
-		select {
-		case <-s.a.wake.report:
-		case <-ctx.Done():
-			return ctx.Err()
+		if r, err = s.a.nextReport(ctx, r); err != nil {
+			return err
 		}
 	}
 }
