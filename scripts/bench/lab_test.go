@@ -72,7 +72,7 @@ func checkFile(t *testing.T, path string) {
 			t.Errorf("%s: samples %v, %d missed", f.Name, f.Samples, f.Missed)
 		}
 		mayBeZero := slices.Contains([]string{"MB/day", "%", "KB/s", ""}, f.Unit) || strings.HasSuffix(f.Name, " fails") ||
-			f.Name == "parent's memory per child cluster"
+			f.Name == "parent's memory per child cluster" || f.Name == idleAfterDeploy
 		if !mayBeZero && slices.Min(f.Samples) <= 0 {
 			t.Errorf("%s: samples %v, want more than 0", f.Name, f.Samples)
 		}

@@ -98,6 +98,7 @@ func groups() []group {
 		{"leader", three, measureLeader},
 		{"replace", three, measureReplace},
 		{"recover", two, measureRecover},
+		{"writes", loaded, measureWrites},
 		{"apps", loaded, measureApps},
 		{"network", loaded, measureNetwork},
 		{"offline", loaded, measureOffline},
