@@ -381,15 +381,17 @@ func (f *Files) gather(ctx context.Context) error {
 	if f.opts.Master() == nil || f.opts.Older() {
 		return errUnconfirmed
 	}
-	older, err := f.mounted(ctx, names)
-	if err != nil {
-		return fmt.Errorf("%w: %w", errOlder, err)
-	}
-	if err := f.opts.Kept.Keep(names); err != nil {
-		return err
-	}
-	if older {
-		return errOlder
+	if f.opts.Kept.HasOthers(names) { // checked first, because listing containers starts Podman's service
+		older, err := f.mounted(ctx, names)
+		if err != nil {
+			return fmt.Errorf("%w: %w", errOlder, err)
+		}
+		if err := f.opts.Kept.Keep(names); err != nil {
+			return err
+		}
+		if older {
+			return errOlder
+		}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

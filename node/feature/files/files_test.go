@@ -271,3 +271,27 @@ func TestSupersededFile(t *testing.T) {
 		t.Errorf("told of %v", kept)
 	}
 }
+
+// TestContainersListedOnlyForRemoval checks that a plan lets Podman sleep unless it leaves a copy unused.
+func TestContainersListedOnlyForRemoval(t *testing.T) {
+	t.Parallel()
+	b := &board{master: &fakeMaster{version: "v1", content: map[string]string{"db": "hunter2"}}, here: true}
+	b.boot(t, filepath.Join(t.TempDir(), "sealed"))
+	lists := 0
+	b.opts.Containers = func(context.Context) ([]workload.Instance, error) {
+		lists++
+		return nil, nil
+	}
+	db := []workload.Instance{withSecret("db", "v1")}
+	for n, step := range []struct {
+		plan  []workload.Instance
+		lists int
+	}{{nil, 0}, {db, 0}, {db, 0}, {nil, 1}, {nil, 1}} {
+		if err := b.Apply(step.plan, nil); err != nil {
+			t.Fatal(err)
+		}
+		if err := b.gather(t.Context()); err != nil || lists != step.lists {
+			t.Errorf("plan %d: %d lists, want %d; error %v", n, lists, step.lists, err)
+		}
+	}
+}

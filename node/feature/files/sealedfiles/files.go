@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -127,6 +128,15 @@ func (s *Store) Put(name string, content []byte) (written bool, err error) {
 		return false, fmt.Errorf("store %s: %w", name, err)
 	}
 	return true, nil
+}
+
+// HasOthers reports whether Keep may have files to remove. It returns true if the directory cannot be read.
+func (s *Store) HasOthers(names map[string]bool) bool {
+	entries, err := os.ReadDir(s.dir)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !names[e.Name()] })
 }
 
 // Keep removes all files except the named ones, including those left by an interrupted Put.
