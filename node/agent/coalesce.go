@@ -24,7 +24,9 @@ func (a *Agent) nextReport(ctx context.Context, sent workload.Report) (workload.
 		case <-ctx.Done():
 			return sent, ctx.Err()
 		}
-		if r := a.report(); !mayLinger(sent, r) {
+		// A floating address moves to a node only when the masters know that its service runs there.
+		network := a.appliedPlan().Network
+		if r := a.report(); network != nil && len(network.Addresses) > 0 || !mayLinger(sent, r) {
 			return r, nil
 		}
 		if due == nil {
