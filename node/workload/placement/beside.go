@@ -60,6 +60,9 @@ func (s *service) single() bool {
 // near returns b's affinity score for an instance: the number of services in its company that are already on b, minus
 // one if the unplaced ones would not fit there.
 func (q ask) near(b *board) int {
+	if len(q.slot.service.company) == 0 {
+		return 0
+	}
 	n, all := 0, *q.def
 	fits := true
 	for _, o := range q.slot.service.company {
@@ -72,7 +75,7 @@ func (q ask) near(b *board) int {
 			fits = fits && o.refusal(b) == "" && b.collides(ask{slot: q.slot, def: &o.def}) == ""
 		}
 	}
-	if !fits || len(q.slot.service.company) > 0 && b.short(ask{def: &all, instead: q.instead}) != "" {
+	if !fits || b.short(ask{def: &all, instead: q.instead}) != "" {
 		n--
 	}
 	return n

@@ -24,7 +24,7 @@ type board struct {
 	perNetwork int
 	// claims counts the services that can run here and on few other nodes.
 	claims int
-	// sizes caches sizeOf.
+	// sizes caches the results of sizeOf.
 	sizes map[definition]int64
 }
 

@@ -20,13 +20,18 @@ func (b *board) full(q ask) string {
 	if q.def == s.good {
 		of = s.app.Good
 	}
-	want := b.sizeOf(definition{s, of.Revision}, func() workload.Instance { return of.Instance(*q.def) })
+	if s.sized != q.def {
+		s.sized, s.size = q.def, sizeOf(of.Instance(*q.def))
+	}
+	want := b.remember(definition{s, of.Revision}, func() int64 { return s.size })
 	count, size := 1, want
 	for _, it := range b.items {
-		have := b.sizeOf(definition{it.slot.service, it.Revision}, func() workload.Instance { return it.Instance })
+		if it.size == 0 {
+			it.size = b.remember(definition{it.slot.service, it.Revision}, func() int64 { return sizeOf(it.Instance) })
+		}
 		if it != q.instead {
-			count, size = count+1, size+have
-		} else if want <= have { // allowed even if the node is already over a limit
+			count, size = count+1, size+it.size
+		} else if want <= it.size { // allowed even if the node is already over a limit
 			return ""
 		}
 	}
@@ -39,15 +44,22 @@ func (b *board) full(q ask) string {
 	return ""
 }
 
-// sizeOf returns the size of an instance of d, using an estimate for the fields that differ between slots.
-func (b *board) sizeOf(d definition, instance func() workload.Instance) int64 {
-	const perSlot = 128 // ID, slot and network numbers
+// remember returns the size of the instances of d on b. It calls measure only for the first.
+func (b *board) remember(d definition, measure func() int64) int64 {
 	if b.sizes == nil {
 		b.sizes = map[definition]int64{}
 	}
 	if b.sizes[d] == 0 {
-		i := instance()
-		b.sizes[d] = workload.Instance{App: i.App, Service: i.Service, Spec: i.Spec, Volumes: i.Volumes, Networks: i.Networks, DependsOn: i.DependsOn, Logs: i.Logs}.Size() + perSlot
+		b.sizes[d] = measure()
 	}
 	return b.sizes[d]
+}
+
+// sizeOf returns the size of an instance in a plan, using an estimate for the fields that differ between slots.
+func sizeOf(i workload.Instance) int64 {
+	const perSlot = 128 // ID, slot and network numbers
+	shared := workload.Instance{
+		App: i.App, Service: i.Service, Spec: i.Spec, Volumes: i.Volumes, Networks: i.Networks, DependsOn: i.DependsOn, Logs: i.Logs,
+	}
+	return shared.Size() + perSlot
 }

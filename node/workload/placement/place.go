@@ -3,7 +3,6 @@ package placement
 import (
 	"cmp"
 	"fmt"
-	"hash/fnv"
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
@@ -40,12 +39,14 @@ func (p *planner) find(q ask) (*board, string) {
 	if why := cmp.Or(p.awaitsData(q), q.missingData(homes)); why != "" {
 		return nil, why
 	}
+	id, seed := q.id(), hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
 	for _, b := range p.boards {
-		if p.refuses(q, b, homes) != "" {
+		if q.only != nil && b != q.only || q.refusal(b) != "" {
 			continue
 		}
-		c := candidate{b, q.near(b), tie(q.slot, b)}
-		if best.board == nil || q.better(c, best) {
+		c := candidate{b, b.Statuses[id].State.Runs(), q.near(b), hashed(seed, b.Node.ID)}
+		// Ranking is cheap and checking is not, so only a node that would be the best so far is checked.
+		if (best.board == nil || s.better(c, best)) && p.refuses(q, b, homes) == "" {
 			best = c
 		}
 	}
@@ -59,29 +60,35 @@ func (p *planner) find(q ask) (*board, string) {
 	return nil, why
 }
 
-// candidate is a node on which an instance fits.
+// candidate is a node that an instance may be placed on.
 type candidate struct {
 	*board
-	// near is the affinity score from ask.near. rank breaks ties.
+	// runs means that the node is running this exact instance although no plan contains it. That happens when an app
+	// lost in a restore is redeployed, or when the instance was just removed. Placing it there leaves the container
+	// untouched.
+	runs bool
+	// near is the affinity score from ask.near. rank is a hash of the slot and the node, which breaks ties.
 	near int
 	rank uint64
 }
 
-// tie returns a deterministic tiebreaker for a slot and a node.
-func tie(s *slot, b *board) uint64 {
-	h := fnv.New64a()
-	for _, part := range [...]string{s.service.app.Record.Name, s.service.name, s.name, b.Node.ID} {
-		h.Write([]byte(part))
-		h.Write([]byte{0})
+const fnvOffset, fnvPrime = 14695981039346656037, 1099511628211
+
+// hashed continues the FNV-1a hash h with the parts, each followed by a zero byte.
+func hashed(h uint64, parts ...string) uint64 {
+	for _, part := range parts {
+		for i := range len(part) {
+			h = (h ^ uint64(part[i])) * fnvPrime
+		}
+		h *= fnvPrime
 	}
-	return h.Sum64()
+	return h
 }
 
-// better reports whether x is preferred to y.
-func (q ask) better(x, y candidate) bool {
-	s := q.slot.service
-	if rx, ry := q.runs(x.board), q.runs(y.board); rx != ry {
-		return rx
+// better reports whether x is preferred to y for an instance of s.
+func (s *service) better(x, y candidate) bool {
+	if x.runs != y.runs {
+		return x.runs
 	}
 	if x.near != y.near {
 		return x.near > y.near
@@ -91,26 +98,18 @@ func (q ask) better(x, y candidate) bool {
 			return nx < ny
 		}
 	}
-	return cmp.Or(
-		cmp.Compare(s.count[x.index], s.count[y.index]),
-		cmp.Compare(s.app.count[x.index], s.app.count[y.index]),
-		cmp.Compare(x.claims, y.claims),
-		cmp.Compare(x.share(), y.share()),
-		cmp.Compare(len(x.items), len(y.items)),
-		cmp.Compare(x.rank, y.rank),
-		cmp.Compare(x.Node.ID, y.Node.ID),
-	) < 0
+	if n := cmp.Or(s.count[x.index]-s.count[y.index], s.app.count[x.index]-s.app.count[y.index], x.claims-y.claims); n != 0 {
+		return n < 0
+	}
+	return cmp.Or(cmp.Compare(x.share(), y.share()), len(x.items)-len(y.items), cmp.Compare(x.rank, y.rank), x.index-y.index) < 0
 }
 
-// runs reports whether the node is running this exact instance although no plan contains it. That happens when an app
-// lost in a restore is redeployed, or when the instance was just removed. Placing it there leaves the container
-// untouched.
-func (q ask) runs(b *board) bool {
-	hash := q.slot.service.hash
-	if q.def == q.slot.service.good {
-		hash = q.slot.service.goodHash
+// id returns the ID of the requested instance.
+func (q ask) id() string {
+	if s := q.slot.service; q.def == s.good {
+		return q.slot.id(s.goodHash)
 	}
-	return len(b.Statuses) > 0 && b.Statuses[q.slot.id(hash)].State.Runs()
+	return q.slot.id(q.slot.service.hash)
 }
 
 // share returns the reserved fraction of the node's memory, in thousandths.

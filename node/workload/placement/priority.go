@@ -90,7 +90,7 @@ func (s *service) victims(b *board, fits func() bool) []*item {
 // makeRoom displaces instances on one node so that q fits there, and reports whether that was possible. It prefers the
 // node whose victims have the lowest priority, then the one with the fewest victims.
 func (p *planner) makeRoom(q ask) bool {
-	if !q.slot.mayDisplace() {
+	if q.slot.service.def.Priority.Rank() <= p.lowest || !q.slot.mayDisplace() {
 		return false
 	}
 	var best []*item

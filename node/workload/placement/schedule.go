@@ -53,7 +53,9 @@ type planner struct {
 	protected map[string]bool
 	// changes counts placements and removals. A failed search is not repeated until it increases.
 	changes int
-	out     Schedule
+	// lowest is a priority rank that no service is below.
+	lowest int
+	out    Schedule
 }
 
 // app is the working state of a Target.
@@ -99,6 +101,9 @@ type service struct {
 	static        []string
 	staticDone    []bool
 	failedSearch  search
+	// size caches the result of sizeOf for the definition sized.
+	size  int64
+	sized *workload.Service
 }
 
 // slot is the position of one replica in a service.
@@ -129,6 +134,8 @@ type item struct {
 	added    bool
 	// homed means that a Home determines the instance's node, and astray that this is another node.
 	homed, astray bool
+	// size is the instance's size in the plan, or 0 until it is needed.
+	size int64
 }
 
 // key returns the slot's key in Progress.
@@ -242,6 +249,7 @@ func (s *slot) number() int {
 func (p *planner) account() {
 	for _, a := range p.apps {
 		for _, s := range a.services {
+			p.lowest = min(p.lowest, s.def.Priority.Rank())
 			for _, name := range slices.Sorted(maps.Keys(s.slots)) {
 				for _, it := range s.slots[name].items {
 					it.board.add(it)

@@ -46,7 +46,7 @@ func (p *planner) adopt(a *app) {
 // instances match it, and which slots it needs.
 func (s *service) applyDefinition(p *planner) {
 	a := s.app
-	s.static, s.staticDone, s.failedSearch = nil, nil, search{}
+	s.static, s.staticDone, s.failedSearch, s.sized = nil, nil, search{}, nil
 	s.spread = make([]map[string]int, len(s.def.Placement.Spread))
 	for i := range s.spread {
 		s.spread[i] = map[string]int{}
