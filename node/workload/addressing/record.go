@@ -284,7 +284,7 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 			out.Nodes = append(out.Nodes, workload.NetworkNode{ID: n.ID, Slot: slot, Key: n.Key})
 		}
 	}
-	networks := map[int]workload.AppNetwork{}
+	networks, endpoints := map[int]workload.AppNetwork{}, r.endpoints(plans)
 	for _, a := range apps {
 		for _, s := range a.Services {
 			v := workload.NetworkService{App: a.Name, Name: s.Name, Number: r.Services[ServiceKey(a.Name, s.Name)], Web: s.Web}
@@ -307,7 +307,7 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 					v.Ports = append(v.Ports, p)
 				}
 			}
-			v.Endpoints = r.endpoints(a.Name, s, plans)
+			v.Endpoints = endpoints[ServiceKey(a.Name, s.Name)]
 			out.Services = append(out.Services, v)
 		}
 	}
@@ -358,27 +358,35 @@ func appNetwork(app, name string, n workload.Network, number int) workload.AppNe
 	return workload.AppNetwork{Number: number, App: app, Name: name, Internal: n.Internal}
 }
 
-// endpoints returns the instances that can receive a service's traffic.
-func (r Record) endpoints(app string, s workload.Service, plans map[string][]workload.Instance) []workload.Endpoint {
-	var out []workload.Endpoint
+// endpoints returns the instances that can receive each service's traffic, by ServiceKey.
+func (r Record) endpoints(plans map[string][]workload.Instance) map[string][]workload.Endpoint {
+	out := map[string][]workload.Endpoint{}
 	for node, plan := range plans {
 		for _, i := range plan {
-			if i.App != app || i.Service != s.Name || i.Stopped || r.Slots[node] == 0 {
+			if i.Stopped || r.Slots[node] == 0 {
 				continue
 			}
-			host := i.Host
-			for _, lender := range plan {
-				if lender.App == app && lender.Service == i.Spec.SharesNetwork() && !lender.Stopped {
-					host = lender.Host
-				}
-			}
-			if host > 0 || i.Spec.NetworkMode == "host" {
-				out = append(out, workload.Endpoint{Instance: i.ID, Slot: r.Slots[node], Host: host})
+			if host, key := hostOf(i, plan), ServiceKey(i.App, i.Service); host > 0 || i.Spec.NetworkMode == "host" {
+				out[key] = append(out[key], workload.Endpoint{Instance: i.ID, Slot: r.Slots[node], Host: host})
 			}
 		}
 	}
-	slices.SortFunc(out, func(x, y workload.Endpoint) int {
-		return cmp.Or(cmp.Compare(x.Instance, y.Instance), cmp.Compare(x.Slot, y.Slot))
-	})
+	for _, list := range out {
+		slices.SortFunc(list, func(x, y workload.Endpoint) int {
+			return cmp.Or(cmp.Compare(x.Instance, y.Instance), cmp.Compare(x.Slot, y.Slot))
+		})
+	}
 	return out
+}
+
+// hostOf returns the host number of an instance, or that of the instance in plan whose network it shares.
+func hostOf(i workload.Instance, plan []workload.Instance) int {
+	if shared := i.Spec.SharesNetwork(); shared != "" {
+		for _, lender := range slices.Backward(plan) {
+			if lender.App == i.App && lender.Service == shared && !lender.Stopped {
+				return lender.Host
+			}
+		}
+	}
+	return i.Host
 }
