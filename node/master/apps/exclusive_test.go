@@ -78,17 +78,17 @@ func (p exclusivePair) leasedBefore(d time.Duration) {
 }
 
 // decide is what the leader would write now.
-func (p exclusivePair) decide(s *scheduler) [][]store.Op {
+func (p exclusivePair) decide(s *scheduler) []planChange {
 	p.t.Helper()
 	situation, err := p.situation(s)
 	runtest.OK(p.t, err)
 	decided := situation.Schedule()
 	config, _ := p.opts.Config()
-	var changes [][]store.Op
+	var changes []planChange
 	for _, b := range situation.Boards {
 		want := workload.PlanFor(config, b.Node)
 		want.Instances = decided.Plans[b.Node.ID]
-		if change := p.planChange(p.t.Context(), b, want); change != nil {
+		if change, differs := s.planChange(p.t.Context(), p.Manager, b, want, digest{}); differs {
 			changes = append(changes, change)
 		}
 	}

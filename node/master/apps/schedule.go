@@ -39,13 +39,18 @@ type scheduler struct {
 	back     map[string]time.Time
 	stopped  *stoppedNodes
 	progress placement.Progress
+	// stored holds the digests of the stored plans, by node ID.
+	stored map[string]storedPlan
 }
 
 // returnTime is the time a returning node gets to report after it attaches.
 const returnTime = 5 * time.Second
 
 func newScheduler() *scheduler {
-	return &scheduler{began: time.Now(), lost: map[string]time.Time{}, unleased: map[string]time.Time{}, back: map[string]time.Time{}, stopped: newStoppedNodes()}
+	return &scheduler{
+		began: time.Now(), lost: map[string]time.Time{}, unleased: map[string]time.Time{}, back: map[string]time.Time{},
+		stopped: newStoppedNodes(), stored: map[string]storedPlan{},
+	}
 }
 
 // HasExclusive reports whether any of the instances is exclusive.
@@ -86,6 +91,7 @@ func (s *scheduler) observe(m *Manager) {
 	for _, since := range []map[string]time.Time{s.lost, s.unleased} {
 		maps.DeleteFunc(since, func(id string, _ time.Time) bool { return !m.opts.Nodes.Has(id) })
 	}
+	maps.DeleteFunc(s.stored, func(id string, _ storedPlan) bool { return !m.opts.Nodes.Has(id) })
 	s.stopped.track(s.lost, m.opts.Sessions.Restarting)
 }
 
@@ -212,7 +218,8 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	again := loop.Earlier(decided.Again, renew)
-	var changes [][]store.Op // by node
+	var changes []planChange
+	tables := map[topology.PortList]digest{} // nodes that offer the same ports get the same table
 	for _, b := range situation.Boards {
 		_, left := s.released(m, b.Node, b.Assigned)
 		again = loop.Earlier(again, left)
@@ -227,75 +234,25 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 				return 0, err
 			}
 		}
-		if change := m.planChange(ctx, b, want); change != nil {
+		table, known := tables[b.Node.Ports]
+		if want.Network == nil {
+			table = tableDigest(nil)
+		} else if !known {
+			table = tableDigest(want.Network)
+			tables[b.Node.Ports] = table
+		}
+		if change, differs := s.planChange(ctx, m, b, want, table); differs {
 			changes = append(changes, change)
 		}
 	}
-	if len(changes) > 0 {
-		changes[0] = append(changes[0], m.leftRunning(situation.Boards)...)
-	}
-	if err := o.commitPlans(ctx, changes, append(fences, m.left.Collection.OpCheckAll(seen))...); err != nil {
+	fences = append(append(fences, m.left.Collection.OpCheckAll(seen)), m.leftRunning(situation.Boards, decided.Plans)...)
+	if err := o.commitPlans(ctx, changes, fences...); err != nil {
 		return 0, err
 	}
 	for _, move := range decided.Moves {
 		m.publishWork(move)
 	}
 	return again, o.keepRollouts(ctx, decided.Rollouts)
-}
-
-// planChange returns the operations that set a node's plan to want, or nil if it is unchanged. An unreadable plan is
-// replaced.
-func (m *Manager) planChange(ctx context.Context, b placement.Board, want workload.Plan) []store.Op {
-	have, ok := m.opts.Plans.Get(b.Node.ID)
-	if ok && samePlan(have.Value, want) {
-		return nil
-	}
-	ops := []store.Op{m.opts.Nodes.Collection.OpCheck(b.Node.ID, store.AnyRevision)}
-	if b.Released && takesExclusive(b.Assigned, want.Instances) {
-		// If the node has just returned, it holds a lease and keeps its instances.
-		ops = append(ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
-	}
-	if !ok {
-		if _, err := m.opts.Plans.Collection.Get(ctx, b.Node.ID); errors.Is(err, store.ErrUnreadable) {
-			have.Revision = store.AnyRevision
-		}
-	}
-	return append(ops, m.opts.Plans.OpPut(b.Node.ID, have.Revision, want))
-}
-
-// leftRunning returns lease checks for released nodes that last reported running an instance no longer in their plan.
-// Exclusive instances must not start elsewhere if such a node has just returned.
-func (m *Manager) leftRunning(boards []placement.Board) []store.Op {
-	var ops []store.Op
-	for _, b := range boards {
-		for id, s := range b.Statuses {
-			if b.Released && (s.State.Runs() || s.State == workload.StateIdle) && !hasInstance(b.Assigned, id) && len(ops) < maxFences {
-				ops = append(ops, m.opts.Leases.OpCheck(b.Node.ID, 0))
-				break
-			}
-		}
-	}
-	return ops
-}
-
-// takesExclusive reports whether an exclusive instance is in before and not in after.
-func takesExclusive(before, after []workload.Instance) bool {
-	return slices.ContainsFunc(before, func(i workload.Instance) bool { return i.Exclusive && !hasInstance(after, i.ID) })
-}
-
-func hasInstance(instances []workload.Instance, id string) bool {
-	return slices.ContainsFunc(instances, func(i workload.Instance) bool { return i.ID == id })
-}
-
-// commitPlans writes plans in as few transactions as possible, so that a move changes both nodes' plans together.
-func (o *leaderTerm) commitPlans(ctx context.Context, changes [][]store.Op, fences ...store.Op) error {
-	for some := range slices.Chunk(changes, plansAtOnce) {
-		ops := append([]store.Op{o.term.Fence()}, fences...)
-		if err := o.m.opts.Plans.Commit(ctx, append(ops, slices.Concat(some...)...)...); err != nil {
-			return fmt.Errorf("write the plans of %d nodes: %w", len(some), err)
-		}
-	}
-	return nil
 }
 
 // keepRollouts writes changed rollouts and deletes those of removed apps.
@@ -376,12 +333,6 @@ func (o *leaderTerm) plan(ctx context.Context) error {
 			return nil
 		}
 	}
-}
-
-// samePlan ignores the revision, which the store assigns.
-func samePlan(a, b workload.Plan) bool {
-	a.Revision, b.Revision = 0, 0
-	return sameJSON(a, b)
 }
 
 func sameJSON(a, b any) bool {
