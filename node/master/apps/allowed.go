@@ -173,7 +173,10 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 		return n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
 	}))
 	for _, name := range networks {
-		if n := addressing.Containers(all, name, boards); n > boards*mostContainers && addressing.Containers([]workload.App{app}, name, boards) > 0 {
+		if addressing.Containers(all[:1], name, boards) == 0 {
+			continue
+		}
+		if n := addressing.Containers(all, name, boards); n > boards*mostContainers {
 			return refusef(spread, "%w: network %s would have %d containers: the limit is %d per node", topology.ErrClusterFull, name, n, mostContainers)
 		}
 	}

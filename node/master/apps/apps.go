@@ -271,10 +271,12 @@ func (m *Manager) Overview() ([]workload.AppStatus, []workload.InstanceStatus) {
 }
 
 func (m *Manager) describeAll(instances []workload.InstanceStatus) []workload.AppStatus {
-	out := []workload.AppStatus{}
+	out, byApp := []workload.AppStatus{}, map[string][]workload.InstanceStatus{}
+	for _, i := range instances {
+		byApp[i.App] = append(byApp[i.App], i)
+	}
 	for _, r := range m.apps.All() {
-		own := slices.DeleteFunc(slices.Clone(instances), func(i workload.InstanceStatus) bool { return i.App != r.Key })
-		out = append(out, m.describe(r.Value, own))
+		out = append(out, m.describe(r.Value, byApp[r.Key]))
 	}
 	return out
 }
@@ -294,8 +296,20 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 }
 
 // Instances returns the reported, planned and unplaced instances of an app, or of all apps if app is "".
+// Finding the unplaced ones takes a whole schedule.
 func (m *Manager) Instances(app string) []workload.InstanceStatus {
-	out := []workload.InstanceStatus{}
+	var unplaced []workload.InstanceStatus
+	if s, err := m.situation(nil); err == nil && len(s.Targets) > 0 {
+		unplaced = s.Schedule().Pending
+	}
+	return m.withPlaced(app, unplaced)
+}
+
+// Placed is like Instances, but omits the unplaced instances.
+func (m *Manager) Placed(app string) []workload.InstanceStatus { return m.withPlaced(app, nil) }
+
+func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []workload.InstanceStatus {
+	out := append([]workload.InstanceStatus{}, unplaced...)
 	for _, n := range m.opts.Nodes.All() {
 		plan, _ := m.opts.Plans.Get(n.Key)
 		report, reported := m.opts.Reports.Get(n.Key)
@@ -309,9 +323,6 @@ func (m *Manager) Instances(app string) []workload.InstanceStatus {
 			}
 			out = append(out, i)
 		}
-	}
-	if s, err := m.situation(nil); err == nil && len(s.Targets) > 0 {
-		out = append(out, s.Schedule().Pending...)
 	}
 	out = slices.DeleteFunc(out, func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
 	slices.SortFunc(out, workload.InstanceStatus.Compare)

@@ -59,12 +59,18 @@ func (h *Hooks) featurePlans(n topology.Node, instances map[string][]workload.In
 	return all, nil
 }
 
-// Standing returns copies of the revisions that the apps run or are changing to, sorted by name.
+// Standing returns the revisions that the apps run or are changing to, sorted by name. They must not be modified.
 func (m *Manager) Standing() []workload.App {
 	var out []workload.App
 	for _, r := range m.apps.All() {
-		if app, err := m.standing(r.Key); err == nil {
-			out = append(out, app)
+		app, ok := m.revisions.Get(revisionKey(r.Key, r.Value.Revision))
+		if rollout, _ := m.rollouts.Get(r.Key); rollout.Value.WentBack(r.Value) {
+			if good, kept := m.revisions.Get(revisionKey(r.Key, rollout.Value.Good)); kept {
+				app = good
+			}
+		}
+		if ok {
+			out = append(out, app.Value)
 		}
 	}
 	return out

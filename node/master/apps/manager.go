@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -174,14 +175,16 @@ func (m *Manager) Changed() {
 	}
 }
 
-// Run publishes the status of apps and instances after each change, until ctx is done. The feed drops unchanged values.
+// Run publishes the status of apps and instances after each change, until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
-	published := map[[2]string]bool{}
+	published := map[[2]string]any{}
 	for {
-		now := map[[2]string]bool{}
+		now := make(map[[2]string]any, len(published))
 		publish := func(kind, key string, value any) {
-			now[[2]string{kind, key}] = true
-			m.opts.Watchers.Publish(kind, key, value)
+			at := [2]string{kind, key}
+			if now[at] = value; !reflect.DeepEqual(published[at], value) { // much cheaper than the feed's comparison
+				m.opts.Watchers.Publish(kind, key, value)
+			}
 		}
 		instances := m.Instances("")
 		for _, a := range m.describeAll(instances) {
@@ -191,7 +194,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			publish("instance", i.Node+"/"+i.ID, i)
 		}
 		for key := range published {
-			if !now[key] {
+			if now[key] == nil {
 				m.opts.Watchers.Publish(key[0], key[1], nil)
 			}
 		}

@@ -194,8 +194,8 @@ func (s *Service) Nodes(d workload.Data) []string {
 		}
 	}
 	if len(have) == 0 { // a bind mount, or a volume that its first container has yet to create
-		for _, i := range s.h.Cluster.Instances(d.App) {
-			if i.Node != "" && slices.Contains(d.Services, i.Service) {
+		for _, i := range s.h.Manager().Placed(d.App) {
+			if slices.Contains(d.Services, i.Service) {
 				use = append(use, i.Node)
 			}
 		}
