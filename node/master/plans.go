@@ -180,6 +180,9 @@ const (
 	maxSealedPlans = 4 << 20
 	// maxHave limits the number of plans that a node may claim to carry.
 	maxHave = 1000
+	// maxCarriers limits the nodes that relay one plan. Without a limit, the traffic of a deploy would grow with the
+	// square of the number of nodes.
+	maxCarriers = 10
 )
 
 // sealedPlans caches sealed plans by node ID, because several nodes request the same plan to relay it.
@@ -194,7 +197,7 @@ type sealedPlan struct {
 	content  []byte
 }
 
-// SealedPlans returns the newest plans of the other nodes for an attached node to relay, except those listed in have.
+// SealedPlans returns the newest plans that an attached node should relay, except those listed in have.
 // Each plan is encrypted to its node. more is true if some plans did not fit.
 func (m *Master) SealedPlans(ctx context.Context, connection, id string, have map[string]int64) (out [][]byte, more bool, err error) {
 	n, _, err := m.sessionNode(ctx, connection, id)
@@ -204,11 +207,11 @@ func (m *Master) SealedPlans(ctx context.Context, connection, id string, have ma
 	if len(have) > maxHave {
 		return nil, false, fmt.Errorf("send sealed plans to node %s: %w", n.Name, topology.Invalidf("too many plans listed (%d): the limit is %d", len(have), maxHave))
 	}
-	plans := m.plans.All()
+	plans := m.carriedBy(id)
 	slices.SortFunc(plans, func(a, b store.Record[workload.Plan]) int { return cmp.Compare(b.Revision, a.Revision) })
 	total := 0
 	for _, p := range plans {
-		if p.Key == id || have[p.Key] == p.Revision {
+		if have[p.Key] == p.Revision {
 			continue
 		}
 		b := m.SealedPlan(p.Key)
@@ -254,12 +257,32 @@ func (m *Master) sealable(node string) bool {
 	return ok && n.Value.Status != topology.StatusTerminating && reported && len(r.Value.Key) > 0
 }
 
-// newestPlan returns the highest revision among the sealable plans of nodes other than id.
-func (m *Master) newestPlan(id string) (newest int64) {
-	for _, p := range m.plans.All() {
-		if p.Key != id && m.sealable(p.Key) {
-			newest = max(newest, p.Revision)
+// carriedBy returns the plans that a node relays: those of its nearest neighbors on both sides, in a ring of the nodes
+// sorted by site and ID.
+func (m *Master) carriedBy(id string) (out []store.Record[workload.Plan]) {
+	var ring [][2]string
+	for _, n := range m.nodes.All() {
+		if n.Key == id || m.sealable(n.Key) {
+			ring = append(ring, [2]string{n.Value.Site(), n.Key})
 		}
+	}
+	slices.SortFunc(ring, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
+	own := slices.IndexFunc(ring, func(n [2]string) bool { return n[1] == id })
+	for i, n := range ring {
+		if ahead := (i - own + len(ring)) % len(ring); i == own || min(ahead, len(ring)-ahead) > maxCarriers/2 {
+			continue
+		}
+		if p, ok := m.plans.Get(n[1]); ok {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// newestPlan returns the highest revision among the plans that a node relays.
+func (m *Master) newestPlan(id string) (newest int64) {
+	for _, p := range m.carriedBy(id) {
+		newest = max(newest, p.Revision)
 	}
 	return newest
 }
