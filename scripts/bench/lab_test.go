@@ -19,7 +19,7 @@ func TestBench(t *testing.T) {
 	binary := cmp.Or(os.Getenv("PICCOLO_BIN"), "../../bin/piccolo")
 	file := filepath.Join(t.TempDir(), "bench.json")
 	o, err := parse([]string{"-binary", binary, "-json", file,
-		"-runs", "1", "-nodes", "2", "-instances", "1,3", "-children", "2", "-cut", "1s", "-settle", "0s", "-window", "1s", "-rest", "1s", "-disturb", "2s"}, os.Stderr)
+		"-runs", "1", "-nodes", "2", "-instances", "1,3", "-simulated", "2", "-apps", "2", "-children", "2", "-cut", "1s", "-settle", "0s", "-window", "1s", "-rest", "1s", "-disturb", "2s"}, os.Stderr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,6 +28,8 @@ type options struct {
 	nodes []int
 	// instances are the instance counts of the deployed apps.
 	instances []int
+	// simulated and apps are the numbers of subs and apps in the scale group.
+	simulated, apps []int
 	// children are the clusters under a parent, and cut is how long one of them is cut off.
 	children int
 	cut      time.Duration
@@ -73,7 +75,7 @@ func subcommand(args []string) (func(context.Context) error, error) {
 
 func parse(args []string, talk io.Writer) (options, error) {
 	var o options
-	var only, nodes, instances string
+	var only, nodes, instances, simulated, apps string
 	var quick bool
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(talk)
@@ -82,6 +84,8 @@ func parse(args []string, talk io.Writer) (options, error) {
 	f.StringVar(&only, "only", "", "comma-separated groups to measure: "+strings.Join(groupNames(), ", "))
 	f.StringVar(&nodes, "nodes", "3,2,5,10", "cluster sizes, 2 to 50; only idle, rest, plan and detect use more than the first")
 	f.StringVar(&instances, "instances", "1,10,50", "instance counts of the deployed apps, 1 to 200")
+	f.StringVar(&simulated, "simulated", "10,30,200", "numbers of simulated subs in the scale group, 2 to 200")
+	f.StringVar(&apps, "apps", "25,250", "numbers of apps in the scale group, 1 to 900")
 	f.IntVar(&o.children, "children", 20, "number of child clusters, 2 to 40")
 	f.DurationVar(&o.cut, "cut", 2*time.Minute, "how long a cluster is cut off from its parent")
 	f.IntVar(&o.runs, "runs", 30, "samples of each join, fault and change, 1 to 1000")
@@ -99,7 +103,7 @@ func parse(args []string, talk io.Writer) (options, error) {
 	given := map[string]bool{}
 	f.Visit(func(g *flag.Flag) { given[g.Name] = true })
 	if quick {
-		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "children": "2", "cut": "10s", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s"} {
+		for name, value := range map[string]string{"runs": "3", "nodes": "3", "instances": "1", "simulated": "10", "apps": "25", "children": "2", "cut": "10s", "settle": "5s", "window": "10s", "rest": "4s", "disturb": "10s"} {
 			if given[name] {
 				continue
 			}
@@ -108,6 +112,14 @@ func parse(args []string, talk io.Writer) (options, error) {
 			}
 		}
 	}
+	var err error
+	if o.simulated, err = numbers("simulated", simulated, 2, 200); err != nil {
+		return o, err
+	}
+	if o.apps, err = numbers("apps", apps, 1, 900); err != nil {
+		return o, err
+	}
+	slices.Sort(o.apps)
 	return o, o.finish(only, nodes, instances)
 }
 

@@ -36,6 +36,8 @@ type shape struct {
 	late int
 	// dataMB is the size of the data disks, if not the default.
 	dataMB int
+	// simulated is the number of simulated subs that the group adds.
+	simulated int
 }
 
 func (s shape) String() string {
@@ -48,6 +50,9 @@ func (s shape) String() string {
 	}
 	if s.images {
 		text += ", without containers"
+	}
+	if s.simulated > 0 {
+		text += fmt.Sprintf(", and %d simulated", s.simulated)
 	}
 	if s.link != "" {
 		text += ", link " + s.link
@@ -79,6 +84,7 @@ const (
 	spread              // in one of six nodes without containers, of which three join at other sites
 	linked              // in one of three nodes for each other profile of links
 	stored              // in one of three nodes with systemd and room for protected volumes
+	solo                // in one of a single master, for each number of simulated subs
 )
 
 // groups in the order in which they run: the idle cluster before it has been
@@ -107,6 +113,7 @@ func groups() []group {
 		{"sites", spread, measureSites},
 		{"links", linked, measureLinks},
 		{"volumes", stored, measureVolumes},
+		{"scale", solo, measureScale},
 	}
 }
 
@@ -168,12 +175,19 @@ func (s *session) places() (out []place) {
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}
+	for _, n := range s.opts.simulated {
+		out = append(out, place{shape{nodes: 1, masters: 1, images: true, simulated: n}, []where{solo}})
+	}
 	return out
 }
 
 func (s *session) inCluster(ctx context.Context, is shape, todo []group, fail func(string, error)) (err error) {
 	s.say("a cluster of %s", is)
-	c := &cluster{s: s, is: is, size: is.nodes, lab: s.opts.lab.NewCluster(labOwner, s.opts.binary)}
+	binary, err := s.binaryFor(ctx, is)
+	if err != nil {
+		return err
+	}
+	c := &cluster{s: s, is: is, size: is.nodes, lab: s.opts.lab.NewCluster(labOwner, binary)}
 	defer func() {
 		if downErr := c.down(ctx); err == nil {
 			err = downErr
