@@ -453,6 +453,9 @@ func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 // CheckMasterFormat returns an error if a node is too old to be a master, because it would drop unknown fields of apps, missing
 // data records or nodes.
 func (m *Manager) CheckMasterFormat(n topology.Node) error {
+	if topology.Understood([]topology.Node{n}, topology.Format, "") == nil { // the leader asks about every node after each change
+		return nil
+	}
 	if err := understandSources(n); err != nil && m.hasSource(func(workload.Source) bool { return true }) {
 		return err
 	}
