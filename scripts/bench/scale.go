@@ -29,6 +29,8 @@ const (
 	nodeLimit = 64
 	// scaleWindow is the longest idle window of the scale group: two heartbeats.
 	scaleWindow = 2 * topology.DefaultHeartbeatInterval
+	// joinWave is the number of subs that join at once.
+	joinWave = 25
 	// scaleDeploys is the number of deploys that are measured for each size.
 	scaleDeploys = 3
 	// scaleService is the only service of each app. Only simulated nodes can run it.
@@ -125,17 +127,30 @@ func (f *fleet) enroll(ctx context.Context, g *errgroup.Group, dir string) error
 	if err != nil {
 		return err
 	}
-	for _, a := range f.agents {
-		own := filepath.Join(dir, a.name)
-		if err := errors.Join(os.Mkdir(own, 0o700), a.register(ctx, own, token)); err != nil {
-			return fmt.Errorf("register %s: %w", a.name, err)
+	for wave := range slices.Chunk(f.agents, joinWave) {
+		for _, a := range wave {
+			own := filepath.Join(dir, a.name)
+			if err := errors.Join(os.Mkdir(own, 0o700), a.register(ctx, own, token)); err != nil {
+				return fmt.Errorf("register %s: %w", a.name, err)
+			}
+		}
+		for _, a := range wave {
+			g.Go(func() error { return a.mesh.Run(ctx) })
+			g.Go(func() error {
+				for { // a real agent reconnects too
+					err := a.run(ctx)
+					if lab.Sleep(ctx, time.Second) != nil {
+						return nil
+					}
+					f.s.say("  %s reconnects: %v", a.name, err)
+				}
+			})
+		}
+		if err := f.converged(ctx); err != nil {
+			return err
 		}
 	}
-	for _, a := range f.agents {
-		g.Go(func() error { return a.mesh.Run(ctx) })
-		g.Go(func() error { return fmt.Errorf("session of %s: %w", a.name, a.run(ctx)) })
-	}
-	return f.converged(ctx)
+	return nil
 }
 
 // converged waits until all nodes are Ready and have applied their plans.

@@ -70,6 +70,9 @@ func (h lanHost) Listen(at netip.AddrPort) (net.Listener, error) {
 }
 
 func (h lanHost) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+	if to.Addr().String() != lab.FirstAddress { // full syncs between all the gossip members would overload this process
+		return nil, errors.New("simulated subs connect only to the master")
+	}
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: h.ip.AsSlice()}}
 	return inNamespace(h.namespace, func() (net.Conn, error) { return d.DialContext(ctx, "tcp", to.String()) })
 }
@@ -173,6 +176,7 @@ func (a *agent) run(ctx context.Context) error {
 	}
 	defer func() { _ = conn.Close() }() // the session's error matters
 	a.rpc = piccolov1.NewNodeAgentServiceClient(conn)
+	a.applied.Store(0) // each session begins with a report
 	g, ctx := errgroup.WithContext(ctx)
 	stream, err := a.rpc.Attach(ctx, grpc.WaitForReady(true)) // a handshake may time out when all agents start
 	if err != nil {
