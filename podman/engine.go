@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,6 +42,9 @@ type Engine struct {
 	base         *http.Transport
 	listener     atomic.Int32  // PID of the socket's listener: 1 for systemd, 0 if unknown
 	suspectDown  chan struct{} // signals Watch to check whether Podman is down
+
+	journalMu sync.Mutex
+	journal   *journalFeed // nil before the first use
 }
 
 // New validates the options and returns an Engine. It does not connect, so it succeeds while Podman is down; Watch

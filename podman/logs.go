@@ -33,6 +33,9 @@ type LogOptions struct {
 	Tail   int  // number of lines from the end; all lines if 0 or above 100,000
 	// Since and Until, if not zero, limit the time range. Podman before 5.8 uses whole seconds.
 	Since, Until time.Time
+	// Background marks a Follow that lasts as long as the container. If possible, it reads the journal without Podman,
+	// so that Podman's service can exit. Do not combine it with Tail or Until.
+	Background bool
 }
 
 // LogLine is one line of a container's output.
@@ -66,6 +69,9 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 	var err error
 	if file := source.open(); file != nil {
 		err = e.followFile(ctx, id, file, opts, lines.readRecord)
+	} else if conmon := source.openConmon(id, opts); conmon != nil {
+		lines.since = opts.Since
+		err = e.followJournal(ctx, id, conmon, lines.readRecord)
 	} else {
 		for again := true; again; {
 			again = false
@@ -279,11 +285,15 @@ type logSource struct {
 	running bool
 	driver  string
 	file    string // empty if the driver does not use a file
+	conmon  int    // PID
 }
 
 func (e *Engine) logSource(ctx context.Context, id string) (logSource, error) {
 	var in struct {
-		State      struct{ Status string }
+		State struct {
+			Status    string
+			ConmonPid int
+		}
 		HostConfig struct{ LogConfig struct{ Type, Path string } }
 	}
 	r := request{op: "inspect container " + id, path: "/containers/%s/json", values: []string{id}}
@@ -291,7 +301,7 @@ func (e *Engine) logSource(ctx context.Context, id string) (logSource, error) {
 		return logSource{}, err
 	}
 	log := in.HostConfig.LogConfig
-	source := logSource{driver: log.Type}
+	source := logSource{driver: log.Type, conmon: in.State.ConmonPid}
 	source.running = slices.Contains([]State{StateRunning, StatePaused, StateStopping}, toState(in.State.Status))
 	if (log.Type == "k8s-file" || log.Type == "json-file") && log.Path != "" {
 		source.file = filepath.Join(e.mountRoot(), log.Path)
@@ -309,6 +319,21 @@ func (s logSource) open() *os.File {
 		return nil
 	}
 	return file
+}
+
+// openConmon returns a pidfd of the container's conmon, or nil if the journal must be read through Podman.
+func (s logSource) openConmon(id string, opts LogOptions) *os.File {
+	if !opts.Background || !s.running || s.driver != "journald" || os.Geteuid() != 0 {
+		return nil
+	}
+	if _, err := exec.LookPath("journalctl"); err != nil {
+		return nil
+	}
+	line, _ := os.ReadFile("/proc/" + strconv.Itoa(s.conmon) + "/cmdline")
+	if !bytes.Contains(line, []byte(id)) { // conmon has exited, or Podman runs in another PID namespace
+		return nil
+	}
+	return openProcess(s.conmon)
 }
 
 // mountRoot returns the root of Podman's file system: "/", or /proc/PID/root if the socket is in another mount

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 
 	"golang.org/x/sys/unix"
 )
@@ -45,6 +46,26 @@ func SignalProcess(proc string, pid int, id string, s unix.Signal) error {
 		return nil
 	}
 	return fmt.Errorf("send %s to process %d: %w", unix.SignalName(s), pid, err)
+}
+
+// openProcess returns a pidfd for awaitExit, or nil if the process does not exist.
+func openProcess(pid int) *os.File {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return nil
+	}
+	_ = unix.SetNonblock(fd, true) // cannot fail for a valid descriptor
+	return os.NewFile(uintptr(fd), "pidfd")
+}
+
+// awaitExit blocks until the process exits or the pidfd is closed.
+func awaitExit(pidfd *os.File) {
+	if raw, err := pidfd.SyscallConn(); err == nil {
+		_ = raw.Read(func(fd uintptr) bool {
+			n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+			return n > 0
+		})
+	}
 }
 
 func socketPair() ([2]int, error) {

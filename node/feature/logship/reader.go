@@ -87,7 +87,7 @@ func (r *reader) run(ctx context.Context) {
 
 // read queues the lines after the cursor until the container exits.
 func (r *reader) read(ctx context.Context) error {
-	o := podman.LogOptions{Follow: true}
+	o := podman.LogOptions{Follow: true, Background: true}
 	from, skip := r.at, r.at.Lines
 	// After a power cut the clock may have jumped back, which makes new lines older than the cursor.
 	if skip > 0 && r.again && time.Now().Unix() >= from.Second {
