@@ -8,16 +8,18 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
+	"reflect"
 	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
-	_ "unsafe" // for go:linkname
+	"unsafe"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
@@ -43,6 +45,11 @@ const (
 	// probeInterval replaces etcd's 4 s. Each probe opens a TLS connection to every peer, only to log and count clock
 	// drift and round-trip time.
 	probeInterval = time.Hour
+	// resyncPeriod replaces the 100 ms at which etcd looks for lagging watches. See Member.syncWatches.
+	resyncPeriod = time.Second
+	// peerReadTimeout replaces etcd's 5 s, which closes a follower's connection between two lease renewals, so that each
+	// renewal costs a TLS handshake. A third of it is the keepalive interval of Raft's streams. Elections do not use it.
+	peerReadTimeout = 15 * time.Second
 )
 
 // etcdProbeInterval is an unexported etcd variable that has no configuration option.
@@ -50,12 +57,29 @@ const (
 //go:linkname etcdProbeInterval go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp.proberInterval
 var etcdProbeInterval time.Duration
 
+//go:linkname etcdResyncPeriod go.etcd.io/etcd/server/v3/storage/mvcc.watchResyncPeriod
+var etcdResyncPeriod time.Duration
+
+//go:linkname etcdSyncWatchers go.etcd.io/etcd/server/v3/storage/mvcc.(*watchableStore).syncWatchers
+func etcdSyncWatchers(store unsafe.Pointer) int
+
+// syncWatches sends lagging watches their missing events now, instead of after resyncPeriod. Every new watch lags.
+func (m *Member) syncWatches() {
+	m.tables.RLock()
+	defer m.tables.RUnlock()
+	if !m.closed && !m.stopping() {
+		etcdSyncWatchers(reflect.ValueOf(m.etcd.Server.KV()).UnsafePointer())
+	}
+}
+
 // tuneEtcd sets etcd's package-level variables. It runs once per process because they must not change while a member is
 // running.
 var tuneEtcd = sync.OnceFunc(func() {
 	wal.SegmentSizeBytes = walSegmentBytes
 	backend.InitialMmapSize = mmapBytes
 	etcdProbeInterval = probeInterval
+	etcdResyncPeriod = resyncPeriod
+	rafthttp.ConnReadTimeout = peerReadTimeout
 })
 
 // etcdConfig expects valid options. joins maps the names of all members of the cluster to join to their addresses. It

@@ -53,7 +53,9 @@ func (c *Collection[T]) Follow(ctx context.Context, fn func(Batch[T]) error) err
 
 // watch delivers the collection's changes starting at revision rev.
 func (c *Collection[T]) watch(ctx context.Context, rev int64) clientv3.WatchChan {
-	return c.m.client.Watch(c.stream(ctx), c.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev))
+	changes := c.m.client.Watch(c.stream(ctx), c.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev))
+	c.m.syncWatches()
+	return changes
 }
 
 // stream gives the collection's watches their own gRPC stream. etcd's in-process client and server have no buffer
@@ -68,6 +70,7 @@ func (c *Collection[T]) stream(ctx context.Context) context.Context {
 // neither contacts other members nor writes.
 func (c *Collection[T]) TellProgress(ctx context.Context) error {
 	_, err := call(ctx, c.m, func(ctx context.Context, client *clientv3.Client) (struct{}, error) {
+		c.m.syncWatches()
 		return struct{}{}, client.RequestProgress(c.stream(ctx))
 	})
 	if err != nil {
