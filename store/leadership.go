@@ -103,7 +103,7 @@ func (l *leadership) set(v leaderView) {
 // because a deposed leader must find out even while its disk is stalled.
 func (m *Member) watchLeader() {
 	defer m.leads.set(leaderView{})
-	names := make(map[uint64]string)
+	names, lone := make(map[uint64]string), false
 	for {
 		select {
 		case <-m.life.Done():
@@ -111,6 +111,10 @@ func (m *Member) watchLeader() {
 		case <-m.leads.heard:
 		}
 		s := m.node.Status()
+		if now := s.RaftState == raft.StateLeader && len(s.Progress) == 1; now != lone {
+			lone = now
+			m.paceTicks(lone)
+		}
 		_, learner := s.Config.Learners[s.ID]
 		v := leaderView{id: s.Lead, learner: learner, Leader: Leader{Term: s.GetTerm(), Self: s.RaftState == raft.StateLeader}}
 		if v.id != raft.None && names[v.id] == "" {
@@ -121,6 +125,16 @@ func (m *Member) watchLeader() {
 		v.Name = names[v.id]
 		m.leads.set(v)
 	}
+}
+
+// paceTicks slows Raft's clock while this member is lone: it leads, and has no other member to send heartbeats to. The
+// interval stays below three ticks, after which etcd would confirm its leadership before each lease renewal.
+func (m *Member) paceTicks(lone bool) {
+	interval := m.opts.Heartbeat
+	if lone {
+		interval = interval * 5 / 2
+	}
+	m.ticker.Reset(interval)
 }
 
 // Leader returns this member's view of the leader without contacting other members. A partitioned member reports the

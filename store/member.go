@@ -55,6 +55,7 @@ type Member struct {
 	etcd   *embed.Etcd
 	client *clientv3.Client
 	node   raft.Node
+	ticker *time.Ticker // Raft's clock
 	// transport is etcd's peer transport, and seen holds the address overrides for it.
 	transport rafthttp.Transporter
 	seen      *addressOverrides
@@ -141,6 +142,9 @@ func (m *Member) begin() (err error) {
 		return err
 	}
 	if m.transport, err = transportOf(m.etcd.Server); err != nil {
+		return err
+	}
+	if m.ticker, err = hidden[*time.Ticker](m.etcd.Server, "ticker"); err != nil {
 		return err
 	}
 	m.client = v3client.New(m.etcd.Server)

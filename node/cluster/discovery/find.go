@@ -167,7 +167,8 @@ func (f *Finder) search(ctx context.Context) {
 }
 
 // unreachedEvery is how often a master checks for unreachable store members. The check only reads memory.
-const unreachedEvery = 500 * time.Millisecond
+// aloneEvery replaces it while the cluster has one master.
+const unreachedEvery, aloneEvery = 500 * time.Millisecond, 5 * time.Second
 
 // Members is the part of the store that a Seeker uses.
 type Members interface {
@@ -217,6 +218,11 @@ func (s *Seeker) Run(ctx context.Context) error {
 			return nil
 		}
 		away, err := s.store.Unreached(ctx)
+		every := unreachedEvery
+		if err == nil && len(away) == 0 && len(s.view().Masters()) == 1 {
+			every = aloneEvery
+		}
+		tick.Reset(every)
 		if err != nil || len(away) == 0 {
 			continue // all are reachable, or the store is not running
 		}
