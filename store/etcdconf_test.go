@@ -1,6 +1,7 @@
 package store
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -18,6 +19,9 @@ func TestEtcdIsTuned(t *testing.T) {
 	}
 	if etcdsOwnResync != 100*time.Millisecond {
 		t.Errorf("etcd's resync period is %v, want its default of 100ms: was mvcc.watchResyncPeriod renamed?", etcdsOwnResync)
+	}
+	if kv := fmt.Sprintf("%T", runMember(t).etcd.Server.KV()); kv != "*mvcc.watchableStore" {
+		t.Errorf("etcd's KV is a %s, but syncWatches passes it to a method of *mvcc.watchableStore", kv)
 	}
 	if tuneEtcd(); etcdProbeInterval != probeInterval {
 		t.Errorf("the interval is %v after tuning, want %v", etcdProbeInterval, probeInterval)
