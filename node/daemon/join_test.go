@@ -55,16 +55,21 @@ func joinAgain(t *testing.T, c *nodetest.Cluster) {
 // A board loses power while joining as a master, and joins again after the cluster has stopped waiting for it.
 func TestInterruptedMasterJoinsAgain(t *testing.T) {
 	runtest.Slow(t)
-	c := nodetest.With(t, 1, nodetest.Options{Log: true, SeatLimit: time.Second})
+	c := nodetest.With(t, 1, nodetest.Options{Log: true})
 	m := c.Master()
+	restart := func(seatLimit time.Duration) {
+		ok(t, m.Stop())
+		m.Options.SeatLimit = seatLimit
+		m.Start()
+	}
 	second := c.AddMaster("second", func(n *nodetest.Node) {
 		dir, err := datadir.Open(n.Options.DataDir)
 		ok(t, err)
 		ok(t, errors.Join(dir.Clear(pki.NodeKeyFile), dir.Close())) // an interrupted join leaves only the key
+		// The short limit applies only between the joins, which can take longer on a busy machine.
+		restart(time.Second)
 		waitNode(t, m, n.ID, "demoted", func(n topology.Node) bool { return n.Role == topology.RoleSub })
-		ok(t, m.Stop())
-		m.Options.SeatLimit = 0 // a busy machine needs longer
-		m.Start()
+		restart(0)
 		token, err := m.API().CreateToken(bounded(t), api.TokenRequest{Role: topology.RoleMaster})
 		ok(t, err)
 		o := c.JoinOptions(n)
