@@ -34,6 +34,8 @@ type Job struct {
 type job struct {
 	Job
 	began time.Duration
+	// requested is the system time of the request.
+	requested time.Time
 	// unit is nil until an instance is able to run. started means that its container has been started for this run.
 	unit    *unit
 	started bool
@@ -45,7 +47,7 @@ type job struct {
 // RunJob runs a job and returns its exit code, error and output. If ctx is done first, it returns an error and the run
 // continues.
 func (w *Runner) RunJob(ctx context.Context, request Job) (workload.RuleRun, error) {
-	j := &job{Job: request, began: w.opts.Clock.Now(), done: make(chan workload.RuleRun, 1)}
+	j := &job{Job: request, requested: time.Now(), began: w.opts.Clock.Now(), done: make(chan workload.RuleRun, 1)}
 	w.changed(func(in *inbox) { in.jobs = append(in.jobs, j) })
 	select {
 	case run := <-j.done:
@@ -191,9 +193,11 @@ func (w *Runner) endJob(j *job, problem string) {
 		j.done <- run
 		return
 	}
+	// Podman records the start after the process is already running, so the first lines can be older than StartedAt.
 	c := *u.ctr
+	since := slices.MinFunc([]time.Time{c.StartedAt, j.requested}, time.Time.Compare)
 	w.operation(u, opCollectExitReason, w.inspects, exitReasonTime, func(ctx context.Context) func() {
-		run.ExitCode, run.Output = c.ExitCode, w.lastLines(ctx, c.ID, c.StartedAt)
+		run.ExitCode, run.Output = c.ExitCode, w.lastLines(ctx, c.ID, since)
 		return func() { j.done <- run }
 	})
 }
