@@ -197,7 +197,8 @@ func (c *cluster) appMoves() {
 	after := c.running(others...)
 	for key, id := range before {
 		if after[key] != id {
-			c.t.Errorf("%s was touched when %s died: %q, then %q", key, dead.Name, id, after[key])
+			c.t.Errorf("%s was touched when %s died: %q, then %q\n%s", key, dead.Name, id, after[key],
+				c.Board(1).Exec("piccolo", "events"))
 		}
 	}
 	dead.Start()
