@@ -170,6 +170,13 @@ func (c *cluster) appHeals() {
 	c.online(victim)
 	c.states(ready, isReady, victim)
 	c.same(before, c.running(victim))
+	// If the restart took longer than move_after, a second copy was placed elsewhere and is about to be removed.
+	c.Eventually(ready, "no second copy is left", func() error {
+		if listed, running := c.instances("shop"), c.running(c.Boards()...); len(listed) != 7 || len(running) != 7 {
+			return fmt.Errorf("%d instances are listed, and these run: %v", len(listed), running)
+		}
+		return nil
+	})
 }
 
 // appMoves: a board that dies loses its replica to another, keeps what is bound
