@@ -239,6 +239,10 @@ func (m *Master) member(ctx context.Context, id string) (topology.Node, error) {
 		case topology.StatusPending:
 			return r.Value, fmt.Errorf("node %s is awaiting approval: %w", r.Value.Name, topology.ErrTransition)
 		case topology.StatusTerminating:
+			// A heartbeat can overtake the removal notice, and the agent keeps the first reason that it receives.
+			if revoked, err := m.revoked.Get(ctx, id); err == nil {
+				return r.Value, revoked.Value.refusal()
+			}
 			return r.Value, fmt.Errorf("%w: %s is being removed", topology.ErrRemoved, r.Value.Name)
 		}
 		return r.Value, nil

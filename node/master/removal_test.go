@@ -24,7 +24,7 @@ func TestRemove(t *testing.T) {
 	if !strings.Contains(notice.Removed, "removed by admin root") {
 		t.Errorf("it is told %q", notice.Removed)
 	}
-	if _, err := c.Heartbeat(t.Context(), b.connection, b.heartbeat()); !errors.Is(err, topology.ErrRemoved) {
+	if _, err := c.Heartbeat(t.Context(), b.connection, b.heartbeat()); !errors.Is(err, topology.ErrRemoved) || err.Error() != notice.Removed {
 		t.Errorf("its heartbeat: %v", err)
 	}
 	b.detach() // it lets go
