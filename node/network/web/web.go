@@ -304,7 +304,8 @@ const (
 	// connection just as it is sent.
 	idleConnTimeout = 3 * time.Second
 	// maxIdleConns applies to each service. With more concurrent requests than this, some need a new connection.
-	maxIdleConns = 64
+	// Each closed connection stays in the kernel's connection tracking table for two minutes.
+	maxIdleConns = 256
 	copyBytes    = 32 << 10
 	// flushDelay lets the headers and body of a short response share one write. It applies only to responses of known
 	// length: streams are flushed immediately.

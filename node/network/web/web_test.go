@@ -19,6 +19,8 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -110,6 +112,51 @@ func TestProxy(t *testing.T) {
 	fmt.Fprint(c, "hello\n")
 	if line, err := from.ReadString('\n'); err != nil || line != "heard hello\n" {
 		t.Errorf("%q, %v", line, err)
+	}
+}
+
+// TestBurstsReuseConnections checks that a second burst of requests uses the connections of the first.
+func TestBurstsReuseConnections(t *testing.T) {
+	const burst = 128
+	var opened, arrived atomic.Int32
+	complete := []chan struct{}{make(chan struct{}), make(chan struct{})}
+	service := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		n := arrived.Add(1)
+		all := complete[(n-1)/burst]
+		if n%burst == 0 {
+			close(all)
+		}
+		select {
+		case <-all:
+		case <-r.Context().Done():
+		}
+	}))
+	service.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			opened.Add(1)
+		}
+	}
+	service.Start()
+	defer service.Close()
+	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
+	s.Set(map[string]Route{"shop": {To: netip.MustParseAddrPort(service.Listener.Addr().String())}})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for range complete {
+		opened.Store(0)
+		var requests sync.WaitGroup
+		for range burst {
+			requests.Go(func() {
+				w := httptest.NewRecorder()
+				if s.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://shop/", nil)); w.Code != http.StatusOK {
+					t.Errorf("status %d", w.Code)
+				}
+			})
+		}
+		requests.Wait()
+	}
+	if n := opened.Load(); n >= burst/2 { // on a busy machine, net/http discards some connections
+		t.Errorf("the second burst opened %d connections for %d requests", n, burst)
 	}
 }
 
