@@ -106,7 +106,7 @@ func (w *failureDetector) turn() {
 	for _, s := range w.subjects {
 		s.mine = false
 	}
-	for _, o := range g.subjects(w.m.opts.ID) {
+	for _, o := range g.subjects(self) {
 		s := w.subjects[o.ID]
 		if s == nil {
 			s = &subject{limit: w.limit(o.Meta.Profile.tuning().silence)}
@@ -375,28 +375,31 @@ type ring []Member
 // watchers returns the watchers of the node at index i. These are the next two nodes whose links are no worse than its
 // own, so that a wired node is not watched over Wi-Fi. If there are too few such nodes, the next other nodes fill in.
 func (g ring) watchers(i int) []Member {
-	next := make([]Member, 0, len(g))
-	for step := 1; step < len(g); step++ {
-		next = append(next, g[(i+step)%len(g)])
+	var good, others []Member
+	for step := 1; step < len(g) && len(good) < watched; step++ {
+		switch o := &g[(i+step)%len(g)]; {
+		case !worse(o.Meta.Profile, g[i].Meta.Profile):
+			good = append(good, *o)
+		case len(others) < watched:
+			others = append(others, *o)
+		}
 	}
-	slices.SortStableFunc(next, func(a, b Member) int {
-		return worse(a, g[i]) - worse(b, g[i])
-	})
-	return next[:min(watched, len(next))]
+	return append(good, others...)[:min(watched, len(g)-1)]
 }
 
-// worse returns 1 if a's link is metered or slower than b's, and 0 otherwise.
-func worse(a, b Member) int {
-	if t := a.Meta.Profile.tuning(); t.metered() || t.silence > b.Meta.Profile.tuning().silence {
-		return 1
-	}
-	return 0
+// worse reports whether link a is metered or slower than b.
+func worse(a, b Profile) bool {
+	t := a.tuning()
+	return t.metered() || t.silence > b.tuning().silence
 }
 
-// subjects returns the nodes that id watches.
-func (g ring) subjects(id string) (out []Member) {
+// subjects returns the nodes that the node at index self watches.
+func (g ring) subjects(self int) (out []Member) {
 	for i := range g {
-		if slices.ContainsFunc(g.watchers(i), func(w Member) bool { return w.ID == id }) {
+		if ahead := (self - i + len(g)) % len(g); ahead > watched && worse(g[self].Meta.Profile, g[i].Meta.Profile) {
+			continue // only the next nodes fill in
+		}
+		if slices.ContainsFunc(g.watchers(i), func(w Member) bool { return w.ID == g[self].ID }) {
 			out = append(out, g[i])
 		}
 	}

@@ -29,25 +29,20 @@ func TestRingProperties(t *testing.T) {
 			if len(w) != min(watched, len(g)-1) {
 				t.Fatalf("%s has %d watchers of %d nodes", n.ID, len(w), len(g))
 			}
-			noWorse := 0
-			for j, o := range g {
-				if j != i && worse(o, n) == 0 {
-					noWorse++
-				}
+			// Nodes of all releases must compute the same ring.
+			next := slices.Concat(g[i+1:], g[:i])
+			good := slices.DeleteFunc(slices.Clone(next), func(o Member) bool { return worse(o.Meta.Profile, n.Meta.Profile) })
+			rest := slices.DeleteFunc(next, func(o Member) bool { return slices.Contains(good, o) })
+			if want := slices.Concat(good, rest)[:len(w)]; !slices.Equal(w, want) {
+				t.Fatalf("%s is watched by %v, want %v", n.ID, w, want)
 			}
-			for k, o := range w {
-				if o.ID == n.ID || slices.ContainsFunc(w[:k], func(x Member) bool { return x.ID == o.ID }) {
-					t.Fatalf("%s is watched by %v", n.ID, w)
-				}
-				if worse(o, n) == 1 && k < noWorse {
-					t.Fatalf("%s is watched by %s, although there are %d with a link no worse", n.ID, o.ID, noWorse)
-				}
-				if !slices.ContainsFunc(g.subjects(o.ID), func(x Member) bool { return x.ID == n.ID }) {
+			for _, o := range w {
+				if !slices.ContainsFunc(g.subjects(slices.Index(g, o)), func(x Member) bool { return x.ID == n.ID }) {
 					t.Fatalf("%s does not know that it watches %s", o.ID, n.ID)
 				}
 			}
 			metered := func(o Member) bool { return o.Meta.Profile == ProfileWAN } // their few beats are no burden
-			if got := len(slices.DeleteFunc(g.subjects(n.ID), metered)); got > watched*3 {
+			if got := len(slices.DeleteFunc(g.subjects(i), metered)); got > watched*3 {
 				t.Fatalf("%s watches %d nodes", n.ID, got)
 			}
 		}
