@@ -238,7 +238,7 @@ func (c *Collection[T]) put(verb, key string, rev int64, value any, opts []Write
 	}
 	data, err := encodeData(value)
 	if err == nil {
-		op.sealed, err = sealData(c.m.opts.Sealer, op.key, c.kind, data)
+		op.sealed = sealData(c.m.opts.Sealer, op.key, c.kind, data)
 	}
 	op.size, op.err, op.acts = len(data), err, true
 	var etcdOpts []clientv3.OpOption

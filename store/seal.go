@@ -17,6 +17,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/google/renameio/v2"
@@ -270,13 +271,15 @@ func keepUnknown(before, known, after json.RawMessage) any {
 	return fields
 }
 
-// sealData wraps data in an envelope and seals it for fullKey.
-func sealData(s *Sealer, fullKey, kind string, data []byte) ([]byte, error) {
-	plain, err := json.Marshal(envelope{V: envelopeVersion, Kind: kind, Data: data})
-	if err != nil {
-		return nil, err
-	}
-	return s.Seal([]byte(fullKey), plain), nil
+// envelopeStart returns an envelope's JSON up to its data. A valid kind needs no escaping. Package json would scan the data
+// again for the envelope, which costs as much as encoding or decoding the value.
+func envelopeStart(kind string) []byte {
+	return fmt.Appendf(nil, `{"v":%d,"kind":"%s","data":`, envelopeVersion, kind)
+}
+
+// sealData wraps the result of encodeData in an envelope and seals it for fullKey.
+func sealData(s *Sealer, fullKey, kind string, data []byte) []byte {
+	return s.Seal([]byte(fullKey), slices.Concat(envelopeStart(kind), data, []byte("}")))
 }
 
 // sealRecord combines encodeData and sealData.
@@ -285,7 +288,7 @@ func sealRecord(s *Sealer, fullKey, kind string, value any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sealData(s, fullKey, kind, data)
+	return sealData(s, fullKey, kind, data), nil
 }
 
 func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
@@ -309,7 +312,12 @@ func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
 // decodeRecord decrypts and decodes a sealed value, and also returns its JSON.
 func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value T, data json.RawMessage, err error) {
 	plain, err := s.Open([]byte(fullKey), sealed)
-	if err == nil {
+	if rest, ok := bytes.CutPrefix(plain, envelopeStart(kind)); ok && err == nil {
+		if data, ok = bytes.CutSuffix(rest, []byte("}")); ok && json.Unmarshal(data, &value) == nil {
+			return value, data, nil
+		}
+	}
+	if err == nil { // an envelope in another form, or an error to explain
 		data, err = decodeEnvelope(kind, plain)
 	}
 	if err == nil {

@@ -148,6 +148,23 @@ func TestEnvelope(t *testing.T) {
 	}
 }
 
+// TestEnvelopeForms checks that a written envelope is what package json produces, and that other forms are still read.
+func TestEnvelopeForms(t *testing.T) {
+	const key, value = "/piccolo/x/y", `<"}`
+	s, _ := testSealer(t)
+	data, _ := encodeData(value)
+	want, _ := json.Marshal(envelope{V: envelopeVersion, Kind: "node", Data: data})
+	if got, err := s.Open([]byte(key), sealData(s, key, "node", data)); !bytes.Equal(got, want) {
+		t.Errorf("wrote %s, %v, want %s", got, err, want)
+	}
+	for _, form := range []string{`{"v":1,"kind":"node","data":%s}`, `{"v":1,"kind":"node","data":%s,"new":{}}`, `{"data":%s,"v":1,"kind":"node"}`} {
+		got, raw, err := decodeRecord[string](s, key, "node", s.Seal([]byte(key), fmt.Appendf(nil, form, data)))
+		if got != value || !bytes.Equal(raw, data) {
+			t.Errorf("%s: read %q from %s, %v", form, got, raw, err)
+		}
+	}
+}
+
 func FuzzDecodeEnvelope(f *testing.F) {
 	f.Add([]byte(`{"v":1,"kind":"node","data":{"a":1}}`))
 	f.Add([]byte(`{"v":2,"kind":"node","data":null}`))
