@@ -208,7 +208,7 @@ const (
 	// total limit. After either, the blob is fetched from the remote source again.
 	neighbourStall = 20 * time.Second
 	neighbourTime  = 10 * time.Minute
-	// neighbourPause is the interval for polling a neighbor's progress.
+	// neighbourPause is the longest interval for polling a neighbor's progress.
 	neighbourPause = time.Second
 	// shunned is how long a neighbor is skipped after it was unreachable or sent corrupt data.
 	shunned = 10 * time.Minute
@@ -251,10 +251,7 @@ func (f *Fetcher) near(ctx context.Context, s Source, digest string, progress fu
 			return false
 		}
 		for _, n := range list {
-			err := f.await(ctx, n, digest, progress)
-			if err == nil {
-				err = f.from(ctx, n, digest, progress)
-			}
+			err := f.fromNeighbour(ctx, n, digest, progress)
 			if err == nil || ctx.Err() != nil {
 				return err == nil
 			}
@@ -265,11 +262,36 @@ func (f *Fetcher) near(ctx context.Context, s Source, digest string, progress fu
 	return false
 }
 
-// await waits for a neighbor to finish downloading a blob.
-func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progress func(string)) error {
+// fromNeighbour downloads a blob from a neighbor. While the neighbor is still downloading the blob, it tries once to follow
+// that download. If that fails, as with a node that serves only complete blobs, it gets the rest when the neighbor has it.
+func (f *Fetcher) fromNeighbour(ctx context.Context, n Neighbour, digest string, progress func(string)) error {
+	following, stop := context.WithCancel(ctx)
+	defer stop()
+	var download sync.WaitGroup
+	follow := func() {
+		if f.from(following, n, digest, nil) == nil {
+			stop()
+		}
+	}
+	err := f.await(following, n, digest, progress, sync.OnceFunc(func() { download.Go(follow) }))
+	if err != nil {
+		stop()
+	}
+	download.Wait()
+	if _, ok := f.store.Size(digest); ok {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return f.from(ctx, n, digest, progress)
+}
+
+// await waits for a neighbor to finish downloading a blob. It calls partial whenever the neighbor has a part of the blob.
+func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progress func(string), partial func()) error {
 	began := f.now()
 	moved, before := began, int64(-1)
-	for {
+	for pause := f.neighbourPause / 16; ; pause = min(2*pause, f.neighbourPause) {
 		have, whole, coming, err := n.Progress(ctx, digest)
 		now := f.now()
 		switch {
@@ -285,10 +307,13 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 		if now.Sub(moved) >= neighbourStall || now.Sub(began) >= neighbourTime {
 			return fmt.Errorf("wait for node %s to fetch blob %s: %d KB received after %s: %w", n.Name(), Short(digest), have/1000, now.Sub(began).Round(time.Second), errSlow)
 		}
-		if progress != nil && moved.Equal(now) {
+		if have > 0 {
+			partial()
+		}
+		if progress != nil && moved.Equal(now) && pause == f.neighbourPause {
 			progress(fmt.Sprintf("blob %s: waiting for %s, which has %d KB", Short(digest), n.Name(), have/1000))
 		}
-		if !wake.Sleep(ctx, f.neighbourPause) {
+		if !wake.Sleep(ctx, pause) {
 			return context.Cause(ctx)
 		}
 	}

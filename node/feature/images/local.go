@@ -168,13 +168,18 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 		}
 		return podman.Image{}, wrongPlatform(ref, are, want)
 	}
-	lent, end, err := lend(l.opts.Store, fetch, i.Digest, l.opts.Logger)
+	g := &registry{store: l.opts.Store, fetch: fetch, root: i.Digest}
+	lent, end, err := g.lend(l.opts.Logger)
 	if err != nil {
 		return podman.Image{}, err
 	}
 	defer end()
 	// The registry is this process, so TLS is not needed.
-	image, err := l.opts.Engine.Pull(ctx, lent, podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, TLSVerify: new(false)}, progress)
+	options := podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, TLSVerify: new(false)}
+	image, err := l.opts.Engine.Pull(ctx, lent, options, progress)
+	if err != nil && ctx.Err() == nil && g.interrupted.Load() {
+		image, err = l.opts.Engine.Pull(ctx, lent, options, progress)
+	}
 	if err != nil {
 		l.verify(i.Digest)
 		return image, fmt.Errorf("fetch image %s: %w", ref, err)

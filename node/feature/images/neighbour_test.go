@@ -29,7 +29,9 @@ type board struct {
 	store   *Store
 	// deaf cannot be reached; lame gets nothing more; liar sends something else.
 	deaf, lame, liar bool
-	asked            atomic.Int64
+	// older serves only complete blobs.
+	older bool
+	asked atomic.Int64
 }
 
 func newVillage(t *testing.T, boards int, blobs ...[]byte) *village {
@@ -120,7 +122,13 @@ func (b *board) Progress(_ context.Context, digest string) (int64, bool, bool, e
 }
 
 func (b *board) Blob(_ context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
-	f, size, err := b.store.Open(digest)
+	f, size, err := b.store.Follow(digest)
+	if err != nil || b.older {
+		if f != nil {
+			_ = f.Close()
+		}
+		f, size, err = b.store.Open(digest)
+	}
 	if err != nil {
 		return nil, 0, err
 	}

@@ -5,11 +5,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -24,6 +27,8 @@ type registry struct {
 	fetch Fetch
 	// The manifest with the digest root is served as name:tag.
 	name, tag, root string
+	// interrupted is set once a layer was cut short. From then on, only complete blobs are served.
+	interrupted atomic.Bool
 }
 
 // ServeHTTP handles GET and HEAD requests.
@@ -51,7 +56,17 @@ func (g *registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (g *registry) serve(w http.ResponseWriter, r *http.Request, digest string, isManifest bool) {
 	defer g.store.Hold(digest)()
-	if err := g.fetch(r.Context(), digest); err != nil {
+	fetching, done := context.WithCancel(r.Context())
+	fetched := make(chan error, 1)
+	go func() {
+		defer done()
+		fetched <- g.fetch(r.Context(), digest)
+	}()
+	if !isManifest && r.Method == http.MethodGet && !g.interrupted.Load() && g.stream(fetching, w, digest) {
+		<-fetched
+		return
+	}
+	if err := <-fetched; err != nil {
 		code := http.StatusBadGateway
 		if errors.Is(err, ErrNotFound) {
 			code = http.StatusNotFound
@@ -84,6 +99,23 @@ func (g *registry) serve(w http.ResponseWriter, r *http.Request, digest string, 
 	http.ServeContent(w, r, "", time.Time{}, f)
 }
 
+// stream sends a blob while it is being fetched. It reports false, and sends nothing, if ctx is done before the download
+// begins.
+func (g *registry) stream(ctx context.Context, w http.ResponseWriter, digest string) bool {
+	g.store.awaitWrite(ctx, digest)
+	f, size, err := g.store.Follow(digest)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // read-only
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
+	if _, err := io.Copy(w, f); err != nil {
+		g.interrupted.Store(true)
+	}
+	return true
+}
+
 // refuse writes an error in the registry error format.
 func refuse(w http.ResponseWriter, status int, code, message string) {
 	w.Header().Set("Content-Type", "application/json")
@@ -91,14 +123,14 @@ func refuse(w http.ResponseWriter, status int, code, message string) {
 	fmt.Fprintf(w, `{"errors":[{"code":%q,"message":%q}]}`, code, message)
 }
 
-// lend serves one image as ref on a random loopback port until end is called. The name is random so that other local
+// lend serves the image as ref on a random loopback port until end is called. The name is random so that other local
 // users cannot guess it.
-func lend(store *Store, fetch Fetch, digest string, logger *slog.Logger) (ref string, end func(), err error) {
+func (g *registry) lend(logger *slog.Logger) (ref string, end func(), err error) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, fmt.Errorf("start a temporary registry for Podman: %w", err)
 	}
-	g := &registry{store: store, fetch: fetch, name: strings.ToLower(rand.Text()) + "/image", tag: "lent", root: digest}
+	g.name, g.tag = strings.ToLower(rand.Text())+"/image", "lent"
 	server := &http.Server{Handler: g, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug)}
 	var serving sync.WaitGroup
 	serving.Go(func() {

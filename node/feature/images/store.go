@@ -81,6 +81,8 @@ type Store struct {
 	kept    map[string]bool
 	held    map[string]int
 	writing map[string]bool
+	// written is signaled when a write advances by followStep or ends.
+	written sync.Cond
 }
 
 type blob struct {
@@ -101,6 +103,7 @@ func Open(o Options) (*Store, error) {
 		o.Free = func() (int64, error) { free, _, err := disk.Space(o.Dir); return free, err }
 	}
 	s := &Store{opts: o, kept: map[string]bool{}, held: map[string]int{}, writing: map[string]bool{}}
+	s.written.L = &s.mu
 	for _, d := range []string{blobsDir, partsDir} {
 		if err := os.MkdirAll(filepath.Join(o.Dir, d), 0o700); err != nil {
 			return nil, fmt.Errorf("open the image store: %w", err)
@@ -413,6 +416,9 @@ func (s *Store) advance(digest string, have int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.parts[digest]; p != nil {
+		if p.size/followStep != have/followStep {
+			s.written.Broadcast()
+		}
 		p.size = have
 	}
 }
@@ -422,6 +428,7 @@ func (s *Store) end(digest string, have int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.writing, digest)
+	s.written.Broadcast()
 	if have == 0 {
 		s.remove(partsDir, digest)
 		return
@@ -447,11 +454,14 @@ func (s *Store) finishPart(digest string, size, have int64, err error) (int64, e
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.writing, digest)
+	s.written.Broadcast()
 	if err := os.Rename(s.path(partsDir, digest), s.path(blobsDir, digest)); err != nil {
 		return have, fmt.Errorf("commit blob %s: %w", Short(digest), err)
 	}
+	part := s.parts[digest] // followers identify the blob by this pointer
+	*part = blob{size: size, used: s.opts.Now()}
+	s.blobs[digest] = part
 	delete(s.parts, digest)
-	s.blobs[digest] = &blob{size: size, used: s.opts.Now()}
 	return have, disk.SyncDir(filepath.Join(s.opts.Dir, blobsDir))
 }
 

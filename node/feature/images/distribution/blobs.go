@@ -42,6 +42,14 @@ func (k *Images) OpenBlob(digest string) (io.ReadSeekCloser, error) {
 	return f, nil
 }
 
+// followBlob is like OpenBlob, but also opens a blob that is still being downloaded.
+func (k *Images) followBlob(digest string) (io.ReadSeekCloser, error) {
+	if f, _, err := k.store.Follow(digest); err == nil {
+		return f, nil
+	}
+	return k.OpenBlob(digest)
+}
+
 // Hold prevents eviction of blobs that belong to no image, until release is called.
 func (k *Images) Hold(digests ...string) (release func()) { return k.store.Hold(digests...) }
 
@@ -182,7 +190,7 @@ func (d *blobServer) open() int {
 
 func (d *blobServer) serve() error {
 	var h http.Handler
-	h, err := rest.NewBlobsHandler(rest.BlobsOptions{Upload: d.k.Upload, Open: d.k.OpenBlob, Member: d.k.member, Logger: d.k.opts.Logger})
+	h, err := rest.NewBlobsHandler(rest.BlobsOptions{Upload: d.k.Upload, Open: d.k.followBlob, Member: d.k.member, Logger: d.k.opts.Logger})
 	if err != nil {
 		return err
 	}
