@@ -24,9 +24,7 @@ func (a *Agent) nextReport(ctx context.Context, sent workload.Report) (workload.
 		case <-ctx.Done():
 			return sent, ctx.Err()
 		}
-		// A floating address moves to a node only when the masters know that its service runs there.
-		network := a.appliedPlan().Network
-		if r := a.report(); network != nil && len(network.Addresses) > 0 || !mayLinger(sent, r) {
+		if r := a.report(); !mayLinger(sent, r) {
 			return r, nil
 		}
 		if due == nil {
@@ -36,7 +34,8 @@ func (a *Agent) nextReport(ctx context.Context, sent workload.Report) (workload.
 }
 
 // mayLinger reports whether an instance is starting, so that another report will follow, and next differs from sent
-// only in the progress of starts. A failure, a stop and the end of the last start are never delayed.
+// only in the steps before an instance runs. The end of a start is never delayed, because a dependent service or a
+// floating address may be waiting for it.
 func mayLinger(sent, next workload.Report) bool {
 	if !slices.ContainsFunc(next.Instances, starting) {
 		return false
@@ -48,7 +47,7 @@ func mayLinger(sent, next workload.Report) bool {
 	for _, i := range next.Instances {
 		was, known := before[i.ID]
 		delete(before, i.ID)
-		progress := (!known || comingUp(was)) && (comingUp(i) || i.State == workload.StateRunning || i.State == workload.StateHealthy)
+		progress := (!known || comingUp(was)) && comingUp(i)
 		if !progress && !reflect.DeepEqual(was, i) {
 			return false
 		}

@@ -22,7 +22,9 @@ func TestMayLinger(t *testing.T) {
 	}{
 		{"new instances", "", "Pending Pending", nil, true},
 		{"a pull", "", "Pulling", nil, false},
-		{"one of two runs", "Starting Starting", "Starting Running", nil, true},
+		{"one of two runs", "Starting Starting", "Starting Running", nil, false},
+		{"one of two is healthy", "Starting Starting", "Starting Healthy", nil, false},
+		{"a start begins", "Pending Pending", "Starting Pending", nil, true},
 		{"a new container", "Starting Running", "Starting Running", func(r *workload.Report) { r.Containers = []workload.Container{{ID: "c"}} }, true},
 		{"the last one runs", "Starting Running", "Running Running", nil, false},
 		{"the other one waits", "Starting Pending", "Running Pending", func(r *workload.Report) { r.Instances[1].Reason = "db" }, false},
