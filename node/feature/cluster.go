@@ -30,11 +30,11 @@ func (h *Host) Homes(homes func() map[string]workload.Home) {
 // Plan adds the JSON form of plan's result to each node's plan, unless it is null. [Node.OnPlan] receives it. Nodes of
 // an older format get nothing. The rules for the function are those of Homes.
 func (h *Host) Plan(name string, plan func(node string) any) {
-	h.PlanWith(name, func(node string, _ map[string][]workload.Instance) any { return plan(node) })
+	h.PlanWith(name, func(map[string][]workload.Instance) func(string) any { return plan })
 }
 
-// PlanWith is like Plan, but plan also receives the instances of all new plans, by node ID. It must not modify them.
-func (h *Host) PlanWith(name string, plan func(node string, instances map[string][]workload.Instance) any) {
+// PlanWith is like Plan for parts that depend on the instances of the new plans. plan must not modify the instances.
+func (h *Host) PlanWith(name string, plan apps.PlanHook) {
 	if h.master != nil {
 		h.master.Apps().Hooks.Plans[name] = plan
 	}

@@ -49,9 +49,11 @@ type storedPlan struct {
 
 // planChange is the write of one node's plan.
 type planChange struct {
-	ops []store.Op
-	// size is at least that of the plan's JSON. Changes with a lower rank are written first.
-	size, rank int
+	node       string
+	own, table digest
+	ops        []store.Op
+	// Changes with a lower rank are written first.
+	rank int
 }
 
 // planChange returns the change that sets a node's plan to want, or false if it is unchanged. table is the tableDigest of
@@ -65,7 +67,7 @@ func (s *scheduler) planChange(ctx context.Context, m *Manager, b placement.Boar
 	if ok && s.stored[id] == (storedPlan{have.Revision, own, table}) {
 		return planChange{}, false
 	}
-	c := planChange{ops: []store.Op{m.opts.Nodes.Collection.OpCheck(id, store.AnyRevision)}, size: own.size + table.size}
+	c := planChange{node: id, own: own, table: table, ops: []store.Op{m.opts.Nodes.Collection.OpCheck(id, store.AnyRevision)}}
 	switch {
 	case takesExclusive(b.Assigned, want.Instances):
 		if b.Released { // if the node has just returned, it holds a lease and keeps its instances
@@ -119,13 +121,20 @@ func (o *leaderTerm) commitPlans(ctx context.Context, changes []planChange, fenc
 	for len(changes) > 0 {
 		ops, n := append([]store.Op{o.term.Fence()}, fences...), 0
 		for size := 0; n < min(len(changes), plansAtOnce); n++ {
-			if size += changes[n].size; size > store.MaxTxnBytes && n > 0 {
+			if size += changes[n].own.size + changes[n].table.size; size > store.MaxTxnBytes && n > 0 {
 				break
 			}
 			ops = append(ops, changes[n].ops...)
 		}
-		if err := o.m.opts.Plans.Commit(ctx, ops...); err != nil {
+		revision, err := o.m.opts.Store.Commit(ctx, ops...)
+		if err == nil {
+			err = o.m.opts.Plans.Wait(ctx, revision)
+		}
+		if err != nil {
 			return fmt.Errorf("write the plans of %d nodes: %w", n, err)
+		}
+		for _, c := range changes[:n] {
+			o.scheduler.stored[c.node] = storedPlan{revision, c.own, c.table}
 		}
 		changes = changes[n:]
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -16,13 +17,17 @@ import (
 type Hooks struct {
 	// Homes return overrides of where data is, by workload.Data.Key.
 	Homes []func() map[string]workload.Home
-	// Plans return a feature's part of a node's plan, or nil, by feature name.
-	Plans map[string]func(node string, instances map[string][]workload.Instance) any
+	// Plans holds the features that add to the plans, by name.
+	Plans map[string]PlanHook
 	// Admit may refuse an app before it is stored.
 	Admit []func(workload.App) error
 	// Fences return checks that fail if a feature's records have changed since the call. Plans are written with them.
 	Fences []func() store.Op
 }
+
+// PlanHook is called once for each schedule, with the instances by node ID. The function that it returns gives a feature's
+// part of a node's plan, or nil.
+type PlanHook func(instances map[string][]workload.Instance) func(node string) any
 
 func (h *Hooks) homes() map[string]workload.Home {
 	all := map[string]workload.Home{}
@@ -44,16 +49,28 @@ func (h *Hooks) fences() []store.Op {
 
 func (h *Hooks) admit(app workload.App) error { return firstError(app, h.Admit...) }
 
-// featurePlans returns the features' parts of a node's plan.
-func (h *Hooks) featurePlans(n topology.Node, instances map[string][]workload.Instance) (map[string]json.RawMessage, error) {
-	all := map[string]json.RawMessage{}
-	for name, plan := range h.Plans {
-		b, err := json.Marshal(plan(n.ID, instances))
-		if err != nil {
-			return nil, fmt.Errorf("plan %s for %s: %w", name, n.Name, err)
-		}
-		if string(b) != "null" {
-			all[name] = b
+// featurePlans returns the features' parts of the plans, by node ID and feature name. It omits nodes of an older format.
+func (h *Hooks) featurePlans(
+	boards []placement.Board, instances map[string][]workload.Instance,
+) (map[string]map[string]json.RawMessage, error) {
+	all := map[string]map[string]json.RawMessage{}
+	for name, hook := range h.Plans {
+		partFor := hook(instances)
+		for _, b := range boards {
+			if b.Node.Format < workload.FeatureFormat {
+				continue
+			}
+			part, err := json.Marshal(partFor(b.Node.ID))
+			if err != nil {
+				return nil, fmt.Errorf("plan %s for %s: %w", name, b.Node.Name, err)
+			}
+			if string(part) == "null" {
+				continue
+			}
+			if all[b.Node.ID] == nil {
+				all[b.Node.ID] = map[string]json.RawMessage{}
+			}
+			all[b.Node.ID][name] = part
 		}
 	}
 	return all, nil

@@ -132,7 +132,7 @@ type Manager struct {
 // New returns a Manager without starting it.
 func New(o Options) *Manager {
 	m := &Manager{opts: o, replan: make(chan struct{}, 1), order: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), statusChanged: make(chan struct{}, 1)}
-	m.Hooks.Plans = map[string]func(string, map[string][]workload.Instance) any{}
+	m.Hooks.Plans = map[string]PlanHook{}
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", func(string, *workload.AppRecord, *workload.AppRecord) { m.workChanged() })
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
 	m.secrets = mirror.New(o.Store, o.Logger, "secrets", "secret", func(string, *workload.File, *workload.File) { m.workChanged() })

@@ -217,6 +217,10 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+	features, err := m.Hooks.featurePlans(situation.Boards, decided.Plans)
+	if err != nil {
+		return 0, err
+	}
 	again := loop.Earlier(decided.Again, renew)
 	var changes []planChange
 	tables := map[topology.PortList]digest{} // nodes that offer the same ports get the same table
@@ -229,10 +233,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 			want.Upgrade = m.opts.Upgrade(b.Node)
 		}
 		if b.Node.Format >= workload.FeatureFormat {
-			want.Standby = decided.Standby[b.Node.ID]
-			if want.Features, err = m.Hooks.featurePlans(b.Node, decided.Plans); err != nil {
-				return 0, err
-			}
+			want.Standby, want.Features = decided.Standby[b.Node.ID], features[b.Node.ID]
 		}
 		table, known := tables[b.Node.Ports]
 		if want.Network == nil {

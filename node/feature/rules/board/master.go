@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 const (
@@ -69,22 +70,9 @@ var RunHere = op.Op[Ref, workload.RuleRun]{
 // Serve adds the rules to the nodes' plans, and serves RunHere. values returns the stored signal values of an app, and
 // must not block.
 func Serve(h *feature.Host, values func(app string) map[string]any) {
-	h.PlanWith(partName, func(node string, plans map[string][]workload.Instance) any {
-		var parts map[string]part                    // nil adds nothing to the plan
-		for _, state := range h.Manager().States() { // h.Apps would copy every app for each node
-			app := state.App
-			p := partOf(app, func(service string, do workload.RuleAction) bool {
-				return slices.Contains(nodesFor(h, plans, app.Name, service, do), node)
-			}, values)
-			if len(p.Rules) == 0 {
-				continue
-			}
-			if parts == nil {
-				parts = map[string]part{}
-			}
-			parts[app.Name] = p
-		}
-		return parts
+	h.PlanWith(partName, func(plans map[string][]workload.Instance) func(string) any {
+		parts := partsByNode(h, plans, values)
+		return func(node string) any { return parts[node] } // a nil map adds nothing to the plan
 	})
 	op.Handle(h.Router, RunHere, func(ctx context.Context, _ auth.Principal, ref Ref) (run workload.RuleRun, err error) {
 		var answer bytes.Buffer
@@ -97,6 +85,39 @@ func Serve(h *feature.Host, values func(app string) map[string]any) {
 		}
 		return run, err
 	})
+}
+
+// partsByNode returns the parts of all plans, by node ID and app.
+func partsByNode(
+	h *feature.Host, plans map[string][]workload.Instance, values func(string) map[string]any,
+) map[string]map[string]part {
+	type action struct {
+		service string
+		do      workload.RuleAction
+	}
+	all, nodes := map[string]map[string]part{}, h.Cluster.Nodes()
+	for _, state := range h.Manager().States() {
+		app, on := state.App, map[action][]string{}
+		var involved []string
+		for _, s := range app.Services {
+			for _, r := range s.Rules {
+				if a := (action{s.Name, r.Do}); r.Do.OnNode() && on[a] == nil {
+					on[a] = nodesFor(nodes, plans, app.Name, s.Name, r.Do)
+					involved = append(involved, on[a]...)
+				}
+			}
+		}
+		slices.Sort(involved)
+		for _, node := range slices.Compact(involved) {
+			if all[node] == nil {
+				all[node] = map[string]part{}
+			}
+			all[node][app.Name] = partOf(app, func(service string, do workload.RuleAction) bool {
+				return slices.Contains(on[action{service, do}], node)
+			}, values)
+		}
+	}
+	return all
 }
 
 // partOf returns the part with the node rules of app that wanted selects.
@@ -129,10 +150,10 @@ func partOf(app workload.App, wanted func(string, workload.RuleAction) bool, val
 
 // nodesFor returns the nodes that run a service's rules with an action: all that have an instance, except that exec goes
 // to the lowest slot of a replicated service. It prefers an instance that may run and whose node is not lost.
-func nodesFor(h *feature.Host, plans map[string][]workload.Instance, app, service string, do workload.RuleAction) []string {
+func nodesFor(all []topology.Node, plans map[string][]workload.Instance, app, service string, do workload.RuleAction) []string {
 	var nodes []string
 	var best []int
-	for _, n := range h.Cluster.Nodes() {
+	for _, n := range all {
 		for _, i := range plans[n.ID] {
 			if i.App != app || i.Service != service {
 				continue
