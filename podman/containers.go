@@ -51,8 +51,8 @@ type Port struct {
 	Protocol      string `json:"protocol"` // "tcp", "udp" or "sctp"
 }
 
-// Container describes a container at one point in time. All times are in UTC. Do not modify Ports or Labels: they are
-// shared between snapshots.
+// Container describes a container at one point in time. All times are in UTC. Do not modify Ports, Labels or Volumes:
+// they are shared between snapshots.
 type Container struct {
 	ID       string `json:"id"` // 64 hex digits
 	Name     string `json:"name"`
@@ -75,6 +75,8 @@ type Container struct {
 	PID        int               `json:"pid,omitempty"` // 0 if not running
 	// StopTimeout is Spec.StopTimeout, or 0 if Podman does not report it.
 	StopTimeout time.Duration `json:"stop_timeout,omitempty"`
+	// Volumes lists the names of the mounted volumes, including anonymous ones such as those that the image declares.
+	Volumes []string `json:"volumes,omitempty"`
 }
 
 // List returns all containers, running or not, sorted by name. A container that cannot be inspected has only the fields
@@ -282,6 +284,10 @@ type inspected struct {
 		Labels      map[string]string `json:"Labels"`
 		StopTimeout uint              `json:"StopTimeout"` // in seconds
 	} `json:"Config"`
+	Mounts []struct {
+		Type MountType `json:"Type"`
+		Name string    `json:"Name"`
+	} `json:"Mounts"`
 	NetworkSettings struct {
 		Ports map[string][]struct {
 			HostIP   string `json:"HostIp"`
@@ -312,6 +318,12 @@ func decodeInspect(body []byte) (Container, error) {
 	if c.State == StateExited {
 		c.ExitCode = in.State.ExitCode
 	}
+	for _, m := range in.Mounts {
+		if m.Type == MountVolume {
+			c.Volumes = append(c.Volumes, m.Name)
+		}
+	}
+	slices.Sort(c.Volumes)
 	for inside, bindings := range in.NetworkSettings.Ports {
 		for _, b := range bindings {
 			if p, ok := toPort(inside, b.HostIP, b.HostPort); ok {

@@ -235,6 +235,8 @@ type InstanceStatus struct {
 	StopMark int64 `json:"stop_mark,omitempty"`
 	// Homes is the Instance.HomesMark of the node's plan.
 	Homes string `json:"homes,omitempty"`
+	// NoVolumes confirms that the running container mounts no volume, not even one that its image declares.
+	NoVolumes bool `json:"no_volumes,omitempty"`
 	// HealthyWithin is the Deadline of the container's health check, from the Compose file or the image. It is 0 if
 	// there is no check and nil if the node does not report it.
 	HealthyWithin *topology.Duration `json:"healthy_within,omitempty"`

@@ -447,13 +447,17 @@ func (f *Fake) wireInspect(id string) any {
 		}
 		ports[key] = append(ports[key], map[string]string{"HostIp": ip, "HostPort": fmt.Sprint(p.HostPort)})
 	}
+	mounts := []any{}
+	for _, name := range c.Volumes {
+		mounts = append(mounts, map[string]string{"Type": "volume", "Name": name})
+	}
 	var entrypoint any = []string{"/app"}
 	if f.old() {
 		entrypoint = "/app"
 	}
 	return map[string]any{
 		"Id": c.ID, "Name": c.Name, "Created": c.CreatedAt, "Image": c.ImageID, "ImageName": c.Image,
-		"RestartCount": c.Restarts, "State": state,
+		"RestartCount": c.Restarts, "State": state, "Mounts": mounts,
 		"Config":          map[string]any{"Labels": c.Labels, "Entrypoint": entrypoint, "StopTimeout": int(c.StopTimeout.Seconds())},
 		"NetworkSettings": map[string]any{"Ports": ports},
 	}

@@ -253,6 +253,7 @@ func (f *Fake) make(m *making, image *podman.Image) *podman.Container {
 		if f.volumes[v.Name] == nil {
 			f.putVolume(v.Name, "local", nil, nil)
 		}
+		c.Volumes = append(c.Volumes, v.Name)
 	}
 	f.containers[c.ID], f.made[c.ID] = c, m
 	f.usage[c.ID] = podman.Usage{ID: c.ID, MemoryBytes: 1 << 20, MemoryLimit: 1 << 30, CPUPercent: 1}

@@ -165,6 +165,11 @@ func (e *engine) put(s podman.Spec, state podman.State) *fakeContainer {
 		ID: fmt.Sprintf("c%063d", e.serial), Name: s.Name, Image: s.Image, ImageID: e.images[s.Image].ID, State: podman.StateCreated,
 		CreatedAt: time.Now(), Labels: maps.Clone(s.Labels), Ports: ports, StopTimeout: s.StopTimeout,
 	}, damaged: e.spoilt}
+	for _, m := range s.Mounts {
+		if m.Type == podman.MountVolume {
+			b.Volumes = append(b.Volumes, m.Source)
+		}
+	}
 	e.boxes[b.ID] = b
 	if e.spoilt {
 		e.fails["inspect "+b.ID] = fmt.Errorf("%w: getting graph driver info", podman.ErrRejected)

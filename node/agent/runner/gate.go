@@ -222,6 +222,6 @@ func (w *Runner) hideRun(u *unit, s *workload.InstanceStatus) {
 		s.Reason = ""
 	}
 	u.idleSince = cmp.Or(u.idleSince, u.since)
-	s.State, s.Since, s.StartedAt, s.Log = workload.StateIdle, u.idleSince, nil, nil
+	s.State, s.Since, s.StartedAt, s.Log, s.NoVolumes = workload.StateIdle, u.idleSince, nil, nil, false
 	s.ExitCode, s.Restarts, s.Failures = 0, 0, 0
 }

@@ -37,6 +37,9 @@ func TestHomes(t *testing.T) {
 			if m := r.engine.named(db.ID).spec.Mounts[0]; r.engine.made[db.ID] != containers || m.Type != kind || m.CreatePath {
 				t.Fatalf("container %d mounts %+v, want container %d with a %s", r.engine.made[db.ID], m, containers, kind)
 			}
+			if s := r.Statuses()[0]; s.NoVolumes != (kind == podman.MountBind) {
+				t.Fatalf("NoVolumes is %t with a %s", s.NoVolumes, kind)
+			}
 		}
 		r.obey(db)
 		r.after(time.Minute)

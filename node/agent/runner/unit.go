@@ -235,8 +235,8 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 	}
 	if u.runs() {
 		s.PID, s.Paused = u.ctr.PID, u.ctr.State == podman.StatePaused
-		if at := u.ctr.StartedAt; !at.IsZero() {
-			s.StartedAt = &at
+		if at := u.ctr.StartedAt; !at.IsZero() { // zero if Podman cannot inspect the container
+			s.StartedAt, s.NoVolumes = &at, len(u.ctr.Volumes) == 0
 		}
 	}
 	if i.Gate == workload.GateJob { // see examine

@@ -460,6 +460,7 @@ func fromInstance(s workload.InstanceStatus) *InstanceStatus {
 		Reason: s.Reason, Since: fromTime(s.Since), Container: s.Container, StartedAt: fromTimePtr(s.StartedAt),
 		ExitCode: int32(s.ExitCode), Restarts: count(s.Restarts), Failures: count(s.Failures), Log: s.Log,
 		Halted: s.Halted, StopMark: s.StopMark, Homes: s.Homes, HealthyWithin: fromDurationPtr(s.HealthyWithin), Completed: s.Completed,
+		NoVolumes: s.NoVolumes,
 	}
 }
 
@@ -469,7 +470,7 @@ func (x *InstanceStatus) status() workload.InstanceStatus {
 		State: workload.InstanceState(x.GetState()), Reason: x.GetReason(), Since: toTime(x.GetSince()), Container: x.GetContainer(),
 		StartedAt: toTimePtr(x.GetStartedAt()), ExitCode: int(x.GetExitCode()), Restarts: int(x.GetRestarts()),
 		Failures: int(x.GetFailures()), Log: x.GetLog(), Halted: x.GetHalted(), StopMark: x.GetStopMark(), Homes: x.GetHomes(),
-		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(),
+		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(), NoVolumes: x.GetNoVolumes(),
 	}
 }
 

@@ -96,6 +96,7 @@ var statuses = rapid.Custom(func(t *rapid.T) workload.InstanceStatus {
 		Restarts: amounts.Draw(t, "restarts"), Failures: amounts.Draw(t, "failures"), Log: rapid.SliceOfN(text, 0, 3).Draw(t, "log"),
 		HealthyWithin: rapid.SampledFrom([]*topology.Duration{nil, new(topology.Duration), &within}).Draw(t, "healthy within"),
 		Completed:     rapid.Bool().Draw(t, "completed"),
+		NoVolumes:     rapid.Bool().Draw(t, "no volumes"),
 	}
 })
 

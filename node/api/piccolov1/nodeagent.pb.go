@@ -956,6 +956,7 @@ type InstanceStatus struct {
 	HealthyWithin *durationpb.Duration   `protobuf:"bytes,18,opt,name=healthy_within,json=healthyWithin,proto3" json:"healthy_within,omitempty"` // 0 if there is no health check; absent if unknown
 	Completed     bool                   `protobuf:"varint,19,opt,name=completed,proto3" json:"completed,omitempty"`                             // exited successfully and will not be restarted
 	Homes         string                 `protobuf:"bytes,20,opt,name=homes,proto3" json:"homes,omitempty"`                                      // digest of the directories that the plan mounts in place of volumes
+	NoVolumes     bool                   `protobuf:"varint,21,opt,name=no_volumes,json=noVolumes,proto3" json:"no_volumes,omitempty"`            // the running container mounts no volume, not even one that its image declares
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1128,6 +1129,13 @@ func (x *InstanceStatus) GetHomes() string {
 		return x.Homes
 	}
 	return ""
+}
+
+func (x *InstanceStatus) GetNoVolumes() bool {
+	if x != nil {
+		return x.NoVolumes
+	}
+	return false
 }
 
 type ContainerStatus struct {
@@ -4745,7 +4753,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rFeaturesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xdd\x04\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xfc\x04\n" +
 	"\x0eInstanceStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x18\n" +
@@ -4768,7 +4776,9 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\tstop_mark\x18\x11 \x01(\x03R\bstopMark\x12@\n" +
 	"\x0ehealthy_within\x18\x12 \x01(\v2\x19.google.protobuf.DurationR\rhealthyWithin\x12\x1c\n" +
 	"\tcompleted\x18\x13 \x01(\bR\tcompleted\x12\x14\n" +
-	"\x05homes\x18\x14 \x01(\tR\x05homes\"\x89\x04\n" +
+	"\x05homes\x18\x14 \x01(\tR\x05homes\x12\x1d\n" +
+	"\n" +
+	"no_volumes\x18\x15 \x01(\bR\tnoVolumes\"\x89\x04\n" +
 	"\x0fContainerStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

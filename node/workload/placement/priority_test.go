@@ -202,7 +202,7 @@ func TestUnbalanced(t *testing.T) {
 	s := newSim(board(1, 1024))
 	job := func(s *workload.Service) { s.Spec.Restart.Policy = workload.RestartNo }
 	s.deploy(app("web", service("front", "v1", 2), service("alone", "v1", 1), service("db", "v1", 2, data("db")),
-		service("first", "v1", 2, order(workload.OrderStopFirst)), service("job", "v1", 2, job),
+		service("first", "v1", 2, order(workload.OrderStopFirst)), service("job", "v1", 2, job), service("image", "volume-v1", 2),
 		service("anonymous", "v1", 2, func(s *workload.Service) {
 			s.Spec.Mounts = []workload.Mount{{Type: workload.MountVolume, Target: "/data"}}
 		})))

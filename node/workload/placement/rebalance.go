@@ -38,9 +38,12 @@ func (s Situation) Unbalanced(all bool) (services, rollingOut []string) {
 }
 
 // restartsUnnoticed reports whether all instances of the service are serving, and would be until their replacements are.
+// It also requires that no container has a volume: a restart deletes anonymous ones, which only the nodes can see.
 func (s *service) restartsUnnoticed() bool {
-	steady := func(it *item) bool { return it.serves() && it.status.State.Runs() && it.Gate == "" }
-	volume := func(m workload.Mount) bool { return m.Type == workload.MountVolume } // a restart deletes an anonymous one
+	steady := func(it *item) bool {
+		return it.serves() && it.status.State.Runs() && it.Gate == "" && it.status.NoVolumes
+	}
+	volume := func(m workload.Mount) bool { return m.Type == workload.MountVolume }
 	return !s.stopsFirst(&s.def) && len(s.bonded) == 0 && !slices.ContainsFunc(s.def.Spec.Mounts, volume) &&
 		!slices.ContainsFunc(s.wanted, func(sl *slot) bool { return len(sl.live()) != 1 || !steady(sl.live()[0]) })
 }

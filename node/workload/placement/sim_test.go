@@ -287,6 +287,7 @@ func (c *simContainer) status() workload.InstanceStatus {
 	st := workload.InstanceStatus{
 		ID: c.ID, App: c.App, Service: c.Service, Slot: c.Slot, Revision: c.Revision, Image: c.Spec.Image, Container: "c-" + c.ID,
 		Log: []string{"last words of " + c.Spec.Image}, StopMark: c.StopMark, Homes: c.HomesMark(), HealthyWithin: &within,
+		NoVolumes: !strings.HasPrefix(c.Spec.Image, "volume-"),
 	}
 	bad := func(kind string) bool {
 		return !c.mended && strings.HasPrefix(c.Spec.Image, "bad-"+kind) || c.ill && kind == "crash"
