@@ -58,14 +58,26 @@ func (sl *slot) mayDisplace() bool {
 	return least > 0
 }
 
+// addNeeded adds s to the set, and every service that it depends on or shares a network with, directly or indirectly.
+func (s *service) addNeeded(set map[*service]bool) {
+	if s == nil || set[s] {
+		return
+	}
+	set[s] = true
+	s.app.byName[s.def.Spec.SharesNetwork()].addNeeded(set)
+	for _, d := range s.def.DependsOn {
+		s.app.byName[d.Service].addNeeded(set)
+	}
+}
+
 // victims returns the instances on b that must stop for fits to hold, with the highest priority first, or nil if
 // stopping all instances of lower priority is not enough. fits must be false on entry.
 func (s *service) victims(b *board, fits func() bool) []*item {
 	var lower, out []*item
+	needed := map[*service]bool{}
+	s.addNeeded(needed)
 	for _, it := range b.items {
-		needed := it.slot.service.app == s.app && (it.Service == s.def.Spec.SharesNetwork() ||
-			slices.ContainsFunc(s.def.DependsOn, func(d workload.Dependency) bool { return d.Service == it.Service }))
-		if it.rank() < s.def.Priority.Rank() && it.reserved() != (workload.Amount{}) && !needed {
+		if it.rank() < s.def.Priority.Rank() && it.reserved() != (workload.Amount{}) && !needed[it.slot.service] {
 			it.setDisplaced(true)
 			lower = append(lower, it)
 		}

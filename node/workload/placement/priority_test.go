@@ -43,6 +43,20 @@ func TestDisplaceAfterLoss(t *testing.T) {
 	same(t, "films", s.serving("fun", "films")["v1"], 1)
 }
 
+// TestIndirectDependencyStays: front needs db through api, so radio stops, although the smaller service is usually spared.
+func TestIndirectDependencyStays(t *testing.T) {
+	s := newSim(board(1, 1024))
+	db, api := service("db", "v1", 1, memory(500), low), service("api", "v1", 1, dependsOn("db", workload.ConditionStarted))
+	s.deploy(app("fun", service("radio", "v1", 1, memory(400), low)))
+	s.deploy(app("shop", db, api))
+	s.turns(10)
+	s.deploy(app("shop", db, api, service("front", "v1", 1, memory(400), high, dependsOn("api", workload.ConditionStarted))))
+	s.turns(15)
+	same(t, "db", s.serving("shop", "db")["v1"], 1)
+	same(t, "front", s.serving("shop", "front")["v1"], 1)
+	same(t, "radio", s.serving("fun", "radio")["v1"], 0)
+}
+
 // TestVictims checks which instances stop when a service of high priority needs 400 MB of a node's 922 MB.
 func TestVictims(t *testing.T) {
 	of := func(name string, mb int64, change ...func(*workload.Service)) workload.Service {
