@@ -100,7 +100,10 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	}
 	others := min(m.apps.Seen(), m.revisions.Seen()) // the ports of an app whose revision is not mirrored yet would be missed
 	record, exists := m.apps.Get(name)               // read before wanted runs, so that any later change is a conflict
-	images := m.images.All()
+	moves, images, err := m.moveTags(ctx, m.images.All())
+	if err != nil {
+		return workload.App{Name: name}, false, err
+	}
 	app, err := wanted()
 	if err != nil {
 		return app, false, err
@@ -155,8 +158,10 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	for _, a := range m.outdated(app, old) {
 		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(a.Name, a.Revision), store.AnyRevision))
 	}
-	ops = append(ops, m.checkImages(images, app)...)
-	revision, err := m.opts.Store.Commit(ctx, ops[:min(len(ops), store.MaxTxnOps)]...) // image checks that do not fit in the transaction are skipped
+	ops = append(ops, moves...)
+	checks := m.checkImages(images, app)
+	checks = checks[:min(len(checks), max(0, store.MaxTxnOps-len(ops)))] // those that do not fit in the transaction are skipped
+	revision, err := m.opts.Store.Commit(ctx, append(ops, checks...)...)
 	if err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}

@@ -103,19 +103,31 @@ func (m *Manager) tryPutImage(ctx context.Context, i workload.Image, opts []stor
 	if err := m.opts.Fresh(ctx); err != nil {
 		return i, false, err
 	}
+	i, ops, changed, err := m.imageOps(i, opts...)
+	if len(ops) == 0 {
+		return i, false, err
+	}
+	if err := m.images.Commit(ctx, ops...); err != nil {
+		return i, false, fmt.Errorf("store image %s: %w", i.Ref, err)
+	}
+	return i, changed, nil
+}
+
+// imageOps returns the image as PutImage stores it, and the write for that, if one is needed.
+func (m *Manager) imageOps(i workload.Image, opts ...store.WriteOption) (_ workload.Image, ops []store.Op, changed bool, err error) {
 	now, known := m.FindImage(i.Ref)
 	same := known && now.Digest == i.Digest && (now.Registry == "" || i.Registry != "")
 	if same {
 		now.Newest = true
 		if len(m.appsWith(now)) > 0 {
-			return now, false, nil
+			return now, nil, false, nil
 		}
 		now.By, now.ByOperator = i.By, i.ByOperator
 		i = now // rewrite it so that a concurrent removal fails
 	}
 	have, exists := m.images.Get(i.ID())
 	if !exists && len(m.images.All()) >= workload.MaxImages {
-		return i, false, fmt.Errorf("store image %s: %w: the limit of %d images is reached: run `piccolo image prune` to remove unused images", i.Ref, topology.ErrTransition, workload.MaxImages)
+		return i, nil, false, fmt.Errorf("store image %s: %w: the limit of %d images is reached: run `piccolo image prune` to remove unused images", i.Ref, topology.ErrTransition, workload.MaxImages)
 	}
 	i.PushedAt, i.Newest, i.UsedBy = m.opts.Now().UTC(), false, nil
 	if known && !i.PushedAt.After(now.PushedAt) {
@@ -123,10 +135,30 @@ func (m *Manager) tryPutImage(ctx context.Context, i workload.Image, opts []stor
 		// clock runs behind after a power cut.
 		i.PushedAt = now.PushedAt.Add(1)
 	}
-	if err := m.images.Commit(ctx, m.images.OpPut(i.ID(), have.Revision, i, opts...)); err != nil {
-		return i, false, fmt.Errorf("store image %s: %w", i.Ref, err)
+	return i, []store.Op{m.images.OpPut(i.ID(), have.Revision, i, opts...)}, !same, nil
+}
+
+type tagsKey struct{}
+
+// WithTags returns a context in which ReviseApp also does the work of PutImage for images, in the transaction that creates
+// the revision. So a refused revision moves no tag. The images must have different names.
+func WithTags(ctx context.Context, images []workload.Image) context.Context {
+	return context.WithValue(ctx, tagsKey{}, images)
+}
+
+// moveTags returns the writes for WithTags, and images without the records that they write.
+func (m *Manager) moveTags(ctx context.Context, images []store.Record[workload.Image]) ([]store.Op, []store.Record[workload.Image], error) {
+	var all []store.Op
+	tags, _ := ctx.Value(tagsKey{}).([]workload.Image)
+	for _, i := range tags {
+		_, ops, _, err := m.imageOps(i)
+		if err != nil {
+			return nil, nil, err
+		}
+		all = append(all, ops...)
+		images = slices.DeleteFunc(images, func(r store.Record[workload.Image]) bool { return len(ops) > 0 && r.Key == i.ID() })
 	}
-	return i, !same, nil
+	return all, images, nil
 }
 
 // RemoveImage deletes an image that no stored revision uses.

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -113,12 +114,12 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 		}
 		changes = append(changes, fmt.Sprintf("%s to %.19s", service, wanted[service].Digest))
 	}
-	for _, image := range wanted { // otherwise the next deploy would return to the old digest
+	tags := map[string]workload.Image{} // they move too, or the next deploy would return to the old digest
+	for _, image := range wanted {
 		image.By = c.By
-		if err := m.PutImageInTerm(ctx, c.Term, image); err != nil {
-			return "", err
-		}
+		tags[image.Ref] = image
 	}
+	ctx = apps.WithTags(ctx, slices.Collect(maps.Values(tags)))
 	reason := reasonPrefix + strings.Join(changes, ", ")
 	next, _, err := m.ReviseApp(ctx, c.App.Name, c.By, reason, func(app *workload.App) error {
 		if record, _, _ := m.Rollout(app.Name); app.Revision != c.App.Revision || record.Stopped {
@@ -183,8 +184,8 @@ func (u *updater) tidy(ctx context.Context, term store.Term) (again time.Duratio
 	if len(u.seen.All())+len(u.asked) == 0 {
 		return 0
 	}
-	apps, tags, used := u.h.Apps(), map[string]bool{}, map[string]bool{}
-	for _, app := range apps {
+	all, tags, used := u.h.Apps(), map[string]bool{}, map[string]bool{}
+	for _, app := range all {
 		for _, s := range app.Services {
 			used[s.Spec.Image] = true
 			if ref, ok := u.followed(s); ok && (s.Does(workload.DoUpdate) || s.Does(workload.DoCheck)) {
@@ -199,7 +200,7 @@ func (u *updater) tidy(ctx context.Context, term store.Term) (again time.Duratio
 			again = time.Minute
 		}
 	}
-	for _, app := range apps {
+	for _, app := range all {
 		if u.revert(ctx, term, app, used) != nil {
 			again = time.Minute
 		}

@@ -128,6 +128,34 @@ func TestUpdate(t *testing.T) {
 	})
 }
 
+func TestRefusedUpdateKeepsTheTag(t *testing.T) {
+	s := start(t, workload.Rule{Name: "update", Do: workload.DoUpdate})
+	s.want("no new image", 1, 0)
+	_, err := s.Master.Apps().EditApp(t.Context(), "shop", func(r *workload.AppRecord, _ workload.Rollout) error {
+		r.Stopped = true
+		return nil
+	})
+	s.Must(err)
+	s.current = image(2, "linux/amd64")
+	_, err = s.run()
+	if pinned, _ := s.Master.Apps().FindImage(tag); !errors.Is(err, action.ErrLater) || pinned.Digest != image(1).Digest {
+		t.Fatalf("got %v and the tag at %s, want a refusal and the first image", err, pinned.Digest)
+	}
+
+	// The new image already has a record, because the tag has referred to it before.
+	for _, n := range []int{2, 1} {
+		_, _, err = s.Master.Apps().PutImage(t.Context(), image(n, "linux/amd64"))
+		s.Must(err)
+	}
+	_, _, err = s.Master.Apps().PutApp(t.Context(), s.file, "test", "deploy")
+	s.Must(err)
+	s.want("revision 2", 2, 0)
+	s.Must(s.Master.Fresh(t.Context()))
+	if pinned, _ := s.Master.Apps().FindImage(tag); pinned.Digest != s.current.Digest {
+		t.Errorf("the tag is at %s after the update", pinned.Digest)
+	}
+}
+
 func TestCheck(t *testing.T) {
 	s := start(t, workload.Rule{Name: "check", Do: workload.DoCheck})
 	s.current = image(2, "linux/amd64")
