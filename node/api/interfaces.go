@@ -255,7 +255,7 @@ type Status struct {
 	Alerts     []workload.Alert `json:"alerts"`
 	// Down has a sentence for each service without a ready instance.
 	Down []string `json:"down,omitempty"`
-	// Unprotected lists the apps that have data with neither a copy on another node nor a backup.
+	// Unprotected lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.
 	Unprotected []string `json:"unprotected,omitempty"`
 	// AsOf is set if the response is stale.
 	AsOf *time.Time `json:"as_of,omitempty"`

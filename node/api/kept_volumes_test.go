@@ -55,7 +55,7 @@ func TestKeptVolumes(t *testing.T) {
 	}
 }
 
-func TestUnprotectedApps(t *testing.T) {
+func TestUnprotectedVolumes(t *testing.T) {
 	mounts := []workload.Mount{{Type: workload.MountVolume, Source: "db"}, {Type: workload.MountBind, Source: "/srv/conf", ReadOnly: true}}
 	for _, test := range []struct {
 		volume     workload.Volume
@@ -73,7 +73,7 @@ func TestUnprotectedApps(t *testing.T) {
 			Name: "shop", Services: []workload.Service{{Spec: workload.ContainerSpec{Mounts: mounts}}},
 			Volumes: map[string]workload.Volume{"db": test.volume}, Protections: map[string]workload.Protection{"db": test.protection},
 		}}}}
-		if got := s.unprotected([]workload.AppStatus{{Name: "shop"}}); len(got) != test.want {
+		if got := s.unprotected([]workload.AppStatus{{Name: "shop"}}); len(got) != test.want || len(got) > 0 && got[0] != "shop/db" {
 			t.Errorf("%+v: got %v", test, got)
 		}
 	}

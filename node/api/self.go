@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"runtime"
-	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api/op"
@@ -54,15 +53,17 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 	return st, nil
 }
 
-// unprotected returns the names of the apps that would lose data with a node. Floating volumes are expendable.
+// unprotected returns the volumes, as APP/VOLUME, that would be lost with a node. Floating volumes are expendable.
 func (s *Service) unprotected(apps []workload.AppStatus) (names []string) {
 	for _, a := range apps {
 		_, app, err := s.AppRecords.App(a.Name)
-		atRisk := func(d workload.Data) bool {
-			return !d.Remote && !app.Volumes[d.Source()].Floating && !d.Protection.Mirrored() && d.Protection.Backup.To == ""
+		if err != nil {
+			continue
 		}
-		if err == nil && slices.ContainsFunc(app.Data(), atRisk) {
-			names = append(names, a.Name)
+		for _, d := range app.Data() {
+			if !d.Remote && !app.Volumes[d.Source()].Floating && !d.Protection.Mirrored() && d.Protection.Backup.To == "" {
+				names = append(names, a.Name+"/"+d.Name)
+			}
 		}
 	}
 	return names
