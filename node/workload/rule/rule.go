@@ -63,7 +63,7 @@ func Compile(in workload.Rule, app workload.App) (r *Rule, err error) {
 func (r *Rule) Trigger() string {
 	var parts []string
 	if r.At != "" {
-		parts = append(parts, "at "+r.At)
+		parts = append(parts, "at "+r.At+" ("+r.zone.String()+")")
 	}
 	if r.Every > 0 {
 		parts = append(parts, "every "+short(r.Every))

@@ -160,3 +160,9 @@ func FuzzCondition(f *testing.F) {
 		holds(t, when, workload.DoAlert)
 	})
 }
+
+func TestTriggerNamesTheZone(t *testing.T) {
+	if got := compiled(t, workload.Rule{At: "30 2 * * *"}).Trigger(); got != "at 30 2 * * * (Europe/Berlin)" {
+		t.Errorf("got %q", got)
+	}
+}
