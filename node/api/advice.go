@@ -30,11 +30,11 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 		out = append(out, "This node was removed from the cluster. To add it again as a new node, run `piccolo leave` here, then `piccolo join` with a token. Until then its containers keep running, except exclusive ones, and their data is kept.")
 	case strings.Contains(self.ModeReason, topology.ErrUnknownNode.Error()):
 		out = append(out, "The masters have no record of this node: they were restored from a backup taken before it joined. To add it again as a new node, run `systemctl stop piccolo && piccolo reset` here, then `piccolo join` with a token. Until then its containers keep running and their data is kept.")
-	case self.Mode == "Offline" && storeAdvice(self) == "":
+	case self.Mode == "Offline" && storeAdvice(self, nodes) == "":
 		out = append(out, "This node cannot reach a master. Its containers keep running, but only a master can change its plan (`piccolo app stop|start|restart` here affects only local instances). "+
 			"Check this node's cable or Wi-Fi, then run `systemctl status piccolo` on the master.")
 	}
-	if line := storeAdvice(self); line != "" {
+	if line := storeAdvice(self, nodes); line != "" {
 		out = append(out, line)
 	}
 	slices.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Compare(a.Name, b.Name) })
@@ -66,7 +66,7 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 	if name := silentMaster(self, nodes); name != "" {
 		survival = "No heartbeat from master " + name + " since this node started. The cluster's fault tolerance will be known shortly."
 	}
-	if survival != "" && storeAdvice(self) == "" && self.Mode != "Offline" && self.Mode != "Removed" {
+	if survival != "" && storeAdvice(self, nodes) == "" && self.Mode != "Offline" && self.Mode != "Removed" {
 		out = append(out, survival)
 	}
 	if line := versions(nodes); line != "" && !alone {
@@ -117,14 +117,21 @@ func silentMaster(self SelfStatus, nodes []topology.Node) string {
 	return ""
 }
 
+// OneMaster reports whether the node with the ID self is the only master. Such a master can be slow, but cannot lose its quorum.
+func OneMaster(self string, nodes []topology.Node) bool {
+	return len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.ID != self })
+}
+
 // storeAdvice explains how to make a master's store available again.
-func storeAdvice(self SelfStatus) string {
+func storeAdvice(self SelfStatus, nodes []topology.Node) string {
 	s := self.Store
 	switch {
 	case s == nil:
 		return ""
 	case s.State == StoreNoMajority && s.Partial:
 		return s.Reason + ". Bring a lost master back: this master had not finished copying the data. If the others are permanently lost, restore a backup."
+	case s.State == StoreNoMajority && OneMaster(self.ID, nodes):
+		return s.Reason + ". If this lasts, check this node's load and disk, and run `journalctl -u piccolo`."
 	case s.State == StoreNoMajority:
 		return s.Reason + ". Bring a lost master back; if it is permanently lost, run `piccolo recover` here to make this node the master, using its copy of the data."
 	case s.State == StoreAway:

@@ -90,3 +90,15 @@ func TestFresh(t *testing.T) {
 		try(name, do, false)
 	}
 }
+
+func TestLoneMasterIsSlow(t *testing.T) {
+	f := newFake()
+	s := newService(t, f, true)
+	s.Freshness = &freshness{err: store.ErrNoQuorum}
+	for _, want := range []string{"did not respond in time", "no quorum"} {
+		if _, err := api.ListNodes.Run(t.Context(), s.Router, admin, op.None{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		f.nodes[1].Role = topology.RoleMaster
+	}
+}

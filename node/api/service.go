@@ -179,7 +179,12 @@ func (s *Service) fresh(ctx context.Context) error {
 	}
 	err := s.Freshness.Fresh(ctx)
 	if errors.Is(err, store.ErrNoQuorum) {
-		return &Error{Kind: KindUnavailable, Message: fmt.Sprintf("no quorum: %s cannot reach a majority of the masters", s.Self.Status().Name), Err: err,
+		self := s.Self.Status()
+		message := fmt.Sprintf("no quorum: %s cannot reach a majority of the masters", self.Name)
+		if OneMaster(self.ID, s.Knowledge.Nodes()) {
+			message = fmt.Sprintf("the store on %s did not respond in time: the node is starting, or its disk or CPU is overloaded", self.Name)
+		}
+		return &Error{Kind: KindUnavailable, Message: message, Err: err,
 			Hint: "run `piccolo status` to see the last known state, or add ?stale=1 to the API request"}
 	}
 	return classified(err)

@@ -111,7 +111,13 @@ func (c *Controller) checkMajority(ctx context.Context) bool {
 		return false
 	}
 	lost, back := c.health.update(err == nil, began)
-	switch {
+	switch alone := (lost || back) && api.OneMaster(c.m.ID, c.opts.Node.View().Nodes); {
+	case lost && alone:
+		c.logger.Warn("the master's store is not responding: changes are not possible", "error", err)
+		c.opts.Node.Log("MajorityLost", "the master's store is not responding: changes are not possible")
+	case back && alone:
+		c.logger.Info("the master's store is responding again")
+		c.opts.Node.Log("MajorityBack", "the master's store is responding again")
 	case lost:
 		c.logger.Warn("the masters have no quorum: changes are not possible", "error", err)
 		c.opts.Node.Log("MajorityLost", "the masters have no quorum: changes are not possible")
@@ -169,6 +175,9 @@ func (c *Controller) partial() bool {
 }
 
 func (c *Controller) whyNoMajority() string {
+	if api.OneMaster(c.m.ID, c.opts.Node.View().Nodes) {
+		return "The master's store is not responding, so changes are not possible"
+	}
 	var who []string
 	for _, m := range c.lostMasters() {
 		when := "not seen since this node started"
