@@ -105,7 +105,7 @@ func (s *Service) listAudit(ctx context.Context, _ auth.Principal, q AuditQuery)
 	all = slices.DeleteFunc(all, func(e auth.AuditEntry) bool {
 		user, app := q.User == "" || e.User == q.User, q.App == "" || e.App == q.App
 		if e.Sequence == 0 && e.User == "" { // format 0 has neither field
-			user = user || e.Principal == auth.Admin(q.User).String() || q.User == "root" && e.Principal == auth.Local("", topology.RoleMaster).String()
+			user = user || e.Principal == "admin "+q.User || q.User == "root" && e.Principal == auth.Local("", topology.RoleMaster).String()
 			app = app || e.Action == string(auth.AppsWrite) && e.Resource == q.App
 		}
 		return !user || !app || e.At.Before(q.Since)

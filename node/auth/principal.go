@@ -76,6 +76,10 @@ func (p Principal) String() string {
 		return "root on " + p.ID
 	case KindParent:
 		return p.ID + " at the parent cluster"
+	case KindAdmin:
+		if p.ID == string(KindAdmin) {
+			return p.ID
+		}
 	case KindUser:
 		return fmt.Sprintf("%s %s", p.column().user, p.ID)
 	case KindNode:

@@ -290,7 +290,7 @@ func TestAccessLogHasNoSecrets(t *testing.T) {
 	if strings.Contains(text, "hush") || strings.Contains(text, c.Token.Reveal()) {
 		t.Errorf("the log tells secrets: %s", text)
 	}
-	for _, want := range []string{"path=/api/v1/nodes", "status=200", "admin admin", "status=500", "secret inside", "handler.go"} {
+	for _, want := range []string{"path=/api/v1/nodes", "status=200", "by=admin\n", "status=500", "secret inside", "handler.go"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the log lacks %q: %s", want, text)
 		}

@@ -95,7 +95,7 @@ func TestSilencesEnd(t *testing.T) {
 	wantStored(2)
 	c.Skip(2 * time.Hour)
 	wantStored(1)
-	if list, err := api.ListAlerts.Call(ctx, admin, op.None{}); len(list) != 1 || list[0].Silenced != "acknowledged by admin admin" {
+	if list, err := api.ListAlerts.Call(ctx, admin, op.None{}); len(list) != 1 || list[0].Silenced != "acknowledged by admin" {
 		t.Errorf("got %+v, %v", list, err)
 	}
 	c.Must(alerts.Delete(ctx, "hot", store.AnyRevision))
