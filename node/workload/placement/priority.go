@@ -70,6 +70,18 @@ func (s *service) addNeeded(set map[*service]bool) {
 	}
 }
 
+// staysDisplaced reports whether the instance keeps its node and its container while it is displaced.
+func (it *item) staysDisplaced() bool {
+	return it.pinned() || it.status.Completed || it.slot.service.def.Mode == workload.ModeGlobal ||
+		slices.ContainsFunc(it.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountVolume || holdsData(m) })
+}
+
+// hidesData reports whether displacing the instance would delete a volume that only its image declares.
+func (it *item) hidesData() bool {
+	runs := it.status.State.Runs() || it.status.StartedAt != nil // a Starting container may already run
+	return runs && !it.status.NoVolumes && !it.staysDisplaced()
+}
+
 // victims returns the instances on b that must stop for fits to hold, with the highest priority first, or nil if
 // stopping all instances of lower priority is not enough. fits must be false on entry.
 func (s *service) victims(b *board, fits func() bool) []*item {
@@ -77,7 +89,7 @@ func (s *service) victims(b *board, fits func() bool) []*item {
 	needed := map[*service]bool{}
 	s.addNeeded(needed)
 	for _, it := range b.items {
-		if it.rank() < s.def.Priority.Rank() && it.reserved() != (workload.Amount{}) && !needed[it.slot.service] {
+		if it.rank() < s.def.Priority.Rank() && it.reserved() != (workload.Amount{}) && !needed[it.slot.service] && !it.hidesData() {
 			it.setDisplaced(true)
 			lower = append(lower, it)
 		}
@@ -139,10 +151,8 @@ func (p *planner) tidyDisplaced(sl *slot) {
 		if !it.Displaced || it.board.Lost {
 			continue
 		}
-		stays := it.pinned() || it.status.Completed || sl.service.def.Mode == workload.ModeGlobal ||
-			slices.ContainsFunc(it.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountVolume || holdsData(m) })
 		other := func(x *item) bool { return x != it && !x.board.Lost && (x.Displaced || !x.idle()) }
-		if slices.ContainsFunc(sl.items, other) || !stays && it.stopConfirmed() {
+		if slices.ContainsFunc(sl.items, other) || !it.staysDisplaced() && it.stopConfirmed() {
 			p.release(it, workload.StoppedForPriority)
 		}
 	}

@@ -70,6 +70,8 @@ func TestVictims(t *testing.T) {
 		"the lowest first": {[]workload.Service{of("a", 200, low), of("b", 200, low), of("c", 500)}, "a b"},
 		"no equal":         {[]workload.Service{of("a", 900, high)}, ""},
 		"none in vain":     {[]workload.Service{of("a", 200, low), of("b", 700, high)}, ""},
+		"an image's data":  {[]workload.Service{service("a", "volume-v1", 1, memory(400), low), of("b", 500)}, "b"},
+		"declared data":    {[]workload.Service{service("a", "volume-v1", 1, memory(400), low, data("a")), of("b", 500)}, "a"},
 		"not for a port":   {[]workload.Service{of("a", 900, low, port(80))}, ""},
 	} {
 		s := newSim(board(1, 1024))
@@ -79,7 +81,7 @@ func TestVictims(t *testing.T) {
 		s.turns(10)
 		var stopped []string
 		for _, v := range c.there {
-			if s.serving("old", v.Name)["v1"] == 0 {
+			if s.serving("old", v.Name)[v.Spec.Image] == 0 {
 				stopped = append(stopped, v.Name)
 			}
 		}
