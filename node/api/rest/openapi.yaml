@@ -2906,6 +2906,7 @@ components:
         id: {type: string}
         image: {type: string}
         log: {description: '`log` holds the last lines of a failed container, at most MaxFailureLog.', items: {type: string}, type: array}
+        no_volumes: {description: '`no_volumes` confirms that the running container mounts no volume, not even one that its image declares.', type: boolean}
         node: {description: '`node` and `node_name` are set in responses that cover several nodes.', type: string}
         node_name: {type: string}
         reason: {description: '`reason` explains the state. It may be empty.', type: string}
@@ -3713,7 +3714,7 @@ components:
         nodes: {additionalProperties: {type: integer}, description: '`nodes` counts the nodes by state.', propertyNames: {$ref: '#/components/schemas/NodeStatus'}, type: object}
         running: {type: integer}
         self: {$ref: '#/components/schemas/Self'}
-        unprotected: {description: '`unprotected` lists the apps that have data with neither a copy on another node nor a backup.', items: {type: string}, type: array}
+        unprotected: {description: '`unprotected` lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.', items: {type: string}, type: array}
       required: [cluster, self, nodes, degraded, containers, running, alerts, advice]
       type: object
     Store:
