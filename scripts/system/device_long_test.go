@@ -4,6 +4,7 @@ package system
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -193,18 +194,20 @@ func (d diskLab) unblocks() {
 	d.prints(b, "unblock volume", "piccolo audit")
 }
 
-// pressure writes and verifies a file while other processes run out of memory and the disk service is killed.
-// The victim has its own unit, because systemd stops a unit in which the kernel has killed a process.
+// pressure writes a file while other processes run out of memory and the disk service is killed. Each victim has its own
+// unit, because systemd stops a unit in which the kernel has killed a process.
 const pressure = `
+trap 'echo "pressure has ended with $?"' EXIT
 cd /run/piccolo-volumes/*/
 head -c 8M /dev/urandom >/var/sample
 for round in 1 2 3; do
-  systemd-run --quiet --wait --property OOMScoreAdjust=1000 tail /dev/zero &
+  systemd-run --quiet --no-block --property OOMScoreAdjust=1000 --property RuntimeMaxSec=15 tail /dev/zero
   for i in 1 2 3 4 5 6 7 8; do cat /var/sample; done >file
   ` + killDisk + `
   sync file
-  wait || true
+  while pgrep -x tail >/dev/null; do sleep 1; done
 done
+sync /var/sample
 `
 
 // verify reads the file past the page cache.
@@ -224,6 +227,11 @@ func TestDiskOnRealKernel(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := c.Add(lab.Options{Base: "arm64"})
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(b.Console()) // the kernel reports blocked tasks there, even if no command runs anymore
+		}
+	})
 	b.Load()
 	b.Clock(0)
 	b.Exec(append(join, "--link", "wan")...)
@@ -236,7 +244,17 @@ func TestDiskOnRealKernel(t *testing.T) {
 	c.prints(b, "grown", `[ $(df -m --output=size /run/piccolo-volumes/*/ | tail -n 1) -gt 200 ] && echo grown`)
 	t.Log("the disk has grown")
 
-	b.Exec("sh", "-ec", pressure+"sync /var/sample")
+	// Linux can thrash for a minute before it kills, which takes the emulator longer than a command may run.
+	b.Spawn("sh", "-ec", pressure)
+	c.Eventually(20*time.Minute, "the memory pressure has ended", func() error {
+		if !strings.Contains(b.Console(), "pressure has ended") {
+			return errors.New("the script is still running")
+		}
+		return nil
+	})
+	if !strings.Contains(b.Console(), "pressure has ended with 0") {
+		t.Fatal("the script has failed")
+	}
 	c.expect(b, ok("equal"), "sh", "-c", verify)
 	c.expect(b, ok("Killed process"), "dmesg")
 	c.expect(b, fails(1), "sh", "-c", "dmesg | grep -E 'blocked for|I/O error|EXT4-fs error'")
