@@ -195,13 +195,15 @@ func (d diskLab) unblocks() {
 }
 
 // pressure writes a file while other processes run out of memory and the disk service is killed. Each victim has its own
-// unit, because systemd stops a unit in which the kernel has killed a process.
+// unit, because systemd stops a unit in which the kernel has killed a process. min_ttl_ms makes the kernel kill once it
+// must evict pages that are in use. Otherwise a board without swap can reread its programs for minutes instead.
 const pressure = `
 trap 'echo "pressure has ended with $?"' EXIT
+echo 1000 >/sys/kernel/mm/lru_gen/min_ttl_ms
 cd /run/piccolo-volumes/*/
 head -c 8M /dev/urandom >/var/sample
 for round in 1 2 3; do
-  systemd-run --quiet --no-block --property OOMScoreAdjust=1000 --property RuntimeMaxSec=15 tail /dev/zero
+  systemd-run --quiet --no-block --property OOMScoreAdjust=1000 tail /dev/zero
   for i in 1 2 3 4 5 6 7 8; do cat /var/sample; done >file
   ` + killDisk + `
   sync file
@@ -244,7 +246,7 @@ func TestDiskOnRealKernel(t *testing.T) {
 	c.prints(b, "grown", `[ $(df -m --output=size /run/piccolo-volumes/*/ | tail -n 1) -gt 200 ] && echo grown`)
 	t.Log("the disk has grown")
 
-	// Linux can thrash for a minute before it kills, which takes the emulator longer than a command may run.
+	// The emulator can need longer for this than one command may run.
 	b.Spawn("sh", "-ec", pressure)
 	c.Eventually(20*time.Minute, "the memory pressure has ended", func() error {
 		if !strings.Contains(b.Console(), "pressure has ended") {
