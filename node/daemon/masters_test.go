@@ -1,6 +1,7 @@
 package daemon_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -60,13 +61,21 @@ func TestOneMasterStays(t *testing.T) {
 		})
 	}
 	all.Wait()
-	for i, err := range slices.Backward(refusals) {
-		if err != nil {
-			annotate(t, masters[i], masters[i].Name, "goes-on")
-			return
-		}
+	if errors.Join(refusals...) == nil {
+		t.Fatal("all masters were demoted")
 	}
-	t.Fatal("all masters were demoted")
+	// An error does not show which one stays: a request can take effect and then fail, because its server was demoted.
+	eventually(t, "a write through a node that is still a master", func() error {
+		var failures error
+		for _, m := range masters {
+			n, err := m.API().PatchNode(bounded(t), m.Name, api.NodePatch{Labels: map[string]*string{"note": new("goes-on")}})
+			if err == nil && n.Role == topology.RoleMaster {
+				return nil
+			}
+			failures = errors.Join(failures, fmt.Errorf("%s has the role %q: %v", m.Name, n.Role, err))
+		}
+		return failures
+	})
 }
 
 func TestPromoteAndDemote(t *testing.T) {
