@@ -269,7 +269,7 @@ func (f *Fetcher) fromNeighbour(ctx context.Context, n Neighbour, digest string,
 	defer stop()
 	var download sync.WaitGroup
 	follow := func() {
-		if f.from(following, n, digest, nil) == nil {
+		if f.from(following, n, digest, progress) == nil {
 			stop()
 		}
 	}

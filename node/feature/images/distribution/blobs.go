@@ -134,8 +134,8 @@ var _ api.Blobs = (*Images)(nil)
 
 const (
 	// serverConnections and serverPerIP limit a sub's concurrent connections, in total and per IP address. Masters direct
-	// three nodes to each sub; excess connections wait.
-	serverConnections = 16
+	// three nodes to each sub. Each needs two connections for every layer that it follows; excess connections are closed.
+	serverConnections = 32
 	serverPerIP       = 8
 	// serverRetry is the delay before retrying a port that could not be opened.
 	serverRetry = time.Hour
