@@ -348,7 +348,9 @@ func TestFullCopyIsReleasedAndReturns(t *testing.T) {
 	b.setHook(failing("write", syscall.ENOSPC))
 	c.fill(w, 0, mib)
 	c.await("a release", func() bool { return len(w.Status().Links) == 0 })
-	if s := c.disk("b").Status(); s.Holds != 0 || s.Usable || !strings.Contains(s.Problem, "no space") {
+	// A slow copy is released too, which can happen before it has tried to write.
+	c.await("the copy's error", func() bool { return strings.Contains(c.disk("b").Status().Problem, "no space") })
+	if s := c.disk("b").Status(); s.Holds != 0 || s.Usable {
 		t.Errorf("got %+v", s)
 	}
 	c.fill(w, 0, mib)
