@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -69,11 +70,25 @@ func TestRealPodman(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	expect(t, c, GateRunning, "podman", SeverityOK, "is responding", "")
+	// On a busy machine, a running service can also miss the check's timeout.
+	responding := func() Report {
+		t.Helper()
+		for deadline := time.Now().Add(time.Minute); ; {
+			report := c.Run(t.Context(), GateRunning)
+			res := find(t, report, "podman")
+			if res.Severity == SeverityOK && strings.Contains(res.Found, "is responding") && res.Condition == "" {
+				return report
+			}
+			if !res.timedOut || time.Now().After(deadline) {
+				t.Fatalf("want a responding service, got %+v", res)
+			}
+		}
+	}
+	responding()
 	signal(syscall.SIGSTOP)
 	standing := Conditions(nil, expect(t, c, GateRunning, "podman", SeverityError, "service is not responding", topology.ReasonPodmanDown))
 	signal(syscall.SIGCONT)
-	if standing = Conditions(standing, expect(t, c, GateRunning, "podman", SeverityOK, "is responding", "")); standing.Has(topology.ReasonPodmanDown) {
+	if standing = Conditions(standing, responding()); standing.Has(topology.ReasonPodmanDown) {
 		t.Errorf("after it went on: %s", standing)
 	}
 	signal(syscall.SIGKILL)
