@@ -263,6 +263,7 @@ func TestDiskOnRealKernel(t *testing.T) {
 	c.expect(b, fails(1), "sh", "-c", lastBoot+" | grep IO_FLUSHER")
 	t.Log("the disk has survived memory pressure")
 
+	b.Exec("sh", "-ec", "mkdir -p /var/log/journal; journalctl --flush") // the card's system journal is volatile
 	b.Exec("sh", "-c", "cp /var/sample $(echo /run/piccolo-volumes/*/)unsynced")
 	b.Reboot()
 	said := b.Exec("sh", "-c", lastBoot+" --boot=-1 --lines=8")
