@@ -19,6 +19,7 @@ type Volume struct {
 	Labels     map[string]string `json:"labels,omitempty"`
 	Mountpoint string            `json:"mountpoint,omitempty"` // output only; empty while unmounted by its driver
 	Anonymous  bool              `json:"anonymous,omitempty"`  // output only; created without a name for one container
+	MountCount int               `json:"mountCount,omitempty"` // output only; Podman mounts a volume that has Options only if this is 0
 	// KeepOwner stops Podman from resetting the owner and mode of the volume's directory when a container first mounts
 	// it. It is input only, and is ignored if there are Options.
 	KeepOwner bool `json:"-"`

@@ -271,6 +271,8 @@ func (c modelClient) RemoveNetwork(context.Context, string) error { return nil }
 
 func (c modelClient) Volumes(context.Context) ([]podman.Volume, error) { return nil, nil }
 
+func (c modelClient) RemoveVolume(context.Context, string) error { return nil }
+
 func (c modelClient) Logs(context.Context, string, podman.LogOptions, func(podman.LogLine) error) error {
 	return nil
 }

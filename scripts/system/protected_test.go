@@ -415,3 +415,20 @@ func TestProtectedDirectories(t *testing.T) {
 	m.shows(m.master, "volume rm site/pages --yes", "Deleted")
 	m.deleted()
 }
+
+// TestVolumeUnmountedByHand checks that PostgreSQL does not start on the empty directory below its volume.
+func TestVolumeUnmountedByHand(t *testing.T) {
+	m := startMirrored(t, 1, 1, "{x-piccolo: {copies: 0, size: 512MiB}}")
+	m.check("start", false)
+	m.master.Exec("sh", "-ec", "umount $(podman volume ls --format '{{.Mountpoint}}' | grep piccolo_home_); podman stop --all")
+	m.shows(m.master, "app show shop", "was unmounted outside Podman")
+	m.master.Exec("piccolo", "app", "restart", "shop")
+	m.commitsOn(m.master)
+	m.check("restart", false)
+	m.Eventually(ready, "the unused volume is removed", func() error {
+		if left := m.master.Exec("podman", "volume", "ls", "-q"); strings.Contains(left, "piccolo_home_") {
+			return fmt.Errorf("these volumes exist: %s", left)
+		}
+		return nil
+	})
+}

@@ -196,6 +196,21 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 	return nil
 }
 
+// CheckBound returns a *MissingError unless dir is bind-mounted on point.
+func (p *Paths) CheckBound(dir, point string) error {
+	if p == nil {
+		return nil
+	}
+	want, err := os.Stat(dir)
+	if err != nil {
+		return err
+	}
+	if got, err := os.Stat(point); err == nil && os.SameFile(want, got) {
+		return nil
+	}
+	return missing("%s was unmounted outside Podman, so the volume would be empty: run `piccolo app restart` for the app, or reboot the node", point)
+}
+
 // resolve returns the path of s with symlinks resolved. The path need not exist.
 func (p *Paths) resolve(s source) (string, error) {
 	path := s.path

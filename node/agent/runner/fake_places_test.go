@@ -64,6 +64,20 @@ func (e *engine) Volumes(ctx context.Context) ([]podman.Volume, error) {
 	return slices.Collect(maps.Values(e.volumes)), err
 }
 
+func (e *engine) RemoveVolume(ctx context.Context, name string) error {
+	err := e.call(ctx, "remove-volume", name)
+	defer e.mu.Unlock()
+	for _, b := range e.boxes {
+		if slices.Contains(b.Volumes, name) {
+			return podman.ErrInUse
+		}
+	}
+	if err == nil {
+		delete(e.volumes, name)
+	}
+	return err
+}
+
 func (e *engine) Init(ctx context.Context, id string) error {
 	err := e.call(ctx, "init", e.named(id).Name)
 	e.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -16,6 +17,11 @@ import (
 
 // rehomed is the reason for recreating a container whose data was moved or replaced.
 const rehomed = "its data has changed; recreating the container"
+
+// homePrefix begins the names of the volumes that bind the directory of a home.
+const homePrefix = "piccolo_home_"
+
+func isHome(volume string) bool { return strings.HasPrefix(volume, homePrefix) }
 
 // compareHomes marks a container as outdated if it mounts other directories than the plan says. A stale plan may name
 // an earlier location of the data, so it changes nothing. A stopped unit keeps its container until it may run again.
@@ -52,7 +58,7 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 			return i, err
 		case empty || m.Subpath != "":
 			v := podman.Volume{
-				Name:    fmt.Sprintf("piccolo_home_%.8x", sha256.Sum256(fmt.Append(nil, h))),
+				Name:    fmt.Sprintf("%s%.8x", homePrefix, sha256.Sum256(fmt.Append(nil, h))),
 				Options: map[string]string{"type": "none", "o": "bind", "device": h.Dir},
 			}
 			if _, err := w.opts.Podman.EnsureVolume(ctx, v); err != nil {
@@ -65,6 +71,41 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 		i.Spec.Mounts[n] = m
 	}
 	return i, nil
+}
+
+// checkHomeVolumes returns an error if Podman counts one of a container's home volumes as mounted although it is not.
+// Podman would not mount it again, and would start the container on the empty directory below.
+func (w *Runner) checkHomeVolumes(ctx context.Context, mounted []string) error {
+	if !slices.ContainsFunc(mounted, isHome) {
+		return nil
+	}
+	volumes, err := w.opts.Podman.Volumes(ctx)
+	for _, v := range volumes {
+		if err == nil && isHome(v.Name) && v.MountCount > 0 && slices.Contains(mounted, v.Name) {
+			err = w.opts.Paths.CheckBound(v.Options["device"], v.Mountpoint)
+		}
+	}
+	return err
+}
+
+// sweepHomeVolumes removes the home volumes that no container uses; Podman refuses to remove the others. It skips a
+// volume whose mount point has files, because Podman would delete them.
+func (w *Runner) sweepHomeVolumes(ctx context.Context, volumes []podman.Volume) {
+	if !w.homing.TryLock() { // another survey follows the creation
+		return
+	}
+	defer w.homing.Unlock()
+	for _, v := range volumes {
+		if !isHome(v.Name) {
+			continue
+		}
+		if empty, _ := isEmpty(v.Mountpoint); !empty {
+			continue
+		}
+		if err := w.opts.Podman.RemoveVolume(ctx, v.Name); err != nil && !errors.Is(err, podman.ErrInUse) {
+			w.opts.Logger.Debug("cannot remove volume", "volume", v.Name, "error", err)
+		}
+	}
 }
 
 func isEmpty(dir string) (bool, error) {

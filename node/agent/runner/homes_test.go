@@ -1,8 +1,10 @@
 package runner
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -49,9 +51,36 @@ func TestHomes(t *testing.T) {
 		r.Restart([]string{db.ID})
 		expect(1, podman.MountVolume)
 
+		// The volume is unmounted by hand, so Podman still counts the mount.
+		point, stray := t.TempDir(), t.TempDir()
+		runtest.OK(t, os.WriteFile(filepath.Join(stray, "file"), nil, 0o600))
+		mountAt := func(point string, count int) {
+			r.engine.mu.Lock()
+			defer r.engine.mu.Unlock()
+			for name, v := range r.engine.volumes {
+				v.Mountpoint, v.MountCount = point, count
+				r.engine.volumes[name] = v
+			}
+		}
+		mountAt(point, 1)
+		r.Restart([]string{db.ID})
+		r.after(time.Minute)
+		r.want("db", workload.StatePending, point+" was unmounted")
+		mountAt(dir, 1)
+		r.Restart([]string{db.ID})
+		expect(1, podman.MountVolume)
+
+		mountAt(point, 0)
+		r.engine.mu.Lock()
+		r.engine.volumes[homePrefix+"stray"] = podman.Volume{Name: homePrefix + "stray", Mountpoint: stray}
+		r.engine.volumes["other"] = podman.Volume{Name: "other", Mountpoint: point}
+		r.engine.mu.Unlock()
 		runtest.OK(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
 		r.obey(instance("db", housed(dir, 2)))
 		expect(2, podman.MountBind)
+		if left := slices.Sorted(maps.Keys(r.engine.volumes)); !slices.Equal(left, []string{"other", homePrefix + "stray"}) {
+			t.Errorf("volumes %q are left, want only the foreign one and the one with files", left)
+		}
 
 		r.powerCut(podman.StateExited)
 		r.Apply([]workload.Instance{instance("db", housed("", 0))}, true) // a stale plan

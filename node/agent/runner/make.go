@@ -193,6 +193,10 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 	if err := w.opts.Files.Provide(ctx, i); err != nil {
 		return "", err
 	}
+	if len(i.Homes) > 0 {
+		w.homing.RLock()
+		defer w.homing.RUnlock()
+	}
 	homed, err := w.withHomes(ctx, i)
 	if err != nil {
 		return "", err

@@ -82,7 +82,7 @@ func same(a, b *podman.Container) bool {
 	return reflect.DeepEqual(x, y)
 }
 
-// survey lists Podman's volumes and networks.
+// survey lists Podman's volumes and networks, and removes those that are left over.
 func (w *Runner) survey() {
 	if w.surveying {
 		w.surveyAgain = true
@@ -96,6 +96,7 @@ func (w *Runner) survey() {
 		var networks []podman.Network
 		if err == nil {
 			networks, err = w.opts.Podman.Networks(ctx)
+			w.sweepHomeVolumes(ctx, volumes)
 		}
 		w.post(w.ctx, func() {
 			w.surveying = false

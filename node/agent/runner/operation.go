@@ -162,11 +162,11 @@ func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) fun
 func (w *Runner) start(u *unit) {
 	u.restart = false
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
-	id, again := u.ctr.ID, !u.ctr.StartedAt.IsZero() && (u.want.Gate == "" || u.failures > 0)
+	c, again := *u.ctr, !u.ctr.StartedAt.IsZero() && (u.want.Gate == "" || u.failures > 0)
 	i, asOf := *u.want, w.pathChanges
 	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
-		err := w.launch(ctx, id, i)
-		return w.after(ctx, u, id, func() {
+		err := w.launch(ctx, c, i)
+		return w.after(ctx, u, c.ID, func() {
 			if w.lacks(u, err, asOf) {
 				return
 			}
@@ -187,17 +187,20 @@ func (w *Runner) start(u *unit) {
 }
 
 // launch prepares the instance's files and networks and starts the container.
-func (w *Runner) launch(ctx context.Context, id string, i workload.Instance) error {
+func (w *Runner) launch(ctx context.Context, c podman.Container, i workload.Instance) error {
 	err := w.opts.Paths.Check(i, nil)
+	if err == nil {
+		err = w.checkHomeVolumes(ctx, c.Volumes)
+	}
 	if err == nil {
 		err = w.opts.Files.Provide(ctx, i)
 	}
 	if err == nil {
-		err = w.startRouted(ctx, id, i)
+		err = w.startRouted(ctx, c.ID, i)
 	}
 	if errors.Is(err, podman.ErrNetworkNotFound) { // a power cut can truncate the network's config file
 		if err = w.networks(ctx, i); err == nil {
-			err = w.startRouted(ctx, id, i)
+			err = w.startRouted(ctx, c.ID, i)
 		}
 	}
 	return err

@@ -38,6 +38,7 @@ type Podman interface {
 	RemoveNetwork(ctx context.Context, name string) error
 	EnsureVolume(ctx context.Context, v podman.Volume) (podman.Volume, error)
 	Volumes(ctx context.Context) ([]podman.Volume, error)
+	RemoveVolume(ctx context.Context, name string) error
 	Displaced(ctx context.Context, ports []podman.Port, refused bool) (bool, error)
 
 	Healthcheck(ctx context.Context, c podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error)
@@ -88,6 +89,9 @@ type Runner struct {
 	operations                             sync.WaitGroup
 	first                                  chan struct{}   // see Listed
 	ctx                                    context.Context // set by Run
+
+	// homing keeps a home volume from being removed before its container exists. Podman would create an empty one.
+	homing sync.RWMutex
 
 	// mu guards the inputs and outputs shared with other goroutines.
 	mu                    sync.Mutex

@@ -360,10 +360,10 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 	}
 	w.containerGone(u, ended(u.ctr))
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
-	id := u.ctr.ID
+	c := *u.ctr
 	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
-		err := w.launch(ctx, id, next)
-		return w.after(ctx, u, id, func() {
+		err := w.launch(ctx, c, next)
+		return w.after(ctx, u, c.ID, func() {
 			if err != nil {
 				u.touched = false // so that it is retried
 				u.failures++
