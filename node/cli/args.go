@@ -40,7 +40,9 @@ func arrange(root *ucli.App, args []string) ([]string, error) {
 		}
 		out = append(out, flags...)
 	}
-	if len(w.words) > 0 {
+	// With --help, the parser would look up the first argument as a help topic. --help=false does not ask for help.
+	helps := len(w.help) > 0 && !strings.Contains(w.help[len(w.help)-1], "=")
+	if len(w.words) > 0 && !helps {
 		out = append(append(out, "--"), w.words...)
 	}
 	return out, nil

@@ -30,7 +30,8 @@ func TestArrange(t *testing.T) {
 		{"help as a word", "node help", "node --help"},
 		{"help as the first word", "help node rm", "node rm --help"},
 		{"help as an argument", "node show help", "node show -- help"},
-		{"help after an argument", "join m --help", "join --help -- m"},
+		{"help after an argument", "join m --help", "join --help"},
+		{"help turned off", "join m --help=false", "join --help=false -- m"},
 		{"help before the command", "--help node", "node --help"},
 		{"a parent's flag", "upgrade --watch 5s --dry-run ssh pi@b", "upgrade ssh --watch 5s --dry-run -- pi@b"},
 		{"empty word", "node show", "node show"},
@@ -196,7 +197,8 @@ func TestArrangeLosesNothing(t *testing.T) {
 			slices.Sort(args)
 			return args
 		}
-		if diff := cmp.Diff(kept(in), kept(out)); diff != "" {
+		helps := slices.Contains([]string{"--help", "-h"}, out[len(out)-1]) // help drops the arguments
+		if diff := cmp.Diff(kept(in), kept(out)); diff != "" && !helps {
 			t.Fatalf("%q → %q\n%s", in, out, diff)
 		}
 		again, err := arrange(program, out)
