@@ -178,15 +178,15 @@ func (m *Master) Alerts() []workload.Alert {
 
 // view returns the cluster view that is sent to every node.
 func (m *Master) view() workload.View {
-	t := m.Topology()
-	v := workload.View{ClusterID: t.ID, ClusterName: t.Name, Config: t.Config, Epoch: m.Epoch()}
-	for _, r := range m.nodes.All() {
+	c, _ := m.cluster.Get(clusterKey)
+	v := workload.View{ClusterID: c.Value.ID, ClusterName: c.Value.Name, Config: c.Value.Config, Epoch: m.Epoch(), Revision: c.Revision}
+	nodes := m.nodes.All()
+	v.Nodes = make([]topology.Node, 0, len(nodes))
+	for _, r := range nodes {
 		n := r.Value.Clone()
 		n.MachineID, n.LogLevel = "", ""
 		v.Nodes = append(v.Nodes, n)
 		v.Revision = max(v.Revision, r.Revision)
 	}
-	c, _ := m.cluster.Get(clusterKey)
-	v.Revision = max(v.Revision, c.Revision)
 	return v
 }

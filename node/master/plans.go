@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/sessions"
@@ -79,12 +80,18 @@ func (m *Master) knownRevision(ctx context.Context, id string, applied int64) (i
 	return 0, nil
 }
 
-// announceViews sends the cluster view to every attached node whenever it changes.
+// viewPause is the pause after a round of views for each node in each view: 2 ms for 10 nodes, and 0.8 s for 200.
+const viewPause = 20 * time.Microsecond
+
+// announceViews sends the cluster view to every attached node whenever it changes. A round costs nodes × nodes, so
+// changes in quick succession share the next round.
 func (m *Master) announceViews(ctx context.Context) error {
 	for loop.Wait(ctx, m.announce, 0) {
-		for _, s := range m.sessions.All() {
+		all := m.sessions.All()
+		for _, s := range all {
 			s.SendView()
 		}
+		wake.Sleep(ctx, time.Duration(len(all)*len(all))*viewPause)
 	}
 	return nil
 }
