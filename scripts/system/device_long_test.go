@@ -260,7 +260,13 @@ func TestDiskOnRealKernel(t *testing.T) {
 	c.expect(b, ok("equal"), "sh", "-c", verify)
 	c.expect(b, ok("Killed process"), "dmesg")
 	c.expect(b, fails(1), "sh", "-c", "dmesg | grep -E 'blocked for|I/O error|EXT4-fs error'")
-	c.expect(b, fails(1), "sh", "-c", lastBoot+" | grep IO_FLUSHER")
+	c.expect(b, fails(1), "sh", "-c", lastBoot+" | grep 'memory is short'")
+	locked := b.Exec("sh", "-c", `awk '/piccolo$/ { code = 1 } /^Rss:/ { rss = $2 } /^VmFlags/ { if (code && / lo/) sum += rss; code = 0 } END { print sum + 0 }' /proc/`+diskPID+`/smaps`)
+	if kb, _ := strconv.Atoi(strings.TrimSpace(locked)); kb == 0 || kb > 20<<10 {
+		t.Errorf("the disk service has locked %d kB of its program, want up to 20 MB", kb)
+	} else {
+		t.Logf("the disk service has locked %d kB of its program", kb)
+	}
 	t.Log("the disk has survived memory pressure")
 
 	b.Exec("sh", "-ec", "mkdir -p /var/log/journal; journalctl --flush") // the card's system journal is volatile

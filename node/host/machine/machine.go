@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/sha256"
@@ -124,48 +123,6 @@ func Settle(ctx context.Context, dirs ...string) error {
 	case <-ctx.Done():
 		return fmt.Errorf("sync %v to disk: %w", dirs, ctx.Err())
 	}
-}
-
-// ReleaseCode drops the binary's unmodified code and constant pages from memory and returns the number of bytes
-// dropped. The kernel reloads pages on demand, so only those used solely for initialization stay out. They make up two
-// thirds of a sub's resident memory.
-func ReleaseCode() (int, error) {
-	exe, err := os.Executable()
-	if err != nil {
-		return 0, fmt.Errorf("release code pages: %w", err)
-	}
-	smaps, err := os.Open("/proc/self/smaps")
-	if err != nil {
-		return 0, fmt.Errorf("release code pages: %w", err)
-	}
-	defer func() { _ = smaps.Close() }() // read-only
-	released := 0
-	var from, to uintptr // range of the current mapping; 0 if it is not part of the binary
-	s := bufio.NewScanner(smaps)
-	for s.Scan() {
-		fields := strings.Fields(s.Text())
-		switch {
-		case len(fields) > 0 && strings.Contains(fields[0], "-"):
-			from, to = 0, 0
-			if len(fields) != 6 || fields[5] != exe || (fields[1] != "r-xp" && fields[1] != "r--p") {
-				continue
-			}
-			if _, err := fmt.Sscanf(fields[0], "%x-%x", &from, &to); err != nil {
-				return released, fmt.Errorf("release code pages: read %q: %w", fields[0], err)
-			}
-		// Skip mappings with modified pages, which cannot be reloaded from the file. The dynamic loader applies
-		// relocations before it makes a mapping read-only.
-		case to != 0 && len(fields) == 3 && fields[0] == "Anonymous:" && fields[1] == "0":
-			if _, _, errno := unix.Syscall(unix.SYS_MADVISE, from, to-from, unix.MADV_DONTNEED); errno != 0 {
-				return released, fmt.Errorf("release code pages: %w", errno)
-			}
-			released += int(to - from)
-		}
-	}
-	if err := s.Err(); err != nil {
-		return released, fmt.Errorf("release code pages: %w", err)
-	}
-	return released, nil
 }
 
 // ARMVariant returns the ARM version that the binary was built for, v6 or v7, or "" if it is not 32-bit ARM.

@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/host/accept"
 	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/wake"
 )
 
@@ -72,6 +73,10 @@ func Main(ctx context.Context, node, dataDir string, logger *slog.Logger) error 
 	// Memory allocations of these threads, and of those they create, must not wait for the write-back that they serve.
 	if _, _, errno := syscall.AllThreadsSyscall6(unix.SYS_PRCTL, unix.PR_SET_IO_FLUSHER, 1, 0, 0, 0, 0); errno != 0 {
 		logger.Warn("cannot set PR_SET_IO_FLUSHER; disks may stall when memory is short", "error", errno)
+	}
+	// Otherwise each request rereads evicted code from the card, just when write-back is needed most.
+	if err := machine.LockCode(); err != nil {
+		logger.Warn("cannot lock the program in memory; disks may stall when memory is short", "error", err)
 	}
 	s := &service{node: node, dataDir: dataDir, logger: logger, ctx: restart, keepers: map[string]*keeper{}, watchers: map[chan struct{}]bool{}}
 	_ = os.Remove(socketPath) // the predecessor's
