@@ -173,6 +173,9 @@ func (k *keeper) open() (err error) {
 	if err = <-result; k.ctx.Err() != nil {
 		return nil // the successor continues, so the last view stays true
 	}
+	k.changing.Lock()
+	defer k.changing.Unlock()
+	k.fail() // the requests of a device that was attached after retire would wait forever
 	k.update(func() { k.engine = nil })
 	return err
 }
