@@ -80,8 +80,8 @@ func (m *Master) knownRevision(ctx context.Context, id string, applied int64) (i
 	return 0, nil
 }
 
-// viewPause is the pause after a round of views for each node in each view: 2 ms for 10 nodes, and 0.8 s for 200.
-const viewPause = 20 * time.Microsecond
+// viewPause is the pause after a round of views for each node in each view: 10 ms for 10 nodes, and 4 s for 200.
+const viewPause = 100 * time.Microsecond
 
 // announceViews sends the cluster view to every attached node whenever it changes. A round costs nodes × nodes, so
 // changes in quick succession share the next round.
