@@ -284,7 +284,11 @@ func (f *Fetcher) fromNeighbour(ctx context.Context, n Neighbour, digest string,
 	if err != nil {
 		return err
 	}
-	return f.from(ctx, n, digest, progress)
+	resumed := f.store.Partial(digest) > 0
+	if err = f.from(ctx, n, digest, progress); resumed && errors.Is(err, ErrDigest) {
+		return f.from(ctx, n, digest, progress) // the first part may be from a download that the neighbor has discarded
+	}
+	return err
 }
 
 // await waits for a neighbor to finish downloading a blob. It calls partial whenever the neighbor has a part of the blob.

@@ -20,12 +20,12 @@ import (
 )
 
 // halfWritten writes the first half of b. finish supplies the rest and returns the result of the write.
-func halfWritten(t *testing.T, s *Store, b []byte) (finish func(rest io.Reader) error) {
+func halfWritten(t *testing.T, s *Store, digest string, b []byte) (finish func(rest io.Reader) error) {
 	t.Helper()
 	r, w := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		_, err := s.Write(digestOf(b), 0, int64(len(b)), r)
+		_, err := s.Write(digest, 0, int64(len(b)), r)
 		done <- err
 	}()
 	_, err := w.Write(b[:len(b)/2])
@@ -51,7 +51,7 @@ func TestFollow(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, _ := newStore(t, 1<<20)
-			finish := halfWritten(t, s, b)
+			finish := halfWritten(t, s, digestOf(b), b)
 			f, size, err := s.Follow(digestOf(b))
 			must(t, err)
 			defer f.Close()
@@ -77,25 +77,35 @@ func TestFollow(t *testing.T) {
 // TestFollowNeighbour checks that a node gets a blob from a neighbor that is still downloading it, without using the uplink.
 func TestFollowNeighbour(t *testing.T) {
 	b := content(1, 400_000)
-	for _, name := range []string{"follows", "older", "interrupted"} {
+	for _, name := range []string{"follows", "older", "interrupted", "corrupt"} {
 		synctest.Test(t, func(t *testing.T) {
 			v := newVillage(t, 2, b)
 			first, second := v.boards[0], v.boards[1]
 			first.lame, first.older = true, name == "older" // lame reports that the blob is coming
 			v.shares.Ask("here", digestOf(b), sharerOf(0), nil)
-			finish := halfWritten(t, first.store, b)
+			sent := b
+			if name == "corrupt" {
+				sent = content(2, len(b))
+			}
+			finish := halfWritten(t, first.store, digestOf(b), sent)
 			fetched := make(chan error, 1)
 			go func() { fetched <- second.fetcher.Fetch(t.Context(), digestOf(b), nil) }()
 			synctest.Wait()
 			if have := second.store.Partial(digestOf(b)); (have == 0) != first.older {
 				t.Errorf("%s: %d bytes arrived early", name, have)
 			}
-			if name == "interrupted" {
+			switch name {
+			case "interrupted":
 				_ = finish(broken{})
 				time.Sleep(time.Second) // on the test's own clock
 				_, err := first.store.Write(digestOf(b), 200_000, 400_000, bytes.NewReader(b[200_000:]))
 				must(t, err)
-			} else {
+			case "corrupt":
+				_ = finish(bytes.NewReader(b[200_000:]))
+				time.Sleep(time.Second) // on the test's own clock
+				_, err := first.store.Write(digestOf(b), 0, 400_000, bytes.NewReader(b))
+				must(t, err)
+			default:
 				must(t, finish(bytes.NewReader(b[200_000:])))
 			}
 			must(t, <-fetched)
