@@ -150,7 +150,8 @@ func (s *session) reports(ctx context.Context) error {
 	if err := s.a.awaitFirstChecks(ctx); err != nil {
 		return err
 	}
-	for r, first := s.a.report(), true; ; first = false {
+	for first := true; ; first = false {
+		r := s.a.report()
 		r.Sequence = s.a.reportSeq.Add(1)
 		err := s.call(ctx, func(ctx context.Context) error { return s.link.Report(ctx, r) })
 		switch {
@@ -162,8 +163,10 @@ func (s *session) reports(ctx context.Context) error {
 			wake.Up(s.a.wake.interval)
 		}
 		s.reported.mark()
-		if r, err = s.a.nextReport(ctx, r); err != nil {
-			return err
+		select {
+		case <-s.a.wake.report:
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 }
