@@ -73,9 +73,11 @@ qemu_boot_begin() {
       -netdev tap,id=lan,ifname=guest,script=no,downscript=no \
       -device "virtio-net-pci,netdev=lan,romfile=,mac=$(printf '52:54:00:77:00:%02x' "${1#board}")"
     echo "$SPAWNED" >init.pid
-    # The one connection that all commands share.
+    # The one connection that all commands share. About one command in a thousand is not reported as finished until
+    # more data arrives, so the connection sends keepalives. It never gives up, because a board may be stalled.
     spawn console.log ssh -F /dev/null -M -S ssh -N -i card/key -o IdentitiesOnly=yes -o BatchMode=yes -o LogLevel=ERROR \
       -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o KexAlgorithms=curve25519-sha256 \
+      -o ServerAliveInterval=5 -o ServerAliveCountMax=1000000 \
       -o "ProxyCommand=sh -c 'cat exec.out & exec cat >exec.in'" "root@$1"
   )
   if [[ -e $dir/unplugged ]]; then qemu_cable "$1" down; fi
