@@ -103,8 +103,8 @@ bin/staticcheck-%:
 	GOBIN='$(CURDIR)/bin' go install honnef.co/go/tools/cmd/staticcheck@$*
 	mv bin/staticcheck $@
 
-bench: build ## Measure the performance targets, or the groups in ONLY; prints a table and writes bench.json (root)
-	scripts/deps lab rootfs
+bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups in ONLY; prints a table and writes bench.json (root)
+	scripts/deps lab rootfs kernel
 	go run ./scripts/bench -binary bin/piccolo -json bench.json -only '$(ONLY)'
 
 bench-peers: build ## Compare Piccolo with Swarm, and with Nomad if it is on the PATH; writes bin/peers.json (root)

@@ -85,6 +85,7 @@ const (
 	linked              // in one of three nodes for each other profile of links
 	stored              // in one of three nodes with systemd and room for protected volumes
 	solo                // in one of a single master, for each number of simulated subs
+	mixed               // in one of two nodes, beside two unused boards and an emulated one
 )
 
 // groups in the order in which they run: the idle cluster before it has been
@@ -114,6 +115,7 @@ func groups() []group {
 		{"links", linked, measureLinks},
 		{"volumes", stored, measureVolumes},
 		{"scale", solo, measureScale},
+		{"arm", mixed, measureARM},
 	}
 }
 
@@ -178,6 +180,7 @@ func (s *session) places() (out []place) {
 	for _, n := range s.opts.simulated {
 		out = append(out, place{shape{nodes: 1, masters: 1, images: true, simulated: n}, []where{solo}})
 	}
+	out = append(out, place{shape{nodes: 4, masters: 1, images: true, late: 2}, []where{mixed}})
 	return out
 }
 

@@ -14,13 +14,18 @@ import (
 // storeLag is the time within which a master stores buffered events and then commits its database.
 const storeLag = 5 * time.Second
 
-// measureWrites measures what a deploy of 30 services costs the master, and what the master writes after it.
-func measureWrites(ctx context.Context, s *session, c *cluster) error {
+// thirtyServices returns a Compose file in which each service has the extra keys.
+func thirtyServices(extra string) string {
 	file := "name: thirty\nservices:\n"
 	for i := range 30 {
-		file += fmt.Sprintf("  s%d: {image: \"localhost/worker:1\", command: [worker, -every, 24h]}\n", i)
+		file += fmt.Sprintf("  s%d: {image: \"localhost/worker:1\", command: [worker, -every, 24h]%s}\n", i, extra)
 	}
-	app, err := readFile(ctx, file)
+	return file
+}
+
+// measureWrites measures what a deploy of 30 services costs the master, and what the master writes after it.
+func measureWrites(ctx context.Context, s *session, c *cluster) error {
+	app, err := readFile(ctx, thirtyServices(""))
 	if err != nil {
 		return err
 	}
