@@ -63,12 +63,13 @@ func TestJoinServesAtOnce(t *testing.T) {
 	}
 }
 
-// promote waits until the learner has caught up.
+// promote waits until the learner has caught up. The second voter also needs another learner that has caught up, and is
+// refused with ErrQuorumAtRisk until then.
 func promote(t *testing.T, g *storetest.Group, i int) {
 	t.Helper()
 	eventually(t, "a learner is promoted", func() bool {
 		err := g.Member(g.Leader()).Promote(bg(), g.Name(i))
-		if err != nil && !errors.Is(err, store.ErrNotCaughtUp) && !errors.Is(err, store.ErrNotLeader) {
+		if err != nil && !errors.Is(err, store.ErrNotCaughtUp) && !errors.Is(err, store.ErrQuorumAtRisk) && !errors.Is(err, store.ErrNotLeader) {
 			t.Fatal(err)
 		}
 		return err == nil
