@@ -148,6 +148,7 @@ type Agent struct {
 	warnings    map[string]warning // by kind
 	upgrade     *workload.UpgradeProgress
 	newestPlan  int64
+	reportSeq   uint64
 	// retryPlan is when a rejected plan may be retried; refusals is the backoff between retries.
 	retryPlan time.Time
 	refusals  *backoff.ExponentialBackOff
@@ -162,7 +163,6 @@ type Agent struct {
 
 	// received is the sequence number of the last outbox entry that the attached master has, or 0 if unknown.
 	received      atomic.Uint64
-	reportSeq     atomic.Uint64
 	eventLimiters eventLimiters
 	// instances holds the last recorded state of each instance. It is owned by the runner's goroutine.
 	instances map[string]recordedInstance

@@ -28,7 +28,7 @@ const (
 // maxReported is the most containers that the masters accept in one report.
 const maxReported = 1000
 
-// report builds a report without its sequence number.
+// report builds the next report.
 func (a *Agent) report() workload.Report {
 	subnets, lans, addresses := a.opts.Node.Subnets(), a.opts.Node.LANs(), a.opts.Node.HeldAddresses()
 	var features map[string]json.RawMessage
@@ -41,8 +41,9 @@ func (a *Agent) report() workload.Report {
 	if a.plan.Network != nil {
 		slot = a.plan.Network.Slot
 	}
+	a.reportSeq++
 	return workload.Report{
-		Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features,
+		Sequence: a.reportSeq, Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features,
 		Node: a.opts.Identity.ID, At: a.opts.Now(), Conditions: a.conditions, Containers: a.withoutRuns(a.known(a.containers)),
 		Complete: a.complete, Alerts: a.alerts(), Resources: a.resources, Platform: a.opts.Identity.Platform,
 		Version: a.opts.Identity.Version, Format: topology.Format, PodmanVersion: a.podmanVer,

@@ -152,7 +152,6 @@ func (s *session) reports(ctx context.Context) error {
 	}
 	for first := true; ; first = false {
 		r := s.a.report()
-		r.Sequence = s.a.reportSeq.Add(1)
 		err := s.call(ctx, func(ctx context.Context) error { return s.link.Report(ctx, r) })
 		switch {
 		case errors.Is(err, topology.ErrInvalid):
