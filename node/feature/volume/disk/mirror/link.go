@@ -145,12 +145,15 @@ func (l *link) connect() {
 		l.d.mu.Lock()
 		away, failed := machine.Uptime()-l.behind, errors.Is(err, errCopyFailed)
 		l.failed = l.failed || failed
-		if l.problem == nil && l.ctx.Err() == nil && (failed || away > 2*deadSeconds*l.d.second) {
+		report := l.problem == nil && l.ctx.Err() == nil && (failed || away > 2*deadSeconds*l.d.second)
+		if report {
 			l.problem = fmt.Errorf("cannot mirror to node %s: %w", l.node, err)
-			l.d.Logger.Warn("cannot mirror the disk", "node", l.node, "error", err)
 			kick(l.d.changed)
 		}
 		l.d.mu.Unlock()
+		if report { // not under the lock, because writes would wait for a slow journal
+			l.d.Logger.Warn("cannot mirror the disk", "node", l.node, "error", err)
+		}
 		if delay = min(max(away/8, l.d.second/50), 2*l.d.second); failed {
 			delay = failedSeconds * l.d.second
 		}

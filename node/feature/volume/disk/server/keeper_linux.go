@@ -72,15 +72,14 @@ func (k *keeper) parts() (*mirror.Disk, *device) {
 
 // complain sets or clears the disk's problem.
 func (k *keeper) complain(err error) {
-	k.update(func() {
-		previous := k.problem
-		if k.problem = ""; err != nil {
-			k.problem = err.Error()
-		}
-		if err != nil && k.problem != previous {
-			k.logger.Warn("disk has a problem", "disk", k.id, "error", err)
-		}
-	})
+	var problem, previous string
+	if err != nil {
+		problem = err.Error()
+	}
+	k.update(func() { previous, k.problem = k.problem, problem })
+	if err != nil && problem != previous { // not under the lock, because the journal may be slow
+		k.logger.Warn("disk has a problem", "disk", k.id, "error", err)
+	}
 }
 
 func (k *keeper) view() view {
