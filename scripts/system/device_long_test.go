@@ -33,8 +33,11 @@ volumes:
 
 const (
 	diskPID = `$(systemctl show -P MainPID piccolo-disk)`
-	// killDisk kills the disk service and waits for its successor.
-	killDisk = `old=` + diskPID + `; kill -9 $old; until [ ` + diskPID + ` != $old ] && systemctl -q is-active piccolo-disk; do sleep 0.05; done`
+	// crashDisk kills the disk service and waits for its successor.
+	crashDisk = `old=` + diskPID + `; kill -9 $old; until [ ` + diskPID + ` != $old ] && systemctl -q is-active piccolo-disk; do sleep 0.05; done`
+	// forgive keeps the next start from counting as part of a crash loop.
+	forgive  = `systemctl reset-failed piccolo-disk; `
+	killDisk = forgive + crashDisk
 	// lastBoot prints what the disk units logged before the last boot.
 	lastBoot = `journalctl --namespace '*' -o cat -u piccolo-disk -u piccolo-disk-mounts`
 )
@@ -121,7 +124,7 @@ func (d diskLab) restarts() {
 		}
 		d.t.Logf("%s: the longest stall was %s", what, postgres.LongestGap(d.client.Commits()[first-1:]))
 	}
-	step("restart", 20, b, "systemctl restart piccolo-disk")
+	step("restart", 20, b, forgive+"systemctl restart piccolo-disk")
 	step("kill", 20, b, killDisk)
 	step("restart of the copy", 3, d.Board(2), "systemctl restart piccolo-disk")
 	step("restart of the daemon", 1, b, "systemctl restart piccolo")
@@ -169,12 +172,17 @@ func (d diskLab) shutdowns() {
 	}
 }
 
-// remounts checks that PostgreSQL comes back after its disk was taken away.
+// remounts checks that PostgreSQL comes back after its disk was taken away, or its disk service was in a crash loop.
 func (d diskLab) remounts() {
-	before := d.commits()
-	d.Board(1).Exec("systemctl", "stop", "piccolo-disk-mounts", "piccolo-disk")
-	if d.commits() == before {
-		d.t.Error("PostgreSQL kept running without its disk")
+	for _, script := range []string{
+		"systemctl stop piccolo-disk-mounts piccolo-disk",
+		forgive + "for i in $(seq 11); do " + crashDisk + "; done",
+	} {
+		before := d.commits()
+		d.Board(1).Exec("sh", "-c", script)
+		if d.commits() == before {
+			d.t.Errorf("PostgreSQL kept running after %q", script)
+		}
 	}
 }
 
@@ -191,7 +199,7 @@ func (d diskLab) unblocks() {
 	b.Exec("systemctl", "start", "piccolo")
 	d.client.Lab.Hosts[0].Close()
 	d.protected()
-	d.prints(b, "unblock volume", "piccolo audit")
+	d.prints(b, "unblock volume", "piccolo audit ls")
 }
 
 // pressure writes a file while other processes run out of memory and the disk service is killed. Each victim has its own

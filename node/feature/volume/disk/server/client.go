@@ -119,12 +119,13 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 		c.update(nil, start)
 		return
 	}
+	unanswered := false // the service has been started, and has not replied since
 	for pause, seen := firstRetry, time.Now(); ctx.Err() == nil; {
 		outdated, idle := false, false
 		c.watch(ctx, disks, func(s snapshot) bool {
 			c.update(s.Disks, start)
 			c.installed = c.installed || s.Binary == binaryID()
-			pause, seen = firstRetry, time.Time{}
+			pause, seen, unanswered = firstRetry, time.Time{}, false
 			outdated, idle = !c.installed, !kept && len(s.Disks) == 0
 			return !outdated && !idle
 		})
@@ -141,8 +142,10 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 		case !outdated && exists(runDir) && time.Since(seen) < redialTime:
 			wake.Sleep(ctx, redialEvery)
 		default:
-			err = c.install(context.WithoutCancel(ctx), outdated)
-			seen = time.Now()
+			if err = c.install(context.WithoutCancel(ctx), outdated); err == nil && unanswered {
+				err = fmt.Errorf("%s keeps exiting: see `journalctl --namespace piccolo -u %[1]s`", serviceName)
+			}
+			seen, unanswered = time.Now(), true
 		}
 		if err != nil {
 			c.opts.Logger.Warn("cannot start or stop the disk service", "error", err)
