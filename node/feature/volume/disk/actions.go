@@ -75,11 +75,12 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 		return to, err
 	}
 	if err = s.followMove(ctx, r.ID, to); err != nil {
+		added := !slices.Contains(r.Nodes(), to.ID)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		defer cancel()
 		_ = s.Edit(ctx, r.ID, func(r *Record) error { // otherwise the leader completes the move
 			if r.Target == to.ID && r.Successor == "" {
-				r.Target = ""
+				r.CancelMove(added)
 			}
 			return nil
 		})
@@ -168,16 +169,8 @@ func (s *Service) Remove(ctx context.Context, r Record, key string) error {
 		r.drop(v) // a new Version could hide the nodes' records
 		return r, nil
 	})
-	if err != nil {
+	if err != nil || len(r.Volumes) == 1 { // the nodes delete the whole disk
 		return err
-	}
-	return s.sweep(ctx, r, v)
-}
-
-// sweep deletes the files of a volume that was dropped from r, unless the whole disk is being deleted.
-func (s *Service) sweep(ctx context.Context, r Record, v Volume) error {
-	if len(r.Volumes) == 1 {
-		return nil
 	}
 	return transfer.On(s.h, r.Writer).Remove(ctx, transfer.Place{Path: r.Path(v)})
 }

@@ -110,7 +110,7 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 		return r, api.Conflictf("volume %s is a protected volume of another app", g.label())
 	case settings.Quota != 0 && settings.Quota+sizeUnit <= r.Size && settings.Quota != r.Settings.Quota && len(g.data) >= len(r.Volumes):
 		return r, api.Invalidf("volume %s cannot shrink from %s to %s", g.label(), op.Bytes(r.Size), op.Bytes(settings.Quota)).
-			WithHint("remove copies and deploy, then add them again with the smaller size")
+			WithHint("remove copies and deploy, then add them again with the smaller size; the history stays with the old disk")
 	case len(g.disks) == 0 && len(s.records.All()) >= maxDisks:
 		return r, api.Conflictf("too many protected volumes: the limit is %d", maxDisks)
 	}
@@ -227,6 +227,10 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 		}
 	}
 	f := s.facts(*r)
+	if r.Target != "" && !s.critical(r.Target) { // one more copy replaces the origin after the move
+		nodes, _ = s.spares(ctx, g, *r, need+1)
+		f.Copies++
+	}
 	f.Spare, f.Filled = nodes, false
 	r.Record, _ = state.Step(state.New(r.Record, f.Cluster), f)
 	return nil

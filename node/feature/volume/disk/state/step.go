@@ -82,6 +82,15 @@ func (r *Record) Promote(node string, forked bool) {
 	}
 }
 
+// CancelMove calls off the move. If its target was added for it, that copy is the first to be deleted, because the others
+// have the history. It is for use inside Edit.
+func (r *Record) CancelMove(added bool) {
+	if c, ok := r.Copy(r.Target); ok && added {
+		r.Copies = slices.Insert(slices.DeleteFunc(r.Copies, func(o Copy) bool { return o == c }), 0, c)
+	}
+	r.Target = ""
+}
+
 func (r *Record) addCopy(node string) {
 	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return id == node })
 	r.Copies = append(r.Copies, Copy{Node: node, Released: r.Version})
@@ -264,21 +273,25 @@ func Missing(r Record, f Facts) (int, time.Duration) {
 }
 
 func (s *step) missing() int {
-	n := s.Copies
-	for _, c := range s.r.Copies {
+	r, n := s.r, s.Copies
+	for _, c := range r.Copies {
 		node, member := s.Nodes[c.Node]
 		failing := !c.Current && node.Status.Problem != ""
-		if member && !failing && (!node.Lost || !s.elapsed(node.LostFor, ReplaceAfter)) {
+		gone := r.Restore != "" && node.Lost && node.Status.Epoch != r.Epoch // it was lost before the restore
+		if member && !failing && !gone && (!node.Lost || !s.elapsed(node.LostFor, ReplaceAfter)) {
 			n--
 		}
 	}
 	return n
 }
 
-// trim deletes the oldest copy that can be spared, once enough others are current.
+// trim deletes the first copy that can be spared, once enough others are current.
 func (s *step) trim() {
 	r := s.r
-	i := slices.IndexFunc(r.Copies, func(c Copy) bool { return s.up(c.Node) && !s.Nodes[c.Node].Status.Keeps })
+	i := slices.IndexFunc(r.Copies, func(c Copy) bool {
+		status := s.Nodes[c.Node].Status
+		return s.up(c.Node) && !status.Keeps && (status.Epoch == r.Epoch || status.Problem == "")
+	})
 	if i < 0 || r.Target != "" || s.Nodes[r.Copies[i].Node].Status.Epoch != r.Epoch {
 		return
 	}

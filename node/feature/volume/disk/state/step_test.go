@@ -1,0 +1,45 @@
+package state
+
+import (
+	"slices"
+	"testing"
+)
+
+// serving returns a disk that a writes and that has one wanted copy, with current copies on the given nodes.
+func serving(copies ...string) (Record, Facts) {
+	r := Record{ID: "d", Version: 9, Epoch: 5, Writer: "a", Phase: Serving}
+	f := Facts{Copies: 1, Nodes: map[string]Node{"a": {Status: Status{ID: "d", Epoch: 5, Version: 9, Mounted: true}}}}
+	for _, id := range copies {
+		r.Copies = append(r.Copies, Copy{Node: id, Current: true})
+		f.Nodes[id] = Node{Status: Status{ID: "d", Epoch: 5, Holds: 6}}
+	}
+	return r, f
+}
+
+func wantNodes(t *testing.T, r Record, f Facts, want ...string) {
+	t.Helper()
+	if next, _ := Step(r, f); !slices.Equal(next.Nodes(), want) {
+		t.Errorf("got nodes %v, want %v", next.Nodes(), want)
+	}
+}
+
+func TestCanceledMoveKeepsTheOldCopy(t *testing.T) {
+	r, f := serving("b", "c")
+	r.Target = "c"
+	r.CancelMove(true)
+	wantNodes(t, r, f, "a", "b")
+}
+
+func TestCopyThatCannotOpenDoesNotKeepOthers(t *testing.T) {
+	r, f := serving("b", "c", "e")
+	f.Nodes["b"] = Node{Status: Status{ID: "d", Problem: "belongs to another node"}}
+	wantNodes(t, r, f, "a", "b", "e")
+}
+
+func TestRestoreReplacesLostCopies(t *testing.T) {
+	r, f := serving("b")
+	f.Nodes["b"], f.Nodes["c"], f.Spare = Node{Lost: true, Status: Status{ID: "d", Epoch: 1}}, Node{}, []string{"c"}
+	wantNodes(t, r, f, "a", "b")
+	r.Restore = "image"
+	wantNodes(t, r, f, "a", "b", "c")
+}
