@@ -68,7 +68,7 @@ func (s *Service) Info(r Record) DiskInfo {
 	for _, v := range r.Volumes {
 		info.Volumes = append(info.Volumes, v.Name)
 	}
-	protected, why := false, "it has no copy"
+	protected, why, failing := false, "it has no copy", ""
 	for _, c := range r.Copies {
 		n, member := f.Nodes[c.Node]
 		out := DiskCopy{Node: s.nameOf(c.Node), State: "catching up", Problem: n.Status.Problem}
@@ -82,10 +82,18 @@ func (s *Service) Info(r Record) DiskInfo {
 		}
 		info.Copies = append(info.Copies, out)
 		why = strings.TrimSuffix(fmt.Sprintf("the copy on %s is %s: %s", out.Node, out.State, out.Problem), ": ")
+		if out.State == "failing" {
+			failing = why
+		}
 	}
 	writer, member := f.Nodes[r.Writer]
-	info.Problem = writer.Status.Problem
+	if info.Problem = writer.Status.Problem; writer.Status.Mounted && !writer.Lost && !writer.Status.Failed {
+		info.Problem = cmp.Or(failing, info.Problem) // the copy knows the cause
+	}
 	for _, id := range r.Nodes() {
+		if id != r.Writer && f.Nodes[id].Lost && strings.Contains(info.Problem, id) {
+			info.Problem = "" // the writer can only guess why it has no connection
+		}
 		info.Problem = strings.ReplaceAll(info.Problem, id, s.nameOf(id))
 	}
 	cause := cmp.Or(info.Problem, "the node is lost")
@@ -138,12 +146,15 @@ func (s *Service) Measure(ctx context.Context, r Record) DiskInfo {
 	return info
 }
 
+// CatchingUp reports whether the copy is about to become current.
+func (c DiskCopy) CatchingUp() bool { return c.State == "catching up" }
+
 // String describes the copy in a few words.
 func (c DiskCopy) String() string {
 	switch {
 	case c.Current && c.Lag >= topology.Duration(time.Second):
 		return fmt.Sprintf("%s (%s behind)", c.Node, time.Duration(c.Lag).Round(time.Second))
-	case c.State == "catching up" && c.Progress > 0:
+	case c.CatchingUp() && c.Progress > 0:
 		return fmt.Sprintf("%s (catching up, %.0f%%)", c.Node, 100*c.Progress)
 	}
 	return fmt.Sprintf("%s (%s)", c.Node, c.State)
@@ -209,13 +220,18 @@ func (s *Service) announce(old, r Record) {
 	case r.Epoch != old.Epoch:
 		event("VolumeMoved", r.Writer, "is now written on %s instead of %s", s.nameOf(r.Writer), s.nameOf(old.Writer))
 	case r.Size > old.Size:
-		event("VolumeGrown", r.Writer, "has grown to %s", op.Bytes(r.Size))
+		event("VolumeGrown", r.Writer, "is growing to %s", op.Bytes(r.Size))
 	default:
 		for _, c := range r.Copies {
 			if was, _ := old.Copy(c.Node); c.Current && !was.Current {
 				event("VolumeCopy", c.Node, "has a current copy on %s", s.nameOf(c.Node))
 			} else if was.Node != "" && c.Released > was.Released {
-				event("VolumeCopy", c.Node, "continues without its copy on %s, which does not respond", s.nameOf(c.Node))
+				event("VolumeCopy", c.Node, "continues without its copy on %s, which has failed or does not respond", s.nameOf(c.Node))
+			}
+		}
+		for _, id := range r.Former {
+			if !slices.Contains(old.Former, id) {
+				event("VolumeCopy", id, "no longer needs its copy on %s, which is deleted with its part of the history", s.nameOf(id))
 			}
 		}
 	}

@@ -198,6 +198,9 @@ func (s *Service) logOf(ctx context.Context, r disk.Record, sync bool) (part, er
 		return parts[0], nil
 	}
 	nodes, err := s.loggers(r)
+	if err != nil && slices.ContainsFunc(s.disks.Info(r).Copies, disk.DiskCopy.CatchingUp) {
+		return part{}, errNoBase // after a restore or a move, which is no failure
+	}
 	if err != nil {
 		return part{}, err
 	}

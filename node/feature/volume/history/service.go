@@ -136,7 +136,7 @@ func (s *Service) loggers(r disk.Record) (nodes []string, err error) {
 		}
 	}
 	if len(nodes) == 0 {
-		err = api.Unavailablef("it has no current copy, and the copy keeps the history").WithHint("run `piccolo volume show` to see its state")
+		err = api.Unavailablef("it has no current copy, so its history is not up to date").WithHint("run `piccolo volume show` to see its state")
 	}
 	return nodes, err
 }

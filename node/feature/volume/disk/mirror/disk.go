@@ -79,7 +79,8 @@ func Open(o Options) (*Disk, error) {
 		return nil, fmt.Errorf("cannot open the disk in %s: %w", o.Dir, err)
 	}
 	if other := d.stored.Node; other != o.Node && other != "" {
-		return nil, errors.Join(fmt.Errorf("the disk in %s belongs to node %s", o.Dir, other), d.file.raw.Close())
+		err := fmt.Errorf("%s is from before this node joined again, and belongs to node %s: delete it or move it away", o.Dir, other)
+		return nil, errors.Join(err, d.file.raw.Close())
 	}
 	d.stored.Node = o.Node
 	if d.log, err = chain.Open(filepath.Join(o.Dir, "log"), d.stored.Record.History); err != nil {
