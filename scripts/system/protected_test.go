@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -261,8 +262,16 @@ func TestProtectedVolumeLife(t *testing.T) {
 	m.check("removing the app and deploying it again", false)
 
 	m.must(deploy("{}"))
-	m.deleted()
+	m.shows(m.master, "events", "piccolo volume rm shop/data-")
 	m.check("conversion back", false)
+	kept := regexp.MustCompile(`shop/data-\w+`).FindString(m.master.Exec("piccolo", "events"))
+	m.piccolo(m.master, ok(), "volume snapshot "+kept+" last")
+	m.piccolo(m.master, ok("piccolo-shop-old"), "volume restore "+kept+" --snapshot last --as old")
+	for _, name := range []string{kept, "piccolo-shop-old"} {
+		m.prints(m.master, "PG_VERSION", "piccolo volume export "+name+" /root/kept.tar; tar tf /root/kept.tar")
+	}
+	m.piccolo(m.master, ok(), "volume rm "+kept+" --yes")
+	m.deleted()
 }
 
 func TestProtectedVolumeMaxLoss(t *testing.T) {

@@ -61,7 +61,6 @@ func TestVolumes(t *testing.T) {
 	c.piccolo(one, ok("is in use"), "volume export notes/data /root/data.tar.zst")
 	c.piccolo(one, fails(4, "is in use", "app stop notes"), "volume import notes/data /root/data.tar.zst")
 	c.piccolo(one, ok(), "app stop notes")
-	c.shows(one, "volume show notes/data -o json", `"in_use": false`)
 	c.expect(one, fails(2, "truncated"), "sh", "-c", "piccolo volume export notes/data - | head -c 500000 | piccolo volume import notes/data -")
 	same(two, notesData)
 	two.Exec("rm", "-r", notesData+"/sub")

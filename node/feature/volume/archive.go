@@ -79,7 +79,7 @@ func (s *server) nodeOf(v place.Volume, name string) (topology.Node, error) {
 }
 
 func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) error {
-	v, err := s.find(p, r.Volume)
+	v, err := s.findAny(p, r.Volume)
 	if err != nil {
 		return err
 	}
@@ -106,13 +106,13 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 	if err != nil {
 		return out, err
 	}
+	if err := s.checkStopped(v); err != nil {
+		return out, err
+	}
 	if v.Protection.Copies != nil {
 		return s.importProtected(ctx, v, r)
 	}
-	if len(s.Users(v.Key)) > 0 {
-		return out, api.Conflictf("volume %s is in use", r.Volume).WithHint("run `piccolo app stop %s` first", v.App)
-	}
-	hold, err := s.places.Hold(ctx, "importing its data", v.Data) // in case the app is started meanwhile
+	hold, err := s.places.Hold(ctx, "importing its data", v.Data) // the app may still be stopping, or be started meanwhile
 	if err != nil {
 		return out, err
 	}

@@ -35,7 +35,8 @@ func Commands() []op.Command {
 	}, {
 		Path: "volume move", Args: "VOLUME [NODE]", Usage: "move a volume and its services to another node",
 		Help: "The services stop while their files are copied, and all their volumes move together. The source keeps an old copy " +
-			"until you run `piccolo volume rm --old`. If the move fails or is interrupted, the services start again on the source.",
+			"until you run `piccolo volume rm --old`. If the move fails or is interrupted, the services start again on the source. " +
+			"A volume with copies is copied while its services run, and they stop only to switch.",
 		Examples: []string{"piccolo volume move shop/db board-3"},
 		Action:   op.Custom(runMove),
 	}, {

@@ -77,7 +77,7 @@ func (s *server) settled(v place.Volume) (disk.Record, error) {
 }
 
 func (s *server) findSettled(p auth.Principal, ref string) (disk.Record, error) {
-	v, err := s.find(p, ref)
+	v, err := s.findAny(p, ref)
 	if err != nil {
 		return disk.Record{}, err
 	}
@@ -98,7 +98,7 @@ func (s *server) removeSnapshot(ctx context.Context, p auth.Principal, r Snapsho
 	if err != nil {
 		return err
 	}
-	if strings.HasPrefix(r.Name, stalePrefix) && p.Confined() && p.Rights.Role != auth.RoleAdmin {
+	if strings.HasPrefix(r.Name, stalePrefix) && !isAdmin(p) {
 		return fmt.Errorf("%w: only an administrator may remove a stale snapshot", auth.ErrDenied)
 	}
 	return s.history.RemoveSnapshot(ctx, d, r.Name)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/disk"
@@ -50,8 +51,9 @@ func (s *server) diskOf(ref string) (r disk.Record, key string, ok bool) {
 
 func (s *server) takeOver(ctx context.Context, _ auth.Principal, r TakeoverRequest) (disk.Takeover, error) {
 	d, _, ok := s.diskOf(r.Volume)
-	if !ok {
-		return disk.Takeover{}, place.NotFound(r.Volume)
+	if _, err := s.places.Find(r.Volume); !ok {
+		return disk.Takeover{}, cmp.Or[error](err, api.Conflictf("volume %s has no copies", r.Volume).
+			WithHint("restore it from a backup with `piccolo volume restore`"))
 	}
 	to, err := s.Cluster.Node(r.Node)
 	if err != nil {

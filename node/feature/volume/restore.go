@@ -110,7 +110,11 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		}
 	}
 	if len(plain)+len(mirrored) == 0 && !r.All {
-		return nil, place.NotFound(r.Volume)
+		v, err := s.findAny(p, r.Volume)
+		if err != nil || v.Protection.Copies == nil {
+			return nil, cmp.Or(err, place.NotFound(r.Volume))
+		}
+		mirrored = append(mirrored, v)
 	}
 	out, failures := []Restored{}, []error{}
 	if len(mirrored) > 0 {
@@ -419,7 +423,7 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		}
 	}
 	if err = Restore.Check(r); err == nil && !r.All && r.As == "" {
-		err = op.TerminalOf(ctx).Confirm("Stop the services of " + r.Volume + " and replace its data with an earlier state?")
+		err = op.TerminalOf(ctx).Confirm("Stop the services of " + withDisk(ctx, c, r.Volume) + " and replace the data with an earlier state?")
 	}
 	if err != nil {
 		return out, err
@@ -438,6 +442,17 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 		out.Rows = append(out.Rows, []any{d.Volume, d.Node, result})
 	}
 	return out, err
+}
+
+// withDisk returns a volume's name, together with those of the other volumes on its disk.
+func withDisk(ctx context.Context, c op.Doer, ref string) string {
+	list, _ := List.Call(ctx, c, VolumeQuery{}) // the restore reports the error
+	for _, v := range list {
+		if v.Ref() == ref && v.Disk != nil {
+			return v.App + "/" + strings.Join(v.Disk.Volumes, ", "+v.App+"/")
+		}
+	}
+	return ref
 }
 
 // readKey returns the content of a file only if it is a recovery key, so that no other file is sent by mistake.

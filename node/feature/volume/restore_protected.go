@@ -238,9 +238,6 @@ func (s *server) importProtected(ctx context.Context, v place.Volume, r ImportRe
 		return out, err
 	}
 	on, _ := d.Volume(v.Key)
-	if slices.Contains(s.Users(v.Key), d.Writer) {
-		return out, api.Conflictf("volume %s is in use", r.Volume).WithHint("run `piccolo app stop %s` first", v.App)
-	}
 	out.Node = s.disks.Info(d).Writer
 	out.Snapshot, err = s.replaceFiles(ctx, d, []disk.Volume{on}, "import",
 		func(ctx context.Context, _ string, into transfer.Place) (*transfer.Staged, error) {

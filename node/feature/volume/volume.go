@@ -1,6 +1,9 @@
 package volume
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
@@ -12,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
 )
 
 type server struct {
@@ -69,6 +73,38 @@ func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
 		return v, api.Conflictf("volume %s is still on a protected volume's disk", ref).WithHint("try again when it has been converted back")
 	}
 	return v, s.places.Allow(p, v.Data)
+}
+
+// findAny is like find, but also returns a volume that no service mounts. Only an administrator may access that, because
+// its app may have had host access.
+func (s *server) findAny(p auth.Principal, ref string) (place.Volume, error) {
+	copies := s.copiesOf(ref)
+	if _, err := s.places.Find(ref); err == nil || len(copies) == 0 {
+		return s.find(p, ref)
+	}
+	if !isAdmin(p) {
+		return place.Volume{}, fmt.Errorf("%w: only an administrator may access a volume that no service mounts", auth.ErrDenied)
+	}
+	c := copies[0]
+	v := place.Volume{Data: workload.Data{Key: c.key, App: c.App, Name: cmp.Or(c.Volume, c.Name), Volume: c.place.Volume}, Place: c.place}
+	if r, key, ok := s.diskOf(ref); ok {
+		v.Key, v.Protection.Copies = key, &r.Settings.Copies
+	}
+	return v, nil
+}
+
+func isAdmin(p auth.Principal) bool { return !p.Confined() || p.Rights.Role == auth.RoleAdmin }
+
+// checkStopped returns an error if a service that uses the volume is meant to run. One that is stopping does not count.
+func (s *server) checkStopped(v place.Volume) error {
+	for _, other := range s.places.All() {
+		record, _, _ := s.Rollout(other.App)
+		runs := func(service string) bool { return !record.Stops(service) }
+		if other.Key == v.Key && slices.ContainsFunc(other.Services, runs) && len(s.Users(v.Key)) > 0 {
+			return api.Conflictf("volume %s is in use", v.Ref()).WithHint("run `piccolo app stop %s` first", other.App)
+		}
+	}
+	return nil
 }
 
 // protected returns the error for an operation that works only on plain volumes.

@@ -298,12 +298,13 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	if err := lock.Set(r.Writer, d); err != nil {
 		return err
 	}
-	snapshots := slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps })
+	keep := slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps })
 	err = p.Edit(ctx, r.ID, func(now *Record) error {
 		if now.Epoch != r.Epoch {
 			return api.Unavailablef("its writer changed during the copy")
 		}
-		if snapshots { // only the user deletes those, so the volume stays under a name that no service mounts
+		// Only the user deletes snapshots or the history, so the volume stays under a name that no service mounts.
+		if keep = keep || len(now.Volumes) == 1; keep {
 			now.Volumes = append(now.Volumes, Volume{Key: r.App + "/" + v.Dir, Name: v.Dir, Dir: v.Dir})
 			now.Volumes = slices.DeleteFunc(now.Volumes, func(other Volume) bool { return other.Key == v.Key })
 		} else {
@@ -314,10 +315,10 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	switch {
 	case err != nil:
 		return err
-	case snapshots:
+	case keep:
 		p.h.Event("VolumeConverted", p.nameOf(r.Writer), fmt.Sprintf("app %s: volume %[1]s/%s is no longer a protected volume; "+
-			"its disk has snapshots, and stays as %[1]s/%[3]s until you remove it", r.App, v.Name, v.Dir))
+			"its disk and history stay until you run `piccolo volume rm %[1]s/%[3]s`", r.App, v.Name, v.Dir))
 		return nil
 	}
-	return p.sweep(ctx, r, v)
+	return node.Remove(ctx, transfer.Place{Path: r.Path(v)})
 }

@@ -92,11 +92,16 @@ func expired(list []object, now time.Time, keep time.Duration) []object {
 
 func appDir(app string) string { return path.Join("disks", app) }
 
-// archives lists each base of a volume's disk, and the last object that follows it with the size of all its frames.
+// archives lists each base of a volume's disk and of the app's deleted disks, and the last object that follows it with the
+// size of all its frames.
 func (s *Service) archives(ctx context.Context, st *backup.Store, d workload.Data) ([]backup.Archive, error) {
-	r, _ := s.disks.Of(d.Key) // without a disk, those of all the app's disks are listed
-	files, err := st.List(ctx, path.Join(appDir(d.App), r.ID))
+	files, err := st.List(ctx, appDir(d.App))
 	list, all := []backup.Archive{}, parse(files)
+	for _, r := range s.disks.All() {
+		if _, own := r.Volume(d.Key); !own {
+			all = slices.DeleteFunc(all, func(o object) bool { return path.Base(o.dir) == r.ID })
+		}
+	}
 	for i, o := range all {
 		a := backup.Archive{Name: o.name(), Number: o.number, Time: timeOf(o.written).Add(time.Second).Truncate(time.Second), Bytes: o.bytes}
 		if i > 0 && !o.base && !all[i-1].base {
@@ -104,6 +109,7 @@ func (s *Service) archives(ctx context.Context, st *backup.Store, d workload.Dat
 		}
 		list = append(list, a)
 	}
+	slices.SortStableFunc(list, func(a, b backup.Archive) int { return a.Time.Compare(b.Time) })
 	return list, err
 }
 

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// keptUpdates is the number of updates whose snapshots are kept.
-	keptUpdates = 2
+	// keptUpdates is the number of updates whose snapshots are kept. A failed update and its rollback count as two.
+	keptUpdates = 3
 	retryDelay  = time.Second
 )
 
@@ -242,7 +242,7 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 
 func (s *Service) prepareRollBack(ctx context.Context, r disk.Record, to workload.App, u updates) (*Image, error) {
 	for _, d := range to.Data() {
-		if _, ok := r.Volume(d.Key); ok && d.Protection.Copies == nil { // the conversion would delete the history
+		if _, ok := r.Volume(d.Key); ok && d.Protection.Copies == nil {
 			return nil, api.Conflictf("%s has no copies in revision %d", d.Name, to.Revision).
 				WithHint("restore a snapshot with `piccolo volume restore`, then roll back without --with-data")
 		}
