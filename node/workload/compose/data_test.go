@@ -45,8 +45,23 @@ state {"copies":2,"max_loss":"5s","backup":{"to":"nas"}}`
 		t.Errorf("move_after is %s", got)
 	}
 	contains(t, texts(r.Warnings), "5: services.db.volumes: ./state is copied to a protected disk", "10: services.web.x-piccolo.backup: files are backed up while")
-	if notes := texts(r.Warnings); strings.Count(notes, "backed up while") != 1 || strings.Contains(notes, "./state is on this node") {
+	if notes := texts(r.Warnings); strings.Count(notes, "backed up while") != 1 || strings.Contains(notes, "./state is a host path") {
 		t.Error(notes)
+	}
+}
+
+func TestMisspelledExtension(t *testing.T) {
+	r := load(t, compose.Options{}, "compose.yaml", `x-picollo: {}
+x-dns: {}
+services:
+  a: {image: a, volumes: ['v:/v'], x-Piccolo: {copies: 1}, x-dns: {}}
+volumes:
+  v: {x-picolo: {copies: 1}}
+`)
+	const ignored = ": is ignored; did you mean x-piccolo?"
+	contains(t, texts(r.Warnings), "1: x-picollo"+ignored, "4: services.a.x-Piccolo"+ignored, "6: volumes.v.x-picolo"+ignored)
+	if len(r.Warnings) != 3 {
+		t.Error(texts(r.Warnings))
 	}
 }
 
@@ -54,6 +69,8 @@ func TestRefusedProtections(t *testing.T) {
 	const copies = "x-piccolo: {copies: 1}"
 	for _, c := range []struct{ service, volume, want string }{
 		{"", "x-piccolo: {copies: 3}", "5: volumes.v.x-piccolo.copies: must be 0, 1 or 2"},
+		{"", "x_piccolo: {copies: 1}", "5: volumes.v.x_piccolo: is not a valid Compose key; did you mean x-piccolo?"},
+		{"X-Piccolo: {copies: 1}", "", "2: services.a.X-Piccolo: is not a valid Compose key; did you mean x-piccolo?"},
 		{"", "x-piccolo: {copies: }", "copies: must be 0, 1 or 2"},
 		{"", "x-piccolo: {copies: 1, max_loss: 5}", "max_loss: must be a duration"},
 		{"", "x-piccolo: {copies: 1, max_loss: 11m}", "max_loss: must be between 0s and 10m"},

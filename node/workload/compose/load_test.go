@@ -473,7 +473,7 @@ volumes: {vol: }
 	if len(r.Dirs) != 2 || r.Dirs[0] != filepath.Join(dir, "data") || r.Dirs[1] != "/no/such/thing" {
 		t.Errorf("to be made: %q", r.Dirs)
 	}
-	if want := "compose.yaml:2: services.here.volumes: ./data is on this node, so the service is pinned to board1"; !strings.Contains(texts(r.Warnings), want) {
+	if want := "compose.yaml:2: services.here.volumes: ./data is a host path, so the service stays with its files, which are on board1 unless they were moved"; !strings.Contains(texts(r.Warnings), want) {
 		t.Error(texts(r.Warnings))
 	}
 }

@@ -160,7 +160,9 @@ func isDockerSocket(path string) bool {
 // Messages about host paths.
 const (
 	onlyHere = "%s is on this node, so the service is pinned to %s"
-	onEach   = " must exist on every node that can run the service"
+	// withFiles allows for `volume move` and failovers, which override the pin without changing it.
+	withFiles = "the service stays with its files, which are on %s unless they were moved"
+	onEach    = " must exist on every node that can run the service"
 )
 
 // bind warns about a bind mount whose source does not exist on every node.
@@ -183,13 +185,13 @@ func (s *service) bind(m *workload.Mount, home Home) {
 		if m.CreatePath && home.Paths[m.Target] != m.Source && !s.folder.exists(m.Source) { // do not recreate a path that was mounted before: its data is missing
 			s.dirs = append(s.dirs, m.Source)
 		}
-		s.warnAt(fmt.Sprintf(onlyHere, shown, home.Node), free, "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s is a host path, so "+withFiles, shown, home.Node), free, "volumes", "~"+m.Target)
 		return
 	case home.Node != "":
 		if kept := home.Paths[m.Target]; kept != "" && (shown != m.Source || isPersonal(m.Source) && path.Base(kept) == path.Base(m.Source)) {
 			m.Source = kept // the node has the files at a different path
 		}
-		s.warnAt(fmt.Sprintf("%s refers to %s on %s, which the service is pinned to", shown, m.Source, home.Node), free+"; set x-piccolo: {pin: NODE} to move it without its files", "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s refers to the host path %s, so "+withFiles, shown, m.Source, home.Node), free+"; set x-piccolo: {pin: NODE} to move it without its files", "volumes", "~"+m.Target)
 		return
 	}
 	if shown != m.Source {

@@ -3,6 +3,7 @@ package compose
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -147,9 +148,23 @@ func suggestKey(path []string) string {
 			rules = map[string]rule{"*": {keys: serviceRules()}}
 		}
 	}
+	return cmp.Or(suggestExtension(path), suggest(path[len(path)-1], slices.Collect(maps.Keys(rules))...))
+}
+
+// suggestExtension is like suggestKey, but only for a misspelled x-piccolo.
+func suggestExtension(path []string) string {
+	key := path[len(path)-1]
+	if key == extension || !allowsExtension(path) {
+		return ""
+	}
+	return suggest(strings.ToLower(key), extension)
+}
+
+// suggest returns a hint that suggests the name closest to key, or "" if none is close.
+func suggest(key string, names ...string) string {
 	best, near := "", 3
-	for name := range rules {
-		if d := smetrics.WagnerFischer(path[len(path)-1], name, 1, 1, 1); d < near || d == near && d < 3 && name < best {
+	for _, name := range names {
+		if d := smetrics.WagnerFischer(key, name, 1, 1, 1); d < near || d == near && d < 3 && name < best {
 			best, near = name, d
 		}
 	}

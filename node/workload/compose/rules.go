@@ -232,12 +232,15 @@ func (p *project) below(rules map[string]rule, m map[string]any, path ...string)
 // apply records the finding for a key, if any, and recurses into its value.
 func (p *project) apply(r rule, known bool, value any, path ...string) {
 	key := path[len(path)-1]
-	if key == extension && len(path) > 1 && (len(path) != 3 || path[0] != "services" && path[0] != "volumes") {
+	if key == extension && !allowsExtension(path) {
 		p.fail("must be set on a service or volume", "", path...)
 		return
 	}
 	switch {
 	case strings.HasPrefix(key, "x-") || strings.HasPrefix(key, "#"):
+		if hint := suggestExtension(path); hint != "" {
+			p.warnAt("is ignored", hint, path...)
+		}
 		return
 	case !known:
 		p.fail(unsupported, "", path...)
@@ -265,6 +268,11 @@ func (p *project) apply(r rule, known bool, value any, path ...string) {
 			}
 		}
 	}
+}
+
+// allowsExtension reports whether path is a key of the top level, a service or a volume.
+func allowsExtension(path []string) bool {
+	return len(path) == 1 || len(path) == 3 && (path[0] == "services" || path[0] == "volumes")
 }
 
 func index(i int) string { return strconv.Itoa(i) }
