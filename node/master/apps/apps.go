@@ -382,6 +382,7 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 	if _, _, untrusted := m.resolveImages(app); untrusted != nil {
 		return placement.Schedule{}, nil, untrusted
 	}
+	data := app.Data()
 	app.Protections = nil // the preview must not wait for data that is only set up after the deploy
 	s, missing, err := m.changeApp(app, changes)
 	if err != nil {
@@ -393,11 +394,35 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 	}
 	tried := s.Preview()
 	tried.Moves = slices.DeleteFunc(tried.Moves, func(m placement.Move) bool { return m.App != app.Name })
+	tried.Moves = withConversions(tried.Moves, s, tried.Plans, data)
 	for i, move := range tried.Moves {
 		tried.Moves[i] = m.named(move)
 	}
 	tried.Pending = slices.DeleteFunc(tried.Pending, func(i workload.InstanceStatus) bool { return i.App != app.Name })
 	return tried, missing, nil
+}
+
+// withConversions adds a move for each planned instance that is only recreated because its data gains or loses copies.
+func withConversions(moves []placement.Move, s placement.Situation, plans map[string][]workload.Instance, data []workload.Data) []placement.Move {
+	for _, d := range data {
+		protected := d.Protection.Copies != nil
+		if protected == (s.Homes[d.Key].Dir != "") {
+			continue
+		}
+		why := "stops while volume " + d.Name + " is copied back to a plain volume"
+		if protected {
+			why = "stops while volume " + d.Name + " is copied to a protected disk, which may be on another node"
+		}
+		for _, b := range s.Boards {
+			for _, i := range plans[b.Node.ID] {
+				listed := slices.ContainsFunc(moves, func(m placement.Move) bool { return m.Instance == i.ID })
+				if i.App == d.App && slices.Contains(d.Services, i.Service) && !listed {
+					moves = append(moves, placement.Move{App: i.App, Instance: i.ID, From: b.Node.ID, To: b.Node.ID, Why: why})
+				}
+			}
+		}
+	}
+	return moves
 }
 
 // Drain returns what happens to a node's instances if it is put into Maintenance.

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
@@ -173,6 +174,7 @@ func (s Situation) Drain(node string) []DrainStep {
 	s.Boards = slices.Clone(s.Boards)
 	b := &s.Boards[at]
 	b.Node.Status = topology.StatusMaintenance
+	s.Homes = s.homesWithout(node)
 	rest := s.Preview()
 	kept, waiting, elsewhere := map[string]workload.Instance{}, map[string]string{}, map[string]string{}
 	for _, o := range s.Boards {
@@ -204,6 +206,25 @@ func (s Situation) Drain(node string) []DrainStep {
 		out = append(out, step)
 	}
 	return out
+}
+
+// homesWithout returns the Homes after the data on a node has switched to a standby, as it does in Maintenance.
+func (s Situation) homesWithout(node string) map[string]workload.Home {
+	homes := maps.Clone(s.Homes)
+	for _, t := range s.Targets {
+		for _, d := range t.Wanted.Data() {
+			h := homes[d.Key]
+			if h.Node != node || len(h.Standby) == 0 {
+				continue
+			}
+			nodes := s.Candidates(t.Record.Name, d.Services)
+			if i := slices.IndexFunc(nodes, func(id string) bool { return slices.Contains(h.Standby, id) }); i >= 0 {
+				h.Node = nodes[i]
+				homes[d.Key] = h
+			}
+		}
+	}
+	return homes
 }
 
 // whyBound returns why an instance cannot leave its node.

@@ -78,6 +78,12 @@ func TestDrainSteps(t *testing.T) {
 	if got := steps(); got != stays {
 		t.Errorf("after the drain:\n%s", got)
 	}
+
+	s = onDisk(t, shop("v1"))
+	s.home(workload.Home{Node: "n-1", Dir: "/disk", Standby: []string{"n-3"}})
+	same(t, "with a copy", steps(), "db moves board3")
+	s.boards["n-3"].Node.Status = topology.StatusMaintenance
+	same(t, "with a copy in Maintenance", steps(), "db stops its volume db is on board1")
 }
 
 func TestStranded(t *testing.T) {
