@@ -98,7 +98,7 @@ func (a *Agent) Volumes() []string {
 	for _, i := range a.plan.Instances {
 		for _, m := range i.Spec.Mounts {
 			name := i.App + "/" + m.Source
-			if m.Type == workload.MountVolume && m.Source != "" && !i.Volumes[m.Source].Floating && !slices.Contains(out, name) {
+			if m.Type == workload.MountVolume && m.Source != "" && !i.Volumes[m.Source].Floating && i.Homes[m.Source].Dir == "" && !slices.Contains(out, name) {
 				out = append(out, name)
 			}
 		}

@@ -449,7 +449,7 @@ func offeredPorts(l topology.PortList) string {
 	return "the published ports " + sanitize(string(l))
 }
 
-// volumesOn returns the awaitedVolumes warning for n.
+// volumesOn returns the warnings about the volumes on n, which is being removed.
 func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node) (string, error) {
 	if n.Status == topology.StatusPending {
 		return "", nil
@@ -458,13 +458,14 @@ func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node)
 	if err != nil {
 		return "", err
 	}
+	warning, protected := volume.RemovalWarning(ctx, conn, n.Name)
 	var names []string
 	for _, v := range volumes.Value {
-		if v.Node == n.ID && v.App != "" && !v.Floating {
+		if v.Node == n.ID && v.App != "" && !v.Floating && !protected[v.App+"/"+v.Volume] {
 			names = append(names, v.App+"/"+v.Volume)
 		}
 	}
-	return awaitedVolumes(names) + sanitize(volume.RemovalWarning(ctx, conn, n.Name)), nil
+	return awaitedVolumes(names) + sanitize(warning), nil
 }
 
 func (a *app) setRole(role topology.Role) serverFunc {

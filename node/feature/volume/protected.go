@@ -180,25 +180,32 @@ func describeTakeover(volume string, t disk.Takeover) string {
 		volume, t.Node, t.Written.Local().Format(time.DateTime), time.Since(t.Written).Round(time.Second), t.Writer)
 }
 
-// RemovalWarning returns a sentence about the protected volumes whose only current data is on a node, or "".
-func RemovalWarning(ctx context.Context, c op.Doer, node string) string {
+// RemovalWarning describes what protected volumes lose with a node, if anything. It also returns the names of all of them.
+func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string, protected map[string]bool) {
 	list, _ := List.Call(ctx, c, VolumeQuery{}) // older masters have no protected volumes
-	var names []string
+	protected = map[string]bool{}
+	var names, histories []string
 	for _, v := range list {
 		if v.Disk == nil {
 			continue
 		}
-		holds := v.Disk.Writer == node || slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Node == node })
+		protected[v.Ref()] = true
+		copies := slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Node == node })
 		elsewhere := v.Disk.Writer != node && v.Disk.State != disk.StateBlocked && v.AsOf == nil ||
 			slices.ContainsFunc(v.Disk.Copies, func(c disk.DiskCopy) bool { return c.Current && c.Node != node })
-		if holds && !elsewhere {
+		if (copies || v.Disk.Writer == node) && !elsewhere {
 			names = append(names, v.Ref())
+		} else if copies {
+			histories = append(histories, v.Ref())
 		}
 	}
-	if len(names) == 0 {
-		return ""
+	if len(names) > 0 {
+		warning = fmt.Sprintf(" No other node has the current data of %s, and a node that joins again cannot use it.", strings.Join(names, ", "))
 	}
-	return fmt.Sprintf(" No other node has the current data of %s, and a node that joins again cannot use it.", strings.Join(names, ", "))
+	if len(histories) > 0 {
+		warning += fmt.Sprintf(" The history and snapshots of %s on this node will be lost.", strings.Join(histories, ", "))
+	}
+	return warning, protected
 }
 
 // offerTime is how long OfferTakeovers waits for the nodes to answer the recovered master, and offerPoll how often it asks.
