@@ -22,8 +22,8 @@ type electorate struct {
 	voters, reachable int // reachable counts the voters that are not lost
 	standbys          int // non-voting masters that hold all data and are not lost
 	joining           int // masters that do not hold all data yet
-	// lost names one lost voter, and lostStandby one lost non-voting master.
-	lost, lostStandby string
+	// lost names one lost voter, lostStandby one lost standby, and lostJoining one lost master that has yet to join.
+	lost, lostStandby, lostJoining string
 }
 
 // electorateOf counts the masters. If no Seat has been recorded yet, it assumes the expected number of voters.
@@ -42,6 +42,8 @@ func electorateOf(nodes []Node) (e electorate) {
 			} else {
 				e.reachable++
 			}
+		case master && n.Lost() && n.Seat == SeatJoining: // such as a former master after a restore
+			e.lostJoining = n.Name
 		case master && n.Lost():
 			e.lostStandby = n.Name
 		case master && n.Seat == SeatJoining:
@@ -96,6 +98,9 @@ func (e electorate) describe() (state, advice string) {
 		return "The cluster can tolerate the loss of its standby, but not of its active master.", "To tolerate the loss of any one master, add a third with " + promote + "."
 	case e.voters == 1 && e.lostStandby != "":
 		return "The standby is lost. If the remaining master fails," + alone, instead(e.lostStandby)
+	case e.voters == 1 && e.lostJoining != "":
+		return "This cluster has one active master and no failover. If it fails," + alone,
+			e.lostJoining + " is listed as a master but is lost: bring it back, or run `piccolo node rm " + e.lostJoining + "`."
 	case e.voters == 1 && e.masters > 1:
 		return "The cluster cannot tolerate the loss of a master until the new master has replicated all data.", ""
 	case e.voters == 1:

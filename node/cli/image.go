@@ -27,6 +27,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 func (a *app) imageCommands() []command {
@@ -383,12 +384,15 @@ func retryable(err error) bool {
 	return kind == api.KindUnavailable || kind == api.KindConflict || kind == api.KindTooMany
 }
 
-// awaitCopy waits until two masters have the image, if the cluster has that many.
+// awaitCopy waits until two masters have the image, if the cluster has that many that are not lost.
 func (p *pusher) awaitCopy(ctx context.Context, status *api.ImageStatus) {
 	st, err := p.conn.Status(ctx)
 	want := 1
 	if err == nil {
-		want = min(2, len(st.Value.Cluster.MasterNodes))
+		nodes, _ := p.conn.Nodes(ctx) // on error, assume that no master is lost
+		want = min(2, len(slices.DeleteFunc(st.Value.Cluster.MasterNodes, func(name string) bool {
+			return slices.ContainsFunc(nodes.Value, func(n topology.Node) bool { return n.Name == name && n.Lost() })
+		})))
 	}
 	if len(status.HeldBy) >= want {
 		return

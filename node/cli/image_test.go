@@ -211,3 +211,19 @@ func TestSlowCard(t *testing.T) {
 		})
 	}
 }
+
+func TestPushDoesNotAwaitLostMaster(t *testing.T) {
+	b, mux := newBench(t), http.NewServeMux()
+	mux.HandleFunc("GET /api/v1/status", func(w http.ResponseWriter, _ *http.Request) {
+		st := b.daemon.statusResponse()
+		st.Cluster.MasterNodes = []string{"board-1", "board-2"} // board-2 is lost
+		_ = json.NewEncoder(w).Encode(st)
+	})
+	b.serveWith(mux)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	p := &pusher{a: b.app(&b.out), conn: b.client()}
+	if p.awaitCopy(ctx, &api.ImageStatus{HeldBy: []string{"board-1"}}); ctx.Err() != nil {
+		t.Errorf("waited for the lost master: %s", b.err.String())
+	}
+}

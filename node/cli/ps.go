@@ -52,10 +52,25 @@ func (a *app) psCommand() command {
 			none := "No containers are running. Run `piccolo deploy` to start an app."
 			if len(answer.Value) > 0 {
 				none = "No matching containers are running. Run `piccolo ps -a` to include stopped ones."
+			} else if app := startingApp(c.Context, conn, cmp.Or(arg[0], c.String("app"))); app != "" {
+				none = "No containers are running yet. Run `piccolo app show " + sanitize(app) + "` to see the progress."
 			}
 			return a.printTable(list, a.containerTable(list, c.Bool("stats")), none)
 		},
 	}
+}
+
+// startingApp returns an app with an instance that is waiting for its container, or "". If want is set, the instance
+// must match it as a NODE or an APP[/SERVICE].
+func startingApp(ctx context.Context, conn *client.HTTP, want string) string {
+	list, _ := conn.Instances(ctx, "") // only for a hint
+	for _, i := range list.Value {
+		starting := i.State == workload.StatePending || i.State == workload.StatePulling || i.State == workload.StateStarting
+		if starting && (want == "" || slices.Contains([]string{i.Node, i.NodeName, i.App, i.App + "/" + i.Service}, want)) {
+			return i.App
+		}
+	}
+	return ""
 }
 
 // ofApp returns the containers that match APP[/SERVICE], or all of them if want is empty.
