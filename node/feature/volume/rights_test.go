@@ -6,7 +6,9 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -49,4 +51,18 @@ func TestRightsOnPlainVolumes(t *testing.T) {
 	c.WantError(err, api.KindDenied, "lacks containers:exec")
 	_, err = Remove.Call(ctx, operator, RemoveRequest{Volume: "shop/db"})
 	c.WantError(err, api.KindDenied, "lacks volumes:remove")
+}
+
+func TestRightsOnUnmountedVolume(t *testing.T) {
+	var places *place.Service
+	c, ctx := featuretest.Start(t, func(h *feature.Host) { places = serve(h).places }), t.Context()
+	lock, err := places.Lock(ctx, "/srv/db")
+	c.Must(err)
+	c.Must(lock.Set("n-000000000001", workload.Data{Key: "/srv/db", Path: "/srv/db"}))
+	lock.Release()
+	request := SnapshotRequest{Volume: "/srv/db", Name: "s"}
+	_, err = MakeSnapshot.Call(ctx, c.As(auth.RoleOperator), request)
+	c.WantError(err, api.KindDenied, "only an administrator")
+	_, err = MakeSnapshot.Call(ctx, c.As(auth.RoleAdmin), request)
+	c.WantError(err, api.KindConflict, "copies")
 }

@@ -27,7 +27,9 @@ type server struct {
 }
 
 // Serve adds the feature to a node's API and control plane.
-func Serve(h *feature.Host) {
+func Serve(h *feature.Host) { serve(h) }
+
+func serve(h *feature.Host) *server {
 	s := &server{Host: h, places: place.New(h)}
 	s.disks = disk.New(h, s.places)
 	op.Handle(h.Router, TakeOver, s.takeOver)
@@ -43,6 +45,7 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, MakeSnapshot, s.makeSnapshot)
 	op.HandleAction(h.Router, RemoveSnapshot, s.removeSnapshot)
 	op.Handle(h.Router, RollBackWithData, s.rollBackWithData)
+	return s
 }
 
 // ServeNode adds the part of the feature that runs on every node.
