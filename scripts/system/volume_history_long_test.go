@@ -158,7 +158,7 @@ func TestPostgresHistory(t *testing.T) {
 	a.do(ok("stored on board"), "volume snapshot shop/data first")
 	a.do(fails(4, "already exists"), "volume snapshot shop/data first")
 	a.do(ok("History .* to ", "Snapshot +first"), "volume show shop/data")
-	a.do(fails(3, "outside its history, which covers .* to "), "volume restore shop/data --yes --at 2001-01-01")
+	a.do(fails(3, `outside its history, which covers .* to .*\+02:00`), "volume restore shop/data --yes --at 2001-01-01T00:00:00+02:00")
 	s.restored(commits, at, "shop/data --at "+at.Format(time.RFC3339))
 
 	// The copy, which has the history, becomes the writer.

@@ -92,8 +92,9 @@ func choose(list []Archive, at time.Time, what string) (Archive, error) {
 			return list[i], nil
 		}
 	}
+	local := func(t time.Time) string { return t.In(at.Location()).Format(time.RFC3339) }
 	return Archive{}, api.NotFoundf("the target has no backup of %s from before %s: its backups are from %s to %s",
-		what, stamp(at), stamp(list[0].Time), stamp(list[len(list)-1].Time))
+		what, local(at), local(list[0].Time), local(list[len(list)-1].Time))
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -97,7 +97,7 @@ func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Sour
 	}
 	if src.read == nil && err == nil {
 		h := s.describe(r, parts)
-		text := fmt.Sprintf("%s is outside its history, which covers %s", at.UTC().Format(time.RFC3339), h.Covers(time.UTC, time.RFC3339))
+		text := fmt.Sprintf("%s is outside its history, which covers %s", at.Format(time.RFC3339), h.Covers(at.Location(), time.RFC3339))
 		err = h.lacks(text).WithHint("choose another time, or restore a backup with --key")
 	}
 	return src, err

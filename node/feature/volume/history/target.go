@@ -150,7 +150,7 @@ func (s *Service) InBackup(ctx context.Context, st *backup.Store, key bundle.Key
 	}
 	if own := slices.IndexFunc(all, func(o object) bool { return path.Base(o.dir) == r.ID }); own >= 0 && all[own].written > until {
 		return Source{}, api.NotFoundf("the target has no backup from before %s: its backups begin at %s",
-			at.UTC().Format(time.RFC3339), timeOf(all[own].written).Add(time.Second).Format(time.RFC3339))
+			at.Format(time.RFC3339), timeOf(all[own].written).Add(time.Second).In(at.Location()).Format(time.RFC3339))
 	}
 	return Source{}, api.NotFoundf("the target has no backup of %s/%s", r.App, volume)
 }
