@@ -155,6 +155,9 @@ func (a *app) saveBackup(c *ucli.Context, conn *client.HTTP, arg []string) error
 		a.notef("Backup of cluster %s: revision %d, %s.", info.Cluster, info.Revision, size(info.Bytes))
 		return nil
 	}
+	if err := backup.CheckOverwrite(file); err != nil {
+		return err
+	}
 	out, err := renameio.NewPendingFile(file, renameio.WithStaticPermissions(0o600))
 	if err != nil {
 		return api.Invalidf("cannot save the backup: %w", err)

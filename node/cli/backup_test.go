@@ -178,3 +178,13 @@ func TestBackupVerify(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupKeepsRecoveryKey(t *testing.T) {
+	b := newBench(t)
+	b.serve()
+	file := b.write("recovery.key", string(b.daemon.key.Encode()))
+	b.want(2, b.do(t.Context(), "backup", "save", file), "", "is a recovery key")
+	if _, err := readRecoveryKey(file); err != nil {
+		t.Error(err)
+	}
+}

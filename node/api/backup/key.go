@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"regexp"
 	"strings"
 	"time"
@@ -16,6 +17,9 @@ import (
 
 // MaxKeyFile is the maximum size of a recovery key file, in bytes.
 const MaxKeyFile = 8 << 10
+
+// keyPrefix begins the line with the private key.
+const keyPrefix = "AGE-SECRET-KEY-"
 
 // Key is a recovery key, including the private key. Together with a bundle it gives full access to the cluster. Only
 // Encode reveals the private key.
@@ -123,6 +127,19 @@ func parseKey(text []byte) (k Key, err error) {
 	}
 	k.Created, _ = time.Parse(time.RFC3339, *comments["created"])
 	return k, nil
+}
+
+// CheckOverwrite returns an error if the named file is a recovery key, even a damaged one.
+func CheckOverwrite(name string) error {
+	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() > MaxKeyFile {
+		return nil
+	}
+	text, _ := os.ReadFile(name) // an unreadable file cannot be identified
+	// An archive may contain a key, but also has NUL bytes.
+	if bytes.Contains(text, []byte(keyPrefix)) && !bytes.Contains(text, []byte{0}) {
+		return topology.Invalidf("refusing to overwrite %s, which is a recovery key: choose another file name", name)
+	}
+	return nil
 }
 
 // ValidateRecipient validates a public recovery key.

@@ -15,6 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"piccolo.io/piccolo/node/api"
+	bundle "piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/op"
 )
 
@@ -188,6 +189,9 @@ func runExport(ctx context.Context, c op.Doer, r struct {
 func save(name string, fill func(io.Writer) error) error {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return api.Invalidf("%s is not a regular file", name).WithHint("use - and redirect standard output")
+	}
+	if err := bundle.CheckOverwrite(name); err != nil {
+		return err
 	}
 	f, err := renameio.NewPendingFile(name, renameio.WithTempDir(filepath.Dir(name)), renameio.WithStaticPermissions(0o600))
 	if err != nil {
