@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"piccolo.io/piccolo/topology"
 )
@@ -81,6 +83,12 @@ func (k Key) Encode() []byte {
 	return b.Bytes()
 }
 
+// DecodeText returns the content of a text file as UTF-8. A byte order mark, which may select UTF-16, is removed.
+func DecodeText(content []byte) string {
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), content) // invalid UTF-16 is replaced, not rejected
+	return string(text)
+}
+
 var commentPattern = regexp.MustCompile(`^# ([a-z ]+): (\S+)$`)
 
 // ParseKey parses the output of Encode. Its errors never include the content of the file.
@@ -99,7 +107,7 @@ func parseKey(text []byte) (k Key, err error) {
 	public, comments := "", map[string]*string{"cluster": &k.Cluster, "cluster id": &k.ClusterID, "fingerprint": &k.Fingerprint}
 	comments["public key"], comments["created"] = &public, new(string)
 	n := 0
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(DecodeText(text)) {
 		n++
 		line = strings.TrimSpace(line)
 		switch {
@@ -134,9 +142,9 @@ func CheckOverwrite(name string) error {
 	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() > MaxKeyFile {
 		return nil
 	}
-	text, _ := os.ReadFile(name) // an unreadable file cannot be identified
+	content, _ := os.ReadFile(name) // an unreadable file cannot be identified
 	// An archive may contain a key, but also has NUL bytes.
-	if bytes.Contains(text, []byte(keyPrefix)) && !bytes.Contains(text, []byte{0}) {
+	if text := DecodeText(content); strings.Contains(text, keyPrefix) && !strings.Contains(text, "\x00") {
 		return topology.Invalidf("refusing to overwrite %s, which is a recovery key: choose another file name", name)
 	}
 	return nil

@@ -1,16 +1,47 @@
 package volume
 
 import (
+	"encoding/json"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
+
+	bundle "piccolo.io/piccolo/node/api/backup"
 )
+
+// wide encodes ASCII text as PowerShell does.
+func wide(text string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
+}
+
+// The key must also survive the JSON encoding of the request.
+func TestReadKeyInAnyEncoding(t *testing.T) {
+	key, err := bundle.NewKey("farm", "0123456789abcdef0123456789abcdef", time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	name, crlf := filepath.Join(t.TempDir(), "key"), strings.ReplaceAll(string(key.Encode()), "\n", "\r\n")
+	for encoding, text := range map[string]string{"CRLF": crlf, "BOM": "\ufeff" + crlf, "UTF-16": wide(crlf)} {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var r RestoreRequest
+		r.Key, _ = readKey(name)
+		sent, _ := json.Marshal(r)
+		_ = json.Unmarshal(sent, &r)
+		if got, err := r.recoveryKey(); err != nil || got.Recipient() != key.Recipient() {
+			t.Errorf("%s: got %v, %v", encoding, got, err)
+		}
+	}
+}
 
 func TestSaveKeepsRecoveryKey(t *testing.T) {
 	const key = "AGE-SECRET-KEY-1QQQQ\r\n"
 	for old, kept := range map[string]bool{
-		"# cluster: farm\r\n" + key: true, key: true,
+		"# cluster: farm\r\n" + key: true, key: true, wide(key): true,
 		"": false, "a.key\x00\x00\n" + key: false, // an archive that contains a key
 	} {
 		name := filepath.Join(t.TempDir(), "file")

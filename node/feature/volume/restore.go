@@ -467,5 +467,5 @@ func readKey(name string) (string, error) {
 		return "", api.Invalidf("cannot read the recovery key: %w", err)
 	}
 	_, err = bundle.ParseKey(text)
-	return string(text), err
+	return bundle.DecodeText(text), err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	bundle "piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/target"
 )
@@ -107,7 +108,7 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 		stdin = f
 	}
 	b, err := io.ReadAll(io.LimitReader(stdin, maxConfig+1))
-	switch text := string(b); {
+	switch text := bundle.DecodeText(b); {
 	case err != nil:
 		return c, api.Invalidf("cannot read the credentials: %w", err)
 	case len(b) > maxConfig:

@@ -3,6 +3,8 @@ package backup
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
+	"encoding/pem"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -12,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/crypto/ssh"
 
 	bundle "piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/feature/volume/target"
@@ -216,6 +220,38 @@ func TestCredentials(t *testing.T) {
 	for _, err := range []error{twoProfiles, notAFile} {
 		if err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("got %v, want an error without the secret", err)
+		}
+	}
+}
+
+// sshKey returns a new key and the content of its file.
+func sshKey(t *testing.T) (ssh.Signer, string) {
+	_, private, _ := ed25519.GenerateKey(nil)
+	signer, err := ssh.NewSignerFromKey(private)
+	must(t, err)
+	block, err := ssh.MarshalPrivateKey(private, "")
+	must(t, err)
+	return signer, string(pem.EncodeToMemory(block))
+}
+
+func TestCredentialsInAnyEncoding(t *testing.T) {
+	_, private := sshKey(t)
+	for name, encode := range map[string]func(string) string{
+		"CRLF":     func(s string) string { return s },
+		"BOM":      func(s string) string { return "\ufeff" + s },
+		"UTF-16LE": func(s string) string { return "\xff\xfe" + strings.Join(strings.Split(s, ""), "\x00") + "\x00" },
+		"UTF-16BE": func(s string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(s, ""), "\x00") },
+	} {
+		read := func(url, text string) target.Config {
+			c, err := Access{Credentials: "-"}.Config(url, strings.NewReader(encode(strings.ReplaceAll(text, "\n", "\r\n"))))
+			if err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+			return c
+		}
+		if read("sftp://me@nas/x", "hunter2\n").Password != "hunter2" || read("sftp://me@nas/x", private).PrivateKey == "" ||
+			read("s3://b", "aws_access_key_id=a\naws_secret_access_key=s\n").AccessKey != "a" {
+			t.Errorf("%s: wrong credentials", name)
 		}
 	}
 }
