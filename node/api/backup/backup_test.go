@@ -261,3 +261,16 @@ func FuzzParseKey(f *testing.F) {
 		}
 	})
 }
+
+func TestKeyFileErrors(t *testing.T) {
+	text := string(newKey(t).Encode())
+	for want, text := range map[string]string{
+		"use the whole file":               text[strings.Index(text, "AGE-SECRET"):],
+		"line 9 is mistyped or incomplete": text[:len(text)-2],
+		"a key begins with":                "hello",
+	} {
+		if _, err := backup.ParseKey([]byte(text)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

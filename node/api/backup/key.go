@@ -119,7 +119,9 @@ func parseKey(text []byte) (k Key, err error) {
 		case k.identity != nil:
 			return Key{}, fmt.Errorf("line %d has a second key: the file must contain only one", n)
 		default:
-			if k.identity, err = age.ParseX25519Identity(line); err != nil {
+			if k.identity, err = age.ParseX25519Identity(line); err != nil && strings.HasPrefix(strings.ToUpper(line), keyPrefix) {
+				return Key{}, fmt.Errorf("the key on line %d is mistyped or incomplete: compare it with another copy (it has 74 characters, with no lowercase letters)", n)
+			} else if err != nil {
 				return Key{}, fmt.Errorf("line %d is not a valid key: a key begins with AGE-SECRET-KEY-1", n)
 			}
 		}
@@ -127,11 +129,13 @@ func parseKey(text []byte) (k Key, err error) {
 	switch {
 	case k.identity == nil:
 		return Key{}, errors.New("no key found in the file")
+	case k.Cluster == "" || k.ClusterID == "" || k.Fingerprint == "":
+		return Key{}, errors.New(`the lines "# cluster:", "# cluster id:" and "# fingerprint:" are required: use the whole file, not only the key`)
 	case public != "" && public != k.Recipient():
 		return Key{}, errors.New("the public key does not match the private key")
 	}
 	if err := k.validate(); err != nil {
-		return Key{}, fmt.Errorf("the comments that identify the cluster are missing or invalid: %w", err)
+		return Key{}, fmt.Errorf("the comments that identify the cluster are invalid (%w): compare them with another copy", err)
 	}
 	k.Created, _ = time.Parse(time.RFC3339, *comments["created"])
 	return k, nil
