@@ -190,6 +190,9 @@ func save(name string, fill func(io.Writer) error) error {
 	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
 		return api.Invalidf("%s is not a regular file", name).WithHint("use - and redirect standard output")
 	}
+	if ext := strings.ToLower(filepath.Ext(name)); slices.Contains([]string{".zip", ".7z", ".xz", ".txz", ".bz2", ".tbz2"}, ext) {
+		return api.Invalidf("cannot save the archive: the %s format is not supported", ext).WithHint("use a name that ends in .tar, .tar.gz, .tgz or .tar.zst")
+	}
 	if err := bundle.CheckOverwrite(name); err != nil {
 		return err
 	}

@@ -54,3 +54,12 @@ func TestSaveKeepsRecoveryKey(t *testing.T) {
 		}
 	}
 }
+
+func TestSaveRefusesOtherFormats(t *testing.T) {
+	for name, refused := range map[string]bool{"a.zip": true, "a.ZIP": true, "a.tar.xz": true, "a.tar.bz2": true, "a.7z": true, "a.tar": false, "a.tgz": false, "a.bak": false} {
+		err := save(filepath.Join(t.TempDir(), name), func(io.Writer) error { return nil })
+		if (err != nil) != refused {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
