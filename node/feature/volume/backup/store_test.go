@@ -3,11 +3,15 @@ package backup
 import (
 	"bytes"
 	"context"
+	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rsa"
 	"encoding/pem"
 	"errors"
 	"io"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -252,6 +256,46 @@ func TestCredentialsInAnyEncoding(t *testing.T) {
 		if read("sftp://me@nas/x", "hunter2\n").Password != "hunter2" || read("sftp://me@nas/x", private).PrivateKey == "" ||
 			read("s3://b", "aws_access_key_id=a\naws_secret_access_key=s\n").AccessKey != "a" {
 			t.Errorf("%s: wrong credentials", name)
+		}
+	}
+}
+
+func TestPinAnyHostKey(t *testing.T) {
+	curve, _ := ecdsa.GenerateKey(elliptic.P256(), nil)
+	primes, _ := rsa.GenerateKey(nil, 2048)
+	first, _ := sshKey(t)
+	second, _ := ssh.NewSignerFromKey(curve)
+	third, _ := ssh.NewSignerFromKey(primes)
+	keys, server := []ssh.Signer{first, second, third}, &ssh.ServerConfig{NoClientAuth: true}
+	for _, key := range keys {
+		server.AddHostKey(key)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer l.Close()
+	go func() {
+		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+			if _, _, _, err := ssh.NewServerConn(conn, server); err == nil {
+				t.Error("the client logged in")
+			}
+		}
+	}()
+	pin := func(want, line string) (string, error) {
+		c := target.Config{URL: "sftp://me@" + l.Addr().String() + "/x", Password: "x", HostKey: line}
+		_, err := PinHostKey(t.Context(), &c, want)
+		return c.HostKey + "\n", err
+	}
+	other, _ := sshKey(t)
+	_, refused := pin(ssh.FingerprintSHA256(other.PublicKey()), "")
+	for _, key := range keys {
+		fingerprint, line := ssh.FingerprintSHA256(key.PublicKey()), string(ssh.MarshalAuthorizedKey(key.PublicKey()))
+		for _, given := range [][2]string{{fingerprint, ""}, {"", line}} {
+			if got, err := pin(given[0], given[1]); got != line || err != nil {
+				t.Errorf("%s: pinned %q, %v", key.PublicKey().Type(), got, err)
+			}
+		}
+		if refused == nil || !strings.Contains(refused.Error(), fingerprint) {
+			t.Errorf("with another fingerprint: %v", refused)
 		}
 	}
 }

@@ -126,8 +126,8 @@ func (s *Service) addTarget(ctx context.Context, _ auth.Principal, req TargetReq
 	return r.Target, s.targets.Save(ctx, r.Name, r, nil)
 }
 
-// PinHostKey sets c.HostKey to the key that an SFTP server presents, and returns its fingerprint. It fails if want is
-// a different fingerprint. It leaves other targets unchanged.
+// PinHostKey sets c.HostKey to one of an SFTP server's keys, and returns its fingerprint. It fails if want is set and
+// matches none of them. It leaves other targets unchanged.
 func PinHostKey(ctx context.Context, c *target.Config, want string) (fingerprint string, err error) {
 	if c.Kind() != target.SFTP {
 		if want != "" {
@@ -135,12 +135,16 @@ func PinHostKey(ctx context.Context, c *target.Config, want string) (fingerprint
 		}
 		return "", nil
 	}
-	line, fingerprint, err := target.HostKey(ctx, *c)
+	var seen []string
+	line, err := target.HostKey(ctx, *c, func(line, got string) bool {
+		seen, fingerprint = append(seen, got), got
+		return (want == "" || want == got) && (c.HostKey == "" || strings.HasPrefix(c.HostKey, line))
+	})
 	switch {
 	case err != nil:
 		return "", api.Invalidf("cannot get the server's host key: %w", err)
-	case want != "" && want != fingerprint || c.HostKey != "" && !strings.HasPrefix(c.HostKey, line):
-		return "", api.Conflictf("the server's host key is %s, not the expected one", fingerprint).
+	case line == "":
+		return "", api.Conflictf("the server's host key is %s, not the expected one", strings.Join(seen, " or ")).
 			WithHint("compare it with `ssh-keygen -l -f` of the keys in the server's /etc/ssh, and accept it with --host-key")
 	}
 	c.HostKey = line

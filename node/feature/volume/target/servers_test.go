@@ -56,8 +56,9 @@ func TestOpenSSH(t *testing.T) {
 	hostPrivate, hostPublic := key("host")
 	private, public := key("user")
 	c := Config{URL: fmt.Sprintf("sftp://root@127.0.0.1:%d%s", port, t.TempDir()), PrivateKey: private}
+	anyKey := func(_, _ string) bool { return true }
 	must(t, os.MkdirAll("/run/sshd", 0o755))
-	start(t, func() (err error) { c.HostKey, _, err = HostKey(t.Context(), c); return err },
+	start(t, func() (err error) { c.HostKey, err = HostKey(t.Context(), c, anyKey); return err },
 		"/usr/sbin/sshd", "-De", "-f/dev/null", "-h", dir+"/host", fmt.Sprint("-oListenAddress=127.0.0.1:", port),
 		"-oAuthorizedKeysFile="+dir+"/user.pub", "-oStrictModes=no", "-oPidFile=none", "-oSubsystem=sftp internal-sftp")
 	if !strings.HasPrefix(hostPublic, c.HostKey) {

@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -68,28 +69,42 @@ func connect(ctx context.Context, u *url.URL, config *ssh.ClientConfig) (*ssh.Cl
 	return ssh.NewClient(conn, channels, requests), nil
 }
 
-// HostKey returns the key that an SFTP server presents, for Config.HostKey, and its fingerprint. It sends no
-// credentials.
-func HostKey(ctx context.Context, c Config) (line, fingerprint string, err error) {
+// HostKey returns the first key of an SFTP server that accept approves, for Config.HostKey, or "" if there is none. It
+// sends no credentials.
+func HostKey(ctx context.Context, c Config, accept func(line, fingerprint string) bool) (string, error) {
 	if err := c.Validate(); err != nil {
-		return "", "", err
+		return "", err
 	}
 	u, err := url.Parse(c.URL)
 	if err != nil {
-		return "", "", err
+		return "", err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	presented := make(chan ssh.PublicKey, 1)
-	_, err = connect(ctx, u, &ssh.ClientConfig{HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
-		presented <- key
-		return errors.ErrUnsupported // ends the handshake
-	}})
-	if len(presented) == 0 {
-		return "", "", err
+	// A server presents one key per connection, so each attempt omits the types already seen.
+	algorithms := []string{ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521, ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
+	for first := true; len(algorithms) > 0; first = false {
+		presented := make(chan ssh.PublicKey, 1)
+		_, err = connect(ctx, u, &ssh.ClientConfig{HostKeyAlgorithms: algorithms, HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
+			presented <- key
+			return errors.ErrUnsupported // ends the handshake
+		}})
+		if _, noMore := errors.AsType[*ssh.AlgorithmNegotiationError](err); noMore && !first {
+			break
+		} else if len(presented) == 0 {
+			return "", err
+		}
+		key := <-presented
+		if line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))); accept(line, ssh.FingerprintSHA256(key)) {
+			return line, nil
+		}
+		i := slices.Index(algorithms, key.Type())
+		if i < 0 { // RSA, which is last
+			break
+		}
+		algorithms = algorithms[i+1:]
 	}
-	key := <-presented
-	return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))), ssh.FingerprintSHA256(key), nil
+	return "", nil
 }
 
 // pin makes config accept only the host key in line.
