@@ -368,9 +368,17 @@ func (a *app) restoreCluster(c *ucli.Context) error {
 		return a.nameCluster(c.Context, err)
 	}
 	a.warnings(res.Warnings)
-	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
+	err = a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
 		return a.print(restoreOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) { a.restoredPage(w, res, took) })
 	})
+	if err == nil || c.Context.Err() == nil {
+		return err
+	}
+	next := "run `piccolo status` to see when the node is Ready"
+	if p.service == nil {
+		next = "run `piccolo run` to start the daemon"
+	}
+	return api.Unavailablef("the cluster is restored, but its master is not Ready yet: %w", err).WithHint("do not restore again; %s", next)
 }
 
 func (a *app) restoredPage(w io.Writer, res setup.RestoreResult, took time.Duration) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/feature/install/setup"
 )
 
@@ -186,5 +187,30 @@ func TestBackupKeepsRecoveryKey(t *testing.T) {
 	b.want(2, b.do(t.Context(), "backup", "save", file), "", "is a recovery key")
 	if _, err := readRecoveryKey(file); err != nil {
 		t.Error(err)
+	}
+}
+
+// Once the data is restored, Ctrl-C must not leave the node without a daemon or the user without instructions.
+func TestBackupRestoreInterruptedLate(t *testing.T) {
+	for _, booted := range []bool{true, false} {
+		b := newBench(t)
+		bundle, err := b.daemon.bundle()
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.booted, b.in = booted, string(bundle)
+		ctx, interrupt := context.WithCancel(t.Context())
+		a := b.app(&b.out)
+		a.machine.restore = func(ctx context.Context, o setup.RestoreOptions) (setup.RestoreResult, error) {
+			defer interrupt()
+			return b.restore(ctx, o)
+		}
+		a.machine.run = func(ctx context.Context, _ config.Options) error { return ctx.Err() }
+		code := a.run(ctx, []string{"piccolo", "backup", "restore", "-", "--key", b.write("key", string(b.daemon.key.Encode()))})
+		if booted {
+			b.want(130, code, "restored", "run `piccolo status`", "restore", "install", "start", "reload")
+		} else {
+			b.want(130, code, "", "run `piccolo run`", "restore")
+		}
 	}
 }

@@ -223,7 +223,7 @@ func (a *app) bringUp(ctx context.Context, p place, nodeID string, announce func
 		return errors.Join(announce(0), err)
 	}
 	err := whenServed(ctx)
-	if late := p.service.Reload(ctx); late != nil {
+	if late := p.service.Reload(context.WithoutCancel(ctx)); late != nil {
 		a.notef("Warning: Podman will log every request to the journal until the next boot: %v (run `systemctl daemon-reload` to fix this)", late)
 	}
 	return err
@@ -233,7 +233,8 @@ func (a *app) startService(ctx context.Context, u service) error {
 	if err := updateFile(a.settings["config"], a.settings.changed()); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	// The machine is already a node, so Ctrl-C must not leave it without a daemon.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
 	defer cancel()
 	a.step("starting " + unit.Name)
 	if err := u.Install(ctx); err != nil {

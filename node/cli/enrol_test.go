@@ -158,7 +158,10 @@ func (s *fakeService) Running(context.Context) (bool, error) { return s.running,
 func (s *fakeService) Install(context.Context) error         { s.did = append(s.did, "install"); return nil }
 func (s *fakeService) Reload(context.Context) error          { s.did = append(s.did, "reload"); return nil }
 func (s *fakeService) Disable(context.Context) error         { s.did = append(s.did, "disable"); return nil }
-func (s *fakeService) Start(context.Context) error {
+func (s *fakeService) Start(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
 	s.did = append(s.did, "start")
 	if s.failing == nil {
 		s.serve()
