@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/backup"
 	volumebackup "piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/target"
 )
 
 // source holds the flags of `piccolo backup restore` that select a backup on a target.
@@ -43,7 +44,7 @@ func (a *app) openSource(c *ucli.Context, key backup.Key) (io.ReadCloser, error)
 		if name, err = filepath.Abs(name); err != nil {
 			return nil, err
 		}
-	} else if isURL := err != nil && strings.Contains(name, "://"); !isURL && s != (source{}) {
+	} else if isURL := err != nil && (strings.Contains(name, "://") || target.SCPStyle.MatchString(name)); !isURL && s != (source{}) {
 		return nil, api.Invalidf("--at, --credentials, --endpoint, --region and --host-key require a target's URL or directory")
 	} else if !isURL {
 		return a.openBackup(name)

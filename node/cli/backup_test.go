@@ -214,3 +214,11 @@ func TestBackupRestoreInterruptedLate(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupRestoreFromWrongPlace(t *testing.T) {
+	b := newBench(t)
+	key := b.write("key", string(b.daemon.key.Encode()))
+	b.want(2, b.do(t.Context(), "backup", "restore", "me@nas:/srv", "--key", key), "", "instead of USER@HOST:PATH")
+	b.want(3, b.do(t.Context(), "backup", "restore", "farm-12:00", "--key", key), "", "open backup")
+	b.want(3, b.do(t.Context(), "backup", "restore", b.dir, "--key", key), "", "contains the directory c-0123456789ab")
+}

@@ -111,8 +111,11 @@ func OpenCluster(ctx context.Context, c target.Config, key bundle.Key, at time.T
 	var a Archive
 	var r io.ReadCloser
 	list, _, err := st.archives(ctx, clusterDir)
-	if err == nil {
-		a, err = choose(list, at, fmt.Sprintf("cluster %s (%s)", key.Cluster, key.ClusterID))
+	if what := fmt.Sprintf("cluster %s (%s)", key.Cluster, key.ClusterID); err == nil && len(list) == 0 {
+		err = api.NotFoundf("the target has no backup of %s", what).
+			WithHint("use the path that contains the directory %s, as given to `piccolo backup target add`, and check that the recovery key is this cluster's", st.root)
+	} else if err == nil {
+		a, err = choose(list, at, what)
 	}
 	if err == nil {
 		r, err = t.Get(ctx, path.Join(st.root, a.Name))

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"piccolo.io/piccolo/node/api"
 	bundle "piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/op"
@@ -120,7 +122,13 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 	case strings.Contains(text, "-----BEGIN"):
 		c.PrivateKey = text
 	default:
-		c.Password = strings.TrimRight(text, "\r\n")
+		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(text)); err == nil {
+			return c, api.Invalidf("the credentials file is a public key").WithHint("use the private key, which has the same name without .pub")
+		}
+		if c.Password = strings.TrimRight(text, "\r\n"); strings.Contains(c.Password, "\n") {
+			return c, api.Invalidf("the credentials file is neither a private key in OpenSSH format nor a password on one line").
+				WithHint("use the whole key file, which starts with -----BEGIN")
+		}
 	}
 	return c, c.Validate()
 }

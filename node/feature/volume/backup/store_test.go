@@ -299,3 +299,17 @@ func TestPinAnyHostKey(t *testing.T) {
 		}
 	}
 }
+
+func TestWrongCredentialsFile(t *testing.T) {
+	key, private := sshKey(t)
+	for text, want := range map[string]string{
+		string(ssh.MarshalAuthorizedKey(key.PublicKey())): "is a public key",
+		private[:200]: "copy the whole file",
+		private[100:]: "neither a private key",
+		"PuTTY-User-Key-File-3: ssh-ed25519\nEncryption: none\n": "neither a private key",
+	} {
+		if _, err := (Access{Credentials: "-"}).Config("sftp://me@nas/x", strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

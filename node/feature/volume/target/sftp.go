@@ -40,8 +40,10 @@ func sshConfig(c Config, u *url.URL) (*ssh.ClientConfig, error) {
 	}
 	if c.PrivateKey != "" {
 		key, err := ssh.ParsePrivateKey([]byte(c.PrivateKey))
-		if err != nil {
+		if _, locked := errors.AsType[*ssh.PassphraseMissingError](err); locked {
 			return nil, topology.Invalidf("invalid private key (%w): create one without a passphrase with `ssh-keygen -N ''`", err)
+		} else if err != nil {
+			return nil, topology.Invalidf("invalid private key (%w): copy the whole file, including its BEGIN and END lines", err)
 		}
 		config.Auth = append(config.Auth, ssh.PublicKeys(key))
 	}

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -69,11 +70,16 @@ func (c Config) Kind() Kind {
 	return ""
 }
 
+// SCPStyle matches an address such as user@host:path or host:/path, which is not a valid URL.
+var SCPStyle = regexp.MustCompile(`^[^/:]+(@[^/:]+:|:/([^/]|$))`)
+
 // Validate checks everything but HostKey, without contacting the target. Its errors never quote the URL, which may
 // contain a password.
 func (c Config) Validate() error {
 	kind := c.Kind()
 	switch {
+	case kind == "" && SCPStyle.MatchString(c.URL):
+		return topology.Invalidf("invalid target: write sftp://USER@HOST/PATH instead of USER@HOST:PATH")
 	case kind == "":
 		return topology.Invalidf("invalid target: must be s3://BUCKET/PREFIX, sftp://USER@HOST/PATH or an absolute path")
 	case kind != S3 && c.Endpoint+c.Region+c.AccessKey+c.SecretKey != "":

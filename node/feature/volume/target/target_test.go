@@ -96,7 +96,8 @@ func TestDirectory(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	for text, c := range map[string]Config{
-		"or an absolute path":                  {URL: "nas:/backups"},
+		"or an absolute path":                  {URL: "backups"},
+		"instead of USER@HOST:PATH":            {URL: "nas:/backups"},
 		"must not contain a password":          {URL: "sftp://me:hunter2@nas/x"},
 		"no user name":                         {URL: "sftp://nas/x", Password: "x"},
 		"needs a private key":                  {URL: "sftp://me@nas/x"},
