@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -16,6 +17,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"github.com/pkg/sftp"
 )
 
 func must(t *testing.T, err error) {
@@ -134,5 +137,26 @@ func TestS3ServerThatLies(t *testing.T) {
 	wantError(t, err, "too many files")
 	if list, err := serve(200, "<ListBucketResult><Contents><Key>../x</Key></Contents></ListBucketResult>").List(ctx, ""); len(list) > 0 || err != nil {
 		t.Errorf("got %v, %v", list, err)
+	}
+}
+
+// Abandoned files may be the reason why the disk is full and every upload fails.
+func TestFailedUploadRemovesAbandoned(t *testing.T) {
+	dir := t.TempDir()
+	near, far := net.Pipe()
+	remote, err := sftp.NewServer(far)
+	must(t, err)
+	go remote.Serve()
+	client, err := sftp.NewClientPipe(near, near)
+	must(t, err)
+	defer client.Close()
+	abandoned, active := filepath.Join(dir, partialPrefix+"OLD"), filepath.Join(dir, partialPrefix+"NEW")
+	for _, source := range []io.Reader{strings.NewReader("x"), iotest.ErrReader(io.ErrShortWrite)} {
+		must(t, errors.Join(os.WriteFile(abandoned, nil, 0o600), os.WriteFile(active, nil, 0o600)))
+		must(t, os.Chtimes(abandoned, time.Time{}, time.Now().Add(-2*abandonedAfter)))
+		err := tree{server{client: client, root: dir}}.Put(t.Context(), "a", source)
+		if left, _ := filepath.Glob(filepath.Join(dir, partialPrefix+"*")); !slices.Equal(left, []string{active}) {
+			t.Errorf("partial files after an upload with error %v: %v", err, left)
+		}
 	}
 }

@@ -43,8 +43,8 @@ func (t tree) Put(ctx context.Context, name string, r io.Reader) error {
 	// Partial files lie in the root, where the next upload finds those that a power failure left behind.
 	partial := partialPrefix + rand.Text()
 	err := t.write(partial, contextReader{ctx, r})
+	t.removeAbandoned(ctx, partial) // also after a failure, because they may have filled the disk
 	if err == nil {
-		t.removeAbandoned(ctx, partial)
 		err = t.rename(partial, name)
 	}
 	if err != nil {
