@@ -31,8 +31,9 @@ func run() int {
 	runtime.MemProfileRate = 0
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// Restore the default handlers, so that a second signal terminates the process.
-	context.AfterFunc(ctx, stop)
+	// Restore the default handlers, so that a second signal terminates the process. The delay lets the command remove its
+	// temporary files if one interrupt arrives twice, as it does under timeout(1).
+	context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) })
 	return cli.Run(ctx, os.Args, cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}, cli.Environment{
 		Lookup: os.LookupEnv, All: os.Environ,
 		Build: built(),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -163,4 +164,23 @@ func TestLeaveOfARemovedNode(t *testing.T) {
 	b.daemon.removed = true
 	b.serve()
 	b.want(0, b.do(t.Context(), "leave", "--yes"), "was already removed", "")
+}
+
+// A signal cancels the context with a cause, which must not be reported as a lost connection.
+func TestInterruptedExport(t *testing.T) {
+	b := newBench(t)
+	ctx, interrupt := context.WithCancelCause(t.Context())
+	defer interrupt(nil)
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /api/v1/volumes/{volume}", func(w http.ResponseWriter, _ *http.Request) { b.daemon.write(w, 200, "application/json", struct{}{}) })
+	mux.HandleFunc("POST /api/v1/volumes/{volume}/export", func(w http.ResponseWriter, r *http.Request) {
+		_, _ = w.Write(make([]byte, 8<<20)) // returns once the client is reading
+		interrupt(errors.New("interrupt signal received"))
+		<-r.Context().Done()
+	})
+	b.serveWith(mux)
+	b.want(130, b.do(ctx, "volume", "export", "shop/db", b.dir+"/db.tar"), "", "Error: interrupted\n")
+	if left := files(t, b.dir); len(left) > 0 {
+		t.Errorf("files are left: %v", left)
+	}
 }

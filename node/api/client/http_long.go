@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -92,10 +93,10 @@ func (c *HTTP) readLongLines(ctx context.Context, from io.Reader, out any) error
 
 // interrupted returns the error for a response that ended early.
 func (c *HTTP) interrupted(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); cause != ctx.Err() {
-		err = cause
-	} else if cause != nil {
-		return cause
+	if silence, ok := errors.AsType[*api.Error](context.Cause(ctx)); ok {
+		err = silence
+	} else if ctx.Err() != nil {
+		return ctx.Err()
 	}
 	return api.Unavailablef("lost the connection to %s: %s", c.name, api.Words(err.Error())).
 		WithHint("the operation is canceled unless it had already finished: check its result, then try again")
