@@ -34,7 +34,14 @@ func (s *Service) admit(app workload.App) error {
 			}
 		}
 	}
-	for _, g := range groups(app, s.All()) {
+	disks := s.All()
+	all := groups(app, disks)
+	added := slices.DeleteFunc(slices.Clone(all), func(g group) bool { return len(g.disks) > 0 })
+	if len(added) > 0 && len(disks)+len(added) > maxDisks {
+		return api.Conflictf("too many protected volumes: app %s needs %d new disks, and %d of the cluster's %d are in use", app.Name, len(added), len(disks), maxDisks).
+			WithHint("remove copies from some volumes, or delete unused ones with `piccolo volume rm`")
+	}
+	for _, g := range all {
 		if err := cmp.Or(g.tied(), s.shared(g)); err != nil {
 			return err
 		}
