@@ -54,6 +54,8 @@ type Node struct {
 	Changed chan struct{}
 	// Secret returns a secret that the node's instances may use, also while offline.
 	Secret func(ctx context.Context, name string) ([]byte, error)
+	// Prefetch ensures that the node has the image of a service that its plan lists as standby, or is about to.
+	Prefetch func(context.Context, workload.ContainerSpec) error
 	// Cache stores small values on the node's disk.
 	Cache *cache.Cache
 	// Event records an event about a part of an app, also while offline. Each subject has its own rate limit.

@@ -146,14 +146,14 @@ type Home struct {
 	Revision int
 }
 
-// Merge combines h with a later Home of the same data. The later one wins, except that no Wait is dropped and that a
-// Home without a location keeps that of h.
+// Merge combines h with a later Home of the same data. The later one wins, except that no Wait or Standby is dropped
+// and that a Home without a location keeps that of h.
 func (h Home) Merge(later Home) Home {
-	wait, revision := cmp.Or(h.Wait, later.Wait), cmp.Or(later.Revision, h.Revision)
+	wait, revision, standby := cmp.Or(h.Wait, later.Wait), cmp.Or(later.Revision, h.Revision), slices.Concat(later.Standby, h.Standby)
 	if later.Node != "" || later.Dir != "" {
 		h = later
 	}
-	h.Wait, h.Revision, h.Generation = wait, revision, cmp.Or(later.Generation, h.Generation)
+	h.Wait, h.Revision, h.Standby, h.Generation = wait, revision, standby, cmp.Or(later.Generation, h.Generation)
 	return h
 }
 

@@ -4,11 +4,15 @@ package system
 
 import (
 	"errors"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"golang.org/x/crypto/bcrypt"
+
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
@@ -180,4 +184,35 @@ func (s *plainShop) stalledMove(through *lab.Board) <-chan error {
 
 func (s *plainShop) signalTransfer(signal string) {
 	s.other.Exec("systemctl", "kill", "--signal="+signal, "piccolo-transfer-*")
+}
+
+// TestMoveWithPrivateImage moves a service to a board that needs a registry's credentials before it runs the service.
+func TestMoveWithPrivateImage(t *testing.T) {
+	t.Parallel()
+	f := &fleet{cluster: &cluster{Lab: lab.Up(t, 2, lab.Options{Base: "trixie"}), t: t}}
+	f.enrol(1)
+	c, one, two := f.cluster, f.Board(1), f.Board(2)
+	hash, err := bcrypt.GenerateFromPassword([]byte("hunter2"), bcrypt.MinCost)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := f.Add(lab.Options{Base: "host"})
+	server.WriteFile("/root/htpasswd", "reader:"+string(hash)+"\n")
+	server.WriteFile("/root/registry.yml", registryConfig+"auth: {htpasswd: {realm: lab, path: /root/htpasswd}}\n")
+	server.Spawn("docker-registry", "serve", "/root/registry.yml")
+	server.Load()
+	host := server.Address() + ":5000"
+	server.Exec("podman", "push", "-q", "--tls-verify=false", "--creds=reader:hunter2", "localhost/web:1", host+"/notes:1")
+	for _, b := range []*lab.Board{one, two} {
+		b.WriteFile("/etc/containers/registries.conf.d/lab.conf", fmt.Sprintf("[[registry]]\nlocation = %q\ninsecure = true\n", host))
+		b.Exec("systemctl", "stop", "podman.service") // it reads the file when it starts
+	}
+	secret := workload.RegistrySecret(host)
+	c.expectWith(one, "reader:hunter2", ok(), "piccolo", "secret", "create", secret, "-")
+	one.Exec("mkdir", "-p", "/srv/notes")
+	one.WriteFile("/srv/notes/compose.yaml", strings.Replace(notesApp, "localhost", host, 1))
+	c.piccolo(one, ok(), "deploy -f /srv/notes/compose.yaml")
+
+	c.piccolo(one, ok(`(?s)pulling the image of notes/web on board2.*stopping the services`), "volume move notes/data board2")
+	c.shows(one, "app show notes", `web.* board2 +Running`)
 }

@@ -14,7 +14,7 @@ const notesApp = `
 name: notes
 services:
   web:
-    image: localhost/web:1
+    image: localhost/notes:1
     volumes: [data:/data, ./files:/files]
     deploy: {update_config: {monitor: 1ms}}
 volumes:
@@ -35,6 +35,7 @@ func TestVolumes(t *testing.T) {
 	c, one, two := f.cluster, f.Board(1), f.Board(2)
 	one.Exec("mkdir", "-p", "/srv/notes")
 	one.WriteFile("/srv/notes/compose.yaml", notesApp)
+	one.Exec("podman", "tag", "localhost/web:1", "localhost/notes:1")
 	c.piccolo(one, ok(), "deploy -f /srv/notes/compose.yaml")
 	want := map[string]string{}
 	for _, dir := range []string{notesData, notesFiles} {
@@ -50,6 +51,12 @@ func TestVolumes(t *testing.T) {
 	}
 	c.shows(one, "volume ls", `notes +data +board1 +piccolo-notes-data +notes-web\S+ +10\d\d KB`, `notes +files +board1 +/srv/notes/files`)
 
+	running := one.Exec("podman", "ps", "--format={{.ID}} {{.StartedAt}}")
+	c.piccolo(one, fails(4, "board2 cannot get the image of notes/web", "piccolo image push"), "volume move notes/data board2")
+	if now := one.Exec("podman", "ps", "--format={{.ID}} {{.StartedAt}}"); now != running {
+		t.Errorf("a refused move changed the container from %q to %q", running, now)
+	}
+	c.piccolo(one, ok(), "image push localhost/notes:1")
 	c.piccolo(one, ok("copying notes/files to board2", "Moved notes/data, notes/files to board2"), "volume move notes/data board2")
 	c.shows(one, "app show notes", `web.* board2 +Running`)
 	c.shows(one, "volume ls", `data +board1 .* old copy`, `files +board1 .* old copy`, `data +board2 +\S+ +notes-web`)

@@ -90,14 +90,16 @@ type Images struct {
 	blobs  *blobServer
 	// changed signals that the set of wanted images has changed. Capacity 1.
 	changed chan struct{}
-	// standbyChanged wakes FetchStandby. Capacity 1.
-	standbyChanged chan struct{}
+	// standbyChanged wakes FetchStandby, and standbyTurn is full during a standby pull. Both have capacity 1.
+	standbyChanged, standbyTurn chan struct{}
 	// pruned is owned by Run.
 	pruned pruning
 
 	mu    sync.Mutex
 	refs  []string // images of the plan's instances, sorted and unique
 	known bool     // true once a plan has set refs
+	// applied is closed and replaced with each plan.
+	applied chan struct{}
 	// standby maps the images of the plan's standby services to their platforms. It is replaced, never modified.
 	standby map[string]string
 	// portClaimed is true if an instance in the plan may need opts.Port.
@@ -130,7 +132,8 @@ func (e Engine) Create(ctx context.Context, s podman.Spec) (string, error) {
 // New opens the blob store on disk.
 func New(o Options) (*Images, error) {
 	k := &Images{opts: o, shares: images.NewShares(), changed: make(chan struct{}, 1), links: map[string]*client.HTTP{}}
-	k.blobs, k.standbyChanged = &blobServer{k: k}, make(chan struct{}, 1)
+	k.blobs, k.applied = &blobServer{k: k}, make(chan struct{})
+	k.standbyChanged, k.standbyTurn = make(chan struct{}, 1), make(chan struct{}, 1)
 	var err error
 	if k.store, err = images.Open(images.Options{Dir: o.Dir, Logger: o.Logger}); err != nil {
 		return nil, err
@@ -171,6 +174,8 @@ func (k *Images) Apply(p workload.Plan) {
 	slices.Sort(refs)
 	k.mu.Lock()
 	k.refs, k.known = slices.Compact(refs), true
+	close(k.applied)
+	k.applied = make(chan struct{})
 	k.portClaimed = slices.ContainsFunc(p.Instances, func(i workload.Instance) bool { return mayListen(i.Spec, k.opts.Port) })
 	k.mu.Unlock()
 	k.Wake()

@@ -3,6 +3,7 @@ package distribution
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
@@ -14,6 +15,8 @@ const (
 	// standbyTimeout limits the pull of one standby image. standbyAgain is the delay before a failed pull is retried.
 	standbyTimeout = 2 * time.Hour
 	standbyAgain   = time.Minute
+	// planTimeout is how long Prefetch waits for a plan.
+	planTimeout = 10 * time.Second
 )
 
 // FetchStandby pulls the images of the services that the node may have to take over, until ctx is done.
@@ -57,13 +60,49 @@ func (k *Images) pullStandby(ctx context.Context) bool {
 	k.mu.Unlock()
 	complete := true
 	for ref, platform := range images {
-		limited, cancel := context.WithTimeout(ctx, standbyTimeout)
-		_, err := k.local.Pull(limited, ref, podman.PullOptions{Policy: podman.PullMissing, Platform: platform}, func(string) {})
-		cancel()
+		err := k.pullInTurn(ctx, ref, podman.PullOptions{Policy: podman.PullMissing, Platform: platform})
 		if err != nil && ctx.Err() == nil {
-			k.opts.Logger.Warn("cannot pull the image of a service that may fail over to this node", "image", ref, "error", err)
+			k.opts.Logger.Warn("cannot pull the image of a service that may move to this node", "image", ref, "error", err)
 			complete = false
 		}
 	}
 	return complete
+}
+
+// Prefetch ensures that the node has the image of a standby service. It first waits for a plan that lists the image,
+// because the masters give out a registry's credentials only then.
+func (k *Images) Prefetch(ctx context.Context, spec workload.ContainerSpec) error {
+	waiting, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	for waiting.Err() == nil {
+		k.mu.Lock()
+		listed, applied := slices.Contains(k.refs, spec.Image), k.applied
+		k.mu.Unlock()
+		if listed {
+			break
+		}
+		select {
+		case <-applied:
+		case <-waiting.Done():
+		}
+	}
+	o := podman.PullOptions{Policy: podman.PullMissing, Platform: spec.Platform}
+	if spec.PullPolicy == workload.PullNever {
+		o.Policy = podman.PullNever
+	}
+	return k.pullInTurn(ctx, spec.Image, o)
+}
+
+// pullInTurn pulls one standby image at a time, so that none is downloaded twice.
+func (k *Images) pullInTurn(ctx context.Context, ref string, o podman.PullOptions) error {
+	select {
+	case k.standbyTurn <- struct{}{}:
+		defer func() { <-k.standbyTurn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, standbyTimeout)
+	defer cancel()
+	_, err := k.local.Pull(ctx, ref, o, nil)
+	return err
 }

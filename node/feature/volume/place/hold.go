@@ -27,6 +27,8 @@ type holdRecord struct {
 	Keys []string `json:"keys"`
 	// Reason is why the services wait. It is empty if they keep running.
 	Reason string `json:"reason,omitempty"`
+	// Standby is the ID of a node that fetches the services' images.
+	Standby string `json:"standby,omitempty"`
 }
 
 // Hold is exclusive access to volumes.
@@ -40,6 +42,11 @@ type Hold struct {
 // Lock excludes other holds on the data with the given keys, and leaves their services running.
 func (s *Service) Lock(ctx context.Context, keys ...string) (*Hold, error) {
 	return s.acquire(ctx, holdRecord{Keys: keys})
+}
+
+// LockFor is like Lock, and makes a node stand by for the services; see workload.Home.Standby.
+func (s *Service) LockFor(ctx context.Context, node string, keys ...string) (*Hold, error) {
+	return s.acquire(ctx, holdRecord{Keys: keys, Standby: node})
 }
 
 // Hold stops the services that use the data, and waits until they have stopped. reason is shown as their status.

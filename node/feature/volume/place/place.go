@@ -120,6 +120,9 @@ func (s *Service) homes() map[string]workload.Home {
 			if home := homes[key]; hold.Reason != "" {
 				home.Wait = hold.Reason
 				homes[key] = home
+			} else if hold.Standby != "" {
+				home.Standby = []string{hold.Standby}
+				homes[key] = home
 			}
 		}
 	}
