@@ -195,7 +195,7 @@ func TestRefusals(t *testing.T) {
 	for _, tarball := range cut.Manifest.Tarballs {
 		l.check(os.Truncate(l.path("cut/"+tarball.File), tarball.Size/2))
 	}
-	refused(good, append(line, "--release", "cut"), "refused: cut off", "refused: cut off")
+	refused(good, append(line, "--release", "cut"), "refused: truncated", "refused: truncated")
 
 	fake := func(program, body string) string {
 		return fmt.Sprintf(`printf '#!/bin/sh\n%%s\n' '%s' >/usr/local/sbin/%s; chmod +x /usr/local/sbin/%[2]s; `, body, program)
