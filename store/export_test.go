@@ -5,7 +5,7 @@ import "context"
 // CommitAgain is a Commit whose first try has no answer: it was done, or never
 // arrived. The second one is made after meanwhile.
 func CommitAgain(ctx context.Context, m *Member, done bool, meanwhile func(), op Op) error {
-	t := newTxn(m, []Op{op}, 0)
+	t := newTxn(ctx, m, []Op{op}, 0)
 	if err := t.bind(ctx); err != nil {
 		return err
 	}

@@ -55,6 +55,7 @@ func (m *Member) roomToWrite(ctx context.Context) error {
 		}
 	}
 	m.room.urgent.Store(0)
+	m.room.removals.Store(0)
 	return nil
 }
 
@@ -208,8 +209,8 @@ type room struct {
 	mu sync.Mutex
 	// reserved is the size to which the database can grow without allocating. It is written under mu.
 	reserved atomic.Int64
-	// urgent counts the bytes written while this disk or the leader's is full.
-	urgent atomic.Int64
+	// urgent and removals count the bytes written while this disk or the leader's is full.
+	urgent, removals atomic.Int64
 }
 
 // toWrite maintains the headroom for a database of size dbBytes. It allocates only each time the database has grown by

@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -71,4 +72,34 @@ func TestFullLoneVoter(t *testing.T) {
 	if err := put("urgent", store.Urgent()); err != nil {
 		t.Errorf("urgent, with space: %v", err)
 	}
+}
+
+func TestRemovalOnFullDisk(t *testing.T) {
+	t.Parallel()
+	patient := func(o *store.Options) { o.RequestTimeout, o.TryTimeout = time.Minute, time.Minute }
+	g := storetest.Cluster(t, 1)
+	leader, standby := g.Member(0), g.Member(add(t, g, patient))
+	version := 0
+	put := func(ctx context.Context, m *store.Member, size int) error {
+		version++
+		_, _, err := fruits(m).Put(ctx, "a", fruit{strings.Repeat("x", size), version})
+		return err
+	}
+	removal, background := store.ForRemoval(bg()), store.AfterRemoval(bg())
+	check(t, put(removal, leader, 1))
+	g.FillDisk(0)
+	eventually(t, "the standby refuses", func() bool { return errors.Is(put(bg(), standby, 1), store.ErrDiskFull) })
+	wantErr(t, "background work before a removal", put(background, leader, 1), store.ErrDiskFull)
+
+	check(t, fruits(standby).Delete(removal, "a", store.AnyRevision))
+	check(t, put(background, leader, 1))
+	wantErr(t, "another write", put(bg(), leader, 1), store.ErrDiskFull)
+	_, err := leader.Grant(removal, time.Minute)
+	check(t, err)
+
+	for range 3 {
+		check(t, put(background, standby, 600<<10))
+	}
+	wantErr(t, "a write beyond the budget", put(removal, standby, 600<<10), store.ErrDiskFull)
+	check(t, fruits(standby).Delete(removal, "a", store.AnyRevision))
 }

@@ -37,7 +37,7 @@ func (m *Member) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) 
 	id := LeaseID(randomID()) // chosen here so that a retry does not create a second lease
 	_, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (struct{}, error) {
 		err := m.roomToWrite(ctx)
-		if err == nil {
+		if err == nil || errors.Is(err, ErrDiskFull) && m.admitRemoval(ctx, 0) {
 			_, err = m.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: int64(math.Ceil(ttl.Seconds()))})
 		}
 		if errors.Is(err, lease.ErrLeaseExists) { // created by an earlier attempt

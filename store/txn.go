@@ -87,8 +87,13 @@ func (m *Member) Commit(ctx context.Context, ops ...Op) (int64, error) {
 }
 
 func (m *Member) commit(ctx context.Context, ops []Op, fence int64) (int64, error) {
-	t := newTxn(m, ops, fence)
+	t := newTxn(ctx, m, ops, fence)
 	resp, err := call(ctx, m, t.try)
+	if err == nil { // also after a failed condition, so that repeating a removal resumes it
+		if err := m.announceRemoval(ctx); err != nil {
+			m.opts.Logger.Debug("cannot announce a removal", "error", err)
+		}
+	}
 	switch rev := t.done.Load(); {
 	case rev > 0:
 		m.compactIfDue(rev)
@@ -221,7 +226,7 @@ type txn struct {
 	guards []clientv3.Cmp
 	acts   []clientv3.Op
 	looks  []clientv3.Op // reads to run if a guard fails; the leader record is last
-	// admitted reports whether the write is allowed on a full disk. It charges the urgent budget once for all attempts.
+	// admitted reports whether the write is allowed on a full disk. It charges a budget once for all attempts.
 	admitted func() bool
 
 	leader atomic.Int64 // mod revision of the leader record that attempts are bound to; -1 until known
@@ -233,7 +238,7 @@ type txn struct {
 	done  atomic.Int64 // revision written by one of the attempts; 0 if none is known
 }
 
-func newTxn(m *Member, ops []Op, fence int64) *txn {
+func newTxn(ctx context.Context, m *Member, ops []Op, fence int64) *txn {
 	t := &txn{m: m, ops: ops, fence: fence}
 	for _, op := range ops {
 		t.puts, t.urgent, t.size = t.puts || op.sealed != nil && !op.extra, t.urgent || op.urgent, t.size+op.size
@@ -244,7 +249,7 @@ func newTxn(m *Member, ops []Op, fence int64) *txn {
 		}
 	}
 	t.looks = append(t.looks, clientv3.OpGet(leaderKey))
-	t.admitted = sync.OnceValue(func() bool { return t.urgent && m.room.toWriteUrgently(t.size) })
+	t.admitted = sync.OnceValue(func() bool { return t.urgent && m.room.toWriteUrgently(t.size) || m.admitRemoval(ctx, t.size) })
 	t.leader.Store(-1)
 	if fence != 0 {
 		t.leader.Store(fence)

@@ -7,7 +7,7 @@ import "testing"
 func TestUrgentWriteCountsOnce(t *testing.T) {
 	m := &Member{}
 	write := func() *txn {
-		return newTxn(m, []Op{{key: "a", size: urgentBytes * 2 / 3, urgent: true}}, 0)
+		return newTxn(t.Context(), m, []Op{{key: "a", size: urgentBytes * 2 / 3, urgent: true}}, 0)
 	}
 	first := write()
 	for try := range 3 {

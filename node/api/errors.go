@@ -164,7 +164,7 @@ func Classify(err error) *Error {
 	case errors.As(err, &h):
 		e.Hint = h.Hint()
 	case errors.Is(err, store.ErrDiskFull):
-		e.Hint = "free up space on that disk, for example with `podman image prune --all`, and the master recovers automatically; until then it only serves reads, so make changes on a master with free space"
+		e.Hint = "free up space on that disk, for example with `podman image prune --all` or `piccolo volume rm`, and the master recovers automatically; until then it only serves reads and removals, so make other changes on a master with free space"
 	case errors.Is(err, store.ErrNoQuorum):
 		e.Hint = "too few masters are reachable, or their disks are too busy; run `piccolo status` on a master to see which are lost and what to do"
 	}

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -32,6 +34,9 @@ func (s *Service) gate(ctx context.Context, p auth.Principal, a op.Access, do fu
 		var record func(*error)
 		ctx, record = s.begin(ctx, p, e)
 		defer record(&err)
+	}
+	if a.Method() == http.MethodDelete {
+		ctx = store.ForRemoval(ctx)
 	}
 	return classified(do(ctx))
 }

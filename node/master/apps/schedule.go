@@ -322,7 +322,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 // plan keeps every node's plan in sync with the cluster configuration, the node's record and the apps.
 func (o *leaderTerm) plan(ctx context.Context) error {
 	for {
-		again, err := o.schedule(ctx)
+		again, err := o.schedule(store.AfterRemoval(ctx))
 		switch {
 		case writeConflict(err): // the conflicting change also wakes this loop
 			again = conflictPause
