@@ -168,6 +168,11 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	if err := s.mayShare(ctx, p, app, used); err != nil {
 		return err
 	}
+	for _, check := range s.Quotas {
+		if err := check(app); err != nil && p.Limited() {
+			return forbidden(p, "%s", err)
+		}
+	}
 	return used.mayClaim(p, app)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -72,6 +73,8 @@ type Service struct {
 	Options
 	// Router holds the service's operations. Features add theirs before the node starts to serve.
 	Router *op.Router
+	// Quotas lets features refuse an app of a user who is limited to some apps.
+	Quotas []func(workload.App) error
 	// trying serializes dry runs, because each one holds a copy of all plans.
 	trying sync.Mutex
 }

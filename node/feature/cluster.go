@@ -48,6 +48,11 @@ func (h *Host) Admit(check func(workload.App) error) {
 	}
 }
 
+// Quota is like Admit, but applies only to users who are limited to some apps. check must not block.
+func (h *Host) Quota(check func(workload.App) error) {
+	h.service.Quotas = append(h.service.Quotas, check)
+}
+
 // Alerts keeps each alert that list returns active until list stops returning it. An alert's ID must distinguish it from
 // the others of its Kind, and defaults to its Node. The leader calls list after any change, and at least hourly.
 func (h *Host) Alerts(list func() []workload.Alert) { h.AlertsAfter(0, list) }

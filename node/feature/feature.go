@@ -41,11 +41,12 @@ type Host struct {
 
 	master  *master.Master
 	streams api.Streams
+	service *api.Service
 }
 
 // NewHost returns the Host of a node. m is nil on a sub, and otherwise must not be running yet.
 func NewHost(s *api.Service, m *master.Master) *Host {
-	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m}
+	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m, service: s}
 	h.Backups, h.streams = s.Backups, s.Streams
 	if m != nil {
 		h.Store, h.Hooks = m.Store(), &m.Hooks

@@ -66,7 +66,7 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 		err = api.Conflictf("node %s cannot run the services of volume %s", to.Name, r.label()).
 			WithHint("the node must be Ready and satisfy the services' pin, constraints, platform and reservations")
 	case !slices.Contains(r.Nodes(), to.ID):
-		err = s.hasRoom(ctx, to.ID, r.Size+r.History)
+		err = s.hasRoom(ctx, to.ID, r.footprint())
 	}
 	if err == nil {
 		err = s.Edit(ctx, r.ID, func(r *Record) error { r.Target = to.ID; return nil })

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,9 @@ import (
 // admitTimeout limits the questions to the nodes during a deploy. What takes longer is checked before the service stops.
 const admitTimeout = 8 * time.Second
 
+// maxOwnDisks limits the disks of an app whose user is limited to some apps.
+const maxOwnDisks = maxDisks / 4
+
 // admit refuses an app whose protection the cluster cannot provide.
 func (s *Service) admit(app workload.App) error {
 	ctx, cancel := context.WithTimeout(context.Background(), admitTimeout)
@@ -34,25 +38,79 @@ func (s *Service) admit(app workload.App) error {
 			}
 		}
 	}
-	disks := s.All()
-	all := groups(app, disks)
-	added := slices.DeleteFunc(slices.Clone(all), func(g group) bool { return len(g.disks) > 0 })
-	if len(added) > 0 && len(disks)+len(added) > maxDisks {
-		return api.Conflictf("too many protected volumes: app %s needs %d new disks, and %d of the cluster's %d are in use", app.Name, len(added), len(disks), maxDisks).
+	all := groups(app, s.All())
+	var pending []Record
+	if slices.ContainsFunc(all, group.changes) {
+		pending = s.awaited(ctx, app.Name)
+	}
+	if added, used := newDisks(all), len(s.promised(pending)); added > 0 && used+added > maxDisks {
+		return api.Conflictf("too many protected volumes: app %s needs %d new disks, and %d of the cluster's %d are in use", app.Name, added, used, maxDisks).
 			WithHint("remove copies from some volumes, or delete unused ones with `piccolo volume rm`")
 	}
 	for _, g := range all {
 		if err := cmp.Or(g.tied(), s.shared(g)); err != nil {
 			return err
 		}
-		r, err := s.prepare(ctx, g)
-		if err == nil && len(g.disks) == 1 && r.Settings.Copies > g.disks[0].Settings.Copies {
-			missing, _ := state.Missing(r.Record, s.facts(r))
-			_, err = s.spares(ctx, g, r, missing)
-		}
-		if err != nil && ctx.Err() == nil {
+		var err error
+		if pending, err = s.book(ctx, g, pending); err != nil && ctx.Err() == nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// book adds the record that a group needs to pending, if it fits beside them.
+func (s *Service) book(ctx context.Context, g group, pending []Record) ([]Record, error) {
+	// The leader may store this group's change meanwhile, which must not count twice.
+	before := Record{Contents: Contents{Volumes: []Volume{{Key: g.data[0].Key}}}}
+	if len(g.disks) > 0 {
+		before = g.disks[0]
+	}
+	g.pending = append(slices.Clip(pending), before)
+	r, err := s.prepare(ctx, g)
+	if err == nil && len(g.disks) == 1 && r.Settings.Copies > g.disks[0].Settings.Copies {
+		missing, _ := state.Missing(r.Record, s.facts(r))
+		var nodes []string
+		nodes, err = s.spares(ctx, g, r, missing)
+		for _, id := range nodes {
+			r.Copies = append(slices.Clip(r.Copies), state.Copy{Node: id})
+		}
+	}
+	if err != nil {
+		return pending, err
+	}
+	return append(pending, r), nil
+}
+
+// awaited returns the records that the leader has yet to store for the other apps.
+func (s *Service) awaited(ctx context.Context, except string) (pending []Record) {
+	ctx, cancel := context.WithTimeout(ctx, admitTimeout/2)
+	defer cancel()
+	for _, app := range s.h.Apps() {
+		for _, g := range groups(app, s.All()) {
+			if app.Name != except && g.changes() {
+				pending, _ = s.book(ctx, g, pending) // what cannot be provided takes no space
+			}
+		}
+	}
+	return pending
+}
+
+// changes reports whether the group needs a new disk, or a change of its disk.
+func (g group) changes() bool {
+	settings, _ := g.settings()
+	return len(g.added()) > 0 || settings != g.disks[0].Settings
+}
+
+func newDisks(all []group) int {
+	return len(slices.DeleteFunc(slices.Clone(all), func(g group) bool { return len(g.disks) > 0 }))
+}
+
+// quota refuses new disks beyond an app's share. Disks that the app no longer uses count too.
+func (s *Service) quota(app workload.App) error {
+	own := slices.DeleteFunc(s.All(), func(r Record) bool { return r.App != app.Name })
+	if added := newDisks(groups(app, own)); added > 0 && len(own)+added > maxOwnDisks {
+		return fmt.Errorf("app %s would have %d disks of protected volumes, including unused ones, and the limit is %d", app.Name, len(own)+added, maxOwnDisks)
 	}
 	return nil
 }
@@ -138,7 +196,7 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	if len(g.disks) == 0 {
 		err = s.choose(ctx, g, &next, origin)
 	} else {
-		err = s.canGrow(ctx, r, next)
+		err = s.canGrow(ctx, r, next, g.pending...)
 	}
 	for _, d := range g.added() {
 		v := Volume{Key: d.Key, Name: d.Name, Path: d.Path, Dir: d.Name + "-" + newID()[:6], Stage: Stopping}
@@ -217,7 +275,7 @@ func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data
 func (s *Service) choose(ctx context.Context, g group, r *Record, origin string) error {
 	need := 1 + r.Settings.Copies
 	if origin != "" {
-		if err := s.hasRoom(ctx, origin, r.Size+r.History); err != nil {
+		if err := s.hasRoom(ctx, origin, r.footprint(), g.pending...); err != nil {
 			return err
 		}
 		r.Writer, need = origin, need-1
@@ -243,10 +301,11 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 	return nil
 }
 
-// candidates returns the nodes that can run the group's services, in the order of arrange.
+// candidates returns the nodes that can run the group's services, in the order of arrange and then of spread.
 func (s *Service) candidates(g group) []string {
 	settings, _ := g.settings()
-	return arrange(s.h.Candidates(g.app, g.services), s.critical, settings.Copies)
+	others := slices.DeleteFunc(s.promised(g.pending), g.has)
+	return arrange(spread(s.h.Candidates(g.app, g.services), others), s.critical, settings.Copies)
 }
 
 // critical reports whether the masters lose their quorum with this node.
@@ -261,7 +320,7 @@ func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found [
 		if len(found) >= n || slices.Contains(r.Nodes(), id) || slices.Contains(r.Former, id) {
 			continue
 		}
-		if refusal := s.hasRoom(ctx, id, r.Size+r.History); refusal != nil {
+		if refusal := s.hasRoom(ctx, id, r.footprint(), g.pending...); refusal != nil {
 			err = cmp.Or(err, refusal)
 		} else {
 			found = append(found, id)
@@ -280,33 +339,4 @@ func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found [
 		few.Message += ": " + err.Error()
 	}
 	return found, few
-}
-
-// canGrow returns an error unless every reachable node of a disk has room for the change from r to next.
-func (s *Service) canGrow(ctx context.Context, r, next Record) error {
-	more := next.Size + next.History - r.Size - r.History
-	for _, id := range r.Nodes() {
-		if n, err := s.h.Cluster.Node(id); more > 0 && err == nil && !n.Lost() {
-			if err := s.hasRoom(ctx, id, more); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// hasRoom returns an error unless a node supports disks and has that many bytes free.
-func (s *Service) hasRoom(ctx context.Context, node string, bytes int64) error {
-	a, err := s.ask(ctx, node, question{})
-	switch {
-	case err != nil:
-		return err
-	case a.Unsupported != "":
-		return api.Conflictf("node %s cannot hold protected volumes: %s", s.nameOf(node), a.Unsupported)
-	case a.Free < bytes+transfer.Reserve:
-		return api.Conflictf("not enough disk space on node %s: %s needed, %s free",
-			s.nameOf(node), op.Bytes(bytes+transfer.Reserve), op.Bytes(a.Free)).
-			WithHint("free up space, or lower size or history: each node needs room for both")
-	}
-	return nil
 }

@@ -74,6 +74,8 @@ type answer struct {
 	Unsupported string      `json:"unsupported,omitempty"`
 	Free        int64       `json:"free"`
 	Live        server.Live `json:"live"`
+	// Allocated is the space that each disk takes, by ID. It is absent if the question has an ID.
+	Allocated map[string]int64 `json:"allocated,omitempty"`
 }
 
 // ServeNode connects the node's plan and report to its disk service, and returns the service's client.
@@ -115,6 +117,9 @@ func ServeNode(n *feature.Node) *server.Client {
 			return api.Invalidf("invalid question about disks: %w", err)
 		}
 		a := answer{Unsupported: server.Unsupported()}
+		if q.ID == "" {
+			a.Allocated = allocated(n.DataDir)
+		}
 		if a.Free, _, err = hostdisk.Space(n.DataDir); err == nil && q.ID != "" {
 			a.Live, err = client.Live(ctx, q.ID)
 		}

@@ -126,6 +126,8 @@ type group struct {
 	services []string
 	// disks lists the disks that already hold some of the data.
 	disks []Record
+	// pending lists the records of other groups that were admitted before this one, but are not stored yet.
+	pending []Record
 }
 
 // groups divides an app's protected data. Data is grouped if it shares a service or an existing disk.

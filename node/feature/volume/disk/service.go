@@ -49,6 +49,7 @@ func New(h *feature.Host, places *place.Service) *Service {
 	h.Homes(s.homes)
 	h.Plan(name, s.plan)
 	h.Admit(s.admit)
+	h.Quota(s.quota)
 	h.Reconcile(master.NodesChanged|master.ReportsChanged, s.lead)
 	h.Reconcile(master.NodesChanged|master.ReportsChanged|master.AppsChanged, s.provision)
 	h.AlertsAfter(blockedDelay, s.blocked)
@@ -112,6 +113,7 @@ func (s *Service) facts(r Record) state.Facts {
 
 // lead applies one step of the rules to every disk.
 func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duration) {
+	ctx = store.AfterRemoval(ctx) // a container cannot stop while it waits for a copy that must be released
 	seen := map[string]sighting{}
 	for _, row := range s.records.All() {
 		r, f := row.Value, s.facts(row.Value)

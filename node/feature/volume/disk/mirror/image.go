@@ -67,11 +67,7 @@ func (d *Disk) grow(image *file, size int64) error {
 	if size = (size + chunkSize - 1) / chunkSize * chunkSize; size <= old {
 		return nil
 	}
-	// Without this check, every retry would fill the file system for a moment.
-	if free, _, err := disk.Space(d.Dir); err == nil && free < size-old {
-		return fmt.Errorf("cannot reserve %d MiB in %s: %w", (size-old)>>20, d.Dir, unix.ENOSPC)
-	}
-	if err := errors.Join(image.raw.Truncate(old), allocate(image.raw, size)); err != nil {
+	if err := errors.Join(image.raw.Truncate(old), d.claim(image.raw, size)); err != nil {
 		return errors.Join(fmt.Errorf("cannot reserve %d MiB in %s: %w", (size-old)>>20, d.Dir, err), image.raw.Truncate(old))
 	}
 	if err := errors.Join(image.raw.Sync(), disk.SyncDir(d.Dir)); err != nil {
