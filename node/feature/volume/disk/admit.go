@@ -317,7 +317,7 @@ func (s *Service) critical(id string) bool {
 // spares returns the best n nodes that could take a copy of r. If there are fewer, it returns them with an error.
 func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found []string, err error) {
 	for _, id := range s.candidates(g) {
-		if len(found) >= n || slices.Contains(r.Nodes(), id) || slices.Contains(r.Former, id) {
+		if len(found) >= n || slices.Contains(r.Nodes(), id) || r.Deleting(id) {
 			continue
 		}
 		if refusal := s.hasRoom(ctx, id, r.footprint(), g.pending...); refusal != nil {

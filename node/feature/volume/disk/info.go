@@ -231,7 +231,7 @@ func (s *Service) announce(old, r Record) {
 		}
 		for _, id := range r.Former {
 			if !slices.Contains(old.Former, id) {
-				event("VolumeCopy", id, "no longer needs its copy on %s, which is deleted with its part of the history", s.nameOf(id))
+				event("VolumeCopy", id, "no longer needs its copy on %s, which keeps its part of the history for a week", s.nameOf(id))
 			}
 		}
 	}

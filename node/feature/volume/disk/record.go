@@ -107,7 +107,7 @@ func (r *Record) drop(volumes ...Volume) {
 		r.Volumes = slices.DeleteFunc(slices.Clone(r.Volumes), func(other Volume) bool { return other.Dir == v.Dir })
 	}
 	if r.Deleted() {
-		r.Former, r.Writer, r.Copies = slices.Concat(r.Former, r.Nodes()), "", nil
+		r.Former, r.Writer, r.Copies, r.Expires = slices.Concat(r.Former, r.Nodes()), "", nil, nil
 	}
 }
 

@@ -53,6 +53,7 @@ func New(h *feature.Host, places *place.Service) *Service {
 	h.Reconcile(master.NodesChanged|master.ReportsChanged, s.lead)
 	h.Reconcile(master.NodesChanged|master.ReportsChanged|master.AppsChanged, s.provision)
 	h.AlertsAfter(blockedDelay, s.blocked)
+	h.Alerts(s.damageAlerts)
 	h.AlertsAfter(workload.TroublePatience, s.warnings)
 	return s
 }
@@ -97,7 +98,8 @@ func (s *Service) cluster() uint64 { return s.h.Epoch().Known().Number }
 // facts returns the facts about a disk, except Unchanged, Spare and InUse.
 func (s *Service) facts(r Record) state.Facts {
 	f := state.Facts{
-		Cluster: s.cluster(), Nodes: map[string]state.Node{}, Copies: r.Settings.Copies, MoveAfter: time.Duration(r.Settings.MoveAfter),
+		Cluster: s.cluster(), Now: s.h.Now(), Nodes: map[string]state.Node{},
+		Copies: r.Settings.Copies, MoveAfter: time.Duration(r.Settings.MoveAfter),
 	}
 	for _, n := range s.h.Cluster.Nodes() {
 		node := state.Node{Lost: n.Lost(), LostFor: max(s.h.Now().Sub(n.LostAt()), 0), Status: s.Status(n.ID, r.ID)}
@@ -268,7 +270,7 @@ func (s *Service) homes() map[string]workload.Home {
 func (s *Service) plan(node string) any {
 	var disks []planned
 	for _, r := range s.records.Values() {
-		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.Nodes(), node)
+		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.HistoryNodes(), node)
 		switch {
 		case !r.Deleted() && !r.Verified(s.cluster()):
 			// No node may act on a record that could be outdated, not even before the leader's first step.
@@ -276,7 +278,7 @@ func (s *Service) plan(node string) any {
 			if f := s.facts(r); !named && f.Nodes[node].Status.ID == "" && !slices.Contains(state.Unheard(r.Record, f), node) {
 				continue
 			}
-		case slices.Contains(r.Former, node):
+		case r.Deleting(node):
 			disks = append(disks, planned{Disk: server.Disk{Record: state.Record{ID: r.ID}, Remove: true}})
 			continue
 		case !named:

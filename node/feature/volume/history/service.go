@@ -122,7 +122,7 @@ func (s *Service) askAll(ctx context.Context, nodes []string, id string, q mirro
 }
 
 func (s *Service) list(ctx context.Context, r disk.Record) []part {
-	return s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)
+	return s.askAll(ctx, r.HistoryNodes(), r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)
 }
 
 // loggers returns the nodes whose logs receive the disk's writes.
@@ -261,7 +261,7 @@ func (s *Service) RemoveSnapshot(ctx context.Context, r disk.Record, name string
 		return h.lacks("snapshot " + name + " not found")
 	}
 	var failures []error
-	for _, p := range s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: name}, markTimeout) {
+	for _, p := range s.askAll(ctx, r.HistoryNodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: name}, markTimeout) {
 		if !slices.Contains(h.Unreachable, s.nameOf(p.node)) {
 			failures = append(failures, p.err)
 		}

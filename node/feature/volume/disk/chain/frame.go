@@ -19,6 +19,7 @@ const (
 	MaxBlocks = 128
 
 	version    = 1
+	versionAt  = 8 // in a header; Whole follows
 	headerSize = 44
 	maxData    = MaxBlocks * BlockSize
 	maxBody    = MaxBlocks*8 + maxData + BlockSize // zstd adds a few bytes to random data
@@ -26,6 +27,8 @@ const (
 
 // ErrDamaged means that a frame is truncated, corrupt or missing.
 var ErrDamaged = errors.New("the log is damaged")
+
+var errTruncated = fmt.Errorf("%w: truncated frame", ErrDamaged)
 
 // Stamp identifies a state of the disk.
 type Stamp struct {
@@ -136,7 +139,7 @@ func (p *parser) next(r io.Reader) error {
 	}
 	p.body = reserve(p.body[:0], int(p.Length), maxBody)[:p.Length]
 	if _, err := io.ReadFull(r, p.body); errors.Is(err, io.EOF) {
-		return truncated(io.ErrUnexpectedEOF)
+		return errTruncated
 	} else if err != nil {
 		return truncated(err)
 	}
@@ -148,9 +151,9 @@ func (p *parser) next(r io.Reader) error {
 
 func truncated(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: truncated frame", ErrDamaged)
+		return errTruncated
 	}
-	return err
+	return damaged(err)
 }
 
 // write writes the blocks of the last frame read to an image of the given size, adjacent blocks in one call.

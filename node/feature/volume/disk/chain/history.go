@@ -19,6 +19,9 @@ const MaxPins = 64
 // ErrGone means that the history does not contain a point.
 var ErrGone = errors.New("not in the history")
 
+// ErrBadBlock is returned by an image that needs a repair. Unlike other errors, it does not delay the next base.
+var ErrBadBlock = errors.New("a block of the image is damaged")
+
 // Chain is a base and the frames that follow it. It can restore every Whole frame from Start to End.
 type Chain struct {
 	// ID is random, so it is unique across nodes.
@@ -32,6 +35,8 @@ type Chain struct {
 	End   Point    `json:"end"`
 	// Until is the time at which the chain ended, in Unix milliseconds, or 0 if it still grows.
 	Until int64 `json:"until,omitempty"`
+	// Damaged means that a part of the chain cannot be read, and is kept only because it has a pin.
+	Damaged bool `json:"damaged,omitempty"`
 }
 
 // Contains reports whether the chain can restore a position.
@@ -152,7 +157,7 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 	} else if err = l.save(index{l.index.Applied, append(l.closed(c.Start), c), l.index.Pins}); err == nil {
 		l.notify()
 	}
-	if l.basing = false; err != nil && ctx.Err() == nil && breaks == l.breaks {
+	if l.basing = false; err != nil && ctx.Err() == nil && breaks == l.breaks && !errors.Is(err, ErrBadBlock) {
 		l.retryAt = time.Now().Add(10 * time.Minute)
 	}
 	l.mu.Unlock()

@@ -1,7 +1,6 @@
 package chain
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -26,9 +25,6 @@ const (
 	offsetBits  = 24
 	// checkpointSize bounds what a takeover must sync, and what recovery must apply again.
 	checkpointSize = 2 << 20
-	indexName      = "index.json"
-	// The spare file keeps room for a new index, so that a copy on a full SD card can still become the writer.
-	spareName, spareSize = "spare", 64 << 10
 )
 
 // Position is a place in the log: a segment's number and an offset in that segment.
@@ -46,18 +42,11 @@ type Point struct {
 	Stamp
 }
 
-// index is the stored description of the log.
-type index struct {
-	// Applied is the checkpoint: the synced image has every frame before it.
-	Applied Point   `json:"applied"`
-	Chains  []Chain `json:"chains,omitempty"`
-	Pins    []Pin   `json:"pins,omitempty"`
-}
-
 // Log is the log of one disk on one node.
 type Log struct {
 	dir     string
 	encoder *zstd.Encoder
+	found   Condition
 
 	// The locks are taken in the order of their declaration.
 	applying sync.Mutex
@@ -101,13 +90,7 @@ func (l *Log) load() error {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return err
 	}
-	data, err := os.ReadFile(filepath.Join(l.dir, indexName))
-	if err == nil {
-		err = json.Unmarshal(data, &l.index)
-	} else if errors.Is(err, fs.ErrNotExist) {
-		err = errors.Join(disk.SyncDir(filepath.Dir(l.dir)), l.save(index{}))
-	}
-	if err != nil {
+	if err := l.loadIndex(); err != nil {
 		return err
 	}
 	if err := l.list(); err != nil {
@@ -130,13 +113,19 @@ func (l *Log) load() error {
 			return err
 		}
 		// A power cut tears only the last segment. Other damage stays in the log, so that Apply reports it.
+		condition := Intact
 		if _, found := l.segments[n]; n < last && (err != nil || !found) {
+			condition = Broken
+		} else if err != nil {
+			condition = l.classifyTail(from+Position(length), err)
+		}
+		if l.found = max(l.found, condition); condition == Broken {
 			l.end.Position = position(last, l.segments[last])
 			break
 		}
 	}
 	if at := l.end.Position; l.segments[at.segment()] < at.offset() {
-		l.end.Position = position(last+1, 0) // likewise for a segment that is shorter than the checkpoint
+		l.end.Position, l.found = position(last+1, 0), Broken // likewise for a segment that is shorter than the checkpoint
 	}
 	return l.rewind(l.end)
 }
@@ -167,25 +156,6 @@ func (l *Log) segmentPath(n uint64) string {
 	return filepath.Join(l.dir, fmt.Sprintf("%010d.segment", n))
 }
 func (l *Log) basePath(id string) string { return filepath.Join(l.dir, id+".base") }
-
-// save stores and adopts an index. The caller holds mu.
-func (l *Log) save(next index) error {
-	data, err := json.Marshal(next)
-	if err != nil {
-		return err
-	}
-	path, spare := filepath.Join(l.dir, indexName), filepath.Join(l.dir, spareName)
-	if err = disk.WriteFile(path, data); err != nil && os.Remove(spare) == nil {
-		err = disk.WriteFile(path, data)
-	}
-	if info, missing := os.Stat(spare); missing != nil || info.Size() < spareSize {
-		_ = os.WriteFile(spare, make([]byte, spareSize), 0o600) // keeps as much as there is room for
-	}
-	if err == nil {
-		l.index = next
-	}
-	return err
-}
 
 // rewind makes a point the synced end of the log. The caller holds appending.
 func (l *Log) rewind(to Point) error {
@@ -396,7 +366,7 @@ func (l *Log) setApplied(to Point, checkpoint bool) error {
 	if l.applied = to; !checkpoint {
 		return nil
 	}
-	return l.save(index{to, l.index.Chains, l.index.Pins})
+	return l.checkpoint(index{to, l.index.Chains, l.index.Pins})
 }
 
 // Break ends the newest chain. Call it before anything but Apply writes to the image: earlier frames are never applied

@@ -70,18 +70,21 @@ func (l *Log) find(id string) (Chain, error) {
 	return Chain{}, ErrGone
 }
 
-// ReadBase opens the base of a chain.
+// ReadBase opens the base of a chain. Like Read, it returns only frames with a correct checksum.
 func (l *Log) ReadBase(id string) (io.ReadCloser, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, err := l.find(id); err != nil {
+	c, err := l.find(id)
+	if err != nil {
 		return nil, err
 	}
 	file, err := os.Open(l.basePath(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, ErrGone
+	} else if err != nil {
+		return nil, damaged(err)
 	}
-	return file, err
+	return &verifier{ReadCloser: file, left: c.Bytes}, nil
 }
 
 // Read opens the frames of a chain between two positions, and returns their size. They are not deleted until the reader
@@ -94,7 +97,8 @@ func (l *Log) Read(id string, from, to Position) (io.ReadCloser, int64, error) {
 	}
 	r := l.frames(from, to)
 	r.release = l.hold(from, to)
-	return r, l.between(from, to), nil
+	size := l.between(from, to)
+	return &verifier{ReadCloser: r, left: size}, size, nil
 }
 
 // At returns the last point of a chain that is not later than the given time, or else the chain's Start.
@@ -108,11 +112,16 @@ func (l *Log) At(c Chain, until int64) (Point, error) {
 	if err != nil || length == 0 {
 		return c.Start, err
 	}
+	return Point{l.after(c.Start.Position, length), stamp}, nil
+}
+
+// after returns the position that is length bytes after from.
+func (l *Log) after(from Position, length int64) Position {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n, offset := c.Start.Position.segment(), c.Start.Position.offset()+length
-	for ; n < c.End.Position.segment() && offset > l.segments[n]; n++ {
+	n, offset := from.segment(), from.offset()+length
+	for ; n < l.end.Position.segment() && offset > l.segments[n]; n++ {
 		offset -= l.segments[n]
 	}
-	return Point{position(n, offset), stamp}, nil
+	return position(n, offset)
 }

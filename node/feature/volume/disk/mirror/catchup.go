@@ -2,14 +2,12 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
-)
 
-// A copy is compared with the writer's image every week, or every day while they differ.
-const (
-	daySeconds  = 24 * 60 * 60
-	weekSeconds = 7 * daySeconds
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/host/machine"
 )
 
 // scan walks through the image for one session.
@@ -22,30 +20,34 @@ type scan struct {
 	asked  int64
 	// seen is the last write before the previous step.
 	seen uint64
+	at   position
+	// by is the kind of comparison.
+	by kind
+	// kept means that the copy has been asked to keep its state during this pass.
+	kept bool
 }
 
 // reconcile brings the copy up to date, and then compares it periodically until the session ends.
 func (l *link) reconcile(s *session) error {
-	c := &scan{link: l, s: s, buf: aligned(chunkSize), seen: s.began}
+	c := &scan{link: l, s: s, buf: aligned(chunkSize), seen: s.began, by: kindCompare}
 	select {
-	case at := <-s.position:
-		if err := c.catchUp(at); err != nil {
+	case c.at = <-s.position:
+		if err := c.catchUp(c.at); err != nil {
 			return err
 		}
 	case <-s.ctx.Done():
 	}
-	for due := time.Duration(0); sleep(s.ctx, due); {
-		last, period := l.d.snapshot().Compared[l.node], int64(weekSeconds)
-		if last.Damaged {
-			period = daySeconds
-		}
-		// The clock may jump, so it is read again every day.
-		if left := last.Time + period - time.Now().Unix(); last.Time == 0 || left > 0 {
-			due = daySeconds * l.d.second
-		} else if err := c.verify(); err != nil {
+	l.d.mu.Lock()
+	for l.session == s && l.behind != 0 { // until then, the copy's image lacks the catch-up
+		l.d.news.Wait()
+	}
+	l.d.mu.Unlock()
+	for c.at.Repairs && sleep(s.ctx, l.compareAt-machine.Uptime()) {
+		if err := c.verify(); err != nil {
 			return err
 		}
 	}
+	<-s.ctx.Done()
 	return nil
 }
 
@@ -54,9 +56,10 @@ func (c *scan) catchUp(at position) error {
 	if c.local == nil && c.w.outdated(at, c.seen) {
 		return c.w.withdraw()
 	}
-	since, known := at.Seq, at.Run == c.w.run && at.Seq <= c.seen
-	if at.Run != 0 && at.Run == c.w.parent.Run && at.Seq == c.w.parent.Seq {
-		since, known = 0, true
+	since, known := c.w.since(at.Run, at.Seq)
+	known = known && since <= c.seen && !at.Compare
+	if at.Repairs && !at.Compare {
+		c.by = kindCompareSums
 	}
 	for offset := int64(0); offset < c.s.size; offset += chunkSize {
 		var err error
@@ -75,6 +78,11 @@ func (c *scan) catchUp(at position) error {
 			return err
 		}
 	}
+	if c.authoritative(at) { // the chunks from the copy may replace damaged ones
+		if err := c.w.sync(c.seen); err != nil {
+			return err
+		}
+	}
 	c.d.mu.Lock()
 	defer c.d.mu.Unlock()
 	c.s.cursor = caughtUp
@@ -85,24 +93,18 @@ func (c *scan) catchUp(at position) error {
 // step moves the cursor over one chunk. It sends the chunk if it differs from the copy's digest or, without a digest, if
 // it was written after since.
 func (c *scan) step(offset int64, since uint64, theirs *digest) error {
-	// Half of the queue stays free for writes.
-	c.d.mu.Lock()
-	for c.session == c.s && len(c.s.queue) > queueSize/2 {
-		c.d.news.Wait()
-	}
-	c.d.mu.Unlock()
-
+	c.awaitRoom()
 	c.w.order.Lock()
 	send := theirs != nil || c.w.table.last(offset) > since
 	var spent time.Duration
 	if send {
 		start := time.Now()
-		mine, err := c.w.image.readChunk(c.buf, offset)
-		if err != nil {
+		var err error
+		if send, err = c.examine(offset, theirs); err != nil {
 			c.w.order.Unlock()
-			return c.w.readFailed(err)
+			return err
 		}
-		send, spent = theirs == nil || mine != *theirs, time.Since(start)
+		spent = time.Since(start)
 	}
 	c.d.mu.Lock()
 	if end := offset + chunkSize; c.session == c.s {
@@ -122,13 +124,73 @@ func (c *scan) step(offset int64, since uint64, theirs *digest) error {
 	return context.Cause(c.s.ctx)
 }
 
+// awaitRoom waits until half of the queue is free. The other half is for writes.
+func (c *scan) awaitRoom() {
+	c.d.mu.Lock()
+	defer c.d.mu.Unlock()
+	for c.session == c.s && len(c.s.queue) > queueSize/2 {
+		c.d.news.Wait()
+	}
+}
+
+// examine reads a chunk into buf, and reports whether the copy needs it. The caller holds order.
+func (c *scan) examine(offset int64, theirs *digest) (bool, error) {
+	if mine, ok := c.w.image.quickDigest(offset); ok && theirs != nil && mine == *theirs {
+		return false, nil
+	}
+	// A chunk that this run has not written can differ only through a power cut or damage.
+	untouched := theirs != nil && *theirs != damagedDigest && c.w.table.last(offset) == 0
+	yield := untouched && c.authoritative(c.at)
+	// A damaged block is given up if this copy lacks it too, and the others are away.
+	spare := func(l *link) bool { return l != c.link && l.silent }
+	if yield {
+		spare = nil
+	}
+	err := c.w.read(c.w.image.readChunk, c.buf, offset, spare)
+	switch {
+	case c.s.ctx.Err() != nil:
+		return false, context.Cause(c.s.ctx)
+	case err != nil && (!yield || !errors.Is(err, chain.ErrBadBlock)):
+		return false, c.w.readFailed(err)
+	case err == nil && theirs != nil && digestOf(c.by, c.buf) == *theirs:
+		return false, nil
+	case yield:
+		return false, c.pull(offset, *theirs)
+	case untouched && c.w.crashed && c.at.Epoch == c.w.epoch || c.d.snapshot().Lost:
+		c.keep()
+	}
+	return true, nil
+}
+
+// pull replaces a chunk with the copy's. The caller holds order.
+func (c *scan) pull(offset int64, theirs digest) error {
+	data, err := c.fetch(offset)
+	if err != nil {
+		return err
+	}
+	if digestOf(c.by, data) != theirs || !c.authoritative(c.at) {
+		return errors.New("the copy has changed during the comparison")
+	}
+	return c.w.writeInOrder(data, offset)
+}
+
+// keep has the copy keep its state as a snapshot, once per pass.
+func (c *scan) keep() {
+	c.d.mu.Lock()
+	defer c.d.mu.Unlock()
+	if c.session == c.s && c.at.Repairs && !c.kept {
+		c.put(message{kind: kindKeep})
+		c.kept = true
+	}
+}
+
 // digest returns the copy's digest of a chunk. Offsets must increase. It asks one batch ahead, so that both nodes read
 // at the same time.
 func (c *scan) digest(offset int64) (digest, error) {
 	if batch := offset - offset%batchSize; c.theirs.data == nil || c.theirs.offset != batch {
 		c.d.mu.Lock()
 		for c.asked = max(c.asked, batch); c.session == c.s && c.asked < min(batch+2*batchSize, c.s.size); c.asked += batchSize {
-			c.put(message{kind: kindCompare, offset: c.asked})
+			c.put(message{kind: c.by, offset: c.asked})
 		}
 		c.d.mu.Unlock()
 		select {
@@ -143,29 +205,39 @@ func (c *scan) digest(offset int64) (digest, error) {
 	return digest(c.theirs.data[int(offset%batchSize/chunkSize)*len(digest{}):]), nil
 }
 
-// verify compares the copy's image with the writer's, and stores the result. It skips the chunks with writes that the
-// copy has yet to apply, and continues where the previous session stopped.
+// verify compares the copy's image with the writer's, to find damage from a time when a block had no sum. It continues
+// where the previous session stopped.
 func (c *scan) verify() error {
-	for c.theirs, c.asked = (message{}), 0; c.verified < c.s.size; c.verified += chunkSize {
-		start := time.Now()
+	pause := throttle(c.s.ctx)
+	c.theirs, c.asked, c.kept, c.by = message{}, 0, false, kindCompare
+	for ; c.verified < c.s.size; c.verified += chunkSize {
 		theirs, err := c.digest(c.verified)
-		if err != nil {
+		if err == nil {
+			err = c.compare(c.verified, theirs)
+		}
+		if err = errors.Join(err, pause()); err != nil {
 			return err
 		}
-		mine, err := c.w.image.readChunk(c.buf, c.verified)
-		if err != nil {
-			return c.w.readFailed(err)
-		}
-		if mine != theirs {
-			c.w.order.Lock()
-			c.differs = c.differs || c.w.table.last(c.verified) <= c.theirs.seq
-			c.w.order.Unlock()
-		}
-		if !sleep(c.s.ctx, min(3*time.Since(start), c.d.second)) { // leaves the SD cards to the service
-			return context.Cause(c.s.ctx)
-		}
 	}
-	result := comparison{time.Now().Unix(), c.differs}
-	c.verified, c.differs = 0, false
-	return c.d.update(func(s *stored) { s.compared(c.node, result) })
+	c.verified, c.compareAt = 0, machine.Uptime()+weekMinutes*c.d.minute
+	return nil
+}
+
+// compare sends a chunk that differs although the copy has applied every write to it. Both sides match their sums, so
+// either could be right, and the copy keeps its state first.
+func (c *scan) compare(offset int64, theirs digest) error {
+	c.awaitRoom()
+	c.w.order.Lock()
+	defer c.w.order.Unlock()
+	if c.w.table.last(offset) > c.theirs.seq || theirs == damagedDigest {
+		return nil
+	}
+	if err := c.w.check(c.buf, offset); err != nil || digestOf(c.by, c.buf) == theirs {
+		return nil // the scrub deals with damage on this side
+	}
+	c.keep()
+	if c.s.ctx.Err() != nil {
+		return context.Cause(c.s.ctx)
+	}
+	return c.w.writeInOrder(c.buf, offset)
 }

@@ -26,6 +26,8 @@ var errDead = errors.New("the process is dead")
 type cluster struct {
 	t      testing.TB
 	second time.Duration
+	// minute applies to the processes that start later. By default, nothing periodic happens.
+	minute time.Duration
 	nodes  map[string]*node
 	wake   chan struct{}
 
@@ -39,16 +41,16 @@ type cluster struct {
 
 // node is a machine, which runs one process after another.
 type node struct {
-	c          *cluster
-	id, dir    string
-	memory     *os.File
-	cloned     bool
-	process    atomic.Pointer[process]
-	isolated   atomic.Bool
-	off        atomic.Bool
-	status     state.Status
-	read, sent atomic.Int64
-	written    atomic.Int64
+	c               *cluster
+	id, dir         string
+	memory          *os.File
+	cloned, damaged bool
+	process         atomic.Pointer[process]
+	isolated        atomic.Bool
+	off             atomic.Bool
+	status          state.Status
+	read, sent      atomic.Int64
+	written         atomic.Int64
 
 	// mu guards the rest.
 	mu sync.Mutex
@@ -71,7 +73,7 @@ type process struct {
 }
 
 func newCluster(t testing.TB, second time.Duration, copies int, r state.Record) *cluster {
-	c := &cluster{t: t, second: second, copies: copies, nodes: map[string]*node{}, wake: make(chan struct{}, 1)}
+	c := &cluster{t: t, second: second, minute: time.Hour, copies: copies, nodes: map[string]*node{}, wake: make(chan struct{}, 1)}
 	r.ID, r.Writer, r.History = "disk", "a", 4*r.Size
 	c.record = state.New(r, 1)
 	for _, id := range []string{"a", "b", "c"}[:copies+1] {
@@ -136,7 +138,7 @@ func (c *cluster) step() {
 				n.status = s
 			}
 		}
-		f.Nodes[id], f.Spare = state.Node{Lost: lost, Status: n.status}, append(f.Spare, id)
+		f.Nodes[id], f.Spare = state.Node{Lost: lost, LostFor: state.BootTime, Status: n.status}, append(f.Spare, id)
 	}
 	slices.Sort(f.Spare)
 	if next, _ := state.Step(c.record, f); next.Version != c.record.Version {
@@ -233,6 +235,9 @@ func (c *cluster) equal() {
 		if c.disk(id).snapshot().Outdated != 0 && !n.cloned {
 			c.t.Errorf("%s was mistaken for a clone", id)
 		}
+		if s := c.disk(id).Status(); (s.Damage != "" || s.Differed != "") && !n.damaged {
+			c.t.Errorf("%s reports damage that it does not have: %+v", id, s)
+		}
 		if id != w.Node {
 			_, err := c.disk(id).Reach(ctx, mark)
 			c.must(err)
@@ -256,7 +261,7 @@ func (n *node) setHook(hook func(op, name string) error) {
 func (n *node) start() {
 	p := &process{n: n, done: make(chan error, 1)}
 	var err error
-	p.Disk, err = Open(Options{Dir: n.dir, Node: n.id, Memory: n.memory, Dial: p.dial, second: n.c.second,
+	p.Disk, err = Open(Options{Dir: n.dir, Node: n.id, Memory: n.memory, Dial: p.dial, second: n.c.second, minute: n.c.minute,
 		Changed: func() { kick(n.c.wake) }, wrap: func(f *os.File) storage { return faulty{f, p} }})
 	n.c.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -333,8 +338,7 @@ func (n *node) powerCut(random *rand.Rand) {
 
 // reboot shuts the node down cleanly and starts it again.
 func (n *node) reboot() {
-	n.c.must(n.stop())
-	n.c.must(n.memory.Truncate(0))
+	n.shutDown()
 	n.start()
 }
 
@@ -370,7 +374,9 @@ func (f faulty) ReadAt(p []byte, offset int64) (int, error) {
 		return 0, err
 	}
 	f.p.n.mu.Unlock()
-	f.p.n.read.Add(int64(len(p)))
+	if filepath.Base(f.Name()) == imageName {
+		f.p.n.read.Add(int64(len(p)))
+	}
 	return f.File.ReadAt(p, offset)
 }
 
@@ -381,7 +387,7 @@ func (f faulty) WriteAt(p []byte, offset int64) (int, error) {
 	n := f.p.n
 	defer n.mu.Unlock()
 	old := aligned((len(p) + blockSize - 1) / blockSize * blockSize)
-	if _, err := f.File.ReadAt(old, offset); err != nil {
+	if _, err := f.File.ReadAt(old, offset); err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
 	if n.unsynced[f.Name()] == nil {

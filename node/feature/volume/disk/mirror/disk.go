@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,8 +23,7 @@ var (
 	// ErrNotWriter means that this node is not the writer, or not the one to which the request was sent.
 	ErrNotWriter = errors.New("this node is not the disk's writer")
 
-	errNoImage  = errors.New("this node has no complete image of the disk")
-	errOutdated = errors.New("a copy has newer data than this node, whose SD card may be an earlier clone")
+	errNoImage = errors.New("this node has no complete image of the disk")
 )
 
 // Options configures a Disk.
@@ -38,22 +38,24 @@ type Options struct {
 	Changed func()
 	Logger  *slog.Logger
 
-	// Tests scale all timeouts with second, and inject faults with wrap.
-	second time.Duration
-	wrap   func(*os.File) storage
+	// Tests scale all timeouts with second and all schedules with minute, and inject faults with wrap.
+	second, minute time.Duration
+	wrap           func(*os.File) storage
 }
 
 // Disk is one mirrored disk on this node.
 type Disk struct {
 	Options
-	log     *chain.Log
-	changed chan struct{}
+	log               *chain.Log
+	changed, scrubNow chan struct{}
 
 	// The locks are taken in the order of their declaration.
 	applying sync.Mutex
 	retry    *time.Timer
 	// left is the state in which the last writer on this node left the image, if that is known.
 	left chain.Stamp
+	// queries counts the queries that wait for the log.
+	queries int
 
 	storing sync.Mutex
 	file    *stateFile
@@ -67,12 +69,15 @@ type Disk struct {
 	problem error
 	// unable means that the node could not become the writer.
 	unable, stopped bool
+	// confirmed means that this process has caught up with a writer.
+	confirmed bool
 }
 
 // Open opens or creates the disk in o.Dir and resumes its stored role. The caller must call Run.
 func Open(o Options) (*Disk, error) {
 	o.second, o.Logger = cmp.Or(o.second, time.Second), cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
-	d := &Disk{Options: o, changed: make(chan struct{}, 1)}
+	o.minute = cmp.Or(o.minute, time.Minute)
+	d := &Disk{Options: o, changed: make(chan struct{}, 1), scrubNow: make(chan struct{}, 1)}
 	d.news = sync.NewCond(&d.mu)
 	var err error
 	if d.file, d.stored, err = openState(o); err != nil {
@@ -85,6 +90,9 @@ func Open(o Options) (*Disk, error) {
 	d.stored.Node = o.Node
 	if d.log, err = chain.Open(filepath.Join(o.Dir, "log"), d.stored.Record.History); err != nil {
 		return nil, errors.Join(err, d.file.raw.Close())
+	}
+	if err := d.recoverLog(); err != nil {
+		return nil, errors.Join(err, d.log.Close(), d.file.raw.Close())
 	}
 	_ = d.Apply(state.Record{}) // Status reports the problem
 	return d, nil
@@ -209,8 +217,13 @@ func (d *Disk) become() error {
 		return err
 	}
 	s := d.snapshot()
-	if d.writer != nil {
+	switch {
+	case d.writer != nil && s.Cloned():
+		return d.writer.withdraw()
+	case d.writer != nil:
 		return d.writer.configure(s.Record)
+	case s.Record.Retired(d.Node):
+		return d.retire()
 	}
 	if _, isCopy := s.Record.Copy(d.Node); d.replica != nil || !isCopy && !s.Writes() {
 		return nil
@@ -219,7 +232,7 @@ func (d *Disk) become() error {
 	if s.Writes() && (s.Usable || s.Record.Phase != state.Creating) {
 		flags = 0
 	}
-	image, err := d.open(imageName, flags)
+	image, err := d.openImage(flags, true)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoImage, err)
 	}
@@ -229,21 +242,31 @@ func (d *Disk) become() error {
 	case s.Writes() && info.Size() < s.Size:
 		err = errNoImage
 	case s.Writes():
-		return errors.Join(d.lead(image), image.raw.Close())
+		return errors.Join(d.lead(image), image.Close())
 	default:
 		if err = d.follow(image, info.Size() < s.Size); err == nil {
 			return nil
 		}
 	}
-	return errors.Join(err, image.raw.Close())
+	return errors.Join(err, image.Close())
+}
+
+// retire deletes the image of a former copy, and leaves its history.
+func (d *Disk) retire() error {
+	err := d.update(func(s *stored) { s.Size, s.Usable, s.Holds, s.Led, s.Suspect = 0, false, 0, 0, false })
+	if err != nil {
+		return err
+	}
+	err = errors.Join(os.RemoveAll(filepath.Join(d.Dir, imageName)), os.RemoveAll(filepath.Join(d.Dir, sumsName)))
+	return errors.Join(err, d.closeLog())
 }
 
 // lead makes this node the writer.
-func (d *Disk) lead(image *file) error {
+func (d *Disk) lead(image *image) error {
 	s := d.snapshot()
 	var parent chain.Stamp
 	switch {
-	case s.Outdated == s.Record.Epoch:
+	case s.Cloned():
 		return errOutdated
 	case s.Led == s.Record.Epoch:
 	case !s.Usable && s.Record.Phase != state.Creating:
@@ -260,7 +283,9 @@ func (d *Disk) lead(image *file) error {
 		if err != nil {
 			return err
 		}
-		parent = end.Stamp
+		if !s.Torn && !s.Suspect {
+			parent = end.Stamp
+		}
 	default:
 		parent = d.left
 	}
@@ -268,7 +293,7 @@ func (d *Disk) lead(image *file) error {
 		if err := d.log.Break(chain.Stamp{}); err != nil {
 			return err
 		}
-		if err := d.update(func(s *stored) { s.Led, s.Usable, s.Compared = s.Record.Epoch, true, nil }); err != nil {
+		if err := d.update(func(s *stored) { s.Led, s.Usable, s.Torn = s.Record.Epoch, true, false }); err != nil {
 			return err
 		}
 	}
@@ -281,7 +306,7 @@ func (d *Disk) lead(image *file) error {
 }
 
 // follow makes this node a copy.
-func (d *Disk) follow(image *file, lost bool) error {
+func (d *Disk) follow(image *image, lost bool) error {
 	if lost {
 		if err := d.update(func(s *stored) { s.Size, s.Usable, s.Holds = 0, false, 0 }); err != nil {
 			return err
@@ -294,7 +319,7 @@ func (d *Disk) follow(image *file, lost bool) error {
 		if err := d.log.Break(d.left); err != nil {
 			return err
 		}
-		if err := d.update(func(s *stored) { s.Led, s.Compared = 0, nil }); err != nil {
+		if err := d.update(func(s *stored) { s.Led = 0 }); err != nil {
 			return err
 		}
 	}
@@ -322,14 +347,22 @@ func (d *Disk) Size() int64 {
 
 // Status returns what the node reports, except for the fields that concern the mount.
 func (d *Disk) Status() state.Status {
-	pinned := len(d.log.History().Pins) > 0
+	pins, end := d.log.History().Pins, d.log.End()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	w, problem := d.writer, d.problem
 	s := d.stored.Status(func(node string) bool { return w != nil && w.links[node] != nil && w.links[node].silent })
-	s.Usable, s.Keeps, s.Failed = d.stored.Usable && !errors.Is(problem, errNoImage), s.Keeps || pinned, d.unable
+	s.Usable, s.Failed, s.Damage = d.stored.Usable && !errors.Is(problem, errNoImage), s.Failed || d.unable, d.stored.damage()
+	for _, pin := range pins {
+		if s.Keeps = s.Keeps || pin.Name != unverifiedName; strings.HasPrefix(pin.Name, differedPrefix) {
+			s.Differed = pin.Name
+		}
+	}
 	if r := d.replica; r != nil {
 		s.Holds, s.Usable, problem = r.holds, s.Usable && !r.torn, cmp.Or(problem, r.problem)
+	}
+	if s.Holds != 0 && end.Epoch == s.Epoch {
+		s.Run, s.Unconfirmed = end.Run, !d.confirmed
 	}
 	if w != nil {
 		problem = cmp.Or(w.report(&s), problem)

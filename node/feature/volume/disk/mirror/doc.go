@@ -5,5 +5,6 @@
 // The numbers belong to a run, which ends when the table is lost. A copy that returns within a run receives the chunks
 // that were written since it left. Any other copy compares digests.
 //
-// A copy acknowledges from memory, appends to its log, and applies the synced log to its image.
+// A copy appends the writes to its log, and applies the synced log to its image. Both nodes keep a checksum of every
+// block, and repair a damaged block from the other.
 package mirror

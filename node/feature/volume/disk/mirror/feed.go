@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"sync"
@@ -33,9 +34,11 @@ type feed struct {
 
 	// direct means that the image is not usable yet, so writes go straight to it instead of through the log.
 	direct, inSync bool
-	free, filled   chan *chain.Frame
-	appended       chan struct{}
-	compares       chan int64
+	// unsynced means that writes have arrived since the last drain.
+	unsynced     bool
+	free, filled chan *chain.Frame
+	appended     chan struct{}
+	compares     chan message
 
 	// filling guards frame, which timer commits a second after its first write.
 	filling sync.Mutex
@@ -72,7 +75,7 @@ func (f *feed) serve() error {
 	}
 
 	f.free, f.filled = make(chan *chain.Frame, 2), make(chan *chain.Frame, 2)
-	f.appended, f.compares, f.frame = make(chan struct{}, maxUnapplied), make(chan int64, 2), new(chain.Frame)
+	f.appended, f.compares, f.frame = make(chan struct{}, maxUnapplied), make(chan message, 2), new(chain.Frame)
 	f.free <- new(chain.Frame)
 	f.timer = time.AfterFunc(time.Hour, f.cut)
 	pipeline.Go(f.appendFrames)
@@ -89,11 +92,14 @@ func (f *feed) serve() error {
 	f.filling.Unlock()
 	pipeline.Wait()
 	f.check(f.d.log.Sync())
-	f.check(f.apply(true))
-	if f.failure != nil {
-		f.run = 0 // the interrupted catch-up is incomplete
+	if f.check(f.apply(true)) {
+		return nil
 	}
-	return f.failure
+	f.run = 0 // the interrupted catch-up is incomplete
+	if errors.Is(f.failure, chain.ErrDamaged) {
+		return f.d.abandonLog()
+	}
+	return errors.Join(f.failure, f.d.update(func(s *stored) { s.Holds = 0 }))
 }
 
 // check ends the session if err is not nil, and reports whether the session is free of errors.
@@ -112,10 +118,18 @@ func (f *feed) check(err error) bool {
 func (f *feed) prepare() (at position, err error) {
 	log := f.d.log
 	if f.owner == nil {
-		f.direct = !f.d.snapshot().Usable
-		// A crash must reset Holds from now on.
+		if err := f.recover(); err != nil {
+			return at, err
+		}
+		s := f.d.snapshot()
+		if f.direct = !s.Usable; f.repairing != s.Suspect {
+			f.run, f.repairing = 0, s.Suspect // the catch-up must start over
+		}
+		if at = (position{Repairs: true, Compare: f.direct || s.Suspect || s.Torn}); !at.Compare {
+			at.Holds = s.Holds
+		}
 		err = f.d.update(func(s *stored) {
-			if s.Holds = 0; f.direct && s.Size > f.hello.Size {
+			if f.direct && s.Size > f.hello.Size {
 				s.Size = 0
 			}
 		})
@@ -130,7 +144,7 @@ func (f *feed) prepare() (at position, err error) {
 		switch {
 		case f.direct:
 			err = log.Break(chain.Stamp{})
-		case f.owner != nil && log.End().Run != f.hello.Run:
+		case f.owner != nil && !f.continues():
 			err = log.Break(chain.Stamp{Epoch: f.hello.Epoch, Run: f.hello.Run, Seq: f.hello.Seq}) // a base follows
 		default:
 			err = log.Discard()
@@ -140,11 +154,18 @@ func (f *feed) prepare() (at position, err error) {
 		}
 		f.run, f.cursor, f.cursorSeq = f.hello.Run, 0, 0
 	}
-	if at = (position{Cursor: f.cursor, CursorSeq: f.cursorSeq}); !f.direct {
+	if at.Cursor, at.CursorSeq = f.cursor, f.cursorSeq; !f.direct && (f.hello.Repairs || !at.Compare) {
 		end := log.End()
 		at.Epoch, at.Run, at.Seq = end.Epoch, end.Run, end.Seq
 	}
 	return at, f.apply(false)
+}
+
+// continues reports whether the writer knows what its own log lacks.
+func (f *feed) continues() bool {
+	end := f.d.log.End()
+	_, known := f.owner.since(end.Run, end.Seq)
+	return known
 }
 
 // receive handles the writer's messages until the session ends.
@@ -172,8 +193,12 @@ func (f *feed) receive() {
 			}
 		case m.kind == kindMark || m.kind == kindCut:
 			f.acknowledge(m)
-		case m.kind == kindCompare && f.owner == nil && len(f.compares) < cap(f.compares):
-			f.compares <- m.offset
+		case (m.kind == kindCompare || m.kind == kindCompareSums) && f.owner == nil && len(f.compares) < cap(f.compares):
+			f.compares <- m
+		case m.kind == kindFetch && f.owner == nil:
+			f.sendChunk(m.offset)
+		case m.kind == kindKeep && f.owner == nil:
+			f.keep()
 		default:
 			return
 		}
@@ -200,6 +225,7 @@ func (f *feed) write(m message) {
 	}
 	f.frame.Put(m.offset, m.data)
 	f.stamp(m.seq)
+	f.unsynced = true
 }
 
 func (f *feed) stamp(seq uint64) {
@@ -222,15 +248,63 @@ func (f *feed) cut() {
 	}
 }
 
-// acknowledge answers a mark.
+// drain returns when the log has every write so far, synced if the copy is in sync, or when the session has failed.
+func (f *feed) drain() {
+	if !f.unsynced {
+		return
+	}
+	kick(f.active)
+	f.cut()
+	f.filling.Lock()
+	defer f.filling.Unlock()
+	f.free <- <-f.free // the other frame is free once it is appended
+	f.unsynced = false
+}
+
+// sendChunk sends a chunk as it is. The writer checks the blocks that it needs.
+func (f *feed) sendChunk(offset int64) {
+	f.drain()
+	f.check(f.apply(false))
+	data := make([]byte, chunkSize)
+	_, _ = f.image.file.ReadAt(data, offset)
+	f.say(message{kind: kindChunk, offset: offset, data: data})
+}
+
+// keep makes a snapshot of the copy's last whole state. During a catch-up, a difference is usually an unflushed write
+// from a power cut, so only the latest such snapshot is kept.
+func (f *feed) keep() {
+	if f.drain(); f.inSync {
+		f.check(f.snapshot(f.ctx, func(at chain.Point) error { return f.pinByDate(differedPrefix, at) }))
+	} else if _, growing := f.d.log.History().Growing(); growing {
+		if err := errors.Join(f.d.log.Unpin(unverifiedName), f.d.log.Pin(unverifiedName, f.d.log.End())); err != nil {
+			f.d.Logger.Warn("cannot keep the copy's state as a snapshot", "error", err)
+		}
+	}
+}
+
+// acknowledge answers a mark. Without MaxLoss it syncs first, because all nodes may lose power together.
 func (f *feed) acknowledge(m message) {
 	if !f.inSync {
 		f.finishCatchUp(m.seq)
 	}
+	var durable uint64
+	s := f.d.snapshot()
+	if f.owner == nil && s.Record.MaxLoss == 0 {
+		f.drain()
+		durable = m.ticket
+	}
+	if f.owner == nil && s.Holds != durable && f.check(nil) {
+		kick(f.active)
+		f.check(f.d.update(func(s *stored) {
+			if !s.Suspect {
+				s.Holds = durable
+			}
+		}))
+	}
 	f.d.mu.Lock()
 	ok := f.failure == nil && f.ctx.Err() == nil
-	if ok && f.owner == nil && (f.holds != m.ticket || f.problem != nil) {
-		f.holds, f.problem = m.ticket, nil
+	if ok && f.owner == nil && (f.holds != m.ticket || f.problem != nil || !f.d.confirmed) {
+		f.holds, f.problem, f.d.confirmed = m.ticket, nil, true
 		kick(f.d.changed)
 	}
 	f.d.mu.Unlock()
@@ -251,15 +325,20 @@ func (f *feed) finishCatchUp(seq uint64) {
 	f.inSync, f.cursor, f.cursorSeq = true, 0, 0
 	f.stamp(seq)
 	f.commit()
-	f.free <- <-f.free // returns when the committed frame is appended
+	f.unsynced = true
 	f.filling.Unlock()
-	if f.check(f.d.log.Sync()) && f.direct {
+	if f.drain(); f.check(nil) && f.direct {
 		f.direct = false
 		f.check(f.d.update(func(s *stored) { s.Usable = true }))
 	}
-	if f.check(nil) && f.check(f.apply(true)) {
-		f.appended <- struct{}{} // starts the first base
+	if !f.check(nil) || !f.check(f.apply(true)) {
+		return
 	}
+	if f.owner == nil {
+		f.check(f.d.update(func(s *stored) { s.Suspect, s.Torn = s.Suspect && !f.repairing, false }))
+		f.repairing = false
+	}
+	f.appended <- struct{}{} // starts the first base
 }
 
 // appendFrames appends frames to the log. It syncs whenever no other frame is waiting.
@@ -267,11 +346,9 @@ func (f *feed) appendFrames() {
 	defer close(f.appended)
 	for frame := range f.filled {
 		// After an error, no frame may follow the gap.
-		ok, whole := f.check(nil) && f.check(f.d.log.Append(frame)), frame.Whole
-		last := len(f.filled) == 0
+		whole := f.check(nil) && f.check(f.d.log.Append(frame)) && frame.Whole && (len(f.filled) > 0 || f.check(f.d.log.Sync()))
 		frame.Reset()
-		f.free <- frame
-		if ok && whole && (!last || f.check(f.d.log.Sync())) {
+		if f.free <- frame; whole {
 			f.appended <- struct{}{}
 		}
 	}
@@ -282,8 +359,8 @@ func (f *feed) applyFrames() {
 		for len(f.appended) > 0 {
 			<-f.appended
 		}
-		if f.check(nil) && f.check(f.apply(false)) && f.d.log.Due() && f.basing.CompareAndSwap(false, true) {
-			f.group.Go(f.base)
+		if f.check(nil) && f.check(f.apply(false)) {
+			f.extendHistory()
 		}
 	}
 }
@@ -292,12 +369,13 @@ func (f *feed) applyFrames() {
 func (f *feed) answerCompares() {
 	var buf []byte
 	for {
-		m := message{kind: kindDigests}
+		var asked message
 		select {
-		case m.offset = <-f.compares:
+		case asked = <-f.compares:
 		case <-f.ctx.Done():
 			return
 		}
+		m := message{kind: kindDigests, offset: asked.offset}
 		f.d.mu.Lock()
 		m.seq = f.applied
 		f.d.mu.Unlock()
@@ -305,14 +383,21 @@ func (f *feed) answerCompares() {
 			buf = make([]byte, chunkSize)
 		}
 		for offset := m.offset; offset < min(m.offset+batchSize, f.hello.Size) && f.ctx.Err() == nil; offset += chunkSize {
-			sum, err := f.image.readChunk(buf, offset)
-			if err != nil {
-				sum = digest{1} // matches nothing: a catch-up rewrites the chunk, and a comparison reports it
-			}
+			sum := f.digest(asked.kind, buf, offset)
 			m.data = append(m.data, sum[:]...)
 		}
 		f.say(m)
 	}
+}
+
+func (f *feed) digest(by kind, buf []byte, offset int64) digest {
+	if sum, ok := f.image.quickDigest(offset); ok && by == kindCompareSums {
+		return sum
+	}
+	if _, err := f.ReadAt(buf, offset); err != nil {
+		return damagedDigest
+	}
+	return digestOf(by, buf)
 }
 
 // reassure signals to the writer that the copy is alive, while it has work that delays its acknowledgments.

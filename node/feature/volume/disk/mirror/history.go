@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/host/disk"
@@ -36,7 +37,7 @@ const (
 	DoMark = "mark"
 	// DoReach waits until the newest chain has Mark, returns that point, and pins it if Name is set.
 	DoReach = "reach"
-	// DoKeep pins the writer's own image, which must be idle. It reads the whole image.
+	// DoKeep is DoMark and DoReach on the writer. Unless that keeps a log already, it reads the whole image.
 	DoKeep  = "keep"
 	DoUnpin = "unpin"
 	// DoFind returns the last point of Chain that is not later than Until.
@@ -63,18 +64,27 @@ func (d *Disk) Answer(ctx context.Context, q Query, send func(Reply, ...io.Reade
 		if r.Point.Stamp = d.Mark(); r.Point.Run == 0 {
 			err = ErrNotWriter
 		}
-	case DoReach:
-		if r.Point, err = d.restorable(ctx, q.Mark); err == nil && q.Name != "" {
+	case DoReach, DoKeep:
+		d.countQuery(1)
+		defer d.countQuery(-1)
+		if q.Do == DoKeep {
+			if q.Mark = d.Mark(); q.Mark.Run == 0 {
+				return ErrNotWriter
+			}
+		}
+		if r.Point, err = d.restorable(ctx, q.Mark, q.Name != ""); err == nil && q.Name != "" {
 			err = d.log.Pin(q.Name, r.Point)
 		}
-	case DoKeep:
-		err = d.keep(ctx, q.Name)
 	case DoUnpin:
 		err = d.log.Unpin(q.Name)
 	case DoFind:
-		r.Point, err = d.log.At(q.Chain, q.Until)
+		if r.Point, err = d.log.At(q.Chain, q.Until); errors.Is(err, chain.ErrDamaged) {
+			kick(d.scrubNow)
+		}
 	case DoRead, DoReadAll:
-		return d.read(q, send)
+		return readChain(d.log, q, func(length int64, frames io.Reader) error {
+			return send(Reply{Length: length}, watched{frames, func() { _, _ = d.checkChain(q.Chain.ID, ctx.Err) }})
+		})
 	default:
 		err = fmt.Errorf("unknown query %.40q", q.Do)
 	}
@@ -85,14 +95,14 @@ func (d *Disk) Answer(ctx context.Context, q Query, send func(Reply, ...io.Reade
 	return send(r)
 }
 
-// restorable is like Reach, but also waits for the base of the newest chain.
-func (d *Disk) restorable(ctx context.Context, mark chain.Stamp) (chain.Point, error) {
+// restorable is like Reach, but also waits for the base of the newest chain. With check, it replaces a damaged chain.
+func (d *Disk) restorable(ctx context.Context, mark chain.Stamp, check bool) (chain.Point, error) {
 	if _, err := d.Reach(ctx, mark); err != nil {
 		return chain.Point{}, err
 	}
 	for {
 		changed := d.log.Changed()
-		if c, ok := d.log.History().Growing(); ok {
+		if c, ok := d.log.History().Growing(); ok && (!check || !d.checkBriefly(ctx, c.ID)) {
 			return c.End, nil
 		}
 		select {
@@ -103,52 +113,50 @@ func (d *Disk) restorable(ctx context.Context, mark chain.Stamp) (chain.Point, e
 	}
 }
 
-func (d *Disk) read(q Query, send func(Reply, ...io.Reader) error) error {
+// checkBriefly reports whether a chain was found damaged. It leaves a long one to the scrub, because services may be
+// waiting.
+func (d *Disk) checkBriefly(ctx context.Context, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	damaged, err := d.checkChain(id, ctx.Err)
+	if err != nil {
+		kick(d.scrubNow)
+	}
+	return damaged
+}
+
+// watched calls damaged before it returns [chain.ErrDamaged], so that a second attempt finds another chain.
+type watched struct {
+	io.Reader
+	damaged func()
+}
+
+func (w watched) Read(p []byte) (int, error) {
+	n, err := w.Reader.Read(p)
+	if errors.Is(err, chain.ErrDamaged) {
+		w.damaged()
+	}
+	return n, err
+}
+
+// readChain calls use with the frames that a query selects.
+func readChain(log *chain.Log, q Query, use func(length int64, frames io.Reader) error) error {
 	var parts []io.Reader
 	var length int64
 	if q.Do == DoReadAll {
-		base, err := d.log.ReadBase(q.Chain.ID)
+		base, err := log.ReadBase(q.Chain.ID)
 		if err != nil {
 			return err
 		}
 		defer base.Close()
 		parts, length, q.From = append(parts, base), q.Chain.Bytes, q.Chain.From
 	}
-	frames, size, err := d.log.Read(q.Chain.ID, q.From, q.To)
+	frames, size, err := log.Read(q.Chain.ID, q.From, q.To)
 	if err != nil {
 		return err
 	}
 	defer frames.Close()
-	return send(Reply{Length: length + size}, append(parts, frames)...)
-}
-
-// keep makes a snapshot of a writer whose copies are away.
-func (d *Disk) keep(ctx context.Context, name string) error {
-	d.mu.Lock()
-	w, err := d.serving()
-	d.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	if len(d.Record().Copies) == 0 {
-		return errors.New("the history is not ready") // the log is in use
-	}
-	before := d.Mark()
-	at, err := d.log.Base(ctx, orderedReader{w}, d.Size(), func() error {
-		if d.Mark() != before {
-			return errors.New("the disk was written to meanwhile")
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	d.applying.Lock()
-	defer d.applying.Unlock()
-	if err = d.log.Pin(name, at); d.writer == w {
-		err = errors.Join(err, d.log.Break(chain.Stamp{})) // no frames follow
-	}
-	return err
+	return use(length+size, io.MultiReader(append(parts, frames)...))
 }
 
 // restore replaces the image with the one that the record names, if this node has not led its epoch yet. It can be
@@ -163,7 +171,7 @@ func (d *Disk) restore() error {
 	_, err := os.Stat(staged)
 	if d.left = (chain.Stamp{}); err == nil {
 		if err = d.log.Break(chain.Stamp{}); err == nil {
-			err = d.update(func(s *stored) { s.Restored = name })
+			err = d.update(func(s *stored) { s.Restored, s.Summed = name, false })
 		}
 		if err == nil {
 			err = os.Rename(staged, filepath.Join(d.Dir, imageName))
@@ -186,5 +194,8 @@ func (d *Disk) restore() error {
 	if err := errors.Join(allocate(image.raw, info.Size()), image.raw.Sync(), disk.SyncDir(d.Dir)); err != nil {
 		return fmt.Errorf("cannot reserve room for the restored image: %w", err)
 	}
-	return d.update(func(s *stored) { s.Led, s.Size, s.Usable, s.Compared = s.Record.Epoch, info.Size(), true, nil })
+	return d.update(func(s *stored) {
+		s.Led, s.Size, s.Usable = s.Record.Epoch, info.Size(), true
+		s.Suspect, s.Torn, s.Lost = false, false, false
+	})
 }

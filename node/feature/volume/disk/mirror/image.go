@@ -2,13 +2,14 @@ package mirror
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"unsafe"
+	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -16,53 +17,89 @@ import (
 	"piccolo.io/piccolo/node/host/disk"
 )
 
-const (
-	blockSize = chain.BlockSize
-	// chunkSize is the unit of catching up. The size of an image is a multiple of it.
-	chunkSize = 64 << 10
-	// maxSize limits the image, and with it the table, which takes 128 KiB of memory per GiB.
-	maxSize = 1 << 40
+// image is the disk's content on this node. Every read is checked against the sums of its blocks.
+type image struct {
+	*file
+	sums *file
+	// logged means that every write comes from the log, which repeats it after a power cut and so corrects its sum.
+	logged bool
 
-	imageName = "image"
-)
+	// mu makes a block and its sum change together. It is taken before syncing.
+	mu sync.Mutex
+	// changed holds the pages of sums that are yet to be saved, and last the one that was read last.
+	changed map[int64]*page
+	last    *page
 
-// storage is the part of a file that tests replace to inject faults.
-type storage interface {
-	io.ReaderAt
-	io.WriterAt
-	Sync() error
+	syncing sync.Mutex
+	// failed is an error of a sync that Sync has yet to return. The kernel reports it only once.
+	failed error
 }
 
-// dataFile is a file whose Sync omits the time stamps, which would cost a commit of the journal.
-type dataFile struct{ *os.File }
-
-func (f dataFile) Sync() error { return datasync(f.File) }
-
-// file is the image or the state file.
-type file struct {
-	storage
-	raw *os.File
-}
-
-// open opens or creates a file of the disk. It ignores directIO if the file system does not support it.
-func (o Options) open(name string, flags int) (*file, error) {
-	path := filepath.Join(o.Dir, name)
-	raw, err := os.OpenFile(path, os.O_RDWR|flags, 0o600)
-	if errors.Is(err, unix.EINVAL) {
-		raw, err = os.OpenFile(path, os.O_RDWR|flags&^directIO, 0o600)
-	}
+// openImage opens the image and its sums. Only a writer uses directIO.
+func (d *Disk) openImage(flags int, logged bool) (*image, error) {
+	data, err := d.open(imageName, flags)
 	if err != nil {
 		return nil, err
 	}
-	f := &file{dataFile{raw}, raw}
-	if o.wrap != nil {
-		f.storage = o.wrap(raw)
+	if !d.snapshot().Summed {
+		if err = errors.Join(os.RemoveAll(filepath.Join(d.Dir, sumsName)), disk.SyncDir(d.Dir)); err == nil {
+			err = d.update(func(s *stored) { s.Summed = true })
+		}
 	}
-	return f, nil
+	im := &image{file: data, logged: logged, changed: map[int64]*page{}}
+	if err == nil {
+		im.sums, err = d.open(sumsName, os.O_CREATE)
+	}
+	if err != nil {
+		return nil, errors.Join(err, data.raw.Close())
+	}
+	_ = allocate(im.sums.raw, sumsSize(d.snapshot().Size)) // on a full card, blocks stay without a sum
+	return im, nil
+}
+
+// Close closes the files without syncing them.
+func (im *image) Close() error { return errors.Join(im.raw.Close(), im.sums.raw.Close()) }
+
+// ReadAt returns [chain.ErrBadBlock] if a block is unreadable or differs from its sum. A block without a sum gets one.
+func (im *image) ReadAt(p []byte, offset int64) (int, error) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	return len(p), im.read(p, offset)
+}
+
+func (im *image) read(p []byte, offset int64) error {
+	if _, err := im.file.ReadAt(p, offset); errors.Is(err, unix.EIO) {
+		return fmt.Errorf("%w: %w", chain.ErrBadBlock, err)
+	} else if err != nil {
+		return err
+	}
+	return im.verify(p, offset)
+}
+
+// WriteAt writes blocks and updates their sums.
+func (im *image) WriteAt(p []byte, offset int64) (int, error) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if err := im.record(p, offset); err != nil {
+		return 0, err
+	}
+	return im.file.WriteAt(p, offset)
+}
+
+// Sync makes the writes durable, and with them the sums of a logged image.
+func (im *image) Sync() error {
+	var err error
+	if im.logged {
+		err = im.saveSums(0)
+	}
+	im.syncing.Lock()
+	defer im.syncing.Unlock()
+	err, im.failed = cmp.Or(im.failed, im.file.Sync(), err), nil
+	return err
 }
 
 // grow durably extends the image to size, and stores that size. A failure changes nothing.
-func (d *Disk) grow(image *file, size int64) error {
+func (d *Disk) grow(image *image, size int64) error {
 	old := d.snapshot().Size
 	if size = (size + chunkSize - 1) / chunkSize * chunkSize; size <= old {
 		return nil
@@ -70,37 +107,86 @@ func (d *Disk) grow(image *file, size int64) error {
 	if err := errors.Join(image.raw.Truncate(old), d.claim(image.raw, size)); err != nil {
 		return errors.Join(fmt.Errorf("cannot reserve %d MiB in %s: %w", (size-old)>>20, d.Dir, err), image.raw.Truncate(old))
 	}
-	if err := errors.Join(image.raw.Sync(), disk.SyncDir(d.Dir)); err != nil {
+	if err := errors.Join(image.extendSums(old, size), image.raw.Sync(), disk.SyncDir(d.Dir)); err != nil {
 		return err
 	}
 	return d.update(func(s *stored) { s.Size = size })
 }
 
-// digest is the SHA-256 of a chunk, or zero for a chunk of zeros.
+// digest is the SHA-256 of a chunk or of its sums. That of a chunk of zeros is zero.
 type digest [sha256.Size]byte
 
-// readChunk reads the chunk at offset into buf, and returns its digest. It does not read holes.
-func (f *file) readChunk(buf []byte, offset int64) (digest, error) {
-	if next, err := f.raw.Seek(offset, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) || err == nil && next >= offset+chunkSize {
+// damagedDigest stands for a chunk that cannot be read. It matches nothing.
+var damagedDigest = digest{1}
+
+// digestOf returns the digest that a kind of comparison asks for.
+func digestOf(by kind, chunk []byte) digest {
+	if by == kindCompareSums {
+		var sums []byte
+		for block := range slices.Chunk(chunk, blockSize) {
+			sums = le.AppendUint32(sums, sumOf(block))
+		}
+		return sha256.Sum256(sums)
+	}
+	if chunk[0] == 0 && bytes.Equal(chunk[1:], chunk[:len(chunk)-1]) {
+		return digest{}
+	}
+	return sha256.Sum256(chunk)
+}
+
+// quickDigest returns the digest of a chunk's sums, without reading the chunk. It fails if a block has no sum.
+func (im *image) quickDigest(offset int64) (digest, bool) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	p, sums := im.page(offset), make([]byte, 0, chunkSize/blockSize*4)
+	for at := offset; at < offset+chunkSize; at += blockSize {
+		if p.sum(at) == noSum {
+			return digest{}, false
+		}
+		sums = le.AppendUint32(sums, p.sum(at))
+	}
+	return sha256.Sum256(sums), true
+}
+
+// readChunk is like ReadAt, but does not read a hole.
+func (im *image) readChunk(buf []byte, offset int64) (int, error) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if next, err := im.raw.Seek(offset, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) || err == nil && next >= offset+int64(len(buf)) {
 		clear(buf)
-		return digest{}, nil
+		return len(buf), im.verify(buf, offset)
 	}
-	if _, err := f.ReadAt(buf, offset); err != nil {
-		return digest{}, err
-	}
-	if buf[0] == 0 && bytes.Equal(buf[1:], buf[:len(buf)-1]) {
-		return digest{}, nil
-	}
-	return sha256.Sum256(buf), nil
+	return len(buf), im.read(buf, offset)
 }
 
-// misalignment returns the distance of b from the previous address that O_DIRECT accepts.
-func misalignment(b []byte) int {
-	return int(uintptr(unsafe.Pointer(unsafe.SliceData(b))) % blockSize)
+// badBlocks returns the expected sums of the damaged blocks in a range, by offset.
+func (im *image) badBlocks(from, to int64) map[int64]uint32 {
+	bad, buf := map[int64]uint32{}, aligned(chunkSize)
+	for chunk := from; chunk < to; chunk += chunkSize {
+		if _, err := im.readChunk(buf, chunk); !errors.Is(err, chain.ErrBadBlock) {
+			continue
+		}
+		im.mu.Lock()
+		for at := chunk; at < chunk+chunkSize; at += blockSize {
+			if errors.Is(im.read(buf[:blockSize], at), chain.ErrBadBlock) {
+				bad[at] = im.page(at).sum(at)
+			}
+		}
+		im.mu.Unlock()
+	}
+	return bad
 }
 
-// aligned returns a buffer for O_DIRECT.
-func aligned(size int) []byte {
-	b := make([]byte, size+blockSize)
-	return b[blockSize-misalignment(b):][:size]
+// replace writes a damaged block, unless its sum has changed since badBlocks.
+func (im *image) replace(block []byte, offset int64, sum uint32) error {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if im.page(offset).sum(offset) != sum {
+		return nil
+	}
+	err := im.record(block, offset)
+	if err == nil {
+		_, err = im.file.WriteAt(append(aligned(blockSize)[:0], block...), offset)
+	}
+	return err
 }

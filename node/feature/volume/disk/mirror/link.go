@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/host/machine"
 )
 
@@ -42,9 +43,11 @@ type link struct {
 	cancel context.CancelFunc
 	group  sync.WaitGroup
 	wake   chan struct{}
-	// verified is the progress of the weekly comparison, and differs its result so far.
-	verified int64
-	differs  bool
+	// The weekly comparison is due at the uptime compareAt, and has got as far as verified.
+	compareAt time.Duration
+	verified  int64
+	// fetching allows one request for a chunk at a time.
+	fetching sync.Mutex
 
 	// Disk.mu guards the rest. Times are uptimes.
 	session *session
@@ -67,9 +70,12 @@ type session struct {
 	pending  chan struct{}
 	position chan position
 	digests  chan message
+	chunks   chan message
 
 	// Disk.mu guards the rest.
 	queue []byte
+	// greeted means that the copy has sent its position, and repairs is that position's Repairs.
+	greeted, repairs bool
 	// cursor is the progress of the catch-up. Writes before it are forwarded, and it has yet to reach the others.
 	cursor int64
 	// mark is the kind of mark that must follow the queue, or 0. sent and ticket belong to the last one.
@@ -80,7 +86,7 @@ type session struct {
 
 func newLink(w *writer, node string) *link {
 	now := machine.Uptime()
-	l := &link{w: w, d: w.d, node: node, wake: make(chan struct{}, 1), heard: now, behind: now}
+	l := &link{w: w, d: w.d, node: node, wake: make(chan struct{}, 1), heard: now, behind: now, compareAt: now + 60*w.d.minute}
 	l.ctx, l.cancel = context.WithCancel(w.ctx)
 	if node == w.d.Node {
 		l.local = newReplica(w.d, w.image, w)
@@ -145,7 +151,7 @@ func (l *link) connect() {
 		l.d.mu.Lock()
 		away, failed := machine.Uptime()-l.behind, errors.Is(err, errCopyFailed)
 		l.failed = l.failed || failed
-		report := l.problem == nil && l.ctx.Err() == nil && (failed || away > 2*deadSeconds*l.d.second)
+		report := l.problem == nil && l.ctx.Err() == nil && (failed || l.silent && away > 2*deadSeconds*l.d.second)
 		if report {
 			l.problem = fmt.Errorf("cannot mirror to node %s: %w", l.node, err)
 			kick(l.d.changed)
@@ -189,10 +195,11 @@ func (l *link) attempt() error {
 		return err
 	}
 	s := &session{pending: make(chan struct{}, 1), position: make(chan position, 1), digests: make(chan message, 2)}
+	s.chunks = make(chan message, 1)
 	s.ctx, s.cancel = context.WithCancelCause(l.ctx)
 	l.d.mu.Lock()
 	s.size, s.began, l.session = l.w.size, l.w.seq, s
-	l.put(jsonMessage(kindHello, hello{protocolVersion, l.w.epoch, l.w.run, s.began, s.size}))
+	l.put(jsonMessage(kindHello, hello{protocolVersion, l.w.epoch, l.w.run, s.began, s.size, true}))
 	l.d.mu.Unlock()
 
 	var group sync.WaitGroup
@@ -250,7 +257,11 @@ func (l *link) receive(s *session, conn net.Conn) error {
 		case m.kind == kindAck:
 			err = l.acknowledged(s, m)
 		case m.kind == kindPosition && len(s.position) == 0 && json.Unmarshal(m.data, &at) == nil:
+			l.d.set(func() { s.greeted, s.repairs = true, at.Repairs })
 			s.position <- at
+		case m.kind == kindChunk && len(s.chunks) == 0:
+			m.data = append(aligned(chunkSize)[:0], m.data...)
+			s.chunks <- m
 		case m.kind == kindDigests && len(s.digests) < cap(s.digests):
 			m.data = append([]byte(nil), m.data...)
 			s.digests <- m
@@ -277,7 +288,9 @@ func (l *link) acknowledged(s *session, m message) error {
 	now := machine.Uptime()
 	if l.behind != 0 {
 		l.behind, l.failed, l.silent, l.problem = 0, false, false, nil
-		kick(l.d.changed)
+		if kick(l.d.changed); l.d.stored.Suspect {
+			kick(l.d.scrubNow) // this copy may have the missing blocks
+		}
 	}
 	if l.acked, l.leased, l.owing = m.seq, m.sent, now; m.sent == s.sent && s.mark == 0 {
 		l.owing = 0
@@ -292,11 +305,7 @@ func (l *link) acknowledged(s *session, m message) error {
 	if !await || !keepsUp {
 		return nil
 	}
-	err := l.d.update(func(s *stored) {
-		if s.Local, _ = s.Await(l.node); s.Compared[l.node].Time == 0 {
-			s.compared(l.node, comparison{Time: time.Now().Unix()})
-		}
-	})
+	err := l.d.update(func(s *stored) { s.Local, _ = s.Await(l.node) })
 	l.d.set(func() {
 		l.silent, l.heard = false, machine.Uptime() // no message was read meanwhile
 		if l.d.stored.Ticket(l.node) != 0 {
@@ -337,8 +346,12 @@ func (l *link) check(now time.Duration) time.Duration {
 	}
 	stuck := l.owing != 0 && now-l.owing > busySeconds*second
 	late := l.behind != 0 && now-l.behind > max(restartSeconds*second, l.silenceTimeout())
-	if silent := quiet > l.silenceTimeout() || stuck || late || l.failed; silent != l.silent {
+	// After a power cut, the disk is mounted only when the copy has checked it, unless the copy stays away.
+	booting := l.w.crashed && l.acked == 0 && ticket != 0 && !l.d.stored.Record.Lossy &&
+		(s != nil && s.greeted || now-l.behind < state.BootTime/time.Second*second)
+	if silent := !booting && (quiet > l.silenceTimeout() || late) || stuck || l.failed; silent != l.silent {
 		l.silent = silent
+		l.d.news.Broadcast()
 		kick(l.d.changed)
 	}
 	switch {

@@ -56,8 +56,8 @@ func (c *cluster) restore(d *Disk, at chain.Point) []byte {
 			frames, _, err := d.Log().Read(ch.ID, ch.From, at.Position)
 			c.must(err)
 			defer frames.Close()
-			image := make(memoryImage, d.Size())
-			_, err = chain.Replay(io.MultiReader(base, frames), image, d.Size())
+			image := make(memoryImage, d.Record().Size)
+			_, err = chain.Replay(io.MultiReader(base, frames), image, int64(len(image)))
 			c.must(err)
 			return image
 		}
@@ -163,21 +163,36 @@ func TestRebootedWriterNeedsOnlyItsCopy(t *testing.T) {
 	c.fill(c.writer(), 0, blockSize)
 }
 
-func TestHoldsSurvivesOnlyACleanStop(t *testing.T) {
-	c, a, b := pair(t, mib)
+func TestHoldsSurvivesOnlyACleanStopWithMaxLoss(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, quick, 1, state.Record{Size: mib, MaxLoss: topology.Duration(time.Millisecond)})
+	a, b := c.nodes["a"], c.nodes["b"]
 	c.withoutMaster()
 	c.fill(c.writer(), 0, blockSize)
+	c.must(c.writer().Drain(t.Context()))
 	a.isolated.Store(true)
 	if b.reboot(); c.disk("b").Status().Holds == 0 || !bytes.Equal(a.image(), b.image()) {
 		t.Error("a clean stop lost writes or the ticket")
 	}
 	a.isolated.Store(false)
 	c.fill(c.writer(), 0, blockSize)
+	c.must(c.writer().Drain(t.Context()))
 	a.isolated.Store(true)
 	b.kill()
 	if b.start(); c.disk("b").Status().Holds != 0 {
 		t.Error("the ticket survived a crash")
 	}
+}
+
+func TestCopyTakesOverAfterAllLosePower(t *testing.T) {
+	c, a, b := pair(t, mib)
+	c.withoutMaster()
+	data := c.fill(c.writer(), 0, blockSize)
+	b.powerCut(seeded())
+	a.powerCut(seeded())
+	b.start()
+	c.setMaster(true)
+	c.expect(c.writer(), 0, data)
 }
 
 func TestCatchUpReadsAndSendsOnlyWhatChanged(t *testing.T) {
@@ -213,52 +228,6 @@ func TestCatchUpReadsAndSendsOnlyWhatChanged(t *testing.T) {
 	}
 }
 
-func TestSavedTableIsDroppedIfTheImageWasEdited(t *testing.T) {
-	c, a, _ := pair(t, mib)
-	c.withoutMaster()
-	c.must(a.stop())
-	path := filepath.Join(a.dir, imageName)
-	c.must(errors.Join(os.WriteFile(path, noise(mib), 0), os.Chtimes(path, time.Time{}, time.Unix(1, 0))))
-	a.reboot()
-	c.equal()
-}
-
-func TestCopyDoesNotFollowAClonedWriter(t *testing.T) {
-	t.Parallel()
-	t.Run("same run", func(t *testing.T) { bootClone(t, false) })
-	t.Run("later run", func(t *testing.T) { bootClone(t, true) })
-}
-
-func bootClone(t *testing.T, newRun bool) {
-	c, a, _ := pair(t, mib)
-	clone := t.TempDir()
-	c.fill(c.writer(), 0, blockSize)
-	c.withoutMaster()
-	c.must(a.stop())
-	c.must(os.CopyFS(clone, os.DirFS(a.dir)))
-	image, err := os.Stat(filepath.Join(a.dir, imageName))
-	c.must(errors.Join(err, os.Chtimes(filepath.Join(clone, imageName), time.Time{}, image.ModTime())))
-	if newRun {
-		c.must(os.Remove(filepath.Join(a.dir, tableName)))
-	}
-	a.reboot()
-	newer := c.fill(c.writer(), 0, blockSize)
-
-	c.must(a.stop())
-	a.dir, a.cloned = clone, true
-	for range 2 { // the second boot starts another run
-		a.reboot()
-		c.await("the clone's failure", func() bool { return c.disk("a").Status().Failed })
-		if s := c.disk("a").Status(); c.disk("a").Ready() || s.Problem != errOutdated.Error() {
-			t.Fatalf("got %+v", s)
-		}
-	}
-	c.setMaster(true)
-	c.await("a failover", func() bool { return c.current().Writer == "b" })
-	c.expect(c.writer(), 0, newer)
-	c.equal()
-}
-
 func TestInterruptedCatchUpResumes(t *testing.T) {
 	for name, usable := range map[string]bool{"first copy": false, "later": true} {
 		t.Run(name, func(t *testing.T) {
@@ -271,8 +240,8 @@ func TestInterruptedCatchUpResumes(t *testing.T) {
 			c.fill(w, 0, 4*mib)
 			var reads atomic.Int64
 			halfway, resume := make(chan struct{}), make(chan struct{})
-			a.setHook(func(op, _ string) error {
-				if op == "read" && reads.Add(1) == 48 {
+			a.setHook(func(op, name string) error {
+				if op == "read" && name == imageName && reads.Add(1) == 48 {
 					close(halfway)
 					<-resume
 				}
@@ -370,6 +339,7 @@ func TestWriterNeverMakesAnEmptyImage(t *testing.T) {
 			data := c.fill(c.writer(), mib/2, blockSize)
 			c.withoutMaster()
 			c.must(errors.Join(a.stop(), damage(a.dir)))
+			a.cloned = name == "no directory" // it has forgotten its runs
 			a.start()
 			c.setMaster(true)
 			c.await("a failover", func() bool { return c.current().Writer == "b" })
@@ -399,36 +369,6 @@ func TestStateSurvivesOneDamagedSlot(t *testing.T) {
 	}
 }
 
-func TestComparisonFindsDamageAndWritesNothing(t *testing.T) {
-	c, _, b := pair(t, mib)
-	w := c.writer()
-	compare := func() []string {
-		c.must(w.update(func(s *stored) { s.compared("b", comparison{Time: 1}) }))
-		b.process.Load().hangUp()
-		c.await("the comparison", func() bool { return w.snapshot().Compared["b"].Time != 1 })
-		return w.Status().Damaged
-	}
-	var stop atomic.Bool
-	var client sync.WaitGroup
-	client.Go(func() {
-		for i := int64(0); !stop.Load() && i < 2000; i++ {
-			_, _ = w.WriteAt(noise(blockSize), i%8*chunkSize)
-		}
-	})
-	damaged := compare()
-	stop.Store(true)
-	if client.Wait(); damaged != nil {
-		t.Errorf("writes count as damage: %v", damaged)
-	}
-	c.equal()
-	image := b.image()
-	image[mib-1]++
-	c.must(os.WriteFile(filepath.Join(b.dir, imageName), image, 0))
-	if damaged := compare(); len(damaged) != 1 || !bytes.Equal(b.image(), image) {
-		t.Errorf("got %v", damaged)
-	}
-}
-
 func TestHistoryWithoutCopies(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, quick, 0, state.Record{Size: mib})
@@ -453,8 +393,11 @@ func TestIdleDiskWritesNothing(t *testing.T) {
 	c.fill(w, 0, blockSize)
 	c.equal()
 	c.withoutMaster()
+	c.awaitProgress(w)
 	sent, written, end := a.sent.Load(), a.written.Load()+b.written.Load(), c.disk("b").Log().End()
 	c.must(w.Flush())
+	a.scrub()
+	b.scrub()
 	c.await("idle marks", func() bool { return a.sent.Load() >= sent+2*headerSize })
 	if a.written.Load()+b.written.Load() != written || c.disk("b").Log().End() != end {
 		t.Error("an idle disk was written to")

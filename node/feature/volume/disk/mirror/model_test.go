@@ -191,17 +191,61 @@ func (m *model) round() {
 	m.check(fault == "move" || !rebooted && m.current().Epoch == before.Epoch)
 }
 
+// cardRound lets the card of one node return wrong bytes or go back to a clone, or lets it die in a power cut of all nodes.
+func (m *model) cardRound() {
+	m.equal()
+	nodes := m.current().Nodes()
+	n := m.nodes[nodes[m.random.IntN(len(nodes))]]
+	fault := []string{"bad block", "bad block in a blackout", "bad log", "clone", "dies in a blackout"}[m.random.IntN(5)]
+	defer func() {
+		if m.t.Failed() {
+			m.t.Logf("fault: %s on %s, of %v", fault, n.id, nodes)
+		}
+	}()
+	var clone string
+	if fault == "clone" {
+		m.cycle((*node).shutDown, func() { clone = n.clone() })
+		m.equal()
+	}
+	m.must(errors.Join(m.work(m.writer(), m.random, new(atomic.Int64), new(atomic.Bool)), m.writer().Flush()))
+	m.flushed = m.now
+	block := m.random.Int64N(modelBlocks) * blockSize
+	switch m.equal(); fault {
+	case "bad block":
+		n.damage(imageName, block)
+	case "bad block in a blackout":
+		m.cycle(m.cut, func() { n.damage(imageName, block) })
+	case "bad log":
+		m.cycle(m.cut, func() { n.damageLog(m.random) })
+	case "clone":
+		m.cycle(m.cut, func() { n.dir = clone })
+	case "dies in a blackout":
+		m.cycle(m.cut, func() { n.isolated.Store(true) })
+		m.check(true)
+		n.isolated.Store(false)
+	}
+	m.check(true)
+	m.protected()
+	n.scrub()
+	m.consistent()
+}
+
+func (m *model) cut(n *node) { n.powerCut(m.random) }
+
 func runModel(t *testing.T, seed uint64, copies, faults int) {
 	t.Run(fmt.Sprintf("seed %d, %d copies", seed, copies), func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, 30*time.Millisecond, copies, state.Record{Size: modelBlocks * blockSize})
 		m := &model{cluster: c, random: rand.New(rand.NewPCG(seed, 0)), had: map[versions]bool{{}: true}}
 		for range faults {
-			if m.round(); m.random.IntN(3) == 0 {
-				m.equal()
+			switch m.round(); m.random.IntN(4) {
+			case 0:
+				m.consistent()
+			case 1:
+				m.cardRound()
 			}
 		}
-		m.equal()
+		m.consistent()
 	})
 }
 

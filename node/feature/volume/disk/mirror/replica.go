@@ -6,28 +6,33 @@ import (
 	"fmt"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 )
 
-// replica is the role of a copy in one epoch. A writer without copies has one too, which only keeps the log.
+// The names of the snapshots that a copy makes by itself.
+const stalePrefix, differedPrefix, unverifiedName = "stale-", "differed-", "unverified"
+
+// replica is the role of a copy in one epoch. A writer without a current copy has one too, which only keeps the log.
 type replica struct {
 	d     *Disk
-	image *file
+	image *image
 	// owner is the writer of the image if the replica only keeps the log.
 	owner  *writer
 	ctx    context.Context
 	cancel context.CancelFunc
 	group  sync.WaitGroup
-	basing atomic.Bool
+	// basing is held while a base is written.
+	basing sync.Mutex
 
 	// busy is held by the current session.
 	busy sync.Mutex
 	// An interrupted catch-up in run has brought everything before the offset cursor to cursorSeq.
 	run, cursorSeq uint64
 	cursor         int64
+	// repairing means that this catch-up began after damage was found, and so repairs it.
+	repairing bool
 
 	// Disk.mu guards the rest.
 	interrupt context.CancelFunc
@@ -39,7 +44,7 @@ type replica struct {
 	problem error
 }
 
-func newReplica(d *Disk, image *file, owner *writer) *replica {
+func newReplica(d *Disk, image *image, owner *writer) *replica {
 	r := &replica{d: d, image: image, owner: owner, holds: d.snapshot().Holds, interrupt: func() {}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	if owner != nil {
@@ -47,7 +52,7 @@ func newReplica(d *Disk, image *file, owner *writer) *replica {
 	}
 	r.busy.Lock()
 	r.group.Go(func() {
-		r.setProblem(r.apply(true)) // repairs the image after a power cut
+		r.setProblem(r.recover())
 		r.busy.Unlock()
 		for d.snapshot().Stale && r.ctx.Err() == nil {
 			err := r.keepStale()
@@ -55,8 +60,50 @@ func newReplica(d *Disk, image *file, owner *writer) *replica {
 				sleep(r.ctx, 10*failedSeconds*d.second)
 			}
 		}
+		d.maintain(r.ctx, image, r.scrubChunk)
 	})
 	return r
+}
+
+func (r *replica) scrubChunk(buf []byte, offset int64) (err error) {
+	if s := r.d.snapshot(); s.Usable && !s.Suspect {
+		_, err = r.ReadAt(buf, offset)
+	}
+	return err
+}
+
+// recover completes the image after a power cut. The caller holds busy.
+func (r *replica) recover() error {
+	err := r.apply(true)
+	if errors.Is(err, chain.ErrDamaged) {
+		r.run = 0
+		return errors.Join(r.d.abandonLog(), r.apply(true))
+	}
+	if _, growing := r.d.log.History().Growing(); err == nil && growing && r.d.snapshot().Torn {
+		r.run = 0
+		return r.d.log.Break(r.d.log.End().Stamp) // the catch-up does not resend what only the image has
+	}
+	return err
+}
+
+// ReadAt reads a copy's image. Damage takes the copy's ticket, and starts a catch-up that repairs it.
+func (r *replica) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := r.image.readChunk(p, offset)
+	if !errors.Is(err, chain.ErrBadBlock) {
+		return n, err
+	}
+	r.d.mu.Lock()
+	known := r.torn || r.d.stored.Suspect || !r.d.stored.Usable
+	r.d.mu.Unlock()
+	if !known {
+		r.d.Logger.Error("this node's card has returned wrong data", "error", err)
+		err = errors.Join(err, r.d.recordDamage(func(s *stored) { s.Suspect, s.Holds = true, 0 }))
+		r.d.set(func() {
+			r.holds = 0
+			r.interrupt()
+		})
+	}
+	return 0, err
 }
 
 // stop returns when nothing more can be acknowledged, and the acknowledged writes are synced or holds is 0.
@@ -64,7 +111,7 @@ func (r *replica) stop() {
 	r.d.set(r.cancel)
 	r.group.Wait()
 	if r.owner == nil {
-		_ = r.image.raw.Close() // apply has synced it
+		_ = r.image.Close() // apply has synced it
 	}
 }
 
@@ -78,9 +125,9 @@ func (r *replica) setProblem(err error) {
 // keepStale keeps the image of a former writer as a snapshot, before a catch-up overwrites it.
 func (r *replica) keepStale() error {
 	if s := r.d.snapshot(); s.Usable {
-		at, err := r.d.log.Base(r.ctx, r.image, s.Size, nil)
+		at, err := r.d.log.Base(r.ctx, r.image.file, s.Size, nil) // unchecked, because no other node has these writes
 		if err == nil {
-			err = r.pinStale(at)
+			err = r.pinByDate(stalePrefix, at)
 		}
 		if err != nil {
 			return fmt.Errorf("cannot keep this node's last writes as a snapshot: %w", err)
@@ -89,9 +136,21 @@ func (r *replica) keepStale() error {
 	return r.d.update(func(s *stored) { s.Stale = false })
 }
 
-func (r *replica) pinStale(at chain.Point) (err error) {
+// snapshot calls pin with the end of the log, after starting a chain if there is none.
+func (r *replica) snapshot(ctx context.Context, pin func(chain.Point) error) error {
+	r.basing.Lock()
+	defer r.basing.Unlock()
+	if _, growing := r.d.log.History().Growing(); !growing {
+		if _, err := r.d.log.Base(ctx, r, r.d.Size(), nil); err != nil {
+			return err
+		}
+	}
+	return pin(r.d.log.End())
+}
+
+func (r *replica) pinByDate(prefix string, at chain.Point) (err error) {
 	for i := range chain.MaxPins { // names can repeat, because clocks start in 1970
-		name := time.Now().Add(time.Duration(i) * time.Second).UTC().Format("stale-20060102-150405")
+		name := prefix + time.Now().Add(time.Duration(i)*time.Second).UTC().Format("20060102-150405")
 		if err = r.d.log.Pin(name, at); err == nil {
 			break
 		}
@@ -108,10 +167,6 @@ func (r *replica) apply(sync bool) error {
 		return nil
 	}
 	end, err := r.d.log.Apply(r.image, sync)
-	if errors.Is(err, chain.ErrDamaged) {
-		// The next session repairs the image like a first copy.
-		err = errors.Join(err, r.d.update(func(s *stored) { s.Usable, s.Holds = false, 0 }))
-	}
 	r.d.mu.Lock()
 	defer r.d.mu.Unlock()
 	if r.applied, r.torn = end.Seq, err != nil; r.torn {
@@ -120,12 +175,18 @@ func (r *replica) apply(sync bool) error {
 	return err
 }
 
-// base writes a base for the history.
+// extendHistory starts a base if one is due. The caller is a member of group.
+func (r *replica) extendHistory() {
+	if r.d.log.Due() && r.basing.TryLock() {
+		r.group.Go(r.base)
+	}
+}
+
 func (r *replica) base() {
-	defer r.basing.Store(false)
+	defer r.basing.Unlock()
 	var err error
 	if size := r.d.snapshot().Size; r.owner == nil {
-		_, err = r.d.log.Base(r.ctx, r.image, size, nil)
+		_, err = r.d.log.Base(r.ctx, r, size, nil)
 	} else {
 		_, err = r.d.log.Base(r.ctx, orderedReader{r.owner}, size, func() error {
 			mark := r.d.Mark()
@@ -145,7 +206,10 @@ type orderedReader struct{ *writer }
 func (o orderedReader) ReadAt(p []byte, offset int64) (int, error) {
 	o.order.Lock()
 	defer o.order.Unlock()
-	return o.image.ReadAt(p, offset)
+	if err := o.check(p, offset); err != nil {
+		return 0, fmt.Errorf("cannot read the image: %v", err) // not wrapped: the repair has already failed
+	}
+	return len(p), nil
 }
 
 // accept runs a session, which replaces the previous one.

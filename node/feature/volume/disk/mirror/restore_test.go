@@ -52,6 +52,39 @@ func TestRestoreSurvivesAPowerCut(t *testing.T) {
 	}
 }
 
+func TestWriterKeepsTheHistoryUntilItsCopyReturns(t *testing.T) {
+	c, a, b := pair(t, mib)
+	c.minute = quick
+	a.reboot()
+	c.must(b.stop())
+	w := c.writer()
+	c.fill(w, 0, mib)
+	c.awaitHistory(a)
+	c.fill(w, 0, blockSize)
+	c.awaitHistory(a)
+	want, end := a.image(), w.Log().End()
+	b.start()
+	c.await("the end of the chain", func() bool { _, growing := w.Log().History().Growing(); return !growing })
+	if c.fill(w, 0, blockSize); !bytes.Equal(c.restore(w, end), want) {
+		t.Error("the history is gone")
+	}
+}
+
+func TestFormerCopyKeepsItsHistory(t *testing.T) {
+	c, _, b := pair(t, mib)
+	want := c.fill(c.writer(), 0, mib)
+	c.consistent()
+	end := c.disk("b").Log().End()
+	c.edit(func(*state.Record) { c.copies = 0 })
+	c.await("the deletion", func() bool { _, err := os.Stat(filepath.Join(b.dir, imageName)); return err != nil })
+	if b.reboot(); !bytes.Equal(c.restore(c.disk("b"), end), want) {
+		t.Error("the history is gone")
+	}
+	c.fill(c.writer(), 0, blockSize)
+	c.edit(func(*state.Record) { c.copies = 1 })
+	c.consistent()
+}
+
 func TestWriterKeepsSnapshotsWhileItsCopyIsAway(t *testing.T) {
 	c, _, b := pair(t, mib)
 	w, images := c.writer(), map[string][]byte{}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -33,28 +32,16 @@ type stored struct {
 	Usable bool `json:"usable,omitempty"`
 	// Led is the epoch in which this node was last the writer. It is 0 while only the log may change the image.
 	Led uint64 `json:"led,omitempty"`
-	// Runs counts the runs that this node has started. Outdated is the epoch in which a copy had newer data than this
-	// writer, because its SD card was replaced by an earlier clone.
-	Runs     uint64 `json:"runs,omitempty"`
-	Outdated uint64 `json:"outdated,omitempty"`
 	// Restored is the record's Restore from just before its image replaces this one.
 	Restored string `json:"restored,omitempty"`
-	// Compared holds the writer's last comparison with each copy.
-	Compared map[string]comparison `json:"compared,omitempty"`
-}
-
-type comparison struct {
-	// Time is in Unix seconds.
-	Time    int64 `json:"time"`
-	Damaged bool  `json:"damaged,omitempty"`
-}
-
-// compared replaces the map, which earlier values of s share.
-func (s *stored) compared(node string, c comparison) {
-	all := map[string]comparison{}
-	maps.Copy(all, s.Compared)
-	all[node] = c
-	s.Compared = all
+	// Summed means that the sums belong to the image. Format 2 does not update them, and drops this field.
+	Summed bool `json:"summed,omitempty"`
+	// Suspect means that the image has known damage. Torn means that a copy's image may be ahead of its log.
+	Suspect bool `json:"suspect,omitempty"`
+	Torn    bool `json:"torn,omitempty"`
+	// DamagedAt is when the card last returned wrong bytes, in Unix seconds. Lost means that no node had the right ones.
+	DamagedAt int64 `json:"damaged_at,omitempty"`
+	Lost      bool  `json:"lost,omitempty"`
 }
 
 // stateFile holds stored twice, each as a checksum, a length and JSON. The slots are overwritten in place, one after
@@ -80,13 +67,8 @@ func openState(o Options) (*stateFile, stored, error) {
 	if err != nil {
 		return nil, stored{}, err
 	}
-	buf := make([]byte, slotSize)
 	for slot := range int64(2) {
-		var s stored
-		if _, err := f.ReadAt(buf, slot*slotSize); err != nil && !errors.Is(err, io.EOF) {
-			continue
-		}
-		if data, ok := unseal(buf); ok && json.Unmarshal(data, &s) == nil {
+		if s, ok := readSlot(f, slot); ok {
 			if err := f.Sync(); err != nil { // a killed process may have left the slot unsynced
 				return nil, stored{}, errors.Join(err, f.raw.Close())
 			}
@@ -94,6 +76,30 @@ func openState(o Options) (*stateFile, stored, error) {
 		}
 	}
 	return nil, stored{}, errors.Join(fmt.Errorf("%s is damaged", path), f.raw.Close())
+}
+
+func readSlot(f *file, slot int64) (s stored, ok bool) {
+	buf := make([]byte, slotSize)
+	if _, err := f.ReadAt(buf, slot*slotSize); err != nil && !errors.Is(err, io.EOF) {
+		return s, false
+	}
+	data, ok := unseal(buf)
+	ok = ok && json.Unmarshal(data, &s) == nil
+	return s, ok
+}
+
+// stateIntact reports whether both slots can be read, and writes them again if not.
+func (d *Disk) stateIntact() bool {
+	d.storing.Lock()
+	defer d.storing.Unlock()
+	for slot := range int64(2) {
+		if _, ok := readSlot(d.file.file, slot); !ok {
+			d.file.spare = slot
+			_ = d.file.save(d.snapshot()) // the next update reports it
+			return false
+		}
+	}
+	return true
 }
 
 func (f *stateFile) save(s stored) error {

@@ -31,3 +31,8 @@ func allocate(f *os.File, size int64) error {
 	}
 	return err
 }
+
+// uncache makes the next reads of f come from the card.
+func uncache(f *os.File) {
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // only advice
+}

@@ -16,9 +16,8 @@ import (
 const (
 	tableName = "chunks"
 	// tableMagic includes the version of the layout. A table of another version is dropped, which starts a new run.
-	tableMagic = 0x01_6b6e756863_6970
-	// runShift is the position of stored.Runs in a run's ID. The bits below it are random.
-	runShift = 40
+	// Format 2 has the same layout. It gets a new run after a rollback, because storing that run drops stored.Summed.
+	tableMagic, format2Magic = 0x02_6b6e756863_6970, 0x01_6b6e756863_6970
 )
 
 // The table is an array of little-endian 64-bit words. These come first.
@@ -32,6 +31,8 @@ const (
 	wordParentSeq
 	// wordModified is the image's modification time in a saved table.
 	wordModified
+	// wordResumed is 1 if the run continues the write numbers and the table of its parent.
+	wordResumed
 	// From wordChunks on, each word is the number of the last write to a chunk in this run, or 0.
 	wordChunks = 16
 )
@@ -79,57 +80,56 @@ func (t *table) close() {
 	}
 }
 
-// openTable continues the run in memory or in the saved table if it belongs to the epoch. Otherwise it starts a run.
-func openTable(d *Disk, parent chain.Stamp) (*table, error) {
-	o, s := d.Options, d.snapshot()
-	t, path := &table{memory: o.Memory}, filepath.Join(o.Dir, tableName)
+// openTable continues the run in memory if it belongs to the epoch. Otherwise it starts a run, and reports that.
+func openTable(d *Disk, parent chain.Stamp) (t *table, started bool, err error) {
+	s := d.snapshot()
+	t = &table{memory: d.Memory}
 	if err := t.resize(s.Size); err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	valid := func() bool { return t.get(wordMagic) == tableMagic && t.get(wordEpoch) == s.Led }
-	if saved, err := os.ReadFile(path); !errors.Is(err, os.ErrNotExist) {
-		if data, ok := unseal(saved); ok && !valid() && len(data) == len(t.mapped) && le.Uint64(data[8*wordModified:]) == modified(o) {
-			t.put(wordMagic, 0)
+	path := filepath.Join(d.Dir, tableName)
+	data, _ := os.ReadFile(path) // without it, the copies compare digests
+	// The next write makes the saved table wrong.
+	err = errors.Join(os.RemoveAll(path), disk.SyncDir(d.Dir))
+	if started = !t.belongsTo(s.Led); started && err == nil {
+		err = d.update(func(s *stored) { s.Local = s.Start(rand.Uint64()) })
+	}
+	if err != nil {
+		t.close()
+		return nil, false, err
+	}
+	if started {
+		t.put(wordMagic, 0)
+		clear(t.mapped)
+		data, ok := unseal(data)
+		if saved := (table{mapped: data}); ok && len(data) == len(t.mapped) && saved.belongsTo(s.Led) && saved.get(wordModified) == modified(d.Options) {
+			// A clone of the card has this table too, so the run cannot simply continue.
 			copy(t.mapped[8:], data[8:])
-			copy(t.mapped, data[:8])
+			t.put(wordResumed, 1)
+			parent = chain.Stamp{Run: saved.get(wordRun), Seq: saved.get(wordSeq)}
 		}
-		// The next write makes the saved table wrong.
-		if err := os.Remove(path); err != nil {
-			t.close()
-			return nil, err
+		t.put(wordEpoch, s.Led)
+		t.put(wordRun, d.snapshot().Run())
+		t.put(wordParentRun, parent.Run)
+		t.put(wordParentSeq, parent.Seq)
+	}
+	// A copy may have the last write although the image lacks it, so its chunks count as written again.
+	seq := t.get(wordSeq)
+	for word := wordChunks; !started && word < len(t.mapped)/8; word++ {
+		if t.get(word) >= seq {
+			t.put(word, seq+1)
 		}
 	}
-	if err := disk.SyncDir(o.Dir); err != nil {
-		t.close()
-		return nil, err
-	}
-	if valid() {
-		// A copy may have the last write although the image lacks it, so its chunks count as written again.
-		seq := t.get(wordSeq)
-		for word := wordChunks; word < len(t.mapped)/8; word++ {
-			if t.get(word) >= seq {
-				t.put(word, seq+1)
-			}
-		}
-		t.put(wordSeq, seq+1)
-		return t, nil
-	}
-	if err := d.update(func(s *stored) { s.Runs++ }); err != nil {
-		t.close()
-		return nil, err
-	}
-	t.put(wordMagic, 0)
-	clear(t.mapped)
-	t.put(wordEpoch, s.Led)
-	t.put(wordRun, (s.Runs+1)<<runShift|rand.Uint64N(1<<runShift)|1)
-	t.put(wordSeq, 1)
-	t.put(wordParentRun, parent.Run)
-	t.put(wordParentSeq, parent.Seq)
+	t.put(wordSeq, seq+1)
 	t.put(wordMagic, tableMagic)
-	return t, nil
+	return t, started, nil
 }
 
-// save lets the run continue after a reboot. The image must be synced.
+func (t *table) belongsTo(epoch uint64) bool {
+	return (t.get(wordMagic) == tableMagic || t.get(wordMagic) == format2Magic) && t.get(wordEpoch) == epoch
+}
+
+// save lets the next run use the table after a reboot. The image must be synced.
 func (t *table) save(o Options) error {
 	t.put(wordModified, modified(o))
 	return disk.WriteFile(filepath.Join(o.Dir, tableName), seal(t.mapped))

@@ -37,6 +37,12 @@ const (
 	kindBusy     // the copy is alive
 	kindRefused  // text: why the copy does not accept this writer
 	kindFailed   // text: why the copy cannot continue
+
+	// These are used only if the copy's position has Repairs.
+	kindCompareSums // like kindCompare, for the digests of the sums
+	kindFetch       // the writer asks for the chunk at offset
+	kindChunk       // the answer
+	kindKeep        // the copy must keep its state as a snapshot, because data that may be wrong is about to replace it
 )
 
 // message is a header of 40 bytes, which has the kind, the length of data and the other fields, followed by data.
@@ -56,6 +62,8 @@ type hello struct {
 	Run     uint64 `json:"run"`
 	Seq     uint64 `json:"seq"`
 	Size    int64  `json:"size"`
+	// Repairs means that the writer understands position.Compare.
+	Repairs bool `json:"repairs,omitempty"`
 }
 
 // position tells the writer what the copy has.
@@ -67,6 +75,11 @@ type position struct {
 	// An interrupted catch-up in the writer's run has brought everything before the offset Cursor to CursorSeq.
 	Cursor    int64  `json:"cursor"`
 	CursorSeq uint64 `json:"cursor_seq"`
+	// Holds is the copy's ticket, unless its log is in doubt. Compare asks for a catch-up that reads both images.
+	Holds   uint64 `json:"holds,omitempty"`
+	Compare bool   `json:"compare,omitempty"`
+	// Repairs means that the copy understands the messages of format 3.
+	Repairs bool `json:"repairs,omitempty"`
 }
 
 func jsonMessage(k kind, value any) message {
@@ -118,11 +131,15 @@ func (p *parser) valid(m message, length int64) bool {
 	switch m.kind {
 	case kindWrite:
 		return length <= maxWrite && m.offset >= 0 && m.offset <= p.size-length && (m.offset|length)%blockSize == 0
-	case kindCompare:
+	case kindCompare, kindCompareSums:
 		return batch && length == 0
 	case kindDigests:
 		return batch && length == min(p.size-m.offset, batchSize)/chunkSize*int64(len(digest{}))
-	case kindMark, kindCut, kindAck, kindBusy:
+	case kindFetch:
+		return m.offset >= 0 && m.offset < p.size && m.offset%chunkSize == 0 && length == 0
+	case kindChunk:
+		return length == chunkSize
+	case kindMark, kindCut, kindAck, kindBusy, kindKeep:
 		return length == 0
 	case kindHello, kindPosition, kindRefused, kindFailed:
 		return length <= maxText

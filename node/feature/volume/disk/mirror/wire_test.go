@@ -14,7 +14,7 @@ import (
 )
 
 func FuzzParser(f *testing.F) {
-	session := jsonMessage(kindHello, hello{protocolVersion, 1, 1, 1, batchSize + chunkSize}).appendTo(nil)
+	session := jsonMessage(kindHello, hello{protocolVersion, 1, 1, 1, batchSize + chunkSize, true}).appendTo(nil)
 	for _, m := range []message{
 		{kind: kindWrite, offset: batchSize, seq: 2, data: make([]byte, blockSize)},
 		{kind: kindMark, seq: 2, ticket: 3, sent: time.Second},
@@ -55,11 +55,11 @@ func TestCopyRefusesOtherWriters(t *testing.T) {
 		peer  string
 		hello hello
 	}{
-		"other node":    {"c", hello{protocolVersion, epoch, 1, 1, mib}},
-		"other epoch":   {"a", hello{protocolVersion, epoch + 1, 1, 1, mib}},
-		"other version": {"a", hello{protocolVersion + 1, epoch, 1, 1, mib}},
-		"smaller":       {"a", hello{protocolVersion, epoch, 1, 1, mib / 2}},
-		"too large":     {"a", hello{protocolVersion, epoch, 1, 1, 2 * maxSize}},
+		"other node":    {"c", hello{protocolVersion, epoch, 1, 1, mib, true}},
+		"other epoch":   {"a", hello{protocolVersion, epoch + 1, 1, 1, mib, true}},
+		"other version": {"a", hello{protocolVersion + 1, epoch, 1, 1, mib, true}},
+		"smaller":       {"a", hello{protocolVersion, epoch, 1, 1, mib / 2, true}},
+		"too large":     {"a", hello{protocolVersion, epoch, 1, 1, 2 * maxSize, true}},
 	} {
 		near, far, err := socketPair()
 		c.must(err)

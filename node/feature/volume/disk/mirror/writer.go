@@ -8,7 +8,9 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
@@ -22,9 +24,26 @@ type writer struct {
 	d          *Disk
 	epoch, run uint64
 	parent     chain.Stamp
-	image      *file
-	ctx        context.Context
-	cancel     context.CancelFunc
+	// resumed means that the table also covers the parent run. crashed means that this process began the run without
+	// knowing how the last one ended, except for before.
+	resumed, crashed bool
+	before           progress
+	image            *image
+	group            sync.WaitGroup
+	ctx              context.Context
+	cancel           context.CancelFunc
+
+	// logAt is when a writer without a current copy starts its own log. Disk.applying guards it.
+	logAt time.Duration
+
+	// saving serializes saveProgress, which is due at write saveAt or after a signal on flushes.
+	saving  sync.Mutex
+	saveAt  atomic.Uint64
+	flushes chan struct{}
+
+	// repairing guards searched, the regions that the history could not repair.
+	repairing sync.Mutex
+	searched  map[int64]bool
 
 	// order makes the copies receive writes in the order in which the image does. It is taken before Disk.mu.
 	order sync.Mutex
@@ -36,9 +55,10 @@ type writer struct {
 
 	// Disk.mu guards the rest.
 	size int64
-	// seq is the last write that the links have queued, and done the last one in the image.
-	seq, done uint64
-	links     map[string]*link
+	// seq is the last write that the links have queued, done the last one in the image, and flushed the last one of a
+	// completed flush.
+	seq, done, flushed uint64
+	links              map[string]*link
 	// err is returned to all requests. It is broken if the image can no longer be trusted.
 	err, broken error
 	unreadable  error
@@ -48,35 +68,61 @@ type writer struct {
 
 func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
 	s := d.snapshot()
-	image, err := d.open(imageName, directIO)
+	image, err := d.openImage(directIO, false)
 	if err != nil {
 		return nil, err
 	}
-	t, err := openTable(d, parent)
+	t, started, err := openTable(d, parent)
 	if err != nil {
-		return nil, errors.Join(err, image.raw.Close())
+		return nil, errors.Join(err, image.Close())
 	}
 	w := &writer{d: d, epoch: s.Led, run: t.get(wordRun), image: image, table: t, size: s.Size, links: map[string]*link{}}
 	w.parent = chain.Stamp{Run: t.get(wordParentRun), Seq: t.get(wordParentSeq)}
 	w.seq, w.done = t.get(wordSeq), t.get(wordSeq)
 	w.ctx, w.cancel = context.WithCancel(context.Background())
+	w.resumed, w.crashed, w.before = t.get(wordResumed) == 1, started && w.parent.Run == 0, w.loadProgress()
+	if w.flushes, w.searched = make(chan struct{}, 1), map[int64]bool{}; w.before.Run == w.run {
+		w.flushed = w.before.Flushed
+	}
+	w.group.Go(w.trackFlushes)
+	w.group.Go(func() { d.maintain(w.ctx, image, w.check) })
 	return w, nil
 }
 
-// configure starts and stops links to match the record, and grows the image. Without copies, the only link leads to
-// this node's own log.
+// check reads a chunk for the scrub. It gives up on a damaged block only if no copy is away.
+func (w *writer) check(buf []byte, offset int64) error {
+	return w.read(w.image.readChunk, buf, offset, func(*link) bool { return false })
+}
+
+// since returns the write after which the table lists everything that a copy lacks, if there is one.
+func (w *writer) since(run, seq uint64) (uint64, bool) {
+	switch {
+	case run == w.run:
+		return seq, true
+	case run == 0 || run != w.parent.Run:
+		return 0, false
+	case w.resumed:
+		return seq, seq <= w.parent.Seq
+	}
+	return 0, seq == w.parent.Seq
+}
+
+// configure starts and stops links to match the record, and grows the image. One link may lead to this node's own log.
 func (w *writer) configure(r state.Record) error {
-	wanted := r.Nodes()
-	if len(wanted) > 1 {
+	wanted, keepsLog := r.Nodes(), w.keepsLog(r)
+	if !keepsLog {
 		wanted = wanted[1:]
 	}
-	for node, l := range w.links { // only Apply changes the map
+	for node, l := range w.links { // applying guards changes of the map
 		if !slices.Contains(wanted, node) {
 			l.stop()
 			w.d.set(func() { delete(w.links, node) })
 		}
 	}
 	err := w.grow(r.Size)
+	if !keepsLog {
+		err = errors.Join(err, w.d.closeLog())
+	}
 	for _, node := range wanted {
 		if w.links[node] == nil {
 			l := newLink(w, node)
@@ -126,12 +172,15 @@ func (w *writer) stop(cause error) chain.Stamp {
 	for _, l := range w.links {
 		l.stop()
 	}
+	w.group.Wait()
+	w.repairing.Lock()
+	defer w.repairing.Unlock()
 	w.order.Lock()
 	defer w.order.Unlock()
-	defer w.image.raw.Close()
+	defer w.image.Close()
 	defer w.table.close()
 	left := chain.Stamp{Epoch: w.epoch, Run: w.run, Seq: w.table.get(wordSeq)}
-	if w.sync(left.Seq) != nil {
+	if w.sync(left.Seq) != nil || w.image.saveSums(0) != nil {
 		return chain.Stamp{}
 	}
 	if errors.Is(cause, ErrStopped) {
@@ -153,33 +202,15 @@ func (w *writer) fail(err error) error {
 	return err
 }
 
-// outdated reports whether a copy has writes of this epoch that the image has never had.
-func (w *writer) outdated(at position, seq uint64) bool {
-	if at.Run == w.run {
-		return at.Seq > seq
-	}
-	return at.Epoch == w.epoch && at.Run>>runShift >= w.run>>runShift
-}
-
-// withdraw makes all requests fail for the rest of the epoch, so that no copy follows an outdated image.
-func (w *writer) withdraw() error {
-	err := w.d.update(func(s *stored) { s.Outdated = w.epoch })
-	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, errOutdated), cmp.Or(w.broken, errOutdated) })
-	w.cancel()
-	return errors.Join(errOutdated, err)
-}
-
 // report adds the writer's part to a status, and returns its problem. The caller holds mu.
 func (w *writer) report(s *state.Status) error {
 	problem := cmp.Or(w.broken, w.unreadable)
-	s.Failed = w.broken != nil
+	s.Failed = s.Failed || w.broken != nil
 	for _, node := range slices.Sorted(maps.Keys(w.links)) {
 		l := w.links[node]
 		// A bad sector is a reason to fail over, but without a current copy the rest of the image is still worth serving.
 		s.Failed = s.Failed || w.unreadable != nil && w.d.stored.Ticket(node) != 0 && !l.silent
-		if problem = cmp.Or(problem, l.problem); w.d.stored.Compared[node].Damaged {
-			s.Damaged = append(s.Damaged, node)
-		}
+		problem = cmp.Or(problem, l.problem)
 	}
 	return problem
 }
@@ -206,14 +237,17 @@ func (d *Disk) request(p []byte, offset int64) (*writer, error) {
 	return w, err
 }
 
-// ReadAt reads from the writer's image, and never waits for a copy. The offset, the length and the address of p must be
-// multiples of 4096.
+// ReadAt reads from the writer's image, and waits for a copy only to repair a block. The offset, the length and the
+// address of p must be multiples of 4096.
 func (d *Disk) ReadAt(p []byte, offset int64) (int, error) {
 	w, err := d.request(p, offset)
 	if err != nil {
 		return 0, err
 	}
-	n, err := w.image.ReadAt(p, offset)
+	if _, err = w.image.ReadAt(p, offset); errors.Is(err, chain.ErrBadBlock) {
+		w.awaitCopies()
+		err = w.read(w.image.ReadAt, p, offset, nil)
+	}
 	if err != nil {
 		return 0, w.readFailed(err)
 	}
@@ -222,7 +256,7 @@ func (d *Disk) ReadAt(p []byte, offset int64) (int, error) {
 	if w.err != nil {
 		return 0, w.err // the image may already belong to the next role
 	}
-	return n, nil
+	return len(p), nil
 }
 
 // readFailed reports a failed read of the image, and returns the error for the request.
@@ -257,6 +291,16 @@ func (d *Disk) WriteAt(p []byte, offset int64) (int, error) {
 func (w *writer) write(p []byte, offset int64) error {
 	w.order.Lock()
 	defer w.order.Unlock()
+	return w.writeInOrder(p, offset)
+}
+
+// writeInOrder writes to the image and the copies. The caller holds order.
+func (w *writer) writeInOrder(p []byte, offset int64) error {
+	if w.ctx.Err() == nil && w.seq >= w.saveAt.Load() {
+		if err := w.saveProgress(); err != nil {
+			return err
+		}
+	}
 	if err := w.queue(p, offset); err != nil {
 		return err
 	}
@@ -347,6 +391,10 @@ func (d *Disk) flush(ctx context.Context, enough func(state.Local, func(string) 
 		if w.failures != failures || ctx.Err() != nil {
 			return cmp.Or(ctx.Err(), errAbandoned)
 		}
+	}
+	if err == nil && w.err == nil && seq > w.flushed && !d.stored.Record.Lossy && len(d.stored.Tickets) > 0 {
+		w.flushed = seq
+		kick(w.flushes)
 	}
 	return cmp.Or(w.err, err)
 }

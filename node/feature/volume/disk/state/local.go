@@ -17,8 +17,8 @@ type Local struct {
 	// Tickets holds the writer's latest ticket for each copy. A ticket is the record's Version at the time when flushes
 	// began to wait for the copy.
 	Tickets map[string]uint64 `json:"tickets,omitempty"`
-	// Holds is the copy's ticket while its log is synced and it acknowledges nothing: as a successor, or after a clean
-	// stop. The copy must store 0 before it acknowledges again, and keep the ticket only in memory.
+	// Holds is the copy's ticket while its synced log has every write that it has acknowledged. The copy must store 0
+	// before it acknowledges from memory.
 	Holds uint64 `json:"holds,omitempty"`
 	// Stale means that the image may have acknowledged writes that the writer lacks. The node must keep the image as a
 	// snapshot, if it is usable, and then store false, before it accepts a writer.
@@ -26,7 +26,42 @@ type Local struct {
 	// Alone means that root has told the writer to stop waiting for its copies, without the masters. It lasts until they
 	// have released every ticket. If they fail over instead, the image is stale.
 	Alone bool `json:"alone,omitempty"`
+	// Runs counts the runs that this node has started as a writer, and Recent has the last ones. A run ends with its
+	// boot at the latest.
+	Runs   uint64   `json:"runs,omitempty"`
+	Recent []uint64 `json:"recent,omitempty"`
+	// Outdated is the epoch in which this writer was found to lack writes, because its card is an earlier clone.
+	Outdated uint64 `json:"outdated,omitempty"`
 }
+
+const (
+	// runShift is the position of Local.Runs in a run's ID. The bits below it are random.
+	runShift   = 40
+	recentRuns = 32
+)
+
+// Start returns the state in which the writer has begun a new run.
+func (l Local) Start(random uint64) Local {
+	l.Runs++
+	l.Recent = append(slices.Clone(l.Recent[max(0, len(l.Recent)+1-recentRuns):]), l.Runs<<runShift|random%(1<<runShift)|1)
+	return l
+}
+
+// Run returns the latest run, or 0.
+func (l Local) Run() uint64 {
+	if len(l.Recent) == 0 {
+		return 0
+	}
+	return l.Recent[len(l.Recent)-1]
+}
+
+// Missed reports whether this node had a run of which its card knows nothing.
+func (l Local) Missed(run uint64) bool {
+	return run>>runShift > l.Runs-uint64(len(l.Recent)) && !slices.Contains(l.Recent, run)
+}
+
+// Cloned reports whether the node is a writer that must not serve, because its card is an earlier clone.
+func (l Local) Cloned() bool { return l.Writes() && l.Outdated == l.Record.Epoch }
 
 // Apply returns the state after receiving r, and whether it differs from l. If the new state no longer accepts the
 // connected writer, the node must stop acknowledging before it stores the state.
@@ -42,10 +77,14 @@ func (l Local) Apply(r Record) (Local, bool) {
 	if r.Version <= old.Version || r.Version>>clusterShift < l.Promised {
 		return l, false
 	}
+	diverged := l.Alone || l.Cloned() && !l.waits()
 	l.Record, l.Asked = r, false
 	if r.Epoch != old.Epoch {
 		l.Tickets, l.Holds = nil, 0
-		l.Stale = r.Writer != l.Node && (l.Stale || l.Alone || old.Version != 0 && r.Forked > old.Version)
+		l.Stale = r.Writer != l.Node && (l.Stale || diverged || old.Version != 0 && r.Forked > old.Version)
+	}
+	if l.Writes() && r.Phase != Creating && l.Missed(r.Run) {
+		l.Outdated = r.Epoch
 	}
 	l.Alone = l.Alone && l.waits()
 	return l, true
@@ -132,12 +171,15 @@ func (l Local) answered(answer func(node string) Answer, enough func(Answer) boo
 			return false
 		}
 	}
-	return l.Writes()
+	return l.Writes() && !l.Cloned()
 }
 
 // Status returns the part of the status that follows from l. The writer supplies silent, which decides [Link.Silent].
 func (l Local) Status(silent func(node string) bool) Status {
 	s := Status{ID: l.Record.ID, Epoch: l.Record.Epoch, Version: l.Record.Version, Holds: l.Holds, Keeps: l.Stale, Alone: l.Alone}
+	if l.Writes() {
+		s.Run, s.Failed = l.Run(), l.Cloned()
+	}
 	if l.Asked {
 		s.Promised, s.Record = l.Promised, &l.Record
 	}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"slices"
 
 	"piccolo.io/piccolo/topology"
@@ -33,6 +34,8 @@ type Record struct {
 	Forked uint64 `json:"forked,omitempty"`
 	// Restore names the file that replaces the writer's image when this epoch begins, if there is one.
 	Restore string `json:"restore,omitempty"`
+	// Run is the latest run that the writer has reported in this epoch. A writer that never had it is an earlier clone.
+	Run uint64 `json:"run,omitempty"`
 	// Asking is the cluster's epoch while restored masters wait for the nodes' own records. The other fields may then
 	// be outdated, and nodes do not apply them.
 	Asking uint64 `json:"asking,omitempty"`
@@ -48,8 +51,9 @@ type Record struct {
 	// Target is the node to which the writer is being moved. Stopping means that the disk's users must stop for it.
 	Target   string `json:"target,omitempty"`
 	Stopping bool   `json:"stopping,omitempty"`
-	// Former lists the nodes that must delete their copy.
-	Former []string `json:"former,omitempty"`
+	// Former lists the nodes that must delete their copy. Those in Expires keep its history until then, in Unix seconds.
+	Former  []string         `json:"former,omitempty"`
+	Expires map[string]int64 `json:"expires,omitempty"`
 }
 
 // Phase is what the writer must do with the disk.
@@ -71,6 +75,8 @@ type Copy struct {
 	Current bool `json:"current,omitempty"`
 	// Released lets the writer stop waiting for this copy under tickets up to this one.
 	Released uint64 `json:"released,omitempty"`
+	// Run is the latest run that the copy has reported with a ticket. If it reports an earlier one, it is a clone.
+	Run uint64 `json:"run,omitempty"`
 }
 
 // Copy returns the entry of node in Copies.
@@ -90,6 +96,33 @@ func (r Record) Nodes() []string {
 	return nodes
 }
 
+// Retired reports whether node is a former copy that still keeps its history.
+func (r Record) Retired(node string) bool {
+	_, ok := r.Expires[node]
+	return ok
+}
+
+// Deleting reports whether node must delete everything that it has of the disk.
+func (r Record) Deleting(node string) bool {
+	return slices.Contains(r.Former, node) && !r.Retired(node)
+}
+
+// HistoryNodes returns the nodes that may have a part of the history.
+func (r Record) HistoryNodes() []string {
+	return append(r.Nodes(), slices.Sorted(maps.Keys(r.Expires))...)
+}
+
+// Damage is what became of the wrong bytes that a node's card has returned.
+type Damage string
+
+const (
+	// Repairing means that the node waits for the right bytes from another node.
+	Repairing Damage = "repairing"
+	Repaired  Damage = "repaired"
+	// Lost means that no node had the right bytes.
+	Lost Damage = "lost"
+)
+
 // Status is what a node reports about a disk. Reports are stored, so it changes only with the disk's state, never with
 // ordinary writes. [Local.Status] fills in the fields that follow from the stored state.
 type Status struct {
@@ -101,9 +134,17 @@ type Status struct {
 	// is the record that it has stored.
 	Promised uint64  `json:"promised,omitempty"`
 	Record   *Record `json:"record,omitempty"`
-	// Holds is the ticket under which this copy has every write that it acknowledged, or 0. A crash resets it, because
-	// a copy acknowledges from memory. A successor reports it only when those writes are synced.
+	// Holds is the ticket under which this copy has every write that it acknowledged, or 0. With MaxLoss, a copy
+	// acknowledges from memory, so a crash resets it. A successor reports it only when those writes are synced.
 	Holds uint64 `json:"holds,omitempty"`
+	// Run is the writer's latest run, or the run of a copy's last write.
+	Run uint64 `json:"run,omitempty"`
+	// Unconfirmed means that the copy has not met the writer since it started, so only its own card vouches for Holds.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
+	// Damage is set for some days after this node's card has returned wrong bytes.
+	Damage Damage `json:"damage,omitempty"`
+	// Differed names a snapshot of this copy from when it differed from the writer, and neither was known to be wrong.
+	Differed string `json:"differed,omitempty"`
 	// Usable means that the image is a state that the disk once had, so a takeover could use it.
 	Usable bool `json:"usable,omitempty"`
 	// Keeps means that the node has, or is about to make, a snapshot. Such a copy is never removed automatically.
@@ -118,7 +159,8 @@ type Status struct {
 	// Failed means that the writer cannot serve the disk, because its image is missing or returns errors. The masters
 	// then fail over as if the node were lost.
 	Failed bool `json:"failed,omitempty"`
-	// Damaged lists the copies whose image differed from the writer's in the last weekly comparison.
+	// Damaged lists the copies whose image differed from the writer's in the last weekly comparison. Only
+	// writers of format 2 set it.
 	Damaged []string `json:"damaged,omitempty"`
 	// While the disk is mounted, Dirs lists the requested directories that exist, and Capacity is the Size that its file
 	// system has been grown to. NearlyFull is set from 80% of the blocks or inodes, and cleared below 75%.

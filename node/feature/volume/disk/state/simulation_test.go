@@ -78,7 +78,7 @@ func (w *world) disturb() {
 	case n < 30: // a new leader
 		m.changed = w.now
 	case n < 32:
-		w.now += []time.Duration{longestLoss, ReplaceAfter}[w.IntN(2)]
+		w.now += []time.Duration{longestLoss, ReplaceAfter, KeepHistory}[w.IntN(3)]
 	case n < 34:
 		restored := w.backups[max(0, len(w.backups)-1-w.IntN(10))]
 		if restored.cluster, restored.changed = m.cluster+1, w.now; w.bug == "restored masters trust their records" {
@@ -104,6 +104,33 @@ func (w *world) repair(i int) {
 		b.booted = w.now
 	}
 	b.off, b.cut, w.lostAt[i] = false, false, 0
+	w.startRun(b)
+}
+
+// blackout cuts the power of all nodes, calls meanwhile, and starts them again except for dead.
+func (w *world) blackout(dead *board, meanwhile func()) {
+	for i, b := range w.boards {
+		w.powerCut(b)
+		w.lostAt[i] = w.now
+	}
+	meanwhile()
+	for i, b := range w.boards {
+		if b != dead {
+			w.repair(i)
+		}
+	}
+}
+
+// bootClone replaces a card with a clone from an earlier boot, while another node is late.
+func (w *world) bootClone(b, late *board) {
+	var clone board
+	w.blackout(nil, func() { clone = *b })
+	w.settle()
+	w.blackout(late, func() { *b = clone })
+	w.settle()
+	if w.repair(int(late.id[0] - 'a')); !w.settle() {
+		w.failf("no progress after %s was cloned: %+v", b.id, w.masters[0].record)
+	}
 }
 
 func (w *world) takeOver(i int) {
@@ -181,9 +208,18 @@ func simulate(seed uint64, b bug) *world {
 			w.failf("discarded write: no image or stale snapshot has the write acknowledged at %s", a.acked)
 		}
 	}
-	// The loss of any one node of a protected disk must need no user.
-	nodes := w.masters[0].record.Nodes()
-	victim := w.board(nodes[w.IntN(len(nodes))])
+	anyNode := func() *board {
+		nodes := w.masters[0].record.Nodes()
+		return w.board(nodes[w.IntN(len(nodes))])
+	}
+	if !w.lossy && w.IntN(4) == 0 {
+		w.bootClone(anyNode(), anyNode())
+	}
+	// The loss of any one node of a protected disk must need no user. Without max_loss, all may lose power with it.
+	victim := anyNode()
+	if !w.lossy && w.IntN(2) == 0 {
+		w.blackout(victim, func() {})
+	}
 	w.powerCut(victim)
 	w.lostAt[victim.id[0]-'a'] = w.now
 	w.now += ReplaceAfter
@@ -218,6 +254,8 @@ func TestSimulationFindsBrokenRules(t *testing.T) {
 		"a copy keeps its ticket after a crash": "lost write",
 		"the writer forgets its tickets":        "lost write",
 		"restored masters trust their records":  "lost write",
+		"a copy acknowledges before it syncs":   "lost write",
+		"a run survives a reboot":               "lost write",
 		"a move does not drain":                 "lost write",
 		"a rebooted writer mounts at once":      "after a reboot",
 		"no stale snapshot is kept":             "discarded write",

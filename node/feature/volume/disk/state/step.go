@@ -7,13 +7,20 @@ import (
 	"time"
 )
 
-// ReplaceAfter is how long a copy's node may be lost before another node gets a copy.
-const ReplaceAfter = 10 * time.Minute
+const (
+	// ReplaceAfter is how long a copy's node may be lost before another node gets a copy.
+	ReplaceAfter = 10 * time.Minute
+	// BootTime is how long the nodes of a disk wait for each other after a power cut, so that each can check the other.
+	BootTime = 30 * time.Second
+	// KeepHistory is how long a former copy keeps its history.
+	KeepHistory = 7 * 24 * time.Hour
+)
 
 // Facts is what the leader knows when it decides about a disk.
 type Facts struct {
 	// Cluster is the number of the cluster's epoch.
 	Cluster uint64
+	Now     time.Time
 	// Nodes holds the cluster's nodes by ID. A node that is missing has been removed.
 	Nodes map[string]Node
 	// Unchanged is how long this leader has seen the record's current Version.
@@ -55,7 +62,7 @@ func (r Record) Verified(cluster uint64) bool {
 // Edit returns r as changed by change, with the next Version if anything differs. r must be verified.
 func (r Record) Edit(change func(*Record)) Record {
 	next := r
-	next.Copies, next.Former = slices.Clone(r.Copies), slices.Clone(r.Former)
+	next.Copies, next.Former, next.Expires = slices.Clone(r.Copies), slices.Clone(r.Former), maps.Clone(r.Expires)
 	change(&next)
 	if next.Phase != Releasing {
 		next.Grace, next.Lossy = max(next.Grace, next.MaxLoss), next.Lossy || next.MaxLoss > 0
@@ -77,7 +84,7 @@ func (r *Record) Promote(node string, forked bool) {
 			r.addCopy(id)
 		}
 	}
-	if r.Restore = ""; forked {
+	if r.Restore, r.Run = "", 0; forked {
 		r.Forked = r.Epoch
 	}
 }
@@ -93,6 +100,7 @@ func (r *Record) CancelMove(added bool) {
 
 func (r *Record) addCopy(node string) {
 	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return id == node })
+	delete(r.Expires, node)
 	r.Copies = append(r.Copies, Copy{Node: node, Released: r.Version})
 }
 
@@ -185,7 +193,11 @@ func (s *step) elapsed(have, need time.Duration) bool {
 func (s *step) run() {
 	r, writer := s.r, s.Nodes[s.r.Writer]
 	for i, c := range r.Copies {
-		r.Copies[i].Current = s.Nodes[c.Node].Status.Holds > c.Released
+		status := s.Nodes[c.Node].Status
+		if c.Current = status.Holds > c.Released && (status.Run == 0 || status.Run >= c.Run); c.Current {
+			c.Run = status.Run
+		}
+		r.Copies[i] = c
 	}
 	_, member := s.Nodes[r.Writer]
 	failed := writer.Status.Failed && (writer.Status.Epoch == r.Epoch || writer.Status.Epoch == 0)
@@ -198,9 +210,12 @@ func (s *step) run() {
 	case !dead && !writer.Lost:
 		applied := writer.Status.Version == r.Version
 		if applied {
-			r.Grace = r.MaxLoss
+			r.Grace, r.Run = r.MaxLoss, writer.Status.Run
 		}
-		s.release(writer.Status.Links)
+		// A writer with another run may be a clone. It finds that out when it applies the record.
+		if r.Run == writer.Status.Run {
+			s.release(writer.Status.Links)
+		}
 		s.replace()
 		s.advance(writer.Status, applied)
 		if applied && writer.Status.Mounted {
@@ -218,25 +233,34 @@ func (s *step) ready(node string) bool {
 // failOver names a successor, preferably the target of a move.
 func (s *step) failOver() {
 	nodes := append([]string{s.r.Target}, s.r.Nodes()...)
-	if i := slices.IndexFunc(nodes, s.ready); i >= 0 {
+	i := slices.IndexFunc(nodes, func(id string) bool {
+		return s.ready(id) && (!s.doubted(id) || s.elapsed(s.Nodes[s.r.Writer].LostFor, BootTime))
+	})
+	if i >= 0 {
 		s.r.Successor = nodes[i]
 	}
+}
+
+// doubted reports whether a copy could be a clone that only the lost writer would recognize.
+func (s *step) doubted(node string) bool {
+	return s.Nodes[node].Status.Unconfirmed && s.Nodes[s.r.Writer].Lost
 }
 
 // succeed promotes the successor, or gives up on it.
 func (s *step) succeed(writerLost bool) {
 	r := s.r
 	moving := r.Phase == Releasing && r.Grace == 0 && r.Successor == r.Target
+	forked := r.Lossy || s.doubted(r.Successor)
 	switch {
 	case !s.ready(r.Successor) || !writerLost && !moving:
 		r.Successor, r.Fenced = "", false
 	case !r.Fenced && s.Nodes[r.Successor].Status.Version != r.Version:
 	case r.Grace == 0:
-		r.Promote(r.Successor, r.Lossy)
+		r.Promote(r.Successor, forked)
 	case !r.Fenced:
 		r.Fenced = true
 	case s.elapsed(s.Unchanged, time.Duration(r.Grace+r.Grace/100)): // the writer's clock may be slow
-		r.Promote(r.Successor, r.Lossy)
+		r.Promote(r.Successor, forked)
 	}
 }
 
@@ -254,12 +278,16 @@ func (s *step) release(links []Link) {
 func (s *step) replace() {
 	r := s.r
 	r.Copies = slices.DeleteFunc(r.Copies, func(c Copy) bool { _, member := s.Nodes[c.Node]; return !member })
-	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return s.Nodes[id].Status.ID == "" })
+	maps.DeleteFunc(r.Expires, func(id string, at int64) bool {
+		_, member := s.Nodes[id]
+		return !member || s.elapsed(0, time.Unix(at, 0).Sub(s.Now))
+	})
+	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return s.Nodes[id].Status.ID == "" && !r.Retired(id) })
 	if _, ok := r.Copy(r.Target); !ok && s.up(r.Target) && r.Target != r.Writer {
 		r.addCopy(r.Target)
 	}
 	for _, id := range s.Spare {
-		if s.missing() > 0 && !slices.Contains(r.Nodes(), id) && !slices.Contains(r.Former, id) {
+		if s.missing() > 0 && !slices.Contains(r.Nodes(), id) && !r.Deleting(id) {
 			r.addCopy(id)
 		}
 	}
@@ -285,7 +313,7 @@ func (s *step) missing() int {
 	return n
 }
 
-// trim deletes the first copy that can be spared, once enough others are current.
+// trim retires the first copy that can be spared, once enough others are current.
 func (s *step) trim() {
 	r := s.r
 	i := slices.IndexFunc(r.Copies, func(c Copy) bool {
@@ -302,6 +330,10 @@ func (s *step) trim() {
 		}
 	}
 	if ready >= s.Copies {
+		if r.Expires == nil {
+			r.Expires = map[string]int64{}
+		}
+		r.Expires[r.Copies[i].Node] = s.Now.Add(KeepHistory).Unix()
 		r.Copies, r.Former = others, append(r.Former, r.Copies[i].Node)
 	}
 }

@@ -30,6 +30,32 @@ func TestCanceledMoveKeepsTheOldCopy(t *testing.T) {
 	wantNodes(t, r, f, "a", "b")
 }
 
+func TestFormerCopyKeepsItsHistoryForAWeek(t *testing.T) {
+	r, f := serving("b", "c")
+	r, _ = Step(r, f)
+	r, again := Step(r, f)
+	if !r.Retired("b") || r.Deleting("b") || again != KeepHistory {
+		t.Fatalf("got %+v, and another step after %s", r, again)
+	}
+	f.Now = f.Now.Add(again)
+	if r, _ = Step(r, f); !r.Deleting("b") {
+		t.Errorf("after a week: got %+v", r)
+	}
+}
+
+func TestRebootedCopyWaitsForTheWriterAndKeepsItsData(t *testing.T) {
+	r, f := serving("b")
+	f.Nodes["a"], f.Nodes["b"] = Node{Lost: true}, Node{Status: Status{Version: r.Version + 1, Holds: 6, Unconfirmed: true}}
+	if next, again := Step(r, f); next.Successor != "" || again != BootTime {
+		t.Fatalf("got %+v, and another step after %s", next, again)
+	}
+	f.Nodes["a"] = Node{Lost: true, LostFor: BootTime}
+	r, _ = Step(r, f)
+	if r, _ = Step(r, f); r.Writer != "b" || r.Forked != r.Epoch {
+		t.Errorf("got %+v", r)
+	}
+}
+
 func TestCopyThatCannotOpenDoesNotKeepOthers(t *testing.T) {
 	r, f := serving("b", "c", "e")
 	f.Nodes["b"] = Node{Status: Status{ID: "d", Problem: "belongs to another node"}}

@@ -30,9 +30,9 @@ func (image *write) has(w *write) bool {
 
 // mark carries the writer's whole image, because catching up counts only as a whole.
 type mark struct {
-	image  *write
-	ticket uint64
-	sent   time.Duration
+	image       *write
+	ticket, run uint64
+	sent        time.Duration
 }
 
 type session struct {
@@ -46,10 +46,13 @@ type board struct {
 	// These fields survive a power cut.
 	local Local
 	disk  *write
+	run   uint64 // of a copy's last mark
 	kept  []*write
 	floor int // plans before this one are no longer delivered, because the disk was deleted
 	// These fields do not.
 	off, cut, mounted bool
+	confirmed         bool
+	running           uint64 // the epoch of the writer's run
 	booted            time.Duration
 	image, pending    *write
 	holds             uint64
@@ -128,6 +131,7 @@ func (w *world) store(m *master, r Record) {
 
 func (w *world) facts(m *master) Facts {
 	f := Facts{Cluster: m.cluster, Nodes: map[string]Node{}, Unchanged: w.now - m.changed, MoveAfter: time.Second, Copies: w.copies, Filled: true}
+	f.Now = time.Unix(0, 0).Add(w.now)
 	for i, b := range w.boards {
 		f.Nodes[b.id] = Node{Lost: w.lostAt[i] != 0, LostFor: w.now - w.lostAt[i], Status: m.reports[i]}
 		if w.lostAt[i] == 0 {
@@ -151,7 +155,7 @@ func (w *world) deliver(b *board, i int) {
 	switch {
 	case b.off || b.cut || i < b.floor:
 		return
-	case r.Asking == 0 && slices.Contains(r.Former, b.id):
+	case r.Asking == 0 && r.Deleting(b.id):
 		if _, newer := b.local.Apply(r); newer {
 			w.crash(b)
 			b.local, b.disk, b.image, b.mounted, b.pending, b.floor = Local{Node: b.id}, nil, nil, false, nil, i
@@ -166,18 +170,28 @@ func (w *world) deliver(b *board, i int) {
 	}
 	if next.Record.Epoch != b.local.Record.Epoch {
 		w.crash(b)
-		b.mounted, b.pending, b.disk = false, nil, b.image
+		b.mounted, b.pending, b.disk, b.run = false, nil, b.image, 0
+	}
+	if next.Record.Retired(b.id) {
+		b.image, b.disk, b.holds, next.Holds = nil, nil, 0, 0
 	}
 	if next.Fenced() {
 		b.disk, next.Holds = b.image, b.holds
 	}
 	b.local = next
+	w.startRun(b)
 	if s := b.session; s != nil && !w.accepts(b, s.writer.id, s.epoch) {
 		b.session = nil
 	}
 	if next.Writes() && next.Record.Phase == Creating && b.image == nil && !w.ruined {
 		b.image = &write{}
 		b.disk = b.image
+	}
+}
+
+func (w *world) startRun(b *board) {
+	if epoch := b.local.Record.Epoch; b.local.Writes() && b.running != epoch {
+		b.local, b.running = b.local.Start(w.Uint64()), epoch
 	}
 }
 
@@ -207,7 +221,10 @@ func (w *world) crash(b *board) {
 
 func (w *world) powerCut(b *board) {
 	w.crash(b)
-	b.off, b.mounted, b.pending, b.image = true, false, nil, b.disk
+	b.off, b.mounted, b.pending, b.image, b.confirmed = true, false, nil, b.disk, false
+	if w.bug != "a run survives a reboot" {
+		b.running = 0
+	}
 }
 
 func (b *board) answer(now time.Duration, flush *write) func(string) Answer {
@@ -227,7 +244,9 @@ func (w *world) report(b *board, impatient bool) {
 		return impatient || c.off || c.cut || b.cut || c.session == nil
 	})
 	s.Holds, s.Usable, s.Mounted, s.Keeps = b.holds, b.disk != nil, b.mounted, s.Keeps || len(b.kept) > 0
-	s.Failed = b.local.Writes() && b.image == nil
+	if s.Failed = s.Failed || b.local.Writes() && b.image == nil; !b.local.Writes() {
+		s.Run, s.Unconfirmed = b.run, !b.confirmed
+	}
 	s.Drained = b.local.Record.Phase == Releasing && !b.mounted && b.image != nil &&
 		(b.local.Drained(b.answer(w.now, b.image)) || w.bug == "a move does not drain")
 	b.reports = append(b.reports, s)
@@ -238,6 +257,12 @@ func (w *world) send(b, c *board, await bool) {
 	if _, ok := b.local.Record.Copy(c.id); !ok || !b.local.Writes() || b.image == nil || b.off || b.cut || c.off || c.cut {
 		return
 	}
+	if c.local.Record.Epoch == b.local.Record.Epoch && b.local.Missed(c.run) {
+		b.local.Outdated = b.local.Record.Epoch
+	}
+	if b.local.Cloned() {
+		return
+	}
 	if c.session == nil || c.session.writer != b {
 		if c.local.Stale && w.bug != "no stale snapshot is kept" {
 			c.kept = append(c.kept, c.image)
@@ -246,9 +271,9 @@ func (w *world) send(b, c *board, await bool) {
 		if !w.accepts(c, b.id, b.local.Record.Epoch) {
 			return
 		}
-		c.local.Holds, c.session = 0, &session{writer: b, copy: c, epoch: b.local.Record.Epoch}
+		c.session = &session{writer: b, copy: c, epoch: b.local.Record.Epoch}
 	}
-	m := mark{image: b.image, sent: w.now}
+	m := mark{image: b.image, sent: w.now, run: b.local.Run()}
 	if await {
 		next, _ := b.local.Await(c.id)
 		if m.ticket = next.Ticket(c.id); w.bug != "the writer forgets its tickets" || w.IntN(2) == 0 {
@@ -272,6 +297,11 @@ func (w *world) receive(c *board) {
 		c.image, s.marks, s.acks = m.image, s.marks[1:], append(s.acks, m)
 		if m.ticket > c.holds {
 			c.holds, c.disk = m.ticket, m.image
+		}
+		if c.run, c.confirmed, c.local.Holds = m.run, true, 0; c.local.Record.MaxLoss == 0 {
+			if c.local.Holds = c.holds; w.bug != "a copy acknowledges before it syncs" {
+				c.disk = m.image
+			}
 		}
 	}
 }

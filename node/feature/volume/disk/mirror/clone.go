@@ -1,0 +1,101 @@
+package mirror
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"syscall"
+)
+
+// maxAhead is the number of writes after which the writer stores its progress at the latest.
+const maxAhead = 256
+
+var errOutdated = errors.New("this node lacks writes that it has made before, so its SD card may be an earlier clone")
+
+// progress is roughly how far a run got. After a power cut, it shows whether the writer's card or a copy's is a clone
+// that was made during that run.
+type progress struct {
+	Epoch uint64 `json:"epoch"`
+	Run   uint64 `json:"run"`
+	// No copy can be far beyond Written, and every copy with a ticket has Flushed.
+	Written uint64 `json:"written"`
+	Flushed uint64 `json:"flushed"`
+}
+
+// loadProgress returns the stored progress, or zero if there is none for this epoch.
+func (w *writer) loadProgress() (p progress) {
+	buf := make([]byte, blockSize)
+	_, err := w.image.sums.ReadAt(buf, 0)
+	if data, ok := unseal(buf); err != nil || !ok || json.Unmarshal(data, &p) != nil || p.Epoch != w.epoch {
+		return progress{}
+	}
+	return p
+}
+
+func (w *writer) saveProgress() error {
+	w.saving.Lock()
+	defer w.saving.Unlock()
+	w.d.mu.Lock()
+	p := progress{w.epoch, w.run, w.seq, w.flushed}
+	w.d.mu.Unlock()
+	data, _ := json.Marshal(p) // only numbers
+	w.image.syncing.Lock()
+	_, err := w.image.sums.WriteAt(seal(data), 0)
+	err = cmp.Or(err, w.image.sums.Sync())
+	w.image.syncing.Unlock()
+	if err != nil && !errors.Is(err, syscall.ENOSPC) { // without room, none was stored before either
+		return w.fail(err)
+	}
+	w.saveAt.Store(p.Written + maxAhead)
+	return nil
+}
+
+// trackFlushes stores the progress within a second of each flush.
+func (w *writer) trackFlushes() {
+	for {
+		select {
+		case <-w.flushes:
+		case <-w.ctx.Done():
+		}
+		if !sleep(w.ctx, w.d.second) {
+			return
+		}
+		select {
+		case <-w.flushes:
+		default:
+		}
+		_ = w.saveProgress() // a failure ends the role
+	}
+}
+
+// outdated reports whether a copy has writes of this epoch that the image has never had.
+func (w *writer) outdated(at position, seq uint64) bool {
+	switch {
+	case at.Run == w.run:
+		return at.Seq > seq
+	case at.Epoch != w.epoch:
+		return false
+	case at.Run == w.before.Run:
+		return at.Seq > w.before.Written+2*maxAhead // restarts use write numbers too
+	}
+	return w.d.snapshot().Missed(at.Run)
+}
+
+// withdraw makes all requests fail for the rest of the epoch, so that no copy follows an outdated image.
+func (w *writer) withdraw() error {
+	err := w.d.update(func(s *stored) { s.Outdated = w.epoch })
+	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, errOutdated), cmp.Or(w.broken, errOutdated) })
+	w.cancel()
+	return errors.Join(errOutdated, err)
+}
+
+// authoritative reports whether the writer should take the copy's data wherever the two differ. After a power cut, the
+// writer has no sums for its latest regions, but a copy has. The copy must have every flushed write, and the disk must
+// not have been mounted since.
+func (l *link) authoritative(at position) bool {
+	l.d.mu.Lock()
+	defer l.d.mu.Unlock()
+	s, before := l.d.stored, l.w.before
+	complete := at.Epoch == before.Epoch && (at.Run > before.Run || at.Run == before.Run && at.Seq >= before.Flushed)
+	return l.w.crashed && l.acked == 0 && !s.Alone && !s.Record.Lossy && complete && at.Holds != 0 && at.Holds == s.Ticket(l.node)
+}

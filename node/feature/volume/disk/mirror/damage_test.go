@@ -1,0 +1,306 @@
+package mirror
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+)
+
+// filled returns a protected disk that is full of the returned data.
+func filled(t *testing.T) (c *cluster, a, b *node, data []byte) {
+	c, a, b = pair(t, mib)
+	c.consistent() // the data goes into the log, not into the base
+	data = c.fill(c.writer(), 0, mib)
+	c.consistent()
+	return c, a, b, data
+}
+
+func (c *cluster) pinned(n *node, prefix string) []byte {
+	for _, pin := range c.disk(n.id).Log().History().Pins {
+		if strings.HasPrefix(pin.Name, prefix) {
+			return c.restore(c.disk(n.id), pin.Point)
+		}
+	}
+	return nil
+}
+
+func TestScrubRepairsEitherSide(t *testing.T) {
+	for _, id := range []string{"a", "b"} {
+		t.Run(id, func(t *testing.T) {
+			c, _, _, data := filled(t)
+			n := c.nodes[id]
+			c.minute = quick
+			c.cycle((*node).shutDown, func() { n.damage(imageName, 5*blockSize) })
+			c.awaitDamage(n, state.Repaired)
+			if c.consistent(); !bytes.Equal(n.image(), data) {
+				t.Error("the damage has spread")
+			}
+			c.must(c.disk(id).update(func(s *stored) { s.DamagedAt -= int64(7 * 24 * time.Hour / time.Second) }))
+			n.scrub()
+			c.awaitDamage(n, "")
+		})
+	}
+}
+
+func TestReadRepairsFromTheCopy(t *testing.T) {
+	c, a, _, data := filled(t)
+	c.freeze()
+	a.damage(imageName, 0)
+	a.damage(imageName, mib/2)
+	c.expect(c.writer(), 0, data)
+	c.awaitDamage(a, state.Repaired)
+}
+
+func TestBadBlockDoesNotSpreadAfterAPowerCut(t *testing.T) {
+	c, a, _, data := filled(t)
+	c.cycle((*node).unplug, func() { a.damage(imageName, blockSize) })
+	c.expect(c.writer(), 0, data)
+	c.consistent()
+}
+
+func TestLateCopyKeepsWhatAnUncheckedWriterReplaces(t *testing.T) {
+	c, a, b, data := filled(t)
+	c.cycle((*node).unplug, func() { a.damage(imageName, blockSize); b.isolated.Store(true) })
+	c.writer()
+	b.isolated.Store(false)
+	if c.equal(); !bytes.Equal(c.pinned(b, unverifiedName), data) {
+		t.Error("the copy's state was not kept")
+	}
+}
+
+func TestKnownBadCopyDoesNotTakeOver(t *testing.T) {
+	c, a, b, data := filled(t)
+	c.freeze()
+	a.isolated.Store(true)
+	b.damage(imageName, 0)
+	b.scrub()
+	b.reboot()
+	c.setMaster(true)
+	if c.step(); c.current().Successor != "" || c.current().Writer != "a" || c.disk("b").Status().Damage != state.Repairing {
+		t.Fatalf("got %+v", c.current())
+	}
+	a.isolated.Store(false)
+	c.equal()
+	c.expect(c.writer(), 0, data)
+}
+
+func TestPromotedCopyRepairsFromItsHistory(t *testing.T) {
+	c, a, b, data := filled(t)
+	c.cycle((*node).shutDown, func() { b.damage(imageName, 0); a.isolated.Store(true) })
+	c.expect(c.writer(), 0, data)
+	c.awaitDamage(b, state.Repaired)
+}
+
+func TestWrongBytesAreNotServedWhileTheCopyIsAway(t *testing.T) {
+	c, a, b, data := filled(t)
+	c.must(b.stop())
+	a.damage(imageName, 0)
+	if _, err := c.writer().ReadAt(aligned(blockSize), 0); !errors.Is(err, chain.ErrBadBlock) {
+		t.Fatalf("got %v", err)
+	}
+	a.scrub()
+	c.awaitDamage(a, state.Repairing)
+	b.start()
+	c.awaitDamage(a, state.Repaired)
+	c.await("the data", func() bool { return bytes.Equal(a.image(), data) })
+}
+
+func TestBlockThatNoNodeHasIsReportedLost(t *testing.T) {
+	c, a, b, data := filled(t)
+	a.damage(imageName, 0)
+	b.damage(imageName, 0)
+	b.scrub()
+	c.awaitDamage(a, state.Lost)
+	if c.equal(); !bytes.Equal(c.pinned(b, unverifiedName), data) {
+		t.Error("the copy's history was not kept")
+	}
+}
+
+func TestDifferenceWithoutSumsKeepsBoth(t *testing.T) {
+	c, a, b, data := filled(t)
+	c.minute, b.damaged = time.Millisecond, true
+	c.cycle((*node).shutDown, func() {
+		// Format 2 drops this field, and writes without updating the sums.
+		f, s, err := openState(Options{Dir: a.dir})
+		c.must(err)
+		s.Summed = false
+		c.must(errors.Join(f.save(s), f.raw.Close()))
+		a.damage(imageName, 0)
+		a.damaged = false
+	})
+	c.await("the comparison", func() bool { return c.disk("b").Status().Differed != "" })
+	if c.equal(); !bytes.Equal(c.pinned(b, differedPrefix), data) || bytes.Equal(a.image(), data) {
+		t.Error("one side was not kept")
+	}
+}
+
+func TestWritesAreNotTakenForDamage(t *testing.T) {
+	c, a, _ := pair(t, 3*regionSize)
+	c.minute = time.Microsecond // checks, compares and saves sums all the time
+	c.cycle((*node).shutDown, func() {})
+	random := seeded()
+	for range 3 {
+		for range 100 {
+			_, err := c.writer().WriteAt(noise(chunkSize), random.Int64N(2*regionSize/blockSize)*blockSize)
+			c.must(err)
+		}
+		c.cycle((*node).unplug, func() {})
+		a.scrub()
+		c.equal()
+	}
+}
+
+func TestSumsOfManyRegionsAreBounded(t *testing.T) {
+	d := &Disk{Options: Options{Dir: t.TempDir()}, stored: stored{Summed: true}}
+	im, err := d.openImage(os.O_CREATE, true)
+	c, block := &cluster{t: t}, noise(blockSize)
+	c.must(err)
+	defer im.Close()
+	for region := range int64(maxChanged + 10) {
+		_, err := im.WriteAt(block, region*regionSize)
+		c.must(err)
+	}
+	(&node{c: c, dir: d.Dir}).damage(imageName, 0)
+	if _, err := im.ReadAt(block, 0); !errors.Is(err, chain.ErrBadBlock) || len(im.changed) > maxChanged {
+		t.Errorf("got %v with %d pages in memory", err, len(im.changed))
+	}
+}
+
+func TestDamagedLog(t *testing.T) {
+	finders := map[string]func(*cluster, *node, func()){
+		"scrub":     func(_ *cluster, b *node, damage func()) { damage(); b.scrub() },
+		"power cut": func(c *cluster, b *node, damage func()) { c.cycle((*node).unplug, damage); c.protected(); b.scrub() },
+		"backup": func(c *cluster, _ *node, damage func()) {
+			damage()
+			if _, err := c.replay(c.disk("b")); !errors.Is(err, chain.ErrDamaged) {
+				c.t.Errorf("got %v", err)
+			}
+		},
+		"snapshot": func(c *cluster, _ *node, damage func()) {
+			damage()
+			q := Query{Do: DoReach, Name: "new", Mark: c.writer().Mark()}
+			c.must(c.disk("b").Answer(c.t.Context(), q, func(Reply, ...io.Reader) error { return nil }))
+		},
+	}
+	for finder, find := range finders {
+		for _, file := range []string{"*.segment", "*.base", "index.json", "index.*"} {
+			if strings.HasPrefix(file, "index") && (finder == "backup" || finder == "snapshot") {
+				continue
+			}
+			t.Run(file+" and a "+finder, func(t *testing.T) {
+				c, _, b, data := filled(t)
+				c.must(c.disk("b").Log().Pin("old", c.disk("b").Log().End()))
+				find(c, b, func() {
+					paths, _ := filepath.Glob(filepath.Join(b.dir, "log", file))
+					for _, path := range paths {
+						b.damage("log/"+filepath.Base(path), 0)
+					}
+				})
+				c.awaitDamage(b, state.Repaired)
+				c.expect(c.writer(), 0, data)
+				if c.consistent(); file == "index.json" && !bytes.Equal(c.pinned(b, "old"), data) {
+					t.Error("the snapshot is gone")
+				}
+			})
+		}
+	}
+}
+
+func TestDamagedEndOfTheLogLosesNoWrite(t *testing.T) {
+	c, _, b, _ := filled(t)
+	data := c.fill(c.writer(), 0, 2*blockSize)
+	c.cycle((*node).unplug, func() {
+		paths, _ := filepath.Glob(filepath.Join(b.dir, "log", "*.segment"))
+		info, err := os.Stat(paths[len(paths)-1])
+		c.must(err)
+		b.damage("log/"+info.Name(), info.Size()-100)
+	})
+	c.expect(c.writer(), 0, data)
+	c.consistent()
+}
+
+func TestWriterNeedsNoLog(t *testing.T) {
+	c, a, b, data := filled(t)
+	c.cycle((*node).shutDown, func() {
+		a.damage("log/index.json", 0)
+		a.damage("log/index.copy", 0)
+		b.isolated.Store(true)
+	})
+	c.expect(c.writer(), 0, data)
+}
+
+func TestCloneNeverReplacesNewerData(t *testing.T) {
+	for _, test := range []struct {
+		name, id      string
+		running, late bool
+		writes        int
+	}{
+		{name: "writer", id: "a"},
+		{name: "writer, with a late copy", id: "a", late: true},
+		{name: "running writer", id: "a", running: true},
+		{name: "running writer, long ago", id: "a", running: true, writes: 3 * maxAhead},
+		{name: "copy", id: "b"},
+		{name: "copy, with a late writer", id: "b", late: true},
+		{name: "running copy", id: "b", running: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			c, other, b, _ := filled(t)
+			n, clone := c.nodes[test.id], ""
+			if n == other {
+				other = b
+			}
+			if c.freeze(); test.running {
+				n.kill() // the run continues
+				clone = n.clone()
+				n.start()
+			} else {
+				c.cycle((*node).shutDown, func() { clone = n.clone() })
+			}
+			for range test.writes {
+				_, err := c.writer().WriteAt(noise(blockSize), 0)
+				c.must(err)
+			}
+			newer := c.fill(c.writer(), 0, mib/2)
+			c.awaitProgress(c.writer())
+			c.cycle((*node).unplug, func() { n.dir = clone; other.isolated.Store(test.late) })
+			if test.late {
+				for range 5 {
+					c.step()
+				}
+				if r := c.current(); c.disk(n.id).Ready() || r.Writer != "a" || n.id == "a" && !c.disk("a").Status().Failed {
+					t.Fatalf("the clone was not recognized: %+v", r)
+				}
+				other.isolated.Store(false)
+			}
+			c.expect(c.writer(), 0, newer)
+			c.consistent()
+		})
+	}
+}
+
+func TestCopyRecognizesACloneWithoutTheMasters(t *testing.T) {
+	c, a, _, _ := filled(t)
+	c.freeze()
+	a.shutDown()
+	clone := a.clone()
+	a.start()
+	newer := c.fill(c.writer(), 0, blockSize)
+	a.shutDown()
+	a.dir = clone
+	a.isolated.Store(true)
+	for range 3 { // the clone's runs overtake the original's
+		a.reboot()
+	}
+	a.isolated.Store(false)
+	c.await("the clone's failure", func() bool { return c.disk("a").Status().Failed })
+	c.setMaster(true)
+	c.expect(c.writer(), 0, newer)
+}

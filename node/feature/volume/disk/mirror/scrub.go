@@ -1,0 +1,155 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/host/machine"
+)
+
+const (
+	// These times are in units of Options.minute.
+	weekMinutes = 7 * 24 * 60
+	// idleMinutes is how long a region must be idle before the writer stores its sums.
+	idleMinutes = 10
+
+	// Status reports damage for at least this long.
+	repairedTime, lostTime = 6 * 24 * time.Hour, 30 * 24 * time.Hour
+)
+
+// recordDamage stores that this node's card has returned wrong bytes, together with change.
+func (d *Disk) recordDamage(change func(*stored)) error {
+	return d.update(func(s *stored) {
+		// A block that fails again and again must not cost a write each time.
+		s.DamagedAt = max(time.Now().Truncate(time.Hour).Unix(), 1)
+		change(s)
+	})
+}
+
+func (s stored) damage() state.Damage {
+	switch {
+	case s.DamagedAt == 0:
+		return ""
+	case s.Lost:
+		return state.Lost
+	case s.Suspect:
+		return state.Repairing
+	}
+	return state.Repaired
+}
+
+// recoverLog draws the consequences from the state in which the log was found.
+func (d *Disk) recoverLog() error {
+	found, copying := d.log.Found(), d.stored.Led == 0 && d.stored.Usable
+	switch {
+	case found == chain.Intact:
+		return nil
+	case found == chain.Repaired:
+		return d.recordDamage(func(*stored) {})
+	case found == chain.Broken:
+		return d.abandonLog()
+	case copying:
+		return d.update(func(s *stored) { s.Torn = true })
+	}
+	return d.log.Break(chain.Stamp{})
+}
+
+// abandonLog continues without the frames that cannot be read. A copy then needs the writer to complete its image.
+func (d *Disk) abandonLog() error {
+	d.Logger.Error("this node's card has damaged the disk's log")
+	err := d.recordDamage(func(s *stored) { s.Suspect, s.Holds = s.Suspect || s.Led == 0 && s.Usable, 0 })
+	if err != nil {
+		return err
+	}
+	return d.log.Break(chain.Stamp{})
+}
+
+// throttle returns a function that pauses so that its caller works a quarter of the time.
+func throttle(ctx context.Context) func() error {
+	start := time.Now()
+	return func() error {
+		if worked := time.Since(start); worked > 10*time.Millisecond {
+			sleep(ctx, min(3*worked, time.Second))
+			start = time.Now()
+		}
+		return context.Cause(ctx)
+	}
+}
+
+// maintain checks the image and the log shortly after the node has taken its role, and then weekly. The schedule needs
+// neither the clock nor a write. check reads a chunk, and has it repaired if necessary.
+func (d *Disk) maintain(ctx context.Context, im *image, check func(buf []byte, offset int64) error) {
+	var due time.Duration
+	for wait := d.minute; ; wait = idleMinutes * d.minute {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		case <-d.scrubNow:
+			due = 0
+		}
+		if machine.Uptime() >= due {
+			due = machine.Uptime() + weekMinutes*d.minute
+			if err := d.scrub(ctx, im, check); err != nil && ctx.Err() == nil {
+				d.Logger.Warn("cannot check the disk", "error", err)
+			}
+		}
+		_ = im.saveSums(idleMinutes * d.minute) // the next sync reports it
+	}
+}
+
+func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) error) error {
+	pause, buf := throttle(ctx), aligned(chunkSize)
+	uncache(im.raw)
+	var failure error
+	for offset, size := int64(0), d.Size(); offset < size && pause() == nil; offset += chunkSize {
+		if err := check(buf, offset); err != nil {
+			failure = err
+		}
+	}
+	intact := failure == nil
+	for _, c := range d.log.History().Chains {
+		_, err := d.checkChain(c.ID, pause)
+		failure = errors.Join(failure, err)
+	}
+	damaged, err := d.log.CheckIndex()
+	if damaged || !d.stateIntact() {
+		err = errors.Join(err, d.recordDamage(func(*stored) {}))
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return errors.Join(failure, err, d.update(func(s *stored) {
+		s.Suspect = s.Suspect && (s.Led == 0 || !intact) // a copy is repaired by its catch-up
+		if age := time.Since(time.Unix(s.DamagedAt, 0)); !s.Suspect && age > repairedTime && (!s.Lost || age > lostTime) {
+			s.DamagedAt, s.Lost = 0, false
+		}
+	}))
+}
+
+// checkChain reports whether a chain was found damaged. If it was the growing one, a new one starts.
+func (d *Disk) checkChain(id string, pause func() error) (bool, error) {
+	damaged, err := d.log.Check(id, pause)
+	if !damaged {
+		return false, err
+	}
+	d.Logger.Error("this node's card has damaged a part of the disk's history", "chain", id)
+	err = errors.Join(err, d.recordDamage(func(*stored) {}))
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r := d.replica
+	if d.writer != nil && d.writer.links[d.Node] != nil {
+		r = d.writer.links[d.Node].local
+	}
+	if r != nil && r.ctx.Err() == nil {
+		r.group.Go(func() {
+			if r.apply(true) == nil { // a power cut must not bring the damaged frames back
+				r.extendHistory()
+			}
+		})
+	}
+	return true, err
+}
