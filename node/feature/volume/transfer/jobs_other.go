@@ -13,3 +13,6 @@ func (job) run(context.Context, io.Reader, io.Writer) (string, error) {
 }
 
 func stat(context.Context, string) (Usage, error) { return Usage{}, errors.ErrUnsupported }
+
+// Check is supported only on Linux.
+func Check(io.Reader) (files int, size int64, err error) { return 0, 0, errors.ErrUnsupported }
