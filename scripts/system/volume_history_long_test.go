@@ -173,7 +173,7 @@ func TestPostgresHistory(t *testing.T) {
 	})
 	_, err := s.Database.Host(t.Context())
 	a.must(err)
-	a.do(fails(5, "no current copy"), "volume snapshot shop/data second")
+	a.do(ok("stored on board"), "volume snapshot shop/data second")
 	s.restored(commits, time.Now(), "shop/data --snapshot first")
 	s.restored(commits, at, "shop/data --at "+at.Format(time.RFC3339)+key)
 	writer.Start()

@@ -34,6 +34,8 @@ type RestoreRequest struct {
 	At time.Time `json:"at,omitzero"`
 	// Snapshot selects a snapshot of a protected volume. With At but neither From nor Key, its history is used too.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Deleted selects the backups that a protected volume had before it was deleted and created again.
+	Deleted bool `json:"deleted,omitempty"`
 	// As restores into a new volume of that name, and leaves the original and its services alone.
 	As string `json:"as,omitempty"`
 	// Node receives data that is on no reachable node. The default is the best node that can run the services.
@@ -67,6 +69,8 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 			return api.Invalidf("specify either a volume or --all")
 		case r.Snapshot != "" && (!strings.Contains(r.Volume, "/") || !r.At.IsZero() || r.From+r.Key != ""):
 			return api.Invalidf("--snapshot requires a single volume, and cannot be combined with --at, --from or --key")
+		case r.Deleted && (!strings.Contains(r.Volume, "/") || r.Key == ""):
+			return api.Invalidf("--deleted requires --key and a single volume, as APP/VOLUME")
 		case r.As != "" && !strings.Contains(r.Volume, "/"):
 			return api.Invalidf("--as requires a single volume, as APP/VOLUME")
 		case r.As != "":
@@ -79,6 +83,9 @@ var Restore = op.Op[RestoreRequest, []Restored]{
 // operation describes the request for the audit log, without the key.
 func (r RestoreRequest) operation() string {
 	text := "restore volume"
+	if r.Deleted {
+		text = "restore deleted volume"
+	}
 	if r.From != "" {
 		text += " from " + topology.Shorten(r.From)
 	}
@@ -103,7 +110,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		if err := s.places.Allow(p, v.Data); err != nil {
 			return nil, err
 		}
-		if v.Protection.Copies != nil || r.Snapshot != "" {
+		if v.Protection.Copies != nil || r.Snapshot != "" || r.Deleted {
 			mirrored = append(mirrored, v)
 		} else {
 			plain = append(plain, v)
@@ -407,13 +414,14 @@ type restoreFlags struct {
 	Key      string `help:"{FILE} containing the cluster's recovery key"`
 	At       string `help:"restore the newest state from before {TIME}"`
 	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
+	Deleted  bool   `help:"restore a protected volume as it was before it was deleted and created again"`
 	As       string `help:"restore into a new volume {NAME}, and leave the original alone"`
 	Node     string `help:"{NODE} for data whose node is gone"`
 	Yes      bool   `help:"do not ask for confirmation"`
 }
 
 func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, err error) {
-	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, Snapshot: f.Snapshot, As: f.As, Node: f.Node}
+	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, Snapshot: f.Snapshot, Deleted: f.Deleted, As: f.As, Node: f.Node}
 	if r.At, err = backup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}

@@ -135,12 +135,13 @@ func (x *diskRestore) source(ctx context.Context) (src history.Source, err error
 	if target == "" {
 		return src, api.Invalidf("it has no backup target").WithHint("use --from to name one, or omit --key to use its history")
 	}
-	st, err := x.backups.Open(ctx, target)
-	if err != nil {
-		return src, err
+	w := history.Wanted{Volume: x.volume.Name, At: x.At}
+	if x.Deleted {
+		w.Disk = history.DeletedDisk
+	} else if x.At.IsZero() && !x.history.Missing(x.disk) {
+		w.Disk = history.ObviousDisk
 	}
-	context.AfterFunc(ctx, st.Close)
-	return x.history.InBackup(ctx, st, key, x.disk, x.volume.Name, x.At)
+	return x.history.InBackup(ctx, target, key, x.disk, w)
 }
 
 // destination returns the ID or name of the node that receives the data.

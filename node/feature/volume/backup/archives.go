@@ -9,7 +9,6 @@ import (
 	"path"
 	"regexp"
 	"strconv"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -51,17 +50,17 @@ func nameOf(dir string, number int, at time.Time, suffix string) string {
 	return fmt.Sprintf("%s/%08d-%s%s", dir, number, at.UTC().Format(timeLayout), suffix)
 }
 
-// archives returns the archives in dir, oldest first, and separately those without a manifest.
-func (s *Store) archives(ctx context.Context, dir string) (list, partial []Archive, err error) {
-	complete, others, err := s.list(ctx, dir)
-	return parse(dir, complete), parse(dir, others), err
+// archives returns the archives in dir, oldest first.
+func (s *Store) archives(ctx context.Context, dir string) ([]Archive, error) {
+	l, err := s.List(ctx, dir)
+	return parse(l.Complete), err
 }
 
-// parse ignores the objects that are not archives in dir.
-func parse(dir string, objects []target.Object) []Archive {
+// parse ignores the objects that are not archives.
+func parse(objects []target.Object) []Archive {
 	list := []Archive{}
 	for _, o := range objects {
-		if m := archiveName.FindStringSubmatch(strings.TrimPrefix(o.Name, dir+"/")); m != nil {
+		if m := archiveName.FindStringSubmatch(path.Base(o.Name)); m != nil {
 			number, _ := strconv.Atoi(m[1]) // eight digits
 			if at, err := time.Parse(timeLayout, m[2]); err == nil {
 				list = append(list, Archive{o.Name, number, at, o.Size})
@@ -71,11 +70,13 @@ func parse(dir string, objects []target.Object) []Archive {
 	return list
 }
 
-// expired returns the archives to delete. It keeps those dated within keep of now, and regardless of their dates the
-// newest ones, at least one, so that a wrong clock cannot empty a target.
-func expired(list []Archive, now time.Time, keep time.Duration, newest int) (names []string) {
-	for _, a := range list[:max(len(list)-max(newest, 1), 0)] {
-		if now.Sub(a.Time).Abs() > keep {
+// expired returns the archives to delete. An archive stays while it is dated within its retention of now. So that a
+// wrong clock cannot empty a target, it also stays until as many have followed it as that period should have, and at
+// least one.
+func (r *Series) expired(list []Archive, now time.Time, every time.Duration) (names []string) {
+	for _, a := range list {
+		keep, followers := r.KeepOf(a.Number), list[len(list)-1].Number-a.Number
+		if now.Sub(a.Time).Abs() > keep && followers >= max(int(keep/every), 1) {
 			names = append(names, a.Name)
 		}
 	}
@@ -110,7 +111,7 @@ func OpenCluster(ctx context.Context, c target.Config, key bundle.Key, at time.T
 	st := &Store{target: t, root: rootOf(key.Fingerprint)}
 	var a Archive
 	var r io.ReadCloser
-	list, _, err := st.archives(ctx, clusterDir)
+	list, err := st.archives(ctx, clusterDir)
 	if what := fmt.Sprintf("cluster %s (%s)", key.Cluster, key.ClusterID); err == nil && len(list) == 0 {
 		err = api.NotFoundf("the target has no backup of %s", what).
 			WithHint("use the path that contains the directory %s, as given to `piccolo backup target add`, and check that the recovery key is this cluster's", st.root)

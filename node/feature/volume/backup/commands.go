@@ -59,7 +59,7 @@ func Commands() []op.Command {
 		Action: op.Table(ListArchives, "No backups found.", []string{"TIME", "CREATED", "SIZE", "FILE"}, func(a Archive) []any {
 			return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name}
 		}),
-	}}
+	}, pruneCommand()}
 }
 
 func statusColumns() []string { return []string{"NAME", "TARGET", "BACKED UP", "SIZE", "STATE"} }

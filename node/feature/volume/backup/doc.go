@@ -8,6 +8,8 @@
 //	about/README.txt                                             marks the target as present
 //	cluster/00000007-20261226T200000Z.piccolo                    the output of `piccolo backup save`
 //	volumes/APP/VOLUME/00000042-20261226T200000Z.tar.zst.age     an archive
+//	disks/APP/DISK/                                              a protected volume's objects: see package history
+//	state/volumes/APP/VOLUME/, state/disks/APP/DISK/             the retention, and a mark during an upload: see Series
 //
 // Each object has a signed Manifest with the suffix .json, which is written last. The number orders the backups; the
 // time is only a label, because clocks jump.

@@ -18,7 +18,7 @@ import (
 const (
 	streamName = "backup-directory"
 	// maxListing limits a node's response to List, in bytes.
-	maxListing = 16 << 20
+	maxListing = 192 << 20
 )
 
 // remote is a directory target on another node. Each call is one stream.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -19,6 +20,8 @@ import (
 
 // The keys of an archive's Manifest.Meta.
 const (
+	// MetaChecked is set if the content was checked before encryption, which format 2 did not do.
+	MetaChecked = "checked"
 	// metaVersion is equal for two backups of unchanged data.
 	metaVersion = "version"
 	// metaSize is the space that the data takes, in bytes. metaFile is "true" if the data is a single file.
@@ -34,66 +37,46 @@ const measureTimeout = 30 * time.Minute
 // upload is one attempt at a task.
 type upload struct {
 	task
+	series *Series
 	// list has the archives on the target, and partial the remains of interrupted attempts.
 	list, partial []Archive
 	node          transfer.Node
 	place         transfer.Place
 	meta          map[string]string
-	made          Archive
+	// made is the new archive, and into its directory.
+	made Archive
+	into string
 }
 
 func (t task) dir() string {
 	if t.name == clusterName {
 		return clusterDir
+	} else if t.protected() {
+		return t.disk
 	}
 	return Dir(t.data.App, t.data.Name)
 }
 
-// run backs up a group of tasks with the same target, and records the outcome. Unless force is set, it uploads nothing
-// if all are unchanged.
-func (s *Service) run(ctx context.Context, group []task, force bool) error {
-	op.Report(ctx, op.Progress{Text: "preparing the backup of " + group[0].what()})
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+// attempt makes archives of a group, unless all are unchanged and force is not set. It then deletes the expired ones.
+func (s *Service) attempt(ctx context.Context, group []task, force bool) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(garbage))
-	var uploads []*upload
-	for _, t := range group {
-		uploads = append(uploads, &upload{task: t})
-		s.update(t, func(st *state) { st.Running = true })
-	}
-	err := s.attempt(ctx, uploads, force)
-	for _, u := range uploads {
-		s.update(u.task, func(st *state) {
-			if st.Running = false; err == nil {
-				st.listed, st.Archive = true, u.list[len(u.list)-1]
-			}
-		})
-		if err == nil || ctx.Err() == nil { // a cancellation is not a failure
-			s.record(u.task, err)
-		}
-	}
-	return Explain(err, "cannot back up %s", group[0].what())
-}
-
-func (s *Service) attempt(ctx context.Context, uploads []*upload, force bool) error {
-	st, err := s.Open(ctx, uploads[0].To)
+	st, err := s.Open(ctx, group[0].To)
 	if err != nil {
 		return err
 	}
 	defer st.Close()
+	var uploads []*upload
 	changed := force
-	for _, u := range uploads {
-		if u.list, u.partial, err = st.archives(ctx, u.dir()); err != nil {
+	for _, t := range group {
+		series, l, err := s.series(ctx, st, t)
+		if err != nil {
 			return err
 		}
+		u := &upload{task: t, series: series, list: parse(l.Complete), partial: parse(l.Partial)}
 		if err := s.examine(ctx, u); err != nil {
 			return err
 		}
-		changed = changed || !u.unchanged(ctx, st)
+		uploads, changed = append(uploads, u), changed || !u.unchanged(ctx, st, s.h.Now())
 	}
 	if changed {
 		if err := s.replace(ctx, st, uploads); err != nil {
@@ -101,20 +84,17 @@ func (s *Service) attempt(ctx context.Context, uploads []*upload, force bool) er
 		}
 	}
 	for _, u := range uploads {
-		now, keep := s.h.Now(), time.Duration(u.Keep)
-		old := expired(u.list, now, keep, int(u.Keep/u.Every))
+		now, newest := s.h.Now(), u.list[len(u.list)-1]
+		s.update(u.task, func(st *state) { st.Archive = newest })
+		old := u.series.expired(u.list, now, u.every())
 		for _, a := range u.partial {
-			if now.Sub(a.Time) > keep && a.Number < u.list[len(u.list)-1].Number {
+			if now.Sub(a.Time) > u.series.KeepOf(a.Number) && a.Number <= newest.Number {
 				old = append(old, a.Name)
 			}
 		}
-		for _, name := range old {
-			if err := st.Delete(ctx, name); err != nil {
-				return Explain(err, "the backup is stored, but older ones cannot be removed")
-			}
-		}
+		err = cmp.Or(err, u.series.Finish(ctx, st), Explain(st.Delete(ctx, old...), "the backup is stored, but older ones cannot be removed"))
 	}
-	return nil
+	return err
 }
 
 // examine finds the data, and sets u.meta from its current state.
@@ -147,8 +127,8 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 		err = s.locate(ctx, u.data, node.ID)
 	}
 	u.meta = map[string]string{
-		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop),
-		metaSize:    strconv.FormatInt(usage.Bytes, 10), metaFile: strconv.FormatBool(usage.File),
+		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop), MetaChecked: "true",
+		metaSize: strconv.FormatInt(usage.Bytes, 10), metaFile: strconv.FormatBool(usage.File),
 	}
 	return err
 }
@@ -172,11 +152,14 @@ func (s *Service) locate(ctx context.Context, d workload.Data, node string) erro
 }
 
 // unchanged reports whether the newest archive has the data's current state, is complete and opens with the current key.
-func (u *upload) unchanged(ctx context.Context, st *Store) bool {
+func (u *upload) unchanged(ctx context.Context, st *Store, now time.Time) bool {
 	if len(u.list) == 0 {
 		return false
 	}
 	newest := u.list[len(u.list)-1]
+	if u.name != clusterName && now.Sub(newest.Time).Abs() >= u.keep() { // a write through mmap may leave no trace
+		return false
+	}
 	m, err := st.Manifest(ctx, newest.Name)
 	return err == nil && m.Bytes == newest.Bytes && m.Recipient == st.recipient && maps.Equal(m.Meta, u.meta)
 }
@@ -202,7 +185,15 @@ func (s *Service) replace(ctx context.Context, st *Store, uploads []*upload) err
 }
 
 // send uploads the archives, with their services stopped if the policy asks for that.
-func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) error {
+func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) (err error) {
+	for _, u := range uploads {
+		if u.into, err = u.series.Place(); err == nil {
+			err = u.series.Begin(ctx, st)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	if uploads[0].Stop {
 		var data []workload.Data
 		for _, u := range uploads {
@@ -245,7 +236,7 @@ func (s *Service) putCluster(ctx context.Context, st *Store, u *upload) (Manifes
 		return Manifest{}, err
 	}
 	defer func() { _ = b.Close() }() // read-only
-	u.made.Name = nameOf(u.dir(), u.made.Number, u.made.Time, clusterSuffix)
+	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, clusterSuffix)
 	return st.putSealed(ctx, u.made.Name, u.meta, func(w io.Writer) error {
 		_, err := b.Write(op.Counting(ctx, "backing up the cluster to "+u.To, 0, w))
 		return err
@@ -254,8 +245,9 @@ func (s *Service) putCluster(ctx context.Context, st *Store, u *upload) (Manifes
 
 func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest, error) {
 	size, _ := strconv.ParseInt(u.meta[metaSize], 10, 64) // from examine
-	u.made.Name = nameOf(u.dir(), u.made.Number, u.made.Time, volumeSuffix)
-	return st.Put(ctx, u.made.Name, u.meta, func(w io.Writer) error {
+	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, volumeSuffix)
+	check := func(r io.Reader) error { _, _, err := transfer.Check(r); return err }
+	return st.Put(ctx, u.made.Name, u.meta, Checked(func(w io.Writer) error {
 		// These settings use one core and a few megabytes.
 		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 			zstd.WithWindowSize(512<<10), zstd.WithLowerEncoderMem(true))
@@ -266,5 +258,5 @@ func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest
 			return err
 		}
 		return z.Close()
-	})
+	}, check))
 }

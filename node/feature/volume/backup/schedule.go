@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,7 +12,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -28,6 +28,8 @@ const (
 	settle = 5 * time.Minute
 	// A backup is late once it is overdue by its interval, within these bounds.
 	minGrace, maxGrace = 15 * time.Minute, 6 * time.Hour
+	// A node that is starting has attachTimeout to connect before a backup fails. It is retried every retryDelay.
+	attachTimeout, retryDelay = 2 * time.Minute, 10 * time.Second
 
 	alertFailed, alertStale = "BackupFailed", "BackupStale"
 )
@@ -38,10 +40,13 @@ type task struct {
 	name string
 	// data is zero for the cluster's backup.
 	data workload.Data
+	// disk is the directory on the target for protected data that has a disk.
+	disk string
 }
 
 func taskOf(d workload.Data) task {
-	t := task{d.Protection.Backup, d.App + "/" + d.Name, d}
+	t := task{BackupPolicy: d.Protection.Backup, name: d.App + "/" + d.Name, data: d}
+	t.Stop = t.Stop && !t.protected()
 	if t.Every == 0 && t.protected() {
 		t.Every = topology.Duration(time.Minute)
 	}
@@ -58,7 +63,18 @@ func (s *Service) tasks() (list []task) {
 	for _, app := range s.h.Apps() {
 		for _, d := range app.Data() {
 			if d.Protection.Backup.To != "" {
-				list = append(list, taskOf(d))
+				t := taskOf(d)
+				if t.protected() {
+					t.disk = s.Disks.Dir(d)
+				}
+				list = append(list, t)
+			}
+		}
+	}
+	for i := range list {
+		for _, o := range list {
+			if t := &list[i]; t.sharesDisk(o) {
+				t.Every, t.Keep = min(t.Every, o.Every), max(t.Keep, o.Keep)
 			}
 		}
 	}
@@ -72,6 +88,10 @@ func (s *Service) tasks() (list []task) {
 func (t task) key() [2]string       { return [2]string{t.name, t.To} }
 func (t task) is(other task) bool   { return t.key() == other.key() }
 func (t task) every() time.Duration { return time.Duration(t.Every) }
+func (t task) keep() time.Duration  { return time.Duration(t.Keep) }
+
+// sharesDisk reports whether one upload serves both tasks.
+func (t task) sharesDisk(o task) bool { return t.disk != "" && t.disk == o.disk && t.To == o.To }
 
 // protected reports whether the data is on a mirrored disk, whose log is uploaded instead of archives.
 func (t task) protected() bool { return t.data.Protection.Copies != nil }
@@ -79,12 +99,14 @@ func (t task) protected() bool { return t.data.Protection.Copies != nil }
 // group returns the tasks that run together with t. Volumes that stop the same service are backed up during one stop,
 // so that they match each other.
 func (t task) group(all []task) (group []task) {
-	if !t.Stop {
+	if t.disk != "" {
+		return slices.DeleteFunc(slices.Clone(all), func(o task) bool { return !t.sharesDisk(o) })
+	} else if !t.Stop {
 		return []task{t}
 	}
 	var candidates []workload.Data
 	for _, o := range all {
-		if o.Stop && o.To == t.To && !o.protected() {
+		if o.Stop && o.To == t.To {
 			candidates = append(candidates, o.data)
 		}
 	}
@@ -112,8 +134,9 @@ func related(d workload.Data, all []workload.Data) []workload.Data {
 type state struct {
 	Status
 	hint string
-	// revision is that of the target's record.
+	// revision is that of the target's record, and disk that of the task.
 	revision int64
+	disk     string
 	// listed is set once the target has been asked for the newest archive.
 	listed bool
 	// current is when the backup was last known to match the data.
@@ -124,6 +147,11 @@ type state struct {
 	// failures counts the attempts that have failed in a row, and failed is the time of the last one.
 	failures int
 	failed   time.Time
+	// postponed is when an attempt last found that it must wait, and unavailable since when a node has been the cause.
+	postponed, unavailable time.Time
+	// repeat means that the newest backup is unfinished or damaged.
+	repeat bool
+	upload func(context.Context, Job) error
 }
 
 // update calls change with the state of a task.
@@ -131,11 +159,15 @@ func (s *Service) update(t task, change func(*state)) {
 	r, _ := s.targets.Get(t.To)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st := s.states[t.key()]
-	if st == nil || st.revision != r.Revision {
+	states := s.laneOf(t).states
+	st := states[t.key()]
+	if st == nil || st.revision != r.Revision || st.disk != t.disk {
 		now := time.Now()
-		st = &state{Status: Status{Name: t.name, App: t.data.App, Target: t.To}, revision: r.Revision, current: now.Add(-t.every()), since: now}
-		s.states[t.key()] = st
+		st = &state{
+			Status:   Status{Name: t.name, App: t.data.App, Target: t.To},
+			revision: r.Revision, disk: t.disk, current: now.Add(-t.every()), since: now,
+		}
+		states[t.key()] = st
 	}
 	change(st)
 }
@@ -171,10 +203,10 @@ func (st *state) wait(t task, now time.Time) time.Duration {
 	case st.listed:
 		wait = t.every() - now.Sub(st.current)
 	}
-	if st.listed && t.name != clusterName {
+	if st.listed && t.name != clusterName && !t.protected() && (t.Stop || !st.repeat) {
 		wait = max(wait, min(settle, t.every())-now.Sub(st.since))
 	}
-	return wait
+	return max(wait, retryDelay-now.Sub(st.postponed))
 }
 
 func (st *state) late(t task, now time.Time) bool {
@@ -182,20 +214,23 @@ func (st *state) late(t task, now time.Time) bool {
 }
 
 // step attempts the task that has been due for the longest time, and returns the delay until the next step.
-func (s *Service) step(ctx context.Context, _ store.Term) (again time.Duration) {
-	all := s.tasks()
+func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
+	all := slices.DeleteFunc(s.tasks(), func(t task) bool { return s.laneOf(t) != l })
 	s.mu.Lock()
-	for key := range s.states {
-		if s.term != nil && s.term != ctx.Done() || !slices.ContainsFunc(all, func(t task) bool { return t.key() == key }) {
-			delete(s.states, key)
+	for key := range l.states {
+		if l.term != nil && l.term != ctx || !slices.ContainsFunc(all, func(t task) bool { return t.key() == key }) {
+			delete(l.states, key)
 		}
 	}
-	s.term = ctx.Done()
+	l.term = ctx
 	s.mu.Unlock()
 	var due *task
 	var overdue time.Duration
 	var listed bool
-	for _, t := range slices.DeleteFunc(slices.Clone(all), task.protected) {
+	for _, t := range all {
+		if t.dir() == "" {
+			continue
+		}
 		outline := s.outline(t)
 		s.update(t, func(st *state) {
 			now := time.Now()
@@ -218,9 +253,11 @@ func (s *Service) step(ctx context.Context, _ store.Term) (again time.Duration) 
 	return time.Millisecond
 }
 
-// outline returns the node of a task's data, or a summary of the cluster's apps, nodes and data.
+// outline returns the node or disk of a task's data, or a summary of the cluster's apps, nodes and data.
 func (s *Service) outline(t task) string {
-	if t.name != clusterName {
+	if t.protected() {
+		return t.disk
+	} else if t.name != clusterName {
 		node, err := s.places.Where(t.data)
 		if err != nil && api.Classify(err).Kind != api.KindConflict { // for several nodes, let an attempt raise the alert
 			return ""
@@ -244,45 +281,87 @@ func (s *Service) outline(t task) string {
 // inspect learns from the target when a task is due. It is due now if the clock has gone back or stood still since the
 // newest archive, as it does on a board that starts in 1970.
 func (s *Service) inspect(ctx context.Context, t task) {
+	ctx, leave, err := s.enter(ctx, t)
+	if err != nil {
+		return
+	}
+	defer leave()
 	st, err := s.Open(ctx, t.To)
-	var list []Archive
+	var series *Series
+	var l Listing
 	if err == nil {
-		list, _, err = st.archives(ctx, t.dir())
+		series, l, err = s.series(ctx, st, t)
 		st.Close()
 	}
 	if err != nil {
-		s.record(t, err)
+		s.record(t, err, true)
 		return
 	}
 	s.update(t, func(st *state) {
-		st.listed, st.failures, st.Error = true, 0, ""
-		if len(list) == 0 || st.Archive.Name != "" {
+		if st.listed { // by a manual backup
 			return
 		}
-		st.Archive = list[len(list)-1]
-		st.Last = st.Archive.Time
-		if age := s.h.Now().Sub(st.Last); age > time.Second {
+		st.listed, st.failures, st.Error, st.unavailable = true, 0, "", time.Time{}
+		if t.protected() {
+			st.Last = s.Disks.Uploaded(l)
+		} else if list := parse(l.Complete); len(list) > 0 {
+			st.Archive = list[len(list)-1]
+			st.Last = st.Archive.Time
+		}
+		if age := s.h.Now().Sub(st.Last); series.unfinished {
+			st.distrust(errInterrupted)
+		} else if age > time.Second {
 			st.current = time.Now().Add(-min(age, t.every()))
 		}
+	})
+	if series.unfinished {
+		s.h.Event("BackupInterrupted", "", fmt.Sprintf("app %s: the last backup of volume %s to %s was not finished, and is repeated", t.data.App, t.data.Name, t.To))
+	}
+	s.h.Changed()
+}
+
+// ReadFailed takes note of an error in reading the newest backup of d. If the backup is damaged, it is no longer
+// reported as ok, and the next one replaces it even if the data is unchanged.
+func (s *Service) ReadFailed(d workload.Data, err error) {
+	for _, t := range s.tasks() {
+		if t.is(taskOf(d)) && errors.Is(err, ErrDamaged) {
+			e := api.Conflictf("%s", api.Classify(err).Message).WithHint("run `piccolo backup now %s`", t.name)
+			s.update(t, func(st *state) { st.distrust(e) })
+			s.h.Changed()
+		}
+	}
+}
+
+func (st *state) distrust(e *api.Error) { st.repeat = true; st.report(e) }
+
+func (st *state) report(e *api.Error) {
+	st.Error, st.hint = fmt.Sprintf("%.500s", api.Words(e.Message)), e.Hint
+}
+
+// record notes the outcome of an attempt. With mayWait, a node that is briefly unavailable is no failure.
+func (s *Service) record(t task, err error, mayWait bool) {
+	s.update(t, func(st *state) {
+		if err != nil {
+			st.fail(err, mayWait, time.Now())
+			return
+		}
+		st.Last, st.current, st.failures, st.Error = s.h.Now().UTC(), time.Now(), 0, ""
+		st.listed, st.repeat, st.unavailable = true, false, time.Time{}
 	})
 	s.h.Changed()
 }
 
-// Record notes the outcome of an attempt to back up protected data, for the status and the alerts. It must be called on
-// the leader, also when there was nothing to upload.
-func (s *Service) Record(d workload.Data, err error) { s.record(taskOf(d), err) }
-
-func (s *Service) record(t task, err error) {
-	s.update(t, func(st *state) {
-		st.Running = false
-		if err == nil {
-			st.Last, st.current, st.failures, st.Error = s.h.Now().UTC(), time.Now(), 0, ""
-			return
-		}
-		e := api.Classify(err)
-		st.failures, st.failed, st.Error, st.hint = st.failures+1, time.Now(), fmt.Sprintf("%.500s", api.Words(e.Message)), e.Hint
-	})
-	s.h.Changed()
+func (st *state) fail(err error, mayWait bool, now time.Time) {
+	e := api.Classify(err)
+	if mayWait = mayWait && e.Kind == api.KindUnavailable; mayWait && st.unavailable.IsZero() {
+		st.unavailable = now
+	}
+	if errors.Is(err, ErrNotReady) || mayWait && now.Sub(st.unavailable) < attachTimeout {
+		st.postponed = now
+		return
+	}
+	st.failures, st.failed = st.failures+1, now
+	st.report(e)
 }
 
 func (s *Service) statuses(tasks []task) []Status {

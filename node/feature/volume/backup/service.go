@@ -17,31 +17,26 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
 // Service is the masters' side of backups.
 type Service struct {
-	// Protected backs up protected data on request, and ProtectedArchives lists its backups. Both must be set before the
-	// node runs.
-	Protected         func(context.Context, workload.Data) error
-	ProtectedArchives func(context.Context, *Store, workload.Data) ([]Archive, error)
+	// Disks must be set before a node with protected volumes runs.
+	Disks Disks
 
 	h       *feature.Host
 	places  *place.Service
 	targets *records.Set[record]
-	// turn has capacity 1. Backups run one at a time, which bounds their memory.
-	turn chan struct{}
 
-	mu sync.Mutex
-	// term ends when the leadership that states belongs to does.
-	term   <-chan struct{}
-	states map[[2]string]*state // by task name and target
+	mu               sync.Mutex
+	plain, protected *lane
 }
 
 // Serve adds the operations, the schedule and the alerts to a node.
 func Serve(h *feature.Host, places *place.Service) *Service {
-	s := &Service{h: h, places: places, turn: make(chan struct{}, 1), states: map[[2]string]*state{}}
+	s := &Service{h: h, places: places, plain: newLane(), protected: newLane()}
 	s.targets = feature.Open[record](h, records.Kind{
 		Prefix: "backup-targets", Tag: "backup-target", Noun: "backup target", List: "piccolo backup target ls", Format: 2, Limit: maxTargets,
 	})
@@ -51,7 +46,10 @@ func Serve(h *feature.Host, places *place.Service) *Service {
 	op.Handle(h.Router, ListStatus, s.listStatus)
 	op.Handle(h.Router, ListArchives, s.listArchives)
 	op.Handle(h.Router, Now, s.now)
-	h.Reconcile(master.AppsChanged|master.NodesChanged|master.ReportsChanged, s.step)
+	op.Handle(h.Router, Prune, s.prune)
+	for l, on := range map[*lane]master.Change{s.plain: master.NodesChanged | master.ReportsChanged, s.protected: 0} {
+		h.Reconcile(on|master.AppsChanged, func(ctx context.Context, _ store.Term) time.Duration { return s.step(ctx, l) })
+	}
 	h.Alerts(s.alerts)
 	h.Admit(s.admit)
 	return s
@@ -159,10 +157,9 @@ func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r Archives
 	}
 	defer st.Close()
 	if v, err := s.places.Find(r.Name); err == nil && v.Protection.Copies != nil {
-		return s.ProtectedArchives(ctx, st, v.Data)
+		return s.Disks.Archives(ctx, st, v.Data)
 	}
-	list, _, err := st.archives(ctx, dir)
-	return list, err
+	return st.archives(ctx, dir)
 }
 
 func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Status, error) {
@@ -172,10 +169,6 @@ func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Sta
 	for _, t := range all {
 		selected := r.Name == "" || r.Name == t.name || r.Name == t.data.App
 		if !selected || slices.ContainsFunc(done, t.is) {
-			continue
-		}
-		if t.protected() {
-			done, failures = append(done, t), append(failures, Explain(s.Protected(ctx, t.data), "cannot back up %s", t.name))
 			continue
 		}
 		group := t.group(all)

@@ -41,7 +41,7 @@ func (s *Service) Find(ctx context.Context, d workload.Data, from string, key bu
 			src.Close()
 		}
 	}()
-	list, _, err := src.store.archives(ctx, t.dir())
+	list, err := src.store.archives(ctx, t.dir())
 	if err == nil {
 		src.Archive, err = choose(list, at, t.name)
 	}

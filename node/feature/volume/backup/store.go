@@ -12,6 +12,7 @@ import (
 	"hash"
 	"io"
 	"path"
+	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
@@ -59,6 +60,11 @@ type Store struct {
 	identity  *pki.Identity
 }
 
+// NewStore returns the directory root of a target. It encrypts to the public key recipient, and signs as identity.
+func NewStore(t target.Target, root, recipient string, identity *pki.Identity) *Store {
+	return &Store{target: t, root: root, recipient: recipient, identity: identity}
+}
+
 // Close closes the connection to the target.
 func (s *Store) Close() { _ = s.target.Close() } // every write has already reported its outcome
 
@@ -68,7 +74,30 @@ func (s *Store) Recipient() string { return s.recipient }
 // Put encrypts and stores what write produces. The object is listed only if Put succeeds. meta is read after write has
 // returned, so write may add to it.
 func (s *Store) Put(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) (Manifest, error) {
-	return s.putSealed(ctx, name, meta, func(w io.Writer) error {
+	return s.putSealed(ctx, name, meta, s.sealed(write))
+}
+
+// PutVerified is like Put, but the object is listed only after it has been read back.
+func (s *Store) PutVerified(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) error {
+	m, err := s.upload(ctx, name, meta, s.sealed(write))
+	if err != nil {
+		return err
+	}
+	if err = s.read(ctx, m, func(io.Reader) error { return nil }); err == nil {
+		err = s.putManifest(ctx, m)
+	}
+	if err == nil {
+		_, err = s.Manifest(ctx, name)
+	}
+	if err != nil {
+		_ = s.Delete(ctx, name) // err is the cause
+	}
+	return err
+}
+
+// sealed returns a function that encrypts the output of write.
+func (s *Store) sealed(write func(io.Writer) error) func(io.Writer) error {
+	return func(w io.Writer) error {
 		sealed, err := bundle.Encrypt(w, s.recipient)
 		if err != nil {
 			return err
@@ -77,11 +106,20 @@ func (s *Store) Put(ctx context.Context, name string, meta map[string]string, wr
 			return err
 		}
 		return sealed.Close()
-	})
+	}
 }
 
 // putSealed is like Put for data that is already encrypted.
 func (s *Store) putSealed(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) (Manifest, error) {
+	m, err := s.upload(ctx, name, meta, write)
+	if err == nil {
+		err = s.putManifest(ctx, m)
+	}
+	return m, err
+}
+
+// upload stores an object without its manifest.
+func (s *Store) upload(ctx context.Context, name string, meta map[string]string, write func(io.Writer) error) (Manifest, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r, w := io.Pipe()
@@ -103,11 +141,7 @@ func (s *Store) putSealed(ctx context.Context, name string, meta map[string]stri
 	if cmp.Or(<-uploaded, err) != nil {
 		return Manifest{}, context.Cause(ctx) // the side that failed first
 	}
-	m := Manifest{Name: name, Bytes: sum.n, SHA256: sum.String(), Recipient: s.recipient, Meta: meta}
-	if err := s.putManifest(ctx, m); err != nil {
-		return Manifest{}, fmt.Errorf("cannot upload the manifest of %s: %w", name, err)
-	}
-	return m, nil
+	return Manifest{Name: name, Bytes: sum.n, SHA256: sum.String(), Recipient: s.recipient, Meta: meta}, nil
 }
 
 func (s *Store) putManifest(ctx context.Context, m Manifest) (err error) {
@@ -122,20 +156,17 @@ func (s *Store) putManifest(ctx context.Context, m Manifest) (err error) {
 	if err != nil {
 		return err
 	}
-	return s.target.Put(ctx, path.Join(s.root, m.Name+manifestSuffix), bytes.NewReader(text))
+	if err := s.target.Put(ctx, path.Join(s.root, m.Name+manifestSuffix), bytes.NewReader(text)); err != nil {
+		return fmt.Errorf("cannot upload the manifest of %s: %w", m.Name, err)
+	}
+	return nil
 }
 
-// List returns the objects below dir that have a manifest, sorted by name. The names include dir. Nothing is verified.
-func (s *Store) List(ctx context.Context, dir string) ([]target.Object, error) {
-	complete, _, err := s.list(ctx, dir)
-	return complete, err
-}
-
-// list also returns the objects without a manifest, which an interrupted Put or Delete leaves behind.
-func (s *Store) list(ctx context.Context, dir string) (complete, partial []target.Object, err error) {
+// List returns the objects below dir. Their names include dir.
+func (s *Store) List(ctx context.Context, dir string) (l Listing, err error) {
 	all, err := s.target.List(ctx, path.Join(s.root, dir))
 	if err != nil {
-		return nil, nil, fmt.Errorf("cannot list %s: %w", dir, err)
+		return l, fmt.Errorf("cannot list %s: %w", dir, err)
 	}
 	names := map[string]bool{}
 	for _, o := range all {
@@ -144,12 +175,13 @@ func (s *Store) list(ctx context.Context, dir string) (complete, partial []targe
 	for _, o := range all {
 		hasManifest := names[o.Name+manifestSuffix]
 		if o.Name = strings.TrimPrefix(o.Name, s.root+"/"); hasManifest {
-			complete = append(complete, o)
+			l.Complete = append(l.Complete, o)
 		} else if !strings.HasSuffix(o.Name, manifestSuffix) {
-			partial = append(partial, o)
+			l.Partial = append(l.Partial, o)
 		}
 	}
-	return complete, partial, nil
+	slices.SortFunc(l.Complete, func(a, b target.Object) int { return strings.Compare(path.Base(a.Name), path.Base(b.Name)) })
+	return l, nil
 }
 
 // Manifest returns the manifest of an object, after verifying that a master of this cluster signed it for this name.
@@ -229,11 +261,13 @@ func (s *Store) read(ctx context.Context, m Manifest, use func(io.Reader) error)
 	return err
 }
 
-// Delete removes an object. The manifest goes first, so that an interruption leaves no listed object without content.
-func (s *Store) Delete(ctx context.Context, name string) error {
-	for _, file := range []string{name + manifestSuffix, name} {
-		if err := s.target.Delete(ctx, path.Join(s.root, file)); err != nil {
-			return fmt.Errorf("cannot delete %s: %w", file, err)
+// Delete removes objects. A manifest goes first, so that an interruption leaves no listed object without content.
+func (s *Store) Delete(ctx context.Context, names ...string) error {
+	for _, name := range names {
+		for _, file := range []string{name + manifestSuffix, name} {
+			if err := s.target.Delete(ctx, path.Join(s.root, file)); err != nil {
+				return fmt.Errorf("cannot delete %s: %w", file, err)
+			}
 		}
 	}
 	return nil

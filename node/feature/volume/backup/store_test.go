@@ -135,21 +135,21 @@ func TestExpired(t *testing.T) {
 	for name, c := range map[string]struct {
 		daysAgo []int // of the archives a, b, c and so on
 		now     time.Time
-		newest  int
+		every   time.Duration
 		want    string
 	}{
-		"daily":               {[]int{5, 4, 3, 2, 1, 0}, today, 3, "ab"},
-		"several in a day":    {[]int{0, 0, 0, 0, 0}, today, 3, ""},
-		"only the newest":     {[]int{90, 80}, today, 0, "a"},
-		"clock in 1970":       {[]int{3, 2, 1, 0}, time.Unix(0, 0), 3, "a"},
-		"clock a decade on":   {[]int{3, 2, 1, 0}, today.AddDate(10, 0, 0), 3, "a"},
-		"dated in the future": {[]int{-3650, 2, 1, 0}, today, 3, "a"},
+		"daily":               {[]int{5, 4, 3, 2, 1, 0}, today, day, "ab"},
+		"several in a day":    {[]int{0, 0, 0, 0, 0}, today, day, ""},
+		"only the newest":     {[]int{90, 80}, today, 7 * day, "a"},
+		"clock in 1970":       {[]int{3, 2, 1, 0}, time.Unix(0, 0), day, "a"},
+		"clock a decade on":   {[]int{3, 2, 1, 0}, today.AddDate(10, 0, 0), day, "a"},
+		"dated in the future": {[]int{-3650, 2, 1, 0}, today, day, "a"},
 	} {
 		var list []Archive
 		for i, n := range c.daysAgo {
-			list = append(list, Archive{Name: string(rune('a' + i)), Time: today.Add(-time.Duration(n) * day)})
+			list = append(list, Archive{Name: string(rune('a' + i)), Number: i + 1, Time: today.Add(-time.Duration(n) * day)})
 		}
-		if got := strings.Join(expired(list, c.now, 3*day, c.newest), ""); got != c.want {
+		if got := strings.Join((&Series{Keep: 3 * day}).expired(list, c.now, c.every), ""); got != c.want {
 			t.Errorf("%s: expired %q, want %q", name, got, c.want)
 		}
 	}

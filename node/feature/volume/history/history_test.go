@@ -59,7 +59,8 @@ func TestLineage(t *testing.T) {
 
 func TestOnlyWholeChainsExpire(t *testing.T) {
 	for hour, want := range map[int64][]int{0: nil, 13: nil, 14: nil, 15: {1, 2, 3}, 100000: {1, 2, 3}} {
-		if got := numbers(expired(twoChains(), time.Unix(hour*3600, 0), 10*time.Hour)); !slices.Equal(got, want) {
+		_, old := expire(twoChains(), time.Unix(hour*3600, 0), func(int) time.Duration { return 10 * time.Hour })
+		if got := numbers(old); !slices.Equal(got, want) {
 			t.Errorf("in hour %d: got %v, want %v", hour, got, want)
 		}
 	}

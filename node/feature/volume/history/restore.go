@@ -29,6 +29,8 @@ const (
 	sizeUnit = 1 << 20
 )
 
+func imageSize(size int64) int64 { return (size + sizeUnit - 1) / sizeUnit * sizeUnit }
+
 // Image is a state of a disk that has been written to a file on a node. It must be closed.
 type Image struct {
 	Source
@@ -74,7 +76,7 @@ func (s *Service) stage(ctx context.Context, r disk.Record, src Source, node str
 		return nil, err
 	}
 	i := &Image{Source: src, s: s, record: r, node: node, lock: lock, missing: s.Missing(r)}
-	i.request = request{Disk: r.ID, Image: rand.Text()[:10], Size: (src.size + sizeUnit - 1) / sizeUnit * sizeUnit, Reserve: reserve}
+	i.request = request{Disk: r.ID, Image: rand.Text()[:10], Size: imageSize(src.size), Reserve: reserve}
 	err = i.step(lock.Context(), doStage, func(w io.Writer) error {
 		return src.read(lock.Context(), op.Counting(ctx, "rebuilding the disk on "+s.nameOf(node), src.bytes, w))
 	})

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -28,6 +29,8 @@ const (
 	listTimeout, markTimeout = 5 * time.Second, time.Minute
 	// maxReply limits a node's reply, in bytes.
 	maxReply = 1 << 20
+	// writerLogFormat is the format from which a writer keeps its own log while no copy is current.
+	writerLogFormat = 3
 )
 
 // Service is the masters' side of the history.
@@ -38,9 +41,8 @@ type Service struct {
 	backups *backup.Service
 	updates *records.Set[updates]
 
-	// turn has capacity 1. Its holder may upload, and owns uploads.
-	turn    chan struct{}
-	uploads map[uploadKey]*upload
+	// readers counts the restores that are reading from a target.
+	readers atomic.Int32
 
 	mu sync.Mutex
 	// trials holds, by disk ID, the updates whose services this leader has not seen serving since their snapshot.
@@ -49,18 +51,14 @@ type Service struct {
 
 // New adds the history to a node's control plane.
 func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *backup.Service) *Service {
-	s := &Service{
-		h: h, places: places, disks: disks, backups: backups,
-		turn: make(chan struct{}, 1), uploads: map[uploadKey]*upload{}, trials: map[string]trial{},
-	}
+	s := &Service{h: h, places: places, disks: disks, backups: backups, trials: map[string]trial{}}
 	s.updates = feature.Open[updates](h, records.Kind{
 		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls", Format: 2,
 	})
 	h.Homes(s.homes)
 	h.Reconcile(master.AppsChanged, s.prepareUpdates)
 	h.Reconcile(master.ReportsChanged|master.NodesChanged, s.watchTrials)
-	h.Reconcile(master.AppsChanged, s.backUpAll)
-	backups.Protected, backups.ProtectedArchives = s.backUpNow, s.archives
+	backups.Disks = diskBackups{s}
 	return s
 }
 
@@ -125,25 +123,31 @@ func (s *Service) list(ctx context.Context, r disk.Record) []part {
 	return s.askAll(ctx, r.HistoryNodes(), r.ID, mirror.Query{Do: mirror.DoList}, listTimeout)
 }
 
-// loggers returns the nodes whose logs receive the disk's writes.
-func (s *Service) loggers(r disk.Record) (nodes []string, err error) {
-	if len(r.Copies) == 0 {
-		nodes = []string{r.Writer}
-	}
+// loggers returns the nodes whose logs should receive the disk's writes: the current copies, or else the writer.
+func (s *Service) loggers(r disk.Record) (nodes []string) {
 	for _, c := range r.Copies {
 		if c.Current && s.reachable(c.Node) {
 			nodes = append(nodes, c.Node)
 		}
 	}
 	if len(nodes) == 0 {
-		err = api.Unavailablef("it has no current copy, so its history is not up to date").WithHint("run `piccolo volume show` to see its state")
+		return []string{r.Writer}
 	}
-	return nodes, err
+	return nodes
+}
+
+// sources is like loggers, but fails if the writer should stand in for its copies and is too old for that.
+func (s *Service) sources(r disk.Record) ([]string, error) {
+	nodes := s.loggers(r)
+	if writer, _ := s.h.Cluster.Node(r.Writer); len(r.Copies) > 0 && nodes[0] == r.Writer && writer.Format < writerLogFormat {
+		return nil, api.Unavailablef("it has no current copy, so its history is not up to date").WithHint("run `piccolo volume show` to see its state")
+	}
+	return nodes, nil
 }
 
 // capture syncs the disk, and returns the logs that have all its writes. It pins that state unless name is empty.
 func (s *Service) capture(ctx context.Context, r disk.Record, name string) ([]part, error) {
-	nodes, err := s.loggers(r)
+	nodes, err := s.sources(r)
 	if err != nil {
 		return nil, err
 	}
@@ -225,7 +229,7 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 // rangeOf returns the period that a chain covers. An idle disk's history reaches the present without any frame.
 func (s *Service) rangeOf(r disk.Record, node string, c chain.Chain) TimeRange {
 	to := max(c.Start.Time, c.End.Time, c.Until)
-	if nodes, _ := s.loggers(r); c.Until == 0 && slices.Contains(nodes, node) {
+	if c.Until == 0 && slices.Contains(s.loggers(r), node) {
 		to = max(to, s.h.Now().UnixMilli())
 	}
 	return TimeRange{timeOf(c.Start.Time), timeOf(to)}

@@ -28,6 +28,9 @@ type Source struct {
 	read func(context.Context, io.Writer) error
 }
 
+// Has reports whether a volume was on the disk.
+func (s Source) Has(volume string) bool { return s.dirs[volume] != "" }
+
 func dirsOf(r disk.Record) map[string]string {
 	dirs := map[string]string{}
 	for _, v := range r.Volumes {

@@ -1,12 +1,11 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
-	"path"
-	"regexp"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -16,143 +15,148 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
-	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/workload"
 )
 
-// The keys of an object's Manifest.Meta: the size of the image, and the directory of each volume as JSON.
-const metaSize, metaDirs = "size", "dirs"
-
-// object is a file on a target. It has either a base and its frames up to a position, or only the frames that follow
-// an earlier object. All of this is in its name, which is signed.
-type object struct {
-	dir    string
-	number int
-	// uploaded is from the leader's clock, in Unix seconds. written is the time of the last frame, in milliseconds.
-	uploaded, written int64
-	chain             string
-	base              bool
-	from, to          chain.Position
-	bytes             int64
-}
-
-func (o object) name() string {
-	kind := "log"
-	if o.base {
-		kind = "base"
+// disksOf returns the objects of each of an app's disks, the most recently uploaded disk first.
+func disksOf(ctx context.Context, st *backup.Store, app string) ([][]object, error) {
+	l, err := st.List(ctx, appDir(app))
+	disks := map[string][]object{}
+	for _, o := range parse(l.Complete) {
+		disks[o.disk()] = append(disks[o.disk()], o)
 	}
-	return fmt.Sprintf("%s/%08d-%d-%d-%s-%d-%d.%s.age", o.dir, o.number, o.uploaded, o.written, o.chain, o.from, o.to, kind)
-}
-
-var objectName = regexp.MustCompile(`/(\d{8})-(\d{1,18})-(\d{1,18})-(\w+)-(\d{1,18})-(\d{1,18})\.(base|log)\.age$`)
-
-// parse returns the objects among files, in the same order.
-func parse(files []target.Object) (list []object) {
-	for _, f := range files {
-		if m := objectName.FindStringSubmatch(f.Name); m != nil {
-			n := func(i int) int64 { n, _ := strconv.ParseInt(m[i], 10, 64); return n } // at most 18 digits
-			list = append(list, object{
-				path.Dir(f.Name), int(n(1)), n(2), n(3), m[4], m[7] == "base", chain.Position(n(5)), chain.Position(n(6)), f.Size,
-			})
-		}
+	for id, list := range disks {
+		disks[id], _ = distinct(list)
 	}
-	return list
+	return slices.SortedFunc(maps.Values(disks), func(a, b []object) int { return cmp.Compare(b[len(b)-1].uploaded, a[len(a)-1].uploaded) }), err
 }
 
-func (o object) follows(previous object) bool {
-	return !o.base && o.dir == previous.dir && o.chain == previous.chain && o.from == previous.to
-}
-
-// lineage returns the last object of list and those that it needs, base first, or nil if one is missing.
-func lineage(list []object) (needed []object) {
-	for _, o := range slices.Backward(list) {
-		if len(needed) > 0 && !needed[len(needed)-1].follows(o) {
-			continue
-		}
-		if needed = append(needed, o); o.base {
-			slices.Reverse(needed)
-			return needed
-		}
-	}
-	return nil
-}
-
-// expired returns the objects before the newest base that is older than keep. The rest can restore that whole period.
-func expired(list []object, now time.Time, keep time.Duration) []object {
-	first := 0
-	for i, o := range list {
-		if now.Sub(time.Unix(o.uploaded, 0)) <= keep {
-			break
-		} else if o.base {
-			first = i
-		}
-	}
-	return list[:first]
-}
-
-func appDir(app string) string { return path.Join("disks", app) }
-
-// archives lists each base of a volume's disk and of the app's deleted disks, and the last object that follows it with the
+// Archives lists each base of a volume's disk and of the app's deleted disks, and the last object that follows it with the
 // size of all its frames.
-func (s *Service) archives(ctx context.Context, st *backup.Store, d workload.Data) ([]backup.Archive, error) {
-	files, err := st.List(ctx, appDir(d.App))
-	list, all := []backup.Archive{}, parse(files)
+func (s diskBackups) Archives(ctx context.Context, st *backup.Store, d workload.Data) ([]backup.Archive, error) {
+	disks, err := disksOf(ctx, st, d.App)
 	for _, r := range s.disks.All() {
 		if _, own := r.Volume(d.Key); !own {
-			all = slices.DeleteFunc(all, func(o object) bool { return path.Base(o.dir) == r.ID })
+			disks = slices.DeleteFunc(disks, func(all []object) bool { return all[0].disk() == r.ID })
 		}
 	}
-	for i, o := range all {
-		a := backup.Archive{Name: o.name(), Number: o.number, Time: timeOf(o.written).Add(time.Second).Truncate(time.Second), Bytes: o.bytes}
-		if i > 0 && !o.base && !all[i-1].base {
-			a.Bytes, list = a.Bytes+list[len(list)-1].Bytes, list[:len(list)-1]
+	list := []backup.Archive{}
+	for _, all := range disks {
+		for i, o := range all {
+			a := backup.Archive{Name: o.name(), Number: o.number, Time: o.time(), Bytes: o.bytes}
+			if i > 0 && !o.base && !all[i-1].base {
+				a.Bytes, list = a.Bytes+list[len(list)-1].Bytes, list[:len(list)-1]
+			}
+			list = append(list, a)
 		}
-		list = append(list, a)
 	}
 	slices.SortStableFunc(list, func(a, b backup.Archive) int { return a.Time.Compare(b.Time) })
 	return list, err
 }
 
-// InBackup returns the newest state of a volume on a target, or the last one from before a time. It prefers the backups
-// of the volume's present disk.
-func (s *Service) InBackup(ctx context.Context, st *backup.Store, key bundle.Key, r disk.Record, volume string, at time.Time) (Source, error) {
-	files, err := st.List(ctx, appDir(r.App))
+// DiskChoice selects among the disks that a volume has had.
+type DiskChoice int
+
+const (
+	// AnyDisk prefers the present disk.
+	AnyDisk DiskChoice = iota
+	// ObviousDisk is like AnyDisk, but fails while the present disk is new and an earlier one has backups too.
+	ObviousDisk
+	PresentDisk
+	DeletedDisk
+)
+
+// Wanted selects the newest state of a volume, or the last one from before At.
+type Wanted struct {
+	Volume string
+	At     time.Time
+	Disk   DiskChoice
+}
+
+// InBackup finds a state on a target. It can be read until ctx ends, which it must.
+func (s *Service) InBackup(ctx context.Context, target string, key bundle.Key, r disk.Record, w Wanted) (Source, error) {
+	st, err := s.backups.Open(ctx, target)
 	if err != nil {
 		return Source{}, err
 	}
-	all, until := parse(files), int64(chain.Forever)
-	if !at.IsZero() {
-		until = at.UnixMilli()
+	s.readers.Add(1)
+	context.AfterFunc(ctx, func() { s.readers.Add(-1); st.Close() })
+	return w.find(ctx, st, key, r)
+}
+
+func (w Wanted) find(ctx context.Context, st *backup.Store, key bundle.Key, r disk.Record) (Source, error) {
+	disks, err := disksOf(ctx, st, r.App)
+	if err != nil {
+		return Source{}, err
 	}
-	// The candidates are the last object of each disk from before that time.
-	var candidates []int
-	for i, o := range slices.Backward(all) {
-		if o.written <= until && (len(candidates) == 0 || all[candidates[len(candidates)-1]].dir != o.dir) {
-			candidates = append(candidates, i)
+	var own []object
+	if i := slices.IndexFunc(disks, func(all []object) bool { return all[0].disk() == r.ID }); i >= 0 {
+		own = disks[i]
+		disks = slices.Delete(disks, i, i+1)
+	}
+	switch {
+	case w.Disk == PresentDisk:
+		disks = nil
+	case w.Disk == DeletedDisk:
+		own = nil
+	case w.Disk == ObviousDisk && own != nil && own[0].number == 1:
+		if err := w.ambiguous(ctx, st, own, disks); err != nil {
+			return Source{}, err
 		}
 	}
-	slices.SortFunc(candidates, func(a, b int) int { return int(all[b].uploaded - all[a].uploaded) })
-	if own := slices.IndexFunc(candidates, func(i int) bool { return path.Base(all[i].dir) == r.ID }); own >= 0 {
-		candidates = slices.Insert(candidates, 0, candidates[own])
+	b := backedUp{store: st, key: key, until: chain.Forever}
+	if !w.At.IsZero() {
+		b.until = w.At.UnixMilli()
 	}
-	for _, i := range candidates {
-		b := backedUp{store: st, key: key, until: until, objects: lineage(all[:i+1])}
-		if b.objects == nil {
+	for _, all := range slices.Insert(disks, 0, own) {
+		i := len(all) - 1
+		for i >= 0 && all[i].written > b.until {
+			i--
+		}
+		if i < 0 {
+			continue
+		}
+		if b.objects = lineage(all[:i+1]); b.objects == nil {
 			return Source{}, api.Conflictf("%w: a file that %s needs is missing", backup.ErrDamaged, all[i].name()).
 				WithHint("choose an earlier time with --at")
 		}
 		if i+1 < len(all) && all[i+1].follows(all[i]) {
 			b.objects = append(b.objects, all[i+1])
 		}
-		if src, err := b.source(ctx); err != nil || src.dirs[volume] != "" {
+		if src, err := b.source(ctx, w.Volume); err != nil || src.Has(w.Volume) {
 			return src, err
 		}
 	}
-	if own := slices.IndexFunc(all, func(o object) bool { return path.Base(o.dir) == r.ID }); own >= 0 && all[own].written > until {
+	if own != nil && own[0].written > b.until {
 		return Source{}, api.NotFoundf("the target has no backup from before %s: its backups begin at %s",
-			at.Format(time.RFC3339), timeOf(all[own].written).Add(time.Second).In(at.Location()).Format(time.RFC3339))
+			w.At.Format(time.RFC3339), own[0].time().In(w.At.Location()).Format(time.RFC3339))
+	} else if w.Disk == DeletedDisk {
+		return Source{}, api.NotFoundf("the target has no backup of a deleted volume %s/%s", r.App, w.Volume).WithHint("omit --deleted")
 	}
-	return Source{}, api.NotFoundf("the target has no backup of %s/%s", r.App, volume)
+	return Source{}, api.NotFoundf("the target has no backup of %s/%s", r.App, w.Volume)
+}
+
+// ambiguous returns an error if one of the other disks had the volume. The new disk is then likely to be empty.
+func (w Wanted) ambiguous(ctx context.Context, st *backup.Store, own []object, others [][]object) error {
+	for _, all := range others {
+		last := all[len(all)-1]
+		if src, _, _ := describe(ctx, st, last); src.Has(w.Volume) { // a damaged backup is no alternative
+			return api.Conflictf("the volume was created again, and the target also has the deleted one, up to %s", last.time().Format(time.RFC3339)).
+				WithHint("use --deleted to restore that one, or --at %s for the new one", own[len(own)-1].time().Format(time.RFC3339))
+		}
+	}
+	return nil
+}
+
+// describe returns the state at the end of an object, without its content.
+func describe(ctx context.Context, st *backup.Store, o object) (Source, backup.Manifest, error) {
+	src := Source{Time: timeOf(o.written), Disk: o.disk()}
+	m, err := st.Manifest(ctx, o.name())
+	if err == nil {
+		src.size, _ = strconv.ParseInt(m.Meta[metaSize], 10, 64) // signed, and written by put
+		err = json.Unmarshal([]byte(m.Meta[metaDirs]), &src.dirs)
+	}
+	return src, m, err
 }
 
 // backedUp is a lineage of objects, of which the last may reach beyond the time until.
@@ -163,18 +167,14 @@ type backedUp struct {
 	until   int64
 }
 
-func (b backedUp) source(ctx context.Context) (Source, error) {
+func (b backedUp) source(ctx context.Context, volume string) (Source, error) {
 	last := b.objects[len(b.objects)-1]
-	src, length := Source{Time: timeOf(last.written), Disk: path.Base(last.dir)}, last.bytes
-	m, err := b.store.Manifest(ctx, last.name())
-	if err == nil {
-		err = m.Opens(b.key)
+	src, m, err := describe(ctx, b.store, last)
+	if err != nil || !src.Has(volume) {
+		return src, err
 	}
-	if err == nil {
-		src.size, _ = strconv.ParseInt(m.Meta[metaSize], 10, 64) // signed, and written by put
-		err = json.Unmarshal([]byte(m.Meta[metaDirs]), &src.dirs)
-	}
-	if err == nil && last.written > b.until {
+	length := last.bytes
+	if err = m.Opens(b.key); err == nil && last.written > b.until {
 		err = b.store.Get(ctx, last.name(), b.key, func(r io.Reader) (err error) {
 			var stamp chain.Stamp
 			if length, stamp, err = chain.Seek(r, b.until); length == 0 {

@@ -22,8 +22,8 @@ const (
 	// stallTimeout ends a connection on which nothing moves. It leaves a NAS time to spin up its disks.
 	stallTimeout = 2 * time.Minute
 	dialTimeout  = 15 * time.Second
-	// maxObjects limits the entries that one List call examines.
-	maxObjects = 100_000
+	// maxObjects limits the entries that one List call examines, in case a server never ends its listing.
+	maxObjects = 1_000_000
 	maxName    = 512
 )
 

@@ -1,0 +1,150 @@
+package history
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/target"
+)
+
+// The keys of an object's Manifest.Meta: the size of the image, and the directory of each volume as JSON.
+const metaSize, metaDirs = "size", "dirs"
+
+// object is a file on a target. It has either a base and its frames up to a position, or only the frames that follow
+// an earlier object. All of this is in its name, which is signed.
+type object struct {
+	dir    string
+	number int
+	// uploaded is from the leader's clock, in Unix seconds. written is the time of the last frame, in milliseconds.
+	uploaded, written int64
+	chain             string
+	base              bool
+	from, to          chain.Position
+	bytes             int64
+}
+
+func (o object) name() string {
+	kind := "log"
+	if o.base {
+		kind = "base"
+	}
+	return fmt.Sprintf("%s/%08d-%d-%d-%s-%d-%d.%s.age", o.dir, o.number, o.uploaded, o.written, o.chain, o.from, o.to, kind)
+}
+
+// disk returns the ID in the path disks/APP/ID.
+func (o object) disk() string { return strings.Split(o.dir+"/", "/")[2] }
+
+// time returns the first whole second that selects all of the object.
+func (o object) time() time.Time { return timeOf(o.written).Add(time.Second).Truncate(time.Second) }
+
+var objectName = regexp.MustCompile(`^(\d{8})-(\d{1,18})-(\d{1,18})-(\w+)-(\d{1,18})-(\d{1,18})\.(base|log)\.age$`)
+
+// parse returns the objects among files, in the same order.
+func parse(files []target.Object) (list []object) {
+	for _, f := range files {
+		if m := objectName.FindStringSubmatch(path.Base(f.Name)); m != nil {
+			n := func(i int) int64 { n, _ := strconv.ParseInt(m[i], 10, 64); return n } // at most 18 digits
+			list = append(list, object{
+				path.Dir(f.Name), int(n(1)), n(2), n(3), m[4], m[7] == "base", chain.Position(n(5)), chain.Position(n(6)), f.Size,
+			})
+		}
+	}
+	return list
+}
+
+func (o object) follows(previous object) bool {
+	return !o.base && o.chain == previous.chain && o.from == previous.to
+}
+
+// lineage returns the last of a disk's objects and those that it needs, base first, or nil if one is missing.
+func lineage(list []object) (needed []object) {
+	for _, o := range slices.Backward(list) {
+		if len(needed) > 0 && !needed[len(needed)-1].follows(o) {
+			continue
+		}
+		if needed = append(needed, o); o.base {
+			slices.Reverse(needed)
+			return needed
+		}
+	}
+	return nil
+}
+
+// distinct separates the objects whose frames a merged object has too. That has the number of the last of them.
+func distinct(list []object) (kept, merged []object) {
+	covers := func(a, b object) bool {
+		return !a.base && !b.base && a.chain == b.chain && a.from <= b.from && b.to <= a.to
+	}
+	for _, o := range list {
+		if n := len(kept); n > 0 && kept[n-1].number == o.number && covers(kept[n-1], o) {
+			merged = append(merged, o)
+			continue
+		}
+		first := len(kept)
+		for first > 0 && covers(o, kept[first-1]) {
+			first--
+		}
+		merged = append(merged, kept[first:]...)
+		kept = append(kept[:first], o)
+	}
+	return kept, merged
+}
+
+// expire separates each base, with its frames, whose successor is older than its retention. The rest can restore that
+// whole period. The successor dates the end of that period, so it stays for as long, even if its own retention is shorter.
+func expire(list []object, now time.Time, keep func(number int) time.Duration) (kept, old []object) {
+	needed, previous, first := lineage(list), 0, 0
+	for i, o := range list {
+		if !o.base || i == 0 || needed == nil || list[i-1].number >= needed[0].number {
+			continue
+		}
+		if now.Sub(time.Unix(max(o.uploaded, list[i-1].uploaded), 0)) > keep(list[previous].number) {
+			old = append(old, list[first:i]...)
+		} else {
+			kept = append(kept, list[first:i]...)
+		}
+		previous, first = first, i
+	}
+	return append(kept, list[first:]...), old
+}
+
+// newestFirst returns the names of objects in the order of deletion, which leaves none without those that it needs.
+func newestFirst(list []object) (names []string) {
+	for _, o := range slices.Backward(list) {
+		names = append(names, o.name())
+	}
+	return names
+}
+
+// Merging uploads frames again. That pays for objects below smallObject bytes, and for any once a disk has more than
+// manyObjects. maxMerged limits the size of the result.
+const smallObject, manyObjects, maxMerged = 1 << 20, 10_000, 1 << 30
+
+// mergeable returns the runs of objects that should become one: those of each past day, and of each past hour of the
+// last day.
+func mergeable(list []object) (runs [][]object) {
+	const hour, day = 3600_000, 24 * 3600_000
+	together := func(a, b object) bool {
+		past := a.written/day != list[len(list)-1].written/day
+		return !a.base && b.follows(a) && (a.written/hour == b.written/hour || past && a.written/day == b.written/day)
+	}
+	first, bytes := 0, int64(0)
+	for i := 1; i < len(list); i++ { // the last run may still grow
+		if bytes += list[i-1].bytes; together(list[i-1], list[i]) && bytes+list[i].bytes <= maxMerged {
+			continue
+		}
+		if n := i - first; n > 1 && (bytes < int64(n)*smallObject || len(list) > manyObjects) {
+			runs = append(runs, list[first:i])
+		}
+		first, bytes = i, 0
+	}
+	return runs
+}
+
+func appDir(app string) string { return path.Join("disks", app) }

@@ -1,0 +1,378 @@
+//go:build !race
+
+package history
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/disk/chain"
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/topology"
+)
+
+var busyDays = flag.Int("busy-days", 1, "days in each simulated year on which the busy volume is written every minute")
+
+const day = 24 * time.Hour
+
+// memory is a target without the cost of syncs.
+type memory struct {
+	target.Target
+	files map[string][]byte
+}
+
+func (m memory) Put(_ context.Context, name string, r io.Reader) error {
+	b, err := io.ReadAll(r)
+	if err == nil {
+		m.files[name] = b
+	}
+	return err
+}
+
+func (m memory) Get(_ context.Context, name string) (io.ReadCloser, error) {
+	if b, ok := m.files[name]; ok {
+		return io.NopCloser(bytes.NewReader(b)), nil
+	}
+	return nil, fs.ErrNotExist
+}
+
+func (m memory) List(_ context.Context, dir string) (list []target.Object, _ error) {
+	for name, b := range m.files {
+		if strings.HasPrefix(name, dir+"/") {
+			list = append(list, target.Object{Name: name, Size: int64(len(b))})
+		}
+	}
+	return list, nil
+}
+
+func (m memory) Delete(_ context.Context, name string) error { delete(m.files, name); return nil }
+func (memory) Close() error                                  { return nil }
+
+// world is a leader, a target, and a node whose disk has one block: the number of writes so far.
+type world struct {
+	*testing.T
+	attempt
+	files    map[string][]byte
+	key      bundle.Key
+	identity *pki.Identity
+	encoder  *zstd.Encoder
+	log      []byte
+	bases    map[string][]byte
+	writes   []time.Time
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{T: t, files: map[string][]byte{}, bases: map[string][]byte{}}
+	clock, err := pki.NewClock(pki.ClockOptions{})
+	w.must(err)
+	ca, err := pki.NewCA("home", clock)
+	w.must(err)
+	w.identity, err = pki.CreateKey(t.TempDir())
+	w.must(err)
+	csr, err := w.identity.CSR()
+	w.must(err)
+	certificates, err := ca.SignNode(csr, pki.NodeProfile{ID: w.identity.ID(), Role: topology.RoleMaster})
+	w.must(errors.Join(err, w.identity.SaveCertificate(certificates, ca.PEM())))
+	w.key, err = bundle.NewKey("home", ca.Fingerprint(), time.Now())
+	w.must(err)
+	w.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	w.must(err)
+
+	w.now, w.Keep, w.Continuous = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), backup.DefaultKeep, true
+	w.store = backup.NewStore(memory{files: w.files}, "c", w.key.Recipient(), w.identity)
+	w.record.App, w.record.ID, w.record.Size, w.record.Volumes = "shop", "d", sizeUnit, []disk.Volume{{Name: "db", Dir: "db"}}
+	w.List = func(ctx context.Context, st *backup.Store) (*backup.Series, backup.Listing, error) {
+		return st.Series(ctx, "disks/shop/"+w.record.ID, w.Keep)
+	}
+	w.read = func(q mirror.Query, to io.Writer) error {
+		frames := w.log[q.From:q.To]
+		if q.Do == mirror.DoReadAll {
+			frames = slices.Concat(w.bases[q.Chain.ID], frames)
+		}
+		_, err := to.Write(frames)
+		return err
+	}
+	w.newLeader()
+	w.newChain()
+	return w
+}
+
+func (w *world) must(err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatalf("at %s: %v", w.now, err)
+	}
+}
+
+func (w *world) newLeader() {
+	w.uploader = &uploader{readers: new(atomic.Int32), logger: slog.New(slog.NewTextHandler(w.Output(), nil))}
+}
+
+// frame returns the disk's block in the released format.
+func (w *world) frame() []byte {
+	le, block := binary.LittleEndian, make([]byte, chain.BlockSize)
+	le.PutUint32(block, uint32(len(w.writes)))
+	f := w.encoder.EncodeAll(block, make([]byte, 44+8))
+	le.PutUint32(f[4:], uint32(len(f)-44))
+	f[8], f[9], f[10] = 1, 1, 1
+	le.PutUint64(f[36:], uint64(w.now.UnixMilli()))
+	le.PutUint32(f, crc32.ChecksumIEEE(f[4:]))
+	return f
+}
+
+func (w *world) end() chain.Point {
+	return chain.Point{Position: chain.Position(len(w.log)), Stamp: chain.Stamp{Time: w.now.UnixMilli()}}
+}
+
+// newChain starts a chain, and keeps only the one before it.
+func (w *world) newChain() {
+	c := chain.Chain{ID: fmt.Sprintf("%016d", len(w.bases)), From: w.end().Position, Start: w.end(), End: w.end()}
+	w.bases[c.ID], w.history.Chains = w.frame(), append(w.history.Chains[max(len(w.history.Chains)-1, 0):], c)
+}
+
+func (w *world) write(after time.Duration) {
+	w.now = w.now.Add(after)
+	w.writes = append(w.writes, w.now)
+	w.log = append(w.log, w.frame()...)
+	w.history.Chains[len(w.history.Chains)-1].End = w.end()
+}
+
+func (w *world) upload() error {
+	return w.run(w.Context(), func() (*backup.Store, error) { return w.store, nil })
+}
+
+// work writes and uploads n times.
+func (w *world) work(n int, interval time.Duration) {
+	w.Helper()
+	for range n {
+		w.write(interval)
+		w.must(w.upload())
+	}
+}
+
+// counter is a restored disk. It fails if a write is missing or repeated.
+type counter struct{ writes int }
+
+func (c *counter) WriteAt(p []byte, _ int64) (int, error) {
+	n := int(binary.LittleEndian.Uint32(p))
+	if c.writes >= 0 && n != c.writes+1 {
+		return 0, fmt.Errorf("write %d follows write %d", n, c.writes)
+	}
+	c.writes = n
+	return len(p), nil
+}
+
+func (w *world) replay(src Source) (int, error) {
+	c := &counter{-1}
+	err := backup.Pipe(func(to io.Writer) error { return src.read(w.Context(), to) },
+		func(r io.Reader) error { _, err := chain.Replay(r, c, src.size); return err })
+	return c.writes, err
+}
+
+func (w *world) find(at time.Time, choice DiskChoice) (Source, error) {
+	return Wanted{"db", at, choice}.find(w.Context(), w.store, w.key, w.record)
+}
+
+// restores checks that the target has exactly the writes up to each of the times ago.
+func (w *world) restores(ago ...time.Duration) {
+	w.Helper()
+	for _, d := range ago {
+		src, err := w.find(w.now.Add(-d), AnyDisk)
+		w.must(err)
+		got, err := w.replay(src)
+		if want, _ := slices.BinarySearchFunc(w.writes, w.now.Add(1-d), time.Time.Compare); got != want || err != nil {
+			w.Fatalf("at %s, the state of %s ago has %d writes, want %d: %v", w.now, d, got, want, err)
+		}
+	}
+}
+
+func TestFiveYears(t *testing.T) {
+	for name, c := range map[string]struct {
+		keep, interval time.Duration
+		busy           bool
+	}{
+		"busy":        {35 * day, day, true},
+		"nearly idle": {7 * day, 3 * day, false}, // its node never starts a second chain
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.Keep = c.keep
+			// An object for each day of two periods, each hour of a day and each minute of two hours; each has a manifest.
+			limit, most := 2*(2*int(c.keep/day)+24+120), 0
+			w.must(w.upload())
+			for start, checked := w.now, w.now.Add(c.keep); w.now.Before(start.AddDate(5, 0, 0)); {
+				if c.busy && w.now.YearDay() <= *busyDays {
+					w.work(1, time.Minute)
+				} else {
+					w.work(1, c.interval)
+				}
+				if most = max(most, len(w.files)); most > limit {
+					t.Fatalf("at %s, the target has %d files, want at most %d", w.now, most, limit)
+				}
+				if c.busy && len(w.writes)%max(1000, 20**busyDays) == 0 {
+					w.newChain()
+				}
+				if w.now.Sub(checked) > 30*day {
+					w.restores(0, 90*time.Second, c.keep/3, c.keep)
+					if ago := time.Duration(w.now.YearDay()-1)*day - 500*time.Minute; ago > 0 && ago < c.keep {
+						w.restores(ago) // within a busy day
+					}
+					w.newLeader()
+					checked = w.now
+				}
+			}
+			t.Logf("%d uploads, at most %d files", len(w.writes), most)
+		})
+	}
+}
+
+// overfill adds 35 days of uploads in format 2. To save time, only the objects at the ends of a day or in the last hour
+// have content.
+func (w *world) overfill() {
+	const minutes = 35 * 24 * 60
+	o := object{dir: "disks/shop/d", chain: w.history.Chains[0].ID}
+	for o.number = 1; o.number < minutes; o.number++ {
+		w.write(time.Minute)
+		o.base, o.uploaded, o.written, o.from, o.to = o.number == 1, w.now.Unix(), w.now.UnixMilli(), o.to, w.end().Position
+		w.files["c/"+o.name()], w.files["c/"+o.name()+".json"] = nil, nil
+		if (o.number+1)%(24*60) < 4 || minutes-o.number <= 60 || minutes-o.number < 24*60 && (o.number+1)%60 < 2 {
+			_, err := w.store.Put(w.Context(), o.name(), map[string]string{metaSize: "4096", metaDirs: `{"db":"db"}`}, func(to io.Writer) error {
+				return w.read(mirror.Query{From: o.from, To: o.to}, to)
+			})
+			w.must(err)
+		}
+	}
+}
+
+func TestOverfilledTargetRecovers(t *testing.T) {
+	w := newWorld(t)
+	w.overfill()
+
+	dir, seed, n := t.TempDir(), "", 0
+	w.must(os.MkdirAll(filepath.Join(dir, "c/disks/shop/d"), 0o700))
+	for name, content := range w.files {
+		if name = filepath.Join(dir, name); content != nil || n == 0 {
+			w.must(os.WriteFile(name, content, 0o600))
+			seed, n = name, 10_000
+		} else {
+			w.must(os.Link(seed, name))
+			n--
+		}
+	}
+	directory, err := target.Open(t.Context(), target.Config{URL: dir})
+	w.must(err)
+	defer directory.Close()
+	src, err := Wanted{Volume: "db"}.find(t.Context(), backup.NewStore(directory, "c", "", w.identity), w.key, w.record)
+	if err != nil || !src.Time.Equal(w.now) {
+		t.Fatalf("in a directory of %d files, found the state of %s: %v", len(w.files), src.Time, err)
+	}
+
+	w.work(1, time.Minute)
+	if l, _ := w.store.List(t.Context(), "disks/shop/d/1"); !slices.ContainsFunc(parse(l.Complete), func(o object) bool { return o.base }) {
+		t.Error("no checked base was uploaded outside the full directory")
+	}
+	w.work(125, time.Minute)
+	if w.restores(0, time.Hour, 5*time.Hour, 30*day); len(w.files) > 400 {
+		t.Errorf("%d files are left after two hours", len(w.files))
+	}
+	w.work(9, day)
+	if w.restores(0, w.Keep); len(w.files) > 40 {
+		t.Errorf("%d files are left after the retention", len(w.files))
+	}
+}
+
+func TestDamagedLogIsNotUploaded(t *testing.T) {
+	w := newWorld(t)
+	w.work(3, time.Minute)
+	w.write(time.Minute)
+	w.log[len(w.log)-1] ^= 1
+	w.log[len(w.log)/2] ^= 1
+	if err := w.upload(); !errors.Is(err, chain.ErrDamaged) {
+		t.Fatalf("got %v", err)
+	}
+	w.newChain()
+	w.work(3, time.Hour) // the failed merge must keep the intact objects
+	w.restores(0, 3*time.Hour+time.Minute)
+}
+
+func TestManualBackupReplacesDamagedObjects(t *testing.T) {
+	w := newWorld(t)
+	w.work(3, time.Minute)
+	for name, content := range w.files {
+		if strings.HasPrefix(path.Base(name), "00000002-") && path.Ext(name) == ".age" {
+			content[len(content)-1] ^= 1
+		}
+	}
+	w.Force = true
+	w.must(w.upload())
+	w.restores(0)
+}
+
+func TestMergeSparesARunningRestore(t *testing.T) {
+	w := newWorld(t)
+	w.work(5, time.Minute)
+	w.readers.Add(1)
+	src, err := w.find(time.Time{}, AnyDisk)
+	w.must(err)
+	w.work(4, time.Hour)
+	if n, err := w.replay(src); n != 5 || err != nil {
+		t.Errorf("restored %d writes: %v", n, err)
+	}
+	w.restores(0, 4*time.Hour+time.Minute)
+}
+
+func TestShorterKeepSparesEarlierObjects(t *testing.T) {
+	w := newWorld(t)
+	w.work(20, day)
+	w.Keep = time.Minute
+	w.work(4, day)
+	w.restores(0, 7*day)
+	w.work(10, day)
+	if src, err := w.find(w.now.Add(-7*day), AnyDisk); err == nil {
+		t.Errorf("at %s, the state of %s has not expired", w.now, src.Time)
+	}
+}
+
+func TestBackupOfDeletedDisk(t *testing.T) {
+	w := newWorld(t)
+	w.work(2, time.Minute)
+	w.record.ID = "new"
+	check := func(choice DiskChoice, disk, failure string) {
+		t.Helper()
+		if src, err := w.find(time.Time{}, choice); src.Disk != disk || !strings.Contains(fmt.Sprint(err), failure) {
+			t.Errorf("got disk %q, %v", src.Disk, err)
+		}
+	}
+	check(ObviousDisk, "d", "")
+	check(PresentDisk, "", "no backup")
+	w.newLeader()
+	w.work(1, time.Minute)
+	check(ObviousDisk, "", "--deleted")
+	check(AnyDisk, "new", "")
+	w.work(20, day)
+	check(ObviousDisk, "new", "")
+	check(DeletedDisk, "d", "")
+}
