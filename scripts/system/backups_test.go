@@ -28,6 +28,7 @@ func TestBackupToDirectory(t *testing.T) {
 	c.piccolo(b, fails(4, "incomplete or was altered"), restore)
 	c.expect(b, ok("^second$"), "cat", file)
 	b.Exec("sh", "-ec", `cp /root/intact /mnt/usb/c-*/volumes/notes/data/*.age`)
+	c.piccolo(b, ok(`notes/data +usb .* 1 +5 bytes +ok`), "backup drill --key "+dataDir+"/recovery.key")
 	c.piccolo(b, ok("restored to its state.*previous contents are kept"), restore)
 	c.expect(b, ok("^first$"), "cat", file)
 	c.shows(b, "app ls", "notes +1 +Running")

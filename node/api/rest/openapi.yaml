@@ -549,6 +549,19 @@ paths:
       summary: List the backups on a target
       tags: [backups]
       x-permission: backups:read
+  /api/v1/backups/drills:
+    post:
+      description: Reads every file in the newest backup of each volume. It changes no volume and no backup, and stops no service.
+      operationId: drillBackups
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/DrillRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Drilled'}, type: array}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Test that the newest backups can be restored
+      tags: [backups]
+      x-permission: backups:write
   /api/v1/backups/key:
     put:
       description: Sets the key that encrypts future backups.
@@ -560,6 +573,18 @@ paths:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/RecoveryKey'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
       summary: Set the recovery key
+      tags: [backups]
+      x-permission: backups:write
+  /api/v1/backups/prunes:
+    post:
+      description: Applies a volume's present retention to the backups that were made with a longer one.
+      operationId: pruneBackups
+      parameters:
+        - {description: '`name` is APP/VOLUME, APP or "cluster".', in: query, name: name, schema: {type: string}}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Pruned'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Apply a shortened retention to existing backups
       tags: [backups]
       x-permission: backups:write
   /api/v1/backups/runs:
@@ -2719,6 +2744,27 @@ components:
         why: {description: '`why` is the reason that the instance stops or stays.', type: string}
       required: [instance, app, service, slot, action]
       type: object
+    DrillRequest:
+      additionalProperties: false
+      description: Selects the backups to test.
+      properties:
+        key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
+        node: {description: '`node` rebuilds the disks of protected volumes. The default is the node that a restore would use.', type: string}
+        volume: {description: '`volume` is APP/NAME or APP. The default is every volume that has backups.', type: string}
+      required: [key]
+      type: object
+    Drilled:
+      additionalProperties: false
+      description: The outcome of a drill for one volume.
+      properties:
+        bytes: {type: integer}
+        error: {description: '`error` is the reason why the files could not be read.', type: string}
+        files: {description: '`files` and `bytes` count its regular files.', type: integer}
+        target: {type: string}
+        time: {description: '`time` is that of the state in the backup.', format: date-time, type: string}
+        volume: {type: string}
+      required: [volume, target, files, bytes]
+      type: object
     Duration:
       description: A duration such as 10s or 1m30s
       type: string
@@ -3244,6 +3290,13 @@ components:
         max_loss: {$ref: '#/components/schemas/Duration', description: '`max_loss` is the age of the acknowledged writes that a failover may lose.'}
         size: {description: '`size` is a quota, and `history` is the room for earlier states, in bytes. 0 selects the default.', type: integer}
       type: object
+    Pruned:
+      additionalProperties: false
+      description: The outcome of Prune.
+      properties:
+        deleted: {description: '`deleted` counts the archives, or the parts of a continuous backup.', type: integer}
+      required: [deleted]
+      type: object
     PublishedPort:
       additionalProperties: false
       description: Maps a host port to a container port.
@@ -3395,6 +3448,7 @@ components:
         all: {type: boolean}
         as: {description: '`as` restores into a new volume of that name, and leaves the original and its services alone.', type: string}
         at: {description: '`at` selects the newest state from before that time. The default is the newest state.', format: date-time, type: string}
+        deleted: {description: '`deleted` selects the backups that a protected volume had before it was deleted and created again.', type: boolean}
         from: {description: '`from` is a backup target. For a plain volume, the default is the one that receives its backups.', type: string}
         key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
         node: {description: '`node` receives data that is on no reachable node. The default is the best node that can run the services.', type: string}

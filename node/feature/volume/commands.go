@@ -51,7 +51,7 @@ func Commands() []op.Command {
 			"contents are kept until you run `piccolo volume rm --old`.",
 		Examples: []string{"piccolo volume import shop/db db.tar.zst", "piccolo volume import shop/db - < db.tar"},
 		Action:   op.Custom(runImport),
-	}, restoreCommand(), {
+	}, restoreCommand(), drillCommand(), {
 		Path: "volume rm", Args: "VOLUME", Usage: "delete the files of a volume",
 		Help:     "The current files of a volume can be deleted only if no service mounts it.",
 		Examples: []string{"piccolo volume rm shop/db --old", "piccolo volume rm piccolo-shop-db"},

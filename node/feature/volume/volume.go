@@ -42,6 +42,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = backup.Serve(h, s.places)
 	op.Handle(h.Router, Restore, s.restore)
+	op.Handle(h.Router, Drill, s.drill)
 	s.history = history.New(h, s.places, s.disks, s.backups)
 	op.Handle(h.Router, MakeSnapshot, s.makeSnapshot)
 	op.HandleAction(h.Router, RemoveSnapshot, s.removeSnapshot)
