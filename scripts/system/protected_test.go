@@ -33,7 +33,10 @@ type mirrored struct {
 }
 
 func startMirrored(t *testing.T, boards, masters int, volume string) *mirrored {
-	l := lab.Up(t, boards, lab.Options{Base: "trixie", DataMB: 4096})
+	return startMirroredIn(t, lab.Up(t, boards, lab.Options{Base: "trixie", DataMB: 4096}), masters, volume)
+}
+
+func startMirroredIn(t *testing.T, l *lab.Lab, masters int, volume string) *mirrored {
 	m := &mirrored{cluster: &cluster{Lab: l, t: t}, master: l.Board(1)}
 	hosts := &lab.Cluster{Script: l.Script}
 	for i, b := range l.Boards() {

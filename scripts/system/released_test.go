@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -23,6 +24,7 @@ type released string
 const (
 	format0 released = "0bffca2"
 	format1 released = "e8481b7"
+	format2 released = "b98d9ac4"
 )
 
 func (r released) file(t testing.TB, name string) string {
@@ -37,10 +39,13 @@ func (r released) file(t testing.TB, name string) string {
 // moving returns the fields of a command's answer that depend on the moment, the machine or the program's version.
 func moving(command string) []string {
 	return append(map[string][]string{
-		"node ls":    {"format", "format_of"},
-		"address ls": {"holder", "nodes"},
-		"network ls": {"endpoints"},
-		"key ls":     {"last_used"},
+		"node ls":             {"format", "format_of"},
+		"address ls":          {"holder", "nodes"},
+		"network ls":          {"endpoints"},
+		"key ls":              {"last_used"},
+		"rule ls":             {"next", "values", "runs"},
+		"volume ls":           {"bytes", "used"},
+		"volume show barn/db": {"bytes", "used", "ranges"},
 		// The child cluster is not running.
 		"cluster ls":     {"connected", "summary"},
 		"cluster app ls": {"clusters"},
@@ -56,32 +61,44 @@ func (r released) commands() []string {
 	if r == format0 {
 		return commands
 	}
-	return append(commands, "address ls", "alert config", "alert silences", "app history idle", "cluster app ls", "cluster ls",
+	commands = append(commands, "address ls", "alert config", "alert silences", "app history idle", "cluster app ls", "cluster ls",
 		"image ls", "key ls", "network ls", "node expect ls", "upgrade trust", "user ls")
+	if r == format1 {
+		return commands
+	}
+	return append(commands, "app history barn", "backup target ls", "rule ls", "signal ls barn", "volume show barn/db")
 }
 
 // TestReleasedData checks that everything a release has stored opens with today's program: a master
 // and a sub continue, its tokens are accepted, and its backup restores the cluster.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
-	for _, r := range []released{format0, format1} {
+	for _, r := range []released{format0, format1, format2} {
 		t.Run(string(r), func(t *testing.T) { testReleasedData(t, r) })
 	}
 }
 
 func testReleasedData(t *testing.T, r released) {
 	t.Parallel()
-	c := &cluster{Lab: lab.Up(t, 4, lab.Options{}), t: t}
+	var options lab.Options
+	if r == format2 {
+		options.Base = "trixie" // a protected volume needs systemd
+	}
+	c := &cluster{Lab: lab.Up(t, 4, options), t: t}
 	master, sub, second, fresh := c.Board(1), c.Board(2), c.Board(3), c.Board(4)
 	for _, b := range c.Boards() {
 		b.Containers(0)
 	}
 	for _, b := range []*lab.Board{master, sub} {
-		c.expectWith(b, r.file(t, b.Name+".tar.xz"), ok(), "tar", "-xJf", "-", "-C", "/var/lib")
+		c.unpackReleased(b, r, b.Name+".tar.xz", "/var/lib")
 	}
 	sub.Exec("podman", "volume", "create", "piccolo-shop-ledger")
-	run(master)
-	run(sub)
+	if r == format2 {
+		c.startFormat2()
+	} else {
+		run(master)
+		run(sub)
+	}
 	c.states(ready, isReady, master, sub)
 	c.shows(master, "app ls", `shop +\d +Running +ledger 1/1, (meter 1/1, web 2/2|web 1/1)`)
 	for _, command := range r.commands() {
@@ -91,8 +108,11 @@ func testReleasedData(t *testing.T, r released) {
 	if got := c.where("shop", "ledger"); !slices.Equal(got, []string{"board2"}) {
 		t.Errorf("the ledger, whose data is on board2, is on %v", got)
 	}
-	if r == format1 {
-		c.checkFormat1()
+	if r != format0 {
+		c.checkFormat1(r)
+	}
+	if r == format2 {
+		c.checkFormat2()
 	}
 	c.expectWith(second, r.file(t, "anna.token"), ok("Logged in to cluster farm"), "piccolo", "login", "https://10.77.0.11", "--token-file", "-")
 	c.piccolo(second, ok("board2 +sub"), "node ls")
@@ -115,12 +135,24 @@ func testReleasedData(t *testing.T, r released) {
 	}
 }
 
+// unpackReleased extracts an archive on a board, which may have no xz.
+func (c *cluster) unpackReleased(b *lab.Board, r released, name, dir string) {
+	xz := exec.Command("xz", "-d")
+	xz.Stdin = strings.NewReader(r.file(c.t, name))
+	archive, err := xz.Output()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.expectWith(b, string(archive), ok(), "tar", "-xf", "-", "-C", dir)
+	b.Exec("sync", "-f", dir)
+}
+
 // checkFormat1 checks what format 1 added: keys with roles, the audit log, and containers on the cluster's network.
-func (c *cluster) checkFormat1() {
+func (c *cluster) checkFormat1(r released) {
 	master := c.Board(1)
 	// A container's name has the hash of its spec, so another name means that an upgrade would recreate it.
 	running := c.running(master, c.Board(2))
-	for name := range strings.FieldsSeq(format1.file(c.t, "containers.txt")) {
+	for name := range strings.FieldsSeq(r.file(c.t, "containers.txt")) {
 		if running["board1/"+name] == "" && running["board2/"+name] == "" {
 			c.t.Errorf("%s is not among %v", name, running)
 		}
@@ -129,7 +161,7 @@ func (c *cluster) checkFormat1() {
 	if err := json.Unmarshal([]byte(c.piccolo(master, ok(), "audit ls --limit 0 -o json").Out), &audit); err != nil {
 		c.t.Fatal(err)
 	}
-	want := format1.expected(c.t, "audit ls").([]any)
+	want := r.expected(c.t, "audit ls").([]any)
 	if err := lacks("audit ls", want, audit[:min(len(audit), len(want))], nil); err != nil {
 		c.t.Error(err)
 	}
@@ -142,14 +174,49 @@ func (c *cluster) checkFormat1() {
 		{"gone.key", "/api/v1/apps", "401"},
 	} {
 		c.expect(master, ok("^"+call.status+"$"), "curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--cacert", dataDir+"/ca.crt",
-			"-H", "Authorization: Bearer "+strings.TrimSpace(format1.file(c.t, call.key)), "https://10.77.0.11:7443"+call.path)
+			"-H", "Authorization: Bearer "+strings.TrimSpace(r.file(c.t, call.key)), "https://10.77.0.11:7443"+call.path)
 	}
+}
+
+// startFormat2 adds the backup target and an empty plain volume, and starts the daemons under systemd.
+func (c *cluster) startFormat2() {
+	service, err := os.ReadFile("../../node/host/unit/piccolo.service")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.unpackReleased(c.Board(2), format2, "usb.tar.xz", "/srv")
+	for _, b := range c.Boards()[:2] {
+		b.Exec("podman", "volume", "create", "piccolo-barn-uploads")
+		b.WriteFile("/etc/systemd/system/piccolo.service", string(service))
+		b.Exec("systemctl", "start", "piccolo")
+	}
+}
+
+// checkFormat2 checks what format 2 added: a protected volume, its history, and both kinds of backup. The file "state"
+// was written three times, and the snapshot has the first version.
+func (c *cluster) checkFormat2() {
+	master := c.Board(1)
+	master.WriteFile("/root/recovery.key", format2.file(c.t, "recovery.key"))
+	exports := func(volume, file, want string) {
+		c.t.Helper()
+		c.expect(master, ok(want), "bash", "-o", "pipefail", "-c", "piccolo volume export "+volume+" - | tar -xO ./"+file)
+	}
+	exports("barn/db", "state", "^third")
+	exports("barn/db --snapshot first", "state", "^first")
+	second := " --at " + strings.TrimSpace(format2.file(c.t, "second.time"))
+	for name, from := range map[string]string{"history": "", "backup": " --key /root/recovery.key"} {
+		c.piccolo(master, ok(), "volume restore barn/db --as "+name+second+from)
+		exports("piccolo-barn-"+name, "state", "^second")
+	}
+	c.piccolo(master, ok(), "volume restore barn/uploads --as archive --key /root/recovery.key"+second)
+	exports("piccolo-barn-archive", "numbers", `(?s)^1\n.*\n20000\s*$`)
+	c.piccolo(master, ok(), "backup now barn/db")
 }
 
 // expected returns what a command printed in the release.
 func (r released) expected(t testing.TB, command string) (answer any) {
 	t.Helper()
-	if err := json.Unmarshal([]byte(r.file(t, "expected/"+strings.ReplaceAll(command, " ", "-")+".json")), &answer); err != nil {
+	if err := json.Unmarshal([]byte(r.file(t, "expected/"+strings.NewReplacer(" ", "-", "/", "_").Replace(command)+".json")), &answer); err != nil {
 		t.Fatal(err)
 	}
 	return answer

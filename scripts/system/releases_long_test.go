@@ -57,3 +57,35 @@ func TestGoingBack(t *testing.T) {
 	m.works("all boards have today's program", second)
 	m.formats()
 }
+
+// TestUpgradeProtectedVolume upgrades the nodes of a busy database, and fails over from each version to the other.
+func TestUpgradeProtectedVolume(t *testing.T) {
+	l := lab.Up(t, 3, lab.Options{Base: "trixie", DataMB: 4096})
+	programs(t, l, format2)
+	m := startMirroredIn(t, l, 1, "{x-piccolo: {copies: 1}}")
+	upgrade := func(b *lab.Board) {
+		before, err := m.client.Await(t.Context(), databaseTime)
+		m.must(err)
+		choose(b, "today")
+		b.Exec("sync", "-f", "/usr/local/bin")
+		b.Exec("systemctl", "restart", "piccolo")
+		m.online(b)
+		m.roles()
+		if after, err := m.client.Await(t.Context(), databaseTime); err != nil || after.Server != before.Server {
+			t.Fatalf("upgrading %s replaced server %v with %v: %v", b.Name, before.Server, after.Server, err)
+		}
+		m.check("upgrade of "+b.Name, false)
+	}
+	first, last := m.roles()
+	upgrade(m.master)
+	upgrade(first)
+	for range 2 {
+		writer, mirror := m.roles()
+		writer.PowerCut()
+		m.commitsOn(mirror)
+		m.check("power cut of "+writer.Name, false)
+		writer.Start()
+	}
+	m.roles()
+	upgrade(last)
+}

@@ -141,7 +141,7 @@ func (m *mixed) formats() {
 
 // TestUpgrade goes from the last release to today's program board by board: a sub, which
 // becomes a master then, and the two other masters.
-func TestUpgrade(t *testing.T) { testUpgrade(t, format1) }
+func TestUpgrade(t *testing.T) { testUpgrade(t, format2) }
 
 func testUpgrade(t *testing.T, r released) {
 	t.Parallel()
@@ -152,7 +152,7 @@ func testUpgrade(t *testing.T, r released) {
 	for _, b := range m.Boards() {
 		b.Containers(0)
 	}
-	m.deploy(steady, ok("4 of 4 instances are well")) // the old release's wording
+	m.deploy(steady, ok("4 of 4 instances are (ready|well)"))
 	m.ran = m.steady()
 	m.install("today", third)
 	m.works("a sub is newer", first)
@@ -162,10 +162,12 @@ func testUpgrade(t *testing.T, r released) {
 	m.works("a master is older", second)
 	m.shows(first, "status", "An older piccolo version is running on board2: upgrade it")
 	newer, key := fmt.Sprintf(later, "1", "node.hostname==board1"), "network_mode: service:web"
-	if r == format1 {
+	if r != format0 {
 		newer, key = fmt.Sprintf(later, "{{.Task.Slot}}", "node.hostname==board1"), "a template"
 	}
-	m.deploy(newer, fails(4, "piccolo on board2 is too old for "+key, "upgrade piccolo on board2"))
+	if r != format2 {
+		m.deploy(newer, fails(4, "piccolo on board2 is too old for "+key, "upgrade piccolo on board2"))
+	}
 	m.install("today", second)
 	m.works("all boards have today's program", first)
 	m.deploy(newer, ok("2 of 2 instances are ready"))
