@@ -39,7 +39,7 @@ tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
 only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
 	$(shell dirname $(tagged) | sort -ru)
 
-.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-lab test-long lint lint-tools bench bench-peers chaos chaos-data release proto clean
+.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-long lint lint-tools bench bench-peers chaos chaos-data release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -67,6 +67,10 @@ test-users: ## Run the same tests as the user nobody, then the few that need roo
 test-race: ## Run the short tests with the race detector (needs a C compiler)
 	@echo go test -race -short
 	@CGO_ENABLED=1 $(UNIT_TEST) -race -short $(RACE)
+
+# Compiling the whole program again would take minutes. lint checks that it opens files through this package.
+test-32bit: ## Test files above 2 GiB as a 32-bit program
+	GOARCH=$(if $(filter arm%,$(shell go env GOHOSTARCH)),arm,386) $(UNIT_TEST) ./node/host/disk
 
 # Everything is built and synced first: a compiler or a large write-back next to a test stalls its etcd.
 # TestIoT needs two CPUs for itself, so it runs alone, even if another test has failed.

@@ -9,9 +9,12 @@ import (
 	"go/token"
 	"go/types"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
+
+var smallFilesOnly = regexp.MustCompile(`^(\(\*os\.Root\)\.(Open|OpenFile|Create)|os\.OpenInRoot)$`)
 
 // TestProgramIsPortable checks the program's types for a Mac and for 32 bits, which takes
 // seconds where compiling takes minutes.
@@ -32,7 +35,16 @@ func TestProgramIsPortable(t *testing.T) {
 				Importer: p, Sizes: types.SizesFor("gc", arch), IgnoreFuncBodies: !strings.HasPrefix(p.ImportPath, "piccolo.io/"),
 				Error: func(err error) { t.Errorf("%s/%s: %v", system, arch, err) },
 			}
-			checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, p.parse(t, positions), nil) // Error has each one
+			var info types.Info
+			if !config.IgnoreFuncBodies && p.ImportPath != "piccolo.io/piccolo/node/host/disk" {
+				info.Uses = map[*ast.Ident]types.Object{}
+			}
+			checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, p.parse(t, positions), &info) // Error has each one
+			for name, used := range info.Uses {
+				if f, ok := used.(*types.Func); ok && smallFilesOnly.MatchString(f.FullName()) {
+					t.Errorf("%s: %s fails above 2 GiB on 32 bits: use disk.OpenIn", positions.Position(name.Pos()), f.FullName())
+				}
+			}
 		}
 		if checked["piccolo.io/piccolo"] == nil {
 			t.Errorf("%s/%s: the program was not checked", system, arch)

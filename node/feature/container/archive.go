@@ -15,6 +15,7 @@ import (
 	securejoin "github.com/cyphar/filepath-securejoin"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/host/disk"
 )
 
 // tree is the file system of a container or of the user's machine.
@@ -77,7 +78,7 @@ func add(archive *tar.Writer, dir *os.Root, file, name string) error {
 	if err := archive.WriteHeader(h); err != nil || h.Size == 0 {
 		return err
 	}
-	f, err := dir.OpenFile(file, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may have been replaced by a pipe
+	f, err := disk.OpenIn(dir, file, os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may have been replaced by a pipe
 	if err != nil {
 		return err
 	}
@@ -172,7 +173,7 @@ func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (
 		err = dir.Symlink(h.Linkname, temporary)
 	case tar.TypeReg:
 		var f *os.File
-		if f, err = dir.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode); err != nil {
+		if f, err = disk.OpenIn(dir, temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode); err != nil {
 			return err
 		}
 		if _ = f.Chown(uid, gid); replaces { // FAT has no owners or modes

@@ -11,6 +11,8 @@ import (
 	"path"
 	"strings"
 	"time"
+
+	"piccolo.io/piccolo/node/host/disk"
 )
 
 const (
@@ -137,7 +139,7 @@ func openDirectory(dir string) (Target, error) {
 }
 
 func (d directory) write(name string, r io.Reader) error {
-	f, err := d.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := disk.OpenIn(d.Root, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -156,7 +158,7 @@ func (d directory) rename(from, to string) error {
 	}
 	for dir := to; dir != "."; {
 		dir = path.Dir(dir)
-		f, err := d.Open(dir)
+		f, err := disk.OpenIn(d.Root, dir, os.O_RDONLY, 0)
 		if err != nil {
 			return err
 		}
@@ -167,11 +169,13 @@ func (d directory) rename(from, to string) error {
 	return nil
 }
 
-func (d directory) open(name string) (io.ReadCloser, error) { return d.Open(name) }
-func (d directory) remove(name string) error                { return d.Remove(name) }
+func (d directory) open(name string) (io.ReadCloser, error) {
+	return disk.OpenIn(d.Root, name, os.O_RDONLY, 0)
+}
+func (d directory) remove(name string) error { return d.Remove(name) }
 
 func (d directory) readDir(_ context.Context, name string) ([]fs.FileInfo, error) {
-	f, err := d.Open(name)
+	f, err := disk.OpenIn(d.Root, name, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -256,7 +256,7 @@ func (x *extractor) file(h *tar.Header, content io.Reader) (err error) {
 	if h.Size > maxFile {
 		return fmt.Errorf("the file is too large: the limit is %d TiB", maxFile>>40)
 	}
-	f, err := x.root.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := disk.OpenIn(x.root, h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -290,7 +290,7 @@ func (x *extractor) file(h *tar.Header, content io.Reader) (err error) {
 
 // at calls do with a path for name whose directory has been resolved inside the root. do must not follow a symlink.
 func (x *extractor) at(name string, do func(string) error) error {
-	dir, err := x.root.OpenFile(path.Dir(name), os.O_RDONLY|unix.O_DIRECTORY, 0)
+	dir, err := disk.OpenIn(x.root, path.Dir(name), os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
