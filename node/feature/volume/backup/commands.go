@@ -26,7 +26,8 @@ func Commands() []op.Command {
 		Path: "backup target add", Args: "NAME URL", Usage: "add an S3 bucket, an SFTP server or a directory as a backup target",
 		Help: "The bucket or directory must exist, and is tested first. Every target receives the cluster's backup. A volume is " +
 			"backed up once its Compose file says `x-piccolo: {backup: NAME}`. For SFTP, the credentials file contains a private " +
-			"key or a password. For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=….",
+			"key or a password. For S3, it has the lines aws_access_key_id=… and aws_secret_access_key=…, or is the CSV or " +
+			"JSON file from AWS. AWS_PROFILE selects one of several profiles.",
 		Examples: []string{
 			"piccolo backup target add nas sftp://backup@nas/srv/piccolo --credentials id_ed25519",
 			"piccolo backup target add cloud s3://backups/piccolo --endpoint https://s3.example.com --credentials s3.keys",
@@ -116,8 +117,8 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 	case len(b) > maxConfig:
 		return c, api.Invalidf("the credentials are too long: the limit is %d bytes", maxConfig)
 	case c.Kind() == target.S3:
-		if c.AccessKey, c.SecretKey = setting(text, "aws_access_key_id"), setting(text, "aws_secret_access_key"); c.AccessKey == "" || c.SecretKey == "" {
-			return c, api.Invalidf("the credentials file must have one line aws_access_key_id=… and one line aws_secret_access_key=…")
+		if err := c.ReadKeys(text, os.Getenv("AWS_PROFILE")); err != nil {
+			return c, api.Invalidf("cannot use the credentials file: %w", err)
 		}
 	case strings.Contains(text, "-----BEGIN"):
 		c.PrivateKey = text
@@ -131,20 +132,6 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 		}
 	}
 	return c, c.Validate()
-}
-
-// setting returns the value of the only line "name = value" in text, or "" if there is none or several.
-func setting(text, name string) string {
-	var found []string
-	for line := range strings.Lines(text) {
-		if key, value, ok := strings.Cut(line, "="); ok && strings.EqualFold(strings.TrimSpace(key), name) {
-			found = append(found, strings.Trim(value, " \t\r\n\"'"))
-		}
-	}
-	if len(found) != 1 {
-		return ""
-	}
-	return found[0]
 }
 
 type addFlags struct {
@@ -164,6 +151,9 @@ func runAdd(ctx context.Context, c op.Doer, f addFlags) (op.Output, error) {
 	page := []string{fmt.Sprintf("Backup target %s added. To back up a volume, give it `x-piccolo: {backup: %[1]s}`.", t.Name)}
 	if t.HostKey != "" {
 		page = append(page, "Only this host key will be accepted from the server: "+t.HostKey)
+	}
+	if t.Warning != "" {
+		page = append(page, "Warning: "+t.Warning+".")
 	}
 	return op.Output{Value: t, Page: page}, err
 }

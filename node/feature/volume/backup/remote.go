@@ -113,6 +113,11 @@ func (r remote) Delete(ctx context.Context, name string) error {
 	return err
 }
 
+func (r remote) Warning(ctx context.Context) string {
+	text, _ := r.call(ctx, "warning", "", nil) // a node of format 2 lacks this method
+	return fmt.Sprintf("%.1000s", text)
+}
+
 func (remote) Close() error { return nil }
 
 // ServeNode lets the leader use directories on this node as targets.
@@ -145,6 +150,9 @@ func (c remoteCall) serve(ctx context.Context, s io.ReadWriter) error {
 		return t.Put(ctx, c.Name, s)
 	case "delete":
 		return t.Delete(ctx, c.Name)
+	case "warning":
+		_, err := io.WriteString(s, t.Warning(ctx))
+		return err
 	case "list":
 		list, err := t.List(ctx, c.Name)
 		if err != nil {

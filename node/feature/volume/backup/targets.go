@@ -36,6 +36,8 @@ type Target struct {
 	Node string `json:"node,omitempty"`
 	// HostKey is the fingerprint of the SFTP server's pinned key.
 	HostKey string `json:"host_key,omitempty"`
+	// Warning describes a limitation of the target. It is set only in the response to adding the target.
+	Warning string `json:"warning,omitempty"`
 }
 
 // record is a stored target. The store encrypts every record.
@@ -120,10 +122,11 @@ func (s *Service) addTarget(ctx context.Context, _ auth.Principal, req TargetReq
 	if r.HostKey, err = PinHostKey(ctx, &r.Config, req.HostKey); err != nil {
 		return Target{}, err
 	}
-	if err := s.prepare(ctx, r); err != nil {
+	added := r.Target
+	if added.Warning, err = s.prepare(ctx, r); err != nil {
 		return Target{}, err
 	}
-	return r.Target, s.targets.Save(ctx, r.Name, r, nil)
+	return added, s.targets.Save(ctx, r.Name, r, nil)
 }
 
 // PinHostKey sets c.HostKey to one of an SFTP server's keys, and returns its fingerprint. It fails if want is set and
@@ -152,16 +155,17 @@ func PinHostKey(ctx context.Context, c *target.Config, want string) (fingerprint
 }
 
 // prepare checks a new target and writes its marker.
-func (s *Service) prepare(ctx context.Context, r record) error {
+func (s *Service) prepare(ctx context.Context, r record) (warning string, _ error) {
 	st, err := s.connect(ctx, r)
 	if err == nil {
 		defer st.Close()
 		err = target.Check(ctx, st.target)
 	}
 	if err == nil {
+		warning = st.target.Warning(ctx)
 		err = st.target.Put(ctx, path.Join(st.root, marker), strings.NewReader(readme))
 	}
-	return Explain(err, "cannot use backup target %s", r.Name)
+	return warning, Explain(err, "cannot use backup target %s", r.Name)
 }
 
 // connect opens a target without looking for its marker.

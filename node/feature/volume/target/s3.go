@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/md5"
 	"crypto/sha256"
 	"crypto/tls"
+	"encoding/base64"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -16,13 +18,13 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/smithy-go/aws-http-auth/credentials"
 	"github.com/aws/smithy-go/aws-http-auth/sigv4"
 	v4 "github.com/aws/smithy-go/aws-http-auth/v4"
 
-	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -32,16 +34,20 @@ const (
 	maxObjectGiB       = maxParts * partSize >> 30
 	// maxResponse limits an XML response. A page of 1,000 keys has about 400 KB.
 	maxResponse = 2 << 20
-	attempts    = 4
+	// maxUploadAge is the age at which an unfinished multipart upload counts as abandoned.
+	maxUploadAge = 7 * 24 * time.Hour
 )
 
 // bucket is a Target on an S3 server. The S3 libraries hold several copies of each part, or add megabytes to the
 // binary, so only the signature comes from one.
 type bucket struct {
+	retrier
 	config Config
 	url    *url.URL
 	prefix string // empty, or ends in a slash
 	client *http.Client
+	// versioned is set once a deletion has only hidden its object.
+	versioned atomic.Bool
 }
 
 func newBucket(c Config, u *url.URL) (Target, error) {
@@ -102,60 +108,92 @@ func (e *s3Error) Error() string {
 
 func (e *s3Error) Is(err error) bool { return err == fs.ErrNotExist && e.Code == "NoSuchKey" }
 
-// do sends a request about an object, or about the bucket if name is empty. It retries after temporary failures.
-func (b *bucket) do(ctx context.Context, method, name string, query url.Values, body []byte) (*http.Response, error) {
+// classified marks the error as temporary if it is.
+func (e *s3Error) classified() error {
+	switch {
+	case e.status == http.StatusNotImplemented, e.status == http.StatusInsufficientStorage:
+	case e.status >= 500, e.status == http.StatusTooManyRequests, e.status == http.StatusRequestTimeout,
+		e.Code == "RequestTimeout", e.Code == "InternalError", e.Code == "SlowDown", e.Code == "ServiceUnavailable":
+		return temporary{e}
+	}
+	return e
+}
+
+// send sends one request about an object, or about the bucket if name is empty. It asks for the response from offset on.
+func (b *bucket) send(ctx context.Context, method, name string, query url.Values, body []byte, offset int64) (*http.Response, error) {
 	u := *b.url
 	if u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20"); name != "" {
 		u.Path += "/" + b.prefix + name
 	}
-	sum := sha256.Sum256(body)
-	signer := sigv4.New(func(o *v4.SignerOptions) { o.DisableDoublePathEscape, o.AddPayloadHashHeader = true, true })
-	for attempt := 1; ; attempt++ {
-		req, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(body))
-		if err == nil {
-			err = signer.SignRequest(&sigv4.SignRequestInput{
-				Request: req, PayloadHash: sum[:], Service: "s3", Region: b.config.Region, Time: b.config.Now(),
-				Credentials: credentials.Credentials{AccessKeyID: b.config.AccessKey, SecretAccessKey: b.config.SecretKey},
-			})
-		}
-		if err != nil {
-			return nil, err
-		}
-		resp, err := b.client.Do(req)
-		if err == nil {
-			if resp.StatusCode/100 == 2 {
-				return resp, nil
-			}
-			failure := &s3Error{status: resp.StatusCode}
-			_ = decode(resp, failure) // a proxy's error is not XML
-			if err = failure; resp.StatusCode < 500 && resp.StatusCode != http.StatusTooManyRequests {
-				return nil, err
-			}
-		}
-		if attempt == attempts || !wake.Sleep(ctx, time.Duration(attempt*attempt)*500*time.Millisecond) {
-			return nil, err
-		}
+	req, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
 	}
+	if offset > 0 {
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	}
+	if method == http.MethodPut { // a bucket with Object Lock requires a checksum, and every server knows this one
+		sum := md5.Sum(body)
+		req.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
+	}
+	sum := sha256.Sum256(body)
+	signer := sigv4.New(func(o *v4.SignerOptions) {
+		o.DisableDoublePathEscape, o.AddPayloadHashHeader, o.HeaderRules = true, true, allHeaders{}
+	})
+	if err := signer.SignRequest(&sigv4.SignRequestInput{
+		Request: req, PayloadHash: sum[:], Service: "s3", Region: b.config.Region, Time: b.config.Now(),
+		Credentials: credentials.Credentials{AccessKeyID: b.config.AccessKey, SecretAccessKey: b.config.SecretKey},
+	}); err != nil {
+		return nil, err
+	}
+	resp, err := b.client.Do(req)
+	if err != nil {
+		return nil, temporary{err}
+	}
+	if resp.StatusCode/100 != 2 {
+		failure := &s3Error{status: resp.StatusCode}
+		_ = decode(resp, failure) // a proxy's error is not XML
+		return nil, failure.classified()
+	}
+	return resp, nil
 }
 
+// allHeaders includes the checksum and the range in the signature, as Amazon's own clients do.
+type allHeaders struct{}
+
+func (allHeaders) IsSigned(string) bool { return true }
+
+// decode closes a response, and parses it unless into is nil. An *http.Header receives the header instead.
 func decode(resp *http.Response, into any) error {
 	defer resp.Body.Close()
-	if into == nil {
+	if header, ok := into.(*http.Header); ok {
+		*header = resp.Header
+		return nil
+	} else if into == nil {
 		return nil
 	}
-	if err := xml.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(into); err != nil {
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
+	if err != nil {
+		return temporary{err}
+	}
+	if err := xml.Unmarshal(text, into); err != nil {
 		return fmt.Errorf("invalid response (%.100q): check that the endpoint is an S3 server", err)
 	}
 	return nil
 }
 
-// call is like do, and decodes the response unless into is nil.
-func (b *bucket) call(ctx context.Context, method, name string, query url.Values, body []byte, into any) error {
-	resp, err := b.do(ctx, method, name, query, body)
+// callOnce sends a request and decodes its response.
+func (b *bucket) callOnce(ctx context.Context, method, name string, query url.Values, body []byte, into any) error {
+	resp, err := b.send(ctx, method, name, query, body, 0)
 	if err != nil {
 		return err
 	}
 	return decode(resp, into)
+}
+
+// call is like callOnce, and retries after temporary failures.
+func (b *bucket) call(ctx context.Context, method, name string, query url.Values, body []byte, into any) error {
+	return b.retry(ctx, func() error { return b.callOnce(ctx, method, name, query, body, into) })
 }
 
 // fill reads until part has the given size or r ends. Unlike io.ReadFull, it reports a truncated source as an error.
@@ -188,6 +226,7 @@ func (b *bucket) Put(ctx context.Context, name string, r io.Reader) error {
 
 // putParts uploads part and then the rest of r.
 func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, r io.Reader) (err error) {
+	b.abortAbandoned(ctx, name)
 	var upload struct {
 		ID string `xml:"UploadId"`
 	}
@@ -214,12 +253,11 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 		if n > maxParts {
 			return fmt.Errorf("too large for an S3 target: the limit is %d GiB", maxObjectGiB)
 		}
-		resp, err := b.do(ctx, http.MethodPut, name, url.Values{"uploadId": {upload.ID}, "partNumber": {strconv.Itoa(n)}}, part.Bytes())
-		if err != nil {
+		var header http.Header
+		if err := b.call(ctx, http.MethodPut, name, url.Values{"uploadId": {upload.ID}, "partNumber": {strconv.Itoa(n)}}, part.Bytes(), &header); err != nil {
 			return err
 		}
-		resp.Body.Close()
-		list.Part = append(list.Part, uploaded{n, fmt.Sprintf("%.128s", resp.Header.Get("ETag"))})
+		list.Part = append(list.Part, uploaded{n, fmt.Sprintf("%.128s", header.Get("ETag"))})
 		if _, err := fill(part, r, partSize); err != nil {
 			return err
 		}
@@ -228,22 +266,54 @@ func (b *bucket) putParts(ctx context.Context, name string, part *bytes.Buffer, 
 	if err != nil {
 		return err
 	}
-	result := &s3Error{status: http.StatusOK} // this request reports some failures with status 200
-	if err := b.call(ctx, http.MethodPost, name, id, body, result); err != nil || result.Code == "" {
-		return err
+	return b.retry(ctx, func() error {
+		result := &s3Error{status: http.StatusOK} // this request reports some failures with status 200
+		if err := b.callOnce(ctx, http.MethodPost, name, id, body, result); err != nil || result.Code == "" {
+			return err
+		}
+		return result.classified()
+	})
+}
+
+// abortAbandoned deletes the parts that dead uploaders have left in the top-level directory of name. Other directories
+// may belong to other programs. It ignores errors, because the keys need not have this permission.
+func (b *bucket) abortAbandoned(ctx context.Context, name string) {
+	top, _, _ := strings.Cut(name, "/")
+	prefix := b.prefix + top + "/"
+	var list struct {
+		Upload []struct {
+			Key       string
+			ID        string `xml:"UploadId"`
+			Initiated time.Time
+		}
 	}
-	return result
+	err := b.callOnce(ctx, http.MethodGet, "", url.Values{"uploads": {""}, "prefix": {prefix}}, nil, &list)
+	for _, u := range list.Upload {
+		old := !u.Initiated.IsZero() && b.config.Now().Sub(u.Initiated) > maxUploadAge
+		if err == nil && old && u.ID != "" && strings.HasPrefix(u.Key, prefix) && validName(u.Key) {
+			err = b.callOnce(ctx, http.MethodDelete, u.Key[len(b.prefix):], url.Values{"uploadId": {u.ID}}, nil, nil)
+		}
+	}
 }
 
 func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	resp, err := b.do(ctx, http.MethodGet, name, nil, nil)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", name, err)
-	}
-	return resp.Body, nil
+	return startDownload(func(offset int64) (io.ReadCloser, error) {
+		var resp *http.Response
+		if err := b.retry(ctx, func() (err error) {
+			resp, err = b.send(ctx, http.MethodGet, name, nil, nil, offset)
+			return err
+		}); err != nil {
+			return nil, fmt.Errorf("read %s: %w", name, err)
+		}
+		if offset > 0 && resp.StatusCode != http.StatusPartialContent {
+			resp.Body.Close()
+			return nil, fmt.Errorf("read %s: the connection broke, and the server cannot resume a download", name)
+		}
+		return resp.Body, nil
+	})
 }
 
 func (b *bucket) List(ctx context.Context, dir string) ([]Object, error) {
@@ -286,10 +356,22 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
-	if err := b.call(ctx, http.MethodDelete, name, nil, nil, nil); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	var header http.Header
+	if err := b.call(ctx, http.MethodDelete, name, nil, nil, &header); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
+	// With suspended versioning, the marker has the version "null" and replaces the object.
+	b.versioned.Store(header.Get("X-Amz-Delete-Marker") == "true" && header.Get("X-Amz-Version-Id") != "null")
 	return nil
+}
+
+// Warning reports versioning. Delete leaves old versions alone, because they may be meant to survive a stolen key.
+func (b *bucket) Warning(context.Context) string {
+	if !b.versioned.Load() {
+		return ""
+	}
+	return "the bucket keeps the versions of deleted files, so expired backups still take up space: " +
+		"give it a lifecycle rule that deletes noncurrent versions and expired delete markers, unless it has one"
 }
 
 func (b *bucket) Close() error {

@@ -5,6 +5,7 @@ package target
 import (
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -65,6 +66,7 @@ func TestOpenSSH(t *testing.T) {
 		t.Errorf("got host key %q, want %q", c.HostKey, hostPublic)
 	}
 	contract(t, open(t, c), 0, 32<<10, 3<<20+1)
+	survivesOutages(t, c, fmt.Sprint("127.0.0.1:", port))
 	for text, bad := range map[string]Config{
 		"add the target again":         {URL: c.URL, PrivateKey: private, HostKey: public},
 		"unable to authenticate":       {URL: c.URL, PrivateKey: hostPrivate, HostKey: hostPublic},
@@ -92,6 +94,14 @@ func TestSeaweedFS(t *testing.T) {
 		return Check(t.Context(), target)
 	}, command...)
 	contract(t, target, 0, 64<<10, partSize, 2*partSize+1)
+	survivesOutages(t, c, fmt.Sprint("127.0.0.1:", port))
+	before := target.Warning(t.Context())
+	enable := "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+	must(t, target.(*bucket).call(t.Context(), "PUT", "", url.Values{"versioning": {""}}, []byte(enable), nil))
+	must(t, Check(t.Context(), target))
+	if after := target.Warning(t.Context()); before != "" || after == "" {
+		t.Errorf("warning without versioning: %q, with it: %q", before, after)
+	}
 	c.SecretKey = "wrong"
 	wantError(t, Check(t.Context(), open(t, c)), "check the keys")
 }

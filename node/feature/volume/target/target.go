@@ -121,6 +121,8 @@ type Target interface {
 	List(ctx context.Context, dir string) ([]Object, error)
 	// Delete removes an object if it exists.
 	Delete(ctx context.Context, name string) error
+	// Warning describes a property of the target that will cause trouble later, or is empty. Call it after Check.
+	Warning(ctx context.Context) string
 	Close() error
 }
 

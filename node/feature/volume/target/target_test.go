@@ -132,7 +132,7 @@ func TestS3ServerThatLies(t *testing.T) {
 	wantError(t, Check(ctx, serve(200, "<html>Welcome</html>")), "check that the endpoint is an S3 server")
 	wantError(t, Check(ctx, serve(200, "<ListBucketResult/>")), "did not return it unchanged")
 	wantError(t, Check(ctx, serve(403, "<Error><Code>AccessDenied</Code><Message>a&#10;b</Message></Error>")), `a\nb": check the keys`)
-	wantError(t, serve(200, "<Error><Code>InternalError</Code></Error>").Put(ctx, "x", bytes.NewReader(make([]byte, partSize))), "InternalError")
+	wantError(t, serve(200, "<Error><Code>InvalidPart</Code></Error>").Put(ctx, "x", bytes.NewReader(make([]byte, partSize))), "InvalidPart")
 	_, err := serve(200, "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>").List(ctx, "")
 	wantError(t, err, "too many files")
 	if list, err := serve(200, "<ListBucketResult><Contents><Key>../x</Key></Contents></ListBucketResult>").List(ctx, ""); len(list) > 0 || err != nil {
@@ -154,7 +154,7 @@ func TestFailedUploadRemovesAbandoned(t *testing.T) {
 	for _, source := range []io.Reader{strings.NewReader("x"), iotest.ErrReader(io.ErrShortWrite)} {
 		must(t, errors.Join(os.WriteFile(abandoned, nil, 0o600), os.WriteFile(active, nil, 0o600)))
 		must(t, os.Chtimes(abandoned, time.Time{}, time.Now().Add(-2*abandonedAfter)))
-		err := tree{server{client: client, root: dir}}.Put(t.Context(), "a", source)
+		err := tree{&server{client: client, root: dir}}.Put(t.Context(), "a", source)
 		if left, _ := filepath.Glob(filepath.Join(dir, partialPrefix+"*")); !slices.Equal(left, []string{active}) {
 			t.Errorf("partial files after an upload with error %v: %v", err, left)
 		}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"syscall"
 	"time"
 
 	"piccolo.io/piccolo/node/host/disk"
@@ -20,18 +21,22 @@ const (
 	partialPrefix = ".partial-"
 	// abandonedAfter is the time without a write after which an unfinished upload is removed.
 	abandonedAfter = 24 * time.Hour
+	// fatType is Linux's MSDOS_SUPER_MAGIC.
+	fatType, maxFATFile = 0x4d44, 4<<30 - 1
+	fatLimit            = "FAT32 cannot store a backup of 4 GiB or more: format the disk with ext4 or exFAT"
 )
 
 // fileSystem is a local or remote directory. Names are relative to it.
 type fileSystem interface {
 	// write creates a private file and syncs it.
-	write(name string, r io.Reader) error
+	write(ctx context.Context, name string, r io.Reader) error
 	// rename replaces to, and creates its parent directories.
-	rename(from, to string) error
-	open(name string) (io.ReadCloser, error)
+	rename(ctx context.Context, from, to string) error
+	open(ctx context.Context, name string) (io.ReadCloser, error)
 	readDir(ctx context.Context, name string) ([]fs.FileInfo, error)
 	// remove removes a file or an empty directory.
-	remove(name string) error
+	remove(ctx context.Context, name string) error
+	Warning(ctx context.Context) string
 	Close() error
 }
 
@@ -44,13 +49,13 @@ func (t tree) Put(ctx context.Context, name string, r io.Reader) error {
 	}
 	// Partial files lie in the root, where the next upload finds those that a power failure left behind.
 	partial := partialPrefix + rand.Text()
-	err := t.write(partial, contextReader{ctx, r})
+	err := t.write(ctx, partial, contextReader{ctx, r})
 	t.removeAbandoned(ctx, partial) // also after a failure, because they may have filled the disk
 	if err == nil {
-		err = t.rename(partial, name)
+		err = t.rename(ctx, partial, name)
 	}
 	if err != nil {
-		_ = t.remove(partial) // or a later Put does
+		_ = t.remove(ctx, partial) // or a later Put does
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil
@@ -67,7 +72,7 @@ func (t tree) removeAbandoned(ctx context.Context, fresh string) {
 	}
 	for _, f := range files {
 		if rest, ok := strings.CutPrefix(f.Name(), partialPrefix); ok && validName(rest) && now.Sub(f.ModTime()) > abandonedAfter {
-			_ = t.remove(f.Name())
+			_ = t.remove(ctx, f.Name())
 		}
 	}
 }
@@ -76,7 +81,7 @@ func (t tree) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	f, err := t.open(name)
+	f, err := t.open(ctx, name)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
@@ -112,15 +117,15 @@ func (t tree) List(ctx context.Context, dir string) ([]Object, error) {
 	return sorted(out), nil
 }
 
-func (t tree) Delete(_ context.Context, name string) error {
+func (t tree) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
-	if err := t.remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := t.remove(ctx, name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("delete %s: %w", name, err)
 	}
 	if dir := path.Dir(name); dir != "." {
-		_ = t.remove(dir) // fails unless it is empty
+		_ = t.remove(ctx, dir) // fails unless it is empty
 	}
 	return nil
 }
@@ -138,18 +143,28 @@ func openDirectory(dir string) (Target, error) {
 	return tree{directory{root}}, nil
 }
 
-func (d directory) write(name string, r io.Reader) error {
+func (d directory) Warning(context.Context) string {
+	var stat syscall.Statfs_t
+	if syscall.Statfs(d.Name(), &stat) == nil && stat.Type == fatType {
+		return d.Name() + " is on a FAT file system. " + fatLimit
+	}
+	return ""
+}
+
+func (d directory) write(_ context.Context, name string, r io.Reader) error {
 	f, err := disk.OpenIn(d.Root, name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	if _, err = io.Copy(f, r); err == nil {
 		err = f.Sync()
+	} else if errors.Is(err, syscall.EFBIG) {
+		err = fmt.Errorf("%w: %s", err, fatLimit)
 	}
 	return errors.Join(err, f.Close())
 }
 
-func (d directory) rename(from, to string) error {
+func (d directory) rename(_ context.Context, from, to string) error {
 	if err := d.MkdirAll(path.Dir(to), 0o700); err != nil {
 		return err
 	}
@@ -169,10 +184,11 @@ func (d directory) rename(from, to string) error {
 	return nil
 }
 
-func (d directory) open(name string) (io.ReadCloser, error) {
+func (d directory) open(_ context.Context, name string) (io.ReadCloser, error) {
 	return disk.OpenIn(d.Root, name, os.O_RDONLY, 0)
 }
-func (d directory) remove(name string) error { return d.Remove(name) }
+
+func (d directory) remove(_ context.Context, name string) error { return d.Remove(name) }
 
 func (d directory) readDir(_ context.Context, name string) ([]fs.FileInfo, error) {
 	f, err := disk.OpenIn(d.Root, name, os.O_RDONLY, 0)
