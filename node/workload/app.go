@@ -371,6 +371,16 @@ type Rollout struct {
 	Reason string    `json:"reason,omitempty"`
 	Log    []string  `json:"log,omitempty"`
 	Since  time.Time `json:"since"`
+	// Failures describes the latest revisions that were rolled back automatically, at most RevisionsKept.
+	Failures []RolloutFailure `json:"failures,omitempty"`
+}
+
+// RolloutFailure names the service that made a revision fail.
+type RolloutFailure struct {
+	Revision int    `json:"revision"`
+	Service  string `json:"service"`
+	// Ran is false if the service got no container, for example because its image could not be pulled.
+	Ran bool `json:"ran,omitempty"`
 }
 
 // WentBack reports whether the rollout of r failed and an older revision has been or is being restored.

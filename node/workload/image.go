@@ -29,6 +29,8 @@ type Image struct {
 	Digest string `json:"digest"`
 	// Platforms lists the supported platforms, such as "linux/arm64".
 	Platforms []string `json:"platforms"`
+	// Builds holds the digests of the manifests for each architecture, if the image is an index in a registry.
+	Builds map[string][]string `json:"builds,omitempty"`
 	// Size is the total size of Blobs in bytes.
 	Size int64 `json:"size"`
 	// Blobs lists the image's blobs without duplicates, starting with the manifest.

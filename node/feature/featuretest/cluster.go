@@ -75,6 +75,7 @@ func (c *Cluster) seed() *master.Seed {
 		Node: topology.Node{
 			ID: selfID, Name: "main", IP: "127.0.0.1", Role: topology.RoleMaster, Seat: topology.SeatVoter,
 			Status: topology.StatusInitializing, Format: topology.Format, CreatedAt: c.Now(), GossipPort: 7946, APIPort: 7443,
+			Platform: topology.Platform{Arch: "amd64"},
 		},
 		AdminUser: auth.APIRecord{ID: "seed"}, JoinToken: auth.JoinRecord{ID: "seed"},
 		Keyring: workload.Keyring{Keys: [][]byte{make([]byte, gossip.KeySize)}},

@@ -147,8 +147,8 @@ type RetryError struct {
 func (e *RetryError) Error() string { return e.Err.Error() }
 func (e *RetryError) Unwrap() error { return e.Err }
 
-// retryDelay returns the delay in a Retry-After header, or 0 if it has none.
-func retryDelay(header string) time.Duration {
+// RetryDelay returns the delay in a Retry-After header, or 0 if it has none.
+func RetryDelay(header string) time.Duration {
 	delay, err := time.ParseDuration(header + "s")
 	if date, dateErr := http.ParseTime(header); err != nil && dateErr == nil {
 		delay = time.Until(date)
@@ -182,6 +182,12 @@ func platformsOf(got *remote.Descriptor, out *workload.Image) error {
 	if err != nil {
 		return err
 	}
+	out.Builds = map[string][]string{}
+	for _, c := range m.children() {
+		if c.Platform != nil {
+			out.Builds[c.Platform.Architecture] = append(out.Builds[c.Platform.Architecture], c.Digest.String())
+		}
+	}
 	all, err := m.platforms(func(string) ([]byte, error) {
 		image, err := got.Image()
 		if err != nil {
@@ -213,7 +219,7 @@ func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	response, err := g.Transport.RoundTrip(r)
 	if err == nil {
-		g.retryAfter.Store(int64(retryDelay(response.Header.Get("Retry-After"))))
+		g.retryAfter.Store(int64(RetryDelay(response.Header.Get("Retry-After"))))
 	}
 	return response, err
 }

@@ -83,6 +83,9 @@ func TestOrigin(t *testing.T) {
 	if digest, err = arm.Digest(); err != nil {
 		t.Fatal(err)
 	}
+	if !slices.Equal(got.Builds["arm64"], []string{digest.String()}) {
+		t.Errorf("the index has the builds %v", got.Builds)
+	}
 	asked := ""
 	origin.Proxy = func(r *http.Request) (*url.URL, error) { asked = r.URL.Host; return nil, nil }
 	if got, err = resolve("arm"); err != nil || got.Digest != digest.String() || !slices.Equal(got.Platforms, []string{"linux/arm64"}) || asked != host {

@@ -240,3 +240,23 @@ func TestRunByHand(t *testing.T) {
 		}
 	}
 }
+
+func TestActionFailsForOneService(t *testing.T) {
+	c := start(t, func(s *server) {
+		s.table.Do[workload.DoRestart] = func(context.Context, action.Call) (string, error) {
+			return "done", action.Failures{"worker": api.Invalidf("no such tag")}
+		}
+	})
+	app := shop(workload.Rule{Name: "restart", Do: workload.DoRestart})
+	app.Services = append(app.Services, app.Services[0])
+	app.Services[1].Name = "worker"
+	c.deploy(app)
+	l := c.successor()
+	l.load()
+	web, worker := l.entries[Ref{"shop", "web", "restart"}], l.entries[Ref{"shop", "worker", "restart"}]
+	rules := []due{{entry: web, rule: web.rule}, {entry: worker, rule: worker.rule}}
+	_, err := l.perform(t.Context(), rules, l.begin(rules, "test"))
+	if c.Must(err); web.runs[0].Message != "done" || worker.runs[0].Error != "no such tag" {
+		t.Errorf("got the runs %+v and %+v", web.runs, worker.runs)
+	}
+}

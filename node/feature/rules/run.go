@@ -107,8 +107,9 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 	guarded := !c.Manual && !slices.ContainsFunc(rules, func(d due) bool { return !d.rule.Durable() })
 	unstored := errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists)
 	later := errors.Is(err, action.ErrLater) || errors.Is(err, store.ErrDeposed) || err != nil && ctx.Err() != nil || guarded && unstored
-	if err != nil {
-		run.Message, run.ExitCode, run.Error = "", 1, fmt.Sprintf("%.*s", maxFailure, api.Classify(err).Message)
+	failures, partial := errors.AsType[action.Failures](err)
+	if err != nil && !partial {
+		run = withFailure(run, err)
 	} else if run.Message != "" && c.App.Name != "" {
 		l.Event("App", "", fmt.Sprintf("app %s: rule %s: %s", c.App.Name, ref, run.Message))
 	} else if run.Message != "" {
@@ -123,13 +124,21 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 		case later && !c.Manual:
 			d.postponed, d.retryAt = err.Error(), time.Since(l.began)+retryDelay
 		case !later:
-			d.finish(run, c.Manual)
+			d.finish(withFailure(run, failures[d.service()]), c.Manual)
 		}
 	}
 	if later {
 		return run, api.Conflictf("cannot run rule %s: %v", ref, err)
 	}
-	return run, nil
+	return withFailure(run, failures[rules[0].service()]), nil
+}
+
+// withFailure marks a run as failed, unless err is nil.
+func withFailure(run workload.RuleRun, err error) workload.RuleRun {
+	if err != nil {
+		run.Message, run.ExitCode, run.Error = "", 1, fmt.Sprintf("%.*s", maxFailure, api.Classify(err).Message)
+	}
+	return run
 }
 
 func (d due) finish(run workload.RuleRun, manual bool) {

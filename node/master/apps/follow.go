@@ -86,3 +86,39 @@ func (m *Manager) Repin(s *workload.Service, to workload.Image) error {
 	}
 	return nil
 }
+
+// followedImages returns, by tag, the current images of the services that have an update rule. A deploy keeps them
+// unless it pulls, so that it neither undoes a rollback nor bypasses the rule's window.
+func (m *Manager) followedImages(next workload.App) map[string]workload.Image {
+	out := map[string]workload.Image{}
+	current, _ := m.standing(next.Name) // a new app has no services
+	for _, s := range current.Services {
+		ref, _ := workload.ParseImageRef(s.Spec.Image)
+		i, known := m.Image(ref)
+		if to := next.Service(s.Name); to != nil && to.Does(workload.DoUpdate) && known && i.Registry != "" && newer(i, out[i.Ref]) > 0 {
+			out[i.Ref] = i
+		}
+	}
+	for _, s := range next.Services {
+		if ref, _ := workload.ParseImageRef(s.Spec.Image); s.Spec.PullPolicy == workload.PullAlways {
+			delete(out, ref.Tagged())
+		}
+	}
+	return out
+}
+
+// SameImage reports whether every node would run the same content for two images. An index also changes when only
+// another architecture is rebuilt.
+func (m *Manager) SameImage(a, b workload.Image) bool {
+	if a.Digest == b.Digest {
+		return true
+	}
+	shared := false
+	for _, arch := range m.architectures() {
+		if !slices.Equal(a.Builds[arch], b.Builds[arch]) {
+			return false
+		}
+		shared = shared || len(a.Builds[arch]) > 0
+	}
+	return shared
+}

@@ -411,8 +411,12 @@ func (m *Manager) finder(app workload.App) func(ref string) (workload.Image, boo
 			left[r.Tagged()] = true
 		}
 	}
+	followed := m.followedImages(app)
 	return func(ref string) (workload.Image, bool) {
 		i, ok := m.FindImage(ref)
+		if current, kept := followed[ref]; kept && i.Registry != "" {
+			return current, true
+		}
 		return i, ok && (i.Registry == "" || !left[ref])
 	}
 }

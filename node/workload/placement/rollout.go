@@ -17,6 +17,7 @@ func (p *planner) begin(a *app) {
 		r = workload.Rollout{App: want.Name, Revision: want.Revision, Turns: maps.Clone(want.Turns), State: workload.RolloutUpdating, Since: p.Now}
 		if a.Good != nil { // otherwise the good revision belonged to a removed app of the same name
 			r.Good, r.GoodTurns, r.Before = a.Rollout.Good, a.Rollout.GoodTurns, a.Rollout.Before
+			r.Failures = a.Rollout.Failures
 		}
 	}
 	a.rollout = r
@@ -134,6 +135,7 @@ func (p *planner) fail(s *service, reason string, log []string) bool {
 	case action == workload.FailurePause || a.Good == nil || !a.returns():
 		p.enter(a, workload.RolloutPaused, reason, log)
 	default:
+		p.blame(s)
 		p.enter(a, workload.RolloutRollingBack, reason, log)
 	}
 	return true

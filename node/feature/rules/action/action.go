@@ -3,6 +3,9 @@ package action
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/master/apps"
@@ -59,3 +62,17 @@ var ErrLater = apps.ErrBusy
 
 // Later returns ErrLater with a reason.
 func Later(why string) error { return fmt.Errorf("%w: %s", ErrLater, why) }
+
+// Failures is the error of an action that has failed only for some services, by name. The rules of the other services
+// succeed with the action's message.
+type Failures map[string]error
+
+func (f Failures) Error() string {
+	var texts []string
+	for _, service := range slices.Sorted(maps.Keys(f)) {
+		texts = append(texts, f[service].Error())
+	}
+	return strings.Join(texts, "; ")
+}
+
+func (f Failures) Unwrap() []error { return slices.Collect(maps.Values(f)) }

@@ -20,8 +20,10 @@ const (
 // sighting is the stored record of the image that a tag refers to in its registry.
 type sighting struct {
 	Image workload.Image `json:"image"`
-	// Since is when the leader first saw the tag with this digest.
+	// Since is when the leader first saw the tag with this content.
 	Since time.Time `json:"since"`
+	// Rejected lists the services, as APP/SERVICE, that were rolled back from the image. It outlasts their revisions.
+	Rejected []string `json:"rejected,omitempty"`
 }
 
 // request is the outcome of the last request for a tag.
@@ -38,7 +40,7 @@ func keyOf(tag string) string { return workload.ImageID(tag, "") }
 func (u *updater) latest(tag string) (sighting, bool) {
 	row, ok := u.seen.Get(keyOf(tag))
 	pinned, _ := u.h.Manager().FindImage(tag)
-	return row.Value, ok && (pinned.Digest == row.Value.Image.Digest || !pinned.PushedAt.After(row.Value.Since))
+	return row.Value, ok && (u.h.Manager().SameImage(pinned, row.Value.Image) || !pinned.PushedAt.After(row.Value.Since))
 }
 
 // ask refreshes the sighting of a tag, unless the last request was too recent. It downloads the manifest and writes to
@@ -64,10 +66,16 @@ func (u *updater) ask(ctx context.Context, term store.Term, ref workload.ImageRe
 		next = time.Now().Add(retry.After)
 	}
 	if err == nil && image.Digest == known.Digest { // the registry only confirmed the digest
-		image.Platforms = known.Platforms
+		image.Platforms, image.Builds = known.Platforms, known.Builds
 	}
 	if have, ok := u.latest(tag); err == nil && (!ok || have.Image.Digest != image.Digest) {
-		put := u.seen.OpPut(keyOf(tag), row.Revision, sighting{image, u.h.Now().UTC()}, store.WithTerm(term))
+		seen := sighting{Image: image, Since: u.h.Now().UTC()}
+		if u.h.Manager().SameImage(have.Image, image) {
+			if seen.Rejected = have.Rejected; ok {
+				seen.Since = have.Since
+			}
+		}
+		put := u.seen.OpPut(keyOf(tag), row.Revision, seen, store.WithTerm(term))
 		if err := u.seen.Commit(store.WithInterceptor(ctx, nil), put); err != nil { // the audit entry is for the revision
 			return err
 		}

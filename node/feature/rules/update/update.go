@@ -55,66 +55,81 @@ func (u *updater) followed(s workload.Service) (workload.ImageRef, bool) {
 	return ref, err == nil && ref.Tag != "" && !local
 }
 
-// available returns the sighting of a tag, and false if a kept revision gives the service that digest. So a failed
-// update is not retried, and a rollback stands.
-func (u *updater) available(app, service, tag string) (sighting, bool) {
-	s, ok := u.latest(tag)
-	return s, ok && !slices.ContainsFunc(u.h.Manager().Revisions(app), func(a workload.App) bool {
-		have := a.Service(service)
-		return have != nil && strings.HasSuffix(have.Spec.Image, "@"+s.Image.Digest)
-	})
-}
-
 func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 	if !c.Manual && !wake.Sleep(ctx, rand.N(maxJitter)) {
 		return "", ctx.Err()
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	wanted, asked := map[string]workload.Image{}, map[string]bool{}
-	var outcomes []string
+	var (
+		wanted, again = map[string]workload.Image{}, map[string]workload.Image{}
+		asked, failed = map[string]bool{}, action.Failures{}
+		outcomes      []string
+		oldest        time.Time
+	)
 	for _, r := range c.Rules {
 		ref, ok := u.followed(*c.App.Service(r.Service))
+		tag := ref.Tagged()
 		if !ok {
-			outcomes = append(outcomes, ref.Tagged()+" is not followed, because it does not come from a registry")
+			outcomes = append(outcomes, tag+" is not followed, because it does not come from a registry")
 			continue
 		}
-		if err := u.ask(ctx, c.Term, ref, c.Manual && !asked[ref.Tagged()]); err != nil {
-			return "", err
+		err := u.ask(ctx, c.Term, ref, c.Manual && !asked[tag])
+		if asked[tag] = true; err != nil {
+			failed[r.Service] = err
+			continue
 		}
-		asked[ref.Tagged()] = true
-		switch s, ok := u.available(c.App.Name, r.Service, ref.Tagged()); {
-		case !ok:
-			outcomes = append(outcomes, ref.Tagged()+" has no new image")
-		case r.Do == workload.DoCheck || r.Wait > 0 && u.h.Now().Sub(s.Since) < time.Duration(r.Wait):
-			outcomes = append(outcomes, fmt.Sprintf("%s has had a new image since %s", ref.Tagged(), s.Since.Format(time.RFC3339)))
-		default:
+		s, ok := u.latest(tag)
+		switch v, now := u.judge(c.App, r.Service, s), u.h.Now(); {
+		case !ok || v.current:
+			outcomes = append(outcomes, tag+" has no new image")
+		case v.rejected:
+			outcomes = append(outcomes, tag+" has no new image since the one that was rolled back")
+		case r.Do == workload.DoCheck || r.Wait > 0 && v.tried.IsZero() && now.Sub(s.Since) < time.Duration(r.Wait):
+			outcomes = append(outcomes, fmt.Sprintf("%s has had a new image since %s", tag, s.Since.Format(time.RFC3339)))
+		case v.misses == 0:
 			wanted[r.Service] = s.Image
+		case !c.Manual && now.Before(v.retryAt()):
+		case oldest.IsZero() || v.tried.Before(oldest):
+			again, oldest = map[string]workload.Image{r.Service: s.Image}, v.tried
+		case v.tried.Equal(oldest):
+			again[r.Service] = s.Image
 		}
 	}
-	switch {
-	case len(wanted) > 0:
-		return u.adopt(ctx, c, wanted)
-	case c.Manual:
-		return strings.Join(outcomes, "; "), nil
+	message, err := u.adopt(ctx, c, wanted, failed)
+	if message == "" && err == nil { // an image that could not be pulled is retried alone, so that it holds up no other
+		message, err = u.adopt(ctx, c, again, failed)
 	}
-	return "", nil
+	if message == "" && c.Manual {
+		message = strings.Join(outcomes, "; ")
+	}
+	if err == nil && len(failed) > 0 {
+		err = failed
+	}
+	return message, err
 }
 
-// adopt creates one revision in which services have the wanted images.
-func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]workload.Image) (string, error) {
+// adopt creates one revision in which services have the wanted images. It moves those that no node can run to failed.
+func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]workload.Image, failed action.Failures) (string, error) {
+	m, next := u.h.Manager(), c.App.Clone()
+	var changes []string
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		service := *next.Service(name)
+		if err := m.Repin(&service, wanted[name]); err != nil {
+			failed[name] = err
+			delete(wanted, name)
+			continue
+		}
+		*next.Service(name) = service
+		changes = append(changes, fmt.Sprintf("%s to %.19s", name, wanted[name].Digest))
+	}
+	if len(changes) == 0 {
+		return "", nil
+	}
 	if err := u.mayUpdate(c.App.Name); err != nil {
 		return "", err
 	}
-	m, next := u.h.Manager(), c.App.Clone()
-	var changes []string
-	for _, service := range slices.Sorted(maps.Keys(wanted)) {
-		if err := m.Repin(next.Service(service), wanted[service]); err != nil {
-			return "", err
-		}
-		changes = append(changes, fmt.Sprintf("%s to %.19s", service, wanted[service].Digest))
-	}
-	tags := map[string]workload.Image{} // they move too, or the next deploy would return to the old digest
+	tags := map[string]workload.Image{} // they move too, as with `deploy --pull always`
 	for _, image := range wanted {
 		image.By = c.By
 		tags[image.Ref] = image
@@ -165,7 +180,7 @@ func (u *updater) alerts() (out []workload.Alert) {
 				continue
 			}
 			ref, followed := u.followed(service)
-			if s, ok := u.available(app.Name, service.Name, ref.Tagged()); ok && followed {
+			if s, ok := u.latest(ref.Tagged()); ok && followed && u.judge(app, service.Name, s).available() {
 				out = append(out, workload.Alert{
 					ID: app.Name + "." + service.Name, Kind: "UpdateAvailable", App: app.Name, Severity: workload.SeverityInfo,
 					Message: fmt.Sprintf("service %s/%s: %s has a new image, %.19s", app.Name, service.Name, ref.Tagged(), s.Image.Digest),
@@ -177,7 +192,7 @@ func (u *updater) alerts() (out []workload.Alert) {
 	return out
 }
 
-// tidy deletes the sightings that no rule needs, and reverts the tags of updates that were rolled back.
+// tidy deletes the sightings that no rule needs. For updates that were rolled back, it notes that and reverts the tags.
 func (u *updater) tidy(ctx context.Context, term store.Term) (again time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -185,18 +200,28 @@ func (u *updater) tidy(ctx context.Context, term store.Term) (again time.Duratio
 		return 0
 	}
 	all, tags, used := u.h.Apps(), map[string]bool{}, map[string]bool{}
+	rejected := map[string][]string{}
 	for _, app := range all {
 		for _, s := range app.Services {
 			used[s.Spec.Image] = true
 			if ref, ok := u.followed(s); ok && (s.Does(workload.DoUpdate) || s.Does(workload.DoCheck)) {
 				tags[ref.Tagged()] = true
+				if row, ok := u.seen.Get(keyOf(ref.Tagged())); ok && u.judge(app, s.Name, row.Value).rejected {
+					rejected[row.Key] = append(rejected[row.Key], app.Name+"/"+s.Name)
+				}
 			}
 		}
 	}
 	maps.DeleteFunc(u.asked, func(tag string, _ request) bool { return !tags[tag] })
 	for _, row := range u.seen.All() {
-		remove := u.seen.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term))
-		if !tags[row.Value.Image.Ref] && u.seen.Commit(ctx, remove) != nil {
+		var err error
+		if list := slices.Sorted(slices.Values(rejected[row.Key])); !tags[row.Value.Image.Ref] {
+			err = u.seen.Commit(ctx, u.seen.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term)))
+		} else if !slices.Equal(list, row.Value.Rejected) {
+			row.Value.Rejected = list
+			err = u.seen.Commit(ctx, u.seen.OpPut(row.Key, row.Revision, row.Value, store.WithTerm(term)))
+		}
+		if err != nil {
 			again = time.Minute
 		}
 	}

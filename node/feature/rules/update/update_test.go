@@ -45,8 +45,11 @@ func start(t *testing.T, rule workload.Rule) *shop {
 		s.u = serve(h, &action.Table{Do: map[workload.RuleAction]action.Func{}})
 		s.u.resolve = func(_ context.Context, r workload.ImageRef) (workload.Image, error) {
 			i := s.current
+			if r.Tagged() != tag {
+				return i, images.ErrNotFound
+			}
 			if s.requests++; r.Digest == i.Digest {
-				i.Platforms = nil
+				i.Platforms, i.Builds = nil, nil
 			}
 			return i, s.refusal
 		}
@@ -119,6 +122,21 @@ func TestUpdate(t *testing.T) {
 	s.Must(err)
 	s.want("no new image", 3, 0)
 
+	// The rollback outlasts unrelated deploys, even once they have displaced the update's revision.
+	s.u.tidy(t.Context(), s.term)
+	for n := range workload.RevisionsKept + 1 {
+		s.file.Services[0].Spec.User = fmt.Sprint(n)
+		app, _, err := s.Master.Apps().PutApp(t.Context(), s.file, "test", "deploy")
+		if s.Must(err); app.Service("web").Spec.Image != first.Service("web").Spec.Image {
+			t.Fatalf("deploy %d undid the rollback", n)
+		}
+		s.want("rolled back", app.Revision, 0)
+	}
+	s.file.Services[1].Spec.PullPolicy = workload.PullAlways
+	if s.pull(s.current); !strings.HasSuffix(s.Master.Apps().Standing()[0].Service("web").Spec.Image, s.current.Digest) {
+		t.Error("a pull kept the old image")
+	}
+
 	s.Must(s.Master.Apps().RemoveApp(t.Context(), "shop"))
 	runtest.Eventually(t, "the sighting is deleted", func() string {
 		if left := s.u.seen.Values(); len(left) > 0 {
@@ -181,4 +199,48 @@ func TestCheck(t *testing.T) {
 
 	s.pull(workload.Image{Ref: tag, Digest: image(4).Digest})
 	s.want("is not followed", 3, 0)
+}
+
+func TestDeletedTagBlocksNoOtherService(t *testing.T) {
+	s := start(t, workload.Rule{Name: "update", Do: workload.DoUpdate})
+	s.file.Services[0].Spec.Image = "registry.example/deleted:1"
+	s.pull(s.current)
+	s.current = image(2, "linux/amd64")
+	got, err := s.run()
+	if failed, _ := errors.AsType[action.Failures](err); !strings.Contains(got, "update web to") || len(failed) != 1 || failed["api"] == nil {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestRebuildForAnotherArchitecture(t *testing.T) {
+	s := start(t, workload.Rule{Name: "update", Do: workload.DoUpdate, Wait: topology.Duration(time.Hour)})
+	publish := func(n int, ours string) {
+		s.current = image(n, "linux/amd64", "linux/s390x")
+		s.current.Builds = map[string][]string{"amd64": {ours}, "s390x": {fmt.Sprint(n)}}
+	}
+	publish(2, "a")
+	s.want("has had a new image", 1, 2)
+	s.Skip(2 * time.Hour)
+	publish(3, "a")
+	s.want("revision 2", 2, 0)
+	publish(4, "a")
+	s.want("no new image", 2, 0)
+	publish(5, "b")
+	s.want("has had a new image", 2, 2)
+}
+
+func TestJudgeHistory(t *testing.T) {
+	revision := workload.App{Revision: 2, Services: []workload.Service{{Name: "db"}, {Name: "web"}, {Name: "worker"}}}
+	has := func(s *workload.Service) bool { return s.Name != "db" }
+	for failure, want := range map[workload.RolloutFailure]verdict{
+		{Revision: 1, Service: "db"}:                {rejected: true}, // the user went back from revision 2
+		{Revision: 2, Service: "web", Ran: true}:    {rejected: true},
+		{Revision: 2, Service: "worker", Ran: true}: {rejected: true},
+		{Revision: 2, Service: "web"}:               {misses: 1},
+		{Revision: 2, Service: "db", Ran: true}:     {},
+	} {
+		if got := judgeHistory([]workload.App{revision}, []workload.RolloutFailure{failure}, "web", has); got != want {
+			t.Errorf("%+v: got %+v, want %+v", failure, got, want)
+		}
+	}
 }

@@ -1,0 +1,67 @@
+package update
+
+import (
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// verdict is what an app's history says about an image for one service.
+type verdict struct {
+	// current means that the service has the image. rejected means that the image ran and failed, or that the user went
+	// back from it.
+	current, rejected bool
+	// tried is when the newest revision with the image was created, or zero.
+	tried time.Time
+	// misses counts the revisions that failed because the image got no container.
+	misses int
+}
+
+func (v verdict) available() bool { return !v.current && !v.rejected }
+
+// retryAt returns when to try the image again. The pause doubles, because each attempt displaces a revision.
+func (v verdict) retryAt() time.Time { return v.tried.Add(askEvery << v.misses / 2) }
+
+// judge returns the verdict for a service of the app's standing revision.
+func (u *updater) judge(app workload.App, service string, seen sighting) verdict {
+	m := u.h.Manager()
+	has := func(s *workload.Service) bool {
+		if s == nil {
+			return false
+		}
+		ref, _ := workload.ParseImageRef(s.Spec.Image)
+		image, _ := m.Image(ref)
+		image.Digest = ref.Digest // also if it has no record
+		return m.SameImage(image, seen.Image)
+	}
+	if has(app.Service(service)) {
+		return verdict{current: true}
+	}
+	_, rollout, _ := m.Rollout(app.Name)
+	v := judgeHistory(m.Revisions(app.Name), rollout.Failures, service, has)
+	if v.tried.IsZero() {
+		v.rejected = slices.Contains(seen.Rejected, app.Name+"/"+service)
+	}
+	return v
+}
+
+// judgeHistory judges an image that a service does not have now. has reports whether a service has that image.
+func judgeHistory(newestFirst []workload.App, failures []workload.RolloutFailure, service string, has func(*workload.Service) bool) (v verdict) {
+	for _, a := range newestFirst {
+		if !has(a.Service(service)) {
+			continue
+		}
+		if v.tried.IsZero() {
+			v.tried = a.CreatedAt
+		}
+		switch i := slices.IndexFunc(failures, func(f workload.RolloutFailure) bool { return f.Revision == a.Revision }); {
+		case i >= 0 && !has(a.Service(failures[i].Service)): // another image was at fault
+		case i >= 0 && !failures[i].Ran:
+			v.misses++
+		default:
+			v.rejected = true
+		}
+	}
+	return v
+}

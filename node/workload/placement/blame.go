@@ -1,0 +1,18 @@
+package placement
+
+import (
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// blame records that a service has made its app's new revision fail.
+func (p *planner) blame(s *service) {
+	r := &s.app.rollout
+	if r.Revision == r.Good { // only a restart has failed
+		return
+	}
+	ran := s.has(func(it *item) bool { return it.want && it.status.Container != "" && p.failed(it) != "" })
+	kept := r.Failures[max(0, len(r.Failures)-workload.RevisionsKept+1):]
+	r.Failures = append(slices.Clip(kept), workload.RolloutFailure{Revision: r.Revision, Service: s.name, Ran: ran})
+}
