@@ -32,7 +32,7 @@ func (a *app) deployCommand() command {
 		examples: []string{"piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d",
 			"piccolo deploy -f compose.yaml -f compose.prod.yaml", "piccolo deploy --dry-run",
 			"piccolo deploy -p shop --detach < compose.yaml -f -",
-			"piccolo deploy -p shop --from https://git.example.org/ops/archive/main.tar.gz --path shop"},
+			"piccolo deploy -p shop --from https://git.example.org/team/ops --branch main --path shop"},
 		flags: append([]ucli.Flag{
 			&ucli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "Compose `FILE`; multiple files are merged in order; - for standard input"},
 			&ucli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "`NAME` of the app", DefaultText: "from the file, or the directory name"},

@@ -13,7 +13,8 @@ import (
 // fromFlags returns the flags of `deploy` that describe a source.
 func fromFlags() []ucli.Flag {
 	return []ucli.Flag{
-		&ucli.StringFlag{Name: "from", Usage: "deploy from the Git archive at this HTTPS `URL`, and keep deploying its changes"},
+		&ucli.StringFlag{Name: "from", Usage: "deploy from the Git repository or archive at this HTTPS `URL`, and keep deploying its changes"},
+		&ucli.StringFlag{Name: "branch", Usage: "with --from: `NAME` of the branch or tag", DefaultText: "the default branch"},
 		&ucli.StringFlag{Name: "path", Usage: "with --from: the `DIR` of the Compose file in the repository"},
 		&ucli.StringFlag{Name: "secret", Usage: "with --from: `NAME` of the secret with a token or USER:PASSWORD"},
 		&ucli.DurationFlag{Name: "every", Usage: "with --from: `DURATION` between fetches", DefaultText: "5m"},
@@ -30,7 +31,7 @@ func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) err
 	if !c.IsSet("from") || !c.IsSet("project-name") || len(files) > 0 {
 		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").WithHint("run `piccolo deploy -p APP --from URL`")
 	}
-	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Source: workload.Source{
+	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Branch: c.String("branch"), Source: workload.Source{
 		URL: c.String("from"), Path: c.String("path"), Secret: c.String("secret"),
 		Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"),
 	}})

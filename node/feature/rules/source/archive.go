@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -19,7 +20,9 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
 )
 
 const (
@@ -33,10 +36,27 @@ const (
 
 var commitID = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
 
+var (
+	errNoArchive = errors.New("the download is incomplete, or is not a tar or tar.gz archive")
+	errUnchanged = errors.New("the commit has not changed")
+)
+
+// statusError is a refusal by the server, which may ask for a pause.
+type statusError struct {
+	code  int
+	pause time.Duration
+}
+
+func (e *statusError) Error() string {
+	return fmt.Sprintf("the server returned status %d (%s)", e.code, http.StatusText(e.code))
+}
+
 // archive is the part of a repository that holds an app.
 type archive struct {
-	// commit and etag are empty if the server does not provide them.
+	// commit and etag are empty if the server does not provide them. The commit stands in for a missing ETag.
 	commit, etag string
+	// known is the etag of the previous download.
+	known string
 	// form holds the files as an upload with the given boundary.
 	form     bytes.Buffer
 	boundary string
@@ -70,10 +90,17 @@ func fetch(ctx context.Context, transport http.RoundTripper, from workload.Sourc
 	case etag != "" && (code == http.StatusNotModified || code == http.StatusOK && response.Header.Get("ETag") == etag):
 		return nil, nil // cgit sends an ETag, but ignores If-None-Match
 	case code != http.StatusOK:
-		return nil, fmt.Errorf("the server returned status %d (%s)", code, http.StatusText(code))
+		pause := images.RetryDelay(response.Header.Get("Retry-After"))
+		if code == http.StatusTooManyRequests {
+			pause = cmp.Or(pause, time.Minute)
+		}
+		return nil, &statusError{code, pause}
 	}
-	a := &archive{etag: response.Header.Get("ETag"), paths: map[string]bool{".": true}}
-	return a, a.unpack(response.Body, from.Path)
+	a := &archive{etag: response.Header.Get("ETag"), known: etag, paths: map[string]bool{".": true}}
+	if err = a.unpack(response.Body, from.Path); errors.Is(err, errUnchanged) {
+		return nil, nil
+	}
+	return a, err
 }
 
 func checkRedirect(r *http.Request, via []*http.Request) error {
@@ -107,7 +134,7 @@ func (a *archive) unpack(body io.Reader, dir string) error {
 	case content.N == 0:
 		return fmt.Errorf("the archive is too large: the limit is %d MiB unpacked", maxUnpacked>>20)
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, tar.ErrHeader):
-		return errors.New("the download is incomplete, or is not a tar or tar.gz archive")
+		return errNoArchive
 	case err == nil && len(a.paths) == 1:
 		return fmt.Errorf("the archive has no files in the directory %q", path.Clean(dir))
 	}
@@ -131,6 +158,11 @@ func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
 		end = content.N - h.Size - trailer
 		if h.Typeflag == tar.TypeXGlobalHeader {
 			a.commit = commitID.FindString(h.PAXRecords["comment"])
+			if a.etag == "" && a.commit != "" {
+				if a.etag = `"` + a.commit + `"`; a.etag == a.known {
+					return errUnchanged
+				}
+			}
 			continue
 		}
 		top, name, nested := strings.Cut(h.Name, "/")
@@ -171,6 +203,17 @@ func (a *archive) checkMounts(app workload.App) error {
 				return api.Invalidf("service %s mounts a part of the repository at %s, which would be empty on the nodes", s.Name, m.Target).
 					WithHint("mount single files with :ro, or use configs or a named volume")
 			}
+		}
+	}
+	return nil
+}
+
+// checkLFS rejects files of which the archive has only a Git LFS pointer.
+func checkLFS(files []compose.File) error {
+	for _, f := range files {
+		if bytes.HasPrefix(f.Content, []byte("version https://git-lfs.github.com/spec/")) {
+			return api.Invalidf("%s %s is stored in Git LFS, so the archive lacks its content", f.Kind, f.Name).
+				WithHint("run `git lfs untrack` on the file and commit it again, or put it in the image")
 		}
 	}
 	return nil

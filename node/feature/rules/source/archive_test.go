@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"net/http"
@@ -15,14 +16,16 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-const testCommit = "0123456789abcdef0123456789abcdef01234567"
+// testCommit begins the ID of every commit.
+const testCommit = "0123456789ab"
 
 // tarOf returns an archive like that of `git archive`. files alternates names and contents; "->X" makes a link.
 func tarOf(t *testing.T, files ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
-	err := w.WriteHeader(&tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{"comment": testCommit}})
+	id := fmt.Sprintf("%s%.14x", testCommit, sha256.Sum256(fmt.Append(nil, files)))
+	err := w.WriteHeader(&tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{"comment": id}})
 	for i := 0; i < len(files) && err == nil; i += 2 {
 		if target, ok := strings.CutPrefix(files[i+1], "->"); ok {
 			err = w.WriteHeader(&tar.Header{Name: files[i], Typeflag: tar.TypeSymlink, Linkname: target})
@@ -53,7 +56,7 @@ func TestUnpack(t *testing.T) {
 	good := tarOf(t, "ops/link", "->shop", "ops/shop/compose.yaml", "x", "ops/shop/conf/a", "y", "ops/shopping/b", "z")
 	for _, content := range [][]byte{good, zipped(good)} {
 		a, err := unpacked(content, "shop")
-		if got := fmt.Sprint(slices.Sorted(maps.Keys(a.paths))); err != nil || a.commit != testCommit || got != "[. compose.yaml conf conf/a]" {
+		if got := fmt.Sprint(slices.Sorted(maps.Keys(a.paths))); err != nil || !strings.HasPrefix(a.commit, testCommit) || got != "[. compose.yaml conf conf/a]" {
 			t.Errorf("got %s of commit %q, %v", got, a.commit, err)
 		}
 		for n := 0; n < len(content); n += max(1, len(content)/512*64) { // includes every block boundary

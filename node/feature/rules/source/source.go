@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"mime/multipart"
 	"net/http"
 	"net/url"
@@ -32,12 +34,15 @@ const (
 	// defaultEvery and minEvery apply to Source.Every.
 	defaultEvery, minEvery = topology.Duration(5 * time.Minute), topology.Duration(10 * time.Second)
 	maxURL                 = 2048
+	fetchHint              = "check the repository's URL, --branch and --path; a private repository needs --secret with a token that may read it"
 )
 
 // Request names an app and its source.
 type Request struct {
 	App    string          `path:"app"`
 	Source workload.Source `body:"json"`
+	// Branch is a branch or tag, if the source's URL is that of a repository. The default is the repository's own.
+	Branch string `query:"branch"`
 }
 
 // Follow deploys an app from the archive of a Git repository. From then on, the rule APP/sync deploys each change,
@@ -63,6 +68,8 @@ type syncer struct {
 	// etags has, by app, the version that was last found to match the app's source. It is lost with the leader, so that
 	// unrelated commits write nothing.
 	etags sync.Map
+	// paused has, by host, the time until which the server wants no requests. turn guards it.
+	paused map[string]time.Time
 }
 
 type version struct {
@@ -76,7 +83,7 @@ func Serve(h *feature.Host, t *action.Table) {
 }
 
 func serve(h *feature.Host, t *action.Table, transport http.RoundTripper) {
-	s := &syncer{h: h, transport: transport, turn: make(chan struct{}, 1)}
+	s := &syncer{h: h, transport: transport, turn: make(chan struct{}, 1), paused: map[string]time.Time{}}
 	op.Handle(h.Router, Follow, s.follow)
 	t.Do[doSync], t.Builtins = s.sync, append(t.Builtins, s.rules)
 }
@@ -107,8 +114,8 @@ func normalized(from workload.Source) (workload.Source, error) {
 	from.Path, from.Every, from.Digest = path.Clean(from.Path), cmp.Or(from.Every, defaultEvery), ""
 	switch u, err := url.Parse(from.URL); {
 	case err != nil || u.Scheme != "https" || u.Host == "" || len(from.URL) > maxURL:
-		return from, api.Invalidf("invalid URL: must be the HTTPS address of a tar archive").
-			WithHint("use an address such as https://git.example.org/ops/archive/main.tar.gz")
+		return from, api.Invalidf("invalid URL: must be the HTTPS address of a repository or a tar archive").
+			WithHint("use an address such as https://git.example.org/team/ops")
 	case u.User != nil:
 		return from, api.Invalidf("the URL must not contain credentials").WithHint("store them with `piccolo secret create`, and use --secret")
 	case !fs.ValidPath(from.Path) || len(from.Path) > deploy.MaxPath:
@@ -135,7 +142,7 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 	if err != nil {
 		return d, err
 	}
-	c, err := s.read(ctx, r.App, from, "")
+	from, c, err := s.find(ctx, r.App, from, r.Branch)
 	if err != nil {
 		return d, err
 	}
@@ -219,9 +226,9 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	a, err := fetch(ctx, s.transport, from, strings.TrimSpace(string(secret.Content)), etag)
+	a, err := s.fetch(ctx, from, strings.TrimSpace(string(secret.Content)), etag)
 	if err != nil {
-		return nil, api.Invalidf("cannot fetch %s: %v", shown(from), err).WithHint("check the URL, --path and --secret")
+		return nil, api.Invalidf("cannot fetch %s: %w", shown(from), err).WithHint(fetchHint)
 	} else if a == nil {
 		return nil, nil
 	}
@@ -233,12 +240,26 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 		return deploy.Home(s.h.Manager().Revisions(app), service, "", s.h.Cluster.Node)
 	}
 	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), deploy.Request{Name: name}, home)
-	if err = cmp.Or(err, a.checkMounts(c.App), c.check(name, from)); err != nil {
+	if err = cmp.Or(err, a.checkMounts(c.App), checkLFS(c.Files), c.check(name, from)); err != nil {
 		return nil, c.failed(err)
 	}
 	text, err := json.Marshal([]any{c.App, c.Files})
 	c.digest = fmt.Sprintf("%x", sha256.Sum256(text))
 	return c, err
+}
+
+// fetch downloads an archive, unless its server has asked for a pause. The caller must hold s.turn.
+func (s *syncer) fetch(ctx context.Context, from workload.Source, credentials, etag string) (*archive, error) {
+	host, _, _ := strings.Cut(shown(from), "/")
+	maps.DeleteFunc(s.paused, func(_ string, until time.Time) bool { return time.Until(until) <= 0 })
+	if until, ok := s.paused[host]; ok {
+		return nil, fmt.Errorf("the server has asked for no requests until %s", until.UTC().Format(time.RFC3339))
+	}
+	a, err := fetch(ctx, s.transport, from, credentials, etag)
+	if status, ok := errors.AsType[*statusError](err); ok && status.pause > 0 {
+		s.paused[host] = time.Now().Add(status.pause)
+	}
+	return a, err
 }
 
 // check rejects, before anything is stored, what an untrusted source must not do even in its first commit.

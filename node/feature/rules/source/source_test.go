@@ -43,7 +43,21 @@ func start(t *testing.T) *repository {
 		t.Skip("starts a parser process for each commit")
 	}
 	r := &repository{t: t, table: action.Table{Do: map[workload.RuleAction]action.Func{}}}
-	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(*r.content.Load()) }))
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		switch req.URL.EscapedPath() {
+		case "/ops.tar", "/api/v4/projects/team%2Fops/repository/archive.tar.gz":
+			_, _ = w.Write(*r.content.Load())
+		case "/team/ops":
+			_, _ = w.Write([]byte("<html>"))
+		case "/api/v1/repos/team/private/archive/HEAD.tar.gz":
+			w.WriteHeader(http.StatusUnauthorized)
+		case "/busy.tar":
+			w.Header().Set("Retry-After", "3600")
+			w.WriteHeader(http.StatusTooManyRequests)
+		default:
+			w.WriteHeader(http.StatusNotFound)
+		}
+	}))
 	t.Cleanup(server.Close)
 	r.source = workload.Source{URL: server.URL + "/ops.tar?token=hidden", Path: "shop/", Secret: "token"}
 	r.Cluster = featuretest.Start(t, func(h *feature.Host) {
@@ -67,7 +81,7 @@ func (r *repository) commit(keys, conf string) {
 }
 
 func (r *repository) follow(role auth.Role) (api.Deployment, error) {
-	return Follow.Call(r.t.Context(), r.As(role), Request{"shop", r.source})
+	return Follow.Call(r.t.Context(), r.As(role), Request{App: "shop", Source: r.source})
 }
 
 // sync runs the rule, and checks its message or error and the app's revision.
@@ -114,6 +128,9 @@ func TestSync(t *testing.T) {
 		r.commit(keys, "3")
 		r.sync(want, 3)
 	}
+
+	r.commit(keys, "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 9\n")
+	r.sync("stored in Git LFS", 3)
 
 	configs := len(r.Master.Apps().Files(workload.KindConfig))
 	r.commit("secrets: [other], volumes: ['./conf/a:/a:ro']", "refused")
