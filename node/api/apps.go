@@ -151,7 +151,13 @@ var ListVolumes = op.Op[AppQuery, []workload.KeptVolume]{
 }
 
 func (s *Service) listVolumes(_ context.Context, p auth.Principal, q AppQuery) ([]workload.KeptVolume, error) {
-	return slices.DeleteFunc(s.AppStatus.Volumes(), func(v workload.KeptVolume) bool {
+	list := s.AppStatus.Volumes()
+	if s.moreVolumes != nil {
+		list = slices.Insert(list, 0, s.moreVolumes()...)
+		slices.SortStableFunc(list, workload.KeptVolume.Compare)
+		list = slices.CompactFunc(list, func(a, b workload.KeptVolume) bool { return a.Compare(b) == 0 }) // a converted volume's original
+	}
+	return slices.DeleteFunc(list, func(v workload.KeptVolume) bool {
 		return q.App != "" && v.App != q.App || !p.Sees(v.App)
 	}), nil
 }
@@ -198,6 +204,9 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 		return Deployment{}, err
 	}
 	app, err := s.deployable(ctx, p, r.App)
+	if err == nil {
+		err = s.keepsUnknown(ctx, app)
+	}
 	if err != nil {
 		return Deployment{}, err
 	}

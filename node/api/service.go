@@ -77,6 +77,8 @@ type Service struct {
 	Quotas []func(workload.App) error
 	// trying serializes dry runs, because each one holds a copy of all plans.
 	trying sync.Mutex
+	// moreVolumes is set by View.AlsoList.
+	moreVolumes func() []workload.KeptVolume
 }
 
 // New validates the options and returns a Service.

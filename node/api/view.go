@@ -32,6 +32,9 @@ func (v View) RollbackTarget(r RollbackRequest) (workload.App, error) { return v
 // Volumes returns the named volumes that the nodes report, sorted by app, name and node.
 func (v View) Volumes() []workload.KeptVolume { return v.s.AppStatus.Volumes() }
 
+// AlsoList adds named volumes that are not Podman volumes to ListVolumes. Call it once, before the API is served.
+func (v View) AlsoList(volumes func() []workload.KeptVolume) { v.s.moreVolumes = volumes }
+
 // Instances returns the instances of an app, including stopped ones.
 func (v View) Instances(app string) []workload.InstanceStatus { return v.s.Knowledge.Instances(app) }
 

@@ -208,6 +208,10 @@ func (h *Handler) run(route route, w http.ResponseWriter, r *http.Request) (err 
 	if asOf := h.opts.Service.AsOf(c.Context()); asOf != nil && !route.Is(op.Public) {
 		w.Header().Set(api.AsOfHeader, asOf.UTC().Format(time.RFC3339Nano))
 	}
+	if route.ID == api.DeployApp.ID {
+		format, _ := strconv.Atoi(r.Header.Get(api.FormatHeader)) // 0 if absent
+		c.Request = c.WithContext(api.WithClientFormat(c.Context(), format))
+	}
 	if err = route.do(c); err != nil && r.Method == http.MethodGet { // the service audits mutations itself
 		h.opts.Service.RecordRefusal(c.Context(), c.principal, r.URL.Path, err)
 	}

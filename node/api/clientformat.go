@@ -1,0 +1,30 @@
+package api
+
+import (
+	"context"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+type clientFormatKey struct{}
+
+// WithClientFormat records that a client of the given format has encoded the app in a deploy request.
+func WithClientFormat(ctx context.Context, format int) context.Context {
+	return context.WithValue(ctx, clientFormatKey{}, format)
+}
+
+// keepsUnknown refuses a deploy that removes settings which its client cannot know, because the client may have dropped
+// them when it read the app. A client that sends a setting is assumed to know all settings of that format.
+func (s *Service) keepsUnknown(ctx context.Context, app workload.App) error {
+	format, encoded := ctx.Value(clientFormatKey{}).(int)
+	if !encoded {
+		return nil
+	}
+	_, before, _ := s.AppRecords.App(app.Name) // zero for a new app
+	needs := before.WithoutAssigned().Requires()
+	if needs.Format <= max(format, app.Requires().Format, 1) { // format 1 sends no header
+		return nil
+	}
+	return Conflictf("deploy %s: the app uses %s, which this client does not support and would remove", app.Name, needs.Key).
+		WithHint("upgrade the client; to remove the settings on purpose, send the header %s: %d", FormatHeader, needs.Format)
+}
