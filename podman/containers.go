@@ -51,7 +51,7 @@ type Port struct {
 	Protocol      string `json:"protocol"` // "tcp", "udp" or "sctp"
 }
 
-// Container describes a container at one point in time. All times are in UTC. Do not modify Ports, Labels or Volumes:
+// Container describes a container at one point in time. All times are in UTC. Do not modify its slices and maps:
 // they are shared between snapshots.
 type Container struct {
 	ID       string `json:"id"` // 64 hex digits
@@ -77,6 +77,8 @@ type Container struct {
 	StopTimeout time.Duration `json:"stop_timeout,omitempty"`
 	// Volumes lists the names of the mounted volumes, including anonymous ones such as those that the image declares.
 	Volumes []string `json:"volumes,omitempty"`
+	// VolumeAt holds the same names by mount target.
+	VolumeAt map[string]string `json:"volume_at,omitempty"`
 }
 
 // List returns all containers, running or not, sorted by name. A container that cannot be inspected has only the fields
@@ -285,8 +287,9 @@ type inspected struct {
 		StopTimeout uint              `json:"StopTimeout"` // in seconds
 	} `json:"Config"`
 	Mounts []struct {
-		Type MountType `json:"Type"`
-		Name string    `json:"Name"`
+		Type   MountType `json:"Type"`
+		Name   string    `json:"Name"`
+		Target string    `json:"Destination"`
 	} `json:"Mounts"`
 	NetworkSettings struct {
 		Ports map[string][]struct {
@@ -320,7 +323,10 @@ func decodeInspect(body []byte) (Container, error) {
 	}
 	for _, m := range in.Mounts {
 		if m.Type == MountVolume {
-			c.Volumes = append(c.Volumes, m.Name)
+			if c.VolumeAt == nil {
+				c.VolumeAt = map[string]string{}
+			}
+			c.Volumes, c.VolumeAt[m.Target] = append(c.Volumes, m.Name), m.Name
 		}
 	}
 	slices.Sort(c.Volumes)

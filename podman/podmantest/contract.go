@@ -488,7 +488,7 @@ func (c *contract) checkedImage(t *testing.T) {
 	none := c.create(t, podman.Spec{Name: "none", Image: CheckedImage, Health: &podman.HealthCheck{Test: []string{"NONE"}}})
 	c.startNow(t, own)
 	c.startNow(t, none)
-	if got, err := c.e.Inspect(ctx, own); err != nil || len(got.Volumes) != 1 {
+	if got, err := c.e.Inspect(ctx, own); err != nil || len(got.Volumes) != 1 || got.VolumeAt["/cache"] != got.Volumes[0] {
 		t.Errorf("the container's volumes are %q, want the image's: %v", got.Volumes, err)
 	}
 	for _, id := range []string{own, none} {

@@ -448,8 +448,8 @@ func (f *Fake) wireInspect(id string) any {
 		ports[key] = append(ports[key], map[string]string{"HostIp": ip, "HostPort": fmt.Sprint(p.HostPort)})
 	}
 	mounts := []any{}
-	for _, name := range c.Volumes {
-		mounts = append(mounts, map[string]string{"Type": "volume", "Name": name})
+	for target, name := range c.VolumeAt {
+		mounts = append(mounts, map[string]string{"Type": "volume", "Name": name, "Destination": target})
 	}
 	var entrypoint any = []string{"/app"}
 	if f.old() {

@@ -11,6 +11,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -154,7 +155,7 @@ type making struct {
 		ContainerPort uint16 `json:"container_port"`
 		Protocol      string `json:"protocol"`
 	} `json:"portmappings"`
-	Volumes []struct{ Name string } `json:"volumes"`
+	Volumes []volumeUse `json:"volumes"`
 	Log     struct {
 		Driver string `json:"driver"`
 	} `json:"log_configuration"`
@@ -241,8 +242,10 @@ func (f *Fake) make(m *making, image *podman.Image) *podman.Container {
 		p.Protocol = cmp.Or(p.Protocol, "tcp")
 		c.Ports = append(c.Ports, podman.Port(p))
 	}
-	for range image.Volumes {
-		m.Volumes = append(m.Volumes, struct{ Name string }{})
+	for _, target := range image.Volumes {
+		if !slices.ContainsFunc(m.Volumes, func(v volumeUse) bool { return v.Dest == target }) {
+			m.Volumes = append(m.Volumes, volumeUse{Dest: target})
+		}
 	}
 	for _, v := range m.Volumes {
 		if v.Name == "" {
@@ -253,7 +256,10 @@ func (f *Fake) make(m *making, image *podman.Image) *podman.Container {
 		if f.volumes[v.Name] == nil {
 			f.putVolume(v.Name, "local", nil, nil)
 		}
-		c.Volumes = append(c.Volumes, v.Name)
+		if c.VolumeAt == nil {
+			c.VolumeAt = map[string]string{}
+		}
+		c.Volumes, c.VolumeAt[v.Dest] = append(c.Volumes, v.Name), v.Name
 	}
 	f.containers[c.ID], f.made[c.ID] = c, m
 	f.usage[c.ID] = podman.Usage{ID: c.ID, MemoryBytes: 1 << 20, MemoryLimit: 1 << 30, CPUPercent: 1}
@@ -666,3 +672,6 @@ func (x *running) run(stdin *bufio.Reader, stdout io.Writer) int {
 	}
 	return 0
 }
+
+// volumeUse is a volume mount in a create request.
+type volumeUse struct{ Name, Dest string }
