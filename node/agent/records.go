@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/agent/hostpath"
+	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 )
@@ -64,6 +65,22 @@ func (a *Agent) saveExitRecord(name string, ids []string) {
 		return
 	}
 	a.exitRecords.kept[name] = ids
+}
+
+// anonymousName is the cache entry that holds the runner.Anonymous.
+const anonymousName = "anonymous"
+
+func (a *Agent) loadAnonymous() runner.Anonymous {
+	kept, err := cache.Load[runner.Anonymous](a.opts.Cache, anonymousName)
+	if err != nil && !errors.Is(err, cache.ErrNotFound) {
+		a.opts.Logger.Warn("cannot read the names of anonymous volumes; rebuilding the list from the containers", "error", err)
+	}
+	return kept.Value
+}
+
+func (a *Agent) saveAnonymous(volumes runner.Anonymous) error {
+	_, err := cache.Save(a.opts.Cache, anonymousName, volumes)
+	return err
 }
 
 // pathsName is the cache entry that holds the hostpath.Memory.

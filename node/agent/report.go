@@ -43,7 +43,7 @@ func (a *Agent) report() workload.Report {
 	}
 	a.reportSeq++
 	return workload.Report{
-		Sequence: a.reportSeq, Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features,
+		Sequence: a.reportSeq, Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features, Shares: a.work.Shares(),
 		Node: a.opts.Identity.ID, At: a.opts.Now(), Conditions: a.conditions, Containers: a.withoutRuns(a.known(a.containers)),
 		Complete: a.complete, Alerts: a.alerts(), Resources: a.resources, Platform: a.opts.Identity.Platform,
 		Version: a.opts.Identity.Version, Format: topology.Format, PodmanVersion: a.podmanVer,

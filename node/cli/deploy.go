@@ -194,8 +194,25 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 	if err != nil {
 		return err
 	}
+	if c.Command.Name == "deploy" {
+		a.imageVolumeWarnings(c, conn, d)
+	}
 	a.unreachableWarnings(st)
 	return settledError(st)
+}
+
+// imageVolumeWarnings names the anonymous volumes that the images declare, which are known only once the containers exist.
+func (a *app) imageVolumeWarnings(c *ucli.Context, conn *client.HTTP, d api.Deployment) {
+	now, _ := conn.App(c.Context, d.App) // on error, omit the warnings
+	notes := slices.Clone(d.Notes)
+	for _, i := range now.Value.Instances {
+		for _, target := range i.Anonymous {
+			if note := workload.AnonymousNote(i.Service, target); !slices.Contains(notes, note) {
+				notes = append(notes, note)
+			}
+		}
+	}
+	a.warnings(notes[len(d.Notes):])
 }
 
 // unreachableWarnings warns about services of an app that cannot reach each other.

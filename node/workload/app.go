@@ -153,6 +153,8 @@ type Placement struct {
 	Beside []string `json:"beside,omitempty"`
 	// DevicesAlone keeps other services on the same node from using this service's devices.
 	DevicesAlone bool `json:"devices_alone,omitempty"`
+	// Floating lets the service run on a node that does not have the files of its bind mounts.
+	Floating bool `json:"floating,omitempty"`
 }
 
 // SiteConstraint is the constraint key that selects a site.

@@ -91,7 +91,8 @@ func (a App) Data() []Data {
 			if !slices.Contains(d.Services, s.Name) {
 				d.Services = append(d.Services, s.Name)
 			}
-			written[m.Source] = written[m.Source] || !m.ReadOnly
+			written[m.Source] = written[m.Source] || m.HoldsData() ||
+				!m.ReadOnly && d.Protection != Protection{} // format 2 also protected sockets
 		}
 	}
 	maps.DeleteFunc(found, func(source string, d *Data) bool { return d.Path != "" && !written[source] })

@@ -100,6 +100,11 @@ func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) str
 	case unplaced != nil:
 		return cannotMove + unplaced.Reason
 	}
+	for _, path := range s.Spec.WrittenPaths() {
+		if !s.Placement.Floating && s.Mode != ModeGlobal && !a.Protections[path].Mirrored() {
+			return ": it writes to " + path + " on " + board
+		}
+	}
 	return ": it is on " + board
 }
 

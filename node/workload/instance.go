@@ -237,6 +237,8 @@ type InstanceStatus struct {
 	Homes string `json:"homes,omitempty"`
 	// NoVolumes confirms that the running container mounts no volume, not even one that its image declares.
 	NoVolumes bool `json:"no_volumes,omitempty"`
+	// Anonymous lists the targets of the instance's anonymous volumes, including those that its image declares.
+	Anonymous []string `json:"anonymous,omitempty"`
 	// HealthyWithin is the Deadline of the container's health check, from the Compose file or the image. It is 0 if
 	// there is no check and nil if the node does not report it.
 	HealthyWithin *topology.Duration `json:"healthy_within,omitempty"`

@@ -120,6 +120,8 @@ type Report struct {
 	// Podman's volumes. Both are sorted.
 	Devices []string `json:"devices,omitempty"`
 	Volumes []string `json:"volumes,omitempty"`
+	// Shares holds the node's network file systems.
+	Shares Shares `json:"shares,omitempty"`
 	// Networks lists the names of Podman's networks, sorted. Podman always has one, so an empty list means unknown, as
 	// with an older node.
 	Networks  []string           `json:"networks,omitempty"`

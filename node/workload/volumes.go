@@ -194,7 +194,7 @@ func Leaves(n topology.Node, at time.Time, kept []KeptVolume, planned []Instance
 			case i.Homes[m.Source].Dir != "": // the feature that set the Home tracks this data
 			case m.Type == MountVolume && m.Source != "":
 				note(VolumeName(i.App, m.Source, i.Volumes[m.Source]))
-			case m.Type == MountBind && !m.ReadOnly && !OnEveryBoard(m.Source) && !slices.Contains(d.Slots, slot):
+			case m.HoldsData() && !slices.Contains(d.Slots, slot):
 				d.Slots = append(d.Slots, slot)
 			}
 		}

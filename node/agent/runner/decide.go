@@ -94,12 +94,12 @@ func (w *Runner) setStopping(u *unit, reason string) {
 	w.signalOrExplain(u, workload.StateStopping, workload.LifeStop, reason)
 }
 
-// forget deletes a unit that has no container, and cleans up the networks and home volumes that only it used.
+// forget deletes a unit that has no container, and cleans up the networks and volumes that only it used.
 func (w *Runner) forget(u *unit) {
 	w.signal(u, workload.LifeGone, "")
 	delete(w.units, u.id)
 	w.reorder()
-	if w.up && (w.leavesNetwork(u) || len(u.instance().Homes) > 0) {
+	if w.up && (w.leavesNetwork(u) || len(u.instance().Homes)+len(w.anonymous[slotOf(u.instance())]) > 0) {
 		w.survey()
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -165,10 +166,22 @@ func (e *engine) put(s podman.Spec, state podman.State) *fakeContainer {
 		ID: fmt.Sprintf("c%063d", e.serial), Name: s.Name, Image: s.Image, ImageID: e.images[s.Image].ID, State: podman.StateCreated,
 		CreatedAt: time.Now(), Labels: maps.Clone(s.Labels), Ports: ports, StopTimeout: s.StopTimeout,
 	}, damaged: e.spoilt}
+	b.VolumeAt = map[string]string{}
+	for _, target := range e.images[s.Image].Volumes {
+		b.VolumeAt[path.Clean(target)] = ""
+	}
 	for _, m := range s.Mounts {
 		if m.Type == podman.MountVolume {
-			b.Volumes = append(b.Volumes, m.Source)
+			b.VolumeAt[m.Target] = m.Source
 		}
+	}
+	for target, name := range b.VolumeAt {
+		if name == "" {
+			e.serial++
+			name = fmt.Sprintf("%064x", e.serial)
+			e.volumes[name] = podman.Volume{Name: name, Anonymous: true}
+		}
+		b.Volumes, b.VolumeAt[target] = append(b.Volumes, name), name
 	}
 	e.boxes[b.ID] = b
 	if e.spoilt {
@@ -279,7 +292,7 @@ func (e *engine) Stop(ctx context.Context, id string, grace time.Duration) error
 	return nil
 }
 
-func (e *engine) Remove(ctx context.Context, id string, force, _ bool) error {
+func (e *engine) Remove(ctx context.Context, id string, force, volumes bool) error {
 	b := e.named(id)
 	err := e.call(ctx, "remove", b.Name)
 	defer e.mu.Unlock()
@@ -293,6 +306,9 @@ func (e *engine) Remove(ctx context.Context, id string, force, _ bool) error {
 	}
 	if e.boxes[b.ID] != nil {
 		e.gone[b.Name]++
+		maps.DeleteFunc(e.volumes, func(name string, v podman.Volume) bool {
+			return volumes && v.Anonymous && slices.Contains(b.Volumes, name)
+		})
 	}
 	delete(e.boxes, b.ID)
 	delete(e.fails, "inspect "+b.ID)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"reflect"
 	"slices"
 
@@ -105,6 +106,7 @@ func (w *Runner) survey() {
 			} else {
 				w.surveyed(volumes, networks)
 				w.sweep(networks)
+				w.sweepAnonymous(volumes)
 			}
 			if w.surveyAgain {
 				w.surveyAgain = false
@@ -122,6 +124,22 @@ func (w *Runner) compareVolumes() {
 		if !slices.Equal(w.opts.Paths.VolumeDirs(), listed) {
 			w.post(w.ctx, w.survey)
 		}
+	})
+}
+
+// compareShares updates the result of Shares.
+func (w *Runner) compareShares() {
+	asOf := w.pathChanges
+	w.operations.Go(func() {
+		shares := w.opts.Paths.Shares()
+		w.post(w.ctx, func() {
+			if asOf == w.pathChanges && !maps.Equal(shares, w.shares) {
+				w.mu.Lock()
+				w.shares = shares
+				w.mu.Unlock()
+				w.opts.OnChange()
+			}
+		})
 	})
 }
 

@@ -253,11 +253,12 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 	})
 }
 
-// remove removes the unit's container and its anonymous volumes.
+// remove removes the unit's container, and its anonymous volumes unless the next container needs them.
 func (w *Runner) remove(u *unit) {
-	id := u.ctr.ID
+	id, keep := u.ctr.ID, w.passesOn(u)
 	w.operation(u, opRemove, w.stops, operationTimeout, func(ctx context.Context) func() {
-		err := w.opts.Podman.Remove(ctx, id, true, true)
+		w.saveAnonymous()
+		err := w.opts.Podman.Remove(ctx, id, true, !keep)
 		return w.after(ctx, u, id, func() {
 			if err != nil && !errors.Is(err, podman.ErrNotFound) {
 				w.postpone(u, err)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -60,6 +61,9 @@ type Options struct {
 	Silent time.Duration
 	// Unfinished and Completed are the results of the previous Runner's methods of the same names.
 	Unfinished, Completed []string
+	// Anonymous is the value last passed to KeepAnonymous, which saves it to disk. Both are optional.
+	Anonymous     Anonymous
+	KeepAnonymous func(Anonymous) error
 	// Clock must keep counting while the machine is suspended.
 	Clock Clock
 	// Guard stops exclusive containers if this process fails to. Optional.
@@ -72,7 +76,7 @@ type Options struct {
 	Settle func(ctx context.Context) error
 	// Now returns the wall-clock time for status timestamps.
 	Now func() time.Time
-	// OnChange is called when Statuses, Volumes or Networks change. It must not block.
+	// OnChange is called when Statuses, Volumes, Networks or Shares change. It must not block.
 	OnChange func()
 	Logger   *slog.Logger
 
@@ -92,12 +96,16 @@ type Runner struct {
 
 	// homing keeps a home volume from being removed before its container exists. Podman would create an empty one.
 	homing sync.RWMutex
+	// unsaved is the value of anonymous until it is on disk. saving serializes the writes.
+	unsaved atomic.Pointer[Anonymous]
+	saving  sync.Mutex
 
 	// mu guards the inputs and outputs shared with other goroutines.
 	mu                    sync.Mutex
 	pending               inbox
 	statuses              []workload.InstanceStatus
 	volumes               []string
+	shares                workload.Shares
 	networkNames          []string
 	unfinished, completed []string
 
@@ -118,6 +126,8 @@ type Runner struct {
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
 	turns           int           // counts unit state changes
+	// anonymous is replaced, never modified, so that operations can read it.
+	anonymous Anonymous
 	// imagesChecked records when each image was last verified.
 	imagesChecked map[string]time.Duration
 	// surveying means that volumes and networks are being listed, and surveyAgain that they may have changed since.
@@ -171,7 +181,7 @@ func New(o Options) (*Runner, error) {
 	return &Runner{
 		opts: o, unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
 		pulls: semaphore.NewWeighted(maxPulls), starts: semaphore.NewWeighted(maxStarts), stops: semaphore.NewWeighted(maxStops),
-		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects),
+		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects), anonymous: o.Anonymous, shares: o.Paths.Shares(),
 	}, nil
 }
 
@@ -246,6 +256,13 @@ func (w *Runner) Networks() []string {
 	return w.networkNames
 }
 
+// Shares returns the node's network file systems.
+func (w *Runner) Shares() workload.Shares {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.shares
+}
+
 // NetworksChanged notifies the Runner that Podman's networks may have changed.
 func (w *Runner) NetworksChanged() { w.changed(func(in *inbox) { in.networks = true }) }
 
@@ -278,6 +295,7 @@ func (w *Runner) Run(ctx context.Context) error {
 		case <-w.opts.Paths.Changed():
 			w.pathChanges++
 			w.compareVolumes()
+			w.compareShares()
 		case <-alarm.C():
 		}
 	}
@@ -288,6 +306,9 @@ func (w *Runner) step() {
 	w.now, w.next = w.opts.Clock.Now(), 0
 	w.read()
 	w.updateFencer()
+	for _, u := range w.order {
+		w.noteAnonymous(u)
+	}
 	for before := -1; w.planned && before != w.turns; {
 		before = w.turns
 		w.next = 0

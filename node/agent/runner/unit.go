@@ -37,6 +37,8 @@ type unit struct {
 	suspect bool
 	// outdated is the reason for recreating an intact container, or empty.
 	outdated string
+	// noted is the ID of the last container whose anonymous volumes were recorded.
+	noted string
 	// placeAt is when checkDNSAddresses runs next.
 	placeAt time.Duration
 	// joined is the start time of the run whose network this container joined; see followLender.
@@ -225,7 +227,7 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 	s := workload.InstanceStatus{
 		ID: u.id, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image, State: u.state, Reason: u.reason,
 		Since: u.since, Halted: w.halted(u), StopMark: i.StopMark, HealthyWithin: u.healthyWithin(i.Spec.Health), ExitCode: u.exit, Restarts: u.restarts, Failures: u.failures, Log: slices.Clone(u.log),
-		Completed: u.completed(), Homes: i.HomesMark(),
+		Completed: u.completed(), Homes: i.HomesMark(), Anonymous: w.anonymousTargets(u, i),
 	}
 	if s.Reason == "" {
 		s.Reason = w.unchanged(u.want)

@@ -22,6 +22,9 @@ func (w *Runner) blockedBy(u *unit) string {
 			}
 		}
 	}
+	if why := w.anonymousInUse(u); why != "" {
+		return why
+	}
 	for _, d := range u.prerequisites() {
 		if why := w.unmet(u.want.App, d); why != "" && !w.mayStartDuringHandover(u, d) {
 			return why

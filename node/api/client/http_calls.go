@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -259,12 +260,27 @@ func (c *HTTP) Revisions(ctx context.Context, name string) (Answer[[]workload.Ap
 // Deploy makes app the desired revision. With dryRun it only returns what would happen, assuming that the files in
 // changes, such as "config NAME", have new content.
 func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
-	path, body := api.DeployApp.Spec().Encode(api.DeployRequest{Name: app.Name, App: app, DryRun: dryRun, Changes: changes})
+	path, body := api.DeployApp.Spec().Encode(api.DeployRequest{Name: app.Name, App: c.forMasters(ctx, app), DryRun: dryRun, Changes: changes})
 	// Retry, because an SD card that is busy with image pulls can delay a write. Deploying the same app twice creates
 	// only one revision.
 	var d api.Deployment
 	_, err := c.call(ctx, http.MethodPut, path, body, &d, true)
 	return d, err
+}
+
+// forMasters clears Placement.Floating if a master is too old to accept it. Such a master lets the service move anyway.
+func (c *HTTP) forMasters(ctx context.Context, app workload.App) workload.App {
+	if !slices.ContainsFunc(app.Services, func(s workload.Service) bool { return s.Placement.Floating }) {
+		return app
+	}
+	nodes, _ := c.Nodes(ctx) // on error, the master decides
+	if slices.ContainsFunc(nodes.Value, func(n topology.Node) bool { return n.Role == topology.RoleMaster && n.Format < 3 }) {
+		app = app.Clone()
+		for i := range app.Services {
+			app.Services[i].Placement.Floating = false
+		}
+	}
+	return app
 }
 
 // RollBack makes an older revision the desired one. Revision 0 means the previous revision.

@@ -86,8 +86,8 @@ func fileChange(app workload.App, f compose.File, have api.FileChanged) FileChan
 	return c
 }
 
-// Home returns the node that a service with bind mounts is pinned to. An existing service keeps the node from the app's
-// revisions, no matter where it is deployed from, and stays unpinned if it was deployed that way. A new service is
+// Home returns the node that a service with bind mounts is pinned to. An existing service keeps its pin, or the lack of
+// one, and the paths of its data, no matter where it is deployed from. A new service is
 // pinned to self, the node where the files are read, if any.
 func Home(revisions []workload.App, service, self string, find func(ref string) (topology.Node, error)) (compose.Home, error) {
 	for _, r := range revisions {
@@ -95,19 +95,21 @@ func Home(revisions []workload.App, service, self string, find func(ref string) 
 		if s == nil {
 			continue
 		}
-		if s.Placement.Node == "" {
-			return compose.Home{}, nil
-		}
-		node, err := find(s.Placement.Node)
-		if err != nil && api.Classify(err).Kind == api.KindNotFound {
-			break // the node was removed from the cluster
-		}
-		home := compose.Home{Node: s.Placement.Node, Here: node.Name == self, Paths: map[string]string{}}
+		home := compose.Home{Node: s.Placement.Node, Paths: map[string]string{}}
 		for _, m := range s.Spec.Mounts {
-			if m.Type == workload.MountBind {
+			written := func(d workload.Data) bool { return workload.PathsOverlap(d.Path, m.Source) }
+			if m.Type == workload.MountBind && (home.Node != "" || slices.ContainsFunc(r.Data(), written)) {
 				home.Paths[m.Target] = m.Source
 			}
 		}
+		if home.Node == "" {
+			return home, nil
+		}
+		node, err := find(home.Node)
+		if err != nil && api.Classify(err).Kind == api.KindNotFound {
+			break // the node was removed from the cluster
+		}
+		home.Here = node.Name == self
 		return home, err
 	}
 	return compose.Home{Node: self, Here: self != ""}, nil

@@ -107,7 +107,7 @@ func FromReport(r workload.Report) *StatusReport {
 		x.Instances = append(x.Instances, fromInstance(i))
 	}
 	x.Devices, x.Volumes, x.Networks, x.Subnets, x.Key, x.TunnelKey = r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey
-	x.Lans, x.Addresses, x.Slot = r.LANs, r.Addresses, uint32(r.Slot)
+	x.Lans, x.Addresses, x.Slot, x.Shares = r.LANs, r.Addresses, uint32(r.Slot), r.Shares
 	x.Features = convertValues[[]byte](r.Features)
 	if u := r.Upgrade; u != nil {
 		x.Upgrade = &UpgradeProgress{Id: u.ID, State: string(u.State), Message: u.Message}
@@ -147,7 +147,7 @@ func (x *StatusReport) Report() (workload.Report, error) {
 		r.Instances = append(r.Instances, i.status())
 	}
 	r.Devices, r.Volumes, r.Networks, r.Subnets, r.Key, r.TunnelKey = x.GetDevices(), x.GetVolumes(), x.GetNetworks(), x.GetSubnets(), x.GetKey(), x.GetTunnelKey()
-	r.LANs, r.Addresses, r.Slot = x.GetLans(), x.GetAddresses(), int(x.GetSlot())
+	r.LANs, r.Addresses, r.Slot, r.Shares = x.GetLans(), x.GetAddresses(), int(x.GetSlot()), x.GetShares()
 	r.Features = convertValues[json.RawMessage](x.GetFeatures())
 	if u := x.GetUpgrade(); u != nil {
 		r.Upgrade = &workload.UpgradeProgress{ID: u.GetId(), State: workload.StepState(u.GetState()), Message: u.GetMessage()}
@@ -460,7 +460,7 @@ func fromInstance(s workload.InstanceStatus) *InstanceStatus {
 		Reason: s.Reason, Since: fromTime(s.Since), Container: s.Container, StartedAt: fromTimePtr(s.StartedAt),
 		ExitCode: int32(s.ExitCode), Restarts: count(s.Restarts), Failures: count(s.Failures), Log: s.Log,
 		Halted: s.Halted, StopMark: s.StopMark, Homes: s.Homes, HealthyWithin: fromDurationPtr(s.HealthyWithin), Completed: s.Completed,
-		NoVolumes: s.NoVolumes,
+		NoVolumes: s.NoVolumes, Anonymous: s.Anonymous,
 	}
 }
 
@@ -470,7 +470,7 @@ func (x *InstanceStatus) status() workload.InstanceStatus {
 		State: workload.InstanceState(x.GetState()), Reason: x.GetReason(), Since: toTime(x.GetSince()), Container: x.GetContainer(),
 		StartedAt: toTimePtr(x.GetStartedAt()), ExitCode: int(x.GetExitCode()), Restarts: int(x.GetRestarts()),
 		Failures: int(x.GetFailures()), Log: x.GetLog(), Halted: x.GetHalted(), StopMark: x.GetStopMark(), Homes: x.GetHomes(),
-		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(), NoVolumes: x.GetNoVolumes(),
+		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(), NoVolumes: x.GetNoVolumes(), Anonymous: x.GetAnonymous(),
 	}
 }
 

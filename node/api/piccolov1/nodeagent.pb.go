@@ -718,6 +718,7 @@ type StatusReport struct {
 	Slot          uint32                 `protobuf:"varint,34,opt,name=slot,proto3" json:"slot,omitempty"`                                                                                  // the node's slot on the cluster network
 	Upgrade       *UpgradeProgress       `protobuf:"bytes,35,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                                                                             // absent if the plan has no upgrade
 	Features      map[string][]byte      `protobuf:"bytes,36,rep,name=features,proto3" json:"features,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // JSON, by feature name
+	Shares        map[string]string      `protobuf:"bytes,37,rep,name=shares,proto3" json:"shares,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`     // sources of network file systems, by mount point
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -934,6 +935,13 @@ func (x *StatusReport) GetFeatures() map[string][]byte {
 	return nil
 }
 
+func (x *StatusReport) GetShares() map[string]string {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
 type InstanceStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -957,6 +965,7 @@ type InstanceStatus struct {
 	Completed     bool                   `protobuf:"varint,19,opt,name=completed,proto3" json:"completed,omitempty"`                             // exited successfully and will not be restarted
 	Homes         string                 `protobuf:"bytes,20,opt,name=homes,proto3" json:"homes,omitempty"`                                      // digest of the directories that the plan mounts in place of volumes
 	NoVolumes     bool                   `protobuf:"varint,21,opt,name=no_volumes,json=noVolumes,proto3" json:"no_volumes,omitempty"`            // the running container mounts no volume, not even one that its image declares
+	Anonymous     []string               `protobuf:"bytes,22,rep,name=anonymous,proto3" json:"anonymous,omitempty"`                              // targets of anonymous volumes, including those that the image declares
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1136,6 +1145,13 @@ func (x *InstanceStatus) GetNoVolumes() bool {
 		return x.NoVolumes
 	}
 	return false
+}
+
+func (x *InstanceStatus) GetAnonymous() []string {
+	if x != nil {
+		return x.Anonymous
+	}
+	return nil
 }
 
 type ContainerStatus struct {
@@ -4715,7 +4731,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\vretry_after\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12;\n" +
 	"\vmaster_time\x18\x17 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"masterTime\"\xc2\b\n" +
+	"masterTime\"\xbb\t\n" +
 	"\fStatusReport\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\tR\x06status\x12?\n" +
@@ -4747,13 +4763,17 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\taddresses\x18! \x03(\tR\taddresses\x12\x12\n" +
 	"\x04slot\x18\" \x01(\rR\x04slot\x125\n" +
 	"\aupgrade\x18# \x01(\v2\x1b.piccolo.v1.UpgradeProgressR\aupgrade\x12B\n" +
-	"\bfeatures\x18$ \x03(\v2&.piccolo.v1.StatusReport.FeaturesEntryR\bfeatures\x1a:\n" +
+	"\bfeatures\x18$ \x03(\v2&.piccolo.v1.StatusReport.FeaturesEntryR\bfeatures\x12<\n" +
+	"\x06shares\x18% \x03(\v2$.piccolo.v1.StatusReport.SharesEntryR\x06shares\x1a:\n" +
 	"\fMetricsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rFeaturesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xfc\x04\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1a9\n" +
+	"\vSharesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x05\n" +
 	"\x0eInstanceStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x18\n" +
@@ -4778,7 +4798,8 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\tcompleted\x18\x13 \x01(\bR\tcompleted\x12\x14\n" +
 	"\x05homes\x18\x14 \x01(\tR\x05homes\x12\x1d\n" +
 	"\n" +
-	"no_volumes\x18\x15 \x01(\bR\tnoVolumes\"\x89\x04\n" +
+	"no_volumes\x18\x15 \x01(\bR\tnoVolumes\x12\x1c\n" +
+	"\tanonymous\x18\x16 \x03(\tR\tanonymous\"\x89\x04\n" +
 	"\x0fContainerStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -5118,7 +5139,7 @@ func file_node_api_piccolov1_nodeagent_proto_rawDescGZIP() []byte {
 	return file_node_api_piccolov1_nodeagent_proto_rawDescData
 }
 
-var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_node_api_piccolov1_nodeagent_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	(*NodeRegistrationRequest)(nil),  // 0: piccolo.v1.NodeRegistrationRequest
 	(*Epoch)(nil),                    // 1: piccolo.v1.Epoch
@@ -5177,126 +5198,128 @@ var file_node_api_piccolov1_nodeagent_proto_goTypes = []any{
 	nil,                              // 54: piccolo.v1.NodeRegistrationRequest.LabelsEntry
 	nil,                              // 55: piccolo.v1.StatusReport.MetricsEntry
 	nil,                              // 56: piccolo.v1.StatusReport.FeaturesEntry
-	nil,                              // 57: piccolo.v1.ContainerStatus.LabelsEntry
-	nil,                              // 58: piccolo.v1.FetchPlansRequest.HaveEntry
-	nil,                              // 59: piccolo.v1.Plan.LabelsEntry
-	nil,                              // 60: piccolo.v1.Plan.FeaturesEntry
-	nil,                              // 61: piccolo.v1.NodeInfo.LabelsEntry
-	nil,                              // 62: piccolo.v1.StatsAnswer.StatsEntry
-	nil,                              // 63: piccolo.v1.Past.DataEntry
-	(*timestamppb.Timestamp)(nil),    // 64: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 65: google.protobuf.Duration
+	nil,                              // 57: piccolo.v1.StatusReport.SharesEntry
+	nil,                              // 58: piccolo.v1.ContainerStatus.LabelsEntry
+	nil,                              // 59: piccolo.v1.FetchPlansRequest.HaveEntry
+	nil,                              // 60: piccolo.v1.Plan.LabelsEntry
+	nil,                              // 61: piccolo.v1.Plan.FeaturesEntry
+	nil,                              // 62: piccolo.v1.NodeInfo.LabelsEntry
+	nil,                              // 63: piccolo.v1.StatsAnswer.StatsEntry
+	nil,                              // 64: piccolo.v1.Past.DataEntry
+	(*timestamppb.Timestamp)(nil),    // 65: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 66: google.protobuf.Duration
 }
 var file_node_api_piccolov1_nodeagent_proto_depIdxs = []int32{
 	2,  // 0: piccolo.v1.NodeRegistrationRequest.resources:type_name -> piccolo.v1.ResourceInfo
 	3,  // 1: piccolo.v1.NodeRegistrationRequest.credentials:type_name -> piccolo.v1.Credentials
 	4,  // 2: piccolo.v1.NodeRegistrationRequest.platform:type_name -> piccolo.v1.Platform
 	54, // 3: piccolo.v1.NodeRegistrationRequest.labels:type_name -> piccolo.v1.NodeRegistrationRequest.LabelsEntry
-	64, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
+	65, // 4: piccolo.v1.NodeRegistrationRequest.time:type_name -> google.protobuf.Timestamp
 	5,  // 5: piccolo.v1.NodeRegistrationRequest.readiness:type_name -> piccolo.v1.Finding
 	1,  // 6: piccolo.v1.NodeRegistrationRequest.epoch:type_name -> piccolo.v1.Epoch
-	64, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
+	65, // 7: piccolo.v1.Epoch.since:type_name -> google.protobuf.Timestamp
 	44, // 8: piccolo.v1.NodeRegistrationResponse.keyring:type_name -> piccolo.v1.Keyring
 	27, // 9: piccolo.v1.NodeRegistrationResponse.view:type_name -> piccolo.v1.View
 	25, // 10: piccolo.v1.NodeRegistrationResponse.plan:type_name -> piccolo.v1.Plan
-	65, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
-	64, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
+	66, // 11: piccolo.v1.NodeRegistrationResponse.retry_after:type_name -> google.protobuf.Duration
+	65, // 12: piccolo.v1.NodeRegistrationResponse.master_time:type_name -> google.protobuf.Timestamp
 	55, // 13: piccolo.v1.StatusReport.metrics:type_name -> piccolo.v1.StatusReport.MetricsEntry
 	9,  // 14: piccolo.v1.StatusReport.containers:type_name -> piccolo.v1.ContainerStatus
 	11, // 15: piccolo.v1.StatusReport.alerts:type_name -> piccolo.v1.AlertInfo
-	64, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
+	65, // 16: piccolo.v1.StatusReport.at:type_name -> google.protobuf.Timestamp
 	2,  // 17: piccolo.v1.StatusReport.resources:type_name -> piccolo.v1.ResourceInfo
 	4,  // 18: piccolo.v1.StatusReport.platform:type_name -> piccolo.v1.Platform
 	8,  // 19: piccolo.v1.StatusReport.instances:type_name -> piccolo.v1.InstanceStatus
 	26, // 20: piccolo.v1.StatusReport.upgrade:type_name -> piccolo.v1.UpgradeProgress
 	56, // 21: piccolo.v1.StatusReport.features:type_name -> piccolo.v1.StatusReport.FeaturesEntry
-	64, // 22: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
-	64, // 23: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
-	65, // 24: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
-	10, // 25: piccolo.v1.ContainerStatus.ports:type_name -> piccolo.v1.Port
-	64, // 26: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
-	64, // 27: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
-	64, // 28: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
-	57, // 29: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
-	64, // 30: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
-	21, // 31: piccolo.v1.HeartbeatRequest.usage:type_name -> piccolo.v1.Usage
-	14, // 32: piccolo.v1.HeartbeatRequest.held:type_name -> piccolo.v1.HeldBackup
-	64, // 33: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
-	58, // 34: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
-	64, // 35: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
-	64, // 36: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
-	65, // 37: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
-	50, // 38: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
-	25, // 39: piccolo.v1.ConfigResponse.plan:type_name -> piccolo.v1.Plan
-	59, // 40: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
-	65, // 41: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
-	60, // 42: piccolo.v1.Plan.features:type_name -> piccolo.v1.Plan.FeaturesEntry
-	29, // 43: piccolo.v1.View.nodes:type_name -> piccolo.v1.NodeInfo
-	28, // 44: piccolo.v1.View.config:type_name -> piccolo.v1.ClusterConfig
-	1,  // 45: piccolo.v1.View.epoch:type_name -> piccolo.v1.Epoch
-	65, // 46: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
-	65, // 47: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
-	2,  // 48: piccolo.v1.NodeInfo.resources:type_name -> piccolo.v1.ResourceInfo
-	61, // 49: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
-	4,  // 50: piccolo.v1.NodeInfo.platform:type_name -> piccolo.v1.Platform
-	64, // 51: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
-	64, // 52: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
-	64, // 53: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
-	64, // 54: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
-	31, // 55: piccolo.v1.AgentMessage.hello:type_name -> piccolo.v1.Hello
-	32, // 56: piccolo.v1.AgentMessage.stats:type_name -> piccolo.v1.StatsAnswer
-	64, // 57: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
-	1,  // 58: piccolo.v1.Hello.epoch:type_name -> piccolo.v1.Epoch
-	62, // 59: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
-	27, // 60: piccolo.v1.MasterMessage.view:type_name -> piccolo.v1.View
-	44, // 61: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
-	35, // 62: piccolo.v1.MasterMessage.open:type_name -> piccolo.v1.Open
-	36, // 63: piccolo.v1.Open.request:type_name -> piccolo.v1.StreamRequest
-	39, // 64: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
-	40, // 65: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
-	38, // 66: piccolo.v1.StreamRequest.scrape:type_name -> piccolo.v1.ScrapeRequest
-	37, // 67: piccolo.v1.StreamRequest.feature:type_name -> piccolo.v1.FeatureRequest
-	64, // 68: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
-	64, // 69: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
-	42, // 70: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
-	43, // 71: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
-	36, // 72: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
-	48, // 73: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
-	65, // 74: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
-	64, // 75: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
-	63, // 76: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
-	49, // 77: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
-	51, // 78: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
-	33, // 79: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
-	0,  // 80: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
-	7,  // 81: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
-	13, // 82: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
-	23, // 83: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
-	30, // 84: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
-	45, // 85: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
-	15, // 86: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
-	18, // 87: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
-	16, // 88: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
-	41, // 89: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
-	47, // 90: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
-	52, // 91: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
-	6,  // 92: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
-	12, // 93: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
-	22, // 94: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
-	24, // 95: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
-	34, // 96: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
-	46, // 97: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
-	20, // 98: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
-	19, // 99: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
-	17, // 100: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
-	41, // 101: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
-	50, // 102: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
-	53, // 103: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
-	92, // [92:104] is the sub-list for method output_type
-	80, // [80:92] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	57, // 22: piccolo.v1.StatusReport.shares:type_name -> piccolo.v1.StatusReport.SharesEntry
+	65, // 23: piccolo.v1.InstanceStatus.since:type_name -> google.protobuf.Timestamp
+	65, // 24: piccolo.v1.InstanceStatus.started_at:type_name -> google.protobuf.Timestamp
+	66, // 25: piccolo.v1.InstanceStatus.healthy_within:type_name -> google.protobuf.Duration
+	10, // 26: piccolo.v1.ContainerStatus.ports:type_name -> piccolo.v1.Port
+	65, // 27: piccolo.v1.ContainerStatus.created_at:type_name -> google.protobuf.Timestamp
+	65, // 28: piccolo.v1.ContainerStatus.started_at:type_name -> google.protobuf.Timestamp
+	65, // 29: piccolo.v1.ContainerStatus.finished_at:type_name -> google.protobuf.Timestamp
+	58, // 30: piccolo.v1.ContainerStatus.labels:type_name -> piccolo.v1.ContainerStatus.LabelsEntry
+	65, // 31: piccolo.v1.AlertInfo.raised_at:type_name -> google.protobuf.Timestamp
+	21, // 32: piccolo.v1.HeartbeatRequest.usage:type_name -> piccolo.v1.Usage
+	14, // 33: piccolo.v1.HeartbeatRequest.held:type_name -> piccolo.v1.HeldBackup
+	65, // 34: piccolo.v1.HeldBackup.time:type_name -> google.protobuf.Timestamp
+	59, // 35: piccolo.v1.FetchPlansRequest.have:type_name -> piccolo.v1.FetchPlansRequest.HaveEntry
+	65, // 36: piccolo.v1.Usage.at:type_name -> google.protobuf.Timestamp
+	65, // 37: piccolo.v1.HeartbeatResponse.master_time:type_name -> google.protobuf.Timestamp
+	66, // 38: piccolo.v1.HeartbeatResponse.lease:type_name -> google.protobuf.Duration
+	50, // 39: piccolo.v1.HeartbeatResponse.history:type_name -> piccolo.v1.HistoryResponse
+	25, // 40: piccolo.v1.ConfigResponse.plan:type_name -> piccolo.v1.Plan
+	60, // 41: piccolo.v1.Plan.labels:type_name -> piccolo.v1.Plan.LabelsEntry
+	66, // 42: piccolo.v1.Plan.heartbeat_interval:type_name -> google.protobuf.Duration
+	61, // 43: piccolo.v1.Plan.features:type_name -> piccolo.v1.Plan.FeaturesEntry
+	29, // 44: piccolo.v1.View.nodes:type_name -> piccolo.v1.NodeInfo
+	28, // 45: piccolo.v1.View.config:type_name -> piccolo.v1.ClusterConfig
+	1,  // 46: piccolo.v1.View.epoch:type_name -> piccolo.v1.Epoch
+	66, // 47: piccolo.v1.ClusterConfig.heartbeat_interval:type_name -> google.protobuf.Duration
+	66, // 48: piccolo.v1.ClusterConfig.replace_after:type_name -> google.protobuf.Duration
+	2,  // 49: piccolo.v1.NodeInfo.resources:type_name -> piccolo.v1.ResourceInfo
+	62, // 50: piccolo.v1.NodeInfo.labels:type_name -> piccolo.v1.NodeInfo.LabelsEntry
+	4,  // 51: piccolo.v1.NodeInfo.platform:type_name -> piccolo.v1.Platform
+	65, // 52: piccolo.v1.NodeInfo.created_at:type_name -> google.protobuf.Timestamp
+	65, // 53: piccolo.v1.NodeInfo.status_since:type_name -> google.protobuf.Timestamp
+	65, // 54: piccolo.v1.NodeInfo.last_heartbeat:type_name -> google.protobuf.Timestamp
+	65, // 55: piccolo.v1.NodeInfo.lost_since:type_name -> google.protobuf.Timestamp
+	31, // 56: piccolo.v1.AgentMessage.hello:type_name -> piccolo.v1.Hello
+	32, // 57: piccolo.v1.AgentMessage.stats:type_name -> piccolo.v1.StatsAnswer
+	65, // 58: piccolo.v1.Hello.time:type_name -> google.protobuf.Timestamp
+	1,  // 59: piccolo.v1.Hello.epoch:type_name -> piccolo.v1.Epoch
+	63, // 60: piccolo.v1.StatsAnswer.stats:type_name -> piccolo.v1.StatsAnswer.StatsEntry
+	27, // 61: piccolo.v1.MasterMessage.view:type_name -> piccolo.v1.View
+	44, // 62: piccolo.v1.MasterMessage.keyring:type_name -> piccolo.v1.Keyring
+	35, // 63: piccolo.v1.MasterMessage.open:type_name -> piccolo.v1.Open
+	36, // 64: piccolo.v1.Open.request:type_name -> piccolo.v1.StreamRequest
+	39, // 65: piccolo.v1.StreamRequest.logs:type_name -> piccolo.v1.LogRequest
+	40, // 66: piccolo.v1.StreamRequest.exec:type_name -> piccolo.v1.ExecRequest
+	38, // 67: piccolo.v1.StreamRequest.scrape:type_name -> piccolo.v1.ScrapeRequest
+	37, // 68: piccolo.v1.StreamRequest.feature:type_name -> piccolo.v1.FeatureRequest
+	65, // 69: piccolo.v1.LogRequest.since:type_name -> google.protobuf.Timestamp
+	65, // 70: piccolo.v1.LogRequest.until:type_name -> google.protobuf.Timestamp
+	42, // 71: piccolo.v1.StreamPiece.opening:type_name -> piccolo.v1.StreamOpening
+	43, // 72: piccolo.v1.StreamPiece.end:type_name -> piccolo.v1.StreamEnd
+	36, // 73: piccolo.v1.StreamOpening.request:type_name -> piccolo.v1.StreamRequest
+	48, // 74: piccolo.v1.HistoryRequest.entries:type_name -> piccolo.v1.Past
+	66, // 75: piccolo.v1.Past.up:type_name -> google.protobuf.Duration
+	65, // 76: piccolo.v1.Past.at:type_name -> google.protobuf.Timestamp
+	64, // 77: piccolo.v1.Past.data:type_name -> piccolo.v1.Past.DataEntry
+	49, // 78: piccolo.v1.Past.gap:type_name -> piccolo.v1.Gap
+	51, // 79: piccolo.v1.HistoryResponse.boots:type_name -> piccolo.v1.PastBoot
+	33, // 80: piccolo.v1.StatsAnswer.StatsEntry.value:type_name -> piccolo.v1.ContainerStats
+	0,  // 81: piccolo.v1.NodeAgentService.RegisterNode:input_type -> piccolo.v1.NodeRegistrationRequest
+	7,  // 82: piccolo.v1.NodeAgentService.ReportStatus:input_type -> piccolo.v1.StatusReport
+	13, // 83: piccolo.v1.NodeAgentService.Heartbeat:input_type -> piccolo.v1.HeartbeatRequest
+	23, // 84: piccolo.v1.NodeAgentService.ReceiveConfig:input_type -> piccolo.v1.ConfigRequest
+	30, // 85: piccolo.v1.NodeAgentService.Attach:input_type -> piccolo.v1.AgentMessage
+	45, // 86: piccolo.v1.NodeAgentService.RenewCertificate:input_type -> piccolo.v1.RenewRequest
+	15, // 87: piccolo.v1.NodeAgentService.FetchBackup:input_type -> piccolo.v1.FetchBackupRequest
+	18, // 88: piccolo.v1.NodeAgentService.FetchFile:input_type -> piccolo.v1.FetchFileRequest
+	16, // 89: piccolo.v1.NodeAgentService.FetchPlans:input_type -> piccolo.v1.FetchPlansRequest
+	41, // 90: piccolo.v1.NodeAgentService.Stream:input_type -> piccolo.v1.StreamPiece
+	47, // 91: piccolo.v1.NodeAgentService.SendHistory:input_type -> piccolo.v1.HistoryRequest
+	52, // 92: piccolo.v1.NodeAgentService.Leave:input_type -> piccolo.v1.LeaveRequest
+	6,  // 93: piccolo.v1.NodeAgentService.RegisterNode:output_type -> piccolo.v1.NodeRegistrationResponse
+	12, // 94: piccolo.v1.NodeAgentService.ReportStatus:output_type -> piccolo.v1.StatusAck
+	22, // 95: piccolo.v1.NodeAgentService.Heartbeat:output_type -> piccolo.v1.HeartbeatResponse
+	24, // 96: piccolo.v1.NodeAgentService.ReceiveConfig:output_type -> piccolo.v1.ConfigResponse
+	34, // 97: piccolo.v1.NodeAgentService.Attach:output_type -> piccolo.v1.MasterMessage
+	46, // 98: piccolo.v1.NodeAgentService.RenewCertificate:output_type -> piccolo.v1.RenewResponse
+	20, // 99: piccolo.v1.NodeAgentService.FetchBackup:output_type -> piccolo.v1.BackupPiece
+	19, // 100: piccolo.v1.NodeAgentService.FetchFile:output_type -> piccolo.v1.FetchFileResponse
+	17, // 101: piccolo.v1.NodeAgentService.FetchPlans:output_type -> piccolo.v1.FetchPlansResponse
+	41, // 102: piccolo.v1.NodeAgentService.Stream:output_type -> piccolo.v1.StreamPiece
+	50, // 103: piccolo.v1.NodeAgentService.SendHistory:output_type -> piccolo.v1.HistoryResponse
+	53, // 104: piccolo.v1.NodeAgentService.Leave:output_type -> piccolo.v1.LeaveResponse
+	93, // [93:105] is the sub-list for method output_type
+	81, // [81:93] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_node_api_piccolov1_nodeagent_proto_init() }
@@ -5333,7 +5356,7 @@ func file_node_api_piccolov1_nodeagent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_api_piccolov1_nodeagent_proto_rawDesc), len(file_node_api_piccolov1_nodeagent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   64,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

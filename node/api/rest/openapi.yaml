@@ -2741,7 +2741,7 @@ components:
         service: {type: string}
         slot: {type: string}
         to_name: {description: '`to_name` is the name of the destination node.', type: string}
-        why: {description: '`why` is the reason that the instance stops or stays.', type: string}
+        why: {description: '`why` is the reason that the instance stops or stays, or what it loses by moving.', type: string}
       required: [instance, app, service, slot, action]
       type: object
     DrillRequest:
@@ -2941,6 +2941,7 @@ components:
       additionalProperties: false
       description: The status of an instance as reported by its node, or by the masters if it is unscheduled.
       properties:
+        anonymous: {description: '`anonymous` lists the targets of the instance''s anonymous volumes, including those that its image declares.', items: {type: string}, type: array}
         app: {type: string}
         completed: {description: '`completed` means that the container exited successfully and will not be restarted. It stays set after the container is removed.', type: boolean}
         container: {description: '`container` is the Podman `id`, or empty if there is no container. `started_at` refers to the current run, and `exit_code` to the last finished run.', type: string}

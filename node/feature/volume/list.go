@@ -120,9 +120,17 @@ func (s *server) copies() []VolumeCopy {
 		}
 		list = append(list, c)
 	}
+	unmounted := func(key, path string) {
+		if path != "" && !slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.Key == key }) {
+			volumes = append(volumes, place.Volume{Data: workload.Data{Key: key, Path: path}, Place: transfer.Place{Path: path}})
+		}
+	}
 	for _, l := range s.places.Locations() {
-		if l.Path != "" && !slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.Key == l.Key }) {
-			volumes = append(volumes, place.Volume{Data: workload.Data{Key: l.Key, Path: l.Path}, Place: transfer.Place{Path: l.Path}})
+		unmounted(l.Key, l.Path)
+	}
+	for _, kept := range s.Manager().Paths() {
+		for _, k := range kept.Paths {
+			unmounted(k.Key(), k.Path)
 		}
 	}
 	for _, v := range volumes {
@@ -140,6 +148,16 @@ func (s *server) copies() []VolumeCopy {
 	}
 	list = slices.Insert(list, 0, s.protectedCopies()...)
 	slices.SortStableFunc(list, func(a, b VolumeCopy) int { return a.Compare(b.KeptVolume) })
+	return list
+}
+
+// protectedVolumes returns the named volumes that are on protected disks.
+func (s *server) protectedVolumes() (list []workload.KeptVolume) {
+	for _, c := range s.protectedCopies() {
+		if c.Path == "" {
+			list = append(list, c.KeptVolume)
+		}
+	}
 	return list
 }
 

@@ -89,7 +89,9 @@ func (s *server) together(v place.Volume) []place.Volume {
 		for _, o := range all {
 			shares := func(service string) bool { return o.App == group[i].App && slices.Contains(group[i].Services, service) }
 			known := slices.ContainsFunc(group, func(g place.Volume) bool { return g.Ref() == o.Ref() })
-			if !known && !o.Remote && !o.Place.Definition.Floating && (o.Key == group[i].Key || slices.ContainsFunc(o.Services, shares)) {
+			same := o.Key == group[i].Key ||
+				workload.PathsOverlap(o.Path, group[i].Path) && o.App == group[i].App && slices.Equal(s.places.Nodes(o.Data), s.places.Nodes(group[i].Data))
+			if !known && !o.Remote && !o.Place.Definition.Floating && (same || slices.ContainsFunc(o.Services, shares)) {
 				group = append(group, o)
 			}
 		}

@@ -33,6 +33,7 @@ func serve(h *feature.Host) *server {
 	s := &server{Host: h, places: place.New(h)}
 	s.disks = disk.New(h, s.places)
 	h.Admit(s.namesFree)
+	h.Cluster.AlsoList(s.protectedVolumes)
 	op.Handle(h.Router, TakeOver, s.takeOver)
 	op.Handle(h.Router, List, s.list)
 	op.Handle(h.Router, Show, s.show)

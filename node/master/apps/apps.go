@@ -468,10 +468,11 @@ func (m *Manager) understood(app workload.App) error {
 	return topology.Understood(nodes, needs.Format, needs.Key)
 }
 
-// Adapt reduces an app to what this cluster's nodes can run, and returns notes for the user about the changes.
+// Adapt reduces an app to what this cluster's nodes can run, and returns notes for the user about the changes and its data.
 // If a node is too old for tmpfs options, they are dropped, as in the first release.
 func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(app)
+	notes = append(notes, m.dataNotes(app)...)
 	var old *topology.OutdatedError
 	reduced, options := app.WithoutTmpfsOptions()
 	if len(options) == 0 || !errors.As(m.plannable(app), &old) || m.understood(reduced) != nil {

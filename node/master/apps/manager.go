@@ -106,6 +106,8 @@ type Manager struct {
 	secrets, configs *mirror.Table[workload.File]
 	// left holds the app data left on removed nodes, by node ID.
 	left *mirror.Table[workload.LeftData]
+	// paths holds the host paths that have data, by node ID.
+	paths *mirror.Table[workload.KeptPaths]
 	// hostVolumes holds the names of volumes created with a driver or options.
 	hostVolumes *store.Collection[bool]
 	images      *mirror.Table[workload.Image]
@@ -139,6 +141,7 @@ func New(o Options) *Manager {
 	m.configs = mirror.New(o.Store, o.Logger, "configs", "config", func(string, *workload.File, *workload.File) { m.workChanged() })
 	m.hostVolumes = store.NewCollection[bool](o.Store, "host-volumes", "host-volume")
 	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() })
+	m.paths = mirror.New(o.Store, o.Logger, "hostpaths", "host-paths", func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() })
 	m.numbers = mirror.New(o.Store, o.Logger, "network", "network-numbers", func(string, *addressing.Record, *addressing.Record) { m.workChanged() })
 	m.certificates = mirror.New(o.Store, o.Logger, "certificates", "certificate", func(string, *workload.Certificate, *workload.Certificate) {
 		m.workChanged()
@@ -155,7 +158,7 @@ func (m *Manager) Ready() <-chan struct{} { return m.opts.Ready }
 
 // Mirrors returns the mirrors that the caller must run for the Manager.
 func (m *Manager) Mirrors() []mirror.Any {
-	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.images, m.left, m.numbers, m.certificates, m.addresses}
+	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.images, m.left, m.paths, m.numbers, m.certificates, m.addresses}
 }
 
 func (m *Manager) workChanged() {

@@ -147,7 +147,10 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 			continue
 		}
 		b := placement.Board{Node: n, Statuses: map[string]workload.InstanceStatus{}, Lost: leaves || n.Lost(), Assigned: plan.Value.Instances}
+		paths, _ := m.paths.Get(n.ID)
+		b.Paths = paths.Value.Paths
 		if report, ok := m.opts.Reports.Get(n.ID); ok {
+			b.Shares = report.Value.Shares
 			b.Reported, b.Devices, b.Volumes, b.Networks = true, report.Value.Devices, report.Value.Volumes, report.Value.Networks
 			for _, i := range report.Value.Instances {
 				b.Statuses[i.ID] = i
@@ -199,7 +202,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		return 0, ErrNoCluster
 	}
 	s.observe(m)
-	seen, fences := m.left.Seen(), m.Hooks.fences()
+	seen, pathsSeen, fences := m.left.Seen(), m.paths.Seen(), m.Hooks.fences()
 	situation, err := m.situation(s)
 	if err != nil {
 		return 0, err
@@ -253,7 +256,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	for _, move := range decided.Moves {
 		m.publishWork(move)
 	}
-	return again, o.keepRollouts(ctx, decided.Rollouts)
+	return again, errors.Join(o.keepPaths(ctx, decided.Paths, pathsSeen), o.keepRollouts(ctx, decided.Rollouts))
 }
 
 // keepRollouts writes changed rollouts and deletes those of removed apps.

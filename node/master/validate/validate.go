@@ -262,13 +262,19 @@ func validWork(r workload.Report) error {
 	for _, list := range []struct {
 		what       string
 		have, most int
-	}{{"instances", len(r.Instances), MaxInstances}, {"devices", len(r.Devices), maxDevices}, {"volumes", len(r.Volumes), maxVolumes}, {"networks", len(r.Networks), maxNetworks}, {"subnets", len(r.Subnets), maxSubnets}, {"LANs", len(r.LANs), maxSubnets}, {"addresses", len(r.Addresses), maxSubnets}} {
+	}{{"instances", len(r.Instances), MaxInstances}, {"devices", len(r.Devices), maxDevices}, {"volumes", len(r.Volumes), maxVolumes}, {"networks", len(r.Networks), maxNetworks},
+		{"shares", len(r.Shares), workload.MaxShares}, {"subnets", len(r.Subnets), maxSubnets}, {"LANs", len(r.LANs), maxSubnets}, {"addresses", len(r.Addresses), maxSubnets}} {
 		if list.have > list.most {
 			return topology.Invalidf("too many %s in report (%d): the limit is %d", list.what, list.have, list.most)
 		}
 	}
 	for _, i := range r.Instances {
 		if err := validTexts("instance id", i.ID, "app", i.App, "service", i.Service, "slot", i.Slot, "state", string(i.State), "container", i.Container, "homes", i.Homes); err != nil {
+			return err
+		}
+	}
+	for point, source := range r.Shares {
+		if err := validTexts("mount point", point, "share", source); err != nil {
 			return err
 		}
 	}
@@ -287,6 +293,10 @@ func tidyInstances(r *workload.Report) {
 		i := &r.Instances[n]
 		i.Node, i.NodeName = "", "" // set by the master that serves the request
 		i.Image, i.Reason = tidy(i.Image, maxString), tidy(i.Reason, maxMessage)
+		i.Anonymous = slices.Clone(i.Anonymous[:min(len(i.Anonymous), workload.MaxAnonymous)])
+		for n, target := range i.Anonymous {
+			i.Anonymous[n] = tidy(target, maxString)
+		}
 		i.Log = slices.Clone(i.Log[:min(len(i.Log), workload.MaxFailureLog)])
 		for l := range i.Log {
 			i.Log[l] = tidy(i.Log[l], workload.MaxFailureLine)

@@ -122,3 +122,22 @@ func TestFileServerVolumes(t *testing.T) {
 		}
 	}
 }
+
+func TestUnpinnedBindMounts(t *testing.T) {
+	earlier := func(_, _ string) compose.Home {
+		return compose.Home{Paths: map[string]string{"/data": "/srv/first/data"}}
+	}
+	r := load(t, compose.Options{Keep: earlier}, "compose.yaml", `name: shop
+services:
+  same: {image: a, volumes: ['./data:/data']}
+  other: {image: a, volumes: ['./fresh:/data']}
+  free: {image: a, volumes: ['/srv/cache:/data'], x-piccolo: {move_after: 1s}}
+`)
+	for _, s := range r.App.Services {
+		if path := s.Spec.Mounts[0].Source; (path == "/srv/first/data") != (s.Name == "same") || s.Placement.Floating != (s.Name == "free") {
+			t.Errorf("%s mounts %s with %+v", s.Name, path, s.Placement)
+		}
+	}
+	contains(t, texts(r.Warnings), "stays with these files", "move without these files")
+	roundTrip(t, r.App)
+}

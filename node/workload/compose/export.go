@@ -190,6 +190,9 @@ func describeExtension(s, implied workload.Service) doc {
 		"devices": only(s.Placement.DevicesAlone, "exclusive"), "logs": s.Logs, "egress": only(s.Spec.Egress != nil, &s.Spec.Egress),
 		"rules": s.Rules, "autoscale": s.Autoscale, "priority": s.Priority,
 	}
+	if s.Placement.Floating {
+		x["move_after"] = &s.MoveAfter
+	}
 	if m := s.Metrics; m != nil {
 		x["metrics"] = strconv.Itoa(m.Port) + m.Path
 	}

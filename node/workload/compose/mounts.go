@@ -194,7 +194,9 @@ func (s *service) bind(m *workload.Mount, home Home) {
 		s.warnAt(fmt.Sprintf("%s refers to the host path %s, so "+withFiles, shown, m.Source, home.Node), free+"; set x-piccolo: {pin: NODE} to move it without its files", "volumes", "~"+m.Target)
 		return
 	}
+	effect := s.effect(*m)
 	if shown != m.Source {
+		s.keepPath(m, shown)
 		hint := "use a named volume for data that the service writes, and configs for files that it reads"
 		if info, err := s.folder.stat(m.Source); err == nil && info.Mode().IsRegular() {
 			m.CreatePath = false // do not create a directory in place of a file
@@ -202,14 +204,43 @@ func (s *service) bind(m *workload.Mount, home Home) {
 				hint = fmt.Sprintf("the file is too large for a config: the limit is %d KiB", workload.MaxFileBytes>>10)
 			}
 		}
-		s.warnAt(fmt.Sprintf("%s refers to %s on the node that runs the service, not on this machine", shown, m.Source), hint, "volumes", "~"+m.Target)
+		s.warnAt(fmt.Sprintf("%s refers to %s on the node that runs the service, not on this machine", shown, m.Source)+effect, hint, "volumes", "~"+m.Target)
 		return
 	}
 	hint := "use a named volume or x-piccolo: {pin: NODE}"
 	if s.out.Placement.Node != "" {
 		hint = ""
 	}
+	if effect != "" {
+		if isPersonal(m.Source) {
+			s.keepPath(m, path.Base(m.Source))
+		}
+		s.warnAt(m.Source+" is a path on the node that runs the service"+effect, "set x-piccolo: {pin: NODE} if a node already has the files", "volumes", "~"+m.Target)
+		return
+	}
 	s.warnAt(m.Source+onEach, hint, "volumes", "~"+m.Target)
+}
+
+// effect returns a clause about how a bind mount affects the placement of a service without a pin, or "".
+func (s *service) effect(m workload.Mount) string {
+	switch {
+	case !m.HoldsData(), s.out.Placement.Node != "", s.out.Mode == workload.ModeGlobal, s.mirrors(m):
+		return ""
+	case s.settings(s.out.Name)["move_after"] != nil:
+		return "; move_after lets the service move without these files"
+	}
+	return "; the service stays with these files"
+}
+
+// keepPath keeps the host path that a relative path got in an earlier deploy, which may have run in another directory.
+func (s *service) keepPath(m *workload.Mount, relative string) {
+	if s.keep == nil {
+		return
+	}
+	before := s.keep(s.app.Name, s.out.Name)
+	if kept := before.Paths[m.Target]; !before.Here && strings.HasSuffix(kept, path.Join("/", relative)) && (before.Node == "" || before.Node == s.out.Placement.Node) {
+		m.Source = kept
+	}
 }
 
 // mirroredBind is like bind for a directory that gets copies. The pin then only records where its first contents are.

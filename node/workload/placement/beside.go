@@ -127,7 +127,7 @@ func (p *planner) yieldsToCopy(it *item) string {
 func (p *planner) closer(old *item) *board {
 	s := old.slot.service
 	stays := old.Instance.Stopped || s.stopsEverywhere() || s.app.rollout.State == workload.RolloutRollingBack
-	if len(s.company) == 0 || stays || old.pinned() {
+	if len(s.company) == 0 || stays || old.pinned() || old.handsOver() {
 		return nil
 	}
 	q := ask{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old}
@@ -154,7 +154,7 @@ func (p *planner) lighter(old *item) *board {
 	if old.Instance.Stopped || s.def.Mode == workload.ModeGlobal || s.stopsEverywhere() || old.pinned() {
 		return nil
 	}
-	if slices.ContainsFunc(s.def.Spec.Mounts, holdsData) { // do not risk starting it without its data
+	if old.handsOver() || slices.ContainsFunc(s.def.Spec.Mounts, workload.Mount.HoldsData) { // do not risk starting it without its data
 		return nil
 	}
 	to, _ := p.find(ask{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old})

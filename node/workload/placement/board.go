@@ -108,8 +108,24 @@ func (p *planner) put(it *item, from *board, why string) {
 	it.slot.pending = false
 	it.board.add(it)
 	p.addVolumes(it)
+	p.addPaths(it)
 	p.changes++
+	if from != nil && from != it.board {
+		if empty := from.leftBehind(it.Instance); empty != "" {
+			why += "; " + empty
+		}
+	}
 	p.move(it.Instance, from, it.board, why)
+}
+
+// leftBehind describes the anonymous volumes that an instance's slot loses by leaving b, or returns "".
+func (b *Board) leftBehind(i workload.Instance) string {
+	for _, old := range b.Assigned {
+		if targets := b.Statuses[old.ID].Anonymous; len(targets) > 0 && slotOf(old) == slotOf(i) {
+			return "it starts empty at " + andList(targets) + ", because anonymous volumes do not move"
+		}
+	}
+	return ""
 }
 
 // remove removes an instance from its node's plan. Pass an empty why if the replacement records the move.
@@ -162,7 +178,9 @@ func (it *item) bound() bool {
 	return it.hasData() || s.Placement.Node != "" && forbids(s, it.board.Node) == ""
 }
 
-func (it *item) hasData() bool { return it.homed || len(it.Spec.HomeVolumes(it.Volumes)) > 0 }
+func (it *item) hasData() bool {
+	return it.homed || it.path != "" || len(it.Spec.HomeVolumes(it.Volumes)) > 0
+}
 
 // findVolumes indexes the nodes that have, or will have, each named volume.
 func (p *planner) findVolumes() {

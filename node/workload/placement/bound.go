@@ -30,11 +30,13 @@ func (p *planner) open() []*service {
 			width[s] = len(p.candidates(s))
 		}
 	}
-	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) } // placed after the service whose network it shares
+	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) }           // placed after the service whose network it shares
+	copies := func(s *service) int { return min(len(s.mounts), 1) * max(s.def.Replicas-1, 0) } // replicas follow a single user of their files
 	slices.SortStableFunc(out, func(x, y *service) int {
 		rx, ry := x.def.Spec.Reservations, y.def.Spec.Reservations
 		return cmp.Or(cmp.Compare(guest(x), guest(y)), y.def.Priority.Rank()-x.def.Priority.Rank(), cmp.Compare(width[x], width[y]),
-			cmp.Compare(x.app.Record.Name, y.app.Record.Name), cmp.Compare(ry.CPU, rx.CPU), cmp.Compare(ry.Memory, rx.Memory))
+			copies(x)-copies(y), cmp.Compare(x.app.Record.Name, y.app.Record.Name),
+			cmp.Compare(ry.CPU, rx.CPU), cmp.Compare(ry.Memory, rx.Memory))
 	})
 	return out
 }

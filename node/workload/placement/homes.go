@@ -89,7 +89,7 @@ func (p *planner) unpin(s *service, def *workload.Service, volumes map[string]wo
 func (p *planner) settle(it *item) {
 	s, had := it.slot.service, it.Homes
 	l := p.lodge(s, it.Spec, it.Volumes)
-	it.Homes, it.Wait, it.homed = l.mounts, l.wait, l.node != ""
+	it.Homes, it.Wait, it.homed, it.path = l.mounts, l.wait, l.node != "", p.tiedPath(it)
 	if it.astray = it.homed && l.node != it.board.Node.ID; it.astray {
 		it.Homes, it.Wait = had, cmp.Or(l.wait, "its data is on "+p.nameOf(l.node))
 		return
@@ -218,7 +218,8 @@ func (p *planner) reserveStandby(a *app) {
 }
 
 // Candidates returns the IDs of the nodes that can run the given services of an app together, regardless of where their
-// data is. Nodes that already run them come first, then a node that they are pinned to, then the least loaded ones.
+// data is. Nodes that already run them come first, then a node that they are pinned to or share files with,
+// then the least loaded ones.
 func (s Situation) Candidates(name string, services []string) []string {
 	p := newPlanner(s)
 	for _, a := range p.apps {
@@ -246,6 +247,11 @@ func (s Situation) Candidates(name string, services []string) []string {
 			sv := a.byName[def.Name]
 			if def.Placement.Node != "" && forbids(&def, b.Node) == "" {
 				near[b]++
+			}
+			for _, m := range sv.mounts {
+				if len(sv.wanted) > 0 && slices.Contains(p.sharedFiles(sv.wanted[0], m.path), b) {
+					near[b]++
+				}
 			}
 			if pinnedForData(def) {
 				def.Placement.Node = ""
@@ -278,7 +284,7 @@ func pinnedForData(s workload.Service) bool {
 	fixed := func(m workload.Mount) bool {
 		return m.Type == workload.MountBind && m.ReadOnly && !workload.OnEveryBoard(m.Source)
 	}
-	return slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountBind && holdsData(m) }) &&
+	return len(s.Spec.WrittenPaths()) > 0 &&
 		!slices.ContainsFunc(s.Spec.Mounts, fixed) &&
 		!slices.ContainsFunc(s.Spec.Ports, func(p workload.PublishedPort) bool { return p.HostIP != "" && p.HostIP != "0.0.0.0" })
 }

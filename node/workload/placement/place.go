@@ -30,7 +30,7 @@ type search struct {
 // rebalanced, so the ranking applies only once in an instance's life.
 func (p *planner) find(q ask) (*board, string) {
 	s := q.slot.service
-	plain := q.instead == nil && q.only == nil && len(q.slot.items) == 0 && q.def == &s.def
+	plain := q.instead == nil && q.only == nil && len(q.slot.items) == 0 && q.def == &s.def && len(s.mounts) == 0
 	if plain && s.failedSearch.why != "" && s.failedSearch.changes == p.changes {
 		return nil, s.failedSearch.why
 	}
@@ -254,13 +254,14 @@ func (it *item) alone() bool {
 	return it.slot.service.def.Placement.DevicesAlone
 }
 
-// home is the location of one of an instance's named volumes. boards is empty if the volume does not exist yet.
+// home is the location of one of an instance's named volumes or host paths. boards is empty if the volume does not
+// exist yet.
 type home struct {
-	// name is the volume's name. It is empty if the instance is instead tied to the node by services that it reaches by
-	// name.
-	name     string
-	boards   map[*board]bool
-	external bool
+	// name is the volume's name, and path the host path. Both are empty if the instance is instead tied to the node by
+	// services that it reaches by name.
+	name, path string
+	boards     map[*board]bool
+	external   bool
 	// left names the removed node that held the volume, if any. copies names the nodes that have a different volume
 	// with the same name.
 	left   string
@@ -279,6 +280,9 @@ func (h home) refuses(b *board) string {
 		names = append(names, on.Node.Name)
 	}
 	slices.Sort(names)
+	if h.path != "" {
+		return fmt.Sprintf("does not have its data (%s is on %s)", h.path, andList(names))
+	}
 	if h.name == "" {
 		return "does not run the services that it reaches by name, which are pinned to " + andList(names)
 	}
@@ -325,7 +329,7 @@ func (p *planner) homes(q ask) []home {
 		}
 		out = append(out, h)
 	}
-	return out
+	return p.pathHomes(q, out)
 }
 
 // fitsInsteadOf reports whether the new instance fits on a node once the given instance is removed from it.

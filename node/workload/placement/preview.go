@@ -159,7 +159,7 @@ type DrainStep struct {
 	Action   DrainAction `json:"action"`
 	// ToName is the name of the destination node.
 	ToName string `json:"to_name,omitempty"`
-	// Why is the reason that the instance stops or stays.
+	// Why is the reason that the instance stops or stays, or what it loses by moving.
 	Why string `json:"why,omitempty"`
 }
 
@@ -195,7 +195,7 @@ func (s Situation) Drain(node string) []DrainStep {
 		step := DrainStep{Instance: i.ID, App: i.App, Service: i.Service, Slot: i.Slot}
 		switch {
 		case !here && elsewhere[slot] != "":
-			step.Action, step.ToName = DrainMoves, elsewhere[slot]
+			step.Action, step.ToName, step.Why = DrainMoves, elsewhere[slot], b.leftBehind(i)
 		case !here, st.Completed, st.Halted && now.Stopped:
 			continue
 		case now.Stopped:
@@ -234,11 +234,13 @@ func whyBound(i workload.Instance, n topology.Node) string {
 		return "it is a global service"
 	case len(volumes) > 0:
 		return "its volume " + volumes[0] + " is on " + n.Name
+	case len(i.Spec.WrittenPaths()) > 0:
+		return "its files in " + i.Spec.WrittenPaths()[0] + " are on " + n.Name
 	}
 	return "it is pinned to " + n.Name
 }
 
-// Stranded describes a service whose new placement rules exclude the node that has its volume.
+// Stranded describes a service whose new placement rules exclude the node that has its volume or host path.
 type Stranded struct {
 	Service, Volume string
 	Node            topology.Node
@@ -261,6 +263,11 @@ func (s Situation) Stranded(name string, before workload.App) *Stranded {
 				why, old := forbids(&sv.def, it.board.Node), before.Service(sv.name)
 				if why == "" || old != nil && forbids(old, it.board.Node) == why {
 					continue
+				}
+				for _, m := range sv.mounts {
+					if it.path != "" && m.home == "" && it.board.Shares.Locate(m.path) == "" && slices.Contains(p.ownFiles(sl, m.path), it.board) {
+						return &Stranded{Service: sv.name, Volume: m.path, Node: it.board.Node, Why: why}
+					}
 				}
 				for _, v := range sv.def.Spec.HomeVolumes(a.def.Volumes) {
 					if slices.Contains(it.Spec.HomeVolumes(it.Volumes), v) {

@@ -73,7 +73,7 @@ func (s *service) addNeeded(set map[*service]bool) {
 // staysDisplaced reports whether the instance keeps its node and its container while it is displaced.
 func (it *item) staysDisplaced() bool {
 	return it.pinned() || it.status.Completed || it.slot.service.def.Mode == workload.ModeGlobal ||
-		slices.ContainsFunc(it.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountVolume || holdsData(m) })
+		slices.ContainsFunc(it.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountVolume || m.HoldsData() })
 }
 
 // hidesData reports whether displacing the instance would delete a volume that only its image declares.

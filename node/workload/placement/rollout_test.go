@@ -281,10 +281,10 @@ func TestOneWriterMoves(t *testing.T) {
 	writes := func(s *workload.Service) {
 		s.Spec.Mounts = []workload.Mount{{Type: workload.MountBind, Source: "/mnt/nas", Target: "/data"}}
 	}
-	s.deploy(app("web", service("db", "v1", 1, writes)))
+	s.deploy(app("web", service("db", "v1", 1, writes, floating)))
 	s.turns(6)
 	s.boards["n-2"].Node.Status = topology.StatusReady
-	s.deploy(app("web", service("db", "v2", 1, writes, memory(1000))))
+	s.deploy(app("web", service("db", "v2", 1, writes, floating, memory(1000))))
 	for range 20 {
 		if s.turn(); s.served("web", "db") > 1 {
 			t.Fatalf("two write: db is on %s", s.on("web", "db"))
@@ -296,9 +296,7 @@ func TestOneWriterMoves(t *testing.T) {
 // TestOneWriterDrains: nor where its board is taken out of work.
 func TestOneWriterDrains(t *testing.T) {
 	s := newSim(board(1, 2048), board(2, 2048))
-	s.deploy(app("web", service("db", "v1", 1, func(s *workload.Service) {
-		s.Spec.Mounts = []workload.Mount{{Type: workload.MountBind, Source: "/mnt/nas", Target: "/data"}}
-	})))
+	s.deploy(app("web", service("db", "v1", 1, binds("/mnt/nas"), floating)))
 	s.turns(6)
 	same(t, "db", s.on("web", "db"), "1@board2")
 	s.boards["n-2"].Node.Status = topology.StatusMaintenance

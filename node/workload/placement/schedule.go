@@ -32,6 +32,7 @@ func (s Situation) Schedule() Schedule {
 	for _, a := range p.apps {
 		p.finish(a)
 	}
+	p.keepPaths()
 	return p.result()
 }
 
@@ -45,6 +46,8 @@ type planner struct {
 	traces map[string][]trace
 	// volumes holds the nodes that have each volume, by Podman's name for it.
 	volumes map[string]map[*board]bool
+	// paths lists where host paths are and were used.
+	paths []pathUse
 	// leftVolumes holds the volumes of removed nodes, by Podman's name. leftSlots names the removed node that held a
 	// slot's files.
 	leftVolumes map[string]leftVolume
@@ -94,6 +97,8 @@ type service struct {
 	// company lists the services that it prefers to share a node with, and bonded those that it must share a node with.
 	// reached lists the bonded services that it connects to itself.
 	company, bonded, reached []*service
+	// mounts lists the host paths of def.
+	mounts []hostMount
 	// wanted slots should have an instance, and extra slots should not.
 	wanted, extra []*slot
 	count         []int
@@ -134,6 +139,8 @@ type item struct {
 	added    bool
 	// homed means that a Home determines the instance's node, and astray that this is another node.
 	homed, astray bool
+	// path is a host path that keeps the instance on its node, or "".
+	path string
 	// size is the instance's size in the plan, or 0 until it is needed.
 	size int64
 }
@@ -195,6 +202,12 @@ func (p *planner) group() {
 			it := &item{Instance: *i, board: b, slot: s}
 			it.status, it.known = b.Statuses[i.ID]
 			s.items = append(s.items, it)
+			p.addPaths(it)
+		}
+		for _, k := range b.Paths {
+			if home := p.Homes[k.Key()].Node; b.Node.Status != topology.StatusTerminating && (home == "" || home == b.Node.ID) {
+				p.paths = append(p.paths, pathUse{KeptPath: k, board: b, writes: true, past: true})
+			}
 		}
 	}
 }

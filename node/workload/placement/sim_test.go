@@ -133,6 +133,7 @@ func (s *sim) situation() placement.Situation {
 func (s *sim) turn() placement.Schedule {
 	out := s.situation().Schedule()
 	for id, b := range s.boards {
+		b.Paths = out.Paths[id]
 		if !reflect.DeepEqual(b.plan, out.Plans[id]) {
 			b.Node.PlanRevision++
 		}
@@ -288,6 +289,9 @@ func (c *simContainer) status() workload.InstanceStatus {
 		ID: c.ID, App: c.App, Service: c.Service, Slot: c.Slot, Revision: c.Revision, Image: c.Spec.Image, Container: "c-" + c.ID,
 		Log: []string{"last words of " + c.Spec.Image}, StopMark: c.StopMark, Homes: c.HomesMark(), HealthyWithin: &within,
 		NoVolumes: !strings.HasPrefix(c.Spec.Image, "volume-"),
+	}
+	if !st.NoVolumes {
+		st.Anonymous = []string{"/data"}
 	}
 	bad := func(kind string) bool {
 		return !c.mended && strings.HasPrefix(c.Spec.Image, "bad-"+kind) || c.ill && kind == "crash"

@@ -17,6 +17,9 @@ type Board struct {
 	Devices  []string
 	Volumes  []string
 	Networks []string
+	// Shares holds the node's network file systems. Paths is the node's entry in the previous Schedule.Paths.
+	Shares workload.Shares
+	Paths  []workload.KeptPath
 	// Assigned is the node's current plan.
 	Assigned []workload.Instance
 	// Lost means that the node is Unreachable or has missed its heartbeats, and LostFor is for how long, by the
@@ -78,6 +81,8 @@ type Schedule struct {
 	Plans map[string][]workload.Instance
 	// Standby holds each node's workload.Plan.Standby.
 	Standby map[string][]workload.Instance
+	// Paths holds the host paths that have data on each node, by node ID. The caller stores them.
+	Paths map[string][]workload.KeptPath
 	// Rollouts holds the rollout of each app, whether or not it changed.
 	Rollouts map[string]workload.Rollout
 	// Pending lists the instances that cannot be placed, with the reason for each node.

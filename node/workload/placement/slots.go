@@ -54,6 +54,7 @@ func (s *service) applyDefinition(p *planner) {
 	s.def.Spec.Turn = a.turns[s.name]
 	s.hash = s.def.Spec.Hash()
 	p.unpin(s, &s.def, a.def.Volumes)
+	s.mounts = p.hostMounts(s, s.def.Spec, a.def.Volumes)
 	s.requires = a.def.Instance(s.def).Requires()
 	s.good, s.goodHash, s.changed, s.rewired = nil, "", true, false
 	if a.Good != nil {

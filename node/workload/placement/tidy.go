@@ -33,6 +33,7 @@ func (p *planner) tidySlot(sl *slot) {
 		}
 	}
 	p.tidyParked(sl)
+	p.tidyHandover(sl)
 	var staying, leaving []*item
 	for _, it := range sl.live() {
 		if it.away == "" {
@@ -64,6 +65,17 @@ func (p *planner) replaced(items []*item) bool {
 		}
 	}
 	return true
+}
+
+// tidyHandover removes an old instance whose replacement waits for its anonymous volumes. That happens if the update began
+// before the node reported them.
+func (p *planner) tidyHandover(sl *slot) {
+	for _, old := range slices.Clone(sl.live()) {
+		waits := func(it *item) bool { return it.want && it.board == old.board && it.status.Container == "" }
+		if !old.want && old.handsOver() && sl.service.app.moving() && slices.ContainsFunc(sl.items, waits) {
+			p.release(old, "its replacement needs its anonymous volumes")
+		}
+	}
 }
 
 // tidyParked keeps one instance of a slot whose node entered Maintenance during an update. While the rollout lasts it

@@ -156,7 +156,7 @@ func (s *service) stopsFirst(def *workload.Service) bool {
 // stopsEverywhere reports whether the old instance must stop first even if the new one starts on another node. Their
 // mounts may be on storage that the nodes share.
 func (s *service) stopsEverywhere() bool {
-	return s.stopsFirst(nil) || s.stopsFirst(&s.def) && slices.ContainsFunc(s.def.Spec.Mounts, holdsData)
+	return s.stopsFirst(nil) || s.stopsFirst(&s.def) && slices.ContainsFunc(s.def.Spec.Mounts, workload.Mount.HoldsData)
 }
 
 // collidesWithItself reports whether two instances of s would conflict on one node.
@@ -167,16 +167,14 @@ func collidesWithItself(s *workload.Service) bool {
 		slices.ContainsFunc(spec.Networks, func(n workload.NetworkUse) bool {
 			return n.IPv4Address != "" || n.IPv6Address != "" || n.MACAddress != ""
 		}) ||
-		slices.ContainsFunc(spec.Mounts, holdsData)
+		slices.ContainsFunc(spec.Mounts, func(m workload.Mount) bool { // both would also create the same socket
+			return m.HoldsData() || m.Type == workload.MountBind && !m.ReadOnly && !workload.OnEveryBoard(m.Source)
+		})
 }
 
-// holdsData reports whether the mount may contain files that two instances must not write concurrently.
-func holdsData(m workload.Mount) bool {
-	if m.Type != workload.MountBind {
-		return m.Type == workload.MountVolume && m.Source != ""
-	}
-	return !m.ReadOnly && !workload.OnEveryBoard(m.Source)
-}
+// handsOver reports whether the instance has anonymous volumes. Its replacement gets them only on the same node, and only
+// after it has stopped.
+func (it *item) handsOver() bool { return len(it.status.Anonymous) > 0 }
 
 // replace starts the slot's new instance, either alongside the old one or after stopping it.
 func (p *planner) replace(old *item, b *budget) {
@@ -191,7 +189,7 @@ func (p *planner) replace(old *item, b *budget) {
 	here := ask{slot: sl, def: &s.def, volumes: of.Volumes, instead: old, only: old.board}
 	same, why := p.find(here)
 	// If the new instance only fits on another node, the two do not conflict.
-	stops := s.stopsFirst(&s.def) && (same != nil || s.stopsEverywhere())
+	stops := s.stopsFirst(&s.def) && (same != nil || s.stopsEverywhere()) || old.handsOver()
 	if !stops && !old.Instance.Stopped {
 		if !b.reserve(old, false) {
 			return

@@ -151,6 +151,10 @@ func (p *pass) group(g group) {
 	if s := f.Nodes[r.Writer].Status; s.NearlyFull && s.Capacity == r.Size && r.Settings.Quota == 0 {
 		p.try(g.app, g.label(), "grow", func() error { return p.grow(r) })
 	}
+	if to := p.anchor(g, r); to != "" && r.Target == "" {
+		p.try(g.app, g.label(), "move", func() error { return p.edit(r.ID, func(r *Record) { r.Target = to }) })
+		return
+	}
 	if leaving := writer.Status == topology.StatusMaintenance || writer.Status == topology.StatusTerminating; leaving && r.Target == "" {
 		p.try(g.app, g.label(), "move", func() error {
 			to, err := p.destination(p.ctx, g, r)

@@ -203,6 +203,11 @@ func (s *Service) Nodes(d workload.Data) []string {
 			}
 		}
 	}
+	for node, kept := range s.h.Manager().Paths() {
+		if slices.ContainsFunc(kept.Paths, func(k workload.KeptPath) bool { return k.Key() == d.Key }) {
+			have = append(have, node)
+		}
+	}
 	if len(use) == 0 {
 		use = have
 	}
@@ -268,6 +273,9 @@ func (s *Service) understood() error {
 // Forget records that a node no longer has a copy. Remove the current copy last. The Location is deleted with the
 // last copy, or already with the last old copy of a named volume, which the nodes' reports then locate.
 func (s *Service) Forget(ctx context.Context, key, node string) error {
+	if err := s.h.Manager().ForgetPath(ctx, key, node); err != nil {
+		return err
+	}
 	r, ok := s.locations.Get(recordKey(key))
 	if !ok {
 		return nil

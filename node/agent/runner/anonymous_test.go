@@ -1,0 +1,65 @@
+package runner
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+func TestAnonymousVolumesFollowTheirSlot(t *testing.T) {
+	run(t, func(r *rig) {
+		r.stop()
+		r.opts.KeepAnonymous = func(a Anonymous) error { r.opts.Anonymous = a; return nil }
+		r.engine.images["db"] = podman.Image{ID: "i-db", Volumes: []string{"/var/db/"}}
+		r.start()
+		db := func(version string) workload.Instance {
+			return instance("db", env("V", version), func(i *workload.Instance) {
+				i.Spec.Image, i.Spec.Mounts = "db", []workload.Mount{{Type: workload.MountVolume, Target: "/data"}}
+			})
+		}
+		apply := func(plan ...workload.Instance) {
+			r.obey(plan...)
+			r.after(time.Minute)
+		}
+		apply(db("1"))
+		first := r.engine.named(db("1").ID).VolumeAt
+		inherits := func(version string) {
+			t.Helper()
+			apply(db(version))
+			if got := r.engine.named(db(version).ID).VolumeAt; !maps.Equal(got, first) || len(r.engine.volumes) != 2 {
+				t.Fatalf("version %s mounts %v of %d volumes, want %v", version, got, len(r.engine.volumes), first)
+			}
+			if got := r.Statuses()[0].Anonymous; !slices.Equal(got, []string{"/data", "/var/db"}) {
+				t.Fatalf("version %s reports %v", version, got)
+			}
+		}
+
+		r.stop()
+		r.opts.Anonymous = nil // an earlier release created the container
+		r.start()
+		inherits("2")
+
+		apply(db("2"), db("3"))
+		if r.engine.made[db("3").ID] > 0 {
+			t.Fatal("two containers have the same volumes")
+		}
+		inherits("3")
+
+		apply(instance("db")) // a revision without volumes, which is rolled back after a restart of the daemon
+		r.stop()
+		r.start()
+		inherits("3")
+
+		apply(instance("db"))
+		apply()
+		r.stop()
+		if len(r.engine.volumes)+len(r.opts.Anonymous) > 0 {
+			t.Errorf("the removed app left %v and %v", r.engine.volumes, r.opts.Anonymous)
+		}
+		r.start()
+	})
+}

@@ -1,0 +1,30 @@
+package disk
+
+import (
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// anchor returns the Ready node that a disk must return to, or "". A service that also writes to a plain host path cannot
+// follow its disk, so it is down until then.
+func (s *Service) anchor(g group, r Record) string {
+	needed := func(k workload.KeptPath) bool {
+		if k.App != g.app.Name || !slices.Contains(g.services, k.Service) || g.app.Protections[k.Path].Copies != nil {
+			return false
+		}
+		service := g.app.Service(k.Service)
+		return !service.Placement.Floating && slices.Contains(service.Spec.WrittenPaths(), k.Path)
+	}
+	paths := s.h.Manager().Paths()
+	if slices.ContainsFunc(paths[r.Writer].Paths, needed) {
+		return ""
+	}
+	for _, n := range s.h.Cluster.Nodes() {
+		if n.Status == topology.StatusReady && slices.ContainsFunc(paths[n.ID].Paths, needed) {
+			return n.ID
+		}
+	}
+	return ""
+}
