@@ -76,7 +76,7 @@ func (m *mirrored) explain() {
 	if !m.t.Failed() {
 		return
 	}
-	const script = "piccolo volume ls; piccolo ps; piccolo events | tail -40; " +
+	const script = "piccolo volume ls; piccolo ps; podman logs --latest --tail 10 2>&1; piccolo events | tail -40; " +
 		"journalctl --namespace '*' -o short-precise --no-hostname -u 'piccolo*' | cut -c1-300 | tail -60"
 	for _, b := range m.Boards() {
 		ctx, cancel := context.WithTimeout(context.Background(), ready)
