@@ -43,7 +43,7 @@ func moving(command string) []string {
 		"address ls":          {"holder", "nodes"},
 		"network ls":          {"endpoints"},
 		"key ls":              {"last_used"},
-		"rule ls":             {"next", "values", "runs"},
+		"rule ls":             {"next", "values", "runs", "state"},
 		"volume ls":           {"bytes", "used"},
 		"volume show barn/db": {"bytes", "used", "ranges"},
 		// The child cluster is not running.
