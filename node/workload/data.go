@@ -145,15 +145,21 @@ type Home struct {
 	// Revision, if not 0, is the app revision that the data is prepared for. While the app is updated or rolled back to
 	// another revision, the instances to be replaced are stopped, and their replacements wait.
 	Revision int
+	// Postponed keeps the instances running during such an update, until a Wait stops them.
+	Postponed bool
+	// Failure, if set, is why the app's update cannot be prepared. The update fails before it replaces any instance.
+	Failure string
 }
 
 // Merge combines h with a later Home of the same data. The later one wins, except that no Wait or Standby is dropped
 // and that a Home without a location keeps that of h.
 func (h Home) Merge(later Home) Home {
 	wait, revision, standby := cmp.Or(h.Wait, later.Wait), cmp.Or(later.Revision, h.Revision), slices.Concat(later.Standby, h.Standby)
+	postponed, failure := h.Postponed || later.Postponed, cmp.Or(h.Failure, later.Failure)
 	if later.Node != "" || later.Dir != "" {
 		h = later
 	}
+	h.Postponed, h.Failure = postponed, failure
 	h.Wait, h.Revision, h.Standby, h.Generation = wait, revision, standby, cmp.Or(later.Generation, h.Generation)
 	return h
 }

@@ -263,6 +263,8 @@ type InstanceStatus struct {
 	// Node and NodeName are set in responses that cover several nodes.
 	Node     string `json:"node,omitempty"`
 	NodeName string `json:"node_name,omitempty"`
+	// Preparing means that the instance has no node yet because its protected data is being prepared. It is not sent.
+	Preparing bool `json:"-"`
 }
 
 // Checked reports whether the container has a health check. If the node does not report this, it falls back to file,

@@ -178,7 +178,7 @@ func (i InstanceStatus) Good(s Service) bool {
 func (i InstanceStatus) onTheWay() bool {
 	switch i.State {
 	case StatePending:
-		return i.Node != "" // otherwise no node can run it
+		return i.Node != "" || i.Preparing // otherwise no node can run it
 	case StateStopped:
 		return i.Reason != StoppedLocally && i.Reason != StoppedInMaintenance && i.Reason != StoppedForPriority
 	case StatePulling, StateStarting, StateRunning, StateStopping:
@@ -242,7 +242,7 @@ func Unwell(instances []InstanceStatus, now time.Time) []InstanceStatus {
 	return slices.DeleteFunc(slices.Clone(instances), func(i InstanceStatus) bool {
 		switch i.State {
 		case StatePending:
-			if fine[i.App] || fine[i.SlotName()] {
+			if fine[i.App] || fine[i.SlotName()] || i.Preparing {
 				return true
 			}
 		case StateBackOff, StateFailed, StateUnhealthy:

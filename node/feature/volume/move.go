@@ -76,7 +76,7 @@ func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Mov
 	if out.Bytes, err = m.check(ctx); err != nil {
 		return out, err
 	}
-	if err := m.prefetch(ctx); err != nil {
+	if err := s.places.Prefetch(ctx, m.to.ID, m.keys(), s.Apps()...); err != nil {
 		return out, err
 	}
 	return out, m.run(ctx)

@@ -54,7 +54,7 @@ func serve(h *feature.Host) *server {
 // ServeNode adds the part of the feature that runs on every node.
 func ServeNode(n *feature.Node) {
 	transfer.ServeNode(n)
-	servePrefetch(n)
+	place.ServeNode(n)
 	backup.ServeNode(n)
 	history.ServeNode(n, disk.ServeNode(n))
 }

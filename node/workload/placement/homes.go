@@ -15,6 +15,8 @@ type lodging struct {
 	unprepared bool
 	// revisions lists the values of Home.Revision.
 	revisions []int
+	postponed bool
+	failure   string
 	standby   []string
 	mounts    map[string]workload.MountHome
 }
@@ -51,6 +53,7 @@ func (p *planner) lodge(s *service, spec workload.ContainerSpec, volumes map[str
 		h := p.Homes[key]
 		l.unprepared = l.unprepared || p.protected[key] && h.Dir == ""
 		l.wait, l.standby = cmp.Or(l.wait, h.Wait), append(l.standby, h.Standby...)
+		l.postponed, l.failure = l.postponed || h.Postponed, cmp.Or(l.failure, h.Failure)
 		if h.Revision != 0 {
 			l.revisions = append(l.revisions, h.Revision)
 		}
@@ -99,7 +102,7 @@ func (p *planner) settle(it *item) {
 			it.Homes, it.Wait = had, cmp.Or(it.Wait, waitUnprepared)
 		}
 	}
-	if !it.want && !s.gone && s.app.moving() && !l.preparedFor(s.app.def.Revision) {
+	if !it.want && !s.gone && s.app.moving() && !l.preparedFor(s.app.def.Revision) && !l.postpones(s.app) {
 		it.Wait = cmp.Or(it.Wait, waitRevision)
 	}
 	if why := it.board.older(workload.Instance{Homes: it.Homes}.Requires()); why != "" && len(it.Homes) > 0 {
@@ -205,10 +208,10 @@ func (p *planner) reserveStandby(a *app) {
 		}
 		l := p.lodge(s, s.def.Spec, a.def.Volumes)
 		for _, b := range p.boards {
-			if !slices.Contains(l.standby, b.Node.ID) || b.Node.ID == l.node {
+			if !slices.Contains(l.standby, b.Node.ID) {
 				continue
 			}
-			if s.count[b.index] == 0 {
+			if s.count[b.index] == 0 && b.Node.ID != l.node {
 				b.memory += s.def.Spec.Reservations.Memory
 			}
 			spec := workload.ContainerSpec{Image: s.def.Spec.Image, Platform: s.def.Spec.Platform, PullPolicy: s.def.Spec.PullPolicy}

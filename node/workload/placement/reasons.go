@@ -122,7 +122,7 @@ func (p *planner) wait(s *slot, i workload.Instance, why string) {
 	since := p.since(key)
 	p.out.Pending = append(p.out.Pending, workload.InstanceStatus{
 		ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image,
-		State: workload.StatePending, Reason: why, Since: p.Now.Add(since - p.Elapsed),
+		State: workload.StatePending, Reason: why, Since: p.Now.Add(since - p.Elapsed), Preparing: p.preparing(s.service),
 	})
 }
 

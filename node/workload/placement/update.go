@@ -79,7 +79,7 @@ func (p *planner) updateService(s *service) {
 		p.out.Progress.Batch[key] = at
 	}
 	old := s.replaceable()
-	if len(old) == 0 {
+	if p.postponed(s) || len(old) == 0 {
 		return
 	}
 	b, n := p.budget(s), p.changes

@@ -2,6 +2,7 @@ package distribution
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -15,6 +16,8 @@ const (
 	// standbyTimeout limits the pull of one standby image. standbyAgain is the delay before a failed pull is retried.
 	standbyTimeout = 2 * time.Hour
 	standbyAgain   = time.Minute
+	// standbyStall is how long a pull may run without progress.
+	standbyStall = 3 * time.Minute
 	// planTimeout is how long Prefetch waits for a plan.
 	planTimeout = 10 * time.Second
 )
@@ -72,6 +75,16 @@ func (k *Images) pullStandby(ctx context.Context) bool {
 // Prefetch ensures that the node has the image of a standby service. It first waits for a plan that lists the image,
 // because the masters give out a registry's credentials only then.
 func (k *Images) Prefetch(ctx context.Context, spec workload.ContainerSpec) error {
+	o := podman.PullOptions{Policy: podman.PullNever, Platform: spec.Platform}
+	_, err := k.local.Pull(ctx, spec.Image, o, nil)
+	switch {
+	case spec.PullPolicy == workload.PullAlways:
+		o.Policy = podman.PullAlways
+	case err == nil || spec.PullPolicy == workload.PullNever:
+		return err
+	default:
+		o.Policy = podman.PullMissing
+	}
 	waiting, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	for waiting.Err() == nil {
@@ -86,10 +99,6 @@ func (k *Images) Prefetch(ctx context.Context, spec workload.ContainerSpec) erro
 		case <-waiting.Done():
 		}
 	}
-	o := podman.PullOptions{Policy: podman.PullMissing, Platform: spec.Platform}
-	if spec.PullPolicy == workload.PullNever {
-		o.Policy = podman.PullNever
-	}
 	return k.pullInTurn(ctx, spec.Image, o)
 }
 
@@ -103,6 +112,10 @@ func (k *Images) pullInTurn(ctx context.Context, ref string, o podman.PullOption
 	}
 	ctx, cancel := context.WithTimeout(ctx, standbyTimeout)
 	defer cancel()
-	_, err := k.local.Pull(ctx, ref, o, nil)
+	stall := time.AfterFunc(standbyStall, cancel)
+	_, err := k.local.Pull(ctx, ref, o, func(string) { stall.Reset(standbyStall) })
+	if !stall.Stop() && err != nil {
+		return fmt.Errorf("pull image %s: no progress for %s", ref, standbyStall)
+	}
 	return err
 }

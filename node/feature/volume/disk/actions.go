@@ -69,6 +69,9 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 		err = s.hasRoom(ctx, to.ID, r.footprint())
 	}
 	if err == nil {
+		err = s.places.Prefetch(ctx, to.ID, r.Keys(), g.app)
+	}
+	if err == nil {
 		err = s.Edit(ctx, r.ID, func(r *Record) error { r.Target = to.ID; return nil })
 	}
 	if err != nil {

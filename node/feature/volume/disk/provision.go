@@ -123,6 +123,9 @@ func (p *pass) abandon(r Record, volumes ...Volume) error {
 func (p *pass) group(g group) {
 	if len(g.disks) == 0 {
 		p.try(g.app, g.label(), "protect", func() error {
+			if ok, err := p.prefetched(g.app, g.added()...); !ok {
+				return err
+			}
 			r, err := p.prepare(p.ctx, g)
 			if err != nil {
 				return err
@@ -161,13 +164,34 @@ func (p *pass) group(g group) {
 			if err != nil {
 				return err
 			}
+			if ok, err := p.places.Prefetched(p.ctx, to, r.Keys(), g.app); !ok {
+				return err
+			}
 			return p.edit(r.ID, func(r *Record) { r.Target = to })
 		})
 	}
 }
 
+// prefetched reports whether the nodes whose services must stop for a conversion have their next images.
+func (p *pass) prefetched(app workload.App, data ...workload.Data) (bool, error) {
+	for _, d := range data {
+		for _, id := range p.h.Users(d.Key) {
+			if n, err := p.h.Cluster.Node(id); err != nil || n.Lost() {
+				continue
+			}
+			if ok, err := p.places.Prefetched(p.ctx, id, []string{d.Key}, app); !ok {
+				return false, err
+			}
+		}
+	}
+	return true, nil
+}
+
 // amend gives an existing disk the group's settings and new volumes.
 func (p *pass) amend(g group) error {
+	if ok, err := p.prefetched(g.app, g.added()...); !ok {
+		return err
+	}
 	r := g.disks[0]
 	next, err := p.prepare(p.ctx, g)
 	if err != nil || next.Settings == r.Settings && next.MaxLoss == r.MaxLoss && len(next.Volumes) == len(r.Volumes) {
@@ -220,6 +244,9 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 	case v.Stage == Leaving && wanted:
 		v.Stage = Settled
 	case v.Stage == Settled && !wanted:
+		if ok, err := p.prefetched(app, d); !ok {
+			return err
+		}
 		v.Stage, v.Origin, v.From = Leaving, "", ""
 	case v.Stage == Settled && v.Origin != "":
 		if err := p.setAside(v, app, d); err != nil {

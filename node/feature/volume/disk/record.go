@@ -73,6 +73,14 @@ func (r Record) Volume(key string) (Volume, bool) {
 	return Volume{}, false
 }
 
+// Keys returns the keys of the disk's data.
+func (r Record) Keys() (keys []string) {
+	for _, v := range r.Volumes {
+		keys = append(keys, v.Key)
+	}
+	return keys
+}
+
 // Path returns where the writer has a volume's files.
 func (r Record) Path(v Volume) string { return path.Join(server.MountDir(r.ID), v.Dir) }
 

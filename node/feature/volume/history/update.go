@@ -68,10 +68,19 @@ func usersOf(app workload.App, r disk.Record) (services []string, spec string) {
 func (s *Service) homes() map[string]workload.Home {
 	homes := map[string]workload.Home{}
 	for _, r := range s.disks.All() {
-		if row, ok := s.updates.Get(r.ID); ok {
-			for _, v := range r.Volumes {
-				homes[v.Key] = workload.Home{Revision: row.Value.Revision}
+		row, ok := s.updates.Get(r.ID)
+		if !ok {
+			continue
+		}
+		home := workload.Home{Revision: row.Value.Revision}
+		for _, app := range s.h.Apps() {
+			if app.Name == r.App && app.Revision != home.Revision {
+				_, spec := usersOf(app, r)
+				home.Postponed = spec != row.Value.Spec // prepareUpdate stops the services once it has their images
 			}
+		}
+		for _, key := range r.Keys() {
+			homes[key] = home
 		}
 	}
 	return homes
@@ -95,7 +104,7 @@ func (s *Service) prepareUpdates(ctx context.Context, term store.Term) (again ti
 	return again
 }
 
-// prepareUpdate takes a snapshot first if the revision replaces a container that uses the disk.
+// prepareUpdate first pulls the images and takes a snapshot if the revision replaces a container that uses the disk.
 func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Record, app workload.App) error {
 	row, known := s.updates.Get(r.ID)
 	next := updates{Revision: app.Revision, Snapshots: slices.Clone(row.Value.Snapshots)}
@@ -111,6 +120,14 @@ func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Rec
 	}
 	if s.Missing(r) {
 		return api.Unavailablef("the writer is missing") // its services cannot start anyway
+	}
+	if record, rollout, _ := s.h.Rollout(r.App); !rollout.WentBack(record) {
+		if rollout.State == workload.RolloutPaused && rollout.Revision == app.Revision {
+			return nil // nothing is replaced until the user acts
+		}
+		if ok, _ := s.places.Prefetched(ctx, r.Writer, r.Keys(), app); !ok {
+			return nil // the rollout reports a failure
+		}
 	}
 	hold, err := s.Hold(ctx, "taking a snapshot before the update", r)
 	if err != nil {
@@ -251,6 +268,9 @@ func (s *Service) prepareRollBack(ctx context.Context, r disk.Record, to workloa
 	for _, snapshot := range slices.Backward(u.Snapshots) {
 		if snapshot.Spec == spec {
 			src, err := s.Named(ctx, r, snapshot.Name)
+			if err == nil {
+				err = s.places.Prefetch(ctx, r.Writer, r.Keys(), to)
+			}
 			if err != nil {
 				return nil, err
 			}

@@ -44,11 +44,6 @@ func (s *Service) Lock(ctx context.Context, keys ...string) (*Hold, error) {
 	return s.acquire(ctx, holdRecord{Keys: keys})
 }
 
-// LockFor is like Lock, and makes a node stand by for the services; see workload.Home.Standby.
-func (s *Service) LockFor(ctx context.Context, node string, keys ...string) (*Hold, error) {
-	return s.acquire(ctx, holdRecord{Keys: keys, Standby: node})
-}
-
 // Hold stops the services that use the data, and waits until they have stopped. reason is shown as their status.
 func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data) (*Hold, error) {
 	record := holdRecord{Reason: reason}

@@ -49,12 +49,18 @@ type Service struct {
 	h         *feature.Host
 	locations *records.Set[Location]
 	holds     *records.Set[holdRecord]
+	downloads downloads
+}
+
+// ServeNode adds the part that runs on every node.
+func ServeNode(n *feature.Node) {
+	servePrefetch(n)
 }
 
 // New adds the records and their effect on placement to a node.
 func New(h *feature.Host) *Service {
 	s := &Service{
-		h: h,
+		h: h, downloads: downloads{all: map[string]*download{}},
 		locations: feature.Open[Location](h, records.Kind{
 			Prefix: "volumelocations", Tag: "volume-location", Noun: "moved volume", List: "piccolo volume ls", Format: format,
 		}),
@@ -63,6 +69,7 @@ func New(h *feature.Host) *Service {
 		}),
 	}
 	h.Homes(s.homes)
+	h.Homes(s.downloadHomes)
 	h.Admit(s.admit)
 	return s
 }

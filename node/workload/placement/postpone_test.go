@@ -1,0 +1,41 @@
+package placement_test
+
+import (
+	"testing"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+func TestPostponedUpdateStopsNothing(t *testing.T) {
+	s := onDisk(t, shop("v1"))
+	home := workload.Home{Node: "n-1", Dir: "/disk", Revision: 1, Postponed: true, Standby: []string{"n-1"}}
+	undisturbed := func(want workload.RolloutState) {
+		t.Helper()
+		s.home(home)
+		for range 100 {
+			same(t, "moves", len(s.turn().Moves), 0)
+		}
+		same(t, "serving", s.serving("shop", "db")["v1"], 1)
+		same(t, "rollout", state(s, "shop"), want)
+	}
+	s.deploy(mirrored(shop("typo")))
+	undisturbed(workload.RolloutUpdating)
+	same(t, "image to pull", s.last.Standby["n-1"][0].Spec.Image, "typo")
+	home.Failure = "no such image"
+	undisturbed(workload.RolloutRolledBack)
+	same(t, "reason", s.rollouts["shop"].Reason, home.Failure)
+
+	s.deploy(mirrored(shop("v2")))
+	s.home(workload.Home{Node: "n-1", Dir: "/disk", Revision: 3})
+	s.turns(10)
+	same(t, "serving", s.serving("shop", "db")["v2"], 1)
+}
+
+func TestCreatingADiskIsNoOutage(t *testing.T) {
+	s, a := three(), mirrored(shop("v1"))
+	s.deploy(a)
+	s.turns(2)
+	status := workload.Describe(workload.AppRecord{Name: "shop", Revision: 1}, a, s.rollouts["shop"], s.last.Pending)
+	same(t, "pending", len(s.last.Pending), 1)
+	same(t, "outage", status.Services[0].Down, "")
+}
