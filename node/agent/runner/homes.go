@@ -57,20 +57,34 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 		case err != nil:
 			return i, err
 		case empty || m.Subpath != "":
-			v := podman.Volume{
-				Name:    fmt.Sprintf("%s%.8x", homePrefix, sha256.Sum256(fmt.Append(nil, h))),
-				Options: map[string]string{"type": "none", "o": "bind", "device": h.Dir},
-			}
-			if _, err := w.opts.Podman.EnsureVolume(ctx, v); err != nil {
+			name, err := w.homeVolume(ctx, h)
+			if err != nil {
 				return i, err
 			}
-			i.Volumes[m.Source] = workload.Volume{Name: v.Name, External: true}
+			i.Volumes[m.Source] = workload.Volume{Name: name, External: true}
 		default:
 			m = workload.Mount{Type: workload.MountBind, Source: h.Dir, Target: m.Target, ReadOnly: m.ReadOnly, SELinux: "z"}
 		}
 		i.Spec.Mounts[n] = m
 	}
 	return i, nil
+}
+
+// homeVolume returns the name of a volume that binds a home. It passes over those that were unmounted outside Podman.
+func (w *Runner) homeVolume(ctx context.Context, h workload.MountHome) (name string, err error) {
+	const attempts = 8
+	name = fmt.Sprintf("%s%.8x", homePrefix, sha256.Sum256(fmt.Append(nil, h)))
+	for range attempts {
+		v := podman.Volume{Name: name, Options: map[string]string{"type": "none", "o": "bind", "device": h.Dir}}
+		if _, err := w.opts.Podman.EnsureVolume(ctx, v); err != nil {
+			return "", err
+		}
+		if err = w.checkHomeVolumes(ctx, []string{name}); err == nil {
+			return name, nil
+		}
+		name += "_"
+	}
+	return "", err
 }
 
 // checkHomeVolumes returns an error if Podman counts one of a container's home volumes as mounted although it is not.
