@@ -34,6 +34,9 @@ const (
 		"huge_file,dir_nlink,extra_isize,metadata_csum"
 	// A new image is all zeros, so its inode tables need no initialization in the background.
 	mountOptions = "errors=remount-ro,noinit_itable"
+	// SQLite commits by deleting its journal, and by default does not sync that. Without MS_DIRSYNC, a failover would
+	// bring the journal back and undo the commit.
+	mountFlags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOATIME | unix.MS_DIRSYNC
 	// growSlack is the end of a device that ext4 may leave unused, because it is too small for a block group.
 	growSlack = 4 << 20
 	// releaseTime is how long a step waits for the last user of an unmounted disk to let go.
@@ -159,7 +162,7 @@ func attach(ctx context.Context, id string) (view, error) {
 	if err := errors.Join(os.Symlink(loop.Name(), source(id)), os.Mkdir(MountDir(id), 0o700)); err != nil {
 		return v, err
 	}
-	if err := unix.Mount(source(id), MountDir(id), "ext4", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOATIME, mountOptions); err != nil {
+	if err := unix.Mount(source(id), MountDir(id), "ext4", mountFlags, mountOptions); err != nil {
 		return v, errors.Join(fmt.Errorf("%w (for details, run dmesg)", err), unmount(id, false))
 	}
 	return v, nil
