@@ -69,6 +69,8 @@ type Options struct {
 
 // Features is the part of the features that runs on every node. feature.Node implements it.
 type Features interface {
+	// Contest receives each plan that the node does not apply because it keeps its own.
+	Contest(workload.Plan)
 	Reports() map[string]json.RawMessage
 	Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequest) workload.StreamEnd
 }

@@ -125,6 +125,9 @@ func (a *Agent) acceptPlan(p workload.Plan) bool {
 	a.replacing.Lock()
 	defer a.replacing.Unlock()
 	if a.keepsOwnPlan(p) {
+		if a.opts.Features != nil {
+			a.opts.Features.Contest(p)
+		}
 		return false
 	}
 	return a.acceptKnownPlan(keptPlan{Plan: p, TakenAt: a.opts.Now()})

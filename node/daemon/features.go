@@ -54,7 +54,7 @@ func (d *daemon) buildFeatures(engine *podman.Engine, kept *cache.Cache) {
 		Audit: d.keepAudit, Identity: d.ident, Source: d.source, Clock: d.clock, Logger: d.opts.Logger,
 		Containers: func() []podman.Container { return d.agent.Processes() },
 		Checker:    d.health, Cache: kept, Changed: make(chan struct{}, 1), Online: func() bool { return d.agent.Status().Mode.Attached() },
-		Secret: d.files.Login, Prefetch: d.images.Prefetch,
+		Secret: d.files.Login, Prefetch: d.images.Prefetch, Epoch: func() workload.Epoch { return d.agent.Epoch() },
 		View: func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
 	}
 }

@@ -42,6 +42,8 @@ type Node struct {
 	Clock  *pki.Clock
 	// View returns the node's latest view of the cluster.
 	View func() workload.View
+	// Epoch returns the latest epoch that the node knows. It is at least that of the plan.
+	Epoch func() workload.Epoch
 	// Containers returns Podman's latest list of containers, without calling Podman.
 	Containers func() []podman.Container
 	// Online reports whether the node has a session with a master.
@@ -66,9 +68,9 @@ type Node struct {
 	OnReport func()
 	Logger   *slog.Logger
 
-	planners []func(workload.Plan)
-	handlers map[string]Handler
-	loops    []func(context.Context) error
+	planners, contesters []func(workload.Plan)
+	handlers             map[string]Handler
+	loops                []func(context.Context) error
 
 	mu      sync.Mutex
 	reports map[string]json.RawMessage
@@ -86,6 +88,12 @@ func (n *Node) OnPlan(name string, apply func(json.RawMessage)) {
 
 // OnWholePlan is like OnPlan, but passes the whole plan, which apply must not modify.
 func (n *Node) OnWholePlan(apply func(workload.Plan)) { n.planners = append(n.planners, apply) }
+
+// OnContestedPlan is like OnPlan for the plans of restored masters that the node does not apply; see
+// [workload.Plan.Contests].
+func (n *Node) OnContestedPlan(name string, see func(json.RawMessage)) {
+	n.contesters = append(n.contesters, func(p workload.Plan) { see(p.Features[name]) })
+}
 
 // Handle registers the handler for a name.
 func (n *Node) Handle(name string, h Handler) {
@@ -138,6 +146,13 @@ func (n *Node) Reports() map[string]json.RawMessage {
 func (n *Node) Apply(p workload.Plan) {
 	for _, apply := range n.planners {
 		apply(p)
+	}
+}
+
+// Contest passes a contested plan to the features.
+func (n *Node) Contest(p workload.Plan) {
+	for _, see := range n.contesters {
+		see(p)
 	}
 }
 

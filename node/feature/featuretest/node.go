@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -33,7 +34,10 @@ const connection = "test"
 func (c *Cluster) RunNode(serve func(*feature.Node)) {
 	c.t.Helper()
 	a := &agent{Cluster: c, changed: make(chan struct{}, 1), answers: make(chan workload.Answer, 16)}
+	kept, err := cache.New(cache.Options{Dir: c.t.TempDir()})
+	c.Must(err)
 	a.node = &feature.Node{
+		Cache: kept, Epoch: c.Master.Epoch,
 		ID: selfID, ClusterID: "c-1", DataDir: c.t.TempDir(), RunDir: c.t.TempDir(), OnReport: func() { wake.Up(a.changed) },
 		View:   func() workload.View { return workload.View{ClusterID: "c-1", Nodes: c.Master.Nodes()} },
 		Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil)),

@@ -120,6 +120,9 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.State = stateCreating
 	case r.Target != "":
 		info.State = stateMoving
+	case protected && slices.ContainsFunc(r.Nodes(), s.contests):
+		info.State, info.Hint = stateUnprotected, "run `piccolo node plan --all`"
+		info.Problem = "its services cannot fail over while one of its nodes keeps a plan that the masters have lost"
 	case protected:
 		info.State = stateProtected
 	case r.Settings.Copies == 0: // as requested

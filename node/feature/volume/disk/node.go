@@ -92,11 +92,17 @@ func ServeNode(n *feature.Node) *server.Client {
 		},
 	})
 	n.Go(client.Run)
-	n.OnPlan(name, func(plan json.RawMessage) {
+	var own []planned // the agent passes one plan at a time
+	apply := func(plan json.RawMessage, contested bool) {
 		var list []planned
 		if err := json.Unmarshal(plan, &list); err != nil && plan != nil {
 			n.Logger.Error("cannot read the plan's disks; leaving them as they are", "error", err)
 			return
+		}
+		if contested {
+			list = reconcile(own, list)
+		} else {
+			own = list
 		}
 		var disks []server.Disk
 		reporter.update(func(r *report) {
@@ -110,7 +116,9 @@ func ServeNode(n *feature.Node) *server.Client {
 			r.Contents = contents
 		})
 		client.Apply(disks)
-	})
+	}
+	n.OnPlan(name, func(plan json.RawMessage) { apply(plan, false) })
+	n.OnContestedPlan(name, func(plan json.RawMessage) { apply(plan, true) })
 	n.Handle(name, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) (err error) {
 		var q question
 		if err := json.Unmarshal(request, &q); err != nil {
@@ -129,6 +137,22 @@ func ServeNode(n *feature.Node) *server.Client {
 		return json.NewEncoder(s).Encode(a)
 	})
 	return client
+}
+
+// reconcile returns the disks of a node that keeps its own plan. It answers the masters' questions and follows their
+// records, which build on its answers. It neither adds, fills nor deletes a disk for them.
+func reconcile(own, contested []planned) []planned {
+	list := slices.Clone(own)
+	for _, p := range contested {
+		switch i := slices.IndexFunc(own, func(o planned) bool { return o.Record.ID == p.Record.ID }); {
+		case i < 0 && p.Record.Asking != 0:
+			list = append(list, p)
+		case i >= 0 && !p.Remove && (p.Record.Asking != 0 || !own[i].Remove && p.Record.Version >= own[i].Record.Version):
+			p.Dirs = own[i].Dirs
+			list[i] = p
+		}
+	}
+	return list
 }
 
 // auditUnblocked records each `piccolo volume unblock` when its effect shows, because that command bypasses the daemon.

@@ -91,7 +91,15 @@ func (s *Service) Status(node, id string) state.Status {
 }
 
 // inUse reports whether a container may be using a volume on its disk. Containers on former writers cannot.
-func (s *Service) inUse(r Record, v Volume) bool { return slices.Contains(s.h.Users(v.Key), r.Writer) }
+func (s *Service) inUse(r Record, v Volume) bool {
+	return slices.Contains(s.h.Users(v.Key), r.Writer) || s.contests(r.Writer)
+}
+
+// contests reports whether a node runs the containers of a plan that the masters have lost.
+func (s *Service) contests(node string) bool {
+	n, _ := s.h.Cluster.Node(node) // zero if it was removed
+	return n.Contested
+}
 
 func (s *Service) cluster() uint64 { return s.h.Epoch().Known().Number }
 

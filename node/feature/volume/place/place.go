@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -42,6 +43,8 @@ type Location struct {
 	// Node is the ID of the node. Old lists the nodes that may have an older or incomplete copy.
 	Node string   `json:"node"`
 	Old  []string `json:"old,omitempty"`
+	// Recalled is the store revision at which the location was first recorded, if the masters lost it and a node knew it.
+	Recalled int64 `json:"recalled,omitempty"`
 }
 
 // Service finds, locates and holds volumes. It works on every master.
@@ -55,6 +58,7 @@ type Service struct {
 // ServeNode adds the part that runs on every node.
 func ServeNode(n *feature.Node) {
 	servePrefetch(n)
+	serveNotes(n)
 }
 
 // New adds the records and their effect on placement to a node.
@@ -70,6 +74,8 @@ func New(h *feature.Host) *Service {
 	}
 	h.Homes(s.homes)
 	h.Homes(s.downloadHomes)
+	h.Plan(notesName, s.plan)
+	h.Reconcile(master.ReportsChanged, s.recall)
 	h.Admit(s.admit)
 	return s
 }
