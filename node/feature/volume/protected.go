@@ -200,7 +200,7 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 		}
 	}
 	if len(names) > 0 {
-		warning = fmt.Sprintf(" No other node has the current data of %s, and a node that joins again cannot use it.", strings.Join(names, ", "))
+		warning = fmt.Sprintf(" No other node has the current data of %s. To use it, this node must join again and take it over.", strings.Join(names, ", "))
 	}
 	if len(histories) > 0 {
 		warning += fmt.Sprintf(" The history and snapshots of %s on this node will be lost.", strings.Join(histories, ", "))

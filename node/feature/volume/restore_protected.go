@@ -70,10 +70,8 @@ func (x *diskRestore) skip(unsettled error) string {
 	case !x.history.Missing(x.disk):
 		return "its data is present"
 	}
-	for _, c := range x.disk.Copies {
-		if n, err := x.Cluster.Node(c.Node); err == nil && !n.Lost() && x.disks.Status(n.ID, x.disk.ID).Usable {
-			return "node " + n.Name + " has a copy: see `piccolo volume takeover`"
-		}
+	if heirs := x.disks.Heirs(x.disk); len(heirs) > 0 {
+		return "node " + heirs[0] + " has a copy: see `piccolo volume takeover`"
 	}
 	if x.From == "" && x.volume.Protection.Backup.To == "" {
 		return "its data is missing, and it has no backups"

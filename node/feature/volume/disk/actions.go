@@ -151,7 +151,7 @@ func (s *Service) mayTakeOver(r Record, to topology.Node) error {
 		return api.Conflictf("volume %s needs no takeover: its writer %s is available", r.label(), info.Writer).
 			WithHint("use `piccolo volume move`, which loses nothing")
 	}
-	if !state.MayTakeOver(r.Record, s.facts(r), to.ID) {
+	if !canTakeOver(r, s.facts(r), to.ID) {
 		return api.Conflictf("node %s is lost or has no complete copy of volume %s", to.Name, r.label()).
 			WithHint("run `piccolo volume show %s` to list the copies", r.label())
 	}

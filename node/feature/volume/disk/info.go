@@ -39,7 +39,7 @@ type DiskCopy struct {
 	Node string `json:"node"`
 	// Current means that the copy is reachable and could take over without a user.
 	Current bool `json:"current"`
-	// State is current, catching up, failing or lost.
+	// State is current, catching up, waiting (for a writer), failing or lost.
 	State   string `json:"state"`
 	Problem string `json:"problem,omitempty"`
 	// Lag is the age of the newest state that the copy is known to have. Progress is the share of the disk that a
@@ -68,6 +68,8 @@ func (s *Service) Info(r Record) DiskInfo {
 	for _, v := range r.Volumes {
 		info.Volumes = append(info.Volumes, v.Name)
 	}
+	writer, member := f.Nodes[r.Writer]
+	down := !member || writer.Lost && writer.LostFor >= 0 || writer.Status.Failed
 	protected, why, failing := false, "it has no copy", ""
 	for _, c := range r.Copies {
 		n, member := f.Nodes[c.Node]
@@ -79,6 +81,8 @@ func (s *Service) Info(r Record) DiskInfo {
 			out.State, out.Current, protected = "current", true, true
 		case out.Problem != "":
 			out.State = "failing"
+		case down || !r.Verified(f.Cluster):
+			out.State = "waiting"
 		}
 		info.Copies = append(info.Copies, out)
 		why = strings.TrimSuffix(fmt.Sprintf("the copy on %s is %s: %s", out.Node, out.State, out.Problem), ": ")
@@ -86,7 +90,6 @@ func (s *Service) Info(r Record) DiskInfo {
 			failing = why
 		}
 	}
-	writer, member := f.Nodes[r.Writer]
 	if info.Problem = writer.Status.Problem; writer.Status.Mounted && !writer.Lost && !writer.Status.Failed {
 		info.Problem = cmp.Or(failing, info.Problem) // the copy knows the cause
 	}
@@ -97,20 +100,22 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.Problem = strings.ReplaceAll(info.Problem, id, s.nameOf(id))
 	}
 	cause := cmp.Or(info.Problem, "the node is lost")
-	takeover := fmt.Sprintf("bring the node back, or accept a loss with `piccolo volume takeover %s NODE`", r.label())
-	switch down := !member || writer.Lost && writer.LostFor >= 0 || writer.Status.Failed; {
+	switch {
 	case !r.Verified(f.Cluster):
 		var names []string
 		for _, id := range state.Unheard(r.Record, f) {
 			names = append(names, s.nameOf(id))
 		}
-		info.State, info.Hint = StateBlocked, takeover
+		info.State, info.Hint = StateBlocked, wayOut(r, f, s.Heirs(r))
 		info.Problem = "the masters were recovered or restored, and newer data may be on " + cmp.Or(strings.Join(names, ", "), "another node")
 	case down && r.Phase == state.Creating:
 		info.State, info.Hint = StateBlocked, "bring the node back, or remove it"
 		info.Problem = fmt.Sprintf("%s became unavailable while it was creating the disk: %s", info.Writer, cause)
+	case !member && !protected:
+		info.State, info.Hint = StateBlocked, wayOut(r, f, s.Heirs(r))
+		info.Problem = "no copy is current, and its writer was removed from the cluster"
 	case down && !protected:
-		info.State, info.Hint = StateBlocked, takeover
+		info.State, info.Hint = StateBlocked, wayOut(r, f, s.Heirs(r))
 		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cause)
 	case down:
 		info.State = stateFailingOver
@@ -131,6 +136,25 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.State, info.Problem = stateUnprotected, cmp.Or(info.Problem, why)
 	}
 	return info
+}
+
+// wayOut returns the hint for a disk that has no writer. heirs names the nodes that could take over.
+func wayOut(r Record, f state.Facts, heirs []string) string {
+	var hint string
+	switch writer, member := f.Nodes[r.Writer]; {
+	case !member && len(heirs) == 0:
+		hint = "join a node that has the disk again, or "
+	case writer.Lost, member && !r.Verified(f.Cluster):
+		hint = "bring the node back, or "
+	}
+	if len(heirs) == 0 {
+		return hint + fmt.Sprintf("restore a backup with `piccolo volume restore %s --key FILE`", r.label())
+	}
+	hint += fmt.Sprintf("accept a possible loss with `piccolo volume takeover %s %s`", r.label(), heirs[0])
+	if len(heirs) > 1 {
+		hint += "; the data is also on " + strings.Join(heirs[1:], ", ")
+	}
+	return hint
 }
 
 // Measure is like Info, and adds what the writer answers before ctx is done.

@@ -32,6 +32,8 @@ type report struct {
 	Disks    []state.Status `json:"disks,omitempty"`
 	// Contents repeats the plan's, by disk ID. Restored masters may have older contents, or none.
 	Contents map[string]owned `json:"contents,omitempty"`
+	// Stored lists the IDs of all disks in the data directory, including those from before the node joined again.
+	Stored []string `json:"stored,omitempty"`
 }
 
 // planned is one disk in a node's plan.
@@ -57,7 +59,8 @@ type reporter struct {
 func (r *reporter) update(change func(*report)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if change(&r.last); r.last.Starting || len(r.last.Disks) > 0 {
+	r.last.Stored = stored(r.node.DataDir)
+	if change(&r.last); len(r.last.Stored)+len(r.last.Disks) > 0 {
 		r.node.Report(name, r.last)
 	} else {
 		r.node.Report(name, nil)
@@ -81,7 +84,7 @@ type answer struct {
 // ServeNode connects the node's plan and report to its disk service, and returns the service's client.
 func ServeNode(n *feature.Node) *server.Client {
 	reporter := &reporter{node: n}
-	reporter.update(func(r *report) { r.Starting = hasDisks(n.DataDir) })
+	reporter.update(func(r *report) { r.Starting = len(r.Stored) > 0 })
 	client := server.NewClient(server.Options{
 		Node: n.ID, DataDir: n.DataDir, RunDir: n.RunDir, Program: n.Program, Logger: n.Logger,
 		Changed: func(statuses []state.Status) {
@@ -167,9 +170,12 @@ func auditUnblocked(n *feature.Node, before report, statuses []state.Status) {
 	}
 }
 
-func hasDisks(dataDir string) bool {
+func stored(dataDir string) (ids []string) {
 	entries, _ := os.ReadDir(server.DiskDir(dataDir, "")) // the directory is usually missing
-	return len(entries) > 0
+	for _, e := range entries {
+		ids = append(ids, e.Name())
+	}
+	return ids
 }
 
 // ask sends a question to a node.

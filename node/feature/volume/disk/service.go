@@ -248,6 +248,10 @@ func (s *Service) Edit(ctx context.Context, id string, change func(*Record) erro
 // stale snapshot.
 func (s *Service) Replace(ctx context.Context, id, node string, change func(*Record)) error {
 	return s.update(ctx, id, func(r Record) (Record, error) {
+		if !slices.Contains(r.Nodes(), node) && s.Status(node, id).Usable {
+			return r, api.Conflictf("node %s has data of volume %s from before it joined again, which would be lost", s.nameOf(node), r.label()).
+				WithHint("run `piccolo volume takeover %s %s` first, or choose another node", r.label(), s.nameOf(node))
+		}
 		r = s.recall(r)
 		r.Record, r.Volumes = state.Takeover(r.Record, s.facts(r), node), slices.Clone(r.Volumes)
 		change(&r)
@@ -278,7 +282,7 @@ func (s *Service) homes() map[string]workload.Home {
 func (s *Service) plan(node string) any {
 	var disks []planned
 	for _, r := range s.records.Values() {
-		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.HistoryNodes(), node)
+		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.HistoryNodes(), node) || s.sought(r, node)
 		switch {
 		case !r.Deleted() && !r.Verified(s.cluster()):
 			// No node may act on a record that could be outdated, not even before the leader's first step.
@@ -311,5 +315,5 @@ func (s *Service) nameOf(id string) string {
 	if n, err := s.h.Cluster.Node(id); err == nil {
 		return n.Name
 	}
-	return id
+	return "a removed node"
 }

@@ -83,9 +83,8 @@ func Open(o Options) (*Disk, error) {
 	if d.file, d.stored, err = openState(o); err != nil {
 		return nil, fmt.Errorf("cannot open the disk in %s: %w", o.Dir, err)
 	}
-	if other := d.stored.Node; other != o.Node && other != "" {
-		err := fmt.Errorf("%s is from before this node joined again, and belongs to node %s: delete it or move it away", o.Dir, other)
-		return nil, errors.Join(err, d.file.raw.Close())
+	if d.stored.Node != o.Node { // a node that has joined again keeps the data, but the record gives its new ID no role
+		d.stored.Holds = 0
 	}
 	d.stored.Node = o.Node
 	if d.log, err = chain.Open(filepath.Join(o.Dir, "log"), d.stored.Record.History); err != nil {
