@@ -56,7 +56,7 @@ func Commands() []op.Command {
 		Help:     "The current files of a volume can be deleted only if no service mounts it.",
 		Examples: []string{"piccolo volume rm shop/db --old", "piccolo volume rm piccolo-shop-db"},
 		Action:   op.Custom(runRemove),
-	}, takeoverCommand(), snapshotCommand()}
+	}, takeoverCommand(), repairCommand(), snapshotCommand()}
 }
 
 func runList(ctx context.Context, c op.Doer, q VolumeQuery) (op.Output, error) {

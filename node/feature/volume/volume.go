@@ -35,6 +35,7 @@ func serve(h *feature.Host) *server {
 	h.Admit(s.namesFree)
 	h.Cluster.AlsoList(s.protectedVolumes)
 	op.Handle(h.Router, TakeOver, s.takeOver)
+	op.HandleAction(h.Router, Repair, s.repair)
 	op.Handle(h.Router, List, s.list)
 	op.Handle(h.Router, Show, s.show)
 	op.Handle(h.Router, Move, s.move)

@@ -119,6 +119,11 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cause)
 	case down:
 		info.State = stateFailingOver
+	case writer.Status.Corrupt && writer.Status.Problem == "":
+		info.State, info.Problem = StateBlocked, "its file system has errors, which "+info.Writer+" is repairing"
+	case writer.Status.Corrupt:
+		info.State, info.Problem = StateBlocked, "its file system has errors: "+info.Problem
+		info.Hint = fmt.Sprintf("go back with `piccolo volume restore %s --at TIME`, or accept a loss of files with `piccolo volume repair %[1]s`", r.label())
 	case info.Problem != "" && !writer.Status.Mounted:
 		info.State, info.Hint = StateBlocked, "run `journalctl --namespace +piccolo -u piccolo -u piccolo-disk` on "+info.Writer
 	case slices.ContainsFunc(r.Volumes, func(v Volume) bool { return !v.onDisk() }):
@@ -219,7 +224,12 @@ func (s *Service) warnings() (list []workload.Alert) {
 		if writer.NearlyFull {
 			message := fmt.Sprintf("volume %s uses more than 80%% of its %s", r.label(), op.Bytes(r.Size))
 			hint := "delete files or raise size; without size, the volume grows when all its nodes have room"
-			list = append(list, alert("VolumeNearlyFull", workload.SeverityWarning, r.App, r.ID, message, hint))
+			kind, severity := "VolumeNearlyFull", workload.SeverityWarning
+			if writer.Full {
+				kind, severity = "VolumeFull", workload.SeverityError
+				message = fmt.Sprintf("volume %s is full: it has used up the blocks or inodes of its %s", r.label(), op.Bytes(r.Size))
+			}
+			list = append(list, alert(kind, severity, r.App, r.ID, message, hint))
 		}
 	}
 	setbacks := s.currentSetbacks()

@@ -139,6 +139,7 @@ func ServeNode(n *feature.Node) *server.Client {
 		}
 		return json.NewEncoder(s).Encode(a)
 	})
+	serveRepair(n, client)
 	return client
 }
 

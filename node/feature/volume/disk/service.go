@@ -52,6 +52,7 @@ func New(h *feature.Host, places *place.Service) *Service {
 	h.Quota(s.quota)
 	h.Reconcile(master.NodesChanged|master.ReportsChanged, s.lead)
 	h.Reconcile(master.NodesChanged|master.ReportsChanged|master.AppsChanged, s.provision)
+	h.Alerts(s.repaired)
 	h.AlertsAfter(blockedDelay, s.blocked)
 	h.Alerts(s.damageAlerts)
 	h.AlertsAfter(workload.TroublePatience, s.warnings)

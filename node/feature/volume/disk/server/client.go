@@ -31,8 +31,8 @@ const (
 	lastRetry  = time.Minute
 	// usageEvery is how often a mounted disk's usage is read. The kernel has no event for it, and reading costs no I/O.
 	usageEvery = 5 * time.Second
-	// A disk is nearly full from fullPercent, until its usage falls below clearPercent or it grows.
-	fullPercent, clearPercent = 80, 75
+	// A disk is nearly full or full from these percentages, until its usage falls by clearMargin or it grows.
+	nearlyFullPercent, fullPercent, clearMargin = 80, 99, 5
 )
 
 // Options configures a Client. All fields are required.
@@ -62,9 +62,9 @@ type Client struct {
 type mounter struct {
 	changed chan struct{}
 	// mount is what the last step recorded.
-	mount   mount
-	full    bool
-	problem string
+	mount            mount
+	nearlyFull, full bool
+	problem          string
 }
 
 // NewClient returns a Client. Call Run to start it.
@@ -237,7 +237,11 @@ func (c *Client) report() {
 		s := v.Status
 		s.Problem = cmp.Or(s.Problem, m.problem)
 		if v.Device != "" && v.Device == m.mount.Device {
-			s.Mounted, s.Dirs, s.Capacity, s.NearlyFull = true, m.mount.Dirs, m.mount.Size, m.full
+			s.Mounted, s.Dirs, s.Capacity, s.NearlyFull = true, m.mount.Dirs, m.mount.Size, m.nearlyFull
+			s.Full = m.full
+		}
+		if d, damaged := readDamage(id, v); damaged || s.Mounted && m.mount.Errors {
+			s.Corrupt, s.Problem = true, cmp.Or(v.Status.Problem, d.Failure)
 		}
 		statuses = append(statuses, s)
 	}
@@ -294,7 +298,10 @@ func (c *Client) nextStep(id string, m *mounter) (next step, mounted, gone bool)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v, known := c.views[id]
-	m.full = use.percent >= fullPercent || m.full && use.percent >= clearPercent && have.Size == m.mount.Size
+	reaches := func(percent int, before bool) bool { // ext4 counts a damaged block group as used
+		return !have.Errors && (use.percent >= percent || before && use.percent >= percent-clearMargin && have.Size == m.mount.Size)
+	}
+	m.nearlyFull, m.full = reaches(nearlyFullPercent, m.nearlyFull), reaches(fullPercent, m.full)
 	m.mount = have
 	var dirs []Dir
 	if i := slices.IndexFunc(c.disks, func(d Disk) bool { return d.Record.ID == id }); i >= 0 {
@@ -315,7 +322,7 @@ func decide(id string, v view, dirs []Dir, have mount, leftover bool) step {
 	missing := slices.ContainsFunc(dirs, func(d Dir) bool { return !slices.Contains(have.Dirs, d.Name) })
 	current := v.Device != "" && v.Device == have.Device
 	switch {
-	case v.Unknown, v.Serve && current && !missing && have.Size >= v.Size && have.SyncEvery == v.Record.MaxLoss:
+	case v.Unknown, v.Serve && current && !missing && !have.Errors && have.Size >= v.Size && have.SyncEvery == v.Record.MaxLoss:
 		return step{}
 	case v.Serve && (v.Ready || current):
 		return step{Do: doMount, ID: id, Dirs: dirs, Device: v.Device}

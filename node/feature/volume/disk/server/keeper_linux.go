@@ -92,6 +92,9 @@ func (k *keeper) view() view {
 		v = view{Status: engine.Status(), Record: engine.Record(), Size: engine.Size()}
 		v.Serve = keep && v.Record.Writer == k.node && v.Record.Phase != state.Releasing
 		v.Ready = v.Serve && engine.Ready() && !want.replaces(v.Record.Epoch)
+		if names := repairs(engine.Log().History()); len(names) > 0 {
+			v.Status.Repaired = names[len(names)-1]
+		}
 	}
 	if d != nil {
 		v.Device = d.name

@@ -194,6 +194,7 @@ func TestDecide(t *testing.T) {
 		"grown":                {view{Serve: true, Device: "a", Size: 20}, mounted, doMount},
 		"directory missing":    {view{Serve: true, Device: "a"}, mount{Device: "a"}, doMount},
 		"max_loss changed":     {view{Serve: true, Device: "a", Record: state.Record{MaxLoss: 1}}, mounted, doMount},
+		"read-only":            {view{Serve: true, Device: "a"}, mount{Device: "a", Dirs: mounted.Dirs, Errors: true}, doMount},
 		"new epoch":            {view{Serve: true, Ready: true}, mounted, doMount},
 		"failed and not ready": {view{Serve: true}, mounted, doUnmount},
 		"deposed":              {view{}, mounted, doUnmount},

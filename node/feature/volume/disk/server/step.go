@@ -39,6 +39,8 @@ type step struct {
 	Do   string `json:"do"`
 	ID   string `json:"id,omitempty"`
 	Dirs []Dir  `json:"dirs,omitempty"`
+	// Force allows a repair that loses files.
+	Force bool `json:"force,omitempty"`
 	// Device is the device that the Client last saw. It only distinguishes a new step from a repeated one.
 	Device  string          `json:"-"`
 	Options *installOptions `json:"options,omitempty"`
@@ -67,6 +69,8 @@ type mount struct {
 	Size      int64             `json:"size"`
 	Dirs      []string          `json:"dirs"`
 	SyncEvery topology.Duration `json:"sync_every"`
+	// Errors is the result of hasErrors.
+	Errors bool `json:"-"`
 }
 
 func mountFile(id string) string { return MountDir(id) + ".json" }
@@ -77,6 +81,7 @@ func readMount(id string) (m mount) {
 	if err != nil || usageOf(id).total == 0 || json.Unmarshal(text, &m) != nil {
 		return mount{}
 	}
+	m.Errors = hasErrors(id)
 	return m
 }
 

@@ -70,13 +70,15 @@ func Step(ctx context.Context, text string) error {
 		defer lock.Close()
 	}
 	v, err := ask(ctx, request{Op: opView, ID: s.ID})
-	switch {
+	switch _, damaged := readDamage(s.ID, v); {
 	case err != nil:
 		return err
 	case s.Do == doMount:
-		return prepare(ctx, s.ID, v, s.Dirs)
+		return prepare(ctx, s.ID, v, s.Dirs, s.Force)
 	case s.Do == doUnmount:
 		return release(ctx, s.ID, v)
+	case s.Do == doSync && damaged:
+		return nil // it is not mounted, and a restore must be able to keep its state
 	case v.Device == "" || v.Device != readMount(s.ID).Device:
 		return errors.New("the disk is not mounted on this node")
 	case s.Do == doSync:
@@ -95,20 +97,28 @@ func ask(ctx context.Context, r request) (view, error) {
 	}
 }
 
-// prepare mounts a disk, grows its file system and creates its directories, as far as each is needed.
-func prepare(ctx context.Context, id string, v view, dirs []Dir) (err error) {
+// prepare repairs and mounts a disk, grows its file system and creates its directories, as far as each is needed.
+func prepare(ctx context.Context, id string, v view, dirs []Dir, force bool) (err error) {
 	m := readMount(id)
+	d, _ := readDamage(id, v)
 	switch {
 	case !v.Serve:
 		return nil
-	case v.Device == "" || v.Device != m.Device:
+	case !force && time.Since(d.Failed).Abs() < repairPause:
+		return errors.New(d.Failure)
+	case v.Device == "" || v.Device != m.Device || m.Errors:
+		if v.Device == m.Device && m.Errors { // those of a failed device say nothing about the image
+			if err := d.save(id); err != nil {
+				return err
+			}
+		}
 		if _, err := ask(ctx, request{Op: opFail, ID: id}); err != nil {
 			return err
 		}
 		if err := unmount(id, true); err != nil {
 			return err
 		}
-		if v, err = attach(ctx, id); err != nil {
+		if v, err = attach(ctx, id, force); err != nil {
 			return fmt.Errorf("cannot mount the disk: %w", err)
 		}
 		m = mount{Device: v.Device}
@@ -135,13 +145,9 @@ func prepare(ctx context.Context, id string, v view, dirs []Dir) (err error) {
 	return errors.Join(err, renameio.WriteFile(mountFile(id), text, 0o600, renameio.WithTempDir(mountRoot)))
 }
 
-// source returns a link to the disk's loop device. Mounting through it identifies the disk's mounts in every namespace,
-// which the reused number of a loop device cannot.
-func source(id string) string { return MountDir(id) + ".dev" }
-
 // attach connects the service to a new loop device and mounts that. When the last mount is gone, the kernel frees the
 // loop device and ends the FUSE connection.
-func attach(ctx context.Context, id string) (view, error) {
+func attach(ctx context.Context, id string, force bool) (view, error) {
 	file, v, err := openFUSE(ctx, id)
 	if err != nil {
 		return v, err
@@ -159,13 +165,24 @@ func attach(ctx context.Context, id string) (view, error) {
 	if err != nil {
 		return v, err
 	}
+	d, damaged := readDamage(id, v)
+	if !damaged && !markedBad(loop) {
+		err := mountLoop(id, loop)
+		if !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EUCLEAN) && !errors.Is(err, unix.EBADMSG) {
+			return v, err
+		}
+	}
+	return v, repair(ctx, id, loop, d, force)
+}
+
+func mountLoop(id string, loop *os.File) error {
 	if err := errors.Join(os.Symlink(loop.Name(), source(id)), os.Mkdir(MountDir(id), 0o700)); err != nil {
-		return v, err
+		return err
 	}
 	if err := unix.Mount(source(id), MountDir(id), "ext4", mountFlags, mountOptions); err != nil {
-		return v, errors.Join(fmt.Errorf("%w (for details, run dmesg)", err), unmount(id, false))
+		return errors.Join(fmt.Errorf("%w (for details, run dmesg)", err), unmount(id, false))
 	}
-	return v, nil
+	return nil
 }
 
 // openFUSE creates a FUSE file, hands its connection to the service, and opens it. The file has no path in any mount

@@ -169,6 +169,11 @@ type Status struct {
 	NearlyFull bool     `json:"nearly_full,omitempty"`
 	// Problem explains why the node cannot do what the record asks.
 	Problem string `json:"problem,omitempty"`
+	// Full is like NearlyFull, from 99%. Corrupt means that the file system has errors that are not repaired yet.
+	// Repaired names the newest snapshot that the node made before a repair.
+	Full     bool   `json:"full,omitempty"`
+	Corrupt  bool   `json:"corrupt,omitempty"`
+	Repaired string `json:"repaired,omitempty"`
 }
 
 // Link is the writer's view of one copy that it waits for.
