@@ -83,9 +83,13 @@ func (l *ledgerLab) failOver() {
 func (l *ledgerLab) wipe(script string) {
 	l.t.Helper()
 	writer, _ := l.roles()
-	writer.Exec("sh", "-ec", `dev=$(ls /run/piccolo-volumes/*.dev); cd ${dev%.dev}; fsfreeze -f .; fsfreeze -u .
+	l.do(ok(), "app stop ledger")
+	l.prints(writer, "", `test -z "$(podman ps -q; grep piccolo_home_ /proc/mounts)"`)
+	// The lock keeps the daemon from mounting the disk meanwhile, and the descriptor keeps its loop device.
+	writer.Exec("sh", "-ec", `dev=$(ls /run/piccolo-volumes/*.dev); root=${dev%.dev}; dir=$(basename $root/safe-*)
+		exec 8<$dev 9>$root.lock; flock 9; umount $root
 		dd if=/dev/zero of=$dev bs=4096 count=1 oflag=direct conv=fsync seek=$(`+script+`)`)
-	l.failOver()
+	l.master.Do("timeout", "10", "piccolo", "app", "start", "ledger") // it may not start
 }
 
 func TestFileSystemErrors(t *testing.T) {
@@ -105,8 +109,8 @@ func TestFileSystemErrors(t *testing.T) {
 	l.roles()
 	l.do(ok(), "volume snapshot ledger/safe good")
 	loseDirectory := func() {
-		l.wipe(`debugfs -R "bmap $(echo safe-*) 0" $dev`)
-		l.prints(l.master, "piccolo volume repair ledger/safe", "piccolo volume show ledger/safe")
+		l.wipe(`debugfs -R "bmap $dir 0" $dev`)
+		l.prints(l.master, "piccolo volume repair ledger/safe", "piccolo exec ledger/safe -- ls /d; piccolo volume show ledger/safe")
 		l.do(ok("blocked"), "volume show ledger/safe")
 	}
 	loseDirectory()
@@ -143,7 +147,7 @@ func TestOperatorMistakes(t *testing.T) {
 	l.add("safe")
 	writer.Unplug()
 	l.shows(l.master, "volume show ledger/safe", "blocked")
-	l.do(ok(), "node rm %s --force --yes", writer.Name)
+	l.do(ok(), "node rm %s --yes", writer.Name)
 	l.shows(l.master, "volume show ledger/safe", "join a node that has the disk again")
 	writer.Exec("sh", "-ec", "systemctl stop piccolo; piccolo reset --yes")
 	writer.Plug()

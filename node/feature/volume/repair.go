@@ -29,7 +29,6 @@ func (s *server) repair(ctx context.Context, _ auth.Principal, r RepairRequest) 
 	if _, err := s.places.Find(r.Volume); !ok {
 		return cmp.Or[error](err, api.Conflictf("volume %s has no copies, so it has no file system of its own", r.Volume))
 	}
-	op.Report(ctx, op.Progress{Text: "running e2fsck"})
 	return s.disks.Repair(ctx, d)
 }
 

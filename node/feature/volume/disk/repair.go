@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/workload"
@@ -32,6 +33,7 @@ func (s *Service) Repair(ctx context.Context, r Record) error {
 	if !s.Status(r.Writer, r.ID).Corrupt {
 		return api.Conflictf("the file system of volume %s has no known errors", r.label()).WithHint("run `piccolo volume show %s`", r.label())
 	}
+	op.Report(ctx, op.Progress{Text: "running e2fsck"})
 	stream, err := s.h.Open(ctx, r.Writer, repairStream, r.ID)
 	if err != nil {
 		return err

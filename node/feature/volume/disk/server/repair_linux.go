@@ -27,7 +27,7 @@ const (
 	// cautious keeps `e2fsck -p` from discarding an invalid journal, or the name of a file whose inode is gone. The
 	// service would then start without some of its data.
 	cautious = `[problems]
-0x00000e = {
+0x00000f = {
 	preen_ok = false
 }
 0x020003 = {
