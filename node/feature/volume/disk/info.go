@@ -106,16 +106,16 @@ func (s *Service) Info(r Record) DiskInfo {
 		for _, id := range state.Unheard(r.Record, f) {
 			names = append(names, s.nameOf(id))
 		}
-		info.State, info.Hint = StateBlocked, wayOut(r, f, s.Heirs(r))
+		info.State, info.Hint = StateBlocked, s.wayOut(r, f)
 		info.Problem = "the masters were recovered or restored, and newer data may be on " + cmp.Or(strings.Join(names, ", "), "another node")
 	case down && r.Phase == state.Creating:
 		info.State, info.Hint = StateBlocked, "bring the node back, or remove it"
 		info.Problem = fmt.Sprintf("%s became unavailable while it was creating the disk: %s", info.Writer, cause)
 	case !member && !protected:
-		info.State, info.Hint = StateBlocked, wayOut(r, f, s.Heirs(r))
+		info.State, info.Hint = StateBlocked, s.wayOut(r, f)
 		info.Problem = "no copy is current, and its writer was removed from the cluster"
 	case down && !protected:
-		info.State, info.Hint = StateBlocked, wayOut(r, f, s.Heirs(r))
+		info.State, info.Hint = StateBlocked, s.wayOut(r, f)
 		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cause)
 	case down:
 		info.State = stateFailingOver
@@ -143,8 +143,12 @@ func (s *Service) Info(r Record) DiskInfo {
 	return info
 }
 
-// wayOut returns the hint for a disk that has no writer. heirs names the nodes that could take over.
-func wayOut(r Record, f state.Facts, heirs []string) string {
+// wayOut returns the hint for a disk that has no writer.
+func (s *Service) wayOut(r Record, f state.Facts) string {
+	heirs := s.Heirs(r)
+	if len(heirs) == 0 && canTakeOver(r, f, r.Writer) { // for example, an earlier clone
+		heirs = []string{s.nameOf(r.Writer)}
+	}
 	var hint string
 	switch writer, member := f.Nodes[r.Writer]; {
 	case !member && len(heirs) == 0:

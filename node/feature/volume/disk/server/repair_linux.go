@@ -22,8 +22,8 @@ const (
 	repairPrefix = "repair-"
 	// maxRepairs limits the snapshots of automatic repairs, so that recurring errors cannot fill the card.
 	maxRepairs = 3
-	// repairPause is the time between two attempts. keepTime limits the wait for the log to have a snapshot's state.
-	repairPause, keepTime = time.Hour, 5 * time.Minute
+	// repairPause is the time between two attempts. keepTime limits the snapshot, which may read the whole image.
+	repairPause, keepTime = time.Hour, time.Hour
 	// cautious keeps `e2fsck -p` from discarding an invalid journal, or the name of a file whose inode is gone. The
 	// service would then start without some of its data.
 	cautious = `[problems]
@@ -85,30 +85,21 @@ func repairs(h chain.History) (names []string) {
 
 // keep makes a snapshot on the writer, which needs neither a master nor a copy.
 func keep(ctx context.Context, id string, force bool) error {
-	query := func(ctx context.Context, q mirror.Query) (mirror.Reply, error) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		replies, err := send(ctx, request{Op: opHistory, ID: id, Query: &q})
-		if err != nil {
-			return mirror.Reply{}, err
-		}
-		return receive[mirror.Reply](replies)
-	}
-	mark, err := query(ctx, mirror.Query{Do: mirror.DoMark})
+	list, err := call[mirror.Reply](ctx, request{Op: opHistory, ID: id, Query: &mirror.Query{Do: mirror.DoList}})
 	if err != nil {
 		return err
 	}
-	if len(repairs(mark.History)) >= maxRepairs && !force {
+	if len(repairs(list.History)) >= maxRepairs && !force {
 		return fmt.Errorf("it has been repaired %d times already, so the node's card or memory may be failing", maxRepairs)
 	}
-	name := fmt.Sprintf("%s%s-%.2x", repairPrefix, time.Now().UTC().Format("20060102-150405"), rand.Text())
-	if _, err = query(ctx, mirror.Query{Do: mirror.DoKeep, Name: name}); err == nil {
-		return nil
-	}
-	// A writer that logs its own writes pins its log instead.
-	limited, cancel := context.WithTimeout(ctx, keepTime)
+	ctx, cancel := context.WithTimeout(ctx, keepTime)
 	defer cancel()
-	if _, failed := query(limited, mirror.Query{Do: mirror.DoReach, Mark: mark.Point.Stamp, Name: name}); failed != nil {
+	name := fmt.Sprintf("%s%s-%.2x", repairPrefix, time.Now().UTC().Format("20060102-150405"), rand.Text())
+	replies, err := send(ctx, request{Op: opHistory, ID: id, Query: &mirror.Query{Do: mirror.DoKeep, Name: name}})
+	if err == nil {
+		_, err = receive[mirror.Reply](replies)
+	}
+	if err != nil {
 		return fmt.Errorf("cannot make a snapshot before the repair: %w", err)
 	}
 	return nil
