@@ -79,6 +79,7 @@ func (r *Record) Promote(node string, forked bool) {
 	nodes := r.Nodes()
 	r.Epoch, r.Writer, r.Phase, r.Copies = r.Version+1, node, Serving, nil
 	r.Successor, r.Fenced, r.Grace, r.Lossy, r.Stopping = "", false, 0, false, false
+	r.reinstate(node)
 	for _, id := range nodes {
 		if id != node {
 			r.addCopy(id)
@@ -98,9 +99,14 @@ func (r *Record) CancelMove(added bool) {
 	r.Target = ""
 }
 
-func (r *Record) addCopy(node string) {
+// reinstate keeps a former copy from deleting its files.
+func (r *Record) reinstate(node string) {
 	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return id == node })
 	delete(r.Expires, node)
+}
+
+func (r *Record) addCopy(node string) {
+	r.reinstate(node)
 	r.Copies = append(r.Copies, Copy{Node: node, Released: r.Version})
 }
 

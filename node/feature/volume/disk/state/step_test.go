@@ -69,3 +69,10 @@ func TestRestoreReplacesLostCopies(t *testing.T) {
 	r.Restore = "image"
 	wantNodes(t, r, f, "a", "b", "c")
 }
+
+func TestRestoreOnAFormerCopy(t *testing.T) {
+	r := Takeover(Record{Writer: "a", Former: []string{"b"}, Expires: map[string]int64{"b": 1}}, Facts{}, "b")
+	if r.Retired("b") || r.Deleting("b") {
+		t.Errorf("the new writer would delete its image: %+v", r)
+	}
+}
