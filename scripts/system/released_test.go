@@ -209,7 +209,7 @@ func (c *cluster) checkFormat2() {
 		exports("piccolo-barn-"+name, "state", "^second")
 	}
 	c.piccolo(master, ok(), "volume restore barn/uploads --as archive --key /root/recovery.key"+second)
-	exports("piccolo-barn-archive", "numbers", `(?s)^1\n.*\n20000\s*$`)
+	exports("piccolo-barn-archive", "numbers", `(?s)^1\n.*\n20000\n`)
 	c.piccolo(master, ok(), "backup now barn/db")
 }
 
