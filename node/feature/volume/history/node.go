@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"syscall"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -15,7 +16,6 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
-	"piccolo.io/piccolo/node/feature/volume/transfer"
 	hostdisk "piccolo.io/piccolo/node/host/disk"
 )
 
@@ -116,9 +116,9 @@ func stage(path string, r request, frames io.Reader) error {
 }
 
 func hasRoom(dir string, size int64) error {
-	free, _, err := hostdisk.Space(dir)
-	if err == nil && free < size+transfer.Reserve {
-		return api.Conflictf("not enough disk space for a second image: %s needed, %s free", op.Bytes(size+transfer.Reserve), op.Bytes(free)).
+	err := chain.CheckReserve(dir, size)
+	if errors.Is(err, syscall.ENOSPC) {
+		return api.Conflictf("not enough disk space for a second image: %s more needed: %w", op.Bytes(size), err).
 			WithHint("free up space, for example with `podman image prune --all`")
 	}
 	return err
