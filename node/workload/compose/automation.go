@@ -133,6 +133,7 @@ func (s *service) rules(value any) {
 			"do": (*string)(&r.Do), "command": &r.Command, "timeout": &r.Timeout, "wait": &r.Wait, "to": &r.To,
 			"signal": &r.Signal, "message": &r.Message, "severity": (*string)(&r.Severity),
 		}, "services", s.written, extension, "rules", index(i))
+		r.At = engine.StandardSchedule(r.At)
 		r.Name = cmp.Or(r.Name, string(r.Do))
 		s.out.Rules = append(s.out.Rules, r)
 		s.advise(r, extension, "rules", index(i))

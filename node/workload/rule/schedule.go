@@ -1,10 +1,12 @@
 package rule
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/bits"
 	"sort"
+	"strconv"
 	"strings"
 	"time"
 
@@ -28,6 +30,34 @@ func loadZone(name string) (*time.Location, error) {
 		return nil, fmt.Errorf("unknown time zone %.70q: use a name such as Europe/Berlin, and check that tzdata is installed", name)
 	}
 	return zone, nil
+}
+
+// StandardSchedule rewrites macros such as @daily, and weekday ranges such as sat-sun and 1-7/2, in the form that nodes
+// of every format parse. It returns any other text unchanged.
+func StandardSchedule(text string) string {
+	fields := strings.Fields(strings.ToLower(text))
+	if _, err := parseSchedule(text, time.UTC); err == nil || len(fields) != 5 {
+		return cmp.Or(map[string]string{
+			"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
+			"@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
+		}[strings.Join(fields, " ")], text)
+	}
+	numbers := strings.NewReplacer("-sun", "-7", "sun", "0", "mon", "1", "tue", "2", "wed", "3", "thu", "4", "fri", "5", "sat", "6")
+	days := strings.Split(numbers.Replace(fields[4]), ",")
+	for i, day := range days {
+		if from, step, ok := strings.Cut(day, "-7/"); ok {
+			first, _ := strconv.Atoi(from) // parseSchedule rejects invalid numbers
+			n, _ := strconv.Atoi(step)
+			if days[i] = from + "-6/" + step; n > 0 && (7-first)%n == 0 {
+				days[i] += ",0"
+			}
+		}
+	}
+	standard := strings.Join(append(fields[:4], strings.Join(days, ",")), " ")
+	if _, err := parseSchedule(standard, time.UTC); err != nil {
+		return text
+	}
+	return standard
 }
 
 func parseSchedule(text string, zone *time.Location) (*schedule, error) {

@@ -155,3 +155,14 @@ func TestPowerCuts(t *testing.T) {
 		}
 	})
 }
+
+func TestStandardSchedule(t *testing.T) {
+	for text, want := range map[string]string{
+		"@daily": "0 0 * * *", "0 3 * * Sat-Sun": "0 3 * * 6-7", "0 3 * * 1-7/2": "0 3 * * 1-6/2,0", "0 3 * * tue-sun/2": "0 3 * * 2-6/2",
+		"0 3 * * MON-FRI": "0 3 * * MON-FRI", "@reboot": "@reboot", "0 3 * * 1-7/0": "0 3 * * 1-7/0", "": "",
+	} {
+		if got := StandardSchedule(text); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
