@@ -39,6 +39,8 @@ const maxSubjects = 50
 type compiled struct {
 	Rule
 	when, clear rule.Query
+	// err is why the rule cannot be compiled.
+	err error
 }
 
 func (r Rule) compile(place string) (c compiled, err error) {
@@ -76,17 +78,17 @@ type Evaluator struct {
 	start  time.Time             // of the first evaluation
 }
 
-// NewEvaluator compiles the rules.
+// NewEvaluator compiles the rules. If one is invalid, it returns the error together with an Evaluator that raises an
+// alert for that rule and evaluates the others.
 func NewEvaluator(rules []Rule) (*Evaluator, error) {
 	e := &Evaluator{}
+	var first error
 	for i, r := range rules {
 		c, err := r.compile(fmt.Sprintf("rules[%d]", i))
-		if err != nil {
-			return nil, err
-		}
+		c.err, first = err, cmp.Or(first, err)
 		e.rules = append(e.rules, c)
 	}
-	return e, nil
+	return e, first
 }
 
 // NeedsStats reports whether a rule may read the CPU or memory usage of instances, which requires querying every node.
@@ -104,8 +106,11 @@ func (e *Evaluator) Evaluate(f Facts, active []workload.Alert, now time.Time) (d
 	e.start = cmp.Or(e.start, now)
 	for _, r := range e.rules {
 		own := slices.DeleteFunc(slices.Clone(active), func(a workload.Alert) bool { return a.Kind != RuleKind+r.Name })
-		holds, err := matches(r.when, f)
-		var cleared []subject
+		var holds, cleared []subject
+		err := r.err
+		if err == nil {
+			holds, err = matches(r.when, f)
+		}
 		if err == nil && r.Clear != "" {
 			cleared, err = matches(r.clear, f)
 		}

@@ -91,9 +91,8 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 // evaluate periodically raises and clears rule alerts based on the current metrics.
 func (l *leader) evaluate(ctx context.Context) {
 	e, err := alerting.NewEvaluator(l.c.Rules)
-	if err != nil { // a newer version accepted these rules
-		l.opts.Logger.Error("cannot evaluate alert rules", "error", err)
-		return
+	if err != nil { // another version accepted these rules
+		l.opts.Logger.Error("cannot evaluate an alert rule", "error", err)
 	}
 	for cluster := l.opts.Cluster; ; {
 		standing := slices.DeleteFunc(cluster.Alerts(), func(a workload.Alert) bool { return !strings.HasPrefix(a.Kind, alerting.RuleKind) })

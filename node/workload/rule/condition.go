@@ -10,15 +10,13 @@ import (
 
 	"github.com/expr-lang/expr"
 	"github.com/expr-lang/expr/ast"
-	"github.com/expr-lang/expr/parser"
 	"github.com/expr-lang/expr/types"
-	"github.com/expr-lang/expr/vm"
 
 	"piccolo.io/piccolo/node/workload"
 )
 
 // condition compiles When or Clear for the place where the rule runs, and records the facts that it reads.
-func (r *Rule) condition(text string, signals map[string]workload.Signal) (*vm.Program, error) {
+func (r *Rule) condition(text string, signals map[string]workload.Signal) (*program, error) {
 	declared := types.Map{}
 	for name, s := range signals {
 		declared[name] = types.TypeOf(s.Default)
@@ -33,13 +31,14 @@ func (r *Rule) condition(text string, signals map[string]workload.Signal) (*vm.P
 		l.names = fmt.Sprintf("a rule with do: %s runs on the leader and can read signals, time, service, nodes, apps and instances", r.Do)
 	}
 	l.options = []expr.Option{expr.Env(env), expr.DisableBuiltin("now")}
-	if tree, err := parser.Parse(text[:min(len(text), maxText)]); err == nil { // compile reports syntax errors
-		if err := r.noteReads(tree.Node, env, signals); err != nil {
-			return nil, err
-		}
+	root, err := l.parse(text)
+	if err != nil {
+		return nil, err
 	}
-	program, _, err := l.compile(text)
-	return program, err
+	if err := r.noteReads(root, env, signals); err != nil {
+		return nil, err
+	}
+	return l.compile(text)
 }
 
 // noteReads adds the facts that an expression reads to r.reads. Facts must be named literally, so that Step can tell
@@ -125,10 +124,10 @@ func (r *Rule) evaluate(s *State, f Facts, date time.Time) Verdict {
 		"signals": f.Signals, "time": now, "node": f.Node, "online": f.Online,
 		"service": f.Service, "nodes": f.Nodes, "apps": f.Apps, "instances": f.Instances,
 	}
-	holds, err := expr.Run(r.when, env)
+	holds, err := r.when.run(env)
 	clears := any(true)
 	if err == nil && r.clear != nil {
-		clears, err = expr.Run(r.clear, env)
+		clears, err = r.clear.run(env)
 	}
 	if err != nil {
 		s.Problem = "cannot evaluate the condition: " + language{}.explain(err).Error()

@@ -11,7 +11,6 @@ import (
 	"github.com/expr-lang/expr/ast"
 	"github.com/expr-lang/expr/file"
 	"github.com/expr-lang/expr/parser"
-	"github.com/expr-lang/expr/vm"
 )
 
 // maxText limits the bytes of an expression or message. maxNodes and maxLoops limit an expression's size and loop
@@ -25,23 +24,31 @@ type language struct {
 	names, example string
 }
 
-// compile compiles a boolean expression, and returns it with its syntax tree.
-func (l language) compile(text string) (*vm.Program, ast.Node, error) {
+// parse returns the syntax tree of an expression that is within the limits.
+func (l language) parse(text string) (ast.Node, error) {
 	if len(text) > maxText {
-		return nil, nil, fmt.Errorf("too long: the limit is %d bytes", maxText)
-	}
-	program, err := expr.Compile(text, append(l.options, expr.MaxNodes(maxNodes), expr.AsBool(), expr.WarnOnAny())...)
-	if err != nil {
-		return nil, nil, l.explain(err)
+		return nil, fmt.Errorf("too long: the limit is %d bytes", maxText)
 	}
 	tree, err := parser.Parse(text)
 	if err != nil {
-		return nil, nil, l.explain(err)
+		return nil, l.explain(err)
+	}
+	if err := checkSize(tree.Node); err != nil {
+		return nil, err
 	}
 	if depth(tree.Node) > maxLoops {
-		return nil, nil, fmt.Errorf("must not contain ranges or more than %d nested loops", maxLoops)
+		return nil, fmt.Errorf("must not contain ranges or more than %d nested loops", maxLoops)
 	}
-	return program, tree.Node, nil
+	return tree.Node, nil
+}
+
+// compile compiles a boolean expression that parse has accepted. It checks the types first, because charges hide them.
+func (l language) compile(text string) (*program, error) {
+	if _, err := expr.Compile(text, append(l.options, expr.MaxNodes(maxNodes), expr.AsBool(), expr.WarnOnAny())...); err != nil {
+		return nil, l.explain(err)
+	}
+	p, err := newProgram(text, l.options)
+	return p, l.explain(err)
 }
 
 // explain rewrites an expr error as one line and lists the valid names.
@@ -97,7 +104,7 @@ func depth(root ast.Node) (deepest int) {
 
 // Query is a compiled condition of an alert rule: a boolean expression or, if List is set, a filter over that list.
 type Query struct {
-	program *vm.Program
+	program *program
 	List    string
 	// Fields lists the element fields that the filter reads.
 	Fields []string
@@ -110,8 +117,11 @@ func CompileQuery(text, quantifier, only string) (q Query, err error) {
 		options: []expr.Option{expr.Env(Cluster{})}, example: "any(nodes, .temperature > 75)",
 		names: "use nodes, apps or instances (or secrets), and prefix their fields with a dot",
 	}
-	var root ast.Node
-	if q.program, root, err = l.compile(text); err != nil {
+	root, err := l.parse(text)
+	if err != nil {
+		return q, err
+	}
+	if q.program, err = l.compile(text); err != nil {
 		return q, err
 	}
 	top, ok := root.(*ast.BuiltinNode)
@@ -130,13 +140,13 @@ func CompileQuery(text, quantifier, only string) (q Query, err error) {
 		}
 	}))
 	q.List = list.Value
-	q.program, err = expr.Compile(strings.Replace(text, quantifier, "filter", 1), l.options...)
+	q.program, err = newProgram(strings.Replace(text, quantifier, "filter", 1), l.options)
 	return q, l.explain(err)
 }
 
 // Run returns the elements that match a filter. For a boolean expression, it returns c itself if the result is true.
 func (q Query) Run(c Cluster) ([]any, error) {
-	out, err := expr.Run(q.program, c)
+	out, err := q.program.run(c)
 	if out == true {
 		return []any{c}, nil
 	}

@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/expr-lang/expr/vm"
-
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -15,7 +13,7 @@ import (
 // Rule is a compiled rule, with its defaults filled in. It is immutable.
 type Rule struct {
 	workload.Rule
-	when, clear *vm.Program
+	when, clear *program
 	schedule    *schedule
 	zone        *time.Location
 	// reads lists the facts that the conditions read, sorted. readsUsage means that they read metrics of list elements.

@@ -1,0 +1,175 @@
+package rule
+
+import (
+	"errors"
+	"reflect"
+	"regexp/syntax"
+	"slices"
+	"sync"
+
+	"github.com/expr-lang/expr"
+	"github.com/expr-lang/expr/ast"
+	"github.com/expr-lang/expr/vm"
+)
+
+// Expr's own budget counts allocations, but not time, nor values that contain another value many times. So each
+// operation is also charged for the size of its operands before it runs: one step per value and per 4 bytes of text.
+const (
+	// maxSteps limits an evaluation, and maxOperand one operand.
+	maxSteps, maxOperand = 500_000, 30_000
+	// maxPatterns limits the compiled size of all regular expressions in an expression.
+	maxPatterns = 4000
+	// slowWeight multiplies the charge of functions that take quadratic time or read files.
+	slowWeight = 100
+	// chargeName is not a valid identifier, so an expression can neither call nor shadow it.
+	chargeName = "(charge)"
+)
+
+var errBudget = errors.New("the expression needs too much memory or time: simplify it")
+
+// program is a compiled expression that fails when it has used up its budget. It is safe for concurrent use.
+type program struct {
+	code *vm.Program
+	mu   sync.Mutex
+	left int
+}
+
+// newProgram compiles an expression that language.parse has accepted.
+func newProgram(text string, options []expr.Option) (p *program, err error) {
+	p = new(program)
+	p.code, err = expr.Compile(text, append(slices.Clip(options), expr.Function(chargeName, p.charge), expr.Patch(visitor(addCharges)))...)
+	return p, err
+}
+
+func (p *program) run(env any) (any, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.left = maxSteps
+	return expr.Run(p.code, env)
+}
+
+// charge takes an operand and a weight, and returns the operand.
+func (p *program) charge(args ...any) (any, error) {
+	n := sizeOf(reflect.ValueOf(args[0]), maxOperand)
+	if p.left -= n * args[1].(int); n > maxOperand || p.left < 0 {
+		return nil, errBudget
+	}
+	return args[0], nil
+}
+
+// sizeOf returns the size of v in steps. It stops counting above limit.
+func sizeOf(v reflect.Value, limit int) int {
+	n := 1
+	switch v.Kind() {
+	case reflect.Interface:
+		return sizeOf(v.Elem(), limit)
+	case reflect.String:
+		n += v.Len() / 4
+	case reflect.Slice, reflect.Array:
+		for i := 0; i < v.Len() && n <= limit; i++ {
+			n += sizeOf(v.Index(i), limit-n)
+		}
+	case reflect.Struct:
+		for i := 0; i < v.NumField() && n <= limit; i++ {
+			n += sizeOf(v.Field(i), limit-n)
+		}
+	case reflect.Map:
+		for i := v.MapRange(); i.Next() && n <= limit; {
+			n += sizeOf(i.Key(), limit-n) + sizeOf(i.Value(), limit-n)
+		}
+	}
+	return n
+}
+
+// addCharges wraps the operands of a node in calls of program.charge.
+func addCharges(node ast.Node) {
+	charge := func(operand *ast.Node, weight int) {
+		ast.Patch(operand, &ast.CallNode{
+			Callee: &ast.IdentifierNode{Value: chargeName}, Arguments: []ast.Node{*operand, &ast.IntegerNode{Value: weight}},
+		})
+	}
+	switch n := node.(type) {
+	case *ast.BinaryNode:
+		if n.Operator == "matches" {
+			charge(&n.Left, 1+patternSize(n.Right)/16)
+		} else {
+			charge(&n.Left, 1)
+			charge(&n.Right, 1)
+		}
+	case *ast.PredicateNode:
+		charge(&n.Node, 1)
+	case *ast.PairNode:
+		charge(&n.Key, 1)
+	case *ast.MemberNode:
+		if _, named := n.Property.(*ast.StringNode); !named {
+			charge(&n.Property, 1)
+		}
+	case *ast.SliceNode:
+		charge(&n.Node, 1)
+	case *ast.CallNode:
+		if _, method := n.Callee.(*ast.MemberNode); method {
+			for i, arg := range n.Arguments {
+				if kind := arg.Type().Kind(); kind != reflect.Pointer && kind != reflect.Int { // these need their static type
+					charge(&n.Arguments[i], 1)
+				}
+			}
+		}
+	case *ast.BuiltinNode:
+		loops := slices.ContainsFunc(n.Arguments, func(arg ast.Node) bool { _, ok := arg.(*ast.PredicateNode); return ok })
+		for i, arg := range n.Arguments {
+			switch {
+			case loops, n.Name == "len" && arg.Type().Kind() == reflect.Slice: // a loop is charged for each iteration
+			case n.Name == "uniq", n.Name == "date", n.Name == "timezone":
+				charge(&n.Arguments[i], slowWeight)
+			default:
+				charge(&n.Arguments[i], 1)
+			}
+		}
+	}
+}
+
+// patternSize estimates the compiled size of a regular expression. One that is not a literal counts as too large.
+func patternSize(pattern ast.Node) int {
+	literal, ok := pattern.(*ast.StringNode)
+	if !ok {
+		return maxPatterns + 1
+	}
+	parsed, err := syntax.Parse(literal.Value, syntax.Perl)
+	if err != nil {
+		return 0 // the compiler reports it
+	}
+	var size func(*syntax.Regexp) int
+	size = func(r *syntax.Regexp) int {
+		n := 1 + len(r.Rune)
+		for _, sub := range r.Sub {
+			n += size(sub)
+		}
+		return min(n, maxPatterns+1) * max(1, r.Min, r.Max)
+	}
+	return size(parsed)
+}
+
+// checkSize rejects an expression that is too expensive to compile. The parser uses b twice in a < b < c, so the tree
+// can be exponentially larger than its text.
+func checkSize(root ast.Node) (err error) {
+	defer func() {
+		if err != nil {
+			_ = recover() // a panic is the only way to end ast.Walk
+		}
+	}()
+	nodes, patterns := 0, 0
+	ast.Walk(&root, visitor(func(n ast.Node) {
+		if b, ok := n.(*ast.BinaryNode); ok && b.Operator == "matches" {
+			patterns += patternSize(b.Right)
+		}
+		if nodes++; nodes > 2*maxNodes {
+			err = errBudget
+		} else if patterns > maxPatterns {
+			err = errors.New("the pattern after matches must be quoted text without large repeat counts")
+		}
+		if err != nil {
+			panic(err)
+		}
+	}))
+	return nil
+}
