@@ -465,16 +465,23 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.Is(err, topology.ErrBehind) {
 		w.Header().Set("Retry-After", "1")
 	}
-	writeProblem(w, api.ProblemOf(api.Classify(err), status, r.URL.Path))
+	writeProblem(w, r, api.ProblemOf(api.Classify(err), status, r.URL.Path))
 }
 
-func writeProblem(w http.ResponseWriter, p api.Problem) {
+// skipBody keeps the server from reading the rest of a request's body. HTTP/2 never does, and there the header would
+// retire a connection that other requests share.
+func skipBody(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor == 1 {
+		w.Header().Set("Connection", "close")
+	}
+}
+
+func writeProblem(w http.ResponseWriter, r *http.Request, p api.Problem) {
 	switch p.Status {
 	case http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Bearer realm="piccolo"`)
 	case http.StatusRequestTimeout, http.StatusRequestEntityTooLarge:
-		// Avoid reading the rest of the body.
-		w.Header().Set("Connection", "close")
+		skipBody(w, r)
 	}
 	var text bytes.Buffer
 	out := json.NewEncoder(&text)

@@ -34,7 +34,7 @@ func (h *Handler) serveLong(c call, s *op.Spec) error {
 		switch p.In {
 		case op.InUpload:
 			_ = w.rc.EnableFullDuplex() // HTTP/2 always is
-			c.w.Header().Set("Connection", "close")
+			skipBody(c.w, c.Request)
 			upload = p.Of(in.Elem())
 			upload.Set(reflect.ValueOf(&pacedReader{r: c.Body, rc: w.rc, timeout: api.LongStall}))
 		case op.InDownload:

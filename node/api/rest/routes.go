@@ -169,7 +169,7 @@ func (h *Handler) readyz(c call, _ op.None) error {
 	}
 	p := api.ProblemOf(api.Unavailablef("the node is not ready: %s", reasons[0]), 0, c.URL.Path)
 	p.Reasons = reasons
-	writeProblem(c.w, p)
+	writeProblem(c.w, c.Request, p)
 	return nil
 }
 

@@ -46,6 +46,16 @@ type session struct {
 	news chan struct{}
 }
 
+// RoundTrip sends a request to the child. If the connection accepts no more requests, it is closed, so that the child
+// reconnects. The stream of summaries would otherwise keep it open forever.
+func (s *session) RoundTrip(r *http.Request) (*http.Response, error) {
+	res, err := s.http.RoundTrip(r)
+	if err != nil && r.Context().Err() == nil && s.http.Available() == 0 && s.http.InFlight() < maxRequests {
+		_ = s.conn.Close()
+	}
+	return res, err
+}
+
 // heardConn records when data was last received, including ping replies.
 type heardConn struct {
 	net.Conn
@@ -388,7 +398,7 @@ func (m *Manager) Reach(name string) (http.RoundTripper, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.sessions[r.Key]; s != nil {
-		return s.http, nil
+		return s, nil
 	}
 	heard := "never seen"
 	if at := r.Value.HeardAt; !at.IsZero() {

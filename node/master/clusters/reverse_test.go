@@ -77,3 +77,26 @@ func TestReverse(t *testing.T) {
 		t.Errorf("the end of the connection is %v", err)
 	}
 }
+
+// A child of format 2 retires its connection after an upload.
+func TestRetiredConnectionIsClosed(t *testing.T) {
+	t.Parallel()
+	child, parent := net.Pipe()
+	served := make(chan error, 1)
+	go func() {
+		served <- serve(t.Context(), child, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Connection", "close")
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}))
+	}()
+	over, err := requests(t.Context(), parent)
+	runtest.OK(t, err)
+	s := &session{conn: &heardConn{Conn: parent}, http: over}
+	runtest.Until(t, "the child sees the end of the connection", func() bool {
+		q, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://cluster/", nil)
+		runtest.OK(t, err)
+		_, _ = s.RoundTrip(q) // the response stays open, like that with the summaries
+		return len(served) > 0
+	})
+}
