@@ -46,7 +46,7 @@ func (t tree) pack(w io.Writer, path string) error {
 	}
 	defer dir.Close()
 	archive := tar.NewWriter(w)
-	err = fs.WalkDir(dir.FS(), name, func(file string, d fs.DirEntry, err error) error {
+	err = fs.WalkDir(anyNames{dir}, name, func(file string, d fs.DirEntry, err error) error {
 		rel, _ := filepath.Rel(name, file) // file is below name
 		switch {
 		case err != nil:
@@ -61,6 +61,14 @@ func (t tree) pack(w io.Writer, path string) error {
 		return err
 	}
 	return archive.Close()
+}
+
+// anyNames is like os.Root.FS, but also accepts names that are not UTF-8.
+type anyNames struct{ *os.Root }
+
+// Open opens a directory.
+func (a anyNames) Open(name string) (fs.File, error) {
+	return a.OpenFile(name, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 }
 
 // add writes the entry of one file under the given name.

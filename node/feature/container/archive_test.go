@@ -122,3 +122,15 @@ func TestArchiveStaysInTheDestination(t *testing.T) {
 		wantFiles(t, to, map[string]string{"home/good": "good"})
 	}
 }
+
+func TestNamesThatAreNotUTF8(t *testing.T) {
+	files := map[string]string{"d/caf\xe9/men\xfc": "a", "d/z": "b"}
+	from, to := newTree(t, files), newTree(t, nil)
+	var archive bytes.Buffer
+	runtest.OK(t, from.pack(&archive, "/d"))
+	runtest.OK(t, to.unpack(&archive, "/d", ""))
+	wantFiles(t, to, files)
+	if checkPath("/d/caf\xe9") == nil {
+		t.Error("a path that JSON cannot carry was accepted")
+	}
+}

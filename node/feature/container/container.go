@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -66,6 +67,9 @@ var Write = op.Op[WriteRequest, op.None]{
 func checkPath(p string) error {
 	if !path.IsAbs(p) || !filepath.IsLocal("."+p) || len(p) > 4096 || strings.ContainsRune(p, 0) {
 		return api.Invalidf("invalid path %.200q: must be an absolute path that stays inside the container", p)
+	}
+	if !utf8.ValidString(p) { // JSON would replace the invalid bytes
+		return api.Invalidf("invalid path %.200q: must be UTF-8", p).WithHint("copy its parent directory instead")
 	}
 	return nil
 }
