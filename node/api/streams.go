@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"strings"
 
 	"piccolo.io/piccolo/node/api/op"
@@ -52,11 +53,20 @@ type Command struct {
 
 // audit returns the command name but never its arguments, which may contain secrets.
 func (c Command) audit() (operation, resource string) {
-	name := ""
+	return "exec", c.resource(c.Node + "/" + c.Container)
+}
+
+// resource shortens the container's name and the program's path, so that the program's name fits in an audit entry.
+func (c Command) resource(container string) string {
+	const maxContainer, maxProgram = 44, 32
+	program := ""
 	if len(c.Request.Command) > 0 {
-		name = c.Request.Command[0]
+		program = auth.Redact(c.Request.Command[0])
 	}
-	return "exec", fmt.Sprintf("%s/%s: %s", c.Node, c.Container, name)
+	if len(program) > maxProgram {
+		program = path.Base(program)
+	}
+	return fmt.Sprintf("%.*s: %s", maxContainer, auth.Redact(container), program)
 }
 
 // RunInContainer runs a command in a container and returns its stream. The audit log records the command name but never
@@ -88,11 +98,16 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 	c, ok := s.container(n.ID, r.Container)
 	if ok {
 		r.Container, e.App = c.ID, c.Labels[workload.LabelApp]
+		name := n.Name + "/" + c.Name
+		if service := c.Labels[workload.LabelService]; service != "" {
+			name = path.Join(e.App, service, strings.Replace(c.Labels[workload.LabelSlot], n.ID, n.Name, 1))
+		}
+		e.Resource = topology.Shorten(command.resource(name))
 	}
 	if err := s.mayEnter(ctx, p, n.ID, c); err != nil {
 		return nil, err
 	}
-	s.Logger.Info("running command in container", "by", p.String(), "what", topology.Shorten(resource))
+	s.Logger.Info("running command in container", "by", p.String(), "what", e.Resource)
 	return s.open(ctx, n, request)
 }
 
