@@ -53,7 +53,7 @@ func (a *app) userCommands() []command {
 	}, {
 		path: "user rm", args: "NAME", usage: "remove a user and their keys",
 		examples: []string{"piccolo user rm anna"},
-		run:      a.change((*client.HTTP).RemoveUser, "removed", "User %s removed.\n"),
+		run:      a.change(a.removeUser, "removed", "User %s removed.\n"),
 	}}
 }
 
@@ -170,7 +170,7 @@ func (a *app) keyCommands() []command {
 	}, {
 		path: "key rm", args: "ID", usage: "revoke a key",
 		examples: []string{"piccolo key rm abcdefghij"},
-		run:      a.change((*client.HTTP).RemoveKey, "removed", "Key %s removed.\n"),
+		run:      a.change(a.removeKey, "removed", "Key %s removed.\n"),
 	}}
 }
 
