@@ -415,15 +415,12 @@ func (s *Service) scaleApp(ctx context.Context, p auth.Principal, r ScaleRequest
 	}
 	services := slices.Sorted(maps.Keys(replicas))
 	app, changed, err := s.AppRecords.ReviseApp(ctx, name, p.String(), scaleText(replicas), func(app *workload.App) error {
-		if err := s.mayRun(ctx, p, *app); err != nil {
-			return err
-		}
 		for _, service := range services {
 			if err := scale(app, service, replicas[service]); err != nil {
 				return err
 			}
 		}
-		return nil
+		return s.mayRun(ctx, p, *app)
 	})
 	if err != nil {
 		return Deployment{}, noApp(name, err)

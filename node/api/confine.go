@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -150,6 +151,11 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 		if service.Logs.Remote() && !slices.ContainsFunc(now, func(a workload.App) bool { return a.SendsLogs(service.Logs) }) {
 			return forbidden(p, "service %s sends its logs to a custom address", service.Name)
 		}
+		for _, r := range service.Rules {
+			if r.Do == workload.DoExec && !may(p, auth.ContainersExec) && !runsCommand(now, service.Name, r.Command) {
+				return forbidden(p, "rule %s of service %s runs a new command in a container, which requires the right to exec", r.Name, service.Name)
+			}
+		}
 	}
 	granted := func(a workload.App) bool { return a.Broker != nil && a.Broker.URL == app.Broker.URL }
 	if app.Broker != nil && app.Broker.URL != "" && !slices.ContainsFunc(now, granted) {
@@ -173,7 +179,37 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 			return forbidden(p, "%s", err)
 		}
 	}
-	return used.mayClaim(p, app)
+	if err := used.mayClaim(p, app); err != nil {
+		return err
+	}
+	return s.mayDisplace(p, app, used)
+}
+
+// runsCommand reports whether a service has an exec rule with this command in one of the revisions.
+func runsCommand(revisions []workload.App, service string, command []string) bool {
+	return slices.ContainsFunc(revisions, func(a workload.App) bool {
+		s := a.Service(service)
+		return s != nil && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return slices.Equal(r.Command, command) })
+	})
+}
+
+// mayDisplace rejects reservations that would stop a service of low priority in an app out of p's reach.
+func (s *Service) mayDisplace(p auth.Principal, app workload.App, used usage) error {
+	low := func(a workload.App) bool {
+		return slices.ContainsFunc(a.Services, func(s workload.Service) bool { return s.Priority.Rank() < 0 })
+	}
+	others := slices.DeleteFunc(used.outOfReach(p), func(name string) bool { return !slices.ContainsFunc(used[name], low) })
+	if len(others) == 0 {
+		return nil
+	}
+	s.trying.Lock()
+	defer s.trying.Unlock()
+	app, _ = s.AppRecords.Adapt(app)
+	tried, _, err := s.AppStatus.TryApp(app, nil)
+	if slices.ContainsFunc(tried.Moves, func(m placement.Move) bool { return slices.Contains(others, m.App) }) {
+		return forbidden(p, "the reservations of app %s would stop a service of another app", app.Name)
+	}
+	return classified(err)
 }
 
 // mayClaim rejects ports, host names and names on shared networks that belong to apps out of p's reach. Unlike an

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 )
 
@@ -181,4 +182,36 @@ func TestNamesOnASharedNetwork(t *testing.T) {
 	}
 	hostname := func(_ *workload.App, s *workload.Service) { s.Spec.Hostname = "db" }
 	wantError(t, "a hostname", err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(webApp("shop", shared(), hostname)))), "belongs to another app")
+}
+
+func TestExecRuleNeedsTheRightToExec(t *testing.T) {
+	running := func(program string) workload.App {
+		return webApp("shop", func(_ *workload.App, s *workload.Service) {
+			s.Rules = []workload.Rule{{Name: "exec", Do: workload.DoExec, Command: []string{program}}}
+		})
+	}
+	s, _ := beside(t, newFake(), running("cron"))
+	deployer := shopKey()
+	deployer.Rights.Exec = false
+	for program, want := range map[string]string{"cron": "", "cat": "requires the right to exec"} {
+		wantError(t, program, err1(api.DeployApp.Run(t.Context(), s.Router, deployer, deploying(running(program)))), want)
+		wantError(t, program, err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(running(program)))), "")
+	}
+}
+
+// TryApp stops app batch for a second replica.
+func (n *neighbours) TryApp(a workload.App, _ []string) (s placement.Schedule, _ []string, _ error) {
+	if a.Services[0].Replicas > 1 {
+		s.Moves = []placement.Move{{App: "batch", Why: workload.StoppedForPriority}}
+	}
+	return s, nil, nil
+}
+
+func TestDisplacingAnotherApp(t *testing.T) {
+	s, _ := beside(t, newFake(), webApp("shop"), webApp("batch", func(_ *workload.App, s *workload.Service) { s.Priority = workload.PriorityLow }))
+	for replicas, want := range map[int]string{1: "", 2: "would stop a service of another app"} {
+		r := api.ScaleRequest{App: "shop", Replicas: map[string]int{"web": replicas}}
+		wantError(t, "a key", err1(api.ScaleApp.Run(t.Context(), s.Router, shopKey(), r)), want)
+		wantError(t, "an administrator", err1(api.ScaleApp.Run(t.Context(), s.Router, admin, r)), "")
+	}
 }

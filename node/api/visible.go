@@ -19,7 +19,10 @@ func may(p auth.Principal, action auth.Action) bool {
 // LastOutput precedes a container's output at the end of an app's alert or event. Viewers get only the text before it.
 const LastOutput = "; last output: "
 
-// seeReason removes other apps from a reason, and also container output unless p may read logs.
+// CommandFailed precedes an error that may name a rule's program. Viewers do not get the text after it.
+const CommandFailed = "cannot run the command"
+
+// seeReason removes other apps from a reason, and also container output and commands unless p may read logs.
 func seeReason(p auth.Principal, reason string) string {
 	if p.Limited() {
 		reason = placement.WithoutOtherApps(reason)
@@ -28,6 +31,12 @@ func seeReason(p auth.Principal, reason string) string {
 		return reason
 	}
 	reason, _, _ = strings.Cut(reason, LastOutput)
+	// Podman and runc name the program after these causes.
+	for _, cause := range []string{CommandFailed, "the container has no such command", "unable to start container process"} {
+		if before, _, found := strings.Cut(reason, cause); found {
+			reason = before + cause
+		}
+	}
 	return workload.WithoutCheckOutput(reason)
 }
 

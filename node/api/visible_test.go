@@ -2,10 +2,13 @@ package api
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology"
 )
 
 func TestOutputOfAHealthCheck(t *testing.T) {
@@ -74,5 +77,25 @@ func TestOtherAppsInOutages(t *testing.T) {
 		if shared[0].Down != full {
 			t.Errorf("apps %v: the shared status was modified", apps)
 		}
+	}
+}
+
+func TestProgramIsHiddenFromViewers(t *testing.T) {
+	for _, cause := range []string{podman.ErrNoCommand.Error(), CommandFailed} {
+		shown := "rule shop/dump/run failed: " + cause
+		full := shown + ": crun: executable file `hunter2` not found"
+		for role, want := range map[auth.Role]string{auth.RoleViewer: shown, auth.RoleOperator: full} {
+			if got := seeReason(auth.Holder("anna", auth.Rights{Role: role}), full); got != want {
+				t.Errorf("%s: got %q, want %q", role, got, want)
+			}
+		}
+	}
+}
+
+func TestProgramFitsInAuditEntry(t *testing.T) {
+	id := strings.Repeat("a", 64)
+	_, resource := Command{"n-" + id[:26], id, workload.ExecRequest{Command: []string{"/" + id + "/psql", "hunter2"}}}.audit()
+	if got := topology.Shorten(resource); !strings.HasSuffix(got, ": psql") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -174,14 +174,14 @@ func (s *server) list(ctx context.Context, p auth.Principal, q api.AppQuery) ([]
 	}
 	all, err := s.statuses(ctx, func(app string) bool { return p.Sees(app) && (q.App == "" || q.App == app) })
 	for i, r := range all {
-		all[i].Runs = withoutOutput(r.Runs[:min(len(r.Runs), 1)])
+		all[i].Runs = s.withoutOutput(p, r.Runs[:min(len(r.Runs), 1)])
 	}
 	return all, err
 }
 
-func withoutOutput(runs []workload.RuleRun) []workload.RuleRun {
+func (s *server) withoutOutput(p auth.Principal, runs []workload.RuleRun) []workload.RuleRun {
 	for i := range runs {
-		runs[i].Output = nil
+		runs[i].Output, runs[i].Error = nil, s.Cluster.VisibleReason(p, runs[i].Error)
 	}
 	return runs
 }
@@ -199,7 +199,7 @@ func (s *server) get(ctx context.Context, p auth.Principal, ref Ref) (out worklo
 	}
 	slices.SortStableFunc(out.Runs, func(a, b workload.RuleRun) int { return b.Start.Compare(a.Start) })
 	if out.Runs = out.Runs[:min(len(out.Runs), runsKept)]; auth.Authorize(p, auth.LogsRead, ref.resource()) != nil {
-		out.Runs = withoutOutput(out.Runs)
+		out.Runs = s.withoutOutput(p, out.Runs)
 	}
 	return out, nil
 }
@@ -208,8 +208,26 @@ func notFound(name string) error {
 	return api.NotFoundf("rule %q not found", topology.Shorten(name)).WithHint("run `piccolo rule ls` to list the rules")
 }
 
+// mayTrigger checks that p may cause the actions of the selected rules. In an app with host access, an operator may only
+// restart, start and stop services.
+func (s *server) mayTrigger(p auth.Principal, app workload.App, selected func(service string, r workload.Rule) bool) error {
+	harmless := []workload.RuleAction{workload.DoRestart, workload.DoEnable, workload.DoCheck, workload.DoAlert}
+	for _, service := range app.Services {
+		for _, r := range slices.Concat(service.Rules, autoscaleRules(service.Autoscale)) {
+			if p.Confined() && !slices.Contains(harmless, r.Do) && selected(service.Name, r) {
+				return s.Cluster.MayReach(p, app.Name)
+			}
+		}
+	}
+	return nil
+}
+
 func (s *server) run(ctx context.Context, p auth.Principal, ref Ref) (workload.RuleRun, error) {
 	state, _ := s.Manager().State(ref.App)
+	named := func(service string, r workload.Rule) bool { return service == ref.Service && r.Name == ref.Name }
+	if err := s.mayTrigger(p, state.App, named); err != nil {
+		return workload.RuleRun{}, err
+	}
 	onNode := func(r workload.Rule) bool { return r.Name == ref.Name && r.Do.OnNode() }
 	if service := state.App.Service(ref.Service); service != nil && slices.ContainsFunc(service.Rules, onNode) {
 		return board.Run(ctx, s.Host, ref.App, ref.Service, ref.Name)

@@ -260,3 +260,23 @@ func TestActionFailsForOneService(t *testing.T) {
 		t.Errorf("got the runs %+v and %+v", web.runs, worker.runs)
 	}
 }
+
+func TestRulesOfAnAppWithHostAccess(t *testing.T) {
+	c := start(t, func(*server) {})
+	app := shop(
+		workload.Rule{Name: "exec", Do: workload.DoExec, Command: []string{"id"}, When: "signals.away"},
+		workload.Rule{Name: "grow", Do: workload.DoGrow, To: 1}, workload.Rule{Name: "update", Do: workload.DoUpdate},
+		workload.Rule{Name: "restart", Do: workload.DoRestart}, workload.Rule{Name: "alert", Do: workload.DoAlert, When: "signals.closed"},
+	)
+	app.Services[0].Spec.Privileged = true
+	c.deploy(app)
+	operator := c.As(auth.RoleOperator)
+	for _, name := range []string{"exec", "grow", "update"} {
+		_, err := Run.Call(t.Context(), operator, Ref{"shop", "web", name})
+		c.WantError(err, api.KindDenied, "host access")
+	}
+	_, err := Run.Call(t.Context(), operator, Ref{"shop", "web", "restart"})
+	c.Must(err)
+	c.WantError(c.set(operator, "away", true), api.KindDenied, "host access")
+	c.Must(c.set(operator, "closed", true))
+}

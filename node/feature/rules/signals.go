@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/rules/signal"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -186,6 +187,13 @@ func (s *server) setSignal(ctx context.Context, p auth.Principal, r SignalReques
 	if !ok {
 		return out, api.NotFoundf("app %s has no signal %q", r.App, topology.Shorten(r.Name)).
 			WithHint("run `piccolo signal ls %s` to list the signals", r.App)
+	}
+	reads := func(_ string, in workload.Rule) bool {
+		compiled, err := rule.Compile(in, app)
+		return err != nil || slices.Contains(compiled.Signals(), r.Name)
+	}
+	if err := s.mayTrigger(p, app, reads); err != nil {
+		return out, err
 	}
 	if text, ok := r.Value.(string); ok {
 		r.Value, err = signal.Parse(def.Default, text)

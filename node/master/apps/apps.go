@@ -393,7 +393,7 @@ func (m *Manager) TryApp(app workload.App, changes []string) (placement.Schedule
 		s.Homes[key] = h
 	}
 	tried := s.Preview()
-	tried.Moves = slices.DeleteFunc(tried.Moves, func(m placement.Move) bool { return m.App != app.Name })
+	tried.Moves = slices.DeleteFunc(tried.Moves, func(m placement.Move) bool { return m.App != app.Name && m.Why != workload.StoppedForPriority })
 	tried.Moves = withConversions(tried.Moves, s, tried.Plans, data)
 	for i, move := range tried.Moves {
 		tried.Moves[i] = m.named(move)

@@ -87,7 +87,7 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 	}
 	switch {
 	case err != nil:
-		run.Error = "cannot run the command: " + podman.Cause(err)
+		run.Error = api.CommandFailed + ": " + podman.Cause(err)
 	case result.TimedOut:
 		run.Error = "timed out after " + topology.Roughly(timeout)
 	case !result.Passed:
