@@ -36,6 +36,8 @@ type board struct {
 	parts   map[string]part
 	entries []*entry
 	enabled map[string]bool
+	// departed holds the jobs that have left the plan with a run in progress or lost.
+	departed []*entry
 	// stored is the content of the disk, by rule.
 	stored map[string]record
 }
@@ -104,7 +106,7 @@ func (b *board) load() {
 // save stores the records if they have changed.
 func (b *board) save() error {
 	records := map[string]record{}
-	for _, e := range b.entries {
+	for _, e := range slices.Concat(b.entries, b.departed) {
 		if !e.Served.IsZero() || !e.Requested.IsZero() || e.Failed != nil {
 			records[e.String()] = e.record
 		}
@@ -142,17 +144,21 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 				if at := slices.IndexFunc(old, func(o *entry) bool { return o.Ref == e.Ref && o.def.Do == r.Do }); at >= 0 {
 					e = old[at]
 				} else {
-					e.record = b.stored[e.String()]
+					if !slices.ContainsFunc(b.departed, func(o *entry) bool { return o.Ref == e.Ref }) { // it may be a new app of that name
+						e.record = b.stored[e.String()]
+					}
 					e.state.On = r.Do == workload.DoEnable && slices.ContainsFunc(b.statuses(e), runs)
 				}
 				e.define(r, workload.App{Timezone: part.Timezone, Signals: part.Signals})
 				b.entries = append(b.entries, e)
 				if r.Do == workload.DoRun && !e.running && !e.Requested.IsZero() && e.rule != nil {
+					e.Interrupted = true
 					b.start(ctx, e, e.Requested, nil)
 				}
 			}
 		}
 	}
+	b.findDeparted(old)
 	b.signals.Set(subscriptions)
 }
 
@@ -165,7 +171,7 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 	}
 	enabled := map[string]bool{}
 	var due []*entry
-	var failures []Failure
+	failures, again := b.lostRuns(clocks.Date)
 	for _, e := range b.entries {
 		e.suspended = b.suspension(e)
 		if e.rule != nil && (e.suspended == "" || e.def.Do == workload.DoEnable) {

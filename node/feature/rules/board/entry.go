@@ -21,6 +21,8 @@ type record struct {
 	Requested time.Time `json:"requested,omitzero"`
 	// Failed is a failed run that no successful run has followed.
 	Failed *workload.RuleRun `json:"failed,omitempty"`
+	// Interrupted means that the daemon stopped, or the job left the plan, during the latest run.
+	Interrupted bool `json:"interrupted,omitempty"`
 }
 
 // entry is a rule and its state.
@@ -72,7 +74,7 @@ func (e *entry) step(f rule.Facts, c rule.Clocks) (act bool, again time.Duration
 // request marks the rule as running. A job's container outlives the daemon, so its run is also recorded.
 func (e *entry) request() {
 	if e.running = true; e.def.Do == workload.DoRun {
-		e.Requested = time.Now().UTC().Round(0)
+		e.Requested, e.Interrupted = time.Now().UTC().Round(0), false
 	}
 }
 

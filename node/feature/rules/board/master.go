@@ -174,13 +174,17 @@ func nodesFor(all []topology.Node, plans map[string][]workload.Instance, app, se
 	return nodes
 }
 
-// Failures returns the failures that the nodes have reported.
+// Failures returns the failures that the nodes have reported, except for rules that were removed or stopped.
 func Failures(h *feature.Host) (all []Failure) {
 	for _, n := range h.Cluster.Nodes() {
 		failures, _ := feature.Reported[[]Failure](h, n.ID, partName)
 		for _, f := range failures {
-			f.Node = n.ID
-			all = append(all, f)
+			state, _ := h.Manager().State(f.App)
+			s := state.App.Service(f.Service)
+			if s != nil && !state.Record.Stops(s.Name) && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return r.Name == f.Name }) {
+				f.Node = n.ID
+				all = append(all, f)
+			}
 		}
 	}
 	return all
