@@ -67,7 +67,8 @@ type facts struct {
 	nodes     []topology.Node
 	apps      []workload.AppStatus
 	instances []workload.InstanceStatus
-	// volumes has the protected volumes, and unreached the IDs of the masters that are disconnected from the store.
+	// volumes has the protected volumes of deployed apps, and unreached the IDs of the masters that are disconnected from
+	// the store.
 	volumes   []volume.VolumeCopy
 	unreached []string
 	upgrading bool
@@ -78,6 +79,9 @@ type facts struct {
 	drain   []placement.DrainStep
 	boot    string
 	refusal error
+	// job names a run that the drain could break. jobTimeout is the longest that such a run may take.
+	job        string
+	jobTimeout time.Duration
 }
 
 func (f facts) masters() []topology.Node {
@@ -117,8 +121,8 @@ func (f facts) advance(r *Reboot) (signal topology.Signal) {
 		next, why = stateFailed, "the node was resumed before it was drained"
 	case why != "" && r.Canceled && s.State == stateStarting:
 		next, why = stateDone, ""
-	case why != "" && f.waited >= stateTimeout:
-		next, why = stateFailed, fmt.Sprintf("timed out after %.0f minutes: %s", stateTimeout.Minutes(), why)
+	case why != "" && f.waited >= stateTimeout+f.jobTimeout:
+		next, why = stateFailed, fmt.Sprintf("timed out after %.0f minutes: %s", (stateTimeout+f.jobTimeout).Minutes(), why)
 	case why != "":
 		next = s.State
 	}
@@ -143,10 +147,10 @@ func (f facts) next(r Reboot, s RebootStep, n topology.Node) (state, why string)
 	}
 	switch s.State {
 	case stateWaiting:
-		return stateDraining, cmp.Or(lost, f.missing(), f.unsettled(r.Unready))
+		return stateDraining, cmp.Or(lost, f.missing(), f.unsettled(r.Unready), f.job)
 	case stateDraining:
-		busy, bound := f.undrained(n)
-		return stateRebooting, cmp.Or(lost, f.missing(), busy, f.unsettled(append(bound, r.Unready...)))
+		// Any service may need one that has stopped with the node, so waiting for readiness would only prolong the outage.
+		return stateRebooting, cmp.Or(lost, f.missing(), f.undrained(n), f.unprotected())
 	case stateRebooting:
 		switch {
 		case f.refusal != nil && !n.Lost() && f.waited >= stateTimeout:
@@ -192,6 +196,15 @@ func (f facts) unready(except []string) (out []string) {
 
 // unsettled names a service or protected volume that is still recovering, or returns "".
 func (f facts) unsettled(except []string) string {
+	why := f.unprotected()
+	if services := f.unready(except); why == "" && len(services) > 0 {
+		return services[0] + " is not ready"
+	}
+	return why
+}
+
+// unprotected names a protected volume that is still recovering, or returns "".
+func (f facts) unprotected() string {
 	for _, v := range f.volumes {
 		if v.Disk.State == "moving" || v.Disk.State == "failing over" {
 			return "volume " + v.Ref() + " is " + v.Disk.State
@@ -202,14 +215,11 @@ func (f facts) unsettled(except []string) string {
 			}
 		}
 	}
-	if services := f.unready(except); len(services) > 0 {
-		return services[0] + " is not ready"
-	}
 	return ""
 }
 
-// undrained names something that must still leave the node or stop, and returns the services that cannot leave it.
-func (f facts) undrained(n topology.Node) (why string, bound []string) {
+// undrained names something that must still leave the node or stop, or returns "".
+func (f facts) undrained(n topology.Node) (why string) {
 	for _, v := range f.volumes {
 		if v.Disk.Writer == n.Name && v.Disk.State == "protected" {
 			why = "volume " + v.Ref() + " is moving"
@@ -217,13 +227,9 @@ func (f facts) undrained(n topology.Node) (why string, bound []string) {
 	}
 	for _, i := range f.instances {
 		stays := func(d placement.DrainStep) bool { return d.Instance == i.ID && d.Action == placement.DrainStays }
-		switch {
-		case i.Node != n.ID:
-		case slices.ContainsFunc(f.drain, stays) || i.Halted:
-			bound = append(bound, i.App+"/"+i.Service)
-		case i.State.Runs():
+		if i.Node == n.ID && i.State.Runs() && !i.Halted && !slices.ContainsFunc(f.drain, stays) {
 			why = i.App + "/" + i.Service + " is still running on the node"
 		}
 	}
-	return why, bound
+	return why
 }

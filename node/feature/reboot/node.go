@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// requiredFile is created by Debian's packages when an update needs a reboot. It is polled, because watching /run
-	// would wake the daemon far more often.
+	// requiredFile is created by some of Debian's packages, but not by Raspberry Pi OS's kernels. It is polled, because
+	// watching /run would wake the daemon far more often.
 	requiredFile     = "/run/reboot-required"
 	requiredInterval = 5 * time.Minute
 )
@@ -43,9 +43,10 @@ func ServeNode(n *feature.Node) {
 		return n.Launch([]string{"systemctl", "reboot"}, null)
 	})
 	n.Go(func(ctx context.Context) error {
+		release, _ := os.ReadFile("/proc/sys/kernel/osrelease") // without it, no kernel counts as newer
 		for running := true; running; running = wake.Sleep(ctx, requiredInterval) {
 			var required any
-			if _, err := os.Stat(requiredFile); err == nil {
+			if _, err := os.Stat(requiredFile); err == nil || newerKernel("/boot", strings.TrimSpace(string(release))) {
 				required = true
 			}
 			n.Report(name, required)

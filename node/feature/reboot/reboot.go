@@ -15,10 +15,12 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -172,8 +174,37 @@ func (s *server) facts(ctx context.Context) (facts, error) {
 		f.unreached = append(f.unreached, p.Name)
 	}
 	volumes, unlisted := volume.List.Run(ctx, s.Router, auth.Admin(name), volume.VolumeQuery{})
-	f.volumes = slices.DeleteFunc(volumes, func(v volume.VolumeCopy) bool { return v.Disk == nil })
+	f.volumes = slices.DeleteFunc(volumes, func(v volume.VolumeCopy) bool { return v.Disk == nil || !s.mounted(v) })
 	return f, errors.Join(err, unlisted)
+}
+
+// mounted reports whether a service uses the volume. An unused disk does not move in a drain.
+func (s *server) mounted(v volume.VolumeCopy) bool {
+	state, _ := s.Manager().State(v.App)
+	return slices.ContainsFunc(state.App.Data(), func(d workload.Data) bool { return d.Name == v.Volume })
+}
+
+// findJobs sets the facts about the jobs of the apps on a node. It asks their nodes, because reports omit the first
+// seconds of a run.
+func (s *server) findJobs(ctx context.Context, f *facts, node string) {
+	for _, state := range s.Manager().States() {
+		here := func(i workload.InstanceStatus) bool { return i.App == state.App.Name && i.Node == node }
+		if !slices.ContainsFunc(state.App.Services, workload.Service.IsJob) || !slices.ContainsFunc(f.instances, here) {
+			continue
+		}
+		for _, service := range state.App.Services {
+			for _, r := range service.Rules {
+				if r.Do == workload.DoRun {
+					f.jobTimeout = max(f.jobTimeout, cmp.Or(time.Duration(r.Timeout), rule.DefaultTimeout))
+				}
+			}
+		}
+		for _, r := range board.Status(ctx, s.Host, state.App) {
+			if r.Do == workload.DoRun && r.State == "running" {
+				f.job = "job " + r.App + "/" + r.Service + " is running"
+			}
+		}
+	}
 }
 
 // lead makes one pass over the reboot in progress, if there is one.
@@ -202,6 +233,8 @@ func (s *server) pass(ctx context.Context, term store.Term, row store.Record[Reb
 	}
 	f.waited, f.instances = time.Since(s.since), s.Cluster.Instances("")
 	switch {
+	case step.State == stateWaiting:
+		s.findJobs(ctx, &f, step.Node)
 	case step.State == stateDraining:
 		f.drain, err = s.Manager().Drain(step.Node)
 	case step.State != stateRebooting:

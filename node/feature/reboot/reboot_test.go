@@ -71,12 +71,14 @@ func TestAdvance(t *testing.T) {
 		{stateWaiting, []change{short, func(_ *facts, r *Reboot) { r.Unready = []string{"shop/web"} }}, "maintain|draining."},
 		{stateWaiting, []change{protected(disk.DiskInfo{Copies: []disk.DiskCopy{{State: "catching up"}}})}, "|waiting: the copy of"},
 		{stateWaiting, []change{func(f *facts, _ *Reboot) { f.epoch++ }}, "|failed: the masters were restored"},
+		{stateWaiting, []change{late, func(f *facts, _ *Reboot) { f.job, f.jobTimeout = "a job", time.Hour }}, "|waiting: a job"},
 		{stateDraining, nil, "|rebooting."},
 		{stateDraining, []change{lose(2)}, "|draining: master c is missing"},
 		{stateDraining, []change{running}, "|draining: shop/web is still running"},
 		{stateDraining, []change{running, stays, short}, "|rebooting."},
 		{stateDraining, []change{protected(disk.DiskInfo{Writer: "a", State: "protected"})}, "|draining: volume"},
-		{stateDraining, []change{short, late}, "resume|failed: timed out after 15 minutes: shop/web"},
+		{stateDraining, []change{short}, "|rebooting."},
+		{stateDraining, []change{running, late}, "resume|failed: timed out after 15 minutes: shop/web"},
 		{stateDraining, []change{cancel}, "resume|failed: canceled"},
 		{stateDraining, []change{func(f *facts, _ *Reboot) { f.nodes[0].Status = topology.StatusReady }}, "|failed: the node was resumed"},
 		{stateRebooting, []change{cancel}, "|rebooting: the node has not returned"},
@@ -106,7 +108,8 @@ func TestLoneMaster(t *testing.T) {
 	t.Parallel()
 	c, ctx, ordered := featuretest.Start(t, Serve, func(h *feature.Host) {
 		op.Handle(h.Router, volume.List, func(context.Context, auth.Principal, volume.VolumeQuery) ([]volume.VolumeCopy, error) {
-			return nil, nil
+			ofRemovedApp := volume.VolumeCopy{Disk: &disk.DiskInfo{Writer: "main", State: "protected"}}
+			return []volume.VolumeCopy{ofRemovedApp}, nil
 		})
 	}), t.Context(), make(chan string, 1)
 	c.RunNode(func(n *feature.Node) {
@@ -140,5 +143,27 @@ func TestLoneMaster(t *testing.T) {
 	case <-time.After(runtest.Patience):
 		r, _ := Get.Call(ctx, admin, op.None{})
 		t.Fatalf("no order: %+v", r)
+	}
+}
+
+func TestNewerKernel(t *testing.T) {
+	for _, c := range []struct {
+		running, other string
+		want           bool
+	}{
+		{"6.6.74+rpt-rpi-v8", "6.12.25+rpt-rpi-v8", true}, {"6.12.25+rpt-rpi-v8", "6.6.74+rpt-rpi-v8", false},
+		{"6.6.74+rpt-rpi-v6", "6.6.74+rpt-rpi-v7", false}, {"6.6.74+rpt-rpi-v8", "6.12.25+rpt-rpi-2712", false},
+		{"6.1.0-rpi7-rpi-v8", "6.6.20+rpt-rpi-v8", true}, {"6.1.0-9-arm64", "6.1.0-10-arm64", true},
+	} {
+		dir := t.TempDir()
+		for _, release := range []string{c.other, c.running} {
+			if newerKernel(dir, c.running) {
+				t.Errorf("%s: true although it is not installed", c.running)
+			}
+			runtest.OK(t, os.WriteFile(dir+"/vmlinuz-"+release, nil, 0o600))
+		}
+		if got := newerKernel(dir, c.running); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
 	}
 }

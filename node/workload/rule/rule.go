@@ -10,6 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// DefaultTimeout limits a run whose rule sets no timeout.
+const DefaultTimeout = time.Hour
+
 // Rule is a compiled rule, with its defaults filled in. It is immutable.
 type Rule struct {
 	workload.Rule
@@ -28,7 +31,7 @@ func Compile(in workload.Rule, app workload.App) (r *Rule, err error) {
 	r.Name = cmp.Or(r.Name, string(r.Do))
 	switch r.Do {
 	case workload.DoRun, workload.DoExec:
-		r.Timeout = cmp.Or(r.Timeout, topology.Duration(time.Hour))
+		r.Timeout = cmp.Or(r.Timeout, topology.Duration(DefaultTimeout))
 	case workload.DoUpdate, workload.DoRestart:
 		r.Late = cmp.Or(r.Late, topology.Duration(time.Hour))
 	case workload.DoAlert:

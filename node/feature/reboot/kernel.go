@@ -1,0 +1,38 @@
+package reboot
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// kernelFile matches the version and the flavor in names such as vmlinuz-6.1.0-rpi7-rpi-v8, vmlinuz-6.12.25+rpt-rpi-2712
+// and vmlinuz-6.12.43+deb13-arm64.
+var kernelFile = regexp.MustCompile(`^vmlinuz-([0-9.]+(?:(?:-|-rpi|\+deb)[0-9.]+)*)(.*)$`)
+
+// newerKernel reports whether dir has the running kernel and a later version of the same flavor.
+func newerKernel(dir, release string) bool {
+	running, flavor := parseKernel("vmlinuz-" + release)
+	files, _ := os.ReadDir(dir) // a system container has no kernels
+	installed, newer := false, false
+	for _, f := range files {
+		version, other := parseKernel(f.Name())
+		installed = installed || f.Name() == "vmlinuz-"+release
+		newer = newer || other == flavor && slices.Compare(version, running) > 0
+	}
+	return installed && newer
+}
+
+func parseKernel(file string) (version []int, flavor string) {
+	m := kernelFile.FindStringSubmatch(file)
+	if m == nil {
+		return nil, ""
+	}
+	for digits := range strings.FieldsFuncSeq(m[1], func(r rune) bool { return r < '0' || r > '9' }) {
+		n, _ := strconv.Atoi(digits) // saturates
+		version = append(version, n)
+	}
+	return version, strings.TrimPrefix(m[2], "+rpt")
+}
