@@ -146,7 +146,7 @@ func (p *planner) mustLeave(it *item) string {
 	switch {
 	case it.slot.service.def.Mode == workload.ModeGlobal, b.Lost, it.pinned(), it.finished():
 		return ""
-	case b.Node.Status == topology.StatusMaintenance:
+	case b.Node.Status == topology.StatusMaintenance && !it.midRun():
 		return b.Node.Name + " is in Maintenance"
 	}
 	if why := p.yieldsToCopy(it); why != "" || it.def == nil {

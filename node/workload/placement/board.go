@@ -159,7 +159,7 @@ func (old *item) inherit(i *workload.Instance) {
 // node leaves Maintenance.
 func (it *item) parked() bool {
 	return it.Displaced || it.slot.service.stopped() ||
-		it.board.Node.Status == topology.StatusMaintenance && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
+		it.board.Node.Status == topology.StatusMaintenance && !it.spared && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
 }
 
 // stopped reports whether the user has stopped the service individually.

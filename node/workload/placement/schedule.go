@@ -33,6 +33,9 @@ func (s Situation) Schedule() Schedule {
 		p.finish(a)
 	}
 	p.keepPaths()
+	for _, b := range p.boards {
+		p.stopBoundLast(b)
+	}
 	return p.result()
 }
 
@@ -141,6 +144,8 @@ type item struct {
 	homed, astray bool
 	// path is a host path that keeps the instance on its node, or "".
 	path string
+	// spared means that the instance does not stop for Maintenance yet.
+	spared bool
 	// size is the instance's size in the plan, or 0 until it is needed.
 	size int64
 }

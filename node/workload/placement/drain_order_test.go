@@ -1,0 +1,54 @@
+package placement_test
+
+import (
+	"testing"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/topology"
+)
+
+// draining deploys a database and another service on one node, and puts that node into Maintenance.
+func draining(other workload.Service) (*sim, *simBoard) {
+	s := newSim(board(1, 2048))
+	s.deploy(app("shop", service("db", "v1", 1, data("d")), other))
+	s.turns(slowPull + 10)
+	s.add(board(2, 2048))
+	b := s.boards[board(1, 0).ID]
+	b.Node.Status = topology.StatusMaintenance
+	return s, b
+}
+
+func wantDrained(t *testing.T, s *sim, b *simBoard) {
+	t.Helper()
+	if s.turns(20); len(b.plan) != 1 || !b.plan[0].Stopped {
+		t.Errorf("the node keeps %+v", b.plan)
+	}
+}
+
+func TestDrainStopsBoundServicesLast(t *testing.T) {
+	s, b := draining(service("web", "slow-v1", 1))
+	if s.turns(slowPull); s.served("shop", "db") != 1 {
+		t.Error("the database stopped before its client had moved")
+	}
+	wantDrained(t, s, b)
+}
+
+func TestDrainWaitsForAJob(t *testing.T) {
+	s, b := draining(service("dump", "v1", 1, func(s *workload.Service) {
+		s.Rules = []workload.Rule{{Name: "run", Do: workload.DoRun}}
+	}))
+	s.revisions["shop"][0].Service("dump").DependsOn = []workload.Dependency{{Service: "db"}}
+	for id, st := range b.Statuses {
+		st.State = workload.StateRunning
+		b.Statuses[id] = st
+	}
+	b.mute = 200
+	if s.turns(195); len(b.plan) != 2 || b.plan[0].Stopped || b.plan[1].Stopped {
+		t.Errorf("during the run: db %s, dump %s", s.on("shop", "db"), s.on("shop", "dump"))
+	}
+	if steps := s.situation().Drain(b.Node.ID); len(steps) != 2 || steps[0].Action != placement.DrainStops || steps[1].Action == placement.DrainStays {
+		t.Errorf("the rest of the drain: %+v", steps)
+	}
+	wantDrained(t, s, b)
+}
