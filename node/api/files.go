@@ -41,6 +41,9 @@ type FileChanged struct {
 	workload.File
 	// Changed is false if the file already had this content.
 	Changed bool `json:"changed"`
+	// Replaced is set if the file had other content. Updated lists the apps whose services get the content now.
+	Replaced bool     `json:"replaced,omitempty"`
+	Updated  []string `json:"updated,omitempty"`
 }
 
 // FileRequest is a request to store a secret or config.
@@ -127,7 +130,7 @@ func (s *Service) PutFile(ctx context.Context, p auth.Principal, kind workload.F
 	return FileChanged{}, Invalidf("invalid kind of file %q", topology.Shorten(string(kind)))
 }
 
-func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (_ FileChanged, err error) {
+func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (FileChanged, error) {
 	kind, name, in := s.kind, r.Name, r.File
 	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
 		return FileChanged{}, err
@@ -135,15 +138,32 @@ func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (_ Fi
 	if r.DryRun {
 		return s.tryFile(ctx, p, kind, name, in)
 	}
-	var f workload.File
-	var changed bool
 	if in.App == "" {
-		f, changed, err = s.FileStore.PutFile(ctx, kind, name, in.Content, p.String())
-	} else {
-		f, changed, err = s.FileStore.BringFile(ctx, kind, in.App, name, in.Content, p.String(), p.Limited())
+		return s.putShared(ctx, p, name, in.Content)
 	}
+	f, changed, err := s.FileStore.BringFile(ctx, kind, in.App, name, in.Content, p.String(), p.Limited())
 	f.Content = nil
-	return FileChanged{f, changed}, classified(err)
+	return FileChanged{File: f, Changed: changed}, classified(err)
+}
+
+// putShared stores a file that belongs to no app, and reports the effect on the apps that use it.
+func (s filesOf) putShared(ctx context.Context, p auth.Principal, name string, content []byte) (out FileChanged, err error) {
+	if err := s.fresh(ctx); err != nil {
+		return out, err
+	}
+	old, _ := s.FileStore.File(s.kind, name) // zero for a new file
+	before := map[string]workload.AppRecord{}
+	for _, app := range old.UsedBy {
+		before[app], _, _ = s.AppRecords.App(app) // zero for Piccolo's own uses
+	}
+	out.File, out.Changed, err = s.FileStore.PutFile(ctx, s.kind, name, content, p.String())
+	out.Content, out.Replaced = nil, out.Changed && old.Version != ""
+	for _, app := range old.UsedBy {
+		if now, _, _ := s.AppRecords.App(app); now.Generation != before[app].Generation && !now.Stopped {
+			out.Updated = append(out.Updated, app)
+		}
+	}
+	return out, classified(err)
 }
 
 func (s *Service) tryFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
@@ -157,23 +177,23 @@ func (s *Service) tryFile(ctx context.Context, p auth.Principal, kind workload.F
 	}
 	f, err := s.FileStore.File(kind, name)
 	if errors.Is(err, store.ErrNotFound) {
-		return FileChanged{workload.File{Name: name}, true}, nil
+		return FileChanged{File: workload.File{Name: name}, Changed: true}, nil
 	}
 	changed := !bytes.Equal(f.Content, in.Content)
 	f.Content = nil
-	return FileChanged{f, changed}, classified(err)
+	return FileChanged{File: f, Changed: changed}, classified(err)
 }
 
 // tryAppFile implements tryFile for a file that is deployed with an app.
 func (s *Service) tryAppFile(kind workload.FileKind, name string, in FileContent) FileChanged {
-	out := FileChanged{workload.File{Name: name}, true}
+	out := FileChanged{File: workload.File{Name: name}, Changed: true}
 	for _, have := range s.FileStore.Files(kind) {
 		if have.App != in.App || have.Of != name {
 			continue
 		}
 		f, err := s.FileStore.File(kind, have.Name)
 		if err == nil && bytes.Equal(f.Content, in.Content) {
-			return FileChanged{have, false}
+			return FileChanged{File: have, Changed: false}
 		}
 		out.Version = have.Version
 	}

@@ -56,10 +56,16 @@ func (a *app) fileCreateCommand(kind workload.FileKind) command {
 				return err
 			}
 			return a.print(f, func(w io.Writer) {
-				if f.Changed {
+				switch {
+				case f.Replaced:
+					fmt.Fprintf(w, "Saved %s %s (%d bytes), replacing its earlier content.\n", kind, sanitize(f.Name), f.Bytes)
+				case f.Changed:
 					fmt.Fprintf(w, "Saved %s %s (%d bytes).\n", kind, sanitize(f.Name), f.Bytes)
-				} else {
+				default:
 					fmt.Fprintf(w, "The %s %s is unchanged.\n", kind, sanitize(f.Name))
+				}
+				for _, app := range f.Updated {
+					fmt.Fprintf(w, "App %[1]s restarts the services that use it. Run `piccolo app show %[1]s` to see the progress.\n", sanitize(app))
 				}
 			})
 		},

@@ -22,6 +22,7 @@ const (
 	updateFailed  = "UpdateFailed"
 	masterMissing = "MasterMissing"
 	backupOld     = "BackupOld"
+	outdatedFile  = "OutdatedFile"
 	// certificateEnding is raised when a certificate supplied in a secret is about to expire. Such certificates are not
 	// renewed automatically.
 	certificateEnding = "CertificateEnding"
@@ -38,7 +39,7 @@ const (
 )
 
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
-var troubleKinds = []string{nodeLost, appDown, updateFailed, masterMissing, backupOld, certificateEnding, noCertificate, upgrades.AlertKind}
+var troubleKinds = []string{nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate, upgrades.AlertKind}
 
 // watchTrouble maintains one alert for each current problem in the cluster.
 func (o *leaderTerm) watchTrouble(ctx context.Context) error {
@@ -168,6 +169,13 @@ func (m *Master) conditions(now time.Time) []condition {
 	out := append(missingMasters(m.nodes.Masters(), config), m.featureConditions()...)
 	if newest := m.snapshot.Load(); len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
+	}
+	for app, files := range m.apps.OutdatedFiles() {
+		out = append(out, condition{workload.Alert{
+			ID: alertID(outdatedFile, app), Kind: outdatedFile, App: app, Severity: workload.SeverityWarning,
+			Message: "app " + app + " uses the replaced content of " + strings.Join(files, ", "),
+			Hint:    "its next deploy uses the current content; store the right one with `piccolo secret create` or `piccolo config create`",
+		}, workload.TroublePatience})
 	}
 	for host, until := range m.apps.Expiries() {
 		if until.Sub(now) < certificateNotice {

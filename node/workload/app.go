@@ -39,6 +39,9 @@ type App struct {
 	Reason    string    `json:"reason,omitempty"`
 	// Parent is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.
 	Parent string `json:"parent,omitempty"`
+	// FileVersions holds, by FileRef, the versions of the secrets and configs that were replaced after this revision used
+	// them. The masters set it.
+	FileVersions map[string]string `json:"file_versions,omitempty"`
 }
 
 // Clone returns a deep copy of a.
@@ -373,6 +376,8 @@ type Rollout struct {
 	Reason string    `json:"reason,omitempty"`
 	Log    []string  `json:"log,omitempty"`
 	Since  time.Time `json:"since"`
+	// Stalled is why Good does not become ready during a rollback. The rollback still ends if the cause goes away.
+	Stalled string `json:"stalled,omitempty"`
 	// Failures describes the latest revisions that were rolled back automatically, at most RevisionsKept.
 	Failures []RolloutFailure `json:"failures,omitempty"`
 }
@@ -384,6 +389,9 @@ type RolloutFailure struct {
 	// Ran is false if the service got no container, for example because its image could not be pulled.
 	Ran bool `json:"ran,omitempty"`
 }
+
+// Paused reports whether the update or its rollback has failed, and the user must decide how to proceed.
+func (o Rollout) Paused() bool { return o.State == RolloutPaused || o.Stalled != "" }
 
 // WentBack reports whether the rollout of r failed and an older revision has been or is being restored.
 func (o Rollout) WentBack(r AppRecord) bool {

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -64,6 +65,9 @@ func ValidateFileName(name string) error {
 	return nil
 }
 
+// FileRef returns "secret NAME" or "config NAME".
+func FileRef(kind FileKind, name string) string { return string(kind) + " " + name }
+
 // WithFiles returns the app with the versions of its secrets and configs filled in. It also returns each missing file
 // once, as "secret NAME" or "config NAME".
 func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []string) {
@@ -71,11 +75,12 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 	fill := func(kind FileKind, uses []SecretUse) []SecretUse {
 		out := slices.Clone(uses)
 		for n, u := range uses {
+			ref := FileRef(kind, u.Name)
 			v, ok := version(kind, u.Name)
-			if !ok && !slices.Contains(missing, string(kind)+" "+u.Name) {
-				missing = append(missing, string(kind)+" "+u.Name)
+			if !ok && !slices.Contains(missing, ref) {
+				missing = append(missing, ref)
 			}
-			out[n].Version = v
+			out[n].Version = cmp.Or(a.FileVersions[ref], v)
 		}
 		return out
 	}

@@ -22,8 +22,8 @@ const (
 	// means that it has been restored.
 	AppRollingBack AppState = "RollingBack"
 	AppRolledBack  AppState = "RolledBack"
-	// AppPaused means that the desired revision failed, and either there is no revision to roll back to or the user
-	// must decide.
+	// AppPaused means that the desired revision failed, and there is no revision to roll back to, the rollback failed too,
+	// or the user must decide.
 	AppPaused  AppState = "Paused"
 	AppStopped AppState = "Stopped"
 )
@@ -130,6 +130,8 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 	outages := Outages(s)
 	s.Down = len(outages) > 0 && !serving
 	switch {
+	case s.State == AppPaused && rollout.Stalled != "":
+		s.Reason = fmt.Sprintf("the rollback to revision %d failed too (%s) after %s", rollout.Good, rollout.Stalled, s.Reason)
 	case s.State != AppDegraded:
 	case len(outages) > 0 && s.Reason != "":
 		s.Reason = strings.Join(outages, ". ") + ". " + s.Reason
@@ -145,10 +147,10 @@ func stateOf(record AppRecord, rollout Rollout, missing, unwell int) AppState {
 		return AppStopped
 	case !rollout.of(record), rollout.State == RolloutUpdating:
 		return AppDeploying
+	case rollout.Paused():
+		return AppPaused
 	case rollout.State == RolloutRollingBack:
 		return AppRollingBack
-	case rollout.State == RolloutPaused:
-		return AppPaused
 	case missing > 0 && unwell > 0:
 		return AppDegraded
 	case missing > 0: // for example, after a restart

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -61,7 +62,7 @@ func New(o Options) *Files {
 
 // Master serves secrets, configs and certificates.
 type Master interface {
-	// File returns the latest version of a file and its content.
+	// File returns the latest version of a file and its content. NAME@VERSION selects a replaced version.
 	File(ctx context.Context, node string, kind workload.FileKind, name string) (version string, content []byte, err error)
 }
 
@@ -175,6 +176,12 @@ func (f *Files) fetch(ctx context.Context, u fileUse, lost error) ([]byte, error
 	version, content, err := link.File(ctx, f.opts.Node, u.kind, u.Name)
 	if err != nil {
 		return nil, err
+	}
+	if version != u.Version {
+		version, content, err = link.File(ctx, f.opts.Node, u.kind, u.Name+"@"+u.Version)
+		if err != nil && !slices.Contains([]api.Kind{api.KindNotFound, api.KindConflict}, api.Classify(err).Kind) {
+			return nil, err
+		}
 	}
 	if version != u.Version {
 		return nil, errSuperseded

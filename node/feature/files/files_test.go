@@ -2,6 +2,7 @@ package files
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -34,7 +35,8 @@ func (s *fakeMaster) File(_ context.Context, _ string, _ workload.FileKind, name
 	if !ok {
 		return "", nil, api.NotFoundf("no %s", name)
 	}
-	return s.version, []byte(content), nil
+	_, version, _ := strings.Cut(name, "@")
+	return cmp.Or(version, s.version), []byte(content), nil
 }
 
 // board is a node's files with its disk, its RAM and its master.
@@ -293,5 +295,13 @@ func TestContainersListedOnlyForRemoval(t *testing.T) {
 		if err := b.gather(t.Context()); err != nil || lists != step.lists {
 			t.Errorf("plan %d: %d lists, want %d; error %v", n, lists, step.lists, err)
 		}
+	}
+}
+
+func TestReplacedVersion(t *testing.T) {
+	b := &board{here: true, master: &fakeMaster{version: "v2", content: map[string]string{"password": "new", "password@v1": "old"}}}
+	b.boot(t, t.TempDir())
+	if got, err := b.provided(withSecret("password", "v1")); got != "old" {
+		t.Errorf("got %q, %v", got, err)
 	}
 }

@@ -108,6 +108,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	if err != nil {
 		return app, false, err
 	}
+	app.FileVersions = m.keptVersions(app)
 	if _, missing := app.WithFiles(m.fileVersion); len(missing) > 0 {
 		return app, false, topology.Invalidf("%s", workload.NotThere(app.Name, missing))
 	}

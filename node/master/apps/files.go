@@ -79,8 +79,8 @@ func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 	return out
 }
 
-// PutFile stores a file's content and rolls it out to the services that use it. Storing the same content again has no
-// effect.
+// PutFile stores a file's content and rolls it out to the services that use it. Storing the same content again affects
+// only the apps that use an earlier content.
 func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name string, content []byte, by string) (workload.File, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.File{}, false, err
@@ -88,7 +88,7 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	t := m.filesOf(kind)
 	have, exists := t.Get(name)
 	if exists && bytes.Equal(have.Value.Content, content) {
-		return have.Value, false, nil
+		return have.Value, false, m.rollOutFile(ctx, kind, name, by)
 	}
 	if exists && have.Value.App != "" {
 		return have.Value, false, topology.Invalidf("store %s %s: it was deployed with app %s and is read-only: redeploy the app with the new content", kind, name, have.Value.App)
@@ -111,6 +111,13 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 		}
 		return f, true, t.Wait(ctx, revision)
 	}
+	if topology.Understood(m.opts.Nodes.Values(), versionsFormat, "") == nil {
+		if err := m.replaceFile(ctx, kind, f); err != nil {
+			return f, false, fmt.Errorf("store %s %s: %w", kind, name, err)
+		}
+		return f, true, m.rollOutFile(ctx, kind, name, by)
+	}
+	// Older nodes can fetch only the current content, so the services restart without a new revision.
 	ops := []store.Op{t.Collection.OpUpdate(name, have.Revision, f)}
 	for _, r := range m.apps.All() {
 		// After a rollback, the scheduler gives the new content to the older revision. Incrementing Turns would retry
@@ -185,7 +192,7 @@ func (m *Manager) RemoveFile(ctx context.Context, kind workload.FileKind, name s
 	if err := m.filesOf(kind).Collection.Delete(ctx, name, store.AnyRevision); err != nil {
 		return fmt.Errorf("remove %s %q: %w", kind, topology.Shorten(name), err)
 	}
-	return nil
+	return m.forgetVersions(ctx)
 }
 
 // FileFor returns a file to a node whose plan uses it. The call must use the connection of the node's session.
@@ -196,6 +203,9 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 	plan, _ := m.opts.Plans.Get(node)
 	if content, ok := m.certificateFor(plan.Value, kind, name); ok {
 		return content, nil
+	}
+	if f, ok := m.replacedFor(plan.Value, kind, name); ok {
+		return f, nil
 	}
 	config, _ := m.opts.Config()
 	secret := kind == workload.KindSecret
@@ -312,5 +322,5 @@ func (m *Manager) forgetFiles(ctx context.Context, app string) error {
 			}
 		}
 	}
-	return nil
+	return m.forgetVersions(ctx)
 }

@@ -119,6 +119,8 @@ type Manager struct {
 	addresses *mirror.Table[workload.ClusterAddress]
 	// order wakes orderCertificates.
 	order chan struct{}
+	// replaced holds the earlier versions of secrets and configs, by replacedKey.
+	replaced *mirror.Table[workload.File]
 	// replan wakes the planner.
 	replan chan struct{}
 	// imagesUsed wakes pruneImages.
@@ -139,6 +141,7 @@ func New(o Options) *Manager {
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
 	m.secrets = mirror.New(o.Store, o.Logger, "secrets", "secret", func(string, *workload.File, *workload.File) { m.workChanged() })
 	m.configs = mirror.New(o.Store, o.Logger, "configs", "config", func(string, *workload.File, *workload.File) { m.workChanged() })
+	m.replaced = mirror.New(o.Store, o.Logger, "replaced-files", "replaced-file", func(string, *workload.File, *workload.File) { m.opts.OnApps() })
 	m.hostVolumes = store.NewCollection[bool](o.Store, "host-volumes", "host-volume")
 	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() })
 	m.paths = mirror.New(o.Store, o.Logger, "hostpaths", "host-paths", func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() })
@@ -158,7 +161,7 @@ func (m *Manager) Ready() <-chan struct{} { return m.opts.Ready }
 
 // Mirrors returns the mirrors that the caller must run for the Manager.
 func (m *Manager) Mirrors() []mirror.Any {
-	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.images, m.left, m.paths, m.numbers, m.certificates, m.addresses}
+	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.replaced, m.images, m.left, m.paths, m.numbers, m.certificates, m.addresses}
 }
 
 func (m *Manager) workChanged() {
@@ -244,6 +247,10 @@ func (m *Manager) named(move placement.Move) placement.Move {
 func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	m.workChanged()
 	if new == nil || !mirror.Closed(m.opts.Ready) {
+		return
+	}
+	if new.Stalled != "" {
+		m.opts.LogEvent("App", "", fmt.Sprintf("app %s: the rollback to revision %d failed: %s", new.App, new.Good, new.Stalled))
 		return
 	}
 	message := fmt.Sprintf("app %s: revision %d is %s", new.App, new.Revision, new.State)

@@ -40,7 +40,7 @@ type State struct {
 // RollingOut reports whether an update, restart or rollback is in progress.
 func (s State) RollingOut() bool {
 	started := s.Rollout.Revision == s.Record.Revision && maps.Equal(s.Rollout.Turns, s.Record.Turns)
-	return !started || s.Rollout.State == workload.RolloutUpdating || s.Rollout.State == workload.RolloutRollingBack
+	return !started || s.Rollout.State == workload.RolloutUpdating || s.Rollout.State == workload.RolloutRollingBack && !s.Rollout.Paused()
 }
 
 // State returns the state of an app, or false if the app does not exist or its revision is unreadable or still loading.
@@ -73,7 +73,7 @@ func (m *Manager) stateOf(record workload.AppRecord) (State, bool) {
 // paused, and returns ErrBusy during a rollout.
 func (m *Manager) Restart(ctx context.Context, app string, services ...string) error {
 	return m.editSettled(ctx, app, services, func(r *workload.AppRecord, s State) error {
-		if s.Rollout.State == workload.RolloutPaused {
+		if s.Rollout.Paused() {
 			return fmt.Errorf("%w: the update of app %s is paused", topology.ErrTransition, app)
 		}
 		r.TakeBack(s.Rollout)

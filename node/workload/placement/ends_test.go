@@ -118,3 +118,23 @@ func (s *sim) keepsOther(good string) bool {
 	maps.DeleteFunc(kept, func(slot string, in bool) bool { return !in || has[slot] })
 	return len(kept) > 0
 }
+
+func TestFailedRollbackPauses(t *testing.T) {
+	s := newSim(board(1, 2048))
+	for _, image := range []string{"v1", "bad-crash"} {
+		s.turns(10)
+		s.deploy(app("a", service("db", image, 1, data("d"))))
+	}
+	for _, want := range []workload.AppState{workload.AppPaused, workload.AppRolledBack} {
+		for range 50 {
+			s.turn()
+			for _, c := range s.boards[board(1, 0).ID].runs {
+				c.ill = want == workload.AppPaused
+			}
+		}
+		got := workload.Describe(s.records["a"], workload.App{}, s.rollouts["a"], nil)
+		if got.State != want || strings.Contains(got.Reason, "rollback to revision 1 failed") != (want == workload.AppPaused) {
+			t.Errorf("got %s: %s; want %s", got.State, got.Reason, want)
+		}
+	}
+}

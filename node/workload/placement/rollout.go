@@ -88,6 +88,41 @@ func (a *app) moving() bool {
 
 func (p *planner) enter(a *app, state workload.RolloutState, reason string, log []string) {
 	a.rollout.State, a.rollout.Reason, a.rollout.Log, a.rollout.Since = state, reason, log, p.Now
+	a.rollout.Stalled = ""
+}
+
+// judgeRollback marks a rollback as stalled once a slot has tried the good revision for too long. Early failures do not
+// count, because other services may still run the failed revision. For the same reason, the rollback continues.
+func (p *planner) judgeRollback(sl *slot) {
+	s, a := sl.service, sl.service.app
+	pulls := func(s *service) bool {
+		return s.has(func(it *item) bool { return it.want && !it.idle() && it.status.State == workload.StatePulling })
+	}
+	if a.rollout.State != workload.RolloutRollingBack || a.rollout.Stalled != "" || slices.ContainsFunc(a.services, pulls) {
+		return
+	}
+	why, timeout := "", s.readyTimeout(nil)
+	if sl.pending {
+		why = "cannot be scheduled"
+	}
+	for _, it := range sl.live() {
+		if it.want && !p.good(it) {
+			why, timeout = "does not become ready on "+it.board.Node.Name, it.readyTimeout()
+		}
+	}
+	if why == "" { // the slot waits for its turn or its data
+		return
+	}
+	for _, d := range s.def.DependsOn {
+		if other := a.byName[d.Service]; other != nil && other.changed {
+			timeout += other.readyTimeout(nil)
+		}
+	}
+	if left := p.since("rollback of "+sl.roomKey()) + timeout - p.Elapsed; left > 0 {
+		p.wake(left)
+		return
+	}
+	a.rollout.Stalled = s.name + " " + sl.name + " " + why
 }
 
 // judge fails a rollout if too many of its instances have failed. Only the services that the revision changed count,
@@ -207,7 +242,10 @@ func (p *planner) finish(a *app) {
 				settled, open = false, true
 			case nowhere:
 				settled = false
+			default:
+				continue
 			}
+			p.judgeRollback(sl)
 		}
 	}
 	if a.rollout.State == workload.RolloutUpdating && !open {

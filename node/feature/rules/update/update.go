@@ -158,7 +158,7 @@ func (u *updater) mayUpdate(name string) error {
 		switch own := s.Record.Name == name; {
 		case own && s.RollingOut():
 			return action.Later("the app is being rolled out")
-		case own && s.Rollout.State == workload.RolloutPaused:
+		case own && s.Rollout.Paused():
 			return fmt.Errorf("revision %d has failed and is paused: deploy the app again, or roll it back", s.Record.Revision)
 		case s.RollingOut() && !s.Record.Stopped && strings.HasPrefix(s.App.Reason, reasonPrefix):
 			return action.Later("another app is being updated")
