@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -85,6 +86,10 @@ func TestParentCluster(t *testing.T) {
 			t.Errorf("%s tells of it %+v", n.Name, c.Summary)
 		}
 		below := n.API().Below("farm")
+		upload := container.WriteRequest{Target: container.Target{App: "none", Service: "web"}, Path: "/tmp", Archive: strings.NewReader("")}
+		if _, err := container.Write.Call(bounded(t), below, upload); err == nil { // it must not cut the child off
+			t.Error("an upload to a missing service succeeded")
+		}
 		nodes, err := below.Nodes(bounded(t))
 		ok(t, err)
 		if len(nodes.Value) != 2 || nodes.Value[0].ID != child.Master().ID {

@@ -71,7 +71,11 @@ func (m *Master) Clusters() *clusters.Manager { return m.clusters }
 
 func (m *Master) newClusters() *clusters.Manager {
 	return clusters.New(clusters.Options{
-		Store: m.opts.Store, Masters: m.nodes.Masters, Fresh: m.Fresh, Tokens: m.tokens, Summary: m.summary, Epoch: m.opts.Epoch.Known().Number, Parents: m.opts.Parents, Changed: m.publishTopology,
+		Store: m.opts.Store, Masters: m.nodes.Masters, Fresh: m.Fresh, Tokens: m.tokens, Summary: m.summary, Epoch: m.opts.Epoch.Known().Number, Parents: m.opts.Parents,
+		Changed: func() {
+			m.publishTopology()
+			wake.Up(m.trouble)
+		},
 		Cluster: func() (topology.ClusterTopology, bool) {
 			r, ok := m.cluster.Get(clusterKey)
 			return r.Value, ok

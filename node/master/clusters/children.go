@@ -303,6 +303,8 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	m.mu.Unlock()
 	name := m.name(id)
 	m.opts.Logger.Info("child cluster connected", "cluster", name)
+	m.opts.Changed()
+	defer m.opts.Changed()
 	var giving sync.WaitGroup
 	giving.Go(func() { m.syncApps(ctx, id, s) })
 	err = m.listen(ctx, id, s)

@@ -56,7 +56,7 @@ type Options struct {
 	Tokens  *store.Collection[auth.JoinRecord]
 	Summary func() workload.ClusterSummary
 	Parents Parents
-	// Changed is called when the parent or the set of children changes. It must not block.
+	// Changed is called when the parent, the set of children or their connection state changes. It must not block.
 	Changed func()
 	// LogEvent records an event in the cluster's log and history.
 	LogEvent func(kind, node, message string)
