@@ -169,6 +169,9 @@ func (i InstanceStatus) Good(s Service) bool {
 	case StateRunning:
 		return !i.Checked(s.Spec.Health)
 	case StateStopped:
+		if i.Halted && !i.Completed { // it exited because it was told to stop
+			return false
+		}
 		return i.ExitCode == 0 && !s.IsJob() && (s.Spec.Restart.Policy == RestartNo || s.Spec.Restart.Policy == RestartOnFailure)
 	case StateLost:
 		return i.Completed

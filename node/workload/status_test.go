@@ -68,3 +68,12 @@ func TestGoodByItsCheck(t *testing.T) {
 		}
 	}
 }
+
+func TestHaltedIsNotReady(t *testing.T) {
+	s := workload.Service{Spec: workload.ContainerSpec{Restart: workload.Restart{Policy: workload.RestartOnFailure}}}
+	for _, completed := range []bool{false, true} {
+		if i := (workload.InstanceStatus{State: workload.StateStopped, Halted: true, Completed: completed}); i.Good(s) != completed {
+			t.Errorf("completed %v: ready %v", completed, i.Good(s))
+		}
+	}
+}
