@@ -53,10 +53,20 @@ func (d *daemon) buildNetwork(context.Context) error {
 		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: func() { d.network.Refresh() }, Logger: d.opts.Logger,
 	})
 	d.network = network.New(network.Options{
-		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: d.forward, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken, Logger: d.opts.Logger,
+		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: d.forward, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken,
+		OnFailure: d.networkFailed, Logger: d.opts.Logger,
 	})
 	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, OnChange: d.addressesChanged, Logger: d.opts.Logger})
 	return nil
+}
+
+// networkFailed raises an alert, or clears it if err is nil.
+func (d *daemon) networkFailed(err error) {
+	message := ""
+	if err != nil {
+		message = fmt.Sprintf("cannot configure the cluster network, so published ports and service names may not work: %.300v", err)
+	}
+	d.agent.Warn("NetworkFailed", message, "run `piccolo check` and `journalctl -u 'piccolo*'` on the node")
 }
 
 // hears reports whether a node is alive according to both gossip and the masters.

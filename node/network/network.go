@@ -42,7 +42,9 @@ type Options struct {
 	Endpoints *endpoints.Table
 	// OnPortsTaken is called with the published ports that other programs on this node are using. It must not block.
 	OnPortsTaken func([]ports.Port)
-	Logger       *slog.Logger
+	// OnFailure is called with an error that retries have not resolved, and with nil afterward. It must not block.
+	OnFailure func(error)
+	Logger    *slog.Logger
 }
 
 // Network manages this node's part of the cluster network. It is safe for concurrent use.
@@ -194,6 +196,8 @@ func (n *Network) Run(ctx context.Context) error {
 	wait := backoff.NewExponentialBackOff()
 	wait.MaxInterval = time.Minute
 	var again <-chan time.Time
+	var failingSince time.Time
+	reported := false
 	for {
 		select {
 		case <-ctx.Done():
@@ -221,8 +225,16 @@ func (n *Network) Run(ctx context.Context) error {
 			pause := wait.NextBackOff()
 			n.opts.Logger.Error("cannot configure the cluster network", "error", err, "again_in", pause.Round(time.Second))
 			again = time.After(pause)
+			if failingSince = cmp.Or(failingSince, time.Now()); !reported && time.Since(failingSince) >= failureDelay {
+				reported = true
+				n.opts.OnFailure(err)
+			}
 			continue
 		}
+		if reported {
+			n.opts.OnFailure(nil)
+		}
+		failingSince, reported = time.Time{}, false
 		wait.Reset()
 		switch {
 		case len(k.conns.probes) > 0:
@@ -234,6 +246,9 @@ func (n *Network) Run(ctx context.Context) error {
 		}
 	}
 }
+
+// failureDelay is how long Run retries before it calls OnFailure.
+const failureDelay = 20 * time.Second
 
 // takenAgain is the retry interval for a port that another program is using, since there is no event when it becomes
 // free. A container that is being replaced holds its port for at most this long.

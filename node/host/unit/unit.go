@@ -428,10 +428,24 @@ const startMemory = 64 << 20
 func Start(name, description string, command []string) error {
 	const netAdmin = 12 // CAP_NET_ADMIN; package unix defines it only on Linux
 	type device struct{ Path, Permissions string }
-	return launch(name, description, command, property("CapabilityBoundingSet", uint64(1<<netAdmin)), property("NoNewPrivileges", true),
-		property("ProtectSystem", "full"), property("ProtectHome", "yes"), property("OOMScoreAdjust", int32(-900)),
+	return launch(name, description, command, append(hideHomes(command[0]),
+		property("CapabilityBoundingSet", uint64(1<<netAdmin)), property("NoNewPrivileges", true),
+		property("ProtectSystem", "full"), property("OOMScoreAdjust", int32(-900)),
 		property("DevicePolicy", "closed"), property("DeviceAllow", []device{{"/dev/net/tun", "rw"}}),
-		property("MemoryMax", uint64(startMemory)), property("TasksMax", uint64(64)), dbus.PropBefore(Name))
+		property("MemoryMax", uint64(startMemory)), property("TasksMax", uint64(64)), dbus.PropBefore(Name))...)
+}
+
+// hideHomes hides the home directories from a service, except for its program, which `go install` puts there.
+func hideHomes(program string) []dbus.Property {
+	if !strings.HasPrefix(program, "/home/") && !strings.HasPrefix(program, "/root/") {
+		return []dbus.Property{property("ProtectHome", "yes")}
+	}
+	type bind struct {
+		From, To string
+		Optional bool
+		Flags    uint64
+	}
+	return []dbus.Property{property("ProtectHome", "tmpfs"), property("BindReadOnlyPaths", []bind{{From: program, To: program}})}
 }
 
 func property(name string, value any) dbus.Property {
