@@ -27,7 +27,7 @@ services:
         - {when: online, do: enable}
         - {every: 1s, do: restart, to: 3}
         - {do: reboot}
-        - {at: "@daily", do: check, late: 1d}
+        - {at: "@reboot", do: check, late: 1d}
   display:
     image: a@sha256:0000000000000000000000000000000000000000000000000000000000000000
     x-piccolo:
