@@ -12,6 +12,9 @@ import (
 
 const (
 	protectedVolume = "{x-piccolo: {copies: 1, size: 512m, history: 1g}}"
+	imageSize       = 512 << 20
+	// compareLimit is how long two images may differ in the same block.
+	compareLimit = time.Minute
 	// databaseLimit is how long the database may take to commit, or to be protected again, after the faults end.
 	databaseLimit = 2 * time.Minute
 )
@@ -19,11 +22,15 @@ const (
 // database is PostgreSQL on a protected volume, with a client on every board.
 type database struct {
 	postgres.Client
+	c *cluster
 	r *report
 	// holders are the writer and the copies, as of the last check.
 	holders []string
 	// checked is the number of commits that were found in the database after a round.
 	checked int
+	// copies and chains count the successful comparisons. garbled is the latest wrong block in an image.
+	copies, chains int
+	garbled        *badBlock
 }
 
 // deploy returns when the database is running and has a current copy.
@@ -40,11 +47,11 @@ func (d *database) deploy(ctx context.Context) (err error) {
 
 // failover cuts the writer's power and requires another board to commit while it is off. Random faults may all end before
 // a failover does, so without this a run could pass with a volume that never moves.
-func (d *database) failover(ctx context.Context, c *cluster) (heal func(context.Context) error, err error) {
+func (d *database) failover(ctx context.Context) (heal func(context.Context) error, err error) {
 	if _, err := d.Await(ctx, databaseLimit); err != nil {
 		return nil, err
 	}
-	if heal, err = powerCut(ctx, hit{c: c, on: c.board(d.holders[0])}); err != nil {
+	if heal, err = powerCut(ctx, hit{c: d.c, on: d.c.board(d.holders[0])}); err != nil {
 		return nil, err
 	}
 	d.r.note("power cut of the writer: %s", d.holders[0])
@@ -106,6 +113,10 @@ func (d *database) judge(ctx context.Context) error {
 	if err := d.Check(ctx); err != nil {
 		d.r.violation("integrity", "%v", err)
 	}
+	if err := d.compare(ctx, "at the end", compareLimit, d.chains == 0); err != nil {
+		return err
+	}
+	d.r.add("images: %d copies compared with their writer, %d chains replayed", d.copies, d.chains)
 	moves := 0
 	for i := 1; i < len(commits); i++ {
 		if commits[i].Server.Board != commits[i-1].Server.Board && commits[i].Server.Started.After(commits[i-1].Server.Started) {

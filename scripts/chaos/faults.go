@@ -77,6 +77,9 @@ func known(o options) error {
 	for _, f := range faults(o) {
 		names = append(names, f.kind)
 	}
+	for _, f := range cardFaults(o) {
+		names = append(names, f.kind)
+	}
 	for _, k := range kinds {
 		if !slices.Contains(names, k) {
 			return fmt.Errorf("invalid fault %q: must be one of %s", k, strings.Join(names, ", "))

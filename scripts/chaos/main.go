@@ -172,6 +172,7 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 	}
 	w := newWatchers(c, r)
 	n := &nemesis{c: c, w: w, r: r, random: rand.New(rand.NewPCG(o.seed, o.seed)), list: faults(o), within: o.within, fast: o.faults > 0}
+	n.cards, n.turn = cardFaults(o), o.seed
 	if err := n.deploy(ctx, o); err != nil {
 		return err
 	}
@@ -209,7 +210,7 @@ func harm(ctx context.Context, o options, c *cluster, h *history, r *report) err
 				return err
 			}
 		}
-		if err := n.round(ctx); err != nil {
+		if err := n.next(ctx, rounds); err != nil {
 			return err
 		}
 		if n.fast && rounds%progressEvery == 0 {

@@ -26,6 +26,8 @@ const (
 	leaderShare = 4
 	// holderShare is how many faults in ten hit the writer or the copy of the database's volume, if there is one.
 	holderShare = 7
+	// One round in cardEvery has a cardFault, or one in fastCardEvery in fast mode.
+	cardEvery, fastCardEvery = 2, 10
 )
 
 // nemesis harms the cluster, round after round: some faults at once, their end,
@@ -42,6 +44,9 @@ type nemesis struct {
 	// fast makes every round inject maxFaults, and halves the time for which they last.
 	fast     bool
 	injected int
+	// cards lists the faults that have a round of their own, and turn selects the next.
+	cards []cardFault
+	turn  uint64
 }
 
 // deploy starts the apps that the options ask for.
@@ -53,7 +58,7 @@ func (n *nemesis) deploy(ctx context.Context, o options) error {
 		}
 	}
 	if o.database {
-		n.database = &database{Client: postgres.Client{Database: postgres.Database{Lab: n.c.lab, App: "chaos"}}, r: n.r}
+		n.database = &database{Client: postgres.Client{Database: postgres.Database{Lab: n.c.lab, App: "chaos"}}, c: n.c, r: n.r}
 		if err := n.database.deploy(ctx); err != nil {
 			return fmt.Errorf("deploy the database: %w", err)
 		}
@@ -65,7 +70,7 @@ func (n *nemesis) deploy(ctx context.Context, o options) error {
 func (n *nemesis) failover(ctx context.Context) error {
 	const kind = "power cut of the writer"
 	n.w.touch(n.database.holders[0])
-	heal, err := n.database.failover(ctx, n.c)
+	heal, err := n.database.failover(ctx)
 	if err != nil {
 		return err
 	}
@@ -95,7 +100,19 @@ func (n *nemesis) role(board string) string {
 	return ""
 }
 
-// round is one.
+// next runs the round with the given number.
+func (n *nemesis) next(ctx context.Context, number int) error {
+	every := cardEvery
+	if n.fast {
+		every = fastCardEvery
+	}
+	if len(n.list) == 0 || len(n.cards) > 0 && number%every == 1 {
+		return n.cardRound(ctx)
+	}
+	return n.round(ctx)
+}
+
+// round injects some faults at once.
 func (n *nemesis) round(ctx context.Context) error {
 	struck := map[string]bool{} // boards that are harmed as a whole
 	var kinds []string
@@ -147,8 +164,20 @@ func (n *nemesis) round(ctx context.Context) error {
 	return n.heal(ctx, kinds, todo)
 }
 
-// heal ends the faults and waits for the cluster.
+// heal ends the faults, and waits for the cluster and the database.
 func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context.Context) error) error {
+	if err := n.await(ctx, kinds, heals); err != nil || n.database == nil {
+		return err
+	}
+	protected := n.random.IntN(4) > 0
+	if err := n.database.recovered(ctx, kinds, protected); err != nil || !protected {
+		return err
+	}
+	return n.database.compare(ctx, fmt.Sprintf("after %v", kinds), compareLimit, false)
+}
+
+// await ends the faults and waits for the cluster.
+func (n *nemesis) await(ctx context.Context, kinds []string, heals []func(context.Context) error) error {
 	if err := n.c.lab.Do(ctx, "heal"); err != nil {
 		return err
 	}
@@ -197,9 +226,6 @@ func (n *nemesis) heal(ctx context.Context, kinds []string, heals []func(context
 		n.traffic.served(ctx, kinds)
 	}
 	n.w.touch()
-	if n.database != nil {
-		return n.database.recovered(ctx, kinds, n.random.IntN(4) > 0)
-	}
 	return ctx.Err()
 }
 

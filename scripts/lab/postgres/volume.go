@@ -17,7 +17,7 @@ type disk struct {
 }
 
 // Protected waits until the first host reports a current copy of the app's volume. It returns the names of the writer and
-// then of the copies.
+// then of the current copies.
 func (d Database) Protected(ctx context.Context, limit time.Duration) (holders []string, err error) {
 	err = lab.Poll(ctx, limit, "the volume of "+d.App+" is protected", func() error {
 		conn, err := d.Lab.Hosts[0].Client()
@@ -38,7 +38,9 @@ func (d Database) Protected(ctx context.Context, limit time.Duration) (holders [
 			}
 			holders = []string{v.Disk.Writer}
 			for _, c := range v.Disk.Copies {
-				holders = append(holders, c.Node)
+				if c.State == "current" {
+					holders = append(holders, c.Node)
+				}
 			}
 			return nil
 		}
