@@ -191,6 +191,9 @@ func (l *Log) writeBase(ctx context.Context, c *Chain, image io.ReaderAt) error 
 			continue
 		}
 		out = f.encode(l.encoder, out)
+		if err := l.withRoom(func() error { return l.mayGrow(c.Bytes, int64(len(out))) }); err != nil {
+			return err
+		}
 		if err := l.withRoom(func() error { _, err := file.WriteAt(out, c.Bytes); return err }); err != nil {
 			return err
 		}

@@ -231,6 +231,9 @@ func (l *Log) write(frame []byte) error {
 		if err := l.sync(); err != nil {
 			return fmt.Errorf("cannot sync: %v", err) // not wrapped: a failed sync must never be retried
 		}
+		if err := l.mayGrow(0, segmentSize); err != nil {
+			return err
+		}
 		if err := l.openSegment(position(l.tail.segment()+1, 0)); err != nil {
 			return err
 		}

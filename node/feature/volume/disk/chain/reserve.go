@@ -20,3 +20,15 @@ func CheckReserve(dir string, bytes int64) error {
 	}
 	return err
 }
+
+// mayGrow keeps the node's reserve once the log exceeds its limit, as snapshots and the newest chain can make it do. Only the
+// space up to the limit was promised. unlisted is the size of an unfinished base.
+func (l *Log) mayGrow(unlisted, more int64) error {
+	l.mu.Lock()
+	promised := l.bytes()+unlisted+more <= l.limit
+	l.mu.Unlock()
+	if promised {
+		return nil
+	}
+	return CheckReserve(l.dir, more)
+}
