@@ -114,7 +114,7 @@ func TestExec(t *testing.T) {
 		t.Errorf("%d, %q, %q, %v", code, &out, &errs, err)
 	}
 	audit := c.State.Audit()
-	if e := audit[len(audit)-1]; e.Action != "containers:exec" || e.Resource != "board/web: cat" || e.Outcome != "ok" {
+	if e := audit[len(audit)-1]; e.Action != "containers:exec" || e.Resource != "shop/web/1: cat" || e.Outcome != "ok" {
 		t.Errorf("audit: %+v", e)
 	}
 	// Without an end of its input the command would wait for ever.
