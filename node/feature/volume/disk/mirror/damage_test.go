@@ -43,6 +43,9 @@ func TestScrubRepairsEitherSide(t *testing.T) {
 			if c.consistent(); !bytes.Equal(n.image(), data) {
 				t.Error("the damage has spread")
 			}
+			c.must(c.disk(id).update(func(s *stored) { s.DamagedAt = 1 })) // found in 1970
+			n.scrub()
+			c.awaitDamage(n, state.Repaired)
 			c.must(c.disk(id).update(func(s *stored) { s.DamagedAt -= int64(7 * 24 * time.Hour / time.Second) }))
 			n.scrub()
 			c.awaitDamage(n, "")

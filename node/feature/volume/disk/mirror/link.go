@@ -23,11 +23,12 @@ const (
 	caughtUp = math.MaxInt64
 
 	// These times are in units of Options.second.
-	restartSeconds = 3  // for a copy that is alive to reconnect and catch up, before it is reported silent
-	deadSeconds    = 5  // without any message, before the connection is closed
-	busySeconds    = 20 // for a copy that is alive to acknowledge a mark
-	idleSeconds    = 2  // between marks when nothing is written
-	failedSeconds  = 60 // before a copy that could not continue is tried again
+	restartSeconds = 3   // for a copy that is alive to reconnect and catch up, before it is reported silent
+	deadSeconds    = 5   // without any message, before the connection is closed
+	busySeconds    = 20  // for a copy that is alive to acknowledge a mark
+	idleSeconds    = 2   // between marks when nothing is written
+	checkSeconds   = 300 // for a copy to check the writer's image after a power cut
+	failedSeconds  = 60  // before a copy that could not continue is tried again
 )
 
 var errCopyFailed = errors.New("the copy cannot continue")
@@ -74,8 +75,8 @@ type session struct {
 
 	// Disk.mu guards the rest.
 	queue []byte
-	// greeted means that the copy has sent its position, and repairs is that position's Repairs.
-	greeted, repairs bool
+	// greeted means that the copy has sent its position, repairs is that position's Repairs, and holds that it has a ticket.
+	greeted, repairs, holds bool
 	// cursor is the progress of the catch-up. Writes before it are forwarded, and it has yet to reach the others.
 	cursor int64
 	// mark is the kind of mark that must follow the queue, or 0. sent and ticket belong to the last one.
@@ -257,7 +258,7 @@ func (l *link) receive(s *session, conn net.Conn) error {
 		case m.kind == kindAck:
 			err = l.acknowledged(s, m)
 		case m.kind == kindPosition && len(s.position) == 0 && json.Unmarshal(m.data, &at) == nil:
-			l.d.set(func() { s.greeted, s.repairs = true, at.Repairs })
+			l.d.set(func() { s.greeted, s.repairs, s.holds = true, at.Repairs, at.Holds != 0 })
 			s.position <- at
 		case m.kind == kindChunk && len(s.chunks) == 0:
 			m.data = append(aligned(chunkSize)[:0], m.data...)
@@ -346,10 +347,7 @@ func (l *link) check(now time.Duration) time.Duration {
 	}
 	stuck := l.owing != 0 && now-l.owing > busySeconds*second
 	late := l.behind != 0 && now-l.behind > max(restartSeconds*second, l.silenceTimeout())
-	// After a power cut, the disk is mounted only when the copy has checked it, unless the copy stays away.
-	booting := l.w.crashed && l.acked == 0 && ticket != 0 && !l.d.stored.Record.Lossy &&
-		(s != nil && s.greeted || now-l.behind < state.BootTime/time.Second*second)
-	if silent := !booting && (quiet > l.silenceTimeout() || late) || stuck || l.failed; silent != l.silent {
+	if silent := !l.awaited(now) && (quiet > l.silenceTimeout() || late) || stuck || l.failed; silent != l.silent {
 		l.silent = silent
 		l.d.news.Broadcast()
 		kick(l.d.changed)
@@ -367,6 +365,18 @@ func (l *link) check(now time.Duration) time.Duration {
 		return idleSeconds * second
 	}
 	return second / 10
+}
+
+// awaited reports whether the first mount after a power cut still waits for this copy to check the image. The caller
+// holds mu.
+func (l *link) awaited(now time.Duration) bool {
+	if !l.w.crashed || l.acked != 0 || l.d.stored.Ticket(l.node) == 0 || l.d.stored.Record.Lossy {
+		return false
+	}
+	if s := l.session; s != nil && s.greeted {
+		return s.holds && now-l.behind < checkSeconds*l.d.second
+	}
+	return now-l.behind < state.BootTime/time.Second*l.d.second
 }
 
 // live describes the link. The caller holds mu.

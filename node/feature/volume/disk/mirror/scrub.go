@@ -52,6 +52,7 @@ func (d *Disk) recoverLog() error {
 	case found == chain.Broken:
 		return d.abandonLog()
 	case copying:
+		d.Logger.Warn("the log ends with invalid data; the copy will be compared with the writer")
 		return d.update(func(s *stored) { s.Torn = true })
 	}
 	return d.log.Break(chain.Stamp{})
@@ -124,7 +125,11 @@ func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) e
 	}
 	return errors.Join(failure, err, d.update(func(s *stored) {
 		s.Suspect = s.Suspect && (s.Led == 0 || !intact) // a copy is repaired by its catch-up
-		if age := time.Since(time.Unix(s.DamagedAt, 0)); !s.Suspect && age > repairedTime && (!s.Lost || age > lostTime) {
+		switch age := time.Since(time.Unix(s.DamagedAt, 0)); {
+		case s.DamagedAt == 0:
+		case age.Abs() > 12*lostTime: // the clock was not set yet
+			s.DamagedAt = max(time.Now().Unix(), 1)
+		case !s.Suspect && age > repairedTime && (!s.Lost || age > lostTime):
 			s.DamagedAt, s.Lost = 0, false
 		}
 	}))
