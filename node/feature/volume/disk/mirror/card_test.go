@@ -62,6 +62,10 @@ func (c *cluster) cycle(off func(*node), meanwhile func()) {
 	for _, id := range slices.Backward(c.current().Nodes()) {
 		c.nodes[id].start()
 	}
+	// The master boots last, so that no node is late unless it is isolated.
+	if r := c.current(); !slices.ContainsFunc(r.Nodes(), func(id string) bool { return c.nodes[id].isolated.Load() }) {
+		c.await("the nodes to meet", func() bool { return c.disk(r.Writer).Ready() || c.disk(r.Writer).Status().Failed })
+	}
 	c.setMaster(true)
 }
 
@@ -88,12 +92,14 @@ func (n *node) scrub() {
 	}
 }
 
-// awaitProgress waits until the writer has stored its last flush.
+// awaitProgress waits until the writer has stored its last flush and its sums.
 func (c *cluster) awaitProgress(d *Disk) {
 	c.await("the stored progress", func() bool {
 		d.writer.saving.Lock()
 		defer d.writer.saving.Unlock()
-		return d.writer.loadProgress().Flushed == d.Mark().Seq
+		d.writer.image.mu.Lock()
+		defer d.writer.image.mu.Unlock()
+		return d.writer.loadProgress().Flushed == d.Mark().Seq && len(d.writer.image.changed) == 0
 	})
 }
 

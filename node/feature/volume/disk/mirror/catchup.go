@@ -53,7 +53,7 @@ func (l *link) reconcile(s *session) error {
 
 // catchUp sends the chunks that the copy lacks, and then the first mark.
 func (c *scan) catchUp(at position) error {
-	if c.local == nil && c.w.outdated(at, c.seen) {
+	if c.local == nil && c.w.outdated(c.node, at, c.seen) {
 		return c.w.withdraw()
 	}
 	since, known := c.w.since(at.Run, at.Seq)

@@ -50,31 +50,39 @@ func (w *writer) saveProgress() error {
 	return nil
 }
 
-// trackFlushes stores the progress within a second of each flush.
-func (w *writer) trackFlushes() {
-	for {
+// track runs every second while the disk is written to. It stores the progress of flushes, and the sums of idle regions.
+func (w *writer) track() {
+	for saved := uint64(0); ; {
 		select {
-		case <-w.flushes:
+		case <-w.active:
 		case <-w.ctx.Done():
 		}
 		if !sleep(w.ctx, w.d.second) {
 			return
 		}
-		select {
-		case <-w.flushes:
-		default:
+		w.d.mu.Lock()
+		flushed := w.flushed
+		w.d.mu.Unlock()
+		if flushed != saved && w.saveProgress() != nil {
+			return
 		}
-		_ = w.saveProgress() // a failure ends the role
+		if saved = flushed; w.image.saveEarly(w.d.second) {
+			kick(w.active)
+		}
 	}
 }
 
 // outdated reports whether a copy has writes of this epoch that the image has never had.
-func (w *writer) outdated(at position, seq uint64) bool {
+func (w *writer) outdated(node string, at position, seq uint64) bool {
 	switch {
 	case at.Run == w.run:
 		return at.Seq > seq
 	case at.Epoch != w.epoch:
 		return false
+	case at.Holds > w.d.snapshot().Tickets[node]:
+		return true
+	case w.resumed && at.Run == w.parent.Run:
+		return at.Seq > w.parent.Seq
 	case at.Run == w.before.Run:
 		return at.Seq > w.before.Written+2*maxAhead // restarts use write numbers too
 	}

@@ -305,7 +305,8 @@ func (n *node) kill() *process {
 	p.die()
 	n.mu.Unlock()
 	_ = n.stop()
-	_, err := n.memory.WriteAt(p.magic[:], 0) // a killed process sees no error, so it does not end the run
+	n.c.must(os.RemoveAll(filepath.Join(n.dir, tableName))) // it is not written through faulty
+	_, err := n.memory.WriteAt(p.magic[:], 0)               // a killed process sees no error, so it does not end the run
 	n.c.must(err)
 	return p
 }

@@ -62,15 +62,35 @@ func TestReadRepairsFromTheCopy(t *testing.T) {
 	c.awaitDamage(a, state.Repaired)
 }
 
+// busy is like filled, but the writer has not stored the sums.
+func busy(t *testing.T) (c *cluster, a, b *node, data []byte) {
+	c, a, b, _ = filled(t)
+	im := c.writer().writer.image
+	im.mu.Lock()
+	im.credit = -mib
+	im.mu.Unlock()
+	return c, a, b, c.fill(c.writer(), 0, mib)
+}
+
+func TestIdleWriterFindsDamageAfterAPowerCut(t *testing.T) {
+	c, a, b, data := filled(t)
+	c.awaitProgress(c.writer())
+	c.cycle((*node).unplug, func() { a.damage(imageName, blockSize); b.isolated.Store(true) })
+	c.writer()
+	b.isolated.Store(false)
+	c.expect(c.protected(), 0, data)
+	c.awaitDamage(a, state.Repaired)
+}
+
 func TestBadBlockDoesNotSpreadAfterAPowerCut(t *testing.T) {
-	c, a, _, data := filled(t)
+	c, a, _, data := busy(t)
 	c.cycle((*node).unplug, func() { a.damage(imageName, blockSize) })
 	c.expect(c.writer(), 0, data)
 	c.consistent()
 }
 
 func TestLateCopyKeepsWhatAnUncheckedWriterReplaces(t *testing.T) {
-	c, a, b, data := filled(t)
+	c, a, b, data := busy(t)
 	c.cycle((*node).unplug, func() { a.damage(imageName, blockSize); b.isolated.Store(true) })
 	c.writer()
 	b.isolated.Store(false)
@@ -242,14 +262,16 @@ func TestWriterNeedsNoLog(t *testing.T) {
 
 func TestCloneNeverReplacesNewerData(t *testing.T) {
 	for _, test := range []struct {
-		name, id      string
-		running, late bool
-		writes        int
+		name, id                         string
+		running, late, released, restart bool
+		writes                           int
 	}{
 		{name: "writer", id: "a"},
 		{name: "writer, with a late copy", id: "a", late: true},
 		{name: "running writer", id: "a", running: true},
 		{name: "running writer, long ago", id: "a", running: true, writes: 3 * maxAhead},
+		{name: "running writer, before a new ticket", id: "a", running: true, released: true, late: true},
+		{name: "restarting writer", id: "a", running: true, restart: true},
 		{name: "copy", id: "b"},
 		{name: "copy, with a late writer", id: "b", late: true},
 		{name: "running copy", id: "b", running: true},
@@ -261,11 +283,19 @@ func TestCloneNeverReplacesNewerData(t *testing.T) {
 				other = b
 			}
 			if c.freeze(); test.running {
-				n.kill() // the run continues
+				if test.restart { // the run continues either way
+					c.must(n.stop())
+				} else {
+					n.kill()
+				}
 				clone = n.clone()
 				n.start()
 			} else {
 				c.cycle((*node).shutDown, func() { clone = n.clone() })
+			}
+			if test.released {
+				c.edit(func(r *state.Record) { r.Copies[0] = state.Copy{Node: "b", Released: r.Version} })
+				c.freeze()
 			}
 			for range test.writes {
 				_, err := c.writer().WriteAt(noise(blockSize), 0)

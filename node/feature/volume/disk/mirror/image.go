@@ -29,6 +29,8 @@ type image struct {
 	// changed holds the pages of sums that are yet to be saved, and last the one that was read last.
 	changed map[int64]*page
 	last    *page
+	// credit is the number of bytes that saveEarly may spend.
+	credit int64
 
 	syncing sync.Mutex
 	// failed is an error of a sync that Sync has yet to return. The kernel reports it only once.
@@ -46,7 +48,7 @@ func (d *Disk) openImage(flags int, logged bool) (*image, error) {
 			err = d.update(func(s *stored) { s.Summed = true })
 		}
 	}
-	im := &image{file: data, logged: logged, changed: map[int64]*page{}}
+	im := &image{file: data, logged: logged, credit: maxChanged * pageCost, changed: map[int64]*page{}}
 	if err == nil {
 		im.sums, err = d.open(sumsName, os.O_CREATE)
 	}

@@ -13,7 +13,7 @@ import (
 const (
 	// These times are in units of Options.minute.
 	weekMinutes = 7 * 24 * 60
-	// idleMinutes is how long a region must be idle before the writer stores its sums.
+	// idleMinutes is how long a region must be idle before the writer stores its sums, even without credit.
 	idleMinutes = 10
 
 	// Status reports damage for at least this long.

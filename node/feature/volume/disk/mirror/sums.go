@@ -20,6 +20,8 @@ const (
 	regionSize = 63 * chunkSize
 	// maxChanged limits the pages in memory, to 1 MiB.
 	maxChanged = 256
+	// Saving a page early costs that write and the next erasure. They may add one part in earlyShare to the disk's writes.
+	pageCost, earlyShare = 2 * blockSize, 16
 	// noSum is the sum of a block whose content is not known.
 	noSum = 0
 )
@@ -56,7 +58,7 @@ func (p *page) seal() uint32 {
 func pageOffset(region int64) int64 { return (1 + region) * blockSize }
 func sumsSize(size int64) int64     { return pageOffset((size + regionSize - 1) / regionSize) }
 
-// The caller of the following methods holds mu, except for saveSums and extendSums.
+// The caller of the following methods holds mu, except for saveSums, saveEarly and extendSums.
 
 // page returns the page that covers an offset. One that is missing or damaged has no sums.
 func (im *image) page(offset int64) *page {
@@ -99,6 +101,7 @@ func (im *image) record(data []byte, offset int64) error {
 		return err
 	}
 	now := machine.Uptime()
+	im.credit = min(im.credit+int64(len(data))/earlyShare, maxChanged*pageCost)
 	for block := range slices.Chunk(data, blockSize) {
 		p := im.page(offset)
 		if !im.logged && !p.erased {
@@ -120,8 +123,11 @@ func (im *image) makeRoom() error {
 	if len(im.changed) < maxChanged {
 		return nil
 	}
-	pages := slices.SortedFunc(maps.Values(im.changed), func(a, b *page) int { return cmp.Compare(a.written, b.written) })
-	return im.save(pages[:len(pages)/2])
+	return im.save(im.oldestFirst()[:maxChanged/2])
+}
+
+func (im *image) oldestFirst() []*page {
+	return slices.SortedFunc(maps.Values(im.changed), func(a, b *page) int { return cmp.Compare(a.written, b.written) })
 }
 
 // save stores pages after the blocks that they describe.
@@ -151,6 +157,19 @@ func (im *image) saveSums(idle time.Duration) error {
 	defer im.mu.Unlock()
 	busy := func(p *page) bool { return p.written != 0 && machine.Uptime()-p.written < idle }
 	return im.save(slices.DeleteFunc(slices.Collect(maps.Values(im.changed)), busy))
+}
+
+// saveEarly is like saveSums, within the credit. It reports whether a later call could save more.
+func (im *image) saveEarly(idle time.Duration) bool {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	pages, n := im.oldestFirst(), 0
+	for ; n < len(pages) && im.credit >= pageCost && machine.Uptime()-pages[n].written >= idle; n++ {
+		if pages[n].erased {
+			im.credit -= pageCost
+		}
+	}
+	return im.save(pages[:n]) == nil && n < len(pages) && im.credit >= pageCost // the next sync reports an error
 }
 
 // extendSums stores the sums of the zeros by which the image has grown.

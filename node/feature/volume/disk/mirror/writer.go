@@ -36,10 +36,10 @@ type writer struct {
 	// logAt is when a writer without a current copy starts its own log. Disk.applying guards it.
 	logAt time.Duration
 
-	// saving serializes saveProgress, which is due at write saveAt or after a signal on flushes.
-	saving  sync.Mutex
-	saveAt  atomic.Uint64
-	flushes chan struct{}
+	// saving serializes saveProgress, which is due at write saveAt. active wakes track.
+	saving sync.Mutex
+	saveAt atomic.Uint64
+	active chan struct{}
 
 	// repairing guards searched, the regions that the history could not repair.
 	repairing sync.Mutex
@@ -81,10 +81,10 @@ func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
 	w.seq, w.done = t.get(wordSeq), t.get(wordSeq)
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.resumed, w.crashed, w.before = t.get(wordResumed) == 1, started && w.parent.Run == 0, w.loadProgress()
-	if w.flushes, w.searched = make(chan struct{}, 1), map[int64]bool{}; w.before.Run == w.run {
+	if w.active, w.searched = make(chan struct{}, 1), map[int64]bool{}; w.before.Run == w.run {
 		w.flushed = w.before.Flushed
 	}
-	w.group.Go(w.trackFlushes)
+	w.group.Go(w.track)
 	w.group.Go(func() { d.maintain(w.ctx, image, w.check) })
 	return w, nil
 }
@@ -310,6 +310,7 @@ func (w *writer) writeInOrder(p []byte, offset int64) error {
 	w.d.mu.Lock()
 	defer w.d.mu.Unlock()
 	w.done = w.seq
+	kick(w.active)
 	return nil
 }
 
@@ -394,7 +395,7 @@ func (d *Disk) flush(ctx context.Context, enough func(state.Local, func(string) 
 	}
 	if err == nil && w.err == nil && seq > w.flushed && !d.stored.Record.Lossy && len(d.stored.Tickets) > 0 {
 		w.flushed = seq
-		kick(w.flushes)
+		kick(w.active)
 	}
 	return cmp.Or(w.err, err)
 }

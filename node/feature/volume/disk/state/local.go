@@ -83,7 +83,8 @@ func (l Local) Apply(r Record) (Local, bool) {
 		l.Tickets, l.Holds = nil, 0
 		l.Stale = r.Writer != l.Node && (l.Stale || diverged || old.Version != 0 && r.Forked > old.Version)
 	}
-	if l.Writes() && r.Phase != Creating && l.Missed(r.Run) {
+	unknownTicket := func(c Copy) bool { return c.Current && l.Ticket(c.Node) == 0 }
+	if l.Writes() && r.Phase != Creating && (l.Missed(r.Run) || slices.ContainsFunc(r.Copies, unknownTicket)) {
 		l.Outdated = r.Epoch
 	}
 	l.Alone = l.Alone && l.waits()

@@ -199,6 +199,11 @@ func simulate(seed uint64, b bug) *world {
 		}
 		return w
 	}
+	for _, b := range w.boards {
+		if b.local.Outdated != 0 {
+			w.failf("%s was mistaken for a clone", b.id)
+		}
+	}
 	writer := w.board(w.masters[0].record.Writer)
 	for _, a := range w.acked {
 		kept := func(b *board) bool {
