@@ -186,15 +186,16 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 		return "", nil
 	}
 	app, err := s.prepare(ctx, committer(name, from), c)
+	var notes []string
 	if err == nil {
-		app, _ = s.h.Manager().Adapt(app)
+		app, notes = s.h.Manager().Adapt(app)
 		app, _, err = s.h.Manager().PutFromSource(ctx, app, call.By, c.reason, &from, &next)
 	}
 	if err != nil {
 		return "", c.failed(err)
 	}
 	s.etags.Store(name, version{next, c.etag})
-	return fmt.Sprintf("revision %d: %s", app.Revision, c.reason), nil
+	return fmt.Sprintf("revision %d: %s", app.Revision, strings.Join(append([]string{c.reason}, notes...), "; ")), nil
 }
 
 // commit is the app that an archive describes.
