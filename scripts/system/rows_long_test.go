@@ -18,7 +18,7 @@ import (
 	"piccolo.io/piccolo/scripts/lab/postgres"
 )
 
-// rowsApp takes the app's name and a version. Each service commits numbered rows to PostgreSQL and to SQLite, and
+// rowsApp takes the app's name, a version and more mounts. Each service commits numbered rows to both databases, and
 // acknowledges them to the test. On an ordinary file system, SQLite's last commit is durable only with EXTRA.
 const rowsApp = `name: %[1]s
 x-db: &db
@@ -44,7 +44,7 @@ x-db: &db
 services:
   bind: {<<: *db, environment: {NAME: bind, PRAGMA: pragma synchronous=extra;}, volumes: ["./data:/data"]}
   plain: {<<: *db, environment: {NAME: plain, PRAGMA: pragma synchronous=extra;}, volumes: ["plain:/data"]}
-  safe: {<<: *db, environment: {NAME: safe}, volumes: ["safe:/data"]}
+  safe: {<<: *db, environment: {NAME: safe}, volumes: ["safe:/data"%[3]s]}
 volumes:
   plain:
   safe: {x-piccolo: {copies: 1, size: 256MiB, history: 256MiB}}
@@ -149,9 +149,10 @@ func TestRowsSurvive(t *testing.T) {
 	token := master.Exec("cat", dataDir+"/admin.token")
 	laptop(token, "$P login "+master.Address()+" --token-file -", ok())
 
+	// laptop/safe also has a plain directory, so its disk must return to that node after a drain.
 	deploy := func(version int, dir string) {
-		laptop(fmt.Sprintf(rowsApp, "laptop", version), "cd "+dir+"; cat >compose.yaml; $P deploy --detach", ok("stays with these files"))
-		laptop(fmt.Sprintf(rowsApp, "git", version), "cd repo; cat >compose.yaml; git add -A; "+
+		laptop(fmt.Sprintf(rowsApp, "laptop", version, ", ./uploads:/uploads"), "cd "+dir+"; cat >compose.yaml; $P deploy --detach", ok("stays with these files"))
+		laptop(fmt.Sprintf(rowsApp, "git", version, ""), "cd repo; cat >compose.yaml; git add -A; "+
 			"git -c user.name=ci -c user.email=ci@example.org commit -qm change; git archive --prefix=ops/ -o ../www/main.tar.gz HEAD; "+
 			"$P deploy --detach -p git --trusted --from https://10.77.0.1:8443/main.tar.gz", ok())
 		c.revisionIs("laptop", version, "Running")
