@@ -50,6 +50,13 @@ volumes:
   safe: {x-piccolo: {copies: 1, size: 256MiB, history: 256MiB}}
 `
 
+// mediaApp has two services that must share a node.
+const mediaApp = `name: media
+services:
+  fetch: {image: localhost/real:1, command: [sleep, inf], volumes: ["/mnt/media/tv:/tv"]}
+  player: {image: localhost/real:1, command: [sleep, inf], volumes: ["/mnt/media:/media:ro"]}
+`
+
 // rowsTime is the deadline for six databases to start.
 const rowsTime = 4 * time.Minute
 
@@ -200,5 +207,7 @@ func TestRowsSurvive(t *testing.T) {
 		return err
 	})
 	rows.check(c, "after a removal and a deploy")
+	laptop(mediaApp, "$P deploy -f -", ok())
+	c.piccolo(master, fails(4, "media/player mounts a parent"), "volume move media/tv")
 	laptop("", "cd one; sed -i 's/\"plain:/\"new:/; s/^  plain:$/  new:/' compose.yaml; $P deploy --dry-run", ok("volume new instead of volume plain"))
 }

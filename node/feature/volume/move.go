@@ -201,7 +201,7 @@ func (m *move) check(ctx context.Context) (total int64, err error) {
 		if slices.ContainsFunc(m.volumes, contains) || slices.ContainsFunc(m.volumes[:i], same) {
 			continue
 		}
-		if err := cmp.Or(m.sharedPath(m.from.ID, v.Place, m.volumes...), m.sharedPath(m.to.ID, v.Place)); err != nil {
+		if err := cmp.Or(m.sharedPath(m.from.ID, v.Place, m.volumes...), m.sharedPath(m.to.ID, v.Place), m.leavesReader(v)); err != nil {
 			return 0, err
 		}
 		source, err := from.Stat(ctx, v.Place)
@@ -315,4 +315,21 @@ func (m *move) undo(ctx context.Context) {
 			_ = m.places.Forget(ctx, p.Key, m.to.ID) // otherwise `volume rm` does
 		}
 	}
+}
+
+// leavesReader returns an error if a service of v's app would stay behind, and read the old copy through a parent directory.
+func (m *move) leavesReader(v place.Volume) error {
+	app, err := m.Cluster.App(v.App)
+	for _, i := range m.Manager().Placed(v.App) {
+		s := app.Service(i.Service)
+		moves := func(o place.Volume) bool { return o.App == i.App && slices.Contains(o.Services, i.Service) }
+		if i.Node != m.from.ID || s == nil || s.Placement.Floating || s.Mode == workload.ModeGlobal || slices.ContainsFunc(m.volumes, moves) {
+			continue
+		}
+		if slices.ContainsFunc(hostPaths(app, s.Name), func(dir string) bool { return within(v.Path, dir) }) {
+			return api.Conflictf("service %s/%s mounts a parent of %s, and would keep reading the old copy", i.App, s.Name, v.Path).
+				WithHint("also mount %s in that service, so that it moves too", v.Path)
+		}
+	}
+	return err
 }
