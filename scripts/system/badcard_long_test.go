@@ -89,7 +89,7 @@ func TestBadCards(t *testing.T) {
 	writer.PowerCut()
 	writer.Start()
 	c.survived("bad blocks on the copy, and a power cut of the writer")
-	c.shows(c.master, "alert ls", "VolumeDamaged.*"+mirror.Name)
+	c.shows(c.master, "alert ls", mirror.Name+" has returned wrong data.*VolumeDamaged")
 
 	writer, mirror = c.roles()
 	card := filepath.Join(c.Dir(), "boards", writer.Name, "data.img")

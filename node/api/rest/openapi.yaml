@@ -436,6 +436,7 @@ paths:
       operationId: followSource
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`branch` is a branch or tag, if the source''s URL is that of a repository. The default is the repository''s own.', in: query, name: branch, schema: {type: string}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Source'}}}
         required: true
@@ -1925,6 +1926,18 @@ paths:
       summary: Move a volume and its services to another node
       tags: [apps]
       x-permission: apps:write
+  /api/v1/volumes/{volume}/repair:
+    post:
+      description: Makes the repairs that Piccolo does not make by itself, because they may lose files. A snapshot keeps the previous state.
+      operationId: repairVolume
+      parameters:
+        - {in: path, name: volume, required: true, schema: {type: string}}
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Repair a file system, even if that loses files
+      tags: [apps]
+      x-permission: volumes:repair
   /api/v1/volumes/{volume}/snapshots/{name}:
     delete:
       description: Removes a snapshot. Only an administrator may remove a stale one.
@@ -2202,6 +2215,7 @@ components:
         broker: {$ref: '#/components/schemas/Broker'}
         by: {type: string}
         created_at: {description: '`created_at`, `by` (a principal) and `reason` ("deploy", "rollback to 3", …) are set by the masters.', format: date-time, type: string}
+        file_versions: {additionalProperties: {type: string}, description: '`file_versions` holds, by FileRef, the versions of the secrets and configs that were replaced after this revision used them. The masters set it.', type: object}
         name: {description: '`name` is an RFC 1123 label, unique in the cluster.', type: string}
         networks: {additionalProperties: {type: object}, type: object}
         parent: {description: '`parent` is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.', type: string}
@@ -2713,7 +2727,7 @@ components:
         node: {type: string}
         problem: {type: string}
         progress: {type: number}
-        state: {description: '`state` is current, catching up, failing or lost.', type: string}
+        state: {description: '`state` is current, catching up, waiting (for a writer), failing or lost.', type: string}
       required: [node, current, state]
       type: object
     DiskInfo:
@@ -2866,6 +2880,8 @@ components:
         created_at: {format: date-time, type: string}
         name: {type: string}
         of: {type: string}
+        replaced: {description: '`replaced` is set if the file had other content. `updated` lists the apps whose services get the content now.', type: boolean}
+        updated: {items: {type: string}, type: array}
         used_by: {description: '`used_by` lists the apps whose desired revision uses the file. It is set only in API responses.', items: {type: string}, type: array}
         version: {description: '`version` is random and changes whenever the content does.', type: string}
       required: [name, version, bytes, created_at, by, changed]
@@ -2904,6 +2920,7 @@ components:
       description: Describes an image, where it is stored and where it cannot run.
       properties:
         blobs: {description: '`blobs` lists the image''s blobs without duplicates, starting with the manifest.', items: {$ref: '#/components/schemas/Blob'}, type: array}
+        builds: {additionalProperties: {items: {type: string}, type: array}, description: '`builds` holds the digests of the manifests for each architecture, if the image is an index in a registry.', type: object}
         by: {type: string}
         by_operator: {description: '`by_operator` means that the image was pushed by a user who must not gain root access.', type: boolean}
         changed: {description: '`changed` is false if the tag already referred to this content.', type: boolean}
@@ -3807,6 +3824,7 @@ components:
         name: {type: string}
         node: {description: '`node` is the name of the node that has the directory.', type: string}
         url: {type: string}
+        warning: {description: '`warning` describes a limitation of the target. It is set only in the response to adding the target.', type: string}
       required: [name, url]
       type: object
     TargetRequest:
