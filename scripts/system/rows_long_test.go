@@ -167,6 +167,7 @@ func TestRowsSurvive(t *testing.T) {
 	}
 	deploy(1, "one")
 	rows.check(c, "at first")
+	c.shows(master, "volume show laptop/safe", "unprotected", "cannot fail over")
 	deploy(2, "two") // another checkout must not change the meaning of ./data
 	rows.check(c, "after an update")
 

@@ -135,6 +135,10 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.Problem = "its services cannot fail over while one of its nodes keeps a plan that the masters have lost"
 	case protected:
 		info.State = stateProtected
+		if k := s.tether(r); k.Path != "" {
+			info.State, info.Problem = stateUnprotected, fmt.Sprintf("service %s cannot fail over, because it also writes to a bind mount on %s", k.Service, info.Writer)
+			info.Hint = "use a named volume instead, or deploy with `x-piccolo: {move_after: 1s}` to fail over without those files"
+		}
 	case r.Settings.Copies == 0: // as requested
 		info.State = stateUnprotected
 	default:
