@@ -5,7 +5,6 @@ import (
 	"reflect"
 	"regexp/syntax"
 	"slices"
-	"sync"
 
 	"github.com/expr-lang/expr"
 	"github.com/expr-lang/expr/ast"
@@ -28,30 +27,33 @@ const (
 var errBudget = errors.New("the expression needs too much memory or time: simplify it")
 
 // program is a compiled expression that fails when it has used up its budget. It is safe for concurrent use.
-type program struct {
-	code *vm.Program
-	mu   sync.Mutex
-	left int
-}
+type program struct{ code *vm.Program }
+
+// budget is the number of steps that one evaluation has left.
+type budget struct{ left int }
 
 // newProgram compiles an expression that language.parse has accepted.
-func newProgram(text string, options []expr.Option) (p *program, err error) {
-	p = new(program)
-	p.code, err = expr.Compile(text, append(slices.Clip(options), expr.Function(chargeName, p.charge), expr.Patch(visitor(addCharges)))...)
-	return p, err
+func newProgram(text string, options []expr.Option) (*program, error) {
+	code, err := expr.Compile(text, append(slices.Clip(options), expr.Function(chargeName, spend), expr.Patch(visitor(addCharges)))...)
+	return &program{code}, err
 }
 
+// run evaluates a copy of the program, in which a new budget replaces the empty ones among the constants.
 func (p *program) run(env any) (any, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.left = maxSteps
-	return expr.Run(p.code, env)
+	code, left := *p.code, &budget{maxSteps}
+	code.Constants = slices.Clone(code.Constants)
+	for i, c := range code.Constants {
+		if _, ok := c.(budget); ok {
+			code.Constants[i] = left
+		}
+	}
+	return expr.Run(&code, env)
 }
 
-// charge takes an operand and a weight, and returns the operand.
-func (p *program) charge(args ...any) (any, error) {
-	n := sizeOf(reflect.ValueOf(args[0]), maxOperand)
-	if p.left -= n * args[1].(int); n > maxOperand || p.left < 0 {
+// spend takes an operand, a weight and the budget, and returns the operand.
+func spend(args ...any) (any, error) {
+	n, b := sizeOf(reflect.ValueOf(args[0]), maxOperand), args[2].(*budget)
+	if b.left -= n * args[1].(int); n > maxOperand || b.left < 0 {
 		return nil, errBudget
 	}
 	return args[0], nil
@@ -81,11 +83,12 @@ func sizeOf(v reflect.Value, limit int) int {
 	return n
 }
 
-// addCharges wraps the operands of a node in calls of program.charge.
+// addCharges wraps the operands of a node in calls of spend.
 func addCharges(node ast.Node) {
 	charge := func(operand *ast.Node, weight int) {
 		ast.Patch(operand, &ast.CallNode{
-			Callee: &ast.IdentifierNode{Value: chargeName}, Arguments: []ast.Node{*operand, &ast.IntegerNode{Value: weight}},
+			Callee:    &ast.IdentifierNode{Value: chargeName},
+			Arguments: []ast.Node{*operand, &ast.IntegerNode{Value: weight}, &ast.ConstantNode{Value: budget{}}},
 		})
 	}
 	switch n := node.(type) {
