@@ -130,14 +130,10 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.State = stateCreating
 	case r.Target != "":
 		info.State = stateMoving
-	case protected && slices.ContainsFunc(r.Nodes(), s.contests):
-		info.State, info.Hint = stateUnprotected, "run `piccolo node plan --all`"
-		info.Problem = "its services cannot fail over while one of its nodes keeps a plan that the masters have lost"
 	case protected:
 		info.State = stateProtected
-		if k := s.tether(r); k.Path != "" {
-			info.State, info.Problem = stateUnprotected, fmt.Sprintf("service %s cannot fail over, because it also writes to a bind mount on %s", k.Service, info.Writer)
-			info.Hint = "use a named volume instead, or deploy with `x-piccolo: {move_after: 1s}` to fail over without those files"
+		if problem, hint := s.failoverObstacle(r); problem != "" {
+			info.State, info.Problem, info.Hint = stateUnprotected, problem, hint
 		}
 	case r.Settings.Copies == 0: // as requested
 		info.State = stateUnprotected
@@ -145,6 +141,18 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.State, info.Problem = stateUnprotected, cmp.Or(info.Problem, why)
 	}
 	return info
+}
+
+// failoverObstacle explains why a disk's services could not follow it to a current copy, if they could not.
+func (s *Service) failoverObstacle(r Record) (problem, hint string) {
+	if slices.ContainsFunc(r.Nodes(), s.contests) {
+		return "its services cannot fail over while one of its nodes keeps a plan that the masters have lost", "run `piccolo node plan --all`"
+	}
+	if k := s.tether(r); k.Path != "" {
+		return fmt.Sprintf("service %s cannot fail over, because it also writes to a bind mount on %s", k.Service, s.nameOf(r.Writer)),
+			"use a named volume instead, or deploy with `x-piccolo: {move_after: 1s}` to fail over without those files"
+	}
+	return "", ""
 }
 
 // wayOut returns the hint for a disk that has no writer.
