@@ -68,7 +68,7 @@ type anyNames struct{ *os.Root }
 
 // Open opens a directory.
 func (a anyNames) Open(name string) (fs.File, error) {
-	return a.OpenFile(name, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	return disk.OpenIn(a.Root, name, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 }
 
 // add writes the entry of one file under the given name.
