@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -313,9 +314,19 @@ func (s *server) newVolume(ctx context.Context, node, app, name string,
 		return "", err
 	}
 	defer staged.Discard(ctx)
-	_, err = staged.Commit(lock.Context())
-	return into.Volume, err
+	if _, err = staged.Commit(lock.Context()); err != nil {
+		return "", err
+	}
+	// Other commands find the volume only once its node has reported it.
+	for deadline := time.Now().Add(reportTimeout); len(s.copiesOf(into.Volume)) == 0 && time.Now().Before(deadline); {
+		if !wake.Sleep(ctx, reportPoll) {
+			break
+		}
+	}
+	return into.Volume, nil
 }
+
+const reportTimeout, reportPoll = 30 * time.Second, 50 * time.Millisecond
 
 // nowhere is the location of data whose node is unknown. No node has this ID, so the services wait.
 const nowhere = "-"
