@@ -164,7 +164,7 @@ func (c *scan) examine(offset int64, theirs *digest) (bool, error) {
 
 // pull replaces a chunk with the copy's. The caller holds order.
 func (c *scan) pull(offset int64, theirs digest) error {
-	data, err := c.fetch(offset)
+	data, _, err := c.fetch(offset)
 	if err != nil {
 		return err
 	}
@@ -226,18 +226,25 @@ func (c *scan) verify() error {
 // compare sends a chunk that differs although the copy has applied every write to it. Both sides match their sums, so
 // either could be right, and the copy keeps its state first.
 func (c *scan) compare(offset int64, theirs digest) error {
-	c.awaitRoom()
-	c.w.order.Lock()
-	defer c.w.order.Unlock()
-	if c.w.table.last(offset) > c.theirs.seq || theirs == damagedDigest {
+	differs := func() bool { // the scrubs deal with known damage
+		return theirs != damagedDigest && c.w.check(c.buf, offset) == nil && digestOf(c.by, c.buf) != theirs
+	}
+	if !differs() {
 		return nil
 	}
-	if err := c.w.check(c.buf, offset); err != nil || digestOf(c.by, c.buf) == theirs {
-		return nil // the scrub deals with damage on this side
+	c.w.order.Lock()
+	written := c.w.table.last(offset) > c.theirs.seq
+	if c.w.order.Unlock(); written {
+		return nil
 	}
 	c.keep()
-	if c.s.ctx.Err() != nil {
-		return context.Cause(c.s.ctx)
+	if _, _, err := c.fetch(offset); err != nil { // the copy answers only if it has made the snapshot
+		return err
+	}
+	c.w.order.Lock()
+	defer c.w.order.Unlock()
+	if !differs() {
+		return nil
 	}
 	return c.w.writeInOrder(c.buf, offset)
 }

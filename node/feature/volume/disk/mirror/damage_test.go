@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -99,6 +100,19 @@ func TestLateCopyKeepsWhatAnUncheckedWriterReplaces(t *testing.T) {
 	}
 }
 
+func TestUnreadableBlockWithoutASumComesFromTheCopy(t *testing.T) {
+	c, a, _, data := busy(t)
+	c.freeze()
+	w := c.writer().writer
+	w.image.mu.Lock()
+	w.image.page(0).set(0, noSum)
+	w.image.mu.Unlock()
+	a.damage(imageName, 0)
+	r := repair{image: w.image, bad: map[int64]uint32{0: noSum}}
+	c.await("the repair", func() bool { return r.fromCopy(w.links["b"]) && len(r.bad) == 0 })
+	c.expect(c.writer(), 0, data[:blockSize])
+}
+
 func TestKnownBadCopyDoesNotTakeOver(t *testing.T) {
 	c, a, b, data := filled(t)
 	c.freeze()
@@ -162,6 +176,21 @@ func TestDifferenceWithoutSumsKeepsBoth(t *testing.T) {
 	c.await("the comparison", func() bool { return c.disk("b").Status().Differed != "" })
 	if c.equal(); !bytes.Equal(c.pinned(b, differedPrefix), data) || bytes.Equal(a.image(), data) {
 		t.Error("one side was not kept")
+	}
+}
+
+func TestCopyThatCannotMakeASnapshotIsNotOverwritten(t *testing.T) {
+	c, a, b, data := filled(t)
+	for i, log := 0, c.disk("b").Log(); i < chain.MaxPins; i++ {
+		c.must(log.Pin(strconv.Itoa(i), log.End()))
+	}
+	c.minute = time.Millisecond
+	c.cycle((*node).shutDown, func() { a.damage(sumsName, blockSize); a.damage(imageName, 0) })
+	c.await("the refusal", func() bool { return strings.Contains(c.disk("b").Status().Problem, "too many snapshots") })
+	c.minute = time.Hour
+	a.reboot()
+	if c.protected(); !bytes.Equal(b.image(), data) {
+		t.Error("the copy's version is gone")
 	}
 }
 

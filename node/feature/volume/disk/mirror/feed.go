@@ -268,6 +268,7 @@ func (f *feed) sendChunk(offset int64) {
 	data := make([]byte, chunkSize)
 	_, _ = f.image.file.ReadAt(data, offset)
 	f.say(message{kind: kindChunk, offset: offset, data: data})
+	_, _ = f.ReadAt(data, offset) // starts a repair if the chunk is damaged
 }
 
 // keep makes a snapshot of the copy's last whole state. During a catch-up, a difference is usually an unflushed write
@@ -275,8 +276,8 @@ func (f *feed) sendChunk(offset int64) {
 func (f *feed) keep() {
 	if f.drain(); f.inSync {
 		f.check(f.snapshot(f.ctx, func(at chain.Point) error { return f.pinByDate(differedPrefix, at) }))
-	} else if _, growing := f.d.log.History().Growing(); growing {
-		if err := errors.Join(f.d.log.Unpin(unverifiedName), f.d.log.Pin(unverifiedName, f.d.log.End())); err != nil {
+	} else if chains := f.d.log.History().Chains; len(chains) > 0 {
+		if err := errors.Join(f.d.log.Unpin(unverifiedName), f.d.log.Pin(unverifiedName, chains[len(chains)-1].End)); err != nil {
 			f.d.Logger.Warn("cannot keep the copy's state as a snapshot", "error", err)
 		}
 	}

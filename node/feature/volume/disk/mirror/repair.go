@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -52,9 +53,11 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 			w.d.mu.Unlock()
 		}
 	}
-	if len(r.bad) > 0 && !w.searched[region] {
-		r.fromHistory(w.ctx, w.d.log)
-		w.searched[region] = len(r.bad) > 0
+	if chains := w.d.log.History().Chains; len(r.bad) > 0 && len(chains) > 0 {
+		if c := chains[len(chains)-1]; w.searched[region] != r.search(c) {
+			r.fromHistory(w.ctx, w.d.log, c)
+			w.searched[region] = r.search(c)
+		}
 	}
 	missing := len(r.bad)
 	if giveUp = giveUp && missing > 0 && w.ctx.Err() == nil; giveUp {
@@ -77,16 +80,16 @@ type repair struct {
 	err error
 }
 
-// WriteAt uses those of the offered blocks that are needed and have the expected sum.
-func (r *repair) WriteAt(p []byte, offset int64) (int, error) {
+// offer uses the blocks that are needed and have the expected sum. An unreadable block without a sum needs a source that
+// is in sync.
+func (r *repair) offer(p []byte, offset int64, inSync bool) {
 	for block := range slices.Chunk(p, blockSize) {
-		if sum, ok := r.bad[offset]; ok && r.err == nil && sum == sumOf(block) {
+		if sum, ok := r.bad[offset]; ok && r.err == nil && (sum == sumOf(block) || sum == noSum && inSync) {
 			r.err = r.image.replace(block, offset, sum)
 			delete(r.bad, offset)
 		}
 		offset += blockSize
 	}
-	return len(p), r.err
 }
 
 // fromCopy asks a copy, and reports whether it has answered.
@@ -94,25 +97,24 @@ func (r *repair) fromCopy(l *link) bool {
 	asked := int64(-1)
 	for _, offset := range slices.Sorted(maps.Keys(r.bad)) {
 		if chunk := offset - offset%chunkSize; chunk != asked {
-			data, err := l.fetch(chunk)
+			data, inSync, err := l.fetch(chunk)
 			if err != nil {
 				return false
 			}
-			_, _ = r.WriteAt(data, chunk) // r.err has the error
+			r.offer(data, chunk, inSync)
 			asked = chunk
 		}
 	}
 	return true
 }
 
-// fromHistory replays the newest chain. Only the last version of a block counts: if the card has dropped the write of a
+// search identifies the search of a chain for the remaining blocks.
+func (r *repair) search(c chain.Chain) uint32 { return sumOf(fmt.Append(nil, c.ID, r.bad)) }
+
+// fromHistory replays a chain. Only the last version of a block counts: if the card has dropped the write of a
 // sum, an earlier version would match it.
-func (r *repair) fromHistory(ctx context.Context, log *chain.Log) {
-	chains := log.History().Chains
-	if len(chains) == 0 {
-		return
-	}
-	c, last := chains[len(chains)-1], selection{ctx, map[int64][]byte{}}
+func (r *repair) fromHistory(ctx context.Context, log *chain.Log, c chain.Chain) {
+	last := selection{ctx, map[int64][]byte{}}
 	for offset := range r.bad {
 		last.blocks[offset] = make([]byte, blockSize)
 	}
@@ -122,7 +124,7 @@ func (r *repair) fromHistory(ctx context.Context, log *chain.Log) {
 	})
 	for offset, block := range last.blocks {
 		if err == nil {
-			_, err = r.WriteAt(block, offset)
+			r.offer(block, offset, false)
 		}
 	}
 }
@@ -164,24 +166,24 @@ func (w *writer) awaitCopies() {
 	}
 }
 
-// fetch returns a chunk of the copy's image, unchecked.
-func (l *link) fetch(offset int64) ([]byte, error) {
+// fetch returns a chunk of the copy's image, unchecked, and whether it has every earlier write.
+func (l *link) fetch(offset int64) ([]byte, bool, error) {
 	l.fetching.Lock()
 	defer l.fetching.Unlock()
 	l.d.mu.Lock()
-	s := l.session
+	s, inSync := l.session, l.behind == 0
 	if s == nil || !s.repairs {
 		l.d.mu.Unlock()
-		return nil, errors.New("the copy cannot send a chunk")
+		return nil, false, errors.New("the copy cannot send a chunk")
 	}
 	l.put(message{kind: kindFetch, offset: offset})
 	l.d.mu.Unlock()
 	select {
 	case m := <-s.chunks:
-		return m.data, nil
+		return m.data, inSync, nil
 	case <-s.ctx.Done():
 	case <-time.After(busySeconds * l.d.second):
 		s.cancel(errors.New("the copy does not respond"))
 	}
-	return nil, context.Cause(s.ctx)
+	return nil, false, context.Cause(s.ctx)
 }

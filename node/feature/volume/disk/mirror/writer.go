@@ -41,9 +41,9 @@ type writer struct {
 	saveAt atomic.Uint64
 	active chan struct{}
 
-	// repairing guards searched, the regions that the history could not repair.
+	// repairing guards searched, each region's last search of the history, which is too slow to repeat for every read.
 	repairing sync.Mutex
-	searched  map[int64]bool
+	searched  map[int64]uint32
 
 	// order makes the copies receive writes in the order in which the image does. It is taken before Disk.mu.
 	order sync.Mutex
@@ -81,7 +81,7 @@ func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
 	w.seq, w.done = t.get(wordSeq), t.get(wordSeq)
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.resumed, w.crashed, w.before = t.get(wordResumed) == 1, started && w.parent.Run == 0, w.loadProgress()
-	if w.active, w.searched = make(chan struct{}, 1), map[int64]bool{}; w.before.Run == w.run {
+	if w.active, w.searched = make(chan struct{}, 1), map[int64]uint32{}; w.before.Run == w.run {
 		w.flushed = w.before.Flushed
 	}
 	w.group.Go(w.track)
