@@ -111,6 +111,10 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		if err := s.places.Allow(p, v.Data); err != nil {
 			return nil, err
 		}
+		if r.Deleted && v.Protection.Copies == nil && v.Ref() == r.Volume {
+			return nil, api.Invalidf("--deleted needs a protected volume, and %s is a plain one", v.Ref()).
+				WithHint("use --at with a time from `piccolo backup archives %s`", v.Ref())
+		}
 		if v.Protection.Copies != nil || r.Snapshot != "" || r.Deleted {
 			mirrored = append(mirrored, v)
 		} else {
