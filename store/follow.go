@@ -47,12 +47,18 @@ type Unreadable struct {
 // Follow returns fn's error, nil when ctx is done, or ErrClosed when the member stops. It retries after any other
 // error, with a backoff of up to two seconds.
 func (c *Collection[T]) Follow(ctx context.Context, fn func(Batch[T]) error) error {
-	f := follower[T]{c: c, fn: fn, watch: c.watch}
+	f := follower{c: c.raw, fn: typedBatches(fn), watch: c.raw.watch}
 	return f.run(ctx)
 }
 
+func typedBatches[T any](fn func(Batch[T]) error) func(Batch[any]) error {
+	return func(b Batch[any]) error {
+		return fn(Batch[T]{Reset: b.Reset, Puts: allTyped[T](b.Puts), Deletes: b.Deletes, Unreadable: b.Unreadable, Revision: b.Revision})
+	}
+}
+
 // watch delivers the collection's changes starting at revision rev.
-func (c *Collection[T]) watch(ctx context.Context, rev int64) clientv3.WatchChan {
+func (c *untyped) watch(ctx context.Context, rev int64) clientv3.WatchChan {
 	changes := c.m.client.Watch(c.stream(ctx), c.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev))
 	c.m.syncWatches()
 	return changes
@@ -60,7 +66,7 @@ func (c *Collection[T]) watch(ctx context.Context, rev int64) clientv3.WatchChan
 
 // stream gives the collection's watches their own gRPC stream. etcd's in-process client and server have no buffer
 // between them and deadlock when about 20 watches on one stream end at once.
-func (c *Collection[T]) stream(ctx context.Context) context.Context {
+func (c *untyped) stream(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "collection", c.prefix)
 }
 
@@ -68,7 +74,9 @@ func (c *Collection[T]) stream(ctx context.Context) context.Context {
 // nothing has changed. This is the only way for a follower to learn that it is up to date. The request is dropped while
 // any of the followers is starting or lagging, so a caller that waits for the result must repeat it. TellProgress
 // neither contacts other members nor writes.
-func (c *Collection[T]) TellProgress(ctx context.Context) error {
+func (c *Collection[T]) TellProgress(ctx context.Context) error { return c.raw.requestProgress(ctx) }
+
+func (c *untyped) requestProgress(ctx context.Context) error {
 	_, err := call(ctx, c.m, func(ctx context.Context, client *clientv3.Client) (struct{}, error) {
 		c.m.syncWatches()
 		return struct{}{}, client.RequestProgress(c.stream(ctx))
@@ -79,9 +87,9 @@ func (c *Collection[T]) TellProgress(ctx context.Context) error {
 	return nil
 }
 
-type follower[T any] struct {
-	c     *Collection[T]
-	fn    func(Batch[T]) error
+type follower struct {
+	c     *untyped
+	fn    func(Batch[any]) error
 	watch func(context.Context, int64) clientv3.WatchChan
 	next  int64 // first revision not yet delivered to fn; 0 means list first
 	moved bool  // fn was called since the last backoff
@@ -90,7 +98,7 @@ type follower[T any] struct {
 // fnError wraps an error returned by the caller's function.
 type fnError struct{ error }
 
-func (f *follower[T]) run(parent context.Context) error {
+func (f *follower) run(parent context.Context) error {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	defer context.AfterFunc(f.c.m.life, cancel)()
@@ -118,7 +126,7 @@ func (f *follower[T]) run(parent context.Context) error {
 }
 
 // session lists the collection if necessary, then watches it until the watch fails.
-func (f *follower[T]) session(ctx context.Context) error {
+func (f *follower) session(ctx context.Context) error {
 	for {
 		if f.next == 0 {
 			if err := f.list(ctx); err != nil {
@@ -133,7 +141,7 @@ func (f *follower[T]) session(ctx context.Context) error {
 	}
 }
 
-func (f *follower[T]) list(ctx context.Context) error {
+func (f *follower) list(ctx context.Context) error {
 	records, unreadable, rev, err := f.c.list(ctx)
 	if errors.Is(err, ErrNoQuorum) {
 		// Fall back to the local copy and watch from there. Skip this on a new member that has not replicated anything
@@ -145,10 +153,10 @@ func (f *follower[T]) list(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return f.deliver(Batch[T]{Reset: true, Puts: records, Unreadable: unreadable, Revision: rev})
+	return f.deliver(Batch[any]{Reset: true, Puts: records, Unreadable: unreadable, Revision: rev})
 }
 
-func (f *follower[T]) changes(ctx context.Context) error {
+func (f *follower) changes(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Start at an existing revision: etcd sends no progress notifications while any watch waits for a future one.
@@ -166,18 +174,18 @@ func (f *follower[T]) changes(ctx context.Context) error {
 }
 
 // news returns the part of resp that fn has not seen, and whether there is any.
-func (f *follower[T]) news(resp clientv3.WatchResponse) (Batch[T], bool) {
+func (f *follower) news(resp clientv3.WatchResponse) (Batch[any], bool) {
 	if resp.IsProgressNotify() {
-		return Batch[T]{Revision: resp.Header.Revision}, resp.Header.Revision >= f.next
+		return Batch[any]{Revision: resp.Header.Revision}, resp.Header.Revision >= f.next
 	}
 	events := slices.DeleteFunc(resp.Events, func(e *clientv3.Event) bool { return e.Kv.ModRevision < f.next })
 	if len(events) == 0 {
-		return Batch[T]{}, false
+		return Batch[any]{}, false
 	}
 	return f.batch(events), true
 }
 
-func (f *follower[T]) deliver(b Batch[T]) error {
+func (f *follower) deliver(b Batch[any]) error {
 	if err := f.fn(b); err != nil {
 		return fnError{err}
 	}
@@ -186,12 +194,12 @@ func (f *follower[T]) deliver(b Batch[T]) error {
 }
 
 // batch reduces events to the latest one per key. Events arrive in revision order and never split a transaction.
-func (f *follower[T]) batch(events []*clientv3.Event) Batch[T] {
+func (f *follower) batch(events []*clientv3.Event) Batch[any] {
 	newest := make(map[string]int, len(events))
 	for i, e := range events {
 		newest[string(e.Kv.Key)] = i
 	}
-	b := Batch[T]{Revision: events[len(events)-1].Kv.ModRevision}
+	b := Batch[any]{Revision: events[len(events)-1].Kv.ModRevision}
 	for i, e := range events {
 		if newest[string(e.Kv.Key)] != i {
 			continue

@@ -77,7 +77,7 @@ func (g *gate) watch(c *Collection[int]) func(context.Context, int64) clientv3.W
 			select {
 			case <-opened:
 				ctx, g.cancel = context.WithCancel(ctx)
-				ch := c.watch(ctx, rev)
+				ch := c.raw.watch(ctx, rev)
 				g.mu.Unlock()
 				return ch
 			default:
@@ -86,7 +86,7 @@ func (g *gate) watch(c *Collection[int]) func(context.Context, int64) clientv3.W
 			select {
 			case <-opened:
 			case <-ctx.Done():
-				return c.watch(ctx, rev)
+				return c.raw.watch(ctx, rev)
 			}
 		}
 	}
@@ -156,7 +156,7 @@ func TestFollowModel(t *testing.T) {
 		g := &gate{opened: make(chan struct{})}
 		close(g.opened)
 		v := &view{changed: make(chan struct{}, 1)}
-		f := follower[int]{c: c, fn: v.apply, watch: g.watch(c)}
+		f := follower{c: c.raw, fn: typedBatches(v.apply), watch: g.watch(c)}
 		fctx, cancel := context.WithCancel(ctx)
 		ended := make(chan error, 1)
 		go func() { ended <- f.run(fctx) }()

@@ -311,23 +311,31 @@ func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
 
 // decodeRecord decrypts and decodes a sealed value, and also returns its JSON.
 func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value T, data json.RawMessage, err error) {
+	if data, err = decodeInto(&value, s, fullKey, kind, sealed); err != nil {
+		var zero T
+		return zero, nil, err
+	}
+	return value, data, nil
+}
+
+// decodeInto is like decodeRecord for a pointer to the value, which is undefined after an error.
+func decodeInto(value any, s *Sealer, fullKey, kind string, sealed []byte) (data json.RawMessage, err error) {
 	plain, err := s.Open([]byte(fullKey), sealed)
 	if rest, ok := bytes.CutPrefix(plain, envelopeStart(kind)); ok && err == nil {
-		if data, ok = bytes.CutSuffix(rest, []byte("}")); ok && json.Unmarshal(data, &value) == nil {
-			return value, data, nil
+		if data, ok = bytes.CutSuffix(rest, []byte("}")); ok && json.Unmarshal(data, value) == nil {
+			return data, nil
 		}
 	}
 	if err == nil { // an envelope in another form, or an error to explain
 		data, err = decodeEnvelope(kind, plain)
 	}
 	if err == nil {
-		if jsonErr := json.Unmarshal(data, &value); jsonErr != nil {
+		if jsonErr := json.Unmarshal(data, value); jsonErr != nil {
 			err = fmt.Errorf("%w: %w", jsonErr, ErrUnreadable)
 		}
 	}
 	if err != nil {
-		var zero T
-		return zero, nil, fmt.Errorf("read record %s: %w", fullKey, err)
+		return nil, fmt.Errorf("read record %s: %w", fullKey, err)
 	}
-	return value, data, nil
+	return data, nil
 }

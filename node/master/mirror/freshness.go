@@ -113,7 +113,7 @@ func (f *Freshness) catchUp(ctx context.Context, revision int64) error {
 			return nil
 		}
 		for _, t := range behind {
-			if err := t.requestProgress(ctx); err != nil {
+			if err := t.position().requestProgress(ctx); err != nil {
 				return err
 			}
 		}

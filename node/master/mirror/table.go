@@ -27,8 +27,18 @@ type Table[T any] struct {
 	// damaged is called for an unreadable record. The row keeps its previous value, because the record was not deleted.
 	damaged func(key string, err error)
 
+	rows map[string]store.Record[T] // guarded by at.mu
+	at   *position
+}
+
+// position is the part of a Table that does not depend on T. Go compiles each generic method in every package that can
+// reach the type, so Table has few, and they are short.
+type position struct {
+	run func(context.Context) error
+	// requestProgress asks the store for a progress notification, which advances an idle mirror's revision.
+	requestProgress func(context.Context) error
+
 	mu       sync.RWMutex
-	rows     map[string]store.Record[T]
 	revision int64
 	advanced chan struct{} // closed and replaced when revision rises
 	listed   chan struct{} // closed after the first full list
@@ -37,25 +47,26 @@ type Table[T any] struct {
 // New returns a mirror of the collection at prefix. kind tags its values on disk. changed is called after each change,
 // in store order. old is nil for a created row and new is nil for a deleted one.
 func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, changed func(key string, old, new *T)) *Table[T] {
-	return &Table[T]{
+	t := &Table[T]{
 		Collection: store.NewCollection[T](s, prefix, kind), store: s, changed: changed, rows: map[string]store.Record[T]{},
 		damaged: func(key string, err error) {
 			logger.Error("cannot read record; keeping its last known value", "record", prefix+"/"+key, "error", err)
 		},
-		advanced: make(chan struct{}), listed: make(chan struct{}),
 	}
+	t.at = &position{
+		run: func(ctx context.Context) error {
+			return t.Collection.Follow(ctx, func(b store.Batch[T]) error { return apply(t, b) })
+		},
+		requestProgress: t.Collection.TellProgress, advanced: make(chan struct{}), listed: make(chan struct{}),
+	}
+	return t
 }
 
-func (t *Table[T]) filled() <-chan struct{} { return t.listed }
+func (t *Table[T]) position() *position { return t.at }
 
-func (t *Table[T]) run(ctx context.Context) error { return t.Collection.Follow(ctx, t.apply) }
-
-// requestProgress asks the store for a progress notification, which advances an idle mirror's revision.
-func (t *Table[T]) requestProgress(ctx context.Context) error { return t.Collection.TellProgress(ctx) }
-
-func (t *Table[T]) apply(b store.Batch[T]) error {
+func apply[T any](t *Table[T], b store.Batch[T]) error {
 	if !b.Reset && len(b.Puts)+len(b.Deletes)+len(b.Unreadable) == 0 {
-		t.advance(b.Revision)
+		t.at.advance(b.Revision)
 		return nil
 	}
 	type change struct {
@@ -63,7 +74,7 @@ func (t *Table[T]) apply(b store.Batch[T]) error {
 		old, new *T
 	}
 	var changes []change
-	t.mu.Lock()
+	t.at.mu.Lock()
 	before := t.rows
 	t.rows = maps.Clone(t.rows)
 	if b.Reset {
@@ -93,13 +104,13 @@ func (t *Table[T]) apply(b store.Batch[T]) error {
 			changes = append(changes, change{key: key, old: &o.Value})
 		}
 	}
-	t.revision = max(t.revision, b.Revision)
-	close(t.advanced)
-	t.advanced = make(chan struct{})
-	if b.Reset && !Closed(t.listed) {
-		close(t.listed)
+	t.at.revision = max(t.at.revision, b.Revision)
+	close(t.at.advanced)
+	t.at.advanced = make(chan struct{})
+	if b.Reset && !Closed(t.at.listed) {
+		close(t.at.listed)
 	}
-	t.mu.Unlock()
+	t.at.mu.Unlock()
 	for _, u := range b.Unreadable {
 		t.damaged(u.Key, u.Err)
 	}
@@ -110,25 +121,27 @@ func (t *Table[T]) apply(b store.Batch[T]) error {
 }
 
 // advance records that nothing has changed up to revision.
-func (t *Table[T]) advance(revision int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.revision = max(t.revision, revision)
-	close(t.advanced)
-	t.advanced = make(chan struct{})
+func (p *position) advance(revision int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.revision = max(p.revision, revision)
+	close(p.advanced)
+	p.advanced = make(chan struct{})
 }
 
 // Seen returns the store revision that the mirror has reached.
-func (t *Table[T]) Seen() int64 {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.revision
+func (t *Table[T]) Seen() int64 { return t.at.seen() }
+
+func (p *position) seen() int64 {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.revision
 }
 
 // Get returns the mirrored row for key.
 func (t *Table[T]) Get(key string) (store.Record[T], bool) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
+	t.at.mu.RLock()
+	defer t.at.mu.RUnlock()
 	r, ok := t.rows[key]
 	return r, ok
 }
@@ -178,8 +191,8 @@ func (t *Table[T]) Values() []T {
 
 // All returns all rows, sorted by key.
 func (t *Table[T]) All() []store.Record[T] {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
+	t.at.mu.RLock()
+	defer t.at.mu.RUnlock()
 	out := make([]store.Record[T], 0, len(t.rows))
 	for _, key := range slices.Sorted(maps.Keys(t.rows)) {
 		out = append(out, t.rows[key])
@@ -188,11 +201,13 @@ func (t *Table[T]) All() []store.Record[T] {
 }
 
 // Wait blocks until the mirror has seen revision, so that a writer can read its own write.
-func (t *Table[T]) Wait(ctx context.Context, revision int64) error {
+func (t *Table[T]) Wait(ctx context.Context, revision int64) error { return t.at.wait(ctx, revision) }
+
+func (p *position) wait(ctx context.Context, revision int64) error {
 	for {
-		t.mu.RLock()
-		seen, advanced := t.revision >= revision, t.advanced
-		t.mu.RUnlock()
+		p.mu.RLock()
+		seen, advanced := p.revision >= revision, p.advanced
+		p.mu.RUnlock()
 		if seen {
 			return nil
 		}
@@ -238,9 +253,7 @@ type Any interface {
 	// OpCheck makes a transaction fail unless a row has that revision; see
 	// [store.Collection.OpCheck].
 	OpCheck(key string, revision int64) store.Op
-	run(ctx context.Context) error
-	filled() <-chan struct{}
-	requestProgress(ctx context.Context) error
+	position() *position
 	Seen() int64
 	Wait(ctx context.Context, revision int64) error
 }
@@ -258,10 +271,10 @@ func Closed(c <-chan struct{}) bool {
 // Follow runs the mirrors until ctx is done and waits for each to be filled. It returns false if ctx is done first.
 func Follow(ctx context.Context, g *errgroup.Group, mirrors ...Any) bool {
 	for _, t := range mirrors {
-		g.Go(func() error { return t.run(ctx) })
+		g.Go(func() error { return t.position().run(ctx) })
 	}
 	for _, t := range mirrors {
-		if !loop.Wait(ctx, t.filled(), 0) {
+		if !loop.Wait(ctx, t.position().listed, 0) {
 			return false
 		}
 	}

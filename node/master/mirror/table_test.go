@@ -29,7 +29,7 @@ func TestPutBehind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	behind.rows[key], behind.revision = have, 1<<62
+	behind.rows[key], behind.at.revision = have, 1<<62
 	if _, err := behind.Collection.Update(t.Context(), key, store.AnyRevision, map[string]string{}); err != nil {
 		t.Fatal(err)
 	}
