@@ -46,7 +46,7 @@ func processes(t testing.TB, n int, env ...string) []*process {
 	check(t, store.CreateKeyFile(filepath.Join(dir, "store.key")))
 	var cluster []string
 	for i := range n {
-		cluster = append(cluster, fmt.Sprintf("n-%d=%s", i, storetest.FreeAddr(t)))
+		cluster = append(cluster, fmt.Sprintf("n-%d=%s", i, storetest.FreeAddr()))
 	}
 	all := make([]*process, n)
 	for i := range n {

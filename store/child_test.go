@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storetest"
 )
 
 // A child is this test program, started again, running one of the functions of
@@ -88,15 +88,8 @@ func runMemberAt(keyDir, dir string, fn func(*store.Member)) error {
 	if err != nil {
 		return err
 	}
-	// Not 127.0.0.1, where a concurrent connection could take the port before the member listens.
-	l, err := net.Listen("tcp", "127.0.2.1:0")
-	if err != nil {
-		return err
-	}
-	addr := l.Addr().String()
-	l.Close()
 	m, err := store.New(store.Options{
-		Name: "n-child", Dir: filepath.Join(dir, "etcd"), PeerListen: addr, Sealer: sealer,
+		Name: "n-child", Dir: filepath.Join(dir, "etcd"), PeerListen: storetest.FreeAddr(), Sealer: sealer,
 		Logger:    slog.New(slog.NewTextHandler(os.Stdout, nil)),
 		Heartbeat: 10 * time.Millisecond, StartTimeout: time.Minute, StopTimeout: time.Second,
 	})

@@ -316,7 +316,7 @@ func TestInUse(t *testing.T) {
 	runtest.Slow(t)
 	opts := storetest.Options(t)
 	_, _ = storetest.Start(t, opts)
-	opts.PeerListen = storetest.FreeAddr(t)
+	opts.PeerListen = storetest.FreeAddr()
 	m := must[*store.Member](t)(store.New(opts))
 	wantErr(t, "Run", m.Run(bg()), store.ErrInUse)
 }

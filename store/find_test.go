@@ -169,9 +169,9 @@ func TestAllRenumbered(t *testing.T) {
 	b.ca.issue(t, "n-other", peerName)
 	sub, _ := b.ca.impostor(t, "n-sub")
 	other, _ := b.ca.impostor(t, "n-other")
-	dead := storetest.FreeAddr(t)
+	dead := storetest.FreeAddr()
 
-	b.renumber([3]string{storetest.FreeAddr(t), storetest.FreeAddr(t), storetest.FreeAddr(t)})
+	b.renumber([3]string{storetest.FreeAddr(), storetest.FreeAddr(), storetest.FreeAddr()})
 	b.mute()
 	for what, addresses := range map[string][]string{"nowhere": nil, "where nobody is": {dead}, "at a sub": {sub}, "at another master": {other, b.opts[2].PeerListen}} {
 		_, err := b.members[0].Find(bg(), "n-1", addresses...)
@@ -186,7 +186,7 @@ func TestAllRenumbered(t *testing.T) {
 	b.known()
 
 	// The log now ends with changes that name these addresses. Replaying it must not override what Find finds next.
-	b.renumber([3]string{storetest.FreeAddr(t), first[1], storetest.FreeAddr(t)})
+	b.renumber([3]string{storetest.FreeAddr(), first[1], storetest.FreeAddr()})
 	all = b.addresses()
 	b.find(all[:]...)
 	b.allWrite()

@@ -97,7 +97,7 @@ func TestRestore(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	opts := l.opts
-	opts.Name, opts.Dir, opts.PeerListen = "n-new", filepath.Join(t.TempDir(), "etcd"), storetest.FreeAddr(t)
+	opts.Name, opts.Dir, opts.PeerListen = "n-new", filepath.Join(t.TempDir(), "etcd"), storetest.FreeAddr()
 	for _, how := range []string{"into nothing", "into an empty directory"} {
 		if how == "into an empty directory" {
 			opts.Dir = t.TempDir()

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -320,7 +319,7 @@ func Options(t testing.TB) store.Options {
 	return store.Options{
 		Name:       "n-test",
 		Dir:        filepath.Join(dir, "etcd"),
-		PeerListen: FreeAddr(t),
+		PeerListen: FreeAddr(),
 		Sealer:     sealer,
 		Logger:     slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Heartbeat:  Heartbeat,
@@ -370,15 +369,8 @@ func Launch(t testing.TB, opts store.Options) (m *store.Member, stop func()) {
 	return m, stop
 }
 
-// FreeAddr is a loopback "IP:port" where nobody listens. The address is not the
-// usual one: there, any connection that is made meanwhile may take the port.
-func FreeAddr(t testing.TB) string {
-	t.Helper()
-	ip := net.IPv4(127, byte(1+rand.IntN(254)), byte(rand.IntN(256)), byte(1+rand.IntN(254)))
-	l, err := net.Listen("tcp", net.JoinHostPort(ip.String(), "0"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
+// FreeAddr returns an unused "IP:port": a random one of 16 million loopback addresses, with a port below the ephemeral
+// range. It does not listen to check, because a concurrent fork would keep that socket open until its exec.
+func FreeAddr() string {
+	return fmt.Sprintf("127.%d.%d.%d:%d", 1+rand.IntN(254), rand.IntN(256), 1+rand.IntN(254), 18400+rand.IntN(500))
 }

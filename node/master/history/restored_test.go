@@ -30,7 +30,7 @@ func TestHistoryRestored(t *testing.T) {
 	}
 	b.send("log", false, pasts(31, 50, 0)...)
 	c.stop()
-	o.Dir, o.PeerListen = filepath.Join(t.TempDir(), "etcd"), storetest.FreeAddr(t)
+	o.Dir, o.PeerListen = filepath.Join(t.TempDir(), "etcd"), storetest.FreeAddr()
 	if _, err := store.Restore(t.Context(), store.RestoreFrom{Snapshot: snapshot.Name()}, o); errors.Join(err, snapshot.Close()) != nil {
 		t.Fatal(err)
 	}
