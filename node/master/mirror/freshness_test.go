@@ -19,7 +19,9 @@ type late struct {
 	asked atomic.Int64 // the revision that somebody waits for
 }
 
-func (l *late) requestProgress(context.Context) error { return nil }
+func (l *late) position() *position {
+	return &position{requestProgress: func(context.Context) error { return nil }}
+}
 
 func (l *late) Seen() int64 { return l.at.Load() }
 
