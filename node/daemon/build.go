@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/cluster/mesh"
+	"piccolo.io/piccolo/node/daemon/wiring"
 	"piccolo.io/piccolo/node/feature/files"
 	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/feature/images"
@@ -280,7 +281,7 @@ func (d *daemon) buildMaster(context.Context) error {
 		return d.withHint(datadir.SeedFile, err)
 	}
 	d.master, err = master.New(master.Options{
-		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Prober: d.mesh, Publisher: publisher{d},
+		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Prober: d.mesh, Publisher: d.publisher(),
 		Peers: d.peers, Parents: parents{d}, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
 		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, OnNewerEpoch: d.failover.CheckEpochs, OnNodeAhead: d.failover.ReportNewerEpoch, TakeOver: d.failover.TakeOver,
 		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: registries,
@@ -313,14 +314,9 @@ func (d *daemon) buildService(context.Context) error {
 	}
 	if d.master != nil {
 		k := &knowledge{Master: d.master, before: h, failover: d.failover, self: d.m.ID}
-		o.Knowledge, o.Figures, o.Administration, o.Tokens = k, k, d.master, d.master
-		o.Alerting, o.Plans, o.EventHistory = d.master, d.master, clusterHistory{d.master, ownHistory{d}}
-		o.AppRecords, o.AppStatus, o.FileStore, o.Addresses = d.master.Apps(), d.master.Apps(), d.master.Apps(), d.master.Apps()
-		o.Enrolment, o.Sessions, o.Masters, o.Freshness = d.master, d.master, d.master, d.master
-		o.Streams, o.StreamHub, o.Clusters = d.master, d.master, d.master.Clusters()
-		o.Audit, o.Users, o.Notifier, o.HostVolumes, o.UsageHistory = d.master.Audit(), d.master.Users(), d.master.Notifier(), d.master.Apps(), d.master
-		o.Upgrades, o.MasterAddress = d.master.Upgrades(), d.api
-		o.HeldBundles, o.ImageIndex, o.Blobs = b, d.master.Apps(), d.images
+		wiring.Master(&o, d.master)
+		o.Knowledge, o.Figures, o.EventHistory = k, k, clusterHistory{d.master, ownHistory{d}}
+		o.MasterAddress, o.HeldBundles, o.Blobs = d.api, b, d.images
 	} else {
 		o.Knowledge, o.Figures = h, h
 		o.Streams, o.LocalWork, o.Recorder = d.agent, localWork{d.agent}, recorder{d}

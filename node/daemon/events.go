@@ -14,11 +14,11 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/agent"
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/cluster/planrelay"
+	"piccolo.io/piccolo/node/daemon/wiring"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/network/address"
@@ -228,23 +228,8 @@ func (d *daemon) probeMaster(ctx context.Context) error {
 	}
 }
 
-// publisher delivers the control plane's changes and events to watchers.
-type publisher struct{ d *daemon }
-
-func (p publisher) Publish(kind, key string, value any) {
-	p.d.logged(p.d.hub.Publish(kind, key, value))
-}
-
-func (p publisher) Log(kind, node, message string) {
-	p.d.logged(p.d.hub.Log(api.Event{At: p.d.clock.Now(), Kind: kind, Node: node, Message: message}))
-}
-
-func (p publisher) Past(node string, e workload.Past, late bool) {
-	event := api.EventOf(node, e)
-	if late {
-		event.ReceivedAt = new(p.d.clock.Now())
-	}
-	p.d.logged(p.d.hub.Log(event))
+func (d *daemon) publisher() wiring.Publisher {
+	return wiring.Publisher{Hub: d.hub, Now: d.clock.Now, Check: d.logged}
 }
 
 // seed reads the initial cluster data written by `piccolo init`. It returns nil once the data has been stored.

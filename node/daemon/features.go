@@ -24,6 +24,11 @@ import (
 func ServeFeatures(s *api.Service, m *master.Master, n *feature.Node, uploads *deploy.Reader) {
 	h := feature.NewHost(s, m)
 	h.Node, h.Identity, h.Uploads = n, n.Identity, uploads
+	Features(h)
+}
+
+// Features adds all features to a host.
+func Features(h *feature.Host) {
 	expected.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)

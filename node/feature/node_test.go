@@ -31,7 +31,7 @@ func TestStreams(t *testing.T) {
 		})
 	})
 	open := func(name string) feature.Stream {
-		s, err := h.Open(t.Context(), featuretest.NodeID, name, "disk")
+		s, err := h.Open(t.Context(), h.Self(), name, "disk")
 		c.Must(err)
 		t.Cleanup(func() { s.Close() })
 		return s
@@ -72,7 +72,7 @@ func TestPlansReportsAndAlerts(t *testing.T) {
 			return nil
 		})
 		h.Alerts(func() []workload.Alert {
-			if n, ok := feature.Reported[Note](h, featuretest.NodeID, "note"); ok {
+			if n, ok := feature.Reported[Note](h, h.Self(), "note"); ok {
 				return []workload.Alert{{Kind: "Note", ID: "shop/" + n.Name, Message: n.Text}}
 			}
 			return nil

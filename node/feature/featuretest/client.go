@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/auth"
@@ -19,23 +18,23 @@ import (
 
 // As returns a client for [op.Op.Call]. Its user is named after the role, and is limited to apps if any are given.
 func (c *Cluster) As(role auth.Role, apps ...string) op.Doer {
-	return c.client(c.service, auth.Holder(string(role), auth.Rights{Role: role, Apps: apps}))
+	return c.client(c.Service, auth.Holder(string(role), auth.Rights{Role: role, Apps: apps}))
 }
 
 // Sub returns the client of root on a sub that has the same features.
 func (c *Cluster) Sub() op.Doer {
-	sub := c.serve(nil, api.Options{Self: stub{topology.RoleSub}, Knowledge: knowledge{c.Master}})
-	return c.client(sub, auth.Local(selfID, topology.RoleSub))
+	return c.client(c.Main.SubService(), auth.Local(c.Main.ID, topology.RoleSub))
+}
+
+// SubService returns the API that n serves as a sub. Its view of the cluster is the master's.
+func (n *Node) SubService() *api.Service {
+	return n.c.serve(nil, api.Options{Self: self{n, topology.RoleSub}, Streams: n.c.Master})
 }
 
 func (c *Cluster) client(s *api.Service, p auth.Principal) op.Doer {
-	hub, err := feed.New(feed.Options{})
-	c.Must(err)
-	h, err := rest.NewHandler(rest.HandlerOptions{
-		Service: s, Hub: hub, Authenticate: func(context.Context, string) (auth.Principal, error) { return p, nil },
-	})
-	c.Must(err)
-	return client{h}
+	return client{c.Handler(func(o *rest.HandlerOptions) {
+		o.Service, o.Authenticate = s, func(context.Context, string) (auth.Principal, error) { return p, nil }
+	})}
 }
 
 // client calls a handler without a network connection.

@@ -1,9 +1,8 @@
 package featuretest
 
 import (
-	"context"
+	"errors"
 	"log/slog"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,8 +11,12 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/daemon/wiring"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
@@ -22,42 +25,65 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Cluster is a running cluster of one master. It stops with the test.
+// Cluster is a running cluster with one master. It stops with the test.
 type Cluster struct {
-	// Master gives access to the control plane, for example to register nodes.
+	// Master gives access to the control plane, and Main is its node.
 	Master *master.Master
-	CA     *pki.CA
+	Main   *Node
+	// Service is the master's API. A test without features may wrap one of its dependencies before it serves requests.
+	Service *api.Service
+	Hub     *feed.Hub
+	CA      *pki.CA
+	Clock   *pki.Clock
+	// Token is the administrator's token.
+	Token auth.Secret
 
-	t        *testing.T
-	features []func(*feature.Host)
-	service  *api.Service
-	skipped  atomic.Int64 // nanoseconds
+	t                  *testing.T
+	features           []func(*feature.Host)
+	logger             *slog.Logger
+	tokenID, joinToken string
+	mesh               mesh
+	skipped            atomic.Int64 // nanoseconds
 }
 
-// Start starts a cluster with the given features.
+const clusterID = "c-1"
+
+// Start starts a cluster with the given features. The master's node stays Initializing until RunNode.
 func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, features: features}
-	clock, err := pki.NewClock(pki.ClockOptions{})
+	c.logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	var err error
+	c.Clock, err = pki.NewClock(pki.ClockOptions{})
 	c.Must(err)
-	c.CA, err = pki.NewCA("home", clock)
+	c.CA, err = pki.NewCA("home", c.Clock)
 	c.Must(err)
+	c.Hub, err = feed.New(feed.Options{})
+	c.Must(err)
+	t.Cleanup(c.Hub.Close)
+	c.Main = c.firstNode()
+
 	storeOptions := storetest.Options(t)
-	storeOptions.Name = selfID
+	storeOptions.Name, storeOptions.Logger = c.Main.ID, c.logger
 	member, _ := storetest.Start(t, storeOptions)
 	m, err := master.New(master.Options{
-		Store: member, CA: c.CA, Self: selfID, ClusterID: "c-1", Seed: c.seed(), Prober: stub{}, Publisher: stub{},
-		Secrets: func() (workload.Secrets, error) { return workload.Secrets{}, nil }, OnImages: func() {},
+		Store: member, CA: c.CA, Self: c.Main.ID, ClusterID: clusterID, Seed: c.seed(), Prober: &c.mesh,
+		Publisher: wiring.Publisher{Hub: c.Hub, Now: c.Now, Check: c.published},
+		Secrets:   func() (workload.Secrets, error) { return workload.Secrets{}, nil }, OnImages: func() {},
 		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
-		Now:        c.Now, Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Now:        c.Now, Logger: c.logger,
 	})
 	c.Must(err)
 	c.Master = m
-	c.service = c.serve(m, api.Options{
-		Self: stub{topology.RoleMaster}, Knowledge: knowledge{m}, Freshness: m, Administration: m, Alerting: m, Tokens: m,
-		AppRecords: m.Apps(), AppStatus: m.Apps(), Audit: m.Audit(), Notifier: m.Notifier(), Streams: m,
-		FileStore: m.Apps(), HostVolumes: m.Apps(),
+	blobs, err := distribution.New(distribution.Options{
+		Self: datadir.Membership{ID: c.Main.ID, Name: c.Main.Name}, Dir: t.TempDir(), View: c.view,
+		Attached: func() string { return "" }, Logger: c.logger,
 	})
+	c.Must(err)
+	blobs.Serve(m.Apps())
+	o := api.Options{Self: self{c.Main, topology.RoleMaster}, Figures: m, Blobs: blobs, MasterAddress: func() string { return address }}
+	wiring.Master(&o, m)
+	c.Service = c.serve(m, o)
 	runtest.Run(t, "the master", m.Run)
 	select {
 	case <-m.Ready():
@@ -67,30 +93,44 @@ func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 	return c
 }
 
-const selfID = "n-000000000001"
+func (c *Cluster) published(err error) {
+	if err != nil && !errors.Is(err, feed.ErrClosed) {
+		c.t.Errorf("notify watchers: %v", err)
+	}
+}
 
 func (c *Cluster) seed() *master.Seed {
+	admin, adminRecord, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: c.CA.Fingerprint(), Now: c.Now()})
+	c.Must(err)
+	join, joinRecord, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: c.CA.Fingerprint(), Now: c.Now()})
+	c.Must(err)
+	c.Token, c.tokenID, c.joinToken = auth.Secret(admin.Reveal()), admin.ID, join.Reveal()
 	return &master.Seed{
-		Cluster: topology.ClusterTopology{ID: "c-1", Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()},
+		Cluster: topology.ClusterTopology{ID: clusterID, Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()},
 		Node: topology.Node{
-			ID: selfID, Name: "main", IP: "127.0.0.1", Role: topology.RoleMaster, Seat: topology.SeatVoter,
-			Status: topology.StatusInitializing, Format: topology.Format, CreatedAt: c.Now(), GossipPort: 7946, APIPort: 7443,
+			ID: c.Main.ID, Name: c.Main.Name, IP: ip, Role: topology.RoleMaster, Seat: topology.SeatVoter,
+			Status: topology.StatusInitializing, Format: topology.Format, CreatedAt: c.Now(), GossipPort: gossipPort, APIPort: apiPort,
 			Platform: topology.Platform{Arch: "amd64"},
 		},
-		AdminUser: auth.APIRecord{ID: "seed"}, JoinToken: auth.JoinRecord{ID: "seed"},
+		AdminUser: adminRecord, JoinToken: joinRecord,
 		Keyring: workload.Keyring{Keys: [][]byte{make([]byte, gossip.KeySize)}},
 	}
 }
 
 func (c *Cluster) serve(m *master.Master, o api.Options) *api.Service {
-	o.Now = c.Now
+	o.Knowledge, o.Fingerprint, o.Now = knowledge{c.Master, c.Now()}, c.CA.Fingerprint(), c.Now
 	s, err := api.New(o)
 	c.Must(err)
 	h := feature.NewHost(s, m)
+	h.Identity, h.Node = c.Main.Identity, &feature.Node{ID: c.Main.ID}
 	for _, serve := range c.features {
 		serve(h)
 	}
 	return s
+}
+
+func (c *Cluster) view() workload.View {
+	return workload.View{ClusterID: clusterID, Nodes: c.Master.Nodes()}
 }
 
 // Now returns the cluster's time.
@@ -143,23 +183,3 @@ func (c *Cluster) WantAudit(want ...string) {
 		return "it has:\n" + strings.Join(got, "\n")
 	})
 }
-
-type knowledge struct{ *master.Master }
-
-func (k knowledge) Instances(app string) []workload.InstanceStatus { return k.Apps().Instances(app) }
-
-func (knowledge) AsOf() *time.Time { return new(time.Time) }
-
-// stub replaces the gossip mesh, the event feed and the daemon.
-type stub struct{ role topology.Role }
-
-func (stub) Reach(context.Context, string, netip.AddrPort) error    { return nil }
-func (stub) PingOnce(context.Context, string, netip.AddrPort) error { return nil }
-func (stub) Lives(string) bool                                      { return true }
-func (stub) Links() []gossip.Link                                   { return nil }
-func (stub) Profile(string) gossip.Profile                          { return gossip.ProfileLAN }
-func (stub) Publish(string, string, any)                            {}
-func (stub) Log(string, string, string)                             {}
-func (stub) Past(string, workload.Past, bool)                       {}
-func (stub) Leave(context.Context) error                            { return nil }
-func (s stub) Status() api.SelfStatus                               { return api.SelfStatus{ID: selfID, Name: "main", Role: s.role} }

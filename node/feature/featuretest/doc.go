@@ -1,3 +1,4 @@
-// Package featuretest runs features on a real master with embedded etcd, behind the real REST handler, permission checks
-// and audit log. The cluster has one node, named main, and runs no containers.
+// Package featuretest runs the API and features on a real master with embedded etcd, with the daemon's wiring, permission
+// checks, audit log and event feed. The master's node is named main; a test can join subs and lose them. The nodes have
+// no Podman and no gossip: for those, and for several masters, use package nodetest.
 package featuretest

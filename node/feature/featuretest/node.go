@@ -1,119 +1,144 @@
 package featuretest
 
 import (
-	"context"
-	"io"
-	"log/slog"
-	"sync"
+	"net/netip"
+	"path/filepath"
+	"sync/atomic"
 
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/topology"
 )
 
-// NodeID is the ID of the cluster's node.
-const NodeID = selfID
+// Node is a board of the cluster. Its directories and identity survive Lose.
+type Node struct {
+	ID, Name string
+	Identity *pki.Identity
+	// Source is nil until the node has a certificate.
+	Source *pki.Source
+	// Streams serves requests for logs and commands. Set it before Run. If it is nil, they succeed without output.
+	Streams func(*stream.Conn, workload.StreamRequest) workload.StreamEnd
+	// Left is set when the API asks the node to leave the cluster.
+	Left atomic.Bool
 
-// agent connects the node side of features to the master. It runs no containers.
-type agent struct {
-	*Cluster
-	node    *feature.Node
+	c       *Cluster
+	dir     string
 	changed chan struct{}
-	answers chan workload.Answer
-	work    sync.WaitGroup
+	fill    atomic.Pointer[func(workload.Plan, *workload.Report)]
+	stop    func()
 }
 
-const connection = "test"
+// NewNode returns a board that has a key, but has not joined.
+func (c *Cluster) NewNode(name string) *Node {
+	n := &Node{Name: name, c: c, dir: c.t.TempDir(), changed: make(chan struct{}, 1)}
+	var err error
+	n.Identity, err = pki.CreateKey(n.dir)
+	c.Must(err)
+	n.ID = n.Identity.ID()
+	return n
+}
 
-// RunNode runs the node side of a feature on main, and returns once that node is Ready. Plans, reports and streams pass
-// through a real session. serve may set the fields that it needs, such as Podman.
+func (c *Cluster) firstNode() *Node {
+	n := c.NewNode("main")
+	chain, err := c.CA.SignNode(n.Registration().CSR, pki.NodeProfile{ID: n.ID, Role: topology.RoleMaster, IPs: []netip.Addr{netip.MustParseAddr(ip)}})
+	c.Must(err)
+	n.certify(chain)
+	return n
+}
+
+func (n *Node) certify(chain []byte) {
+	n.c.Must(n.Identity.SaveCertificate(chain, n.c.CA.PEM()))
+	var err error
+	n.Source, err = pki.NewSource(n.Identity, n.c.Clock)
+	n.c.Must(err)
+}
+
+// Registration returns a valid request to join as a sub.
+func (n *Node) Registration() workload.Registration {
+	csr, err := n.Identity.CSR()
+	n.c.Must(err)
+	return workload.Registration{
+		NodeID: n.ID, Name: n.Name, IP: ip, GossipPort: gossipPort, Role: topology.RoleSub, Format: topology.Format,
+		Platform: topology.Platform{Arch: "amd64"}, Token: n.c.joinToken, CSR: csr,
+	}
+}
+
+// Hello returns the first message of the node's sessions.
+func (n *Node) Hello() workload.Hello {
+	h := workload.Hello{Node: n.ID, IP: ip, GossipPort: gossipPort, Format: topology.Format, Time: n.c.Now()}
+	if n == n.c.Main {
+		h.APIPort = apiPort
+	}
+	return h
+}
+
+// Join registers a sub. It stays Initializing until Run, or is Pending if the cluster requires approval.
+func (c *Cluster) Join(name string) *Node {
+	c.t.Helper()
+	n := c.NewNode(name)
+	a, err := c.Master.Register(c.t.Context(), n.ID, n.Registration())
+	c.Must(err)
+	if a.Status != topology.StatusPending {
+		n.certify(a.Certificate)
+	}
+	return n
+}
+
+// RunNode runs the master's own node.
 func (c *Cluster) RunNode(serve func(*feature.Node)) {
 	c.t.Helper()
-	a := &agent{Cluster: c, changed: make(chan struct{}, 1), answers: make(chan workload.Answer, 16)}
-	kept, err := cache.New(cache.Options{Dir: c.t.TempDir()})
+	c.Main.Run(serve)
+}
+
+// Run starts the node with the node side of the given features, and returns it once it is Ready. Plans, reports and
+// streams pass through a real session. A feature's function may set the fields that it needs, such as Podman.
+func (n *Node) Run(features ...func(*feature.Node)) *Node {
+	c := n.c
+	c.t.Helper()
+	kept, err := cache.New(cache.Options{Dir: filepath.Join(n.dir, datadir.CacheDir)})
 	c.Must(err)
-	a.node = &feature.Node{
-		Cache: kept, Epoch: c.Master.Epoch,
-		ID: selfID, ClusterID: "c-1", DataDir: c.t.TempDir(), RunDir: c.t.TempDir(), OnReport: func() { wake.Up(a.changed) },
-		View:   func() workload.View { return workload.View{ClusterID: "c-1", Nodes: c.Master.Nodes()} },
-		Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil)),
+	a := &agent{Node: n, answers: make(chan workload.Answer, 16), node: &feature.Node{
+		ID: n.ID, ClusterID: clusterID, DataDir: n.dir, RunDir: c.t.TempDir(), Identity: n.Identity, Source: n.Source, Clock: c.Clock,
+		Cache: kept, Epoch: c.Master.Epoch, View: c.view, OnReport: func() { wake.Up(n.changed) }, Logger: c.logger.With("on", n.Name),
+	}}
+	for _, serve := range features {
+		serve(a.node)
 	}
-	serve(a.node)
-	runtest.Run(c.t, "the features", a.node.Run)
-	runtest.Run(c.t, "the session", a.run)
-	runtest.Eventually(c.t, "main is Ready", func() string {
-		if n := c.Master.Nodes()[0]; n.Status != topology.StatusReady {
-			return "it is " + string(n.Status)
-		}
-		return ""
-	})
+	c.mesh.lost.Delete(n.ID)
+	stopFeatures := runtest.Run(c.t, "the features of "+n.Name, a.node.Run)
+	stopSession := runtest.Run(c.t, "the session of "+n.Name, a.run)
+	n.stop = func() { stopSession(); stopFeatures() }
+	runtest.Until(c.t, n.Name+" is Ready", func() bool { return n.Record().Status == topology.StatusReady })
+	return n
 }
 
-func (a *agent) run(ctx context.Context) error {
-	defer a.work.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	a.work.Go(func() { a.synchronize(ctx) })
-	hello := workload.Hello{Node: selfID, IP: "127.0.0.1", GossipPort: 7946, APIPort: 7443, Format: topology.Format, Time: a.Now()}
-	err := a.Master.Attach(ctx, connection, hello, func(n workload.Notice) error {
-		switch {
-		case n.Ping != 0:
-			a.answers <- workload.Answer{Pong: n.Ping}
-		case n.Open != nil:
-			a.work.Go(func() { a.serve(ctx, *n.Open) })
-		default:
-			wake.Up(a.changed)
-		}
-		return nil
-	}, func() (workload.Answer, error) {
-		select {
-		case answer := <-a.answers:
-			return answer, nil
-		case <-ctx.Done():
-			return workload.Answer{}, io.EOF
-		}
-	})
-	if ctx.Err() != nil {
-		return nil
-	}
-	return err
+// Lose stops a running sub without warning, and returns once the master has noticed. Run starts it again.
+func (n *Node) Lose() {
+	n.c.t.Helper()
+	n.c.mesh.lost.Store(n.ID, true)
+	n.stop()
+	n.c.Master.Lost(n.ID)
+	runtest.Until(n.c.t, n.Name+" is lost", func() bool { return n.Record().Lost() })
 }
 
-// synchronize fetches the plan and sends a report after each change. Calls fail until the session is open, and its first
-// notice triggers another attempt.
-func (a *agent) synchronize(ctx context.Context) {
-	for applied := int64(0); ; {
-		select {
-		case <-a.changed:
-		case <-ctx.Done():
-			return
-		}
-		if p, err := a.Master.Plan(ctx, selfID, applied, ""); err == nil && p != nil {
-			a.node.Apply(*p)
-			applied = p.Revision
-		}
-		_, _ = a.Master.Heartbeat(ctx, connection, workload.Heartbeat{Node: selfID, AppliedRevision: applied})
-		_ = a.Master.Report(ctx, connection, workload.Report{Node: selfID, Complete: true, Format: topology.Format, Features: a.node.Reports()})
-	}
+// Report sets the function that adds containers, instances or other facts to the node's reports, and triggers a report.
+func (n *Node) Report(fill func(workload.Plan, *workload.Report)) {
+	n.fill.Store(&fill)
+	wake.Up(n.changed)
 }
 
-func (a *agent) serve(ctx context.Context, o workload.Open) {
-	mine, theirs := stream.Pipe()
-	c := stream.NewConn(mine)
-	defer c.Close()
-	if o.Request.Feature == nil || a.Master.AcceptStream(ctx, connection, selfID, o.ID, theirs) != nil {
-		return
+// Record returns the master's record of the node, or the zero value if it has none.
+func (n *Node) Record() topology.Node {
+	for _, record := range n.c.Master.Nodes() {
+		if record.ID == n.ID {
+			return record
+		}
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	a.work.Go(func() {
-		<-c.Done()
-		cancel()
-	})
-	if end := a.node.Serve(ctx, c, *o.Request.Feature); c.End(end) == nil {
-		<-ctx.Done()
-	}
+	return topology.Node{}
 }

@@ -58,7 +58,7 @@ func TestRightsOnUnmountedVolume(t *testing.T) {
 	c, ctx := featuretest.Start(t, func(h *feature.Host) { places = serve(h).places }), t.Context()
 	lock, err := places.Lock(ctx, "/srv/db")
 	c.Must(err)
-	c.Must(lock.Set("n-000000000001", workload.Data{Key: "/srv/db", Path: "/srv/db"}))
+	c.Must(lock.Set(c.Main.ID, workload.Data{Key: "/srv/db", Path: "/srv/db"}))
 	lock.Release()
 	request := SnapshotRequest{Volume: "/srv/db", Name: "s"}
 	_, err = MakeSnapshot.Call(ctx, c.As(auth.RoleOperator), request)

@@ -18,8 +18,8 @@ func TestHoldsAndLocations(t *testing.T) {
 	c.Must(err)
 	_, err = s.Lock(ctx, "other", files.Key)
 	c.WantError(err, api.KindConflict, "another operation")
-	c.Must(hold.Set(featuretest.NodeID, db, files))
-	if home := s.homes()[files.Key]; home.Wait != "moving" || home.Node != featuretest.NodeID {
+	c.Must(hold.Set(c.Main.ID, db, files))
+	if home := s.homes()[files.Key]; home.Wait != "moving" || home.Node != c.Main.ID {
 		t.Errorf("during the hold: %+v", home)
 	}
 
@@ -31,16 +31,16 @@ func TestHoldsAndLocations(t *testing.T) {
 	lock, err := s.Lock(ctx, db.Key)
 	c.Must(err)
 	defer lock.Release()
-	if home := s.homes()[db.Key]; home.Wait != "" || home.Node != featuretest.NodeID {
+	if home := s.homes()[db.Key]; home.Wait != "" || home.Node != c.Main.ID {
 		t.Errorf("after the hold: %+v", home)
 	}
 
 	c.Must(s.Set(ctx, "n-000000000002", db, files))
-	if l, _ := s.Location(db.Key); strings.Join(l.Old, " ") != featuretest.NodeID {
+	if l, _ := s.Location(db.Key); strings.Join(l.Old, " ") != c.Main.ID {
 		t.Errorf("after a move: %+v", l)
 	}
-	c.Must(s.Forget(ctx, db.Key, featuretest.NodeID))
-	c.Must(s.Forget(ctx, files.Key, featuretest.NodeID))
+	c.Must(s.Forget(ctx, db.Key, c.Main.ID))
+	c.Must(s.Forget(ctx, files.Key, c.Main.ID))
 	if left := s.Locations(); len(left) != 1 || left[0].Key != files.Key || len(left[0].Old) != 0 {
 		t.Errorf("without old copies: %+v", left)
 	}
