@@ -66,7 +66,7 @@ func (n failoverNode) CompareClocks(link *client.Agent, s workload.Standing) {
 }
 
 func (n failoverNode) Log(kind, message string) {
-	n.d.publisher().Log(kind, n.d.m.Name, message)
+	n.d.publisher().Log(workload.Event{Kind: kind, Node: n.d.m.Name, Message: message})
 }
 
 func (n failoverNode) MastersSeen() []string {

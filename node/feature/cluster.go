@@ -129,9 +129,8 @@ func (h *Host) Date() (time.Time, bool) { return h.master.Date() }
 // Epoch returns the cluster's epoch.
 func (h *Host) Epoch() workload.Epoch { return h.master.Epoch() }
 
-// Event adds a line to the cluster's events. node is a node name, or empty. A message that begins with "app NAME: " is
-// also shown to users who are limited to that app.
-func (h *Host) Event(kind, node, message string) { h.master.LogEvent(kind, node, message) }
+// Event adds a line to the cluster's events.
+func (h *Host) Event(e workload.Event) { h.master.LogEvent(e) }
 
 // Open calls the handler that a node has registered with [Node.Handle], from any master. node is an ID. The stream ends
 // when ctx is done, and the caller must close it.

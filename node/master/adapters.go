@@ -103,9 +103,9 @@ func (m *Master) newMembers() *membership.Manager {
 }
 
 // log adds a line to the cluster log, and to the history if this master is the leader.
-func (m *Master) log(kind, node, message string) {
-	m.opts.Publisher.Log(kind, node, message)
-	m.history.LogEvent(kind, node, message)
+func (m *Master) log(e workload.Event) {
+	m.opts.Publisher.Log(e)
+	m.history.LogEvent(e)
 }
 
 // Events returns the history since the given time, oldest first. node is a name or ID, or "" for all nodes. The

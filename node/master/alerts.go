@@ -106,11 +106,11 @@ func (m *Master) alertChanged(id string, old, new *workload.Alert) {
 	m.Notify(AlertsChanged)
 	if new == nil {
 		m.opts.Publisher.Publish("alert", id, nil)
-		m.log("Alert", old.NodeName, "cleared: "+old.Message)
+		m.log(workload.Event{Kind: "Alert", Node: old.NodeName, Message: "cleared: " + old.Message})
 		return
 	}
 	m.opts.Publisher.Publish("alert", id, *new)
 	if old == nil {
-		m.log("Alert", new.NodeName, new.Message)
+		m.log(workload.Event{Kind: "Alert", Node: new.NodeName, Message: new.Message})
 	}
 }

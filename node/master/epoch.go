@@ -62,7 +62,10 @@ func (o *leaderTerm) keepEpoch(ctx context.Context) error {
 		}
 	}
 	o.m.opts.Logger.Warn("new epoch started", "epoch", e.Number, "reason", e.Reason)
-	o.m.log("EpochBegan", o.m.nodes.NameOf(e.By), fmt.Sprintf("epoch %s started: %s", e, e.Reason))
+	o.m.log(workload.Event{
+		Kind: "EpochBegan", Node: o.m.nodes.NameOf(e.By),
+		Message: fmt.Sprintf("epoch %s started: %s", e, e.Reason),
+	})
 	return nil
 }
 

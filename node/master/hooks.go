@@ -58,8 +58,8 @@ func (m *Master) FeatureReport(node, name string) json.RawMessage {
 	return r.Value.Features[name]
 }
 
-// LogEvent adds a line to the cluster log, and to the history if this master is the leader. node is a node name.
-func (m *Master) LogEvent(kind, node, message string) { m.log(kind, node, message) }
+// LogEvent adds a line to the cluster log, and to the history if this master is the leader.
+func (m *Master) LogEvent(e workload.Event) { m.log(e) }
 
 // OwnPlan returns the plan of this master's node.
 func (m *Master) OwnPlan() workload.Plan {

@@ -127,10 +127,10 @@ func (w *watchers) Publish(kind, key string, value any) {
 	w.last[kind+"/"+key] = value
 }
 
-func (w *watchers) Log(kind, node, message string) {
+func (w *watchers) Log(e workload.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.lines = append(w.lines, kind+" "+node+" "+message)
+	w.lines = append(w.lines, e.Kind+" "+e.Node+" "+e.Message)
 }
 
 func (w *watchers) Past(node string, e workload.Past, late bool) {

@@ -44,8 +44,8 @@ type Prober interface {
 type Publisher interface {
 	// Publish announces the new value of a key. A nil value means that the key was deleted.
 	Publish(kind, key string, value any)
-	// Log adds a line to the cluster log. node is a node name.
-	Log(kind, node, message string)
+	// Log adds a line to the cluster log.
+	Log(e workload.Event)
 	// Past adds an entry from a node's history. late is true if it happened before the node attached.
 	Past(node string, e workload.Past, late bool)
 }
@@ -307,7 +307,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 	if new == nil {
 		m.publishNode(id)
 		m.opts.Logger.Info("node removed", "node", old.Name)
-		m.log("NodeRemoved", old.Name, "removed from the cluster")
+		m.log(workload.Event{Kind: "NodeRemoved", Node: old.Name, Message: "removed from the cluster"})
 		m.history.Wake() // deletes the node's history
 		m.stats.forget(id)
 		m.sealed.forget(id)
@@ -329,7 +329,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 			message += ": " + new.Reasons.String()
 		}
 		m.opts.Logger.Info("node state changed", "node", new.Name, "state", message)
-		m.log("NodeStatus", new.Name, message)
+		m.log(workload.Event{Kind: "NodeStatus", Node: new.Name, Message: message})
 	}
 	if old != nil {
 		if r, ok := m.reports.Get(id); ok && old.Lost() != new.Lost() {
@@ -341,7 +341,7 @@ func (m *Master) nodeChanged(id string, old, new *topology.Node) {
 		}
 		m.members.PublishRole(*old, *new)
 		if old.MachineID != "" && old.MachineID != new.MachineID {
-			m.log("BoardReplaced", new.Name, "moved to a different board")
+			m.log(workload.Event{Kind: "BoardReplaced", Node: new.Name, Message: "moved to a different board"})
 		}
 	}
 }

@@ -22,8 +22,8 @@ func (p Publisher) Publish(kind, key string, value any) {
 }
 
 // Log implements master.Publisher.
-func (p Publisher) Log(kind, node, message string) {
-	p.Check(p.Hub.Log(api.Event{At: p.Now(), Kind: kind, Node: node, Message: message}))
+func (p Publisher) Log(e workload.Event) {
+	p.Check(p.Hub.Log(api.Event{At: p.Now(), Kind: e.Kind, Node: e.Node, Message: e.Message}))
 }
 
 // Past implements master.Publisher.

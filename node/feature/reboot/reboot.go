@@ -257,7 +257,7 @@ func (s *server) pass(ctx context.Context, term store.Term, row store.Record[Reb
 		err = s.Signal(ctx, term, step.Node, signal, put)
 	}
 	if err == nil && step.State != before.State {
-		s.Event("Reboot", step.Name, "reboot: "+step.text())
+		s.Event(workload.Event{Kind: "Reboot", Node: step.Name, Message: "reboot: " + step.text()})
 	}
 	return err
 }

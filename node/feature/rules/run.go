@@ -111,9 +111,9 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 	if err != nil && !partial {
 		run = withFailure(run, err)
 	} else if run.Message != "" && c.App.Name != "" {
-		l.Event("App", "", fmt.Sprintf("app %s: rule %s: %s", c.App.Name, ref, run.Message))
+		l.Event(workload.Event{Kind: "App", App: c.App.Name, Message: fmt.Sprintf("app %s: rule %s: %s", c.App.Name, ref, run.Message)})
 	} else if run.Message != "" {
-		l.Event("Rule", "", fmt.Sprintf("rule %s: %s", ref, run.Message))
+		l.Event(workload.Event{Kind: "Rule", Message: fmt.Sprintf("rule %s: %s", ref, run.Message)})
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

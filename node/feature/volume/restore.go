@@ -397,7 +397,10 @@ func (x *restore) replace(ctx context.Context) error {
 			}
 		}
 		x.done = append(x.done, done)
-		x.Event("VolumeRestored", x.to.Name, fmt.Sprintf("app %s: restored volume %s from its backup of %s", p.App, p.Name, done.Time.Format(time.RFC3339)))
+		x.Event(workload.Event{
+			Kind: "VolumeRestored", Node: x.to.Name, App: p.App,
+			Message: fmt.Sprintf("app %s: restored volume %s from its backup of %s", p.App, p.Name, done.Time.Format(time.RFC3339)),
+		})
 	}
 	if len(missing) == 0 {
 		return nil

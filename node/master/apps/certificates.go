@@ -220,7 +220,7 @@ func (o *leaderTerm) order(ctx context.Context, host, directory string) error {
 		next, err = workload.NewCertificate(text)
 	}
 	if err != nil {
-		m.opts.LogEvent("Certificate", "", host+": "+err.Error())
+		m.opts.LogEvent(workload.Event{Kind: "Certificate", Message: host + ": " + err.Error()})
 	}
 	saved := o.changeCertificate(context.WithoutCancel(ctx), host, func(c workload.Certificate) workload.Certificate {
 		if err != nil {

@@ -349,7 +349,10 @@ func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
 			}
 			if err != nil {
 				m.opts.Logger.Warn("cannot pin image digest", "app", app.Name, "image", text, "error", err)
-				m.opts.Watchers.Log("ImageNotFixed", app.Name, err.Error()+"; the image is not pinned, so each node uses its local copy or pulls the current tag")
+				m.opts.Watchers.Log(workload.Event{
+					Kind: "ImageNotFixed", Node: app.Name,
+					Message: err.Error() + "; the image is not pinned, so each node uses its local copy or pulls the current tag",
+				})
 				return ctx.Err()
 			}
 			mu.Lock()

@@ -189,10 +189,10 @@ func (c *cluster) now() time.Time {
 // Publish is a watcher's, as Log.
 func (c *cluster) Publish(string, string, any) {}
 
-func (c *cluster) Log(kind, node, message string) {
+func (c *cluster) Log(e workload.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lines = append(c.lines, kind+" "+node+" "+message)
+	c.lines = append(c.lines, e.Kind+" "+e.Node+" "+e.Message)
 }
 
 func (c *cluster) heard(part string) bool {

@@ -42,7 +42,7 @@ type Sessions interface {
 // Watchers sends changes and log lines to API watchers.
 type Watchers interface {
 	Publish(kind, key string, value any)
-	Log(kind, node, message string)
+	Log(e workload.Event)
 }
 
 // Options configures a Manager. Fields without a stated default are required.
@@ -63,8 +63,8 @@ type Options struct {
 	// Ready is closed once all mirrors are filled.
 	Ready    <-chan struct{}
 	Watchers Watchers
-	// LogEvent adds a line to the cluster log and history. node is a node name.
-	LogEvent func(kind, node, message string)
+	// LogEvent adds a line to the cluster log and history.
+	LogEvent func(workload.Event)
 	// AlertsUse reports whether a notification channel uses a secret. It may be nil.
 	AlertsUse func(secret string) bool
 	// Upgrade returns the upgrade order for a node's plan. It may be nil.
@@ -215,7 +215,7 @@ func (m *Manager) Run(ctx context.Context) error {
 func (m *Manager) publishWork(move placement.Move) {
 	move = m.named(move)
 	m.opts.Logger.Info("instance assignment changed", "app", move.App, "instance", move.Instance, "from", move.FromName, "to", move.ToName, "why", move.Why)
-	m.opts.LogEvent("Placed", move.ToName, describeMove(move))
+	m.opts.LogEvent(workload.Event{Kind: "Placed", Node: move.ToName, Message: describeMove(move)})
 }
 
 // describeMove describes a move whose node names are filled in.
@@ -250,15 +250,18 @@ func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 		return
 	}
 	if new.Stalled != "" {
-		m.opts.LogEvent("App", "", fmt.Sprintf("app %s: the rollback to revision %d failed: %s", new.App, new.Good, new.Stalled))
+		m.opts.LogEvent(workload.Event{
+			Kind: "App", App: new.App,
+			Message: fmt.Sprintf("app %s: the rollback to revision %d failed: %s", new.App, new.Good, new.Stalled),
+		})
 		return
 	}
 	message := fmt.Sprintf("app %s: revision %d is %s", new.App, new.Revision, new.State)
 	if new.Reason != "" {
 		message += ": " + new.Reason
 	}
-	m.opts.LogEvent("App", "", message)
+	m.opts.LogEvent(workload.Event{Kind: "App", Message: message})
 	for _, line := range new.Log {
-		m.opts.LogEvent("App", "", "app "+new.App+" said: "+line)
+		m.opts.LogEvent(workload.Event{Kind: "App", Message: "app " + new.App + " said: " + line})
 	}
 }

@@ -74,7 +74,10 @@ func (m *Manager) rollOutFile(ctx context.Context, kind workload.FileKind, name,
 			all = errors.Join(all, fmt.Errorf("%s is saved, but app %s keeps the old content until you repeat the command: %w", ref, s.App.Name, err))
 			continue
 		}
-		m.opts.LogEvent("App", "", fmt.Sprintf("app %s: revision %d has the new content of %s", app.Name, app.Revision, ref))
+		m.opts.LogEvent(workload.Event{
+			Kind: "App", App: app.Name,
+			Message: fmt.Sprintf("app %s: revision %d has the new content of %s", app.Name, app.Revision, ref),
+		})
 	}
 	return all
 }

@@ -129,7 +129,7 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if err != nil {
 		return none, err
 	}
-	m.opts.LogEvent("ClusterJoined", "", "cluster "+r.Name+" joined as a child")
+	m.opts.LogEvent(workload.Event{Kind: "ClusterJoined", Message: "cluster " + r.Name + " joined as a child"})
 	return workload.ClusterAdmission{ID: own.ID, Name: own.Name, Masters: m.masters()}, nil
 }
 
@@ -206,7 +206,7 @@ func (m *Manager) RemoveChild(ctx context.Context, name string) error {
 	if err := m.children.Commit(ctx, m.children.Collection.OpDelete(r.Key, store.AnyRevision)); err != nil {
 		return err
 	}
-	m.opts.LogEvent("ClusterRemoved", "", "child cluster "+r.Value.Name+" was removed")
+	m.opts.LogEvent(workload.Event{Kind: "ClusterRemoved", Message: "child cluster " + r.Value.Name + " was removed"})
 	return nil
 }
 

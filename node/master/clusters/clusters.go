@@ -59,7 +59,7 @@ type Options struct {
 	// Changed is called when the parent, the set of children or their connection state changes. It must not block.
 	Changed func()
 	// LogEvent records an event in the cluster's log and history.
-	LogEvent func(kind, node, message string)
+	LogEvent func(workload.Event)
 	Now      func() time.Time
 	Logger   *slog.Logger
 }

@@ -95,7 +95,7 @@ func (m *Manager) JoinParent(ctx context.Context, r workload.ParentRequest) (*wo
 	if err := m.parent.Commit(ctx, m.parent.Collection.OpCreate(parentKey, p)); err != nil {
 		return nil, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
 	}
-	m.opts.LogEvent("ParentJoined", "", "joined parent cluster "+a.Name)
+	m.opts.LogEvent(workload.Event{Kind: "ParentJoined", Message: "joined parent cluster " + a.Name})
 	return m.Parent(), nil
 }
 
@@ -124,7 +124,7 @@ func (m *Manager) LeaveParent(ctx context.Context) error {
 			m.opts.Logger.Info("cannot notify the parent that this cluster has left", "master", master, "error", err)
 		}
 	}
-	m.opts.LogEvent("ParentLeft", "", "left parent cluster "+r.Value.Name)
+	m.opts.LogEvent(workload.Event{Kind: "ParentLeft", Message: "left parent cluster " + r.Value.Name})
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )
 
@@ -24,7 +25,7 @@ func TestDamagedCursor(t *testing.T) {
 	a.send("old", false, pasts(1, 9, 0)...)
 	a.send("a", false, pasts(1, 50, 0)...)
 	b.send("b", false, pasts(1, 50, 0)...)
-	c.LogEvent("NodeReady", "kitchen", "before")
+	c.LogEvent(workload.Event{Kind: "NodeReady", Node: "kitchen", Message: "before"})
 	c.stop()
 	c.damage("cursors", a.n.ID)
 	c.damage("cursors", clusterPast)
@@ -35,7 +36,7 @@ func TestDamagedCursor(t *testing.T) {
 	}
 	a.send("a", true, pasts(41, 60, 0)...)
 	b.send("b", true, pasts(51, 60, 0)...)
-	c.LogEvent("NodeReady", "kitchen", "after")
+	c.LogEvent(workload.Event{Kind: "NodeReady", Node: "kitchen", Message: "after"})
 	if err := c.commit(t.Context(), c.waiting()...); err != nil {
 		t.Fatal(err)
 	}

@@ -228,15 +228,15 @@ func (h *History) publish(name string, entries []workload.Past, late bool) {
 	}
 }
 
-// LogEvent records a cluster event if this master is the leader. node is a node name.
-func (h *History) LogEvent(kind, node, message string) {
+// LogEvent records a cluster event if this master is the leader.
+func (h *History) LogEvent(event workload.Event) {
 	if _, leads := h.opts.Leading(); !leads {
 		return
 	}
 	h.mu.Lock()
 	p := h.of(clusterPast, clusterPast)
 	if len(p.pending) < 1000 { // a longer queue means that the store is failing
-		e := workload.Past{At: h.opts.Now().Round(0).UTC(), Trusted: true, Kind: workload.PastEvent, Topic: kind, Message: validate.Message(message), Data: map[string]string{"node": node}}
+		e := workload.Past{At: h.opts.Now().Round(0).UTC(), Trusted: true, Kind: workload.PastEvent, Topic: event.Kind, Message: validate.Message(event.Message), Data: map[string]string{"node": event.Node}}
 		p.pending = append(p.pending, e)
 		p.bytes += sizeOf(e)
 	}

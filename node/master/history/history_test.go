@@ -194,12 +194,12 @@ func TestWriteInDoubt(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")
-	c.LogEvent("NodeReady", "kitchen", "before")
+	c.LogEvent(workload.Event{Kind: "NodeReady", Node: "kitchen", Message: "before"})
 	runtest.OK(t, c.commit(t.Context(), c.waiting()...))
 	e := pasts(1, 1, 0)[0]
 	e.Kind, e.Data = workload.PastAudit, map[string]string{"principal": "user root", "action": "apps:stop"}
 	b.send("log", true, e)
-	c.LogEvent("NodeReady", "kitchen", "in doubt")
+	c.LogEvent(workload.Event{Kind: "NodeReady", Node: "kitchen", Message: "in doubt"})
 	var writes []pastWrite
 	for _, id := range []string{b.n.ID, clusterPast} {
 		w, err := c.write(t.Context(), id, true)
@@ -210,7 +210,7 @@ func TestWriteInDoubt(t *testing.T) {
 		}
 	}
 	c.markUncertain(writes)
-	c.LogEvent("NodeReady", "kitchen", "after")
+	c.LogEvent(workload.Event{Kind: "NodeReady", Node: "kitchen", Message: "after"})
 	runtest.OK(t, c.commit(t.Context(), c.waiting()...))
 	all, err := c.Events(t.Context(), "", time.Time{}, math.MaxInt)
 	runtest.OK(t, err)
@@ -320,7 +320,7 @@ func TestHistoryKeepsReasons(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	message := strings.Repeat("it was done ", 10) + "because of this"
-	c.LogEvent("Test", "kitchen", message)
+	c.LogEvent(workload.Event{Kind: "Test", Node: "kitchen", Message: message})
 	c.History.mu.Lock()
 	defer c.History.mu.Unlock()
 	waiting := c.of(clusterPast, clusterPast).pending

@@ -37,8 +37,8 @@ type Options struct {
 	Cluster Cluster
 	// Fresh blocks until the mirrors reflect every write that any master has acknowledged.
 	Fresh func(ctx context.Context) error
-	// LogEvent records an event in the cluster's log and history. node is a node name.
-	LogEvent func(kind, node, message string)
+	// LogEvent records an event in the cluster's log and history.
+	LogEvent func(workload.Event)
 	// SeatLimit is how long a new master may take to join the store. The default is 10 min.
 	SeatLimit time.Duration
 	// ReplaceAfter overrides the topology's setting in tests.

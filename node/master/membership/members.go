@@ -318,7 +318,7 @@ func (m *Manager) PublishRole(old, new topology.Node) {
 		if new.RoleReason != "" {
 			message += ": " + new.RoleReason
 		}
-		m.opts.LogEvent("NodeRole", new.Name, message)
+		m.opts.LogEvent(workload.Event{Kind: "NodeRole", Node: new.Name, Message: message})
 	}
 	switch {
 	case old.Seat == new.Seat:
@@ -329,12 +329,15 @@ func (m *Manager) PublishRole(old, new topology.Node) {
 				voters++
 			}
 		}
-		m.opts.LogEvent("MasterVotes", new.Name, fmt.Sprintf("became a voter (voting masters: %d)", voters))
+		m.opts.LogEvent(workload.Event{Kind: "MasterVotes", Node: new.Name, Message: fmt.Sprintf("became a voter (voting masters: %d)", voters)})
 	case new.Seat == topology.SeatStandby:
-		m.opts.LogEvent("MasterFollows", new.Name, "became a standby: it has all data but no vote")
+		m.opts.LogEvent(workload.Event{Kind: "MasterFollows", Node: new.Name, Message: "became a standby: it has all data but no vote"})
 	}
 	if new.Role == topology.RoleMaster && old.IP != "" && new.IP != old.IP {
-		m.opts.LogEvent("MasterMoved", new.Name, fmt.Sprintf("address changed to %s (was %s)", workload.HostPort(new.IP, new.APIPort), old.IP))
+		m.opts.LogEvent(workload.Event{
+			Kind: "MasterMoved", Node: new.Name,
+			Message: fmt.Sprintf("address changed to %s (was %s)", workload.HostPort(new.IP, new.APIPort), old.IP),
+		})
 	}
 }
 
@@ -413,7 +416,10 @@ func (o *leaderTerm) demoteSecondVoter(ctx context.Context, peers []store.Peer) 
 	if err := o.m.opts.Store.Remove(ctx, second); err != nil {
 		return 0, fmt.Errorf("make %s a standby: %w", o.m.opts.Nodes.NameOf(second), err)
 	}
-	o.m.opts.LogEvent("MasterYields", o.m.opts.Nodes.NameOf(second), "demoted to standby: with two voters, losing either one would lose quorum")
+	o.m.opts.LogEvent(workload.Event{
+		Kind: "MasterYields", Node: o.m.opts.Nodes.NameOf(second),
+		Message: "demoted to standby: with two voters, losing either one would lose quorum",
+	})
 	return pairPause, nil
 }
 

@@ -33,8 +33,8 @@ type Options struct {
 	Epoch uint64
 	// Changed is called when the upgrade orders or the alert may have changed. It must not block.
 	Changed func()
-	// LogEvent records an event in the cluster's log and history. node is a node name.
-	LogEvent func(kind, node, message string)
+	// LogEvent records an event in the cluster's log and history.
+	LogEvent func(workload.Event)
 	Now      func() time.Time
 	Logger   *slog.Logger
 }
@@ -291,10 +291,13 @@ func (m *Manager) advance(ctx context.Context, term store.Term) time.Duration {
 func (m *Manager) logChanges(before, u workload.Upgrade) {
 	for i, s := range u.Steps {
 		if before.ID == u.ID && before.Steps[i].State != s.State {
-			m.opts.LogEvent("Upgrade", s.Name, strings.TrimSuffix(fmt.Sprintf("%s → %s: %s: %s", s.From, s.To, s.State, s.Message), ": "))
+			m.opts.LogEvent(workload.Event{
+				Kind: "Upgrade", Node: s.Name,
+				Message: strings.TrimSuffix(fmt.Sprintf("%s → %s: %s: %s", s.From, s.To, s.State, s.Message), ": "),
+			})
 		}
 	}
 	if before.ID != u.ID || before.State != u.State {
-		m.opts.LogEvent("Upgrade", "", u.Title()+" is "+strings.ToLower(string(u.State)))
+		m.opts.LogEvent(workload.Event{Kind: "Upgrade", Message: u.Title() + " is " + strings.ToLower(string(u.State))})
 	}
 }

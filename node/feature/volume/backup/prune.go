@@ -8,6 +8,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // Pruned is the outcome of Prune.
@@ -59,8 +60,11 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r Selection) (out
 func (s *Service) series(ctx context.Context, st *Store, t task) (*Series, Listing, error) {
 	r, l, err := st.Series(ctx, t.dir(), t.keep())
 	if r.shortened {
-		s.h.Event("BackupKeepShortened", "", fmt.Sprintf("app %s: the shorter `keep` of volume %s applies only to new backups; "+
-			"an administrator can apply it to the existing ones with `piccolo backup prune %s`", t.data.App, t.data.Name, t.name))
+		s.h.Event(workload.Event{
+			Kind: "BackupKeepShortened", App: t.data.App,
+			Message: fmt.Sprintf("app %s: the shorter `keep` of volume %s applies only to new backups; "+
+				"an administrator can apply it to the existing ones with `piccolo backup prune %s`", t.data.App, t.data.Name, t.name),
+		})
 	}
 	return r, l, err
 }

@@ -259,7 +259,10 @@ func (s *Service) warnings() (list []workload.Alert) {
 // announce adds the events for a change of a record.
 func (s *Service) announce(old, r Record) {
 	event := func(kind, node, format string, args ...any) {
-		s.h.Event(kind, s.nameOf(node), fmt.Sprintf("app %s: volume %s ", r.App, old.label())+fmt.Sprintf(format, args...))
+		s.h.Event(workload.Event{
+			Kind: kind, Node: s.nameOf(node), App: r.App,
+			Message: fmt.Sprintf("app %s: volume %s ", r.App, old.label()) + fmt.Sprintf(format, args...),
+		})
 	}
 	switch {
 	case old.Version == 0 || r.Asking != 0 || r.Epoch != old.Epoch && r.Restore != "":

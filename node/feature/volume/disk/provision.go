@@ -92,7 +92,7 @@ func (p *pass) try(app workload.App, volume, verb string, task func() error) {
 			return
 		}
 		if last.err == nil {
-			p.h.Event("VolumeProblem", "", fmt.Sprintf("app %s: cannot %s: %s", app.Name, key, err))
+			p.h.Event(workload.Event{Kind: "VolumeProblem", App: app.Name, Message: fmt.Sprintf("app %s: cannot %s: %s", app.Name, key, err)})
 		}
 		last = setback{app.Name, volume, app.Revision, err, time.Now()}
 	}
@@ -303,10 +303,13 @@ func (p *pass) setAside(v Volume, app workload.App, d workload.Data) error {
 	if err != nil && api.Classify(err).Kind != api.KindInvalid { // a mount point stays where it is
 		return err
 	}
-	p.h.Event("VolumeConverted", p.nameOf(v.Origin), fmt.Sprintf(
-		"app %s: volume %[1]s/%s is now protected; its original is no longer used, and stays in %s "+
-			"until you run `piccolo volume rm %[1]s/%[2]s --old`",
-		d.App, d.Name, cmp.Or(kept, v.From)))
+	p.h.Event(workload.Event{
+		Kind: "VolumeConverted", Node: p.nameOf(v.Origin), App: d.App,
+		Message: fmt.Sprintf(
+			"app %s: volume %[1]s/%s is now protected; its original is no longer used, and stays in %s "+
+				"until you run `piccolo volume rm %[1]s/%[2]s --old`",
+			d.App, d.Name, cmp.Or(kept, v.From)),
+	})
 	return nil
 }
 
@@ -347,8 +350,11 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	case err != nil:
 		return err
 	case keep:
-		p.h.Event("VolumeConverted", p.nameOf(r.Writer), fmt.Sprintf("app %s: volume %[1]s/%s is no longer a protected volume; "+
-			"its disk and history stay until you run `piccolo volume rm %[1]s/%[3]s`", r.App, v.Name, v.Dir))
+		p.h.Event(workload.Event{
+			Kind: "VolumeConverted", Node: p.nameOf(r.Writer), App: r.App,
+			Message: fmt.Sprintf("app %s: volume %[1]s/%s is no longer a protected volume; "+
+				"its disk and history stay until you run `piccolo volume rm %[1]s/%[3]s`", r.App, v.Name, v.Dir),
+		})
 		return nil
 	}
 	return node.Remove(ctx, transfer.Place{Path: r.Path(v)})

@@ -195,8 +195,10 @@ func (i *Image) Activate(ctx context.Context, name string) (kept string, err err
 	if err != nil {
 		return "", err
 	}
-	s.h.Event("VolumeRestored", s.nameOf(i.node),
-		fmt.Sprintf("app %s: restored volume %s to its state of %s", r.App, r.Volumes[0].Name, i.Time.Format(time.RFC3339)))
+	s.h.Event(workload.Event{
+		Kind: "VolumeRestored", Node: s.nameOf(i.node), App: r.App,
+		Message: fmt.Sprintf("app %s: restored volume %s to its state of %s", r.App, r.Volumes[0].Name, i.Time.Format(time.RFC3339)),
+	})
 	return kept, i.awaitMount(ctx, r.Epoch)
 }
 

@@ -163,7 +163,10 @@ func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Rec
 }
 
 func (s *Service) warn(r disk.Record, err error, what string) {
-	s.h.Event("VolumeSnapshotFailed", "", fmt.Sprintf("app %s: volume %s: %s: %s", r.App, r.Volumes[0].Name, what, api.Classify(err).Message))
+	s.h.Event(workload.Event{
+		Kind: "VolumeSnapshotFailed", App: r.App,
+		Message: fmt.Sprintf("app %s: volume %s: %s: %s", r.App, r.Volumes[0].Name, what, api.Classify(err).Message),
+	})
 }
 
 // undoTrial restores the snapshot of an update that was rolled back automatically before it served. It reports whether

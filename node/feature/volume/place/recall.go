@@ -120,8 +120,11 @@ func (s *Service) recall(ctx context.Context, term store.Term) (again time.Durat
 			return time.Second
 		}
 		node, _ := s.h.Cluster.Node(n.Node) // zero if it joined after the backup
-		s.h.Event("VolumeMoved", node.Name, fmt.Sprintf("the nodes report that the current files of %s are on %s, "+
-			"which the restored masters did not know", key, cmp.Or(node.Name, "a node that is not in the cluster")))
+		s.h.Event(workload.Event{
+			Kind: "VolumeMoved", Node: node.Name,
+			Message: fmt.Sprintf("the nodes report that the current files of %s are on %s, "+
+				"which the restored masters did not know", key, cmp.Or(node.Name, "a node that is not in the cluster")),
+		})
 	}
 	return 0
 }
