@@ -99,7 +99,7 @@ func (m *Member) countFreed(ctx context.Context) (freed bool) {
 			return false, nil
 		}
 		before := m.etcd.Server.Backend().SizeInUse()
-		m.etcd.Server.KV().Commit()
+		m.etcd.Server.Backend().ForceCommit() // KV().Commit can deadlock with a write and a watch's progress request
 		return m.etcd.Server.Backend().SizeInUse() < before, nil
 	})
 	return freed
