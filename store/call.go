@@ -58,12 +58,17 @@ func call[R any](parent context.Context, m *Member, fn func(context.Context, *cl
 	if m.life.Err() != nil {
 		return zero, ErrClosed
 	}
-	ctx, cancel := context.WithTimeout(parent, m.opts.RequestTimeout)
+	ctx, cancel := m.WithTimeout(parent, m.opts.RequestTimeout)
 	defer cancel()
 	defer context.AfterFunc(m.life, cancel)()
 
+	limit := m.opts.TryTimeout
 	r, err := backoff.Retry(ctx, func() (R, error) {
-		r, err := try(ctx, m, fn)
+		began := time.Now()
+		r, err := try(ctx, m, limit, fn)
+		if v, _ := m.leads.get(); time.Since(began) >= limit && m.hasLeader(v) {
+			limit *= 2 // otherwise no write would ever succeed on disks that need longer
+		}
 		if err != nil && !transient(err) {
 			err = backoff.Permanent(err)
 		}
@@ -84,7 +89,7 @@ func call[R any](parent context.Context, m *Member, fn func(context.Context, *cl
 
 // try runs fn once in a new goroutine, which holds a slot in m.calls until fn returns. Any etcd call that takes etcd's
 // locks must run in such a goroutine, because a slow or failed disk can hold those locks indefinitely.
-func try[R any](ctx context.Context, m *Member, fn func(context.Context, *clientv3.Client) (R, error)) (R, error) {
+func try[R any](ctx context.Context, m *Member, limit time.Duration, fn func(context.Context, *clientv3.Client) (R, error)) (R, error) {
 	var zero R
 	select {
 	case <-m.started:
@@ -96,9 +101,8 @@ func try[R any](ctx context.Context, m *Member, fn func(context.Context, *client
 	case <-ctx.Done():
 		return zero, ctx.Err()
 	}
-	limit := m.opts.TryTimeout
 	if m.alone.Load() {
-		limit = m.opts.RequestTimeout
+		limit = m.opts.RequestTimeout + m.extension
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -1,6 +1,13 @@
 package store
 
-import "context"
+import (
+	"context"
+	"reflect"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
 
 // CommitAgain is a Commit whose first try has no answer: it was done, or never
 // arrived. The second one is made after meanwhile.
@@ -38,4 +45,18 @@ const BatchInterval = batchInterval
 func History(m *Member) int64 {
 	kv := m.etcd.Server.KV()
 	return kv.Rev() - max(kv.FirstRev(), 0)
+}
+
+// StallLog blocks writes to the Raft log until resume is called, as a stalled disk does.
+func StallLog(m *Member) (resume func()) {
+	storage := reflect.ValueOf(m.etcd.Server).Elem().FieldByName("r").FieldByName("storage").Elem().Elem()
+	mu := (*sync.Mutex)(storage.FieldByName("w").Elem().FieldByName("mu").Addr().UnsafePointer())
+	mu.Lock()
+	return mu.Unlock
+}
+
+// SlowCall makes a call of which every attempt takes d.
+func SlowCall(ctx context.Context, m *Member, d time.Duration) error {
+	_, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (struct{}, error) { return struct{}{}, sleep(ctx, d) })
+	return err
 }

@@ -27,7 +27,7 @@ func WithInterceptor(ctx context.Context, i Interceptor) context.Context {
 
 // intercept implements Commit for a context with an Interceptor. All attempts share one request timeout.
 func (m *Member) intercept(ctx context.Context, i Interceptor, ops []Op, fence int64) (int64, error) {
-	ctx, cancel := context.WithTimeout(WithInterceptor(ctx, nil), m.opts.RequestTimeout)
+	ctx, cancel := m.WithTimeout(WithInterceptor(ctx, nil), m.opts.RequestTimeout)
 	defer cancel()
 	revision, err := i(ctx, func(extra ...Op) (int64, error) {
 		if len(extra) > MaxExtraOps {

@@ -46,6 +46,8 @@ type leaderView struct {
 	id uint64
 	// learner is true if this member is a learner, which cannot detect the loss of the leader.
 	learner bool
+	// lone is true if this member leads and there is no other member.
+	lone bool
 }
 
 // same reports whether v and w describe the same leader and term. It ignores the name, which may be learned later.
@@ -116,7 +118,7 @@ func (m *Member) watchLeader() {
 			m.paceTicks(lone)
 		}
 		_, learner := s.Config.Learners[s.ID]
-		v := leaderView{id: s.Lead, learner: learner, Leader: Leader{Term: s.GetTerm(), Self: s.RaftState == raft.StateLeader}}
+		v := leaderView{id: s.Lead, learner: learner, lone: lone, Leader: Leader{Term: s.GetTerm(), Self: s.RaftState == raft.StateLeader}}
 		if v.id != raft.None && names[v.id] == "" {
 			if peer := m.etcd.Server.Cluster().Member(types.ID(v.id)); peer != nil {
 				names[v.id] = peer.Name // a member's name never changes
@@ -337,14 +339,23 @@ func transportOf(s *etcdserver.EtcdServer) (rafthttp.Transporter, error) {
 
 // hidden returns the named field of EtcdServer.r.
 func hidden[T any](s *etcdserver.EtcdServer, name string) (T, error) {
+	field, err := hiddenField[T](s, name)
+	if err != nil {
+		return *new(T), err
+	}
+	return *field, nil
+}
+
+// hiddenField returns the address of the named field of EtcdServer.r.
+func hiddenField[T any](s *etcdserver.EtcdServer, name string) (*T, error) {
 	field := reflect.ValueOf(s).Elem().FieldByName("r")
 	if field.IsValid() {
 		field = field.FieldByName(name)
 	}
 	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
-		return *new(T), fmt.Errorf("unsupported etcd version: no %v in EtcdServer.r.%s", reflect.TypeFor[T](), name)
+		return nil, fmt.Errorf("unsupported etcd version: no %v in EtcdServer.r.%s", reflect.TypeFor[T](), name)
 	}
-	return *(*T)(field.Addr().UnsafePointer()), nil
+	return (*T)(field.Addr().UnsafePointer()), nil
 }
 
 // raftLogHook is a zap core that calls heard for every Raft log message. Raft logs on every state change and is

@@ -39,6 +39,8 @@ type Member struct {
 	calls   chan struct{} // semaphore for calls in progress
 	compact chan struct{} // signals that compaction may be due; capacity 1
 
+	extension time.Duration // see WithTimeout
+
 	room room // disk space
 
 	compacted atomic.Int64 // oldest retained revision, as last observed
@@ -52,10 +54,11 @@ type Member struct {
 	end  context.CancelCauseFunc
 
 	// Set before started is closed, never changed afterwards.
-	etcd   *embed.Etcd
-	client *clientv3.Client
-	node   raft.Node
-	ticker *time.Ticker // Raft's clock
+	etcd     *embed.Etcd
+	client   *clientv3.Client
+	node     raft.Node
+	ticker   *time.Ticker // Raft's clock
+	lastTick func() time.Time
 	// transport is etcd's peer transport, and seen holds the address overrides for it.
 	transport rafthttp.Transporter
 	seen      *addressOverrides
@@ -69,6 +72,10 @@ type Member struct {
 
 // New validates the options and returns a Member. It does not access the disk or the network.
 func New(opts Options) (*Member, error) {
+	var extension time.Duration
+	if opts.RequestTimeout == 0 {
+		extension = maxStall
+	}
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, fmt.Errorf("create store: %w: %w", err, ErrInvalid)
@@ -85,6 +92,7 @@ func New(opts Options) (*Member, error) {
 		changing: make(chan struct{}, 1),
 		seen:     newAddressOverrides(),
 
+		extension: extension,
 		reachable: make(chan struct{}, 1),
 	}
 	m.life, m.end = context.WithCancelCause(context.Background())
@@ -145,6 +153,9 @@ func (m *Member) begin() (err error) {
 		return err
 	}
 	if m.ticker, err = hidden[*time.Ticker](m.etcd.Server, "ticker"); err != nil {
+		return err
+	}
+	if m.lastTick, err = lastTickOf(m.etcd.Server); err != nil {
 		return err
 	}
 	m.client = v3client.New(m.etcd.Server)
@@ -226,6 +237,7 @@ func (m *Member) serve(ctx context.Context) error {
 	// These loops exit when m.life is canceled, and stop waits for them.
 	m.watches.Go(m.campaignAlone)
 	m.watches.Go(m.watchLeader)
+	m.watches.Go(m.bridgeStalls)
 	m.watches.Go(m.watchRoom)
 	m.watches.Go(m.keepOverrides)
 	m.watches.Go(m.keepConnected)

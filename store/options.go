@@ -37,11 +37,11 @@ type Options struct {
 	Sealer *Sealer
 	// Logger receives etcd's warnings and errors. Default: discard.
 	Logger *slog.Logger
-	// RequestTimeout limits every call that has no earlier deadline. Default 2 s.
+	// RequestTimeout limits every call that has no earlier deadline. Default 2 s, or up to 8 s while there is a leader.
 	RequestTimeout time.Duration
 	// TryTimeout limits one attempt of a call, so that a proposal lost on its way to the leader is retried. A leader
-	// change triggers a retry immediately. It does not apply to a single voter, which cannot lose proposals. Default
-	// 500 ms.
+	// change triggers a retry immediately. It does not apply to a single voter, which cannot lose proposals. It doubles
+	// after each attempt that times out despite a leader. Default 500 ms.
 	TryTimeout time.Duration
 	// StartTimeout limits how long opening the data directory may take. Default 30 s.
 	StartTimeout time.Duration

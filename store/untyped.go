@@ -76,7 +76,7 @@ func (c *untyped) list(ctx context.Context, opts ...clientv3.OpOption) ([]Record
 }
 
 func (c *untyped) readModifyWrite(ctx context.Context, key string, create bool, change func(any) error, opts []WriteOption) (int64, bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.m.opts.RequestTimeout)
+	ctx, cancel := c.m.WithTimeout(ctx, c.m.opts.RequestTimeout)
 	defer cancel()
 	var lost error
 	for range modifyTries {

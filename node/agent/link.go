@@ -18,8 +18,11 @@ import (
 )
 
 const (
-	// callTimeout is the timeout for one call to a master.
+	// callTimeout is the timeout for connecting to a master, and for answering it.
 	callTimeout = 5 * time.Second
+	// storeTimeout is the timeout for a call that needs the masters' store. It outlasts a stalled card, because a failed
+	// call ends the session and all its transfers. A dead master is detected sooner, by gossip or by its silence.
+	storeTimeout = 10 * time.Second
 	// probeTimeout is the timeout for probing a suspect master.
 	probeTimeout = 700 * time.Millisecond
 	// retryMin and retryMax bound the reconnect backoff. It is jittered so that nodes that boot together do not all

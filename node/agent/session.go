@@ -84,7 +84,7 @@ func (s *session) ready(ctx context.Context) error {
 // heartbeats sends a heartbeat immediately and then at the plan's interval.
 func (s *session) heartbeats(ctx context.Context) error {
 	for {
-		if err := s.heartbeat(ctx, callTimeout); err != nil {
+		if err := s.heartbeat(ctx, storeTimeout); err != nil {
 			return err
 		}
 		select {
@@ -214,7 +214,7 @@ func (s *session) fetchPlan(ctx context.Context) error {
 }
 
 func (s *session) call(ctx context.Context, call func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	err := call(ctx)
 	if err == nil {

@@ -50,7 +50,7 @@ func (f *Freshness) Add(mirrors ...Any) { f.mirrors = append(f.mirrors, mirrors.
 // Pass blocks until the mirrors contain every write that any master acknowledged before the call. It returns
 // ErrNoQuorum after two seconds without a quorum.
 func (f *Freshness) Pass(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, freshTimeout)
+	ctx, cancel := f.store.WithTimeout(ctx, freshTimeout)
 	defer cancel()
 	// A round in progress may have started before this read, so join the next one.
 	round := f.round.DoChan("", func() (any, error) {
@@ -75,7 +75,7 @@ func (f *Freshness) Pass(ctx context.Context) error {
 
 // ask runs one round. The round is shared between callers, so it has its own deadline.
 func (f *Freshness) ask() error {
-	ctx, cancel := context.WithTimeout(context.Background(), freshTimeout)
+	ctx, cancel := f.store.WithTimeout(context.Background(), freshTimeout)
 	defer cancel()
 	revision, err := f.store.NewestRevision(ctx)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// openTimeout bounds how long a node may take to open a stream.
-	openTimeout = 5 * time.Second
+	// openTimeout bounds how long a node may take to open a stream. Its card may be stalled.
+	openTimeout = 8 * time.Second
 	// These limit the open streams per session, per peer master and in total, including relayed streams. A connection
 	// carries at most 128 concurrent calls, and some must remain free for heartbeats and for calls between masters.
 	maxNodeStreams = workload.MaxNodeStreams
