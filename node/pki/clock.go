@@ -58,6 +58,8 @@ type Clock struct {
 	confirmed, confirmedAt time.Time
 	// readings holds the clock readings of the other masters, by node ID.
 	readings map[string]reading
+	// hasPeers is set if there are other masters that can confirm the system clock.
+	hasPeers bool
 }
 
 // NewClock returns a Clock initialized from the saved time, if any. The file is optional, so corrupt or implausible
@@ -286,6 +288,14 @@ func (c *Clock) sound() bool {
 	return wall.Sub(floor) <= maxAbsence || c.synced()
 }
 
+// ExpectPeers records that there are other masters. Until one of them or a time server confirms the time, new
+// certificates are valid from the floor, so that the others accept them even if the system clock is ahead.
+func (c *Clock) ExpectPeers() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.hasPeers = true
+}
+
 // Confer records another master's clock reading. Two clocks that agree are considered correct. If no other master
 // agrees with the local clock, Confer adopts the time of two others that agree with each other or, if the local clock
 // is not sound, of any sound one. If just two sound clocks disagree, only a time server can decide, and each master
@@ -374,7 +384,7 @@ func (c *Clock) Believed() bool { return c.Doubt() == "" && c.Trusted() }
 func (c *Clock) issueFrom() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.isSuspect() {
+	if c.isSuspect() || c.hasPeers && c.confirmed.IsZero() && !c.synced() {
 		return c.floorNow()
 	}
 	return c.now()

@@ -279,3 +279,21 @@ func TestClockProperty(t *testing.T) {
 		}
 	})
 }
+
+func TestUnconfirmedClockDatesNoCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wall := built.AddDate(0, 0, 200)
+		c, err := NewClock(ClockOptions{Build: built, Wall: func() time.Time { return wall }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.ExpectPeers()
+		if got := c.issueFrom(); !got.Equal(built) {
+			t.Errorf("before another master answers, certificates start at %s", got)
+		}
+		c.Confer("n-2", Word{Wall: wall, Sound: true})
+		if got := c.issueFrom(); !got.Equal(wall) {
+			t.Errorf("after another master agrees, certificates start at %s", got)
+		}
+	})
+}

@@ -26,6 +26,15 @@ type masterStatus struct {
 	workload.Standing
 }
 
+// statusTimeout is longer if this master's certificate seems to have expired. Its clock may be wrong, and only the
+// others can correct it.
+func (c *Controller) statusTimeout() time.Duration {
+	if c.opts.Clock.Now().Before(c.opts.Source.Current().NotAfter) {
+		return askTimeout
+	}
+	return masterconn.CallTimeout
+}
+
 // askAllMasters queries the status of the known masters. Unless all of them respond, it also queries masters found by
 // mDNS, because a new router can change every address.
 func (c *Controller) askAllMasters(ctx context.Context) []masterStatus {
@@ -33,7 +42,7 @@ func (c *Controller) askAllMasters(ctx context.Context) []masterStatus {
 	if len(known) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.statusTimeout())
 	defer cancel()
 	mine := workload.Standing{Epoch: c.epoch()}
 	var mu sync.Mutex
@@ -71,7 +80,7 @@ func (c *Controller) askAllMasters(ctx context.Context) []masterStatus {
 // askMasters queries the masters concurrently and omits those that do not respond in time. Only nodes with a master
 // certificate are accepted.
 func (c *Controller) askMasters(ctx context.Context, addresses []string, mine workload.Standing) []masterStatus {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.statusTimeout())
 	defer cancel()
 	answers := make(chan *masterStatus, len(addresses))
 	for _, address := range addresses {

@@ -124,6 +124,9 @@ func (c *Controller) ChooseStore(ctx context.Context) (datadir.Membership, error
 	if c.m.Role != topology.RoleMaster {
 		return c.m, nil
 	}
+	if len(masterconn.Known(c.opts.Dir, c.m)) > 0 {
+		c.opts.Clock.ExpectPeers()
+	}
 	if err := c.dropStaleRequest(ctx); err != nil {
 		return c.m, err
 	}
