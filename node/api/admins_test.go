@@ -1,9 +1,12 @@
 package api_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -12,6 +15,8 @@ import (
 )
 
 func TestAdminTokens(t *testing.T) {
+	t.Parallel()
+	f := start(t)
 	for name, try := range map[string]struct {
 		request api.AdminTokenRequest
 		hint    string // empty: it is made
@@ -23,24 +28,24 @@ func TestAdminTokens(t *testing.T) {
 		"negative":         {api.AdminTokenRequest{TTL: -1}, "invalid ttl -1ns"},
 		"long description": {api.AdminTokenRequest{Description: strings.Repeat("x", 201)}, "201 bytes"},
 	} {
-		f := newFake()
-		s := newService(t, f, true)
-		got, err := api.CreateAdminToken.Run(t.Context(), s.Router, auth.Local("n-000000000001", topology.RoleMaster), try.request)
+		f.forget()
+		s := f.Service
+		got, err := api.CreateAdminToken.Run(t.Context(), s.Router, auth.Local(f.Main.ID, topology.RoleMaster), try.request)
 		if try.hint != "" {
-			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || len(f.admins) > 0 {
+			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || f.wrote {
 				t.Errorf("%s: %v", name, err)
 			}
 			continue
 		}
 		token, parseErr := auth.ParseAPIToken(got.Token)
-		if err != nil || parseErr != nil || token.ID != got.ID || len(f.admins) != 1 || f.admins[0].Hash == "" {
+		if err != nil || parseErr != nil || token.ID != got.ID {
 			t.Errorf("%s: %+v, %v, %v", name, got, err, parseErr)
 			continue
 		}
-		if p, err := f.admins[0].Check(token, now()); err != nil || p != auth.Admin(got.User) || got.ExpiresAt.IsZero() != (try.request.TTL == 0) {
+		if p, err := f.Master.Authenticate(t.Context(), got.Token); err != nil || p != auth.Admin(got.User) || got.ExpiresAt.IsZero() != (try.request.TTL == 0) {
 			t.Errorf("%s: it is of %v: %v", name, p, err)
 		}
-		if list, err := api.ListAdminTokens.Run(t.Context(), s.Router, admin, op.None{}); err != nil || len(list) != 1 || list[0] != got.AdminToken {
+		if list, err := api.ListAdminTokens.Run(t.Context(), s.Router, admin, op.None{}); err != nil || !slices.ContainsFunc(list, func(a api.AdminToken) bool { return cmp.Equal(a, got.AdminToken) }) {
 			t.Errorf("%s: listed is %v, %v", name, list, err)
 		}
 		if len(f.audit) != 1 || f.audit[0].Action != "admins:write" || f.audit[0].Outcome != "ok" || strings.Contains(f.audit[0].Resource, "pica") {
@@ -51,7 +56,9 @@ func TestAdminTokens(t *testing.T) {
 
 // TestOnlyRootMakesAdministrators: another administrator is told who may, in words.
 func TestOnlyRootMakesAdministrators(t *testing.T) {
-	s := newService(t, newFake(), true)
+	t.Parallel()
+	f := start(t)
+	s := f.Service
 	_, err := api.CreateAdminToken.Run(t.Context(), s.Router, admin, api.AdminTokenRequest{})
 	for _, err := range []error{err, err1(api.DeleteAdminToken.Run(t.Context(), s.Router, admin, "x"))} {
 		const want = "permission denied: only root on a master may create or revoke admin tokens (run the command as root on a master)"

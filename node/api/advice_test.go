@@ -17,9 +17,9 @@ import (
 // adviceFor is the advice of a node in a mode that knows these nodes.
 func adviceFor(t *testing.T, mode string, nodes ...topology.Node) string {
 	t.Helper()
-	f := newFake()
+	f := newSnapshot()
 	f.nodes, f.mode = nodes, mode
-	st, err := api.GetStatus.Run(t.Context(), newService(t, f, true).Router, admin, op.None{})
+	st, err := api.GetStatus.Run(t.Context(), f.serve(t, true).Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,9 +129,9 @@ func TestAdviceOfApps(t *testing.T) {
 		"health is not known":   {[]workload.InstanceStatus{in("1", workload.StatePending, time.Hour), checked}, ""},
 		"the old one runs":      {[]workload.InstanceStatus{nowhere, in("1", workload.StateHealthy, time.Hour)}, ""},
 	} {
-		f := newFake()
+		f := newSnapshot()
 		f.nodes, f.instances = []topology.Node{{ID: "n-main", Name: "main", Role: topology.RoleMaster, Status: topology.StatusReady}}, try.instances
-		st, err := api.GetStatus.Run(t.Context(), newService(t, f, true).Router, admin, op.None{})
+		st, err := api.GetStatus.Run(t.Context(), f.serve(t, true).Router, admin, op.None{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -144,10 +144,10 @@ func TestAdviceOfApps(t *testing.T) {
 
 // TestAdviceForACopy: a master is not told to reset itself, which may end the cluster.
 func TestAdviceForACopy(t *testing.T) {
-	f := newFake()
+	f := newSnapshot()
 	f.mode, f.modeReason = "Offline", topology.ErrIdentityInUse.Error()
 	for _, master := range []bool{true, false} {
-		st, err := api.GetStatus.Run(t.Context(), newService(t, f, master).Router, auth.Local("n-main", topology.RoleMaster), op.None{})
+		st, err := api.GetStatus.Run(t.Context(), f.serve(t, master).Router, auth.Local("n-main", topology.RoleMaster), op.None{})
 		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], "Turn off") || strings.Contains(strings.Join(st.Advice, " "), "piccolo reset") == master {
 			t.Errorf("master %v: %q, %v", master, st.Advice, err)
 		}
@@ -157,11 +157,11 @@ func TestAdviceForACopy(t *testing.T) {
 // TestAdviceAlone: a sub without a master does not send anybody to boards of which it
 // heard long ago, nor to itself.
 func TestAdviceAlone(t *testing.T) {
-	f := newFake()
+	f := newSnapshot()
 	f.nodes = []topology.Node{{ID: "n-sub", Name: "roof", Role: topology.RoleSub, Status: topology.StatusNotReady, Reasons: topology.Reasons{topology.ReasonUnreachable}}}
 	for mode, want := range map[string]string{"Offline": "This node cannot reach a master", "Online": "roof is NotReady"} {
 		f.mode = mode
-		st, err := api.GetStatus.Run(t.Context(), newService(t, f, false).Router, auth.Local("n-sub", topology.RoleSub), op.None{})
+		st, err := api.GetStatus.Run(t.Context(), f.serve(t, false).Router, auth.Local("n-sub", topology.RoleSub), op.None{})
 		if err != nil || len(st.Advice) == 0 || !strings.Contains(st.Advice[0], want) || mode == "Offline" && len(st.Advice) > 1 {
 			t.Errorf("%s: %q, %v", mode, st.Advice, err)
 		}
@@ -213,9 +213,9 @@ func TestAdviceAfterARestart(t *testing.T) {
 
 // TestAdviceOfAWrongClock: who reaches nobody because of its clock is told so first.
 func TestAdviceOfAWrongClock(t *testing.T) {
-	f := newFake()
+	f := newSnapshot()
 	f.mode, f.clockDoubt = "Offline", "it is 3650 days ahead"
-	st, err := api.GetStatus.Run(t.Context(), newService(t, f, false).Router, admin, op.None{})
+	st, err := api.GetStatus.Run(t.Context(), f.serve(t, false).Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,11 +48,13 @@ func (d *deployed) EditApp(_ context.Context, _ string, edit func(*workload.AppR
 // TestRestartAfterARollback restarts and scales what runs, and its turns are never those
 // that failed.
 func TestRestartAfterARollback(t *testing.T) {
+	t.Parallel()
+	f := start(t)
 	apps := func() (*deployed, *api.Service) {
 		failed := map[string]int{"web": 2}
 		d := &deployed{record: workload.AppRecord{Name: "shop", Revision: 2, Turns: failed}}
 		d.rollout = workload.Rollout{App: "shop", Revision: 2, Turns: failed, State: workload.RolloutRolledBack, Good: 1, GoodTurns: map[string]int{"web": 1, "old": 4}}
-		s := newService(t, newFake(), true)
+		s := f.Service
 		s.AppRecords = d
 		return d, s
 	}
@@ -82,16 +84,13 @@ func TestRestartAfterARollback(t *testing.T) {
 	}
 }
 
-// idle is work of which nothing is known.
-type idle struct{ api.Work }
-
-func (idle) Apps() []workload.AppStatus { return nil }
-
 // TestChangesOfAStoppedApp start nothing, and say so.
 func TestChangesOfAStoppedApp(t *testing.T) {
+	t.Parallel()
+	f := start(t)
 	d := &deployed{record: workload.AppRecord{Name: "shop", Revision: 2, Stopped: true}, rollout: workload.Rollout{Good: 1}}
-	s := newService(t, newFake(), true)
-	s.AppRecords, s.AppStatus = d, idle{}
+	s := f.Service
+	s.AppRecords = d
 	if got, err := api.ScaleApp.Run(t.Context(), s.Router, admin, api.ScaleRequest{App: "shop", Replicas: map[string]int{"web": 3}}); err != nil || !got.Stopped {
 		t.Errorf("scaled: %+v, %v", got, err)
 	}
@@ -102,7 +101,7 @@ func TestChangesOfAStoppedApp(t *testing.T) {
 
 // TestAppsOnASub: it tells its own instances, and the way to a master.
 func TestAppsOnASub(t *testing.T) {
-	s, root := newService(t, newFake(), false), auth.Local("n-sub", topology.RoleSub)
+	s, root := newSnapshot().serve(t, false), auth.Local("n-sub", topology.RoleSub)
 	if list, err := api.ListInstances.Run(t.Context(), s.Router, root, api.AppQuery{App: "shop"}); err != nil || len(list) != 1 {
 		t.Errorf("instances: %v, %v", list, err)
 	}
@@ -119,8 +118,9 @@ func TestAppsOnASub(t *testing.T) {
 
 // TestStartEmptyIsRecorded: who is refused is on record, as with every other change.
 func TestStartEmptyIsRecorded(t *testing.T) {
-	f := newFake()
-	_, err := api.StartApp.Run(t.Context(), newService(t, f, true).Router, auth.Node("n-sub", topology.RoleSub), api.StartRequest{App: "shop", Empty: true})
+	t.Parallel()
+	f := start(t)
+	_, err := api.StartApp.Run(t.Context(), f.Service.Router, auth.Node(f.board.ID, topology.RoleSub), api.StartRequest{App: "shop", Empty: true})
 	if kindOf(err) != api.KindDenied || len(f.audit) != 1 || f.audit[0].Outcome != "denied" {
 		t.Errorf("%v, recorded %+v", err, f.audit)
 	}

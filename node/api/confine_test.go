@@ -2,8 +2,7 @@ package api_test
 
 import (
 	"context"
-	"maps"
-	"slices"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -11,76 +10,29 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
-	"piccolo.io/piccolo/store"
 )
 
-// neighbours are stopped apps of one revision each, and what a node is to stop.
-type neighbours struct {
-	api.Work
-	api.Plans
-	apps map[string]workload.App
-	stop []workload.PlanChange
-}
+// networked puts services with a host name on the cluster network, which these nodes lack.
+type networked struct{ api.Apps }
 
-func (n *neighbours) Apps() (out []workload.AppStatus) {
-	for _, name := range slices.Sorted(maps.Keys(n.apps)) {
-		out = append(out, workload.AppStatus{Name: name, State: workload.AppStopped})
+func (n networked) Adapt(a workload.App) (workload.App, []string) {
+	a, notes := n.Apps.Adapt(a)
+	for _, s := range a.Services {
+		s.Spec.Networks[0].Cluster = s.Web != nil
 	}
-	return out
+	return a, notes
 }
 
-func (n *neighbours) HostVolume(context.Context, string) (bool, error) { return false, nil }
-
-func (n *neighbours) NodePlan(context.Context, string) (workload.NodePlan, error) {
-	return workload.NodePlan{Stop: n.stop}, nil
-}
-
-type fileStore = api.Files
-
-type noFiles struct{ fileStore }
-
-func (noFiles) Files(workload.FileKind) []workload.File { return nil }
-
-// neighbourRecords accepts every revision, and stores none.
-type neighbourRecords struct {
-	api.Apps
-	apps map[string]workload.App
-}
-
-func (r neighbourRecords) App(name string) (workload.AppRecord, workload.App, error) {
-	if a, ok := r.apps[name]; ok {
-		return workload.AppRecord{Name: name}, a.Clone(), nil
-	}
-	return workload.AppRecord{}, workload.App{}, store.ErrNotFound
-}
-
-func (r neighbourRecords) Revisions(name string) []workload.App {
-	if _, a, err := r.App(name); err == nil {
-		return []workload.App{a}
-	}
-	return nil
-}
-
-func (neighbourRecords) Adapt(a workload.App) (workload.App, []string) { return a, nil }
-
-func (neighbourRecords) PutApp(_ context.Context, a workload.App, _, _ string) (workload.App, bool, error) {
-	return a, true, nil
-}
-
-func (r neighbourRecords) ReviseApp(_ context.Context, name, _, _ string, edit func(*workload.App) error) (workload.App, bool, error) {
-	a := r.apps[name].Clone()
-	return a, true, edit(&a)
-}
-
-// beside returns a master with these apps.
-func beside(t *testing.T, f *fake, apps ...workload.App) (*api.Service, *neighbours) {
-	n := &neighbours{apps: map[string]workload.App{}}
+// beside returns a cluster with these apps, which are stopped.
+func beside(t *testing.T, apps ...workload.App) *cluster {
+	t.Parallel()
+	c := start(t)
+	c.Service.AppRecords = networked{c.Service.AppRecords}
 	for _, a := range apps {
-		n.apps[a.Name] = a
+		c.Must(err1(api.DeployApp.Run(t.Context(), c.Service.Router, admin, deploying(a))))
+		c.Must(err1(api.StopApp.Run(t.Context(), c.Service.Router, admin, api.StopRequest{App: a.Name})))
 	}
-	s := newService(t, f, true)
-	s.AppStatus, s.HostVolumes, s.Plans, s.FileStore, s.AppRecords = n, n, n, noFiles{}, neighbourRecords{apps: n.apps}
-	return s, n
+	return c
 }
 
 func shopKey() auth.Principal {
@@ -117,7 +69,9 @@ func TestVolumeOfAnotherApp(t *testing.T) {
 	}
 	shop := webApp("shop", volume("db-data"))
 	shop.Revision = 1
-	s, _ := beside(t, newFake(), shop, webApp("shop-db", volume("data")))
+	other := webApp("shop-db", volume("data"))
+	other.Volumes["data"] = workload.Volume{Name: "piccolo-shop-db-data"}
+	s := beside(t, shop, other).Service
 	for way, err := range map[string]error{
 		"deploy":   err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(shop))),
 		"rollback": err1(api.RollBackApp.Run(t.Context(), s.Router, shopKey(), api.RollbackRequest{App: "shop", Revision: 1})),
@@ -136,7 +90,7 @@ func TestPortsOfAStoppedApp(t *testing.T) {
 	host := func(name string) func(*workload.App, *workload.Service) {
 		return func(_ *workload.App, s *workload.Service) { s.Web = &workload.Web{Host: name, Port: 80} }
 	}
-	s, _ := beside(t, newFake(), webApp("vault", port(8200), host("vault.example.org")))
+	s := beside(t, webApp("vault", port(8200), host("vault.example.org"))).Service
 	for want, app := range map[string]workload.App{
 		"8200/tcp belongs to another app":          webApp("shop", port(8200)),
 		"443/tcp belongs to another app":           webApp("shop", port(443)),
@@ -148,19 +102,29 @@ func TestPortsOfAStoppedApp(t *testing.T) {
 	}
 }
 
+// stopping adds an instance that the node has yet to stop.
+type stopping struct{ api.Plans }
+
+func (s stopping) NodePlan(ctx context.Context, id string) (workload.NodePlan, error) {
+	p, err := s.Plans.NodePlan(ctx, id)
+	p.Stop = append(p.Stop, workload.PlanChange{Instance: "shop-web-1-old"})
+	return p, err
+}
+
 // TestContainerOfAFormerApp: a harmless app of the same name does not open it.
 func TestContainerOfAFormerApp(t *testing.T) {
+	c := beside(t, webApp("shop"))
+	c.board.Run()
+	s := c.Service
+	s.Plans = stopping{s.Plans}
 	for want, labels := range map[string]map[string]string{
 		"has host access":           {workload.LabelHostAccess: "true"},
 		"is being stopped":          {workload.LabelInstance: "shop-web-1-old"},
 		"does not belong to an app": {workload.LabelCluster: "c-0"},
 		"":                          {workload.LabelCluster: "c-1", workload.LabelInstance: "shop-web-1-new"},
 	} {
-		f := newFake()
 		labels[workload.LabelApp] = "shop"
-		f.list[0].Labels = labels
-		s, n := beside(t, f, webApp("shop"))
-		n.stop = []workload.PlanChange{{Instance: "shop-web-1-old"}}
+		c.board.ReportContainers(workload.Container{ID: fmt.Sprint("id ", want), Name: "web", State: "running", Labels: labels})
 		w, err := api.RunInContainer.Run(t.Context(), s.Router, shopKey(), api.Command{Node: "board", Container: "web", Request: workload.ExecRequest{Command: []string{"sh"}}})
 		if wantError(t, "exec", err, want); err == nil {
 			_ = w.Close()
@@ -174,7 +138,7 @@ func TestNamesOnASharedNetwork(t *testing.T) {
 			a.Networks["default"], s.Spec.Networks[0].Aliases = workload.Network{Name: "shared"}, aliases
 		}
 	}
-	s, _ := beside(t, newFake(), webApp("shop", shared()), webApp("vault", shared("db")))
+	s := beside(t, webApp("shop", shared()), webApp("vault", shared("db"))).Service
 	for alias, want := range map[string]string{
 		"DB": "the name db belongs to another app", "web.vault": "would shadow", "api.example.org": "would shadow", "store": "", "store.shop": "",
 	} {
@@ -190,17 +154,20 @@ func TestExecRuleNeedsTheRightToExec(t *testing.T) {
 			s.Rules = []workload.Rule{{Name: "exec", Do: workload.DoExec, Command: []string{program}}}
 		})
 	}
-	s, _ := beside(t, newFake(), running("cron"))
+	s := beside(t, running("cron")).Service
 	deployer := shopKey()
 	deployer.Rights.Exec = false
-	for program, want := range map[string]string{"cron": "", "cat": "requires the right to exec"} {
+	for _, step := range [][2]string{{"cron", ""}, {"cat", "requires the right to exec"}} {
+		program, want := step[0], step[1]
 		wantError(t, program, err1(api.DeployApp.Run(t.Context(), s.Router, deployer, deploying(running(program)))), want)
 		wantError(t, program, err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(running(program)))), "")
 	}
 }
 
-// TryApp stops app batch for a second replica.
-func (n *neighbours) TryApp(a workload.App, _ []string) (s placement.Schedule, _ []string, _ error) {
+// crowded stops app batch for a second replica.
+type crowded struct{ api.Work }
+
+func (crowded) TryApp(a workload.App, _ []string) (s placement.Schedule, _ []string, _ error) {
 	if a.Services[0].Replicas > 1 {
 		s.Moves = []placement.Move{{App: "batch", Why: workload.StoppedForPriority}}
 	}
@@ -208,7 +175,8 @@ func (n *neighbours) TryApp(a workload.App, _ []string) (s placement.Schedule, _
 }
 
 func TestDisplacingAnotherApp(t *testing.T) {
-	s, _ := beside(t, newFake(), webApp("shop"), webApp("batch", func(_ *workload.App, s *workload.Service) { s.Priority = workload.PriorityLow }))
+	s := beside(t, webApp("shop"), webApp("batch", func(_ *workload.App, s *workload.Service) { s.Priority = workload.PriorityLow })).Service
+	s.AppStatus = crowded{s.AppStatus}
 	for replicas, want := range map[int]string{1: "", 2: "would stop a service of another app"} {
 		r := api.ScaleRequest{App: "shop", Replicas: map[string]int{"web": replicas}}
 		wantError(t, "a key", err1(api.ScaleApp.Run(t.Context(), s.Router, shopKey(), r)), want)

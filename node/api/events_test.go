@@ -47,7 +47,7 @@ func TestEventsMerged(t *testing.T) {
 		}
 		log = append(log, b)
 	}
-	s := newService(t, newFake(), true)
+	s := newSnapshot().serve(t, true)
 	s.EventHistory = past
 	for q, want := range map[api.EventQuery]string{
 		{}:             "0App 1Mode 2NodeStatus 3NodeStatus 4NodeStatus",

@@ -15,15 +15,25 @@ import (
 
 // freshness counts the questions, and may fail.
 type freshness struct {
+	api.Freshness
 	asked int
 	err   error
 }
 
-func (f *freshness) Fresh(context.Context) error { f.asked++; return f.err }
+func (f *freshness) Fresh(ctx context.Context) error {
+	f.asked++
+	if f.err != nil {
+		return f.err
+	}
+	return f.Freshness.Fresh(ctx)
+}
 
 // TestFresh: everything that is read, or that a change is decided on, is the
 // newest there is; what may be stale says as of when, and a change never may.
 func TestFresh(t *testing.T) {
+	t.Parallel()
+	f := start(t)
+	f.Join("spare")
 	reads := map[string]func(context.Context, *api.Service, auth.Principal) error{
 		"nodes": func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.ListNodes.Run(c, s.Router, p, op.None{}))
@@ -52,31 +62,30 @@ func TestFresh(t *testing.T) {
 			return err1(api.PatchNode.Run(c, s.Router, p, api.NodeChange{Node: "board", Patch: api.NodePatch{}}))
 		},
 		"remove": func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.RemoveNode.Run(c, s.Router, p, "board"))
+			return err1(api.RemoveNode.Run(c, s.Router, p, "spare"))
 		},
 		"put": func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.PutTopology.Run(c, s.Router, p, api.TopologyChange{Topology: topology.ClusterTopology{Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()}}))
 		},
 	}
 	try := func(name string, do func(context.Context, *api.Service, auth.Principal) error, mayBeStale bool) {
-		f, fresh := newFake(), &freshness{}
-		f.asOf = ptr(now())
-		s := newService(t, f, true)
+		fresh := &freshness{Freshness: f.Master}
+		s := f.Service
 		s.Freshness = fresh
 		if err := do(t.Context(), s, admin); err != nil || fresh.asked != 1 || s.AsOf(t.Context()) != nil {
 			t.Errorf("%s: %v, asked %d times", name, err, fresh.asked)
 		}
 		fresh.err = store.ErrNoQuorum
-		f.done = nil
+		f.forget()
 		err := do(t.Context(), s, admin)
-		if kindOf(err) != api.KindUnavailable || !errors.Is(err, store.ErrNoQuorum) || !strings.Contains(err.Error(), "stale=1") || len(f.done) > 0 {
-			t.Errorf("%s without a majority: %v, did %v", name, err, f.done)
+		if kindOf(err) != api.KindUnavailable || !errors.Is(err, store.ErrNoQuorum) || !strings.Contains(err.Error(), "stale=1") || f.wrote {
+			t.Errorf("%s without a majority: %v, wrote %t", name, err, f.wrote)
 		}
 		if !mayBeStale {
 			return
 		}
 		stale := api.AllowStale(t.Context())
-		if err := do(stale, s, admin); err != nil || fresh.asked != 2 || !s.AsOf(stale).Equal(now()) {
+		if err := do(stale, s, admin); err != nil || fresh.asked != 2 || !s.AsOf(stale).Equal(*s.Knowledge.AsOf()) {
 			t.Errorf("%s, stale: %v, asked %d times", name, err, fresh.asked)
 		}
 		if err := do(t.Context(), s, auth.Principal{}); err == nil || fresh.asked > 3 || errors.Is(err, store.ErrNoQuorum) {
@@ -92,8 +101,8 @@ func TestFresh(t *testing.T) {
 }
 
 func TestLoneMasterIsSlow(t *testing.T) {
-	f := newFake()
-	s := newService(t, f, true)
+	f := newSnapshot()
+	s := f.serve(t, true)
 	s.Freshness = &freshness{err: store.ErrNoQuorum}
 	for _, want := range []string{"did not respond in time", "no quorum"} {
 		if _, err := api.ListNodes.Run(t.Context(), s.Router, admin, op.None{}); err == nil || !strings.Contains(err.Error(), want) {

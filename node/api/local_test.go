@@ -22,7 +22,7 @@ func (unkeeping) Act(app string, _ []string, _ workload.LocalAction) (workload.L
 
 // TestLocalAct tells what was done on this node alone, and that it is not on the disk.
 func TestLocalAct(t *testing.T) {
-	s := newService(t, newFake(), false)
+	s := newSnapshot().serve(t, false)
 	s.LocalWork = unkeeping{}
 	root := auth.Local("n-sub", topology.RoleSub)
 	if d, err := api.StopApp.Run(t.Context(), s.Router, root, api.StopRequest{App: "shop"}); err != nil || !d.Changed || d.Unkept != "no space left on device" {

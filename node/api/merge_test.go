@@ -36,8 +36,8 @@ func write(c *stream.Conn, lines ...written) {
 }
 
 // shop has a container of an app on each of three nodes, that write as serve says.
-func shop(serve func(c *stream.Conn, node string, r workload.StreamRequest)) *fake {
-	f := newFake()
+func shop(serve func(c *stream.Conn, node string, r workload.StreamRequest)) *snapshot {
+	f := newSnapshot()
 	f.list = nil
 	for i, node := range []string{"n-main", "n-sub", "n-down"} {
 		f.list = append(f.list, workload.Container{
@@ -48,10 +48,10 @@ func shop(serve func(c *stream.Conn, node string, r workload.StreamRequest)) *fa
 	return f
 }
 
-func read(ctx context.Context, t testing.TB, f *fake, r api.AppLogRequest) ([]string, error) {
+func read(ctx context.Context, t testing.TB, f *snapshot, r api.AppLogRequest) ([]string, error) {
 	var got []string
 	r.App, r.Tail = "shop", workload.AllLines
-	err := newService(t, f, true).AppLogs(ctx, admin, r, func(l workload.LogLine) error {
+	err := f.serve(t, true).AppLogs(ctx, admin, r, func(l workload.LogLine) error {
 		got = append(got, l.NodeName+":"+l.Stream[:3]+":"+l.Text)
 		return nil
 	})
@@ -169,7 +169,7 @@ func TestFollowing(t *testing.T) {
 		}
 		var got []heard
 		began := time.Now()
-		s := newService(t, f, true)
+		s := f.serve(t, true)
 		ended := make(chan error, 1)
 		go func() {
 			ended <- s.AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Follow: true, Tail: workload.AllLines}, Changed: changed}, func(l workload.LogLine) error {
@@ -221,7 +221,7 @@ func TestSlowReader(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() {
-			ended <- newService(t, f, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Tail: -1}}, func(workload.LogLine) error {
+			ended <- f.serve(t, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Tail: -1}}, func(workload.LogLine) error {
 				<-ctx.Done()
 				return ctx.Err()
 			})
@@ -331,7 +331,7 @@ func TestNothingCameYet(t *testing.T) {
 				f.list = f.list[1:2]
 				ctx, cancel := context.WithTimeout(t.Context(), 18*time.Second) // in the third read
 				defer cancel()
-				err := newService(t, f, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Follow: true, Tail: x.tail}}, func(workload.LogLine) error { return nil })
+				err := f.serve(t, true).AppLogs(ctx, admin, api.AppLogRequest{App: "shop", LogRequest: workload.LogRequest{Follow: true, Tail: x.tail}}, func(workload.LogLine) error { return nil })
 				if !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("ended with %v", err)
 				}

@@ -27,8 +27,10 @@ func TestStoreErrorsHaveTheirKind(t *testing.T) {
 // TestNamesAreNotTold: who may not read is answered the same for names that
 // exist and names that do not.
 func TestNamesAreNotTold(t *testing.T) {
-	s := newService(t, newFake(), true)
-	for _, p := range []auth.Principal{auth.Anonymous(), auth.Node("n-sub", topology.RoleSub)} {
+	t.Parallel()
+	f := start(t)
+	s := f.Service
+	for _, p := range []auth.Principal{auth.Anonymous(), auth.Node(f.board.ID, topology.RoleSub)} {
 		there, not := err1(api.ListNodeContainers.Run(t.Context(), s.Router, p, api.NodeContainersQuery{Node: "main"})), err1(api.ListNodeContainers.Run(t.Context(), s.Router, p, api.NodeContainersQuery{Node: "nope"}))
 		if kindOf(there) != kindOf(not) || kindOf(not) == api.KindNotFound {
 			t.Errorf("%s: %v, but %v", p, there, not)
@@ -41,10 +43,12 @@ func TestNamesAreNotTold(t *testing.T) {
 
 // TestRemovedNodesAreNotRecorded: a certificate outlives its node.
 func TestRemovedNodesAreNotRecorded(t *testing.T) {
-	f := newFake()
-	f.nodes = append(f.nodes, topology.Node{ID: "n-going", Name: "going", Role: topology.RoleSub, Status: topology.StatusTerminating})
-	s := newService(t, f, true)
-	for _, id := range []string{"n-gone", "n-going", ""} {
+	t.Parallel()
+	f := start(t)
+	f.Must(err1(f.Master.SignalNode(t.Context(), f.board.Run().ID, topology.SignalRemove, "test")))
+	f.Must(f.Master.Fresh(t.Context()))
+	s := f.Service
+	for _, id := range []string{"n-gone", f.board.ID, ""} {
 		_, err := api.RemoveNode.Run(t.Context(), s.Router, auth.Node(id, topology.RoleSub), "main")
 		if kindOf(err) != api.KindDenied || len(f.audit) > 0 {
 			t.Errorf("%q: %v, recorded %+v", id, err, f.audit)

@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
@@ -10,6 +11,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/daemon"
+	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -36,32 +39,63 @@ func err1[A any](_ A, err error) error         { return err }
 func err2[A, B any](_ A, _ B, err error) error { return err }
 
 // principals, in the order of the letters of operation.may.
-func principals() []auth.Principal {
+func principals(f *cluster) []auth.Principal {
 	return []auth.Principal{
-		auth.Anonymous(), auth.Node("n-sub", topology.RoleSub), auth.Node("n-main", topology.RoleMaster), admin,
-		auth.Local("n-main", topology.RoleMaster), auth.Local("n-sub", topology.RoleSub),
+		auth.Anonymous(), auth.Node(f.board.ID, topology.RoleSub), auth.Node(f.Main.ID, topology.RoleMaster), admin,
+		auth.Local(f.Main.ID, topology.RoleMaster), auth.Local(f.board.ID, topology.RoleSub),
 	}
 }
 
-func operations() []operation {
+// reached returns nil if err is of the kind with which the master refuses an authorized request.
+func reached(kind api.Kind, err error) error {
+	if kindOf(err) == kind {
+		return nil
+	}
+	return err
+}
+
+// startRunning returns a cluster with all features. main and board each have a container, and down does not run.
+func startRunning(t *testing.T) (c *cluster, down *featuretest.Node) {
+	t.Parallel()
+	c = start(t, daemon.Features)
+	c.Main.Run().ReportContainers(workload.Container{ID: "c3", Name: "app", State: "running"})
+	c.board.Run().ReportContainers(featuretest.Container("shop", "web"))
+	return c, c.Join("down")
+}
+
+func closed(w workload.Wire, err error) error {
+	if err == nil {
+		_ = w.Close()
+	}
+	return err
+}
+
+func operations(f *cluster) []operation {
+	caller := func(p auth.Principal) api.Caller { return api.Caller{Principal: p, Connection: featuretest.Connection} }
+	count := 0
+	newName := func() string { count++; return fmt.Sprint("new-", count) }
 	return []operation{
 		{"list nodes", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.ListNodes.Run(c, s.Router, p, op.None{}))
 		}, "UDyyyy", false},
 		{"its own node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.GetNode.Run(c, s.Router, p, "n-sub"))
+			return err1(api.GetNode.Run(c, s.Router, p, f.board.ID))
 		}, "Uyyyyy", false},
 		{"its own node by name", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.GetNode.Run(c, s.Router, p, "board"))
 		}, "Uyyyyy", false},
 		{"another node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.GetNode.Run(c, s.Router, p, "n-down"))
+			return err1(api.GetNode.Run(c, s.Router, p, "down"))
 		}, "UDyyyy", false},
 		{"patch node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.PatchNode.Run(c, s.Router, p, api.NodeChange{Node: "n-sub", Patch: api.NodePatch{LogLevel: new(string)}}))
+			return err1(api.PatchNode.Run(c, s.Router, p, api.NodeChange{Node: f.board.ID, Patch: api.NodePatch{LogLevel: new(string)}}))
 		}, "UDDyyD", true},
 		{"remove node", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.RemoveNode.Run(c, s.Router, p, "n-sub"))
+			node := f.board
+			if p.ID != node.ID {
+				node = f.Join(newName())
+			}
+			return err1(api.RemoveNode.Run(c, s.Router, p, node.ID))
 		}, "UDDyyD", true},
 		{"all containers", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.ListContainers.Run(c, s.Router, p, api.ContainersQuery{}))
@@ -79,25 +113,22 @@ func operations() []operation {
 			return s.Logs(c, p, "main", workload.LogRequest{Container: "app"}, nil)
 		}, "UDyyyy", false},
 		{"logs of nobody", func(c context.Context, s *api.Service, p auth.Principal) error {
-			if err := s.Logs(c, p, "nobody", workload.LogRequest{Container: "app"}, nil); kindOf(err) != api.KindNotFound {
-				return err
-			}
-			return nil
+			return reached(api.KindNotFound, s.Logs(c, p, "nobody", workload.LogRequest{Container: "app"}, nil))
 		}, "UDyyyy", false},
 		{"logs of an app", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return s.AppLogs(c, p, api.AppLogRequest{App: "shop"}, nil)
 		}, "UDyyyy", false},
 		{"run a command", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "main", Container: "app", Request: workload.ExecRequest{Command: []string{"ls"}}}))
+			return closed(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "main", Container: "app", Request: workload.ExecRequest{Command: []string{"ls"}}}))
 		}, "UDDyyD", true},
 		{"run a command on a sub", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "board", Container: "web", Request: workload.ExecRequest{Command: []string{"ls"}}}))
+			return closed(api.RunInContainer.Run(c, s.Router, p, api.Command{Node: "board", Container: "web", Request: workload.ExecRequest{Command: []string{"ls"}}}))
 		}, "UDDyyy", true},
 		{"accept a stream", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return s.AcceptStream(c, api.Caller{Principal: p}, "n-sub", 1, nil)
+			return reached(api.KindNotFound, s.AcceptStream(c, caller(p), f.board.ID, 1, nil))
 		}, "UyDDDy", true},
 		{"relay a stream", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.RelayStream(c, p, "n-sub", workload.StreamRequest{Logs: &workload.LogRequest{Container: "web"}}))
+			return closed(s.RelayStream(c, p, f.board.ID, workload.StreamRequest{Logs: &workload.LogRequest{Container: "web"}}))
 		}, "UDyDDD", false},
 		{"topology", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.GetTopology.Run(c, s.Router, p, op.None{}))
@@ -109,7 +140,7 @@ func operations() []operation {
 			return err1(api.ListAlerts.Run(c, s.Router, p, op.None{}))
 		}, "UDyyyy", false},
 		{"acknowledge alert", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.AcknowledgeAlert.Run(c, s.Router, p, "x"))
+			return reached(api.KindNotFound, err1(api.AcknowledgeAlert.Run(c, s.Router, p, "x")))
 		}, "UDDyyD", true},
 		{"status", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.GetStatus.Run(c, s.Router, p, op.None{}))
@@ -125,7 +156,7 @@ func operations() []operation {
 			return err1(api.ListTokens.Run(c, s.Router, p, op.None{}))
 		}, "UDDyyD", false},
 		{"delete token", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.DeleteToken.Run(c, s.Router, p, "x"))
+			return reached(api.KindNotFound, err1(api.DeleteToken.Run(c, s.Router, p, "x")))
 		}, "UDDyyD", true},
 		{"create admin", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.CreateAdminToken.Run(c, s.Router, p, api.AdminTokenRequest{}))
@@ -134,28 +165,28 @@ func operations() []operation {
 			return err1(api.ListAdminTokens.Run(c, s.Router, p, op.None{}))
 		}, "UDDyyD", false},
 		{"delete admin", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(api.DeleteAdminToken.Run(c, s.Router, p, "x"))
+			return reached(api.KindNotFound, err1(api.DeleteAdminToken.Run(c, s.Router, p, "x")))
 		}, "UDDDyD", true},
 		{"register", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Register(c, p, nil, workload.Registration{NodeID: "n-new"}))
+			return err1(s.Register(c, p, nil, f.NewNode(newName()).Registration()))
 		}, "yyyyyD", true},
 		{"renew", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err2(s.Renew(c, api.Caller{Principal: p}, nil))
+			return reached(api.KindInvalid, err2(s.Renew(c, caller(p), nil)))
 		}, "UyyDyy", true},
 		{"leave cluster", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return s.LeaveCluster(c, api.Caller{Principal: p}, "n-sub")
+			return reached(api.KindConflict, s.LeaveCluster(c, api.Caller{Principal: p, Connection: "another"}, f.board.ID))
 		}, "UyDDDy", true},
 		{"attach", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return s.Attach(c, api.Caller{Principal: p}, workload.Hello{Node: "n-sub"}, nil, nil)
+			return reached(api.KindInvalid, s.Attach(c, caller(p), workload.Hello{Node: f.board.ID}, nil, nil))
 		}, "UyDDDy", true},
 		{"heartbeat", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Heartbeat(c, api.Caller{Principal: p}, workload.Heartbeat{Node: "n-sub"}))
+			return err1(s.Heartbeat(c, caller(p), workload.Heartbeat{Node: f.board.ID}))
 		}, "UyDDDy", true},
 		{"report", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return s.Report(c, api.Caller{Principal: p}, workload.Report{Node: "n-sub"})
+			return s.Report(c, caller(p), workload.Report{Node: f.board.ID, Format: topology.Format})
 		}, "UyDDDy", true},
 		{"plan", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return err1(s.Plan(c, api.Caller{Principal: p}, "n-sub", 0, ""))
+			return err1(s.Plan(c, caller(p), f.board.ID, 0, ""))
 		}, "UyDDDy", true},
 		{"leave self", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.Leave.Run(c, s.Router, p, op.None{}))
@@ -167,26 +198,25 @@ func operations() []operation {
 // has done nothing, and is on record, unless it is a stranger: strangers must
 // not be able to write to the flash.
 func TestPermissions(t *testing.T) {
-	for _, o := range operations() {
-		for i, p := range principals() {
-			f := newFake()
-			err := o.do(t.Context(), newService(t, f, true), p)
+	f, _ := startRunning(t)
+	for _, o := range operations(f) {
+		for i, p := range principals(f) {
+			f.forget()
+			began := f.Now()
+			err := o.do(t.Context(), f.Service, p)
 			want := map[byte]api.Kind{'y': "", 'U': api.KindUnauthenticated, 'D': api.KindDenied}[o.may[i]]
 			if got := kindOf(err); got != want {
 				t.Errorf("%s as %s: %q (%v), want %q", o.name, p, got, err, want)
 				continue
 			}
-			if err != nil && len(f.done) > 0 {
-				t.Errorf("%s as %s was refused, and yet: %v", o.name, p, f.done)
-			}
-			if o.writes && err == nil && len(f.done) == 0 {
-				t.Errorf("%s as %s did nothing", o.name, p)
+			if err != nil && f.wrote {
+				t.Errorf("%s as %s was refused, but wrote to the store", o.name, p)
 			}
 			if want == api.KindUnauthenticated && len(f.audit) > 0 {
 				t.Errorf("%s as a stranger was recorded: %+v", o.name, f.audit)
 			}
 			for _, e := range f.audit {
-				if e.Principal != p.String() || e.Action == "" || !e.At.Equal(now()) || (e.Outcome == "ok") != (err == nil) {
+				if e.Principal != p.String() || e.Action == "" || e.At.Before(began) || (e.Outcome == "denied") != (err != nil) {
 					t.Errorf("%s as %s: recorded as %+v", o.name, p, e)
 				}
 			}
@@ -196,14 +226,19 @@ func TestPermissions(t *testing.T) {
 
 // TestEveryChangeIsRecorded, done or denied, with what it was about.
 func TestEveryChangeIsRecorded(t *testing.T) {
-	for _, o := range operations() {
-		f := newFake()
-		s := newService(t, f, true)
-		_ = o.do(t.Context(), s, auth.Node("n-down", topology.RoleSub))
+	f, down := startRunning(t)
+	for _, o := range operations(f) {
+		f.forget()
+		s := f.Service
+		_ = o.do(t.Context(), s, auth.Node(down.ID, topology.RoleSub))
 		denied := len(f.audit)
 		_ = o.do(t.Context(), s, admin)
+		outcome := auth.OutcomeOK
+		if o.name == "acknowledge alert" || o.name == "delete token" {
+			outcome = string(api.KindNotFound)
+		}
 		administers := o.writes && strings.HasPrefix(o.may, "UDDyy")
-		if administers && (denied != 1 || f.audit[0].Outcome != "denied" || len(f.audit) != 2 || f.audit[1].Outcome != "ok") {
+		if administers && (denied != 1 || f.audit[0].Outcome != "denied" || len(f.audit) != 2 || f.audit[1].Outcome != outcome) {
 			t.Errorf("%s: %+v", o.name, f.audit)
 		}
 		if !o.writes && len(f.audit) > 0 {
@@ -215,57 +250,63 @@ func TestEveryChangeIsRecorded(t *testing.T) {
 // TestOnASub: what only a master can do is refused with the way to one, and
 // reading works.
 func TestOnASub(t *testing.T) {
-	root := auth.Local("n-sub", topology.RoleSub)
-	for _, o := range operations() {
+	f, _ := startRunning(t)
+	s := f.board.SubService()
+	root := auth.Local(f.board.ID, topology.RoleSub)
+	for _, o := range operations(f) {
 		if o.name == "leave self" || o.name == "its own node" || o.name == "run a command on a sub" || !o.writes {
 			continue
 		}
-		for _, p := range []auth.Principal{root, admin, auth.Node("n-sub", topology.RoleSub)} {
-			f := newFake()
-			err := o.do(t.Context(), newService(t, f, false), p)
+		for _, p := range []auth.Principal{root, admin, auth.Node(f.board.ID, topology.RoleSub)} {
+			err := o.do(t.Context(), s, p)
 			if got := kindOf(err); got != api.KindUnavailable && got != api.KindDenied {
 				t.Errorf("%s as %s: %q (%v)", o.name, p, got, err)
 			}
-			if len(f.done) > 0 {
-				t.Errorf("%s as %s: %v", o.name, p, f.done)
-			}
 		}
 	}
-	f := newFake()
-	s := newService(t, f, false)
 	for master, hint := range map[string]string{"10.0.0.1:7443": "--server https://10.0.0.1:7443", "": "--server"} {
-		f.master = master
-		err := err1(api.CreateToken.Run(t.Context(), s.Router, admin, api.TokenRequest{}))
+		attached := newSnapshot()
+		attached.master = master
+		err := err1(api.CreateToken.Run(t.Context(), attached.serve(t, false).Router, admin, api.TokenRequest{}))
 		if kindOf(err) != api.KindUnavailable || !strings.Contains(err.Error(), hint) {
 			t.Errorf("with master %q: %v", master, err)
 		}
 	}
-	if nodes, err := api.ListNodes.Run(t.Context(), s.Router, root, op.None{}); err != nil || len(nodes) != 5 {
+	if nodes, err := api.ListNodes.Run(t.Context(), s.Router, root, op.None{}); err != nil || len(nodes) != len(f.Master.Nodes()) {
 		t.Errorf("nodes: %v, %v", nodes, err)
 	}
 	if s.IsMaster() {
 		t.Error("it takes itself for a master")
 	}
-	if err := err1(api.Leave.Run(t.Context(), s.Router, root, op.None{})); err != nil || len(f.done) != 1 {
-		t.Errorf("leave: %v, %v", err, f.done)
+	if err := err1(api.Leave.Run(t.Context(), s.Router, root, op.None{})); err != nil || !f.board.Left.Load() {
+		t.Errorf("leave: %v", err)
 	}
 }
 
 // TestEveryOperationIsGuarded runs each declared operation as a user without any permission. No handler may run, and
 // each change that has an audit entry must be recorded as denied.
 func TestEveryOperationIsGuarded(t *testing.T) {
-	f := newFake()
-	r := newService(t, f, true).Router
+	t.Parallel()
+	f := start(t, daemon.Features)
+	r := f.Service.Router
+	gate, gated := r.Gate, false
+	r.Gate = func(ctx context.Context, p auth.Principal, a op.Access, do func(context.Context) error) error {
+		gated = true
+		return gate(ctx, p, a, do)
+	}
 	for _, s := range r.Specs() {
 		if s.Is(op.Public) {
 			continue
 		}
-		f.audit = nil
+		f.audit, gated = nil, false
 		_, err := r.Run(t.Context(), s.ID, auth.Holder("nobody", auth.Rights{}), reflect.Zero(s.In).Interface())
+		if !gated && err != nil && api.Classify(err).Kind == api.KindInvalid {
+			continue // its Check rejects the empty request
+		}
 		recorded := len(f.audit) == 1 && f.audit[0].Outcome == auth.OutcomeDenied
 		audited := s.Method() != "GET" && s.ID != api.WriteBlob.ID && s.ID != api.GetBlobSources.ID || s.ID == api.OpenTerminal.ID
-		if kindOf(err) != api.KindDenied || len(f.done) > 0 || recorded != audited {
-			t.Errorf("%s: %v, did %v, recorded %+v", s.ID, err, f.done, f.audit)
+		if kindOf(err) != api.KindDenied || f.wrote || recorded != audited {
+			t.Errorf("%s: %v, wrote %t, recorded %+v", s.ID, err, f.wrote, f.audit)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -15,14 +16,13 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
 func ptr[T any](v T) *T { return &v }
 
 func TestNew(t *testing.T) {
-	f := newFake()
+	f := newSnapshot()
 	for field, o := range map[string]api.Options{"Knowledge": {Self: self{f, "n-1"}}, "Self": {Knowledge: f}} {
 		if _, err := api.New(o); err == nil || !strings.Contains(err.Error(), field+" is missing") {
 			t.Errorf("without %s: %v", field, err)
@@ -31,7 +31,7 @@ func TestNew(t *testing.T) {
 }
 
 func TestLists(t *testing.T) {
-	s := newService(t, newFake(), true)
+	s := newSnapshot().serve(t, true)
 	nodes, err := api.ListNodes.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil || !slices.IsSortedFunc(nodes, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) }) {
 		t.Errorf("nodes: %v, %v", nodes, err)
@@ -51,14 +51,14 @@ func TestLists(t *testing.T) {
 
 // TestAlertsThatMatterFirst: also in the status, which shows only the first ones.
 func TestAlertsThatMatterFirst(t *testing.T) {
-	f := newFake()
+	f := newSnapshot()
 	f.alerts = []workload.Alert{
 		{ID: "warning", Severity: workload.SeverityWarning, RaisedAt: now()},
 		{ID: "old error", Severity: workload.SeverityError, RaisedAt: now().Add(-time.Hour)},
 		{ID: "info", Severity: workload.SeverityInfo, RaisedAt: now()},
 		{ID: "new error", Severity: workload.SeverityError, RaisedAt: now().Add(-time.Minute)},
 	}
-	s := newService(t, f, true)
+	s := f.serve(t, true)
 	list, err := api.ListAlerts.Run(t.Context(), s.Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
@@ -81,10 +81,11 @@ func TestAlertsThatMatterFirst(t *testing.T) {
 // TestFind: by id before name, and a reference that fits nothing is named
 // without being repeated at length.
 func TestFind(t *testing.T) {
-	f := newFake()
-	f.nodes = append(f.nodes, topology.Node{ID: "n-evil", Name: "n-sub"}) // named as another's id
-	s := newService(t, f, true)
-	for ref, id := range map[string]string{"n-sub": "n-sub", "board": "n-sub", "n-evil": "n-evil"} {
+	t.Parallel()
+	f := start(t)
+	other := f.Join(f.board.ID) // named after another node's ID
+	s := f.Service
+	for ref, id := range map[string]string{f.board.ID: f.board.ID, "board": f.board.ID, other.ID: other.ID} {
 		if n, err := api.GetNode.Run(t.Context(), s.Router, admin, ref); err != nil || n.ID != id {
 			t.Errorf("%s: %s, %v", ref, n.ID, err)
 		}
@@ -107,73 +108,72 @@ func TestFind(t *testing.T) {
 }
 
 func TestPatchNode(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	for name, status := range map[string]topology.NodeStatus{"sub": topology.StatusReady, "down": topology.StatusNotReady, "wait": topology.StatusPending} {
+		c.nodeIn(t, name, status)
+	}
 	labels := func(m map[string]*string) api.NodePatch { return api.NodePatch{Labels: m} }
-	for name, try := range map[string]struct {
+	status := func(s topology.NodeStatus) api.NodePatch { return api.NodePatch{Status: &s} }
+	for i, step := range []struct {
 		node  string
 		patch api.NodePatch
 		kind  api.Kind
-		hint  string
-		done  []string
+		want  string // a part of the error, or else the node's status, labels and log level
 	}{
-		"nothing":            {"n-sub", api.NodePatch{}, "", "", nil},
-		"label":              {"n-sub", labels(map[string]*string{"a": ptr("b")}), "", "", []string{"edit n-sub"}},
-		"remove label":       {"n-sub", labels(map[string]*string{"zone": nil, "never": nil}), "", "", []string{"edit n-sub"}},
-		"bad label":          {"n-sub", labels(map[string]*string{"a b": ptr("c")}), api.KindInvalid, "a b", nil},
-		"bad value":          {"n-sub", labels(map[string]*string{"a": ptr("c d")}), api.KindInvalid, "c d", nil},
-		"log level":          {"n-sub", api.NodePatch{LogLevel: ptr("debug")}, "", "", []string{"edit n-sub"}},
-		"no log level":       {"n-sub", api.NodePatch{LogLevel: ptr("")}, "", "", []string{"edit n-sub"}},
-		"bad log level":      {"n-sub", api.NodePatch{LogLevel: ptr("loud")}, api.KindInvalid, "loud", nil},
-		"maintenance":        {"n-sub", api.NodePatch{Status: ptr(topology.StatusMaintenance)}, "", "", []string{"signal maintain n-sub by admin root"}},
-		"maintenance again":  {"n-kept", api.NodePatch{Status: ptr(topology.StatusMaintenance)}, api.KindConflict, "into maintenance: it is in Maintenance", nil},
-		"resume":             {"n-kept", api.NodePatch{Status: ptr(topology.StatusReady)}, "", "", []string{"signal resume n-kept by admin root"}},
-		"resume a ready one": {"n-sub", api.NodePatch{Status: ptr(topology.StatusReady)}, api.KindConflict, "resume node board: it is Ready", nil},
-		"resume a lost one":  {"n-down", api.NodePatch{Status: ptr(topology.StatusReady)}, api.KindConflict, "once Unreachable clears", nil},
-		"approve":            {"n-wait", api.NodePatch{Status: ptr(topology.StatusInitializing)}, "", "", []string{"signal approved n-wait by admin root"}},
-		"approve a member":   {"n-sub", api.NodePatch{Status: ptr(topology.StatusInitializing)}, api.KindConflict, "approve node board: it is Ready", nil},
-		"approve a new one":  {"n-new", api.NodePatch{Status: ptr(topology.StatusInitializing)}, api.KindConflict, "approve node new: it is Initializing", nil},
-		"terminate":          {"n-sub", api.NodePatch{Status: ptr(topology.StatusTerminating)}, api.KindInvalid, "Maintenance, Ready", nil},
-		"made-up":            {"n-sub", api.NodePatch{Status: ptr(topology.NodeStatus("Happy"))}, api.KindInvalid, "Happy", nil},
-		"both": {"n-sub", api.NodePatch{LogLevel: ptr("debug"), Status: ptr(topology.StatusMaintenance)}, "", "",
-			[]string{"edit n-sub", "signal maintain n-sub by admin root"}},
-		"name and plan":          {"n-sub", api.NodePatch{Name: ptr("attic"), Supersedes: ptr(int64(7))}, api.KindInvalid, "cannot be combined", nil},
-		"label good, status bad": {"n-sub", api.NodePatch{Labels: map[string]*string{"a": ptr("b")}, Status: ptr(topology.StatusInitializing)}, api.KindConflict, "", nil},
-		"status good, label bad": {"n-sub", api.NodePatch{Labels: map[string]*string{"": ptr("b")}, Status: ptr(topology.StatusMaintenance)}, api.KindInvalid, "", nil},
+		{"sub", api.NodePatch{}, "", "Ready map[zone:home]"},
+		{"sub", labels(map[string]*string{"a": ptr("b"), "zone": nil}), "", "Ready map[a:b]"},
+		{"sub", labels(map[string]*string{"a": nil, "never": nil}), "", "Ready map[]"},
+		{"sub", labels(map[string]*string{"a b": ptr("c")}), api.KindInvalid, "a b"},
+		{"sub", labels(map[string]*string{"a": ptr("c d")}), api.KindInvalid, "c d"},
+		{"sub", api.NodePatch{LogLevel: ptr("debug")}, "", "Ready map[] debug"},
+		{"sub", api.NodePatch{LogLevel: ptr("")}, "", "Ready map[]"},
+		{"sub", api.NodePatch{LogLevel: ptr("loud")}, api.KindInvalid, "loud"},
+		{"sub", status(topology.StatusMaintenance), "", "Maintenance map[]"},
+		{"sub", status(topology.StatusMaintenance), api.KindConflict, "into maintenance: it is in Maintenance"},
+		{"sub", status(topology.StatusReady), "", "Ready map[]"},
+		{"sub", status(topology.StatusReady), api.KindConflict, "resume node sub: it is Ready"},
+		{"down", status(topology.StatusReady), api.KindConflict, "Unreachable clear"},
+		{"wait", status(topology.StatusInitializing), "", "Initializing map[zone:home]"},
+		{"wait", status(topology.StatusInitializing), api.KindConflict, "approve node wait: it is Initializing"},
+		{"sub", status(topology.StatusInitializing), api.KindConflict, "approve node sub: it is Ready"},
+		{"sub", status(topology.StatusTerminating), api.KindInvalid, "Maintenance, Ready"},
+		{"sub", status("Happy"), api.KindInvalid, "Happy"},
+		{"sub", api.NodePatch{Name: ptr("attic"), Supersedes: ptr(int64(7))}, api.KindInvalid, "cannot be combined"},
+		{"sub", api.NodePatch{Labels: map[string]*string{"a": ptr("b")}, Status: ptr(topology.StatusInitializing)}, api.KindConflict, ""},
+		{"sub", api.NodePatch{Labels: map[string]*string{"": ptr("b")}, Status: ptr(topology.StatusMaintenance)}, api.KindInvalid, ""},
+		{"sub", api.NodePatch{LogLevel: ptr("debug"), Status: ptr(topology.StatusMaintenance)}, "", "Maintenance map[] debug"},
 	} {
-		f := newFake()
-		f.nodes = append(f.nodes, topology.Node{ID: "n-new", Name: "new", Role: topology.RoleSub, Status: topology.StatusInitializing})
-		before := f.Nodes()
-		n, err := api.PatchNode.Run(t.Context(), newService(t, f, true).Router, admin, api.NodeChange{Node: try.node, Patch: try.patch})
-		if kindOf(err) != try.kind || err != nil && !strings.Contains(err.Error(), try.hint) {
-			t.Errorf("%s: %v, want %q with %q", name, err, try.kind, try.hint)
+		c.forget()
+		n, err := api.PatchNode.Run(t.Context(), c.Service.Router, admin, api.NodeChange{Node: step.node, Patch: step.patch})
+		if step.kind != "" {
+			c.WantError(err, step.kind, step.want)
+		} else if got := strings.TrimSpace(fmt.Sprintln(n.Status, n.Labels, n.LogLevel)); err != nil || got != step.want || n.Name != step.node {
+			t.Errorf("step %d: %s is %q, want %q: %v", i, n.Name, got, step.want, err)
 		}
-		if !slices.Equal(f.done, try.done) {
-			t.Errorf("%s: done %v, want %v", name, f.done, try.done)
+		if c.wrote != (i > 0 && err == nil) {
+			t.Errorf("step %d: wrote %t with error %v", i, c.wrote, err)
 		}
-		if err != nil && !reflect.DeepEqual(before, f.Nodes()) {
-			t.Errorf("%s was refused, and yet something changed", name)
-		}
-		if err == nil && n.ID != try.node {
-			t.Errorf("%s: it answers with %+v", name, n)
-		}
-	}
-	f := newFake()
-	n, err := api.PatchNode.Run(t.Context(), newService(t, f, true).Router, admin, api.NodeChange{Node: "board", Patch: labels(map[string]*string{"a": ptr("b"), "zone": nil})})
-	if want := map[string]string{"a": "b"}; err != nil || !reflect.DeepEqual(n.Labels, want) {
-		t.Errorf("labels %v, %v", n.Labels, err)
 	}
 }
 
 func TestRemoveNode(t *testing.T) {
-	for ref, want := range map[string]string{"board": "signal remove n-sub by admin root", "wait": "signal rejected n-wait by admin root", "kept": "signal remove n-kept by admin root"} {
-		f := newFake()
-		n, err := api.RemoveNode.Run(t.Context(), newService(t, f, true).Router, admin, ref)
-		if err != nil || n.Status != topology.StatusTerminating || !slices.Equal(f.done, []string{want}) {
-			t.Errorf("%s: %v, %v", ref, f.done, err)
+	t.Parallel()
+	c := start(t)
+	for status, want := range map[topology.NodeStatus]string{topology.StatusReady: "removed", topology.StatusPending: "rejected", topology.StatusMaintenance: "removed"} {
+		node := c.nodeIn(t, strings.ToLower(string(status)), status)
+		if n, err := api.RemoveNode.Run(t.Context(), c.Service.Router, admin, node.Name); err != nil || n.Status != topology.StatusTerminating {
+			t.Errorf("%s: %+v, %v", status, n, err)
 		}
+		_, err := c.Master.Register(t.Context(), node.ID, node.Registration())
+		c.WantError(err, api.KindDenied, want+" by admin root")
 	}
 }
 
 func TestPutTopology(t *testing.T) {
+	t.Parallel()
+	f := start(t)
+	first := f.Master.Topology()
 	for name, try := range map[string]struct {
 		change func(*topology.ClusterTopology)
 		kind   api.Kind
@@ -192,25 +192,27 @@ func TestPutTopology(t *testing.T) {
 		"children":       {func(c *topology.ClusterTopology) { c.ChildClusters = []string{"farm"} }, api.KindInvalid, "piccolo cluster join"},
 		"bad name":       {func(c *topology.ClusterTopology) { c.Name = "my home" }, api.KindInvalid, "a-z"},
 	} {
-		f := newFake()
-		next := f.topo
+		f.forget()
+		f.Must(f.Master.Fresh(t.Context()))
+		next := f.Master.Topology()
 		try.change(&next)
-		got, err := api.PutTopology.Run(t.Context(), newService(t, f, true).Router, admin, api.TopologyChange{Topology: next})
+		got, err := api.PutTopology.Run(t.Context(), f.Service.Router, admin, api.TopologyChange{Topology: next})
 		if kindOf(err) != try.kind || err != nil && !strings.Contains(err.Error(), try.hint) {
 			t.Errorf("%s: %v, want %q with %q", name, err, try.kind, try.hint)
 		}
-		if err == nil && (got.ID != "c-1" || len(f.done) != 1) || err != nil && len(f.done) != 0 {
-			t.Errorf("%s: %+v, done %v", name, got, f.done)
+		if err == nil && (got.ID != "c-1" || got.Name != next.Name || got.Type != next.Type) || err != nil && f.wrote {
+			t.Errorf("%s: %+v, wrote %t", name, got, f.wrote)
 		}
 	}
-	f := newFake()
-	f.fails = store.ErrConflict
-	if _, err := api.PutTopology.Run(t.Context(), newService(t, f, true).Router, admin, api.TopologyChange{Topology: f.topo}); kindOf(err) != api.KindConflict {
+	if _, err := api.PutTopology.Run(t.Context(), f.Service.Router, admin, api.TopologyChange{Topology: first}); kindOf(err) != api.KindConflict {
 		t.Errorf("an old revision: %v", err)
 	}
 }
 
 func TestTokens(t *testing.T) {
+	t.Parallel()
+	f, now := start(t), time.Now().Truncate(time.Second)
+	f.Service.Now = func() time.Time { return now }
 	for name, try := range map[string]struct {
 		request api.TokenRequest
 		hint    string // empty: it is made
@@ -224,10 +226,10 @@ func TestTokens(t *testing.T) {
 		"role":             {api.TokenRequest{Role: "boss"}, "boss"},
 		"for a master":     {api.TokenRequest{Role: topology.RoleMaster}, ""},
 	} {
-		f := newFake()
-		got, err := api.CreateToken.Run(t.Context(), newService(t, f, true).Router, admin, try.request)
+		f.forget()
+		got, err := api.CreateToken.Run(t.Context(), f.Service.Router, admin, try.request)
 		if try.hint != "" {
-			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || len(f.tokens) > 0 {
+			if kindOf(err) != api.KindInvalid || !strings.Contains(err.Error(), try.hint) || f.wrote {
 				t.Errorf("%s: %v", name, err)
 			}
 			continue
@@ -237,23 +239,22 @@ func TestTokens(t *testing.T) {
 			continue
 		}
 		token, parseErr := auth.ParseJoinToken(got.Token)
-		if parseErr != nil || token.ID != got.ID || got.Hash != "" || f.tokens[0].Hash == "" || got.JoinCommand != "piccolo join 10.0.0.1:7443 --token "+got.Token+map[topology.Role]string{topology.RoleMaster: " --role master"}[got.Role] {
+		if parseErr != nil || token.ID != got.ID || got.Hash != "" || !f.wrote || got.JoinCommand != "piccolo join 127.0.0.1:7443 --token "+got.Token+map[topology.Role]string{topology.RoleMaster: " --role master"}[got.Role] {
 			t.Errorf("%s: %+v, %v", name, got, parseErr)
 		}
-		want := cmpOr(time.Duration(try.request.TTL), 24*time.Hour)
-		if got.ExpiresAt.Sub(now()) != want || got.Role != cmp.Or(try.request.Role, topology.RoleSub) {
+		want := cmp.Or(time.Duration(try.request.TTL), 24*time.Hour)
+		if got.ExpiresAt.Sub(now) != want || got.Role != cmp.Or(try.request.Role, topology.RoleSub) {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
-	f := newFake()
-	s := newService(t, f, true)
+	s := f.Service
 	for _, ttl := range []time.Duration{time.Hour, 3 * time.Hour, 2 * time.Hour} {
 		if _, err := api.CreateToken.Run(t.Context(), s.Router, admin, api.TokenRequest{TTL: topology.Duration(ttl)}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	list, err := api.ListTokens.Run(t.Context(), s.Router, admin, op.None{})
-	if err != nil || len(list) != 3 || !list[0].ExpiresAt.After(list[1].ExpiresAt) || !list[1].ExpiresAt.After(list[2].ExpiresAt) {
+	if err != nil || len(list) != 7 || !slices.IsSortedFunc(list, func(a, b auth.JoinRecord) int { return b.ExpiresAt.Compare(a.ExpiresAt) }) {
 		t.Errorf("%v, %v", list, err)
 	}
 	for _, r := range list {
@@ -268,24 +269,17 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-func cmpOr(d, otherwise time.Duration) time.Duration {
-	if d == 0 {
-		return otherwise
-	}
-	return d
-}
-
 // TestStats: a node that does not answer leaves its containers without
 // figures, and nobody else's.
 func TestStats(t *testing.T) {
-	f := newFake()
+	f := newSnapshot()
 	f.stats = func(_ context.Context, node string) (map[string]workload.ContainerStats, error) {
 		if node == "n-main" {
 			return nil, errors.New("it hangs")
 		}
 		return map[string]workload.ContainerStats{"c1": {CPUPercent: 1}, "c2": {CPUPercent: 2}, "c3": {CPUPercent: 9}}, nil
 	}
-	s := newService(t, f, true)
+	s := f.serve(t, true)
 	list, err := api.ListContainers.Run(t.Context(), s.Router, admin, api.ContainersQuery{Stats: true})
 	if err != nil {
 		t.Fatal(err)
@@ -309,10 +303,10 @@ func TestStats(t *testing.T) {
 }
 
 func TestStatus(t *testing.T) {
-	f := newFake()
+	f := newSnapshot()
 	f.asOf = ptr(now())
 	f.list = append(f.list, workload.Container{ID: "c4", State: "running", Node: "n-down", AsOf: ptr(now())}) // on a lost board
-	st, err := api.GetStatus.Run(t.Context(), newService(t, f, true).Router, admin, op.None{})
+	st, err := api.GetStatus.Run(t.Context(), f.serve(t, true).Router, admin, op.None{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -326,7 +320,7 @@ func TestStatus(t *testing.T) {
 }
 
 func TestEvents(t *testing.T) {
-	s := newService(t, newFake(), true)
+	s := newSnapshot().serve(t, true)
 	list, err := api.ListEvents.Run(t.Context(), s.Router, admin, api.EventsRequest{Log: oneEvent, EventQuery: api.EventQuery{Limit: 1}})
 	if err != nil || len(list) != 1 || list[0].Kind != "NodeStatus" {
 		t.Errorf("%v, %v", list, err)

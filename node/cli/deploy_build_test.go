@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 )
@@ -30,8 +30,12 @@ func podmanScript(t *testing.T, file string) (asked string) {
 
 // Images are built locally and pushed before the app is deployed.
 func TestDeployBuilds(t *testing.T) {
-	c := resttest.New(t, true)
-	_, socket, _ := c.Serve(t, nil)
+	c := featuretest.Start(t)
+	arm := c.NewNode("board").Registration()
+	arm.Platform.Arch = "arm64"
+	_, err := c.Master.Register(t.Context(), arm.NodeID, arm)
+	c.Must(err)
+	_, socket, _ := c.Serve()
 	asked := podmanScript(t, imageFile(t))
 	b := newBench(t)
 	dir := b.dir

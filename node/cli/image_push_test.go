@@ -1,14 +1,15 @@
 package cli
 
 import (
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"testing"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/feature/images/archive"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -45,7 +46,8 @@ func TestPushResumesAfterFailover(t *testing.T) {
 }
 
 func (b *bench) blob() archive.Blob {
+	const content = "hello"
 	return archive.Blob{
-		Blob: workload.Blob{Digest: resttest.Blob, Size: int64(len(resttest.BlobContent))}, Path: b.write("blob", resttest.BlobContent),
+		Blob: workload.Blob{Digest: fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(content))), Size: int64(len(content))}, Path: b.write("blob", content),
 	}
 }

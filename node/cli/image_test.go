@@ -20,7 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/feature/featuretest"
 )
 
 // imageFile returns an archive like that of `docker save app:1`.
@@ -76,8 +76,8 @@ func dockerWith(t *testing.T, file string, images ...string) string {
 
 // An image has the same digest whether it is pushed from a file, stdin or an engine.
 func TestImagePush(t *testing.T) {
-	c := resttest.New(t, true)
-	_, socket, _ := c.Serve(t, nil)
+	c := featuretest.Start(t)
+	_, socket, _ := c.Serve()
 	file := imageFile(t)
 	bin := t.TempDir()
 	// The fake Podman has only app:1. The fake Docker also has docker.io/app:1.

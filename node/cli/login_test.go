@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
-	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/topology"
 )
 
 // If the context's master is down, the other masters are used with the same token.
 func TestLoginOutlivesItsMaster(t *testing.T) {
-	b, c := newBench(t), resttest.New(t, true)
+	b, c := newBench(t), featuretest.Start(t)
 	var nodes []topology.Node
 	mux := http.NewServeMux()
 	mux.Handle("/", b.daemon.handler())
@@ -27,7 +27,7 @@ func TestLoginOutlivesItsMaster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &httptest.Server{Listener: tls.NewListener(l, c.ServerTLS), Config: &http.Server{Handler: mux}}
+		s := &httptest.Server{Listener: tls.NewListener(l, c.Main.ServerTLS()), Config: &http.Server{Handler: mux}}
 		s.Start()
 		t.Cleanup(s.Close)
 		masters, urls = append(masters, s), append(urls, "https://"+l.Addr().String())

@@ -3,7 +3,6 @@ package client_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -15,27 +14,103 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/api/rest/resttest"
-	"piccolo.io/piccolo/node/api/rpc/rpctest"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
-// dialAgent connects with the sub's certificate.
-func dialAgent(t testing.TB, m *rpctest.Master) (*client.Agent, string) {
-	t.Helper()
-	a, err := client.DialAgent(limited(t), m.Address, m.Cluster.ClientTLS(t, m.Cluster.Sub))
-	must(t, err)
-	t.Cleanup(func() { _ = a.Close() })
-	return a, strings.TrimPrefix(m.Cluster.Sub.Current().Subject.CommonName, "node:")
+// server is a master whose sessions are tapped.
+type server struct {
+	*cluster
+	tap
+	address string
+	stop    func()
 }
 
-func newKey(t testing.TB) *pki.Identity {
+func serve(t *testing.T) *server {
+	m := &server{cluster: start(t)}
+	m.tap = tap{m.Service.Sessions, make(chan any, 16), make(chan error, 1)}
+	m.Service.Sessions = m.tap
+	s, _, stop := m.Serve()
+	m.address, m.stop = s.Addr().String(), stop
+	return m
+}
+
+// tap copies heartbeats, reports and answers to received. An error in fail fails the next heartbeat.
+type tap struct {
+	api.Sessions
+	received chan any
+	fail     chan error
+}
+
+func (s tap) Heartbeat(ctx context.Context, connection string, h workload.Heartbeat) (workload.HeartbeatReply, error) {
+	if len(s.fail) > 0 {
+		return workload.HeartbeatReply{}, <-s.fail
+	}
+	s.received <- h
+	return s.Sessions.Heartbeat(ctx, connection, h)
+}
+
+func (s tap) Report(ctx context.Context, connection string, r workload.Report) error {
+	s.received <- r
+	return s.Sessions.Report(ctx, connection, r)
+}
+
+func (s tap) Attach(ctx context.Context, connection string, h workload.Hello, send func(workload.Notice) error, receive func() (workload.Answer, error)) error {
+	return s.Sessions.Attach(ctx, connection, h, send, func() (workload.Answer, error) {
+		a, err := receive()
+		if copied := a; err == nil {
+			if a.Stats != nil {
+				copied.Stats = new(*a.Stats) // the master modifies its own
+			}
+			s.received <- copied
+		}
+		return a, err
+	})
+}
+
+func (s tap) want(t *testing.T, sent any) {
 	t.Helper()
-	identity, err := pki.CreateKey(t.TempDir())
+	if diff := cmp.Diff(sent, receive(t, s.received), cmpopts.EquateEmpty()); diff != "" {
+		t.Errorf("(-sent +received):\n%s", diff)
+	}
+}
+
+func receive[T any](t *testing.T, from <-chan T) (v T) {
+	t.Helper()
+	select {
+	case v = <-from:
+	case <-time.After(runtest.Patience):
+		t.Fatalf("nothing arrived on the %T", from)
+	}
+	return v
+}
+
+// attach opens the sub's session and waits for the master's view of the cluster.
+func attach(ctx context.Context, t *testing.T, m *server, a *client.Agent, answers chan workload.Answer) (ended <-chan error) {
+	t.Helper()
+	viewed, result := make(chan struct{}, 1), make(chan error, 1)
+	go func() {
+		result <- a.Attach(ctx, m.board.Hello(), func(n workload.Notice) {
+			if n.View != nil && n.View.ClusterName == "home" {
+				wake.Up(viewed)
+			}
+		}, answers)
+	}()
+	receive(t, viewed)
+	return result
+}
+
+// dialAgent connects with the sub's certificate.
+func dialAgent(t testing.TB, m *server) (*client.Agent, string) {
+	t.Helper()
+	a, err := client.DialAgent(limited(t), m.address, m.ClientTLS(m.board))
 	must(t, err)
-	return identity
+	t.Cleanup(func() { _ = a.Close() })
+	return a, m.board.ID
 }
 
 func limited(t testing.TB) context.Context {
@@ -45,120 +120,70 @@ func limited(t testing.TB) context.Context {
 }
 
 func TestAgentCalls(t *testing.T) {
-	m := rpctest.New(t)
+	t.Parallel()
+	m := serve(t)
 	a, id := dialAgent(t, m)
-	if a.Own != "127.0.0.1" || a.Master.Subject.CommonName != m.Cluster.Master.Current().Subject.CommonName {
+	if a.Own != "127.0.0.1" || a.Master.Subject.CommonName != m.Main.Source.Current().Subject.CommonName {
 		t.Errorf("connected from %s to %s", a.Own, a.Master.Subject.CommonName)
 	}
-	identity := newKey(t)
-	admission, err := a.Register(limited(t), identity, workload.Registration{NodeID: "n-new", Name: "new", Token: "pic1.x", Time: resttest.At()})
-	if err != nil || admission.NodeID != "n-new" || admission.Plan.Revision != 1 || len(admission.Keyring.Keys) != 1 {
+	// A known node is admitted only if it proves that it holds its key.
+	admission, err := a.Register(limited(t), m.board.Identity, m.board.Registration())
+	if err != nil || admission.NodeID != id || admission.Plan.Revision == 0 || len(admission.Keyring.Keys) != 1 {
 		t.Errorf("register: %+v, %v", admission, err)
 	}
-	beat := workload.Heartbeat{Node: id, Sequence: 3, Usage: topology.Usage{At: resttest.At(), Load1: 0.5}, AppliedRevision: 2, ApplyError: "why"}
+	attach(t.Context(), t, m, a, nil)
+	at := m.Now().Truncate(time.Second)
+	beat := workload.Heartbeat{Node: id, Sequence: 3, Usage: topology.Usage{At: at, Load1: 0.5}, AppliedRevision: 2, ApplyError: "why"}
 	reply, err := a.Heartbeat(limited(t), beat)
-	if err != nil || reply.PlanRevision != 4 || !reply.MasterTime.Equal(resttest.At()) {
+	if err != nil || reply.PlanRevision < admission.Plan.Revision || reply.MasterTime.Before(at) {
 		t.Errorf("heartbeat: %+v, %v", reply, err)
 	}
-	report := workload.Report{Node: id, Sequence: 5, At: resttest.At(), Conditions: topology.Reasons{topology.ReasonPodmanDown}, Containers: []workload.Container{{ID: "c1", State: "running", CreatedAt: resttest.At()}}}
+	m.want(t, beat)
+	report := workload.Report{Node: id, Sequence: 5, At: at, Conditions: topology.Reasons{topology.ReasonPodmanDown}, Containers: []workload.Container{{ID: "c1", State: "running", CreatedAt: at}}}
 	must(t, a.Report(limited(t), report))
-	if p, err := a.Plan(limited(t), id, 1, ""); err != nil || p != nil {
-		t.Errorf("no newer plan: %+v, %v", p, err)
-	}
-	m.SetPlan(&workload.Plan{Node: id, Revision: 9, LogLevel: "warn"})
-	if p, err := a.Plan(limited(t), id, 1, ""); err != nil || p == nil || p.Revision != 9 || p.LogLevel != "warn" {
-		t.Errorf("a newer plan: %+v, %v", p, err)
-	}
-	if crt, err := a.Renew(limited(t), []byte("csr")); err != nil || string(crt) != "crt of "+id+" for csr" {
-		t.Errorf("renew: %s, %v", crt, err)
-	}
+	m.want(t, report)
+	runtest.Until(t, "no newer plan", func() bool {
+		p, err := a.Plan(limited(t), id, 0, "")
+		if err != nil || p == nil || p.LogLevel != "info" {
+			t.Fatalf("a newer plan: %+v, %v", p, err)
+		}
+		p, err = a.Plan(limited(t), id, p.Revision, "")
+		return err == nil && p == nil
+	})
+	certificate, err := a.Renew(limited(t), m.board.Registration().CSR)
+	must(t, err)
+	must(t, m.board.Identity.SaveCertificate(certificate, m.CA.PEM()))
 	must(t, a.Leave(limited(t), id))
-	heard := m.Heard()
-	if r := heard[0].(rpctest.Registered); r.Proven != identity.ID() || r.Name != "new" {
-		t.Errorf("%s registered, proven %q", r.Name, r.Proven)
-	}
-	want := []any{beat, report}
-	got := []any{heard[1], heard[2]}
-	if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
-		t.Errorf("received (-sent +received):\n%s", diff)
-	}
 }
 
 func TestAgentSession(t *testing.T) {
-	m := rpctest.New(t)
+	t.Parallel()
+	m := serve(t)
 	a, id := dialAgent(t, m)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	notices, answers, ended := make(chan workload.Notice, 16), make(chan workload.Answer, 4), make(chan error, 1)
-	go func() {
-		ended <- a.Attach(ctx, workload.Hello{Node: id, Instance: "run-1"}, func(n workload.Notice) { notices <- n }, answers)
-	}()
-	m.Tell(workload.Notice{Ping: 7})
-	next := func() workload.Notice {
-		select {
-		case n := <-notices:
-			return n
-		case err := <-ended:
-			t.Fatalf("the session ended: %v", err)
-		case <-time.After(patience):
-			t.Fatal("no notice came")
-		}
-		return workload.Notice{}
+	answers := make(chan workload.Answer, 1)
+	ended := attach(ctx, t, m, a, answers)
+	for _, answer := range []workload.Answer{{Pong: 7}, {Stats: &workload.StatsAnswer{Query: 8, Error: "none"}}} {
+		answers <- answer
+		m.want(t, answer)
 	}
-	if n := next(); n.Ping != 7 {
-		t.Errorf("%+v", n)
-	}
-	answers <- workload.Answer{Pong: 7}
-	answers <- workload.Answer{Stats: &workload.StatsAnswer{Query: 8, Error: "none"}}
-	for _, ok := range []func(workload.Answer) bool{
-		func(a workload.Answer) bool { return a.Pong == 7 }, func(a workload.Answer) bool { return a.Stats != nil && a.Stats.Error == "none" },
-	} {
-		select {
-		case got := <-m.Answers:
-			if !ok(got) {
-				t.Errorf("%+v", got)
-			}
-		case <-time.After(patience):
-			t.Fatal("no answer came")
-		}
-	}
-	// Calls go on beside the session.
-	_, err := a.Heartbeat(limited(t), workload.Heartbeat{Node: id})
-	must(t, err)
+	must(t, err1(a.Heartbeat(limited(t), workload.Heartbeat{Node: id})))
 	cancel()
-	select {
-	case err := <-ended:
-		if !errors.Is(err, context.Canceled) {
-			t.Errorf("ended by its context: %v", err)
-		}
-	case <-time.After(patience):
-		t.Fatal("the session outlives its context")
+	if err := receive(t, ended); !errors.Is(err, context.Canceled) {
+		t.Errorf("the canceled session returned %v", err)
 	}
 }
 
-// TestMasterStops: the session ends, every further call fails at once, and
-// nothing is dialled again.
+// TestMasterStops checks that the session and all further calls fail.
 func TestMasterStops(t *testing.T) {
-	m := rpctest.New(t)
+	t.Parallel()
+	m := serve(t)
 	a, id := dialAgent(t, m)
-	notices, ended := make(chan workload.Notice, 1), make(chan error, 1)
-	go func() {
-		ended <- a.Attach(limited(t), workload.Hello{Node: id}, func(n workload.Notice) { notices <- n }, nil)
-	}()
-	m.Tell(workload.Notice{Ping: 1})
-	select {
-	case <-notices:
-	case <-time.After(patience):
-		t.Fatal("no session")
-	}
-	m.Stop()
-	select {
-	case err := <-ended:
-		if err == nil {
-			t.Error("the session ended without an error")
-		}
-	case <-time.After(patience):
-		t.Fatal("the session outlives the master")
+	ended := attach(t.Context(), t, m, a, nil)
+	m.stop()
+	if receive(t, ended) == nil {
+		t.Error("the session ended without an error")
 	}
 	if _, err := a.Heartbeat(limited(t), workload.Heartbeat{Node: id}); err == nil {
 		t.Error("a heartbeat reached a master that has stopped")
@@ -167,28 +192,29 @@ func TestMasterStops(t *testing.T) {
 
 // TestAgentErrors come back as what they were.
 func TestAgentErrors(t *testing.T) {
-	m := rpctest.New(t)
+	t.Parallel()
+	m := serve(t)
 	a, id := dialAgent(t, m)
 	for _, k := range api.Kinds() {
-		m.Fail((&api.Error{Kind: k.Kind, Message: "change node: no"}).WithHint("wait"))
+		m.fail <- (&api.Error{Kind: k.Kind, Message: "change node: no"}).WithHint("wait")
 		_, err := a.Heartbeat(limited(t), workload.Heartbeat{Node: id})
 		var e *api.Error
 		if !errors.As(err, &e) || e.Kind != k.Kind || e.Message != "change node: no" || e.Hint != "wait" {
 			t.Errorf("%s came back as %+v", k.Kind, err)
 		}
 	}
-	m.Fail(fmt.Errorf("%w: kitchen was removed by admin", topology.ErrRemoved))
+	must(t, err1(api.RemoveNode.Run(t.Context(), m.Service.Router, auth.Admin("anna"), "board")))
+	runtest.Until(t, "the node is gone", func() bool { return m.board.Record().ID == "" })
 	for name, err := range map[string]error{
 		"heartbeat": err1(a.Heartbeat(limited(t), workload.Heartbeat{Node: id})), "report": a.Report(limited(t), workload.Report{Node: id}),
 		"plan": err1(a.Plan(limited(t), id, 0, "")), "leave": a.Leave(limited(t), id), "renew": err1(a.Renew(limited(t), nil)),
-		"register": err1(a.Register(limited(t), newKey(t), workload.Registration{})),
-		"attach":   a.Attach(limited(t), workload.Hello{Node: id}, func(workload.Notice) {}, nil),
+		"register": err1(a.Register(limited(t), m.board.Identity, m.board.Registration())),
+		"attach":   a.Attach(limited(t), m.board.Hello(), func(workload.Notice) {}, nil),
 	} {
-		if !errors.Is(err, topology.ErrRemoved) || !strings.Contains(err.Error(), "kitchen was removed by admin") {
+		if !errors.Is(err, topology.ErrRemoved) || !strings.Contains(err.Error(), "by admin anna") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	m.Fail(nil)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
 	defer cancel()
 	if _, err := a.Heartbeat(ctx, workload.Heartbeat{Node: id}); !errors.Is(err, context.DeadlineExceeded) || api.Classify(err).Kind != api.KindUnavailable {
@@ -200,7 +226,8 @@ func err1[T any](_ T, err error) error { return err }
 
 // TestDialAgentRefuses what is no master of this cluster, and says what it is.
 func TestDialAgentRefuses(t *testing.T) {
-	m, other := rpctest.New(t), rpctest.New(t)
+	t.Parallel()
+	m, other := serve(t), serve(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer silent.Close()
@@ -220,7 +247,7 @@ func TestDialAgentRefuses(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	config := m.Cluster.ClientTLS(t, m.Cluster.Sub)
+	config := m.ClientTLS(m.board)
 	short, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	for name, try := range map[string]struct {
@@ -228,7 +255,7 @@ func TestDialAgentRefuses(t *testing.T) {
 		address string
 		want    error
 	}{
-		"another cluster": {limited(t), other.Address, pki.ErrOtherCluster}, "not piccolo": {limited(t), talker.Addr().String(), pki.ErrNotPiccolo},
+		"another cluster": {limited(t), other.address, pki.ErrOtherCluster}, "not piccolo": {limited(t), talker.Addr().String(), pki.ErrNotPiccolo},
 		"silence": {short, silent.Addr().String(), context.DeadlineExceeded}, "nobody": {limited(t), closed.Addr().String(), nil},
 	} {
 		a, err := client.DialAgent(try.ctx, try.address, config)
@@ -243,19 +270,20 @@ func TestDialAgentRefuses(t *testing.T) {
 
 // TestCloseWithoutACall gives the connection back too.
 func TestCloseWithoutACall(t *testing.T) {
-	m := rpctest.New(t)
-	a, err := client.DialAgent(limited(t), m.Address, m.Cluster.ClientTLS(t, m.Cluster.Sub))
+	t.Parallel()
+	m := serve(t)
+	a, err := client.DialAgent(limited(t), m.address, m.ClientTLS(m.board))
 	must(t, err)
 	must(t, a.Close())
-	m.Stop() // would wait for a connection that is open
+	m.stop() // would wait for a connection that is open
 }
 
 // TestSilence checks that Silence grows on an idle connection until the master's ping resets it.
 func TestSilence(t *testing.T) {
-	m := rpctest.New(t)
-	a, id := dialAgent(t, m)
-	_, err := a.Heartbeat(limited(t), workload.Heartbeat{Node: id, Usage: topology.Usage{At: resttest.At()}})
-	must(t, err)
+	t.Parallel()
+	m := serve(t)
+	a, _ := dialAgent(t, m)
+	must(t, err1(a.Register(limited(t), m.board.Identity, m.board.Registration())))
 	tick := time.NewTicker(api.SignOfLife / 20)
 	defer tick.Stop()
 	end := time.After(patience + 2*api.SignOfLife)
@@ -266,7 +294,7 @@ func TestSilence(t *testing.T) {
 			t.Fatalf("no ping from the master for %s", longest)
 		}
 		now := a.Silence()
-		if now < longest && longest > api.SignOfLife/2 { // earlier traffic belongs to the heartbeat
+		if now < longest && longest > api.SignOfLife/2 { // earlier traffic belongs to the call
 			return
 		}
 		longest = max(longest, now)

@@ -10,8 +10,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
-	"piccolo.io/piccolo/node/api/rest/resttest"
-	"piccolo.io/piccolo/node/pki"
 )
 
 // nobody is an address at which nothing listens.
@@ -24,13 +22,14 @@ func nobody(t testing.TB) string {
 }
 
 func TestAnotherMasterAnswersForALostOne(t *testing.T) {
-	c := resttest.New(t, true)
-	first, _, lose := c.Serve(t, nil)
-	second, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t)
+	first, _, lose := c.Serve()
+	second, _, _ := c.Serve()
 	lost, left := first.Addr().String(), second.Addr().String()
 	var told []string
 	x := newHTTP(t, client.HTTPOptions{
-		Server: "https://" + lost, Fallbacks: []string{"https://" + nobody(t), "https://" + left}, TLS: c.ClientTLS(t, nil), Token: c.Token,
+		Server: "https://" + lost, Fallbacks: []string{"https://" + nobody(t), "https://" + left}, TLS: c.ClientTLS(nil), Token: c.Token,
 		FellBack: func(silent, answers string) { told = append(told, silent+" "+answers) },
 	})
 	topo, err := x.Topology(t.Context())
@@ -38,8 +37,9 @@ func TestAnotherMasterAnswersForALostOne(t *testing.T) {
 		t.Fatalf("%v; told %q", err, told)
 	}
 	lose()
+	topo.Value.Name = "farm"
 	x.Close() // the next call needs a connection of its own
-	if changed, err := x.PutTopology(t.Context(), topo.Value); err != nil || changed.Revision != topo.Value.Revision+1 {
+	if changed, err := x.PutTopology(t.Context(), topo.Value); err != nil || changed.Revision <= topo.Value.Revision {
 		t.Errorf("topology %+v, %v: want it changed once", changed, err)
 	}
 	x.Close()
@@ -55,15 +55,16 @@ func TestAnotherMasterAnswersForALostOne(t *testing.T) {
 // TestWhenAnotherMasterIsAsked: for silence and for a node that is no master any more, not
 // for a wrong answer.
 func TestWhenAnotherMasterIsAsked(t *testing.T) {
-	c, other := resttest.New(t, true), resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
-	foreign, _, _ := other.Serve(t, nil)
+	t.Parallel()
+	c, other := start(t), start(t)
+	s, _, _ := c.Serve()
+	foreign, _, _ := other.Serve()
 	frozen, err := net.Listen("tcp", "127.0.0.1:0") // the kernel alone takes connections
 	must(t, err)
 	t.Cleanup(func() { frozen.Close() })
 	good := s.Addr().String()
 	demoted := httptest.NewUnstartedServer(http.NotFoundHandler()) // a sub has that port open for blobs
-	demoted.TLS = pki.ServerTLS(c.Sub, c.Clock)
+	demoted.TLS = c.board.ServerTLS()
 	demoted.StartTLS()
 	t.Cleanup(demoted.Close)
 	for name, x := range map[string]struct {
@@ -82,7 +83,7 @@ func TestWhenAnotherMasterIsAsked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fell := false
-			o := client.HTTPOptions{Server: "https://" + x.server, Fallbacks: []string{"https://" + x.fallback}, TLS: c.ClientTLS(t, nil), FellBack: func(string, string) { fell = true }}
+			o := client.HTTPOptions{Server: "https://" + x.server, Fallbacks: []string{"https://" + x.fallback}, TLS: c.ClientTLS(nil), FellBack: func(string, string) { fell = true }}
 			if x.token {
 				o.Token = c.Token
 			}

@@ -12,7 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // halfReader breaks off.
@@ -32,8 +32,8 @@ func (h halfReader) Read(p []byte) (int, error) {
 // may read and not write.
 func TestBlobs(t *testing.T) {
 	t.Parallel()
-	c := resttest.New(t, true)
-	s, socket, _ := c.Serve(t, nil)
+	c := start(t)
+	s, socket, _ := c.Serve()
 	h, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
 	if err != nil {
 		t.Fatal(err)
@@ -45,20 +45,21 @@ func TestBlobs(t *testing.T) {
 	if _, err := h.WriteBlob(t.Context(), digest, 0, size, halfReader{bytes.NewReader(content[:500_000])}); err == nil {
 		t.Error("half of a blob is taken for all")
 	}
-	var u api.BlobUpload
-	for u.Offset == 0 { // the server has noticed
-		if u, err = h.BlobUpload(t.Context(), digest); err != nil || u.Complete || u.Offset > 500_000 {
-			t.Fatalf("%+v, %v", u, err)
-		}
-	}
-	if u, err = h.WriteBlob(t.Context(), digest, u.Offset, size, bytes.NewReader(content[u.Offset:])); err != nil || !u.Complete {
-		t.Fatalf("%+v, %v", u, err)
-	}
 	var e *api.Error
-	if _, err = h.WriteBlob(t.Context(), digest, 3, size, bytes.NewReader(content[3:])); !errors.As(err, &e) || e.Kind != api.KindConflict {
+	if _, err = h.WriteBlob(t.Context(), digest, size-3, size, bytes.NewReader(content[size-3:])); !errors.As(err, &e) || e.Kind != api.KindConflict {
 		t.Errorf("at a wrong offset: %v", err)
 	}
-	node, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(t, c.Sub)})
+	runtest.Until(t, "the resumed upload", func() bool { // it conflicts until the server has closed the first one
+		u, err := h.BlobUpload(t.Context(), digest)
+		if err != nil || u.Complete || u.Offset > 500_000 {
+			t.Fatalf("%+v, %v", u, err)
+		}
+		if u.Offset > 0 {
+			u, err = h.WriteBlob(t.Context(), digest, u.Offset, size, bytes.NewReader(content[u.Offset:]))
+		}
+		return err == nil && u.Complete
+	})
+	node, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(c.board)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +83,7 @@ func TestBlobs(t *testing.T) {
 	if _, err := node.PutImage(t.Context(), "app:1", digest); !errors.As(err, &e) || e.Kind != api.KindDenied {
 		t.Errorf("a node names an image: %v", err)
 	}
-	stranger, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(t, nil)})
+	stranger, err := client.NewHTTP(client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(nil)})
 	if err != nil {
 		t.Fatal(err)
 	}

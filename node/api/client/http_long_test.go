@@ -12,11 +12,11 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/auth"
 )
 
 func TestLongOperations(t *testing.T) {
+	t.Parallel()
 	type upload struct {
 		From io.Reader `upload:"binary"`
 	}
@@ -26,7 +26,7 @@ func TestLongOperations(t *testing.T) {
 	}
 	put := op.Op[upload, int64]{ID: "put", Route: "POST /api/v1/put", Needs: auth.AppsWrite, Flags: op.Long, Audit: op.Unaudited[upload]}
 	get := op.Op[download, op.None]{ID: "get", Route: "POST /api/v1/get", Needs: auth.AppsWrite, Flags: op.Long, Audit: op.Unaudited[download]}
-	cluster, read := resttest.New(t, true), make(chan error, 2)
+	cluster, read := start(t), make(chan error, 2)
 	op.Handle(cluster.Service.Router, put, func(ctx context.Context, _ auth.Principal, r upload) (int64, error) {
 		n, err := io.Copy(op.Counting(ctx, "reading", 0, io.Discard), r.From)
 		read <- err
@@ -38,7 +38,7 @@ func TestLongOperations(t *testing.T) {
 		}
 		return api.Conflictf("failed late")
 	})
-	_, socket, _ := cluster.Serve(t, nil)
+	_, socket, _ := cluster.Serve()
 	c, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
 	if err != nil {
 		t.Fatal(err)

@@ -18,19 +18,19 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/workload"
 )
 
 func TestLogs(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t).withWeb()
+	s, _, _ := c.Serve()
 	conn := admin(t, c, s)
 	var got []workload.LogLine
 	take := func(l workload.LogLine) error { got = append(got, l); return nil }
 	_, err := conn.Logs(t.Context(), "board", workload.LogRequest{Container: "web", Tail: workload.AllLines}, take)
 	must(t, err)
-	_, err = conn.AppLogs(t.Context(), "shop", "web", workload.LogRequest{Tail: 3, Since: resttest.At()}, take)
+	_, err = conn.AppLogs(t.Context(), "shop", "web", workload.LogRequest{Tail: 3, Since: c.Now().Add(-time.Hour)}, take)
 	must(t, err)
 	for _, l := range got {
 		if l.Text != "hello" || l.NodeName != "board" || l.Container != "web" || l.Service != "web" || l.Slot != 1 {
@@ -46,8 +46,8 @@ func TestLogs(t *testing.T) {
 	}
 	_, err = conn.AppLogs(t.Context(), "none", "", workload.LogRequest{}, take)
 	isError(t, err, api.KindNotFound, "none")
-	sub := resttest.New(t, false)
-	_, socket, _ := sub.Serve(t, nil)
+	sub := startSub(t).withWeb()
+	_, socket, _ := sub.Serve()
 	root, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
 	must(t, err)
 	defer root.Close()
@@ -86,9 +86,10 @@ func TestLogsThatBreakOff(t *testing.T) {
 
 // TestLogsOfARevokedToken end when the credential does.
 func TestLogsOfARevokedToken(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	t.Parallel()
+	c := start(t).withWeb()
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	conn := admin(t, c, s)
 	var last workload.LogLine
 	_, err := conn.AppLogs(t.Context(), "shop", "", workload.LogRequest{Follow: true}, func(l workload.LogLine) error {
@@ -103,9 +104,10 @@ func TestLogsOfARevokedToken(t *testing.T) {
 }
 
 func TestExec(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	t.Parallel()
+	c := start(t).withWeb()
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	conn := admin(t, c, s)
 	var out, errs bytes.Buffer
 	r := workload.ExecRequest{Container: "web", Command: []string{"cat", "--password=hush"}, Stdin: true}
@@ -113,10 +115,7 @@ func TestExec(t *testing.T) {
 	if err != nil || code != 3 || out.String() != "typed" || errs.Len() > 0 {
 		t.Errorf("%d, %q, %q, %v", code, &out, &errs, err)
 	}
-	audit := c.State.Audit()
-	if e := audit[len(audit)-1]; e.Action != "containers:exec" || e.Resource != "shop/web/1: cat" || e.Outcome != "ok" {
-		t.Errorf("audit: %+v", e)
-	}
+	c.WantAudit("admin containers:exec exec shop/web/1: cat: ok")
 	// Without an end of its input the command would wait for ever.
 	late, stop := context.WithTimeout(t.Context(), patience)
 	defer stop()
@@ -151,8 +150,9 @@ func second[T any](_ T, err error) error { return err }
 // TestExecNoticesALostMaster: the kernel gives a command's connection up where nothing
 // comes back, and no other one: a master may take its time to write an upload down.
 func TestExecNoticesALostMaster(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t).withWeb()
+	s, _, _ := c.Serve()
 	conn := admin(t, c, s)
 	var used net.Conn
 	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { used = got.Conn }})

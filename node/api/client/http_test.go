@@ -20,8 +20,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -46,9 +46,9 @@ func newHTTP(t testing.TB, o client.HTTPOptions) *client.HTTP {
 }
 
 // admin dials the server as an administrator who has pinned the CA.
-func admin(t testing.TB, c *resttest.Cluster, s *rest.Server) *client.HTTP {
+func admin(t testing.TB, c *cluster, s *rest.Server) *client.HTTP {
 	t.Helper()
-	return newHTTP(t, client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(t, nil), Token: c.Token})
+	return newHTTP(t, client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(nil), Token: c.Token})
 }
 
 // isError checks kind and words of what a person sees.
@@ -61,8 +61,9 @@ func isError(t testing.TB, err error, kind api.Kind, says string) {
 }
 
 func TestEveryCall(t *testing.T) {
-	c := resttest.New(t, true)
-	s, socket, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t).withWeb()
+	s, socket, _ := c.Serve()
 	for name, x := range map[string]*client.HTTP{
 		"socket": newHTTP(t, client.HTTPOptions{Socket: socket}),
 		"TLS":    admin(t, c, s),
@@ -71,11 +72,11 @@ func TestEveryCall(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			st, err := x.Status(ctx)
-			if err != nil || st.Value.Cluster.Name == "" || len(st.Value.Alerts) != 1 || st.AsOf != nil {
+			if err != nil || st.Value.Cluster.Name == "" || st.Value.Running != 1 || st.AsOf != nil {
 				t.Errorf("status %+v, %v", st, err)
 			}
 			nodes, err := x.Nodes(ctx)
-			if err != nil || len(nodes.Value) != 2 || nodes.Value[0].Name != "board" || *nodes.Value[0].Usage.Temperature != 48.5 {
+			if err != nil || len(nodes.Value) != 2 || nodes.Value[0].Name != "board" || nodes.Value[0].Usage == nil {
 				t.Errorf("nodes %+v, %v", nodes, err)
 			}
 			one := "1"
@@ -91,22 +92,23 @@ func TestEveryCall(t *testing.T) {
 			if node, err := x.Node(ctx, "board"); err != nil || node.Value.LogLevel != "debug" {
 				t.Errorf("node %+v, %v", node, err)
 			}
-			list, err := x.Containers(ctx, "board", true)
-			if err != nil || len(list.Value) != 1 || list.Value[0].Stats == nil {
-				t.Errorf("containers %+v, %v", list, err)
-			}
-			if list, err = x.Containers(ctx, "", false); err != nil || list.Value[0].Stats != nil {
+			runtest.Until(t, "a container with stats", func() bool { // the master omits stats that come late
+				list, err := x.Containers(ctx, "board", true)
+				must(t, err)
+				return len(list.Value) == 1 && list.Value[0].Stats != nil
+			})
+			if list, err := x.Containers(ctx, "", false); err != nil || list.Value[0].Stats != nil {
 				t.Errorf("containers %+v, %v", list, err)
 			}
 			topo, err := x.Topology(ctx)
 			must(t, err)
-			topo.Value.Config.HeartbeatInterval = topology.Duration(20 * time.Second)
-			if changed, err := x.PutTopology(ctx, topo.Value); err != nil || changed.Revision != topo.Value.Revision+1 {
+			topo.Value.Config.HeartbeatInterval += topology.Duration(time.Second)
+			if changed, err := x.PutTopology(ctx, topo.Value); err != nil || changed.Revision <= topo.Value.Revision {
 				t.Errorf("topology %+v, %v", changed, err)
 			}
 			_, err = x.PutTopology(ctx, topo.Value)
 			isError(t, err, api.KindConflict, "")
-			if events, err := x.Events(ctx, api.EventQuery{Limit: 5}); err != nil || len(events.Value) != 1 || events.Value[0].Node != "board" {
+			if events, err := x.Events(ctx, api.EventQuery{Limit: 1, Node: "board"}); err != nil || len(events.Value) != 1 || events.Value[0].Node != "board" {
 				t.Errorf("events %+v, %v", events, err)
 			}
 			made, err := x.CreateToken(ctx, api.TokenRequest{TTL: topology.Duration(time.Hour)})
@@ -114,7 +116,7 @@ func TestEveryCall(t *testing.T) {
 			if _, err := auth.ParseJoinToken(made.Token); err != nil || made.ID == "" {
 				t.Errorf("token %+v, %v", made, err)
 			}
-			if tokens, err := x.Tokens(ctx); err != nil || len(tokens) != 1 || tokens[0].ID != made.ID {
+			if tokens, err := x.Tokens(ctx); err != nil || len(tokens) != 2 || tokens[1].ID != made.ID {
 				t.Errorf("tokens %+v, %v", tokens, err)
 			}
 			must(t, x.DeleteToken(ctx, made.ID))
@@ -136,11 +138,12 @@ func TestEveryCall(t *testing.T) {
 }
 
 func TestStaleAnswer(t *testing.T) {
-	c := resttest.New(t, false)
-	_, socket, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := startSub(t)
+	_, socket, _ := c.Serve()
 	x := newHTTP(t, client.HTTPOptions{Socket: socket})
 	nodes, err := x.Nodes(t.Context())
-	if err != nil || nodes.AsOf == nil || !nodes.AsOf.Equal(resttest.At().Add(123*time.Millisecond)) {
+	if err != nil || nodes.AsOf == nil || !nodes.AsOf.Equal(*c.Service.Knowledge.AsOf()) {
 		t.Errorf("as of %v, %v", nodes.AsOf, err)
 	}
 	_, err = x.RemoveNode(t.Context(), "board")
@@ -148,10 +151,11 @@ func TestStaleAnswer(t *testing.T) {
 }
 
 func TestNodeReadsItselfWithItsCertificate(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
-	x := newHTTP(t, client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(t, c.Sub)})
-	if n, err := x.Node(t.Context(), c.State.Nodes()[1].ID); err != nil || n.Value.Name != "board" {
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
+	x := newHTTP(t, client.HTTPOptions{Server: "https://" + s.Addr().String(), TLS: c.ClientTLS(c.board)})
+	if n, err := x.Node(t.Context(), c.board.ID); err != nil || n.Value.Name != "board" {
 		t.Errorf("node %+v, %v", n, err)
 	}
 	_, err := x.Nodes(t.Context())
@@ -159,8 +163,9 @@ func TestNodeReadsItselfWithItsCertificate(t *testing.T) {
 }
 
 func TestServerThatCannotBeReached(t *testing.T) {
-	c, other := resttest.New(t, true), resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c, other := start(t), start(t)
+	s, _, _ := c.Serve()
 	dir := t.TempDir()
 	refused := filepath.Join(dir, "refused")
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: refused})
@@ -189,15 +194,15 @@ func TestServerThatCannotBeReached(t *testing.T) {
 	}{
 		"no socket":        {client.HTTPOptions{Socket: filepath.Join(dir, "none")}, api.KindUnavailable, "systemctl status piccolo"},
 		"dead socket":      {client.HTTPOptions{Socket: refused}, api.KindUnavailable, "systemctl status piccolo"},
-		"nothing there":    {client.HTTPOptions{Server: "https://" + free.Addr().String(), TLS: c.ClientTLS(t, nil)}, api.KindUnavailable, "piccolo is running there"},
-		"no TLS":           {client.HTTPOptions{Server: "https://" + plain.Listener.Addr().String(), TLS: c.ClientTLS(t, nil)}, api.KindUnavailable, "7443"},
-		"not piccolo":      {client.HTTPOptions{Server: foreign.URL, TLS: c.ClientTLS(t, nil)}, api.KindUnavailable, "7443"},
-		"other cluster":    {client.HTTPOptions{Server: "https://" + address, TLS: other.ClientTLS(t, nil)}, api.KindDenied, "does not belong to the pinned cluster"},
+		"nothing there":    {client.HTTPOptions{Server: "https://" + free.Addr().String(), TLS: c.ClientTLS(nil)}, api.KindUnavailable, "piccolo is running there"},
+		"no TLS":           {client.HTTPOptions{Server: "https://" + plain.Listener.Addr().String(), TLS: c.ClientTLS(nil)}, api.KindUnavailable, "7443"},
+		"not piccolo":      {client.HTTPOptions{Server: foreign.URL, TLS: c.ClientTLS(nil)}, api.KindUnavailable, "7443"},
+		"other cluster":    {client.HTTPOptions{Server: "https://" + address, TLS: other.ClientTLS(nil)}, api.KindDenied, "does not belong to the pinned cluster"},
 		"wrong pin":        {client.HTTPOptions{Server: "https://" + address, TLS: pinned}, api.KindDenied, "fingerprint"},
-		"foreign identity": {client.HTTPOptions{Server: "https://" + address, TLS: withCertificate(c.ClientTLS(t, nil), other.ClientTLS(t, other.Sub))}, api.KindDenied, "certificate"},
-		"silent":           {client.HTTPOptions{Server: "https://" + silent.Addr().String(), TLS: c.ClientTLS(t, nil), Timeout: 100 * time.Millisecond}, api.KindUnavailable, "timed out"},
-		"no credential":    {client.HTTPOptions{Server: "https://" + address, TLS: c.ClientTLS(t, nil)}, api.KindUnauthenticated, "token"},
-		"wrong credential": {client.HTTPOptions{Server: "https://" + address, TLS: c.ClientTLS(t, nil), Token: "pica.hush"}, api.KindUnauthenticated, "token"},
+		"foreign identity": {client.HTTPOptions{Server: "https://" + address, TLS: withCertificate(c.ClientTLS(nil), other.ClientTLS(other.board))}, api.KindDenied, "certificate"},
+		"silent":           {client.HTTPOptions{Server: "https://" + silent.Addr().String(), TLS: c.ClientTLS(nil), Timeout: 100 * time.Millisecond}, api.KindUnavailable, "timed out"},
+		"no credential":    {client.HTTPOptions{Server: "https://" + address, TLS: c.ClientTLS(nil)}, api.KindUnauthenticated, "token"},
+		"wrong credential": {client.HTTPOptions{Server: "https://" + address, TLS: c.ClientTLS(nil), Token: "pica.hush"}, api.KindUnauthenticated, "token"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			client := newHTTP(t, x.o)

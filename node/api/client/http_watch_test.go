@@ -16,7 +16,6 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 )
 
 // watching runs Watch and hands out what it tells.
@@ -74,8 +73,9 @@ func (w *watching) types(n int) []string {
 }
 
 func TestWatchGoesOnAfterARestart(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, stop := c.Serve(t, nil)
+	t.Parallel()
+	c := startQuiet(t)
+	s, _, stop := c.Serve()
 	address := s.Addr().String()
 	w := watch(t, admin(t, c, s), "", feed.KindNode)
 	if d := cmp.Diff([]string{"reset", "put", "put", "synced"}, w.types(4)); d != "" {
@@ -87,7 +87,7 @@ func TestWatchGoesOnAfterARestart(t *testing.T) {
 	}
 	stop()
 	must(t, c.Hub.Publish(feed.KindNode, "x", 2))
-	c.Serve(t, func(o *rest.Options) { o.Listen = address })
+	c.Serve(func(o *rest.Options) { o.Listen = address })
 	if got := w.next(); got.Type != feed.TypePut || string(got.Object) != "2" {
 		t.Fatalf("after the restart: %+v, want only what was missed", got)
 	}
@@ -101,8 +101,9 @@ func TestWatchGoesOnAfterARestart(t *testing.T) {
 }
 
 func TestWatchFromAnID(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := startQuiet(t)
+	s, _, _ := c.Serve()
 	first := watch(t, admin(t, c, s), "", feed.KindNode)
 	first.types(3)
 	id := first.next().ID
@@ -113,8 +114,9 @@ func TestWatchFromAnID(t *testing.T) {
 }
 
 func TestWatchReturnsTheCallersError(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := startQuiet(t)
+	s, _, _ := c.Serve()
 	enough := errors.New("enough")
 	if err := admin(t, c, s).Watch(t.Context(), nil, "", func(feed.Change) error { return enough }); err != enough {
 		t.Errorf("error %v", err)
@@ -122,9 +124,10 @@ func TestWatchReturnsTheCallersError(t *testing.T) {
 }
 
 func TestWatchThatIsRefusedLater(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	t.Parallel()
+	c := startQuiet(t)
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	w := watch(t, admin(t, c, s), "")
 	w.next()
 	c.RevokeToken()

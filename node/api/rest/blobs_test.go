@@ -1,20 +1,21 @@
 package rest_test
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/auth"
 )
 
 // TestBlobsForNeighbours: a sub's door gives blobs to nodes of the cluster, and
 // nothing else to nobody else.
 func TestBlobsForNeighbours(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	removed := false
 	h, err := rest.NewBlobsHandler(rest.BlobsOptions{
 		Upload: c.Service.Blobs.Upload, Open: c.Service.Blobs.OpenBlob, Member: func(string) bool { return !removed },
@@ -22,14 +23,15 @@ func TestBlobsForNeighbours(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler, o.Socket = h, "" })
-	node, nobody := tlsCaller(t, c, s, c.Sub, true), tlsCaller(t, c, s, nil, true)
-	const path = "/api/v1/blobs/" + resttest.Blob
-	if u := decode[api.BlobUpload](t, node.ask("GET", path+"/upload", "")); !u.Complete || u.Offset != int64(len(resttest.BlobContent)) {
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler, o.Socket = h, "" })
+	node, nobody := tlsCaller(t, c, s, c.board, true), tlsCaller(t, c, s, nil, true)
+	const content = "hello"
+	path := "/api/v1/blobs/" + c.putBlob(content)
+	if u := decode[api.BlobUpload](t, node.ask("GET", path+"/upload", "")); !u.Complete || u.Offset != int64(len(content)) {
 		t.Errorf("%+v", u)
 	}
 	res := node.ask("GET", path, "", func(r *http.Request) { r.Header.Set("Range", "bytes=2-") })
-	if b, err := io.ReadAll(res.Body); err != nil || res.StatusCode != 206 || string(b) != resttest.BlobContent[2:] {
+	if b, err := io.ReadAll(res.Body); err != nil || res.StatusCode != 206 || string(b) != content[2:] {
 		t.Errorf("from an offset on: %s %q %v", res.Status, b, err)
 	}
 	isProblem(t, node.ask("GET", "/api/v1/blobs/sha256:x", ""), 400, api.KindInvalid, "digest")
@@ -52,14 +54,16 @@ func TestBlobsForNeighbours(t *testing.T) {
 
 // TestImageOfAnOperator is marked, also if he is the parent cluster's.
 func TestImageOfAnOperator(t *testing.T) {
-	c, operator := resttest.New(t, true), &auth.Rights{Role: auth.RoleOperator}
+	t.Parallel()
+	c, operator := start(t), &auth.Rights{Role: auth.RoleOperator}
+	digest := c.putImage()
 	for p, want := range map[*auth.Principal]bool{
 		{Kind: auth.KindUser, ID: "ben", Rights: operator}:   true,
 		{Kind: auth.KindParent, ID: "ben", Rights: operator}: true,
 		{Kind: auth.KindParent, ID: "anna"}:                  false,
 		{Kind: auth.KindAdmin, ID: "anna"}:                   false,
 	} {
-		i, err := api.PutImage.Run(t.Context(), c.Service.Router, *p, api.ImageRequest{Ref: "app:1", Digest: resttest.Blob})
+		i, err := api.PutImage.Run(t.Context(), c.Service.Router, *p, api.ImageRequest{Ref: fmt.Sprintf("%s:%s", p.ID, p.Kind), Digest: digest})
 		if err != nil || i.ByOperator != want {
 			t.Errorf("pushed by %s: marked %t, %v", p, i.ByOperator, err)
 		}

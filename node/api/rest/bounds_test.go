@@ -17,12 +17,11 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 )
 
 func TestSlowHeadIsCut(t *testing.T) {
-	c := resttest.New(t, true)
-	s, err := rest.New(rest.Options{Handler: c.Handler(t, nil), Listen: "127.0.0.1:0", TLS: c.ServerTLS})
+	c := start(t)
+	s, err := rest.New(rest.Options{Handler: c.Handler(), Listen: "127.0.0.1:0", TLS: c.Main.ServerTLS()})
 	must(t, err)
 	s.SetHeaderTimeout(100 * time.Millisecond)
 	run(t, s)
@@ -55,9 +54,9 @@ func run(t *testing.T, s *rest.Server) {
 }
 
 func TestSlowBodyIsCut(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.BodyTimeout = 100 * time.Millisecond })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	c := start(t)
+	h := c.Handler(func(o *rest.HandlerOptions) { o.BodyTimeout = 100 * time.Millisecond })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	t.Run("HTTP 1.1", func(t *testing.T) {
 		conn := rawTLS(t, c, s)
 		fmt.Fprintf(conn, "PUT /api/v1/topology HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{", c.Token.Reveal())
@@ -84,8 +83,9 @@ func TestSlowBodyIsCut(t *testing.T) {
 }
 
 func TestHugeHeadIsRefused(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
 	forBoth(t, func(t *testing.T, http2 bool) {
 		x := tlsCaller(t, c, s, nil, http2)
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -101,8 +101,9 @@ func TestHugeHeadIsRefused(t *testing.T) {
 }
 
 func TestConnectionsPerAddress(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.MaxConnectionsPerIP = 2 })
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve(func(o *rest.Options) { o.MaxConnectionsPerIP = 2 })
 	first := rawTLS(t, c, s)
 	rawTLS(t, c, s)
 	third, err := net.DialTimeout("tcp", s.Addr().String(), patience)
@@ -129,10 +130,11 @@ func TestConnectionsPerAddress(t *testing.T) {
 // TestConnectionsOfStrangers do not keep anybody out: the oldest makes room, and a
 // node's never does.
 func TestConnectionsOfStrangers(t *testing.T) {
+	t.Parallel()
 	forBoth(t, func(t *testing.T, http2 bool) {
-		c := resttest.New(t, true)
-		s, _, _ := c.Serve(t, func(o *rest.Options) { o.MaxConnections = 2 })
-		node, reused := tlsCaller(t, c, s, c.Sub, http2), false
+		c := start(t)
+		s, _, _ := c.Serve(func(o *rest.Options) { o.MaxConnections = 2 })
+		node, reused := tlsCaller(t, c, s, c.board, http2), false
 		trace := func(r *http.Request) {
 			*r = *r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { reused = i.Reused }}))
 		}
@@ -151,8 +153,9 @@ func TestConnectionsOfStrangers(t *testing.T) {
 }
 
 func TestRateLimit(t *testing.T) {
-	c := resttest.New(t, true)
-	s, socket, _ := c.Serve(t, func(o *rest.Options) { o.Rate, o.Burst = 0.01, 3 })
+	t.Parallel()
+	c := start(t)
+	s, socket, _ := c.Serve(func(o *rest.Options) { o.Rate, o.Burst = 0.01, 3 })
 	x := tlsCaller(t, c, s, nil, true).admin()
 	for range 3 {
 		if res := x.ask("GET", "/api/v1/nodes", ""); res.StatusCode != 200 {
@@ -164,7 +167,7 @@ func TestRateLimit(t *testing.T) {
 	if n, err := strconv.Atoi(res.Header.Get("Retry-After")); err != nil || n < 1 || n > 100 {
 		t.Errorf("Retry-After %q", res.Header.Get("Retry-After"))
 	}
-	node := tlsCaller(t, c, s, c.Master, true)
+	node := tlsCaller(t, c, s, c.Main, true)
 	for range 10 {
 		if res := node.ask("GET", "/api/v1/nodes", ""); res.StatusCode != 200 {
 			t.Fatalf("a node with its certificate: %s", res.Status)
@@ -181,8 +184,9 @@ func TestRateLimit(t *testing.T) {
 // TestTooManyServices: more than an app can have are refused before any work is done
 // for each of them.
 func TestTooManyServices(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t)
+	h := c.Handler()
 	var scale, restart []string
 	for i := range 90_000 {
 		scale = append(scale, fmt.Sprintf(`"s%d":1`, i))
@@ -195,8 +199,9 @@ func TestTooManyServices(t *testing.T) {
 // TestTooManyObjects: a megabyte of empty objects would be some hundred megabytes of
 // memory.
 func TestTooManyObjects(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t)
+	h := c.Handler()
 	for _, one := range []string{"{}", "null"} {
 		body := `{"name":"shop","services":[` + strings.TrimSuffix(strings.Repeat(one+",", 200_000), ",") + "]}"
 		isProblem(t, ask(t, c, h, "PUT", "/api/v1/apps/shop", body), 400, api.KindInvalid, "more than 10000 objects")
@@ -205,16 +210,18 @@ func TestTooManyObjects(t *testing.T) {
 
 // TestCommandsInProblems: what is to be typed can be copied from the document as it is.
 func TestCommandsInProblems(t *testing.T) {
-	c := resttest.New(t, true)
-	if text := read(t, ask(t, c, c.Handler(t, nil), "GET", "/api/v1/a&&b", "")); !strings.Contains(text, "/api/v1/a&&b") {
+	t.Parallel()
+	c := start(t)
+	if text := read(t, ask(t, c, c.Handler(), "GET", "/api/v1/a&&b", "")); !strings.Contains(text, "/api/v1/a&&b") {
 		t.Error(text)
 	}
 }
 
 // TestValuesThatAreNone: a secret is not emptied by a request that has forgotten its content.
 func TestValuesThatAreNone(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t)
+	h := c.Handler()
 	for _, x := range []struct{ method, target, body, says string }{
 		{"PUT", "/api/v1/secrets/db", `{}`, "the request has no content"},
 		{"PUT", "/api/v1/secrets/db", `{"content":null}`, "the request has no content"},

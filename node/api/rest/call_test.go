@@ -9,24 +9,23 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 )
 
 // TestSilentCall: a gRPC call whose message never comes ends, and Attach,
 // which stays open, does not.
 func TestSilentCall(t *testing.T) {
-	c := resttest.New(t, true)
+	c := start(t)
 	read := make(chan error, 2)
 	grpc := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/grpc")
 		_, err := io.ReadAll(r.Body)
 		read <- err
 	})
-	s, err := rest.New(rest.Options{Handler: c.Handler(t, nil), GRPC: grpc, Listen: "127.0.0.1:0", TLS: c.ServerTLS})
+	s, err := rest.New(rest.Options{Handler: c.Handler(), GRPC: grpc, Listen: "127.0.0.1:0", TLS: c.Main.ServerTLS()})
 	must(t, err)
 	s.SetCallTimeout(100 * time.Millisecond)
 	run(t, s)
-	transport := &http.Transport{TLSClientConfig: c.ClientTLS(t, c.Sub), ForceAttemptHTTP2: true}
+	transport := &http.Transport{TLSClientConfig: c.ClientTLS(c.board), ForceAttemptHTTP2: true}
 	defer transport.CloseIdleConnections()
 	silent := func(method string) (say func()) {
 		body, message := io.Pipe()

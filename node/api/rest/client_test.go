@@ -13,7 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 )
@@ -24,16 +24,16 @@ const patience = 15 * time.Second
 // caller makes requests to a running server.
 type caller struct {
 	t     testing.TB
-	c     *resttest.Cluster
+	c     *cluster
 	http  *http.Client
 	base  string
 	token string
 }
 
 // over TLS with a node's certificate or none, over HTTP/2 or 1.1.
-func tlsCaller(t testing.TB, c *resttest.Cluster, s *rest.Server, source *pki.Source, http2 bool) *caller {
+func tlsCaller(t testing.TB, c *cluster, s *rest.Server, node *featuretest.Node, http2 bool) *caller {
 	t.Helper()
-	config := c.ClientTLS(t, source)
+	config := c.ClientTLS(node)
 	if !http2 {
 		config.NextProtos = []string{"http/1.1"}
 	}
@@ -44,7 +44,7 @@ func tlsCaller(t testing.TB, c *resttest.Cluster, s *rest.Server, source *pki.So
 	return &caller{t: t, c: c, http: &http.Client{Transport: tr}, base: "https://" + s.Addr().String()}
 }
 
-func socketCaller(t testing.TB, c *resttest.Cluster, path string) *caller {
+func socketCaller(t testing.TB, c *cluster, path string) *caller {
 	t.Helper()
 	tr := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", path)
@@ -91,9 +91,9 @@ func (x *caller) ask(method, path, body string, change ...func(*http.Request)) *
 }
 
 // rawTLS is a bare connection to the server.
-func rawTLS(t testing.TB, c *resttest.Cluster, s *rest.Server) net.Conn {
+func rawTLS(t testing.TB, c *cluster, s *rest.Server) net.Conn {
 	t.Helper()
-	config := c.ClientTLS(t, nil)
+	config := c.ClientTLS(nil)
 	config.NextProtos = []string{"http/1.1"}
 	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: patience}, "tcp", s.Addr().String(), config)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/daemon"
 )
 
 // leader is another master, which remembers the last request.
@@ -25,18 +25,19 @@ func (l *leader) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestPassedToTheLeader: a master passes on what only the leader knows, and nobody gets more rights by that.
 func TestPassedToTheLeader(t *testing.T) {
-	c, l := resttest.New(t, true), &leader{}
+	t.Parallel()
+	c, l := start(t, daemon.Features), &leader{}
 	const viewersKey = "key-of-anna"
-	h := c.Handler(t, func(o *rest.HandlerOptions) {
+	h := c.Handler(func(o *rest.HandlerOptions) {
 		o.Authenticate = func(ctx context.Context, bearer string) (auth.Principal, error) {
 			if bearer == viewersKey {
 				return auth.Principal{Kind: auth.KindUser, ID: "anna", Rights: &auth.Rights{Role: auth.RoleViewer, Apps: []string{"shop"}}}, nil
 			}
-			return c.Authenticate(ctx, bearer)
+			return c.Master.Authenticate(ctx, bearer)
 		}
 		o.Leader = func() (rest.Leader, error) { return rest.Leader{Address: "10.0.0.2:7443", Via: l}, nil }
 	})
-	s, socket, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	s, socket, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	ask := func(x *caller, change ...func(*http.Request)) *http.Request {
 		t.Helper()
 		l.asked = nil
@@ -61,7 +62,7 @@ func TestPassedToTheLeader(t *testing.T) {
 		t.Errorf("root asks as %v", r.Header)
 	}
 	l.asked = nil
-	isProblem(t, tlsCaller(t, c, s, c.Sub, true).ask("GET", "/api/v1/clusters", "", forged), 403, api.KindDenied, "")
+	isProblem(t, tlsCaller(t, c, s, c.board, true).ask("GET", "/api/v1/clusters", "", forged), 403, api.KindDenied, "")
 	isProblem(t, tlsCaller(t, c, s, nil, true).ask("GET", "/api/v1/clusters", "", forged), 401, api.KindUnauthenticated, "")
 	if l.asked != nil {
 		t.Errorf("the leader was asked for a sub or a stranger: %v", l.asked.Header)
@@ -70,7 +71,7 @@ func TestPassedToTheLeader(t *testing.T) {
 
 // talkative is a child that has written a line, and keeps its answer open.
 type talkative struct {
-	resttest.Clusters
+	api.Clusters
 	ended chan struct{}
 }
 
@@ -88,10 +89,12 @@ func (c talkative) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestStreamOfAChildEndsWithTheCredential(t *testing.T) {
-	c, child := resttest.New(t, true), talkative{ended: make(chan struct{})}
+	t.Parallel()
+	c, child := start(t), talkative{ended: make(chan struct{})}
+	child.Clusters = c.Service.Clusters
 	c.Service.Clusters = child
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	res, err := tlsCaller(t, c, s, nil, true).admin().do(t.Context(), "GET", "/clusters/farm/api/v1/logs?app=shop&follow=1", "")
 	if err != nil {
 		t.Fatal(err)

@@ -10,15 +10,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
+	"piccolo.io/piccolo/node/daemon"
+	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/topology"
 )
 
 // ask makes one request as the administrator; "" for no body.
-func ask(t testing.TB, c *resttest.Cluster, h http.Handler, method, target, body string, change ...func(*http.Request)) *http.Response {
+func ask(t testing.TB, c *cluster, h http.Handler, method, target, body string, change ...func(*http.Request)) *http.Response {
 	t.Helper()
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	if body != "" {
@@ -75,8 +77,11 @@ func isProblem(t testing.TB, res *http.Response, status int, kind api.Kind, says
 }
 
 func TestErrorsAreProblemDocuments(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t)
+	h := c.Handler()
+	tokenless := c.NewNode("new").Registration()
+	tokenless.Token = ""
 	long := strings.Repeat("x", 2<<20)
 	for name, x := range map[string]struct {
 		method, target, body string
@@ -107,7 +112,7 @@ func TestErrorsAreProblemDocuments(t *testing.T) {
 		"wrong label":        {"PATCH", "/api/v1/nodes/board", `{"labels":{"a b":"c"}}`, nil, 400, api.KindInvalid, "a b"},
 		"wrong status":       {"PATCH", "/api/v1/nodes/board", `{"status":"Terminating"}`, nil, 400, api.KindInvalid, "Maintenance"},
 		"impossible status":  {"PATCH", "/api/v1/nodes/board", `{"status":"Initializing"}`, nil, 409, api.KindConflict, "board"},
-		"old revision":       {"PUT", "/api/v1/topology", `{"name":"home","type":"basic","revision":3,"config":{"heartbeat_interval":"10s","log_level":"info","approval":"token"}}`, nil, 409, api.KindConflict, ""},
+		"old revision":       {"PUT", "/api/v1/topology", `{"name":"home","type":"basic","revision":1,"config":{"heartbeat_interval":"10s","log_level":"info","approval":"token"}}`, nil, 409, api.KindConflict, ""},
 		"short heartbeat":    {"PUT", "/api/v1/topology", `{"name":"home","type":"basic","config":{"heartbeat_interval":"1s","log_level":"info","approval":"token"}}`, nil, 400, api.KindInvalid, "5s"},
 		"long ttl":           {"POST", "/api/v1/tokens", `{"ttl":"99999h"}`, nil, 400, api.KindInvalid, "ttl"},
 		"no token":           {"DELETE", "/api/v1/tokens/x", "", nil, 404, api.KindNotFound, ""},
@@ -117,7 +122,7 @@ func TestErrorsAreProblemDocuments(t *testing.T) {
 		"kinds":              {"GET", "/api/v1/watch?kinds=node,pod", "", nil, 400, api.KindInvalid, `"pod"`},
 		"leave from afar":    {"POST", "/api/v1/self/leave", "", nil, 403, api.KindDenied, "local socket"},
 		"web page":           {"POST", "/api/v1/tokens", "{}", header("Sec-Fetch-Site", "cross-site"), 403, api.KindDenied, "cross-origin"},
-		"false registration": {"POST", "/api/v1/nodes/register", `{"node_id":"n-1","credentials":{"token":"wrong"}}`, nil, 401, api.KindUnauthenticated, ""},
+		"false registration": {"POST", "/api/v1/nodes/register", registration(t, tokenless), nil, 401, api.KindUnauthenticated, ""},
 		"odd registration":   {"POST", "/api/v1/nodes/register", `{"gossip_port":70000}`, nil, 400, api.KindInvalid, "gossip_port"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -151,8 +156,9 @@ func (u unread) Read([]byte) (int, error) {
 // TestStrangersAreNotRead: who shows no credential is refused before its body is
 // read, wherever one is needed.
 func TestStrangersAreNotRead(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t, daemon.Features)
+	h := c.Handler()
 	open := []string{"POST /api/v1/nodes/register", "POST /api/v1/clusters/register", "POST /api/v1/sessions", "GET /api/v1/openapi.yaml", "GET /healthz", "GET /readyz",
 		"POST /api/v1/console/session", "DELETE /api/v1/console/session"}
 	for _, s := range h.Specs() {
@@ -172,15 +178,17 @@ func TestStrangersAreNotRead(t *testing.T) {
 }
 
 func TestTwoCredentialsAreRefused(t *testing.T) {
-	c := resttest.New(t, true)
-	res := ask(t, c, c.Handler(t, nil), "GET", "/api/v1/nodes", "", func(r *http.Request) { r.Header.Add("Authorization", "Bearer other") })
+	t.Parallel()
+	c := start(t)
+	res := ask(t, c, c.Handler(), "GET", "/api/v1/nodes", "", func(r *http.Request) { r.Header.Add("Authorization", "Bearer other") })
 	isProblem(t, res, 401, api.KindUnauthenticated, "one Authorization header, got 2")
 }
 
 func TestPanicIsAnsweredWithoutTheInside(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
-	c.State.Panic()
+	t.Parallel()
+	c := start(t)
+	h := c.Handler()
+	c.Service.Knowledge = panicking{c.Service.Knowledge}
 	p := isProblem(t, ask(t, c, h, "GET", "/api/v1/nodes", ""), 500, api.KindInternal, "internal server error")
 	if strings.Contains(p.Detail+p.Hint+p.Title, "secret inside") {
 		t.Errorf("the answer tells the inside: %+v", p)
@@ -188,8 +196,10 @@ func TestPanicIsAnsweredWithoutTheInside(t *testing.T) {
 }
 
 func TestPatchNode(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t)
+	c.board.Run()
+	h := c.Handler()
 	n := decode[topology.Node](t, ask(t, c, h, "PATCH", "/api/v1/nodes/board", `{"labels":{"a":"1","b":"2"},"log_level":"debug"}`))
 	if n.Labels["a"] != "1" || n.Labels["b"] != "2" || n.LogLevel != "debug" {
 		t.Fatalf("node %+v", n)
@@ -205,9 +215,10 @@ func TestPatchNode(t *testing.T) {
 }
 
 func TestArraysAreNeverNull(t *testing.T) {
-	for _, live := range []bool{true, false} {
-		c := resttest.New(t, live)
-		h := c.Handler(t, nil)
+	t.Parallel()
+	for _, c := range []*cluster{start(t), startSub(t)} {
+		c.board.Run().ReportContainers(featuretest.Container("shop", "web"))
+		h := c.Handler()
 		for _, path := range []string{"/api/v1/status", "/api/v1/nodes", "/api/v1/nodes/main/containers", "/api/v1/containers", "/api/v1/topology", "/api/v1/alerts", "/api/v1/events"} {
 			res := ask(t, c, h, "GET", path, "")
 			if text := read(t, res); res.StatusCode != 200 || strings.Contains(text, "null") {
@@ -217,20 +228,31 @@ func TestArraysAreNeverNull(t *testing.T) {
 	}
 }
 
+type offline struct{ api.Self }
+
+func (o offline) Status() api.SelfStatus {
+	s := o.Self.Status()
+	s.Mode, s.Attached = "Offline", false
+	return s
+}
+
 func TestStaleAnswersSaySo(t *testing.T) {
-	stale, live := resttest.New(t, false), resttest.New(t, true)
-	if got := ask(t, stale, stale.Handler(t, nil), "GET", "/api/v1/nodes", "").Header.Get(api.AsOfHeader); got != "2026-03-01T12:00:00.123Z" {
+	t.Parallel()
+	stale, live := startSub(t), start(t)
+	stale.Service.Self = offline{stale.Service.Self}
+	if got := ask(t, stale, stale.Handler(), "GET", "/api/v1/nodes", "").Header.Get(api.AsOfHeader); got != stale.Service.Knowledge.AsOf().UTC().Format(time.RFC3339Nano) {
 		t.Errorf("as of %q", got)
 	}
-	if got := ask(t, live, live.Handler(t, nil), "GET", "/api/v1/nodes", "").Header.Get(api.AsOfHeader); got != "" {
+	if got := ask(t, live, live.Handler(), "GET", "/api/v1/nodes", "").Header.Get(api.AsOfHeader); got != "" {
 		t.Errorf("a live answer is as of %q", got)
 	}
-	isProblem(t, ask(t, stale, stale.Handler(t, nil), "DELETE", "/api/v1/nodes/board", ""), 503, api.KindUnavailable, "cannot reach a master")
+	isProblem(t, ask(t, stale, stale.Handler(), "DELETE", "/api/v1/nodes/board", ""), 503, api.KindUnavailable, "cannot reach a master")
 }
 
 func TestHead(t *testing.T) {
-	c := resttest.New(t, true)
-	server := httptest.NewServer(c.Handler(t, nil))
+	t.Parallel()
+	c := start(t)
+	server := httptest.NewServer(c.Handler())
 	defer server.Close()
 	for _, path := range []string{"/api/v1/nodes", "/api/v1/watch", "/healthz", "/api/v1/openapi.yaml"} {
 		r, _ := http.NewRequestWithContext(t.Context(), http.MethodHead, server.URL+path, nil)
@@ -246,9 +268,10 @@ func TestHead(t *testing.T) {
 }
 
 func TestHealthAndReadiness(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	reasons := []string{"the store has no leader", "the agent has not started"}
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Ready = func() []string { return reasons } })
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Ready = func() []string { return reasons } })
 	nobody := header("Authorization", "")
 	if res := ask(t, c, h, "GET", "/healthz", "", nobody); res.StatusCode != 200 {
 		t.Errorf("healthz: %s", res.Status)
@@ -264,12 +287,13 @@ func TestHealthAndReadiness(t *testing.T) {
 }
 
 func TestHandlerOptions(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	for field, o := range map[string]rest.HandlerOptions{
-		"Service":      {Hub: c.Hub, Authenticate: c.Authenticate},
-		"Hub":          {Service: c.Service, Authenticate: c.Authenticate},
+		"Service":      {Hub: c.Hub, Authenticate: c.Master.Authenticate},
+		"Hub":          {Service: c.Service, Authenticate: c.Master.Authenticate},
 		"Authenticate": {Service: c.Service, Hub: c.Hub},
-		"Heartbeat":    {Service: c.Service, Hub: c.Hub, Authenticate: c.Authenticate, Heartbeat: -1},
+		"Heartbeat":    {Service: c.Service, Hub: c.Hub, Authenticate: c.Master.Authenticate, Heartbeat: -1},
 	} {
 		if _, err := rest.NewHandler(o); err == nil || !strings.Contains(err.Error(), field) {
 			t.Errorf("without %s: %v", field, err)
@@ -278,13 +302,14 @@ func TestHandlerOptions(t *testing.T) {
 }
 
 func TestAccessLogHasNoSecrets(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	var log bytes.Buffer
-	h := c.Handler(t, func(o *rest.HandlerOptions) {
+	h := c.Handler(func(o *rest.HandlerOptions) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	})
 	ask(t, c, h, "GET", "/api/v1/nodes?token=hush", "")
-	c.State.Panic()
+	c.Service.Knowledge = panicking{c.Service.Knowledge}
 	ask(t, c, h, "GET", "/api/v1/nodes?token=hush", "")
 	text := log.String()
 	if strings.Contains(text, "hush") || strings.Contains(text, c.Token.Reveal()) {

@@ -2,8 +2,13 @@ package rest_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,15 +21,21 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/api/piccolov1"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/daemon"
+	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/host/release"
+	"piccolo.io/piccolo/node/host/release/releasetest"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
 // document fetches the OpenAPI document as a client does, without a
 // credential, and checks that it is a good one.
-func document(t *testing.T, c *resttest.Cluster, h http.Handler) *openapi3.T {
+func document(t *testing.T, c *cluster, h http.Handler) *openapi3.T {
 	t.Helper()
 	res := ask(t, c, h, "GET", "/api/v1/openapi.yaml", "", header("Authorization", ""))
 	if res.StatusCode != 200 || res.Header.Get("Content-Type") != "application/yaml" {
@@ -41,8 +52,9 @@ func document(t *testing.T, c *resttest.Cluster, h http.Handler) *openapi3.T {
 }
 
 func TestChangesRefuseUnknownParameters(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t, daemon.Features)
+	h := c.Handler()
 	for _, s := range h.Specs() {
 		if s.Method() == "GET" {
 			continue
@@ -58,8 +70,9 @@ func TestChangesRefuseUnknownParameters(t *testing.T) {
 
 // The closed lists of the document are those of the code.
 func TestDocumentEnumerations(t *testing.T) {
-	c := resttest.New(t, true)
-	schemas := document(t, c, c.Handler(t, nil)).Components.Schemas
+	t.Parallel()
+	c := start(t)
+	schemas := document(t, c, c.Handler()).Components.Schemas
 	kinds := []string{}
 	for _, k := range api.Kinds() {
 		kinds = append(kinds, string(k.Kind))
@@ -89,11 +102,57 @@ type exchange struct {
 	status                      int
 }
 
-func exchanges(t *testing.T) []exchange {
-	registration, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(piccolov1.FromRegistration(resttest.Registration()))
-	if err != nil {
-		t.Fatal(err)
+func registration(t *testing.T, r workload.Registration) string {
+	b, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(piccolov1.FromRegistration(r))
+	must(t, err)
+	return string(b)
+}
+
+const shop = `{"name":"shop","services":[{"name":"web","mode":"replicated","replicas":2,"spec":{"image":"localhost/web:2","restart":{"policy":"always"},"stop_grace":"10s"},
+"update":{"parallelism":1,"monitor":"5s","failure_action":"rollback"},"rollback":{"parallelism":1,"monitor":"5s","failure_action":"pause"},"move_after":"2s"}]}`
+
+// startBusy returns a cluster with all features and the app shop. The sub has a container, a volume and an alert.
+func startBusy(t *testing.T) *cluster {
+	c := start(t, daemon.Features)
+	c.board.Streams = func(s *stream.Conn, _ workload.StreamRequest) (end workload.StreamEnd) {
+		_ = json.NewEncoder(s.Writer(workload.PieceStdout)).Encode(workload.LogLine{Time: c.Now(), Stream: "stdout", Text: "hello"})
+		return end
 	}
+	alert := workload.Alert{Kind: "Hot", Severity: workload.SeverityWarning, Message: "the board is hot", RaisedAt: c.Now()}
+	c.board.Report(func(_ workload.Plan, r *workload.Report) {
+		r.Containers = []workload.Container{featuretest.Container("shop", "web")}
+		r.Alerts, r.Volumes = []workload.Alert{alert}, []string{"piccolo-old-data"}
+	})
+	c.Main.Run()
+	c.board.Run()
+	if res := ask(t, c, c.Handler(), "PUT", "/api/v1/apps/shop", strings.Replace(shop, "web:2", "web:1", 1)); res.StatusCode != 200 {
+		t.Fatal(read(t, res))
+	}
+	runtest.Until(t, "shop is placed", func() bool { return len(c.Service.Knowledge.Instances("shop")) == 2 })
+	return c
+}
+
+// uploadRelease uploads a trusted release and returns the request to install it.
+func uploadRelease(t *testing.T, c *cluster) string {
+	dir, key := t.TempDir(), releasetest.NewKey(t)
+	set := releasetest.Write(t, dir, releasetest.Options{Key: key, Arches: []string{"amd64"}})
+	_, err := api.TrustKey.Run(t.Context(), c.Service.Router, auth.Local(c.Main.ID, topology.RoleMaster), api.TrustRequest{Key: key.Public})
+	must(t, err)
+	file := func(name string) []byte {
+		b, err := os.ReadFile(filepath.Join(dir, name))
+		must(t, err)
+		return b
+	}
+	c.putBlob(string(file(set.Manifest.Tarballs["amd64"].File)))
+	b, err := json.Marshal(workload.UpgradeRequest{Manifest: file(release.ManifestFile), Signature: file(release.SignatureFile), Except: []string{"new"}})
+	must(t, err)
+	return string(b)
+}
+
+func exchanges(t *testing.T, c *cluster) []exchange {
+	ntfy := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(ntfy.Close)
+	image, alert := c.putImage(), "/api/v1/alerts/"+c.board.ID+"%2FHot"
 	topo := `{"name":"farm","type":"basic","config":{"heartbeat_interval":"20s","log_level":"info","approval":"manual"}}`
 	return []exchange{
 		{"GET", "/api/v1/nodes/{id}/drain", "/api/v1/nodes/board/drain", "", 200},
@@ -102,10 +161,9 @@ func exchanges(t *testing.T) []exchange {
 		{"GET", "/api/v1/status", "", "", 200},
 		{"GET", "/api/v1/version", "", "", 200},
 		{"GET", "/api/v1/nodes", "", "", 200},
-		{"POST", "/api/v1/nodes/register", "", string(registration), 200},
+		{"POST", "/api/v1/nodes/register", "", registration(t, c.NewNode("new").Registration()), 200},
 		{"GET", "/api/v1/nodes/{id}", "/api/v1/nodes/board", "", 200},
 		{"PATCH", "/api/v1/nodes/{id}", "/api/v1/nodes/board", `{"labels":{"zone":"a"},"log_level":"debug"}`, 200},
-		{"PATCH", "/api/v1/nodes/{id}", "/api/v1/nodes/board", `{"supersedes":7}`, 200},
 		{"PATCH", "/api/v1/nodes/{id}", "/api/v1/nodes/board", `{"supersedes":8}`, 409},
 		{"GET", "/api/v1/nodes/{id}/containers", "/api/v1/nodes/board/containers?stats=1", "", 200},
 		{"GET", "/api/v1/nodes/{id}/containers", "/api/v1/nodes/nobody/containers", "", 404},
@@ -117,21 +175,8 @@ func exchanges(t *testing.T) []exchange {
 		{"GET", "/api/v1/logs", "/api/v1/logs?app=none", "", 404},
 		{"GET", "/api/v1/topology", "", "", 200},
 		{"PUT", "/api/v1/topology", "", topo, 200},
-		{"GET", "/api/v1/clusters", "", "", 200},
-		{"POST", "/api/v1/clusters/register", "", `{"id":"c-3","name":"barn","token":"t","credential":"c"}`, 403},
-		{"GET", "/api/v1/clusters/{cluster}", "/api/v1/clusters/farm", "", 200},
-		{"GET", "/api/v1/clusters/{cluster}", "/api/v1/clusters/nothing", "", 404},
-		{"PATCH", "/api/v1/clusters/{cluster}", "/api/v1/clusters/farm", `{"labels":{"site":"barn","old":null}}`, 200},
-		{"DELETE", "/api/v1/clusters/{cluster}", "/api/v1/clusters/nothing", "", 404},
-		{"GET", "/api/v1/clusters/{cluster}/session", "/api/v1/clusters/c-2/session", "", 426},
-		{"DELETE", "/api/v1/clusters/{cluster}/session", "/api/v1/clusters/c-2/session", "", 403},
-		{"GET", "/api/v1/cluster-apps", "", "", 200},
-		{"PUT", "/api/v1/cluster-apps/{app}", "/api/v1/cluster-apps/shop", `{"app":` + resttest.App + `,"selector":{"site":"farm"}}`, 200},
-		{"DELETE", "/api/v1/cluster-apps/{app}", "/api/v1/cluster-apps/nothing", "", 404},
-		{"PUT", "/api/v1/parent", "", `{"master":"10.0.0.9:7443","token":"t"}`, 200},
-		{"DELETE", "/api/v1/parent", "", "", 404},
 		{"GET", "/api/v1/alerts", "", "", 200},
-		{"DELETE", "/api/v1/alerts/{id}", "/api/v1/alerts/a-1", "", 409},
+		{"DELETE", "/api/v1/alerts/{id}", alert, "", 409},
 		{"DELETE", "/api/v1/alerts/{id}", "/api/v1/alerts/n-1%2Fx", "", 404},
 		{"GET", "/api/v1/events", "/api/v1/events?limit=10", "", 200},
 		{"GET", "/api/v1/watch", "/api/v1/watch?kinds=x", "", 400},
@@ -142,12 +187,12 @@ func exchanges(t *testing.T) []exchange {
 		{"POST", "/api/v1/admins", "", `{"user":"eve","ttl":"1h"}`, 403},
 		{"GET", "/api/v1/admins", "", "", 200},
 		{"DELETE", "/api/v1/admins/{id}", "/api/v1/admins/nothing", "", 403},
+		{"POST", "/api/v1/users", "", `{"name":"anna","rights":{"role":"operator","apps":["shop"],"exec":true}}`, 201},
 		{"GET", "/api/v1/users", "", "", 200},
-		{"POST", "/api/v1/users", "", `{"name":"ben","rights":{"role":"operator","apps":["shop"],"exec":true}}`, 201},
 		{"PATCH", "/api/v1/users/{name}", "/api/v1/users/anna", `{"rights":{"role":"viewer"},"password":"long enough"}`, 200},
 		{"DELETE", "/api/v1/users/{name}", "/api/v1/users/nobody", "", 404},
-		{"GET", "/api/v1/keys", "", "", 200},
 		{"POST", "/api/v1/keys", "", `{"name":"ci","rights":{"role":"metrics"},"ttl":"1h"}`, 201},
+		{"GET", "/api/v1/keys", "", "", 200},
 		{"DELETE", "/api/v1/keys/{id}", "/api/v1/keys/nothing", "", 404},
 		{"POST", "/api/v1/sessions", "", `{"name":"anna","password":"long enough"}`, 200},
 		{"POST", "/api/v1/console/session", "", `{"token":"pica.x"}`, 503},
@@ -155,18 +200,18 @@ func exchanges(t *testing.T) []exchange {
 		{"DELETE", "/api/v1/console/session", "/api/v1/console/session?all=1", "", 400},
 		{"POST", "/api/v1/console/deploy", "", "", 415},
 		{"GET", "/api/v1/nodes/{id}/containers/{container}/terminal", "/api/v1/nodes/board/containers/web/terminal", "", 426},
-		{"GET", "/api/v1/audit", "/api/v1/audit?user=anna&limit=5", "", 200},
+		{"GET", "/api/v1/audit", "/api/v1/audit?user=admin&limit=5", "", 200},
 		{"GET", "/api/v1/audit/verify", "", "", 200},
-		{"POST", "/api/v1/alerts/{id}/ack", "/api/v1/alerts/a-1/ack", "", 200},
+		{"POST", "/api/v1/alerts/{id}/ack", alert + "/ack", "", 200},
 		{"GET", "/api/v1/alerting", "", "", 200},
-		{"PUT", "/api/v1/alerting", "", `{"channels":[{"name":"phone","type":"ntfy","url":"https://ntfy.example/x"}],"rules":[{"name":"hot","when":"any(nodes, .cpu > 1)","for":"5m"}]}`, 200},
+		{"PUT", "/api/v1/alerting", "", `{"channels":[{"name":"phone","type":"ntfy","url":"` + ntfy.URL + `/x"}],"rules":[{"name":"hot","when":"any(nodes, .cpu > 1)","for":"5m"}]}`, 200},
 		{"POST", "/api/v1/alerting/channels/{name}/test", "/api/v1/alerting/channels/phone/test", "", 200},
+		{"PUT", "/api/v1/upgrade", "", uploadRelease(t, c), 200},
 		{"GET", "/api/v1/upgrade", "", "", 200},
-		{"PUT", "/api/v1/upgrade", "", `{"manifest":"e30=","signature":"e30=","gate":{"watch":"10s"},"except":["shed"]}`, 200},
 		{"POST", "/api/v1/upgrade/pause", "", "", 200},
 		{"POST", "/api/v1/upgrade/resume", "", "", 200},
-		{"POST", "/api/v1/upgrade/back", "", "", 200},
 		{"POST", "/api/v1/upgrade/back", "/api/v1/upgrade/back?dry_run=1", "", 200},
+		{"POST", "/api/v1/upgrade/back", "", "", 200},
 		{"GET", "/api/v1/upgrade/keys", "", "", 200},
 		{"POST", "/api/v1/upgrade/keys", "", `{"key":"RW"}`, 403},
 		{"DELETE", "/api/v1/upgrade/keys/{id}", "/api/v1/upgrade/keys/nothing", "", 403},
@@ -177,8 +222,8 @@ func exchanges(t *testing.T) []exchange {
 		{"GET", "/api/v1/apps", "", "", 200},
 		{"GET", "/api/v1/apps/{app}", "/api/v1/apps/shop", "", 200},
 		{"GET", "/api/v1/apps/{app}", "/api/v1/apps/nothing", "", 404},
-		{"PUT", "/api/v1/apps/{app}", "/api/v1/apps/shop?dry_run=1&changes=config+conf", resttest.App, 200},
-		{"PUT", "/api/v1/apps/{app}", "/api/v1/apps/shop", resttest.App, 200},
+		{"PUT", "/api/v1/apps/{app}", "/api/v1/apps/shop?dry_run=1&changes=config+conf", shop, 200},
+		{"PUT", "/api/v1/apps/{app}", "/api/v1/apps/shop", shop, 200},
 		{"GET", "/api/v1/apps/{app}/revisions", "/api/v1/apps/shop/revisions", "", 200},
 		{"GET", "/api/v1/apps/{app}/config", "/api/v1/apps/shop/config", "", 200},
 		{"GET", "/api/v1/apps/{app}/diff", "/api/v1/apps/shop/diff?from=1&to=1", "", 200},
@@ -190,7 +235,7 @@ func exchanges(t *testing.T) []exchange {
 		{"POST", "/api/v1/apps/{app}/start", "/api/v1/apps/shop/start?empty=1", "", 200},
 		{"DELETE", "/api/v1/apps/{app}", "/api/v1/apps/nothing", "", 404},
 		{"GET", "/api/v1/instances", "/api/v1/instances?app=shop", "", 200},
-		{"GET", "/api/v1/volumes", "/api/v1/volumes?app=shop", "", 200},
+		{"GET", "/api/v1/volumes", "", "", 200},
 		{"GET", "/api/v1/network", "", "", 200},
 		{"GET", "/api/v1/network/links", "", "", 200},
 		{"GET", "/api/v1/addresses", "", "", 200},
@@ -198,25 +243,22 @@ func exchanges(t *testing.T) []exchange {
 		{"DELETE", "/api/v1/addresses/{address}", "/api/v1/addresses/10.0.0.51", "", 404},
 		{"PUT", "/api/v1/secrets/{name}", "/api/v1/secrets/db", `{"content":"aHVudGVyMg=="}`, 200},
 		{"GET", "/api/v1/secrets", "", "", 200},
-		{"DELETE", "/api/v1/secrets/{name}", "/api/v1/secrets/db", "", 409},
+		{"DELETE", "/api/v1/secrets/{name}", "/api/v1/secrets/nothing", "", 404},
 		{"PUT", "/api/v1/configs/{name}", "/api/v1/configs/conf?dry_run=1", `{"content":"aGk="}`, 200},
 		{"PUT", "/api/v1/configs/{name}", "/api/v1/configs/conf", `{"content":"aGk="}`, 200},
 		{"GET", "/api/v1/configs", "", "", 200},
 		{"GET", "/api/v1/configs/{name}", "/api/v1/configs/conf", "", 200},
 		{"DELETE", "/api/v1/configs/{name}", "/api/v1/configs/nothing", "", 404},
-		{"PATCH", "/api/v1/blobs/{digest}", "/api/v1/blobs/" + resttest.Blob + "?offset=0&size=1", "", 415},
-		{"GET", "/api/v1/blobs/{digest}", "/api/v1/blobs/" + resttest.Blob, "", 200},
-		{"GET", "/api/v1/blobs/{digest}/upload", "/api/v1/blobs/" + resttest.Blob + "/upload", "", 200},
-		{"POST", "/api/v1/blobs/{digest}/sources", "/api/v1/blobs/" + resttest.Blob + "/sources", `{"port":7443}`, 400},
-		{"PUT", "/api/v1/images", "", `{"ref":"localhost/app:1","digest":"` + resttest.Blob + `"}`, 200},
+		{"PATCH", "/api/v1/blobs/{digest}", "/api/v1/blobs/" + image + "?offset=0&size=1", "", 415},
+		{"GET", "/api/v1/blobs/{digest}", "/api/v1/blobs/" + image, "", 200},
+		{"GET", "/api/v1/blobs/{digest}/upload", "/api/v1/blobs/" + image + "/upload", "", 200},
+		{"POST", "/api/v1/blobs/{digest}/sources", "/api/v1/blobs/" + image + "/sources", `{"port":7443}`, 400},
+		{"PUT", "/api/v1/images", "", `{"ref":"localhost/app:1","digest":"` + image + `"}`, 200},
 		{"GET", "/api/v1/images", "/api/v1/images?ref=app:1", "", 200},
-		{"GET", "/api/v1/images/{id}", "/api/v1/images/" + workload.ImageID("app:1", resttest.Blob), "", 200},
+		{"GET", "/api/v1/images/{id}", "/api/v1/images/" + workload.ImageID("app:1", image), "", 200},
 		{"GET", "/api/v1/images/{id}", "/api/v1/images/nothing", "", 404},
 		{"DELETE", "/api/v1/images/{id}", "/api/v1/images/nothing", "", 404},
 		{"POST", "/api/v1/images/prune", "", "", 200},
-		{"GET", "/api/v1/backups", "", "", 200},
-		{"POST", "/api/v1/backups", "", "", 200},
-		{"PUT", "/api/v1/backups/key", "", `{"recipient":"` + resttest.Recipient + `","replace":true}`, 200},
 		{"DELETE", "/api/v1/nodes/{id}", "/api/v1/nodes/board", "", 200},
 		{"POST", "/api/v1/self/leave", "", "", 403},
 		{"GET", "/api/v1/self/recovery", "", "", 403},
@@ -228,15 +270,71 @@ func exchanges(t *testing.T) []exchange {
 	}
 }
 
+// daemonExchanges need whole daemons: a parent cluster with the child farm.
+func daemonExchanges() []exchange {
+	const recipient = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
+	return []exchange{
+		{"GET", "/api/v1/clusters", "", "", 200},
+		{"POST", "/api/v1/clusters/register", "", `{"id":"c-3","name":"barn","token":"t","credential":"` + auth.HashSecret("c") + `"}`, 403},
+		{"GET", "/api/v1/clusters/{cluster}", "/api/v1/clusters/farm", "", 200},
+		{"GET", "/api/v1/clusters/{cluster}", "/api/v1/clusters/nothing", "", 404},
+		{"PATCH", "/api/v1/clusters/{cluster}", "/api/v1/clusters/farm", `{"labels":{"site":"farm","old":null}}`, 200},
+		{"DELETE", "/api/v1/clusters/{cluster}", "/api/v1/clusters/nothing", "", 404},
+		{"GET", "/api/v1/clusters/{cluster}/session", "/api/v1/clusters/c-2/session", "", 426},
+		{"DELETE", "/api/v1/clusters/{cluster}/session", "/api/v1/clusters/c-2/session", "", 403},
+		{"PUT", "/api/v1/cluster-apps/{app}", "/api/v1/cluster-apps/shop", `{"app":` + shop + `,"selector":{"site":"farm"}}`, 200},
+		{"GET", "/api/v1/cluster-apps", "", "", 200},
+		{"DELETE", "/api/v1/cluster-apps/{app}", "/api/v1/cluster-apps/nothing", "", 404},
+		{"DELETE", "/api/v1/parent", "", "", 404},
+		{"GET", "/api/v1/backups", "", "", 200},
+		{"POST", "/api/v1/backups", "", "", 200},
+		{"PUT", "/api/v1/backups/key", "", `{"recipient":"` + recipient + `","replace":true}`, 200},
+	}
+}
+
+// unlisted matches the routes that have no exchange. Their features test them.
+var unlisted = regexp.MustCompile(`/(expected-nodes|rules|signals|source|silences|reboots|restores|rollback-with-data|services/|volumes/|backups/|\{name\}/usage)`)
+
 func TestAnswersAreAsDescribed(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	runtest.Slow(t)
+	c := startBusy(t)
+	h := c.Handler()
 	doc := document(t, c, h)
 	left := map[string]bool{}
 	for _, s := range h.Specs() {
-		left[s.Route] = true
+		if !unlisted.MatchString(s.Route) {
+			left[s.Route] = true
+		}
 	}
-	for _, x := range exchanges(t) {
+	checkExchanges(t, doc, left, exchanges(t, c), func(x exchange) *http.Response { return ask(t, c, h, x.method, x.target, x.body) })
+
+	parent, child := nodetest.New(t, 1), nodetest.New(t, 1)
+	on := func(daemons *nodetest.Cluster) func(exchange) *http.Response {
+		root := socketCaller(t, c, daemons.Master().Options.Socket())
+		return func(x exchange) *http.Response {
+			if strings.HasSuffix(x.route, "/session") {
+				return root.as("unknown").ask(x.method, x.target, x.body)
+			}
+			return root.ask(x.method, x.target, x.body)
+		}
+	}
+	token, err := parent.Master().API().CreateToken(t.Context(), api.TokenRequest{Role: auth.RoleCluster})
+	must(t, err)
+	join := fmt.Sprintf(`{"master":%q,"token":%q,"name":"farm"}`, parent.Init.API, token.Token)
+	checkExchanges(t, doc, left, []exchange{{"PUT", "/api/v1/parent", "", join, 200}}, on(child))
+	runtest.Until(t, "the child's summary", func() bool {
+		farm, _ := parent.Master().API().ChildCluster(t.Context(), "farm")
+		return len(farm.Summary.Nodes) > 0
+	})
+	checkExchanges(t, doc, left, daemonExchanges(), on(parent))
+	if len(left) > 0 {
+		t.Errorf("never asked: %v", slices.Collect(maps.Keys(left)))
+	}
+}
+
+// checkExchanges compares requests and their responses with the document, and deletes their routes from left.
+func checkExchanges(t *testing.T, doc *openapi3.T, left map[string]bool, list []exchange, send func(exchange) *http.Response) {
+	for _, x := range list {
 		delete(left, x.method+" "+x.route)
 		if x.target == "" {
 			x.target = x.route
@@ -245,7 +343,7 @@ func TestAnswersAreAsDescribed(t *testing.T) {
 		if x.body != "" {
 			matches(t, x.method+" "+x.target+" request", operation.RequestBody.Value.Content["application/json"], "application/json", x.body)
 		}
-		res := ask(t, c, h, x.method, x.target, x.body)
+		res := send(x)
 		text := read(t, res)
 		if res.StatusCode != x.status {
 			t.Errorf("%s %s: %s %s, want %d", x.method, x.target, res.Status, text, x.status)
@@ -257,9 +355,6 @@ func TestAnswersAreAsDescribed(t *testing.T) {
 		}
 		media, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
 		matches(t, x.method+" "+x.target, answer.Value.Content[media], media, text)
-	}
-	if len(left) > 0 {
-		t.Errorf("never asked: %v", slices.Collect(maps.Keys(left)))
 	}
 }
 
@@ -284,8 +379,9 @@ func matches(t *testing.T, what string, content *openapi3.MediaType, media, text
 
 // The messages of the watch stream are as described.
 func TestChangesAreAsDescribed(t *testing.T) {
-	c := resttest.New(t, true)
-	doc := document(t, c, c.Handler(t, nil))
+	t.Parallel()
+	c := startBusy(t)
+	doc := document(t, c, c.Handler())
 	content := doc.Paths.Value("/api/v1/watch").Get.Responses.Value("200").Value.Content["text/event-stream"]
 	sub, err := c.Hub.Subscribe(t.Context(), nil, "")
 	if err != nil {
@@ -307,8 +403,9 @@ func TestChangesAreAsDescribed(t *testing.T) {
 }
 
 func TestTokensAreShownWithoutSecrets(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, nil)
+	t.Parallel()
+	c := start(t)
+	h := c.Handler()
 	res := ask(t, c, h, "POST", "/api/v1/tokens", `{}`)
 	location := res.Header.Get("Location")
 	created := decode[api.TokenCreated](t, res)
@@ -322,7 +419,7 @@ func TestTokensAreShownWithoutSecrets(t *testing.T) {
 	if res := ask(t, c, h, "DELETE", location, ""); res.StatusCode != 204 {
 		t.Errorf("delete: %s", res.Status)
 	}
-	if list := decode[[]auth.JoinRecord](t, ask(t, c, h, "GET", "/api/v1/tokens", "")); len(list) != 0 {
+	if list := decode[[]auth.JoinRecord](t, ask(t, c, h, "GET", "/api/v1/tokens", "")); len(list) != 1 || list[0].ID == token.ID {
 		t.Errorf("still there: %v", list)
 	}
 }

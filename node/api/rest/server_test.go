@@ -18,15 +18,15 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 	"piccolo.io/piccolo/topology"
 )
 
 func TestWhoMayDoWhatOverTLS(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
-	sub := tlsCaller(t, c, s, c.Sub, true)
-	own := sub.c.State.Nodes()[1].ID
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
+	sub := tlsCaller(t, c, s, c.board, true)
+	own := c.board.ID
 	if n := decode[topology.Node](t, sub.ask("GET", "/api/v1/nodes/"+own, "")); n.Name != "board" {
 		t.Errorf("a sub reads itself as %+v", n)
 	}
@@ -34,7 +34,7 @@ func TestWhoMayDoWhatOverTLS(t *testing.T) {
 	isProblem(t, sub.ask("GET", "/api/v1/nodes", ""), 403, api.KindDenied, "")
 	isProblem(t, sub.ask("PATCH", "/api/v1/nodes/board", `{"labels":{"a":"b"}}`), 403, api.KindDenied, "")
 	isProblem(t, sub.ask("GET", "/metrics", ""), 403, api.KindDenied, "")
-	master := tlsCaller(t, c, s, c.Master, true)
+	master := tlsCaller(t, c, s, c.Main, true)
 	if res := master.ask("GET", "/api/v1/nodes", ""); res.StatusCode != 200 {
 		t.Errorf("a master reads nodes: %s", res.Status)
 	}
@@ -49,8 +49,9 @@ func TestWhoMayDoWhatOverTLS(t *testing.T) {
 }
 
 func TestLocalSocket(t *testing.T) {
-	c := resttest.New(t, true)
-	_, socket, stop := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t)
+	_, socket, stop := c.Serve()
 	info, err := os.Stat(socket)
 	must(t, err)
 	if info.Mode().Perm() != 0o600 {
@@ -60,8 +61,8 @@ func TestLocalSocket(t *testing.T) {
 	if nodes := decode[[]topology.Node](t, x.ask("GET", "/api/v1/nodes", "")); len(nodes) != 2 {
 		t.Errorf("nodes %v", nodes)
 	}
-	if res := x.ask("POST", "/api/v1/self/leave", ""); res.StatusCode != 204 || !c.State.Left() {
-		t.Errorf("leave: %s, left %v", res.Status, c.State.Left())
+	if res := x.ask("POST", "/api/v1/self/leave", ""); res.StatusCode != 204 || !c.Main.Left.Load() {
+		t.Errorf("leave: %s, left %v", res.Status, c.Main.Left.Load())
 	}
 	stop()
 	if _, err := os.Stat(socket); !errors.Is(err, os.ErrNotExist) {
@@ -71,9 +72,10 @@ func TestLocalSocket(t *testing.T) {
 
 // TestLocalSocketRefusesOtherUsers checks that the kernel's peer credentials decide, not the mode of the socket.
 func TestLocalSocketRefusesOtherUsers(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.LocalUser = 0 })
-	_, socket, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	t.Parallel()
+	c := start(t)
+	h := c.Handler(func(o *rest.HandlerOptions) { o.LocalUser = 0 })
+	_, socket, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	must(t, os.Chmod(socket, 0o666))
 	for dir := filepath.Dir(socket); dir != os.TempDir() && dir != "/"; dir = filepath.Dir(dir) {
 		must(t, os.Chmod(dir, 0o755))
@@ -114,14 +116,15 @@ func asUser(t *testing.T, uid int, socket, path string) *http.Response {
 }
 
 func TestSocketOfAKilledDaemonIsTakenOver(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	dir := t.TempDir()
 	left := filepath.Join(dir, "left.sock")
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: left})
 	must(t, err)
 	l.SetUnlinkOnClose(false)
 	must(t, l.Close())
-	_, socket, _ := c.Serve(t, func(o *rest.Options) { o.Socket = left })
+	_, socket, _ := c.Serve(func(o *rest.Options) { o.Socket = left })
 	if res := socketCaller(t, c, socket).ask("GET", "/healthz", ""); res.StatusCode != 200 {
 		t.Error(res.Status)
 	}
@@ -142,6 +145,7 @@ func TestSocketOfAKilledDaemonIsTakenOver(t *testing.T) {
 }
 
 func TestOptions(t *testing.T) {
+	t.Parallel()
 	h := http.NotFoundHandler()
 	for says, o := range map[string]rest.Options{
 		"Handler":          {Socket: "/x"},
@@ -153,17 +157,18 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%s: %v", says, err)
 		}
 	}
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
-	if _, err := rest.New(rest.Options{Handler: h, Listen: s.Addr().String(), TLS: c.ServerTLS}); !errors.Is(err, syscall.EADDRINUSE) {
+	c := start(t)
+	s, _, _ := c.Serve()
+	if _, err := rest.New(rest.Options{Handler: h, Listen: s.Addr().String(), TLS: c.Main.ServerTLS()}); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("port in use: %v", err)
 	}
 }
 
 func TestCloseWithoutRun(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	socket := filepath.Join(t.TempDir(), "s")
-	s, err := rest.New(rest.Options{Handler: c.Handler(t, nil), Listen: "127.0.0.1:0", TLS: c.ServerTLS, Socket: socket})
+	s, err := rest.New(rest.Options{Handler: c.Handler(), Listen: "127.0.0.1:0", TLS: c.Main.ServerTLS(), Socket: socket})
 	must(t, err)
 	must(t, s.Close())
 	if _, err := os.Stat(socket); !errors.Is(err, os.ErrNotExist) {
@@ -172,8 +177,9 @@ func TestCloseWithoutRun(t *testing.T) {
 }
 
 func TestPlainHTTPGetsAReadableAnswer(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	r, _ := http.NewRequestWithContext(ctx, "GET", "http://"+s.Addr().String()+"/api/v1/nodes", nil)
@@ -185,7 +191,8 @@ func TestPlainHTTPGetsAReadableAnswer(t *testing.T) {
 }
 
 func TestGRPCSharesThePort(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	ended := make(chan error, 1)
 	grpc := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/grpc")
@@ -196,16 +203,16 @@ func TestGRPCSharesThePort(t *testing.T) {
 			ended <- r.Context().Err()
 		}
 	})
-	s, socket, stop := c.Serve(t, func(o *rest.Options) { o.GRPC = grpc })
+	s, socket, stop := c.Serve(func(o *rest.Options) { o.GRPC = grpc })
 	ct := header("Content-Type", "application/grpc+proto")
-	x := tlsCaller(t, c, s, c.Sub, true)
+	x := tlsCaller(t, c, s, c.board, true)
 	if res := x.ask("POST", "/piccolo.v1.NodeAgentService/Heartbeat", "x", ct); res.Header.Get("Content-Type") != "application/grpc" {
 		t.Errorf("gRPC over HTTP/2: %s %s", res.Status, read(t, res))
 	}
 	if res := x.ask("GET", "/healthz", ""); res.StatusCode != 200 {
 		t.Errorf("REST beside it: %s", res.Status)
 	}
-	isProblem(t, tlsCaller(t, c, s, c.Sub, false).ask("POST", "/piccolo.v1.NodeAgentService/Heartbeat", "x", ct), 404, api.KindNotFound, "")
+	isProblem(t, tlsCaller(t, c, s, c.board, false).ask("POST", "/piccolo.v1.NodeAgentService/Heartbeat", "x", ct), 404, api.KindNotFound, "")
 	isProblem(t, socketCaller(t, c, socket).ask("POST", "/piccolo.v1.NodeAgentService/Heartbeat", "x", ct), 404, api.KindNotFound, "")
 	x.ask("POST", "/stream", "", ct)
 	stop()
@@ -220,9 +227,10 @@ func TestGRPCSharesThePort(t *testing.T) {
 }
 
 func TestRequestUnderWayMayEndWhenTheServerStops(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, stop := c.Serve(t, nil)
-	entered, release := c.State.Block()
+	t.Parallel()
+	c := start(t)
+	entered, release := c.stall()
+	s, _, stop := c.Serve()
 	x := tlsCaller(t, c, s, nil, true).admin()
 	watch := messages(t, x.ask("GET", "/api/v1/watch", ""))
 	until(t, watch, "synced")
@@ -251,9 +259,10 @@ func TestRequestUnderWayMayEndWhenTheServerStops(t *testing.T) {
 }
 
 func TestStuckRequestDoesNotKeepTheServer(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, stop := c.Serve(t, nil)
-	entered, release := c.State.Block()
+	t.Parallel()
+	c := start(t)
+	entered, release := c.stall()
+	s, _, stop := c.Serve()
 	defer release()
 	x := tlsCaller(t, c, s, nil, false).admin()
 	done := make(chan struct{})

@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 )
 
 func TestTopologyKeepsUnknownSettings(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
 	x := tlsCaller(t, c, s, nil, true).admin()
 	put := func(settings string, change ...func(*http.Request)) {
 		t.Helper()
@@ -29,7 +29,7 @@ func TestTopologyKeepsUnknownSettings(t *testing.T) {
 	} {
 		put(`,"logs":{"to":"file"},"trusted_origins":"https://a.example.org","acme_directory":"https://b.example.org"`)
 		put(tc.settings, header(api.FormatHeader, tc.format))
-		got := c.State.Topology().Config
+		got := c.Master.Topology().Config
 		if (got.Logs.To != "") != tc.kept || (got.TrustedOrigins != "") != tc.kept || (got.ACMEDirectory != "") != tc.kept {
 			t.Errorf("a client %s leaves %+v", tc.client, got)
 		}

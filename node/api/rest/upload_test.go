@@ -9,13 +9,13 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 )
 
 // TestUploadIsBounded, whether or not it tells its length.
 func TestUploadIsBounded(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Uploads = deploy.NewReader(nil, filepath.Join(t.TempDir(), "upload")) })
+	t.Parallel()
+	c := start(t)
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Uploads = deploy.NewReader(nil, filepath.Join(t.TempDir(), "upload")) })
 	body := "--b\r\nContent-Disposition: form-data; name=\"film\"\r\n\r\n" + strings.Repeat("x", api.MaxUpload) + "\r\n--b--\r\n"
 	for _, length := range []int64{int64(len(body)), -1} {
 		res := ask(t, c, h, "POST", "/api/v1/console/deploy", body, header("Content-Type", "multipart/form-data; boundary=b"), func(r *http.Request) { r.ContentLength = length })

@@ -9,7 +9,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/rest"
-	"piccolo.io/piccolo/node/api/rest/resttest"
 )
 
 // forBoth runs a test over HTTP/2 and over HTTP/1.1.
@@ -19,9 +18,10 @@ func forBoth(t *testing.T, f func(t *testing.T, http2 bool)) {
 }
 
 func TestWatch(t *testing.T) {
+	t.Parallel()
 	forBoth(t, func(t *testing.T, http2 bool) {
-		c := resttest.New(t, true)
-		s, _, _ := c.Serve(t, nil)
+		c := startQuiet(t)
+		s, _, _ := c.Serve()
 		x := tlsCaller(t, c, s, nil, http2).admin()
 		res := x.ask("GET", "/api/v1/watch?kinds=node,event", "")
 		ch := messages(t, res)
@@ -76,9 +76,9 @@ func must(t testing.TB, err error) {
 // TestWatchHasHeartbeats: over HTTP/2 too, a watch outlives pauses that are longer than a write may take.
 func TestWatchHasHeartbeats(t *testing.T) {
 	t.Parallel()
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat, o.WriteTimeout = 1200*time.Millisecond, time.Second })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	c := start(t)
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat, o.WriteTimeout = 1200*time.Millisecond, time.Second })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	ch := messages(t, tlsCaller(t, c, s, nil, true).admin().ask("GET", "/api/v1/watch?kinds=alert", ""))
 	for n := 0; n < 2; {
 		select {
@@ -96,9 +96,10 @@ func TestWatchHasHeartbeats(t *testing.T) {
 }
 
 func TestWatchEndsWithTheCredential(t *testing.T) {
-	c := resttest.New(t, true)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	t.Parallel()
+	c := start(t)
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	ch := messages(t, tlsCaller(t, c, s, nil, true).admin().ask("GET", "/api/v1/watch", ""))
 	until(t, ch, feed.TypeSynced)
 	c.RevokeToken()
@@ -108,8 +109,9 @@ func TestWatchEndsWithTheCredential(t *testing.T) {
 }
 
 func TestWatchEndsWithTheHub(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
 	x := tlsCaller(t, c, s, nil, true).admin()
 	ch := messages(t, x.ask("GET", "/api/v1/watch", ""))
 	until(t, ch, feed.TypeSynced)
@@ -119,22 +121,23 @@ func TestWatchEndsWithTheHub(t *testing.T) {
 }
 
 func TestWatchNeedsPermission(t *testing.T) {
-	c := resttest.New(t, true)
-	s, _, _ := c.Serve(t, nil)
-	isProblem(t, tlsCaller(t, c, s, c.Sub, true).ask("GET", "/api/v1/watch?kinds=node", ""), 403, api.KindDenied, "")
+	t.Parallel()
+	c := start(t)
+	s, _, _ := c.Serve()
+	isProblem(t, tlsCaller(t, c, s, c.board, true).ask("GET", "/api/v1/watch?kinds=node", ""), 403, api.KindDenied, "")
 	isProblem(t, tlsCaller(t, c, s, nil, true).ask("GET", "/api/v1/watch", ""), 401, api.KindUnauthenticated, "")
-	ch := messages(t, tlsCaller(t, c, s, c.Master, true).ask("GET", "/api/v1/watch", ""))
+	ch := messages(t, tlsCaller(t, c, s, c.Main, true).ask("GET", "/api/v1/watch", ""))
 	until(t, ch, feed.TypeSynced)
 }
 
 // A reader that takes nothing is cut, and what waits for it is bounded.
 func TestSlowWatcherIsCut(t *testing.T) {
 	forBoth(t, func(t *testing.T, http2 bool) {
-		c := resttest.New(t, true)
+		c := start(t)
 		hub, err := feed.New(feed.Options{MaxSubscribers: 1, Queue: 8})
 		must(t, err)
-		h := c.Handler(t, func(o *rest.HandlerOptions) { o.Hub, o.WriteTimeout = hub, 200*time.Millisecond })
-		s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+		h := c.Handler(func(o *rest.HandlerOptions) { o.Hub, o.WriteTimeout = hub, 200*time.Millisecond })
+		s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 		res := tlsCaller(t, c, s, nil, http2).admin().ask("GET", "/api/v1/watch", "")
 		if res.StatusCode != 200 {
 			t.Fatal(res.Status)
@@ -156,11 +159,12 @@ func TestSlowWatcherIsCut(t *testing.T) {
 }
 
 func TestTooManyWatchers(t *testing.T) {
-	c := resttest.New(t, true)
+	t.Parallel()
+	c := start(t)
 	hub, err := feed.New(feed.Options{MaxSubscribers: 2})
 	must(t, err)
-	h := c.Handler(t, func(o *rest.HandlerOptions) { o.Hub = hub })
-	s, _, _ := c.Serve(t, func(o *rest.Options) { o.Handler = h })
+	h := c.Handler(func(o *rest.HandlerOptions) { o.Hub = hub })
+	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	x := tlsCaller(t, c, s, nil, true).admin()
 	for range 2 {
 		until(t, messages(t, x.ask("GET", "/api/v1/watch", "")), feed.TypeSynced)

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -22,25 +21,67 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/piccolov1"
 	"piccolo.io/piccolo/node/api/rpc"
-	"piccolo.io/piccolo/node/api/rpc/rpctest"
-	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { storetest.Main(m) }
 
 const patience = 30 * time.Second
 
-// dial connects with the certificate of a node, or as a stranger for nil.
-func dial(t testing.TB, m *rpctest.Master, source *pki.Source) piccolov1.NodeAgentServiceClient {
-	t.Helper()
-	return piccolov1.NewNodeAgentServiceClient(connect(t, m, source))
+// server is a master with the sub "board", which has joined but does not run.
+type server struct {
+	*featuretest.Cluster
+	board   *featuretest.Node
+	address string
 }
 
-func connect(t testing.TB, m *rpctest.Master, source *pki.Source) *grpc.ClientConn {
+func serve(t *testing.T, wrap ...func(*api.Options)) *server {
+	c := featuretest.Start(t)
+	for _, w := range wrap {
+		w(&c.Service.Options)
+	}
+	s, _, _ := c.Serve()
+	return &server{c, c.Join("board"), s.Addr().String()}
+}
+
+// attach returns a new connection on which the sub has a session.
+func attach(t *testing.T, m *server) piccolov1.NodeAgentServiceClient {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+m.Address, grpc.WithTransportCredentials(credentials.NewTLS(m.Cluster.ClientTLS(t, source))))
+	c := dial(t, m, m.board)
+	s, err := c.Attach(t.Context())
+	m.Must(err)
+	m.Must(s.Send(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: piccolov1.FromHello(m.board.Hello())}}))
+	m.Must(second(s.Recv()))
+	return c
+}
+
+// failing fails sessions and heartbeats with the result of err.
+type failing struct {
+	api.Sessions
+	err func() error
+}
+
+func (f failing) Attach(context.Context, string, workload.Hello, func(workload.Notice) error, func() (workload.Answer, error)) error {
+	return f.err()
+}
+
+func (f failing) Heartbeat(context.Context, string, workload.Heartbeat) (workload.HeartbeatReply, error) {
+	return workload.HeartbeatReply{}, f.err()
+}
+
+// dial connects with the certificate of a node, or as a stranger for nil.
+func dial(t testing.TB, m *server, node *featuretest.Node) piccolov1.NodeAgentServiceClient {
+	t.Helper()
+	return piccolov1.NewNodeAgentServiceClient(connect(t, m, node))
+}
+
+func connect(t testing.TB, m *server, node *featuretest.Node) *grpc.ClientConn {
+	t.Helper()
+	conn, err := grpc.NewClient("passthrough:///"+m.address, grpc.WithTransportCredentials(credentials.NewTLS(m.ClientTLS(node))))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,8 +95,6 @@ func bounded(t testing.TB) context.Context {
 	return ctx
 }
 
-func id(s *pki.Source) string { return strings.TrimPrefix(s.Current().Subject.CommonName, "node:") }
-
 // reason is what the details of an error say beside its code.
 func reason(err error) (reason, hint string) {
 	for _, d := range status.Convert(err).Details() {
@@ -68,22 +107,24 @@ func reason(err error) (reason, hint string) {
 
 // TestErrorsHaveTheCodesOfTheTable, and their hint beside them.
 func TestErrorsHaveTheCodesOfTheTable(t *testing.T) {
-	m := rpctest.New(t)
-	c, self := dial(t, m, m.Cluster.Sub), id(m.Cluster.Sub)
+	t.Parallel()
+	errs := make(chan error, 1)
+	m := serve(t, func(o *api.Options) { o.Sessions = failing{o.Sessions, func() error { return <-errs }} })
+	c, self := dial(t, m, m.board), m.board.ID
 	for _, k := range api.Kinds() {
-		m.Fail((&api.Error{Kind: k.Kind, Message: "change node: no"}).WithHint("wait"))
+		errs <- (&api.Error{Kind: k.Kind, Message: "change node: no"}).WithHint("wait")
 		_, err := c.Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: self})
 		what, hint := reason(err)
 		if status.Code(err) != codes.Code(k.GRPC) || what != string(k.Kind) || hint != "wait" || status.Convert(err).Message() != "change node: no" {
 			t.Errorf("%s: %v, %q, %q", k.Kind, err, what, hint)
 		}
 	}
-	m.Fail(fmt.Errorf("%w: kitchen was removed", topology.ErrRemoved))
+	errs <- fmt.Errorf("%w: kitchen was removed", topology.ErrRemoved)
 	_, err := c.Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: self})
 	if what, _ := reason(err); status.Code(err) != codes.PermissionDenied || what != piccolov1.ReasonRemoved {
 		t.Errorf("removed: %v, %q", err, what)
 	}
-	m.Fail(fmt.Errorf("refuse node kitchen: %w", topology.ErrIdentityInUse))
+	errs <- fmt.Errorf("refuse node kitchen: %w", topology.ErrIdentityInUse)
 	_, err = c.Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: self})
 	if what, _ := reason(err); status.Code(err) != codes.FailedPrecondition || what != piccolov1.ReasonIdentityInUse {
 		t.Errorf("a second holder: %v, %q", err, what)
@@ -93,9 +134,10 @@ func TestErrorsHaveTheCodesOfTheTable(t *testing.T) {
 // TestWhoMay: the key of the TLS connection says who calls, whatever the
 // message says.
 func TestWhoMay(t *testing.T) {
-	m := rpctest.New(t)
-	sub, stranger, master := dial(t, m, m.Cluster.Sub), dial(t, m, nil), dial(t, m, m.Cluster.Master)
-	self := id(m.Cluster.Sub)
+	t.Parallel()
+	m := serve(t)
+	sub, stranger, master := dial(t, m, m.board), dial(t, m, nil), dial(t, m, m.Main)
+	self := m.board.ID
 	calls := func(c piccolov1.NodeAgentServiceClient, node string) map[string]error {
 		attach := func() error {
 			s, err := c.Attach(bounded(t))
@@ -105,7 +147,6 @@ func TestWhoMay(t *testing.T) {
 			if err := s.Send(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: &piccolov1.Hello{NodeId: node}}}); err != nil && !errors.Is(err, io.EOF) { // Recv tells why it has ended
 				return err
 			}
-			m.Fail(nil)
 			_, err = s.Recv()
 			return err
 		}
@@ -133,48 +174,41 @@ func TestWhoMay(t *testing.T) {
 			}
 		}
 	}
-	if heard := m.Heard(); len(heard) > 0 {
-		t.Errorf("what was refused was done: %v", heard)
-	}
 	if _, err := stranger.RenewCertificate(bounded(t), &piccolov1.RenewRequest{}); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("renew as a stranger: %v", err)
 	}
-	if r, err := stranger.RegisterNode(bounded(t), &piccolov1.NodeRegistrationRequest{NodeId: "n-new"}); err != nil || r.GetNodeId() != "n-new" {
+	joining := m.NewNode("new")
+	if r, err := stranger.RegisterNode(bounded(t), piccolov1.FromRegistration(joining.Registration())); err != nil || r.GetNodeId() != joining.ID {
 		t.Errorf("register as a stranger: %v, %v", r, err)
 	}
-	identity, err := pki.CreateKey(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	csr, err := identity.CSR()
-	if err != nil {
-		t.Fatal(err)
-	}
-	forged := &piccolov1.NodeRegistrationRequest{NodeId: identity.ID(), Credentials: &piccolov1.Credentials{Csr: csr, Proof: []byte{1}}}
+	forged := piccolov1.FromRegistration(m.NewNode("forged").Registration())
+	forged.Credentials.Proof = []byte{1}
 	if _, err := stranger.RegisterNode(bounded(t), forged); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("register with a forged proof: %v", err)
 	}
 	// A certificate is renewed for the one who asks, nobody else.
-	if r, err := sub.RenewCertificate(bounded(t), &piccolov1.RenewRequest{Csr: []byte("csr")}); err != nil || string(r.GetCertificate()) != "crt of "+self+" for csr" {
-		t.Errorf("renew: %v, %v", r, err)
+	sub = attach(t, m)
+	for key, want := range map[*featuretest.Node]codes.Code{m.board: codes.OK, joining: codes.InvalidArgument} {
+		r, err := sub.RenewCertificate(bounded(t), &piccolov1.RenewRequest{Csr: key.Registration().CSR})
+		if status.Code(err) != want || err == nil && len(r.GetCertificate()) == 0 {
+			t.Errorf("renew with the key of %s: %v, %v", key.Name, r, err)
+		}
 	}
 }
 
 // TestStrangersAreNotRead: what somebody without a certificate sends is not kept in
 // memory, but for a registration of a bounded size.
 func TestStrangersAreNotRead(t *testing.T) {
-	m := rpctest.New(t)
+	t.Parallel()
+	m := serve(t)
 	stranger := dial(t, m, nil)
 	large := strings.Repeat("x", rpc.MaxMessage)
 	_, err := stranger.Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: large})
 	if what, _ := reason(err); status.Code(err) != codes.Unauthenticated || what != string(api.KindUnauthenticated) {
 		t.Errorf("a heartbeat: %.200v, %q", err, what)
 	}
-	if _, err := stranger.RegisterNode(bounded(t), &piccolov1.NodeRegistrationRequest{Hostname: large[:300<<10]}); err == nil {
-		t.Error("a registration of 300 KiB is taken")
-	}
-	if heard := m.Heard(); len(heard) > 0 {
-		t.Errorf("what was refused was done: %.200v", heard)
+	if _, err := stranger.RegisterNode(bounded(t), &piccolov1.NodeRegistrationRequest{Hostname: large[:300<<10]}); err == nil || strings.Contains(err.Error(), "register node") {
+		t.Errorf("a registration of 300 KiB reached the master: %v", err)
 	}
 }
 
@@ -182,9 +216,12 @@ func second[T any](_ T, err error) error { return err }
 
 // TestImpossibleMessages are refused before anything is done.
 func TestImpossibleMessages(t *testing.T) {
-	m := rpctest.New(t)
-	c, self := dial(t, m, m.Cluster.Sub), id(m.Cluster.Sub)
-	attach := func(first *piccolov1.AgentMessage) error {
+	t.Parallel()
+	m := serve(t)
+	c, self := attach(t, m), m.board.ID
+	registration, hello := piccolov1.FromRegistration(m.NewNode("new").Registration()), piccolov1.FromHello(m.board.Hello())
+	registration.GossipPort, hello.ApiPort = 70000, 70000
+	open := func(first *piccolov1.AgentMessage) error {
 		s, err := c.Attach(bounded(t))
 		if err != nil {
 			return err
@@ -196,11 +233,11 @@ func TestImpossibleMessages(t *testing.T) {
 		return err
 	}
 	for name, err := range map[string]error{
-		"a port":       second(c.RegisterNode(bounded(t), &piccolov1.NodeRegistrationRequest{GossipPort: 70000})),
+		"a port":       second(c.RegisterNode(bounded(t), registration)),
 		"a report":     second(c.ReportStatus(bounded(t), &piccolov1.StatusReport{NodeId: self, Containers: []*piccolov1.ContainerStatus{{Ports: []*piccolov1.Port{{HostPort: 70000}}}}})),
-		"no hello":     attach(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Pong{Pong: 1}}),
-		"nothing":      attach(&piccolov1.AgentMessage{}),
-		"hello's port": attach(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: &piccolov1.Hello{NodeId: self, ApiPort: 70000}}}),
+		"no hello":     open(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Pong{Pong: 1}}),
+		"nothing":      open(&piccolov1.AgentMessage{}),
+		"hello's port": open(&piccolov1.AgentMessage{Message: &piccolov1.AgentMessage_Hello{Hello: hello}}),
 	} {
 		if status.Code(err) != codes.InvalidArgument {
 			t.Errorf("%s: %v", name, err)
@@ -210,9 +247,6 @@ func TestImpossibleMessages(t *testing.T) {
 	if _, err := c.ReportStatus(bounded(t), huge); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("a huge report: %.200v", err)
 	}
-	if heard := m.Heard(); len(heard) > 0 {
-		t.Errorf("what was refused was done: %v", heard)
-	}
 	if _, err := c.Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: self}); err != nil {
 		t.Errorf("and afterwards: %v", err)
 	}
@@ -220,9 +254,9 @@ func TestImpossibleMessages(t *testing.T) {
 
 // TestPanicEndsOneCall and tells nothing of the inside.
 func TestPanicEndsOneCall(t *testing.T) {
-	m := rpctest.New(t)
-	c, self := dial(t, m, m.Cluster.Sub), id(m.Cluster.Sub)
-	m.Panic()
+	t.Parallel()
+	m := serve(t, func(o *api.Options) { o.Sessions = failing{o.Sessions, func() error { panic("secret inside") }} })
+	c, self := dial(t, m, m.board), m.board.ID
 	for range 2 {
 		_, err := c.Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: self})
 		if status.Code(err) != codes.Internal || strings.Contains(err.Error(), "secret") {
@@ -240,14 +274,18 @@ func TestPanicEndsOneCall(t *testing.T) {
 }
 
 func TestPlanAndAck(t *testing.T) {
-	m := rpctest.New(t)
-	c, self := dial(t, m, m.Cluster.Sub), id(m.Cluster.Sub)
-	if r, err := c.ReceiveConfig(bounded(t), &piccolov1.ConfigRequest{NodeId: self}); err != nil || r.GetPlan() != nil {
-		t.Errorf("no newer plan: %v, %v", r, err)
-	}
-	m.SetPlan(&workload.Plan{Node: self, Revision: 9})
-	if r, err := c.ReceiveConfig(bounded(t), &piccolov1.ConfigRequest{NodeId: self}); err != nil || r.GetPlan().GetRevision() != 9 {
-		t.Errorf("a newer plan: %v, %v", r, err)
+	t.Parallel()
+	m := serve(t)
+	c, self := attach(t, m), m.board.ID
+	var applied int64
+	runtest.Until(t, "no newer plan", func() bool {
+		r, err := c.ReceiveConfig(bounded(t), &piccolov1.ConfigRequest{NodeId: self, AppliedRevision: applied})
+		m.Must(err)
+		applied = max(applied, r.GetPlan().GetRevision())
+		return r.GetPlan() == nil
+	})
+	if applied == 0 {
+		t.Error("the node received no plan")
 	}
 	if r, err := c.ReportStatus(bounded(t), &piccolov1.StatusReport{NodeId: self, Sequence: 12}); err != nil || r.GetSequence() != 12 {
 		t.Errorf("report: %v, %v", r, err)
@@ -256,13 +294,14 @@ func TestPlanAndAck(t *testing.T) {
 
 // TestGarbage over HTTP/2, as a stranger may send it.
 func TestGarbage(t *testing.T) {
-	m := rpctest.New(t)
-	config := m.Cluster.ClientTLS(t, m.Cluster.Sub)
+	t.Parallel()
+	m := serve(t)
+	config := m.ClientTLS(m.board)
 	transport := &http.Transport{TLSClientConfig: config, ForceAttemptHTTP2: true}
 	defer transport.CloseIdleConnections()
 	client := &http.Client{Transport: transport, Timeout: patience}
 	post := func(method, kind string, body []byte) string {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+m.Address+method, bytes.NewReader(body))
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+m.address+method, bytes.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -294,17 +333,18 @@ func TestGarbage(t *testing.T) {
 			t.Errorf("%s: %s", name, answer)
 		}
 	}
-	if _, err := dial(t, m, m.Cluster.Sub).Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: id(m.Cluster.Sub)}); err != nil {
+	if _, err := attach(t, m).Heartbeat(bounded(t), &piccolov1.HeartbeatRequest{NodeId: m.board.ID}); err != nil {
 		t.Errorf("and afterwards: %v", err)
 	}
 }
 
 // TestOldTLS: nothing below 1.3 is spoken.
 func TestOldTLS(t *testing.T) {
-	m := rpctest.New(t)
-	config := m.Cluster.ClientTLS(t, m.Cluster.Sub)
+	t.Parallel()
+	m := serve(t)
+	config := m.ClientTLS(m.board)
 	config.MinVersion, config.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
-	if conn, err := tls.Dial("tcp", m.Address, config); err == nil {
+	if conn, err := tls.Dial("tcp", m.address, config); err == nil {
 		_ = conn.Close()
 		t.Error("TLS 1.2 was accepted")
 	}

@@ -13,8 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"piccolo.io/piccolo/node/api/piccolov1"
-	"piccolo.io/piccolo/node/api/rpc/rpctest"
-	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -23,10 +22,11 @@ func bearing(t *testing.T, token string) context.Context {
 }
 
 func TestTopologyTakesEveryType(t *testing.T) {
-	m := rpctest.New(t)
-	c, admin := piccolov1.NewTopologyServiceClient(connect(t, m, nil)), bearing(t, m.Cluster.Token.Reveal())
+	t.Parallel()
+	m := serve(t)
+	c, admin := piccolov1.NewTopologyServiceClient(connect(t, m, nil)), bearing(t, m.Token.Reveal())
 	config := &piccolov1.TopologyConfig{
-		HeartbeatInterval: durationpb.New(time.Minute), LogLevel: "warn", Approval: "manual", Masters: 3, ReplaceAfter: durationpb.New(time.Hour), AcmeDirectory: "https://acme.example.org/",
+		HeartbeatInterval: durationpb.New(time.Minute), LogLevel: "warn", Approval: "manual", Masters: 3, ReplaceAfter: durationpb.New(time.Hour), AcmeDirectory: "https://127.0.0.1/acme",
 	}
 	for _, kind := range topology.ClusterTypes() {
 		if _, err := c.UpdateTopology(admin, &piccolov1.UpdateTopologyRequest{Topology: &piccolov1.ClusterTopology{Name: "farm", Type: string(kind), Config: config}}); err != nil {
@@ -40,25 +40,26 @@ func TestTopologyTakesEveryType(t *testing.T) {
 }
 
 func TestTopologyRefusals(t *testing.T) {
-	m := rpctest.New(t)
-	admin := bearing(t, m.Cluster.Token.Reveal())
+	t.Parallel()
+	m := serve(t)
+	admin := bearing(t, m.Token.Reveal())
 	for _, tc := range []struct {
 		name         string
 		ctx          context.Context
-		node         *pki.Source
+		node         *featuretest.Node
 		kind, parent string
 		code         codes.Code
 		says         string
 	}{
 		{"no credential", bounded(t), nil, "basic", "", codes.Unauthenticated, "authorization: Bearer"},
 		{"a wrong token", bearing(t, "pica.wrong"), nil, "basic", "", codes.Unauthenticated, "UpdateTopology"},
-		{"a sub", bounded(t), m.Cluster.Sub, "basic", "", codes.PermissionDenied, ""},
+		{"a sub", bounded(t), m.board, "basic", "", codes.PermissionDenied, ""},
 		{"an unknown type", admin, nil, "star", "", codes.InvalidArgument, `invalid type "star"`},
 		{"a parent that was not asked", admin, nil, "multi-cluster", "hq", codes.InvalidArgument, "both clusters"},
 	} {
 		wanted := topology.ClusterTopology{Name: "changed", Type: topology.ClusterType(tc.kind), ParentCluster: tc.parent, Config: topology.DefaultConfig()}
 		_, err := piccolov1.NewTopologyServiceClient(connect(t, m, tc.node)).UpdateTopology(tc.ctx, &piccolov1.UpdateTopologyRequest{Topology: piccolov1.FromTopology(wanted)})
-		if status.Code(err) != tc.code || !strings.Contains(err.Error(), tc.says) || m.Cluster.State.Topology().Name == "changed" {
+		if status.Code(err) != tc.code || !strings.Contains(err.Error(), tc.says) || m.Master.Topology().Name == "changed" {
 			t.Errorf("%s: %v, not %s with %q", tc.name, err, tc.code, tc.says)
 		}
 	}
@@ -71,8 +72,9 @@ func TestTopologyRefusals(t *testing.T) {
 }
 
 func TestTopologyKeepsUnknownSettings(t *testing.T) {
-	m := rpctest.New(t)
-	c, admin := piccolov1.NewTopologyServiceClient(connect(t, m, nil)), bearing(t, m.Cluster.Token.Reveal())
+	t.Parallel()
+	m := serve(t)
+	c, admin := piccolov1.NewTopologyServiceClient(connect(t, m, nil)), bearing(t, m.Token.Reveal())
 	const origin = "https://piccolo.example.org"
 	for _, step := range []struct {
 		ctx        context.Context

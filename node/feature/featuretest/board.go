@@ -22,6 +22,8 @@ const (
 	address             = "127.0.0.1:7443"
 )
 
+const arch = "amd64"
+
 type knowledge struct {
 	*master.Master
 	asOf time.Time
@@ -36,7 +38,7 @@ type self struct {
 }
 
 func (s self) Status() api.SelfStatus {
-	return api.SelfStatus{ID: s.node.ID, Name: s.node.Name, Role: s.role}
+	return api.SelfStatus{ID: s.node.ID, Name: s.node.Name, Role: s.role, Mode: "Online", Attached: true}
 }
 
 func (s self) Leave(context.Context) error {

@@ -110,7 +110,7 @@ func (c *Cluster) seed() *master.Seed {
 		Node: topology.Node{
 			ID: c.Main.ID, Name: c.Main.Name, IP: ip, Role: topology.RoleMaster, Seat: topology.SeatVoter,
 			Status: topology.StatusInitializing, Format: topology.Format, CreatedAt: c.Now(), GossipPort: gossipPort, APIPort: apiPort,
-			Platform: topology.Platform{Arch: "amd64"},
+			Platform: topology.Platform{Arch: arch},
 		},
 		AdminUser: adminRecord, JoinToken: joinRecord,
 		Keyring: workload.Keyring{Keys: [][]byte{make([]byte, gossip.KeySize)}},

@@ -3,6 +3,7 @@ package featuretest
 import (
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"piccolo.io/piccolo/node/cluster/datadir"
@@ -64,8 +65,8 @@ func (n *Node) Registration() workload.Registration {
 	csr, err := n.Identity.CSR()
 	n.c.Must(err)
 	return workload.Registration{
-		NodeID: n.ID, Name: n.Name, IP: ip, GossipPort: gossipPort, Role: topology.RoleSub, Format: topology.Format,
-		Platform: topology.Platform{Arch: "amd64"}, Token: n.c.joinToken, CSR: csr,
+		NodeID: n.ID, Name: n.Name, Hostname: n.Name, IP: ip, GossipPort: gossipPort, Role: topology.RoleSub, Format: topology.Format,
+		Platform: topology.Platform{Arch: arch}, Token: n.c.joinToken, CSR: csr,
 	}
 }
 
@@ -131,6 +132,23 @@ func (n *Node) Lose() {
 func (n *Node) Report(fill func(workload.Plan, *workload.Report)) {
 	n.fill.Store(&fill)
 	wake.Up(n.changed)
+}
+
+// ReportContainers makes a running node report these containers, and waits until the master lists them.
+func (n *Node) ReportContainers(list ...workload.Container) {
+	n.c.t.Helper()
+	n.Report(func(_ workload.Plan, r *workload.Report) { r.Containers = list })
+	runtest.Until(n.c.t, "the containers of "+n.Name, func() bool {
+		return slices.EqualFunc(n.c.Master.Containers(n.ID), list, func(a, b workload.Container) bool { return a.ID == b.ID })
+	})
+}
+
+// Container returns the running container of an app's service. Its ID and name are the service's name.
+func Container(app, service string) workload.Container {
+	return workload.Container{
+		ID: service, Name: service, State: "running",
+		Labels: map[string]string{workload.LabelApp: app, workload.LabelService: service, workload.LabelSlot: "1"},
+	}
 }
 
 // Record returns the master's record of the node, or the zero value if it has none.
