@@ -309,6 +309,8 @@ schemas:
       api_port: *integer
       time: {type: string, format: date-time}
       readiness: {type: array, items: {type: object}}
+      epoch: {type: object, description: The latest epoch that the node has seen.}
+      format: {type: integer, description: The format of the node's binary.}
       serial: {type: string, description: "`serial` and `macs` identify an expected board."}
       macs: {type: array, items: *string}
   Admission:

@@ -3403,6 +3403,8 @@ components:
       properties:
         api_port: {type: integer}
         credentials: {additionalProperties: false, properties: {csr: {contentEncoding: base64, description: The certificate request in DER., type: string}, proof: {contentEncoding: base64, description: The key's signature over this TLS connection. It is required for a known key., type: string}, token: {description: The join token. It is empty for a returning node., type: string}}, type: object}
+        epoch: {description: The latest epoch that the node has seen., type: object}
+        format: {description: The format of the node's binary., type: integer}
         gossip_port: {type: integer}
         hostname: {type: string}
         ip_address: {type: string}
