@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +25,8 @@ type store struct {
 	refusals map[string]string        // what pulling a name ends with
 	networks map[string]types.Network
 	volumes  map[string]map[string]any
+	// volumeDir holds the volumes' files. If it is empty, they have none.
+	volumeDir string
 }
 
 func newStore() store {
@@ -301,10 +305,22 @@ func (f *Fake) serveVolumes(op string, w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// KeepVolumesIn gives each new volume the directory dir/NAME/_data.
+func (f *Fake) KeepVolumesIn(dir string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.volumeDir = dir
+}
+
 func (f *Fake) putVolume(name, driver string, labels, options map[string]string) map[string]any {
 	v := map[string]any{
 		"Name": name, "Driver": driver, "Labels": labels, "Options": options, "CreatedAt": time.Now(),
 		"Mountpoint": "/var/lib/containers/storage/volumes/" + name + "/_data",
+	}
+	if f.volumeDir != "" {
+		dir := filepath.Join(f.volumeDir, name, "_data")
+		v["Mountpoint"] = dir
+		_ = os.MkdirAll(dir, 0o755) // otherwise its first use fails
 	}
 	f.volumes[name] = v
 	return v
