@@ -326,7 +326,7 @@ func (d *daemon) buildService(context.Context) error {
 		return err
 	}
 	if d.master != nil && len(d.opts.ReadUpload) > 0 {
-		d.uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, "upload"))
+		d.uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, workload.UploadDir))
 	}
 	ServeFeatures(d.service, d.master, d.features, d.uploads)
 	d.features.Runner, d.features.Event = d.agent.Runner(), d.agent.AppEvent

@@ -11,9 +11,13 @@ func (m Mount) HoldsData() bool {
 	return m.Type == MountVolume && m.Source != "" || m.Type == MountBind && !m.ReadOnly && mayHoldData(m.Source)
 }
 
+// UploadDir is the directory, in a master's runtime directory, in which it parses uploaded projects. Until that is done,
+// their relative paths are below it.
+const UploadDir = "upload"
+
 func mayHoldData(path string) bool {
-	runtime := PathWithin(path, "/run") && !PathWithin(path, "/run/media") || // udisks mounts disks there
-		PathWithin(path, "/var/run") || PathWithin(path, "/tmp/.X11-unix") || strings.HasSuffix(path, ".sock")
+	kept := PathWithin(path, "/run/media") || strings.Contains(path, "/"+UploadDir+"/") // udisks mounts disks in the first
+	runtime := (PathWithin(path, "/run") || PathWithin(path, "/var/run")) && !kept || PathWithin(path, "/tmp/.X11-unix") || strings.HasSuffix(path, ".sock")
 	return path != "" && !runtime && !OnEveryBoard(path)
 }
 

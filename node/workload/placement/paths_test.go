@@ -38,7 +38,7 @@ func TestWhatKeepsAServiceOnItsNode(t *testing.T) {
 		mount           string
 		floating, stays bool
 	}{
-		{"/srv/db", false, true}, {"/run/media/pi/ssd", false, true}, {"/mnt/nas2", false, true}, {"/mnt/own/db", false, true},
+		{"/srv/db", false, true}, {"/run/media/pi/ssd", false, true}, {"/run/piccolo/upload/files/data", false, true}, {"/mnt/nas2", false, true}, {"/mnt/own/db", false, true},
 		{"/srv/db", true, false}, {"/srv/db:ro", false, false}, {"/mnt/nas/db", false, false}, {"/etc/localtime", false, false},
 		{"/dev/bus/usb", false, false}, {"/var/run/avahi-daemon/socket", false, false}, {"/opt/agent.sock", false, false},
 	} {
