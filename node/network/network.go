@@ -99,6 +99,13 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 				n.local = append(n.local, rules.Container{App: i.App, Host: i.Host, Networks: i.ClusterNetworks(), Instance: &i})
 			}
 		}
+		for v, e := range plan.Unplanned(instances) { // a container that runs until its replacement can start
+			if at := slices.IndexFunc(n.local, func(c rules.Container) bool { return c.App == v.App && c.Instance.Service == v.Name }); at >= 0 && e.Host > 0 {
+				i := *n.local[at].Instance
+				i.ID, i.Host = e.Instance, e.Host
+				n.local = append(n.local, rules.Container{App: i.App, Host: i.Host, Networks: i.ClusterNetworks(), Instance: &i})
+			}
+		}
 	})
 }
 

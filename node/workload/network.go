@@ -2,6 +2,7 @@ package workload
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"net"
 	"net/netip"
@@ -100,6 +101,22 @@ type Endpoint struct {
 	Slot     int    `json:"slot"`
 	// Host is the container's host number in each of its networks, or 0 if it uses the host network.
 	Host int `json:"host,omitempty"`
+}
+
+// Unplanned yields this node's endpoints that are none of the given instances, with their services.
+func (n *ClusterNetwork) Unplanned(instances []Instance) iter.Seq2[NetworkService, Endpoint] {
+	return func(yield func(NetworkService, Endpoint) bool) {
+		if n == nil {
+			return
+		}
+		for _, v := range n.Services {
+			for _, e := range v.Endpoints {
+				if e.Slot == n.Slot && !slices.ContainsFunc(instances, func(i Instance) bool { return i.ID == e.Instance }) && !yield(v, e) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // Hosts returns the Web settings of the first service of each hostname.

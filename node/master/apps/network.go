@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -115,12 +116,17 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 			return nil, err
 		}
 	}
+	serving := maps.Clone(plans)
 	for _, b := range situation.Boards {
-		for _, id := range next.Number(plans[b.Node.ID], b.Assigned) {
+		sent, _ := m.opts.Plans.Get(b.Node.ID)
+		plan := plans[b.Node.ID]
+		all, without := next.NumberWith(plan, b.Assigned, addressing.Outgoing(sent.Value.Network, b.Assigned, plan, b.Statuses))
+		serving[b.Node.ID] = all
+		for _, id := range without {
 			m.opts.Logger.Error("node has no free address on the cluster network", "node", b.Node.Name, "without", id)
 		}
 	}
-	out := next.Network(nodes, running, plans)
+	out := next.Network(nodes, running, serving)
 	out.Addresses = m.shared(next.Slots, plans)
 	routeDNS(&out, running)
 	return &out, nil

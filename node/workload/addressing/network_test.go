@@ -197,3 +197,37 @@ func TestOverflow(t *testing.T) {
 		before = plan
 	}
 }
+
+func TestOutgoingInstanceKeepsItsTraffic(t *testing.T) {
+	a := shop()
+	networks, services := addressing.Keys([]workload.App{a})
+	r, err := addressing.Record{Range: topology.NetworkRanges()[0]}.Update([]string{"n"}, networks, services)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var sent workload.ClusterNetwork
+	var before []workload.Instance
+	for _, step := range []struct {
+		name    string
+		planned int
+		first   workload.InstanceState
+		want    string
+	}{
+		{"deploy", 1, workload.StatePending, "[{shop-db-1 1 2}]"},
+		{"update", 2, workload.StateHealthy, "[{shop-db-1 1 2} {shop-db-2 1 3}]"},
+		{"download", 2, workload.StateHealthy, "[{shop-db-1 1 2} {shop-db-2 1 3}]"},
+		{"second update", 3, workload.StateHealthy, "[{shop-db-1 1 2} {shop-db-3 1 4}]"},
+		{"rollback", 1, workload.StateHealthy, "[{shop-db-1 1 2}]"},
+		{"third update", 4, workload.StateStopping, "[{shop-db-1 1 2} {shop-db-4 1 3}]"},
+		{"handover", 4, workload.StateStopped, "[{shop-db-4 1 3}]"},
+	} {
+		next := []workload.Instance{instance(a, "db", step.planned)}
+		statuses := map[string]workload.InstanceStatus{"shop-db-1": {State: step.first}}
+		all, _ := r.NumberWith(next, before, addressing.Outgoing(&sent, before, next, statuses))
+		sent = r.Network(nil, []workload.App{a}, map[string][]workload.Instance{"n": all})
+		sent.Slot, before = 1, next
+		if got := fmt.Sprint(sent.Services[1].Endpoints); got != step.want {
+			t.Fatalf("%s: the endpoints are %s, want %s", step.name, got, step.want)
+		}
+	}
+}
