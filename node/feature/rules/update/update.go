@@ -126,7 +126,7 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 	if len(changes) == 0 {
 		return "", nil
 	}
-	if err := u.mayUpdate(c.App.Name); err != nil {
+	if err := u.mayUpdate(c.App.Name, c.Manual); err != nil {
 		return "", err
 	}
 	tags := map[string]workload.Image{} // they move too, as with `deploy --pull always`
@@ -149,8 +149,8 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 	return fmt.Sprintf("revision %d: %s", next.Revision, reason), nil
 }
 
-// mayUpdate returns an error during an upgrade, a rollout of the app, or the update of another app.
-func (u *updater) mayUpdate(name string) error {
+// mayUpdate returns an error during an upgrade or a rollout of the app. Only a manual update runs beside that of another app.
+func (u *updater) mayUpdate(name string, manual bool) error {
 	if u.h.Upgrading() {
 		return action.Later("the cluster is being upgraded")
 	}
@@ -160,7 +160,7 @@ func (u *updater) mayUpdate(name string) error {
 			return action.Later("the app is being rolled out")
 		case own && s.Rollout.Paused():
 			return fmt.Errorf("revision %d has failed and is paused: deploy the app again, or roll it back", s.Record.Revision)
-		case s.RollingOut() && !s.Record.Stopped && strings.HasPrefix(s.App.Reason, reasonPrefix):
+		case !manual && s.RollingOut() && !s.Record.Stopped && strings.HasPrefix(s.App.Reason, reasonPrefix):
 			return action.Later("another app is being updated")
 		}
 	}
