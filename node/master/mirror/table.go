@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -203,6 +204,9 @@ func (t *Table[T]) All() []store.Record[T] {
 // Wait blocks until the mirror has seen revision, so that a writer can read its own write.
 func (t *Table[T]) Wait(ctx context.Context, revision int64) error { return t.at.wait(ctx, revision) }
 
+// idleAfter is the time after which wait assumes that the revision did not change this collection.
+const idleAfter = 500 * time.Millisecond
+
 func (p *position) wait(ctx context.Context, revision int64) error {
 	for {
 		p.mu.RLock()
@@ -211,8 +215,11 @@ func (p *position) wait(ctx context.Context, revision int64) error {
 		if seen {
 			return nil
 		}
-		if !loop.Wait(ctx, advanced, 0) {
+		if !loop.Wait(ctx, advanced, idleAfter) {
 			return ctx.Err()
+		}
+		if !Closed(advanced) {
+			_ = p.requestProgress(ctx) // repeated until ctx is done
 		}
 	}
 }

@@ -1,11 +1,15 @@
 package mirror
 
 import (
+	"context"
 	"log/slog"
 	"maps"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
+
+	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
@@ -43,5 +47,18 @@ func TestPutBehind(t *testing.T) {
 	now, err := behind.Collection.Get(t.Context(), key)
 	if err != nil || len(now.Value) != 1 || now.Value["log"] != "debug" {
 		t.Errorf("%v: the row is %v", err, now.Value)
+	}
+}
+
+func TestWaitForTheRevisionOfAnotherCollection(t *testing.T) {
+	member := storetest.New(t)
+	idle := New(member, slog.New(slog.DiscardHandler), "plans", "plan", func(string, *int, *int) {})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var following errgroup.Group
+	defer following.Wait()
+	defer cancel()
+	Follow(ctx, &following, idle)
+	if err := idle.Commit(ctx, store.NewCollection[int](member, "nodes", "node").OpCreate("n-1", 1)); err != nil {
+		t.Fatal(err)
 	}
 }
