@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -35,7 +36,7 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	if h.opts.Leader == nil {
 		return false, nil
 	}
-	leader, err := h.opts.Leader()
+	leader, err := h.awaitLeader(c.Context())
 	if err != nil || leader.Address == "" {
 		return false, err
 	}
@@ -51,10 +52,13 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	ctx, cancel := context.WithCancel(c.Context())
 	defer cancel()
 	go func() { // a connection to a leader that lost power would hang for a long time
-		select {
-		case <-leader.Changed:
-			cancel()
-		case <-ctx.Done():
+		defer cancel()
+		for now := leader; now.Address == leader.Address; now, _ = h.awaitLeader(ctx) {
+			select {
+			case <-now.Changed: // a busy master may lose contact with the same leader for a moment
+			case <-ctx.Done():
+				return
+			}
 		}
 	}()
 	c.Request = c.WithContext(ctx)
@@ -74,6 +78,18 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 		}
 	}, "the leader")
 	return true, nil
+}
+
+// electionTime is how long a request waits for a leader.
+const electionTime = 3 * time.Second
+
+func (h *Handler) awaitLeader(ctx context.Context) (Leader, error) {
+	for deadline := time.Now().Add(electionTime); ; {
+		leader, err := h.opts.Leader()
+		if err == nil || time.Now().After(deadline) || !wake.Sleep(ctx, 50*time.Millisecond) {
+			return leader, err
+		}
+	}
 }
 
 // relay proxies a request. It removes the deadlines if the caller is authenticated.
