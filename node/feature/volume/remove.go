@@ -48,6 +48,9 @@ var Remove = op.Op[RemoveRequest, Removed]{
 func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) (Removed, error) {
 	out := Removed{Nodes: []string{}}
 	d, key, isProtected := s.diskOf(r.Volume)
+	for _, c := range s.copiesOf(r.Volume) {
+		s.places.AwaitUnused(ctx, c.key)
+	}
 	if isProtected && !r.Old && r.Node == "" {
 		if err := s.disks.Remove(ctx, d, key); err != nil {
 			return out, err

@@ -146,6 +146,13 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		failures = append(failures, x.run(ctx))
 		out = append(out, x.done...)
 	}
+	var replaced []string
+	for _, done := range out {
+		if done.Skipped == "" && r.As == "" && backup.Join(failures) == nil {
+			replaced = append(replaced, done.Volume)
+		}
+	}
+	s.places.AwaitStart(ctx, replaced)
 	return out, backup.Join(failures)
 }
 

@@ -269,7 +269,7 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 
 // fill tells the writer to copy the plain data, which is no longer in use.
 func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error {
-	lock, err := p.places.Lock(p.ctx, d.Key) // waits for a move or an import to end
+	lock, err := p.places.TryLock(p.ctx, d.Key) // waits for a move or an import to end
 	if err != nil {
 		return err
 	}
@@ -315,7 +315,7 @@ func (p *pass) setAside(v Volume, app workload.App, d workload.Data) error {
 
 // leave copies a volume back to its plain place on the writer's node, and only then drops it from the disk.
 func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) error {
-	lock, err := p.places.Lock(p.ctx, d.Key)
+	lock, err := p.places.TryLock(p.ctx, d.Key)
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,11 @@ type Hold struct {
 
 // Lock excludes other holds on the data with the given keys, and leaves their services running.
 func (s *Service) Lock(ctx context.Context, keys ...string) (*Hold, error) {
+	return s.acquireSoon(ctx, holdRecord{Keys: keys})
+}
+
+// TryLock is like Lock, but does not wait for another hold.
+func (s *Service) TryLock(ctx context.Context, keys ...string) (*Hold, error) {
 	return s.acquire(ctx, holdRecord{Keys: keys})
 }
 
@@ -50,7 +55,7 @@ func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data
 	for _, d := range data {
 		record.Keys = append(record.Keys, d.Key)
 	}
-	h, err := s.acquire(ctx, record)
+	h, err := s.acquireSoon(ctx, record)
 	if err != nil {
 		return nil, err
 	}
@@ -85,8 +90,7 @@ func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error)
 		}
 		for _, other := range others {
 			if slices.ContainsFunc(other.Value.Keys, func(key string) bool { return slices.Contains(record.Keys, key) }) {
-				return api.Conflictf("another operation on this volume is in progress").
-					WithHint("try again when it has finished; an interrupted one ends within %s", leaseTime)
+				return errBusy
 			}
 		}
 		return s.holds.Commit(ctx, s.holds.Collection.OpCheckAll(revision), s.holds.OpPut(h.id, 0, record, store.WithLease(lease)))

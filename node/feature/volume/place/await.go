@@ -1,0 +1,103 @@
+package place
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// busyTimeout outlasts the hold of a master that has died.
+	busyTimeout  = leaseTime + 5*time.Second
+	startTimeout = 2 * time.Minute
+	awaitPoll    = 250 * time.Millisecond
+)
+
+var errBusy = api.Conflictf("another operation on this volume is in progress").WithHint("try again when it has finished")
+
+// await shows a step as the request's progress until done returns true, and reports whether it did so in time.
+func await(ctx context.Context, timeout time.Duration, step string, done func() bool) bool {
+	for deadline := time.Now().Add(timeout); !done(); {
+		op.Report(ctx, op.Progress{Text: step})
+		if time.Now().After(deadline) || !wake.Sleep(ctx, awaitPoll) {
+			return false
+		}
+	}
+	return true
+}
+
+// acquireSoon is like acquire, but waits for a short or interrupted operation to end.
+func (s *Service) acquireSoon(ctx context.Context, record holdRecord) (h *Hold, err error) {
+	held := func(other holdRecord) bool {
+		return slices.ContainsFunc(other.Keys, func(key string) bool { return slices.Contains(record.Keys, key) })
+	}
+	nodes := func() (ids []string) {
+		for _, key := range record.Keys {
+			l, _ := s.Location(key)
+			ids = append(ids, l.Node)
+		}
+		return ids
+	}
+	before := nodes()
+	await(ctx, busyTimeout, "waiting for another operation on the volume", func() bool {
+		if err = errBusy; !slices.ContainsFunc(s.holds.Values(), held) { // an attempt writes to the store
+			h, err = s.acquire(ctx, record)
+		}
+		return !errors.Is(err, errBusy)
+	})
+	if err == nil && !slices.EqualFunc(before, nodes(), func(was, is string) bool { return was == "" || was == is }) {
+		h.Release() // the caller has prepared for the old node
+		return nil, api.Conflictf("another operation has just moved this volume").WithHint("try again")
+	}
+	return h, err
+}
+
+// AwaitUnused waits until the containers of removed services have released the data.
+func (s *Service) AwaitUnused(ctx context.Context, key string) {
+	await(ctx, startTimeout, "waiting for the services to stop", func() bool {
+		return slices.ContainsFunc(s.All(), func(v Volume) bool { return v.Key == key }) ||
+			!slices.ContainsFunc(s.h.Users(key), func(id string) bool { n, _ := s.h.Cluster.Node(id); return !n.Lost() })
+	})
+}
+
+// AwaitStart waits until the services of the named volumes are ready again, unless the user has stopped them. If they
+// fail or take minutes, it reports that as progress: the work on the volumes has succeeded regardless.
+func (s *Service) AwaitStart(ctx context.Context, refs []string) {
+	var waiting []workload.InstanceStatus
+	await(ctx, startTimeout, "starting the services", func() bool {
+		waiting = nil
+		for _, ref := range refs {
+			if v, err := s.Find(ref); err == nil {
+				waiting = append(waiting, s.unready(v)...)
+			}
+		}
+		return !slices.ContainsFunc(waiting, func(i workload.InstanceStatus) bool {
+			n, _ := s.h.Cluster.Node(i.Node)
+			return i.Failures < 2 && i.State != workload.StateFailed && !n.Lost() && n.Status != topology.StatusMaintenance
+		})
+	})
+	for _, i := range waiting {
+		op.Report(ctx, op.Progress{Text: i.App + "/" + i.Service + " is not ready yet; see `piccolo app show " + i.App + "`"})
+	}
+}
+
+// unready returns the instances that should run on a volume, but are not ready.
+func (s *Service) unready(v Volume) []workload.InstanceStatus {
+	apps := s.h.Apps()
+	at := slices.IndexFunc(apps, func(a workload.App) bool { return a.Name == v.App })
+	record, _, _ := s.h.Rollout(v.App)
+	if at < 0 || record.Stopped {
+		return nil
+	}
+	return slices.DeleteFunc(s.h.Manager().Instances(v.App), func(i workload.InstanceStatus) bool {
+		service := apps[at].Service(i.Service)
+		return service == nil || !slices.Contains(v.Services, i.Service) || slices.Contains(record.StoppedServices, i.Service) || i.Good(*service)
+	})
+}
