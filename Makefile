@@ -11,6 +11,7 @@ TOPOLOGY ?= basic
 MINUTES ?= 3
 SEED ?= 0
 FAULTS ?= 0
+OPERATIONS ?= 0
 
 # All targets use the same flags, so that they share the build cache.
 export GOFLAGS := -buildvcs=false -trimpath
@@ -39,7 +40,7 @@ tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
 only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
 	$(shell dirname $(tagged) | sort -ru)
 
-.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-long lint lint-tools bench bench-peers chaos chaos-data release proto clean
+.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -89,6 +90,7 @@ test-long: build bin/piccolo-arm64 ## Run the slow tests and long chaos runs, be
 	$(LAB_TEST) -tags lab,long -timeout 120m -p 1 -parallel $$(nproc) $(call only,lab && long)
 	$(MAKE) --no-print-directory chaos MINUTES=30
 	$(MAKE) --no-print-directory chaos-data FAULTS=1000
+	$(MAKE) --no-print-directory chaos-life OPERATIONS=300 FROM=b98d9ac4
 	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
 
 lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
@@ -125,6 +127,12 @@ chaos-data: build ## The same with PostgreSQL on a protected volume; FAULTS=n in
 	go build -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -database -boards 4 -clients 1 -traffic=false -switch bridge -within 10s \
 		-for $(MINUTES)m -faults $(FAULTS) -seed $(SEED)
+
+chaos-life: build ## Use a lab cluster as people do, for MINUTES or OPERATIONS=n; FROM=COMMIT begins with an upgrade (root)
+	scripts/deps lab rootfs life
+	go build -o bin/chaos ./scripts/chaos
+	bin/chaos -binary bin/piccolo -life -for $(MINUTES)m -operations $(OPERATIONS) -seed $(SEED) \
+		$(if $(FROM),-older $$(scripts/lab/build piccolo $(FROM)))
 
 release: ## Build signed tarballs in dist/ for all targets, or for ARCH=arm64, and dist/piccolo for this machine
 	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'

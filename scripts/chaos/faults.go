@@ -41,7 +41,7 @@ type hit struct {
 // ended by one command for all: their heal is nil.
 func faults(o options) []fault {
 	powerCuts := 3
-	if o.database {
+	if o.database || o.life {
 		powerCuts = 8
 	}
 	list := []fault{
@@ -57,10 +57,10 @@ func faults(o options) []fault {
 		{"partition", 3, false, partition},
 		{"packet loss", 2, false, loss},
 	}
-	if o.database {
+	if o.database || o.life {
 		list = append(list, fault{"board freeze", 4, true, freezeBoard}, fault{"disk server kill", 4, true, killDiskServer})
 	}
-	if o.network == "tap" {
+	if o.network == "tap" && !o.life {
 		list = append(list, fault{"delay", 2, false, delay})
 	}
 	if len(o.kinds) == 0 {

@@ -27,7 +27,8 @@ type options struct {
 	time, within             time.Duration
 	seed                     uint64
 	keep, traffic, database  bool
-	faults                   int      // ends the run instead of time, unless 0
+	life                     bool
+	faults, operations       int      // end the run instead of time, unless 0
 	kinds                    []string // empty for all
 }
 
@@ -59,7 +60,7 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("chaos", flag.ContinueOnError)
 	f.SetOutput(talk)
 	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo binary to test")
-	f.StringVar(&o.older, "older", "", "a different binary for every second board")
+	f.StringVar(&o.older, "older", "", "a different binary for every second board; with -life, the release to upgrade from")
 	f.DurationVar(&o.time, "for", 3*time.Minute, "duration of the run, excluding startup")
 	f.Uint64Var(&o.seed, "seed", 0, "seed for faults and calls; 0 picks a random one")
 	f.IntVar(&o.boards, "boards", 5, "number of boards, 3 to 10")
@@ -71,6 +72,8 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 	f.BoolVar(&o.traffic, "traffic", true, "run an app and send requests to it")
 	f.BoolVar(&o.database, "database", false, "run PostgreSQL on a protected volume, on boards with systemd")
 	f.IntVar(&o.faults, "faults", 0, "inject this many faults in quick succession, instead of running for a time")
+	f.BoolVar(&o.life, "life", false, "run users' operations on generated apps, on four boards with systemd")
+	f.IntVar(&o.operations, "operations", 0, "with -life, run at least this many operations, instead of running for a time")
 	only := f.String("kinds", "", "comma-separated kinds of fault (default all)")
 	f.StringVar(&o.evidence, "evidence", "", "directory for the logs of a failed run (default a new temporary directory)")
 	if err := f.Parse(args); err != nil {
@@ -89,6 +92,8 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 		return o, errors.New("-for and -within must be positive")
 	case o.faults < 0:
 		return o, fmt.Errorf("invalid -faults %d: must not be negative", o.faults)
+	case o.operations < 0 || o.operations > 0 && !o.life:
+		return o, errors.New("-operations needs -life and must not be negative")
 	case o.database && o.older != "":
 		return o, errors.New("-database cannot be used with -older")
 	case o.network != "tap" && o.network != "bridge":
@@ -126,13 +131,20 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if o.faults > 0 {
 		length = fmt.Sprintf("%d faults", o.faults)
 	}
-	r.say("seed %d, %s, %d boards with %d masters, load %.1f", o.seed, length, o.boards, o.masters, load())
+	if o.operations > 0 {
+		length = fmt.Sprintf("%d operations", o.operations)
+	}
+	r.say("seed %d, %s, load %.1f", o.seed, length, load())
 	c := &cluster{lab: o.lab.NewCluster(labOwner, o.binary)}
 	defer func() {
 		if err := c.lab.Down(ctx); err != nil {
 			r.say("cannot remove the lab: %v", err)
 		}
 	}()
+	if o.life {
+		live(ctx, o, c, r)
+		return conclude(ctx, o, c, newHistory(), r)
+	}
 	if err := c.start(ctx, o); err != nil {
 		if len(c.boards) > 0 && ctx.Err() == nil {
 			err = errors.Join(err, r.keep(ctx, newHistory(), c, err.Error()), fmt.Errorf("the boards' logs are in %s", o.evidence))
@@ -149,9 +161,14 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		r.violation("run", "%v", failed)
 	}
 	r.judge(h)
+	return conclude(ctx, o, c, h, r)
+}
+
+// conclude prints the verdict, and saves the logs after a violation.
+func conclude(ctx context.Context, o options, c *cluster, h *history, r *report) error {
 	r.add("load at the end %.1f; seed %d", load(), o.seed)
 	text, ok := r.verdict()
-	fmt.Fprint(out, text)
+	fmt.Fprint(r.talk, text)
 	if !ok || o.keep {
 		if err := r.keep(ctx, h, c, text); err != nil {
 			return fmt.Errorf("save the logs: %w", err)

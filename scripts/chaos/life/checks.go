@@ -1,0 +1,214 @@
+package life
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// read returns the first master's answer for a path of the API. It waits while that master is down.
+func read[T any](w *world, path string) (answer T) {
+	require(greenIsTrue, poll(w.ctx, settleLimit, "the API answers "+path, func() error {
+		conn, err := w.boards()[0].Client()
+		if err == nil {
+			_, err = conn.Do(w.ctx, http.MethodGet, "/api/v1/"+path, nil, &answer)
+		}
+		return err
+	}))
+	return answer
+}
+
+// volume is an entry of `piccolo volume ls`.
+type volume struct {
+	Name, App, Volume, Path string
+	Old                     bool
+	Replaced                []string
+	Disk                    *struct{ State, Problem string }
+}
+
+func (a *app) detail() api.AppDetail { return read[api.AppDetail](a.world, "apps/"+a.name) }
+
+func (a *app) volumes() []volume { return read[[]volume](a.world, "volumes/copies?app="+a.name) }
+
+// ask sends a query to service.sh through a random board: to the database's port, or with port 80 to the website.
+func (a *app) ask(port int, query any) (string, error) {
+	boards := a.boards()
+	url := fmt.Sprintf("http://%s:%d/cgi-bin/app?%v", boards[rand.IntN(len(boards))].Address, port, query)
+	req := must(http.NewRequestWithContext(a.ctx, http.MethodGet, url, nil))
+	req.Host = a.name + ".example.org"
+	resp, err := a.Lab.Web(5 * time.Second).Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	answer, complete := strings.CutSuffix(string(body), "\nok")
+	if err == nil && !complete {
+		err = fmt.Errorf("%s: %s: %.200q", url, resp.Status, body)
+	}
+	return answer, err
+}
+
+// answer is like ask for a service that Piccolo reports as running.
+func (a *app) answer(port int, query string) (answer string) {
+	require(greenIsTrue, poll(a.ctx, answerLimit, "the running service answers", func() (err error) {
+		answer, err = a.ask(port, query)
+		return err
+	}))
+	return answer
+}
+
+func (a *app) addRow() (int, error) {
+	return a.commit(func(row int) error { _, err := a.ask(a.Port, row); return err })
+}
+
+// mustAddRow returns the number of a new, acknowledged row.
+func (a *app) mustAddRow(promise string) (row int) {
+	require(promise, poll(a.ctx, answerLimit, "the database commits", func() (err error) { row, err = a.addRow(); return err }))
+	return row
+}
+
+// isRunning checks a command's claim that the database runs now.
+func (a *app) isRunning() {
+	d := a.detail()
+	if a.backedUp && !a.disturbed.Load() && slices.ContainsFunc(d.Services, func(s workload.ServiceStatus) bool { return s.Name == "db" && s.Runs == 0 }) {
+		fail(greenIsTrue, "the command succeeded, but the database does not run: %s %s", d.State, d.Reason)
+	}
+}
+
+// atRest waits until a revision after the given one has succeeded or was rolled back, and all instances are ready.
+func (a *app) atRest(after int) (d api.AppDetail) {
+	require(operationEnd, poll(a.ctx, settleLimit, "the app is at rest", func() error {
+		d = a.detail()
+		if d.Revision <= after || d.State != workload.AppRunning && d.State != workload.AppRolledBack {
+			return fmt.Errorf("revision %d is %s: %s", d.Revision, d.State, d.Reason)
+		}
+		for _, in := range d.Instances {
+			if in.State != workload.StateHealthy && in.Service != "job" {
+				return fmt.Errorf("%s is %s: %s", in.ID, in.State, in.Reason)
+			}
+		}
+		return nil
+	}))
+	return d
+}
+
+// check compares the app with the user's expectations.
+func (a *app) check() {
+	d := a.atRest(0)
+	a.mustAddRow(greenIsTrue)
+	rows := a.acknowledged()
+	if lost := missing(rows, a.answer(a.Port, "rows")); len(lost) > 0 && (hasData(a) || !a.disturbed.Load()) {
+		fail(dataStays, "%d of %d acknowledged rows are lost, from row %d to %d", len(lost), len(rows), lost[0], lost[len(lost)-1])
+	}
+	require(asExpected, poll(a.ctx, answerLimit, "the app runs what the user expects", func() error {
+		d = a.atRest(0)
+		web, replicas := a.answer(80, "version"), a.want.replicas
+		if a.want.web == "" {
+			a.want.web, _, _ = strings.Cut(web, " ")
+		}
+		for _, s := range d.Services {
+			if s.Name == "web" && !a.Autoscale {
+				replicas = s.Good
+			}
+		}
+		got := fmt.Sprintf("%s and %d of %s", a.answer(a.Port, "version"), replicas, web)
+		want := fmt.Sprintf("%s %s %s and %d of %s web %[3]s", a.want.Tag, a.want.Config, a.want.secret, a.want.replicas, a.want.web)
+		if got != want {
+			return fmt.Errorf("it runs %s, want %s", got, want)
+		}
+		return nil
+	}))
+	require(operationEnd, poll(a.ctx, settleLimit, "the volume has the protection that the file asks for", func() error {
+		state := "plain"
+		for _, v := range a.volumes() {
+			if v.Disk != nil && v.Volume == "data" {
+				state = strings.TrimSpace(v.Disk.State + " " + v.Disk.Problem)
+			}
+		}
+		if a.want.Copies && state != "protected" || !a.want.Copies && state != "plain" {
+			return errors.New("it is " + state)
+		}
+		return nil
+	}))
+	if n := len(a.history); n == 0 || a.history[n-1].number != d.Running {
+		a.history = append(a.history, revision{d.Running, a.want})
+	}
+}
+
+// rolledBack waits for the rollback of a revision after the given one, which must raise an alert.
+func (a *app) rolledBack(after int) {
+	if d := a.atRest(after); d.State != workload.AppRolledBack {
+		fail(greenIsTrue, "revision %d cannot work, but is %s", d.Revision, d.State)
+	}
+	require(greenIsTrue, poll(a.ctx, answerLimit, "the failed update has an alert", func() error {
+		if !slices.ContainsFunc(read[[]workload.Alert](a.world, "alerts"), func(al workload.Alert) bool { return al.App == a.name }) {
+			return errors.New("it has none")
+		}
+		return nil
+	}))
+	a.check()
+}
+
+// keepsRunning checks that do does not restart the database.
+func (a *app) keepsRunning(do func()) {
+	if hasData(a) && !a.backedUp {
+		a.backUp()
+	}
+	a.check()
+	before := a.answer(a.Port, "start")
+	do()
+	a.check()
+	if a.answer(a.Port, "start") != before {
+		fail(prepareFirst, "the database was restarted for an update that could not begin")
+	}
+}
+
+// falseAlerts returns the alerts that nothing the users did explains.
+func (w *world) falseAlerts() []workload.Alert {
+	return slices.DeleteFunc(read[[]workload.Alert](w, "alerts"), func(al workload.Alert) bool {
+		if found, ok := w.byName.Load(al.App); ok {
+			a := found.(*app)
+			return a.retired.Load() || a.mayAlert.Load() && slices.Contains([]string{"UpdateFailed", "UpdateAvailable", "RuleFailed", "OutdatedFile"}, al.Kind)
+		}
+		// The boards share this machine's load and kernel.
+		return al.Severity == workload.SeverityInfo || al.Kind == "DegradedLink" || strings.HasPrefix(al.Kind, "Readiness/") && !strings.Contains(al.Kind, "disk")
+	})
+}
+
+// nodesReady waits until every node is Ready and three masters vote.
+func (w *world) nodesReady() {
+	require(operationEnd, poll(w.ctx, settleLimit, "all nodes are Ready", func() error {
+		for _, n := range read[[]topology.Node](w, "nodes") {
+			if n.Status != topology.StatusReady {
+				return fmt.Errorf("%s is %s", n.Name, n.Status)
+			}
+		}
+		return w.boards()[0].MastersVote(w.ctx, 0, masters)
+	}))
+}
+
+// endExcuses stops excusing an app's alerts once it has none. A running app must not keep the alert of a failed update.
+func (a *app) endExcuses() {
+	require(greenIsTrue, poll(a.ctx, answerLimit, "the app's resolved alerts end", func() error {
+		outdated, failed := a.want.secret != a.secret, a.detail().State != workload.AppRunning
+		excused := outdated || failed
+		for _, al := range read[[]workload.Alert](a.world, "alerts") {
+			if al.App == a.name && (al.Kind == "UpdateFailed" && !failed || al.Kind == "OutdatedFile" && !outdated) {
+				return errors.New(al.Message)
+			}
+			excused = excused || al.App == a.name
+		}
+		a.mayAlert.CompareAndSwap(true, excused)
+		return nil
+	}))
+}

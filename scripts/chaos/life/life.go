@@ -1,0 +1,331 @@
+package life
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"piccolo.io/piccolo/scripts/lab"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	boardCount, masters, appCount = 4, 3, 5
+	// perRound is the number of operations on each app between two operations on the cluster.
+	perRound = 3
+)
+
+// Options configures a run.
+type Options struct {
+	// Lab has not been booted. If its binary is not Binary, the first operation is an upgrade to Binary.
+	Lab    *lab.Cluster
+	Binary string
+	Seed   uint64
+	// The run ends after the round in which it reaches Operations or, if that is 0, Duration.
+	Operations int
+	Duration   time.Duration
+	// Fault injects a fault on one of the boards, logs it, and ends it.
+	Fault func(ctx context.Context, random *rand.Rand, boards []*lab.Host, log func(string, ...any)) error
+	// Note adds to the timeline, and Say also prints.
+	Note, Say func(format string, args ...any)
+	Violation func(promise, format string, args ...any)
+}
+
+// world is what the users share.
+type world struct {
+	Options
+	ctx    context.Context
+	// dir has the users' files. It is in /srv, because ./data is the same path on a node.
+	dir    string
+	forge  *forge
+	admin  user
+	apps   [appCount]*app
+	byName sync.Map     // all apps of the run
+	active atomic.Value // the []*lab.Host in the cluster
+	// disturbed is set while services may stop or move, and alerting while alerts have a cause.
+	disturbed, alerting atomic.Bool
+	background          sync.WaitGroup
+
+	counting sync.Mutex
+	counts   map[string]int
+	total    int
+}
+
+func (w *world) boards() []*lab.Host { return w.active.Load().([]*lab.Host) }
+
+// Run creates the cluster, uses it, and returns a summary of the operations. The caller removes the lab.
+func Run(ctx context.Context, o Options) string {
+	ctx, cancel := context.WithCancel(ctx)
+	w := &world{Options: o, ctx: ctx, dir: "/srv/piccolo-"+o.Lab.Name, counts: map[string]int{}}
+	defer os.RemoveAll(w.dir)
+	w.admin = user{world: w, name: "cluster", random: rand.New(rand.NewPCG(o.Seed, 0))}
+	end := time.Now().Add(o.Duration)
+	w.admin.report(catch(func() {
+		w.start()
+		for w.total < o.Operations || o.Operations == 0 && time.Now().Before(end) {
+			w.round()
+			w.Say("%d operations", w.total)
+		}
+		w.removeAll()
+	}), "status", "node ls", "app ls", "volume ls", "events --since 3m")
+	cancel()
+	w.background.Wait()
+	if w.forge != nil {
+		_ = w.forge.server.Close()
+	}
+	summary := fmt.Sprintf("%d operations:", w.total)
+	for _, name := range slices.Sorted(maps.Keys(w.counts)) {
+		summary += fmt.Sprintf("\n  %4d %s", w.counts[name], name)
+	}
+	return summary
+}
+
+func (w *world) start() {
+	u, c := &w.admin, w.Lab
+	c.Systemd, c.DataMB = true, 8192
+	require(harness, c.Boot(w.ctx, boardCount, "bridge", 0))
+	w.active.Store(slices.Clone(c.Hosts))
+	w.forge = must(startForge(w.ctx, c, w.dir))
+	for _, board := range c.Hosts {
+		u.prepare(board)
+	}
+	require(asExpected, c.Init(w.ctx))
+	for _, board := range c.Hosts[1:] {
+		require(asExpected, c.Join(w.ctx, board, topology.RoleSub))
+	}
+	u.login(admin, u.on(c.Hosts[0], "", "cat /var/lib/piccolo/admin.token"))
+	u.write("recovery.key", u.on(c.Hosts[0], "", "cat /var/lib/piccolo/recovery.key; rm /var/lib/piccolo/recovery.key"))
+	for _, board := range c.Hosts[1:masters] {
+		u.piccolo("node promote %s", board.Name)
+	}
+	w.nodesReady()
+	u.piccolo("node ls")
+	u.piccolo("backup target add usb /mnt/usb --node %s", c.Hosts[0].Name)
+	u.addOperator(stranger)
+	w.createApps()
+	if c.Binary != w.Binary {
+		u.begin("upgrade")
+		u.upgrade()
+		c.Binary = w.Binary
+		w.eachApp((*app).check)
+	}
+	w.background.Go(w.watchAlerts)
+}
+
+// createApps creates the apps, or replaces those that are retired. Each gets a client that commits a row every second.
+func (w *world) createApps() {
+	for i, old := range w.apps {
+		if old == nil {
+			w.apps[i] = w.newApp(i)
+		} else if old.retired.Load() {
+			w.apps[i] = w.newApp(old.number + appCount)
+		}
+	}
+	w.eachApp(func(a *app) {
+		if _, exists := w.byName.LoadOrStore(a.name, a); exists {
+			return
+		}
+		a.begin("create an app")
+		a.create()
+		a.check()
+		w.background.Go(func() {
+			for lab.Sleep(w.ctx, time.Second) == nil && !a.retired.Load() {
+				_, _ = a.addRow() // only acknowledged rows count
+			}
+		})
+	})
+}
+
+// eachApp lets all users work at once. After a violation it removes the app, so that the run can find more.
+func (w *world) eachApp(do func(*app)) {
+	var users sync.WaitGroup
+	for _, a := range w.apps {
+		users.Go(func() {
+			if a.retired.Load() {
+				return
+			}
+			if v := catch(func() { do(a) }); v != nil {
+				a.retired.Store(true)
+				a.report(v, "app show "+a.name, "volume show "+a.name+"/data", "events --since 3m --app "+a.name, "app rm --yes "+a.name)
+			}
+		})
+	}
+	users.Wait()
+	require(harness, w.ctx.Err())
+}
+
+// report records a violation with the commands that led to it, and adds the output of further commands to the timeline.
+func (u *user) report(v *violation, commands ...string) {
+	if v == nil || u.ctx.Err() != nil {
+		return
+	}
+	u.Violation(v.promise, "%s: %s\n    seed %d, after:\n%s", u.name, v.text, u.Seed, tail(strings.Join(u.typed, "\n"), 14))
+	for _, line := range commands {
+		catch(func() { u.command(admin, answerLimit, line) })
+	}
+}
+
+// begin counts an operation.
+func (u *user) begin(name string) {
+	u.log("# %s", name)
+	u.counting.Lock()
+	defer u.counting.Unlock()
+	u.counts[name]++
+	u.total++
+}
+
+// pick returns a random element, in proportion to its weight.
+func pick[T any](random *rand.Rand, list []T, weight func(T) int) T {
+	var pool []T
+	for _, item := range list {
+		pool = append(pool, slices.Repeat([]T{item}, weight(item))...)
+	}
+	return pool[random.IntN(len(pool))]
+}
+
+// next begins the app's next operation.
+func (a *app) next() appOperation {
+	op := pick(a.random, appOperations, func(op appOperation) int {
+		if op.applies != nil && !op.applies(a) || a.disturbed.Load() && !op.anytime {
+			return 0
+		}
+		return op.weight
+	})
+	a.begin(op.name)
+	return op
+}
+
+// round runs some operations on every app, and one on the cluster.
+func (w *world) round() {
+	w.createApps()
+	op := pick(w.admin.random, clusterOperations, func(op clusterOperation) int { return op.weight })
+	work := func(a *app) {
+		for i := range perRound {
+			a.next().do(a)
+			if i == perRound-1 || !a.oneIn(3) { // otherwise the next command follows at once
+				a.check()
+			}
+		}
+	}
+	if op.impact == unnoticed {
+		w.during(op, work)
+	} else {
+		w.eachApp(work)
+		w.disturb(op)
+	}
+	w.admin.report(catch(func() {
+		require(greenIsTrue, poll(w.ctx, settleLimit, "the healthy cluster has no alerts", func() (err error) {
+			for _, al := range w.falseAlerts() {
+				err = errors.Join(err, fmt.Errorf("%s: %s", al.ID, al.Message))
+			}
+			return err
+		}))
+		w.alerting.Store(false)
+	}))
+	w.eachApp((*app).endExcuses)
+}
+
+// during runs an operation on the cluster while the users work.
+func (w *world) during(op clusterOperation, work func(*app)) {
+	ended := make(chan *violation, 1)
+	w.background.Go(func() {
+		ended <- catch(func() {
+			require(harness, lab.Sleep(w.ctx, time.Duration(w.admin.random.IntN(3000))*time.Millisecond))
+			w.admin.begin(op.name)
+			op.do(&w.admin)
+			w.nodesReady()
+		})
+	})
+	w.eachApp(work)
+	if v := <-ended; v != nil {
+		panic(v)
+	}
+}
+
+// disturb runs an operation that stops or moves services. Every second time, the users work meanwhile.
+func (w *world) disturb(op clusterOperation) {
+	overlap := w.admin.oneIn(2)
+	w.disturbed.Store(true)
+	w.alerting.CompareAndSwap(false, op.impact == faulty || overlap)
+	var repeat sync.Map
+	w.during(op, func(a *app) {
+		if !overlap {
+			return
+		}
+		a.mayAlert.Store(true)
+		next := a.next()
+		if v := catch(func() { next.do(a) }); v != nil && !v.refused {
+			panic(v)
+		} else if v != nil {
+			repeat.Store(a, next)
+		}
+	})
+	w.eachApp(func(a *app) {
+		a.atRest(0)
+		if next, ok := repeat.Load(a); ok {
+			a.log("# once more")
+			next.(appOperation).do(a)
+		}
+		a.check()
+		if !hasData(a) { // the service may have moved
+			a.keepOnly(nil)
+		}
+	})
+	w.disturbed.Store(false)
+}
+
+// watchAlerts reports each alert that would notify the users of a cluster without faults.
+func (w *world) watchAlerts() {
+	seen := map[string]bool{}
+	for lab.Sleep(w.ctx, time.Second) == nil {
+		if w.alerting.Load() {
+			continue
+		}
+		catch(func() { // the users' own reads report a master that does not answer
+			for _, al := range w.falseAlerts() {
+				if al.Silenced == "" && !seen[al.ID] && !w.alerting.Load() {
+					seen[al.ID] = true
+					w.Violation(greenIsTrue, "planned work raised %s: %s (seed %d)", al.ID, al.Message, w.Seed)
+				}
+			}
+		})
+	}
+}
+
+// removeAll removes the apps and their data. Nothing of them may remain on the boards.
+func (w *world) removeAll() {
+	u := &w.admin
+	w.eachApp(func(a *app) {
+		a.piccolo("app rm %s --yes", a.name)
+		a.piccolo("secret rm %s-password", a.name)
+	})
+	deleted := map[string]bool{}
+	for _, v := range read[[]volume](w, "volumes/copies") {
+		name := cmp.Or(v.Name, v.Path)
+		if v.App != "" {
+			name = v.App + "/" + v.Volume
+		}
+		if !deleted[name] {
+			deleted[name] = true
+			u.command(admin, 0, "volume rm --yes "+name).expect(0, exitNotFound)
+		}
+	}
+	for _, board := range w.boards() {
+		require(nothingGrows, poll(w.ctx, answerLimit, board.Name+" is empty", func() error {
+			const list = `podman ps -a --format '{{.Names}}'; podman volume ls -q; find /var/lib/piccolo -path '*/disks/*' -size +1M`
+			if left := u.on(board, "", list); strings.TrimSpace(left) != "" {
+				return errors.New("it has:\n" + tail(left, 10))
+			}
+			return nil
+		}))
+	}
+}
