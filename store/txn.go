@@ -30,6 +30,7 @@ type Op struct {
 	all    bool  // checks that no record under key was written after rev
 	fence  int64 // mod revision of the leader record; 0 if not fenced
 	urgent bool
+	also   []Op // see WithOps
 	extra  bool // added by an Interceptor
 	err    error
 }
@@ -42,6 +43,7 @@ type writeOptions struct {
 	setLease bool
 	term     *Term
 	urgent   bool
+	also     []Op
 }
 
 // WithLease attaches the record to a lease, so that it is deleted when the lease expires. NoLease detaches it. Without
@@ -54,6 +56,11 @@ func WithLease(id LeaseID) WriteOption {
 // Commit.
 func Urgent() WriteOption {
 	return func(o *writeOptions) { o.urgent = true }
+}
+
+// WithOps commits more operations atomically with a write. If Modify or Put skips the write, it skips them too.
+func WithOps(ops ...Op) WriteOption {
+	return func(o *writeOptions) { o.also = append(o.also, ops...) }
 }
 
 func collectOptions(opts []WriteOption) (o writeOptions) {
@@ -73,7 +80,7 @@ func collectOptions(opts []WriteOption) (o writeOptions) {
 // With AnyRevision, ErrConflict means that a response was lost and the record has since been recreated; the new record
 // is left unchanged.
 func (m *Member) Commit(ctx context.Context, ops ...Op) (int64, error) {
-	ops, fence, err := splitFence(ops)
+	ops, fence, err := splitFence(flatten(ops))
 	if err == nil {
 		err = checkOps(ops, fence)
 	}
@@ -109,6 +116,14 @@ func (m *Member) commit(ctx context.Context, ops []Op, fence int64) (int64, erro
 		return 0, fmt.Errorf("%s: %w", describe(ops), err)
 	}
 	return 0, t.refusal(resp)
+}
+
+// flatten returns ops and the operations that WithOps has attached to them.
+func flatten(ops []Op) (all []Op) {
+	for _, op := range ops {
+		all = append(append(all, op), flatten(op.also)...)
+	}
+	return all
 }
 
 // splitFence separates the term fence from the operations.
@@ -187,9 +202,9 @@ func (op Op) holds(kv *mvccpb.KeyValue) error {
 	return nil
 }
 
-// with applies the term and urgency options.
+// with applies the options that affect the whole Commit.
 func (op Op) with(o writeOptions) Op {
-	op.urgent = o.urgent
+	op.urgent, op.also = o.urgent, o.also
 	if o.term == nil {
 		return op
 	}

@@ -18,8 +18,8 @@ import (
 // several callers are combined in order by [workload.Home.Merge]. It is called for every schedule, concurrently and on
 // every master, so it must not block, nor call Candidates or ask for the status of apps.
 //
-// No plan is written from records that have changed since. So once a record with a Wait is stored and Fresh has
-// returned, Users can only shrink.
+// No plan is written from records that have changed since, unless their kind is Unplanned. So once a record with a Wait
+// is stored and Fresh has returned, Users can only shrink.
 func (h *Host) Homes(homes func() map[string]workload.Home) {
 	if h.master != nil {
 		hooks := &h.master.Apps().Hooks
@@ -64,7 +64,7 @@ func (h *Host) AlertsAfter(delay time.Duration, list func() []workload.Alert) {
 
 // Changed makes this master evaluate the functions passed to Homes, Plan, Alerts and Reconcile again. Changes of records
 // do that automatically.
-func (h *Host) Changed() { h.master.Notify(master.RecordsChanged) }
+func (h *Host) Changed() { h.master.Notify(master.FeaturesChanged) }
 
 // Fresh blocks until this master's memory has every write that any master has acknowledged.
 func (h *Host) Fresh(ctx context.Context) error { return h.master.Fresh(ctx) }

@@ -69,22 +69,31 @@ func Open[T any](h *Host, k records.Kind) *records.Set[T] {
 	return master.Open[T](h.master, k)
 }
 
+// OpenDirect is like Open for records that are always read from the store, such as credentials.
+func OpenDirect[T any](h *Host, k records.Kind) *records.Direct[T] {
+	if h.master == nil {
+		return nil
+	}
+	return master.OpenDirect[T](h.master, k)
+}
+
 // reconcilePause is the minimum interval between the steps of Reconcile, which coalesces bursts of changes.
 const reconcilePause = 200 * time.Millisecond
 
-// Reconcile calls step on the leader: when its term begins, after a record of any feature or state of a kind in on has
-// changed, and after the delay that step returned, unless that is 0. Its writes must carry the term: see [store.WithTerm].
-func (h *Host) Reconcile(on master.Change, step func(context.Context, store.Term) (again time.Duration)) {
+// Reconcile calls step on the leader: when its term begins, after state of a kind in on or a record of inputs has
+// changed, after Changed, and after the delay that step returned, unless that is 0. on and inputs must cover everything
+// that step waits for. Its Writer adds the term to each write.
+func (h *Host) Reconcile(step func(context.Context, records.Writer) (again time.Duration), on master.Change, inputs ...records.Input) {
 	changed := make(chan struct{}, 1)
 	h.Add(master.Controller{
-		Wake: func() { wake.Up(changed) }, WakeOn: on | master.RecordsChanged,
+		Wake: func() { wake.Up(changed) }, WakeOn: on | master.FeaturesChanged, Inputs: inputs,
 		Lead: func(ctx context.Context, term store.Term) error {
 			for h.master.Fresh(ctx) != nil { // a new leader's mirrors may lag
 				if !wake.Sleep(ctx, time.Second) {
 					return nil
 				}
 			}
-			for loop.Wait(ctx, changed, step(ctx, term)) && wake.Sleep(ctx, reconcilePause) {
+			for loop.Wait(ctx, changed, step(ctx, records.Writer{Term: term})) && wake.Sleep(ctx, reconcilePause) {
 			}
 			return nil
 		},

@@ -12,10 +12,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
-	"piccolo.io/piccolo/node/master/records"
-	"piccolo.io/piccolo/topology"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -48,15 +45,6 @@ func TestLimitHoldsUnderConcurrentWrites(t *testing.T) {
 	c.Must(err)
 	_, err = Remove.Call(t.Context(), admin, "other")
 	c.WantError(err, api.KindNotFound, "note \"other\" not found (run `piccolo note ls` to list the notes)")
-}
-
-func TestRecordsNeedTheirFormat(t *testing.T) {
-	t.Parallel()
-	var set *records.Set[Note]
-	c := featuretest.Start(t, func(h *feature.Host) {
-		set = feature.Open[Note](h, records.Kind{Prefix: "notes", Tag: "note", Noun: "note", Format: topology.Format + 1, Limit: 1})
-	})
-	c.WantError(set.Save(t.Context(), "a", Note{}, nil), api.KindConflict, "piccolo on main is too old for notes")
 }
 
 // TestDocumentedExample keeps the example in the manual equal to the one that is compiled and run.

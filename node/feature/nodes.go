@@ -3,16 +3,19 @@ package feature
 import (
 	"context"
 
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
-// Signal changes a node's status on the leader, and commits another operation in the same transaction.
-func (h *Host) Signal(ctx context.Context, term store.Term, node string, signal topology.Signal, with store.Op) error {
-	atomically := func(_ context.Context, commit func(...store.Op) (int64, error)) (int64, error) { return commit(with) }
-	if err := h.master.SignalInTerm(store.WithInterceptor(ctx, atomically), term, node, signal); err != nil {
+// Signal changes a node's status on the leader, and commits a write in the same transaction.
+func (h *Host) Signal(ctx context.Context, w records.Writer, node string, signal topology.Signal, with records.Write) error {
+	ops, err := w.Ops(ctx, with)
+	if err != nil {
+		return err
+	}
+	if err := h.master.SignalWith(ctx, node, signal, ops...); err != nil {
 		return err
 	}
 	return h.Fresh(ctx)

@@ -10,7 +10,7 @@ import (
 )
 
 // Change is a set of kinds of cluster state that have changed.
-type Change uint8
+type Change uint16
 
 // The kinds of state that a Controller can watch.
 const (
@@ -19,8 +19,13 @@ const (
 	ReportsChanged
 	AppsChanged
 	AlertsChanged
-	// RecordsChanged stands for the records of all features.
+	PlansChanged
+	EpochChanged
+	// RecordsChanged stands for the records of all features, and PlannedChanged for those that plans may depend on.
 	RecordsChanged
+	PlannedChanged
+	// FeaturesChanged stands for the state that features keep in memory.
+	FeaturesChanged
 )
 
 // Controller is one part of the control plane. All fields are optional.
@@ -31,25 +36,45 @@ type Controller struct {
 	Run func(ctx context.Context) error
 	// Lead runs on the leader until ctx is done, which marks the end of the term. Its writes must carry the term.
 	Lead func(ctx context.Context, term store.Term) error
-	// Wake is called on every master after each change of a kind in WakeOn. It must not block.
+	// Wake is called on every master after each change of a kind in WakeOn, or of a record in Inputs. It must not block.
 	Wake   func()
 	WakeOn Change
+	Inputs []records.Input
 }
 
 // Add adds a controller. It must be called before Run.
 func (m *Master) Add(c Controller) {
 	m.controllers = append(m.controllers, c)
 	m.fresh.Add(c.Mirrors...)
+	for _, set := range c.Inputs {
+		set.Watch(c.Wake)
+	}
 }
 
 // Open returns the records of a kind, and adds their mirror. It must be called before Run.
 func Open[T any](m *Master, k records.Kind) *records.Set[T] {
-	set := records.New[T](records.Options{
-		Store: m.opts.Store, Masters: m.nodes.Masters, Changed: func() { m.Notify(RecordsChanged) }, Logger: m.opts.Logger,
-	}, k)
-	m.Add(Controller{Mirrors: []mirror.Any{set.Table}})
-	m.apps.Hooks.Fences = append(m.apps.Hooks.Fences, func() store.Op { return set.Collection.OpCheckAll(set.Seen()) })
+	set, table := records.New[T](m.recordOptions(), k)
+	m.addSet(k, set, table, set.Fence)
 	return set
+}
+
+// OpenDirect returns the records of a kind that has no mirror.
+func OpenDirect[T any](m *Master, k records.Kind) *records.Direct[T] {
+	return records.NewDirect[T](m.recordOptions(), k)
+}
+
+func (m *Master) recordOptions() records.Options {
+	return records.Options{Store: m.opts.Store, Masters: m.nodes.Masters, Logger: m.opts.Logger}
+}
+
+func (m *Master) addSet(k records.Kind, set records.Input, table mirror.Any, fence func() store.Op) {
+	m.Add(Controller{Mirrors: []mirror.Any{table}})
+	change := RecordsChanged
+	if !k.Unplanned {
+		change |= PlannedChanged
+		m.apps.Hooks.Fences = append(m.apps.Hooks.Fences, fence)
+	}
+	set.Watch(func() { m.Notify(change) })
 }
 
 // Store returns this master's member of the store.
@@ -57,26 +82,27 @@ func (m *Master) Store() *store.Member { return m.opts.Store }
 
 // builtinControllers returns the controllers that every master has.
 func (m *Master) builtinControllers() []Controller {
+	const homes = PlannedChanged | FeaturesChanged
 	const status = NodesChanged | ReportsChanged
 	const alerts = status | AppsChanged | AlertsChanged
 	signal := func(c chan struct{}) func() { return func() { wake.Up(c) } }
 	return []Controller{
 		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings}},
-		{Mirrors: m.apps.Mirrors(), Run: m.apps.Run, Lead: m.apps.Lead, Wake: m.apps.Replan, WakeOn: status | ConfigChanged | RecordsChanged},
-		{Wake: m.apps.Changed, WakeOn: status | RecordsChanged}, // losing a node changes the state of its instances even if no plan changes
+		{Mirrors: m.apps.Mirrors(), Run: m.apps.Run, Lead: m.apps.Lead, Wake: m.apps.Replan, WakeOn: status | ConfigChanged | homes},
+		{Wake: m.apps.Changed, WakeOn: status | homes}, // losing a node changes the state of its instances even if no plan changes
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},
 		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
 		{Mirrors: m.clusters.Mirrors(), Lead: m.clusters.Lead, Wake: m.clusters.Wake, WakeOn: alerts},
-		{Mirrors: m.notifier.Mirrors(), Lead: m.notifier.Lead, Wake: m.notifier.Wake, WakeOn: alerts | RecordsChanged},
+		{Mirrors: m.notifier.Mirrors(), Lead: m.notifier.Lead, Wake: m.notifier.Wake, WakeOn: alerts | RecordsChanged | FeaturesChanged},
 		{Mirrors: []mirror.Any{m.upgrades.Mirror()}, Lead: m.upgrades.Lead, Wake: m.upgrades.Wake, WakeOn: status},
 		{Mirrors: []mirror.Any{m.history.Mirror()}, Run: m.history.Run},
 		{Mirrors: []mirror.Any{m.recovery}, Run: m.assignBackups, Wake: signal(m.reassignBackups), WakeOn: NodesChanged},
-		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged},
+		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged | EpochChanged},
 		{Run: m.audit.Run},
 		{Run: m.users.Run},
 		{Lead: m.inTerm((*leaderTerm).keepEpoch)},
 		{Lead: m.inTerm((*leaderTerm).rotateKeys)},
-		{Lead: m.inTerm((*leaderTerm).watchTrouble), Wake: signal(m.trouble), WakeOn: status | ConfigChanged | AppsChanged | RecordsChanged},
+		{Lead: m.inTerm((*leaderTerm).watchTrouble), Wake: signal(m.trouble), WakeOn: status | ConfigChanged | AppsChanged | RecordsChanged | FeaturesChanged},
 	}
 }
 

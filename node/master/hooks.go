@@ -23,8 +23,8 @@ type Hooks struct {
 	// MuteAlert stores the acknowledgment of an alert that stays active.
 	MuteAlert func(context.Context, alerting.Silence) error
 	// ClaimBoard admits a board that joins with a token for expected boards, and may change its name and labels. The
-	// returned operation is committed together with the new node.
-	ClaimBoard func(context.Context, workload.Registration) (workload.Registration, store.Op, error)
+	// returned operations are committed together with the new node.
+	ClaimBoard func(context.Context, workload.Registration) (workload.Registration, []store.Op, error)
 	// Alerts return the features' current alerts.
 	Alerts []AlertSource
 }
@@ -91,9 +91,9 @@ func (m *Master) MuteAlert(ctx context.Context, s alerting.Silence) error {
 	return m.Hooks.MuteAlert(ctx, s)
 }
 
-func (m *Master) claimBoard(ctx context.Context, r workload.Registration) (workload.Registration, store.Op, error) {
+func (m *Master) claimBoard(ctx context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {
 	if m.Hooks.ClaimBoard == nil {
-		return r, store.Op{}, fmt.Errorf("%w: no board is expected", auth.ErrDenied)
+		return r, nil, fmt.Errorf("%w: no board is expected", auth.ErrDenied)
 	}
 	return m.Hooks.ClaimBoard(ctx, r)
 }

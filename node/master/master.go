@@ -208,7 +208,7 @@ func New(o Options) (*Master, error) {
 	m.leases = mirror.New(o.Store, o.Logger, "leases", "lease", m.leaseChanged)
 	m.alerts = mirror.New(o.Store, o.Logger, "alerts", "alert", m.alertChanged)
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
-	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { wake.Up(m.announce) })
+	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { m.Notify(EpochChanged) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
 	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
 	m.notifier = notifier.New(notifier.Options{
@@ -364,6 +364,7 @@ func (m *Master) publishNode(id string) {
 
 func (m *Master) planChanged(id string, _, _ *workload.Plan) {
 	m.apps.Replan() // the writer may have read a stale record
+	m.Notify(PlansChanged)
 	m.monitor.JudgeSoon(id)
 	if n, ok := m.nodes.Get(id); ok && n.Value.Status == topology.StatusTerminating {
 		m.monitor.Suspect(id, "plan")

@@ -123,9 +123,9 @@ func (m *Master) SignalNode(ctx context.Context, id string, signal topology.Sign
 	return m.changeNode(ctx, id, func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) })
 }
 
-// SignalInTerm is like SignalNode for a leader's loop. The signal must not remove the node.
-func (m *Master) SignalInTerm(ctx context.Context, term store.Term, id string, signal topology.Signal) error {
-	_, err := m.changeNode(ctx, id, func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) }, store.WithTerm(term))
+// SignalWith is like SignalNode, and commits more operations with the change. The signal must not remove the node.
+func (m *Master) SignalWith(ctx context.Context, id string, signal topology.Signal, with ...store.Op) error {
+	_, err := m.changeNode(ctx, id, func(n *topology.Node) error { return m.transition(n, signal, n.Reasons) }, store.WithOps(with...))
 	return err
 }
 

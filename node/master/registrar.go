@@ -137,11 +137,11 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	}
 	writes := []store.Op{m.tokens.OpUpdate(token.Key, token.Revision, used)}
 	if used.ExpectedOnly {
-		var claim store.Op
+		var claim []store.Op
 		if r, claim, err = m.claimBoard(ctx, r); err != nil {
 			return topology.Node{}, err
 		}
-		writes = append(writes, claim)
+		writes = append(writes, claim...)
 	}
 	count := 0
 	for _, other := range m.nodes.All() {

@@ -48,6 +48,7 @@ type server struct {
 func Serve(h *feature.Host) {
 	s := server{h, feature.Open[topology.ExpectedNode](h, records.Kind{
 		Prefix: "expected", Tag: "expected-node", Noun: "expected board", List: "piccolo node expect ls", Format: 1, Limit: maxExpected,
+		Unplanned: true,
 	})}
 	op.Handle(h.Router, List, func(context.Context, auth.Principal, op.None) ([]topology.ExpectedNode, error) {
 		return s.boards.Values(), nil
@@ -78,12 +79,12 @@ func (s server) put(ctx context.Context, _ auth.Principal, r api.ExpectRequest) 
 	})
 }
 
-// claim applies the name and labels of the matching expected board to a registration. The returned operation marks the
+// claim applies the name and labels of the matching expected board to a registration. The returned operations mark the
 // board as joined, so that it can join only once.
-func (s server) claim(ctx context.Context, r workload.Registration) (_ workload.Registration, none store.Op, _ error) {
-	rows, _, err := records.Readable(ctx, s.boards.Collection) // the mirror may lag: registrations do not wait for it
+func (s server) claim(ctx context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {
+	rows, _, err := s.boards.List(ctx) // the mirror may lag: registrations do not wait for it
 	if err != nil {
-		return r, none, err
+		return r, nil, err
 	}
 	list := make([]topology.ExpectedNode, len(rows))
 	for i, row := range rows {
@@ -91,19 +92,20 @@ func (s server) claim(ctx context.Context, r workload.Registration) (_ workload.
 	}
 	i := topology.FindExpected(list, r.Hardware)
 	if i < 0 {
-		return r, none, fmt.Errorf("%w: this board (%s) is not expected: add it with `piccolo node expect`", auth.ErrDenied, r.Hardware)
+		return r, nil, fmt.Errorf("%w: this board (%s) is not expected: add it with `piccolo node expect`", auth.ErrDenied, r.Hardware)
 	}
 	e := list[i]
 	if e.NodeID != "" {
-		return r, none, fmt.Errorf("%w: this board (%s) already joined as %s: "+
+		return r, nil, fmt.Errorf("%w: this board (%s) already joined as %s: "+
 			"run `piccolo node rm %[3]s` and `piccolo node expect` to let it join again", auth.ErrDenied, r.Hardware, e.Name)
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, r.Labels)
 	maps.Copy(labels, e.Labels)
 	if err := topology.ValidateLabels(labels); err != nil {
-		return r, none, topology.Invalidf("combined labels of the SD card and expected board %s: %w", e.Name, err)
+		return r, nil, topology.Invalidf("combined labels of the SD card and expected board %s: %w", e.Name, err)
 	}
 	r.Name, r.Labels, e.NodeID = e.Name, labels, r.NodeID
-	return r, s.boards.OpPut(rows[i].Key, rows[i].Revision, e), nil
+	ops, err := records.Writer{}.Ops(ctx, s.boards.Put(rows[i].Key, rows[i].Revision, e))
+	return r, ops, err
 }

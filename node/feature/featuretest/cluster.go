@@ -139,7 +139,7 @@ func (c *Cluster) Now() time.Time { return time.Now().Add(time.Duration(c.skippe
 // Skip advances the cluster's clock, and wakes the features' loops in place of their timers.
 func (c *Cluster) Skip(d time.Duration) {
 	c.skipped.Add(int64(d))
-	c.Master.Notify(master.RecordsChanged)
+	c.Master.Notify(master.FeaturesChanged)
 }
 
 // AddApp deploys an app without services.

@@ -83,7 +83,7 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, Start, s.start)
 	op.Handle(h.Router, Get, s.get)
 	op.HandleAction(h.Router, Cancel, s.cancel)
-	h.Reconcile(master.NodesChanged, s.lead)
+	h.Reconcile(s.lead, master.NodesChanged, s.reboots)
 	h.Alerts(s.alerts)
 }
 
@@ -140,14 +140,14 @@ func (s *server) start(ctx context.Context, _ auth.Principal, q RebootRequest) (
 			return Reboot{}, fmt.Errorf("cannot reboot %s: %w", step.Name, err)
 		}
 	}
-	return r, s.reboots.Commit(ctx, s.reboots.OpPut(name, last.Revision, r))
+	return r, records.Commit(ctx, s.reboots.Put(name, last.Revision, r))
 }
 
 func (s *server) cancel(ctx context.Context, _ auth.Principal, _ op.None) error {
 	if row, _ := s.reboots.Get(name); row.Value.current() == nil {
 		return api.NotFoundf("no reboot is in progress")
 	}
-	_, _, err := s.reboots.Put(ctx, name, func(r Reboot) Reboot { r.Canceled = true; return r }, nil)
+	_, err := s.reboots.Update(ctx, records.Writer{}, name, func(r *Reboot) error { r.Canceled = true; return nil })
 	return err
 }
 
@@ -208,23 +208,23 @@ func (s *server) findJobs(ctx context.Context, f *facts, node string) {
 }
 
 // lead makes one pass over the reboot in progress, if there is one.
-func (s *server) lead(ctx context.Context, term store.Term) time.Duration {
+func (s *server) lead(ctx context.Context, w records.Writer) time.Duration {
 	row, _ := s.reboots.Get(name)
 	if row.Value.current() == nil {
 		return 0
 	}
-	if err := s.pass(ctx, term, row); err != nil && ctx.Err() == nil {
+	if err := s.pass(ctx, w, row); err != nil && ctx.Err() == nil {
 		s.Logger.Info("cannot continue the reboot; retrying", "error", err)
 	}
 	return pollInterval
 }
 
-func (s *server) pass(ctx context.Context, term store.Term, row store.Record[Reboot]) error {
+func (s *server) pass(ctx context.Context, w records.Writer, row store.Record[Reboot]) error {
 	r := row.Value
 	r.Steps = slices.Clone(r.Steps)
 	step := r.current()
 	before := *step
-	if stage := fmt.Sprint(term, r.ID, step.Node, step.State); stage != s.stage {
+	if stage := fmt.Sprint(w.Term, r.ID, step.Node, step.State); stage != s.stage {
 		s.stage, s.since = stage, time.Now()
 	}
 	f, err := s.facts(ctx)
@@ -250,11 +250,11 @@ func (s *server) pass(ctx context.Context, term store.Term, row store.Record[Reb
 	if *step == before {
 		return nil
 	}
-	put := s.reboots.OpPut(name, row.Revision, r)
+	put := s.reboots.Put(name, row.Revision, r)
 	if signal == "" {
-		err = s.reboots.Commit(ctx, term.Fence(), put)
+		err = w.Commit(ctx, put)
 	} else {
-		err = s.Signal(ctx, term, step.Node, signal, put)
+		err = s.Signal(ctx, w, step.Node, signal, put)
 	}
 	if err == nil && step.State != before.State {
 		s.Event(workload.Event{Kind: "Reboot", Node: step.Name, Message: "reboot: " + step.text()})

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store"
@@ -33,7 +34,7 @@ const (
 // leader runs the leader's rules for one term.
 type leader struct {
 	*server
-	term store.Term
+	writer records.Writer
 	// began is the origin of the monotonic clock.
 	began   time.Time
 	mqtt    *signal.Signals
@@ -66,7 +67,7 @@ type entry struct {
 
 func (s *server) newLeader(term store.Term) *leader {
 	l := &leader{
-		server: s, term: term, began: time.Now(),
+		server: s, writer: records.Writer{Term: term}, began: time.Now(),
 		entries: map[Ref]*entry{}, busy: map[string]bool{}, writes: map[string]*rate.Limiter{},
 	}
 	l.mqtt = signal.New(signal.Options{Node: s.OwnPlan().Node + "-leader", Changed: s.wake, Secret: s.secret, Logger: s.Logger})
@@ -252,7 +253,7 @@ func (l *leader) clocks() rule.Clocks {
 
 // save stores the state of the rules, and deletes the records of rules and signals that no longer exist.
 func (l *leader) save(ctx context.Context) error {
-	var ops []store.Op
+	var writes []records.Write
 	exist := map[string]bool{}
 	l.mu.Lock()
 	for ref, e := range l.entries {
@@ -262,20 +263,20 @@ func (l *leader) save(ctx context.Context) error {
 		switch {
 		case e.running, want == row.Value, e.postponed != "":
 		case want == stored{} && ok:
-			ops = append(ops, l.rules.Collection.OpDelete(row.Key, row.Revision))
+			writes = append(writes, l.rules.Delete(row.Key, row.Revision))
 		default:
-			ops = append(ops, l.rules.OpPut(ref.key(), row.Revision, want))
+			writes = append(writes, l.rules.Put(ref.key(), row.Revision, want))
 		}
 	}
 	l.mu.Unlock()
 	for _, row := range l.rules.All() {
 		if app, _, _ := strings.Cut(row.Key, "/"); !exist[row.Key] && l.settled(app) {
-			ops = append(ops, l.rules.Collection.OpDelete(row.Key, row.Revision))
+			writes = append(writes, l.rules.Delete(row.Key, row.Revision))
 		}
 	}
 	err := l.pruneSignals(ctx)
-	for some := range slices.Chunk(ops, store.MaxTxnOps) {
-		err = errors.Join(err, l.rules.Commit(ctx, append(some, l.term.Fence())...))
+	for some := range slices.Chunk(writes, store.MaxTxnOps) {
+		err = errors.Join(err, l.writer.Commit(ctx, some...))
 	}
 	return err
 }

@@ -111,7 +111,7 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Run, s.run)
 	op.Handle(h.Router, ListSignals, s.listSignals)
 	op.Handle(h.Router, SetSignal, s.setSignal)
-	h.Add(master.Controller{Lead: s.lead, Wake: s.wake, WakeOn: ^master.AlertsChanged})
+	h.Add(master.Controller{Lead: s.lead, Wake: s.wake, WakeOn: ^(master.AlertsChanged | master.PlansChanged)}) // built-in rules may read any record
 	rebalance.Serve(h, &s.table)
 	h.Admit(s.withinLimit)
 	h.Alerts(s.alerts)

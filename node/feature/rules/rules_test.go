@@ -92,7 +92,7 @@ func (c *cluster) wantAlerts(want ...string) {
 }
 
 // successor returns a leader that knows only the store. It shares the term, so no fence protects it from the real one.
-func (c *cluster) successor() *leader { return c.s.newLeader(c.s.leader.Load().term) }
+func (c *cluster) successor() *leader { return c.s.newLeader(c.s.leader.Load().writer.Term) }
 
 func TestDueTimeIsServedOnce(t *testing.T) {
 	var hung atomic.Bool

@@ -137,7 +137,7 @@ func (l *leader) pruneSignals(ctx context.Context) error {
 	for _, row := range l.signals.All() {
 		app, name, _ := strings.Cut(row.Key, "/")
 		if state, _ := l.Manager().State(app); state.App.Signals[name].Default == nil && l.settled(app) {
-			if err := l.signals.Collection.Delete(ctx, row.Key, row.Revision, store.WithTerm(l.term)); err != nil {
+			if err := l.writer.Commit(ctx, l.signals.Delete(row.Key, row.Revision)); err != nil {
 				return err
 			}
 		}
@@ -223,8 +223,7 @@ func (s *server) setSignal(ctx context.Context, p auth.Principal, r SignalReques
 		Principal: p.String(), User: p.User(), From: api.Origin(ctx), Action: auth.AppsWrite.String(),
 		Operation: "set signal", Resource: key, App: r.App,
 	})
-	_, _, err = s.signals.Put(ctx, key, func(storedSignal) storedSignal { return storedSignal{r.Value} }, []store.Op{l.term.Fence()})
-	return out, err
+	return out, s.signals.Save(ctx, key, storedSignal{r.Value}, nil, store.WithTerm(l.writer.Term))
 }
 
 func (l *leader) mayWrite(app string) bool {

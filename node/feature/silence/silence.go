@@ -17,7 +17,6 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -63,11 +62,12 @@ type server struct {
 func Serve(h *feature.Host) {
 	s := server{h, feature.Open[alerting.Silence](h, records.Kind{
 		Prefix: "silences", Tag: "silence", Noun: "silence", List: "piccolo alert silences", Format: 1, Limit: alerting.MaxSilences,
+		Unplanned: true,
 	})}
 	op.Handle(h.Router, List, s.list)
 	op.Handle(h.Router, Add, s.add)
 	op.HandleAction(h.Router, Remove, s.remove)
-	h.Reconcile(master.AlertsChanged|master.NodesChanged|master.ReportsChanged, s.prune)
+	h.Reconcile(s.prune, master.AlertsChanged|master.NodesChanged|master.ReportsChanged, s.silences)
 	h.Hooks.Silences, h.Hooks.MuteAlert = s.active, s.muteAlert
 }
 
@@ -129,12 +129,12 @@ func (s server) muteAlert(ctx context.Context, ack alerting.Silence) error {
 }
 
 // prune deletes the silences that have ended, and returns the time until the next one ends.
-func (s server) prune(ctx context.Context, term store.Term) (again time.Duration) {
+func (s server) prune(ctx context.Context, w records.Writer) (again time.Duration) {
 	now := s.Now()
 	for _, r := range s.silences.All() {
 		if !r.Value.Over(now) && !s.resolved(r.Value) {
 			again = loop.Earlier(again, r.Value.Until.Sub(now))
-		} else if s.silences.Collection.Delete(ctx, r.Key, r.Revision, store.WithTerm(term)) != nil {
+		} else if w.Commit(ctx, s.silences.Delete(r.Key, r.Revision)) != nil {
 			again = loop.Earlier(again, retryDelay)
 		}
 	}

@@ -3,6 +3,7 @@ package silence
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,8 +11,10 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -100,4 +103,19 @@ func TestSilencesEnd(t *testing.T) {
 	}
 	c.Must(alerts.Delete(ctx, "hot", store.AnyRevision))
 	wantStored(0)
+}
+
+func TestSilenceCausesNoSchedule(t *testing.T) {
+	t.Parallel()
+	var schedules, changes atomic.Int32
+	c := featuretest.Start(t, Serve, func(h *feature.Host) {
+		h.Add(master.Controller{Wake: func() { schedules.Add(1) }, WakeOn: master.PlannedChanged | master.FeaturesChanged})
+		h.Add(master.Controller{Wake: func() { changes.Add(1) }, WakeOn: master.RecordsChanged})
+	})
+	_, err := Add.Call(t.Context(), c.As(auth.RoleAdmin), api.SilenceRequest{For: topology.Duration(time.Hour)})
+	c.Must(err)
+	runtest.Until(t, "the controllers are notified", func() bool { return changes.Load() > 0 })
+	if fences := len(c.Master.Apps().Hooks.Fences); schedules.Load() > 0 || fences > 0 {
+		t.Errorf("the scheduler woke %d times, and has %d fences", schedules.Load(), fences)
+	}
 }

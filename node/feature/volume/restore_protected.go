@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/history"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/master/records"
 )
 
 // restoreProtected restores volumes that have copies, one disk at a time.
@@ -111,7 +112,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	if x.All && !x.history.Missing(x.disk) {
 		return api.Conflictf("its node has returned meanwhile")
 	}
-	done.Snapshot, err = image.Activate(hold.Context(), x.history.SnapshotName("restore"))
+	done.Snapshot, err = image.Activate(hold.Context(), records.Writer{}, x.history.SnapshotName("restore"))
 	return err
 }
 

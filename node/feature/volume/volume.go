@@ -42,7 +42,7 @@ func serve(h *feature.Host) *server {
 	op.HandleAction(h.Router, Export, s.export)
 	op.Handle(h.Router, Import, s.importArchive)
 	op.Handle(h.Router, Remove, s.remove)
-	s.backups = backup.Serve(h, s.places)
+	s.backups = backup.Serve(h, s.places, s.disks)
 	op.Handle(h.Router, Restore, s.restore)
 	op.Handle(h.Router, Drill, s.drill)
 	s.history = history.New(h, s.places, s.disks, s.backups)

@@ -1,13 +1,11 @@
 package records
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 
-	"piccolo.io/piccolo/node/master/loop"
-	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -40,88 +38,26 @@ type Kind struct {
 	Prefix, Tag string
 	// Noun names one record in error messages, and List is the command that lists the records.
 	Noun, List string
-	// Format is the format that introduced the kind. Nothing is stored while a master has an older one.
+	// Format is the format that introduced the kind. No record is created while a master has an older one.
 	Format int
-	// Limit is the maximum number of records.
+	// Limit is the maximum number of records. It may be 0, for no limit, only if each record is deleted with something
+	// else that is limited. Full is the hint for a reached limit, and defaults to List.
 	Limit int
+	Full  string
+	// Unplanned declares that no plan depends on the records. Otherwise each change of a Set causes a schedule, and rejects
+	// the plans that were computed before it.
+	Unplanned bool
 }
 
-// Options configures a Set. All fields are required.
-type Options struct {
-	Store   *store.Member
-	Masters func() []topology.Node
-	// Changed is called on every master after a record has changed. It must not block.
-	Changed func()
-	Logger  *slog.Logger
+func (k Kind) notFound(key string) error {
+	return &hintedError{store.ErrNotFound, fmt.Sprintf("%s %q not found", k.Noun, topology.Shorten(key)), k.listHint()}
 }
 
-// Set holds the records of one kind. The embedded mirror serves reads from memory, and the caller must run it. A Set is
-// safe for concurrent use.
-type Set[T any] struct {
-	*mirror.Table[T]
-	kind    Kind
-	masters func() []topology.Node
-	// turn has capacity 1. It serializes Save, so that only writers on different masters can conflict.
-	turn chan struct{}
+func (k Kind) full() error {
+	return &hintedError{topology.ErrClusterFull, fmt.Sprintf("too many %ss: the limit is %d", k.Noun, k.Limit), cmp.Or(k.Full, k.listHint())}
 }
 
-// New returns the Set of a kind.
-func New[T any](o Options, k Kind) *Set[T] {
-	table := mirror.New(o.Store, o.Logger, k.Prefix, k.Tag, func(string, *T, *T) { o.Changed() })
-	return &Set[T]{Table: table, kind: k, masters: o.Masters, turn: make(chan struct{}, 1)}
-}
-
-// Save creates or replaces a record. If check is not nil, it is called with each record under another key, and an error
-// from it cancels the write. The checks, the limit and the write are atomic.
-func (s *Set[T]) Save(ctx context.Context, key string, value T, check func(other T) error) error {
-	if err := topology.Understood(s.masters(), s.kind.Format, s.kind.Noun+"s"); err != nil {
-		return err
-	}
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	return loop.Retry(func() error {
-		rows, revision, err := Readable(ctx, s.Collection)
-		if err != nil {
-			return err
-		}
-		others, replaces := len(rows), int64(0)
-		for _, r := range rows {
-			if r.Key == key {
-				others, replaces = others-1, r.Revision
-			} else if check != nil {
-				if err := check(r.Value); err != nil {
-					return err
-				}
-			}
-		}
-		if others >= s.kind.Limit {
-			return s.kind.errorf(topology.ErrClusterFull, "too many %ss: the limit is %d", s.kind.Noun, s.kind.Limit)
-		}
-		return s.Commit(ctx, s.Collection.OpCheckAll(revision), s.OpPut(key, replaces, value))
-	}, store.ErrConflict)
-}
-
-// Remove deletes a record, even a damaged one. If there is none, it returns the error of NotFound.
-func (s *Set[T]) Remove(ctx context.Context, key string) error {
-	err := s.Commit(ctx, s.Collection.OpDelete(key, store.AnyRevision))
-	if errors.Is(err, store.ErrNotFound) {
-		return s.NotFound(key)
-	}
-	return err
-}
-
-// NotFound returns the error for a record that does not exist or that the caller may not see. It wraps store.ErrNotFound.
-func (s *Set[T]) NotFound(key string) error {
-	return s.kind.errorf(store.ErrNotFound, "%s %q not found", s.kind.Noun, topology.Shorten(key))
-}
-
-func (k Kind) errorf(cause error, format string, args ...any) error {
-	return &hintedError{cause, fmt.Sprintf(format, args...), fmt.Sprintf("run `%s` to list the %ss", k.List, k.Noun)}
-}
+func (k Kind) listHint() string { return fmt.Sprintf("run `%s` to list the %ss", k.List, k.Noun) }
 
 // hintedError is a message and a hint for the user. The API derives the error's kind from the cause.
 type hintedError struct {

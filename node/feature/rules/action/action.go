@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 )
 
 // Table holds the leader's actions and built-in rules. It must be complete before the master runs.
@@ -36,7 +36,8 @@ type Call struct {
 	// By is "rule APP/SERVICE/NAME", or the user if Manual is set.
 	By     string
 	Manual bool
-	Term   store.Term
+	// Writer is that of the leader.
+	Writer records.Writer
 }
 
 // Rule is a rule with its service, which is empty for a built-in rule.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature/images"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )
@@ -45,7 +46,7 @@ func (u *updater) latest(tag string) (sighting, bool) {
 
 // ask refreshes the sighting of a tag, unless the last request was too recent. It downloads the manifest and writes to
 // the store only if the digest has changed. The caller must hold u.mu.
-func (u *updater) ask(ctx context.Context, term store.Term, ref workload.ImageRef, manual bool) error {
+func (u *updater) ask(ctx context.Context, w records.Writer, ref workload.ImageRef, manual bool) error {
 	tag, start := ref.Tagged(), time.Now()
 	last := u.asked[tag]
 	if _, told := errors.AsType[*images.RetryError](last.err); start.Before(last.next) && (told || !manual) {
@@ -75,8 +76,8 @@ func (u *updater) ask(ctx context.Context, term store.Term, ref workload.ImageRe
 				seen.Since = have.Since
 			}
 		}
-		put := u.seen.OpPut(keyOf(tag), row.Revision, seen, store.WithTerm(term))
-		if err := u.seen.Commit(store.WithInterceptor(ctx, nil), put); err != nil { // the audit entry is for the revision
+		put := u.seen.Put(keyOf(tag), row.Revision, seen)
+		if err := w.Commit(store.WithInterceptor(ctx, nil), put); err != nil { // the audit entry is for the revision
 			return err
 		}
 	}

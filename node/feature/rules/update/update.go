@@ -43,7 +43,7 @@ func serve(h *feature.Host, t *action.Table) *updater {
 	u.seen = feature.Open[sighting](h, records.Kind{Prefix: "sightings", Tag: "sighting", Noun: "followed image", Format: 2})
 	t.Do[workload.DoUpdate], t.Do[workload.DoCheck] = u.act, u.act
 	h.Alerts(u.alerts)
-	h.Reconcile(master.AppsChanged, u.tidy)
+	h.Reconcile(u.tidy, master.AppsChanged|master.NodesChanged, u.seen)
 	return u
 }
 
@@ -74,7 +74,7 @@ func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 			outcomes = append(outcomes, tag+" is not followed, because it does not come from a registry")
 			continue
 		}
-		err := u.ask(ctx, c.Term, ref, c.Manual && !asked[tag])
+		err := u.ask(ctx, c.Writer, ref, c.Manual && !asked[tag])
 		if asked[tag] = true; err != nil {
 			failed[r.Service] = err
 			continue
@@ -193,7 +193,7 @@ func (u *updater) alerts() (out []workload.Alert) {
 }
 
 // tidy deletes the sightings that no rule needs. For updates that were rolled back, it notes that and reverts the tags.
-func (u *updater) tidy(ctx context.Context, term store.Term) (again time.Duration) {
+func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if len(u.seen.All())+len(u.asked) == 0 {
@@ -216,17 +216,17 @@ func (u *updater) tidy(ctx context.Context, term store.Term) (again time.Duratio
 	for _, row := range u.seen.All() {
 		var err error
 		if list := slices.Sorted(slices.Values(rejected[row.Key])); !tags[row.Value.Image.Ref] {
-			err = u.seen.Commit(ctx, u.seen.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term)))
+			err = w.Commit(ctx, u.seen.Delete(row.Key, row.Revision))
 		} else if !slices.Equal(list, row.Value.Rejected) {
 			row.Value.Rejected = list
-			err = u.seen.Commit(ctx, u.seen.OpPut(row.Key, row.Revision, row.Value, store.WithTerm(term)))
+			err = w.Commit(ctx, u.seen.Put(row.Key, row.Revision, row.Value))
 		}
 		if err != nil {
 			again = time.Minute
 		}
 	}
 	for _, app := range all {
-		if u.revert(ctx, term, app, used) != nil {
+		if u.revert(ctx, w.Term, app, used) != nil {
 			again = time.Minute
 		}
 	}

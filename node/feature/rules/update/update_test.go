@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -80,7 +81,7 @@ func (s *shop) run() (string, error) {
 		}
 		return ""
 	})
-	call := action.Call{App: s.Master.Apps().Standing()[0], By: "rule shop/web/update", Manual: true, Term: s.term}
+	call := action.Call{App: s.Master.Apps().Standing()[0], By: "rule shop/web/update", Manual: true, Writer: records.Writer{Term: s.term}}
 	for _, service := range call.App.Services {
 		call.Rules = append(call.Rules, action.Rule{Service: service.Name, Rule: service.Rules[0]})
 	}
@@ -123,7 +124,7 @@ func TestUpdate(t *testing.T) {
 	s.want("no new image", 3, 0)
 
 	// The rollback outlasts unrelated deploys, even once they have displaced the update's revision.
-	s.u.tidy(t.Context(), s.term)
+	s.u.tidy(t.Context(), records.Writer{Term: s.term})
 	for n := range workload.RevisionsKept + 1 {
 		s.file.Services[0].Spec.User = fmt.Sprint(n)
 		app, _, err := s.Master.Apps().PutApp(t.Context(), s.file, "test", "deploy")
@@ -185,7 +186,7 @@ func TestCheck(t *testing.T) {
 	ref, _ := workload.ParseImageRef(tag)
 	s.u.mu.Lock()
 	s.requests = 0
-	s.Must(s.u.ask(t.Context(), s.term, ref, false))
+	s.Must(s.u.ask(t.Context(), records.Writer{Term: s.term}, ref, false))
 	if s.u.mu.Unlock(); s.requests != 0 {
 		t.Error("a scheduled run asked again within 15 minutes")
 	}

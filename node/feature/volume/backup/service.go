@@ -17,7 +17,6 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -34,11 +33,12 @@ type Service struct {
 	plain, protected *lane
 }
 
-// Serve adds the operations, the schedule and the alerts to a node.
-func Serve(h *feature.Host, places *place.Service) *Service {
+// Serve adds the operations, the schedule and the alerts to a node. disks are the records that Disks reads.
+func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Service {
 	s := &Service{h: h, places: places, plain: newLane(), protected: newLane()}
 	s.targets = feature.Open[record](h, records.Kind{
 		Prefix: "backup-targets", Tag: "backup-target", Noun: "backup target", List: "piccolo backup target ls", Format: 2, Limit: maxTargets,
+		Unplanned: true,
 	})
 	op.Handle(h.Router, ListTargets, s.listTargets)
 	op.Handle(h.Router, AddTarget, s.addTarget)
@@ -47,8 +47,9 @@ func Serve(h *feature.Host, places *place.Service) *Service {
 	op.Handle(h.Router, ListArchives, s.listArchives)
 	op.Handle(h.Router, Now, s.now)
 	op.Handle(h.Router, Prune, s.prune)
-	for l, on := range map[*lane]master.Change{s.plain: master.NodesChanged | master.ReportsChanged, s.protected: 0} {
-		h.Reconcile(on|master.AppsChanged, func(ctx context.Context, _ store.Term) time.Duration { return s.step(ctx, l) })
+	for l, on := range map[*lane]master.Change{s.plain: master.NodesChanged | master.ReportsChanged | master.PlansChanged, s.protected: 0} {
+		step := func(ctx context.Context, _ records.Writer) time.Duration { return s.step(ctx, l) }
+		h.Reconcile(step, on|master.AppsChanged, append(disks, s.targets, places)...)
 	}
 	h.Alerts(s.alerts)
 	h.Admit(s.admit)

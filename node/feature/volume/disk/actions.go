@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -72,7 +73,7 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 		err = s.places.Prefetch(ctx, to.ID, r.Keys(), g.app)
 	}
 	if err == nil {
-		err = s.Edit(ctx, r.ID, func(r *Record) error { r.Target = to.ID; return nil })
+		err = s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error { r.Target = to.ID; return nil })
 	}
 	if err != nil {
 		return to, err
@@ -81,7 +82,7 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 		added := !slices.Contains(r.Nodes(), to.ID)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		defer cancel()
-		_ = s.Edit(ctx, r.ID, func(r *Record) error { // otherwise the leader completes the move
+		_ = s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error { // otherwise the leader completes the move
 			if r.Target == to.ID && r.Successor == "" {
 				r.CancelMove(added)
 			}
@@ -136,7 +137,7 @@ func (s *Service) TakeOver(ctx context.Context, r Record, to topology.Node, dryR
 	if out.Written = a.Live.Written; err != nil || dryRun {
 		return out, err
 	}
-	return out, s.update(ctx, r.ID, func(r Record) (Record, error) {
+	return out, s.update(ctx, records.Writer{}, r.ID, func(r Record) (Record, error) {
 		if err := s.mayTakeOver(r, to); err != nil {
 			return r, err
 		}
@@ -165,7 +166,7 @@ func (s *Service) Remove(ctx context.Context, r Record, key string) error {
 		return api.Conflictf("volume %s/%s belongs to a service", r.App, v.Name).
 			WithHint("use --old to delete only old copies, or remove the app first")
 	}
-	err := s.update(ctx, r.ID, func(r Record) (Record, error) {
+	err := s.update(ctx, records.Writer{}, r.ID, func(r Record) (Record, error) {
 		if r.Verified(s.cluster()) {
 			return r.edit(func(r *Record) { r.drop(v) }), nil
 		}

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -31,15 +32,15 @@ type setback struct {
 type pass struct {
 	*Service
 	ctx    context.Context
-	term   store.WriteOption
+	w      records.Writer
 	before map[string]setback
 	failed map[string]setback
 	again  time.Duration
 }
 
 // provision makes the disks follow the apps. A disk whose volumes no app mounts is left as it is.
-func (s *Service) provision(ctx context.Context, term store.Term) time.Duration {
-	p := &pass{Service: s, ctx: ctx, term: store.WithTerm(term), before: s.currentSetbacks(), failed: map[string]setback{}}
+func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration {
+	p := &pass{Service: s, ctx: ctx, w: w, before: s.currentSetbacks(), failed: map[string]setback{}}
 	mounted := map[string]bool{}
 	for _, app := range s.h.Apps() {
 		disks := s.All()
@@ -100,7 +101,7 @@ func (p *pass) try(app workload.App, volume, verb string, task func() error) {
 }
 
 func (p *pass) edit(id string, change func(*Record)) error {
-	return p.Edit(p.ctx, id, func(r *Record) error { change(r); return nil }, p.term)
+	return p.Edit(p.ctx, p.w, id, func(r *Record) error { change(r); return nil })
 }
 
 // abandon drops volumes whose data is not on the disk yet. It fails if the record has changed since r.
@@ -111,13 +112,13 @@ func (p *pass) abandon(r Record, volumes ...Volume) error {
 	}
 	if r.Phase != state.Creating && !slices.ContainsFunc(r.Volumes, Volume.onDisk) {
 		// Creating ends only when the volumes are filled, so these contents are from a backup of the masters.
-		return p.commit(p.ctx, row, r.edit(func(r *Record) {
+		return p.commit(p.ctx, p.w, row, r.edit(func(r *Record) {
 			for i := range r.Volumes {
 				r.Volumes[i].Stage = Settled
 			}
-		}), p.term)
+		}))
 	}
-	return p.commit(p.ctx, row, r.edit(func(r *Record) { r.drop(volumes...) }), p.term)
+	return p.commit(p.ctx, p.w, row, r.edit(func(r *Record) { r.drop(volumes...) }))
 }
 
 func (p *pass) group(g group) {
@@ -130,7 +131,7 @@ func (p *pass) group(g group) {
 			if err != nil {
 				return err
 			}
-			return p.commit(p.ctx, store.Record[Record]{}, r, p.term)
+			return p.commit(p.ctx, p.w, store.Record[Record]{}, r)
 		})
 		return
 	}
@@ -209,12 +210,12 @@ func (p *pass) addCopies(g group, r Record, missing int) error {
 	if len(spare) == 0 {
 		return few
 	}
-	return p.update(p.ctx, r.ID, func(r Record) (Record, error) {
+	return p.update(p.ctx, p.w, r.ID, func(r Record) (Record, error) {
 		f := p.facts(r)
 		f.Spare, f.InUse = spare, true // lead decides the rest
 		r.Record, _ = state.Step(r.Record, f)
 		return r, nil
-	}, p.term)
+	})
 }
 
 // grow adds half of a disk's size.
@@ -333,7 +334,7 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 		return err
 	}
 	keep := slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps })
-	err = p.Edit(ctx, r.ID, func(now *Record) error {
+	err = p.Edit(ctx, p.w, r.ID, func(now *Record) error {
 		if now.Epoch != r.Epoch {
 			return api.Unavailablef("its writer changed during the copy")
 		}
@@ -345,7 +346,7 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 			now.drop(v)
 		}
 		return nil
-	}, p.term)
+	})
 	switch {
 	case err != nil:
 		return err

@@ -2,6 +2,7 @@ package disk
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -50,14 +51,18 @@ func New(h *feature.Host, places *place.Service) *Service {
 	h.Plan(name, s.plan)
 	h.Admit(s.admit)
 	h.Quota(s.quota)
-	h.Reconcile(master.NodesChanged|master.ReportsChanged, s.lead)
-	h.Reconcile(master.NodesChanged|master.ReportsChanged|master.AppsChanged, s.provision)
+	const cluster = master.NodesChanged | master.ReportsChanged | master.PlansChanged | master.AppsChanged | master.EpochChanged
+	h.Reconcile(s.lead, cluster, s.records)
+	h.Reconcile(s.provision, cluster, s.records, places)
 	h.Alerts(s.repaired)
 	h.AlertsAfter(blockedDelay, s.blocked)
 	h.Alerts(s.damageAlerts)
 	h.AlertsAfter(workload.TroublePatience, s.warnings)
 	return s
 }
+
+// Watch makes the disks the input of a controller.
+func (s *Service) Watch(changed func()) { s.records.Watch(changed) }
 
 // All returns the disks, except those that are being deleted.
 func (s *Service) All() []Record { return slices.DeleteFunc(s.records.Values(), Record.Deleted) }
@@ -123,7 +128,7 @@ func (s *Service) facts(r Record) state.Facts {
 }
 
 // lead applies one step of the rules to every disk.
-func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duration) {
+func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Duration) {
 	ctx = store.AfterRemoval(ctx) // a container cannot stop while it waits for a copy that must be released
 	seen := map[string]sighting{}
 	for _, row := range s.records.All() {
@@ -137,15 +142,15 @@ func (s *Service) lead(ctx context.Context, term store.Term) (again time.Duratio
 		switch {
 		case !r.Deleted():
 			next, wait := s.step(r, f)
-			again, err = loop.Earlier(again, wait), s.commit(ctx, row, next, store.WithTerm(term))
+			again, err = loop.Earlier(again, wait), s.commit(ctx, w, row, next)
 		case !slices.ContainsFunc(r.Former, func(id string) bool { return f.Nodes[id].Status.ID != "" }):
-			err = s.records.Commit(ctx, s.records.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term)))
+			err = w.Commit(ctx, s.records.Delete(row.Key, row.Revision))
 		}
 		if err != nil {
 			again = loop.Earlier(again, retryDelay)
 		}
 	}
-	if s.seen = seen; s.adopt(ctx, term) != nil {
+	if s.seen = seen; s.adopt(ctx, w) != nil {
 		again = loop.Earlier(again, retryDelay)
 	}
 	return again
@@ -183,7 +188,7 @@ func (s *Service) recall(r Record) Record {
 
 // adopt makes a record for each disk that a node has from before a restore of the masters, and that they do not know.
 // Otherwise deploying its app again would start with an empty disk. The record is unverified, so the nodes complete it.
-func (s *Service) adopt(ctx context.Context, term store.Term) error {
+func (s *Service) adopt(ctx context.Context, w records.Writer) error {
 	known := func(v Volume) bool { _, ok := s.Of(v.Key); return ok }
 	for _, n := range s.h.Cluster.Nodes() {
 		rep, _ := feature.Reported[report](s.h, n.ID, name)
@@ -195,7 +200,7 @@ func (s *Service) adopt(ctx context.Context, term store.Term) error {
 				continue
 			}
 			r.Version = 0
-			if err := s.commit(ctx, store.Record[Record]{}, r, store.WithTerm(term)); err != nil {
+			if err := s.commit(ctx, w, store.Record[Record]{}, r); err != nil {
 				return err
 			}
 		}
@@ -204,11 +209,11 @@ func (s *Service) adopt(ctx context.Context, term store.Term) error {
 }
 
 // commit replaces a row with next, unless they are equal. It fails with store.ErrConflict if the row is outdated.
-func (s *Service) commit(ctx context.Context, row store.Record[Record], next Record, opts ...store.WriteOption) error {
+func (s *Service) commit(ctx context.Context, w records.Writer, row store.Record[Record], next Record) error {
 	if reflect.DeepEqual(row.Value, next) {
 		return nil
 	}
-	if err := s.records.Commit(ctx, s.records.OpPut(next.ID, row.Revision, next, opts...)); err != nil {
+	if err := w.Commit(ctx, s.records.Put(next.ID, row.Revision, next)); err != nil {
 		return err
 	}
 	s.announce(row.Value, next)
@@ -216,39 +221,42 @@ func (s *Service) commit(ctx context.Context, row store.Record[Record], next Rec
 }
 
 // update replaces a disk's record with the result of next, and retries after a conflict.
-func (s *Service) update(ctx context.Context, id string, next func(Record) (Record, error), opts ...store.WriteOption) error {
-	return loop.Retry(func() error {
-		if err := s.h.Fresh(ctx); err != nil {
-			return err
+func (s *Service) update(ctx context.Context, w records.Writer, id string, next func(Record) (Record, error)) error {
+	var before, after Record
+	changed, err := s.records.Update(ctx, w, id, func(r *Record) (err error) {
+		if before = *r; r.Deleted() {
+			return store.ErrNotFound
 		}
-		row, ok := s.records.Get(id)
-		if !ok || row.Value.Deleted() {
-			return api.NotFoundf("the protected volume has been removed")
+		if err = s.h.Fresh(ctx); err == nil { // next also reads nodes and reports
+			after, err = next(before)
 		}
-		r, err := next(row.Value)
-		if err != nil {
-			return err
-		}
-		return s.commit(ctx, row, r, opts...)
-	}, store.ErrConflict)
+		*r = after
+		return err
+	})
+	if changed {
+		s.announce(before, after)
+	} else if errors.Is(err, store.ErrNotFound) && before.Deleted() { // true of the zero Record too
+		return api.NotFoundf("the protected volume has been removed")
+	}
+	return err
 }
 
 // Edit changes a disk's record. It fails while restored masters wait for the nodes' records.
-func (s *Service) Edit(ctx context.Context, id string, change func(*Record) error, opts ...store.WriteOption) error {
-	return s.update(ctx, id, func(r Record) (next Record, err error) {
+func (s *Service) Edit(ctx context.Context, w records.Writer, id string, change func(*Record) error) error {
+	return s.update(ctx, w, id, func(r Record) (next Record, err error) {
 		if !r.Verified(s.cluster()) {
 			return r, api.Unavailablef("the masters were restored, and have not heard from all nodes of volume %s yet", r.label()).
 				WithHint("run `piccolo volume show %s`", r.label())
 		}
 		next = r.edit(func(r *Record) { err = change(r) })
 		return next, err
-	}, opts...)
+	})
 }
 
 // Replace makes node the writer, whatever its image has, and then calls change. The old writer's image is kept as a
 // stale snapshot.
-func (s *Service) Replace(ctx context.Context, id, node string, change func(*Record)) error {
-	return s.update(ctx, id, func(r Record) (Record, error) {
+func (s *Service) Replace(ctx context.Context, w records.Writer, id, node string, change func(*Record)) error {
+	return s.update(ctx, w, id, func(r Record) (Record, error) {
 		if !slices.Contains(r.Nodes(), node) && s.Status(node, id).Usable {
 			return r, api.Conflictf("node %s has data of volume %s from before it joined again, which would be lost", s.nameOf(node), r.label()).
 				WithHint("run `piccolo volume takeover %s %s` first, or choose another node", r.label(), s.nameOf(node))

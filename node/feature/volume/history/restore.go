@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -156,7 +157,7 @@ func (s *Service) Missing(r disk.Record) bool {
 
 // Activate makes the image the disk's writer, and waits until it is mounted. The caller must hold the disk. It returns
 // name if the previous state was kept as a snapshot of that name, which is certain unless the writer was missing.
-func (i *Image) Activate(ctx context.Context, name string) (kept string, err error) {
+func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (kept string, err error) {
 	s := i.s
 	changed := api.Conflictf("the volume has moved or changed meanwhile").WithHint("try again")
 	same := func(r disk.Record) bool {
@@ -181,9 +182,9 @@ func (i *Image) Activate(ctx context.Context, name string) (kept string, err err
 	}
 	restore := func(r *disk.Record) { r.Restore, r.Size = i.request.Image, max(r.Size, i.request.Size) }
 	if missing {
-		err = s.disks.Replace(ctx, r.ID, i.node, restore)
+		err = s.disks.Replace(ctx, w, r.ID, i.node, restore)
 	} else {
-		err = s.disks.Edit(ctx, r.ID, func(r *disk.Record) error {
+		err = s.disks.Edit(ctx, w, r.ID, func(r *disk.Record) error {
 			if !same(*r) {
 				return changed
 			}

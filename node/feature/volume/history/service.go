@@ -56,8 +56,8 @@ func New(h *feature.Host, places *place.Service, disks *disk.Service, backups *b
 		Prefix: "diskupdates", Tag: "disk-updates", Noun: "protected volume", List: "piccolo volume ls", Format: 2,
 	})
 	h.Homes(s.homes)
-	h.Reconcile(master.AppsChanged, s.prepareUpdates)
-	h.Reconcile(master.ReportsChanged|master.NodesChanged, s.watchTrials)
+	h.Reconcile(s.prepareUpdates, master.AppsChanged, s.updates, disks, places)
+	h.Reconcile(s.watchTrials, master.ReportsChanged|master.NodesChanged|master.PlansChanged, s.updates, disks, places)
 	backups.Disks = diskBackups{s}
 	return s
 }

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 )
@@ -87,16 +88,18 @@ func (s *Service) homes() map[string]workload.Home {
 }
 
 // prepareUpdates lets each app's revision use its disks.
-func (s *Service) prepareUpdates(ctx context.Context, term store.Term) (again time.Duration) {
+func (s *Service) prepareUpdates(ctx context.Context, w records.Writer) (again time.Duration) {
 	disks := s.disks.All()
 	for _, row := range s.updates.All() {
 		if !slices.ContainsFunc(disks, func(r disk.Record) bool { return r.ID == row.Key }) {
-			_ = s.updates.Commit(ctx, s.updates.Collection.OpDelete(row.Key, row.Revision, store.WithTerm(term))) // the next step retries
+			if w.Commit(ctx, s.updates.Delete(row.Key, row.Revision)) != nil {
+				again = retryDelay
+			}
 		}
 	}
 	for _, r := range disks {
 		for _, app := range s.h.Apps() {
-			if app.Name == r.App && s.prepareUpdate(ctx, term, r, app) != nil {
+			if app.Name == r.App && s.prepareUpdate(ctx, w, r, app) != nil {
 				again = retryDelay
 			}
 		}
@@ -105,7 +108,7 @@ func (s *Service) prepareUpdates(ctx context.Context, term store.Term) (again ti
 }
 
 // prepareUpdate first pulls the images and takes a snapshot if the revision replaces a container that uses the disk.
-func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Record, app workload.App) error {
+func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Record, app workload.App) error {
 	row, known := s.updates.Get(r.ID)
 	next := updates{Revision: app.Revision, Snapshots: slices.Clone(row.Value.Snapshots)}
 	var services []string
@@ -113,7 +116,7 @@ func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Rec
 		return nil
 	}
 	save := func(ctx context.Context) error {
-		return s.updates.Commit(ctx, s.updates.OpPut(r.ID, row.Revision, next, store.WithTerm(term)))
+		return w.Commit(ctx, s.updates.Put(r.ID, row.Revision, next))
 	}
 	if !known || next.Spec == row.Value.Spec || r.Phase == state.Creating {
 		return save(ctx)
@@ -139,7 +142,7 @@ func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Rec
 		return store.ErrConflict
 	}
 	made := leftBy{Name: s.SnapshotName("update"), Spec: row.Value.Spec}
-	kept, err := s.undoTrial(ctx, term, r, next.Spec, made.Name)
+	kept, err := s.undoTrial(ctx, w, r, next.Spec, made.Name)
 	if err != nil {
 		s.warn(r, err, "cannot restore the data of the earlier revision")
 	}
@@ -148,7 +151,7 @@ func (s *Service) prepareUpdate(ctx context.Context, term store.Term, r disk.Rec
 	}
 	s.mu.Lock()
 	if delete(s.trials, r.ID); err == nil && !kept {
-		s.trials[r.ID] = trial{term, r.Epoch, app, services, made}
+		s.trials[r.ID] = trial{w.Term, r.Epoch, app, services, made}
 	}
 	s.mu.Unlock()
 	if err == nil || kept {
@@ -171,8 +174,8 @@ func (s *Service) warn(r disk.Record, err error, what string) {
 
 // undoTrial restores the snapshot of an update that was rolled back automatically before it served. It reports whether
 // it has kept the update's data as the snapshot name.
-func (s *Service) undoTrial(ctx context.Context, term store.Term, r disk.Record, spec, name string) (kept bool, err error) {
-	s.watchTrials(ctx, term)
+func (s *Service) undoTrial(ctx context.Context, w records.Writer, r disk.Record, spec, name string) (kept bool, err error) {
+	s.watchTrials(ctx, w)
 	s.mu.Lock()
 	t, ok := s.trials[r.ID]
 	s.mu.Unlock()
@@ -188,17 +191,17 @@ func (s *Service) undoTrial(ctx context.Context, term store.Term, r disk.Record,
 		return false, err
 	}
 	defer image.Close()
-	name, err = image.Activate(ctx, name)
+	name, err = image.Activate(ctx, w, name)
 	return name != "", err
 }
 
 // watchTrials ends the trials whose services may have been endpoints.
-func (s *Service) watchTrials(_ context.Context, term store.Term) time.Duration {
+func (s *Service) watchTrials(_ context.Context, w records.Writer) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.trials, func(id string, t trial) bool {
 		intact := func(r disk.Record) bool { return r.ID == id && r.Epoch == t.epoch && s.reachable(r.Writer) }
-		return t.term != term || !slices.ContainsFunc(s.disks.All(), intact) || slices.ContainsFunc(s.h.Cluster.Instances(t.app.Name), t.served)
+		return t.term != w.Term || !slices.ContainsFunc(s.disks.All(), intact) || slices.ContainsFunc(s.h.Cluster.Instances(t.app.Name), t.served)
 	})
 	return 0
 }
@@ -246,10 +249,10 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 		return nil, err
 	}
 	for i, r := range disks {
-		kept, err := images[i].Activate(hold.Context(), s.SnapshotName("restore"))
+		kept, err := images[i].Activate(hold.Context(), records.Writer{}, s.SnapshotName("restore"))
 		if row, _ := s.updates.Get(r.ID); err == nil {
 			_, row.Value.Spec = usersOf(to, r)
-			err = s.updates.Commit(ctx, s.updates.OpPut(r.ID, row.Revision, row.Value))
+			err = records.Commit(ctx, s.updates.Put(r.ID, row.Revision, row.Value))
 		}
 		if err != nil {
 			return nil, backup.Explain(err, "the app was rolled back, but volume %s/%s may not be", r.App, r.Volumes[0].Name)

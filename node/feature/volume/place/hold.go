@@ -9,7 +9,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -71,30 +70,18 @@ func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data
 }
 
 func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error) {
-	if err := s.understood(); err != nil {
-		return nil, err
-	}
 	renewed := time.Now()
 	lease, err := s.h.Store.Grant(ctx, leaseTime)
 	if err != nil {
 		return nil, err
 	}
 	h := &Hold{s: s, id: rand.Text()}
-	err = loop.Retry(func() error {
-		others, revision, err := records.Readable(ctx, s.holds.Collection)
-		if err != nil {
-			return err
+	err = s.holds.Save(ctx, h.id, record, func(other holdRecord) error {
+		if slices.ContainsFunc(other.Keys, func(key string) bool { return slices.Contains(record.Keys, key) }) {
+			return errBusy
 		}
-		if len(others) >= maxHolds {
-			return api.Conflictf("too many volume operations: the limit is %d", maxHolds).WithHint("try again later")
-		}
-		for _, other := range others {
-			if slices.ContainsFunc(other.Value.Keys, func(key string) bool { return slices.Contains(record.Keys, key) }) {
-				return errBusy
-			}
-		}
-		return s.holds.Commit(ctx, s.holds.Collection.OpCheckAll(revision), s.holds.OpPut(h.id, 0, record, store.WithLease(lease)))
-	}, store.ErrConflict)
+		return nil
+	}, store.WithLease(lease))
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +140,7 @@ func (h *Hold) Set(node string, data ...workload.Data) error { return h.Pin(node
 
 // Pin is like Set, and also records that the node next is about to get a copy, which the services must not use yet.
 func (h *Hold) Pin(node, next string, data ...workload.Data) error {
-	return h.s.set(h.ctx, []store.Op{h.s.holds.OpCheck(h.id, store.AnyRevision)}, node, next, data)
+	return h.s.set(h.ctx, []records.Write{h.s.holds.Check(h.id, store.AnyRevision)}, node, next, data)
 }
 
 // Release lets the services start again. It may be called more than once.

@@ -15,7 +15,6 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -67,17 +66,25 @@ func New(h *feature.Host) *Service {
 		h: h, downloads: downloads{all: map[string]*download{}},
 		locations: feature.Open[Location](h, records.Kind{
 			Prefix: "volumelocations", Tag: "volume-location", Noun: "moved volume", List: "piccolo volume ls", Format: format,
+			Limit: maxLocations, Full: "remove old copies with `piccolo volume rm`",
 		}),
 		holds: feature.Open[holdRecord](h, records.Kind{
 			Prefix: "volumeholds", Tag: "volume-hold", Noun: "volume operation", List: "piccolo volume ls", Format: format,
+			Limit: maxHolds, Full: "try again later",
 		}),
 	}
 	h.Homes(s.homes)
 	h.Homes(s.downloadHomes)
 	h.Plan(notesName, s.plan)
-	h.Reconcile(master.ReportsChanged, s.recall)
+	h.Reconcile(s.recall, master.ReportsChanged|master.NodesChanged|master.EpochChanged, s.locations)
 	h.Admit(s.admit)
 	return s
+}
+
+// Watch makes the locations and holds the input of a controller.
+func (s *Service) Watch(changed func()) {
+	s.locations.Watch(changed)
+	s.holds.Watch(changed)
 }
 
 // admit refuses a new pin that a Location would override, and more instances, which it would put on the same files.
@@ -252,35 +259,22 @@ func (s *Service) Set(ctx context.Context, node string, data ...workload.Data) e
 	return s.set(ctx, nil, node, "", data)
 }
 
-// set commits ops together with the locations. Unless it is empty, also is a node that is about to get a copy.
-func (s *Service) set(ctx context.Context, ops []store.Op, node, also string, data []workload.Data) error {
-	if err := s.understood(); err != nil {
-		return err
-	}
-	count, seen := len(s.locations.All()), map[string]bool{}
+// set commits writes together with the locations. Unless it is empty, also is a node that is about to get a copy.
+func (s *Service) set(ctx context.Context, writes []records.Write, node, also string, data []workload.Data) error {
+	seen := map[string]bool{}
 	for _, d := range data {
 		if seen[d.Key] { // shared by several apps
 			continue
 		}
 		seen[d.Key] = true
-		r, exists := s.locations.Get(recordKey(d.Key))
-		if !exists {
-			if count++; count > maxLocations {
-				return api.Conflictf("too many moved volumes: the limit is %d", maxLocations).WithHint("remove old copies with `piccolo volume rm`")
-			}
-		}
+		r, _ := s.locations.Get(recordKey(d.Key))
 		old := slices.DeleteFunc(slices.Concat(r.Value.Old, s.Nodes(d), []string{also}), func(id string) bool {
 			return id == node || !slices.ContainsFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.ID == id })
 		})
 		l := Location{Key: d.Key, Path: d.Path, Node: node, Old: slices.Compact(slices.Sorted(slices.Values(old)))}
-		ops = append(ops, s.locations.OpPut(recordKey(d.Key), r.Revision, l))
+		writes = append(writes, s.locations.Put(recordKey(d.Key), r.Revision, l))
 	}
-	return s.locations.Commit(ctx, ops...)
-}
-
-func (s *Service) understood() error {
-	masters := slices.DeleteFunc(s.h.Cluster.Nodes(), func(n topology.Node) bool { return n.Role != topology.RoleMaster })
-	return topology.Understood(masters, format, "volume operations")
+	return records.Commit(ctx, writes...)
 }
 
 // Forget records that a node no longer has a copy. Remove the current copy last. The Location is deleted with the
@@ -296,7 +290,7 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 	l := r.Value
 	l.Old = slices.DeleteFunc(slices.Clone(l.Old), func(id string) bool { return id == node })
 	if len(l.Old) == 0 && (l.Node == node || l.Path == "") {
-		return s.locations.Commit(ctx, s.locations.Collection.OpDelete(r.Key, r.Revision))
+		return records.Commit(ctx, s.locations.Delete(r.Key, r.Revision))
 	}
-	return s.locations.Commit(ctx, s.locations.OpPut(r.Key, r.Revision, l))
+	return records.Commit(ctx, s.locations.Put(r.Key, r.Revision, l))
 }

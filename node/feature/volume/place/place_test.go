@@ -2,11 +2,13 @@ package place
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -44,4 +46,31 @@ func TestHoldsAndLocations(t *testing.T) {
 	if left := s.Locations(); len(left) != 1 || left[0].Key != files.Key || len(left[0].Old) != 0 {
 		t.Errorf("without old copies: %+v", left)
 	}
+}
+
+func TestHoldRejectsStalePlan(t *testing.T) {
+	var s *Service
+	var schedules atomic.Int32
+	var armed atomic.Bool
+	c := featuretest.Start(t, func(h *feature.Host) {
+		s = New(h)
+		h.Plan("probe", func(string) any {
+			if !armed.Load() {
+				return nil
+			}
+			if schedules.Add(1) == 1 { // the scheduler has read the holds, and has not written the plans yet
+				if _, err := s.Lock(t.Context(), "db"); err != nil {
+					t.Error(err)
+				}
+				return "stale"
+			}
+			if h.Fresh(t.Context()) == nil && string(h.OwnPlan().Features["probe"]) == `"stale"` {
+				t.Error("a plan was written that predates a hold")
+			}
+			return "current"
+		})
+	})
+	armed.Store(true)
+	s.h.Changed()
+	runtest.Until(t, "the next plan is written", func() bool { return string(c.Master.OwnPlan().Features["probe"]) == `"current"` })
 }

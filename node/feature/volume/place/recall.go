@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/cache"
 )
 
@@ -96,7 +96,7 @@ func (s *Service) plan(node string) any {
 }
 
 // recall stores the locations that the nodes know from a part of the history that the masters have lost.
-func (s *Service) recall(ctx context.Context, term store.Term) (again time.Duration) {
+func (s *Service) recall(ctx context.Context, w records.Writer) (again time.Duration) {
 	lost := s.h.Epoch().Gaps
 	if lost == "" {
 		return 0
@@ -116,7 +116,7 @@ func (s *Service) recall(ctx context.Context, term store.Term) (again time.Durat
 			continue
 		}
 		n.Recalled = cmp.Or(n.Recalled, n.Revision)
-		if s.locations.Commit(ctx, s.locations.OpPut(recordKey(key), row.Revision, n.Location, store.WithTerm(term))) != nil {
+		if w.Commit(ctx, s.locations.Put(recordKey(key), row.Revision, n.Location)) != nil {
 			return time.Second
 		}
 		node, _ := s.h.Cluster.Node(n.Node) // zero if it joined after the backup
