@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -372,5 +373,85 @@ func TestRulesCatch(t *testing.T) {
 	}
 	if !below("node/api/rest", "node/api") || below("node/apis", "node/api") {
 		t.Error("below does not respect path boundaries")
+	}
+}
+
+// readsWording lists the code, besides files named legacy.go, that may match the wording of a message.
+var readsWording = []string{
+	// Adapters for software whose errors have no codes.
+	"podman", "node/api/errors.go", "node/feature/install/provision/shell.go", "node/feature/logship/sinks.go",
+	"node/workload/compose/refused.go", "node/workload/compose/sources.go", "node/workload/rule/expression.go",
+	// These only avoid repetition in what is displayed, and look for no particular words.
+	"node/alerting/message.go", "node/cli/loglimit.go", "node/workload/compose/finding.go",
+}
+
+var (
+	proseName      = regexp.MustCompile(`^(\w*Reason|Message|Down|Stalled|Plain|reason|message|why)$`)
+	stringsMatcher = regexp.MustCompile(`^(Contains|HasPrefix|HasSuffix|Cut|Index|LastIndex|Fields|Split|Count|EqualFold)`)
+	regexpMatcher  = regexp.MustCompile(`^(Match|Find|ReplaceAll)\w*String`)
+)
+
+// wordingMatches returns the calls that search a message or reason, or a variable that is a copy of one.
+func wordingMatches(root ast.Node) (calls []*ast.CallExpr) {
+	copies := map[string]bool{}
+	var prose func(ast.Expr) bool
+	prose = func(e ast.Expr) bool {
+		switch e := e.(type) {
+		case *ast.Ident:
+			return proseName.MatchString(e.Name) || copies[e.Name]
+		case *ast.SelectorExpr:
+			return proseName.MatchString(e.Sel.Name)
+		case *ast.BinaryExpr:
+			return prose(e.X) || prose(e.Y)
+		case *ast.CallExpr:
+			return len(e.Args) == 1 && prose(e.Args[0])
+		}
+		return false
+	}
+	ast.Inspect(root, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.FuncDecl:
+			clear(copies)
+		case *ast.AssignStmt:
+			for i, value := range n.Rhs {
+				if name, ok := n.Lhs[i].(*ast.Ident); ok && prose(value) {
+					copies[name.Name] = true
+				}
+			}
+		case *ast.CallExpr:
+			if f, ok := n.Fun.(*ast.SelectorExpr); ok && slices.ContainsFunc(n.Args, prose) {
+				from, _ := f.X.(*ast.Ident)
+				if from.String() == "strings" && stringsMatcher.MatchString(f.Sel.Name) || regexpMatcher.MatchString(f.Sel.Name) {
+					calls = append(calls, n)
+				}
+			}
+		}
+		return true
+	})
+	return calls
+}
+
+func TestDecisionsUseFields(t *testing.T) {
+	for _, s := range sources(t) {
+		if s.test || forTests(s.dir) || below(s.dir, "scripts") || path.Base(s.name) == "legacy.go" || belowAny(s.name, readsWording) {
+			continue
+		}
+		for _, call := range wordingMatches(s.file) {
+			t.Errorf("%s depends on a message's wording: use a field, such as a workload.ReasonCode", s.files.Position(call.Pos()))
+		}
+	}
+	for code, want := range map[string]int{
+		`strings.HasPrefix(app.Reason, "update ")`:               1,
+		`strings.Contains(strings.ToLower(s.ModeReason), "use")`: 1,
+		`func() { m := e.Message; pattern.FindString(m) }`:       1,
+		`strings.Contains(app.Name, "-")`:                        0,
+	} {
+		e, err := parser.ParseExpr(code)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := len(wordingMatches(e)); got != want {
+			t.Errorf("%s: got %d matches, want %d", code, got, want)
+		}
 	}
 }

@@ -72,6 +72,18 @@ func Cause(err error) string {
 	return err.Error()
 }
 
+// CutCommand splits an error message where Podman or the runtime may begin to quote the container's command. rest is
+// empty for other errors.
+func CutCommand(message string) (cause, rest string) {
+	cause = message
+	for _, words := range []string{ErrNoCommand.Error(), "unable to start container process"} {
+		if before, _, found := strings.Cut(cause, words); found {
+			cause = before + words
+		}
+	}
+	return cause, message[len(cause):]
+}
+
 // down returns an error of kind k for an unusable Podman.
 func down(op string, k, cause error) error {
 	if errors.Is(cause, context.DeadlineExceeded) { // k's message already mentions the timeout

@@ -67,6 +67,7 @@ type Checker interface {
 type Status struct {
 	Mode   Mode
 	Reason string
+	Code   workload.ReasonCode
 	// Since is when the agent entered Mode. In Online and CatchingUp, it is when the agent attached.
 	Since time.Time
 	// Waiting is the number of outbox entries not yet sent to the masters.

@@ -97,9 +97,9 @@ func (a *Agent) event(topic string, severity workload.Severity, message string) 
 }
 
 // AppEvent records an event about a part of an app, such as a rule. Each subject has its own rate limit.
-func (a *Agent) AppEvent(topic, app, subject string, severity workload.Severity, message string) {
+func (a *Agent) AppEvent(topic, app, subject string, severity workload.Severity, message workload.Text) {
 	a.record(topic+" "+subject, outbox.Entry{
-		Kind: outbox.KindEvent, Topic: topic, Severity: string(severity), Message: message, Data: map[string]string{"app": app},
+		Kind: outbox.KindEvent, Topic: topic, Severity: string(severity), Message: message.Plain, Data: workload.Event{App: app, Marks: message.Marks}.Data(),
 	})
 }
 
@@ -154,10 +154,12 @@ func worthRecording(s workload.InstanceState) bool {
 
 func instanceEntry(s workload.InstanceStatus) outbox.Entry {
 	e := outbox.Entry{Kind: outbox.KindEvent, Topic: topicInstance, Severity: string(workload.SeverityInfo), Message: s.ID + " is " + string(s.State)}
-	if s.Reason != "" {
-		e.Message += ": " + s.Reason
-	}
 	e.Data = map[string]string{"instance": s.ID, "app": s.App, "service": s.Service, "state": string(s.State), "revision": strconv.Itoa(s.Revision)}
+	if s.Reason != "" {
+		text := workload.Say(e.Message, ": ", s.Why())
+		e.Message = text.Plain
+		maps.Copy(e.Data, workload.Event{Marks: text.Marks}.Data())
+	}
 	switch s.State {
 	case workload.StateBackOff, workload.StateFailed:
 		e.Severity = string(workload.SeverityError)

@@ -160,7 +160,7 @@ func (a *Agent) setMode(s Signal, mode Mode, master string, why error) {
 	if st.Mode != mode && mode != ModeSuspect && s != SignalAssured {
 		a.loggedReasons = map[string]bool{}
 	}
-	st.Mode, st.Reason = mode, ""
+	st.Mode, st.Reason, st.Code = mode, "", refusalCode(why)
 	if !mode.Attached() {
 		st.Master = ""
 	}
@@ -170,6 +170,17 @@ func (a *Agent) setMode(s Signal, mode Mode, master string, why error) {
 	case mode == ModeSuspect:
 		st.Reason = "checking whether the master is still reachable"
 	}
+}
+
+// refusalCode identifies why the masters refuse this node, if they do.
+func refusalCode(err error) workload.ReasonCode {
+	switch {
+	case errors.Is(err, topology.ErrIdentityInUse):
+		return workload.ReasonIdentityInUse
+	case errors.Is(err, topology.ErrUnknownNode):
+		return workload.ReasonUnknownNode
+	}
+	return ""
 }
 
 // moment is a timestamp for display that can be corrected after the clock is set.

@@ -106,6 +106,9 @@ func TestRefusedIdentityIsAnError(t *testing.T) {
 	if got := log.lines("level=ERROR"); len(got) != 1 || !strings.Contains(got[0], "in use by another machine") || !strings.Contains(got[0], "piccolo status") {
 		t.Errorf("%q", got)
 	}
+	if code := b.Status().Code; code != workload.ReasonIdentityInUse {
+		t.Errorf("got the code %q", code)
+	}
 }
 
 // TestEvents: what happens to the node itself is told on the spot.
@@ -212,7 +215,7 @@ func TestAnswerIsOver(t *testing.T) {
 	b.master.refuses = topology.ErrUnknownNode
 	b.start()
 	eventually(t, "the refusal", func() string {
-		if s := b.Status(); !strings.Contains(s.Reason, "do not know this node") {
+		if s := b.Status(); !strings.Contains(s.Reason, "do not know this node") || s.Code != workload.ReasonUnknownNode {
 			return s.Reason
 		}
 		return ""

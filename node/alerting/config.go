@@ -113,8 +113,17 @@ func (c Config) Uses(secret string) bool {
 // invalid returns an error prefixed with a field path, such as rules[0].when. The CLI parses the path to find the line
 // number.
 func invalid(place, format string, args ...any) error {
-	return topology.Invalidf("%s: %s", place, fmt.Sprintf(format, args...))
+	return fieldError{topology.Invalidf("%s: %s", place, fmt.Sprintf(format, args...)), place}
 }
+
+// fieldError is an error in one field of the configuration.
+type fieldError struct {
+	error
+	field string
+}
+
+func (e fieldError) Field() string { return e.field }
+func (e fieldError) Unwrap() error { return e.error }
 
 // Secrets returns the value of a cluster secret and reports whether it exists.
 type Secrets func(name string) (string, bool)

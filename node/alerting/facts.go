@@ -2,7 +2,6 @@ package alerting
 
 import (
 	"math"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -50,7 +49,7 @@ func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workl
 		out := Instance{
 			Slot: i.Slot, NodeID: i.Node, App: i.App, Service: i.Service, Node: i.NodeName, State: string(i.State), Restarts: i.Restarts, Failures: i.Failures,
 			CPU: nan, Memory: nan,
-			NoRoom: i.Node == "" && strings.Contains(i.Reason, "insufficient ") || i.Reason == workload.StoppedForPriority,
+			NoRoom: i.Node == "" && i.Why().Code == workload.ReasonNoRoom || i.Why().Code == workload.ReasonDisplaced,
 		}
 		s, measured := stats[i.Container]
 		if measured {

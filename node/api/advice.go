@@ -20,7 +20,7 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 		out = append(out, "This node's clock may be wrong: "+self.ClockDoubt+". A wrong clock makes certificates appear invalid, so the node cannot connect to a master. Set it with `timedatectl set-ntp true`, or with `date -s` if there is no time server, then run `systemctl restart piccolo`.")
 	}
 	switch {
-	case strings.Contains(self.ModeReason, topology.ErrIdentityInUse.Error()):
+	case self.Refusal() == workload.ReasonIdentityInUse:
 		line := "Another machine is using this node's identity. Turn off one of the two, and the other is accepted automatically."
 		if self.Role != topology.RoleMaster { // a master may hold the only copy of the store
 			line += " To keep both, run `systemctl stop piccolo && piccolo reset` on the copy, then join it as a new node."
@@ -28,7 +28,7 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 		out = append(out, line)
 	case self.Mode == "Removed":
 		out = append(out, "This node was removed from the cluster. To add it again as a new node, run `piccolo leave` here, then `piccolo join` with a token. Until then its containers keep running, except exclusive ones, and their data is kept.")
-	case strings.Contains(self.ModeReason, topology.ErrUnknownNode.Error()):
+	case self.Refusal() == workload.ReasonUnknownNode:
 		out = append(out, "The masters have no record of this node: they were restored from a backup taken before it joined. To add it again as a new node, run `systemctl stop piccolo && piccolo reset` here, then `piccolo join` with a token. Until then its containers keep running and their data is kept.")
 	case self.Mode == "Offline" && storeAdvice(self, nodes) == "":
 		out = append(out, "This node cannot reach a master. Its containers keep running, but only a master can change its plan (`piccolo app stop|start|restart` here affects only local instances). "+

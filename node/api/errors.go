@@ -83,6 +83,8 @@ type Error struct {
 	Kind    Kind
 	Message string
 	Hint    string
+	// Field is the path of the invalid field in the request, such as channels[0].url, if it is known.
+	Field string
 	// Err is the cause, for logs and errors.Is.
 	Err error
 }
@@ -159,6 +161,10 @@ func Classify(err error) *Error {
 		return e
 	}
 	e := &Error{Kind: kindOf(err), Message: err.Error(), Err: err}
+	var invalid interface{ Field() string }
+	if errors.As(err, &invalid) {
+		e.Field = invalid.Field()
+	}
 	var h hinter
 	switch {
 	case errors.As(err, &h):
@@ -252,6 +258,8 @@ type Problem struct {
 	Kind     Kind   `json:"kind"`
 	// Hint suggests what to try.
 	Hint string `json:"hint,omitempty"`
+	// Field is the path of the invalid field in the request, such as channels[0].url, if it is known.
+	Field string `json:"field,omitempty"`
 	// Reasons lists the individual causes if there are several.
 	Reasons []string `json:"reasons,omitempty"`
 }
@@ -268,6 +276,7 @@ func ProblemOf(e *Error, status int, path string) Problem {
 		Instance: path,
 		Kind:     codes.Kind,
 		Hint:     e.Hint,
+		Field:    e.Field,
 	}
 	if status != 0 && status != p.Status {
 		p.Status, p.Title = status, http.StatusText(status)
@@ -278,7 +287,7 @@ func ProblemOf(e *Error, status int, path string) Problem {
 // Err converts a received problem back to an error. If the kind is unknown, it is derived from the status.
 func (p Problem) Err() *Error {
 	message := cmp.Or(p.Detail, strings.TrimSpace(p.Title), "the server returned "+http.StatusText(p.Status))
-	e := &Error{Kind: p.Kind, Message: message, Hint: p.Hint}
+	e := &Error{Kind: p.Kind, Message: message, Hint: p.Hint, Field: p.Field}
 	if p.Kind.Codes().Kind != p.Kind {
 		e.Kind = KindOfHTTP(p.Status)
 	}

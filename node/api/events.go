@@ -87,10 +87,8 @@ func (s *Service) listEvents(ctx context.Context, p auth.Principal, q EventsRequ
 
 // App returns the name of the app that the event is about, or "".
 func (e Event) App() string {
-	if words := strings.Fields(e.Message); e.Kind == "App" && len(words) > 2 { // app NAME: …, or app NAME said: LINE
-		return strings.TrimSuffix(words[1], ":")
-	}
-	return e.Data["app"]
+	app, _ := legacySubject(e)
+	return cmp.Or(e.Data[workload.EventApp], app)
 }
 
 // sameEvent is the maximum difference between two masters' timestamps for the same event.

@@ -142,6 +142,8 @@ type SelfStatus struct {
 	// ModeReason explains why Mode is not Online.
 	ModeReason string    `json:"mode_reason,omitempty"`
 	Since      time.Time `json:"since"`
+	// ModeCode identifies ModeReason for programs.
+	ModeCode workload.ReasonCode `json:"mode_code,omitempty"`
 	// Master is the API address of the master that the node is attached to.
 	Master       string `json:"master,omitempty"`
 	PlanRevision int64  `json:"plan_revision"`

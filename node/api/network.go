@@ -110,7 +110,7 @@ func (s *Service) getNetwork(_ context.Context, p auth.Principal, _ op.None) (Ne
 	out.Range = n.Range.String()
 	view := networkView{ClusterNetwork: n, serves: serves, nodes: s.nodesBySlot(n), instances: map[string]workload.InstanceStatus{}}
 	for _, i := range s.Knowledge.Instances("") {
-		i.Reason = seeReason(p, i.Reason)
+		i.SetWhy(seeText(p, i.Why()))
 		view.instances[i.ID] = i
 	}
 	for _, v := range n.Services {

@@ -41,8 +41,8 @@ func (v View) Instances(app string) []workload.InstanceStatus { return v.s.Knowl
 // MayReach returns an error if the app is not one of p's apps, or has host access that p must not gain.
 func (v View) MayReach(p auth.Principal, app string) error { return v.s.mayReach(p, app) }
 
-// VisibleReason returns the part of an instance's or a rule's error that p may see.
-func (View) VisibleReason(p auth.Principal, reason string) string { return seeReason(p, reason) }
+// VisibleText returns the part of an instance's or a rule's error that p may see.
+func (View) VisibleText(p auth.Principal, t workload.Text) workload.Text { return seeText(p, t) }
 
 // Deployable validates an app, checks that it is within p's limits, and clears the fields that the masters assign.
 func (v View) Deployable(ctx context.Context, p auth.Principal, app workload.App) (workload.App, error) {

@@ -2,12 +2,12 @@ package api
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/node/workload/placement"
 )
 
 // This file filters responses by the user's rights. It hides other apps and, from viewers, container output.
@@ -16,28 +16,21 @@ func may(p auth.Principal, action auth.Action) bool {
 	return auth.Authorize(p, action, auth.Filtered()) == nil
 }
 
-// LastOutput precedes a container's output at the end of an app's alert or event. Viewers get only the text before it.
-const LastOutput = "; last output: "
-
-// CommandFailed precedes an error that may name a rule's program. Viewers do not get the text after it.
-const CommandFailed = "cannot run the command"
-
-// seeReason removes other apps from a reason, and also container output and commands unless p may read logs.
-func seeReason(p auth.Principal, reason string) string {
+// seeText removes other apps from a text, and also container output and commands unless p may read logs.
+func seeText(p auth.Principal, t workload.Text) workload.Text {
 	if p.Limited() {
-		reason = placement.WithoutOtherApps(reason)
+		t = t.WithoutOthers()
 	}
-	if !p.Confined() || may(p, auth.LogsRead) {
-		return reason
+	if p.Confined() && !may(p, auth.LogsRead) {
+		t = t.WithoutOutput()
 	}
-	reason, _, _ = strings.Cut(reason, LastOutput)
-	// Podman and runc name the program after these causes.
-	for _, cause := range []string{CommandFailed, "the container has no such command", "unable to start container process"} {
-		if before, _, found := strings.Cut(reason, cause); found {
-			reason = before + cause
-		}
-	}
-	return workload.WithoutCheckOutput(reason)
+	// A text with marks can still quote an older node, which marks nothing.
+	return workload.Text{Plain: seeUnmarked(p, t.Plain), Code: t.Code}
+}
+
+// seeMarked applies seeText to a text without a code.
+func seeMarked(p auth.Principal, text *string, marks *workload.Marks) {
+	*text, *marks = seeText(p, workload.Text{Plain: *text, Marks: *marks}).Plain, ""
 }
 
 // visible returns the elements for which see returns true, including any redactions that see makes.
@@ -55,11 +48,11 @@ func visible[T any](p auth.Principal, list []T, see func(auth.Principal, *T) boo
 }
 
 func seeApp(p auth.Principal, a *workload.AppStatus) bool {
-	if a.Reason = seeReason(p, a.Reason); !may(p, auth.LogsRead) {
+	if a.SetWhy(seeText(p, a.Why())); !may(p, auth.LogsRead) {
 		a.Log = nil
 	}
 	a.Services = visible(p, a.Services, func(p auth.Principal, s *workload.ServiceStatus) bool {
-		s.Down = seeReason(p, s.Down)
+		s.SetWhy(seeText(p, s.Why()))
 		return true
 	})
 	return p.Sees(a.Name)
@@ -73,7 +66,7 @@ func seeRevision(p auth.Principal, a *workload.App) bool {
 }
 
 func seeInstance(p auth.Principal, i *workload.InstanceStatus) bool {
-	if i.Reason = seeReason(p, i.Reason); !may(p, auth.LogsRead) {
+	if i.SetWhy(seeText(p, i.Why())); !may(p, auth.LogsRead) {
 		i.Log = nil
 	}
 	return p.Sees(i.App)
@@ -86,7 +79,7 @@ func seeContainer(p auth.Principal, c *workload.Container) bool {
 // seeAlert shows node alerts to all users, because a node's problems affect their apps too.
 func seeAlert(p auth.Principal, a *workload.Alert) bool {
 	if a.App != "" {
-		a.Message = seeReason(p, a.Message)
+		seeMarked(p, &a.Message, &a.MessageMarks)
 	}
 	return p.Sees(a.App) || a.App == "" && a.Node != ""
 }
@@ -119,7 +112,7 @@ func seeSelf(p auth.Principal, self SelfStatus, instances []workload.InstanceSta
 
 func seeChild(p auth.Principal, c *workload.ChildCluster) bool {
 	c.Summary.Apps = visible(p, c.Summary.Apps, func(p auth.Principal, a *workload.AppSummary) bool {
-		a.Reason = seeReason(p, a.Reason)
+		seeMarked(p, &a.Reason, &a.ReasonMarks)
 		return true
 	})
 	return true
@@ -127,7 +120,7 @@ func seeChild(p auth.Principal, c *workload.ChildCluster) bool {
 
 func seeClusterApp(p auth.Principal, a *workload.ClusterAppStatus) bool {
 	a.Clusters = visible(p, a.Clusters, func(p auth.Principal, c *workload.ClusterAppState) bool {
-		c.Reason = seeReason(p, c.Reason)
+		seeMarked(p, &c.Reason, &c.ReasonMarks)
 		return true
 	})
 	return true
@@ -135,10 +128,12 @@ func seeClusterApp(p auth.Principal, a *workload.ClusterAppStatus) bool {
 
 func seeEvent(p auth.Principal, e *Event) bool {
 	app := e.App()
-	if words := strings.Fields(e.Message); e.Kind == "App" && len(words) > 2 && words[2] == "said:" && !may(p, auth.LogsRead) {
+	if _, output := legacySubject(*e); (output || e.Data[workload.EventOutput] != "") && !may(p, auth.LogsRead) {
 		return false
 	}
-	e.Message = seeReason(p, e.Message)
+	e.Message = seeText(p, workload.Text{Plain: e.Message, Marks: workload.Marks(e.Data[workload.EventMarks])}).Plain
+	e.Data = maps.Clone(e.Data)
+	delete(e.Data, workload.EventMarks)
 	return e.Kind != "Audit" && (p.Sees(app) || slices.Contains([]string{"NodeStatus", "NodeRemoved"}, e.Kind))
 }
 

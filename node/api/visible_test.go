@@ -58,7 +58,7 @@ func TestNamesOfOtherApps(t *testing.T) {
 	}
 	const pending = "a: port 53/udp is taken by vault-dns-1-0123abcd; b: 9 MB of 512 MB are free, 64 MB are asked for" +
 		"; on b vault/db reserves 300 MB and need not be there: deploy vault with the constraint node.hostname!=b for it"
-	if got := seeReason(p, pending); got != "a: port 53/udp is taken; b: 9 MB of 512 MB are free, 64 MB are asked for" {
+	if got := seeUnmarked(p, pending); got != "a: port 53/udp is taken; b: 9 MB of 512 MB are free, 64 MB are asked for" {
 		t.Error(got)
 	}
 }
@@ -85,7 +85,7 @@ func TestProgramIsHiddenFromViewers(t *testing.T) {
 		shown := "rule shop/dump/run failed: " + cause
 		full := shown + ": crun: executable file `hunter2` not found"
 		for role, want := range map[auth.Role]string{auth.RoleViewer: shown, auth.RoleOperator: full} {
-			if got := seeReason(auth.Holder("anna", auth.Rights{Role: role}), full); got != want {
+			if got := seeUnmarked(auth.Holder("anna", auth.Rights{Role: role}), full); got != want {
 				t.Errorf("%s: got %q, want %q", role, got, want)
 			}
 		}
@@ -97,5 +97,37 @@ func TestProgramFitsInAuditEntry(t *testing.T) {
 	_, resource := Command{"n-" + id[:26], id, workload.ExecRequest{Command: []string{"/" + id + "/psql", "hunter2"}}}.audit()
 	if got := topology.Shorten(resource); !strings.HasSuffix(got, ": psql") {
 		t.Errorf("got %q", got)
+	}
+}
+
+// TestRedactionIgnoresWording uses a wording that no release has written.
+func TestRedactionIgnoresWording(t *testing.T) {
+	why := workload.Say("blocked by ", workload.OtherApp("zoo"), workload.Output(" <hunter2>"))
+	for role, want := range map[auth.Role]string{auth.RoleViewer: "blocked by another app", auth.RoleOperator: "blocked by another app <hunter2>"} {
+		p := auth.Holder("ben", auth.Rights{Role: role, Apps: []string{"shop"}})
+		app, instance := workload.AppStatus{Name: "shop", Services: make([]workload.ServiceStatus, 1)}, workload.InstanceStatus{App: "shop"}
+		app.SetWhy(why)
+		app.Services[0].SetWhy(why)
+		instance.SetWhy(why)
+		alert := workload.Alert{App: "shop", Message: why.Plain, MessageMarks: why.Marks}
+		shared := workload.Event{App: "shop", Marks: why.Marks}.Data()
+		event := Event{Message: why.Plain, Data: shared}
+		if !seeApp(p, &app) || !seeInstance(p, &instance) || !seeAlert(p, &alert) || !seeEvent(p, &event) || len(shared) != 2 {
+			t.Errorf("%s: an object is hidden, or shared data was modified: %v", role, shared)
+		}
+		for n, got := range []string{app.Reason, app.Services[0].Down, instance.Reason, alert.Message, event.Message} {
+			if got != want {
+				t.Errorf("%s, text %d: got %q, want %q", role, n, got, want)
+			}
+		}
+		if seen := seeEvent(p, &Event{Data: workload.Event{App: "shop", Output: true}.Data()}); seen != (role == auth.RoleOperator) {
+			t.Errorf("%s sees output: %v", role, seen)
+		}
+	}
+}
+
+func TestVolumeEventOfFormat2(t *testing.T) {
+	if app := (Event{Kind: "VolumeMoved", Message: "app shop: volume db is now written on a instead of b"}).App(); app != "shop" {
+		t.Errorf("got %q", app)
 	}
 }

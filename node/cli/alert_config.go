@@ -1,11 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,7 +41,7 @@ func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string)
 	}
 	config, err = conn.PutAlertConfig(c.Context, config, c.Bool("dry-run"))
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid {
-		if place := placeOfError.FindString(e.Message); place != "" {
+		if place := cmp.Or(e.Field, legacyField(e)); place != "" {
 			return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
 		}
 	}
@@ -55,9 +55,6 @@ func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string)
 	}
 	return a.printLine(config, "Configuration applied. Run `piccolo alert test %s` to test a channel.\n", config.Channels[0].Name)
 }
-
-// placeOfError matches the field path that starts a master's validation error, such as "rules[0].when: ".
-var placeOfError = regexp.MustCompile(`^[a-z]+(\[\d+\]|\.[a-z]+)*: `)
 
 // lineAt returns the line number of the field path place, or of its nearest ancestor in the file.
 func lineAt(n *yaml.Node, place string) int {

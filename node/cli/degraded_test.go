@@ -39,3 +39,19 @@ func TestUnreachableRegistryHint(t *testing.T) {
 		t.Errorf("the hint is %q", hint)
 	}
 }
+
+func TestFailedRestartMessage(t *testing.T) {
+	for want, st := range map[string]workload.AppStatus{
+		"the restart of app shop failed and was undone; revision 3 is running: no luck": {State: workload.AppRolledBack, Running: 3},
+		"the restart of app shop failed: no luck":                                       {State: workload.AppPaused, Running: 3},
+		"revision 3 of app shop failed and was rolled back to revision 2: no luck":      {State: workload.AppRolledBack, Running: 2},
+		"revision 3 of app shop failed: no luck":                                        {State: workload.AppPaused},
+	} {
+		st.Name, st.Revision = "shop", 3
+		st.SetWhy(workload.ReasonPullNoRegistry.Say("no luck"))
+		e := classify(settledError(st))
+		if e.Message != want || !strings.Contains(e.Hint, "its DNS") || strings.HasSuffix(e.Hint, "restart it again") != (st.Running == 3) {
+			t.Errorf("got %q with the hint %q, want %q", e.Message, e.Hint, want)
+		}
+	}
+}

@@ -270,10 +270,17 @@ func (a *app) settledLine(w io.Writer, st workload.AppStatus) {
 
 // settledError returns an error if the app's rollout failed or the app is degraded.
 func settledError(st workload.AppStatus) error {
-	hint := "run `piccolo app show " + st.Name + "` for details; " + remedy(st.Reason)
+	hint := "run `piccolo app show " + st.Name + "` for details; " + remedy(st)
 	logLines := ""
 	if len(st.Log) > 0 {
 		logLines = "; last log lines of the failed container:\n  " + strings.Join(st.Log, "\n  ")
+	}
+	if st.RestartFailed() && st.Settled() {
+		outcome := ""
+		if st.State == workload.AppRolledBack {
+			outcome = fmt.Sprintf(" and was undone; revision %d is running", st.Running)
+		}
+		return api.Conflictf("the restart of app %s failed%s: %s%s", st.Name, outcome, st.Reason, logLines).WithHint("%s", hint)
 	}
 	switch st.State {
 	case workload.AppRolledBack:
@@ -289,13 +296,18 @@ func settledError(st workload.AppStatus) error {
 
 // remedy returns the hint for a failed revision. Registry errors get their own hint, because the Compose file is not at
 // fault.
-func remedy(reason string) string {
-	for _, cause := range []error{podman.ErrNoRegistry, podman.ErrPullLimit, podman.ErrBadTLS} {
-		if strings.Contains(reason, cause.Error()) {
-			return podman.Hint(cause) + "; then deploy again"
-		}
+func remedy(st workload.AppStatus) string {
+	retry := "deploy again"
+	if st.RestartFailed() {
+		retry = "restart it again"
 	}
-	return "fix the cause and deploy again"
+	causes := map[workload.ReasonCode]error{
+		workload.ReasonPullNoRegistry: podman.ErrNoRegistry, workload.ReasonPullLimit: podman.ErrPullLimit, workload.ReasonPullBadTLS: podman.ErrBadTLS,
+	}
+	if cause := causes[st.Why().Code]; cause != nil {
+		return podman.Hint(cause) + "; then " + retry
+	}
+	return "fix the cause and " + retry
 }
 
 func appColor(s workload.AppState) color {

@@ -14,7 +14,6 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
-	"piccolo.io/piccolo/podman"
 )
 
 // build builds the images of an app and pushes them to the cluster.
@@ -209,17 +208,15 @@ func (a *app) deployPushed(ctx context.Context, conn *client.HTTP, app workload.
 }
 
 // notFetched reports whether an instance's reason is a failed image pull.
-func notFetched(reason string) bool {
-	return slices.ContainsFunc([]error{podman.ErrImageNotFound, podman.ErrUnauthorized, podman.ErrNoRegistry}, func(e error) bool {
-		return strings.Contains(reason, e.Error())
-	})
+func notFetched(code workload.ReasonCode) bool {
+	return code == workload.ReasonPullNotFound || code == workload.ReasonPullUnauthorized || code == workload.ReasonPullNoRegistry
 }
 
 // checkLocalOnly returns an error if i cannot pull its image because the image was built locally and is in no registry.
 func (a *app) checkLocalOnly(ctx context.Context, d api.Deployment, i workload.InstanceStatus) error {
 	r, err := workload.ParseImageRef(i.Image)
 	unknown := slices.Contains(d.Loose, i.Image) || strings.HasPrefix(i.Image, "localhost/")
-	if i.Revision != d.Revision || i.State != workload.StateBackOff || i.Container != "" || err != nil || r.Digest != "" || !unknown || !notFetched(i.Reason) ||
+	if i.Revision != d.Revision || i.State != workload.StateBackOff || i.Container != "" || err != nil || r.Digest != "" || !unknown || !notFetched(i.Why().Code) ||
 		!slices.ContainsFunc(a.engines(), func(e engine) bool { return e.built(ctx, i.Image) }) {
 		return nil
 	}

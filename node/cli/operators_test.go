@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 )
 
@@ -40,7 +41,7 @@ func TestMistakesInAlertFilesHaveTheirLine(t *testing.T) {
 		doc, c, err := parseAlerts(t, text)
 		if err == nil {
 			err = c.Validate(func(string) (string, bool) { return "", false })
-			err = fmt.Errorf("line %d: %w", lineAt(doc, placeOfError.FindString(fmt.Sprint(err))), err)
+			err = fmt.Errorf("line %d: %w", lineAt(doc, api.ProblemOf(api.Classify(err), 0, "").Err().Field), err)
 		}
 		if !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", text, err, want)

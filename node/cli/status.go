@@ -69,7 +69,7 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 		who = "Answered by"
 	}
 	line(who, "%s (%s, %s)", a.paint(bold, sanitize(self.Name)), self.Role, self.ID)
-	if self.Hostname != "" && !strings.Contains(self.ModeReason, topology.ErrIdentityInUse.Error()) { // renaming would take the name from the other machine
+	if self.Hostname != "" && self.Refusal() != workload.ReasonIdentityInUse { // renaming would take the name from the other machine
 		line("  host name", "%s (run `piccolo node rename %s %s` to use it as the node name)", sanitize(self.Hostname), sanitize(self.Name), sanitize(self.Hostname))
 	}
 	a.modeLines(line, self, now)

@@ -137,9 +137,6 @@ func (h clusterHistory) Past(ctx context.Context, node string, since time.Time, 
 	out := make([]api.Event, 0, len(all))
 	for _, r := range all {
 		e := api.EventOf(r.Node, r.Past)
-		if r.Sequence == 0 {
-			e.Data = nil
-		}
 		stored[key{e.Sequence, e.Node, e.Message}] = true
 		out = append(out, e)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -38,7 +37,7 @@ func (s self) Status() api.SelfStatus {
 		host = ""
 	}
 	return api.SelfStatus{
-		ID: s.d.m.ID, Name: name, Hostname: host, ClockDoubt: s.d.clock.Doubt(), Role: s.d.m.Role, Version: s.d.opts.Version, Mode: string(st.Mode), Attached: st.Mode.Attached(), ModeReason: st.Reason, Since: st.Since,
+		ID: s.d.m.ID, Name: name, Hostname: host, ClockDoubt: s.d.clock.Doubt(), Role: s.d.m.Role, Version: s.d.opts.Version, Mode: string(st.Mode), Attached: st.Mode.Attached(), ModeReason: st.Reason, ModeCode: st.Code, Since: st.Since,
 		Master: st.Master, PlanRevision: st.PlanRevision, PlanAsOf: st.PlanAsOf, PlanTrouble: st.PlanTrouble, StoppedLocally: s.d.agent.StoppedLocally(), Waiting: st.Waiting, FlashMBPerDay: s.d.agent.FlashMBPerDay(context.Background()), MemoryOverhead: s.d.agent.MemoryOverhead(),
 		Volumes: s.d.agent.Volumes(),
 		Leader:  leader.Name, Term: leader.Term, StartedAt: s.d.started, Now: s.d.clock.Now(), Up: math.Round(time.Since(s.d.started).Seconds()*1000) / 1000,
@@ -63,7 +62,7 @@ func (s self) Leave(ctx context.Context) error {
 
 func (s self) leave(ctx context.Context) error {
 	st := s.d.agent.Status()
-	if strings.Contains(st.Reason, topology.ErrIdentityInUse.Error()) {
+	if st.Code == workload.ReasonIdentityInUse {
 		e := api.Conflictf("leave the cluster: another machine is using this node's identity and would be removed too")
 		if s.d.m.Role == topology.RoleMaster { // its store may be the only copy
 			return e.WithHint("power off the machine that you do not want to keep")

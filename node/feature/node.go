@@ -61,7 +61,7 @@ type Node struct {
 	// Cache stores small values on the node's disk.
 	Cache *cache.Cache
 	// Event records an event about a part of an app, also while offline. Each subject has its own rate limit.
-	Event func(topic, app, subject string, severity workload.Severity, message string)
+	Event func(topic, app, subject string, severity workload.Severity, message workload.Text)
 	// Audit adds an entry to the cluster's audit log, also while offline. It waits for the node's disk.
 	Audit func(auth.AuditEntry)
 	// OnReport is called when the result of Reports has changed.

@@ -106,11 +106,12 @@ func (m *Master) alertChanged(id string, old, new *workload.Alert) {
 	m.Notify(AlertsChanged)
 	if new == nil {
 		m.opts.Publisher.Publish("alert", id, nil)
-		m.log(workload.Event{Kind: "Alert", Node: old.NodeName, Message: "cleared: " + old.Message})
+		text := workload.Say("cleared: ", workload.Text{Plain: old.Message, Marks: old.MessageMarks})
+		m.log(workload.Event{Kind: "Alert", Node: old.NodeName, Message: text.Plain, Marks: text.Marks})
 		return
 	}
 	m.opts.Publisher.Publish("alert", id, *new)
 	if old == nil {
-		m.log(workload.Event{Kind: "Alert", Node: new.NodeName, Message: new.Message})
+		m.log(workload.Event{Kind: "Alert", Node: new.NodeName, Message: new.Message, Marks: new.MessageMarks})
 	}
 }

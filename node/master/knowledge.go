@@ -148,7 +148,7 @@ func (m *Master) summary() workload.ClusterSummary {
 	}
 	for _, a := range m.apps.Apps() {
 		_, wanted, err := m.apps.App(a.Name)
-		s.Apps = append(s.Apps, workload.AppSummary{Name: a.Name, State: a.State, Reason: topology.Shorten(a.Reason), Own: err == nil && wanted.Parent != m.clusters.ParentID()})
+		s.Apps = append(s.Apps, workload.AppSummary{Name: a.Name, State: a.State, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks, Own: err == nil && wanted.Parent != m.clusters.ParentID()})
 	}
 	alerts := m.Alerts()
 	slices.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })

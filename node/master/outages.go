@@ -27,7 +27,7 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 				continue
 			}
 			c := condition{workload.Alert{
-				ID: outageID(app.Name, s.Name), Kind: appDown, App: app.Name, Severity: workload.SeverityError, Message: s.Down, Hint: showHint(app.Name),
+				ID: outageID(app.Name, s.Name), Kind: appDown, App: app.Name, Severity: workload.SeverityError, Message: s.Down, MessageMarks: s.DownMarks, Hint: showHint(app.Name),
 			}, outageDelay}
 			failing, pending := false, false
 			for _, i := range instances {

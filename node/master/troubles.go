@@ -112,10 +112,10 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 			Hint: "check the node's power, cable and Wi-Fi, and run `systemctl status piccolo` on it",
 		})
 	}
-	outage := map[string]string{}
+	outage := map[string]workload.ServiceStatus{}
 	for _, a := range apps {
 		for _, s := range a.Services {
-			outage[outageID(a.Name, s.Name)] = s.Down
+			outage[outageID(a.Name, s.Name)] = s
 		}
 	}
 	down := map[string]workload.Alert{}
@@ -127,10 +127,11 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 		if _, known := down[i.App]; known || reported || lost && i.Node == "" && !stands {
 			continue
 		}
+		s := outage[outageID(i.App, i.Service)]
 		down[i.App] = workload.Alert{
 			ID: alertID(appDown, i.App), Kind: appDown, App: i.App, Severity: workload.SeverityError,
-			Message: cmp.Or(outage[outageID(i.App, i.Service)], "app "+i.App+" is not healthy: "+strings.TrimPrefix(i.SlotName(), i.App+"/")+" is "+string(i.State)),
-			Hint:    showHint(i.App),
+			Message:      cmp.Or(s.Down, "app "+i.App+" is not healthy: "+strings.TrimPrefix(i.SlotName(), i.App+"/")+" is "+string(i.State)),
+			MessageMarks: s.DownMarks, Hint: showHint(i.App),
 		}
 	}
 	for _, i := range instances {
@@ -153,9 +154,13 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 func failedUpdates(apps []workload.AppStatus) (due []workload.Alert) {
 	for _, a := range apps {
 		if what := map[workload.AppState]string{workload.AppRolledBack: "was rolled back", workload.AppPaused: "is paused"}[a.State]; what != "" {
+			message := fmt.Sprintf("the update of app %s to revision %d %s", a.Name, a.Revision, what)
+			if a.RestartFailed() {
+				message = "the restart of app " + a.Name + " failed"
+			}
 			due = append(due, workload.Alert{
 				ID: alertID(updateFailed, a.Name), Kind: updateFailed, App: a.Name, Severity: workload.SeverityWarning,
-				Message: fmt.Sprintf("the update of app %s to revision %d %s", a.Name, a.Revision, what), Hint: showHint(a.Name),
+				Message: message, Hint: showHint(a.Name),
 			})
 		}
 	}

@@ -37,6 +37,8 @@ type App struct {
 	CreatedAt time.Time `json:"created_at,omitzero"`
 	By        string    `json:"by,omitempty"`
 	Reason    string    `json:"reason,omitempty"`
+	// ReasonCode identifies the reason for programs.
+	ReasonCode ReasonCode `json:"reason_code,omitempty"`
 	// Parent is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.
 	Parent string `json:"parent,omitempty"`
 	// FileVersions holds, by FileRef, the versions of the secrets and configs that were replaced after this revision used
@@ -376,6 +378,10 @@ type Rollout struct {
 	Reason string    `json:"reason,omitempty"`
 	Log    []string  `json:"log,omitempty"`
 	Since  time.Time `json:"since"`
+	// ReasonCode identifies the cause for programs.
+	ReasonCode ReasonCode `json:"reason_code,omitempty"`
+	// ReasonMarks locates the parts of Reason that some users may not see.
+	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Stalled is why Good does not become ready during a rollback. The rollback still ends if the cause goes away.
 	Stalled string `json:"stalled,omitempty"`
 	// Failures describes the latest revisions that were rolled back automatically, at most RevisionsKept.
@@ -388,6 +394,14 @@ type RolloutFailure struct {
 	Service  string `json:"service"`
 	// Ran is false if the service got no container, for example because its image could not be pulled.
 	Ran bool `json:"ran,omitempty"`
+}
+
+// Undoing names the rollback of a failed rollout. A restart has no revision of its own.
+func (o Rollout) Undoing() string {
+	if o.Good == o.Revision {
+		return "undoing the restart"
+	}
+	return fmt.Sprintf("the rollback to revision %d", o.Good)
 }
 
 // Paused reports whether the update or its rollback has failed, and the user must decide how to proceed.

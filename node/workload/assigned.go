@@ -6,7 +6,7 @@ import "time"
 // network's number, for example, determines which services a container can reach.
 func (a App) WithoutAssigned() App {
 	a = a.Clone()
-	a.Revision, a.CreatedAt, a.By, a.Reason, a.Parent = 0, time.Time{}, "", "", ""
+	a.Revision, a.CreatedAt, a.By, a.Reason, a.ReasonCode, a.Parent = 0, time.Time{}, "", "", "", ""
 	a.FileVersions = nil
 	for name, n := range a.Networks {
 		n.Number, n.OfApp = 0, false

@@ -87,4 +87,6 @@ type ClusterAppState struct {
 	State AppState `json:"state,omitempty"`
 	// Reason explains why the app is not in its desired state.
 	Reason string `json:"reason,omitempty"`
+	// ReasonMarks locates the parts of Reason that some users may not see.
+	ReasonMarks Marks `json:"reason_marks,omitempty"`
 }

@@ -82,6 +82,8 @@ type AppSummary struct {
 	State AppState `json:"state"`
 	// Reason explains why the app is not in its desired state.
 	Reason string `json:"reason,omitempty"`
+	// ReasonMarks locates the parts of Reason that some users may not see.
+	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Own means that the desired revision did not come from the parent.
 	Own bool `json:"own,omitempty"`
 }

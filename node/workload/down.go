@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 )
@@ -21,19 +20,23 @@ func (s ContainerSpec) HomeVolumes(volumes map[string]Volume) []string {
 	return out
 }
 
-// cannotMove marks outages that last until the user intervenes.
-const cannotMove = " and cannot move: "
-
 // Outages returns one sentence for each service that is down. Those that cannot move come first,
 // because they are the likely cause of the others.
-func Outages(apps ...AppStatus) []string {
-	var stuck, others []string
+func Outages(apps ...AppStatus) (all []string) {
+	for _, t := range outages(apps...) {
+		all = append(all, t.Plain)
+	}
+	return all
+}
+
+func outages(apps ...AppStatus) []Text {
+	var stuck, others []Text
 	for _, a := range apps {
 		for _, s := range a.Services {
-			if strings.Contains(s.Down, cannotMove) {
-				stuck = append(stuck, s.Down)
+			if why := s.Why(); why.Code == ReasonCannotMove {
+				stuck = append(stuck, why)
 			} else if s.Down != "" {
-				others = append(others, s.Down)
+				others = append(others, why)
 			}
 		}
 	}
@@ -48,10 +51,10 @@ func (s AppStatus) Word() string {
 	return string(s.State)
 }
 
-// whyDown returns the text that follows "APP/SERVICE is down" for a service without a ready instance. It returns "" if
+// whyDown returns the text that follows "APP/SERVICE is down" for a service without a ready instance. It is empty if
 // the service is not known to be down, or is only starting during a rollout. The text is shown to viewers and sent in
 // notifications, so it never includes container or health check output.
-func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) string {
+func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) Text {
 	var absent, unplaced, placed *InstanceStatus
 	troubled := false
 	for n := range instances {
@@ -59,9 +62,9 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) str
 		switch {
 		case i.Service != s.Name:
 			continue
-		case i.Reason == DaemonStopped:
-			return ""
-		case i.State == StateLost, i.Reason == StoppedInMaintenance:
+		case i.Why().Code == ReasonDaemonStopped:
+			return Text{}
+		case i.State == StateLost, i.Why().Code == ReasonMaintenance:
 			absent = i
 		case i.Node == "":
 			unplaced = i
@@ -72,40 +75,40 @@ func (a App) whyDown(s Service, instances []InstanceStatus, rollingOut bool) str
 	}
 	switch {
 	case rollingOut && !troubled:
-		return ""
+		return Text{}
 	case placed != nil && absent != nil:
-		return fmt.Sprintf(": %s is %s, and %s", absent.NodeName, absent.absence(), placed.progress())
+		return Say(": ", absent.NodeName, " is ", absent.absence(), ", and ", placed.progress())
 	case placed != nil:
-		return ": " + placed.progress()
+		return Say(": ", placed.progress())
 	case absent != nil:
 		return a.whyStuck(s, *absent, unplaced)
 	case unplaced != nil:
-		return ": no node can run it: " + unplaced.Reason
+		return Say(": no node can run it: ", unplaced.Why())
 	}
-	return ""
+	return Text{}
 }
 
 // whyStuck explains why an instance on a node that is lost or in maintenance has no replacement.
-func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) string {
+func (a App) whyStuck(s Service, i InstanceStatus, unplaced *InstanceStatus) Text {
 	board := i.NodeName + ", which is " + i.absence()
 	switch volumes := s.Spec.HomeVolumes(a.Volumes); {
 	case len(volumes) > 0 && !slices.ContainsFunc(volumes, func(v string) bool { return !a.Protections[v].Mirrored() }):
-		return ": it is on " + board + ", and no copy of its data has taken over"
+		return Say(": it is on " + board + ", and no copy of its data has taken over")
 	case len(volumes) == 1:
-		return cannotMove + "its volume " + volumes[0] + " is on " + board
+		return ReasonCannotMove.Say(cannotMove + "its volume " + volumes[0] + " is on " + board)
 	case len(volumes) > 1:
-		return cannotMove + "its volumes " + strings.Join(volumes, ", ") + " are on " + board
+		return ReasonCannotMove.Say(cannotMove + "its volumes " + strings.Join(volumes, ", ") + " are on " + board)
 	case s.Placement.Node != "":
-		return cannotMove + "it is pinned to " + board
+		return ReasonCannotMove.Say(cannotMove + "it is pinned to " + board)
 	case unplaced != nil:
-		return cannotMove + unplaced.Reason
+		return ReasonCannotMove.Say(cannotMove, unplaced.Why())
 	}
 	for _, path := range s.Spec.WrittenPaths() {
 		if !s.Placement.Floating && s.Mode != ModeGlobal && !a.Protections[path].Mirrored() {
-			return ": it writes to " + path + " on " + board
+			return Say(": it writes to " + path + " on " + board)
 		}
 	}
-	return ": it is on " + board
+	return Say(": it is on " + board)
 }
 
 func (i InstanceStatus) absence() string {
@@ -116,19 +119,21 @@ func (i InstanceStatus) absence() string {
 }
 
 // progress describes the state of an instance that is on a node but not ready.
-func (i InstanceStatus) progress() string {
+func (i InstanceStatus) progress() Text {
 	on := " on " + i.NodeName
 	switch {
 	case i.State == StateFailed:
-		return "it has failed" + on
+		return Say("it has failed" + on)
 	case i.State == StateUnhealthy:
-		return "its health check is failing" + on
+		return Say("its health check is failing" + on)
 	case i.State == StateStopped:
-		return "it is stopped" + on
+		return Say("it is stopped" + on)
 	case i.State == StateBackOff, i.Failures > 0:
-		return "it keeps failing" + on
+		return Say("it keeps failing" + on)
 	case i.State == StatePending && i.Reason != "":
-		return "it is pending" + on + ": " + WithoutCheckOutput(i.Reason)
+		why := i.Why().WithoutOutput()
+		why.Plain = WithoutCheckOutput(why.Plain)
+		return Say("it is pending", on, ": ", why)
 	}
-	return "it is starting" + on
+	return Say("it is starting" + on)
 }

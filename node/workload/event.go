@@ -8,4 +8,29 @@ type Event struct {
 	// App is the app that the event is about, if any. Users who are limited to that app see the event.
 	App     string
 	Message string
+	Marks   Marks
+	// Output means that the event only quotes a container's output. Users who may not read logs do not get it.
+	Output bool
+}
+
+// Keys of an event's data that hold the fields of Event.
+const (
+	EventApp    = "app"
+	EventMarks  = "marks"
+	EventOutput = "output"
+)
+
+// Data returns App, Marks and Output as they are stored and sent.
+func (e Event) Data() map[string]string {
+	data := map[string]string{}
+	if e.App != "" {
+		data[EventApp] = e.App
+	}
+	if e.Marks != "" {
+		data[EventMarks] = string(e.Marks)
+	}
+	if e.Output {
+		data[EventOutput] = "true"
+	}
+	return data
 }

@@ -227,6 +227,10 @@ type InstanceStatus struct {
 	State    InstanceState `json:"state"`
 	// Reason explains the state. It may be empty.
 	Reason string `json:"reason,omitempty"`
+	// ReasonCode identifies the cause for programs.
+	ReasonCode ReasonCode `json:"reason_code,omitempty"`
+	// ReasonMarks locates the parts of Reason that some users may not see.
+	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Since is when the instance entered its state.
 	Since time.Time `json:"since"`
 	// Halted confirms that the node has applied a plan that stops the instance, and that the container is not running.

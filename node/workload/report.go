@@ -90,6 +90,8 @@ type Alert struct {
 	Message  string    `json:"message"`
 	Hint     string    `json:"hint,omitempty"`
 	RaisedAt time.Time `json:"raised_at"`
+	// MessageMarks locates the parts of Message that some users may not see.
+	MessageMarks Marks `json:"message_marks,omitempty"`
 	// Silenced explains why notifications are currently suppressed. It is set only in API responses.
 	Silenced string `json:"silenced,omitempty"`
 }

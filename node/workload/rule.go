@@ -173,6 +173,8 @@ type RuleRun struct {
 	// Error is empty if the run succeeded. Message describes what the run did.
 	Error   string `json:"error,omitempty"`
 	Message string `json:"message,omitempty"`
+	// ErrorMarks locates the parts of Error that some users may not see.
+	ErrorMarks Marks `json:"error_marks,omitempty"`
 	// Output holds the last lines of output.
 	Output []string `json:"output,omitempty"`
 }

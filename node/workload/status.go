@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -41,6 +40,10 @@ type AppStatus struct {
 	Reason   string          `json:"reason,omitempty"`
 	Log      []string        `json:"log,omitempty"`
 	Services []ServiceStatus `json:"services"`
+	// ReasonCode identifies the cause for programs.
+	ReasonCode ReasonCode `json:"reason_code,omitempty"`
+	// ReasonMarks locates the parts of Reason that some users may not see.
+	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Down reports that every service is down, except for jobs that have completed.
 	Down bool `json:"down,omitempty"`
 	// Unreachable describes the services that cannot reach a service that they refer to.
@@ -65,6 +68,10 @@ type ServiceStatus struct {
 	Good   int `json:"good"`
 	// Down is a sentence that names the service and the cause. It is set while no instance is ready.
 	Down string `json:"down,omitempty"`
+	// DownCode identifies the cause for programs.
+	DownCode ReasonCode `json:"down_code,omitempty"`
+	// DownMarks locates the parts of Down that some users may not see.
+	DownMarks Marks `json:"down_marks,omitempty"`
 	// Stopped is set if the service is stopped individually. Wanted is then 0.
 	Stopped bool `json:"stopped,omitempty"`
 }
@@ -72,6 +79,11 @@ type ServiceStatus struct {
 // Settled reports whether no deploy or rollback is in progress.
 func (s AppStatus) Settled() bool {
 	return s.State != AppDeploying && s.State != AppRollingBack
+}
+
+// RestartFailed reports whether what failed is a restart of the running revision, not a new revision.
+func (s AppStatus) RestartFailed() bool {
+	return s.Running > 0 && s.Running == s.Revision && (s.State == AppRollingBack || s.State == AppRolledBack || s.State == AppPaused)
 }
 
 // Describe computes the status of an app. The instances must include all of the app's, even unscheduled ones.
@@ -116,8 +128,8 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 			d.Wanted = len(slots)
 		}
 		if d.Wanted > 0 && d.Good == 0 && !record.Stopped {
-			if why := shown.whyDown(service, instances, rollingOut); why != "" {
-				d.Down = record.Name + "/" + service.Name + " is down" + why
+			if why := shown.whyDown(service, instances, rollingOut); why.Plain != "" {
+				d.SetWhy(Say(record.Name, "/", service.Name, " is down", why))
 			}
 		}
 		serving = serving || d.Down == "" && d.Wanted > completed
@@ -126,18 +138,19 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 		s.Services = append(s.Services, d)
 	}
 	slices.SortFunc(s.Services, func(a, b ServiceStatus) int { return cmp.Compare(a.Name, b.Name) })
-	s.State, s.Reason, s.Log = stateOf(record, rollout, wanted-good, unwell), rollout.Reason, rollout.Log
-	outages := Outages(s)
-	s.Down = len(outages) > 0 && !serving
+	s.State, s.Log = stateOf(record, rollout, wanted-good, unwell), rollout.Log
+	down, why := outages(s), rollout.Why()
+	s.Down = len(down) > 0 && !serving
 	switch {
 	case s.State == AppPaused && rollout.Stalled != "":
-		s.Reason = fmt.Sprintf("the rollback to revision %d failed too (%s) after %s", rollout.Good, rollout.Stalled, s.Reason)
-	case s.State != AppDegraded:
-	case len(outages) > 0 && s.Reason != "":
-		s.Reason = strings.Join(outages, ". ") + ". " + s.Reason
-	case s.Reason == "":
-		s.Reason = strings.Join(append(outages, fmt.Sprintf("%d of %d instances are ready", good, wanted)), ". ")
+		why = Say(rollout.Undoing(), " failed too (", rollout.Stalled, ") after ", why)
+	case s.State == AppDegraded:
+		why = cmp.Or(why, Say(good, " of ", wanted, " instances are ready"))
+		for _, outage := range slices.Backward(down) {
+			why = Say(outage, ". ", why)
+		}
 	}
+	s.SetWhy(why)
 	return s
 }
 
@@ -185,7 +198,7 @@ func (i InstanceStatus) onTheWay() bool {
 	case StatePending:
 		return i.Node != "" || i.Preparing // otherwise no node can run it
 	case StateStopped:
-		return i.Reason != StoppedLocally && i.Reason != StoppedInMaintenance && i.Reason != StoppedForPriority
+		return !slices.Contains([]ReasonCode{ReasonStoppedLocally, ReasonMaintenance, ReasonDisplaced}, i.Why().Code)
 	case StatePulling, StateStarting, StateRunning, StateStopping:
 		return true
 	}

@@ -84,20 +84,20 @@ func TestReasonStays(t *testing.T) {
 	i := instance("web", func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}, {Name: "back"}} })
 	w := &Runner{joined: map[string]string{"shop/front": "shop-front", "shop/back": "shop-back"}}
 	for range 30 {
-		if why := w.unchanged(&i); !strings.HasPrefix(why, "network shop-front ") {
+		if why := w.unchanged(&i).Plain; !strings.HasPrefix(why, "network shop-front ") {
 			t.Fatal(why)
 		}
 	}
 }
 
-// TestReasonsCanHideOtherApps checks that the API's filter recognizes each reason that names another app.
+// TestReasonsCanHideOtherApps checks that other apps' names are marked, and that a master of format 2 hides them too.
 func TestReasonsCanHideOtherApps(t *testing.T) {
 	web := workload.Instance{ID: "shop-web-1-0123abcd", App: "shop", Networks: map[string]workload.Network{"lan": {Name: "lan"}}}
 	cat := web
 	cat.ID, cat.App = "zoo-cat-1-0123abcd", "zoo"
-	check := func(reason string) {
+	check := func(reason workload.Text) {
 		t.Helper()
-		if shown := placement.WithoutOtherApps(reason); !strings.Contains(reason, "zoo") || strings.Contains(shown, "zoo") {
+		if shown := reason.WithoutOthers().Plain; !strings.Contains(reason.Plain, "zoo") || strings.Contains(shown, "zoo") || shown != placement.WithoutOtherApps(reason.Plain) {
 			t.Errorf("%q is shown as %q", reason, shown)
 		}
 	}

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -25,7 +24,7 @@ func (w *Runner) decide(u *unit) {
 		w.stopAndRemove(u)
 	case u.settled():
 		w.keepCompleted(u)
-	case w.mayNotRun(u) != "":
+	case w.mayNotRun(u) != noReason:
 		w.keepStopped(u, w.mayNotRun(u))
 	case u.ctr == nil:
 		w.containerGone(u, w.missingReason(u))
@@ -44,7 +43,7 @@ func (w *Runner) decide(u *unit) {
 func (w *Runner) interrupt(u *unit) {
 	early := u.busy == opFetch || u.busy == opMake
 	late := u.busy == opStart && u.was != nil && u.was.Exclusive // a hung Podman could start it at any later time
-	if (early || late) && (u.leaving() || w.mayNotRun(u) != "") && u.cancel != nil {
+	if (early || late) && (u.leaving() || w.mayNotRun(u) != noReason) && u.cancel != nil {
 		u.cancel()
 		u.cancel = nil
 	}
@@ -65,7 +64,7 @@ func (w *Runner) stopAndRemove(u *unit) {
 		return
 	}
 	if w.finishes(u) {
-		w.setStopping(u, "kept until its run ends")
+		w.setStopping(u, workload.Say("kept until its run ends"))
 		return
 	}
 	if next, lacks := w.successor(u); u.want == nil && next != nil && (u.runs() || u.interrupted(next, lacks)) {
@@ -73,10 +72,10 @@ func (w *Runner) stopAndRemove(u *unit) {
 		return
 	}
 	if before := w.dependent(u); before != nil && u.want == nil {
-		w.setStopping(u, fmt.Sprintf("waiting for dependent %s to stop first", before.id))
+		w.setStopping(u, workload.Say("waiting for dependent ", before.id, " to stop first"))
 		return
 	}
-	w.setStopping(u, reason)
+	w.setStopping(u, workload.Say(reason))
 	if u.runs() && u.ctr.State != podman.StatePaused {
 		w.stop(u, endingGone, grace(u))
 		return
@@ -90,13 +89,13 @@ func (w *Runner) stopAndRemove(u *unit) {
 	w.remove(u)
 }
 
-func (w *Runner) setStopping(u *unit, reason string) {
+func (w *Runner) setStopping(u *unit, reason workload.Text) {
 	w.signalOrExplain(u, workload.StateStopping, workload.LifeStop, reason)
 }
 
 // forget deletes a unit that has no container, and cleans up the networks and volumes that only it used.
 func (w *Runner) forget(u *unit) {
-	w.signal(u, workload.LifeGone, "")
+	w.signal(u, workload.LifeGone, noReason)
 	delete(w.units, u.id)
 	w.reorder()
 	if w.up && (w.leavesNetwork(u) || len(u.instance().Homes)+len(w.anonymous[slotOf(u.instance())]) > 0) {
@@ -105,11 +104,11 @@ func (w *Runner) forget(u *unit) {
 }
 
 // keepStopped stops a planned unit that may not run, and keeps it stopped.
-func (w *Runner) keepStopped(u *unit, reason string) {
+func (w *Runner) keepStopped(u *unit, reason workload.Text) {
 	u.stop()
 	u.restart = false
 	if u.ctr == nil && !u.want.Stopped {
-		w.containerGone(u, "container was removed")
+		w.containerGone(u, workload.Say("container was removed"))
 		w.wait(u, reason)
 		return
 	}
@@ -130,7 +129,7 @@ func (w *Runner) keepStopped(u *unit, reason string) {
 	}
 	if w.stoppedLocally(u) {
 		if before := w.dependent(u); before != nil {
-			w.setStopping(u, fmt.Sprintf("waiting for dependent %s to stop first", before.id))
+			w.setStopping(u, workload.Say("waiting for dependent ", before.id, " to stop first"))
 			return
 		}
 	}
@@ -163,16 +162,16 @@ func (w *Runner) reconcileRunning(u *unit) {
 			u.runsSince = w.now
 			if u.state != workload.StateRunning {
 				u.reset()
-				w.signal(u, workload.LifeRetry, "container was restarted manually")
-				w.signal(u, workload.LifeStarted, "")
+				w.signal(u, workload.LifeRetry, workload.Say("container was restarted manually"))
+				w.signal(u, workload.LifeStarted, noReason)
 			}
 		}
 	default:
 		u.runsSince = w.now
-		w.signal(u, workload.LifeStarted, "")
+		w.signal(u, workload.LifeStarted, noReason)
 	}
 	if u.state != workload.StateUnhealthy {
-		w.setState(u, u.state, "")
+		w.setState(u, u.state, noReason)
 	}
 	u.judged, u.verdict, u.ending = time.Time{}, verdictNone, endingNone
 	if w.followLender(u) || w.restarted(u) || w.restoreRoutes(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
@@ -180,7 +179,7 @@ func (w *Runner) reconcileRunning(u *unit) {
 	}
 	unhealthy := w.examine(u)
 	if unhealthy && u.want.Spec.Restart.Policy != workload.RestartNo {
-		w.setState(u, u.state, u.unhealthyReason+"; restarting")
+		w.setState(u, u.state, workload.Say(u.unhealthyReason, "; restarting"))
 		w.stop(u, endingUnhealthy, grace(u))
 		return
 	}
@@ -200,14 +199,14 @@ func (w *Runner) restoreFinalState(u *unit) {
 	switch {
 	case u.state != workload.StateStopping && u.state != workload.StatePending:
 	case u.verdict == verdictDone:
-		w.signal(u, workload.LifeDone, ended(u.ctr))
+		w.signal(u, workload.LifeDone, workload.Say(ended(u.ctr)))
 	default:
-		w.signal(u, workload.LifeGivenUp, ended(u.ctr))
+		w.signal(u, workload.LifeGivenUp, workload.Say(ended(u.ctr)))
 	}
 }
 
 // containerGone updates the state of a running unit whose container disappeared without a recorded exit.
-func (w *Runner) containerGone(u *unit, why string) {
+func (w *Runner) containerGone(u *unit, why workload.Text) {
 	if u.state.Runs() {
 		w.signal(u, workload.LifeRetry, why)
 	}
@@ -220,7 +219,7 @@ func (w *Runner) reconcileStopped(u *unit) {
 	u.stop()
 	switch {
 	case u.ctr.StartedAt.IsZero(): // created but never started
-		w.containerGone(u, "container was recreated manually")
+		w.containerGone(u, workload.Say("container was recreated manually"))
 	case !u.judged.Equal(u.ctr.StartedAt) && !u.excused(u.want.Spec.Restart) && !u.succeeded():
 		w.collectExitReason(u)
 		return
@@ -234,7 +233,7 @@ func (w *Runner) reconcileStopped(u *unit) {
 		w.restoreFinalState(u)
 		return
 	}
-	w.containerGone(u, "starting again")
+	w.containerGone(u, workload.Say("starting again"))
 	if w.now < u.retryAt {
 		w.deadline(u.retryAt)
 		return
@@ -242,7 +241,7 @@ func (w *Runner) reconcileStopped(u *unit) {
 	if w.awaitData(u) {
 		return
 	}
-	if why := cmp.Or(w.blockedBy(u), w.lacksFencer(u)); why != "" {
+	if why := cmp.Or(w.blockedBy(u), workload.Say(w.lacksFencer(u))); why.Plain != "" {
 		w.wait(u, why)
 		return
 	}
@@ -305,7 +304,7 @@ func (w *Runner) keepUnderStalePlan(u *unit) {
 	leased := w.lease.heard && w.now < w.lease.until()
 	switch {
 	case u.runs() && u.exclusive() && !leased:
-		w.setStopping(u, "exclusive: this node has no lease and cannot read its plan")
+		w.setStopping(u, workload.Say("exclusive: this node has no lease and cannot read its plan"))
 		w.stop(u, endingRest, grace(u))
 		return
 	case u.exclusive() && leased:
@@ -313,11 +312,11 @@ func (w *Runner) keepUnderStalePlan(u *unit) {
 	}
 	switch {
 	case u.runs() && !u.state.Runs():
-		w.signal(u, workload.LifeStarted, left)
+		w.signal(u, workload.LifeStarted, workload.Say(left))
 	case !u.runs() && u.state == workload.StateStopping: // stopped as exclusive; start it once allowed
 		u.judged, u.ending, u.verdict, u.retryAt = u.ctr.StartedAt, endingNone, verdictRetry, 0
-		w.signal(u, workload.LifeDone, left)
+		w.signal(u, workload.LifeDone, workload.Say(left))
 	default:
-		w.setState(u, u.state, left)
+		w.setState(u, u.state, workload.Say(left))
 	}
 }

@@ -5,19 +5,17 @@ import (
 	"context"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
 
-const (
-	// briefRun is how long a job's status stays Idle during a run. Every reported change is a write on each master.
-	briefRun = 10 * time.Second
-	// disabled is the reason of an instance whose enable rules are off.
-	disabled = "disabled by its rule"
-)
+// briefRun is how long a job's status stays Idle during a run. Every reported change is a write on each master.
+const briefRun = 10 * time.Second
+
+// disabled is the reason of an instance whose enable rules are off.
+var disabled = workload.Text{Plain: "disabled by its rule"}
 
 // Job is a request for one run of an instance with workload.GateJob. It names a slot, because the instance may be replaced
 // before the run starts.
@@ -40,7 +38,7 @@ type job struct {
 	unit    *unit
 	started bool
 	// problem is why the run fails, or empty.
-	problem string
+	problem workload.Text
 	done    chan workload.RuleRun // capacity 1
 }
 
@@ -68,10 +66,10 @@ func (w *Runner) gated(u *unit) bool {
 	case u.want.Gate == "":
 		return false
 	case u.want.Gate == workload.GateJob:
-		if w.claim(u); u.runs() || u.job != nil && u.job.problem == "" {
+		if w.claim(u); u.runs() || u.job != nil && u.job.problem == noReason {
 			return false
 		}
-		w.idle(u, "")
+		w.idle(u, noReason)
 	case on, u.runs() && (!known || u.ctr.State == podman.StatePaused):
 		return false
 	case u.runs():
@@ -81,13 +79,13 @@ func (w *Runner) gated(u *unit) bool {
 	case known:
 		w.idle(u, disabled)
 	default:
-		w.idle(u, "")
+		w.idle(u, noReason)
 	}
 	return true
 }
 
 // idle makes a unit Idle, so that its next start is neither delayed nor counted as a restart.
-func (w *Runner) idle(u *unit, reason string) {
+func (w *Runner) idle(u *unit, reason workload.Text) {
 	u.stop()
 	u.exitHistory.forget()
 	u.judged, u.ending, u.verdict, u.retryAt, u.restart, u.restarts = u.ctr.StartedAt, endingNone, verdictRetry, 0, false, 0
@@ -112,7 +110,7 @@ func (w *Runner) claim(u *unit) {
 	case u.runs(), !j.Resume.IsZero() && !u.ctr.StartedAt.Before(j.Resume):
 		u.jobStarted()
 	case !j.Resume.IsZero() && u.want.Spec.Restart.Policy == workload.RestartNo: // Podman may have lost the record of the start
-		j.problem = "interrupted when the node or its daemon went down"
+		j.problem = workload.Say("interrupted when the node or its daemon went down")
 	}
 }
 
@@ -138,30 +136,29 @@ func (w *Runner) supervise(j *job) {
 	if u.busy != "" || u.uncertain || !w.up || w.now < u.notBefore {
 		return
 	}
-	barred := u.want == nil || w.mayNotRun(u) != ""
+	barred := u.want == nil || w.mayNotRun(u) != noReason
 	switch {
 	case u.runs():
 		if j.started = true; late {
-			w.setStopping(u, "timed out after "+span(j.Timeout))
+			w.setStopping(u, workload.Say("timed out after "+span(j.Timeout)))
 			w.stop(u, endingRest, grace(u))
 		}
-	case j.problem != "":
+	case j.problem != noReason:
 		w.endJob(j, j.problem)
 	case !j.started && (barred || late):
 		j.unit, u.job = nil, nil
 		w.awaitUnit(j, late)
 	case !j.started:
 		if u.state == workload.StateBackOff && u.want.Spec.Restart.Policy == workload.RestartNo {
-			why, _, _ := strings.Cut(u.reason, "; attempt ")
-			w.endJob(j, why)
+			w.endJob(j, u.cause)
 		}
 	case u.ctr == nil:
-		w.endJob(j, "container was removed")
+		w.endJob(j, workload.Say("container was removed"))
 	case !barred && !late && u.verdict != verdictDone && u.verdict != verdictFailed: // not judged yet, or to be retried
 	case u.ctr.ExitCode != 0 || u.ctr.CutOff:
-		w.endJob(j, ended(u.ctr))
+		w.endJob(j, workload.Say(ended(u.ctr)))
 	default:
-		w.endJob(j, "")
+		w.endJob(j, noReason)
 	}
 }
 
@@ -173,20 +170,20 @@ func (w *Runner) awaitUnit(j *job, late bool) {
 	})
 	switch {
 	case at < 0 && (late || w.now >= j.began+briefRun):
-		w.endJob(j, "stopped before it started")
+		w.endJob(j, workload.Say("stopped before it started"))
 	case late:
 		u := w.order[at]
-		w.endJob(j, "did not start within "+span(j.Timeout)+": "+cmp.Or(u.want.Wait, u.reason, string(u.state)))
+		w.endJob(j, workload.Say("did not start within "+span(j.Timeout)+": ", cmp.Or(workload.Say(u.want.Wait), u.reason, workload.Say(u.state))))
 	}
 }
 
 // endJob delivers a job's result, after reading the output of its container.
-func (w *Runner) endJob(j *job, problem string) {
+func (w *Runner) endJob(j *job, problem workload.Text) {
 	w.jobs = slices.DeleteFunc(w.jobs, func(o *job) bool { return o == j })
-	run, u := workload.RuleRun{Error: problem}, j.unit
+	run, u := workload.RuleRun{Error: problem.Plain, ErrorMarks: problem.Marks}, j.unit
 	if u != nil {
-		if u.job = nil; u.ctr != nil && !u.leaving() && w.mayNotRun(u) == "" {
-			w.idle(u, "")
+		if u.job = nil; u.ctr != nil && !u.leaving() && w.mayNotRun(u) == noReason {
+			w.idle(u, noReason)
 		}
 	}
 	if u == nil || u.ctr == nil || !j.started {
@@ -206,20 +203,20 @@ func (w *Runner) endJob(j *job, problem string) {
 // replaced it on this node.
 func (w *Runner) finishes(u *unit) bool {
 	return u.want == nil && u.job != nil && u.runs() && slices.ContainsFunc(w.order, func(next *unit) bool {
-		return u.job.isFor(next.want) && w.mayNotRun(next) == "" && reflect.DeepEqual(u.was.Networks, next.want.Networks) &&
+		return u.job.isFor(next.want) && w.mayNotRun(next) == noReason && reflect.DeepEqual(u.was.Networks, next.want.Networks) &&
 			!w.contended(u, next)
 	})
 }
 
 // hideRun gives an Idle unit a constant status, which also covers the first seconds of a job's run.
 func (w *Runner) hideRun(u *unit, s *workload.InstanceStatus) {
-	brief := u.job != nil && u.want != nil && w.now < u.job.began+briefRun && w.mayNotRun(u) == ""
+	brief := u.job != nil && u.want != nil && w.now < u.job.began+briefRun && w.mayNotRun(u) == noReason
 	if !brief && u.state != workload.StateIdle {
 		u.idleSince = time.Time{}
 		return
 	}
 	if brief {
-		s.Reason = ""
+		s.SetWhy(noReason)
 	}
 	u.idleSince = cmp.Or(u.idleSince, u.since)
 	s.State, s.Since, s.StartedAt, s.Log, s.NoVolumes = workload.StateIdle, u.idleSince, nil, nil, false

@@ -243,7 +243,7 @@ func TestEnable(t *testing.T) {
 		r.want("display", workload.StateIdle, "")
 		r.want("web", workload.StatePending, "waiting for display")
 		for range 2 {
-			set(false, workload.StateIdle, disabled)
+			set(false, workload.StateIdle, disabled.Plain)
 			set(true, workload.StateRunning, "")
 		}
 		r.want("web", workload.StateRunning, "")

@@ -42,7 +42,7 @@ type healthState struct {
 	next time.Duration
 	checkHistory
 	// unhealthyReason is the reason why the unit is Unhealthy, or empty.
-	unhealthyReason string
+	unhealthyReason workload.Text
 }
 
 // checkHistory summarizes the health checks of one run.
@@ -136,14 +136,14 @@ func (w *Runner) examine(u *unit) (unhealthy bool) {
 	if c == nil || u.ctr.State != podman.StateRunning || u.want.Gate == workload.GateJob { // a job is judged by its exit code
 		return false
 	}
-	if u.unhealthyReason != "" {
+	if u.unhealthyReason != noReason {
 		return true
 	}
 	if found { // it started before this daemon: trust the recorded result, but verify it now
 		u.next = w.now
 		if w.opts.Podman.WasHealthy(*u.ctr) {
 			u.passed = true
-			w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, "")
+			w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, noReason)
 		}
 	}
 	first := u.runsSince + time.Duration(c.Interval)
@@ -173,7 +173,7 @@ func (w *Runner) least(u *unit) time.Duration {
 // reset clears the state of the previous run.
 func (d *healthState) reset() {
 	d.stop()
-	d.next, d.checkHistory, d.unhealthyReason = 0, checkHistory{}, ""
+	d.next, d.checkHistory, d.unhealthyReason = 0, checkHistory{}, noReason
 }
 
 func (d *healthState) stop() {
@@ -244,7 +244,7 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 		if first {
 			u.runsSince = w.now // measure from when it became healthy
 		}
-		w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, "")
+		w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, noReason)
 		return
 	}
 	if !unhealthy {
@@ -254,7 +254,7 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 	if f.TimedOut {
 		output = "timed out after " + time.Duration(c.Timeout).String()
 	}
-	u.unhealthyReason, u.log = workload.CheckFailed(u.failed, lastLine(output)), f.log
+	u.unhealthyReason, u.log = workload.Unhealthy(u.failed, lastLine(output)), f.log
 	if u.state != workload.StateUnhealthy {
 		w.signal(u, workload.LifeIll, u.unhealthyReason)
 	}

@@ -119,17 +119,17 @@ func (w *Runner) judge(u *unit, log []string) {
 	switch {
 	case cause == endingRest, cause == endingGone:
 		u.verdict, u.retryAt = verdictRetry, 0
-		w.signalOrExplain(u, workload.StateStopped, workload.LifeDone, "")
+		w.signalOrExplain(u, workload.StateStopped, workload.LifeDone, noReason)
 		return
 	case excused:
 		u.verdict, u.retryAt = verdictRetry, 0
 		if restart.Policy == workload.RestartNo {
 			u.verdict = verdictFailed
-			w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, givenUp(ended(u.ctr), restart, 0))
+			w.signalOrExplain(u, workload.StateFailed, workload.LifeGivenUp, givenUp(workload.Say(ended(u.ctr)), restart, 0))
 		}
 		return
 	}
-	why, failed := ended(u.ctr), u.exit != 0
+	why, failed := workload.Say(ended(u.ctr)), u.exit != 0
 	if cause == endingUnhealthy {
 		why, failed = u.unhealthyReason, true
 	}
@@ -156,35 +156,36 @@ func (w *Runner) judge(u *unit, log []string) {
 }
 
 // later appends the time of the next attempt to a reason.
-func (u *unit) later(why string, delay time.Duration) string {
+func (u *unit) later(why workload.Text, delay time.Duration) workload.Text {
 	if delay == 0 {
-		return why + "; restarting"
+		return workload.Say(why, "; restarting")
 	}
-	return fmt.Sprintf("%s; attempt %d in %s", why, u.failures+1, span(delay))
+	return workload.Say(why, "; attempt ", u.failures+1, " in ", span(delay))
 }
 
 // missingReason explains why the unit has no container. It may have been removed because it failed to start.
-func (w *Runner) missingReason(u *unit) string {
+func (w *Runner) missingReason(u *unit) workload.Text {
 	switch {
-	case u.refusal == "":
-		return "container was removed"
+	case u.refusal == noReason:
+		return workload.Say("container was removed")
 	case u.retryAt <= w.now:
 		return u.refusal
 	}
 	return u.later(u.refusal, u.retryAt-w.now)
 }
 
-func givenUp(why string, r workload.Restart, failures int) string {
+func givenUp(why workload.Text, r workload.Restart, failures int) workload.Text {
 	if r.Policy == workload.RestartNo {
-		return why + "; not restarting (restart policy: no)"
+		return workload.Say(why, "; not restarting (restart policy: no)")
 	}
-	return fmt.Sprintf("%s; gave up after %d attempts (restart policy limit)", why, failures-1)
+	return workload.Say(why, "; gave up after ", failures-1, " attempts (restart policy limit)")
 }
 
 // retry schedules the unit's next attempt after delay.
-func (w *Runner) retry(u *unit, why string, delay time.Duration) {
+func (w *Runner) retry(u *unit, why workload.Text, delay time.Duration) {
 	u.retryAt = w.now + delay
 	w.signalOrExplain(u, workload.StateBackOff, workload.LifeRetry, u.later(why, delay))
+	u.cause = why
 }
 
 // Completed returns the sorted IDs of the plan's instances that completed successfully. Pass them to the next Runner as
@@ -236,7 +237,7 @@ func (u *unit) settled() bool { return u.ctr == nil && u.completed() && !u.resta
 func (w *Runner) keepCompleted(u *unit) {
 	u.fetched = true // so that no other unit waits for its image
 	if u.state != workload.StateStopped {
-		w.signal(u, workload.LifeDone, "exited with code 0; container was removed")
+		w.signal(u, workload.LifeDone, workload.Say("exited with code 0; container was removed"))
 	}
 }
 

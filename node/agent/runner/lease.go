@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
 	"sync"
@@ -54,22 +53,22 @@ func (l lease) silent() time.Duration {
 	return l.began - l.before
 }
 
-// mayNotRun returns why a planned unit may not run now, or "" if it may.
-func (w *Runner) mayNotRun(u *unit) string {
+// mayNotRun returns why a planned unit may not run now, or noReason if it may.
+func (w *Runner) mayNotRun(u *unit) workload.Text {
 	i := u.want
 	switch {
 	case i.Stopped:
-		return "stopped by the node's plan"
+		return workload.Say("stopped by the node's plan")
 	case slices.Contains(w.suspended, u.id):
-		return workload.StoppedLocally
+		return workload.ReasonStoppedLocally.Say(workload.StoppedLocally)
 	case i.Exclusive && !w.lease.heard:
-		return "exclusive: waiting for a master to acknowledge this node"
+		return workload.Say("exclusive: waiting for a master to acknowledge this node")
 	case i.Exclusive && w.now >= w.lease.until():
-		return fmt.Sprintf("exclusive: no master has acknowledged this node for %s", span(w.lease.lasts))
+		return workload.Say("exclusive: no master has acknowledged this node for ", span(w.lease.lasts))
 	case i.Spec.StopAfter > 0 && w.now >= w.lease.silent()+time.Duration(i.Spec.StopAfter):
-		return fmt.Sprintf("stopped: no master has acknowledged this node for %s", span(time.Duration(i.Spec.StopAfter)))
+		return workload.Say("stopped: no master has acknowledged this node for ", span(time.Duration(i.Spec.StopAfter)))
 	}
-	return ""
+	return noReason
 }
 
 // expiry sets deadlines for the expiry of the unit's lease and of its StopAfter timeout.
@@ -220,7 +219,7 @@ func (w *Runner) updateFencer() {
 	}
 	g.sent, g.known, g.why = grant, true, ""
 	if err := w.opts.Guard.Hold(grant); err != nil {
-		g.known, g.why, g.retry = false, plain(err), w.now+fencerRetry
+		g.known, g.why, g.retry = false, failure(err).Plain, w.now+fencerRetry
 		w.opts.Logger.Error("exclusive containers are not guarded", "error", err)
 	}
 }

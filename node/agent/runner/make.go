@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/agent/hostpath"
@@ -31,33 +29,6 @@ func permanent(i workload.ContainerSpec, err error) bool {
 		i.PullPolicy == workload.PullNever && errors.Is(err, podman.ErrImageNotFound)
 }
 
-// plain formats err as a single-line status reason.
-func plain(err error) string {
-	return clip(strings.ReplaceAll(podman.Cause(err), "\n", " "), maxReason)
-}
-
-// startFailure returns the status reason for a failed start.
-func startFailure(err error, s workload.ContainerSpec) string {
-	if address := missingAddress(err, s); address != "" {
-		return fmt.Sprintf("this node does not have the address %s; try: change or remove it in `ports`, or pin the service to a node that has it", address)
-	}
-	return plain(err)
-}
-
-// missingAddress returns the host address of the published port that Podman could not bind, or "" for any other error.
-func missingAddress(err error, s workload.ContainerSpec) string {
-	missing := podman.MissingAddress(err)
-	for _, p := range s.Ports {
-		if ip, err := netip.ParseAddr(p.HostIP); err == nil && ip.Unmap() == missing {
-			return p.HostIP
-		}
-	}
-	return ""
-}
-
-// maxReason is the maximum length of a status reason in bytes.
-const maxReason = 500
-
 // make takes the next step toward creating the unit's container. It pulls the image first, even while the unit is
 // waiting for others.
 func (w *Runner) make(u *unit) {
@@ -72,7 +43,7 @@ func (w *Runner) make(u *unit) {
 	if w.awaitData(u) {
 		return
 	}
-	if why := w.examined(u); why != "" {
+	if why := w.examined(u); why != noReason {
 		u.fetched = false
 		w.wait(u, why)
 		return
@@ -105,11 +76,11 @@ func (w *Runner) make(u *unit) {
 		})
 		return
 	}
-	if why := w.blockedBy(u); why != "" {
+	if why := w.blockedBy(u); why != noReason {
 		w.wait(u, why)
 		return
 	}
-	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
+	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, noReason)
 	network, anonymous := "", w.anonymous[slotOf(i)]
 	if host := w.networkLender(i); host != nil {
 		network = host.ctr.ID
@@ -162,9 +133,9 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 		}
 	}
 	w.post(ctx, func() {
-		w.signalOrExplain(u, workload.StatePulling, workload.LifePull, "")
+		w.signalOrExplain(u, workload.StatePulling, workload.LifePull, noReason)
 		if suspect {
-			w.setState(u, u.state, "image may be damaged on this node's disk; verifying it and pulling it again if needed")
+			w.setState(u, u.state, workload.Say("image may be damaged on this node's disk; verifying it and pulling it again if needed"))
 		}
 	})
 	if err := w.pulls.Acquire(ctx, 1); err != nil {
@@ -312,7 +283,7 @@ func (w *Runner) awaitData(u *unit) bool {
 	if u.missing == "" {
 		return false
 	}
-	w.wait(u, u.missing)
+	w.wait(u, workload.Say(u.missing))
 	if u.missingAt == w.pathChanges {
 		return true
 	}
@@ -351,7 +322,7 @@ func (w *Runner) suspectImage(u *unit, messages ...string) {
 
 // examines reports whether u is due to verify image.
 func (w *Runner) examines(u *unit, image string) bool {
-	return u.suspect && u.want != nil && u.want.Spec.Image == image && w.mayNotRun(u) == ""
+	return u.suspect && u.want != nil && u.want.Spec.Image == image && w.mayNotRun(u) == noReason
 }
 
 // removeBroken marks the image's failing containers for removal, because the image cannot be replaced while they exist.
@@ -369,16 +340,16 @@ func (u *unit) failsToRun() bool {
 }
 
 // examined returns why u must wait for another unit with the same image before it verifies the image or creates a
-// container. It returns "" if u need not wait.
-func (w *Runner) examined(u *unit) string {
+// container. It returns noReason if u need not wait.
+func (w *Runner) examined(u *unit) workload.Text {
 	for _, o := range w.order {
 		switch {
 		case o == u || o.want == nil || o.want.Spec.Image != u.want.Spec.Image:
 		case u.suspect && (o.failsToRun() || o.busy == opMake):
-			return "image may be damaged on this node's disk; waiting for " + o.id + " to release it for verification"
+			return workload.Say("image may be damaged on this node's disk; waiting for ", workload.OtherInstance(o.id), " to release it for verification")
 		case !u.suspect && w.examines(o, o.want.Spec.Image):
-			return "image may be damaged on this node's disk; verifying it"
+			return workload.Say("image may be damaged on this node's disk; verifying it")
 		}
 	}
-	return ""
+	return noReason
 }

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -161,7 +162,7 @@ func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) fun
 // start starts the unit's existing container.
 func (w *Runner) start(u *unit) {
 	u.restart = false
-	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
+	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, noReason)
 	c, again := *u.ctr, !u.ctr.StartedAt.IsZero() && (u.want.Gate == "" || u.failures > 0)
 	i, asOf := *u.want, w.pathChanges
 	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
@@ -174,7 +175,7 @@ func (w *Runner) start(u *unit) {
 				w.unstarted(u, err)
 				return
 			}
-			u.failedStarts, u.refusal, u.addressFailures = 0, "", 0
+			u.failedStarts, u.refusal, u.addressFailures = 0, noReason, 0
 			u.jobStarted()
 			if u.ctr != nil {
 				u.routed = u.ctr.StartedAt
@@ -208,11 +209,11 @@ func (w *Runner) launch(ctx context.Context, c podman.Container, i workload.Inst
 
 // unstarted handles a failure to start a container.
 func (w *Runner) unstarted(u *unit, err error) {
-	damaged := errors.Is(err, podman.ErrContainerDamaged) && u.refusal == "" && u.ctr != nil
+	damaged := errors.Is(err, podman.ErrContainerDamaged) && u.refusal == noReason && u.ctr != nil
 	if errors.Is(err, podman.ErrRejected) && !errors.Is(err, podman.ErrConflict) {
 		u.failedStarts++
 		if !errors.Is(err, podman.ErrLeftovers) {
-			u.refusal = plain(err)
+			u.refusal = failure(err)
 		}
 	}
 	if u.want != nil && missingAddress(err, u.want.Spec) != "" {
@@ -354,15 +355,18 @@ func (w *Runner) failed(u *unit, err error) {
 	u.failures++
 	delay := u.delayAfter(err, u.want.Spec)
 	why := startFailure(err, u.want.Spec)
+	if u.state == workload.StatePulling {
+		why.Code = cmp.Or(why.Code, workload.ReasonPullFailed)
+	}
 	switch {
-	case u.refusal == "":
+	case u.refusal == noReason:
 	case errors.Is(err, podman.ErrPortInUse): // after a failed start, Podman 4.3 holds the ports for minutes
-		why = u.refusal + "; its port is now in use, possibly by Podman itself"
+		why = workload.Say(u.refusal, "; its port is now in use, possibly by Podman itself")
 	case errors.Is(err, podman.ErrLeftovers):
 		why = u.refusal
 	}
 	if permanent(u.want.Spec, err) {
-		delay, why = longestDelay, why+"; retrying alone will not fix this"
+		delay, why = longestDelay, workload.Say(why, "; retrying alone will not fix this")
 	}
 	if u.ctr != nil {
 		u.judged, u.verdict = u.ctr.StartedAt, verdictRetry

@@ -89,17 +89,17 @@ func (w *Runner) guest(app, network string) string {
 	return ""
 }
 
-// unchanged returns a status reason for the first network of i whose change is still pending, or "".
-func (w *Runner) unchanged(i *workload.Instance) string {
+// unchanged returns a status reason for the first network of i whose change is still pending, or noReason.
+func (w *Runner) unchanged(i *workload.Instance) workload.Text {
 	if i == nil {
-		return ""
+		return noReason
 	}
 	for _, use := range i.Spec.Networks {
 		if at, ok := w.joined[i.App+"/"+use.Name]; ok {
-			return fmt.Sprintf("network %s will be updated when app %s stops using it", at, w.guest(i.App, at))
+			return workload.Say("network ", at, " will be updated when ", workload.OtherApp(w.guest(i.App, at)), " stops using it")
 		}
 	}
-	return ""
+	return noReason
 }
 
 // compareNetworks marks containers as outdated if their Podman networks differ from the plan, even if their own spec is
@@ -296,7 +296,7 @@ const deviceAgain = time.Minute
 func (w *Runner) unplugged(u *unit) bool {
 	for _, d := range u.want.Spec.Devices {
 		if _, err := filepath.EvalSymlinks(d.Source); err != nil {
-			w.wait(u, fmt.Sprintf("device %s is missing; plug it in", d.Source))
+			w.wait(u, workload.Say("device ", d.Source, " is missing; plug it in"))
 			w.deadline(w.now + deviceAgain)
 			return true
 		}

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -81,4 +82,22 @@ func TestLinesOfTheUnhealthy(t *testing.T) {
 			t.Errorf("it is told with %q", s.Log)
 		}
 	})
+}
+
+func TestFailureFields(t *testing.T) {
+	run(t, func(r *rig) {
+		i := instance("web")
+		r.engine.edit(func() { r.engine.fails["start "+i.ID] = fmt.Errorf("%w: hunter2 not found", podman.ErrNoCommand) })
+		r.obey(i)
+		r.after(500 * time.Millisecond)
+		if got := r.want("web", workload.StateBackOff, "hunter2").Why().WithoutOutput().Plain; !strings.HasSuffix(got, "no such command") {
+			t.Errorf("a viewer gets %q", got)
+		}
+	})
+	for _, c := range pullCodes {
+		why := failure(fmt.Errorf("pull image nginx: %w", c.err))
+		if old := (workload.InstanceStatus{Reason: why.Plain}).Why(); why.Code != c.code || old != why {
+			t.Errorf("%q has the code %q, and %q if an older node reports it", why, why.Code, old.Code)
+		}
+	}
 }

@@ -404,7 +404,7 @@ func (w *Runner) unit(id string) *unit {
 		u.asked = w.begun // the snapshot may still show the container of a deleted unit with this ID
 		w.units[id] = u
 		w.reorder()
-		w.signal(u, workload.LifePlanned, "")
+		w.signal(u, workload.LifePlanned, noReason)
 	}
 	return u
 }
@@ -444,7 +444,7 @@ func (w *Runner) readLocal(in inbox) {
 		w.suspended = *in.suspended
 	}
 	for _, id := range in.again {
-		if u := w.units[id]; u != nil && u.want != nil && w.mayNotRun(u) == "" {
+		if u := w.units[id]; u != nil && u.want != nil && w.mayNotRun(u) == noReason {
 			u.restart = true
 		}
 	}
@@ -470,7 +470,7 @@ func (w *Runner) restarted(u *unit) bool {
 		return false
 	}
 	u.stop()
-	w.setStopping(u, workload.RestartedLocally)
+	w.setStopping(u, workload.Say(workload.RestartedLocally))
 	w.stop(u, endingRest, grace(u))
 	return true
 }

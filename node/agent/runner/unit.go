@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -30,7 +31,7 @@ type unit struct {
 	failedStarts int
 	// refusal is the reason for the last rejected start. It outlives the container and is cleared by a successful
 	// start.
-	refusal string
+	refusal workload.Text
 	// refused counts consecutive inspections that Podman rejected, another sign of a damaged container.
 	refused int
 	// suspect means that the image may be damaged and must be verified before the container is recreated.
@@ -72,9 +73,10 @@ type unit struct {
 	killAt time.Duration
 	pause  *backoff.ExponentialBackOff
 
-	state  workload.InstanceState
-	reason string
-	since  time.Time
+	state workload.InstanceState
+	// cause is reason without the time of the next attempt.
+	reason, cause workload.Text
+	since         time.Time
 
 	exitHistory
 	healthState
@@ -174,7 +176,7 @@ func (u *unit) running() *podman.Container {
 func (u *unit) held() bool { return u.ctr != nil || u.busy != "" }
 
 // signal applies a lifecycle transition to the unit and sets its reason.
-func (w *Runner) signal(u *unit, s workload.LifeSignal, reason string) {
+func (w *Runner) signal(u *unit, s workload.LifeSignal, reason workload.Text) {
 	next, err := u.state.Next(s)
 	if err != nil {
 		w.opts.Logger.Error("invalid instance state transition", "instance", u.id, "error", err)
@@ -187,7 +189,7 @@ func (w *Runner) signal(u *unit, s workload.LifeSignal, reason string) {
 }
 
 // signalOrExplain is like signal, but only updates the reason if the unit is already in state.
-func (w *Runner) signalOrExplain(u *unit, state workload.InstanceState, s workload.LifeSignal, reason string) {
+func (w *Runner) signalOrExplain(u *unit, state workload.InstanceState, s workload.LifeSignal, reason workload.Text) {
 	if u.state == state {
 		w.setState(u, state, reason)
 		return
@@ -196,19 +198,19 @@ func (w *Runner) signalOrExplain(u *unit, state workload.InstanceState, s worklo
 }
 
 // setState sets the unit's state and reason. The timestamp changes only with the state.
-func (w *Runner) setState(u *unit, state workload.InstanceState, reason string) {
+func (w *Runner) setState(u *unit, state workload.InstanceState, reason workload.Text) {
 	if u.state == state && u.reason == reason {
 		return
 	}
 	if u.state != state {
 		u.since = w.opts.Now()
-		w.opts.Logger.Info("instance", "instance", u.id, "state", state, "was", u.state, "reason", reason)
+		w.opts.Logger.Info("instance", "instance", u.id, "state", state, "was", u.state, "reason", reason.Plain)
 	}
-	u.state, u.reason = state, reason
+	u.state, u.reason, u.cause = state, reason, reason
 	w.turns++
 }
 
-func (w *Runner) wait(u *unit, reason string) {
+func (w *Runner) wait(u *unit, reason workload.Text) {
 	w.signalOrExplain(u, workload.StatePending, workload.LifeWaits, reason)
 }
 
@@ -225,13 +227,11 @@ func (w *Runner) halted(u *unit) bool {
 func (w *Runner) status(u *unit) workload.InstanceStatus {
 	i := u.instance()
 	s := workload.InstanceStatus{
-		ID: u.id, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image, State: u.state, Reason: u.reason,
+		ID: u.id, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image, State: u.state,
 		Since: u.since, Halted: w.halted(u), StopMark: i.StopMark, HealthyWithin: u.healthyWithin(i.Spec.Health), ExitCode: u.exit, Restarts: u.restarts, Failures: u.failures, Log: slices.Clone(u.log),
 		Completed: u.completed(), Homes: i.HomesMark(), Anonymous: w.anonymousTargets(u, i),
 	}
-	if s.Reason == "" {
-		s.Reason = w.unchanged(u.want)
-	}
+	s.SetWhy(cmp.Or(u.reason, w.unchanged(u.want)))
 	if u.ctr != nil {
 		s.Container = u.ctr.ID
 	}

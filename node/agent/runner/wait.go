@@ -10,30 +10,30 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// blockedBy returns why the unit cannot start yet, or "" if it can.
-func (w *Runner) blockedBy(u *unit) string {
+// blockedBy returns why the unit cannot start yet, or noReason if it can.
+func (w *Runner) blockedBy(u *unit) workload.Text {
 	if u.ctr == nil && u.want.Hold != "" {
-		return u.want.Hold
+		return workload.Say(u.want.Hold)
 	}
 	for _, o := range w.order {
 		if o != u && o.leaving() && o.held() && (u.ctr != nil || !w.finishes(o)) {
-			if why := collision(u.want, o); why != "" {
+			if why := collision(u.want, o); why != noReason {
 				return why
 			}
 		}
 	}
 	if why := w.anonymousInUse(u); why != "" {
-		return why
+		return workload.Say(why)
 	}
 	for _, d := range u.prerequisites() {
 		if why := w.unmet(u.want.App, d); why != "" && !w.mayStartDuringHandover(u, d) {
-			return why
+			return workload.Say(why)
 		}
 	}
 	if name := u.want.Spec.SharesNetwork(); name != "" && w.networkLender(*u.want) == nil {
-		return fmt.Sprintf("waiting for %s to start (shared network)", name)
+		return workload.Say("waiting for ", name, " to start (shared network)")
 	}
-	return w.yields(u)
+	return workload.Say(w.yields(u))
 }
 
 // prerequisites returns the dependencies that the unit's next start waits for. They apply to a deploy and a cold start,
@@ -53,30 +53,31 @@ func (w *Runner) endBackOff(u *unit, next workload.Instance) {
 	}
 }
 
-// collision returns why instance i cannot run alongside the leaving unit o, or "" if it can.
-func collision(i *workload.Instance, o *unit) string {
+// collision returns why instance i cannot run alongside the leaving unit o, or noReason if it can.
+func collision(i *workload.Instance, o *unit) workload.Text {
 	old := o.instance()
+	waiting := workload.Say("waiting for ", workload.OtherInstance(o.id))
 	if old.App == i.App && old.Service == i.Service && old.Slot == i.Slot {
-		return fmt.Sprintf("waiting for previous instance %s to stop", o.id)
+		return workload.Say("waiting for previous instance ", o.id, " to stop")
 	}
 	if o.outdated == networkChanged && shareNetwork(*i, old) {
-		return fmt.Sprintf("waiting for %s to release a network that has changed", o.id)
+		return workload.Say(waiting, " to release a network that has changed")
 	}
 	if what := sameAddress(*i, old); what != "" {
-		return fmt.Sprintf("waiting for %s to release %s", o.id, what)
+		return workload.Say(waiting, " to release ", what)
 	}
 	if p, ok := samePort(i.Spec.Ports, o); ok {
-		return fmt.Sprintf("waiting for %s to release port %d/%s", o.id, p.HostPort, p.Protocol)
+		return workload.Say(waiting, " to release port ", p.HostPort, "/", p.Protocol)
 	}
 	if len(i.Spec.Devices) > 0 && o.was == nil { // its devices are unknown
-		return fmt.Sprintf("waiting for %s to stop: it may be using a device", o.id)
+		return workload.Say(waiting, " to stop: it may be using a device")
 	}
 	for _, d := range i.Spec.Devices {
 		if slices.ContainsFunc(old.Spec.Devices, func(other workload.Device) bool { return other.Source == d.Source }) {
-			return fmt.Sprintf("waiting for %s to release %s", o.id, d.Source)
+			return workload.Say(waiting, " to release ", d.Source)
 		}
 	}
-	return ""
+	return noReason
 }
 
 // sameAddress describes an address or subnet that both instances need, or returns "".
@@ -256,7 +257,7 @@ func (w *Runner) successor(u *unit) (next, lacks *unit) {
 // lacking returns the unit that keeps u from starting because it is waiting for its image or for a service on another
 // node. The result is u itself, one of its dependencies, or nil.
 func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
-	if seen[u] || u.want == nil || u.ctr != nil || w.mayNotRun(u) != "" {
+	if seen[u] || u.want == nil || u.ctr != nil || w.mayNotRun(u) != noReason {
 		return nil
 	}
 	seen[u] = true
@@ -283,7 +284,7 @@ func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
 // next is waiting for may in turn depend on that unit.
 func (w *Runner) contended(u, next *unit) bool {
 	return slices.ContainsFunc(w.order, func(o *unit) bool {
-		return o != next && o.want != nil && o.fetched && o.want.Hold == "" && !o.settled() && w.mayNotRun(o) == "" && collision(o.want, u) != ""
+		return o != next && o.want != nil && o.fetched && o.want.Hold == "" && !o.settled() && w.mayNotRun(o) == noReason && collision(o.want, u) != noReason
 	})
 }
 
@@ -296,12 +297,12 @@ func (w *Runner) outlasts(u *unit) bool {
 
 // keepForHandover keeps the container of the leaving unit u serving while its replacement, next, is blocked by lacks.
 func (w *Runner) keepForHandover(u, next, lacks *unit) {
-	why := "kept until the image for its replacement is pulled"
+	why := workload.Say("kept until the image for its replacement is pulled")
 	switch {
 	case lacks.want.Hold != "":
-		why = "kept until its replacement can start: " + lacks.want.Hold
-	case lacks.state == workload.StatePending && lacks.reason != "": // such as a missing disk, which is checked before the pull
-		why = "kept until its replacement can start: " + lacks.reason
+		why = workload.Say("kept until its replacement can start: ", lacks.want.Hold)
+	case lacks.state == workload.StatePending && lacks.reason != noReason: // such as a missing disk, which is checked before the pull
+		why = workload.Say("kept until its replacement can start: ", lacks.reason)
 	}
 	switch {
 	case !u.runs():
@@ -361,8 +362,8 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 	if own := u.instance().Spec; len(own.Secrets)+len(own.Configs) > 0 {
 		next.Spec.Secrets, next.Spec.Configs = own.Secrets, own.Configs
 	}
-	w.containerGone(u, ended(u.ctr))
-	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, "")
+	w.containerGone(u, workload.Say(ended(u.ctr)))
+	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, noReason)
 	c := *u.ctr
 	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
 		err := w.launch(ctx, c, next)
@@ -370,7 +371,7 @@ func (w *Runner) resume(u *unit, next workload.Instance) {
 			if err != nil {
 				u.touched = false // so that it is retried
 				u.failures++
-				w.retry(u, plain(err), u.delayAfter(err, next.Spec))
+				w.retry(u, failure(err), u.delayAfter(err, next.Spec))
 			}
 		})
 	})
@@ -431,7 +432,7 @@ func (w *Runner) followLender(u *unit) bool {
 		return false
 	}
 	u.stop()
-	w.setStopping(u, name+" exited; restarting both containers (shared network)")
+	w.setStopping(u, workload.Say(name+" exited; restarting both containers (shared network)"))
 	w.stop(u, endingRest, grace(u))
 	return true
 }

@@ -460,7 +460,7 @@ func fromInstance(s workload.InstanceStatus) *InstanceStatus {
 		Reason: s.Reason, Since: fromTime(s.Since), Container: s.Container, StartedAt: fromTimePtr(s.StartedAt),
 		ExitCode: int32(s.ExitCode), Restarts: count(s.Restarts), Failures: count(s.Failures), Log: s.Log,
 		Halted: s.Halted, StopMark: s.StopMark, Homes: s.Homes, HealthyWithin: fromDurationPtr(s.HealthyWithin), Completed: s.Completed,
-		NoVolumes: s.NoVolumes, Anonymous: s.Anonymous,
+		NoVolumes: s.NoVolumes, Anonymous: s.Anonymous, ReasonCode: string(s.ReasonCode), ReasonMarks: string(s.ReasonMarks),
 	}
 }
 
@@ -471,6 +471,7 @@ func (x *InstanceStatus) status() workload.InstanceStatus {
 		StartedAt: toTimePtr(x.GetStartedAt()), ExitCode: int(x.GetExitCode()), Restarts: int(x.GetRestarts()),
 		Failures: int(x.GetFailures()), Log: x.GetLog(), Halted: x.GetHalted(), StopMark: x.GetStopMark(), Homes: x.GetHomes(),
 		HealthyWithin: toDurationPtr(x.GetHealthyWithin()), Completed: x.GetCompleted(), NoVolumes: x.GetNoVolumes(), Anonymous: x.GetAnonymous(),
+		ReasonCode: workload.ReasonCode(x.GetReasonCode()), ReasonMarks: workload.Marks(x.GetReasonMarks()),
 	}
 }
 

@@ -91,6 +91,7 @@ var statuses = rapid.Custom(func(t *rapid.T) workload.InstanceStatus {
 	s := rapid.SliceOfN(text, 7, 7).Draw(t, "texts")
 	within := topology.Duration(rapid.Int64().Draw(t, "within"))
 	return workload.InstanceStatus{
+		ReasonCode: workload.ReasonCode(text.Draw(t, "code")), ReasonMarks: workload.Marks(text.Draw(t, "marks")),
 		ID: s[0], App: s[1], Service: s[2], Slot: s[3], Revision: amounts.Draw(t, "revision"), Image: s[4], State: workload.StateBackOff, Reason: s[5],
 		Since: times.Draw(t, "since"), Container: s[6], StartedAt: someTime(t, "started"), ExitCode: int(rapid.Int32().Draw(t, "exit")),
 		Restarts: amounts.Draw(t, "restarts"), Failures: amounts.Draw(t, "failures"), Log: rapid.SliceOfN(text, 0, 3).Draw(t, "log"),

@@ -966,6 +966,8 @@ type InstanceStatus struct {
 	Homes         string                 `protobuf:"bytes,20,opt,name=homes,proto3" json:"homes,omitempty"`                                      // digest of the directories that the plan mounts in place of volumes
 	NoVolumes     bool                   `protobuf:"varint,21,opt,name=no_volumes,json=noVolumes,proto3" json:"no_volumes,omitempty"`            // the running container mounts no volume, not even one that its image declares
 	Anonymous     []string               `protobuf:"bytes,22,rep,name=anonymous,proto3" json:"anonymous,omitempty"`                              // targets of anonymous volumes, including those that the image declares
+	ReasonCode    string                 `protobuf:"bytes,23,opt,name=reason_code,json=reasonCode,proto3" json:"reason_code,omitempty"`          // identifies the reason for programs
+	ReasonMarks   string                 `protobuf:"bytes,24,opt,name=reason_marks,json=reasonMarks,proto3" json:"reason_marks,omitempty"`       // locates the parts of the reason that some users may not see
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1152,6 +1154,20 @@ func (x *InstanceStatus) GetAnonymous() []string {
 		return x.Anonymous
 	}
 	return nil
+}
+
+func (x *InstanceStatus) GetReasonCode() string {
+	if x != nil {
+		return x.ReasonCode
+	}
+	return ""
+}
+
+func (x *InstanceStatus) GetReasonMarks() string {
+	if x != nil {
+		return x.ReasonMarks
+	}
+	return ""
 }
 
 type ContainerStatus struct {
@@ -4773,7 +4789,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1a9\n" +
 	"\vSharesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xde\x05\n" +
 	"\x0eInstanceStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x18\n" +
@@ -4799,7 +4815,10 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05homes\x18\x14 \x01(\tR\x05homes\x12\x1d\n" +
 	"\n" +
 	"no_volumes\x18\x15 \x01(\bR\tnoVolumes\x12\x1c\n" +
-	"\tanonymous\x18\x16 \x03(\tR\tanonymous\"\x89\x04\n" +
+	"\tanonymous\x18\x16 \x03(\tR\tanonymous\x12\x1f\n" +
+	"\vreason_code\x18\x17 \x01(\tR\n" +
+	"reasonCode\x12!\n" +
+	"\freason_marks\x18\x18 \x01(\tR\vreasonMarks\"\x89\x04\n" +
 	"\x0fContainerStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

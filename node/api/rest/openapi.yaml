@@ -2134,6 +2134,7 @@ components:
         id: {description: '`id` is unique per node and kind, so raising an active alert again creates no new record.', type: string}
         kind: {type: string}
         message: {type: string}
+        message_marks: {description: '`message_marks` locates the parts of `message` that some users may not see.', type: string}
         node: {description: '`node` is the `id` of the affected node, or empty for the cluster.', type: string}
         node_name: {type: string}
         raised_at: {format: date-time, type: string}
@@ -2221,6 +2222,7 @@ components:
         parent: {description: '`parent` is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.', type: string}
         protections: {additionalProperties: {$ref: '#/components/schemas/Protection'}, description: '`protections` is keyed by Mount.Source: a volume''s name in the file, or a host path. Changing it restarts nothing.', type: object}
         reason: {type: string}
+        reason_code: {description: '`reason_code` identifies the reason for programs.', type: string}
         revision: {description: '`revision` starts at 1. It is 0 until the masters accept the app.', type: integer}
         services: {description: '`services` is sorted by name.', items: {$ref: '#/components/schemas/Service'}, type: array}
         signals: {additionalProperties: {$ref: '#/components/schemas/SignalSpec'}, description: '`signals` holds the values that rules can read, by name. `broker` delivers those that have a topic.', type: object}
@@ -2253,6 +2255,8 @@ components:
         name: {type: string}
         previous_revision: {description: '`previous_revision` is the default target of a rollback, or 0 if there is none.', type: integer}
         reason: {description: '`reason` explains the state, and `log` holds the last output lines of the failed container.', type: string}
+        reason_code: {description: '`reason_code` identifies the cause for programs.', type: string}
+        reason_marks: {description: '`reason_marks` locates the parts of `reason` that some users may not see.', type: string}
         revision: {description: '`revision` is the desired revision and `running_revision` is the running one. They differ after an automatic rollback.', type: integer}
         running_revision: {type: integer}
         services: {items: {$ref: '#/components/schemas/ServiceStatus'}, type: array}
@@ -2293,6 +2297,8 @@ components:
         name: {type: string}
         previous_revision: {description: '`previous_revision` is the default target of a rollback, or 0 if there is none.', type: integer}
         reason: {description: '`reason` explains the state, and `log` holds the last output lines of the failed container.', type: string}
+        reason_code: {description: '`reason_code` identifies the cause for programs.', type: string}
+        reason_marks: {description: '`reason_marks` locates the parts of `reason` that some users may not see.', type: string}
         revision: {description: '`revision` is the desired revision and `running_revision` is the running one. They differ after an automatic rollback.', type: integer}
         running_revision: {description: 'The newest revision that became healthy, or 0.', type: integer}
         services: {items: {$ref: '#/components/schemas/ServiceStatus'}, type: array}
@@ -2308,6 +2314,7 @@ components:
         name: {type: string}
         own: {description: '`own` means that the desired revision did not come from the parent.', type: boolean}
         reason: {description: '`reason` explains why the app is not in its desired state.', type: string}
+        reason_marks: {description: '`reason_marks` locates the parts of `reason` that some users may not see.', type: string}
         state: {type: string}
       required: [name, state]
       type: object
@@ -2534,6 +2541,7 @@ components:
         cluster: {type: string}
         current: {description: '`current` reports whether the child has the latest revision.', type: boolean}
         reason: {description: '`reason` explains why the app is not in its desired state.', type: string}
+        reason_marks: {description: '`reason_marks` locates the parts of `reason` that some users may not see.', type: string}
         state: {description: '`state` is empty if the child does not run the app.', type: string}
       required: [cluster, current]
       type: object
@@ -2974,6 +2982,8 @@ components:
         node: {description: '`node` and `node_name` are set in responses that cover several nodes.', type: string}
         node_name: {type: string}
         reason: {description: '`reason` explains the state. It may be empty.', type: string}
+        reason_code: {description: '`reason_code` identifies the cause for programs.', type: string}
+        reason_marks: {description: '`reason_marks` locates the parts of `reason` that some users may not see.', type: string}
         restarts: {description: '`restarts` counts Piccolo''s restarts since the container was created. `failures` counts consecutive failures and is reset after a healthy period.', type: integer}
         revision: {type: integer}
         service: {type: string}
@@ -3289,6 +3299,7 @@ components:
       description: 'The HTTP form of an error: RFC 9457, with kind and hint as extensions.'
       properties:
         detail: {description: '`detail` describes what failed and why.', minLength: 1, type: string}
+        field: {description: '`field` is the path of the invalid field in the request, such as channels[0].url, if it is known.', type: string}
         hint: {description: '`hint` suggests what to try.', type: string}
         instance: {description: '`instance` is the request path without the query. It is empty if the problem did not come from a request.', type: string}
         kind: {enum: [invalid, not-found, conflict, unauthenticated, denied, unavailable, too-large, too-many-requests, internal]}
@@ -3532,6 +3543,7 @@ components:
       properties:
         duration: {$ref: '#/components/schemas/Duration'}
         error: {description: '`error` is empty if the run succeeded. `message` describes what the run did.', type: string}
+        error_marks: {description: '`error_marks` locates the parts of `error` that some users may not see.', type: string}
         exit_code: {type: integer}
         message: {type: string}
         output: {description: '`output` holds the last lines of output.', items: {type: string}, type: array}
@@ -3606,6 +3618,7 @@ components:
         master: {description: '`master` is the API address of the master that the node is attached to.', type: string}
         memory_overhead: {description: '`memory_overhead` is the memory used by piccolo, the Podman service, conmon and aardvark-dns, in MiB.', type: integer}
         mode: {description: '`mode` is Online, Suspect, Offline, CatchingUp or Removed.', enum: [Online, Suspect, Offline, CatchingUp, Removed], type: string}
+        mode_code: {description: '`mode_code` identifies `mode_reason` for programs.', type: string}
         mode_reason: {description: '`mode_reason` explains why `mode` is not Online.', type: string}
         name: {type: string}
         now: {description: '`now` is the node''s current time; the other times in this struct use the same clock. `up_seconds` is the daemon''s uptime in seconds, independent of that clock.', format: date-time, type: string}
@@ -3670,6 +3683,8 @@ components:
       description: One service of an AppStatus.
       properties:
         down: {description: '`down` is a sentence that names the service and the cause. It is set while no instance is ready.', type: string}
+        down_code: {description: '`down_code` identifies the cause for programs.', type: string}
+        down_marks: {description: '`down_marks` locates the parts of `down` that some users may not see.', type: string}
         good: {type: integer}
         image: {type: string}
         mode: {enum: [replicated, global]}

@@ -13,14 +13,15 @@ import (
 func (s *server) alerts() (out []workload.Alert) {
 	for _, row := range s.rules.All() {
 		if parts := strings.Split(row.Key, "/"); row.Value.Failure != "" && len(parts) == 3 {
-			out = append(out, failed(Ref{parts[0], parts[1], parts[2]}, "", row.Value.Failure))
+			out = append(out, failed(Ref{parts[0], parts[1], parts[2]}, "", workload.Say(row.Value.Failure)))
 		}
 	}
 	for _, f := range board.Failures(s.Host) {
+		why := workload.Text{Plain: f.Error, Marks: f.Marks}
 		if len(f.Output) > 0 {
-			f.Error += api.LastOutput + strings.Join(f.Output, " | ")
+			why = workload.Say(why, workload.Output(api.LastOutput+strings.Join(f.Output, " | ")))
 		}
-		out = append(out, failed(Ref{f.App, f.Service, f.Name}, f.Node, f.Error))
+		out = append(out, failed(Ref{f.App, f.Service, f.Name}, f.Node, why))
 	}
 	for _, state := range s.Manager().States() {
 		s.eachLevel(state.App, workload.DoAlert, func(ref Ref, r workload.Rule, on bool) {
@@ -54,15 +55,17 @@ func (s *server) problems() (out []workload.Alert) {
 	defer l.mu.Unlock()
 	for ref, e := range l.entries {
 		if e.state.Problem != "" && e.failure == "" {
-			out = append(out, failed(ref, "", e.state.Problem))
+			out = append(out, failed(ref, "", workload.Say(e.state.Problem)))
 		}
 	}
 	return out
 }
 
 // failed returns the alert for a failed rule. node is an ID, or empty for the leader.
-func failed(ref Ref, node, why string) workload.Alert {
-	a := alert(ref, "RuleFailed", workload.SeverityError, "rule "+ref.String()+" failed: "+why)
+func failed(ref Ref, node string, why workload.Text) workload.Alert {
+	text := workload.Say("rule ", ref.String(), " failed: ", why)
+	a := alert(ref, "RuleFailed", workload.SeverityError, text.Plain)
+	a.MessageMarks = text.Marks
 	a.ID, a.Node = strings.TrimSuffix(a.ID+":"+node, ":"), node
 	return a
 }

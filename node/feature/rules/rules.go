@@ -181,7 +181,8 @@ func (s *server) list(ctx context.Context, p auth.Principal, q api.AppQuery) ([]
 
 func (s *server) withoutOutput(p auth.Principal, runs []workload.RuleRun) []workload.RuleRun {
 	for i := range runs {
-		runs[i].Output, runs[i].Error = nil, s.Cluster.VisibleReason(p, runs[i].Error)
+		runs[i].Output = nil
+		runs[i].SetWhy(s.Cluster.VisibleText(p, runs[i].Why()))
 	}
 	return runs
 }

@@ -111,7 +111,7 @@ func (g *gate) defect(s sample) string {
 // stoppedOnPurpose reports whether an instance completed or was stopped by the user. The state alone is not enough: an
 // exclusive instance without its lease is also Stopped.
 func stoppedOnPurpose(i workload.InstanceStatus) bool {
-	return i.Halted || i.Completed || i.Reason == workload.StoppedLocally || i.Reason == workload.StoppedInMaintenance
+	return i.Halted || i.Completed || i.Why().Code == workload.ReasonStoppedLocally || i.Why().Code == workload.ReasonMaintenance
 }
 
 func healthy(i workload.InstanceStatus) bool {

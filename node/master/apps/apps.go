@@ -151,6 +151,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 		next.Revision = max(next.Revision, old[0].Revision) + 1
 	}
 	app.Revision, app.CreatedAt, app.By, app.Reason = next.Revision, m.opts.Now().UTC(), by, reason
+	app.ReasonCode = ""
 	ops := append(opsOf(ctx), m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app))
 	if app.OnCluster() { // another app may have taken what was free
 		ops = append(ops, m.apps.Collection.OpCheckAll(others))
@@ -191,7 +192,7 @@ func (m *Manager) outdated(app workload.App, old []workload.App) []workload.App 
 // sameApp reports whether two revisions are equal apart from their metadata.
 func sameApp(a, b workload.App) bool {
 	for _, x := range []*workload.App{&a, &b} {
-		x.Revision, x.CreatedAt, x.By, x.Reason, x.Parent = 0, b.CreatedAt, "", "", ""
+		x.Revision, x.CreatedAt, x.By, x.Reason, x.ReasonCode, x.Parent = 0, b.CreatedAt, "", "", "", ""
 	}
 	return sameJSON(a, b)
 }
@@ -322,9 +323,9 @@ func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []w
 		running := m.outlivingDaemon(n.Value, report.Value)
 		for _, i := range instancesOf(n.Value, plan.Value, report.Value, reported) {
 			if running[i.ID] {
-				i.Reason = workload.DaemonStopped
+				i.SetWhy(workload.ReasonDaemonStopped.Say(workload.DaemonStopped))
 			}
-			if i.Reason == notTakenUp && m.opts.Contested(n.Key) {
+			if i.ReasonCode == workload.ReasonPlanPending && m.opts.Contested(n.Key) {
 				i.Reason = "the node runs a plan that the masters have lost: see `piccolo node plan " + n.Value.Name + "`"
 			}
 			out = append(out, i)
@@ -335,25 +336,24 @@ func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []w
 	return out
 }
 
-// notTakenUp is the reason for a planned instance that its node has not reported yet.
-const notTakenUp = "waiting for the node to apply its plan"
-
 func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, reported bool) []workload.InstanceStatus {
 	var out []workload.InstanceStatus
 	known := map[string]bool{}
 	lost := n.Lost()
 	for _, s := range report.Instances {
 		s.Node, s.NodeName, known[s.ID] = n.ID, n.Name, true
+		s.SetWhy(s.Why()) // an older node reports no code
 		if lost {
-			s.State, s.Since, s.Reason = workload.StateLost, n.LostAt(), "node lost (last state: "+string(s.State)+")"
+			s.SetWhy(workload.Say("node lost (last state: ", s.State, ")"))
+			s.State, s.Since = workload.StateLost, n.LostAt()
 		} else if s.Halted && n.Status == topology.StatusMaintenance {
-			s.Reason = workload.StoppedInMaintenance
+			s.SetWhy(workload.ReasonMaintenance.Say(workload.StoppedInMaintenance))
 		}
 		if at := slices.IndexFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Wait != "" }); at >= 0 && s.Halted && !lost {
-			s.Reason = plan.Instances[at].Wait
+			s.SetWhy(workload.Say(plan.Instances[at].Wait))
 		}
 		if s.Halted && !lost && slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Displaced }) {
-			s.Reason = workload.StoppedForPriority
+			s.SetWhy(workload.ReasonDisplaced.Say(workload.StoppedForPriority))
 		}
 		out = append(out, s)
 	}
@@ -362,12 +362,14 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 			continue
 		}
 		s := workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image,
-			State: workload.StatePending, Reason: notTakenUp, Node: n.ID, NodeName: n.Name}
+			State: workload.StatePending, Node: n.ID, NodeName: n.Name}
 		switch {
 		case lost:
 			s.State, s.Since, s.Reason = workload.StateLost, n.LostAt(), "node lost"
 		case !reported:
 			s.Reason = "waiting for the node's first report"
+		default:
+			s.SetWhy(workload.ReasonPlanPending.Say("waiting for the node to apply its plan"))
 		}
 		out = append(out, s)
 	}

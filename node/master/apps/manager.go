@@ -242,8 +242,8 @@ func (m *Manager) named(move placement.Move) placement.Move {
 	return move
 }
 
-// rolloutChanged logs a rollout's progress as events on every master. Package api parses the prefixes "app NAME:" and
-// "app NAME said:" to filter these events.
+// rolloutChanged logs a rollout's progress as events on every master. Masters of format 2 filter them by the prefixes
+// "app NAME:" and "app NAME said:".
 func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	m.workChanged()
 	if new == nil || !mirror.Closed(m.opts.Ready) {
@@ -252,16 +252,20 @@ func (m *Manager) rolloutChanged(_ string, _, new *workload.Rollout) {
 	if new.Stalled != "" {
 		m.opts.LogEvent(workload.Event{
 			Kind: "App", App: new.App,
-			Message: fmt.Sprintf("app %s: the rollback to revision %d failed: %s", new.App, new.Good, new.Stalled),
+			Message: fmt.Sprintf("app %s: %s failed: %s", new.App, new.Undoing(), new.Stalled),
 		})
 		return
 	}
-	message := fmt.Sprintf("app %s: revision %d is %s", new.App, new.Revision, new.State)
-	if new.Reason != "" {
-		message += ": " + new.Reason
+	subject := "revision "
+	if new.Good == new.Revision && new.State != workload.RolloutUpdating && new.State != workload.RolloutDone {
+		subject = "the restart of revision "
 	}
-	m.opts.LogEvent(workload.Event{Kind: "App", Message: message})
+	message := workload.Say("app ", new.App, ": ", subject, new.Revision, " is ", new.State)
+	if new.Reason != "" {
+		message = workload.Say(message, ": ", new.Why())
+	}
+	m.opts.LogEvent(workload.Event{Kind: "App", App: new.App, Message: message.Plain, Marks: message.Marks})
 	for _, line := range new.Log {
-		m.opts.LogEvent(workload.Event{Kind: "App", Message: "app " + new.App + " said: " + line})
+		m.opts.LogEvent(workload.Event{Kind: "App", App: new.App, Message: "app " + new.App + " said: " + line, Output: true})
 	}
 }

@@ -64,7 +64,7 @@ func (m *Manager) appState(a workload.ClusterApp, c workload.ChildCluster) workl
 	case st.Current && !c.Connected:
 		st.Reason = "the cluster is not connected: showing the last known state"
 	case st.Current:
-		st.Reason = there.Reason
+		st.Reason, st.ReasonMarks = there.Reason, there.ReasonMarks
 	case m.lostSince(a, c.ID):
 		st.Reason = "the parent cluster was restored after the last deploy: deploy the app again"
 	case keeps(c.Summary, a.App.Name) != "":

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -491,7 +492,8 @@ func (h *History) Events(ctx context.Context, node string, since time.Time, limi
 		for _, e := range entries {
 			r := Event{name, e}
 			if c.Key == clusterPast {
-				r.Node, r.Sequence = e.Data["node"], 0
+				r.Node, r.Sequence, r.Data = e.Data["node"], 0, maps.Clone(e.Data)
+				delete(r.Data, "node")
 			}
 			if (node == "" || node == r.Node || node == c.Key) && !e.At.Before(since) {
 				out = append(out, r)

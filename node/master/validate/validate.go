@@ -293,6 +293,7 @@ func tidyInstances(r *workload.Report) {
 		i := &r.Instances[n]
 		i.Node, i.NodeName = "", "" // set by the master that serves the request
 		i.Image, i.Reason = tidy(i.Image, maxString), tidy(i.Reason, maxMessage)
+		i.ReasonCode, i.ReasonMarks = workload.ReasonCode(tidy(string(i.ReasonCode), maxString)), workload.Marks(tidy(string(i.ReasonMarks), maxString))
 		i.Anonymous = slices.Clone(i.Anonymous[:min(len(i.Anonymous), workload.MaxAnonymous)])
 		for n, target := range i.Anonymous {
 			i.Anonymous[n] = tidy(target, maxString)

@@ -72,7 +72,7 @@ func (q ask) near(b *board) int {
 		case !o.has((*item).stays):
 			all.Spec.Reservations.CPU += o.def.Spec.Reservations.CPU
 			all.Spec.Reservations.Memory += o.def.Spec.Reservations.Memory
-			fits = fits && o.refusal(b) == "" && b.collides(ask{slot: q.slot, def: &o.def}) == ""
+			fits = fits && o.refusal(b) == "" && b.collides(ask{slot: q.slot, def: &o.def}).Plain == ""
 		}
 	}
 	if !fits || b.short(ask{def: &all, instead: q.instead}) != "" {
@@ -115,7 +115,7 @@ func (it *item) besideData() bool {
 // the copy is ready.
 func (p *planner) yieldsToCopy(it *item) string {
 	for _, x := range it.slot.items {
-		if x.ID == it.ID && x.board != it.board && !x.idle() && x.besideData() && it.serves() && !it.Exclusive && p.failed(x) == "" {
+		if x.ID == it.ID && x.board != it.board && !x.idle() && x.besideData() && it.serves() && !it.Exclusive && p.failed(x).Plain == "" {
 			return x.board.Node.Name + " is back and runs the services that reach it by name"
 		}
 	}

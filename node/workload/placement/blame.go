@@ -12,7 +12,7 @@ func (p *planner) blame(s *service) {
 	if r.Revision == r.Good { // only a restart has failed
 		return
 	}
-	ran := s.has(func(it *item) bool { return it.want && it.status.Container != "" && p.failed(it) != "" })
+	ran := s.has(func(it *item) bool { return it.want && it.status.Container != "" && p.failed(it).Plain != "" })
 	kept := r.Failures[max(0, len(r.Failures)-workload.RevisionsKept+1):]
 	r.Failures = append(slices.Clip(kept), workload.RolloutFailure{Revision: r.Revision, Service: s.name, Ran: ran})
 }

@@ -79,6 +79,7 @@ func TestWhoTakesTheRoom(t *testing.T) {
 		if _, said, _ := strings.Cut(got, "which the service is pinned to"); said != c.want || !strings.Contains(got, "requested") {
 			t.Errorf("%q, want %q", got, c.want)
 		}
+		checkPendingFields(t, s)
 		if shown := placement.WithoutOtherApps(got); strings.Contains(shown, "shop") {
 			t.Errorf("the other app is not hidden: %q", shown)
 		}

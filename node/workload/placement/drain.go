@@ -44,5 +44,5 @@ func (p *planner) stopBoundLast(b *board) {
 
 // beingMoved reports whether the instance waits for a replacement that may still become good.
 func (p *planner) beingMoved(it *item) bool {
-	return it.away != "" && slices.ContainsFunc(it.slot.live(), func(next *item) bool { return next.away == "" && !next.toStop() && p.failed(next) == "" })
+	return it.away != "" && slices.ContainsFunc(it.slot.live(), func(next *item) bool { return next.away == "" && !next.toStop() && p.failed(next).Plain == "" })
 }

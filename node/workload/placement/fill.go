@@ -147,7 +147,7 @@ func (p *planner) leave(sl *slot, it *item, b *budget) {
 
 // stopAndMove stops an instance. Once the stop is confirmed, it removes the instance and places the replacement on
 // another node in the same schedule. If no node fits, the instance keeps running and stopAndMove returns the reason.
-func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, b *budget) string {
+func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, b *budget) workload.Text {
 	sl := it.slot
 	i := sl.service.instance(sl, def, of)
 	to, reason := p.find(ask{slot: sl, def: def, volumes: of.Volumes, instead: it})
@@ -162,5 +162,5 @@ func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, 
 	case it.Instance.Stopped || b.reserve(it, true):
 		it.stopping = "being replaced"
 	}
-	return ""
+	return workload.Text{}
 }

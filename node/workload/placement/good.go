@@ -120,22 +120,22 @@ func (it *item) readyTimeout() time.Duration {
 	return it.slot.service.readyTimeout(it.status.HealthyWithin)
 }
 
-// failed returns why a new instance counts as failed, or "". An instance on a node that is not Ready never fails, since
+// failed returns why a new instance counts as failed, if it does. An instance on a node that is not Ready never fails, since
 // the revision is not at fault.
-func (p *planner) failed(it *item) string {
+func (p *planner) failed(it *item) workload.Text {
 	st := it.status
 	switch {
 	case it.idle() || it.board.Node.Status != topology.StatusReady || it.serves():
-		return ""
+		return workload.Text{}
 	case st.State == workload.StateFailed, st.State == workload.StateUnhealthy,
 		st.State == workload.StateBackOff && (st.Failures >= crashes || st.Failures >= createFailures && st.Container == ""):
 		return describeStatus(st)
 	}
 	since, ok := p.Progress.Trying[it.tryKey()]
 	if left := since + it.readyTimeout() - p.Elapsed; !ok || left > 0 {
-		return ""
+		return workload.Text{}
 	}
-	return "not ready after " + topology.Roughly(it.readyTimeout()) + ": " + describeStatus(st)
+	return workload.Say("not ready after "+topology.Roughly(it.readyTimeout())+": ", describeStatus(st))
 }
 
 // unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.
@@ -146,12 +146,12 @@ func (it *item) unproven() bool {
 }
 
 // describeStatus formats a status as its state and reason.
-func describeStatus(st workload.InstanceStatus) string {
+func describeStatus(st workload.InstanceStatus) workload.Text {
 	state := cmp.Or(string(st.State), "no status reported")
 	if st.Reason == "" {
-		return state
+		return workload.Say(state)
 	}
-	return state + ": " + st.Reason
+	return workload.Say(state, ": ", st.Why())
 }
 
 func (it *item) tryKey() string { return it.board.Node.ID + "/" + it.ID }

@@ -164,7 +164,7 @@ func (p *planner) converting(sl *slot) bool {
 		}
 		key := m.DataKey(a.Record.Name, a.def.Volumes)
 		return p.protected[key] != (p.Homes[key].Dir != "") || slices.ContainsFunc(sl.items, func(it *item) bool {
-			return it.Wait != "" || it.status.Homes != it.HomesMark() || !it.serves() && p.failed(it) == "" && !it.idle()
+			return it.Wait != "" || it.status.Homes != it.HomesMark() || !it.serves() && p.failed(it).Plain == "" && !it.idle()
 		})
 	})
 }
@@ -265,7 +265,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 			b.cpu += nano(def.Spec.Reservations.CPU)
 			room := (def.Spec.Reservations.Memory == 0 || b.memory <= b.memoryAll) && (def.Spec.Reservations.CPU == 0 || b.cpu <= b.cpuAll)
 			q := ask{slot: &slot{service: sv}, def: &def}
-			fits = fits && room && cmp.Or(forbids(&def, b.Node), b.older(sv.requires), b.lacks(&def), q.unconnected(b), b.collides(q)) == ""
+			fits = fits && room && cmp.Or(forbids(&def, b.Node), b.older(sv.requires), b.lacks(&def), q.unconnected(b), b.collides(q).Plain) == ""
 		}
 		if fits {
 			found = append(found, b)

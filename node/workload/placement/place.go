@@ -23,21 +23,21 @@ type ask struct {
 // search caches a service's last failed search.
 type search struct {
 	changes int
-	why     string
+	why     workload.Text
 }
 
 // find returns the best node for an instance, or nil and the reason why none fits. Running instances are not
 // rebalanced, so the ranking applies only once in an instance's life.
-func (p *planner) find(q ask) (*board, string) {
+func (p *planner) find(q ask) (*board, workload.Text) {
 	s := q.slot.service
 	plain := q.instead == nil && q.only == nil && len(q.slot.items) == 0 && q.def == &s.def && len(s.mounts) == 0
-	if plain && s.failedSearch.why != "" && s.failedSearch.changes == p.changes {
+	if plain && s.failedSearch.why.Plain != "" && s.failedSearch.changes == p.changes {
 		return nil, s.failedSearch.why
 	}
 	var best candidate
 	homes := p.homes(q)
 	if why := cmp.Or(p.awaitsData(q), q.missingData(homes)); why != "" {
-		return nil, why
+		return nil, workload.Say(why)
 	}
 	id, seed := q.id(), hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
 	for _, b := range p.boards {
@@ -51,7 +51,7 @@ func (p *planner) find(q ask) (*board, string) {
 		}
 	}
 	if best.board != nil {
-		return best.board, ""
+		return best.board, workload.Text{}
 	}
 	why := p.explain(q, homes)
 	if plain {
@@ -150,7 +150,7 @@ func (p *planner) refuses(q ask, b *board, homes []home) string {
 	if why := b.short(q); why != "" {
 		return why
 	}
-	if why := b.collides(q); why != "" {
+	if why := b.collides(q).Plain; why != "" {
 		return why
 	}
 	return p.traced(q, b)
@@ -177,9 +177,16 @@ func (q ask) refusal(b *board) string {
 	return cmp.Or(forbids(q.def, b.Node), b.unready(), b.older(s.goodRequires), b.lacks(q.def))
 }
 
-// unconnected returns a reason if b lacks an external network that the instance needs. Older nodes report no networks
-// and always pass.
+// unconnected returns a reason if b lacks an external network that the instance needs.
 func (q ask) unconnected(b *board) string {
+	if name := q.missingNetwork(b); name != "" {
+		return "has no network " + name
+	}
+	return ""
+}
+
+// missingNetwork returns the name of such a network, or "". Older nodes report no networks and always pass.
+func (q ask) missingNetwork(b *board) string {
 	if len(b.Networks) == 0 {
 		return ""
 	}
@@ -190,14 +197,14 @@ func (q ask) unconnected(b *board) string {
 	}
 	for _, use := range q.def.Spec.Networks {
 		if n := networks[use.Name]; n.External && !use.Cluster && !slices.Contains(b.Networks, n.Name) {
-			return noNetwork + n.Name
+			return n.Name
 		}
 	}
 	return ""
 }
 
 // fits reports whether b has the resources, ports and devices for the instance.
-func (b *board) fits(q ask) bool { return cmp.Or(b.short(q), b.collides(q)) == "" }
+func (b *board) fits(q ask) bool { return cmp.Or(b.short(q), b.collides(q).Plain) == "" }
 
 // short returns a reason if b has too little unreserved memory or CPU.
 func (b *board) short(q ask) string {
@@ -219,31 +226,31 @@ func (b *board) short(q ask) string {
 }
 
 // collides returns a reason if a port or device is in use on b, or if a network or the plan is full.
-func (b *board) collides(q ask) string {
+func (b *board) collides(q ask) workload.Text {
 	if why := cmp.Or(b.crowded(q), b.full(q)); why != "" {
-		return why
+		return workload.Say(why)
 	}
 	for _, p := range q.def.Spec.Ports {
 		if p.HostPort == 0 || q.def.Spec.Everywhere(p) { // a cluster-wide port belongs to one app on all nodes
 			continue
 		}
 		if slices.ContainsFunc(workload.NodePorts(b.Node), p.Meets) {
-			return fmt.Sprintf("port %s is reserved by piccolo", p)
+			return workload.Say("port ", p, " is reserved by piccolo")
 		}
 		for _, it := range b.ports[p.HostPort] {
 			if it != q.instead && slices.ContainsFunc(it.Spec.Ports, p.Meets) {
-				return fmt.Sprintf("port %s is in use by %s", p, it.ID)
+				return workload.Say("port ", p, " is in use", workload.AboutOthers(" by "+it.ID))
 			}
 		}
 	}
 	for _, d := range q.def.Spec.Devices {
 		for _, it := range b.devices[d.Source] {
 			if it != q.instead && (q.def.Placement.DevicesAlone || it.alone()) {
-				return fmt.Sprintf("%s is in use by %s", d.Source, it.ID)
+				return workload.Say(d.Source, " is in use", workload.AboutOthers(" by "+it.ID))
 			}
 		}
 	}
-	return ""
+	return workload.Text{}
 }
 
 // alone reports whether the instance needs exclusive access to its devices.

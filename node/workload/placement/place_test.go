@@ -170,6 +170,7 @@ func TestPortsAndDevices(t *testing.T) {
 		if !strings.HasPrefix(got, c.want) {
 			t.Errorf("%q, want %q", got, c.want)
 		}
+		checkPendingFields(t, s)
 		if shown := placement.WithoutOtherApps(got); strings.Contains(shown, "first") {
 			t.Errorf("the other app is not hidden: %q", shown)
 		}

@@ -15,8 +15,8 @@ func (p *planner) postponed(s *service) bool {
 	if l.failure == "" || a.rollout.State != workload.RolloutUpdating || !s.changed && !l.postpones(a) {
 		return l.postpones(a)
 	}
-	if !p.fail(s, l.failure, nil) { // there is nothing to continue with
-		p.enter(a, workload.RolloutPaused, l.failure, nil)
+	if !p.fail(s, workload.Say(l.failure), nil) { // there is nothing to continue with
+		p.enter(a, workload.RolloutPaused, workload.Say(l.failure), nil)
 	}
 	a.failed = true
 	p.wake(0)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"testing"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 )
 
@@ -22,6 +23,19 @@ func TestWithoutOtherApps(t *testing.T) {
 	} {
 		if got, want := placement.WithoutOtherApps(text), cmp.Or(want, text); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// checkPendingFields checks that the code and marks of each pending instance agree with what format 2 reads from the text.
+func checkPendingFields(t *testing.T, s *sim) {
+	t.Helper()
+	for _, i := range s.last.Pending {
+		if got, want := i.Why().WithoutOthers().Plain, placement.WithoutOtherApps(i.Reason); got != want {
+			t.Errorf("the marks leave %q, want %q", got, want)
+		}
+		if want := (workload.InstanceStatus{Reason: i.Reason}).Why().Code; i.ReasonCode != want {
+			t.Errorf("%q has the code %q, want %q", i.Reason, i.ReasonCode, want)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (p *planner) begin(a *app) {
 	p.adopt(a)
 	again := map[workload.RolloutState]workload.RolloutState{workload.RolloutDone: workload.RolloutUpdating, workload.RolloutRolledBack: workload.RolloutRollingBack}[r.State]
 	if again != "" && !want.Stopped && (a.outdated() || a.returned()) {
-		p.enter(a, again, r.Reason, r.Log)
+		p.enter(a, again, r.Why(), r.Log)
 		p.adopt(a)
 	}
 }
@@ -86,8 +86,9 @@ func (a *app) moving() bool {
 	return !a.Record.Stopped && (a.rollout.State == workload.RolloutUpdating || a.rollout.State == workload.RolloutRollingBack)
 }
 
-func (p *planner) enter(a *app, state workload.RolloutState, reason string, log []string) {
-	a.rollout.State, a.rollout.Reason, a.rollout.Log, a.rollout.Since = state, reason, log, p.Now
+func (p *planner) enter(a *app, state workload.RolloutState, reason workload.Text, log []string) {
+	a.rollout.State, a.rollout.Log, a.rollout.Since = state, log, p.Now
+	a.rollout.SetWhy(reason)
 	a.rollout.Stalled = ""
 }
 
@@ -135,15 +136,15 @@ func (p *planner) judge(a *app) {
 		if s.gone || !s.changed {
 			continue
 		}
-		failures, reason, log := 0, "", []string(nil)
+		failures, reason, log := 0, workload.Text{}, []string(nil)
 		for _, sl := range s.wanted {
 			for _, it := range sl.items {
 				why := p.failed(it)
-				if !it.want || why == "" {
+				if !it.want || why.Plain == "" {
 					continue
 				}
-				if failures++; reason == "" {
-					reason, log = fmt.Sprintf("%s %s on %s: %s", s.name, sl.name, it.board.Node.Name, why), it.status.Log
+				if failures++; failures == 1 {
+					reason, log = workload.Say(s.name, " ", sl.name, " on ", it.board.Node.Name, ": ", why), it.status.Log
 				}
 			}
 		}
@@ -159,12 +160,13 @@ func (s *service) tooMany(failures int) bool {
 }
 
 // fail applies the service's failure action and reports whether that ended the update.
-func (p *planner) fail(s *service, reason string, log []string) bool {
+func (p *planner) fail(s *service, reason workload.Text, log []string) bool {
 	a, action := s.app, s.config().FailureAction
 	switch {
 	case action == workload.FailureContinue:
 		if a.rollout.Reason == "" {
-			a.rollout.Reason, a.rollout.Log = reason, log
+			a.rollout.SetWhy(reason)
+			a.rollout.Log = log
 		}
 		return false
 	case action == workload.FailurePause || a.Good == nil || !a.returns():
@@ -184,7 +186,7 @@ func (a *app) returns() bool {
 // unplaced fails a rollout whose instances have been unschedulable for too long. The next schedule acts on the failure.
 // The timeout does not run while other new instances of the app are starting, because room may be freed once they are
 // ready.
-func (p *planner) unplaced(a *app, sl *slot, why string) {
+func (p *planner) unplaced(a *app, sl *slot, why workload.Text) {
 	s := sl.service
 	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.hasViable(a) || p.waitsForData(sl) || p.excused(sl) {
 		return
@@ -199,7 +201,7 @@ func (p *planner) unplaced(a *app, sl *slot, why string) {
 			waiting++
 		}
 	}
-	if s.tooMany(waiting) && p.fail(s, fmt.Sprintf("%s %s cannot be scheduled: %s", s.name, sl.name, why), nil) {
+	if s.tooMany(waiting) && p.fail(s, workload.Say(s.name, " ", sl.name, " cannot be scheduled: ", why), nil) {
 		a.failed = true
 		p.wake(0)
 	}
@@ -208,7 +210,7 @@ func (p *planner) unplaced(a *app, sl *slot, why string) {
 // hasViable reports whether the app has new instances that may still become good.
 func (p *planner) hasViable(a *app) bool {
 	viable := func(it *item) bool {
-		return it.want && it.board.unready() == "" && it.Instance.Hold == "" && !p.good(it) && p.failed(it) == ""
+		return it.want && it.board.unready() == "" && it.Instance.Hold == "" && !p.good(it) && p.failed(it).Plain == ""
 	}
 	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed && s.has(viable) })
 }
@@ -261,9 +263,9 @@ func (p *planner) finish(a *app) {
 	switch a.rollout.State {
 	case workload.RolloutUpdating, workload.RolloutPaused:
 		p.renewIdle(a)
-		reason, log := a.rollout.Reason, a.rollout.Log
+		reason, log := a.rollout.Why(), a.rollout.Log
 		if a.rollout.State == workload.RolloutPaused {
-			reason, log = "", nil
+			reason, log = workload.Text{}, nil
 			p.dropExtra(a)
 		}
 		p.enter(a, workload.RolloutDone, reason, log)
@@ -276,7 +278,7 @@ func (p *planner) finish(a *app) {
 		a.rollout.Good, a.rollout.GoodTurns = a.rollout.Revision, maps.Clone(a.rollout.Turns)
 	case workload.RolloutRollingBack:
 		p.renewIdle(a)
-		p.enter(a, workload.RolloutRolledBack, a.rollout.Reason, a.rollout.Log)
+		p.enter(a, workload.RolloutRolledBack, a.rollout.Why(), a.rollout.Log)
 	}
 }
 
@@ -332,7 +334,7 @@ func (p *planner) settled(sl *slot) verdict {
 			return notYet
 		}
 		return done
-	case p.failed(fresh) != "" && s.app.rollout.State == workload.RolloutUpdating:
+	case p.failed(fresh).Plain != "" && s.app.rollout.State == workload.RolloutUpdating:
 		return done // the update tolerates this failure
 	}
 	return notYet
@@ -396,7 +398,7 @@ func (p *planner) renewIdle(a *app) {
 			}
 			old := sl.items[0]
 			q := ask{slot: sl, def: &s.def, volumes: a.def.Volumes, instead: old, only: old.board}
-			fits := old.board.collides(q) == "" && (old.Displaced || old.board.short(q) == "")
+			fits := old.board.collides(q).Plain == "" && (old.Displaced || old.board.short(q) == "")
 			if !fits || forbids(&s.def, old.board.Node) != "" || old.board.older(s.requires) != "" {
 				continue
 			}

@@ -43,7 +43,7 @@ func (p *planner) inMotion(sl *slot, live []*item) bool {
 			leaving = true
 		case p.good(it):
 			arrived = true
-		case it.def != nil && p.failed(it) == "": // otherwise it has failed or belongs to an abandoned revision
+		case it.def != nil && p.failed(it).Plain == "": // otherwise it has failed or belongs to an abandoned revision
 			viable, fresh = true, fresh || it.want
 		}
 	}
@@ -217,13 +217,13 @@ func (p *planner) replace(old *item, b *budget) {
 		p.unplaced(s.app, sl, why)
 		return
 	}
-	if reason := p.stopAndMove(old, &s.def, of, b); reason != "" {
+	if reason := p.stopAndMove(old, &s.def, of, b); reason.Plain != "" {
 		p.unplaced(s.app, sl, reason)
 	}
 }
 
 // beside finds a node for the new instance while the old one keeps running. It prefers the old instance's node.
-func (p *planner) beside(old *item) (*board, string) {
+func (p *planner) beside(old *item) (*board, workload.Text) {
 	sl, s := old.slot, old.slot.service
 	q := ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes, only: old.board}
 	to, reason := p.find(q)

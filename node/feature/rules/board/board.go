@@ -231,7 +231,9 @@ const (
 func (b *board) suspension(e *entry) string {
 	statuses := b.statuses(e)
 	active := slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool {
-		local := func(s workload.InstanceStatus) bool { return s.ID == i.ID && s.Reason == workload.StoppedLocally }
+		local := func(s workload.InstanceStatus) bool {
+			return s.ID == i.ID && s.Why().Code == workload.ReasonStoppedLocally
+		}
 		return i.App == e.App && i.Service == e.Service && (!i.Stopped || i.Wait != "") && !slices.ContainsFunc(statuses, local)
 	})
 	switch {

@@ -42,8 +42,9 @@ func (r Ref) String() string { return strings.TrimSuffix(r.App+"/"+r.Service+"/"
 type Failure struct {
 	Ref
 	// Node is the ID of the reporting node.
-	Node  string `json:"-"`
-	Error string `json:"error"`
+	Node  string         `json:"-"`
+	Error string         `json:"error"`
+	Marks workload.Marks `json:"error_marks,omitempty"`
 	// Output holds the last lines of the failed run.
 	Output []string `json:"output,omitempty"`
 }

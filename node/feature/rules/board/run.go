@@ -87,7 +87,7 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 	}
 	switch {
 	case err != nil:
-		run.Error = api.CommandFailed + ": " + podman.Cause(err)
+		run.SetWhy(workload.Say(api.CommandFailed, workload.Output(": "+podman.Cause(err))))
 	case result.TimedOut:
 		run.Error = "timed out after " + topology.Roughly(timeout)
 	case !result.Passed:
@@ -100,14 +100,14 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 func (b *board) finish(e *entry, run workload.RuleRun) {
 	e.running, e.Requested = false, time.Time{}
 	e.runs = append([]workload.RuleRun{run}, e.runs[:min(len(e.runs), keptRuns-1)]...)
-	failed, message, severity := run.Error != "", "succeeded", workload.SeverityInfo
+	failed, message, severity := run.Error != "", workload.Say("succeeded"), workload.SeverityInfo
 	if failed {
-		message, severity = "failed: "+run.Error, workload.SeverityError
+		message, severity = workload.Say("failed: ", run.Why()), workload.SeverityError
 	}
 	changed := failed != (e.Failed != nil)
 	rare := e.rule == nil || e.rule.Interval() == 0 || e.rule.Interval() >= frequent
 	if changed || rare {
-		b.Event("Rule", e.App, e.String(), severity, "rule "+e.String()+" "+message)
+		b.Event("Rule", e.App, e.String(), severity, workload.Say("rule ", e.String(), " ", message))
 	}
 	switch {
 	case !failed:

@@ -20,9 +20,6 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// reasonPrefix begins the Reason of the revisions that updates create.
-const reasonPrefix = "update "
-
 type updater struct {
 	h       *feature.Host
 	seen    *records.Set[sighting]
@@ -135,7 +132,7 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 		tags[image.Ref] = image
 	}
 	ctx = apps.WithTags(ctx, slices.Collect(maps.Values(tags)))
-	reason := reasonPrefix + strings.Join(changes, ", ")
+	reason := "update " + strings.Join(changes, ", ")
 	next, _, err := m.ReviseApp(ctx, c.App.Name, c.By, reason, func(app *workload.App) error {
 		if record, _, _ := m.Rollout(app.Name); app.Revision != c.App.Revision || record.Stopped {
 			return action.Later("the app has just changed")
@@ -160,7 +157,7 @@ func (u *updater) mayUpdate(name string, manual bool) error {
 			return action.Later("the app is being rolled out")
 		case own && s.Rollout.Paused():
 			return fmt.Errorf("revision %d has failed and is paused: deploy the app again, or roll it back", s.Record.Revision)
-		case !manual && s.RollingOut() && !s.Record.Stopped && strings.HasPrefix(s.App.Reason, reasonPrefix):
+		case !manual && s.RollingOut() && !s.Record.Stopped && s.App.IsImageUpdate():
 			return action.Later("another app is being updated")
 		}
 	}
@@ -238,7 +235,7 @@ func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Durati
 func (u *updater) revert(ctx context.Context, term store.Term, good workload.App, used map[string]bool) error {
 	m := u.h.Manager()
 	_, failed, err := m.App(good.Name)
-	if err != nil || failed.Revision == good.Revision || !strings.HasPrefix(failed.Reason, reasonPrefix) {
+	if err != nil || failed.Revision == good.Revision || !failed.IsImageUpdate() {
 		return nil
 	}
 	for _, s := range good.Services {

@@ -121,10 +121,20 @@ func (s *Service) recall(ctx context.Context, w records.Writer) (again time.Dura
 		}
 		node, _ := s.h.Cluster.Node(n.Node) // zero if it joined after the backup
 		s.h.Event(workload.Event{
-			Kind: "VolumeMoved", Node: node.Name,
+			Kind: "VolumeMoved", Node: node.Name, App: s.appOf(key),
 			Message: fmt.Sprintf("the nodes report that the current files of %s are on %s, "+
 				"which the restored masters did not know", key, cmp.Or(node.Name, "a node that is not in the cluster")),
 		})
 	}
 	return 0
+}
+
+// appOf returns the first app that uses the data with this key, or "".
+func (s *Service) appOf(key string) string {
+	for _, state := range s.h.Manager().States() {
+		if slices.ContainsFunc(state.App.Data(), func(d workload.Data) bool { return d.Key == key }) {
+			return state.App.Name
+		}
+	}
+	return ""
 }

@@ -17,22 +17,27 @@ function summary({ name, state, revision, running_revision: good, services }) {
     RollingBack: `Revision ${revision} failed and is being rolled back to revision ${good}: ${ready}.`,
     RolledBack: `Revision ${revision} failed and was rolled back to revision ${good}.`,
     Paused: `Revision ${revision} failed: ${ready}.`,
+    ...(revision === good && {
+      RollingBack: `The restart failed and is being undone: ${ready}.`,
+      RolledBack: `The restart failed and was undone; revision ${good} is running.`,
+      Paused: `The restart failed: ${ready}.`,
+    }),
   }[state] ?? `App ${name}: ${ready}.`;
 }
 
 // remedy returns what to do about an instance that is not ready, or nothing if the instance is only starting or waiting.
-function remedy({ app, service, state, reason = '', node_name: node, failures }) {
+function remedy({ app, service, state, reason_code: code = '', node_name: node, failures }) {
   const board = html`<a href=${link('nodes', node)}>${node}</a>`;
   const logs = may('logs:read', app) ? html`<a href=${link('logs', { app, service })}>the logs of ${service}</a>` : `the logs of ${service}`;
   const file = may('apps:write', app) ? html`<a href="${link('apps', app)}?tab=compose">the Compose file</a>` : 'the Compose file';
   if (state === 'Lost') return html`Check the power and network of ${board}.`;
   if (!node) return html`Change the placement or resources in ${file}, or add a node that fits.`;
-  if (reason.endsWith('in Maintenance')) return html`Resume ${board} when its maintenance is done.`;
-  if (reason === 'stopped locally') return html`Run <code>piccolo app start ${app}</code> on ${board}.`;
-  if (state === 'Stopped' && reason.includes('priority')) return 'It starts again when there is room: add a node, or stop another service.';
+  if (code === 'maintenance') return html`Resume ${board} when its maintenance is done.`;
+  if (code === 'stopped_locally') return html`Run <code>piccolo app start ${app}</code> on ${board}.`;
+  if (code === 'displaced') return 'It starts again when there is room: add a node, or stop another service.';
   if (state === 'Unhealthy') return html`Read ${logs}, and compare them with the health check in ${file}.`;
   if (!['BackOff', 'Failed'].includes(state) && !(failures > 0 && state === 'Starting')) return null;
-  if (/\bpull/.test(reason)) return html`Check the image name in ${file}, and that ${board} can reach the registry.`;
+  if (code.startsWith('pull_')) return html`Check the image name in ${file}, and that ${board} can reach the registry.`;
   return html`Read ${logs}, then fix the cause or change ${file}.`;
 }
 

@@ -20,7 +20,7 @@ function useThrottled(value, paused) {
 
 // Nodes report a severity with each event. Masters do not, so their events are matched by kind and message.
 const severities = {
-  error: /^(MajorityLost |NodeStatus NotReady|Alert \S+ is down|App app \S+ revision \d+ is (Paused|Roll))/,
+  error: /^(MajorityLost |NodeStatus NotReady|Alert \S+ is down|App app \S+ (the restart of )?revision \d+ is (Paused|Roll))/,
   warning: /^(Alert (?!cleared:)|(EpochBegan|ImageNotFixed|VolumeProblem|VolumeSnapshotFailed|VolumeTakenOver) |VolumeCopy .* without its copy)/,
 };
 const severityOf = (e) => e.severity || (Object.keys(severities).find((s) => severities[s].test(`${e.kind} ${e.message}`)) ?? 'info');
