@@ -1,56 +1,60 @@
 package store
 
-import "errors"
+import (
+	"errors"
+
+	"piccolo.io/piccolo/store/storeerr"
+)
 
 // Errors from record operations and other calls. Every error returned by this package wraps one of its sentinel errors
 // or the caller's context error; test with errors.Is.
 var (
 	// ErrNotFound means that the record or lease does not exist.
-	ErrNotFound = errors.New("not found")
+	ErrNotFound = storeerr.ErrNotFound
 	// ErrExists means that Create found a record with the same key.
-	ErrExists = errors.New("already exists")
+	ErrExists = storeerr.ErrExists
 	// ErrConflict means that the record changed after the caller read it. Read it again and retry.
-	ErrConflict = errors.New("modified concurrently")
+	ErrConflict = storeerr.ErrConflict
 	// ErrNoQuorum means that a majority of the members (or the disk of a single member) did not respond before the
 	// deadline. A write may or may not have been applied; read the record to find out.
-	ErrNoQuorum = errors.New("timed out waiting for quorum")
+	ErrNoQuorum = storeerr.ErrNoQuorum
 	// ErrClosed means that the member has stopped, or is about to stop because etcd failed.
-	ErrClosed = errors.New("store is closed")
+	ErrClosed = storeerr.ErrClosed
 	// ErrInvalid means that a key, an option or a combination of operations is not allowed. Nothing was sent.
-	ErrInvalid = errors.New("invalid")
+	ErrInvalid = storeerr.ErrInvalid
 	// ErrTooLarge means that a value exceeds MaxValueBytes or a transaction exceeds MaxTxnBytes.
-	ErrTooLarge = errors.New("too large")
+	ErrTooLarge = storeerr.ErrTooLarge
 	// ErrFull means that the database has reached Options.MaxBytes. Only deletes are accepted.
-	ErrFull = errors.New("store is full")
+	ErrFull = storeerr.ErrFull
 	// ErrDeposed means that the write was fenced with a leader term that has ended. Nothing was written.
-	ErrDeposed = errors.New("no longer the leader")
+	ErrDeposed = storeerr.ErrDeposed
 	// ErrUnreadable means that a record exists but cannot be decoded: it is damaged, sealed with a key that is not in
 	// the key file, of a different kind, or written by a newer version.
-	ErrUnreadable = errors.New("record cannot be read")
+	ErrUnreadable = storeerr.ErrUnreadable
 )
 
 // Errors that reject a membership change. The membership is left unchanged.
 var (
 	// ErrNotLeader means that the change must be requested on the leader. The wrapping error names the leader.
-	ErrNotLeader = errors.New("not the leader")
+	ErrNotLeader = storeerr.ErrNotLeader
 	// ErrChangePending means that another change is in progress, or that an added member has not started yet.
-	ErrChangePending = errors.New("another membership change is in progress")
+	ErrChangePending = storeerr.ErrChangePending
 	// ErrQuorumAtRisk means that there is no quorum, or that one more failure would lose it.
-	ErrQuorumAtRisk = errors.New("quorum would be at risk")
+	ErrQuorumAtRisk = storeerr.ErrQuorumAtRisk
 	// ErrNotCaughtUp means that the learner has not started, is unreachable, or is too far behind the log.
-	ErrNotCaughtUp = errors.New("the learner has not caught up")
+	ErrNotCaughtUp = storeerr.ErrNotCaughtUp
 )
 
 // Errors about the data directory or the key file when a member starts.
 var (
 	// ErrDamaged means that files in the data directory are corrupt or missing. Nothing was changed.
-	ErrDamaged = errors.New("data directory is damaged")
+	ErrDamaged = storeerr.ErrDamaged
 	// ErrInUse means that another process or Member has the data directory open.
-	ErrInUse = errors.New("data directory is in use")
+	ErrInUse = storeerr.ErrInUse
 	// ErrDiskFull means that the file system of the data directory is full.
-	ErrDiskFull = errors.New("disk is full")
+	ErrDiskFull = storeerr.ErrDiskFull
 	// ErrAccess means that this process cannot read or write the data directory.
-	ErrAccess = errors.New("no access to the data directory")
+	ErrAccess = storeerr.ErrAccess
 	// ErrRemoved means that this member was removed from the cluster. Its directory can no longer be used: move it
 	// aside and add the node again as a new member.
 	ErrRemoved = errors.New("removed from the cluster")

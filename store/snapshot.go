@@ -12,10 +12,12 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/storage/backend"
+
+	"piccolo.io/piccolo/store/storeerr"
 )
 
 // ErrBadSnapshot means that a snapshot is incomplete or damaged.
-var ErrBadSnapshot = errors.New("snapshot cannot be used")
+var ErrBadSnapshot = storeerr.ErrBadSnapshot
 
 // freezeTimeout limits the database commit at the start of a snapshot.
 const freezeTimeout = 30 * time.Second
