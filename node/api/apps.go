@@ -555,7 +555,7 @@ func (s *Service) setStopped(ctx context.Context, name string, services []string
 		if i := slices.IndexFunc(services, func(service string) bool { return app.Service(service) == nil }); i >= 0 {
 			return noService(name, services[i])
 		}
-		if r.Stopped && !stop {
+		if (r.Stopped || len(r.StoppedServices) > 0) && !stop {
 			r.TakeBack(rollout)
 		}
 		var stopped []string

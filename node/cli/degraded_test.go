@@ -55,3 +55,10 @@ func TestFailedRestartMessage(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedRevisionOfADegradedApp(t *testing.T) {
+	st := workload.AppStatus{Name: "shop", State: workload.AppDegraded, Revision: 3, Running: 2, Log: []string{"bad input"}}
+	if text := settledError(st).Error(); !strings.Contains(text, "rolled back to revision 2") || !strings.Contains(text, "bad input") {
+		t.Error(text)
+	}
+}

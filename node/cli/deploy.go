@@ -282,6 +282,9 @@ func settledError(st workload.AppStatus) error {
 		}
 		return api.Conflictf("the restart of app %s failed%s: %s%s", st.Name, outcome, st.Reason, logLines).WithHint("%s", hint)
 	}
+	if st.State == workload.AppDegraded && st.Running > 0 && st.Running != st.Revision {
+		st.State = workload.AppRolledBack
+	}
 	switch st.State {
 	case workload.AppRolledBack:
 		return &api.Error{Kind: api.KindConflict, Hint: hint,

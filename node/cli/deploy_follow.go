@@ -35,6 +35,10 @@ const unavailableTimeout = 5 * time.Minute
 
 // following tracks the state of an app during a rollout.
 type following struct {
+	// recovery calls endRecovery, which ends the wait.
+	recovery    *time.Timer
+	endRecovery func()
+
 	app  *app
 	conn *client.HTTP
 	// want starts as deployed, and moves on to a revision of the parent cluster that was waiting for it.
@@ -53,10 +57,14 @@ type following struct {
 // change.
 func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
 	f := &following{app: a, conn: conn, deployed: d, want: d, instances: map[string]workload.InstanceStatus{}, reported: map[string]workload.InstanceState{}, shown: screen{out: a.streams.Err}}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	f.endRecovery = func() { cancel(errSettled) }
+	defer f.recovering(false)
 	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error { return f.change(ctx, ch) })
 	f.draw(true)
 	switch {
-	case errors.Is(err, errSettled):
+	case errors.Is(err, errSettled), context.Cause(ctx) == errSettled:
 		return f.status, nil
 	case ctx.Err() != nil:
 		return f.status, errDetached
@@ -114,11 +122,37 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 		f.want.Revision = f.status.Revision
 	case f.status.Revision != f.want.Revision:
 		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("revision %d of app %s was deployed in the meantime", f.status.Revision, f.want.App)}
+	case f.recovering(f.status.State == workload.AppDegraded && !f.stuck()):
 	case f.status.Settled():
 		return errSettled
 	}
 	f.draw(false)
 	return nil
+}
+
+// recoveryTime is how long the services that failed during a rollout, because a dependency was down, may take to recover.
+const recoveryTime = 20 * time.Second
+
+// stuck reports whether an instance will not be ready soon.
+func (f *following) stuck() bool {
+	for _, i := range f.instances {
+		stopped := i.State == workload.StateStopped && !i.Completed
+		if stopped || i.State == workload.StateLost || i.State == workload.StateFailed || i.Node == "" || i.Failures > 3 {
+			return true
+		}
+	}
+	return false
+}
+
+// recovering starts or stops the recoveryTime, and returns its argument.
+func (f *following) recovering(on bool) bool {
+	if on && f.recovery == nil {
+		f.recovery = time.AfterFunc(recoveryTime, f.endRecovery)
+	} else if !on && f.recovery != nil {
+		f.recovery.Stop()
+		f.recovery = nil
+	}
+	return on
 }
 
 func (f *following) removed() error {
