@@ -27,6 +27,11 @@ func read[T any](w *world, path string) (answer T) {
 	return answer
 }
 
+func (w *world) readTerm() uint64 {
+	w.term.Store(read[api.Status](w, "status").Self.Term)
+	return w.term.Load()
+}
+
 // volume is an entry of `piccolo volume ls`.
 type volume struct {
 	Name, App, Volume, Path string

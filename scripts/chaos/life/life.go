@@ -43,7 +43,7 @@ type Options struct {
 // world is what the users share.
 type world struct {
 	Options
-	ctx    context.Context
+	ctx context.Context
 	// dir has the users' files. It is in /srv, because ./data is the same path on a node.
 	dir    string
 	forge  *forge
@@ -53,7 +53,9 @@ type world struct {
 	active atomic.Value // the []*lab.Host in the cluster
 	// disturbed is set while services may stop or move, and alerting while alerts have a cause.
 	disturbed, alerting atomic.Bool
-	background          sync.WaitGroup
+	// term is the last known term of the leader.
+	term       atomic.Uint64
+	background sync.WaitGroup
 
 	counting sync.Mutex
 	counts   map[string]int
@@ -65,7 +67,7 @@ func (w *world) boards() []*lab.Host { return w.active.Load().([]*lab.Host) }
 // Run creates the cluster, uses it, and returns a summary of the operations. The caller removes the lab.
 func Run(ctx context.Context, o Options) string {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &world{Options: o, ctx: ctx, dir: "/srv/piccolo-"+o.Lab.Name, counts: map[string]int{}}
+	w := &world{Options: o, ctx: ctx, dir: "/srv/piccolo-" + o.Lab.Name, counts: map[string]int{}}
 	defer os.RemoveAll(w.dir)
 	w.admin = user{world: w, name: "cluster", random: rand.New(rand.NewPCG(o.Seed, 0))}
 	end := time.Now().Add(o.Duration)
@@ -206,6 +208,7 @@ func (a *app) next() appOperation {
 
 // round runs some operations on every app, and one on the cluster.
 func (w *world) round() {
+	w.readTerm()
 	w.createApps()
 	op := pick(w.admin.random, clusterOperations, func(op clusterOperation) int { return op.weight })
 	work := func(a *app) {

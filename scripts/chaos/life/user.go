@@ -35,7 +35,7 @@ const (
 	answerLimit = 30 * time.Second
 )
 
-const exitNotFound, exitFailed, exitDenied = 3, 4, 6
+const exitNotFound, exitFailed, exitUnavailable, exitDenied = 3, 4, 5, 6
 
 // The laptop's logins. Each app also has an operator, under its own name.
 const admin, stranger = "admin", "stranger"
@@ -121,7 +121,18 @@ func (u *user) piccolo(format string, args ...any) string {
 }
 
 // command runs piccolo with a login in the user's directory. Unless interrupt is 0, the user presses Ctrl-C after that time.
+// A command that a change of the leader has cut short is repeated once.
 func (u *user) command(login string, interrupt time.Duration, line string) result {
+	term := u.term.Load()
+	r := u.execute(login, interrupt, line)
+	if r.code == exitUnavailable && interrupt == 0 && !u.disturbed.Load() && u.readTerm() != term {
+		u.Say("%s: repeating `piccolo %s` after a change of the leader", u.name, line)
+		r = u.execute(login, 0, line)
+	}
+	return r
+}
+
+func (u *user) execute(login string, interrupt time.Duration, line string) result {
 	ctx, cancel := context.WithTimeout(u.ctx, commandLimit)
 	defer cancel()
 	var out strings.Builder
