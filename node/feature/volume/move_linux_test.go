@@ -1,0 +1,73 @@
+package volume
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/host/unit"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// TestInterruptedMove loses the destination of a plain volume in the middle of the copy.
+func TestInterruptedMove(t *testing.T) {
+	if unit.Booted() {
+		t.Skip("under systemd, a transfer runs as a system service")
+	}
+	c := startShop(t, workload.Protection{})
+	from, data := c.running(), random(4<<20)
+	var to *board
+	for _, b := range c.boards {
+		if b != from && b.Node != c.Main {
+			to = b
+		}
+	}
+	file := func(b *board) string { return filepath.Join(b.volumes, podmanName, "_data", "db") }
+	wantData := func(b *board) {
+		t.Helper()
+		c.wantRunning(b)
+		if got, err := os.ReadFile(file(b)); !bytes.Equal(got, data) {
+			t.Fatalf("%s has %d bytes that are not the volume's: %v", b.Name, len(got), err)
+		}
+	}
+	_, err := from.podman.EnsureVolume(t.Context(), podman.Volume{Name: podmanName})
+	c.Must(errors.Join(err, os.WriteFile(file(from), data, 0o600)))
+	from.Report(from.report)
+	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.Cluster.Volumes()) == 1 })
+
+	var halfway atomic.Bool
+	paused, resume := context.WithCancel(t.Context())
+	wait := c.move(op.WithProgress(t.Context(), func(p op.Progress) {
+		if p.Done > int64(len(data)/2) {
+			halfway.Store(true)
+			<-paused.Done()
+		}
+	}), to)
+	runtest.Until(t, "half of the copy", halfway.Load)
+	if users := c.server.Users(c.server.places.All()[0].Key); len(users) > 0 {
+		t.Errorf("the volume is in use on %v while it is copied", users)
+	}
+	to.Lose()
+	resume()
+	c.WantError(wait(), api.KindUnavailable, "so the services stay on "+from.Name)
+	wantData(from)
+
+	to.boot()
+	runtest.Until(t, "the partial copy is deleted", func() bool {
+		left, _ := filepath.Glob(filepath.Join(to.volumes, podmanName, "_data.*"))
+		return len(left) == 0
+	})
+	if _, err := os.Stat(file(to)); err == nil || to.ran.Load() {
+		t.Fatalf("%s has installed or used the partial copy", to.Name)
+	}
+	c.Must(c.move(t.Context(), to)())
+	wantData(to)
+}

@@ -1,0 +1,122 @@
+package volume
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
+	"piccolo.io/piccolo/node/feature/volume/disk/state"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/workload"
+)
+
+// startProtected returns a cluster whose volume has a current copy. The writer and the copy are the subs.
+func startProtected(t *testing.T) (c *cluster, writer, replica *board) {
+	c = startShop(t, workload.Protection{Copies: new(1), Size: 64 << 20})
+	writer = c.running()
+	return c, writer, c.boards[c.awaitState("protected", writer).Copies[0].Node]
+}
+
+func (c *cluster) awaitDisk(what string, ok func(disk.Record) bool) (r disk.Record) {
+	c.t.Helper()
+	runtest.Eventually(c.t, "the disk is "+what, func() string {
+		if r = c.server.disks.All()[0]; !ok(r) {
+			return fmt.Sprintf("%+v, %+v", r.Record, c.server.disks.Info(r))
+		}
+		return ""
+	})
+	return r
+}
+
+// awaitState waits until the volume has the given state, and both it and its service are on writer.
+func (c *cluster) awaitState(want string, writer *board) disk.Record {
+	c.t.Helper()
+	r := c.awaitDisk(want+" on "+writer.Name, func(r disk.Record) bool {
+		s := c.server.disks.Status(writer.ID, r.ID)
+		return r.Writer == writer.ID && s.Mounted && s.Version == r.Version && c.server.disks.Info(r).State == want
+	})
+	c.wantRunning(writer)
+	return r
+}
+
+// commit appends a block to the disk, which holds data, and flushes it.
+func (b *board) commit(data []byte) []byte {
+	b.c.t.Helper()
+	block, d := random(4096), b.disk.Load()
+	defer time.AfterFunc(runtest.Patience, d.Fail).Stop()
+	_, err := d.WriteAt(block, int64(len(data)))
+	b.c.Must(errors.Join(err, d.Flush()))
+	return append(data, block...)
+}
+
+func (b *board) wantData(want []byte) {
+	b.c.t.Helper()
+	got := make([]byte, len(want))
+	if _, err := b.disk.Load().ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+		b.c.t.Fatalf("%s lacks acknowledged writes: %v", b.Name, err)
+	}
+}
+
+// TestFailover loses the writer twice. The second failover needs the writes that the first writer missed.
+func TestFailover(t *testing.T) {
+	c, first, second := startProtected(t)
+	data := first.commit(nil)
+	first.Lose()
+	c.awaitState("unprotected", second)
+	second.wantData(data)
+	data = second.commit(data)
+
+	first.boot()
+	c.awaitState("protected", second)
+	if _, err := first.disk.Load().WriteAt(random(4096), 0); !errors.Is(err, mirror.ErrNotWriter) {
+		t.Errorf("a write on the former writer: %v", err)
+	}
+	second.Lose()
+	c.awaitState("unprotected", first)
+	first.wantData(data)
+	if c.boards[c.Main.ID].ran.Load() {
+		t.Error("the service ran on a node without its data")
+	}
+}
+
+// TestInterruptedProtectedMove interrupts a move after the service has stopped for it.
+func TestInterruptedProtectedMove(t *testing.T) {
+	c, writer, target := startProtected(t)
+	data := writer.commit(nil)
+	begin := func(ctx context.Context) (wait func() error) {
+		wait = c.move(ctx, target)
+		c.awaitDisk("being released", func(r disk.Record) bool { return r.Phase == state.Releasing })
+		return wait
+	}
+	writer.busy.Store(true)
+
+	ctx, disconnect := context.WithCancel(t.Context())
+	wait := begin(ctx)
+	disconnect()
+	if err := wait(); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the canceled move returned %v", err)
+	}
+	c.awaitState("protected", writer)
+
+	wait = begin(t.Context())
+	target.Lose()
+	c.WantError(wait(), api.KindUnavailable, "the move was called off")
+	c.awaitState("unprotected", writer)
+	data = writer.commit(data)
+	if target.ran.Load() {
+		t.Error("the service ran on the target of an interrupted move")
+	}
+
+	writer.busy.Store(false)
+	target.boot()
+	c.awaitState("protected", writer)
+	c.Must(c.move(t.Context(), target)())
+	c.awaitState("protected", target)
+	target.wantData(data)
+}
