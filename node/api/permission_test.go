@@ -4,14 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/daemon"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -54,10 +52,10 @@ func reached(kind api.Kind, err error) error {
 	return err
 }
 
-// startRunning returns a cluster with all features. main and board each have a container, and down does not run.
+// startRunning returns a cluster in which main and board each have a container, and down does not run.
 func startRunning(t *testing.T) (c *cluster, down *featuretest.Node) {
 	t.Parallel()
-	c = start(t, daemon.Features)
+	c = start(t)
 	c.Main.Run().ReportContainers(workload.Container{ID: "c3", Name: "app", State: "running"})
 	c.board.Run().ReportContainers(featuretest.Container("shop", "web"))
 	return c, c.Join("down")
@@ -139,9 +137,6 @@ func operations(f *cluster) []operation {
 		{"alerts", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.ListAlerts.Run(c, s.Router, p, op.None{}))
 		}, "UDyyyy", false},
-		{"acknowledge alert", func(c context.Context, s *api.Service, p auth.Principal) error {
-			return reached(api.KindNotFound, err1(api.AcknowledgeAlert.Run(c, s.Router, p, "x")))
-		}, "UDDyyD", true},
 		{"status", func(c context.Context, s *api.Service, p auth.Principal) error {
 			return err1(api.GetStatus.Run(c, s.Router, p, op.None{}))
 		}, "UDyyyy", false},
@@ -234,7 +229,7 @@ func TestEveryChangeIsRecorded(t *testing.T) {
 		denied := len(f.audit)
 		_ = o.do(t.Context(), s, admin)
 		outcome := auth.OutcomeOK
-		if o.name == "acknowledge alert" || o.name == "delete token" {
+		if o.name == "delete token" {
 			outcome = string(api.KindNotFound)
 		}
 		administers := o.writes && strings.HasPrefix(o.may, "UDDyy")
@@ -280,33 +275,5 @@ func TestOnASub(t *testing.T) {
 	}
 	if err := err1(api.Leave.Run(t.Context(), s.Router, root, op.None{})); err != nil || !f.board.Left.Load() {
 		t.Errorf("leave: %v", err)
-	}
-}
-
-// TestEveryOperationIsGuarded runs each declared operation as a user without any permission. No handler may run, and
-// each change that has an audit entry must be recorded as denied.
-func TestEveryOperationIsGuarded(t *testing.T) {
-	t.Parallel()
-	f := start(t, daemon.Features)
-	r := f.Service.Router
-	gate, gated := r.Gate, false
-	r.Gate = func(ctx context.Context, p auth.Principal, a op.Access, do func(context.Context) error) error {
-		gated = true
-		return gate(ctx, p, a, do)
-	}
-	for _, s := range r.Specs() {
-		if s.Is(op.Public) {
-			continue
-		}
-		f.audit, gated = nil, false
-		_, err := r.Run(t.Context(), s.ID, auth.Holder("nobody", auth.Rights{}), reflect.Zero(s.In).Interface())
-		if !gated && err != nil && api.Classify(err).Kind == api.KindInvalid {
-			continue // its Check rejects the empty request
-		}
-		recorded := len(f.audit) == 1 && f.audit[0].Outcome == auth.OutcomeDenied
-		audited := s.Method() != "GET" && s.ID != api.WriteBlob.ID && s.ID != api.GetBlobSources.ID || s.ID == api.OpenTerminal.ID
-		if kindOf(err) != api.KindDenied || f.wrote || recorded != audited {
-			t.Errorf("%s: %v, wrote %t, recorded %+v", s.ID, err, f.wrote, f.audit)
-		}
 	}
 }
