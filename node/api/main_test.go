@@ -7,7 +7,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/storetest"
@@ -25,9 +24,9 @@ type cluster struct {
 	wrote bool
 }
 
-func start(t *testing.T, features ...func(*feature.Host)) *cluster {
+func start(t *testing.T) *cluster {
 	t.Helper()
-	c := &cluster{Cluster: featuretest.Start(t, features...)}
+	c := &cluster{Cluster: featuretest.Start(t)}
 	c.board = c.Join("board")
 	tap := auditTap{c.Service.Administration, c.Service.Audit, c}
 	c.Service.Administration, c.Service.Audit = tap, tap

@@ -130,7 +130,7 @@ func (b *board) serveDisk(n *feature.Node) {
 	b.c.Must(os.MkdirAll(dir, 0o700))
 	memory, err := os.Create(filepath.Join(n.RunDir, "memory"))
 	b.c.Must(err)
-	d, err := mirror.Open(mirror.Options{Dir: dir, Node: n.ID, Memory: memory, Dial: b.dial, Changed: func() { wake.Up(changed) }, Logger: n.Logger})
+	d, err := mirror.Open(mirror.Options{Dir: dir, Node: n.ID, Memory: memory, Dial: b.dial, Changed: func() { wake.Up(changed) }})
 	b.c.Must(err)
 	b.disk.Store(d)
 	n.Go(func(ctx context.Context) error {
