@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"maps"
 	"os"
@@ -453,5 +454,30 @@ func TestDecisionsUseFields(t *testing.T) {
 		if got := len(wordingMatches(e)); got != want {
 			t.Errorf("%s: got %d matches, want %d", code, got, want)
 		}
+	}
+}
+
+// TestTransactionsAreArguments keeps everything but the audit entry out of contexts, and features away from the raw store.
+func TestTransactionsAreArguments(t *testing.T) {
+	for _, s := range sources(t) {
+		if s.test {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.CallExpr:
+				switch name := types.ExprString(n.Fun); {
+				case name == "context.WithValue" && belowAny(s.dir, []string{"node/master", "store"}) && s.name != "store/intercept.go":
+					t.Errorf("%s passes a value in a context: use an argument", s.name)
+				case name == "store.WithInterceptor" && types.ExprString(n.Args[1]) != "nil" && s.dir != "node/master/history":
+					t.Errorf("%s installs an interceptor, which replaces the audit entry: use store.WithOps", s.name)
+				}
+			case *ast.SelectorExpr:
+				if below(s.dir, "node/feature") && (n.Sel.Name == "Collection" || n.Sel.Name == "NewCollection") {
+					t.Errorf("%s uses a store collection, which enforces no format or limit: use feature.Open", s.name)
+				}
+			}
+			return true
+		})
 	}
 }

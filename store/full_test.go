@@ -1,7 +1,6 @@
 package store_test
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -80,26 +79,31 @@ func TestRemovalOnFullDisk(t *testing.T) {
 	g := storetest.Cluster(t, 1)
 	leader, standby := g.Member(0), g.Member(add(t, g, patient))
 	version := 0
-	put := func(ctx context.Context, m *store.Member, size int) error {
+	put := func(m *store.Member, size int, opts ...store.WriteOption) error {
 		version++
-		_, _, err := fruits(m).Put(ctx, "a", fruit{strings.Repeat("x", size), version})
+		_, _, err := fruits(m).Put(bg(), "a", fruit{strings.Repeat("x", size), version}, opts...)
 		return err
 	}
-	removal, background := store.ForRemoval(bg()), store.AfterRemoval(bg())
-	check(t, put(removal, leader, 1))
+	removal := store.ForRemoval()
+	check(t, leader.BeginRemoval(bg())) // has no effect yet
+	check(t, put(leader, 1))
 	g.FillDisk(0)
-	eventually(t, "the standby refuses", func() bool { return errors.Is(put(bg(), standby, 1), store.ErrDiskFull) })
-	wantErr(t, "background work before a removal", put(background, leader, 1), store.ErrDiskFull)
+	eventually(t, "the standby refuses", func() bool { return errors.Is(put(standby, 1), store.ErrDiskFull) })
+	wantErr(t, "background work before a removal", put(leader, 1, removal), store.ErrDiskFull)
+	wantErr(t, "a delete before a removal", fruits(leader).Delete(bg(), "a", store.AnyRevision), store.ErrDiskFull)
 
-	check(t, fruits(standby).Delete(removal, "a", store.AnyRevision))
-	check(t, put(background, leader, 1))
-	wantErr(t, "another write", put(bg(), leader, 1), store.ErrDiskFull)
-	_, err := leader.Grant(removal, time.Minute)
+	check(t, standby.BeginRemoval(bg()))
+	check(t, fruits(standby).Delete(bg(), "a", store.AnyRevision))
+	check(t, put(leader, 1, removal))
+	wantErr(t, "another write", put(leader, 1), store.ErrDiskFull)
+	_, err := leader.Grant(bg(), time.Minute)
+	wantErr(t, "another lease", err, store.ErrDiskFull)
+	_, err = leader.GrantForRemoval(bg(), time.Minute)
 	check(t, err)
 
 	for range 3 {
-		check(t, put(background, standby, 600<<10))
+		check(t, put(standby, 600<<10, removal))
 	}
-	wantErr(t, "a write beyond the budget", put(removal, standby, 600<<10), store.ErrDiskFull)
-	check(t, fruits(standby).Delete(removal, "a", store.AnyRevision))
+	wantErr(t, "a write beyond the budget", put(standby, 600<<10, removal), store.ErrDiskFull)
+	check(t, fruits(standby).Delete(bg(), "a", store.AnyRevision))
 }

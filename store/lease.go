@@ -31,13 +31,23 @@ const (
 // Grant creates a lease, which is a write. ttl is rounded up to whole seconds. When the lease expires, all records
 // attached to it (see WithLease) are deleted, and Follow reports them as ordinary deletes.
 func (m *Member) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) {
+	return m.grant(ctx, ttl, func() bool { return false })
+}
+
+// GrantForRemoval is like Grant for a lease that a removal depends on; see [Member.BeginRemoval].
+func (m *Member) GrantForRemoval(ctx context.Context, ttl time.Duration) (LeaseID, error) {
+	return m.grant(ctx, ttl, func() bool { return m.admitRemoval(ctx, 0) })
+}
+
+// grant calls admitted to decide whether the lease is allowed on a full disk.
+func (m *Member) grant(ctx context.Context, ttl time.Duration, admitted func() bool) (LeaseID, error) {
 	if ttl < MinTTL || ttl > MaxTTL {
 		return NoLease, fmt.Errorf("grant a lease of %v: must be between %v and %v: %w", ttl, MinTTL, MaxTTL, ErrInvalid)
 	}
 	id := LeaseID(randomID()) // chosen here so that a retry does not create a second lease
 	_, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (struct{}, error) {
 		err := m.roomToWrite(ctx)
-		if err == nil || errors.Is(err, ErrDiskFull) && m.admitRemoval(ctx, 0) {
+		if err == nil || errors.Is(err, ErrDiskFull) && admitted() {
 			_, err = m.etcd.Server.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: int64(math.Ceil(ttl.Seconds()))})
 		}
 		if errors.Is(err, lease.ErrLeaseExists) { // created by an earlier attempt

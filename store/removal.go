@@ -18,40 +18,35 @@ const (
 	removalBytes, removalUnit = 2 << 20, 512
 )
 
-// A context's purpose decides whether its writes are allowed on a full disk.
-type (
-	purposeKey struct{}
-	purpose    int
-)
-
-const (
-	forRemoval purpose = iota + 1
-	afterRemoval
-)
-
-// ForRemoval returns a context for a request that removes something. Its writes are allowed on a full disk, within a
-// fixed budget, because a removal may be the only way to free space.
-func ForRemoval(ctx context.Context) context.Context {
-	return context.WithValue(ctx, purposeKey{}, forRemoval)
+// ForRemoval marks a write that a removal depends on; see [Member.BeginRemoval]. It applies to the whole Commit.
+func ForRemoval() WriteOption {
+	return func(o *writeOptions) { o.removal = true }
 }
 
-// AfterRemoval returns a context for background work that removals depend on. Its writes are allowed on a full disk only
-// for a few minutes after a removal on any member, so that they do not use up the budget beforehand.
-func AfterRemoval(ctx context.Context) context.Context {
-	return context.WithValue(ctx, purposeKey{}, afterRemoval)
+// ForRemoval returns op with the effect of the option [ForRemoval].
+func (op Op) ForRemoval() Op {
+	op.removal = true
+	return op
 }
 
-// admitRemoval reports whether ctx allows a write of this size on a full disk, and if so charges the budget.
-func (m *Member) admitRemoval(ctx context.Context, bytes int) bool {
-	switch ctx.Value(purposeKey{}) {
-	case forRemoval:
-	case afterRemoval:
-		if r, err := m.readLocal(ctx, removalKey, 0); err != nil || len(r.KVs) == 0 {
-			return false
+// removes reports whether a Commit is marked ForRemoval, or deletes records and puts none.
+func removes(ops []Op) bool {
+	var marked, acts, puts bool
+	for _, op := range ops {
+		if !op.extra {
+			marked, acts, puts = marked || op.removal, acts || op.acts, puts || op.sealed != nil
 		}
-	default:
-		return false
 	}
+	return marked || acts && !puts
+}
+
+// admitRemoval reports whether a removal has begun and may write this much on a full disk, and if so charges the budget.
+func (m *Member) admitRemoval(ctx context.Context, bytes int) bool {
+	r, err := m.readLocal(ctx, removalKey, 0)
+	return err == nil && len(r.KVs) > 0 && m.chargeRemoval(bytes)
+}
+
+func (m *Member) chargeRemoval(bytes int) bool {
 	cost := int64(max(bytes, removalUnit))
 	if m.room.removals.Add(cost) > removalBytes {
 		m.room.removals.Add(-cost) // a smaller write may still fit
@@ -60,20 +55,19 @@ func (m *Member) admitRemoval(ctx context.Context, bytes int) bool {
 	return true
 }
 
-// announceRemoval writes removalKey if ctx is that of a removal and any member's disk is full.
-func (m *Member) announceRemoval(ctx context.Context) error {
-	if ctx.Value(purposeKey{}) != forRemoval {
-		return nil
-	}
+// BeginRemoval announces that a user is removing something, which may be the only way to free space. For the next five
+// minutes and within a fixed budget, all members allow deletes and writes marked [ForRemoval] on a full disk. It writes
+// nothing unless a member's disk is full.
+func (m *Member) BeginRemoval(ctx context.Context) error {
 	full, err := m.get(ctx, fullRoot, clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithSerializable())
-	if err != nil || full.Count == 0 && !errors.Is(roomBy(m.opts.FreeSpace, m.opts.Dir), ErrDiskFull) {
+	if err != nil || full.Count == 0 && !errors.Is(m.roomToWrite(ctx), ErrDiskFull) {
 		return err
 	}
 	sealed, err := sealRecord(m.opts.Sealer, removalKey, removalKind, struct{}{})
 	if err != nil {
 		return err
 	}
-	lease, err := m.Grant(ctx, removalTime)
+	lease, err := m.grant(ctx, removalTime, func() bool { return m.chargeRemoval(0) })
 	if err != nil {
 		return err
 	}

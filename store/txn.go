@@ -20,19 +20,20 @@ const AnyRevision int64 = -1
 
 // Op is one operation of a Commit. Create it with a Collection's OpCreate, OpUpdate, OpDelete, OpCheck or OpCheckAll.
 type Op struct {
-	key    string // full key
-	verb   string // operation name for error messages
-	rev    int64  // required mod revision; 0: must not exist; AnyRevision: must exist
-	sealed []byte // value to put
-	size   int    // size of the JSON
-	act    clientv3.Op
-	acts   bool  // false for a check
-	all    bool  // checks that no record under key was written after rev
-	fence  int64 // mod revision of the leader record; 0 if not fenced
-	urgent bool
-	also   []Op // see WithOps
-	extra  bool // added by an Interceptor
-	err    error
+	key     string // full key
+	verb    string // operation name for error messages
+	rev     int64  // required mod revision; 0: must not exist; AnyRevision: must exist
+	sealed  []byte // value to put
+	size    int    // size of the JSON
+	act     clientv3.Op
+	acts    bool  // false for a check
+	all     bool  // checks that no record under key was written after rev
+	fence   int64 // mod revision of the leader record; 0 if not fenced
+	urgent  bool
+	removal bool
+	also    []Op // see WithOps
+	extra   bool // added by an Interceptor
+	err     error
 }
 
 // WriteOption changes how a record is written.
@@ -43,6 +44,7 @@ type writeOptions struct {
 	setLease bool
 	term     *Term
 	urgent   bool
+	removal  bool
 	also     []Op
 }
 
@@ -96,11 +98,6 @@ func (m *Member) Commit(ctx context.Context, ops ...Op) (int64, error) {
 func (m *Member) commit(ctx context.Context, ops []Op, fence int64) (int64, error) {
 	t := newTxn(ctx, m, ops, fence)
 	resp, err := call(ctx, m, t.try)
-	if err == nil { // also after a failed condition, so that repeating a removal resumes it
-		if err := m.announceRemoval(ctx); err != nil {
-			m.opts.Logger.Debug("cannot announce a removal", "error", err)
-		}
-	}
 	switch rev := t.done.Load(); {
 	case rev > 0:
 		m.compactIfDue(rev)
@@ -128,6 +125,7 @@ func flatten(ops []Op) (all []Op) {
 
 // splitFence separates the term fence from the operations.
 func splitFence(all []Op) (ops []Op, fence int64, err error) {
+	removal := slices.ContainsFunc(all, func(op Op) bool { return op.removal }) // the mark may be on the fence
 	for _, op := range all {
 		switch {
 		case op.err != nil:
@@ -138,6 +136,7 @@ func splitFence(all []Op) (ops []Op, fence int64, err error) {
 			fence = op.fence
 		}
 		if op.key != leaderKey {
+			op.removal = removal
 			ops = append(ops, op)
 		}
 	}
@@ -204,7 +203,7 @@ func (op Op) holds(kv *mvccpb.KeyValue) error {
 
 // with applies the options that affect the whole Commit.
 func (op Op) with(o writeOptions) Op {
-	op.urgent, op.also = o.urgent, o.also
+	op.urgent, op.removal, op.also = o.urgent, o.removal, o.also
 	if o.term == nil {
 		return op
 	}
@@ -264,7 +263,9 @@ func newTxn(ctx context.Context, m *Member, ops []Op, fence int64) *txn {
 		}
 	}
 	t.looks = append(t.looks, clientv3.OpGet(leaderKey))
-	t.admitted = sync.OnceValue(func() bool { return t.urgent && m.room.toWriteUrgently(t.size) || m.admitRemoval(ctx, t.size) })
+	t.admitted = sync.OnceValue(func() bool {
+		return t.urgent && m.room.toWriteUrgently(t.size) || removes(ops) && m.admitRemoval(ctx, t.size)
+	})
 	t.leader.Store(-1)
 	if fence != 0 {
 		t.leader.Store(fence)

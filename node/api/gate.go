@@ -9,7 +9,6 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -35,8 +34,8 @@ func (s *Service) gate(ctx context.Context, p auth.Principal, a op.Access, do fu
 		ctx, record = s.begin(ctx, p, e)
 		defer record(&err)
 	}
-	if a.Method() == http.MethodDelete {
-		ctx = store.ForRemoval(ctx)
+	if a.Method() == http.MethodDelete && s.Administration != nil {
+		s.Administration.BeginRemoval(ctx)
 	}
 	return classified(do(ctx))
 }

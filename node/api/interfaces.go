@@ -35,6 +35,8 @@ type Freshness interface {
 
 // Administration changes the cluster. It is available only on masters.
 type Administration interface {
+	// BeginRemoval lets the request that follows remove something although a master's disk is full.
+	BeginRemoval(ctx context.Context)
 	// EditNode changes the name, the labels or the log level of a node.
 	EditNode(ctx context.Context, id string, edit func(*topology.Node) error) (topology.Node, error)
 	// SignalNode applies an administrator's signal to a node.

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -99,6 +100,6 @@ func TestPlansReportsAndAlerts(t *testing.T) {
 	wantAlerts("hello")
 	c.Must(notes.Remove(t.Context(), "a"))
 	wantAlerts("")
-	_, _, err := c.Master.Apps().PutApp(t.Context(), workload.App{Name: "shop"}, "test", "deploy")
+	_, _, err := c.Master.Apps().PutApp(t.Context(), workload.App{Name: "shop"}, apps.Change{By: "test", Reason: "deploy"})
 	c.WantError(err, api.KindConflict, "no room for shop")
 }

@@ -80,6 +80,13 @@ func (m *Master) addSet(k records.Kind, set records.Input, table mirror.Any, fen
 // Store returns this master's member of the store.
 func (m *Master) Store() *store.Member { return m.opts.Store }
 
+// BeginRemoval calls [store.Member.BeginRemoval]. If that fails, the removal's own writes report why.
+func (m *Master) BeginRemoval(ctx context.Context) {
+	if err := m.opts.Store.BeginRemoval(ctx); err != nil {
+		m.opts.Logger.Debug("cannot announce a removal", "error", err)
+	}
+}
+
 // builtinControllers returns the controllers that every master has.
 func (m *Master) builtinControllers() []Controller {
 	const homes = PlannedChanged | FeaturesChanged

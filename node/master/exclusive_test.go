@@ -45,7 +45,7 @@ func (c *cluster) deployExclusive() {
 		Name: "web", Mode: workload.ModeReplicated, Replicas: 1, Exclusive: true,
 		Spec: workload.ContainerSpec{Image: "motor:1", Restart: workload.Restart{Policy: workload.RestartAlways}},
 	}}}
-	if _, _, err := c.apps.PutApp(c.t.Context(), app, "admin", "deploy"); err != nil {
+	if _, _, err := c.apps.PutApp(c.t.Context(), app, apps.Change{By: "admin", Reason: "deploy"}); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -80,7 +80,7 @@ func TestGivenAwayMeanwhile(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	p.silence()
-	runtest.OK(t, p.apps.RemoveApp(t.Context(), "shop"))
+	runtest.OK(t, p.apps.RemoveApp(t.Context(), "shop", apps.Change{}))
 	runtest.Until(t, "the instance is taken from it", func() bool { return !p.holds(p.has) })
 	p.mesh.lose(p.has.id, nil)
 	p.has.attach()
@@ -117,7 +117,7 @@ func TestExclusiveOfRemovedNode(t *testing.T) {
 	if n := p.node(p.has.id); n.Status != topology.StatusTerminating {
 		t.Fatalf("it is %q", n.Status)
 	}
-	runtest.OK(t, p.apps.RemoveApp(t.Context(), "shop"))
+	runtest.OK(t, p.apps.RemoveApp(t.Context(), "shop", apps.Change{}))
 	eventually(t, "the record goes", func() string { return p.node(p.has.id).ID })
 }
 

@@ -310,11 +310,11 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 		return err
 	}
 	r.Sequence, r.At = 0, time.Time{}
-	var opts []store.WriteOption
+	opts := []store.WriteOption{store.ForRemoval()}
 	if old, ok := m.reports.Get(r.Node); !ok || old.Value.Conditions.String() != r.Conditions.String() {
 		opts = append(opts, store.Urgent()) // one of the conditions is a full disk
 	}
-	written, err := m.putReport(store.AfterRemoval(ctx), r, opts)
+	written, err := m.putReport(ctx, r, opts)
 	if err != nil {
 		return fmt.Errorf("store report of node %s: %w", n.Name, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -351,7 +352,7 @@ func TestOlderMaster(t *testing.T) {
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
 	app := workload.App{Name: "shop", Services: []workload.Service{{Name: "web", Mode: workload.ModeReplicated, Spec: workload.ContainerSpec{Image: "a:1"}}}}
-	if _, _, err := c.Apps().PutApp(t.Context(), app, "admin", "deploy"); err != nil {
+	if _, _, err := c.Apps().PutApp(t.Context(), app, apps.Change{By: "admin", Reason: "deploy"}); err != nil {
 		t.Fatal(err)
 	}
 	c.change(b.id, func(n *topology.Node) { n.Format = -1 })

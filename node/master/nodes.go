@@ -176,7 +176,7 @@ func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, 
 		if err != nil {
 			return n, gone, err
 		}
-		ops = append(ops, m.nodes.Collection.OpUpdate(id, r.Revision, n))
+		ops = append(ops, m.nodes.Collection.OpUpdate(id, r.Revision, n, store.ForRemoval()))
 		if gone = (revocation{Name: n.Name, At: m.opts.Now(), By: by, Why: why}); why != "" {
 			ops = append(ops, m.revoked.OpCreate(id, gone))
 		}

@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/storetest"
@@ -37,6 +38,8 @@ type Cluster struct {
 	Clock   *pki.Clock
 	// Token is the administrator's token.
 	Token auth.Secret
+	// Full makes the store's disk appear full.
+	Full atomic.Bool
 
 	t                  *testing.T
 	features           []func(*feature.Host)
@@ -65,6 +68,12 @@ func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 
 	storeOptions := storetest.Options(t)
 	storeOptions.Name, storeOptions.Logger = c.Main.ID, c.logger
+	storeOptions.FreeSpace = func(string) (uint64, error) {
+		if c.Full.Load() {
+			return 0, nil
+		}
+		return 1 << 40, nil
+	}
 	member, _ := storetest.Start(t, storeOptions)
 	m, err := master.New(master.Options{
 		Store: member, CA: c.CA, Self: c.Main.ID, ClusterID: clusterID, Seed: c.seed(), Prober: &c.mesh,
@@ -145,7 +154,7 @@ func (c *Cluster) Skip(d time.Duration) {
 // AddApp deploys an app without services.
 func (c *Cluster) AddApp(name string) {
 	c.t.Helper()
-	_, _, err := c.Master.Apps().PutApp(c.t.Context(), workload.App{Name: name}, "test", "deploy")
+	_, _, err := c.Master.Apps().PutApp(c.t.Context(), workload.App{Name: name}, apps.Change{By: "test", Reason: "deploy"})
 	c.Must(err)
 }
 

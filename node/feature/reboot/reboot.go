@@ -147,7 +147,7 @@ func (s *server) cancel(ctx context.Context, _ auth.Principal, _ op.None) error 
 	if row, _ := s.reboots.Get(name); row.Value.current() == nil {
 		return api.NotFoundf("no reboot is in progress")
 	}
-	_, err := s.reboots.Update(ctx, records.Writer{}, name, func(r *Reboot) error { r.Canceled = true; return nil })
+	_, err := s.reboots.Update(ctx, records.Writer{}, name, func(r *Reboot) error { r.Canceled = true; return nil }, store.ForRemoval())
 	return err
 }
 

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -50,7 +51,7 @@ func shop(rules ...workload.Rule) workload.App {
 
 func (c *cluster) deploy(app workload.App) {
 	c.t.Helper()
-	_, _, err := c.Master.Apps().PutApp(c.t.Context(), app, "test", "deploy")
+	_, _, err := c.Master.Apps().PutApp(c.t.Context(), app, apps.Change{By: "test", Reason: "deploy"})
 	c.Must(err)
 	c.settle()
 }
@@ -172,13 +173,13 @@ func TestSignalsAndLevels(t *testing.T) {
 	}
 	c.WantError(c.set(operator, "queue", -1), api.KindTooMany, "too often")
 
-	_, err := c.Master.Apps().EditApp(t.Context(), "shop", func(r *workload.AppRecord, _ workload.Rollout) error {
+	_, err := c.Master.Apps().EditApp(t.Context(), "shop", apps.Change{}, func(r *workload.AppRecord, _ workload.Rollout) error {
 		r.Stopped = true
 		return nil
 	})
 	c.Must(err)
 	c.wantAlerts()
-	c.Must(c.Master.Apps().RemoveApp(t.Context(), "shop"))
+	c.Must(c.Master.Apps().RemoveApp(t.Context(), "shop", apps.Change{}))
 	runtest.Until(t, "the records go with the app", func() bool { return len(c.s.rules.All())+len(c.s.signals.All()) == 0 })
 }
 
@@ -234,7 +235,7 @@ func TestRunByHand(t *testing.T) {
 	c.WantError(err, api.KindInvalid, "its rules choose")
 	for _, step := range []struct{ inFile, want int }{{0, 1}, {2, 2}} { // a deploy keeps the count, unless it changes replicas
 		app.Timezone, app.Services[0].Replicas = "UTC", step.inFile
-		_, _, err = c.Master.Apps().PutApp(ctx, app, "test", "deploy")
+		_, _, err = c.Master.Apps().PutApp(ctx, app, apps.Change{By: "test", Reason: "deploy"})
 		if got := c.Master.Apps().Apps()[0].Services[0].Wanted; err != nil || got != step.want {
 			t.Errorf("%d replicas in the file: %d are wanted, %v", step.inFile, got, err)
 		}

@@ -10,8 +10,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/rules/action"
-	"piccolo.io/piccolo/node/master/apps"
-	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store"
@@ -39,19 +37,18 @@ type due struct {
 func (l *leader) start(ctx context.Context, rules []due) {
 	first := rules[0]
 	c := l.begin(rules, "rule "+first.ref.String())
-	var writes []records.Write
 	for _, d := range rules {
 		if d.rule.Durable() {
 			served := d.stored(d.next)
 			served.Failure = ""
-			writes = append(writes, l.rules.Put(d.ref.key(), d.revision, served))
+			c.Served = append(c.Served, l.rules.Put(d.ref.key(), d.revision, served))
 		}
 	}
 	ctx = l.Audited(ctx, auth.AuditEntry{
 		Principal: c.By, User: "rule", Action: auth.AppsWrite.String(), Operation: string(first.rule.Do),
 		Resource: first.ref.String(), App: first.source.App,
 	})
-	l.working.Go(func() { _, _ = l.perform(ctx, rules, c, writes...) }) // the result is kept in the entries
+	l.working.Go(func() { _, _ = l.perform(ctx, rules, c) }) // the result is kept in the entries
 }
 
 // runNow runs a rule's action for a user. It serves no due time.
@@ -94,14 +91,12 @@ func (l *leader) begin(rules []due, by string) action.Call {
 }
 
 // perform calls the action and records the result. It returns an error only if the action was postponed or canceled.
-func (l *leader) perform(ctx context.Context, rules []due, c action.Call, served ...records.Write) (workload.RuleRun, error) {
+func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workload.RuleRun, error) {
 	ref, began := rules[0].ref, time.Now()
 	run := workload.RuleRun{Start: l.Now().UTC()}
-	with, err := l.writer.Ops(ctx, served...)
-	if do := l.table.Do[c.Rules[0].Do]; do == nil {
-		err = errors.New("this version of piccolo does not support the action")
-	} else if err == nil {
-		limited, cancel := context.WithTimeout(apps.WithOps(ctx, with...), actionTimeout)
+	err := errors.New("this version of piccolo does not support the action")
+	if do := l.table.Do[c.Rules[0].Do]; do != nil {
+		limited, cancel := context.WithTimeout(ctx, actionTimeout)
 		run.Message, err = do(limited, c)
 		_ = l.Fresh(limited) // so that the next pass sees the served time; otherwise its write is a conflict
 		cancel()

@@ -17,7 +17,6 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/signal"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/rule"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -223,7 +222,7 @@ func (s *server) setSignal(ctx context.Context, p auth.Principal, r SignalReques
 		Principal: p.String(), User: p.User(), From: api.Origin(ctx), Action: auth.AppsWrite.String(),
 		Operation: "set signal", Resource: key, App: r.App,
 	})
-	return out, s.signals.Save(ctx, key, storedSignal{r.Value}, nil, store.WithTerm(l.writer.Term))
+	return out, s.signals.Save(ctx, key, storedSignal{r.Value}, nil, l.writer.Options()...)
 }
 
 func (l *leader) mayWrite(app string) bool {

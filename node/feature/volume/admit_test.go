@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -44,7 +45,7 @@ func startWithSpace(t *testing.T, free int64) *featuretest.Cluster {
 
 func TestAppThatNeedsTooManyDisks(t *testing.T) {
 	c := featuretest.Start(t, Serve)
-	_, _, err := c.Master.Apps().PutApp(t.Context(), protectedApp("shop", 33, workload.Protection{Copies: new(1)}), "test", "deploy")
+	_, _, err := c.Master.Apps().PutApp(t.Context(), protectedApp("shop", 33, workload.Protection{Copies: new(1)}), apps.Change{By: "test", Reason: "deploy"})
 	c.WantError(err, api.KindConflict, "needs 33 new disks")
 }
 
@@ -66,7 +67,7 @@ func TestAdmissionCountsAllPromisedSpace(t *testing.T) {
 		{"both can grow", "shop", 2, 1100, true},
 	} {
 		app := protectedApp(step.app, step.disks, workload.Protection{Copies: new(0), Size: step.mib << 20})
-		_, _, err := c.Master.Apps().PutApp(t.Context(), app, "test", "deploy")
+		_, _, err := c.Master.Apps().PutApp(t.Context(), app, apps.Change{By: "test", Reason: "deploy"})
 		if (err == nil) != step.fits || err != nil && !strings.Contains(err.Error(), "not enough disk space on node main") {
 			t.Fatalf("%s: got %v", step.why, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -27,7 +28,7 @@ func TestRightsOnPlainVolumes(t *testing.T) {
 	} {
 		service := workload.Service{Name: "db", Replicas: 1, Spec: workload.ContainerSpec{Image: "localhost/db:1", Mounts: []workload.Mount{mount}}}
 		app := workload.App{Name: name, Services: []workload.Service{service}, Volumes: map[string]workload.Volume{"db": {}}}
-		_, _, err := c.Master.Apps().PutApp(ctx, app, "test", "deploy")
+		_, _, err := c.Master.Apps().PutApp(ctx, app, apps.Change{By: "test", Reason: "deploy"})
 		c.Must(err)
 	}
 	operator, stranger := c.As(auth.RoleOperator), c.As(auth.RoleOperator, "blog")

@@ -58,14 +58,17 @@ func (m *Manager) Revisions(name string) []workload.App {
 }
 
 // PutApp makes app the desired revision and starts the app if it is stopped. An unchanged app creates no new revision,
-// unless its last rollout failed and is retried. If app.Revision is not 0, it must be the desired revision.
-func (m *Manager) PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error) {
-	if err := m.pin(store.WithInterceptor(ctx, nil), app, by); err != nil { // the audit entry is written with the app
+// unless its last rollout failed and is retried. If a file's app.Revision is not 0, it must be the desired revision.
+func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workload.App, bool, error) {
+	if err := understandSources(m.opts.Nodes.Masters()...); c.Source != nil && err != nil {
+		return app, false, err
+	}
+	if err := m.pin(store.WithInterceptor(ctx, nil), app, c); err != nil { // the audit entry is written with the app
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
-	return m.putApp(ctx, app.Name, by, reason, true, func() (workload.App, error) {
+	return m.putApp(ctx, app.Name, c, c.From == nil, func() (workload.App, error) {
 		record, _ := m.apps.Get(app.Name)
-		if err := record.Value.Expect(app.Revision); err != nil {
+		if err := record.Value.Expect(app.Revision); c.Source == nil && err != nil {
 			return app, fmt.Errorf("deploy %s: %w", app.Name, err)
 		}
 		return m.withImages(app)
@@ -75,8 +78,8 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, by, reason strin
 // ReviseApp creates a revision by applying edit to the app's desired revision, or to the one it was rolled back to.
 // Everything else, including the images, is unchanged, and a stopped app stays stopped. After a write conflict, edit is
 // called again with the newest revision.
-func (m *Manager) ReviseApp(ctx context.Context, name, by, reason string, edit func(*workload.App) error) (workload.App, bool, error) {
-	return m.putApp(ctx, name, by, reason, false, func() (workload.App, error) {
+func (m *Manager) ReviseApp(ctx context.Context, name string, c Change, edit func(*workload.App) error) (workload.App, bool, error) {
+	return m.putApp(ctx, name, c, false, func() (workload.App, error) {
 		app, err := m.standing(name)
 		if err == nil {
 			err = edit(&app)
@@ -86,21 +89,25 @@ func (m *Manager) ReviseApp(ctx context.Context, name, by, reason string, edit f
 }
 
 // putApp calls wanted once per attempt. If start is true, it starts a stopped app.
-func (m *Manager) putApp(ctx context.Context, name, by, reason string, start bool, wanted func() (workload.App, error)) (out workload.App, changed bool, err error) {
-	err = loop.Retry(func() (err error) {
-		out, changed, err = m.tryPutApp(ctx, name, by, reason, start, wanted)
+func (m *Manager) putApp(ctx context.Context, name string, c Change, start bool, wanted func() (workload.App, error)) (out workload.App, changed bool, err error) {
+	err = loop.Retry(func() error {
+		with, err := c.ops(ctx)
+		if err != nil {
+			return err
+		}
+		out, changed, err = m.tryPutApp(ctx, name, c, with, start, wanted)
 		return err
 	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
 	return out, changed, err
 }
 
-func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start bool, wanted func() (workload.App, error)) (workload.App, bool, error) {
+func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []store.Op, start bool, wanted func() (workload.App, error)) (workload.App, bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return workload.App{Name: name}, false, err
 	}
 	others := min(m.apps.Seen(), m.revisions.Seen()) // the ports of an app whose revision is not mirrored yet would be missed
 	record, exists := m.apps.Get(name)               // read before wanted runs, so that any later change is a conflict
-	moves, images, err := m.moveTags(ctx, m.images.All())
+	moves, images, err := m.moveTags(c.Tags, m.images.All())
 	if err != nil {
 		return workload.App{Name: name}, false, err
 	}
@@ -125,7 +132,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 	}
 	rollout, _ := m.rollouts.Get(app.Name)
 	next := workload.AppRecord{Name: app.Name, Generation: record.Value.Generation + 1, Stopped: record.Value.Stopped && !start}
-	if next.Source, err = nextSource(ctx, record.Value.Source, start); err != nil {
+	if next.Source, err = c.nextSource(record.Value.Source, start); err != nil {
 		return app, false, err
 	}
 	if exists {
@@ -144,15 +151,15 @@ func (m *Manager) tryPutApp(ctx context.Context, name, by, reason string, start 
 		if sameStops && reflect.DeepEqual(next.Source, record.Value.Source) {
 			return old[i], false, nil
 		}
-		err := m.apps.Commit(ctx, append(opsOf(ctx), m.apps.OpPut(app.Name, record.Revision, next))...)
+		err := m.apps.Commit(ctx, append(with, m.apps.OpPut(app.Name, record.Revision, next))...)
 		return old[i], err == nil, err
 	}
 	if len(old) > 0 {
 		next.Revision = max(next.Revision, old[0].Revision) + 1
 	}
-	app.Revision, app.CreatedAt, app.By, app.Reason = next.Revision, m.opts.Now().UTC(), by, reason
+	app.Revision, app.CreatedAt, app.By, app.Reason = next.Revision, m.opts.Now().UTC(), c.By, c.Reason
 	app.ReasonCode = ""
-	ops := append(opsOf(ctx), m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app))
+	ops := append(with, m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app))
 	if app.OnCluster() { // another app may have taken what was free
 		ops = append(ops, m.apps.Collection.OpCheckAll(others))
 	}
@@ -198,8 +205,12 @@ func sameApp(a, b workload.App) bool {
 }
 
 // EditApp changes an app's record. edit also receives the current rollout.
-func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout) error) (workload.AppRecord, error) {
+func (m *Manager) EditApp(ctx context.Context, name string, c Change, edit func(*workload.AppRecord, workload.Rollout) error) (workload.AppRecord, error) {
 	var out workload.AppRecord
+	with, err := c.ops(ctx)
+	if err != nil {
+		return out, err
+	}
 	revision, _, err := m.apps.Collection.Modify(ctx, name, func(r *workload.AppRecord) error {
 		rollout, _ := m.rollouts.Get(name)
 		kept := *r
@@ -227,7 +238,7 @@ func (m *Manager) EditApp(ctx context.Context, name string, edit func(*workload.
 		}
 		out = *r
 		return nil
-	})
+	}, store.WithOps(with...))
 	if err != nil {
 		return out, fmt.Errorf("change app %q: %w", topology.Shorten(name), err)
 	}
@@ -244,14 +255,18 @@ func understandStops(masters []topology.Node, r workload.AppRecord) error {
 
 // RemoveApp deletes an app, its revisions and the files deployed with it. The nodes stop and remove its containers but
 // keep its volumes.
-func (m *Manager) RemoveApp(ctx context.Context, name string) error {
+func (m *Manager) RemoveApp(ctx context.Context, name string, c Change) error {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
 	}
 	if err := m.recordHostVolumes(ctx, m.Revisions(name)...); err != nil && !errors.Is(err, store.ErrFull) { // older versions did not record them on deploy
 		return fmt.Errorf("remove app %q: %w", topology.Shorten(name), err)
 	}
-	ops := []store.Op{m.apps.Collection.OpDelete(name, store.AnyRevision)}
+	with, err := c.ops(ctx)
+	if err != nil {
+		return err
+	}
+	ops := append(with, m.apps.Collection.OpDelete(name, store.AnyRevision))
 	for _, a := range m.Revisions(name) {
 		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(name, a.Revision), store.AnyRevision))
 	}

@@ -28,7 +28,7 @@ func TestRevisions(t *testing.T) {
 	c := newCluster(t)
 	put := func(image string) (workload.App, bool) {
 		t.Helper()
-		app, changed, err := c.PutApp(t.Context(), shop(image), "admin", "deploy")
+		app, changed, err := c.PutApp(t.Context(), shop(image), Change{By: "admin", Reason: "deploy"})
 		runtest.OK(t, err)
 		return app, changed
 	}
@@ -51,10 +51,10 @@ func TestRevisions(t *testing.T) {
 	if list := c.Revisions("shop"); len(list) != workload.RevisionsKept+1 || list[0].Revision != 2*workload.RevisionsKept+1 {
 		t.Errorf("%d are kept, the newest is %d", len(list), list[0].Revision)
 	}
-	if _, err := c.EditApp(t.Context(), "nothing", func(*workload.AppRecord, workload.Rollout) error { return nil }); !errors.Is(err, store.ErrNotFound) {
+	if _, err := c.EditApp(t.Context(), "nothing", Change{}, func(*workload.AppRecord, workload.Rollout) error { return nil }); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("an app that is not there was changed: %v", err)
 	}
-	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
 	if list := c.Revisions("shop"); len(list) != 0 {
 		t.Errorf("%d revisions are left", len(list))
 	}
@@ -68,7 +68,7 @@ func TestRemovalIsTold(t *testing.T) {
 	app.Services[0].Placement.Node = "n-none"
 	c.mustPutApp(app)
 	before := c.changes.Load()
-	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
 	if c.changes.Load() == before {
 		t.Error("nobody was told")
 	}
@@ -81,7 +81,7 @@ func TestReviseAgainstADeployment(t *testing.T) {
 	c := newCluster(t)
 	c.mustPutApp(shop("a:1"))
 	var seen []string
-	app, changed, err := c.ReviseApp(t.Context(), "shop", "admin", "scale", func(app *workload.App) error {
+	app, changed, err := c.ReviseApp(t.Context(), "shop", Change{By: "admin", Reason: "scale"}, func(app *workload.App) error {
 		if seen = append(seen, app.Services[0].Spec.Image); len(seen) == 1 {
 			c.mustPutApp(shop("b:1"))
 			c.mustPutImage(image("b:1", "b"))
@@ -92,7 +92,7 @@ func TestReviseAgainstADeployment(t *testing.T) {
 	if err != nil || !changed || app.Revision != 3 || app.Services[0].Replicas != 3 || app.Services[0].Spec.Image != "b:1" {
 		t.Errorf("after %v: %+v, changed %v, %v", seen, app, changed, err)
 	}
-	if _, _, err := c.ReviseApp(t.Context(), "nothing", "admin", "scale", nil); !errors.Is(err, store.ErrNotFound) {
+	if _, _, err := c.ReviseApp(t.Context(), "nothing", Change{By: "admin", Reason: "scale"}, nil); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("an app that is not there was changed: %v", err)
 	}
 }
@@ -104,7 +104,7 @@ func TestFiles(t *testing.T) {
 	c := newCluster(t)
 	app := shop("a:1")
 	app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: "password", Target: "/run/secrets/password", Mode: 0o444}}
-	if _, _, err := c.PutApp(t.Context(), app, "admin", "deploy"); !errors.Is(err, topology.ErrInvalid) {
+	if _, _, err := c.PutApp(t.Context(), app, Change{By: "admin", Reason: "deploy"}); !errors.Is(err, topology.ErrInvalid) {
 		t.Fatalf("deployed without its secret: %v", err)
 	}
 	first, _, err := c.PutFile(t.Context(), workload.KindSecret, "password", []byte("one"), "admin")
@@ -199,7 +199,7 @@ func TestFilesOfAnApp(t *testing.T) {
 	if _, err := c.File(workload.KindConfig, old); err != nil {
 		t.Error(err)
 	}
-	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
 	if list := c.Files(workload.KindConfig); len(list) != atOnce/2 {
 		t.Errorf("the app is gone, and %d files stay", len(list))
 	}
@@ -219,7 +219,7 @@ func TestAfterAFailure(t *testing.T) {
 	var app workload.App
 	for _, image := range []string{"a:1", "a:2"} {
 		var err error
-		if app, _, err = c.PutApp(t.Context(), using(image), "admin", "deploy"); err != nil {
+		if app, _, err = c.PutApp(t.Context(), using(image), Change{By: "admin", Reason: "deploy"}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -228,7 +228,7 @@ func TestAfterAFailure(t *testing.T) {
 		putRow(c.t, c.rollouts, "shop", workload.Rollout{App: "shop", Revision: app.Revision, State: workload.RolloutRolledBack, Good: 1})
 	}
 	fail()
-	again, changed, err := c.PutApp(t.Context(), using("a:2"), "admin", "deploy")
+	again, changed, err := c.PutApp(t.Context(), using("a:2"), Change{By: "admin", Reason: "deploy"})
 	if err != nil || !changed || again.Revision != app.Revision+1 {
 		t.Fatalf("what failed is not tried again: %d, changed %v, %v", again.Revision, changed, err)
 	}
@@ -250,7 +250,7 @@ func TestAfterAFailure(t *testing.T) {
 	if r := secret("two"); r.Generation != before.Generation {
 		t.Errorf("another content has what failed tried again: %+v", r)
 	}
-	after, err := c.EditApp(t.Context(), "shop", func(r *workload.AppRecord, rollout workload.Rollout) error {
+	after, err := c.EditApp(t.Context(), "shop", Change{}, func(r *workload.AppRecord, rollout workload.Rollout) error {
 		r.TakeBack(rollout)
 		return nil
 	})
@@ -272,7 +272,7 @@ func TestAfterAFailedRestart(t *testing.T) {
 	}
 	put("a:1")
 	turns := map[string]int{"web": 1}
-	if _, err := c.EditApp(t.Context(), "shop", func(r *workload.AppRecord, _ workload.Rollout) error {
+	if _, err := c.EditApp(t.Context(), "shop", Change{}, func(r *workload.AppRecord, _ workload.Rollout) error {
 		r.Turns = turns
 		return nil
 	}); err != nil {

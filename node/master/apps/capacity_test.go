@@ -22,7 +22,7 @@ func sized(name string, services, replicas, bytes int) workload.App {
 }
 
 func (c *cluster) scale(name string, replicas int) error {
-	_, _, err := c.ReviseApp(c.t.Context(), name, "admin", "scale", func(app *workload.App) error {
+	_, _, err := c.ReviseApp(c.t.Context(), name, Change{By: "admin", Reason: "scale"}, func(app *workload.App) error {
 		app.Services[0].Replicas = replicas
 		return nil
 	})
@@ -30,7 +30,7 @@ func (c *cluster) scale(name string, replicas int) error {
 }
 
 func (c *cluster) setStopped(name string, stopped bool) error {
-	_, err := c.EditApp(c.t.Context(), name, func(r *workload.AppRecord, _ workload.Rollout) error {
+	_, err := c.EditApp(c.t.Context(), name, Change{}, func(r *workload.AppRecord, _ workload.Rollout) error {
 		r.Stopped = stopped
 		return nil
 	})

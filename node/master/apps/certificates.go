@@ -72,7 +72,7 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 		}
 	}
 	for some := range slices.Chunk(ops, plansAtOnce) {
-		if err := m.certificates.Commit(ctx, append([]store.Op{o.term.Fence()}, some...)...); err != nil {
+		if err := m.certificates.Commit(ctx, append([]store.Op{o.scheduleFence()}, some...)...); err != nil {
 			return 0, fmt.Errorf("store host certificates: %w", err)
 		}
 	}

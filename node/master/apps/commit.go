@@ -119,7 +119,7 @@ func hasInstance(instances []workload.Instance, id string) bool {
 func (o *leaderTerm) commitPlans(ctx context.Context, changes []planChange, fences ...store.Op) error {
 	slices.SortStableFunc(changes, func(x, y planChange) int { return x.rank - y.rank })
 	for len(changes) > 0 {
-		ops, n := append([]store.Op{o.term.Fence()}, fences...), 0
+		ops, n := append([]store.Op{o.scheduleFence()}, fences...), 0
 		for size := 0; n < min(len(changes), plansAtOnce); n++ {
 			if size += changes[n].own.size + changes[n].table.size; size > store.MaxTxnBytes && n > 0 {
 				break

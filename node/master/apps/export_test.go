@@ -24,7 +24,7 @@ func TestDeployOfTheExportChangesNothing(t *testing.T) {
 	}
 	c.mustPutImage(image("kept:1", "a", "arm64"))
 	c.mustPutImage(image("moved:1", "b", "arm64"))
-	app, _, err := c.PutApp(t.Context(), load("{name: shop, services: {a: {image: 'kept:1'}, b: {image: 'moved:1'}}}"), "eve", "deploy")
+	app, _, err := c.PutApp(t.Context(), load("{name: shop, services: {a: {image: 'kept:1'}, b: {image: 'moved:1'}}}"), Change{By: "eve", Reason: "deploy"})
 	runtest.OK(t, err)
 	c.mustPutImage(image("moved:1", "c", "arm64"))
 
@@ -32,13 +32,13 @@ func TestDeployOfTheExportChangesNothing(t *testing.T) {
 	runtest.OK(t, err)
 	again, _ := c.Adapt(load(text))
 	again.Revision = app.Revision
-	if _, changed, err := c.PutApp(t.Context(), again, "eve", "deploy"); changed || err != nil || !strings.Contains(text, "image: kept:1\n") {
+	if _, changed, err := c.PutApp(t.Context(), again, Change{By: "eve", Reason: "deploy"}); changed || err != nil || !strings.Contains(text, "image: kept:1\n") {
 		t.Errorf("changed: %t, %v\n%s", changed, err, text)
 	}
 
 	runtest.OK(t, c.deploy(load(strings.Replace(text, "stay_local: true", "stay_local: false", 1))))
 	c.isOnCluster("shop", true)
-	if _, _, err := c.PutApp(t.Context(), again, "eve", "deploy"); !errors.Is(err, topology.ErrTransition) {
+	if _, _, err := c.PutApp(t.Context(), again, Change{By: "eve", Reason: "deploy"}); !errors.Is(err, topology.ErrTransition) {
 		t.Errorf("an edit of an outdated revision: %v", err)
 	}
 	runtest.OK(t, c.deploy(load(text)))

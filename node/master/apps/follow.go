@@ -7,33 +7,16 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
-// sourceChange is the key and the value with which PutFromSource passes its arguments to nextSource.
-type sourceChange struct{ from, to *workload.Source }
-
-// PutFromSource is like PutApp, and stores the app's source with it. If from is not nil, the app's source must still be
-// that one, and stopped services stay stopped.
-func (m *Manager) PutFromSource(ctx context.Context, app workload.App, by, reason string, from, to *workload.Source) (workload.App, bool, error) {
-	if err := understandSources(m.opts.Nodes.Masters()...); err != nil {
-		return app, false, err
-	}
-	if err := m.pin(store.WithInterceptor(ctx, nil), app, by); err != nil {
-		return app, false, err
-	}
-	ctx = context.WithValue(ctx, sourceChange{}, sourceChange{from, to})
-	return m.putApp(ctx, app.Name, by, reason, from == nil, func() (workload.App, error) { return m.withImages(app) })
-}
-
 // nextSource returns an app's source after a change. A deploy from a file removes the source.
-func nextSource(ctx context.Context, current *workload.Source, deploy bool) (*workload.Source, error) {
-	switch change, ok := ctx.Value(sourceChange{}).(sourceChange); {
-	case ok && change.from != nil && (current == nil || *current != *change.from):
+func (c Change) nextSource(current *workload.Source, deploy bool) (*workload.Source, error) {
+	switch {
+	case c.From != nil && (current == nil || *current != *c.From):
 		return nil, fmt.Errorf("%w: the app's source has changed", ErrBusy)
-	case ok:
-		return change.to, nil
+	case c.Source != nil:
+		return c.Source, nil
 	case deploy:
 		return nil, nil
 	}

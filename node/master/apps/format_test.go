@@ -17,7 +17,7 @@ func TestOlderNodes(t *testing.T) {
 	c := newCluster(t)
 	board := c.ready("board")
 	deploy := func() error {
-		_, _, err := c.PutApp(t.Context(), shop("a:1"), "admin", "deploy")
+		_, _, err := c.PutApp(t.Context(), shop("a:1"), Change{By: "admin", Reason: "deploy"})
 		return err
 	}
 	if err := deploy(); err != nil {
@@ -26,11 +26,11 @@ func TestOlderNodes(t *testing.T) {
 	older := func(id string, format int) { c.change(id, func(n *topology.Node) { n.Format = format }) }
 	for id, name := range map[string]string{c.self: "main", board.ID: "board"} {
 		older(id, -1)
-		_, _, scaled := c.ReviseApp(t.Context(), "shop", "admin", "scale", func(app *workload.App) error {
+		_, _, scaled := c.ReviseApp(t.Context(), "shop", Change{By: "admin", Reason: "scale"}, func(app *workload.App) error {
 			app.Services[0].Replicas++
 			return nil
 		})
-		_, restarted := c.EditApp(t.Context(), "shop", func(r *workload.AppRecord, _ workload.Rollout) error {
+		_, restarted := c.EditApp(t.Context(), "shop", Change{}, func(r *workload.AppRecord, _ workload.Rollout) error {
 			r.Turns = map[string]int{"web": 1}
 			return nil
 		})
@@ -41,7 +41,7 @@ func TestOlderNodes(t *testing.T) {
 				t.Errorf("%s with an older %s: %v", way, name, err)
 			}
 		}
-		if _, err := c.EditApp(t.Context(), "shop", func(r *workload.AppRecord, _ workload.Rollout) error {
+		if _, err := c.EditApp(t.Context(), "shop", Change{}, func(r *workload.AppRecord, _ workload.Rollout) error {
 			r.Stopped = !r.Stopped
 			return nil
 		}); err != nil {
@@ -99,7 +99,7 @@ func TestTmpfsOptionsWithOlderNodes(t *testing.T) {
 		if len(notes) != 1 || !strings.HasPrefix(notes[0], "ignoring tmpfs options (noexec)") {
 			t.Errorf("the notes are %q", notes)
 		}
-		if _, _, err := c.PutApp(t.Context(), got, "admin", "deploy"); err != nil {
+		if _, _, err := c.PutApp(t.Context(), got, Change{By: "admin", Reason: "deploy"}); err != nil {
 			t.Error(err)
 		}
 	}

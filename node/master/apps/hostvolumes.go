@@ -19,7 +19,7 @@ func (m *Manager) recordHostVolumes(ctx context.Context, revisions ...workload.A
 		for key, v := range app.Volumes {
 			if name := workload.VolumeName(app.Name, key, v); v.OfHost() && !stored[name] && store.ValidateKey(name) == nil {
 				stored[name] = true
-				if _, _, err := m.hostVolumes.Put(ctx, name, true); err != nil {
+				if _, _, err := m.hostVolumes.Put(ctx, name, true, store.ForRemoval()); err != nil {
 					return err
 				}
 			}

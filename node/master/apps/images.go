@@ -85,9 +85,9 @@ func (m *Manager) PutImage(ctx context.Context, i workload.Image) (workload.Imag
 	return m.putImage(ctx, i)
 }
 
-// PutImageInTerm is PutImage for the leader. The write does not take the audit entry of ctx.
+// PutImageInTerm is PutImage for the leader.
 func (m *Manager) PutImageInTerm(ctx context.Context, term store.Term, i workload.Image) error {
-	_, _, err := m.putImage(store.WithInterceptor(ctx, nil), i, store.WithTerm(term))
+	_, _, err := m.putImage(ctx, i, store.WithTerm(term))
 	return err
 }
 
@@ -138,18 +138,9 @@ func (m *Manager) imageOps(i workload.Image, opts ...store.WriteOption) (_ workl
 	return i, []store.Op{m.images.OpPut(i.ID(), have.Revision, i, opts...)}, !same, nil
 }
 
-type tagsKey struct{}
-
-// WithTags returns a context in which ReviseApp also does the work of PutImage for images, in the transaction that creates
-// the revision. So a refused revision moves no tag. The images must have different names.
-func WithTags(ctx context.Context, images []workload.Image) context.Context {
-	return context.WithValue(ctx, tagsKey{}, images)
-}
-
-// moveTags returns the writes for WithTags, and images without the records that they write.
-func (m *Manager) moveTags(ctx context.Context, images []store.Record[workload.Image]) ([]store.Op, []store.Record[workload.Image], error) {
+// moveTags returns the writes for Change.Tags, and images without the records that they write.
+func (m *Manager) moveTags(tags []workload.Image, images []store.Record[workload.Image]) ([]store.Op, []store.Record[workload.Image], error) {
 	var all []store.Op
-	tags, _ := ctx.Value(tagsKey{}).([]workload.Image)
 	for _, i := range tags {
 		_, ops, _, err := m.imageOps(i)
 		if err != nil {
@@ -329,7 +320,7 @@ const (
 // instance moves. A name keeps the digest from its first deploy across the cluster, until a deploy with pull policy
 // "always" resolves it again. If a lookup fails, nodes use their local image or whatever the name refers to when they
 // pull it.
-func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
+func (m *Manager) pin(ctx context.Context, app workload.App, c Change) error {
 	if m.opts.Origin == nil {
 		return nil
 	}
@@ -365,8 +356,8 @@ func (m *Manager) pin(ctx context.Context, app workload.App, by string) error {
 		return err
 	}
 	for _, i := range found {
-		i.By = by
-		if _, _, err := m.PutImage(ctx, i); err != nil {
+		i.By = c.By
+		if _, _, err := m.putImage(ctx, i, c.Writer.Options()...); err != nil {
 			return err
 		}
 	}

@@ -48,11 +48,11 @@ func TestImages(t *testing.T) {
 	if _, changed, err := c.PutImage(t.Context(), first); err != nil || changed {
 		t.Errorf("the same again: %v, %v", changed, err)
 	}
-	app, _, err := c.PutApp(t.Context(), appOf("shop", "localhost/app:1"), "eve", "deploy")
+	app, _, err := c.PutApp(t.Context(), appOf("shop", "localhost/app:1"), Change{By: "eve", Reason: "deploy"})
 	if err != nil || app.Services[0].Spec.Image != "app:1@"+first.Digest {
 		t.Fatalf("%q, %v", app.Services[0].Spec.Image, err)
 	}
-	if _, changed, err := c.PutApp(t.Context(), appOf("shop", "localhost/app:1"), "eve", "deploy"); err != nil || changed {
+	if _, changed, err := c.PutApp(t.Context(), appOf("shop", "localhost/app:1"), Change{By: "eve", Reason: "deploy"}); err != nil || changed {
 		t.Errorf("the same file again: %v, %v", changed, err)
 	}
 	c.advance(time.Second)
@@ -61,7 +61,7 @@ func TestImages(t *testing.T) {
 	if len(list) != 3 || list[0].Digest != second.Digest || !list[0].Newest || list[1].Newest || !slices.Equal(list[1].UsedBy, []string{"shop"}) || len(list[0].UsedBy) != 0 {
 		t.Errorf("%+v", list)
 	}
-	app, changed, err := c.PutApp(t.Context(), appOf("shop", "app:1"), "eve", "deploy")
+	app, changed, err := c.PutApp(t.Context(), appOf("shop", "app:1"), Change{By: "eve", Reason: "deploy"})
 	if err != nil || !changed || app.Services[0].Spec.Image != "app:1@"+second.Digest {
 		t.Errorf("the new content is no update: %v, %v", changed, err)
 	}
@@ -72,7 +72,7 @@ func TestImages(t *testing.T) {
 	if err != nil || len(gone) != 1 || gone[0].Ref != "other:1" {
 		t.Errorf("pruned %+v, %v", gone, err)
 	}
-	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
 	if err := c.RemoveImage(t.Context(), first.ID()); err != nil {
 		t.Error(err)
 	}
@@ -110,7 +110,7 @@ func TestUnusedImages(t *testing.T) {
 	c.advance(imageGrace)
 	c.mustPutImage(image("new:1", "c"))
 	look(0, foundGrace, "new:1", "old:1", "shop:1")
-	runtest.OK(t, c.RemoveApp(t.Context(), "shop"))
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
 	look(foundGrace, time.Hour, "new:1", "shop:1")
 	c.advance(imageGrace)
 	look(imageGrace, foundGrace, "shop:1")
@@ -126,7 +126,7 @@ func TestImagePlatform(t *testing.T) {
 	for _, i := range []workload.Image{image("amd:1", "a", "amd64"), image("arm:1", "b", "arm64"), image("both:1", "c", "arm64", "amd64")} {
 		c.mustPutImage(i)
 	}
-	if _, _, err := c.PutApp(t.Context(), appOf("shop", "amd:1"), "eve", "deploy"); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "amd:1 is built for linux/amd64, but the nodes are arm64") {
+	if _, _, err := c.PutApp(t.Context(), appOf("shop", "amd:1"), Change{By: "eve", Reason: "deploy"}); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "amd:1 is built for linux/amd64, but the nodes are arm64") {
 		t.Errorf("%v", err)
 	}
 	for ref, want := range map[string]func([]workload.Constraint) bool{
@@ -134,7 +134,7 @@ func TestImagePlatform(t *testing.T) {
 		"both:1":      func(c []workload.Constraint) bool { return len(c) > 3 && c[0].Not },
 		"elsewhere:1": func(c []workload.Constraint) bool { return len(c) == 0 },
 	} {
-		app, _, err := c.PutApp(t.Context(), appOf("shop", ref), "eve", "deploy")
+		app, _, err := c.PutApp(t.Context(), appOf("shop", ref), Change{By: "eve", Reason: "deploy"})
 		if err != nil || !want(app.Services[0].Placement.Constraints) {
 			t.Errorf("%s: %+v, %v", ref, app.Services[0].Placement, err)
 		}
@@ -180,7 +180,7 @@ func TestImageOfAnOperator(t *testing.T) {
 		app := appOf("shop", ref)
 		app.Services[0].Spec.Privileged = privileged
 		_, _, dry := c.TryApp(app, nil)
-		_, _, err := c.PutApp(t.Context(), app, "root", "deploy")
+		_, _, err := c.PutApp(t.Context(), app, Change{By: "root", Reason: "deploy"})
 		if (dry == nil) != (err == nil) || err != nil && dry.Error() != err.Error() {
 			t.Errorf("%s: the dry run says %v, the deploy %v", ref, dry, err)
 		}
@@ -201,7 +201,7 @@ func TestPruneDuringDeploy(t *testing.T) {
 	c := newCluster(t)
 	c.mustPutImage(image("app:1", "a"))
 	tries := 0
-	app, _, err := c.putApp(t.Context(), "shop", "eve", "deploy", true, func() (workload.App, error) {
+	app, _, err := c.putApp(t.Context(), "shop", Change{By: "eve", Reason: "deploy"}, true, func() (workload.App, error) {
 		app, err := c.withImages(appOf("shop", "app:1"))
 		if tries++; tries == 1 {
 			if gone, err := c.PruneImages(t.Context()); err != nil || len(gone) != 1 {

@@ -112,7 +112,7 @@ func (m *Manager) MissingData() []workload.LeftData {
 // changed, it returns a conflict so that the planner runs again.
 func (o *leaderTerm) keepLeft(ctx context.Context, missing []workload.LeftData, seen int64) error {
 	m := o.m
-	ops := []store.Op{o.term.Fence()}
+	ops := []store.Op{o.scheduleFence()}
 	for _, d := range missing {
 		have, ok := m.left.Get(d.Node)
 		switch {
@@ -136,7 +136,7 @@ func (o *leaderTerm) keepLeft(ctx context.Context, missing []workload.LeftData, 
 }
 
 // StartWithout lets an app start without its data from removed nodes, and reports whether any data was missing.
-func (m *Manager) StartWithout(ctx context.Context, app string) (bool, error) {
+func (m *Manager) StartWithout(ctx context.Context, app string, c Change) (bool, error) {
 	if err := m.opts.Fresh(ctx); err != nil {
 		return false, err
 	}
@@ -148,10 +148,14 @@ func (m *Manager) StartWithout(ctx context.Context, app string) (bool, error) {
 	}
 	missed := false
 	for _, r := range m.left.All() {
+		with, err := c.ops(ctx)
+		if err != nil {
+			return missed, err
+		}
 		revision, changed, err := m.left.Collection.Modify(ctx, r.Key, func(d *workload.LeftData) error {
 			*d = d.Without(app, volumes)
 			return nil
-		})
+		}, store.WithOps(with...))
 		if errors.Is(err, store.ErrNotFound) { // the data has just been restored
 			continue
 		}
@@ -161,7 +165,9 @@ func (m *Manager) StartWithout(ctx context.Context, app string) (bool, error) {
 		if err := m.left.Wait(ctx, revision); err != nil {
 			return missed, err
 		}
-		missed = missed || changed
+		if changed {
+			missed, c.With = true, nil // it has been committed
+		}
 	}
 	return missed, nil
 }

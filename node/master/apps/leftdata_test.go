@@ -46,7 +46,7 @@ func TestRemovedWithVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	runtest.Eventually(t, "it waits for its volume", is(": its volume was on removed node shed"))
-	if missed, err := c.StartWithout(t.Context(), "shop"); err != nil || !missed {
+	if missed, err := c.StartWithout(t.Context(), "shop", Change{}); err != nil || !missed {
 		t.Errorf("it missed something: %v, %v", missed, err)
 	}
 	runtest.Eventually(t, "it starts elsewhere", is("barn: "))

@@ -53,8 +53,13 @@ func newCluster(t testing.TB, edit ...func(*Options)) *cluster {
 // startCluster with lead false runs no scheduler, so that a test can write the scheduler's records itself.
 func startCluster(t testing.TB, lead bool, edit ...func(*Options)) *cluster {
 	t.Helper()
+	return startClusterOn(t, storetest.New(t), lead, edit...)
+}
+
+func startClusterOn(t testing.TB, s *store.Member, lead bool, edit ...func(*Options)) *cluster {
+	t.Helper()
 	c := &cluster{t: t, self: "n-main", term: make(chan store.Term, 1), attached: map[string]bool{}, leased: map[string]time.Time{}}
-	s, logger := storetest.New(t), slog.New(slog.NewTextHandler(t.Output(), nil))
+	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
 	ready := make(chan struct{})
 	c.leases = mirror.New(s, logger, "leases", "lease", func(string, *string, *string) { c.Replan() })
 	nodes := mirror.Nodes{Table: mirror.New(s, logger, "nodes", "node", func(string, *topology.Node, *topology.Node) { c.Replan() })}
@@ -127,7 +132,7 @@ func putRow[T any](t testing.TB, table *mirror.Table[T], key string, value T) {
 
 func (c *cluster) mustPutApp(app workload.App) {
 	c.t.Helper()
-	_, _, err := c.PutApp(c.t.Context(), app, "admin", "deploy")
+	_, _, err := c.PutApp(c.t.Context(), app, Change{By: "admin", Reason: "deploy"})
 	runtest.OK(c.t, err)
 }
 

@@ -171,7 +171,7 @@ func (o *leaderTerm) reserveRange(ctx context.Context, have store.Record[address
 }
 
 func (o *leaderTerm) keepNumbers(ctx context.Context, revision int64, next addressing.Record) error {
-	if err := o.m.numbers.Commit(ctx, o.term.Fence(), o.m.numbers.OpPut(numbersKey, revision, next)); err != nil {
+	if err := o.m.numbers.Commit(ctx, o.scheduleFence(), o.m.numbers.OpPut(numbersKey, revision, next)); err != nil {
 		return fmt.Errorf("store cluster network allocations: %w", err)
 	}
 	return nil

@@ -40,7 +40,7 @@ func tcp(port int) []workload.PublishedPort {
 // deploy is what the API does with an app.
 func (c *cluster) deploy(app workload.App) error {
 	app, _ = c.Adapt(app)
-	_, _, err := c.PutApp(c.t.Context(), app, "admin", "deploy")
+	_, _, err := c.PutApp(c.t.Context(), app, Change{By: "admin", Reason: "deploy"})
 	return err
 }
 

@@ -12,7 +12,7 @@ import (
 // keepPaths stores the nodes' host paths, as computed from the records up to revision seen.
 func (o *leaderTerm) keepPaths(ctx context.Context, paths map[string][]workload.KeptPath, seen int64) error {
 	m := o.m
-	ops := []store.Op{o.term.Fence()}
+	ops := []store.Op{o.scheduleFence()}
 	for _, r := range m.paths.All() {
 		if _, scheduled := paths[r.Key]; !scheduled && !m.opts.Nodes.Has(r.Key) {
 			ops = append(ops, m.paths.Collection.OpDelete(r.Key, r.Revision))
@@ -45,6 +45,6 @@ func (m *Manager) ForgetPath(ctx context.Context, key, node string) error {
 		if len(rest) == len(r.Value.Paths) {
 			return nil
 		}
-		return m.paths.Commit(ctx, m.paths.OpPut(node, r.Revision, workload.KeptPaths{Paths: rest}))
+		return m.paths.Commit(ctx, m.paths.OpPut(node, r.Revision, workload.KeptPaths{Paths: rest}, store.ForRemoval()))
 	}, store.ErrConflict)
 }

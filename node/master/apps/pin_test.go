@@ -33,12 +33,12 @@ func TestPinWithoutAnAnswer(t *testing.T) {
 			app.Services = append(app.Services, workload.Service{Spec: workload.ContainerSpec{Image: fmt.Sprintf("far%d:1", n)}})
 		}
 		began := time.Now()
-		if err := m.pin(t.Context(), app, "eve"); err != nil || time.Since(began) > pinTime {
+		if err := m.pin(t.Context(), app, Change{By: "eve"}); err != nil || time.Since(began) > pinTime {
 			t.Errorf("after %s: %v", time.Since(began), err)
 		}
 		gone, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := m.pin(gone, app, "eve"); !errors.Is(err, context.DeadlineExceeded) {
+		if err := m.pin(gone, app, Change{By: "eve"}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("nobody waits any more: %v", err)
 		}
 	})
@@ -70,7 +70,7 @@ func TestPin(t *testing.T) {
 		t.Helper()
 		a := appOf(app, ref)
 		a.Services[0].Spec.PullPolicy = cmp.Or(policy, workload.PullMissing) // as Compose files are read
-		out, changed, err := c.PutApp(t.Context(), a, "eve", "deploy")
+		out, changed, err := c.PutApp(t.Context(), a, Change{By: "eve", Reason: "deploy"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -109,7 +109,7 @@ func TestPin(t *testing.T) {
 		*app = old[len(old)-1]
 		return nil
 	}
-	if out, _, err := c.ReviseApp(t.Context(), "shop", "eve", "rollback", back); err != nil || out.Services[0].Spec.Image != "redis:7@"+one.Digest {
+	if out, _, err := c.ReviseApp(t.Context(), "shop", Change{By: "eve", Reason: "rollback"}, back); err != nil || out.Services[0].Spec.Image != "redis:7@"+one.Digest {
 		t.Errorf("rollback: %s, %v", out.Services[0].Spec.Image, err)
 	}
 	means.Store(nil)
@@ -121,7 +121,7 @@ func TestPin(t *testing.T) {
 	amd := image("x", "c", "riscv64")
 	means.Store(&amd)
 	c.change(c.self, func(n *topology.Node) { n.Platform.Arch = "arm64" })
-	if _, _, err := c.PutApp(t.Context(), appOf("new", "far:1"), "eve", "deploy"); err == nil || !strings.Contains(err.Error(), "far:1 is built for linux/riscv64, but the nodes are arm64") {
+	if _, _, err := c.PutApp(t.Context(), appOf("new", "far:1"), Change{By: "eve", Reason: "deploy"}); err == nil || !strings.Contains(err.Error(), "far:1 is built for linux/riscv64, but the nodes are arm64") {
 		t.Errorf("another architecture: %v", err)
 	}
 }

@@ -50,7 +50,7 @@ func TestDeployAfterAPause(t *testing.T) {
 		db := app.Services[0]
 		db.Name, db.Spec.Image = "db", "db:1"
 		app.Services = []workload.Service{db, app.Services[0]}
-		if _, changed, err := c.PutApp(t.Context(), app, "admin", "deploy"); err != nil || !changed {
+		if _, changed, err := c.PutApp(t.Context(), app, Change{By: "admin", Reason: "deploy"}); err != nil || !changed {
 			t.Fatalf("changed %v, %v", changed, err)
 		}
 		if r, _, err := c.App("shop"); err != nil || !maps.Equal(r.Turns, turns) {
@@ -98,7 +98,7 @@ func TestStoppedStaysSo(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)
 	deploy := func() error {
-		_, _, err := c.PutApp(t.Context(), shop("a:1"), "admin", "deploy")
+		_, _, err := c.PutApp(t.Context(), shop("a:1"), Change{By: "admin", Reason: "deploy"})
 		return err
 	}
 	scale := func(n int) func() error { return func() error { return c.scale("shop", n) } }

@@ -16,19 +16,6 @@ import (
 // ErrBusy means that an app cannot be changed now, but may be later.
 var ErrBusy = errors.New("try again later")
 
-type opsKey struct{}
-
-// WithOps returns a context in which PutApp, ReviseApp, Restart and SetReplicas commit ops in the same transaction as
-// their change. If nothing changes, ops are not committed. Nested calls add to the operations of ctx.
-func WithOps(ctx context.Context, ops ...store.Op) context.Context {
-	return context.WithValue(ctx, opsKey{}, append(opsOf(ctx), ops...))
-}
-
-func opsOf(ctx context.Context) []store.Op {
-	ops, _ := ctx.Value(opsKey{}).([]store.Op)
-	return slices.Clip(ops)
-}
-
 // State is an app as its rules see it.
 type State struct {
 	Record  workload.AppRecord
@@ -71,8 +58,8 @@ func (m *Manager) stateOf(record workload.AppRecord) (State, bool) {
 
 // Restart recreates the containers of services, as an update does. It fails if one is stopped or the app's update is
 // paused, and returns ErrBusy during a rollout.
-func (m *Manager) Restart(ctx context.Context, app string, services ...string) error {
-	return m.editSettled(ctx, app, services, func(r *workload.AppRecord, s State) error {
+func (m *Manager) Restart(ctx context.Context, app string, c Change, services ...string) error {
+	return m.editSettled(ctx, app, c, services, func(r *workload.AppRecord, s State) error {
 		if s.Rollout.Paused() {
 			return fmt.Errorf("%w: the update of app %s is paused", topology.ErrTransition, app)
 		}
@@ -89,8 +76,8 @@ func (m *Manager) Restart(ctx context.Context, app string, services ...string) e
 
 // SetReplicas sets the replica count of a service that is scaled by rules, without creating a revision. It fails if the
 // service is stopped, and returns ErrBusy during a rollout.
-func (m *Manager) SetReplicas(ctx context.Context, app, service string, n int) error {
-	return m.editSettled(ctx, app, []string{service}, func(r *workload.AppRecord, s State) error {
+func (m *Manager) SetReplicas(ctx context.Context, app string, c Change, service string, n int) error {
+	return m.editSettled(ctx, app, c, []string{service}, func(r *workload.AppRecord, s State) error {
 		r.Replicas = map[string]int{}
 		maps.Copy(r.Replicas, s.Record.Replicas)
 		r.Replicas[service] = n
@@ -99,7 +86,7 @@ func (m *Manager) SetReplicas(ctx context.Context, app, service string, n int) e
 }
 
 // editSettled changes the record of a running app that has the given services and is not being rolled out.
-func (m *Manager) editSettled(ctx context.Context, app string, services []string, edit func(*workload.AppRecord, State) error) error {
+func (m *Manager) editSettled(ctx context.Context, app string, c Change, services []string, edit func(*workload.AppRecord, State) error) error {
 	return loop.Retry(func() error {
 		if err := m.opts.Fresh(ctx); err != nil {
 			return err
@@ -119,7 +106,11 @@ func (m *Manager) editSettled(ctx context.Context, app string, services []string
 		if err := edit(&next, s); err != nil {
 			return err
 		}
-		return m.apps.Commit(ctx, append(opsOf(ctx), m.apps.OpPut(app, record.Revision, next))...)
+		with, err := c.ops(ctx)
+		if err != nil {
+			return err
+		}
+		return m.apps.Commit(ctx, append(with, m.apps.OpPut(app, record.Revision, next))...)
 	}, store.ErrConflict)
 }
 

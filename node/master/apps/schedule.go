@@ -262,7 +262,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 // keepRollouts writes changed rollouts and deletes those of removed apps.
 func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workload.Rollout) error {
 	m := o.m
-	ops := []store.Op{o.term.Fence()}
+	ops := []store.Op{o.scheduleFence()}
 	for _, r := range m.rollouts.All() {
 		if !m.apps.Has(r.Key) {
 			ops = append(ops, m.rollouts.Collection.OpDelete(r.Key, r.Revision))
@@ -311,6 +311,9 @@ type leaderTerm struct {
 	scheduler *scheduler
 }
 
+// scheduleFence fences a write of the scheduler. A removal frees no space until a whole schedule has been written.
+func (o *leaderTerm) scheduleFence() store.Op { return o.term.Fence().ForRemoval() }
+
 // Lead runs the leader-only loops, such as planning and image pruning, until ctx is done or the term ends.
 func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	o := &leaderTerm{m: m, term: term, scheduler: newScheduler()}
@@ -325,7 +328,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 // plan keeps every node's plan in sync with the cluster configuration, the node's record and the apps.
 func (o *leaderTerm) plan(ctx context.Context) error {
 	for {
-		again, err := o.schedule(store.AfterRemoval(ctx))
+		again, err := o.schedule(ctx)
 		switch {
 		case writeConflict(err): // the conflicting change also wakes this loop
 			again = conflictPause

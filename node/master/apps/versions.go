@@ -66,7 +66,7 @@ func (m *Manager) rollOutFile(ctx context.Context, kind workload.FileKind, name,
 		if s.App.FileVersions[ref] == "" {
 			continue
 		}
-		app, _, err := m.ReviseApp(ctx, s.App.Name, by, ref+" changed", func(app *workload.App) error {
+		app, _, err := m.ReviseApp(ctx, s.App.Name, Change{By: by, Reason: ref + " changed"}, func(app *workload.App) error {
 			delete(app.FileVersions, ref)
 			return nil
 		})

@@ -44,7 +44,7 @@ func TestRollbackRestoresASecret(t *testing.T) {
 	c.mustPutFile(workload.KindSecret, "password", "second")
 	c.until(workload.RolloutDone, board)
 	wantContent("second")
-	if _, changed, err := c.PutApp(ctx, app, "admin", "deploy"); changed || err != nil {
+	if _, changed, err := c.PutApp(ctx, app, Change{By: "admin", Reason: "deploy"}); changed || err != nil {
 		t.Errorf("the same app again: changed %v, %v", changed, err)
 	}
 	first := c.Revisions("shop")[2]
@@ -52,7 +52,7 @@ func TestRollbackRestoresASecret(t *testing.T) {
 		t.Error("a node got a version that its plan does not use")
 	}
 
-	_, _, err := c.ReviseApp(ctx, "shop", "admin", "rollback", func(a *workload.App) error { *a = first; return nil })
+	_, _, err := c.ReviseApp(ctx, "shop", Change{By: "admin", Reason: "rollback"}, func(a *workload.App) error { *a = first; return nil })
 	runtest.OK(t, err)
 	c.until(workload.RolloutDone, board)
 	wantContent("first")
@@ -69,7 +69,7 @@ func TestRollbackRestoresASecret(t *testing.T) {
 	if versions, revisions := len(c.replaced.All()), len(c.Revisions("shop")); versions != revisions-1 {
 		t.Errorf("%d replaced versions for %d revisions", versions, revisions)
 	}
-	runtest.OK(t, c.RemoveApp(ctx, "shop"))
+	runtest.OK(t, c.RemoveApp(ctx, "shop", Change{}))
 	if n := len(c.replaced.All()); n > 0 {
 		t.Errorf("%d replaced versions outlast the app", n)
 	}

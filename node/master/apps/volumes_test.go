@@ -29,7 +29,7 @@ func TestConstraintAwayFromVolume(t *testing.T) {
 		return len(plan.Value.Instances) != 0
 	})
 	_, _, tried := c.TryApp(on("barn"), nil)
-	_, _, put := c.PutApp(t.Context(), on("barn"), "admin", "deploy")
+	_, _, put := c.PutApp(t.Context(), on("barn"), Change{By: "admin", Reason: "deploy"})
 	for _, err := range []error{tried, put} {
 		if !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "its volume data is on attic, which does not meet node.hostname==barn") {
 			t.Errorf("%v", err)

@@ -75,7 +75,7 @@ func (d *Direct[T]) Save(ctx context.Context, key string, value T, check func(ot
 // Update changes an existing record, and reports whether it differed. After a conflict it calls change again with the
 // newest value. See [store.Collection.Modify].
 func (d *Direct[T]) Update(ctx context.Context, w Writer, key string, change func(*T) error, opts ...store.WriteOption) (bool, error) {
-	revision, changed, err := d.typed.Modify(ctx, key, change, w.options(opts)...)
+	revision, changed, err := d.typed.Modify(ctx, key, change, w.Options(opts...)...)
 	if err != nil {
 		return false, err
 	}

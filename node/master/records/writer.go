@@ -78,7 +78,8 @@ func (w Writer) Ops(ctx context.Context, writes ...Write) ([]store.Op, error) {
 	return ops, nil
 }
 
-func (w Writer) options(opts []store.WriteOption) []store.WriteOption {
+// Options returns opts and the option that adds the term, for a write that does not go through Commit.
+func (w Writer) Options(opts ...store.WriteOption) []store.WriteOption {
 	if w == (Writer{}) {
 		return opts
 	}

@@ -23,8 +23,7 @@ type Table struct {
 // Func performs an action, and describes what it changed. An empty message means that there was nothing to do. Only one
 // action runs at a time for each app.
 //
-// ctx carries the term's fence, the due times that the call serves and the audit entry. A change of an app through
-// [apps.Manager] commits them with it.
+// The first transaction in ctx also writes the audit entry. Change the app with [Call.Change].
 type Func func(ctx context.Context, c Call) (message string, err error)
 
 // Call is one run of an action.
@@ -36,8 +35,14 @@ type Call struct {
 	// By is "rule APP/SERVICE/NAME", or the user if Manual is set.
 	By     string
 	Manual bool
-	// Writer is that of the leader.
+	// Writer is that of the leader, and Served records the due times that the call serves.
 	Writer records.Writer
+	Served []records.Write
+}
+
+// Change returns the transaction in which the action changes its app. reason is stored if that creates a revision.
+func (c Call) Change(reason string) apps.Change {
+	return apps.Change{By: c.By, Reason: reason, Writer: c.Writer, With: c.Served}
 }
 
 // Rule is a rule with its service, which is empty for a built-in rule.

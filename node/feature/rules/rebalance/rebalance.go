@@ -36,7 +36,7 @@ type cluster interface {
 	// state returns the rebalance setting, and a text that changes whenever a node comes or goes.
 	state() (setting, nodes string)
 	unbalanced(all bool) (services, rollingOut []string, err error)
-	restart(ctx context.Context, app, service string) error
+	restart(ctx context.Context, c action.Call, app, service string) error
 }
 
 type hosted struct{ *feature.Host }
@@ -54,8 +54,8 @@ func (h hosted) unbalanced(all bool) (services, rollingOut []string, err error) 
 	return h.Manager().Unbalanced(all)
 }
 
-func (h hosted) restart(ctx context.Context, app, service string) error {
-	return h.Manager().Restart(ctx, app, service)
+func (h hosted) restart(ctx context.Context, c action.Call, app, service string) error {
+	return h.Manager().Restart(ctx, app, c.Change(""), service)
 }
 
 // rebalancer makes one pass over the services after each change of the nodes or of the setting.
@@ -132,7 +132,7 @@ func (r *rebalancer) act(ctx context.Context, c action.Call) (string, error) {
 	if !found {
 		return "", err
 	}
-	if err := r.cluster.restart(ctx, app, service); err != nil {
+	if err := r.cluster.restart(ctx, c, app, service); err != nil {
 		return "", fmt.Errorf("cannot restart %s: %w", key, err)
 	}
 	return "restarting " + key + " to spread its instances", nil

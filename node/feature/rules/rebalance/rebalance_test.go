@@ -21,7 +21,7 @@ func (s *stuck) unbalanced(bool) ([]string, []string, error) {
 	return []string{"a/web", "b/web"}, s.rollingOut, nil
 }
 
-func (s *stuck) restart(_ context.Context, app, _ string) error {
+func (s *stuck) restart(_ context.Context, _ action.Call, app, _ string) error {
 	s.restarted, s.rollingOut = append(s.restarted, app), []string{app}
 	return nil
 }

@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
@@ -156,7 +157,7 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 		notes = append(notes, "this deploy uses your rights, which later commits do not have: "+api.Classify(err).Message)
 	}
 	app, adapted := s.h.Manager().Adapt(app)
-	if app, d.Changed, err = s.h.Manager().PutFromSource(ctx, app, p.String(), c.reason, nil, &from); err != nil {
+	if app, d.Changed, err = s.h.Manager().PutApp(ctx, app, apps.Change{By: p.String(), Reason: c.reason, Source: &from}); err != nil {
 		return d, err
 	}
 	d = s.h.Cluster.Deployment(app, d.Changed)
@@ -189,7 +190,9 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 	var notes []string
 	if err == nil {
 		app, notes = s.h.Manager().Adapt(app)
-		app, _, err = s.h.Manager().PutFromSource(ctx, app, call.By, c.reason, &from, &next)
+		change := call.Change(c.reason)
+		change.From, change.Source = &from, &next
+		app, _, err = s.h.Manager().PutApp(ctx, app, change)
 	}
 	if err != nil {
 		return "", c.failed(err)

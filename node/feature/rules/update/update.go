@@ -14,7 +14,6 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
-	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -131,9 +130,10 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 		image.By = c.By
 		tags[image.Ref] = image
 	}
-	ctx = apps.WithTags(ctx, slices.Collect(maps.Values(tags)))
 	reason := "update " + strings.Join(changes, ", ")
-	next, _, err := m.ReviseApp(ctx, c.App.Name, c.By, reason, func(app *workload.App) error {
+	change := c.Change(reason)
+	change.Tags = slices.Collect(maps.Values(tags))
+	next, _, err := m.ReviseApp(ctx, c.App.Name, change, func(app *workload.App) error {
 		if record, _, _ := m.Rollout(app.Name); app.Revision != c.App.Revision || record.Stopped {
 			return action.Later("the app has just changed")
 		}

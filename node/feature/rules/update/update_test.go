@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -70,7 +71,7 @@ func start(t *testing.T, rule workload.Rule) *shop {
 func (s *shop) pull(i workload.Image) {
 	_, _, err := s.Master.Apps().PutImage(s.t.Context(), i)
 	s.Must(err)
-	_, _, err = s.Master.Apps().PutApp(s.t.Context(), s.file, "test", "deploy")
+	_, _, err = s.Master.Apps().PutApp(s.t.Context(), s.file, apps.Change{By: "test", Reason: "deploy"})
 	s.Must(err)
 }
 
@@ -114,12 +115,12 @@ func TestUpdate(t *testing.T) {
 	if s.want("revision 2: update api to sha256:000000000000, web to", 2, 0); s.requests != 1 {
 		t.Errorf("%d requests for one tag", s.requests)
 	}
-	if _, changed, err := s.Master.Apps().PutApp(t.Context(), s.file, "test", "deploy"); changed || err != nil {
+	if _, changed, err := s.Master.Apps().PutApp(t.Context(), s.file, apps.Change{By: "test", Reason: "deploy"}); changed || err != nil {
 		t.Fatalf("deploying the same file changed the app: %v", err)
 	}
 
 	first := s.Master.Apps().Revisions("shop")[1]
-	_, _, err := s.Master.Apps().ReviseApp(t.Context(), "shop", "test", "rollback", func(a *workload.App) error { *a = first; return nil })
+	_, _, err := s.Master.Apps().ReviseApp(t.Context(), "shop", apps.Change{By: "test", Reason: "rollback"}, func(a *workload.App) error { *a = first; return nil })
 	s.Must(err)
 	s.want("no new image", 3, 0)
 
@@ -127,7 +128,7 @@ func TestUpdate(t *testing.T) {
 	s.u.tidy(t.Context(), records.Writer{Term: s.term})
 	for n := range workload.RevisionsKept + 1 {
 		s.file.Services[0].Spec.User = fmt.Sprint(n)
-		app, _, err := s.Master.Apps().PutApp(t.Context(), s.file, "test", "deploy")
+		app, _, err := s.Master.Apps().PutApp(t.Context(), s.file, apps.Change{By: "test", Reason: "deploy"})
 		if s.Must(err); app.Service("web").Spec.Image != first.Service("web").Spec.Image {
 			t.Fatalf("deploy %d undid the rollback", n)
 		}
@@ -138,7 +139,7 @@ func TestUpdate(t *testing.T) {
 		t.Error("a pull kept the old image")
 	}
 
-	s.Must(s.Master.Apps().RemoveApp(t.Context(), "shop"))
+	s.Must(s.Master.Apps().RemoveApp(t.Context(), "shop", apps.Change{}))
 	runtest.Eventually(t, "the sighting is deleted", func() string {
 		if left := s.u.seen.Values(); len(left) > 0 {
 			return fmt.Sprint(left)
@@ -150,7 +151,7 @@ func TestUpdate(t *testing.T) {
 func TestRefusedUpdateKeepsTheTag(t *testing.T) {
 	s := start(t, workload.Rule{Name: "update", Do: workload.DoUpdate})
 	s.want("no new image", 1, 0)
-	_, err := s.Master.Apps().EditApp(t.Context(), "shop", func(r *workload.AppRecord, _ workload.Rollout) error {
+	_, err := s.Master.Apps().EditApp(t.Context(), "shop", apps.Change{}, func(r *workload.AppRecord, _ workload.Rollout) error {
 		r.Stopped = true
 		return nil
 	})
@@ -166,7 +167,7 @@ func TestRefusedUpdateKeepsTheTag(t *testing.T) {
 		_, _, err = s.Master.Apps().PutImage(t.Context(), image(n, "linux/amd64"))
 		s.Must(err)
 	}
-	_, _, err = s.Master.Apps().PutApp(t.Context(), s.file, "test", "deploy")
+	_, _, err = s.Master.Apps().PutApp(t.Context(), s.file, apps.Change{By: "test", Reason: "deploy"})
 	s.Must(err)
 	s.want("revision 2", 2, 0)
 	s.Must(s.Master.Fresh(t.Context()))

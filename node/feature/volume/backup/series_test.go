@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -64,7 +65,7 @@ func TestSeriesOfEarlierLeader(t *testing.T) {
 	_, _, err = c.Master.Apps().PutApp(ctx, workload.App{
 		Name: "shop", Services: []workload.Service{{Name: "db", Replicas: 1, Spec: spec}}, Volumes: map[string]workload.Volume{"db": {}},
 		Protections: map[string]workload.Protection{"db": {Backup: workload.BackupPolicy{To: "usb", Keep: topology.Duration(time.Minute), Stop: true}}},
-	}, "test", "deploy")
+	}, apps.Change{By: "test", Reason: "deploy"})
 	c.Must(err)
 	runtest.Eventually(t, "the interruption is reported", func() string {
 		if list, err := ListStatus.Call(ctx, admin, op.None{}); len(list) != 2 || list[0].Error != errInterrupted.Message {

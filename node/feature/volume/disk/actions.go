@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -172,7 +173,7 @@ func (s *Service) Remove(ctx context.Context, r Record, key string) error {
 		}
 		r.drop(v) // a new Version could hide the nodes' records
 		return r, nil
-	})
+	}, store.ForRemoval())
 	if err != nil || len(r.Volumes) == 1 { // the nodes delete the whole disk
 		return err
 	}

@@ -129,7 +129,6 @@ func (s *Service) facts(r Record) state.Facts {
 
 // lead applies one step of the rules to every disk.
 func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Duration) {
-	ctx = store.AfterRemoval(ctx) // a container cannot stop while it waits for a copy that must be released
 	seen := map[string]sighting{}
 	for _, row := range s.records.All() {
 		r, f := row.Value, s.facts(row.Value)
@@ -142,7 +141,8 @@ func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Durati
 		switch {
 		case !r.Deleted():
 			next, wait := s.step(r, f)
-			again, err = loop.Earlier(again, wait), s.commit(ctx, w, row, next)
+			// A container cannot stop while it waits for a copy that must be released.
+			again, err = loop.Earlier(again, wait), s.commit(ctx, w, row, next, store.ForRemoval())
 		case !slices.ContainsFunc(r.Former, func(id string) bool { return f.Nodes[id].Status.ID != "" }):
 			err = w.Commit(ctx, s.records.Delete(row.Key, row.Revision))
 		}
@@ -209,11 +209,11 @@ func (s *Service) adopt(ctx context.Context, w records.Writer) error {
 }
 
 // commit replaces a row with next, unless they are equal. It fails with store.ErrConflict if the row is outdated.
-func (s *Service) commit(ctx context.Context, w records.Writer, row store.Record[Record], next Record) error {
+func (s *Service) commit(ctx context.Context, w records.Writer, row store.Record[Record], next Record, opts ...store.WriteOption) error {
 	if reflect.DeepEqual(row.Value, next) {
 		return nil
 	}
-	if err := w.Commit(ctx, s.records.Put(next.ID, row.Revision, next)); err != nil {
+	if err := w.Commit(ctx, s.records.Put(next.ID, row.Revision, next, opts...)); err != nil {
 		return err
 	}
 	s.announce(row.Value, next)
@@ -221,7 +221,7 @@ func (s *Service) commit(ctx context.Context, w records.Writer, row store.Record
 }
 
 // update replaces a disk's record with the result of next, and retries after a conflict.
-func (s *Service) update(ctx context.Context, w records.Writer, id string, next func(Record) (Record, error)) error {
+func (s *Service) update(ctx context.Context, w records.Writer, id string, next func(Record) (Record, error), opts ...store.WriteOption) error {
 	var before, after Record
 	changed, err := s.records.Update(ctx, w, id, func(r *Record) (err error) {
 		if before = *r; r.Deleted() {
@@ -232,7 +232,7 @@ func (s *Service) update(ctx context.Context, w records.Writer, id string, next 
 		}
 		*r = after
 		return err
-	})
+	}, opts...)
 	if changed {
 		s.announce(before, after)
 	} else if errors.Is(err, store.ErrNotFound) && before.Deleted() { // true of the zero Record too

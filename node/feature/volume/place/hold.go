@@ -71,17 +71,21 @@ func (s *Service) Hold(ctx context.Context, reason string, data ...workload.Data
 
 func (s *Service) acquire(ctx context.Context, record holdRecord) (*Hold, error) {
 	renewed := time.Now()
-	lease, err := s.h.Store.Grant(ctx, leaseTime)
+	lease, err := s.h.Store.GrantForRemoval(ctx, leaseTime)
 	if err != nil {
 		return nil, err
 	}
 	h := &Hold{s: s, id: rand.Text()}
+	opts := []store.WriteOption{store.WithLease(lease)}
+	if record.Reason == "" { // a removal needs a lock, and stops no services
+		opts = append(opts, store.ForRemoval())
+	}
 	err = s.holds.Save(ctx, h.id, record, func(other holdRecord) error {
 		if slices.ContainsFunc(other.Keys, func(key string) bool { return slices.Contains(record.Keys, key) }) {
 			return errBusy
 		}
 		return nil
-	}, store.WithLease(lease))
+	}, opts...)
 	if err != nil {
 		return nil, err
 	}

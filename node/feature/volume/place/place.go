@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -292,5 +293,5 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 	if len(l.Old) == 0 && (l.Node == node || l.Path == "") {
 		return records.Commit(ctx, s.locations.Delete(r.Key, r.Revision))
 	}
-	return records.Commit(ctx, s.locations.Put(r.Key, r.Revision, l))
+	return records.Commit(ctx, s.locations.Put(r.Key, r.Revision, l, store.ForRemoval()))
 }

@@ -1,0 +1,27 @@
+package apps
+
+import (
+	"context"
+
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+)
+
+// Change describes the transaction in which an app changes. All fields are optional.
+type Change struct {
+	// By and Reason are stored in a new revision.
+	By, Reason string
+	// Writer fences the change of a leader. With is committed in the same transaction, unless nothing changes.
+	Writer records.Writer
+	With   []records.Write
+	// Tags are stored as by PutImage, together with a new revision, so a refused revision moves no tag. They must have
+	// different names.
+	Tags []workload.Image
+	// Source is where PutApp's app comes from, or nil for a file. If From is set too, that must still be the app's source,
+	// and stopped services stay stopped.
+	From, Source *workload.Source
+}
+
+// ops returns the operations that the transaction must include.
+func (c Change) ops(ctx context.Context) ([]store.Op, error) { return c.Writer.Ops(ctx, c.With...) }
