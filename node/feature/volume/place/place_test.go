@@ -18,7 +18,7 @@ func TestHoldsAndLocations(t *testing.T) {
 	db, files := workload.Data{Key: "piccolo-shop-db", Volume: "piccolo-shop-db"}, workload.Data{Key: "shop:/srv/a b", Path: "/srv/a b"}
 	hold, err := s.Hold(ctx, "moving", db, files)
 	c.Must(err)
-	_, err = s.Lock(ctx, "other", files.Key)
+	_, err = s.TryLock(ctx, "other", files.Key)
 	c.WantError(err, api.KindConflict, "another operation")
 	c.Must(hold.Set(c.Main.ID, db, files))
 	if home := s.homes()[files.Key]; home.Wait != "moving" || home.Node != c.Main.ID {
