@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"reflect"
 	"strconv"
 	"strings"
@@ -14,14 +15,19 @@ import (
 
 	"github.com/jedib0t/go-pretty/v6/text"
 	ucli "github.com/urfave/cli/v2"
+	"golang.org/x/term"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/images/archive"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
 func (a *app) adapt(from op.Command) command {
 	cmd := command{path: from.Path, args: from.Args, usage: from.Usage, help: from.Help, examples: from.Examples}
+	cmd.synopsis, cmd.alias = from.Synopsis, from.Alias
 	if from.Action.Run == nil {
 		return cmd
 	}
@@ -36,7 +42,9 @@ func (a *app) adapt(from op.Command) command {
 	}
 	cmd.run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
 		for i, argument := range arguments {
-			argument.SetString(args[i])
+			if err := readArgument(args[i:], argument); err != nil {
+				return err
+			}
 		}
 		for _, f := range flags {
 			if err := readFlag(c, flagName(f), value.FieldByIndex(f.Index)); err != nil {
@@ -48,7 +56,7 @@ func (a *app) adapt(from op.Command) command {
 			server = staleReader{a, c, conn}
 		}
 		steps := &stepPrinter{a: a}
-		out, err := from.Action.Run(op.WithProgress(op.WithTerminal(c.Context, a.terminalOf(c)), steps.show), server, request)
+		out, err := from.Action.Run(op.WithProgress(op.WithTerminal(c.Context, a.terminalOf(c, conn)), steps.show), server, request)
 		steps.show(op.Progress{})
 		if err != nil || out.Quiet {
 			return err
@@ -61,34 +69,86 @@ func (a *app) adapt(from op.Command) command {
 	return cmd
 }
 
-func (a *app) terminalOf(c *ucli.Context) op.Terminal {
+func (a *app) terminalOf(c *ucli.Context, conn *client.HTTP) op.Terminal {
 	return op.Terminal{
 		In: a.streams.In, Out: a.streams.Out, InIsTerminal: a.terminal(a.streams.In), OutIsTerminal: a.terminal(a.streams.Out),
 		Note:    func(line string) { a.notef("%s", sanitize(line)) },
 		Confirm: func(question string) error { return a.confirm(c, sanitize(question)) },
+		Show:    func(out op.Output) { a.writeOutput(a.streams.Err, out) },
+		Text:    (&grid{app: a}).cell, Password: a.readPassword, ReadFile: a.readFile,
+		Upload: func(path, digest string, size int64) error {
+			p, blob := &pusher{a: a, conn: conn, pause: sendPause}, workload.Blob{Digest: digest, Size: size}
+			_, err := p.sendBlobs(c.Context, archive.Image{Blobs: []archive.Blob{{Blob: blob, Path: path}}})
+			return err
+		},
 	}
 }
 
+// readPassword prompts twice without echo on a terminal. Otherwise it reads the first line of stdin.
+func (a *app) readPassword() (string, error) {
+	f, ok := a.streams.In.(*os.File)
+	if !ok || !a.terminal(f) {
+		text, err := a.readFile("-")
+		line, _, _ := strings.Cut(strings.TrimPrefix(string(text), "\ufeff"), "\n")
+		return strings.TrimSuffix(line, "\r"), err
+	}
+	var typed [2]string
+	for i, prompt := range []string{"Password: ", "Confirm password: "} {
+		fmt.Fprint(a.streams.Err, prompt)
+		text, err := term.ReadPassword(int(f.Fd()))
+		if a.notef(""); err != nil {
+			return "", fmt.Errorf("cannot read the password: %w", err)
+		}
+		typed[i] = string(text)
+	}
+	if typed[0] != typed[1] {
+		return "", api.Invalidf("passwords do not match")
+	}
+	return typed[0], nil
+}
+
 func (a *app) printOutput(out op.Output) error {
+	if out.Page == nil && out.Columns != nil && out.Text != "" && len(out.Rows) == 0 {
+		return a.printTable(out.Value, a.gridOf(out), sanitize(out.Text))
+	}
+	return a.print(out.Value, func(w io.Writer) { a.writeOutput(w, out) })
+}
+
+// writeOutput writes the text form of out.
+func (a *app) writeOutput(w io.Writer, out op.Output) {
+	lines := func(list ...string) {
+		for _, line := range list {
+			fmt.Fprintln(w, sanitize(line))
+		}
+	}
+	if out.Note != "" {
+		a.notef("%s", sanitize(out.Note))
+	}
+	switch {
+	case out.YAML:
+		_ = writeYAML(w, out.Value) // the value was decoded from JSON
+	case out.Page != nil:
+		lines(out.Page...)
+		for _, table := range append([]op.Output{out}, out.Tables...) {
+			if len(table.Rows) > 0 {
+				lines("")
+				a.gridOf(table).write(w)
+			}
+		}
+	case out.Columns != nil:
+		a.gridOf(out).write(w)
+	default:
+		lines(out.Text)
+	}
+	lines(out.Footer...)
+}
+
+func (a *app) gridOf(out op.Output) *grid {
 	g := &grid{app: a, head: out.Columns}
 	for _, row := range out.Rows {
 		g.addValues(row...)
 	}
-	switch {
-	case out.Page != nil:
-		return a.print(out.Value, func(w io.Writer) {
-			for _, line := range out.Page {
-				fmt.Fprintln(w, sanitize(line))
-			}
-			if len(g.rows) > 0 {
-				fmt.Fprintln(w)
-				g.write(w)
-			}
-		})
-	case out.Columns == nil:
-		return a.printLine(out.Value, "%s\n", out.Text)
-	}
-	return a.printTable(out.Value, g, sanitize(out.Text))
+	return g
 }
 
 // stepPrinter shows the progress of an operation on stderr: a line for each step, and on a terminal also its bytes.
@@ -139,6 +199,17 @@ func inputsOf(request reflect.Value) (arguments []reflect.Value, flags []reflect
 	return arguments, flags
 }
 
+// readArgument stores the first of args in a string, or all of them in a patch for labels.
+func readArgument(args []string, field reflect.Value) error {
+	if field.Kind() == reflect.String {
+		field.SetString(args[0])
+		return nil
+	}
+	set, remove, err := parseLabels(args, true)
+	field.Set(reflect.ValueOf(labelPatch(set, remove)))
+	return err
+}
+
 func flagName(f reflect.StructField) string {
 	return cmp.Or(f.Tag.Get("flag"), strings.ToLower(f.Name))
 }
@@ -147,6 +218,7 @@ func flagName(f reflect.StructField) string {
 func flagOf(f reflect.StructField) ucli.Flag {
 	name, value := flagName(f), f.Tag.Get("default")
 	usage := strings.NewReplacer("{", "`", "}", "`").Replace(f.Tag.Get("help")) // struct tags cannot contain backquotes
+	short, unset := strings.Fields(f.Tag.Get("short")), f.Tag.Get("unset")
 	t := f.Type
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -154,20 +226,20 @@ func flagOf(f reflect.StructField) ucli.Flag {
 	switch kind := t.Kind(); {
 	case t == reflect.TypeFor[topology.Duration](), t == reflect.TypeFor[time.Duration]():
 		if d := new(days); value == "" || d.Set(value) == nil {
-			return &ucli.GenericFlag{Name: name, Usage: usage, Value: d, DefaultText: value}
+			return &ucli.GenericFlag{Name: name, Aliases: short, Usage: usage, Value: d, DefaultText: cmp.Or(value, unset)}
 		}
 	case kind == reflect.String:
-		return &ucli.StringFlag{Name: name, Usage: usage, Value: value}
+		return &ucli.StringFlag{Name: name, Aliases: short, Usage: usage, Value: value, DefaultText: unset}
 	case kind == reflect.Bool && name == "yes":
 		return yesFlag()
 	case kind == reflect.Bool:
-		return &ucli.BoolFlag{Name: name, Usage: usage}
+		return &ucli.BoolFlag{Name: name, Aliases: short, Usage: usage, DefaultText: unset}
 	case kind == reflect.Int:
 		if n, err := strconv.Atoi(cmp.Or(value, "0")); err == nil {
-			return &ucli.IntFlag{Name: name, Usage: usage, Value: n}
+			return &ucli.IntFlag{Name: name, Aliases: short, Usage: usage, Value: n, DefaultText: unset}
 		}
 	case t == reflect.TypeFor[[]string](), t == reflect.TypeFor[map[string]string]():
-		return &ucli.StringSliceFlag{Name: name, Usage: usage}
+		return &ucli.StringSliceFlag{Name: name, Aliases: short, Usage: usage, DefaultText: unset}
 	}
 	panic("flag --" + name + " has an unsupported type or default")
 }

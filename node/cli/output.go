@@ -20,6 +20,7 @@ import (
 	"golang.org/x/term"
 
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/topology"
 )
 
 // color is an ANSI color code.
@@ -213,6 +214,9 @@ func (g *grid) addValues(values ...any) {
 	cells := make([]string, len(values))
 	for i, value := range values {
 		cells[i] = g.cell(value)
+		if _, status := value.(topology.NodeStatus); status && g.tint == nil {
+			g.tint = map[int]func(string) color{i: statusColor}
+		}
 	}
 	g.add(cells...)
 }
@@ -223,6 +227,12 @@ func (g *grid) cell(value any) (joined string) {
 		return ago(v, g.app.now())
 	case op.Age:
 		return age(time.Time(v), g.app.now())
+	case op.Expiry:
+		return g.app.expiry(time.Time(v))
+	case op.Span:
+		return span(time.Duration(v))
+	case topology.NodeStatus:
+		return v.Word()
 	case map[string]string:
 		return labelText(v)
 	case []string:

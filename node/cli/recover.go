@@ -61,7 +61,7 @@ func (a *app) recover(c *ucli.Context) error {
 	}
 	done := recovered{outlook, a.now().Sub(began).Seconds()}
 	// --yes consents to the recovery, not to the loss of an app's data.
-	defer volume.OfferTakeovers(op.WithTerminal(c.Context, a.terminalOf(c)), conn, !c.Bool("yes"))
+	defer volume.OfferTakeovers(op.WithTerminal(c.Context, a.terminalOf(c, conn)), conn, !c.Bool("yes"))
 	return a.printLine(done,
 		"%s is now the active master (epoch %d, after %.1f s). The nodes will reconnect automatically.\n", done.Node, done.Epoch, done.Seconds)
 }

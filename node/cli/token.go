@@ -74,7 +74,7 @@ func (a *app) createToken(c *ucli.Context, conn *client.HTTP, _ []string) error 
 		return err
 	}
 	return a.print(t, func(w io.Writer) {
-		a.notef("Token %s for role %s, %s. Run this on the new board as root:", t.ID, t.Role, validity(t.ExpiresAt))
+		a.notef("Token %s for role %s, %s. Run this on the new board as root:", t.ID, t.Role, op.Expiry(t.ExpiresAt))
 		fmt.Fprintln(w, sanitize(t.JoinCommand))
 	})
 }
@@ -83,12 +83,12 @@ func (a *app) listTokens(c *ucli.Context, conn *client.HTTP, _ []string) error {
 	if c.Bool("admin") {
 		return showTable(a, live((*client.HTTP).AdminTokens), "No admin tokens found.",
 			[]string{"ID", "USER", "EXPIRES", "AGE", "DESCRIPTION"}, func(t api.AdminToken) []any {
-				return []any{t.ID, t.User, a.expiry(t.ExpiresAt), op.Age(t.CreatedAt), t.Description}
+				return []any{t.ID, t.User, op.Expiry(t.ExpiresAt), op.Age(t.CreatedAt), t.Description}
 			})(c, conn, nil)
 	}
 	return showTable(a, live((*client.HTTP).Tokens), "No join tokens found. Run `piccolo token create` to create one.",
 		[]string{"ID", "ROLE", "EXPIRES", "USES", "AGE", "DESCRIPTION"}, func(t auth.JoinRecord) []any {
-			return []any{t.ID, string(t.Role), a.expiry(t.ExpiresAt), usesCell(t), op.Age(t.CreatedAt), t.Description}
+			return []any{t.ID, string(t.Role), op.Expiry(t.ExpiresAt), usesCell(t), op.Age(t.CreatedAt), t.Description}
 		})(c, conn, nil)
 }
 
@@ -113,14 +113,6 @@ func (a *app) expiry(t time.Time) string {
 	return ago(t, a.now())
 }
 
-// validity is like expiry for a sentence.
-func validity(t time.Time) string {
-	if t.IsZero() {
-		return "never expires"
-	}
-	return "valid until " + t.Local().Format(time.DateTime)
-}
-
 // adminFlag makes a token command operate on admin tokens instead of join tokens.
 func adminFlag() ucli.Flag {
 	return &ucli.BoolFlag{Name: "admin", Usage: "operate on admin tokens (for \"piccolo login\") instead of join tokens"}
@@ -140,7 +132,7 @@ func (a *app) createAdminToken(c *ucli.Context, conn *client.HTTP) error {
 	}
 	return a.print(t, func(w io.Writer) {
 		a.notef("Admin token %s for %s, %s. Use it with `piccolo login`. It is shown only once; keep it secret.",
-			t.ID, sanitize(t.User), validity(t.ExpiresAt))
+			t.ID, sanitize(t.User), op.Expiry(t.ExpiresAt))
 		fmt.Fprintln(w, sanitize(t.Token))
 	})
 }

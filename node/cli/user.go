@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
 	ucli "github.com/urfave/cli/v2"
-	"golang.org/x/term"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
@@ -126,29 +124,6 @@ func (a *app) setPassword(c *ucli.Context, conn *client.HTTP, arg []string) erro
 	return a.printLine(u, "Password of user %s updated.\n", u.Name)
 }
 
-// readPassword prompts twice without echo on a terminal. Otherwise it reads the first line of stdin.
-func (a *app) readPassword() (string, error) {
-	f, ok := a.streams.In.(*os.File)
-	if !ok || !a.terminal(f) {
-		text, err := a.readFile("-")
-		line, _, _ := strings.Cut(strings.TrimPrefix(string(text), "\ufeff"), "\n")
-		return strings.TrimSuffix(line, "\r"), err
-	}
-	var typed [2]string
-	for i, prompt := range []string{"Password: ", "Confirm password: "} {
-		fmt.Fprint(a.streams.Err, prompt)
-		text, err := term.ReadPassword(int(f.Fd()))
-		if a.notef(""); err != nil {
-			return "", fmt.Errorf("cannot read the password: %w", err)
-		}
-		typed[i] = string(text)
-	}
-	if typed[0] != typed[1] {
-		return "", api.Invalidf("passwords do not match")
-	}
-	return typed[0], nil
-}
-
 func (a *app) keyCommands() []command {
 	return []command{{
 		path: "key", usage: "manage API keys for users and programs",
@@ -180,7 +155,7 @@ func (a *app) keyRow(k api.Key) []any {
 		used = ago(k.LastUsed, a.now())
 	}
 	role, apps := rightsCells(k.Rights)
-	return []any{k.ID, k.Name, role, apps, a.expiry(k.ExpiresAt), used, k.Description}
+	return []any{k.ID, k.Name, role, apps, op.Expiry(k.ExpiresAt), used, k.Description}
 }
 
 func (a *app) createKey(c *ucli.Context, conn *client.HTTP, arg []string) error {
@@ -201,7 +176,7 @@ func (a *app) createKey(c *ucli.Context, conn *client.HTTP, arg []string) error 
 	}
 	return a.print(k, func(w io.Writer) {
 		a.notef("Key %s for %s with role %s, %s. It is shown only once; keep it secret.",
-			sanitize(k.ID), sanitize(k.Name), sanitize(string(k.Rights.Role)), validity(k.ExpiresAt))
+			sanitize(k.ID), sanitize(k.Name), sanitize(string(k.Rights.Role)), op.Expiry(k.ExpiresAt))
 		fmt.Fprintln(w, sanitize(k.Token))
 	})
 }

@@ -16,13 +16,17 @@ import (
 //	Labels map[string]string `help:"label as {KEY=VALUE}" flag:"label"`      // --label KEY=VALUE, repeatable
 //	Site   *string           `help:"{SITE} of the node"`                     // nil unless --site is given
 //
-// A flag may also be a string, bool, int or []string. Its default name is the field's name in lower case.
+// A flag may also be a string, bool, int or []string. Its default name is the field's name in lower case. The tag `short`
+// adds a one-letter name, and `unset` says in the help what omitting the flag means. The last argument may be a
+// map[string]*string, which takes labels to set (KEY=VALUE) and to remove (KEY-).
 type Command struct {
 	// Path is the command without "piccolo", such as "alert unsilence". A parent must be declared before its subcommands.
 	// The names ls and rm get the aliases list and remove.
 	Path string
 	// Args names the arguments, such as "APP [REVISION]". The shell completes NODE, APP and FILE.
 	Args string
+	// Synopsis replaces Args in the help, and Alias is a second name. Both are optional.
+	Synopsis, Alias string
 	// Usage is a phrase such as "remove a silence". Help is an optional paragraph.
 	Usage, Help string
 	// Examples are complete command lines. The default is "piccolo" followed by Path and Args.
@@ -48,13 +52,21 @@ type Output struct {
 	Text string
 	// Page has lines of text that are printed instead of Text. The rows follow them, if there are any.
 	Page []string
+	// Tables follow the Page and its rows. Only their Columns and Rows are used, and empty ones are omitted.
+	Tables []Output
+	// Footer has lines of text that are printed last.
+	Footer []string
+	// Note is a line for stderr that accompanies the text, but not JSON or YAML.
+	Note string
+	// YAML prints Value as YAML instead of text.
+	YAML bool
 	// Quiet prints nothing, because the command has used the standard output for data.
 	Quiet bool
 	// Exit is the command's exit code.
 	Exit    int
 	Columns []string
 	// Rows has one cell per column. A time.Time is shown relative to now ("5m ago"), an Age as "5m", labels as
-	// "a=1,b=2", a []string with commas, and an empty value as "-".
+	// "a=1,b=2", a []string with commas, a node status in color, and an empty value as "-".
 	Rows [][]any
 }
 
@@ -68,6 +80,16 @@ type Terminal struct {
 	Note func(text string)
 	// Confirm returns an error unless the user agrees or the command's --yes flag is set.
 	Confirm func(question string) error
+	// Show prints the text form of an intermediate result to stderr.
+	Show func(Output)
+	// Text formats a value like a table cell.
+	Text func(cell any) string
+	// Password prompts twice without echo, or reads the first line of In if that is not a terminal.
+	Password func() (string, error)
+	// ReadFile reads a small, nonempty file, or In if path is "-".
+	ReadFile func(path string) ([]byte, error)
+	// Upload sends a file to the master as a blob, and resumes after connection errors.
+	Upload func(path, digest string, size int64) error
 }
 
 type terminalKey struct{}
@@ -85,6 +107,20 @@ func TerminalOf(ctx context.Context) Terminal {
 
 // Age is a table cell that shows the time elapsed since it.
 type Age time.Time
+
+// Expiry is a table cell that shows when a credential expires. The zero time means never.
+type Expiry time.Time
+
+// String returns a phrase for use in a sentence.
+func (e Expiry) String() string {
+	if time.Time(e).IsZero() {
+		return "never expires"
+	}
+	return "valid until " + time.Time(e).Local().Format(time.DateTime)
+}
+
+// Span is a table cell that shows a duration in a single unit, such as "90s" or "3d".
+type Span time.Duration
 
 // Outcome is the JSON output of a command that has no other result.
 type Outcome struct {
