@@ -38,7 +38,7 @@ func (a *app) commands() []command {
 		a.appCommands(), a.appChangeCommands(), a.fileCommands(), a.imageCommands(),
 		a.networkCommands(), a.addressCommands(), a.nodeCommands(), a.nodeLifecycleCommands(),
 		[]command{a.psCommand(), a.topCommand(), a.healthCommand(), a.logsCommand(), a.execCommand(), a.eventsCommand()},
-		a.alertCommands(), a.userCommands(), a.keyCommands(), a.auditCommands(), a.tokenCommands(), a.topologyCommands(),
+		a.alertCommands(), placeOf("user"), placeOf("key"), a.auditCommands(), a.tokenCommands(), a.topologyCommands(),
 		a.clusterCommands(), a.upgradeCommands(), []command{a.recoverCommand()}, a.backupCommands(),
 		[]command{a.loginCommand()}, a.contextCommands(), []command{a.versionCommand(), a.completionCommand()}, a.shortCommands(),
 	)
@@ -47,6 +47,9 @@ func (a *app) commands() []command {
 	}
 	return append(list, a.unblockCommand())
 }
+
+// placeOf reserves a position in the help text for a feature's command, which would otherwise come last.
+func placeOf(path string) []command { return []command{{path: path}} }
 
 // mount adds cmd to the tree below root, and creates any missing commands on its path.
 func (a *app) mount(root *ucli.Command, cmd command) {

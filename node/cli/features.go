@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/silence"
+	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/feature/volume/backup"
 )
@@ -20,6 +21,7 @@ func featureCommands() []op.Command {
 		rules.Commands(),
 		reboot.Commands(),
 		silence.Commands(),
+		users.Commands(),
 		volume.Commands(),
 		backup.Commands(),
 	)

@@ -1,0 +1,2 @@
+// Package users stores users and API keys, and authenticates keys, passwords and sessions.
+package users
