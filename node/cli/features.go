@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/alerts"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
-	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/feature/volume/backup"
@@ -20,7 +20,7 @@ func featureCommands() []op.Command {
 		expected.Commands(),
 		rules.Commands(),
 		reboot.Commands(),
-		silence.Commands(),
+		alerts.Commands(),
 		users.Commands(),
 		volume.Commands(),
 		backup.Commands(),

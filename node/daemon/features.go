@@ -6,12 +6,12 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/alerts"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/rules/board"
-	"piccolo.io/piccolo/node/feature/silence"
 	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/master"
@@ -32,7 +32,7 @@ func Features(h *feature.Host) {
 	expected.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)
-	silence.Serve(h)
+	alerts.Serve(h)
 	usagehistory.Serve(h)
 	volume.Serve(h)
 	container.Serve(h)
