@@ -2,52 +2,20 @@ package cli
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
-
 	"piccolo.io/piccolo/node/alerting"
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
 )
-
-func parseAlerts(t *testing.T, text string) (*yaml.Node, alerting.Config, error) {
-	t.Helper()
-	var doc yaml.Node
-	var c alerting.Config
-	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
-		t.Fatal(err)
-	}
-	err := decodeStrictly(doc.Content[0], reflect.ValueOf(&c).Elem())
-	return doc.Content[0], c, err
-}
-
-func TestMistakesInAlertFilesHaveTheirLine(t *testing.T) {
-	for text, want := range map[string]string{
-		"channels:\n  - name: a\n    typ: ntfy\n":                                 `line 3: unknown key "typ": must be one of name, type, url`,
-		"rules:\n  - name: a\n    for: 5\n":                                       "line 3: expected a duration such as",
-		"rules:\n  - name: a\n    when: [x]\n":                                    "line 3: expected a single value",
-		"gather: 1s\ngather: 2s\n":                                                "line 2: duplicate key gather",
-		"channels: phone\n":                                                       "line 1: expected KEY: VALUE",
-		"rules:\n  - {name: a, when: 'true'}\n  - name: b\n\n    when: any(x)\n":  "line 5: rules[1].when",
-		"\ufeffchannels:\r\n  - name: a\r\n    type: telegram\r\n    to: -12\r\n": "line 2: channels[0]: secret is required",
-	} {
-		doc, c, err := parseAlerts(t, text)
-		if err == nil {
-			err = c.Validate(func(string) (string, bool) { return "", false })
-			err = fmt.Errorf("line %d: %w", lineAt(doc, api.ProblemOf(api.Classify(err), 0, "").Err().Field), err)
-		}
-		if !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", text, err, want)
-		}
-	}
-}
 
 // Each example in docs/alerts.md is valid and survives a round trip through `alert config`.
 func TestAlertsPage(t *testing.T) {
@@ -56,17 +24,30 @@ func TestAlertsPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(page, -1)
-	for _, file := range files {
-		_, c, err := parseAlerts(t, string(file[1]))
-		if err == nil {
-			err = c.Validate(func(string) (string, bool) { return "https://example.org/secret", true })
+	b, mux := newBench(t), http.NewServeMux()
+	var applied atomic.Pointer[alerting.Config]
+	mux.HandleFunc("/api/v1/alerting", func(w http.ResponseWriter, r *http.Request) {
+		if c := new(alerting.Config); json.NewDecoder(r.Body).Decode(c) == nil {
+			applied.Store(c)
 		}
-		var printed bytes.Buffer
-		if err != nil || writeYAML(&printed, c) != nil {
+		b.daemon.write(w, http.StatusOK, "application/json", applied.Load())
+	})
+	b.serveWith(mux)
+	apply := func(text string) *alerting.Config {
+		b.in = text
+		if b.do(t.Context(), "alert", "apply", "-") != 0 {
+			t.Fatalf("%s: %s", text, b.err.String())
+		}
+		return applied.Load()
+	}
+	for _, file := range files {
+		c := apply(string(file[1]))
+		if err := c.Validate(func(string) (string, bool) { return "https://example.org/secret", true }); err != nil {
 			t.Fatalf("%s: %v", file[1], err)
 		}
-		if _, again, err := parseAlerts(t, printed.String()); err != nil || !reflect.DeepEqual(c, again) {
-			t.Errorf("%s: %v", &printed, err)
+		b.want(0, b.do(t.Context(), "alert", "config"), "", "")
+		if again := apply(b.out.String()); !reflect.DeepEqual(c, again) {
+			t.Errorf("%s: got %+v, want %+v", b.in, again, c)
 		}
 	}
 	if len(files) < 3 {

@@ -14,8 +14,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// Commands returns the feature's commands.
-func Commands() []op.Command {
+func silenceCommands() []op.Command {
 	return []op.Command{{
 		Path: "alert silence", Usage: "mute notifications for matching alerts temporarily",
 		Help: "A silence applies to alerts that match all given filters, or to all alerts if there are no filters. " +

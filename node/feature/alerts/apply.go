@@ -1,7 +1,8 @@
-package cli
+package alerts
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,50 +11,55 @@ import (
 	"strconv"
 	"strings"
 
-	ucli "github.com/urfave/cli/v2"
 	"go.yaml.in/yaml/v3"
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
 )
 
-func (a *app) applyAlertConfig(c *ucli.Context, conn *client.HTTP, arg []string) error {
-	file := arg[0]
-	text, err := a.readFile(file)
+type applyFlags struct {
+	File   string `arg:""`
+	DryRun bool   `help:"validate the file without applying it" flag:"dry-run"`
+}
+
+func runApply(ctx context.Context, c op.Doer, f applyFlags) (out op.Output, err error) {
+	file := f.File
+	text, err := op.TerminalOf(ctx).ReadFile(file)
 	if err != nil {
-		return err
+		return out, err
 	}
 	if file == "-" {
 		file = "standard input"
 	}
 	var doc yaml.Node
 	if err := yaml.Unmarshal(text, &doc); err != nil {
-		return api.Invalidf("%w", yamlError(file, text, err))
+		return out, api.Invalidf("%w", cmp.Or(compose.SyntaxError(file, text), fmt.Errorf("%s: %w", file, err)))
 	}
 	if len(doc.Content) == 0 {
-		return api.Invalidf("%s is empty", file).WithHint("to remove all channels and rules, apply a file that contains {}")
+		return out, api.Invalidf("%s is empty", file).WithHint("to remove all channels and rules, apply a file that contains {}")
 	}
 	var config alerting.Config
 	if err := decodeStrictly(doc.Content[0], reflect.ValueOf(&config).Elem()); err != nil {
-		return api.Invalidf("%s: %w", file, err)
+		return out, api.Invalidf("%s: %w", file, err)
 	}
-	config, err = conn.PutAlertConfig(c.Context, config, c.Bool("dry-run"))
+	config, err = api.PutAlertConfig.Call(ctx, c, api.AlertConfigChange{Config: config, DryRun: f.DryRun})
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid {
 		if place := cmp.Or(e.Field, legacyField(e)); place != "" {
-			return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
+			return out, &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
 		}
 	}
-	switch {
-	case err != nil:
-		return err
-	case c.Bool("dry-run"):
-		return a.printLine(config, "%s is valid. Nothing was changed.\n", file)
+	switch out.Value = config; {
+	case f.DryRun:
+		out.Text = file + " is valid. Nothing was changed."
 	case len(config.Channels) == 0:
-		return a.printLine(config, "Configuration applied. It has no channels, so no notifications are sent.\n")
+		out.Text = "Configuration applied. It has no channels, so no notifications are sent."
+	default:
+		out.Text = "Configuration applied. Run `piccolo alert test " + config.Channels[0].Name + "` to test a channel."
 	}
-	return a.printLine(config, "Configuration applied. Run `piccolo alert test %s` to test a channel.\n", config.Channels[0].Name)
+	return out, err
 }
 
 // lineAt returns the line number of the field path place, or of its nearest ancestor in the file.
