@@ -39,13 +39,13 @@ func (a *app) commands() []command {
 		a.networkCommands(), a.addressCommands(), a.nodeCommands(), a.nodeLifecycleCommands(),
 		[]command{a.psCommand(), a.topCommand(), a.healthCommand(), a.logsCommand(), a.execCommand(), a.eventsCommand()},
 		a.alertCommands(), placeOf("user"), placeOf("key"), a.auditCommands(), a.tokenCommands(), a.topologyCommands(),
-		a.clusterCommands(), a.upgradeCommands(), []command{a.recoverCommand()}, a.backupCommands(),
+		a.clusterCommands(), placeOf("upgrade"), []command{a.recoverCommand()}, a.backupCommands(),
 		[]command{a.loginCommand()}, a.contextCommands(), []command{a.versionCommand(), a.completionCommand()}, a.shortCommands(),
 	)
 	for _, c := range a.features {
 		list = append(list, a.adapt(c))
 	}
-	return append(list, a.unblockCommand())
+	return slices.Concat(list, a.upgradeCommands(), []command{a.unblockCommand()})
 }
 
 // placeOf reserves a position in the help text for a feature's command, which would otherwise come last.

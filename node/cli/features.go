@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
+	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/feature/volume/backup"
@@ -21,6 +22,7 @@ func featureCommands() []op.Command {
 		rules.Commands(),
 		reboot.Commands(),
 		alerts.Commands(),
+		upgrade.Commands(),
 		users.Commands(),
 		volume.Commands(),
 		backup.Commands(),

@@ -28,7 +28,7 @@ func (a *app) openRelease(c *ucli.Context) (*release.Set, error) {
 	keys := a.env.Build.Keys
 	if c.IsSet("key") {
 		var err error
-		if keys, err = readReleaseKeys(c.String("key")); err != nil {
+		if keys, err = release.ReadKeys(c.String("key")); err != nil {
 			return nil, api.Invalidf("flag --key: %w", err)
 		}
 	}
@@ -42,29 +42,6 @@ func (a *app) openRelease(c *ucli.Context) (*release.Set, error) {
 		return nil, api.Invalidf("%s: %w", set.Dir, err)
 	}
 	return set, nil
-}
-
-// readReleaseKeys parses text as a public key, or else as the path of a key file. The key is tried first because it may
-// contain slashes.
-func readReleaseKeys(text string) (keys []string, err error) {
-	if key, err := release.ParseKey(text); err == nil {
-		return []string{key}, nil
-	}
-	content, err := readBounded(text, maxToken)
-	if err != nil { // do not echo text: it may be a private key
-		return nil, errors.New("must be a minisign public key or a small, readable key file")
-	}
-	if key, err := release.ParseKey(string(content)); err == nil || len(strings.Fields(string(content))) == 0 {
-		return []string{key}, err
-	}
-	for line := range strings.FieldsSeq(string(content)) {
-		key, err := release.ParseKey(line)
-		if err != nil {
-			return nil, err
-		}
-		keys = append(keys, key)
-	}
-	return keys, nil
 }
 
 // unpackedIn returns the directory of this binary if it is an unpacked tarball, and otherwise "".

@@ -139,7 +139,7 @@ func (a *app) boardOrder(c *ucli.Context) (o workload.UpgradeOrder, tarball stri
 
 // awaitTrial waits for this node's upgrade trial to end. Interrupting it does not stop the trial.
 func (a *app) awaitTrial(ctx context.Context) error {
-	for wake.Sleep(ctx, upgradePoll/4) {
+	for wake.Sleep(ctx, 250*time.Millisecond) {
 		switch t, err := thisBoard.Trial(); {
 		case err != nil:
 			return err

@@ -42,7 +42,7 @@ func (a *app) upgradeOverSSH(c *ucli.Context) error {
 // signer returns the key that openRelease verified the release with. The release's own binary may not have that key
 // built in.
 func (a *app) signer(c *ucli.Context, set *release.Set) string {
-	given, _ := readReleaseKeys(c.String("key")) // already validated by openRelease, if set
+	given, _ := release.ReadKeys(c.String("key")) // already validated by openRelease, if set
 	for _, key := range append(given, a.env.Build.Keys...) {
 		if _, err := release.Verify(set.Raw, set.Signature, []string{key}); err == nil {
 			return key

@@ -1,4 +1,4 @@
-package cli
+package release_test
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/host/release/releasetest"
 )
 
@@ -21,7 +22,7 @@ func TestReadReleaseKeys(t *testing.T) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := readReleaseKeys(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
+		if got, err := release.ReadKeys(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
 			t.Errorf("%q: %v, %v", content, got, err)
 		}
 	}
