@@ -10,29 +10,9 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/workload"
 )
-
-// clusterAppTable returns a table with one row per app and cluster.
-func (a *app) clusterAppTable(list ...workload.ClusterAppStatus) *grid {
-	g := &grid{app: a, head: []string{"APP", "SELECTOR", "CLUSTER", "REVISION", "STATE", "REASON"}}
-	for _, s := range list {
-		if len(s.Clusters) == 0 {
-			g.add(s.Name, workload.SelectorText(s.Selector), "", "", "", "no cluster matches")
-		}
-		for _, c := range s.Clusters {
-			revision := ""
-			switch {
-			case c.Current:
-				revision = "newest"
-			case c.State != "":
-				revision = "older"
-			}
-			g.add(s.Name, workload.SelectorText(s.Selector), c.Cluster, revision, string(c.State), c.Reason)
-		}
-	}
-	return g
-}
 
 // deployToChildren deploys an app to the child clusters.
 func (a *app) deployToChildren(c *ucli.Context, conn *client.HTTP, files []string) error {
@@ -78,7 +58,7 @@ func (a *app) deployToChildren(c *ucli.Context, conn *client.HTTP, files []strin
 		}
 	}
 	return a.print(st, func(w io.Writer) {
-		a.clusterAppTable(st).write(w)
+		a.writeOutput(w, clusters.AppTable(st))
 		fmt.Fprintln(w, "\nRun `piccolo cluster app ls` to see the progress.")
 	})
 }

@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/alerts"
+	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
@@ -17,11 +18,12 @@ import (
 
 func featureCommands() []op.Command {
 	return slices.Concat(
+		alerts.Commands(),
+		clusters.Commands(),
 		container.Commands(),
 		expected.Commands(),
 		rules.Commands(),
 		reboot.Commands(),
-		alerts.Commands(),
 		upgrade.Commands(),
 		users.Commands(),
 		volume.Commands(),

@@ -17,6 +17,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -83,7 +84,7 @@ func (a *app) showTopology(c *ucli.Context, conn *client.HTTP, _ []string) error
 		m.draw(a, w)
 		if len(m.children) > 0 {
 			fmt.Fprintln(w, "\nChild clusters:")
-			a.clusterTable(m.children).write(w)
+			a.writeOutput(w, clusters.Table(m.children))
 		}
 	})
 }
