@@ -56,7 +56,6 @@ type Options struct {
 	Notifier     Notifier
 	HostVolumes  HostVolumes
 	UsageHistory UsageHistory
-	Upgrades     Upgrades
 	// Networking is nil if this node is not part of the cluster network.
 	Networking Networking
 	// Fingerprint is the fingerprint of the cluster CA, for join tokens.
@@ -111,7 +110,6 @@ func New(o Options) (*Service, error) {
 	s.serveSelf()
 	s.serveTokens()
 	s.serveTopology()
-	s.serveUpgrades()
 	s.serveUsers()
 	return s, nil
 }

@@ -56,3 +56,6 @@ func (v View) Deployment(app workload.App, changed bool) Deployment {
 
 // Alerts returns the active alerts.
 func (v View) Alerts() []workload.Alert { return v.s.Knowledge.Alerts() }
+
+// HasBlob reports whether a blob has been uploaded to this master completely.
+func (v View) HasBlob(digest string) bool { return v.s.Blobs.Upload(digest).Complete }

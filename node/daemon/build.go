@@ -285,7 +285,6 @@ func (d *daemon) buildMaster(context.Context) error {
 		Peers: d.peers, Parents: parents{d}, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
 		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, OnNewerEpoch: d.failover.CheckEpochs, OnNodeAhead: d.failover.ReportNewerEpoch, TakeOver: d.failover.TakeOver,
 		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: registries,
-		ReleaseKeys: d.opts.ReleaseKeys, Built: d.opts.BuildTime,
 	})
 	if err != nil {
 		return err
@@ -328,7 +327,7 @@ func (d *daemon) buildService(context.Context) error {
 	if d.master != nil && len(d.opts.ReadUpload) > 0 {
 		d.uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, workload.UploadDir))
 	}
-	ServeFeatures(d.service, d.master, d.features, d.uploads)
+	d.serveFeatures()
 	d.features.Runner, d.features.Event = d.agent.Runner(), d.agent.AppEvent
 	serveNode(d.features)
 	if d.master != nil {

@@ -3,8 +3,6 @@ package daemon
 import (
 	"os"
 
-	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/alerts"
 	"piccolo.io/piccolo/node/feature/container"
@@ -12,18 +10,19 @@ import (
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/rules/board"
+	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/feature/volume"
-	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store/cache"
 )
 
-// ServeFeatures adds the features to a node's API and control plane. m is nil on a sub.
-func ServeFeatures(s *api.Service, m *master.Master, n *feature.Node, uploads *deploy.Reader) {
-	h := feature.NewHost(s, m)
-	h.Node, h.Identity, h.Uploads = n, n.Identity, uploads
+// serveFeatures adds the features to the node's API and, on a master, to its control plane.
+func (d *daemon) serveFeatures() {
+	h := feature.NewHost(d.service, d.master)
+	h.Node, h.Identity, h.Uploads = d.features, d.ident, d.uploads
+	h.ReleaseKeys, h.Built = d.opts.ReleaseKeys, d.opts.BuildTime
 	Features(h)
 }
 
@@ -33,6 +32,7 @@ func Features(h *feature.Host) {
 	rules.Serve(h)
 	reboot.Serve(h)
 	alerts.Serve(h)
+	upgrade.Serve(h)
 	usagehistory.Serve(h)
 	volume.Serve(h)
 	container.Serve(h)

@@ -73,7 +73,7 @@ func (h *Host) Fresh(ctx context.Context) error { return h.master.Fresh(ctx) }
 // node stays available.
 func Reported[T any](h *Host, node, name string) (T, bool) {
 	var value T
-	err := json.Unmarshal(h.master.FeatureReport(node, name), &value)
+	err := json.Unmarshal(h.ReportOf(node).Features[name], &value)
 	return value, err == nil
 }
 
@@ -121,7 +121,7 @@ func (h *Host) Audited(ctx context.Context, e auth.AuditEntry) context.Context {
 }
 
 // OwnPlan returns the plan of this master's node. It must not be modified.
-func (h *Host) OwnPlan() workload.Plan { return h.master.OwnPlan() }
+func (h *Host) OwnPlan() workload.Plan { return h.PlanOf(h.Self()) }
 
 // Date returns the current date and whether it is known. Schedules must use it instead of Now.
 func (h *Host) Date() (time.Time, bool) { return h.master.Date() }

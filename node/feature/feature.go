@@ -38,6 +38,11 @@ type Host struct {
 	Node *Node
 	// Uploads parses untrusted Compose files in a separate process. It may be nil.
 	Uploads *deploy.Reader
+	// ReleaseKeys are the signing keys built into this binary, and Built is its commit time.
+	ReleaseKeys []string
+	Built       time.Time
+	// Upgrading reports whether an upgrade is running, or a node is still installing a release. Package upgrade sets it.
+	Upgrading func() bool
 
 	master  *master.Master
 	streams api.Streams
@@ -48,6 +53,7 @@ type Host struct {
 func NewHost(s *api.Service, m *master.Master) *Host {
 	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m, service: s}
 	h.Backups, h.streams = s.Backups, s.Streams
+	h.Upgrading = func() bool { return false }
 	if m != nil {
 		h.Store, h.Hooks = m.Store(), &m.Hooks
 	}

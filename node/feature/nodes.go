@@ -2,6 +2,7 @@ package feature
 
 import (
 	"context"
+	"slices"
 
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/master/usage"
@@ -21,15 +22,19 @@ func (h *Host) Signal(ctx context.Context, w records.Writer, node string, signal
 	return h.Fresh(ctx)
 }
 
-// Upgrading reports whether an upgrade is running, or a node is still installing a release.
-func (h *Host) Upgrading() bool {
-	u, _ := h.master.Upgrades().Upgrade() // zero if there is none
-	_, installing := u.Installing()
-	return installing || u.State == workload.UpgradeRunning
-}
-
 // Usage returns this master's usage history.
 func (h *Host) Usage() *usage.History { return h.master.Usage() }
 
 // Self returns the ID of this master's node.
 func (h *Host) Self() string { return h.master.Self() }
+
+// Masters returns the nodes with the master role, regardless of their status.
+func (h *Host) Masters() []topology.Node {
+	return slices.DeleteFunc(h.master.Nodes(), func(n topology.Node) bool { return n.Role != topology.RoleMaster })
+}
+
+// PlanOf returns the plan of the node with the given ID. It must not be modified.
+func (h *Host) PlanOf(node string) workload.Plan { return h.master.PlanOf(node) }
+
+// ReportOf returns the last report of the node with the given ID. It must not be modified.
+func (h *Host) ReportOf(node string) workload.Report { return h.master.ReportOf(node) }

@@ -13,7 +13,6 @@ import (
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/notifier"
-	"piccolo.io/piccolo/node/master/upgrades"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/workload"
@@ -32,17 +31,8 @@ func (m *Master) newApps() *apps.Manager {
 		Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
 		AlertsUse: func(secret string) bool { return m.notifier.Config().Uses(secret) },
-		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey, Upgrade: m.upgrades.Order,
-	})
-}
-
-// Upgrades returns the manager of cluster upgrades.
-func (m *Master) Upgrades() *upgrades.Manager { return m.upgrades }
-
-func (m *Master) newUpgrades() *upgrades.Manager {
-	return upgrades.New(upgrades.Options{
-		Store: m.opts.Store, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Keys: m.opts.ReleaseKeys, Built: m.opts.Built, Epoch: m.opts.Epoch.Known().Number,
-		Changed: func() { m.apps.Replan(); wake.Up(m.trouble) }, LogEvent: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
+		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
+		Upgrade: func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
 	})
 }
 

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,9 +14,10 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
-// Hooks are the points at which the control plane consults a feature. Each is optional.
+// Hooks are the points at which the control plane consults a feature. None may be set to nil.
 type Hooks struct {
 	// Silences returns the silences that the notifier must observe.
 	Silences func() []alerting.Silence
@@ -25,18 +26,37 @@ type Hooks struct {
 	// ClaimBoard admits a board that joins with a token for expected boards, and may change its name and labels. The
 	// returned operations are committed together with the new node.
 	ClaimBoard func(context.Context, workload.Registration) (workload.Registration, []store.Op, error)
+	// UpgradeOrder returns the upgrade order for a node's plan, or nil.
+	UpgradeOrder func(topology.Node) *workload.UpgradeOrder
 	// Alerts return the features' current alerts.
 	Alerts []AlertSource
+}
+
+// defaultHooks returns the hooks of a master without features.
+func defaultHooks() Hooks {
+	return Hooks{
+		UpgradeOrder: func(topology.Node) *workload.UpgradeOrder { return nil },
+		ClaimBoard: func(_ context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {
+			return r, nil, fmt.Errorf("%w: no board is expected", auth.ErrDenied)
+		},
+	}
 }
 
 // AlertSource lists a feature's current alerts. Each is raised once it has been listed for Delay.
 type AlertSource struct {
 	Delay time.Duration
 	List  func() []workload.Alert
+	// Released is the Kind of all listed alerts if their IDs were released without the prefix of the features.
+	Released string
 }
 
 // featureAlert is the prefix of the IDs of the features' alerts, by which a new leader recognizes them.
 const featureAlert = "feature."
+
+func (m *Master) isFeatureAlert(a workload.Alert) bool {
+	return strings.HasPrefix(a.ID, featureAlert) ||
+		slices.ContainsFunc(m.Hooks.Alerts, func(s AlertSource) bool { return s.Released != "" && s.Released == a.Kind })
+}
 
 func (m *Master) featureConditions() (out []condition) {
 	for _, source := range m.Hooks.Alerts {
@@ -45,26 +65,28 @@ func (m *Master) featureConditions() (out []condition) {
 			if strings.Contains(id, "/") || store.ValidateKey(featureAlert+id) != nil { // the ID is also part of a route
 				id = fmt.Sprintf("%s-%.6x", a.Kind, sha256.Sum256([]byte(id)))
 			}
-			a.ID = featureAlert + id
+			if a.ID = id; source.Released == "" {
+				a.ID = featureAlert + id
+			}
 			out = append(out, condition{a, source.Delay})
 		}
 	}
 	return out
 }
 
-// FeatureReport returns a feature's part of a node's last report, or nil.
-func (m *Master) FeatureReport(node, name string) json.RawMessage {
+// ReportOf returns a node's last report.
+func (m *Master) ReportOf(node string) workload.Report {
 	r, _ := m.reports.Get(node)
-	return r.Value.Features[name]
+	return r.Value
 }
 
 // LogEvent adds a line to the cluster log, and to the history if this master is the leader.
 func (m *Master) LogEvent(e workload.Event) { m.log(e) }
 
-// OwnPlan returns the plan of this master's node.
-func (m *Master) OwnPlan() workload.Plan {
-	plan, _ := m.plans.Get(m.opts.Self)
-	plan.Value.Node = m.opts.Self
+// PlanOf returns a node's stored plan.
+func (m *Master) PlanOf(node string) workload.Plan {
+	plan, _ := m.plans.Get(node)
+	plan.Value.Node = node
 	return plan.Value
 }
 
@@ -89,11 +111,4 @@ func (m *Master) MuteAlert(ctx context.Context, s alerting.Silence) error {
 		return errors.ErrUnsupported
 	}
 	return m.Hooks.MuteAlert(ctx, s)
-}
-
-func (m *Master) claimBoard(ctx context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {
-	if m.Hooks.ClaimBoard == nil {
-		return r, nil, fmt.Errorf("%w: no board is expected", auth.ErrDenied)
-	}
-	return m.Hooks.ClaimBoard(ctx, r)
 }

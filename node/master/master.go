@@ -24,7 +24,6 @@ import (
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/sessions"
-	"piccolo.io/piccolo/node/master/upgrades"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/pki"
@@ -95,9 +94,6 @@ type Options struct {
 	// Now returns the trusted time.
 	Now    func() time.Time
 	Logger *slog.Logger
-	// ReleaseKeys and Built are passed to [upgrades.Options] as Keys and Built.
-	ReleaseKeys []string
-	Built       time.Time
 	// Seed is the initial data of a new cluster. It is nil once that data has been written.
 	Seed *Seed
 }
@@ -131,7 +127,6 @@ type Master struct {
 	history  *history.History
 	users    *users.Manager
 	notifier *notifier.Manager
-	upgrades *upgrades.Manager
 	stats    *runtimeStats
 	usage    *usage.History
 	// controllers does not change after Run is called.
@@ -185,6 +180,7 @@ func New(o Options) (*Master, error) {
 	}
 	o.KeyringStep = cmp.Or(o.KeyringStep, 30*time.Second)
 	m := &Master{
+		Hooks:           defaultHooks(),
 		opts:            o,
 		tokens:          store.NewCollection[auth.JoinRecord](o.Store, "tokens", "token"),
 		admins:          store.NewCollection[auth.APIRecord](o.Store, "users", "user"),
@@ -215,7 +211,6 @@ func New(o Options) (*Master, error) {
 		Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Silences: m.silences, Now: o.Now, Logger: o.Logger,
 		Secrets: func() []workload.File { return m.apps.Files(workload.KindSecret) },
 	})
-	m.upgrades = m.newUpgrades()
 	m.apps, m.members, m.clusters = m.newApps(), m.newMembers(), m.newClusters()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{

@@ -138,7 +138,7 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	writes := []store.Op{m.tokens.OpUpdate(token.Key, token.Revision, used)}
 	if used.ExpectedOnly {
 		var claim []store.Op
-		if r, claim, err = m.claimBoard(ctx, r); err != nil {
+		if r, claim, err = m.Hooks.ClaimBoard(ctx, r); err != nil {
 			return topology.Node{}, err
 		}
 		writes = append(writes, claim...)

@@ -11,7 +11,6 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
-	"piccolo.io/piccolo/node/master/upgrades"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -43,7 +42,7 @@ const (
 
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
 var troubleKinds = []string{
-	nodeLost, childLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate, upgrades.AlertKind,
+	nodeLost, childLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate,
 }
 
 // watchTrouble maintains one alert for each current problem in the cluster.
@@ -57,7 +56,7 @@ func (o *leaderTerm) watchTrouble(ctx context.Context) error {
 func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	m, standing := o.m, map[string]workload.Alert{}
 	for _, r := range m.alerts.All() {
-		if slices.Contains(troubleKinds, r.Value.Kind) || strings.HasPrefix(r.Key, featureAlert) {
+		if slices.Contains(troubleKinds, r.Value.Kind) || m.isFeatureAlert(r.Value) {
 			standing[r.Key] = r.Value
 		}
 	}
@@ -66,7 +65,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	o.restarts = restarts
 	due, next := troubles(m.nodes.Values(), apps, instances, loops, standing, m.opts.Now())
 	lasting, soon := o.lasting(append(m.conditions(m.opts.Now()), outages(apps, instances, standing)...), standing, time.Now())
-	due = slices.Concat(due, lasting, failedUpdates(apps), m.upgrades.Alerts())
+	due = slices.Concat(due, lasting, failedUpdates(apps))
 	next = loop.Earlier(loop.Earlier(troubleEvery, quiet), loop.Earlier(next, soon))
 	for host, why := range m.apps.Uncertified() {
 		due = append(due, workload.Alert{

@@ -67,7 +67,9 @@ func operations() ([]*op.Spec, error) {
 	if err != nil {
 		return nil, err
 	}
-	daemon.ServeFeatures(service, nil, &feature.Node{}, nil)
+	host := feature.NewHost(service, nil)
+	host.Node = &feature.Node{}
+	daemon.Features(host)
 	h, err := rest.NewHandler(rest.HandlerOptions{
 		Service: service, Hub: &feed.Hub{},
 		Authenticate: func(context.Context, string) (auth.Principal, error) { return auth.Anonymous(), nil },

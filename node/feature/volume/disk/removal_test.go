@@ -27,7 +27,7 @@ func TestRemovalsOnAFullMaster(t *testing.T) {
 	}}}
 	_, _, err := c.Master.Apps().PutApp(ctx, app, apps.Change{})
 	c.Must(err)
-	runtest.Until(t, "the app is planned", func() bool { return len(c.Master.OwnPlan().Instances) == 1 })
+	runtest.Until(t, "the app is planned", func() bool { return len(c.Master.PlanOf(c.Main.ID).Instances) == 1 })
 	r := Record{state.Record{ID: newID(), App: "old", Writer: c.Main.ID}, Contents{Volumes: []Volume{{Key: "db", Stage: Settled}}}}
 	c.Must(s.records.Save(ctx, r.ID, r, nil))
 	moved := workload.Data{Key: "old:/srv", Path: "/srv"}
@@ -37,7 +37,7 @@ func TestRemovalsOnAFullMaster(t *testing.T) {
 	c.Full.Store(true)
 	_, err = c.As(auth.RoleAdmin).Do(ctx, http.MethodDelete, "/api/v1/apps/shop", nil, nil)
 	c.Must(err)
-	runtest.Until(t, "the app leaves the plan", func() bool { return len(c.Master.OwnPlan().Instances) == 0 })
+	runtest.Until(t, "the app leaves the plan", func() bool { return len(c.Master.PlanOf(c.Main.ID).Instances) == 0 })
 	c.Must(s.Remove(ctx, r, "db"))
 	runtest.Until(t, "the disk's record is deleted", func() bool { return !s.records.Has(r.ID) })
 	lock, err := s.places.Lock(ctx, moved.Key)

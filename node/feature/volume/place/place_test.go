@@ -72,5 +72,5 @@ func TestHoldRejectsStalePlan(t *testing.T) {
 	})
 	armed.Store(true)
 	s.h.Changed()
-	runtest.Until(t, "the next plan is written", func() bool { return string(c.Master.OwnPlan().Features["probe"]) == `"current"` })
+	runtest.Until(t, "the next plan is written", func() bool { return string(c.Master.PlanOf(c.Main.ID).Features["probe"]) == `"current"` })
 }

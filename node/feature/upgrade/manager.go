@@ -1,4 +1,4 @@
-package upgrades
+package upgrade
 
 import (
 	"cmp"
@@ -6,45 +6,29 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"reflect"
 	"slices"
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
-// Options configures a Manager. All fields are required.
-type Options struct {
-	Store   *store.Member
-	Nodes   mirror.Nodes
-	Plans   *mirror.Table[workload.Plan]
-	Reports *mirror.Table[workload.Report]
-	// Keys are the release keys built into this binary, and Built is its commit time.
-	Keys  []string
-	Built time.Time
-	// Epoch is the store's epoch number.
-	Epoch uint64
-	// Changed is called when the upgrade orders or the alert may have changed. It must not block.
-	Changed func()
-	// LogEvent records an event in the cluster's log and history.
-	LogEvent func(workload.Event)
-	Now      func() time.Time
-	Logger   *slog.Logger
-}
-
-// Manager coordinates upgrades. It is safe for concurrent use.
-type Manager struct {
-	opts    Options
+// manager coordinates upgrades. It is safe for concurrent use.
+type manager struct {
+	h       *feature.Host
 	upgrade *mirror.Table[workload.Upgrade]
 	keys    *store.Collection[workload.ReleaseKey]
-	changed chan struct{}
 }
 
 const (
@@ -53,38 +37,48 @@ const (
 	// recheck is the polling interval for a running upgrade. Polling is needed because a lost sub is skipped after a
 	// timeout.
 	recheck = 10 * time.Second
-	// AlertKind is the kind of alert raised when an upgrade stops.
-	AlertKind = "UpgradeStopped"
+	// alertKind is the kind of alert raised when an upgrade stops.
+	alertKind = "UpgradeStopped"
 )
 
-// New returns a Manager. It starts no goroutines.
-func New(o Options) *Manager {
-	m := &Manager{opts: o, keys: store.NewCollection[workload.ReleaseKey](o.Store, "release-keys", "release-key"), changed: make(chan struct{}, 1)}
-	m.upgrade = mirror.New(o.Store, o.Logger, "upgrade", "upgrade", func(string, *workload.Upgrade, *workload.Upgrade) {
-		m.Wake()
-		o.Changed()
-	})
-	return m
+// Serve adds the masters' part of the feature to a node.
+func Serve(h *feature.Host) {
+	m := &manager{h: h}
+	if h.Store != nil {
+		m.keys = store.NewCollection[workload.ReleaseKey](h.Store, "release-keys", "release-key")
+		m.upgrade = mirror.New(h.Store, h.Logger, "upgrade", "upgrade", func(string, *workload.Upgrade, *workload.Upgrade) { h.Changed() })
+		h.Add(master.Controller{Mirrors: []mirror.Any{m.upgrade}})
+	}
+	op.Handle(h.Router, api.GetUpgrade, m.getUpgrade)
+	op.Handle(h.Router, api.StartUpgrade, m.startUpgrade)
+	op.Handle(h.Router, api.PauseUpgrade, m.pauseUpgrade)
+	op.Handle(h.Router, api.ResumeUpgrade, m.resumeUpgrade)
+	op.Handle(h.Router, api.UndoUpgrade, m.undoUpgrade)
+	op.Handle(h.Router, api.ListReleaseKeys, m.listReleaseKeys)
+	op.Handle(h.Router, api.TrustKey, m.trustKey)
+	op.HandleAction(h.Router, api.DistrustKey, m.distrustKey)
+	h.Reconcile(m.advance, master.NodesChanged|master.ReportsChanged)
+	h.ReleasedAlerts(alertKind, 0, m.alerts)
+	h.Hooks.UpgradeOrder, h.Upgrading = m.order, m.busy
 }
 
-// Mirror returns the mirror that the caller must keep in sync.
-func (m *Manager) Mirror() mirror.Any { return m.upgrade }
+func (m *manager) busy() bool {
+	r, _ := m.upgrade.Get(recordKey)
+	_, installing := r.Value.Installing()
+	return installing || r.Value.State == workload.UpgradeRunning
+}
 
-// Wake signals that nodes or their reports have changed. It never blocks.
-func (m *Manager) Wake() { wake.Up(m.changed) }
-
-func (m *Manager) cluster() cluster {
-	c := cluster{leader: m.opts.Store.Leader().Name, epoch: m.opts.Epoch, now: m.opts.Now().Round(0).UTC()}
-	for _, n := range m.opts.Nodes.Values() {
+func (m *manager) cluster() cluster {
+	c := cluster{leader: m.h.Store.Leader().Name, epoch: m.h.Epoch().Number, now: m.h.Now().Round(0).UTC()}
+	for _, n := range m.h.Cluster.Nodes() {
 		if n.Status == topology.StatusPending || n.Status == topology.StatusTerminating {
 			continue
 		}
 		b := board{Node: n}
-		if r, _ := m.opts.Reports.Get(n.ID); r.Value.Upgrade != nil {
-			b.progress = *r.Value.Upgrade
+		if progress := m.h.ReportOf(n.ID).Upgrade; progress != nil {
+			b.progress = *progress
 		}
-		plan, _ := m.opts.Plans.Get(n.ID)
-		for _, i := range plan.Value.Instances {
+		for _, i := range m.h.PlanOf(n.ID).Instances {
 			if i.Exclusive && !i.Stopped {
 				b.exclusive = append(b.exclusive, i.App+"/"+i.Service+"-"+i.Slot)
 			}
@@ -94,33 +88,35 @@ func (m *Manager) cluster() cluster {
 	return c
 }
 
-// Order returns the upgrade order for a node's plan, or nil.
-func (m *Manager) Order(n topology.Node) *workload.UpgradeOrder {
+// order returns the upgrade order for a node's plan, or nil.
+func (m *manager) order(n topology.Node) *workload.UpgradeOrder {
 	if r, ok := m.upgrade.Get(recordKey); ok {
 		return order(r.Value, n)
 	}
 	return nil
 }
 
-// Alerts returns an alert if the upgrade has stopped.
-func (m *Manager) Alerts() []workload.Alert {
+// alerts returns an alert if the upgrade has stopped.
+func (m *manager) alerts() []workload.Alert {
 	r, _ := m.upgrade.Get(recordKey)
 	if r.Value.State != workload.UpgradeStopped {
 		return nil
 	}
 	return []workload.Alert{{
-		ID: AlertKind, Kind: AlertKind, Severity: workload.SeverityError, Message: r.Value.Title() + " has stopped at " + r.Value.Message,
-		Hint: "run `piccolo upgrade resume` to retry, or `piccolo upgrade back` to roll back",
+		Kind: alertKind, Severity: workload.SeverityError, Message: r.Value.Title() + " has stopped at " + r.Value.Message,
+		Hint: stoppedHint,
 	}}
 }
 
-var errNone = fmt.Errorf("%w: this cluster has never been upgraded", store.ErrNotFound)
+func noUpgrade() error {
+	return api.NotFoundf("no upgrade has been started in this cluster").WithHint("run `piccolo upgrade RELEASE` to start one")
+}
 
-// Upgrade returns the latest upgrade, including the progress of the waiting nodes, or store.ErrNotFound.
-func (m *Manager) Upgrade() (workload.Upgrade, error) {
+// getUpgrade returns the latest upgrade, including the progress of the waiting nodes.
+func (m *manager) getUpgrade(context.Context, auth.Principal, op.None) (workload.Upgrade, error) {
 	r, ok := m.upgrade.Get(recordKey)
 	if !ok {
-		return r.Value, errNone
+		return r.Value, noUpgrade()
 	}
 	u, c := r.Value, m.cluster()
 	u.Steps = slices.Clone(u.Steps)
@@ -132,8 +128,8 @@ func (m *Manager) Upgrade() (workload.Upgrade, error) {
 	return u, nil
 }
 
-// Plan verifies a release and returns the upgrade that Start would begin.
-func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload.Upgrade, error) {
+// plan verifies a release and returns the upgrade that startUpgrade would begin.
+func (m *manager) plan(ctx context.Context, r workload.UpgradeRequest) (workload.Upgrade, error) {
 	gate := workload.UpgradeGate{
 		Watch: cmp.Or(r.Gate.Watch, topology.Duration(workload.DefaultUpgradeWatch)), Timeout: cmp.Or(r.Gate.Timeout, topology.Duration(workload.DefaultUpgradeTimeout)),
 	}
@@ -144,7 +140,7 @@ func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload
 	if err != nil {
 		return workload.Upgrade{}, err
 	}
-	if manifest.Time.Before(m.opts.Built) {
+	if manifest.Time.Before(m.h.Built) {
 		return workload.Upgrade{}, refusal{"release " + manifest.Version + " is older than this master's binary", "run `piccolo upgrade back` to roll back the last upgrade"}
 	}
 	c := m.cluster()
@@ -153,16 +149,25 @@ func (m *Manager) Plan(ctx context.Context, r workload.UpgradeRequest) (workload
 		return u, err
 	}
 	u.Gate, u.Key, u.NewStore, u.Message = gate, key, manifest.Store != store.EtcdVersion(), c.missingMaster()
-	return u, topology.Understood(m.opts.Nodes.Masters(), 1, "upgrades")
+	return u, topology.Understood(m.h.Masters(), 1, "upgrades")
 }
 
-// Start begins an upgrade returned by Plan. It replaces the previous upgrade, which must not be running.
-func (m *Manager) Start(ctx context.Context, u workload.Upgrade, by string) (workload.Upgrade, error) {
+// startUpgrade replaces the previous upgrade, which must not be running.
+func (m *manager) startUpgrade(ctx context.Context, p auth.Principal, r api.UpgradeStart) (workload.Upgrade, error) {
+	u, err := m.plan(ctx, r.Request)
+	if err != nil || r.DryRun {
+		return u, err
+	}
+	for arch, t := range u.Tarballs {
+		if !m.h.Cluster.HasBlob(t.Digest) {
+			return u, api.Conflictf("the %s tarball of %s is not on this master", arch, u.Version).WithHint("run the command again to resume the upload")
+		}
+	}
 	return m.change(ctx, func(have workload.Upgrade) (workload.Upgrade, error) {
 		if have.State == workload.UpgradeRunning {
 			return have, refusal{have.Title() + " is running", "run `piccolo upgrade status` to follow it, or `piccolo upgrade pause` before starting another upgrade"}
 		}
-		u.ID, u.By = newID(), by
+		u.ID, u.By = newID(), p.String()
 		return continuing(u, have), notInstalling(have)
 	})
 }
@@ -176,8 +181,8 @@ func notInstalling(u workload.Upgrade) error {
 	return nil
 }
 
-// Pause prevents further nodes from starting their upgrade.
-func (m *Manager) Pause(ctx context.Context) (workload.Upgrade, error) {
+// pauseUpgrade prevents further nodes from starting their upgrade.
+func (m *manager) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		if u.State == workload.UpgradeRunning {
 			u.State, u.Message = workload.UpgradePaused, ""
@@ -186,9 +191,9 @@ func (m *Manager) Pause(ctx context.Context) (workload.Upgrade, error) {
 	})
 }
 
-// Resume continues a paused or stopped upgrade.
-func (m *Manager) Resume(ctx context.Context) (workload.Upgrade, error) {
-	keys, err := m.Keys(ctx)
+// resumeUpgrade continues a paused or stopped upgrade.
+func (m *manager) resumeUpgrade(ctx context.Context, _ auth.Principal, _ op.None) (workload.Upgrade, error) {
+	keys, err := m.trusted(ctx)
 	if err != nil {
 		return workload.Upgrade{}, err
 	}
@@ -204,34 +209,29 @@ func (m *Manager) Resume(ctx context.Context) (workload.Upgrade, error) {
 func notOver(u workload.Upgrade) error {
 	switch u.State {
 	case "":
-		return errNone
+		return noUpgrade()
 	case workload.UpgradeDone:
 		return refusal{u.Title() + " has finished", "run `piccolo upgrade RELEASE` to start a new upgrade"}
 	}
 	return nil
 }
 
-// PlanBack returns the rollback that Back would begin.
-func (m *Manager) PlanBack(ctx context.Context) (workload.Upgrade, error) {
-	r, err := m.upgrade.Collection.Get(ctx, recordKey)
-	if err != nil {
-		return r.Value, err
+// undoUpgrade rolls the nodes changed by the latest upgrade back to their previous binaries.
+func (m *manager) undoUpgrade(ctx context.Context, p auth.Principal, o api.UpgradeOptions) (workload.Upgrade, error) {
+	if o.DryRun {
+		r, _ := m.upgrade.Get(recordKey)
+		return m.rollbackOf(r.Value)
 	}
-	return m.rollbackOf(r.Value)
-}
-
-// Back rolls the nodes changed by the latest upgrade back to their previous binaries.
-func (m *Manager) Back(ctx context.Context, by string) (workload.Upgrade, error) {
 	return m.change(ctx, func(u workload.Upgrade) (workload.Upgrade, error) {
 		back, err := m.rollbackOf(u)
-		back.ID, back.By = newID(), by
+		back.ID, back.By = newID(), p.String()
 		return back, err
 	})
 }
 
-func (m *Manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
+func (m *manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
 	if u.State == "" {
-		return u, errNone
+		return u, noUpgrade()
 	}
 	c := m.cluster()
 	back, err := c.planBack(u)
@@ -240,7 +240,7 @@ func (m *Manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
 }
 
 // change replaces the upgrade record with the result of next. If there is no record, next receives an empty State.
-func (m *Manager) change(ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error)) (u workload.Upgrade, err error) {
+func (m *manager) change(ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error)) (u workload.Upgrade, err error) {
 	var have store.Record[workload.Upgrade]
 	err = loop.Retry(func() error {
 		switch have, err = m.upgrade.Collection.Get(ctx, recordKey); {
@@ -260,15 +260,8 @@ func (m *Manager) change(ctx context.Context, next func(workload.Upgrade) (workl
 	return u, err
 }
 
-// Lead advances the upgrade until ctx is done.
-func (m *Manager) Lead(ctx context.Context, term store.Term) error {
-	for loop.Wait(ctx, m.changed, m.advance(ctx, term)) {
-	}
-	return nil
-}
-
 // advance stores the next state and returns the delay until the next check, or 0 to wait for an event.
-func (m *Manager) advance(ctx context.Context, term store.Term) time.Duration {
+func (m *manager) advance(ctx context.Context, w records.Writer) time.Duration {
 	r, ok := m.upgrade.Get(recordKey)
 	if !ok || r.Value.State == workload.UpgradeDone {
 		return 0
@@ -280,24 +273,24 @@ func (m *Manager) advance(ctx context.Context, term store.Term) time.Duration {
 	if reflect.DeepEqual(u, r.Value) {
 		return next
 	}
-	if err := m.upgrade.Commit(ctx, term.Fence(), m.upgrade.OpPut(recordKey, r.Revision, u)); err != nil {
-		m.opts.Logger.Debug("cannot advance upgrade", "error", err)
+	if err := m.upgrade.Commit(ctx, w.Term.Fence(), m.upgrade.OpPut(recordKey, r.Revision, u)); err != nil {
+		m.h.Logger.Debug("cannot advance upgrade", "error", err)
 		return time.Second
 	}
 	m.logChanges(r.Value, u)
 	return next
 }
 
-func (m *Manager) logChanges(before, u workload.Upgrade) {
+func (m *manager) logChanges(before, u workload.Upgrade) {
 	for i, s := range u.Steps {
 		if before.ID == u.ID && before.Steps[i].State != s.State {
-			m.opts.LogEvent(workload.Event{
+			m.h.Event(workload.Event{
 				Kind: "Upgrade", Node: s.Name,
 				Message: strings.TrimSuffix(fmt.Sprintf("%s → %s: %s: %s", s.From, s.To, s.State, s.Message), ": "),
 			})
 		}
 	}
 	if before.ID != u.ID || before.State != u.State {
-		m.opts.LogEvent(workload.Event{Kind: "Upgrade", Message: u.Title() + " is " + strings.ToLower(string(u.State))})
+		m.h.Event(workload.Event{Kind: "Upgrade", Message: u.Title() + " is " + strings.ToLower(string(u.State))})
 	}
 }

@@ -1,4 +1,4 @@
-package upgrades
+package upgrade
 
 import (
 	"context"
@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"slices"
 
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
@@ -16,53 +19,58 @@ import (
 // maxKeys limits the number of trusted keys.
 const maxKeys = 20
 
-// Keys returns the trusted release signing keys.
-func (m *Manager) Keys(ctx context.Context) ([]workload.ReleaseKey, error) {
+// trusted returns the trusted release signing keys.
+func (m *manager) trusted(ctx context.Context) ([]workload.ReleaseKey, error) {
 	out := []workload.ReleaseKey{}
-	for _, key := range m.opts.Keys {
+	for _, key := range m.h.ReleaseKeys {
 		out = append(out, workload.ReleaseKey{ID: release.KeyID(key), Key: key, BuiltIn: true})
 	}
 	added, err := records.Values(ctx, m.keys)
 	return append(out, added...), err
 }
 
-// Trust adds a minisign public key, unless it is already trusted.
-func (m *Manager) Trust(ctx context.Context, text string) (workload.ReleaseKey, error) {
-	line, err := release.ParseKey(text)
+func (m *manager) listReleaseKeys(ctx context.Context, _ auth.Principal, _ op.None) ([]workload.ReleaseKey, error) {
+	return m.trusted(ctx)
+}
+
+// trustKey adds a minisign public key, unless it is already trusted.
+func (m *manager) trustKey(ctx context.Context, _ auth.Principal, r api.TrustRequest) (workload.ReleaseKey, error) {
+	line, err := release.ParseKey(r.Key)
 	if err != nil {
 		return workload.ReleaseKey{}, topology.Invalidf("%w", err)
 	}
 	key := workload.ReleaseKey{ID: release.KeyID(line), Key: line}
-	have, err := m.Keys(ctx)
+	have, err := m.trusted(ctx)
 	switch {
 	case err != nil || slices.Contains(have, key):
 		return key, err
 	case len(have) >= maxKeys:
 		return key, refusal{fmt.Sprintf("too many trusted keys (%d)", len(have)), "run `piccolo upgrade distrust ID` to remove one"}
 	}
-	if err := topology.Understood(m.opts.Nodes.Masters(), 1, "release keys"); err != nil {
+	if err := topology.Understood(m.h.Masters(), 1, "release keys"); err != nil {
 		return key, err
 	}
 	_, err = m.keys.Create(ctx, key.ID, key)
 	return key, err
 }
 
-// Distrust removes a key added by Trust and pauses a running upgrade whose release was signed with it. It returns
-// store.ErrNotFound if the key is unknown.
-func (m *Manager) Distrust(ctx context.Context, id string) error {
+// distrustKey removes a key added by trustKey and pauses a running upgrade whose release was signed with it.
+func (m *manager) distrustKey(ctx context.Context, p auth.Principal, id string) error {
 	err := m.keys.Delete(ctx, id, store.AnyRevision)
-	if errors.Is(err, store.ErrNotFound) && slices.ContainsFunc(m.opts.Keys, func(key string) bool { return release.KeyID(key) == id }) {
+	if errors.Is(err, store.ErrNotFound) && slices.ContainsFunc(m.h.ReleaseKeys, func(key string) bool { return release.KeyID(key) == id }) {
 		return refusal{"key " + id + " is built into this master's binary", "upgrade to a release that is built without it"}
+	} else if errors.Is(err, store.ErrNotFound) {
+		return api.NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo upgrade trust` to list the keys")
 	}
 	if r, _ := m.upgrade.Get(recordKey); err == nil && r.Value.Key == id && r.Value.State == workload.UpgradeRunning {
-		_, err = m.Pause(ctx)
+		_, err = m.pauseUpgrade(ctx, p, op.None{})
 	}
 	return err
 }
 
 // verify returns the manifest and the ID of the trusted key that signed it.
-func (m *Manager) verify(ctx context.Context, r workload.UpgradeRequest) (release.Manifest, string, error) {
-	trusted, err := m.Keys(ctx)
+func (m *manager) verify(ctx context.Context, r workload.UpgradeRequest) (release.Manifest, string, error) {
+	trusted, err := m.trusted(ctx)
 	if err != nil {
 		return release.Manifest{}, "", err
 	}

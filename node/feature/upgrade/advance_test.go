@@ -1,4 +1,4 @@
-package upgrades
+package upgrade
 
 import (
 	"errors"
@@ -175,7 +175,7 @@ func TestFailureResumeAndBack(t *testing.T) {
 	w.is(t, "s1", workload.UpgradeRunning, "")
 	w.say("s1", workload.StepDone)
 	w.is(t, "m1", workload.UpgradeRunning, "")
-	w.now = w.now.Add(2*time.Minute + answerTime)
+	w.now = w.now.Add(2*time.Minute + reportTimeout)
 	w.is(t, "", workload.UpgradeStopped, "m1: timed out waiting for the node to report the result")
 	w.say("m1", workload.StepDone)
 	w.is(t, "", workload.UpgradeStopped, "m1: timed out waiting for the node to report the result")

@@ -1,4 +1,4 @@
-package upgrades
+package upgrade
 
 import (
 	"fmt"
@@ -9,9 +9,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// answerTime is the time allowed beyond the gate for a node to unpack and install on a slow SD card, roll back and
+// reportTimeout is the time allowed beyond the gate for a node to unpack and install on a slow SD card, roll back and
 // reboot.
-const answerTime = 5 * time.Minute
+const reportTimeout = 5 * time.Minute
 
 // advance returns u updated for the current cluster state, and the time until the next deadline, or 0 if there is none.
 func (c cluster) advance(u workload.Upgrade) (_ workload.Upgrade, next time.Duration) {
@@ -40,7 +40,7 @@ func (c cluster) advance(u workload.Upgrade) (_ workload.Upgrade, next time.Dura
 }
 
 func deadline(u workload.Upgrade, s workload.UpgradeStep) time.Time {
-	return s.StartedAt.Add(time.Duration(u.Gate.Watch+u.Gate.Timeout) + answerTime)
+	return s.StartedAt.Add(time.Duration(u.Gate.Watch+u.Gate.Timeout) + reportTimeout)
 }
 
 // progress returns the progress that the step's node has reported for the current attempt.
