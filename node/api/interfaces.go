@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -47,14 +46,6 @@ type Administration interface {
 	PutTopology(ctx context.Context, t topology.ClusterTopology) (topology.ClusterTopology, error)
 	// Record adds an entry to the audit log without waiting for the disk.
 	Record(e auth.AuditEntry)
-}
-
-// Alerting changes active alerts. It is available only on masters.
-type Alerting interface {
-	// AcknowledgeAlert clears an alert whose cause is no longer present.
-	AcknowledgeAlert(ctx context.Context, id string) error
-	// MuteAlert stops the reminders for the active alert that s names.
-	MuteAlert(ctx context.Context, s alerting.Silence) error
 }
 
 // Tokens stores join tokens, admin tokens and expected boards. It is available only on masters.

@@ -25,7 +25,6 @@ type Options struct {
 	Self           Self
 	Figures        Figures
 	Administration Administration
-	Alerting       Alerting
 	Tokens         Tokens
 	Enrolment      Enrolment
 	Sessions       Sessions
@@ -53,7 +52,6 @@ type Options struct {
 	Clusters     Clusters
 	Audit        Audit
 	Users        Users
-	Notifier     Notifier
 	HostVolumes  HostVolumes
 	UsageHistory UsageHistory
 	// Networking is nil if this node is not part of the cluster network.
@@ -67,11 +65,18 @@ type Options struct {
 	Logger *slog.Logger
 }
 
+// Hooks are the points at which the API consults a feature. They are nil on a sub.
+type Hooks struct {
+	// MarkSilenced sets the reason on each alert whose notifications are suppressed.
+	MarkSilenced func([]workload.Alert)
+}
+
 // Service implements the API operations. It is safe for concurrent use.
 type Service struct {
 	Options
 	// Router holds the service's operations. Features add theirs before the node starts to serve.
 	Router *op.Router
+	Hooks  Hooks
 	// Quotas lets features refuse an app of a user who is limited to some apps.
 	Quotas []func(workload.App) error
 	// trying serializes dry runs, because each one holds a copy of all plans.
@@ -94,7 +99,7 @@ func New(o Options) (*Service, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	s := &Service{Options: o}
 	s.Router = &op.Router{Gate: s.gate}
-	s.serveAlerts()
+	op.Handle(s.Router, ListAlerts, s.listAlerts)
 	s.serveApps()
 	s.serveAudit()
 	s.serveBackups()

@@ -26,8 +26,9 @@ type Host struct {
 	Cluster api.View
 	// Store is for transactions across several records. It is nil on a sub.
 	Store *store.Member
-	// Hooks lets a feature take part in the master's own decisions.
-	Hooks *master.Hooks
+	// Hooks lets a feature take part in the master's own decisions, and APIHooks in the API's. A sub ignores both.
+	Hooks    *master.Hooks
+	APIHooks *api.Hooks
 	// Now is the trusted clock.
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -52,10 +53,10 @@ type Host struct {
 // NewHost returns the Host of a node. m is nil on a sub, and otherwise must not be running yet.
 func NewHost(s *api.Service, m *master.Master) *Host {
 	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m, service: s}
-	h.Backups, h.streams = s.Backups, s.Streams
+	h.Backups, h.streams, h.APIHooks = s.Backups, s.Streams, &api.Hooks{}
 	h.Upgrading = func() bool { return false }
 	if m != nil {
-		h.Store, h.Hooks = m.Store(), &m.Hooks
+		h.Store, h.Hooks, h.APIHooks = m.Store(), &m.Hooks, &s.Hooks
 	}
 	return h
 }

@@ -38,3 +38,6 @@ func (h *Host) PlanOf(node string) workload.Plan { return h.master.PlanOf(node) 
 
 // ReportOf returns the last report of the node with the given ID. It must not be modified.
 func (h *Host) ReportOf(node string) workload.Report { return h.master.ReportOf(node) }
+
+// Topology returns the cluster. Its ID is empty if its record is unreadable.
+func (h *Host) Topology() topology.ClusterTopology { return h.master.Topology() }

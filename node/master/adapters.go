@@ -12,7 +12,6 @@ import (
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
-	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/workload"
@@ -30,7 +29,7 @@ func (m *Master) newApps() *apps.Manager {
 		LogEvent: m.log, OnApps: func() { m.Notify(AppsChanged) }, OnImages: m.opts.OnImages,
 		Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
-		AlertsUse: func(secret string) bool { return m.notifier.Config().Uses(secret) },
+		AlertsUse: func(secret string) bool { return m.Hooks.AlertsUse(secret) },
 		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
 		Upgrade: func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
 	})
@@ -38,9 +37,6 @@ func (m *Master) newApps() *apps.Manager {
 
 // Users returns the manager of users and API keys.
 func (m *Master) Users() *users.Manager { return m.users }
-
-// Notifier returns the manager that sends alert notifications.
-func (m *Master) Notifier() *notifier.Manager { return m.notifier }
 
 // Audit returns the audit log.
 func (m *Master) Audit() *history.Audit { return m.audit }
@@ -153,22 +149,6 @@ func (p adapters) Raise(ctx context.Context, a workload.Alert) bool { return p.r
 
 func (p adapters) Clear(ctx context.Context, kind, node string) bool {
 	return p.clear(ctx, alertID(kind, node))
-}
-
-func (p adapters) Drop(ctx context.Context, id string) bool { return p.clear(ctx, id) }
-
-func (p adapters) Name() string {
-	c, _ := p.cluster.Get(clusterKey)
-	return c.Value.Name
-}
-
-func (p adapters) Apps() []workload.AppStatus { return p.apps.Apps() }
-
-func (p adapters) Instances() []workload.InstanceStatus { return p.apps.Instances("") }
-
-func (p adapters) Secret(name string) ([]byte, bool) {
-	f, err := p.apps.File(workload.KindSecret, name)
-	return f.Content, err == nil
 }
 
 func (p adapters) Facts(n topology.Node) topology.Facts {

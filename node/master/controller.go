@@ -100,7 +100,6 @@ func (m *Master) builtinControllers() []Controller {
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},
 		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
 		{Mirrors: m.clusters.Mirrors(), Lead: m.clusters.Lead, Wake: m.clusters.Wake, WakeOn: alerts},
-		{Mirrors: m.notifier.Mirrors(), Lead: m.notifier.Lead, Wake: m.notifier.Wake, WakeOn: alerts | RecordsChanged | FeaturesChanged},
 		{Mirrors: []mirror.Any{m.history.Mirror()}, Run: m.history.Run},
 		{Mirrors: []mirror.Any{m.recovery}, Run: m.assignBackups, Wake: signal(m.reassignBackups), WakeOn: NodesChanged},
 		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged | EpochChanged},

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -19,15 +17,13 @@ import (
 
 // Hooks are the points at which the control plane consults a feature. None may be set to nil.
 type Hooks struct {
-	// Silences returns the silences that the notifier must observe.
-	Silences func() []alerting.Silence
-	// MuteAlert stores the acknowledgment of an alert that stays active.
-	MuteAlert func(context.Context, alerting.Silence) error
 	// ClaimBoard admits a board that joins with a token for expected boards, and may change its name and labels. The
 	// returned operations are committed together with the new node.
 	ClaimBoard func(context.Context, workload.Registration) (workload.Registration, []store.Op, error)
 	// UpgradeOrder returns the upgrade order for a node's plan, or nil.
 	UpgradeOrder func(topology.Node) *workload.UpgradeOrder
+	// AlertsUse reports whether a notification channel uses a secret.
+	AlertsUse func(secret string) bool
 	// Alerts return the features' current alerts.
 	Alerts []AlertSource
 }
@@ -35,6 +31,7 @@ type Hooks struct {
 // defaultHooks returns the hooks of a master without features.
 func defaultHooks() Hooks {
 	return Hooks{
+		AlertsUse:    func(string) bool { return false },
 		UpgradeOrder: func(topology.Node) *workload.UpgradeOrder { return nil },
 		ClaimBoard: func(_ context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {
 			return r, nil, fmt.Errorf("%w: no board is expected", auth.ErrDenied)
@@ -98,17 +95,8 @@ func (m *Master) Date() (time.Time, bool) {
 	return m.opts.Clock.Date()
 }
 
-func (m *Master) silences() []alerting.Silence {
-	if m.Hooks.Silences == nil {
-		return nil
-	}
-	return m.Hooks.Silences()
-}
+// RaiseAlert stores an alert and reports whether the stored alert is up to date.
+func (m *Master) RaiseAlert(ctx context.Context, a workload.Alert) bool { return m.raise(ctx, a) }
 
-// MuteAlert stops the reminders for the active alert that s names.
-func (m *Master) MuteAlert(ctx context.Context, s alerting.Silence) error {
-	if m.Hooks.MuteAlert == nil {
-		return errors.ErrUnsupported
-	}
-	return m.Hooks.MuteAlert(ctx, s)
-}
+// ClearAlert deletes an alert and reports whether it is gone.
+func (m *Master) ClearAlert(ctx context.Context, id string) bool { return m.clear(ctx, id) }

@@ -22,7 +22,6 @@ import (
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/monitor"
-	"piccolo.io/piccolo/node/master/notifier"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/master/users"
@@ -126,7 +125,6 @@ type Master struct {
 	audit    *history.Audit
 	history  *history.History
 	users    *users.Manager
-	notifier *notifier.Manager
 	stats    *runtimeStats
 	usage    *usage.History
 	// controllers does not change after Run is called.
@@ -207,10 +205,6 @@ func New(o Options) (*Master, error) {
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { m.Notify(EpochChanged) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
 	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
-	m.notifier = notifier.New(notifier.Options{
-		Store: o.Store, Nodes: m.nodes, Cluster: adapters{m}, Silences: m.silences, Now: o.Now, Logger: o.Logger,
-		Secrets: func() []workload.File { return m.apps.Files(workload.KindSecret) },
-	})
 	m.apps, m.members, m.clusters = m.newApps(), m.newMembers(), m.newClusters()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{

@@ -1,3 +1,4 @@
-// Package alerts suppresses the notifications of matching alerts for a time. It also stores acknowledgements, which are
-// silences that end with their alert.
+// Package alerts notifies people of the alerts that the core raises. It stores the channels, rules, silences and
+// acknowledgements. The leader evaluates the rules, sends the notifications and calls the external heartbeat URL.
+// Package alerting decides what to send and when.
 package alerts

@@ -58,8 +58,7 @@ type server struct {
 	silences *records.Set[alerting.Silence]
 }
 
-// Serve adds the feature to a node.
-func Serve(h *feature.Host) {
+func serveSilences(h *feature.Host) server {
 	s := server{h, feature.Open[alerting.Silence](h, records.Kind{
 		Prefix: "silences", Tag: "silence", Noun: "silence", List: "piccolo alert silences", Format: 1, Limit: alerting.MaxSilences,
 		Unplanned: true,
@@ -68,7 +67,7 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, Add, s.add)
 	op.HandleAction(h.Router, Remove, s.remove)
 	h.Reconcile(s.prune, master.AlertsChanged|master.NodesChanged|master.ReportsChanged, s.silences)
-	h.Hooks.Silences, h.Hooks.MuteAlert = s.active, s.muteAlert
+	return s
 }
 
 func (s server) active() []alerting.Silence {

@@ -1,4 +1,4 @@
-package notifier
+package alerts
 
 import (
 	"context"
@@ -60,7 +60,7 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	if c.unsaved {
 		c.save(ctx)
 	}
-	s := c.situation(c.opts.Cluster.Alerts())
+	s := c.situation(c.h.Cluster.Alerts())
 	var next time.Time
 	c.outbox, next = c.c.Update(c.channel.Name, c.outbox, s)
 	again := next.Sub(s.Now)
@@ -71,7 +71,7 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	if at.IsZero() {
 		// All pending alerts are silenced or resolved, so the channel no longer counts as failing.
 		id := alerting.FailingID(c.channel.Name)
-		if c.failing = (time.Time{}); slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == id }) && !c.opts.Cluster.Drop(ctx, id) {
+		if c.failing = (time.Time{}); slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == id }) && !c.h.ClearAlert(ctx, id) {
 			again = loop.Earlier(again, storeAgain)
 		}
 		return max(again, 0)
@@ -79,7 +79,7 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	if wait := max(at.Sub(s.Now), time.Until(c.retry)); wait > 0 {
 		return loop.Earlier(again, wait)
 	}
-	message := c.c.Compose(c.opts.Cluster.Name(), c.outbox.Sending(), s.Now)
+	message := c.c.Compose(c.h.Topology().Name, c.outbox.Sending(), s.Now)
 	// Send even if the write fails, since a full disk must be reported. Hold back only if this master may no longer be
 	// the leader.
 	if err := c.save(ctx); errors.Is(err, store.ErrDeposed) || errors.Is(err, store.ErrNoQuorum) || ctx.Err() != nil {
@@ -91,12 +91,12 @@ func (c *courier) step(ctx context.Context) time.Duration {
 		return c.pause
 	}
 	if strings.HasPrefix(answer, channel.Partly) {
-		c.opts.Logger.Warn("notification did not reach all recipients", "channel", c.channel.Name, "answer", answer)
+		c.h.Logger.Warn("notification did not reach all recipients", "channel", c.channel.Name, "answer", answer)
 	}
 	c.outbox.Delivered(s.Now)
 	c.failing, c.retry, c.pause = time.Time{}, time.Time{}, 0
 	_ = c.save(ctx) // the next step retries
-	c.opts.Cluster.Drop(ctx, alerting.FailingID(c.channel.Name))
+	c.h.ClearAlert(ctx, alerting.FailingID(c.channel.Name))
 	return lookPause
 }
 
@@ -113,12 +113,12 @@ func (c *courier) failed(ctx context.Context, err error) {
 	}
 	if c.failing.IsZero() {
 		c.failing = time.Now()
-		c.opts.Logger.Warn("cannot send notification, retrying", "channel", c.channel.Name, "error", err)
+		c.h.Logger.Warn("cannot send notification, retrying", "channel", c.channel.Name, "error", err)
 	}
 	c.pause = min(max(2*c.pause, retryMin), retryMax)
 	c.retry = time.Now().Add(c.pause)
 	if time.Since(c.failing) >= failingTimeout {
-		c.opts.Cluster.Raise(ctx, workload.Alert{
+		c.h.RaiseAlert(ctx, workload.Alert{
 			ID: alerting.FailingID(c.channel.Name), Kind: alerting.ChannelFailing, Severity: workload.SeverityWarning,
 			Message: "channel " + c.channel.Name + " is failing: notifications are queued", Hint: "run `piccolo alert test " + c.channel.Name + "` to see the error",
 		})

@@ -1,4 +1,4 @@
-package notifier
+package alerts
 
 import (
 	"context"
@@ -28,21 +28,21 @@ const (
 
 // leader holds the state for one term and one configuration.
 type leader struct {
-	*Manager
+	*manager
 	term store.Term
 	c    alerting.Config
 }
 
-// Lead evaluates rules and sends notifications until ctx is done, which marks the end of the term. It is idle if there
+// lead evaluates rules and sends notifications until ctx is done, which marks the end of the term. It is idle if there
 // is no configuration.
-func (m *Manager) Lead(ctx context.Context, term store.Term) error {
+func (m *manager) lead(ctx context.Context, term store.Term) error {
 	for ctx.Err() == nil {
 		reconfigured := m.reconfigured.next()
-		if m.opts.Cluster.Fresh(ctx) != nil { // alerts missing from a stale view would be reported as resolved
+		if m.h.Fresh(ctx) != nil { // alerts missing from a stale view would be reported as resolved
 			wake.Sleep(ctx, time.Second)
 			continue
 		}
-		l := &leader{Manager: m, term: term, c: m.Config()}
+		l := &leader{manager: m, term: term, c: m.current()}
 		scope, cancel := context.WithCancel(ctx)
 		var all sync.WaitGroup
 		all.Go(func() { l.tidy(scope) })
@@ -79,9 +79,9 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, a := range l.opts.Cluster.Alerts() {
+	for _, a := range l.h.Cluster.Alerts() {
 		name := strings.TrimPrefix(a.ID, alerting.FailingID(""))
-		if _, ok := l.c.Channel(name); a.Kind == alerting.ChannelFailing && !ok && !l.opts.Cluster.Drop(ctx, a.ID) {
+		if _, ok := l.c.Channel(name); a.Kind == alerting.ChannelFailing && !ok && !l.h.ClearAlert(ctx, a.ID) {
 			return store.ErrNoQuorum
 		}
 	}
@@ -92,27 +92,27 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 func (l *leader) evaluate(ctx context.Context) {
 	e, err := alerting.NewEvaluator(l.c.Rules)
 	if err != nil { // another version accepted these rules
-		l.opts.Logger.Error("cannot evaluate an alert rule", "error", err)
+		l.h.Logger.Error("cannot evaluate an alert rule", "error", err)
 	}
-	for cluster := l.opts.Cluster; ; {
-		standing := slices.DeleteFunc(cluster.Alerts(), func(a workload.Alert) bool { return !strings.HasPrefix(a.Kind, alerting.RuleKind) })
+	for apps := l.h.Manager(); ; {
+		standing := slices.DeleteFunc(l.h.Cluster.Alerts(), func(a workload.Alert) bool { return !strings.HasPrefix(a.Kind, alerting.RuleKind) })
 		if len(standing)+len(l.c.Rules) == 0 {
 			return
 		}
-		nodes := cluster.Nodes()
+		nodes := l.h.Cluster.Nodes()
 		var stats map[string]workload.ContainerStats
 		if e.NeedsStats() {
-			stats = cluster.StatsOf(ctx, l.opts.Nodes.Values()) // without metrics, a rule's alerts stay unchanged
+			stats = l.h.Stats(ctx, nodes) // without metrics, a rule's alerts stay unchanged
 		}
-		facts := alerting.FactsOf(nodes, cluster.Apps(), cluster.Instances(), stats)
-		facts.Secrets = alerting.SecretsOf(l.opts.Secrets(), l.opts.Now())
+		facts := alerting.FactsOf(nodes, apps.Apps(), apps.Instances(""), stats)
+		facts.Secrets = alerting.SecretsOf(apps.Files(workload.KindSecret), l.h.Now())
 		due := e.Evaluate(facts, standing, time.Now())
 		for _, a := range due {
-			cluster.Raise(ctx, a) // the next round retries on failure
+			l.h.RaiseAlert(ctx, a) // the next round retries on failure
 		}
 		for _, a := range standing {
 			if !slices.ContainsFunc(due, func(d workload.Alert) bool { return d.ID == a.ID }) {
-				cluster.Drop(ctx, a.ID)
+				l.h.ClearAlert(ctx, a.ID)
 			}
 		}
 		if !wake.Sleep(ctx, evaluateEvery) {
@@ -130,7 +130,7 @@ func (l *leader) beat(ctx context.Context) {
 			err = s.Call(ctx)
 		}
 		if err != nil && !failing && ctx.Err() == nil {
-			l.opts.Logger.Warn("cannot send external heartbeat", "error", err)
+			l.h.Logger.Warn("cannot send external heartbeat", "error", err)
 		}
 		wait := h.Interval()
 		if failing = err != nil; failing {

@@ -1,0 +1,162 @@
+package alerts
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"piccolo.io/piccolo/node/alerting"
+	"piccolo.io/piccolo/node/alerting/channel"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+// manager manages the alerting configuration and sends notifications. It is safe for concurrent use.
+type manager struct {
+	h        *feature.Host
+	silences server
+	config   *mirror.Table[alerting.Config]
+	outboxes *store.Collection[alerting.Outbox]
+
+	// changed wakes the leader's loops, and reconfigured restarts them.
+	changed, reconfigured broadcast
+}
+
+const configKey = "config"
+
+// Serve adds the feature to a node.
+func Serve(h *feature.Host) {
+	m := &manager{h: h, silences: serveSilences(h)}
+	if h.Store != nil {
+		m.outboxes = store.NewCollection[alerting.Outbox](h.Store, "notices", "notices")
+		m.config = mirror.New(h.Store, h.Logger, "alerting", "alerting", func(string, *alerting.Config, *alerting.Config) { m.reconfigured.send() })
+		h.Add(master.Controller{Mirrors: []mirror.Any{m.config}})
+	}
+	op.HandleAction(h.Router, api.AcknowledgeAlert, m.acknowledgeAlert)
+	op.Handle(h.Router, api.Acknowledge, m.acknowledge)
+	op.Handle(h.Router, api.GetAlertConfig, m.getAlertConfig)
+	op.Handle(h.Router, api.PutAlertConfig, m.putAlertConfig)
+	op.Handle(h.Router, api.TestChannel, m.testChannel)
+	const inputs = master.NodesChanged | master.ReportsChanged | master.AppsChanged | master.AlertsChanged | master.RecordsChanged
+	h.Add(master.Controller{Lead: m.lead, Wake: m.changed.send, WakeOn: inputs})
+	h.Hooks.AlertsUse = func(secret string) bool { return m.current().Uses(secret) }
+	h.APIHooks.MarkSilenced = m.markSilenced
+}
+
+// broadcast wakes all waiters by closing a shared channel.
+type broadcast struct {
+	mu sync.Mutex
+	c  chan struct{}
+}
+
+func (b *broadcast) next() <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.c == nil {
+		b.c = make(chan struct{})
+	}
+	return b.c
+}
+
+func (b *broadcast) send() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.c != nil {
+		close(b.c)
+		b.c = nil
+	}
+}
+
+// current returns the alerting configuration, which is empty if none has been set.
+func (m *manager) current() alerting.Config {
+	r, _ := m.config.Get(configKey)
+	r.Value.Revision = r.Revision
+	return r.Value
+}
+
+// secret returns a secret without the byte order mark and white space that an editor or echo may add.
+func (m *manager) secret(name string) (string, bool) {
+	f, err := m.h.Manager().File(workload.KindSecret, name)
+	return strings.TrimSpace(strings.TrimPrefix(string(f.Content), "\ufeff")), err == nil
+}
+
+func (m *manager) getAlertConfig(context.Context, auth.Principal, op.None) (alerting.Config, error) {
+	return m.current(), nil
+}
+
+func (m *manager) putAlertConfig(ctx context.Context, _ auth.Principal, r api.AlertConfigChange) (alerting.Config, error) {
+	c := r.Config
+	if err := c.Validate(m.secret); err != nil {
+		return c, err
+	}
+	if err := topology.Understood(m.h.Masters(), 1, "alert channels and rules"); err != nil {
+		return c, err
+	}
+	have, _ := m.config.Get(configKey)
+	var fences []store.Op
+	if c.Revision != 0 {
+		if c.Revision != have.Revision {
+			return c, fmt.Errorf("%w: the configuration has changed since revision %d: run `piccolo alert config` to get the latest version", store.ErrConflict, c.Revision)
+		}
+		fences = append(fences, m.config.Collection.OpCheckAll(c.Revision))
+	}
+	if r.DryRun {
+		return c, nil
+	}
+	c.Revision = 0
+	revision, _, err := m.config.Put(ctx, configKey, func(alerting.Config) alerting.Config { return c }, fences)
+	c.Revision = revision
+	return c, err
+}
+
+func (m *manager) testChannel(ctx context.Context, p auth.Principal, name string) (none alerting.TestResult, _ error) {
+	c, ok := m.current().Channel(name)
+	if !ok {
+		return none, api.NotFoundf("channel %q not found", topology.Shorten(name)).WithHint("run `piccolo alert config` to see the channels")
+	}
+	answer, err := m.send(ctx, c, alerting.TestMessage(m.h.Topology().Name, p.String(), m.h.Now()))
+	if err != nil {
+		return none, api.Unavailablef("cannot send to channel %s: %w", name, err)
+	}
+	return alerting.TestResult{Channel: name, Answer: answer}, nil
+}
+
+func (m *manager) send(ctx context.Context, c alerting.Channel, message alerting.Message) (string, error) {
+	s, err := channel.New(c, m.secret)
+	if err != nil {
+		return "", err
+	}
+	return s.Send(ctx, message)
+}
+
+func (m *manager) situation(alerts []workload.Alert) alerting.Situation {
+	s := alerting.Situation{
+		Alerts: alerts, Silences: m.silences.active(), Nodes: map[string]topology.Node{}, Apps: map[string]workload.AppStatus{}, Now: m.h.Now().Round(0).UTC(),
+	}
+	for _, n := range m.h.Cluster.Nodes() {
+		s.Nodes[n.ID] = n
+	}
+	if slices.ContainsFunc(alerts, func(a workload.Alert) bool { return a.App != "" }) {
+		for _, a := range m.h.Manager().Apps() {
+			s.Apps[a.Name] = a
+		}
+	}
+	return s
+}
+
+// markSilenced sets the Silenced field of each alert to the reason why its notifications are suppressed, if any.
+func (m *manager) markSilenced(alerts []workload.Alert) {
+	s := m.situation(alerts)
+	for i, a := range alerts {
+		alerts[i].Silenced, _ = s.Silenced(a)
+	}
+}
