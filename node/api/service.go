@@ -51,7 +51,6 @@ type Options struct {
 	// These fields are set only on masters.
 	Clusters     Clusters
 	Audit        Audit
-	Users        Users
 	HostVolumes  HostVolumes
 	UsageHistory UsageHistory
 	// Networking is nil if this node is not part of the cluster network.
@@ -115,7 +114,6 @@ func New(o Options) (*Service, error) {
 	s.serveSelf()
 	s.serveTokens()
 	s.serveTopology()
-	s.serveUsers()
 	return s, nil
 }
 

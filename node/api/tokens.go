@@ -19,8 +19,8 @@ const (
 	DefaultTokenTTL = 24 * time.Hour
 	MinTokenTTL     = time.Minute
 	MaxTokenTTL     = 365 * 24 * time.Hour
-	// maxDescription is the maximum length of a token description, in bytes.
-	maxDescription = 200
+	// MaxDescription is the maximum length of a token description, in bytes.
+	MaxDescription = 200
 )
 
 // CreateToken creates a join token. Its secret appears only in this response.
@@ -45,8 +45,8 @@ func (s *Service) createToken(ctx context.Context, _ auth.Principal, r TokenRequ
 		return TokenCreated{}, Invalidf("create token: expected boards can only join as subs").WithHint("run `piccolo node promote` later to make one a master")
 	case ttl < MinTokenTTL || ttl > MaxTokenTTL:
 		return TokenCreated{}, Invalidf("create token: invalid ttl %s: must be between 1m and %dh (%d days)", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
-	case len(r.Description) > maxDescription:
-		return TokenCreated{}, Invalidf("create token: description is too long (%d bytes): the limit is %d", len(r.Description), maxDescription)
+	case len(r.Description) > MaxDescription:
+		return TokenCreated{}, Invalidf("create token: description is too long (%d bytes): the limit is %d", len(r.Description), MaxDescription)
 	}
 	token, kept, err := auth.NewJoinToken(auth.JoinOptions{
 		Fingerprint: s.Fingerprint, Role: r.Role, TTL: ttl, Now: s.Now(), Description: r.Description, Once: r.Once, ExpectedOnly: r.ExpectedOnly,
@@ -146,8 +146,8 @@ func (s *Service) createAdminToken(ctx context.Context, _ auth.Principal, r Admi
 	switch {
 	case ttl != 0 && (ttl < MinTokenTTL || ttl > MaxTokenTTL):
 		return AdminTokenCreated{}, Invalidf("create admin token: invalid ttl %s: must be between 1m and %dh (%d days), or omitted", ttl, MaxTokenTTL/time.Hour, MaxTokenTTL/(24*time.Hour))
-	case len(r.Description) > maxDescription:
-		return AdminTokenCreated{}, Invalidf("create admin token: description is too long (%d bytes): the limit is %d", len(r.Description), maxDescription)
+	case len(r.Description) > MaxDescription:
+		return AdminTokenCreated{}, Invalidf("create admin token: description is too long (%d bytes): the limit is %d", len(r.Description), MaxDescription)
 	}
 	token, kept, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: s.Fingerprint, User: r.User, TTL: ttl, Now: s.Now(), Description: r.Description})
 	if err != nil {

@@ -59,3 +59,16 @@ func (v View) Alerts() []workload.Alert { return v.s.Knowledge.Alerts() }
 
 // HasBlob reports whether a blob has been uploaded to this master completely.
 func (v View) HasBlob(digest string) bool { return v.s.Blobs.Upload(digest).Complete }
+
+// Authorize checks a permission for the whole cluster that a handler needs in addition to that of its operation.
+func (v View) Authorize(p auth.Principal, action auth.Action) error {
+	return v.s.authorizeOn(p, action, auth.Cluster())
+}
+
+// Record writes the audit entry of a public operation, whose handler has identified the caller.
+func (v View) Record(ctx context.Context, p auth.Principal, operation, resource string, err error) {
+	v.s.record(p, v.s.entry(ctx, p, "", operation, resource), err)
+}
+
+// Fingerprint returns the fingerprint of the cluster's CA, which tokens contain.
+func (v View) Fingerprint() string { return v.s.Fingerprint }

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/board"
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/feature/usagehistory"
+	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -34,6 +35,7 @@ func Features(h *feature.Host) {
 	alerts.Serve(h)
 	upgrade.Serve(h)
 	usagehistory.Serve(h)
+	users.Serve(h)
 	volume.Serve(h)
 	container.Serve(h)
 }

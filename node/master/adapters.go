@@ -13,7 +13,6 @@ import (
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/usage"
-	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -34,9 +33,6 @@ func (m *Master) newApps() *apps.Manager {
 		Upgrade: func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
 	})
 }
-
-// Users returns the manager of users and API keys.
-func (m *Master) Users() *users.Manager { return m.users }
 
 // Audit returns the audit log.
 func (m *Master) Audit() *history.Audit { return m.audit }

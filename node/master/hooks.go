@@ -24,6 +24,10 @@ type Hooks struct {
 	UpgradeOrder func(topology.Node) *workload.UpgradeOrder
 	// AlertsUse reports whether a notification channel uses a secret.
 	AlertsUse func(secret string) bool
+	// CheckKey authenticates an API token that is not an administrator token, and returns store.ErrNotFound if it is
+	// unknown. CheckSession authenticates a user's session. By default, both refuse every credential.
+	CheckKey     func(context.Context, auth.Token) (auth.Principal, error)
+	CheckSession func(ctx context.Context, user, bearer string) (auth.Principal, error)
 	// Alerts return the features' current alerts.
 	Alerts []AlertSource
 }
@@ -31,6 +35,10 @@ type Hooks struct {
 // defaultHooks returns the hooks of a master without features.
 func defaultHooks() Hooks {
 	return Hooks{
+		CheckKey: func(context.Context, auth.Token) (auth.Principal, error) { return auth.Principal{}, store.ErrNotFound },
+		CheckSession: func(context.Context, string, string) (auth.Principal, error) {
+			return auth.Principal{}, auth.ErrUnauthenticated
+		},
 		AlertsUse:    func(string) bool { return false },
 		UpgradeOrder: func(topology.Node) *workload.UpgradeOrder { return nil },
 		ClaimBoard: func(_ context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {

@@ -24,7 +24,6 @@ import (
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/usage"
-	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -124,7 +123,6 @@ type Master struct {
 	members  *membership.Manager
 	audit    *history.Audit
 	history  *history.History
-	users    *users.Manager
 	stats    *runtimeStats
 	usage    *usage.History
 	// controllers does not change after Run is called.
@@ -204,7 +202,6 @@ func New(o Options) (*Master, error) {
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { m.Notify(EpochChanged) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
-	m.users = users.New(users.Options{Store: o.Store, Masters: m.nodes.Masters, Now: o.Now, Logger: o.Logger})
 	m.apps, m.members, m.clusters = m.newApps(), m.newMembers(), m.newClusters()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{

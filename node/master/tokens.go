@@ -8,7 +8,6 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/records"
-	"piccolo.io/piccolo/node/master/users"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -35,19 +34,19 @@ func (m *Master) DeleteAdminToken(ctx context.Context, id string) error {
 // Authenticate returns the principal for an administrator token, API key or session.
 func (m *Master) Authenticate(ctx context.Context, bearer string) (auth.Principal, error) {
 	if user, _, ok := auth.ParseSession(bearer); ok {
-		return m.users.CheckSession(ctx, user, bearer)
+		return m.Hooks.CheckSession(ctx, user, bearer)
 	}
 	token, err := auth.ParseAPIToken(bearer)
 	if err != nil {
 		return auth.Principal{}, fmt.Errorf("%w: %w", auth.ErrUnauthenticated, err)
 	}
-	r, err := users.Credential(ctx, m.admins, token.ID)
+	r, err := records.Credential(ctx, m.admins, token.ID)
 	if err == nil {
 		return r.Check(token, m.opts.Now())
 	}
 	var p auth.Principal
 	if errors.Is(err, store.ErrNotFound) {
-		p, err = m.users.CheckKey(ctx, token)
+		p, err = m.Hooks.CheckKey(ctx, token)
 	}
 	if errors.Is(err, store.ErrNotFound) {
 		return p, fmt.Errorf("%w: unknown API token %s", auth.ErrUnauthenticated, token.ID)

@@ -9,7 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -38,7 +40,7 @@ func (f failures) pause() time.Duration {
 }
 
 // hash runs work, which hashes a password. Calls are serialized because each hash needs 19 MiB.
-func (m *Manager) hash(ctx context.Context, work func() error) error {
+func (m *manager) hash(ctx context.Context, work func() error) error {
 	select {
 	case m.hashing <- struct{}{}:
 		defer func() { <-m.hashing }()
@@ -50,8 +52,8 @@ func (m *Manager) hash(ctx context.Context, work func() error) error {
 	}
 }
 
-// HashPassword returns the hash to store for a password.
-func (m *Manager) HashPassword(ctx context.Context, p auth.Secret) (hash string, err error) {
+// hashPassword returns the hash to store for a password.
+func (m *manager) hashPassword(ctx context.Context, p auth.Secret) (hash string, err error) {
 	err = m.hash(ctx, func() error {
 		defer debug.FreeOSMemory()
 		hash = auth.HashPassword(p)
@@ -60,10 +62,24 @@ func (m *Manager) HashPassword(ctx context.Context, p auth.Secret) (hash string,
 	return hash, err
 }
 
-// SignIn verifies a password and returns the user. On auth.ErrUnauthenticated the result holds only the name, for the
+func (m *manager) signIn(ctx context.Context, _ auth.Principal, r api.SignInRequest) (api.Session, error) {
+	u, err := m.checkPassword(ctx, r.Name, auth.Secret(r.Password), api.Origin(ctx))
+	if err != nil {
+		// Audit only existing users, because an unknown name may be a password typed into the wrong field.
+		if u.Name != "" && errors.Is(err, auth.ErrUnauthenticated) {
+			m.h.Cluster.Record(ctx, auth.Principal{ID: u.Name}, "sign in", u.Name, auth.ErrDenied)
+		}
+		return api.Session{}, err
+	}
+	p, until := auth.Holder(u.Name, u.Rights), m.h.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)
+	m.h.Cluster.Record(ctx, p, "sign in", u.Name, nil)
+	return api.Session{User: showUser(u), Token: u.Session(until).Reveal(), ExpiresAt: until}, nil
+}
+
+// checkPassword verifies a password and returns the user. On auth.ErrUnauthenticated the result holds only the name, for the
 // audit log, and only if the user exists.
-func (m *Manager) SignIn(ctx context.Context, name string, password auth.Secret, address string) (auth.UserRecord, error) {
-	u, err := Credential(ctx, m.users, name)
+func (m *manager) checkPassword(ctx context.Context, name string, password auth.Secret, address string) (auth.UserRecord, error) {
+	u, err := records.Credential(ctx, m.users, name)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrInvalid) {
 		return auth.UserRecord{}, err
 	}
@@ -88,7 +104,7 @@ func (m *Manager) SignIn(ctx context.Context, name string, password auth.Secret,
 	return u, nil
 }
 
-func (m *Manager) mayTry(who []string) error {
+func (m *manager) mayTry(who []string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, key := range who {
@@ -100,7 +116,7 @@ func (m *Manager) mayTry(who []string) error {
 }
 
 // countFailures increments the failure count of each key in who, or clears the counts if the password was right.
-func (m *Manager) countFailures(who []string, right bool) {
+func (m *manager) countFailures(who []string, right bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, key := range who {
@@ -118,11 +134,11 @@ func (m *Manager) countFailures(who []string, right bool) {
 	}
 }
 
-// CheckSession validates a user's session token and returns its principal.
-func (m *Manager) CheckSession(ctx context.Context, user, bearer string) (auth.Principal, error) {
-	u, err := Credential(ctx, m.users, user)
+// checkSession validates a user's session token and returns its principal.
+func (m *manager) checkSession(ctx context.Context, user, bearer string) (auth.Principal, error) {
+	u, err := records.Credential(ctx, m.users, user)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return auth.Principal{}, err
 	}
-	return u.CheckSession(bearer, m.opts.Now())
+	return u.CheckSession(bearer, m.h.Now())
 }

@@ -1,0 +1,191 @@
+package users
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+func showKey(k auth.KeyRecord, rights auth.Rights) api.Key {
+	t := k.Token
+	return api.Key{
+		ID: t.ID, Name: t.User, Rights: rights, OfUser: k.Rights == nil, CreatedAt: t.CreatedAt, ExpiresAt: t.ExpiresAt, LastUsed: k.LastUsed, Description: t.Description,
+	}
+}
+
+func (m *manager) listKeys(ctx context.Context, p auth.Principal, _ op.None) ([]api.Key, error) {
+	users, err := m.listUsers(ctx, p, op.None{})
+	if err != nil {
+		return nil, err
+	}
+	all, err := m.allKeys(ctx)
+	var out []api.Key
+	for _, k := range all {
+		var rights auth.Rights
+		if k.Rights != nil {
+			rights = *k.Rights
+		} else if i := slices.IndexFunc(users, func(u api.User) bool { return u.Name == k.Token.User }); i >= 0 {
+			rights = users[i].Rights
+		}
+		out = append(out, showKey(k, rights))
+	}
+	slices.SortFunc(out, func(a, b api.Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt)) })
+	return out, err
+}
+
+// allKeys returns all keys, with the latest use known to this master.
+func (m *manager) allKeys(ctx context.Context) ([]auth.KeyRecord, error) {
+	all, err := records.Values(ctx, m.keys)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i, k := range all {
+		if at := m.used[k.Token.ID]; at.After(k.LastUsed) {
+			all[i].LastUsed = at
+		}
+	}
+	return all, err
+}
+
+func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequest) (api.Key, error) {
+	ttl, invalid := api.MaxTokenTTL, auth.ValidateUserName(r.Name)
+	if r.TTL != nil {
+		ttl = time.Duration(*r.TTL)
+	}
+	if r.Rights != nil {
+		invalid = cmp.Or(invalid, r.Rights.Validate())
+	}
+	switch {
+	case invalid != nil:
+		return api.Key{}, api.Invalidf("create key: %w", invalid)
+	case ttl != 0 && ttl < api.MinTokenTTL:
+		return api.Key{}, api.Invalidf("create key: ttl %s is too short: use 1m or more, or 0 for no expiry", ttl)
+	case len(r.Description) > api.MaxDescription:
+		return api.Key{}, api.Invalidf("create key: description is too long (%d bytes): the limit is %d", len(r.Description), api.MaxDescription)
+	}
+	token, t, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: m.h.Cluster.Fingerprint(), User: r.Name, TTL: ttl, Now: m.h.Now(), Description: r.Description})
+	if err != nil {
+		return api.Key{}, err
+	}
+	k := auth.KeyRecord{Token: t, Rights: r.Rights}
+	rights, err := m.storeKey(ctx, p, k)
+	if errors.Is(err, store.ErrNotFound) {
+		return api.Key{}, api.NotFoundf("user %q not found", r.Name).WithHint("to create a service key with its own role, run `piccolo key create %s --role ROLE`", r.Name)
+	} else if err != nil {
+		return api.Key{}, err
+	}
+	out := showKey(k, rights)
+	out.Token = token.Reveal()
+	return out, nil
+}
+
+// storeKey creates a key if p may grant its rights, and returns those rights. It returns store.ErrNotFound if the key is
+// for a user who does not exist.
+func (m *manager) storeKey(ctx context.Context, p auth.Principal, k auth.KeyRecord) (auth.Rights, error) {
+	if err := topology.Understood(m.h.Masters(), 1, "keys"); err != nil {
+		return auth.Rights{}, err
+	}
+	name := k.Token.User
+	u, err := m.users.Get(ctx, name)
+	rights := u.Value.Rights
+	switch {
+	case k.Rights != nil && err == nil:
+		return rights, topology.Invalidf("%s is a user, and a user's keys inherit the user's rights: omit the role, or choose another name", name)
+	case k.Rights != nil && errors.Is(err, store.ErrNotFound):
+		rights = *k.Rights
+	case err != nil:
+		return rights, err
+	}
+	if err := m.mayGrant(p, rights); err != nil {
+		return rights, err
+	}
+	all, err := records.Values(ctx, m.keys)
+	if err != nil {
+		return rights, err
+	}
+	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, func(o auth.KeyRecord) bool { return o.Token.User != name })) >= maxKeysOfUser {
+		return rights, topology.Invalidf("too many keys: the limit is %d in total and %d per name; run `piccolo key rm` to remove one", maxKeys, maxKeysOfUser)
+	}
+	_, err = m.h.Store.Commit(ctx, m.keys.OpCreate(k.Token.ID, k), m.users.OpCheck(name, u.Revision))
+	return rights, err
+}
+
+func (m *manager) removeKey(ctx context.Context, p auth.Principal, id string) error {
+	k, err := m.keys.Get(ctx, id)
+	if errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid) {
+		return api.NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo key ls` to list the keys")
+	} else if err != nil && !errors.Is(err, store.ErrUnreadable) {
+		return err
+	}
+	rights, err := m.rightsOf(ctx, k.Value)
+	if errors.Is(err, store.ErrNoQuorum) { // other errors are ignored: a key without a user has no rights
+		return err
+	}
+	if err := m.mayGrant(p, rights); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	delete(m.used, id)
+	m.mu.Unlock()
+	return m.keys.Delete(ctx, id, store.AnyRevision)
+}
+
+func (m *manager) rightsOf(ctx context.Context, k auth.KeyRecord) (auth.Rights, error) {
+	if k.Rights != nil {
+		return *k.Rights, nil
+	}
+	u, err := records.Credential(ctx, m.users, k.Token.User)
+	return u.Rights, err
+}
+
+// checkKey validates a key and returns its principal. It returns store.ErrNotFound if the key ID is unknown.
+func (m *manager) checkKey(ctx context.Context, t auth.Token) (auth.Principal, error) {
+	k, err := records.Credential(ctx, m.keys, t.ID)
+	if err != nil {
+		return auth.Principal{}, err
+	}
+	now := m.h.Now().UTC()
+	if _, err := k.Token.Check(t, now); err != nil {
+		return auth.Principal{}, err
+	}
+	rights, err := m.rightsOf(ctx, k)
+	if err != nil {
+		return auth.Principal{}, err
+	}
+	m.mu.Lock()
+	m.used[t.ID] = now
+	m.mu.Unlock()
+	if now.Sub(k.LastUsed) >= usedEvery {
+		m.unwritten.Add(t.ID)
+	}
+	return auth.Holder(k.Token.User, rights), nil
+}
+
+// recordUse stores the last-use times of keys until ctx is done.
+func (m *manager) recordUse(ctx context.Context) error {
+	for {
+		ids, ok := m.unwritten.Next(ctx)
+		if !ok {
+			return nil
+		}
+		for _, id := range ids {
+			_, _, err := m.keys.Modify(ctx, id, func(k *auth.KeyRecord) error {
+				if now := m.h.Now().UTC(); now.Sub(k.LastUsed) >= usedEvery {
+					k.LastUsed = now
+				}
+				return nil
+			})
+			if err != nil {
+				m.h.Logger.Debug("cannot record key use", "key", id, "error", err)
+			}
+		}
+	}
+}

@@ -1,0 +1,182 @@
+package users
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// Limits on users and keys. A user's keys must fit in the transaction that deletes the user.
+	maxUsers, maxKeys, maxKeysOfUser = 100, 200, 20
+	// usedEvery is how often a key's last use is stored. A metrics scraper uses its key constantly.
+	usedEvery = 24 * time.Hour
+)
+
+// manager manages users and keys. It is safe for concurrent use.
+type manager struct {
+	h     *feature.Host
+	users *store.Collection[auth.UserRecord]
+	keys  *store.Collection[auth.KeyRecord]
+	// hashing is a semaphore held while a password is hashed.
+	hashing chan struct{}
+	// unwritten holds the IDs of the keys whose last use must be stored.
+	unwritten *loop.Marks
+
+	mu       sync.Mutex
+	used     map[string]time.Time // last use on this master, by key ID
+	failures map[string]failures
+}
+
+// Serve adds the feature to a node.
+func Serve(h *feature.Host) {
+	m := &manager{
+		h: h, hashing: make(chan struct{}, 1), unwritten: loop.NewMarks(), used: map[string]time.Time{}, failures: map[string]failures{},
+	}
+	if h.Store != nil {
+		m.users = store.NewCollection[auth.UserRecord](h.Store, "accounts", "account")
+		m.keys = store.NewCollection[auth.KeyRecord](h.Store, "keys", "key")
+	}
+	op.Handle(h.Router, api.ListUsers, m.listUsers)
+	op.Handle(h.Router, api.AddUser, m.addUser)
+	op.Handle(h.Router, api.PatchUser, m.patchUser)
+	op.HandleAction(h.Router, api.RemoveUser, m.removeUser)
+	op.Handle(h.Router, api.ListKeys, m.listKeys)
+	op.Handle(h.Router, api.CreateKey, m.createKey)
+	op.HandleAction(h.Router, api.RemoveKey, m.removeKey)
+	op.Handle(h.Router, api.SignIn, m.signIn)
+	h.Add(master.Controller{Run: m.recordUse})
+	h.Hooks.CheckKey, h.Hooks.CheckSession = m.checkKey, m.checkSession
+}
+
+// mayGrant allows only root on a master to create or change administrators, so that a stolen token cannot create more.
+func (m *manager) mayGrant(p auth.Principal, r auth.Rights) error {
+	if r.Role == auth.RoleAdmin {
+		return m.h.Cluster.Authorize(p, auth.AdminsWrite)
+	}
+	return nil
+}
+
+func showUser(u auth.UserRecord) api.User {
+	return api.User{Name: u.Name, Rights: u.Rights, HasPassword: u.Password != "", CreatedAt: u.CreatedAt}
+}
+
+func noUser(name string, err error) error {
+	if errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid) {
+		return api.NotFoundf("user %q not found", topology.Shorten(name)).WithHint("run `piccolo user ls` to list the users")
+	}
+	return err
+}
+
+func (m *manager) listUsers(ctx context.Context, _ auth.Principal, _ op.None) ([]api.User, error) {
+	all, err := records.Values(ctx, m.users)
+	var out []api.User
+	for _, u := range all {
+		out = append(out, showUser(u))
+	}
+	return out, err
+}
+
+func (m *manager) addUser(ctx context.Context, p auth.Principal, r api.UserRequest) (_ api.User, err error) {
+	if err := m.mayGrant(p, r.Rights); err != nil {
+		return api.User{}, err
+	}
+	if err := cmp.Or(auth.ValidateUserName(r.Name), r.Rights.Validate()); err != nil {
+		return api.User{}, api.Invalidf("add user: %w", err)
+	}
+	u := auth.UserRecord{Name: r.Name, Rights: r.Rights, CreatedAt: m.h.Now().UTC()}
+	if err = m.storeUser(ctx, u); errors.Is(err, store.ErrExists) {
+		return api.User{}, api.Conflictf("user %s already exists", r.Name).WithHint("run `piccolo user set %s --role ROLE` to change the role", r.Name)
+	}
+	return showUser(u), err
+}
+
+// storeUser creates a user. It returns store.ErrExists if the user already exists.
+func (m *manager) storeUser(ctx context.Context, u auth.UserRecord) error {
+	if err := topology.Understood(m.h.Masters(), 1, "users"); err != nil {
+		return err
+	}
+	all, err := records.Values(ctx, m.users)
+	if err != nil {
+		return err
+	}
+	keys, err := records.Values(ctx, m.keys)
+	switch {
+	case err != nil:
+		return err
+	case len(all) >= maxUsers:
+		return topology.Invalidf("too many users: the limit is %d", maxUsers)
+	case slices.ContainsFunc(keys, func(k auth.KeyRecord) bool { return k.Token.User == u.Name && k.Rights != nil }):
+		return topology.Invalidf("a key named %s already exists: a user with the same name would be ambiguous in the audit log", u.Name)
+	}
+	_, err = m.users.Create(ctx, u.Name, u)
+	return err
+}
+
+func (m *manager) patchUser(ctx context.Context, p auth.Principal, r api.UserChange) (out api.User, err error) {
+	name, patch := r.Name, r.Patch
+	if patch.Rights != nil {
+		if err := cmp.Or(patch.Rights.Validate(), m.mayGrant(p, *patch.Rights)); err != nil {
+			return out, err
+		}
+	}
+	hash := ""
+	if password := patch.Password; password != nil && *password != "" {
+		if err := auth.ValidatePassword(auth.Secret(*password)); err != nil {
+			return out, err
+		}
+		if hash, err = m.hashPassword(ctx, auth.Secret(*password)); err != nil {
+			return out, err
+		}
+	}
+	_, _, err = m.users.Modify(ctx, name, func(u *auth.UserRecord) error {
+		refused := m.mayGrant(p, u.Rights)
+		if patch.Rights != nil {
+			u.Rights = *patch.Rights
+		}
+		if patch.Password != nil {
+			u.Password = hash
+		}
+		out = showUser(*u)
+		return refused
+	})
+	return out, noUser(name, err)
+}
+
+// removeUser deletes a user together with their keys.
+func (m *manager) removeUser(ctx context.Context, p auth.Principal, name string) error {
+	return noUser(name, loop.Retry(func() error {
+		u, err := m.users.Get(ctx, name)
+		if err != nil && !errors.Is(err, store.ErrUnreadable) {
+			return err
+		}
+		if err := m.mayGrant(p, u.Value.Rights); err != nil {
+			return err
+		}
+		keys, revision, err := records.Readable(ctx, m.keys)
+		if err != nil {
+			return err
+		}
+		ops := []store.Op{m.users.OpDelete(name, u.Revision), m.keys.OpCheckAll(revision)}
+		for _, k := range keys {
+			if k.Value.Rights == nil && k.Value.Token.User == name {
+				ops = append(ops, m.keys.OpDelete(k.Key, store.AnyRevision))
+			}
+		}
+		_, err = m.h.Store.Commit(ctx, ops...)
+		return err
+	}, store.ErrConflict))
+}

@@ -1,2 +1,0 @@
-// Package users stores users and API keys, and authenticates keys, passwords and sessions.
-package users
