@@ -49,7 +49,6 @@ type Options struct {
 	// Backups is set on every node.
 	Backups Backups
 	// These fields are set only on masters.
-	Clusters     Clusters
 	Audit        Audit
 	HostVolumes  HostVolumes
 	UsageHistory UsageHistory
@@ -68,6 +67,7 @@ type Options struct {
 type Hooks struct {
 	// MarkSilenced sets the reason on each alert whose notifications are suppressed.
 	MarkSilenced func([]workload.Alert)
+	Children     Children
 }
 
 // Service implements the API operations. It is safe for concurrent use.
@@ -102,7 +102,6 @@ func New(o Options) (*Service, error) {
 	s.serveApps()
 	s.serveAudit()
 	s.serveBackups()
-	s.serveClusters()
 	s.serveCommands()
 	s.serveContainers()
 	op.Handle(s.Router, ListEvents, s.listEvents)

@@ -37,8 +37,8 @@ func (s *Service) createToken(ctx context.Context, _ auth.Principal, r TokenRequ
 	switch {
 	case !r.Role.Valid() && r.Role != auth.RoleCluster:
 		return TokenCreated{}, Invalidf("create token: invalid role %q: must be sub, master or cluster", r.Role)
-	case r.Role == auth.RoleCluster && s.Clusters != nil && s.Clusters.Parent() != nil:
-		return TokenCreated{}, Conflictf("this cluster has a parent, so it cannot have children").WithHint("create the token on the parent cluster, %s", s.Clusters.Parent().Name)
+	case r.Role == auth.RoleCluster && s.Knowledge.Topology().ParentCluster != "":
+		return TokenCreated{}, Conflictf("this cluster has a parent, so it cannot have children").WithHint("create the token on the parent cluster, %s", s.Knowledge.Topology().ParentCluster)
 	case r.Once && r.Role == auth.RoleCluster:
 		return TokenCreated{}, Invalidf("create token: a cluster token cannot be single-use")
 	case r.ExpectedOnly && r.Role != topology.RoleSub:

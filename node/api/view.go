@@ -72,3 +72,24 @@ func (v View) Record(ctx context.Context, p auth.Principal, operation, resource 
 
 // Fingerprint returns the fingerprint of the cluster's CA, which tokens contain.
 func (v View) Fingerprint() string { return v.s.Fingerprint }
+
+// VisibleChildren removes from the summaries of child clusters what p may not see.
+func (View) VisibleChildren(p auth.Principal, list []workload.ChildCluster) []workload.ChildCluster {
+	return visible(p, list, seeChild)
+}
+
+// VisibleClusterApps removes from the states of the apps of child clusters what p may not see.
+func (View) VisibleClusterApps(p auth.Principal, list []workload.ClusterAppStatus) []workload.ClusterAppStatus {
+	return visible(p, list, seeClusterApp)
+}
+
+// PutFile stores a secret or config as p.
+func (v View) PutFile(ctx context.Context, p auth.Principal, kind workload.FileKind, r FileRequest) (FileChanged, error) {
+	return v.s.PutFile(ctx, p, kind, r)
+}
+
+// DeployForParent deploys an app as p, and marks it as belonging to the parent cluster with the given ID.
+func (v View) DeployForParent(ctx context.Context, p auth.Principal, parent string, app workload.App) error {
+	_, err := DeployApp.Run(ctx, v.s.Router, p, DeployRequest{Name: app.Name, App: app, parent: parent})
+	return err
+}

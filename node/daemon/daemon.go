@@ -68,6 +68,7 @@ type daemon struct {
 	images    *distribution.Images
 	files     *files.Files
 	features  *feature.Node
+	host      *feature.Host
 	logs      *logShipping
 	planRelay *planrelay.Carrier
 	held      *backupreplica.Holder

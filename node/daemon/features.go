@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/alerts"
+	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
@@ -25,6 +26,7 @@ func (d *daemon) serveFeatures() {
 	h.Node, h.Identity, h.Uploads = d.features, d.ident, d.uploads
 	h.ReleaseKeys, h.Built = d.opts.ReleaseKeys, d.opts.BuildTime
 	Features(h)
+	d.host = h
 }
 
 // Features adds all features to a host.
@@ -33,6 +35,7 @@ func Features(h *feature.Host) {
 	rules.Serve(h)
 	reboot.Serve(h)
 	alerts.Serve(h)
+	clusters.Serve(h)
 	upgrade.Serve(h)
 	usagehistory.Serve(h)
 	users.Serve(h)

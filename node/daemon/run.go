@@ -145,9 +145,7 @@ func (d *daemon) server() (*rest.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.master != nil {
-		d.master.Clusters().Serve(ownCluster{d, h})
-	}
+	d.host.AsParent = h.AsParent
 	if err := os.MkdirAll(d.opts.RunDir, 0o700); err != nil {
 		return nil, fmt.Errorf("create run directory: %w", err)
 	}

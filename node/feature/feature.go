@@ -3,6 +3,7 @@ package feature
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -39,6 +40,8 @@ type Host struct {
 	Node *Node
 	// Uploads parses untrusted Compose files in a separate process. It may be nil.
 	Uploads *deploy.Reader
+	// AsParent returns this node's REST API for a user of the parent cluster. It is set once the master runs.
+	AsParent func(user string) http.Handler
 	// ReleaseKeys are the signing keys built into this binary, and Built is its commit time.
 	ReleaseKeys []string
 	Built       time.Time

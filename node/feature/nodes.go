@@ -4,9 +4,11 @@ import (
 	"context"
 	"slices"
 
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -41,3 +43,11 @@ func (h *Host) ReportOf(node string) workload.Report { return h.master.ReportOf(
 
 // Topology returns the cluster. Its ID is empty if its record is unreadable.
 func (h *Host) Topology() topology.ClusterTopology { return h.master.Topology() }
+
+// TopologyChanged announces that a related cluster has joined, left, connected or disconnected.
+func (h *Host) TopologyChanged() { h.master.TopologyChanged() }
+
+// JoinToken returns a stored join token, and the operation that deletes it unless it has changed.
+func (h *Host) JoinToken(ctx context.Context, id string) (_ auth.JoinRecord, spend store.Op, _ error) {
+	return h.master.JoinToken(ctx, id)
+}

@@ -6,9 +6,7 @@ import (
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
-	"piccolo.io/piccolo/node/master/clusters"
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
@@ -46,24 +44,6 @@ func (m *Master) Usage() *usage.History { return m.usage }
 // UsageSince returns a node's usage over the last span.
 func (m *Master) UsageSince(node string, span time.Duration) workload.UsageHistory {
 	return m.usage.Since(node, span, time.Since(m.usage.Began), m.opts.Now().UTC())
-}
-
-// Clusters returns the manager of parent and child clusters.
-func (m *Master) Clusters() *clusters.Manager { return m.clusters }
-
-func (m *Master) newClusters() *clusters.Manager {
-	return clusters.New(clusters.Options{
-		Store: m.opts.Store, Masters: m.nodes.Masters, Fresh: m.Fresh, Tokens: m.tokens, Summary: m.summary, Epoch: m.opts.Epoch.Known().Number, Parents: m.opts.Parents,
-		Changed: func() {
-			m.publishTopology()
-			wake.Up(m.trouble)
-		},
-		Cluster: func() (topology.ClusterTopology, bool) {
-			r, ok := m.cluster.Get(clusterKey)
-			return r.Value, ok
-		},
-		LogEvent: m.log, Now: m.opts.Now, Logger: m.opts.Logger,
-	})
 }
 
 func (m *Master) newMonitor() *monitor.Manager {

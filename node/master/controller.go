@@ -91,7 +91,6 @@ func (m *Master) BeginRemoval(ctx context.Context) {
 func (m *Master) builtinControllers() []Controller {
 	const homes = PlannedChanged | FeaturesChanged
 	const status = NodesChanged | ReportsChanged
-	const alerts = status | AppsChanged | AlertsChanged
 	signal := func(c chan struct{}) func() { return func() { wake.Up(c) } }
 	return []Controller{
 		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings}},
@@ -99,7 +98,6 @@ func (m *Master) builtinControllers() []Controller {
 		{Wake: m.apps.Changed, WakeOn: status | homes}, // losing a node changes the state of its instances even if no plan changes
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},
 		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
-		{Mirrors: m.clusters.Mirrors(), Lead: m.clusters.Lead, Wake: m.clusters.Wake, WakeOn: alerts},
 		{Mirrors: []mirror.Any{m.history.Mirror()}, Run: m.history.Run},
 		{Mirrors: []mirror.Any{m.recovery}, Run: m.assignBackups, Wake: signal(m.reassignBackups), WakeOn: NodesChanged},
 		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged | EpochChanged},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -28,6 +29,8 @@ type Hooks struct {
 	// unknown. CheckSession authenticates a user's session. By default, both refuse every credential.
 	CheckKey     func(context.Context, auth.Token) (auth.Principal, error)
 	CheckSession func(ctx context.Context, user, bearer string) (auth.Principal, error)
+	// Related returns the names of the parent cluster, if any, and of the children. See [Master.TopologyChanged].
+	Related func() (parent string, children []string)
 	// Alerts return the features' current alerts.
 	Alerts []AlertSource
 }
@@ -35,6 +38,7 @@ type Hooks struct {
 // defaultHooks returns the hooks of a master without features.
 func defaultHooks() Hooks {
 	return Hooks{
+		Related:  func() (string, []string) { return "", nil },
 		CheckKey: func(context.Context, auth.Token) (auth.Principal, error) { return auth.Principal{}, store.ErrNotFound },
 		CheckSession: func(context.Context, string, string) (auth.Principal, error) {
 			return auth.Principal{}, auth.ErrUnauthenticated
@@ -108,3 +112,15 @@ func (m *Master) RaiseAlert(ctx context.Context, a workload.Alert) bool { return
 
 // ClearAlert deletes an alert and reports whether it is gone.
 func (m *Master) ClearAlert(ctx context.Context, id string) bool { return m.clear(ctx, id) }
+
+// TopologyChanged sends the topology to watchers and evaluates the alerts again.
+func (m *Master) TopologyChanged() {
+	m.publishTopology()
+	wake.Up(m.trouble)
+}
+
+// JoinToken returns a stored join token, and the operation that deletes it unless it has changed.
+func (m *Master) JoinToken(ctx context.Context, id string) (_ auth.JoinRecord, spend store.Op, _ error) {
+	r, err := m.tokens.Get(ctx, id)
+	return r.Value, m.tokens.OpDelete(id, r.Revision), err
+}

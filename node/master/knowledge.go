@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/master/loop"
@@ -129,34 +128,8 @@ func (m *Master) Topology() topology.ClusterTopology {
 // withNodes adds the fields that are not stored in the cluster record.
 func (m *Master) withNodes(t topology.ClusterTopology, revision int64) topology.ClusterTopology {
 	t.Revision = revision
-	t.ParentCluster, t.ChildClusters = m.clusters.Names()
+	t.ParentCluster, t.ChildClusters = m.Hooks.Related()
 	return t.WithNodes(m.nodes.Values())
-}
-
-// maxSummaryAlerts limits the number of alerts in a summary.
-const maxSummaryAlerts = 10
-
-// summary returns the status that this cluster reports to its parent.
-func (m *Master) summary() workload.ClusterSummary {
-	r, _ := m.cluster.Get(clusterKey)
-	s := workload.ClusterSummary{Type: r.Value.Type}
-	for _, n := range m.nodes.Values() {
-		s.Nodes = append(s.Nodes, workload.NodeSummary{Name: n.Name, Role: n.Role, Status: n.Status})
-		if n.ID == m.opts.Self {
-			s.Version = n.Version
-		}
-	}
-	for _, a := range m.apps.Apps() {
-		_, wanted, err := m.apps.App(a.Name)
-		s.Apps = append(s.Apps, workload.AppSummary{Name: a.Name, State: a.State, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks, Own: err == nil && wanted.Parent != m.clusters.ParentID()})
-	}
-	alerts := m.Alerts()
-	slices.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })
-	s.AlertCount = len(alerts)
-	for _, a := range alerts[:min(len(alerts), maxSummaryAlerts)] {
-		s.Alerts = append(s.Alerts, workload.AlertSummary{Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt})
-	}
-	return s
 }
 
 // Alerts returns the alerts raised by masters and those reported by nodes. It omits a lost node's reported alerts,

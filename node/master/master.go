@@ -16,7 +16,6 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
-	"piccolo.io/piccolo/node/master/clusters"
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/membership"
@@ -56,8 +55,6 @@ type Options struct {
 	ClusterID string
 	Prober    Prober
 	Publisher Publisher
-	// Parents connects to the masters of a parent cluster.
-	Parents clusters.Parents
 	// Peers calls the other masters. It is nil if there are none.
 	Peers sessions.Peers
 	// Epoch is the store's epoch as known to this node. The zero value is the first epoch.
@@ -117,14 +114,13 @@ type Master struct {
 	admins   *store.Collection[auth.APIRecord]
 	revoked  *store.Collection[revocation]
 
-	monitor  *monitor.Manager
-	apps     *apps.Manager
-	clusters *clusters.Manager
-	members  *membership.Manager
-	audit    *history.Audit
-	history  *history.History
-	stats    *runtimeStats
-	usage    *usage.History
+	monitor *monitor.Manager
+	apps    *apps.Manager
+	members *membership.Manager
+	audit   *history.Audit
+	history *history.History
+	stats   *runtimeStats
+	usage   *usage.History
 	// controllers does not change after Run is called.
 	controllers []Controller
 	// fresh lets reads see the writes of other masters.
@@ -202,7 +198,7 @@ func New(o Options) (*Master, error) {
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { m.Notify(EpochChanged) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
-	m.apps, m.members, m.clusters = m.newApps(), m.newMembers(), m.newClusters()
+	m.apps, m.members = m.newApps(), m.newMembers()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{
 		Store: o.Store, Nodes: m.nodes, Leading: m.fence, Ready: m.ready, Watchers: o.Publisher, Audit: m.audit, Linger: o.HistoryLinger, Now: o.Now, Logger: o.Logger,

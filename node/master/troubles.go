@@ -22,9 +22,6 @@ const (
 	masterMissing = "MasterMissing"
 	backupOld     = "BackupOld"
 	outdatedFile  = "OutdatedFile"
-	childLost     = "ChildClusterLost"
-	// childTimeout allows for a reboot of the only master of a child cluster.
-	childTimeout = 5 * time.Minute
 	// certificateEnding is raised when a certificate supplied in a secret is about to expire. Such certificates are not
 	// renewed automatically.
 	certificateEnding = "CertificateEnding"
@@ -42,7 +39,7 @@ const (
 
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
 var troubleKinds = []string{
-	nodeLost, childLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate,
+	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate,
 }
 
 // watchTrouble maintains one alert for each current problem in the cluster.
@@ -175,7 +172,7 @@ type condition struct {
 // conditions returns the conditions that currently hold.
 func (m *Master) conditions(now time.Time) []condition {
 	config, _ := m.config()
-	out := slices.Concat(missingMasters(m.nodes.Masters(), config), lostChildren(m.clusters.Children()), m.featureConditions())
+	out := slices.Concat(missingMasters(m.nodes.Masters(), config), m.featureConditions())
 	if newest := m.snapshot.Load(); len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
 	}
@@ -192,19 +189,6 @@ func (m *Master) conditions(now time.Time) []condition {
 				ID: alertID(certificateEnding, host), Kind: certificateEnding, Severity: workload.SeverityWarning,
 				Message: "the certificate for " + host + " expires on " + until.UTC().Format(time.DateOnly), Hint: "store a new certificate in its secret with `piccolo secret create`",
 			}})
-		}
-	}
-	return out
-}
-
-// lostChildren returns a condition for each child cluster that is not connected.
-func lostChildren(children []workload.ChildCluster) (out []condition) {
-	for _, c := range children {
-		if !c.Connected {
-			out = append(out, condition{workload.Alert{
-				ID: alertID(childLost, c.ID), Kind: childLost, Severity: workload.SeverityWarning, Message: "child cluster " + c.Name + " is not connected",
-				Hint: "check its power and network, or run `piccolo cluster rm " + c.Name + "` if it no longer exists",
-			}, childTimeout})
 		}
 	}
 	return out

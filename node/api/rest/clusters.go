@@ -213,7 +213,7 @@ func (h *Handler) clusterSession(c call, id string) error {
 	if streams, ok := ctx.Value(streamsKey{}).(context.Context); ok { // end the session at shutdown
 		defer context.AfterFunc(streams, cancel)()
 	}
-	h.opts.Service.Clusters.Hold(ctx, id, &bufferedConn{conn, buffered})
+	h.opts.Service.Hooks.Children.Hold(ctx, id, &bufferedConn{conn, buffered})
 	return nil
 }
 

@@ -71,11 +71,13 @@ func TestPassedToTheLeader(t *testing.T) {
 
 // talkative is a child that has written a line, and keeps its answer open.
 type talkative struct {
-	api.Clusters
+	api.Children
 	ended chan struct{}
 }
 
-func (c talkative) Reach(string) (http.RoundTripper, error) { return c, nil }
+func (c talkative) Reach(p auth.Principal, _ string) (http.RoundTripper, string, error) {
+	return c, p.ID, nil
+}
 
 func (c talkative) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, w := io.Pipe()
@@ -91,8 +93,8 @@ func (c talkative) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestStreamOfAChildEndsWithTheCredential(t *testing.T) {
 	t.Parallel()
 	c, child := start(t), talkative{ended: make(chan struct{})}
-	child.Clusters = c.Service.Clusters
-	c.Service.Clusters = child
+	child.Children = c.Service.Hooks.Children
+	c.Service.Hooks.Children = child
 	h := c.Handler(func(o *rest.HandlerOptions) { o.Heartbeat = 20 * time.Millisecond })
 	s, _, _ := c.Serve(func(o *rest.Options) { o.Handler = h })
 	res, err := tlsCaller(t, c, s, nil, true).admin().do(t.Context(), "GET", "/clusters/farm/api/v1/logs?app=shop&follow=1", "")

@@ -12,5 +12,4 @@ func Master(o *api.Options, m *master.Master) {
 	apps := m.Apps()
 	o.AppRecords, o.AppStatus, o.FileStore, o.Addresses, o.HostVolumes, o.ImageIndex = requests{apps}, apps, apps, apps, apps, apps
 	o.Audit = m.Audit()
-	o.Clusters = m.Clusters()
 }

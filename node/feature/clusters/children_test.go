@@ -1,4 +1,4 @@
-package master
+package clusters
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 
 func TestLostChildren(t *testing.T) {
 	got := lostChildren([]workload.ChildCluster{{ID: "c-1", Name: "barn", Connected: true}, {ID: "c-2", Name: "farm"}})
-	if len(got) != 1 || got[0].Message != "child cluster farm is not connected" || got[0].delay == 0 {
+	if len(got) != 1 || got[0].Message != "child cluster farm is not connected" {
 		t.Errorf("got %+v", got)
 	}
 }

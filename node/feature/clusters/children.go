@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
@@ -34,6 +36,9 @@ const (
 	rememberEvery = 10 * time.Minute
 	// summaryRate is the minimum interval between summaries. Further ones stay buffered in the connection.
 	summaryRate = time.Second
+	// The alert childLost is raised after childTimeout, which allows for a reboot of the only master of a child.
+	childLost    = "ChildClusterLost"
+	childTimeout = 5 * time.Minute
 )
 
 // session is the connection from one child.
@@ -70,8 +75,7 @@ func (c *heardConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Register adds a cluster as a child of this one.
-func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) (a workload.ClusterAdmission, err error) {
+func (m *manager) registerCluster(ctx context.Context, _ auth.Principal, r workload.ClusterRegistration) (a workload.ClusterAdmission, err error) {
 	err = loop.Retry(func() (err error) {
 		a, err = m.tryRegister(ctx, r)
 		return err
@@ -80,16 +84,16 @@ func (m *Manager) Register(ctx context.Context, r workload.ClusterRegistration) 
 }
 
 // tryRegister makes one attempt, which fails if the token or any child changes concurrently.
-func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
+func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistration) (workload.ClusterAdmission, error) {
 	none := workload.ClusterAdmission{}
-	own, ok := m.opts.Cluster()
+	own, ok := m.own()
 	if !ok {
 		return none, errors.New("cannot read the cluster record")
 	}
-	if err := topology.Understood(m.opts.Masters(), 1, "a child cluster"); err != nil {
+	if err := topology.Understood(m.h.Masters(), 1, "a child cluster"); err != nil {
 		return none, err
 	}
-	token, err := m.checkToken(ctx, r.Token)
+	spendToken, err := m.checkToken(ctx, r.Token)
 	if err != nil {
 		return none, err
 	}
@@ -108,7 +112,7 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if err := checkLabels(r.Labels); err != nil {
 		return none, err
 	}
-	if err := m.opts.Fresh(ctx); err != nil {
+	if err := m.h.Fresh(ctx); err != nil {
 		return none, err
 	}
 	seen := m.children.Seen()
@@ -124,45 +128,62 @@ func (m *Manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if r.Labels == nil { // a rejoining cluster keeps its labels
 		r.Labels = before.Value.Labels
 	}
-	c := child{Name: r.Name, Credential: r.Credential, Labels: r.Labels, Epoch: m.opts.Epoch, JoinedAt: m.opts.Now(), HeardAt: before.Value.HeardAt, Summary: before.Value.Summary}
-	err = m.children.Commit(ctx, m.opts.Tokens.OpDelete(token.Key, token.Revision), m.children.Collection.OpCheckAll(seen), m.children.OpPut(r.ID, before.Revision, c))
+	c := child{Name: r.Name, Credential: r.Credential, Labels: r.Labels, Epoch: m.h.Epoch().Number, JoinedAt: m.h.Now(), HeardAt: before.Value.HeardAt, Summary: before.Value.Summary}
+	err = m.children.Commit(ctx, spendToken, m.children.Collection.OpCheckAll(seen), m.children.OpPut(r.ID, before.Revision, c))
 	if err != nil {
 		return none, err
 	}
-	m.opts.LogEvent(workload.Event{Kind: "ClusterJoined", Message: "cluster " + r.Name + " joined as a child"})
+	m.h.Event(workload.Event{Kind: "ClusterJoined", Message: "cluster " + r.Name + " joined as a child"})
 	return workload.ClusterAdmission{ID: own.ID, Name: own.Name, Masters: m.masters()}, nil
 }
 
-// checkToken validates a cluster join token and returns its record.
-func (m *Manager) checkToken(ctx context.Context, text string) (store.Record[auth.JoinRecord], error) {
-	none := store.Record[auth.JoinRecord]{}
+// checkToken validates a cluster join token and returns the operation that spends it.
+func (m *manager) checkToken(ctx context.Context, text string) (store.Op, error) {
+	none := store.Op{}
 	token, err := auth.ParseJoinToken(text)
 	if err != nil {
 		return none, fmt.Errorf("%w: %w", auth.ErrDenied, err)
 	}
-	r, err := m.opts.Tokens.Get(ctx, token.ID)
+	r, spend, err := m.h.JoinToken(ctx, token.ID)
 	if errors.Is(err, store.ErrNotFound) {
 		return none, fmt.Errorf("%w: unknown token %s: tokens are single-use; run `piccolo cluster token` to create a new one", auth.ErrDenied, token.ID)
 	} else if err != nil {
 		return none, err
 	}
-	if err = r.Value.Check(token, auth.RoleCluster, m.opts.Now()); errors.Is(err, auth.ErrTokenRole) {
+	if err = r.Check(token, auth.RoleCluster, m.h.Now()); errors.Is(err, auth.ErrTokenRole) {
 		err = fmt.Errorf("%w: run `piccolo cluster token` to create a cluster token", err)
 	}
-	return r, err
+	return spend, err
 }
 
 // masters returns this cluster's masters as host:port.
-func (m *Manager) masters() []string {
+func (m *manager) masters() []string {
 	var out []string
-	for _, n := range m.opts.Masters() {
+	for _, n := range m.h.Masters() {
 		out = append(out, workload.HostPort(n.IP, n.APIPort))
 	}
 	return out
 }
 
-// Children returns the child clusters with their latest summaries, sorted by name.
-func (m *Manager) Children() []workload.ChildCluster {
+func (m *manager) listClusters(_ context.Context, p auth.Principal, _ op.None) (api.RelatedClusters, error) {
+	return api.RelatedClusters{Parent: m.parentState(), Children: m.h.Cluster.VisibleChildren(p, m.childStates())}, nil
+}
+
+func (m *manager) getCluster(_ context.Context, p auth.Principal, name string) (workload.ChildCluster, error) {
+	children := m.h.Cluster.VisibleChildren(p, m.childStates())
+	i := slices.IndexFunc(children, func(c workload.ChildCluster) bool { return c.Name == name || c.ID == name })
+	if i < 0 {
+		return workload.ChildCluster{}, noCluster(name)
+	}
+	return children[i], nil
+}
+
+func noCluster(name string) error {
+	return api.NotFoundf("child cluster %q not found", topology.Shorten(name)).WithHint("run `piccolo cluster ls` to list the clusters")
+}
+
+// childStates returns the child clusters with their latest summaries, sorted by name.
+func (m *manager) childStates() []workload.ChildCluster {
 	m.mu.Lock()
 	open := maps.Clone(m.sessions)
 	m.mu.Unlock()
@@ -181,24 +202,28 @@ func (m *Manager) Children() []workload.ChildCluster {
 	return out
 }
 
-func (m *Manager) lastSummary(s *session) *workload.ClusterSummary {
+func (m *manager) lastSummary(s *session) *workload.ClusterSummary {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return s.summary
 }
 
 // find looks up a child by name or ID.
-func (m *Manager) find(name string) (store.Record[child], error) {
+func (m *manager) find(name string) (store.Record[child], error) {
 	for _, r := range m.children.All() {
 		if r.Value.Name == name || r.Key == name {
 			return r, nil
 		}
 	}
-	return store.Record[child]{}, fmt.Errorf("cluster %q: %w", topology.Shorten(name), store.ErrNotFound)
+	return store.Record[child]{}, noCluster(name)
+}
+
+func (m *manager) removeCluster(ctx context.Context, _ auth.Principal, name string) error {
+	return m.RemoveChild(ctx, name)
 }
 
 // RemoveChild removes a child cluster and rejects its future connections. Its apps keep running.
-func (m *Manager) RemoveChild(ctx context.Context, name string) error {
+func (m *manager) RemoveChild(ctx context.Context, name string) error {
 	r, err := m.find(name)
 	if err != nil {
 		return err
@@ -206,7 +231,7 @@ func (m *Manager) RemoveChild(ctx context.Context, name string) error {
 	if err := m.children.Commit(ctx, m.children.Collection.OpDelete(r.Key, store.AnyRevision)); err != nil {
 		return err
 	}
-	m.opts.LogEvent(workload.Event{Kind: "ClusterRemoved", Message: "child cluster " + r.Value.Name + " was removed"})
+	m.h.Event(workload.Event{Kind: "ClusterRemoved", Message: "child cluster " + r.Value.Name + " was removed"})
 	return nil
 }
 
@@ -220,14 +245,21 @@ func checkLabels(labels map[string]string) error {
 	return nil
 }
 
-// LabelChild updates a child's labels. A nil value removes the label.
-func (m *Manager) LabelChild(ctx context.Context, name string, labels map[string]*string) error {
+func (m *manager) patchCluster(ctx context.Context, p auth.Principal, r api.ClusterChange) (workload.ChildCluster, error) {
+	if err := m.label(ctx, r.Cluster, r.Patch.Labels); err != nil {
+		return workload.ChildCluster{}, err
+	}
+	return api.GetCluster.Run(ctx, m.h.Router, p, r.Cluster)
+}
+
+// label updates a child's labels. A nil value removes the label.
+func (m *manager) label(ctx context.Context, name string, labels map[string]*string) error {
 	r, err := m.find(name)
 	if err != nil {
 		return err
 	}
 	revision, _, err := m.children.Collection.Modify(ctx, r.Key, func(c *child) error {
-		c.Labels, c.Epoch = maps.Clone(c.Labels), m.opts.Epoch
+		c.Labels, c.Epoch = maps.Clone(c.Labels), m.h.Epoch().Number
 		if c.Labels == nil {
 			c.Labels = map[string]string{}
 		}
@@ -247,7 +279,7 @@ func (m *Manager) LabelChild(ctx context.Context, name string, labels map[string
 }
 
 // childChanged closes the session of a child that was removed or has rejoined.
-func (m *Manager) childChanged(id string, old, new *child) {
+func (m *manager) childChanged(id string, old, new *child) {
 	if old != nil && (new == nil || new.Credential != old.Credential) {
 		m.mu.Lock()
 		s := m.sessions[id]
@@ -257,13 +289,13 @@ func (m *Manager) childChanged(id string, old, new *child) {
 		}
 	}
 	if old == nil || new == nil || old.Name != new.Name {
-		m.opts.Changed()
+		m.h.TopologyChanged()
 	}
 	m.appChanged("", nil, nil) // the labels may have changed
 }
 
 // Admit authenticates a child that wants to open a session, and returns the current masters.
-func (m *Manager) Admit(id string, credential auth.Secret) (masters []string, err error) {
+func (m *manager) Admit(id string, credential auth.Secret) (masters []string, err error) {
 	r, ok := m.children.Get(id)
 	if !ok || !auth.Verify(r.Value.Credential, credential) {
 		return nil, fmt.Errorf("%w: unknown cluster or wrong credential", auth.ErrDenied)
@@ -277,7 +309,7 @@ func (m *Manager) Admit(id string, credential auth.Secret) (masters []string, er
 }
 
 // Hold runs the session of an admitted child until the connection closes.
-func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
+func (m *manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer conn.Close()
@@ -286,7 +318,7 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	heard.at.Store(time.Now().UnixNano())
 	over, err := requests(ctx, heard)
 	if err != nil {
-		m.opts.Logger.Info("cannot send requests to child cluster", "cluster", m.name(id), "error", err)
+		m.h.Logger.Info("cannot send requests to child cluster", "cluster", m.name(id), "error", err)
 		return
 	}
 	s := &session{conn: heard, http: over, news: make(chan struct{}, 1)}
@@ -302,9 +334,9 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	maps.DeleteFunc(m.given, func(key [2]string, a attempt) bool { return key[0] == id && a.refusal == "" }) // the child may have been restored from a backup
 	m.mu.Unlock()
 	name := m.name(id)
-	m.opts.Logger.Info("child cluster connected", "cluster", name)
-	m.opts.Changed()
-	defer m.opts.Changed()
+	m.h.Logger.Info("child cluster connected", "cluster", name)
+	m.h.TopologyChanged()
+	defer m.h.TopologyChanged()
 	var giving sync.WaitGroup
 	giving.Go(func() { m.syncApps(ctx, id, s) })
 	err = m.listen(ctx, id, s)
@@ -319,20 +351,20 @@ func (m *Manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	if next != s && next != nil { // the child has reconnected
 		return
 	}
-	m.opts.Logger.Info("child cluster disconnected", "cluster", name, "error", err)
+	m.h.Logger.Info("child cluster disconnected", "cluster", name, "error", err)
 	if m.name(id) != "" { // otherwise the child was removed
 		m.saveChild(context.WithoutCancel(ctx), id, s)
 	}
 }
 
 // name returns a child's name, or "" if the child does not exist.
-func (m *Manager) name(id string) string {
+func (m *manager) name(id string) string {
 	r, _ := m.children.Get(id)
 	return r.Value.Name
 }
 
 // listen receives the child's stream of summaries.
-func (m *Manager) listen(ctx context.Context, id string, s *session) error {
+func (m *manager) listen(ctx context.Context, id string, s *session) error {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cluster"+summaryPath, nil)
 	if err != nil {
 		return err
@@ -356,7 +388,7 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 		s.summary = summary
 		m.mu.Unlock()
 		wake.Up(s.news)
-		if r, ok := m.children.Get(id); ok && m.opts.Now().Sub(r.Value.HeardAt) > rememberEvery {
+		if r, ok := m.children.Get(id); ok && m.h.Now().Sub(r.Value.HeardAt) > rememberEvery {
 			m.saveChild(ctx, id, s)
 		}
 		if !wake.Sleep(ctx, summaryRate) {
@@ -366,23 +398,23 @@ func (m *Manager) listen(ctx context.Context, id string, s *session) error {
 }
 
 // saveChild stores a child's latest summary, so that the next leader has it even if the child stays disconnected.
-func (m *Manager) saveChild(ctx context.Context, id string, s *session) {
+func (m *manager) saveChild(ctx context.Context, id string, s *session) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	summary := m.lastSummary(s)
 	_, _, err := m.children.Collection.Modify(ctx, id, func(c *child) error {
-		c.HeardAt = m.opts.Now().Add(-time.Since(time.Unix(0, s.conn.at.Load())))
+		c.HeardAt = m.h.Now().Add(-time.Since(time.Unix(0, s.conn.at.Load())))
 		if summary != nil {
 			c.Summary = *summary
 		}
 		return nil
 	})
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
-		m.opts.Logger.Warn("cannot store child cluster summary", "cluster", m.name(id), "error", err)
+		m.h.Logger.Warn("cannot store child cluster summary", "cluster", m.name(id), "error", err)
 	}
 }
 
-func (m *Manager) endSessions() {
+func (m *manager) endSessions() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.sessions {
@@ -391,20 +423,41 @@ func (m *Manager) endSessions() {
 	m.sessions = nil
 }
 
-// Reach returns a transport to the API of the child with the given name or ID.
-func (m *Manager) Reach(name string) (http.RoundTripper, error) {
+// userOf returns p's user name in a child cluster.
+func userOf(p auth.Principal) string {
+	if p.Kind == auth.KindAdmin || p.Kind == auth.KindUser {
+		return p.ID
+	}
+	return p.String()
+}
+
+// Reach implements api.Children.
+func (m *manager) Reach(p auth.Principal, name string) (http.RoundTripper, string, error) {
 	r, err := m.find(name)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.sessions[r.Key]; s != nil {
-		return s, nil
+		return s, userOf(p), nil
 	}
 	heard := "never seen"
 	if at := r.Value.HeardAt; !at.IsZero() {
 		heard = "last seen at " + at.UTC().Format(time.RFC3339)
 	}
-	return nil, fmt.Errorf("cluster %s is %w: %s", r.Value.Name, topology.ErrNotConnected, heard)
+	return nil, "", fmt.Errorf("cluster %s is %w: %s", r.Value.Name, topology.ErrNotConnected, heard)
+}
+
+// lostChildren returns an alert for each child cluster that is not connected.
+func lostChildren(children []workload.ChildCluster) (out []workload.Alert) {
+	for _, c := range children {
+		if !c.Connected {
+			out = append(out, workload.Alert{
+				ID: c.ID, Kind: childLost, Severity: workload.SeverityWarning, Message: "child cluster " + c.Name + " is not connected",
+				Hint: "check its power and network, or run `piccolo cluster rm " + c.Name + "` if it no longer exists",
+			})
+		}
+	}
+	return out
 }

@@ -12,6 +12,9 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
@@ -32,9 +35,13 @@ const (
 	giveTimeout = 10 * time.Minute
 )
 
-// Apps returns the apps deployed to child clusters, with their state on each child.
-func (m *Manager) Apps() []workload.ClusterAppStatus {
-	out, children := []workload.ClusterAppStatus{}, m.Children()
+func (m *manager) listClusterApps(_ context.Context, p auth.Principal, _ op.None) ([]workload.ClusterAppStatus, error) {
+	return m.h.Cluster.VisibleClusterApps(p, m.appStates()), nil
+}
+
+// appStates returns the apps deployed to child clusters, with their state on each child.
+func (m *manager) appStates() []workload.ClusterAppStatus {
+	out, children := []workload.ClusterAppStatus{}, m.childStates()
 	for _, a := range m.apps.Values() {
 		if a.Removed {
 			continue
@@ -50,7 +57,7 @@ func (m *Manager) Apps() []workload.ClusterAppStatus {
 	return out
 }
 
-func (m *Manager) appState(a workload.ClusterApp, c workload.ChildCluster) workload.ClusterAppState {
+func (m *manager) appState(a workload.ClusterApp, c workload.ChildCluster) workload.ClusterAppState {
 	st := workload.ClusterAppState{Cluster: c.Name}
 	has, given := c.Summary.ParentApps[a.App.Name]
 	st.Current = given && !a.Revision.After(has)
@@ -97,7 +104,7 @@ func keeps(s workload.ClusterSummary, name string) string {
 }
 
 // refusal returns the reason why a child rejected an app, or "" if it did not.
-func (m *Manager) refusal(id, app string) string {
+func (m *manager) refusal(id, app string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.given[[2]string{id, app}].refusal
@@ -105,23 +112,32 @@ func (m *Manager) refusal(id, app string) string {
 
 // lostSince reports whether the records of both the app and the child predate a restore. Changes made after the backup
 // are lost, so such records must not be acted on.
-func (m *Manager) lostSince(a workload.ClusterApp, id string) bool {
+func (m *manager) lostSince(a workload.ClusterApp, id string) bool {
 	c, _ := m.children.Get(id)
-	return a.Revision.Epoch < m.opts.Epoch && c.Value.Epoch < m.opts.Epoch
+	return a.Revision.Epoch < m.h.Epoch().Number && c.Value.Epoch < m.h.Epoch().Number
 }
 
-// PutApp deploys an app to the children that match its selector.
-func (m *Manager) PutApp(ctx context.Context, a workload.ClusterApp, by string) (workload.ClusterAppStatus, error) {
-	if err := topology.Understood(m.opts.Masters(), 1, "an app for child clusters"); err != nil {
+func (m *manager) putClusterApp(ctx context.Context, p auth.Principal, r api.ClusterAppRequest) (_ workload.ClusterAppStatus, err error) {
+	if err := auth.Authorize(p, auth.AppsWrite, auth.OfApp(r.Name)); err != nil {
+		return workload.ClusterAppStatus{}, err
+	}
+	a := r.App
+	if a.App, err = m.h.Cluster.Deployable(ctx, p, a.App); err != nil {
+		return workload.ClusterAppStatus{}, err
+	}
+	if err := topology.ValidateLabels(a.Selector); err != nil {
+		return workload.ClusterAppStatus{}, api.Invalidf("deploy %s: selector: %w", a.App.Name, err)
+	}
+	if err := topology.Understood(m.h.Masters(), 1, "an app for child clusters"); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
 	if !slices.ContainsFunc(m.children.Values(), func(c child) bool { return a.For(c.Name, c.Labels) }) { // probably a typo in the selector
 		return workload.ClusterAppStatus{}, fmt.Errorf("%w: no child cluster matches %s: run `piccolo cluster ls` to list their labels", topology.ErrInvalid, workload.SelectorText(a.Selector))
 	}
-	if err := m.writeApp(ctx, a, by); err != nil {
+	if err := m.writeApp(ctx, a, userOf(p)); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
-	list := m.Apps()
+	list := m.appStates()
 	i := slices.IndexFunc(list, func(s workload.ClusterAppStatus) bool { return s.Name == a.App.Name })
 	if i < 0 {
 		return workload.ClusterAppStatus{}, fmt.Errorf("%w: app %s was removed concurrently", topology.ErrTransition, a.App.Name)
@@ -129,20 +145,19 @@ func (m *Manager) PutApp(ctx context.Context, a workload.ClusterApp, by string) 
 	return list[i], nil
 }
 
-// RemoveApp removes an app from all children.
-func (m *Manager) RemoveApp(ctx context.Context, name, by string) error {
+func (m *manager) removeClusterApp(ctx context.Context, p auth.Principal, name string) error {
 	have, ok := m.apps.Get(name)
 	if !ok || have.Value.Removed {
-		return fmt.Errorf("app %q: %w", topology.Shorten(name), store.ErrNotFound)
+		return api.NotFoundf("app %q is not deployed to child clusters from this cluster", topology.Shorten(name)).WithHint("run `piccolo cluster app ls` to list the apps")
 	}
-	return m.writeApp(ctx, workload.ClusterApp{App: workload.App{Name: name}, Removed: true}, by)
+	return m.writeApp(ctx, workload.ClusterApp{App: workload.App{Name: name}, Removed: true}, userOf(p))
 }
 
-func (m *Manager) writeApp(ctx context.Context, a workload.ClusterApp, by string) error {
+func (m *manager) writeApp(ctx context.Context, a workload.ClusterApp, by string) error {
 	return loop.Retry(func() error {
 		have, _ := m.apps.Get(a.App.Name)
-		a.Revision = workload.ClusterRevision{Epoch: m.opts.Epoch, Number: have.Value.Revision.Number + 1}
-		a.By, a.CreatedAt = by, m.opts.Now()
+		a.Revision = workload.ClusterRevision{Epoch: m.h.Epoch().Number, Number: have.Value.Revision.Number + 1}
+		a.By, a.CreatedAt = by, m.h.Now()
 		return m.apps.Commit(ctx, m.apps.OpPut(a.App.Name, have.Revision, a))
 	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
 }
@@ -161,7 +176,7 @@ type attempt struct {
 }
 
 // syncApps deploys apps to a child and removes those it should no longer run, until its session ends.
-func (m *Manager) syncApps(ctx context.Context, id string, s *session) {
+func (m *manager) syncApps(ctx context.Context, id string, s *session) {
 	for {
 		next := time.Duration(0)
 		for _, a := range m.dueApps(id, s) {
@@ -185,7 +200,7 @@ func (m *Manager) syncApps(ctx context.Context, id string, s *session) {
 				last.refusal, last.pause = err.Error(), min(2*last.pause, lastRetryApp)
 				last.next = time.Now().Add(last.pause)
 				next = loop.Earlier(next, last.pause)
-				m.opts.Logger.Info("child cluster rejected an app", "cluster", m.name(id), "app", a.App.Name, "error", err)
+				m.h.Logger.Info("child cluster rejected an app", "cluster", m.name(id), "app", a.App.Name, "error", err)
 			}
 			m.mu.Lock()
 			m.given[key] = last
@@ -197,13 +212,13 @@ func (m *Manager) syncApps(ctx context.Context, id string, s *session) {
 	}
 }
 
-func (m *Manager) stateOf(s *session, name string) workload.AppState {
+func (m *manager) stateOf(s *session, name string) workload.AppState {
 	app, _ := appOf(*m.lastSummary(s), name)
 	return app.State
 }
 
 // dueApps returns the apps that must be deployed to, updated on or removed from a child.
-func (m *Manager) dueApps(id string, s *session) []workload.ClusterApp {
+func (m *manager) dueApps(id string, s *session) []workload.ClusterApp {
 	summary := m.lastSummary(s)
 	c, ok := m.children.Get(id)
 	if summary == nil || !ok {
@@ -257,7 +272,7 @@ func (s *session) sendApp(ctx context.Context, a workload.ClusterApp) error {
 const maxReason = 1 << 10
 
 // receiveApp is the child's side of sendApp.
-func (m *Manager) receiveApp(w http.ResponseWriter, r *http.Request) {
+func (m *manager) receiveApp(w http.ResponseWriter, r *http.Request) {
 	var a workload.ClusterApp
 	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxApp))
 	in.DisallowUnknownFields() // do not silently drop fields from a newer parent
@@ -274,7 +289,7 @@ func (m *Manager) receiveApp(w http.ResponseWriter, r *http.Request) {
 }
 
 // apply deploys or removes an app on behalf of the parent and records the applied revision.
-func (m *Manager) apply(ctx context.Context, a workload.ClusterApp) error {
+func (m *manager) apply(ctx context.Context, a workload.ClusterApp) error {
 	p, ok := m.parent.Get(parentKey)
 	if !ok {
 		return errors.New("this cluster has no parent")
@@ -283,10 +298,7 @@ func (m *Manager) apply(ctx context.Context, a workload.ClusterApp) error {
 	if given && has.After(a.Revision) {
 		return errors.New("this cluster has a newer revision")
 	}
-	m.mu.Lock()
-	local := m.local
-	m.mu.Unlock()
-	if err := local.Apply(ctx, p.Value.ID, a); err != nil {
+	if err := m.deploy(ctx, p.Value.ID, a); err != nil {
 		return err
 	}
 	revision, _, err := m.parent.Collection.Modify(ctx, parentKey, func(p *parent) error {
@@ -305,7 +317,34 @@ func (m *Manager) apply(ctx context.Context, a workload.ClusterApp) error {
 	return m.parent.Wait(ctx, revision)
 }
 
-func (m *Manager) appChanged(string, *workload.ClusterApp, *workload.ClusterApp) {
+// deploy deploys or removes an app as requested by the parent cluster with the given ID. It does not change an app
+// that was stopped or deployed locally.
+func (m *manager) deploy(ctx context.Context, parent string, a workload.ClusterApp) error {
+	p := auth.Parent(a.By)
+	record, now, err := m.h.Manager().App(a.App.Name)
+	switch {
+	case err == nil && now.Parent != parent:
+		return api.Conflictf("this cluster already has its own app named %s", a.App.Name)
+	case a.Removed && errors.Is(err, store.ErrNotFound):
+		return nil
+	case a.Removed:
+		_, err = api.RemoveApp.Run(ctx, m.h.Router, p, a.App.Name)
+		return err
+	case err == nil && record.Stopped:
+		return api.Conflictf("app %s is stopped in this cluster and is not updated until it is started there", a.App.Name)
+	}
+	app := a.App
+	for _, f := range a.Files {
+		kept, err := m.h.Cluster.PutFile(ctx, p, f.Kind, api.FileRequest{Name: f.Name, File: api.FileContent{Content: f.Content, App: app.Name}})
+		if err != nil {
+			return err
+		}
+		app = app.Renamed(f.Kind, f.Name, kept.Name)
+	}
+	return m.h.Cluster.DeployForParent(ctx, p, parent, app)
+}
+
+func (m *manager) appChanged(string, *workload.ClusterApp, *workload.ClusterApp) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.sessions {

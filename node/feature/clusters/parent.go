@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -17,6 +18,8 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"golang.org/x/time/rate"
 
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
@@ -37,7 +40,7 @@ const (
 	lastRetry  = 20 * time.Second
 	// leaveTimeout limits the attempt to notify the parent that this cluster is leaving.
 	leaveTimeout = 5 * time.Second
-	// refusedRetry is the delay before redialing after ErrRefused.
+	// refusedRetry is the delay before redialing after errRefused.
 	refusedRetry = 10 * time.Minute
 )
 
@@ -48,15 +51,15 @@ type link struct {
 }
 
 // setLink sets the link state and reports whether it was unchanged.
-func (m *Manager) setLink(l link) (same bool) {
+func (m *manager) setLink(l link) (same bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	same, m.link = m.link == l, l
 	return same
 }
 
-// Parent returns this cluster's parent, or nil. The connection state is valid only on the leader.
-func (m *Manager) Parent() *workload.ParentCluster {
+// parentState returns this cluster's parent, or nil. The connection state is valid only on the leader.
+func (m *manager) parentState() *workload.ParentCluster {
 	r, ok := m.parent.Get(parentKey)
 	if !ok {
 		return nil
@@ -66,37 +69,50 @@ func (m *Manager) Parent() *workload.ParentCluster {
 	return &workload.ParentCluster{ID: r.Value.ID, Name: r.Value.Name, As: r.Value.As, JoinedAt: r.Value.JoinedAt, Connected: m.link.connected, Trouble: m.link.trouble}
 }
 
-// JoinParent makes this cluster a child of another one.
-func (m *Manager) JoinParent(ctx context.Context, r workload.ParentRequest) (*workload.ParentCluster, error) {
-	own, ok := m.opts.Cluster()
+// notTheParent allows only this cluster's own administrators to change its parent.
+func notTheParent(p auth.Principal) error {
+	if p.Kind == auth.KindParent {
+		return fmt.Errorf("%w: only the cluster's own administrators may change its parent", auth.ErrDenied)
+	}
+	return nil
+}
+
+func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.ParentRequest) (none workload.ParentCluster, _ error) {
+	if err := notTheParent(by); err != nil {
+		return none, err
+	}
+	if _, _, err := net.SplitHostPort(r.Master); err != nil {
+		return none, api.Invalidf("join cluster: invalid master address %q: must be HOST:PORT", topology.Shorten(r.Master))
+	}
+	own, ok := m.own()
 	if !ok {
-		return nil, errors.New("cannot read the cluster record")
+		return none, errors.New("cannot read the cluster record")
 	}
 	if p, ok := m.parent.Get(parentKey); ok {
-		return nil, fmt.Errorf("%w: cluster %s is already a child of %s: run `piccolo cluster detach` first", topology.ErrTransition, own.Name, p.Value.Name)
+		return none, fmt.Errorf("%w: cluster %s is already a child of %s: run `piccolo cluster detach` first", topology.ErrTransition, own.Name, p.Value.Name)
 	}
-	if _, children := m.Names(); len(children) > 0 {
-		return nil, fmt.Errorf("%w: cluster %s is the parent of %s: a cluster cannot be both a parent and a child", topology.ErrTransition, own.Name, strings.Join(children, ", "))
+	if _, children := m.names(); len(children) > 0 {
+		return none, fmt.Errorf("%w: cluster %s is the parent of %s: a cluster cannot be both a parent and a child", topology.ErrTransition, own.Name, strings.Join(children, ", "))
 	}
-	if err := topology.Understood(m.opts.Masters(), 1, "a parent cluster"); err != nil {
-		return nil, err
+	if err := topology.Understood(m.h.Masters(), 1, "a parent cluster"); err != nil {
+		return none, err
 	}
 	token, err := auth.ParseJoinToken(r.Token)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", topology.ErrInvalid, err)
+		return none, fmt.Errorf("%w: %w", topology.ErrInvalid, err)
 	}
 	r.Name = cmp.Or(r.Name, own.Name)
 	secret := auth.Secret(rand.Text() + rand.Text())
-	a, ca, err := m.opts.Parents.Register(ctx, r.Master, token, workload.ClusterRegistration{ID: own.ID, Name: r.Name, Token: token.Reveal(), Credential: auth.HashSecret(secret), Labels: r.Labels})
+	a, ca, err := register(ctx, r.Master, token, workload.ClusterRegistration{ID: own.ID, Name: r.Name, Token: token.Reveal(), Credential: auth.HashSecret(secret), Labels: r.Labels})
 	if err != nil {
-		return nil, err
+		return none, err
 	}
-	p := parent{ID: a.ID, Name: a.Name, As: r.Name, CA: ca, Masters: withFirst(r.Master, a.Masters), Secret: secret.Reveal(), JoinedAt: m.opts.Now()}
+	p := parent{ID: a.ID, Name: a.Name, As: r.Name, CA: ca, Masters: withFirst(r.Master, a.Masters), Secret: secret.Reveal(), JoinedAt: m.h.Now()}
 	if err := m.parent.Commit(ctx, m.parent.Collection.OpCreate(parentKey, p)); err != nil {
-		return nil, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
+		return none, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
 	}
-	m.opts.LogEvent(workload.Event{Kind: "ParentJoined", Message: "joined parent cluster " + a.Name})
-	return m.Parent(), nil
+	m.h.Event(workload.Event{Kind: "ParentJoined", Message: "joined parent cluster " + a.Name})
+	return *cmp.Or(m.parentState(), &none), nil // nil if the cluster has already left again
 }
 
 // withFirst returns masters with master, the address that the user specified, at the front.
@@ -104,32 +120,34 @@ func withFirst(master string, masters []string) []string {
 	return append([]string{master}, slices.DeleteFunc(slices.Clone(masters), func(m string) bool { return m == master })...)
 }
 
-// LeaveParent detaches this cluster from its parent. Its apps keep running.
-func (m *Manager) LeaveParent(ctx context.Context) error {
+func (m *manager) leaveParent(ctx context.Context, p auth.Principal, _ op.None) error {
+	if err := notTheParent(p); err != nil {
+		return err
+	}
 	r, ok := m.parent.Get(parentKey)
 	if !ok {
-		return fmt.Errorf("%w: this cluster has no parent", store.ErrNotFound)
+		return api.NotFoundf("this cluster has no parent")
 	}
 	if err := m.parent.Commit(ctx, m.parent.Collection.OpDelete(parentKey, store.AnyRevision)); err != nil {
 		return err
 	}
-	if own, ok := m.opts.Cluster(); ok {
+	if own, ok := m.own(); ok {
 		leaveCtx, cancel := context.WithTimeout(ctx, leaveTimeout)
 		defer cancel()
 		for _, master := range r.Value.Masters {
-			err := m.opts.Parents.Leave(leaveCtx, master, r.Value.CA, own.ID, auth.Secret(r.Value.Secret))
-			if err == nil || errors.Is(err, ErrRefused) {
+			err := endSession(leaveCtx, master, r.Value.CA, own.ID, auth.Secret(r.Value.Secret))
+			if err == nil || errors.Is(err, errRefused) {
 				break
 			}
-			m.opts.Logger.Info("cannot notify the parent that this cluster has left", "master", master, "error", err)
+			m.h.Logger.Info("cannot notify the parent that this cluster has left", "master", master, "error", err)
 		}
 	}
-	m.opts.LogEvent(workload.Event{Kind: "ParentLeft", Message: "left parent cluster " + r.Value.Name})
+	m.h.Event(workload.Event{Kind: "ParentLeft", Message: "left parent cluster " + r.Value.Name})
 	return nil
 }
 
 // keepParent maintains a session with the parent, if there is one.
-func (m *Manager) keepParent(ctx context.Context) error {
+func (m *manager) keepParent(ctx context.Context) error {
 	wait := &backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: lastRetry}
 	wait.Reset()
 	for {
@@ -155,12 +173,12 @@ func (m *Manager) keepParent(ctx context.Context) error {
 		if m.setLink(link{trouble: err.Error()}) { // already logged; avoid disk writes
 			level = slog.LevelDebug
 		}
-		m.opts.Logger.Log(ctx, level, "cannot reach parent cluster", "parent", r.Value.Name, "error", err)
+		m.h.Logger.Log(ctx, level, "cannot reach parent cluster", "parent", r.Value.Name, "error", err)
 		if time.Since(began) > lastRetry {
 			wait.Reset()
 		}
 		pause := wait.NextBackOff()
-		if errors.Is(err, ErrRefused) {
+		if errors.Is(err, errRefused) {
 			pause = refusedRetry
 		}
 		if !loop.Wait(ctx, m.moved, pause) {
@@ -170,7 +188,7 @@ func (m *Manager) keepParent(ctx context.Context) error {
 }
 
 // whileParent runs one session until it ends or the parent changes.
-func (m *Manager) whileParent(ctx context.Context, p parent) (moved bool, err error) {
+func (m *manager) whileParent(ctx context.Context, p parent) (moved bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ended := make(chan error, 1)
@@ -185,25 +203,25 @@ func (m *Manager) whileParent(ctx context.Context, p parent) (moved bool, err er
 }
 
 // call dials the parent's masters in order and serves requests from the first that accepts the session.
-func (m *Manager) call(ctx context.Context, p parent) error {
-	own, ok := m.opts.Cluster()
+func (m *manager) call(ctx context.Context, p parent) error {
+	own, ok := m.own()
 	if !ok {
 		return errors.New("cannot read the cluster record")
 	}
 	var first error
 	for _, master := range p.Masters {
-		conn, masters, err := m.opts.Parents.Open(ctx, master, p.CA, own.ID, auth.Secret(p.Secret))
+		conn, masters, err := openSession(ctx, master, p.CA, own.ID, auth.Secret(p.Secret))
 		if err != nil {
-			if first == nil || errors.Is(err, ErrRefused) {
+			if first == nil || errors.Is(err, errRefused) {
 				first = err
 			}
-			if errors.Is(err, ErrRefused) || ctx.Err() != nil {
+			if errors.Is(err, errRefused) || ctx.Err() != nil {
 				break
 			}
 			continue
 		}
 		m.setLink(link{connected: true})
-		m.opts.Logger.Info("connected to parent cluster", "parent", p.Name, "master", master)
+		m.h.Logger.Info("connected to parent cluster", "parent", p.Name, "master", master)
 		m.saveMasters(ctx, p, masters)
 		return serve(ctx, conn, m.handler())
 	}
@@ -211,7 +229,7 @@ func (m *Manager) call(ctx context.Context, p parent) error {
 }
 
 // saveMasters stores the current addresses of the parent's masters.
-func (m *Manager) saveMasters(ctx context.Context, p parent, masters []string) {
+func (m *manager) saveMasters(ctx context.Context, p parent, masters []string) {
 	now := withFirst(p.Masters[0], masters)
 	if len(masters) == 0 || slices.Equal(now, p.Masters) {
 		return
@@ -223,28 +241,25 @@ func (m *Manager) saveMasters(ctx context.Context, p parent, masters []string) {
 		return nil
 	})
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
-		m.opts.Logger.Warn("cannot store the parent cluster's master addresses", "error", err)
+		m.h.Logger.Warn("cannot store the parent cluster's master addresses", "error", err)
 	}
 }
 
 // handler serves the parent's requests.
-func (m *Manager) handler() http.Handler {
+func (m *manager) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+summaryPath, m.streamSummary)
 	mux.HandleFunc("PUT "+appPath+"{app}", m.receiveApp)
 	mux.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) {
 		user := r.Header.Get(workload.UserHeader)
 		r.Header.Del(workload.UserHeader)
-		m.mu.Lock()
-		local := m.local
-		m.mu.Unlock()
-		local.API(user).ServeHTTP(w, r)
+		m.h.AsParent(user).ServeHTTP(w, r)
 	})
 	return mux
 }
 
 // streamSummary sends this cluster's summary, and a new one after each change.
-func (m *Manager) streamSummary(w http.ResponseWriter, r *http.Request) {
+func (m *manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 	rc, budget := http.NewResponseController(w), rate.NewLimiter(rate.Every(summaryEvery), summaryBurst)
 	for last := []byte(nil); ; {
 		if !bytes.Equal(m.summary(), last) {
@@ -263,14 +278,36 @@ func (m *Manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 }
 
 // summary returns this cluster's summary as one line of JSON.
-func (m *Manager) summary() []byte {
-	s := m.opts.Summary()
-	if p, ok := m.parent.Get(parentKey); ok {
-		s.ParentApps = p.Value.Apps
-	}
-	line, err := json.Marshal(s)
+func (m *manager) summary() []byte {
+	line, err := json.Marshal(m.status())
 	if err != nil {
 		panic(err) // a struct of plain values always marshals
 	}
 	return append(line, '\n')
+}
+
+// maxSummaryAlerts limits the number of alerts in a summary.
+const maxSummaryAlerts = 10
+
+// status returns the status that this cluster reports to its parent.
+func (m *manager) status() workload.ClusterSummary {
+	p, _ := m.parent.Get(parentKey)
+	s := workload.ClusterSummary{Type: m.h.Topology().Type, ParentApps: p.Value.Apps}
+	for _, n := range m.h.Cluster.Nodes() {
+		s.Nodes = append(s.Nodes, workload.NodeSummary{Name: n.Name, Role: n.Role, Status: n.Status})
+		if n.ID == m.h.Self() {
+			s.Version = n.Version
+		}
+	}
+	for _, a := range m.h.Manager().Apps() {
+		_, wanted, err := m.h.Manager().App(a.Name)
+		s.Apps = append(s.Apps, workload.AppSummary{Name: a.Name, State: a.State, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks, Own: err == nil && wanted.Parent != p.Value.ID})
+	}
+	alerts := m.h.Cluster.Alerts()
+	slices.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })
+	s.AlertCount = len(alerts)
+	for _, a := range alerts[:min(len(alerts), maxSummaryAlerts)] {
+		s.Alerts = append(s.Alerts, workload.AlertSummary{Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt})
+	}
+	return s
 }
