@@ -39,7 +39,7 @@ type courier struct {
 // run delivers notifications until ctx is done. Only term cancels an attempt in progress.
 func (c *courier) run(ctx, term context.Context) {
 	for {
-		r, err := c.outboxes.Get(ctx, c.channel.Name)
+		r, err := c.outboxes.Read(ctx, c.channel.Name)
 		if c.outbox = r.Value; err == nil || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable) {
 			break
 		}
@@ -102,7 +102,10 @@ func (c *courier) step(ctx context.Context) time.Duration {
 
 // save stores the outbox. An unchanged outbox is not rewritten, so retries cause no flash wear.
 func (c *courier) save(ctx context.Context) error {
-	_, _, err := c.outboxes.Put(ctx, c.channel.Name, c.outbox, store.WithTerm(c.term), store.Urgent())
+	r, err := c.outboxes.Read(ctx, c.channel.Name)
+	if err == nil && !sameJSON(r.Value, c.outbox) || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable) {
+		err = c.writer.Commit(ctx, c.outboxes.Put(c.channel.Name, r.Revision, c.outbox, store.Urgent()))
+	}
 	c.unsaved = err != nil
 	return err
 }

@@ -29,8 +29,8 @@ const (
 // leader holds the state for one term and one configuration.
 type leader struct {
 	*manager
-	term store.Term
-	c    alerting.Config
+	writer records.Writer
+	c      alerting.Config
 }
 
 // lead evaluates rules and sends notifications until ctx is done, which marks the end of the term. It is idle if there
@@ -42,7 +42,7 @@ func (m *manager) lead(ctx context.Context, term store.Term) error {
 			wake.Sleep(ctx, time.Second)
 			continue
 		}
-		l := &leader{manager: m, term: term, c: m.current()}
+		l := &leader{manager: m, writer: records.Writer{Term: term}, c: m.current()}
 		scope, cancel := context.WithCancel(ctx)
 		var all sync.WaitGroup
 		all.Go(func() { l.tidy(scope) })
@@ -66,7 +66,7 @@ func (l *leader) tidy(ctx context.Context) {
 }
 
 func (l *leader) dropOrphans(ctx context.Context) error {
-	rows, _, err := records.Readable(ctx, l.outboxes)
+	rows, _, err := l.outboxes.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (l *leader) dropOrphans(ctx context.Context) error {
 		if _, ok := l.c.Channel(r.Key); ok {
 			continue
 		}
-		err := l.outboxes.Delete(ctx, r.Key, r.Revision, store.WithTerm(l.term))
+		err := l.writer.Commit(ctx, l.outboxes.Delete(r.Key, r.Revision))
 		if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrConflict) { // not a concurrent change
 			return err
 		}

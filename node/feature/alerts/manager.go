@@ -1,7 +1,9 @@
 package alerts
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,7 +16,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/master"
-	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -24,8 +26,8 @@ import (
 type manager struct {
 	h        *feature.Host
 	silences server
-	config   *mirror.Table[alerting.Config]
-	outboxes *store.Collection[alerting.Outbox]
+	config   *records.Set[alerting.Config]
+	outboxes *records.Direct[alerting.Outbox]
 
 	// changed wakes the leader's loops, and reconfigured restarts them.
 	changed, reconfigured broadcast
@@ -36,18 +38,19 @@ const configKey = "config"
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	m := &manager{h: h, silences: serveSilences(h)}
-	if h.Store != nil {
-		m.outboxes = store.NewCollection[alerting.Outbox](h.Store, "notices", "notices")
-		m.config = mirror.New(h.Store, h.Logger, "alerting", "alerting", func(string, *alerting.Config, *alerting.Config) { m.reconfigured.send() })
-		h.Add(master.Controller{Mirrors: []mirror.Any{m.config}})
-	}
+	m.config = feature.Open[alerting.Config](h, records.Kind{
+		Prefix: "alerting", Tag: "alerting", Noun: "alert configuration", List: "piccolo alert config", Format: 1, Limit: 1, Unplanned: true,
+	})
+	m.config.Watch(m.reconfigured.send)
+	// An outbox is deleted with its channel, so it needs no limit.
+	m.outboxes = feature.OpenDirect[alerting.Outbox](h, records.Kind{Prefix: "notices", Tag: "notices", Noun: "notification", Format: 1})
 	op.HandleAction(h.Router, api.AcknowledgeAlert, m.acknowledgeAlert)
 	op.Handle(h.Router, api.Acknowledge, m.acknowledge)
 	op.Handle(h.Router, api.GetAlertConfig, m.getAlertConfig)
 	op.Handle(h.Router, api.PutAlertConfig, m.putAlertConfig)
 	op.Handle(h.Router, api.TestChannel, m.testChannel)
-	const inputs = master.NodesChanged | master.ReportsChanged | master.AppsChanged | master.AlertsChanged | master.RecordsChanged
-	h.Add(master.Controller{Lead: m.lead, Wake: m.changed.send, WakeOn: inputs})
+	const inputs = master.NodesChanged | master.ReportsChanged | master.AppsChanged | master.AlertsChanged | master.FeaturesChanged
+	h.Add(master.Controller{Lead: m.lead, Wake: m.changed.send, WakeOn: inputs, Inputs: []records.Input{m.silences.silences}})
 	h.Hooks.AlertsUse = func(secret string) bool { return m.current().Uses(secret) }
 	h.APIHooks.MarkSilenced = m.markSilenced
 }
@@ -101,21 +104,30 @@ func (m *manager) putAlertConfig(ctx context.Context, _ auth.Principal, r api.Al
 	if err := topology.Understood(m.h.Masters(), 1, "alert channels and rules"); err != nil {
 		return c, err
 	}
-	have, _ := m.config.Get(configKey)
-	var fences []store.Op
-	if c.Revision != 0 {
-		if c.Revision != have.Revision {
-			return c, fmt.Errorf("%w: the configuration has changed since revision %d: run `piccolo alert config` to get the latest version", store.ErrConflict, c.Revision)
-		}
-		fences = append(fences, m.config.Collection.OpCheckAll(c.Revision))
+	have, read := m.current(), c.Revision
+	if read != 0 && read != have.Revision {
+		return c, fmt.Errorf("%w: the configuration has changed since revision %d: run `piccolo alert config` to get the latest version", store.ErrConflict, read)
 	}
 	if r.DryRun {
 		return c, nil
 	}
-	c.Revision = 0
-	revision, _, err := m.config.Put(ctx, configKey, func(alerting.Config) alerting.Config { return c }, fences)
-	c.Revision = revision
-	return c, err
+	var err error
+	c.Revision, have.Revision = 0, 0
+	switch {
+	case m.config.Has(configKey) && sameJSON(c, have): // a write would restart the timers of the rules
+	case read != 0:
+		err = records.Commit(ctx, m.config.Put(configKey, read, c))
+	default:
+		err = m.config.Save(ctx, configKey, c, nil)
+	}
+	return m.current(), err
+}
+
+// sameJSON reports whether two values would be stored identically.
+func sameJSON(a, b any) bool {
+	x, errX := json.Marshal(a)
+	y, errY := json.Marshal(b)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
 func (m *manager) testChannel(ctx context.Context, p auth.Principal, name string) (none alerting.TestResult, _ error) {

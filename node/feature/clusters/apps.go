@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -128,9 +129,6 @@ func (m *manager) putClusterApp(ctx context.Context, p auth.Principal, r api.Clu
 	if err := topology.ValidateLabels(a.Selector); err != nil {
 		return workload.ClusterAppStatus{}, api.Invalidf("deploy %s: selector: %w", a.App.Name, err)
 	}
-	if err := topology.Understood(m.h.Masters(), 1, "an app for child clusters"); err != nil {
-		return workload.ClusterAppStatus{}, err
-	}
 	if !slices.ContainsFunc(m.children.Values(), func(c child) bool { return a.For(c.Name, c.Labels) }) { // probably a typo in the selector
 		return workload.ClusterAppStatus{}, fmt.Errorf("%w: no child cluster matches %s: run `piccolo cluster ls` to list their labels", topology.ErrInvalid, workload.SelectorText(a.Selector))
 	}
@@ -150,15 +148,15 @@ func (m *manager) removeClusterApp(ctx context.Context, p auth.Principal, name s
 	if !ok || have.Value.Removed {
 		return api.NotFoundf("app %q is not deployed to child clusters from this cluster", topology.Shorten(name)).WithHint("run `piccolo cluster app ls` to list the apps")
 	}
-	return m.writeApp(ctx, workload.ClusterApp{App: workload.App{Name: name}, Removed: true}, userOf(p))
+	return m.writeApp(ctx, workload.ClusterApp{App: workload.App{Name: name}, Removed: true}, userOf(p), store.ForRemoval())
 }
 
-func (m *manager) writeApp(ctx context.Context, a workload.ClusterApp, by string) error {
+func (m *manager) writeApp(ctx context.Context, a workload.ClusterApp, by string, opts ...store.WriteOption) error {
 	return loop.Retry(func() error {
 		have, _ := m.apps.Get(a.App.Name)
 		a.Revision = workload.ClusterRevision{Epoch: m.h.Epoch().Number, Number: have.Value.Revision.Number + 1}
 		a.By, a.CreatedAt = by, m.h.Now()
-		return m.apps.Commit(ctx, m.apps.OpPut(a.App.Name, have.Revision, a))
+		return records.Commit(ctx, m.apps.Put(a.App.Name, have.Revision, a, opts...))
 	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
 }
 
@@ -301,7 +299,7 @@ func (m *manager) apply(ctx context.Context, a workload.ClusterApp) error {
 	if err := m.deploy(ctx, p.Value.ID, a); err != nil {
 		return err
 	}
-	revision, _, err := m.parent.Collection.Modify(ctx, parentKey, func(p *parent) error {
+	_, err := m.parent.Update(ctx, records.Writer{}, parentKey, func(p *parent) error {
 		p.Apps = maps.Clone(p.Apps)
 		if p.Apps == nil {
 			p.Apps = map[string]workload.ClusterRevision{}
@@ -311,10 +309,7 @@ func (m *manager) apply(ctx context.Context, a workload.ClusterApp) error {
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	return m.parent.Wait(ctx, revision)
+	return err
 }
 
 // deploy deploys or removes an app as requested by the parent cluster with the given ID. It does not change an app
@@ -344,7 +339,7 @@ func (m *manager) deploy(ctx context.Context, parent string, a workload.ClusterA
 	return m.h.Cluster.DeployForParent(ctx, p, parent, app)
 }
 
-func (m *manager) appChanged(string, *workload.ClusterApp, *workload.ClusterApp) {
+func (m *manager) wakeSessions() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.sessions {

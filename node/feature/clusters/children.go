@@ -21,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -90,9 +91,6 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if !ok {
 		return none, errors.New("cannot read the cluster record")
 	}
-	if err := topology.Understood(m.h.Masters(), 1, "a child cluster"); err != nil {
-		return none, err
-	}
 	spendToken, err := m.checkToken(ctx, r.Token)
 	if err != nil {
 		return none, err
@@ -121,15 +119,19 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 			return none, fmt.Errorf("%w: %s has a child cluster named %s: choose another name with --name, or run `piccolo cluster rm %s` on the parent", store.ErrExists, own.Name, r.Name, r.Name)
 		}
 	}
-	before, again := m.children.Get(r.ID)
-	if len(m.children.All()) >= maxChildren && !again {
-		return none, fmt.Errorf("%w: the limit is %d child clusters", topology.ErrClusterFull, maxChildren)
-	}
+	before, _ := m.children.Get(r.ID)
 	if r.Labels == nil { // a rejoining cluster keeps its labels
 		r.Labels = before.Value.Labels
 	}
 	c := child{Name: r.Name, Credential: r.Credential, Labels: r.Labels, Epoch: m.h.Epoch().Number, JoinedAt: m.h.Now(), HeardAt: before.Value.HeardAt, Summary: before.Value.Summary}
-	err = m.children.Commit(ctx, spendToken, m.children.Collection.OpCheckAll(seen), m.children.OpPut(r.ID, before.Revision, c))
+	ops, err := records.Writer{}.Ops(ctx, m.children.Unchanged(seen), m.children.Put(r.ID, before.Revision, c))
+	if err != nil {
+		return none, err
+	}
+	revision, err := m.h.Store.Commit(ctx, append(ops, spendToken)...)
+	if err == nil {
+		err = m.children.Wait(ctx, revision)
+	}
 	if err != nil {
 		return none, err
 	}
@@ -228,7 +230,7 @@ func (m *manager) RemoveChild(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := m.children.Commit(ctx, m.children.Collection.OpDelete(r.Key, store.AnyRevision)); err != nil {
+	if err := m.children.Remove(ctx, r.Key); err != nil {
 		return err
 	}
 	m.h.Event(workload.Event{Kind: "ClusterRemoved", Message: "child cluster " + r.Value.Name + " was removed"})
@@ -258,7 +260,7 @@ func (m *manager) label(ctx context.Context, name string, labels map[string]*str
 	if err != nil {
 		return err
 	}
-	revision, _, err := m.children.Collection.Modify(ctx, r.Key, func(c *child) error {
+	_, err = m.children.Update(ctx, records.Writer{}, r.Key, func(c *child) error {
 		c.Labels, c.Epoch = maps.Clone(c.Labels), m.h.Epoch().Number
 		if c.Labels == nil {
 			c.Labels = map[string]string{}
@@ -272,10 +274,7 @@ func (m *manager) label(ctx context.Context, name string, labels map[string]*str
 		}
 		return checkLabels(c.Labels)
 	})
-	if err != nil {
-		return err
-	}
-	return m.children.Wait(ctx, revision)
+	return err
 }
 
 // childChanged closes the session of a child that was removed or has rejoined.
@@ -291,7 +290,7 @@ func (m *manager) childChanged(id string, old, new *child) {
 	if old == nil || new == nil || old.Name != new.Name {
 		m.h.TopologyChanged()
 	}
-	m.appChanged("", nil, nil) // the labels may have changed
+	m.wakeSessions() // the labels may have changed
 }
 
 // Admit authenticates a child that wants to open a session, and returns the current masters.
@@ -402,7 +401,7 @@ func (m *manager) saveChild(ctx context.Context, id string, s *session) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	summary := m.lastSummary(s)
-	_, _, err := m.children.Collection.Modify(ctx, id, func(c *child) error {
+	_, err := m.children.Update(ctx, records.Writer{}, id, func(c *child) error {
 		c.HeardAt = m.h.Now().Add(-time.Since(time.Unix(0, s.conn.at.Load())))
 		if summary != nil {
 			c.Summary = *summary

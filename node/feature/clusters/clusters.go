@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
-	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -54,10 +54,10 @@ const parentKey = "parent"
 // manager manages this cluster's parent and children. It is safe for concurrent use.
 type manager struct {
 	h        *feature.Host
-	children *mirror.Table[child]
-	parent   *mirror.Table[parent]
+	children *records.Set[child]
+	parent   *records.Set[parent]
 	// apps are the apps deployed to children.
-	apps *mirror.Table[workload.ClusterApp]
+	apps *records.Set[workload.ClusterApp]
 	// news signals that the summary may have changed, and moved that the parent has changed or was removed.
 	news, moved chan struct{}
 
@@ -72,12 +72,19 @@ type manager struct {
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	m := &manager{h: h, news: make(chan struct{}, 1), moved: make(chan struct{}, 1)}
-	if h.Store != nil {
-		m.children = mirror.New(h.Store, h.Logger, "clusters", "cluster-child", m.childChanged)
-		m.parent = mirror.New(h.Store, h.Logger, "parent", "cluster-parent", m.parentChanged)
-		m.apps = mirror.New(h.Store, h.Logger, "clusterapps", "cluster-app", m.appChanged)
-		h.Add(master.Controller{Mirrors: []mirror.Any{m.children, m.parent, m.apps}})
-	}
+	m.children = feature.Open[child](h, records.Kind{
+		Prefix: "clusters", Tag: "cluster-child", Noun: "child cluster", List: "piccolo cluster ls", Format: 1, Limit: maxChildren, Unplanned: true,
+	})
+	m.parent = feature.Open[parent](h, records.Kind{
+		Prefix: "parent", Tag: "cluster-parent", Noun: "parent cluster", List: "piccolo cluster ls", Format: 1, Limit: 1, Unplanned: true,
+	})
+	// A removed app keeps a small record for children that are away, so a limit could never be cleared.
+	m.apps = feature.Open[workload.ClusterApp](h, records.Kind{
+		Prefix: "clusterapps", Tag: "cluster-app", Noun: "cluster app", List: "piccolo cluster app ls", Format: 1, Unplanned: true,
+	})
+	m.children.OnChange(m.childChanged)
+	m.parent.OnChange(m.parentChanged)
+	m.apps.Watch(m.wakeSessions)
 	op.Handle(h.Router, api.ListClusters, m.listClusters)
 	op.Handle(h.Router, api.GetCluster, m.getCluster)
 	op.Handle(h.Router, api.PatchCluster, m.patchCluster)

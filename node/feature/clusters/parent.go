@@ -23,6 +23,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -108,7 +109,7 @@ func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.
 		return none, err
 	}
 	p := parent{ID: a.ID, Name: a.Name, As: r.Name, CA: ca, Masters: withFirst(r.Master, a.Masters), Secret: secret.Reveal(), JoinedAt: m.h.Now()}
-	if err := m.parent.Commit(ctx, m.parent.Collection.OpCreate(parentKey, p)); err != nil {
+	if err := records.Commit(ctx, m.parent.Put(parentKey, 0, p)); err != nil {
 		return none, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
 	}
 	m.h.Event(workload.Event{Kind: "ParentJoined", Message: "joined parent cluster " + a.Name})
@@ -128,7 +129,7 @@ func (m *manager) leaveParent(ctx context.Context, p auth.Principal, _ op.None) 
 	if !ok {
 		return api.NotFoundf("this cluster has no parent")
 	}
-	if err := m.parent.Commit(ctx, m.parent.Collection.OpDelete(parentKey, store.AnyRevision)); err != nil {
+	if err := m.parent.Remove(ctx, parentKey); err != nil {
 		return err
 	}
 	if own, ok := m.own(); ok {
@@ -234,7 +235,7 @@ func (m *manager) saveMasters(ctx context.Context, p parent, masters []string) {
 	if len(masters) == 0 || slices.Equal(now, p.Masters) {
 		return
 	}
-	_, _, err := m.parent.Collection.Modify(ctx, parentKey, func(r *parent) error {
+	_, err := m.parent.Update(ctx, records.Writer{}, parentKey, func(r *parent) error {
 		if r.ID == p.ID {
 			r.Masters = now
 		}

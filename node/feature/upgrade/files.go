@@ -39,12 +39,12 @@ func (r Root) restore(k Kept) error {
 	if !r.has(k) {
 		return fmt.Errorf("the saved files of %s are missing from %s", k.Version, r.path(stateDir))
 	}
-	return mirrorPath(r.state(k.Dir), string(r))
+	return mirror(r.state(k.Dir), string(r))
 }
 
-// mirrorPath makes the installed paths under to match those under from, and removes any that from lacks. Each file is
+// mirror makes the installed paths under to match those under from, and removes any that from lacks. Each file is
 // replaced atomically, and all changes are durable when mirror returns.
-func mirrorPath(from, to string) error {
+func mirror(from, to string) error {
 	changed := map[string]bool{} // directories
 	for _, name := range installed() {
 		if err := mirrorTree(filepath.Join(from, name), filepath.Join(to, name), changed); err != nil {

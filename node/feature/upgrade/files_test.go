@@ -45,7 +45,7 @@ func TestRestoreUndoesTheInstaller(t *testing.T) {
 	}
 	keep := func(k Kept) map[string]string {
 		t.Helper()
-		if err := mirrorPath(string(r), r.state(k.Dir)); err != nil {
+		if err := mirror(string(r), r.state(k.Dir)); err != nil {
 			t.Fatal(err)
 		}
 		return contents(t, r)

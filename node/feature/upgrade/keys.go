@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"piccolo.io/piccolo/node/api"
@@ -16,7 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// maxKeys limits the number of trusted keys.
+// maxKeys limits the number of added keys.
 const maxKeys = 20
 
 // trusted returns the trusted release signing keys.
@@ -25,7 +24,7 @@ func (m *manager) trusted(ctx context.Context) ([]workload.ReleaseKey, error) {
 	for _, key := range m.h.ReleaseKeys {
 		out = append(out, workload.ReleaseKey{ID: release.KeyID(key), Key: key, BuiltIn: true})
 	}
-	added, err := records.Values(ctx, m.keys)
+	added, err := m.keys.ListValues(ctx)
 	return append(out, added...), err
 }
 
@@ -41,22 +40,15 @@ func (m *manager) trustKey(ctx context.Context, _ auth.Principal, r api.TrustReq
 	}
 	key := workload.ReleaseKey{ID: release.KeyID(line), Key: line}
 	have, err := m.trusted(ctx)
-	switch {
-	case err != nil || slices.Contains(have, key):
-		return key, err
-	case len(have) >= maxKeys:
-		return key, refusal{fmt.Sprintf("too many trusted keys (%d)", len(have)), "run `piccolo upgrade distrust ID` to remove one"}
-	}
-	if err := topology.Understood(m.h.Masters(), 1, "release keys"); err != nil {
+	if err != nil || slices.Contains(have, key) {
 		return key, err
 	}
-	_, err = m.keys.Create(ctx, key.ID, key)
-	return key, err
+	return key, records.Commit(ctx, m.keys.Put(key.ID, 0, key))
 }
 
 // distrustKey removes a key added by trustKey and pauses a running upgrade whose release was signed with it.
 func (m *manager) distrustKey(ctx context.Context, p auth.Principal, id string) error {
-	err := m.keys.Delete(ctx, id, store.AnyRevision)
+	err := m.keys.Remove(ctx, id)
 	if errors.Is(err, store.ErrNotFound) && slices.ContainsFunc(m.h.ReleaseKeys, func(key string) bool { return release.KeyID(key) == id }) {
 		return refusal{"key " + id + " is built into this master's binary", "upgrade to a release that is built without it"}
 	} else if errors.Is(err, store.ErrNotFound) {

@@ -17,7 +17,6 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/loop"
-	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -27,8 +26,8 @@ import (
 // manager coordinates upgrades. It is safe for concurrent use.
 type manager struct {
 	h       *feature.Host
-	upgrade *mirror.Table[workload.Upgrade]
-	keys    *store.Collection[workload.ReleaseKey]
+	upgrade *records.Set[workload.Upgrade]
+	keys    *records.Direct[workload.ReleaseKey]
 }
 
 const (
@@ -44,11 +43,13 @@ const (
 // Serve adds the masters' part of the feature to a node.
 func Serve(h *feature.Host) {
 	m := &manager{h: h}
-	if h.Store != nil {
-		m.keys = store.NewCollection[workload.ReleaseKey](h.Store, "release-keys", "release-key")
-		m.upgrade = mirror.New(h.Store, h.Logger, "upgrade", "upgrade", func(string, *workload.Upgrade, *workload.Upgrade) { h.Changed() })
-		h.Add(master.Controller{Mirrors: []mirror.Any{m.upgrade}})
-	}
+	m.upgrade = feature.Open[workload.Upgrade](h, records.Kind{
+		Prefix: "upgrade", Tag: "upgrade", Noun: "upgrade", List: "piccolo upgrade status", Format: 1, Limit: 1,
+	})
+	m.keys = feature.OpenDirect[workload.ReleaseKey](h, records.Kind{
+		Prefix: "release-keys", Tag: "release-key", Noun: "release key", List: "piccolo upgrade trust", Format: 1, Limit: maxKeys,
+		Full: "run `piccolo upgrade distrust ID` to remove one",
+	})
 	op.Handle(h.Router, api.GetUpgrade, m.getUpgrade)
 	op.Handle(h.Router, api.StartUpgrade, m.startUpgrade)
 	op.Handle(h.Router, api.PauseUpgrade, m.pauseUpgrade)
@@ -57,7 +58,7 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, api.ListReleaseKeys, m.listReleaseKeys)
 	op.Handle(h.Router, api.TrustKey, m.trustKey)
 	op.HandleAction(h.Router, api.DistrustKey, m.distrustKey)
-	h.Reconcile(m.advance, master.NodesChanged|master.ReportsChanged)
+	h.Reconcile(m.advance, master.NodesChanged|master.ReportsChanged, m.upgrade)
 	h.ReleasedAlerts(alertKind, 0, m.alerts)
 	h.Hooks.UpgradeOrder, h.Upgrading = m.order, m.busy
 }
@@ -188,7 +189,7 @@ func (m *manager) pauseUpgrade(ctx context.Context, _ auth.Principal, _ op.None)
 			u.State, u.Message = workload.UpgradePaused, ""
 		}
 		return u, notOver(u)
-	})
+	}, store.ForRemoval()) // part of removing a key
 }
 
 // resumeUpgrade continues a paused or stopped upgrade.
@@ -240,10 +241,10 @@ func (m *manager) rollbackOf(u workload.Upgrade) (workload.Upgrade, error) {
 }
 
 // change replaces the upgrade record with the result of next. If there is no record, next receives an empty State.
-func (m *manager) change(ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error)) (u workload.Upgrade, err error) {
+func (m *manager) change(ctx context.Context, next func(workload.Upgrade) (workload.Upgrade, error), opts ...store.WriteOption) (u workload.Upgrade, err error) {
 	var have store.Record[workload.Upgrade]
 	err = loop.Retry(func() error {
-		switch have, err = m.upgrade.Collection.Get(ctx, recordKey); {
+		switch have, err = m.upgrade.Read(ctx, recordKey); {
 		case errors.Is(err, store.ErrUnreadable):
 			have.Revision = store.AnyRevision
 		case err != nil && !errors.Is(err, store.ErrNotFound):
@@ -252,7 +253,7 @@ func (m *manager) change(ctx context.Context, next func(workload.Upgrade) (workl
 		if u, err = next(have.Value); err != nil {
 			return err
 		}
-		return m.upgrade.Commit(ctx, m.upgrade.OpPut(recordKey, have.Revision, u))
+		return records.Commit(ctx, m.upgrade.Put(recordKey, have.Revision, u, opts...))
 	}, store.ErrConflict, store.ErrExists)
 	if err == nil {
 		m.logChanges(have.Value, u)
@@ -273,7 +274,7 @@ func (m *manager) advance(ctx context.Context, w records.Writer) time.Duration {
 	if reflect.DeepEqual(u, r.Value) {
 		return next
 	}
-	if err := m.upgrade.Commit(ctx, w.Term.Fence(), m.upgrade.OpPut(recordKey, r.Revision, u)); err != nil {
+	if err := w.Commit(ctx, m.upgrade.Put(recordKey, r.Revision, u)); err != nil {
 		m.h.Logger.Debug("cannot advance upgrade", "error", err)
 		return time.Second
 	}

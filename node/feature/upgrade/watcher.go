@@ -95,7 +95,7 @@ func (r Root) keepFiles(t Trial) error {
 		err = replaceFile(self, r.state(watcherFile))
 	}
 	if err == nil {
-		err = mirrorPath(string(r), r.state(t.Kept.Dir))
+		err = mirror(string(r), r.state(t.Kept.Dir))
 	}
 	return err
 }

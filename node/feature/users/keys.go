@@ -44,7 +44,7 @@ func (m *manager) listKeys(ctx context.Context, p auth.Principal, _ op.None) ([]
 
 // allKeys returns all keys, with the latest use known to this master.
 func (m *manager) allKeys(ctx context.Context) ([]auth.KeyRecord, error) {
-	all, err := records.Values(ctx, m.keys)
+	all, err := m.keys.ListValues(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, k := range all {
@@ -90,11 +90,10 @@ func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequ
 // storeKey creates a key if p may grant its rights, and returns those rights. It returns store.ErrNotFound if the key is
 // for a user who does not exist.
 func (m *manager) storeKey(ctx context.Context, p auth.Principal, k auth.KeyRecord) (auth.Rights, error) {
-	if err := topology.Understood(m.h.Masters(), 1, "keys"); err != nil {
-		return auth.Rights{}, err
-	}
+	m.creating.Lock()
+	defer m.creating.Unlock()
 	name := k.Token.User
-	u, err := m.users.Get(ctx, name)
+	u, err := m.users.Read(ctx, name)
 	rights := u.Value.Rights
 	switch {
 	case k.Rights != nil && err == nil:
@@ -107,21 +106,20 @@ func (m *manager) storeKey(ctx context.Context, p auth.Principal, k auth.KeyReco
 	if err := m.mayGrant(p, rights); err != nil {
 		return rights, err
 	}
-	all, err := records.Values(ctx, m.keys)
+	all, err := m.keys.ListValues(ctx)
 	if err != nil {
 		return rights, err
 	}
 	if n := len(all); n >= maxKeys || len(slices.DeleteFunc(all, func(o auth.KeyRecord) bool { return o.Token.User != name })) >= maxKeysOfUser {
 		return rights, topology.Invalidf("too many keys: the limit is %d in total and %d per name; run `piccolo key rm` to remove one", maxKeys, maxKeysOfUser)
 	}
-	_, err = m.h.Store.Commit(ctx, m.keys.OpCreate(k.Token.ID, k), m.users.OpCheck(name, u.Revision))
-	return rights, err
+	return rights, records.Commit(ctx, m.keys.Put(k.Token.ID, 0, k), m.users.Check(name, u.Revision))
 }
 
 func (m *manager) removeKey(ctx context.Context, p auth.Principal, id string) error {
-	k, err := m.keys.Get(ctx, id)
+	k, err := m.keys.Read(ctx, id)
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrInvalid) {
-		return api.NotFoundf("key %q not found", topology.Shorten(id)).WithHint("run `piccolo key ls` to list the keys")
+		return m.keys.NotFound(id)
 	} else if err != nil && !errors.Is(err, store.ErrUnreadable) {
 		return err
 	}
@@ -135,20 +133,20 @@ func (m *manager) removeKey(ctx context.Context, p auth.Principal, id string) er
 	m.mu.Lock()
 	delete(m.used, id)
 	m.mu.Unlock()
-	return m.keys.Delete(ctx, id, store.AnyRevision)
+	return m.keys.Remove(ctx, id)
 }
 
 func (m *manager) rightsOf(ctx context.Context, k auth.KeyRecord) (auth.Rights, error) {
 	if k.Rights != nil {
 		return *k.Rights, nil
 	}
-	u, err := records.Credential(ctx, m.users, k.Token.User)
+	u, err := m.users.Credential(ctx, k.Token.User)
 	return u.Rights, err
 }
 
 // checkKey validates a key and returns its principal. It returns store.ErrNotFound if the key ID is unknown.
 func (m *manager) checkKey(ctx context.Context, t auth.Token) (auth.Principal, error) {
-	k, err := records.Credential(ctx, m.keys, t.ID)
+	k, err := m.keys.Credential(ctx, t.ID)
 	if err != nil {
 		return auth.Principal{}, err
 	}
@@ -177,7 +175,7 @@ func (m *manager) recordUse(ctx context.Context) error {
 			return nil
 		}
 		for _, id := range ids {
-			_, _, err := m.keys.Modify(ctx, id, func(k *auth.KeyRecord) error {
+			_, err := m.keys.Update(ctx, records.Writer{}, id, func(k *auth.KeyRecord) error {
 				if now := m.h.Now().UTC(); now.Sub(k.LastUsed) >= usedEvery {
 					k.LastUsed = now
 				}

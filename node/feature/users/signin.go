@@ -11,7 +11,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -79,7 +78,7 @@ func (m *manager) signIn(ctx context.Context, _ auth.Principal, r api.SignInRequ
 // checkPassword verifies a password and returns the user. On auth.ErrUnauthenticated the result holds only the name, for the
 // audit log, and only if the user exists.
 func (m *manager) checkPassword(ctx context.Context, name string, password auth.Secret, address string) (auth.UserRecord, error) {
-	u, err := records.Credential(ctx, m.users, name)
+	u, err := m.users.Credential(ctx, name)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrInvalid) {
 		return auth.UserRecord{}, err
 	}
@@ -136,7 +135,7 @@ func (m *manager) countFailures(who []string, right bool) {
 
 // checkSession validates a user's session token and returns its principal.
 func (m *manager) checkSession(ctx context.Context, user, bearer string) (auth.Principal, error) {
-	u, err := records.Credential(ctx, m.users, user)
+	u, err := m.users.Credential(ctx, user)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return auth.Principal{}, err
 	}

@@ -29,8 +29,10 @@ const (
 // manager manages users and keys. It is safe for concurrent use.
 type manager struct {
 	h     *feature.Host
-	users *store.Collection[auth.UserRecord]
-	keys  *store.Collection[auth.KeyRecord]
+	users *records.Direct[auth.UserRecord]
+	keys  *records.Direct[auth.KeyRecord]
+	// creating serializes new users and keys, whose checks of the limits would otherwise conflict.
+	creating sync.Mutex
 	// hashing is a semaphore held while a password is hashed.
 	hashing chan struct{}
 	// unwritten holds the IDs of the keys whose last use must be stored.
@@ -46,10 +48,13 @@ func Serve(h *feature.Host) {
 	m := &manager{
 		h: h, hashing: make(chan struct{}, 1), unwritten: loop.NewMarks(), used: map[string]time.Time{}, failures: map[string]failures{},
 	}
-	if h.Store != nil {
-		m.users = store.NewCollection[auth.UserRecord](h.Store, "accounts", "account")
-		m.keys = store.NewCollection[auth.KeyRecord](h.Store, "keys", "key")
-	}
+	// Credentials have no mirror, so that a revocation applies on every master at once.
+	m.users = feature.OpenDirect[auth.UserRecord](h, records.Kind{
+		Prefix: "accounts", Tag: "account", Noun: "user", List: "piccolo user ls", Format: 1, Limit: maxUsers,
+	})
+	m.keys = feature.OpenDirect[auth.KeyRecord](h, records.Kind{
+		Prefix: "keys", Tag: "key", Noun: "key", List: "piccolo key ls", Format: 1, Limit: maxKeys,
+	})
 	op.Handle(h.Router, api.ListUsers, m.listUsers)
 	op.Handle(h.Router, api.AddUser, m.addUser)
 	op.Handle(h.Router, api.PatchUser, m.patchUser)
@@ -82,7 +87,7 @@ func noUser(name string, err error) error {
 }
 
 func (m *manager) listUsers(ctx context.Context, _ auth.Principal, _ op.None) ([]api.User, error) {
-	all, err := records.Values(ctx, m.users)
+	all, err := m.users.ListValues(ctx)
 	var out []api.User
 	for _, u := range all {
 		out = append(out, showUser(u))
@@ -106,23 +111,18 @@ func (m *manager) addUser(ctx context.Context, p auth.Principal, r api.UserReque
 
 // storeUser creates a user. It returns store.ErrExists if the user already exists.
 func (m *manager) storeUser(ctx context.Context, u auth.UserRecord) error {
-	if err := topology.Understood(m.h.Masters(), 1, "users"); err != nil {
-		return err
-	}
-	all, err := records.Values(ctx, m.users)
-	if err != nil {
-		return err
-	}
-	keys, err := records.Values(ctx, m.keys)
+	m.creating.Lock()
+	defer m.creating.Unlock()
+	keys, err := m.keys.ListValues(ctx)
 	switch {
 	case err != nil:
 		return err
-	case len(all) >= maxUsers:
-		return topology.Invalidf("too many users: the limit is %d", maxUsers)
 	case slices.ContainsFunc(keys, func(k auth.KeyRecord) bool { return k.Token.User == u.Name && k.Rights != nil }):
 		return topology.Invalidf("a key named %s already exists: a user with the same name would be ambiguous in the audit log", u.Name)
 	}
-	_, err = m.users.Create(ctx, u.Name, u)
+	if err = records.Commit(ctx, m.users.Put(u.Name, 0, u)); errors.Is(err, topology.ErrClusterFull) {
+		return api.Invalidf("%w", err) // the released kind of this error
+	}
 	return err
 }
 
@@ -142,7 +142,7 @@ func (m *manager) patchUser(ctx context.Context, p auth.Principal, r api.UserCha
 			return out, err
 		}
 	}
-	_, _, err = m.users.Modify(ctx, name, func(u *auth.UserRecord) error {
+	_, err = m.users.Update(ctx, records.Writer{}, name, func(u *auth.UserRecord) error {
 		refused := m.mayGrant(p, u.Rights)
 		if patch.Rights != nil {
 			u.Rights = *patch.Rights
@@ -159,24 +159,23 @@ func (m *manager) patchUser(ctx context.Context, p auth.Principal, r api.UserCha
 // removeUser deletes a user together with their keys.
 func (m *manager) removeUser(ctx context.Context, p auth.Principal, name string) error {
 	return noUser(name, loop.Retry(func() error {
-		u, err := m.users.Get(ctx, name)
+		u, err := m.users.Read(ctx, name)
 		if err != nil && !errors.Is(err, store.ErrUnreadable) {
 			return err
 		}
 		if err := m.mayGrant(p, u.Value.Rights); err != nil {
 			return err
 		}
-		keys, revision, err := records.Readable(ctx, m.keys)
+		keys, revision, err := m.keys.List(ctx)
 		if err != nil {
 			return err
 		}
-		ops := []store.Op{m.users.OpDelete(name, u.Revision), m.keys.OpCheckAll(revision)}
+		writes := []records.Write{m.users.Delete(name, u.Revision), m.keys.Unchanged(revision)}
 		for _, k := range keys {
 			if k.Value.Rights == nil && k.Value.Token.User == name {
-				ops = append(ops, m.keys.OpDelete(k.Key, store.AnyRevision))
+				writes = append(writes, m.keys.Delete(k.Key, store.AnyRevision))
 			}
 		}
-		_, err = m.h.Store.Commit(ctx, ops...)
-		return err
+		return records.Commit(ctx, writes...)
 	}, store.ErrConflict))
 }

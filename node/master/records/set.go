@@ -47,15 +47,18 @@ func (d *Direct[T]) Read(ctx context.Context, key string) (store.Record[T], erro
 	return d.typed.Get(ctx, key)
 }
 
-// ReadStale reads a record without a quorum. See [store.Collection.GetStale].
-func (d *Direct[T]) ReadStale(ctx context.Context, key string) (store.Record[T], error) {
-	return d.typed.GetStale(ctx, key)
+// Credential reads a record, if need be without a quorum. See [Credential].
+func (d *Direct[T]) Credential(ctx context.Context, key string) (T, error) {
+	return Credential(ctx, d.typed, key)
 }
 
 // List reads all records with a quorum read. See [Readable].
 func (d *Direct[T]) List(ctx context.Context) ([]store.Record[T], int64, error) {
 	return Readable(ctx, d.typed)
 }
+
+// ListValues is like List, but returns only the values.
+func (d *Direct[T]) ListValues(ctx context.Context) ([]T, error) { return Values(ctx, d.typed) }
 
 // Put returns a write that replaces the record read at revision, or creates the record if revision is 0.
 func (d *Direct[T]) Put(key string, revision int64, value T, opts ...store.WriteOption) Write {
