@@ -34,7 +34,7 @@ func (m *manager) clearAlert(ctx context.Context, p auth.Principal, id string, s
 	case errors.Is(err, store.ErrNotFound):
 		return out, api.NotFoundf("active alert %q not found", topology.Shorten(id)).WithHint("run `piccolo alert ls` to list the alerts")
 	case errors.Is(err, topology.ErrTransition) && standing:
-		err = m.silences.muteAlert(ctx, alerting.Silence{Alert: id, App: app, Node: node, By: p.String()})
+		err = m.silencer.muteAlert(ctx, alerting.Silence{Alert: id, App: app, Node: node, By: p.String()})
 		out.Stands = true
 	case errors.Is(err, topology.ErrTransition):
 		return out, api.Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("run `piccolo alert ls` to see how to fix it")

@@ -25,7 +25,7 @@ import (
 // manager manages the alerting configuration and sends notifications. It is safe for concurrent use.
 type manager struct {
 	h        *feature.Host
-	silences server
+	silencer silencer
 	config   *records.Set[alerting.Config]
 	outboxes *records.Direct[alerting.Outbox]
 
@@ -37,7 +37,7 @@ const configKey = "config"
 
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
-	m := &manager{h: h, silences: serveSilences(h)}
+	m := &manager{h: h, silencer: serveSilences(h)}
 	m.config = feature.Open[alerting.Config](h, records.Kind{
 		Prefix: "alerting", Tag: "alerting", Noun: "alert configuration", List: "piccolo alert config", Format: 1, Limit: 1, Unplanned: true,
 	})
@@ -50,7 +50,7 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, api.PutAlertConfig, m.putAlertConfig)
 	op.Handle(h.Router, api.TestChannel, m.testChannel)
 	const inputs = master.NodesChanged | master.ReportsChanged | master.AppsChanged | master.AlertsChanged | master.FeaturesChanged
-	h.Add(master.Controller{Lead: m.lead, Wake: m.changed.send, WakeOn: inputs, Inputs: []records.Input{m.silences.silences}})
+	h.Add(master.Controller{Lead: m.lead, Wake: m.changed.send, WakeOn: inputs, Inputs: []records.Input{m.silencer.silences}})
 	h.Hooks.AlertsUse = func(secret string) bool { return m.current().Uses(secret) }
 	h.APIHooks.MarkSilenced = m.markSilenced
 }
@@ -152,7 +152,7 @@ func (m *manager) send(ctx context.Context, c alerting.Channel, message alerting
 
 func (m *manager) situation(alerts []workload.Alert) alerting.Situation {
 	s := alerting.Situation{
-		Alerts: alerts, Silences: m.silences.active(), Nodes: map[string]topology.Node{}, Apps: map[string]workload.AppStatus{}, Now: m.h.Now().Round(0).UTC(),
+		Alerts: alerts, Silences: m.silencer.active(), Nodes: map[string]topology.Node{}, Apps: map[string]workload.AppStatus{}, Now: m.h.Now().Round(0).UTC(),
 	}
 	for _, n := range m.h.Cluster.Nodes() {
 		s.Nodes[n.ID] = n

@@ -29,14 +29,14 @@ const (
 	retryDelay = 5 * time.Second
 )
 
-// List lists the active silences, including acknowledgements.
-var List = op.Op[op.None, []alerting.Silence]{
+// ListSilences lists the active silences, including acknowledgements.
+var ListSilences = op.Op[op.None, []alerting.Silence]{
 	ID: "listSilences", Route: "GET /api/v1/silences", Summary: "list the silences",
 	Needs: auth.EventsRead, On: op.Filtered[op.None],
 }
 
-// Add suppresses the notifications of the alerts that match all given fields.
-var Add = op.Op[api.SilenceRequest, alerting.Silence]{
+// AddSilence suppresses the notifications of the alerts that match all given fields.
+var AddSilence = op.Op[api.SilenceRequest, alerting.Silence]{
 	ID: "addSilence", Route: "POST /api/v1/silences", Summary: "create a silence",
 	Needs: auth.AlertsWrite, On: func(r api.SilenceRequest) auth.Resource { return auth.OfApp(r.App) },
 	Audit: func(r api.SilenceRequest) (string, string) {
@@ -46,40 +46,40 @@ var Add = op.Op[api.SilenceRequest, alerting.Silence]{
 	Created: func(s alerting.Silence) string { return s.ID },
 }
 
-// Remove removes a silence or withdraws an acknowledgement.
-var Remove = op.Op[string, op.None]{
+// RemoveSilence removes a silence or withdraws an acknowledgement.
+var RemoveSilence = op.Op[string, op.None]{
 	ID: "removeSilence", Route: "DELETE /api/v1/silences/{id}", Summary: "remove a silence",
 	Needs: auth.AlertsWrite, On: op.Filtered[string],
 	Audit: func(id string) (string, string) { return "end silence", id },
 }
 
-type server struct {
+type silencer struct {
 	*feature.Host
 	silences *records.Set[alerting.Silence]
 }
 
-func serveSilences(h *feature.Host) server {
-	s := server{h, feature.Open[alerting.Silence](h, records.Kind{
+func serveSilences(h *feature.Host) silencer {
+	s := silencer{h, feature.Open[alerting.Silence](h, records.Kind{
 		Prefix: "silences", Tag: "silence", Noun: "silence", List: "piccolo alert silences", Format: 1, Limit: alerting.MaxSilences,
 		Unplanned: true,
 	})}
-	op.Handle(h.Router, List, s.list)
-	op.Handle(h.Router, Add, s.add)
-	op.HandleAction(h.Router, Remove, s.remove)
+	op.Handle(h.Router, ListSilences, s.list)
+	op.Handle(h.Router, AddSilence, s.add)
+	op.HandleAction(h.Router, RemoveSilence, s.remove)
 	h.Reconcile(s.prune, master.AlertsChanged|master.NodesChanged|master.ReportsChanged, s.silences)
 	return s
 }
 
-func (s server) active() []alerting.Silence {
+func (s silencer) active() []alerting.Silence {
 	now := s.Now()
 	return slices.DeleteFunc(s.silences.Values(), func(x alerting.Silence) bool { return x.Over(now) })
 }
 
-func (s server) list(_ context.Context, p auth.Principal, _ op.None) ([]alerting.Silence, error) {
+func (s silencer) list(_ context.Context, p auth.Principal, _ op.None) ([]alerting.Silence, error) {
 	return slices.DeleteFunc(s.active(), func(x alerting.Silence) bool { return !p.Sees(x.App) }), nil
 }
 
-func (s server) add(ctx context.Context, p auth.Principal, r api.SilenceRequest) (out alerting.Silence, err error) {
+func (s silencer) add(ctx context.Context, p auth.Principal, r api.SilenceRequest) (out alerting.Silence, err error) {
 	const hours = alerting.MaxSilence / time.Hour
 	lasts := time.Duration(r.For)
 	if lasts < time.Second || lasts > alerting.MaxSilence {
@@ -111,7 +111,7 @@ func (s server) add(ctx context.Context, p auth.Principal, r api.SilenceRequest)
 
 func newID() string { return strings.ToLower(rand.Text()[:8]) }
 
-func (s server) remove(ctx context.Context, p auth.Principal, id string) error {
+func (s silencer) remove(ctx context.Context, p auth.Principal, id string) error {
 	if r, ok := s.silences.Get(id); !ok || r.Value.Over(s.Now()) || !p.Sees(r.Value.App) {
 		return s.silences.NotFound(id)
 	}
@@ -119,7 +119,7 @@ func (s server) remove(ctx context.Context, p auth.Principal, id string) error {
 }
 
 // muteAlert stores an acknowledgement, unless the alert already has one.
-func (s server) muteAlert(ctx context.Context, ack alerting.Silence) error {
+func (s silencer) muteAlert(ctx context.Context, ack alerting.Silence) error {
 	if slices.ContainsFunc(s.active(), func(x alerting.Silence) bool { return x.Alert == ack.Alert }) {
 		return nil
 	}
@@ -128,7 +128,7 @@ func (s server) muteAlert(ctx context.Context, ack alerting.Silence) error {
 }
 
 // prune deletes the silences that have ended, and returns the time until the next one ends.
-func (s server) prune(ctx context.Context, w records.Writer) (again time.Duration) {
+func (s silencer) prune(ctx context.Context, w records.Writer) (again time.Duration) {
 	now := s.Now()
 	for _, r := range s.silences.All() {
 		if !r.Value.Over(now) && !s.resolved(r.Value) {
@@ -142,7 +142,7 @@ func (s server) prune(ctx context.Context, w records.Writer) (again time.Duratio
 
 // resolved reports whether x acknowledges an alert that has been resolved. The alerts of a lost node are not listed,
 // but are not resolved either.
-func (s server) resolved(x alerting.Silence) bool {
+func (s silencer) resolved(x alerting.Silence) bool {
 	if x.Alert == "" || slices.ContainsFunc(s.Cluster.Alerts(), func(a workload.Alert) bool { return a.ID == x.Alert }) {
 		return false
 	}

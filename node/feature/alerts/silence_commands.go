@@ -23,10 +23,10 @@ func silenceCommands() []op.Command {
 			"piccolo alert silence --node roof --for 2h --comment 'new cable'",
 			"piccolo alert silence --app shop --kind AppDown --for 30m",
 		},
-		Action: op.Custom(runAdd),
+		Action: op.Custom(runSilence),
 	}, {
 		Path: "alert silences", Usage: "list the silences and acknowledgements", Stale: true,
-		Action: op.Table(List, "No silences found.", []string{"ID", "FOR", "ENDS", "BY", "COMMENT"}, func(s alerting.Silence) []any {
+		Action: op.Table(ListSilences, "No silences found.", []string{"ID", "FOR", "ENDS", "BY", "COMMENT"}, func(s alerting.Silence) []any {
 			var ends any = s.Until
 			if s.Alert != "" {
 				ends = "with the alert"
@@ -36,11 +36,11 @@ func silenceCommands() []op.Command {
 	}, {
 		Path: "alert unsilence", Args: "ID", Usage: "remove a silence or an acknowledgement",
 		Examples: []string{"piccolo alert unsilence k3m7x2qa"},
-		Action:   op.Done(Remove, "removed", func(id string) string { return "Silence " + id + " removed." }),
+		Action:   op.Done(RemoveSilence, "removed", func(id string) string { return "Silence " + id + " removed." }),
 	}}
 }
 
-type addFlags struct {
+type silenceFlags struct {
 	For     topology.Duration `help:"{DURATION} of the silence" default:"1h"`
 	App     string            `help:"match only alerts for {APP}"`
 	Node    string            `help:"match only alerts for {NODE}"`
@@ -48,9 +48,9 @@ type addFlags struct {
 	Comment string            `help:"{TEXT} shown in the list"`
 }
 
-// runAdd creates a silence, and warns if its kind may be mistyped.
-func runAdd(ctx context.Context, c op.Doer, f addFlags) (op.Output, error) {
-	s, err := Add.Call(ctx, c, api.SilenceRequest{App: f.App, Node: f.Node, Kind: f.Kind, For: f.For, Comment: f.Comment})
+// runSilence creates a silence, and warns if its kind may be mistyped.
+func runSilence(ctx context.Context, c op.Doer, f silenceFlags) (op.Output, error) {
+	s, err := AddSilence.Call(ctx, c, api.SilenceRequest{App: f.App, Node: f.Node, Kind: f.Kind, For: f.For, Comment: f.Comment})
 	if err != nil {
 		return op.Output{}, err
 	}

@@ -28,20 +28,20 @@ func TestPermissionsAndAudit(t *testing.T) {
 	c, ctx := featuretest.Start(t, Serve), t.Context()
 	c.AddApp("shop")
 	admin, limited := c.As(auth.RoleAdmin), c.As(auth.RoleOperator, "shop")
-	roof, err := Add.Call(ctx, admin, api.SilenceRequest{Node: "main", For: hour})
+	roof, err := AddSilence.Call(ctx, admin, api.SilenceRequest{Node: "main", For: hour})
 	c.Must(err)
-	shop, err := Add.Call(ctx, limited, api.SilenceRequest{App: "shop", For: hour})
+	shop, err := AddSilence.Call(ctx, limited, api.SilenceRequest{App: "shop", For: hour})
 	c.Must(err)
-	_, err = Add.Call(ctx, limited, api.SilenceRequest{For: hour})
+	_, err = AddSilence.Call(ctx, limited, api.SilenceRequest{For: hour})
 	c.WantError(err, api.KindDenied, "only for shop")
-	if list, err := List.Call(ctx, limited, op.None{}); len(list) != 1 || list[0] != shop {
+	if list, err := ListSilences.Call(ctx, limited, op.None{}); len(list) != 1 || list[0] != shop {
 		t.Errorf("a limited user sees %+v, %v", list, err)
 	}
-	_, err = Remove.Call(ctx, limited, roof.ID)
+	_, err = RemoveSilence.Call(ctx, limited, roof.ID)
 	c.WantError(err, api.KindNotFound, "run `piccolo alert silences`")
-	_, err = Remove.Call(ctx, limited, shop.ID)
+	_, err = RemoveSilence.Call(ctx, limited, shop.ID)
 	c.Must(err)
-	_, err = Remove.Call(ctx, c.Sub(), roof.ID)
+	_, err = RemoveSilence.Call(ctx, c.Sub(), roof.ID)
 	c.WantError(err, api.KindUnavailable, "this node is a sub and cannot acknowledge or silence alerts")
 	c.WantAudit(
 		"admin alerts:write silence for 1h0m0s main: ok",
@@ -56,7 +56,10 @@ func TestRejectedRequests(t *testing.T) {
 	t.Parallel()
 	c := featuretest.Start(t, Serve)
 	c.AddApp("shop")
-	add := func(conn op.Doer, r api.SilenceRequest) error { _, err := Add.Call(t.Context(), conn, r); return err }
+	add := func(conn op.Doer, r api.SilenceRequest) error {
+		_, err := AddSilence.Call(t.Context(), conn, r)
+		return err
+	}
 	admin, limited := c.As(auth.RoleAdmin), c.As(auth.RoleOperator, "shop")
 	c.WantError(add(admin, api.SilenceRequest{}), api.KindInvalid, "between 1s and 744h (31 days)")
 	c.WantError(add(admin, api.SilenceRequest{For: 745 * hour}), api.KindInvalid, "between 1s")
@@ -91,7 +94,7 @@ func TestSilencesEnd(t *testing.T) {
 		_, err = api.Acknowledge.Call(ctx, admin, "hot")
 		c.Must(err)
 	}
-	out, err := runAdd(ctx, admin, addFlags{For: hour, Kind: "Cold"})
+	out, err := runSilence(ctx, admin, silenceFlags{For: hour, Kind: "Cold"})
 	if err != nil || !strings.Contains(out.Text, "for kind Cold, until") || !strings.Contains(out.Text, "No active alert matches") {
 		t.Errorf("got %q, %v", out.Text, err)
 	}
@@ -112,7 +115,7 @@ func TestSilenceCausesNoSchedule(t *testing.T) {
 		h.Add(master.Controller{Wake: func() { schedules.Add(1) }, WakeOn: master.PlannedChanged | master.FeaturesChanged})
 		h.Add(master.Controller{Wake: func() { changes.Add(1) }, WakeOn: master.RecordsChanged})
 	})
-	_, err := Add.Call(t.Context(), c.As(auth.RoleAdmin), api.SilenceRequest{For: topology.Duration(time.Hour)})
+	_, err := AddSilence.Call(t.Context(), c.As(auth.RoleAdmin), api.SilenceRequest{For: topology.Duration(time.Hour)})
 	c.Must(err)
 	runtest.Until(t, "the controllers are notified", func() bool { return changes.Load() > 0 })
 	if fences := len(c.Master.Apps().Hooks.Fences); schedules.Load() > 0 || fences > 0 {
