@@ -73,6 +73,17 @@ var owners = []struct {
 	{"github.com/vishvananda/", []string{"node/host/netmon", "node/network"}},
 }
 
+// The two lists below are the core, which is wired by hand. They may only shrink: see "What is core" in
+// docs/dev/architecture.md.
+const (
+	// coreOptions lists the fields of api.Options.
+	coreOptions = `Addresses Administration AppRecords AppStatus Audit Backups Blobs Enrolment EventHistory Figures FileStore
+		Fingerprint Freshness HeldBundles HostVolumes ImageIndex Knowledge LocalWork Logger MasterAddress Masters Networking Now
+		Plans Recorder Recovery Self Sessions StreamHub Streams Tokens UsageHistory`
+	// corePackages lists the packages below node/master.
+	corePackages = "acme apps history loop membership mirror monitor records sessions usage validate"
+)
+
 // topLevel lists the entries allowed in the module root, besides build output.
 var topLevel = []string{
 	".ci", ".git", ".gitignore", "LICENSE", "Makefile", "README.md", "docs", "go.mod", "go.sum", "gossip", "main.go", "node", "podman",
@@ -333,6 +344,50 @@ func TestPure(t *testing.T) {
 			return true
 		})
 	}
+}
+
+func TestCoreOnlyShrinks(t *testing.T) {
+	options, packages := map[string]bool{}, map[string]bool{}
+	for _, s := range sources(t) {
+		if name, ok := strings.CutPrefix(s.dir, "node/master/"); ok {
+			packages[name] = true
+		}
+		if s.dir == "node/api" && !s.test {
+			for _, name := range fieldsOf(s.file, "Options") {
+				options[name] = true
+			}
+		}
+	}
+	compare := func(where string, found map[string]bool, list string) {
+		for name := range strings.FieldsSeq(list) {
+			if !found[name] {
+				t.Errorf("%s no longer has %s: remove it from the list", where, name)
+			}
+			delete(found, name)
+		}
+		for name := range found {
+			t.Errorf("%s has gained %s: add a new capability as a package in node/feature", where, name)
+		}
+	}
+	compare("api.Options", options, coreOptions)
+	compare("node/master", packages, corePackages)
+}
+
+// fieldsOf returns the names of the fields of a struct type, if the file declares it.
+func fieldsOf(file *ast.File, structName string) (names []string) {
+	for n := range ast.Preorder(file) {
+		if spec, ok := n.(*ast.TypeSpec); ok && spec.Name.Name == structName {
+			for _, field := range spec.Type.(*ast.StructType).Fields.List {
+				if field.Names == nil {
+					names = append(names, "an embedded field")
+				}
+				for _, name := range field.Names {
+					names = append(names, name.Name)
+				}
+			}
+		}
+	}
+	return names
 }
 
 func TestTopLevel(t *testing.T) {
