@@ -170,7 +170,12 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 	ops = append(ops, moves...)
 	checks := m.checkImages(images, app)
 	checks = checks[:min(len(checks), max(0, store.MaxTxnOps-len(ops)))] // those that do not fit in the transaction are skipped
-	revision, err := m.opts.Store.Commit(ctx, append(ops, checks...)...)
+	return m.commitRevision(ctx, app, append(ops, checks...))
+}
+
+// commitRevision commits the operations that create a revision, and then deletes the files that no revision uses.
+func (m *Manager) commitRevision(ctx context.Context, app workload.App, ops []store.Op) (workload.App, bool, error) {
+	revision, err := m.opts.Store.Commit(ctx, ops...)
 	if err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
