@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -52,7 +53,11 @@ func (s *Service) admit(app workload.App) error {
 			return err
 		}
 		var err error
-		if pending, err = s.book(ctx, g, pending); err != nil && ctx.Err() == nil {
+		pending, err = s.book(ctx, g, pending)
+		for isTemporary(err) && wake.Sleep(ctx, retryDelay) {
+			pending, err = s.book(ctx, g, pending)
+		}
+		if err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
@@ -245,6 +250,11 @@ func (s *Service) origin(app workload.App, d workload.Data) (string, error) {
 	}
 	if len(s.places.Nodes(d)) > 0 {
 		n, err := s.places.Where(d)
+		if err != nil && s.expects(func(id string) bool {
+			return slices.Contains(s.places.Nodes(d), id)
+		}) {
+			err = temporary{err}
+		}
 		return n.ID, err
 	}
 	if pin := app.Service(d.Services[0]).Placement.Node; d.Path != "" && pin != "" {
@@ -259,7 +269,7 @@ func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data
 	u, err := transfer.On(s.h, node).Stat(ctx, transfer.PlaceOf(app, d))
 	switch {
 	case err != nil:
-		return u, err
+		return u, s.reattaching(node, err)
 	case u.File:
 		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).WithHint("mount its directory instead")
 	case !u.Exists && len(u.Kept) > 0:
@@ -337,6 +347,9 @@ func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found [
 	}
 	if err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies")); err != nil {
 		few.Message += ": " + err.Error()
+	}
+	if isTemporary(err) || s.expects(func(id string) bool { return !slices.Contains(found, id) && !slices.Contains(r.Nodes(), id) }) {
+		return found, temporary{few}
 	}
 	return found, few
 }

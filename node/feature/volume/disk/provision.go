@@ -86,7 +86,7 @@ func (p *pass) try(app workload.App, volume, verb string, task func() error) {
 	last := p.before[key]
 	if last.revision != app.Revision || time.Since(last.at) >= probeDelay {
 		err := task()
-		if errors.Is(err, store.ErrConflict) || p.ctx.Err() != nil {
+		if errors.Is(err, store.ErrConflict) || isTemporary(err) || p.ctx.Err() != nil {
 			p.again = loop.Earlier(p.again, retryDelay)
 			return
 		} else if err == nil {

@@ -37,7 +37,7 @@ func (s *Service) promised(pending []Record) []Record {
 func (s *Service) hasRoom(ctx context.Context, node string, bytes int64, pending ...Record) error {
 	a, err := s.ask(ctx, node, question{})
 	if err != nil {
-		return err
+		return s.reattaching(node, err)
 	} else if a.Unsupported != "" {
 		return api.Conflictf("node %s cannot hold protected volumes: %s", s.nameOf(node), a.Unsupported)
 	}
