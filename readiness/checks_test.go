@@ -114,6 +114,10 @@ func TestChecks(t *testing.T) {
 		{"open", "data_directory", func(o *Options, _ *probe) { os.Chmod(o.DataDir, 0o755) }, w, "0755", "chmod 0700"},
 		{"a file", "data_directory", func(o *Options, _ *probe) { o.DataDir = "/proc/version" }, e, "not a directory", "--data-dir"},
 		{"below a file", "data_disk", func(o *Options, _ *probe) { o.DataDir = "/proc/version/x" }, e, "not a directory", "disk"},
+		{"persistent", "journal", func(*Options, *probe) {}, fine, "no volatile", ""},
+		{"volatile", "journal", func(o *Options, _ *probe) {
+			os.MkdirAll(filepath.Join(o.Root, "run/log/journal/0123456789abcdef0123456789abcdef/system.journal"), 0o755)
+		}, w, "a reboot erases container logs", "Storage=persistent"},
 		{"unsure", "time_service", func(o *Options, p *probe) { os.Remove(filepath.Join(o.Root, "proc/412/comm")) }, w, "not running", "systemd-timesyncd"},
 		{"kernel says so", "time_service", func(o *Options, p *probe) {
 			os.Remove(filepath.Join(o.Root, "proc/412/comm"))

@@ -167,6 +167,8 @@ func table() []spec {
 			asks: "Is the clock plausible?", remedy: "`date -s`, then a time service"},
 		{name: "time_service", join: w, start: w, timeout: quick, run: (*Checker).checkTimeService, limits: "timesyncd, chrony, ntpsec or openntpd is running, or the kernel clock is synchronized",
 			asks: "Is the clock kept synchronized?", remedy: "`systemctl enable --now systemd-timesyncd`"},
+		{name: "journal", join: w, start: w, timeout: quick, run: (*Checker).checkJournal, limits: "the system journal is not in `/run`",
+			asks: "Do container logs survive a reboot?", remedy: "`Storage=persistent` for journald, at the cost of writes to the card"},
 		{name: "hostname", join: e, start: w, timeout: slow, run: (*Checker).checkHostname, limits: fmt.Sprintf("RFC 1123, at most %d characters, not localhost, not another node's", topology.MaxNameLength),
 			asks: "Is the name valid and unique?", remedy: "`hostnamectl set-hostname NAME`, or `--name`"},
 		{name: "ports", join: e, start: w, timeout: quick, run: (*Checker).checkPorts, limits: "each port can be bound",

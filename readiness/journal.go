@@ -1,0 +1,17 @@
+package readiness
+
+import "context"
+
+const persistJournal = `mkdir -p /etc/systemd/journald.conf.d && printf '[Journal]\nStorage=persistent\nSystemMaxUse=100M\n' ` +
+	`>/etc/systemd/journald.conf.d/90-persistent.conf && systemctl restart systemd-journald && journalctl --flush; ` +
+	`or keep it in memory to spare the SD card`
+
+// checkJournal looks at where journald writes, which several files and defaults decide. A persistent journal leaves
+// nothing in /run once it has been flushed at boot.
+func (c *Checker) checkJournal(context.Context, Gate) finding {
+	// The pattern matches a machine ID without the suffix of a journal namespace.
+	if len(c.glob("run/log/journal/????????????????????????????????/system.journal")) > 0 {
+		return warn(persistJournal, "the journal is only in memory: a reboot erases container logs, including lines that were not forwarded yet")
+	}
+	return ok("no volatile journal")
+}
