@@ -68,7 +68,7 @@ var owners = []struct {
 	{"github.com/pkg/sftp", []string{"node/feature/volume/target"}},
 	{"github.com/compose-spec/compose-go", []string{"node/workload/compose"}},
 	{"go.yaml.in/yaml/v4", []string{"node/workload/compose"}},
-	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent"}},
+	{"github.com/shirou/gopsutil", []string{"readiness", "node/agent", "node/host/machine"}},
 	{"github.com/chromedp/", nil}, // for tests only
 	{"github.com/vishvananda/", []string{"node/host/netmon", "node/network"}},
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"runtime/debug"
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/host/machine"
 )
 
@@ -128,6 +130,12 @@ func (d *daemon) releaseMemory(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// stayResident keeps the daemon responsive while the card stalls. etcd maps its database as the kernel maps the program.
+func (d *daemon) stayResident(ctx context.Context) error {
+	machine.KeepResident(ctx, d.opts.Logger, filepath.Join(d.dir.Join(datadir.EtcdDir), "member", "snap", "db"))
+	return nil
 }
 
 // summary returns a one-line status of the node.

@@ -252,6 +252,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	}
 	s.start("certificate renewal", renewal)
 	s.start("memory release", d.releaseMemory)
+	s.start("page cache", d.stayResident)
 	s.start("restart notice", d.announceReturn)
 	d.opts.Ready()
 	d.opts.Status(d.summary())

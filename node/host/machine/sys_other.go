@@ -20,6 +20,9 @@ func Uptime() time.Duration {
 // RoundTrip returns 0. It is supported only on Linux.
 func RoundTrip(net.Conn) time.Duration { return 0 }
 
+func isCached(string) (bool, error)  { return true, nil }
+func pinFile(string) (func(), error) { return nil, errors.ErrUnsupported }
+
 func syncFileSystem(string) error { return errors.ErrUnsupported }
 
 // FolderEvents requires inotify(7) and is supported only on Linux.
