@@ -40,7 +40,7 @@ tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
 only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
 	$(shell dirname $(tagged) | sort -ru)
 
-.PHONY: help build bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -51,8 +51,8 @@ help: ## Show this help
 build: ## Build the static binary bin/piccolo
 	go build -ldflags '$(LDFLAGS)' -o bin/piccolo .
 
-bin/piccolo-arm64:
-	GOARCH=arm64 go build -ldflags '$(LDFLAGS)' -o $@ .
+bin/piccolo-arm bin/piccolo-arm64:
+	GOARCH=$(@:bin/piccolo-%=%) go build -ldflags '$(LDFLAGS)' -o $@ .
 
 demo: build ## Run a cluster of NODES boards on this machine until Ctrl-C; TOPOLOGY=edge-cloud or multi-cluster (root)
 	scripts/deps lab rootfs demo
@@ -81,7 +81,7 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^TestIoT$$' $(call only,lab); status=$$?; \
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
-test-long: build bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release (root)
+test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release (root)
 	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy scaling
 	scripts/lab/prepare
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)

@@ -155,6 +155,13 @@ func (b *Board) Delay(latency, jitter time.Duration) {
 	b.lab.mustRun("delay", b.Name, fmt.Sprint(latency.Milliseconds()), fmt.Sprint(jitter.Milliseconds()))
 }
 
+// Stall blocks reads and writes on the board's disks for whole seconds, and drops its page cache. It returns when the
+// stall is over, and may be called from any goroutine.
+func (b *Board) Stall(ctx context.Context, d time.Duration) error {
+	_, err := b.lab.Run(ctx, nil, "stall", b.Name, strconv.Itoa(int(d.Seconds())))
+	return err
+}
+
 // FillDisk fills the data directory's file system to the last block.
 func (b *Board) FillDisk() { b.lab.t.Helper(); b.lab.mustRun("disk-full", b.Name) }
 

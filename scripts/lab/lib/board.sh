@@ -21,8 +21,8 @@ up_options() {
     esac
     shift || usage_error "an option is missing its value"
   done
-  [[ $BASE =~ ^(host|bookworm|trixie|firewalls|bookworm-ssh|trixie-ssh|arm64)$ ]] ||
-    usage_error "unknown base \"$BASE\": use host, bookworm, trixie, firewalls, bookworm-ssh, trixie-ssh or arm64"
+  [[ $BASE =~ ^(host|bookworm|trixie|firewalls|bookworm-ssh|trixie-ssh|arm64|arm64-16k|armhf)$ ]] ||
+    usage_error "unknown base \"$BASE\": use host, bookworm, trixie, firewalls, bookworm-ssh, trixie-ssh, arm64, arm64-16k or armhf"
   [[ $SWITCH =~ ^(bridge|tap)$ ]] || usage_error "unknown switch \"$SWITCH\": use bridge or tap"
   # 16 MB is the least on which ext4 makes a journal of any use.
   if [[ ! $DATA_MB =~ ^[1-9][0-9]{0,5}$ ]] || ((DATA_MB < 16)); then usage_error "invalid --data-mb \"$DATA_MB\": must be at least 16"; fi
@@ -31,7 +31,7 @@ up_options() {
 build_base() {
   case $BASE in
     host) ;;
-    arm64) "$here/card" >/dev/null 8>&- ;;
+    arm*) "$here/card" "$BASE" >/dev/null 8>&- ;;
     *) "$here/rootfs" "$BASE" >/dev/null 8>&- ;;
   esac
 }
@@ -138,8 +138,11 @@ boot_begin() {
   fi
   (
     cgroup_enter "$1"
+    local enter=()
+    # shellcheck disable=SC2016 # the inner shell expands them
+    if ((CGROUP == 2)); then enter=(sh -c 'mkdir -p "$0" && echo 0 >"$0/cgroup.procs" && exec "$@"' "$(cgroup_root "$1")"); fi
     spawn "$dir/console.log" nsenter --net="/run/netns/$NS-$1" -- \
-      unshare --cgroup --mount --uts --ipc --pid --fork --kill-child --propagation private \
+      unshare --mount --uts --ipc --pid --fork --kill-child --propagation private "${enter[@]}" unshare --cgroup \
       "$here/boot" "$1" "$base" "$lower" "$dir" "$(realpath -m "$BIN")" "$CGROUP" "$(loop_nodes)"
     echo "$SPAWNED" >"$dir/outer.pid"
   )
@@ -278,6 +281,10 @@ cmd_exec() {
     qemu_exec -T "exec ${*@Q}"
   fi
   if [[ $(<"$D/base") == host ]]; then board_env+=("${host_env[@]}"); fi
+  if ((CGROUP == 2)); then # opened here, because nothing may be moved into a cgroup namespace from inside it
+    mkdir -p "$(cgroup_root "$B")/lab-exec"
+    exec 7>"$(cgroup_root "$B")/lab-exec/cgroup.procs"
+  fi
   local enter=(nsenter -t "$(<"$D/init.pid")" -m -u -i -n -p -C -- env -i "${board_env[@]}" TERM="${TERM:-dumb}")
   if [[ $detach ]]; then
     # It becomes a child of the board's init, as a daemon does.
@@ -291,7 +298,7 @@ cmd_exec() {
 # Joins the board's cgroups from inside. Only the command does: an nsenter in there would be frozen with the board,
 # and then nothing could end it.
 if ((CGROUP == 2)); then
-  join_board='mkdir -p /sys/fs/cgroup/lab-exec && echo 0 >/sys/fs/cgroup/lab-exec/cgroup.procs'
+  join_board='echo 0 >&7 && exec 7>&-'
 else
   # shellcheck disable=SC2016 # the board's shell expands it
   join_board='for group in /sys/fs/cgroup/*/cgroup.procs; do echo 0 >"$group" || exit; done'

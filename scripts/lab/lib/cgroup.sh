@@ -28,12 +28,7 @@ cgroup_make() {
   while read -r root; do
     dir=$root
     for part in piccolo-lab "$NAME" "$1"; do
-      if ((CGROUP == 2)); then
-        # Delegate everything; a controller that is busy elsewhere is done without.
-        for file in $(<"$dir/cgroup.controllers"); do
-          echo "+$file" >"$dir/cgroup.subtree_control" 2>/dev/null || true
-        done
-      fi
+      cgroup_delegate "$dir"
       if [[ $root == */cpuset ]]; then
         mkdir -p "$dir/$part"
         for file in cpuset.cpus cpuset.mems; do cat "$dir/$file" >"$dir/$part/$file"; done
@@ -41,10 +36,24 @@ cgroup_make() {
       dir=$dir/$part
       mkdir -p "$dir"
     done
+    cgroup_delegate "$dir"
     cgroup_prefer "$root/piccolo-lab"
   done < <(hierarchies)
   exec {parent}<&-
 }
+
+# cgroup_delegate DIRECTORY: gives its children every controller of version 2 that is not busy elsewhere.
+cgroup_delegate() {
+  ((CGROUP == 2)) || return 0
+  local controller
+  for controller in $(<"$1/cgroup.controllers"); do
+    echo "+$controller" 2>/dev/null >"$1/cgroup.subtree_control" || true
+  done
+}
+
+# cgroup_root BOARD: with version 2, the group that the board sees as its root. It can use controllers only if the lab's
+# own processes stay outside.
+cgroup_root() { echo "/sys/fs/cgroup/piccolo-lab/$NAME/$1/root"; }
 
 # cgroup_prefer DIRECTORY: four times the usual weight. With the usual one all boards of all labs together get no more
 # of a busy processor than one compiler beside them, and masters lose their quorum.
@@ -119,6 +128,30 @@ cgroup_thaw() {
   dir=$(tracker)/piccolo-lab/$NAME/$1
   [[ -d $dir ]] || return 0
   if ((CGROUP == 2)); then echo 0 >"$dir/cgroup.freeze"; else echo THAWED >"$dir/freezer.state"; fi
+}
+
+# cgroup_throttle BOARD on|off: blocks the reads and writes of its processes on its two disks, by allowing 2 bytes a second.
+cgroup_throttle() {
+  local disk device file rate=2
+  if [[ $2 == off ]]; then rate=0; fi
+  for disk in system data; do
+    read -r device < <(losetup --noheadings --output MAJ:MIN --associated "$LAB/boards/$1/$disk.img")
+    if ((CGROUP == 2)); then
+      echo "$device rbps=${rate/0/max} wbps=${rate/0/max}" >"/sys/fs/cgroup/piccolo-lab/$NAME/$1/io.max"
+      continue
+    fi
+    # Version 1 does not apply a limit to child groups, which may disappear at any time.
+    while read -r file; do
+      echo "$device $rate" >"$file" || [[ ! -e $file ]]
+    done < <(find "/sys/fs/cgroup/blkio/piccolo-lab/$NAME/$1" -name 'blkio.throttle.*_bps_device')
+  done
+}
+
+# cgroup_reclaim BOARD: evicts its pages for up to 3 s. The kernel would go on for as long as the board reads any back.
+cgroup_reclaim() {
+  local file=/sys/fs/cgroup/memory/piccolo-lab/$NAME/$1/memory.force_empty
+  if ((CGROUP == 2)); then file=/sys/fs/cgroup/piccolo-lab/$NAME/$1/memory.reclaim; fi
+  timeout 3 echo 1T >"$file" 2>/dev/null || true
 }
 
 # cgroup_kill [BOARD]: kill -9 until nothing is left. Frozen processes die when they are thawed.

@@ -92,7 +92,7 @@ board() {
   if [[ $B =~ ^[0-9]+$ ]]; then B=board$B; fi
   D=$LAB/boards/$B
   [[ $B && -d $D ]] || die "unknown board \"$1\" (available: $(board_names | paste -sd' '))" 3
-  if [[ $command =~ ^($NOT_EMULATED)$ ]] && emulated "$B"; then die "$command is not supported on $B, an arm64 board under QEMU" 4; fi
+  if [[ $command =~ ^($NOT_EMULATED)$ ]] && emulated "$B"; then die "$command is not supported on $B, an ARM board under QEMU" 4; fi
 }
 
 running() { [[ -s $D/init.pid ]] && kill -0 "$(<"$D/init.pid")" 2>/dev/null; }

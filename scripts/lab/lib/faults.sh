@@ -129,7 +129,7 @@ cmd_load() {
 load_images() {
   local archive
   if emulated "$B"; then
-    (($# == 0)) || die "load $1 is not supported on $B, an arm64 board under QEMU" 4
+    (($# == 0)) || die "load $1 is not supported on $B, an ARM board under QEMU" 4
     qemu_load
     return
   fi
@@ -175,6 +175,18 @@ cmd_disk() {
   read -r block blocks free < <(stat --file-system --format '%S %b %f' "$(data_root)")
   printf 'device %s\nsize %s\nused %s\nwritten %s\n' "$device" $((block * blocks)) $((block * (blocks - free))) \
     $((($(disk_sectors) - $(<"$D/sectors")) * 512))
+}
+
+# The page cache is dropped meanwhile, as when memory is short, so programs wait for their own code too.
+cmd_stall() {
+  arguments 2 2 "stall B SECONDS" "$@"
+  [[ $2 =~ ^[0-9]{1,2}$ ]] || usage_error "invalid duration \"$2\": must be 0 to 99 seconds"
+  board "$1"
+  need_running
+  trap 'cgroup_throttle "$B" off; wait' EXIT
+  cgroup_throttle "$B" on
+  cgroup_reclaim "$B" &
+  sleep "$2"
 }
 
 cmd_disk_full() {

@@ -1,17 +1,20 @@
 # shellcheck shell=bash
-# Boards of --base arm64: QEMU with Debian's kernel, see ../card. QEMU runs in the board's cgroups and network
+# Boards of --base arm64, arm64-16k and armhf: QEMU with Debian's kernel, see ../card. QEMU runs in the board's cgroups and network
 # namespace, where a bridge joins its network card to the board's cable. Sourced by ../lab.
 
 # emulated BOARD
-emulated() { [[ $(<"$LAB/boards/$1/base") == arm64 ]]; }
+emulated() { [[ $(<"$LAB/boards/$1/base") == arm* ]]; }
+
+# qemu_goarch BOARD
+qemu_goarch() { if [[ $(<"$LAB/boards/$1/base") == armhf ]]; then echo arm; else echo arm64; fi; }
 
 # The commands that reach into a board through this machine's kernel.
-readonly NOT_EMULATED='init-pid|freeze|thaw|kill|podman|containers|disk|disk-full|address|behind'
+readonly NOT_EMULATED='init-pid|freeze|thaw|kill|podman|containers|disk|disk-full|stall|address|behind'
 
 # qemu_make BOARD: a copy of the card, and a link to the kernel that belongs to it.
 qemu_make() {
   local dir=$LAB/boards/$1 card
-  card=$("$here/card" 8>&-)
+  card=$("$here/card" "$(<"$dir/base")" 8>&-)
   ln -s "$card" "$dir/card"
   cp --sparse=always "$card/card.img" "$dir/system.img"
   echo 0 >"$dir/clock"
@@ -31,7 +34,7 @@ qemu_prepare_card() {
     printf "link set eth0 up\naddr add %s/24 dev eth0\nroute add default via %s\n" "$(<"$dir/address")" "$gateway" >etc/lab-network
     mkdir -p usr/local/bin etc/piccolo
     if [[ -x $piccolo ]]; then cp --update --preserve=timestamps,mode "$piccolo" usr/local/bin/piccolo; fi
-  ' bash "$1" "$dir" "$LAB/hosts" "$GATEWAY" "$(realpath -m "$BIN-arm64")"
+  ' bash "$1" "$dir" "$LAB/hosts" "$GATEWAY" "$(realpath -m "$BIN-$(qemu_goarch "$1")")"
   wait_until 20 "$1's card is free" disks_free "$1"
 }
 
@@ -50,7 +53,12 @@ BATCH
 }
 
 qemu_boot_begin() {
-  local dir=$LAB/boards/$1 now
+  local dir=$LAB/boards/$1 now machine
+  case $(<"$dir/base") in # the processors of a Zero 2 W, a Pi 5 and a Pi 2
+    arm64) machine=(qemu-system-aarch64 -M virt -cpu cortex-a53) ;;
+    arm64-16k) machine=(qemu-system-aarch64 -M virt -cpu cortex-a76) ;;
+    armhf) machine=(qemu-system-arm -M 'virt,highmem=off' -cpu cortex-a7) ;;
+  esac
   cgroup_kill "$1" # the SSH connection to a board that shut itself down
   qemu_prepare_card "$1"
   qemu_bridge "$1"
@@ -62,9 +70,9 @@ qemu_boot_begin() {
     cgroup_enter "$1"
     cd "$dir" || exit
     # -icount: the board's time counts instructions, as at 1 GHz, so its timeouts hold however busy this machine is.
-    # cortex-a53 is the processor of a Zero 2 W. cache=unsafe: a power cut loses the board's page cache, not this machine's.
-    spawn console.log nsenter --net="/run/netns/$NS-$1" -- qemu-system-aarch64 -nodefaults -display none -no-reboot \
-      -M virt -accel tcg -cpu cortex-a53 -m 512 -icount shift=0,sleep=on -rtc "base=$now" \
+    # cache=unsafe: a power cut loses the board's page cache, not this machine's.
+    spawn console.log nsenter --net="/run/netns/$NS-$1" -- "${machine[@]}" -nodefaults -display none -no-reboot \
+      -accel tcg -m 512 -icount shift=0,sleep=on -rtc "base=$now" \
       -kernel card/vmlinuz -initrd card/initrd \
       -append 'console=ttyAMA0 quiet net.ifnames=0 mitigations=off norandmaps nokaslr init_on_alloc=0 audit=0 lsm=capability' \
       -chardev file,id=console,path=console.log,append=on -serial chardev:console -monitor pipe:monitor \
@@ -117,10 +125,10 @@ qemu_clock() {
   if running; then on_board date -s "@$((EPOCHSECONDS + seconds))" >/dev/null; fi
 }
 
-# qemu_load: localhost/web:1 for arm64, into board B.
+# qemu_load: localhost/web:1 for its processor, into board B.
 qemu_load() {
   local program
-  program=$(GOARCH=arm64 "$here/build" app)
+  program=$(GOARCH=$(qemu_goarch "$B") "$here/build" app)
   tar -c -C "${program%/*}" --transform 's/.*/app/' "${program##*/}" |
     on_board podman import --quiet --change 'ENTRYPOINT ["/app"]' --change 'CMD ["web"]' - localhost/web:1 >/dev/null
 }
