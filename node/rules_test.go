@@ -289,6 +289,18 @@ func TestLibraryOwners(t *testing.T) {
 	}
 }
 
+// TestClientLinksNoEtcd keeps programs that use the API small.
+func TestClientLinksNoEtcd(t *testing.T) {
+	all := sources(t)
+	linked := deps(graph(all), "node/api/client")
+	for _, s := range all {
+		etcd := slices.ContainsFunc(s.imports, func(to string) bool { return below(to, "go.etcd.io") })
+		if chain, ok := linked[s.dir]; ok && etcd && !s.test {
+			t.Fatalf("%s imports etcd: use store/storeerr for the store's errors", chain)
+		}
+	}
+}
+
 func TestPackages(t *testing.T) {
 	all := sources(t)
 	documented := map[string]bool{}

@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/node/workload/rule"
-	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -120,7 +120,7 @@ func (s *Service) getApp(_ context.Context, p auth.Principal, name string) (AppD
 	list := visible(p, s.AppStatus.Apps(), seeApp)
 	i := slices.IndexFunc(list, func(a workload.AppStatus) bool { return a.Name == name })
 	if i < 0 {
-		return AppDetail{}, noApp(name, store.ErrNotFound)
+		return AppDetail{}, noApp(name, storeerr.ErrNotFound)
 	}
 	instances := visible(p, s.Knowledge.Instances(name), seeInstance)
 	scaled := app.WithReplicas(record.Replicas)
@@ -171,7 +171,7 @@ var ListRevisions = op.Op[string, []workload.App]{
 func (s *Service) listRevisions(_ context.Context, p auth.Principal, name string) ([]workload.App, error) {
 	list := s.AppRecords.Revisions(name)
 	if len(list) == 0 {
-		return nil, noApp(name, store.ErrNotFound)
+		return nil, noApp(name, storeerr.ErrNotFound)
 	}
 	return visible(p, list, seeRevision), nil
 }
@@ -652,7 +652,7 @@ func (s *Service) edit(ctx context.Context, name string, edit func(*workload.App
 
 // noApp classifies err and names the app in a not-found error. It returns nil for nil.
 func noApp(name string, err error) error {
-	if errors.Is(err, store.ErrNotFound) {
+	if errors.Is(err, storeerr.ErrNotFound) {
 		return NotFoundf("app %q not found", topology.Shorten(name)).WithHint("run `piccolo app ls` to list the apps")
 	}
 	return classified(err)

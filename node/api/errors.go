@@ -11,7 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -169,9 +169,9 @@ func Classify(err error) *Error {
 	switch {
 	case errors.As(err, &h):
 		e.Hint = h.Hint()
-	case errors.Is(err, store.ErrDiskFull):
+	case errors.Is(err, storeerr.ErrDiskFull):
 		e.Hint = "free up space on that disk, for example with `podman image prune --all` or `piccolo volume rm`, and the master recovers automatically; until then it only serves reads and removals, so make other changes on a master with free space"
-	case errors.Is(err, store.ErrNoQuorum):
+	case errors.Is(err, storeerr.ErrNoQuorum):
 		e.Hint = "too few masters are reachable, or their disks are too busy; run `piccolo status` on a master to see which are lost and what to do"
 	}
 	return e
@@ -195,25 +195,25 @@ func kindOf(err error) Kind {
 		{topology.ErrInvalid, KindInvalid},
 		{topology.ErrRemoved, KindDenied},
 		{topology.ErrUnknownNode, KindNotFound},
-		{store.ErrNotFound, KindNotFound},
-		{store.ErrExists, KindConflict},
-		{store.ErrConflict, KindConflict},
-		{store.ErrInvalid, KindInvalid},
-		{store.ErrTooLarge, KindTooLarge},
-		{store.ErrFull, KindUnavailable},
-		{store.ErrDiskFull, KindUnavailable},
-		{store.ErrUnreadable, KindInternal},
-		{store.ErrDamaged, KindInternal},
-		{store.ErrBadSnapshot, KindInternal},
-		{store.ErrInUse, KindConflict},
-		{store.ErrAccess, KindInternal},
-		{store.ErrDeposed, KindUnavailable},
-		{store.ErrNotLeader, KindUnavailable},
-		{store.ErrChangePending, KindConflict},
-		{store.ErrQuorumAtRisk, KindConflict},
-		{store.ErrNotCaughtUp, KindUnavailable},
-		{store.ErrNoQuorum, KindUnavailable},
-		{store.ErrClosed, KindUnavailable},
+		{storeerr.ErrNotFound, KindNotFound},
+		{storeerr.ErrExists, KindConflict},
+		{storeerr.ErrConflict, KindConflict},
+		{storeerr.ErrInvalid, KindInvalid},
+		{storeerr.ErrTooLarge, KindTooLarge},
+		{storeerr.ErrFull, KindUnavailable},
+		{storeerr.ErrDiskFull, KindUnavailable},
+		{storeerr.ErrUnreadable, KindInternal},
+		{storeerr.ErrDamaged, KindInternal},
+		{storeerr.ErrBadSnapshot, KindInternal},
+		{storeerr.ErrInUse, KindConflict},
+		{storeerr.ErrAccess, KindInternal},
+		{storeerr.ErrDeposed, KindUnavailable},
+		{storeerr.ErrNotLeader, KindUnavailable},
+		{storeerr.ErrChangePending, KindConflict},
+		{storeerr.ErrQuorumAtRisk, KindConflict},
+		{storeerr.ErrNotCaughtUp, KindUnavailable},
+		{storeerr.ErrNoQuorum, KindUnavailable},
+		{storeerr.ErrClosed, KindUnavailable},
 		{auth.ErrUnauthenticated, KindUnauthenticated},
 		{auth.ErrDenied, KindDenied},
 		{auth.ErrTokenUnknown, KindDenied},

@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -114,7 +114,7 @@ var GetConfig = op.Op[string, workload.File]{
 func (s *Service) getConfig(_ context.Context, p auth.Principal, name string) (workload.File, error) {
 	f, err := s.FileStore.File(workload.KindConfig, name)
 	if err == nil && !seeFile(p, &f) {
-		f, err = workload.File{}, store.ErrNotFound
+		f, err = workload.File{}, storeerr.ErrNotFound
 	}
 	return f, noFile(workload.KindConfig, name, err)
 }
@@ -176,7 +176,7 @@ func (s *Service) tryFile(ctx context.Context, p auth.Principal, kind workload.F
 		return out, nil
 	}
 	f, err := s.FileStore.File(kind, name)
-	if errors.Is(err, store.ErrNotFound) {
+	if errors.Is(err, storeerr.ErrNotFound) {
 		return FileChanged{File: workload.File{Name: name}, Changed: true}, nil
 	}
 	changed := !bytes.Equal(f.Content, in.Content)
@@ -237,7 +237,7 @@ func (s *Service) FetchFile(ctx context.Context, c Caller, node string, kind wor
 // noFile classifies the error for a secret or config that is missing or in use. It returns nil for nil.
 func noFile(kind workload.FileKind, name string, err error) error {
 	switch {
-	case errors.Is(err, store.ErrNotFound):
+	case errors.Is(err, storeerr.ErrNotFound):
 		return NotFoundf("%s %q not found", kind, topology.Shorten(name)).WithHint("run `piccolo %s ls` to list them", kind)
 	case errors.Is(err, topology.ErrTransition):
 		return Conflictf("%w", err).WithHint("first redeploy those apps without it, or remove them")

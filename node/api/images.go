@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -158,7 +158,7 @@ func (s *Service) getImage(ctx context.Context, p auth.Principal, q ImageQuery) 
 			return i, nil
 		}
 	}
-	return ImageStatus{}, noImage(q.ID, store.ErrNotFound)
+	return ImageStatus{}, noImage(q.ID, storeerr.ErrNotFound)
 }
 
 // PutImage tags an image. All of its blobs must be on this master; the other masters then fetch them.
@@ -329,7 +329,7 @@ func checkDigest(digest string) error {
 // noImage classifies the error for an image that is missing or in use. It returns nil for nil.
 func noImage(id string, err error) error {
 	switch {
-	case errors.Is(err, store.ErrNotFound):
+	case errors.Is(err, storeerr.ErrNotFound):
 		return NotFoundf("image %q not found", topology.Shorten(id)).WithHint("run `piccolo image ls` to list the images")
 	case errors.Is(err, topology.ErrTransition):
 		return Conflictf("%w", err).WithHint("remove those apps, or redeploy them with another image until no retained revision uses this one")

@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -315,7 +315,7 @@ func (s *Service) removeAddress(ctx context.Context, _ auth.Principal, text stri
 		return err
 	}
 	err = s.Addresses.RemoveAddress(ctx, a)
-	if errors.Is(err, store.ErrNotFound) {
+	if errors.Is(err, storeerr.ErrNotFound) {
 		return NotFoundf("cluster address %s not found", a).WithHint("run `piccolo address ls` to list the addresses")
 	}
 	return err

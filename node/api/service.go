@@ -13,7 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -183,7 +183,7 @@ func (s *Service) fresh(ctx context.Context) error {
 		return nil
 	}
 	err := s.Freshness.Fresh(ctx)
-	if errors.Is(err, store.ErrNoQuorum) {
+	if errors.Is(err, storeerr.ErrNoQuorum) {
 		self := s.Self.Status()
 		message := fmt.Sprintf("no quorum: %s cannot reach a majority of the masters", self.Name)
 		if OneMaster(self.ID, s.Knowledge.Nodes()) {

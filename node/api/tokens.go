@@ -10,7 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -93,7 +93,7 @@ var DeleteToken = op.Op[string, op.None]{
 }
 
 func (s *Service) deleteToken(ctx context.Context, _ auth.Principal, id string) (err error) {
-	if err = s.Tokens.DeleteToken(ctx, id); errors.Is(err, store.ErrNotFound) {
+	if err = s.Tokens.DeleteToken(ctx, id); errors.Is(err, storeerr.ErrNotFound) {
 		return NotFoundf("join token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls` to list the tokens")
 	}
 	return err
@@ -188,7 +188,7 @@ var DeleteAdminToken = op.Op[string, op.None]{
 }
 
 func (s *Service) deleteAdminToken(ctx context.Context, _ auth.Principal, id string) (err error) {
-	if err = s.Tokens.DeleteAdminToken(ctx, id); errors.Is(err, store.ErrNotFound) {
+	if err = s.Tokens.DeleteAdminToken(ctx, id); errors.Is(err, storeerr.ErrNotFound) {
 		return NotFoundf("admin token %q not found", topology.Shorten(auth.Redact(id))).WithHint("run `piccolo token ls --admin` to list the tokens")
 	}
 	return err
