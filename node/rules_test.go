@@ -95,7 +95,7 @@ var built = []string{"bin", "dist", ".lab", "bench.json"}
 const (
 	maxLines    = 800 // per file
 	maxFunction = 80  // lines per function, except in tests
-	maxEntries  = 16  // in node/
+	maxEntries  = 17  // in node/, including two deprecated alias packages
 )
 
 // source is one Go file of the module.
