@@ -158,7 +158,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 		next.Revision = max(next.Revision, old[0].Revision) + 1
 	}
 	app.Revision, app.CreatedAt, app.By, app.Reason = next.Revision, m.opts.Now().UTC(), c.By, c.Reason
-	app.ReasonCode = ""
+	app.ReasonCode = c.Code
 	ops := append(with, m.revisions.Collection.OpCreate(revisionKey(app.Name, app.Revision), app))
 	if app.OnCluster() { // another app may have taken what was free
 		ops = append(ops, m.apps.Collection.OpCheckAll(others))

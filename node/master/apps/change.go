@@ -10,8 +10,9 @@ import (
 
 // Change describes the transaction in which an app changes. All fields are optional.
 type Change struct {
-	// By and Reason are stored in a new revision.
+	// By, Reason and Code are stored in a new revision.
 	By, Reason string
+	Code       workload.ReasonCode
 	// Writer fences the change of a leader. With is committed in the same transaction, unless nothing changes.
 	Writer records.Writer
 	With   []records.Write

@@ -132,7 +132,7 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 	}
 	reason := "update " + strings.Join(changes, ", ")
 	change := c.Change(reason)
-	change.Tags = slices.Collect(maps.Values(tags))
+	change.Code, change.Tags = workload.ReasonImageUpdate, slices.Collect(maps.Values(tags))
 	next, _, err := m.ReviseApp(ctx, c.App.Name, change, func(app *workload.App) error {
 		if record, _, _ := m.Rollout(app.Name); app.Revision != c.App.Revision || record.Stopped {
 			return action.Later("the app has just changed")

@@ -123,6 +123,11 @@ func TestUpdate(t *testing.T) {
 	_, _, err := s.Master.Apps().ReviseApp(t.Context(), "shop", apps.Change{By: "test", Reason: "rollback"}, func(a *workload.App) error { *a = first; return nil })
 	s.Must(err)
 	s.want("no new image", 3, 0)
+	for _, a := range s.Master.Apps().Revisions("shop") {
+		if (a.ReasonCode == workload.ReasonImageUpdate) != (a.Revision == 2) {
+			t.Errorf("revision %d has the code %q", a.Revision, a.ReasonCode)
+		}
+	}
 
 	// The rollback outlasts unrelated deploys, even once they have displaced the update's revision.
 	s.u.tidy(t.Context(), records.Writer{Term: s.term})
