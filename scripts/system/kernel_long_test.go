@@ -37,11 +37,7 @@ services:
 
 // TestRealKernel runs a master of this machine's kind and two arm64 subs with Debian's kernel and systemd.
 func TestRealKernel(t *testing.T) {
-	if os.Getenv("PICCOLO_BIN") == "" {
-		if out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "bin/piccolo-arm64").CombinedOutput(); err != nil {
-			t.Fatalf("build piccolo for arm64: %v\n%s", err, out)
-		}
-	}
+	crossCompile(t, "arm64")
 	c := start(t, lab.Up(t, 1, lab.Options{}), 1)
 	c.Board(1).Load()
 	join, err := c.joinLine()
@@ -82,6 +78,58 @@ func TestRealKernel(t *testing.T) {
 			c.t.Errorf("the journal was not synced at shutdown:\n%s", said)
 		}
 	})
+}
+
+func crossCompile(t *testing.T, arch string) {
+	if os.Getenv("PICCOLO_BIN") == "" {
+		if out, err := exec.CommandContext(t.Context(), "make", "-C", "../..", "bin/piccolo-"+arch).CombinedOutput(); err != nil {
+			t.Fatalf("build piccolo for %s: %v\n%s", arch, err, out)
+		}
+	}
+}
+
+// TestPiKernels fails a protected volume over to a board with a 32-bit kernel, or with the page size of a Pi 5, and back.
+func TestPiKernels(t *testing.T) {
+	for _, k := range []struct{ base, arch, machine string }{
+		{"armhf", "arm", `armv7l\s+4096`},
+		{"arm64-16k", "arm64", `aarch64\s+16384`},
+	} {
+		t.Run(k.base, func(t *testing.T) {
+			crossCompile(t, k.arch)
+			m := startWithSystemd(t, lab.Up(t, 2, lab.Options{Base: "trixie"}))
+			native, pi := m.Board(2), m.Add(lab.Options{Base: k.base})
+			m.expect(pi, ok(k.machine), "sh", "-c", "uname -m; getconf PAGESIZE")
+			pi.Load()
+			pi.Clock(0)
+			pi.Exec(append(m.joinCommand(), "--link", "wan")...)
+			m.states(emulated, isReady, pi)
+			m.deploy(protectedWeb, ok(), "--detach")
+			writer, mirror := m.roles()
+			if writer != native {
+				m.piccolo(m.master, ok(), "volume move shop/data "+native.Name)
+				writer, mirror = m.roles()
+			}
+			if mirror != pi {
+				t.Fatalf("the copy is on %s", mirror.Name)
+			}
+			m.failsOver(writer, mirror)
+			writer.Start()
+			m.failsOver(m.roles())
+		})
+	}
+}
+
+// failsOver writes a file to protectedWeb's volume, cuts the writer's power, and expects all files on the copy.
+func (m *mirrored) failsOver(writer, mirror *lab.Board) {
+	const inVolume = `pid=$(pgrep -xf '/app web') && cd /proc/$pid/root/data && `
+	m.prints(writer, "", inVolume+"true")
+	sums := writer.Exec("sh", "-c", inVolume+"head -c 3000001 /dev/urandom >$(hostname) && sync . board* && md5sum board*")
+	m.roles()
+	writer.Exec("sync", "-f", "/etc", dataDir)
+	writer.PowerCut()
+	m.prints(mirror, sums, inVolume+"md5sum board*")
+	m.prints(m.Switch(), "hello from", "curl -sS --max-time 10 http://"+m.master.Address()+":8001/")
+	m.t.Logf("failed over from %s to %s", writer.Name, mirror.Name)
 }
 
 // prints waits until a shell script succeeds and prints a text.
