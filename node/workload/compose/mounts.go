@@ -67,7 +67,7 @@ func (s *service) driveless(in types.ServiceVolumeConfig) (types.ServiceVolumeCo
 	if in.Source != "" {
 		text = in.Source + ":" + in.Target
 	}
-	if !hasDrive(text) {
+	if !hasDrive(text) || len(in.Source) == 1 { // a source of one letter comes from the long syntax
 		return in, true
 	}
 	if strings.HasPrefix(in.Target, "/") {
