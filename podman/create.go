@@ -38,6 +38,11 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 		return "", fmt.Errorf("%s: %w", op, err)
 	}
 	for _, m := range s.Mounts {
+		if m.Type == MountVolume && m.Source != "" && m.Subpath != "" {
+			if err := e.provideSubpath(ctx, s, m); err != nil {
+				return "", fmt.Errorf("%s: subpath %s of volume %s: %w", op, m.Subpath, m.Source, err)
+			}
+		}
 		if m.Type == MountBind && m.CreatePath {
 			if err := provideDir(m.Source); err != nil {
 				return "", fmt.Errorf("%s: cannot create bind mount source: %w; run on the node: mkdir -p %s", op, err, m.Source)

@@ -64,6 +64,8 @@ const (
 	maxHealthOutput = 500
 	// passedFile records the healthy containers across daemon restarts.
 	passedFile = "passed.json"
+	// readySuffix follows the container ID in the entry of a ready probe.
+	readySuffix = "/ready"
 )
 
 // NewHealthChecker returns a HealthChecker, restoring any state saved in opts.Dir.
@@ -98,22 +100,46 @@ func (h *HealthChecker) WasHealthy(c Container) bool {
 
 // Healthcheck runs a check, such as {"CMD", "/app", "health"}, once in a running container, with the container's user,
 // environment, working directory, privileges and limits. The timeout starts when the check is ready to run. If it
-// expires or ctx is done, the check and its descendants are killed.
+// expires or ctx is done, the check and its descendants are killed. The checks {"HTTP", "PORT/PATH"} and
+// {"TCP", "PORT"} connect to the container instead.
 //
 // An error means that the container's health is unknown. Errors match ErrNotFound, ErrNotRunning, ErrNoHealthCheck,
 // ErrRejected, ErrDown or context.Canceled.
 func (h *HealthChecker) Healthcheck(ctx context.Context, c Container, test []string, timeout time.Duration) (HealthResult, error) {
-	op := "check the health of container " + c.ID
-	command := healthCommand(test)
-	if len(command) == 0 {
-		return HealthResult{}, fmt.Errorf("%s: %w", op, ErrNoHealthCheck)
-	}
-	result, err := h.Run(ctx, c, command, timeout)
-	if err != nil {
-		return HealthResult{}, fmt.Errorf("%s: %w", op, err)
-	}
+	result, err := h.check(ctx, c, test, timeout)
 	if result.Passed {
-		h.recordPassed(c)
+		h.recordPassed(c.ID, c.PID)
+	}
+	return result, err
+}
+
+// CheckReady is like Healthcheck, but records the result for WasReady.
+func (h *HealthChecker) CheckReady(ctx context.Context, c Container, test []string, timeout time.Duration) (HealthResult, error) {
+	result, err := h.check(ctx, c, test, timeout)
+	if result.Passed {
+		h.recordPassed(c.ID+readySuffix, c.PID)
+	} else if err == nil {
+		h.recordPassed(c.ID+readySuffix, 0)
+	}
+	return result, err
+}
+
+// WasReady reports whether the container's current run passed its last CheckReady, even before this daemon started.
+func (h *HealthChecker) WasReady(c Container) bool {
+	return h.WasHealthy(Container{ID: c.ID + readySuffix, PID: c.PID})
+}
+
+func (h *HealthChecker) check(ctx context.Context, c Container, test []string, timeout time.Duration) (result HealthResult, err error) {
+	switch command := healthCommand(test); {
+	case len(command) > 0:
+		result, err = h.Run(ctx, c, command, timeout)
+	case len(test) == 2 && (test[0] == "HTTP" || test[0] == "TCP"):
+		result, err = probe(ctx, c, test[0], test[1], timeout)
+	default:
+		err = ErrNoHealthCheck
+	}
+	if err != nil {
+		return HealthResult{}, fmt.Errorf("check the health of container %s: %w", c.ID, err)
 	}
 	return result, nil
 }
@@ -160,19 +186,19 @@ func (h *HealthChecker) throughPodman(ctx context.Context, id string, command []
 	return HealthResult{Passed: err == nil && code == 0, ExitCode: code, Output: output.String()}, err
 }
 
-// recordPassed records that a container is healthy, once per run.
-func (h *HealthChecker) recordPassed(c Container) {
+// recordPassed records the run that has passed a check, or 0 for none. It writes only changes.
+func (h *HealthChecker) recordPassed(key string, pid int) {
 	h.passedMu.Lock()
 	defer h.passedMu.Unlock()
-	if h.passed[c.ID] == c.PID || c.PID == 0 {
+	if h.passed[key] == pid {
 		return
 	}
 	for id, pid := range h.passed {
-		if !InContainer("/proc", pid, id) {
+		if !InContainer("/proc", pid, strings.TrimSuffix(id, readySuffix)) {
 			delete(h.passed, id)
 		}
 	}
-	h.passed[c.ID] = c.PID
+	h.passed[key] = pid
 	text, err := json.Marshal(h.passed)
 	if err == nil {
 		err = errors.Join(os.MkdirAll(h.opts.Dir, 0o700), os.WriteFile(filepath.Join(h.opts.Dir, passedFile), text, 0o600))

@@ -127,7 +127,7 @@ type Mount struct {
 	Propagation string
 	SELinux     string // "z" for a shared label, "Z" for a private one, "" for none
 	NoCopy      bool   // do not populate a new volume from the image
-	Subpath     string // path within a volume; requires Podman 5
+	Subpath     string // path within a volume, created if missing; requires Podman 5
 	Size        int64  // tmpfs size in bytes; 0: half of the memory
 	Mode        uint32 // mode of the tmpfs root; 0: 01777
 	// Options lists additional mount options, such as "noexec".

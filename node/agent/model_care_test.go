@@ -90,6 +90,12 @@ func (c modelClient) Healthcheck(ctx context.Context, container podman.Container
 
 func (c modelClient) WasHealthy(podman.Container) bool { return false }
 
+func (c modelClient) CheckReady(ctx context.Context, container podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error) {
+	return c.Healthcheck(ctx, container, test, timeout)
+}
+
+func (c modelClient) WasReady(podman.Container) bool { return false }
+
 const modelSecret = "key"
 
 // withSecret gives service b the secret that the masters have, sometimes a new one.

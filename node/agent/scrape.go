@@ -5,10 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/netip"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -25,15 +22,9 @@ func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeReque
 	if i < 0 {
 		return fmt.Errorf("%s is not running: %w", r.Instance, podman.ErrConflict)
 	}
-	// Reading the address from the kernel works for any network type and avoids waking Podman.
-	trie, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/fib_trie", all[i].PID))
+	address, err := podman.Address(all[i].PID)
 	if err != nil {
-		return fmt.Errorf("find the address of %s: %w", r.Instance, err)
-	}
-	own, _ := os.ReadFile("/proc/self/net/fib_trie") // on error, assume that the container is not on the host network
-	address, ok := containerAddress(string(trie), string(own))
-	if !ok {
-		return fmt.Errorf("%s has no IPv4 address: %w", r.Instance, podman.ErrConflict)
+		return fmt.Errorf("find the address of %s: %w: %w", r.Instance, err, podman.ErrConflict)
 	}
 	ctx, cancel := context.WithTimeout(ctx, scrapeTime)
 	defer cancel()
@@ -56,30 +47,4 @@ func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeReque
 		return fmt.Errorf("the metrics of %s exceed %d bytes", r.Instance, workload.MaxScrape)
 	}
 	return err
-}
-
-// containerAddress returns the address at which the host reaches a container, given the routing tables of both.
-func containerAddress(container, board string) (netip.Addr, bool) {
-	theirs := localAddresses(container)
-	if len(theirs) == 0 {
-		return netip.Addr{}, false
-	}
-	if slices.Equal(theirs, localAddresses(board)) { // network_mode: host
-		return netip.AddrFrom4([4]byte{127, 0, 0, 1}), true
-	}
-	return theirs[0], true
-}
-
-// localAddresses returns the non-loopback local addresses in the contents of /proc/net/fib_trie.
-func localAddresses(trie string) (out []netip.Addr) {
-	var last netip.Addr
-	for line := range strings.Lines(trie) {
-		line = strings.TrimSpace(line)
-		if text, leaf := strings.CutPrefix(line, "|-- "); leaf {
-			last, _ = netip.ParseAddr(text) // invalid addresses are skipped below
-		} else if line == "/32 host LOCAL" && last.IsValid() && !last.IsLoopback() {
-			out = append(out, last)
-		}
-	}
-	return out
 }

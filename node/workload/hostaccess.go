@@ -123,8 +123,10 @@ func (a App) Redacted() App {
 			s.Env[name] = hidden
 		}
 		commands := []*[]string{&s.Command, &s.Entrypoint}
-		if s.Health != nil {
-			commands = append(commands, &s.Health.Test)
+		for _, h := range []*HealthCheck{s.Health, s.Live, s.Ready} {
+			if h != nil {
+				commands = append(commands, &h.Test)
+			}
 		}
 		for n := range a.Services[i].Rules {
 			commands = append(commands, &a.Services[i].Rules[n].Command)

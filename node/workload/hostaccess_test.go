@@ -57,7 +57,7 @@ func TestEveryFieldIsJudged(t *testing.T) {
 	for structure, known := range map[reflect.Type]string{
 		reflect.TypeFor[ContainerSpec](): `Privileged NetworkMode PIDMode IPCMode Devices Annotations OOMScoreAdj Ports Mounts CapAdd SecurityOpt Sysctls Logging
 			Image PullPolicy Platform Command Entrypoint Env Labels Hostname Domainname User GroupAdd WorkingDir TTY StdinOpen Init Expose Networks ExtraHosts
-			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Restart StopSignal StopGrace StopAfter Turn Templates
+			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Live Ready Restart StopSignal StopGrace StopAfter Turn Templates
 			Egress CDI`,
 		reflect.TypeFor[Mount]():   "Type Source ReadOnly SELinux Target Size Mode Options Propagation CreatePath NoCopy Subpath",
 		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating",

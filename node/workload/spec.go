@@ -79,6 +79,11 @@ type ContainerSpec struct {
 	Limits       Amount `json:"limits,omitzero"`
 	Reservations Amount `json:"reservations,omitzero"`
 
+	// Live replaces Health. Ready, if set, alone decides whether the container receives traffic, and never restarts it.
+	// Their Test may also be {"HTTP", "PORT/PATH"} or {"TCP", "PORT"}.
+	Live  *HealthCheck `json:"live,omitempty"`
+	Ready *HealthCheck `json:"ready,omitempty"`
+
 	Health  *HealthCheck `json:"health,omitempty"`
 	Restart Restart      `json:"restart"`
 	Logging *Logging     `json:"logging,omitempty"`
@@ -212,6 +217,8 @@ type SecretUse struct {
 	Mode   uint32 `json:"mode"`
 	// Version identifies the content, so that new content changes the spec. The masters set it.
 	Version string `json:"version,omitempty"`
+	// Env, if set, names the environment variable that receives a secret. Nothing is mounted, and Target is empty.
+	Env string `json:"env,omitempty"`
 }
 
 // Ulimit is a kernel resource limit; -1 means unlimited.

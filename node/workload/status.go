@@ -180,7 +180,7 @@ func (i InstanceStatus) Good(s Service) bool {
 	case StateHealthy, StateIdle:
 		return true
 	case StateRunning:
-		return !i.Checked(s.Spec.Health)
+		return !i.Checked(s.Spec.Readiness())
 	case StateStopped:
 		if i.Halted && !i.Completed { // it exited because it was told to stop
 			return false

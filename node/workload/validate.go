@@ -370,6 +370,8 @@ func (s ContainerSpec) validate(f findings) {
 	s.network(f)
 	s.files(f)
 	s.kernel(f)
+	s.probes(f.at("probes"))
+	s.secretEnv(f.at("secret_env"))
 	if h := s.Health; h != nil {
 		h.validate(f.at("health"))
 	}
@@ -562,7 +564,11 @@ func (s ContainerSpec) files(f findings) {
 	for field, all := range map[string][]SecretUse{"secrets": s.Secrets, "configs": s.Configs} {
 		entries(f, field, len(all))
 		for _, use := range all {
-			target(field, use.Target)
+			if use.Env == "" {
+				target(field, use.Target)
+			} else if field == "configs" {
+				f.add("configs: %.70s: only a secret can be a variable", use.Name)
+			}
 			if !resourceName(use.Name) {
 				f.add("%s: invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', starting with a letter or digit", field, use.Name, maxResource)
 			}

@@ -183,7 +183,7 @@ func (w *Runner) reconcileRunning(u *unit) {
 		w.stop(u, endingUnhealthy, grace(u))
 		return
 	}
-	checked := effective(u.want.Spec.Health, u.image) != nil
+	checked := effective(u.want.Spec.Liveness(), u.image) != nil
 	if u.failures > 0 && !unhealthy && (u.passed || !checked) {
 		steady := u.runsSince + forgetFailuresAfter(u.want.Spec.Restart)
 		if w.now >= steady {

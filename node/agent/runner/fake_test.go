@@ -65,6 +65,8 @@ type life struct {
 	says []string
 	// ill: its health check fails; hangs: it does not end.
 	ill, hangs bool
+	// unready makes its ready probe fail.
+	unready bool
 	// slow is what it takes from the stop signal to its end.
 	slow time.Duration
 }
@@ -411,4 +413,14 @@ func (e *engine) Logs(ctx context.Context, id string, _ podman.LogOptions, deliv
 		}
 	}
 	return err
+}
+
+func (e *engine) CheckReady(_ context.Context, c podman.Container, _ []string, _ time.Duration) (podman.HealthResult, error) {
+	return podman.HealthResult{Passed: e.WasReady(c), Output: "status 503"}, nil
+}
+
+func (e *engine) WasReady(c podman.Container) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return !e.lives[c.Labels[workload.LabelService]].unready
 }

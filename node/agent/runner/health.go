@@ -35,14 +35,20 @@ type healthState struct {
 	imageKnown bool
 	// run is the start time of the run that the fields below describe.
 	run time.Time
-	// checking is true while a check is running; uncheck cancels it.
-	checking bool
-	uncheck  context.CancelFunc
+	// The embedded probe is the check that restarts the container.
+	probe
+	ready probe
+	// unhealthyReason is the reason why that check has failed, or empty.
+	unhealthyReason workload.Text
+}
+
+// probe holds the state of one periodic check.
+type probe struct {
+	// cancelCheck cancels the running check, and is nil if there is none.
+	cancelCheck context.CancelFunc
 	// next is when the next check is due.
 	next time.Duration
 	checkHistory
-	// unhealthyReason is the reason why the unit is Unhealthy, or empty.
-	unhealthyReason workload.Text
 }
 
 // checkHistory summarizes the health checks of one run.
@@ -132,32 +138,51 @@ func (w *Runner) examine(u *unit) (unhealthy bool) {
 		u.run = u.ctr.StartedAt
 	}
 	u.seenRunning = true
-	c := effective(u.want.Spec.Health, u.image)
-	if c == nil || u.ctr.State != podman.StateRunning || u.want.Gate == workload.GateJob { // a job is judged by its exit code
+	if u.ctr.State != podman.StateRunning || u.want.Gate == workload.GateJob { // a job is judged by its exit code
 		return false
 	}
 	if u.unhealthyReason != noReason {
 		return true
 	}
+	w.examineReadiness(u, found)
+	c := effective(u.want.Spec.Liveness(), u.image)
+	if c == nil {
+		return false
+	}
 	if found { // it started before this daemon: trust the recorded result, but verify it now
 		u.next = w.now
 		if w.opts.Podman.WasHealthy(*u.ctr) {
 			u.passed = true
-			w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, noReason)
+			w.alive(u)
 		}
 	}
+	if w.checkDue(u, &u.probe, c) {
+		w.check(u, &u.probe, *c, w.opts.Podman.Healthcheck, w.checked)
+	}
+	return false
+}
+
+// alive marks a unit that has passed its liveness check as Healthy, unless a ready probe decides that.
+func (w *Runner) alive(u *unit) {
+	if u.instance().Spec.Ready == nil {
+		w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, noReason)
+	}
+}
+
+// checkDue reports whether to start a check now. Otherwise it sets a deadline for the next one.
+func (w *Runner) checkDue(u *unit, p *probe, c *workload.HealthCheck) bool {
 	first := u.runsSince + time.Duration(c.Interval)
 	switch {
-	case u.checking:
-	case u.next == 0:
-		u.next = due(c, false, u.runsSince, w.now, w.least(u))
-		w.deadline(u.next)
-	case w.now < u.next:
-		w.deadline(u.next)
-	case !u.passed && w.now < first && w.starting() && !w.awaited(u): // skip extra checks while containers start: each costs half as much as a start
+	case p.cancelCheck != nil:
+	case p.next == 0:
+		p.next = due(c, false, u.runsSince, w.now, w.least(u))
+		w.deadline(p.next)
+	case w.now < p.next:
+		w.deadline(p.next)
+	case !p.passed && !c.Dials() && w.now < first && w.starting() && !w.awaited(u): // skip extra commands while containers start: each costs half as much as a start
 		w.deadline(first)
 	default:
-		w.check(u, *c)
+		return true
 	}
 	return false
 }
@@ -173,32 +198,50 @@ func (w *Runner) least(u *unit) time.Duration {
 // reset clears the state of the previous run.
 func (d *healthState) reset() {
 	d.stop()
-	d.next, d.checkHistory, d.unhealthyReason = 0, checkHistory{}, noReason
+	d.probe, d.ready, d.unhealthyReason = probe{}, probe{}, noReason
 }
 
+// stop cancels the running checks.
 func (d *healthState) stop() {
-	if d.uncheck != nil {
-		d.uncheck()
-	}
-	d.checking, d.uncheck = false, nil
+	d.probe.stop()
+	d.ready.stop()
 }
 
-// check runs one health check in the background, independently of the unit's operations.
-func (w *Runner) check(u *unit, c workload.HealthCheck) {
+func (p *probe) stop() {
+	if p.cancelCheck != nil {
+		p.cancelCheck()
+	}
+	p.cancelCheck = nil
+}
+
+// checkFunc is Podman.Healthcheck or Podman.CheckReady.
+type checkFunc func(context.Context, podman.Container, []string, time.Duration) (podman.HealthResult, error)
+
+// check runs one check in the background, independently of the unit's operations, and passes the result to record. A
+// check that could not run does not affect the container's health.
+func (w *Runner) check(u *unit, p *probe, c workload.HealthCheck, do checkFunc, record func(*unit, workload.HealthCheck, finding)) {
 	container, run := *u.ctr, u.ctr.StartedAt
-	next := u.checkHistory
-	last := next.count(&c, false, w.now+time.Duration(c.Timeout)-u.runsSince)
+	next := p.checkHistory
+	last := p.failed < c.Retries && next.count(&c, false, w.now+time.Duration(c.Timeout)-u.runsSince)
 	ctx, cancel := context.WithCancel(w.ctx)
-	u.checking, u.uncheck = true, cancel
+	p.cancelCheck = cancel
 	w.operations.Go(func() {
 		defer cancel()
-		f := w.healthcheck(ctx, container, c, last)
+		f := w.healthcheck(ctx, do, container, c, last)
 		w.post(ctx, func() {
-			if u.run == run && u.checking {
-				u.stop()
-				w.checked(u, c, f)
-				u.next = due(&c, u.passed, u.runsSince, w.now, w.least(u))
+			if u.run != run || p.cancelCheck == nil {
+				return
 			}
+			p.stop()
+			switch {
+			case errors.Is(f.err, podman.ErrNotFound), errors.Is(f.err, podman.ErrNotRunning):
+				u.uncertain = true
+			case f.err != nil:
+				w.opts.Logger.Debug("cannot run health check", "instance", u.id, "error", f.err)
+			default:
+				record(u, c, f)
+			}
+			p.next = due(&c, p.passed, u.runsSince, w.now, w.least(u))
 		})
 	})
 }
@@ -214,12 +257,16 @@ type finding struct {
 const checkSlack = time.Second
 
 // healthcheck runs one check. last is true if a failure would make the container unhealthy.
-func (w *Runner) healthcheck(ctx context.Context, container podman.Container, c workload.HealthCheck, last bool) (f finding) {
-	if f.err = w.checks.Acquire(ctx, 1); f.err != nil {
-		return f
+func (w *Runner) healthcheck(ctx context.Context, do checkFunc, container podman.Container, c workload.HealthCheck, last bool) (f finding) {
+	timeout := time.Duration(c.Timeout)
+	if !c.Dials() {
+		if f.err = w.checks.Acquire(ctx, 1); f.err != nil {
+			return f
+		}
+		defer w.checks.Release(1)
+		timeout += checkSlack
 	}
-	defer w.checks.Release(1)
-	f.HealthResult, f.err = w.opts.Podman.Healthcheck(ctx, container, c.Test, time.Duration(c.Timeout)+checkSlack)
+	f.HealthResult, f.err = do(ctx, container, c.Test, timeout)
 	if f.err == nil && !f.Passed && last {
 		reading, cancel := context.WithTimeout(ctx, exitReasonTime)
 		defer cancel()
@@ -228,36 +275,27 @@ func (w *Runner) healthcheck(ctx context.Context, container podman.Container, c 
 	return f
 }
 
-// checked records the result of a check. A check that could not run does not affect the container's health.
+// checked records the result of a liveness check.
 func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
-	switch {
-	case errors.Is(f.err, podman.ErrNotFound), errors.Is(f.err, podman.ErrNotRunning):
-		u.uncertain = true
-		return
-	case f.err != nil:
-		w.opts.Logger.Debug("cannot run health check", "instance", u.id, "error", f.err)
-		return
-	}
 	first := !u.passed
 	unhealthy := u.count(&c, f.Passed, w.now-u.runsSince)
 	if f.Passed {
 		if first {
 			u.runsSince = w.now // measure from when it became healthy
 		}
-		w.signalOrExplain(u, workload.StateHealthy, workload.LifeWell, noReason)
-		return
+		w.alive(u)
+	} else if unhealthy {
+		u.unhealthyReason, u.log = f.reason(c, u.failed), f.log
+		w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, u.unhealthyReason)
 	}
-	if !unhealthy {
-		return
-	}
-	output := f.Output
+}
+
+// reason describes the last of several consecutive failures.
+func (f finding) reason(c workload.HealthCheck, failures int) workload.Text {
 	if f.TimedOut {
-		output = "timed out after " + time.Duration(c.Timeout).String()
+		return workload.Unhealthy(failures, "timed out after "+time.Duration(c.Timeout).String())
 	}
-	u.unhealthyReason, u.log = workload.Unhealthy(u.failed, lastLine(output)), f.log
-	if u.state != workload.StateUnhealthy {
-		w.signal(u, workload.LifeIll, u.unhealthyReason)
-	}
+	return workload.Unhealthy(failures, lastLine(f.Output))
 }
 
 func lastLine(s string) string {

@@ -303,7 +303,7 @@ const learnAgain = 10 * time.Second
 // fetchHealthCheck looks up the image's health check, once for all units with that image. It reports whether the caller
 // must wait for the result.
 func (w *Runner) fetchHealthCheck(u *unit) bool {
-	if u.imageKnown || !needsImage(u.want.Spec.Health) {
+	if u.imageKnown || !needsImage(u.want.Spec.Liveness()) {
 		return false
 	}
 	ref := u.ctr.ImageID

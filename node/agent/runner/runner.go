@@ -45,6 +45,9 @@ type Podman interface {
 	Healthcheck(ctx context.Context, c podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error)
 	// WasHealthy reports whether the container's current run has passed a check.
 	WasHealthy(c podman.Container) bool
+	// CheckReady is like Healthcheck for a ready probe. WasReady reports whether the current run passed its last one.
+	CheckReady(ctx context.Context, c podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error)
+	WasReady(c podman.Container) bool
 	Logs(ctx context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error
 }
 

@@ -3,6 +3,7 @@ package runner
 import (
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -105,8 +106,38 @@ func specOf(cluster string, i workload.Instance, files Files) (podman.Spec, erro
 		out.LogDriver, out.LogOptions = l.Driver, l.Options
 	}
 	var err error
+	if out.Env, err = environment(s, files); err != nil {
+		return out, err
+	}
 	out.Mounts, err = mounts(i, files)
 	return out, err
+}
+
+// environment returns the container's variables, including those from secrets. It does not modify s, which is part of
+// the plan.
+func environment(s workload.ContainerSpec, files Files) (map[string]string, error) {
+	env := maps.Clone(s.Env)
+	for _, use := range s.Secrets {
+		if use.Env == "" {
+			continue
+		}
+		path, err := files.Path(workload.KindSecret, use)
+		if err != nil {
+			return nil, err
+		}
+		content, err := os.ReadFile(path)
+		if err != nil {
+			return nil, fmt.Errorf("read secret %s: %w", use.Name, err)
+		}
+		if err := use.CheckContent(content); err != nil {
+			return nil, err
+		}
+		if env == nil {
+			env = map[string]string{}
+		}
+		env[use.Env] = string(content)
+	}
+	return env, nil
 }
 
 func portsOf(s workload.ContainerSpec) (out []podman.Port) {
@@ -163,6 +194,9 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 	}
 	for kind, uses := range map[workload.FileKind][]workload.SecretUse{workload.KindSecret: i.Spec.Secrets, workload.KindConfig: i.Spec.Configs} {
 		for _, use := range uses {
+			if use.Env != "" {
+				continue
+			}
 			path, err := files.Path(kind, use)
 			if err != nil {
 				return nil, fmt.Errorf("mount %s %s: %w", kind, use.Name, err)

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"os"
 	"testing"
 	"time"
 
@@ -106,5 +107,28 @@ func TestEffectiveCheck(t *testing.T) {
 		if diff := cmp.Diff(c.want, effective(c.spec, c.image)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
+	}
+}
+
+// oneFile has the same content for every secret.
+type oneFile struct {
+	fileStore
+	path string
+}
+
+func (f oneFile) Path(workload.FileKind, workload.SecretUse) (string, error) { return f.path, nil }
+
+func TestSecretVariables(t *testing.T) {
+	files, i := oneFile{path: t.TempDir() + "/secret"}, instance("db", env("A", "b"))
+	i.Spec.Secrets = []workload.SecretUse{{Name: "password", Env: "PASSWORD"}}
+	if err := os.WriteFile(files.path, []byte("hunter2"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got, err := specOf("home", i, files)
+	if err != nil || got.Env["PASSWORD"] != "hunter2" || got.Env["A"] != "b" || len(got.Mounts) > 0 {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	if len(i.Spec.Env) != 1 {
+		t.Errorf("the plan has the value: %v", i.Spec.Env)
 	}
 }

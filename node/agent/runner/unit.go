@@ -228,7 +228,7 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 	i := u.instance()
 	s := workload.InstanceStatus{
 		ID: u.id, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image, State: u.state,
-		Since: u.since, Halted: w.halted(u), StopMark: i.StopMark, HealthyWithin: u.healthyWithin(i.Spec.Health), ExitCode: u.exit, Restarts: u.restarts, Failures: u.failures, Log: slices.Clone(u.log),
+		Since: u.since, Halted: w.halted(u), StopMark: i.StopMark, HealthyWithin: u.healthyWithin(i.Spec.Readiness()), ExitCode: u.exit, Restarts: u.restarts, Failures: u.failures, Log: slices.Clone(u.log),
 		Completed: u.completed(), Homes: i.HomesMark(), Anonymous: w.anonymousTargets(u, i),
 	}
 	s.SetWhy(cmp.Or(u.reason, w.unchanged(u.want)))

@@ -28,7 +28,17 @@ func refusef(hint, format string, args ...any) error {
 // allowed rejects an app that the nodes do not support or that conflicts with other apps on the cluster network. It
 // runs before anything is changed.
 func (m *Manager) allowed(app workload.App) error {
-	return firstError(app, m.plannable, m.siteKnown, m.portsFree, m.checkHostRouting, m.hostsFree, m.checkNetworkCapacity, checkEgress)
+	return firstError(app, m.plannable, m.siteKnown, m.portsFree, m.checkHostRouting, m.hostsFree, m.checkNetworkCapacity, checkEgress, m.checkSecretEnv)
+}
+
+// checkSecretEnv rejects a variable that cannot hold its secret. A rollback restores versions that were checked before.
+func (m *Manager) checkSecretEnv(app workload.App) error {
+	for _, r := range m.secrets.All() {
+		if err := app.CheckSecretEnv(r.Key, r.Value.Content); err != nil && app.FileVersions[workload.FileRef(workload.KindSecret, r.Key)] == "" {
+			return err
+		}
+	}
+	return nil
 }
 
 // firstError runs the checks in order until one fails.

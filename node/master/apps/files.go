@@ -98,7 +98,7 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	}
 	for _, r := range m.apps.All() {
 		if a, ok := m.revisions.Get(revisionKey(r.Key, r.Value.Revision)); ok && kind == workload.KindSecret {
-			if err := m.certificatesFit(a.Value, name, content); err != nil {
+			if err := cmp.Or(m.certificatesFit(a.Value, name, content), a.Value.CheckSecretEnv(name, content)); err != nil {
 				return workload.File{}, false, err
 			}
 		}

@@ -74,3 +74,22 @@ func TestRollbackRestoresASecret(t *testing.T) {
 		t.Errorf("%d replaced versions outlast the app", n)
 	}
 }
+
+func TestSecretVariableMustBeText(t *testing.T) {
+	t.Parallel()
+	c, ctx := newCluster(t), t.Context()
+	for _, id := range []string{c.self, c.ready("board").ID} {
+		c.change(id, func(n *topology.Node) { n.Format = topology.Format })
+	}
+	app := shop("a:1")
+	app.Services[0].Spec.Secrets = []workload.SecretUse{{Name: "password", Env: "PASSWORD", Mode: 0o400}}
+	c.mustPutFile(workload.KindSecret, "password", "a\x00b")
+	if _, _, err := c.PutApp(ctx, app, Change{By: "admin", Reason: "deploy"}); err == nil {
+		t.Error("deployed a variable with a NUL byte")
+	}
+	c.mustPutFile(workload.KindSecret, "password", "text")
+	c.mustPutApp(app)
+	if _, _, err := c.PutFile(ctx, workload.KindSecret, "password", []byte("\xff"), "admin"); err == nil {
+		t.Error("replaced a variable with invalid UTF-8")
+	}
+}

@@ -167,7 +167,7 @@ func (t *Table) updateLocal() {
 		case s.StartedAt == nil || s.Paused || watched && file == nil: // not running, regardless of its reported state
 		case s.State == workload.StateHealthy, s.State == workload.StateRunning && !s.Checked(nil):
 			next.Serving = append(next.Serving, s.ID)
-		case s.State == workload.StateStopping, s.State == workload.StateRunning:
+		case s.State == workload.StateStopping, s.State == workload.StateRunning, s.State == workload.StateUnhealthy:
 			next.Ending = append(next.Ending, s.ID)
 		}
 	}

@@ -98,7 +98,7 @@ func TestStates(t *testing.T) {
 	for _, c := range []struct {
 		state workload.InstanceState
 		want  State
-	}{{workload.StateRunning, Ready}, {workload.StateStopping, Draining}, {workload.StateHealthy, Ready}, {workload.StateUnhealthy, Down}, {workload.StateRunning, Ready}} {
+	}{{workload.StateRunning, Ready}, {workload.StateStopping, Draining}, {workload.StateHealthy, Ready}, {workload.StateUnhealthy, Draining}, {workload.StateBackOff, Down}, {workload.StateRunning, Ready}} {
 		web.State = c.state
 		p.one.SetLocal([]workload.InstanceStatus{web})
 		p.want(string(c.state), c.want)

@@ -161,7 +161,7 @@ func (s *service) advise(r workload.Rule, path ...string) {
 			s.warnAt("the tag latest can bring a version that converts the service's data, which a rollback does not restore",
 				"use the tag of a major version", path...)
 		}
-		if !(workload.InstanceStatus{}).Checked(spec.Health) {
+		if !(workload.InstanceStatus{}).Checked(spec.Readiness()) {
 			s.warnAt("unless the image has a health check, a broken update is rolled back only if it exits", "add a healthcheck", path...)
 		}
 	}

@@ -80,6 +80,10 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "autoscale":
 		s.autoscale(value)
 		return true
+	case "probes":
+		return s.probes(value)
+	case "secret_env":
+		return s.secretEnv(value)
 	case "priority":
 		return s.priority(text)
 	case "egress":
@@ -92,7 +96,7 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		return s.webSetting(key, keys)
 	}
 	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, path, port, "+
-		"certificate, protocol, trusted_proxies, rules, autoscale, priority, egress, copies, max_loss, size, history or backup", key)
+		"certificate, protocol, trusted_proxies, rules, autoscale, priority, egress, probes, secret_env, copies, max_loss, size, history or backup", key)
 }
 
 // webSetting is like setting, for the keys that describe a website.

@@ -248,6 +248,8 @@ func keyOf(field string) []string {
 	switch field {
 	case "mounts":
 		return []string{"volumes"}
+	case "probes", "secret_env":
+		return []string{extension, field}
 	case "health":
 		return []string{"healthcheck"}
 	case "replicas", "mode", "placement":

@@ -303,6 +303,23 @@ func (s *service) secrets() {
 	}
 }
 
+// secretEnv converts secret_env and reports whether it is valid. Each secret is one of the file's, or else one of the
+// cluster's.
+func (s *service) secretEnv(value any) bool {
+	all, ok := value.(map[string]any)
+	for _, variable := range slices.Sorted(maps.Keys(all)) {
+		name, _ := all[variable].(string)
+		ok = ok && name != "" && variable != ""
+		if o, defined := s.compose.Secrets[name]; defined {
+			name, _ = s.object(workload.KindSecret, name, types.FileObjectConfig(o))
+		}
+		if ok && name != "" {
+			s.out.Spec.Secrets = append(s.out.Spec.Secrets, workload.SecretUse{Name: name, Env: variable, Mode: 0o400})
+		}
+	}
+	return s.must(ok, "must map variables to the names of secrets, such as {POSTGRES_PASSWORD: db-password}", "secret_env")
+}
+
 func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o types.FileObjectConfig, defined bool, below string) (workload.SecretUse, bool) {
 	section := string(kind) + "s"
 	if !defined {

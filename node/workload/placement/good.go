@@ -31,7 +31,7 @@ func (it *item) serves() bool {
 }
 
 // checked reports whether the instance is known to have a health check.
-func (it *item) checked() bool { return it.status.Checked(it.Spec.Health) }
+func (it *item) checked() bool { return it.status.Checked(it.Spec.Readiness()) }
 
 // finished reports whether the instance is a job that exited successfully. A job that rules start is never finished.
 func (it *item) finished() bool {
@@ -110,7 +110,7 @@ func (s *service) readyTimeout(check *topology.Duration) time.Duration {
 	if check != nil {
 		return d + time.Duration(*check)
 	}
-	if h := s.def.Spec.Health; h != nil {
+	if h := s.def.Spec.Readiness(); h != nil {
 		d += time.Duration(h.Deadline())
 	}
 	return d

@@ -215,7 +215,7 @@ func (t trial) served(i workload.InstanceStatus) bool {
 		return i.Revision == t.app.Revision
 	}
 	ran := i.State.Runs() || i.StartedAt != nil && (i.Failures > 0 || i.Revision == t.app.Revision)
-	return i.State == workload.StateHealthy || ran && !i.Checked(t.app.Service(i.Service).Spec.Health)
+	return i.State == workload.StateHealthy || ran && !i.Checked(t.app.Service(i.Service).Spec.Readiness())
 }
 
 // RollBack restores the disks of an app to the state in which an earlier revision left them. It calls deploy once their
