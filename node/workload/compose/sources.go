@@ -547,6 +547,10 @@ func checkShape(name string, doc *yaml.Node) error {
 	if n := root(doc); n.Kind != yaml.MappingNode {
 		return wrong(Finding{File: name, Line: max(n.Line, 1), Message: "not a Compose file", Hint: "start the file with services: on a line of its own"})
 	}
+	version, _ := child(root(doc), "apiVersion", 0)
+	if kind, _ := child(root(doc), "kind", 0); kind != nil && version != nil {
+		return wrong(Finding{File: name, Line: kind.Line, Message: "this is a Kubernetes manifest, not a Compose file", Hint: "run `piccolo convert FILE > compose.yaml` first"})
+	}
 	if wrong := badKeys(name, doc, nil); len(wrong) > 0 {
 		return &Error{Findings: wrong}
 	}

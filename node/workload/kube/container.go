@@ -1,0 +1,135 @@
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+func (c *converter) container(p *pod, in field, out doc) {
+	if out["image"] = in.text("image"); out["image"] == "" {
+		in.get("image").fail("is missing")
+	}
+	out.put("pull_policy", map[string]string{"Always": "always", "Never": "never"}[in.text("imagePullPolicy")])
+	env := c.environment(in)
+	out.put("environment", env.plain)
+	out.put("x-piccolo.secret_env", env.secret)
+	out.put("entrypoint", env.expandAll(in.get("command")))
+	out.put("command", env.expandAll(in.get("args")))
+	out.put("working_dir", in.text("workingDir"))
+	out.put("tty", in.flag("tty"))
+	out.put("stdin_open", in.flag("stdin"))
+	out["stop_grace_period"] = fmt.Sprint(p.spec.number("terminationGracePeriodSeconds", 30), "s")
+	in.ignore("terminationMessagePath", "terminationMessagePolicy")
+	for from, to := range map[string]string{"limits": "limits", "requests": "reservations"} {
+		out.put("deploy.resources."+to+".cpus", rounded(in.get("resources", from, "cpu").quantity()))
+		out.put("deploy.resources."+to+".memory", size(in.get("resources", from, "memory").quantity()))
+	}
+	for _, port := range in.get("ports").list() {
+		port.ignore("name")
+		published := doc{"target": port.number("containerPort", 0), "published": port.number("hostPort", 0), "protocol": protocol(port), "mode": "host"}
+		if published.put("host_ip", port.text("hostIP")); published["published"] != 0 && !p.spec.flag("hostNetwork") {
+			p.main.add("ports", published)
+		}
+	}
+	p.security(in.get("securityContext"), out)
+	p.probes(in, out)
+	for _, m := range in.get("volumeMounts").list() {
+		c.mount(p, m, out)
+	}
+}
+
+func protocol(port field) string { return strings.ToLower(cmp.Or(port.text("protocol"), "tcp")) }
+
+// port returns the number of a port given by number or name, or 0 if the pod has no such name.
+func (p *pod) port(name string) int {
+	for _, container := range p.containers() {
+		for _, port := range container.get("ports").list() {
+			if name != "" && port.text("name") == name {
+				return port.number("containerPort", 0)
+			}
+		}
+	}
+	n, _ := strconv.Atoi(name)
+	return n
+}
+
+func (p *pod) security(own field, out doc) {
+	shared := p.spec.get("securityContext")
+	if user := cmp.Or(own.text("runAsUser"), shared.text("runAsUser")); user != "" {
+		out["user"] = strings.TrimSuffix(user+":"+cmp.Or(own.text("runAsGroup"), shared.text("runAsGroup")), ":")
+		own.ignore("runAsNonRoot")
+		shared.ignore("runAsNonRoot")
+	}
+	out.put("group_add", shared.get("supplementalGroups").texts())
+	if group := shared.get("fsGroup"); group.set() {
+		out.put("group_add", append(shared.get("supplementalGroups").texts(), group.text()))
+		group.note("the containers join this group, but the owner of their volumes is not changed")
+	}
+	own.get("seccompProfile").implied("type", "RuntimeDefault")
+	shared.get("seccompProfile").implied("type", "RuntimeDefault")
+	out.put("privileged", own.flag("privileged"))
+	out.put("read_only", own.flag("readOnlyRootFilesystem"))
+	out.put("cap_add", own.get("capabilities", "add").texts())
+	out.put("cap_drop", own.get("capabilities", "drop").texts())
+	if own.get("allowPrivilegeEscalation").set() && !own.flag("allowPrivilegeEscalation") {
+		out.add("security_opt", "no-new-privileges")
+	}
+	if p.spec.flag("hostPID") {
+		out["pid"] = "host"
+	}
+	if p.spec.flag("hostIPC") {
+		out["ipc"] = "host"
+	}
+}
+
+func (p *pod) probes(in field, out doc) {
+	start, ready := 0, in.get("readinessProbe")
+	if s := in.get("startupProbe"); s.set() {
+		start = s.number("initialDelaySeconds", 0) + s.number("periodSeconds", 10)*s.number("failureThreshold", 3)
+		s.note("is not run; its %d seconds become the start_period of the other probes", start)
+	}
+	live := p.probe(in.get("livenessProbe"), start)
+	if out.put("x-piccolo.probes.live", live); live == nil { // Kubernetes ignores the image's check
+		out.put("healthcheck.disable", true)
+	}
+	// Kubernetes waits this long for a ready pod before a rollout fails.
+	out.put("x-piccolo.probes.ready", p.probe(ready, max(start, p.get("spec").number("progressDeadlineSeconds", 600))))
+}
+
+func (p *pod) probe(in field, start int) doc {
+	if !in.set() {
+		return nil
+	}
+	port := func(action field) int {
+		n := p.port(action.text("port"))
+		if n == 0 {
+			action.get("port").fail("the pod has no port %q", action.text("port"))
+		}
+		return n
+	}
+	out, http := doc{}, in.get("httpGet")
+	switch {
+	case in.get("exec").set():
+		out["command"] = in.get("exec", "command").texts()
+	case in.get("tcpSocket").set():
+		out["tcp"] = port(in.get("tcpSocket"))
+	case in.get("grpc").set():
+		out["tcp"] = port(in.get("grpc"))
+		in.get("grpc").note("becomes a TCP probe")
+	case !http.set():
+		in.fail("must have exec, httpGet, tcpSocket or grpc")
+	case http.text("scheme") == "HTTPS" || len(http.get("httpHeaders").list()) > 0:
+		out["tcp"] = port(http)
+		http.note("becomes a TCP probe, because it uses HTTPS or headers")
+	default:
+		out["http"] = fmt.Sprint(port(http), "/", strings.TrimPrefix(http.text("path"), "/"))
+	}
+	in.implied("successThreshold", "1")
+	out.put("interval", seconds(in.number("periodSeconds", 0)))
+	out.put("timeout", seconds(in.number("timeoutSeconds", 0)))
+	out.put("retries", in.number("failureThreshold", 0))
+	out.put("start_period", seconds(start+in.number("initialDelaySeconds", 0)))
+	return out
+}

@@ -1,0 +1,137 @@
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// secretKeys returns the keys of a Secret, and whether the input lists all of them. It never reads the values.
+func (c *converter) secretKeys(name string) (keys []string, known bool) {
+	for _, o := range c.selected {
+		switch {
+		case o.kind == "Secret" && o.name == name:
+			keys, known = append(o.get("data").keys(), o.get("stringData").keys()...), true
+		case o.kind == "SealedSecret" && o.name == name:
+			keys, known = append(o.get("spec", "encryptedData").keys(), o.get("spec", "template", "data").keys()...), true
+		case o.kind == "ExternalSecret" && cmp.Or(o.text("spec", "target", "name"), o.name) == name:
+			template := o.get("spec", "target", "template")
+			keys, known = template.get("data").keys(), !template.get("templateFrom").set()
+			if len(keys) == 0 || template.text("mergePolicy") == "Merge" {
+				for _, d := range o.get("spec", "data").list() {
+					keys = append(keys, d.text("secretKey"))
+				}
+				known = known && !o.get("spec", "dataFrom").set()
+			}
+		default:
+			continue
+		}
+		o.handled = true
+		o.use()
+	}
+	return keys, known
+}
+
+// allSecretKeys is like secretKeys, but reports unknown keys.
+func (c *converter) allSecretKeys(name field, optional bool) []string {
+	keys, known := c.secretKeys(name.text())
+	if !known && optional {
+		name.note("the keys of the optional Secret %q are not in the input", name.text())
+	} else if !known {
+		name.fail("the keys of Secret %q are unknown; add its manifest, whose values may be empty", name.text())
+	}
+	return keys
+}
+
+// secret returns the name of the Piccolo secret that holds the given keys of a Secret, one after the other.
+func (c *converter) secret(ref field, keys ...string) string {
+	name := c.Name + "." + ref.text() + "." + strings.Join(keys, "-")
+	if err := workload.ValidateFileName(name); err != nil { // this also keeps shell syntax out of the command
+		ref.fail("%v", err)
+	}
+	template := ""
+	for _, key := range keys {
+		if all, known := c.secretKeys(ref.text()); known && !slices.Contains(all, key) {
+			ref.fail("Secret %q has no key %q", ref.text(), key)
+		}
+		template += fmt.Sprintf("{{index .data %q | base64decode}}", key)
+	}
+	command := fmt.Sprintf("kubectl get -n %s secret/%s -o go-template='%s' | piccolo secret create %s -", c.Namespace, ref.text(), template, name)
+	if cmp.Or(c.commands[name], command) != command {
+		ref.fail("two keys would become secret %s; rename one", name)
+	}
+	c.commands[name] = command
+	return name
+}
+
+// config declares a key of a ConfigMap as a config, and returns its name.
+func (c *converter) config(ref field, key string) string {
+	o := c.byID["ConfigMap/"+ref.text()]
+	if !o.get("data", key).set() {
+		ref.fail("%s has no text under the key %q", o.id(), key)
+	}
+	name := o.name + "_" + key // object names have no underscores
+	c.configs[name] = doc{"content": o.text("data", key)}
+	return name
+}
+
+// mountFiles mounts each key of a ConfigMap or Secret as a file, and returns their number. mode is the default mode.
+func (c *converter) mountFiles(p *pod, source, m field, mode int, out doc) (mounted int) {
+	from, secret := source.get("configMap"), source.get("secret").set()
+	if secret {
+		from = source.get("secret")
+	}
+	ref, optional := from.get("name"), from.flag("optional")
+	if from.get("secretName").set() {
+		ref = from.get("secretName")
+	}
+	mode = from.number("defaultMode", mode)
+	subpath, items := m.text("subPath"), from.get("items").list()
+	var keys []string
+	switch {
+	case !secret:
+		if o := c.find("ConfigMap", ref, optional); o != nil {
+			keys = append(o.get("data").keys(), o.get("binaryData").keys()...)
+		} else {
+			return 0
+		}
+	case optional, len(items) == 0 && subpath == "":
+		keys = c.allSecretKeys(ref, optional)
+	default:
+		keys = []string{subpath}
+	}
+	mount := func(key, file string, mode int) {
+		rest, within := strings.CutPrefix(path.Join("/", file)+"/", strings.TrimSuffix(path.Join("/", subpath), "/")+"/")
+		if !within || optional && !slices.Contains(keys, key) {
+			return
+		}
+		use := doc{"target": path.Join("/", m.text("mountPath"), rest)}
+		if group := p.spec.text("securityContext", "fsGroup"); group != "" {
+			use["gid"], mode = group, mode|0o440
+		}
+		if mode&^0o200 != 0o444 {
+			use["mode"] = fmt.Sprintf("%04o", mode)
+		}
+		if mounted++; secret {
+			name := c.secret(ref, key)
+			use["source"], c.secrets[name] = name, doc{"external": true}
+			out.add("secrets", use)
+		} else {
+			use["source"] = c.config(ref, key)
+			out.add("configs", use)
+		}
+	}
+	for _, item := range items {
+		mount(item.text("key"), item.text("path"), item.number("mode", mode))
+	}
+	if len(items) == 0 {
+		for _, key := range keys {
+			mount(key, key, mode)
+		}
+	}
+	return mounted
+}
