@@ -58,6 +58,8 @@ type HealthChecker struct {
 
 	passedMu sync.Mutex     // separate from mu, which is held while a shell starts
 	passed   map[string]int // container ID to the main PID of the run that passed a check
+
+	accounts sync.Map // accountKey to *account
 }
 
 const (
@@ -157,7 +159,7 @@ func (h *HealthChecker) Run(ctx context.Context, c Container, command []string, 
 		})
 	}
 	if errors.Is(err, errNoRuntime) || errors.Is(err, fs.ErrNotExist) {
-		result, err = h.throughPodman(ctx, c.ID, command, timeout)
+		result, err = h.throughPodman(ctx, c.ID, "", command, timeout)
 	}
 	return result, err
 }
@@ -175,11 +177,11 @@ func healthCommand(test []string) []string {
 	return nil
 }
 
-func (h *HealthChecker) throughPodman(ctx context.Context, id string, command []string, timeout time.Duration) (HealthResult, error) {
+func (h *HealthChecker) throughPodman(ctx context.Context, id, user string, command []string, timeout time.Duration) (HealthResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var output tail
-	code, err := h.opts.Exec(ctx, id, ExecOptions{Command: command, Stdout: &output, Stderr: &output})
+	code, err := h.opts.Exec(ctx, id, ExecOptions{Command: command, User: user, Stdout: &output, Stderr: &output})
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, ErrDown) {
 		return HealthResult{TimedOut: true, Output: output.String()}, nil
 	}
@@ -341,7 +343,8 @@ var errNoRuntime = errors.New("the container's OCI runtime cannot be used")
 // ociRuntime is the runtime of a container, such as crun or runc.
 type ociRuntime struct {
 	program string
-	bundle  string // directory that contains the container's config.json
+	bundle  string   // directory that contains the container's config.json
+	as      *account // nil for the container's user
 }
 
 // findRuntime reads the runtime from the command line of conmon, the parent of the container's main process. It returns
@@ -386,6 +389,9 @@ func (r ociRuntime) process(command []string) ([]byte, error) {
 	}
 	delete(config.Process, "terminal")
 	delete(config.Process, "consoleSize")
+	if r.as != nil {
+		r.as.apply(config.Process)
+	}
 	if config.Process["args"], err = json.Marshal(command); err != nil {
 		return nil, err
 	}

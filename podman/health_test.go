@@ -138,7 +138,7 @@ func TestHealthcheckAfterASlowStart(t *testing.T) {
 
 func TestFindRuntime(t *testing.T) {
 	c, dir := conmon(t)
-	if r, err := findRuntime("/proc", c); err != nil || r != (ociRuntime{filepath.Join(dir, "runtime"), dir}) {
+	if r, err := findRuntime("/proc", c); err != nil || r != (ociRuntime{filepath.Join(dir, "runtime"), dir, nil}) {
 		t.Errorf("%+v, %v", r, err)
 	}
 	if _, err := findRuntime("/proc", Container{ID: "other", PID: c.PID}); !errors.Is(err, errNoRuntime) {

@@ -152,7 +152,7 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 			return forbidden(p, "service %s sends its logs to a custom address", service.Name)
 		}
 		for _, r := range service.Rules {
-			if r.Do == workload.DoExec && !may(p, auth.ContainersExec) && !runsCommand(now, service.Name, r.Command) {
+			if r.Do == workload.DoExec && !may(p, auth.ContainersExec) && !runsCommand(now, service.Name, r) {
 				return forbidden(p, "rule %s of service %s runs a new command in a container, which requires the right to exec", r.Name, service.Name)
 			}
 		}
@@ -185,11 +185,11 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 	return s.mayDisplace(p, app, used)
 }
 
-// runsCommand reports whether a service has an exec rule with this command in one of the revisions.
-func runsCommand(revisions []workload.App, service string, command []string) bool {
+// runsCommand reports whether a service has an exec rule with the same command and user in one of the revisions.
+func runsCommand(revisions []workload.App, service string, rule workload.Rule) bool {
 	return slices.ContainsFunc(revisions, func(a workload.App) bool {
 		s := a.Service(service)
-		return s != nil && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return slices.Equal(r.Command, command) })
+		return s != nil && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return slices.Equal(r.Command, rule.Command) && r.User == rule.User })
 	})
 }
 

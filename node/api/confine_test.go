@@ -162,6 +162,9 @@ func TestExecRuleNeedsTheRightToExec(t *testing.T) {
 		wantError(t, program, err1(api.DeployApp.Run(t.Context(), s.Router, deployer, deploying(running(program)))), want)
 		wantError(t, program, err1(api.DeployApp.Run(t.Context(), s.Router, shopKey(), deploying(running(program)))), "")
 	}
+	asRoot := running("cat")
+	asRoot.Services[0].Rules[0].User = "root"
+	wantError(t, "another user", err1(api.DeployApp.Run(t.Context(), s.Router, deployer, deploying(asRoot))), "requires the right to exec")
 }
 
 // crowded stops app batch for a second replica.

@@ -44,6 +44,7 @@ func (r *Requirement) service(s Service) {
 	}
 	r.need(1, "x-piccolo: {metrics: …}", s.Metrics != nil)
 	r.need(2, "x-piccolo: {rules: …}", len(s.Rules) > 0)
+	r.need(3, "the user of a rule", s.HasRuleUser())
 	r.need(2, "x-piccolo: {autoscale: …}", s.Autoscale != nil)
 	r.need(2, "x-piccolo: {priority: …}", s.Priority != "")
 	r.need(1, "x-piccolo: {site: …}", slices.ContainsFunc(s.Placement.Constraints, func(c Constraint) bool { return c.Key == SiteConstraint }))

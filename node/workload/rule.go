@@ -35,6 +35,8 @@ type Rule struct {
 	// Command is the command of DoExec. Timeout limits a run of DoRun or DoExec; 0 means one hour.
 	Command []string          `json:"command,omitempty"`
 	Timeout topology.Duration `json:"timeout,omitempty"`
+	// User runs the command of DoExec, as NAME[:GROUP]. The default is the container's user.
+	User string `json:"user,omitempty"`
 	// Wait is how long a tag must keep a new digest before DoUpdate adopts it.
 	Wait topology.Duration `json:"wait,omitempty"`
 	// To is the number of replicas at which DoGrow and DoShrink stop.
@@ -115,6 +117,11 @@ const (
 // Does reports whether the service has a rule with the given action.
 func (s Service) Does(action RuleAction) bool {
 	return slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.Do == action })
+}
+
+// HasRuleUser reports whether one of the service's rules sets a User.
+func (s Service) HasRuleUser() bool {
+	return slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.User != "" })
 }
 
 // IsJob reports whether the service's container runs only when a DoRun rule starts it.

@@ -130,7 +130,7 @@ func (s *service) rules(value any) {
 		var r workload.Rule
 		s.decode(keys, map[string]any{
 			"name": &r.Name, "at": &r.At, "when": &r.When, "for": &r.For, "clear": &r.Clear, "every": &r.Every, "late": &r.Late,
-			"do": (*string)(&r.Do), "command": &r.Command, "timeout": &r.Timeout, "wait": &r.Wait, "to": &r.To,
+			"do": (*string)(&r.Do), "command": &r.Command, "user": &r.User, "timeout": &r.Timeout, "wait": &r.Wait, "to": &r.To,
 			"signal": &r.Signal, "message": &r.Message, "severity": (*string)(&r.Severity),
 		}, "services", s.written, extension, "rules", index(i))
 		r.At = engine.StandardSchedule(r.At)

@@ -181,7 +181,7 @@ func (c checker) broker(b workload.Broker) {
 // options lists the keys that each action accepts besides the trigger's.
 func options() map[workload.RuleAction][]string {
 	return map[workload.RuleAction][]string{
-		workload.DoRun: {"timeout"}, workload.DoExec: {"command", "timeout"}, workload.DoEnable: {},
+		workload.DoRun: {"timeout"}, workload.DoExec: {"command", "user", "timeout"}, workload.DoEnable: {},
 		workload.DoRestart: {}, workload.DoUpdate: {"wait"}, workload.DoCheck: {}, workload.DoGrow: {"to"},
 		workload.DoShrink: {"to"}, workload.DoAlert: {"message", "severity"}, workload.DoSet: {"signal"},
 	}
@@ -197,7 +197,7 @@ func (c checker) rule(s workload.Service, r workload.Rule, earlier []workload.Ru
 		"the service has another rule named %.70s: give one of them a different name", r.Name)
 	given := map[string]bool{
 		"command": len(r.Command) > 0, "timeout": r.Timeout != 0, "wait": r.Wait != 0, "to": r.To != 0,
-		"signal": r.Signal != "", "message": r.Message != "", "severity": r.Severity != "",
+		"user": r.User != "", "signal": r.Signal != "", "message": r.Message != "", "severity": r.Severity != "",
 	}
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		c.at(key).must(!given[key] || slices.Contains(accepted, key), "cannot be used with do: %s", r.Do)
@@ -209,6 +209,7 @@ func (c checker) rule(s workload.Service, r workload.Rule, earlier []workload.Ru
 	case workload.DoExec:
 		c.at("command").must(len(r.Command) > 0 && r.Command[0] != "", "is required, such as command: [php, cron.php]")
 		c.at("command").must(!strings.Contains(strings.Join(r.Command, ""), "\x00"), "must not contain a NUL byte")
+		c.at("user").must(len(r.User) <= maxText && !strings.ContainsAny(r.User, "\x00\n "), "must be NAME[:GROUP], by name or number")
 		c.must(!s.IsJob(), "do: exec needs a running container, so it cannot be combined with do: run")
 	case workload.DoEnable:
 		c.must(!s.IsJob(), "do: enable cannot be combined with do: run; add the condition to the run rule")

@@ -75,6 +75,12 @@ func Serve(h *feature.Host, values func(app string) map[string]any) {
 		parts := partsByNode(h, plans, values)
 		return func(node string) any { return parts[node] } // a nil map adds nothing to the plan
 	})
+	h.Admit(func(app workload.App) error {
+		if !slices.ContainsFunc(app.Services, workload.Service.HasRuleUser) {
+			return nil
+		}
+		return topology.Understood(h.Cluster.Nodes(), 3, "the user of a rule") // an older node would ignore it
+	})
 	op.Handle(h.Router, RunHere, func(ctx context.Context, _ auth.Principal, ref Ref) (run workload.RuleRun, err error) {
 		var answer bytes.Buffer
 		request, err := json.Marshal(ref)

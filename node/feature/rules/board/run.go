@@ -80,7 +80,7 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 		return workload.RuleRun{Error: "not started: " + notAvailable}
 	}
 	c, timeout := podman.Container{ID: statuses[at].Container, PID: statuses[at].PID}, time.Duration(r.Timeout)
-	result, err := b.Checker.Run(ctx, c, r.Command, timeout)
+	result, err := b.Checker.RunAs(ctx, c, r.User, r.Command, timeout)
 	run := workload.RuleRun{ExitCode: result.ExitCode}
 	if result.Output != "" {
 		run.Output = strings.Split(result.Output, "\n")
