@@ -56,13 +56,14 @@ func (e *Engine) Exec(ctx context.Context, id string, o ExecOptions) (int, error
 	if err != nil {
 		return 0, err
 	}
-	conn, output, err := e.execStart(ctx, op, session, o)
+	body, _ := json.Marshal(map[string]any{"Detach": false, "Tty": o.TTY, "h": o.Size.Rows, "w": o.Size.Columns}) // cannot fail
+	conn, output, err := e.hijack(ctx, op, "/exec/"+url.PathEscape(session)+"/start", body)
 	if err != nil {
 		return 0, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	err = e.converse(ctx, conn, output, session, o)
+	err = converse(ctx, conn, output, o, func(ctx context.Context, size Size) { e.resize(ctx, "/exec/%s/resize", session, size) })
 	if errors.Is(err, unix.ECONNRESET) && e.over(ctx, session) {
 		err = nil
 	}
@@ -90,14 +91,10 @@ func (e *Engine) execCreate(ctx context.Context, op, id string, o ExecOptions) (
 	}, decodeID)
 }
 
-// execStart starts the session and returns the connection for its streams. It bypasses the HTTP client, because the
+// hijack posts a request and returns the connection for its streams. It bypasses the HTTP client, because the
 // connection carries raw data after the headers and must support half-close.
-func (e *Engine) execStart(ctx context.Context, op, session string, o ExecOptions) (*net.UnixConn, *bufio.Reader, error) {
+func (e *Engine) hijack(ctx context.Context, op, path string, body []byte) (*net.UnixConn, *bufio.Reader, error) {
 	op += " on " + e.socket
-	body, err := json.Marshal(map[string]any{"Detach": false, "Tty": o.TTY, "h": o.Size.Rows, "w": o.Size.Columns})
-	if err != nil {
-		return nil, nil, fmt.Errorf("%s: encode the request: %w", op, err)
-	}
 	bounded, cancel := context.WithTimeout(ctx, e.limits.Call)
 	defer cancel()
 	raw, err := new(net.Dialer).DialContext(bounded, "unix", e.socket)
@@ -113,7 +110,7 @@ func (e *Engine) execStart(ctx context.Context, op, session string, o ExecOption
 		}
 		return nil, nil, classify(ctx, op, err)
 	}
-	req, err := http.NewRequestWithContext(bounded, http.MethodPost, "http://d/v4.0.0/libpod/exec/"+url.PathEscape(session)+"/start", strings.NewReader(string(body)))
+	req, err := http.NewRequestWithContext(bounded, http.MethodPost, "http://d/v4.0.0/libpod"+path, strings.NewReader(string(body)))
 	if err != nil {
 		return fail(err)
 	}
@@ -135,7 +132,7 @@ func (e *Engine) execStart(ctx context.Context, op, session string, o ExecOption
 }
 
 // converse copies the command's streams until its output ends.
-func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio.Reader, session string, o ExecOptions) error {
+func converse(ctx context.Context, conn *net.UnixConn, output *bufio.Reader, o ExecOptions, resize func(context.Context, Size)) error {
 	if o.Stdin != nil {
 		go func() {
 			// A broken connection also fails the output reader, which reports the error.
@@ -149,7 +146,19 @@ func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if o.TTY && o.Resize != nil {
-		resizing.Go(func() { e.resize(ctx, session, o.Resize) })
+		resizing.Go(func() {
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case size, more := <-o.Resize:
+					if !more {
+						return
+					}
+					resize(ctx, size)
+				}
+			}
+		})
 	}
 	to := map[Stream]io.Writer{StreamOut: cmp.Or(o.Stdout, io.Discard), StreamErr: cmp.Or(o.Stderr, io.Discard)}
 	forward := func(s Stream, content io.Reader) error {
@@ -162,22 +171,12 @@ func (e *Engine) converse(ctx context.Context, conn *net.UnixConn, output *bufio
 	return readFrames(output, forward)
 }
 
-// resize forwards terminal size changes. Errors are ignored: a failed resize should not abort the command.
-func (e *Engine) resize(ctx context.Context, session string, sizes <-chan Size) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case size, more := <-sizes:
-			if !more {
-				return
-			}
-			_ = e.ask(ctx, request{
-				op: "resize a terminal", method: http.MethodPost, path: "/exec/%s/resize", values: []string{session},
-				query: url.Values{"w": {strconv.Itoa(int(size.Columns))}, "h": {strconv.Itoa(int(size.Rows))}, "running": {"true"}},
-			})
-		}
-	}
+// resize sets a terminal's size. Errors are ignored: a failed resize should not abort the command.
+func (e *Engine) resize(ctx context.Context, path, id string, size Size) {
+	_ = e.ask(ctx, request{
+		op: "resize a terminal", method: http.MethodPost, path: path, values: []string{id},
+		query: url.Values{"w": {strconv.Itoa(int(size.Columns))}, "h": {strconv.Itoa(int(size.Rows))}, "running": {"true"}},
+	})
 }
 
 // over reports whether the command has exited. If a command leaves input unread, Podman resets the connection after the

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/store/cache"
 	"piccolo.io/piccolo/store/outbox"
 	"piccolo.io/piccolo/topology"
@@ -31,6 +32,8 @@ type Options struct {
 	PodmanRoot string
 	// Streams provides container logs and exec.
 	Streams Streams
+	// Attach is podman.Engine.Attach.
+	Attach func(ctx context.Context, id string, o podman.ExecOptions, start func() error) (int, error)
 	// Features adds to reports and serves streams. Default: none.
 	Features Features
 	Checker  Checker

@@ -181,16 +181,17 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest
 	defer func() { _ = in.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = in.CloseWithError(context.Canceled) })()
 	o := podman.ExecOptions{
-		Command: r.Command, Env: map[string]string{}, User: r.User, WorkDir: r.WorkDir, TTY: r.TTY,
+		Command: r.Command, Env: r.Variables(), User: r.User, WorkDir: r.WorkDir, TTY: r.TTY,
 		Stdout: c.Writer(workload.PieceStdout), Stderr: c.Writer(workload.PieceStderr),
 		Size: podman.Size{Columns: r.Cols, Rows: r.Rows}, Resize: sizes,
 	}
-	for _, v := range r.Env {
-		name, value, _ := strings.Cut(v, "=")
-		o.Env[name] = value
-	}
 	if r.Stdin {
 		o.Stdin = in
+	}
+	if r.OneOff {
+		return a.work.RunOnce(ctx, r, func(ctx context.Context, id string, start func() error) (int, error) {
+			return a.opts.Attach(ctx, id, o, start)
+		})
 	}
 	return a.opts.Streams.Exec(ctx, r.Container, o)
 }

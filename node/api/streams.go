@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api/op"
@@ -53,7 +54,11 @@ type Command struct {
 
 // audit returns the command name but never its arguments, which may contain secrets.
 func (c Command) audit() (operation, resource string) {
-	return "exec", c.resource(c.Node + "/" + c.Container)
+	operation = "exec"
+	if c.Request.OneOff {
+		operation = "run"
+	}
+	return operation, c.resource(c.Node + "/" + c.Container)
 }
 
 // resource shortens the container's name and the program's path, so that the program's name fits in an audit entry.
@@ -106,6 +111,12 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 	}
 	if err := s.mayEnter(ctx, p, n.ID, c); err != nil {
 		return nil, err
+	}
+	if r.OneOff { // an older node, or an older master that relays the request, would use the existing container
+		involved := slices.DeleteFunc(slices.Clone(s.Knowledge.Nodes()), func(o topology.Node) bool { return o.ID != n.ID && o.Role != topology.RoleMaster })
+		if err := topology.Understood(involved, 3, "a command in a new container"); err != nil {
+			return nil, Classify(err)
+		}
 	}
 	s.Logger.Info("running command in container", "by", p.String(), "what", e.Resource)
 	return s.open(ctx, n, request)

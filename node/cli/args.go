@@ -76,7 +76,7 @@ type walk struct {
 func (w *walk) readArg(rest []string) ([]string, error) {
 	arg := rest[0]
 	switch {
-	case len(w.words) > 1 && slices.Equal(w.names, []string{"exec"}): // everything after CONTAINER PROGRAM is passed to the program
+	case len(w.words) > 1 && slices.Contains([]string{"exec", "app run"}, strings.Join(w.names, " ")): // everything after CONTAINER PROGRAM is passed to the program
 		w.words = append(w.words, rest...)
 		return nil, nil
 	case arg == "--":

@@ -35,7 +35,7 @@ func (a *app) commands() []command {
 	list := slices.Concat(
 		[]command{a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand()}, a.daemonCommands(),
 		[]command{a.leaveCommand(), a.resetCommand(), a.checkCommand(), a.statusCommand(), a.uiCommand(), a.deployCommand(), a.convertCommand()},
-		a.appCommands(), a.appChangeCommands(), a.fileCommands(), a.imageCommands(),
+		a.appCommands(), a.appChangeCommands(), []command{a.appRunCommand()}, a.fileCommands(), a.imageCommands(),
 		a.networkCommands(), a.addressCommands(), a.nodeCommands(), a.nodeLifecycleCommands(),
 		[]command{a.psCommand(), a.topCommand(), a.healthCommand(), a.logsCommand(), a.execCommand(), a.eventsCommand()},
 		a.alertCommands(), placeOf("user"), placeOf("key"), a.auditCommands(), a.tokenCommands(), a.topologyCommands(),

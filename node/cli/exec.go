@@ -29,14 +29,7 @@ func (a *app) execCommand() command {
 			"program and container, but never the arguments.",
 		examples: []string{"piccolo exec -it shop/web -- sh", "piccolo exec shop/db/1 -- pg_dump shop > shop.sql",
 			"piccolo exec -i shop/db -- psql shop < shop.sql", "piccolo exec --node board-2 mosquitto -- cat /etc/hosts"},
-		flags: []ucli.Flag{
-			&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
-			&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal for the command"},
-			&ucli.StringFlag{Name: "node", Usage: "`NODE` that runs the container"},
-			&ucli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `NAME=VALUE`; may be repeated"},
-			&ucli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `NAME[:GROUP]`"},
-			&ucli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in `DIRECTORY`"},
-		},
+		flags: append(processFlags(), &ucli.StringFlag{Name: "node", Usage: "`NODE` that runs the container"}),
 		local: func(c *ucli.Context) error {
 			words := c.Args().Slice()
 			hint := "see: " + c.Command.HelpName + " --help"
@@ -53,16 +46,30 @@ func (a *app) execCommand() command {
 	}
 }
 
-// exec runs a command in a container. It returns a nonzero exit status as an exitCode error.
+// processFlags returns the flags that runProcess reads.
+func processFlags() []ucli.Flag {
+	return []ucli.Flag{
+		&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
+		&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal for the command"},
+		&ucli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `NAME=VALUE`; may be repeated"},
+		&ucli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `NAME[:GROUP]`"},
+		&ucli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in `DIRECTORY`"},
+	}
+}
+
+// exec runs a command in a running container.
 func (a *app) exec(c *ucli.Context, conn *client.HTTP, target string, command []string) error {
 	node, container, err := a.target(c.Context, conn, c.String("node"), target)
 	if err != nil {
 		return err
 	}
-	r := workload.ExecRequest{
-		Container: container, Command: command, Env: c.StringSlice("env"), User: c.String("user"), WorkDir: c.String("workdir"),
-		Stdin: c.Bool("interactive"), TTY: c.Bool("tty"),
-	}
+	return a.runProcess(c, conn, node, workload.ExecRequest{Container: container, Command: command})
+}
+
+// runProcess completes r from the flags and runs it. It returns a nonzero exit status as an exitCode error.
+func (a *app) runProcess(c *ucli.Context, conn *client.HTTP, node string, r workload.ExecRequest) error {
+	r.Env, r.User, r.WorkDir = c.StringSlice("env"), c.String("user"), c.String("workdir")
+	r.Stdin, r.TTY = c.Bool("interactive"), c.Bool("tty")
 	t := client.Terminal{Stdin: a.streams.In, Stdout: a.streams.Out, Stderr: a.streams.Err}
 	if r.TTY {
 		restore, err := a.rawTerminal(c.Context, &r, &t)

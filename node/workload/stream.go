@@ -75,6 +75,20 @@ type ExecRequest struct {
 	TTY   bool   `json:"tty,omitempty"`
 	Rows  uint16 `json:"rows,omitempty"`
 	Cols  uint16 `json:"cols,omitempty"`
+	// OneOff runs the command in a temporary copy of the container, which must belong to a service but need not run.
+	// Command is then passed to the entrypoint, unless NoEntrypoint is set.
+	OneOff       bool `json:"one_off,omitempty"`
+	NoEntrypoint bool `json:"no_entrypoint,omitempty"`
+}
+
+// Variables returns Env by name.
+func (r ExecRequest) Variables() map[string]string {
+	all := map[string]string{}
+	for _, v := range r.Env {
+		name, value, _ := strings.Cut(v, "=")
+		all[name] = value
+	}
+	return all
 }
 
 // StreamRequest specifies the purpose of a stream to a node. Exactly one field is set.

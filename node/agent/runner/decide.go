@@ -12,6 +12,7 @@ import (
 func (w *Runner) decide(u *unit) {
 	w.compareHomes(u)
 	switch {
+	case w.awaitOneOffs(u):
 	case u.busy != "":
 		w.interrupt(u)
 	case w.now < u.notBefore:

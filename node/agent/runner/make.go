@@ -189,6 +189,9 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		return "", err
 	}
 	spec.Labels[workload.LabelHash] = i.Spec.Hash()
+	if i.Service == "" {
+		spec.Labels[labelOneOff] = w.id
+	}
 	if i.HostAccess() {
 		spec.Labels[workload.LabelHostAccess] = "true"
 	}

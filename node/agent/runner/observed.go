@@ -29,7 +29,7 @@ func (w *Runner) setObserved(s podman.Snapshot) {
 		return
 	}
 	w.seen = true
-	w.picture = slices.DeleteFunc(slices.Clone(s.Containers), func(c podman.Container) bool { return !w.belongsToCluster(c) })
+	w.picture = slices.DeleteFunc(slices.Clone(s.Containers), func(c podman.Container) bool { return !w.belongsToCluster(c) || c.Labels[labelOneOff] == w.id })
 	if w.planned {
 		w.assign(back)
 	}

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -96,6 +97,7 @@ type Runner struct {
 	operations                             sync.WaitGroup
 	first                                  chan struct{}   // see Listed
 	ctx                                    context.Context // set by Run
+	id                                     string          // see labelOneOff
 
 	// homing keeps a home volume from being removed before its container exists. Podman would create an empty one.
 	homing sync.RWMutex
@@ -182,7 +184,7 @@ func New(o Options) (*Runner, error) {
 		o.Kill = killContainer
 	}
 	return &Runner{
-		opts: o, unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
+		opts: o, id: rand.Text(), unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
 		pulls: semaphore.NewWeighted(maxPulls), starts: semaphore.NewWeighted(maxStarts), stops: semaphore.NewWeighted(maxStops),
 		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects), anonymous: o.Anonymous, shares: o.Paths.Shares(),
 	}, nil

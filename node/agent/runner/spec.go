@@ -170,6 +170,9 @@ func labels(cluster string, i workload.Instance) map[string]string {
 // aliases returns the instance's DNS names on a network: SERVICE, SERVICE.APP for networks shared between apps, and the
 // aliases from the Compose file.
 func aliases(i workload.Instance, n workload.NetworkUse) []string {
+	if i.Service == "" { // a one-off command
+		return nil
+	}
 	out := []string{i.Service, i.Service + "." + i.App}
 	for _, a := range i.Aliases(n) {
 		if !slices.Contains(out, a) {

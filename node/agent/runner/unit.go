@@ -59,6 +59,8 @@ type unit struct {
 	// job is the run in progress, or nil. idleSince is when the status became Idle; see hideRun.
 	job       *job
 	idleSince time.Time
+	// oneOffs lists the commands that run in copies of the container.
+	oneOffs []*oneOff
 	// fetched means that the image for the next container is present.
 	fetched bool
 	// busy is the name of the operation in progress, or empty. cancel cancels it.
@@ -173,7 +175,7 @@ func (u *unit) running() *podman.Container {
 }
 
 // held reports whether the unit has a container or an operation in progress.
-func (u *unit) held() bool { return u.ctr != nil || u.busy != "" }
+func (u *unit) held() bool { return u.ctr != nil || u.busy != "" || len(u.oneOffs) > 0 }
 
 // signal applies a lifecycle transition to the unit and sets its reason.
 func (w *Runner) signal(u *unit, s workload.LifeSignal, reason workload.Text) {
@@ -221,7 +223,7 @@ func (w *Runner) halted(u *unit) bool {
 		return false
 	}
 	still := !u.runs() || u.ctr.State == podman.StatePaused
-	return u.want != nil && u.want.Stopped && still && !u.uncertain && w.up
+	return u.want != nil && u.want.Stopped && still && !u.uncertain && w.up && len(u.oneOffs) == 0
 }
 
 func (w *Runner) status(u *unit) workload.InstanceStatus {
@@ -232,6 +234,9 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 		Completed: u.completed(), Homes: i.HomesMark(), Anonymous: w.anonymousTargets(u, i),
 	}
 	s.SetWhy(cmp.Or(u.reason, w.unchanged(u.want)))
+	if u.replaced() {
+		s.SetWhy(workload.Say("a one-off command runs in its place"))
+	}
 	if u.ctr != nil {
 		s.Container = u.ctr.ID
 	}

@@ -656,6 +656,7 @@ func FromStreamRequest(r workload.StreamRequest) *StreamRequest {
 		return &StreamRequest{Request: &StreamRequest_Exec{&ExecRequest{
 			Container: r.Exec.Container, Command: r.Exec.Command, Env: r.Exec.Env, User: r.Exec.User, WorkDir: r.Exec.WorkDir,
 			Stdin: r.Exec.Stdin, Tty: r.Exec.TTY, Rows: uint32(r.Exec.Rows), Cols: uint32(r.Exec.Cols),
+			OneOff: r.Exec.OneOff, NoEntrypoint: r.Exec.NoEntrypoint,
 		}}}
 	case r.Scrape != nil:
 		return &StreamRequest{Request: &StreamRequest_Scrape{&ScrapeRequest{Instance: r.Scrape.Instance, Port: count(r.Scrape.Endpoint.Port), Path: r.Scrape.Endpoint.Path}}}
@@ -680,6 +681,7 @@ func (x *StreamRequest) ToStreamRequest() workload.StreamRequest {
 		return workload.StreamRequest{Exec: &workload.ExecRequest{
 			Container: e.GetContainer(), Command: e.GetCommand(), Env: e.GetEnv(), User: e.GetUser(), WorkDir: e.GetWorkDir(),
 			Stdin: e.GetStdin(), TTY: e.GetTty(), Rows: side(e.GetRows()), Cols: side(e.GetCols()),
+			OneOff: e.GetOneOff(), NoEntrypoint: e.GetNoEntrypoint(),
 		}}
 	case *StreamRequest_Scrape:
 		s := m.Scrape

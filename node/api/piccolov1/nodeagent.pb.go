@@ -3761,6 +3761,8 @@ type ExecRequest struct {
 	Tty           bool                   `protobuf:"varint,7,opt,name=tty,proto3" json:"tty,omitempty"`
 	Rows          uint32                 `protobuf:"varint,8,opt,name=rows,proto3" json:"rows,omitempty"`
 	Cols          uint32                 `protobuf:"varint,9,opt,name=cols,proto3" json:"cols,omitempty"`
+	OneOff        bool                   `protobuf:"varint,10,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"` // in a temporary copy of the container
+	NoEntrypoint  bool                   `protobuf:"varint,11,opt,name=no_entrypoint,json=noEntrypoint,proto3" json:"no_entrypoint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3856,6 +3858,20 @@ func (x *ExecRequest) GetCols() uint32 {
 		return x.Cols
 	}
 	return 0
+}
+
+func (x *ExecRequest) GetOneOff() bool {
+	if x != nil {
+		return x.OneOff
+	}
+	return false
+}
+
+func (x *ExecRequest) GetNoEntrypoint() bool {
+	if x != nil {
+		return x.NoEntrypoint
+	}
+	return false
 }
 
 // StreamPiece is one message of a stream. Each side may send 128 KiB before it must wait for credit from the other
@@ -5060,7 +5076,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x06follow\x18\x02 \x01(\bR\x06follow\x12\x12\n" +
 	"\x04tail\x18\x03 \x01(\x03R\x04tail\x120\n" +
 	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
-	"\x05until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xd6\x01\n" +
+	"\x05until\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\x94\x02\n" +
 	"\vExecRequest\x12\x1c\n" +
 	"\tcontainer\x18\x01 \x01(\tR\tcontainer\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x10\n" +
@@ -5070,7 +5086,10 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05stdin\x18\x06 \x01(\bR\x05stdin\x12\x10\n" +
 	"\x03tty\x18\a \x01(\bR\x03tty\x12\x12\n" +
 	"\x04rows\x18\b \x01(\rR\x04rows\x12\x12\n" +
-	"\x04cols\x18\t \x01(\rR\x04cols\"\xd3\x01\n" +
+	"\x04cols\x18\t \x01(\rR\x04cols\x12\x17\n" +
+	"\aone_off\x18\n" +
+	" \x01(\bR\x06oneOff\x12#\n" +
+	"\rno_entrypoint\x18\v \x01(\bR\fnoEntrypoint\"\xd3\x01\n" +
 	"\vStreamPiece\x123\n" +
 	"\aopening\x18\x01 \x01(\v2\x19.piccolo.v1.StreamOpeningR\aopening\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x12\n" +

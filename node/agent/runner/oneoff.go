@@ -1,0 +1,153 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// labelOneOff marks a one-off container with the ID of the Runner that created it. To the next Runner it is an unplanned
+// container, which is removed.
+const labelOneOff = "io.piccolo.one-off"
+
+// removeAgain is the delay between attempts to remove a one-off container.
+const removeAgain = 5 * time.Second
+
+// oneOff is a command that runs in a temporary copy of a unit's container.
+type oneOff struct {
+	unit *unit
+	// of and barred are the unit's instance and the result of mayNotRun when the command began.
+	of     workload.Instance
+	barred workload.Text
+	// network is the ID of the container whose network it shares, if any.
+	network string
+	// instead means that it has the place and addresses of the unit's container, which must not start meanwhile.
+	instead bool
+	cancel  context.CancelCauseFunc
+}
+
+// refusal is a reason why a one-off command cannot run or continue.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+func (refusal) Unwrap() error   { return podman.ErrConflict }
+
+// Attach connects to a new container, calls start, and returns the container's exit code.
+type Attach func(ctx context.Context, id string, start func() error) (int, error)
+
+// RunOnce runs a command in a new container like the one with the ID r.Container, and then removes it. The command is
+// stopped before that instance is stopped, replaced or moved.
+func (w *Runner) RunOnce(ctx context.Context, r workload.ExecRequest, attach Attach) (code int, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	o, admitted := &oneOff{cancel: cancel}, make(chan error, 1)
+	select {
+	case w.news <- func() { admitted <- w.admit(o, r.Container) }:
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	if err := <-admitted; err != nil {
+		return 0, err
+	}
+	i := o.instance(r)
+	defer w.release(o, i.ID)
+	id, err := w.create(w.ctx, i, o.network, nil) // if it were canceled, the container could appear after its removal
+	if err == nil {
+		code, err = attach(ctx, id, func() error { return w.startRouted(ctx, id, i) })
+	}
+	if err != nil {
+		err = cmp.Or(context.Cause(ctx), err)
+	}
+	return code, err
+}
+
+// admit adds o to the unit of a container.
+func (w *Runner) admit(o *oneOff, container string) error {
+	at := slices.IndexFunc(w.order, func(u *unit) bool { return u.ctr != nil && u.ctr.ID == container && !u.leaving() })
+	if at < 0 {
+		return refusal("the container is not a current instance of a service")
+	}
+	u := w.order[at]
+	o.unit, o.of, o.barred, o.instead = u, *u.want, w.mayNotRun(u), !u.runs()
+	switch lender := w.networkLender(o.of); {
+	case o.of.Exclusive:
+		return refusal("an exclusive service cannot have a second container: use `piccolo exec`")
+	case o.of.Wait != "":
+		return refusal("the service is waiting: " + o.of.Wait)
+	case u.busy == opStart, u.busy == opStop, u.busy == opRemove:
+		return refusal("the service is starting or stopping: try again")
+	case u.replaced():
+		return refusal("a service that is not running can have only one such command at a time")
+	case lender != nil:
+		o.network = lender.ctr.ID
+	case o.of.Spec.SharesNetwork() != "":
+		return refusal("the service uses the network of " + o.of.Spec.SharesNetwork() + ", which is not running")
+	case u.runs() && o.of.Spec.NetworkMode == "": // only the masters assign addresses
+		o.network = u.ctr.ID
+	}
+	u.oneOffs = append(u.oneOffs, o)
+	return nil
+}
+
+// instance describes the command's container. It has no service, so that nothing takes it for a replica.
+func (o *oneOff) instance(r workload.ExecRequest) workload.Instance {
+	i := o.of
+	i.ID, i.Service, i.Slot = fmt.Sprintf("%s-%s-run-%.8s", i.App, i.Service, strings.ToLower(rand.Text())), "", ""
+	s := &i.Spec
+	s.Command, s.User, s.WorkingDir, s.TTY, s.StdinOpen = r.Command, cmp.Or(r.User, s.User), cmp.Or(r.WorkDir, s.WorkingDir), r.TTY, r.Stdin
+	if r.NoEntrypoint {
+		s.Entrypoint, s.Command = r.Command, nil
+	}
+	s.Env, s.Labels, s.Ports, s.Expose, s.Logging = labelled(s.Env, r.Variables()), nil, nil, nil, &workload.Logging{Driver: "none"}
+	if o.network != "" { // these settings come with the network
+		s.Networks, s.Egress, s.ExtraHosts, s.DNS, s.DNSSearch, s.DNSOptions = nil, nil, nil, nil, nil, nil
+		s.Sysctls = maps.Clone(s.Sysctls)
+		maps.DeleteFunc(s.Sysctls, func(name, _ string) bool { return strings.HasPrefix(name, "net.") })
+	}
+	if o.of.Spec.Egress != nil { // see specOf
+		s.CapDrop = append(slices.Clone(s.CapDrop), "NET_RAW")
+	}
+	return i
+}
+
+// release removes the command's container, and only then lets its unit continue.
+func (w *Runner) release(o *oneOff, name string) {
+	ctx := context.WithoutCancel(w.ctx)
+	_ = w.opts.Podman.Stop(w.ctx, name, min(time.Duration(o.of.Spec.StopGrace), unknownGrace)) // Remove kills it
+	for {
+		err := w.opts.Podman.Remove(ctx, name, true, true)
+		if err == nil || !wake.Sleep(w.ctx, removeAgain) {
+			break
+		}
+		w.opts.Logger.Warn("cannot remove a one-off container", "container", name, "error", err)
+	}
+	w.post(w.ctx, func() {
+		o.unit.oneOffs = slices.DeleteFunc(o.unit.oneOffs, func(other *oneOff) bool { return other == o })
+	})
+}
+
+// replaced reports whether a one-off command runs instead of the unit's container.
+func (u *unit) replaced() bool {
+	return slices.ContainsFunc(u.oneOffs, func(o *oneOff) bool { return o.instead })
+}
+
+// awaitOneOffs stops the commands that are in the way of a change to their unit, and reports whether the unit must wait.
+func (w *Runner) awaitOneOffs(u *unit) (waits bool) {
+	for _, o := range u.oneOffs {
+		if u.leaving() || u.want.Wait != "" || !maps.Equal(u.want.Homes, o.of.Homes) ||
+			w.mayNotRun(u) != noReason && (o.barred == noReason || u.want.StopMark != o.of.StopMark) {
+			o.cancel(refusal("the command was stopped, because its service is being stopped, updated or moved"))
+			waits = true
+		}
+	}
+	return waits || u.replaced()
+}

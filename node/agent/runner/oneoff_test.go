@@ -1,0 +1,72 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// runOnce starts a command that runs until it is canceled. It returns its container and its result.
+func (r *rig) runOnce(ctx context.Context, service string) (podman.Container, <-chan error) {
+	request := workload.ExecRequest{Container: r.status(service).Container, Command: []string{"migrate"}}
+	started, done := make(chan podman.Container, 1), make(chan error, 1)
+	go func() {
+		defer close(started)
+		_, err := r.RunOnce(ctx, request, func(ctx context.Context, id string, start func() error) (int, error) {
+			if err := start(); err != nil {
+				return 0, err
+			}
+			c, _ := r.engine.Inspect(ctx, id)
+			started <- c
+			<-ctx.Done()
+			return 0, ctx.Err()
+		})
+		done <- err
+	}()
+	r.after(time.Minute)
+	return <-started, done
+}
+
+func TestOneOff(t *testing.T) {
+	run(t, func(r *rig) {
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		db := instance("db")
+		r.obey(db)
+		r.after(time.Minute)
+		c, done := r.runOnce(ctx, "db")
+		if got := r.engine.named(c.Name).spec.NetworkMode; got != podman.NetworkOf+r.status("db").Container || len(r.Statuses()) != 1 {
+			t.Errorf("beside a running service: network %q, statuses %+v", got, r.Statuses())
+		}
+
+		stopped := db
+		stopped.Stopped = true
+		r.obey(stopped)
+		r.after(time.Minute)
+		if err := <-done; !strings.Contains(fmt.Sprint(err), "being stopped") || !r.status("db").Halted {
+			t.Errorf("after a stop: %v, %+v", err, r.status("db"))
+		}
+		if _, err := r.engine.Inspect(ctx, c.ID); err == nil {
+			t.Error("the container was not removed")
+		}
+
+		r.runOnce(ctx, "db")
+		if r.status("db").Halted {
+			t.Error("the service's data counts as unused while a command runs")
+		}
+		if _, done = r.runOnce(ctx, "db"); !strings.Contains(fmt.Sprint(<-done), "only one") {
+			t.Error("two commands have the same address")
+		}
+		r.obey(db)
+		r.after(time.Minute)
+		r.want("db", workload.StateStopped, "one-off command")
+		cancel()
+		r.after(time.Minute)
+		r.want("db", workload.StateRunning, "")
+	})
+}
