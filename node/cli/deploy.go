@@ -62,6 +62,9 @@ func (a *app) deployCommand() command {
 				for _, b := range read.Builds {
 					a.notef("note: the image of %s would be built first; if it changes, the running instances are replaced", sanitize(b.Service))
 				}
+				for _, i := range read.Imports {
+					a.notef("note: %s would be copied to the node of %s first", sanitize(i.Source), sanitize(i.Service))
+				}
 				return a.tryDeploy(c, conn, read.App, read.Files)
 			}
 			if err := makeDirs(read.Dirs); err != nil {
@@ -75,6 +78,9 @@ func (a *app) deployCommand() command {
 				a.step("saved " + f.What)
 			}
 			if err != nil {
+				return err
+			}
+			if err := a.importFiles(c.Context, conn, app, read.Imports); err != nil {
 				return err
 			}
 			d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
@@ -115,6 +121,14 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 	read, err := compose.Load(c.Context, compose.Options{
 		Files: files, Stdin: a.streams.In, Dir: dir, ProjectName: c.String("project-name"),
 		EnvFiles: c.StringSlice("env-file"), Env: a.environment(), Profiles: c.StringSlice("profile"), Build: c.Bool("build"),
+		Past: func(app string) compose.Past {
+			if c.IsSet("clusters") { // each child has its own past
+				return compose.Past{InPlace: true}
+			}
+			past, err := a.past(c.Context, conn, app)
+			homeErr = cmp.Or(homeErr, err)
+			return past
+		},
 		Keep: func(app, service string) compose.Home {
 			home, err := a.home(c.Context, conn, app, service)
 			homeErr = cmp.Or(homeErr, err)

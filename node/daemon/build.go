@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"net/netip"
 	"path/filepath"
 
@@ -29,6 +30,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/usagehistory"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
@@ -252,6 +254,9 @@ func (d *daemon) buildFiles(engine *podman.Engine) error {
 			return nil
 		}, Containers: containers, Tell: d.recordEvent, Logger: d.opts.Logger,
 		Older: func() bool { return d.agent.Status().PlanTrouble != "" }, Registries: registries,
+		Directories: d.dir.Join(datadir.ProjectsDir), Fill: func(ctx context.Context, path string, archive io.Reader) error {
+			return transfer.Here(d.features).Fill(ctx, path, archive, 0)
+		},
 	})
 	return nil
 }

@@ -33,6 +33,7 @@ func (r *Requirement) instance(i Instance) {
 	r.need(2, "x-piccolo: {egress: …}", i.Spec.Egress != nil)
 	r.need(2, "a CDI device", len(i.Spec.CDI) > 0)
 	r.need(3, "x-piccolo: {probes: …}", i.Spec.Live != nil || i.Spec.Ready != nil)
+	r.need(3, "project files", slices.ContainsFunc(i.Spec.Secrets, SecretUse.FromProject))
 	r.need(3, "x-piccolo: {secret_env: …}", slices.ContainsFunc(i.Spec.Secrets, func(u SecretUse) bool { return u.Env != "" }))
 }
 

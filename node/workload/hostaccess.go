@@ -13,7 +13,7 @@ func (a App) HostAccess() string {
 		if s.Priority == PriorityHigh { // displaces other apps
 			return "service " + s.Name + " has priority: high"
 		}
-		if what := s.Spec.hostAccess(); what != "" {
+		if what := s.Spec.hostAccess(a.Name); what != "" {
 			return "service " + s.Name + " has " + what
 		}
 	}
@@ -50,7 +50,7 @@ func (i Instance) HostAccess() bool {
 			networks[use.Name] = i.Networks[use.Name]
 		}
 	}
-	return App{Services: []Service{{Spec: i.Spec}}, Volumes: i.Volumes, Networks: networks}.HostAccess() != ""
+	return App{Name: i.App, Services: []Service{{Spec: i.Spec}}, Volumes: i.Volumes, Networks: networks}.HostAccess() != ""
 }
 
 // OfHost reports whether the volume could be any directory or device on the node.
@@ -59,7 +59,7 @@ func (v Volume) OfHost() bool { return v.Driver != "" && v.Driver != "local" || 
 // sshPort counts as host access: if an app publishes it, the app replaces the SSH server on every node.
 const sshPort = 22
 
-func (s ContainerSpec) hostAccess() string {
+func (s ContainerSpec) hostAccess(app string) string {
 	switch {
 	case s.Privileged:
 		return "privileged"
@@ -82,7 +82,8 @@ func (s ContainerSpec) hostAccess() string {
 	}
 	for _, m := range s.Mounts {
 		harmless := m.ReadOnly && m.SELinux == "" && slices.Contains([]string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"}, m.Source)
-		if m.Type == MountBind && !harmless {
+		own := IsOwnPath(app, m.Source) && m.Propagation == ""
+		if m.Type == MountBind && !harmless && !own {
 			return "the host path " + m.Source
 		}
 	}

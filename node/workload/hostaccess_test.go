@@ -78,3 +78,14 @@ func TestRedacted(t *testing.T) {
 		t.Errorf("%s", text)
 	}
 }
+
+func TestOwnSpaceIsNoHostAccess(t *testing.T) {
+	for name, own := range map[string]bool{
+		"shop/data": true, "shop": false, "shop/..": false, "blog/data": false, "shop/data/link": false, "shop/data.piccolo-new-1": false,
+	} {
+		i := Instance{App: "shop", Spec: ContainerSpec{Mounts: []Mount{{Type: MountBind, Source: AppsDir + "/" + name}}}}
+		if i.HostAccess() == own {
+			t.Errorf("%s: host access is %t", name, own)
+		}
+	}
+}

@@ -219,6 +219,11 @@ type SecretUse struct {
 	Version string `json:"version,omitempty"`
 	// Env, if set, names the environment variable that receives a secret. Nothing is mounted, and Target is empty.
 	Env string `json:"env,omitempty"`
+	// Directory means that the secret is a tar.gz archive, whose contents are mounted read-only.
+	Directory bool `json:"directory,omitempty"`
+	// Fills, if set, is a name in the app's own space; see OwnPath. If that path does not exist, it is created from the
+	// secret, a tar.gz archive. Target is empty.
+	Fills string `json:"fills,omitempty"`
 }
 
 // Ulimit is a kernel resource limit; -1 means unlimited.

@@ -564,7 +564,8 @@ func (s ContainerSpec) files(f findings) {
 	for field, all := range map[string][]SecretUse{"secrets": s.Secrets, "configs": s.Configs} {
 		entries(f, field, len(all))
 		for _, use := range all {
-			if use.Env == "" {
+			use.validateArchive(f, field)
+			if use.Mounted() {
 				target(field, use.Target)
 			} else if field == "configs" {
 				f.add("configs: %.70s: only a secret can be a variable", use.Name)

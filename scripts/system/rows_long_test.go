@@ -118,9 +118,7 @@ func TestRowsSurvive(t *testing.T) {
 	l := lab.Up(t, 2, lab.Options{Base: "trixie", DataMB: 4096})
 	m := &mirrored{cluster: &cluster{Lab: l, t: t}}
 	c, master := m.cluster, l.Board(1)
-	home, err := os.MkdirTemp("/srv", "piccolo-test-") // the nodes use the same path, and clear /tmp
-	m.must(err)
-	defer os.RemoveAll(home)
+	home := t.TempDir()
 	bin, err := filepath.Abs(cmp.Or(os.Getenv("PICCOLO_BIN"), "../../bin/piccolo"))
 	m.must(err)
 	laptop := func(stdin, script string, want expectation) string {
@@ -161,7 +159,7 @@ func TestRowsSurvive(t *testing.T) {
 		laptop(fmt.Sprintf(rowsApp, "laptop", version, ", ./uploads:/uploads"), "cd "+dir+"; cat >compose.yaml; $P deploy --detach", ok("stays with these files"))
 		laptop(fmt.Sprintf(rowsApp, "git", version, ""), "cd repo; cat >compose.yaml; git add -A; "+
 			"git -c user.name=ci -c user.email=ci@example.org commit -qm change; git archive --prefix=ops/ -o ../www/main.tar.gz HEAD; "+
-			"$P deploy --detach -p git --trusted --from https://10.77.0.1:8443/main.tar.gz", ok())
+			"$P deploy --detach -p git --from https://10.77.0.1:8443/main.tar.gz", ok())
 		c.revisionIs("laptop", version, "Running")
 		c.revisionIs("git", version, "Running")
 	}
@@ -201,7 +199,7 @@ func TestRowsSurvive(t *testing.T) {
 		t.Errorf("the API lists %+v, want the plain and the protected volume: %v", listed.Value, err)
 	}
 	c.piccolo(master, ok(), "app rm laptop")
-	c.shows(master, "volume ls", home+"/one/data")
+	c.shows(master, "volume ls", "/srv/piccolo-apps/laptop/data")
 	laptop("", "cd one; $P deploy --detach", ok())
 	c.Eventually(rowsTime, "the app runs again", func() error {
 		_, err := master.TryExec(t.Context(), "sh", "-c", "piccolo app ls | grep 'laptop.*Running'")

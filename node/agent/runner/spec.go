@@ -197,7 +197,7 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 	}
 	for kind, uses := range map[workload.FileKind][]workload.SecretUse{workload.KindSecret: i.Spec.Secrets, workload.KindConfig: i.Spec.Configs} {
 		for _, use := range uses {
-			if use.Env != "" {
+			if !use.Mounted() {
 				continue
 			}
 			path, err := files.Path(kind, use)

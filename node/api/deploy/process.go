@@ -53,6 +53,10 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 		lost = cmp.Or(lost, json.NewEncoder(out).Encode(message{App: app, Service: service}), from.Decode(&home))
 		return home
 	}
+	o.Past = func(app string) (past compose.Past) {
+		lost = cmp.Or(lost, json.NewEncoder(out).Encode(message{App: app}), from.Decode(&past))
+		return past
+	}
 	read, err := compose.Load(ctx, o)
 	m := message{Result: &read}
 	if err = cmp.Or(lost, err, deployable(read)); err != nil {
@@ -63,7 +67,7 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	// Map relative bind mounts to a directory on the node that is specific to the app and stable across deploys.
+	// Map the remaining relative bind mounts to a directory on the node that is specific to the app and stable across deploys.
 	home, dir, files := path.Join(AppsDir, read.App.Name), inJSON(o.Dir), inJSON(q.Upload.files())
 	_, err = strings.NewReplacer(
 		dir+"/", home+"/", dir+`"`, home+`"`, files+"/", home+"/.above/", files+`"`, home+`/.above"`, inJSON(string(q.Upload)), "",

@@ -41,6 +41,8 @@ type Request struct {
 	Name string
 	// Files lists the Compose files in the upload. If empty, the default names are used.
 	Files []string
+	// Past, if set, makes the project's files come along; see compose.Options.
+	Past func(app string) (compose.Past, error) `json:"-"`
 }
 
 // question is the first input to the parser process. The process replies with messages, and receives a compose.Home for
@@ -51,7 +53,7 @@ type question struct {
 }
 
 type message struct {
-	// App and Service request the compose.Home of that service.
+	// App and Service request the compose.Home of that service. App alone requests its compose.Past.
 	App, Service string
 	Result       *compose.Result
 	Error        string
@@ -114,7 +116,15 @@ func (r *Reader) ask(ctx context.Context, q question, home func(app, service str
 			return *m.Result, nil
 		}
 		var err error
-		if next, err = home(m.App, m.Service); err != nil {
+		switch {
+		case m.Service != "":
+			next, err = home(m.App, m.Service)
+		case q.Past != nil:
+			next, err = q.Past(m.App)
+		default:
+			next = compose.Past{InPlace: true}
+		}
+		if err != nil {
 			return compose.Result{}, err
 		}
 	}

@@ -21,7 +21,7 @@ const (
 	MaxFiles, MaxPath, maxDepth = 500, 255, 12
 	// envField is the form field with variables that override those in .env.
 	envField = ":env"
-	// AppsDir is the directory on a node for relative bind mounts, with one subdirectory per app.
+	// AppsDir is the directory on a node for the relative bind mounts that are not in workload.AppsDir.
 	AppsDir = "/srv/piccolo"
 	// unnamed is the name of the upload directory, and therefore the default app name.
 	unnamed = "unnamed-upload"

@@ -35,7 +35,7 @@ type uploadQuery struct {
 
 // deployUpload is the equivalent of `piccolo deploy` for a browser. The upload has at most 4 MiB in 500 files. No other
 // files or variables of the master are read, and no images are built. A relative path that a service writes to is below
-// /srv/piccolo/APP on the nodes.
+// /srv/piccolo-apps/APP on the nodes.
 var deployUpload = op.Op[uploadQuery, api.UploadDeployment]{
 	ID: "deployUpload", Route: "POST /api/v1/console/deploy", Summary: "deploy uploaded Compose files",
 	Needs: auth.AppsWrite, Flags: op.NoWait | op.HandlerAudits,
@@ -90,6 +90,14 @@ func (h *Handler) readUpload(c call, q uploadQuery) (read compose.Result, err er
 	}
 	if h.opts.Uploads == nil {
 		return read, api.Unavailablef("deploy: this master does not accept uploads").WithHint("use `piccolo deploy`")
+	}
+	request.Past = func(app string) (compose.Past, error) {
+		revisions, err := api.ListRevisions.Run(c.Context(), h.opts.Service.Router, c.principal, app)
+		if err != nil && api.Classify(err).Kind != api.KindNotFound {
+			return compose.Past{}, err
+		}
+		paths, err := deploy.ListPaths.Run(c.Context(), h.opts.Service.Router, c.principal, app)
+		return deploy.Past(revisions, paths), err
 	}
 	rc := http.NewResponseController(c.w)
 	_, _ = rc.SetReadDeadline(time.Now().Add(uploadTime)), rc.SetWriteDeadline(time.Now().Add(answerTime))

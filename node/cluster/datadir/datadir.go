@@ -223,6 +223,8 @@ const (
 	HeldDir      = "held"
 	SealedDir    = "sealed"
 	ImagesDir    = "images"
+	// ProjectsDir holds the read-only directories of projects.
+	ProjectsDir = "projects"
 	// DisksDir holds the images and history of protected volumes. It is users' data, so Clear leaves it alone.
 	DisksDir = "disks"
 	// RestoreFile holds a backup's snapshot from the start of a restore until the daemon starts. If it exists without
@@ -260,7 +262,7 @@ func own(name string) bool {
 		name = strings.TrimRight(rest, "0123456789")
 	}
 	switch name {
-	case checkFile, lockFile, MemberFile, GossipFile, StoreKeyFile, SeedFile, ClockFile, CacheDir, OutboxDir, EtcdDir, restoringDir, SnapshotsDir, HeldDir, SealedDir, ImagesDir, RestoreFile, AdminTokenFile, RecoveryKeyFile,
+	case checkFile, lockFile, MemberFile, GossipFile, StoreKeyFile, SeedFile, ClockFile, CacheDir, OutboxDir, EtcdDir, restoringDir, SnapshotsDir, HeldDir, SealedDir, ProjectsDir, ImagesDir, RestoreFile, AdminTokenFile, RecoveryKeyFile,
 		pki.NodeKeyFile, pki.NodeCrtFile, pki.CACrtFile, pki.CAKeyFile:
 		return true
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -23,6 +24,11 @@ import (
 type Options struct {
 	// Dir is the directory for the plaintext files. It must be in RAM.
 	Dir string
+	// Directories holds the read-only directories of projects. It is on the disk, because Dir is emptied when the daemon
+	// stops, and running containers would lose their files.
+	Directories string
+	// Fill creates a host path from an archive, unless it exists.
+	Fill func(ctx context.Context, path string, archive io.Reader) error
 	// Node is this node's ID.
 	Node string
 	// Kept stores the node's encrypted copies.
@@ -46,6 +52,8 @@ type Files struct {
 	opts Options
 	// changed signals a new plan or a newly attached master. Its capacity is 1.
 	changed chan struct{}
+	// unpacking serializes the changes to project files. It is taken before mu.
+	unpacking sync.Mutex
 
 	mu        sync.Mutex
 	instances []workload.Instance
@@ -113,6 +121,9 @@ func (f *Files) Path(kind workload.FileKind, u workload.SecretUse) (string, erro
 	if err := workload.ValidateFileName(u.Name); err != nil {
 		return "", err
 	}
+	if u.Directory {
+		return filepath.Join(f.opts.Directories, fileUse{kind, u}.entry()), nil
+	}
 	return filepath.Join(f.opts.Dir, fmt.Sprintf("%s-%d-%d-%o", fileUse{kind, u}.entry(), u.UID, u.GID, u.Mode)), nil
 }
 
@@ -120,7 +131,13 @@ func (f *Files) Path(kind workload.FileKind, u workload.SecretUse) (string, erro
 func (f *Files) Provide(ctx context.Context, i workload.Instance) error {
 	for _, u := range usesOf(i) {
 		path, err := f.Path(u.kind, u.SecretUse)
-		if err == nil {
+		switch {
+		case err != nil:
+		case u.Directory:
+			err = f.unpack(ctx, u)
+		case u.Fills != "":
+			err = f.fill(ctx, i, u)
+		default:
 			err = f.place(ctx, path, u)
 		}
 		if err != nil {
@@ -378,7 +395,11 @@ func (f *Files) gather(ctx context.Context) error {
 			continue
 		}
 		names[u.entry()] = true
-		if err := f.secure(ctx, u); err != nil && !errors.Is(err, errSuperseded) {
+		err := f.secure(ctx, u)
+		if err == nil && u.Directory { // before the previous container stops
+			err = f.unpack(ctx, u)
+		}
+		if err != nil && !errors.Is(err, errSuperseded) {
 			missing = errors.Join(missing, fmt.Errorf("%s %s: %w", u.kind, u.Name, err))
 		}
 	}
@@ -392,6 +413,9 @@ func (f *Files) gather(ctx context.Context) error {
 		older, err := f.mounted(ctx, names)
 		if err != nil {
 			return fmt.Errorf("%w: %w", errOlder, err)
+		}
+		if err := f.keepDirectories(names, plan); err != nil {
+			return err
 		}
 		if err := f.opts.Kept.Keep(names); err != nil {
 			return err

@@ -50,6 +50,10 @@ func TestRightsOnPlainVolumes(t *testing.T) {
 	c.WantError(err, api.KindDenied, "lacks containers:exec")
 	_, err = Import.Call(ctx, operator, ImportRequest{Volume: "shop/db"})
 	c.WantError(err, api.KindDenied, "lacks containers:exec")
+	_, err = Fill.Call(ctx, operator, FillRequest{App: "shop", Name: "data"})
+	c.WantError(err, api.KindDenied, "lacks containers:exec")
+	_, err = Fill.Run(ctx, c.Service.Router, auth.Admin("anna"), FillRequest{App: "shop", Name: "../blog"})
+	c.WantError(err, api.KindInvalid, "invalid app or directory name")
 	_, err = Remove.Call(ctx, operator, RemoveRequest{Volume: "shop/db"})
 	c.WantError(err, api.KindDenied, "lacks volumes:remove")
 }

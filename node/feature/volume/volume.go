@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
@@ -41,6 +42,8 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Move, s.move)
 	op.HandleAction(h.Router, Export, s.export)
 	op.Handle(h.Router, Import, s.importArchive)
+	op.Handle(h.Router, deploy.ListPaths, s.paths)
+	op.HandleAction(h.Router, Fill, s.fill)
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = backup.Serve(h, s.places, s.disks)
 	op.Handle(h.Router, Restore, s.restore)

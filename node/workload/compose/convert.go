@@ -51,6 +51,7 @@ func (p *project) convert(model map[string]any) bool {
 		}
 		p.names[written], taken[name] = name, written
 	}
+	p.planSpace()
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		s := &service{project: p, in: p.compose.Services[written], written: written}
 		s.out.Name = p.names[written]
@@ -305,7 +306,11 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 		p.fail(fmt.Sprintf("is too large (%d bytes): the limit is %d", len(f.Content), workload.MaxFileBytes), "", section, key)
 		return "", false
 	}
+	p.addFile(f)
+	return f.Name, true
+}
+
+func (p *project) addFile(f File) {
 	p.files = append(p.files, f)
 	slices.SortFunc(p.files, func(a, b File) int { return strings.Compare(string(a.Kind)+a.Name, string(b.Kind)+b.Name) })
-	return f.Name, true
 }

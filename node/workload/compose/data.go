@@ -111,6 +111,7 @@ func (p *project) settings(service string) map[string]any {
 // mirrors reports whether the service's copies key covers a bind mount. Only directories of the project are covered,
 // because other host paths may be media libraries or shared with programs on the host.
 func (s *service) mirrors(m workload.Mount) bool {
+	m.Source = s.local(m.Source)
 	info, err := s.folder.stat(m.Source)
 	inProject := m.Source != s.dir && display(m.Source, s.dir) != m.Source
 	return s.settings(s.out.Name)["copies"] != nil && !m.ReadOnly && !onEveryBoard(m.Source) && inProject && (err != nil || info.IsDir())

@@ -154,7 +154,7 @@ func describeTmpfs(m workload.Mount) any {
 
 // describeFiles also declares the files in all. dir is the directory of their default target.
 func describeFiles(uses []workload.SecretUse, dir string, all doc) []any {
-	uses = slices.DeleteFunc(slices.Clone(uses), func(u workload.SecretUse) bool { return u.Env != "" })
+	uses = slices.DeleteFunc(slices.Clone(uses), func(u workload.SecretUse) bool { return u.Env != "" || u.FromProject() })
 	return mapped(uses, func(u workload.SecretUse) any {
 		all[u.Name] = doc{"external": true}
 		if u == (workload.SecretUse{Name: u.Name, Target: dir + u.Name, Mode: 0o444}) {
@@ -185,17 +185,19 @@ func describeDeploy(s workload.Service) doc {
 }
 
 func describeExtension(s, implied workload.Service) doc {
-	variables := doc{}
+	variables, uploads := doc{}, doc{}
 	for _, u := range s.Spec.Secrets {
 		if u.Env != "" {
 			variables[u.Env] = u.Name
+		} else if u.FromProject() {
+			uploads[projectKey(u)] = u.Name
 		}
 	}
 	x := doc{
 		"exclusive": s.Exclusive, "move_after": unless(s.MoveAfter, implied.MoveAfter), "offline": doc{"stop_after": s.Spec.StopAfter},
 		"pin": s.Placement.Node, "beside": only(!slices.Equal(s.Placement.Beside, implied.Placement.Beside), &s.Placement.Beside),
 		"devices": only(s.Placement.DevicesAlone, "exclusive"), "logs": s.Logs, "egress": only(s.Spec.Egress != nil, &s.Spec.Egress),
-		"rules": s.Rules, "autoscale": s.Autoscale, "priority": s.Priority, "secret_env": variables,
+		"rules": s.Rules, "autoscale": s.Autoscale, "priority": s.Priority, "secret_env": variables, "project_files": uploads,
 		"probes": doc{"live": describeProbe(s.Spec.Live), "ready": describeProbe(s.Spec.Ready)},
 	}
 	if s.Placement.Floating {

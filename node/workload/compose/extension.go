@@ -84,6 +84,8 @@ func (s *service) setting(key string, keys map[string]any) bool {
 		return s.probes(value)
 	case "secret_env":
 		return s.secretEnv(value)
+	case "project_files":
+		return s.uploadedFiles(value)
 	case "priority":
 		return s.priority(text)
 	case "egress":

@@ -42,6 +42,9 @@ type Options struct {
 	Profiles []string
 	// Keep returns the node to pin a service with bind mounts to. If Keep is nil, no service is pinned automatically.
 	Keep func(app, service string) Home
+	// Past, if set, makes the project's files come along: read-only directories become secrets, and writable paths move to
+	// the app's own space. It is called at most once.
+	Past func(app string) Past
 	// Build also builds services that specify an image.
 	Build bool
 	// Within, if set, confines file reads to this directory. It must be absolute and free of symlinks, and contain Dir,
@@ -58,6 +61,8 @@ type Result struct {
 	Files []File
 	// Dirs lists the directories to create on this machine before the app, because a service pinned here mounts them.
 	Dirs []string
+	// Imports lists the files to copy to the nodes first. It is empty if Options.Within is set.
+	Imports []Import
 	// Builds lists the images to build first, sorted by service.
 	Builds []Build
 }
@@ -82,7 +87,7 @@ var (
 // the Result still holds the warnings.
 func Load(ctx context.Context, o Options) (Result, error) {
 	logrus.SetLevel(logrus.ErrorLevel) // compose-go's relevant warnings are reported as Findings
-	p := &project{folder: folder(o.Within), keep: o.Keep, buildAll: o.Build, uploaded: map[string]string{}}
+	p := &project{folder: folder(o.Within), keep: o.Keep, past: o.Past, buildAll: o.Build, uploaded: map[string]string{}}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
 		return Result{}, err
 	} else if err != nil {
@@ -102,7 +107,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	if len(p.errors) > 0 {
 		return Result{Warnings: tidy(p.warnings)}, &Error{Findings: tidy(p.errors)}
 	}
-	return Result{App: p.app, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Builds: p.builds}, nil
+	return Result{App: p.app, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}, nil
 }
 
 // project holds the state of one Load call.
@@ -128,6 +133,9 @@ type project struct {
 	// paths holds x-piccolo.paths.
 	paths    map[string]map[string]any
 	keep     func(app, service string) Home
+	past     func(app string) Past
+	space    *space // nil if project paths remain host paths
+	imports  []Import
 	dirs     []string
 	buildAll bool
 	builds   []Build

@@ -91,11 +91,14 @@ func hasDrive(path string) bool {
 // binds warns about the host paths that the service mounts, and pins the service to the node that has them.
 func (s *service) binds() {
 	s.out.Spec.Mounts = slices.DeleteFunc(s.out.Spec.Mounts, s.uploadAsConfig)
+	s.projectFiles()
 	home := s.home()
 	s.portNotes(home)
 	for i := range s.out.Spec.Mounts {
 		m := &s.out.Spec.Mounts[i]
-		if m.Type == workload.MountBind && s.mirrors(*m) {
+		if workload.PathWithin(m.Source, workload.AppsDir) {
+			s.mirrored[m.Source] = s.mirrored[m.Source] || s.mirrors(*m)
+		} else if m.Type == workload.MountBind && s.mirrors(*m) {
 			s.mirroredBind(m, home)
 		} else if m.Type == workload.MountBind {
 			s.bind(m, home)
@@ -406,7 +409,7 @@ func (s *service) home() Home {
 		return Home{}
 	}
 	files := slices.ContainsFunc(s.out.Spec.Mounts, func(m workload.Mount) bool {
-		return m.Type == workload.MountBind && !onEveryBoard(m.Source) || s.bound(m) != ""
+		return m.Type == workload.MountBind && !onEveryBoard(m.Source) && !workload.PathWithin(m.Source, workload.AppsDir) || s.bound(m) != ""
 	})
 	published := s.boardAddresses()
 	if !files && len(published) == 0 {

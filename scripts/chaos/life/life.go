@@ -44,7 +44,7 @@ type Options struct {
 type world struct {
 	Options
 	ctx context.Context
-	// dir has the users' files. It is in /srv, because ./data is the same path on a node.
+	// dir has the users' files. It is in /srv, because earlier releases use the same path for ./data on a node.
 	dir    string
 	forge  *forge
 	admin  user

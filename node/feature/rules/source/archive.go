@@ -193,7 +193,7 @@ func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
 	}
 }
 
-// checkMounts rejects bind mounts of the repository's own files and directories, which the nodes do not have.
+// checkMounts rejects mounts of the repository's files that remain host paths, which the nodes do not have.
 func (a *archive) checkMounts(app workload.App) error {
 	for _, s := range app.Services {
 		for _, m := range s.Spec.Mounts {
@@ -201,7 +201,7 @@ func (a *archive) checkMounts(app workload.App) error {
 			above := !own && strings.HasPrefix(m.Source+"/", deploy.AppsDir+"/") // such as ../common
 			if m.Type == workload.MountBind && (above || own && a.paths[path.Clean(name)]) {
 				return api.Invalidf("service %s mounts a part of the repository at %s, which would be empty on the nodes", s.Name, m.Target).
-					WithHint("mount single files with :ro, or use configs or a named volume")
+					WithHint("use a path below the Compose file's directory that the app has not mounted from a node before")
 			}
 		}
 	}

@@ -243,11 +243,16 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	home := func(app, service string) (compose.Home, error) {
 		return deploy.Home(s.h.Manager().Revisions(app), service, "", s.h.Cluster.Node)
 	}
-	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), deploy.Request{Name: name}, home)
+	past := func(app string) (compose.Past, error) {
+		paths, err := deploy.ListPaths.Run(ctx, s.h.Router, committer(app, from), app)
+		return deploy.Past(s.h.Manager().Revisions(app), paths), err
+	}
+	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), deploy.Request{Name: name, Past: past}, home)
 	if err = cmp.Or(err, a.checkMounts(c.App), checkLFS(c.Files), c.check(name, from)); err != nil {
 		return nil, c.failed(err)
 	}
-	text, err := json.Marshal([]any{c.App, c.Files})
+	app, files := c.WithoutFirstContents()
+	text, err := json.Marshal([]any{app, files})
 	c.digest = fmt.Sprintf("%x", sha256.Sum256(text))
 	return c, err
 }

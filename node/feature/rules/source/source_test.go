@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
@@ -63,6 +64,7 @@ func start(t *testing.T) *repository {
 	r.Cluster = featuretest.Start(t, func(h *feature.Host) {
 		self, _ := os.Executable()
 		h.Uploads = deploy.NewReader([]string{self, "read-upload"}, t.TempDir())
+		op.Handle(h.Router, deploy.ListPaths, func(context.Context, auth.Principal, string) ([]string, error) { return nil, nil })
 		serve(h, &r.table, server.Client().Transport)
 	})
 	for _, name := range []string{"token", "granted", "other"} {
@@ -117,13 +119,13 @@ func TestSync(t *testing.T) {
 	r.sync("", 3)
 
 	for keys, want := range map[string]string{
-		"privileged: true":          "host access",
-		"secrets: [other]":          "secret other was not deployed with",
-		"secrets: [token]":          "the secret of its source",
-		"secrets: [shared]":         "custom name",
-		"volumes: ['./conf:/conf']": "would be empty",
-		"volumes: ['../lib:/lib']":  "would be empty",
-		"ports: [":                  "compose.yaml",
+		"privileged: true":                "host access",
+		"secrets: [other]":                "secret other was not deployed with",
+		"secrets: [token]":                "the secret of its source",
+		"secrets: [shared]":               "custom name",
+		"volumes: ['./d:/d', './d/e:/e']": "host access",
+		"volumes: ['../lib:/lib']":        "would be empty",
+		"ports: [":                        "compose.yaml",
 	} {
 		r.commit(keys, "3")
 		r.sync(want, 3)
@@ -188,4 +190,22 @@ func TestInvalidSource(t *testing.T) {
 			t.Errorf("accepted %+v", from)
 		}
 	}
+}
+
+func TestProjectDirectoriesNeedNoTrust(t *testing.T) {
+	r := start(t)
+	const writable, readOnly = "volumes: ['./conf:/conf', './data:/data']", "volumes: ['./conf:/conf:ro', './data:/data']"
+	r.commit(writable, "1")
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	r.sync("", 1)
+	r.commit(writable, "2")
+	r.sync("", 1)
+	r.commit("user: www, "+writable, "2")
+	r.sync("revision 2", 2)
+	r.commit(readOnly, "2")
+	r.sync("revision 3", 3)
+	r.sync("", 3)
+	r.commit(readOnly, "3")
+	r.sync("revision 4", 4)
 }

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -280,6 +281,9 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 		return err
 	}
 	u, err := p.measure(lock.Context(), app, d, cmp.Or(node, r.Writer))
+	if err == nil && !u.Exists && app.FirstContents(d.Path) != "" {
+		u, err = p.fromProject(lock.Context(), app, d, cmp.Or(node, r.Writer))
+	}
 	switch {
 	case err != nil:
 		return err
@@ -290,6 +294,18 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	}
 	v.Stage, v.Origin = Filling, r.Writer
 	return p.edit(r.ID, func(r *Record) { r.set(v) })
+}
+
+// fromProject creates the plain data of a new project directory, which is then converted like any other.
+func (p *pass) fromProject(ctx context.Context, app workload.App, d workload.Data, node string) (transfer.Usage, error) {
+	secret, err := p.h.Manager().File(workload.KindSecret, app.FirstContents(d.Path))
+	if err == nil {
+		err = transfer.On(p.h, node).Fill(ctx, d.Path, bytes.NewReader(secret.Content), 0)
+	}
+	if err != nil {
+		return transfer.Usage{}, err
+	}
+	return p.measure(ctx, app, d, node)
 }
 
 // setAside renames the original of a converted volume, so that nothing mistakes it for current data.

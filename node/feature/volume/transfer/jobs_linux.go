@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // A staging directory and the replaced contents are named after their place, followed by one of these and an ID or time.
@@ -40,7 +41,11 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	}
 	dir := filepath.Dir(path)
 	if j.Do == doStage {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
+		mode := fs.FileMode(0o755)
+		if filepath.Dir(dir) == workload.AppsDir { // keeps local users from running an app's setuid programs
+			mode = 0o700
+		}
+		if err := os.MkdirAll(dir, mode); err != nil {
 			return "", err
 		}
 	}
@@ -236,6 +241,9 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 func commit(path, staging string, o Options) (kept string, err error) {
 	staged := staging
 	old, err := os.Lstat(path)
+	if o.IfMissing && err == nil {
+		return "", os.RemoveAll(staging)
+	}
 	if o.File || err == nil && !old.IsDir() {
 		defer os.RemoveAll(staging)
 		dir, err := os.OpenFile(staging, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)

@@ -85,6 +85,8 @@ type Options struct {
 	Strip int `json:"strip,omitempty"`
 	// File is Usage.File of the exported place.
 	File bool `json:"file,omitempty"`
+	// IfMissing discards the archive if the place exists.
+	IfMissing bool `json:"if_missing,omitempty"`
 	// SkipDevices leaves out device nodes and hard links to them, instead of refusing the archive.
 	SkipDevices bool `json:"skip_devices,omitempty"`
 }

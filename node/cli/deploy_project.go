@@ -1,0 +1,82 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/placement"
+)
+
+// past calls deploy.Past for Compose files read on this machine, which may itself be a node.
+func (a *app) past(ctx context.Context, conn *client.HTTP, app string) (compose.Past, error) {
+	revisions, err := conn.Revisions(ctx, app)
+	if err != nil && !notFound(err) {
+		return compose.Past{InPlace: true}, err
+	}
+	paths, err := deploy.ListPaths.Call(ctx, conn, app)
+	past := deploy.Past(revisions.Value, paths)
+	if past.InPlace = !a.remote || err != nil; err != nil && notFound(err) { // a master of an earlier release
+		err = nil
+	}
+	return past, err
+}
+
+// importFiles copies large project files to the nodes on which a dry run places their services.
+func (a *app) importFiles(ctx context.Context, conn *client.HTTP, app workload.App, imports []compose.Import) error {
+	shown := &stepPrinter{a: a}
+	defer shown.show(op.Progress{})
+	app.Protections = nil // a protected volume is created where its files are
+	for _, i := range imports {
+		d, err := conn.Deploy(ctx, app, true)
+		if err != nil {
+			return err
+		} else if len(d.Missing) > 0 {
+			return api.Invalidf("%s", workload.NotThere(app.Name, d.Missing))
+		}
+		at := slices.IndexFunc(d.Moves, func(m placement.Move) bool {
+			hash, ok := strings.CutPrefix(m.Instance, app.Name+"-"+i.Service+"-1-") // see workload.InstanceID
+			return ok && m.App == app.Name && m.To != "" && !strings.Contains(hash, "-")
+		})
+		if at < 0 {
+			return api.Conflictf("cannot copy %s: no node would start service %s", i.Source, i.Service).WithHint("run `piccolo deploy --dry-run` to see why")
+		}
+		if err := sendImport(op.WithProgress(ctx, shown.show), conn, d.Moves[at], i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func sendImport(ctx context.Context, conn *client.HTTP, to placement.Move, i compose.Import) error {
+	r, w := io.Pipe()
+	packed := make(chan error, 1)
+	go func() {
+		buffered := bufio.NewWriterSize(w, workload.MaxPiece)
+		compressed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
+		err := i.Write(op.Counting(ctx, "copying "+i.Source+" to "+cmp.Or(to.ToName, to.To), i.Bytes, compressed))
+		if err == nil {
+			err = cmp.Or(compressed.Close(), buffered.Flush())
+		}
+		_ = w.CloseWithError(err)
+		packed <- err
+	}()
+	_, err := volume.Fill.Call(ctx, conn, volume.FillRequest{App: to.App, Name: i.Name, Node: to.To, MiB: int(i.Bytes >> 20), From: r})
+	_ = r.Close()
+	if cause := <-packed; cause != nil && !errors.Is(cause, io.ErrClosedPipe) {
+		return api.Invalidf("cannot copy %s: %w", i.Source, cause)
+	}
+	return err
+}

@@ -1,0 +1,95 @@
+package volume
+
+import (
+	"context"
+	"io"
+	"slices"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// maxFilled limits the paths that an app can get by Fill, so that it cannot use up the cluster's records.
+const maxFilled = 50
+
+// FillRequest carries a tar.gz archive of a directory's contents, or of a single file called Name.
+type FillRequest struct {
+	App  string `json:"-" path:"app"`
+	Name string `json:"-" path:"name"`
+	Node string `json:"-" query:"node"`
+	// MiB is the space that the files need, if known.
+	MiB  int       `json:"-" query:"mib"`
+	From io.Reader `json:"-" upload:"binary"`
+}
+
+// Fill creates /srv/piccolo-apps/APP/NAME on a node before the app mounts it. Its services then run on that node. It never
+// replaces files.
+var Fill = op.Op[FillRequest, op.None]{
+	ID: "fillAppPath", Route: "PUT /api/v1/apps/{app}/paths/{name}", Summary: "upload the first contents of a project directory",
+	Needs: auth.ContainersExec, On: func(r FillRequest) auth.Resource { return auth.OfApp(r.App) }, Flags: op.Long,
+	Audit: func(r FillRequest) (string, string) { return "fill volume", r.App + "/" + r.Name },
+	Check: func(r FillRequest) error {
+		if topology.ValidateName(r.App) != nil || !workload.ValidOwnName(r.Name) {
+			return api.Invalidf("invalid app or directory name %q", topology.Shorten(r.App+"/"+r.Name))
+		}
+		return nil
+	},
+}
+
+// paths serves deploy.ListPaths.
+func (s *server) paths(ctx context.Context, _ auth.Principal, app string) ([]string, error) {
+	if err := s.Fresh(ctx); err != nil {
+		return nil, err
+	}
+	paths := []string{}
+	for _, c := range s.copies() {
+		if c.key == app+":"+c.Path && !slices.Contains(paths, c.Path) {
+			paths = append(paths, c.Path)
+		}
+	}
+	return paths, nil
+}
+
+func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) error {
+	if err := s.Cluster.MayReach(p, r.App); err != nil {
+		return err
+	}
+	n, err := s.Cluster.Node(r.Node)
+	if err != nil {
+		return err
+	}
+	if err := topology.Understood([]topology.Node{n}, 3, "project files"); err != nil {
+		return err
+	}
+	path := workload.OwnPath(r.App, r.Name)
+	d := workload.Data{Key: r.App + ":" + path, App: r.App, Name: r.Name, Path: path}
+	lock, err := s.places.Lock(ctx, d.Key)
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
+	unused := func() error {
+		paths, err := s.paths(ctx, p, r.App)
+		switch {
+		case slices.Contains(paths, path):
+			return api.Conflictf("%s already has data", path).WithHint("use `piccolo volume import` to replace it")
+		case len(paths) >= maxFilled:
+			return api.Conflictf("app %s has too many directories: the limit is %d", r.App, maxFilled).WithHint("delete some with `piccolo volume rm`")
+		}
+		return err
+	}
+	if err := unused(); err != nil {
+		return err
+	}
+	if err := transfer.On(s.Host, n.ID).Fill(lock.Context(), path, r.From, int64(r.MiB)<<20); err != nil {
+		return err
+	}
+	if err := unused(); err != nil { // another deploy may have started the service meanwhile
+		return err
+	}
+	return lock.Set(n.ID, d)
+}

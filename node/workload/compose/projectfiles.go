@@ -1,0 +1,218 @@
+package compose
+
+import (
+	"archive/tar"
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// firstUser owns the writable files of a service without a numeric user, as the first user of a Docker host would.
+const firstUser = 1000
+
+// projectFiles replaces the mounts of project paths with uploads, and with paths in the app's own space.
+func (s *service) projectFiles() {
+	spec := &s.out.Spec
+	declared := spec.Mounts
+	spec.Mounts = slices.Clip(declared[:0])
+	for _, m := range declared {
+		rel := s.relative(m.Source)
+		if m.Type != workload.MountBind || rel == "" || s.space == nil || s.space.staysOnHost(rel) {
+			spec.Mounts = append(spec.Mounts, m)
+			continue
+		}
+		s.bring(m, rel)
+		for _, root := range s.space.nested(rel) {
+			inner := m
+			inner.Target = path.Join(m.Target, below(root, rel))
+			covers := func(o workload.Mount) bool {
+				return workload.PathWithin(inner.Target, o.Target) && len(o.Target) > len(m.Target)
+			}
+			if !slices.ContainsFunc(declared, covers) {
+				s.mountOwn(inner, root)
+			}
+		}
+	}
+	// An exported file must give the same order.
+	slices.SortStableFunc(spec.Secrets, func(a, b workload.SecretUse) int { return strings.Compare(projectKey(a), projectKey(b)) })
+}
+
+// bring converts the mount of a project path.
+func (s *service) bring(m workload.Mount, rel string) {
+	at := []string{"volumes", "~" + m.Target}
+	switch info, err := s.folder.stat(m.Source); {
+	case s.space.isWritten(rel), err != nil && s.space.root(rel) != "":
+		if m = s.mountOwn(m, rel); !m.ReadOnly {
+			s.warnAt(written(rel)+" is filled from the project only once, and is then kept in the cluster"+s.effect(m),
+				"append :ro to upload it with every deploy", at...)
+		}
+	case err != nil && (!m.CreatePath || s.space.wasUploaded(s.out.Name, m.Target)):
+		s.fail(written(rel)+" not found in the project", "deploy from a directory that has it", at...)
+	case err != nil:
+		s.warnAt(written(rel)+" is not in the project, so the service gets the directory "+s.mountOwn(m, rel).Source+" of its node", "", at...)
+	case !info.IsDir():
+		s.refuseUpload(rel, fmt.Errorf("it must be a regular file of at most %d KiB", workload.MaxFileBytes>>10), m.Target)
+	default:
+		content, err := archive{s.dir, rel, s.space.nested(rel), normalize}.secret()
+		if err != nil {
+			s.refuseUpload(rel, err, m.Target)
+			return
+		}
+		s.useArchive(m.Target, s.addArchive(rel, content))
+		s.warnAt(written(rel)+" is uploaded to the cluster", "deploy again after changing its files", at...)
+	}
+}
+
+func (s *service) refuseUpload(rel string, err error, target string) {
+	if errors.Is(err, errTooLarge) {
+		err = fmt.Errorf("it exceeds %d KiB compressed, %d MiB unpacked or %d files", workload.MaxFileBytes>>10, workload.MaxDirectoryBytes>>20, workload.MaxDirectoryFiles)
+	}
+	s.fail(fmt.Sprintf("cannot upload %s: %v", written(rel), err),
+		"put such files in the image, in a named volume with `piccolo volume import`, or at an absolute path on a node", "volumes", "~"+target)
+}
+
+// mountOwn adds m with the source that rel has in the app's own space, and returns it.
+func (s *service) mountOwn(m workload.Mount, rel string) workload.Mount {
+	root := cmp.Or(s.space.root(rel), rel)
+	own := workload.OwnPath(s.app.Name, ownName(root))
+	m.Source, m.CreatePath = path.Join(own, below(rel, root)), true
+	s.out.Spec.Mounts = append(s.out.Spec.Mounts, m)
+	secret, done := s.space.Current[own] // a later change in the project must not restart the service
+	if !done {
+		secret, done = s.space.fills[root]
+	}
+	if !done {
+		var err error
+		if secret, err = s.firstContents(root, slices.Contains(s.space.Paths, own)); err != nil {
+			s.refuseUpload(root, err, m.Target)
+		}
+		s.space.fills[root] = secret
+	}
+	if secret != "" {
+		s.useArchive(ownName(root), secret)
+	}
+	return m
+}
+
+// firstContents adds the files of a root as a secret, whose name it returns, or else as an Import. kept means that a node
+// already has the root.
+func (s *service) firstContents(root string, kept bool) (secret string, err error) {
+	if _, err := s.folder.stat(filepath.Join(s.dir, root)); err != nil {
+		return "", only(!errors.Is(err, fs.ErrNotExist), err)
+	}
+	files := archive{s.dir, root, s.space.nested(root), s.ownership(root)}
+	switch content, err := files.secret(); {
+	case err == nil:
+		return s.addArchive(root, content), nil
+	case kept:
+		return "", nil
+	case !errors.Is(err, errTooLarge), s.folder != "", s.out.Mode == workload.ModeGlobal, s.out.Replicas != 1:
+		return "", err
+	}
+	size, err := files.measure(maxImportBytes, maxImportFiles)
+	if errors.Is(err, errTooLarge) {
+		return "", fmt.Errorf("it exceeds %d GiB or %d files", maxImportBytes>>30, maxImportFiles)
+	}
+	s.imports = append(s.imports, Import{written(root), ownName(root), s.out.Name, size, files})
+	return "", err
+}
+
+// ownership gives the files of the project's owner to the user who writes to root. Other files, such as those that a
+// container has created, keep their owner.
+func (p *project) ownership(root string) func(*tar.Header) {
+	uid, gid, owner := firstUser, firstUser, 0
+	for _, name := range slices.Sorted(maps.Keys(p.compose.Services)) {
+		user, group, _ := strings.Cut(p.compose.Services[name].User, ":")
+		for _, v := range p.compose.Services[name].Volumes {
+			if n, err := strconv.Atoi(user); err == nil && !v.ReadOnly && p.relative(clean(v.Source)) == root {
+				uid = n
+				gid, _ = strconv.Atoi(cmp.Or(group, user)) // 0 for a name
+			}
+		}
+	}
+	if info, err := p.folder.stat(p.dir); err == nil {
+		h, _ := tar.FileInfoHeader(info, "") // cannot fail for a directory
+		owner = h.Uid
+	}
+	return func(h *tar.Header) {
+		mine := h.Uid == owner
+		if p.folder != "" { // an upload has no modes or times
+			normalize(h)
+		}
+		if mine {
+			h.Uid, h.Gid = uid, gid
+		}
+	}
+}
+
+// addArchive adds the secret for a project path, and returns its name. It is not a config, because such files often
+// contain passwords and keys.
+func (p *project) addArchive(rel string, content []byte) string {
+	readable := strings.Map(func(r rune) rune { return cmp.Or(only(strings.ContainsRune(hostLetters, r), r), '-') }, rel)
+	name := fmt.Sprintf("%s_%.40s-%.3x", p.app.Name, readable, sha256.Sum256([]byte(rel)))
+	if !slices.ContainsFunc(p.files, func(f File) bool { return f.Kind == workload.KindSecret && f.Name == name }) {
+		p.addFile(File{Kind: workload.KindSecret, Name: name, Own: true, Content: content})
+	}
+	return name
+}
+
+// projectKey returns the key of a secret in x-piccolo.project_files, or "".
+func projectKey(u workload.SecretUse) string { return only(u.Directory, u.Target) + u.Fills }
+
+// useArchive is the inverse of projectKey: key is the target of a directory, or the name that the secret fills.
+func (s *service) useArchive(key, secret string) {
+	use := workload.SecretUse{Name: secret, Fills: key}
+	if path.IsAbs(key) {
+		use = workload.SecretUse{Name: secret, Target: key, Directory: true}
+	}
+	if !slices.Contains(s.out.Spec.Secrets, use) {
+		s.out.Spec.Secrets = append(s.out.Spec.Secrets, use)
+	}
+}
+
+// uploadedFiles converts project_files, by which an exported file refers to earlier uploads.
+func (s *service) uploadedFiles(value any) bool {
+	all, ok := value.(map[string]any)
+	for key, secret := range all {
+		s.useArchive(key, fmt.Sprint(secret))
+	}
+	return s.must(ok, "must be a mapping, as `piccolo app config` prints it", "project_files")
+}
+
+// local returns the path on this machine that a bind mount's source stands for.
+func (p *project) local(source string) string {
+	if rest, ok := strings.CutPrefix(source, workload.OwnPath(p.app.Name, "")); ok {
+		name, inner, _ := strings.Cut(rest, "/")
+		return filepath.Join(p.dir, projectPath(name), inner)
+	}
+	return source
+}
+
+// WithoutFirstContents returns the app and its files without the secrets that fill writable paths. Only the first deploy
+// of a path has their content.
+func (r Result) WithoutFirstContents() (app workload.App, files []File) {
+	app, fills := r.App, map[string]bool{}
+	app.Services = slices.Clone(app.Services)
+	for i, s := range app.Services {
+		app.Services[i].Spec.Secrets = slices.DeleteFunc(slices.Clone(s.Spec.Secrets), func(u workload.SecretUse) bool {
+			fills[u.Name] = u.Fills != ""
+			return fills[u.Name]
+		})
+	}
+	for _, f := range r.Files {
+		if !fills[f.Name] {
+			files = append(files, f)
+		}
+	}
+	return app, files
+}
