@@ -100,6 +100,7 @@ var appOperations = []appOperation{
 		a.want.web = release
 	}, false},
 	{"run a job", 3, func(a *app) bool { return a.Job }, func(a *app) { a.piccolo("rule run %s/job", a.name) }, true},
+	{"run a one-off command", 2, nil, (*app).runOnce, false},
 	{"add or remove copies", 3, hasData, func(a *app) {
 		f := a.edited()
 		f.Copies = !f.Copies
