@@ -102,6 +102,7 @@ func TestProjectComesAlong(t *testing.T) {
 	laptop("", "$P app run --entrypoint sh -e CODE=7 db -- -c 'mosquitto_pub -h mqtt -p 1884 -t a -m b && exit $CODE' || echo code $?", ok("code 7"))
 	laptop("", `script -qec "$P app run -it db -- tty" /dev/null`, ok("/dev/pts/"))
 	laptop("", "$P app stop home db", ok())
+	prints("$P app show home | grep -o Stopped | uniq", "Stopped")
 	laptop("edited\n", "$P app run -i home/db -- sh -ec 'tee -a /settings.ini /photos/index; mosquitto_pub -h mqtt -p 1884 -t a -m b'", ok("edited"))
 	laptop("", "$P app start home db; $P audit ls", ok("home/notes/1: tee", "fill volume"))
 	if names := sub.Exec("podman", "ps", "-a", "--format", "{{.Names}}"); strings.Contains(names, "-run-") {

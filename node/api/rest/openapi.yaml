@@ -247,6 +247,37 @@ paths:
       summary: Compare two revisions of an app
       tags: [apps]
       x-permission: apps:read
+  /api/v1/apps/{app}/paths:
+    get:
+      description: Lists the host paths at which the nodes have data of an app, even if the app was removed.
+      operationId: listAppPaths
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {type: string}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the host paths of an app's data
+      tags: [apps]
+      x-permission: apps:read
+  /api/v1/apps/{app}/paths/{name}:
+    put:
+      description: Creates /srv/piccolo-apps/APP/NAME on a node before the app mounts it. Its services then run on that node. It never replaces files.
+      operationId: fillAppPath
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {in: query, name: node, schema: {type: string}}
+        - {description: '`mib` is the space that the files need, if known.', in: query, name: mib, schema: {type: integer}}
+      requestBody:
+        content: {application/octet-stream: {schema: {format: binary, type: string}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Upload the first contents of a project directory
+      tags: [apps]
+      x-permission: containers:exec
   /api/v1/apps/{app}/restart:
     post:
       description: Recreates the containers of services, as an update does. After a rollback, it restarts the running revision.
@@ -888,7 +919,7 @@ paths:
       x-permission: apps:write
   /api/v1/console/deploy:
     post:
-      description: The equivalent of `piccolo deploy` for a browser. The upload has at most 4 MiB in 500 files. No other files or variables of the master are read, and no images are built. A relative path that a service writes to is below /srv/piccolo/APP on the nodes.
+      description: The equivalent of `piccolo deploy` for a browser. The upload has at most 4 MiB in 500 files. No other files or variables of the master are read, and no images are built. A relative path that a service writes to is below /srv/piccolo-apps/APP on the nodes.
       operationId: deployUpload
       parameters:
         - {description: '`dry_run` only returns what would change.', in: query, name: dry_run, schema: {enum: ["1", "0", "true", "false"]}}
@@ -2832,6 +2863,8 @@ components:
         command: {description: '`command` is the program and its arguments.', items: {type: string}, minItems: 1, type: array}
         container: {description: Ignored. The path names the container., type: string}
         env: {description: '`env` holds additional variables as NAME=value.', items: {type: string}, type: array}
+        no_entrypoint: {type: boolean}
+        one_off: {description: '`one_off` runs the command in a temporary copy of the container, which must belong to a service but need not run. `command` is then passed to the entrypoint, unless `no_entrypoint` is set.', type: boolean}
         rows: {maximum: 65535, minimum: 0, type: integer}
         stdin: {description: '`stdin` attaches standard input. `tty` allocates a terminal of size `rows` by `cols`, which sends all output to stdout.', type: boolean}
         tty: {type: boolean}
@@ -3533,6 +3566,7 @@ components:
         signal: {description: '`signal` names the boolean signal of DoSet.', type: string}
         timeout: {$ref: '#/components/schemas/Duration'}
         to: {description: '`to` is the number of replicas at which DoGrow and DoShrink stop.', type: integer}
+        user: {description: '`user` runs the command of DoExec, as NAME[:GROUP]. The default is the container''s user.', type: string}
         wait: {$ref: '#/components/schemas/Duration', description: '`wait` is how long a tag must keep a new digest before DoUpdate adopts it.'}
         when: {description: '`when` turns the rule on once it has been true for `for`. `clear` turns it off, and defaults to `when` being false.', type: string}
       required: [name, do]
