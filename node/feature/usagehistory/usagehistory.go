@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
+	"piccolo.io/piccolo/node/master/usage"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -56,6 +57,12 @@ var OfApp = op.Op[HistoryQuery, []workload.UsageHistory]{
 	Needs: auth.AppsRead, On: func(q HistoryQuery) auth.Resource { return auth.OfApp(q.Name) }, Flags: op.NoWait, Check: HistoryQuery.check,
 }
 
+// OfNodeServices is like OfApp for the instances on one node. Name is APP/SERVICE.
+var OfNodeServices = op.Op[HistoryQuery, []workload.UsageHistory]{
+	ID: "getNodeServiceUsage", Route: "GET /api/v1/nodes/{name}/usage/services", Summary: "show a node's usage history by service",
+	Needs: auth.AppsRead, On: op.Filtered[HistoryQuery], Flags: op.NoWait, Check: HistoryQuery.check,
+}
+
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	since := func(key string, last time.Duration) workload.UsageHistory {
@@ -74,6 +81,18 @@ func Serve(h *feature.Host) {
 			one := since(app.Name+"/"+s.Name, q.Last)
 			one.Node, one.Name = "", s.Name
 			out = append(out, one)
+		}
+		return out, err
+	})
+	op.Handle(h.Router, OfNodeServices, func(_ context.Context, p auth.Principal, q HistoryQuery) ([]workload.UsageHistory, error) {
+		n, err := h.Cluster.Node(q.Name)
+		out := []workload.UsageHistory{}
+		for _, service := range h.Usage().Services(n.ID) {
+			if app, _, _ := strings.Cut(service, "/"); p.Sees(app) {
+				one := since(usage.Share(service, n.ID), q.Last)
+				one.Node, one.Name = n.ID, service
+				out = append(out, one)
+			}
 		}
 		return out, err
 	})
@@ -146,13 +165,14 @@ func (s *sampler) sample(ctx context.Context) {
 	for i, r := range readings {
 		s.readings[nodes[i].ID] = r
 		for key, l := range r.services {
-			total[key] = demand{total[key].cpu + l.cpu, total[key].memory + l.memory}
+			if strings.Contains(key, "/") && slices.Contains(keys, key) {
+				total[key] = demand{total[key].cpu + l.cpu, total[key].memory + l.memory}
+				total[usage.Share(key, nodes[i].ID)] = l
+			}
 		}
 	}
 	for key, l := range total {
-		if strings.Contains(key, "/") && slices.Contains(keys, key) {
-			s.Usage().RecordService(key, l.cpu, l.memory, at)
-		}
+		s.Usage().RecordService(key, l.cpu, l.memory, at)
 	}
 }
 

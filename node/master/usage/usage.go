@@ -37,8 +37,8 @@ type subject struct {
 	at    time.Duration
 }
 
-// History holds the usage of nodes, by ID, and of services, as "APP/SERVICE". Its times are monotonic durations since
-// Began. It is safe for concurrent use.
+// History holds the usage of nodes, by ID, of services, as "APP/SERVICE", and of each [Share]. Its times are monotonic
+// durations since Began. It is safe for concurrent use.
 type History struct {
 	Began time.Time
 
@@ -63,7 +63,7 @@ func (h *History) subject(key string) *subject {
 	for _, name := range figures {
 		s.figures[name] = slices.Clone(rings)
 	}
-	if !service || len(h.subjects) < maxSubjects {
+	if !service || h.admit(key) {
 		h.subjects[key] = s
 	}
 	return s
@@ -73,10 +73,13 @@ func (h *History) subject(key string) *subject {
 func (h *History) Retain(keys []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	maps.DeleteFunc(h.subjects, func(key string, _ *subject) bool { return !slices.Contains(keys, key) })
+	maps.DeleteFunc(h.subjects, func(key string, _ *subject) bool {
+		key, node, share := strings.Cut(key, "@")
+		return !slices.Contains(keys, key) || share && !slices.Contains(keys, node)
+	})
 }
 
-// RecordService adds a service's usage, in percent of one core and in MiB.
+// RecordService adds the usage of a service or a share, in percent of one core and in MiB.
 func (h *History) RecordService(key string, cpu, memory float64, at time.Duration) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

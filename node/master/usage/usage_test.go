@@ -101,3 +101,32 @@ func TestMergeFillsOnlyGaps(t *testing.T) {
 		t.Errorf("a removed service still has %q", series())
 	}
 }
+
+func TestShares(t *testing.T) {
+	h := New(time.Now())
+	want := func(node, services string) {
+		t.Helper()
+		if got := fmt.Sprint(h.Services(node)); got != services {
+			t.Errorf("node %s has %s, want %s", node, got, services)
+		}
+	}
+	for i := range maxShares {
+		h.RecordService(Share("shop/web", fmt.Sprint(i)), 1, 1, 0)
+	}
+	h.RecordService(Share("shop/db", "0"), 1, 1, 0)
+	want("0", "[shop/web]") // a share that is in use is not displaced
+	for _, service := range []string{"shop/web", "shop/db"} {
+		h.RecordService(Share(service, "0"), 1, 1, time.Hour)
+	}
+	want("0", "[shop/db shop/web]")
+	for i := range maxSubjects + 1 {
+		h.RecordService(fmt.Sprint("many/", i), 1, 1, time.Hour)
+	}
+	if got := len(h.subjects); got != maxShares+maxSubjects {
+		t.Errorf("the history has %d subjects", got)
+	}
+	h.Retain([]string{"0", "shop/db"})
+	want("0", "[shop/db]")
+	h.Retain([]string{"shop/db"})
+	want("0", "[]")
+}

@@ -1,5 +1,6 @@
 // Charts of the usage history of a node or an app. uPlot is loaded when the first chart is shown.
 import { reloadWhenPossible } from './boot.js';
+import { layers, piled } from './chart-stack.js';
 import { useLoad } from './state.js';
 import { html, Loading, Problem, size, useEffect, useLayoutEffect, useMemo, useRef, useState, useStyle, useTick } from './ui.js';
 
@@ -16,8 +17,9 @@ const day = { month: 'short', day: 'numeric' };
 const clock = { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' };
 const binarySteps = Array.from({ length: 40 }, (_, i) => 2 ** i);
 
-// chartsOf returns [{title, lines: [[label, values]], format, floor, steps}]. The axis reaches at least floor.
-function chartsOf(histories, node) {
+// chartsOf returns [{title, lines: [[label, values]], format, floor, steps, stacked}]. The axis reaches at least floor.
+// In a stacked chart, the first line is the total and the others are parts of it.
+function chartsOf(histories, node, services, times) {
   const each = (figure) => histories.map((h) => [h.name, h.figures[figure]]);
   const own = (figure, label = '') => [label, histories[0].figures[figure]];
   if (!node) {
@@ -26,9 +28,13 @@ function chartsOf(histories, node) {
       { title: 'Memory', lines: each('memory_used'), format: memory, floor: 4, steps: binarySteps },
     ];
   }
+  const byService = (figure, scale) => {
+    const parts = layers(services, figure, times, scale), stacked = parts.length > 0;
+    return { stacked, lines: [own(figure, stacked ? 'whole node' : ''), ...parts] };
+  };
   return [
-    { title: 'CPU', lines: [own('cpu_percent')], format: percent, floor: 10 },
-    { title: 'Memory', lines: [own('memory_used')], format: memory, floor: node.resources.memory, steps: binarySteps },
+    { title: 'CPU', ...byService('cpu_percent', 1 / node.resources.cpu), format: percent, floor: 10 },
+    { title: 'Memory', ...byService('memory_used', 1), format: memory, floor: node.resources.memory, steps: binarySteps },
     { title: 'Disk', lines: [own('disk_used_percent')], format: percent, floor: 100 },
     { title: 'Temperature', lines: [own('temperature')], format: (value) => `${Math.round(value)} °C`, floor: 80 },
     { title: 'Network', lines: [own('network_received', 'received'), own('network_sent', 'sent')], format: rate, floor: 1024, steps: binarySteps },
@@ -38,7 +44,7 @@ function chartsOf(histories, node) {
 
 // plotOptions configures uPlot. current() returns the chart's latest props.
 function plotOptions(box, current, onCursor) {
-  const { lines, format, floor, steps } = current();
+  const { lines, format, floor, steps, stacked } = current();
   const color = (name) => getComputedStyle(box).getPropertyValue(name);
   const axis = { stroke: () => color('--muted'), grid: { stroke: () => color('--line'), width: 1 }, ticks: { show: false }, font: '11px system-ui, sans-serif' };
   const tick = (time, every) => (every >= 86400 || date(time, clock) === '00:00' ? date(time, day) : date(time, clock));
@@ -55,10 +61,11 @@ function plotOptions(box, current, onCursor) {
       { ...axis, size: 24, space: 64, values: (_, times, __, ___, every) => times.map((time) => tick(time, every)) },
       { ...axis, size: 66, space: 24, ...(steps && { incrs: steps }), values: (_, values) => values.map(format) },
     ],
+    bands: stacked ? lines.slice(2).map((_, n) => ({ series: [n + 3, n + 2] })) : [],
     series: [{}, ...lines.map((_, n) => ({
       stroke: () => color(`--line${n % COLORS}`),
-      fill: () => (lines.length === 1 ? `${color('--line0')}22` : null),
-      width: 1.5,
+      fill: () => (stacked || lines.length === 1 ? color(`--line${n}`) + (n ? 'bb' : '22') : null),
+      width: stacked && n ? 0.5 : 1.5,
       dash: n < COLORS ? undefined : [6, 4],
       // A single missing value is a late sample, not an outage. A value without neighbors is drawn as a point.
       gaps: (plot, _series, _first, _last, gaps) => {
@@ -72,11 +79,11 @@ function plotOptions(box, current, onCursor) {
 
 // Plot is one chart. Its caption shows the latest values, or those at the cursor, which the arrow keys also move.
 function Plot(props) {
-  const { uPlot, title, lines, format, times } = props;
+  const { uPlot, title, lines, format, times, stacked } = props;
   const [box, plot, latest] = [useRef(), useRef(), useRef()];
   const [cursor, setCursor] = useState(null);
   latest.current = props;
-  const data = [times, ...lines.map(([, values]) => values)];
+  const data = useMemo(() => [times, ...(stacked && lines.length > 1 ? [lines[0][1], ...piled(lines.slice(1))] : lines.map(([, values]) => values))], [lines]);
   useLayoutEffect(() => {
     const made = new uPlot(plotOptions(box.current, () => latest.current, setCursor), data, box.current);
     const resize = new ResizeObserver(([{ contentRect }]) => made.setSize({ width: contentRect.width, height: heightOf(lines) }));
@@ -114,7 +121,7 @@ function Plot(props) {
 }
 
 // aligned returns the props of the charts that have values. All histories end at the same step, but may start later.
-function aligned(histories, node) {
+function aligned(histories, node, services) {
   const length = (h) => h.figures.cpu_percent?.length ?? 0;
   const [longest] = histories.toSorted((a, b) => length(b) - length(a));
   if (!longest) return [];
@@ -122,7 +129,7 @@ function aligned(histories, node) {
   const times = Array.from({ length: length(longest) }, (_, i) => Date.parse(longest.from) / 1000 + i * step);
   const period = [Math.min(times[0], times.at(-1) - 10 * step), times.at(-1)]; // a short history fills the width
   const padded = ([label, values]) => [label, [...Array(times.length - values.length).fill(null), ...values]];
-  return chartsOf(histories, node)
+  return chartsOf(histories, node, services, times)
     .map((chart) => ({ ...chart, times, step, period, lines: chart.lines.filter(([, values]) => values?.some((v) => v !== null)).map(padded) }))
     .filter((chart) => chart.lines.length);
 }
@@ -134,8 +141,10 @@ export function Usage({ node, app, service }) {
   useEffect(() => { import('./vendor/uplot.js').then(setLibrary, reloadWhenPossible); }, []);
   const styled = [useStyle('vendor/uplot.css'), useStyle('chart.css')].every(Boolean);
   const path = node ? `/nodes/${encodeURIComponent(node.id)}` : `/apps/${encodeURIComponent(app)}`;
-  const { data, error } = useLoad(`${path}/usage?last=${hours}h`, [useTick(30000)]);
-  const charts = useMemo(() => data && aligned([data].flat().filter((h) => !service || h.name === service), node), [data, service]);
+  const refresh = [useTick(30000)];
+  const { data, error } = useLoad(`${path}/usage?last=${hours}h`, refresh);
+  const services = useLoad(node && `${path}/usage/services?last=${hours}h`, refresh).data;
+  const charts = useMemo(() => data && aligned([data].flat().filter((h) => !service || h.name === service), node, services ?? []), [data, service, services]);
   let body = error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   if (charts && library && styled) {
     body = charts.length

@@ -1,6 +1,6 @@
 import { isIdle, may, useCluster, useConnection } from '../state.js';
 import { appState, count, Facts, html, link, Loading, Page, Section, span, State, Time, toneOf, useStyle, Words } from '../ui.js';
-import { isDegraded, NodeLink, NodeState, roleOf, useNodes } from '../boards.js';
+import { isDegraded, loadColumns, NodeLink, NodeState, roleOf, useNodes } from '../boards.js';
 
 const maxAlerts = 10;
 const maxOutages = 3;
@@ -96,7 +96,10 @@ export default function Overview() {
       <div class="grid">
         <${Section} title="Nodes">
           <ul class="card list">${nodes.map((node) => html`
-            <li key=${node.id}><div><${NodeLink} name=${node.name} /> <small>${roleOf(node, self.leader)}</small></div><${NodeState} node=${node} /></li>`)}
+            <li key=${node.id} class="node">
+              <div><${NodeLink} name=${node.name} /> <small>${roleOf(node, self.leader)}</small></div><${NodeState} node=${node} />
+              ${node.usage && html`<dl class="usage">${loadColumns.map(({ title, cell }) => html`<div><dt>${title}</dt><dd>${cell(node)}</dd></div>`)}</dl>`}
+            </li>`)}
           </ul>
         <//>
         <${Section} title="Apps"><${Apps} apps=${apps} /><//>
