@@ -218,6 +218,7 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 	app.Parent, app.Revision = r.parent, r.IfRevision
 	app, notes := s.AppRecords.Adapt(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app))
+	app.Original = r.App.Original
 	app, changed, err := s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
 	d := s.deployment(app, changed)
 	if err == nil {

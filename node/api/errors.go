@@ -11,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
@@ -262,6 +263,8 @@ type Problem struct {
 	Field string `json:"field,omitempty"`
 	// Reasons lists the individual causes if there are several.
 	Reasons []string `json:"reasons,omitempty"`
+	// Findings lists the first errors in uploaded Compose files, with their lines.
+	Findings []compose.Finding `json:"findings,omitempty"`
 }
 
 // ProblemOf returns the problem document for e and a request path. A nonzero status overrides the kind's status and
@@ -277,6 +280,9 @@ func ProblemOf(e *Error, status int, path string) Problem {
 		Kind:     codes.Kind,
 		Hint:     e.Hint,
 		Field:    e.Field,
+	}
+	if invalid, ok := errors.AsType[*compose.Error](e.Err); ok {
+		p.Findings = invalid.Findings[:min(len(invalid.Findings), 20)]
 	}
 	if status != 0 && status != p.Status {
 		p.Status, p.Title = status, http.StatusText(status)

@@ -83,6 +83,9 @@ func (a *app) deployCommand() command {
 			if err := a.importFiles(c.Context, conn, app, read.Imports); err != nil {
 				return err
 			}
+			if acceptsOriginal(c.Context, conn) {
+				app.Original = read.Text
+			}
 			d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
 			if err != nil {
 				return err
@@ -97,6 +100,13 @@ func (a *app) deployCommand() command {
 			return a.changed(c, conn, d)
 		},
 	}
+}
+
+// acceptsOriginal reports whether a deploy may include the Compose file's text. Older masters refuse unknown fields.
+func acceptsOriginal(ctx context.Context, conn *client.HTTP) bool {
+	nodes, err := conn.Nodes(ctx)
+	masters := slices.DeleteFunc(nodes.Value, func(n topology.Node) bool { return n.Role != topology.RoleMaster })
+	return err == nil && topology.Understood(masters, workload.OriginalFormat, "") == nil
 }
 
 func (a *app) environment() map[string]string {

@@ -199,6 +199,12 @@ func TestConsoleDeployAndTerminal(t *testing.T) {
 	upload(operator, 403, "privileged", "name=shop&dry_run=1", "    privileged: true")
 	upload(operator, 200, "is uploaded to the cluster as config", "name=shop", "")
 	operator.expect(200, "shop_site.conf", m, "GET", "/api/v1/apps/shop", "")
+	upload(operator, 400, `"line": 6`, "name=shop", "    imagee: x")
+	upload(operator, 200, "", "name=shop", "# a new comment\n")
+	operator.expect(200, "# a new comment", m, "GET", "/api/v1/apps/shop/compose", "")
+	if answer := viewer.ask(m, "GET", "/api/v1/apps/shop/revisions", ""); strings.Contains(answer, "a new comment") {
+		t.Errorf("a viewer can read the file: %s", answer)
+	}
 
 	id := instance(t, m, "shop", "other", 1)
 	runtest.Eventually(t, "the container is known", func() string {

@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/node/feature/alerts"
 	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/feature/container"
+	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
@@ -31,6 +32,7 @@ func (d *daemon) serveFeatures() {
 
 // Features adds all features to a host.
 func Features(h *feature.Host) {
+	editor.Serve(h)
 	expected.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)

@@ -32,6 +32,9 @@ type App struct {
 	// StaysLocal keeps an app whose networks are limited to one node, as in the first release, from joining the cluster
 	// network. It is part of a deploy request only, and is never stored.
 	StaysLocal bool `json:"stays_local,omitempty"`
+	// Original is the text of the user's Compose file, for the console's editor. It is part of a deploy request only. The
+	// masters keep the latest one apart from the revisions.
+	Original string `json:"original,omitempty"`
 	// CreatedAt, By (a principal) and Reason ("deploy", "rollback to 3", …) are
 	// set by the masters.
 	CreatedAt time.Time `json:"created_at,omitzero"`
@@ -45,6 +48,13 @@ type App struct {
 	// them. The masters set it.
 	FileVersions map[string]string `json:"file_versions,omitempty"`
 }
+
+const (
+	// MaxOriginal is the size of the largest App.Original that is kept, in bytes.
+	MaxOriginal = 64 << 10
+	// OriginalFormat is the first format whose masters accept App.Original.
+	OriginalFormat = 3
+)
 
 // Clone returns a deep copy of a.
 func (a App) Clone() App {

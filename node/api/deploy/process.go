@@ -58,10 +58,14 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 		return past
 	}
 	read, err := compose.Load(ctx, o)
+	if err == nil && q.Original != nil {
+		read.Text = q.Original.Align(ctx, o, read.App)
+	}
 	m := message{Result: &read}
 	if err = cmp.Or(lost, err, deployable(read)); err != nil {
 		forConsole := strings.NewReplacer(q.Upload.files()+"/", "", q.Upload.files(), "the upload", "specify one with -f", "choose the Compose file")
 		m = message{Error: forConsole.Replace(err.Error())}
+		m.Invalid, _ = errors.AsType[*compose.Error](err)
 	}
 	text, err := json.Marshal(m)
 	if err != nil {

@@ -43,6 +43,8 @@ type Request struct {
 	Files []string
 	// Past, if set, makes the project's files come along; see compose.Options.
 	Past func(app string) (compose.Past, error) `json:"-"`
+	// Original, if set, is aligned with the uploaded app and becomes the Text of the result.
+	Original *compose.Original
 }
 
 // question is the first input to the parser process. The process replies with messages, and receives a compose.Home for
@@ -57,6 +59,7 @@ type message struct {
 	App, Service string
 	Result       *compose.Result
 	Error        string
+	Invalid      *compose.Error
 }
 
 // Read parses an upload into an app. home returns the node that a service with bind mounts is pinned to.
@@ -111,7 +114,11 @@ func (r *Reader) ask(ctx context.Context, q question, home func(app, service str
 		}
 		switch {
 		case m.Error != "":
-			return compose.Result{}, api.Invalidf("%s", m.Error).WithHint(ComposeHint)
+			refusal := api.Invalidf("%s", m.Error).WithHint(ComposeHint)
+			if m.Invalid != nil {
+				refusal.Err = m.Invalid
+			}
+			return compose.Result{}, refusal
 		case m.Result != nil:
 			return *m.Result, nil
 		}

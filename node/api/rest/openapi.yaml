@@ -218,6 +218,20 @@ paths:
       summary: Deploy an app
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/compose:
+    get:
+      description: Returns a revision as a Compose file that is based on the user's own, if the cluster has it.
+      operationId: getAppFile
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`revision` defaults to the desired revision or, after an automatic rollback, to the restored one.', in: query, name: revision, schema: {type: integer}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/EditableFile'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show an app's own Compose file
+      tags: [apps]
+      x-permission: configs:read
   /api/v1/apps/{app}/config:
     get:
       description: Returns a revision as a Compose file. The file has the values of environment variables, but only the names of secrets and configs.
@@ -1377,6 +1391,20 @@ paths:
       summary: Show a node's usage history
       tags: [nodes]
       x-permission: nodes:read
+  /api/v1/nodes/{name}/usage/services:
+    get:
+      description: Like OfApp for the instances on one node. Name is APP/SERVICE.
+      operationId: getNodeServiceUsage
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`last` is how far back the history goes, such as 24h. The limit is 31 days.', in: query, name: last, schema: {default: 1h, type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/UsageHistory'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show a node's usage history by service
+      tags: [nodes]
+      x-permission: apps:read
   /api/v1/nodes/register:
     post:
       description: Admits a new or returning node. The body carries the credential. The request and response are the messages of the RegisterNode gRPC call, encoded as protobuf JSON with the field names of the proto file.
@@ -2250,6 +2278,7 @@ components:
         file_versions: {additionalProperties: {type: string}, description: '`file_versions` holds, by FileRef, the versions of the secrets and configs that were replaced after this revision used them. The masters set it.', type: object}
         name: {description: '`name` is an RFC 1123 label, unique in the cluster.', type: string}
         networks: {additionalProperties: {type: object}, type: object}
+        original: {description: '`original` is the text of the user''s Compose file, for the console''s editor. It is part of a deploy request only. The masters keep the latest one apart from the revisions.', type: string}
         parent: {description: '`parent` is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.', type: string}
         protections: {additionalProperties: {$ref: '#/components/schemas/Protection'}, description: '`protections` is keyed by Mount.Source: a volume''s name in the file, or a host path. Changing it restarts nothing.', type: object}
         reason: {type: string}
@@ -2821,6 +2850,17 @@ components:
     Duration:
       description: A duration such as 10s or 1m30s
       type: string
+    EditableFile:
+      additionalProperties: false
+      description: A Compose file that deploys a revision without other files or variables.
+      properties:
+        app: {type: string}
+        compose: {type: string}
+        current: {description: '`current` is the desired revision. Pass it as if_revision when deploying an edited file.', type: integer}
+        origin: {description: '`origin` is "own" for the file of the last deploy, "adjusted" for that file with some of the revision''s values filled in, and "generated" otherwise.', type: string}
+        revision: {type: integer}
+      required: [app, revision, current, compose, origin]
+      type: object
     Endpoint:
       additionalProperties: false
       description: A published port of a running service.
@@ -2934,6 +2974,19 @@ components:
         app: {description: '`app` is the app whose Compose file defines the file. If it is set, each version is stored as a separate file, so that earlier revisions keep their content, and the response has the generated name.', type: string}
         content: {contentEncoding: base64, description: '`content` is base64 in JSON.', type: string}
       required: [content]
+      type: object
+    Finding:
+      additionalProperties: false
+      description: An error or warning about a Compose file.
+      properties:
+        file: {description: '`file` is the file name as given, and `line` starts at 1. They are empty and 0 if unknown.', type: string}
+        hint: {type: string}
+        key: {description: '`key` is the path in the file, such as services.web.gpus.', type: string}
+        line: {type: integer}
+        message: {description: '`message` describes the problem, and `hint` suggests a fix if there is one.', type: string}
+        minor: {description: '`minor` marks a finding that has no effect on the app.', type: boolean}
+        service: {description: '`service` is empty if the finding is not about a service.', type: string}
+      required: [message]
       type: object
     Health:
       additionalProperties: false
@@ -3333,6 +3386,7 @@ components:
       properties:
         detail: {description: '`detail` describes what failed and why.', minLength: 1, type: string}
         field: {description: '`field` is the path of the invalid field in the request, such as channels[0].url, if it is known.', type: string}
+        findings: {description: '`findings` lists the first errors in uploaded Compose files, with their lines.', items: {$ref: '#/components/schemas/Finding'}, type: array}
         hint: {description: '`hint` suggests what to try.', type: string}
         instance: {description: '`instance` is the request path without the query. It is empty if the problem did not come from a request.', type: string}
         kind: {enum: [invalid, not-found, conflict, unauthenticated, denied, unavailable, too-large, too-many-requests, internal]}

@@ -62,6 +62,7 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	}
 	out := api.UploadDeployment{App: app.Name, Notes: deploy.Notes(read.Warnings, "")}
 	request.App, request.DryRun = app, q.DryRun
+	request.App.Original = read.Text
 	if q.DryRun {
 		for _, f := range changes {
 			request.Changes = append(request.Changes, f.What)

@@ -66,13 +66,19 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workl
 	if err := m.pin(store.WithInterceptor(ctx, nil), app, c); err != nil { // the audit entry is written with the app
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
-	return m.putApp(ctx, app.Name, c, c.From == nil, func() (workload.App, error) {
+	original := app.Original
+	app.Original = ""
+	out, changed, err := m.putApp(ctx, app.Name, c, c.From == nil, func() (workload.App, error) {
 		record, _ := m.apps.Get(app.Name)
 		if err := record.Value.Expect(app.Revision); c.Source == nil && err != nil {
 			return app, fmt.Errorf("deploy %s: %w", app.Name, err)
 		}
 		return m.withImages(app)
 	})
+	if err == nil {
+		m.keepOriginal(ctx, app.Name, original, c)
+	}
+	return out, changed, err
 }
 
 // ReviseApp creates a revision by applying edit to the app's desired revision, or to the one it was rolled back to.
@@ -274,6 +280,9 @@ func (m *Manager) RemoveApp(ctx context.Context, name string, c Change) error {
 	ops := append(with, m.apps.Collection.OpDelete(name, store.AnyRevision))
 	for _, a := range m.Revisions(name) {
 		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(name, a.Revision), store.AnyRevision))
+	}
+	if text, _ := m.Original(ctx, name); text != "" {
+		ops = append(ops, m.originals.OpDelete(name, store.AnyRevision))
 	}
 	revision, err := m.opts.Store.Commit(ctx, ops...)
 	if errors.Is(err, store.ErrNotFound) { // an interrupted removal may have left files

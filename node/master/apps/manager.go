@@ -117,6 +117,8 @@ type Manager struct {
 	certificates *mirror.Table[workload.Certificate]
 	// addresses holds the shared addresses at which clients reach the cluster.
 	addresses *mirror.Table[workload.ClusterAddress]
+	// originals holds the users' Compose files, by app. They are rarely read, so they are not mirrored.
+	originals *store.Collection[string]
 	// order wakes orderCertificates.
 	order chan struct{}
 	// replaced holds the earlier versions of secrets and configs, by replacedKey.
@@ -143,6 +145,7 @@ func New(o Options) *Manager {
 	m.configs = mirror.New(o.Store, o.Logger, "configs", "config", func(string, *workload.File, *workload.File) { m.workChanged() })
 	m.replaced = mirror.New(o.Store, o.Logger, "replaced-files", "replaced-file", func(string, *workload.File, *workload.File) { m.opts.OnApps() })
 	m.hostVolumes = store.NewCollection[bool](o.Store, "host-volumes", "host-volume")
+	m.originals = store.NewCollection[string](o.Store, "compose-files", "compose-file")
 	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() })
 	m.paths = mirror.New(o.Store, o.Logger, "hostpaths", "host-paths", func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() })
 	m.numbers = mirror.New(o.Store, o.Logger, "network", "network-numbers", func(string, *addressing.Record, *addressing.Record) { m.workChanged() })

@@ -77,11 +77,15 @@ func (p *project) convert(model map[string]any) bool {
 
 // serviceName returns the cluster name for a service name in the file.
 func (p *project) serviceName(written string) string {
-	name := strings.Trim(strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(written)), "-")
+	name := clusterName(written)
 	if name != written {
 		p.warnAt(fmt.Sprintf("is named %s in the cluster; containers can use either name", name), "", "services", written)
 	}
 	return name
+}
+
+func clusterName(service string) string {
+	return strings.Trim(strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(service)), "-")
 }
 
 // links adds the aliases from links entries to the linked services.

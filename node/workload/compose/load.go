@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/loader"
@@ -55,6 +56,8 @@ type Options struct {
 // Result is an app and everything needed to deploy it.
 type Result struct {
 	App workload.App
+	// Text is the first Compose file, for App.Original. It is empty if the file is too large for that.
+	Text string
 	// Warnings is sorted by location.
 	Warnings []Finding
 	// Files holds the configs and secrets to create in the cluster before the app, sorted by kind and name.
@@ -107,7 +110,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	if len(p.errors) > 0 {
 		return Result{Warnings: tidy(p.warnings)}, &Error{Findings: tidy(p.errors)}
 	}
-	return Result{App: p.app, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}, nil
+	return Result{App: p.app, Text: p.text, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}, nil
 }
 
 // project holds the state of one Load call.
@@ -119,6 +122,7 @@ type project struct {
 	profiles []string
 	env      types.Mapping
 	sources  sources
+	text     string
 	opts     *loader.Options
 	details  types.ConfigDetails
 
@@ -320,6 +324,9 @@ func (p *project) open(name string, stdin io.Reader) error {
 	}
 	if len(s.docs) == 0 {
 		return fmt.Errorf("%s: the file is empty", shown)
+	}
+	if len(p.sources) == 0 && len(b) <= workload.MaxOriginal && utf8.Valid(b) {
+		p.text = strings.ReplaceAll(strings.TrimPrefix(string(b), "\ufeff"), "\r\n", "\n")
 	}
 	s.main = true
 	p.sources = append(p.sources, s)

@@ -353,5 +353,7 @@ func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit) (work
 	if err != nil {
 		return app, err
 	}
-	return s.h.Cluster.Deployable(ctx, p, app)
+	app, err = s.h.Cluster.Deployable(ctx, p, app)
+	app.Original = c.Text
+	return app, err
 }

@@ -1,0 +1,34 @@
+package apps
+
+import (
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+func TestOriginal(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	want := func(text string) {
+		t.Helper()
+		if got, err := c.Original(t.Context(), "shop"); got != text || err != nil {
+			t.Errorf("the file is %.20q (%v), want %q", got, err, text)
+		}
+	}
+	for _, step := range []struct {
+		format     int
+		sent, kept string
+	}{{2, "# a", ""}, {3, "# a", "# a"}, {3, strings.Repeat("#", workload.MaxOriginal+1), ""}, {3, "# b", "# b"}, {3, "# c", "# c"}} {
+		c.change(c.self, func(n *topology.Node) { n.Format = step.format })
+		c.mustPutApp(workload.App{Name: "shop", Original: step.sent})
+		want(step.kept)
+	}
+	if all := c.Revisions("shop"); len(all) != 1 || all[0].Original != "" {
+		t.Errorf("the revisions are %+v", all)
+	}
+	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
+	want("")
+}
