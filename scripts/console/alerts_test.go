@@ -152,3 +152,49 @@ func TestAlertsPage(t *testing.T) {
 	c.alertRules(nil)
 	b.waitNoText("is too hot")
 }
+
+func TestAddChannel(t *testing.T) {
+	c := withoutBoards(t, 1)
+	var alerted atomic.Bool
+	hook := c.webhook(func(_ http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); r.Header.Get("Authorization") == "Bearer hunter2" && strings.Contains(string(body), "is too hot") {
+			alerted.Store(true)
+		}
+	})
+	rule := c.boardRule("is too hot")
+	rule.For = new(topology.Duration(0))
+	_, err := c.api.PutAlertConfig(t.Context(), alerting.Config{
+		Channels: []alerting.Channel{{Name: "old", Type: "webhook", URL: hook}}, Routes: []alerting.Route{{Channels: []string{"old"}}}, Rules: []alerting.Rule{rule},
+	}, false)
+	c.must(err)
+	b := c.as(auth.RoleAdmin)
+	b.open("#/alerts")
+	b.enter("Add a channel")
+	b.fill("Name", "old")
+	b.choose("Type", "webhook")
+	b.fill("URL", "no URL")
+	b.fill("Token", "hunter2")
+	b.press(kb.Enter)
+	b.waitInDialog("already exists")
+	b.fill("Name", "phone")
+	b.press(kb.Enter)
+	b.waitInDialog("invalid URL")
+	b.check("channel-refused")
+	b.fill("URL", hook)
+	b.press(kb.Enter)
+	b.waitText("Channel phone added")
+	c.eventually("the new channel receives the alert", func() error {
+		if !alerted.Load() {
+			return fmt.Errorf("it has not")
+		}
+		return nil
+	})
+	b.click("Remove channel old")
+	b.click("Remove")
+	b.waitText("Channel old removed")
+	b.check("channels")
+	b.open("#/secrets")
+	if n := strings.Count(b.text(), "alerts-webhook-"); n != 1 {
+		t.Errorf("a refused and an accepted channel left %d secrets", n)
+	}
+}

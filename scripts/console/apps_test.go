@@ -187,6 +187,9 @@ func operateOneApp(c *cluster) {
 	b.click("Deploy meter")
 	b.waitText("Revision 2 failed and was rolled back to revision 1.")
 	b.check("app-failed")
+	b.click("Revisions")
+	b.waitFor(`document.querySelector('tbody th .state')?.innerText === 'failed'`)
+	b.check("app-failed-revisions")
 }
 
 // TestServiceThatIsDown: the overview names the service and the cause, not only the lost board.

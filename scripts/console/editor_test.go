@@ -7,8 +7,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp/kb"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/usagehistory"
+	"piccolo.io/piccolo/scripts/lab"
 )
 
 const gardenApp = `
@@ -81,10 +86,16 @@ func TestDailyWork(t *testing.T) {
 	b.part(c, "edit", editVariable)
 	b.part(c, "rules", useRules)
 	b.part(c, "service", stopAndBreakService)
+	b.part(c, "own file", editOwnFile)
+	b.part(c, "usage", showUsage)
+	b.part(c, "remove", removeApp)
 }
 
 func editVariable(c *cluster, b *browser) {
 	b.enter("Compose")
+	if got := b.value("Compose file of revision 1"); got != gardenApp {
+		c.t.Errorf("the editor shows %q", got)
+	}
 	b.editFile(1, "GREETING:", "GREETING: [")
 	b.waitRefusal("compose.yaml")
 	b.enter("Discard my changes")
@@ -162,7 +173,88 @@ func stopAndBreakService(_ *cluster, b *browser) {
 	b.click("Show the plan")
 	b.click("Deploy broken")
 	b.waitFor(`/broken\/db is down.*code 3.*worker: 1.*Read the logs of db/s.test(document.getElementById('app-status')?.innerText)`)
+	b.waitFor(`/worker: 1.*\(\d+ times\)/.test(document.getElementById('app-status').innerText)`)
 	b.check("app-down")
+	b.click("Revisions")
+	b.waitNoText("worker: 1")
+	b.click("Details")
+	b.waitText("worker: 1")
 	b.follow("#/events?severity=error")
 	b.waitRows("error")
+}
+
+const pondApp = `# The pond behind the house.
+services:
+  pump:
+    image: localhost/worker:1
+    environment:
+      - DEPTH=${DEPTH} # in cm
+      - SPEED=slow
+    configs: [fish]
+
+    # Fail fast.
+    deploy: {update_config: {monitor: 1s}}
+configs:
+  fish: {content: carp}
+`
+
+// editOwnFile edits a file that the command line has deployed with a variable.
+func editOwnFile(c *cluster, b *browser) {
+	const field = "Compose file of revision 1"
+	c.lab.Board(1).Exec("sh", "-c", `printf %s "$0" | DEPTH=80 piccolo deploy -p pond -f -`, pondApp)
+	b.open("#/apps/pond")
+	b.waitFor(`!performance.getEntriesByType('resource').some((r) => r.name.includes('prism'))`)
+	b.click("Compose")
+	if got := b.value(field); got != strings.Replace(pondApp, "${DEPTH}", "80", 1) {
+		c.t.Errorf("the editor shows:\n%s", got)
+	}
+	b.waitFor(`document.querySelector('.code .comment').innerText === '# The pond behind the house.'`)
+	b.onControl(field, `function () { this.focus(); const at = this.value.indexOf('worker:1') + 8; this.setSelectionRange(at, at); }`, nil)
+	b.press(kb.Enter + "restrat: always")
+	b.enter("Show the changes")
+	b.waitFor(`document.querySelector('.code [data-error]')?.textContent === '    restrat: always\n'`)
+	b.check("app-edit-error")
+	b.enter("Discard my changes")
+	b.waitFor(`!document.querySelector('.code [data-error]')`)
+	b.editFile(1, "slow", "fast")
+	b.waitFor(`document.querySelectorAll('.diff li').length === 1`)
+	b.check("app-edit-own")
+	b.enter("Deploy pond")
+	b.waitText("App pond is running: revision 2")
+	c.waitInContainer("pond-pump", `echo $(tr "\0" "\n" <environ | grep -E '^(DEPTH|SPEED)' | sort) $(cat root/fish)`, "DEPTH=80 SPEED=fast carp")
+}
+
+func showUsage(c *cluster, b *browser) {
+	b.open("#/")
+	b.waitFor(`/CPU\s+\d+ %\s+Memory\s+\d+ %\s+Disk\s+\d+ %/.test(document.querySelector('.usage')?.innerText)`)
+	b.check("overview-usage")
+	c.must(lab.Poll(c.t.Context(), 2*timeout, "two samples are taken", func() error {
+		list, err := usagehistory.OfNodeServices.Call(c.t.Context(), c.api, usagehistory.HistoryQuery{Name: "board1", Last: time.Hour})
+		if got := fmt.Sprint(list, err); !strings.Contains(got, "pond/pump") {
+			return errors.New(got)
+		}
+		return nil
+	}))
+	const memory = `document.querySelectorAll('.chart figcaption')[1]?.innerText`
+	b.open("#/nodes/board1")
+	b.waitFor(`/whole node \d.*garden.api \d.*pond.pump \d/s.test(` + memory + `)`)
+	b.check("node-stacked")
+
+	limited := c.browser()
+	limited.signIn(c.key(auth.Rights{Role: auth.RoleViewer, Apps: []string{"pond"}}))
+	limited.open("#/nodes/board1")
+	limited.waitFor(memory + `.includes('pond/pump') && !` + memory + `.includes('garden')`)
+}
+
+func removeApp(c *cluster, b *browser) {
+	b.open("#/apps/pond")
+	b.enter("Remove pond")
+	b.fill("Name of the app", "garden")
+	b.enter("Remove")
+	b.waitInDialog("does not match")
+	b.check("app-remove")
+	c.appStatus("pond")
+	b.fill("Name of the app", "pond")
+	b.enter("Remove")
+	b.waitFor(`location.hash === '#/apps' && !document.querySelector('table').innerText.includes('pond')`)
 }

@@ -87,9 +87,9 @@ func TestMenuOfEachRole(t *testing.T) {
 	c := withoutBoards(t, 1)
 	for role, want := range map[auth.Role]string{
 		auth.RoleMetrics:  "",
-		auth.RoleViewer:   "Overview Topology Nodes Network Upgrades Apps Volumes Secrets Images Events Alerts",
-		auth.RoleOperator: "Overview Topology Nodes Network Upgrades Apps Deploy Logs Volumes Secrets Images Events Alerts",
-		auth.RoleAdmin:    "Overview Topology Nodes Network Upgrades Apps Deploy Logs Volumes Secrets Images Events Alerts Users Audit",
+		auth.RoleViewer:   "Overview Apps Volumes Secrets Images Topology Nodes Network Upgrades Events Alerts",
+		auth.RoleOperator: "Overview Apps Deploy Logs Volumes Secrets Images Topology Nodes Network Upgrades Events Alerts",
+		auth.RoleAdmin:    "Overview Apps Deploy Logs Volumes Secrets Images Topology Nodes Network Upgrades Events Alerts Users Audit",
 	} {
 		t.Run(string(role), func(t *testing.T) {
 			b := c.with(t).as(role)

@@ -3,19 +3,56 @@
 package console
 
 import (
+	"net/http"
 	"slices"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/scripts/lab"
 )
 
+func addTarget(c *cluster, b *browser) {
+	b.open("#/volumes")
+	b.enter("Add a target")
+	b.fill("Name", "usb")
+	b.choose("Type", "S3 bucket")
+	b.fill("URL", "s3://backups")
+	b.fill("Endpoint", c.webhook(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.Contains(r.Header.Get("Authorization"), "Credential=anna/") {
+			c.t.Errorf("the request is not signed with the access key: %v", r.Header)
+		}
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	b.fill("Access key", "anna")
+	b.fill("Secret key", "wrong")
+	b.click("Add a target")
+	b.waitInDialog("Cannot use backup target usb")
+	b.check("target-s3")
+
+	b.choose("Type", "SFTP server")
+	b.fill("URL", "sftp://anna@127.0.0.1:1/backups") // the board's own loopback
+	b.fill("Password", "wrong")
+	b.click("Add a target")
+	b.waitInDialog("Cannot get the server's host key")
+	b.check("target-sftp")
+
+	c.lab.Board(2).Exec("mkdir", "-p", "/mnt/usb")
+	b.choose("Type", "Directory on a node")
+	b.fill("Directory", "/mnt/usb")
+	b.choose("Node", "board2")
+	b.click("Add a target")
+	b.waitText("Backup target usb added", "on board2")
+	b.check("target-added")
+}
+
 func TestVolumesPage(t *testing.T) {
 	needsBoards(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	c.startLab(2, 1, lab.Options{Base: "trixie"})
-	c.lab.Board(1).Exec("sh", "-c", "mkdir -p /mnt/usb && piccolo backup target add usb /mnt/usb --node board1")
+	b := c.as(auth.RoleAdmin)
+	addTarget(c, b)
 	c.deploy(`
 name: shop
 services:
@@ -27,13 +64,16 @@ volumes:
   files: {x-piccolo: {backup: usb}}
   cache:
 `)
-	b := c.as(auth.RoleAdmin)
 	b.open("#/volumes")
 	b.waitText("mirrored to board2", "backed up to usb", "no copy or backup", "/mnt/usb")
 	b.enter("Back up shop/files to usb")
 	b.enter("Back up")
 	b.waitText("Backed up shop/files.")
 	b.check("volumes")
+	b.click("Remove target usb")
+	b.click("Remove")
+	b.waitInDialog("in use by app shop")
+	b.click("Cancel")
 
 	b.click("shop/db")
 	b.click("Snapshot")

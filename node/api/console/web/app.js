@@ -7,10 +7,6 @@ import { reloadWhenPossible } from './boot.js';
 
 const pages = [
   { name: 'overview', path: '', label: 'Overview', needs: 'nodes:read', icon: 'M3 12h4l3-7 4 14 3-7h4' },
-  { name: 'topology', label: 'Topology', needs: 'topology:read', icon: 'M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4' },
-  { name: 'nodes', label: 'Nodes', needs: 'nodes:read', icon: 'M6 6h12v12H6zM10 10h4v4h-4zM9 3v3M15 3v3M9 18v3M15 18v3M3 9h3M3 15h3M18 9h3M18 15h3' },
-  { name: 'network', label: 'Network', needs: 'apps:read', on: everyApp, icon: 'M4 8h16l-4-4M20 16H4l4 4' },
-  { name: 'upgrades', label: 'Upgrades', needs: 'upgrades:read', icon: 'm6 12 6-6 6 6M6 18l6-6 6 6' },
   { name: 'apps', label: 'Apps', group: true, needs: 'apps:read', icon: 'm12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9' },
   { name: 'deploy', label: 'Deploy', needs: 'apps:write', icon: 'M12 16V4M7 9l5-5 5 5M4 16v4h16v-4' },
   { name: 'logs', label: 'Logs', needs: 'logs:read', icon: 'M4 6h16M4 12h16M4 18h10' },
@@ -18,6 +14,10 @@ const pages = [
   { name: 'secrets', label: 'Secrets, configs', needs: 'apps:read', icon: 'M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4' },
   { name: 'images', label: 'Images', needs: 'images:list', icon: 'm12 3 9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5' },
   { name: 'terminal', needs: 'containers:exec' },
+  { name: 'topology', label: 'Topology', group: true, needs: 'topology:read', icon: 'M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4' },
+  { name: 'nodes', label: 'Nodes', needs: 'nodes:read', icon: 'M6 6h12v12H6zM10 10h4v4h-4zM9 3v3M15 3v3M9 18v3M15 18v3M3 9h3M3 15h3M18 9h3M18 15h3' },
+  { name: 'network', label: 'Network', needs: 'apps:read', on: everyApp, icon: 'M4 8h16l-4-4M20 16H4l4 4' },
+  { name: 'upgrades', label: 'Upgrades', needs: 'upgrades:read', icon: 'm6 12 6-6 6 6M6 18l6-6 6 6' },
   { name: 'events', label: 'Events', group: true, needs: 'events:read', icon: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2' },
   { name: 'alerts', label: 'Alerts', needs: 'nodes:read', icon: 'M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4' },
   { name: 'users', label: 'Users', needs: 'users:read', icon: 'M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0' },

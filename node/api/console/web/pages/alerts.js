@@ -2,6 +2,7 @@
 import { call } from '../api.js';
 import { may, useCluster, useLoad, useSession } from '../state.js';
 import { ConfirmButton, Field, html, link, Loading, Page, Problem, Section, State, Table, Time, useState, useTick, Words } from '../ui.js';
+import { AddChannel, RemoveChannel } from './alerts-channel.js';
 import { actionsColumn, filled, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
 
 const durations = [['30m', '30 minutes'], ['1h', '1 hour'], ['2h', '2 hours'], ['8h', '8 hours'], ['24h', '1 day'], ['168h', '7 days'], ['744h', '31 days']];
@@ -99,8 +100,9 @@ function Silences({ silences: { data, error }, outcome, done }) {
 const hostOf = (url) => /^[a-z]+:\/\/(?:[^/@]*@)?([^/?#]+)/i.exec(url ?? '')?.[1];
 
 function Channels() {
-  const { data, error } = useLoad('/alerting');
+  const { data, error, reload } = useLoad('/alerting');
   const [outcome, report] = useOutcome();
+  const done = (text) => { report(text); reload(); };
   const test = (c) => async () => {
     report(null);
     const { channel, answer } = await call('POST', `/alerting/channels/${encodeURIComponent(c.name)}/test`, {});
@@ -111,16 +113,19 @@ function Channels() {
     { title: 'Type', class: 'word', cell: (c) => c.type },
     { title: 'To', cell: (c) => c.to?.join(', ') ?? hostOf(c.url) ?? `the URL in secret ${c.secret}` },
     may('alerting:write') && actionsColumn((c) => html`
-      <${ConfirmButton} label="Test" name="Test ${c.name}" title="Test the channel ${c.name}?" run=${test(c)}
-        effect="This sends a test notification to all recipients of the channel." />`),
+      <div class="actions">
+        <${ConfirmButton} label="Test" name="Test ${c.name}" title="Test the channel ${c.name}?" run=${test(c)}
+          effect="This sends a test notification to all recipients of the channel." />
+        <${RemoveChannel} channel=${c} done=${done} />
+      </div>`),
   ];
   return html`
-    <${Section} title="Channels">
+    <${Section} title="Channels" actions=${may('alerting:write') && html`<${AddChannel} done=${done} />`}>
       ${outcome}
       <${Problem} error=${error} />
       ${(data || !error) && html`
         <${Table} caption="Channels" columns=${columns} rows=${data && (data.channels ?? [])}
-          empty=${html`<${Words} text="No channels are configured, so no notifications are sent. Run \`piccolo alert apply\` to add one." />`} />`}
+          empty="No channels are configured, so no notifications are sent." />`}
     <//>`;
 }
 

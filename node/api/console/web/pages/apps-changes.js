@@ -1,7 +1,8 @@
 // Buttons that change an app. Each asks for confirmation, then calls onDone with the API's Deployment.
 import { call } from '../api.js';
-import { ConfirmButton, count, Field, html, Problem, useEffect, useState } from '../ui.js';
+import { announce, ConfirmButton, count, Field, html, Problem, useEffect, useState } from '../ui.js';
 import { Notes, ShortPlan } from './apps-plan.js';
+import { verbatim } from './records.js';
 
 export const appPath = (name) => `/apps/${encodeURIComponent(name)}`;
 
@@ -81,4 +82,20 @@ export function StopOrStart(props) {
   return html`
     <${ConfirmButton} label=${label} name="${label} ${name}" title="${label} ${name}?" effect=${effect} danger=${label === 'Stop'}
       run=${() => post(props, label.toLowerCase() + (service ? `?${new URLSearchParams({ service })}` : ''))} />`;
+}
+
+export function Remove({ app }) {
+  const effect = html`
+    <p>This removes ${count(wanted(app), 'container')}, all revisions, and the Compose file, secrets and configs that were deployed with the app. It cannot be undone.</p>
+    <p>Named volumes, bind mounts and backups are kept.</p>`;
+  const run = async (form) => {
+    if (form.get('name').trim() !== app.name) throw { detail: 'the name does not match', hint: `enter ${app.name} to remove the app` };
+    await call('DELETE', appPath(app.name));
+    announce(`App ${app.name} removed.`);
+    location.replace('#/apps');
+  };
+  return html`
+    <${ConfirmButton} label="Remove" name="Remove ${app.name}" title="Remove ${app.name}?" danger effect=${effect} run=${run}>
+      <${Field} label="Name of the app" hint="Enter it to confirm." name="name" required ...${verbatim} />
+    <//>`;
 }

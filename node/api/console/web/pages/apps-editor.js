@@ -1,10 +1,16 @@
 // Edits an app's Compose file and deploys it, after showing the changes.
 import { call } from '../api.js';
+import { Code } from '../code.js';
 import { useLoad, useSession } from '../state.js';
-import { Field, html, link, Loading, Problem, useRef, useState } from '../ui.js';
+import { html, link, Loading, Problem, useRef, useState } from '../ui.js';
 import { appPath } from './apps-changes.js';
 import { notesOf, Review } from './apps-plan.js';
-import { quotedLines } from './deploy-files.js';
+
+const origins = {
+  own: 'Your file, as you deployed it.',
+  adjusted: 'Your file, with the values from variables, other files and later changes filled in.',
+  generated: 'Generated from the revision, without your comments.',
+};
 
 // drafts keeps edits across page changes and expired sessions. A draft is {text, base}, where base is the edited file.
 const drafts = new Map();
@@ -18,9 +24,9 @@ function upload({ text, base }, dryRun) {
 export function Editor({ app, revision, onDone }) {
   const { role, user } = useSession();
   const owner = `${role} ${user} ${app.name} ${revision}`;
-  const loaded = useLoad(`${appPath(app.name)}/config${revision ? `?${new URLSearchParams({ revision })}` : ''}`, [app.revision, app.state]);
+  const loaded = useLoad(`${appPath(app.name)}/compose${revision ? `?${new URLSearchParams({ revision })}` : ''}`, [app.revision, app.state.startsWith('Roll')]);
   const [outcome, setOutcome] = useState({});
-  const field = useRef();
+  const form = useRef();
   const draft = drafts.get(owner), base = draft?.base ?? loaded.data;
   if (!base) return loaded.error ? html`<${Problem} error=${loaded.error} />` : html`<${Loading} />`;
   const input = draft ?? { text: base.compose, base };
@@ -30,15 +36,12 @@ export function Editor({ app, revision, onDone }) {
     else drafts.set(owner, { text, base });
     setOutcome({});
   };
-  const refusal = async (error) => ({
-    error, quotes: await quotedLines([error.detail, ...(error.reasons ?? [])].join('\n'), [{ path: 'compose.yaml', file: new Blob([input.text]) }]),
-  });
   const review = async (event) => {
     event.preventDefault();
     if (outcome.busy) return;
     const busy = { busy: true };
     setOutcome(busy);
-    const next = await upload(input, true).then((plan) => ({ plan, reviewed: input }), refusal);
+    const next = await upload(input, true).then((plan) => ({ plan, reviewed: input }), (error) => ({ error }));
     setOutcome((shown) => (shown === busy ? next : shown));
   };
   const deploy = () => {
@@ -46,22 +49,20 @@ export function Editor({ app, revision, onDone }) {
     upload(outcome.reviewed, false).then((answer) => {
       drafts.delete(owner);
       onDone({ notes: notesOf(answer) });
-      if (!field.current) return; // the user has left the editor
+      if (!form.current) return; // the user has left the editor
       location.hash = link('apps', app.name);
       document.querySelector('main h1').focus();
     }, (error) => setOutcome({ error }));
   };
   return html`
-    <form class="stack editor" onSubmit=${review}>
+    <form class="stack" ref=${form} onSubmit=${review}>
       ${draft && base.current !== app.revision && !outcome.busy && html`
         <p class="notice warn" role="status">Revision ${app.revision} was deployed while you were editing. Copy your changes, discard them, and edit the new file.</p>`}
-      <${Field} label="Compose file of revision ${base.revision}" hint="Generated from the revision: variables are filled in, and comments are not kept. Your own file does not change.">
-        <textarea ref=${field} rows=${Math.min(22, input.text.split('\n').length)} wrap="off" spellcheck=${false} autocapitalize="off" autocomplete="off"
-          defaultValue=${base.compose} value=${input.text} onInput=${(e) => edit(e.target.value)} />
-      <//>
+      <${Code} label="Compose file of revision ${base.revision}" hint="${origins[base.origin]} Copy your changes to your project, or its next deploy undoes them."
+        saved=${base.compose} value=${input.text} onEdit=${edit} findings=${outcome.error?.findings} />
       <div class="actions">
         <button class=${outcome.plan ? '' : 'primary'} aria-disabled=${outcome.busy ? 'true' : null}>Show the changes</button>
-        ${draft && html`<button type="button" onClick=${() => { edit(base.compose); field.current.focus(); }}>Discard my changes</button>`}
+        ${draft && html`<button type="button" onClick=${() => { edit(base.compose); form.current.querySelector('textarea').focus(); }}>Discard my changes</button>`}
       </div>
     </form>
     <${Review} outcome=${outcome} deploy=${deploy} />`;

@@ -24,7 +24,7 @@ export const Notes = ({ notes }) => notes?.length > 0 && html`
     <ul>${notes.map((text) => html`<li><${Words} text=${text} /></li>`)}</ul>
   </div>`;
 
-const nothing = (d) => (d.changed ? 'No instance would start, stop or move.' : `App ${d.app} is up to date: nothing would change.`);
+const nothing = (d) => (d.changed ? 'No instance would start, stop or move.' : `App ${d.app} is up to date: no value would change.`);
 
 const Plan = ({ deployment }) => html`
   <${Table} caption="Plan" rows=${steps(deployment)} empty=${nothing(deployment)} columns=${[

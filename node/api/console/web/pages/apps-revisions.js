@@ -1,12 +1,12 @@
 // An app's revisions, and the differences between any two of them.
 import { may, useLoad } from '../state.js';
-import { html, imageName, link, Loading, Problem, Section, Time, useState } from '../ui.js';
+import { html, imageName, link, Loading, Problem, Section, State, Time, useState } from '../ui.js';
 import { appPath, RollBack } from './apps-changes.js';
 import { Diff } from './apps-plan.js';
 import { actionsColumn, Loaded, Select } from './records.js';
 
-function Compare({ app, numbers }) {
-  const [pair, setPair] = useState({ from: numbers[1], to: numbers[0] });
+function Compare({ app, numbers, from }) {
+  const [pair, setPair] = useState({ from, to: numbers[0] });
   const { data, error } = useLoad(`${appPath(app.name)}/diff?${new URLSearchParams(pair)}`);
   const choice = (name, label) => html`
     <${Select} label=${label} options=${numbers.map((n) => [n, `Revision ${n}`])} initial=${pair[name]} onChange=${(e) => setPair({ ...pair, [name]: e.target.value })} />`;
@@ -24,14 +24,14 @@ export function Revisions({ app, revisions, onDone }) {
   const buttons = (r) => html`
     <div class="actions">
       <a class="button" href="${link('apps', app.name)}?tab=compose&revision=${r.revision}" aria-label="File of revision ${r.revision}">File</a>
-      ${r.revision !== app.revision && html`<${RollBack} app=${app} spec=${r} onDone=${onDone} />`}
+      ${r.revision !== app.revision && !r.failed && html`<${RollBack} app=${app} spec=${r} onDone=${onDone} />`}
     </div>`;
   const numbers = revisions.data?.map((r) => String(r.revision));
   return html`
-    ${numbers?.length > 1 && html`<${Compare} key=${numbers[0]} app=${app} numbers=${numbers} />`}
+    ${numbers?.length > 1 && html`<${Compare} key=${numbers[0]} app=${app} numbers=${numbers} from=${String(revisions.data.find((r, i) => i && !r.failed)?.revision ?? numbers[1])} />`}
     <${Section} title="History">
       <${Loaded} from=${revisions} caption="Revisions" rowKey=${(r) => r.revision} columns=${[
-        { title: 'Revision', class: 'nowrap', cell: (r) => html`${r.revision} ${role(r) && html`<span class="tag">${role(r)}</span>`}` },
+        { title: 'Revision', class: 'nowrap', cell: (r) => html`${r.revision} ${role(r) && html`<span class="tag">${role(r)}</span>`} ${r.failed && html`<${State} value="failed" />`}` },
         { title: 'Reason', cell: (r) => r.reason },
         { title: 'Created', cell: (r) => html`<${Time} value=${r.created_at} /> <span class="muted">by ${r.by}</span>` },
         { title: 'Images', cell: (r) => [...new Set(r.services.map((s) => imageName(s.spec.image).split('/').pop()))].join(', ') },

@@ -1,7 +1,7 @@
 // The top of an app's page: its state, what is wrong, and what to do.
 import { may, useCluster } from '../state.js';
 import { announce, html, link, useEffect, Words } from '../ui.js';
-import { visible } from './logs-text.js';
+import { folded, visible } from './logs-text.js';
 
 const MAX_SERVICES = 3;
 const MAX_LINES = 5;
@@ -13,7 +13,7 @@ function summary({ name, state, revision, running_revision: good, services }) {
   return {
     Running: `App ${name} is running: revision ${revision}, ${ready}.`,
     Stopped: `App ${name} is stopped.`,
-    Deploying: `Revision ${revision} is being deployed: ${ready}.`,
+    Deploying: `Revision ${revision} is being ${services.every((s) => s.good >= s.wanted) ? 'rolled out and watched for failures' : 'deployed'}: ${ready}.`,
     RollingBack: `Revision ${revision} failed and is being rolled back to revision ${good}: ${ready}.`,
     RolledBack: `Revision ${revision} failed and was rolled back to revision ${good}.`,
     Paused: `Revision ${revision} failed: ${ready}.`,
@@ -44,7 +44,7 @@ function remedy({ app, service, state, reason_code: code = '', node_name: node, 
 // worst picks the instance to explain. A lost instance stays listed after it was replaced, so a failing replacement comes first.
 const worst = (list) => list.find((i) => i.node && i.state !== 'Lost') ?? list.find((i) => i.node) ?? list[0];
 
-const Lines = ({ log }) => log?.length > 0 && html`<pre>${log.slice(-MAX_LINES).map(visible).join('\n')}</pre>`;
+const Lines = ({ log }) => log?.length > 0 && html`<pre>${folded(log.map(visible)).slice(-MAX_LINES).join('\n')}</pre>`;
 
 function Trouble({ service: { name, down, good, wanted }, instance }) {
   const text = down ?? `${name} has ${good} of ${wanted} instances ready`;
@@ -57,7 +57,8 @@ function Trouble({ service: { name, down, good, wanted }, instance }) {
     </li>`;
 }
 
-export function Status({ app, instances }) {
+// If brief is set, the details are collapsed, which leaves room for the rest of the page.
+export function Status({ app, instances, brief }) {
   const alerts = useCluster().alerts.filter((a) => a.app === app.name && !['AppDown', 'UpdateFailed'].includes(a.kind));
   const text = summary(app);
   useEffect(() => announce(text), [text]);
@@ -70,19 +71,21 @@ export function Status({ app, instances }) {
   const failed = ['RolledBack', 'Paused'].includes(app.state);
   const calm = alerts.some((a) => a.severity !== 'info') ? 'warn' : 'ok';
   const tone = app.services.some((s) => s.down) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
+  const details = html`
+    ${app.reason && !(troubles.length && ['Degraded', 'Paused'].includes(app.state)) && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${troubles.some((t) => t.instance.log?.length) && app.state !== 'RolledBack' ? [] : app.log} />`}
+    ${failed && !troubles.length && may('apps:write', app.name) && html`<p>Fix the cause in <a href="${link('apps', app.name)}?tab=compose&revision=${app.revision}">the Compose file</a>.</p>`}
+    ${waiting.slice(0, MAX_SERVICES).map((s) => html`<p><${Words} text=${s.down} />.</p>`)}
+    ${app.unreachable?.map((line) => html`<p>${line}</p>`)}
+    ${troubles.length + alerts.length > 0 && html`
+      <ul class="troubles">
+        ${troubles.slice(0, MAX_SERVICES).map((t) => html`<${Trouble} key=${t.service.name} ...${t} />`)}
+        ${troubles.length > MAX_SERVICES && html`<li>Also not ready: ${troubles.slice(MAX_SERVICES).map((t) => t.service.name).join(', ')}.</li>`}
+        ${alerts.slice(0, MAX_SERVICES).map((a) => html`<li><p><${Words} text=${a.message} /></p>${a.hint && html`<p>Hint: <${Words} text=${a.hint} /></p>`}</li>`)}
+        ${alerts.length > MAX_SERVICES && html`<li><a href="#/alerts">All alerts</a></li>`}
+      </ul>`}`;
   return html`
     <div class="notice ${tone}" id="app-status">
       <p><strong>${text}</strong></p>
-      ${app.reason && !(troubles.length && ['Degraded', 'Paused'].includes(app.state)) && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${app.log} />`}
-      ${failed && !troubles.length && may('apps:write', app.name) && html`<p>Fix the cause in <a href="${link('apps', app.name)}?tab=compose&revision=${app.revision}">the Compose file</a>.</p>`}
-      ${waiting.slice(0, MAX_SERVICES).map((s) => html`<p><${Words} text=${s.down} />.</p>`)}
-      ${app.unreachable?.map((line) => html`<p>${line}</p>`)}
-      ${troubles.length + alerts.length > 0 && html`
-        <ul class="troubles">
-          ${troubles.slice(0, MAX_SERVICES).map((t) => html`<${Trouble} key=${t.service.name} ...${t} />`)}
-          ${troubles.length > MAX_SERVICES && html`<li>Also not ready: ${troubles.slice(MAX_SERVICES).map((t) => t.service.name).join(', ')}.</li>`}
-          ${alerts.slice(0, MAX_SERVICES).map((a) => html`<li><p><${Words} text=${a.message} /></p>${a.hint && html`<p>Hint: <${Words} text=${a.hint} /></p>`}</li>`)}
-          ${alerts.length > MAX_SERVICES && html`<li><a href="#/alerts">All alerts</a></li>`}
-        </ul>`}
+      ${brief && (app.reason || troubles.length + alerts.length > 0) ? html`<details><summary>Details</summary>${details}</details>` : details}
     </div>`;
 }

@@ -2,7 +2,7 @@
 import { may, useCluster, useLoad } from '../state.js';
 import { appState, html, link, Loading, Note, Page, Problem, Section, State, Table, Time, useState, useStyle, useTick } from '../ui.js';
 import { Usage } from '../chart.js';
-import { appPath, Restart, StopOrStart } from './apps-changes.js';
+import { appPath, Remove, Restart, StopOrStart } from './apps-changes.js';
 import { Editor } from './apps-editor.js';
 import { Notes } from './apps-plan.js';
 import { Revisions } from './apps-revisions.js';
@@ -51,7 +51,7 @@ function App({ name, query }) {
   const instances = cluster.instances.filter((i) => i.app === name);
   // The stream omits addresses and revisions, so refetch them when the app changes.
   const detail = useLoad(appPath(name), [live?.generation, instances.map((i) => i.node + i.state).join(), useTick(15000)]);
-  const revisions = useLoad(live ? `${appPath(name)}/revisions` : null, [live?.revision]);
+  const revisions = useLoad(live ? `${appPath(name)}/revisions` : null, [live?.revision, live?.state]);
   const [notes, setNotes] = useState(history.state?.notes); // from the deploy page
   const back = { href: '#/apps', label: 'Apps' };
   if (!live) return html`<${Page} title=${name} back=${back}>${detail.error ? html`<${Problem} error=${detail.error} />` : html`<${Loading} />`}<//>`;
@@ -61,7 +61,8 @@ function App({ name, query }) {
   const actions = html`
     ${may('logs:read', name) && html`<a class="button" href=${link('logs', { app: name })}>Logs</a>`}
     ${write && live.state !== 'Stopped' && html`<${Restart} ...${change} />`}
-    ${write && html`<${StopOrStart} key="power" ...${change} />`}`;
+    ${write && html`<${StopOrStart} key="power" ...${change} />`}
+    ${write && html`<${Remove} key="remove" app=${live} />`}`;
   const lead = html`<${State} value=${appState(live)} /> revision ${live.revision} by ${live.by}, <${Time} value=${live.created_at} />`;
   const tabs = {
     Services: html`<${Services} ...${change} instances=${instances} serving=${serving} /><${Addresses} endpoints=${detail.data?.endpoints} />`,
@@ -73,7 +74,7 @@ function App({ name, query }) {
   const current = Object.keys(tabs).find((title) => title.toLowerCase() === query.get('tab')) ?? 'Services';
   return html`
     <${Page} title=${name} back=${back} lead=${lead} actions=${actions}>
-      <${Status} app=${live} instances=${instances} />
+      <${Status} app=${live} instances=${instances} brief=${current !== 'Services'} />
       <${Notes} notes=${notes} />
       <${Tabs} app=${name} tabs=${tabs} current=${current} />
       ${tabs[current]}

@@ -82,10 +82,10 @@ export async function defaultName({ folder, files, main, standard }) {
   return folder.toLowerCase().replace(/[^a-z0-9_-]/g, '').replace(/^[_-]+/, '');
 }
 
-// quotedLines returns the source lines that a message references as FILE:LINE.
-export async function quotedLines(message, files) {
+// quotedLines returns the source lines of the findings, by FILE:LINE.
+export async function quotedLines(findings, files) {
   const quotes = new Map();
-  for (const [, path, number] of [...message.matchAll(/([^\s:]+):(\d+)/g)].slice(0, 10)) {
+  for (const { file: path, line: number } of findings) {
     const line = (await files.find((f) => f.path === path)?.file.text())?.split(/\r?\n/)[number - 1];
     if (line?.trim()) quotes.set(`${path}:${number}`, line.slice(0, 200));
   }

@@ -1,5 +1,6 @@
 // The deploy page: choose a Compose file, review the plan, confirm.
 import { call } from '../api.js';
+import { Code } from '../code.js';
 import { useSession } from '../state.js';
 import { count, Field, html, link, Page, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
 import { notesOf, Review } from './apps-plan.js';
@@ -49,7 +50,7 @@ function useDeploy({ upload_limit: limit, user, role }) {
     try {
       return { plan: await upload(what, limit, true) };
     } catch (error) {
-      return { error, quotes: await quotedLines([error.detail, ...(error.reasons ?? [])].join('\n'), files) };
+      return { error, quotes: await quotedLines(error.findings ?? [], files) };
     }
   }
   return {
@@ -139,7 +140,7 @@ export default function Deploy() {
           </div>
         </div>
         ${input.project ? html`<${Project} input=${input} edit=${edit} />` : html`
-          <${Field} label="Or paste a Compose file"><textarea rows="11" wrap="off" placeholder=${EXAMPLE} ...${bind('text')} /><//>`}
+          <${Code} label="Or paste a Compose file" placeholder=${EXAMPLE} value=${input.text} onEdit=${(text) => edit({ text })} findings=${outcome.error?.findings} />`}
         <${Field} label="App name" hint="Leave empty if the file sets a name. An existing app with this name is updated." ...${bind('name')} />
         <details>
           <summary>Variables</summary>

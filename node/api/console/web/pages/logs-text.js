@@ -20,3 +20,15 @@ export function clipped(text, at) {
 
 // pattern returns a case-insensitive regular expression for a literal. Splitting by it puts the matches at odd indexes.
 export const pattern = (search) => (search ? new RegExp(`(${search.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&')})`, 'i') : null);
+
+const timestamps = /(\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d:\d\d([.,]\d+)?|^\d{10}\b/g;
+
+// folded keeps the last of the lines that differ only in their timestamps, and adds their number.
+export function folded(lines) {
+  const keys = lines.map((line) => line.replace(timestamps, ''));
+  return lines.flatMap((line, i) => {
+    if (keys.lastIndexOf(keys[i]) !== i || !line.trim()) return [];
+    const times = keys.filter((key) => key === keys[i]).length;
+    return times > 1 ? `${line} (${times} times)` : line;
+  });
+}

@@ -119,7 +119,7 @@ function Log({ source, filter }) {
   const toEnd = () => { box.current.scrollTop = box.current.scrollHeight; };
   useLayoutEffect(() => { if (atEnd) toEnd(); }, [rows]);
   const onScroll = ({ target: t }) => setAtEnd(t.scrollHeight - t.scrollTop - t.clientHeight < 40);
-  const amount = `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` matching “${filter.search}”` : ''}.`;
+  const amount = !rows.length && !ended ? 'No lines yet.' : `${full ? 'The newest ' : ''}${count(rows.length, 'line')}${filter.search ? ` matching “${filter.search}”` : ''}.`;
   const state = filter.follow ? (ended ? 'The log has ended.' : 'New lines appear automatically.') : !ended && 'Reading…';
   // A stream can break while the node is reachable. If the node is unreachable, the banner reports it.
   const { lostSince } = useConnection();

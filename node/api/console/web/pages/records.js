@@ -15,6 +15,9 @@ export function Select({ label, hint, name, options, initial = options[0][0], on
     <//>`;
 }
 
+// verbatim holds the attributes of a field whose text the browser must not correct.
+export const verbatim = { autocapitalize: 'none', autocomplete: 'off', spellcheck: false };
+
 export const named = (things) => things.map(({ name }) => [name, name]);
 
 export const filled = (entries) => Object.fromEntries([...entries].filter(([, value]) => value));

@@ -3,6 +3,7 @@ import { call } from '../api.js';
 import { everyApp, may, useCluster, useLoad } from '../state.js';
 import { ConfirmButton, Facts, Field, html, link, Loading, Note, Page, Problem, Section, size, State, Table, Time, useTick, Words } from '../ui.js';
 import { actionsColumn, Loaded, named, Select, Stamp, useOutcome, useRecordsStyle } from './records.js';
+import { Targets } from './volumes-targets.js';
 
 const tones = { protected: 'ok', current: 'ok', unprotected: 'warn', blocked: 'bad', failing: 'bad', lost: 'bad' };
 const DiskState = ({ value }) => html`<${State} value=${value} tone=${tones[value] ?? 'busy'} />`;
@@ -47,17 +48,8 @@ function Backups({ rows, error, reload }) {
     <${Section} title="Backups">
       ${outcome}
       <${Loaded} from=${{ data: rows, error }} caption="Backups" columns=${columns} rowKey=${(b) => `${b.name} ${b.target}`}
-        empty=${html`<${Words} text="No backups are scheduled. Run \`piccolo backup target add\`, then add \`backup: TARGET\` to a volume's \`x-piccolo\`." />`} />
+        empty=${html`<${Words} text="No backups are scheduled. Add a target, then add \`backup: TARGET\` to a volume's \`x-piccolo\`." />`} />
     <//>`;
-}
-
-function Targets() {
-  const { data } = useLoad('/backups/targets');
-  const columns = [
-    { title: 'Name', cell: (t) => t.name },
-    { title: 'Location', cell: (t) => html`<span class="mono">${t.url}</span><${Note} text=${t.endpoint ?? (t.node && `on ${t.node}`)} />` },
-  ];
-  return data?.length > 0 && html`<${Section} title="Backup targets"><${Table} caption="Backup targets" columns=${columns} rows=${data} /><//>`;
 }
 
 function List() {
