@@ -105,6 +105,8 @@ type Config struct {
 	// ACMEDirectory is the URL of the ACME server that issues certificates for hostnames. If it is empty, the cluster
 	// issues them itself.
 	ACMEDirectory string `json:"acme_directory,omitempty"`
+	// ACMEDNS proves the ownership of hostnames through DNS instead of port 80.
+	ACMEDNS ACMEDNS `json:"acme_dns,omitzero"`
 	// Logs is the log target for services that do not set their own.
 	Logs LogTarget `json:"logs,omitzero"`
 	// TrustedOrigins is a comma-separated list of the origins of reverse proxies in front of the console, such as
@@ -159,6 +161,9 @@ func (c Config) Validate() error {
 	}
 	if u, err := url.Parse(c.ACMEDirectory); c.ACMEDirectory != "" && (err != nil || u.Scheme != "https" || u.Host == "" || len(c.ACMEDirectory) > maxURL) {
 		return fmt.Errorf("invalid acme_directory %q: must be a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
+	}
+	if err := c.ACMEDNS.validate(); err != nil {
+		return fmt.Errorf("acme_dns: %w", err)
 	}
 	for _, origin := range c.trustedOrigins() {
 		if u, err := url.Parse(origin); err != nil || u.Host == "" || strings.Contains(origin, "*") || strings.TrimSuffix(origin, "/") != "https://"+u.Host {

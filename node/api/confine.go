@@ -346,7 +346,7 @@ func (u usage) mayOwnFile(p auth.Principal, kind workload.FileKind, f workload.F
 		return forbidden(p, "secret %s holds registry credentials", f.Name)
 	}
 	for _, user := range append(slices.Clone(f.UsedBy), f.App) {
-		ofPiccolo := user == workload.UsedByAlerts || user == workload.UsedByLogs || user == workload.UsedBySources
+		ofPiccolo := user == workload.UsedByAlerts || user == workload.UsedByLogs || user == workload.UsedBySources || user == workload.UsedByACME
 		if ofPiccolo || user != "" && u.mayReach(p, user) != nil {
 			if !p.Sees(user) {
 				user = "another app"

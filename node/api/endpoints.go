@@ -153,7 +153,10 @@ func (s *Service) hosts(app workload.App, instances []workload.InstanceStatus) [
 		if s.Networking != nil {
 			n, _ := s.Networking.Network()
 			if !slices.ContainsFunc(n.Hosts(), func(w workload.Web) bool { return w.Host == v.Web.Host && w.Trusted }) && v.Web.Secret == "" {
-				e.Hint = "browsers show a warning until they trust the cluster's certificate; http://" + v.Web.Host + " works too"
+				e.Hint = "browsers show a warning until they trust the cluster's certificate"
+				if v.Web.Access.BasicAuth == "" {
+					e.Hint += "; http://" + v.Web.Host + " works too"
+				}
 			}
 			if len(n.Addresses) == 0 && strings.HasSuffix(v.Web.Host, ".local") {
 				e.Hint = "this name does not resolve until the cluster has an address: run `piccolo address add`"

@@ -26,6 +26,7 @@ func laterSettings() []setting {
 		{"logs", 1, func(next *topology.Config, now topology.Config) { next.Logs = now.Logs }},
 		{"trusted_origins", 1, func(next *topology.Config, now topology.Config) { next.TrustedOrigins = now.TrustedOrigins }},
 		{"rebalance", 2, func(next *topology.Config, now topology.Config) { next.Rebalance = now.Rebalance }},
+		{"acme_dns", 3, func(next *topology.Config, now topology.Config) { next.ACMEDNS = now.ACMEDNS }},
 	}
 }
 

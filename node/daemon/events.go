@@ -38,7 +38,7 @@ func (d *daemon) Apply(p workload.Plan) error {
 	if p.Role != "" {
 		d.failover.WantRole(p.Role)
 	}
-	if err := d.files.Apply(p.Instances, p.Network.Hosts()); err != nil {
+	if err := d.files.Apply(p.Instances, p.Network.Websites()); err != nil {
 		d.opts.Logger.Warn("cannot remove the in-memory files of a removed container", "error", err)
 	}
 	d.features.Apply(p)

@@ -251,7 +251,7 @@ func (d *daemon) portsTaken(taken []ports.Port) {
 
 // buildWeb creates the reverse proxy that serves the apps' host names.
 func (d *daemon) buildWeb() {
-	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, OnListen: d.webListens, Logger: d.opts.Logger})
+	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, Passwords: d.files.Passwords, OnListen: d.webListens, Logger: d.opts.Logger})
 }
 
 // setWebRoutes updates the proxy routes from a plan. n is nil if there is no cluster network.
@@ -260,7 +260,7 @@ func (d *daemon) setWebRoutes(n *workload.ClusterNetwork) {
 	if n != nil && n.Slot > 0 {
 		for _, v := range n.Services {
 			if v.Web != nil {
-				routes[v.Web.Host+v.Web.Path] = web.Route{Web: *v.Web, To: netip.AddrPortFrom(n.Range.Service(v.Number), uint16(v.Web.Port))}
+				routes[v.Web.Host+v.Web.Path] = web.Route{Web: *v.Web, To: netip.AddrPortFrom(n.Range.Service(v.Number), uint16(v.Web.Target()))}
 			}
 		}
 	}

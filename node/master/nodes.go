@@ -258,6 +258,9 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 	if err := m.checkLogTarget(t.Config.Logs); err != nil {
 		return t, err
 	}
+	if err := m.apps.CheckACMEDNS(ctx, t.Config); err != nil {
+		return t, err
+	}
 	if t.Type == topology.TypeMultiCluster || t.Type == topology.TypeGeoDistributed {
 		if err := topology.Understood(m.nodes.Masters(), 1, "type "+string(t.Type)); err != nil {
 			return t, err

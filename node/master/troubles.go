@@ -65,9 +65,13 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	due = slices.Concat(due, lasting, failedUpdates(apps))
 	next = loop.Earlier(loop.Earlier(troubleEvery, quiet), loop.Earlier(next, soon))
 	for host, why := range m.apps.Uncertified() {
+		hint := "point the hostname at the cluster and forward port 80 on your router to a node, or set acme_dns"
+		if config, _ := m.config(); config.ACMEDNS.ZoneOf(host) != "" {
+			hint = "check acme_dns in `piccolo topology show`, and secret " + config.ACMEDNS.Secret
+		}
 		due = append(due, workload.Alert{
 			ID: alertID(noCertificate, host), Kind: noCertificate, Severity: workload.SeverityWarning, Message: "browsers do not trust " + host + ": " + why,
-			Hint: "point the hostname at the cluster and forward port 80 on your router to a node; the request is retried automatically",
+			Hint: hint + "; the request is retried automatically",
 		})
 	}
 	done := true

@@ -24,7 +24,7 @@ func (a App) WithoutAssigned() App {
 			}
 		}
 		if w := s.Web; w != nil {
-			w.Certificate, w.Trusted, w.Challenge = "", false, nil
+			w.Certificate, w.Trusted, w.Challenge, w.Access.Version = "", false, nil, ""
 		}
 	}
 	return a

@@ -49,10 +49,11 @@ type File struct {
 	Content []byte `json:"content,omitempty"`
 }
 
-// UsedByAlerts and UsedByLogs appear in File.UsedBy when Piccolo itself uses the file. They are not valid app names.
+// These names appear in File.UsedBy when Piccolo itself uses the file. They are not valid app names.
 const (
 	UsedByAlerts = "(alerts)"
 	UsedByLogs   = "(logs)"
+	UsedByACME   = "(acme_dns)"
 )
 
 var fileName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,126}[a-zA-Z0-9])?$`)
@@ -88,10 +89,7 @@ func (a App) WithFiles(version func(FileKind, string) (string, bool)) (App, []st
 	for n, s := range a.Services {
 		s.Spec.Secrets = fill(KindSecret, s.Spec.Secrets)
 		s.Spec.Configs = fill(KindConfig, s.Spec.Configs)
-		if s.Web != nil && s.Web.Secret != "" { // the version is not part of the container spec
-			fill(KindSecret, []SecretUse{{Name: s.Web.Secret}})
-		}
-		for _, name := range []string{s.Logs.Secret, s.Logs.CA} {
+		for _, name := range append(s.Web.secrets(), s.Logs.Secret, s.Logs.CA) { // their versions are not part of the container spec
 			if name != "" {
 				fill(KindSecret, []SecretUse{{Name: name}})
 			}
@@ -122,6 +120,9 @@ func (s ContainerSpec) Files(kind FileKind) []SecretUse {
 func (a App) Renamed(kind FileKind, from, to string) App {
 	a = a.Clone()
 	for _, s := range a.Services {
+		if kind == KindSecret && s.Web != nil && s.Web.Access.BasicAuth == from {
+			s.Web.Access.BasicAuth = to
+		}
 		uses := s.Spec.Files(kind)
 		for i := range uses {
 			if uses[i].Name == from {
@@ -144,7 +145,7 @@ func (a App) LogsInWith(kind FileKind, name string) bool {
 func (a App) Uses(kind FileKind, name string) []string {
 	var out []string
 	for _, s := range a.Services {
-		if s.reads(kind, name) || kind == KindSecret && s.Web != nil && s.Web.Secret == name {
+		if s.reads(kind, name) || kind == KindSecret && slices.Contains(s.Web.secrets(), name) {
 			out = append(out, s.Name)
 		}
 	}
@@ -155,7 +156,7 @@ func (a App) Uses(kind FileKind, name string) []string {
 }
 
 // Readers returns the names of the services whose containers mount the file. Unlike Uses, it omits services that use
-// the file only as a host certificate, which the nodes serve.
+// the file only for their website, which the nodes serve.
 func (a App) Readers(kind FileKind, name string) []string {
 	var out []string
 	for _, s := range a.Services {

@@ -119,6 +119,19 @@ func (n *ClusterNetwork) Unplanned(instances []Instance) iter.Seq2[NetworkServic
 	}
 }
 
+// Websites returns the Web settings of all services that have them.
+func (n *ClusterNetwork) Websites() (out []Web) {
+	if n == nil {
+		return nil
+	}
+	for _, v := range n.Services {
+		if v.Web != nil {
+			out = append(out, *v.Web)
+		}
+	}
+	return out
+}
+
 // Hosts returns the Web settings of the first service of each hostname.
 func (n *ClusterNetwork) Hosts() []Web {
 	if n == nil {

@@ -20,8 +20,10 @@ type Web struct {
 	Host string `json:"host"`
 	// Path limits the route to requests at or below a path such as /api. The longest matching path of a host wins.
 	Path string `json:"path,omitempty"`
-	// Port is the container's HTTP port.
+	// Port is the container's HTTP port. It is 0 if Access is set.
 	Port int `json:"port"`
+	// Access restricts who may use the website.
+	Access WebAccess `json:"access,omitzero"`
 	// H2C means that the service accepts only cleartext HTTP/2. gRPC requests always use it.
 	H2C bool `json:"h2c,omitempty"`
 	// TrustedProxies is a comma-separated list of the addresses and networks whose X-Forwarded headers are trusted. It
@@ -52,6 +54,14 @@ func (w Web) CertificateFile() (FileKind, SecretUse) {
 		return KindSecret, SecretUse{Name: w.Secret, Version: w.Certificate}
 	}
 	return KindCertificate, SecretUse{Name: w.Host, Version: w.Certificate}
+}
+
+// secrets returns the names of the secrets that the nodes need to serve the website, which may be nil.
+func (w *Web) secrets() []string {
+	if w == nil {
+		return nil
+	}
+	return slices.DeleteFunc([]string{w.Secret, w.Access.BasicAuth}, func(name string) bool { return name == "" })
 }
 
 // Certificate is a host's TLS certificate as stored by the masters.
@@ -144,26 +154,32 @@ func (w *Web) validate(f findings) {
 	}
 	f.check(ValidateHost(w.Host))
 	f.check(ValidateWebPath(w.Path))
-	if w.Port < 1 || w.Port > 65535 {
-		f.add("invalid port %d: must be between 1 and 65535", w.Port)
+	if port := w.Target(); port < 1 || port > 65535 {
+		f.add("invalid port %d: must be between 1 and 65535", port)
 	}
+	w.validateAccess(f)
 	_, err := w.Proxies()
 	f.check(err)
 }
 
 // Proxies parses TrustedProxies.
 func (w Web) Proxies() ([]netip.Prefix, error) {
-	if w.TrustedProxies == "" {
+	return parseNetworks("trusted proxy", w.TrustedProxies)
+}
+
+// parseNetworks parses a comma-separated list of addresses and networks.
+func parseNetworks(noun, list string) ([]netip.Prefix, error) {
+	if list == "" {
 		return nil, nil
 	}
 	var out []netip.Prefix
-	for text := range strings.SplitSeq(w.TrustedProxies, ",") {
+	for text := range strings.SplitSeq(list, ",") {
 		p, err := netip.ParsePrefix(text)
 		if a, notAddress := netip.ParseAddr(text); notAddress == nil {
 			p, err = a.Prefix(a.BitLen())
 		}
 		if err != nil {
-			return nil, fmt.Errorf("invalid trusted proxy %.70q: must be an IP address or a network such as 192.168.1.0/24", text)
+			return nil, fmt.Errorf("invalid %s %.70q: must be an IP address or a network such as 192.168.1.0/24", noun, text)
 		}
 		out = append(out, p)
 	}
@@ -177,6 +193,7 @@ func (w Web) Requires() Requirement {
 	r.need(2, "x-piccolo: {protocol: h2c}", w.H2C)
 	r.need(2, "x-piccolo: {trusted_proxies: …}", w.TrustedProxies != "")
 	r.need(2, "x-piccolo: {path: …}", w.Path != "")
+	r.need(accessFormat, "x-piccolo: {allow_from: …} and {basic_auth: …}", w.Restricted())
 	return r
 }
 

@@ -15,20 +15,24 @@ func FromTopology(t topology.ClusterTopology) *ClusterTopology {
 	if l := c.Logs; l.To != "" {
 		logs = &LogTarget{To: l.To, Url: l.URL, Secret: l.Secret, Ca: l.CA}
 	}
+	var dns *AcmeDns
+	if d := c.ACMEDNS; d != (topology.ACMEDNS{}) {
+		dns = &AcmeDns{Provider: d.Provider, Zones: d.Zones, Server: d.Server, Secret: d.Secret}
+	}
 	return &ClusterTopology{
 		Id: t.ID, Name: t.Name, Type: string(t.Type), MasterNodes: t.MasterNodes, SubNodes: t.SubNodes,
 		ParentCluster: t.ParentCluster, ChildClusters: t.ChildClusters, Revision: t.Revision,
 		Config: &TopologyConfig{
 			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval),
 			Masters: int32(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory, Logs: logs,
-			TrustedOrigins: c.TrustedOrigins, Rebalance: c.Rebalance,
+			TrustedOrigins: c.TrustedOrigins, Rebalance: c.Rebalance, AcmeDns: dns,
 		},
 	}
 }
 
 // ToTopology converts x from its wire form.
 func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
-	c := x.GetConfig()
+	c, dns := x.GetConfig(), x.GetConfig().GetAcmeDns()
 	return topology.ClusterTopology{
 		ID: x.GetId(), Name: x.GetName(), Type: topology.ClusterType(x.GetType()), MasterNodes: x.GetMasterNodes(), SubNodes: x.GetSubNodes(),
 		ParentCluster: x.GetParentCluster(), ChildClusters: x.GetChildClusters(), Revision: x.GetRevision(),
@@ -37,6 +41,7 @@ func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
 			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory(),
 			Logs:           topology.LogTarget{To: c.GetLogs().GetTo(), URL: c.GetLogs().GetUrl(), Secret: c.GetLogs().GetSecret(), CA: c.GetLogs().GetCa()},
 			TrustedOrigins: c.GetTrustedOrigins(), Rebalance: c.GetRebalance(),
+			ACMEDNS: topology.ACMEDNS{Provider: dns.GetProvider(), Zones: dns.GetZones(), Server: dns.GetServer(), Secret: dns.GetSecret()},
 		},
 	}
 }

@@ -224,6 +224,7 @@ type TopologyConfig struct {
 	Logs              *LogTarget             `protobuf:"bytes,7,opt,name=logs,proto3" json:"logs,omitempty"`
 	TrustedOrigins    string                 `protobuf:"bytes,8,opt,name=trusted_origins,json=trustedOrigins,proto3" json:"trusted_origins,omitempty"` // comma-separated
 	Rebalance         string                 `protobuf:"bytes,9,opt,name=rebalance,proto3" json:"rebalance,omitempty"`                                 // replicas (if empty), all or off
+	AcmeDns           *AcmeDns               `protobuf:"bytes,10,opt,name=acme_dns,json=acmeDns,proto3" json:"acme_dns,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -321,6 +322,81 @@ func (x *TopologyConfig) GetRebalance() string {
 	return ""
 }
 
+func (x *TopologyConfig) GetAcmeDns() *AcmeDns {
+	if x != nil {
+		return x.AcmeDns
+	}
+	return nil
+}
+
+type AcmeDns struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Provider      string                 `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"` // cloudflare or rfc2136
+	Zones         string                 `protobuf:"bytes,2,opt,name=zones,proto3" json:"zones,omitempty"`       // comma-separated
+	Server        string                 `protobuf:"bytes,3,opt,name=server,proto3" json:"server,omitempty"`
+	Secret        string                 `protobuf:"bytes,4,opt,name=secret,proto3" json:"secret,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcmeDns) Reset() {
+	*x = AcmeDns{}
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcmeDns) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcmeDns) ProtoMessage() {}
+
+func (x *AcmeDns) ProtoReflect() protoreflect.Message {
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcmeDns.ProtoReflect.Descriptor instead.
+func (*AcmeDns) Descriptor() ([]byte, []int) {
+	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *AcmeDns) GetProvider() string {
+	if x != nil {
+		return x.Provider
+	}
+	return ""
+}
+
+func (x *AcmeDns) GetZones() string {
+	if x != nil {
+		return x.Zones
+	}
+	return ""
+}
+
+func (x *AcmeDns) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *AcmeDns) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
 type LogTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"` // loki, syslog, file or none
@@ -333,7 +409,7 @@ type LogTarget struct {
 
 func (x *LogTarget) Reset() {
 	*x = LogTarget{}
-	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -345,7 +421,7 @@ func (x *LogTarget) String() string {
 func (*LogTarget) ProtoMessage() {}
 
 func (x *LogTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -358,7 +434,7 @@ func (x *LogTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogTarget.ProtoReflect.Descriptor instead.
 func (*LogTarget) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{4}
+	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LogTarget) GetTo() string {
@@ -407,7 +483,7 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0eparent_cluster\x18\x06 \x01(\tR\rparentCluster\x12%\n" +
 	"\x0echild_clusters\x18\a \x03(\tR\rchildClusters\x122\n" +
 	"\x06config\x18\b \x01(\v2\x1a.piccolo.v1.TopologyConfigR\x06config\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x03R\brevision\"\x86\x03\n" +
+	"\brevision\x18\t \x01(\x03R\brevision\"\xb6\x03\n" +
 	"\x0eTopologyConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
@@ -417,7 +493,14 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0eacme_directory\x18\x06 \x01(\tR\racmeDirectory\x12)\n" +
 	"\x04logs\x18\a \x01(\v2\x15.piccolo.v1.LogTargetR\x04logs\x12'\n" +
 	"\x0ftrusted_origins\x18\b \x01(\tR\x0etrustedOrigins\x12\x1c\n" +
-	"\trebalance\x18\t \x01(\tR\trebalance\"U\n" +
+	"\trebalance\x18\t \x01(\tR\trebalance\x12.\n" +
+	"\bacme_dns\x18\n" +
+	" \x01(\v2\x13.piccolo.v1.AcmeDnsR\aacmeDns\"k\n" +
+	"\aAcmeDns\x12\x1a\n" +
+	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
+	"\x05zones\x18\x02 \x01(\tR\x05zones\x12\x16\n" +
+	"\x06server\x18\x03 \x01(\tR\x06server\x12\x16\n" +
+	"\x06secret\x18\x04 \x01(\tR\x06secret\"U\n" +
 	"\tLogTarget\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x16\n" +
@@ -439,30 +522,32 @@ func file_node_api_piccolov1_topology_proto_rawDescGZIP() []byte {
 	return file_node_api_piccolov1_topology_proto_rawDescData
 }
 
-var file_node_api_piccolov1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_node_api_piccolov1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_node_api_piccolov1_topology_proto_goTypes = []any{
 	(*GetTopologyRequest)(nil),    // 0: piccolo.v1.GetTopologyRequest
 	(*UpdateTopologyRequest)(nil), // 1: piccolo.v1.UpdateTopologyRequest
 	(*ClusterTopology)(nil),       // 2: piccolo.v1.ClusterTopology
 	(*TopologyConfig)(nil),        // 3: piccolo.v1.TopologyConfig
-	(*LogTarget)(nil),             // 4: piccolo.v1.LogTarget
-	(*durationpb.Duration)(nil),   // 5: google.protobuf.Duration
+	(*AcmeDns)(nil),               // 4: piccolo.v1.AcmeDns
+	(*LogTarget)(nil),             // 5: piccolo.v1.LogTarget
+	(*durationpb.Duration)(nil),   // 6: google.protobuf.Duration
 }
 var file_node_api_piccolov1_topology_proto_depIdxs = []int32{
 	2, // 0: piccolo.v1.UpdateTopologyRequest.topology:type_name -> piccolo.v1.ClusterTopology
 	3, // 1: piccolo.v1.ClusterTopology.config:type_name -> piccolo.v1.TopologyConfig
-	5, // 2: piccolo.v1.TopologyConfig.heartbeat_interval:type_name -> google.protobuf.Duration
-	5, // 3: piccolo.v1.TopologyConfig.replace_after:type_name -> google.protobuf.Duration
-	4, // 4: piccolo.v1.TopologyConfig.logs:type_name -> piccolo.v1.LogTarget
-	0, // 5: piccolo.v1.TopologyService.GetTopology:input_type -> piccolo.v1.GetTopologyRequest
-	1, // 6: piccolo.v1.TopologyService.UpdateTopology:input_type -> piccolo.v1.UpdateTopologyRequest
-	2, // 7: piccolo.v1.TopologyService.GetTopology:output_type -> piccolo.v1.ClusterTopology
-	2, // 8: piccolo.v1.TopologyService.UpdateTopology:output_type -> piccolo.v1.ClusterTopology
-	7, // [7:9] is the sub-list for method output_type
-	5, // [5:7] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	6, // 2: piccolo.v1.TopologyConfig.heartbeat_interval:type_name -> google.protobuf.Duration
+	6, // 3: piccolo.v1.TopologyConfig.replace_after:type_name -> google.protobuf.Duration
+	5, // 4: piccolo.v1.TopologyConfig.logs:type_name -> piccolo.v1.LogTarget
+	4, // 5: piccolo.v1.TopologyConfig.acme_dns:type_name -> piccolo.v1.AcmeDns
+	0, // 6: piccolo.v1.TopologyService.GetTopology:input_type -> piccolo.v1.GetTopologyRequest
+	1, // 7: piccolo.v1.TopologyService.UpdateTopology:input_type -> piccolo.v1.UpdateTopologyRequest
+	2, // 8: piccolo.v1.TopologyService.GetTopology:output_type -> piccolo.v1.ClusterTopology
+	2, // 9: piccolo.v1.TopologyService.UpdateTopology:output_type -> piccolo.v1.ClusterTopology
+	8, // [8:10] is the sub-list for method output_type
+	6, // [6:8] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_node_api_piccolov1_topology_proto_init() }
@@ -476,7 +561,7 @@ func file_node_api_piccolov1_topology_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_api_piccolov1_topology_proto_rawDesc), len(file_node_api_piccolov1_topology_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -83,11 +83,14 @@ type fileUse struct {
 	workload.SecretUse
 }
 
-func certificatesOf(hosts []workload.Web) []fileUse {
+func websiteFiles(hosts []workload.Web) []fileUse {
 	var out []fileUse
 	for _, w := range hosts {
 		if kind, use := w.CertificateFile(); use.Version != "" {
 			out = append(out, fileUse{kind, use})
+		}
+		if w.Access.Version != "" {
+			out = append(out, passwordsOf(w.Access))
 		}
 	}
 	return out
@@ -97,6 +100,15 @@ func certificatesOf(hosts []workload.Web) []fileUse {
 func (f *Files) Certificate(ctx context.Context, w workload.Web) ([]byte, error) {
 	kind, use := w.CertificateFile()
 	return f.content(ctx, fileUse{kind, use})
+}
+
+func passwordsOf(a workload.WebAccess) fileUse {
+	return fileUse{workload.KindSecret, workload.SecretUse{Name: a.BasicAuth, Version: a.Version}}
+}
+
+// Passwords returns the secret with a website's users.
+func (f *Files) Passwords(ctx context.Context, a workload.WebAccess) ([]byte, error) {
+	return f.content(ctx, passwordsOf(a))
 }
 
 func usesOf(i workload.Instance) []fileUse {
@@ -378,7 +390,7 @@ func (f *Files) gather(ctx context.Context) error {
 		return nil
 	}
 	var missing error
-	names, uses := map[string]bool{}, certificatesOf(hosts)
+	names, uses := map[string]bool{}, websiteFiles(hosts)
 	for _, i := range instances {
 		if r, err := workload.ParseImageRef(i.Spec.Image); err == nil {
 			for _, host := range f.opts.Registries(r) {

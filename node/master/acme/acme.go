@@ -11,16 +11,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"golang.org/x/crypto/acme"
 
 	"piccolo.io/piccolo/node/workload"
 )
 
-// errNoHTTP means that the server offers no challenge type that piccolo supports.
-var errNoHTTP = errors.New("the ACME server does not offer the http-01 challenge")
-
-// Options configures Certificate. All fields except Client are required.
+// Options configures Certificate. All fields except DNS and Client are required.
 type Options struct {
 	// Directory is the ACME directory URL. Setting it accepts the server's terms of service.
 	Directory string
@@ -28,6 +26,8 @@ type Options struct {
 	Account crypto.Signer
 	// Publish blocks until the host serves the challenge.
 	Publish func(ctx context.Context, c workload.Challenge) error
+	// DNS is used instead of Publish for the hosts in its zones.
+	DNS DNS
 	// Client makes the ACME requests. The default is http.DefaultClient.
 	Client *http.Client
 }
@@ -43,7 +43,7 @@ func Certificate(ctx context.Context, host string, o Options) ([]byte, error) {
 		return nil, fmt.Errorf("order a certificate: %w", err)
 	}
 	for _, url := range order.AuthzURLs {
-		if err := prove(ctx, client, url, o.Publish); err != nil {
+		if err := o.prove(ctx, client, host, url); err != nil {
 			return nil, fmt.Errorf("validate domain %s: %w", host, err)
 		}
 	}
@@ -74,27 +74,37 @@ func Certificate(ctx context.Context, host string, o Options) ([]byte, error) {
 }
 
 // prove answers the challenge of one authorization.
-func prove(ctx context.Context, client *acme.Client, url string, publish func(context.Context, workload.Challenge) error) error {
+func (o Options) prove(ctx context.Context, client *acme.Client, host, url string) error {
 	authorization, err := client.GetAuthorization(ctx, url)
 	if err != nil || authorization.Status == acme.StatusValid {
 		return err
 	}
-	for _, c := range authorization.Challenges {
-		if c.Type != "http-01" {
-			continue
-		}
-		response, err := client.HTTP01ChallengeResponse(c.Token)
-		if err != nil {
-			return err
-		}
-		if err := publish(ctx, workload.Challenge{Token: c.Token, Response: response}); err != nil {
-			return err
-		}
+	kind, byDNS := "http-01", o.DNS.Config.ZoneOf(host) != ""
+	respond := client.HTTP01ChallengeResponse
+	if byDNS {
+		kind, respond = "dns-01", client.DNS01ChallengeRecord
+	}
+	i := slices.IndexFunc(authorization.Challenges, func(c *acme.Challenge) bool { return c.Type == kind })
+	if i < 0 {
+		return fmt.Errorf("the ACME server does not offer the %s challenge", kind)
+	}
+	c := authorization.Challenges[i]
+	response, err := respond(c.Token)
+	if err != nil {
+		return err
+	}
+	validate := func() error {
 		if _, err := client.Accept(ctx, c); err != nil {
 			return err
 		}
-		_, err = client.WaitAuthorization(ctx, url)
+		_, err := client.WaitAuthorization(ctx, url)
 		return err
 	}
-	return errNoHTTP
+	if byDNS {
+		return o.DNS.withRecord(ctx, host, response, validate)
+	}
+	if err := o.Publish(ctx, workload.Challenge{Token: c.Token, Response: response}); err != nil {
+		return err
+	}
+	return validate()
 }

@@ -32,23 +32,45 @@ import (
 // directory is an ACME directory for which all names lead to 127.0.0.1, where it asks at a port.
 func directory(t *testing.T, port int) *httptest.Server {
 	t.Helper()
-	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
+	return pebble(t, port, nameServer(t, func(q dns.Question) []dns.RR {
+		if q.Qtype != dns.TypeA {
+			return nil
+		}
+		return []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.IPv4(127, 0, 0, 1)}}
+	}))
+}
+
+// nameServer starts a DNS server and returns its TCP address.
+func nameServer(t *testing.T, records func(dns.Question) []dns.RR) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	runtest.OK(t, err)
 	names := &dns.Server{Listener: listener, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
 		answer := new(dns.Msg).SetReply(question)
-		if q := question.Question[0]; q.Qtype == dns.TypeA {
-			answer.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.IPv4(127, 0, 0, 1)}}
-		}
+		answer.Answer = records(question.Question[0])
 		_ = w.WriteMsg(answer)
 	})}
 	runtest.Run(t, "names", func(ctx context.Context) error {
 		defer context.AfterFunc(ctx, func() { _ = names.Shutdown() })()
 		return names.ActivateAndServe()
 	})
+	return listener.Addr().String()
+}
+
+func clusterCA(t *testing.T) *pki.CA {
+	clock, err := pki.NewClock(pki.ClockOptions{})
+	runtest.OK(t, err)
+	own, err := pki.NewCA("home", clock)
+	runtest.OK(t, err)
+	return own
+}
+
+// pebble starts an ACME server that resolves all names at one DNS server.
+func pebble(t *testing.T, port int, resolver string) *httptest.Server {
+	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
+	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
 	logger, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
 	authority := ca.New(logger, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {}})
-	front := wfe.New(logger, store, va.New(logger, port, port, false, listener.Addr().String(), store), authority, []string{"pebble"}, false, false, 0, 0)
+	front := wfe.New(logger, store, va.New(logger, port, port, false, resolver, store), authority, []string{"pebble"}, false, false, 0, 0)
 	server := httptest.NewTLSServer(front.Handler())
 	t.Cleanup(server.Close)
 	return server
@@ -73,10 +95,7 @@ func TestACME(t *testing.T) {
 	acme, production := directory(t, port), directory(t, port)
 	var chosen atomic.Pointer[httptest.Server]
 	chosen.Store(acme)
-	clock, err := pki.NewClock(pki.ClockOptions{})
-	runtest.OK(t, err)
-	own, err := pki.NewCA("home", clock)
-	runtest.OK(t, err)
+	own := clusterCA(t)
 	c = networked(t, func(o *Options) {
 		o.SignHost, o.ACMEClient, o.Account = own.SignHost, acme.Client(), func() (crypto.Signer, error) { return own.AccountKey() }
 		o.Config = func() (topology.Config, bool) {

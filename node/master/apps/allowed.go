@@ -223,9 +223,11 @@ func (m *Manager) checkHostRouting(app workload.App) error {
 		if s.Web == nil {
 			continue
 		}
-		if secret, there := m.secrets.Get(s.Web.Secret); there {
-			if err := m.certificatesFit(app, s.Web.Secret, secret.Value.Content); err != nil {
-				return err
+		for _, name := range []string{s.Web.Secret, s.Web.Access.BasicAuth} {
+			if secret, there := m.secrets.Get(name); there {
+				if err := m.websitesAccept(app, name, secret.Value.Content); err != nil {
+					return err
+				}
 			}
 		}
 		needs := s.Web.Requires() // every node serves the hostname
@@ -241,10 +243,15 @@ func (m *Manager) checkHostRouting(app workload.App) error {
 	return nil
 }
 
-// certificatesFit rejects secret content that browsers would not accept as the certificate for the app's hosts that use
+// websitesAccept rejects secret content that is not valid as the certificate or the users of the app's websites that use
 // the secret.
-func (m *Manager) certificatesFit(app workload.App, secret string, content []byte) error {
+func (m *Manager) websitesAccept(app workload.App, secret string, content []byte) error {
 	for _, s := range app.Services {
+		if s.Web != nil && s.Web.Access.BasicAuth == secret {
+			if _, err := workload.ParseWebLogins(content); err != nil {
+				return refusef("write one USER:PASSWORD on each line, or use the output of `htpasswd -nB USER`", "%w", topology.Invalidf("secret %s is not valid for basic_auth of %s: %w", secret, s.Web.Host, err))
+			}
+		}
 		if s.Web == nil || s.Web.Secret != secret {
 			continue
 		}

@@ -522,6 +522,11 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 	if err := understandSources(n); err != nil && m.hasSource(func(workload.Source) bool { return true }) {
 		return err
 	}
+	if config, _ := m.opts.Config(); config.ACMEDNS != (topology.ACMEDNS{}) {
+		if err := understandACMEDNS(n); err != nil {
+			return err
+		}
+	}
 	if len(m.left.All()) > 0 {
 		if err := topology.Understood([]topology.Node{n}, 1, "app data on removed nodes"); err != nil {
 			return err

@@ -23,8 +23,8 @@ import (
 // certificatesEvery is the maximum time between expiry checks. Setting the clock can move it by years.
 const certificatesEvery = time.Hour
 
-// certify sets the current certificate version for each host in n, and issues certificates that are missing or
-// expiring. It returns the delay until the next check, or 0 for none.
+// certify sets the current versions of each website's certificate and passwords, and issues certificates that are
+// missing or expiring. It returns the delay until the next check, or 0 for none.
 func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (time.Duration, error) {
 	m, used := o.m, map[string]*workload.Web{}
 	if n == nil {
@@ -37,6 +37,7 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 		}
 		web := *v.Web
 		n.Services[i].Web = &web
+		web.Access.Version, _ = m.fileVersion(workload.KindSecret, web.Access.BasicAuth)
 		if first := used[web.Host]; first != nil { // another path of the host
 			web.Certificate, web.Trusted, web.Challenge = first.Certificate, first.Trusted, first.Challenge
 			continue
@@ -82,14 +83,15 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 	return certificatesEvery, nil
 }
 
-// certificateFor returns the requested file if it is the certificate of a host in plan.
-func (m *Manager) certificateFor(plan workload.Plan, kind workload.FileKind, name string) (workload.File, bool) {
-	for _, w := range plan.Network.Hosts() {
+// websiteFile returns the requested file if it holds the certificate or the passwords of a website in plan.
+func (m *Manager) websiteFile(plan workload.Plan, kind workload.FileKind, name string) (workload.File, bool) {
+	for _, w := range plan.Network.Websites() {
 		of, use := w.CertificateFile()
-		if of != kind || use.Name != name {
+		passwords := kind == workload.KindSecret && w.Access.BasicAuth == name
+		if !passwords && (of != kind || use.Name != name) {
 			continue
 		}
-		if of == workload.KindSecret {
+		if kind == workload.KindSecret {
 			f, err := m.File(kind, name)
 			return f, err == nil
 		}
@@ -100,7 +102,7 @@ func (m *Manager) certificateFor(plan workload.Plan, kind workload.FileKind, nam
 }
 
 const (
-	// orderTime limits one order, including the wait for the nodes to serve its challenge.
+	// orderTime limits one order, including the wait for the nodes or name servers to serve its challenge.
 	orderTime = 2 * time.Minute
 	// maxOrderPause is the longest pause after a failed order. Let's Encrypt suspends a name that
 	// keeps failing more often than once a day.
@@ -117,8 +119,10 @@ func (o *leaderTerm) orderCertificates(ctx context.Context) error {
 	failed := failedOrders{}
 	for loop.Wait(ctx, o.m.order, 0) {
 		config, _ := o.m.opts.Config()
-		for _, host := range failed.due(o.m.hostsToOrder(config.ACMEDirectory), config.ACMEDirectory, time.Now()) {
-			err := o.order(ctx, host, config.ACMEDirectory)
+		secret, _ := o.m.secrets.Get(config.ACMEDNS.Secret)
+		settings := fmt.Sprint(config.ACMEDirectory, config.ACMEDNS, secret.Value.Version)
+		for _, host := range failed.due(o.m.hostsToOrder(config.ACMEDirectory), settings, time.Now()) {
+			err := o.order(ctx, host, config.ACMEDirectory, o.m.acmeDNS(config.ACMEDNS, secret.Value.Content))
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -126,7 +130,7 @@ func (o *leaderTerm) orderCertificates(ctx context.Context) error {
 				delete(failed, host)
 				continue
 			}
-			pause := failed.add(host, config.ACMEDirectory, time.Now())
+			pause := failed.add(host, settings, time.Now())
 			o.m.opts.Logger.Warn("ACME certificate order failed", "host", host, "again_in", pause, "error", err)
 		}
 	}
@@ -137,21 +141,21 @@ func (o *leaderTerm) orderCertificates(ctx context.Context) error {
 type failedOrders map[string]failedOrder
 
 type failedOrder struct {
-	directory string
-	at        time.Time
-	pause     time.Duration
+	settings string
+	at       time.Time
+	pause    time.Duration
 }
 
 // add records a failure and returns the pause until the next attempt.
-func (f failedOrders) add(host, directory string, now time.Time) time.Duration {
-	f[host] = failedOrder{directory, now, min(max(2*f[host].pause, certificatesEvery), maxOrderPause)}
+func (f failedOrders) add(host, settings string, now time.Time) time.Duration {
+	f[host] = failedOrder{settings, now, min(max(2*f[host].pause, certificatesEvery), maxOrderPause)}
 	return f[host].pause
 }
 
-// due returns the hosts that are not backing off. It drops the failures of other directories and other hosts.
-func (f failedOrders) due(hosts []string, directory string, now time.Time) []string {
+// due returns the hosts that are not backing off. It drops the failures with other settings and of other hosts.
+func (f failedOrders) due(hosts []string, settings string, now time.Time) []string {
 	maps.DeleteFunc(f, func(host string, o failedOrder) bool {
-		return o.directory != directory || !slices.Contains(hosts, host)
+		return o.settings != settings || !slices.Contains(hosts, host)
 	})
 	return slices.DeleteFunc(hosts, func(host string) bool {
 		o, ok := f[host]
@@ -203,7 +207,7 @@ func (m *Manager) shown(host string) bool {
 }
 
 // order requests one certificate and stores either the certificate or the error.
-func (o *leaderTerm) order(ctx context.Context, host, directory string) error {
+func (o *leaderTerm) order(ctx context.Context, host, directory string, dns acme.DNS) error {
 	m := o.m
 	ctx, cancel := context.WithTimeout(ctx, orderTime)
 	defer cancel()
@@ -212,7 +216,7 @@ func (o *leaderTerm) order(ctx context.Context, host, directory string) error {
 		return err
 	}
 	text, err := acme.Certificate(ctx, host, acme.Options{
-		Directory: directory, Account: account, Client: m.opts.ACMEClient,
+		Directory: directory, Account: account, Client: m.opts.ACMEClient, DNS: dns,
 		Publish: func(ctx context.Context, c workload.Challenge) error { return o.publish(ctx, host, c) },
 	})
 	next := workload.Certificate{}

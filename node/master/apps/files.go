@@ -73,6 +73,9 @@ func (m *Manager) usersOf(kind workload.FileKind, name string) []string {
 	if kind == workload.KindSecret && m.hasSource(func(s workload.Source) bool { return s.Secret == name }) {
 		out = append(out, workload.UsedBySources)
 	}
+	if kind == workload.KindSecret && config.ACMEDNS.Secret == name {
+		out = append(out, workload.UsedByACME)
+	}
 	if kind == workload.KindSecret && m.opts.AlertsUse != nil && m.opts.AlertsUse(name) {
 		out = append(out, workload.UsedByAlerts)
 	}
@@ -98,9 +101,14 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 	}
 	for _, r := range m.apps.All() {
 		if a, ok := m.revisions.Get(revisionKey(r.Key, r.Value.Revision)); ok && kind == workload.KindSecret {
-			if err := cmp.Or(m.certificatesFit(a.Value, name, content), a.Value.CheckSecretEnv(name, content)); err != nil {
+			if err := cmp.Or(m.websitesAccept(a.Value, name, content), a.Value.CheckSecretEnv(name, content)); err != nil {
 				return workload.File{}, false, err
 			}
+		}
+	}
+	if config, _ := m.opts.Config(); kind == workload.KindSecret && config.ACMEDNS.Secret == name {
+		if err := m.checkDNSSecret(ctx, config.ACMEDNS, content); err != nil {
+			return workload.File{}, false, err
 		}
 	}
 	f := workload.File{Name: name, Version: strings.ToLower(rand.Text()[:10]), Bytes: len(content), CreatedAt: m.opts.Now().UTC(), By: by, Content: content}
@@ -201,7 +209,7 @@ func (m *Manager) FileFor(ctx context.Context, connection, node string, kind wor
 		return workload.File{}, err
 	}
 	plan, _ := m.opts.Plans.Get(node)
-	if content, ok := m.certificateFor(plan.Value, kind, name); ok {
+	if content, ok := m.websiteFile(plan.Value, kind, name); ok {
 		return content, nil
 	}
 	if f, ok := m.replacedFor(plan.Value, kind, name); ok {

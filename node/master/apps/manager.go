@@ -91,6 +91,8 @@ type Options struct {
 	// http.DefaultClient.
 	Account    func() (crypto.Signer, error)
 	ACMEClient *http.Client
+	// NameServer is optional; see acme.DNS.
+	NameServer string
 	Now        func() time.Time
 	Logger     *slog.Logger
 }

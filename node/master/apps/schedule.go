@@ -226,24 +226,25 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	}
 	again := loop.Earlier(decided.Again, renew)
 	var changes []planChange
-	tables := map[topology.PortList]digest{} // nodes that offer the same ports get the same table
+	tables := map[tableKey]digest{}
 	for _, b := range situation.Boards {
 		_, left := s.released(m, b.Node, b.Assigned)
 		again = loop.Earlier(again, left)
 		want := workload.PlanFor(config, b.Node)
-		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID).Offering(b.Node.Ports)
+		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID).Offering(b.Node.Ports).ForFormat(b.Node.Format)
 		if m.opts.Upgrade != nil {
 			want.Upgrade = m.opts.Upgrade(b.Node)
 		}
 		if b.Node.Format >= workload.FeatureFormat {
 			want.Standby, want.Features = decided.Standby[b.Node.ID], features[b.Node.ID]
 		}
-		table, known := tables[b.Node.Ports]
+		key := tableKey{b.Node.Ports, b.Node.Format}
+		table, known := tables[key]
 		if want.Network == nil {
 			table = tableDigest(nil)
 		} else if !known {
 			table = tableDigest(want.Network)
-			tables[b.Node.Ports] = table
+			tables[key] = table
 		}
 		if change, differs := s.planChange(ctx, m, b, want, table); differs {
 			changes = append(changes, change)
@@ -346,4 +347,10 @@ func sameJSON(a, b any) bool {
 	left, err := json.Marshal(a)
 	right, err2 := json.Marshal(b)
 	return err == nil && err2 == nil && bytes.Equal(left, right)
+}
+
+// tableKey is equal for nodes that get the same table of services.
+type tableKey struct {
+	ports  topology.PortList
+	format int
 }

@@ -14,6 +14,8 @@ import (
 type origin struct {
 	client       netip.Addr
 	scheme, host string
+	// hidden means that a trusted proxy sent an invalid address, so client is that proxy.
+	hidden bool
 }
 
 // originOf returns a request's origin. It honors X-Forwarded headers only from the host's trusted proxies.
@@ -24,9 +26,7 @@ func originOf(r *http.Request, w workload.Web) origin {
 		o.scheme = "https"
 	}
 	proxies, _ := w.Proxies() // the masters have validated them
-	trusted := func() bool {
-		return slices.ContainsFunc(proxies, func(p netip.Prefix) bool { return p.Contains(o.client) })
-	}
+	trusted := func() bool { return contains(proxies, o.client) }
 	if !trusted() {
 		return o
 	}
@@ -38,6 +38,7 @@ func originOf(r *http.Request, w workload.Web) origin {
 	for _, hop := range slices.Backward(listValues(r.Header, "X-Forwarded-For")) {
 		a, err := netip.ParseAddr(hop)
 		if err != nil || !trusted() {
+			o.hidden = hop != "" && trusted()
 			break
 		}
 		o.client = a.Unmap().WithZone("")

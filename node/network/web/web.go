@@ -54,6 +54,8 @@ type Options struct {
 	HTTP, HTTPS string
 	// Certificate returns a host's certificate and key in PEM.
 	Certificate func(ctx context.Context, w workload.Web) ([]byte, error)
+	// Passwords returns the secret with a website's users.
+	Passwords func(ctx context.Context, a workload.WebAccess) ([]byte, error)
 	// OnListen is called with the error if listening fails, and with nil otherwise. It must not block.
 	OnListen func(error)
 	Logger   *slog.Logger
@@ -64,16 +66,19 @@ type Server struct {
 	opts    Options
 	wake    chan struct{} // capacity 1
 	forward http.Handler
+	guard   *guard
 
 	mu sync.RWMutex
 	// routes and certificates are keyed by lowercase host name. A host's routes are in descending order of their paths.
 	routes       map[string][]Route
 	certificates map[string]certificate
+	// users holds the logins of each version of a secret, by name.
+	users map[workload.WebAccess]map[string]*user
 }
 
 // New returns a Server. Call Run to start it.
 func New(o Options) *Server {
-	return &Server{opts: o, wake: make(chan struct{}, 1), forward: forwarder(o.Logger)}
+	return &Server{opts: o, wake: make(chan struct{}, 1), forward: forwarder(o.Logger), guard: newGuard()}
 }
 
 // Set replaces the routes. Each key is a host name followed by the route's path, if it has one.
@@ -118,11 +123,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case route.Web.Challenge != nil && r.URL.Path == workload.ChallengePath+route.Web.Challenge.Token:
 		_, _ = io.WriteString(w, route.Web.Challenge.Response) // the ACME server retries
 		return
-	case from.scheme == "http" && secure && route.Web.Trusted:
+	case from.scheme == "http" && (secure && route.Web.Trusted || at >= 0 && route.Web.Access.BasicAuth != ""):
 		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect) // browsers cache permanent redirects forever
 		return
 	case at < 0:
 		http.Error(w, "No service is configured for this path.", http.StatusNotFound)
+		return
+	case !s.admit(w, r, route.Web, from):
 		return
 	}
 	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, request{route, from})))
@@ -155,10 +162,10 @@ func (s *Server) Run(ctx context.Context) error {
 		if f == nil {
 			f = s.open()
 		}
-		missing := s.load(ctx)
+		noUsers, noCertificate := s.loadUsers(ctx), s.load(ctx)
 		err := f.listen(ctx)
 		s.opts.OnListen(err)
-		if err != nil || missing {
+		if err != nil || noUsers || noCertificate {
 			again = time.After(wait.NextBackOff())
 			continue
 		}
@@ -342,6 +349,9 @@ func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
 			r.Out.Host = r.In.Host
 			r.Out.URL.RawQuery = r.In.URL.RawQuery // unmodified, since an app may parse it differently
 			known.from.setHeaders(r.Out.Header)
+			if known.route.Web.Access.BasicAuth != "" {
+				r.Out.Header.Del("Authorization") // other websites may have the same users
+			}
 		},
 		Transport:      newTransport(),
 		ModifyResponse: grpcStatusAsTrailer,

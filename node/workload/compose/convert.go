@@ -72,6 +72,7 @@ func (p *project) convert(model map[string]any) bool {
 		p.mobility(&p.app.Services[i])
 	}
 	p.networks()
+	p.traefikRoutes()
 	return true
 }
 

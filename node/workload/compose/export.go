@@ -207,7 +207,8 @@ func describeExtension(s, implied workload.Service) doc {
 		x["metrics"] = strconv.Itoa(m.Port) + m.Path
 	}
 	if w := s.Web; w != nil {
-		x["host"], x["path"], x["port"], x["certificate"] = w.Host, w.Path, w.Port, w.Secret
+		x["host"], x["path"], x["port"], x["certificate"] = w.Host, w.Path, w.Target(), w.Secret
+		x["allow_from"], x["basic_auth"] = w.Access.AllowFrom, w.Access.BasicAuth
 		x["protocol"], x["trusted_proxies"] = only(w.H2C, "h2c"), w.TrustedProxies
 	}
 	return x

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/compose-spec/compose-go/v2/types"
+
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -94,11 +96,11 @@ func (s *service) setting(key string, keys map[string]any) bool {
 	case "copies", "max_loss", "size", "history", "backup":
 		err := protect(&workload.Protection{}, key, value)
 		return s.must(err == nil, fmt.Sprint(err), key)
-	case "host", "path", "port", "certificate", "protocol", "trusted_proxies":
+	case "host", "path", "port", "certificate", "protocol", "trusted_proxies", "allow_from", "basic_auth":
 		return s.webSetting(key, keys)
 	}
 	return s.must(false, "unknown key: use exclusive, move_after, offline, pin, beside, site, devices, metrics, logs, host, path, port, "+
-		"certificate, protocol, trusted_proxies, rules, autoscale, priority, egress, probes, secret_env, copies, max_loss, size, history or backup", key)
+		"certificate, protocol, trusted_proxies, allow_from, basic_auth, rules, autoscale, priority, egress, probes, secret_env, copies, max_loss, size, history or backup", key)
 }
 
 // webSetting is like setting, for the keys that describe a website.
@@ -112,7 +114,7 @@ func (s *service) webSetting(key string, keys map[string]any) bool {
 		}
 		s.out.Web.Secret, _ = keys["certificate"].(string)
 		s.out.Web.H2C = keys["protocol"] == "h2c"
-		return s.trustedProxies(keys["trusted_proxies"])
+		return s.trustedProxies(keys["trusted_proxies"]) && s.access(keys)
 	case "path":
 		if text = strings.TrimSuffix(fmt.Sprint(value), "/"); s.out.Web != nil { // keys are sorted, so host came first
 			s.out.Web.Path = text
@@ -129,8 +131,36 @@ func (s *service) webSetting(key string, keys map[string]any) bool {
 	return s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 }
 
-// trustedProxies parses an address or network, or a list of them, into the service's Web.
-func (s *service) trustedProxies(value any) bool {
+// access converts allow_from and basic_auth. An empty value is an error, so that an unset variable cannot open a website.
+func (s *service) access(keys map[string]any) bool {
+	from, limited := keys["allow_from"]
+	secret, guarded := keys["basic_auth"]
+	if !limited && !guarded {
+		return true
+	}
+	a := workload.WebAccess{Port: s.out.Web.Port, AllowFrom: networkList(from)}
+	a.BasicAuth, _ = secret.(string)
+	if o, defined := s.compose.Secrets[a.BasicAuth]; defined {
+		var ok bool
+		if a.BasicAuth, ok = s.object(workload.KindSecret, a.BasicAuth, types.FileObjectConfig(o)); !ok {
+			return false
+		}
+	}
+	_, err := a.Networks()
+	if !s.must(err == nil, fmt.Sprint(err), "allow_from") ||
+		!s.must(!limited || a.AllowFrom != "", "must list addresses or networks, such as [192.168.1.0/24]", "allow_from") ||
+		!s.must(!guarded || workload.ValidateFileName(a.BasicAuth) == nil, "must be the name of a secret with USER:PASSWORD lines", "basic_auth") {
+		return false
+	}
+	if slices.ContainsFunc(s.out.Spec.Ports, func(p workload.PublishedPort) bool { return p.ContainerPort == a.Port }) || s.out.Spec.NetworkMode == "host" {
+		s.warnAt(fmt.Sprintf("port %d is also reachable directly, where allow_from and basic_auth do not apply", a.Port), "do not publish it", extension, "host")
+	}
+	s.out.Web.Port, s.out.Web.Access = 0, a
+	return true
+}
+
+// networkList returns an address or network, or a list of them, separated by commas.
+func networkList(value any) string {
 	list, ok := value.([]any)
 	if !ok && value != nil {
 		list = []any{value}
@@ -139,8 +169,13 @@ func (s *service) trustedProxies(value any) bool {
 	for _, item := range list {
 		texts = append(texts, fmt.Sprint(item))
 	}
+	return strings.ReplaceAll(strings.Join(texts, ","), " ", "")
+}
+
+// trustedProxies converts trusted_proxies.
+func (s *service) trustedProxies(value any) bool {
 	web := *s.out.Web
-	web.TrustedProxies = strings.ReplaceAll(strings.Join(texts, ","), " ", "")
+	web.TrustedProxies = networkList(value)
 	_, err := web.Proxies()
 	if err == nil {
 		*s.out.Web = web

@@ -171,7 +171,8 @@ const (
 // bind warns about a bind mount whose source does not exist on every node.
 func (s *service) bind(m *workload.Mount, home Home) {
 	if isDockerSocket(m.Source) {
-		s.warnAt("the Podman socket is mounted instead of the Docker socket: it shows only the containers on the same node", "", "volumes", "~"+m.Source)
+		message, hint := socketNote(s.in.Image)
+		s.warnAt(message, hint, "volumes", "~"+m.Source)
 		m.Source, m.CreatePath = workload.PodmanSocket, false
 		return
 	}

@@ -1,6 +1,8 @@
 package compose_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
@@ -13,11 +15,13 @@ func TestHosts(t *testing.T) {
   published: {image: a, ports: ["81:8080", "8080", "53:53/udp"], x-piccolo: {host: shop, certificate: shop-tls}}
   told: {image: a, ports: ["81:8080", "82:8081"], x-piccolo: {host: api.example.org, port: "9000"}}
   behind: {image: a, x-piccolo: {host: rpc, port: 1, protocol: h2c, trusted_proxies: [10.0.0.2, "fd00::/8"]}}
+  private: {image: a, x-piccolo: {host: lan, port: 1, allow_from: [10.0.0.0/8, "::1"], basic_auth: users}}
   plain: {image: a, ports: ["83:80"]}
 `)
 	for name, want := range map[string]workload.Web{
 		"exposed": {Host: "blog.example.org", Port: 3000}, "published": {Host: "shop", Port: 8080, Secret: "shop-tls"}, "told": {Host: "api.example.org", Port: 9000},
-		"behind": {Host: "rpc", Port: 1, H2C: true, TrustedProxies: "10.0.0.2,fd00::/8"},
+		"private": {Host: "lan", Access: workload.WebAccess{Port: 1, AllowFrom: "10.0.0.0/8,::1", BasicAuth: "users"}},
+		"behind":  {Host: "rpc", Port: 1, H2C: true, TrustedProxies: "10.0.0.2,fd00::/8"},
 	} {
 		if got := service(t, r, name).Web; got == nil || *got != want {
 			t.Errorf("%s: %+v, want %+v", name, got, want)
@@ -26,8 +30,23 @@ func TestHosts(t *testing.T) {
 	if got := service(t, r, "plain").Web; got != nil {
 		t.Errorf("%+v without a host", got)
 	}
-	for setting, want := range map[string]string{"trusted_proxies: [router]": `invalid trusted proxy "router"`, "protocol: h3": "must be http, or h2c"} {
+	for setting, want := range map[string]string{
+		"trusted_proxies: [router]": `invalid trusted proxy "router"`, "protocol: h3": "must be http, or h2c",
+		"allow_from: [lan]": `invalid client "lan"`, "allow_from: []": "must list", "allow_from: null": "must list", "allow_from: '${UNSET}'": "must list",
+		"basic_auth: null": "name of a secret", "basic_auth: 'ann:x'": "name of a secret",
+	} {
 		dir := project(t, "compose.yaml", "services: {a: {image: a, x-piccolo: {host: a, port: 1, "+setting+"}}}")
 		refused(t, compose.Options{Dir: dir}, want)
+	}
+}
+
+func TestPasswordsFromProject(t *testing.T) {
+	r := load(t, compose.Options{}, "users", "ann:x", "compose.yaml",
+		"services: {a: {image: a, ports: ['81:80'], x-piccolo: {host: a, basic_auth: users}}}\nsecrets: {users: {file: users}}")
+	if len(r.Files) != 1 || len(r.App.Renamed(workload.KindSecret, r.Files[0].Name, "stored").Uses(workload.KindSecret, "stored")) != 1 {
+		t.Errorf("got files %v for %+v", r.Files, r.App.Services[0].Web)
+	}
+	if !strings.Contains(fmt.Sprint(r.Warnings), "port 80 is also reachable directly") {
+		t.Errorf("got warnings %v", r.Warnings)
 	}
 }

@@ -1,0 +1,75 @@
+package apps
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+func TestRestrictedWebsite(t *testing.T) {
+	t.Parallel()
+	c := networked(t, func(o *Options) { o.SignHost = clusterCA(t).SignHost })
+	c.newNodes()
+	putRow(t, c.opts.Reports, "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")})
+	app := at(named("shop", nil, nil), "shop.test")
+	app.Services[1].Web = &workload.Web{Host: "shop.test", Path: "/admin", Access: workload.WebAccess{Port: 80, BasicAuth: "users"}}
+	format := func(format int) { c.change("n-board", func(n *topology.Node) { n.Format = format }) }
+	planned := func(want workload.WebAccess) {
+		t.Helper()
+		runtest.Until(t, fmt.Sprint("the plan has ", want), func() bool {
+			plan, _ := c.opts.Plans.Get("n-board")
+			return slices.ContainsFunc(plan.Value.Network.Websites(), func(w workload.Web) bool { return w.Path != "" && w.Port == 0 && w.Access == want })
+		})
+	}
+	wantError(t, c.deploy(app), "secret users not found")
+	runtest.OK(t, c.putSecret("users", "hunter2"))
+	wantError(t, c.deploy(app), "line 1 is not USER:PASSWORD")
+	runtest.OK(t, c.putSecret("users", "ann:one"))
+	format(2)
+	if err := c.deploy(app); !errors.Is(err, topology.ErrOutdated) {
+		t.Errorf("with an older node: %v", err)
+	}
+	format(3)
+	runtest.OK(t, c.deploy(app))
+	for content, want := range map[string]string{
+		"# nobody": "no user", "ann:": "line 1", "ann:a\nann:b": "line 2 repeats", "ann:$apr1$salt$hash": "bcrypt", "ann:{SHA}hash": "bcrypt",
+		"ann:$2y$20$" + strings.Repeat("a", 53): "cost",
+	} {
+		wantError(t, c.putSecret("users", content), want)
+	}
+	wantError(t, c.RemoveFile(t.Context(), workload.KindSecret, "users"), "used by shop")
+
+	runtest.OK(t, c.putSecret("users", "ann:two"))
+	access := app.Services[1].Web.Access
+	access.Version, _ = c.fileVersion(workload.KindSecret, "users")
+	planned(access)
+	if f, err := c.FileFor(t.Context(), "", "n-board", workload.KindSecret, "users"); string(f.Content) != "ann:two" || len(c.Revisions("shop")) != 1 {
+		t.Errorf("got %q, %v and %d revisions", f.Content, err, len(c.Revisions("shop")))
+	}
+	format(2)
+	planned(workload.WebAccess{})
+	format(3)
+	planned(access)
+
+	app.Services[1].Web.Port = 80
+	wantError(t, app.Validate(), "instead of port")
+	app.Services[1].Web.Port, app.Services[1].Web.Access = 0, workload.WebAccess{} // as an older client or master reads it
+	wantError(t, app.Validate(), "invalid port 0")
+}
+
+func (c *cluster) putSecret(name, content string) error {
+	_, _, err := c.PutFile(c.t.Context(), workload.KindSecret, name, []byte(content), "test")
+	return err
+}
+
+func wantError(t *testing.T, err error, want string) {
+	if t.Helper(); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}

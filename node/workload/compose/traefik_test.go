@@ -1,0 +1,52 @@
+package compose_test
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"piccolo.io/piccolo/node/workload/compose"
+)
+
+func TestTraefikLabels(t *testing.T) {
+	const (
+		rule   = "traefik.http.routers.r.rule: 'Host(`a.test`)', "
+		socket = "volumes: ['/var/run/docker.sock:/s:ro']"
+		proxy  = "proxy: {image: 'traefik:v3', " + socket + "}"
+	)
+	for _, c := range []struct{ labels, keys, others, want string }{
+		{labels: rule, others: proxy},
+		{labels: rule + "traefik.enable: 'false'"},
+		{labels: rule, want: "x-piccolo: {host: a.test}"},
+		{labels: rule, keys: "scale: 2", others: proxy, want: "{host: a.test}"},
+		{labels: rule, others: "logs: {image: dozzle, " + socket + "}", want: "{host: a.test}"},
+		{labels: rule, others: "proxy: {image: traefik, command: [--providers.swarm], " + socket + "}", want: "{host: a.test}"},
+		{labels: "traefik.enable: 'true'", want: "{host: NAME}"},
+		{labels: "traefik.tcp.routers.r.rule: 'HostSNI(`*`)'", want: "with ports instead"},
+		{labels: "traefik.http.routers.r.rule: 'Host(`a.test`) && PathPrefix(`/api/`)', traefik.http.services.s.loadBalancer.server.port: 81",
+			want: "{host: a.test, path: /api, port: 81}"},
+		{labels: "traefik.http.routers.r.rule: 'Host(`a.test`) && ClientIP(`::1`)'", want: "ClientIP(`::1`), which may restrict access"},
+		{labels: rule + "traefik.http.routers.r.middlewares: sso@file", want: "the middleware sso@file, which may restrict access"},
+		{labels: rule + "traefik.http.routers.r.middlewares: 'lan@docker, login', traefik.http.middlewares.login.basicauth.users: 'ann:x'",
+			others: "b: {image: b, labels: {traefik.http.middlewares.lan.ipAllowList.sourceRange: '10.0.0.0/8, ::1'}}",
+			want:   `{host: a.test, allow_from: ["10.0.0.0/8", "::1"], basic_auth: web-users}, with USER:PASSWORD lines in the secret web-users`},
+	} {
+		hint := func(keys string) string {
+			file := fmt.Sprintf("services: {web: {image: a, expose: [80], labels: {%s}, %s}, %s}", c.labels, keys, c.others)
+			for _, w := range load(t, compose.Options{}, "compose.yaml", file).Warnings {
+				if w.Key == "services.web.labels" {
+					return w.Hint
+				}
+			}
+			return ""
+		}
+		got := hint(c.keys)
+		if !strings.HasSuffix(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%+v: got %q", c, got)
+		}
+		if line := regexp.MustCompile(`x-piccolo: \{.*\}`).FindString(got); line != "" && hint(line) != "" {
+			t.Errorf("the warning remains with %s", line)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package workload
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// accessFormat is the first format with WebAccess.
+const accessFormat = 3
+
+// WebAccess restricts a website. A request must meet every condition that is set.
+type WebAccess struct {
+	// Port replaces the website's own port, which must be 0. An older node, master or client that drops the restriction
+	// therefore has no port to forward to.
+	Port int `json:"port"`
+	// AllowFrom is a comma-separated list of the clients' addresses and networks.
+	AllowFrom string `json:"allow_from,omitempty"`
+	// BasicAuth names a secret with one USER:PASSWORD on each line.
+	BasicAuth string `json:"basic_auth,omitempty"`
+	// Version is the current version of that secret. The masters set it.
+	Version string `json:"version,omitempty"`
+}
+
+// Restricted reports whether the website has an access restriction.
+func (w Web) Restricted() bool { return w.Access != WebAccess{} }
+
+// Target returns the container's HTTP port. It is 0 if an older release has dropped Access.
+func (w Web) Target() int { return cmp.Or(w.Access.Port, w.Port) }
+
+// Networks parses AllowFrom.
+func (a WebAccess) Networks() ([]netip.Prefix, error) { return parseNetworks("client", a.AllowFrom) }
+
+func (w Web) validateAccess(f findings) {
+	if !w.Restricted() {
+		return
+	}
+	if w.Port != 0 {
+		f.add("a website with access must set access.port instead of port")
+	}
+	if w.Access.BasicAuth != "" {
+		f.check(ValidateFileName(w.Access.BasicAuth))
+	} else if w.Access.AllowFrom == "" {
+		f.add("access needs allow_from or basic_auth")
+	}
+	_, err := w.Access.Networks()
+	f.check(err)
+}
+
+// ForFormat returns the network as a node of the given format reads it. The node's plan thus changes when the node is
+// upgraded, and it fetches what it could not read before.
+func (n *ClusterNetwork) ForFormat(format int) *ClusterNetwork {
+	if n == nil || format >= accessFormat {
+		return n
+	}
+	out := *n
+	out.Services = slices.Clone(n.Services)
+	for i, v := range out.Services {
+		if v.Web != nil {
+			out.Services[i].Web = new(*v.Web)
+			out.Services[i].Web.Access = WebAccess{}
+		}
+	}
+	return &out
+}
+
+// WebLogin is the password of a website's user.
+type WebLogin struct {
+	// Password is a bcrypt hash if Hashed is set.
+	Password string
+	Hashed   bool
+}
+
+var (
+	// bcryptHash matches costs up to 12. Each further step doubles the work that any visitor can cause.
+	bcryptHash = regexp.MustCompile(`^\$2[aby]\$(0[4-9]|1[0-2])\$[./A-Za-z0-9]{53}$`)
+	anyHash    = regexp.MustCompile(`^(\$+\w+\$|\{[A-Z0-9]+\})`)
+)
+
+// ParseWebLogins parses the secret of WebAccess.BasicAuth, by user. Its errors do not quote the content.
+func ParseWebLogins(content []byte) (map[string]WebLogin, error) {
+	logins := map[string]WebLogin{}
+	for i, line := range strings.Split(strings.TrimPrefix(string(content), "\ufeff"), "\n") {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		user, password, _ := strings.Cut(line, ":")
+		user, password = strings.TrimSpace(user), strings.TrimSpace(password)
+		hashed := bcryptHash.MatchString(password)
+		switch _, repeated := logins[user]; {
+		case user == "" || password == "":
+			return nil, fmt.Errorf("line %d is not USER:PASSWORD", i+1)
+		case repeated:
+			return nil, fmt.Errorf("line %d repeats a user", i+1)
+		case !hashed && anyHash.MatchString(password):
+			return nil, fmt.Errorf("line %d has a hash other than bcrypt with a cost of at most 12", i+1)
+		}
+		logins[user] = WebLogin{password, hashed}
+	}
+	if len(logins) == 0 {
+		return nil, errors.New("it has no user")
+	}
+	return logins, nil
+}
