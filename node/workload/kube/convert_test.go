@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -121,6 +122,27 @@ func TestGuardedRoutesAreNotPublished(t *testing.T) {
 	check(false, traefik(" && ClientIP(`192.0.2.1`)", "", ""))
 	check(false, traefik("", "", "tls: {options: {name: mutual}}"))
 	check(false, manifest("Service", "lan", service+", type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24]"))
+
+	const nginx, chain = "nginx.ingress.kubernetes.io/", "b, annotations: {traefik.ingress.kubernetes.io/router.middlewares: "
+	const login = "b, annotations: {" + nginx + "auth-type: basic, " + nginx + "auth-secret: users, " + nginx + "whitelist-source-range: 10.0.0.0/8"
+	app += manifest("Middleware", "lan", "ipAllowList: {sourceRange: [10.0.0.0/8]}") + manifest("Middleware", "users", "basicAuth: {secret: users}") +
+		manifest("Middleware", "deep", "ipAllowList: {sourceRange: [10.0.0.0/8], ipStrategy: {depth: 2}}") +
+		"---\n{apiVersion: v1, kind: Secret, metadata: {name: users}, data: {auth: ''}}\n"
+	for _, routes := range []string{
+		ingress(login+"}", "a.test", "/", ""), traefik("", "middlewares: [{name: lan}, {name: users}]", ""),
+		ingress(chain+"'default-lan@kubernetescrd, default-users@kubernetescrd'}", "a.test", "/", ""),
+	} {
+		r, err := convert(t, app+routes)
+		if !regexp.MustCompile(`(?s)allow_from:\W+10.0.0.0/8.*basic_auth: \w+.users.auth`).MatchString(r.Compose) || len(r.Secrets) != 1 {
+			t.Errorf("%s\ngot %v, %v", routes, r, err)
+		}
+	}
+	check(false, open+ingress(login+"}", "a.test", "/admin", ""))
+	check(false, open+ingress(login+"}", "*.test", "/admin", ""))
+	check(false, ingress(login+", "+nginx+"auth-secret-type: auth-map}", "a.test", "/", ""))
+	check(false, ingress(chain+"'default-lan@kubernetescrd, sso@file'}", "a.test", "/", ""))
+	check(false, traefik("", "middlewares: [{name: deep}]", ""))
+	check(false, traefik("", "middlewares: [{name: lan, namespace: other}]", ""))
 }
 
 func TestLoadSuggestsConvert(t *testing.T) {

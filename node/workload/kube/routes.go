@@ -13,6 +13,7 @@ type route struct {
 	host, path    string
 	service, port field
 	certificate   field
+	access        access
 	// guard names a setting that is not converted and may restrict access, or is empty.
 	guard string
 
@@ -29,7 +30,7 @@ func (r route) covers(host string) bool {
 // routes publishes a host only if all of its routes are converted. Otherwise the route for / would also serve a path
 // that had a password, or that went to an authenticating proxy.
 func (c *converter) routes() {
-	readers := map[string]func(*object) []route{"Ingress": ingressRoutes, "HTTPRoute": gatewayRoutes, "IngressRoute": traefikRoutes}
+	readers := map[string]func(*object) []route{"Ingress": c.ingressRoutes, "HTTPRoute": gatewayRoutes, "IngressRoute": c.traefikRoutes}
 	var all []route
 	policy := ""
 	for _, o := range c.all { // a route that is skipped, or in another namespace, still guards its path
@@ -51,7 +52,7 @@ func (c *converter) routes() {
 		if i := slices.IndexFunc(kept, func(k route) bool { return k.pod == r.pod }); why == "" && i >= 0 {
 			k := kept[i]
 			alone := !slices.ContainsFunc(kept, func(o route) bool { return o.host == r.host && o.pod != r.pod })
-			if k.host == r.host && k.target == r.target && (k.path == r.path || alone && strings.HasPrefix(r.path, k.path+"/")) {
+			if k.host == r.host && k.target == r.target && k.access.equal(r.access) && (k.path == r.path || alone && strings.HasPrefix(r.path, k.path+"/")) {
 				continue
 			}
 			why = "a service can have only one route, and " + r.pod.name + " has " + k.host + k.path
@@ -64,7 +65,9 @@ func (c *converter) routes() {
 		}
 	}
 	for _, r := range kept {
-		if i := slices.IndexFunc(lost, func(l route) bool { return l.host == r.host || l.guard != "" && l.covers(r.host) }); i >= 0 {
+		if i := slices.IndexFunc(lost, func(l route) bool {
+			return l.host == r.host || (l.guard != "" || !l.access.equal(access{})) && l.covers(r.host)
+		}); i >= 0 {
 			r.at.note("%s is not published: it could receive the requests of a route in %s that is not converted", r.host+r.path, lost[i].at.of.id())
 		} else {
 			c.publish(r)
@@ -101,24 +104,25 @@ func (c *converter) publish(r route) {
 	r.pod.main.put("x-piccolo.host", r.host)
 	r.pod.main.put("x-piccolo.path", r.path)
 	r.pod.main.put("x-piccolo.port", r.target)
+	c.restrict(r)
 	if !r.certificate.set() {
 		return
 	}
 	if keys, _ := c.secretKeys(r.certificate.text()); len(keys) > 0 {
 		r.pod.main.put("x-piccolo.certificate", c.secret(r.certificate, "tls.crt", "tls.key"))
 	} else { // a copy of a certificate from cert-manager would expire
-		r.certificate.note("is not in the input, so Piccolo issues the certificate; set acme_directory for a publicly trusted one")
+		r.certificate.note("is not in the input, so Piccolo issues the certificate; set acme_directory for a publicly trusted one, and acme_dns if the issuer used DNS-01")
 	}
 }
 
-// annotationGuard returns the first annotation that is not known to leave access unrestricted, or "".
-func annotationGuard(o *object) string {
+// annotationGuard returns the first annotation that is neither converted nor known to leave access unrestricted, or "".
+func annotationGuard(o *object, converted ...string) string {
 	harmless := regexp.MustCompile(`^(.*\bcert-manager\.io|external-dns\.alpha\.kubernetes\.io|kubectl\.kubernetes\.io|meta\.helm\.sh|` +
 		`argocd\.argoproj\.io|.*\.fluxcd\.io|gethomepage\.dev)/|/(ingress\.class|tls-acme|(force-)?ssl-redirect|` +
 		`proxy-(body-size|buffering|\w+-timeout)|router\.(entrypoints|tls|tls\.certresolver))$`)
 	annotations := o.get("metadata", "annotations")
 	for _, key := range annotations.keys() {
-		if !harmless.MatchString(key) || strings.HasSuffix(key, "entrypoints") && !public(strings.Split(annotations.text(key), ",")) {
+		if !harmless.MatchString(key) && !slices.Contains(converted, key) || strings.HasSuffix(key, "entrypoints") && !public(strings.Split(annotations.text(key), ",")) {
 			return "the annotation " + key
 		}
 	}
@@ -140,8 +144,9 @@ func unusedGuard(f field) string {
 	return ""
 }
 
-func ingressRoutes(o *object) (out []route) {
-	spec, guard := o.get("spec"), annotationGuard(o)
+func (c *converter) ingressRoutes(o *object) (out []route) {
+	access, converted := c.ingressAccess(o)
+	spec, guard := o.get("spec"), annotationGuard(o, converted...)
 	if class := cmp.Or(spec.text("ingressClassName"), o.text("metadata", "annotations", "kubernetes.io/ingress.class")); !public([]string{class}) {
 		guard = "the ingress class " + class
 	}
@@ -162,7 +167,7 @@ func ingressRoutes(o *object) (out []route) {
 			r.service.use()
 			r.port.use()
 			p.implied("pathType", "Prefix", "ImplementationSpecific")
-			r.guard = cmp.Or(guard, unusedGuard(p))
+			r.access, r.guard = access, cmp.Or(guard, unusedGuard(p))
 			out = append(out, r)
 		}
 	}
@@ -208,13 +213,21 @@ func gatewayRoutes(o *object) (out []route) {
 	return out
 }
 
-func traefikRoutes(o *object) (out []route) {
+func (c *converter) traefikRoutes(o *object) (out []route) {
 	spec := o.get("spec")
 	simple := regexp.MustCompile("^Host\\(`([^`]+)`\\)(?: *&& *PathPrefix\\(`([^`]+)`\\))?( *&&[^|]*)?$")
 	for _, rule := range spec.get("routes").list() {
 		rule.ignore("kind")
 		match := simple.FindStringSubmatch(rule.text("match"))
+		var access access
+		guard := ""
+		for _, m := range rule.get("middlewares").list() {
+			if m.implied("namespace", c.Namespace); !c.middleware(&access, m.text("name")) {
+				guard = "the middleware " + m.text("name")
+			}
+		}
 		r := routeTo(rule, rule.get("services"))
+		r.access, r.guard = access, cmp.Or(guard, r.guard)
 		if r.certificate = spec.get("tls", "secretName"); match != nil {
 			r.host, r.path = match[1], strings.TrimSuffix(match[2], "/")
 		}
