@@ -67,7 +67,7 @@ func TestWithoutAssigned(t *testing.T) {
 	want := []string{
 		".By", ".CreatedAt", ".FileVersions", ".Networks.Number", ".Networks.OfApp", ".Parent", ".Reason", ".ReasonCode", ".Revision",
 		".Services.Spec.Configs.Version", ".Services.Spec.Networks.Cluster", ".Services.Spec.Secrets.Version", ".Services.Spec.Turn",
-		".Services.Web.Certificate", ".Services.Web.Challenge", ".Services.Web.Trusted",
+		".Services.Web.Access.Version", ".Services.Web.Certificate", ".Services.Web.Challenge", ".Services.Web.Trusted",
 	}
 	if got := slices.Sorted(slices.Values(zeroFields(reflect.ValueOf(app.WithoutAssigned()), ""))); !slices.Equal(got, want) {
 		t.Errorf("cleared:\n%q, want\n%q", got, want)

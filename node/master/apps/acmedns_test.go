@@ -98,7 +98,6 @@ func askDNS(server, name string, kind uint16) (*dns.Msg, error) {
 
 // TestACMEWithCloudflare uses a mock of the API, whose name server gets each record late.
 func TestACMEWithCloudflare(t *testing.T) {
-	runtest.Slow(t)
 	type record struct{ ID, Name, Content, Comment string }
 	var records, asked sync.Map
 	api := http.NewServeMux()
