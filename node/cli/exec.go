@@ -157,6 +157,10 @@ func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string
 		if found, err = instances(list.Value, target); err != nil {
 			return "", "", err
 		}
+		if len(found) > 1 {
+			states, _ := api.ListInstances.Call(ctx, conn, api.AppQuery{App: found[0].Labels[workload.LabelApp]}) // without them, any instance will do
+			found = staying(found, states)
+		}
 	}
 	switch {
 	case len(found) == 0:
@@ -171,6 +175,19 @@ func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string
 		a.notef("piccolo: %d instances are running; using %s on %s", len(found), sanitize(found[0].Name), sanitize(found[0].NodeName))
 	}
 	return found[0].Node, found[0].ID, nil
+}
+
+// staying omits the containers that an update or rollback is removing, unless there are no others.
+func staying(found []workload.Container, states []workload.InstanceStatus) []workload.Container {
+	kept := slices.DeleteFunc(slices.Clone(found), func(c workload.Container) bool {
+		return !slices.ContainsFunc(states, func(i workload.InstanceStatus) bool {
+			return i.ID == c.Labels[workload.LabelInstance] && i.State.Runs() && i.State != workload.StateStopping
+		})
+	})
+	if len(kept) == 0 {
+		return found
+	}
+	return kept
 }
 
 // slotIs reports whether c is in the given slot. The slot of a global service is a node ID, so the node name matches

@@ -53,3 +53,14 @@ func TestNamedAsInCompose(t *testing.T) {
 		}
 	}
 }
+
+func TestExecAvoidsOutgoingContainers(t *testing.T) {
+	var list []workload.Container
+	for _, id := range []string{"removed", "stopping", "new"} {
+		list = append(list, workload.Container{Name: id, Labels: map[string]string{workload.LabelInstance: id}})
+	}
+	states := []workload.InstanceStatus{{ID: "stopping", State: workload.StateStopping}, {ID: "new", State: workload.StateRunning}}
+	if got := staying(list, states); len(got) != 1 || got[0].Name != "new" || len(staying(list, nil)) != len(list) {
+		t.Errorf("got %v, and %v without states", got, staying(list, nil))
+	}
+}
