@@ -74,6 +74,7 @@ func (l laptop) copyFiles() {
 	l.run(ok("(?m)^600$"), `mkdir -p d/e; echo good >d/a; chmod 600 d/a; ln -s ../a d/e/l; head -c 20000000 /dev/urandom >big
 		piccolo cp d bare/web:/small; piccolo cp bare/web/1:/small/d back; diff -r d back; test -L back/e/l
 		piccolo cp big bare/web:/; piccolo cp bare/web:/big big2; cmp big big2; stat -c %a back/a`)
+	l.run(ok("^good\n$"), "tar c -C d a | piccolo cp - bare/web:/piped; piccolo cp bare/web:/piped - | tar xO; test ! -e ./-")
 	const root = `cd "/proc/$(podman inspect -f '{{.State.Pid}}' "$(podman ps -q --filter label=io.piccolo.app=bare)")/root"; `
 	l.run(fails(4, "cannot write /small/d/a: no space left on device"), "piccolo cp big bare/web:/small/d/a")
 	l.run(fails(4, "is mounted into the container"), "piccolo cp d/a bare/web:/motd")

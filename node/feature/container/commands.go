@@ -22,7 +22,8 @@ func Commands() []op.Command {
 	return []op.Command{{
 		Path: "cp", Args: "SOURCE DESTINATION", Usage: "copy a file or directory to or from a container",
 		Help: "One argument is a local path, and the other is APP/SERVICE[/SLOT]:PATH. If DESTINATION is an existing directory, " +
-			"the copy is created in it. A file is replaced only by a complete copy. Requires the right to exec.",
+			"the copy is created in it. A file is replaced only by a complete copy. The local path - is a tar archive on " +
+			"standard input or output. Requires the right to exec.",
 		Examples: []string{"piccolo cp dump.sql shop/db:/tmp", "piccolo cp shop/web/2:/var/log/nginx ./logs"},
 		Action:   op.Custom(copyFiles),
 	}, {
@@ -67,6 +68,16 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 	if (source.App == "") == (destination.App == "") {
 		return op.Output{}, api.Invalidf("exactly one argument must be APP/SERVICE:PATH").
 			WithHint("write ./ before a local path that contains a colon")
+	}
+	switch t := op.TerminalOf(ctx); {
+	case arg.First == "-" && t.InIsTerminal, arg.Second == "-" && t.OutIsTerminal:
+		return op.Output{}, api.Invalidf("- stands for a tar archive, which needs a pipe or a file").WithHint("to print a file, append `| tar xO`")
+	case arg.First == "-":
+		_, err := Write.Call(ctx, c, WriteRequest{destination, to, t.In})
+		return op.Output{Quiet: true}, err
+	case arg.Second == "-":
+		_, err := Read.Call(ctx, c, ReadRequest{source, from, t.Out})
+		return op.Output{Quiet: true}, err
 	}
 	local := tree{top: "/", open: os.OpenRoot, uid: -1, gid: -1}
 	ctx, cancel := context.WithCancel(ctx)

@@ -59,7 +59,8 @@ func ServeNode(n *feature.Node) {
 		if tcp, ok := port.(*net.TCPConn); ok {
 			defer tcp.Close()
 			defer context.AfterFunc(ctx, func() { _ = tcp.Close() })()
-			if err := relay(tcp, s, s); err != nil {
+			// A server that exits without reading TLS's closing message resets the connection, as PostgreSQL does.
+			if err := relay(tcp, s, s); err != nil && !errors.Is(err, syscall.ECONNRESET) {
 				return api.Unavailablef("the connection to port %d failed: %w", j.Port, err)
 			}
 		}
