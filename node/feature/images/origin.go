@@ -94,7 +94,7 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	if place.Insecure {
 		options = append(options, name.Insecure)
 	}
-	ref, err := name.ParseReference(place.Ref, options...)
+	ref, err := parseReference(place.Ref, options)
 	if err != nil {
 		return err
 	}
@@ -135,6 +135,16 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	}
 	out.Digest, out.Platforms = got.Digest.String(), []string{}
 	return platformsOf(got, out)
+}
+
+// parseReference also accepts a repository name of one character, which is valid but which the library refuses.
+func parseReference(text string, options []name.Option) (name.Reference, error) {
+	host, rest, _ := strings.Cut(text, "/")
+	if repository, tag, ok := strings.Cut(rest, ":"); ok && len(repository) == 1 {
+		registry, err := name.NewRegistry(host, options...)
+		return registry.Repo(repository).Tag(tag), err
+	}
+	return name.ParseReference(text, options...)
 }
 
 // RetryError is the error of a registry that has sent a Retry-After header.

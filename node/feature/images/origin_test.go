@@ -94,6 +94,12 @@ func TestOrigin(t *testing.T) {
 	if _, err = resolve("none"); !errors.Is(err, ErrNotFound) {
 		t.Errorf("no such tag: %v", err)
 	}
+	must(t, remote.Write(tag("arm").Repo("a").Tag("1"), arm, options...))
+	short, err := workload.ParseImageRef(host + "/a:1")
+	must(t, err)
+	if got, err = origin.Resolve(t.Context(), short); err != nil || got.Digest != digest.String() {
+		t.Errorf("a name of one letter: %+v, %v", got, err)
+	}
 	good := origin.Login
 	origin.Login = func(context.Context, string) (string, string, error) { return "eve", "guess0", nil }
 	if _, err = resolve("arm"); err == nil || !strings.Contains(err.Error(), "access denied: authentication required") || strings.Contains(err.Error(), "guess0") {
