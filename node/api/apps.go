@@ -63,6 +63,8 @@ type AppDetail struct {
 	Spec      workload.App              `json:"spec"`
 	Instances []workload.InstanceStatus `json:"instances"`
 	Endpoints []Endpoint                `json:"endpoints,omitempty"`
+	// Source is the Git repository that the app follows, if any.
+	Source string `json:"source,omitempty"`
 }
 
 // Deployment is the response to a change to an app.
@@ -125,7 +127,7 @@ func (s *Service) getApp(_ context.Context, p auth.Principal, name string) (AppD
 	instances := visible(p, s.Knowledge.Instances(name), seeInstance)
 	scaled := app.WithReplicas(record.Replicas)
 	endpoints := append(s.hosts(scaled, instances), s.endpoints(scaled, instances)...)
-	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: endpoints}, nil
+	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: endpoints, Source: record.Source.Redacted()}, nil
 }
 
 // AppQuery filters a list by app.

@@ -22,6 +22,8 @@ type AppConfigQuery struct {
 type AppConfig struct {
 	App      string `json:"app"`
 	Revision int    `json:"revision"`
+	// Source is the Git repository that the app follows, if any.
+	Source string `json:"source,omitempty"`
 	// Current is the desired revision. Pass it as if_revision when deploying an edited file.
 	Current int    `json:"current"`
 	Compose string `json:"compose"`
@@ -45,7 +47,7 @@ func (s *Service) getAppConfig(_ context.Context, _ auth.Principal, q AppConfigQ
 		return AppConfig{}, err
 	}
 	text, err := compose.Export(s.AppStatus.AsWritten(app))
-	return AppConfig{App: q.App, Revision: app.Revision, Current: record.Revision, Compose: text}, err
+	return AppConfig{App: q.App, Revision: app.Revision, Source: record.Source.Redacted(), Current: record.Revision, Compose: text}, err
 }
 
 func revisionOf(name string, list []workload.App, revision int) (workload.App, error) {

@@ -36,7 +36,12 @@ func (a *app) appCommands() []command {
 		help: "Deploying the output changes nothing. It has the values of environment variables, but only the names of secrets " +
 			"and configs. REVISION defaults to the running one.",
 		examples: []string{"piccolo app config shop > shop.yaml", "piccolo app config shop 3"},
-		run:      showPage(a, appConfig, func(w io.Writer, c api.AppConfig) { fmt.Fprint(w, sanitizeLines(c.Compose)) }),
+		run: showPage(a, appConfig, func(w io.Writer, c api.AppConfig) {
+			if c.Source != "" {
+				a.notef("Note: the app follows %s; deploying this file ends that.", sanitize(c.Source))
+			}
+			fmt.Fprint(w, sanitizeLines(c.Compose))
+		}),
 	}, {
 		path: "app diff", args: "APP [FROM] [TO]", usage: "show the values that differ between two revisions",
 		help:     "TO defaults to the current revision, and FROM to the revision before it.",
@@ -147,6 +152,9 @@ func detachFlag() ucli.Flag {
 
 func (a *app) appPage(w io.Writer, d api.AppDetail) {
 	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, sanitize(d.Name)), a.paint(appColor(d.State), d.Word()), d.Revision, sanitize(d.By), ago(d.CreatedAt, a.now()))
+	if d.Source != "" {
+		fmt.Fprintf(w, "  follows %s\n", sanitize(d.Source))
+	}
 	if d.Running > 0 && d.Running != d.Revision {
 		fmt.Fprintf(w, "  last healthy revision: %d\n", d.Running)
 	}

@@ -23,15 +23,19 @@ func fromFlags() []ucli.Flag {
 }
 
 func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) error {
-	for _, name := range []string{"file", "project-directory", "env-file", "profile", "pull", "build", "push", "dry-run", "clusters"} {
+	for _, name := range []string{"file", "project-directory", "env-file", "profile", "build", "push", "dry-run", "clusters"} {
 		if c.IsSet(name) {
 			return api.Invalidf("flag --%s cannot be used when deploying from Git", name)
 		}
 	}
+	pull := c.IsSet("pull")
+	if pull && c.String("pull") != string(workload.PullAlways) {
+		return api.Invalidf("flag --pull must be always when deploying from Git")
+	}
 	if !c.IsSet("from") || !c.IsSet("project-name") || len(files) > 0 {
 		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").WithHint("run `piccolo deploy -p APP --from URL`")
 	}
-	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Branch: c.String("branch"), Source: workload.Source{
+	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Branch: c.String("branch"), Pull: pull, Source: workload.Source{
 		URL: c.String("from"), Path: c.String("path"), Secret: c.String("secret"),
 		Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"),
 	}})

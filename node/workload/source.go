@@ -1,6 +1,10 @@
 package workload
 
-import "piccolo.io/piccolo/topology"
+import (
+	"net/url"
+
+	"piccolo.io/piccolo/topology"
+)
 
 // Source is the archive of a Git repository that the leader deploys an app from.
 type Source struct {
@@ -15,6 +19,18 @@ type Source struct {
 	Trusted bool `json:"trusted,omitempty"`
 	// Digest identifies the app and files that were last deployed from the archive. The masters set it.
 	Digest string `json:"digest,omitempty"`
+}
+
+// Redacted returns the URL without the parts that may contain a token, or "" if s is nil.
+func (s *Source) Redacted() string {
+	if s == nil {
+		return ""
+	}
+	u, err := url.Parse(s.URL)
+	if err != nil {
+		return "an invalid URL"
+	}
+	return u.Host + u.EscapedPath()
 }
 
 // UsedBySources appears in File.UsedBy for the secret of a Source. It is not a valid app name.

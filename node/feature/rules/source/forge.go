@@ -62,7 +62,7 @@ func addresses(from workload.Source, branch string) ([]string, error) {
 // find reads a new source, and returns it with the URL that serves its archive.
 func (s *syncer) find(ctx context.Context, name string, from workload.Source, branch string) (workload.Source, *commit, error) {
 	list, failure := addresses(from, branch)
-	given := shown(from)
+	given := from.Redacted()
 	for _, from.URL = range list {
 		c, err := s.read(ctx, name, from, "")
 		status, refused := errors.AsType[*statusError](err)

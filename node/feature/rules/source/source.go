@@ -44,6 +44,8 @@ type Request struct {
 	Source workload.Source `body:"json"`
 	// Branch is a branch or tag, if the source's URL is that of a repository. The default is the repository's own.
 	Branch string `query:"branch"`
+	// Pull resolves the tags of the images in their registries again.
+	Pull bool `query:"pull"`
 }
 
 // Follow deploys an app from the archive of a Git repository. From then on, the rule APP/sync deploys each change,
@@ -52,7 +54,7 @@ var Follow = op.Op[Request, api.Deployment]{
 	ID: "followSource", Route: "PUT /api/v1/apps/{app}/source", Summary: "deploy an app from Git",
 	Needs: auth.NewAction("sources:write", auth.RoleAdmin), Flags: op.Long,
 	On:    func(r Request) auth.Resource { return auth.OfApp(r.App) },
-	Audit: func(r Request) (string, string) { return "deploy from " + shown(r.Source), r.App },
+	Audit: func(r Request) (string, string) { return "deploy from " + r.Source.Redacted(), r.App },
 	Check: func(r Request) error {
 		if err := topology.ValidateName(r.App); err != nil {
 			return api.Invalidf("invalid app name: %w", err)
@@ -94,20 +96,11 @@ func (s *syncer) rules() (out []action.Builtin) {
 		if from := app.Record.Source; from != nil {
 			out = append(out, action.Builtin{
 				App: app.Record.Name, Rule: workload.Rule{Name: string(doSync), Do: doSync, Every: from.Every},
-				Trigger: fmt.Sprintf("every %s, from %s", time.Duration(from.Every), shown(*from)),
+				Trigger: fmt.Sprintf("every %s, from %s", time.Duration(from.Every), from.Redacted()),
 			})
 		}
 	}
 	return out
-}
-
-// shown returns a source's URL without the parts that may contain a token.
-func shown(from workload.Source) string {
-	u, err := url.Parse(from.URL)
-	if err != nil {
-		return "an invalid URL"
-	}
-	return u.Host + u.EscapedPath()
 }
 
 // normalized validates a requested source and applies the defaults.
@@ -148,6 +141,11 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 		return d, err
 	}
 	from.Digest = c.digest
+	for i, service := range c.App.Services {
+		if r.Pull && service.Spec.PullPolicy != workload.PullNever {
+			c.App.Services[i].Spec.PullPolicy = workload.PullAlways
+		}
+	}
 	app, err := s.prepare(ctx, p, c)
 	if err != nil {
 		return d, err
@@ -232,7 +230,7 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	}
 	a, err := s.fetch(ctx, from, strings.TrimSpace(string(secret.Content)), etag)
 	if err != nil {
-		return nil, api.Invalidf("cannot fetch %s: %w", shown(from), err).WithHint(fetchHint)
+		return nil, api.Invalidf("cannot fetch %s: %w", from.Redacted(), err).WithHint(fetchHint)
 	} else if a == nil {
 		return nil, nil
 	}
@@ -259,7 +257,7 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 
 // fetch downloads an archive, unless its server has asked for a pause. The caller must hold s.turn.
 func (s *syncer) fetch(ctx context.Context, from workload.Source, credentials, etag string) (*archive, error) {
-	host, _, _ := strings.Cut(shown(from), "/")
+	host, _, _ := strings.Cut(from.Redacted(), "/")
 	maps.DeleteFunc(s.paused, func(_ string, until time.Time) bool { return time.Until(until) <= 0 })
 	if until, ok := s.paused[host]; ok {
 		return nil, fmt.Errorf("the server has asked for no requests until %s", until.UTC().Format(time.RFC3339))

@@ -209,3 +209,15 @@ func TestProjectDirectoriesNeedNoTrust(t *testing.T) {
 	r.commit(readOnly, "3")
 	r.sync("revision 4", 4)
 }
+
+func TestPullKeepsSource(t *testing.T) {
+	r := start(t)
+	r.commit("", "")
+	_, err := Follow.Call(t.Context(), r.As(auth.RoleAdmin), Request{App: "shop", Source: r.source, Pull: true})
+	r.Must(err)
+	r.sync("", 1)
+	app, err := api.GetApp.Call(t.Context(), r.As(auth.RoleAdmin), "shop")
+	if r.Must(err); !strings.HasSuffix(app.Source, "/ops.tar") || app.Spec.Services[0].Spec.PullPolicy != workload.PullAlways {
+		t.Errorf("got %+v", app)
+	}
+}

@@ -171,7 +171,10 @@ func announces(r workload.Rule) bool {
 
 func (u *updater) alerts() (out []workload.Alert) {
 	for _, state := range u.h.Manager().States() {
-		app := state.App
+		app, hint := state.App, "run `piccolo deploy --pull always`"
+		if state.Record.Source != nil {
+			hint = "repeat the app's `piccolo deploy --from` command with `--pull always`"
+		}
 		for _, service := range app.Services {
 			if !slices.ContainsFunc(service.Rules, announces) {
 				continue
@@ -181,7 +184,7 @@ func (u *updater) alerts() (out []workload.Alert) {
 				out = append(out, workload.Alert{
 					ID: app.Name + "." + service.Name, Kind: "UpdateAvailable", App: app.Name, Severity: workload.SeverityInfo,
 					Message: fmt.Sprintf("service %s/%s: %s has a new image, %.19s", app.Name, service.Name, ref.Tagged(), s.Image.Digest),
-					Hint:    "run `piccolo deploy --pull always` to deploy it now",
+					Hint:    hint + " to deploy it now",
 				})
 			}
 		}
