@@ -482,6 +482,7 @@ paths:
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
         - {description: '`branch` is a branch or tag, if the source''s URL is that of a repository. The default is the repository''s own.', in: query, name: branch, schema: {type: string}}
+        - {description: '`pull` resolves the tags of the images in their registries again.', in: query, name: pull, schema: {type: boolean}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Source'}}}
         required: true
@@ -2129,6 +2130,16 @@ components:
         Retry-After: {description: Sent with status 429, schema: {type: integer}}
         WWW-Authenticate: {description: Sent with status 401, schema: {type: string}}
   schemas:
+    ACMEDNS:
+      additionalProperties: false
+      description: Selects the DNS-01 challenge for the hostnames in some zones, which then need not be reachable from the internet.
+      properties:
+        provider: {description: '`provider` is cloudflare or rfc2136.', type: string}
+        secret: {description: '`secret` names the secret with the API token or TSIG key.', type: string}
+        server: {description: '`server` is the HOST[:PORT] that accepts updates. Only rfc2136 has one.', type: string}
+        zones: {description: '`zones` is a comma-separated list of DNS zones, such as example.org.', type: string}
+      required: [provider, zones, secret]
+      type: object
     Acknowledgement:
       additionalProperties: false
       description: The result of acknowledging an alert.
@@ -2299,6 +2310,7 @@ components:
         compose: {type: string}
         current: {description: '`current` is the desired revision. Pass it as if_revision when deploying an edited file.', type: integer}
         revision: {type: integer}
+        source: {description: '`source` is the Git repository that the app follows, if any.', type: string}
       required: [app, revision, current, compose]
       type: object
     AppDetail:
@@ -2321,6 +2333,7 @@ components:
         running_revision: {type: integer}
         services: {items: {$ref: '#/components/schemas/ServiceStatus'}, type: array}
         since: {description: '`since` is when the rollout entered its state. `created_at` and `by` refer to the desired revision.', format: date-time, type: string}
+        source: {description: '`source` is the Git repository that the app follows, if any.', type: string}
         spec: {$ref: '#/components/schemas/App'}
         state: {enum: [Running, Deploying, Degraded, RollingBack, RolledBack, Paused, Stopped]}
         unreachable: {description: '`unreachable` describes the services that cannot reach a service that they refer to.', items: {type: string}, type: array}
@@ -2671,6 +2684,7 @@ components:
       description: Holds the cluster-wide settings, which are distributed to all nodes.
       properties:
         acme_directory: {description: '`acme_directory` is the URL of the ACME server that issues certificates for hostnames. If it is empty, the cluster issues them itself.', type: string}
+        acme_dns: {$ref: '#/components/schemas/ACMEDNS', description: '`acme_dns` proves the ownership of hostnames through DNS instead of port 80.'}
         approval: {enum: [token, manual]}
         heartbeat_interval: {$ref: '#/components/schemas/Duration', description: '`heartbeat_interval` is the time between a node''s heartbeats: 5s to 10m, default 10s.'}
         log_level: {$ref: '#/components/schemas/LogLevel', description: '`log_level` is debug, info, warn or error.'}
@@ -4239,12 +4253,23 @@ components:
       additionalProperties: false
       description: Routes HTTP requests for a hostname to a service. Every node serves the hostname.
       properties:
+        access: {$ref: '#/components/schemas/WebAccess', description: '`access` restricts who may use the website.'}
         h2c: {description: '`h2c` means that the service accepts only cleartext HTTP/2. gRPC requests always use it.', type: boolean}
         host: {description: '`host` is a lowercase hostname such as shop.example.org.', type: string}
         path: {description: '`path` limits the route to requests at or below a path such as /api. The longest matching path of a host wins.', type: string}
-        port: {description: '`port` is the container''s HTTP port.', type: integer}
+        port: {description: '`port` is the container''s HTTP port. It is 0 if `access` is set.', type: integer}
         trusted_proxies: {description: '`trusted_proxies` is a comma-separated list of the addresses and networks whose X-Forwarded headers are trusted. It is a string so that Web stays comparable.', type: string}
       required: [host, port]
+      type: object
+    WebAccess:
+      additionalProperties: false
+      description: Restricts a website. A request must meet every condition that is set.
+      properties:
+        allow_from: {description: '`allow_from` is a comma-separated list of the clients'' addresses and networks.', type: string}
+        basic_auth: {description: '`basic_auth` names a secret with one USER:PASSWORD on each line.', type: string}
+        port: {description: '`port` replaces the website''s own port, which must be 0. An older node, master or client that drops the restriction therefore has no port to forward to.', type: integer}
+        version: {description: '`version` is the current version of that secret. The masters set it.', type: string}
+      required: [port]
       type: object
   securitySchemes:
     certificate:
