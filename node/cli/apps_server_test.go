@@ -95,6 +95,9 @@ func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 		service := workload.Service{Name: "web", Placement: workload.Placement{Node: "board-that-is-gone"}}
 		f.write(w, http.StatusOK, "application/json", []workload.App{{Name: "moved", Revision: 1, Services: []workload.Service{service}}})
 	})
+	mux.HandleFunc("GET /api/v1/apps/{app}/paths", func(w http.ResponseWriter, _ *http.Request) {
+		f.write(w, http.StatusOK, "application/json", []string{})
+	})
 	mine("PUT /api/v1/apps/{app}", f.putApp)
 	for _, change := range []string{"rollback", "scale", "restart", "stop", "start"} {
 		mine("POST /api/v1/apps/{app}/"+change, func(r *http.Request, s workload.AppStatus) (any, *api.Error) {
