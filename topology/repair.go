@@ -307,7 +307,7 @@ func (c census) grow() (RepairStep, bool) {
 		return RepairStep{Kind: RepairWait, Words: fmt.Sprintf("%s: %s will be promoted when %s is back or replaced.", wanted, c.candidates[0].Name, n.Name)}, true
 	}
 	candidate := c.candidates[0]
-	why := fmt.Sprintf("the eligible node with the most memory, %d MB", candidate.Resources.Memory)
+	why := fmt.Sprintf("the eligible node with the most memory, %d MiB", candidate.Resources.Memory)
 	return RepairStep{
 		Kind: RepairPromote, Node: candidate.Node, Words: wanted + ": " + candidate.Name + " is being promoted.",
 		Reason: wanted + ", and this is " + why,

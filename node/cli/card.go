@@ -237,7 +237,7 @@ func (r cardOutput) page(w io.Writer) {
 	}
 	fmt.Fprintf(w, "Found       %s\n", r.System)
 	fmt.Fprintf(w, "First boot  %s\n", mechanisms[r.Kind])
-	fmt.Fprintf(w, "Piccolo     %s for %s (%.1f MB)\n", sanitize(r.Version), strings.Join(r.Arches, " and "), float64(r.Bytes)/1e6)
+	fmt.Fprintf(w, "Piccolo     %s for %s (%s)\n", sanitize(r.Version), strings.Join(r.Arches, " and "), size(int64(r.Bytes)))
 	fmt.Fprintf(w, "Token       %s\n", token)
 	fmt.Fprintf(w, "Master      %s\n\n", master)
 	switch {

@@ -282,7 +282,7 @@ func (a *app) nodeTable(nodes []topology.Node, leader string) *grid {
 			cells = slices.Insert(cells, 3, reachedCell(n), planCell(n))
 		}
 		if a.wide() {
-			cells = append(cells, n.ID, fmt.Sprint(n.Resources.CPU), fmt.Sprintf("%d MB", n.Resources.Memory), fmt.Sprintf("%d GB", n.Resources.Disk),
+			cells = append(cells, n.ID, fmt.Sprint(n.Resources.CPU), fmt.Sprintf("%d MiB", n.Resources.Memory), fmt.Sprintf("%d GiB", n.Resources.Disk),
 				loadOf(n), temperatureOf(n), platformOf(n.Platform), labelText(n.Labels))
 		}
 		g.add(cells...)
@@ -398,7 +398,7 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	}
 	line("Version", "%s", n.Version)
 	line("Platform", "%s %s", platformOf(n.Platform), strings.TrimSpace(n.Platform.Kernel+" "+n.Platform.Model))
-	line("Resources", "%d CPU, %d MB memory, %d GB disk", n.Resources.CPU, n.Resources.Memory, n.Resources.Disk)
+	line("Resources", "%d CPU, %d MiB memory, %d GiB disk", n.Resources.CPU, n.Resources.Memory, n.Resources.Disk)
 	line("Labels", "%s", labelText(n.Labels))
 	line("Joined", "%s", ago(n.CreatedAt, a.now()))
 	if n.LastHeartbeat != nil {
@@ -421,16 +421,16 @@ func (a *app) nodePage(w io.Writer, n topology.Node) {
 	}
 	if u := n.Usage; u != nil {
 		line("CPU", "%.1f %% in use, load %.2f", u.CPUPercent, u.Load1)
-		memory := fmt.Sprintf("%d MB in use, %d MB available", u.MemoryUsed, u.MemoryAvailable)
+		memory := fmt.Sprintf("%d MiB in use, %d MiB available", u.MemoryUsed, u.MemoryAvailable)
 		if u.MemoryOverhead > 0 {
-			memory += fmt.Sprintf("; piccolo and Podman use %d MB", u.MemoryOverhead)
+			memory += fmt.Sprintf("; piccolo and Podman use %d MiB", u.MemoryOverhead)
 		}
 		line("Memory", "%s", memory)
 		flash := "-" // unknown or zero
 		if u.FlashMBPerDay > 0 {
-			flash = fmt.Sprintf("%.1f", u.FlashMBPerDay)
+			flash = size(int64(u.FlashMBPerDay * 1e6))
 		}
-		line("Disk", "%.0f %% in use, %s MB/day written", u.DiskUsedPercent, flash)
+		line("Disk", "%.0f %% in use, %s/day written (extrapolated from the daemon's uptime)", u.DiskUsedPercent, flash)
 		if u.Temperature != nil {
 			line("Temperature", "%.0f °C", *u.Temperature)
 		}

@@ -152,10 +152,8 @@ func statText(s *workload.ContainerStats) []string {
 	if s == nil {
 		return []string{"", ""}
 	}
-	return []string{fmt.Sprintf("%.1f%%", s.CPUPercent), megabytes(s.MemoryBytes)}
+	return []string{fmt.Sprintf("%.1f%%", s.CPUPercent), size(int64(s.MemoryBytes))}
 }
-
-func megabytes(bytes uint64) string { return fmt.Sprintf("%.1f MB", float64(bytes)/(1<<20)) }
 
 // topInterval is the refresh interval of top. It keeps the load of collecting metrics low.
 const topInterval = 2 * time.Second
@@ -257,7 +255,7 @@ func (a *app) topTable(list []workload.Container) *grid {
 			slot = ""
 		}
 		if c.Stats != nil && c.Stats.MemoryLimit > 0 {
-			limit = megabytes(c.Stats.MemoryLimit)
+			limit = size(int64(c.Stats.MemoryLimit))
 		}
 		numbers := statText(c.Stats)
 		g.add(c.Labels[workload.LabelApp], c.Labels[workload.LabelService], slot, c.NodeName, numbers[0], numbers[1], limit, c.Name)

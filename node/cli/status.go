@@ -25,7 +25,7 @@ func (a *app) statusCommand() command {
 	}
 }
 
-// minFlashUptime is the uptime required before the daily write rate is shown. A shorter sample would be misleading.
+// minFlashUptime is the uptime required before a node reports its writes.
 const minFlashUptime = 10 * time.Minute
 
 func (a *app) statusPage(w io.Writer, st api.Status) {
@@ -97,13 +97,16 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 		up = time.Duration(self.Up * float64(time.Second))
 	}
 	line("  version", "%s, up %s", orDash(sanitize(self.Version)), span(up))
-	if up < minFlashUptime {
+	switch perDay := self.FlashMBPerDay * 1e6; {
+	case up < minFlashUptime:
 		line("  flash", "- (available %s after startup)", span(minFlashUptime))
-	} else {
-		line("  flash", "%.1f MB/day written to disk", self.FlashMBPerDay)
+	case up < 24*time.Hour: // a daily rate would multiply one-time writes, such as image downloads
+		line("  flash", "about %s written since startup", size(int64(perDay*up.Hours()/24)))
+	default:
+		line("  flash", "%s/day written to disk", size(int64(perDay)))
 	}
 	if self.MemoryOverhead > 0 {
-		line("  memory", "%d MB for piccolo and Podman", self.MemoryOverhead)
+		line("  memory", "%d MiB for piccolo and Podman", self.MemoryOverhead)
 	}
 	if !self.CertificateExpires.IsZero() && (a.wide() || self.CertificateExpires.Sub(now) < 30*24*time.Hour) {
 		line("  certificate", "expires %s", ago(self.CertificateExpires, now))

@@ -27,7 +27,7 @@ func TestTopInATerminal(t *testing.T) {
 	}()
 	var shown bytes.Buffer
 	b := make([]byte, 1024)
-	for strings.Count(shown.String(), "12.0 MB") < 2 {
+	for strings.Count(shown.String(), "12.0 MiB") < 2 {
 		_ = user.SetReadDeadline(time.Now().Add(terminalTimeout))
 		n, err := user.Read(b)
 		if shown.Write(b[:n]); err != nil {

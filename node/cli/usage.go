@@ -58,7 +58,7 @@ func (a *app) nodeUsageTable(nodes []topology.Node) *grid {
 		if u.Temperature != nil {
 			temperature = fmt.Sprintf("%.0f °C", *u.Temperature)
 		}
-		g.add(n.Name, fmt.Sprintf("%.0f%%", u.CPUPercent), fmt.Sprintf("%.2f", u.Load1), fmt.Sprintf("%d MB (%.0f%%)", u.MemoryUsed, workload.MemoryPercent(*u)),
+		g.add(n.Name, fmt.Sprintf("%.0f%%", u.CPUPercent), fmt.Sprintf("%.2f", u.Load1), fmt.Sprintf("%d MiB (%.0f%%)", u.MemoryUsed, workload.MemoryPercent(*u)),
 			fmt.Sprintf("%.0f%%", u.DiskUsedPercent), temperature, ago(*n.LastHeartbeat, a.now()))
 	}
 	return g
@@ -113,9 +113,9 @@ func metricCells(name string, values []*float32) []string {
 		name, format string
 		unit         float64
 	}{
-		"cpu_percent": {"CPU", "%.0f%%", 1}, "load1": {"load", "%.2f", 1}, "memory_used": {"memory", "%.0f MB", 1}, "disk_used_percent": {"disk", "%.0f%%", 1},
-		"temperature": {"temperature", "%.0f °C", 1}, "network_received": {"received", "%.1f KB/s", 1000}, "network_sent": {"sent", "%.1f KB/s", 1000},
-		"disk_written": {"written", "%.1f KB/s", 1000},
+		"cpu_percent": {"CPU", "%.0f%%", 1}, "load1": {"load", "%.2f", 1}, "memory_used": {"memory", "%.0f MiB", 1}, "disk_used_percent": {"disk", "%.0f%%", 1},
+		"temperature": {"temperature", "%.0f °C", 1}, "network_received": {"received", "%.1f KiB/s", 1024}, "network_sent": {"sent", "%.1f KiB/s", 1024},
+		"disk_written": {"written", "%.1f KiB/s", 1024},
 	}[name]
 	cells := []string{shown.name}
 	for _, v := range []float64{least, sum / n, most} {

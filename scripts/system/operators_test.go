@@ -164,7 +164,7 @@ func (c *cluster) figures() {
 	path := regexp.MustCompile(`/api/v1/nodes/[^"]+`).FindString(get(ok(`"instance":"shop/web-1"`), "/api/v1/prometheus/targets"))
 	get(ok("^lab_answer 42"), path)
 	get(ok("lacks nodes:read"), "/api/v1/nodes")
-	c.shows(first, "top --since 10m", `board4 +memory +\d+ MB`)
+	c.shows(first, "top --since 10m", `board4 +memory +\d+ MiB`)
 	c.shows(first, "top --nodes", `board4 +\d+%`)
 	c.shows(first, "key ls", `prometheus +metrics +all +in 36\dd`)
 	c.shows(first, "audit ls --app shop", `root on the master +board1 +deploy +shop +ok`)

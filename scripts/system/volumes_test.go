@@ -49,7 +49,7 @@ func TestVolumes(t *testing.T) {
 			t.Errorf("%s on %s:\n%s\nwant:\n%s", dir, b.Name, got, want[dir])
 		}
 	}
-	c.shows(one, "volume ls", `notes +data +board1 +piccolo-notes-data +notes-web\S+ +10\d\d KB`, `notes +files +board1 +/srv/notes/files`)
+	c.shows(one, "volume ls", `notes +data +board1 +piccolo-notes-data +notes-web\S+ +(9[789]\d\.\d KiB|10\d\d\.\d KiB|1\.0 MiB)`, `notes +files +board1 +/srv/notes/files`)
 
 	running := one.Exec("podman", "ps", "--format={{.ID}} {{.StartedAt}}")
 	c.piccolo(one, fails(4, "board2 cannot get the image of notes/web", "piccolo image push"), "volume move notes/data board2")

@@ -54,17 +54,16 @@ type Streamer interface {
 	Stream(ctx context.Context, method, path string, in, out any) error
 }
 
-// Bytes is a size that is printed with a unit.
+// Bytes is a size that is printed in binary units, like sizes in the console and in Compose files.
 type Bytes int64
 
 func (n Bytes) String() string {
-	switch {
-	case n < 10_000:
+	if n < 1024 {
 		return fmt.Sprintf("%d bytes", n)
-	case n < 10_000_000:
-		return fmt.Sprintf("%d KB", n/1000)
-	case n < 10_000_000_000:
-		return fmt.Sprintf("%.1f MB", float64(n)/1e6)
 	}
-	return fmt.Sprintf("%.1f GB", float64(n)/1e9)
+	value, prefixes := float64(n)/1024, "KMGTPE"
+	for value >= 1023.95 { // would be rounded to 1024.0
+		value, prefixes = value/1024, prefixes[1:]
+	}
+	return fmt.Sprintf("%.1f %ciB", value, prefixes[0])
 }

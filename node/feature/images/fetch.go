@@ -198,7 +198,7 @@ func (t *progressReader) Read(p []byte) (int, error) {
 	t.have += int64(n)
 	if now := time.Now(); n > 0 && now.Sub(t.reportedAt) >= progressEvery {
 		t.reportedAt = now
-		t.report(fmt.Sprintf("blob %s: %d of %d KB from %s", Short(t.digest), t.have/1000, t.size/1000, t.from))
+		t.report(fmt.Sprintf("blob %s: %d of %d KiB from %s", Short(t.digest), t.have>>10, t.size>>10, t.from))
 	}
 	return n, err
 }
@@ -309,13 +309,13 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 			moved, before = now, have
 		}
 		if now.Sub(moved) >= neighbourStall || now.Sub(began) >= neighbourTime {
-			return fmt.Errorf("wait for node %s to fetch blob %s: %d KB received after %s: %w", n.Name(), Short(digest), have/1000, now.Sub(began).Round(time.Second), errSlow)
+			return fmt.Errorf("wait for node %s to fetch blob %s: %d KiB received after %s: %w", n.Name(), Short(digest), have>>10, now.Sub(began).Round(time.Second), errSlow)
 		}
 		if have > 0 {
 			partial()
 		}
 		if progress != nil && moved.Equal(now) && pause == f.neighbourPause {
-			progress(fmt.Sprintf("blob %s: waiting for %s, which has %d KB", Short(digest), n.Name(), have/1000))
+			progress(fmt.Sprintf("blob %s: waiting for %s, which has %d KiB", Short(digest), n.Name(), have>>10))
 		}
 		if !wake.Sleep(ctx, pause) {
 			return context.Cause(ctx)

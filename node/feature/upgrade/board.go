@@ -39,7 +39,7 @@ func (r Root) Check(o workload.UpgradeOrder, built, now time.Time) error {
 	// Space is needed for the tarball, its unpacked content and the installed copy.
 	for dir, need := range map[string]int64{"var/lib": o.Tarball.Size + 2*o.Tarball.UnpackedSize, filepath.Dir(programPath): o.Tarball.UnpackedSize} {
 		if free, _, err := disk.Space(r.path(dir)); err == nil && free < need+spareRoom {
-			return fmt.Errorf("/%s has %d MB free, and the upgrade needs %d MB: run `podman image prune --all` to free space", dir, free>>20, (need+spareRoom)>>20)
+			return fmt.Errorf("/%s has %d MiB free, and the upgrade needs %d MiB: run `podman image prune --all` to free space", dir, free>>20, (need+spareRoom)>>20)
 		}
 	}
 	return nil

@@ -91,7 +91,7 @@ func (g *gate) defect(s sample) string {
 	case s.version != g.Version:
 		return fmt.Sprintf("the new binary reports version %s instead of %s", s.version, g.Version)
 	case s.memory > 2*g.Before.Memory+spareMemory:
-		return fmt.Sprintf("the new binary uses %d MB of memory, but the old one used %d MB", s.memory>>20, g.Before.Memory>>20)
+		return fmt.Sprintf("the new binary uses %d MiB of memory, but the old one used %d MiB", s.memory>>20, g.Before.Memory>>20)
 	case !s.attached:
 		return "the new binary cannot reach a master"
 	case s.node.Status != topology.StatusReady && s.node.Status != g.Before.Status:

@@ -37,7 +37,7 @@ func TestGate(t *testing.T) {
 		"hangs":             {0, ever, func(s *sample) { s.unanswered = errors.New("no") }, 120, "the new binary is not responding"},
 		"never attaches":    {0, ever, func(s *sample) { s.attached = false }, 120, "the new binary cannot reach a master"},
 		"eats memory":       {9, ever, func(s *sample) { s.memory = 300 << 20 }, 9, "the new binary exceeded the service's memory limit"},
-		"is fat":            {0, ever, func(s *sample) { s.memory = 105 << 20 }, 120, "the new binary uses 105 MB of memory, but the old one used 20 MB"},
+		"is fat":            {0, ever, func(s *sample) { s.memory = 105 << 20 }, 120, "the new binary uses 105 MiB of memory, but the old one used 20 MiB"},
 		"is another":        {0, ever, func(s *sample) { s.version = "v3" }, 120, "the new binary reports version v3 instead of v2"},
 		"harms a container": {20, ever, func(s *sample) { s.instances[0].State = workload.StateBackOff }, 120, "with the new binary, shop/web-1 is BackOff"},
 		"is not ready": {0, ever, func(s *sample) {

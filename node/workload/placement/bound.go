@@ -124,7 +124,7 @@ func (p *planner) crowding(q ask, tight []*board) string {
 		if most == nil {
 			continue
 		}
-		what := fmt.Sprintf("%d MB", amount>>20)
+		what := fmt.Sprintf("%d MiB", amount>>20)
 		if cpu {
 			what = fmt.Sprintf("%.3g CPUs", float64(amount)/billion)
 		}

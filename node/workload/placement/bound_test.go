@@ -65,7 +65,7 @@ func TestWhoTakesTheRoom(t *testing.T) {
 		bound []func(*workload.Service)
 		want  string
 	}{
-		{memory(800), []func(*workload.Service){memory(500)}, "; on board1 shop/web reserves 800 MB but could run elsewhere: redeploy shop with the constraint node.hostname!=board1 on that service"},
+		{memory(800), []func(*workload.Service){memory(500)}, "; on board1 shop/web reserves 800 MiB but could run elsewhere: redeploy shop with the constraint node.hostname!=board1 on that service"},
 		{func(s *workload.Service) { s.Spec.Reservations.CPU = 3.5 }, []func(*workload.Service){func(s *workload.Service) { s.Spec.Reservations.CPU = 1 }},
 			"; on board1 shop/web reserves 3.5 CPUs but could run elsewhere: redeploy shop with the constraint node.hostname!=board1 on that service"},
 		{data("db"), []func(*workload.Service){memory(2000)}, ""},

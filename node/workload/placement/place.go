@@ -217,7 +217,7 @@ func (b *board) short(q ask) string {
 	switch {
 	case want.Memory > 0 && memory+want.Memory > b.memoryAll:
 		free := max(b.memoryAll-memory, 0) >> 20
-		return fmt.Sprintf("insufficient memory (%d MB of %d MB free, %d MB requested)", free, b.Node.Resources.Memory, (want.Memory+1<<20-1)>>20)
+		return fmt.Sprintf("insufficient memory (%d MiB of %d MiB free, %d MiB requested)", free, b.Node.Resources.Memory, (want.Memory+1<<20-1)>>20)
 	case want.CPU > 0 && cpu+nano(want.CPU) > b.cpuAll:
 		free := float64(max(b.cpuAll-cpu, 0)) / billion
 		return fmt.Sprintf("insufficient CPU (%.3g of %d free, %.3g requested)", free, b.Node.Resources.CPU, want.CPU)

@@ -59,7 +59,7 @@ func TestWhereItMayRun(t *testing.T) {
 		{platform("linux/arm/v6"), "1@board2"},
 		{platform("linux/arm/v8"), "board1: is linux/amd64, but the image is for linux/arm/v8; board2: is linux/arm/v7, but the image is for linux/arm/v8"},
 		{memory(900), "1@board2"},
-		{memory(3000), "board1: insufficient memory (857 MB of 1024 MB free, 3000 MB requested); board2: insufficient memory (921 MB of 1024 MB free, 3000 MB requested)"},
+		{memory(3000), "board1: insufficient memory (857 MiB of 1024 MiB free, 3000 MiB requested); board2: insufficient memory (921 MiB of 1024 MiB free, 3000 MiB requested)"},
 		{cpu(4.5), "board1 and board2: insufficient CPU (4 of 4 free, 4.5 requested)"},
 		{device("/dev/video0"), "1@board2"},
 		{device("/dev/video1"), "board1: has not reported its devices yet; board2: has no /dev/video1"},
@@ -130,7 +130,7 @@ func TestStatesThatTakeNoWork(t *testing.T) {
 	}
 	many[0].Status = topology.StatusMaintenance
 	same(t, "many", deployOne(newSim(many...), memory(500)),
-		"board1: is Maintenance; board2, board3, board4, board5, board6 and 3 more: insufficient memory (448 MB of 512 MB free, 500 MB requested)")
+		"board1: is Maintenance; board2, board3, board4, board5, board6 and 3 more: insufficient memory (448 MiB of 512 MiB free, 500 MiB requested)")
 }
 
 func TestPortsAndDevices(t *testing.T) {
@@ -160,7 +160,7 @@ func TestPortsAndDevices(t *testing.T) {
 		{device(false), device(true), "board1: /dev/i2c-1 is in use by first-first-1-"},
 		{device(true), device(false), "board1: /dev/i2c-1 is in use by first-first-1-"},
 		{memory(500), memory(421), "1@board1"},
-		{memory(500), memory(422), "board1: insufficient memory (421 MB of 1024 MB free, 422 MB requested)"},
+		{memory(500), memory(422), "board1: insufficient memory (421 MiB of 1024 MiB free, 422 MiB requested)"},
 	} {
 		s := newSim(board(1, 1024))
 		s.boards["n-1"].Devices = []string{"/dev/i2c-1"}

@@ -148,7 +148,7 @@ func TestPendingWords(t *testing.T) {
 	if len(out.Pending) != 1 {
 		t.Fatalf("pending %+v", out.Pending)
 	}
-	same(t, "reason", out.Pending[0].Reason, "board1: insufficient memory (448 MB of 512 MB free, 500 MB requested); "+
+	same(t, "reason", out.Pending[0].Reason, "board1: insufficient memory (448 MiB of 512 MiB free, 500 MiB requested); "+
 		"board2 and board3: have no /dev/ttyUSB0; board4: is NotReady (Unreachable)")
 	if out.Pending[0].State != workload.StatePending || out.Pending[0].ID == "" {
 		t.Errorf("pending %+v", out.Pending[0])

@@ -86,7 +86,7 @@ func (c *Card) Plan(set *release.Set) (*Plan, error) {
 		}
 	}
 	if need := p.Size + reserve; free < need && disk.Blocks > 0 { // some FUSE drivers report no size
-		return nil, topology.Invalidf("not enough space in %s: %.1f MB free, %.1f MB needed", c.Dir, float64(free)/1e6, float64(need)/1e6)
+		return nil, topology.Invalidf("not enough space in %s: %.1f MiB free, %.1f MiB needed", c.Dir, float64(free)/(1<<20), float64(need)/(1<<20))
 	}
 	return p, nil
 }

@@ -112,7 +112,7 @@ func packagesStep(b *target) string { return "install " + strings.Join(b.work.pa
 
 func (r *run) installStep(b *target) string {
 	m := r.opts.Release.Manifest
-	return fmt.Sprintf("copy and install piccolo %s for %s (%s)", m.Version, b.work.arch, units.HumanSizeWithPrecision(float64(m.Tarballs[b.work.arch].Size), 3))
+	return fmt.Sprintf("copy and install piccolo %s for %s (%s)", m.Version, b.work.arch, units.BytesSize(float64(m.Tarballs[b.work.arch].Size)))
 }
 
 func (r *run) install(ctx context.Context, b *target) error {

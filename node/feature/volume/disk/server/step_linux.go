@@ -287,7 +287,7 @@ func grow(id string, size int64) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("cannot grow the file system to %d MB: %w", size>>20, err)
+		return fmt.Errorf("cannot grow the file system to %d MiB: %w", size>>20, err)
 	}
 	return nil
 }
