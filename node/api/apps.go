@@ -51,6 +51,8 @@ type Work interface {
 	TryApp(app workload.App, changes []string) (placement.Schedule, []string, error)
 	// Running returns an app's desired revision or, after an automatic rollback, the restored one.
 	Running(name string) (workload.App, error)
+	// Rollout returns an app's record and rollout, or false if there is no such app.
+	Rollout(app string) (workload.AppRecord, workload.Rollout, bool)
 	// Pinned adds the known image digests to an app, as a deploy does. AsWritten returns an app whose deploy results in
 	// the given revision.
 	Pinned(app workload.App) workload.App
@@ -171,7 +173,7 @@ var ListRevisions = op.Op[string, []workload.App]{
 }
 
 func (s *Service) listRevisions(_ context.Context, p auth.Principal, name string) ([]workload.App, error) {
-	list := s.AppRecords.Revisions(name)
+	list := s.markedRevisions(name)
 	if len(list) == 0 {
 		return nil, noApp(name, storeerr.ErrNotFound)
 	}

@@ -50,6 +50,16 @@ func (s *Service) getAppConfig(_ context.Context, _ auth.Principal, q AppConfigQ
 	return AppConfig{App: q.App, Revision: app.Revision, Source: record.Source.Redacted(), Current: record.Revision, Compose: text}, err
 }
 
+// markedRevisions returns an app's revisions, newest first, with Failed set.
+func (s *Service) markedRevisions(name string) []workload.App {
+	list := s.AppRecords.Revisions(name)
+	_, rollout, _ := s.AppStatus.Rollout(name)
+	for i := range list {
+		list[i].Failed = rollout.FailedRevision(list[i].Revision)
+	}
+	return list
+}
+
 func revisionOf(name string, list []workload.App, revision int) (workload.App, error) {
 	if i := slices.IndexFunc(list, func(a workload.App) bool { return a.Revision == revision }); i >= 0 {
 		return list[i], nil
@@ -61,7 +71,7 @@ func revisionOf(name string, list []workload.App, revision int) (workload.App, e
 // AppDiffQuery selects two revisions of an app.
 type AppDiffQuery struct {
 	App string `path:"app"`
-	// From defaults to the retained revision before To.
+	// From defaults to the last retained revision before To that did not fail, or else to the one before To.
 	From int `query:"from"`
 	// To defaults to the desired revision.
 	To int `query:"to"`
@@ -86,12 +96,14 @@ func (s *Service) diffApp(_ context.Context, p auth.Principal, q AppDiffQuery) (
 	if err != nil {
 		return AppDiff{}, noApp(q.App, err)
 	}
-	list := visible(p, s.AppRecords.Revisions(q.App), seeRevision)
+	list := visible(p, s.markedRevisions(q.App), seeRevision)
 	to, err := revisionOf(q.App, list, cmp.Or(q.To, record.Revision))
 	if err != nil {
 		return AppDiff{}, err
 	}
-	if i := slices.IndexFunc(list, func(a workload.App) bool { return a.Revision < to.Revision }); i >= 0 {
+	if i := slices.IndexFunc(list, func(a workload.App) bool { return a.Revision < to.Revision && !a.Failed }); i >= 0 {
+		q.From = cmp.Or(q.From, list[i].Revision)
+	} else if i := slices.IndexFunc(list, func(a workload.App) bool { return a.Revision < to.Revision }); i >= 0 {
 		q.From = cmp.Or(q.From, list[i].Revision)
 	} else if q.From == 0 {
 		return AppDiff{}, NotFoundf("app %s has no revision before %d to compare it with", q.App, to.Revision).

@@ -44,12 +44,9 @@ func (a *app) appCommands() []command {
 		}),
 	}, {
 		path: "app diff", args: "APP [FROM] [TO]", usage: "show the values that differ between two revisions",
-		help:     "TO defaults to the current revision, and FROM to the revision before it.",
+		help:     "TO defaults to the current revision, and FROM to the last revision before it that did not fail.",
 		examples: []string{"piccolo app diff shop", "piccolo app diff shop 3 5"},
-		run: showPage(a, appDiff, func(w io.Writer, d api.AppDiff) {
-			fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n", sanitize(d.App), d.From, d.To, len(d.Changes))
-			a.diffLines(w, d.Changes)
-		}),
+		run:      showPage(a, appDiff, a.diffPage),
 	}, {
 		path: "app history", args: "APP", usage: "list the revisions of an app and what each changed, newest first",
 		examples: []string{"piccolo app history shop", "piccolo app history shop -o wide"},
@@ -73,8 +70,14 @@ func (a *app) appChangeCommands() []command {
 		examples: []string{"piccolo app rollback shop", "piccolo app rollback shop 3", "piccolo app rollback shop --with-data"},
 		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "with-data", Usage: "also restore the protected volumes as that revision left them"}, yesFlag(), detachFlag(),
+			&ucli.BoolFlag{Name: "dry-run", Usage: "only show the values that would change"},
 		},
-		run: a.appChange(a.rollBackApp),
+		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+			if c.Bool("dry-run") {
+				return showPage(a, rollbackDiff, a.diffPage)(c, conn, arg)
+			}
+			return a.appChange(a.rollBackApp)(c, conn, arg)
+		},
 	}, {
 		path: "app restart", synopsis: "APP [SERVICE…] | SERVICE…",
 		usage: "recreate the containers of an app, or of some services",
@@ -106,10 +109,20 @@ func (a *app) appChangeCommands() []command {
 		run:      a.appChange(startApp),
 	}, {
 		path: "app rm", args: "APP", usage: "stop and remove an app, keeping its volumes",
+		help:     "Also deletes the app's revisions and the files that its deploys uploaded. On a terminal, prompts for confirmation.",
 		examples: []string{"piccolo app rm shop"},
-		flags:    []ucli.Flag{&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "ignored: this command does not prompt"}},
-		run:      a.change((*client.HTTP).RemoveApp, "removed", "App %s removed. Its containers are stopping; its volumes are kept.\n"),
+		flags:    []ucli.Flag{yesFlag()},
+		run:      a.removeApp,
 	}}
+}
+
+func (a *app) removeApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	if isTerminal(a.streams.In) && hasApp(c.Context, conn, arg[0]) { // scripts have never needed --yes
+		if err := a.confirm(c, "Remove app "+sanitize(arg[0])+" with its revisions and uploaded files? Its volumes are kept."); err != nil {
+			return err
+		}
+	}
+	return a.change((*client.HTTP).RemoveApp, "removed", "App %s removed. Its containers are stopping; its volumes are kept.\n")(c, conn, arg)
 }
 
 func (a *app) listApps(c *ucli.Context, conn *client.HTTP, _ []string) error {

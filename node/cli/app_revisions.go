@@ -45,6 +45,32 @@ func appDiff(c *ucli.Context, conn *client.HTTP, arg []string) (api.AppDiff, err
 	return api.DiffApp.Call(c.Context, conn, api.AppDiffQuery{App: arg[0], From: from, To: to})
 }
 
+// rollbackDiff returns the values that a rollback would change.
+func rollbackDiff(c *ucli.Context, conn *client.HTTP, arg []string) (api.AppDiff, error) {
+	to, err := revisionArg(arg, 1)
+	if err != nil {
+		return api.AppDiff{}, err
+	}
+	answer, err := conn.App(c.Context, arg[0])
+	if err != nil {
+		return api.AppDiff{}, err
+	}
+	st := answer.Value
+	q := api.AppDiffQuery{App: st.Name, From: st.Revision, To: cmp.Or(to, st.Previous)}
+	if q.To == 0 {
+		return api.AppDiff{}, api.NotFoundf("app %s has no earlier healthy revision", st.Name)
+	}
+	if st.State != workload.AppPaused {
+		q.From = cmp.Or(st.Running, q.From)
+	}
+	return api.DiffApp.Call(c.Context, conn, q)
+}
+
+func (a *app) diffPage(w io.Writer, d api.AppDiff) {
+	fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n", sanitize(d.App), d.From, d.To, len(d.Changes))
+	a.diffLines(w, d.Changes)
+}
+
 func (a *app) diffLines(w io.Writer, changes []workload.Difference) {
 	for _, c := range changes {
 		if c.From != "" {
@@ -74,14 +100,18 @@ func (a *app) historyPage(w io.Writer, revisions []workload.App) {
 				images = append(images, image)
 			}
 		}
-		if i+1 < len(revisions) && revisions[i+1].Revision == r.Revision-1 { // earlier revisions may have been deleted
-			for _, c := range compose.Diff(revisions[i+1], r) {
+		back := 1 + max(0, slices.IndexFunc(revisions[i+1:], func(a workload.App) bool { return !a.Failed }))
+		if i+back < len(revisions) && revisions[i+back].Revision == r.Revision-back { // earlier revisions may have been deleted
+			for _, c := range compose.Diff(revisions[i+back], r) {
 				keys = append(keys, strings.TrimPrefix(c.Key, "services."))
 			}
 		}
 		reason, list, changes := r.Reason, strings.Join(images, ", "), strings.Join(keys, ", ")
 		if !a.wide() {
 			reason, list, changes = clipText(reason, 40), clipText(list, 40), clipText(changes, 60)
+		}
+		if r.Failed {
+			reason += " (failed)"
 		}
 		g.addValues(r.Revision, op.Age(r.CreatedAt), r.By, reason, list, changes)
 	}

@@ -42,6 +42,9 @@ type App struct {
 	Reason    string    `json:"reason,omitempty"`
 	// ReasonCode identifies the reason for programs.
 	ReasonCode ReasonCode `json:"reason_code,omitempty"`
+	// Failed means that the revision's rollout was rolled back or paused. It is set only in a list of revisions, and is
+	// never stored.
+	Failed bool `json:"failed,omitempty"`
 	// Parent is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.
 	Parent string `json:"parent,omitempty"`
 	// FileVersions holds, by FileRef, the versions of the secrets and configs that were replaced after this revision used
@@ -394,16 +397,26 @@ type Rollout struct {
 	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Stalled is why Good does not become ready during a rollback. The rollback still ends if the cause goes away.
 	Stalled string `json:"stalled,omitempty"`
-	// Failures describes the latest revisions that were rolled back automatically, at most RevisionsKept.
+	// Failures describes the latest revisions that were rolled back automatically or replaced while paused, at most
+	// RevisionsKept.
 	Failures []RolloutFailure `json:"failures,omitempty"`
 }
 
-// RolloutFailure names the service that made a revision fail.
+// RolloutFailure names the service that made a revision fail. Service is empty if the rollout was paused.
 type RolloutFailure struct {
 	Revision int    `json:"revision"`
 	Service  string `json:"service"`
 	// Ran is false if the service got no container, for example because its image could not be pulled.
 	Ran bool `json:"ran,omitempty"`
+}
+
+// FailedRevision reports whether the rollout of a revision was rolled back or paused. A failed restart does not count.
+func (o Rollout) FailedRevision(revision int) bool {
+	if revision == o.Good {
+		return false
+	}
+	return revision == o.Revision && o.State != RolloutUpdating && o.State != RolloutDone ||
+		slices.ContainsFunc(o.Failures, func(f RolloutFailure) bool { return f.Revision == revision })
 }
 
 // Undoing names the rollback of a failed rollout. A restart has no revision of its own.

@@ -7,7 +7,7 @@ import "time"
 func (a App) WithoutAssigned() App {
 	a = a.Clone()
 	a.Revision, a.CreatedAt, a.By, a.Reason, a.ReasonCode, a.Parent = 0, time.Time{}, "", "", "", ""
-	a.FileVersions, a.Original = nil, ""
+	a.FileVersions, a.Original, a.Failed = nil, "", false
 	for name, n := range a.Networks {
 		n.Number, n.OfApp = 0, false
 		a.Networks[name] = n

@@ -239,19 +239,37 @@ func architectures() []string {
 	return []string{"386", "amd64", "arm", "arm64", "loong64", "mips64le", "ppc64le", "riscv64", "s390x"}
 }
 
+// OwnConstraints returns the service's constraints without those that WithImages appends for a pinned image.
+func (s Service) OwnConstraints() []Constraint {
+	all := s.Placement.Constraints
+	n := len(all)
+	if n == 0 || !strings.Contains(s.Spec.Image, "@") {
+		return all
+	}
+	if last := all[n-1]; last.Key == archConstraint && !last.Not {
+		return all[:n-1]
+	}
+	// notOn sorts its exclusions, so an earlier one that breaks the order is the user's.
+	for n > 0 && all[n-1].Key == archConstraint && all[n-1].Not && (n == len(all) || all[n-1].Value < all[n].Value) {
+		n--
+	}
+	return all[:n]
+}
+
+const archConstraint = "node.platform.arch"
+
 // notOn returns constraints that exclude nodes whose architecture is not in archs.
 func notOn(archs []string) []Constraint {
-	const key = "node.platform.arch"
 	switch len(archs) {
 	case 0:
 		return nil
 	case 1:
-		return []Constraint{{Key: key, Value: archs[0]}}
+		return []Constraint{{Key: archConstraint, Value: archs[0]}}
 	}
 	var out []Constraint
 	for _, a := range architectures() {
 		if !slices.Contains(archs, a) {
-			out = append(out, Constraint{Key: key, Value: a, Not: true})
+			out = append(out, Constraint{Key: archConstraint, Value: a, Not: true})
 		}
 	}
 	return out

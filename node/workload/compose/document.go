@@ -110,6 +110,13 @@ func textNode(text string) *yaml.Node {
 
 // Diff returns the values that differ between the results of Export for two apps, sorted by key.
 func Diff(from, to workload.App) []workload.Difference {
+	from, to = from.Clone(), to.Clone()
+	for i := range from.Services {
+		old := &from.Services[i]
+		if now := to.Service(old.Name); now != nil && now.Spec.Image != old.Spec.Image { // the image explains its own constraints
+			old.Placement.Constraints, now.Placement.Constraints = old.OwnConstraints(), now.OwnConstraints()
+		}
+	}
 	tree := func(app workload.App) *yaml.Node {
 		all := doc{}
 		for _, section := range describe(app) {

@@ -13,6 +13,10 @@ func (p *planner) blame(s *service) {
 		return
 	}
 	ran := s.has(func(it *item) bool { return it.want && it.status.Container != "" && p.failed(it).Plain != "" })
+	addFailure(r, workload.RolloutFailure{Revision: r.Revision, Service: s.name, Ran: ran})
+}
+
+func addFailure(r *workload.Rollout, f workload.RolloutFailure) {
 	kept := r.Failures[max(0, len(r.Failures)-workload.RevisionsKept+1):]
-	r.Failures = append(slices.Clip(kept), workload.RolloutFailure{Revision: r.Revision, Service: s.name, Ran: ran})
+	r.Failures = append(slices.Clip(kept), f)
 }

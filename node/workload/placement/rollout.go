@@ -17,7 +17,12 @@ func (p *planner) begin(a *app) {
 		r = workload.Rollout{App: want.Name, Revision: want.Revision, Turns: maps.Clone(want.Turns), State: workload.RolloutUpdating, Since: p.Now}
 		if a.Good != nil { // otherwise the good revision belonged to a removed app of the same name
 			r.Good, r.GoodTurns, r.Before = a.Rollout.Good, a.Rollout.GoodTurns, a.Rollout.Before
-			r.Failures = a.Rollout.Failures
+		}
+		if r.Failures = a.Rollout.Failures; a.Good == nil && a.Rollout.Good != 0 { // those of the removed app
+			r.Failures = nil
+		}
+		if last := a.Rollout; last.State == workload.RolloutPaused && last.Revision != last.Good && last.Revision != r.Revision {
+			addFailure(&r, workload.RolloutFailure{Revision: last.Revision})
 		}
 	}
 	a.rollout = r

@@ -55,7 +55,7 @@ func judgeHistory(newestFirst []workload.App, failures []workload.RolloutFailure
 		if v.tried.IsZero() {
 			v.tried = a.CreatedAt
 		}
-		switch i := slices.IndexFunc(failures, func(f workload.RolloutFailure) bool { return f.Revision == a.Revision }); {
+		switch i := slices.IndexFunc(failures, func(f workload.RolloutFailure) bool { return f.Revision == a.Revision && f.Service != "" }); {
 		case i >= 0 && !has(a.Service(failures[i].Service)): // another image was at fault
 		case i >= 0 && !failures[i].Ran:
 			v.misses++
