@@ -30,7 +30,7 @@ type command struct {
 // serverFunc is the action of a command that needs a server. args has one entry for each of the command's arguments.
 type serverFunc func(c *ucli.Context, conn *client.HTTP, args []string) error
 
-// commands returns all commands in the order of the help text.
+// commands returns all commands in the order of the command reference.
 func (a *app) commands() []command {
 	list := slices.Concat(
 		[]command{a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand()}, a.daemonCommands(),
@@ -48,7 +48,7 @@ func (a *app) commands() []command {
 	return slices.Concat(list, a.upgradeCommands(), []command{a.unblockCommand()})
 }
 
-// placeOf reserves a position in the help text for a feature's command, which would otherwise come last.
+// placeOf reserves a position in the command reference for a feature's command, which would otherwise come last.
 func placeOf(path string) []command { return []command{{path: path}} }
 
 // mount adds cmd to the tree below root, and creates any missing commands on its path.
@@ -72,6 +72,7 @@ func (a *app) mount(root *ucli.Command, cmd command) {
 	}
 	c.Aliases = strings.Fields(map[string]string{"ls": "list", "rm": "remove"}[c.Name] + " " + cmd.alias)
 	c.Category, c.Hidden, c.Flags, c.Action = cmd.category, cmd.hidden, cmd.flags, cmd.local
+	c.CustomHelpTemplate = helpTemplate(cmd.path)
 	switch names := strings.Fields(cmd.args); {
 	case cmd.run != nil:
 		c.Action = func(c *ucli.Context) error { return a.request(c, names, cmd.run) }

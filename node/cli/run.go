@@ -141,16 +141,6 @@ func (a *app) guessFormat(args []string) {
 func (a *app) program() *ucli.App {
 	p := &ucli.App{
 		Name: "piccolo", HelpName: "piccolo", Version: a.env.Build.Version,
-		Usage:     "run a container cluster on boards and cloud machines",
-		UsageText: "piccolo [global options] COMMAND [options] [arguments]",
-		Description: "Create a cluster:\n" +
-			"  piccolo install pi@10.0.0.11 pi@10.0.0.12    from this machine, over SSH\n\n" +
-			"Or manually:\n" +
-			"  piccolo init                            on the first board\n" +
-			"  piccolo join 10.0.0.1 --token pic1.…    on each other board; init prints this command\n" +
-			"  piccolo status\n\n" +
-			"Every global option can also be set in the environment (PICCOLO_…) and in the configuration file (key: value). " +
-			"Flags override the environment, which overrides the file.",
 		Writer: a.streams.Out, ErrWriter: a.streams.Err, Reader: a.streams.In,
 		HideHelpCommand: true, DisableSliceFlagSeparator: true,
 		ExitErrHandler: func(*ucli.Context, error) {},
@@ -164,6 +154,7 @@ func (a *app) program() *ucli.App {
 		a.mount(root, c)
 	}
 	p.Commands = root.Subcommands
+	p.CustomAppHelpTemplate = overview(p.Commands)
 	a.finish(p.Commands)
 	return p
 }

@@ -51,6 +51,8 @@ func write(t *testing.T, path, text string, mode os.FileMode) string {
 // no other.
 func TestConfigTemplate(t *testing.T) {
 	_, help, _ := piccolo(t, "--help")
+	_, daemon, _ := piccolo(t, "run", "--help")
+	help += daemon
 	want := map[string]string{}
 	for _, m := range regexp.MustCompile(`(?m)^ +--([a-z-]+) .*\[\$PICCOLO_[A-Z_]+\](?: +\(default: (.*)\))?`).FindAllStringSubmatch(help, -1) {
 		if m[1] != "config" {

@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	ucli "github.com/urfave/cli/v2"
+)
+
+// tasks lists the top-level commands by task. Each entry is "  COMMAND, COMMAND\tdescription".
+const tasks = `Deploy apps:
+  deploy, convert	deploy a Compose file; create one from Kubernetes manifests
+  app	list apps, and show their status, history and changes
+  start, stop, restart	control an app or a service
+  scale, rollback, rm	set replicas; return to a revision; remove an app
+  secret, config, image	provide passwords, files and your own images
+  rule, signal	run jobs and automation
+
+Watch and debug:
+  status, health, ui	check the cluster; open the web console
+  ps, top	list containers; show their CPU and memory usage
+  logs, events	show the output of containers; show what happened
+  exec, cp, port-forward	run a command in a container; copy files; reach a port
+  alert	list alerts and set up notifications
+
+Protect data:
+  volume	list, move, export and restore the data of apps
+  backup, recover	back up volumes and the cluster; replace lost masters
+
+Run the cluster:
+  install, card	set up boards over SSH, or from an SD card
+  node, upgrade	add, drain, reboot and remove nodes; upgrade piccolo
+  network, address	inspect the network; manage floating addresses
+  topology, cluster	change cluster settings; link several clusters
+
+Manage access:
+  login, context	log in to a cluster; switch between clusters
+  user, key, token, audit	manage users and credentials; see who changed what
+
+On a board:
+  init, join, discover	create a cluster; join one; find its masters
+  check, run	check the requirements; run the daemon
+  leave, reset	leave the cluster; delete the node's identity
+`
+
+// overview returns the page of `piccolo --help`. Commands that tasks does not name are listed after it.
+func overview(commands []*ucli.Command) string {
+	var listed, others []string
+	page := "Usage: piccolo COMMAND [options] [arguments]\n\n"
+	for line := range strings.Lines(tasks) {
+		if names, description, ok := strings.Cut(line, "\t"); ok {
+			listed = append(listed, strings.FieldsFunc(names, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })...)
+			line = fmt.Sprintf("%-27s%s", names, description)
+		}
+		page += line
+	}
+	for _, c := range commands {
+		if !c.Hidden && !slices.Contains(listed, c.Name) {
+			others = append(others, c.Name)
+		}
+	}
+	return page + "\nOther commands: " + strings.Join(others, ", ") + "\n\nOptions:\n" + settingsHelp(false) +
+		"\nName a service APP/SERVICE and a volume APP/VOLUME. Omit APP/ if the name is unique.\n" +
+		"Run `piccolo COMMAND --help` for a command's options and examples.\n"
+}
+
+// helpTemplate adds the daemon's settings to the help of the commands that use them. It returns "" for the others,
+// which accept these settings too.
+func helpTemplate(path string) string {
+	if !slices.Contains([]string{"init", "join", "run", "check", "leave", "reset", "recover", "backup restore"}, path) {
+		return ""
+	}
+	return ucli.CommandHelpTemplate + "\nNODE OPTIONS:\n" + settingsHelp(true) +
+		"\n   Flags override the environment, which overrides the configuration file (key: value).\n"
+}
+
+// settingsHelp lists either the daemon's settings or the client's.
+func settingsHelp(daemon bool) (lines string) {
+	for _, s := range settingTable() {
+		if !s.hidden && daemon == (s.node || s.name == "config") {
+			lines += "   " + s.flag().String() + "\n"
+		}
+	}
+	return lines
+}
