@@ -41,6 +41,7 @@ type Engine struct {
 	conn         *bindings.Connection
 	base         *http.Transport
 	listener     atomic.Int32  // PID of the socket's listener: 1 for systemd, 0 if unknown
+	downloaded   atomic.Int64  // see Downloaded
 	suspectDown  chan struct{} // signals Watch to check whether Podman is down
 
 	journalMu sync.Mutex

@@ -358,6 +358,8 @@ func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Pl
 		}
 		r.header = http.Header{"X-Registry-Auth": {base64.URLEncoding.EncodeToString(text)}}
 	}
+	progress, stop := e.watchDownload(progress)
+	defer stop()
 	answer, err := e.streamWithin(ctx, r, e.limits.Call)
 	if err != nil {
 		return "", err

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,9 +25,6 @@ var (
 	errSettled  = errors.New("settled")
 )
 
-// redrawInterval is the minimum interval between redraws of the live table.
-const redrawInterval = 100 * time.Millisecond
-
 // unavailableTimeout is how long to retry an unavailable master. It is long enough for the other masters to reboot.
 const unavailableTimeout = 5 * time.Minute
 
@@ -47,22 +42,20 @@ type following struct {
 	known          bool
 	synced         bool
 	instances      map[string]workload.InstanceStatus
-	// shown is the live table, and drawn is the time of its last redraw.
-	shown    screen
-	drawn    time.Time
-	reported map[string]workload.InstanceState
+	progress       *rolloutProgress
 }
 
 // followApp shows the progress of an app until it settles: as a live table on a terminal, otherwise as one line per
 // change.
 func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment) (workload.AppStatus, error) {
-	f := &following{app: a, conn: conn, deployed: d, want: d, instances: map[string]workload.InstanceStatus{}, reported: map[string]workload.InstanceState{}, shown: screen{out: a.streams.Err}}
+	f := &following{app: a, conn: conn, deployed: d, want: d, instances: map[string]workload.InstanceStatus{}, progress: a.newRolloutProgress()}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	f.endRecovery = func() { cancel(errSettled) }
 	defer f.recovering(false)
+	stop := f.progress.watchPulls(ctx, conn, d.App)
 	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error { return f.change(ctx, ch) })
-	f.draw(true)
+	stop()
 	switch {
 	case errors.Is(err, errSettled), context.Cause(ctx) == errSettled:
 		return f.status, nil
@@ -110,11 +103,13 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 			if err := f.app.checkLocalOnly(ctx, f.deployed, i); err != nil {
 				return err
 			}
-			f.printChange(i)
 		}
 	}
 	if !f.synced || !f.known {
 		return nil
+	}
+	if f.status.Generation >= f.want.Generation {
+		f.progress.update(f.status, slices.Collect(maps.Values(f.instances)))
 	}
 	switch {
 	case f.status.Generation < f.want.Generation: // the status predates our change
@@ -126,7 +121,6 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 	case f.status.Settled():
 		return errSettled
 	}
-	f.draw(false)
 	return nil
 }
 
@@ -169,51 +163,6 @@ func retryUnavailable[T any](ctx context.Context, request func() (T, error)) (T,
 		}
 		return answer, err
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(unavailableTimeout))
-}
-
-// printChange prints a line for an instance's state change, unless the live table is shown.
-func (f *following) printChange(i workload.InstanceStatus) {
-	news := i.State
-	if news == workload.StatePending { // a new reason also counts as a change
-		news += workload.InstanceState(i.Reason)
-	}
-	if f.live() || f.reported[i.Node+i.ID] == news || i.Revision != f.want.Revision {
-		return
-	}
-	f.reported[i.Node+i.ID] = news
-	line := fmt.Sprintf("%s  %s  %s", i.ID, orDash(i.NodeName), i.State)
-	if i.Reason != "" {
-		line += ": " + i.Reason
-	}
-	f.app.notef("%s", sanitize(line))
-}
-
-func (f *following) live() bool { return f.app.terminal(f.app.streams.Err) }
-
-func (f *following) draw(last bool) {
-	if !f.live() || !last && time.Since(f.drawn) < redrawInterval {
-		return
-	}
-	f.drawn = time.Now()
-	g := &grid{app: f.app, head: []string{"SERVICE", "SLOT", "NODE", "STATE", "REASON"}}
-	list := slices.Collect(maps.Values(f.instances))
-	crowded := f.shown.rows() > 0 && len(list)+2 > f.shown.rows()
-	slices.SortFunc(list, func(a, b workload.InstanceStatus) int {
-		if crowded && !last && instanceReady(a) != instanceReady(b) { // list ready instances last, where truncation may hide them
-			if instanceReady(b) {
-				return -1
-			}
-			return 1
-		}
-		return cmp.Or(strings.Compare(a.Service, b.Service), cmp.Compare(len(a.Slot), len(b.Slot)), strings.Compare(a.Slot, b.Slot), strings.Compare(a.ID, b.ID))
-	})
-	for _, i := range list {
-		g.add(i.Service, slotText(i), i.NodeName, string(i.State), clipText(i.Reason, 60))
-	}
-	var page bytes.Buffer
-	fmt.Fprintf(&page, "%s: revision %d is %s\n", sanitize(f.want.App), f.want.Revision, f.status.State)
-	g.write(&page)
-	_ = f.shown.draw(page.String(), last) // a closed terminal must not abort the wait
 }
 
 // instanceReady reports whether an instance is ready: healthy, idle, or running without a health check.

@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,19 +16,21 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/feature/lastlog"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
 func (a *app) logsCommand() command {
 	return command{
-		path: "logs", synopsis: "APP[/SERVICE] | SERVICE | CONTAINER", usage: "show container logs",
+		path: "logs", synopsis: "APP | [APP/]SERVICE… | CONTAINER", usage: "show container logs",
 		help: "Shows the logs of an app or service from all nodes, merged by time, or the logs of a single container as named by " +
 			"`piccolo ps`.\nWith -o json, prints one JSON object per line.",
 		examples: []string{"piccolo logs shop", "piccolo logs -f --tail 20 shop/web", "piccolo logs --since 10m -t shop",
-			"piccolo logs --since 2026-03-01T12:00:00Z --until 2026-03-01T13:00:00Z shop", "piccolo logs -f mosquitto"},
+			"piccolo logs --since 2026-03-01T12:00:00Z --until 2026-03-01T13:00:00Z shop", "piccolo logs -f db api", "piccolo logs --previous shop/web"},
 		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new lines until Ctrl-C"},
+			&ucli.BoolFlag{Name: "previous", Aliases: []string{"p"}, Usage: "show the last output of the containers that were replaced or removed"},
 			&ucli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "show the last `N` lines of each container", DefaultText: "all"},
 			&ucli.StringFlag{Name: "since", Usage: "show lines since `TIME`: relative (10m, 2h, 3d) or absolute (2026-03-01T12:00:00Z, \"2026-03-01 12:00\")"},
 			&ucli.StringFlag{Name: "until", Usage: "show lines before `TIME`, in the same format as --since"},
@@ -39,8 +42,8 @@ func (a *app) logsCommand() command {
 			if err != nil {
 				return err
 			}
-			return a.request(c, []string{"APP[/SERVICE]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-				return a.logs(c, conn, arg[0], r)
+			return a.request(c, []string{"APP[/SERVICE]", "[SERVICE…]"}, func(c *ucli.Context, conn *client.HTTP, arg []string) error {
+				return a.logs(c, conn, arg, r)
 			})
 		},
 	}
@@ -48,6 +51,12 @@ func (a *app) logsCommand() command {
 
 func (a *app) logRequest(c *ucli.Context) (r workload.LogRequest, err error) {
 	r = workload.LogRequest{Follow: c.Bool("follow"), Tail: workload.AllLines}
+	if c.Bool("previous") && r.Follow {
+		return r, api.Invalidf("flags --previous and --follow cannot be combined")
+	}
+	if c.IsSet("node") && (c.Bool("previous") || c.NArg() > 1) {
+		return r, api.Invalidf("flag --node selects a single, existing container").WithHint("omit it, and name an app or its services")
+	}
 	if text := c.String("tail"); text != "" && text != "all" {
 		if r.Tail, err = strconv.Atoi(text); err != nil || r.Tail < 0 {
 			return r, api.Invalidf("flag --tail: invalid number of lines %q", topology.Shorten(text)).WithHint("use 0 or more, or all")
@@ -91,13 +100,16 @@ func parseWhen(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("invalid time %q", topology.Shorten(text))
 }
 
-func (a *app) logs(c *ucli.Context, conn *client.HTTP, target string, r workload.LogRequest) error {
-	p := &logPrinter{a: a, times: c.Bool("timestamps")}
+func (a *app) logs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest) error {
+	p, target := &logPrinter{a: a, times: c.Bool("timestamps")}, names[0]
 	var partly bool
 	var err error
 	if node := c.String("node"); node != "" {
 		r.Container = target
 		_, err = conn.Logs(c.Context, node, r, p.line)
+	} else if len(names) > 1 || c.Bool("previous") {
+		p.prefix = true
+		partly, err = serviceLogs(c, conn, names, r, p)
 	} else {
 		app, service, _ := strings.Cut(target, "/")
 		if app == "" || strings.Contains(service, "/") {
@@ -116,6 +128,54 @@ func (a *app) logs(c *ucli.Context, conn *client.HTTP, target string, r workload
 		a.notef("a sub shows only the logs of its own containers; query a master to see all logs")
 	}
 	return err
+}
+
+// serviceLogs prints the current or previous logs of an app, or of some of its services.
+func serviceLogs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest, p *logPrinter) (partly bool, err error) {
+	app, services, err := servicesOf(c.Context, conn, names)
+	if err != nil {
+		return false, err
+	}
+	only := ""
+	if len(services) == 1 {
+		only = services[0]
+	} else if known, err := conn.App(c.Context, app); err == nil { // otherwise a typo would only hide lines
+		for _, s := range services {
+			if known.Value.Spec.Service(s) == nil {
+				return false, api.NotFoundf("app %s has no service %q", app, topology.Shorten(s))
+			}
+		}
+	}
+	show := func(l workload.LogLine) error {
+		if len(services) > 0 && l.Service != "" && !slices.Contains(services, l.Service) {
+			return nil
+		}
+		return p.line(l)
+	}
+	if !c.Bool("previous") {
+		return conn.AppLogs(c.Context, app, only, r, show)
+	}
+	lines, err := lastlog.Read.Call(c.Context, conn, lastlog.PreviousLogQuery{App: app, Service: only})
+	for _, l := range selectLines(lines, r) {
+		if err := show(l); err != nil {
+			return false, err
+		}
+	}
+	return false, err
+}
+
+// selectLines applies a request's time range and its tail, which counts per container.
+func selectLines(lines []workload.LogLine, r workload.LogRequest) (selected []workload.LogLine) {
+	count := map[string]int{}
+	for _, l := range slices.Backward(lines) {
+		inRange := !l.Time.Before(r.Since) && (r.Until.IsZero() || l.Time.Before(r.Until))
+		if key := l.Node + l.Container; l.Stream == workload.FromPiccolo || inRange && count[key] != r.Tail {
+			count[key]++
+			selected = append(selected, l)
+		}
+	}
+	slices.Reverse(selected)
+	return selected
 }
 
 // otherLogs prints the logs of the container or service with the given name, after no app was found with that name. It

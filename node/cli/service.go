@@ -68,6 +68,29 @@ func explainApp(ctx context.Context, conn *client.HTTP, word string, err error) 
 	return e.WithHint("%s is a service of app %s", word, app)
 }
 
+// servicesOf resolves APP [SERVICE…] or [APP/]SERVICE… to an app and its services. An app takes precedence over a
+// service with the same name, and an unknown name is returned as an app.
+func servicesOf(ctx context.Context, conn *client.HTTP, names []string) (app string, services []string, err error) {
+	app, _, qualified := strings.Cut(names[0], "/")
+	if !qualified {
+		if hasApp(ctx, conn, app) {
+			names = names[1:]
+		} else if app, err = appWith(ctx, conn, app); notFound(err) {
+			app, names = names[0], names[1:]
+		} else if err != nil {
+			return "", nil, err
+		}
+	}
+	for _, name := range names {
+		service := strings.TrimPrefix(name, app+"/")
+		if app == "" || service == "" || strings.Contains(service, "/") {
+			return "", nil, api.Invalidf("invalid service %q", topology.Shorten(name)).WithHint("use APP/SERVICE, and name services of only one app")
+		}
+		services = append(services, service)
+	}
+	return app, services, nil
+}
+
 // restartTarget resolves arguments of the form SERVICE… or APP/SERVICE to an app and its services.
 func restartTarget(ctx context.Context, conn *client.HTTP, names []string) (app string, services []string, err error) {
 	if app, service, ok := strings.Cut(names[0], "/"); ok {

@@ -191,7 +191,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	})
 	d.buildFeatures(engine, kept)
 	d.agent, err = agent.New(agent.Options{
-		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
+		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features.Removing}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
 		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach,
 		Settle: func(ctx context.Context) error { return machine.Settle(ctx, d.opts.PodmanRoot, "/etc/containers") }, // /etc/containers holds the network definitions
@@ -203,6 +203,12 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 type containers struct {
 	distribution.Engine
 	*podman.HealthChecker
+	removing func(ctx context.Context, id string)
+}
+
+func (c containers) Remove(ctx context.Context, id string, force, volumes bool) error {
+	c.removing(ctx, id)
+	return c.Engine.Remove(ctx, id, force, volumes)
 }
 
 // discoveryOptions returns the options for discovering masters.

@@ -9,6 +9,8 @@ import (
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/lastlog"
+	"piccolo.io/piccolo/node/feature/pulls"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/rules/board"
@@ -36,6 +38,8 @@ func Features(h *feature.Host) {
 	expected.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)
+	lastlog.Serve(h)
+	pulls.Serve(h)
 	alerts.Serve(h)
 	clusters.Serve(h)
 	upgrade.Serve(h)
@@ -48,6 +52,8 @@ func Features(h *feature.Host) {
 // serveNode adds the parts of the features that run on every node.
 func serveNode(n *feature.Node) {
 	reboot.ServeNode(n)
+	lastlog.ServeNode(n)
+	pulls.ServeNode(n)
 	usagehistory.ServeNode(n)
 	board.ServeNode(n)
 	volume.ServeNode(n)

@@ -69,6 +69,7 @@ type Node struct {
 	Logger   *slog.Logger
 
 	planners, contesters []func(workload.Plan)
+	removers             []func(context.Context, string)
 	handlers             map[string]Handler
 	loops                []func(context.Context) error
 
@@ -93,6 +94,18 @@ func (n *Node) OnWholePlan(apply func(workload.Plan)) { n.planners = append(n.pl
 // [workload.Plan.Contests].
 func (n *Node) OnContestedPlan(name string, see func(json.RawMessage)) {
 	n.contesters = append(n.contesters, func(p workload.Plan) { see(p.Features[name]) })
+}
+
+// OnRemove calls f with a container's ID before the runner removes that container. The removal waits for f.
+func (n *Node) OnRemove(f func(ctx context.Context, container string)) {
+	n.removers = append(n.removers, f)
+}
+
+// Removing notifies the features that a container is about to be removed.
+func (n *Node) Removing(ctx context.Context, container string) {
+	for _, f := range n.removers {
+		f(ctx, container)
+	}
 }
 
 // Handle registers the handler for a name.

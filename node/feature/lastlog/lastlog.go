@@ -1,0 +1,54 @@
+package lastlog
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// name identifies the nodes' handler and their directory.
+const name = "previous-logs"
+
+// PreviousLogQuery selects an app or one of its services.
+type PreviousLogQuery struct {
+	App string `json:"app" path:"app"`
+	// Service defaults to all services.
+	Service string `json:"service,omitempty" query:"service"`
+}
+
+// Read returns the last lines of the container that each node last removed from each slot, in time order. A node that
+// cannot be read is reported in a line with the stream "piccolo".
+var Read = op.Op[PreviousLogQuery, []workload.LogLine]{
+	ID: "readPreviousLogs", Route: "GET /api/v1/apps/{app}/previous-logs", Summary: "read the last output of replaced containers",
+	Needs: auth.LogsRead, On: func(q PreviousLogQuery) auth.Resource { return auth.OfApp(q.App) },
+}
+
+// Serve adds the feature to a node.
+func Serve(h *feature.Host) {
+	op.Handle(h.Router, Read, func(ctx context.Context, _ auth.Principal, q PreviousLogQuery) ([]workload.LogLine, error) {
+		nodes := slices.DeleteFunc(h.Cluster.Nodes(), func(n topology.Node) bool { return n.Status == topology.StatusPending })
+		var lines []workload.LogLine
+		for _, a := range feature.Ask[[]workload.LogLine](ctx, h, nodes, name, q) {
+			if a.Err != nil {
+				a.Value = []workload.LogLine{{Time: h.Now(), Stream: workload.FromPiccolo, Text: api.Classify(a.Err).Message}}
+			}
+			for _, l := range a.Value {
+				l.Node, l.NodeName = a.Node.ID, a.Node.Name
+				lines = append(lines, l)
+			}
+		}
+		if len(lines) == 0 {
+			return nil, api.NotFoundf("no node has output of a replaced container of %.80q", strings.TrimSuffix(q.App+"/"+q.Service, "/")).
+				WithHint("omit --previous to read the current containers, including their earlier runs")
+		}
+		slices.SortStableFunc(lines, func(a, b workload.LogLine) int { return a.Time.Compare(b.Time) })
+		return lines, nil
+	})
+}

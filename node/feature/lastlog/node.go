@@ -1,0 +1,127 @@
+package lastlog
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+const (
+	// A node keeps maxFiles files, each with at most maxLines lines of maxLine characters, and at most maxBytes in all.
+	maxFiles, maxLines, maxLine, maxBytes = 100, 100, 2000, 32 << 10
+	// readTimeout is short, because the container's replacement may be waiting.
+	readTimeout = 3 * time.Second
+)
+
+// files is a directory with one file per slot, named APP,SERVICE,SLOT.
+type files struct {
+	mu  sync.Mutex
+	dir string
+}
+
+// ServeNode saves the output of the containers that the node removes, and serves it to the masters.
+func ServeNode(n *feature.Node) {
+	f := &files{dir: filepath.Join(n.DataDir, datadir.CacheDir, name)}
+	n.OnRemove(func(ctx context.Context, id string) {
+		list := n.Containers()
+		if i := slices.IndexFunc(list, func(c podman.Container) bool { return c.ID == id }); i >= 0 {
+			if err := f.keep(ctx, n.Podman, list[i]); err != nil {
+				n.Logger.Debug("cannot keep the container's last output", "container", list[i].Name, "error", err)
+			}
+		}
+	})
+	n.Handle(name, func(_ context.Context, request json.RawMessage, s io.ReadWriter) error {
+		var q PreviousLogQuery
+		if err := json.Unmarshal(request, &q); err != nil {
+			return err
+		}
+		return json.NewEncoder(s).Encode(f.read(q))
+	})
+}
+
+// keep saves the end of a container's log, unless it is empty.
+func (f *files) keep(ctx context.Context, engine *podman.Engine, c podman.Container) error {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	line := workload.LogLine{Container: c.Name, App: c.Labels[workload.LabelApp], Service: c.Labels[workload.LabelService]}
+	line.Slot, _ = strconv.Atoi(c.Labels[workload.LabelSlot]) // 0 for a global service
+	var text string
+	err := engine.Logs(ctx, c.ID, podman.LogOptions{Tail: maxLines}, func(l podman.LogLine) error {
+		line.Time, line.Stream, line.Text = l.Time, string(l.Stream), fmt.Sprintf("%.*s", maxLine, l.Text)
+		b, err := json.Marshal(line)
+		for text += string(b) + "\n"; len(text) > maxBytes; {
+			_, text, _ = strings.Cut(text, "\n")
+		}
+		return err
+	})
+	if err != nil || text == "" {
+		return err
+	}
+	return f.write(prefix(line.App, line.Service)+strconv.Itoa(line.Slot), text)
+}
+
+// prefix returns the start of the file names of a service, or of an app if service is empty.
+func prefix(app, service string) string {
+	return strings.TrimSuffix(url.PathEscape(app)+","+url.PathEscape(service), ",") + ","
+}
+
+// write replaces a file. It makes room first, so that the new file stays even if the clock is behind.
+func (f *files) write(file, text string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(f.dir)
+	if err != nil {
+		return err
+	}
+	var others []fs.FileInfo
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && e.Name() != file {
+			others = append(others, info)
+		}
+	}
+	if len(others) >= maxFiles {
+		oldest := slices.MinFunc(others, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
+		if err := os.Remove(filepath.Join(f.dir, oldest.Name())); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(filepath.Join(f.dir, file), []byte(text), 0o600)
+}
+
+// read returns the selected lines. It skips what a power cut has left unreadable.
+func (f *files) read(q PreviousLogQuery) (lines []workload.LogLine) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	entries, _ := os.ReadDir(f.dir)
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), prefix(q.App, q.Service)) {
+			continue
+		}
+		b, _ := os.ReadFile(filepath.Join(f.dir, e.Name()))
+		for text := range strings.Lines(string(b)) {
+			var l workload.LogLine
+			if json.Unmarshal([]byte(text), &l) == nil {
+				lines = append(lines, l)
+			}
+		}
+	}
+	return lines
+}
