@@ -66,6 +66,9 @@ func (a *app) adapt(from op.Command) command {
 		}
 		return exitCode(out.Exit)
 	}
+	if strings.HasPrefix(strings.TrimPrefix(from.Args, "["), "VOLUME") {
+		cmd.run = withVolume(cmd.run)
+	}
 	return cmd
 }
 
@@ -76,6 +79,7 @@ func (a *app) terminalOf(c *ucli.Context, conn *client.HTTP) op.Terminal {
 		Confirm: func(question string) error { return a.confirm(c, sanitize(question)) },
 		Show:    func(out op.Output) { a.writeOutput(a.streams.Err, out) },
 		Text:    (&grid{app: a}).cell, Password: a.readPassword, ReadFile: a.readFile,
+		AppOf: func(service string) (string, error) { return appWith(c.Context, conn, service) },
 		Upload: func(path, digest string, size int64) error {
 			p, blob := &pusher{a: a, conn: conn, pause: sendPause}, workload.Blob{Digest: digest, Size: size}
 			_, err := p.sendBlobs(c.Context, archive.Image{Blobs: []archive.Blob{{Blob: blob, Path: path}}})

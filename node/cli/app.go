@@ -57,11 +57,11 @@ func (a *app) appCommands() []command {
 // appChangeCommands returns the app commands that also have a top-level shortcut.
 func (a *app) appChangeCommands() []command {
 	return []command{{
-		path: "app scale", args: "APP [SERVICE=NUMBER…]", synopsis: "[APP] SERVICE=NUMBER…",
+		path: "app scale", args: "APP [SERVICE=NUMBER…]", synopsis: "[APP/]SERVICE=NUMBER…",
 		usage: "set the number of replicas of a service",
 		help: "Creates a new revision. The next deploy resets the replica counts to those in the Compose file. A stopped app " +
 			"stays stopped. APP is optional if only one app has a service with that name.",
-		examples: []string{"piccolo app scale shop web=3", "piccolo app scale shop web=3 worker=0"},
+		examples: []string{"piccolo app scale shop/web=3", "piccolo app scale shop web=3 worker=0"},
 		flags:    []ucli.Flag{detachFlag()},
 		run:      a.appChange(scaleApp),
 	}, {
@@ -79,13 +79,13 @@ func (a *app) appChangeCommands() []command {
 			return a.appChange(a.rollBackApp)(c, conn, arg)
 		},
 	}, {
-		path: "app restart", synopsis: "APP [SERVICE…] | SERVICE…",
+		path: "app restart", synopsis: "APP | [APP/]SERVICE…",
 		usage: "recreate the containers of an app, or of some services",
 		help: "Replaces the containers one at a time, like an update. New containers go to the nodes with the fewest containers, " +
 			"so a restart rebalances the app after a node returns. Instances that have data or are exclusive stay on their " +
 			"node. Data written inside the old containers is lost, including anonymous volumes such as an image's VOLUME; mount " +
 			"a named volume at that path to keep it. On a sub, restarts only the local containers, even if no master is reachable.",
-		examples: []string{"piccolo app restart shop", "piccolo app restart shop web", "piccolo app restart --all"},
+		examples: []string{"piccolo app restart shop", "piccolo app restart shop/web", "piccolo app restart --all"},
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
 		local: func(c *ucli.Context) error {
 			if c.Bool("all") {
@@ -94,17 +94,19 @@ func (a *app) appChangeCommands() []command {
 			return a.request(c, []string{"APP", "[SERVICE…]"}, a.appChange(restartApp))
 		},
 	}, {
-		path: "app stop", args: "APP [SERVICE…]", usage: "stop an app or some services, and keep the containers",
+		path: "app stop", args: "APP [SERVICE…]", synopsis: "APP | [APP/]SERVICE…",
+		usage: "stop an app or some services, and keep the containers",
 		help: "The next deploy starts them again.\n" +
 			"On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run " +
 			"`piccolo app start` there or the masters' plan applies again.",
-		examples: []string{"piccolo app stop shop", "piccolo app stop shop worker"},
+		examples: []string{"piccolo app stop shop", "piccolo app stop shop/worker"},
 		run:      a.stopApp,
 	}, {
-		path: "app start", args: "APP [SERVICE…]", usage: "start a stopped app, or some services",
+		path: "app start", args: "APP [SERVICE…]", synopsis: "APP | [APP/]SERVICE…",
+		usage: "start a stopped app, or some services",
 		help: "On a sub, starts only the containers that were stopped locally. With --empty, instances that are waiting for data " +
 			"on a removed node start without that data.",
-		examples: []string{"piccolo app start shop", "piccolo app start shop worker", "piccolo app start shop --empty"},
+		examples: []string{"piccolo app start shop", "piccolo app start shop/worker", "piccolo app start shop --empty"},
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
 		run:      a.appChange(startApp),
 	}, {
@@ -147,14 +149,18 @@ func (a *app) showApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 }
 
 func (a *app) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
-	d, err := api.StopApp.Call(c.Context, conn, api.StopRequest{App: arg[0], Services: arg[1:]})
+	app, services, err := servicesOf(c.Context, conn, arg)
+	if err != nil {
+		return err
+	}
+	d, err := api.StopApp.Call(c.Context, conn, api.StopRequest{App: app, Services: services})
 	switch {
 	case err != nil:
 		return err
 	case d.Node != "":
 		return a.changedLocally(d)
-	case len(arg) > 1:
-		return a.printLine(d, "Stopping %s of app %s. Run `piccolo app start %[2]s %[1]s` to undo this.\n", strings.Join(arg[1:], " "), d.App)
+	case len(services) > 0:
+		return a.printLine(d, "Stopping %s of app %s. Run `piccolo app start %[2]s %[1]s` to undo this.\n", strings.Join(services, " "), d.App)
 	}
 	return a.printLine(d, "App %s is stopping. Run `piccolo app start %[1]s` to start it again.\n", d.App)
 }
@@ -227,6 +233,12 @@ func scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment,
 	if noApp {
 		numbers = arg
 	}
+	if owner, _, qualified := strings.Cut(service, "/"); qualified && noApp {
+		app, noApp = owner, false
+	}
+	for i := range numbers {
+		numbers[i] = strings.TrimPrefix(numbers[i], app+"/")
+	}
 	replicas, err := scaleArgs(numbers)
 	if err == nil && noApp {
 		app, err = appWith(c.Context, conn, service)
@@ -254,19 +266,17 @@ func (a *app) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api
 }
 
 func startApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
-	return api.StartApp.Call(c.Context, conn, api.StartRequest{App: arg[0], Services: arg[1:], Empty: c.Bool("empty")})
+	app, services, err := servicesOf(c.Context, conn, arg)
+	if err != nil {
+		return api.Deployment{}, err
+	}
+	return api.StartApp.Call(c.Context, conn, api.StartRequest{App: app, Services: services, Empty: c.Bool("empty")})
 }
 
 func restartApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
-	d, err := conn.RestartApp(c.Context, arg[0], arg[1:])
-	if !notFound(err) || hasApp(c.Context, conn, arg[0]) {
-		return d, err
-	}
-	app, services, other := restartTarget(c.Context, conn, arg)
-	if notFound(other) {
-		return d, err
-	} else if other != nil {
-		return d, other
+	app, services, err := servicesOf(c.Context, conn, arg)
+	if err != nil {
+		return api.Deployment{}, err
 	}
 	return conn.RestartApp(c.Context, app, services)
 }

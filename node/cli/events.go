@@ -18,11 +18,11 @@ import (
 
 func (a *app) eventsCommand() command {
 	return command{
-		path: "events", usage: "show cluster events",
+		path: "events", args: "[APP]", usage: "show cluster events",
 		help: "A master shows the events of all nodes in chronological order, including those recorded while a node was offline. " +
 			"A sub shows only its own events.\nA ~ after a time means that the node's clock was not reliable; the time shown is " +
 			"the earliest possible.\nWith -o json and --follow, prints one JSON object per line.",
-		examples: []string{"piccolo events", "piccolo events -f", "piccolo events --app shop --limit 20", "piccolo events --since 3h --node roof"},
+		examples: []string{"piccolo events", "piccolo events -f", "piccolo events shop --limit 20", "piccolo events --since 3h --node roof"},
 		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new events until Ctrl-C"},
 			&ucli.IntFlag{Name: "limit", Usage: "show the newest `N` events; 0 for the maximum (1000)", Value: 100},
@@ -31,7 +31,7 @@ func (a *app) eventsCommand() command {
 			&ucli.StringFlag{Name: "app", Usage: "show only events of `APP`"},
 		},
 		local: func(c *ucli.Context) error {
-			q := api.EventQuery{Limit: c.Int("limit"), Node: c.String("node"), App: c.String("app")}
+			q := api.EventQuery{Limit: c.Int("limit"), Node: c.String("node"), App: cmp.Or(c.Args().First(), c.String("app"))}
 			if q.Limit < 0 || q.Limit > api.MaxEvents {
 				return api.Invalidf("flag --limit: %d is out of range: must be between 0 and %d", q.Limit, api.MaxEvents)
 			}

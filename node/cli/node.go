@@ -81,7 +81,7 @@ func (a *app) nodeCommands() []command {
 
 func (a *app) nodeLifecycleCommands() []command {
 	return []command{{
-		path: "node maintenance", args: "NODE", usage: "drain a node and stop scheduling instances on it",
+		path: "node maintenance", alias: "drain", args: "NODE", usage: "drain a node and stop scheduling instances on it",
 		help: "Lists the instances that will move or stop. On a terminal, offers to move their volumes, prompts for " +
 			"confirmation if any will stop, and waits until the node is drained.",
 		examples: []string{"piccolo node maintenance board-2", "piccolo node maintenance board-2 --dry-run",

@@ -33,9 +33,16 @@ func (a *app) psCommand() command {
 		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 			answer, err := readState(a, c, conn, func(conn *client.HTTP, ctx context.Context) (client.Answer[[]workload.Container], error) {
 				answer, err := conn.Containers(ctx, arg[0], c.Bool("stats"))
-				if app, _, _ := strings.Cut(arg[0], "/"); notFound(err) && hasApp(ctx, conn, app) {
+				if !notFound(err) {
+					return answer, err
+				}
+				target, other := qualify(ctx, conn, arg[0])
+				if other != nil {
+					return answer, other
+				}
+				if app, _, _ := strings.Cut(target, "/"); hasApp(ctx, conn, app) {
 					answer, err = conn.Containers(ctx, "", c.Bool("stats"))
-					answer.Value = ofApp(answer.Value, arg[0])
+					answer.Value = ofApp(answer.Value, target)
 				}
 				return answer, err
 			})
@@ -228,6 +235,9 @@ func (a *app) topPage(c *ucli.Context, conn *client.HTTP, target string) (any, *
 // topContainers returns the running containers, busiest first.
 func (a *app) topContainers(c *ucli.Context, conn *client.HTTP, target string) ([]workload.Container, error) {
 	answer, err := conn.Containers(c.Context, "", true)
+	if err == nil && len(ofApp(answer.Value, target)) == 0 {
+		target, err = qualify(c.Context, conn, target)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -91,13 +91,13 @@ func servicesOf(ctx context.Context, conn *client.HTTP, names []string) (app str
 	return app, services, nil
 }
 
-// restartTarget resolves arguments of the form SERVICE… or APP/SERVICE to an app and its services.
-func restartTarget(ctx context.Context, conn *client.HTTP, names []string) (app string, services []string, err error) {
-	if app, service, ok := strings.Cut(names[0], "/"); ok {
-		return app, append([]string{service}, names[1:]...), nil
+// qualify returns APP/SERVICE if name is a service without its app, and otherwise name.
+func qualify(ctx context.Context, conn *client.HTTP, name string) (string, error) {
+	if name == "" {
+		return "", nil
 	}
-	app, err = appWith(ctx, conn, names[0])
-	return app, names, err
+	app, services, err := servicesOf(ctx, conn, []string{name})
+	return strings.Join(append([]string{app}, services...), "/"), err
 }
 
 // named returns the containers that match word by name, by ID prefix or, if running, by the Compose-style name

@@ -48,7 +48,7 @@ func equivalents() map[string]string {
 		deploy = "run `piccolo deploy -f compose.yaml` to deploy a Compose file"
 		change = "see: piccolo app --help"
 		board  = "see: piccolo node --help"
-		drain  = "run `piccolo node maintenance NODE` to drain a node, and `piccolo node resume NODE` to undo that"
+		drain  = "run `piccolo node drain NODE` to drain a node, and `piccolo node resume NODE` to undo that"
 		first  = "run `piccolo init` to create a cluster with this machine as its master"
 		join   = "run `piccolo join` to join this machine to a cluster"
 		both   = "run `piccolo init` on the first board and `piccolo join` on the others"
@@ -68,7 +68,7 @@ func equivalents() map[string]string {
 		"stack": change, "stack deploy": deploy, "stack up": deploy, "stack ls": apps, "stack ps": "run `piccolo app show APP` to list an app's instances", "stack services": "run `piccolo app show APP` to list an app's instances",
 		"service": change, "service ls": apps, "service ps": "run `piccolo app show APP` to list an app's instances", "service create": deploy, "service update": deploy,
 		"service logs": "run `piccolo logs APP/SERVICE` to see a service's logs", "service scale": "run `piccolo scale APP SERVICE=NUMBER` to set the number of replicas",
-		"node drain": drain, "node cordon": drain, "node uncordon": "run `piccolo node resume NODE` to end a node's maintenance", "node update": board, "node inspect": "run `piccolo node show NODE` to see a node's details",
+		"node cordon": drain, "node uncordon": "run `piccolo node resume NODE` to end a node's maintenance", "node update": board, "node inspect": "run `piccolo node show NODE` to see a node's details",
 		"node ps": "run `piccolo ps NODE` to list a node's containers",
 		"swarm":   both, "swarm init": first, "swarm join": join, "swarm join-token": "run `piccolo token create` to get the join command for a new board",
 

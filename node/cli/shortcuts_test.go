@@ -59,7 +59,7 @@ func TestEquivalentsExist(t *testing.T) {
 // Common Docker Compose flags are accepted.
 func TestFlagsOfCompose(t *testing.T) {
 	t.Parallel()
-	for _, typed := range []string{"up -d --remove-orphans", "up --build -d", "down --remove-orphans shop"} {
+	for _, typed := range []string{"up -d --remove-orphans", "up --build -d", "down --remove-orphans shop", "exec -T db true"} {
 		if _, err := arrange(testProgram(), append([]string{"piccolo"}, strings.Fields(typed)...)); err != nil {
 			t.Errorf("%s: %v", typed, err)
 		}
@@ -153,7 +153,7 @@ func TestExamples(t *testing.T) {
 	check(program.Commands)
 }
 
-// A unique service name needs no app, except for commands that stop or roll back the whole app.
+// A unique service name needs no app, except for commands that change the whole app.
 func TestServiceNames(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -168,7 +168,16 @@ func TestServiceNames(t *testing.T) {
 		{"restart nothing -d", true, 3, `there is no app "nothing"`},
 		{"scale web=3 -d", true, 0, "scale shop {\"web\":3}"},
 		{"scale web=3 -d", false, 4, "as in blog/web"},
-		{"stop web", true, 3, "web is a service of app shop"},
+		{"scale shop/web=3 -d", false, 0, "scale shop {\"web\":3}"},
+		{"stop web", true, 0, "Stopping web of app shop"},
+		{"stop shop/web", false, 0, "Stopping web of app shop"},
+		{"stop shop/", false, 2, "invalid service"},
+		{"stop shop/web blog/web", false, 2, "only one app"},
+		{"start web", false, 4, "as in blog/web"},
+		{"ps web", false, 4, "as in blog/web"},
+		{"cp web:/etc/hosts .", false, 4, "as in blog/web"},
+		{"port-forward web 0:80", false, 4, "as in blog/web"},
+		{"logs shop/web wbe", false, 3, "has no service"},
 		{"rollback web", true, 3, "web is a service of app shop"},
 		{"down shop -v", true, 2, "piccolo does not delete volumes"},
 		{"down", true, 2, "APP is missing"},

@@ -88,6 +88,8 @@ type Terminal struct {
 	Password func() (string, error)
 	// ReadFile reads a small, nonempty file, or In if path is "-".
 	ReadFile func(path string) ([]byte, error)
+	// AppOf returns the only app that has a service with the given name.
+	AppOf func(service string) (string, error)
 	// Upload sends a file to the master as a blob, and resumes after connection errors.
 	Upload func(path, digest string, size int64) error
 }

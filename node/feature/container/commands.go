@@ -21,13 +21,13 @@ import (
 func Commands() []op.Command {
 	return []op.Command{{
 		Path: "cp", Args: "SOURCE DESTINATION", Usage: "copy a file or directory to or from a container",
-		Help: "One argument is a local path, and the other is APP/SERVICE[/SLOT]:PATH. If DESTINATION is an existing directory, " +
+		Help: "One argument is a local path, and the other is SERVICE:PATH or APP/SERVICE[/SLOT]:PATH. If DESTINATION is an existing directory, " +
 			"the copy is created in it. A file is replaced only by a complete copy. The local path - is a tar archive on " +
 			"standard input or output. Requires the right to exec.",
 		Examples: []string{"piccolo cp dump.sql shop/db:/tmp", "piccolo cp shop/web/2:/var/log/nginx ./logs"},
 		Action:   op.Custom(copyFiles),
 	}, {
-		Path: "port-forward", Args: "APP/SERVICE PORTS", Usage: "forward a local TCP port to a container",
+		Path: "port-forward", Args: "APP/SERVICE PORTS", Synopsis: "[APP/]SERVICE PORTS", Usage: "forward a local TCP port to a container",
 		Help: "PORTS is LOCAL:PORT, or one number for both. Listens on 127.0.0.1 until Ctrl-C; LOCAL 0 selects a free port. The " +
 			"container need not publish the port. APP/SERVICE/SLOT selects an instance. Requires the right to exec.",
 		Examples: []string{"piccolo port-forward shop/db 5432", "piccolo port-forward shop/web/2 8080:80"},
@@ -50,6 +50,29 @@ func parseTarget(text string) (Target, bool) {
 	return Target{}, false
 }
 
+var servicePattern = regexp.MustCompile(`^[a-z0-9-]+$`)
+
+// withApp adds the app to an argument that starts with a service's name alone.
+func withApp(ctx context.Context, text string) (string, error) {
+	service, _, _ := strings.Cut(text, ":")
+	if !servicePattern.MatchString(service) {
+		return text, nil
+	}
+	app, err := op.TerminalOf(ctx).AppOf(service)
+	return app + "/" + text, err
+}
+
+// qualified applies withApp to the argument that has a colon. If both have one, a bare name is a local file.
+func (a arguments) qualified(ctx context.Context) (_ arguments, err error) {
+	switch first, second := strings.Contains(a.First, ":"), strings.Contains(a.Second, ":"); {
+	case first && !second:
+		a.First, err = withApp(ctx, a.First)
+	case second && !first:
+		a.Second, err = withApp(ctx, a.Second)
+	}
+	return a, err
+}
+
 // parsePlace splits APP/SERVICE[/SLOT]:PATH. For a local path it returns no target, and makes the path absolute.
 func parsePlace(text string) (t Target, path string) {
 	before, path, found := strings.Cut(text, ":")
@@ -63,6 +86,10 @@ func parsePlace(text string) (t Target, path string) {
 }
 
 func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
+	arg, err := arg.qualified(ctx)
+	if err != nil {
+		return op.Output{}, err
+	}
 	source, from := parsePlace(arg.First)
 	destination, to := parsePlace(arg.Second)
 	if (source.App == "") == (destination.App == "") {
@@ -109,7 +136,7 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 		failed <- err
 		_ = w.CloseWithError(err)
 	}()
-	err := consume()
+	err = consume()
 	endedFirst := len(failed) > 0
 	cancel()
 	_ = r.Close()
@@ -120,7 +147,11 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 }
 
 func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
-	target, ok := parseTarget(arg.First)
+	name, err := withApp(ctx, arg.First)
+	if err != nil {
+		return op.Output{}, err
+	}
+	target, ok := parseTarget(name)
 	if !ok {
 		return op.Output{}, api.Invalidf("invalid service %.100q: must be APP/SERVICE or APP/SERVICE/SLOT", arg.First)
 	}

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -24,43 +25,46 @@ func Commands() []op.Command {
 	return []op.Command{{
 		Path: "volume", Usage: "manage the data of apps",
 		Help:     "A volume is a named volume or a writable bind mount. Commands name it APP/VOLUME, as `piccolo volume ls` shows it.",
-		Examples: []string{"piccolo volume ls", "piccolo volume move shop/db board-3"},
+		Examples: []string{"piccolo volume ls", "piccolo volume move shop/pgdata board-3"},
 	}, {
-		Path: "volume ls", Usage: "list the volumes of apps and the nodes that store them", Stale: true,
+		Path: "volume ls", Args: "[APP]", Usage: "list the volumes of apps and the nodes that store them", Stale: true,
 		Help:     "A volume without an app is left over from a removed app. Run `piccolo volume rm NAME` to delete its files.",
-		Examples: []string{"piccolo volume ls", "piccolo volume ls --app shop", "piccolo volume ls -o json"},
+		Examples: []string{"piccolo volume ls", "piccolo volume ls shop", "piccolo volume ls -o json"},
 		Action:   op.Custom(runList),
 	}, {
-		Path: "volume show", Args: "VOLUME", Usage: "describe a volume and its copies", Examples: []string{"piccolo volume show shop/db"},
+		Path: "volume show", Args: "VOLUME", Usage: "describe a volume and its copies", Examples: []string{"piccolo volume show shop/pgdata"},
 		Action: op.Custom(runShow),
 	}, {
 		Path: "volume move", Args: "VOLUME [NODE]", Usage: "move a volume and its services to another node",
 		Help: "The services stop while their files are copied, and all their volumes move together. The source keeps an old copy " +
 			"until you run `piccolo volume rm --old`. If the move fails or is interrupted, the services start again on the source. " +
 			"A volume with copies is copied while its services run, and they stop only to switch.",
-		Examples: []string{"piccolo volume move shop/db board-3"},
+		Examples: []string{"piccolo volume move shop/pgdata board-3"},
 		Action:   op.Custom(runMove),
 	}, {
 		Path: "volume export", Args: "VOLUME FILE", Usage: "save a volume as a tar archive",
 		Help:     "FILE is compressed if its name ends in .gz, .tgz or .zst. Use - for standard output. Use --stop for a database.",
-		Examples: []string{"piccolo volume export shop/db db.tar.zst --stop", "piccolo volume export shop/uploads - | tar t"},
+		Examples: []string{"piccolo volume export shop/pgdata db.tar.zst --stop", "piccolo volume export shop/uploads - | tar t"},
 		Action:   op.Custom(runExport),
 	}, {
 		Path: "volume import", Args: "VOLUME FILE", Usage: "replace a volume's files with a tar archive",
 		Help: "The app must be stopped. The archive may be compressed with gzip or zstd. Use - for standard input. The previous " +
 			"contents are kept until you run `piccolo volume rm --old`.",
-		Examples: []string{"piccolo volume import shop/db db.tar.zst", "piccolo volume import shop/db - < db.tar"},
+		Examples: []string{"piccolo volume import shop/pgdata db.tar.zst", "piccolo volume import shop/pgdata - < db.tar"},
 		Action:   op.Custom(runImport),
 	}, restoreCommand(), drillCommand(), {
 		Path: "volume rm", Args: "VOLUME", Usage: "delete the files of a volume",
 		Help:     "The current files of a volume can be deleted only if no service mounts it.",
-		Examples: []string{"piccolo volume rm shop/db --old", "piccolo volume rm piccolo-shop-db"},
+		Examples: []string{"piccolo volume rm shop/pgdata --old", "piccolo volume rm shop/pgdata"},
 		Action:   op.Custom(runRemove),
 	}, takeoverCommand(), repairCommand(), snapshotCommand()}
 }
 
-func runList(ctx context.Context, c op.Doer, q VolumeQuery) (op.Output, error) {
-	q.Sizes = true
+func runList(ctx context.Context, c op.Doer, r struct {
+	VolumeQuery
+	Of string `arg:""`
+}) (op.Output, error) {
+	q := VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true}
 	list, err := List.Call(ctx, c, q)
 	if err != nil && api.Classify(err).Kind == api.KindNotFound { // older masters list only named volumes
 		_, err = api.ListVolumes.Spec().Send(ctx, c, api.AppQuery{App: q.App}, &list)
@@ -264,5 +268,8 @@ func runRemove(ctx context.Context, c op.Doer, r struct {
 		return op.Output{}, err
 	}
 	done, err := Remove.Call(ctx, c, r.RemoveRequest)
+	if len(done.Kept) > 0 {
+		what = fmt.Sprintf("the protected files of %s. An old copy remains: run `piccolo volume rm %s` to delete it", r.Volume, done.Kept[0])
+	}
 	return op.Output{Value: done, Text: "Deleted " + what + "."}, err
 }

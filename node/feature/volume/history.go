@@ -126,7 +126,7 @@ func snapshotCommand() op.Command {
 		Path: "volume snapshot", Args: "VOLUME NAME", Usage: "name the present state of a protected volume",
 		Help: "The services keep running. A snapshot is kept until you remove it. `piccolo volume show` lists the snapshots, and " +
 			"`piccolo volume restore --snapshot` restores one.",
-		Examples: []string{"piccolo volume snapshot shop/db before-sale", "piccolo volume snapshot shop/db before-sale --rm"},
+		Examples: []string{"piccolo volume snapshot shop/pgdata before-sale", "piccolo volume snapshot shop/pgdata before-sale --rm"},
 		Action:   op.Custom(runSnapshot),
 	}
 }

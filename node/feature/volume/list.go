@@ -90,7 +90,7 @@ func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]V
 }
 
 func (s *server) show(ctx context.Context, p auth.Principal, ref string) (VolumeDetail, error) {
-	d := VolumeDetail{Copies: slices.DeleteFunc(s.copiesOf(ref), func(c VolumeCopy) bool { return !p.Sees(c.App) })}
+	d := VolumeDetail{Copies: slices.DeleteFunc(s.withLeftovers(ref), func(c VolumeCopy) bool { return !p.Sees(c.App) })}
 	if v, err := s.places.Find(ref); err == nil {
 		d.Data, d.InUse = &v.Data, len(s.Users(v.Key)) > 0
 	} else if len(d.Copies) == 0 {

@@ -143,7 +143,7 @@ func takeoverCommand() op.Command {
 		Path: "volume takeover", Args: "VOLUME NODE", Usage: "continue a blocked volume with the copy on a node",
 		Help: "The copy may lack the latest writes, so the command first says how old it is. If the old writer returns, it keeps " +
 			"its own data as a snapshot named stale-DATE. Make sure that it is off: while it has no master, it may still accept writes.",
-		Examples: []string{"piccolo volume takeover shop/db board-2"},
+		Examples: []string{"piccolo volume takeover shop/pgdata board-2"},
 		Action: op.Custom(func(ctx context.Context, c op.Doer, r struct {
 			TakeoverRequest
 			consent

@@ -3,12 +3,14 @@ package volume
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -26,6 +28,8 @@ type RemoveRequest struct {
 type Removed struct {
 	// Nodes lists the names of the nodes on which files were deleted.
 	Nodes []string `json:"nodes"`
+	// Kept lists the old copies of a protected volume that remain under another name, such as a host path.
+	Kept []string `json:"kept,omitempty"`
 }
 
 // Remove deletes the files of a volume. It refuses to delete the current files of a volume that a service mounts.
@@ -48,7 +52,7 @@ var Remove = op.Op[RemoveRequest, Removed]{
 func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) (Removed, error) {
 	out := Removed{Nodes: []string{}}
 	d, key, isProtected := s.diskOf(r.Volume)
-	for _, c := range s.copiesOf(r.Volume) {
+	for _, c := range s.withLeftovers(r.Volume) {
 		s.places.AwaitUnused(ctx, c.key)
 	}
 	if isProtected && !r.Old && r.Node == "" {
@@ -63,10 +67,15 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 			WithHint("use --node to delete one anyway")
 	}
 	var keys []string
-	for _, c := range s.copiesOf(r.Volume) {
+	for _, c := range s.withLeftovers(r.Volume) {
 		keys = append(keys, c.key)
 	}
 	if len(keys) == 0 && isProtected {
+		for _, c := range s.copies() {
+			if c.key == key && c.App == "" {
+				out.Kept = append(out.Kept, c.Ref())
+			}
+		}
 		return out, nil
 	} else if len(keys) == 0 {
 		return out, place.NotFound(r.Volume)
@@ -97,6 +106,20 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	return out, nil
 }
 
+// withLeftovers is like copiesOf, but APP/NAME also selects the Podman volumes that remain after the app's removal.
+func (s *server) withLeftovers(ref string) []VolumeCopy {
+	list := s.copiesOf(ref)
+	app, name, _ := strings.Cut(ref, "/")
+	if app == "" || name == "" {
+		return list
+	}
+	for _, c := range s.copiesOf(workload.VolumeName(app, name, workload.Volume{})) {
+		c.place.App = app // the node checks the owner, because shop/db-data and shop-db/data have the same Podman name
+		list = append(list, c)
+	}
+	return list
+}
+
 func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCopy) error {
 	if c.Path == "" && c.place.Path != "" { // a named volume that is bound to a host path
 		if err := node.Remove(ctx, transfer.Place{Volume: c.Name}); err != nil || !c.Old {
@@ -108,7 +131,7 @@ func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCop
 
 // removable returns the copies that the request selects, old ones first, or an error if one of them must stay.
 func (s *server) removable(r RemoveRequest) ([]VolumeCopy, error) {
-	copies := s.copiesOf(r.Volume)
+	copies := s.withLeftovers(r.Volume)
 	if r.Old && r.Node == "" && !slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.Old }) {
 		return nil, api.Conflictf("only old copies of volume %s are left", r.Volume).WithHint("use --node to delete one anyway")
 	}

@@ -37,7 +37,7 @@ func repairCommand() op.Command {
 		Path: "volume repair", Args: "VOLUME", Usage: "repair a protected volume's file system, even if that loses files",
 		Help: "Piccolo makes harmless repairs by itself. This command runs `e2fsck -y`, which may delete damaged files or move them " +
 			"to the disk's lost+found. The snapshot repair-DATE keeps the previous state.",
-		Examples: []string{"piccolo volume repair shop/db"},
+		Examples: []string{"piccolo volume repair shop/pgdata"},
 		Action: op.Custom(func(ctx context.Context, c op.Doer, r struct {
 			RepairRequest
 			consent

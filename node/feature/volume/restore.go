@@ -423,9 +423,9 @@ func restoreCommand() op.Command {
 			"another one. --all restores only such data, so it is safe to repeat. Without --key, a protected volume is restored " +
 			"from its history, together with the other volumes on its disk, and its previous state is kept as a snapshot.",
 		Examples: []string{
-			"piccolo volume restore shop/db --key recovery.key",
-			"piccolo volume restore shop/db --from nas --key recovery.key --at 2026-05-17 --as old",
-			"piccolo volume restore shop/db --at 14:03:20",
+			"piccolo volume restore shop/pgdata --key recovery.key",
+			"piccolo volume restore shop/pgdata --from nas --key recovery.key --at 2026-05-17 --as old",
+			"piccolo volume restore shop/pgdata --at 14:03:20",
 			"piccolo volume restore --all --key recovery.key",
 		},
 		Action: op.Custom(runRestore),

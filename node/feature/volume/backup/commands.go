@@ -48,7 +48,7 @@ func Commands() []op.Command {
 	}, {
 		Path: "backup now", Args: "[VOLUME]", Usage: "back up volumes and the cluster to their targets now",
 		Help:     "VOLUME is APP/VOLUME, an app, or `cluster`. The default is everything. Unchanged data is uploaded too.",
-		Examples: []string{"piccolo backup now", "piccolo backup now shop/db"},
+		Examples: []string{"piccolo backup now", "piccolo backup now shop/pgdata"},
 		Action:   op.Table(Now, "", statusColumns(), statusRow),
 	}, {
 		Path: "backup status", Usage: "show the state of the scheduled backups",
@@ -56,7 +56,7 @@ func Commands() []op.Command {
 	}, {
 		Path: "backup archives", Args: "VOLUME", Usage: "list the backups of a volume or of the cluster on a target",
 		Help:     "VOLUME is APP/VOLUME or `cluster`.",
-		Examples: []string{"piccolo backup archives shop/db", "piccolo backup archives cluster --from nas"},
+		Examples: []string{"piccolo backup archives shop/pgdata", "piccolo backup archives cluster --from nas"},
 		Action: op.Table(ListArchives, "No backups found.", []string{"TIME", "CREATED", "SIZE", "FILE"}, func(a Archive) []any {
 			return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name}
 		}),

@@ -78,7 +78,7 @@ func pruneCommand() op.Command {
 	return op.Command{
 		Path: "backup prune", Args: "VOLUME", Usage: "apply a shortened `keep` to a volume's existing backups",
 		Help:     "A backup is kept for as long as `keep` said when it was made. This command applies the present `keep` instead.",
-		Examples: []string{"piccolo backup prune shop/db"},
+		Examples: []string{"piccolo backup prune shop/pgdata"},
 		Action: op.Custom(func(ctx context.Context, c op.Doer, f pruneFlags) (op.Output, error) {
 			if err := op.TerminalOf(ctx).Confirm("Delete the backups of " + f.Name + " that are older than its present `keep`?"); err != nil {
 				return op.Output{}, err
