@@ -101,6 +101,10 @@ func (s spec) hung(after time.Duration, why string) finding {
 	if s.computes {
 		return warn("run 'piccolo check' again when the board is less busy", "timed out after %s", after.Round(time.Millisecond))
 	}
+	if s.running == SeverityWarning && s.join == SeverityWarning && len(s.reasons) == 0 {
+		// A warning would raise an alert with the check's name, such as under_voltage, for a board that is only busy.
+		return skip("no result after %s: %s", after.Round(time.Millisecond), why)
+	}
 	remedy := "the board is busy: run 'piccolo check' again; if it also times out on an idle board, check 'dmesg | tail' for disk and mount errors"
 	if s.hangRaises {
 		remedy = podmanHangs

@@ -40,7 +40,7 @@ var ErrHostTaken = errors.New("hostname already in use")
 
 // ErrBehind means that a master could not catch up in time with the writes that other masters have acknowledged. The
 // request was not started and can be retried.
-var ErrBehind = errors.New("cannot sync with the other masters")
+var ErrBehind = errors.New("cannot confirm that this master is up to date")
 
 // ErrClusterFull means that the cluster has reached a limit, such as on nodes, networks or containers.
 var ErrClusterFull = errors.New("the cluster is full")

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	volumebackup "piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -29,7 +30,7 @@ func (a *app) backupCommands() []command {
 	return []command{{
 		path: "backup", usage: "back up the cluster and its volumes, and restore the cluster",
 		help: "A backup restores the cluster after all masters are lost. It is encrypted with the recovery key, which `piccolo " +
-			"init` saves as recovery.key next to admin.token. Move that file off the node and keep it in two safe places. Two " +
+			"install` saves in ~/.config/piccolo, and `piccolo init` next to admin.token. Keep it in two safe places, off the nodes. Two " +
 			"subs also hold the latest hourly backup.",
 		examples: []string{"piccolo backup save farm.piccolo", "piccolo backup ls",
 			"piccolo backup verify farm.piccolo --key recovery.key", "piccolo backup restore farm.piccolo --key recovery.key"},
@@ -41,9 +42,10 @@ func (a *app) backupCommands() []command {
 			"piccolo --server https://10.0.0.1:7443 backup save farm.piccolo"},
 		run: a.saveBackup,
 	}, {
-		path: "backup ls", usage: "list local snapshots and the backups that subs hold",
+		path: "backup ls", usage: "list the newest backups of the cluster and its volumes",
 		help: "Snapshots are stored on the disk of the queried master. Backups are encrypted. On a sub, lists the backup that the " +
-			"sub holds and its path.",
+			"sub holds and its path. For the backups on targets, `piccolo backup status` has details and JSON output, and " +
+			"`piccolo volume restore` restores a volume.",
 		examples: []string{"piccolo backup ls", "piccolo backup ls -o json"},
 		run:      a.listBackups,
 	}, {
@@ -83,7 +85,23 @@ func (a *app) listBackups(c *ucli.Context, conn *client.HTTP, _ []string) error 
 	list := answer.Value
 	st, err := conn.Stale().Status(c.Context)
 	a.adviseBackups(list, answer.AsOf != nil, err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing)
-	return a.print(list, func(w io.Writer) { a.backupTable(list).write(w) })
+	return a.print(list, func(w io.Writer) {
+		g := a.backupTable(list)
+		scheduled, _ := volumebackup.ListStatus.Call(c.Context, conn, op.None{}) // only a leader knows the targets
+		for _, s := range scheduled {
+			if !s.Last.IsZero() {
+				kind, bytes := "volume", ""
+				if s.App == "" {
+					kind = "backup"
+				}
+				if s.Archive.Name != "" {
+					bytes = size(s.Archive.Bytes)
+				}
+				g.add(kind, "target "+s.Target, "", ago(s.Last, a.now()), bytes, s.Name)
+			}
+		}
+		g.write(w)
+	})
 }
 
 func (a *app) verifyBackup(c *ucli.Context) error {
@@ -341,7 +359,7 @@ type restoreOutput struct {
 
 func (a *app) restoreCluster(c *ucli.Context) error {
 	if !c.IsSet("key") {
-		return api.Invalidf("a recovery key is required").WithHint("use --key FILE; `piccolo init` saved the key as recovery.key next to admin.token")
+		return api.Invalidf("a recovery key is required").WithHint(backup.KeyHint)
 	}
 	d, err := a.describe(c)
 	if err != nil {

@@ -351,7 +351,7 @@ uninstall() {
   if [ -f "$config" ]; then say "kept $config, because it was changed"; fi
   if [ -f "$dropin" ]; then say "kept $dropin, which the service needs to find this node's data after a reinstall"; fi
   if [ -z "$purge" ] && [ -n "$(ls -A "$data" 2>/dev/null)" ]; then
-    say "kept the node's identity and data in $data (--uninstall --purge removes them)"
+    say "kept the node's identity and data in $data (to remove them, run install.sh --uninstall --purge from a release archive)"
   fi
   if [ -n "$elsewhere" ]; then say "kept the data in $elsewhere, the configured data_dir"; fi
   say "containers belong to Podman and were left alone; their published ports are no longer reachable"

@@ -134,7 +134,7 @@ func TestUpgradeRefusals(t *testing.T) {
 	sub.Exec("sh", "-c", fill, "sh", dataDir, "200000")
 	try(fails(1, "stopped at board2: not enough disk space for the tarball"), "v98.0.9", func(*releasetest.Options) {})
 	sub.Exec("sh", "-c", fill, "sh", "/var/lib", "20000")
-	try(fails(1, "stopped at board2: .* MB free, and the upgrade needs"), "v98.0.8", func(*releasetest.Options) {})
+	try(fails(1, "stopped at board2: .* MiB free, and the upgrade needs"), "v98.0.8", func(*releasetest.Options) {})
 	f.piccolo(sub, fails(5, "master"), "upgrade status")
 	f.piccolo(master, ok(), "upgrade distrust "+release.KeyID(f.key.Public))
 	f.piccolo(master, fails(4, "is not trusted"), "upgrade resume")

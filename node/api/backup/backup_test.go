@@ -151,7 +151,7 @@ func TestRefusals(t *testing.T) {
 		want error
 		text string
 	}{
-		"another key":     {bytes.NewReader(b), newKey(t), backup.ErrWrongKey, "older or newer recovery.key"},
+		"another key":     {bytes.NewReader(b), newKey(t), backup.ErrWrongKey, "older or newer recovery key"},
 		"another cluster": {bytes.NewReader(b), other, backup.ErrOtherCluster, "backup is from home (c-0123456789ab), the key is for farm (c-f123456789ab)"},
 		"no key":          {bytes.NewReader(b), backup.Key{}, backup.ErrBadKey, ""},
 		"empty":           {strings.NewReader(""), k, backup.ErrNotBundle, "empty"},

@@ -161,3 +161,6 @@ func ValidateRecipient(recipient string) error {
 	}
 	return nil
 }
+
+// KeyHint says where to find the recovery key.
+const KeyHint = "use --key FILE; `piccolo install` saved it as ~/.config/piccolo/recovery-CLUSTER.key, and `piccolo init` as recovery.key next to admin.token"

@@ -73,7 +73,7 @@ func fits(m Manifest, key Key) error {
 	case m.Fingerprint != key.Fingerprint:
 		return fmt.Errorf("%w: the backup is from %s (%s), the key is for %s (%s)", ErrOtherCluster, m.Cluster, m.ClusterID, key.Cluster, key.ClusterID)
 	case m.Recipient != key.Recipient():
-		return fmt.Errorf("%w: the backup is encrypted for public key %s, not %s: try an older or newer recovery.key of the cluster", ErrWrongKey, m.Recipient, key.Recipient())
+		return fmt.Errorf("%w: the backup is encrypted for public key %s, not %s: try an older or newer recovery key of the cluster", ErrWrongKey, m.Recipient, key.Recipient())
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ type arguments struct {
 	Node   string `arg:""`
 	All    bool   `help:"reboot all nodes, one at a time"`
 	Cancel bool   `help:"cancel the reboot of the remaining nodes"`
+	DryRun bool   `help:"only list what would move and stop" flag:"dry-run"`
 	Yes    bool   `help:"do not prompt for confirmation"`
 }
 
@@ -37,6 +38,8 @@ func run(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {
 	switch starts := a.All || a.Node != ""; {
 	case a.Cancel && starts:
 		err = api.Invalidf("flag --cancel takes neither a node nor --all")
+	case a.DryRun:
+		return preview(ctx, c, q)
 	case starts:
 		question := "Reboot " + cmp.Or(a.Node, "all nodes") + "? Instances that cannot move stop until their node returns."
 		if err = Start.Check(q); err == nil {
@@ -55,6 +58,35 @@ func run(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {
 		return op.Output{}, err
 	}
 	return follow(ctx, c, r)
+}
+
+// preview lists the effects of draining each selected node, given where the instances are now.
+func preview(ctx context.Context, c op.Doer, q RebootRequest) (op.Output, error) {
+	if err := Start.Check(q); err != nil {
+		return op.Output{}, err
+	}
+	if q.All {
+		nodes, err := api.ListNodes.Call(ctx, c, op.None{})
+		if err != nil {
+			return op.Output{}, err
+		}
+		for _, n := range nodes {
+			q.Nodes = append(q.Nodes, n.Name)
+		}
+	}
+	byNode := map[string]any{}
+	out := op.Output{Value: byNode, Text: "Nothing would move or stop.", Columns: []string{"NODE", "CHANGE", "INSTANCE", "TO", "REASON"}}
+	for _, node := range q.Nodes {
+		steps, err := api.GetNodeDrain.Call(ctx, c, node)
+		if err != nil {
+			return out, err
+		}
+		byNode[node] = steps
+		for _, s := range steps {
+			out.Rows = append(out.Rows, []any{node, s.Action, s.Instance, s.ToName, s.Why})
+		}
+	}
+	return out, nil
 }
 
 // follow prints the progress of a reboot until it ends. It polls, because the master that it asks may itself reboot.

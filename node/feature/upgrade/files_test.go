@@ -87,7 +87,7 @@ func TestCheck(t *testing.T) {
 		"":                                    {Built: now, Tarball: small},
 		"is older than the installed version": {Built: now.Add(-2 * time.Hour), Tarball: small},
 		"the node's clock":                    {Built: now.Add(time.Minute), Tarball: small},
-		"MB free":                             {Built: now, Tarball: workload.UpgradeTarball{Digest: "d", UnpackedSize: 1 << 60}},
+		"MiB free":                            {Built: now, Tarball: workload.UpgradeTarball{Digest: "d", UnpackedSize: 1 << 60}},
 		"no saved copy of v1":                 {Version: "v1"},
 	} {
 		if err := r.Check(o, now.Add(-time.Hour), now); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {

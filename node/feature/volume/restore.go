@@ -160,7 +160,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 func (r RestoreRequest) recoveryKey() (bundle.Key, error) {
 	if r.Key == "" {
 		return bundle.Key{}, api.Invalidf("a recovery key is required to read backups").
-			WithHint("use --key FILE; `piccolo init` saved the key as recovery.key")
+			WithHint(bundle.KeyHint)
 	}
 	return bundle.ParseKey([]byte(r.Key))
 }

@@ -165,6 +165,10 @@ func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r Archives
 
 func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Status, error) {
 	all := s.tasks()
+	if len(all) == 0 {
+		return nil, api.NotFoundf("the cluster has no backup target").
+			WithHint("add one with `piccolo backup target add`, or save the cluster's state with `piccolo backup save FILE`")
+	}
 	var done []task
 	var failures []error
 	for _, t := range all {

@@ -241,7 +241,7 @@ func (m Manifest) Opens(key bundle.Key) error {
 		return nil
 	}
 	return api.Invalidf("%w: %s is encrypted to public key %s, not %s", bundle.ErrWrongKey, m.Name, m.Recipient, key.Recipient()).
-		WithHint("try an older or newer recovery.key of the cluster")
+		WithHint("try an older or newer recovery key of the cluster")
 }
 
 // read calls use with the stored bytes of an object, and then verifies the rest.

@@ -1,0 +1,29 @@
+package volume
+
+import (
+	"testing"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+func TestRemoveLeftoverByItsFormerName(t *testing.T) {
+	const name = "piccolo-old-db-data"
+	c, ctx := startShop(t, workload.Protection{}), t.Context()
+	b := c.boards[c.Main.ID]
+	_, err := b.podman.EnsureVolume(ctx, podman.Volume{Name: name, Labels: map[string]string{workload.LabelApp: "old"}})
+	c.Must(err)
+	b.Report(func(_ workload.Plan, r *workload.Report) { r.Volumes = []string{name} })
+	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.copiesOf(name)) > 0 })
+
+	_, err = Remove.Call(ctx, c.As(auth.RoleAdmin), RemoveRequest{Volume: "old-db/data"})
+	c.WantError(err, api.KindConflict, "belongs to another app")
+	_, err = Remove.Call(ctx, c.As(auth.RoleAdmin), RemoveRequest{Volume: "old/db-data"})
+	c.Must(err)
+	if left, err := b.podman.Volumes(ctx); len(left) > 0 || err != nil {
+		t.Errorf("got %v, %v", left, err)
+	}
+}
