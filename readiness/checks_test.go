@@ -389,3 +389,11 @@ func TestMemberWaitsForPodman(t *testing.T) {
 		}
 	})
 }
+
+func TestSlowSensorIsNoWarning(t *testing.T) {
+	i := slices.IndexFunc(table(), func(s spec) bool { return s.name == "under_voltage" })
+	s := table()[i]
+	if r := s.result(GateRunning, s.hung(time.Second, "the check timed out")); r.Severity != SeveritySkipped {
+		t.Errorf("got %+v", r)
+	}
+}

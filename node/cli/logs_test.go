@@ -21,7 +21,8 @@ func TestPreviousLogs(t *testing.T) {
 	var node *feature.Node
 	c.Main.Run(func(n *feature.Node) { node, n.Podman = n, engine }, lastlog.ServeNode)
 	remove := func(app, service string, lines ...string) {
-		id := fake.Run(t, podmantest.Spec{Name: service})
+		id, err := engine.Create(t.Context(), podman.Spec{Name: service, Image: podmantest.Image})
+		c.Must(err)
 		for _, line := range lines {
 			fake.Say(id, "stdout", line+"\n")
 		}

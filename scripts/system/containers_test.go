@@ -35,7 +35,7 @@ func TestContainers(t *testing.T) {
 	})
 	c.chapter("the master's own Podman is away", func(c *cluster) { c.podmanAway(c.Board(1)) })
 	c.chapter("figures", func(c *cluster) {
-		c.piccolo(c.Board(1), ok(`board2 +sensor .*\d%.* MB`, `board3 +sensor .*\d%.* MB`, `8080→8080/tcp`), "ps --stats")
+		c.piccolo(c.Board(1), ok(`board2 +sensor .*\d%.* ([KM]iB|bytes)`, `board3 +sensor .*\d%.* ([KM]iB|bytes)`, `8080→8080/tcp`), "ps --stats")
 		c.piccolo(c.Board(1), ok(`"memory_bytes": \d{5,}`, `"node_name": "board3"`), "ps board3 --stats -o json")
 		c.piccolo(c.Board(2), ok(`sensor`, `as of`), "ps")
 		c.piccolo(c.Board(1), fails(3, `node "board9" not found`), "ps board9")

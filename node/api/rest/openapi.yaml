@@ -252,7 +252,7 @@ paths:
       operationId: diffApp
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
-        - {description: '`from` defaults to the retained revision before `to`.', in: query, name: from, schema: {type: integer}}
+        - {description: '`from` defaults to the last retained revision before `to` that did not fail, or else to the one before `to`.', in: query, name: from, schema: {type: integer}}
         - {description: '`to` defaults to the desired revision.', in: query, name: to, schema: {type: integer}}
         - {$ref: '#/components/parameters/Stale'}
       responses:
@@ -2286,6 +2286,7 @@ components:
         broker: {$ref: '#/components/schemas/Broker'}
         by: {type: string}
         created_at: {description: '`created_at`, `by` (a principal) and `reason` ("deploy", "rollback to 3", …) are set by the masters.', format: date-time, type: string}
+        failed: {description: '`failed` means that the revision''s rollout was rolled back or paused. It is set only in a list of revisions, and is never stored.', type: boolean}
         file_versions: {additionalProperties: {type: string}, description: '`file_versions` holds, by FileRef, the versions of the secrets and configs that were replaced after this revision used them. The masters set it.', type: object}
         name: {description: '`name` is an RFC 1123 label, unique in the cluster.', type: string}
         networks: {additionalProperties: {type: object}, type: object}
@@ -3438,6 +3439,14 @@ components:
         protocol: {description: '`protocol` is tcp, udp or sctp.', type: string}
       required: [container_port, protocol]
       type: object
+    Pull:
+      additionalProperties: false
+      description: The image download that a node is working on. Its other downloads wait for that one.
+      properties:
+        bytes: {description: '`bytes` is the amount received so far.', type: integer}
+        node: {description: '`node` is the node''s ID.', type: string}
+      required: [node, bytes]
+      type: object
     Reason:
       description: Explains why a node is NotReady. The set of reasons is fixed.
       enum: [Unreachable, HeartbeatMissed, MemoryPressure, DiskPressure, CPUPressure, PodmanDown, ReadinessFailed, ClockSkew, CertificateExpired]
@@ -3555,6 +3564,7 @@ components:
       additionalProperties: false
       description: The result of a removal.
       properties:
+        kept: {description: '`kept` lists the old copies of a protected volume that remain under another name, such as a host path.', items: {type: string}, type: array}
         nodes: {description: '`nodes` lists the names of the nodes on which files were deleted.', items: {type: string}, type: array}
       required: [nodes]
       type: object
