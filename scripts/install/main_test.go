@@ -57,10 +57,13 @@ type laptop struct {
 }
 
 // newLaptop starts a board of each base. All take the laptop's keys for the user pi, whose sudo asks for no password.
-func newLaptop(t *testing.T, bases ...string) *laptop {
-	l := &laptop{Lab: lab.Up(t, 1, lab.Options{Base: bases[0] + "-ssh"}), t: t, home: t.TempDir()}
+func newLaptop(t *testing.T, bases ...string) *laptop { return newLaptopWith(t, 0, bases...) }
+
+// newLaptopWith also sets the size of the data disks, unless it is 0.
+func newLaptopWith(t *testing.T, dataMB int, bases ...string) *laptop {
+	l := &laptop{Lab: lab.Up(t, 1, lab.Options{Base: bases[0] + "-ssh", DataMB: dataMB}), t: t, home: t.TempDir()}
 	for _, base := range bases[1:] {
-		l.Add(lab.Options{Base: base + "-ssh"})
+		l.Add(lab.Options{Base: base + "-ssh", DataMB: dataMB})
 	}
 	for key, phrase := range map[string]string{"plain": "", "locked": passphrase} {
 		l.Switch().Exec("ssh-keygen", "-q", "-t", "ed25519", "-a", "1", "-N", phrase, "-f", l.path(key))

@@ -10,11 +10,11 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// documented is the table of docs/recovery.md that tells people what a master does by itself: the action by its
+// documented is the table of docs/dev/recovery.md that tells people what a master does by itself: the action by its
 // first two columns.
 func documented(t *testing.T) map[string]Action {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/recovery.md")
+	page, err := os.ReadFile("../../../docs/dev/recovery.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestDecide(t *testing.T) {
 		want, ok := table[tt.row]
 		got := tt.facts.Decide()
 		if !ok || got.Action != want || !strings.Contains(got.Reason, tt.reason) {
-			t.Errorf("%s: %s (%s), want %q (%s), as docs/recovery.md says of %q", name, got.Action, got.Reason, want, tt.reason, tt.row)
+			t.Errorf("%s: %s (%s), want %q (%s), as docs/dev/recovery.md says of %q", name, got.Action, got.Reason, want, tt.reason, tt.row)
 		}
 		if (got.Action == Use) != (tt.facts.Obstacle() == "") {
 			t.Errorf("%s: %s, though its obstacle is %q", name, got.Action, tt.facts.Obstacle())
