@@ -85,7 +85,7 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 		return out, err
 	}
 	defer lock.Release()
-	copies, err := s.removable(r)
+	copies, err := s.removable(ctx, r)
 	if err != nil {
 		return out, err
 	}
@@ -114,7 +114,7 @@ func (s *server) withLeftovers(ref string) []VolumeCopy {
 		return list
 	}
 	for _, c := range s.copiesOf(workload.VolumeName(app, name, workload.Volume{})) {
-		c.place.App = app // the node checks the owner, because shop/db-data and shop-db/data have the same Podman name
+		c.place.App = app
 		list = append(list, c)
 	}
 	return list
@@ -130,7 +130,7 @@ func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCop
 }
 
 // removable returns the copies that the request selects, old ones first, or an error if one of them must stay.
-func (s *server) removable(r RemoveRequest) ([]VolumeCopy, error) {
+func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, error) {
 	copies := s.withLeftovers(r.Volume)
 	if r.Old && r.Node == "" && !slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.Old }) {
 		return nil, api.Conflictf("only old copies of volume %s are left", r.Volume).WithHint("use --node to delete one anyway")
@@ -162,6 +162,11 @@ func (s *server) removable(r RemoveRequest) ([]VolumeCopy, error) {
 				WithHint("use --old to delete only old copies, or remove the app first")
 		default:
 			if err := s.sharedPath(c.Node, c.place); err != nil {
+				return nil, err
+			}
+		}
+		if c.Ref() != r.Volume { // shop/db-data and shop-db/data have the same Podman name, and only the node knows its owner
+			if _, err := transfer.On(s.Host, c.Node).Exists(ctx, c.place); err != nil {
 				return nil, err
 			}
 		}

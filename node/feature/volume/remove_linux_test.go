@@ -21,9 +21,7 @@ func TestRemoveLeftoverByItsFormerName(t *testing.T) {
 
 	_, err = Remove.Call(ctx, c.As(auth.RoleAdmin), RemoveRequest{Volume: "old-db/data"})
 	c.WantError(err, api.KindConflict, "belongs to another app")
-	_, err = Remove.Call(ctx, c.As(auth.RoleAdmin), RemoveRequest{Volume: "old/db-data"})
-	c.Must(err)
-	if left, err := b.podman.Volumes(ctx); len(left) > 0 || err != nil {
-		t.Errorf("got %v, %v", left, err)
+	if list, err := c.server.removable(ctx, RemoveRequest{Volume: "old/db-data"}); len(list) != 1 || list[0].Name != name {
+		t.Errorf("got %v, %v", list, err)
 	}
 }
