@@ -51,6 +51,7 @@ func processFlags() []ucli.Flag {
 	return []ucli.Flag{
 		&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
 		&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal for the command"},
+		&ucli.BoolFlag{Name: "no-TTY", Aliases: []string{"T", "no-tty"}, Hidden: true}, // Compose needs it for what is the default here
 		&ucli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `NAME=VALUE`; may be repeated"},
 		&ucli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `NAME[:GROUP]`"},
 		&ucli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in `DIRECTORY`"},

@@ -292,6 +292,33 @@ paths:
       summary: Upload the first contents of a project directory
       tags: [apps]
       x-permission: containers:exec
+  /api/v1/apps/{app}/previous-logs:
+    get:
+      description: Returns the last lines of the container that each node last removed from each slot, in time order. A node that cannot be read is reported in a line with the stream "piccolo".
+      operationId: readPreviousLogs
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`service` defaults to all services.', in: query, name: service, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/LogLine'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Read the last output of replaced containers
+      tags: [apps]
+      x-permission: logs:read
+  /api/v1/apps/{app}/pulls:
+    get:
+      description: Returns the downloads on the nodes where an app's instances are Pulling. It omits nodes that do not respond.
+      operationId: listPulls
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/Pull'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show the progress of image downloads
+      tags: [apps]
+      x-permission: apps:read
   /api/v1/apps/{app}/restart:
     post:
       description: Recreates the containers of services, as an update does. After a rollback, it restarts the running revision.
