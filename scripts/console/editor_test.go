@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/chromedp/kb"
+	"github.com/chromedp/cdproto/input"
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/usagehistory"
@@ -210,7 +210,9 @@ func editOwnFile(c *cluster, b *browser) {
 	}
 	b.waitFor(`document.querySelector('.code .comment').innerText === '# The pond behind the house.'`)
 	b.onControl(field, `function () { this.focus(); const at = this.value.indexOf('worker:1') + 8; this.setSelectionRange(at, at); }`, nil)
-	b.press(kb.Enter + "restrat: always")
+	// Unlike a keyboard, press would also type the line break that the editor has replaced.
+	mustCall(b, input.DispatchKeyEvent, input.DispatchKeyEventParams{Type: "keyDown", Key: "Enter", Text: "\r"})
+	b.press("restrat: always")
 	b.enter("Show the changes")
 	b.waitFor(`document.querySelector('.code [data-error]')?.textContent === '    restrat: always\n'`)
 	b.check("app-edit-error")
