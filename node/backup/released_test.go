@@ -7,6 +7,8 @@ import (
 	"piccolo.io/piccolo/node"
 )
 
+//lint:file-ignore SA1019 This file checks the deprecated API.
+
 // The released uses of node.VerifyBackup must keep compiling. scripts/apidiff cannot check them, because it does not
 // follow an alias into another package.
 
