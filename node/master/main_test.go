@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/runtest"
@@ -24,7 +22,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { storetest.VerifyMain(m) }
 
 const patience = runtest.Patience
 

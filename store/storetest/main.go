@@ -23,7 +23,13 @@ func Main(m *testing.M) {
 		_ = flag.Set("test.parallel", strconv.Itoa(runtime.GOMAXPROCS(0)*5/2))
 	}
 	debug.SetGCPercent(300)
-	goleak.VerifyTestMain(draining{m}, stuckInEtcd())
+	VerifyMain(m)
+}
+
+// VerifyMain is like goleak.VerifyTestMain, for tests that run store members.
+func VerifyMain(m *testing.M, ignore ...goleak.Option) {
+	ignore = append(ignore, stuckInEtcd())
+	goleak.VerifyTestMain(draining{m, ignore}, ignore...)
 }
 
 // stuckInEtcd ignores a fault of etcd v3.7, which closes its database before its peer listener. A peer's request for
@@ -33,13 +39,16 @@ func stuckInEtcd() goleak.Option {
 }
 
 // draining waits for connections between members to close before the leak check. They can outlive their server until
-// etcd's read deadline of 5s.
-type draining struct{ m *testing.M }
+// etcd's read deadline of 5s or, if they were never used, until the first keep-alive probe after 30s.
+type draining struct {
+	m      *testing.M
+	ignore []goleak.Option
+}
 
 func (d draining) Run() int {
 	code := d.m.Run()
-	for deadline := time.Now().Add(15 * time.Second); time.Now().Before(deadline); {
-		if goleak.Find(stuckInEtcd()) == nil { // Find retries for a while itself
+	for deadline := time.Now().Add(45 * time.Second); time.Now().Before(deadline); {
+		if goleak.Find(d.ignore...) == nil { // Find retries for a while itself
 			break
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/node/host/runtest"
@@ -20,7 +19,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { storetest.VerifyMain(m) }
 
 // cluster is the history of one that this master leads, over a real store.
 type cluster struct {

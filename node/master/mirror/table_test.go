@@ -7,15 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/store/storetest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { storetest.VerifyMain(m) }
 
 // TestPutBehind: a master that has not seen yet what another one has changed in a row
 // does not undo that with what it changes itself.

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
 	"piccolo.io/piccolo/gossip"
@@ -21,7 +20,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { storetest.VerifyMain(m) }
 
 // cluster is one whose nodes this master judges, over a real store. It is also the
 // mesh, and what the rest of the control plane would say.
