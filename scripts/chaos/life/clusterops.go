@@ -146,5 +146,5 @@ func (u *user) upgrade() {
 	require(harness, pack.Tarball(dir, &manifest, release.OwnArch(), files, gzip.BestSpeed))
 	require(harness, pack.Finish(dir, manifest, &private))
 	u.on(u.boards()[0], "", "piccolo upgrade trust "+public.String())
-	u.piccolo("upgrade dist --watch 3s --yes")
+	u.piccolo("upgrade dist --watch 3s")
 }
