@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -135,9 +136,24 @@ func (m *Master) StatsOf(ctx context.Context, nodes []topology.Node) map[string]
 	return out
 }
 
+// reattachTimeout is how long a node may take to notice that its master is gone and to attach to another.
+const reattachTimeout = 12 * time.Second
+
+// awaitSession waits while a node is between two sessions. It returns at once if the node is lost.
+func (m *Master) awaitSession(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(ctx, reattachTimeout)
+	defer cancel()
+	for !m.sessions.Attached(id) {
+		if n, ok := m.nodes.Get(id); !ok || n.Value.Lost() || !wake.Sleep(ctx, 100*time.Millisecond) {
+			return
+		}
+	}
+}
+
 // OpenStream opens a stream to a node attached to any master. The stream lasts until it is closed or the node's session
 // ends.
 func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
+	m.awaitSession(ctx, node)
 	w, err := m.sessions.Open(ctx, node, r)
 	if err != nil {
 		return nil, fmt.Errorf("open a stream to node %s: %w", m.nodes.NameOf(node), err)

@@ -294,3 +294,15 @@ func TestContainerStats(t *testing.T) {
 		t.Errorf("of a node that is not there: %v", err)
 	}
 }
+
+func TestStreamWaitsForNextSession(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nil)
+	b := c.ready("kitchen")
+	b.detach()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := c.OpenStream(ctx, b.id, workload.StreamRequest{}); err == nil || ctx.Err() == nil {
+		t.Fatalf("OpenStream did not wait for the node: %v", err)
+	}
+}
