@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
@@ -119,4 +120,16 @@ func TestInterruptedProtectedMove(t *testing.T) {
 	c.Must(c.move(t.Context(), target)())
 	c.awaitState("protected", target)
 	target.wantData(data)
+}
+
+func TestRemovedAppKeepsItsCopies(t *testing.T) {
+	c, _, gone := startProtected(t)
+	_, err := api.RemoveApp.Call(t.Context(), c.As(auth.RoleAdmin), "shop")
+	c.Must(err)
+	gone.Lose()
+	_, err = api.RemoveNode.Call(t.Context(), c.As(auth.RoleAdmin), gone.ID)
+	c.Must(err)
+	c.awaitDisk("protected again", func(r disk.Record) bool {
+		return len(r.Copies) == 1 && r.Copies[0].Node != gone.ID && r.Copies[0].Current
+	})
 }

@@ -39,7 +39,7 @@ type pass struct {
 	again  time.Duration
 }
 
-// provision makes the disks follow the apps. A disk whose volumes no app mounts is left as it is.
+// provision makes the disks follow the apps. A disk whose volumes no app mounts only keeps its number of copies.
 func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration {
 	p := &pass{Service: s, ctx: ctx, w: w, before: s.currentSetbacks(), failed: map[string]setback{}}
 	mounted := map[string]bool{}
@@ -63,6 +63,9 @@ func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration
 		abandoned := slices.DeleteFunc(slices.Clone(r.Volumes), func(v Volume) bool { return v.onDisk() || mounted[v.Key] })
 		if len(abandoned) > 0 && r.Verified(s.cluster()) && p.abandon(r, abandoned...) != nil {
 			p.again = loop.Earlier(p.again, retryDelay)
+		}
+		if len(abandoned) == 0 && !slices.ContainsFunc(r.Volumes, func(v Volume) bool { return mounted[v.Key] }) {
+			p.keepCopies(r)
 		}
 	}
 	s.mu.Lock()
@@ -211,6 +214,39 @@ func (p *pass) addCopies(g group, r Record, missing int) error {
 	if len(spare) == 0 {
 		return few
 	}
+	return p.copyTo(r, spare...)
+}
+
+// keepCopies replaces a lost copy of a disk that no app mounts. The app's constraints are unknown, so the new node must
+// have all labels of the writer.
+func (p *pass) keepCopies(r Record) {
+	writer, err := p.h.Cluster.Node(r.Writer)
+	if err != nil || writer.Lost() || len(r.Volumes) == 0 || r.Phase != state.Serving || r.Successor != "" || !r.Verified(p.cluster()) {
+		return
+	}
+	missing, wait := state.Missing(r.Record, p.facts(r))
+	if p.again = loop.Earlier(p.again, wait); missing <= 0 {
+		return
+	}
+	p.try(workload.App{Name: r.App}, r.label(), "add a copy of", func() error {
+		var refusal error
+		for _, n := range p.h.Cluster.Nodes() {
+			fits := n.Status == topology.StatusReady && n.Format >= writer.Format && !slices.Contains(r.Nodes(), n.ID) && !r.Deleting(n.ID)
+			for key, value := range writer.Labels {
+				fits = fits && n.Labels[key] == value
+			}
+			if !fits {
+				continue
+			}
+			if refusal = p.hasRoom(p.ctx, n.ID, r.footprint()); refusal == nil {
+				return p.copyTo(r, n.ID)
+			}
+		}
+		return refusal // without a node, VolumeUnprotected says enough
+	})
+}
+
+func (p *pass) copyTo(r Record, spare ...string) error {
 	return p.update(p.ctx, p.w, r.ID, func(r Record) (Record, error) {
 		f := p.facts(r)
 		f.Spare, f.InUse = spare, true // lead decides the rest
