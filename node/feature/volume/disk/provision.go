@@ -326,7 +326,7 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
 		return p.abandon(r, v)
 	case u.Exists && (node == "" || node == r.Writer):
-		v.From = u.Path
+		v.From, v.Converted = u.Path, !u.Empty
 	}
 	v.Stage, v.Origin = Filling, r.Writer
 	return p.edit(r.ID, func(r *Record) { r.set(v) })

@@ -47,6 +47,8 @@ type Volume struct {
 	Origin string `json:"origin,omitempty"`
 	From   string `json:"from,omitempty"`
 	Stage  Stage  `json:"stage,omitempty"`
+	// Converted means that the volume began with the files of a plain one, rather than empty.
+	Converted bool `json:"converted,omitempty"`
 }
 
 // Stage is the progress of a volume's conversion. Its services are stopped in every stage but Settled.

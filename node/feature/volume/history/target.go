@@ -94,12 +94,13 @@ func (w Wanted) find(ctx context.Context, st *backup.Store, key bundle.Key, r di
 		own = disks[i]
 		disks = slices.Delete(disks, i, i+1)
 	}
+	converted := slices.ContainsFunc(r.Volumes, func(v disk.Volume) bool { return v.Name == w.Volume && v.Converted })
 	switch {
 	case w.Disk == PresentDisk:
 		disks = nil
 	case w.Disk == DeletedDisk:
 		own = nil
-	case w.Disk == ObviousDisk && own != nil && own[0].number == 1:
+	case w.Disk == ObviousDisk && own != nil && own[0].number == 1 && !converted:
 		if err := w.ambiguous(ctx, st, own, disks); err != nil {
 			return Source{}, err
 		}

@@ -372,6 +372,9 @@ func TestBackupOfDeletedDisk(t *testing.T) {
 	w.work(1, time.Minute)
 	check(ObviousDisk, "", "--deleted")
 	check(AnyDisk, "new", "")
+	w.record.Volumes[0].Converted = true
+	check(ObviousDisk, "new", "")
+	w.record.Volumes[0].Converted = false
 	w.work(20, day)
 	check(ObviousDisk, "new", "")
 	check(DeletedDisk, "d", "")
