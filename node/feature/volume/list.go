@@ -217,7 +217,7 @@ func (s *server) sharedPath(node string, p transfer.Place, own ...place.Volume) 
 				continue
 			}
 			for _, path := range hostPaths(app, i.Service) {
-				if within(path, p.Path) {
+				if within(path, p.Path) && !s.disks.Replaces(app.Name, path) {
 					return api.Conflictf("service %s/%s on node %s also mounts %s", i.App, i.Service, i.NodeName, path)
 				}
 			}

@@ -87,6 +87,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	if err != nil {
 		return err
 	}
+	x.disks.AwaitWriter(ctx, x.disk)
 	node, err := x.destination()
 	if err != nil {
 		return err

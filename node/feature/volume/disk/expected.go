@@ -1,10 +1,12 @@
 package disk
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/topology"
 )
@@ -41,6 +43,17 @@ func expected(n topology.Node, now time.Time) bool {
 		return away < restartTime || changesRole && away < roleChangeTime
 	}
 	return n.Status == topology.StatusInitializing || n.Status == topology.StatusReady && changesRole
+}
+
+// AwaitWriter waits while a disk's writer is lost but expected back, so that a restart is not taken for a failure.
+func (s *Service) AwaitWriter(ctx context.Context, r Record) {
+	ctx, cancel := context.WithTimeout(ctx, roleChangeTime)
+	defer cancel()
+	for {
+		if n, err := s.h.Cluster.Node(r.Writer); err != nil || !n.Lost() || !expected(n, s.h.Now()) || !wake.Sleep(ctx, retryDelay) {
+			return
+		}
+	}
 }
 
 // expects reports whether any of the matching nodes is expected.

@@ -109,6 +109,12 @@ func (s *Service) contests(node string) bool {
 
 func (s *Service) cluster() uint64 { return s.h.Epoch().Known().Number }
 
+// Replaces reports whether an app's services get a directory of a disk in place of a host path.
+func (s *Service) Replaces(app, path string) bool {
+	converted := func(v Volume) bool { return v.Path == path && v.Stage == Settled && v.Origin == "" }
+	return slices.ContainsFunc(s.All(), func(r Record) bool { return r.App == app && slices.ContainsFunc(r.Volumes, converted) })
+}
+
 // facts returns the facts about a disk, except Unchanged, Spare and InUse.
 func (s *Service) facts(r Record) state.Facts {
 	f := state.Facts{
