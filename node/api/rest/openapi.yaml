@@ -2901,6 +2901,7 @@ components:
         current: {description: '`current` is the desired revision. Pass it as if_revision when deploying an edited file.', type: integer}
         origin: {description: '`origin` is "own" for the file of the last deploy, "adjusted" for that file with some of the revision''s values filled in, and "generated" otherwise.', type: string}
         revision: {type: integer}
+        source: {description: '`source` is the Git repository that the app follows, if any.', type: string}
       required: [app, revision, current, compose, origin]
       type: object
     Endpoint:
