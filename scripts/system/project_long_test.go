@@ -137,6 +137,9 @@ func TestProjectComesAlong(t *testing.T) {
 	sub.Start()
 	intact("1884")
 
-	laptop("", "$P app rm home; $P deploy --detach", ok())
+	laptop("", "$P app rm home", ok())
+	f.shows(master, "volume ls home", "/srv/piccolo-apps/home/data")
+	f.shows(master, "volume show home/data", "/srv/piccolo-apps/home/data")
+	laptop("", "$P deploy --detach", ok())
 	intact("1885")
 }

@@ -82,7 +82,9 @@ var Show = op.Op[string, VolumeDetail]{
 const listTime, showTime, maxMeasuring = 3 * time.Second, 10 * time.Second, 8
 
 func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]VolumeCopy, error) {
-	list := slices.DeleteFunc(s.copies(), func(c VolumeCopy) bool { return q.App != "" && c.App != q.App || !p.Sees(c.App) })
+	list := slices.DeleteFunc(s.copies(), func(c VolumeCopy) bool {
+		return q.App != "" && c.App != q.App && !workload.IsOwnPath(q.App, c.Path) || !p.Sees(c.App)
+	})
 	if q.Sizes {
 		s.measure(ctx, list, listTime)
 	}

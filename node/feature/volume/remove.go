@@ -106,7 +106,7 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	return out, nil
 }
 
-// withLeftovers is like copiesOf, but APP/NAME also selects the Podman volumes that remain after the app's removal.
+// withLeftovers is like copiesOf, but APP/NAME also selects the volumes and directories that a removed app has left.
 func (s *server) withLeftovers(ref string) []VolumeCopy {
 	list := s.copiesOf(ref)
 	app, name, _ := strings.Cut(ref, "/")
@@ -117,7 +117,7 @@ func (s *server) withLeftovers(ref string) []VolumeCopy {
 		c.place.App = app
 		list = append(list, c)
 	}
-	return list
+	return append(list, s.copiesOf(workload.OwnPath(app, name))...)
 }
 
 func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCopy) error {
