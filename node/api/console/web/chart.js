@@ -30,7 +30,9 @@ function chartsOf(histories, node, services, times) {
   }
   const byService = (figure, scale) => {
     const parts = layers(services, figure, times, scale), stacked = parts.length > 0;
-    return { stacked, lines: [own(figure, stacked ? 'whole node' : ''), ...parts] };
+    const whole = own(figure, stacked ? 'whole node' : '');
+    // The legend shows the last step with any value, so the parts must not outlast the whole.
+    return { stacked, lines: [whole, ...parts.map(([label, values]) => [label, values.map((v, i) => (whole[1]?.[i] == null ? null : v))])] };
   };
   return [
     { title: 'CPU', ...byService('cpu_percent', 1 / node.resources.cpu), format: percent, floor: 10 },
