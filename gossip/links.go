@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Link is a pair of live nodes where From gets no response from To. One or both directions may be broken.
@@ -37,7 +39,7 @@ func (m *Mesh) Links() []Link {
 		out = append(out, Link{m.opts.ID, id})
 	}
 	out = append(out, m.view.links()...)
-	slices.SortFunc(out, func(a, b Link) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+	lean.SortFunc(out, func(a, b Link) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	return out
 }
 

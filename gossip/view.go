@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -193,7 +195,7 @@ func (v *view) trim() {
 	if len(gone) <= maxGone {
 		return
 	}
-	slices.SortFunc(gone, func(a, b Member) int { return a.Since.Compare(b.Since) })
+	lean.SortFunc(gone, func(a, b Member) int { return a.Since.Compare(b.Since) })
 	for _, e := range gone[:len(gone)-maxGone] {
 		delete(v.members, e.ID)
 	}
@@ -222,7 +224,7 @@ func (v *view) matching(which func(*entry) bool) []Member {
 			out = append(out, e.Member)
 		}
 	}
-	slices.SortFunc(out, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+	lean.SortFunc(out, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	return out
 }
 
@@ -313,7 +315,7 @@ func (v *view) departed() []farewell {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	left := v.matching(func(e *entry) bool { return e.State == Left })
-	slices.SortFunc(left, func(a, b Member) int { return b.Since.Compare(a.Since) })
+	lean.SortFunc(left, func(a, b Member) int { return b.Since.Compare(a.Since) })
 	out := make([]farewell, 0, min(len(left), maxFarewells))
 	for _, e := range left[:min(len(left), maxFarewells)] {
 		out = append(out, farewell{e.ID, e.Meta.Instance})

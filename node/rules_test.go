@@ -21,7 +21,7 @@ import (
 const module = "piccolo.io/piccolo"
 
 // base lists the top-level packages that node builds on. Each imports nothing
-// from this module except topology and its own subpackages.
+// from this module except topology, topology/lean and its own subpackages.
 var base = []string{"topology", "store", "gossip", "podman", "readiness"}
 
 // layers lists the layers of node/ from top to bottom. A package may import only
@@ -232,7 +232,7 @@ func violation(from, to string) string {
 		return ""
 	case below(to, "scripts"):
 		return "only scripts may import it"
-	case top != "node" && !below(to, top) && to != "topology":
+	case top != "node" && !below(to, top) && !below(to, "topology"):
 		return "a base package imports only topology"
 	case top == "node" && !belowAny(to, base) && layer(to) < layer(from) && !forTests(from):
 		return "a layer imports only the layers after it"
@@ -343,7 +343,7 @@ func TestPackages(t *testing.T) {
 // goroutines or locks.
 func TestPure(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.test || !below(s.dir, "topology") && !below(s.dir, "node/workload") {
+		if s.test || s.dir != "topology" && !below(s.dir, "node/workload") {
 			continue
 		}
 		if slices.Contains(s.imports, "sync") || slices.Contains(s.imports, "sync/atomic") {
@@ -355,6 +355,50 @@ func TestPure(t *testing.T) {
 			}
 			return true
 		})
+	}
+}
+
+// TestPatternsCompile compiles the regular expressions that the program compiles on first use.
+func TestPatternsCompile(t *testing.T) {
+	all, found := sources(t), 0
+	var constant func(dir string, e ast.Expr) string
+	constant = func(dir string, e ast.Expr) string {
+		switch e := e.(type) {
+		case *ast.BasicLit:
+			text, _ := strconv.Unquote(e.Value)
+			return text
+		case *ast.BinaryExpr:
+			return constant(dir, e.X) + constant(dir, e.Y)
+		case *ast.Ident:
+			for _, s := range all {
+				if s.dir != dir {
+					continue
+				}
+				for n := range ast.Preorder(s.file) {
+					if v, ok := n.(*ast.ValueSpec); ok && v.Names[0].Name == e.Name && v.Values != nil {
+						return constant(dir, v.Values[0])
+					}
+				}
+			}
+		}
+		t.Errorf("%s: pattern %s is not a constant of the package", dir, types.ExprString(e))
+		return ""
+	}
+	for _, s := range all {
+		if !slices.Contains(s.imports, module+"/topology/lean") {
+			continue
+		}
+		for n := range ast.Preorder(s.file) {
+			if call, ok := n.(*ast.CallExpr); ok && types.ExprString(call.Fun) == "lean.Regexp" {
+				found++
+				if _, err := regexp.Compile(constant(s.dir, call.Args[0])); err != nil {
+					t.Errorf("%s: %v", s.files.Position(call.Pos()), err)
+				}
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("found no pattern")
 	}
 }
 

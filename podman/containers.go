@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // State is the state of a container, normalized across Podman 4.x and 5.x.
@@ -337,7 +339,7 @@ func decodeInspect(body []byte) (Container, error) {
 			}
 		}
 	}
-	slices.SortFunc(c.Ports, func(a, b Port) int {
+	lean.SortFunc(c.Ports, func(a, b Port) int {
 		return cmp.Or(cmp.Compare(a.ContainerPort, b.ContainerPort), cmp.Compare(a.Protocol, b.Protocol),
 			cmp.Compare(a.HostPort, b.HostPort), cmp.Compare(a.HostIP, b.HostIP))
 	})
@@ -385,7 +387,7 @@ func toPort(inside, hostIP, hostPort string) (Port, bool) {
 }
 
 func sortByName(all []Container) {
-	slices.SortFunc(all, func(a, b Container) int {
+	lean.SortFunc(all, func(a, b Container) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 }
@@ -471,7 +473,7 @@ func (e *Engine) Stats(ctx context.Context) ([]Usage, error) {
 	for id, now := range after {
 		all = append(all, now.since(before[id], took))
 	}
-	slices.SortFunc(all, func(a, b Usage) int { return slices.Compare([]string{a.Name, a.ID}, []string{b.Name, b.ID}) })
+	lean.SortFunc(all, func(a, b Usage) int { return slices.Compare([]string{a.Name, a.ID}, []string{b.Name, b.ID}) })
 	return all, nil
 }
 

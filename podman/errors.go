@@ -9,11 +9,12 @@ import (
 	"io/fs"
 	"net/http"
 	"net/netip"
-	"regexp"
 	"strings"
 	"syscall"
 
 	"github.com/containers/podman/v5/pkg/errorhandling"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // ErrDown matches every error that means Podman is currently unusable.
@@ -222,7 +223,7 @@ var errorPatterns = []struct {
 }
 
 // listenAddress matches the address in a Go bind error, which Podman passes through.
-var listenAddress = regexp.MustCompile(`listen \w+ (\S+): bind`)
+var listenAddress = lean.Regexp(`listen \w+ (\S+): bind`)
 
 // MissingAddress returns the address that Podman could not bind if err matches ErrNoAddress, and the zero value
 // otherwise.

@@ -21,6 +21,8 @@ import (
 	"go.podman.io/image/v5/docker/reference"
 	"go.podman.io/image/v5/pkg/sysregistriesv2"
 	"go.podman.io/image/v5/types"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Image is an image stored on this machine.
@@ -154,7 +156,7 @@ func decodeImages(body []byte) ([]Image, error) {
 			CreatedAt: time.Unix(r.Created, 0).UTC(), Labels: r.Labels,
 		})
 	}
-	slices.SortFunc(all, func(a, b Image) int {
+	lean.SortFunc(all, func(a, b Image) int {
 		return slices.Compare(append(slices.Clone(a.Names), a.ID), append(slices.Clone(b.Names), b.ID))
 	})
 	return all, nil

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +20,8 @@ import (
 	"time"
 
 	"go.podman.io/common/libnetwork/types"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Subnet is an address range of a network.
@@ -63,7 +64,7 @@ func (e *Engine) Networks(ctx context.Context) ([]Network, error) {
 	for _, row := range rows {
 		all = append(all, toNetwork(row))
 	}
-	slices.SortFunc(all, func(a, b Network) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(all, func(a, b Network) int { return strings.Compare(a.Name, b.Name) })
 	return all, err
 }
 
@@ -202,7 +203,7 @@ func toNetwork(w types.Network) Network {
 }
 
 // networkDirOption matches the containers.conf option that sets a custom network directory.
-var networkDirOption = regexp.MustCompile(`(?m)^\s*network_config_dir\s*=\s*["'](/[^"']+)["']`)
+var networkDirOption = lean.Regexp(`(?m)^\s*network_config_dir\s*=\s*["'](/[^"']+)["']`)
 
 // NetworkDirs returns the directories in which Podman may store networks, according to the configuration under root.
 // They may not exist while there is only the default network.
@@ -212,7 +213,7 @@ func NetworkDirs(root string) []string {
 		files, _ := filepath.Glob(filepath.Join(root, pattern)) // the pattern is valid
 		for _, path := range files {
 			text, _ := os.ReadFile(path) // Podman cannot use an unreadable file either
-			for _, found := range networkDirOption.FindAllSubmatch(text, -1) {
+			for _, found := range networkDirOption.Compiled().FindAllSubmatch(text, -1) {
 				if dir := string(found[1]); !slices.Contains(dirs, dir) {
 					dirs = append(dirs, dir)
 				}

@@ -7,8 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"slices"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Volume is persistent storage on this machine that outlives containers.
@@ -106,7 +107,7 @@ func (e *Engine) Volumes(ctx context.Context) ([]Volume, error) {
 				return nil, err
 			}
 		}
-		slices.SortFunc(all, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
+		lean.SortFunc(all, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
 		return all, nil
 	})
 }

@@ -18,6 +18,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.uber.org/zap"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -80,7 +82,7 @@ func (m *Member) Unreached(ctx context.Context) ([]Peer, error) {
 func (m *Member) others() []*membership.Member {
 	self := m.etcd.Server.MemberID()
 	all := slices.DeleteFunc(m.etcd.Server.Cluster().Members(), func(p *membership.Member) bool { return p.ID == self })
-	slices.SortFunc(all, func(a, b *membership.Member) int { return cmp.Compare(a.Name, b.Name) })
+	lean.SortFunc(all, func(a, b *membership.Member) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }
 

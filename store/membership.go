@@ -22,6 +22,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 	"go.uber.org/zap"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -309,7 +311,7 @@ func (m *Member) readMembership(ctx context.Context, current bool, earlier map[u
 			}
 			r.peers, r.ids[p.Name] = append(r.peers, peer), p.ID
 		}
-		slices.SortFunc(r.peers, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
+		lean.SortFunc(r.peers, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
 		return r, nil
 	})
 }

@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // keepAside is how many quarantined directories are kept.
@@ -126,7 +126,7 @@ func quarantined(dir string) ([]quarantineDir, error) {
 			list = append(list, one)
 		}
 	}
-	slices.SortFunc(list, func(a, b quarantineDir) int { return b.number - a.number })
+	lean.SortFunc(list, func(a, b quarantineDir) int { return b.number - a.number })
 	return list, err
 }
 

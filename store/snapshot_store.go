@@ -11,11 +11,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
-	"slices"
 	"sync"
 	"time"
 
 	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -303,7 +303,7 @@ func (s *SnapshotStore) names() ([]StoredSnapshot, error) {
 		one.Bytes = info.Size()
 		list = append(list, one)
 	}
-	slices.SortFunc(list, func(a, b StoredSnapshot) int { return b.number - a.number })
+	lean.SortFunc(list, func(a, b StoredSnapshot) int { return b.number - a.number })
 	return list, nil
 }
 

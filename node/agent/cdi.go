@@ -5,10 +5,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Limits on the number of reported CDI names and on the size of a CDI file.
@@ -18,7 +19,7 @@ const (
 )
 
 // cdiName matches the names that are safe to report. The masters reject a whole report if one name is too long.
-var cdiName = regexp.MustCompile(`^[\w.-]{1,64}/[\w.-]{1,64}=[\w.:-]{1,120}$`)
+var cdiName = lean.Regexp(`^[\w.-]{1,64}/[\w.-]{1,64}=[\w.:-]{1,120}$`)
 
 // scanCDI returns the device names in the Container Device Interface files, and the paths to watch for changes.
 func (d *devices) scanCDI() (names, watch []string) {

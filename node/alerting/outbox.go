@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Outbox holds one channel's sent and pending notifications, by alert ID. The leader stores it before and after
@@ -178,7 +179,7 @@ func (o Outbox) Sending() (due []Notice) {
 			o[id], due = n, append(due, n)
 		}
 	}
-	slices.SortFunc(due, func(a, b Notice) int {
+	lean.SortFunc(due, func(a, b Notice) int {
 		return cmp.Or(a.Over.Compare(b.Over), b.Alert.Severity.Rank()-a.Alert.Severity.Rank(), strings.Compare(a.Alert.ID, b.Alert.ID))
 	})
 	return due

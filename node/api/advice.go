@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // advice describes current problems and how to fix them, in this order: this node, NotReady nodes, apps, and nodes
@@ -37,7 +38,7 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 	if line := storeAdvice(self, nodes); line != "" {
 		out = append(out, line)
 	}
-	slices.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Compare(a.Name, b.Name) })
+	lean.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Compare(a.Name, b.Name) })
 	// A disconnected sub has only outdated information about the other nodes.
 	alone := self.Role != topology.RoleMaster && (self.Mode == "Offline" || self.Mode == "Removed")
 	pending := 0

@@ -3,13 +3,13 @@ package api
 import (
 	"cmp"
 	"context"
-	"slices"
 
 	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // SilenceRequest is a request to suppress notifications temporarily for alerts that match all of its nonempty fields.
@@ -40,7 +40,7 @@ func (s *Service) listAlerts(_ context.Context, p auth.Principal, _ op.None) ([]
 // sortedAlerts puts the most important alerts first, because the list may be truncated.
 func (s *Service) sortedAlerts(p auth.Principal) []workload.Alert {
 	list := visible(p, s.Knowledge.Alerts(), seeAlert)
-	slices.SortFunc(list, func(a, b workload.Alert) int {
+	lean.SortFunc(list, func(a, b workload.Alert) int {
 		return cmp.Or(cmp.Compare(b.Severity.Rank(), a.Severity.Rank()), b.RaisedAt.Compare(a.RaisedAt))
 	})
 	if s.Hooks.MarkSilenced != nil {

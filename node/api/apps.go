@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Apps stores the desired state of the cluster's apps. It is available only on masters.
@@ -158,7 +159,7 @@ func (s *Service) listVolumes(_ context.Context, p auth.Principal, q AppQuery) (
 	list := s.AppStatus.Volumes()
 	if s.moreVolumes != nil {
 		list = slices.Insert(list, 0, s.moreVolumes()...)
-		slices.SortStableFunc(list, workload.KeptVolume.Compare)
+		lean.SortStableFunc(list, workload.KeptVolume.Compare)
 		list = slices.CompactFunc(list, func(a, b workload.KeptVolume) bool { return a.Compare(b) == 0 }) // a converted volume's original
 	}
 	return slices.DeleteFunc(list, func(v workload.KeptVolume) bool {

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // ContainersQuery selects what to report about containers.
@@ -54,7 +54,7 @@ func (s *Service) listNodeContainers(ctx context.Context, p auth.Principal, q No
 
 func (s *Service) containers(ctx context.Context, p auth.Principal, node string, q ContainersQuery) []workload.Container {
 	list := visible(p, s.Knowledge.Containers(node), seeContainer)
-	slices.SortFunc(list, func(a, b workload.Container) int {
+	lean.SortFunc(list, func(a, b workload.Container) int {
 		return strings.Compare(a.NodeName+"\x00"+a.Name, b.NodeName+"\x00"+b.Name)
 	})
 	if q.Stats {

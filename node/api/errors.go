@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"regexp"
 	"strings"
 
 	"piccolo.io/piccolo/node/api/backup"
@@ -14,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Kind classifies an error for the caller.
@@ -138,7 +138,7 @@ var libraryWords = strings.NewReplacer(
 )
 
 // statusText matches the prefix of a gRPC error.
-var statusText = regexp.MustCompile(`rpc error: code = \w+ desc = `)
+var statusText = lean.Regexp(`rpc error: code = \w+ desc = `)
 
 // Words rewrites an error message for users, replacing or removing library jargon.
 func Words(message string) string {

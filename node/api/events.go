@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // MaxEvents is the maximum number of events in a response.
@@ -81,7 +82,7 @@ func (s *Service) listEvents(ctx context.Context, p auth.Principal, q EventsRequ
 		}
 	}
 	out = slices.DeleteFunc(visible(p, out, seeEvent), func(e Event) bool { return q.App != "" && e.App() != q.App })
-	slices.SortStableFunc(out, func(a, b Event) int { return a.At.Compare(b.At) })
+	lean.SortStableFunc(out, func(a, b Event) int { return a.At.Compare(b.At) })
 	return out[max(0, len(out)-q.Limit):], nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // AppLogRequest is a request for the logs of an app's containers.
@@ -65,7 +66,7 @@ func (s *Service) instances(app, service string) []workload.Container {
 	list := slices.DeleteFunc(s.Knowledge.Containers(""), func(c workload.Container) bool {
 		return c.Labels[workload.LabelApp] != app || service != "" && c.Labels[workload.LabelService] != service
 	})
-	slices.SortFunc(list, func(a, b workload.Container) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(list, func(a, b workload.Container) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 

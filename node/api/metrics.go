@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // UsageHistory holds the usage reported in node heartbeats. It is available only on masters.
@@ -48,7 +49,7 @@ func (s *Service) getUsage(_ context.Context, _ auth.Principal, q UsageQuery) ([
 		h.Name = n.Name
 		out = append(out, h)
 	}
-	slices.SortFunc(out, func(a, b workload.UsageHistory) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(out, func(a, b workload.UsageHistory) int { return strings.Compare(a.Name, b.Name) })
 	return out, nil
 }
 

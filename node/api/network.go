@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Networking is this node's part of the cluster network.
@@ -116,13 +117,13 @@ func (s *Service) getNetwork(_ context.Context, p auth.Principal, _ op.None) (Ne
 	for _, v := range n.Services {
 		out.Services = append(out.Services, view.service(v))
 	}
-	slices.SortFunc(out.Services, func(a, b NetworkService) int {
+	lean.SortFunc(out.Services, func(a, b NetworkService) int {
 		return cmp.Or(cmp.Compare(a.App, b.App), cmp.Compare(a.Service, b.Service))
 	})
 	for _, at := range n.Networks {
 		out.Networks = append(out.Networks, AppNetwork{Name: at.FullName(), Apps: view.apps(at.Number), Internal: at.Internal})
 	}
-	slices.SortFunc(out.Networks, func(a, b AppNetwork) int { return cmp.Compare(a.Name, b.Name) })
+	lean.SortFunc(out.Networks, func(a, b AppNetwork) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 

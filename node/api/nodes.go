@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api/op"
@@ -12,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // ListNodes lists the nodes, sorted by name.
@@ -21,7 +21,7 @@ var ListNodes = op.Op[op.None, []topology.Node]{
 
 func (s *Service) listNodes(_ context.Context, _ auth.Principal, _ op.None) ([]topology.Node, error) {
 	nodes := s.Knowledge.Nodes()
-	slices.SortFunc(nodes, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(nodes, func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) })
 	return nodes, nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Default and limits for the lifetime of a join token.
@@ -82,7 +82,7 @@ func (s *Service) listTokens(ctx context.Context, _ auth.Principal, _ op.None) (
 	for i := range list {
 		list[i].Hash = ""
 	}
-	slices.SortFunc(list, func(a, b auth.JoinRecord) int { return b.ExpiresAt.Compare(a.ExpiresAt) })
+	lean.SortFunc(list, func(a, b auth.JoinRecord) int { return b.ExpiresAt.Compare(a.ExpiresAt) })
 	return list, nil
 }
 
@@ -174,7 +174,7 @@ func (s *Service) listAdminTokens(ctx context.Context, _ auth.Principal, _ op.No
 	for _, r := range records {
 		list = append(list, showAdmin(r))
 	}
-	slices.SortFunc(list, func(a, b AdminToken) int {
+	lean.SortFunc(list, func(a, b AdminToken) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	})
 	return list, nil

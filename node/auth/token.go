@@ -7,8 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"regexp"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Kind is a token's prefix, which encodes its purpose and version.
@@ -64,10 +65,10 @@ var (
 var encoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 var (
-	fingerprintPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
-	idPattern          = regexp.MustCompile(`^[a-z2-7]{10}$`)
-	tokenCharacters    = regexp.MustCompile(`^[a-z0-9.]*$`)
-	tokenInText        = regexp.MustCompile(`([0-9a-f]{32}\.[a-z2-7]{10}\.)[a-z2-7]+`)
+	fingerprintPattern = lean.Regexp(`^[0-9a-f]{32}$`)
+	idPattern          = lean.Regexp(`^[a-z2-7]{10}$`)
+	tokenCharacters    = lean.Regexp(`^[a-z0-9.]*$`)
+	tokenInText        = lean.Regexp(`([0-9a-f]{32}\.[a-z2-7]{10}\.)[a-z2-7]+`)
 )
 
 // Redact hides the secret part of every token in text.

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // completionFlag is appended to the command line by the completion scripts.
@@ -253,7 +253,7 @@ func (a *app) servicesOfApp(ctx context.Context, w *walk) []string {
 const completionTimeout = time.Second
 
 // offered matches the names that are safe to pass to a shell.
-var offered = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._/-]*=?$`)
+var offered = lean.Regexp(`^[a-zA-Z0-9][a-zA-Z0-9._/-]*=?$`)
 
 // known fetches completion candidates from the cluster.
 func (a *app) known(ctx context.Context, w *walk, request func(context.Context, *client.HTTP) ([]string, error)) []string {

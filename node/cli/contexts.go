@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // contexts is the content of ~/.config/piccolo/config.yaml: the clusters that the user has logged in to.
@@ -129,11 +129,11 @@ func parseContexts(path string, text []byte) (c contexts, err error) {
 	return c, nil
 }
 
-var yamlLine = regexp.MustCompile(`line \d+`)
+var yamlLine = lean.Regexp(`line \d+`)
 
 // lineOf extracts only the line number from a YAML error.
 func lineOf(err error) string {
-	if m := yamlLine.FindString(err.Error()); m != "" {
+	if m := yamlLine.Compiled().FindString(err.Error()); m != "" {
 		return " (" + m + ")"
 	}
 	return ""

@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"os/exec"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // build builds the images of an app and pushes them to the cluster.
@@ -87,8 +87,8 @@ func fitsEnvironment(name string) bool {
 }
 
 var (
-	variable   = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_]*$`)
-	meaningful = regexp.MustCompile(`^(PATH|HOME|USER|LOGNAME|SHELL|PWD|TMP|TEMP|TMPDIR|TERM|LANG|LANGUAGE|TZ|NO_COLOR|SOURCE_DATE_EPOCH|` +
+	variable   = lean.Regexp(`^[A-Za-z][A-Za-z0-9_]*$`)
+	meaningful = lean.Regexp(`^(PATH|HOME|USER|LOGNAME|SHELL|PWD|TMP|TEMP|TMPDIR|TERM|LANG|LANGUAGE|TZ|NO_COLOR|SOURCE_DATE_EPOCH|` +
 		`GNUPGHOME|REGISTRY_AUTH_FILE|NOTIFY_SOCKET|(?i:[a-z]+_proxy)|GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK|COVERDIR)|` +
 		`GIT_(ASKPASS|CONFIG.*|DIR|EXEC_PATH|INDEX_FILE|SSH.*|SSL.*|WORK_TREE)|STORAGE_(CONF|DRIVER|OPTS)|` +
 		`(BUILDAH|BUILDKIT|BUILDX|CONTAINERS?|DBUS|DOCKER|LC|LD|LISTEN|NETAVARK|OTEL|PODMAN|SSH|SSL|XDG)_.*)$`)

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature/pulls"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -48,7 +49,7 @@ func (p *rolloutProgress) update(status workload.AppStatus, instances []workload
 	}
 	p.status = status
 	p.instances = slices.DeleteFunc(instances, func(i workload.InstanceStatus) bool { return i.Revision != revision })
-	slices.SortFunc(p.instances, workload.InstanceStatus.Compare)
+	lean.SortFunc(p.instances, workload.InstanceStatus.Compare)
 	p.show(false)
 }
 

@@ -7,11 +7,12 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 	"syscall"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -43,9 +44,9 @@ func dumpWhenHung(ctx context.Context, w io.Writer) {
 }
 
 var (
-	dumpHead      = regexp.MustCompile(`^goroutine \d+ .*?\[([^,\]]+)(?:, (\d+) minutes)?`)
-	dumpArguments = regexp.MustCompile(`\([^()]*\)$`)
-	dumpOffset    = regexp.MustCompile(` \+0x[0-9a-f]+$`)
+	dumpHead      = lean.Regexp(`^goroutine \d+ .*?\[([^,\]]+)(?:, (\d+) minutes)?`)
+	dumpArguments = lean.Regexp(`\([^()]*\)$`)
+	dumpOffset    = lean.Regexp(` \+0x[0-9a-f]+$`)
 )
 
 // stuck is a group of goroutines with the same state and stack.
@@ -86,7 +87,7 @@ func shortDump(all string) string {
 		}
 		list = append(list, &one)
 	}
-	slices.SortStableFunc(list, func(a, b *stuck) int { return cmp.Or(a.rank()-b.rank(), b.minutes-a.minutes) })
+	lean.SortStableFunc(list, func(a, b *stuck) int { return cmp.Or(a.rank()-b.rank(), b.minutes-a.minutes) })
 	var out strings.Builder
 	lines := 0
 	for i, s := range list {

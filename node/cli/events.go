@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 func (a *app) eventsCommand() command {
@@ -177,7 +178,7 @@ func (t *eventTail) list(ctx context.Context) error {
 func (t *eventTail) keep(events ...api.Event) {
 	t.shown = append(t.shown, events...)
 	if len(t.shown) > 2*api.MaxEvents {
-		slices.SortStableFunc(t.shown, func(a, b api.Event) int { return a.At.Compare(b.At) })
+		lean.SortStableFunc(t.shown, func(a, b api.Event) int { return a.At.Compare(b.At) })
 		t.shown = slices.Delete(t.shown, 0, len(t.shown)-api.MaxEvents)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 func (a *app) execCommand() command {
@@ -219,6 +220,6 @@ func instances(list []workload.Container, target string) ([]workload.Container, 
 		n, _ := strconv.Atoi(c.Labels[workload.LabelSlot]) // 0 for a global service
 		return n
 	}
-	slices.SortStableFunc(out, func(a, b workload.Container) int { return slot(a) - slot(b) })
+	lean.SortStableFunc(out, func(a, b workload.Container) int { return slot(a) - slot(b) })
 	return out, nil
 }

@@ -3,11 +3,12 @@ package cli
 import (
 	"context"
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -114,7 +115,7 @@ func (s *seenWarnings) evict(now time.Time) {
 }
 
 // numbers matches the numbers that vary between errors of the same kind: ports, times and sizes.
-var numbers = regexp.MustCompile(`[0-9][0-9.:]*(ns|µs|ms|s|m|h)?`)
+var numbers = lean.Regexp(`[0-9][0-9.:]*(ns|µs|ms|s|m|h)?`)
 
 // kindOf returns the deduplication key of an attribute. It ignores numeric values and numbers in errors, but keeps
 // digits in other strings, such as names.

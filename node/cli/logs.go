@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/lastlog"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 func (a *app) logsCommand() command {
@@ -260,7 +260,7 @@ func hue(name string) color {
 	return hues[h.Sum32()%uint32(len(hues))]
 }
 
-var colors = regexp.MustCompile("\x1b\\[[0-9;]*m")
+var colors = lean.Regexp("\x1b\\[[0-9;]*m")
 
 // sanitizeLogLine strips terminal control characters from a log line, but keeps color codes.
 func sanitizeLogLine(s string) string {
@@ -274,7 +274,7 @@ func sanitizeLogLine(s string) string {
 	}
 	var out strings.Builder
 	last := 0
-	for _, at := range colors.FindAllStringIndex(s, -1) {
+	for _, at := range colors.Compiled().FindAllStringIndex(s, -1) {
 		out.WriteString(strip(s[last:at[0]]) + s[at[0]:at[1]])
 		last = at[1]
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -21,6 +20,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // color is an ANSI color code.
@@ -133,8 +133,8 @@ func encodeJSON(w io.Writer, value any, indent string) error {
 }
 
 // escape replaces each match with a \uXXXX escape, which is valid in JSON strings and double-quoted YAML strings.
-func escape(what *regexp.Regexp, text []byte) []byte {
-	return what.ReplaceAllFunc(text, func(b []byte) []byte {
+func escape(what *lean.Pattern, text []byte) []byte {
+	return what.Compiled().ReplaceAllFunc(text, func(b []byte) []byte {
 		r, _ := utf8.DecodeRune(b)
 		return fmt.Appendf(nil, `\u%04x`, r)
 	})
@@ -142,12 +142,12 @@ func escape(what *regexp.Regexp, text []byte) []byte {
 
 var (
 	// terminalControls matches characters that can control a terminal: DEL, C1 controls and bidirectional marks.
-	terminalControls = regexp.MustCompile(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
+	terminalControls = lean.Regexp(`[\x{7f}-\x{9f}\x{61c}\x{200e}\x{200f}\x{202a}-\x{202e}\x{2066}-\x{2069}]`)
 	// unreadable matches characters that JSON allows but YAML rejects or treats as line breaks: DEL, C1 controls and
 	// noncharacters.
-	unreadable = regexp.MustCompile(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
+	unreadable = lean.Regexp(`[\x{7f}-\x{9f}\x{feff}\x{fffe}\x{ffff}]`)
 	// yaml11Scalar matches strings that YAML 1.1 parses as a boolean or as a base-60 number, such as 12:30.
-	yaml11Scalar = regexp.MustCompile(`^(?:(?i:y|n|yes|no|on|off)|[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?)$`)
+	yaml11Scalar = lean.Regexp(`^(?:(?i:y|n|yes|no|on|off)|[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?)$`)
 )
 
 // writeYAML writes the JSON representation of value as YAML, preserving the field order.

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 func (a *app) psCommand() command {
@@ -251,7 +252,7 @@ func (a *app) topContainers(c *ucli.Context, conn *client.HTTP, target string) (
 		}
 		return *c.Stats
 	}
-	slices.SortStableFunc(list, func(x, y workload.Container) int {
+	lean.SortStableFunc(list, func(x, y workload.Container) int {
 		return cmp.Or(cmp.Compare(stats(y).CPUPercent, stats(x).CPUPercent), cmp.Compare(stats(y).MemoryBytes, stats(x).MemoryBytes))
 	})
 	return list, nil

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 func (a *app) topologyCommands() []command {
@@ -226,7 +226,7 @@ func parseTopology(file string, text []byte) (t topology.ClusterTopology, err er
 	return t, nil
 }
 
-var unknownField = regexp.MustCompile(`unknown field "(.*)"$`)
+var unknownField = lean.Regexp(`unknown field "(.*)"$`)
 
 // fieldError formats a decoding error, adding the line number of an unknown field.
 func fieldError(doc *yaml.Node, err error) string {

@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // siteMap is the cluster's layout: its sites, their nodes and the links to them.
@@ -39,7 +40,7 @@ func (m siteMap) document() any {
 // at returns the nodes of a site, masters first.
 func (m siteMap) at(site string) []topology.Node {
 	out := slices.DeleteFunc(slices.Clone(m.nodes), func(n topology.Node) bool { return n.Site() != site })
-	slices.SortFunc(out, func(a, b topology.Node) int {
+	lean.SortFunc(out, func(a, b topology.Node) int {
 		return cmp.Or(cmp.Compare(a.Role, b.Role), cmp.Compare(a.Name, b.Name)) // "master" sorts before "sub"
 	})
 	return out

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // cachedView serves the node's own containers and the last cluster view from a master, so that the local socket works
@@ -75,7 +76,7 @@ func (h *cachedView) reachableNodes() *api.ReachableNodes {
 			out.NewestPlan = max(out.NewestPlan, plan)
 		}
 	}
-	slices.SortFunc(out.Nodes, func(a, b api.Neighbour) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(out.Nodes, func(a, b api.Neighbour) int { return strings.Compare(a.Name, b.Name) })
 	return out
 }
 
@@ -125,7 +126,7 @@ func (h *cachedView) Instances(app string) []workload.InstanceStatus {
 	for i := range list {
 		list[i].NodeName = name
 	}
-	slices.SortFunc(list, workload.InstanceStatus.Compare)
+	lean.SortFunc(list, workload.InstanceStatus.Compare)
 	return list
 }
 

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Snapshot describes the newest store snapshot on this master's disk.
@@ -108,7 +109,7 @@ func (m *Master) Held() []workload.HeldBackup {
 			out = append(out, workload.HeldBackup{Held: *l.held, Node: r.Key, NodeName: r.Value.Name})
 		}
 	}
-	slices.SortFunc(out, func(a, b workload.HeldBackup) int { return strings.Compare(a.NodeName, b.NodeName) })
+	lean.SortFunc(out, func(a, b workload.HeldBackup) int { return strings.Compare(a.NodeName, b.NodeName) })
 	return out
 }
 

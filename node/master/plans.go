@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // ensurePlan writes a node's plan if it is missing or outdated, and returns it with its revision. It leaves the
@@ -215,7 +216,7 @@ func (m *Master) SealedPlans(ctx context.Context, connection, id string, have ma
 		return nil, false, fmt.Errorf("send sealed plans to node %s: %w", n.Name, topology.Invalidf("too many plans listed (%d): the limit is %d", len(have), maxHave))
 	}
 	plans := m.carriedBy(id)
-	slices.SortFunc(plans, func(a, b store.Record[workload.Plan]) int { return cmp.Compare(b.Revision, a.Revision) })
+	lean.SortFunc(plans, func(a, b store.Record[workload.Plan]) int { return cmp.Compare(b.Revision, a.Revision) })
 	total := 0
 	for _, p := range plans {
 		if have[p.Key] == p.Revision {
@@ -273,7 +274,7 @@ func (m *Master) carriedBy(id string) (out []store.Record[workload.Plan]) {
 			ring = append(ring, [2]string{n.Value.Site(), n.Key})
 		}
 	}
-	slices.SortFunc(ring, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
+	lean.SortFunc(ring, func(a, b [2]string) int { return slices.Compare(a[:], b[:]) })
 	own := slices.IndexFunc(ring, func(n [2]string) bool { return n[1] == id })
 	for i, n := range ring {
 		if ahead := (i - own + len(ring)) % len(ring); i == own || min(ahead, len(ring)-ahead) > maxCarriers/2 {

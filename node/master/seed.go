@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Seed is the initial data of a new cluster. Writing it is idempotent, so an interruption by a power cut is harmless.
@@ -141,8 +142,8 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 	}
 	_, err = st.Commit(ctx, ops...)
 	byName := func(a, b topology.Node) int { return strings.Compare(a.Name, b.Name) }
-	slices.SortFunc(out.Masters, byName)
-	slices.SortFunc(out.Subs, byName)
+	lean.SortFunc(out.Masters, byName)
+	lean.SortFunc(out.Subs, byName)
 	return out, err
 }
 

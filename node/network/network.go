@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Options configures a Network. All fields are required.
@@ -280,7 +281,7 @@ func (k *kernel) publish(s rules.State) rules.State {
 			still = append(still, p)
 		}
 	}
-	slices.SortFunc(still, func(a, b ports.Port) int { return cmp.Or(a.Number-b.Number, strings.Compare(a.Protocol, b.Protocol)) })
+	lean.SortFunc(still, func(a, b ports.Port) int { return cmp.Or(a.Number-b.Number, strings.Compare(a.Protocol, b.Protocol)) })
 	k.opts.OnPortsTaken(still)
 	if len(k.taken) == 0 {
 		return s

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -318,7 +319,7 @@ func (c *Clock) Confer(master string, w Word) {
 			times = append(times, other.now())
 		}
 	}
-	slices.SortFunc(times, time.Time.Compare)
+	lean.SortFunc(times, time.Time.Compare)
 	for i := 1; i < len(times); i++ {
 		if times[i].Sub(times[i-1]) <= clockTolerance {
 			c.follow(times[i-1])

@@ -5,9 +5,9 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/url"
-	"regexp"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 	MasterDNSName = "master." + Zone
 )
 
-var nodeIDPattern = regexp.MustCompile(`^n-[0-9a-f]{12}$`)
+var nodeIDPattern = lean.Regexp(`^n-[0-9a-f]{12}$`)
 
 // Peer is the identity that a certificate asserts.
 type Peer struct {
@@ -38,7 +38,7 @@ func (p Peer) uri() *url.URL {
 	}
 }
 
-var uriPath = regexp.MustCompile(`^/([a-z0-9-]{1,63})/node/(n-[0-9a-f]{12})$`)
+var uriPath = lean.Regexp(`^/([a-z0-9-]{1,63})/node/(n-[0-9a-f]{12})$`)
 
 // parseURI accepts only the canonical form that uri returns.
 func parseURI(u *url.URL) (Peer, error) {

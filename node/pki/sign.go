@@ -15,11 +15,11 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -35,7 +35,7 @@ const (
 )
 
 // dnsPattern matches an RFC 1123 host name without wildcards.
-var dnsPattern = regexp.MustCompile(`^(?i:[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)(\.(?i:[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?))*$`)
+var dnsPattern = lean.Regexp(`^(?i:[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)(\.(?i:[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?))*$`)
 
 // NodeProfile describes the content of a node certificate. It comes from the registrar, never from the node's request.
 type NodeProfile struct {

@@ -5,6 +5,8 @@ import (
 	"crypto/sha256"
 	"slices"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Backups is one node's view of the cluster's backups and snapshots.
@@ -74,6 +76,6 @@ func Holders(subs []string) []string {
 		return string(sum[:])
 	}
 	out := slices.Clone(subs)
-	slices.SortFunc(out, func(a, b string) int { return cmp.Compare(weight(b), weight(a)) })
+	lean.SortFunc(out, func(a, b string) int { return cmp.Compare(weight(b), weight(a)) })
 	return out[:min(len(out), HoldersWanted)]
 }

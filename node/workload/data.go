@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Protection is how the user wants a volume or a host directory to be protected. The zero value is no protection.
@@ -108,7 +109,7 @@ func (a App) Data() []Data {
 		}
 		out = append(out, *d)
 	}
-	slices.SortFunc(out, func(x, y Data) int { return strings.Compare(x.Name, y.Name) })
+	lean.SortFunc(out, func(x, y Data) int { return strings.Compare(x.Name, y.Name) })
 	return out
 }
 

@@ -3,10 +3,11 @@ package workload
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // FileKind is the kind of a File. The content of a config can be displayed; that of a secret cannot.
@@ -56,7 +57,7 @@ const (
 	UsedByACME   = "(acme_dns)"
 )
 
-var fileName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,126}[a-zA-Z0-9])?$`)
+var fileName = lean.Regexp(`^[a-zA-Z0-9]([a-zA-Z0-9._-]{0,126}[a-zA-Z0-9])?$`)
 
 // ValidateFileName validates the name of a secret or config.
 func ValidateFileName(name string) error {

@@ -4,10 +4,11 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Limits on the images stored in the cluster.
@@ -86,9 +87,9 @@ type ImageRef struct {
 }
 
 var (
-	imageName   = regexp.MustCompile(`^[a-zA-Z0-9]+([._-]+[a-zA-Z0-9]+)*(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$`)
-	imageTag    = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$`)
-	imageDigest = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
+	imageName   = lean.Regexp(`^[a-zA-Z0-9]+([._-]+[a-zA-Z0-9]+)*(:[0-9]+)?(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$`)
+	imageTag    = lean.Regexp(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$`)
+	imageDigest = lean.Regexp(`^sha256:[0-9a-f]{64}$`)
 )
 
 // ValidDigest reports whether text is "sha256:" followed by 64 hex digits.

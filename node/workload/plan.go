@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Plan is the desired state of one node at one revision. The masters own it. A node saves a plan to disk before
@@ -193,6 +193,6 @@ func (p *NodePlan) Compare(plan []Instance, reported []InstanceStatus) {
 		p.Stop = append(p.Stop, PlanChange{Instance: s.ID, App: s.App, Service: s.Service, Image: s.Image})
 	}
 	for _, list := range [][]PlanChange{p.Start, p.Stop} {
-		slices.SortFunc(list, func(a, b PlanChange) int { return cmp.Compare(a.Instance, b.Instance) })
+		lean.SortFunc(list, func(a, b PlanChange) int { return cmp.Compare(a.Instance, b.Instance) })
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Score is a health score: 100 minus the points of its parts, and at least 0.
@@ -46,7 +47,7 @@ func (s *Score) deductAlerts(alerts []Alert, own func(Alert) bool) {
 // HealthOf scores a cluster. The deductions are listed in docs/monitoring.md.
 func HealthOf(cluster string, nodes []topology.Node, apps []AppStatus, alerts []Alert) Health {
 	h := Health{Cluster: newScore(cluster), Nodes: []Score{}, Apps: []Score{}}
-	alerts = slices.SortedFunc(slices.Values(alerts), func(a, b Alert) int { return cmp.Compare(a.ID, b.ID) })
+	alerts = lean.SortedFunc(slices.Values(alerts), func(a, b Alert) int { return cmp.Compare(a.ID, b.ID) })
 	for _, n := range nodes {
 		if n.Status != topology.StatusPending && n.Status != topology.StatusTerminating {
 			h.Nodes = append(h.Nodes, nodeScore(n, alerts))
@@ -61,7 +62,7 @@ func HealthOf(cluster string, nodes []topology.Node, apps []AppStatus, alerts []
 		what   string
 		scores []Score
 	}{{"nodes", h.Nodes}, {"apps", h.Apps}} {
-		slices.SortFunc(half.scores, func(a, b Score) int { return cmp.Compare(a.Name, b.Name) })
+		lean.SortFunc(half.scores, func(a, b Score) int { return cmp.Compare(a.Name, b.Name) })
 		lost := 0
 		for _, s := range half.scores {
 			lost += 100 - s.Score

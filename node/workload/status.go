@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // AppState is the overall state of an app.
@@ -137,7 +139,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 		good, wanted = good+d.Good, wanted+d.Wanted
 		s.Services = append(s.Services, d)
 	}
-	slices.SortFunc(s.Services, func(a, b ServiceStatus) int { return cmp.Compare(a.Name, b.Name) })
+	lean.SortFunc(s.Services, func(a, b ServiceStatus) int { return cmp.Compare(a.Name, b.Name) })
 	s.State, s.Log = stateOf(record, rollout, wanted-good, unwell), rollout.Log
 	down, why := outages(s), rollout.Why()
 	s.Down = len(down) > 0 && !serving

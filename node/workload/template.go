@@ -2,13 +2,14 @@ package workload
 
 import (
 	"maps"
-	"regexp"
 	"slices"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // placeholder matches a Swarm template. It ignores other text in braces, because many programs have their own Go
 // templates in their environment.
-var placeholder = regexp.MustCompile(`\{\{-? *(\.(?:Node|Service|Task)\.[A-Za-z.]+) *-?\}\}`)
+var placeholder = lean.Regexp(`\{\{-? *(\.(?:Node|Service|Task)\.[A-Za-z.]+) *-?\}\}`)
 
 func templateValues(p Plan, i Instance) map[string]string {
 	return map[string]string{
@@ -19,7 +20,7 @@ func templateValues(p Plan, i Instance) map[string]string {
 
 // Placeholders returns the supported and unsupported Swarm placeholders in text.
 func Placeholders(text string) (known, unknown []string) {
-	for _, match := range placeholder.FindAllStringSubmatch(text, -1) {
+	for _, match := range placeholder.Compiled().FindAllStringSubmatch(text, -1) {
 		if _, ok := templateValues(Plan{}, Instance{})[match[1]]; ok {
 			known = append(known, match[0])
 		} else {
@@ -30,7 +31,7 @@ func Placeholders(text string) (known, unknown []string) {
 }
 
 func fillIn(text string, values map[string]string) string {
-	return placeholder.ReplaceAllStringFunc(text, func(match string) string {
+	return placeholder.Compiled().ReplaceAllStringFunc(text, func(match string) string {
 		if value, ok := values[placeholder.FindStringSubmatch(match)[1]]; ok {
 			return value
 		}

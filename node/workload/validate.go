@@ -9,13 +9,13 @@ import (
 	"net"
 	"net/netip"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Limits on an App.
@@ -92,7 +92,7 @@ func (a App) Validate() error {
 	for _, name := range slices.Sorted(maps.Keys(a.Networks)) {
 		a.Networks[name].validate(f.at("network %.70s", name), name)
 	}
-	slices.SortFunc(all, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
+	lean.SortFunc(all, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
 	return errors.Join(all...)
 }
 
@@ -352,12 +352,12 @@ const (
 )
 
 var (
-	resourcePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
-	platformPattern = regexp.MustCompile(`^[a-z0-9]+/[a-z0-9_]+(/[a-z0-9]+)?$`)
-	hostPattern     = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?$`)
-	signalPattern   = regexp.MustCompile(`^[A-Za-z0-9+-]{1,16}$`)
-	cdiPattern      = regexp.MustCompile(`^[A-Za-z][\w.-]{0,127}/[A-Za-z][\w.-]{0,63}=[A-Za-z0-9][\w.:-]{0,127}$`)
-	capPattern      = regexp.MustCompile(`^[A-Za-z_]{1,64}$`)
+	resourcePattern = lean.Regexp(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+	platformPattern = lean.Regexp(`^[a-z0-9]+/[a-z0-9_]+(/[a-z0-9]+)?$`)
+	hostPattern     = lean.Regexp(`^[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?$`)
+	signalPattern   = lean.Regexp(`^[A-Za-z0-9+-]{1,16}$`)
+	cdiPattern      = lean.Regexp(`^[A-Za-z][\w.-]{0,127}/[A-Za-z][\w.-]{0,63}=[A-Za-z0-9][\w.:-]{0,127}$`)
+	capPattern      = lean.Regexp(`^[A-Za-z_]{1,64}$`)
 )
 
 func resourceName(s string) bool { return len(s) <= maxResource && resourcePattern.MatchString(s) }

@@ -8,10 +8,11 @@ import (
 	"fmt"
 	"net/netip"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Web routes HTTP requests for a hostname to a service. Every node serves the hostname.
@@ -123,7 +124,7 @@ func WebPorts() []PublishedPort {
 // maxHost is below the DNS limit because the hostname is also used in a file name.
 const maxHost = 160
 
-var webHostPattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$`)
+var webHostPattern = lean.Regexp(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$`)
 
 // ValidateHost validates the hostname of a website.
 func ValidateHost(name string) error {
@@ -138,7 +139,7 @@ func ValidateHost(name string) error {
 
 const maxWebPath = 200
 
-var webPathPattern = regexp.MustCompile(`^(/[A-Za-z0-9._~-]+)*$`)
+var webPathPattern = lean.Regexp(`^(/[A-Za-z0-9._~-]+)*$`)
 
 // ValidateWebPath validates Web.Path. The empty path stands for the whole host.
 func ValidateWebPath(p string) error {

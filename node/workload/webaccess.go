@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // accessFormat is the first format with WebAccess.
@@ -77,8 +78,8 @@ type WebLogin struct {
 
 var (
 	// bcryptHash matches costs up to 12. Each further step doubles the work that any visitor can cause.
-	bcryptHash = regexp.MustCompile(`^\$2[aby]\$(0[4-9]|1[0-2])\$[./A-Za-z0-9]{53}$`)
-	anyHash    = regexp.MustCompile(`^(\$+\w+\$|\{[A-Z0-9]+\})`)
+	bcryptHash = lean.Regexp(`^\$2[aby]\$(0[4-9]|1[0-2])\$[./A-Za-z0-9]{53}$`)
+	anyHash    = lean.Regexp(`^(\$+\w+\$|\{[A-Z0-9]+\})`)
 )
 
 // ParseWebLogins parses the secret of WebAccess.BasicAuth, by user. Its errors do not quote the content.

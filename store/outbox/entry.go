@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Kind is the type of an Entry.
@@ -138,7 +140,7 @@ func fold(entries []Entry, everything bool, why string) []Entry {
 	}
 	if gap != nil {
 		out = append(out, *gap)
-		slices.SortStableFunc(out, func(a, b Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
+		lean.SortStableFunc(out, func(a, b Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
 	}
 	return out
 }

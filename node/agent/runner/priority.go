@@ -4,11 +4,12 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // byPriority returns the units with the highest priority first.
 func (w *Runner) byPriority() []*unit {
-	return slices.SortedStableFunc(slices.Values(w.order), func(a, b *unit) int { return b.rank() - a.rank() })
+	return lean.SortedStableFunc(slices.Values(w.order), func(a, b *unit) int { return b.rank() - a.rank() })
 }
 
 func (u *unit) rank() int {

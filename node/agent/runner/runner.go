@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Podman is the part of the container engine that a Runner uses.
@@ -415,7 +416,7 @@ func (w *Runner) unit(id string) *unit {
 }
 
 func (w *Runner) reorder() {
-	w.order = slices.SortedFunc(maps.Values(w.units), func(a, b *unit) int { return strings.Compare(a.id, b.id) })
+	w.order = lean.SortedFunc(maps.Values(w.units), func(a, b *unit) int { return strings.Compare(a.id, b.id) })
 }
 
 // publish updates the result of Statuses and reports whether it changed.

@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // usedVolumes returns the instance's volumes by Compose name, except external ones, which the node does not create.
@@ -207,6 +208,6 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 			out = append(out, podman.Mount{Type: podman.MountBind, Source: path, Target: use.Target, ReadOnly: true, SELinux: "z"}) // several containers may share it
 		}
 	}
-	slices.SortStableFunc(out, func(a, b podman.Mount) int { return strings.Compare(a.Target, b.Target) })
+	lean.SortStableFunc(out, func(a, b podman.Mount) int { return strings.Compare(a.Target, b.Target) })
 	return out, nil
 }

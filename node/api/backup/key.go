@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/text/transform"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // MaxKeyFile is the maximum size of a recovery key file, in bytes.
@@ -89,7 +89,7 @@ func DecodeText(content []byte) string {
 	return string(text)
 }
 
-var commentPattern = regexp.MustCompile(`^# ([a-z ]+): (\S+)$`)
+var commentPattern = lean.Regexp(`^# ([a-z ]+): (\S+)$`)
 
 // ParseKey parses the output of Encode. Its errors never include the content of the file.
 func ParseKey(text []byte) (Key, error) {

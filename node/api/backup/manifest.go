@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 	"time"
 
 	"filippo.io/age"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -66,7 +66,7 @@ type Manifest struct {
 	SnapshotBytes int64 `json:"snapshot_bytes"`
 }
 
-var fingerprintPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
+var fingerprintPattern = lean.Regexp(`^[0-9a-f]{32}$`)
 
 // clusterIDOf returns the cluster ID for a CA fingerprint.
 func clusterIDOf(fingerprint string) string { return "c-" + fingerprint[:min(len(fingerprint), 12)] }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/cluster/mdns"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -48,7 +49,7 @@ func discover(ctx context.Context, browse func(context.Context, func(mdns.Master
 	if err == nil {
 		err = ctx.Err()
 	}
-	slices.SortFunc(out, func(a, b mdns.Master) int {
+	lean.SortFunc(out, func(a, b mdns.Master) int {
 		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Fingerprint, b.Fingerprint), cmp.Compare(a.Name, b.Name), a.API.Compare(b.API))
 	})
 	return out, err

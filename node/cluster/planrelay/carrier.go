@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -331,7 +332,7 @@ func (b *planCache) put(l SealedPlan, raw []byte) {
 
 // sorted returns the plans, newest first.
 func (b *planCache) sorted() []carried {
-	return slices.SortedFunc(maps.Values(b.plans), func(x, y carried) int {
+	return lean.SortedFunc(maps.Values(b.plans), func(x, y carried) int {
 		return cmp.Or(cmp.Compare(y.Epoch, x.Epoch), cmp.Compare(y.Revision, x.Revision), cmp.Compare(x.Node, y.Node))
 	})
 }

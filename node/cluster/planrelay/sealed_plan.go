@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"time"
 
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // ErrBadPlan means that a sealed plan is malformed or that its content does not match its header.
@@ -23,7 +23,7 @@ const (
 	purpose = "piccolo: a node's plan, carried by another node"
 )
 
-var nodeID = regexp.MustCompile(`^n-[0-9a-f]{12}$`)
+var nodeID = lean.Regexp(`^n-[0-9a-f]{12}$`)
 
 // SealedPlan is a node's plan in the form that other nodes relay. Its plaintext fields are signed and must match the
 // encrypted content.

@@ -25,6 +25,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -200,7 +201,7 @@ func (m *manager) childStates() []workload.ChildCluster {
 		}
 		out = append(out, c)
 	}
-	slices.SortFunc(out, func(a, b workload.ChildCluster) int { return cmp.Compare(a.Name, b.Name) })
+	lean.SortFunc(out, func(a, b workload.ChildCluster) int { return cmp.Compare(a.Name, b.Name) })
 	return out
 }
 

@@ -27,6 +27,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -305,7 +306,7 @@ func (m *manager) status() workload.ClusterSummary {
 		s.Apps = append(s.Apps, workload.AppSummary{Name: a.Name, State: a.State, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks, Own: err == nil && wanted.Parent != p.Value.ID})
 	}
 	alerts := m.h.Cluster.Alerts()
-	slices.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })
+	lean.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })
 	s.AlertCount = len(alerts)
 	for _, a := range alerts[:min(len(alerts), maxSummaryAlerts)] {
 		s.Alerts = append(s.Alerts, workload.AlertSummary{Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt})

@@ -8,13 +8,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Commands returns the feature's commands.
@@ -41,7 +41,7 @@ type arguments struct {
 	Second string `arg:""`
 }
 
-var targetPattern = regexp.MustCompile(`^([a-z0-9-]+)/([a-z0-9-]+)(?:/([\w.-]+))?$`)
+var targetPattern = lean.Regexp(`^([a-z0-9-]+)/([a-z0-9-]+)(?:/([\w.-]+))?$`)
 
 func parseTarget(text string) (Target, bool) {
 	if m := targetPattern.FindStringSubmatch(text); m != nil {
@@ -50,7 +50,7 @@ func parseTarget(text string) (Target, bool) {
 	return Target{}, false
 }
 
-var servicePattern = regexp.MustCompile(`^[a-z0-9-]+$`)
+var servicePattern = lean.Regexp(`^[a-z0-9-]+$`)
 
 // withApp adds the app to an argument that starts with a service's name alone.
 func withApp(ctx context.Context, text string) (string, error) {

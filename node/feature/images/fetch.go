@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -439,7 +440,7 @@ func (s *Shares) Ask(place, digest string, who Sharer, not []string) []Sharer {
 			out = append(out, x)
 		}
 	}
-	slices.SortStableFunc(out, func(a, b *sharer) int { return a.sent/shareFan - b.sent/shareFan })
+	lean.SortStableFunc(out, func(a, b *sharer) int { return a.sent/shareFan - b.sent/shareFan })
 	switch {
 	case who.Address == "":
 	case known:

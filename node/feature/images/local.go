@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // askTime is the timeout for resolving an image name at the masters.
@@ -301,7 +301,7 @@ func (l *Local) fromRegistry(ctx context.Context, ref string, r workload.ImageRe
 }
 
 // lentName matches the temporary names from lend, which remain if the daemon is killed during a pull.
-var lentName = regexp.MustCompile(`^127\.0\.0\.1:[0-9]+/[a-z0-9]{20,40}/image:lent$`)
+var lentName = lean.Regexp(`^127\.0\.0\.1:[0-9]+/[a-z0-9]{20,40}/image:lent$`)
 
 // Prune removes the image names that Piccolo added to Podman and that refs has not included for the grace period. An
 // image is deleted with its last name. Images used by a container and names added by the user are kept. Prune returns

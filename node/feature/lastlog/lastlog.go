@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // name identifies the nodes' handler and their directory.
@@ -48,7 +49,7 @@ func Serve(h *feature.Host) {
 			return nil, api.NotFoundf("no node has output of a replaced container of %.80q", strings.TrimSuffix(q.App+"/"+q.Service, "/")).
 				WithHint("omit --previous to read the current containers, including their earlier runs")
 		}
-		slices.SortStableFunc(lines, func(a, b workload.LogLine) int { return a.Time.Compare(b.Time) })
+		lean.SortStableFunc(lines, func(a, b workload.LogLine) int { return a.Time.Compare(b.Time) })
 		return lines, nil
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // stateTimeout limits each state of a step. It allows for an image pull or a file system check on an SD card.
@@ -93,7 +94,7 @@ func (f facts) plan(nodes []topology.Node, leader string) Reboot {
 	rank := func(n topology.Node) int {
 		return slices.Index([]bool{n.Role != topology.RoleMaster, n.ID != leader, true}, true)
 	}
-	slices.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name, b.Name)) })
+	lean.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name, b.Name)) })
 	r := Reboot{Unready: f.unready(nil), Epoch: f.epoch}
 	for _, n := range nodes {
 		r.Steps = append(r.Steps, RebootStep{Node: n.ID, Name: n.Name, State: stateWaiting})

@@ -2,15 +2,16 @@ package reboot
 
 import (
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // kernelFile matches the version and the flavor in names such as vmlinuz-6.1.0-rpi7-rpi-v8, vmlinuz-6.12.25+rpt-rpi-2712
 // and vmlinuz-6.12.43+deb13-arm64.
-var kernelFile = regexp.MustCompile(`^vmlinuz-([0-9.]+(?:(?:-|-rpi|\+deb)[0-9.]+)*)(.*)$`)
+var kernelFile = lean.Regexp(`^vmlinuz-([0-9.]+(?:(?:-|-rpi|\+deb)[0-9.]+)*)(.*)$`)
 
 // newerKernel reports whether dir has the running kernel and a later version of the same flavor.
 func newerKernel(dir, release string) bool {

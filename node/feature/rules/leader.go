@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -195,7 +196,7 @@ func (l *leader) step(ctx context.Context) (again time.Duration) {
 	defer l.mu.Unlock()
 	clocks, facts := l.clocks(), l.facts()
 	calls := map[string][]due{}
-	for _, e := range slices.SortedFunc(maps.Values(l.entries), byTurn) {
+	for _, e := range lean.SortedFunc(maps.Values(l.entries), byTurn) {
 		switch {
 		case e.suspended():
 			if e.failure, e.postponed = "", ""; e.rule != nil {

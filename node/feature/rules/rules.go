@@ -23,6 +23,7 @@ import (
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // none replaces the app or service that a built-in rule lacks.
@@ -162,7 +163,7 @@ func (s *server) statuses(ctx context.Context, matches func(app string) bool) ([
 	}
 	asking.Wait()
 	all := append(l.statuses(matches), slices.Concat(onNodes...)...)
-	slices.SortFunc(all, func(a, b workload.RuleStatus) int {
+	lean.SortFunc(all, func(a, b workload.RuleStatus) int {
 		return slices.Compare([]string{a.App, a.Service, a.Name, a.Node}, []string{b.App, b.Service, b.Name, b.Node})
 	})
 	return all, nil
@@ -198,7 +199,7 @@ func (s *server) get(ctx context.Context, p auth.Principal, ref Ref) (out worklo
 	for _, r := range all[1:] {
 		out.Node, out.Runs, out.Problem = out.Node+","+r.Node, append(out.Runs, r.Runs...), cmp.Or(out.Problem, r.Problem)
 	}
-	slices.SortStableFunc(out.Runs, func(a, b workload.RuleRun) int { return b.Start.Compare(a.Start) })
+	lean.SortStableFunc(out.Runs, func(a, b workload.RuleRun) int { return b.Start.Compare(a.Start) })
 	if out.Runs = out.Runs[:min(len(out.Runs), runsKept)]; auth.Authorize(p, auth.LogsRead, ref.resource()) != nil {
 		out.Runs = s.withoutOutput(p, out.Runs)
 	}

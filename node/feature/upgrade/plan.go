@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // board is the upgrade-related state of a cluster member.
@@ -113,7 +114,7 @@ func tarballFor(m release.Manifest, n topology.Node) (string, release.Tarball, e
 // sort chooses the canary and orders the steps by rank. Skipped steps come last.
 func (c cluster) sort(steps []workload.UpgradeStep) {
 	// The canary is the sub with the fewest exclusive instances.
-	slices.SortFunc(steps, func(a, b workload.UpgradeStep) int {
+	lean.SortFunc(steps, func(a, b workload.UpgradeStep) int {
 		return cmp.Or(cmp.Compare(len(a.Restarts), len(b.Restarts)), strings.Compare(a.Name, b.Name))
 	})
 	trial := ""
@@ -128,7 +129,7 @@ func (c cluster) sort(steps []workload.UpgradeStep) {
 		}
 		return workload.UpgradeRank(s.Role, s.Node == trial, s.Node == c.leader)
 	}
-	slices.SortStableFunc(steps, func(a, b workload.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
+	lean.SortStableFunc(steps, func(a, b workload.UpgradeStep) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
 // continuing merges the completed steps of an earlier upgrade to the same version into u, so that a rollback includes

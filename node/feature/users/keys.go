@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 func showKey(k auth.KeyRecord, rights auth.Rights) api.Key {
@@ -38,7 +39,7 @@ func (m *manager) listKeys(ctx context.Context, p auth.Principal, _ op.None) ([]
 		}
 		out = append(out, showKey(k, rights))
 	}
-	slices.SortFunc(out, func(a, b api.Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt)) })
+	lean.SortFunc(out, func(a, b api.Key) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.CreatedAt.Compare(b.CreatedAt)) })
 	return out, err
 }
 

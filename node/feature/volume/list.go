@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // VolumeCopy is the files of a volume on one node. For a bind mount, Name is the host path.
@@ -149,7 +150,7 @@ func (s *server) copies() []VolumeCopy {
 		}
 	}
 	list = slices.Insert(list, 0, s.protectedCopies()...)
-	slices.SortStableFunc(list, func(a, b VolumeCopy) int { return a.Compare(b.KeptVolume) })
+	lean.SortStableFunc(list, func(a, b VolumeCopy) int { return a.Compare(b.KeptVolume) })
 	return list
 }
 

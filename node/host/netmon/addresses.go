@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"regexp"
 	"slices"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Mark is the comment on the rules that Piccolo adds to other programs' chains.
@@ -60,7 +61,7 @@ func Places() ([]Place, error) {
 		}
 	}
 	// Prefer IPv4, and otherwise preserve the order of the addresses.
-	slices.SortStableFunc(out, func(a, b Place) int { return a.Addr.BitLen() - b.Addr.BitLen() })
+	lean.SortStableFunc(out, func(a, b Place) int { return a.Addr.BitLen() - b.Addr.BitLen() })
 	return out, nil
 }
 
@@ -112,7 +113,7 @@ func Holder(ifaces []net.Interface, addr netip.Addr) (net.Interface, bool) {
 
 // engines matches the names of interfaces created by container engines, hypervisors and Piccolo. It does not match a
 // user's own bridge over a physical port.
-var engines = regexp.MustCompile(`^(podman[0-9]+|cni-.+|docker[0-9]+|br-[0-9a-f]{12}|veth.+|virbr.+|piccolo[0-9]+)$`)
+var engines = lean.Regexp(`^(podman[0-9]+|cni-.+|docker[0-9]+|br-[0-9a-f]{12}|veth.+|virbr.+|piccolo[0-9]+)$`)
 
 // containers reports whether the named interface connects only to containers.
 func containers(name string) bool { return engines.MatchString(name) }

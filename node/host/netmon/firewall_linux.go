@@ -8,13 +8,14 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"syscall"
 	"time"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -145,7 +146,7 @@ func tableName(family byte, name []byte) string {
 func text(b []byte) string { return string(bytes.TrimRight(b, "\x00")) }
 
 // podmanChains matches the permanent chains of netavark, Podman's network backend, that the base chains jump to.
-var podmanChains = regexp.MustCompile(`NETAVARK(-HOSTPORT-DNAT|[-_](FORWARD|INPUT|ISOLATION))`)
+var podmanChains = lean.Regexp(`NETAVARK(-HOSTPORT-DNAT|[-_](FORWARD|INPUT|ISOLATION))`)
 
 // containerRules returns the rules that jump to Podman's chains, each mapped to its table.
 func containerRules() (map[string]string, error) {
@@ -153,7 +154,7 @@ func containerRules() (map[string]string, error) {
 	rules := map[string]string{}
 	for _, r := range all {
 		chain := r.attributes[unix.NFTA_RULE_CHAIN].Value
-		if podmanChains.Match(r.attributes[unix.NFTA_RULE_EXPRESSIONS].Value) && !podmanChains.Match(chain) {
+		if podmanChains.Compiled().Match(r.attributes[unix.NFTA_RULE_EXPRESSIONS].Value) && !podmanChains.Compiled().Match(chain) {
 			table := tableName(r.family, r.attributes[unix.NFTA_RULE_TABLE].Value)
 			rules[fmt.Sprintf("%s %s %x", table, text(chain), r.attributes[unix.NFTA_RULE_HANDLE].Value)] = table
 		}

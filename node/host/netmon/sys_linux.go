@@ -9,6 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Subnets returns the IPv4 networks that have a route in any routing table, excluding those of Podman and the cluster.
@@ -35,7 +37,7 @@ func Subnets() ([]netip.Prefix, error) {
 			out = append(out, p)
 		}
 	}
-	slices.SortFunc(out, func(a, b netip.Prefix) int { return strings.Compare(a.String(), b.String()) })
+	lean.SortFunc(out, func(a, b netip.Prefix) int { return strings.Compare(a.String(), b.String()) })
 	return slices.Compact(out), nil
 }
 

@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"time"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Names of the files that accompany the tarballs.
@@ -45,10 +46,10 @@ type Tarball struct {
 
 // These patterns are strict because versions and names are used in paths and commands.
 var (
-	versionPattern = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z._+-]{0,63}$`)
-	namePattern    = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z._+-]{0,127}$`)
-	digestPattern  = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
-	storePattern   = regexp.MustCompile(`^[0-9]{1,4}\.[0-9]{1,4}$`)
+	versionPattern = lean.Regexp(`^[0-9A-Za-z][0-9A-Za-z._+-]{0,63}$`)
+	namePattern    = lean.Regexp(`^[0-9A-Za-z][0-9A-Za-z._+-]{0,127}$`)
+	digestPattern  = lean.Regexp(`^sha256:[0-9a-f]{64}$`)
+	storePattern   = lean.Regexp(`^[0-9]{1,4}\.[0-9]{1,4}$`)
 )
 
 // CheckVersion returns an error if version is not a valid release version.

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // maxAddresses limits the cluster addresses, because all of them may move to one node at once.
@@ -28,7 +29,7 @@ func (m *Manager) Addresses() []workload.ClusterAddress {
 		}
 		out = append(out, a)
 	}
-	slices.SortFunc(out, func(a, b workload.ClusterAddress) int { return a.Address.Compare(b.Address) })
+	lean.SortFunc(out, func(a, b workload.ClusterAddress) int { return a.Address.Compare(b.Address) })
 	return out
 }
 
@@ -142,7 +143,7 @@ func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Insta
 		}
 		out = append(out, ordered(a, all))
 	}
-	slices.SortFunc(out, func(a, b workload.SharedAddress) int { return a.Address.Compare(b.Address) })
+	lean.SortFunc(out, func(a, b workload.SharedAddress) int { return a.Address.Compare(b.Address) })
 	return out
 }
 
@@ -170,7 +171,7 @@ func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress 
 		}
 		return 1
 	}
-	slices.SortFunc(all, func(x, y candidate) int {
+	lean.SortFunc(all, func(x, y candidate) int {
 		return cmp.Or(first(x.serves, y.serves), first(x.planned, y.planned), first(x.open, y.open), first(x.wired, y.wired), first(x.holds, y.holds), cmp.Compare(x.rank, y.rank))
 	})
 	out := workload.SharedAddress{Address: a.Address, Follows: a.Follows, Nodes: []int{}}

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 func revisionKey(app string, revision int) string { return app + "/" + strconv.Itoa(revision) }
@@ -53,7 +54,7 @@ func (m *Manager) Revisions(name string) []workload.App {
 			out = append(out, r.Value.Clone())
 		}
 	}
-	slices.SortFunc(out, func(a, b workload.App) int { return b.Revision - a.Revision })
+	lean.SortFunc(out, func(a, b workload.App) int { return b.Revision - a.Revision })
 	return out
 }
 
@@ -361,7 +362,7 @@ func (m *Manager) withPlaced(app string, unplaced []workload.InstanceStatus) []w
 		}
 	}
 	out = slices.DeleteFunc(out, func(i workload.InstanceStatus) bool { return app != "" && i.App != app })
-	slices.SortFunc(out, workload.InstanceStatus.Compare)
+	lean.SortFunc(out, workload.InstanceStatus.Compare)
 	return out
 }
 

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // digest is the hash and length of a value's JSON.
@@ -117,7 +118,7 @@ func hasInstance(instances []workload.Instance, id string) bool {
 // commitPlans writes plans in as few transactions as possible, so that a move changes both nodes' plans together. If it
 // needs several, the plans that lose an exclusive instance come first, and those with only a new table last.
 func (o *leaderTerm) commitPlans(ctx context.Context, changes []planChange, fences ...store.Op) error {
-	slices.SortStableFunc(changes, func(x, y planChange) int { return x.rank - y.rank })
+	lean.SortStableFunc(changes, func(x, y planChange) int { return x.rank - y.rank })
 	for len(changes) > 0 {
 		ops, n := append([]store.Op{o.scheduleFence()}, fences...), 0
 		for size := 0; n < min(len(changes), plansAtOnce); n++ {

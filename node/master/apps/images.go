@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -39,7 +40,7 @@ func (m *Manager) Images() []workload.Image {
 // imageRecords is like Images but includes the store revisions.
 func (m *Manager) imageRecords() []store.Record[workload.Image] {
 	out := m.images.All()
-	slices.SortFunc(out, func(a, b store.Record[workload.Image]) int {
+	lean.SortFunc(out, func(a, b store.Record[workload.Image]) int {
 		return cmp.Or(strings.Compare(a.Value.Ref, b.Value.Ref), newer(b.Value, a.Value))
 	})
 	for n := range out {

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // OpsLeave returns operations that record the app data on a node being removed, so that the apps do not start elsewhere
@@ -188,7 +189,7 @@ func (m *Manager) Volumes() []workload.KeptVolume {
 			out = append(out, v)
 		}
 	}
-	slices.SortFunc(out, workload.KeptVolume.Compare)
+	lean.SortFunc(out, workload.KeptVolume.Compare)
 	return out
 }
 
@@ -197,6 +198,6 @@ func newestFirst(revisions []store.Record[workload.App]) []workload.App {
 	for i, r := range revisions {
 		out[i] = r.Value
 	}
-	slices.SortFunc(out, func(a, b workload.App) int { return b.Revision - a.Revision })
+	lean.SortFunc(out, func(a, b workload.App) int { return b.Revision - a.Revision })
 	return out
 }

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // This file makes the replacement of a secret or config an update that can be rolled back. Existing revisions are pinned
@@ -141,7 +142,7 @@ func (m *Manager) forgetVersions(ctx context.Context) error {
 		inUse = append(inUse, m.needed(r.Key)...)
 	}
 	needed, pinned, size := pinnedBy(inUse), pinnedBy(m.revisions.Values()), 0
-	slices.SortFunc(all, func(a, b store.Record[workload.File]) int { return cmp.Compare(b.Revision, a.Revision) })
+	lean.SortFunc(all, func(a, b store.Record[workload.File]) int { return cmp.Compare(b.Revision, a.Revision) })
 	ops := []store.Op{m.apps.Collection.OpCheckAll(seen)} // a rollback may need a version again
 	for _, r := range all {
 		kind, _, _ := strings.Cut(r.Key, "/")

@@ -21,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -500,6 +501,6 @@ func (h *History) Events(ctx context.Context, node string, since time.Time, limi
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b Event) int { return a.At.Compare(b.At) })
+	lean.SortStableFunc(out, func(a, b Event) int { return a.At.Compare(b.At) })
 	return out, nil
 }

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // DegradedLink is the kind of alert raised for a node's broken links. It is prone to flapping.
@@ -133,7 +134,7 @@ func (m *Manager) brokenLinks() map[string][]topology.Link {
 		}
 	}
 	for id := range now {
-		slices.SortFunc(now[id], func(a, b topology.Link) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+		lean.SortFunc(now[id], func(a, b topology.Link) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	}
 	return now
 }

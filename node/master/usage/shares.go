@@ -3,6 +3,8 @@ package usage
 import (
 	"slices"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // maxShares limits the memory of shares. They are counted apart, so that they displace no service.
@@ -39,7 +41,7 @@ func (h *History) admit(key string) bool {
 		return true
 	}
 	minute := func(key string) int { return h.subjects[key].figures["cpu_percent"][0].last }
-	slices.SortFunc(shares, func(a, b string) int { return minute(a) - minute(b) })
+	lean.SortFunc(shares, func(a, b string) int { return minute(a) - minute(b) })
 	idle := minute(shares[len(shares)-1])-minute(shares[0]) > 5
 	if idle {
 		delete(h.subjects, shares[0])

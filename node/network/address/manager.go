@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -261,7 +262,7 @@ func (m *Manager) claim(s observed, a netip.Addr) error {
 
 // setAssigned records the addresses that this node holds and calls OnChange if they changed.
 func (m *Manager) setAssigned(have map[netip.Addr]bool) {
-	now := slices.SortedFunc(maps.Keys(have), netip.Addr.Compare)
+	now := lean.SortedFunc(maps.Keys(have), netip.Addr.Compare)
 	m.mu.Lock()
 	changed := !slices.Equal(now, m.assigned)
 	m.assigned = now

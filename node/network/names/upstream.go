@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -67,7 +69,7 @@ func (u *upstream) order(servers []string) []string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	maps.DeleteFunc(u.demoted, func(_ string, at time.Time) bool { return time.Since(at) > demotion })
-	return slices.SortedStableFunc(slices.Values(servers), func(a, b string) int { return u.demoted[a].Compare(u.demoted[b]) })
+	return lean.SortedStableFunc(slices.Values(servers), func(a, b string) int { return u.demoted[a].Compare(u.demoted[b]) })
 }
 
 func (u *upstream) demote(server string) {

@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // ErrFull is returned when the cluster network has no free number.
@@ -191,7 +192,7 @@ func reachedBy(a workload.App, s workload.Service) []workload.NetworkUse {
 			}
 		}
 	}
-	slices.SortFunc(out, func(x, y workload.NetworkUse) int { return cmp.Compare(x.Name, y.Name) })
+	lean.SortFunc(out, func(x, y workload.NetworkUse) int { return cmp.Compare(x.Name, y.Name) })
 	return out
 }
 
@@ -322,9 +323,9 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 			}
 		}
 	}
-	out.Networks = slices.SortedFunc(maps.Values(networks), func(x, y workload.AppNetwork) int { return cmp.Compare(x.Number, y.Number) })
-	slices.SortFunc(out.Nodes, func(x, y workload.NetworkNode) int { return cmp.Compare(x.Slot, y.Slot) })
-	slices.SortFunc(out.Services, func(x, y workload.NetworkService) int { return cmp.Compare(x.Number, y.Number) })
+	out.Networks = lean.SortedFunc(maps.Values(networks), func(x, y workload.AppNetwork) int { return cmp.Compare(x.Number, y.Number) })
+	lean.SortFunc(out.Nodes, func(x, y workload.NetworkNode) int { return cmp.Compare(x.Slot, y.Slot) })
+	lean.SortFunc(out.Services, func(x, y workload.NetworkService) int { return cmp.Compare(x.Number, y.Number) })
 	return out
 }
 
@@ -372,7 +373,7 @@ func (r Record) endpoints(plans map[string][]workload.Instance) map[string][]wor
 		}
 	}
 	for _, list := range out {
-		slices.SortFunc(list, func(x, y workload.Endpoint) int {
+		lean.SortFunc(list, func(x, y workload.Endpoint) int {
 			return cmp.Or(cmp.Compare(x.Instance, y.Instance), cmp.Compare(x.Slot, y.Slot))
 		})
 	}

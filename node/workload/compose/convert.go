@@ -15,6 +15,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // convert builds the app from the merged model and records any findings. It reports whether it produced an app.
@@ -58,7 +59,7 @@ func (p *project) convert(model map[string]any) bool {
 		s.convert()
 		p.app.Services = append(p.app.Services, s.out)
 	}
-	slices.SortFunc(p.app.Services, func(a, b workload.Service) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(p.app.Services, func(a, b workload.Service) int { return strings.Compare(a.Name, b.Name) })
 	p.links()
 	p.aliases()
 	p.hiddenDomains()
@@ -317,5 +318,5 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 
 func (p *project) addFile(f File) {
 	p.files = append(p.files, f)
-	slices.SortFunc(p.files, func(a, b File) int { return strings.Compare(string(a.Kind)+a.Name, string(b.Kind)+b.Name) })
+	lean.SortFunc(p.files, func(a, b File) int { return strings.Compare(string(a.Kind)+a.Name, string(b.Kind)+b.Name) })
 }

@@ -13,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // doc is a mapping of a Compose file. It omits zero and empty values, unless they are behind a pointer.
@@ -73,7 +74,7 @@ func nodeOf(v reflect.Value, optional bool) *yaml.Node {
 		return nodeOf(v.Elem(), false)
 	case reflect.Map:
 		keys := v.MapKeys()
-		slices.SortFunc(keys, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })
+		lean.SortFunc(keys, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })
 		for _, key := range keys {
 			add(key.String(), nodeOf(v.MapIndex(key), v.Type() == reflect.TypeFor[doc]()))
 		}

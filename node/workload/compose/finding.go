@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Finding is an error or warning about a Compose file.
@@ -72,7 +74,7 @@ func (e *Error) Error() string {
 
 // tidy sorts findings by location and removes duplicates.
 func tidy(all []Finding) []Finding {
-	slices.SortStableFunc(all, func(a, b Finding) int {
+	lean.SortStableFunc(all, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Message, b.Message))
 	})
 	return slices.Compact(all)

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Options configures Load.
@@ -237,7 +237,7 @@ func (p *project) checkSize(path string) error {
 }
 
 // afterCR matches an env file line that follows a carriage return without a line feed.
-var afterCR = regexp.MustCompile(`\r(#|(export +)?[A-Za-z_][\w.]* *=)`)
+var afterCR = lean.Regexp(`\r(#|(export +)?[A-Za-z_][\w.]* *=)`)
 
 // checkLineEnds rejects an env file with CR line endings, which compose-go reads as one line. Read errors are left for
 // compose-go to report.
@@ -248,7 +248,7 @@ func (p *project) checkLineEnds(path string) error {
 	if info, err := p.folder.stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxFile { // a pipe can be read only once
 		return nil
 	}
-	if text, _ := os.ReadFile(path); afterCR.Match(text) {
+	if text, _ := os.ReadFile(path); afterCR.Compiled().Match(text) {
 		return fmt.Errorf("%s has CR line endings; save it with LF or CRLF line endings", display(path, p.dir))
 	}
 	return nil
@@ -429,7 +429,7 @@ func (p *project) substitute(text string, env template.Mapping) (string, error) 
 		}), template.WithoutLogging)
 }
 
-var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
+var variableName = lean.Regexp(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 // warn records a warning unless it is a duplicate.
 func (p *project) warn(f Finding) {

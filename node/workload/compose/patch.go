@@ -2,11 +2,12 @@ package compose
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // patcher copies values from an exported file into the user's own, and keeps its comments and order.
@@ -133,7 +134,7 @@ func entry(n *yaml.Node, key string) *yaml.Node {
 // blankMark is a comment that stands for an empty line, which the encoder would drop.
 const blankMark = "#piccolo:blank"
 
-var blankMarks = regexp.MustCompile(`\n+ *` + blankMark + `\n`)
+var blankMarks = lean.Regexp(`\n+ *` + blankMark + `\n`)
 
 // keepLayout prepares the mappings of a parsed file, so that encodeIndented writes them as they are in lines.
 func keepLayout(n *yaml.Node, lines []string) {

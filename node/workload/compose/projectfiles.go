@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // firstUser owns the writable files of a service without a numeric user, as the first user of a Docker host would.
@@ -44,7 +45,7 @@ func (s *service) projectFiles() {
 		}
 	}
 	// An exported file must give the same order.
-	slices.SortStableFunc(spec.Secrets, func(a, b workload.SecretUse) int { return strings.Compare(projectKey(a), projectKey(b)) })
+	lean.SortStableFunc(spec.Secrets, func(a, b workload.SecretUse) int { return strings.Compare(projectKey(a), projectKey(b)) })
 }
 
 // bring converts the mount of a project path.

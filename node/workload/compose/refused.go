@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/xrash/smetrics"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -104,18 +106,18 @@ func (p *project) complaint(text string) (again bool) {
 }
 
 // unknownKeys matches compose-go's error for unknown keys.
-var unknownKeys = regexp.MustCompile(`additional propert(?:y|ies) (.*) not allowed$`)
+var unknownKeys = lean.Regexp(`additional propert(?:y|ies) (.*) not allowed$`)
 
 // noSuchFile matches compose-go's error for a missing file.
-var noSuchFile = regexp.MustCompile(`(?:env file \S+ not found: )?(?:open|stat) (\S+): no such file or directory`)
+var noSuchFile = lean.Regexp(`(?:env file \S+ not found: )?(?:open|stat) (\S+): no such file or directory`)
 
 // noSuchPort matches compose-go's error for an invalid port.
-var noSuchPort = regexp.MustCompile(`^[Ii]nvalid (?:hostPort|containerPort): (\S+)$`)
+var noSuchPort = lean.Regexp(`^[Ii]nvalid (?:hostPort|containerPort): (\S+)$`)
 
 // noSuchValue and noSuchBoolean match compose-go's errors for a value of the wrong type.
 var (
-	noSuchValue   = regexp.MustCompile(`(?:failed to cast to expected type: )?strconv\.\w+: parsing "(.*)": invalid syntax$`)
-	noSuchBoolean = regexp.MustCompile(`failed to cast to expected type: invalid boolean: (.*)$`)
+	noSuchValue   = lean.Regexp(`(?:failed to cast to expected type: )?strconv\.\w+: parsing "(.*)": invalid syntax$`)
+	noSuchBoolean = lean.Regexp(`failed to cast to expected type: invalid boolean: (.*)$`)
 )
 
 // complaints splits a compose-go error into individual errors.
@@ -134,7 +136,7 @@ func complaints(text string) []string {
 }
 
 // bracketed matches the location syntax in some compose-go errors.
-var bracketed = regexp.MustCompile(`'(\w+)\[([^\]]+)\]\.([^\s']+)'`)
+var bracketed = lean.Regexp(`'(\w+)\[([^\]]+)\]\.([^\s']+)'`)
 
 // suggestKey returns a hint that suggests the closest valid key for a misspelled one, or "".
 func suggestKey(path []string) string {

@@ -3,10 +3,11 @@ package compose
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // rule specifies how a Compose key is handled.
@@ -311,8 +312,8 @@ var (
 	security = strings.Fields("apparmor label mask no-new-privileges proc-opts seccomp unmask")
 
 	// otherSignal matches numeric and real-time signals. App.Validate rejects malformed names.
-	otherSignal = regexp.MustCompile(`^([0-9]+|(SIG)?RTM(IN|AX)([+-][0-9]+)?)$`)
-	word        = regexp.MustCompile(`^[A-Z0-9]+$`)
+	otherSignal = lean.Regexp(`^([0-9]+|(SIG)?RTM(IN|AX)([+-][0-9]+)?)$`)
+	word        = lean.Regexp(`^[A-Z0-9]+$`)
 )
 
 // known rejects capabilities, ulimits, signals and security options that Linux or Podman does not have.

@@ -15,6 +15,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // defaultGrace is Compose's default time between the stop signal and SIGKILL.
@@ -284,7 +285,7 @@ func (s *service) dependencies() {
 		condition := cmp.Or(workload.Condition(d.Condition), workload.ConditionStarted)
 		s.out.DependsOn = append(s.out.DependsOn, workload.Dependency{Service: name, Condition: condition, Optional: !d.Required})
 	}
-	slices.SortFunc(s.out.DependsOn, func(a, b workload.Dependency) int { return strings.Compare(a.Service, b.Service) })
+	lean.SortFunc(s.out.DependsOn, func(a, b workload.Dependency) int { return strings.Compare(a.Service, b.Service) })
 }
 
 // secrets converts secrets and configs.

@@ -15,6 +15,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -115,7 +117,7 @@ func size(n *yaml.Node, known map[*yaml.Node]int, expand func(string) string) in
 const bytesPerNode = 256
 
 // containerPorts matches the range at the end of a port's short syntax.
-var containerPorts = regexp.MustCompile(`\b(\d{1,5})-(\d{1,5})(?:/\w+)?$`)
+var containerPorts = lean.Regexp(`\b(\d{1,5})-(\d{1,5})(?:/\w+)?$`)
 
 // portsInRanges counts the entries that compose-go creates for the ranges in a list of ports.
 func portsInRanges(list *yaml.Node, expand func(string) string) (total int) {
@@ -384,7 +386,7 @@ func (all sources) variable(name string) (file string, line int) {
 // value, such as a number or path.
 func (all sources) mention(complaint string) (file string, line int) {
 	words := strings.Fields(complaint)
-	slices.SortStableFunc(words, func(a, b string) int { return len(b) - len(a) })
+	lean.SortStableFunc(words, func(a, b string) int { return len(b) - len(a) })
 	for _, w := range words {
 		if w = strings.Trim(w, `"'`+"`:;,"); len(w) < 3 || !strings.ContainsAny(w, "0123456789/:.") {
 			continue
@@ -449,7 +451,7 @@ func (r *bytewise) webSpace() (line int, key string) {
 }
 
 // afterKey matches a key with a non-breaking space after its colon.
-var afterKey = regexp.MustCompile(`^[\s-]*([\w.-]+:)` + nonBreaking)
+var afterKey = lean.Regexp(`^[\s-]*([\w.-]+:)` + nonBreaking)
 
 // line returns the 1-based number and the text of the line being read.
 func (r *bytewise) line() (int, string) {
@@ -482,7 +484,7 @@ func inUTF16(complaint string) string {
 }
 
 // markUTF16 matches compose-go's error for a UTF-16 byte order mark in an env file.
-var markUTF16 = regexp.MustCompile(`failed to read (.+): line 1: unexpected character .* in variable name "(?:\\xff\\xfe|\\xfe\\xff).*`)
+var markUTF16 = lean.Regexp(`failed to read (.+): line 1: unexpected character .* in variable name "(?:\\xff\\xfe|\\xfe\\xff).*`)
 
 const saveAsUTF8 = "save it as UTF-8 text"
 

@@ -9,6 +9,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Past is what a cluster knows about the files of an app.
@@ -97,7 +98,7 @@ func (p *project) planSpace() {
 			sp.onHost = append(sp.onHost, u.rel)
 		}
 	}
-	slices.SortFunc(uses, func(a, b use) int { return len(path.Join("/", a.rel)) - len(path.Join("/", b.rel)) }) // parents first
+	lean.SortFunc(uses, func(a, b use) int { return len(path.Join("/", a.rel)) - len(path.Join("/", b.rel)) }) // parents first
 	for _, u := range uses {
 		if u.ReadOnly || sp.staysOnHost(u.rel) {
 			continue

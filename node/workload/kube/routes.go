@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // route sends a host's path, and everything below it, to a port of a Service.
@@ -40,7 +42,7 @@ func (c *converter) routes() {
 			policy = o.id()
 		}
 	}
-	slices.SortStableFunc(all, func(a, b route) int { return cmp.Compare(len(a.path), len(b.path)) })
+	lean.SortStableFunc(all, func(a, b route) int { return cmp.Compare(len(a.path), len(b.path)) })
 	var kept, lost []route
 	for _, r := range all {
 		r.guard = cmp.Or(r.guard, policy)

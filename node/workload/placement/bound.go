@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // open returns the services that have a slot to place, in placement order. Higher priorities come first, then
@@ -32,7 +33,7 @@ func (p *planner) open() []*service {
 	}
 	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) }           // placed after the service whose network it shares
 	copies := func(s *service) int { return min(len(s.mounts), 1) * max(s.def.Replicas-1, 0) } // replicas follow a single user of their files
-	slices.SortStableFunc(out, func(x, y *service) int {
+	lean.SortStableFunc(out, func(x, y *service) int {
 		rx, ry := x.def.Spec.Reservations, y.def.Spec.Reservations
 		return cmp.Or(cmp.Compare(guest(x), guest(y)), y.def.Priority.Rank()-x.def.Priority.Rank(), cmp.Compare(width[x], width[y]),
 			copies(x)-copies(y), cmp.Compare(x.app.Record.Name, y.app.Record.Name),
@@ -107,7 +108,7 @@ func (p *planner) findClaims() {
 // crowding returns a hint that names the largest movable instance on one of the tight nodes, which lack the resources
 // for q. It returns "" if there is none.
 func (p *planner) crowding(q ask, tight []*board) string {
-	slices.SortFunc(tight, func(x, y *board) int { return cmp.Compare(x.Node.Name, y.Node.Name) })
+	lean.SortFunc(tight, func(x, y *board) int { return cmp.Compare(x.Node.Name, y.Node.Name) })
 	for _, b := range tight {
 		var most *item
 		var amount int64

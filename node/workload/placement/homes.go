@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // lodging is the combined effect of the Homes of the data that a container mounts.
@@ -271,7 +272,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 			found = append(found, b)
 		}
 	}
-	slices.SortStableFunc(found, func(x, y *board) int {
+	lean.SortStableFunc(found, func(x, y *board) int {
 		return cmp.Or(cmp.Compare(near[y], near[x]), cmp.Compare(x.share(), y.share()), cmp.Compare(len(x.items), len(y.items)))
 	})
 	var out []string

@@ -7,6 +7,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // previewRounds limits the number of schedules in a preview. A move takes up to three. The rest are for instances that
@@ -102,7 +103,7 @@ func netMoves(before []Board, after map[string][]workload.Instance, why map[plac
 	ending := map[string][]Move{} // by slot
 	var starting []workload.Instance
 	var startsOn []string
-	for _, b := range slices.SortedFunc(slices.Values(before), func(x, y Board) int { return cmp.Compare(x.Node.ID, y.Node.ID) }) {
+	for _, b := range lean.SortedFunc(slices.Values(before), func(x, y Board) int { return cmp.Compare(x.Node.ID, y.Node.ID) }) {
 		node := b.Node.ID
 		was, is := byID(b.Assigned), byID(after[node])
 		for _, i := range b.Assigned {
@@ -126,7 +127,7 @@ func netMoves(before []Board, after map[string][]workload.Instance, why map[plac
 	for _, moves := range ending {
 		out = append(out, moves...)
 	}
-	slices.SortFunc(out, Move.compare)
+	lean.SortFunc(out, Move.compare)
 	return out
 }
 

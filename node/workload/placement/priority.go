@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // rank returns the priority of the instance's service. All instances of a service share it, whatever their revision, so
@@ -94,7 +95,7 @@ func (s *service) victims(b *board, fits func() bool) []*item {
 			lower = append(lower, it)
 		}
 	}
-	slices.SortFunc(lower, func(x, y *item) int { // sparing the smallest first leaves the fewest victims
+	lean.SortFunc(lower, func(x, y *item) int { // sparing the smallest first leaves the fewest victims
 		rx, ry := x.Spec.Reservations, y.Spec.Reservations
 		return cmp.Or(y.rank()-x.rank(), cmp.Compare(rx.Memory, ry.Memory), cmp.Compare(rx.CPU, ry.CPU), cmp.Compare(x.ID, y.ID))
 	})

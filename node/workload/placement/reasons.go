@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // namesShown is the number of names shown when a list of nodes is abbreviated.
@@ -39,7 +40,7 @@ func (p *planner) explain(q ask, homes []home) workload.Text {
 	for _, n := range names {
 		slices.Sort(n)
 	}
-	slices.SortStableFunc(order, func(x, y string) int { return strings.Compare(names[x][0], names[y][0]) })
+	lean.SortStableFunc(order, func(x, y string) int { return strings.Compare(names[x][0], names[y][0]) })
 	var out workload.Text
 	separator, hints := "", ""
 	for _, why := range order {

@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Schedule computes the next step from the current state toward the desired state. It is pure: equal situations give
@@ -166,7 +167,7 @@ func newPlanner(s Situation) *planner {
 		Plans: map[string][]workload.Instance{}, Standby: map[string][]workload.Instance{}, Rollouts: map[string]workload.Rollout{},
 		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}, Seen: map[string]time.Duration{}},
 	}
-	sorted := slices.SortedFunc(slices.Values(s.Boards), func(a, b Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
+	sorted := lean.SortedFunc(slices.Values(s.Boards), func(a, b Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
 	nodes := make([]topology.Node, len(sorted))
 	for i, b := range sorted {
 		nodes[i] = b.Node
@@ -176,7 +177,7 @@ func newPlanner(s Situation) *planner {
 		p.boards = append(p.boards, newBoard(i, b))
 		p.boards[i].perNetwork = perNetwork
 	}
-	targets := slices.SortedFunc(slices.Values(s.Targets), func(a, b Target) int { return cmp.Compare(a.Record.Name, b.Record.Name) })
+	targets := lean.SortedFunc(slices.Values(s.Targets), func(a, b Target) int { return cmp.Compare(a.Record.Name, b.Record.Name) })
 	for _, t := range targets {
 		p.newApp(t)
 	}
@@ -193,7 +194,7 @@ func (p *planner) group() {
 		for n := range b.Assigned {
 			order[n] = &b.Assigned[n]
 		}
-		slices.SortFunc(order, func(x, y *workload.Instance) int { return cmp.Compare(x.ID, y.ID) })
+		lean.SortFunc(order, func(x, y *workload.Instance) int { return cmp.Compare(x.ID, y.ID) })
 		for _, i := range order {
 			if b.Node.Status == topology.StatusTerminating && (!i.Exclusive || b.Released) {
 				p.move(*i, b, nil, b.Node.Name+" is leaving the cluster")
@@ -221,7 +222,7 @@ func (p *planner) group() {
 func (p *planner) removed(name string) *app {
 	a := p.newApp(Target{Record: workload.AppRecord{Name: name}})
 	a.removed = true
-	slices.SortFunc(p.apps, func(x, y *app) int { return cmp.Compare(x.Record.Name, y.Record.Name) })
+	lean.SortFunc(p.apps, func(x, y *app) int { return cmp.Compare(x.Record.Name, y.Record.Name) })
 	return a
 }
 
@@ -324,7 +325,7 @@ func (p *planner) result() Schedule {
 			list = append(list, i)
 			p.remember(it)
 		}
-		slices.SortFunc(list, func(x, y workload.Instance) int { return cmp.Compare(x.ID, y.ID) })
+		lean.SortFunc(list, func(x, y workload.Instance) int { return cmp.Compare(x.ID, y.ID) })
 		p.out.Plans[b.Node.ID] = list
 	}
 	for _, a := range p.apps {
@@ -332,8 +333,8 @@ func (p *planner) result() Schedule {
 			p.out.Rollouts[a.Record.Name] = a.rollout
 		}
 	}
-	slices.SortFunc(p.out.Moves, Move.compare)
-	slices.SortFunc(p.out.Pending, func(x, y workload.InstanceStatus) int { return cmp.Compare(x.ID, y.ID) })
+	lean.SortFunc(p.out.Moves, Move.compare)
+	lean.SortFunc(p.out.Pending, func(x, y workload.InstanceStatus) int { return cmp.Compare(x.ID, y.ID) })
 	return p.out
 }
 

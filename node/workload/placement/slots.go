@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // adopt selects the app's target revision and derives its services.
@@ -147,8 +148,8 @@ func (s *service) choose(p *planner) {
 		}
 	}
 	order := func(x, y *slot) int { return cmp.Or(cmp.Compare(x.number(), y.number()), cmp.Compare(x.name, y.name)) }
-	slices.SortFunc(s.wanted, order)
-	slices.SortFunc(s.extra, order)
+	lean.SortFunc(s.wanted, order)
+	lean.SortFunc(s.extra, order)
 }
 
 // belongs reports whether a global service should have an instance on b: either b is eligible and accepts new
@@ -177,7 +178,7 @@ func (s *service) numbers() map[string]bool {
 			there = append(there, sl)
 		}
 	}
-	slices.SortFunc(there, func(x, y *slot) int { return cmp.Compare(x.number(), y.number()) })
+	lean.SortFunc(there, func(x, y *slot) int { return cmp.Compare(x.number(), y.number()) })
 	weight := func(sl *slot) int {
 		w := 0
 		for _, it := range sl.items {
@@ -192,7 +193,7 @@ func (s *service) numbers() map[string]bool {
 		return w
 	}
 	if len(there) > s.def.Replicas {
-		slices.SortStableFunc(there, func(x, y *slot) int { return cmp.Compare(weight(y), weight(x)) })
+		lean.SortStableFunc(there, func(x, y *slot) int { return cmp.Compare(weight(y), weight(x)) })
 		there = there[:max(s.def.Replicas, 0)]
 	}
 	names := map[string]bool{}

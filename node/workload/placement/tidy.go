@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // tidy removes surplus instances: duplicates within a slot, and instances whose replacement is good.
@@ -116,7 +117,7 @@ func (p *planner) proven(it *item, staying []*item) bool {
 // single keeps the best copy of an instance that exists on several nodes. It prefers a copy that serves, then the one
 // that has run longest.
 func (p *planner) single(items []*item) []*item {
-	slices.SortFunc(items, func(x, y *item) int { return cmp.Or(cmp.Compare(x.ID, y.ID), p.compare(x, y)) })
+	lean.SortFunc(items, func(x, y *item) int { return cmp.Or(cmp.Compare(x.ID, y.ID), p.compare(x, y)) })
 	var out []*item
 	for _, it := range items {
 		if n := len(out); n > 0 && out[n-1].ID == it.ID {
@@ -138,7 +139,7 @@ func (p *planner) oneOld(items []*item) []*item {
 			old = append(old, it)
 		}
 	}
-	slices.SortFunc(old, func(x, y *item) int { return cmp.Or(p.compare(x, y), cmp.Compare(x.ID, y.ID)) })
+	lean.SortFunc(old, func(x, y *item) int { return cmp.Or(p.compare(x, y), cmp.Compare(x.ID, y.ID)) })
 	for i, it := range old {
 		if i == 0 {
 			out = append(out, it)

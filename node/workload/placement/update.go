@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // budget limits how many slots of a service are replaced or moved at once.
@@ -116,7 +117,7 @@ func (s *service) replaceable() []*item {
 		}
 		return 2
 	}
-	slices.SortStableFunc(out, func(x, y *item) int { return cmp.Compare(weight(x), weight(y)) })
+	lean.SortStableFunc(out, func(x, y *item) int { return cmp.Compare(weight(x), weight(y)) })
 	return out
 }
 

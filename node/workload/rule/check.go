@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Problem is an error in an app's rules, signals or broker.
@@ -109,8 +109,8 @@ func Check(app workload.App) (all []Problem) {
 }
 
 var (
-	signalName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,62}$`)
-	metricName = regexp.MustCompile(`^[A-Za-z_:][A-Za-z0-9_:]{0,199}$`)
+	signalName = lean.Regexp(`^[A-Za-z_][A-Za-z0-9_]{0,62}$`)
+	metricName = lean.Regexp(`^[A-Za-z_:][A-Za-z0-9_:]{0,199}$`)
 )
 
 // CheckValue returns an error unless v is a valid value of a signal.

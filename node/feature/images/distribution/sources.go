@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -146,7 +147,7 @@ func (k *Images) masters() []imageSource {
 	if k.master == nil && near != "" && !slices.ContainsFunc(out, isNear) { // skipped on a master, which is attached to itself
 		out = append(out, imageSource{k: k, address: near})
 	}
-	slices.SortStableFunc(out, func(a, b imageSource) int { return first(isNear(a), isNear(b)) })
+	lean.SortStableFunc(out, func(a, b imageSource) int { return first(isNear(a), isNear(b)) })
 	return out
 }
 
@@ -173,7 +174,7 @@ func (k *Images) sources(digest string) []images.Source {
 		_, _ = h.Write([]byte(digest + s.node.ID)) // never fails
 		return h.Sum64()
 	}
-	slices.SortStableFunc(list, func(a, b imageSource) int {
+	lean.SortStableFunc(list, func(a, b imageSource) int {
 		return cmp.Or(first(reachable(a.node), reachable(b.node)), first(network(a.node.IP) == own, network(b.node.IP) == own), first(a.node.ID == "", b.node.ID == ""), cmp.Compare(rank(a), rank(b)))
 	})
 	var out []images.Source

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +17,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Board is a board as specified by the user.
@@ -46,7 +46,7 @@ func ParseBoard(word string) (Board, error) {
 }
 
 // addressPattern rejects input that ssh would parse as an option or pass to a shell in a ProxyCommand.
-var addressPattern = regexp.MustCompile(`^(?:(\w[\w.@-]*)@)?(?:(\w[\w.-]*)|\[([\w:.%-]+)\])(?::([0-9]{1,5}))?$`)
+var addressPattern = lean.Regexp(`^(?:(\w[\w.@-]*)@)?(?:(\w[\w.-]*)|\[([\w:.%-]+)\])(?::([0-9]{1,5}))?$`)
 
 // sshTarget returns the ssh arguments for an address.
 func sshTarget(address string) ([]string, error) {
@@ -130,10 +130,10 @@ func (b Board) flags() []string {
 }
 
 // tabIndent matches a line indented with a tab, which YAML rejects but which looks correct in an editor.
-var tabIndent = regexp.MustCompile(`(?m)^ *\t[ \t]*[^\s#]`)
+var tabIndent = lean.Regexp(`(?m)^ *\t[ \t]*[^\s#]`)
 
 // fence matches a Markdown code fence.
-var fence = regexp.MustCompile("(?m)^\ufeff?[ \t]*(```|~~~).*$")
+var fence = lean.Regexp("(?m)^\ufeff?[ \t]*(```|~~~).*$")
 
 // unpasted removes artifacts of copying from a web page or chat: Markdown fences, no-break spaces and zero-width
 // spaces. No valid value contains them. Line numbers are preserved.
@@ -141,7 +141,7 @@ func unpasted(text []byte) []byte {
 	if !utf8.Valid(text) { // UTF-16
 		return text
 	}
-	return fence.ReplaceAll(bytes.Map(func(r rune) rune {
+	return fence.Compiled().ReplaceAll(bytes.Map(func(r rune) rune {
 		switch {
 		case unicode.Is(unicode.Zs, r):
 			return ' '
@@ -169,7 +169,7 @@ func parseFile(text []byte) ([]Board, error) {
 	case errors.Is(err, io.EOF):
 		return nil, errors.New("the file is empty")
 	case err != nil:
-		if at := tabIndent.FindIndex(text); at != nil {
+		if at := tabIndent.Compiled().FindIndex(text); at != nil {
 			return nil, fmt.Errorf("line %d is indented with a tab: use spaces", 1+bytes.Count(text[:at[0]], []byte("\n")))
 		}
 		return nil, err

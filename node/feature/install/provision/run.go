@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // Options configures a run.
@@ -123,7 +124,7 @@ func newRun(o Options) (r *run, listed []*target, closeAll func(), err error) {
 		conn := &connection{address: b.Address, options: o.SSH, socket: filepath.Join(dir, strconv.Itoa(i))}
 		listed = append(listed, &target{candidate: &candidate{Board: b}, shell: &shell{connection: conn}, prepared: make(chan struct{})})
 	}
-	r.boards = slices.SortedStableFunc(slices.Values(listed), func(a, b *target) int { return masterOrder(a.Board, b.Board) })
+	r.boards = lean.SortedStableFunc(slices.Values(listed), func(a, b *target) int { return masterOrder(a.Board, b.Board) })
 	return r, listed, func() {
 		for _, b := range r.boards {
 			b.shell.close()

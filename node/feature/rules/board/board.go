@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // maxFailures keeps the node's report within workload.MaxFeatureBytes.
@@ -252,7 +253,7 @@ func (b *board) statuses(e *entry) (out []workload.InstanceStatus) {
 			out = append(out, s)
 		}
 	}
-	slices.SortFunc(out, workload.InstanceStatus.Compare)
+	lean.SortFunc(out, workload.InstanceStatus.Compare)
 	return out
 }
 

@@ -14,7 +14,6 @@ import (
 	"mime/multipart"
 	"net/http"
 	"path"
-	"regexp"
 	"strings"
 	"time"
 
@@ -23,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -34,7 +34,7 @@ const (
 	trailer = 1024
 )
 
-var commitID = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
+var commitID = lean.Regexp(`^[0-9a-f]{40,64}$`)
 
 var (
 	errNoArchive = errors.New("the download is incomplete, or is not a tar or tar.gz archive")
@@ -157,7 +157,7 @@ func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
 		}
 		end = content.N - h.Size - trailer
 		if h.Typeflag == tar.TypeXGlobalHeader {
-			a.commit = commitID.FindString(h.PAXRecords["comment"])
+			a.commit = commitID.Compiled().FindString(h.PAXRecords["comment"])
 			if a.etag == "" && a.commit != "" {
 				if a.etag = `"` + a.commit + `"`; a.etag == a.known {
 					return errUnchanged

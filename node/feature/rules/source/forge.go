@@ -7,17 +7,17 @@ import (
 	"net/http"
 	"net/url"
 	"path"
-	"regexp"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 var (
-	archivePath = regexp.MustCompile(`\.(tar|tar\.gz|tgz)$|/tarball(/|$)`)
+	archivePath = lean.Regexp(`\.(tar|tar\.gz|tgz)$|/tarball(/|$)`)
 	// badBranch matches what Git forbids in the name of a branch or tag.
-	badBranch = regexp.MustCompile(`[\x00-\x20\x7f~^:?*[\\]|\.\.|(^|/)([./]|$)`)
+	badBranch = lean.Regexp(`[\x00-\x20\x7f~^:?*[\\]|\.\.|(^|/)([./]|$)`)
 )
 
 // addresses returns the URLs at which the archive of a source may be. Its own URL names an archive or a repository.

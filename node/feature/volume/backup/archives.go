@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"regexp"
 	"strconv"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
 	bundle "piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -34,8 +34,8 @@ type Archive struct {
 }
 
 var (
-	archiveName = regexp.MustCompile(`^(\d{8})-(\d{8}T\d{6}Z)\.(?:piccolo|tar\.zst\.age)$`)
-	unsafeInDir = regexp.MustCompile(`^\.|[^\w.-]`)
+	archiveName = lean.Regexp(`^(\d{8})-(\d{8}T\d{6}Z)\.(?:piccolo|tar\.zst\.age)$`)
+	unsafeInDir = lean.Regexp(`^\.|[^\w.-]`)
 )
 
 // Dir returns the directory of a volume's archives.

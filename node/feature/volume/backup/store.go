@@ -12,7 +12,6 @@ import (
 	"hash"
 	"io"
 	"path"
-	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
@@ -20,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -180,7 +180,7 @@ func (s *Store) List(ctx context.Context, dir string) (l Listing, err error) {
 			l.Partial = append(l.Partial, o)
 		}
 	}
-	slices.SortFunc(l.Complete, func(a, b target.Object) int { return strings.Compare(path.Base(a.Name), path.Base(b.Name)) })
+	lean.SortFunc(l.Complete, func(a, b target.Object) int { return strings.Compare(path.Base(a.Name), path.Base(b.Name)) })
 	return l, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // footprint returns the space that a disk is promised on each of its nodes: the image, its checksums and the history.
@@ -85,7 +86,7 @@ func spread(nodes []string, disks []Record) []string {
 			holds[id]++
 		}
 	}
-	return slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int { return cmp.Or(writes[a]-writes[b], holds[a]-holds[b]) })
+	return lean.SortedStableFunc(slices.Values(nodes), func(a, b string) int { return cmp.Or(writes[a]-writes[b], holds[a]-holds[b]) })
 }
 
 // allocated returns the space that each disk takes on this node, by ID. It skips unreadable files, so that the masters

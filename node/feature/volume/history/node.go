@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"syscall"
 
 	"piccolo.io/piccolo/node/api"
@@ -17,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	hostdisk "piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -44,7 +44,7 @@ const (
 	doDiscard = "discard"
 )
 
-var validName = regexp.MustCompile(`^[\w-]{1,64}$`)
+var validName = lean.Regexp(`^[\w-]{1,64}$`)
 
 // ServeNode lets the masters use the history on a node.
 func ServeNode(n *feature.Node, disks *server.Client) {

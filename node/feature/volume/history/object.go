@@ -3,7 +3,6 @@ package history
 import (
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // The keys of an object's Manifest.Meta: the size of the image, and the directory of each volume as JSON.
@@ -43,7 +43,7 @@ func (o object) disk() string { return strings.Split(o.dir+"/", "/")[2] }
 // time returns the first whole second that selects all of the object.
 func (o object) time() time.Time { return timeOf(o.written).Add(time.Second).Truncate(time.Second) }
 
-var objectName = regexp.MustCompile(`^(\d{8})-(\d{1,18})-(\d{1,18})-(\w+)-(\d{1,18})-(\d{1,18})\.(base|log)\.age$`)
+var objectName = lean.Regexp(`^(\d{8})-(\d{1,18})-(\d{1,18})-(\w+)-(\d{1,18})-(\d{1,18})\.(base|log)\.age$`)
 
 // parse returns the objects among files, in the same order.
 func parse(files []target.Object) (list []object) {

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -214,8 +215,8 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 			h.Snapshots[i].Nodes = append(h.Snapshots[i].Nodes, s.nameOf(p.node))
 		}
 	}
-	slices.SortFunc(h.Snapshots, func(a, b VolumeSnapshot) int { return a.Time.Compare(b.Time) })
-	slices.SortFunc(ranges, func(a, b TimeRange) int { return a.From.Compare(b.From) })
+	lean.SortFunc(h.Snapshots, func(a, b VolumeSnapshot) int { return a.Time.Compare(b.Time) })
+	lean.SortFunc(ranges, func(a, b TimeRange) int { return a.From.Compare(b.From) })
 	for _, next := range ranges {
 		if last := len(h.Ranges) - 1; last < 0 || next.From.After(h.Ranges[last].To) {
 			h.Ranges = append(h.Ranges, next)

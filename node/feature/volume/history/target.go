@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // disksOf returns the objects of each of an app's disks, the most recently uploaded disk first.
@@ -28,7 +29,7 @@ func disksOf(ctx context.Context, st *backup.Store, app string) ([][]object, err
 	for id, list := range disks {
 		disks[id], _ = distinct(list)
 	}
-	return slices.SortedFunc(maps.Values(disks), func(a, b []object) int { return cmp.Compare(b[len(b)-1].uploaded, a[len(a)-1].uploaded) }), err
+	return lean.SortedFunc(maps.Values(disks), func(a, b []object) int { return cmp.Compare(b[len(b)-1].uploaded, a[len(a)-1].uploaded) }), err
 }
 
 // Archives lists each base of a volume's disk and of the app's deleted disks, and the last object that follows it with the
@@ -50,7 +51,7 @@ func (s diskBackups) Archives(ctx context.Context, st *backup.Store, d workload.
 			list = append(list, a)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b backup.Archive) int { return a.Time.Compare(b.Time) })
+	lean.SortStableFunc(list, func(a, b backup.Archive) int { return a.Time.Compare(b.Time) })
 	return list, err
 }
 

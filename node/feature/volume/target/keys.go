@@ -7,17 +7,18 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"piccolo.io/piccolo/topology/lean"
 )
 
 var (
 	// assignment matches a line of an INI or YAML file, or one that sets a variable in sh, cmd or PowerShell.
-	assignment = regexp.MustCompile(`(?i)^(?:export\s+|set\s+|\$env:)?([\w -]+?)\s*[=:]\s*(?:"([^"]*)"|'([^']*)'|(.*?))(?:\s+[#;].*)?$`)
-	member     = regexp.MustCompile(`"(\w+)"\s*:\s*("(?:[^"\\]|\\.)*")`)
-	section    = regexp.MustCompile(`^\[\s*(?:profile\s+)?(.*?)\s*\]`)
+	assignment = lean.Regexp(`(?i)^(?:export\s+|set\s+|\$env:)?([\w -]+?)\s*[=:]\s*(?:"([^"]*)"|'([^']*)'|(.*?))(?:\s+[#;].*)?$`)
+	member     = lean.Regexp(`"(\w+)"\s*:\s*("(?:[^"\\]|\\.)*")`)
+	section    = lean.Regexp(`^\[\s*(?:profile\s+)?(.*?)\s*\]`)
 )
 
 // keys is one profile of a credentials file.
@@ -112,7 +113,7 @@ func readProfiles(text string) map[string]keys {
 
 // readJSON reads the string members at any depth, because each command of the CLI nests them differently.
 func readJSON(text string) (k keys) {
-	for _, m := range member.FindAllStringSubmatch(text, -1) {
+	for _, m := range member.Compiled().FindAllStringSubmatch(text, -1) {
 		if value := ""; json.Unmarshal([]byte(m[2]), &value) == nil {
 			k.set(m[1], value)
 		}

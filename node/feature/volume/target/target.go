@@ -10,12 +10,12 @@ import (
 	"net"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -71,7 +71,7 @@ func (c Config) Kind() Kind {
 }
 
 // SCPStyle matches an address such as user@host:path or host:/path, which is not a valid URL.
-var SCPStyle = regexp.MustCompile(`^[^/:]+(@[^/:]+:|:/([^/]|$))`)
+var SCPStyle = lean.Regexp(`^[^/:]+(@[^/:]+:|:/([^/]|$))`)
 
 // Validate checks everything but HostKey, without contacting the target. Its errors never quote the URL, which may
 // contain a password.
@@ -188,7 +188,7 @@ func checkName(name string) error {
 }
 
 func sorted(list []Object) []Object {
-	slices.SortFunc(list, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
+	lean.SortFunc(list, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 

@@ -6,11 +6,11 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"time"
 
 	"piccolo.io/piccolo/node/host/release"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // oldestFormat is the lowest format that can run in the same cluster as this version.
@@ -47,7 +47,7 @@ func Source(root string) (Files, error) {
 	return files, nil
 }
 
-var etcd = regexp.MustCompile(`(?m)^\s*go\.etcd\.io/etcd/server/v\d+ v(\d+\.\d+)\.`)
+var etcd = lean.Regexp(`(?m)^\s*go\.etcd\.io/etcd/server/v\d+ v(\d+\.\d+)\.`)
 
 // NewManifest returns a manifest, without tarballs, for the source tree at root.
 func NewManifest(root, version string, committed time.Time) (release.Manifest, error) {
@@ -58,7 +58,7 @@ func NewManifest(root, version string, committed time.Time) (release.Manifest, e
 	if err != nil {
 		return release.Manifest{}, err
 	}
-	store := etcd.FindSubmatch(modules)
+	store := etcd.Compiled().FindSubmatch(modules)
 	if store == nil {
 		return release.Manifest{}, fmt.Errorf("go.mod in %s does not specify an etcd version", root)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -127,7 +128,7 @@ func (im *image) makeRoom() error {
 }
 
 func (im *image) oldestFirst() []*page {
-	return slices.SortedFunc(maps.Values(im.changed), func(a, b *page) int { return cmp.Compare(a.written, b.written) })
+	return lean.SortedFunc(maps.Values(im.changed), func(a, b *page) int { return cmp.Compare(a.written, b.written) })
 }
 
 // save stores pages after the blocks that they describe.
