@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/monitor"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -61,7 +62,7 @@ func (m *Master) raise(ctx context.Context, a workload.Alert) (stands bool) {
 	if a.Node != "" && a.Kind != unknownNode { // nothing would clear the alert of a node that was just removed
 		fences = append(fences, m.nodes.Collection.OpCheck(a.Node, store.AnyRevision))
 	}
-	_, _, err := m.alerts.Put(ctx, a.ID, func(workload.Alert) workload.Alert { return a }, fences)
+	_, _, err := mirror.Put(ctx, m.alerts, a.ID, func(workload.Alert) workload.Alert { return a }, fences)
 	if errors.Is(err, store.ErrNotFound) && len(fences) > 0 && !m.nodes.Has(a.Node) {
 		return true
 	}

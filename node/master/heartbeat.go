@@ -12,6 +12,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/workload"
@@ -337,7 +338,7 @@ func (m *Master) putReport(ctx context.Context, r workload.Report, opts []store.
 	for try := 1; ; try++ {
 		f, _ := m.stats.get(r.Node)
 		fences := []store.Op{m.nodes.Collection.OpCheck(r.Node, store.AnyRevision), m.leases.OpCheck(r.Node, f.lease)}
-		_, written, err = m.reports.Put(ctx, r.Node, func(workload.Report) workload.Report { return r }, fences, opts...)
+		_, written, err = mirror.Put(ctx, m.reports, r.Node, func(workload.Report) workload.Report { return r }, fences, opts...)
 		if try == reportTries || !errors.Is(err, store.ErrConflict) && !errors.Is(err, store.ErrExists) && !errors.Is(err, store.ErrNotFound) {
 			return written, err
 		}

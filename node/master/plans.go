@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -27,7 +28,7 @@ func (m *Master) ensurePlan(ctx context.Context, n topology.Node) (workload.Plan
 		return workload.Plan{}, apps.ErrNoCluster
 	}
 	var want workload.Plan
-	revision, _, err := m.plans.Put(ctx, n.ID, func(have workload.Plan) workload.Plan {
+	revision, _, err := mirror.Put(ctx, m.plans, n.ID, func(have workload.Plan) workload.Plan {
 		want = workload.PlanFor(c.Value.Config, n)
 		want.Instances, want.Network, want.Upgrade = have.Instances, have.Network, have.Upgrade
 		want.Standby, want.Features = have.Standby, have.Features

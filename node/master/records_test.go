@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -189,7 +190,7 @@ func TestAlertOfAReplacedMaster(t *testing.T) {
 	b := c.ready("kitchen")
 	for _, node := range []string{c.self, b.id, "n-gone"} {
 		a := workload.Alert{ID: alertID("Test", node), Kind: "Test", Node: node}
-		if _, _, err := c.alerts.Put(t.Context(), a.ID, func(workload.Alert) workload.Alert { return a }, nil); err != nil {
+		if _, _, err := mirror.Put(t.Context(), c.alerts, a.ID, func(workload.Alert) workload.Alert { return a }, nil); err != nil {
 			t.Fatal(err)
 		}
 	}

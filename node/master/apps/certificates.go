@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master/acme"
 	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -271,7 +272,7 @@ func (m *Manager) answered(host string, c workload.Challenge) bool {
 }
 
 func (o *leaderTerm) changeCertificate(ctx context.Context, host string, change func(workload.Certificate) workload.Certificate) error {
-	_, _, err := o.m.certificates.Put(ctx, host, change, []store.Op{o.term.Fence()})
+	_, _, err := mirror.Put(ctx, o.m.certificates, host, change, []store.Op{o.term.Fence()})
 	return err
 }
 

@@ -23,14 +23,11 @@ type Table[T any] struct {
 	// Collection is the underlying store collection, which takes the writes.
 	Collection *store.Collection[T]
 	store      *store.Member
-	// changed is called after each change, in store order and outside the lock.
-	changed func(key string, old, new *T)
-	// damaged is called for an unreadable record. The row keeps its previous value, because the record was not deleted.
-	damaged func(key string, err error)
-
-	rows map[string]store.Record[T] // guarded by at.mu
-	at   *position
+	at         *position
 }
+
+// row is a record whose value is a *T.
+type row = store.Record[any]
 
 // position is the part of a Table that does not depend on T. Go compiles each generic method in every package that can
 // reach the type, so Table has few, and they are short.
@@ -38,8 +35,13 @@ type position struct {
 	run func(context.Context) error
 	// requestProgress asks the store for a progress notification, which advances an idle mirror's revision.
 	requestProgress func(context.Context) error
+	// changed is called after each change, in store order and outside the lock. Each value is a *T or nil.
+	changed func(key string, old, new any)
+	// damaged is called for an unreadable record. The row keeps its previous value, because the record was not deleted.
+	damaged func(key string, err error)
 
 	mu       sync.RWMutex
+	rows     map[string]row
 	revision int64
 	advanced chan struct{} // closed and replaced when revision rises
 	listed   chan struct{} // closed after the first full list
@@ -48,77 +50,92 @@ type position struct {
 // New returns a mirror of the collection at prefix. kind tags its values on disk. changed is called after each change,
 // in store order. old is nil for a created row and new is nil for a deleted one.
 func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, changed func(key string, old, new *T)) *Table[T] {
-	t := &Table[T]{
-		Collection: store.NewCollection[T](s, prefix, kind), store: s, changed: changed, rows: map[string]store.Record[T]{},
+	c := store.NewCollection[T](s, prefix, kind)
+	at := newPosition(logger, prefix)
+	at.requestProgress = c.TellProgress
+	at.changed = func(key string, old, new any) { changed(key, copyOf[T](old), copyOf[T](new)) }
+	at.run = func(ctx context.Context) error {
+		return c.Follow(ctx, func(b store.Batch[T]) error {
+			puts := make([]row, len(b.Puts))
+			for i := range b.Puts {
+				r := &b.Puts[i]
+				puts[i] = row{Key: r.Key, Value: copyOf[T](&r.Value), Revision: r.Revision, Lease: r.Lease}
+			}
+			at.apply(store.Batch[any]{Reset: b.Reset, Puts: puts, Deletes: b.Deletes, Unreadable: b.Unreadable, Revision: b.Revision})
+			return nil
+		})
+	}
+	return &Table[T]{Collection: c, store: s, at: at}
+}
+
+// copyOf returns a shallow copy of value, which is a *T, or nil for nil.
+func copyOf[T any](value any) *T {
+	if value == nil {
+		return nil
+	}
+	v := *value.(*T)
+	return &v
+}
+
+func newPosition(logger *slog.Logger, prefix string) *position {
+	return &position{
 		damaged: func(key string, err error) {
 			logger.Error("cannot read record; keeping its last known value", "record", prefix+"/"+key, "error", err)
 		},
+		rows: map[string]row{}, advanced: make(chan struct{}), listed: make(chan struct{}),
 	}
-	t.at = &position{
-		run: func(ctx context.Context) error {
-			return t.Collection.Follow(ctx, func(b store.Batch[T]) error { return apply(t, b) })
-		},
-		requestProgress: t.Collection.TellProgress, advanced: make(chan struct{}), listed: make(chan struct{}),
-	}
-	return t
 }
 
 func (t *Table[T]) position() *position { return t.at }
 
-func apply[T any](t *Table[T], b store.Batch[T]) error {
+func (p *position) apply(b store.Batch[any]) {
 	if !b.Reset && len(b.Puts)+len(b.Deletes)+len(b.Unreadable) == 0 {
-		t.at.advance(b.Revision)
-		return nil
+		p.advance(b.Revision)
+		return
 	}
 	type change struct {
 		key      string
-		old, new *T
+		old, new any
 	}
 	var changes []change
-	t.at.mu.Lock()
-	before := t.rows
-	t.rows = maps.Clone(t.rows)
+	p.mu.Lock()
+	before := p.rows
+	p.rows = maps.Clone(p.rows)
 	if b.Reset {
-		t.rows = map[string]store.Record[T]{}
+		p.rows = map[string]row{}
 	}
 	for _, u := range b.Unreadable {
 		if o, ok := before[u.Key]; ok {
-			t.rows[u.Key] = o
+			p.rows[u.Key] = o
 		}
 	}
 	for _, r := range b.Puts {
-		t.rows[r.Key] = r
-		c := change{key: r.Key, new: &r.Value}
-		if o, ok := before[r.Key]; ok {
-			if o.Revision == r.Revision {
-				continue
-			}
-			c.old = &o.Value
+		p.rows[r.Key] = r
+		if o := before[r.Key]; o.Revision != r.Revision {
+			changes = append(changes, change{key: r.Key, old: o.Value, new: r.Value})
 		}
-		changes = append(changes, c)
 	}
 	for _, key := range b.Deletes {
-		delete(t.rows, key)
+		delete(p.rows, key)
 	}
 	for key, o := range before {
-		if _, ok := t.rows[key]; !ok {
-			changes = append(changes, change{key: key, old: &o.Value})
+		if _, ok := p.rows[key]; !ok {
+			changes = append(changes, change{key: key, old: o.Value})
 		}
 	}
-	t.at.revision = max(t.at.revision, b.Revision)
-	close(t.at.advanced)
-	t.at.advanced = make(chan struct{})
-	if b.Reset && !Closed(t.at.listed) {
-		close(t.at.listed)
+	p.revision = max(p.revision, b.Revision)
+	close(p.advanced)
+	p.advanced = make(chan struct{})
+	if b.Reset && !Closed(p.listed) {
+		close(p.listed)
 	}
-	t.at.mu.Unlock()
+	p.mu.Unlock()
 	for _, u := range b.Unreadable {
-		t.damaged(u.Key, u.Err)
+		p.damaged(u.Key, u.Err)
 	}
 	for _, c := range changes {
-		t.changed(c.key, c.old, c.new)
+		p.changed(c.key, c.old, c.new)
 	}
-	return nil
 }
 
 // advance records that nothing has changed up to revision.
@@ -141,15 +158,23 @@ func (p *position) seen() int64 {
 
 // Get returns the mirrored row for key.
 func (t *Table[T]) Get(key string) (store.Record[T], bool) {
-	t.at.mu.RLock()
-	defer t.at.mu.RUnlock()
-	r, ok := t.rows[key]
+	r, ok := t.at.get(key)
+	if !ok {
+		return store.Record[T]{}, false
+	}
+	return store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease}, true
+}
+
+func (p *position) get(key string) (row, bool) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	r, ok := p.rows[key]
 	return r, ok
 }
 
 // Has reports whether the mirror has a row.
 func (t *Table[T]) Has(key string) bool {
-	_, ok := t.Get(key)
+	_, ok := t.at.get(key)
 	return ok
 }
 
@@ -182,21 +207,30 @@ func (t *Table[T]) Commit(ctx context.Context, ops ...store.Op) error {
 
 // Values returns the values of all rows, sorted by key.
 func (t *Table[T]) Values() []T {
-	rows := t.All()
+	rows := t.at.all()
 	out := make([]T, len(rows))
 	for i, r := range rows {
-		out[i] = r.Value
+		out[i] = *r.Value.(*T)
 	}
 	return out
 }
 
 // All returns all rows, sorted by key.
 func (t *Table[T]) All() []store.Record[T] {
-	t.at.mu.RLock()
-	defer t.at.mu.RUnlock()
-	out := make([]store.Record[T], 0, len(t.rows))
-	for _, key := range slices.Sorted(maps.Keys(t.rows)) {
-		out = append(out, t.rows[key])
+	rows := t.at.all()
+	out := make([]store.Record[T], len(rows))
+	for i, r := range rows {
+		out[i] = store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease}
+	}
+	return out
+}
+
+func (p *position) all() []row {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	out := make([]row, 0, len(p.rows))
+	for _, key := range slices.Sorted(maps.Keys(p.rows)) {
+		out = append(out, p.rows[key])
 	}
 	return out
 }
@@ -230,7 +264,7 @@ const putTries = 3
 // Put writes the value that next computes from the current row, unless it is unchanged. It replaces an unreadable row.
 // The write succeeds only if the fences hold: callers that store per-node data fence on the node's record, so that a
 // concurrent removal leaves no orphan. Put waits for the mirror, then returns the row's revision and whether it wrote.
-func (t *Table[T]) Put(ctx context.Context, key string, next func(have T) T, fences []store.Op, opts ...store.WriteOption) (int64, bool, error) {
+func Put[T any](ctx context.Context, t *Table[T], key string, next func(have T) T, fences []store.Op, opts ...store.WriteOption) (int64, bool, error) {
 	have, ok := t.Get(key)
 	for try := 1; ; try++ {
 		value := next(have.Value)

@@ -31,11 +31,11 @@ func TestPutBehind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	behind.rows[key], behind.at.revision = have, 1<<62
+	behind.at.rows[key], behind.at.revision = row{Key: key, Value: &have.Value, Revision: have.Revision}, 1<<62
 	if _, err := behind.Collection.Update(t.Context(), key, store.AnyRevision, map[string]string{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := behind.Put(t.Context(), key, func(plan map[string]string) map[string]string {
+	if _, _, err := Put(t.Context(), behind, key, func(plan map[string]string) map[string]string {
 		plan = maps.Clone(plan)
 		plan["log"] = "debug"
 		return plan
