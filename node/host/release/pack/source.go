@@ -6,6 +6,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/host/release"
@@ -22,24 +23,25 @@ type Files map[string][]byte
 // Source reads the files common to all tarballs from the source tree at root.
 func Source(root string) (Files, error) {
 	source, files := os.DirFS(root), Files{}
-	for pattern, dir := range map[string]string{
-		"LICENSE":                            "",
-		"scripts/release/install.sh":         "",
-		"scripts/release/piccolo.yaml":       "",
-		"node/host/unit/piccolo.service":     "",
-		"node/host/unit/podman.service.conf": "",
-		"docs/*.md":                          "docs",
-		"docs/dev/*.md":                      "docs/dev",
+	for _, pattern := range []string{
+		"LICENSE", "scripts/release/install.sh", "scripts/release/piccolo.yaml",
+		"node/host/unit/piccolo.service", "node/host/unit/podman.service.conf",
+		"docs/*.md", "docs/dev/*.md", "docs/examples/*.md", "docs/examples/*/*",
 	} {
 		names, err := fs.Glob(source, pattern)
 		if err != nil || len(names) == 0 {
 			return nil, fmt.Errorf("%s is not a Piccolo source tree: %s not found", root, pattern)
 		}
 		for _, name := range names {
-			if path.Base(name)[0] == '.' { // hidden files from editors or macOS
+			// Hidden files come from editors or macOS, and a directory in an example holds a user's data.
+			if info, err := fs.Stat(source, name); path.Base(name)[0] == '.' || err == nil && info.IsDir() {
 				continue
 			}
-			if files[path.Join(dir, path.Base(name))], err = fs.ReadFile(source, name); err != nil {
+			packed := name
+			if !strings.HasPrefix(name, "docs/") {
+				packed = path.Base(name)
+			}
+			if files[packed], err = fs.ReadFile(source, name); err != nil {
 				return nil, err
 			}
 		}
