@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -243,5 +244,35 @@ func TestGraceAfterRestart(t *testing.T) {
 		if got := r.sight(); !slices.Equal(got, []string{old.ID + " running run 1"}) {
 			t.Errorf("20 s after its stop signal: %v", got)
 		}
+	})
+}
+
+// masterAway fails until the master is back.
+type masterAway struct {
+	fileStore
+	back atomic.Bool
+}
+
+func (f *masterAway) Provide(context.Context, workload.Instance) error {
+	if f.back.Load() {
+		return nil
+	}
+	return ErrNoMaster
+}
+
+func TestUnreachableMasterIsNoFailure(t *testing.T) {
+	run(t, func(r *rig) {
+		files := &masterAway{}
+		r.stop()
+		r.opts.Files = files
+		r.start()
+		r.obey(instance("web"))
+		r.after(20 * time.Second)
+		if s := r.want("web", workload.StateBackOff, "no master is reachable"); s.Failures != 0 {
+			t.Errorf("%d failures, which would fail a rollout", s.Failures)
+		}
+		files.back.Store(true)
+		r.after(time.Minute)
+		r.want("web", workload.StateRunning, "")
 	})
 }

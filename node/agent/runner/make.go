@@ -243,6 +243,10 @@ func (u *unit) knows(image podman.Image) {
 	}
 }
 
+// ErrNoMaster means that an instance needs something from the masters, which they cannot provide right now. The instance
+// is retried, but has not failed.
+var ErrNoMaster = errors.New("no master is reachable")
+
 // Files stores the contents of secrets and configs in RAM on the node.
 type Files interface {
 	// Provide writes an instance's files, if it has any. It is called before every create and start, because the files

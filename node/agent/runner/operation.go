@@ -352,7 +352,9 @@ func (w *Runner) failed(u *unit, err error) {
 	if u.want == nil {
 		return
 	}
-	u.failures++
+	if !errors.Is(err, ErrNoMaster) {
+		u.failures++
+	}
 	delay := u.delayAfter(err, u.want.Spec)
 	why := startFailure(err, u.want.Spec)
 	if u.state == workload.StatePulling {

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/host/wake"
@@ -200,22 +201,30 @@ func (f *Files) content(ctx context.Context, u fileUse) ([]byte, error) {
 func (f *Files) fetch(ctx context.Context, u fileUse, lost error) ([]byte, error) {
 	link := f.opts.Master()
 	if link == nil {
-		return nil, fmt.Errorf("%w, and no master is reachable", lost)
+		return nil, fmt.Errorf("%w, and %w", lost, runner.ErrNoMaster)
 	}
 	version, content, err := link.File(ctx, f.opts.Node, u.kind, u.Name)
 	if err != nil {
-		return nil, err
+		return nil, masterError(err)
 	}
 	if version != u.Version {
 		version, content, err = link.File(ctx, f.opts.Node, u.kind, u.Name+"@"+u.Version)
 		if err != nil && !slices.Contains([]api.Kind{api.KindNotFound, api.KindConflict}, api.Classify(err).Kind) {
-			return nil, err
+			return nil, masterError(err)
 		}
 	}
 	if version != u.Version {
 		return nil, errSuperseded
 	}
 	return content, nil
+}
+
+// masterError marks the error of a master that is unavailable, so that it does not fail a rollout.
+func masterError(err error) error {
+	if err != nil && api.Classify(err).Kind == api.KindUnavailable {
+		return fmt.Errorf("%w: %w", runner.ErrNoMaster, err)
+	}
+	return err
 }
 
 var (
@@ -292,7 +301,7 @@ func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 	if err == nil {
 		f.tryKeep(u, content)
 	}
-	return content, err
+	return content, masterError(err)
 }
 
 // Apply sets the instances that the node runs and the hosts that it serves. It removes unused files from RAM.

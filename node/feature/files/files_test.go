@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/workload"
@@ -303,5 +304,29 @@ func TestReplacedVersion(t *testing.T) {
 	b.boot(t, t.TempDir())
 	if got, err := b.provided(withSecret("password", "v1")); got != "old" {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+type stalledMaster struct{}
+
+func (stalledMaster) File(context.Context, string, workload.FileKind, string) (string, []byte, error) {
+	return "", nil, context.DeadlineExceeded
+}
+
+func TestUnavailableMasterIsMarked(t *testing.T) {
+	t.Parallel()
+	b := &board{master: &fakeMaster{}, here: true}
+	b.boot(t, filepath.Join(t.TempDir(), "sealed"))
+	if _, err := b.provided(withSecret("db", "v1")); err == nil || errors.Is(err, runner.ErrNoMaster) {
+		t.Errorf("missing secret: %v", err)
+	}
+	for _, m := range []Master{nil, stalledMaster{}} {
+		b.opts.Master = func() Master { return m }
+		if _, err := b.provided(withSecret("db", "v1")); !errors.Is(err, runner.ErrNoMaster) {
+			t.Errorf("master %T: %v", m, err)
+		}
+	}
+	if _, err := b.Login(t.Context(), "registry"); !errors.Is(err, runner.ErrNoMaster) {
+		t.Errorf("credentials: %v", err)
 	}
 }
