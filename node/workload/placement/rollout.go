@@ -26,6 +26,9 @@ func (p *planner) begin(a *app) {
 		}
 	}
 	a.rollout = r
+	if r.State == workload.RolloutPaused && want.Stopped && a.Good == nil { // starting the app is a new attempt
+		p.enter(a, workload.RolloutUpdating, workload.Text{}, nil)
+	}
 	p.adopt(a)
 	again := map[workload.RolloutState]workload.RolloutState{workload.RolloutDone: workload.RolloutUpdating, workload.RolloutRolledBack: workload.RolloutRollingBack}[r.State]
 	if again != "" && !want.Stopped && (a.outdated() || a.returned()) {

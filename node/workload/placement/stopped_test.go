@@ -31,3 +31,21 @@ func TestStoppedService(t *testing.T) {
 		t.Errorf("serving %v", s.serving("web", "db"))
 	}
 }
+
+func TestStartAfterFailedFirstDeploy(t *testing.T) {
+	s := three()
+	stop := func(stopped bool) {
+		r := s.records["web"]
+		r.Stopped = stopped
+		s.records["web"] = r
+	}
+	s.deploy(app("web", service("front", "bad-crash", 1)))
+	s.turns(10)
+	same(t, "state", string(state(s, "web")), "Paused")
+	stop(true)
+	s.turns(3)
+	same(t, "state while stopped", string(state(s, "web")), "Updating")
+	stop(false)
+	s.turns(10)
+	same(t, "state after another failure", string(state(s, "web")), "Paused")
+}
