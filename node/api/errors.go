@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/store/storeerr"
@@ -113,6 +114,16 @@ func Conflictf(format string, args ...any) *Error { return newError(KindConflict
 // Unavailablef returns an error of KindUnavailable.
 func Unavailablef(format string, args ...any) *Error {
 	return newError(KindUnavailable, format, args...)
+}
+
+// Interruptedf returns an error of KindUnavailable that is also an op.ErrInterrupted.
+func Interruptedf(format string, args ...any) *Error {
+	return Unavailablef(format, args...).interrupted()
+}
+
+func (e *Error) interrupted() *Error {
+	e.Err = errors.Join(e.Err, op.ErrInterrupted)
+	return e
 }
 
 func newError(k Kind, format string, args ...any) *Error {
@@ -261,6 +272,8 @@ type Problem struct {
 	Hint string `json:"hint,omitempty"`
 	// Field is the path of the invalid field in the request, such as channels[0].url, if it is known.
 	Field string `json:"field,omitempty"`
+	// Interrupted is true if the cause should end within seconds, as a change of the leader or a daemon's restart does.
+	Interrupted bool `json:"interrupted,omitempty"`
 	// Reasons lists the individual causes if there are several.
 	Reasons []string `json:"reasons,omitempty"`
 	// Findings lists the first errors in uploaded Compose files, with their lines.
@@ -281,6 +294,7 @@ func ProblemOf(e *Error, status int, path string) Problem {
 		Hint:     e.Hint,
 		Field:    e.Field,
 	}
+	p.Interrupted = errors.Is(e, op.ErrInterrupted)
 	if invalid, ok := errors.AsType[*compose.Error](e.Err); ok {
 		p.Findings = invalid.Findings[:min(len(invalid.Findings), 20)]
 	}
@@ -296,6 +310,9 @@ func (p Problem) Err() *Error {
 	e := &Error{Kind: p.Kind, Message: message, Hint: p.Hint, Field: p.Field}
 	if p.Kind.Codes().Kind != p.Kind {
 		e.Kind = KindOfHTTP(p.Status)
+	}
+	if p.Interrupted {
+		return e.interrupted()
 	}
 	return e
 }

@@ -273,9 +273,13 @@ func (s *Service) readLog(ctx context.Context, n topology.Node, c workload.Conta
 // LostStream returns the error for a stream that closed without a final piece.
 func LostStream(doing string, err error) error {
 	if known, ok := errors.AsType[*Error](err); ok && known.Kind != KindInternal {
-		return &Error{Kind: known.Kind, Message: doing + ": " + known.Message, Hint: known.Hint, Err: err}
+		e := &Error{Kind: known.Kind, Message: doing + ": " + known.Message, Hint: known.Hint, Err: err}
+		if e.Kind == KindUnavailable {
+			return e.interrupted()
+		}
+		return e
 	}
-	return Unavailablef("%s: lost connection to the node", doing)
+	return Interruptedf("%s: lost connection to the node", doing)
 }
 
 // output reads the stdout of a stream.

@@ -36,7 +36,7 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 		nodes := d.master.Nodes()
 		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == leader.Name })
 		if i < 0 {
-			return rest.Leader{}, api.Unavailablef("the cluster has no leader").WithHint("try again in a moment, or run `piccolo status` for details")
+			return rest.Leader{}, api.Interruptedf("the cluster has no leader").WithHint("try again in a moment, or run `piccolo status` for details")
 		}
 		return rest.Leader{Address: workload.HostPort(nodes[i].IP, nodes[i].APIPort), Via: via, Changed: changed}, nil
 	}, nil

@@ -136,15 +136,30 @@ func (m *Master) StatsOf(ctx context.Context, nodes []topology.Node) map[string]
 	return out
 }
 
-// reattachTimeout is how long a node may take to notice that its master is gone and to attach to another.
-const reattachTimeout = 12 * time.Second
+const (
+	// reattachTimeout is how long a node may take to notice that its master is gone and to attach to another.
+	reattachTimeout = 12 * time.Second
+	// These are how long a lost node is expected back: after a restart of its daemon, and after a change of its role.
+	restartTime, roleChangeTime = 5 * time.Second, 40 * time.Second
+)
 
-// awaitSession waits while a node is between two sessions. It returns at once if the node is lost.
+// Expected reports whether a node seems to be joining, restarting or changing its role.
+func Expected(n topology.Node, now time.Time) bool {
+	changesRole := (n.Role == topology.RoleMaster) != (n.APIPort > 0) // the port is recorded when the node attaches
+	if n.Lost() {
+		away := now.Sub(n.LostAt()).Abs()
+		return away < restartTime || changesRole && away < roleChangeTime
+	}
+	return n.Status == topology.StatusInitializing || n.Status == topology.StatusReady && changesRole
+}
+
+// awaitSession waits while a node is between two sessions. It waits for a lost node only if that has announced a restart.
 func (m *Master) awaitSession(ctx context.Context, id string) {
-	ctx, cancel := context.WithTimeout(ctx, reattachTimeout)
-	defer cancel()
-	for !m.sessions.Attached(id) {
-		if n, ok := m.nodes.Get(id); !ok || n.Value.Lost() || !wake.Sleep(ctx, 100*time.Millisecond) {
+	for began := time.Now(); !m.sessions.Attached(id); {
+		n, ok := m.nodes.Get(id)
+		returns := !n.Value.Lost() && time.Since(began) < reattachTimeout ||
+			m.restarting(id) && Expected(n.Value, m.opts.Now()) && time.Since(began) < roleChangeTime
+		if !ok || !returns || !wake.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -304,5 +305,7 @@ func TestStreamWaitsForNextSession(t *testing.T) {
 	defer cancel()
 	if _, err := c.OpenStream(ctx, b.id, workload.StreamRequest{}); err == nil || ctx.Err() == nil {
 		t.Fatalf("OpenStream did not wait for the node: %v", err)
+	} else if !errors.Is(err, op.ErrInterrupted) {
+		t.Errorf("the caller would not repeat its request: %v", err)
 	}
 }

@@ -38,7 +38,9 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 		return err
 	}
 	res, _, err := c.exchange(r)
-	if err != nil {
+	if broken(err) {
+		return c.interrupted(ctx, errors.Unwrap(err))
+	} else if err != nil {
 		return err
 	}
 	defer res.Body.Close()
@@ -98,6 +100,6 @@ func (c *HTTP) interrupted(ctx context.Context, err error) error {
 	} else if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return api.Unavailablef("lost the connection to %s: %s", c.name, api.Words(err.Error())).
+	return api.Interruptedf("lost the connection to %s: %s", c.name, api.Words(err.Error())).
 		WithHint("the operation is canceled unless it had already finished: check its result, then try again")
 }

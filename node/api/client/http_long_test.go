@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
 
@@ -66,5 +67,38 @@ func TestLongOperations(t *testing.T) {
 	}
 	if _, err := c.Do(t.Context(), "POST", "/api/v1/get?fail=1", nil, new([]byte)); err == nil {
 		t.Error("a failed download looks complete to a client without trailers")
+	}
+}
+
+func TestInterruptedOperationIsRepeated(t *testing.T) {
+	t.Parallel()
+	cluster := start(t)
+	var calls atomic.Int32
+	work := op.Op[string, op.None]{
+		ID: "work", Route: "POST /api/v1/work/{how}", Needs: auth.AppsWrite, Flags: op.Long, Audit: op.Unaudited[string],
+		Repeatable: func(how string) bool { return how != "once" },
+	}
+	op.HandleAction(cluster.Service.Router, work, func(ctx context.Context, _ auth.Principal, how string) error {
+		switch {
+		case calls.Add(1) > 1:
+			return nil
+		case how == "failed":
+			return api.Unavailablef("the target is down")
+		case how == "late":
+			op.Report(ctx, op.Progress{Text: "working"})
+		}
+		return api.LostStream("work", io.ErrUnexpectedEOF)
+	})
+	_, socket, _ := cluster.Serve()
+	c, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for how, repeated := range map[string]bool{"early": true, "late": true, "once": false, "failed": false} {
+		calls.Store(0)
+		if _, err := work.Call(t.Context(), c, how); (err == nil) != repeated || (calls.Load() == 2) != repeated {
+			t.Errorf("%s: %d calls, error %v", how, calls.Load(), err)
+		}
 	}
 }

@@ -2,8 +2,12 @@ package op
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"time"
+
+	"piccolo.io/piccolo/node/host/wake"
 )
 
 // Progress is the state of a Long operation.
@@ -52,6 +56,26 @@ func (c *counter) Write(b []byte) (int, error) {
 // Streamer is a Doer that supports Long operations. in may be an io.Reader, and out an io.Writer.
 type Streamer interface {
 	Stream(ctx context.Context, method, path string, in, out any) error
+}
+
+// ErrInterrupted is the cause of an error that should end within seconds, because the leader has changed, a daemon
+// restarts, or a connection was lost.
+var ErrInterrupted = errors.New("interrupted")
+
+// maxRepeats is how often an interrupted operation is sent again. The pauses double from one second.
+const maxRepeats = 5
+
+func repeat(ctx context.Context, send func() error) error {
+	for n := 0; ; n++ {
+		err := send()
+		if n == maxRepeats || !errors.Is(err, ErrInterrupted) {
+			return err
+		}
+		Report(ctx, Progress{Text: "trying again after an interruption"})
+		if !wake.Sleep(ctx, time.Second<<n) {
+			return ctx.Err()
+		}
+	}
 }
 
 // Bytes is a size that is printed in binary units, like sizes in the console and in Compose files.

@@ -27,6 +27,9 @@ type Op[In, Out any] struct {
 	Check func(In) error
 	// Created returns the ID of the new record, and makes the response a 201 with a Location header.
 	Created func(Out) string
+	// Repeatable reports whether a Long request without an upload or download may be sent again after ErrInterrupted,
+	// even if it has succeeded.
+	Repeatable func(In) bool
 }
 
 // None is an empty request, or a 204 response.
@@ -71,6 +74,9 @@ func Filtered[In any](In) auth.Resource { return auth.Filtered() }
 // Unaudited is the Audit of an operation that is not a GET but deliberately leaves no audit entry.
 func Unaudited[In any](In) (operation, resource string) { return "", "" }
 
+// Always is the Repeatable of an operation whose requests can all be repeated.
+func Always[In any](In) bool { return true }
+
 // Spec is an Op without its type parameters.
 type Spec struct {
 	ID, Route, Summary string
@@ -79,14 +85,14 @@ type Spec struct {
 	Flags              Flags
 	In, Out            reflect.Type
 	// These are functions of In or Out, or nil functions.
-	on, audit, check, created, do any
+	on, audit, check, created, repeatable, do any
 }
 
 // Spec returns the non-generic form of o.
 func (o *Op[In, Out]) Spec() *Spec {
 	return &Spec{
 		o.ID, o.Route, o.Summary, o.Needs, o.AuditAs, o.ServedBy, o.Flags, reflect.TypeFor[In](), reflect.TypeFor[Out](),
-		o.On, o.Audit, o.Check, o.Created, nil,
+		o.On, o.Audit, o.Check, o.Created, o.Repeatable, nil,
 	}
 }
 

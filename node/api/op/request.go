@@ -118,7 +118,11 @@ func (s *Spec) Send(ctx context.Context, c Doer, in, out any) (asOf *time.Time, 
 				out = p.Of(reflect.ValueOf(in)).Interface()
 			}
 		}
-		return nil, streamer.Stream(ctx, s.Method(), path, body, out)
+		send := func() error { return streamer.Stream(ctx, s.Method(), path, body, out) }
+		if isSet(s.repeatable) && call(s.repeatable, in)[0].Bool() {
+			return nil, repeat(ctx, send)
+		}
+		return nil, send()
 	}
 	return c.Do(ctx, s.Method(), path, body, out)
 }

@@ -102,7 +102,7 @@ func relay(c call, via http.RoundTripper, rewrite func(*httputil.ProxyRequest), 
 	p := &httputil.ReverseProxy{
 		Transport: via, Rewrite: rewrite, FlushInterval: -1,
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
-			writeError(w, r, &api.Error{Kind: api.KindUnavailable, Message: "request to " + to + ": connection lost", Err: err, Hint: "try again in a moment"})
+			writeError(w, r, api.Interruptedf("request to %s: connection lost", to).WithHint("try again in a moment"))
 		},
 	}
 	p.ServeHTTP(&relayWriter{c.w}, c.Request)

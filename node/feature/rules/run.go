@@ -126,7 +126,9 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 			d.finish(withFailure(run, failures[d.service()]), c.Manual)
 		}
 	}
-	if later {
+	if later && (errors.Is(err, store.ErrDeposed) || ctx.Err() != nil) {
+		return run, api.Interruptedf("rule %s was interrupted: %v", ref, err).WithHint("run `piccolo rule show %s` to see its last run", ref)
+	} else if later {
 		return run, api.Conflictf("cannot run rule %s: %v", ref, err)
 	}
 	return withFailure(run, failures[rules[0].service()]), nil

@@ -31,7 +31,7 @@ func (r SnapshotRequest) resource() auth.Resource { return OfVolume(r.Volume) }
 // MakeSnapshot names the present state of a protected volume, and of the others on its disk. Its services keep running.
 var MakeSnapshot = op.Op[SnapshotRequest, history.VolumeSnapshot]{
 	ID: "makeVolumeSnapshot", Route: "POST /api/v1/volumes/{volume}/snapshots/{name}", Summary: "make a snapshot of a volume",
-	Needs: auth.AppsWrite, On: SnapshotRequest.resource, Flags: op.Long,
+	Needs: auth.AppsWrite, On: SnapshotRequest.resource, Flags: op.Long, Repeatable: op.Always[SnapshotRequest],
 	Audit: func(r SnapshotRequest) (string, string) { return "make snapshot " + r.Name, r.Volume },
 	Check: func(r SnapshotRequest) error {
 		if strings.HasPrefix(r.Name, stalePrefix) {

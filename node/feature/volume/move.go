@@ -40,6 +40,7 @@ type Moved struct {
 var Move = op.Op[MoveRequest, Moved]{
 	ID: "moveVolume", Route: "POST /api/v1/volumes/{volume}/move", Summary: "move a volume and its services to another node",
 	Needs: auth.AppsWrite, On: func(r MoveRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
+	Repeatable: func(r MoveRequest) bool { return r.Node != "" },
 	Audit: func(r MoveRequest) (string, string) {
 		operation := "move volume to " + topology.Shorten(cmp.Or(r.Node, "another node"))
 		if r.NoCopy {
@@ -50,6 +51,14 @@ var Move = op.Op[MoveRequest, Moved]{
 }
 
 func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
+	out, err := s.moveData(ctx, p, r)
+	if err == nil {
+		s.places.AwaitStart(ctx, out.Volumes)
+	}
+	return out, err
+}
+
+func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
 	v, err := s.find(p, r.Volume)
 	if err != nil {
 		return Moved{}, err
@@ -158,7 +167,8 @@ func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
 	case m.to.ID == m.from.ID:
 		return api.Conflictf("volume %s is already on node %s", r.Volume, m.to.Name)
 	case !slices.Contains(candidates, m.to.ID):
-		return api.Conflictf("node %s cannot run the services of volume %s", m.to.Name, r.Volume).WithHint(hint)
+		return cmp.Or[error](m.places.Restarting(m.to.ID),
+			api.Conflictf("node %s cannot run the services of volume %s", m.to.Name, r.Volume).WithHint(hint))
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -62,7 +63,7 @@ type Restored struct {
 var Restore = op.Op[RestoreRequest, []Restored]{
 	ID: "restoreVolumes", Route: "POST /api/v1/restores", Summary: "restore volumes",
 	Needs: auth.AppsWrite, On: func(r RestoreRequest) auth.Resource { return OfVolume(r.Volume + "/") },
-	ServedBy: op.Leader, Flags: op.Long,
+	ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[RestoreRequest],
 	Audit: func(r RestoreRequest) (string, string) { return r.operation(), cmp.Or(r.Volume, "all") },
 	Check: func(r RestoreRequest) error {
 		switch {
@@ -226,6 +227,9 @@ func (x *restore) survey(ctx context.Context) error {
 	var wanted []*restorePart
 	for _, p := range x.parts {
 		n, err := x.places.Where(p.Data)
+		if errors.Is(err, op.ErrInterrupted) {
+			return err
+		}
 		p.missing = n.Lost() || err != nil && api.Classify(err).Kind == api.KindNotFound
 		backedUp := p.Protection.Backup.To != ""
 		if err == nil && backedUp {

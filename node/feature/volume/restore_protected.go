@@ -87,7 +87,9 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	if err != nil {
 		return err
 	}
-	x.disks.AwaitWriter(ctx, x.disk)
+	if err := x.places.Restarting(x.disk.Writer); err != nil {
+		return err
+	}
 	node, err := x.destination()
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -101,7 +102,7 @@ func (notAttached) Hint() string {
 	return "run `piccolo node ls` to check its status; a node reattaches automatically when it is back online"
 }
 func (notAttached) Is(target error) bool {
-	return target == context.DeadlineExceeded || target == ErrNotAttached
+	return target == context.DeadlineExceeded || target == ErrNotAttached || target == op.ErrInterrupted
 }
 
 // pendingStreams tracks the streams of one session.

@@ -106,7 +106,10 @@ var appOperations = []appOperation{
 		f.Copies = !f.Copies
 		a.deploy(f)
 	}, true},
-	{"move the volume", 3, hasData, func(a *app) { a.piccolo("volume move %s/data %s --yes", a.name, a.otherBoard()) }, true},
+	{"move the volume", 3, hasData, func(a *app) {
+		a.piccolo("volume move %s/data %s --yes", a.name, a.otherBoard())
+		a.isRunning()
+	}, true},
 	{"interrupt a move", 1, hasData, func(a *app) {
 		a.interrupt(fmt.Sprintf("volume move %s/data %s --yes", a.name, a.otherBoard()))
 		a.check()

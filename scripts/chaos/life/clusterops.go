@@ -48,6 +48,7 @@ var clusterOperations = []clusterOperation{
 	{"promote and demote", 2, unnoticed, func(u *user) {
 		sub := u.withRole(topology.RoleSub)
 		master := u.withRole(topology.RoleMaster)
+		u.rolesChange.Store(true)
 		u.piccolo("node promote %s", sub)
 		u.piccolo("node demote %s", master)
 		u.piccolo("node ls") // refreshes the laptop's list of masters

@@ -53,6 +53,8 @@ type world struct {
 	active atomic.Value // the []*lab.Host in the cluster
 	// disturbed is set while services may stop or move, and alerting while alerts have a cause.
 	disturbed, alerting atomic.Bool
+	// rolesChange is set during a round in which nodes are promoted and demoted.
+	rolesChange atomic.Bool
 	// term is the last known term of the leader.
 	term       atomic.Uint64
 	background sync.WaitGroup
@@ -209,6 +211,7 @@ func (a *app) next() appOperation {
 // round runs some operations on every app, and one on the cluster.
 func (w *world) round() {
 	w.readTerm()
+	w.rolesChange.Store(false)
 	w.createApps()
 	op := pick(w.admin.random, clusterOperations, func(op clusterOperation) int { return op.weight })
 	work := func(a *app) {

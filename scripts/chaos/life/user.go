@@ -121,12 +121,14 @@ func (u *user) piccolo(format string, args ...any) string {
 }
 
 // command runs piccolo with a login in the user's directory. Unless interrupt is 0, the user presses Ctrl-C after that time.
-// A command that a change of the leader has cut short is repeated once.
+// Piccolo does not repeat a command that runs the user's code, so the user does if a change of the masters has cut it short.
 func (u *user) command(login string, interrupt time.Duration, line string) result {
 	term := u.term.Load()
 	r := u.execute(login, interrupt, line)
-	if r.code == exitUnavailable && interrupt == 0 && !u.disturbed.Load() && u.readTerm() != term {
-		u.Say("%s: repeating `piccolo %s` after a change of the leader", u.name, line)
+	runsCode := strings.HasPrefix(line, "rule run ") || strings.HasPrefix(line, "app run ")
+	if runsCode && r.code == exitUnavailable && interrupt == 0 && !u.disturbed.Load() && (u.rolesChange.Load() || u.readTerm() != term) {
+		u.Say("%s: repeating `piccolo %s` after a change of the masters", u.name, line)
+		u.nodesReady()
 		r = u.execute(login, 0, line)
 	}
 	return r

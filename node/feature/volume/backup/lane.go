@@ -12,7 +12,7 @@ import (
 // cleanupTimeout limits the work that follows a canceled backup.
 const cleanupTimeout = 15 * time.Second
 
-var errInterrupted = api.Unavailablef("the leader changed or restarted before it was finished").WithHint("it is repeated automatically")
+var errInterrupted = api.Interruptedf("the leader changed or restarted before it was finished").WithHint("it is repeated automatically")
 
 // lane runs one backup at a time, which bounds their memory. Protected volumes have their own, so that their uploads do
 // not wait for a large archive.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -134,6 +135,8 @@ func related(d workload.Data, all []workload.Data) []workload.Data {
 type state struct {
 	Status
 	hint string
+	// interrupted means that Error is only a change of the leader, which needs no alert.
+	interrupted bool
 	// revision is that of the target's record, and disk that of the task.
 	revision int64
 	disk     string
@@ -338,10 +341,10 @@ func (s *Service) ReadFailed(d workload.Data, err error) {
 func (st *state) distrust(e *api.Error) { st.repeat = true; st.report(e) }
 
 func (st *state) report(e *api.Error) {
-	st.Error, st.hint = fmt.Sprintf("%.500s", api.Words(e.Message)), e.Hint
+	st.Error, st.hint, st.interrupted = fmt.Sprintf("%.500s", api.Words(e.Message)), e.Hint, e == errInterrupted
 }
 
-// record notes the outcome of an attempt. With mayWait, a node that is briefly unavailable is no failure.
+// record notes the outcome of an attempt. An interruption is no failure, nor with mayWait a node that is briefly unavailable.
 func (s *Service) record(t task, err error, mayWait bool) {
 	s.update(t, func(st *state) {
 		if err != nil {
@@ -356,7 +359,7 @@ func (s *Service) record(t task, err error, mayWait bool) {
 
 func (st *state) fail(err error, mayWait bool, now time.Time) {
 	e := api.Classify(err)
-	if mayWait = mayWait && e.Kind == api.KindUnavailable; mayWait && st.unavailable.IsZero() {
+	if mayWait = mayWait && e.Kind == api.KindUnavailable || errors.Is(e, op.ErrInterrupted); mayWait && st.unavailable.IsZero() {
 		st.unavailable = now
 	}
 	if errors.Is(err, ErrNotReady) || mayWait && now.Sub(st.unavailable) < attachTimeout {
@@ -387,7 +390,7 @@ func (s *Service) alerts() (out []workload.Alert) {
 			})
 		}
 		s.update(t, func(st *state) {
-			if st.Error != "" {
+			if st.Error != "" && !st.interrupted {
 				raise(alertFailed, workload.SeverityWarning, "failed: "+st.Error, cmp.Or(st.hint, "it is retried automatically"))
 			}
 			if st.late(t, time.Now()) {

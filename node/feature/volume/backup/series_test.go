@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -73,6 +74,9 @@ func TestSeriesOfEarlierLeader(t *testing.T) {
 		}
 		return ""
 	})
+	if slices.ContainsFunc(s.alerts(), func(a workload.Alert) bool { return a.Kind == alertFailed && a.App == "shop" }) {
+		t.Error("a change of the leader has raised an alert")
+	}
 	s.update(s.tasks()[0], func(st *state) {
 		if wait := st.wait(u.task, time.Now()); wait > 0 || !st.repeat {
 			t.Errorf("it is repeated in %s: %t", wait, st.repeat)

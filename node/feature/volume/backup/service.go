@@ -129,7 +129,7 @@ var ListArchives = op.Op[ArchivesRequest, []Archive]{
 var Now = op.Op[Selection, []Status]{
 	ID: "runBackups", Route: "POST /api/v1/backups/runs", Summary: "back up now",
 	Needs: auth.NewAction("backups:run", auth.RoleOperator), On: func(s Selection) auth.Resource { return auth.OfApp(s.App()) },
-	ServedBy: op.Leader, Flags: op.Long,
+	ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[Selection],
 	Audit: func(s Selection) (string, string) { return "back up", cmp.Or(s.Name, "all") },
 }
 

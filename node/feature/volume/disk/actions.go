@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -58,10 +59,13 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 	if err == nil {
 		to, err = s.h.Cluster.Node(ref)
 	}
+	restarting := cmp.Or(s.places.Restarting(r.Writer), s.places.Restarting(to.ID))
 	switch info := s.Info(r); {
 	case err != nil:
 	case to.ID == r.Writer:
 		err = api.Conflictf("volume %s is already on node %s", r.label(), to.Name)
+	case restarting != nil:
+		err = restarting
 	case info.State != stateProtected && info.State != stateUnprotected:
 		err = api.Conflictf("volume %s cannot move while it is %s", r.label(), info.State).WithHint("run `piccolo volume show %s`", r.label())
 	case !slices.Contains(s.candidates(g), to.ID):
@@ -104,7 +108,8 @@ func (s *Service) followMove(ctx context.Context, id string, to topology.Node) e
 		case r.Writer == to.ID && r.Target == "":
 			return nil
 		case r.Target != to.ID || r.Deleted():
-			return api.Unavailablef("the move was called off, because node %s was lost or another change interfered", to.Name)
+			return cmp.Or[error](s.places.Restarting(to.ID),
+				api.Unavailablef("the move was called off, because node %s was lost or another change interfered", to.Name))
 		case status.Problem != "":
 			return api.Unavailablef("cannot move to %s: %s", to.Name, status.Problem)
 		case !r.Stopping && i >= 0:

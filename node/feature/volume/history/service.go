@@ -108,7 +108,7 @@ func (s *Service) askAll(ctx context.Context, nodes []string, id string, q mirro
 	parts := make([]part, len(nodes))
 	var asking sync.WaitGroup
 	for i, node := range nodes {
-		parts[i] = part{node: node, err: api.Unavailablef("node %s is lost", s.nameOf(node))}
+		parts[i] = part{node: node, err: cmp.Or[error](s.places.Restarting(node), api.Unavailablef("node %s is lost", s.nameOf(node)))}
 		if s.reachable(node) {
 			asking.Go(func() {
 				r, err := s.ask(ctx, node, id, q, nil)

@@ -1,6 +1,7 @@
 package place
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -250,9 +251,17 @@ func (s *Service) Where(d workload.Data) (topology.Node, error) {
 	case len(nodes) > 1:
 		return topology.Node{}, api.Conflictf("volume %s/%s has separate files on several nodes: %s", d.App, d.Name, strings.Join(names, ", "))
 	case nodes[0].Lost():
-		return nodes[0], api.Unavailablef("volume %s/%s is on node %s, which is lost", d.App, d.Name, names[0])
+		return nodes[0], cmp.Or[error](s.Restarting(nodes[0].ID), api.Unavailablef("volume %s/%s is on node %s, which is lost", d.App, d.Name, names[0]))
 	}
 	return nodes[0], nil
+}
+
+// Restarting returns an op.ErrInterrupted if a node is lost but expected back, so that a restart is not taken for a failure.
+func (s *Service) Restarting(node string) error {
+	if n, _ := s.h.Cluster.Node(node); n.Lost() && master.Expected(n, s.h.Now()) {
+		return api.Interruptedf("node %s was lost a moment ago, and may be restarting", n.Name).WithHint("try again in a minute")
+	}
+	return nil
 }
 
 // Set records in one write that node has the current files of the data. The nodes that had them keep old copies.

@@ -1,4 +1,4 @@
-package disk
+package master
 
 import (
 	"testing"
@@ -25,7 +25,7 @@ func TestExpected(t *testing.T) {
 		"lost":                     {lost(topology.RoleSub, 20*time.Second), false},
 		"lost after its promotion": {lost(topology.RoleMaster, time.Minute), false},
 	} {
-		if got := expected(tt.node, now); got != tt.want {
+		if got := Expected(tt.node, now); got != tt.want {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
