@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -59,6 +60,8 @@ type RestoreFrom struct {
 	// written since the copy was made, including in other restored stores, each of which starts RevisionBump above its
 	// source. Default: 0.
 	MinRevision int64
+	// Sealer, if not nil, has the keys of the source. The records are then encrypted again with Options.Sealer.
+	Sealer *Sealer
 }
 
 // Restored is the result of a Restore.
@@ -205,7 +208,7 @@ func (r *restorer) vacant() error {
 // choose selects and reads the source before anything is built.
 func (r *restorer) choose() (err error) {
 	if r.from.Snapshot != "" {
-		if _, err := VerifySnapshot(r.ctx, r.from.Snapshot, r.opts.Sealer); err != nil {
+		if _, err := VerifySnapshot(r.ctx, r.from.Snapshot, r.sourceSealer()); err != nil {
 			return err
 		}
 	}
@@ -222,7 +225,7 @@ func (r *restorer) choose() (err error) {
 			return err
 		}
 	}
-	if r.state, err = readDB(r.ctx, r.source, r.opts.Sealer, nil); err != nil {
+	if r.state, err = readDB(r.ctx, r.source, r.sourceSealer(), nil); err != nil {
 		return err
 	}
 	if !r.state.exists {
@@ -260,7 +263,7 @@ func (r *restorer) records(put func(key, value []byte) error) error {
 			return err
 		}
 	}
-	_, err := readDB(r.ctx, r.source, r.opts.Sealer, func(kv *mvccpb.KeyValue, sound bool) error {
+	_, err := readDB(r.ctx, r.source, r.sourceSealer(), func(kv *mvccpb.KeyValue, sound bool) error {
 		value := kv.Value
 		switch {
 		case kv.Lease != 0:
@@ -275,9 +278,23 @@ func (r *restorer) records(put func(key, value []byte) error) error {
 			r.done.Replaced = append(r.done.Replaced, key)
 		}
 		r.done.Records++
-		return put(kv.Key, value)
+		return put(kv.Key, r.reseal(kv.Key, value))
 	})
 	return err
+}
+
+func (r *restorer) sourceSealer() *Sealer { return cmp.Or(r.from.Sealer, r.opts.Sealer) }
+
+// reseal returns a value as the new store holds it. A value that the source's keys cannot decrypt stays as it is.
+func (r *restorer) reseal(key, value []byte) []byte {
+	if r.from.Sealer == nil {
+		return value
+	}
+	plain, err := r.from.Sealer.Open(key, value)
+	if err != nil {
+		return value
+	}
+	return r.opts.Sealer.Seal(key, plain)
 }
 
 // restoreBatchBytes is the size of one write transaction on the new database.

@@ -280,6 +280,7 @@ type machine struct {
 	init    func(context.Context, setup.InitOptions) (setup.InitResult, error)
 	restore func(context.Context, setup.RestoreOptions) (setup.RestoreResult, error)
 	join    func(context.Context, setup.JoinOptions) (setup.JoinResult, error)
+	newKeys func(context.Context, setup.NewKeysOptions) (setup.NewKeysResult, error)
 	run     func(context.Context, config.Options) error
 	reset   func(context.Context, config.Options) error
 	// traces reports whether a reset would delete anything.
@@ -290,7 +291,7 @@ type machine struct {
 }
 
 func thisMachine() machine {
-	return machine{init: setup.Init, restore: setup.Restore, join: setup.Join, run: runNode, reset: setup.Reset, traces: setup.Traces, check: preflight.Check, discover: discovery.Discover}
+	return machine{init: setup.Init, restore: setup.Restore, join: setup.Join, newKeys: setup.NewKeys, run: runNode, reset: setup.Reset, traces: setup.Traces, check: preflight.Check, discover: discovery.Discover}
 }
 
 // runNode runs the daemon, using the environment's proxy settings for registries.
@@ -321,6 +322,7 @@ type service interface {
 	Running(ctx context.Context) (bool, error)
 	Install(ctx context.Context) error
 	Start(ctx context.Context) error
+	Stop(ctx context.Context) error
 	Reload(ctx context.Context) error
 	Disable(ctx context.Context) error
 }

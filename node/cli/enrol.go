@@ -480,6 +480,7 @@ func (a *app) joinCommand() command {
 			&ucli.StringFlag{Name: "token", Usage: "join `TOKEN` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "read the join token from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "role", Usage: "`ROLE` of this node: sub or master", DefaultText: "sub"},
+			&ucli.BoolFlag{Name: "rekey", Usage: "get the cluster's new keys after \"piccolo recover --new-keys\", keeping this node's identity and volumes"},
 			&ucli.BoolFlag{Name: "set-clock", Usage: "set the clock from the master, for a board without access to a time server"},
 		),
 		local: a.joinCluster,
@@ -504,8 +505,12 @@ func (a *app) joinCluster(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
+	daemon := &pausedDaemon{a: a, service: p.service}
+	o.Rekey, o.Stop = c.Bool("rekey"), daemon.stop
 	res, err := a.machine.join(c.Context, o)
-	if err != nil {
+	if err != nil && o.Rekey {
+		return daemon.resume(c.Context, err)
+	} else if err != nil {
 		return a.nameCluster(c.Context, err)
 	}
 	a.warnings(res.Warnings)

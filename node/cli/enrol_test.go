@@ -157,6 +157,7 @@ type fakeService struct {
 func (s *fakeService) Running(context.Context) (bool, error) { return s.running, nil }
 func (s *fakeService) Install(context.Context) error         { s.did = append(s.did, "install"); return nil }
 func (s *fakeService) Reload(context.Context) error          { s.did = append(s.did, "reload"); return nil }
+func (s *fakeService) Stop(context.Context) error            { s.did = append(s.did, "stop"); return nil }
 func (s *fakeService) Disable(context.Context) error         { s.did = append(s.did, "disable"); return nil }
 func (s *fakeService) Start(ctx context.Context) error {
 	if ctx.Err() != nil {

@@ -85,7 +85,7 @@ type cause struct {
 func causes() []cause {
 	const check = "run `piccolo check` to see all checks, or `piccolo check --fix` to apply the safe fixes"
 	return []cause{
-		{datadir.ErrMember, api.KindConflict, "run `piccolo status` to see the cluster, or `piccolo leave` to leave it"},
+		{datadir.ErrMember, api.KindConflict, "run `piccolo status` to see the cluster, or `piccolo leave` to leave it; after `piccolo recover --new-keys`, join with --rekey"},
 		{datadir.ErrLocked, api.KindConflict, ""},
 		{datadir.ErrNotMember, api.KindNotFound, ""},
 		{datadir.ErrNewer, api.KindInternal, "then run `systemctl restart piccolo`"},

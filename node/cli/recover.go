@@ -31,14 +31,24 @@ func (a *app) recoverCommand() command {
 		path: "recover", usage: "make this master the active one after the others are lost",
 		help: "Run this on a standby whose active master is permanently lost, or on the last of three masters. Requires the local " +
 			"daemon.\nWarns about possibly missing data first. All nodes reconnect automatically, and a lost master that " +
-			"returns becomes a standby.",
-		examples: []string{"piccolo recover", "piccolo recover --yes -o json"},
-		flags:    []ucli.Flag{yesFlag()},
-		local:    a.recover,
+			"returns becomes a standby.\nIf a master was stolen, remove it with \"piccolo node rm\", and then use --new-keys. " +
+			"That replaces the cluster's CA and all keys and tokens, and prints a command to run on every other node.",
+		examples: []string{"piccolo recover", "piccolo recover --yes -o json", "piccolo recover --new-keys"},
+		flags: []ucli.Flag{
+			yesFlag(),
+			&ucli.BoolFlag{Name: "new-keys", Usage: "replace the cluster's CA, keys and tokens"},
+			&ucli.BoolFlag{Name: "foreground", Usage: "with --new-keys, run the daemon in this terminal instead of under systemd"},
+		},
+		local: a.recover,
 	}
 }
 
 func (a *app) recover(c *ucli.Context) error {
+	if c.Bool("new-keys") {
+		return a.newKeys(c)
+	} else if c.Bool("foreground") {
+		return api.Invalidf("--foreground requires --new-keys")
+	}
 	conn, err := a.dialLocal()
 	if err != nil {
 		return err

@@ -126,7 +126,7 @@ func (c *backups) prepare(complete bool, choose func() (store.StoredSnapshot, er
 		return nil, err
 	}
 	b := &bundle{m: backup.Manifest{
-		ClusterID: c.m.ClusterID, Cluster: c.m.Cluster, Fingerprint: c.m.Fingerprint, Epoch: c.master.Epoch().Number, Revision: chosen.Revision,
+		ClusterID: backup.ClusterIDOf(c.m.Fingerprint), Cluster: c.m.Cluster, Fingerprint: c.m.Fingerprint, Epoch: c.master.Epoch().Number, Revision: chosen.Revision,
 		Time: chosen.Time, Node: c.m.Name, Version: c.version, Complete: complete, Recipient: key.Recipient,
 	}}
 	for name, part := range map[string]*[]byte{pki.CACrtFile: &b.parts.CACert, pki.CAKeyFile: &b.parts.CAKey, datadir.StoreKeyFile: &b.parts.StoreKey} {

@@ -292,7 +292,7 @@ func (d *daemon) buildMaster(context.Context) error {
 		return d.withHint(datadir.SeedFile, err)
 	}
 	d.master, err = master.New(master.Options{
-		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Prober: d.mesh, Publisher: d.publisher(),
+		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Rekeyed: d.m.Rekeyed(), Prober: d.mesh, Publisher: d.publisher(),
 		Peers: d.peers, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
 		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, OnNewerEpoch: d.failover.CheckEpochs, OnNodeAhead: d.failover.ReportNewerEpoch, TakeOver: d.failover.TakeOver,
 		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: registries,

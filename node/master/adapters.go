@@ -28,6 +28,7 @@ func (m *Master) newApps() *apps.Manager {
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
 		AlertsUse: func(secret string) bool { return m.Hooks.AlertsUse(secret) },
 		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
+		Rekeyed: m.opts.Rekeyed, OldKeys: m.oldKeys.Has,
 		Upgrade: func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
 	})
 }

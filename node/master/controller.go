@@ -93,7 +93,7 @@ func (m *Master) builtinControllers() []Controller {
 	const status = NodesChanged | ReportsChanged
 	signal := func(c chan struct{}) func() { return func() { wake.Up(c) } }
 	return []Controller{
-		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings}},
+		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.oldKeys}},
 		{Mirrors: m.apps.Mirrors(), Run: m.apps.Run, Lead: m.apps.Lead, Wake: m.apps.Replan, WakeOn: status | ConfigChanged | homes},
 		{Wake: m.apps.Changed, WakeOn: status | homes}, // losing a node changes the state of its instances even if no plan changes
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},

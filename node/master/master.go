@@ -53,6 +53,8 @@ type Options struct {
 	// Self is the ID of this master's node, and ClusterID is the ID of its cluster.
 	Self      string
 	ClusterID string
+	// Rekeyed is set if the cluster's keys were ever replaced. See Rekey.
+	Rekeyed   bool
 	Prober    Prober
 	Publisher Publisher
 	// Peers calls the other masters. It is nil if there are none.
@@ -108,6 +110,7 @@ type Master struct {
 	keyrings *mirror.Table[meshKeyring]
 	recovery *mirror.Table[workload.RecoveryKey]
 	epochs   *mirror.Table[workload.Epoch]
+	oldKeys  *mirror.Table[bool]
 	sealed   sealedPlans
 	began    time.Time // monotonic
 	tokens   *store.Collection[auth.JoinRecord]
@@ -198,6 +201,7 @@ func New(o Options) (*Master, error) {
 	m.keyrings = mirror.New(o.Store, o.Logger, "mesh", "keyring", m.keyringChanged)
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { m.Notify(EpochChanged) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
+	m.oldKeys = mirror.New(o.Store, o.Logger, oldKeysPrefix, oldKeysKind, func(string, *bool, *bool) { m.Notify(NodesChanged) })
 	m.apps, m.members = m.newApps(), m.newMembers()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{

@@ -201,7 +201,7 @@ func TestAlertOfAReplacedMaster(t *testing.T) {
 		t.Error(err)
 	}
 	c.stop()
-	revived := must[Revived](t)(Revive(t.Context(), c.store, Revival{ClusterID: "c-1", Now: c.wall.now(), Node: topology.Node{
+	revived := must[Revived](t)(Revive(t.Context(), c.store, Revival{Now: c.wall.now(), Node: topology.Node{
 		ID: "n-fresh", Name: "main", IP: "10.0.0.9", Role: topology.RoleMaster,
 	}}))
 	if revived.Replaced.ID != c.self {
@@ -232,7 +232,7 @@ func TestDataOfAReplacedMaster(t *testing.T) {
 	if _, _, err := reports.Put(t.Context(), b.id, workload.Report{Node: b.id, Volumes: []string{"piccolo-shop-data"}}); err != nil {
 		t.Fatal(err)
 	}
-	must[Revived](t)(Revive(t.Context(), c.store, Revival{ClusterID: "c-1", Now: c.wall.now(), Node: topology.Node{
+	must[Revived](t)(Revive(t.Context(), c.store, Revival{Now: c.wall.now(), Node: topology.Node{
 		ID: "n-fresh", Name: "main", IP: "10.0.0.9", Role: topology.RoleMaster,
 	}}))
 	left, err := store.NewCollection[workload.LeftData](c.store, "leftdata", "left-data").Get(t.Context(), c.self)

@@ -25,7 +25,7 @@ const maxNodes = 64
 
 // Register admits a node, which is identified by its key. A known key gets a new certificate without a token, for
 // example after its certificate expired while the board was off. A revoked key is rejected. A new key needs a valid
-// join token, and so does a sub that asks to become a master.
+// join token, and so do a sub that asks to become a master and a node that still has the cluster's old keys.
 //
 // proven is the ID of the key that the sender authenticated with on its connection. It is needed because a certificate
 // request can be copied.
@@ -62,6 +62,9 @@ func (m *Master) Register(ctx context.Context, proven string, r workload.Registr
 	case err == nil && proven != r.NodeID:
 		return workload.Admission{}, fmt.Errorf("register node %s: %w: this key belongs to node %s, and the sender did not prove that it holds the key", r.Name, auth.ErrDenied, known.Value.Name)
 	case err == nil:
+		if err := m.checkRekeying(ctx, r); err != nil {
+			return workload.Admission{}, fmt.Errorf("register node %s: %w", known.Value.Name, err)
+		}
 		n, err := m.inRole(ctx, known.Value, r)
 		if err != nil {
 			return workload.Admission{}, fmt.Errorf("register node %s: %w", known.Value.Name, err)

@@ -77,8 +77,6 @@ func (m *Master) untilAnswered(ctx context.Context, write func() error) error {
 
 // Revival describes the new master of a store that was restored from a backup.
 type Revival struct {
-	// ClusterID is the cluster that the store must belong to.
-	ClusterID string
 	// Node is the new master, without a status.
 	Node topology.Node
 	Now  time.Time
@@ -86,6 +84,7 @@ type Revival struct {
 
 // Revived lists the nodes of a restored cluster. The slices are never nil.
 type Revived struct {
+	ClusterID string
 	// Replaced is the old master that was removed because the new master has its name, or the zero value.
 	Replaced topology.Node
 	// Masters are the other old masters. They count as lost until they reconnect.
@@ -110,12 +109,10 @@ func revive(ctx context.Context, st *store.Member, r Revival) (Revived, error) {
 	out := Revived{Masters: []topology.Node{}, Subs: []topology.Node{}}
 	clusters := store.NewCollection[topology.ClusterTopology](st, "cluster", "cluster")
 	c, err := clusters.Get(ctx, clusterKey)
-	switch {
-	case err != nil:
+	if err != nil {
 		return out, fmt.Errorf("read cluster record: %w", err)
-	case c.Value.ID != r.ClusterID:
-		return out, fmt.Errorf("the store belongs to cluster %s (%s), not %s: %w", c.Value.Name, c.Value.ID, r.ClusterID, store.ErrConflict)
 	}
+	out.ClusterID = c.Value.ID
 	epoch, err := store.NewCollection[workload.Epoch](st, "epoch", "epoch").Get(ctx, epochKey)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, store.ErrUnreadable) {
 		return out, fmt.Errorf("read epoch record: %w", err)
@@ -170,20 +167,24 @@ func (out *Revived) classify(ctx context.Context, st *store.Member, nodes *store
 		}
 		left, err := apps.OpsLeaveRestored(ctx, st, n, r.Now)
 		return slices.Concat(ops, left, []store.Op{nodes.OpDelete(n.ID, old.Revision), revoked.OpCreate(n.ID, gone)}), err
-	case n.Status != topology.StatusReady && n.Status != topology.StatusInitializing:
-		out.Masters = append(out.Masters, n)
-		return nil, nil
 	}
-	signal := topology.SignalImpaired
-	if n.Status == topology.StatusInitializing {
-		signal = topology.SignalStalled
-	}
-	lost, err := topology.Apply(n, signal, n.Reasons.With(topology.ReasonUnreachable), r.Now)
+	lost, err := unreachable(n, r.Now)
 	if err != nil {
 		return nil, err
 	}
 	out.Masters = append(out.Masters, lost)
 	return []store.Op{nodes.OpUpdate(n.ID, old.Revision, lost)}, nil
+}
+
+// unreachable returns a Ready or Initializing node as lost, and any other node unchanged.
+func unreachable(n topology.Node, now time.Time) (topology.Node, error) {
+	switch n.Status {
+	case topology.StatusReady:
+		return topology.Apply(n, topology.SignalImpaired, n.Reasons.With(topology.ReasonUnreachable), now)
+	case topology.StatusInitializing:
+		return topology.Apply(n, topology.SignalStalled, n.Reasons.With(topology.ReasonUnreachable), now)
+	}
+	return n, nil
 }
 
 // opsForgetAlerts returns operations that delete a node's alerts. It skips unreadable alerts, which are never shown.

@@ -74,8 +74,11 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 			Hint: hint + "; the request is retried automatically",
 		})
 	}
-	done := true
+	done := o.forgetOldKeys(ctx)
 	for _, a := range due {
+		if a.Kind == nodeLost && m.oldKeys.Has(a.Node) {
+			a = m.oldKeysAlert(a)
+		}
 		delete(standing, a.ID)
 		done = m.raise(ctx, a) && done
 	}

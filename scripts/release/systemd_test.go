@@ -271,13 +271,13 @@ func (c *cluster) newer() {
 	c.t.Helper()
 	b := c.Board(2)
 	const file = "/var/lib/piccolo/node.json"
-	out := b.Exec("sh", "-c", `sed -i 's/"version": 1/"version": 2/' `+file+`; systemctl restart piccolo 2>&1; journalctl --no-pager --namespace +piccolo -u piccolo -n 6`)
+	out := b.Exec("sh", "-c", `sed -i 's/"version": 1/"version": 3/' `+file+`; systemctl restart piccolo 2>&1; journalctl --no-pager --namespace +piccolo -u piccolo -n 6`)
 	expect(c.t, "journal", out, "written by a newer piccolo: install that release")
 	if state := property(b, "ActiveState"); state != "failed" {
 		c.t.Errorf("the service is %s on the data of a newer release, want failed", state)
 	}
 	at := time.Now()
-	b.Exec("sh", "-c", `sed -i 's/"version": 2/"version": 1/' `+file+`; systemctl restart piccolo`)
+	b.Exec("sh", "-c", `sed -i 's/"version": 3/"version": 1/' `+file+`; systemctl restart piccolo`)
 	c.ready(b, at, 10*time.Second)
 }
 

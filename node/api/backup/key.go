@@ -38,7 +38,7 @@ func NewKey(cluster, fingerprint string, now time.Time) (Key, error) {
 	if err != nil {
 		return Key{}, fmt.Errorf("generate recovery key: %w", err)
 	}
-	k := Key{identity: identity, Cluster: cluster, ClusterID: clusterIDOf(fingerprint), Fingerprint: fingerprint, Created: now.UTC().Truncate(time.Second)}
+	k := Key{identity: identity, Cluster: cluster, ClusterID: ClusterIDOf(fingerprint), Fingerprint: fingerprint, Created: now.UTC().Truncate(time.Second)}
 	if err := k.validate(); err != nil {
 		return Key{}, fmt.Errorf("generate recovery key: %w", err)
 	}
@@ -49,7 +49,7 @@ func (k Key) validate() error {
 	if err := topology.ValidateName(k.Cluster); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	if !fingerprintPattern.MatchString(k.Fingerprint) || k.ClusterID != clusterIDOf(k.Fingerprint) {
+	if !fingerprintPattern.MatchString(k.Fingerprint) || k.ClusterID != ClusterIDOf(k.Fingerprint) {
 		return fmt.Errorf("fingerprint %.40q does not match cluster %.40q", k.Fingerprint, k.ClusterID)
 	}
 	return nil

@@ -68,8 +68,9 @@ type Manifest struct {
 
 var fingerprintPattern = lean.Regexp(`^[0-9a-f]{32}$`)
 
-// clusterIDOf returns the cluster ID for a CA fingerprint.
-func clusterIDOf(fingerprint string) string { return "c-" + fingerprint[:min(len(fingerprint), 12)] }
+// ClusterIDOf returns the ID of a cluster that was created with the given CA. A cluster keeps its ID when it gets a new
+// CA, but its bundles and recovery keys always have the ID of the CA that they belong to.
+func ClusterIDOf(fingerprint string) string { return "c-" + fingerprint[:min(len(fingerprint), 12)] }
 
 // Validate returns an error that names an invalid field, if there is one.
 func (m Manifest) Validate() error {
@@ -87,7 +88,7 @@ func (m Manifest) Validate() error {
 	switch {
 	case !fingerprintPattern.MatchString(m.Fingerprint):
 		return fmt.Errorf("fingerprint %.40q is not 32 hex digits", m.Fingerprint)
-	case m.ClusterID != clusterIDOf(m.Fingerprint):
+	case m.ClusterID != ClusterIDOf(m.Fingerprint):
 		return fmt.Errorf("cluster_id %.40q does not match the fingerprint", m.ClusterID)
 	case m.Epoch < 1 || m.Revision < 1:
 		return fmt.Errorf("epoch %d and revision %d must be at least 1", m.Epoch, m.Revision)

@@ -57,7 +57,8 @@ func Take(ctx context.Context, path string) (d *Dir, created bool, err error) {
 	return &Dir{path: path, lock: lock, process: rand.Text()}, created, nil
 }
 
-// Open creates the directory if necessary and locks it. It returns ErrLocked if another process holds the lock.
+// Open creates the directory if necessary and locks it. It completes or discards an interrupted [Dir.Switch]. It returns
+// ErrLocked if another process holds the lock.
 func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("open data directory %s: %w", path, err)
@@ -79,7 +80,11 @@ func Open(path string) (*Dir, error) {
 	case !held:
 		return nil, fmt.Errorf("open data directory %s: %w: stop it first (`systemctl stop piccolo`), or choose another directory with --data-dir", path, ErrLocked)
 	}
-	return &Dir{path: path, lock: lock, process: rand.Text()}, nil
+	d := &Dir{path: path, lock: lock, process: rand.Text()}
+	if err := d.finishSwitch(func(string) {}); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	return d, nil
 }
 
 // Path returns the directory's path.
@@ -235,6 +240,11 @@ const (
 	// RecoveryKeyFile holds the recovery key on the master that created the cluster, until the user moves it to a safe
 	// place.
 	RecoveryKeyFile = "recovery.key"
+	// OldKeysDir holds the recovery keys that were still in RecoveryKeyFile when the cluster got new keys.
+	OldKeysDir = "old-recovery-keys"
+
+	// stagingDir holds the files of a Switch.
+	stagingDir = "new-keys"
 
 	lockFile = "lock"
 	// checkFile is the file that package readiness writes to measure the disk, without its leading "." and trailing
@@ -263,7 +273,7 @@ func own(name string) bool {
 	}
 	switch name {
 	case checkFile, lockFile, MemberFile, GossipFile, StoreKeyFile, SeedFile, ClockFile, CacheDir, OutboxDir, EtcdDir, restoringDir, SnapshotsDir, HeldDir, SealedDir, ProjectsDir, ImagesDir, RestoreFile, AdminTokenFile, RecoveryKeyFile,
-		pki.NodeKeyFile, pki.NodeCrtFile, pki.CACrtFile, pki.CAKeyFile:
+		OldKeysDir, stagingDir, pki.NodeKeyFile, pki.NodeCrtFile, pki.CACrtFile, pki.CAKeyFile:
 		return true
 	}
 	return strings.HasPrefix(name, asidePrefix)

@@ -88,7 +88,7 @@ func TestMembership(t *testing.T) {
 		t.Errorf("a damaged node.json: %v", err)
 	}
 	// Whatever else a later release has changed in it.
-	ok(t, os.WriteFile(d.Join(datadir.MemberFile), []byte(`{"version": 2, "id": {"key": "n-1"}}`), 0o600))
+	ok(t, os.WriteFile(d.Join(datadir.MemberFile), []byte(`{"version": 3, "id": {"key": "n-1"}}`), 0o600))
 	for what, err := range map[string]error{"read": member(d), "joined": d.Vacant()} {
 		if !errors.Is(err, datadir.ErrNewer) || strings.Contains(err.Error(), "reset") {
 			t.Errorf("a node.json of a newer piccolo is %s: %v", what, err)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -27,8 +28,9 @@ var (
 	ErrDamaged = errors.New("the file is damaged")
 )
 
-// memberVersion is the format version of node.json.
-const memberVersion = 1
+// The format versions of node.json. A master of a cluster with new keys has rekeyedVersion, so that a release of format 2
+// refuses to start on it: that release could neither back up the cluster nor keep out nodes with old keys.
+const memberVersion, rekeyedVersion = 1, 2
 
 // Membership is the content of node.json: the node's identity and cluster. It is written last, so a board that loses
 // power during init or join belongs to no cluster.
@@ -66,6 +68,11 @@ type Membership struct {
 	Epoch      workload.Epoch `json:"epoch,omitzero"`
 	StoreEpoch uint64         `json:"store_epoch,omitempty"`
 	Pending
+}
+
+// Rekeyed reports whether the cluster's CA is no longer the one from which its ID was derived.
+func (m Membership) Rekeyed() bool {
+	return m.Fingerprint != "" && m.ClusterID != backup.ClusterIDOf(m.Fingerprint)
 }
 
 // Pending records a master's unfinished store operations. Each is saved before it runs and is idempotent, so an
@@ -115,13 +122,13 @@ func ReadMembership(dir string) (Membership, error) {
 		return m, fmt.Errorf("read %s: %w", path, err)
 	}
 	var stamp struct{ Version int }
-	if err := json.Unmarshal(b, &stamp); err == nil && stamp.Version > memberVersion {
+	if err := json.Unmarshal(b, &stamp); err == nil && stamp.Version > rekeyedVersion {
 		return m, fmt.Errorf("read %s: %w", path, ErrNewer)
 	}
 	if err := json.Unmarshal(b, &m); err != nil {
 		return m, fmt.Errorf("read %s: %w: %w; %s", path, ErrDamaged, err, unreadable(dir))
 	}
-	if m.Version != memberVersion || m.ID == "" || !m.Role.Valid() {
+	if m.Version < memberVersion || m.ID == "" || !m.Role.Valid() {
 		return m, fmt.Errorf("read %s: %w; %s", path, ErrDamaged, unreadable(dir))
 	}
 	return m, nil
@@ -168,7 +175,9 @@ func (d *Dir) RaiseEpoch(e workload.Epoch) error {
 
 // Keep writes m to node.json.
 func (d *Dir) Keep(m Membership) error {
-	m.Version = memberVersion
+	if m.Version = memberVersion; m.Role == topology.RoleMaster && m.Rekeyed() {
+		m.Version = rekeyedVersion
+	}
 	return d.WriteJSON(MemberFile, m)
 }
 

@@ -26,6 +26,26 @@ const (
 	usedEvery = 24 * time.Hour
 )
 
+var (
+	userKind = records.Kind{Prefix: "accounts", Tag: "account", Noun: "user", List: "piccolo user ls", Format: 1, Limit: maxUsers}
+	keyKind  = records.Kind{Prefix: "keys", Tag: "key", Noun: "key", List: "piccolo key ls", Format: 1, Limit: maxKeys}
+)
+
+// RevokeAll deletes all keys and passwords from a store that no master runs on. Users keep their roles. A password's hash
+// is enough to sign a session, so it is as secret as the password.
+func RevokeAll(ctx context.Context, st *store.Member) error {
+	users := store.NewCollection[auth.UserRecord](st, userKind.Prefix, userKind.Tag)
+	all, _, err := records.Readable(ctx, users)
+	for i := 0; err == nil && i < len(all); i++ {
+		all[i].Value.Password = ""
+		_, _, err = users.Put(ctx, all[i].Key, all[i].Value)
+	}
+	if err != nil {
+		return err
+	}
+	return records.DeleteAll(ctx, store.NewCollection[auth.KeyRecord](st, keyKind.Prefix, keyKind.Tag))
+}
+
 // manager manages users and keys. It is safe for concurrent use.
 type manager struct {
 	h     *feature.Host
@@ -49,12 +69,7 @@ func Serve(h *feature.Host) {
 		h: h, hashing: make(chan struct{}, 1), unwritten: loop.NewMarks(), used: map[string]time.Time{}, failures: map[string]failures{},
 	}
 	// Credentials have no mirror, so that a revocation applies on every master at once.
-	m.users = feature.OpenDirect[auth.UserRecord](h, records.Kind{
-		Prefix: "accounts", Tag: "account", Noun: "user", List: "piccolo user ls", Format: 1, Limit: maxUsers,
-	})
-	m.keys = feature.OpenDirect[auth.KeyRecord](h, records.Kind{
-		Prefix: "keys", Tag: "key", Noun: "key", List: "piccolo key ls", Format: 1, Limit: maxKeys,
-	})
+	m.users, m.keys = feature.OpenDirect[auth.UserRecord](h, userKind), feature.OpenDirect[auth.KeyRecord](h, keyKind)
 	op.Handle(h.Router, api.ListUsers, m.listUsers)
 	op.Handle(h.Router, api.AddUser, m.addUser)
 	op.Handle(h.Router, api.PatchUser, m.patchUser)

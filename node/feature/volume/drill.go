@@ -102,7 +102,7 @@ func (d *Drilled) check(ctx context.Context) func(io.Reader) error {
 }
 
 func (x *drill) plain(ctx context.Context, v place.Volume, d *Drilled) error {
-	src, err := x.backups.Find(ctx, v.Data, "", x.key, time.Time{})
+	src, err := x.backups.Find(ctx, v.Data, "", x.key, false, time.Time{})
 	if err != nil {
 		return err
 	}

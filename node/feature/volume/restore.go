@@ -32,6 +32,8 @@ type RestoreRequest struct {
 	From string `json:"from,omitempty"`
 	// Key is the content of the recovery key's file. It is never stored.
 	Key string `json:"key,omitempty"`
+	// TrustOldKeys allows a Key from before the cluster got new keys, and with it the backups of that time.
+	TrustOldKeys bool `json:"trust_old_keys,omitempty"`
 	// At selects the newest state from before that time. The default is the newest state.
 	At time.Time `json:"at,omitzero"`
 	// Snapshot selects a snapshot of a protected volume. With At but neither From nor Key, its history is used too.
@@ -90,6 +92,9 @@ func (r RestoreRequest) operation() string {
 	}
 	if r.From != "" {
 		text += " from " + topology.Shorten(r.From)
+	}
+	if r.TrustOldKeys {
+		text += " trusting old keys"
 	}
 	if r.Snapshot != "" {
 		text += " to snapshot " + topology.Shorten(r.Snapshot)
@@ -198,7 +203,7 @@ func (x *restore) run(ctx context.Context) (err error) {
 		return err
 	}
 	for _, p := range x.parts {
-		if p.source, err = x.backups.Find(ctx, p.Data, x.From, key, x.At); err != nil {
+		if p.source, err = x.backups.Find(ctx, p.Data, x.From, key, x.TrustOldKeys, x.At); err != nil {
 			return err
 		}
 		defer p.source.Close()
@@ -447,10 +452,12 @@ type restoreFlags struct {
 	As       string `help:"restore into a new volume {NAME}, and leave the original alone"`
 	Node     string `help:"{NODE} for data whose node is gone"`
 	Yes      bool   `help:"do not ask for confirmation"`
+
+	TrustOldKeys bool `flag:"trust-old-keys" help:"accept a backup from before the cluster got new keys"`
 }
 
 func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, err error) {
-	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, Snapshot: f.Snapshot, Deleted: f.Deleted, As: f.As, Node: f.Node}
+	r := RestoreRequest{Volume: f.Volume, All: f.All, From: f.From, Snapshot: f.Snapshot, Deleted: f.Deleted, As: f.As, Node: f.Node, TrustOldKeys: f.TrustOldKeys}
 	if r.At, err = backup.ParseTime(f.At, time.Now()); err != nil {
 		return out, err
 	}

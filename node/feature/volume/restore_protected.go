@@ -137,7 +137,7 @@ func (x *diskRestore) source(ctx context.Context) (src history.Source, err error
 	if target == "" {
 		return src, api.Invalidf("it has no backup target").WithHint("use --from to name one, or omit --key to use its history")
 	}
-	w := history.Wanted{Volume: x.volume.Name, At: x.At}
+	w := history.Wanted{Volume: x.volume.Name, At: x.At, TrustOldKeys: x.TrustOldKeys}
 	if x.Deleted {
 		w.Disk = history.DeletedDisk
 	} else if x.At.IsZero() && !x.history.Missing(x.disk) {

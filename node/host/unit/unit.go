@@ -145,6 +145,14 @@ func (u *Unit) Start(ctx context.Context) error {
 	return nil
 }
 
+// Stop stops the service, which still starts at the next boot.
+func (u *Unit) Stop(ctx context.Context) error {
+	if err := u.opts.Manager.Stop(ctx, Name); err != nil {
+		return fmt.Errorf("stop %s: %w", Name, err)
+	}
+	return nil
+}
+
 // Disable stops and disables the service but keeps its files. It does nothing if the service is not installed.
 func (u *Unit) Disable(ctx context.Context) error {
 	packaged, err := u.packaged()
@@ -154,8 +162,8 @@ func (u *Unit) Disable(ctx context.Context) error {
 	if _, err := os.Stat(u.path()); errors.Is(err, fs.ErrNotExist) && !packaged {
 		return nil
 	}
-	if err := u.opts.Manager.Stop(ctx, Name); err != nil {
-		return fmt.Errorf("stop %s: %w", Name, err)
+	if err := u.Stop(ctx); err != nil {
+		return err
 	}
 	return u.enable(ctx, false)
 }

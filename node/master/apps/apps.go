@@ -520,6 +520,9 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 	if topology.Understood([]topology.Node{n}, topology.Format, "") == nil { // the leader asks about every node after each change
 		return nil
 	}
+	if err := topology.Understood([]topology.Node{n}, RekeyFormat, "a cluster with new keys"); err != nil && m.opts.Rekeyed {
+		return err
+	}
 	if err := understandSources(n); err != nil && m.hasSource(func(workload.Source) bool { return true }) {
 		return err
 	}

@@ -58,6 +58,9 @@ type Options struct {
 	Sessions Sessions
 	// Contested reports whether a node keeps a plan that the masters have lost.
 	Contested func(node string) bool
+	// Rekeyed is set if the cluster's keys were ever replaced. OldKeys then reports whether a node has yet to get them.
+	Rekeyed bool
+	OldKeys func(node string) bool
 	// Fresh blocks until the mirrors contain every write that any master has acknowledged.
 	Fresh func(ctx context.Context) error
 	// Ready is closed once all mirrors are filled.

@@ -160,6 +160,12 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 			if since, ok := s.lost[n.ID]; ok {
 				b.LostFor, b.Answering = time.Since(since), s.stopped.answering(n.ID, b.Assigned)
 			}
+			if m.opts.Rekeyed && m.opts.OldKeys(n.ID) { // its containers are still running
+				b.Answering = map[string]bool{}
+				for _, i := range b.Assigned {
+					b.Answering[i.ID] = true
+				}
+			}
 			if at, ok := s.back[n.ID]; ok {
 				b.Returning = max(0, returnTime-time.Since(at))
 			}

@@ -32,6 +32,15 @@ func Values[T any](ctx context.Context, c *store.Collection[T]) ([]T, error) {
 	return values, nil
 }
 
+// DeleteAll deletes the readable records of a collection, in as many transactions as there are records.
+func DeleteAll[T any](ctx context.Context, c *store.Collection[T]) error {
+	rows, _, err := Readable(ctx, c)
+	for i := 0; err == nil && i < len(rows); i++ {
+		err = c.Delete(ctx, rows[i].Key, rows[i].Revision)
+	}
+	return err
+}
+
 // Kind describes a type of record.
 type Kind struct {
 	// Prefix and Tag are stored, and must never change. See [store.NewCollection].

@@ -82,7 +82,7 @@ func initialize(ctx context.Context, o InitOptions) (res InitResult, err error) 
 		return res, topology.Invalidf("%s: choose another range with --network", found)
 	}
 	warned, err := o.createFirst(ctx, nil, func(o InitOptions, dir *datadir.Dir, m datadir.Membership) error {
-		res, err = found(ctx, dir, o, m)
+		res, err = found(dir, o, m)
 		return err
 	})
 	res.Warnings = append(warned, res.Warnings...)
@@ -193,54 +193,39 @@ func isOurs(a netip.Addr) bool {
 }
 
 // found writes the initial state of a new cluster.
-func found(ctx context.Context, dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, error) {
+func found(dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, error) {
 	clock, err := o.Clock(dir)
 	if err != nil {
 		return InitResult{}, err
 	}
-	ca, err := pki.NewCA(m.Cluster, clock)
+	ca, join, seed, err := createKeys(dir, m.Cluster, clock, "made by init")
 	if err != nil {
 		return InitResult{}, err
 	}
-	if err := ca.Save(dir.Path()); err != nil {
-		return InitResult{}, err
-	}
-	m.Fingerprint, m.ClusterID = ca.Fingerprint(), "c-"+ca.Fingerprint()[:12]
+	m.Fingerprint, m.ClusterID = ca.Fingerprint(), backup.ClusterIDOf(ca.Fingerprint())
 	if m.ID, err = ownCertificate(dir, ca, m, o.CertificateLifetime); err != nil {
 		return InitResult{}, err
 	}
-	if err := store.CreateKeyFile(dir.Join(datadir.StoreKeyFile)); err != nil {
+	seed.Cluster = topology.ClusterTopology{ID: m.ClusterID, Name: m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()}
+	if seed.Node, err = o.firstNode(m, clock.Now()); err != nil {
 		return InitResult{}, err
 	}
-	keyring := gossip.Keyring{Primary: gossip.NewKey()}
-	if err := dir.Write(datadir.GossipFile, keyring.Encode()); err != nil {
-		return InitResult{}, err
-	}
-	join, seed, err := o.seed(ctx, dir, m, clock.Now())
-	if err != nil {
-		return InitResult{}, err
-	}
-	seed.Keyring = masterconn.WireKeyring(keyring)
-	recovery, err := backup.NewKey(m.Cluster, m.Fingerprint, clock.Now())
-	if err != nil {
-		return InitResult{}, err
-	}
-	if err := dir.Write(datadir.RecoveryKeyFile, recovery.Encode()); err != nil {
-		return InitResult{}, err
-	}
-	seed.Recovery = workload.RecoveryKey{Recipient: recovery.Recipient(), CreatedAt: recovery.Created}
 	if err := dir.WriteJSON(datadir.SeedFile, seed); err != nil {
 		return InitResult{}, err
 	}
 	if err := errors.Join(clock.Save(), dir.Keep(m)); err != nil {
 		return InitResult{}, err
 	}
+	return resultOf(dir, m, join, clockWarning(clock, seed.JoinToken)), nil
+}
+
+func resultOf(dir *datadir.Dir, m datadir.Membership, join auth.Token, warnings []string) InitResult {
 	return InitResult{
 		NodeID: m.ID, Name: m.Name, Cluster: m.Cluster, ClusterID: m.ClusterID, API: m.Masters[0], Fingerprint: m.Fingerprint,
 		JoinToken: join.Reveal(), JoinCommand: "piccolo join " + m.Masters[0] + " --token " + join.Reveal(),
 		AdminToken: dir.Join(datadir.AdminTokenFile), RecoveryKey: dir.Join(datadir.RecoveryKeyFile),
-		Warnings: clockWarning(clock, seed.JoinToken),
-	}, nil
+		Warnings: append([]string{}, warnings...),
+	}
 }
 
 // clockWarning returns a warning if the clock is not trusted. Correcting the clock later fixes everything except the first
@@ -254,53 +239,66 @@ func clockWarning(clock *pki.Clock, join auth.JoinRecord) []string {
 		clock.Now().UTC().Format(time.DateTime+" UTC"), doubt, join.ExpiresAt.UTC().Format(time.DateOnly), join.ID)}
 }
 
+// createKeys writes a CA, the store, gossip and recovery keys and an administrator's token to dir. It returns a join token,
+// and a seed with the records for all of them. origin describes the tokens.
+func createKeys(dir *datadir.Dir, cluster string, clock *pki.Clock, origin string) (ca *pki.CA, join auth.Token, seed master.Seed, err error) {
+	if ca, err = pki.NewCA(cluster, clock); err != nil {
+		return nil, join, seed, err
+	}
+	now, keyring := clock.Now(), gossip.Keyring{Primary: gossip.NewKey()}
+	admin, user, adminErr := auth.NewAPIToken(auth.APIOptions{Fingerprint: ca.Fingerprint(), Now: now, Description: origin})
+	join, record, joinErr := auth.NewJoinToken(auth.JoinOptions{Fingerprint: ca.Fingerprint(), Now: now, Description: origin})
+	recovery, err := backup.NewKey(cluster, ca.Fingerprint(), now)
+	if err := cmp.Or(err, adminErr, joinErr); err != nil {
+		return nil, join, seed, err
+	}
+	seed = master.Seed{
+		AdminUser: user, JoinToken: record, Keyring: masterconn.WireKeyring(keyring),
+		Recovery: workload.RecoveryKey{Recipient: recovery.Recipient(), CreatedAt: recovery.Created},
+	}
+	return ca, join, seed, cmp.Or(
+		ca.Save(dir.Path()), store.CreateKeyFile(dir.Join(datadir.StoreKeyFile)), dir.Write(datadir.GossipFile, keyring.Encode()),
+		dir.Write(datadir.AdminTokenFile, []byte(admin.Reveal()+"\n")), dir.Write(datadir.RecoveryKeyFile, recovery.Encode()))
+}
+
 // ownCertificate creates the first master's key and signs its certificate.
 func ownCertificate(dir *datadir.Dir, ca *pki.CA, m datadir.Membership, lifetime time.Duration) (string, error) {
 	identity, err := pki.CreateKey(dir.Path())
 	if err != nil {
 		return "", err
 	}
+	return identity.ID(), certify(identity, ca, m, lifetime)
+}
+
+// certify signs and saves a master's certificate.
+func certify(identity *pki.Identity, ca *pki.CA, m datadir.Membership, lifetime time.Duration) error {
 	csr, err := identity.CSR()
 	if err != nil {
-		return "", err
+		return err
 	}
 	addr, err := netip.ParseAddr(m.Address)
 	if err != nil {
-		return "", fmt.Errorf("address %q: %w", m.Address, err)
+		return fmt.Errorf("address %q: %w", m.Address, err)
 	}
 	chain, err := ca.SignNode(csr, pki.NodeProfile{
 		ID: identity.ID(), Role: m.Role, IPs: []netip.Addr{addr}, DNSNames: []string{m.Name}, Lifetime: lifetime,
 	})
 	if err != nil {
-		return "", err
+		return err
 	}
-	return identity.ID(), identity.SaveCertificate(chain, ca.PEM())
+	return identity.SaveCertificate(chain, ca.PEM())
 }
 
-// seed generates the first tokens and returns the initial content of the store. It writes the administrator's token to
-// its file and returns the join token. The seed contains only their hashes.
-func (o InitOptions) seed(ctx context.Context, dir *datadir.Dir, m datadir.Membership, now time.Time) (auth.Token, master.Seed, error) {
-	admin, user, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: m.Fingerprint, Now: now, Description: "made by init"})
-	if err != nil {
-		return auth.Token{}, master.Seed{}, err
-	}
-	join, record, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: m.Fingerprint, Now: now, Description: "made by init"})
-	if err != nil {
-		return auth.Token{}, master.Seed{}, err
-	}
-	n := topology.Node{
+// firstNode returns the record of a new cluster's master.
+func (o InitOptions) firstNode(m datadir.Membership, now time.Time) (n topology.Node, err error) {
+	n = topology.Node{
 		ID: m.ID, Name: m.Name, IP: m.Address, Role: m.Role, Seat: topology.SeatVoter, CreatedAt: now, Labels: o.labels(), Version: o.Version, Format: topology.Format,
 		Platform: machine.Platform(), GossipPort: m.GossipPort, APIPort: m.APIPort, MachineID: machine.ID(),
 	}
-	for _, signal := range []topology.Signal{topology.SignalRequested, topology.SignalApproved} {
-		if n, err = topology.Apply(n, signal, nil, now); err != nil {
-			return auth.Token{}, master.Seed{}, err
-		}
+	if n, err = topology.Apply(n, topology.SignalRequested, nil, now); err != nil {
+		return n, err
 	}
-	return join, master.Seed{
-		Cluster: topology.ClusterTopology{ID: m.ClusterID, Name: m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()},
-		Node:    n, AdminUser: user, JoinToken: record,
-	}, dir.Write(datadir.AdminTokenFile, []byte(admin.Reveal()+"\n"))
+	return topology.Apply(n, topology.SignalApproved, nil, now)
 }
 
 // labels returns a copy of the labels that is never nil.

@@ -48,6 +48,10 @@ type JoinOptions struct {
 	Name      string
 	Advertise netip.AddrPort
 	Labels    map[string]string
+	// Rekey replaces the certificates and keys of a node whose cluster has new keys. See NewKeys.
+	Rekey bool
+	// Stop, if not nil, stops the daemon. Rekey calls it once the master has admitted the node.
+	Stop func(context.Context) error
 	// SetClock, if not nil, is called with the master's time if this board's clock is far off.
 	SetClock func(time.Time) error
 	// Progress, if not nil, is called with a description of each step. slow marks a message that must be shown to
@@ -91,6 +95,9 @@ func Join(ctx context.Context, o JoinOptions) (JoinResult, error) {
 }
 
 func join(ctx context.Context, o JoinOptions) (_ JoinResult, err error) {
+	if o.Rekey {
+		return rekey(ctx, o)
+	}
 	if o.Token == "" {
 		if known, err := datadir.ReadMembership(o.WithDefaults().DataDir); err == nil {
 			return o.again(known)
@@ -199,19 +206,23 @@ type enrolment struct {
 // farRoundTrip is a round-trip time above that of any LAN, and above what the LAN link profiles allow for.
 const farRoundTrip = 120 * time.Millisecond
 
-func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
-	var err error
+// pin finds a master of the token's CA, sets the clock from it if that was requested, and returns its time.
+func (e *enrolment) pin(ctx context.Context) (masterTime time.Time, err error) {
 	if e.clock, err = pki.NewClock(pki.ClockOptions{Build: e.opts.BuildTime}); err != nil {
-		return JoinResult{}, err
+		return masterTime, err
 	}
 	if e.tls, e.pinned, err = pki.EnrolTLS(e.token.Fingerprint, e.clock); err != nil {
-		return JoinResult{}, err
+		return masterTime, err
 	}
-	masterTime, err := e.meet(ctx)
+	if masterTime, err = e.meet(ctx); err != nil {
+		return masterTime, err
+	}
+	return masterTime, e.opts.adoptClock(time.Now(), masterTime)
+}
+
+func (e *enrolment) run(ctx context.Context) (JoinResult, error) {
+	masterTime, err := e.pin(ctx)
 	if err != nil {
-		return JoinResult{}, err
-	}
-	if err := e.opts.adoptClock(time.Now(), masterTime); err != nil {
 		return JoinResult{}, err
 	}
 	if err := e.reachable(); err != nil {
@@ -380,7 +391,7 @@ func (e *enrolment) registration(ctx context.Context, report readiness.Report) w
 	host, _ := os.Hostname()
 	r := workload.Registration{
 		NodeID: e.m.ID, Name: e.m.Name, Hostname: host, IP: e.m.Address, Role: e.m.Role, Token: e.token.Reveal(),
-		Resources: agent.Resources(ctx, e.dir.Path()), Platform: machine.Platform(), Labels: e.opts.Labels, Version: e.opts.Version, Format: topology.Format, MachineID: machine.ID(),
+		Resources: agent.Resources(ctx, e.opts.DataDir), Platform: machine.Platform(), Labels: e.opts.Labels, Version: e.opts.Version, Format: topology.Format, MachineID: machine.ID(),
 		GossipPort: e.m.GossipPort, APIPort: e.m.APIPort, Time: e.clock.Now(), Hardware: machine.Hardware(),
 	}
 	for _, res := range report.Results {

@@ -115,7 +115,7 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 	if r.ca, err = loadBackupCA(r.dir.Path(), r.clock, r.info.Fingerprint); err != nil {
 		return RestoreResult{}, err
 	}
-	r.m.Cluster, r.m.ClusterID, r.m.Fingerprint = r.info.Cluster, r.info.ClusterID, r.info.Fingerprint
+	r.m.Cluster, r.m.Fingerprint = r.info.Cluster, r.info.Fingerprint
 	if r.m.ID, err = ownCertificate(r.dir, r.ca, r.m, r.opts.CertificateLifetime); err != nil {
 		return RestoreResult{}, err
 	}
@@ -124,6 +124,7 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 	if err != nil {
 		return RestoreResult{}, err
 	}
+	r.m.ClusterID = revived.ClusterID // differs from the manifest's if the cluster has had new keys
 	r.m.BeginEpoch(workload.Epoch{Number: r.info.Epoch + config.EpochMargin, Gaps: revived.Epoch.Gaps}, restored.From, restored.Revision, "restored from a backup of "+r.info.Time.UTC().Format(time.DateTime)+" UTC", r.clock.Now())
 	if err := errors.Join(r.clock.Save(), r.dir.Keep(r.m)); err != nil {
 		return RestoreResult{}, err
@@ -190,9 +191,23 @@ func (r *restoration) store(ctx context.Context) (store.Restored, master.Revived
 	if err != nil {
 		return restored, master.Revived{}, err
 	}
+	var revived master.Revived
+	err = withStore(ctx, o, func(ctx context.Context, member *store.Member) (err error) {
+		now := r.clock.Now()
+		revived, err = master.Revive(ctx, member, master.Revival{Now: now, Node: topology.Node{
+			ID: r.m.ID, Name: r.m.Name, IP: r.m.Address, Role: r.m.Role, CreatedAt: now, Labels: r.opts.labels(), Version: r.opts.Version, Format: topology.Format,
+			Platform: machine.Platform(), GossipPort: r.m.GossipPort, APIPort: r.m.APIPort, MachineID: machine.ID(),
+		}})
+		return err
+	})
+	return restored, revived, err
+}
+
+// withStore runs a restored store for the duration of edit.
+func withStore(ctx context.Context, o store.Options, edit func(context.Context, *store.Member) error) error {
 	member, err := store.New(o)
 	if err != nil {
-		return restored, master.Revived{}, err
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, reviveTimeout)
 	defer cancel()
@@ -203,15 +218,11 @@ func (r *restoration) store(ctx context.Context) (store.Restored, master.Revived
 	select {
 	case <-member.Ready():
 	case err := <-ended:
-		return restored, master.Revived{}, errors.Join(err, ctx.Err())
+		return errors.Join(err, ctx.Err())
 	}
-	now := r.clock.Now()
-	revived, err := master.Revive(ctx, member, master.Revival{ClusterID: r.m.ClusterID, Now: now, Node: topology.Node{
-		ID: r.m.ID, Name: r.m.Name, IP: r.m.Address, Role: r.m.Role, CreatedAt: now, Labels: r.opts.labels(), Version: r.opts.Version, Format: topology.Format,
-		Platform: machine.Platform(), GossipPort: r.m.GossipPort, APIPort: r.m.APIPort, MachineID: machine.ID(),
-	}})
+	err = edit(ctx, member)
 	stop()
-	return restored, revived, errors.Join(err, <-ended)
+	return errors.Join(err, <-ended)
 }
 
 func (r *restoration) result(restored store.Restored, revived master.Revived) RestoreResult {

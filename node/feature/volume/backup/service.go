@@ -28,6 +28,7 @@ type Service struct {
 	h       *feature.Host
 	places  *place.Service
 	targets *records.Set[record]
+	oldCAs  *records.Direct[[]byte]
 
 	mu               sync.Mutex
 	plain, protected *lane
@@ -40,6 +41,7 @@ func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Serv
 		Prefix: "backup-targets", Tag: "backup-target", Noun: "backup target", List: "piccolo backup target ls", Format: 2, Limit: maxTargets,
 		Unplanned: true,
 	})
+	s.oldCAs = feature.OpenDirect[[]byte](h, oldCAs)
 	op.Handle(h.Router, ListTargets, s.listTargets)
 	op.Handle(h.Router, AddTarget, s.addTarget)
 	op.HandleAction(h.Router, RemoveTarget, s.removeTarget)

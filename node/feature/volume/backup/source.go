@@ -26,14 +26,14 @@ type Source struct {
 }
 
 // Find returns the newest archive of d on the target from, or the newest that was made by at. The default target is
-// that of d. It checks the archive's signature and the key. The caller must close the result.
-func (s *Service) Find(ctx context.Context, d workload.Data, from string, key bundle.Key, at time.Time) (_ *Source, err error) {
+// that of d. It checks the archive's signature and the key. See OpenFor for trustOld. The caller must close the result.
+func (s *Service) Find(ctx context.Context, d workload.Data, from string, key bundle.Key, trustOld bool, at time.Time) (_ *Source, err error) {
 	t := taskOf(d)
 	if t.To = cmp.Or(from, t.To); t.To == "" {
 		return nil, api.Invalidf("it has no backup target").WithHint("use --from to name one")
 	}
 	src := &Source{volume: t.name, key: key, Options: transfer.Options{SkipDevices: true}}
-	if src.store, err = s.Open(ctx, t.To); err != nil {
+	if src.store, err = s.OpenFor(ctx, t.To, key, trustOld); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -49,7 +49,7 @@ func (s *Service) Find(ctx context.Context, d workload.Data, from string, key bu
 		return nil, err
 	}
 	var newest Archive
-	if s.update(t, func(st *state) { newest = st.Archive }); at.IsZero() && newest.Number > src.Number {
+	if s.update(t, func(st *state) { newest = st.Archive }); at.IsZero() && src.store.oldCA == nil && newest.Number > src.Number {
 		return nil, api.Conflictf("the target no longer has the newest backup, of %s", stamp(newest.Time)).
 			WithHint("use --at %s to restore the one before it", stamp(src.Time))
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -58,6 +59,8 @@ type Store struct {
 	root      string
 	recipient string
 	identity  *pki.Identity
+	// oldCA, if not nil, replaces the cluster's CA for verifying manifests.
+	oldCA *x509.Certificate
 }
 
 // NewStore returns the directory root of a target. It encrypts to the public key recipient, and signs as identity.
@@ -200,7 +203,7 @@ func (s *Store) Manifest(ctx context.Context, name string) (m Manifest, err erro
 		return Manifest{}, fmt.Errorf("%s: %w: cannot parse its manifest", name, ErrDamaged)
 	}
 	// Backups outlive certificates, so the validity period is not checked.
-	signer, err := pki.VerifyNode(s.identity.CA(), file.Certificate, purpose, file.Manifest, file.Signature)
+	signer, err := pki.VerifyNode(cmp.Or(s.oldCA, s.identity.CA()), file.Certificate, purpose, file.Manifest, file.Signature)
 	if err != nil || signer.Role != topology.RoleMaster || m.Name != name {
 		return Manifest{}, fmt.Errorf("%s: %w: no master of this cluster signed it under this name", name, ErrDamaged)
 	}

@@ -72,7 +72,7 @@ func TestStoreDetectsChanges(t *testing.T) {
 	directory, err := target.Open(ctx, target.Config{URL: dir})
 	must(t, err)
 	signedBy := func(ca *pki.CA, role topology.Role) *Store {
-		return &Store{directory, "c-1", key.Recipient(), newIdentity(t, ca, role)}
+		return NewStore(directory, "c-1", key.Recipient(), newIdentity(t, ca, role))
 	}
 	st, file := signedBy(ca, topology.RoleMaster), filepath.Join(dir, "c-1/a/x")
 	defer st.Close()

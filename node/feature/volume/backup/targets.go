@@ -2,12 +2,12 @@ package backup
 
 import (
 	"context"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
+	bundle "piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/target"
@@ -188,8 +188,8 @@ func (s *Service) connect(ctx context.Context, r record) (*Store, error) {
 	return st, err
 }
 
-// rootOf returns the directory of the cluster with the given CA fingerprint, which is the cluster's ID.
-func rootOf(fingerprint string) string { return fmt.Sprintf("c-%.12s", fingerprint) }
+// rootOf returns the directory of the cluster with the given CA fingerprint. New keys start a new directory.
+func rootOf(fingerprint string) string { return bundle.ClusterIDOf(fingerprint) }
 
 // Open connects to the named target. The connection ends with ctx or with Close.
 func (s *Service) Open(ctx context.Context, name string) (*Store, error) {
@@ -199,8 +199,11 @@ func (s *Service) Open(ctx context.Context, name string) (*Store, error) {
 	}
 	st, err := s.connect(ctx, r.Value)
 	if err == nil {
-		var found []target.Object
-		if found, err = st.target.List(ctx, path.Join(st.root, path.Dir(marker))); err == nil && len(found) == 0 {
+		var found bool
+		if found, err = st.marked(ctx, st.root); err == nil && !found {
+			found, err = s.inheritMarker(ctx, st)
+		}
+		if err == nil && !found {
 			err = api.Conflictf("%s is missing, so its disk is not mounted or was erased", path.Join(st.root, marker)).
 				WithHint("mount the disk, or start over with `piccolo backup target add --replace`")
 		}
@@ -209,6 +212,11 @@ func (s *Service) Open(ctx context.Context, name string) (*Store, error) {
 		}
 	}
 	return st, Explain(err, "cannot open backup target %s", name)
+}
+
+func (s *Store) marked(ctx context.Context, root string) (bool, error) {
+	found, err := s.target.List(ctx, path.Join(root, path.Dir(marker)))
+	return len(found) > 0, err
 }
 
 func (s *Service) removeTarget(ctx context.Context, _ auth.Principal, name string) error {

@@ -72,11 +72,13 @@ type Wanted struct {
 	Volume string
 	At     time.Time
 	Disk   DiskChoice
+	// TrustOldKeys allows backups from before the cluster got new keys.
+	TrustOldKeys bool
 }
 
 // InBackup finds a state on a target. It can be read until ctx ends, which it must.
 func (s *Service) InBackup(ctx context.Context, target string, key bundle.Key, r disk.Record, w Wanted) (Source, error) {
-	st, err := s.backups.Open(ctx, target)
+	st, err := s.backups.OpenFor(ctx, target, key, w.TrustOldKeys)
 	if err != nil {
 		return Source{}, err
 	}

@@ -193,7 +193,7 @@ func (w *world) replay(src Source) (int, error) {
 }
 
 func (w *world) find(at time.Time, choice DiskChoice) (Source, error) {
-	return Wanted{"db", at, choice}.find(w.Context(), w.store, w.key, w.record)
+	return Wanted{Volume: "db", At: at, Disk: choice}.find(w.Context(), w.store, w.key, w.record)
 }
 
 // restores checks that the target has exactly the writes up to each of the times ago.

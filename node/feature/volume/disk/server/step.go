@@ -111,7 +111,7 @@ func install(ctx context.Context, o installOptions) error {
 	var hidden []string
 	for _, name := range []string{
 		pki.CAKeyFile, datadir.StoreKeyFile, datadir.AdminTokenFile, datadir.RecoveryKeyFile, datadir.GossipFile,
-		datadir.EtcdDir, datadir.SnapshotsDir, datadir.CacheDir,
+		datadir.EtcdDir, datadir.SnapshotsDir, datadir.CacheDir, datadir.OldKeysDir,
 	} {
 		hidden = append(hidden, unit.Quote("-"+o.DataDir+"/"+name, false))
 	}

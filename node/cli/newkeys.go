@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	ucli "github.com/urfave/cli/v2"
+
+	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/host/unit"
+)
+
+// pausedDaemon stops the service for a command that needs the data directory, and starts it again if the command fails.
+type pausedDaemon struct {
+	a *app
+	// service is nil if the daemon runs in a terminal, where the user must stop it.
+	service service
+	stopped bool
+}
+
+func (d *pausedDaemon) stop(ctx context.Context) error {
+	if d.service == nil {
+		return nil
+	}
+	running, err := d.service.Running(ctx)
+	if err != nil || !running {
+		return err
+	}
+	d.a.step("stopping " + unit.Name)
+	d.stopped = true
+	return d.service.Stop(ctx)
+}
+
+// resume returns the command's error.
+func (d *pausedDaemon) resume(ctx context.Context, failure error) error {
+	if d.stopped {
+		if err := d.a.startService(ctx, d.service); err != nil {
+			d.a.notef("Warning: %v", err)
+		}
+	}
+	return failure
+}
+
+// newKeysOutput is the output of `piccolo recover --new-keys -o json`.
+type newKeysOutput struct {
+	setup.NewKeysResult
+	readyAfter
+}
+
+func (a *app) newKeys(c *ucli.Context) error {
+	p, err := a.choosePlace(c.Context, c.Bool("foreground"))
+	if err != nil {
+		return err
+	}
+	if err := a.confirm(c, "The cluster's CA and keys will be replaced, and all tokens, API keys and passwords revoked. "+
+		"Every other node is cut off until you run a command on it; its containers keep running. Continue?"); err != nil {
+		return err
+	}
+	daemon := &pausedDaemon{a: a, service: p.service}
+	res, err := a.machine.newKeys(c.Context, setup.NewKeysOptions{Options: a.nodeOptions(), Stop: daemon.stop, Progress: a.step})
+	if err != nil {
+		return daemon.resume(c.Context, err)
+	}
+	a.warnings(res.Warnings)
+	return a.bringUp(c.Context, p, res.NodeID, func(took time.Duration) error {
+		return a.print(newKeysOutput{res, readyAfter{took.Seconds()}}, func(w io.Writer) { newKeysPage(w, res, took) })
+	})
+}
+
+func newKeysPage(w io.Writer, res setup.NewKeysResult, took time.Duration) {
+	fmt.Fprintf(w, "Cluster %s has new keys, and %s is its only master.\n", res.Cluster, res.Name)
+	readyLine(w, took)
+	fmt.Fprintf(w, "Admin token   %s (for `piccolo login`; create API keys and set passwords again)\n", res.AdminToken)
+	fmt.Fprintf(w, "Recovery key  %s (decrypts new backups; move it off this node and keep it in two safe places)\n", res.RecoveryKey)
+	if res.OldRecoveryKey != "" {
+		fmt.Fprintf(w, "Previous key  %s (decrypts older backups; move it too)\n", res.OldRecoveryKey)
+	}
+	if len(res.Nodes) > 0 {
+		fmt.Fprintf(w, "\nRun this on %s, as root, within 24 hours:\n\n%s\n", sanitize(strings.Join(res.Nodes, ", ")), res.JoinCommand)
+	}
+	fmt.Fprintln(w, "\nThen:")
+	for _, name := range res.Masters {
+		fmt.Fprintf(w, "  - Run `piccolo node promote %s`.\n", sanitize(name))
+	}
+	fmt.Fprintln(w, "  - Start the apps that you stopped.")
+	if len(res.Secrets) > 0 {
+		fmt.Fprintf(w, "  - Change these secrets, which the old keys revealed: %s.\n", sanitize(strings.Join(res.Secrets, ", ")))
+	}
+	fmt.Fprintln(w, "  - Change the credentials of backup targets, and link parent and child clusters again: see /usr/local/share/piccolo/docs/recovery.md.")
+}

@@ -1,0 +1,60 @@
+package backup
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"path"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/store"
+)
+
+// oldCAs holds the certificates of the cluster's former CAs in DER, by fingerprint.
+var oldCAs = records.Kind{Prefix: "old-cas", Tag: "old-ca", Noun: "former CA", Format: 3}
+
+// RetireCA records a replaced CA in a store that no master runs on, so that its backups can still be verified.
+func RetireCA(ctx context.Context, st *store.Member, ca *x509.Certificate) error {
+	_, _, err := store.NewCollection[[]byte](st, oldCAs.Prefix, oldCAs.Tag).Put(ctx, pki.Fingerprint(ca), ca.Raw)
+	return err
+}
+
+// inheritMarker writes the marker if the directory of a former CA has one, and reports whether it did.
+func (s *Service) inheritMarker(ctx context.Context, st *Store) (bool, error) {
+	all, _, err := s.oldCAs.List(ctx)
+	for i := 0; err == nil && i < len(all); i++ {
+		var found bool
+		if found, err = st.marked(ctx, rootOf(all[i].Key)); found {
+			return true, st.target.Put(ctx, path.Join(st.root, marker), strings.NewReader(readme))
+		}
+	}
+	return false, err
+}
+
+// OpenFor is like Open, for reading the backups that key decrypts. A key of a former CA requires trustOld, because whoever
+// has that CA's key can forge its backups.
+func (s *Service) OpenFor(ctx context.Context, name string, key bundle.Key, trustOld bool) (*Store, error) {
+	r, err := s.oldCAs.Read(ctx, key.Fingerprint)
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		return s.Open(ctx, name)
+	case err != nil:
+		return nil, err
+	case !trustOld:
+		return nil, api.Invalidf("this recovery key is from before the cluster got new keys, and whoever has the old keys can forge its backups").
+			WithHint("use the new recovery key; for an older backup, run `piccolo volume restore` with --trust-old-keys")
+	}
+	ca, err := x509.ParseCertificate(r.Value)
+	if err != nil {
+		return nil, err
+	}
+	st, err := s.Open(ctx, name)
+	if err == nil {
+		st.root, st.oldCA = rootOf(key.Fingerprint), ca
+	}
+	return st, err
+}
