@@ -82,7 +82,7 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
 test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release (root)
-	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling
+	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling peers
 	scripts/lab/prepare
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
 	$(MAKE) --no-print-directory test-race RACE=./...
@@ -113,9 +113,9 @@ bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups
 	scripts/deps lab rootfs kernel
 	go run ./scripts/bench -binary bin/piccolo -json bench.json -only '$(ONLY)'
 
-bench-peers: build ## Compare Piccolo with Swarm, and with Nomad if it is on the PATH; writes bin/peers.json (root)
+bench-peers: build ## Compare Piccolo with its last release, Swarm, and Nomad if it is on the PATH; writes bin/peers.json (root)
 	scripts/deps lab rootfs peers
-	go run ./scripts/bench peers -binary bin/piccolo -json bin/peers.json -only '$(ONLY)'
+	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo b98d9ac4) -json bin/peers.json -only '$(ONLY)'
 
 chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab

@@ -18,6 +18,11 @@ const (
 	// armReading prints the board's uptime, and the CPU time of the daemon's unit and of everything.
 	armReading = `echo $(cut -d' ' -f1 /proc/uptime) $(for group in system.slice/piccolo.service .; do
 		sed -n 's/^usage_usec //p' /sys/fs/cgroup/$group/cpu.stat || echo 0; done)`
+	// armContainers takes a number, and waits up to ten minutes until so many containers run.
+	armContainers = `for i in $(seq 300) fail; do [ $i != fail ]; [ "$(pgrep -cx app)" != %d ] || break; sleep 2; done`
+	// armMemory prints the KB of PSS and of anonymous memory of the programs that board.whole counts.
+	armMemory = `for pid in $(pgrep -x 'piccolo|podman|conmon|aardvark-dns'; pgrep -f 'systemd-journald piccolo$'); do cat /proc/$pid/smaps_rollup; done |
+		awk '$1 == "Pss:" { pss += $2 } $1 == "Pss_Anon:" { anonymous += $2 } END { print pss, anonymous }'`
 )
 
 // armBoard is an emulated board whose clock counts instructions. Its times are those of one core that runs 10⁹ instructions
@@ -59,7 +64,30 @@ func (b armBoard) asSub(ctx context.Context) error {
 		return err
 	}
 	b.record("idle sub: CPU of one core", "%", atMost(0.3, "≤ 0.3 %"), 100*idle.daemon/idle.elapsed)
-	return nil
+	return b.wholeSub(ctx)
+}
+
+// wholeSub measures the memory of a sub with ten containers. It waits on the board, which may count as lost meanwhile.
+func (b armBoard) wholeSub(ctx context.Context) error {
+	file := fmt.Sprintf("name: whole\nservices:\n  web:\n    image: %s\n    deploy: {replicas: 10, placement: {constraints: [node.hostname==%s]}}\n", checkedImage, b.host.Name)
+	if _, err := b.lab.Run(ctx, strings.NewReader(file), "exec", b.master().Name, "--", "piccolo", "deploy", "--detach", "-f", "-"); err != nil {
+		return err
+	}
+	out, err := b.exec(ctx, fmt.Sprintf(armContainers+"; sleep %.0f\n%s", 10, (2*armSettle).Seconds(), armMemory))
+	if err != nil {
+		return err
+	}
+	var pss, anonymous float64
+	if _, err := fmt.Sscan(out, &pss, &anonymous); err != nil {
+		return fmt.Errorf("read the memory %q: %w", out, err)
+	}
+	b.record("whole sub, 10 containers: memory (PSS)", "MB", atMost(45, "≤ 45 MB"), pss/1024)
+	b.record("whole sub, 10 containers: anonymous memory", "MB", atMost(20, "≤ 20 MB"), anonymous/1024)
+	if err := b.lab.Do(ctx, "exec", b.master().Name, "--", "piccolo", "app", "rm", "whole"); err != nil {
+		return err
+	}
+	_, err = b.exec(ctx, fmt.Sprintf(armContainers, 0))
+	return err
 }
 
 // asMaster gives the board a cluster of its own, with the boards that have not joined yet as its subs.

@@ -41,7 +41,7 @@ func TestBench(t *testing.T) {
 func TestPeers(t *testing.T) {
 	var talk bytes.Buffer
 	binary := cmp.Or(os.Getenv("PICCOLO_BIN"), "../../bin/piccolo")
-	p, err := parsePeers([]string{"-binary", binary, "-runs", "1", "-settle", "0s", "-window", "1s"}, &talk)
+	p, err := parsePeers([]string{"-binary", binary, "-rounds", "1", "-runs", "1", "-image-mb", "5", "-settle", "0s", "-window", "1s"}, &talk)
 	if err != nil {
 		t.Fatal(err)
 	}

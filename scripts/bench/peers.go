@@ -6,8 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +24,8 @@ type comparison struct {
 	session
 	systems []system
 	trials  []trial
+	// rounds is how often each system gets a new cluster. imageMB is the size of the image in the image trials.
+	rounds, imageMB int
 }
 
 // metric is a row of the comparison.
@@ -51,7 +55,7 @@ func parsePeers(args []string, talk io.Writer) (*comparison, error) {
 	p := &comparison{session: session{talk: talk}}
 	o := &p.opts
 	var known []string
-	for _, t := range trials() {
+	for _, t := range trials(0) {
 		known = append(known, t.name)
 	}
 	installed := "piccolo,swarm"
@@ -65,9 +69,12 @@ func parsePeers(args []string, talk io.Writer) (*comparison, error) {
 	only := f.String("only", "", "comma-separated trials to run: "+strings.Join(known, ", "))
 	f.StringVar(&o.binary, "binary", "bin/piccolo", "the piccolo binary to measure")
 	f.StringVar(&o.json, "json", "", "write the results and all samples to this file")
-	f.IntVar(&o.runs, "runs", 0, "samples of each trial, up to 30 (default: 1 to 5, depending on the trial)")
+	previous := f.String("previous", "", "the binary of an earlier release, to measure as another system")
+	f.IntVar(&p.rounds, "rounds", 5, "rounds, in each of which every system gets a new cluster")
+	f.IntVar(&o.runs, "runs", 0, "samples of each trial in a round, up to 30 (default: 1 to 4, depending on the trial)")
+	f.IntVar(&p.imageMB, "image-mb", 150, "size of the large image")
 	f.DurationVar(&o.settle, "settle", 11*time.Second, "wait between a deploy and a fault; the other waits are in proportion")
-	f.DurationVar(&o.window, "window", time.Minute, "length of the idle window; that of the health checks is a third")
+	f.DurationVar(&o.window, "window", 10*time.Minute, "length of the idle and logging windows; that of the health checks is a tenth")
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
@@ -76,6 +83,8 @@ func parsePeers(args []string, talk io.Writer) (*comparison, error) {
 		return nil, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	case o.runs < 0 || o.runs > 30:
 		return nil, fmt.Errorf("invalid -runs %d: must be 1 to 30", o.runs)
+	case p.rounds < 1 || p.imageMB < 1:
+		return nil, errors.New("-rounds and -image-mb must be at least 1")
 	case o.settle < 0 || o.window < time.Second:
 		return nil, errors.New("-window must be at least 1s, and -settle must not be negative")
 	}
@@ -89,6 +98,16 @@ func parsePeers(args []string, talk io.Writer) (*comparison, error) {
 		}
 		p.systems = append(p.systems, s)
 	}
+	if *previous != "" {
+		binary, err := filepath.Abs(*previous)
+		if err == nil {
+			_, err = os.Stat(binary)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("-previous: %w", err)
+		}
+		p.systems = append(p.systems, &piccoloSystem{previous: binary})
+	}
 	o.only = known
 	if *only != "" {
 		o.only = strings.Split(*only, ",")
@@ -98,19 +117,22 @@ func parsePeers(args []string, talk io.Writer) (*comparison, error) {
 			return nil, fmt.Errorf("-only: unknown trial %q: use %s", name, strings.Join(known, ", "))
 		}
 	}
-	p.trials = slices.DeleteFunc(trials(), func(t trial) bool { return !slices.Contains(o.only, t.name) })
+	p.trials = slices.DeleteFunc(trials(p.imageMB), func(t trial) bool { return !slices.Contains(o.only, t.name) })
 	return p, o.locate()
 }
 
-// all runs the trials on one system after another.
+// all runs the rounds. The systems take turns, and each round begins with the next one, so that a change in the machine's
+// speed affects all of them.
 func (p *comparison) all(ctx context.Context) {
 	for _, t := range p.trials {
 		for _, m := range t.metrics {
 			p.report.Compared = append(p.report.Compared, &comparedRow{m, map[string]*comparedResult{}})
 		}
 	}
-	for _, s := range p.systems {
-		p.measure(ctx, s)
+	for round := range p.rounds {
+		for i := range p.systems {
+			p.measure(ctx, p.systems[(round+i)%len(p.systems)], round)
+		}
 	}
 	for _, row := range p.report.Compared {
 		row.compute()
@@ -118,7 +140,11 @@ func (p *comparison) all(ctx context.Context) {
 }
 
 // measure runs the trials in one cluster. After a failure, the next trial gets a new cluster.
-func (p *comparison) measure(ctx context.Context, s system) {
+func (p *comparison) measure(ctx context.Context, s system, round int) {
+	binary := p.opts.binary
+	if own, ok := s.(*piccoloSystem); ok && own.previous != "" {
+		binary = own.previous
+	}
 	var c *testbed
 	down := func() {
 		if c == nil {
@@ -132,12 +158,12 @@ func (p *comparison) measure(ctx context.Context, s system) {
 	defer down()
 	var startErr error
 	for _, t := range p.trials {
-		if slices.Contains(t.except, s.String()) || ctx.Err() != nil {
+		if slices.Contains(t.except, s.String()) || t.runs == once && round > 0 || ctx.Err() != nil {
 			continue
 		}
-		p.say("%s: %s (load %.1f)", s, t.name, lab.LoadAverage()[0])
+		p.say("round %d, %s: %s (load %.1f)", round+1, s, t.name, lab.LoadAverage()[0])
 		if c == nil && startErr == nil {
-			c = &testbed{comparison: p, system: s, lab: p.opts.lab.NewCluster(labOwner, p.opts.binary)}
+			c = &testbed{comparison: p, system: s, lab: p.opts.lab.NewCluster(labOwner, binary)}
 			startErr = c.start(ctx)
 		}
 		err := startErr
@@ -201,20 +227,25 @@ func (r *comparedRow) cell(who string) string {
 	return cell
 }
 
-// comparedTable has a column for each system and one for the reference.
+// comparedTable has a column for each system and one for the references.
 func comparedTable(rows []*comparedRow) table.Writer {
-	systems := []string{"Piccolo", "Swarm", "Nomad"}
+	systems := []string{"Piccolo", previousName, "Swarm", "Nomad"}
 	t := table.NewWriter()
-	t.AppendHeader(table.Row{"measurement", "n", systems[0], systems[1], systems[2], "reference"})
+	t.AppendHeader(table.Row{"measurement", "n", systems[0], systems[1], systems[2], systems[3], "references"})
 	for _, r := range rows {
-		samples, reference := 0, ""
-		for who, result := range r.Results {
-			samples = max(samples, len(result.Samples))
+		samples := 0
+		var references []string
+		for _, who := range slices.Sorted(maps.Keys(r.Results)) {
+			samples = max(samples, len(r.Results[who].Samples))
 			if !slices.Contains(systems, who) {
-				reference = who + ": " + r.cell(who)
+				references = append(references, who+": "+r.cell(who))
 			}
 		}
-		t.AppendRow(table.Row{r.Name, samples, r.cell(systems[0]), r.cell(systems[1]), r.cell(systems[2]), reference})
+		row := table.Row{r.Name, samples}
+		for _, who := range systems {
+			row = append(row, r.cell(who))
+		}
+		t.AppendRow(append(row, strings.Join(references, "; ")))
 	}
 	t.SetCaption("Values are medians. A ratio above 1 means that Piccolo is ahead.")
 	return t

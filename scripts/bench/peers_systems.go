@@ -23,7 +23,9 @@ type system interface {
 	install(ctx context.Context, c *testbed, b *board) error
 	// create starts the cluster on the first board, and returns the system's version.
 	create(ctx context.Context, c *testbed) (string, error)
+	// join includes the start of the daemons, whose systemd units are listed by units.
 	join() string
+	units() string
 	// ready asks the first board's API whether a node is ready.
 	ready(ctx context.Context, c *testbed, node string) (bool, error)
 	deploy(s peerService) string
@@ -41,17 +43,42 @@ type peerService struct {
 	port int
 	// host is the name of a website. Only Piccolo has them.
 	host string
+	// probed adds an HTTP probe every 5 s. Only Piccolo has them.
+	probed bool
+	// logging replaces the web server by a program that logs a line every 5 s.
+	logging bool
 }
 
-type piccoloSystem struct{ token string }
+func (s peerService) command() string {
+	if s.logging {
+		return "worker"
+	}
+	return "web"
+}
 
-func (*piccoloSystem) String() string { return "Piccolo" }
+// previousName is the name of the earlier release among the systems.
+const previousName = "Previous release"
+
+type piccoloSystem struct {
+	token string
+	// previous is the binary of an earlier release, or empty for the one under test.
+	previous string
+}
+
+func (p *piccoloSystem) String() string {
+	if p.previous != "" {
+		return previousName
+	}
+	return "Piccolo"
+}
+
+func (*piccoloSystem) units() string  { return "piccolo" }
 func (*piccoloSystem) engine() string { return "podman" }
 
 func (*piccoloSystem) install(context.Context, *testbed, *board) error { return nil }
 
 func (p *piccoloSystem) create(ctx context.Context, c *testbed) (string, error) {
-	version, err := c.sh(ctx, c.boards[0], "piccolo init >/dev/null; podman --version")
+	version, err := c.sh(ctx, c.boards[0], "piccolo init >/dev/null; echo $(piccolo --version | head -n 1), $(podman --version)")
 	if err != nil {
 		return "", err
 	}
@@ -71,12 +98,15 @@ func (*piccoloSystem) ready(ctx context.Context, c *testbed, node string) (bool,
 }
 
 func (*piccoloSystem) deploy(s peerService) string {
-	lines := []string{"image: " + s.image, "command: [web]"}
+	lines := []string{"image: " + s.image, "command: [" + s.command() + "]"}
 	if s.port != 0 {
 		lines = append(lines, fmt.Sprintf(`ports: ["%d:8080"]`, s.port))
 	}
 	if s.host != "" {
 		lines = append(lines, fmt.Sprintf("x-piccolo: {host: %s, port: 8080}", s.host))
+	}
+	if s.probed {
+		lines = append(lines, "x-piccolo: {probes: {live: {http: 8080/healthz, interval: 5s}}}")
 	}
 	if s.replicas == 0 {
 		lines = append(lines, "deploy:", "  mode: global")
@@ -101,6 +131,7 @@ systemctl enable --quiet --now containerd docker
 
 func (*swarmSystem) String() string { return "Swarm" }
 func (*swarmSystem) engine() string { return "docker" }
+func (*swarmSystem) units() string  { return "containerd docker" }
 
 func (*swarmSystem) install(ctx context.Context, c *testbed, b *board) error {
 	_, err := c.sh(ctx, b, startDocker)
@@ -115,7 +146,7 @@ func (w *swarmSystem) create(ctx context.Context, c *testbed) (version string, e
 }
 
 func (w *swarmSystem) join() string {
-	return "docker swarm join --token " + w.token + " " + lab.FirstAddress
+	return "systemctl start containerd docker; docker swarm join --token " + w.token + " " + lab.FirstAddress
 }
 
 func (*swarmSystem) ready(ctx context.Context, c *testbed, node string) (bool, error) {
@@ -143,7 +174,7 @@ func (*swarmSystem) deploy(s peerService) string {
 	if s.operator != "" {
 		command += " --constraint node.hostname" + s.operator + s.board
 	}
-	return command + " " + s.image + " web"
+	return command + " " + s.image + " " + s.command()
 }
 
 func (*swarmSystem) remove(name string) string { return "docker service rm " + name }
@@ -197,6 +228,7 @@ dd of=/usr/local/bin/nomad oflag=nocache conv=notrunc,fdatasync count=0 status=n
 
 func (nomadSystem) String() string { return "Nomad" }
 func (nomadSystem) engine() string { return "docker" }
+func (nomadSystem) units() string  { return "containerd docker nomad" }
 
 func (n nomadSystem) install(ctx context.Context, c *testbed, b *board) error {
 	if err := b.receive(ctx, n.program, "/usr/local/bin/nomad"); err != nil {
@@ -214,7 +246,7 @@ func (n nomadSystem) create(ctx context.Context, c *testbed) (string, error) {
 	return c.sh(ctx, c.boards[0], n.join()+"; nomad version | head -n 1")
 }
 
-func (nomadSystem) join() string { return "systemctl start nomad" }
+func (nomadSystem) join() string { return "systemctl start containerd docker nomad" }
 
 func (nomadSystem) ready(ctx context.Context, c *testbed, node string) (bool, error) {
 	type nomadNode struct{ Name, Status string }
@@ -244,13 +276,13 @@ job %q {
       driver = "docker"
       config {
         image = %q
-        args = ["web"]
+        args = [%q]
         ports = [%s]
       }
     }
   }
 }
-END`, s.name, kind, group, s.image, ports)
+END`, s.name, kind, group, s.image, s.command(), ports)
 }
 
 func (nomadSystem) remove(name string) string { return "nomad job stop -detach -purge " + name }

@@ -32,3 +32,12 @@ func TestParseWrk(t *testing.T) {
 		t.Error("error pages count as responses")
 	}
 }
+
+func TestTimestampSpan(t *testing.T) {
+	if got, err := timestampSpan("1200\n1500\n\n1000\n4000"); got != 3*time.Millisecond || err != nil {
+		t.Errorf("got %v, %v", got, err)
+	}
+	if _, err := timestampSpan("1200\n1500\n\n1000\n0"); err == nil {
+		t.Error("a unit that is not active has a start time")
+	}
+}

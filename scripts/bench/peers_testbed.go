@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -20,7 +21,7 @@ import (
 
 const (
 	// peerLimit is the deadline for any event in a comparison.
-	peerLimit = 3 * time.Minute
+	peerLimit = 10 * time.Minute
 	// probeInterval is the resolution of the short times, and scanInterval that of the times that count containers.
 	probeInterval = 10 * time.Millisecond
 	scanInterval  = 100 * time.Millisecond
@@ -42,11 +43,16 @@ type testbed struct {
 	created time.Time
 	// bare is each board's memory before the system was installed, in MB.
 	bare map[*board]float64
-	// joins holds the duration of every join so far.
-	joins []time.Duration
+	// joins holds every join so far.
+	joins []joinTime
+	// registry reports whether the registry on the switch runs.
+	registry bool
 	// deployed holds the services to remove after the trial.
 	deployed []string
 }
+
+// joinTime is the duration of a join, and the part of it in which systemd started the daemons.
+type joinTime struct{ all, starting time.Duration }
 
 // start creates a cluster of three boards.
 func (c *testbed) start(ctx context.Context) (err error) {
@@ -88,13 +94,43 @@ func (c *testbed) grow(ctx context.Context, n int) error {
 			}
 			continue
 		}
-		took, err := c.timed(ctx, b, c.system.join(), c.ready(b))
-		if err != nil {
+		if err := c.join(ctx, b); err != nil {
 			return err
 		}
-		c.joins = append(c.joins, took)
 	}
 	return nil
+}
+
+// join times the join of a board on which none of the system's daemons runs.
+func (c *testbed) join(ctx context.Context, b *board) error {
+	if _, err := c.sh(ctx, b, "systemctl stop docker.socket docker containerd"); err != nil {
+		return err
+	}
+	took, err := c.timed(ctx, b, c.system.join(), c.ready(b))
+	if err != nil {
+		return err
+	}
+	out, err := c.sh(ctx, b, "systemctl show --value -p InactiveExitTimestampMonotonic -p ActiveEnterTimestampMonotonic "+c.system.units())
+	if err != nil {
+		return err
+	}
+	starting, err := timestampSpan(out)
+	c.joins = append(c.joins, joinTime{took, min(starting, took)})
+	return err
+}
+
+// timestampSpan returns the time between the first and the last of systemd's timestamps, which are in microseconds.
+func timestampSpan(text string) (time.Duration, error) {
+	var times []time.Duration
+	for word := range strings.FieldsSeq(text) {
+		if at, err := time.ParseDuration(word + "us"); err == nil && at > 0 {
+			times = append(times, at)
+		}
+	}
+	if len(times) < 2 || len(times) != len(strings.Fields(text)) {
+		return 0, fmt.Errorf("a unit has not started: its timestamps are %q", text)
+	}
+	return slices.Max(times) - slices.Min(times), nil
 }
 
 // prepare installs the system and the test images on a new board.
@@ -137,7 +173,7 @@ func (c *testbed) down(ctx context.Context) (err error) {
 
 // try runs a trial and removes its services.
 func (c *testbed) try(ctx context.Context, t trial) error {
-	if err := t.run(c, ctx, t.metrics, cmp.Or(c.opts.runs, t.runs)); err != nil {
+	if err := t.run(c, ctx, t.metrics, cmp.Or(c.opts.runs, t.runs, 1)); err != nil {
 		return err
 	}
 	return c.clear(ctx)
@@ -218,7 +254,7 @@ func (c *testbed) answer(b *board, port int) milestone {
 	return when(url+" answers", probeInterval, 50, func(ctx context.Context) (bool, error) { return answers(ctx, web, url) })
 }
 
-// running is reached when the boards together run exactly n web servers.
+// running is reached when the boards together run exactly n test programs.
 func (c *testbed) running(n int) milestone {
 	return when(fmt.Sprintf("%d containers run", n), scanInterval, 1, func(context.Context) (bool, error) {
 		found := 0
@@ -274,11 +310,11 @@ func (b *board) receive(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// processes returns the /proc directories of the web servers in the board's containers, and of all other processes.
+// processes returns the /proc directories of the test programs in the board's containers, and of all other processes.
 func (b *board) processes() (servers, others []string) {
 	dirs, _ := filepath.Glob(b.path("/proc/[0-9]*")) // the pattern is valid
 	for _, dir := range dirs {
-		if command, _ := os.ReadFile(filepath.Join(dir, "cmdline")); string(command) == "/app\x00web\x00" {
+		if command, _ := os.ReadFile(filepath.Join(dir, "cmdline")); string(command) == "/app\x00web\x00" || string(command) == "/app\x00worker\x00" {
 			servers = append(servers, dir)
 		} else {
 			others = append(others, dir)
@@ -287,7 +323,7 @@ func (b *board) processes() (servers, others []string) {
 	return servers, others
 }
 
-// resident returns the MB that the board's processes map, without the web servers. Each page counts once. PSS would
+// resident returns the MB that the board's processes map, without the test programs. Each page counts once. PSS would
 // be too low, because boards share the pages of Debian's programs.
 func (b *board) resident() (float64, error) {
 	frames := map[uint64]bool{}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -21,7 +22,7 @@ import (
 // trial measures one or more rows of the comparison.
 type trial struct {
 	name string
-	// runs is the default number of samples.
+	// runs is the default number of samples in a round, or once.
 	runs int
 	// except lists the systems that lack the feature.
 	except  []string
@@ -29,28 +30,35 @@ type trial struct {
 	metrics []metric
 }
 
-// trials are in the order in which they run. The idle window precedes the heavy loads, and the last two add boards.
-func trials() []trial {
+// once marks a trial that observes a long window instead of a time. It runs only in the first round.
+const once = 0
+
+// trials are in the order in which they run. The idle window precedes the heavy loads, and the last three add boards.
+func trials(imageMB int) []trial {
+	image := fmt.Sprintf("deploy of a %d MB image", imageMB)
 	seconds := func(name string) []metric { return []metric{{Name: name, Unit: "s"}} }
 	requests := func(name string) []metric {
 		return []metric{{Name: name + ": requests", Unit: "a second", Higher: true}, {Name: name + ": p99", Unit: "s"}}
 	}
 	return []trial{
-		{"deploy", 5, nil, (*testbed).deploys, seconds("deploy → the app answers")},
+		{"deploy", 4, nil, (*testbed).deploys, seconds("deploy → the app answers")},
 		{"kill", 3, nil, (*testbed).kills, seconds("container killed → it answers")},
-		{"idle", 1, nil, (*testbed).idle, []metric{
-			{Name: "idle master: CPU of one core", Unit: "%"},
+		{"idle", once, nil, (*testbed).idle, []metric{
+			{Name: "idle master, 1 container: CPU of one core", Unit: "%"},
 			{Name: "idle master: written after a deploy settles", Unit: "KB"},
 			{Name: "idle sub, 1 container: memory", Unit: "MB"},
 			{Name: "idle sub, 10 containers: memory", Unit: "MB"},
 		}},
+		{"logging", once, nil, (*testbed).logging, []metric{{Name: "20 containers that log every 5 s: written", Unit: "MB/day"}}},
 		{"cable", 1, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
 		{"health", 1, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
+		{"probes", 1, []string{previousName, "Swarm", "Nomad"}, (*testbed).probes, []metric{{Name: "20 HTTP probes every 5 s: CPU of one core", Unit: "%"}}},
 		{"port", 3, nil, (*testbed).port, requests("published port")},
 		{"website", 3, []string{"Swarm", "Nomad"}, (*testbed).website, requests("website by name")},
 		{"cold", 1, nil, (*testbed).coldStarts, seconds("power on → 30 containers run on 3 boards")},
-		{"image", 1, nil, (*testbed).images, seconds("deploy of a 150 MB image → it runs on 5 boards")},
-		{"join", 4, nil, (*testbed).joining, seconds("join → ready")},
+		{"image", 1, nil, (*testbed).images, seconds(image + " → it runs on 5 boards")},
+		{"uplink", 1, nil, (*testbed).uplinkImages, seconds(image + " over 20 Mbit/s → it runs on 5 boards")},
+		{"join", 2, nil, (*testbed).joining, append(seconds("join → ready, with starting the daemons"), seconds("join → ready, without starting the daemons")...)},
 	}
 }
 
@@ -59,8 +67,8 @@ func pinned(name string, b *board, replicas, port int) peerService {
 	return peerService{name: name, image: plainImage, replicas: replicas, operator: "==", board: b.Name, port: port}
 }
 
-// hasReferences reports whether the trials also measure nginx and plain Podman in this cluster.
-func (c *testbed) hasReferences() bool { return c.system.engine() == "podman" }
+// hasReferences reports whether the trials also measure nginx, Caddy and plain Podman in this cluster.
+func (c *testbed) hasReferences() bool { return c.system.String() == "Piccolo" }
 
 // gap is the time between two samples. Podman's service must have exited, as it has on an idle node.
 func (c *testbed) gap() time.Duration {
@@ -83,7 +91,8 @@ func (c *testbed) observe(ctx context.Context, b *board, window time.Duration) (
 }
 
 func (c *testbed) idle(ctx context.Context, m []metric, runs int) error {
-	if _, err := c.deploy(ctx, c.running(11), pinned("one", c.boards[1], 1, 8000), pinned("ten", c.boards[2], 10, 0)); err != nil {
+	services := []peerService{pinned("own", c.boards[0], 1, 0), pinned("one", c.boards[1], 1, 8000), pinned("ten", c.boards[2], 10, 0)}
+	if _, err := c.deploy(ctx, c.running(12), services...); err != nil {
 		return err
 	}
 	// A minute after its creation, a Piccolo cluster saves one snapshot. The default wait ends after that.
@@ -111,6 +120,16 @@ func (c *testbed) idle(ctx context.Context, m []metric, runs int) error {
 func (c *testbed) health(ctx context.Context, m []metric, runs int) error {
 	s := pinned("checked", c.boards[1], 20, 0)
 	s.image = checkedImage
+	return c.checks(ctx, m[0], runs, s)
+}
+
+func (c *testbed) probes(ctx context.Context, m []metric, runs int) error {
+	s := pinned("probed", c.boards[1], 20, 0)
+	s.probed = true
+	return c.checks(ctx, m[0], runs, s)
+}
+
+func (c *testbed) checks(ctx context.Context, m metric, runs int, s peerService) error {
 	if _, err := c.deploy(ctx, c.running(20), s); err != nil {
 		return err
 	}
@@ -118,13 +137,46 @@ func (c *testbed) health(ctx context.Context, m []metric, runs int) error {
 		return err
 	}
 	for range runs {
-		cpu, _, err := c.observe(ctx, c.boards[1], c.opts.window/3)
+		cpu, _, err := c.observe(ctx, c.boards[1], c.opts.window/10)
 		if err != nil {
 			return err
 		}
-		c.record(m[0], cpu)
+		c.record(m, cpu)
 	}
 	return nil
+}
+
+// setLogStorage takes a value of the setting log_storage.
+const setLogStorage = `piccolo topology show -o yaml | sed -e '/^ *log_storage:/d' -e '/^config:/,/^[a-z]/s/^\( *\)log_level:.*/&\n\1log_storage: %s/' >/root/topology.yaml
+piccolo topology apply /root/topology.yaml`
+
+// logging gives Piccolo the setting that it has on an SD card, which lab boards lack.
+func (c *testbed) logging(ctx context.Context, m []metric, runs int) error {
+	storage := func(where string) (err error) {
+		if c.hasReferences() {
+			_, err = c.sh(ctx, c.boards[0], fmt.Sprintf(setLogStorage, where))
+		}
+		return err
+	}
+	s := pinned("logging", c.boards[1], 20, 0)
+	s.logging = true
+	if err := storage("memory"); err != nil {
+		return err
+	}
+	if _, err := c.deploy(ctx, c.running(20), s); err != nil {
+		return err
+	}
+	if err := lab.Sleep(ctx, 4*c.opts.settle); err != nil {
+		return err
+	}
+	for range runs {
+		_, kb, err := c.observe(ctx, c.boards[1], c.opts.window)
+		if err != nil {
+			return err
+		}
+		c.record(m[0], kb/1000*24/c.opts.window.Hours())
+	}
+	return storage("auto")
 }
 
 func (c *testbed) deploys(ctx context.Context, m []metric, runs int) error {
@@ -267,6 +319,31 @@ http {
 END
 systemctl start nginx`
 
+// caddySetup is like nginxSetup for port 8089. Caddy requests no certificates.
+const caddySetup = `cat >/root/Caddyfile <<'END'
+{
+  admin off
+  auto_https off
+}
+:8089 {
+  reverse_proxy %s:%d
+}
+END
+systemd-run --quiet --collect --unit caddy --service-type notify --setenv HOME=/root /usr/local/bin/caddy run --config /root/Caddyfile --adapter caddyfile`
+
+// startProxies starts nginx and Caddy in front of a published port.
+func (c *testbed) startProxies(ctx context.Context, b *board, port int) error {
+	caddy, err := exec.LookPath("caddy")
+	if err != nil {
+		return fmt.Errorf("%w (run scripts/deps peers)", err)
+	}
+	if err := b.receive(ctx, caddy, "/usr/local/bin/caddy"); err != nil {
+		return err
+	}
+	_, err = c.sh(ctx, b, fmt.Sprintf(nginxSetup, b.Address, port)+"\n"+fmt.Sprintf(caddySetup, b.Address, port))
+	return errors.Join(err, b.sync())
+}
+
 func (c *testbed) port(ctx context.Context, m []metric, runs int) error {
 	return c.traffic(ctx, m, runs, pinned("port", c.boards[1], 1, 8400), 8400)
 }
@@ -277,7 +354,7 @@ func (c *testbed) website(ctx context.Context, m []metric, runs int) error {
 	return c.traffic(ctx, m, runs, s, 80)
 }
 
-// traffic loads a port of the board that runs the service, in turns with nginx on the same board.
+// traffic loads a port of the board that runs the service, in turns with nginx and Caddy on the same board.
 func (c *testbed) traffic(ctx context.Context, m []metric, runs int, s peerService, port int) error {
 	b := c.boards[1]
 	if _, err := c.deploy(ctx, c.answer(b, s.port), s); err != nil {
@@ -285,8 +362,8 @@ func (c *testbed) traffic(ctx context.Context, m []metric, runs int, s peerServi
 	}
 	ports := map[string]int{c.system.String(): port}
 	if c.hasReferences() {
-		ports["nginx"] = 8088
-		if _, err := c.sh(ctx, b, fmt.Sprintf(nginxSetup, b.Address, s.port)); err != nil {
+		ports["nginx"], ports["Caddy"] = 8088, 8089
+		if err := c.startProxies(ctx, b, s.port); err != nil {
 			return err
 		}
 	}
@@ -308,7 +385,10 @@ func (c *testbed) traffic(ctx context.Context, m []metric, runs int, s peerServi
 			c.recordAs(who, m[1], p99.Seconds())
 		}
 	}
-	_, err := c.sh(ctx, b, "systemctl stop nginx")
+	if !c.hasReferences() {
+		return nil
+	}
+	_, err := c.sh(ctx, b, "systemctl stop nginx caddy")
 	return err
 }
 
@@ -373,20 +453,20 @@ func (c *testbed) each(ctx context.Context, do func(context.Context, *board) err
 	return g.Wait()
 }
 
-// buildImage takes an image name and a command that uploads the image. No board keeps the new layer of random data.
+// buildImage takes an image name, a command that uploads the image, and its MB. No board keeps the new layer of random data.
 const buildImage = `podman load --quiet --input /root/images.tar
 mkdir -p /root/big
 cd /root/big
-head -c 150000000 /dev/urandom >data
+head -c %[3]d000000 /dev/urandom >data
 printf 'FROM ` + plainImage + `\nCOPY data /\n' >Containerfile
 podman build --quiet --layers=false --format docker --tag %[1]s .
 %[2]s %[1]s
 podman rmi %[1]s
 rm data`
 
-// images times a deploy whose image is only in the cluster (Piccolo) or only in a registry (the others).
-func (c *testbed) images(ctx context.Context, m []metric, runs int) error {
-	if err := c.grow(ctx, 5); err != nil {
+// prepareImages grows the cluster to five boards, and starts the registry.
+func (c *testbed) prepareImages(ctx context.Context) error {
+	if err := c.grow(ctx, 5); err != nil || c.registry {
 		return err
 	}
 	config := filepath.Join(c.lab.Dir(), "registry.yml")
@@ -395,16 +475,53 @@ func (c *testbed) images(ctx context.Context, m []metric, runs int) error {
 	if err := os.WriteFile(config, []byte(settings), 0o600); err != nil {
 		return err
 	}
-	if err := c.lab.Do(ctx, "exec", "-d", "switch", "--", "docker-registry", "serve", config); err != nil {
+	c.registry = true
+	return c.lab.Do(ctx, "exec", "-d", "switch", "--", "docker-registry", "serve", config)
+}
+
+// publish builds a new large image, and uploads it with command.
+func (c *testbed) publish(ctx context.Context, image, command string) error {
+	_, err := c.sh(ctx, c.boards[0], fmt.Sprintf(buildImage, image, command, c.imageMB))
+	return errors.Join(err, c.each(ctx, func(_ context.Context, b *board) error { return b.sync() }))
+}
+
+// uplinkImages times a deploy from the registry, while all that the switch itself sends shares 20 Mbit/s. Traffic between
+// the boards is not limited.
+func (c *testbed) uplinkImages(ctx context.Context, m []metric, runs int) error {
+	if err := c.prepareImages(ctx); err != nil {
 		return err
 	}
-	publish := func(image, command string) error {
-		_, err := c.sh(ctx, c.boards[0], fmt.Sprintf(buildImage, image, command))
-		return errors.Join(err, c.each(ctx, func(_ context.Context, b *board) error { return b.sync() }))
+	tc := func(args string) error {
+		return c.lab.Do(ctx, append([]string{"exec", "switch", "--", "tc", "qdisc"}, strings.Fields(args)...)...)
+	}
+	for i := range runs {
+		s := peerService{name: fmt.Sprint("far", i), image: fmt.Sprintf("%s/far:%d", registryAddress, i)}
+		if err := c.publish(ctx, s.image, "podman push --quiet"); err != nil {
+			return err
+		}
+		if err := tc("add dev eth0 root tbf rate 20mbit burst 128kb latency 200ms"); err != nil {
+			return err
+		}
+		took, err := c.deploy(ctx, c.running(5), s)
+		if err = errors.Join(err, tc("del dev eth0 root")); err != nil {
+			return err
+		}
+		c.record(m[0], took.Seconds())
+		if err := c.clear(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// images times a deploy whose image is only in the cluster (Piccolo) or only in a registry (the others).
+func (c *testbed) images(ctx context.Context, m []metric, runs int) error {
+	if err := c.prepareImages(ctx); err != nil {
+		return err
 	}
 	for i := range runs {
 		pulled := fmt.Sprintf("%s/big:%d", registryAddress, i)
-		if err := publish(pulled, "podman push --quiet"); err != nil {
+		if err := c.publish(ctx, pulled, "podman push --quiet"); err != nil {
 			return err
 		}
 		s := peerService{name: fmt.Sprint("big", i), image: pulled}
@@ -412,8 +529,10 @@ func (c *testbed) images(ctx context.Context, m []metric, runs int) error {
 			if err := c.pullEverywhere(ctx, m[0], pulled); err != nil {
 				return err
 			}
+		}
+		if c.system.engine() == "podman" {
 			s.image = fmt.Sprint("localhost/big:", i)
-			if err := publish(s.image, "piccolo image push"); err != nil {
+			if err := c.publish(ctx, s.image, "piccolo image push"); err != nil {
 				return err
 			}
 		}
@@ -449,7 +568,8 @@ func (c *testbed) pullEverywhere(ctx context.Context, m metric, image string) er
 func (c *testbed) joining(ctx context.Context, m []metric, runs int) error {
 	err := c.grow(ctx, runs+1)
 	for _, took := range c.joins {
-		c.record(m[0], took.Seconds())
+		c.record(m[0], took.all.Seconds())
+		c.record(m[1], (took.all - took.starting).Seconds())
 	}
 	return err
 }
