@@ -29,10 +29,6 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// garbage is the GC target percentage. Half of Go's default saves 3 MB on a master and costs an idle node one short
-// collection per minute.
-const garbage = 50
-
 // Run runs the daemon of a cluster member from its data directory until ctx is done or the node leaves the cluster. It
 // needs neither a master nor a network to start. It returns datadir.ErrLocked, datadir.ErrNotMember, or the error of a
 // failed component.
@@ -41,7 +37,7 @@ func Run(ctx context.Context, o config.Options) (err error) {
 		return fmt.Errorf("run node: %w", err)
 	}
 	o = o.WithDefaults()
-	defer debug.SetGCPercent(debug.SetGCPercent(garbage))
+	defer debug.SetGCPercent(debug.SetGCPercent(machine.IdleGCPercent))
 	switch _, err := datadir.ReadMembership(o.DataDir); {
 	case errors.Is(err, datadir.ErrNotMember):
 		if missing := preflight.Mounted(o.DataDir); missing != nil {
@@ -252,6 +248,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	}
 	s.start("certificate renewal", renewal)
 	s.start("memory release", d.releaseMemory)
+	s.start("garbage collection", machine.AdaptGC)
 	s.start("page cache", d.stayResident)
 	s.start("restart notice", d.announceReturn)
 	d.opts.Ready()
