@@ -333,13 +333,8 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 }
 
 // Instances returns the reported, planned and unplaced instances of an app, or of all apps if app is "".
-// Finding the unplaced ones takes a whole schedule.
 func (m *Manager) Instances(app string) []workload.InstanceStatus {
-	var unplaced []workload.InstanceStatus
-	if s, err := m.situation(nil); err == nil && len(s.Targets) > 0 {
-		unplaced = s.Schedule().Pending
-	}
-	return m.withPlaced(app, unplaced)
+	return m.withPlaced(app, m.unplacedInstances())
 }
 
 // Placed is like Instances, but omits the unplaced instances.

@@ -56,6 +56,8 @@ type Options struct {
 	Reports  *mirror.Table[workload.Report]
 	Leases   mirror.Any
 	Sessions Sessions
+	// MayCompress reports whether every master reads compressed plans. It may be nil.
+	MayCompress func() bool
 	// Contested reports whether a node keeps a plan that the masters have lost.
 	Contested func(node string) bool
 	// Rekeyed is set if the cluster's keys were ever replaced. OldKeys then reports whether a node has yet to get them.
@@ -136,6 +138,8 @@ type Manager struct {
 	connect atomic.Bool
 	// stopped has the results of the leader's probes, nil on other masters.
 	stopped atomic.Pointer[stoppedNodes]
+	// unplaced caches the instances that cannot be placed.
+	unplaced atomic.Pointer[unplacedCache]
 	// statusChanged wakes Run.
 	statusChanged chan struct{}
 }

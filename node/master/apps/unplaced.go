@@ -1,0 +1,38 @@
+package apps
+
+import (
+	"reflect"
+	"sync"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// unplacedCache holds the unplaced instances for one state of the scheduler's inputs.
+type unplacedCache struct {
+	// revisions is the sum of the mirrors' revisions, none of which decreases.
+	revisions int64
+	homes     map[string]workload.Home
+	instances func() []workload.InstanceStatus
+}
+
+// unplacedInstances returns the instances that cannot be placed. Finding them takes a whole schedule, so all callers
+// share one for each change. The result must not be modified.
+func (m *Manager) unplacedInstances() []workload.InstanceStatus {
+	revisions := m.opts.Nodes.Seen() + m.opts.Plans.Seen() + m.opts.Reports.Seen()
+	for _, t := range m.Mirrors() {
+		revisions += t.Seen()
+	}
+	homes, c := m.Hooks.homes(), m.unplaced.Load()
+	if c == nil || c.revisions != revisions || !reflect.DeepEqual(c.homes, homes) {
+		c = &unplacedCache{revisions, homes, sync.OnceValue(func() []workload.InstanceStatus {
+			s, err := m.situation(nil)
+			if err != nil || len(s.Targets) == 0 {
+				return nil
+			}
+			s.Homes = homes
+			return s.Schedule().Pending
+		})}
+		m.unplaced.Store(c)
+	}
+	return c.instances()
+}
