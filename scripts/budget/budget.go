@@ -1,5 +1,26 @@
 package budget
 
+// The stripped linux/amd64 binary, built with the Go version of go.mod. `make lint` checks these.
+const (
+	BinaryBytes   = 61_500_000
+	BinaryModules = 145
+	// InitBytes and InitAllocations are allocated before main, in every process. OwnInitBytes is the share of this module.
+	InitBytes       = 5_000_000
+	InitAllocations = 42_000
+	OwnInitBytes    = 200_000
+)
+
+// Work on a master. Each limit is 5% above the measured value.
+const (
+	// PlanBytesPerApp is what one more app with two replicas adds to the plans of ten nodes, as JSON. SentBytesPerApp is
+	// the same as they are sent. Both hold for 25 and for 250 apps.
+	PlanBytesPerApp = 3_100
+	SentBytesPerApp = 455
+	// ScheduleAllocations100 and ScheduleAllocations1000 are for a schedule of so many running instances on ten nodes.
+	ScheduleAllocations100  = 3_750
+	ScheduleAllocations1000 = 35_300
+)
+
 // Work on a node.
 const (
 	// RegistryConfigParses is how often a node parses registries.conf again while it is unchanged.
@@ -10,4 +31,9 @@ const (
 	PodmanCallsPerStart = 7
 	// SyncsPerSavedPlan is the number of syncs with which a node saves a changed plan.
 	SyncsPerSavedPlan = 1
+	// ProxyAllocations is for one request to a website, including the HTTP server's.
+	ProxyAllocations = 100
+	// ProgressReports, plus ProgressReportsPerSecond, limit the reports that only show instances starting.
+	ProgressReports          = 4
+	ProgressReportsPerSecond = 1
 )
