@@ -150,8 +150,9 @@ func (s *session) reports(ctx context.Context) error {
 	if err := s.a.awaitFirstChecks(ctx); err != nil {
 		return err
 	}
-	for first := true; ; first = false {
-		r := s.a.report()
+	first := true
+	next := func() (workload.Report, []workload.Instance) { return s.a.report(), s.a.appliedPlan().Instances }
+	return paceReports(ctx, s.a.wake.report, next, func(r workload.Report) error {
 		err := s.call(ctx, func(ctx context.Context) error { return s.link.Report(ctx, r) })
 		switch {
 		case errors.Is(err, topology.ErrInvalid):
@@ -161,13 +162,10 @@ func (s *session) reports(ctx context.Context) error {
 		case first: // the lease may depend on the first report
 			wake.Up(s.a.wake.interval)
 		}
+		first = false
 		s.reported.mark()
-		select {
-		case <-s.a.wake.report:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+		return nil
+	})
 }
 
 // plans fetches, applies and confirms plans.
