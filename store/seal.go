@@ -7,6 +7,7 @@ import (
 	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"piccolo.io/piccolo/store/cache"
+	"piccolo.io/piccolo/topology/deflate"
 )
 
 const (
@@ -238,6 +240,39 @@ type envelope struct {
 	V    int             `json:"v"`
 	Kind string          `json:"kind"`
 	Data json.RawMessage `json:"data"`
+	// Compressed is more JSON, which is decoded into the value after Data. Older releases ignore it.
+	Compressed []byte `json:"compressed,omitempty"`
+}
+
+const (
+	// compressedField follows the data in an envelope. compressAbove is the size from which that is worthwhile.
+	compressedField = `,"compressed":"`
+	compressAbove   = 1024
+)
+
+// encodeCompressed returns the envelope's JSON from its data on. It returns nil if that would save less than a tenth,
+// and for a value that may be too large, so that every record also fits uncompressed.
+func encodeCompressed(value any, split func(any) (any, [][]byte)) []byte {
+	if split == nil {
+		return nil
+	}
+	rest, parts := split(value)
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+	if size <= compressAbove {
+		return nil
+	}
+	data, err := encodeData(rest)
+	if size += len(data); err != nil || size > MaxValueBytes {
+		return nil
+	}
+	data = base64.StdEncoding.AppendEncode(append(data, compressedField...), deflate.Parts(parts))
+	if len(data) > size-size/10 {
+		return nil
+	}
+	return append(data, '"')
 }
 
 // encodeData returns the JSON of value, which is also used to detect changes.
@@ -291,51 +326,64 @@ func sealRecord(s *Sealer, fullKey, kind string, value any) ([]byte, error) {
 	return sealData(s, fullKey, kind, data), nil
 }
 
-func decodeEnvelope(kind string, plain []byte) (json.RawMessage, error) {
+func decodeEnvelope(kind string, plain []byte) (envelope, error) {
 	var e envelope
 	if err := json.Unmarshal(plain, &e); err != nil {
-		return nil, fmt.Errorf("envelope: %w: %w", err, ErrUnreadable)
+		return e, fmt.Errorf("envelope: %w: %w", err, ErrUnreadable)
 	}
 	if e.V != envelopeVersion {
-		return nil, fmt.Errorf("envelope has version %d, but this release reads version %d (it may have been written by a newer piccolo): %w",
+		return e, fmt.Errorf("envelope has version %d, but this release reads version %d (it may have been written by a newer piccolo): %w",
 			e.V, envelopeVersion, ErrUnreadable)
 	}
 	if e.Kind != kind {
-		return nil, fmt.Errorf("record has kind %q, expected %q: %w", e.Kind, kind, ErrUnreadable)
+		return e, fmt.Errorf("record has kind %q, expected %q: %w", e.Kind, kind, ErrUnreadable)
 	}
 	if len(e.Data) == 0 {
-		return nil, fmt.Errorf("envelope is empty: %w", ErrUnreadable)
+		return e, fmt.Errorf("envelope is empty: %w", ErrUnreadable)
 	}
-	return e.Data, nil
+	return e, nil
 }
 
 // decodeRecord decrypts and decodes a sealed value, and also returns its JSON.
 func decodeRecord[T any](s *Sealer, fullKey, kind string, sealed []byte) (value T, data json.RawMessage, err error) {
-	if data, err = decodeInto(&value, s, fullKey, kind, sealed); err != nil {
+	if data, _, err = decodeInto(&value, s, fullKey, kind, sealed); err != nil {
 		var zero T
 		return zero, nil, err
 	}
 	return value, data, nil
 }
 
-// decodeInto is like decodeRecord for a pointer to the value, which is undefined after an error.
-func decodeInto(value any, s *Sealer, fullKey, kind string, sealed []byte) (data json.RawMessage, err error) {
+// decodeInto is like decodeRecord for a pointer to the value, which is undefined after an error. data lacks the part
+// that was compressed.
+func decodeInto(value any, s *Sealer, fullKey, kind string, sealed []byte) (data json.RawMessage, compressed bool, err error) {
 	plain, err := s.Open([]byte(fullKey), sealed)
 	if rest, ok := bytes.CutPrefix(plain, envelopeStart(kind)); ok && err == nil {
 		if data, ok = bytes.CutSuffix(rest, []byte("}")); ok && json.Unmarshal(data, value) == nil {
-			return data, nil
+			return data, false, nil
 		}
 	}
+	var e envelope
 	if err == nil { // an envelope in another form, or an error to explain
-		data, err = decodeEnvelope(kind, plain)
+		e, err = decodeEnvelope(kind, plain)
 	}
 	if err == nil {
-		if jsonErr := json.Unmarshal(data, value); jsonErr != nil {
-			err = fmt.Errorf("%w: %w", jsonErr, ErrUnreadable)
+		if err = e.decode(value); err != nil {
+			err = fmt.Errorf("%w: %w", err, ErrUnreadable)
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read record %s: %w", fullKey, err)
+		return nil, false, fmt.Errorf("read record %s: %w", fullKey, err)
 	}
-	return data, nil
+	return e.Data, e.Compressed != nil, nil
+}
+
+func (e envelope) decode(value any) error {
+	if err := json.Unmarshal(e.Data, value); err != nil || e.Compressed == nil {
+		return err
+	}
+	more, err := deflate.Expand(e.Compressed)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(more, value)
 }

@@ -132,7 +132,8 @@ func TestEnvelope(t *testing.T) {
 		{``, "unexpected end"},
 		{`[]`, "cannot unmarshal"},
 	} {
-		data, err := decodeEnvelope("node", []byte(c.plain))
+		e, err := decodeEnvelope("node", []byte(c.plain))
+		data := e.Data
 		if c.want == "" {
 			if err != nil || string(data) != `{"a":1}` {
 				t.Errorf("%s: %s, %v", c.plain, data, err)
@@ -169,7 +170,8 @@ func FuzzDecodeEnvelope(f *testing.F) {
 	f.Add([]byte(`{"v":1,"kind":"node","data":{"a":1}}`))
 	f.Add([]byte(`{"v":2,"kind":"node","data":null}`))
 	f.Fuzz(func(t *testing.T, plain []byte) {
-		data, err := decodeEnvelope("node", plain)
+		e, err := decodeEnvelope("node", plain)
+		data := e.Data
 		if err != nil {
 			if !errors.Is(err, ErrUnreadable) {
 				t.Fatal(err)

@@ -46,6 +46,7 @@ type writeOptions struct {
 	urgent   bool
 	removal  bool
 	also     []Op
+	split    func(value any) (rest any, parts [][]byte)
 }
 
 // WithLease attaches the record to a lease, so that it is deleted when the lease expires. NoLease detaches it. Without
@@ -63,6 +64,20 @@ func Urgent() WriteOption {
 // WithOps commits more operations atomically with a write. If Modify or Put skips the write, it skips them too.
 func WithOps(ops ...Op) WriteOption {
 	return func(o *writeOptions) { o.also = append(o.also, ops...) }
+}
+
+// Compress stores the parts that split takes from a value compressed, if they exceed 1 KB. Joined, they must be JSON
+// that restores the value when it is decoded into the rest. A part must not mix confidential text with text that others
+// control. Releases before format 3 read only the rest. Modify and Put ignore this option.
+func Compress[T any](split func(T) (rest T, parts [][]byte)) WriteOption {
+	return func(o *writeOptions) {
+		o.split = func(value any) (any, [][]byte) {
+			if v, ok := value.(T); ok {
+				return split(v)
+			}
+			return value, nil
+		}
+	}
 }
 
 func collectOptions(opts []WriteOption) (o writeOptions) {

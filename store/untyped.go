@@ -49,12 +49,12 @@ func (c *untyped) get(ctx context.Context, key string, opts ...clientv3.OpOption
 // open decodes an etcd record and also returns the value's JSON. On error, all fields but Value are still set.
 func (c *untyped) open(kv *mvccpb.KeyValue) (Record[any], []byte, error) {
 	value := c.newValue()
-	data, err := decodeInto(value, c.m.opts.Sealer, string(kv.Key), c.kind, kv.Value)
+	data, compressed, err := decodeInto(value, c.m.opts.Sealer, string(kv.Key), c.kind, kv.Value)
 	if err != nil {
 		value = nil
 	}
 	key := strings.TrimPrefix(string(kv.Key), c.prefix)
-	return Record[any]{Key: key, Value: value, Revision: kv.ModRevision, Lease: LeaseID(kv.Lease)}, data, err
+	return Record[any]{Key: key, Value: value, Revision: kv.ModRevision, Lease: LeaseID(kv.Lease), Compressed: compressed}, data, err
 }
 
 func (c *untyped) list(ctx context.Context, opts ...clientv3.OpOption) ([]Record[any], []Unreadable, int64, error) {
@@ -137,11 +137,14 @@ func (c *untyped) put(verb, key string, rev int64, value any, opts []WriteOption
 	if op.err != nil {
 		return op
 	}
-	data, err := encodeData(value)
-	if err == nil {
+	data := encodeCompressed(value, o.split)
+	if data == nil {
+		data, op.err = encodeData(value)
+	}
+	if op.err == nil {
 		op.sealed = sealData(c.m.opts.Sealer, op.key, c.kind, data)
 	}
-	op.size, op.err, op.acts = len(data), err, true
+	op.size, op.acts = len(data), true
 	var etcdOpts []clientv3.OpOption
 	if o.setLease {
 		etcdOpts = append(etcdOpts, clientv3.WithLease(clientv3.LeaseID(o.lease)))

@@ -102,6 +102,7 @@ func (m *Master) builtinControllers() []Controller {
 		{Mirrors: []mirror.Any{m.recovery}, Run: m.assignBackups, Wake: signal(m.reassignBackups), WakeOn: NodesChanged},
 		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged | EpochChanged},
 		{Run: m.audit.Run},
+		{Run: m.expandRecords, Wake: signal(m.expand), WakeOn: status | PlansChanged},
 		{Lead: m.inTerm((*leaderTerm).keepEpoch)},
 		{Lead: m.inTerm((*leaderTerm).rotateKeys)},
 		{Lead: m.inTerm((*leaderTerm).watchTrouble), Wake: signal(m.trouble), WakeOn: status | ConfigChanged | AppsChanged | RecordsChanged | FeaturesChanged},

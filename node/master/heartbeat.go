@@ -16,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/master/validate"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/split"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -314,6 +315,9 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	opts := []store.WriteOption{store.ForRemoval()}
 	if old, ok := m.reports.Get(r.Node); !ok || old.Value.Conditions.String() != r.Conditions.String() {
 		opts = append(opts, store.Urgent()) // one of the conditions is a full disk
+	}
+	if m.mayCompress() {
+		opts = append(opts, store.Compress(split.Containers))
 	}
 	written, err := m.putReport(ctx, r, opts)
 	if err != nil {

@@ -203,6 +203,7 @@ type sealedPlans struct {
 type sealedPlan struct {
 	revision int64
 	epoch    uint64
+	format   int
 	content  []byte
 }
 
@@ -242,20 +243,21 @@ func (m *Master) SealedPlan(node string) []byte {
 		return nil
 	}
 	epoch := m.Epoch()
+	n, _ := m.nodes.Get(node)
 	m.sealed.mu.Lock()
 	defer m.sealed.mu.Unlock()
-	if l := m.sealed.written[node]; l.revision == p.Revision && l.epoch == epoch.Known().Number {
+	if l := m.sealed.written[node]; l.revision == p.Revision && l.epoch == epoch.Known().Number && l.format == n.Value.Format {
 		return l.content
 	}
 	report, _ := m.reports.Get(node)
 	plan := p.Value
 	plan.Revision = p.Revision
-	b, err := m.opts.Seal(report.Value.Key, epoch, plan)
+	b, err := m.opts.Seal(report.Value.Key, n.Value.Format, epoch, plan)
 	if err != nil {
 		m.opts.Logger.Warn("cannot seal plan for relaying", "node", m.nodes.NameOf(node), "error", err)
 		b = nil // cached, so it is not retried
 	}
-	m.sealed.written[node] = sealedPlan{p.Revision, epoch.Known().Number, b}
+	m.sealed.written[node] = sealedPlan{p.Revision, epoch.Known().Number, n.Value.Format, b}
 	return b
 }
 

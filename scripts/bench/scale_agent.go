@@ -251,7 +251,7 @@ func (a *agent) heartbeats(ctx context.Context, id string) error {
 // plans fetches and applies each new plan.
 func (a *agent) plans(ctx context.Context) error {
 	for {
-		reply, err := a.rpc.ReceiveConfig(ctx, &piccolov1.ConfigRequest{NodeId: a.report.Node, AppliedRevision: a.applied.Load()})
+		reply, err := a.rpc.ReceiveConfig(ctx, &piccolov1.ConfigRequest{NodeId: a.report.Node, AppliedRevision: a.applied.Load(), Format: topology.Format})
 		if err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ package system
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -56,6 +57,51 @@ func TestGoingBack(t *testing.T) {
 	m.ran = m.steady()
 	m.works("all boards have today's program", second)
 	m.formats()
+}
+
+// TestRollBackCompressedRecords rolls back an upgraded cluster whose plans and reports are large enough to be compressed:
+// first its only master, and later one of two.
+func TestRollBackCompressedRecords(t *testing.T) {
+	t.Parallel()
+	l := lab.Up(t, 2, lab.Options{})
+	programs(t, l, format2)
+	m := &mixed{cluster: start(t, l, 2)}
+	master, other := m.Board(1), m.Board(2)
+	for _, b := range m.Boards() {
+		b.Containers(0)
+	}
+	wide := "name: wide\nservices:\n  web: {image: localhost/web:1, ports: [\"8000:8080\"], deploy: {placement: {constraints: [node.hostname==board1]}}}\n"
+	for i := range 20 {
+		wide += fmt.Sprintf("  spare%d: {image: localhost/worker:1, deploy: {replicas: 0}}\n", i)
+	}
+	check := func(when string, through *lab.Board) {
+		t.Helper()
+		m.shows(through, "ps", `(?s)steady-store.*wide-web|wide-web.*steady-store`)
+		m.Eventually(ready, when+": the other node routes to the service", func() error {
+			answer, err := m.Web(soon).Get("http://" + other.Address() + ":8000/healthz")
+			if err == nil {
+				err = answer.Body.Close()
+			}
+			return err
+		})
+		if now := m.steady(); !maps.Equal(m.ran, now) {
+			t.Errorf("%s: containers were %v and are %v", when, m.ran, now)
+		}
+	}
+	m.deploy(steady, ok("3 of 3 instances are ready"))
+	m.ran = m.steady()
+	m.install("today", other, master)
+	m.formats()
+	m.deploy(wide, ok("App wide is running"))
+	check("upgraded", master)
+	m.install(string(format2), master, other)
+	check("rolled back", master)
+
+	m.install("today", other, master)
+	m.promoted(master, other)
+	m.deploy(fmt.Sprintf(guest, 0), ok("2 of 2 instances are ready"))
+	m.install(string(format2), other)
+	check("one master rolled back", other)
 }
 
 // TestUpgradeProtectedVolume upgrades the nodes of a busy database, and fails over from each version to the other.

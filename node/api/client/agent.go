@@ -171,7 +171,7 @@ func (a *Agent) History(ctx context.Context, h workload.History) (workload.Histo
 
 // Plan reports the applied plan revision and returns a newer plan, or nil if there is none.
 func (a *Agent) Plan(ctx context.Context, node string, applied int64, applyError string) (*workload.Plan, error) {
-	x, err := a.rpc.ReceiveConfig(ctx, &piccolov1.ConfigRequest{NodeId: node, AppliedRevision: applied, ApplyError: applyError})
+	x, err := a.rpc.ReceiveConfig(ctx, &piccolov1.ConfigRequest{NodeId: node, AppliedRevision: applied, ApplyError: applyError, Format: topology.Format})
 	if err != nil || x.GetPlan() == nil {
 		return nil, fromStatus(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/split"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -450,6 +451,9 @@ func (x *Plan) ToPlan() (workload.Plan, error) {
 		if err := json.Unmarshal(b, &p.Upgrade); err != nil {
 			return p, fmt.Errorf("plan %d: upgrade: %w: %w", p.Revision, topology.ErrInvalid, err)
 		}
+	}
+	if err := split.Restore(&p, x.GetCompressed()); err != nil {
+		return p, fmt.Errorf("plan %d: %w: %w", p.Revision, topology.ErrInvalid, err)
 	}
 	return p, nil
 }

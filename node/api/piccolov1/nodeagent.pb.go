@@ -2186,6 +2186,7 @@ type ConfigRequest struct {
 	NodeId          string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	AppliedRevision int64                  `protobuf:"varint,2,opt,name=applied_revision,json=appliedRevision,proto3" json:"applied_revision,omitempty"` // revision of the applied plan
 	ApplyError      string                 `protobuf:"bytes,3,opt,name=apply_error,json=applyError,proto3" json:"apply_error,omitempty"`                 // why the latest plan could not be applied
+	Format          uint32                 `protobuf:"varint,4,opt,name=format,proto3" json:"format,omitempty"`                                          // format of the node's binary; from 3 on, the plan may be compressed
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2239,6 +2240,13 @@ func (x *ConfigRequest) GetApplyError() string {
 		return x.ApplyError
 	}
 	return ""
+}
+
+func (x *ConfigRequest) GetFormat() uint32 {
+	if x != nil {
+		return x.Format
+	}
+	return 0
 }
 
 type ConfigResponse struct {
@@ -2301,6 +2309,7 @@ type Plan struct {
 	Upgrade       []byte            `protobuf:"bytes,19,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                                                                             // the node's upgrade order as JSON; absent if there is none
 	Features      map[string][]byte `protobuf:"bytes,20,rep,name=features,proto3" json:"features,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // JSON, by feature name
 	Standby       []byte            `protobuf:"bytes,21,opt,name=standby,proto3" json:"standby,omitempty"`                                                                             // the services that the node may have to take over, as JSON; absent if there are none
+	Compressed    []byte            `protobuf:"bytes,22,opt,name=compressed,proto3" json:"compressed,omitempty"`                                                                       // the role, instances, networks and services of a large plan, which the other fields then lack
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2422,6 +2431,13 @@ func (x *Plan) GetFeatures() map[string][]byte {
 func (x *Plan) GetStandby() []byte {
 	if x != nil {
 		return x.Standby
+	}
+	return nil
+}
+
+func (x *Plan) GetCompressed() []byte {
+	if x != nil {
+		return x.Compressed
 	}
 	return nil
 }
@@ -4929,14 +4945,15 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05lease\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12\x1f\n" +
 	"\vnewest_plan\x18\x11 \x01(\x03R\n" +
 	"newestPlan\x125\n" +
-	"\ahistory\x18\x12 \x01(\v2\x1b.piccolo.v1.HistoryResponseR\ahistory\"t\n" +
+	"\ahistory\x18\x12 \x01(\v2\x1b.piccolo.v1.HistoryResponseR\ahistory\"\x8c\x01\n" +
 	"\rConfigRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12)\n" +
 	"\x10applied_revision\x18\x02 \x01(\x03R\x0fappliedRevision\x12\x1f\n" +
 	"\vapply_error\x18\x03 \x01(\tR\n" +
-	"applyError\"6\n" +
+	"applyError\x12\x16\n" +
+	"\x06format\x18\x04 \x01(\rR\x06format\"6\n" +
 	"\x0eConfigResponse\x12$\n" +
-	"\x04plan\x18\x01 \x01(\v2\x10.piccolo.v1.PlanR\x04plan\"\xbb\x04\n" +
+	"\x04plan\x18\x01 \x01(\v2\x10.piccolo.v1.PlanR\x04plan\"\xdb\x04\n" +
 	"\x04Plan\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x12\n" +
@@ -4952,7 +4969,10 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\anetwork\x18\x12 \x01(\fR\anetwork\x12\x18\n" +
 	"\aupgrade\x18\x13 \x01(\fR\aupgrade\x12:\n" +
 	"\bfeatures\x18\x14 \x03(\v2\x1e.piccolo.v1.Plan.FeaturesEntryR\bfeatures\x12\x18\n" +
-	"\astandby\x18\x15 \x01(\fR\astandby\x1a9\n" +
+	"\astandby\x18\x15 \x01(\fR\astandby\x12\x1e\n" +
+	"\n" +
+	"compressed\x18\x16 \x01(\fR\n" +
+	"compressed\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +

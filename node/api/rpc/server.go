@@ -30,6 +30,7 @@ import (
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/split"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -179,7 +180,12 @@ func (s *server) ReceiveConfig(ctx context.Context, x *piccolov1.ConfigRequest) 
 	if err != nil || plan == nil {
 		return &piccolov1.ConfigResponse{}, err
 	}
-	return &piccolov1.ConfigResponse{Plan: piccolov1.FromPlan(*plan)}, nil
+	rest, compressed := split.Compress(*plan, int(x.GetFormat()))
+	sent := piccolov1.FromPlan(rest)
+	if sent != nil {
+		sent.Compressed = compressed
+	}
+	return &piccolov1.ConfigResponse{Plan: sent}, nil
 }
 
 // firstMessage waits at most helloTimeout, because an idle stream uses memory.

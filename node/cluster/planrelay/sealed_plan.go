@@ -1,6 +1,7 @@
 package planrelay
 
 import (
+	"bytes"
 	"crypto/x509"
 	"encoding/binary"
 	"encoding/json"
@@ -10,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/split"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -39,18 +41,23 @@ type SealedPlan struct {
 	Signature   []byte `json:"signature"`
 }
 
-// content is the plaintext of SealedPlan.Sealed.
+// content is the plaintext of SealedPlan.Sealed. A zero byte and the plan's compressed part may follow it, which makes
+// an older release reject the plan.
 type content struct {
 	Epoch workload.Epoch `json:"epoch"`
 	Plan  workload.Plan  `json:"plan"`
 }
 
 // Write encrypts p with key, signs it as the master by, and returns the encoded sealed plan. It returns pki.ErrWrongKey
-// if key is not the public key of the plan's node.
-func Write(by *pki.Identity, key []byte, epoch workload.Epoch, p workload.Plan, now time.Time) ([]byte, error) {
+// if key is not the public key of the plan's node. format is that of the node.
+func Write(by *pki.Identity, key []byte, format int, epoch workload.Epoch, p workload.Plan, now time.Time) ([]byte, error) {
+	p, compressed := split.Compress(p, format)
 	inner, err := json.Marshal(content{epoch, p})
 	if err != nil {
 		return nil, fmt.Errorf("write plan %d of node %s: %w", p.Revision, p.Node, err)
+	}
+	if compressed != nil {
+		inner = append(append(inner, 0), compressed...)
 	}
 	l := SealedPlan{Node: p.Node, Revision: p.Revision, Epoch: epoch.Known().Number, Signed: now.UTC().Truncate(time.Second)}
 	if l.Sealed, err = pki.SealTo(p.Node, key, purpose, inner); err != nil {
@@ -108,7 +115,11 @@ func (l SealedPlan) Open(self *pki.Identity) (workload.Epoch, workload.Plan, err
 	if err != nil {
 		return c.Epoch, c.Plan, err
 	}
-	if err := json.Unmarshal(inner, &c); err != nil {
+	inner, compressed, _ := bytes.Cut(inner, []byte{0})
+	if err = json.Unmarshal(inner, &c); err == nil {
+		err = split.Restore(&c.Plan, compressed)
+	}
+	if err != nil {
 		return c.Epoch, c.Plan, fmt.Errorf("%w: cannot decode the content: %w", ErrBadPlan, err)
 	}
 	if c.Plan.Node != l.Node || c.Plan.Revision != l.Revision || c.Epoch.Known().Number != l.Epoch || l.Node != self.ID() {

@@ -10,6 +10,7 @@ import (
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/node/workload/split"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -84,7 +85,11 @@ func (s *scheduler) planChange(ctx context.Context, m *Manager, b placement.Boar
 			have.Revision = store.AnyRevision
 		}
 	}
-	c.ops = append(c.ops, m.opts.Plans.OpPut(id, have.Revision, want))
+	var opts []store.WriteOption
+	if m.opts.MayCompress != nil && m.opts.MayCompress() {
+		opts = append(opts, store.Compress(split.Table))
+	}
+	c.ops = append(c.ops, m.opts.Plans.OpPut(id, have.Revision, want, opts...))
 	return c, true
 }
 

@@ -59,7 +59,7 @@ func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, chang
 			puts := make([]row, len(b.Puts))
 			for i := range b.Puts {
 				r := &b.Puts[i]
-				puts[i] = row{Key: r.Key, Value: copyOf[T](&r.Value), Revision: r.Revision, Lease: r.Lease}
+				puts[i] = row{Key: r.Key, Value: copyOf[T](&r.Value), Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}
 			}
 			at.apply(store.Batch[any]{Reset: b.Reset, Puts: puts, Deletes: b.Deletes, Unreadable: b.Unreadable, Revision: b.Revision})
 			return nil
@@ -162,7 +162,7 @@ func (t *Table[T]) Get(key string) (store.Record[T], bool) {
 	if !ok {
 		return store.Record[T]{}, false
 	}
-	return store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease}, true
+	return store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}, true
 }
 
 func (p *position) get(key string) (row, bool) {
@@ -220,7 +220,7 @@ func (t *Table[T]) All() []store.Record[T] {
 	rows := t.at.all()
 	out := make([]store.Record[T], len(rows))
 	for i, r := range rows {
-		out[i] = store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease}
+		out[i] = store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}
 	}
 	return out
 }
