@@ -29,11 +29,16 @@ const (
 	FirstStartConntrackDumps = 0
 	// PodmanCallsPerStart is the number of calls to Podman that lead to the start of one container.
 	PodmanCallsPerStart = 7
-	// SyncsPerSavedPlan is the number of syncs with which a node saves a changed plan.
-	SyncsPerSavedPlan = 1
 	// ProxyAllocations is for one request to a website, including the HTTP server's.
 	ProxyAllocations = 100
 	// ProgressReports, plus ProgressReportsPerSecond, limit the reports that only show instances starting.
 	ProgressReports          = 4
 	ProgressReportsPerSecond = 1
+	// SyncsPerSavedPlan is the number of syncs with which a node saves a changed plan: one for each of its two files.
+	// With one, a release that reads the files in a fixed order could start from the older plan.
+	SyncsPerSavedPlan = 2
+	// BytesPerSavedPlan is what a node writes to save a changed plan of 1.5 KB.
+	BytesPerSavedPlan = 8 << 10
+	// MemoryLogsUnder is the tmpfs that holds containers' logs on a board with an SD card.
+	MemoryLogsUnder = "/run/"
 )

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -47,7 +48,8 @@ type Options struct {
 type Cache struct {
 	dir  string
 	full func() error
-	mu   sync.Mutex // serializes Save and Load
+	sync func(*os.File) error // syncData, except in tests
+	mu   sync.Mutex           // serializes Save and Load
 }
 
 // New creates the directory if needed and removes temporary files left by an interrupted Save.
@@ -70,7 +72,7 @@ func New(opts Options) (*Cache, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open cache %s: %w", opts.Dir, err)
 	}
-	return &Cache{dir: opts.Dir, full: opts.Full}, nil
+	return &Cache{dir: opts.Dir, full: opts.Full, sync: syncData}, nil
 }
 
 // Result is a loaded value and the version that it came from.
@@ -101,12 +103,20 @@ func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 	var old T
 	oldBody, err := c.read(path, &old)
 	intact := err == nil
-	if intact && bytes.Equal(oldBody, body) {
+	if oldBody = bytes.TrimRight(oldBody, " "); intact && bytes.Equal(oldBody, body) {
 		return false, nil
 	}
-	err = c.replace(path, encode(body), intact)
+	if intact {
+		if done, err := c.overwrite(path, oldBody, body); err != nil {
+			return false, fmt.Errorf("save %s: %w", path, err)
+		} else if done {
+			return true, nil
+		}
+	}
+	data := padded(body, sizeFor(body))
+	err = c.replace(path, data, intact)
 	if errors.Is(err, unix.ENOSPC) && intact && os.Remove(path+prevSuffix) == nil {
-		err = c.replace(path, encode(body), intact) // retry in the space freed by the previous version
+		err = c.replace(path, data, intact) // retry in the space freed by the previous version
 	}
 	if err != nil {
 		return false, fmt.Errorf("save %s: %w", path, err)
@@ -191,6 +201,39 @@ func (c *Cache) read(path string, value any) ([]byte, error) {
 	return body, nil
 }
 
+// overwrite saves body in the existing files, which spares the file system's journal. It returns false if they are not
+// suitable. The latest version is always in path, where older releases look for it, so the files cannot take turns: old
+// must be durable as the previous version before a power cut can tear path.
+func (c *Cache) overwrite(path string, old, body []byte) (done bool, err error) {
+	latest, err := os.Stat(path)
+	prev, prevErr := os.Stat(path + prevSuffix)
+	fits := func(file fs.FileInfo, body []byte) bool {
+		return int64(headBytes+len(body)) <= file.Size() && file.Size() <= int64(min(2*sizeFor(body), headBytes+maxBytes))
+	}
+	if err != nil || prevErr != nil || os.SameFile(latest, prev) || !fits(latest, body) || !fits(prev, old) {
+		return false, nil
+	}
+	if c.full() != nil || c.write(path+prevSuffix, padded(old, int(prev.Size()))) != nil {
+		return false, nil // a copy-on-write file system needs free space even for this
+	}
+	if err := c.write(path, padded(body, int(latest.Size()))); err != nil {
+		return false, errors.Join(err, c.write(path, padded(old, int(latest.Size()))))
+	}
+	return true, nil
+}
+
+// write durably overwrites a file with data of the same size.
+func (c *Cache) write(path string, data []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	if _, err = f.Write(data); err == nil {
+		err = c.sync(f)
+	}
+	return errors.Join(err, f.Close())
+}
+
 // replace writes data to path, keeping the old file as the previous version if it is intact. At least one of the two
 // files is valid at all times.
 func (c *Cache) replace(path string, data []byte, intact bool) error {
@@ -239,7 +282,7 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// A file consists of the line "piccolo-cache 1 <SHA-256 of the body, hex>" followed by the body.
+// A file consists of the line "piccolo-cache 1 <SHA-256 of the body, hex>" followed by the body: JSON, padded with spaces.
 const (
 	magic     = "piccolo-cache 1 "
 	headBytes = len(magic) + 2*sha256.Size + 1
@@ -249,6 +292,17 @@ var (
 	errNotOurs = errors.New("invalid cache file header")
 	errNewer   = errors.New("written by a newer piccolo: install that release")
 )
+
+// sizeFor returns the size of a new file for body: whole blocks, with space to grow by an eighth.
+func sizeFor(body []byte) int {
+	const block = 4 << 10
+	return min((headBytes+len(body)+len(body)/8+block-1)/block*block, headBytes+maxBytes)
+}
+
+// padded encodes body as a file of the given size.
+func padded(body []byte, size int) []byte {
+	return encode(slices.Concat(body, bytes.Repeat([]byte(" "), size-headBytes-len(body))))
+}
 
 func encode(body []byte) []byte {
 	out := make([]byte, 0, headBytes+len(body))

@@ -93,6 +93,9 @@ func TestDamage(t *testing.T) {
 		}
 	}
 	for n := range good {
+		if n > 200 && n < len(good)-1 { // padding
+			continue
+		}
 		check("truncated", good[:n])
 		for bit := range 8 {
 			bad := bytes.Clone(good)
