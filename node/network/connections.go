@@ -47,7 +47,8 @@ type schedule struct {
 // stale entries and probes both ends of TCP connections. Each end answers a probe with an ACK to the other. That renews
 // the entry if the connection still works and triggers a reset if not, so no connection stays half-open.
 type connections struct {
-	// routed holds the endpoints that may have connections. silent marks those that were not running.
+	// routed holds the endpoints that may have connections. silent marks those that were not running, and lacks those
+	// that have never run.
 	routed map[netip.Addr]workload.Endpoint
 	silent map[netip.Addr]bool
 	// before is the state of the last update, and checked the time of the last check.
@@ -59,7 +60,7 @@ type connections struct {
 }
 
 // update must be called after each change, and whenever a probe or a check is due.
-func (c *connections) update(s rules.State, now time.Time) error {
+func (c *connections) update(s rules.State, now time.Time, forget func(func(flow) bool) error) error {
 	if r := c.review(s); r.urgent() || now.Sub(c.checked) >= checkEvery {
 		local, err := localAddresses()
 		if err != nil {
@@ -118,10 +119,14 @@ func (c *connections) remember(s rules.State) {
 			routed[a] = e
 		}
 	}
-	c.routed, c.silent, c.before = routed, map[netip.Addr]bool{}, s
+	silent := map[netip.Addr]bool{}
 	for a, e := range routed {
-		c.silent[a] = !s.Runs(e)
+		// An endpoint has no connections before its first start. Any endpoint may have run before the daemon started.
+		if _, ran := c.silent[a]; ran || s.Runs(e) || c.silent == nil {
+			silent[a] = !s.Runs(e)
+		}
 	}
+	c.routed, c.silent, c.before = routed, silent, s
 }
 
 // check deletes stale entries through forget and schedules probes. local lists this machine's addresses.

@@ -8,6 +8,7 @@ import (
 
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/scripts/budget"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -142,5 +143,49 @@ func TestStaleUDP(t *testing.T) {
 	k.table = []flow{current, {ends: ends{k.client, dns, netip.AddrPortFrom(former.Addr(), 53), k.client}, udp: true}}
 	if k.step(t); len(k.table) != 1 || k.table[0] != current {
 		t.Errorf("DNS at the cluster's address has the entries %v", k.table)
+	}
+}
+
+// TestFirstStartBudget also checks a UDP client that sends before the first start: its entry already has the instance's
+// address, so it needs no dump.
+func TestFirstStartBudget(t *testing.T) {
+	k := newTracked()
+	dumps := func() (n int) {
+		t.Helper()
+		err := k.update(k.state, k.now, func(match func(flow) bool) error {
+			n, k.table = n+1, slices.DeleteFunc(k.table, match)
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	services := k.state.Network.Services
+	k.runs, k.state.Network.Services = false, nil
+	dumps()
+
+	routed := flow{ends: ends{k.client, k.service, k.server, k.client}, udp: true}
+	k.table = []flow{{ends: ends{k.client, k.service, k.service, k.client}, udp: true}, routed}
+	k.state.Network.Services, k.checked = services, time.Time{} // as after any change of the rules
+	if dumps(); !slices.Equal(k.table, []flow{routed}) {
+		t.Errorf("entries once the service has rules: %v", k.table)
+	}
+	k.runs = true
+	if n := dumps(); n > budget.FirstStartConntrackDumps {
+		t.Errorf("%d dumps at the first start", n)
+	}
+	k.runs = false
+	dumps()
+	k.runs = true
+	if n := dumps(); n != 1 || len(k.table) != 1 {
+		t.Errorf("%d dumps at a restart, want 1; entries: %v", n, k.table)
+	}
+
+	k.connections, k.runs = connections{}, false
+	dumps()
+	k.runs = true
+	if n := dumps(); n != 1 {
+		t.Errorf("%d dumps at a start that a new daemon cannot tell from a restart, want 1", n)
 	}
 }

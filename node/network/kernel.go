@@ -79,7 +79,7 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		}
 		k.table, k.conns.checked = table, time.Time{}
 	}
-	return errors.Join(namesErr, k.conns.update(s, time.Now()))
+	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget))
 }
 
 // connect configures the tunnel's peers and reports whether they changed. It recreates a missing tunnel, whose process
