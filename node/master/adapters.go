@@ -108,7 +108,7 @@ func (p adapters) Applied(node string) int64 {
 	return f.applied
 }
 
-func (p adapters) Restarting(node string) bool { return p.restarting(node) }
+func (p adapters) Restarting(node string) (restarting, attached bool) { return p.restarting(node) }
 
 func (p adapters) LastHeard(n topology.Node) *time.Time { return p.lastHeard(n) }
 

@@ -78,10 +78,10 @@ func (m *Master) Returns(id string) {
 // returned records that a node has attached.
 func (m *Master) returned(id string) { m.returning.CompareAndSwap(id, time.Time{}, time.Now()) }
 
-func (m *Master) restarting(id string) bool {
+func (m *Master) restarting(id string) (restarting, attached bool) {
 	value, _ := m.returning.Load(id)
 	back, announced := value.(time.Time)
-	return announced && (back.IsZero() || time.Since(back) < restartGrace)
+	return announced && (back.IsZero() || time.Since(back) < restartGrace), !back.IsZero()
 }
 
 // Departed is called when a node announces that it is leaving. The node may still respond at that point.
@@ -157,8 +157,9 @@ func Expected(n topology.Node, now time.Time) bool {
 func (m *Master) awaitSession(ctx context.Context, id string) {
 	for began := time.Now(); !m.sessions.Attached(id); {
 		n, ok := m.nodes.Get(id)
+		restarting, _ := m.restarting(id)
 		returns := !n.Value.Lost() && time.Since(began) < reattachTimeout ||
-			m.restarting(id) && Expected(n.Value, m.opts.Now()) && time.Since(began) < roleChangeTime
+			restarting && Expected(n.Value, m.opts.Now()) && time.Since(began) < roleChangeTime
 		if !ok || !returns || !wake.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}

@@ -233,6 +233,6 @@ func (c *cluster) Applied(node string) int64 {
 	return plan.Revision
 }
 
-func (c *cluster) Restarting(string) bool { return false }
+func (c *cluster) Restarting(string) (restarting, attached bool) { return false, false }
 
 func (c *cluster) LastHeard(topology.Node) *time.Time { return nil }

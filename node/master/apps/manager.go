@@ -33,8 +33,8 @@ type Sessions interface {
 	// Applied returns the last known plan revision that a node has applied.
 	Applied(node string) int64
 	// Restarting reports whether a node announced a graceful daemon stop and has not returned, or returned only
-	// recently.
-	Restarting(node string) bool
+	// recently. attached is true in the second case.
+	Restarting(node string) (restarting, attached bool)
 	// LastHeard returns the time of a lost node's last heartbeat, or nil if the node is not lost.
 	LastHeard(n topology.Node) *time.Time
 }

@@ -26,6 +26,10 @@ const (
 	// unseenMisses applies instead to a container that has never responded, because it may be starting or have its own
 	// firewall. It covers a daemon restart on a slow SD card.
 	unseenMisses = 15
+	// A node whose daemon has already attached again is excused only for a stall of that daemon. Its kernel must answer
+	// one of quickProbes connections, made quickPause apart. Otherwise it is lost as at any other time.
+	quickProbes = 8
+	quickPause  = 100 * time.Millisecond
 	// probePort is the discard port. A container's kernel normally refuses the connection.
 	probePort = 9
 )
@@ -40,6 +44,8 @@ type stoppedNodes struct {
 }
 
 type stoppedNode struct {
+	// attached means that the daemon was back before the node was lost.
+	attached  bool
 	board     probeState
 	instances map[string]probeState
 }
@@ -67,13 +73,13 @@ func newStoppedNodes() *stoppedNodes {
 
 // track starts tracking those lost nodes that have announced a stop, and drops the nodes that are
 // no longer lost.
-func (s *stoppedNodes) track(lost map[string]time.Time, announced func(node string) bool) {
+func (s *stoppedNodes) track(lost map[string]time.Time, restarting func(node string) (announced, attached bool)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.nodes, func(id string, _ *stoppedNode) bool { _, is := lost[id]; return !is })
 	for id := range lost {
-		if s.nodes[id] == nil && announced(id) {
-			s.nodes[id] = &stoppedNode{instances: map[string]probeState{}}
+		if announced, attached := restarting(id); s.nodes[id] == nil && announced {
+			s.nodes[id] = &stoppedNode{attached: attached, instances: map[string]probeState{}}
 			wake.Up(s.added)
 		}
 	}
@@ -105,7 +111,7 @@ func (s *stoppedNodes) gone(id, instance string) bool {
 // outlivingDaemon returns the ids of the instances that keep running on a node whose daemon was
 // stopped. Only the leader probes them; other masters trust the node's announcement.
 func (m *Manager) outlivingDaemon(n topology.Node, report workload.Report) map[string]bool {
-	if !n.Lost() || !m.opts.Sessions.Restarting(n.ID) {
+	if restarting, _ := m.opts.Sessions.Restarting(n.ID); !n.Lost() || !restarting {
 		return nil
 	}
 	out, probes := map[string]bool{}, m.stopped.Load()
@@ -126,6 +132,21 @@ func (s *stoppedNodes) record(n *stoppedNode, board bool, instances map[string]b
 		ended = ended || before.alive() && !n.instances[id].alive()
 	}
 	return ended || !n.boardAlive()
+}
+
+// screen reports whether a node is worth probing. It calls answers once for a node that was lost after its daemon had
+// attached again, and gives the node up if that fails.
+func (s *stoppedNodes) screen(n *stoppedNode, answers func() bool) bool {
+	if !n.attached {
+		return true
+	}
+	answered := answers()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n.attached = false; !answered {
+		n.board.misses = probeMisses
+	}
+	return answered
 }
 
 // probed returns the nodes to probe. A node that stopped responding is never probed again: if it comes back it has
@@ -149,7 +170,11 @@ func (o *leaderTerm) probeStopped(ctx context.Context) error {
 			var probes sync.WaitGroup
 			for id, n := range nodes {
 				probes.Go(func() {
-					if board, instances := o.m.probeNode(round, id); stopped.record(n, board, instances) {
+					node, _ := o.m.opts.Nodes.Get(id)
+					answers := func(ctx context.Context) bool { return kernelAnswers(ctx, node.Value.GossipAddress()) }
+					if !stopped.screen(n, func() bool { return answersSoon(ctx, answers) }) {
+						o.m.workChanged()
+					} else if board, instances := o.m.probeNode(round, id); stopped.record(n, board, instances) {
 						o.m.workChanged()
 					}
 				})
@@ -200,6 +225,26 @@ func containerAddresses(n *workload.ClusterNetwork) map[string]netip.Addr {
 		}
 	}
 	return out
+}
+
+// answersSoon reports whether one of quickProbes overlapping probes succeeds. It counts probes rather than time, so that
+// a stalled leader does not blame the node.
+func answersSoon(ctx context.Context, probe func(context.Context) bool) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	defer cancel()
+	for range quickProbes {
+		probes.Go(func() {
+			if probe(ctx) {
+				cancel()
+			}
+		})
+		if !wake.Sleep(ctx, quickPause) {
+			return true // also if the term has ended
+		}
+	}
+	return false
 }
 
 // kernelAnswers reports whether a TCP connection is accepted or refused: either needs a live peer.

@@ -1,9 +1,12 @@
 package apps
 
 import (
+	"context"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
@@ -30,10 +33,10 @@ func TestStoppedDaemon(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStoppedNodes()
-			s.track(lost, func(string) bool { return true })
+			s.track(lost, func(string) (bool, bool) { return true, false })
 			woken := false
 			for _, r := range c.rounds {
-				s.track(lost, func(string) bool { return false }) // the announcement matters only at the loss
+				s.track(lost, func(string) (bool, bool) { return false, false }) // the announcement matters only at the loss
 				for _, n := range s.probed() {
 					woken = s.record(n, r != nothing, map[string]bool{"redis": r == both}) || woken
 				}
@@ -42,10 +45,46 @@ func TestStoppedDaemon(t *testing.T) {
 				t.Errorf("answering: %v, planner woken: %v", got, woken)
 			}
 			s.track(nil, nil)
-			s.track(lost, func(string) bool { return false })
+			s.track(lost, func(string) (bool, bool) { return false, false })
 			if got := s.answering("n-1", assigned); len(got) > 0 {
 				t.Errorf("after a return and an unannounced loss: %v", got)
 			}
+		})
+	}
+}
+
+// TestLostAfterRestart checks that only a silent kernel cuts the probing short, and only once the daemon has attached
+// again.
+func TestLostAfterRestart(t *testing.T) {
+	for name, c := range map[string]struct {
+		attached bool
+		dropped  int32 // probes
+		kept     bool
+	}{
+		"the new daemon stalls":        {true, 0, true},
+		"and packets are lost":         {true, quickProbes - 1, true},
+		"the board loses power":        {true, quickProbes, false},
+		"the daemon is still stopping": {false, quickProbes, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newStoppedNodes()
+				s.track(map[string]time.Time{"n-1": {}}, func(string) (bool, bool) { return true, c.attached })
+				var sent atomic.Int32
+				probe := func(ctx context.Context) bool {
+					if sent.Add(1) <= c.dropped {
+						<-ctx.Done()
+					}
+					return ctx.Err() == nil
+				}
+				n := s.probed()["n-1"]
+				if kept := s.screen(n, func() bool { return answersSoon(t.Context(), probe) }); kept != c.kept || s.gone("n-1", "db") == c.kept {
+					t.Errorf("kept: %t, gone: %t", kept, s.gone("n-1", "db"))
+				}
+				if c.kept && !s.screen(n, func() bool { return false }) {
+					t.Error("a later round did not get the full timeout")
+				}
+			})
 		})
 	}
 }
