@@ -177,6 +177,13 @@ func (f *Fake) Calls(op string) int {
 	return f.calls[op]
 }
 
+// AllCalls returns Calls for every operation that was requested.
+func (f *Fake) AllCalls() map[string]int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.calls)
+}
+
 // Put adds or replaces a container.
 func (f *Fake) Put(c podman.Container) {
 	f.mu.Lock()
