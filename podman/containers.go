@@ -81,6 +81,8 @@ type Container struct {
 	Volumes []string `json:"volumes,omitempty"`
 	// VolumeAt holds the same names by mount target.
 	VolumeAt map[string]string `json:"volume_at,omitempty"`
+	// LogFile is the path of the log, if its driver uses a file.
+	LogFile string `json:"-"`
 }
 
 // List returns all containers, running or not, sorted by name. A container that cannot be inspected has only the fields
@@ -288,6 +290,9 @@ type inspected struct {
 		Labels      map[string]string `json:"Labels"`
 		StopTimeout uint              `json:"StopTimeout"` // in seconds
 	} `json:"Config"`
+	HostConfig struct {
+		LogConfig struct{ Path string }
+	} `json:"HostConfig"`
 	Mounts []struct {
 		Type   MountType `json:"Type"`
 		Name   string    `json:"Name"`
@@ -315,7 +320,7 @@ func decodeInspect(body []byte) (Container, error) {
 		State: toState(in.State.Status), Health: toHealth(in.State.Health.Status),
 		OOMKilled: in.State.OOMKilled, Restarts: in.RestartCount,
 		CreatedAt: toTime(in.Created), StartedAt: toTime(in.State.StartedAt), FinishedAt: toTime(in.State.FinishedAt),
-		PID: in.State.PID, StopTimeout: time.Duration(in.Config.StopTimeout) * time.Second,
+		PID: in.State.PID, StopTimeout: time.Duration(in.Config.StopTimeout) * time.Second, LogFile: in.HostConfig.LogConfig.Path,
 	}
 	if len(in.Config.Labels) > 0 {
 		c.Labels = in.Config.Labels

@@ -521,6 +521,15 @@ var ErrBlocked = errors.New("blocked by registries.conf")
 // Sources returns the sources of an image in the order that Podman tries them: the mirrors, then the registry or its
 // replacement. config is the directory that contains registries.conf. name must be fully qualified.
 func Sources(config, name string) ([]Source, error) {
+	ForgetSources() // the user may edit the file at any time
+	return CachedSources(config, name)
+}
+
+// ForgetSources makes CachedSources parse the files again.
+func ForgetSources() { sysregistriesv2.InvalidateCache() }
+
+// CachedSources is like Sources, but misses edits until ForgetSources is called.
+func CachedSources(config, name string) ([]Source, error) {
 	ref, err := reference.ParseNamed(name)
 	if err != nil {
 		return nil, fmt.Errorf("image name %s: %w", name, err)
@@ -529,7 +538,6 @@ func Sources(config, name string) ([]Source, error) {
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 		file = os.DevNull // the library rejects a missing file
 	}
-	sysregistriesv2.InvalidateCache() // the user may edit the file at any time
 	registry, err := sysregistriesv2.FindRegistry(&types.SystemContext{
 		SystemRegistriesConfPath: file, SystemRegistriesConfDirPath: filepath.Join(config, "registries.conf.d"),
 	}, ref.String())

@@ -26,7 +26,11 @@ type conmon struct {
 }
 
 func startConmon(t *testing.T, driver string) *conmon {
-	c := &conmon{t: t, path: filepath.Join(t.TempDir(), "ctr.log")}
+	return startConmonAt(t, driver, filepath.Join(t.TempDir(), "ctr.log"))
+}
+
+func startConmonAt(t *testing.T, driver, path string) *conmon {
+	c := &conmon{t: t, path: path}
 	c.running.Store(true)
 	c.begin(c.path)
 	t.Cleanup(func() { c.file.Close() })
@@ -108,7 +112,13 @@ func TestFollowWhileWritten(t *testing.T) {
 func TestHugeTailMeansAll(t *testing.T) {
 	for tail, want := range map[int]string{100_000: "100000", 100_001: "", 100_000_000: ""} {
 		asked := make(chan string, 1)
-		socket := serve(t, podmanHeader("4.3.1", func(_ http.ResponseWriter, r *http.Request) { asked <- r.URL.Query().Get("tail") }))
+		socket := serve(t, podmanHeader("4.3.1", func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "/json") {
+				fmt.Fprint(w, "{}")
+				return
+			}
+			asked <- r.URL.Query().Get("tail")
+		}))
 		ok(t, engine(t, socket, podman.Timeouts{}).Logs(t.Context(), "c1", podman.LogOptions{Tail: tail}, nil))
 		if got := <-asked; got != want {
 			t.Errorf("tail %d: Podman was asked for %q, want %q", tail, got, want)

@@ -1,7 +1,6 @@
 package podman
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/binary"
@@ -57,18 +56,19 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 	if opts.Tail > maxTail {
 		opts.Tail = 0
 	}
-	var source logSource
-	if opts.Follow {
-		var err error
-		if source, err = e.logSource(ctx, id); err != nil {
-			return err
-		}
-		opts.Follow = source.running
+	source, err := e.logSource(ctx, id)
+	if err != nil && (opts.Follow || !answered(err)) { // Podman may have the log of a container that it cannot inspect
+		return fmt.Errorf("%s: %w", op, err)
 	}
+	opts.Follow, err = opts.Follow && source.running, nil
 	lines := assembler{open: map[Stream]*openLine{}, deliver: deliver}
-	var err error
-	if file := source.open(); file != nil {
-		err = e.followFile(ctx, id, file, opts, lines.readRecord)
+	if log := openLog(source.file, opts, lines.readRecord); log != nil {
+		defer log.close()
+		if opts.Follow {
+			err = e.followFile(ctx, id, log)
+		} else {
+			err = log.readStored()
+		}
 	} else if conmon := source.openConmon(id, opts); conmon != nil {
 		lines.since = opts.Since
 		err = e.followJournal(ctx, id, conmon, lines.readRecord)
@@ -266,20 +266,6 @@ func (a *assembler) flush() error {
 
 func (d *deliveryError) Unwrap() error { return d.error }
 
-// Log files are followed directly rather than through Podman. When Podman's follower reaches EOF in the middle of a
-// line, it skips everything that is written before its next poll.
-
-const (
-	// maxRecord limits the length of a line in a log file. conmon writes at most 8 KiB of text per line.
-	maxRecord = 64 << 10
-	// tailSpan is the initial number of bytes searched for the last lines of a file.
-	tailSpan = 64 << 10
-)
-
-// stateChecks lists the delays between checks for a container's exit after its log file is closed. conmon closes the
-// file a few milliseconds before Podman learns of the exit, and also on rotation.
-var stateChecks = []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second}
-
 // logSource describes where a container's output is stored.
 type logSource struct {
 	running bool
@@ -309,18 +295,6 @@ func (e *Engine) logSource(ctx context.Context, id string) (logSource, error) {
 	return source, nil
 }
 
-// open opens the log file of a running container. It returns nil if the log must be read through Podman.
-func (s logSource) open() *os.File {
-	if !s.running || s.file == "" {
-		return nil
-	}
-	file, err := os.Open(s.file)
-	if err != nil {
-		return nil
-	}
-	return file
-}
-
 // openConmon returns a pidfd of the container's conmon, or nil if the journal must be read through Podman.
 func (s logSource) openConmon(id string, opts LogOptions) *os.File {
 	if !opts.Background || !s.running || s.driver != "journald" || os.Geteuid() != 0 {
@@ -345,220 +319,6 @@ func (e *Engine) mountRoot() string {
 	return "/"
 }
 
-// followFile reads a Podman log file and calls take for each record until the container exits.
-func (e *Engine) followFile(ctx context.Context, id string, file *os.File, opts LogOptions, take func(Stream, io.Reader) error) error {
-	log := logFile{file: file, from: bufio.NewReader(file), opts: opts, take: take}
-	defer func() { log.file.Close() }()
-	changes, err := watchLog(file.Name())
-	if err != nil {
-		return err
-	}
-	defer changes.Close()
-	defer context.AfterFunc(ctx, func() { changes.Close() })()
-	if err := log.seekTail(opts.Tail); err != nil {
-		return err
-	}
-	for checks := stateChecks; ; {
-		ended := !opts.Until.IsZero() && time.Now().After(opts.Until)
-		if len(checks) > 0 {
-			source, err := e.logSource(ctx, id)
-			if unless(err, ErrNotFound) != nil {
-				return err
-			}
-			ended = ended || !source.running
-			if err := log.reopen(); err != nil {
-				return err
-			}
-			checks = checks[1:]
-		}
-		if err := log.read(); err != nil || ended {
-			return err
-		}
-		closed, err := changes.wait(checks, opts.Until)
-		if err != nil {
-			return err
-		}
-		if closed {
-			checks = stateChecks
-		}
-	}
-}
-
-// logFile reads conmon's log format: "TIME STREAM F TEXT" ends a line, and P in place of F marks a partial line.
-type logFile struct {
-	file *os.File
-	from *bufio.Reader
-	rest []byte // incomplete record
-	opts LogOptions
-	take func(Stream, io.Reader) error
-}
-
-// read delivers the records written since the last call.
-func (l *logFile) read() error {
-	for {
-		record, err := l.next()
-		if record == nil || err != nil {
-			return err
-		}
-		if err := l.deliver(record); err != nil {
-			return err
-		}
-	}
-}
-
-// next returns the next complete record, or nil if there is none yet.
-func (l *logFile) next() ([]byte, error) {
-	for {
-		piece, err := l.from.ReadSlice('\n')
-		l.rest = append(l.rest, piece...)
-		switch {
-		case err == nil:
-			record := l.rest
-			l.rest = l.rest[:0]
-			return record, nil
-		case errors.Is(err, io.EOF):
-			return nil, nil
-		case !errors.Is(err, bufio.ErrBufferFull):
-			return nil, err
-		case len(l.rest) > maxRecord:
-			return nil, fmt.Errorf("%w: %s is not a container log", ErrBadAnswer, l.file.Name())
-		}
-	}
-}
-
-// deliver passes a record to take in Podman's format: "TIME TEXT", with a newline unless the line is partial. It skips
-// corrupt records, which a power cut can leave.
-func (l *logFile) deliver(record []byte) error {
-	stamp, rest, _ := bytes.Cut(record, []byte(" "))
-	stream, rest, _ := bytes.Cut(rest, []byte(" "))
-	kind, text, found := bytes.Cut(rest, []byte(" "))
-	at, err := time.Parse(time.RFC3339Nano, string(stamp))
-	if !found || err != nil || at.Before(l.opts.Since) || !l.opts.Until.IsZero() && at.After(l.opts.Until) {
-		return nil
-	}
-	if string(kind) == "P" {
-		text = bytes.TrimSuffix(text, []byte("\n"))
-	}
-	return l.take(Stream(stream), io.MultiReader(bytes.NewReader(record[:len(stamp)+1]), bytes.NewReader(text)))
-}
-
-// reopen switches to the new file if conmon has rotated the log.
-func (l *logFile) reopen() error {
-	now, err := os.Stat(l.file.Name())
-	if errors.Is(err, os.ErrNotExist) { // the container is being removed
-		return nil
-	}
-	here, err2 := l.file.Stat()
-	if err := errors.Join(err, err2); err != nil || os.SameFile(now, here) {
-		return err
-	}
-	if err := l.read(); err != nil {
-		return err
-	}
-	next, err := os.Open(l.file.Name())
-	if err != nil {
-		return err
-	}
-	l.file.Close()
-	l.file, l.rest = next, l.rest[:0]
-	l.from.Reset(next)
-	return nil
-}
-
-// seekTail seeks to the given number of lines before the end, or to the start if lines is 0.
-func (l *logFile) seekTail(lines int) error {
-	size, err := l.file.Seek(0, io.SeekEnd)
-	if err != nil {
-		return err
-	}
-	start := int64(0)
-	for span := int64(tailSpan); lines > 0; span *= 4 {
-		from := max(0, size-span)
-		ends, err := lineEnds(io.NewSectionReader(l.file, from, size-from), lines+1)
-		if err != nil {
-			return err
-		}
-		if len(ends) > lines {
-			start = from + ends[0]
-		}
-		if len(ends) > lines || from == 0 {
-			break
-		}
-	}
-	_, err = l.file.Seek(start, io.SeekStart)
-	return err
-}
-
-// lineEnds returns the end offsets of the last lines in part. most limits their number.
-func lineEnds(part io.Reader, most int) ([]int64, error) {
-	var ends []int64
-	at := int64(0)
-	from := bufio.NewReaderSize(part, maxRecord)
-	for {
-		record, err := from.ReadSlice('\n')
-		at += int64(len(record))
-		switch {
-		case errors.Is(err, io.EOF):
-			return ends, nil
-		case err != nil && !errors.Is(err, bufio.ErrBufferFull):
-			return nil, err
-		}
-		if f := bytes.SplitN(record, []byte(" "), 4); err == nil && len(f) == 4 && string(f[2]) == "F" {
-			ends = append(ends, at)
-			ends = ends[max(0, len(ends)-most):]
-		}
-	}
-}
-
-// logChanges reports changes to a log file. It watches the directory, because conmon replaces the file when it is full.
-type logChanges struct {
-	*os.File
-	name string
-}
-
-func watchLog(path string) (logChanges, error) {
-	fd, err := newInotify()
-	if err != nil {
-		return logChanges{}, fmt.Errorf("watch %s: %w", path, err)
-	}
-	c := logChanges{os.NewFile(uintptr(fd), "inotify"), filepath.Base(path)}
-	if _, err := addWatch(fd, filepath.Dir(path), inModify|inCloseWrite|inMovedTo|inDelete); err != nil {
-		c.Close()
-		return c, fmt.Errorf("watch %s: %w", path, err)
-	}
-	return c, nil
-}
-
-// wait blocks until the file changes, pauses[0] elapses, or until is reached. closed is true if the writer may have
-// exited.
-func (c logChanges) wait(pauses []time.Duration, until time.Time) (closed bool, err error) {
-	if len(pauses) > 0 {
-		if next := time.Now().Add(pauses[0]); until.IsZero() || next.Before(until) {
-			until = next
-		}
-	}
-	if err := c.SetReadDeadline(until); err != nil {
-		return false, err
-	}
-	events := make([]byte, 16<<10)
-	for changed := false; !changed; {
-		n, err := c.Read(events)
-		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return false, nil
-		}
-		if err != nil {
-			return false, err
-		}
-		for mask, name := range inotifyEvents(events[:n]) {
-			// conmon deletes one of its own files after it reports the exit to Podman.
-			closes := mask&inModify == 0 && (name == c.name || mask&inCloseWrite == 0)
-			closed = closed || closes
-			changed = changed || closes || name == c.name
-		}
-	}
-	return closed, nil
-}
-
 // Stream identifies an output stream of a container or command.
 type Stream string
 
@@ -566,6 +326,8 @@ type Stream string
 const (
 	StreamOut Stream = "stdout"
 	StreamErr Stream = "stderr"
+	// StreamGap carries a notice that lines of a followed log are missing.
+	StreamGap Stream = "piccolo"
 )
 
 // errStreamEnded means that Podman closed a stream early, as it does when the service exits.

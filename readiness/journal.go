@@ -4,7 +4,7 @@ import "context"
 
 const persistJournal = `mkdir -p /etc/systemd/journald.conf.d && printf '[Journal]\nStorage=persistent\nSystemMaxUse=100M\n' ` +
 	`>/etc/systemd/journald.conf.d/90-persistent.conf && systemctl restart systemd-journald && journalctl --flush; ` +
-	`or keep it in memory to spare the SD card`
+	`or keep it in memory to spare the SD card. The setting log_storage can also keep container logs in memory`
 
 // checkJournal looks at where journald writes, which several files and defaults decide. A persistent journal leaves
 // nothing in /run once it has been flushed at boot.

@@ -109,6 +109,9 @@ type Config struct {
 	ACMEDNS ACMEDNS `json:"acme_dns,omitzero"`
 	// Logs is the log target for services that do not set their own.
 	Logs LogTarget `json:"logs,omitzero"`
+	// LogStorage is where new containers keep their logs: journal (if empty), memory, or auto, which is memory on boards
+	// that run from an SD card or eMMC. New clusters have auto.
+	LogStorage string `json:"log_storage,omitempty"`
 	// TrustedOrigins is a comma-separated list of the origins of reverse proxies in front of the console, such as
 	// https://piccolo.example.org.
 	TrustedOrigins string `json:"trusted_origins,omitempty"`
@@ -131,7 +134,7 @@ func (c Config) ReplacesAfter() time.Duration {
 	return cmp.Or(time.Duration(c.ReplaceAfter), DefaultReplaceAfter)
 }
 
-// DefaultConfig returns the configuration of a new cluster.
+// DefaultConfig returns the default settings. A new cluster also gets LogStorageAuto.
 func DefaultConfig() Config {
 	return Config{HeartbeatInterval: Duration(DefaultHeartbeatInterval), LogLevel: "info", Approval: ApprovalToken}
 }
@@ -175,6 +178,9 @@ func (c Config) Validate() error {
 	}
 	if !slices.Contains([]string{"", "replicas", "all", "off"}, c.Rebalance) {
 		return fmt.Errorf("invalid rebalance %q: must be replicas, all or off", Shorten(c.Rebalance))
+	}
+	if !slices.Contains([]string{"", LogStorageAuto, LogStorageMemory, LogStorageJournal}, c.LogStorage) {
+		return fmt.Errorf("invalid log_storage %q: must be auto, memory or journal", Shorten(c.LogStorage))
 	}
 	if err := c.Logs.Validate(); err != nil {
 		return fmt.Errorf("logs.%w", err)

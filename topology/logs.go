@@ -16,6 +16,13 @@ const (
 	LogsToNone = "none"
 )
 
+// Values of Config.LogStorage.
+const (
+	LogStorageAuto    = "auto"
+	LogStorageMemory  = "memory"
+	LogStorageJournal = "journal"
+)
+
 // LogTarget is the destination to which each node forwards container logs. The zero value means unset.
 type LogTarget struct {
 	To string `json:"to"`

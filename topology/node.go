@@ -236,6 +236,8 @@ type Usage struct {
 	// FlashMBPerDay is the rate at which all processes write to those disks, in MB (10^6 bytes) per day. It is 0 during
 	// the daemon's first ten minutes.
 	FlashMBPerDay float64 `json:"flash_mb_per_day,omitzero"`
+	// OnCard is true if the board runs from an SD card or eMMC.
+	OnCard bool `json:"on_card,omitempty"`
 	// UptimeSeconds is the time since the board booted.
 	UptimeSeconds uint64 `json:"uptime_seconds"`
 }

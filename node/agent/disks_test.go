@@ -49,6 +49,9 @@ func TestDisks(t *testing.T) {
 		mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(c.mounts), nil)
 		runtest.OK(t, err)
 		got := disks(sys, mounts, "/var/lib/piccolo", "/var/lib/containers/storage", journalDir)
+		if hasCard(got) != slices.Contains(c.want, card) {
+			t.Errorf("%s: has a card: %t", name, hasCard(got))
+		}
 		if bytes := diskWritten(got); !slices.Equal(got, c.want) || bytes != c.bytes {
 			t.Errorf("%s: %v, %d bytes; want %v, %d", name, got, bytes, c.want, c.bytes)
 		}

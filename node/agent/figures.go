@@ -41,6 +41,7 @@ type boardStats struct {
 	base    uint64
 	baseAt  time.Time
 	process *process.Process
+	onCard  bool
 	// memory caches the result of programMemory as of memoryAt.
 	memory   map[string]uint64
 	memoryAt time.Time
@@ -61,7 +62,7 @@ func newBoardStats(dataDir, podmanRoot string, now func() time.Time) *boardStats
 	if err != nil {
 		p = nil
 	}
-	return &boardStats{dataDir: dataDir, written: []string{dataDir, cmp.Or(podmanRoot, dataDir), journalDir}, now: now, started: time.Now(), process: p}
+	return &boardStats{dataDir: dataDir, written: []string{dataDir, cmp.Or(podmanRoot, dataDir), journalDir}, now: now, started: time.Now(), process: p, onCard: OnCard()}
 }
 
 // Resources returns the node's logical CPUs, its memory in MiB, and the size in GiB of the file system that contains
@@ -81,7 +82,7 @@ func Resources(ctx context.Context, dir string) topology.Resources {
 }
 
 func (f *boardStats) usage(ctx context.Context) topology.Usage {
-	u := topology.Usage{At: f.now()}
+	u := topology.Usage{At: f.now(), OnCard: f.onCard}
 	if p, err := cpu.PercentWithContext(ctx, 0, false); err == nil && len(p) == 1 {
 		u.CPUPercent = roundTenths(p[0])
 	}
@@ -171,6 +172,16 @@ func roundTenths(x float64) float64 { return math.Round(x*10) / 10 }
 
 // journalDir is where systemd stores a persistent journal.
 const journalDir = "/var/log/journal"
+
+// OnCard reports whether the board keeps its system logs on an SD card or eMMC.
+func OnCard() bool {
+	mounts, _ := mountinfo.GetMounts(nil)
+	return hasCard(disks("/sys", mounts, journalDir))
+}
+
+func hasCard(disks []string) bool {
+	return slices.ContainsFunc(disks, func(disk string) bool { return strings.HasPrefix(filepath.Base(disk), "mmcblk") })
+}
 
 // below returns the mount that contains dir. mounts must be in mount order.
 func below(mounts []*mountinfo.Info, dir string) *mountinfo.Info {

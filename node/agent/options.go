@@ -47,6 +47,8 @@ type Options struct {
 	NetworkDirs []string
 	// Guard stops exclusive containers if the daemon fails to. Default: none.
 	Guard runner.Guard
+	// Starting is called before each start of a container. Optional.
+	Starting func(podman.Container)
 	// Settle flushes Podman's changes to disk.
 	Settle func(ctx context.Context) error
 	// Clock is a monotonic clock that includes suspend. Default: the machine's boot-time clock.

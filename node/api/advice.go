@@ -73,10 +73,33 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 	if line := versions(nodes); line != "" && !alone {
 		out = append(out, line)
 	}
+	if line := cardWear(config, nodes); line != "" {
+		out = append(out, line)
+	}
 	if pending > 0 {
 		out = append(out, fmt.Sprintf("%d node(s) waiting for approval: run `piccolo node approve NODE`.", pending))
 	}
 	return out
+}
+
+// wornMBPerDay is the write rate above which cardWear gives advice.
+const wornMBPerDay = 500
+
+// cardWear suggests logs in memory if a node writes much to its SD card and the user has not chosen yet. It averages
+// over at least a day, so that a few downloads do not count.
+func cardWear(config topology.Config, nodes []topology.Node) string {
+	const day = 24 * 60 * 60
+	for _, n := range nodes {
+		u := n.Usage
+		if config.LogStorage != "" || u == nil || !u.OnCard || u.UptimeSeconds < day {
+			continue
+		}
+		if perDay := float64(u.DeviceWritten) / 1e6 * day / float64(u.UptimeSeconds); perDay >= wornMBPerDay {
+			return fmt.Sprintf("Node %s writes %.1f GB a day to its SD card. To keep the logs of new containers in memory, run `piccolo topology show -o yaml > t.yaml`, "+
+				"add `log_storage: auto` under `config`, and run `piccolo topology apply t.yaml`. `log_storage: journal` hides this advice.", n.Name, perDay/1000)
+		}
+	}
+	return ""
 }
 
 // versions returns advice on which nodes to upgrade, or "" if all run the same version. nodes must be sorted by name.

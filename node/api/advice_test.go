@@ -223,3 +223,21 @@ func TestAdviceOfAWrongClock(t *testing.T) {
 		t.Errorf("the advice is %q", st.Advice)
 	}
 }
+
+func TestAdviceOnCardWear(t *testing.T) {
+	const day, gigabyte = 24 * 60 * 60, 1e9
+	for name, c := range map[string]struct {
+		usage topology.Usage
+		want  bool
+	}{
+		"worn":                {topology.Usage{OnCard: true, UptimeSeconds: 2 * day, DeviceWritten: 3 * gigabyte}, true},
+		"an SSD":              {topology.Usage{UptimeSeconds: 2 * day, DeviceWritten: 3 * gigabyte}, false},
+		"quiet":               {topology.Usage{OnCard: true, UptimeSeconds: 30 * day, DeviceWritten: 3 * gigabyte}, false},
+		"downloads at a boot": {topology.Usage{OnCard: true, UptimeSeconds: 600, DeviceWritten: 3 * gigabyte}, false},
+	} {
+		got := adviceFor(t, "Online", topology.Node{Name: "pi", Status: topology.StatusReady, Usage: &c.usage})
+		if strings.Contains(got, "Node pi writes 1.5 GB a day") != c.want || strings.Contains(got, "log_storage: auto") != c.want {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}

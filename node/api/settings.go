@@ -27,6 +27,7 @@ func laterSettings() []setting {
 		{"trusted_origins", 1, func(next *topology.Config, now topology.Config) { next.TrustedOrigins = now.TrustedOrigins }},
 		{"rebalance", 2, func(next *topology.Config, now topology.Config) { next.Rebalance = now.Rebalance }},
 		{"acme_dns", 3, func(next *topology.Config, now topology.Config) { next.ACMEDNS = now.ACMEDNS }},
+		{"log_storage", 3, func(next *topology.Config, now topology.Config) { next.LogStorage = now.LogStorage }},
 	}
 }
 

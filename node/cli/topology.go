@@ -117,6 +117,9 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 	if d := t.Config.ACMEDNS; d.Provider != "" {
 		line("ACME DNS", fmt.Sprintf("%s at %s, with secret %s", d.Zones, cmp.Or(d.Server, d.Provider), d.Secret))
 	}
+	if t.Config.LogStorage != "" {
+		line("Log storage", t.Config.LogStorage)
+	}
 	if t.Config.Logs.To != "" {
 		line("Logs", t.Config.Logs.String())
 	}

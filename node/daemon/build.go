@@ -24,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/cluster/mesh"
 	"piccolo.io/piccolo/node/daemon/wiring"
+	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/files"
 	"piccolo.io/piccolo/node/feature/files/sealedfiles"
 	"piccolo.io/piccolo/node/feature/images"
@@ -178,7 +179,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.images, err = distribution.New(distribution.Options{
 		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.failover.UsesStore(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
 		View: func() workload.View { return d.agent.View() }, Attached: func() string { return d.agent.Status().Master },
-		Console: d.subConsole(), PodmanRoot: d.opts.PodmanRoot, Secret: d.files.Login, Registries: registries, Logger: d.opts.Logger,
+		Console: d.subConsole(), PodmanRoot: d.opts.PodmanRoot, Secret: d.files.Login, Registries: d.registries.Hosts, Logger: d.opts.Logger,
 	})
 	if err != nil {
 		return err
@@ -191,9 +192,9 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	})
 	d.buildFeatures(engine, kept)
 	d.agent, err = agent.New(agent.Options{
-		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features.Removing}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
+		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
-		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach,
+		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting,
 		Settle: func(ctx context.Context) error { return machine.Settle(ctx, d.opts.PodmanRoot, "/etc/containers") }, // /etc/containers holds the network definitions
 	})
 	return err
@@ -203,11 +204,16 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 type containers struct {
 	distribution.Engine
 	*podman.HealthChecker
-	removing func(ctx context.Context, id string)
+	features *feature.Node
+}
+
+func (c containers) Create(ctx context.Context, s podman.Spec) (string, error) {
+	c.features.Creating(&s)
+	return c.Engine.Create(ctx, s)
 }
 
 func (c containers) Remove(ctx context.Context, id string, force, volumes bool) error {
-	c.removing(ctx, id)
+	c.features.Removing(ctx, id)
 	return c.Engine.Remove(ctx, id, force, volumes)
 }
 
@@ -230,9 +236,6 @@ func (d *daemon) guard() runner.Guard {
 
 // podmanConfig is the directory that contains Podman's registries.conf.
 const podmanConfig = "/etc/containers"
-
-// registries returns the hosts that the local Podman pulls an image from.
-func registries(r workload.ImageRef) []string { return images.Registries(podmanConfig, r) }
 
 // buildFiles sets up secrets and configs. Their on-disk copies are encrypted with a key derived from the node key,
 // which never leaves the node and is deleted when the node leaves the cluster.
@@ -259,7 +262,7 @@ func (d *daemon) buildFiles(engine *podman.Engine) error {
 			}
 			return nil
 		}, Containers: containers, Tell: d.recordEvent, Logger: d.opts.Logger,
-		Older: func() bool { return d.agent.Status().PlanTrouble != "" }, Registries: registries,
+		Older: func() bool { return d.agent.Status().PlanTrouble != "" }, Registries: d.registries.Hosts,
 		Directories: d.dir.Join(datadir.ProjectsDir), Fill: func(ctx context.Context, path string, archive io.Reader) error {
 			return transfer.Here(d.features).Fill(ctx, path, archive, 0)
 		},
@@ -295,7 +298,7 @@ func (d *daemon) buildMaster(context.Context) error {
 		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Rekeyed: d.m.Rekeyed(), Prober: d.mesh, Publisher: d.publisher(),
 		Peers: d.peers, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
 		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, OnNewerEpoch: d.failover.CheckEpochs, OnNodeAhead: d.failover.ReportNewerEpoch, TakeOver: d.failover.TakeOver,
-		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: registries,
+		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: d.registries.Hosts,
 	})
 	if err != nil {
 		return err

@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/backupreplica"
 	"piccolo.io/piccolo/node/feature/files"
+	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/master"
@@ -61,21 +62,24 @@ type daemon struct {
 	suspectedMaster chan gossip.Member
 
 	// Components that run on every node.
-	failover  *failover.Controller
-	agent     *agent.Agent
-	outbox    *outbox.Outbox
-	health    *podman.HealthChecker
-	images    *distribution.Images
-	files     *files.Files
-	features  *feature.Node
-	host      *feature.Host
-	logs      *logShipping
-	planRelay *planrelay.Carrier
-	held      *backupreplica.Holder
-	installer *upgrade.Installer
-	hub       *feed.Hub
-	service   *api.Service
-	uploads   *deploy.Reader // nil on a sub
+	failover   *failover.Controller
+	agent      *agent.Agent
+	outbox     *outbox.Outbox
+	health     *podman.HealthChecker
+	images     *distribution.Images
+	files      *files.Files
+	features   *feature.Node
+	host       *feature.Host
+	logs       *logShipping
+	planRelay  *planrelay.Carrier
+	held       *backupreplica.Holder
+	installer  *upgrade.Installer
+	hub        *feed.Hub
+	service    *api.Service
+	uploads    *deploy.Reader // nil on a sub
+	registries *images.RegistryConfig
+	// nodeLost signals that gossip suspects another node. Capacity 1.
+	nodeLost chan struct{}
 	// containersChanged signals that the node's containers changed. Capacity 1.
 	containersChanged chan struct{}
 

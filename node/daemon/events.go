@@ -98,6 +98,7 @@ func (d *daemon) SetView(v workload.View) {
 // notifies watchers.
 func (d *daemon) SetContainers(containers []workload.Container) {
 	wake.Up(d.containersChanged)
+	d.features.ContainersChanged()
 	wake.Up(d.features.Changed)
 	d.logs.Wake()
 	d.ownInstances()
@@ -191,8 +192,22 @@ func (d *daemon) onGossipEvent(e gossip.Event) {
 			d.seeker.Moved()
 		}
 	case gossip.Silent, gossip.Died, gossip.Departed:
+		wake.Up(d.nodeLost)
 		if isMaster {
 			d.suspectMaster(e.Member)
+		}
+	}
+}
+
+// wakePodman starts Podman's service when another node seems lost, so that a replacement on this node does not wait for
+// it after move_after. The service exits by itself after 5 s.
+func (d *daemon) wakePodman(ctx context.Context) error {
+	for {
+		select {
+		case <-d.nodeLost:
+			_, _ = d.features.Podman.Version(ctx) // the agent reports a Podman that is down
+		case <-ctx.Done():
+			return nil
 		}
 	}
 }

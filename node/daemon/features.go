@@ -68,7 +68,7 @@ func (d *daemon) buildFeatures(engine *podman.Engine, kept *cache.Cache) {
 	}
 	d.features = &feature.Node{
 		ID: d.m.ID, ClusterID: d.m.ClusterID, DataDir: d.dir.Path(), RunDir: d.opts.RunDir, Program: program,
-		Start: d.opts.Start, Launch: d.opts.Launch, Podman: engine, PodmanRoot: d.opts.PodmanRoot,
+		Start: d.opts.Start, Launch: d.opts.Launch, Stopping: d.opts.Stopping, Podman: engine, PodmanRoot: d.opts.PodmanRoot,
 		Audit: d.keepAudit, Identity: d.ident, Source: d.source, Clock: d.clock, Logger: d.opts.Logger,
 		Containers: func() []podman.Container { return d.agent.Processes() },
 		Checker:    d.health, Cache: kept, Changed: make(chan struct{}, 1), Online: func() bool { return d.agent.Status().Mode.Attached() },

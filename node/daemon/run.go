@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/failover"
 	"piccolo.io/piccolo/node/cluster/masterconn"
+	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/machine"
@@ -94,6 +95,7 @@ func runAs(ctx context.Context, o config.Options, dir *datadir.Dir, parts *parts
 	}
 	d := &daemon{
 		opts: o, dir: dir, m: m, parts: parts, supervisor: newSupervisor(), asMember: newMembershipScope(), started: time.Now(), runID: rand.Text()[:16],
+		registries: &images.RegistryConfig{Dir: podmanConfig}, nodeLost: make(chan struct{}, 1),
 		announce: make(chan struct{}, 1), hostsChanged: make(chan struct{}, 1), suspectedMaster: make(chan gossip.Member, 1), containersChanged: make(chan struct{}, 1),
 	}
 	if err := d.build(ctx); err != nil {
@@ -215,6 +217,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	s.start("gossip", mesh)
 	s.start("gossip events", func(ctx context.Context) error { return ended(ctx, d.mesh.Follow(ctx, d.onGossipEvent)) })
 	s.start("master probe", d.probeMaster)
+	s.start("Podman wake-up", d.wakePodman)
 	s.start("agent", func(ctx context.Context) error {
 		err := d.agent.Run(ctx)
 		if err == nil && ctx.Err() == nil {

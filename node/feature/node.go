@@ -33,7 +33,9 @@ type Node struct {
 	// sandbox. They are nil unless the daemon runs under systemd.
 	Start  func(name, description string, command []string) error
 	Launch func(command []string, stream *os.File) error
-	Podman *podman.Engine
+	// Stopping reports whether the machine is shutting down. It is nil without systemd.
+	Stopping func() bool
+	Podman   *podman.Engine
 	// PodmanRoot is Podman's storage directory.
 	PodmanRoot string
 	Identity   *pki.Identity
@@ -70,6 +72,9 @@ type Node struct {
 
 	planners, contesters []func(workload.Plan)
 	removers             []func(context.Context, string)
+	creators             []func(*podman.Spec)
+	starters             []func(podman.Container)
+	observers            []func()
 	handlers             map[string]Handler
 	loops                []func(context.Context) error
 
@@ -94,6 +99,36 @@ func (n *Node) OnWholePlan(apply func(workload.Plan)) { n.planners = append(n.pl
 // [workload.Plan.Contests].
 func (n *Node) OnContestedPlan(name string, see func(json.RawMessage)) {
 	n.contesters = append(n.contesters, func(p workload.Plan) { see(p.Features[name]) })
+}
+
+// OnCreate calls f before the runner creates a container. f may change the spec, but not the contents of its maps.
+func (n *Node) OnCreate(f func(*podman.Spec)) { n.creators = append(n.creators, f) }
+
+// Creating passes the spec of a new container to the features.
+func (n *Node) Creating(s *podman.Spec) {
+	for _, f := range n.creators {
+		f(s)
+	}
+}
+
+// OnStart calls f before each start of a container, with its state after the previous run. The start waits for f.
+func (n *Node) OnStart(f func(podman.Container)) { n.starters = append(n.starters, f) }
+
+// Starting notifies the features that a container is about to start.
+func (n *Node) Starting(c podman.Container) {
+	for _, f := range n.starters {
+		f(c)
+	}
+}
+
+// OnContainers calls f when the result of Containers may have changed. f must not block.
+func (n *Node) OnContainers(f func()) { n.observers = append(n.observers, f) }
+
+// ContainersChanged notifies the features of a new list of containers.
+func (n *Node) ContainersChanged() {
+	for _, f := range n.observers {
+		f()
+	}
 }
 
 // OnRemove calls f with a container's ID before the runner removes that container. The removal waits for f.

@@ -255,6 +255,11 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 			return t, err
 		}
 	}
+	if now, _ := m.config(); t.Config.LogStorage != now.LogStorage && t.Config.LogStorage != "" {
+		if err := topology.Understood(m.nodes.Values(), 3, "log_storage"); err != nil {
+			return t, err
+		}
+	}
 	if err := m.checkLogTarget(t.Config.Logs); err != nil {
 		return t, err
 	}

@@ -197,6 +197,9 @@ func (w *Runner) launch(ctx context.Context, c podman.Container, i workload.Inst
 		err = w.opts.Files.Provide(ctx, i)
 	}
 	if err == nil {
+		if w.opts.Starting != nil {
+			w.opts.Starting(c)
+		}
 		err = w.startRouted(ctx, c.ID, i)
 	}
 	if errors.Is(err, podman.ErrNetworkNotFound) { // a power cut can truncate the network's config file

@@ -77,6 +77,8 @@ type Options struct {
 	Kill func(c podman.Container) error
 	// Drain blocks until traffic is no longer routed to an instance that is being removed.
 	Drain func(ctx context.Context, i workload.Instance)
+	// Starting is called before each start of a container. Optional.
+	Starting func(podman.Container)
 	// Settle flushes Podman's storage to disk.
 	Settle func(ctx context.Context) error
 	// Now returns the wall-clock time for status timestamps.

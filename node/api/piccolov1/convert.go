@@ -500,7 +500,7 @@ func FromHeartbeat(h workload.Heartbeat) *HeartbeatRequest {
 		Usage: &Usage{At: fromTime(u.At), CpuPercent: u.CPUPercent, Load1: u.Load1, MemoryUsed: count(u.MemoryUsed),
 			MemoryAvailable: count(u.MemoryAvailable), DiskUsedPercent: u.DiskUsedPercent, Temperature: u.Temperature,
 			NetworkReceived: u.NetworkReceived, NetworkSent: u.NetworkSent, DeviceWritten: u.DeviceWritten,
-			FlashMbPerDay: u.FlashMBPerDay, UptimeSeconds: u.UptimeSeconds, MemoryOverhead: count(u.MemoryOverhead)}}
+			FlashMbPerDay: u.FlashMBPerDay, UptimeSeconds: u.UptimeSeconds, MemoryOverhead: count(u.MemoryOverhead), OnCard: u.OnCard}}
 }
 
 // Heartbeat converts x from its wire form.
@@ -509,7 +509,7 @@ func (x *HeartbeatRequest) Heartbeat() workload.Heartbeat {
 	usage := topology.Usage{At: toTime(u.GetAt()), CPUPercent: u.GetCpuPercent(), Load1: u.GetLoad1(),
 		MemoryUsed: int(u.GetMemoryUsed()), MemoryAvailable: int(u.GetMemoryAvailable()), DiskUsedPercent: u.GetDiskUsedPercent(),
 		NetworkReceived: u.GetNetworkReceived(), NetworkSent: u.GetNetworkSent(), DeviceWritten: u.GetDeviceWritten(),
-		FlashMBPerDay: u.GetFlashMbPerDay(), UptimeSeconds: u.GetUptimeSeconds(), MemoryOverhead: int(u.GetMemoryOverhead())}
+		FlashMBPerDay: u.GetFlashMbPerDay(), UptimeSeconds: u.GetUptimeSeconds(), MemoryOverhead: int(u.GetMemoryOverhead()), OnCard: u.GetOnCard()}
 	if u != nil {
 		usage.Temperature = u.Temperature
 	}

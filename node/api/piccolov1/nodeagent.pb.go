@@ -1978,6 +1978,7 @@ type Usage struct {
 	FlashMbPerDay   float64                `protobuf:"fixed64,11,opt,name=flash_mb_per_day,json=flashMbPerDay,proto3" json:"flash_mb_per_day,omitempty"`
 	UptimeSeconds   uint64                 `protobuf:"varint,12,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
 	MemoryOverhead  uint32                 `protobuf:"varint,13,opt,name=memory_overhead,json=memoryOverhead,proto3" json:"memory_overhead,omitempty"`
+	OnCard          bool                   `protobuf:"varint,14,opt,name=on_card,json=onCard,proto3" json:"on_card,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2101,6 +2102,13 @@ func (x *Usage) GetMemoryOverhead() uint32 {
 		return x.MemoryOverhead
 	}
 	return 0
+}
+
+func (x *Usage) GetOnCard() bool {
+	if x != nil {
+		return x.OnCard
+	}
+	return false
 }
 
 type HeartbeatResponse struct {
@@ -4919,7 +4927,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\acontent\x18\x02 \x01(\fR\acontent\"!\n" +
 	"\vBackupPiece\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\x87\x04\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xa0\x04\n" +
 	"\x05Usage\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1f\n" +
 	"\vcpu_percent\x18\x02 \x01(\x01R\n" +
@@ -4936,7 +4944,8 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	" \x01(\x04R\rdeviceWritten\x12'\n" +
 	"\x10flash_mb_per_day\x18\v \x01(\x01R\rflashMbPerDay\x12%\n" +
 	"\x0euptime_seconds\x18\f \x01(\x04R\ruptimeSeconds\x12'\n" +
-	"\x0fmemory_overhead\x18\r \x01(\rR\x0ememoryOverheadB\x0e\n" +
+	"\x0fmemory_overhead\x18\r \x01(\rR\x0ememoryOverhead\x12\x17\n" +
+	"\aon_card\x18\x0e \x01(\bR\x06onCardB\x0e\n" +
 	"\f_temperature\"\xfe\x01\n" +
 	"\x11HeartbeatResponse\x12#\n" +
 	"\rplan_revision\x18\x01 \x01(\x03R\fplanRevision\x12;\n" +

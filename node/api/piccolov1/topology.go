@@ -25,7 +25,7 @@ func FromTopology(t topology.ClusterTopology) *ClusterTopology {
 		Config: &TopologyConfig{
 			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval),
 			Masters: int32(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory, Logs: logs,
-			TrustedOrigins: c.TrustedOrigins, Rebalance: c.Rebalance, AcmeDns: dns,
+			TrustedOrigins: c.TrustedOrigins, Rebalance: c.Rebalance, AcmeDns: dns, LogStorage: c.LogStorage,
 		},
 	}
 }
@@ -40,7 +40,7 @@ func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
 			HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
 			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory(),
 			Logs:           topology.LogTarget{To: c.GetLogs().GetTo(), URL: c.GetLogs().GetUrl(), Secret: c.GetLogs().GetSecret(), CA: c.GetLogs().GetCa()},
-			TrustedOrigins: c.GetTrustedOrigins(), Rebalance: c.GetRebalance(),
+			TrustedOrigins: c.GetTrustedOrigins(), Rebalance: c.GetRebalance(), LogStorage: c.GetLogStorage(),
 			ACMEDNS: topology.ACMEDNS{Provider: dns.GetProvider(), Zones: dns.GetZones(), Server: dns.GetServer(), Secret: dns.GetSecret()},
 		},
 	}

@@ -225,6 +225,7 @@ type TopologyConfig struct {
 	TrustedOrigins    string                 `protobuf:"bytes,8,opt,name=trusted_origins,json=trustedOrigins,proto3" json:"trusted_origins,omitempty"` // comma-separated
 	Rebalance         string                 `protobuf:"bytes,9,opt,name=rebalance,proto3" json:"rebalance,omitempty"`                                 // replicas (if empty), all or off
 	AcmeDns           *AcmeDns               `protobuf:"bytes,10,opt,name=acme_dns,json=acmeDns,proto3" json:"acme_dns,omitempty"`
+	LogStorage        string                 `protobuf:"bytes,11,opt,name=log_storage,json=logStorage,proto3" json:"log_storage,omitempty"` // journal (if empty), memory or auto
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -327,6 +328,13 @@ func (x *TopologyConfig) GetAcmeDns() *AcmeDns {
 		return x.AcmeDns
 	}
 	return nil
+}
+
+func (x *TopologyConfig) GetLogStorage() string {
+	if x != nil {
+		return x.LogStorage
+	}
+	return ""
 }
 
 type AcmeDns struct {
@@ -483,7 +491,7 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0eparent_cluster\x18\x06 \x01(\tR\rparentCluster\x12%\n" +
 	"\x0echild_clusters\x18\a \x03(\tR\rchildClusters\x122\n" +
 	"\x06config\x18\b \x01(\v2\x1a.piccolo.v1.TopologyConfigR\x06config\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x03R\brevision\"\xb6\x03\n" +
+	"\brevision\x18\t \x01(\x03R\brevision\"\xd7\x03\n" +
 	"\x0eTopologyConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
@@ -495,7 +503,9 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0ftrusted_origins\x18\b \x01(\tR\x0etrustedOrigins\x12\x1c\n" +
 	"\trebalance\x18\t \x01(\tR\trebalance\x12.\n" +
 	"\bacme_dns\x18\n" +
-	" \x01(\v2\x13.piccolo.v1.AcmeDnsR\aacmeDns\"k\n" +
+	" \x01(\v2\x13.piccolo.v1.AcmeDnsR\aacmeDns\x12\x1f\n" +
+	"\vlog_storage\x18\v \x01(\tR\n" +
+	"logStorage\"k\n" +
 	"\aAcmeDns\x12\x1a\n" +
 	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
 	"\x05zones\x18\x02 \x01(\tR\x05zones\x12\x16\n" +

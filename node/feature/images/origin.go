@@ -6,18 +6,14 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io/fs"
-	"maps"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/BurntSushi/toml"
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -260,82 +256,4 @@ func (o Origin) transport(host string, insecure bool) (*http.Transport, error) {
 	}
 	t.TLSClientConfig = config
 	return t, nil
-}
-
-// registries is the part of Podman's registries.conf that resolves short names.
-type registries struct {
-	Search  []string          `toml:"unqualified-search-registries"`
-	Aliases map[string]string `toml:"aliases"`
-}
-
-// readRegistries reads registries.conf and registries.conf.d in dir. Missing files are ignored.
-func readRegistries(dir string) (registries, error) {
-	all := registries{Aliases: map[string]string{}}
-	files, err := filepath.Glob(filepath.Join(dir, "registries.conf.d", "*.conf"))
-	if err != nil {
-		return all, err
-	}
-	for _, f := range append([]string{filepath.Join(dir, "registries.conf")}, files...) {
-		text, err := os.ReadFile(f)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		var one registries
-		if err == nil {
-			err = toml.Unmarshal(text, &one)
-		}
-		if err != nil {
-			return all, fmt.Errorf("read %s: %w", f, err)
-		}
-		if one.Search != nil {
-			all.Search = one.Search
-		}
-		maps.Copy(all.Aliases, one.Aliases)
-	}
-	return all, nil
-}
-
-// Registries returns the hosts that Podman contacts for an image: the mirrors, and the registry or its configured
-// replacement. config is the directory that contains registries.conf.
-func Registries(config string, r workload.ImageRef) []string {
-	conf, err := readRegistries(config)
-	if err != nil {
-		return []string{r.Host()}
-	}
-	name, err := conf.full(r)
-	if err != nil {
-		return conf.Search
-	}
-	if r.Digest != "" { // some mirrors serve only pulls by digest
-		name = strings.TrimSuffix(name, ":"+r.Tag) + "@" + r.Digest
-	}
-	places, err := podman.Sources(config, name)
-	if err != nil {
-		return []string{r.Host()}
-	}
-	var out []string
-	for _, place := range places {
-		if at, err := workload.ParseImageRef(place.Ref); err == nil && !slices.Contains(out, at.Host()) {
-			out = append(out, at.Host())
-		}
-	}
-	return out
-}
-
-// full qualifies a name with its registry, as Podman does.
-func (c registries) full(r workload.ImageRef) (string, error) {
-	first, _, more := strings.Cut(r.Name, "/")
-	if more && strings.ContainsAny(first, ".:") {
-		return r.Tagged(), nil
-	}
-	if long := c.Aliases[r.Name]; long != "" {
-		return long + ":" + r.Tag, nil
-	}
-	if len(c.Search) > 0 && c.Search[0] != "docker.io" {
-		return "", fmt.Errorf("the image name has no registry, and registries.conf makes Podman search %s: add the registry to the name", strings.Join(c.Search, ", "))
-	}
-	if !more {
-		return "docker.io/library/" + r.Tagged(), nil
-	}
-	return "docker.io/" + r.Tagged(), nil
 }

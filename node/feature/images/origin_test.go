@@ -26,6 +26,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/scripts/budget"
 )
 
 // shop is a registry with a password and a certificate of its own.
@@ -270,7 +271,7 @@ location = "mirror.lan"
 location = "exact.lan"
 pull-from-mirror = "digest-only"
 `), 0o600))
-	digest := digestOf([]byte("x"))
+	digest, config := digestOf([]byte("x")), &RegistryConfig{Dir: dir}
 	for ref, want := range map[string][]string{
 		"shop.example/app:1":           {"registry.lan:5000"},
 		"shop.example/app:1@" + digest: {"registry.lan:5000"},
@@ -281,8 +282,25 @@ pull-from-mirror = "digest-only"
 	} {
 		r, err := workload.ParseImageRef(ref)
 		must(t, err)
-		if got := Registries(dir, r); !slices.Equal(got, want) {
+		if got := config.Hosts(r); !slices.Equal(got, want) {
 			t.Errorf("%s is pulled from %v, want %v", ref, got, want)
+		}
+	}
+	if again := config.parses - 1; again > budget.RegistryConfigParses {
+		t.Errorf("the unchanged file was parsed %d more times", again)
+	}
+
+	r, err := workload.ParseImageRef("ghcr.io/x/y:1")
+	must(t, err)
+	dropIn := filepath.Join(dir, "registries.conf.d", "own.conf")
+	must(t, os.Mkdir(filepath.Dir(dropIn), 0o700))
+	for _, host := range []string{"a.lan", "b.lan", "ghcr.io"} {
+		must(t, os.WriteFile(dropIn, fmt.Appendf(nil, "[[registry]]\nprefix = 'ghcr.io'\nlocation = %q\n", host), 0o600))
+		if host == "ghcr.io" {
+			must(t, os.Remove(dropIn))
+		}
+		if got := config.Hosts(r); !slices.Equal(got, []string{host}) {
+			t.Errorf("after an edit, the image is pulled from %v, want %s", got, host)
 		}
 	}
 }

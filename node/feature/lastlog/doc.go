@@ -1,5 +1,7 @@
-// Package lastlog keeps the last output of removed containers, for `piccolo logs --previous`.
+// Package lastlog keeps containers' logs in memory, as the setting log_storage selects, and keeps their last output on
+// disk for `piccolo logs --previous`.
 //
-// Podman cannot read the log of a removed container, and many boards keep their journal only in memory. Each node
-// therefore writes one small file per slot when it removes a container. The files are not synced.
+// Podman cannot read the log of a removed container, and a reboot erases a log in memory. Each node therefore writes one
+// small file per slot when it removes a container, and when a container with a log in memory crashes. Only the latter
+// is synced.
 package lastlog

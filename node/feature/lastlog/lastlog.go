@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// name identifies the nodes' handler and their directory.
+// name identifies the nodes' handler, their directory and their part of the plan.
 const name = "previous-logs"
 
 // PreviousLogQuery selects an app or one of its services.
@@ -24,8 +24,8 @@ type PreviousLogQuery struct {
 	Service string `json:"service,omitempty" query:"service"`
 }
 
-// Read returns the last lines of the container that each node last removed from each slot, in time order. A node that
-// cannot be read is reported in a line with the stream "piccolo".
+// Read returns the last lines of the container that each node last removed from each slot, or of its last crash if its
+// log is in memory, in time order. A node that cannot be read is reported in a line with the stream "piccolo".
 var Read = op.Op[PreviousLogQuery, []workload.LogLine]{
 	ID: "readPreviousLogs", Route: "GET /api/v1/apps/{app}/previous-logs", Summary: "read the last output of replaced containers",
 	Needs: auth.LogsRead, On: func(q PreviousLogQuery) auth.Resource { return auth.OfApp(q.App) },
@@ -33,6 +33,13 @@ var Read = op.Op[PreviousLogQuery, []workload.LogLine]{
 
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
+	h.PlanWith(name, func(map[string][]workload.Instance) func(string) any {
+		var part any
+		if storage := h.Topology().Config.LogStorage; storage != "" {
+			part = storage
+		}
+		return func(string) any { return part }
+	})
 	op.Handle(h.Router, Read, func(ctx context.Context, _ auth.Principal, q PreviousLogQuery) ([]workload.LogLine, error) {
 		nodes := slices.DeleteFunc(h.Cluster.Nodes(), func(n topology.Node) bool { return n.Status == topology.StatusPending })
 		var lines []workload.LogLine

@@ -1,11 +1,13 @@
 package lastlog
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -15,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/workload"
@@ -32,11 +35,14 @@ const (
 type files struct {
 	mu  sync.Mutex
 	dir string
+	// unsaved holds the output of crashes that is not on disk yet, by file name.
+	unsaved map[string]string
 }
 
-// ServeNode saves the output of the containers that the node removes, and serves it to the masters.
+// ServeNode manages the logs in memory, saves the containers' last output, and serves it to the masters.
 func ServeNode(n *feature.Node) {
-	f := &files{dir: filepath.Join(n.DataDir, datadir.CacheDir, name)}
+	f := &files{dir: filepath.Join(n.DataDir, datadir.CacheDir, name), unsaved: map[string]string{}}
+	serveMemory(n, f, agent.OnCard())
 	n.OnRemove(func(ctx context.Context, id string) {
 		list := n.Containers()
 		if i := slices.IndexFunc(list, func(c podman.Container) bool { return c.ID == id }); i >= 0 {
@@ -58,10 +64,26 @@ func ServeNode(n *feature.Node) {
 func (f *files) keep(ctx context.Context, engine *podman.Engine, c podman.Container) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+	file, text, err := lastOutput(c, func(deliver func(podman.LogLine) error) error {
+		return engine.Logs(ctx, c.ID, podman.LogOptions{Tail: maxLines}, deliver)
+	})
+	if err != nil || text == "" {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.unsaved, file)
+	if err := f.makeRoom(file); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(f.dir, file), []byte(text), 0o600)
+}
+
+// lastOutput returns the name of a container's file, and its content for the lines that read delivers.
+func lastOutput(c podman.Container, read func(deliver func(podman.LogLine) error) error) (file, text string, err error) {
 	line := workload.LogLine{Container: c.Name, App: c.Labels[workload.LabelApp], Service: c.Labels[workload.LabelService]}
 	line.Slot, _ = strconv.Atoi(c.Labels[workload.LabelSlot]) // 0 for a global service
-	var text string
-	err := engine.Logs(ctx, c.ID, podman.LogOptions{Tail: maxLines}, func(l podman.LogLine) error {
+	err = read(func(l podman.LogLine) error {
 		line.Time, line.Stream, line.Text = l.Time, string(l.Stream), fmt.Sprintf("%.*s", maxLine, l.Text)
 		b, err := json.Marshal(line)
 		for text += string(b) + "\n"; len(text) > maxBytes; {
@@ -69,10 +91,7 @@ func (f *files) keep(ctx context.Context, engine *podman.Engine, c podman.Contai
 		}
 		return err
 	})
-	if err != nil || text == "" {
-		return err
-	}
-	return f.write(prefix(line.App, line.Service)+strconv.Itoa(line.Slot), text)
+	return prefix(line.App, line.Service) + strconv.Itoa(line.Slot), text, err
 }
 
 // prefix returns the start of the file names of a service, or of an app if service is empty.
@@ -80,10 +99,9 @@ func prefix(app, service string) string {
 	return strings.TrimSuffix(url.PathEscape(app)+","+url.PathEscape(service), ",") + ","
 }
 
-// write replaces a file. It makes room first, so that the new file stays even if the clock is behind.
-func (f *files) write(file, text string) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+// makeRoom is called before a file is written, so that the new file stays even if the clock is behind. The caller holds
+// mu.
+func (f *files) makeRoom(file string) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return err
 	}
@@ -99,24 +117,27 @@ func (f *files) write(file, text string) error {
 	}
 	if len(others) >= maxFiles {
 		oldest := slices.MinFunc(others, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
-		if err := os.Remove(filepath.Join(f.dir, oldest.Name())); err != nil {
-			return err
-		}
+		return os.Remove(filepath.Join(f.dir, oldest.Name()))
 	}
-	return os.WriteFile(filepath.Join(f.dir, file), []byte(text), 0o600)
+	return nil
 }
 
 // read returns the selected lines. It skips what a power cut has left unreadable.
 func (f *files) read(q PreviousLogQuery) (lines []workload.LogLine) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	names := slices.Collect(maps.Keys(f.unsaved))
 	entries, _ := os.ReadDir(f.dir)
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), prefix(q.App, q.Service)) {
+		names = append(names, e.Name())
+	}
+	slices.Sort(names)
+	for _, file := range slices.Compact(names) {
+		if !strings.HasPrefix(file, prefix(q.App, q.Service)) {
 			continue
 		}
-		b, _ := os.ReadFile(filepath.Join(f.dir, e.Name()))
-		for text := range strings.Lines(string(b)) {
+		b, _ := os.ReadFile(filepath.Join(f.dir, file))
+		for text := range strings.Lines(cmp.Or(f.unsaved[file], string(b))) {
 			var l workload.LogLine
 			if json.Unmarshal([]byte(text), &l) == nil {
 				lines = append(lines, l)

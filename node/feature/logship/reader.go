@@ -96,6 +96,9 @@ func (r *reader) read(ctx context.Context) error {
 	r.again = true
 	caughtUp := skip == 0
 	return r.opts.Logs(ctx, from.Source.Container, o, func(l podman.LogLine) error {
+		if l.Stream == podman.StreamGap { // not in the log, so the cursor must not count it
+			return r.put(ctx, line{at: r.at, record: r.gap("the container wrote faster than its log was read")})
+		}
 		second := l.Time.Unix()
 		switch {
 		case caughtUp:

@@ -235,6 +235,10 @@ const (
 	defaultRunDir  = "/run/piccolo"
 )
 
+// LogDir returns the directory for container logs in memory. It is beside the run directory, which systemd deletes when
+// the service stops.
+func LogDir(runDir string) string { return filepath.Clean(runDir) + "-logs" }
+
 // DropIn returns the drop-in that piccolo.service needs for these options, or "" if it needs none.
 func (o Options) DropIn() string {
 	var lines []string
@@ -251,6 +255,10 @@ func (o Options) DropIn() string {
 			continue
 		}
 		lines = append(lines, "ReadWritePaths="+Quote("-"+d.path, false)) // its disk may be mounted late
+	}
+	if o.RunDir != "" && o.RunDir != defaultRunDir {
+		logs := LogDir(o.RunDir)
+		lines = append(lines, "ExecStartPre=-+/bin/mkdir -p -m 0700 "+Quote(logs, true), "ReadWritePaths="+Quote("-"+logs, false))
 	}
 	if len(lines) == 0 {
 		return ""

@@ -126,7 +126,9 @@ func TestDropIn(t *testing.T) {
 		{"config", Options{Config: "/srv/p.yaml"}, []string{`Environment="PICCOLO_CONFIG=/srv/p.yaml"`}},
 		{"data elsewhere", Options{DataDir: "/srv/p1"}, []string{`ReadWritePaths="-/srv/p1"`}},
 		{"data that systemd makes", Options{DataDir: "/var/lib/p1"}, []string{`StateDirectory="p1"`}},
-		{"run dir that systemd makes", Options{RunDir: "/run/p1"}, []string{`RuntimeDirectory="p1"`}},
+		{"run dir that systemd makes", Options{RunDir: "/run/p1"}, []string{
+			`RuntimeDirectory="p1"`, `ExecStartPre=-+/bin/mkdir -p -m 0700 "/run/p1-logs"`, `ReadWritePaths="-/run/p1-logs"`,
+		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			want := ""

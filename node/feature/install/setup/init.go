@@ -207,6 +207,7 @@ func found(dir *datadir.Dir, o InitOptions, m datadir.Membership) (InitResult, e
 		return InitResult{}, err
 	}
 	seed.Cluster = topology.ClusterTopology{ID: m.ClusterID, Name: m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()}
+	seed.Cluster.Config.LogStorage = topology.LogStorageAuto
 	if seed.Node, err = o.firstNode(m, clock.Now()); err != nil {
 		return InitResult{}, err
 	}
