@@ -118,6 +118,16 @@ type Config struct {
 	// Rebalance selects the services that are spread again after nodes have come or gone: replicas (the default; only
 	// where replicas share a node), all or off.
 	Rebalance string `json:"rebalance,omitempty"`
+	// Reboot is when the nodes that need a reboot are rebooted, one at a time. If it is empty, only users reboot nodes.
+	Reboot RebootSchedule `json:"reboot,omitzero"`
+}
+
+// RebootSchedule is the schedule of automatic reboots.
+type RebootSchedule struct {
+	// At is a cron schedule, such as "0 4 * * sun".
+	At string `json:"at,omitempty"`
+	// Timezone is the time zone of At, such as Europe/Berlin. The default is UTC.
+	Timezone string `json:"timezone,omitempty"`
 }
 
 func (c Config) trustedOrigins() []string {

@@ -6,6 +6,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -28,6 +29,7 @@ func laterSettings() []setting {
 		{"rebalance", 2, func(next *topology.Config, now topology.Config) { next.Rebalance = now.Rebalance }},
 		{"acme_dns", 3, func(next *topology.Config, now topology.Config) { next.ACMEDNS = now.ACMEDNS }},
 		{"log_storage", 3, func(next *topology.Config, now topology.Config) { next.LogStorage = now.LogStorage }},
+		{"reboot", 3, func(next *topology.Config, now topology.Config) { next.Reboot = now.Reboot }},
 	}
 }
 
@@ -95,6 +97,9 @@ func (s *Service) putTopology(ctx context.Context, _ auth.Principal, r TopologyC
 			WithHint("omit them; run `piccolo cluster token` on the parent, then `piccolo cluster join`")
 	}
 	if err := t.Validate(); err != nil {
+		return t, Invalidf("change topology: %w", err)
+	}
+	if _, err := rule.ForReboots(t.Config.Reboot); err != nil {
 		return t, Invalidf("change topology: %w", err)
 	}
 	t.ID, t.Config = now.ID, keepSettings(t.Config, now.Config, r.Keep)

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/feature/clusters"
+	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -107,6 +108,9 @@ func topologyPage(w io.Writer, t topology.ClusterTopology) {
 	}
 	if t.Config.Rebalance != "" {
 		line("Rebalance", t.Config.Rebalance)
+	}
+	if r := t.Config.Reboot; r.At != "" {
+		line("Reboot", fmt.Sprintf("at %s (%s), if a node needs it", r.At, cmp.Or(r.Timezone, "UTC")))
 	}
 	if t.Config.TrustedOrigins != "" {
 		line("Origins", t.Config.TrustedOrigins)
@@ -223,7 +227,8 @@ func parseTopology(file string, text []byte) (t topology.ClusterTopology, err er
 		return t, api.Invalidf("cannot read topology %s: %s", file, fieldError(&doc, err))
 	}
 	t.MasterNodes, t.SubNodes = nil, nil
-	if err := t.Validate(); err != nil {
+	_, err = rule.ForReboots(t.Config.Reboot)
+	if err := cmp.Or(t.Validate(), err); err != nil {
 		return t, api.Invalidf("invalid topology %s: %w", file, err)
 	}
 	return t, nil

@@ -260,6 +260,11 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 			return t, err
 		}
 	}
+	if t.Config.Reboot.At != "" {
+		if err := topology.Understood(m.nodes.Masters(), 3, "the reboot setting"); err != nil {
+			return t, err
+		}
+	}
 	if err := m.checkLogTarget(t.Config.Logs); err != nil {
 		return t, err
 	}

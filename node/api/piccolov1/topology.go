@@ -19,13 +19,17 @@ func FromTopology(t topology.ClusterTopology) *ClusterTopology {
 	if d := c.ACMEDNS; d != (topology.ACMEDNS{}) {
 		dns = &AcmeDns{Provider: d.Provider, Zones: d.Zones, Server: d.Server, Secret: d.Secret}
 	}
+	var reboot *RebootSchedule
+	if r := c.Reboot; r != (topology.RebootSchedule{}) {
+		reboot = &RebootSchedule{At: r.At, Timezone: r.Timezone}
+	}
 	return &ClusterTopology{
 		Id: t.ID, Name: t.Name, Type: string(t.Type), MasterNodes: t.MasterNodes, SubNodes: t.SubNodes,
 		ParentCluster: t.ParentCluster, ChildClusters: t.ChildClusters, Revision: t.Revision,
 		Config: &TopologyConfig{
 			HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval),
 			Masters: int32(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory, Logs: logs,
-			TrustedOrigins: c.TrustedOrigins, Rebalance: c.Rebalance, AcmeDns: dns, LogStorage: c.LogStorage,
+			TrustedOrigins: c.TrustedOrigins, Rebalance: c.Rebalance, AcmeDns: dns, LogStorage: c.LogStorage, Reboot: reboot,
 		},
 	}
 }
@@ -42,6 +46,7 @@ func (x *ClusterTopology) ToTopology() topology.ClusterTopology {
 			Logs:           topology.LogTarget{To: c.GetLogs().GetTo(), URL: c.GetLogs().GetUrl(), Secret: c.GetLogs().GetSecret(), CA: c.GetLogs().GetCa()},
 			TrustedOrigins: c.GetTrustedOrigins(), Rebalance: c.GetRebalance(), LogStorage: c.GetLogStorage(),
 			ACMEDNS: topology.ACMEDNS{Provider: dns.GetProvider(), Zones: dns.GetZones(), Server: dns.GetServer(), Secret: dns.GetSecret()},
+			Reboot:  topology.RebootSchedule{At: c.GetReboot().GetAt(), Timezone: c.GetReboot().GetTimezone()},
 		},
 	}
 }

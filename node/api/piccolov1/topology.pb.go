@@ -226,6 +226,7 @@ type TopologyConfig struct {
 	Rebalance         string                 `protobuf:"bytes,9,opt,name=rebalance,proto3" json:"rebalance,omitempty"`                                 // replicas (if empty), all or off
 	AcmeDns           *AcmeDns               `protobuf:"bytes,10,opt,name=acme_dns,json=acmeDns,proto3" json:"acme_dns,omitempty"`
 	LogStorage        string                 `protobuf:"bytes,11,opt,name=log_storage,json=logStorage,proto3" json:"log_storage,omitempty"` // journal (if empty), memory or auto
+	Reboot            *RebootSchedule        `protobuf:"bytes,12,opt,name=reboot,proto3" json:"reboot,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -337,6 +338,65 @@ func (x *TopologyConfig) GetLogStorage() string {
 	return ""
 }
 
+func (x *TopologyConfig) GetReboot() *RebootSchedule {
+	if x != nil {
+		return x.Reboot
+	}
+	return nil
+}
+
+type RebootSchedule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`             // cron schedule
+	Timezone      string                 `protobuf:"bytes,2,opt,name=timezone,proto3" json:"timezone,omitempty"` // UTC if empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RebootSchedule) Reset() {
+	*x = RebootSchedule{}
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RebootSchedule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RebootSchedule) ProtoMessage() {}
+
+func (x *RebootSchedule) ProtoReflect() protoreflect.Message {
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RebootSchedule.ProtoReflect.Descriptor instead.
+func (*RebootSchedule) Descriptor() ([]byte, []int) {
+	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RebootSchedule) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
+func (x *RebootSchedule) GetTimezone() string {
+	if x != nil {
+		return x.Timezone
+	}
+	return ""
+}
+
 type AcmeDns struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Provider      string                 `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"` // cloudflare or rfc2136
@@ -349,7 +409,7 @@ type AcmeDns struct {
 
 func (x *AcmeDns) Reset() {
 	*x = AcmeDns{}
-	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -361,7 +421,7 @@ func (x *AcmeDns) String() string {
 func (*AcmeDns) ProtoMessage() {}
 
 func (x *AcmeDns) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_topology_proto_msgTypes[4]
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -374,7 +434,7 @@ func (x *AcmeDns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcmeDns.ProtoReflect.Descriptor instead.
 func (*AcmeDns) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{4}
+	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AcmeDns) GetProvider() string {
@@ -417,7 +477,7 @@ type LogTarget struct {
 
 func (x *LogTarget) Reset() {
 	*x = LogTarget{}
-	mi := &file_node_api_piccolov1_topology_proto_msgTypes[5]
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +489,7 @@ func (x *LogTarget) String() string {
 func (*LogTarget) ProtoMessage() {}
 
 func (x *LogTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_node_api_piccolov1_topology_proto_msgTypes[5]
+	mi := &file_node_api_piccolov1_topology_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +502,7 @@ func (x *LogTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogTarget.ProtoReflect.Descriptor instead.
 func (*LogTarget) Descriptor() ([]byte, []int) {
-	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{5}
+	return file_node_api_piccolov1_topology_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LogTarget) GetTo() string {
@@ -491,7 +551,7 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\x0eparent_cluster\x18\x06 \x01(\tR\rparentCluster\x12%\n" +
 	"\x0echild_clusters\x18\a \x03(\tR\rchildClusters\x122\n" +
 	"\x06config\x18\b \x01(\v2\x1a.piccolo.v1.TopologyConfigR\x06config\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x03R\brevision\"\xd7\x03\n" +
+	"\brevision\x18\t \x01(\x03R\brevision\"\x8b\x04\n" +
 	"\x0eTopologyConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
@@ -505,7 +565,11 @@ const file_node_api_piccolov1_topology_proto_rawDesc = "" +
 	"\bacme_dns\x18\n" +
 	" \x01(\v2\x13.piccolo.v1.AcmeDnsR\aacmeDns\x12\x1f\n" +
 	"\vlog_storage\x18\v \x01(\tR\n" +
-	"logStorage\"k\n" +
+	"logStorage\x122\n" +
+	"\x06reboot\x18\f \x01(\v2\x1a.piccolo.v1.RebootScheduleR\x06reboot\"<\n" +
+	"\x0eRebootSchedule\x12\x0e\n" +
+	"\x02at\x18\x01 \x01(\tR\x02at\x12\x1a\n" +
+	"\btimezone\x18\x02 \x01(\tR\btimezone\"k\n" +
 	"\aAcmeDns\x12\x1a\n" +
 	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
 	"\x05zones\x18\x02 \x01(\tR\x05zones\x12\x16\n" +
@@ -532,32 +596,34 @@ func file_node_api_piccolov1_topology_proto_rawDescGZIP() []byte {
 	return file_node_api_piccolov1_topology_proto_rawDescData
 }
 
-var file_node_api_piccolov1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_node_api_piccolov1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_node_api_piccolov1_topology_proto_goTypes = []any{
 	(*GetTopologyRequest)(nil),    // 0: piccolo.v1.GetTopologyRequest
 	(*UpdateTopologyRequest)(nil), // 1: piccolo.v1.UpdateTopologyRequest
 	(*ClusterTopology)(nil),       // 2: piccolo.v1.ClusterTopology
 	(*TopologyConfig)(nil),        // 3: piccolo.v1.TopologyConfig
-	(*AcmeDns)(nil),               // 4: piccolo.v1.AcmeDns
-	(*LogTarget)(nil),             // 5: piccolo.v1.LogTarget
-	(*durationpb.Duration)(nil),   // 6: google.protobuf.Duration
+	(*RebootSchedule)(nil),        // 4: piccolo.v1.RebootSchedule
+	(*AcmeDns)(nil),               // 5: piccolo.v1.AcmeDns
+	(*LogTarget)(nil),             // 6: piccolo.v1.LogTarget
+	(*durationpb.Duration)(nil),   // 7: google.protobuf.Duration
 }
 var file_node_api_piccolov1_topology_proto_depIdxs = []int32{
 	2, // 0: piccolo.v1.UpdateTopologyRequest.topology:type_name -> piccolo.v1.ClusterTopology
 	3, // 1: piccolo.v1.ClusterTopology.config:type_name -> piccolo.v1.TopologyConfig
-	6, // 2: piccolo.v1.TopologyConfig.heartbeat_interval:type_name -> google.protobuf.Duration
-	6, // 3: piccolo.v1.TopologyConfig.replace_after:type_name -> google.protobuf.Duration
-	5, // 4: piccolo.v1.TopologyConfig.logs:type_name -> piccolo.v1.LogTarget
-	4, // 5: piccolo.v1.TopologyConfig.acme_dns:type_name -> piccolo.v1.AcmeDns
-	0, // 6: piccolo.v1.TopologyService.GetTopology:input_type -> piccolo.v1.GetTopologyRequest
-	1, // 7: piccolo.v1.TopologyService.UpdateTopology:input_type -> piccolo.v1.UpdateTopologyRequest
-	2, // 8: piccolo.v1.TopologyService.GetTopology:output_type -> piccolo.v1.ClusterTopology
-	2, // 9: piccolo.v1.TopologyService.UpdateTopology:output_type -> piccolo.v1.ClusterTopology
-	8, // [8:10] is the sub-list for method output_type
-	6, // [6:8] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	7, // 2: piccolo.v1.TopologyConfig.heartbeat_interval:type_name -> google.protobuf.Duration
+	7, // 3: piccolo.v1.TopologyConfig.replace_after:type_name -> google.protobuf.Duration
+	6, // 4: piccolo.v1.TopologyConfig.logs:type_name -> piccolo.v1.LogTarget
+	5, // 5: piccolo.v1.TopologyConfig.acme_dns:type_name -> piccolo.v1.AcmeDns
+	4, // 6: piccolo.v1.TopologyConfig.reboot:type_name -> piccolo.v1.RebootSchedule
+	0, // 7: piccolo.v1.TopologyService.GetTopology:input_type -> piccolo.v1.GetTopologyRequest
+	1, // 8: piccolo.v1.TopologyService.UpdateTopology:input_type -> piccolo.v1.UpdateTopologyRequest
+	2, // 9: piccolo.v1.TopologyService.GetTopology:output_type -> piccolo.v1.ClusterTopology
+	2, // 10: piccolo.v1.TopologyService.UpdateTopology:output_type -> piccolo.v1.ClusterTopology
+	9, // [9:11] is the sub-list for method output_type
+	7, // [7:9] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_node_api_piccolov1_topology_proto_init() }
@@ -571,7 +637,7 @@ func file_node_api_piccolov1_topology_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_api_piccolov1_topology_proto_rawDesc), len(file_node_api_piccolov1_topology_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

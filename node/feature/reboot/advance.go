@@ -36,6 +36,8 @@ type Reboot struct {
 	Canceled bool     `json:"canceled,omitempty"`
 	// Epoch is the number of the cluster's epoch at the start. A restored backup does not continue a reboot.
 	Epoch uint64 `json:"epoch"`
+	// StartedAt keeps the schedule from starting a second reboot in the same window.
+	StartedAt time.Time `json:"started_at,omitzero"`
 }
 
 // RebootStep is the reboot of one node.

@@ -73,6 +73,8 @@ type server struct {
 	// leader's loop uses them. A stored time would be useless after the reboot of a board without a real-time clock.
 	stage string
 	since time.Time
+	// obstacle is the last reported reason why a scheduled reboot cannot start. Only schedule uses it.
+	obstacle string
 }
 
 // Serve adds the feature to a node.
@@ -84,17 +86,32 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, Get, s.get)
 	op.HandleAction(h.Router, Cancel, s.cancel)
 	h.Reconcile(s.lead, master.NodesChanged, s.reboots)
+	h.Reconcile(s.schedule, master.ConfigChanged|master.NodesChanged|master.ReportsChanged, s.reboots)
 	h.Alerts(s.alerts)
 }
 
+// required returns the Ready nodes that need a reboot.
+func (s *server) required() []topology.Node {
+	return slices.DeleteFunc(s.Cluster.Nodes(), func(n topology.Node) bool {
+		required, _ := feature.Reported[bool](s.Host, n.ID, name)
+		return !required || n.Status != topology.StatusReady
+	})
+}
+
 func (s *server) alerts() (out []workload.Alert) {
-	for _, n := range s.Cluster.Nodes() {
-		if required, _ := feature.Reported[bool](s.Host, n.ID, name); required && n.Status == topology.StatusReady {
-			out = append(out, workload.Alert{
-				Kind: "RebootRequired", Node: n.ID, Severity: workload.SeverityInfo,
-				Message: "the system needs a reboot to finish an update", Hint: "run `piccolo node reboot " + n.Name + "`",
-			})
-		}
+	for _, n := range s.required() {
+		out = append(out, workload.Alert{
+			Kind: "RebootRequired", Node: n.ID, Severity: workload.SeverityInfo,
+			Message: "the system needs a reboot to finish an update", Hint: "run `piccolo node reboot " + n.Name + "`",
+		})
+	}
+	last, _ := s.reboots.Get(name)
+	if step := last.Value.failure(s.Cluster.Nodes()); step != nil && s.Topology().Config.Reboot.At != "" {
+		out = append(out, workload.Alert{
+			Kind: "RebootFailed", Severity: workload.SeverityWarning,
+			Message: "scheduled reboots are suspended because the reboot of " + step.Name + " failed: " + step.Message,
+			Hint:    "fix the cause, then run `piccolo node reboot " + step.Name + "`; or remove the node if it does not return",
+		})
 	}
 	return out
 }
@@ -109,6 +126,11 @@ func (s *server) get(context.Context, auth.Principal, op.None) (Reboot, error) {
 
 func (s *server) start(ctx context.Context, _ auth.Principal, q RebootRequest) (Reboot, error) {
 	last, _ := s.reboots.Get(name)
+	return s.begin(ctx, records.Writer{}, last, q)
+}
+
+// begin replaces the last reboot with a new one.
+func (s *server) begin(ctx context.Context, w records.Writer, last store.Record[Reboot], q RebootRequest) (Reboot, error) {
 	if last.Value.current() != nil {
 		return Reboot{}, api.Conflictf("a reboot is already in progress").
 			WithHint("run `piccolo node reboot` to follow it, or `piccolo node reboot --cancel`")
@@ -132,6 +154,7 @@ func (s *server) start(ctx context.Context, _ auth.Principal, q RebootRequest) (
 	}
 	r := f.plan(nodes, s.Store.Leader().Name)
 	r.ID = strings.ToLower(rand.Text()[:8])
+	r.StartedAt, _ = s.Date()
 	if why := f.missing(); why != "" {
 		return Reboot{}, api.Conflictf("cannot reboot now: %s", why).WithHint("run `piccolo status` for advice")
 	}
@@ -140,7 +163,7 @@ func (s *server) start(ctx context.Context, _ auth.Principal, q RebootRequest) (
 			return Reboot{}, fmt.Errorf("cannot reboot %s: %w", step.Name, err)
 		}
 	}
-	return r, records.Commit(ctx, s.reboots.Put(name, last.Revision, r))
+	return r, w.Commit(ctx, s.reboots.Put(name, last.Revision, r))
 }
 
 func (s *server) cancel(ctx context.Context, _ auth.Principal, _ op.None) error {

@@ -526,6 +526,11 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 			return err
 		}
 	}
+	if config, _ := m.opts.Config(); config.Reboot.At != "" {
+		if err := topology.Understood([]topology.Node{n}, 3, "the reboot setting"); err != nil {
+			return err
+		}
+	}
 	if len(m.left.All()) > 0 {
 		if err := topology.Understood([]topology.Node{n}, 1, "app data on removed nodes"); err != nil {
 			return err

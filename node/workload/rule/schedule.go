@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/robfig/cron/v3"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // schedule is a cron schedule in a time zone. The cron library skips and repeats times when daylight saving time
@@ -88,6 +91,24 @@ func parseSchedule(text string, zone *time.Location) (*schedule, error) {
 		return nil, fmt.Errorf("schedule %.70q never comes due", text)
 	}
 	return &schedule{spec, zone}, nil
+}
+
+// ForReboots returns a rule that acts at the times of s, or up to an hour later. It returns nil if s is empty.
+func ForReboots(s topology.RebootSchedule) (r *Rule, err error) {
+	if s == (topology.RebootSchedule{}) {
+		return nil, nil
+	}
+	r = &Rule{Rule: workload.Rule{At: s.At, Late: topology.Duration(time.Hour)}}
+	if r.zone, err = loadZone(s.Timezone); err != nil {
+		return nil, fmt.Errorf("reboot.timezone: %w", err)
+	}
+	if strings.Contains(s.At, "TZ=") {
+		return nil, errors.New("reboot.at must not contain a time zone: set reboot.timezone")
+	}
+	if r.schedule, err = parseSchedule(StandardSchedule(s.At), r.zone); err != nil {
+		return nil, fmt.Errorf("reboot.at: %w", err)
+	}
+	return r, nil
 }
 
 // gap returns the shortest time between two due times, or an hour if that is longer.
