@@ -68,7 +68,7 @@ type Route struct {
 	// Severity is the minimum severity. Default: warning.
 	Severity workload.Severity `json:"severity,omitempty"`
 	Apps     []string          `json:"apps,omitempty"`
-	// Labels must match the labels of the alert's node and rule.
+	// Labels must match the labels of the alert's node and rule. An alert about a child cluster has the label cluster.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Repeat is the delay before the first reminder. It doubles for each further reminder, up to a day. Nil means 4 h,
 	// and 0 disables reminders.

@@ -51,6 +51,9 @@ func (c Config) route(channel string, a workload.Alert, s Situation) (d delivery
 	if i := slices.IndexFunc(c.Rules, func(r Rule) bool { return RuleKind+r.Name == a.Kind }); i >= 0 {
 		maps.Copy(labels, c.Rules[i].Labels)
 	}
+	if a.Cluster != "" {
+		labels["cluster"] = a.Cluster
+	}
 	for _, r := range routes {
 		own := delivery{repeat: defaultRepeat}
 		switch {

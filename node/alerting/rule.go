@@ -157,9 +157,10 @@ func (r compiled) ends(a workload.Alert, f Facts, holds, cleared []subject) bool
 	return !on
 }
 
-// id returns the alert ID for s. It is unique across rules because names cannot contain a colon.
+// id returns the alert ID for s. It is unique across rules because names cannot contain a colon. The ID is part
+// of a route, so the slash in the name of an inherited rule is replaced.
 func (r compiled) id(s subject) string {
-	return strings.TrimSuffix("Rule-"+r.Name+":"+s.key, ":")
+	return strings.TrimSuffix("Rule-"+strings.ReplaceAll(r.Name, "/", ".")+":"+s.key, ":")
 }
 
 func (r compiled) alert(s subject) workload.Alert {

@@ -48,6 +48,14 @@ func (h *Host) Admit(check func(workload.App) error) {
 	}
 }
 
+// KeepImages protects images from removal. users names what needs the image with a digest, and must not block.
+func (h *Host) KeepImages(users func(digest string) []string) {
+	if h.master != nil {
+		hooks := &h.master.Apps().Hooks
+		hooks.ImageUsers = append(hooks.ImageUsers, users)
+	}
+}
+
 // Quota is like Admit, but applies only to users who are limited to some apps. check must not block.
 func (h *Host) Quota(check func(workload.App) error) {
 	h.service.Quotas = append(h.service.Quotas, check)

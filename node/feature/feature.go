@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/op"
@@ -47,6 +48,10 @@ type Host struct {
 	Built       time.Time
 	// Upgrading reports whether an upgrade is running, or a node is still installing a release. Package upgrade sets it.
 	Upgrading func() bool
+	// InheritedRules returns the alert rules from the parent cluster. Package clusters sets it, and calls RulesChanged, which
+	// package alerts sets.
+	InheritedRules func() []alerting.Rule
+	RulesChanged   func()
 
 	master  *master.Master
 	streams api.Streams
@@ -58,6 +63,7 @@ func NewHost(s *api.Service, m *master.Master) *Host {
 	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m, service: s}
 	h.Backups, h.streams, h.APIHooks = s.Backups, s.Streams, &api.Hooks{}
 	h.Upgrading = func() bool { return false }
+	h.InheritedRules, h.RulesChanged = func() []alerting.Rule { return nil }, func() {}
 	if m != nil {
 		h.Store, h.Hooks, h.APIHooks = m.Store(), &m.Hooks, &s.Hooks
 	}

@@ -64,6 +64,8 @@ type ClusterSummary struct {
 	// ParentApps holds the latest revision received from the parent, by app name. The app may since have been changed
 	// or removed in the child.
 	ParentApps map[string]ClusterRevision `json:"parent_apps,omitempty"`
+	// ParentPolicy is the revision of the parent's policy that the cluster has applied, if any.
+	ParentPolicy ClusterRevision `json:"parent_policy,omitzero"`
 	// Alerts lists active alerts, most severe first. AlertCount also counts those omitted from the list.
 	Alerts     []AlertSummary `json:"alerts,omitempty"`
 	AlertCount int            `json:"alert_count,omitempty"`
@@ -94,6 +96,10 @@ type AlertSummary struct {
 	Node     string    `json:"node,omitempty"`
 	Message  string    `json:"message"`
 	RaisedAt time.Time `json:"raised_at"`
+	// ID is the alert's ID in its cluster, and Silenced means that the cluster sends no notifications for it. Older clusters
+	// report neither.
+	ID       string `json:"id,omitempty"`
+	Silenced bool   `json:"silenced,omitempty"`
 }
 
 // ParentRequest asks a cluster to join another cluster as its child.

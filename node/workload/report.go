@@ -94,6 +94,8 @@ type Alert struct {
 	MessageMarks Marks `json:"message_marks,omitempty"`
 	// Silenced explains why notifications are currently suppressed. It is set only in API responses.
 	Silenced string `json:"silenced,omitempty"`
+	// Cluster is the name of the affected child cluster, if any.
+	Cluster string `json:"cluster,omitempty"`
 }
 
 // AlertAppDown is the alert kind for an app or service that is not working.

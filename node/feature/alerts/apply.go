@@ -25,35 +25,49 @@ type applyFlags struct {
 	DryRun bool   `help:"validate the file without applying it" flag:"dry-run"`
 }
 
-func runApply(ctx context.Context, c op.Doer, f applyFlags) (out op.Output, err error) {
-	file := f.File
+// ApplyFile decodes a YAML file, or the standard input for "-", into v and calls apply. It adds the line number to an error
+// in a field of an alert configuration.
+func ApplyFile(ctx context.Context, file string, v any, apply func() error) error {
 	text, err := op.TerminalOf(ctx).ReadFile(file)
 	if err != nil {
-		return out, err
+		return err
 	}
-	if file == "-" {
-		file = "standard input"
-	}
+	file = fileName(file)
 	var doc yaml.Node
 	if err := yaml.Unmarshal(text, &doc); err != nil {
-		return out, api.Invalidf("%w", cmp.Or(compose.SyntaxError(file, text), fmt.Errorf("%s: %w", file, err)))
+		return api.Invalidf("%w", cmp.Or(compose.SyntaxError(file, text), fmt.Errorf("%s: %w", file, err)))
 	}
 	if len(doc.Content) == 0 {
-		return out, api.Invalidf("%s is empty", file).WithHint("to remove all channels and rules, apply a file that contains {}")
+		return api.Invalidf("%s is empty", file).WithHint("to remove what an earlier file has set, apply a file that contains {}")
 	}
-	var config alerting.Config
-	if err := decodeStrictly(doc.Content[0], reflect.ValueOf(&config).Elem()); err != nil {
-		return out, api.Invalidf("%s: %w", file, err)
+	if err := decodeStrictly(doc.Content[0], reflect.ValueOf(v).Elem()); err != nil {
+		return api.Invalidf("%s: %w", file, err)
 	}
-	config, err = api.PutAlertConfig.Call(ctx, c, api.AlertConfigChange{Config: config, DryRun: f.DryRun})
+	err = apply()
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid {
 		if place := cmp.Or(e.Field, legacyField(e)); place != "" {
-			return out, &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
+			return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
 		}
 	}
+	return err
+}
+
+func fileName(file string) string {
+	if file == "-" {
+		return "standard input"
+	}
+	return file
+}
+
+func runApply(ctx context.Context, c op.Doer, f applyFlags) (out op.Output, err error) {
+	var config alerting.Config
+	err = ApplyFile(ctx, f.File, &config, func() (err error) {
+		config, err = api.PutAlertConfig.Call(ctx, c, api.AlertConfigChange{Config: config, DryRun: f.DryRun})
+		return err
+	})
 	switch out.Value = config; {
 	case f.DryRun:
-		out.Text = file + " is valid. Nothing was changed."
+		out.Text = fileName(f.File) + " is valid. Nothing was changed."
 	case len(config.Channels) == 0:
 		out.Text = "Configuration applied. It has no channels, so no notifications are sent."
 	default:

@@ -43,6 +43,7 @@ func (m *manager) lead(ctx context.Context, term store.Term) error {
 			continue
 		}
 		l := &leader{manager: m, writer: records.Writer{Term: term}, c: m.current()}
+		l.c.Rules = slices.Concat(l.c.Rules, m.h.InheritedRules())
 		scope, cancel := context.WithCancel(ctx)
 		var all sync.WaitGroup
 		all.Go(func() { l.tidy(scope) })

@@ -42,6 +42,7 @@ func Serve(h *feature.Host) {
 		Prefix: "alerting", Tag: "alerting", Noun: "alert configuration", List: "piccolo alert config", Format: 1, Limit: 1, Unplanned: true,
 	})
 	m.config.Watch(m.reconfigured.send)
+	h.RulesChanged = m.reconfigured.send
 	// An outbox is deleted with its channel, so it needs no limit.
 	m.outboxes = feature.OpenDirect[alerting.Outbox](h, records.Kind{Prefix: "notices", Tag: "notices", Noun: "notification", Format: 1})
 	op.HandleAction(h.Router, api.AcknowledgeAlert, m.acknowledgeAlert)

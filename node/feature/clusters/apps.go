@@ -1,16 +1,13 @@
 package clusters
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"slices"
-	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -26,15 +23,17 @@ import (
 const (
 	// appPath is the URL prefix at which a child accepts apps from its parent.
 	appPath = "/apps/"
-	// maxApp is the maximum size in bytes of an app, including its files.
-	maxApp = store.MaxValueBytes + 1<<10
-	// An app that a child rejected is sent again after retryApp. The delay doubles up to lastRetryApp, because the app
-	// may be large and the link slow.
-	retryApp     = time.Minute
-	lastRetryApp = time.Hour
-	// giveTimeout is how long a child may take to accept an app, which can involve registry requests.
-	giveTimeout = 10 * time.Minute
+	// keptRemovals is the number of removed apps that are remembered although no child is known to have them. A child's
+	// stored summary may be outdated, and a child may be restored from a backup.
+	keptRemovals = 100
 )
+
+// clusterApp is the stored record of an app for children. Children receive only the ClusterApp.
+type clusterApp struct {
+	workload.ClusterApp
+	// Trial is nil for a first deploy, which all children receive at once.
+	Trial *trial `json:"trial,omitempty"`
+}
 
 func (m *manager) listClusterApps(_ context.Context, p auth.Principal, _ op.None) ([]workload.ClusterAppStatus, error) {
 	return m.h.Cluster.VisibleClusterApps(p, m.appStates()), nil
@@ -58,13 +57,13 @@ func (m *manager) appStates() []workload.ClusterAppStatus {
 	return out
 }
 
-func (m *manager) appState(a workload.ClusterApp, c workload.ChildCluster) workload.ClusterAppState {
+func (m *manager) appState(a clusterApp, c workload.ChildCluster) workload.ClusterAppState {
 	st := workload.ClusterAppState{Cluster: c.Name}
 	has, given := c.Summary.ParentApps[a.App.Name]
 	st.Current = given && !a.Revision.After(has)
 	there, runs := appOf(c.Summary, a.App.Name)
 	st.State = there.State
-	switch refusal := m.refusal(c.ID, a.App.Name); {
+	switch last := m.attempt(c.ID, a.App.Name); {
 	case st.Current && !runs:
 		st.Reason = "the app was removed on the child cluster"
 	case st.Current && has.After(a.Revision):
@@ -73,14 +72,16 @@ func (m *manager) appState(a workload.ClusterApp, c workload.ChildCluster) workl
 		st.Reason = "the cluster is not connected: showing the last known state"
 	case st.Current:
 		st.Reason, st.ReasonMarks = there.Reason, there.ReasonMarks
-	case m.lostSince(a, c.ID):
+	case m.lostSince(a.Revision, c.ID):
 		st.Reason = "the parent cluster was restored after the last deploy: deploy the app again"
 	case keeps(c.Summary, a.App.Name) != "":
 		st.Reason = keeps(c.Summary, a.App.Name)
+	case a.withheld(c.ID) && (c.Connected || a.Trial.Canary != ""):
+		st.Reason, _ = m.whyWithheld(a)
 	case !c.Connected:
 		st.Reason = "the cluster is not connected: it receives the app when it reconnects"
 	default:
-		st.Reason = refusal
+		st.Reason = cmp.Or(last.refusal, last.progress)
 	}
 	return st
 }
@@ -104,33 +105,29 @@ func keeps(s workload.ClusterSummary, name string) string {
 	return ""
 }
 
-// refusal returns the reason why a child rejected an app, or "" if it did not.
-func (m *manager) refusal(id, app string) string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.given[[2]string{id, app}].refusal
-}
-
-// lostSince reports whether the records of both the app and the child predate a restore. Changes made after the backup
+// lostSince reports whether the records of both a revision and the child predate a restore. Changes made after the backup
 // are lost, so such records must not be acted on.
-func (m *manager) lostSince(a workload.ClusterApp, id string) bool {
+func (m *manager) lostSince(r workload.ClusterRevision, id string) bool {
 	c, _ := m.children.Get(id)
-	return a.Revision.Epoch < m.h.Epoch().Number && c.Value.Epoch < m.h.Epoch().Number
+	return r.Epoch < m.h.Epoch().Number && c.Value.Epoch < m.h.Epoch().Number
 }
 
 func (m *manager) putClusterApp(ctx context.Context, p auth.Principal, r api.ClusterAppRequest) (_ workload.ClusterAppStatus, err error) {
 	if err := auth.Authorize(p, auth.AppsWrite, auth.OfApp(r.Name)); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
-	a := r.App
+	a := clusterApp{ClusterApp: r.App}
 	if a.App, err = m.h.Cluster.Deployable(ctx, p, a.App); err != nil {
 		return workload.ClusterAppStatus{}, err
 	}
-	if err := topology.ValidateLabels(a.Selector); err != nil {
-		return workload.ClusterAppStatus{}, api.Invalidf("deploy %s: selector: %w", a.App.Name, err)
+	if err := m.checkSelector(a.Selector); err != nil {
+		return workload.ClusterAppStatus{}, err
 	}
-	if !slices.ContainsFunc(m.children.Values(), func(c child) bool { return a.For(c.Name, c.Labels) }) { // probably a typo in the selector
-		return workload.ClusterAppStatus{}, fmt.Errorf("%w: no child cluster matches %s: run `piccolo cluster ls` to list their labels", topology.ErrInvalid, workload.SelectorText(a.Selector))
+	if topology.Understood(m.h.Masters(), 3, "") == nil { // an older leader would neither send images nor wait for a canary
+		if a.App, err = m.pinImages(a.App); err != nil {
+			return workload.ClusterAppStatus{}, err
+		}
+		a.Trial = m.newTrial(r.Name)
 	}
 	if err := m.writeApp(ctx, a, userOf(p)); err != nil {
 		return workload.ClusterAppStatus{}, err
@@ -148,142 +145,82 @@ func (m *manager) removeClusterApp(ctx context.Context, p auth.Principal, name s
 	if !ok || have.Value.Removed {
 		return api.NotFoundf("app %q is not deployed to child clusters from this cluster", topology.Shorten(name)).WithHint("run `piccolo cluster app ls` to list the apps")
 	}
-	return m.writeApp(ctx, workload.ClusterApp{App: workload.App{Name: name}, Removed: true}, userOf(p), store.ForRemoval())
+	removal := clusterApp{ClusterApp: workload.ClusterApp{App: workload.App{Name: name}, Removed: true}}
+	if err := m.writeApp(ctx, removal, userOf(p), store.ForRemoval()); err != nil {
+		return err
+	}
+	for _, r := range oldRemovals(m.apps.All(), m.childStates()) {
+		if err := records.Commit(ctx, m.apps.Delete(r.Key, r.Revision)); err != nil { // the next removal retries
+			m.h.Logger.Info("cannot delete the record of a removed app", "app", r.Key, "error", err)
+			break
+		}
+	}
+	return nil
 }
 
-func (m *manager) writeApp(ctx context.Context, a workload.ClusterApp, by string, opts ...store.WriteOption) error {
+// oldRemovals returns the records of removed apps that are no longer needed.
+func oldRemovals(apps []store.Record[clusterApp], children []workload.ChildCluster) []store.Record[clusterApp] {
+	apps = slices.DeleteFunc(apps, func(r store.Record[clusterApp]) bool {
+		return !r.Value.Removed || slices.ContainsFunc(children, func(c workload.ChildCluster) bool {
+			_, has := c.Summary.ParentApps[r.Key]
+			return has
+		})
+	})
+	slices.SortFunc(apps, func(a, b store.Record[clusterApp]) int { return cmp.Compare(a.Revision, b.Revision) })
+	return apps[:max(0, len(apps)-keptRemovals)]
+}
+
+func (m *manager) nextRevision(last workload.ClusterRevision) workload.ClusterRevision {
+	return workload.ClusterRevision{Epoch: m.h.Epoch().Number, Number: last.Number + 1}
+}
+
+func (m *manager) writeApp(ctx context.Context, a clusterApp, by string, opts ...store.WriteOption) error {
 	return loop.Retry(func() error {
 		have, _ := m.apps.Get(a.App.Name)
-		a.Revision = workload.ClusterRevision{Epoch: m.h.Epoch().Number, Number: have.Value.Revision.Number + 1}
-		a.By, a.CreatedAt = by, m.h.Now()
+		a.Revision, a.By, a.CreatedAt = m.nextRevision(have.Value.Revision), by, m.h.Now()
 		return records.Commit(ctx, m.apps.Put(a.App.Name, have.Revision, a, opts...))
 	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
 }
 
-// attempt is the result of sending the latest revision of an app to a child.
-type attempt struct {
-	revision workload.ClusterRevision
-	removed  bool
-	// refusal is the reason why the child rejected the app. next is the time of the next retry, and pause the current
-	// backoff.
-	refusal string
-	next    time.Time
-	pause   time.Duration
-	// state is the app's state on the child at the time of the attempt. A change triggers an early retry.
-	state workload.AppState
-}
-
-// syncApps deploys apps to a child and removes those it should no longer run, until its session ends.
-func (m *manager) syncApps(ctx context.Context, id string, s *session) {
-	for {
-		next := time.Duration(0)
-		for _, a := range m.dueApps(id, s) {
-			key := [2]string{id, a.App.Name}
-			m.mu.Lock()
-			last, again := m.given[key]
-			m.mu.Unlock()
-			switch wait := time.Until(last.next); {
-			case !again || last.revision != a.Revision || last.removed != a.Removed:
-				last = attempt{revision: a.Revision, removed: a.Removed, pause: retryApp / 2}
-			case last.refusal == "": // accepted; the next summary will confirm it
-				continue
-			case wait > 0 && last.state == m.stateOf(s, a.App.Name):
-				next = loop.Earlier(next, wait)
-				continue
-			}
-			last.refusal, last.state = "", m.stateOf(s, a.App.Name)
-			if err := s.sendApp(ctx, a); ctx.Err() != nil || s.http.Err() != nil {
-				return // not a rejection: the next session resends the app immediately
-			} else if err != nil {
-				last.refusal, last.pause = err.Error(), min(2*last.pause, lastRetryApp)
-				last.next = time.Now().Add(last.pause)
-				next = loop.Earlier(next, last.pause)
-				m.h.Logger.Info("child cluster rejected an app", "cluster", m.name(id), "app", a.App.Name, "error", err)
-			}
-			m.mu.Lock()
-			m.given[key] = last
-			m.mu.Unlock()
-		}
-		if !loop.Wait(ctx, s.news, next) {
-			return
-		}
-	}
-}
-
-func (m *manager) stateOf(s *session, name string) workload.AppState {
-	app, _ := appOf(*m.lastSummary(s), name)
-	return app.State
-}
-
 // dueApps returns the apps that must be deployed to, updated on or removed from a child.
-func (m *manager) dueApps(id string, s *session) []workload.ClusterApp {
-	summary := m.lastSummary(s)
-	c, ok := m.children.Get(id)
-	if summary == nil || !ok {
-		return nil
-	}
-	var out []workload.ClusterApp
-	for _, a := range m.apps.Values() {
-		if m.lostSince(a, id) {
+func (m *manager) dueApps(c workload.ChildCluster, s *session) (out []delivery) {
+	for _, stored := range m.apps.Values() {
+		a := stored.ClusterApp
+		has, given := c.Summary.ParentApps[a.App.Name]
+		app, runs := appOf(c.Summary, a.App.Name)
+		switch wanted := a.For(c.Name, c.Labels); {
+		case m.lostSince(a.Revision, c.ID):
+			continue
+		case wanted && (!given || a.Revision.After(has)) && keeps(c.Summary, a.App.Name) == "" && !stored.withheld(c.ID):
+		case !wanted && given && runs && !app.Own && !has.After(a.Revision):
+			a = workload.ClusterApp{App: workload.App{Name: a.App.Name}, Removed: true, Revision: a.Revision, By: a.By}
+		default:
 			continue
 		}
-		has, given := summary.ParentApps[a.App.Name]
-		app, runs := appOf(*summary, a.App.Name)
-		switch wanted := a.For(c.Value.Name, c.Value.Labels); {
-		case wanted && (!given || a.Revision.After(has)) && keeps(*summary, a.App.Name) == "":
-			out = append(out, a)
-		case !wanted && given && runs && !app.Own && !has.After(a.Revision):
-			out = append(out, workload.ClusterApp{App: workload.App{Name: a.App.Name}, Removed: true, Revision: a.Revision, By: a.By})
-		}
+		out = append(out, delivery{name: a.App.Name, version: version{a.Revision, a.Removed}, state: string(app.State), send: func(ctx context.Context) error {
+			return m.sendApp(ctx, c.ID, childAPI{s, a.By}, a)
+		}})
 	}
 	return out
 }
 
-// sendApp sends an app, or its removal, to the child.
-func (s *session) sendApp(ctx context.Context, a workload.ClusterApp) error {
-	ctx, cancel := context.WithTimeout(ctx, giveTimeout)
-	defer cancel()
-	body, err := json.Marshal(a)
-	if err != nil {
-		return err
-	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://cluster"+appPath+a.App.Name, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	res, err := s.http.RoundTrip(q)
-	if err != nil {
-		return err
-	}
-	defer res.Body.Close()
-	if res.StatusCode == http.StatusNoContent {
-		return nil
-	}
-	text, err := io.ReadAll(io.LimitReader(res.Body, maxReason))
-	if err != nil {
-		return err
-	}
-	return errors.New(string(text))
+// superseded reports whether a child must no longer receive a revision. The transfers before it can take hours.
+func (m *manager) superseded(id string, a workload.ClusterApp) bool {
+	now, _ := m.apps.Get(a.App.Name)
+	c, _ := m.children.Get(id)
+	return now.Value.Revision != a.Revision || now.Value.withheld(id) || !a.For(c.Value.Name, c.Value.Labels)
 }
 
-// maxReason is the maximum length in bytes of a child's rejection message.
-const maxReason = 1 << 10
-
-// receiveApp is the child's side of sendApp.
-func (m *manager) receiveApp(w http.ResponseWriter, r *http.Request) {
-	var a workload.ClusterApp
-	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxApp))
-	in.DisallowUnknownFields() // do not silently drop fields from a newer parent
-	err := in.Decode(&a)
-	if err == nil {
-		err = m.apply(r.Context(), a)
+// sendApp sends an app with its images, or its removal, to a child.
+func (m *manager) sendApp(ctx context.Context, id string, child childAPI, a workload.ClusterApp) (err error) {
+	if a.App, err = m.sendImages(ctx, id, child, a); err != nil {
+		return err
 	}
-	if err != nil {
-		w.WriteHeader(http.StatusConflict)
-		_, _ = io.WriteString(w, err.Error())
-		return
+	if !a.Removed && m.superseded(id, a) {
+		return errSuperseded
 	}
-	w.WriteHeader(http.StatusNoContent)
+	_, err = child.Do(ctx, http.MethodPut, appPath+a.App.Name, a, nil)
+	return err
 }
 
 // apply deploys or removes an app on behalf of the parent and records the applied revision.

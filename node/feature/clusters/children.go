@@ -38,9 +38,6 @@ const (
 	rememberEvery = 10 * time.Minute
 	// summaryRate is the minimum interval between summaries. Further ones stay buffered in the connection.
 	summaryRate = time.Second
-	// The alert childLost is raised after childTimeout, which allows for a reboot of the only master of a child.
-	childLost    = "ChildClusterLost"
-	childTimeout = 5 * time.Minute
 )
 
 // session is the connection from one child.
@@ -49,7 +46,7 @@ type session struct {
 	http *http.ClientConn
 	// summary is the latest summary, or nil before the first one arrives.
 	summary *workload.ClusterSummary
-	// news signals that the child's apps may need updating.
+	// news signals that the child may need a delivery.
 	news chan struct{}
 }
 
@@ -211,6 +208,16 @@ func (m *manager) lastSummary(s *session) *workload.ClusterSummary {
 	return s.summary
 }
 
+// liveSummary returns the latest summary of a connected child, or nil.
+func (m *manager) liveSummary(id string) *workload.ClusterSummary {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := m.sessions[id]; s != nil {
+		return s.summary
+	}
+	return nil
+}
+
 // find looks up a child by name or ID.
 func (m *manager) find(name string) (store.Record[child], error) {
 	for _, r := range m.children.All() {
@@ -283,6 +290,7 @@ func (m *manager) childChanged(id string, old, new *child) {
 	if old != nil && (new == nil || new.Credential != old.Credential) {
 		m.mu.Lock()
 		s := m.sessions[id]
+		maps.DeleteFunc(m.given, func(key [2]string, _ attempt) bool { return key[0] == id })
 		m.mu.Unlock()
 		if s != nil {
 			_ = s.conn.Close()
@@ -338,7 +346,7 @@ func (m *manager) Hold(ctx context.Context, id string, conn net.Conn) {
 	m.h.TopologyChanged()
 	defer m.h.TopologyChanged()
 	var giving sync.WaitGroup
-	giving.Go(func() { m.syncApps(ctx, id, s) })
+	giving.Go(func() { m.deliver(ctx, id, s) })
 	err = m.listen(ctx, id, s)
 	cancel()
 	giving.Wait()
@@ -388,6 +396,7 @@ func (m *manager) listen(ctx context.Context, id string, s *session) error {
 		s.summary = summary
 		m.mu.Unlock()
 		wake.Up(s.news)
+		m.h.Changed() // for the alerts and the trials
 		if r, ok := m.children.Get(id); ok && m.h.Now().Sub(r.Value.HeardAt) > rememberEvery {
 			m.saveChild(ctx, id, s)
 		}
@@ -447,17 +456,4 @@ func (m *manager) Reach(p auth.Principal, name string) (http.RoundTripper, strin
 		heard = "last seen at " + at.UTC().Format(time.RFC3339)
 	}
 	return nil, "", fmt.Errorf("cluster %s is %w: %s", r.Value.Name, topology.ErrNotConnected, heard)
-}
-
-// lostChildren returns an alert for each child cluster that is not connected.
-func lostChildren(children []workload.ChildCluster) (out []workload.Alert) {
-	for _, c := range children {
-		if !c.Connected {
-			out = append(out, workload.Alert{
-				ID: c.ID, Kind: childLost, Severity: workload.SeverityWarning, Message: "child cluster " + c.Name + " is not connected",
-				Hint: "check its power and network, or run `piccolo cluster rm " + c.Name + "` if it no longer exists",
-			})
-		}
-	}
-	return out
 }

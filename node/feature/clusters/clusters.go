@@ -1,12 +1,15 @@
 package clusters
 
 import (
+	"cmp"
 	"context"
+	"reflect"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
@@ -46,6 +49,9 @@ type parent struct {
 	JoinedAt time.Time `json:"joined_at"`
 	// Apps holds the applied revision of each app from the parent, by app name.
 	Apps map[string]workload.ClusterRevision `json:"apps,omitempty"`
+	// Policy is the applied revision of the parent's policy, and Rules are its alert rules.
+	Policy workload.ClusterRevision `json:"policy,omitzero"`
+	Rules  []alerting.Rule          `json:"rules,omitempty"`
 }
 
 // parentKey is the key of the only record in the parent collection.
@@ -56,15 +62,16 @@ type manager struct {
 	h        *feature.Host
 	children *records.Set[child]
 	parent   *records.Set[parent]
-	// apps are the apps deployed to children.
-	apps *records.Set[workload.ClusterApp]
+	// apps and policy are what this cluster gives to its children.
+	apps   *records.Set[clusterApp]
+	policy *records.Set[policyRecord]
 	// news signals that the summary may have changed, and moved that the parent has changed or was removed.
 	news, moved chan struct{}
 
 	mu sync.Mutex
 	// sessions holds the children's sessions by ID. It is nil unless this master is the leader.
 	sessions map[string]*session
-	// given holds the latest attempt to send each app, keyed by child ID and app name.
+	// given holds the latest attempt to send each app and the policy, keyed by child ID and name.
 	given map[[2]string]attempt
 	link  link
 }
@@ -78,19 +85,25 @@ func Serve(h *feature.Host) {
 	m.parent = feature.Open[parent](h, records.Kind{
 		Prefix: "parent", Tag: "cluster-parent", Noun: "parent cluster", List: "piccolo cluster ls", Format: 1, Limit: 1, Unplanned: true,
 	})
-	// A removed app keeps a small record for children that are away, so a limit could never be cleared.
-	m.apps = feature.Open[workload.ClusterApp](h, records.Kind{
+	// A removed app keeps a small record for children that are away, so removing apps could not clear a limit.
+	m.apps = feature.Open[clusterApp](h, records.Kind{
 		Prefix: "clusterapps", Tag: "cluster-app", Noun: "cluster app", List: "piccolo cluster app ls", Format: 1, Unplanned: true,
+	})
+	m.policy = feature.Open[policyRecord](h, records.Kind{
+		Prefix: "clusterpolicy", Tag: "cluster-policy", Noun: "cluster policy", List: "piccolo cluster policy show", Format: 3, Limit: 1, Unplanned: true,
 	})
 	m.children.OnChange(m.childChanged)
 	m.parent.OnChange(m.parentChanged)
 	m.apps.Watch(m.wakeSessions)
+	m.policy.Watch(m.wakeSessions)
 	op.Handle(h.Router, api.ListClusters, m.listClusters)
 	op.Handle(h.Router, api.GetCluster, m.getCluster)
 	op.Handle(h.Router, api.PatchCluster, m.patchCluster)
 	op.Handle(h.Router, api.ListClusterApps, m.listClusterApps)
 	op.Handle(h.Router, api.PutClusterApp, m.putClusterApp)
 	op.HandleAction(h.Router, api.RemoveClusterApp, m.removeClusterApp)
+	op.Handle(h.Router, GetPolicy, m.getPolicy)
+	op.Handle(h.Router, PutPolicy, m.putPolicy)
 	op.Handle(h.Router, api.RegisterCluster, m.registerCluster)
 	op.HandleAction(h.Router, api.RemoveCluster, m.removeCluster)
 	op.Handle(h.Router, api.JoinParent, m.joinParent)
@@ -98,14 +111,22 @@ func Serve(h *feature.Host) {
 	const summarized = master.NodesChanged | master.ReportsChanged | master.AppsChanged | master.AlertsChanged
 	h.Add(master.Controller{Lead: m.lead, Wake: func() { wake.Up(m.news) }, WakeOn: summarized})
 	h.ReleasedAlerts(childLost, childTimeout, func() []workload.Alert { return lostChildren(m.childStates()) })
+	h.Alerts(m.childAlerts)
+	h.Alerts(m.stoppedUpdates)
+	h.Reconcile(m.judgeTrials, 0, m.apps, m.children)
+	h.KeepImages(m.imageUsers)
+	h.InheritedRules = m.inheritedRules
 	h.Hooks.Related, h.APIHooks.Children = m.names, m
 }
 
 func (m *manager) parentChanged(_ string, old, new *parent) {
 	wake.Up(m.news)
-	if old == nil || new == nil || old.Secret != new.Secret { // otherwise only the masters or apps changed
+	if old == nil || new == nil || old.Secret != new.Secret { // otherwise only the masters, apps or policy changed
 		wake.Up(m.moved)
 		m.h.TopologyChanged()
+	}
+	if !reflect.DeepEqual(cmp.Or(old, &parent{}).Rules, cmp.Or(new, &parent{}).Rules) {
+		m.h.RulesChanged()
 	}
 }
 

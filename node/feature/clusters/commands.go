@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/alerts"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -34,6 +36,20 @@ func Commands() []op.Command {
 		Action: op.Done(api.RemoveClusterApp, "removed", func(app string) string {
 			return "App " + app + " is being removed from the child clusters. Disconnected clusters remove it when they reconnect."
 		}),
+	}, {
+		Path: "cluster policy", Usage: "manage the alert rules and settings of child clusters",
+		Examples: []string{"piccolo cluster policy apply policy.yaml --clusters site=farm", "piccolo cluster policy show"},
+	}, {
+		Path: "cluster policy apply", Args: "FILE", Usage: "replace the policy for child clusters from a file",
+		Help: "FILE is a YAML file, or - for standard input. It has alert rules, and the settings log_level, heartbeat_interval, " +
+			"rebalance and reboot:\n\n  rules:\n    - {name: hot, when: \"any(nodes, .temperature > 75)\"}\n  config:\n" +
+			"    reboot: {at: \"0 4 * * sun\", timezone: Europe/Berlin}",
+		Examples: []string{"piccolo cluster policy apply policy.yaml --clusters site=farm", "piccolo cluster policy apply policy.yaml --clusters all"},
+		Action:   op.Custom(runApplyPolicy),
+	}, {
+		Path: "cluster policy show", Usage: "show which child clusters have applied the policy",
+		Help:   "With -o yaml, the output includes the rules and settings.",
+		Action: op.Custom(runShowPolicy),
 	}, {
 		Path: "cluster ls", Usage: "list the child clusters",
 		Action: op.Custom(runList),
@@ -73,6 +89,51 @@ func runApps(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	return out, err
 }
 
+type policyArgs struct {
+	File     string `arg:""`
+	Clusters string `help:"{SELECTOR} of the child clusters: KEY=VALUE, name=NAME or all"`
+}
+
+func runApplyPolicy(ctx context.Context, c op.Doer, a policyArgs) (out op.Output, err error) {
+	r := PolicyRequest{Selector: map[string]string{}}
+	for pair := range strings.SplitSeq(a.Clusters, ",") {
+		if key, value, ok := strings.Cut(pair, "="); ok {
+			r.Selector[key] = value
+		} else if a.Clusters != workload.AllClusters {
+			return out, api.Invalidf("flag --clusters must select the child clusters").WithHint("use KEY=VALUE, name=NAME or all")
+		}
+	}
+	var before, now PolicyStatus
+	err = alerts.ApplyFile(ctx, a.File, &r.Policy, func() (err error) {
+		if before, err = GetPolicy.Call(ctx, c, op.None{}); err == nil {
+			now, err = PutPolicy.Call(ctx, c, r)
+		}
+		return err
+	})
+	for _, was := range before.Clusters {
+		if err == nil && !slices.ContainsFunc(now.Clusters, func(s PolicyState) bool { return s.Cluster == was.Cluster }) {
+			op.TerminalOf(ctx).Note("Warning: cluster " + was.Cluster + " no longer matches and will remove the policy's rules; its settings are kept")
+		}
+	}
+	return op.Output{Value: now, Text: "Policy stored. Run `piccolo cluster policy show` to see which clusters have applied it."}, err
+}
+
+func runShowPolicy(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
+	p, err := GetPolicy.Call(ctx, c, op.None{})
+	out := op.Output{
+		Value: p, Text: "No child cluster has a policy. Run `piccolo cluster policy apply` to set one.",
+		Columns: []string{"CLUSTER", "SELECTOR", "POLICY", "REASON"},
+	}
+	for _, s := range p.Clusters {
+		state := "pending"
+		if s.Current {
+			state = "applied"
+		}
+		out.Rows = append(out.Rows, []any{s.Cluster, workload.SelectorText(p.Selector), state, s.Reason})
+	}
+	return out, err
+}
+
 func runList(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	list, err := api.ListClusters.Call(ctx, c, op.None{})
 	out := Table(list.Children)
@@ -97,13 +158,13 @@ func runShow(ctx context.Context, c op.Doer, name string) (op.Output, error) {
 	for _, a := range child.Summary.Apps {
 		apps.Rows = append(apps.Rows, []any{a.Name, string(a.State)})
 	}
-	alerts := op.Output{Columns: []string{"SEVERITY", "NODE", "ALERT", "AGE"}}
+	active := op.Output{Columns: []string{"SEVERITY", "NODE", "ALERT", "AGE"}}
 	for _, a := range child.Summary.Alerts {
-		alerts.Rows = append(alerts.Rows, []any{string(a.Severity), a.Node, a.Message, op.Age(a.RaisedAt)})
+		active.Rows = append(active.Rows, []any{string(a.Severity), a.Node, a.Message, op.Age(a.RaisedAt)})
 	}
 	state := op.TerminalOf(ctx).Text(stateCell(child))
 	title := fmt.Sprintf("%s  %s, %s, piccolo %s", child.Name, state, child.ID, cmp.Or(child.Summary.Version, "-"))
-	out := op.Output{Value: child, Page: []string{title}, Tables: []op.Output{nodes, apps, alerts}}
+	out := op.Output{Value: child, Page: []string{title}, Tables: []op.Output{nodes, apps, active}}
 	if more := child.Summary.AlertCount - len(child.Summary.Alerts); more > 0 {
 		out.Footer = []string{fmt.Sprintf("%d more: piccolo --cluster %s alert ls", more, child.Name)}
 	}

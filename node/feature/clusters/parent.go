@@ -251,7 +251,8 @@ func (m *manager) saveMasters(ctx context.Context, p parent, masters []string) {
 func (m *manager) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+summaryPath, m.streamSummary)
-	mux.HandleFunc("PUT "+appPath+"{app}", m.receiveApp)
+	mux.HandleFunc("PUT "+appPath+"{app}", receive(m.apply))
+	mux.HandleFunc("PUT "+policyPath, receive(m.applyPolicy))
 	mux.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) {
 		user := r.Header.Get(workload.UserHeader)
 		r.Header.Del(workload.UserHeader)
@@ -273,7 +274,11 @@ func (m *manager) streamSummary(w http.ResponseWriter, r *http.Request) {
 				return
 			}
 		}
-		if !wake.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, 0) { // coalesce bursts of changes
+		again := time.Duration(0)
+		if slices.ContainsFunc(m.status().Alerts, func(a workload.AlertSummary) bool { return a.Silenced }) {
+			again = time.Minute // no event signals the end of a silence
+		}
+		if !wake.Sleep(r.Context(), summaryRate) || !loop.Wait(r.Context(), m.news, again) { // coalesce bursts of changes
 			return
 		}
 	}
@@ -294,7 +299,7 @@ const maxSummaryAlerts = 10
 // status returns the status that this cluster reports to its parent.
 func (m *manager) status() workload.ClusterSummary {
 	p, _ := m.parent.Get(parentKey)
-	s := workload.ClusterSummary{Type: m.h.Topology().Type, ParentApps: p.Value.Apps}
+	s := workload.ClusterSummary{Type: m.h.Topology().Type, ParentApps: p.Value.Apps, ParentPolicy: p.Value.Policy}
 	for _, n := range m.h.Cluster.Nodes() {
 		s.Nodes = append(s.Nodes, workload.NodeSummary{Name: n.Name, Role: n.Role, Status: n.Status})
 		if n.ID == m.h.Self() {
@@ -308,8 +313,14 @@ func (m *manager) status() workload.ClusterSummary {
 	alerts := m.h.Cluster.Alerts()
 	lean.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })
 	s.AlertCount = len(alerts)
-	for _, a := range alerts[:min(len(alerts), maxSummaryAlerts)] {
-		s.Alerts = append(s.Alerts, workload.AlertSummary{Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt})
+	alerts = alerts[:min(len(alerts), maxSummaryAlerts)]
+	if mark := m.h.APIHooks.MarkSilenced; mark != nil {
+		mark(alerts)
+	}
+	for _, a := range alerts {
+		s.Alerts = append(s.Alerts, workload.AlertSummary{
+			ID: a.ID, Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt, Silenced: a.Silenced != "",
+		})
 	}
 	return s
 }

@@ -21,6 +21,8 @@ type Hooks struct {
 	Plans map[string]PlanHook
 	// Admit may refuse an app before it is stored.
 	Admit []func(workload.App) error
+	// ImageUsers name what uses the image with a digest, besides the apps' revisions. Such an image is not removed.
+	ImageUsers []func(digest string) []string
 	// Fences return checks that fail if a feature's records have changed since the call. Plans are written with them.
 	Fences []func() store.Op
 }

@@ -75,6 +75,9 @@ func (m *Manager) appsWith(i workload.Image) []string {
 			}
 		}
 	}
+	for _, users := range m.Hooks.ImageUsers {
+		out = append(out, users(i.Digest)...)
+	}
 	slices.Sort(out)
 	return out
 }
