@@ -294,7 +294,7 @@ paths:
       x-permission: containers:exec
   /api/v1/apps/{app}/previous-logs:
     get:
-      description: Returns the last lines of the container that each node last removed from each slot, in time order. A node that cannot be read is reported in a line with the stream "piccolo".
+      description: Returns the last lines of the container that each node last removed from each slot, or of its last crash if its log is in memory, in time order. A node that cannot be read is reported in a line with the stream "piccolo".
       operationId: readPreviousLogs
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
@@ -817,6 +817,30 @@ paths:
         default: {$ref: '#/components/responses/Problem'}
       summary: Deploy an app to child clusters
       tags: [apps]
+      x-permission: topology:write
+  /api/v1/cluster-policy:
+    get:
+      description: Returns the policy for child clusters, which is empty until one is applied.
+      operationId: getClusterPolicy
+      parameters:
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/PolicyStatus'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show the policy for child clusters
+      tags: [cluster-policy]
+      x-permission: alerting:read
+    put:
+      description: Replaces the policy for child clusters. A disconnected child applies it when it reconnects.
+      operationId: putClusterPolicy
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/PolicyRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/PolicyStatus'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Replace the policy for child clusters
+      tags: [cluster-policy]
       x-permission: topology:write
   /api/v1/clusters:
     get:
@@ -2227,6 +2251,7 @@ components:
       description: A condition that needs the user's attention and that node states alone do not express.
       properties:
         app: {description: '`app` is the affected app, if any.', type: string}
+        cluster: {description: '`cluster` is the name of the affected child cluster, if any.', type: string}
         hint: {type: string}
         id: {description: '`id` is unique per node and kind, so raising an active alert again creates no new record.', type: string}
         kind: {type: string}
@@ -2278,7 +2303,7 @@ components:
         apps: {items: {type: string}, type: array}
         channels: {items: {type: string}, type: array}
         escalate: {$ref: '#/components/schemas/Escalation'}
-        labels: {additionalProperties: {type: string}, description: '`labels` must match the labels of the alert''s node and rule.', type: object}
+        labels: {additionalProperties: {type: string}, description: '`labels` must match the labels of the alert''s node and rule. An alert about a child cluster has the label cluster.', type: object}
         repeat: {$ref: '#/components/schemas/Duration', description: '`repeat` is the delay before the first reminder. It doubles for each further reminder, up to a day. Nil means 4 h, and 0 disables reminders.'}
         severity: {description: '`severity` is the minimum severity. Default: warning.', enum: [info, warning, error]}
       required: [channels]
@@ -2300,10 +2325,12 @@ components:
       additionalProperties: false
       description: Describes an alert in a ClusterSummary.
       properties:
+        id: {description: '`id` is the alert''s `id` in its cluster, and `silenced` means that the cluster sends no notifications for it. Older clusters report neither.', type: string}
         message: {type: string}
         node: {type: string}
         raised_at: {format: date-time, type: string}
         severity: {enum: [info, warning, error]}
+        silenced: {type: boolean}
       required: [severity, message, raised_at]
       type: object
     App:
@@ -2701,6 +2728,7 @@ components:
         apps: {items: {$ref: '#/components/schemas/AppSummary'}, type: array}
         nodes: {items: {$ref: '#/components/schemas/NodeSummary'}, type: array}
         parent_apps: {additionalProperties: {$ref: '#/components/schemas/ClusterRevision'}, description: '`parent_apps` holds the latest revision received from the parent, by app name. The app may since have been changed or removed in the child.', type: object}
+        parent_policy: {$ref: '#/components/schemas/ClusterRevision', description: '`parent_policy` is the revision of the parent''s policy that the cluster has applied, if any.'}
         type: {$ref: '#/components/schemas/ClusterType'}
         version: {type: string}
       type: object
@@ -2716,9 +2744,11 @@ components:
         approval: {enum: [token, manual]}
         heartbeat_interval: {$ref: '#/components/schemas/Duration', description: '`heartbeat_interval` is the time between a node''s heartbeats: 5s to 10m, default 10s.'}
         log_level: {$ref: '#/components/schemas/LogLevel', description: '`log_level` is debug, info, warn or error.'}
+        log_storage: {description: '`log_storage` is where new containers keep their logs: journal (if empty), memory, or auto, which is memory on boards that run from an SD card or eMMC. New clusters have auto.', type: string}
         logs: {$ref: '#/components/schemas/LogTarget', description: '`logs` is the log target for services that do not set their own.'}
         masters: {description: '`masters` is the number of masters (1, 3 or 5) that self-repair maintains by promoting subs labeled MasterEligible. 0 disables self-repair.', enum: [0, 1, 3, 5], type: integer}
         rebalance: {description: '`rebalance` selects the services that are spread again after nodes have come or gone: replicas (the default; only where replicas share a node), all or off.', type: string}
+        reboot: {$ref: '#/components/schemas/RebootSchedule', description: '`reboot` is when the nodes that need a reboot are rebooted, one at a time. If it is empty, only users reboot nodes.'}
         replace_after: {$ref: '#/components/schemas/Duration', description: '`replace_after` is how long a master must be lost before a sub replaces it: 10s to 7 days. 0 means 10m.'}
         trusted_origins: {description: '`trusted_origins` is a comma-separated list of the origins of reverse proxies in front of the console, such as https://piccolo.example.org.', type: string}
       required: [heartbeat_interval, log_level, approval]
@@ -3413,6 +3443,48 @@ components:
         variant: {description: '`variant` is the ARM version of a 32-bit binary: v6 or v7.', type: string}
       required: [os, arch]
       type: object
+    Policy:
+      additionalProperties: false
+      description: Holds the alert rules and settings that a parent gives to its children.
+      properties:
+        config: {$ref: '#/components/schemas/PolicySettings'}
+        rules: {description: '`rules` are evaluated in each child, under the name parent/NAME.', items: {$ref: '#/components/schemas/AlertRule'}, type: array}
+      type: object
+    PolicyRequest:
+      additionalProperties: false
+      description: A policy and the children that it is for.
+      properties:
+        policy: {$ref: '#/components/schemas/Policy'}
+        selector: {additionalProperties: {type: string}, description: '`selector` holds the labels that a child must have. An empty selector matches all children.', type: object}
+      required: [policy]
+      type: object
+    PolicySettings:
+      additionalProperties: false
+      description: Are the settings of a cluster that a policy may change. Omitted ones stay as they are.
+      properties:
+        heartbeat_interval: {$ref: '#/components/schemas/Duration'}
+        log_level: {type: string}
+        rebalance: {type: string}
+        reboot: {$ref: '#/components/schemas/RebootSchedule', description: '`reboot` turns scheduled reboots off if it is an empty object.'}
+      type: object
+    PolicyState:
+      additionalProperties: false
+      description: The state of the policy in one child.
+      properties:
+        cluster: {type: string}
+        current: {description: '`current` reports whether the child has applied the latest policy. If not, `reason` may explain why.', type: boolean}
+        reason: {type: string}
+      required: [cluster, current]
+      type: object
+    PolicyStatus:
+      additionalProperties: false
+      description: The policy and its state in the children that it is for.
+      properties:
+        clusters: {items: {$ref: '#/components/schemas/PolicyState'}, type: array}
+        policy: {$ref: '#/components/schemas/Policy'}
+        selector: {additionalProperties: {type: string}, type: object}
+      required: [policy, clusters]
+      type: object
     Port:
       additionalProperties: false
       description: One published port.
@@ -3432,6 +3504,7 @@ components:
         findings: {description: '`findings` lists the first errors in uploaded Compose files, with their lines.', items: {$ref: '#/components/schemas/Finding'}, type: array}
         hint: {description: '`hint` suggests what to try.', type: string}
         instance: {description: '`instance` is the request path without the query. It is empty if the problem did not come from a request.', type: string}
+        interrupted: {description: '`interrupted` is true if the cause should end within seconds, as a change of the leader or a daemon''s restart does.', type: boolean}
         kind: {enum: [invalid, not-found, conflict, unauthenticated, denied, unavailable, too-large, too-many-requests, internal]}
         reasons: {description: '`reasons` lists the individual causes if there are several.', items: {type: string}, type: array}
         status: {maximum: 599, minimum: 400, type: integer}
@@ -3485,6 +3558,7 @@ components:
         canceled: {type: boolean}
         epoch: {description: '`epoch` is the number of the cluster''s epoch at the start. A restored backup does not continue a reboot.', type: integer}
         id: {type: string}
+        started_at: {description: '`started_at` keeps the schedule from starting a second reboot in the same window.', format: date-time, type: string}
         steps: {items: {$ref: '#/components/schemas/RebootStep'}, type: array}
         unready: {description: '`unready` lists the services, as APP/SERVICE, that lacked ready instances at the start. No step waits for them.', items: {type: string}, type: array}
       required: [id, steps, epoch]
@@ -3495,6 +3569,13 @@ components:
       properties:
         all: {type: boolean}
         nodes: {description: '`nodes` lists node names or IDs. It must be empty if `all` is set.', items: {type: string}, type: array}
+      type: object
+    RebootSchedule:
+      additionalProperties: false
+      description: The schedule of automatic reboots.
+      properties:
+        at: {description: '`at` is a cron schedule, such as "0 4 * * sun".', type: string}
+        timezone: {description: '`timezone` is the time zone of `at`, such as Europe/Berlin. The default is UTC.', type: string}
       type: object
     RebootStep:
       additionalProperties: false
@@ -3623,6 +3704,7 @@ components:
         key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
         node: {description: '`node` receives data that is on no reachable node. The default is the best node that can run the services.', type: string}
         snapshot: {description: '`snapshot` selects a snapshot of a protected volume. With `at` but neither `from` nor `key`, its history is used too.', type: string}
+        trust_old_keys: {description: '`trust_old_keys` allows a `key` from before the cluster got new keys, and with it the backups of that time.', type: boolean}
         volume: {description: '`volume` is APP/NAME, or APP for all its volumes that have backups. `all` selects every volume whose data is missing instead.', type: string}
       type: object
     Restored:
@@ -4170,6 +4252,7 @@ components:
         memory_used: {description: '`memory_used` and `memory_available` are in MiB.', type: integer}
         network_received: {description: '`network_received` and `network_sent` count the bytes since boot on all interfaces except loopback.', type: integer}
         network_sent: {type: integer}
+        on_card: {description: '`on_card` is true if the board runs from an SD card or eMMC.', type: boolean}
         temperature: {description: '`temperature` is in degrees Celsius. It is nil if the board reports none.', type: number}
         uptime_seconds: {description: '`uptime_seconds` is the time since the board booted.', type: integer}
       required: [at, cpu_percent, load1, memory_used, memory_available, disk_used_percent, network_received, network_sent, uptime_seconds]
