@@ -27,8 +27,9 @@ const (
 	RegistryConfigParses = 0
 	// FirstStartConntrackDumps is how often an instance's first start dumps the conntrack table, if no rule changes.
 	FirstStartConntrackDumps = 0
-	// PodmanCallsPerStart is the number of calls to Podman that lead to the start of one container.
-	PodmanCallsPerStart = 7
+	// PodmanCallsPerStart is the number of calls to Podman that lead to the start of an app's first container. Two of
+	// them create its network.
+	PodmanCallsPerStart = 8
 	// ProxyAllocations is for one request to a website, including the HTTP server's.
 	ProxyAllocations = 100
 	// ProgressReports, plus ProgressReportsPerSecond, limit the reports that only show instances starting.

@@ -13,9 +13,11 @@ import (
 	"piccolo.io/piccolo/scripts/budget"
 )
 
+type realEngine struct{ *podman.Engine }
+
 // unsurveyed is an Engine whose lists of volumes and networks make no calls. No start waits for them.
 type unsurveyed struct {
-	*podman.Engine
+	realEngine // nested, so that the checker provides Healthcheck
 	*podman.HealthChecker
 	Files
 }
@@ -31,7 +33,9 @@ func TestStartBudget(t *testing.T) {
 	e, err := podman.New(podman.Options{Socket: fake.Socket()})
 	runtest.OK(t, err)
 	defer e.Close()
-	client := unsurveyed{Engine: e}
+	_, err = e.Info(t.Context()) // as the watch does once
+	runtest.OK(t, err)
+	client := unsurveyed{realEngine: realEngine{e}}
 	w, err := New(Options{
 		Cluster: "c-1", Podman: client, Files: client, Clock: MachineClock(), Now: time.Now, OnChange: func() {},
 		Settle: func(context.Context) error { return nil }, Logger: slog.New(slog.DiscardHandler),
@@ -44,7 +48,7 @@ func TestStartBudget(t *testing.T) {
 		Spec: workload.ContainerSpec{Image: podmantest.Image, Networks: []workload.NetworkUse{{Name: "default"}}},
 	}}, false)
 	runtest.Until(t, "the start", func() bool { return fake.Calls(podmantest.OpStart) > 0 })
-	total := 0
+	total := -1 // Info
 	for _, n := range fake.AllCalls() {
 		total += n
 	}

@@ -170,7 +170,7 @@ func TestDropInStaysOnItsLines(t *testing.T) {
 		text := Options{Program: path, Config: path, DataDir: path, RunDir: path}.DropIn()
 		for _, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n")[2:] {
 			key, value, ok := strings.Cut(line, "=")
-			if !ok || !slices.Contains([]string{"ExecStart", "Environment", "ReadWritePaths", "StateDirectory", "RuntimeDirectory"}, key) {
+			if !ok || !slices.Contains([]string{"ExecStart", "ExecStartPre", "Environment", "ReadWritePaths", "StateDirectory", "RuntimeDirectory"}, key) {
 				t.Fatalf("line %q", line)
 			}
 			if strings.HasPrefix(value, `"`) && !strings.HasSuffix(strings.TrimSuffix(value, " run"), `"`) {
