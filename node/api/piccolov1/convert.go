@@ -192,7 +192,7 @@ func (x *ContainerStatus) container() (workload.Container, error) {
 func FromView(v workload.View) *View {
 	x := &View{ClusterId: v.ClusterID, ClusterName: v.ClusterName, Revision: v.Revision, Epoch: FromEpoch(v.Epoch)}
 	if c := v.Config; c != (topology.Config{}) {
-		x.Config = &ClusterConfig{HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval), Masters: count(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory}
+		x.Config = &ClusterConfig{HeartbeatInterval: durationpb.New(time.Duration(c.HeartbeatInterval)), LogLevel: c.LogLevel, Approval: string(c.Approval), Masters: count(c.Masters), ReplaceAfter: durationpb.New(time.Duration(c.ReplaceAfter)), AcmeDirectory: c.ACMEDirectory, LogStorage: c.LogStorage}
 		if c.Logs.To != "" {
 			x.Config.Logs, _ = json.Marshal(c.Logs) // cannot fail
 		}
@@ -216,7 +216,7 @@ func (x *View) ToView() workload.View {
 	v := workload.View{ClusterID: x.GetClusterId(), ClusterName: x.GetClusterName(), Revision: x.GetRevision(), Epoch: x.GetEpoch().ToEpoch()}
 	if c := x.GetConfig(); c != nil {
 		v.Config = topology.Config{HeartbeatInterval: topology.Duration(c.GetHeartbeatInterval().AsDuration()), LogLevel: c.GetLogLevel(), Approval: topology.Approval(c.GetApproval()),
-			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory()}
+			Masters: int(c.GetMasters()), ReplaceAfter: topology.Duration(c.GetReplaceAfter().AsDuration()), ACMEDirectory: c.GetAcmeDirectory(), LogStorage: c.GetLogStorage()}
 		_ = json.Unmarshal(c.GetLogs(), &v.Config.Logs) // on error there is no log target
 	}
 	for _, i := range x.GetNodes() {

@@ -2603,6 +2603,7 @@ type ClusterConfig struct {
 	ReplaceAfter      *durationpb.Duration   `protobuf:"bytes,11,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"`
 	AcmeDirectory     string                 `protobuf:"bytes,12,opt,name=acme_directory,json=acmeDirectory,proto3" json:"acme_directory,omitempty"`
 	Logs              []byte                 `protobuf:"bytes,13,opt,name=logs,proto3" json:"logs,omitempty"` // the cluster's log target as JSON; absent if there is none
+	LogStorage        string                 `protobuf:"bytes,14,opt,name=log_storage,json=logStorage,proto3" json:"log_storage,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2684,6 +2685,13 @@ func (x *ClusterConfig) GetLogs() []byte {
 		return x.Logs
 	}
 	return nil
+}
+
+func (x *ClusterConfig) GetLogStorage() string {
+	if x != nil {
+		return x.LogStorage
+	}
+	return ""
 }
 
 type NodeInfo struct {
@@ -4999,7 +5007,7 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\v2\x14.piccolo.v1.NodeInfoR\x05nodes\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x121\n" +
 	"\x06config\x18\x05 \x01(\v2\x19.piccolo.v1.ClusterConfigR\x06config\x12'\n" +
-	"\x05epoch\x18\x10 \x01(\v2\x11.piccolo.v1.EpochR\x05epoch\"\xa7\x02\n" +
+	"\x05epoch\x18\x10 \x01(\v2\x11.piccolo.v1.EpochR\x05epoch\"\xc8\x02\n" +
 	"\rClusterConfig\x12H\n" +
 	"\x12heartbeat_interval\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x11heartbeatInterval\x12\x1b\n" +
 	"\tlog_level\x18\x02 \x01(\tR\blogLevel\x12\x1a\n" +
@@ -5008,7 +5016,9 @@ const file_node_api_piccolov1_nodeagent_proto_rawDesc = "" +
 	" \x01(\rR\amasters\x12>\n" +
 	"\rreplace_after\x18\v \x01(\v2\x19.google.protobuf.DurationR\freplaceAfter\x12%\n" +
 	"\x0eacme_directory\x18\f \x01(\tR\racmeDirectory\x12\x12\n" +
-	"\x04logs\x18\r \x01(\fR\x04logs\"\x9b\x06\n" +
+	"\x04logs\x18\r \x01(\fR\x04logs\x12\x1f\n" +
+	"\vlog_storage\x18\x0e \x01(\tR\n" +
+	"logStorage\"\x9b\x06\n" +
 	"\bNodeInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
