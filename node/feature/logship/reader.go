@@ -100,11 +100,13 @@ func (r *reader) read(ctx context.Context) error {
 			return r.put(ctx, line{at: r.at, record: r.gap("the container wrote faster than its log was read")})
 		}
 		second := l.Time.Unix()
+		nano := l.Time.Nanosecond()
+		cut := skip == from.Lines && from.First != 0 && nano != 0 && nano != from.First
 		switch {
 		case caughtUp:
 		case second < from.Second:
 			return nil
-		case second == from.Second:
+		case second == from.Second && !cut:
 			skip--
 			caughtUp = skip == 0
 			return nil
@@ -116,11 +118,11 @@ func (r *reader) read(ctx context.Context) error {
 			}
 		}
 		caughtUp = true
-		next := cursor{Source: from.Source, Second: second, Lines: 1}
-		if second == r.at.Second {
-			next.Lines += r.at.Lines
+		next := cursor{Source: from.Source, Second: second, Lines: 1, First: nano}
+		if second == r.at.Second && r.at.Lines > 0 {
+			next.Lines, next.First = r.at.Lines+1, r.at.First
 		}
-		if l.Time.Nanosecond() == 0 { // Loki would deduplicate identical lines with the same timestamp
+		if nano == 0 { // Loki would deduplicate identical lines with the same timestamp
 			l.Time = l.Time.Add(time.Duration(next.Lines))
 		}
 		text := strings.ToValidUTF8(l.Text[:min(len(l.Text), workload.MaxLogText)], "\uFFFD")

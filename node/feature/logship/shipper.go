@@ -64,6 +64,8 @@ type cursor struct {
 	Source Source `json:"source"`
 	Second int64  `json:"second"`
 	Lines  int    `json:"lines"`
+	// First is the nanosecond of the first of those lines, or 0 if unknown. It reveals a truncation within Second.
+	First int `json:"first,omitempty"`
 	// Complete is set if the container had exited and all its lines were read.
 	Complete bool `json:"complete,omitempty"`
 }

@@ -212,6 +212,35 @@ func TestNothingIsLostOverACutOrARestart(t *testing.T) {
 	b.awaitAll(320)
 }
 
+// TestRotationWithinASecond drops lines of the cursor's second, so that counting them would skip unsent ones.
+func TestRotationWithinASecond(t *testing.T) {
+	b := newBoard(t)
+	write := func(n int) {
+		b.change(func() {
+			for range n {
+				i := len(b.log)
+				b.log = append(b.log, podman.LogLine{Time: time.Unix(1e9, int64(i+1)), Stream: podman.StreamOut, Text: fmt.Sprint(i)})
+			}
+		})
+	}
+	write(2)
+	b.start()
+	b.awaitAll(2)
+	b.stop()
+	write(1)
+	b.start()
+	b.awaitAll(3)
+	b.stop()
+	write(5)
+	b.rotated = 4
+	b.start()
+	b.await("the last line", func() bool { return slices.Contains(b.got, "7") })
+	b.stop()
+	if got := strings.Join(b.got, " "); !strings.Contains(got, "gap: ") || !strings.Contains(got, "4 5 6 7") {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestClockGoesBack(t *testing.T) {
 	b := newBoard(t)
 	b.start()
