@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
@@ -60,7 +61,6 @@ func readFile(t testing.TB, path string) string {
 
 // TestStolenMaster follows the manual for one stolen master of three.
 func TestStolenMaster(t *testing.T) {
-	t.Parallel()
 	runtest.Slow(t)
 	c := nodetest.With(t, 2, nodetest.Options{Log: true})
 	first, second, stolen := threeMasters(t, c)
@@ -102,7 +102,9 @@ func TestStolenMaster(t *testing.T) {
 	refusesOldKeys(t, c, leader, stolen, credentials)
 
 	wrong := res.InitResult
-	wrong.JoinToken = strings.Replace(old.JoinToken, old.Fingerprint, res.Fingerprint, 1)
+	unknown, _, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: res.Fingerprint, Now: time.Now()})
+	ok(t, err)
+	wrong.JoinToken = unknown.Reveal()
 	refused(t, rekey(t, sub, wrong, ignore), api.KindDenied, "unknown join token")
 	refused(t, rekey(t, stolen, res.InitResult, ignore), api.KindConflict, "was removed")
 	for _, n := range []*nodetest.Node{sub, standby} {
@@ -178,10 +180,13 @@ func refusesOldKeys(t *testing.T, c *nodetest.Cluster, leader, old *nodetest.Nod
 	_, err := remote(t, c, readFile(t, c.Init.AdminToken)).Nodes(bounded(t))
 	ok(t, err)
 	for _, token := range credentials {
-		token = strings.Replace(token, fingerprintOf(t, old), c.Init.Fingerprint, 1)
 		if _, err := dial(t, c, c.Init.API, token).Nodes(bounded(t)); kindOf(err) != api.KindUnauthenticated {
 			t.Errorf("%.5s token: %v", token, err)
 		}
+	}
+
+	if tokens, err := leader.API().Tokens(bounded(t)); err != nil || len(tokens) != 1 || !strings.Contains(c.Init.JoinToken, tokens[0].ID) {
+		t.Errorf("join tokens: %+v, %v", tokens, err)
 	}
 
 	clock, err := pki.NewClock(pki.ClockOptions{})
@@ -224,7 +229,6 @@ func fingerprintOf(t testing.TB, n *nodetest.Node) string {
 // TestNewKeysInterrupted copies the data directory at each step of both commands, as a power cut would leave it. Each copy
 // must start with one complete set of keys, and must take the command again.
 func TestNewKeysInterrupted(t *testing.T) {
-	t.Parallel()
 	runtest.Slow(t)
 	c := nodetest.New(t, 2)
 	m, sub := c.Master(), c.Node(1)
@@ -280,7 +284,6 @@ func mustNewKeys(t testing.TB, n *nodetest.Node) setup.InitResult {
 
 // TestRekeyRefuses tries the tokens of another cluster and of the old keys, and a master that has been superseded.
 func TestRekeyRefuses(t *testing.T) {
-	t.Parallel()
 	runtest.Slow(t)
 	c, other := nodetest.New(t, 1), nodetest.New(t, 1)
 	first, standby := c.Master(), addStandby(c)
