@@ -305,7 +305,7 @@ func TestPackages(t *testing.T) {
 	all := sources(t)
 	documented := map[string]bool{}
 	for _, s := range all {
-		docFile := path.Base(s.name) == "doc.go" || s.name == "main.go" || s.name == "node/node.go"
+		docFile := path.Base(s.name) == "doc.go" || path.Base(s.name) == "main.go" && (s.dir == "." || below(s.dir, "docs/examples")) || s.name == "node/node.go"
 		if doc := s.file.Doc; doc != nil && docFile && len(doc.Text()) > 20 {
 			documented[s.dir] = true
 		}

@@ -142,12 +142,12 @@ func generate(partitions, seconds int) {
 }
 
 // add counts a message, which has one event on each line.
-func (c *checkpoint) add(offset uint64, message []byte) {
+func (c *checkpoint) add(offset uint64, events []byte) {
 	if offset <= c.Offset {
 		return
 	}
 	c.Expired, c.Offset = c.Expired+offset-c.Offset-1, offset
-	for _, line := range strings.Split(strings.TrimSpace(string(message)), "\n") {
+	for _, line := range strings.Split(strings.TrimSpace(string(events)), "\n") {
 		if n, err := strconv.ParseInt(line, 10, 64); err != nil {
 			c.Malformed++
 		} else {

@@ -34,16 +34,20 @@ var (
 // RevokeAll deletes all keys and passwords from a store that no master runs on. Users keep their roles. A password's hash
 // is enough to sign a session, so it is as secret as the password.
 func RevokeAll(ctx context.Context, st *store.Member) error {
-	users := store.NewCollection[auth.UserRecord](st, userKind.Prefix, userKind.Tag)
-	all, _, err := records.Readable(ctx, users)
+	o := records.Options{Store: st}
+	users, keys := records.NewDirect[auth.UserRecord](o, userKind), records.NewDirect[auth.KeyRecord](o, keyKind)
+	all, _, err := users.List(ctx)
 	for i := 0; err == nil && i < len(all); i++ {
-		all[i].Value.Password = ""
-		_, _, err = users.Put(ctx, all[i].Key, all[i].Value)
+		_, err = users.Update(ctx, records.Writer{}, all[i].Key, func(u *auth.UserRecord) error { u.Password = ""; return nil })
 	}
 	if err != nil {
 		return err
 	}
-	return records.DeleteAll(ctx, store.NewCollection[auth.KeyRecord](st, keyKind.Prefix, keyKind.Tag))
+	issued, _, err := keys.List(ctx)
+	for i := 0; err == nil && i < len(issued); i++ {
+		err = keys.Remove(ctx, issued[i].Key)
+	}
+	return err
 }
 
 // manager manages users and keys. It is safe for concurrent use.

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
 // oldCAs holds the certificates of the cluster's former CAs in DER, by fingerprint.
@@ -19,8 +20,8 @@ var oldCAs = records.Kind{Prefix: "old-cas", Tag: "old-ca", Noun: "former CA", F
 
 // RetireCA records a replaced CA in a store that no master runs on, so that its backups can still be verified.
 func RetireCA(ctx context.Context, st *store.Member, ca *x509.Certificate) error {
-	_, _, err := store.NewCollection[[]byte](st, oldCAs.Prefix, oldCAs.Tag).Put(ctx, pki.Fingerprint(ca), ca.Raw)
-	return err
+	o := records.Options{Store: st, Masters: func() []topology.Node { return nil }}
+	return records.NewDirect[[]byte](o, oldCAs).Save(ctx, pki.Fingerprint(ca), ca.Raw, nil)
 }
 
 // inheritMarker writes the marker if the directory of a former CA has one, and reports whether it did.
