@@ -129,10 +129,28 @@ func (w *workstation) follow(commands string) string {
 	return w.run(ok(), w.documented(w.c.t, commands))
 }
 
+// followSlow is follow for commands that upload so much that they may exceed the deadline of one lab command.
+func (w *workstation) followSlow(commands string) {
+	w.c.t.Helper()
+	result := filepath.Join(w.c.t.TempDir(), "result")
+	w.c.Switch().Spawn(w.shell(fmt.Sprintf("exec >%[1]s.log 2>&1; trap 'echo $? >%[1]s.new; mv %[1]s.new %[1]s' EXIT\n%[2]s", result, w.documented(w.c.t, commands)))...)
+	w.awaitFile(result)
+	w.run(ok(), fmt.Sprintf("cat %[1]s.log; exit $(cat %[1]s)", result))
+}
+
+// awaitFile waits until a background command has created a file.
+func (w *workstation) awaitFile(path string) {
+	w.c.t.Helper()
+	w.c.Eventually(2*exampleTime, path+" exists", func() error {
+		_, err := os.Stat(path)
+		return err
+	})
+}
+
 // await repeats a script until it succeeds and its standard output matches a pattern, and returns that output.
 func (w *workstation) await(script, pattern string) (out string) {
 	w.c.t.Helper()
-	w.c.Eventually(exampleTime, fmt.Sprintf("%s prints %q", script, pattern), func() (err error) {
+	w.c.Eventually(2*exampleTime, fmt.Sprintf("%s prints %q", script, pattern), func() (err error) {
 		out, err = w.c.Switch().TryExec(w.c.t.Context(), w.shell(script)...)
 		if err == nil && !regexp.MustCompile(pattern).MatchString(out) {
 			err = fmt.Errorf("it prints %q", out)
