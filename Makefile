@@ -82,7 +82,7 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
 test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release (root)
-	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling peers
+	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling peers examples
 	scripts/lab/prepare
 	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
 	$(MAKE) --no-print-directory test-race RACE=./...
