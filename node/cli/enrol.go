@@ -510,8 +510,11 @@ func (a *app) joinCluster(c *ucli.Context) error {
 	res, err := a.machine.join(c.Context, o)
 	if err != nil && o.Rekey {
 		return daemon.resume(c.Context, err)
+	}
+	if err = a.nameCluster(c.Context, err); errors.Is(err, datadir.ErrLocked) { // a master without a quorum is slow to name itself
+		return api.Conflictf("%w", err).WithHint("after `piccolo recover --new-keys`, join with --rekey")
 	} else if err != nil {
-		return a.nameCluster(c.Context, err)
+		return err
 	}
 	a.warnings(res.Warnings)
 	if res.Already {
