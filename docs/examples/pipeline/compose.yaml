@@ -1,7 +1,6 @@
 name: pipeline
 x-program: &program
   build: .
-  image: localhost/pipeline:1
   init: true
   secrets: [s3-secret-key]
   environment:
@@ -12,7 +11,6 @@ x-program: &program
 services:
   broker:
     build: .
-    image: localhost/pipeline:1
     command: [nats-server, --config, /nats.conf]
     configs: [nats.conf]
     volumes: [log:/log]
