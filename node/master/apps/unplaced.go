@@ -3,14 +3,19 @@ package apps
 import (
 	"reflect"
 	"sync"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
 )
+
+// unplacedAge limits the age of the cache, because a schedule also depends on the time.
+const unplacedAge = time.Second
 
 // unplacedCache holds the unplaced instances for one state of the scheduler's inputs.
 type unplacedCache struct {
 	// revisions is the sum of the mirrors' revisions, none of which decreases.
 	revisions int64
+	made      time.Time
 	homes     map[string]workload.Home
 	instances func() []workload.InstanceStatus
 }
@@ -23,8 +28,8 @@ func (m *Manager) unplacedInstances() []workload.InstanceStatus {
 		revisions += t.Seen()
 	}
 	homes, c := m.Hooks.homes(), m.unplaced.Load()
-	if c == nil || c.revisions != revisions || !reflect.DeepEqual(c.homes, homes) {
-		c = &unplacedCache{revisions, homes, sync.OnceValue(func() []workload.InstanceStatus {
+	if c == nil || c.revisions != revisions || time.Since(c.made) > unplacedAge || !reflect.DeepEqual(c.homes, homes) {
+		c = &unplacedCache{revisions, time.Now(), homes, sync.OnceValue(func() []workload.InstanceStatus {
 			s, err := m.situation(nil)
 			if err != nil || len(s.Targets) == 0 {
 				return nil
