@@ -44,7 +44,10 @@ var clusterOperations = []clusterOperation{
 		defer u.piccolo("node resume %s", board)
 		u.piccolo("node maintenance %s --yes --wait", board)
 	}},
-	{"reboot", 3, planned, (*user).reboot},
+	{"reboot", 3, planned, func(u *user) {
+		u.reboot(func(board *lab.Host) { u.piccolo("node reboot %s --yes", board.Name) })
+	}},
+	{"reboot on schedule", 1, planned, (*user).rebootOnSchedule},
 	{"promote and demote", 2, unnoticed, func(u *user) {
 		sub := u.withRole(topology.RoleSub)
 		master := u.withRole(topology.RoleMaster)
@@ -96,8 +99,8 @@ func (u *user) prepare(board *lab.Host) {
 		sync -f /etc`)
 }
 
-// reboot also switches the board on again, because a lab board stays off after it shuts down.
-func (u *user) reboot() {
+// reboot calls start for a random board, and switches the board on again, because a lab board stays off after it shuts down.
+func (u *user) reboot(start func(*lab.Host)) {
 	board := u.anyBoard(0)
 	process := fmt.Sprint("/proc/", must(board.Init()))
 	started := make(chan error, 1)
@@ -109,8 +112,25 @@ func (u *user) reboot() {
 			return u.Lab.Do(u.ctx, "start", board.Name)
 		})
 	}()
-	u.piccolo("node reboot %s --yes", board.Name)
+	start(board)
 	require(greenIsTrue, <-started)
+}
+
+func (u *user) rebootOnSchedule() {
+	schedule := func(at string) {
+		t := read[topology.ClusterTopology](u.world, "topology")
+		t.Config.Reboot.At = at
+		u.write("topology.json", string(must(json.Marshal(t))))
+		u.piccolo("topology apply topology.json")
+	}
+	u.reboot(func(board *lab.Host) {
+		u.on(board, "", "touch /run/reboot-required; systemctl restart piccolo") // which saves five minutes until its next check
+		u.nodesReady()
+		schedule("* * * * *")
+	})
+	u.nodesReady()
+	u.piccolo("node reboot") // waits for the end
+	schedule("")
 }
 
 func (u *user) replaceBoard() {
