@@ -87,12 +87,12 @@ func TestChildrenReceive(t *testing.T) {
 	contains(t, hq, clusters.GetPolicy, none, "Clusters:[{Cluster:farm Current:true", true)
 	contains(t, there, api.GetTopology, none, "Rebalance:off", true)
 	contains(t, there, api.ListAlerts, none, "ID:Rule-parent.always Kind:Rule/parent/always", true)
-	contains(t, hq, api.ListAlerts, none, "cluster farm: always", true)
+	contains(t, hq, api.ListAlerts, none, "cluster farm: parent/always", true)
 	contains(t, there, api.ListAudit, api.AuditQuery{}, "apply policy", true)
 
 	_, err = clusters.PutPolicy.Call(bounded(t), hq, clusters.PolicyRequest{Selector: map[string]string{"name": "barn"}})
 	ok(t, err)
-	contains(t, hq, api.ListAlerts, none, "cluster farm: always", false)
+	contains(t, hq, api.ListAlerts, none, "cluster farm: parent/always", false)
 	contains(t, there, api.GetTopology, none, "Rebalance:off", true)
 
 	contains(t, hq, api.ListClusterApps, none, "{Cluster:barn Current:true State:Running", true)

@@ -55,13 +55,20 @@ func repeated(cluster string, s *workload.ClusterSummary, active []workload.Aler
 	if s == nil {
 		return standing
 	}
+	seen := map[string]int{}
 	for _, a := range s.Alerts[:min(len(s.Alerts), maxSummaryAlerts)] {
-		id := fmt.Sprintf("%.6x", sha256.Sum256([]byte(cluster+"\n"+a.Node+"\n"+cmp.Or(a.ID, a.Message))))
-		if a.Silenced && !slices.ContainsFunc(standing, func(o workload.Alert) bool { return o.ID == id }) {
-			continue
-		}
+		key := a.Node + "\n" + cmp.Or(a.ID, a.RaisedAt.UTC().String()) // an older child sends no IDs
+		seen[key]++
+		id := fmt.Sprintf("%.6x", sha256.Sum256(fmt.Appendln(nil, cluster, key, seen[key])))
 		if a.Severity.Rank() < 0 { // from a later release
 			a.Severity = workload.SeverityWarning
+		}
+		switch i := slices.IndexFunc(standing, func(o workload.Alert) bool { return o.ID == id }); {
+		case i < 0 && a.Silenced:
+			continue
+		case i >= 0 && standing[i].Severity == a.Severity: // a measurement in the message must not cause a write each time
+			out = append(out, standing[i])
+			continue
 		}
 		if !strings.HasPrefix(a.Message, a.Node) {
 			a.Message = a.Node + ": " + a.Message

@@ -37,9 +37,13 @@ func TestRepeatedAlerts(t *testing.T) {
 		"silenced later": repeated("farm", with(silenced), active),
 		"reworded":       repeated("farm", with(reworded), active),
 	} {
-		if len(got) != 1 || got[0].ID != first[0].ID {
+		if len(got) != 1 || got[0] != first[0] {
 			t.Errorf("%s: got %+v", name, got)
 		}
+	}
+	hot.ID, reworded.ID = "", ""
+	if got := repeated("farm", with(hot, hot), nil); got[0].ID == got[1].ID || got[0].ID != repeated("farm", with(reworded), nil)[0].ID {
+		t.Errorf("from an older child: got %+v", got)
 	}
 	for name, got := range map[string][]workload.Alert{
 		"resolved":      repeated("farm", with(), active),
