@@ -19,7 +19,6 @@ echo "mqtt:$(cat /run/secrets/mqtt-password)" >passwords
 mosquitto_passwd -U passwords
 
 cat >mosquitto.conf <<CONF
-per_listener_settings true
 persistence true
 persistence_location /var/lib/mosquitto/
 # Each save rewrites the whole queue, so frequent saves would wear out an SD card.
@@ -28,9 +27,10 @@ autosave_interval 1000
 # By default, Mosquitto drops all but the first 1,000 messages of an outage.
 max_queued_messages 100000
 max_queued_bytes 50000000
+# With per_listener_settings, Mosquitto would drop the messages of saved sessions after a restart.
+password_file /run/broker/passwords
 
 listener 1883
-password_file /run/broker/passwords
 CONF
 
 if [ -z "$HUB" ]; then
