@@ -52,8 +52,9 @@ cleansession false
 keepalive_interval 15
 restart_timeout 2 30
 notification_topic links/$SITE
-topic # out 2 up/ up/$SITE/
-topic # in 2 down/ down/$SITE/
+# At QoS 2, the bridge lost messages after a restart of the brokers.
+topic # out 1 up/ up/$SITE/
+topic # in 1 down/ down/$SITE/
 CONF
 fi
 
