@@ -21,5 +21,8 @@ func TestUnplacedInstancesAreCached(t *testing.T) {
 	}
 	put(1)
 	put(2)
-	runtest.Until(t, "two calls share a schedule", func() bool { return &c.unplacedInstances()[0] == &c.unplacedInstances()[0] })
+	runtest.Until(t, "two calls share a schedule", func() bool {
+		first, second := c.unplacedInstances(), c.unplacedInstances()
+		return &first[0] == &second[0]
+	})
 }
