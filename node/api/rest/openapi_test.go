@@ -288,6 +288,8 @@ func daemonExchanges() []exchange {
 		{"DELETE", "/api/v1/clusters/{cluster}/session", "/api/v1/clusters/c-2/session", "", 403},
 		{"PUT", "/api/v1/cluster-apps/{app}", "/api/v1/cluster-apps/shop", `{"app":` + shop + `,"selector":{"site":"farm"}}`, 200},
 		{"GET", "/api/v1/cluster-apps", "", "", 200},
+		{"PUT", "/api/v1/cluster-policy", "", `{"policy":{"config":{"log_level":"debug"}},"selector":{"site":"farm"}}`, 200},
+		{"GET", "/api/v1/cluster-policy", "", "", 200},
 		{"DELETE", "/api/v1/cluster-apps/{app}", "/api/v1/cluster-apps/nothing", "", 404},
 		{"DELETE", "/api/v1/parent", "", "", 404},
 		{"GET", "/api/v1/backups", "", "", 200},
