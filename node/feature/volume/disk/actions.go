@@ -108,8 +108,10 @@ func (s *Service) followMove(ctx context.Context, id string, to topology.Node) e
 		case r.Writer == to.ID && r.Target == "":
 			return nil
 		case r.Target != to.ID || r.Deleted():
-			return cmp.Or[error](s.places.Restarting(to.ID),
-				api.Unavailablef("the move was called off, because node %s was lost or another change interfered", to.Name))
+			if err := s.places.Restarting(to.ID); err != nil {
+				return api.Interruptedf("the move was called off, because node %s was lost", to.Name)
+			}
+			return api.Unavailablef("the move was called off, because node %s was lost or another change interfered", to.Name)
 		case status.Problem != "":
 			return api.Unavailablef("cannot move to %s: %s", to.Name, status.Problem)
 		case !r.Stopping && i >= 0:
