@@ -63,6 +63,7 @@ func TestActsHaveDeadlines(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	e := fakeEngine(t, f, podman.Timeouts{Call: 100 * time.Millisecond, Act: 100 * time.Millisecond, Transfer: 100 * time.Millisecond})
 	id := create(t, e, podman.Spec{Name: "web"})
+	logged := create(t, e, podman.Spec{Name: "logged"}) // reading logs inspects the container, and id may be removed by then
 	serial := 0
 	fresh := func() string { // what hung happens afterwards
 		serial++
@@ -92,7 +93,7 @@ func TestActsHaveDeadlines(t *testing.T) {
 			return err
 		},
 		podmantest.OpLogs: func(ctx context.Context) error {
-			return e.Logs(ctx, id, podman.LogOptions{}, func(podman.LogLine) error { return nil })
+			return e.Logs(ctx, logged, podman.LogOptions{}, func(podman.LogLine) error { return nil })
 		},
 	} {
 		f.Hang(op)
