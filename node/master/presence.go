@@ -182,6 +182,7 @@ func (m *Master) RelayStream(ctx context.Context, master, node string, r workloa
 	if err := m.requireMaster(ctx, master); err != nil {
 		return nil, fmt.Errorf("relay a stream to node %s: %w", topology.Shorten(node), err)
 	}
+	m.awaitSession(ctx, node) // the other master may not know yet that the session has ended
 	if m.sessions.Get(node) == nil {
 		return nil, fmt.Errorf("relay a stream to node %s: %w", topology.Shorten(node), sessions.ErrAway)
 	}

@@ -308,4 +308,9 @@ func TestStreamWaitsForNextSession(t *testing.T) {
 	} else if !errors.Is(err, op.ErrInterrupted) {
 		t.Errorf("the caller would not repeat its request: %v", err)
 	}
+	ctx, cancel = context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := c.RelayStream(ctx, c.self, b.id, workload.StreamRequest{}); err == nil || ctx.Err() == nil {
+		t.Fatalf("RelayStream did not wait for the node: %v", err)
+	}
 }
