@@ -214,5 +214,5 @@ func TestMoveWithPrivateImage(t *testing.T) {
 	c.piccolo(one, ok(), "deploy -f /srv/notes/compose.yaml")
 
 	c.piccolo(one, ok(`(?s)pulling the image of notes/web on board2.*stopping the services`), "volume move notes/data board2")
-	c.shows(one, "app show notes", `web.* board2 +Running`)
+	c.shows(one, "app show notes", `web.* board2 +(Running|Healthy)`)
 }

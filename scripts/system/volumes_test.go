@@ -58,7 +58,7 @@ func TestVolumes(t *testing.T) {
 	}
 	c.piccolo(one, ok(), "image push localhost/notes:1")
 	c.piccolo(one, ok("copying notes/files to board2", "Moved notes/data, notes/files to board2"), "volume move notes/data board2")
-	c.shows(one, "app show notes", `web.* board2 +Running`)
+	c.shows(one, "app show notes", `web.* board2 +Healthy`)
 	c.shows(one, "volume ls", `data +board1 .* old copy`, `files +board1 .* old copy`, `data +board2 +\S+ +notes-web`)
 	for dir := range want {
 		same(one, dir)
