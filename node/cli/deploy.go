@@ -197,6 +197,9 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 		switch st := now.Value.AppStatus; {
 		case err != nil:
 			return err
+		case st.State == workload.AppDegraded && slices.ContainsFunc(now.Value.Instances, justLost):
+		case st.State == workload.AppRolledBack && c.Command.Name == "start": // the failed update is not this command's failure
+			return a.printLine(st, "App %s is already running: revision %d.\n", sanitize(d.App), st.Running)
 		case st.Revision == d.Revision && st.Settled():
 			return a.unchanged(d, now.Value)
 		}

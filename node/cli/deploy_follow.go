@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -117,25 +118,31 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 		f.want.Revision = f.status.Revision
 	case f.status.Revision != f.want.Revision:
 		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("revision %d of app %s was deployed in the meantime", f.status.Revision, f.want.App)}
-	case f.recovering(f.status.State == workload.AppDegraded && !f.stuck()):
+	case f.recovering(f.status.State == workload.AppDegraded && !anyStuck(maps.Values(f.instances))):
 	case f.status.Settled():
 		return errSettled
 	}
 	return nil
 }
 
-// recoveryTime is how long the services that failed during a rollout, because a dependency was down, may take to recover.
+// recoveryTime is how long a degraded app may take to recover from a dependency that was down, or from a node's restart.
 const recoveryTime = 20 * time.Second
 
-// stuck reports whether an instance will not be ready soon.
-func (f *following) stuck() bool {
-	for _, i := range f.instances {
-		stopped := i.State == workload.StateStopped && !i.Completed
-		if stopped || i.State == workload.StateLost || i.State == workload.StateFailed || i.Node == "" || i.Failures > 3 {
-			return true
+// anyStuck reports whether an instance will not be ready soon.
+func anyStuck(instances iter.Seq[workload.InstanceStatus]) (is bool) {
+	for i := range instances {
+		if justLost(i) { // the others may be waiting for its node
+			return false
 		}
+		stopped := i.State == workload.StateStopped && !i.Completed
+		is = is || stopped || i.State == workload.StateLost || i.State == workload.StateFailed || i.Node == "" || i.Failures > 3
 	}
-	return false
+	return is
+}
+
+// justLost reports whether an instance's node may only be restarting, as it does for a new role.
+func justLost(i workload.InstanceStatus) bool {
+	return i.State == workload.StateLost && time.Since(i.Since).Abs() < recoveryTime
 }
 
 // recovering starts or stops the recoveryTime, and returns its argument.

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 )
@@ -93,6 +95,45 @@ func TestDeployThroughARestart(t *testing.T) {
 		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).followApp(ctx, b.client(), api.Deployment{App: app, Revision: 2})
 		if got := fmt.Sprint(err); want == "" && (err != nil || st.State != workload.AppRunning) || want != "" && got != want {
 			t.Errorf("%s: %+v, %v", app, st, err)
+		}
+	}
+}
+
+func TestStartAfterARollback(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /api/v1/apps/shop/start", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(api.Deployment{App: "shop", Revision: 2})
+	})
+	mux.HandleFunc("GET /api/v1/apps/shop", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(workload.AppStatus{Name: "shop", Revision: 2, Running: 1, State: workload.AppRolledBack})
+	})
+	mux.Handle("/", newFakeServer().handler())
+	b := newBench(t)
+	b.serveWith(mux)
+	b.want(0, b.do(t.Context(), "app", "start", "shop"), "App shop is already running: revision 1.", "")
+}
+
+func TestDeployWaitsForARestartingNode(t *testing.T) {
+	for lostFor, want := range map[time.Duration]workload.AppState{0: workload.AppRunning, time.Hour: workload.AppDegraded} {
+		mux := http.NewServeMux()
+		mux.HandleFunc("GET /api/v1/watch", func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "text/event-stream")
+			put := func(kind, key string, value any) {
+				object, _ := json.Marshal(value)
+				line, _ := json.Marshal(feed.Change{Type: feed.TypePut, Kind: kind, Key: key, Object: object})
+				fmt.Fprintf(w, "data: %s\n\n", line)
+			}
+			put(feed.KindInstance, "db", workload.InstanceStatus{App: "shop", Node: "n1", State: workload.StateLost, Since: time.Now().Add(-lostFor)})
+			put(feed.KindInstance, "web", workload.InstanceStatus{App: "shop", State: workload.StatePending})
+			put(feed.KindApp, "shop", workload.AppStatus{State: workload.AppDegraded})
+			fmt.Fprint(w, "data: {\"type\":\"synced\"}\n\n")
+			put(feed.KindApp, "shop", workload.AppStatus{State: workload.AppRunning})
+		})
+		b := newBench(t)
+		b.serveWith(mux)
+		st, err := newApp(Streams{Out: io.Discard, Err: io.Discard}, Environment{}).followApp(t.Context(), b.client(), api.Deployment{App: "shop"})
+		if err != nil || st.State != want {
+			t.Errorf("node lost for %s: got %s, %v, want %s", lostFor, st.State, err, want)
 		}
 	}
 }
