@@ -257,14 +257,21 @@ func (c *HTTP) Revisions(ctx context.Context, name string) (Answer[[]workload.Ap
 	return Read(ctx, c, api.ListRevisions, name)
 }
 
+// deployTimeouts is the limit of a deploy, in multiples of Timeout. The master may ask a registry, and repeats its writes
+// after each concurrent deploy.
+const deployTimeouts = 3
+
 // Deploy makes app the desired revision. With dryRun it only returns what would happen, assuming that the files in
 // changes, such as "config NAME", have new content.
 func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
 	path, body := api.DeployApp.Spec().Encode(api.DeployRequest{Name: app.Name, App: c.forMasters(ctx, app), DryRun: dryRun, Changes: changes})
 	// Retry, because an SD card that is busy with image pulls can delay a write. Deploying the same app twice creates
 	// only one revision.
+	slow := c.withHeaderTimeout(deployTimeouts * c.opts.Timeout)
+	defer slow.Close()
+	slow.opts.Timeout *= deployTimeouts
 	var d api.Deployment
-	_, err := c.call(ctx, http.MethodPut, path, body, &d, true)
+	_, err := slow.call(ctx, http.MethodPut, path, body, &d, true)
 	return d, err
 }
 
