@@ -55,6 +55,7 @@ func (e *Engine) Watch(ctx context.Context, deliver func(Snapshot)) {
 	// Leave room for the jitter, which is added to the interval.
 	pause.MaxInterval = time.Duration(float64(e.limits.Reconnect) / 1.3)
 	defer e.Close()
+	var retried time.Time
 	for {
 		began := time.Now()
 		err := w.session(ctx)
@@ -79,6 +80,11 @@ func (e *Engine) Watch(ctx context.Context, deliver func(Snapshot)) {
 		if errors.Is(err, errServiceEnded) || errors.Is(err, errStateMoved) {
 			// The service may only have restarted, so ping it before reporting it as down.
 			_, err = e.ping(ctx, e.limits.Ping)
+		} else if w.up && !errors.Is(err, ErrTimeout) && time.Since(retried) > steady {
+			// One request can fail while Podman is healthy, for example as the idle service exits.
+			w.log.Info("podman request failed; retrying", "error", err)
+			retried = time.Now()
+			continue
 		}
 		switch {
 		case ctx.Err() != nil:

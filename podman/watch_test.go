@@ -59,6 +59,21 @@ func TestWatchFaultByFault(t *testing.T) {
 	}
 }
 
+func TestWatchRetriesAFailedList(t *testing.T) {
+	f := podmantest.NewFake(t, "")
+	id := f.Run(t, podmantest.Spec{Name: "web"})
+	// Each session calls Usable first, so only one list fails.
+	e, err := podman.New(podman.Options{Socket: f.Socket(), Root: f.Root(), Usable: func() error { f.Heal(podmantest.OpList); return nil }})
+	ok(t, err)
+	w := podmantest.Watch(t, e)
+	w.Until(t, "the first snapshot", isUp)
+	f.Fail(podmantest.OpList, errors.New("database is locked"))
+	f.Put(podman.Container{ID: id, Name: "renamed", State: podman.StateRunning})
+	if s, _ := w.Until(t, "the change", func(s podman.Snapshot) bool { return !s.Up || named(id, "renamed")(s) }); !s.Up {
+		t.Errorf("Podman is reported as down: %v", s.Err)
+	}
+}
+
 // TestWatchHearsOfDoubts: whoever finds that Podman hangs has the watch look.
 func TestWatchHearsOfDoubts(t *testing.T) {
 	f := podmantest.NewFake(t, "")
