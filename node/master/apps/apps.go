@@ -48,10 +48,19 @@ func (m *Manager) standing(name string) (workload.App, error) {
 
 // Revisions returns copies of all stored revisions of an app, newest first.
 func (m *Manager) Revisions(name string) []workload.App {
+	out := m.sharedRevisions(name)
+	for i := range out {
+		out[i] = out[i].Clone()
+	}
+	return out
+}
+
+// sharedRevisions is like Revisions without the cost of copying. The revisions must not be modified.
+func (m *Manager) sharedRevisions(name string) []workload.App {
 	var out []workload.App
 	for _, r := range m.revisions.All() {
 		if strings.HasPrefix(r.Key, name+"/") {
-			out = append(out, r.Value.Clone())
+			out = append(out, r.Value)
 		}
 	}
 	lean.SortFunc(out, func(a, b workload.App) int { return b.Revision - a.Revision })

@@ -147,7 +147,7 @@ func mounts(i workload.Instance, key string) bool {
 // mayMount reports whether an instance that is in no plan mounts the data in any revision of its app. For a removed app,
 // only the key can show that.
 func (m *Manager) mayMount(s workload.InstanceStatus, key string) bool {
-	revisions := m.Revisions(s.App)
+	revisions := m.sharedRevisions(s.App)
 	if len(revisions) == 0 {
 		return strings.HasPrefix(key, s.App+":") || strings.HasPrefix(key, workload.VolumeName(s.App, "", workload.Volume{}))
 	}

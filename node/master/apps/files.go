@@ -280,7 +280,7 @@ func (m *Manager) BringFile(ctx context.Context, kind workload.FileKind, app, na
 func (m *Manager) needed(app string) []workload.App {
 	record, _ := m.apps.Get(app)
 	rollout, _ := m.rollouts.Get(app)
-	return slices.DeleteFunc(m.Revisions(app), func(a workload.App) bool {
+	return slices.DeleteFunc(m.sharedRevisions(app), func(a workload.App) bool {
 		return a.Revision != record.Value.Revision && a.Revision != rollout.Value.Revision && a.Revision != rollout.Value.Good
 	})
 }
@@ -288,7 +288,7 @@ func (m *Manager) needed(app string) []workload.App {
 // idleFiles returns the files deployed with an app that no revision in kept uses. It excludes files created after the
 // second-newest revision, which may belong to a deploy in progress.
 func (m *Manager) idleFiles(kind workload.FileKind, app string, kept []workload.App) map[string]bool {
-	all, idle := m.Revisions(app), map[string]bool{}
+	all, idle := m.sharedRevisions(app), map[string]bool{}
 	for _, r := range m.filesOf(kind).All() {
 		if r.Value.App != app || len(all) > 0 && r.Value.CreatedAt.After(all[min(1, len(all)-1)].CreatedAt) {
 			continue
@@ -304,7 +304,7 @@ func (m *Manager) idleFiles(kind workload.FileKind, app string, kept []workload.
 // such a revision.
 func (m *Manager) dropOldest(ctx context.Context, app string) (bool, error) {
 	needed := m.needed(app)
-	for _, a := range slices.Backward(m.Revisions(app)) {
+	for _, a := range slices.Backward(m.sharedRevisions(app)) {
 		if slices.ContainsFunc(needed, func(n workload.App) bool { return n.Revision == a.Revision }) {
 			continue
 		}
@@ -321,7 +321,7 @@ func (m *Manager) forgetFiles(ctx context.Context, app string) error {
 	for _, kind := range []workload.FileKind{workload.KindSecret, workload.KindConfig} {
 		t := m.filesOf(kind)
 		var ops []store.Op
-		for name := range m.idleFiles(kind, app, m.Revisions(app)) {
+		for name := range m.idleFiles(kind, app, m.sharedRevisions(app)) {
 			ops = append(ops, t.Collection.OpDelete(name, store.AnyRevision))
 		}
 		for some := range slices.Chunk(ops, store.MaxTxnOps) {

@@ -39,13 +39,13 @@ func (m *Manager) Images() []workload.Image {
 
 // imageRecords is like Images but includes the store revisions.
 func (m *Manager) imageRecords() []store.Record[workload.Image] {
-	out := m.images.All()
+	out, usersOf := m.images.All(), m.imageUsers()
 	lean.SortFunc(out, func(a, b store.Record[workload.Image]) int {
 		return cmp.Or(strings.Compare(a.Value.Ref, b.Value.Ref), newer(b.Value, a.Value))
 	})
 	for n := range out {
 		out[n].Value.Newest = n == 0 || out[n-1].Value.Ref != out[n].Value.Ref
-		out[n].Value.UsedBy = m.appsWith(out[n].Value)
+		out[n].Value.UsedBy = usersOf(out[n].Value)
 	}
 	return out
 }
@@ -64,22 +64,34 @@ func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 	return found, ok
 }
 
-// appsWith returns the apps that use an image in a stored revision. A reference without a digest uses the newest image.
-func (m *Manager) appsWith(i workload.Image) []string {
-	var out []string
+// imageUsers returns a function that lists the apps that use an image in a stored revision. A reference without a
+// digest uses the newest image.
+func (m *Manager) imageUsers() func(workload.Image) []string {
+	byImage := map[string][]string{}
 	for _, r := range m.revisions.All() {
 		for _, s := range r.Value.Services {
-			ref, err := workload.ParseImageRef(s.Spec.Image)
-			if err == nil && (ref.Digest == i.Digest || ref.Digest == "" && ref.Tagged() == i.Ref && i.Newest) && !slices.Contains(out, r.Value.Name) {
-				out = append(out, r.Value.Name)
-			}
+			byImage[s.Spec.Image] = append(byImage[s.Spec.Image], r.Value.Name)
 		}
 	}
-	for _, users := range m.Hooks.ImageUsers {
-		out = append(out, users(i.Digest)...)
+	byDigest, byTag := map[string][]string{}, map[string][]string{}
+	for image, apps := range byImage {
+		if ref, err := workload.ParseImageRef(image); err == nil && ref.Digest != "" {
+			byDigest[ref.Digest] = append(byDigest[ref.Digest], apps...)
+		} else if err == nil {
+			byTag[ref.Tagged()] = append(byTag[ref.Tagged()], apps...)
+		}
 	}
-	slices.Sort(out)
-	return out
+	return func(i workload.Image) []string {
+		out := slices.Clone(byDigest[i.Digest])
+		if i.Newest {
+			out = append(out, byTag[i.Ref]...)
+		}
+		for _, users := range m.Hooks.ImageUsers {
+			out = append(out, users(i.Digest)...)
+		}
+		slices.Sort(out)
+		return slices.Compact(out)
+	}
 }
 
 // PutImage points a name at an image whose blobs are on this master or in a registry, and reports whether the name
@@ -123,7 +135,7 @@ func (m *Manager) imageOps(i workload.Image, opts ...store.WriteOption) (_ workl
 	same := known && now.Digest == i.Digest && (now.Registry == "" || i.Registry != "")
 	if same {
 		now.Newest = true
-		if len(m.appsWith(now)) > 0 {
+		if len(m.imageUsers()(now)) > 0 {
 			return now, nil, false, nil
 		}
 		now.By, now.ByOperator = i.By, i.ByOperator
@@ -178,7 +190,7 @@ func (m *Manager) forgetImage(ctx context.Context, r store.Record[workload.Image
 		if now, ok := m.images.Get(r.Key); ok && now.Revision != r.Revision {
 			return fmt.Errorf("remove image %s: %w: it was just pushed again", i.Ref, topology.ErrTransition)
 		}
-		if used := m.appsWith(i); len(used) > 0 {
+		if used := m.imageUsers()(i); len(used) > 0 {
 			return fmt.Errorf("remove image %s: %w: in use by revisions of these apps: %s", i.Ref, topology.ErrTransition, strings.Join(used, ", "))
 		}
 		revision, err := m.opts.Store.Commit(ctx, append(fence, m.images.Collection.OpDelete(r.Key, r.Revision), m.revisions.Collection.OpCheckAll(seen))...)
@@ -391,7 +403,7 @@ func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
 // requested, so that redeploying the same file restarts nothing. An update rule is such a request.
 func (m *Manager) loose(app string) map[string]bool {
 	out := map[string]bool{}
-	for _, a := range m.Revisions(app) {
+	for _, a := range m.sharedRevisions(app) {
 		for _, s := range a.Services {
 			if r, err := workload.ParseImageRef(s.Spec.Image); err == nil && r.Digest == "" && !s.Does(workload.DoUpdate) {
 				out[s.Spec.Image] = true
