@@ -45,6 +45,9 @@ type boardStats struct {
 	// memory caches the result of programMemory as of memoryAt.
 	memory   map[string]uint64
 	memoryAt time.Time
+	// disks caches the disks that hold written, as of disksAt.
+	disks   []string
+	disksAt time.Time
 }
 
 const (
@@ -53,8 +56,8 @@ const (
 	// paceTime is the minimum period over which the write rate is measured. A single early write would otherwise look
 	// like heavy SD card wear.
 	paceTime = 10 * time.Minute
-	// memoryTime is how long memory usage is cached, because measuring it scans all processes.
-	memoryTime = time.Minute
+	// scanTime is how long the results of scanning all processes or all mounts are cached.
+	scanTime = time.Minute
 )
 
 func newBoardStats(dataDir, podmanRoot string, now func() time.Time) *boardStats {
@@ -118,18 +121,27 @@ func (f *boardStats) usage(ctx context.Context) topology.Usage {
 
 // diskWritten returns the bytes written since boot to the disks that the cluster uses.
 func (f *boardStats) diskWritten() uint64 {
-	mounts, err := mountinfo.GetMounts(nil)
-	if err != nil {
-		return 0
+	f.mu.Lock()
+	found, stale := f.disks, time.Since(f.disksAt) > scanTime
+	f.mu.Unlock()
+	if stale { // without the lock, because resolving a path may wait for the card
+		mounts, err := mountinfo.GetMounts(nil)
+		if err != nil {
+			return 0
+		}
+		found = disks("/sys", mounts, f.written...)
+		f.mu.Lock()
+		f.disks, f.disksAt = found, time.Now()
+		f.mu.Unlock()
 	}
-	return diskWritten(disks("/sys", mounts, f.written...))
+	return diskWritten(found)
 }
 
-// programMemory returns memory usage that is at most memoryTime old.
+// programMemory returns memory usage that is at most scanTime old.
 func (f *boardStats) programMemory() map[string]uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.memory == nil || time.Since(f.memoryAt) > memoryTime {
+	if f.memory == nil || time.Since(f.memoryAt) > scanTime {
 		f.memory, f.memoryAt = programMemory("/proc"), time.Now()
 	}
 	return f.memory
