@@ -28,6 +28,8 @@ const (
 	planned
 	// faulty: alerts may be raised too, but must end.
 	faulty
+	// outage is like faulty, but the users cannot work meanwhile.
+	outage
 )
 
 // clusterOperation is something that the administrator does, or that happens to a board.
@@ -57,6 +59,7 @@ var clusterOperations = []clusterOperation{
 		u.piccolo("node ls") // refreshes the laptop's list of masters
 	}},
 	{"replace a board", 1, planned, (*user).replaceBoard},
+	{"replace the keys", 1, outage, (*user).replaceKeys},
 	{"stall a card", 3, unnoticed, func(u *user) {
 		board, seconds := u.anyBoard(0), 1+u.random.IntN(5)
 		u.log("# the card of %s stalls for %d s", board.Name, seconds)

@@ -106,13 +106,8 @@ func (w *world) start() {
 	for _, board := range c.Hosts[1:] {
 		require(asExpected, c.Join(w.ctx, board, topology.RoleSub))
 	}
-	u.login(admin, u.on(c.Hosts[0], "", "cat /var/lib/piccolo/admin.token"))
-	u.write("recovery.key", u.on(c.Hosts[0], "", "cat /var/lib/piccolo/recovery.key; rm /var/lib/piccolo/recovery.key"))
-	for _, board := range c.Hosts[1:masters] {
-		u.piccolo("node promote %s", board.Name)
-	}
-	w.nodesReady()
-	u.piccolo("node ls")
+	u.fetchKeys()
+	u.promoteMasters()
 	u.piccolo("backup target add usb /mnt/usb --node %s", c.Hosts[0].Name)
 	u.addOperator(stranger)
 	w.createApps()
@@ -259,9 +254,9 @@ func (w *world) during(op clusterOperation, work func(*app)) {
 
 // disturb runs an operation that stops or moves services. Every second time, the users work meanwhile.
 func (w *world) disturb(op clusterOperation) {
-	overlap := w.admin.oneIn(2)
+	overlap := w.admin.oneIn(2) && op.impact != outage
 	w.disturbed.Store(true)
-	w.alerting.CompareAndSwap(false, op.impact == faulty || overlap)
+	w.alerting.CompareAndSwap(false, op.impact >= faulty || overlap)
 	var repeat sync.Map
 	w.during(op, func(a *app) {
 		if !overlap {
