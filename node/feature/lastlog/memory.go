@@ -61,7 +61,7 @@ func serveMemory(n *feature.Node, f *files, onCard bool) *memory {
 	})
 	n.OnCreate(m.assign)
 	n.OnStart(func(c podman.Container) {
-		m.noteCrash(c) // a quick restart may never show in the list of containers
+		m.recordCrash(c) // a quick restart may never show in the list of containers
 		if err := m.logs.Prepare(c); err != nil {
 			n.Logger.Warn("cannot prepare the container's log in memory", "container", c.Name, "error", err)
 		}
@@ -102,7 +102,7 @@ func (m *memory) run(ctx context.Context) error {
 func (m *memory) review(ctx context.Context) {
 	list := m.Containers()
 	for _, c := range list {
-		m.noteCrash(c)
+		m.recordCrash(c)
 	}
 	m.mu.Lock()
 	maps.DeleteFunc(m.noted, func(id string, _ time.Time) bool {
@@ -114,8 +114,8 @@ func (m *memory) review(ctx context.Context) {
 	}
 }
 
-// noteCrash keeps the last output of a container if it has crashed and its log is in memory.
-func (m *memory) noteCrash(c podman.Container) {
+// recordCrash keeps the last output of a container if it has crashed and its log is in memory.
+func (m *memory) recordCrash(c podman.Container) {
 	if c.ExitCode == 0 || c.ExitCode == terminated || !m.logs.Has(c) {
 		return
 	}

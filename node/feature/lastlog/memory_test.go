@@ -60,7 +60,7 @@ func TestCrashLoopSparesTheCard(t *testing.T) {
 			runtest.OK(t, os.WriteFile(c.LogFile, []byte("2026-03-01T12:00:00Z stderr F "+text+"\n"), 0o600))
 			time.Sleep(time.Second) // simulated
 			c.StartedAt, c.ExitCode = time.Now(), code
-			m.noteCrash(c)
+			m.recordCrash(c)
 			synctest.Wait()
 		}
 		want := func(when, served, saved string) {

@@ -36,7 +36,7 @@ func (s *Service) inheritMarker(ctx context.Context, st *Store) (bool, error) {
 	return false, err
 }
 
-// OpenFor is like Open, for reading the backups that key decrypts. A key of a former CA requires trustOld, because whoever
+// OpenFor is like Open, for reading the backups that key decrypts. A key of a former CA requires trustOld, because anyone who
 // has that CA's key can forge its backups.
 func (s *Service) OpenFor(ctx context.Context, name string, key bundle.Key, trustOld bool) (*Store, error) {
 	r, err := s.oldCAs.Read(ctx, key.Fingerprint)
@@ -46,7 +46,7 @@ func (s *Service) OpenFor(ctx context.Context, name string, key bundle.Key, trus
 	case err != nil:
 		return nil, err
 	case !trustOld:
-		return nil, api.Invalidf("this recovery key is from before the cluster got new keys, and whoever has the old keys can forge its backups").
+		return nil, api.Invalidf("this recovery key is from before the cluster got new keys, and anyone with the old keys can forge its backups").
 			WithHint("use the new recovery key; for an older backup, run `piccolo volume restore` with --trust-old-keys")
 	}
 	ca, err := x509.ParseCertificate(r.Value)
