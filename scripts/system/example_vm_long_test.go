@@ -68,7 +68,7 @@ func TestExampleVM(t *testing.T) {
 
 	t.Log("drain")
 	writer, _ = g.roles()
-	g.run(ok(), "piccolo node maintenance "+writer.Name)
+	g.run(ok(), "piccolo node maintenance --wait "+writer.Name)
 	g.resumed()
 	if now := g.m.where("vm", "guest"); len(now) == 1 && now[0] == writer.Name {
 		t.Errorf("the guest is still on %s", writer.Name)
