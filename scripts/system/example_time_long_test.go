@@ -42,7 +42,7 @@ func TestExampleTime(t *testing.T) {
 	pc.awaitOff()
 	boot("-rtc base=$(date -u -d yesterday +%FT%T)")
 	pc.await("piccolo events", "shed +the node's clock is far behind")
-	pc.await("piccolo alert ls", "shed .*behind the other masters") // replaces ClockSkew once the daemon uses the master's time
+	pc.await("piccolo alert ls", "shed .*the clock shows") // replaces ClockSkew once the daemon uses the master's time
 
 	enter(e.documented(t, `mkdir -p /etc/systemd/timesyncd.conf.d
 printf '[Time]\nNTP=10.77.0.11\n' >/etc/systemd/timesyncd.conf.d/cluster.conf
