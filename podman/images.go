@@ -219,8 +219,8 @@ type PullOptions struct {
 	Platform string
 	// Logins holds credentials by registry or mirror host. Other hosts use those in Podman's auth.json.
 	Logins map[string]Login
-	// Suspect requests that the local image be verified first, and pulled again if it is damaged. Engine.Pull ignores
-	// this field; wrappers implement it.
+	// Suspect requests that the image be verified, and pulled again if it is damaged. Engine.Pull verifies only what it
+	// has just pulled; wrappers also verify an image that is present.
 	Suspect bool
 	// TLSVerify, if not nil, overrides the setting in /etc/containers/registries.conf.
 	TLSVerify *bool
@@ -245,6 +245,7 @@ func (e *Engine) Pull(ctx context.Context, ref string, o PullOptions, progress f
 	}
 	local, err := e.Image(ctx, ref)
 	switch {
+	case o.Policy == PullAlways && Unreadable(err): // replaced below
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return Image{}, err
 	case o.Policy == PullNever && err != nil:
@@ -257,14 +258,10 @@ func (e *Engine) Pull(ctx context.Context, ref string, o PullOptions, progress f
 	case err == nil && fits(ref, local, want) == nil:
 		return local, nil
 	}
-	id, err := e.pull(ctx, ref, o, want, progress)
+	image, err := e.pullIntact(ctx, ref, o, want, progress)
 	if errors.Is(err, errShortName) && !strings.Contains(strings.Split(ref, "/")[0], ".") {
-		id, err = e.pull(ctx, onDockerHub(ref), o, want, progress)
+		image, err = e.pullIntact(ctx, onDockerHub(ref), o, want, progress)
 	}
-	if err != nil {
-		return Image{}, err
-	}
-	image, err := e.Image(ctx, id)
 	if err != nil {
 		return Image{}, err
 	}
@@ -465,46 +462,6 @@ func pullFailure(text string) error {
 		return fmt.Errorf("%w: %.300s", means, text)
 	}
 	return fmt.Errorf("%w: %.300s; try: %s", means, text, hint)
-}
-
-// Suspicious reports whether a message from Podman or a container suggests that an image is corrupt on disk, as after a
-// power cut or on a failing SD card. Use CheckImage to confirm.
-func Suspicious(text string) bool {
-	text = strings.ToLower(text)
-	for _, symptom := range []string{
-		"exec format error", "file too short", "invalid elf header", // caused by empty files
-		ErrContainerDamaged.Error(), "creating container storage", "layer not known", "error locating item", "/overlay/", "/vfs/dir/",
-		"integrity checksum", "unexpected eof", "input/output error", "bad message", "structure needs cleaning",
-		"nil pointer dereference", // Podman 4.3, if an image's layer is missing
-	} {
-		if strings.Contains(text, symptom) {
-			return true
-		}
-	}
-	return false
-}
-
-// CheckImage verifies an image by exporting it, which makes Podman compare every file with the checksums recorded at
-// pull time. It reads the whole image and temporarily needs as much free disk space. Errors match ErrImageDamaged,
-// ErrImageNotFound, ErrNoSpace or ErrDown.
-func (e *Engine) CheckImage(ctx context.Context, ref string) error {
-	op := "save image " + ref
-	bounded, cancel := context.WithTimeout(ctx, e.limits.Transfer)
-	defer cancel()
-	answer, err := e.streamWithin(bounded, request{
-		op: op, path: "/images/%s/get", values: []string{ref}, query: url.Values{"format": {"oci-archive"}}, missing: ErrImageNotFound,
-	}, e.limits.Transfer)
-	if errors.Is(err, ErrRejected) && !errors.Is(err, ErrNoSpace) {
-		return fmt.Errorf("check image %s: %w: %w", ref, ErrImageDamaged, err)
-	}
-	if err != nil {
-		return err
-	}
-	defer answer.Close()
-	if _, err := io.Copy(io.Discard, answer); err != nil {
-		return classify(ctx, op+" on "+e.socket, err)
-	}
-	return nil
 }
 
 // Source is a registry or mirror from which Podman pulls an image.

@@ -94,13 +94,13 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 		return podman.Image{}, fmt.Errorf("pull image %s: %w", ref, err)
 	}
 	if o.Suspect {
-		if err := l.repair(ctx, ref, o.Policy, progress); err != nil {
+		if o.Suspect, err = l.repair(ctx, ref, o.Policy, progress); err != nil {
 			return podman.Image{}, err
 		}
-		o.Suspect = false
 	}
 	here, err := l.Image(ctx, ref)
 	switch {
+	case o.Policy != podman.PullNever && (o.Suspect || podman.Unreadable(err)): // an interrupted pull has left it under another name
 	case err != nil && !errors.Is(err, podman.ErrImageNotFound):
 		return here, err
 	case o.Policy == podman.PullNever && err != nil:
@@ -175,7 +175,7 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 	}
 	defer end()
 	// The registry is this process, so TLS is not needed.
-	options := podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, TLSVerify: new(false)}
+	options := podman.PullOptions{Policy: podman.PullAlways, Platform: o.Platform, Suspect: o.Suspect, TLSVerify: new(false)}
 	image, err := l.opts.Engine.Pull(ctx, lent, options, progress)
 	if err != nil && ctx.Err() == nil && g.interrupted.Load() {
 		image, err = l.opts.Engine.Pull(ctx, lent, options, progress)
@@ -344,32 +344,36 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 	return next, errs
 }
 
-// repair removes an image that is corrupt on disk, so that it is pulled again. It does not remove images that the user
-// added or that another container uses.
-func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) error {
+// repair removes an image that is corrupt on disk, so that it is pulled again, and reports whether it was corrupt. It does
+// not remove images that the user added or that another container uses.
+func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) (bool, error) {
 	name := workload.LocalImage(ref)
 	progress("checking whether the image is damaged on the disk")
 	damage := l.opts.Engine.CheckImage(ctx, name)
+	if errors.Is(damage, podman.ErrImageNotFound) && name != ref { // the pull did not get as far as the tag
+		name = registryRef(ref)
+		damage = l.opts.Engine.CheckImage(ctx, name)
+	}
 	if !errors.Is(damage, podman.ErrImageDamaged) {
-		return nil // the pull reports any other error
+		return false, nil // the pull reports any other error
 	}
 	names := []string{name}
-	if !workload.IsLocalImage(name) {
+	if !workload.IsLocalImage(workload.LocalImage(ref)) {
 		mark := workload.LocalMark(ref)
 		_, err := l.opts.Engine.Image(ctx, mark)
 		if policy == podman.PullNever || errors.Is(err, podman.ErrImageNotFound) {
-			return fmt.Errorf("%w; piccolo did not pull this image and will not remove it: load it again", damage)
+			return true, fmt.Errorf("%w; piccolo did not pull this image and will not remove it: load it again", damage)
 		}
 		names = append(names, mark)
 	}
 	l.opts.Logger.Warn("image is damaged on the disk; fetching it again", "image", ref, "error", damage)
 	for _, n := range names {
 		if err := l.opts.Engine.RemoveImage(ctx, n); err != nil {
-			return fmt.Errorf("%w; cannot remove the image to fetch it again: %w", damage, err)
+			return true, fmt.Errorf("%w; cannot remove the image to fetch it again: %w", damage, err)
 		}
 	}
 	l.repairOthers(ctx, progress)
-	return nil
+	return true, nil
 }
 
 // repairOthers removes the other corrupt images that Piccolo pulled, unless a container uses them. Images share layers,
