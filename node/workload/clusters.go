@@ -22,7 +22,7 @@ const (
 // ClusterRegistration is a cluster's request to become the child of another cluster.
 type ClusterRegistration struct {
 	ID string `json:"id"`
-	// Name is the name that the parent should use for the cluster.
+	// Name is the name that the parent should use for the cluster. Only a cluster that joins again may omit it.
 	Name string `json:"name"`
 	// Token is a cluster join token issued by the parent. It admits one cluster.
 	Token string `json:"token"`
@@ -38,6 +38,8 @@ type ClusterAdmission struct {
 	Name string `json:"name"`
 	// Masters lists the parent's masters as host:port.
 	Masters []string `json:"masters"`
+	// As is the name that the parent uses for the cluster.
+	As string `json:"as,omitempty"`
 }
 
 // ChildCluster is a child of this cluster.

@@ -79,6 +79,22 @@ func TestOlderChild(t *testing.T) {
 	c.shows(c.hq, "cluster policy show", "farm +all +pending +piccolo on the child cluster is too old")
 }
 
+// TestChildOfRekeyedParent checks that a child keeps its name when it joins again after the parent's keys were replaced.
+func TestChildOfRekeyedParent(t *testing.T) {
+	m := startWithSystemd(t, lab.Up(t, 1, lab.Options{Base: "trixie"}))
+	child := m.Add(lab.Options{Base: "host"})
+	child.Spawn("piccolo", "init", "--foreground")
+	m.shows(child, "node ls", "master +Ready")
+	join := func(flags string) {
+		m.expect(child, ok("as farm"), strings.Fields(m.piccolo(m.master, ok(), "cluster token").Out+flags)...)
+		m.shows(m.master, "cluster ls", "farm +connected")
+	}
+	join(" --name farm")
+	m.piccolo(m.master, ok(), "recover --new-keys --yes")
+	m.piccolo(child, ok(), "cluster detach")
+	join("")
+}
+
 func (c *children) adopt(b *lab.Board, name, program string) {
 	b.Spawn(program, "init", "--name", b.Name, "--cluster", name, "--advertise", b.Address(), "--foreground")
 	c.shows(b, "node ls", "master +Ready")

@@ -2644,6 +2644,7 @@ components:
       additionalProperties: false
       description: The parent's answer to a ClusterRegistration.
       properties:
+        as: {description: '`as` is the name that the parent uses for the cluster.', type: string}
         id: {type: string}
         masters: {description: '`masters` lists the parent''s masters as host:port.', items: {type: string}, type: array}
         name: {type: string}
@@ -2707,7 +2708,7 @@ components:
         credential: {description: '`credential` is the hash of the secret that the cluster authenticates with from then on.', type: string}
         id: {type: string}
         labels: {additionalProperties: {type: string}, description: '`labels` are matched against the selectors of the parent''s apps.', type: object}
-        name: {description: '`name` is the name that the parent should use for the cluster.', type: string}
+        name: {description: '`name` is the name that the parent should use for the cluster. Only a cluster that joins again may omit it.', type: string}
         token: {description: '`token` is a cluster join token issued by the parent. It admits one cluster.', type: string}
       required: [id, name, token, credential]
       type: object

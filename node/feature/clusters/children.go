@@ -96,6 +96,7 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if _, err := hex.DecodeString(r.Credential); err != nil || len(r.Credential) != len(auth.HashSecret("")) || r.ID == "" {
 		return none, fmt.Errorf("join cluster: %w: malformed ID or credential", topology.ErrInvalid)
 	}
+	r.Name = cmp.Or(r.Name, m.name(r.ID))
 	if err := topology.ValidateName(r.Name); err != nil {
 		return none, fmt.Errorf("join cluster: %w: %w", topology.ErrInvalid, err)
 	}
@@ -134,7 +135,7 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 		return none, err
 	}
 	m.h.Event(workload.Event{Kind: "ClusterJoined", Message: "cluster " + r.Name + " joined as a child"})
-	return workload.ClusterAdmission{ID: own.ID, Name: own.Name, Masters: m.masters()}, nil
+	return workload.ClusterAdmission{ID: own.ID, Name: own.Name, Masters: m.masters(), As: r.Name}, nil
 }
 
 // checkToken validates a cluster join token and returns the operation that spends it.

@@ -103,13 +103,18 @@ func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.
 	if err != nil {
 		return none, fmt.Errorf("%w: %w", topology.ErrInvalid, err)
 	}
-	r.Name = cmp.Or(r.Name, own.Name)
 	secret := auth.Secret(rand.Text() + rand.Text())
-	a, ca, err := register(ctx, r.Master, token, workload.ClusterRegistration{ID: own.ID, Name: r.Name, Token: token.Reveal(), Credential: auth.HashSecret(secret), Labels: r.Labels})
+	request := workload.ClusterRegistration{ID: own.ID, Name: r.Name, Token: token.Reveal(), Credential: auth.HashSecret(secret), Labels: r.Labels}
+	// A cluster that joins again keeps its name, or it would lose the apps that select it by that name.
+	a, ca, err := register(ctx, r.Master, token, request)
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid && r.Name == "" {
+		request.Name = own.Name
+		a, ca, err = register(ctx, r.Master, token, request)
+	}
 	if err != nil {
 		return none, err
 	}
-	p := parent{ID: a.ID, Name: a.Name, As: r.Name, CA: ca, Masters: withFirst(r.Master, a.Masters), Secret: secret.Reveal(), JoinedAt: m.h.Now()}
+	p := parent{ID: a.ID, Name: a.Name, As: cmp.Or(a.As, request.Name), CA: ca, Masters: withFirst(r.Master, a.Masters), Secret: secret.Reveal(), JoinedAt: m.h.Now()}
 	if err := records.Commit(ctx, m.parent.Put(parentKey, 0, p)); err != nil {
 		return none, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
 	}
