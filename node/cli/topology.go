@@ -229,7 +229,11 @@ func parseTopology(file string, text []byte) (t topology.ClusterTopology, err er
 	t.MasterNodes, t.SubNodes = nil, nil
 	_, err = rule.ForReboots(t.Config.Reboot)
 	if err := cmp.Or(t.Validate(), err); err != nil {
-		return t, api.Invalidf("invalid topology %s: %w", file, err)
+		invalid := api.Invalidf("invalid topology %s: %w", file, err)
+		if t.Name == "" || t.Type == "" {
+			return t, invalid.WithHint("the file replaces all settings: edit the output of `piccolo topology show -o yaml`")
+		}
+		return t, invalid
 	}
 	return t, nil
 }

@@ -1,11 +1,13 @@
 package alerts
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"reflect"
 	"slices"
 	"strconv"
@@ -40,6 +42,9 @@ func ApplyFile(ctx context.Context, file string, v any, apply func() error) erro
 	if len(doc.Content) == 0 {
 		return api.Invalidf("%s is empty", file).WithHint("to remove what an earlier file has set, apply a file that contains {}")
 	}
+	if severalDocuments(text) {
+		return api.Invalidf("%s has more than one YAML document", file).WithHint("remove the --- between them")
+	}
 	if err := decodeStrictly(doc.Content[0], reflect.ValueOf(v).Elem()); err != nil {
 		return api.Invalidf("%s: %w", file, err)
 	}
@@ -50,6 +55,18 @@ func ApplyFile(ctx context.Context, file string, v any, apply func() error) erro
 		}
 	}
 	return err
+}
+
+// severalDocuments reports whether text has content after its first document, which yaml.Unmarshal ignores.
+func severalDocuments(text []byte) bool {
+	d := yaml.NewDecoder(bytes.NewReader(text))
+	for err := d.Decode(new(yaml.Node)); err == nil; {
+		var doc yaml.Node
+		if err = d.Decode(&doc); !errors.Is(err, io.EOF) && (err != nil || doc.Content[0].Tag != "!!null") {
+			return true
+		}
+	}
+	return false
 }
 
 func fileName(file string) string {

@@ -105,9 +105,8 @@ func runApplyPolicy(ctx context.Context, c op.Doer, a policyArgs) (out op.Output
 	}
 	var before, now PolicyStatus
 	err = alerts.ApplyFile(ctx, a.File, &r.Policy, func() (err error) {
-		if before, err = GetPolicy.Call(ctx, c, op.None{}); err == nil {
-			now, err = PutPolicy.Call(ctx, c, r)
-		}
+		before, _ = GetPolicy.Call(ctx, c, op.None{}) // only for the warnings; a refusal must be audited as a change
+		now, err = PutPolicy.Call(ctx, c, r)
 		return err
 	})
 	for _, was := range before.Clusters {
@@ -123,6 +122,9 @@ func runShowPolicy(ctx context.Context, c op.Doer, _ op.None) (op.Output, error)
 	out := op.Output{
 		Value: p, Text: "No child cluster has a policy. Run `piccolo cluster policy apply` to set one.",
 		Columns: []string{"CLUSTER", "SELECTOR", "POLICY", "REASON"},
+	}
+	if len(p.Selector) > 0 {
+		out.Text = "No child cluster matches the policy's selector " + workload.SelectorText(p.Selector) + "."
 	}
 	for _, s := range p.Clusters {
 		state := "pending"

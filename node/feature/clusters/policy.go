@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 
@@ -212,7 +211,7 @@ func (m *manager) checkSelector(selector map[string]string) error {
 		return api.Invalidf("selector: %w", err)
 	}
 	if !slices.ContainsFunc(m.children.Values(), func(c child) bool { return PolicyRequest{Selector: selector}.selects(c.Name, c.Labels) }) {
-		return fmt.Errorf("%w: no child cluster matches %s: run `piccolo cluster ls` to list their labels", topology.ErrInvalid, workload.SelectorText(selector))
+		return api.Invalidf("no child cluster matches %s: run `piccolo cluster ls` to list their labels", workload.SelectorText(selector))
 	}
 	return nil
 }
