@@ -164,7 +164,7 @@ func (p *Peers) RelayStream(ctx context.Context, master, node string, r workload
 	link := p.open[master]
 	p.mu.Unlock()
 	if link == nil {
-		return nil, api.Unavailablef("cannot reach node %s: its master %s is unreachable", node, master)
+		return nil, api.Interruptedf("cannot reach node %s: its master %s is unreachable", node, master)
 	}
 	return link.RelayStream(ctx, node, r)
 }

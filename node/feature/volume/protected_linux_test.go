@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
@@ -132,4 +133,16 @@ func TestRemovedAppKeepsItsCopies(t *testing.T) {
 	c.awaitDisk("protected again", func(r disk.Record) bool {
 		return len(r.Copies) == 1 && r.Copies[0].Node != gone.ID && r.Copies[0].Current
 	})
+}
+
+// TestRestoreWaitsForARestartingCopy checks that a restore is repeated instead of using only the other nodes' history.
+func TestRestoreWaitsForARestartingCopy(t *testing.T) {
+	c, _, replica := startProtected(t)
+	r := c.server.disks.All()[0]
+	replica.Lose()
+	_, named := c.server.history.Named(t.Context(), r, "before")
+	_, at := c.server.history.At(t.Context(), r, time.Now())
+	if !errors.Is(named, op.ErrInterrupted) || !errors.Is(at, op.ErrInterrupted) {
+		t.Errorf("got %v and %v, want interruptions", named, at)
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
@@ -99,6 +100,16 @@ type part struct {
 	chain.History
 	node string
 	err  error
+}
+
+// interruption returns the error of a node that should respond again within seconds, or nil.
+func interruption(parts []part) error {
+	for _, p := range parts {
+		if errors.Is(p.err, op.ErrInterrupted) {
+			return p.err
+		}
+	}
+	return nil
 }
 
 // askAll sends a query to several nodes at once.
@@ -261,9 +272,10 @@ func (s *Service) Snapshot(ctx context.Context, r disk.Record, name string) (Vol
 
 // RemoveSnapshot removes a snapshot from the nodes that respond. Its state stays in the history until that is full.
 func (s *Service) RemoveSnapshot(ctx context.Context, r disk.Record, name string) error {
-	h := s.Describe(ctx, r)
+	parts := s.list(ctx, r)
+	h := s.describe(r, parts)
 	if !slices.ContainsFunc(h.Snapshots, func(o VolumeSnapshot) bool { return o.Name == name }) {
-		return h.lacks("snapshot " + name + " not found")
+		return cmp.Or[error](interruption(parts), h.lacks("snapshot "+name+" not found"))
 	}
 	var failures []error
 	for _, p := range s.askAll(ctx, r.HistoryNodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: name}, markTimeout) {

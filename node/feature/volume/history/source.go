@@ -75,7 +75,7 @@ func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src So
 		}
 	}
 	if src.read == nil {
-		return src, s.describe(r, parts).lacks(fmt.Sprintf("snapshot %.80q not found", name))
+		return src, cmp.Or[error](interruption(parts), s.describe(r, parts).lacks(fmt.Sprintf("snapshot %.80q not found", name)))
 	}
 	return src, nil
 }
@@ -84,6 +84,9 @@ func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src So
 // others are on a copy that was behind, or on a deposed writer.
 func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Source, err error) {
 	parts, best := s.list(ctx, r), chain.Point{}
+	if err := interruption(parts); err != nil { // that node may have the most advanced state
+		return src, err
+	}
 	for _, p := range parts {
 		for _, c := range p.Chains {
 			if covered := s.rangeOf(r, p.node, c); at.Before(covered.From) || at.After(covered.To) {
