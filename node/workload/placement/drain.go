@@ -17,32 +17,48 @@ func (it *item) midRun() bool {
 }
 
 // stopBoundLast keeps the instances that cannot leave a node in Maintenance running while others may need them: until
-// those that move are ready elsewhere, and the jobs that depend on them have ended.
+// those that move are ready elsewhere, their dependents have started, and the jobs that depend on them have ended.
 func (p *planner) stopBoundLast(b *board) {
 	if b.Node.Status != topology.StatusMaintenance || b.Lost {
 		return
 	}
-	moving := false
-	if slices.ContainsFunc(b.items, p.beingMoved) {
-		left := p.since("drain of "+b.Node.ID) + moveTimeout - p.Elapsed
-		if moving = left > 0; moving {
-			p.wake(left)
-		}
-	}
-	needed := map[*service]bool{}
+	byJobs, byStarts := map[*service]bool{}, map[*service]bool{}
 	for _, other := range p.boards {
 		for _, it := range other.items {
 			if it.midRun() {
-				it.slot.service.addNeeded(needed)
+				it.slot.service.addNeeded(byJobs)
+			} else if other != b && p.starting(it) {
+				for _, d := range it.DependsOn {
+					it.slot.service.app.byName[d.Service].addNeeded(byStarts)
+				}
 			}
 		}
 	}
+	moving := slices.ContainsFunc(b.items, p.beingMoved)
+	runs := func(it *item) bool { return !it.added && !it.Instance.Stopped && it.status.State.Runs() }
+	if moving || slices.ContainsFunc(b.items, func(it *item) bool { return runs(it) && byStarts[it.slot.service] }) {
+		if left := p.since("drain of "+b.Node.ID) + moveTimeout - p.Elapsed; left > 0 {
+			p.wake(left)
+		} else {
+			moving, byStarts = false, nil
+		}
+	}
 	for _, it := range b.items {
-		it.spared = !it.added && !it.Instance.Stopped && it.status.State.Runs() && (moving || needed[it.slot.service])
+		it.spared = runs(it) && (moving || byJobs[it.slot.service] || byStarts[it.slot.service])
 	}
 }
 
-// beingMoved reports whether the instance waits for a replacement that may still become good.
+// viable reports whether the instance stays on its node, and is good or may still become good.
+func (p *planner) viable(it *item) bool {
+	return it.away == "" && !it.toStop() && p.failed(it).Plain == ""
+}
+
+func (p *planner) starting(it *item) bool {
+	return !it.board.Lost && !it.status.Halted && p.viable(it) && !p.good(it)
+}
+
+// beingMoved reports whether the instance waits for a viable replacement, for its own stop, or for its turn to move.
 func (p *planner) beingMoved(it *item) bool {
-	return it.away != "" && slices.ContainsFunc(it.slot.live(), func(next *item) bool { return next.away == "" && !next.toStop() && p.failed(next).Plain == "" })
+	ahead := func(sl *slot) bool { return slices.ContainsFunc(sl.live(), p.starting) }
+	return it.away != "" && (it.stopping != "" || slices.ContainsFunc(it.slot.live(), p.viable) || slices.ContainsFunc(it.slot.service.wanted, ahead))
 }

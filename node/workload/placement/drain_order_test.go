@@ -34,6 +34,31 @@ func TestDrainStopsBoundServicesLast(t *testing.T) {
 	wantDrained(t, s, b)
 }
 
+func TestDrainKeepsADependencyUntilItsClientsRun(t *testing.T) {
+	web := func(replicas int, order workload.Order) workload.Service {
+		return service("web", "slow-v1", replicas, dependsOn("db", workload.ConditionStarted), func(s *workload.Service) { s.Update.Order = order })
+	}
+	t.Run("behind a new replica", func(t *testing.T) {
+		s, b := draining(web(1, workload.OrderStartFirst))
+		b.Node.Status = topology.StatusReady
+		s.deploy(app("shop", service("db", "v1", 1, data("d")), web(2, workload.OrderStartFirst)))
+		s.turns(1)
+		b.Node.Status = topology.StatusMaintenance
+		if s.turns(slowPull); s.served("shop", "db") != 1 {
+			t.Error("the database stopped before its client had moved")
+		}
+		s.turns(slowPull)
+		wantDrained(t, s, b)
+	})
+	t.Run("stop first", func(t *testing.T) {
+		s, b := draining(web(1, workload.OrderStopFirst))
+		if s.turns(slowPull); s.served("shop", "db") != 1 {
+			t.Error("the database stopped before its client had moved")
+		}
+		wantDrained(t, s, b)
+	})
+}
+
 func TestDrainWaitsForAJob(t *testing.T) {
 	s, b := draining(service("dump", "v1", 1, func(s *workload.Service) {
 		s.Rules = []workload.Rule{{Name: "run", Do: workload.DoRun}}
