@@ -107,7 +107,6 @@ func TestStartAfterARollback(t *testing.T) {
 	mux.HandleFunc("GET /api/v1/apps/shop", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(workload.AppStatus{Name: "shop", Revision: 2, Running: 1, State: workload.AppRolledBack})
 	})
-	mux.Handle("/", newFakeServer().handler())
 	b := newBench(t)
 	b.serveWith(mux)
 	b.want(0, b.do(t.Context(), "app", "start", "shop"), "App shop is already running: revision 1.", "")
