@@ -22,14 +22,16 @@ export RAPID_SEED ?= 1
 export GORACE ?= atexit_sleep_ms=10
 
 STATICCHECK := bin/staticcheck-v0.8.2
-# Packages are tested in the order given, so the slowest come first.
-PACKAGES := ./node/daemon ./store ./gossip ./node/agent ./node/master ./node/cli ./...
+# This package is tested alone: next to three compilers, its clusters get too little CPU time to keep a quorum.
+CLUSTERS := ./node/daemon
+# The other packages are tested in the order given, so the slowest come first.
+PACKAGES = ./store ./gossip ./node/agent ./node/master ./node/cli $$(go list ./... | grep -v '/node/daemon$$')
 PURE := ./topology ./node/workload/...
 # The race detector runs on the packages that start goroutines or use locks, except for those that run one command
 # at a time. The slowest come first here too.
-RACE = ./node/daemon ./store ./gossip ./node/master $(shell grep -rlE --include='*.go' --exclude='*_test.go' \
+RACE = ./store ./gossip ./node/master $(shell grep -rlE --include='*.go' --exclude='*_test.go' \
 	'^\s*go |\.Go\b|sync\.(RW)?Mutex|atomic\.' ./gossip ./node ./podman ./store | xargs dirname | sort -u | \
-	grep -vE '^\./node/(cli|api/deploy|feature/install)|test($$|/)')
+	grep -vE '^\./node/(daemon$$|cli|api/deploy|feature/install)|test($$|/)')
 # Tests spend about half of their time waiting, so two packages run per CPU. lint runs vet.
 UNIT_TEST = go test -vet=off -timeout 20m -p $$((2 * $$(getconf _NPROCESSORS_ONLN)))
 # Go's test cache does not track the binary under test.
@@ -59,14 +61,17 @@ demo: build ## Run a cluster of NODES boards on this machine until Ctrl-C; TOPOL
 	scripts/lab/demo $(NODES) $(TOPOLOGY)
 
 test: ## Run the tests that need only Go, with real etcd, memberlist and gRPC
+	$(UNIT_TEST) $(CLUSTERS)
 	$(UNIT_TEST) $(PACKAGES)
 
 test-users: ## Run the same tests as the user nobody, then the few that need root (root)
+	$(UNIT_TEST) -exec "'$(CURDIR)/scripts/unprivileged'" $(CLUSTERS)
 	$(UNIT_TEST) -exec "'$(CURDIR)/scripts/unprivileged'" $(PACKAGES)
 	$(UNIT_TEST) -run 'AsRoot$$' $$(grep -rlE --include='*_test.go' '^func Test\w+AsRoot\(' . | xargs dirname | sort -u)
 
 test-race: ## Run the short tests with the race detector (needs a C compiler)
 	@echo go test -race -short
+	@CGO_ENABLED=1 $(UNIT_TEST) -race -short $(CLUSTERS)
 	@CGO_ENABLED=1 $(UNIT_TEST) -race -short $(RACE)
 
 # Compiling the whole program again would take minutes. lint checks that it opens files through this package.
