@@ -282,7 +282,7 @@ func (r *dbReader) unseal(kv *mvccpb.KeyValue) bool {
 	_, err := r.sealer.Open(kv.Key, kv.Value)
 	switch {
 	case err == nil:
-	case r.sealer.lacksKey(kv.Value):
+	case r.sealer.lacksKey(kv.Key, kv.Value):
 		r.state.foreign++
 	default:
 		r.state.broken = append(r.state.broken, string(kv.Key))
@@ -293,8 +293,18 @@ func (r *dbReader) unseal(kv *mvccpb.KeyValue) bool {
 
 // lacksKey reports whether sealed refers to a key that is not in the key file. That points to a problem with the key
 // file, not the value.
-func (s *Sealer) lacksKey(sealed []byte) bool {
-	return isSealed(sealed) && s.keys[keyID(sealed[len(sealMagic):])] == nil
+func (s *Sealer) lacksKey(context, sealed []byte) bool {
+	if !isSealed(sealed) || s.keys[keyID(sealed[len(sealMagic):])] != nil {
+		return false
+	}
+	sealed = bytes.Clone(sealed)
+	for id := range s.keys { // the damage may be in the key's ID
+		copy(sealed[len(sealMagic):], id[:])
+		if _, err := s.Open(context, sealed); err == nil {
+			return false
+		}
+	}
+	return true
 }
 
 // namesOf formats up to maxNamed keys for an error message.

@@ -230,3 +230,16 @@ func FuzzValidateKey(f *testing.F) {
 		}
 	})
 }
+
+func TestDamagedKeyIDIsNoMissingKey(t *testing.T) {
+	s, _ := testSealer(t)
+	other, _ := testSealer(t)
+	key := []byte("/fruits/a")
+	sealed := s.Seal(key, []byte("apple"))
+	if !other.lacksKey(key, sealed) {
+		t.Error("a value with another key counts as damaged")
+	}
+	if sealed[len(sealMagic)] ^= 1; s.lacksKey(key, sealed) {
+		t.Error("a flipped bit counts as a missing key")
+	}
+}
