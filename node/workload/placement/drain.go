@@ -60,5 +60,6 @@ func (p *planner) starting(it *item) bool {
 // beingMoved reports whether the instance waits for a viable replacement, for its own stop, or for its turn to move.
 func (p *planner) beingMoved(it *item) bool {
 	ahead := func(sl *slot) bool { return slices.ContainsFunc(sl.live(), p.starting) }
-	return it.away != "" && (it.stopping != "" || slices.ContainsFunc(it.slot.live(), p.viable) || slices.ContainsFunc(it.slot.service.wanted, ahead))
+	s := it.slot.service
+	return it.away != "" && (it.stopping != "" || s.delayed || slices.ContainsFunc(it.slot.live(), p.viable) || slices.ContainsFunc(s.wanted, ahead))
 }

@@ -50,6 +50,19 @@ func TestDrainKeepsADependencyUntilItsClientsRun(t *testing.T) {
 		s.turns(slowPull)
 		wantDrained(t, s, b)
 	})
+	t.Run("with a delay between the moves", func(t *testing.T) {
+		client := web(2, workload.OrderStartFirst)
+		client.Update.Delay = topology.Duration(6 * step)
+		s, b := draining(client)
+		for range 2*slowPull + 30 {
+			if s.turns(1); len(b.plan) > 2 || len(b.plan) == 2 && s.served("shop", "web") < 3 {
+				if s.served("shop", "db") != 1 {
+					t.Fatal("the database stopped before all its clients had moved")
+				}
+			}
+		}
+		wantDrained(t, s, b)
+	})
 	t.Run("stop first", func(t *testing.T) {
 		s, b := draining(web(1, workload.OrderStopFirst))
 		if s.turns(slowPull); s.served("shop", "db") != 1 {

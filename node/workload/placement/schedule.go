@@ -97,6 +97,8 @@ type service struct {
 	changed bool
 	// rewired means that only its networks differ, so nodes recreate its containers without a new instance.
 	rewired bool
+	// delayed means that the next batch of moves or updates waits only for the delay between batches.
+	delayed bool
 	slots   map[string]*slot
 	// company lists the services that it prefers to share a node with, and bonded those that it must share a node with.
 	// reached lists the bonded services that it connects to itself.

@@ -137,6 +137,7 @@ func (p *planner) nextBatch(s *service, b *budget) bool {
 	last := max(p.lastGood(s), p.Progress.Batch[s.app.Record.Name+"/"+s.name])
 	if left := last + delay - p.Elapsed; left > 0 {
 		p.wake(left)
+		s.delayed = true
 		return false
 	}
 	return true
