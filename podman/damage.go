@@ -70,6 +70,7 @@ func (e *Engine) pullIntact(ctx context.Context, ref string, o PullOptions, want
 		return image, damage
 	}
 	e.log.Warn("pulled image has damaged layers; removing it and pulling it again", "image", ref, "error", damage)
+	defer e.restoreNames(ctx, image)
 	// Podman removes an image with several names only by force, which would also remove its containers.
 	if err = e.RemoveImage(ctx, id); err != nil && !errors.Is(err, ErrInUse) {
 		untag := request{op: "untag image " + id, method: http.MethodPost, path: "/images/%s/untag", values: []string{id}}
@@ -82,4 +83,13 @@ func (e *Engine) pullIntact(ctx context.Context, ref string, o PullOptions, want
 		return Image{}, err
 	}
 	return e.Image(ctx, id)
+}
+
+// restoreNames gives an image its earlier names again, which may include the user's.
+func (e *Engine) restoreNames(ctx context.Context, was Image) {
+	for _, name := range was.Names {
+		if err := e.Tag(ctx, was.ID, name); err != nil {
+			e.log.Warn("cannot restore the name of a damaged image", "image", name, "error", err)
+		}
+	}
 }

@@ -345,7 +345,7 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 }
 
 // repair removes an image that is corrupt on disk, so that it is pulled again, and reports whether it was corrupt. It does
-// not remove images that the user added or that another container uses.
+// not remove an image that another container uses, or a tag that the user added. A digest can always be pulled again.
 func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) (bool, error) {
 	name := workload.LocalImage(ref)
 	progress("checking whether the image is damaged on the disk")
