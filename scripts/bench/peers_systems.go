@@ -45,6 +45,8 @@ type peerService struct {
 	host string
 	// probed adds an HTTP probe every 5 s. Only Piccolo has them.
 	probed bool
+	// eager sets Piccolo's move_after to 0.
+	eager bool
 	// logging replaces the web server by a program that logs a line every 5 s.
 	logging bool
 }
@@ -104,6 +106,9 @@ func (*piccoloSystem) deploy(s peerService) string {
 	}
 	if s.host != "" {
 		lines = append(lines, fmt.Sprintf("x-piccolo: {host: %s, port: 8080}", s.host))
+	}
+	if s.eager {
+		lines = append(lines, "x-piccolo: {move_after: 0s}")
 	}
 	if s.probed {
 		lines = append(lines, "x-piccolo: {probes: {live: {http: 8080/healthz, interval: 5s}}}")

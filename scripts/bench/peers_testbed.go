@@ -314,7 +314,7 @@ func (b *board) receive(ctx context.Context, from, to string) error {
 func (b *board) processes() (servers, others []string) {
 	dirs, _ := filepath.Glob(b.path("/proc/[0-9]*")) // the pattern is valid
 	for _, dir := range dirs {
-		if command, _ := os.ReadFile(filepath.Join(dir, "cmdline")); string(command) == "/app\x00web\x00" || string(command) == "/app\x00worker\x00" {
+		if command, _ := os.ReadFile(filepath.Join(dir, "cmdline")); string(command) == "/app\x00web\x00" || strings.HasPrefix(string(command), "/app\x00worker\x00") {
 			servers = append(servers, dir)
 		} else {
 			others = append(others, dir)

@@ -42,7 +42,7 @@ func trials(imageMB int) []trial {
 	}
 	return []trial{
 		{"deploy", 4, nil, (*testbed).deploys, seconds("deploy → the app answers")},
-		{"kill", 3, nil, (*testbed).kills, seconds("container killed → it answers")},
+		{"kill", 1, nil, (*testbed).kills, seconds("container killed → it answers")},
 		{"idle", once, nil, (*testbed).idle, []metric{
 			{Name: "idle master, 1 container: CPU of one core", Unit: "%"},
 			{Name: "idle master: written after a deploy settles", Unit: "KB"},
@@ -51,10 +51,15 @@ func trials(imageMB int) []trial {
 		}},
 		{"logging", once, nil, (*testbed).logging, []metric{{Name: "20 containers that log every 5 s: written", Unit: "MB/day"}}},
 		{"cable", 1, nil, (*testbed).unplugs, seconds("cable pulled → the only replica answers elsewhere")},
-		{"health", 1, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
-		{"probes", 1, []string{previousName, "Swarm", "Nomad"}, (*testbed).probes, []metric{{Name: "20 HTTP probes every 5 s: CPU of one core", Unit: "%"}}},
-		{"port", 3, nil, (*testbed).port, requests("published port")},
-		{"website", 3, []string{"Swarm", "Nomad"}, (*testbed).website, requests("website by name")},
+		{"eager", 1, []string{previousName, "Swarm", "Nomad"}, (*testbed).eagerUnplugs, seconds("the same with move_after: 0s")},
+		{"health", once, []string{"Nomad"}, (*testbed).health, []metric{{Name: "20 health checks every 5 s: CPU of one core", Unit: "%"}}},
+		{"probes", once, []string{previousName, "Swarm", "Nomad"}, (*testbed).probes, []metric{{Name: "20 HTTP probes every 5 s: CPU of one core", Unit: "%"}}},
+		{"port", 1, nil, (*testbed).port, requests("published port")},
+		{"website", 1, []string{"Swarm", "Nomad"}, (*testbed).website, requests("website by name")},
+		{"thirty", 1, []string{"Swarm", "Nomad"}, (*testbed).thirty, []metric{
+			{Name: "deploy of 30 services: the master's CPU time", Unit: "s"},
+			{Name: "deploy of 30 services: written by the master", Unit: "KB"},
+		}},
 		{"cold", 1, nil, (*testbed).coldStarts, seconds("power on → 30 containers run on 3 boards")},
 		{"image", 1, nil, (*testbed).images, seconds(image + " → it runs on 5 boards")},
 		{"uplink", 1, nil, (*testbed).uplinkImages, seconds(image + " over 20 Mbit/s → it runs on 5 boards")},
@@ -126,6 +131,14 @@ func (c *testbed) health(ctx context.Context, m []metric, runs int) error {
 func (c *testbed) probes(ctx context.Context, m []metric, runs int) error {
 	s := pinned("probed", c.boards[1], 20, 0)
 	s.probed = true
+	if err := lab.Sleep(ctx, c.opts.settle); err != nil {
+		return err
+	}
+	cpu, _, err := c.observe(ctx, c.boards[1], c.opts.window/10)
+	if err != nil {
+		return err
+	}
+	c.recordAs("empty sub", m[0], cpu)
 	return c.checks(ctx, m[0], runs, s)
 }
 
@@ -256,17 +269,25 @@ func (c *testbed) kills(ctx context.Context, m []metric, runs int) error {
 }
 
 func (c *testbed) unplugs(ctx context.Context, m []metric, runs int) error {
-	s := peerService{name: "cable", image: plainImage, replicas: 1, operator: "!=", board: c.boards[0].Name, port: 8300}
+	return c.failovers(ctx, m, runs, peerService{name: "cable", port: 8300})
+}
+
+func (c *testbed) eagerUnplugs(ctx context.Context, m []metric, runs int) error {
+	return c.failovers(ctx, m, runs, peerService{name: "eager", port: 8301, eager: true})
+}
+
+func (c *testbed) failovers(ctx context.Context, m []metric, runs int, s peerService) error {
+	s.image, s.replicas, s.operator, s.board = plainImage, 1, "!=", c.boards[0].Name
 	if _, err := c.deploy(ctx, c.running(1), s); err != nil {
 		return err
 	}
-	for rest := c.opts.settle; runs > 0; runs, rest = runs-1, recoveryTime {
-		if err := errors.Join(lab.Sleep(ctx, rest), pause(ctx)); err != nil {
-			return err
-		}
+	for range runs {
 		from, to := c.boards[1], c.boards[2]
 		if servers, _ := from.processes(); len(servers) == 0 {
 			from, to = to, from
+		}
+		if err := errors.Join(lab.Sleep(ctx, max(c.opts.settle, recoveryTime-time.Since(from.returned))), pause(ctx)); err != nil {
+			return err
 		}
 		began := time.Now()
 		if err := c.cables.set(from.Name, "down"); err != nil {
@@ -284,7 +305,7 @@ func (c *testbed) unplugs(ctx context.Context, m []metric, runs int) error {
 			return fmt.Errorf("%s answers, but runs no replica", to.Name)
 		}
 		c.record(m[0], seen.Sub(began).Seconds())
-		if _, err := c.ready(from)(ctx); err != nil {
+		if from.returned, err = c.ready(from)(ctx); err != nil {
 			return err
 		}
 		if _, err := c.running(1)(ctx); err != nil {
@@ -400,6 +421,30 @@ func parseWrk(out string) (rate float64, p99 time.Duration, err error) {
 	p99, err1 := time.ParseDuration(found[1])
 	rate, err2 := strconv.ParseFloat(found[2], 64)
 	return rate, p99, errors.Join(err1, err2)
+}
+
+// thirty measures the master's daemon and data disk. It waits for the snapshot that a new cluster saves after a minute.
+func (c *testbed) thirty(ctx context.Context, m []metric, runs int) error {
+	for range runs {
+		before, err := c.boards[0].costAfter(ctx, max(storeLag, 7*c.opts.settle-time.Since(c.created)))
+		if err != nil {
+			return err
+		}
+		c.deployed = append(c.deployed, "thirty")
+		if _, err := c.sh(ctx, c.boards[0], "piccolo deploy -f - <<'END'\n"+thirtyServices("")+"END"); err != nil {
+			return err
+		}
+		after, err := c.boards[0].costAfter(ctx, storeLag)
+		if err != nil {
+			return err
+		}
+		c.record(m[0], (after.cpu - before.cpu).Seconds())
+		c.record(m[1], float64(after.data-before.data)/1000)
+		if err := c.clear(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *testbed) coldStarts(ctx context.Context, m []metric, runs int) error {

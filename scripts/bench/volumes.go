@@ -187,22 +187,22 @@ func (v volumes) faults(ctx context.Context, db postgres.Database) error {
 	upgrade.note("the daemon and the disk server, as in an upgrade; on the writer and on the copy")
 	stall := newFigure(v.cluster, "protected volume: stall when the copy dies", "s", atMost(2, "≤ 2 s"))
 	failover := newFigure(v.cluster, "protected volume: power cut → PostgreSQL starts elsewhere", "s", atMost(5, "≤ 5 s"))
+	restarted := newFigure(v.cluster, "protected volume: the same just after Piccolo has restarted", "s", atMost(5, "≤ 5 s"))
 	recovery := newFigure(v.cluster, "protected volume: PostgreSQL's own recovery", "s", none)
-	for _, f := range []*figure{recovery, failover, stall, upgrade} {
+	for _, f := range []*figure{recovery, restarted, failover, stall, upgrade} {
 		defer f.add(v.s)
 	}
 	type fault struct {
 		f      *figure
 		holder int // 0 is the writer
 	}
-	// The restarts come last, because the masters are more patient with a node for 30 s after one.
-	for _, pair := range [][]fault{{{stall, 1}, {failover, 0}}, {{upgrade, 0}, {upgrade, 1}}} {
-		for _, step := range slices.Repeat(pair, min(v.s.opts.runs, volumeRuns)) {
+	for _, steps := range [][]fault{{{stall, 1}, {failover, 0}}, {{upgrade, 1}, {upgrade, 0}, {restarted, 0}}} {
+		for _, step := range slices.Repeat(steps, min(v.s.opts.runs, volumeRuns)) {
 			commits, err := v.fault(ctx, client, step.holder, step.f != upgrade)
 			if err != nil {
 				return fmt.Errorf("%s: %w", step.f.Name, err)
 			}
-			if step.f != failover {
+			if step.f == stall || step.f == upgrade {
 				step.f.sample(postgres.LongestGap(commits))
 				continue
 			}
@@ -210,7 +210,7 @@ func (v volumes) faults(ctx context.Context, db postgres.Database) error {
 			if i < 0 {
 				return errors.New("the database did not move after a power cut")
 			}
-			failover.sample(commits[i].Server.Started.Sub(commits[i-1].Acknowledged))
+			step.f.sample(commits[i].Server.Started.Sub(commits[i-1].Acknowledged))
 			recovery.sample(commits[i].Acknowledged.Sub(commits[i].Server.Started))
 		}
 	}
