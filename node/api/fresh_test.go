@@ -111,3 +111,24 @@ func TestLoneMasterIsSlow(t *testing.T) {
 		f.nodes[1].Role = topology.RoleMaster
 	}
 }
+
+// election fails a number of times, as a master does without a leader.
+type election struct{ failures int }
+
+func (e *election) Fresh(context.Context) error {
+	if e.failures--; e.failures >= 0 {
+		return errors.Join(store.ErrNoQuorum, store.ErrElection)
+	}
+	return nil
+}
+
+func TestRequestOutlastsAnElection(t *testing.T) {
+	t.Parallel()
+	s := newSnapshot().serve(t, true)
+	for failures, want := range map[int]error{1: nil, 100: store.ErrNoQuorum} {
+		s.Freshness = &election{failures}
+		if _, err := api.ListNodes.Run(t.Context(), s.Router, admin, op.None{}); !errors.Is(err, want) {
+			t.Errorf("after %d failures: got %v, want %v", failures, err, want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package master
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -17,9 +18,12 @@ import (
 const readyTimeout = time.Second
 
 // Fresh blocks until the mirrors contain every write that any master acknowledged before the call. It returns
-// ErrNoQuorum after two seconds without a quorum.
+// ErrNoQuorum after two seconds without a quorum, and also ErrElection if the leader has just been lost.
 func (m *Master) Fresh(ctx context.Context) error {
 	if err := m.fresh.Pass(ctx); err != nil {
+		if errors.Is(err, store.ErrNoQuorum) && m.opts.Store.Electing() {
+			err = fmt.Errorf("%w: %w", err, store.ErrElection)
+		}
 		return err
 	}
 	// Until the master is ready, the API answers from the node's cache, which may be stale.
