@@ -197,6 +197,7 @@ func (d *daemon) onNeighbour(e gossip.Event) {
 		d.addresses.NodeJoined()
 	case gossip.Rewired:
 		d.paths.Changed()
+		d.endpoints.Resend(d.paths.Relayed()...)
 		d.network.Refresh()
 	case gossip.Silent, gossip.Died, gossip.Departed:
 		d.paths.Suspect(e.Member.ID)

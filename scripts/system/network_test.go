@@ -60,6 +60,18 @@ func TestNetworkOfBoards(t *testing.T) {
 	c.chapter("daemons", (*cluster).networkWithoutDaemons)
 }
 
+// explainNetwork logs the state of the network if the test has failed.
+func (c *cluster) explainNetwork() {
+	if !c.t.Failed() {
+		return
+	}
+	for _, b := range c.Boards() {
+		c.t.Logf("%s:\n%s", b.Name, tail(b.Console(), 40))
+	}
+	out := c.Board(1).Do("timeout", "20", "sh", "-c", "piccolo node ls; piccolo ps; piccolo network ls --links; piccolo events | tail -30")
+	c.t.Log(out.Out, out.Err)
+}
+
 // asked waits until the client's last line says this.
 func (c *cluster) asked(says string) {
 	c.t.Helper()
@@ -207,6 +219,7 @@ func (c *cluster) networkWithoutDaemons() {
 func TestBehindRouters(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 1)
+	defer c.explainNetwork()
 	master, home, farm := c.Board(1), c.Board(2), c.Board(3)
 	c.Behind(home)
 	c.Behind(farm)
@@ -226,6 +239,12 @@ func TestBehindRouters(t *testing.T) {
 	if out := master.Exec("piccolo", "status", "-o", "wide"); regexp.MustCompile("reach|gets no response").MatchString(out) {
 		t.Errorf("an alert of links: %s", out)
 	}
+
+	// The master cannot know that home reaches farm, so farm must not keep using home as a relay to it.
+	master.Exec("nft", "add table ip cut; add chain ip cut out { type filter hook output priority 0; }; add rule ip cut out ip daddr 10.77.0.3 udp dport 7947 drop")
+	c.shows(master, "network ls --links", "board3 .* cannot reach each other")
+	master.Exec("nft", "delete table ip cut")
+	c.shows(master, "network ls --links", "board3 +process .* 0 %")
 
 	master.PowerCut() // it has forgotten their tunnels
 	master.Start()

@@ -197,6 +197,16 @@ func (t *Table) NodeJoined(id, run string) {
 	t.opts.OnChange()
 }
 
+// Resend sends the local report again to nodes that may have missed it.
+func (t *Table) Resend(ids ...string) {
+	t.mu.Lock()
+	for _, id := range ids {
+		t.node(id).outdated = true
+	}
+	t.mu.Unlock()
+	wake.Up(t.wakeup)
+}
+
 // Suspect triggers a probe of a node that may be unreachable.
 func (t *Table) Suspect(id string) {
 	t.mu.Lock()

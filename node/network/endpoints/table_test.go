@@ -134,6 +134,18 @@ func TestStates(t *testing.T) {
 	}
 }
 
+func TestResendReplacesALostReport(t *testing.T) {
+	p, _ := newPair(t)
+	p.one.SetLocal([]workload.InstanceStatus{{ID: "web", State: workload.StateRunning, StartedAt: new(time.Now())}})
+	p.want("the first report", Ready)
+	p.two.mu.Lock()
+	clear(p.two.nodes[p.one.opts.Identity.ID()].reports)
+	p.two.mu.Unlock()
+	p.want("no report", Draining)
+	p.one.Resend(p.two.opts.Identity.ID())
+	p.want("the second report", Ready)
+}
+
 // TestGrace: a node is lost only if it is unreachable for the whole grace period.
 func TestGrace(t *testing.T) {
 	p, _ := newPair(t)

@@ -30,7 +30,21 @@ func (p *Paths) Send(ctx context.Context, id string, message []byte) error {
 	if by == "" || len(id) > 255 {
 		return p.opts.Mesh.Tell(ctx, id, message)
 	}
+	p.mu.Lock()
+	if !slices.Contains(p.relayed, id) {
+		p.relayed = append(p.relayed, id)
+	}
+	p.mu.Unlock()
 	return p.opts.Mesh.Tell(ctx, by, slices.Concat([]byte{passKind, byte(len(id))}, []byte(id), message))
+}
+
+// Relayed returns the nodes to which Send has used a relay since the last call. A relay does not confirm delivery, so
+// those messages should be sent again when a link has changed.
+func (p *Paths) Relayed() (nodes []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	nodes, p.relayed = p.relayed, nil
+	return nodes
 }
 
 var errInvalidRelay = errors.New("invalid relay message")
@@ -48,7 +62,7 @@ func (p *Paths) Receive(message []byte) bool {
 	return true
 }
 
-// pass relays a message. If it is dropped, the original sender resends it.
+// pass relays a message. See Relayed for one that is dropped.
 func (p *Paths) pass(message []byte) {
 	id, rest, err := passed(message)
 	if err != nil {
@@ -63,7 +77,7 @@ func (p *Paths) pass(message []byte) {
 	})
 }
 
-// spawn runs f in a new goroutine, unless maxPassed are already running. The sender of a dropped message retries.
+// spawn runs f in a new goroutine, unless maxPassed are already running.
 func (p *Paths) spawn(f func()) {
 	select {
 	case p.passing <- struct{}{}:

@@ -50,6 +50,8 @@ type Paths struct {
 	// direct holds the nodes that are reachable without a relay, on the LAN or through both NATs. tried holds
 	// unconfirmed candidate addresses.
 	direct, tried map[string]netip.AddrPort
+	// relayed holds the nodes to which Send has used a relay since the last call of Relayed.
+	relayed []string
 }
 
 // New returns a Paths. Call Run and Watch to start it.
@@ -131,20 +133,24 @@ func (p *Paths) probeDaemon(ctx context.Context, id string) endpoints.State {
 // Relay returns the node that relays traffic to the given node while the direct link is down. It returns "" if the link
 // works or no relay exists. It picks the first node that both ends can reach, so that both choose the same one.
 func (p *Paths) Relay(id string) string {
-	links := p.opts.Mesh.Links()
-	view := p.opts.View()
-	broken := func(a, b string) bool {
-		if BehindNAT(view, a) && BehindNAT(view, b) { // the mesh reaches them through the relay, so it sees no broken link
-			_, direct := p.address(b)
-			return a != p.opts.Self.ID || !direct
-		}
-		return slices.Contains(links, gossip.Link{From: a, To: b}) || slices.Contains(links, gossip.Link{From: b, To: a})
+	_, direct := p.address(id)
+	return chooseRelay(p.opts.Self.ID, id, direct, p.opts.View(), p.opts.Mesh.Links(), p.opts.Mesh.Members)
+}
+
+// chooseRelay implements Relay. direct reports whether two ends that are both behind NAT have a direct route.
+//
+// The choice may depend only on what both ends know, because WireGuard drops packets that arrive by another route than
+// the one it sends on. Only the two nodes know whether they have a route through both NATs, so no leg uses one.
+func chooseRelay(self, id string, direct bool, view workload.View, links []gossip.Link, members func() []gossip.Member) string {
+	hidden := func(a, b string) bool { return BehindNAT(view, a) && BehindNAT(view, b) }
+	works := func(a, b string) bool {
+		return !hidden(a, b) && !slices.Contains(links, gossip.Link{From: a, To: b}) && !slices.Contains(links, gossip.Link{From: b, To: a})
 	}
-	if !broken(p.opts.Self.ID, id) {
+	if works(self, id) || direct && hidden(self, id) {
 		return ""
 	}
-	for _, m := range p.opts.Mesh.Members() { // sorted by ID
-		if m.State == gossip.Alive && m.ID != id && m.ID != p.opts.Self.ID && !broken(p.opts.Self.ID, m.ID) && !broken(m.ID, id) {
+	for _, m := range members() { // sorted by ID
+		if m.State == gossip.Alive && m.ID != id && m.ID != self && works(self, m.ID) && works(m.ID, id) {
 			return m.ID
 		}
 	}

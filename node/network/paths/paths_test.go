@@ -54,3 +54,37 @@ func TestRemovedNodeIsNotAsked(t *testing.T) {
 		}
 	}
 }
+
+// TestBothEndsChooseTheSameRelay tries every combination of NAT and broken links among four nodes.
+func TestBothEndsChooseTheSameRelay(t *testing.T) {
+	ids := []string{"a", "b", "c", "d"}
+	pairs := []string{"ab", "ca", "ad", "bc", "db", "cd"}
+	chosen := map[string]bool{}
+	for bits := range 1 << (len(ids) + len(pairs)) {
+		var view workload.View
+		var members []gossip.Member
+		var links []gossip.Link
+		for i, id := range ids {
+			members = append(members, gossip.Member{ID: id, State: gossip.Alive})
+			if bits>>i&1 == 1 {
+				view.Nodes = append(view.Nodes, topology.Node{ID: id, TunnelIP: "10.210.0.1"})
+			}
+		}
+		for i, pair := range pairs {
+			if bits>>(len(ids)+i)&1 == 1 {
+				links = append(links, gossip.Link{From: pair[:1], To: pair[1:]})
+			}
+		}
+		all := func() []gossip.Member { return members }
+		for _, direct := range []bool{false, true} {
+			there, back := chooseRelay("a", "b", direct, view, links, all), chooseRelay("b", "a", direct, view, links, all)
+			if there != back {
+				t.Fatalf("combination %010b, direct %t: a chooses %q, b chooses %q", bits, direct, there, back)
+			}
+			chosen[there] = true
+		}
+	}
+	if len(chosen) != 3 {
+		t.Errorf("chosen relays: %v, want none, c and d", chosen)
+	}
+}
