@@ -47,6 +47,8 @@ type BlobSourcesRequest struct {
 	Port int `json:"port"`
 	// Not lists the IDs of nodes to exclude, at most MaxBlobNot.
 	Not []string `json:"not,omitempty"`
+	// Registry is true for a layer of a registry's image. The master need not have it.
+	Registry bool `json:"registry,omitempty"`
 }
 
 // MaxBlobNot is the maximum length of BlobSourcesRequest.Not.
@@ -305,11 +307,11 @@ func (s *Service) getBlobSources(_ context.Context, p auth.Principal, q BlobSour
 		return out, Invalidf("invalid port (%d) or too many excluded nodes (%d)", r.Port, len(r.Not))
 	}
 	u := s.Blobs.Upload(digest)
-	if !u.Complete {
+	if !u.Complete && !r.Registry {
 		return out, NotFoundf("blob %s not found", digest)
 	}
 	nodes := s.Knowledge.Nodes()
-	if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == p.ID }); i >= 0 && u.Offset >= sharedBlob {
+	if i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == p.ID }); i >= 0 && (r.Registry || u.Offset >= sharedBlob) {
 		out.Nodes = append(out.Nodes, s.Blobs.Near(digest, nodes[i], q.From, r)...)
 	}
 	return out, nil

@@ -180,6 +180,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.failover.UsesStore(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
 		View: func() workload.View { return d.agent.View() }, Attached: func() string { return d.agent.Status().Master },
 		Console: d.subConsole(), PodmanRoot: d.opts.PodmanRoot, Secret: d.files.Login, Registries: d.registries.Hosts, Logger: d.opts.Logger,
+		Origin: images.Origin{Config: podmanConfig, Proxy: d.opts.RegistryProxy},
 	})
 	if err != nil {
 		return err

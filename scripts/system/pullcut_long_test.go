@@ -4,6 +4,8 @@ package system
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -44,4 +46,50 @@ func TestPowerCutDuringPull(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestSharedLayers: the boards of a replicated service download its layer from the registry once, also in an update.
+func TestSharedLayers(t *testing.T) {
+	l := lab.Up(t, 2, lab.Options{Base: "trixie"})
+	l.Add(lab.Options{Base: "bookworm"})
+	c, master, boards := &cluster{Lab: l, t: t}, l.Board(1), slices.Clone(l.Boards())
+	server := l.Add(lab.Options{Base: "host"})
+	server.WriteFile("/root/registry.yml", registryConfig)
+	server.Spawn("docker-registry", "serve", "/root/registry.yml")
+	server.Load()
+	host := server.Address() + ":5000"
+	for _, b := range boards {
+		b.Do("systemctl", "is-system-running", "--wait")
+		b.WriteFile("/etc/containers/registries.conf.d/lab.conf", fmt.Sprintf("[[registry]]\nlocation = %q\ninsecure = true\n", host))
+	}
+	master.Exec("piccolo", "init")
+	for _, b := range boards[1:] {
+		b.Exec(strings.Fields(master.Exec("piccolo", "token", "create"))[:5]...)
+	}
+	c.states(ready, isReady, boards...)
+	c.promoted(boards...)
+	layers := regexp.MustCompile(`"GET /v2/web/blobs/\S+ HTTP/1.1" 200 20\d{6} `)
+	deploy := func(tag string, replicas, wantDownloads int) {
+		t.Helper()
+		image := host + "/web:" + tag
+		server.Exec("sh", "-ec", `mkdir -p /root/image; cd /root/image; head -c 20500000 /dev/urandom >data; `+
+			`printf 'FROM localhost/web:1\nCOPY data /\n' >Containerfile; podman build -q --format docker -t next .; podman push -q --tls-verify=false next $0`, image)
+		before := len(layers.FindAllString(server.Console(), -1))
+		c.deploy(fmt.Sprintf("name: shop\nservices:\n  web:\n    image: %s\n    deploy: {replicas: %d, placement: {max_replicas_per_node: 1}}\n", image, replicas), ok("is running"))
+		if got := len(layers.FindAllString(server.Console(), -1)) - before; got != wantDownloads {
+			t.Errorf("%s: %d downloads of the layer, want %d", tag, got, wantDownloads)
+		}
+	}
+	deploy("alone", 1, 1)
+	for _, b := range boards {
+		if cached := b.Exec("ls", dataDir+"/images/blobs"); cached != "" {
+			t.Errorf("%s caches layers that no other board needs: %s", b.Name, cached)
+		}
+	}
+	c.piccolo(master, ok(), "app rm shop --yes")
+	deploy("first", 3, 1)
+	deploy("update", 3, 1)
+	master.WriteFile("/etc/containers/policy.json", `{"default":[{"type":"insecureAcceptAnything"}],"transports":{"docker":{"example.org":[{"type":"reject"}]}}}`)
+	deploy("policy", 3, 2)
+	c.piccolo(master, ok(), "app rollback shop")
 }

@@ -2575,6 +2575,7 @@ components:
       properties:
         not: {description: '`not` lists the IDs of nodes to exclude, at most MaxBlobNot.', items: {type: string}, maxItems: 200, type: array}
         port: {description: '`port` is the port on which the node serves blobs, or 0 if it serves none.', maximum: 65535, minimum: 0, type: integer}
+        registry: {description: '`registry` is true for a layer of a registry''s image. The master need not have it.', type: boolean}
       required: [port]
       type: object
     BlobUpload:

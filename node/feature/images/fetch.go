@@ -69,6 +69,11 @@ func NewFetcher(store *Store, sources func(digest string) []Source, logger *slog
 // concurrent fetch of the same blob. progress may be nil. The error matches ErrNotFound if no source has the blob, and
 // ErrUnreached if an unreachable source may have it.
 func (f *Fetcher) Fetch(ctx context.Context, digest string, progress func(text string)) error {
+	return f.fetchFrom(ctx, digest, f.sources, progress)
+}
+
+// fetchFrom is like Fetch, with other sources.
+func (f *Fetcher) fetchFrom(ctx context.Context, digest string, sources func(string) []Source, progress func(string)) error {
 	for {
 		if _, ok := f.store.Size(digest); ok {
 			return nil
@@ -85,7 +90,7 @@ func (f *Fetcher) Fetch(ctx context.Context, digest string, progress func(text s
 				f.mu.Unlock()
 				close(done)
 			}()
-			return f.fetch(ctx, digest, progress)
+			return f.fetch(ctx, digest, sources, progress)
 		}
 		f.mu.Unlock()
 		select {
@@ -96,7 +101,7 @@ func (f *Fetcher) Fetch(ctx context.Context, digest string, progress func(text s
 	}
 }
 
-func (f *Fetcher) fetch(ctx context.Context, digest string, progress func(string)) error {
+func (f *Fetcher) fetch(ctx context.Context, digest string, sources func(string) []Source, progress func(string)) error {
 	if err := f.slots.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -106,7 +111,7 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, progress func(string
 	for idle := 0; idle < fetchRounds; {
 		before, absent, denied := f.store.Partial(digest), true, false
 		errs = nil
-		for _, s := range f.sources(digest) {
+		for _, s := range sources(digest) {
 			err := errNotAsked
 			if !denied || !s.Unreachable() {
 				err = f.ask(ctx, s, digest, progress)

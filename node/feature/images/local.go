@@ -42,6 +42,10 @@ type LocalOptions struct {
 	Login func(ctx context.Context, host string) (user, password string, err error)
 	// Registries returns the hosts that an image is pulled from.
 	Registries func(workload.ImageRef) []string
+	// Sharing returns nil unless the layers of a registry's image should be shared with neighbors. Origin then reaches
+	// the registry.
+	Sharing func(ref string) NearFunc
+	Origin  Origin
 	// Platform is this node's platform.
 	Platform podman.Platform
 	// Now defaults to time.Now.
@@ -121,6 +125,13 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 	if strings.HasPrefix(ref, "localhost/") && inCluster == nil {
 		return here, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)
 	}
+	if near := l.opts.Sharing(ref); near != nil && r.Digest != "" && !o.Suspect {
+		got, err := l.share(ctx, r, o, near, progress)
+		if err == nil || ctx.Err() != nil {
+			return got, err
+		}
+		l.opts.Logger.Info("pulling an image without sharing its layers", "image", ref, "error", err)
+	}
 	got, err := l.fromRegistry(ctx, ref, r, o, progress)
 	if err != nil && inCluster != nil {
 		err = fmt.Errorf("%w; fetching it from the cluster also failed: %w", err, inCluster)
@@ -152,12 +163,18 @@ func wrongPlatform(ref string, are []string, want podman.Platform) error {
 	return fmt.Errorf("use image %s: %w: found %s, need %s; try: push an image for this platform too, or deploy to other nodes", ref, podman.ErrWrongPlatform, strings.Join(are, ", "), want)
 }
 
-// provide makes Podman pull a cluster image from a temporary registry in this process. Layers that Podman already has
-// are not fetched.
+// provide loads an image that is stored in the cluster.
 func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o podman.PullOptions, want podman.Platform, progress func(string)) (podman.Image, error) {
 	fetch := func(ctx context.Context, digest string) error { return l.opts.Fetcher.Fetch(ctx, digest, progress) }
 	defer l.opts.Store.Hold(i.Digest)()
-	platforms, err := l.platforms(ctx, fetch, i.Digest)
+	g := &registry{store: l.opts.Store, fetch: fetch, root: i.Digest, manifest: func(ctx context.Context, digest string) ([]byte, error) {
+		defer l.opts.Store.Hold(digest)()
+		if err := fetch(ctx, digest); err != nil {
+			return nil, err
+		}
+		return l.opts.Store.Read(digest, workload.MaxManifest)
+	}}
+	platforms, err := readPlatforms(i.Digest, func(digest string) ([]byte, error) { return g.manifest(ctx, digest) })
 	if err != nil {
 		return podman.Image{}, fmt.Errorf("fetch image %s: %w", ref, err)
 	}
@@ -168,7 +185,11 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 		}
 		return podman.Image{}, wrongPlatform(ref, are, want)
 	}
-	g := &registry{store: l.opts.Store, fetch: fetch, root: i.Digest}
+	return l.load(ctx, ref, workload.LocalImage(i.Ref+"@"+i.Digest), g, o, progress)
+}
+
+// load makes Podman pull the image ref from g, and gives it the local name. Layers that Podman already has are not fetched.
+func (l *Local) load(ctx context.Context, ref, name string, g *registry, o podman.PullOptions, progress func(string)) (podman.Image, error) {
 	lent, end, err := g.lend(l.opts.Logger)
 	if err != nil {
 		return podman.Image{}, err
@@ -181,10 +202,11 @@ func (l *Local) provide(ctx context.Context, ref string, i workload.Image, o pod
 		image, err = l.opts.Engine.Pull(ctx, lent, options, progress)
 	}
 	if err != nil {
-		l.verify(i.Digest)
+		for digest := range g.requested.Range { // removes corrupt blobs, so that they are fetched again
+			l.opts.Store.Verify(digest.(string))
+		}
 		return image, fmt.Errorf("fetch image %s: %w", ref, err)
 	}
-	name := workload.LocalImage(i.Ref + "@" + i.Digest)
 	if err = l.opts.Engine.Tag(ctx, image.ID, name); err == nil && workload.LocalImage(ref) == ref {
 		err = l.claim(ctx, image.ID, ref)
 	}
@@ -199,14 +221,7 @@ func (l *Local) claim(ctx context.Context, id, ref string) error {
 	return errors.Join(l.opts.Engine.Tag(ctx, id, ref), l.opts.Engine.Tag(ctx, id, workload.LocalMark(ref)))
 }
 
-func (l *Local) platforms(ctx context.Context, fetch Fetch, digest string) ([]podman.Platform, error) {
-	read := func(digest string) ([]byte, error) {
-		defer l.opts.Store.Hold(digest)()
-		if err := fetch(ctx, digest); err != nil {
-			return nil, err
-		}
-		return l.opts.Store.Read(digest, workload.MaxManifest)
-	}
+func readPlatforms(digest string, read func(digest string) ([]byte, error)) ([]podman.Platform, error) {
 	b, err := read(digest)
 	if err != nil {
 		return nil, err
@@ -221,28 +236,6 @@ func (l *Local) platforms(ctx context.Context, fetch Fetch, digest string) ([]po
 		out = append(out, podman.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant})
 	}
 	return out, err
-}
-
-// verify checks an image's blobs after a failed pull. It removes corrupt ones so that they are fetched again.
-func (l *Local) verify(digest string) {
-	all := []string{digest}
-	for n := 0; n < len(all) && n < workload.MaxImageBlobs; n++ {
-		b, err := l.opts.Store.Read(all[n], workload.MaxManifest)
-		if err != nil {
-			continue
-		}
-		m, err := readManifest(b)
-		if err != nil {
-			continue
-		}
-		if m.Config != nil {
-			all = append(all, m.Config.Digest.String())
-		}
-		for _, d := range append(m.Layers, m.Manifests...) {
-			all = append(all, d.Digest.String())
-		}
-	}
-	l.opts.Store.Verify(all...)
 }
 
 // registryRef returns ref in a form that Podman can pull: with a tag or a digest, but not both.

@@ -79,6 +79,7 @@ func newRig(t *testing.T) *rig {
 			i, ok := r.index[ref]
 			return i, ok, r.down
 		},
+		Sharing:    func(string) NearFunc { return nil },
 		Known:      func(context.Context) []string { return r.known },
 		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
 		Login: func(_ context.Context, host string) (string, string, error) {

@@ -50,16 +50,21 @@ func (o Origin) Resolve(ctx context.Context, r workload.ImageRef) (workload.Imag
 	return out, nil
 }
 
-func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.Image) error {
+// places returns the sources of an image, in Podman's order. version is ":TAG" or "@DIGEST".
+func (o Origin) places(r workload.ImageRef, version string) ([]podman.Source, error) {
 	conf, err := readRegistries(o.Config)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	full, err := conf.full(r)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	places, err := podman.Sources(o.Config, full)
+	return podman.Sources(o.Config, strings.TrimSuffix(full, ":"+r.Tag)+version)
+}
+
+func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.Image) error {
+	places, err := o.places(r, ":"+r.Tag)
 	if err != nil {
 		return err
 	}
@@ -82,32 +87,38 @@ func (o Origin) resolve(ctx context.Context, r workload.ImageRef, out *workload.
 	return failed
 }
 
-// ask queries one registry or mirror. It sends only that host's own credentials, regardless of redirections in
-// registries.conf.
-func (o Origin) ask(ctx context.Context, place podman.Source, known string, out *workload.Image) error {
-	var retryAfter atomic.Int64
+// access returns what a request to one registry or mirror needs. It uses only that host's own credentials, regardless of
+// redirections in registries.conf.
+func (o Origin) access(ctx context.Context, place podman.Source) (name.Reference, authn.Authenticator, *http.Transport, error) {
 	options := []name.Option{name.StrictValidation}
 	if place.Insecure {
 		options = append(options, name.Insecure)
 	}
 	ref, err := parseReference(place.Ref, options)
 	if err != nil {
-		return err
+		return nil, nil, nil, err
 	}
 	host := ref.Context().RegistryStr()
-	direct, err := o.transport(host, place.Insecure)
-	if err != nil {
-		return err
-	}
-	defer direct.CloseIdleConnections()
 	user, password, err := o.Login(ctx, strings.Replace(host, "index.docker.io", "docker.io", 1))
 	if err != nil {
-		return fmt.Errorf("read registry credentials: %w", err)
+		return nil, nil, nil, fmt.Errorf("read registry credentials: %w", err)
 	}
 	auth := authn.Anonymous
 	if user != "" {
 		auth = &authn.Basic{Username: user, Password: password}
 	}
+	direct, err := o.transport(host, place.Insecure)
+	return ref, auth, direct, err
+}
+
+// ask queries one registry or mirror.
+func (o Origin) ask(ctx context.Context, place podman.Source, known string, out *workload.Image) error {
+	ref, auth, direct, err := o.access(ctx, place)
+	if err != nil {
+		return err
+	}
+	defer direct.CloseIdleConnections()
+	var retryAfter atomic.Int64
 	registry, err := remote.NewPuller(remote.WithAuth(auth), remote.WithTransport(guarded{direct, place.Insecure, &retryAfter}), remote.WithRetryPredicate(func(error) bool { return false }))
 	if err != nil {
 		return err

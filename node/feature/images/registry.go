@@ -1,6 +1,7 @@
 package images
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -25,6 +26,10 @@ type Fetch func(ctx context.Context, digest string) error
 type registry struct {
 	store *Store
 	fetch Fetch
+	// manifest returns the manifest with a digest.
+	manifest func(ctx context.Context, digest string) ([]byte, error)
+	// requested has the digests that Podman has asked for as its keys.
+	requested sync.Map
 	// The manifest with the digest root is served as name:tag.
 	name, tag, root string
 	// interrupted is set once a layer was cut short. From then on, only complete blobs are served.
@@ -51,10 +56,31 @@ func (g *registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusNotFound, "NAME_UNKNOWN", "this registry serves only one image")
 		return
 	}
-	g.serve(w, r, what, kind == "manifests")
+	g.requested.Store(what, nil)
+	w.Header().Set("Docker-Content-Digest", what)
+	if kind == "manifests" {
+		g.serveManifest(w, r, what)
+	} else {
+		g.serveBlob(w, r, what)
+	}
 }
 
-func (g *registry) serve(w http.ResponseWriter, r *http.Request, digest string, isManifest bool) {
+func (g *registry) serveManifest(w http.ResponseWriter, r *http.Request, digest string) {
+	b, err := g.manifest(r.Context(), digest)
+	if err != nil {
+		refuseFetch(w, err)
+		return
+	}
+	m, err := readManifest(b)
+	if err != nil {
+		refuse(w, http.StatusNotFound, "MANIFEST_UNKNOWN", err.Error())
+		return
+	}
+	w.Header().Set("Content-Type", string(m.MediaType))
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(b))
+}
+
+func (g *registry) serveBlob(w http.ResponseWriter, r *http.Request, digest string) {
 	defer g.store.Hold(digest)()
 	fetching, done := context.WithCancel(r.Context())
 	fetched := make(chan error, 1)
@@ -62,30 +88,13 @@ func (g *registry) serve(w http.ResponseWriter, r *http.Request, digest string, 
 		defer done()
 		fetched <- g.fetch(r.Context(), digest)
 	}()
-	if !isManifest && r.Method == http.MethodGet && !g.interrupted.Load() && g.stream(fetching, w, digest) {
+	if r.Method == http.MethodGet && !g.interrupted.Load() && g.stream(fetching, w, digest) {
 		<-fetched
 		return
 	}
 	if err := <-fetched; err != nil {
-		code := http.StatusBadGateway
-		if errors.Is(err, ErrNotFound) {
-			code = http.StatusNotFound
-		}
-		refuse(w, code, "BLOB_UNKNOWN", err.Error())
+		refuseFetch(w, err)
 		return
-	}
-	mediaType := "application/octet-stream"
-	if isManifest {
-		b, err := g.store.Read(digest, workload.MaxManifest)
-		var m manifest
-		if err == nil {
-			m, err = readManifest(b)
-		}
-		if err != nil {
-			refuse(w, http.StatusNotFound, "MANIFEST_UNKNOWN", err.Error())
-			return
-		}
-		mediaType = string(m.MediaType)
 	}
 	f, _, err := g.store.Open(digest)
 	if err != nil {
@@ -93,8 +102,7 @@ func (g *registry) serve(w http.ResponseWriter, r *http.Request, digest string, 
 		return
 	}
 	defer func() { _ = f.Close() }() // read-only
-	w.Header().Set("Content-Type", mediaType)
-	w.Header().Set("Docker-Content-Digest", digest)
+	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Etag", `"`+digest+`"`)
 	http.ServeContent(w, r, "", time.Time{}, f)
 }
@@ -114,6 +122,15 @@ func (g *registry) stream(ctx context.Context, w http.ResponseWriter, digest str
 		g.interrupted.Store(true)
 	}
 	return true
+}
+
+// refuseFetch reports that a manifest or blob could not be fetched.
+func refuseFetch(w http.ResponseWriter, err error) {
+	code := http.StatusBadGateway
+	if errors.Is(err, ErrNotFound) {
+		code = http.StatusNotFound
+	}
+	refuse(w, code, "BLOB_UNKNOWN", err.Error())
 }
 
 // refuse writes an error in the registry error format.

@@ -64,7 +64,9 @@ type Options struct {
 	Secret func(ctx context.Context, name string) ([]byte, error)
 	// Registries returns the hosts that an image is pulled from.
 	Registries func(workload.ImageRef) []string
-	Logger     *slog.Logger
+	// Origin reaches the registries. Its Login is not used.
+	Origin images.Origin
+	Logger *slog.Logger
 }
 
 // Master is this node's control plane, which holds the image index.
@@ -98,6 +100,8 @@ type Images struct {
 	mu    sync.Mutex
 	refs  []string // images of the plan's instances, sorted and unique
 	known bool     // true once a plan has set refs
+	// shared lists the images that other nodes need too.
+	shared []string
 	// applied is closed and replaced with each plan.
 	applied chan struct{}
 	// standby maps the images of the plan's standby services to their platforms. It is replaced, never modified.
@@ -143,7 +147,9 @@ func New(o Options) (*Images, error) {
 	}
 	k.fetch = images.NewFetcher(k.store, k.sources, o.Logger)
 	p := machine.Platform()
+	o.Origin.Login = k.login
 	k.local = images.NewLocal(images.LocalOptions{
+		Sharing: k.sharing, Origin: o.Origin,
 		Engine: o.Engine, Store: k.store, Fetcher: k.fetch, Resolve: k.resolve, Known: k.knows, Login: k.login, Registries: o.Registries,
 		Platform: podman.Platform{OS: p.OS, Architecture: p.Arch, Variant: p.Variant}, Logger: o.Logger,
 	})
@@ -173,7 +179,7 @@ func (k *Images) Apply(p workload.Plan) {
 	}
 	slices.Sort(refs)
 	k.mu.Lock()
-	k.refs, k.known = slices.Compact(refs), true
+	k.refs, k.shared, k.known = slices.Compact(refs), sharedImages(p), true
 	close(k.applied)
 	k.applied = make(chan struct{})
 	k.portClaimed = slices.ContainsFunc(p.Instances, func(i workload.Instance) bool { return mayListen(i.Spec, k.opts.Port) })

@@ -88,13 +88,17 @@ func (s imageSource) Blob(ctx context.Context, digest string, offset int64) (io.
 
 // Near asks the master for neighbors that have a blob.
 func (s imageSource) Near(ctx context.Context, digest string, not []string) ([]images.Neighbour, error) {
+	return s.near(ctx, digest, not, false)
+}
+
+func (s imageSource) near(ctx context.Context, digest string, not []string, registry bool) ([]images.Neighbour, error) {
 	c, err := s.k.link(s.address, "")
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, guideAsk)
 	defer cancel()
-	list, err := c.BlobSources(ctx, digest, api.BlobSourcesRequest{Port: s.k.blobs.open(), Not: not[:min(len(not), api.MaxBlobNot)]})
+	list, err := c.BlobSources(ctx, digest, api.BlobSourcesRequest{Port: s.k.blobs.open(), Not: not[:min(len(not), api.MaxBlobNot)], Registry: registry})
 	if err != nil {
 		return nil, err
 	}
@@ -162,12 +166,19 @@ func first(a, b bool) int {
 	return 1
 }
 
-// sources returns the masters to try for a blob, those on the local network first. Ties are broken by a hash of the
+// sources returns the masters to try for a blob.
+func (k *Images) sources(digest string) (out []images.Source) {
+	for _, s := range k.rank(k.masters(), digest) {
+		out = append(out, s)
+	}
+	return out
+}
+
+// rank sorts the masters to ask for a blob, those on the local network first. Ties are broken by a hash of the
 // digest: all nodes on a network then pick the same master, so the blob crosses their uplink once, and different blobs
 // use different masters. Among remote masters, an unadvertised address comes first, because the advertised ones are
 // then probably unreachable.
-func (k *Images) sources(digest string) []images.Source {
-	list := k.masters()
+func (k *Images) rank(list []imageSource, digest string) []imageSource {
 	own := network(k.own())
 	rank := func(s imageSource) uint64 {
 		h := fnv.New64a()
@@ -177,11 +188,7 @@ func (k *Images) sources(digest string) []images.Source {
 	lean.SortStableFunc(list, func(a, b imageSource) int {
 		return cmp.Or(first(reachable(a.node), reachable(b.node)), first(network(a.node.IP) == own, network(b.node.IP) == own), first(a.node.ID == "", b.node.ID == ""), cmp.Compare(rank(a), rank(b)))
 	})
-	var out []images.Source
-	for _, s := range list {
-		out = append(out, s)
-	}
-	return out
+	return list
 }
 
 func reachable(n topology.Node) bool { return !n.Reasons.Has(topology.ReasonUnreachable) }

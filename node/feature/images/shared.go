@@ -1,0 +1,172 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology/lean"
+)
+
+// upstreamStall is how long a registry may send nothing.
+const upstreamStall = 30 * time.Second
+
+// NearFunc is like Guide.Near, for a layer of a registry's image.
+type NearFunc func(ctx context.Context, digest string, not []string) ([]Neighbour, error)
+
+// share loads a registry's image through the store, so that a site downloads each layer once. r must have a digest.
+//
+// Each node gets the manifests from the registry with its own credentials. They are never stored: other nodes take a
+// manifest in a master's store for a pushed image, and would expect all of its layers there.
+func (l *Local) share(ctx context.Context, r workload.ImageRef, o podman.PullOptions, near NearFunc, progress func(string)) (podman.Image, error) {
+	u, err := l.opts.Origin.upstream(ctx, r)
+	if err != nil {
+		return podman.Image{}, err
+	}
+	defer u.close()
+	u.near = near
+	g := &registry{store: l.opts.Store, root: r.Digest, manifest: u.manifest, fetch: func(ctx context.Context, digest string) error {
+		return l.opts.Fetcher.fetchFrom(ctx, digest, func(string) []Source { return []Source{u} }, progress)
+	}}
+	ref := r.Tagged() + "@" + r.Digest
+	image, err := l.load(ctx, ref, workload.LocalImage(ref), g, o, progress)
+	if errors.Is(err, podman.ErrNoSpace) {
+		l.opts.Store.Sweep(0) // the image may fit without the cache
+	}
+	return image, err
+}
+
+// upstream is one image at a registry or mirror. It implements Guide.
+type upstream struct {
+	repository name.Repository
+	transport  http.RoundTripper
+	root       *remote.Descriptor
+	near       NearFunc
+	close      func()
+}
+
+// restrictive matches the requirements in policy.json that refuse some images.
+var restrictive = lean.Regexp(`"(reject|signedBy|sigstoreSigned|signedBaseLayer)"`)
+
+// upstream connects to the first of an image's sources that has it.
+func (o Origin) upstream(ctx context.Context, r workload.ImageRef) (*upstream, error) {
+	// Podman selects a policy by the registry's name, which it does not see when it pulls from this process.
+	for _, dir := range []string{o.Config, "/root/.config/containers"} {
+		if policy, _ := os.ReadFile(filepath.Join(dir, "policy.json")); restrictive.MatchString(string(policy)) {
+			return nil, errors.New("policy.json restricts images")
+		}
+	}
+	places, failed := o.places(r, "@"+r.Digest)
+	for _, place := range places {
+		u, err := o.connect(ctx, place)
+		if err == nil {
+			return u, nil
+		}
+		failed = errors.Join(failed, err)
+	}
+	return nil, cmp.Or(failed, ErrNotFound)
+}
+
+func (o Origin) connect(ctx context.Context, place podman.Source) (*upstream, error) {
+	ctx, cancel := context.WithTimeout(ctx, originTime)
+	defer cancel()
+	ref, auth, direct, err := o.access(ctx, place)
+	if err != nil {
+		return nil, err
+	}
+	u := &upstream{repository: ref.Context(), close: direct.CloseIdleConnections}
+	u.transport, err = transport.NewWithContext(ctx, u.repository.Registry, auth, guarded{direct, place.Insecure, new(atomic.Int64)}, []string{ref.Scope(transport.PullScope)})
+	if err == nil {
+		u.root, err = u.get(ctx, ref.Identifier())
+	}
+	if err != nil {
+		u.close()
+		return nil, registryError(err)
+	}
+	return u, nil
+}
+
+// get downloads a manifest and verifies its digest.
+func (u *upstream) get(ctx context.Context, digest string) (*remote.Descriptor, error) {
+	ctx, cancel := context.WithTimeout(ctx, upstreamStall)
+	defer cancel()
+	return remote.Get(u.repository.Digest(digest), remote.WithContext(ctx), remote.WithTransport(u.transport))
+}
+
+func (u *upstream) manifest(ctx context.Context, digest string) ([]byte, error) {
+	if digest == u.root.Digest.String() {
+		return u.root.Manifest, nil
+	}
+	got, err := u.get(ctx, digest)
+	if err != nil {
+		return nil, registryError(err)
+	}
+	return got.Manifest, nil
+}
+
+func (u *upstream) Name() string      { return u.repository.RegistryStr() }
+func (u *upstream) Unreachable() bool { return false }
+
+func (u *upstream) Near(ctx context.Context, digest string, not []string) ([]Neighbour, error) {
+	return u.near(ctx, digest, not)
+}
+
+// Blob implements Source. The library's own download cannot resume.
+func (u *upstream) Blob(ctx context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
+	url := fmt.Sprintf("%s://%s/v2/%s/blobs/%s", u.repository.Scheme(), u.Name(), u.repository.RepositoryStr(), digest)
+	request, err := http.NewRequest(http.MethodGet, url, nil)
+	if err != nil {
+		return nil, 0, err
+	}
+	if offset > 0 {
+		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	stall := time.AfterFunc(upstreamStall, cancel)
+	response, err := (&http.Client{Transport: u.transport}).Do(request.WithContext(ctx))
+	if stall.Stop(); err != nil {
+		cancel()
+		return nil, 0, err
+	}
+	body := stallReader{response.Body, stall, cancel}
+	switch status := response.StatusCode; {
+	case status == http.StatusRequestedRangeNotSatisfiable:
+		err = ErrOffset
+	case response.ContentLength >= 0 && (offset == 0 && status == http.StatusOK || offset > 0 && status == http.StatusPartialContent):
+		return body, offset + response.ContentLength, nil
+	default: // not retried: Podman takes over, and reports what is wrong
+		err = fmt.Errorf("%w: status %d", ErrNotFound, status)
+	}
+	return nil, 0, errors.Join(err, body.Close())
+}
+
+// stallReader cancels a download when a read blocks for upstreamStall.
+type stallReader struct {
+	body   io.ReadCloser
+	stall  *time.Timer
+	cancel context.CancelFunc
+}
+
+func (r stallReader) Read(p []byte) (int, error) {
+	r.stall.Reset(upstreamStall)
+	defer r.stall.Stop()
+	return r.body.Read(p)
+}
+
+func (r stallReader) Close() error {
+	defer r.cancel()
+	return r.body.Close()
+}
