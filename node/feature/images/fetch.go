@@ -69,11 +69,11 @@ func NewFetcher(store *Store, sources func(digest string) []Source, logger *slog
 // concurrent fetch of the same blob. progress may be nil. The error matches ErrNotFound if no source has the blob, and
 // ErrUnreached if an unreachable source may have it.
 func (f *Fetcher) Fetch(ctx context.Context, digest string, progress func(text string)) error {
-	return f.fetchFrom(ctx, digest, f.sources, progress)
+	return f.fetchFrom(ctx, digest, f.sources, f.slots, progress)
 }
 
-// fetchFrom is like Fetch, with other sources.
-func (f *Fetcher) fetchFrom(ctx context.Context, digest string, sources func(string) []Source, progress func(string)) error {
+// fetchFrom is like Fetch, with other sources and another limit on concurrent downloads.
+func (f *Fetcher) fetchFrom(ctx context.Context, digest string, sources func(string) []Source, slots *semaphore.Weighted, progress func(string)) error {
 	for {
 		if _, ok := f.store.Size(digest); ok {
 			return nil
@@ -90,7 +90,7 @@ func (f *Fetcher) fetchFrom(ctx context.Context, digest string, sources func(str
 				f.mu.Unlock()
 				close(done)
 			}()
-			return f.fetch(ctx, digest, sources, progress)
+			return f.fetch(ctx, digest, sources, slots, progress)
 		}
 		f.mu.Unlock()
 		select {
@@ -101,11 +101,11 @@ func (f *Fetcher) fetchFrom(ctx context.Context, digest string, sources func(str
 	}
 }
 
-func (f *Fetcher) fetch(ctx context.Context, digest string, sources func(string) []Source, progress func(string)) error {
-	if err := f.slots.Acquire(ctx, 1); err != nil {
+func (f *Fetcher) fetch(ctx context.Context, digest string, sources func(string) []Source, slots *semaphore.Weighted, progress func(string)) error {
+	if err := slots.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer f.slots.Release(1)
+	defer slots.Release(1)
 	defer f.store.Hold(digest)()
 	var errs error
 	for idle := 0; idle < fetchRounds; {

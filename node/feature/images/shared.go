@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
+	"golang.org/x/sync/semaphore"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
@@ -38,13 +39,24 @@ func (l *Local) share(ctx context.Context, r workload.ImageRef, o podman.PullOpt
 	}
 	defer u.close()
 	u.near = near
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	slots := semaphore.NewWeighted(maxFetches) // a slow registry must not delay other images
 	g := &registry{store: l.opts.Store, root: r.Digest, manifest: u.manifest, fetch: func(ctx context.Context, digest string) error {
-		return l.opts.Fetcher.fetchFrom(ctx, digest, func(string) []Source { return []Source{u} }, progress)
+		err := l.opts.Fetcher.fetchFrom(ctx, digest, func(string) []Source { return []Source{u} }, slots, progress)
+		if err != nil && ctx.Err() == nil {
+			fail(err) // Podman would retry until the pull counts as stalled
+		}
+		l.opts.Store.markShared(digest)
+		return err
 	}}
 	ref := r.Tagged() + "@" + r.Digest
 	image, err := l.load(ctx, ref, workload.LocalImage(ref), g, o, progress)
-	if errors.Is(err, podman.ErrNoSpace) {
-		l.opts.Store.Sweep(0) // the image may fit without the cache
+	if err != nil {
+		err = cmp.Or(context.Cause(ctx), err)
+	}
+	if errors.Is(err, podman.ErrNoSpace) || errors.Is(err, ErrFull) {
+		l.opts.Store.DropShared() // the image may fit without the cache
 	}
 	return image, err
 }
@@ -87,6 +99,7 @@ func (o Origin) connect(ctx context.Context, place podman.Source) (*upstream, er
 	if err != nil {
 		return nil, err
 	}
+	direct.ForceAttemptHTTP2 = false // canceling a stalled request must close its connection
 	u := &upstream{repository: ref.Context(), close: direct.CloseIdleConnections}
 	u.transport, err = transport.NewWithContext(ctx, u.repository.Registry, auth, guarded{direct, place.Insecure, new(atomic.Int64)}, []string{ref.Scope(transport.PullScope)})
 	if err == nil {
@@ -139,7 +152,7 @@ func (u *upstream) Blob(ctx context.Context, digest string, offset int64) (io.Re
 	response, err := (&http.Client{Transport: u.transport}).Do(request.WithContext(ctx))
 	if stall.Stop(); err != nil {
 		cancel()
-		return nil, 0, err
+		return nil, 0, cmp.Or(errors.Unwrap(err), err) // without the URL, which may be signed
 	}
 	body := stallReader{response.Body, stall, cancel}
 	switch status := response.StatusCode; {

@@ -86,6 +86,20 @@ func TestSiteDownloadsEachLayerOnce(t *testing.T) {
 	}
 }
 
+func TestSharedLayersYield(t *testing.T) {
+	rigs, ref := sharingSite(t, 1, serveContent)
+	s := rigs[0].store
+	_, err := rigs[0].Pull(t.Context(), ref, podman.PullOptions{}, nil)
+	must(t, err)
+	for _, digest := range s.Digests() {
+		s.Claim(digest) // as a neighbor's query does
+	}
+	pushed := put(t, s, content(1, int(s.opts.Limit)-8000))
+	if s.DropShared(); !slices.Equal(s.Digests(), []string{pushed}) {
+		t.Errorf("stored %v, want only the pushed blob", s.Digests())
+	}
+}
+
 func TestSharedDownloadResumes(t *testing.T) {
 	rigs, ref := sharingSite(t, 1, func(w http.ResponseWriter, r *http.Request, blob []byte) {
 		if r.Header.Get("Range") != "" {

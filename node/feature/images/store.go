@@ -92,6 +92,8 @@ type blob struct {
 	whole int64
 	// claimed is true if the blob belongs to an image that is still being pushed.
 	claimed bool
+	// shared is true for a copy of a registry's layer. It cannot be claimed.
+	shared bool
 }
 
 // Open opens the store and indexes the blobs in its directory.
@@ -171,8 +173,27 @@ func (s *Store) Claim(digest string) (int64, bool) {
 	if !ok {
 		return 0, false
 	}
-	b.used, b.claimed = s.opts.Now(), !s.kept[digest]
+	b.used, b.claimed = s.opts.Now(), !s.kept[digest] && !b.shared
 	return b.size, true
+}
+
+func (s *Store) markShared(digest string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if b := s.blobs[digest]; b != nil {
+		b.shared, b.claimed = true, false
+	}
+}
+
+// DropShared removes the unneeded copies of registries' layers that this process has fetched.
+func (s *Store) DropShared() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for digest, b := range s.blobs {
+		if b.shared && !s.needed(digest) {
+			s.remove(blobsDir, digest)
+		}
+	}
 }
 
 // Partial returns the number of bytes received of an incomplete blob.

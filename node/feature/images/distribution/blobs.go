@@ -222,6 +222,9 @@ func (d *blobServer) tidy() {
 	d.k.mu.Lock()
 	free := d.k.known && !d.k.portClaimed
 	d.k.mu.Unlock()
+	if !free && d.k.master == nil {
+		d.k.store.DropShared()
+	}
 	if d.k.opts.Console != nil && free {
 		d.open()
 	} else if len(d.k.store.Digests()) == 0 && !d.k.fetch.Busy() {

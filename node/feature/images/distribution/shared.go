@@ -30,10 +30,10 @@ func sharedImages(p workload.Plan) (refs []string) {
 }
 
 // sharing implements images.LocalOptions.Sharing. A shared layer is written to the disk once more, so an image is shared
-// only if another node needs it too and there is space.
+// only if another node needs it too and there is space. A sub does not share while a container may need its port.
 func (k *Images) sharing(ref string) images.NearFunc {
 	k.mu.Lock()
-	shared := slices.Contains(k.shared, ref)
+	shared := slices.Contains(k.shared, ref) && (k.master != nil || !k.portClaimed)
 	k.mu.Unlock()
 	if free, size, err := disk.Space(k.opts.Dir); !shared || err != nil || free < size/5 {
 		return nil
