@@ -12,7 +12,6 @@ import (
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
@@ -177,22 +176,13 @@ func (s *Service) AsOf(ctx context.Context) *time.Time {
 	return s.Knowledge.AsOf()
 }
 
-// During an election, a request waits for a quorum up to electionRetries more times, each after electionPause.
-const (
-	electionRetries = 2
-	electionPause   = 600 * time.Millisecond
-)
-
 // fresh waits until this master has every write that any master has acknowledged. Call it before serving a read or
 // deciding on a change. It does nothing on a sub, whose responses are marked as stale.
 func (s *Service) fresh(ctx context.Context) error {
 	if s.Freshness == nil || allowsStale(ctx) {
 		return nil
 	}
-	err := s.Freshness.Fresh(ctx)
-	for n := 0; n < electionRetries && errors.Is(err, storeerr.ErrElection) && wake.Sleep(ctx, electionPause); n++ {
-		err = s.Freshness.Fresh(ctx)
-	}
+	err := storeerr.OutlastElection(ctx, s.Freshness.Fresh)
 	if errors.Is(err, storeerr.ErrNoQuorum) {
 		self := s.Self.Status()
 		message := fmt.Sprintf("no quorum: %s cannot reach a majority of the masters", self.Name)
