@@ -207,7 +207,7 @@ func (m *Mesh) SetKeys(r Keyring) error {
 }
 
 // Run joins the mesh and runs until ctx is done. It then leaves gracefully within 0.7s, closes its sockets and returns
-// nil. Run returns an error only if it cannot listen or is called twice.
+// nil. Run returns an error only if it cannot listen, in which case it may be called again, or if it has already run.
 //
 // memberlist provides no way to wait for its goroutines, so some may outlive Run. Its readers exit immediately, but a
 // probe in progress sleeps for up to 3 probe intervals (lan 3s, wifi 4.5s, wan 6s), without sending, logging or
@@ -218,6 +218,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	}
 	r, err := m.start()
 	if err != nil {
+		m.began.Store(false)
 		return fmt.Errorf("start gossip as %s: %w", m.opts.ID, err)
 	}
 	m.run.Store(r)

@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"go.podman.io/common/libnetwork/types"
@@ -266,6 +267,8 @@ func displaced(own []string, ports []Port, refused bool, free func(string) bool)
 // freeForDNS reports whether the DNS port is free on a local address. Wi-Fi hotspots and virtual machine networks run
 // their own DNS servers.
 func freeForDNS(address string) bool {
+	syscall.ForkLock.RLock() // a child process would keep the port in use until exec
+	defer syscall.ForkLock.RUnlock()
 	at := net.JoinHostPort(address, strconv.Itoa(dnsPort))
 	udp, err := net.ListenPacket("udp4", at)
 	if err != nil {

@@ -2,9 +2,12 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"sync"
+	"syscall"
+	"time"
 
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/host/wake"
@@ -70,10 +73,10 @@ func (m *Mesh) Move(to netip.Addr) error {
 
 // Run runs the mesh and each replacement until ctx is done.
 func (m *Mesh) Run(ctx context.Context) error {
-	for {
+	for wait := time.Duration(0); ; wait = portTimeout {
 		once, cancel := context.WithCancel(ctx)
 		ended := make(chan error, 1)
-		go func() { ended <- m.current().Run(once) }()
+		go func() { ended <- run(once, m.current(), wait) }()
 		for moved := false; !moved; {
 			select {
 			case err := <-ended:
@@ -88,6 +91,23 @@ func (m *Mesh) Run(ctx context.Context) error {
 			return err
 		}
 		m.switchOver()
+	}
+}
+
+// portTimeout is how long a replacement waits for the port. It outlasts a stalled card, which delays exec.
+const portTimeout = 30 * time.Second
+
+// run runs g, and waits up to wait for its port. A child process shares the daemon's sockets from fork until exec, so
+// the port can stay in use after the previous mesh has closed it.
+func run(ctx context.Context, g *gossip.Mesh, wait time.Duration) error {
+	deadline := time.Now().Add(wait)
+	for {
+		if err := g.Run(ctx); !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(deadline) {
+			return err
+		}
+		if !wake.Sleep(ctx, 10*time.Millisecond) {
+			return nil
+		}
 	}
 }
 

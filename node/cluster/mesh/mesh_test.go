@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os/exec"
 	"runtime"
+	"sync"
 	"testing"
 
 	"piccolo.io/piccolo/gossip"
@@ -93,4 +95,40 @@ func TestMeshMoves(t *testing.T) {
 	}
 	following()
 	stop()
+}
+
+// A child process shares the old mesh's sockets from fork until exec, so the port can still be in use after Close.
+func TestMoveWhileProcessesStart(t *testing.T) {
+	keys, port := gossip.Keyring{Primary: gossip.NewKey()}, uint16(0)
+	var latest *gossip.Mesh
+	at := netip.MustParseAddr("127.0.0.1")
+	bind := netip.MustParseAddr("127.0.77.1") // no other test takes a port here
+	m, err := New(at, func(at netip.Addr) (_ *gossip.Mesh, err error) {
+		latest, err = gossip.New(gossip.Options{ID: "moves", Bind: netip.AddrPortFrom(bind, port), Advertise: netip.AddrPortFrom(at, port), Keyring: keys})
+		return latest, err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	ended := make(chan error, 1)
+	wg.Go(func() { ended <- m.Run(ctx) })
+	wg.Go(func() {
+		for exec.CommandContext(ctx, "true").Run() == nil {
+		}
+	})
+	for i := range 200 {
+		select {
+		case <-latest.Ready():
+		case err := <-ended:
+			t.Fatalf("move %d: %v", i, err)
+		}
+		at, port = at.Next(), latest.Addr().Port()
+		if err := m.Move(at); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"syscall"
 
 	"github.com/inetaf/tcpproxy"
 	"golang.org/x/sys/unix"
@@ -93,11 +94,15 @@ func (p *Ports) serve(port Port, to netip.AddrPort) (closeAll func(), err error)
 		listen = p.clients.listen
 	}
 	// Binding the wildcard address detects a program that uses the port on only one address.
-	probe, err := listen("4", "0.0.0.0", port.Number, to)
+	syscall.ForkLock.RLock() // a child process would keep the probe's port in use until exec
+	closeProbe, err := listen("4", "0.0.0.0", port.Number, to)
+	if err == nil {
+		closeProbe()
+	}
+	syscall.ForkLock.RUnlock()
 	if err != nil {
 		return nil, err
 	}
-	probe()
 	for _, at := range []struct{ family, host string }{{"4", "127.0.0.1"}, {"6", "::"}} {
 		end, err := listen(at.family, at.host, port.Number, to)
 		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EADDRNOTAVAIL) { // no IPv6 on this node

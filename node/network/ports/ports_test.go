@@ -2,11 +2,13 @@ package ports
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
+	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
@@ -236,5 +238,22 @@ func TestIdlePortsHoldNoBuffers(t *testing.T) {
 	}
 	if each := (heap() - before) / ports; each > maxPacket/2 {
 		t.Errorf("a port with one client holds %d bytes", each)
+	}
+}
+
+// A child process that inherits the probing socket must not make a free port look taken.
+func TestSetWhileProcessesStart(t *testing.T) {
+	to := service(t)
+	runtest.Run(t, "child processes", func(ctx context.Context) error {
+		for exec.CommandContext(ctx, "true").Run() == nil {
+		}
+		return nil
+	})
+	p := New(slog.New(slog.DiscardHandler))
+	defer p.Close()
+	for number := 17000; number < 17400; number++ { // below the ports that the kernel and other tests choose
+		if taken := p.Set(map[Port]netip.AddrPort{{Protocol: "udp", Number: number}: to}); len(taken) > 0 {
+			t.Fatalf("taken = %v, want none", taken)
+		}
 	}
 }
