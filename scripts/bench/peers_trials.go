@@ -182,6 +182,11 @@ func (c *testbed) logging(ctx context.Context, m []metric, runs int) error {
 	if err := lab.Sleep(ctx, 4*c.opts.settle); err != nil {
 		return err
 	}
+	// journald would sync the deploy's messages five minutes later, and the window would count that 144 times a day.
+	const syncJournals = `journalctl --sync; for n in $(journalctl -q --list-namespaces); do journalctl --namespace "$n" --sync; done`
+	if _, err := c.sh(ctx, c.boards[1], syncJournals); err != nil {
+		return err
+	}
 	for range runs {
 		_, kb, err := c.observe(ctx, c.boards[1], c.opts.window)
 		if err != nil {
