@@ -244,6 +244,10 @@ func TestIdlePortsHoldNoBuffers(t *testing.T) {
 // A child process that inherits the probing socket must not make a free port look taken.
 func TestSetWhileProcessesStart(t *testing.T) {
 	to := service(t)
+	// Before a program's first child, package os checks for pidfd support with a fork that ignores ForkLock.
+	if err := exec.Command("true").Run(); err != nil {
+		t.Fatal(err)
+	}
 	runtest.Run(t, "child processes", func(ctx context.Context) error {
 		for exec.CommandContext(ctx, "true").Run() == nil {
 		}
