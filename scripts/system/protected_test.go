@@ -72,17 +72,17 @@ func (m *mirrored) must(err error) {
 }
 
 // explain logs the state of a cluster whose test has failed.
-func (m *mirrored) explain() {
-	if !m.t.Failed() {
+func (c *cluster) explain() {
+	if !c.t.Failed() {
 		return
 	}
-	const script = "piccolo volume ls; piccolo ps; podman logs --latest --tail 10 2>&1; piccolo events | tail -40; " +
+	const script = "piccolo node ls; piccolo app ls; piccolo volume ls; piccolo ps; podman logs --latest --tail 10 2>&1; piccolo events | tail -40; " +
 		"journalctl --namespace '*' -o short-precise --no-hostname -u 'piccolo*' | cut -c1-300 | tail -60"
-	for _, b := range m.Boards() {
+	for _, b := range c.Boards() {
 		ctx, cancel := context.WithTimeout(context.Background(), ready)
 		out, err := b.TryExec(ctx, "sh", "-c", script)
 		cancel()
-		m.t.Logf("%s: %v\n%s", b.Name, err, out)
+		c.t.Logf("%s: %v\n%s", b.Name, err, out)
 	}
 }
 
@@ -252,7 +252,7 @@ func TestProtectedVolumeLife(t *testing.T) {
 	m.must(deploy("{x-piccolo: {copies: 1, size: 512MiB}}"))
 	m.roles()
 	m.check("conversion", false)
-	m.shows(m.master, "volume ls", "protected, copies: board. .current.", "old copy, keeps replaced contents")
+	m.shows(m.master, "volume ls", " protected, copies: board. .current.", "old copy, keeps replaced contents")
 	m.piccolo(m.master, fails(4, "belongs to a service"), "volume rm shop/data --yes")
 	m.piccolo(m.master, ok(), "volume rm shop/data --old --yes")
 
@@ -381,7 +381,7 @@ func TestProtectedVolumeRestoredMasters(t *testing.T) {
 	m.commitsOn(mirror)
 	m.check("move", false)
 	restore()
-	accept("the masters learn the writer", func(volumes string) bool { return strings.Contains(volumes, "protected, copies") })
+	accept("the masters learn the writer", func(volumes string) bool { return strings.Contains(volumes, " protected, copies") })
 	if writer, _ := m.roles(); writer != mirror {
 		t.Errorf("the writer is %s again", writer.Name)
 	}
@@ -420,7 +420,7 @@ func TestProtectedDirectories(t *testing.T) {
 	deploy("{}")
 	inside("echo a >/cache/file; echo b >/pages/file", "")
 	deploy("{copies: 2, size: 128MiB}")
-	m.shows(m.master, "volume ls", `site +cache .*protected, copies: board. .current., board. .current.`, `site +pages .*old copy`)
+	m.shows(m.master, "volume ls", `site +cache .* protected, copies: board. .current., board. .current.`, `site +pages .*old copy`)
 	inside(read, "a b")
 	inside("echo c >/pages/file; sync -f /pages", "")
 

@@ -151,6 +151,7 @@ func TestOperatorMistakes(t *testing.T) {
 	l.shows(l.master, "volume show ledger/safe", "join a node that has the disk again")
 	writer.Exec("sh", "-ec", "systemctl stop piccolo; piccolo reset --yes")
 	writer.Plug()
+	writer.Exec("ip", "neighbour", "flush", "all") // an ARP request from before would fail the first connection
 	l.enter(writer)
 	l.shows(l.master, "volume show ledger/safe", "takeover ledger/safe "+writer.Name)
 	l.do(ok(), "volume takeover ledger/safe %s --yes", writer.Name)

@@ -40,16 +40,7 @@ func startHistoryLab(t *testing.T, boards int) *historyLab {
 		a.enter(b)
 	}
 	a.states(ready, isReady, l.Boards()...)
-	t.Cleanup(func() {
-		const script = "piccolo volume ls; piccolo ps; piccolo events | tail -30; " +
-			"journalctl --namespace '*' --no-hostname -u 'piccolo*' | grep -v INFO | cut -c1-300 | tail -30"
-		for i := 0; t.Failed() && i < len(a.Boards()); i++ {
-			ctx, cancel := context.WithTimeout(context.Background(), ready)
-			out, err := a.Board(i+1).TryExec(ctx, "sh", "-c", script)
-			cancel()
-			t.Logf("board%d: %v\n%s", i+1, err, out)
-		}
-	})
+	t.Cleanup(a.explain)
 	return a
 }
 

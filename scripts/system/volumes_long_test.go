@@ -105,7 +105,7 @@ func TestMovingPostgreSQL(t *testing.T) {
 	s.sql("drop table t")
 	s.on.PowerCut()
 	s.states(ready, isUnreachable, s.on)
-	s.piccolo(first, fails(5, "which is lost"), "volume move shop/db")
+	s.piccolo(first, fails(5, s.on.Name+"( was|, which is) lost"), "volume move shop/db")
 	s.expect(s.other, ok(`^$`), "podman", "ps", "--quiet", "--filter=name=shop")
 	s.piccolo(first, ok(), "volume move shop/db --no-copy --yes "+s.other.Name)
 	s.on, s.other = s.other, s.on
@@ -124,6 +124,7 @@ func startPlainShop(t *testing.T) *plainShop {
 			t.Fatalf("copy %s: %v: %s", file, err, out)
 		}
 	}
+	t.Cleanup(f.explain)
 	f.enrol(3)
 	first.WriteFile("/root/compose.yaml", plainDatabase)
 	f.expectWith(first, "hunter2", ok(), "piccolo", "secret", "create", "db-password", "-")

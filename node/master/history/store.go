@@ -383,7 +383,9 @@ func (h *History) forget(ctx context.Context, fence store.Op) {
 		for _, r := range c.Value.Batches {
 			ops = append(ops, h.batches.OpDelete(batchKey(c.Key, r.Number), store.AnyRevision))
 		}
-		if _, err := h.opts.Store.Commit(ctx, ops...); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrExists) {
+		_, err := h.opts.Store.Commit(ctx, ops...)
+		staleCache := errors.Is(err, store.ErrExists) || errors.Is(err, store.ErrNotFound)
+		if err != nil && ctx.Err() == nil && !staleCache {
 			h.opts.Logger.Warn("cannot delete history of removed node", "node", c.Key, "error", err)
 		}
 	}
