@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
+	"time"
 )
 
 // Suspicious reports whether a message from Podman or a container suggests that an image is corrupt on disk, as after a
@@ -29,11 +31,22 @@ func Suspicious(text string) bool {
 
 // CheckImage verifies an image by exporting it, which makes Podman compare every file with the checksums recorded at
 // pull time. It reads the whole image and temporarily needs as much free disk space. Errors match ErrImageDamaged,
-// ErrImageNotFound, ErrNoSpace or ErrDown.
-func (e *Engine) CheckImage(ctx context.Context, ref string) error {
+// ErrImageNotFound, ErrNoSpace or ErrDown. It calls progress regularly, because Podman can be silent for minutes.
+func (e *Engine) CheckImage(ctx context.Context, ref string, progress func(line string)) error {
 	op := "save image " + ref
 	bounded, cancel := context.WithTimeout(ctx, e.limits.Transfer)
+	var reporter sync.WaitGroup
+	defer reporter.Wait()
 	defer cancel()
+	reporter.Go(func() {
+		for bounded.Err() == nil {
+			progress("checking whether image " + ref + " is damaged on the disk")
+			select {
+			case <-time.After(10 * time.Second):
+			case <-bounded.Done():
+			}
+		}
+	})
 	answer, err := e.streamWithin(bounded, request{
 		op: op, path: "/images/%s/get", values: []string{ref}, query: url.Values{"format": {"oci-archive"}}, missing: ErrImageNotFound,
 	}, e.limits.Transfer)
@@ -62,7 +75,7 @@ func (e *Engine) pullIntact(ctx context.Context, ref string, o PullOptions, want
 	}
 	image, damage := e.Image(ctx, id)
 	if damage == nil && o.Suspect {
-		if err := e.CheckImage(ctx, id); errors.Is(err, ErrImageDamaged) {
+		if err := e.CheckImage(ctx, id, progress); errors.Is(err, ErrImageDamaged) {
 			damage = err
 		}
 	}

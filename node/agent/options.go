@@ -49,6 +49,8 @@ type Options struct {
 	Guard runner.Guard
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)
+	// Unverified reports whether a power cut may have interrupted the pull of an image. Optional.
+	Unverified func(image string) bool
 	// Settle flushes Podman's changes to disk.
 	Settle func(ctx context.Context) error
 	// Clock is a monotonic clock that includes suspend. Default: the machine's boot-time clock.

@@ -195,8 +195,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.agent, err = agent.New(agent.Options{
 		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
-		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting,
-		Settle: func(ctx context.Context) error { return machine.Settle(ctx, d.opts.PodmanRoot, "/etc/containers") }, // /etc/containers holds the network definitions
+		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting, Settle: d.images.Sync, Unverified: d.images.Unverified,
 	})
 	return err
 }

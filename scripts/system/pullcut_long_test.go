@@ -48,6 +48,34 @@ func TestPowerCutDuringPull(t *testing.T) {
 	}
 }
 
+// TestSilentDamageFromPowerCut cuts the power between a pull and the sync, and leaves an image whose script is empty.
+func TestSilentDamageFromPowerCut(t *testing.T) {
+	l := lab.Up(t, 1, lab.Options{Base: "trixie"})
+	c, b, server := &cluster{Lab: l, t: t}, l.Board(1), l.Add(lab.Options{Base: "host"})
+	t.Cleanup(c.explain)
+	server.WriteFile("/root/registry.yml", registryConfig)
+	server.Spawn("docker-registry", "serve", "/root/registry.yml")
+	host := server.Address() + ":5000"
+	server.Exec("sh", "-ec", `mkdir -p /root/image/root; cd /root/image; cp --parents /bin/sh /bin/sleep $(ldd /bin/sh | grep -o '/[^ ]*') root
+		echo 'echo started; exec sleep 1000' >root/start.sh; head -c 300000000 /dev/zero >data
+		printf 'FROM scratch\nCOPY root /\nCOPY data /\n' >Containerfile; podman build -q -t next .; podman push -q --tls-verify=false next $0/web`, host)
+	b.Do("systemctl", "is-system-running", "--wait")
+	b.WriteFile("/etc/containers/registries.conf.d/lab.conf", fmt.Sprintf("[[registry]]\nlocation = %q\ninsecure = true\n", host))
+	b.WriteFile("/root/compose.yaml", "name: shop\nservices:\n  web:\n    image: "+host+"/web\n    entrypoint: [sh, /start.sh]\n")
+	b.Exec("piccolo", "init")
+	// The daemon is frozen while Podman unpacks the large layer.
+	b.Exec("timeout", "120", "sh", "-ec", `cd /var/lib/containers/storage/overlay; piccolo deploy -d -f /root/compose.yaml
+		until [ -s */diff/start.sh ]; do :; done; systemctl kill --signal STOP piccolo
+		until [ -n "$(podman images -q)" ]; do :; done; truncate -s 0 */diff/start.sh; sync -f .`)
+	b.Sync()
+	b.PowerCut()
+	b.Start()
+	c.Eventually(recovery, "the script runs, and its image is synced", func() error {
+		_, err := b.TryExec(t.Context(), "sh", "-ec", `podman logs --latest | grep started; [ -z "$(ls $0/images/pulls)" ]`, dataDir)
+		return err
+	})
+}
+
 // TestSharedLayers: the boards of a replicated service download its layer from the registry once, also in an update.
 func TestSharedLayers(t *testing.T) {
 	l := lab.Up(t, 2, lab.Options{Base: "trixie"})

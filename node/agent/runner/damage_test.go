@@ -140,3 +140,20 @@ func TestLostNetwork(t *testing.T) {
 		}
 	})
 }
+
+// TestSilentDamage checks that any failure causes a verification if a power cut may have interrupted the image's pull.
+func TestSilentDamage(t *testing.T) {
+	run(t, func(r *rig) {
+		r.obey(instance("web"))
+		r.after(time.Second)
+		r.engine.edit(func() {
+			r.engine.lives["web"] = life{runs: 10 * time.Millisecond, code: 1}
+			r.engine.suspected = func() { clear(r.engine.lives) }
+		})
+		r.opts.Unverified = func(string) bool { return true }
+		r.powerCut(podman.StateExited)
+		r.obey(instance("web"))
+		r.after(time.Minute)
+		r.want("web", workload.StateRunning, "")
+	})
+}

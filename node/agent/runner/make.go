@@ -306,13 +306,16 @@ func (w *Runner) awaitData(u *unit) bool {
 // a full pull.
 const checkAgain = time.Hour
 
-// suspectImage marks the unit's image for verification if the messages suggest disk corruption. The image is
+// suspectImage marks the unit's image for verification if the messages or a power cut suggest corruption. The image is
 // verified, and pulled again if damaged, before the next container is created, at most once per checkAgain.
 func (w *Runner) suspectImage(u *unit, messages ...string) {
-	if u.want == nil || u.suspect || !slices.ContainsFunc(messages, podman.Suspicious) {
+	if u.want == nil || u.suspect {
 		return
 	}
 	image := u.want.Spec.Image
+	if !slices.ContainsFunc(messages, podman.Suspicious) && (w.opts.Unverified == nil || !w.opts.Unverified(image)) {
+		return
+	}
 	if slices.ContainsFunc(w.order, func(o *unit) bool { return w.examines(o, image) }) {
 		w.removeBroken(image)
 		return

@@ -79,6 +79,8 @@ type Options struct {
 	Drain func(ctx context.Context, i workload.Instance)
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)
+	// Unverified reports whether a power cut may have interrupted the pull of an image. Optional.
+	Unverified func(image string) bool
 	// Settle flushes Podman's storage to disk.
 	Settle func(ctx context.Context) error
 	// Now returns the wall-clock time for status timestamps.

@@ -24,7 +24,7 @@ type Engine interface {
 	Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(line string)) (podman.Image, error)
 	Tag(ctx context.Context, ref, name string) error
 	RemoveImage(ctx context.Context, ref string) error
-	CheckImage(ctx context.Context, ref string) error
+	CheckImage(ctx context.Context, ref string, progress func(line string)) error
 }
 
 // LocalOptions configures a Local. Fields without a stated default are required.
@@ -46,6 +46,8 @@ type LocalOptions struct {
 	// the registry.
 	Sharing func(ref string) NearFunc
 	Origin  Origin
+	// Flush writes Podman's storage to disk.
+	Flush func(context.Context) error
 	// Platform is this node's platform.
 	Platform podman.Platform
 	// Now defaults to time.Now.
@@ -59,6 +61,8 @@ type Local struct {
 	opts LocalOptions
 	// unused records when Prune first found each name unused.
 	unused map[string]time.Time
+	// verifying is full while an interrupted pull is verified, so that replicas do not repeat the work. Capacity 1.
+	verifying chan struct{}
 }
 
 // NewLocal returns a Local.
@@ -66,7 +70,7 @@ func NewLocal(o LocalOptions) *Local {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	return &Local{opts: o, unused: map[string]time.Time{}}
+	return &Local{opts: o, unused: map[string]time.Time{}, verifying: make(chan struct{}, 1)}
 }
 
 // Image returns the local image for ref. Errors come from the engine.
@@ -97,10 +101,14 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 	if err != nil {
 		return podman.Image{}, fmt.Errorf("pull image %s: %w", ref, err)
 	}
-	if o.Suspect {
-		if o.Suspect, err = l.repair(ctx, ref, o.Policy, progress); err != nil {
-			return podman.Image{}, err
-		}
+	pulls, interrupted := l.opts.Store.pulls, l.Unverified(ref)
+	if interrupted {
+		o.Suspect, err = l.repairInterrupted(ctx, ref, progress)
+	} else if o.Suspect {
+		o.Suspect, err = l.repair(ctx, ref, o.Policy, progress)
+	}
+	if err != nil {
+		return podman.Image{}, err
 	}
 	here, err := l.Image(ctx, ref)
 	switch {
@@ -114,6 +122,17 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 	case o.Policy == podman.PullNever:
 		return here, wrongPlatform(ref, []string{here.Platform().String()}, want)
 	}
+	if err := pulls.begin(ref); err != nil {
+		l.opts.Logger.Warn("cannot record a pull; damage from a power cut may go unnoticed", "image", ref, "error", err)
+	}
+	o.Suspect = o.Suspect || interrupted
+	here, err = l.download(ctx, ref, r, o, want, progress)
+	pulls.end(ref, err == nil)
+	return here, err
+}
+
+// download gets an image from the cluster, through neighbors or from its registry.
+func (l *Local) download(ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, want podman.Platform, progress func(string)) (podman.Image, error) {
 	image, found, inCluster := l.resolve(ctx, r)
 	if found && image.Registry == "" {
 		got, err := l.provide(ctx, ref, image, o, want, progress)
@@ -123,7 +142,7 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 		inCluster = err
 	}
 	if strings.HasPrefix(ref, "localhost/") && inCluster == nil {
-		return here, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)
+		return podman.Image{}, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)
 	}
 	if near := l.opts.Sharing(ref); near != nil && r.Digest != "" && !o.Suspect {
 		got, err := l.share(ctx, r, o, near, progress)
@@ -341,11 +360,10 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 // not remove an image that another container uses, or a tag that the user added. A digest can always be pulled again.
 func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) (bool, error) {
 	name := workload.LocalImage(ref)
-	progress("checking whether the image is damaged on the disk")
-	damage := l.opts.Engine.CheckImage(ctx, name)
+	damage := l.opts.Engine.CheckImage(ctx, name, progress)
 	if errors.Is(damage, podman.ErrImageNotFound) && name != ref { // the pull did not get as far as the tag
 		name = registryRef(ref)
-		damage = l.opts.Engine.CheckImage(ctx, name)
+		damage = l.opts.Engine.CheckImage(ctx, name, progress)
 	}
 	if !errors.Is(damage, podman.ErrImageDamaged) {
 		return false, nil // the pull reports any other error
@@ -369,6 +387,26 @@ func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy
 	return true, nil
 }
 
+// repairInterrupted is like repair, for an image whose pull was not synced before the daemon started.
+func (l *Local) repairInterrupted(ctx context.Context, ref string, progress func(string)) (bool, error) {
+	select {
+	case l.verifying <- struct{}{}:
+		defer func() { <-l.verifying }()
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+	pulls := l.opts.Store.pulls
+	if !l.Unverified(ref) {
+		return false, nil
+	}
+	_ = pulls.begin(ref) // the marker exists
+	corrupt, err := l.repair(ctx, ref, podman.PullMissing, progress)
+	_, missing := l.Image(ctx, ref)
+	// An image that cannot be removed is reported once. Verifying it at each retry would wear the card.
+	pulls.end(ref, missing == nil && (!corrupt || err != nil))
+	return corrupt, err
+}
+
 // repairOthers removes the other corrupt images that Piccolo pulled, unless a container uses them. Images share layers,
 // and Podman does not download a layer that another image has.
 func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
@@ -385,8 +423,7 @@ func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
 		if len(names) == 0 {
 			continue
 		}
-		progress("checking whether image " + names[0] + " is damaged on the disk too")
-		if err := l.opts.Engine.CheckImage(ctx, names[0]); !errors.Is(err, podman.ErrImageDamaged) {
+		if err := l.opts.Engine.CheckImage(ctx, names[0], progress); !errors.Is(err, podman.ErrImageDamaged) {
 			continue
 		}
 		for _, n := range names {

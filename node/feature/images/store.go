@@ -38,6 +38,7 @@ const (
 
 	blobsDir = "blobs"
 	partsDir = "parts"
+	pullsDir = "pulls"
 )
 
 // Errors for reading and writing blobs.
@@ -71,7 +72,8 @@ type Options struct {
 // Store is a content-addressed blob store in a directory. Each blob is verified against its digest when its last byte
 // arrives. Store is safe for concurrent use.
 type Store struct {
-	opts Options
+	opts  Options
+	pulls *unsyncedPulls
 
 	mu    sync.Mutex
 	blobs map[string]*blob
@@ -104,7 +106,11 @@ func Open(o Options) (*Store, error) {
 	if o.Free == nil {
 		o.Free = func() (int64, error) { free, _, err := disk.Space(o.Dir); return free, err }
 	}
-	s := &Store{opts: o, kept: map[string]bool{}, held: map[string]int{}, writing: map[string]bool{}}
+	pulls, err := openUnsyncedPulls(filepath.Join(o.Dir, pullsDir))
+	if err != nil {
+		return nil, fmt.Errorf("open image store: %w", err)
+	}
+	s := &Store{opts: o, pulls: pulls, kept: map[string]bool{}, held: map[string]int{}, writing: map[string]bool{}}
 	s.written.L = &s.mu
 	for _, d := range []string{blobsDir, partsDir} {
 		if err := os.MkdirAll(filepath.Join(o.Dir, d), 0o700); err != nil {
@@ -118,7 +124,6 @@ func Open(o Options) (*Store, error) {
 		}
 		s.opts.Limit = max(limitLeast, min(limitMost, size/limitShare))
 	}
-	var err error
 	if s.blobs, err = list(filepath.Join(o.Dir, blobsDir)); err == nil {
 		s.parts, err = list(filepath.Join(o.Dir, partsDir))
 	}

@@ -150,6 +150,7 @@ func New(o Options) (*Images, error) {
 	o.Origin.Login = k.login
 	k.local = images.NewLocal(images.LocalOptions{
 		Sharing: k.sharing, Origin: o.Origin,
+		Flush:  func(ctx context.Context) error { return machine.Settle(ctx, o.PodmanRoot, "/etc/containers") }, // which holds the networks
 		Engine: o.Engine, Store: k.store, Fetcher: k.fetch, Resolve: k.resolve, Known: k.knows, Login: k.login, Registries: o.Registries,
 		Platform: podman.Platform{OS: p.OS, Architecture: p.Arch, Variant: p.Variant}, Logger: o.Logger,
 	})
@@ -158,6 +159,12 @@ func New(o Options) (*Images, error) {
 
 // Serve sets the control plane on a master. Call it before anything runs.
 func (k *Images) Serve(m Master) { k.master = m }
+
+// Sync flushes Podman's storage to disk.
+func (k *Images) Sync(ctx context.Context) error { return k.local.Sync(ctx) }
+
+// Unverified reports whether a power cut may have damaged an image.
+func (k *Images) Unverified(ref string) bool { return k.local.Unverified(ref) }
 
 // Engine returns a Podman engine that can use images stored in the cluster.
 func (k *Images) Engine() Engine { return Engine{k.opts.Engine, k.local} }

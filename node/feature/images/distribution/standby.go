@@ -117,5 +117,10 @@ func (k *Images) pullInTurn(ctx context.Context, ref string, o podman.PullOption
 	if !stall.Stop() && err != nil {
 		return fmt.Errorf("pull image %s: no progress for %s", ref, standbyStall)
 	}
+	if err == nil && k.local.Unsynced() {
+		if err := k.Sync(ctx); err != nil {
+			k.opts.Logger.Warn("cannot sync Podman's storage after a pull", "image", ref, "error", err)
+		}
+	}
 	return err
 }
