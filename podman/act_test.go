@@ -234,3 +234,14 @@ func TestCauseOfARefusedStart(t *testing.T) {
 		t.Errorf("%q hides what is around it", podman.Cause(around))
 	}
 }
+
+// TestStorageQueriesOutlastStalls checks that queries which read the card are not subject to the short timeout.
+func TestStorageQueriesOutlastStalls(t *testing.T) {
+	e := fakeEngine(t, podmantest.NewFake(t, ""), podman.Timeouts{Call: time.Nanosecond})
+	_, volumes := e.Volumes(t.Context())
+	_, networks := e.Networks(t.Context())
+	_, images := e.Images(t.Context())
+	if err := errors.Join(volumes, networks, images); err != nil {
+		t.Error(err)
+	}
+}

@@ -429,7 +429,7 @@ func (e *Engine) Remove(ctx context.Context, id string, force, volumes bool) err
 	}
 	err := e.ask(ctx, request{
 		op: "remove container " + id, method: http.MethodDelete, path: "/containers/%s", values: []string{id},
-		query: query, limit: e.limits.Act,
+		query: query,
 	})
 	return unless(err, ErrNotFound)
 }
@@ -491,7 +491,7 @@ const (
 // sample requests the stats of all containers, because a request by ID fails entirely if one container is gone. The
 // request also fails if a container exits while Podman is reading it, so it is retried.
 func (e *Engine) sample(ctx context.Context) (rows map[string]usageRow, err error) {
-	r := request{op: "get container stats", path: "/containers/stats", query: url.Values{"stream": {"false"}}}
+	r := request{op: "get container stats", path: "/containers/stats", query: url.Values{"stream": {"false"}}, limit: e.limits.Call}
 	for range sampleTries {
 		if rows, err = fetch(ctx, e, r, decodeStats); !errors.Is(err, ErrRejected) {
 			break

@@ -49,7 +49,7 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 			}
 		}
 	}
-	r := request{op: op, method: http.MethodPost, path: "/containers/create", body: generator, limit: e.limits.Act}
+	r := request{op: op, method: http.MethodPost, path: "/containers/create", body: generator}
 	id, err := fetch(ctx, e, r, decodeID)
 	if errors.Is(err, ErrConflict) && e.clearRemains(ctx, s.Name) {
 		id, err = fetch(ctx, e, r, decodeID)

@@ -65,7 +65,7 @@ func (e *Engine) Kill(ctx context.Context, id, name string) error {
 //
 // Deprecated: Use [Engine.Exec] to run the check's command.
 func (e *Engine) Healthcheck(ctx context.Context, id string) (health Health, output string, err error) {
-	err = e.ask(ctx, request{op: "check container " + id, path: "/containers/%s/healthcheck", values: []string{id}, limit: e.limits.Act})
+	err = e.ask(ctx, request{op: "check container " + id, path: "/containers/%s/healthcheck", values: []string{id}})
 	if err != nil && !strings.Contains(err.Error(), "exceeded timeout") { // Podman records that as a failed check
 		return HealthNone, "", err
 	}

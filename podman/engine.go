@@ -91,7 +91,7 @@ type Info struct {
 
 // Info returns Podman's system information. Podman runs several commands to collect it.
 func (e *Engine) Info(ctx context.Context) (Info, error) {
-	info, err := fetch(ctx, e, request{op: "get Podman info", path: "/info", limit: e.limits.Act}, decodeJSON[Info])
+	info, err := fetch(ctx, e, request{op: "get Podman info", path: "/info"}, decodeJSON[Info])
 	if err == nil {
 		e.platform.Store(&Platform{OS: info.Host.OS, Architecture: info.Host.Arch, Variant: info.Host.Variant})
 	}
@@ -107,7 +107,7 @@ type request struct {
 	values  []string
 	header  http.Header
 	body    any           // sent as JSON, unless nil
-	limit   time.Duration // default Timeouts.Call
+	limit   time.Duration // default Timeouts.Act
 	fine    int           // a non-2xx status that counts as success
 	missing error         // the error for HTTP 404; default ErrNotFound
 }
@@ -119,7 +119,7 @@ const stalled = 250 * time.Millisecond
 // call sends a request and passes the headers and body of a successful response to read. A GET that timed out while
 // this process was stalled is retried once.
 func (e *Engine) call(ctx context.Context, r request, read func(http.Header, []byte) error) error {
-	limit := cmp.Or(r.limit, e.limits.Call)
+	limit := cmp.Or(r.limit, e.limits.Act)
 	began := time.Now()
 	err := e.once(ctx, r, limit, read)
 	if r.method == "" && errors.Is(err, ErrTimeout) && time.Since(began) > limit+stalled {
@@ -319,11 +319,11 @@ type Options struct {
 // Timeouts holds the timeouts and intervals of an Engine. A zero field selects the default; negative values are
 // invalid.
 type Timeouts struct {
-	// Call is the timeout for a simple query. Default 5 s.
+	// Call is the timeout for a ping, for stats and for the start of an exec or a log stream. Default 5 s.
 	Call time.Duration
 	// Act is the timeout for an operation on a container, network or volume; Stop adds its grace period. It allows for
-	// slow SD cards and busy boards. It also applies to List and Inspect, which block while Podman is operating on a
-	// container. Default 60 s.
+	// slow SD cards and busy boards. It also applies to queries, which block while the card stalls or Podman is
+	// operating on a container. Default 60 s.
 	Act time.Duration
 	// Transfer is the timeout for pulling, loading or saving an image. Default 1 h.
 	Transfer time.Duration

@@ -359,7 +359,7 @@ func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Pl
 	}
 	progress, stop := e.watchDownload(progress)
 	defer stop()
-	answer, err := e.streamWithin(ctx, r, e.limits.Call)
+	answer, err := e.streamWithin(ctx, r, e.limits.Act)
 	if err != nil {
 		return "", err
 	}

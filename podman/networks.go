@@ -54,7 +54,7 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 		return Network{}, fmt.Errorf("create network %s: %w", n.Name, err)
 	}
 	n = toNetwork(wire) // normalize for comparison
-	create := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire, limit: e.limits.Act}
+	create := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire}
 	return ensure(ctx, e, inspectNetwork(n.Name), create, decodeNetwork, n.differs)
 }
 
@@ -84,7 +84,7 @@ func (e *Engine) NetworkBackend(ctx context.Context) (string, error) {
 // attached, the error matches ErrInUse.
 func (e *Engine) RemoveNetwork(ctx context.Context, name string) error {
 	op := "remove network " + name
-	r := request{op: op, method: http.MethodDelete, path: "/networks/%s", values: []string{name}, limit: e.limits.Act, missing: ErrNetworkNotFound}
+	r := request{op: op, method: http.MethodDelete, path: "/networks/%s", values: []string{name}, missing: ErrNetworkNotFound}
 	err := e.call(ctx, r, func(_ http.Header, body []byte) error {
 		// Podman responds with 200 and reports the failure in the body, without a reason.
 		var reports []struct{ Err json.RawMessage }

@@ -27,7 +27,7 @@ type Routes struct {
 // Init sets up a container's networks and mounts without starting its process. It succeeds if the container is already
 // initialized or running. It returns the same errors as Start.
 func (e *Engine) Init(ctx context.Context, id string) error {
-	c, err := fetch(ctx, e, request{op: "start container " + id, path: "/containers/%s/json", values: []string{id}, limit: e.limits.Act}, decodeJSON[attached])
+	c, err := fetch(ctx, e, request{op: "start container " + id, path: "/containers/%s/json", values: []string{id}}, decodeJSON[attached])
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (e *Engine) Init(ctx context.Context, id string) error {
 // created.
 func (e *Engine) Route(ctx context.Context, id string, r Routes) error {
 	op := "set the routes of container " + id
-	c, err := fetch(ctx, e, request{op: op, path: "/containers/%s/json", values: []string{id}, limit: e.limits.Act}, decodeJSON[attached])
+	c, err := fetch(ctx, e, request{op: op, path: "/containers/%s/json", values: []string{id}}, decodeJSON[attached])
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func (e *Engine) provideSubpath(ctx context.Context, s Spec, m Mount) error {
 	if err == nil {
 		err = e.ask(ctx, request{
 			op: "create the directory", method: http.MethodPut, path: "/containers/%s/archive", values: []string{id},
-			query: url.Values{"path": {path.Join(target, m.Subpath)}}, limit: e.limits.Act,
+			query: url.Values{"path": {path.Join(target, m.Subpath)}},
 		})
 	}
 	if err != nil && strings.Contains(err.Error(), "exists but is not a directory") { // Podman has no code for this

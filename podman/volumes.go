@@ -39,7 +39,7 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	}
 	lookup := request{op: "inspect volume " + v.Name, path: "/volumes/%s/json", values: []string{v.Name}, missing: ErrVolumeNotFound}
 	create := request{
-		op: "create volume " + v.Name, method: http.MethodPost, path: "/volumes/create", limit: e.limits.Act,
+		op: "create volume " + v.Name, method: http.MethodPost, path: "/volumes/create",
 		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": options, "Labels": v.Labels},
 	}
 	return ensure(ctx, e, lookup, create, decodeVolume, v.differs)
