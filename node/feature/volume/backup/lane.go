@@ -58,7 +58,7 @@ func (s *Service) enter(ctx context.Context, t task) (_ context.Context, leave f
 		return ctx, func() { release(); <-turn }, nil
 	case <-ctx.Done():
 		release()
-		return nil, nil, api.Unavailablef("it was interrupted while another backup was running").WithHint("try again")
+		return nil, nil, api.Interruptedf("it was interrupted while another backup was running").WithHint("try again")
 	}
 }
 
