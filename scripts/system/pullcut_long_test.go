@@ -57,7 +57,7 @@ func TestSilentDamageFromPowerCut(t *testing.T) {
 	server.Spawn("docker-registry", "serve", "/root/registry.yml")
 	host := server.Address() + ":5000"
 	server.Exec("sh", "-ec", `mkdir -p /root/image/root; cd /root/image; cp --parents /bin/sh /bin/sleep $(ldd /bin/sh | grep -o '/[^ ]*') root
-		echo 'echo started; exec sleep 1000' >root/start.sh; head -c 300000000 /dev/zero >data
+		echo 'echo started; exec sleep 1000' >root/start.sh; head -c 100000000 /dev/zero >data
 		printf 'FROM scratch\nCOPY root /\nCOPY data /\n' >Containerfile; podman build -q -t next .; podman push -q --tls-verify=false next $0/web`, host)
 	b.Do("systemctl", "is-system-running", "--wait")
 	b.WriteFile("/etc/containers/registries.conf.d/lab.conf", fmt.Sprintf("[[registry]]\nlocation = %q\ninsecure = true\n", host))

@@ -129,9 +129,14 @@ func (w *world) createApps() {
 			w.apps[i] = w.newApp(old.number + appCount)
 		}
 	}
+	var turn sync.Mutex
 	w.eachApp(func(a *app) {
 		if _, exists := w.byName.LoadOrStore(a.name, a); exists {
 			return
+		}
+		if w.Lab.Binary != w.Binary { // older releases refuse a deploy while other pulls stall their disks
+			turn.Lock()
+			defer turn.Unlock()
 		}
 		a.begin("create an app")
 		a.create()
