@@ -117,10 +117,11 @@ func (p *traffic) deploy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := conn.Deploy(ctx, read.App, false); err != nil {
+	// The address comes first: while all boards start containers on one machine, a write can exceed callTime.
+	if err := conn.AddAddress(ctx, sharedAddress); err != nil {
 		return err
 	}
-	if err := conn.AddAddress(ctx, sharedAddress); err != nil {
+	if _, err := conn.Deploy(ctx, read.App, false); err != nil {
 		return err
 	}
 	return lab.Poll(ctx, startTime, "the app is running", func() error {
