@@ -83,7 +83,7 @@ func TestActsHaveDeadlines(t *testing.T) {
 			return err
 		},
 		podmantest.OpRemoveImage: func(ctx context.Context) error { return e.RemoveImage(ctx, "x") },
-		podmantest.OpSave:        func(ctx context.Context) error { return e.CheckImage(ctx, podmantest.Image, func(string) {}) },
+		podmantest.OpSave:        func(ctx context.Context) error { return e.CheckImage(ctx, podmantest.Image) },
 		podmantest.OpCreateNetwork: func(ctx context.Context) error {
 			_, err := e.EnsureNetwork(ctx, podman.Network{Name: fresh()})
 			return err

@@ -31,8 +31,13 @@ func Suspicious(text string) bool {
 
 // CheckImage verifies an image by exporting it, which makes Podman compare every file with the checksums recorded at
 // pull time. It reads the whole image and temporarily needs as much free disk space. Errors match ErrImageDamaged,
-// ErrImageNotFound, ErrNoSpace or ErrDown. It calls progress regularly, because Podman can be silent for minutes.
-func (e *Engine) CheckImage(ctx context.Context, ref string, progress func(line string)) error {
+// ErrImageNotFound, ErrNoSpace or ErrDown.
+func (e *Engine) CheckImage(ctx context.Context, ref string) error {
+	return e.CheckImageWithProgress(ctx, ref, func(string) {})
+}
+
+// CheckImageWithProgress is like CheckImage, and calls progress regularly, because Podman can be silent for minutes.
+func (e *Engine) CheckImageWithProgress(ctx context.Context, ref string, progress func(line string)) error {
 	op := "save image " + ref
 	bounded, cancel := context.WithTimeout(ctx, e.limits.Transfer)
 	var reporter sync.WaitGroup
@@ -75,7 +80,7 @@ func (e *Engine) pullIntact(ctx context.Context, ref string, o PullOptions, want
 	}
 	image, damage := e.Image(ctx, id)
 	if damage == nil && o.Suspect {
-		if err := e.CheckImage(ctx, id, progress); errors.Is(err, ErrImageDamaged) {
+		if err := e.CheckImageWithProgress(ctx, id, progress); errors.Is(err, ErrImageDamaged) {
 			damage = err
 		}
 	}

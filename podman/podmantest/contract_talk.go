@@ -255,10 +255,10 @@ func (c *contract) execEnds(t *testing.T) {
 }
 
 func (c *contract) checkImage(t *testing.T) {
-	if err := c.e.CheckImage(c.context(t), Image, func(string) {}); err != nil {
+	if err := c.e.CheckImage(c.context(t), Image); err != nil {
 		t.Errorf("a whole image: %v", err)
 	}
-	if err := c.e.CheckImage(c.context(t), "localhost/nothing:1", func(string) {}); !errors.Is(err, podman.ErrImageNotFound) {
+	if err := c.e.CheckImage(c.context(t), "localhost/nothing:1"); !errors.Is(err, podman.ErrImageNotFound) {
 		t.Errorf("an image that is not there: %v, want ErrImageNotFound", err)
 	}
 }

@@ -32,7 +32,7 @@ type engine struct {
 	blind bool
 }
 
-func (e *engine) CheckImage(ctx context.Context, ref string, _ func(string)) error {
+func (e *engine) CheckImageWithProgress(ctx context.Context, ref string, _ func(string)) error {
 	i, err := e.Image(ctx, ref)
 	if err == nil && e.damaged[i.ID] {
 		err = fmt.Errorf("check image %s: %w", ref, podman.ErrImageDamaged)

@@ -24,7 +24,7 @@ type Engine interface {
 	Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(line string)) (podman.Image, error)
 	Tag(ctx context.Context, ref, name string) error
 	RemoveImage(ctx context.Context, ref string) error
-	CheckImage(ctx context.Context, ref string, progress func(line string)) error
+	CheckImageWithProgress(ctx context.Context, ref string, progress func(line string)) error
 }
 
 // LocalOptions configures a Local. Fields without a stated default are required.
@@ -360,10 +360,10 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 // not remove an image that another container uses, or a tag that the user added. A digest can always be pulled again.
 func (l *Local) repair(ctx context.Context, ref string, policy podman.PullPolicy, progress func(string)) (bool, error) {
 	name := workload.LocalImage(ref)
-	damage := l.opts.Engine.CheckImage(ctx, name, progress)
+	damage := l.opts.Engine.CheckImageWithProgress(ctx, name, progress)
 	if errors.Is(damage, podman.ErrImageNotFound) && name != ref { // the pull did not get as far as the tag
 		name = registryRef(ref)
-		damage = l.opts.Engine.CheckImage(ctx, name, progress)
+		damage = l.opts.Engine.CheckImageWithProgress(ctx, name, progress)
 	}
 	if !errors.Is(damage, podman.ErrImageDamaged) {
 		return false, nil // the pull reports any other error
@@ -423,7 +423,7 @@ func (l *Local) repairOthers(ctx context.Context, progress func(string)) {
 		if len(names) == 0 {
 			continue
 		}
-		if err := l.opts.Engine.CheckImage(ctx, names[0], progress); !errors.Is(err, podman.ErrImageDamaged) {
+		if err := l.opts.Engine.CheckImageWithProgress(ctx, names[0], progress); !errors.Is(err, podman.ErrImageDamaged) {
 			continue
 		}
 		for _, n := range names {

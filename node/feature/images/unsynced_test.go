@@ -15,8 +15,8 @@ type checkCounter struct {
 	checks int
 }
 
-func (c *checkCounter) CheckImage(ctx context.Context, ref string, progress func(string)) error {
-	err := c.Engine.CheckImage(ctx, ref, progress)
+func (c *checkCounter) CheckImageWithProgress(ctx context.Context, ref string, progress func(string)) error {
+	err := c.Engine.CheckImageWithProgress(ctx, ref, progress)
 	if !errors.Is(err, podman.ErrImageNotFound) {
 		c.checks++
 	}
