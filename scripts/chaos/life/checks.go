@@ -97,10 +97,15 @@ func (a *app) atRest(after int) (d api.AppDetail) {
 		if d.Revision <= after || d.State != workload.AppRunning && d.State != workload.AppRolledBack {
 			return fmt.Errorf("revision %d is %s: %s", d.Revision, d.State, d.Reason)
 		}
+		seen := map[string]bool{}
 		for _, in := range d.Instances {
 			if in.State != workload.StateHealthy && in.Service != "job" {
 				return fmt.Errorf("%s is %s: %s", in.ID, in.State, in.Reason)
 			}
+			if seen[in.ID] { // a returned node's instance and its replacement overlap for a few seconds
+				return fmt.Errorf("%s runs on two nodes", in.ID)
+			}
+			seen[in.ID] = true
 		}
 		return nil
 	}))
