@@ -186,8 +186,8 @@ func (v volumes) faults(ctx context.Context, db postgres.Database) error {
 	upgrade := newFigure(v.cluster, "protected volume: stall when Piccolo restarts", "s", atMost(1, "≤ 1 s"))
 	upgrade.note("the daemon and the disk server, as in an upgrade; on the writer and on the copy")
 	stall := newFigure(v.cluster, "protected volume: stall when the copy dies", "s", atMost(2, "≤ 2 s"))
-	failover := newFigure(v.cluster, "protected volume: power cut → PostgreSQL starts elsewhere", "s", atMost(5, "≤ 5 s"))
-	restarted := newFigure(v.cluster, "protected volume: the same just after Piccolo has restarted", "s", atMost(5, "≤ 5 s"))
+	failover := newFigure(v.cluster, "protected volume: power cut → PostgreSQL starts elsewhere", "s", atMost(3, "≤ 3 s"))
+	restarted := newFigure(v.cluster, "protected volume: the same just after Piccolo has restarted", "s", atMost(3, "≤ 3 s"))
 	recovery := newFigure(v.cluster, "protected volume: PostgreSQL's own recovery", "s", none)
 	for _, f := range []*figure{recovery, restarted, failover, stall, upgrade} {
 		defer f.add(v.s)
