@@ -95,7 +95,7 @@ test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and lon
 	$(LAB_TEST) -tags lab,long -timeout 120m -p 1 -parallel $$(nproc) $(call only,lab && long)
 	$(MAKE) --no-print-directory chaos MINUTES=30
 	$(MAKE) --no-print-directory chaos-data FAULTS=1000
-	$(MAKE) --no-print-directory chaos-life OPERATIONS=300 FROM=b98d9ac4
+	$(MAKE) --no-print-directory chaos-life OPERATIONS=300 FROM=e9f9fefa
 	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
 
 lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
@@ -120,7 +120,7 @@ bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups
 
 bench-peers: build ## Compare Piccolo with its last release, Swarm, and Nomad if it is on the PATH; writes bin/peers.json (root)
 	scripts/deps lab rootfs peers
-	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo b98d9ac4) -json bin/peers.json -only '$(ONLY)'
+	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo e9f9fefa) -json bin/peers.json -only '$(ONLY)'
 
 chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab

@@ -63,7 +63,7 @@ func TestChildClusters(t *testing.T) {
 	}
 }
 
-// TestOlderChild checks that a child on the last release receives images, and that the parent says why it has no policy.
+// TestOlderChild checks that a child of format 2 receives images, and that the parent says why it has no policy.
 func TestOlderChild(t *testing.T) {
 	archive, released := onHost(t, "../lab/images", "real"), onHost(t, "../lab/build", "piccolo", "b98d9ac4")
 	c := &children{cluster: start(t, lab.Up(t, 2, lab.Options{}), 1)}

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -25,7 +26,14 @@ const (
 	format0 released = "0bffca2"
 	format1 released = "e8481b7"
 	format2 released = "b98d9ac4"
+	format3 released = "e9f9fefa"
 )
+
+func releases() []released { return []released{format0, format1, format2, format3} }
+
+func (r released) before(other released) bool {
+	return slices.Index(releases(), r) < slices.Index(releases(), other)
+}
 
 func (r released) file(t testing.TB, name string) string {
 	t.Helper()
@@ -66,14 +74,18 @@ func (r released) commands() []string {
 	if r == format1 {
 		return commands
 	}
-	return append(commands, "app history barn", "backup target ls", "rule ls", "signal ls barn", "volume show barn/db")
+	commands = append(commands, "app history barn", "backup target ls", "rule ls", "signal ls barn", "volume show barn/db")
+	if r == format2 {
+		return commands
+	}
+	return append(commands, "app history mill", "cluster policy show", "backup archives mill/sacks")
 }
 
 // TestReleasedData checks that everything a release has stored opens with today's program: a master
 // and a sub continue, its tokens are accepted, and its backup restores the cluster.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
-	for _, r := range []released{format0, format1, format2} {
+	for _, r := range releases() {
 		t.Run(string(r), func(t *testing.T) { testReleasedData(t, r) })
 	}
 }
@@ -81,7 +93,7 @@ func TestReleasedData(t *testing.T) {
 func testReleasedData(t *testing.T, r released) {
 	t.Parallel()
 	var options lab.Options
-	if r == format2 {
+	if !r.before(format2) {
 		options.Base = "trixie" // a protected volume needs systemd
 	}
 	c := &cluster{Lab: lab.Up(t, 4, options), t: t}
@@ -93,8 +105,12 @@ func testReleasedData(t *testing.T, r released) {
 		c.unpackReleased(b, r, b.Name+".tar.xz", "/var/lib")
 	}
 	sub.Exec("podman", "volume", "create", "piccolo-shop-ledger")
-	if r == format2 {
-		c.startFormat2()
+	if r == format3 {
+		c.unpackReleased(master, r, "apps1.tar.xz", "/srv")
+		c.unpackReleased(sub, r, "apps2.tar.xz", "/srv")
+	}
+	if !r.before(format2) {
+		c.startFormat2(r)
 	} else {
 		run(master)
 		run(sub)
@@ -111,8 +127,11 @@ func testReleasedData(t *testing.T, r released) {
 	if r != format0 {
 		c.checkFormat1(r)
 	}
-	if r == format2 {
-		c.checkFormat2()
+	if !r.before(format2) {
+		c.checkFormat2(r)
+	}
+	if r == format3 {
+		c.checkFormat3()
 	}
 	c.expectWith(second, r.file(t, "anna.token"), ok("Logged in to cluster farm"), "piccolo", "login", "https://10.77.0.11", "--token-file", "-")
 	c.piccolo(second, ok("board2 +sub"), "node ls")
@@ -179,12 +198,12 @@ func (c *cluster) checkFormat1(r released) {
 }
 
 // startFormat2 adds the backup target and an empty plain volume, and starts the daemons under systemd.
-func (c *cluster) startFormat2() {
+func (c *cluster) startFormat2(r released) {
 	service, err := os.ReadFile("../../node/host/unit/piccolo.service")
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.unpackReleased(c.Board(2), format2, "usb.tar.xz", "/srv")
+	c.unpackReleased(c.Board(2), r, "usb.tar.xz", "/srv")
 	for _, b := range c.Boards()[:2] {
 		b.Exec("podman", "volume", "create", "piccolo-barn-uploads")
 		b.WriteFile("/etc/systemd/system/piccolo.service", string(service))
@@ -194,16 +213,16 @@ func (c *cluster) startFormat2() {
 
 // checkFormat2 checks what format 2 added: a protected volume, its history, and both kinds of backup. The file "state"
 // was written three times, and the snapshot has the first version.
-func (c *cluster) checkFormat2() {
+func (c *cluster) checkFormat2(r released) {
 	master := c.Board(1)
-	master.WriteFile("/root/recovery.key", format2.file(c.t, "recovery.key"))
+	master.WriteFile("/root/recovery.key", r.file(c.t, "recovery.key"))
 	exports := func(volume, file, want string) {
 		c.t.Helper()
 		c.expect(master, ok(want), "bash", "-o", "pipefail", "-c", "piccolo volume export "+volume+" - | tar -xO ./"+file)
 	}
 	exports("barn/db", "state", "^third")
 	exports("barn/db --snapshot first", "state", "^first")
-	second := " --at " + strings.TrimSpace(format2.file(c.t, "second.time"))
+	second := " --at " + strings.TrimSpace(r.file(c.t, "second.time"))
 	for name, from := range map[string]string{"history": "", "backup": " --key /root/recovery.key"} {
 		c.piccolo(master, ok(), "volume restore barn/db --as "+name+second+from)
 		exports("piccolo-barn-"+name, "state", "^second")
@@ -211,6 +230,25 @@ func (c *cluster) checkFormat2() {
 	c.piccolo(master, ok(), "volume restore barn/uploads --as archive --key /root/recovery.key"+second)
 	exports("piccolo-barn-archive", "numbers", `(?s)^1\n.*\n20000\n`)
 	c.piccolo(master, ok(), "backup now barn/db")
+}
+
+// checkFormat3 checks what format 3 added: project directories with their backups, the output of replaced containers, and
+// a website's restrictions.
+func (c *cluster) checkFormat3() {
+	master, sub := c.Board(1), c.Board(2)
+	c.piccolo(master, ok(regexp.QuoteMeta("web: serving on [::]:8080")), "logs --previous mill/wheel")
+	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --key /root/recovery.key")
+	c.expect(master, ok(), "bash", "-o", "pipefail", "-c", "piccolo volume export piccolo-mill-flour - | tar -xO ./noise | cmp - /srv/piccolo-apps/mill/sacks/noise")
+	for from, status := range map[*lab.Board]string{master: "403", sub: "401"} {
+		c.Eventually(ready, "the website answers "+from.Name+" with "+status, func() error {
+			got := from.Do("curl", "-sk", "--noproxy", "*", "-m", "20", "-o", "/dev/null", "-w", "%{http_code}",
+				"--resolve", "mill.example.org:443:"+sub.Address(), "https://mill.example.org/").Out
+			if strings.TrimSpace(got) != status {
+				return fmt.Errorf("got %s", got)
+			}
+			return nil
+		})
+	}
 }
 
 // expected returns what a command printed in the release.

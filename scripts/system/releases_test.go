@@ -141,7 +141,7 @@ func (m *mixed) formats() {
 
 // TestUpgrade goes from the last release to today's program board by board: a sub, which
 // becomes a master then, and the two other masters.
-func TestUpgrade(t *testing.T) { testUpgrade(t, format2) }
+func TestUpgrade(t *testing.T) { testUpgrade(t, format3) }
 
 func testUpgrade(t *testing.T, r released) {
 	t.Parallel()
@@ -165,7 +165,7 @@ func testUpgrade(t *testing.T, r released) {
 	if r != format0 {
 		newer, key = fmt.Sprintf(later, "{{.Task.Slot}}", "node.hostname==board1"), "a template"
 	}
-	if r != format2 {
+	if r.before(format2) {
 		m.deploy(newer, fails(4, "piccolo on board2 is too old for "+key, "upgrade piccolo on board2"))
 	}
 	m.install("today", second)
