@@ -30,6 +30,7 @@ type createRequest struct {
 	Groups             []string            `json:"groups,omitempty"`
 	Hostname           string              `json:"hostname,omitempty"`
 	HostAdd            []string            `json:"hostadd,omitempty"`
+	ImageVolumeMode    string              `json:"image_volume_mode,omitempty"`
 	Init               *bool               `json:"init,omitempty"`
 	IpcNS              namespace           `json:"ipcns"`
 	LabelNested        *bool               `json:"label_nested,omitempty"`

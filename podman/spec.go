@@ -52,8 +52,10 @@ type Spec struct {
 	DNSSearch   []string
 	DNSOptions  []string
 
-	Mounts  []Mount
-	Devices []Device
+	Mounts []Mount
+	// NoImageVolumes creates no anonymous volumes for the paths that the image declares.
+	NoImageVolumes bool
+	Devices        []Device
 	// CDI lists Container Device Interface names, such as nvidia.com/gpu=all.
 	CDI []string
 
@@ -475,6 +477,9 @@ func exposed(lines []string) (map[uint16]string, error) {
 }
 
 func (s Spec) mounts(g *createRequest) error {
+	if s.NoImageVolumes {
+		g.ImageVolumeMode = "ignore"
+	}
 	for _, m := range s.Mounts {
 		if !filepath.IsAbs(m.Target) {
 			return bad("Mounts", "the target %q is not an absolute path", m.Target)

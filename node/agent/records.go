@@ -67,20 +67,37 @@ func (a *Agent) saveExitRecord(name string, ids []string) {
 	a.exitRecords.kept[name] = ids
 }
 
-// anonymousName is the cache entry that holds the runner.Anonymous.
-const anonymousName = "anonymous"
+// anonymousName is the cache entry that holds the runner.Anonymous. Format 3 kept the names by slot and target in
+// formerAnonymousName, and deletes the volumes there whose slot has left.
+const anonymousName, formerAnonymousName = "anonymous-volumes", "anonymous"
 
 func (a *Agent) loadAnonymous() runner.Anonymous {
 	kept, err := cache.Load[runner.Anonymous](a.opts.Cache, anonymousName)
 	if err != nil && !errors.Is(err, cache.ErrNotFound) {
 		a.opts.Logger.Warn("cannot read the names of anonymous volumes; rebuilding the list from the containers", "error", err)
 	}
-	return kept.Value
+	list := kept.Value
+	former, _ := cache.Load[map[string]map[string]string](a.opts.Cache, formerAnonymousName) // usually missing
+	for slot, names := range former.Value {
+		for target, name := range names {
+			for i, v := range list { // from before a rollback to format 3
+				if v.Slot == slot && v.Target == target && v.Name != name && !v.Old() {
+					list[i].Left = a.opts.Now()
+				}
+			}
+			if list.Index(name) < 0 {
+				list = append(list, runner.AnonymousVolume{Name: name, Slot: slot, Target: target})
+			}
+		}
+	}
+	return list
 }
 
 func (a *Agent) saveAnonymous(volumes runner.Anonymous) error {
-	_, err := cache.Save(a.opts.Cache, anonymousName, volumes)
-	return err
+	if _, err := cache.Save(a.opts.Cache, anonymousName, volumes); err != nil {
+		return err
+	}
+	return a.opts.Cache.Remove(formerAnonymousName)
 }
 
 // pathsName is the cache entry that holds the hostpath.Memory.

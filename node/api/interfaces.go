@@ -252,6 +252,8 @@ type Status struct {
 	Down []string `json:"down,omitempty"`
 	// Unprotected lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.
 	Unprotected []string `json:"unprotected,omitempty"`
+	// OldCopies lists the anonymous volumes, as APP/VOLUME, that services have left behind.
+	OldCopies []string `json:"old_copies,omitempty"`
 	// AsOf is set if the response is stale.
 	AsOf *time.Time `json:"as_of,omitempty"`
 	// Advice describes current problems and how to fix them.

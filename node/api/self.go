@@ -43,6 +43,13 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 			st.Running++
 		}
 	}
+	if s.Hooks.OldCopies != nil {
+		for _, ref := range s.Hooks.OldCopies() {
+			if app, _, _ := strings.Cut(ref, "/"); p.Sees(app) {
+				st.OldCopies = append(st.OldCopies, ref)
+			}
+		}
+	}
 	st.Advice = advice(st.Self, st.Cluster.Config, nodes, instances, s.Now())
 	if s.AppStatus != nil {
 		apps := visible(p, s.AppStatus.Apps(), seeApp)

@@ -68,6 +68,8 @@ type Hooks struct {
 	// MarkSilenced sets the reason on each alert whose notifications are suppressed.
 	MarkSilenced func([]workload.Alert)
 	Children     Children
+	// OldCopies returns Status.OldCopies for all apps.
+	OldCopies func() []string
 }
 
 // Service implements the API operations. It is safe for concurrent use.

@@ -83,8 +83,8 @@ func (a *app) appChangeCommands() []command {
 		usage: "recreate the containers of an app, or of some services",
 		help: "Replaces the containers one at a time, like an update. New containers go to the nodes with the fewest containers, " +
 			"so a restart rebalances the app after a node returns. Instances that have data or are exclusive stay on their " +
-			"node. Data written inside the old containers is lost, including anonymous volumes such as an image's VOLUME; mount " +
-			"a named volume at that path to keep it. On a sub, restarts only the local containers, even if no master is reachable.",
+			"node. Files outside volumes and bind mounts are lost. " +
+			"On a sub, restarts only the local containers, even if no master is reachable.",
 		examples: []string{"piccolo app restart shop", "piccolo app restart shop/web", "piccolo app restart --all"},
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
 		local: func(c *ucli.Context) error {

@@ -79,7 +79,7 @@ func (a *app) offerMoves(c *ucli.Context, conn *client.HTTP, n topology.Node, st
 		stops := func(s placement.DrainStep) bool {
 			return s.Action == placement.DrainStops && slices.Contains(v.UsedBy, s.Instance)
 		}
-		if v.Node != n.ID || !slices.ContainsFunc(steps, stops) || slices.Contains(moved, v.Ref()) {
+		if v.Node != n.ID || v.Target != "" || !slices.ContainsFunc(steps, stops) || slices.Contains(moved, v.Ref()) {
 			continue
 		}
 		ref := sanitize(v.Ref())

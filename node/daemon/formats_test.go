@@ -33,7 +33,7 @@ const (
 func keepers(t *testing.T) []string {
 	t.Helper()
 	dirs := []string{
-		"../../topology", "../../store", "../../store/outbox", "../../gossip", "../agent", "../agent/fencer", "../alerting",
+		"../../topology", "../../store", "../../store/outbox", "../../gossip", "../agent", "../agent/fencer", "../agent/runner", "../alerting",
 		"../auth", "../api/backup", "../cluster/datadir", "../cluster/planrelay", "../master",
 		"../master/history", "../workload", "../workload/addressing",
 	}

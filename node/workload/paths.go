@@ -97,8 +97,30 @@ const MaxKeptPaths = 500
 // MaxAnonymous limits InstanceStatus.Anonymous.
 const MaxAnonymous = 8
 
+// DataAbove returns the writable named volume or bind mount that a path in the container would be part of, if there were
+// no anonymous volumes. Its target may be the path itself.
+func (s ContainerSpec) DataAbove(target string) (above Mount, ok bool) {
+	for _, m := range s.Mounts {
+		if (m.Type != MountVolume || m.Source != "") && PathWithin(target, m.Target) && len(m.Target) > len(above.Target) {
+			above = m
+		}
+	}
+	return above, above.HoldsData() && !above.ReadOnly
+}
+
+// ProtectsPath reports whether a path in a service's container is part of data that has copies or backups.
+func (a App) ProtectsPath(service, target string) bool {
+	s := a.Service(service)
+	if s == nil {
+		return false
+	}
+	above, ok := s.Spec.DataAbove(target)
+	p := a.Protections[above.Source]
+	return ok && (p.Copies != nil || p.Backup.To != "")
+}
+
 // AnonymousNote returns the note that a deploy shows for an anonymous volume of a service.
 func AnonymousNote(service, target string) string {
-	return "service " + service + " keeps " + target + " in an anonymous volume, which survives updates but starts empty on another node: " +
-		"mount a named volume there for data, or a tmpfs to update without stopping first"
+	return "service " + service + " keeps " + target + " in an anonymous volume, which survives updates but starts empty after a failover or a drain " +
+		"(each node keeps its newest old copy and the two largest before it): mount a named volume there for data, or a tmpfs to update without stopping first"
 }

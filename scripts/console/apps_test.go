@@ -162,7 +162,7 @@ func operateOneApp(c *cluster) {
 	before, err := c.api.Instances(c.t.Context(), "meter")
 	c.must(err)
 	b.click("Restart sensor")
-	b.waitInDialog("Data written to the old containers and their anonymous volumes is lost")
+	b.waitInDialog("Files outside volumes and bind mounts are lost")
 	b.check("")
 	b.click("Restart")
 	c.eventually("another container runs", func() error {

@@ -1,19 +1,132 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
 
-// Anonymous holds the names of anonymous volumes, including those that images declare, by workload.SlotName and mount
-// target. They pass from one container of a slot to the next, and are deleted when the slot leaves the node.
-type Anonymous map[string]map[string]string
+// AnonymousVolume is a volume without a name in the Compose file, which may be one that an image declares. It passes from
+// one container of its slot to the next. The Runner never deletes it.
+type AnonymousVolume struct {
+	// Name is the Podman name, Slot a workload.SlotName, and Target the path in the container.
+	Name   string `json:"name"`
+	Slot   string `json:"slot"`
+	Target string `json:"target"`
+	// Left is when it became an old copy, because its slot left the node or got other files.
+	Left time.Time `json:"left,omitzero"`
+	// Next means that this old copy replaces the slot's volume in the next container.
+	Next bool `json:"next,omitempty"`
+	// Problem is why its files could not be copied into the protected data above Target.
+	Problem string `json:"problem,omitempty"`
+}
+
+// Old reports whether the volume is an old copy.
+func (v AnonymousVolume) Old() bool { return !v.Left.IsZero() }
+
+// Anonymous lists a node's anonymous volumes. Old copies are in the order in which they were left.
+type Anonymous []AnonymousVolume
+
+// of returns the volumes for a slot's next container, by target.
+func (a Anonymous) of(slot string) (volumes map[string]AnonymousVolume) {
+	for _, v := range a {
+		if v.Slot == slot && (v.Next || !v.Old() && !volumes[v.Target].Next) {
+			if volumes == nil {
+				volumes = map[string]AnonymousVolume{}
+			}
+			volumes[v.Target] = v
+		}
+	}
+	return volumes
+}
+
+// Index returns the position of the volume with a Podman name, or -1.
+func (a Anonymous) Index(name string) int {
+	return slices.IndexFunc(a, func(v AnonymousVolume) bool { return v.Name == name })
+}
+
+// leave turns the current volumes that match into old copies.
+func (a Anonymous) leave(now time.Time, match func(AnonymousVolume) bool) Anonymous {
+	var stay, left Anonymous
+	for _, v := range a {
+		if v.Old() || !match(v) {
+			stay = append(stay, v)
+			continue
+		}
+		v.Left, v.Problem = now, ""
+		left = append(left, v)
+	}
+	return append(stay, left...)
+}
+
+// use makes v the current volume at its target, and the previous one an old copy.
+func (a Anonymous) use(now time.Time, v AnonymousVolume) Anonymous {
+	v.Left, v.Next = time.Time{}, false
+	a = a.leave(now, func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == v.Target && o.Name != v.Name })
+	if at := a.Index(v.Name); at >= 0 {
+		a[at] = v
+		return a
+	}
+	return append(a, v)
+}
+
+// Anonymous returns the node's anonymous volumes. The result must not be modified.
+func (w *Runner) Anonymous() Anonymous { return *w.anonymous.Load() }
+
+// ChangeAnonymous replaces the list with the result of edit, which may modify its argument, and saves it. A container
+// whose slot gets a Next volume is recreated.
+func (w *Runner) ChangeAnonymous(edit func(Anonymous) Anonymous) error {
+	if w.editAnonymous(edit) {
+		w.changed(func(in *inbox) { in.volumes = true })
+	}
+	return w.saveAnonymous()
+}
+
+// editAnonymous changes the list in memory, and reports whether it differs.
+func (w *Runner) editAnonymous(edit func(Anonymous) Anonymous) bool {
+	w.editing.Lock()
+	defer w.editing.Unlock()
+	next := edit(slices.Clone(w.Anonymous()))
+	if slices.Equal(next, w.Anonymous()) {
+		return false
+	}
+	w.anonymous.Store(&next)
+	w.unsaved.Store(&next)
+	if w.keeper != nil {
+		w.keeper.VolumesChanged()
+	}
+	return true
+}
+
+// recordAnonymous is ChangeAnonymous for the main loop. It saves in the background, so that a slow disk cannot delay it.
+func (w *Runner) recordAnonymous(edit func(Anonymous) Anonymous) {
+	if w.editAnonymous(edit) {
+		w.operations.Go(func() { _ = w.saveAnonymous() }) // logged, and repeated before a container is removed
+	}
+}
+
+// saveAnonymous returns once the latest list is saved.
+func (w *Runner) saveAnonymous() error {
+	w.saving.Lock()
+	defer w.saving.Unlock()
+	next := w.unsaved.Load()
+	if next == nil || w.opts.KeepAnonymous == nil {
+		return nil
+	}
+	if err := w.opts.KeepAnonymous(*next); err != nil {
+		w.opts.Logger.Warn("cannot save the names of anonymous volumes", "error", err)
+		return err
+	}
+	w.unsaved.CompareAndSwap(next, nil)
+	return nil
+}
 
 func slotOf(i workload.Instance) string { return workload.SlotName(i.App, i.Service, i.Slot) }
 
@@ -28,67 +141,45 @@ func anonymousOf(c *podman.Container, i workload.Instance) map[string]string {
 }
 
 // anonymousTargets returns the targets of the unit's anonymous volumes, or of those that await its next container.
-func (w *Runner) anonymousTargets(u *unit, i workload.Instance) []string {
-	volumes := w.anonymous[slotOf(i)]
+func (w *Runner) anonymousTargets(u *unit, i workload.Instance) (targets []string) {
 	if u.ctr != nil {
-		volumes = anonymousOf(u.ctr, i)
+		targets = slices.Sorted(maps.Keys(anonymousOf(u.ctr, i)))
+	} else {
+		targets = slices.Sorted(maps.Keys(w.Anonymous().of(slotOf(i))))
 	}
-	targets := slices.Sorted(maps.Keys(volumes))
 	return targets[:min(len(targets), workload.MaxAnonymous)]
 }
 
 // noteAnonymous records the anonymous volumes of the unit's container once it has run. Until then they hold no data, and
-// a power cut may leave them half created.
+// a power cut may leave them half created. Those of a one-off command are deleted with it.
 func (w *Runner) noteAnonymous(u *unit) {
 	if u.ctr == nil || len(u.ctr.VolumeAt) == 0 || u.ctr.StartedAt.IsZero() && !u.ctr.CutOff || u.noted == u.ctr.ID {
 		return
 	}
 	u.noted = u.ctr.ID
 	i := u.instance()
-	before := w.anonymous[slotOf(i)]
-	if next := labelled(before, anonymousOf(u.ctr, i)); !maps.Equal(before, next) {
-		w.setAnonymous(slotOf(i), next)
-	}
+	w.recordAnonymous(func(a Anonymous) Anonymous {
+		for target, name := range anonymousOf(u.ctr, i) {
+			if at := a.Index(name); i.Service != "" && (at < 0 || a[at].Old() && u.runs()) {
+				a = a.use(w.opts.Now(), AnonymousVolume{Name: name, Slot: slotOf(i), Target: target})
+			}
+		}
+		return a
+	})
 }
 
-// setAnonymous replaces a slot's volumes and saves them in the background, so that a slow disk cannot delay the main loop.
-func (w *Runner) setAnonymous(slot string, volumes map[string]string) {
-	next := Anonymous{}
-	maps.Copy(next, w.anonymous)
-	if next[slot] = volumes; volumes == nil {
-		delete(next, slot)
-	}
-	w.anonymous = next
-	w.unsaved.Store(&next)
-	w.operations.Go(w.saveAnonymous)
-}
-
-// saveAnonymous returns once the latest volumes are saved. A failure blocks nothing, so that a full disk can be cleared.
-func (w *Runner) saveAnonymous() {
-	w.saving.Lock()
-	defer w.saving.Unlock()
-	if next := w.unsaved.Load(); next == nil || w.opts.KeepAnonymous == nil {
-		return
-	} else if err := w.opts.KeepAnonymous(*next); err != nil {
-		w.opts.Logger.Warn("cannot save the names of anonymous volumes", "error", err)
-	} else {
-		w.unsaved.CompareAndSwap(next, nil)
-	}
-}
-
-// passesOn reports whether the anonymous volumes of the unit's container must outlive it. If Podman could not inspect the
-// container, they are unknown, and are kept too.
-func (w *Runner) passesOn(u *unit) bool {
-	slot := slotOf(u.instance())
-	return (len(w.anonymous[slot]) > 0 || u.refused > 0) &&
-		slices.ContainsFunc(w.order, func(o *unit) bool { return o.want != nil && slotOf(*o.want) == slot })
+// keepsVolumes reports whether the anonymous volumes of the unit's container must outlive it. If Podman could not inspect
+// the container, they are unknown, and are kept too.
+func (w *Runner) keepsVolumes(u *unit) bool {
+	a := w.Anonymous()
+	return u.refused > 0 || len(a.of(slotOf(u.instance()))) > 0 || slices.ContainsFunc(u.ctr.Volumes, func(name string) bool { return a.Index(name) >= 0 })
 }
 
 // anonymousInUse returns a reason if another planned instance of the unit's slot has the anonymous volumes. Two
 // containers must not write to them at once.
 func (w *Runner) anonymousInUse(u *unit) string {
 	slot := slotOf(*u.want)
-	if u.ctr != nil || len(w.anonymous[slot]) == 0 {
+	if u.ctr != nil || len(w.Anonymous().of(slot)) == 0 {
 		return ""
 	}
 	for _, o := range w.order {
@@ -99,51 +190,109 @@ func (w *Runner) anonymousInUse(u *unit) string {
 	return ""
 }
 
-// inherit mounts a slot's volumes wherever the spec would get a new anonymous volume.
-func (w *Runner) inherit(ctx context.Context, spec *podman.Spec, kept map[string]string) error {
-	if len(kept) == 0 {
+// compareAnonymous marks a container as outdated if its anonymous volumes are to be replaced or protected.
+func (w *Runner) compareAnonymous(u *unit) {
+	if u.want == nil || u.ctr == nil || u.want.Stopped || w.older || u.outdated != "" {
+		return
+	}
+	has := func(match func(AnonymousVolume) bool) bool {
+		return slices.ContainsFunc(w.Anonymous(), func(v AnonymousVolume) bool { return match(v) && v.Slot == slotOf(*u.want) })
+	}
+	if has(func(v AnonymousVolume) bool { return v.Next }) {
+		u.outdated = rehomed
+	} else if w.unenclosed(u) && !has(func(v AnonymousVolume) bool { return !v.Old() && v.Problem != "" }) {
+		u.outdated = "moving its anonymous volume into the protected one; recreating the container"
+	}
+}
+
+// inherit mounts a slot's volumes wherever the spec would get a new anonymous volume, except where the data above it has
+// those files.
+func (w *Runner) inherit(ctx context.Context, i workload.Instance, spec *podman.Spec) error {
+	kept := w.Anonymous().of(slotOf(i))
+	if len(kept) == 0 && (w.keeper == nil || !slices.ContainsFunc(i.Spec.Mounts, workload.Mount.HoldsData)) {
 		return nil
 	}
 	image, err := w.opts.Podman.Image(ctx, spec.Image)
 	if err != nil {
 		return err
 	}
+	fresh := anonymousMounts(*spec, image)
+	if len(fresh)+len(kept) == 0 {
+		return nil
+	}
 	volumes, err := w.opts.Podman.Volumes(ctx)
-	for _, target := range slices.Sorted(maps.Keys(kept)) {
-		at := slices.IndexFunc(spec.Mounts, func(m podman.Mount) bool { return m.Target == target })
-		switch {
-		case !slices.ContainsFunc(volumes, func(v podman.Volume) bool { return v.Name == kept[target] }): // the user deleted it
-		case at >= 0 && spec.Mounts[at].Type == podman.MountVolume && spec.Mounts[at].Source == "":
-			spec.Mounts[at].Source = kept[target]
-		case at < 0 && slices.ContainsFunc(image.Volumes, func(declared string) bool { return path.Clean(declared) == target }):
-			spec.Mounts = append(spec.Mounts, podman.Mount{Type: podman.MountVolume, Source: kept[target], Target: target})
+	if err != nil {
+		return err
+	}
+	e := &enclosure{Runner: w, instance: i, spec: *spec, dirs: map[string]string{}, kept: maps.Clone(kept)}
+	for _, v := range volumes {
+		e.dirs[v.Name] = v.Mountpoint
+	}
+	maps.DeleteFunc(e.kept, func(_ string, v AnonymousVolume) bool { _, ok := e.dirs[v.Name]; return !ok }) // the user deleted it
+	if err := e.run(ctx, fresh); err != nil {
+		return err
+	}
+	if len(kept)+len(e.enclosed) == 0 {
+		return nil
+	}
+	spec.Mounts = slices.DeleteFunc(spec.Mounts, func(m podman.Mount) bool { return m.Type == podman.MountVolume && m.Source == "" })
+	for _, m := range fresh {
+		if m.Source = e.kept[m.Target].Name; !slices.Contains(e.enclosed, m.Target) {
+			spec.Mounts = append(spec.Mounts, m)
 		}
 	}
-	return err
+	spec.NoImageVolumes = len(e.enclosed) > 0
+	if w.editAnonymous(func(a Anonymous) Anonymous { return e.record(a, kept) }) {
+		return w.saveAnonymous() // or a restart would replace the service's new files again
+	}
+	return nil
 }
 
-// sweepAnonymous deletes the remaining anonymous volumes of the slots that have left the node.
-func (w *Runner) sweepAnonymous(volumes []podman.Volume) {
+// anonymousMounts returns a mount for each anonymous volume that Podman would create for a spec, sorted by target.
+func anonymousMounts(spec podman.Spec, image podman.Image) []podman.Mount {
+	all := map[string]podman.Mount{}
+	for _, declared := range image.Volumes {
+		all[path.Clean(declared)] = podman.Mount{Type: podman.MountVolume, Target: path.Clean(declared)}
+	}
+	for _, m := range spec.Mounts {
+		if all[m.Target] = m; m.Type != podman.MountVolume || m.Source != "" {
+			delete(all, m.Target)
+		}
+	}
+	var mounts []podman.Mount
+	for _, target := range slices.Sorted(maps.Keys(all)) {
+		mounts = append(mounts, all[target])
+	}
+	return mounts
+}
+
+// record returns a with the volumes that the new container gets. planned holds those that it was meant to get.
+func (e *enclosure) record(a Anonymous, planned map[string]AnonymousVolume) Anonymous {
+	now := e.opts.Now()
+	for _, target := range slices.Sorted(maps.Keys(planned)) {
+		v, enclosed := cmp.Or(e.kept[target], planned[target]), slices.Contains(e.enclosed, target)
+		switch at := a.Index(v.Name); {
+		case at < 0: // deleted meanwhile
+		case e.kept[target].Name == "":
+			a = slices.Delete(a, at, at+1)
+		case enclosed:
+			a[at].Next, a[at].Problem = false, v.Problem
+			a = a.leave(now, func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == target })
+		default:
+			a = a.use(now, v)
+		}
+	}
+	return a
+}
+
+// sweepAnonymous turns the volumes of the slots that have left the node into old copies.
+func (w *Runner) sweepAnonymous() {
 	if !w.planned || w.older {
 		return
 	}
-	for slot, kept := range w.anonymous {
-		if slices.ContainsFunc(w.order, func(u *unit) bool { return slotOf(u.instance()) == slot }) {
-			continue
-		}
-		w.setAnonymous(slot, nil)
-		names := slices.Collect(maps.Values(kept))
-		w.operations.Go(func() {
-			ctx, cancel := context.WithTimeout(w.ctx, operationTimeout)
-			defer cancel()
-			for _, v := range volumes {
-				if !v.Anonymous || !slices.Contains(names, v.Name) {
-					continue
-				}
-				if err := w.opts.Podman.RemoveVolume(ctx, v.Name); err != nil {
-					w.opts.Logger.Warn("cannot remove an anonymous volume", "volume", v.Name, "error", err)
-				}
-			}
+	w.recordAnonymous(func(a Anonymous) Anonymous {
+		return a.leave(w.opts.Now(), func(v AnonymousVolume) bool {
+			return !slices.ContainsFunc(w.order, func(u *unit) bool { return slotOf(u.instance()) == v.Slot })
 		})
-	}
+	})
 }

@@ -57,9 +57,24 @@ func TestAnonymousVolumesFollowTheirSlot(t *testing.T) {
 		apply(instance("db"))
 		apply()
 		r.stop()
-		if len(r.engine.volumes)+len(r.opts.Anonymous) > 0 {
-			t.Errorf("the removed app left %v and %v", r.engine.volumes, r.opts.Anonymous)
+		if saved := r.opts.Anonymous; len(r.engine.volumes) != 2 || len(saved) != 2 || !saved[0].Old() || !saved[1].Old() {
+			t.Fatalf("the slot left %v and %+v, want two old copies", r.engine.volumes, saved)
 		}
 		r.start()
+
+		apply(db("4"))
+		second := r.engine.named(db("4").ID).VolumeAt
+		if second["/data"] == first["/data"] {
+			t.Fatal("the slot uses an old copy that was not restored")
+		}
+		err := r.ChangeAnonymous(func(a Anonymous) Anonymous { a[a.Index(first["/data"])].Next = true; return a })
+		r.after(time.Minute)
+		got, list := r.engine.named(db("4").ID).VolumeAt, r.Anonymous()
+		if err != nil || got["/data"] != first["/data"] || got["/var/db"] != second["/var/db"] {
+			t.Fatalf("after a restore of /data, it mounts %v: %v", got, err)
+		}
+		if len(r.engine.volumes) != 4 || list[list.Index(first["/data"])].Old() || !list[list.Index(second["/data"])].Old() {
+			t.Errorf("the replaced volume is no old copy: %+v", list)
+		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 // decide takes the next action for a unit, if any, and sets a deadline for revisiting it.
 func (w *Runner) decide(u *unit) {
 	w.compareHomes(u)
+	w.compareAnonymous(u)
 	switch {
 	case w.awaitOneOffs(u):
 	case u.busy != "":
@@ -99,7 +100,7 @@ func (w *Runner) forget(u *unit) {
 	w.signal(u, workload.LifeGone, noReason)
 	delete(w.units, u.id)
 	w.reorder()
-	if w.up && (w.leavesNetwork(u) || len(u.instance().Homes)+len(w.anonymous[slotOf(u.instance())]) > 0) {
+	if w.up && (w.leavesNetwork(u) || len(u.instance().Homes)+len(w.Anonymous().of(slotOf(u.instance()))) > 0) {
 		w.survey()
 	}
 }

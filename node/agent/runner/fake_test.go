@@ -170,7 +170,9 @@ func (e *engine) put(s podman.Spec, state podman.State) *fakeContainer {
 	}, damaged: e.spoilt}
 	b.VolumeAt = map[string]string{}
 	for _, target := range e.images[s.Image].Volumes {
-		b.VolumeAt[path.Clean(target)] = ""
+		if !s.NoImageVolumes {
+			b.VolumeAt[path.Clean(target)] = ""
+		}
 	}
 	for _, m := range s.Mounts {
 		if m.Type == podman.MountVolume {

@@ -67,6 +67,7 @@ type rig struct {
 	opts   Options
 	from   time.Time
 	stop   func()
+	keeper Keeper
 }
 
 // run calls test with a node that runs, in a bubble of time.
@@ -106,6 +107,7 @@ func (r *rig) start() {
 		r.t.Fatal(err)
 	}
 	w := r.Runner
+	w.SetKeeper(r.keeper)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(ctx) }()

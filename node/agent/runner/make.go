@@ -81,12 +81,12 @@ func (w *Runner) make(u *unit) {
 		return
 	}
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, noReason)
-	network, anonymous := "", w.anonymous[slotOf(i)]
+	network := ""
 	if host := w.networkLender(i); host != nil {
 		network = host.ctr.ID
 	}
 	w.operation(u, opMake, nil, makeTime, func(ctx context.Context) func() {
-		id, err := w.create(ctx, i, network, anonymous)
+		id, err := w.create(ctx, i, network)
 		if err != nil {
 			return func() {
 				if !w.lacks(u, err, asOf) {
@@ -156,8 +156,8 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 var errStalled = fmt.Errorf("no progress for %s", span(pullStall))
 
 // create creates the container and its networks, volumes and files. network is the ID of the container whose network it
-// shares, or empty. anonymous holds the slot's anonymous volumes.
-func (w *Runner) create(ctx context.Context, i workload.Instance, network string, anonymous map[string]string) (string, error) {
+// shares, or empty.
+func (w *Runner) create(ctx context.Context, i workload.Instance, network string) (string, error) {
 	if err := w.present(ctx, i); err != nil {
 		return "", err
 	}
@@ -183,7 +183,7 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 	}
 	spec, err := specOf(w.opts.Cluster, homed, w.opts.Files)
 	if err == nil {
-		err = w.inherit(ctx, &spec, anonymous)
+		err = w.inherit(ctx, i, &spec)
 	}
 	if err != nil {
 		return "", err

@@ -106,7 +106,7 @@ func (w *Runner) survey() {
 			} else {
 				w.surveyed(volumes, networks)
 				w.sweep(networks)
-				w.sweepAnonymous(volumes)
+				w.sweepAnonymous()
 			}
 			if w.surveyAgain {
 				w.surveyAgain = false
@@ -145,10 +145,11 @@ func (w *Runner) compareShares() {
 
 func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 	names, connected := []string{}, []string{}
+	before, anonymous := w.listed, w.Anonymous()
 	w.listed = nil
 	for _, v := range volumes {
 		w.listed = append(w.listed, v.Name)
-		if !v.Anonymous && len(names) < maxNames {
+		if !v.Anonymous && anonymous.Index(v.Name) < 0 && len(names) < maxNames {
 			names = append(names, v.Name)
 		}
 	}
@@ -161,6 +162,9 @@ func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 	slices.Sort(names)
 	slices.Sort(w.listed)
 	slices.Sort(connected)
+	if w.keeper != nil && !slices.Equal(before, w.listed) {
+		w.keeper.VolumesChanged()
+	}
 	w.mu.Lock()
 	same := slices.Equal(names, w.volumes) && slices.Equal(connected, w.networkNames)
 	w.volumes, w.networkNames = names, connected

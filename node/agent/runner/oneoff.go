@@ -60,7 +60,7 @@ func (w *Runner) RunOnce(ctx context.Context, r workload.ExecRequest, attach Att
 	}
 	i := o.instance(r)
 	defer w.release(o, i.ID)
-	id, err := w.create(w.ctx, i, o.network, nil) // if it were canceled, the container could appear after its removal
+	id, err := w.create(w.ctx, i, o.network) // if it were canceled, the container could appear after its removal
 	if err == nil {
 		code, err = attach(ctx, id, func() error { return w.startRouted(ctx, id, i) })
 	}

@@ -257,11 +257,11 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 	})
 }
 
-// remove removes the unit's container, and its anonymous volumes unless the next container needs them.
+// remove removes the unit's container, and its anonymous volumes only if it has never run.
 func (w *Runner) remove(u *unit) {
-	id, keep := u.ctr.ID, w.passesOn(u)
+	id, keep := u.ctr.ID, w.keepsVolumes(u)
 	w.operation(u, opRemove, w.stops, operationTimeout, func(ctx context.Context) func() {
-		w.saveAnonymous()
+		_ = w.saveAnonymous() // a failure must not keep a full disk from being cleared
 		err := w.opts.Podman.Remove(ctx, id, true, !keep)
 		return w.after(ctx, u, id, func() {
 			if err != nil && !errors.Is(err, podman.ErrNotFound) {

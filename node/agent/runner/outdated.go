@@ -283,7 +283,7 @@ func deviceNumbers(devices []workload.Device) string {
 }
 
 // devicesChanged reports whether the device numbers have changed since the container was created. It returns false if
-// the label is missing, because recreating the container would delete its anonymous volumes.
+// the label is missing, so that an upgrade restarts nothing.
 func (u *unit) devicesChanged() bool {
 	made, known := u.ctr.Labels[workload.LabelDevices]
 	return known && deviceNumbers(u.want.Spec.Devices) != made

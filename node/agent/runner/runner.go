@@ -106,9 +106,11 @@ type Runner struct {
 
 	// homing keeps a home volume from being removed before its container exists. Podman would create an empty one.
 	homing sync.RWMutex
-	// unsaved is the value of anonymous until it is on disk. saving serializes the writes.
-	unsaved atomic.Pointer[Anonymous]
-	saving  sync.Mutex
+	// anonymous is replaced under editing, never modified. unsaved is its value until that is on disk, and saving
+	// serializes the writes.
+	anonymous, unsaved atomic.Pointer[Anonymous]
+	editing, saving    sync.Mutex
+	keeper             Keeper // may be nil
 
 	// mu guards the inputs and outputs shared with other goroutines.
 	mu                    sync.Mutex
@@ -136,8 +138,6 @@ type Runner struct {
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
 	turns           int           // counts unit state changes
-	// anonymous is replaced, never modified, so that operations can read it.
-	anonymous Anonymous
 	// imagesChecked records when each image was last verified.
 	imagesChecked map[string]time.Duration
 	// surveying means that volumes and networks are being listed, and surveyAgain that they may have changed since.
@@ -175,8 +175,8 @@ type inbox struct {
 	// jobs and enabled hold the arguments of RunJob and Enable.
 	jobs    []*job
 	enabled map[string]bool
-	// networks means that Podman's networks may have changed.
-	networks bool
+	// networks and volumes mean that those of Podman may have changed.
+	networks, volumes bool
 }
 
 // New returns a Runner without starting it. Options.Cluster is required, or the Runner would claim unmanaged
@@ -188,11 +188,13 @@ func New(o Options) (*Runner, error) {
 	if o.Kill == nil {
 		o.Kill = killContainer
 	}
-	return &Runner{
+	w := &Runner{
 		opts: o, id: rand.Text(), unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
 		pulls: semaphore.NewWeighted(maxPulls), starts: semaphore.NewWeighted(maxStarts), stops: semaphore.NewWeighted(maxStops),
-		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects), anonymous: o.Anonymous, shares: o.Paths.Shares(),
-	}, nil
+		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects), shares: o.Paths.Shares(),
+	}
+	w.anonymous.Store(new(o.Anonymous))
+	return w, nil
 }
 
 // Apply sets the instances that the node should run. They must have passed Validate. No container is touched before the
@@ -373,7 +375,7 @@ func (w *Runner) read() {
 			u.routed = time.Time{} // so that restoreRoutes sets them again
 		}
 	}
-	if in.networks && w.up {
+	if (in.networks || in.volumes) && w.up {
 		w.survey()
 	}
 }

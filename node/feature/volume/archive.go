@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"slices"
@@ -85,6 +86,11 @@ func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) 
 	}
 	if v.Protection.Copies != nil || r.Snapshot != "" {
 		return s.exportProtected(ctx, v, r)
+	}
+	if a, ok := s.anonymous.Find(r.Volume); ok {
+		if r.Node = cmp.Or(r.Node, a.Node.ID); r.Stop && len(a.UsedBy) > 0 {
+			return api.Invalidf("--stop needs a named volume").WithHint("run `piccolo app stop %s/%s` before the export", a.App, a.Service)
+		}
 	}
 	n, err := s.nodeOf(v, r.Node)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/renameio/v2"
 	"github.com/klauspost/compress/zstd"
@@ -28,7 +29,8 @@ func Commands() []op.Command {
 		Examples: []string{"piccolo volume ls", "piccolo volume move shop/pgdata board-3"},
 	}, {
 		Path: "volume ls", Args: "[APP]", Usage: "list the volumes of apps and the nodes that store them", Stale: true,
-		Help:     "A volume without an app is left over from a removed app. Run `piccolo volume rm NAME` to delete its files.",
+		Help: "A volume without an app is left over from a removed app. Run `piccolo volume rm NAME` to delete its files. " +
+			"`piccolo volume restore` gives the old copy of an anonymous volume back to its service.",
 		Examples: []string{"piccolo volume ls", "piccolo volume ls shop", "piccolo volume ls -o json"},
 		Action:   op.Custom(runList),
 	}, {
@@ -71,7 +73,7 @@ func runList(ctx context.Context, c op.Doer, r struct {
 	}
 	out := op.Output{Value: list, Text: "No volumes found.", Columns: []string{"APP", "VOLUME", "NODE", "NAME", "IN USE BY", "SIZE", "NOTE"}}
 	for _, v := range list {
-		out.Rows = append(out.Rows, []any{v.App, v.Volume, v.node(), v.Name, v.UsedBy, v.size(), v.notes()})
+		out.Rows = append(out.Rows, []any{v.App, v.Volume, v.node(), v.name(), v.UsedBy, v.size(), v.notes()})
 	}
 	return out, err
 }
@@ -81,6 +83,14 @@ func (c VolumeCopy) node() any {
 		return []any{c.NodeName, " (as of ", *c.AsOf, ")"}
 	}
 	return c.NodeName
+}
+
+// name shortens the name of an anonymous volume, as Podman's commands allow.
+func (c VolumeCopy) name() string {
+	if c.Target != "" {
+		return fmt.Sprintf("%.12s", c.Name)
+	}
+	return c.Name
 }
 
 func (c VolumeCopy) size() any {
@@ -94,7 +104,12 @@ func (c VolumeCopy) notes() (notes []string) {
 	if c.Disk != nil {
 		notes = append(notes, diskNote(*c.Disk))
 	}
-	if c.Old {
+	if c.Target != "" {
+		notes = append(notes, "anonymous at "+c.Target)
+	}
+	if !c.Left.IsZero() {
+		notes = append(notes, "old copy of "+c.Left.Local().Format(time.DateTime))
+	} else if c.Old {
 		notes = append(notes, "old copy")
 	}
 	if len(c.Replaced) > 0 {
@@ -118,7 +133,7 @@ func runShow(ctx context.Context, c op.Doer, ref string) (op.Output, error) {
 		showHistory(*d.History, line)
 	}
 	for _, v := range d.Copies {
-		out.Rows = append(out.Rows, []any{v.node(), v.Name, v.UsedBy, v.size(), v.notes()})
+		out.Rows = append(out.Rows, []any{v.node(), v.name(), v.UsedBy, v.size(), v.notes()})
 		for _, path := range v.Replaced {
 			line("Replaced", path+" on "+v.NodeName)
 		}

@@ -25,8 +25,12 @@ type VolumeCopy struct {
 	workload.KeptVolume
 	// Path is the host path of a bind mount.
 	Path string `json:"path,omitempty"`
-	// Old means that the volume has moved to another node. No service uses this copy again.
+	// Target is the path in the container of an anonymous volume.
+	Target string `json:"target,omitempty"`
+	// Old means that the volume or its service has moved to another node. No service uses this copy again by itself.
 	Old bool `json:"old,omitempty"`
+	// Left is when an anonymous volume became an old copy.
+	Left time.Time `json:"left,omitzero"`
 	// Bytes is the size without holes. It is absent unless it was requested and the node measured it in time.
 	Bytes *int64 `json:"bytes,omitempty"`
 	// Replaced lists the paths of the earlier contents that imports, moves and restores have kept. It comes with Bytes.
@@ -55,7 +59,7 @@ type VolumeQuery struct {
 	Sizes bool `query:"sizes"`
 }
 
-// List lists the named volumes and writable bind mounts on each node, including old copies and those of removed apps.
+// List lists the volumes and writable bind mounts on each node, including old copies and those of removed apps.
 var List = op.Op[VolumeQuery, []VolumeCopy]{
 	ID: "listVolumeCopies", Route: "GET /api/v1/volumes/copies", Summary: "list the volumes and bind mounts on each node",
 	Needs: auth.AppsRead, On: op.Filtered[VolumeQuery],
@@ -149,7 +153,7 @@ func (s *server) copies() []VolumeCopy {
 			list[i].Old, list[i].UsedBy = true, nil
 		}
 	}
-	list = slices.Insert(list, 0, s.protectedCopies()...)
+	list = slices.Concat(s.protectedCopies(), list, s.anonymousCopies())
 	lean.SortStableFunc(list, func(a, b VolumeCopy) int { return a.Compare(b.KeptVolume) })
 	return list
 }

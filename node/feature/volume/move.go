@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"slices"
 
 	"piccolo.io/piccolo/node/api"
@@ -85,6 +84,10 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 	if out.Bytes, err = m.check(ctx); err != nil {
 		return out, err
 	}
+	if m.cargo, err = s.cargoOf(ctx, m.volumes, m.from, m.to, out.Bytes); err != nil {
+		return out, err
+	}
+	m.cargo.addTo(&out)
 	if err := s.places.Prefetch(ctx, m.to.ID, m.keys(), s.Apps()...); err != nil {
 		return out, err
 	}
@@ -115,6 +118,7 @@ type move struct {
 	from, to topology.Node
 	// parts lists what to copy.
 	parts []part
+	cargo *cargo
 }
 
 type part struct {
@@ -226,8 +230,7 @@ func (m *move) check(ctx context.Context) (total int64, err error) {
 			return 0, err
 		}
 		if total += source.Bytes; there.Free < total+transfer.Reserve {
-			return 0, api.Conflictf("not enough disk space on node %s: %s needed, %s free", m.to.Name, op.Bytes(total+transfer.Reserve), op.Bytes(there.Free)).
-				WithHint("free up space there, for example with `podman image prune --all`")
+			return 0, noSpace(m.to, total+transfer.Reserve, there.Free)
 		}
 		m.parts = append(m.parts, part{v, !there.Exists})
 	}
@@ -268,7 +271,7 @@ func (m *move) run(ctx context.Context) error {
 	if err := hold.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
 		return err
 	}
-	if err := m.copy(hold.Context()); err != nil {
+	if err := m.cargo.carry(hold.Context(), m.to, func() error { return m.copy(hold.Context()) }); err != nil {
 		m.undo(ctx)
 		e := *api.Classify(err)
 		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
@@ -286,13 +289,8 @@ func (m *move) copy(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r, w := io.Pipe()
-		go func() {
-			text := fmt.Sprintf("copying %s to %s", p.Ref(), m.to.Name)
-			_ = w.CloseWithError(from.Export(ctx, p.Place, op.Counting(ctx, text, before.Bytes, w)))
-		}()
-		staged, err := to.Stage(ctx, p.Place, r, transfer.Options{Size: before.Bytes, File: before.File})
-		_ = r.Close() // ends the export
+		step := fmt.Sprintf("copying %s to %s", p.Ref(), m.to.Name)
+		staged, err := transfer.Copy(ctx, from, p.Place, to, p.Place, transfer.Options{Size: before.Bytes, File: before.File}, step)
 		if err != nil {
 			return err
 		}

@@ -71,7 +71,24 @@ func (s *server) moveProtected(ctx context.Context, v place.Volume, r MoveReques
 	for _, v := range d.Volumes {
 		out.Volumes = append(out.Volumes, d.App+"/"+v.Name)
 	}
-	to, err := s.disks.Move(ctx, d, r.Node)
+	to, err := s.disks.Move(ctx, d, r.Node, func(to topology.Node, switchOver func() error) error {
+		from, _ := s.Cluster.Node(d.Writer) // zero if it was removed
+		m := &move{volumes: s.together(v)}
+		c, err := s.cargoOf(ctx, m.volumes, from, to, 0)
+		if err != nil {
+			return err
+		} else if len(c.volumes) == 0 {
+			return switchOver()
+		}
+		c.addTo(&out)
+		op.Report(ctx, op.Progress{Text: "stopping the services"})
+		hold, err := s.places.Hold(ctx, "moving its data to "+to.Name, m.data()...)
+		if err != nil {
+			return err
+		}
+		defer hold.Release()
+		return c.carry(hold.Context(), to, switchOver)
+	})
 	out.To = to.Name
 	return out, err
 }

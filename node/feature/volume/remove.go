@@ -50,6 +50,9 @@ var Remove = op.Op[RemoveRequest, Removed]{
 }
 
 func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) (Removed, error) {
+	if v, ok := s.anonymous.Find(r.Volume); ok {
+		return s.removeAnonymous(ctx, v, r)
+	}
 	out := Removed{Nodes: []string{}}
 	d, key, isProtected := s.diskOf(r.Volume)
 	for _, c := range s.withLeftovers(r.Volume) {

@@ -109,6 +109,9 @@ func (r RestoreRequest) operation() string {
 }
 
 func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest) ([]Restored, error) {
+	if v, ok := s.anonymous.Find(r.Volume); ok {
+		return s.restoreAnonymous(ctx, p, v, r)
+	}
 	var plain, mirrored []place.Volume
 	for _, v := range s.places.All() {
 		if v.Remote || !r.All && v.Ref() != r.Volume && (v.App != r.Volume || v.Protection == workload.Protection{}) {

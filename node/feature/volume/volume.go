@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/anonymous"
 	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/history"
@@ -21,17 +22,18 @@ import (
 
 type server struct {
 	*feature.Host
-	places  *place.Service
-	backups *backup.Service
-	disks   *disk.Service
-	history *history.Service
+	places    *place.Service
+	backups   *backup.Service
+	disks     *disk.Service
+	history   *history.Service
+	anonymous *anonymous.Service
 }
 
 // Serve adds the feature to a node's API and control plane.
 func Serve(h *feature.Host) { serve(h) }
 
 func serve(h *feature.Host) *server {
-	s := &server{Host: h, places: place.New(h)}
+	s := &server{Host: h, places: place.New(h), anonymous: anonymous.New(h)}
 	s.disks = disk.New(h, s.places)
 	h.Admit(s.namesFree)
 	h.Cluster.AlsoList(s.protectedVolumes)
@@ -59,6 +61,7 @@ func serve(h *feature.Host) *server {
 func ServeNode(n *feature.Node) {
 	transfer.ServeNode(n)
 	place.ServeNode(n)
+	anonymous.ServeNode(n)
 	backup.ServeNode(n)
 	history.ServeNode(n, disk.ServeNode(n))
 }
@@ -74,7 +77,10 @@ func OfVolume(ref string) auth.Resource {
 // find returns a volume whose files p may access.
 func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
 	v, err := s.places.Find(ref)
-	if err != nil {
+	if _, ok := s.anonymous.Find(ref); ok && err != nil {
+		return v, api.Conflictf("volume %s is anonymous, so it does not support this operation", ref).
+			WithHint("it moves with its service's named volumes; to give it a name, mount a named volume at its path")
+	} else if err != nil {
 		return v, err
 	}
 	if v.Remote {

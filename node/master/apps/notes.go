@@ -18,11 +18,11 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 			anonymous := func(i workload.InstanceStatus) bool {
 				return i.Service == s.Name && slices.Contains(i.Anonymous, now.Target)
 			}
-			if now.Type == workload.MountVolume && now.Source == "" {
+			if protected := app.ProtectsPath(s.Name, now.Target); now.Type == workload.MountVolume && now.Source == "" && !protected {
 				notes = append(notes, workload.AnonymousNote(s.Name, now.Target))
-			} else if now.HoldsData() && slices.ContainsFunc(placed, anonymous) {
+			} else if now.HoldsData() && !protected && slices.ContainsFunc(placed, anonymous) {
 				notes = append(notes, fmt.Sprintf("service %s starts without the files of its anonymous volume at %s: "+
-					"to keep them, run `piccolo app rollback %s` and save them with `piccolo cp`", s.Name, now.Target, app.Name))
+					"they are kept, and `piccolo volume ls %s` lists them for `volume export` and `volume import`", s.Name, now.Target, app.Name))
 			}
 			if was := replacedData(before, app, s.Name, now); was != "" {
 				notes = append(notes, fmt.Sprintf("service %s mounts %s instead of %s at %s, and starts empty unless that already has files: "+

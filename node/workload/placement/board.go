@@ -122,7 +122,10 @@ func (p *planner) put(it *item, from *board, why string) {
 func (b *Board) leftBehind(i workload.Instance) string {
 	for _, old := range b.Assigned {
 		if targets := b.Statuses[old.ID].Anonymous; len(targets) > 0 && slotOf(old) == slotOf(i) {
-			return "it starts empty at " + andList(targets) + ", because anonymous volumes do not move"
+			if b.Node.Format < 4 {
+				return "it starts empty at " + andList(targets) + ", because anonymous volumes do not move"
+			}
+			return "it starts empty at " + andList(targets) + ", and " + b.Node.Name + " keeps those files as an old copy"
 		}
 	}
 	return ""

@@ -38,7 +38,7 @@ func (s Situation) Unbalanced(all bool) (services, rollingOut []string) {
 }
 
 // restartsUnnoticed reports whether all instances of the service are serving, and would be until their replacements are.
-// It also requires that no container has a volume: a move loses anonymous ones.
+// It also requires that no container has a volume: a move leaves anonymous ones behind.
 func (s *service) restartsUnnoticed() bool {
 	steady := func(it *item) bool {
 		return it.serves() && it.status.State.Runs() && it.Gate == "" && it.status.NoVolumes

@@ -50,8 +50,9 @@ func (s *Service) destination(ctx context.Context, g group, r Record) (string, e
 }
 
 // Move makes another node the writer of a disk, and returns that node. The services keep running until it has a current
-// copy. ref may be empty to choose a node. If ctx ends first, the move is called off.
-func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.Node, err error) {
+// copy. ref may be empty to choose a node. If ctx ends first, the move is called off. Once the node is prepared, Move calls
+// around, which must call its argument to move the disk.
+func (s *Service) Move(ctx context.Context, r Record, ref string, around func(topology.Node, func() error) error) (to topology.Node, err error) {
 	g, err := s.groupOf(r)
 	if err == nil && ref == "" {
 		ref, err = s.destination(ctx, g, r)
@@ -77,11 +78,16 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 	if err == nil {
 		err = s.places.Prefetch(ctx, to.ID, r.Keys(), g.app)
 	}
-	if err == nil {
-		err = s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error { r.Target = to.ID; return nil })
-	}
 	if err != nil {
 		return to, err
+	}
+	return to, around(to, func() error { return s.move(ctx, r, to) })
+}
+
+func (s *Service) move(ctx context.Context, r Record, to topology.Node) error {
+	err := s.Edit(ctx, records.Writer{}, r.ID, func(r *Record) error { r.Target = to.ID; return nil })
+	if err != nil {
+		return err
 	}
 	if err = s.followMove(ctx, r.ID, to); err != nil {
 		added := !slices.Contains(r.Nodes(), to.ID)
@@ -94,7 +100,7 @@ func (s *Service) Move(ctx context.Context, r Record, ref string) (to topology.N
 			return nil
 		})
 	}
-	return to, err
+	return err
 }
 
 // followMove reports the progress of a move until the disk is mounted on its target.

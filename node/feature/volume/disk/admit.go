@@ -233,7 +233,22 @@ func (s *Service) survey(ctx context.Context, g group) (origin string, bytes int
 		}
 		bytes += u.Bytes
 	}
+	if origin == "" && len(g.disks) == 0 {
+		origin = s.enclosing(g)
+	}
 	return origin, bytes, nil
+}
+
+// enclosing returns the ID of a node on which one of the group's services has an anonymous volume that belongs on the
+// disk, or "". Only the writer can copy it there.
+func (s *Service) enclosing(g group) string {
+	for _, i := range s.h.Manager().Placed(g.app.Name) {
+		belongs := func(target string) bool { return g.app.ProtectsPath(i.Service, target) }
+		if i.State != workload.StateLost && slices.Contains(g.services, i.Service) && slices.ContainsFunc(i.Anonymous, belongs) {
+			return i.Node
+		}
+	}
+	return ""
 }
 
 // origin returns the ID of the node that may have plain data, or "" if none does.
@@ -297,7 +312,7 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 	if origin == "" {
 		r.Writer = nodes[0]
 	} else if order := s.candidates(g); len(order) > 0 && order[0] != origin && (s.critical(origin) || s.critical(order[0])) {
-		if slices.Contains(nodes, order[0]) {
+		if slices.Contains(nodes, order[0]) && s.enclosing(g) == "" {
 			r.Target = order[0] // the writer moves once the data has been copied
 		}
 	}

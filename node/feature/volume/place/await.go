@@ -22,6 +22,23 @@ const (
 
 var errBusy = api.Conflictf("another operation on this volume is in progress").WithHint("try again when it has finished")
 
+// Await shows a step as the request's progress until done returns true, for as long as services may take to start.
+func (s *Service) Await(ctx context.Context, step string, done func() bool) {
+	await(ctx, startTimeout, step, done)
+}
+
+// AwaitReplaced waits until an instance is ready in another container, unless it is stopped or fails.
+func (s *Service) AwaitReplaced(ctx context.Context, before workload.InstanceStatus) {
+	s.Await(ctx, "restarting the service", func() bool {
+		app, _ := s.h.Cluster.App(before.App) // zero if it was removed
+		service := app.Service(before.Service)
+		return service == nil || !slices.ContainsFunc(s.h.Manager().Placed(before.App), func(i workload.InstanceStatus) bool {
+			over := i.Halted || i.Completed || i.State == workload.StateLost || i.Failures > before.Failures+1
+			return i.ID == before.ID && i.Node == before.Node && !over && (i.Container == before.Container || !i.Good(*service))
+		})
+	})
+}
+
 // await shows a step as the request's progress until done returns true, and reports whether it did so in time.
 func await(ctx context.Context, timeout time.Duration, step string, done func() bool) bool {
 	for deadline := time.Now().Add(timeout); !done(); {

@@ -25,6 +25,7 @@ const (
 	doSetAside  = "set-aside"
 	doRemove    = "remove"
 	doRemoveOld = "remove-old"
+	doMark      = "mark"
 )
 
 // job is a request to a node, and the argument of the privileged command, for which Place.Path is always set.

@@ -44,7 +44,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) error {
 		return err
 	}
 	defer root.Close()
-	x := &extractor{ctx: ctx, root: root, strip: o.Strip, skipDevices: o.SkipDevices, buffer: make([]byte, 64*block)}
+	x := &extractor{ctx: ctx, root: root, strip: o.Strip, skipDevices: o.SkipDevices, noReserve: o.NoReserve, buffer: make([]byte, 64*block)}
 	switch err = x.all(in); {
 	case err == nil:
 		return nil
@@ -58,6 +58,7 @@ func extract(ctx context.Context, dir string, in io.Reader, o Options) error {
 }
 
 type extractor struct {
+	noReserve   bool
 	ctx         context.Context
 	root        *os.Root
 	strip       int
@@ -241,7 +242,7 @@ func (x *extractor) leave(name string) error {
 
 // spend accounts for n more bytes. It fails before the disk is full, because the node needs that disk too.
 func (x *extractor) spend(n int) error {
-	if x.unchecked += n; x.unchecked < checkEvery {
+	if x.unchecked += n; x.unchecked < checkEvery || x.noReserve {
 		return x.ctx.Err()
 	}
 	x.unchecked = 0

@@ -36,6 +36,9 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	if j.Do == doExport {
 		return "", export(ctx, path, len(j.Place.Binds) > 0, out)
 	}
+	if j.Do == doMark {
+		return "", mark(path)
+	}
 	if err := replaceable(path); err != nil {
 		return "", err
 	}

@@ -89,6 +89,8 @@ type Options struct {
 	IfMissing bool `json:"if_missing,omitempty"`
 	// SkipDevices leaves out device nodes and hard links to them, instead of refusing the archive.
 	SkipDevices bool `json:"skip_devices,omitempty"`
+	// NoReserve lets the files use the space of Reserve.
+	NoReserve bool `json:"no_reserve,omitempty"`
 }
 
 // Node runs transfers on one node. Its methods do not check whether containers use a place.

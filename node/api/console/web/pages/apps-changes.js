@@ -66,7 +66,7 @@ export function Restart(props) {
   const n = wanted(app, service);
   const effect = html`
     <p>This recreates ${count(n, 'container')}${n > 1 && ', one at a time, like an update'}. Instances that have data or are exclusive stay on their node; others may move to a node with fewer containers.</p>
-    <p>Data written to the old containers and their anonymous volumes is lost. Named volumes are kept.</p>`;
+    <p>Files outside volumes and bind mounts are lost.</p>`;
   return html`
     <${ConfirmButton} label="Restart" name="Restart ${service ?? app.name}" title="Restart ${service ?? app.name}?" effect=${effect}
       run=${() => post(props, 'restart', service ? { services: [service] } : {})} />`;

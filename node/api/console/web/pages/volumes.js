@@ -57,7 +57,7 @@ function List() {
   const { data, error } = useLoad('/volumes/copies', refresh);
   const backups = useLoad('/backups/status', refresh);
   const columns = [
-    { title: 'Volume', cell: (v) => html`<a href=${link('volumes', refOf(v))}>${refOf(v)}</a><${Note} text=${v.path} />` },
+    { title: 'Volume', cell: (v) => html`<a href=${link('volumes', refOf(v))}>${refOf(v)}</a><${Note} text=${v.path ?? (v.target && `anonymous at ${v.target}`)} />` },
     { title: 'Node', class: 'word', cell: (v) => html`<${NodeLink} name=${v.node_name} />${v.as_of && html`<small>lost</small>`}` },
     { title: 'Protection', cell: (v) => backups.data && html`<${Protection} volume=${v} backups=${backups.data.filter((b) => b.name === refOf(v))} />` },
     { title: 'In use', class: 'tight', cell: (v) => (v.used_by?.length ? 'yes' : 'no') },

@@ -1,0 +1,220 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/anonymous"
+	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// anonymousCopies returns the entries of the anonymous volumes.
+func (s *server) anonymousCopies() (list []VolumeCopy) {
+	for _, v := range s.anonymous.All() {
+		c := VolumeCopy{Target: v.Target, Old: len(v.UsedBy) == 0, key: v.Name, place: v.Place()}
+		c.KeptVolume = workload.KeptVolume{
+			Name: v.Name, App: v.App, Volume: strings.TrimPrefix(v.Ref(), v.App+"/"), Node: v.Node.ID, NodeName: v.Node.Name, UsedBy: v.UsedBy,
+		}
+		if v.Node.Lost() {
+			c.AsOf = new(v.Node.LostAt())
+		}
+		if c.Old {
+			c.Left = cmp.Or(v.Left, v.Node.LostAt())
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// reachable returns an error if the node of an anonymous volume is lost.
+func (s *server) reachable(v anonymous.Volume) error {
+	if !v.Node.Lost() {
+		return nil
+	}
+	return cmp.Or[error](s.places.Restarting(v.Node.ID),
+		api.Unavailablef("volume %s is on node %s, which is lost", v.Ref(), v.Node.Name).WithHint("bring the node back first"))
+}
+
+func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r RemoveRequest) (Removed, error) {
+	out := Removed{Nodes: []string{v.Node.Name}}
+	if r.Node != "" {
+		if n, err := s.Cluster.Node(r.Node); err != nil || n.ID != v.Node.ID {
+			return Removed{}, cmp.Or[error](err, api.NotFoundf("volume %s has no files on node %s", r.Volume, n.Name))
+		}
+	}
+	if err := s.reachable(v); err != nil {
+		return Removed{}, err
+	}
+	if app, _ := s.Cluster.App(v.App); len(v.UsedBy) > 0 && app.Service(v.Service) != nil {
+		return Removed{}, api.Conflictf("the files of volume %s belong to a service", r.Volume).WithHint("remove the service or the app first")
+	}
+	s.places.Await(ctx, "waiting for the service to stop", func() bool {
+		now, ok := s.anonymous.Find(r.Volume)
+		return !ok || now.Old() || now.Node.Lost()
+	})
+	if _, ok := s.anonymous.Find(r.Volume); !ok { // it was empty
+		return out, nil
+	}
+	return out, s.anonymous.Remove(ctx, v)
+}
+
+// restoreAnonymous gives an old copy, and those that its instance left at the same time, back to the service. The service
+// keeps running until the files are on its node, and its present files become old copies.
+func (s *server) restoreAnonymous(ctx context.Context, p auth.Principal, v anonymous.Volume, r RestoreRequest) ([]Restored, error) {
+	if r != (RestoreRequest{Volume: r.Volume}) {
+		return nil, api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).WithHint("restore it without options")
+	}
+	if err := cmp.Or(s.Cluster.MayReach(p, v.App), s.reachable(v)); err != nil {
+		return nil, err
+	}
+	if len(v.UsedBy) > 0 {
+		return []Restored{{Volume: r.Volume, Node: v.Node.Name, Skipped: "its service uses it"}}, nil
+	} else if !v.Old() {
+		return nil, api.Interruptedf("the former instance of volume %s is still stopping", r.Volume).WithHint("try again in a minute")
+	}
+	heir, err := s.heir(v)
+	if err != nil {
+		return nil, err
+	}
+	together := slices.DeleteFunc(s.anonymous.All(), func(o anonymous.Volume) bool {
+		return o.Node.ID != v.Node.ID || o.Slot != v.Slot || !o.Left.Equal(v.Left) || s.fits(o) != nil
+	})
+	if err := s.fits(v); err != nil {
+		return nil, err
+	}
+	var out []Restored
+	for i, o := range together {
+		together[i].Slot = workload.SlotName(heir.App, heir.Service, heir.Slot)
+		out = append(out, Restored{Volume: o.Ref(), Node: heir.NodeName, Time: o.Left})
+	}
+	to, err := s.Cluster.Node(heir.Node)
+	if err != nil {
+		return nil, err
+	}
+	passed, err := s.anonymous.Pass(ctx, together, to)
+	if err != nil {
+		return nil, err
+	}
+	s.places.AwaitReplaced(ctx, heir)
+	for _, o := range passed {
+		if now, _ := s.anonymous.Find(o.Ref()); now.Old() && now.Problem != "" {
+			return nil, api.Unavailablef("cannot restore %s: %s", o.Target, now.Problem)
+		}
+	}
+	return out, nil
+}
+
+// heir returns the instance that gets an old copy: the one in the same slot, or else the service's only one.
+func (s *server) heir(v anonymous.Volume) (workload.InstanceStatus, error) {
+	all := slices.DeleteFunc(s.Manager().Placed(v.App), func(i workload.InstanceStatus) bool {
+		planned := func(o workload.Instance) bool { return o.ID == i.ID }
+		return i.Service != v.Service || i.State == workload.StateLost || !slices.ContainsFunc(s.PlanOf(i.Node).Instances, planned)
+	})
+	same := slices.DeleteFunc(slices.Clone(all), func(i workload.InstanceStatus) bool { return workload.SlotName(i.App, i.Service, i.Slot) != v.Slot })
+	switch {
+	case len(same) == 1:
+		return same[0], nil
+	case len(all) == 1:
+		return all[0], nil
+	case len(same) > 1:
+		return workload.InstanceStatus{}, api.Interruptedf("service %s/%s is being updated or moved", v.App, v.Service).WithHint("try again when it has finished")
+	}
+	return workload.InstanceStatus{}, api.Conflictf("no instance of service %s/%s can get volume %s", v.App, v.Service, v.Ref()).
+		WithHint("deploy or scale the service first, or save the files with `piccolo volume export %s FILE`", v.Ref())
+}
+
+// fits returns an error if the service now mounts something else in the place of an anonymous volume.
+func (s *server) fits(v anonymous.Volume) error {
+	app, err := s.Cluster.App(v.App)
+	if err != nil || app.Service(v.Service) == nil {
+		return cmp.Or[error](err, api.NotFoundf("service %s/%s not found", v.App, v.Service))
+	}
+	for _, m := range app.Service(v.Service).Spec.Mounts {
+		if m.Target == v.Target && (m.Source != "" || m.Type != workload.MountVolume) {
+			return api.Conflictf("service %s/%s no longer has an anonymous volume at %s", v.App, v.Service, v.Target).
+				WithHint("copy the files with `piccolo volume export %s FILE` and `piccolo volume import`", v.Ref())
+		}
+	}
+	return nil
+}
+
+// cargo is the anonymous volumes that go along when their services move.
+type cargo struct {
+	*server
+	volumes []anonymous.Volume
+	bytes   int64
+}
+
+// cargoOf returns the anonymous volumes with files that the services of some volumes have on a node. It fails if they
+// cannot go to another node, which also needs room for other bytes.
+func (s *server) cargoOf(ctx context.Context, volumes []place.Volume, from, to topology.Node, other int64) (*cargo, error) {
+	c := &cargo{server: s}
+	moves := func(app, service string) bool {
+		return slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.App == app && slices.Contains(v.Services, service) })
+	}
+	for _, i := range s.ReportOf(from.ID).Instances {
+		if err := anonymous.Supported(from); err != nil && len(i.Anonymous) > 0 && moves(i.App, i.Service) {
+			return nil, fmt.Errorf("service %s/%s would lose %s: %w", i.App, i.Service, i.Anonymous[0], err)
+		}
+	}
+	for _, v := range s.anonymous.All() {
+		if v.Node.ID != from.ID || v.Old() || len(v.UsedBy) == 0 || !moves(v.App, v.Service) {
+			continue
+		}
+		u, err := transfer.On(s.Host, from.ID).Stat(ctx, v.Place())
+		if err != nil {
+			return nil, err
+		} else if u.Exists && !u.Empty {
+			c.volumes, c.bytes = append(c.volumes, v), c.bytes+u.Bytes
+		}
+	}
+	if len(c.volumes) == 0 {
+		return c, nil
+	}
+	if err := anonymous.Supported(to); err != nil {
+		return nil, err
+	}
+	there, err := transfer.On(s.Host, to.ID).Stat(ctx, c.volumes[0].Place())
+	if need := other + c.bytes + transfer.Reserve; err == nil && there.Free < need {
+		err = noSpace(to, need, there.Free)
+	}
+	return c, err
+}
+
+func noSpace(n topology.Node, need, free int64) error {
+	return api.Conflictf("not enough disk space on node %s: %s needed, %s free", n.Name, op.Bytes(need), op.Bytes(free)).
+		WithHint("free up space there, for example with `podman image prune --all`")
+}
+
+// carry copies the volumes, whose services must be stopped, and calls finish. If that fails, it deletes the copies.
+func (c *cargo) carry(ctx context.Context, to topology.Node, finish func() error) error {
+	passed, err := c.anonymous.Pass(ctx, c.volumes, to)
+	if err != nil {
+		return err
+	}
+	if err = finish(); err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), showTime)
+		defer cancel()
+		for _, v := range passed {
+			_ = c.anonymous.Remove(ctx, v) // otherwise it is listed as an old copy
+		}
+	}
+	return err
+}
+
+// addTo adds the volumes to the result of a move.
+func (c *cargo) addTo(m *Moved) {
+	for _, v := range c.volumes {
+		m.Volumes = append(m.Volumes, v.Ref())
+	}
+	m.Bytes += c.bytes
+}

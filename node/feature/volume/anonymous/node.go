@@ -1,0 +1,269 @@
+package anonymous
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"piccolo.io/piccolo/node/agent/runner"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/loop"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology/lean"
+)
+
+const (
+	// name identifies the feature in plans, reports and calls, and format is the first that has it.
+	name, format = "anonymous", 4
+	// keptEarlier is the number of old copies of one path that a node keeps in addition to the newest.
+	keptEarlier = 2
+	// maxReported limits a report. Further old copies appear when the user has deleted some.
+	maxReported = 200
+)
+
+// request asks a node to delete a volume, or to pass volumes to the next containers of their slots.
+type request struct {
+	Remove string           `json:"remove,omitempty"`
+	Next   runner.Anonymous `json:"next,omitempty"`
+}
+
+// keeper is the runner.Keeper of a node.
+type keeper struct {
+	*feature.Node
+	here transfer.Node
+	// protected holds the plan's part: mount targets by instance ID.
+	protected atomic.Pointer[map[string][]string]
+	changed   chan struct{}
+	// deleting keeps a request from choosing an old copy that is being pruned.
+	deleting sync.Mutex
+}
+
+// ServeNode adds the part that runs on every node.
+func ServeNode(n *feature.Node) {
+	k := &keeper{Node: n, here: transfer.Here(n), changed: make(chan struct{}, 1)}
+	k.protected.Store(&map[string][]string{})
+	n.Runner.SetKeeper(k)
+	n.OnPlan(name, func(part json.RawMessage) {
+		var protected map[string][]string
+		_ = json.Unmarshal(part, &protected) // most plans have none
+		k.protected.Store(&protected)
+	})
+	n.Handle(name, k.handle)
+	k.report(n.Runner.Anonymous())
+	n.Go(k.run)
+}
+
+func (k *keeper) Protected(instance string) []string { return (*k.protected.Load())[instance] }
+
+func (k *keeper) VolumesChanged() { wake.Up(k.changed) }
+
+func (k *keeper) Enclosed(dir, sub string) bool { return transfer.Marked(dir, sub) }
+
+func (k *keeper) Enclose(ctx context.Context, volume, dir, sub string, replace bool) error {
+	from, to := transfer.Place{Volume: volume}, transfer.Place{Path: filepath.Join(dir, sub), Binds: []string{dir}}
+	there, err := k.here.Stat(ctx, to)
+	if err != nil {
+		return err
+	}
+	if replace || !there.Exists || there.Empty {
+		source, err := k.here.Stat(ctx, from)
+		if err != nil {
+			return err
+		}
+		_, total, _ := disk.Space(dir) // a protected disk may be smaller than the usual reserve
+		if need := source.Bytes + min(transfer.Reserve, total/10); there.Free < need {
+			return api.Conflictf("not enough space: %s needed, %s free", op.Bytes(need), op.Bytes(there.Free))
+		}
+		staged, err := transfer.Copy(ctx, k.here, from, k.here, to, transfer.Options{NoReserve: true}, "")
+		if err != nil {
+			return err
+		}
+		defer staged.Discard(ctx)
+		if _, err := staged.Commit(ctx); err != nil {
+			return err
+		}
+	}
+	return k.here.Mark(ctx, to)
+}
+
+func (k *keeper) handle(ctx context.Context, body json.RawMessage, _ io.ReadWriter) error {
+	var r request
+	if err := json.Unmarshal(body, &r); err != nil {
+		return err
+	}
+	k.deleting.Lock()
+	defer k.deleting.Unlock()
+	if r.Remove != "" {
+		if k.Runner.Anonymous().Index(r.Remove) < 0 {
+			return api.NotFoundf("the volume has already been deleted")
+		}
+		return k.remove(ctx, r.Remove)
+	}
+	for _, v := range r.Next {
+		if exists, err := k.here.Exists(ctx, transfer.Place{Volume: v.Name}); err != nil || !exists {
+			return cmp.Or[error](err, api.NotFoundf("the old copy of %s has been deleted", v.Target))
+		}
+	}
+	return k.Runner.ChangeAnonymous(func(list runner.Anonymous) runner.Anonymous { return withNext(list, r.Next) })
+}
+
+// withNext returns list with next as the only volumes that wait for their slots and targets.
+func withNext(list, next runner.Anonymous) runner.Anonymous {
+	for _, v := range next {
+		if list.Index(v.Name) < 0 {
+			list = append(list, v)
+		}
+		for i, o := range list {
+			if o.Slot == v.Slot && o.Target == v.Target && o.Old() {
+				list[i].Next, list[i].Problem = o.Name == v.Name, ""
+			}
+		}
+	}
+	return list
+}
+
+func (k *keeper) remove(ctx context.Context, volume string) error {
+	if err := k.Podman.RemoveVolume(ctx, volume); errors.Is(err, podman.ErrInUse) {
+		return api.Conflictf("a container still uses the volume").WithHint("try again when it has been removed")
+	} else if err != nil {
+		return err
+	}
+	return k.Runner.ChangeAnonymous(func(list runner.Anonymous) runner.Anonymous {
+		return slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool { return v.Name == volume })
+	})
+}
+
+// run prunes, reports and announces the old copies after each change.
+func (k *keeper) run(ctx context.Context) error {
+	announced := k.Runner.Anonymous()
+	for loop.Wait(ctx, k.changed, 0) {
+		list := k.prune(ctx)
+		k.report(list)
+		for _, v := range list {
+			if at := announced.Index(v.Name); v.Old() && !v.Next && (at < 0 || !announced[at].Old()) {
+				k.event(v, " is no longer in use, and is kept as old copy ", ref(v), ": see `piccolo volume ls`")
+			}
+		}
+		announced = list
+	}
+	return nil
+}
+
+func (k *keeper) event(v runner.AnonymousVolume, text ...any) {
+	app, service, _ := split(v.Slot)
+	k.Event("OldCopy", app, v.Name, workload.SeverityWarning,
+		workload.Say(slices.Concat([]any{"app ", app, ": the anonymous volume of ", service, " at ", v.Target}, text)...))
+}
+
+// report reports the current volumes, and the newest old copies that fit.
+func (k *keeper) report(list runner.Anonymous) {
+	list = slices.Clone(list)
+	for i := 0; len(list) > maxReported && i < len(list); i++ {
+		if list[i].Old() {
+			list, i = slices.Delete(list, i, i+1), i-1
+		}
+	}
+	if len(list) == 0 {
+		list = nil
+	}
+	k.Report(name, list)
+}
+
+// prune deletes the old copies that are empty or surplus, and returns the volumes that exist.
+func (k *keeper) prune(ctx context.Context) runner.Anonymous {
+	k.deleting.Lock()
+	defer k.deleting.Unlock()
+	list := slices.Clone(k.Runner.Anonymous())
+	spare := func(v runner.AnonymousVolume) bool { return v.Old() && !v.Next }
+	if !slices.ContainsFunc(list, spare) {
+		return list
+	}
+	volumes, err := k.Podman.Volumes(ctx)
+	if err != nil {
+		return list
+	}
+	dirs := map[string]string{}
+	for _, v := range volumes {
+		dirs[v.Name] = v.Mountpoint
+	}
+	list = slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool {
+		return spare(v) && isEmpty(dirs[v.Name]) && k.remove(ctx, v.Name) == nil
+	})
+	old := slices.DeleteFunc(slices.Clone(list), func(v runner.AnonymousVolume) bool { return !spare(v) })
+	for _, v := range surplus(old, func(v runner.AnonymousVolume) (int64, error) {
+		u, err := k.here.Stat(ctx, transfer.Place{Volume: v.Name})
+		return u.Bytes, err
+	}) {
+		if err := k.remove(ctx, v.Name); err != nil {
+			k.Logger.Warn("cannot delete an old copy", "volume", v.Name, "error", err)
+			continue
+		}
+		delete(dirs, v.Name)
+		k.event(v, " had too many old copies, so the smallest, ", ref(v), ", was deleted")
+	}
+	// The record of a missing volume stays, because its disk may return.
+	return slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool { return dirs[v.Name] == "" })
+}
+
+// surplus returns the old copies to delete. Each path of a slot keeps its newest and, of the others, the largest, because
+// repeated failovers leave nearly empty ones. Of two equal ones, it keeps the older. Unless all can be measured, all stay.
+func surplus(old runner.Anonymous, measure func(runner.AnonymousVolume) (int64, error)) (doomed runner.Anonymous) {
+	paths := map[[2]string]runner.Anonymous{}
+	for _, v := range old {
+		key := [2]string{v.Slot, v.Target}
+		paths[key] = append(paths[key], v)
+	}
+	for _, copies := range paths {
+		earlier, sizes := copies[:len(copies)-1], map[string]int64{}
+		if len(earlier) <= keptEarlier {
+			continue
+		}
+		for _, v := range earlier {
+			if size, err := measure(v); err == nil {
+				sizes[v.Name] = size
+			}
+		}
+		if len(sizes) == len(earlier) {
+			lean.SortStableFunc(earlier, func(a, b runner.AnonymousVolume) int { return cmp.Compare(sizes[b.Name], sizes[a.Name]) })
+			doomed = append(doomed, earlier[keptEarlier:]...)
+		}
+	}
+	return doomed
+}
+
+func isEmpty(dir string) bool {
+	f, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	_, err = f.Readdirnames(1)
+	return errors.Is(err, io.EOF)
+}
+
+// split is the inverse of workload.SlotName.
+func split(slot string) (app, service, number string) {
+	app, rest, _ := strings.Cut(slot, "/")
+	service, number, _ = strings.Cut(rest, "/")
+	return app, service, number
+}
+
+// ref returns a volume's name on the command line.
+func ref(v runner.AnonymousVolume) string {
+	app, service, _ := split(v.Slot)
+	return app + "/" + service + "-" + v.Name[:min(len(v.Name), 8)]
+}

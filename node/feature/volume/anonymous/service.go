@@ -1,0 +1,246 @@
+package anonymous
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"slices"
+
+	"piccolo.io/piccolo/node/agent/runner"
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
+)
+
+// Volume is an anonymous volume on a node.
+type Volume struct {
+	runner.AnonymousVolume
+	App, Service string
+	Node         topology.Node
+	// UsedBy lists the instances in the node's plan that have the volume, or are about to. It is empty for an old copy.
+	UsedBy []string
+}
+
+// Ref returns the volume's name on the command line: "APP/SERVICE-" and the start of its Podman name.
+func (v Volume) Ref() string { return ref(v.AnonymousVolume) }
+
+// Place returns the place of the volume's files.
+func (v Volume) Place() transfer.Place { return transfer.Place{Volume: v.Name} }
+
+// Service lists and copies anonymous volumes. It works on every master.
+type Service struct{ h *feature.Host }
+
+// New adds anonymous volumes to a node's control plane.
+func New(h *feature.Host) *Service {
+	s := &Service{h}
+	h.PlanWith(name, s.plan)
+	h.AlertsAfter(workload.TroublePatience, s.alerts)
+	h.APIHooks.OldCopies = func() (refs []string) {
+		for _, v := range s.All() {
+			if len(v.UsedBy) == 0 {
+				refs = append(refs, v.Ref())
+			}
+		}
+		return refs
+	}
+	return s
+}
+
+// All returns the volumes that the nodes have reported, including lost nodes.
+func (s *Service) All() (all []Volume) {
+	nodes := s.h.Cluster.Nodes()
+	for _, n := range nodes {
+		list, _ := feature.Reported[runner.Anonymous](s.h, n.ID, name)
+		for _, reported := range list {
+			v := Volume{AnonymousVolume: reported, Node: n}
+			v.App, v.Service, _ = split(v.Slot)
+			replaces := func(other topology.Node) bool { return !other.Lost() && len(s.planned(other, v.Slot)) > 0 }
+			// A lost node keeps its plan after a failover.
+			if (!v.Old() || v.Next) && !(n.Lost() && slices.ContainsFunc(nodes, replaces)) {
+				v.UsedBy = s.planned(n, v.Slot)
+			}
+			all = append(all, v)
+		}
+	}
+	return all
+}
+
+// planned returns the IDs of a slot's instances in a node's plan.
+func (s *Service) planned(n topology.Node, slot string) (ids []string) {
+	for _, i := range s.h.PlanOf(n.ID).Instances {
+		if workload.SlotName(i.App, i.Service, i.Slot) == slot {
+			ids = append(ids, i.ID)
+		}
+	}
+	return ids
+}
+
+// Find returns the volume with a name on the command line.
+func (s *Service) Find(ref string) (Volume, bool) {
+	for _, v := range s.All() {
+		if v.Ref() == ref {
+			return v, true
+		}
+	}
+	return Volume{}, false
+}
+
+// obstacle returns why the anonymous volumes of a service cannot be enclosed in the data of a mount, or "". Instances that
+// had separate files would share them.
+func (s *Service) obstacle(app workload.App, service workload.Service, m workload.Mount) string {
+	writes := func(o workload.Mount) bool { return o.Source == m.Source && o.HoldsData() && !o.ReadOnly }
+	for _, other := range app.Services {
+		if other.Name != service.Name && slices.ContainsFunc(other.Spec.Mounts, writes) {
+			return "service " + other.Name + " also writes to the data above it"
+		}
+	}
+	if service.Replicas > 1 || service.Autoscale != nil {
+		return "each replica has its own"
+	}
+	if err := topology.Understood(s.h.Cluster.Nodes(), format, "protecting it"); err != nil { // an older node would hide the files
+		return err.Error()
+	}
+	return ""
+}
+
+// plan lists, by instance, the targets of the mounts that enclose anonymous volumes.
+func (s *Service) plan(instances map[string][]workload.Instance) func(node string) any {
+	apps := map[string]workload.App{}
+	for _, app := range s.h.Apps() {
+		if len(app.Protections) > 0 {
+			apps[app.Name] = app
+		}
+	}
+	return func(node string) any {
+		var part map[string][]string
+		for _, i := range instances[node] {
+			app := apps[i.App]
+			service := app.Service(i.Service)
+			for _, m := range i.Spec.Mounts {
+				p := app.Protections[m.Source]
+				// With copies, wait for the disk: the plain files are being copied to it.
+				protected := p.Copies == nil && p.Backup.To != "" || p.Copies != nil && i.Homes[m.Source].Dir != ""
+				if !protected || service == nil || s.obstacle(app, *service, m) != "" {
+					continue
+				}
+				if part == nil {
+					part = map[string][]string{}
+				}
+				part[i.ID] = append(part[i.ID], m.Target)
+			}
+		}
+		return part
+	}
+}
+
+// alerts returns one alert for each anonymous volume that is below protected data, but not part of it.
+func (s *Service) alerts() (list []workload.Alert) {
+	for _, app := range s.h.Apps() {
+		if len(app.Protections) == 0 {
+			continue
+		}
+		for _, i := range s.h.Manager().Placed(app.Name) {
+			for _, target := range i.Anonymous {
+				id := app.Name + "/" + i.Service + ":" + target
+				if !app.ProtectsPath(i.Service, target) || slices.ContainsFunc(list, func(a workload.Alert) bool { return a.ID == id }) {
+					continue
+				}
+				service := *app.Service(i.Service)
+				above, _ := service.Spec.DataAbove(target)
+				if above.Target == target || i.State == workload.StateLost { // it is not mounted, or has an alert already
+					continue
+				}
+				why, hint := s.obstacle(app, service, above), "mount a named volume at "+target+", or a tmpfs if its files do not matter"
+				if why == "" {
+					why, hint = "it is copied there when the service next starts", "run `piccolo app restart "+app.Name+"/"+i.Service+"`"
+				}
+				for _, v := range s.All() {
+					if v.Problem != "" && v.Target == target && slices.Contains(v.UsedBy, i.ID) {
+						why, hint = "copying it failed: "+v.Problem, "fix that, for example with a larger size, then "+hint
+					}
+				}
+				list = append(list, workload.Alert{
+					ID: id, Kind: "VolumeUnprotected", App: app.Name, Severity: workload.SeverityWarning, Hint: hint,
+					Message: fmt.Sprintf("service %s/%s keeps %s in an anonymous volume, which the protection of %s does not cover: %s",
+						app.Name, i.Service, target, above.Target, why),
+				})
+			}
+		}
+	}
+	return list
+}
+
+// Remove deletes a volume. The node refuses while a container has it.
+func (s *Service) Remove(ctx context.Context, v Volume) error {
+	return s.call(ctx, v.Node.ID, request{Remove: v.Name})
+}
+
+// Pass gives the files of volumes to the next containers of their slots on a node, and returns the volumes there. Those
+// from other nodes are copied, so they must not change meanwhile.
+func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) (passed []Volume, err error) {
+	if len(volumes) == 0 {
+		return nil, nil
+	}
+	if err := Supported(to); err != nil {
+		return nil, err
+	}
+	var r request
+	var made []transfer.Place
+	dest := transfer.On(s.h, to.ID)
+	defer func() {
+		for i := 0; err != nil && i < len(made); i++ {
+			dest.Abandon(ctx, made[i])
+		}
+	}()
+	for _, v := range volumes {
+		if v.Node.ID != to.ID {
+			id := make([]byte, 32) // as Podman names them
+			rand.Read(id)
+			into := transfer.Place{Volume: hex.EncodeToString(id), App: v.App}
+			made = append(made, into)
+			if err := s.copy(ctx, v, to, into); err != nil {
+				return nil, err
+			}
+			v.Name, v.Node, v.Left, v.Problem = into.Volume, to, s.h.Now(), ""
+		}
+		r.Next, passed = append(r.Next, v.AnonymousVolume), append(passed, v)
+	}
+	return passed, s.call(ctx, to.ID, r)
+}
+
+// Supported returns an error if a node is too old to receive anonymous volumes.
+func Supported(n topology.Node) error {
+	return topology.Understood([]topology.Node{n}, format, "moving an anonymous volume")
+}
+
+func (s *Service) copy(ctx context.Context, v Volume, to topology.Node, into transfer.Place) error {
+	from := transfer.On(s.h, v.Node.ID)
+	u, err := from.Stat(ctx, v.Place())
+	if err != nil {
+		return err
+	} else if !u.Exists {
+		return api.NotFoundf("node %s does not have the files of volume %s", v.Node.Name, v.Ref())
+	}
+	text := fmt.Sprintf("copying %s of %s to %s", v.Target, v.Service, to.Name)
+	staged, err := transfer.Copy(ctx, from, v.Place(), transfer.On(s.h, to.ID), into, transfer.Options{Size: u.Bytes}, text)
+	if err != nil {
+		return err
+	}
+	defer staged.Discard(ctx)
+	_, err = staged.Commit(ctx)
+	return err
+}
+
+func (s *Service) call(ctx context.Context, node string, r request) error {
+	stream, err := s.h.Open(ctx, node, name, r)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	_, err = io.Copy(io.Discard, stream)
+	return err
+}

@@ -1,0 +1,28 @@
+package transfer
+
+import (
+	"context"
+	"io"
+
+	"piccolo.io/piccolo/node/api/op"
+)
+
+// Copy stages the files of a place in another one. Unless it is empty, step is shown as the request's progress.
+func Copy(ctx context.Context, from Node, source Place, to Node, into Place, o Options, step string) (*Staged, error) {
+	r, w := io.Pipe()
+	defer r.Close() // ends the export
+	var out io.Writer = w
+	if step != "" {
+		out = op.Counting(ctx, step, o.Size, w)
+	}
+	go func() { _ = w.CloseWithError(from.Export(ctx, source, out)) }()
+	return to.Stage(ctx, into, r, o)
+}
+
+// Abandon deletes a place that a failed operation has created, even if ctx is done. If that fails, it is listed as a
+// volume without an app.
+func (n Node) Abandon(ctx context.Context, p Place) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
+	defer cancel()
+	_ = n.Remove(ctx, p)
+}
