@@ -186,7 +186,7 @@ func (a *app) redeploy() {
 	a.history, a.want.web, a.backedUp = nil, "", false
 	a.deploy(a.edited())
 	if !hasData(a) {
-		a.keepOnly(nil)
+		a.findRows()
 	}
 	a.check()
 }

@@ -35,6 +35,8 @@ func (w *world) readTerm() uint64 {
 // volume is an entry of `piccolo volume ls`.
 type volume struct {
 	Name, App, Volume, Path string
+	Target                  string
+	NodeName                string `json:"node_name"`
 	Old                     bool
 	Replaced                []string
 	Disk                    *struct{ State, Problem string }
@@ -117,7 +119,7 @@ func (a *app) check() {
 	d := a.atRest(0)
 	a.mustAddRow(greenIsTrue)
 	rows := a.acknowledged()
-	if lost := missing(rows, a.answer(a.Port, "rows")); len(lost) > 0 && (hasData(a) || !a.disturbed.Load()) {
+	if lost := missing(rows, a.answer(a.Port, "rows")); len(lost) > 0 {
 		fail(dataStays, "%d of %d acknowledged rows are lost, from row %d to %d", len(lost), len(rows), lost[0], lost[len(lost)-1])
 	}
 	require(asExpected, poll(a.ctx, answerLimit, "the app runs what the user expects", func() error {

@@ -49,8 +49,10 @@ type world struct {
 	forge  *forge
 	admin  user
 	apps   [appCount]*app
-	byName sync.Map     // all apps of the run
-	active atomic.Value // the []*lab.Host in the cluster
+	byName sync.Map // all apps of the run
+	// savedRows holds, by app, the rows of the old copies that were exported from removed boards.
+	savedRows sync.Map
+	active    atomic.Value // the []*lab.Host in the cluster
 	// disturbed is set while services may stop or move, and alerting while alerts have a cause.
 	disturbed, alerting atomic.Bool
 	// rolesChange is set during a round in which nodes are promoted and demoted.
@@ -281,10 +283,10 @@ func (w *world) disturb(op clusterOperation) {
 			a.log("# once more")
 			next.(appOperation).do(a)
 		}
-		a.check()
 		if !hasData(a) { // the service may have moved
-			a.keepOnly(nil)
+			a.findRows()
 		}
+		a.check()
 	})
 	w.disturbed.Store(false)
 }
