@@ -92,14 +92,13 @@ func (n *node) scrub() {
 	}
 }
 
-// awaitProgress waits until the writer has stored its last flush and its sums.
+// awaitProgress waits until the writer has stored its last flush, and stores its sums.
 func (c *cluster) awaitProgress(d *Disk) {
+	c.must(d.writer.image.saveSums())
 	c.await("the stored progress", func() bool {
 		d.writer.saving.Lock()
 		defer d.writer.saving.Unlock()
-		d.writer.image.mu.Lock()
-		defer d.writer.image.mu.Unlock()
-		return d.writer.loadProgress().Flushed == d.Mark().Seq && len(d.writer.image.changed) == 0
+		return d.writer.loadProgress().Flushed == d.Mark().Seq
 	})
 }
 

@@ -156,7 +156,7 @@ func (c *scan) examine(offset int64, theirs *digest) (bool, error) {
 		return false, nil
 	case yield:
 		return false, c.pull(offset, *theirs)
-	case untouched && c.w.crashed && c.at.Epoch == c.w.epoch || c.d.snapshot().Lost:
+	case untouched && c.w.crashed && !c.d.journaled && c.at.Epoch == c.w.epoch || c.d.snapshot().Lost:
 		c.keep()
 	}
 	return true, nil
@@ -179,7 +179,7 @@ func (c *scan) keep() {
 	c.d.mu.Lock()
 	defer c.d.mu.Unlock()
 	if c.session == c.s && c.at.Repairs && !c.kept {
-		c.put(message{kind: kindKeep})
+		c.put(message{kind: kindKeep, offset: c.d.stored.lostAt()})
 		c.kept = true
 	}
 }

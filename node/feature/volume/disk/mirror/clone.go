@@ -50,25 +50,27 @@ func (w *writer) saveProgress() error {
 	return nil
 }
 
-// track runs every second while the disk is written to. It stores the progress of flushes, and the sums of idle regions.
+// track runs every second while the disk is written to. It stores the progress of flushes, and writes that no flush
+// has followed.
 func (w *writer) track() {
 	for saved := uint64(0); ; {
 		select {
 		case <-w.active:
 		case <-w.ctx.Done():
 		}
+		w.d.mu.Lock()
+		due := w.done
+		w.d.mu.Unlock()
 		if !sleep(w.ctx, w.d.second) {
 			return
 		}
 		w.d.mu.Lock()
 		flushed := w.flushed
 		w.d.mu.Unlock()
-		if flushed != saved && w.saveProgress() != nil {
+		if w.sync(due) != nil || flushed != saved && w.saveProgress() != nil {
 			return
 		}
-		if saved = flushed; w.image.saveEarly(w.d.second) {
-			kick(w.active)
-		}
+		saved = flushed
 	}
 }
 
@@ -98,8 +100,8 @@ func (w *writer) withdraw() error {
 }
 
 // authoritative reports whether the writer should take the copy's data wherever the two differ. After a power cut, the
-// writer has no sums for its latest regions, but a copy has. The copy must have every flushed write, and the disk must
-// not have been mounted since.
+// writer's journal may be damaged or missing. The copy must have every flushed write, and the disk must not have been
+// mounted since.
 func (l *link) authoritative(at position) bool {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()

@@ -230,6 +230,7 @@ func (c *cluster) equal() {
 	w := c.protected()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+	c.must(w.writer.image.Sync())
 	mark, want := w.Mark(), c.nodes[w.Node].image()
 	for id, n := range c.nodes {
 		if c.disk(id).snapshot().Outdated != 0 && !n.cloned {

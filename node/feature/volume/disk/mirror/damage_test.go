@@ -63,14 +63,12 @@ func TestReadRepairsFromTheCopy(t *testing.T) {
 	c.awaitDamage(a, state.Repaired)
 }
 
-// busy is like filled, but the writer has not stored the sums.
-func busy(t *testing.T) (c *cluster, a, b *node, data []byte) {
-	c, a, b, _ = filled(t)
-	im := c.writer().writer.image
-	im.mu.Lock()
-	im.credit = -mib
-	im.mu.Unlock()
-	return c, a, b, c.fill(c.writer(), 0, mib)
+// dropSums does to a node that is off what an older release does, which has no journal.
+func (n *node) dropSums() {
+	f, s, err := openState(Options{Dir: n.dir})
+	n.c.must(err)
+	s.Summed, s.Journal = true, 0
+	n.c.must(errors.Join(f.save(s), f.raw.Close(), os.Truncate(filepath.Join(n.dir, sumsName), blockSize)))
 }
 
 func TestIdleWriterFindsDamageAfterAPowerCut(t *testing.T) {
@@ -84,15 +82,19 @@ func TestIdleWriterFindsDamageAfterAPowerCut(t *testing.T) {
 }
 
 func TestBadBlockDoesNotSpreadAfterAPowerCut(t *testing.T) {
-	c, a, _, data := busy(t)
-	c.cycle((*node).unplug, func() { a.damage(imageName, blockSize) })
-	c.expect(c.writer(), 0, data)
-	c.consistent()
+	for name, meanwhile := range map[string]func(*node){"with a journal": func(*node) {}, "without sums": (*node).dropSums} {
+		t.Run(name, func(t *testing.T) {
+			c, a, _, data := filled(t)
+			c.cycle((*node).unplug, func() { meanwhile(a); a.damage(imageName, blockSize) })
+			c.expect(c.writer(), 0, data)
+			c.consistent()
+		})
+	}
 }
 
 func TestLateCopyKeepsWhatAnUncheckedWriterReplaces(t *testing.T) {
-	c, a, b, data := busy(t)
-	c.cycle((*node).unplug, func() { a.damage(imageName, blockSize); b.isolated.Store(true) })
+	c, a, b, data := filled(t)
+	c.cycle((*node).unplug, func() { a.dropSums(); a.damage(imageName, blockSize); b.isolated.Store(true) })
 	c.writer()
 	b.isolated.Store(false)
 	if c.equal(); !bytes.Equal(c.pinned(b, unverifiedName), data) {
@@ -101,7 +103,7 @@ func TestLateCopyKeepsWhatAnUncheckedWriterReplaces(t *testing.T) {
 }
 
 func TestUnreadableBlockWithoutASumComesFromTheCopy(t *testing.T) {
-	c, a, _, data := busy(t)
+	c, a, _, data := filled(t)
 	c.freeze()
 	w := c.writer().writer
 	w.image.mu.Lock()
@@ -156,8 +158,37 @@ func TestBlockThatNoNodeHasIsReportedLost(t *testing.T) {
 	b.damage(imageName, 0)
 	b.scrub()
 	c.awaitDamage(a, state.Lost)
-	if c.equal(); !bytes.Equal(c.pinned(b, unverifiedName), data) {
+	c.equal()
+	for range 2 { // later catch-ups must not replace the snapshot
+		c.must(b.stop())
+		c.fill(c.writer(), chunkSize, blockSize)
+		b.start()
+		c.equal()
+	}
+	if !bytes.Equal(c.pinned(b, intactPrefix), data) || c.disk("a").Status().LostAt == 0 {
 		t.Error("the copy's history was not kept")
+	}
+}
+
+func TestWriterKeepsItsHistoryFromBeforeALoss(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, quick, 0, state.Record{Size: mib})
+	a, w := c.nodes["a"], c.writer()
+	data := c.fill(w, 0, mib)
+	c.awaitHistory(a)
+	w.writer.image.mu.Lock()
+	w.writer.image.setSum(0, noSum+1) // no source has this version
+	w.writer.image.mu.Unlock()
+	a.scrub()
+	c.awaitDamage(a, state.Lost)
+	for range 2 {
+		a.powerCut(seeded()) // starts another chain
+		a.start()
+		c.fill(c.writer(), 0, mib)
+		c.awaitHistory(a)
+	}
+	if c.writer().Log().SetLimit(0); !bytes.Equal(c.pinned(a, intactPrefix), data) {
+		t.Error("the history from before the loss is gone")
 	}
 }
 

@@ -48,6 +48,8 @@ type Disk struct {
 	Options
 	log               *chain.Log
 	changed, scrubNow chan struct{}
+	// journaled means that the previous process left a journal.
+	journaled bool
 
 	// The locks are taken in the order of their declaration.
 	applying sync.Mutex
@@ -86,7 +88,7 @@ func Open(o Options) (*Disk, error) {
 	if d.stored.Node != o.Node { // a node that has joined again keeps the data, but the record gives its new ID no role
 		d.stored.Holds = 0
 	}
-	d.stored.Node = o.Node
+	d.stored.Node, d.journaled = o.Node, d.stored.Journal != 0
 	if d.log, err = chain.Open(filepath.Join(o.Dir, "log"), d.stored.Record.History); err != nil {
 		return nil, errors.Join(err, d.file.raw.Close())
 	}
@@ -252,11 +254,13 @@ func (d *Disk) become() error {
 
 // retire deletes the image of a former copy, and leaves its history.
 func (d *Disk) retire() error {
-	err := d.update(func(s *stored) { s.Size, s.Usable, s.Holds, s.Led, s.Suspect = 0, false, 0, 0, false })
+	err := d.update(func(s *stored) { s.Size, s.Usable, s.Holds, s.Led, s.Suspect, s.Journal = 0, false, 0, 0, false, 0 })
 	if err != nil {
 		return err
 	}
-	err = errors.Join(os.RemoveAll(filepath.Join(d.Dir, imageName)), os.RemoveAll(filepath.Join(d.Dir, sumsName)))
+	for _, name := range []string{imageName, sumsName, journalName} {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(d.Dir, name)))
+	}
 	return errors.Join(err, d.closeLog())
 }
 
@@ -352,6 +356,7 @@ func (d *Disk) Status() state.Status {
 	w, problem := d.writer, d.problem
 	s := d.stored.Status(func(node string) bool { return w != nil && w.links[node] != nil && w.links[node].silent })
 	s.Usable, s.Failed, s.Damage = d.stored.Usable && !errors.Is(problem, errNoImage), s.Failed || d.unable, d.stored.damage()
+	s.LostAt = d.stored.lostAt()
 	for _, pin := range pins {
 		if s.Keeps = s.Keeps || pin.Name != unverifiedName; strings.HasPrefix(pin.Name, differedPrefix) {
 			s.Differed = pin.Name

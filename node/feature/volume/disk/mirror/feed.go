@@ -198,7 +198,7 @@ func (f *feed) receive() {
 		case m.kind == kindFetch && f.owner == nil:
 			f.sendChunk(m.offset)
 		case m.kind == kindKeep && f.owner == nil:
-			f.keep()
+			f.keep(m.offset)
 		default:
 			return
 		}
@@ -271,12 +271,12 @@ func (f *feed) sendChunk(offset int64) {
 	_, _ = f.ReadAt(data, offset) // starts a repair if the chunk is damaged
 }
 
-// keep makes a snapshot of the copy's last whole state. During a catch-up, a difference is usually an unflushed write
-// from a power cut, so only the latest such snapshot is kept.
-func (f *feed) keep() {
+// keep makes a snapshot of the copy's last whole state. During a catch-up without lost blocks, a difference is usually an
+// unflushed write from a power cut, so only the latest such snapshot is kept.
+func (f *feed) keep(lostAt int64) {
 	if f.drain(); f.inSync {
 		f.check(f.snapshot(f.ctx, func(at chain.Point) error { return f.pinByDate(differedPrefix, at) }))
-	} else if chains := f.d.log.History().Chains; len(chains) > 0 {
+	} else if chains := f.d.log.History().Chains; len(chains) > 0 && (lostAt == 0 || !f.d.keepIntact(lostAt)) {
 		if err := errors.Join(f.d.log.Unpin(unverifiedName), f.d.log.Pin(unverifiedName, chains[len(chains)-1].End)); err != nil {
 			f.d.Logger.Warn("cannot keep the copy's state as a snapshot", "error", err)
 		}

@@ -171,7 +171,7 @@ func (d *Disk) restore() error {
 	_, err := os.Stat(staged)
 	if d.left = (chain.Stamp{}); err == nil {
 		if err = d.log.Break(chain.Stamp{}); err == nil {
-			err = d.update(func(s *stored) { s.Restored, s.Summed = name, false })
+			err = d.update(func(s *stored) { s.Restored, s.Summed, s.Journal = name, false, 0 })
 		}
 		if err == nil {
 			err = os.Rename(staged, filepath.Join(d.Dir, imageName))

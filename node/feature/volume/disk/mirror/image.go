@@ -20,7 +20,7 @@ import (
 // image is the disk's content on this node. Every read is checked against the sums of its blocks.
 type image struct {
 	*file
-	sums *file
+	sums, records *file
 	// logged means that every write comes from the log, which repeats it after a power cut and so corrects its sum.
 	logged bool
 
@@ -29,8 +29,8 @@ type image struct {
 	// changed holds the pages of sums that are yet to be saved, and last the one that was read last.
 	changed map[int64]*page
 	last    *page
-	// credit is the number of bytes that saveEarly may spend.
-	credit int64
+	// journal is set while the image is a writer's.
+	journal *journal
 
 	syncing sync.Mutex
 	// failed is an error of a sync that Sync has yet to return. The kernel reports it only once.
@@ -43,24 +43,41 @@ func (d *Disk) openImage(flags int, logged bool) (*image, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !d.snapshot().Summed {
+	if s := d.snapshot(); !s.Summed && s.Journal == 0 {
 		if err = errors.Join(os.RemoveAll(filepath.Join(d.Dir, sumsName)), disk.SyncDir(d.Dir)); err == nil {
 			err = d.update(func(s *stored) { s.Summed = true })
 		}
 	}
-	im := &image{file: data, logged: logged, credit: maxChanged * pageCost, changed: map[int64]*page{}}
+	im := &image{file: data, logged: logged, changed: map[int64]*page{}}
 	if err == nil {
 		im.sums, err = d.open(sumsName, os.O_CREATE)
 	}
 	if err != nil {
 		return nil, errors.Join(err, data.raw.Close())
 	}
+	if im.records, err = d.open(journalName, os.O_CREATE|flags&directIO); err != nil {
+		return nil, errors.Join(err, data.raw.Close(), im.sums.raw.Close())
+	}
 	_ = allocate(im.sums.raw, sumsSize(d.snapshot().Size)) // on a full card, blocks stay without a sum
+	_ = allocate(im.records.raw, journalSize)              // a copy may have to take over when its card is full
+	if err := d.recoverJournal(im); err != nil {
+		return nil, errors.Join(err, im.Close())
+	}
 	return im, nil
 }
 
 // Close closes the files without syncing them.
-func (im *image) Close() error { return errors.Join(im.raw.Close(), im.sums.raw.Close()) }
+func (im *image) Close() error {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if j := im.journal; j != nil && j.held != nil {
+		_ = unix.Munmap(j.held) // fails only for a wrong address
+		j.held, j.slots, j.err = nil, nil, os.ErrClosed
+	}
+	return errors.Join(im.raw.Close(), im.sums.raw.Close(), im.records.raw.Close())
+}
+
+func unreadable(err error) bool { return errors.Is(err, unix.EIO) }
 
 // ReadAt returns [chain.ErrBadBlock] if a block is unreadable or differs from its sum. A block without a sum gets one.
 func (im *image) ReadAt(p []byte, offset int64) (int, error) {
@@ -70,7 +87,11 @@ func (im *image) ReadAt(p []byte, offset int64) (int, error) {
 }
 
 func (im *image) read(p []byte, offset int64) error {
-	if _, err := im.file.ReadAt(p, offset); errors.Is(err, unix.EIO) {
+	_, err := im.file.ReadAt(p, offset)
+	if j := im.journal; unreadable(err) && j != nil && len(j.slots) > 0 && im.commit(false) == nil {
+		_, err = im.file.ReadAt(p, offset) // a held write may have replaced the bad sector
+	}
+	if unreadable(err) {
 		return fmt.Errorf("%w: %w", chain.ErrBadBlock, err)
 	} else if err != nil {
 		return err
@@ -82,17 +103,38 @@ func (im *image) read(p []byte, offset int64) error {
 func (im *image) WriteAt(p []byte, offset int64) (int, error) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	if err := im.record(p, offset); err != nil {
+	if err := im.write(p, offset); err != nil {
 		return 0, err
 	}
-	return im.file.WriteAt(p, offset)
+	return len(p), nil
+}
+
+func (im *image) write(p []byte, offset int64) (err error) {
+	j := im.journal
+	if j != nil && (j.err != nil || !j.fits(p)) {
+		err = im.commit(false)
+	}
+	if err = cmp.Or(err, im.makeRoom()); err != nil {
+		return err
+	}
+	if im.setSums(p, offset); j != nil {
+		j.hold(p, offset)
+		return nil
+	}
+	_, err = im.file.WriteAt(p, offset)
+	return err
 }
 
 // Sync makes the writes durable, and with them the sums of a logged image.
 func (im *image) Sync() error {
+	if im.journal != nil {
+		im.mu.Lock()
+		defer im.mu.Unlock()
+		return im.commit(true)
+	}
 	var err error
 	if im.logged {
-		err = im.saveSums(0)
+		err = im.saveSums()
 	}
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
@@ -186,9 +228,5 @@ func (im *image) replace(block []byte, offset int64, sum uint32) error {
 	if im.page(offset).sum(offset) != sum {
 		return nil
 	}
-	err := im.record(block, offset)
-	if err == nil {
-		_, err = im.file.WriteAt(append(aligned(blockSize)[:0], block...), offset)
-	}
-	return err
+	return im.write(append(aligned(blockSize)[:0], block...), offset)
 }

@@ -281,9 +281,9 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
-func failing(op string, err error) func(string, string) error {
+func failing(op, file string, err error) func(string, string) error {
 	return func(have, name string) error {
-		if have == op && name == imageName {
+		if have == op && name == file {
 			return err
 		}
 		return nil
@@ -291,14 +291,15 @@ func failing(op string, err error) func(string, string) error {
 }
 
 func TestWriterFailsOverAfterAnIOError(t *testing.T) {
-	for _, op := range []string{"write", "sync"} {
-		t.Run(op, func(t *testing.T) {
+	for _, name := range []string{"write image", "sync image", "write journal", "sync journal"} {
+		t.Run(name, func(t *testing.T) {
 			c, a, _ := pair(t, mib)
 			w := c.writer()
-			data := c.fill(w, 0, blockSize)
+			data := c.fill(w, 0, maxWrite)
 			c.withoutMaster()
-			a.setHook(failing(op, syscall.EIO))
-			_, _ = w.WriteAt(data, blockSize)
+			op, file, _ := strings.Cut(name, " ")
+			a.setHook(failing(op, file, syscall.EIO))
+			_, _ = w.WriteAt(data, maxWrite)
 			first := w.Flush()
 			if a.setHook(nil); first == nil || w.Flush() == nil || !w.Status().Failed {
 				t.Fatalf("the error was forgotten: %v, %+v", first, w.Status())
@@ -314,7 +315,7 @@ func TestWriterFailsOverAfterAnIOError(t *testing.T) {
 func TestFullCopyIsReleasedAndReturns(t *testing.T) {
 	c, _, b := pair(t, mib)
 	w := c.writer()
-	b.setHook(failing("write", syscall.ENOSPC))
+	b.setHook(failing("write", imageName, syscall.ENOSPC))
 	c.fill(w, 0, mib)
 	c.await("a release", func() bool { return len(w.Status().Links) == 0 })
 	// A slow copy is released too, which can happen before it has tried to write.

@@ -102,7 +102,7 @@ func (m *model) checkStopped(n *node) {
 		return
 	}
 	if s.Led != 0 {
-		m.had[m.parse(n.image())] = true
+		m.had[m.parse(n.recovered())] = true
 		return
 	}
 	dir := filepath.Join(n.dir, "check")
@@ -196,7 +196,7 @@ func (m *model) cardRound() {
 	m.equal()
 	nodes := m.current().Nodes()
 	n := m.nodes[nodes[m.random.IntN(len(nodes))]]
-	fault := []string{"bad block", "bad block in a blackout", "bad log", "clone", "dies in a blackout"}[m.random.IntN(5)]
+	fault := []string{"bad block", "bad block in a blackout", "bad block with late copies", "bad log", "clone", "dies in a blackout"}[m.random.IntN(6)]
 	defer func() {
 		if m.t.Failed() {
 			m.t.Logf("fault: %s on %s, of %v", fault, n.id, nodes)
@@ -215,6 +215,9 @@ func (m *model) cardRound() {
 		n.damage(imageName, block)
 	case "bad block in a blackout":
 		m.cycle(m.cut, func() { n.damage(imageName, block) })
+	case "bad block with late copies":
+		m.lateCopies(nodes, block)
+		n = m.nodes[nodes[0]]
 	case "bad log":
 		m.cycle(m.cut, func() { n.damageLog(m.random) })
 	case "clone":
@@ -228,6 +231,22 @@ func (m *model) cardRound() {
 	m.protected()
 	n.scrub()
 	m.consistent()
+}
+
+// lateCopies damages a block of the writer in a power cut of all nodes, and reads it before any copy is back.
+func (m *model) lateCopies(nodes []string, offset int64) {
+	isolate := func(on bool) {
+		for _, id := range nodes[1:] {
+			m.nodes[id].isolated.Store(on)
+		}
+	}
+	m.cycle(m.cut, func() { m.nodes[nodes[0]].damage(imageName, offset); isolate(true) })
+	got, want := aligned(blockSize), make([]byte, blockSize)
+	content(want, int(offset/blockSize), m.now[offset/blockSize])
+	if _, err := m.writer().ReadAt(got, offset); err == nil && !bytes.Equal(got, want) {
+		m.t.Fatal("the wrong bytes were served")
+	}
+	isolate(false)
 }
 
 func (m *model) cut(n *node) { n.powerCut(m.random) }

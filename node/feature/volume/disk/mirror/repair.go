@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,7 +61,13 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 		}
 	}
 	missing := len(r.bad)
-	if giveUp = giveUp && missing > 0 && w.ctx.Err() == nil; giveUp {
+	if giveUp && missing > 0 && w.ctx.Err() == nil {
+		// The loss is stored first, so that no read and no power cut finds the wrong bytes accepted without it.
+		lostAt := cmp.Or(w.d.snapshot().lostAt(), max(time.Now().Unix(), 1))
+		w.d.keepIntact(lostAt)
+		if err := w.d.recordDamage(func(s *stored) { s.Lost, s.LostAt = true, lostAt }); err != nil {
+			return err
+		}
 		r.accept()
 	}
 	w.d.Logger.Error("this node's card has returned wrong data", "offset", region*regionSize, "blocks", found, "repaired", found-missing)
@@ -69,7 +76,7 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 	if err := errors.Join(r.err, w.image.Sync()); err != nil {
 		return w.fail(err)
 	}
-	return w.d.recordDamage(func(s *stored) { s.Suspect, s.Lost = s.Suspect || len(r.bad) > 0, s.Lost || giveUp })
+	return w.d.recordDamage(func(s *stored) { s.Suspect = s.Suspect || len(r.bad) > 0 })
 }
 
 // repair collects the right bytes for damaged blocks.

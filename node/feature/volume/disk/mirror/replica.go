@@ -11,8 +11,10 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 )
 
-// The names of the snapshots that a copy makes by itself.
-const stalePrefix, differedPrefix, unverifiedName = "stale-", "differed-", "unverified"
+// The names of the snapshots that a node makes by itself.
+const stalePrefix, differedPrefix, intactPrefix, unverifiedName = "stale-", "differed-", "before-damage-", "unverified"
+
+const pinDate = "20060102-150405"
 
 // replica is the role of a copy in one epoch. A writer without a current copy has one too, which only keeps the log.
 type replica struct {
@@ -150,7 +152,7 @@ func (r *replica) snapshot(ctx context.Context, pin func(chain.Point) error) err
 
 func (r *replica) pinByDate(prefix string, at chain.Point) (err error) {
 	for i := range chain.MaxPins { // names can repeat, because clocks start in 1970
-		name := prefix + time.Now().Add(time.Duration(i)*time.Second).UTC().Format("20060102-150405")
+		name := prefix + time.Now().Add(time.Duration(i)*time.Second).UTC().Format(pinDate)
 		if err = r.d.log.Pin(name, at); err == nil {
 			break
 		}

@@ -1,8 +1,10 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
@@ -13,7 +15,7 @@ import (
 const (
 	// These times are in units of Options.minute.
 	weekMinutes = 7 * 24 * 60
-	// idleMinutes is how long a region must be idle before the writer stores its sums, even without credit.
+	// idleMinutes is how long changed sums stay in memory at most.
 	idleMinutes = 10
 
 	// Status reports damage for at least this long.
@@ -24,7 +26,7 @@ const (
 func (d *Disk) recordDamage(change func(*stored)) error {
 	return d.update(func(s *stored) {
 		// A block that fails again and again must not cost a write each time.
-		s.DamagedAt = max(time.Now().Truncate(time.Hour).Unix(), 1)
+		s.LostAt, s.DamagedAt = s.lostAt(), max(time.Now().Truncate(time.Hour).Unix(), 1)
 		change(s)
 	})
 }
@@ -39,6 +41,41 @@ func (s stored) damage() state.Damage {
 		return state.Repairing
 	}
 	return state.Repaired
+}
+
+// lostAt returns when blocks were given up, or 0. Format 3 stored only the time of the latest damage.
+func (s stored) lostAt() int64 {
+	if !s.Lost {
+		return 0
+	}
+	return cmp.Or(s.LostAt, s.DamagedAt)
+}
+
+// keepIntact makes a snapshot of the last state before blocks were given up, because later bases have the wrong bytes.
+// It reports whether that snapshot exists.
+func (d *Disk) keepIntact(lostAt int64) bool {
+	name, until := intactPrefix+time.Unix(lostAt, 0).UTC().Format(pinDate), (lostAt+1)*1000
+	h := d.log.History()
+	if slices.ContainsFunc(h.Pins, func(p chain.Pin) bool { return p.Name == name }) {
+		return true
+	}
+	for _, c := range slices.Backward(h.Chains) {
+		if c.Damaged || c.Start.Time > until {
+			continue
+		}
+		at, err := c.End, error(nil)
+		if at.Time > until {
+			at, err = d.log.At(c, until)
+		}
+		if err == nil {
+			err = d.log.Pin(name, at)
+		}
+		if err == nil {
+			return true
+		}
+		d.Logger.Warn("cannot keep the history from before the damage", "chain", c.ID, "error", err)
+	}
+	return false
 }
 
 // recoverLog draws the consequences from the state in which the log was found.
@@ -98,7 +135,7 @@ func (d *Disk) maintain(ctx context.Context, im *image, check func(buf []byte, o
 				d.Logger.Warn("cannot check the disk", "error", err)
 			}
 		}
-		_ = im.saveSums(idleMinutes * d.minute) // the next sync reports it
+		_ = im.saveSums() // the next sync reports it
 	}
 }
 

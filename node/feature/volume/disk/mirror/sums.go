@@ -4,15 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
-	"piccolo.io/piccolo/node/host/machine"
-	"piccolo.io/piccolo/topology/lean"
 )
 
 const (
@@ -21,8 +17,6 @@ const (
 	regionSize = 63 * chunkSize
 	// maxChanged limits the pages in memory, to 1 MiB.
 	maxChanged = 256
-	// Saving a page early costs that write and the next erasure. They may add one part in earlyShare to the disk's writes.
-	pageCost, earlyShare = 2 * blockSize, 16
 	// noSum is the sum of a block whose content is not known.
 	noSum = 0
 )
@@ -32,14 +26,12 @@ func sumOf(block []byte) uint32 { return max(uint32(xxhash.Sum64(block)), noSum+
 
 // page holds the sums of one region. Its last two words are the region's number and the page's own sum.
 //
-// A power cut must not leave a stored sum that is older than its block, which would look like damage. So the writer
-// erases the stored page before it writes to a region, and stores it again when the region is idle.
+// A stored page may be older than its blocks. After a crash, a copy's log or a writer's journal corrects it.
 type page struct {
 	data   []byte
 	region int64
-	// stored means that the file has a valid page. erased means that it certainly has none.
-	stored, erased bool
-	written        time.Duration
+	// stored means that the file has a valid page.
+	stored bool
 }
 
 func (p *page) sum(offset int64) uint32 { return le.Uint32(p.data[offset%regionSize/blockSize*4:]) }
@@ -59,7 +51,7 @@ func (p *page) seal() uint32 {
 func pageOffset(region int64) int64 { return (1 + region) * blockSize }
 func sumsSize(size int64) int64     { return pageOffset((size + regionSize - 1) / regionSize) }
 
-// The caller of the following methods holds mu, except for saveSums, saveEarly and extendSums.
+// The caller of the following methods holds mu, except for saveSums and extendSums.
 
 // page returns the page that covers an offset. One that is missing or damaged has no sums.
 func (im *image) page(offset int64) *page {
@@ -79,15 +71,19 @@ func (im *image) page(offset int64) *page {
 	return im.last
 }
 
-// verify checks blocks that were just read.
+// verify checks blocks that were just read, after replacing those that the journal holds.
 func (im *image) verify(data []byte, offset int64) error {
-	_ = im.makeRoom() // the next write or sync reports it
+	defer func() { _ = im.makeRoom() }() // the next write or sync reports it
 	for block := range slices.Chunk(data, blockSize) {
+		if j := im.journal; j != nil {
+			if slot, ok := j.slots[offset]; ok {
+				copy(block, j.data(slot, slot+1))
+			}
+		}
 		switch p, sum := im.page(offset), sumOf(block); p.sum(offset) {
 		case sum:
 		case noSum:
-			p.set(offset, sum)
-			im.changed[p.region] = p
+			im.setSum(offset, sum)
 		default:
 			return fmt.Errorf("%w: wrong checksum at offset %d", chain.ErrBadBlock, offset)
 		}
@@ -96,81 +92,62 @@ func (im *image) verify(data []byte, offset int64) error {
 	return nil
 }
 
-// record updates the sums of blocks that are about to be written.
-func (im *image) record(data []byte, offset int64) error {
-	if err := im.makeRoom(); err != nil {
-		return err
-	}
-	now := machine.Uptime()
-	im.credit = min(im.credit+int64(len(data))/earlyShare, maxChanged*pageCost)
+func (im *image) setSum(offset int64, sum uint32) {
+	p := im.page(offset)
+	p.set(offset, sum)
+	im.changed[p.region] = p
+}
+
+func (im *image) setSums(data []byte, offset int64) {
 	for block := range slices.Chunk(data, blockSize) {
-		p := im.page(offset)
-		if !im.logged && !p.erased {
-			_, err := im.sums.WriteAt(make([]byte, blockSize), pageOffset(p.region))
-			if err = cmp.Or(err, im.sums.Sync()); err != nil && p.stored {
-				return err
-			}
-			p.stored, p.erased = false, true
-		}
-		p.set(offset, sumOf(block))
-		im.changed[p.region], p.written = p, now
+		im.setSum(offset, sumOf(block))
 		offset += blockSize
 	}
-	return nil
 }
 
-// makeRoom saves the older half of the changed pages if there are too many.
+// makeRoom saves the changed pages if there are too many, or if the journal has no room for another record.
 func (im *image) makeRoom() error {
-	if len(im.changed) < maxChanged {
+	if len(im.changed) < maxChanged && (im.journal == nil || !im.journal.full()) {
 		return nil
 	}
-	return im.save(im.oldestFirst()[:maxChanged/2])
+	return im.save()
 }
 
-func (im *image) oldestFirst() []*page {
-	return lean.SortedFunc(maps.Values(im.changed), func(a, b *page) int { return cmp.Compare(a.written, b.written) })
-}
-
-// save stores pages after the blocks that they describe.
-func (im *image) save(pages []*page) (err error) {
-	if len(pages) == 0 {
+// save stores the changed pages after the blocks that they describe.
+func (im *image) save() error {
+	j := im.journal
+	switch {
+	case len(im.changed) == 0:
 		return nil
+	case j == nil:
+		return im.savePages()
+	case im.commit(false) == nil:
+		j.err = im.savePages()
 	}
+	return im.restartJournal()
+}
+
+func (im *image) savePages() (err error) {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
 	if im.failed = cmp.Or(im.failed, im.file.Sync()); im.failed != nil {
 		return im.failed
 	}
-	for _, p := range pages {
+	for _, p := range im.changed {
 		p.seal()
 		if _, failure := im.sums.WriteAt(p.data, pageOffset(p.region)); p.stored { // otherwise only the check is lost
 			err = cmp.Or(err, failure)
 		}
-		delete(im.changed, p.region)
 	}
+	clear(im.changed)
 	im.last, im.failed = nil, cmp.Or(err, im.sums.Sync())
 	return im.failed
 }
 
-// saveSums stores the sums of the regions that have not been written for the given time.
-func (im *image) saveSums(idle time.Duration) error {
+func (im *image) saveSums() error {
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	busy := func(p *page) bool { return p.written != 0 && machine.Uptime()-p.written < idle }
-	return im.save(slices.DeleteFunc(slices.Collect(maps.Values(im.changed)), busy))
-}
-
-// saveEarly is like saveSums, within the credit. It reports whether a later call could save more.
-func (im *image) saveEarly(idle time.Duration) bool {
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	pages, n := im.oldestFirst(), 0
-	for ; n < len(pages) && im.credit >= pageCost && machine.Uptime()-pages[n].written >= idle; n++ {
-		if pages[n].erased {
-			im.credit -= pageCost
-		}
-	}
-	return im.save(pages[:n]) == nil && n < len(pages) && im.credit >= pageCost // the next sync reports an error
+	return im.save()
 }
 
 // extendSums stores the sums of the zeros by which the image has grown.
@@ -179,10 +156,8 @@ func (im *image) extendSums(from, to int64) error {
 	defer im.mu.Unlock()
 	zero, err := sumOf(make([]byte, blockSize)), allocate(im.sums.raw, sumsSize(to))
 	for at := from; at < to && err == nil; at += blockSize {
-		p := im.page(at)
-		p.set(at, zero)
-		im.changed[p.region] = p
+		im.setSum(at, zero)
 		err = im.makeRoom()
 	}
-	return errors.Join(err, im.save(slices.Collect(maps.Values(im.changed))))
+	return errors.Join(err, im.save())
 }

@@ -59,18 +59,25 @@ func (t *table) record(offset int64, length int) uint64 {
 
 // resize maps the table for an image of the given size.
 func (t *table) resize(size int64) error {
-	length := 8 * (wordChunks + size/chunkSize)
-	if err := t.memory.Truncate(length); err != nil {
-		return err
+	mapped, err := mapMemory(t.memory, 0, int(8*(wordChunks+size/chunkSize)))
+	if err == nil {
+		t.close()
+		t.mapped = mapped
 	}
-	mapped, err := unix.Mmap(int(t.memory.Fd()), 0, int(length), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	return err
+}
+
+// mapMemory maps a part of Options.Memory. Only the mapped parts take memory.
+func mapMemory(memory *os.File, offset int64, length int) ([]byte, error) {
+	if err := memory.Truncate(heldAt + heldSize); err != nil {
+		return nil, err
+	}
+	mapped, err := unix.Mmap(int(memory.Fd()), offset, length, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
-		return fmt.Errorf("cannot map the table of chunks: %w", err)
+		return nil, fmt.Errorf("cannot map the disk's memory: %w", err)
 	}
 	_ = unix.Mlock(mapped) // needs CAP_IPC_LOCK, and matters only with swap
-	t.close()
-	t.mapped = mapped
-	return nil
+	return mapped, nil
 }
 
 func (t *table) close() {
@@ -94,13 +101,14 @@ func openTable(d *Disk, parent chain.Stamp) (t *table, started bool, err error) 
 	if started = !t.belongsTo(s.Led); started && err == nil {
 		err = d.update(func(s *stored) { s.Local = s.Start(rand.Uint64()) })
 	}
+	if started && err == nil { // discards the table and the held writes of the last run
+		err = errors.Join(t.memory.Truncate(0), t.resize(s.Size))
+	}
 	if err != nil {
 		t.close()
 		return nil, false, err
 	}
 	if started {
-		t.put(wordMagic, 0)
-		clear(t.mapped)
 		data, ok := unseal(data)
 		if saved := (table{mapped: data}); ok && len(data) == len(t.mapped) && saved.belongsTo(s.Led) && saved.get(wordModified) == modified(d.Options) {
 			// A clone of the card has this table too, so the run cannot simply continue.

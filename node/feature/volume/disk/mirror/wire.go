@@ -42,7 +42,7 @@ const (
 	kindCompareSums // like kindCompare, for the digests of the sums
 	kindFetch       // the writer asks for the chunk at offset
 	kindChunk       // the answer
-	kindKeep        // the copy must keep its state as a snapshot, because data that may be wrong is about to replace it
+	kindKeep        // the copy must keep its state as a snapshot, because data that may be wrong is about to replace it; offset is stored.lostAt
 )
 
 // message is a header of 40 bytes, which has the kind, the length of data and the other fields, followed by data.

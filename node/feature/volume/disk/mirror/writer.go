@@ -76,6 +76,10 @@ func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
 	if err != nil {
 		return nil, errors.Join(err, image.Close())
 	}
+	if err := d.startJournal(image); err != nil {
+		t.close()
+		return nil, errors.Join(err, image.Close())
+	}
 	w := &writer{d: d, epoch: s.Led, run: t.get(wordRun), image: image, table: t, size: s.Size, links: map[string]*link{}}
 	w.parent = chain.Stamp{Run: t.get(wordParentRun), Seq: t.get(wordParentSeq)}
 	w.seq, w.done = t.get(wordSeq), t.get(wordSeq)
@@ -83,6 +87,9 @@ func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
 	w.resumed, w.crashed, w.before = t.get(wordResumed) == 1, started && w.parent.Run == 0, w.loadProgress()
 	if w.active, w.searched = make(chan struct{}, 1), map[int64]uint32{}; w.before.Run == w.run {
 		w.flushed = w.before.Flushed
+	}
+	if len(image.changed) > 0 { // the previous process has left writes
+		kick(w.active)
 	}
 	w.group.Go(w.track)
 	w.group.Go(func() { d.maintain(w.ctx, image, w.check) })
@@ -180,7 +187,7 @@ func (w *writer) stop(cause error) chain.Stamp {
 	defer w.image.Close()
 	defer w.table.close()
 	left := chain.Stamp{Epoch: w.epoch, Run: w.run, Seq: w.table.get(wordSeq)}
-	if w.sync(left.Seq) != nil || w.image.saveSums(0) != nil {
+	if w.sync(left.Seq) != nil || w.d.endJournal(w.image) != nil {
 		return chain.Stamp{}
 	}
 	if errors.Is(cause, ErrStopped) {

@@ -143,6 +143,8 @@ type Status struct {
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Damage is set for some days after this node's card has returned wrong bytes.
 	Damage Damage `json:"damage,omitempty"`
+	// LostAt is when the damage became Lost, in Unix seconds. Later bases of the history have the wrong bytes.
+	LostAt int64 `json:"lost_at,omitempty"`
 	// Differed names a snapshot of this copy from when it differed from the writer, and neither was known to be wrong.
 	Differed string `json:"differed,omitempty"`
 	// Usable means that the image is a state that the disk once had, so a takeover could use it.

@@ -1,0 +1,313 @@
+package mirror
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"slices"
+
+	"piccolo.io/piccolo/node/host/disk"
+)
+
+const (
+	journalName, journalSize = "journal", 1 << 20
+	// headSize is the room for a record's head. A record starts and ends with it, so that one bad block cannot hide it.
+	headSize = blockSize / 2
+	// maxHeld is the number of blocks that a head can list.
+	maxHeld = 248
+	// maxInline is the number of blocks that a card writes in about the time of a sync.
+	maxInline = 16
+	maxRecord = (maxInline + 1) * blockSize
+	// maxUnsettled limits the blocks that a replay must read.
+	maxUnsettled = 4096
+
+	// The held writes lie in Options.Memory, behind the largest table: their number, their offsets, and from the second
+	// block on their data.
+	heldAt, heldSize = 1 << 28, (1 + maxHeld) * blockSize
+)
+
+// journal lets a writer tell damage from an interrupted write after a power cut. A block reaches the image only after a
+// record with its sum is synced, and is held in memory until then. The record of a small flush also has the blocks, so
+// that the image needs no sync.
+type journal struct {
+	// id is random, so that neither older records nor the disk's own data can pass for a record.
+	id, generation uint64
+	end            int64
+	buf            []byte
+
+	// held outlives the process. slots has the index of each held block's last version, by offset.
+	held  []byte
+	slots map[int64]int
+
+	// inlined and bare count the blocks since the image's last sync whose records have and lack their data.
+	inlined, bare int
+	// err is final, because nothing tells what the files contain after it.
+	err error
+}
+
+func (j *journal) count() int               { return int(le.Uint64(j.held)) }
+func (j *journal) offset(slot int) int64    { return int64(le.Uint64(j.held[8+8*slot:])) }
+func (j *journal) data(from, to int) []byte { return j.held[(1+from)*blockSize : (1+to)*blockSize] }
+func (j *journal) full() bool               { return j.end+maxRecord > journalSize }
+func (j *journal) fits(blocks []byte) bool  { return j.count()+len(blocks)/blockSize <= maxHeld }
+
+// hold adds a write. A killed process leaves all of it or nothing.
+func (j *journal) hold(p []byte, offset int64) {
+	n := j.count()
+	copy(j.data(n, maxHeld), p)
+	for end := offset + int64(len(p)); offset < end; offset, n = offset+blockSize, n+1 {
+		le.PutUint64(j.held[8+8*n:], uint64(offset))
+		j.slots[offset] = n
+	}
+	le.PutUint64(j.held, uint64(n))
+}
+
+// record is the head of one record.
+type record struct {
+	generation uint64
+	start      int64
+	// inline means that the blocks follow the head. settled means that the synced image has all earlier records.
+	inline, settled bool
+	entries         []entry
+}
+
+type entry struct {
+	offset int64
+	sum    uint32
+}
+
+const (
+	flagInline = 1 << iota
+	flagSettled
+)
+
+func (r record) encode(id uint64) []byte {
+	var flags uint32
+	if r.inline {
+		flags |= flagInline
+	}
+	if r.settled {
+		flags |= flagSettled
+	}
+	b := le.AppendUint64(le.AppendUint64(make([]byte, 0, 24+8*len(r.entries)), id), r.generation)
+	b = le.AppendUint32(le.AppendUint32(b, uint32(r.start)), flags)
+	for _, e := range r.entries {
+		b = le.AppendUint32(le.AppendUint32(b, uint32(e.offset/blockSize)), e.sum)
+	}
+	return seal(b)
+}
+
+func decodeRecord(head []byte, id uint64) (r record, ok bool) {
+	b, ok := unseal(head)
+	if !ok || len(b) < 24 || len(b)%8 != 0 || le.Uint64(b) != id {
+		return r, false
+	}
+	flags := le.Uint32(b[20:])
+	r = record{le.Uint64(b[8:]), int64(le.Uint32(b[16:])), flags&flagInline != 0, flags&flagSettled != 0, nil}
+	for e := range slices.Chunk(b[24:], 8) {
+		r.entries = append(r.entries, entry{int64(le.Uint32(e)) * blockSize, le.Uint32(e[4:])})
+	}
+	return r, r.start+maxRecord <= journalSize && (!r.inline || len(r.entries) <= maxInline)
+}
+
+// startJournal makes the image a writer's, and adopts the writes that a killed process has left in memory. On a full card,
+// the writer works without a journal, and a crash discards all sums.
+func (d *Disk) startJournal(im *image) error {
+	j := &journal{slots: map[int64]int{}}
+	if allocate(im.records.raw, journalSize) == nil {
+		j.id = rand.Uint64() | 1
+	}
+	err := errors.Join(im.file.Sync(), im.records.raw.Sync(), disk.SyncDir(d.Dir))
+	if err == nil {
+		err = d.update(func(s *stored) { s.Summed, s.Journal = false, j.id })
+	}
+	if err != nil || j.id == 0 {
+		return err
+	}
+	if j.held, err = mapMemory(d.Memory, heldAt, heldSize); err != nil {
+		return err
+	}
+	im.journal, j.buf = j, aligned(maxRecord)
+	for slot := range j.count() {
+		j.slots[j.offset(slot)] = slot
+		im.setSums(j.data(slot, slot+1), j.offset(slot))
+	}
+	return nil
+}
+
+// endJournal stores all sums, so that the image needs no journal and every release can check it.
+func (d *Disk) endJournal(im *image) error {
+	if err := im.saveSums(); err != nil {
+		return err
+	}
+	return d.update(func(s *stored) { s.Summed, s.Journal = true, 0 })
+}
+
+// The caller of the following methods holds mu.
+
+// commit moves the held writes to the image. With durable, they and all earlier ones then survive a power cut.
+func (im *image) commit(durable bool) error {
+	j := im.journal
+	if j.err == nil && j.count() > 0 {
+		j.err = im.writeHeld(durable && j.count() <= maxInline && j.bare == 0)
+	}
+	if j.err == nil && (durable && j.bare > 0 || j.bare >= maxUnsettled) {
+		j.err, j.inlined, j.bare = im.file.Sync(), 0, 0
+	}
+	return j.err
+}
+
+func (im *image) writeHeld(inline bool) error {
+	j, n := im.journal, im.journal.count()
+	r := record{inline: inline, settled: j.inlined+j.bare == 0, entries: make([]entry, n)}
+	for slot := range n {
+		r.entries[slot] = entry{j.offset(slot), sumOf(j.data(slot, slot+1))}
+	}
+	if err := im.appendRecord(r); err != nil {
+		return err
+	}
+	for from, to := 0, 1; to <= n; to++ {
+		if to == n || j.offset(to) != j.offset(to-1)+blockSize {
+			if _, err := im.file.WriteAt(j.data(from, to), j.offset(from)); err != nil {
+				return err
+			}
+			from = to
+		}
+	}
+	if inline {
+		j.inlined += n
+	} else {
+		j.bare += n
+	}
+	le.PutUint64(j.held, 0)
+	clear(j.slots)
+	return nil
+}
+
+func (im *image) appendRecord(r record) error {
+	j := im.journal
+	r.generation, r.start = j.generation, j.end
+	out := j.buf[:2*blockSize]
+	if r.inline {
+		out = j.buf[:(len(r.entries)+1)*blockSize]
+		copy(out[headSize:], j.data(0, len(r.entries)))
+	}
+	head := r.encode(j.id)
+	copy(out, head)
+	copy(out[len(out)-headSize:], head)
+	if _, err := im.records.WriteAt(out, j.end); err != nil {
+		return err
+	}
+	j.end += int64(len(out))
+	return im.records.Sync()
+}
+
+// restartJournal makes the records obsolete, once the image and its sums are synced. The empty record keeps a power cut
+// from leaving only some of them, which would undo later writes.
+func (im *image) restartJournal() error {
+	j := im.journal
+	if j.err == nil && j.end > 0 {
+		j.generation, j.end, j.inlined, j.bare = j.generation+1, 0, 0, 0
+		j.err = im.appendRecord(record{})
+	}
+	return j.err
+}
+
+// readJournal returns the file's content, and the records of its last generation in order.
+func (im *image) readJournal(id uint64) (content []byte, list []record, err error) {
+	content = aligned(journalSize)
+	for at := int64(0); at < journalSize; at += blockSize {
+		// An unreadable block is like one with wrong bytes.
+		if _, err := im.records.ReadAt(content[at:][:blockSize], at); err != nil && !errors.Is(err, io.EOF) && !unreadable(err) {
+			return nil, nil, err
+		}
+	}
+	for head := range slices.Chunk(content, headSize) {
+		switch r, ok := decodeRecord(head, id); {
+		case !ok:
+		case len(list) == 0 || r.generation > list[0].generation:
+			list = []record{r}
+		case r.generation == list[0].generation && r.start > list[len(list)-1].start:
+			list = append(list, r)
+		}
+	}
+	return content, list, nil
+}
+
+// unsettled is what the journal knows about a block that may not have reached the image.
+type unsettled struct {
+	// sums has the block's versions in order. Those before floor are outdated by a flush, and data is the one at floor.
+	sums  []uint32
+	floor int
+	data  []byte
+}
+
+// replay completes the image and its sums after a crash. A block that is none of its possible versions keeps the sum of
+// the last one, so that reading it starts a repair.
+func (im *image) replay(id uint64) error {
+	content, list, err := im.readJournal(id)
+	if err = cmp.Or(err, im.records.Sync()); err != nil { // a killed process may have left a record unsynced
+		return err
+	}
+	blocks := map[int64]unsettled{}
+	for n, r := range list {
+		if r.settled {
+			clear(blocks)
+		}
+		for i, e := range r.entries {
+			b, ok := blocks[e.offset]
+			if !ok {
+				b.sums = []uint32{im.page(e.offset).sum(e.offset)}
+			}
+			if b.sums = append(b.sums, e.sum); r.inline {
+				if data := content[r.start+headSize:][i*blockSize:][:blockSize]; sumOf(data) == e.sum {
+					b.floor, b.data = len(b.sums)-1, data
+				} else if n < len(list)-1 { // only the last record can be incomplete
+					b.floor, b.data = len(b.sums)-1, nil
+				}
+			}
+			blocks[e.offset] = b
+			im.setSum(e.offset, e.sum)
+		}
+	}
+	buf := aligned(blockSize)
+	for _, offset := range slices.Sorted(maps.Keys(blocks)) {
+		b, found := blocks[offset], uint32(noSum)
+		if _, err := im.file.ReadAt(buf, offset); err == nil {
+			found = sumOf(buf)
+		} else if !unreadable(err) {
+			return err
+		}
+		switch outdated := slices.Contains(b.sums, found) || b.sums[0] == noSum; {
+		case slices.Contains(b.sums[b.floor:], found):
+			im.setSum(offset, found)
+		case b.data != nil && (outdated || b.floor == len(b.sums)-1):
+			if _, err := im.file.WriteAt(append(buf[:0], b.data...), offset); err != nil {
+				return err
+			}
+			im.setSum(offset, b.sums[b.floor])
+		case b.sums[b.floor] == noSum:
+			im.setSum(offset, noSum)
+		}
+	}
+	return nil
+}
+
+// recoverJournal replays the journal of a writer that did not stop cleanly.
+func (d *Disk) recoverJournal(im *image) error {
+	s := d.snapshot()
+	if s.Journal == 0 {
+		return nil
+	}
+	info, err := im.raw.Stat()
+	if err == nil && info.Size() >= s.Size { // otherwise the image is lost
+		err = im.replay(s.Journal)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot replay the journal: %w", err)
+	}
+	return d.endJournal(im)
+}
