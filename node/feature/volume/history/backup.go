@@ -34,7 +34,7 @@ func (diskBackups) Uploaded(l backup.Listing) (at time.Time) {
 
 func (diskBackups) Expired(r *backup.Series, l backup.Listing, now time.Time) []string {
 	list, _ := distinct(parse(l.Complete))
-	_, old := expire(list, now, r.KeepOf)
+	_, old := expire(list, now, r.KeepOf, recordedLosses(l)...)
 	return newestFirst(old)
 }
 
@@ -64,7 +64,7 @@ func (s diskBackups) Uploader() func(context.Context, backup.Job) error {
 
 func (s *Service) upload(ctx context.Context, u *uploader, j backup.Job, r disk.Record, p part) error {
 	to := j.Data.Protection.Backup.To
-	a := &attempt{uploader: u, Job: j, record: r, history: p.History, now: s.h.Now()}
+	a := &attempt{uploader: u, Job: j, record: r, history: p.History, losses: s.lossesOf(r), now: s.h.Now()}
 	a.read = func(q mirror.Query, w io.Writer) error {
 		_, err := s.ask(ctx, p.node, r.ID, q, op.Counting(ctx, "backing up "+r.App+" to "+to, 0, w))
 		return err

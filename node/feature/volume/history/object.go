@@ -98,13 +98,15 @@ func distinct(list []object) (kept, merged []object) {
 
 // expire separates each base, with its frames, whose successor is older than its retention. The rest can restore that
 // whole period. The successor dates the end of that period, so it stays for as long, even if its own retention is shorter.
-func expire(list []object, now time.Time, keep func(number int) time.Duration) (kept, old []object) {
+// The last base from before each of the losses never expires.
+func expire(list []object, now time.Time, keep func(number int) time.Duration, losses ...int64) (kept, old []object) {
 	needed, previous, first := lineage(list), 0, 0
 	for i, o := range list {
 		if !o.base || i == 0 || needed == nil || list[i-1].number >= needed[0].number {
 			continue
 		}
-		if now.Sub(time.Unix(max(o.uploaded, list[i-1].uploaded), 0)) > keep(list[previous].number) {
+		intact := slices.ContainsFunc(losses, func(loss int64) bool { return lastIntact(list, loss) == list[first].number })
+		if !intact && now.Sub(time.Unix(max(o.uploaded, list[i-1].uploaded), 0)) > keep(list[previous].number) {
 			old = append(old, list[first:i]...)
 		} else {
 			kept = append(kept, list[first:i]...)

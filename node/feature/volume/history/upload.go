@@ -54,6 +54,7 @@ type attempt struct {
 	backup.Job
 	record  disk.Record
 	history chain.History
+	losses  []int64
 	read    func(mirror.Query, io.Writer) error
 	now     time.Time
 	store   *backup.Store
@@ -119,7 +120,7 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 	if base.Meta[backup.MetaChecked] != "" {
 		a.based, a.recipient = time.Unix(needed[0].uploaded, 0), base.Recipient
 	}
-	list, old := expire(list, a.now, series.KeepOf)
+	list, old := expire(list, a.now, series.KeepOf, a.recordLosses(ctx, l)...)
 	abandoned := slices.DeleteFunc(parse(l.Partial), func(o object) bool { return a.now.Sub(time.Unix(o.uploaded, 0)) <= a.Keep })
 	a.garbage = newestFirst(slices.Concat(merged, old, abandoned))
 	return list, nil

@@ -249,6 +249,27 @@ func TestFiveYears(t *testing.T) {
 	}
 }
 
+func TestBackupFromBeforeDamageNeverExpires(t *testing.T) {
+	w := newWorld(t)
+	w.work(20, day)
+	before := w.now
+	w.losses = []int64{before.Add(time.Hour).Unix()}
+	for n := range 60 {
+		if w.work(1, day); n == 2 {
+			w.losses = nil // the alert has ended, or the node is gone
+			w.newLeader()
+		}
+	}
+	w.restores(0, w.Keep, w.now.Sub(before))
+	for _, ago := range []time.Duration{30 * day, 79 * day} {
+		if src, err := w.find(w.now.Add(-ago), AnyDisk); err == nil {
+			if writes, _ := w.replay(src); writes == 80-int(ago/day) {
+				t.Errorf("the backup of %s ago has not expired", ago)
+			}
+		}
+	}
+}
+
 // overfill adds 35 days of uploads in format 2. To save time, only the objects at the ends of a day or in the last hour
 // have content.
 func (w *world) overfill() {
