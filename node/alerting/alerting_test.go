@@ -312,7 +312,7 @@ func TestSilences(t *testing.T) {
 }
 
 func TestInvalidStoredRuleFailsAlone(t *testing.T) {
-	e, err := NewEvaluator([]Rule{{Name: "bad", When: "any(nodes, .name matches .role)"}, {Name: "good", When: "true", For: new(topology.Duration)}})
+	e, err := NewEvaluator([]Rule{{Name: "bad", When: `any(nodes, .name matches "(a{100}b{100}){10}(c{1000})(d{1000})(e{1000})")`}, {Name: "good", When: "true", For: new(topology.Duration)}})
 	due := e.Evaluate(Facts{}, nil, at(0))
 	if err == nil || len(due) != 2 || !strings.HasPrefix(due[0].Message, "cannot evaluate rule bad") || due[1].Message != "good" {
 		t.Errorf("got %+v, %v", due, err)

@@ -3,8 +3,10 @@ package rule
 import (
 	"errors"
 	"reflect"
+	"regexp"
 	"regexp/syntax"
 	"slices"
+	"strings"
 
 	"github.com/expr-lang/expr"
 	"github.com/expr-lang/expr/ast"
@@ -16,12 +18,14 @@ import (
 const (
 	// maxSteps limits an evaluation, and maxOperand one operand.
 	maxSteps, maxOperand = 500_000, 30_000
-	// maxPatterns limits the compiled size of all regular expressions in an expression.
+	// maxPatterns limits the compiled size of all literal regular expressions in an expression, and of each computed one.
 	maxPatterns = 4000
 	// slowWeight multiplies the charge of functions that take quadratic time or read files.
 	slowWeight = 100
-	// chargeName is not a valid identifier, so an expression can neither call nor shadow it.
-	chargeName = "(charge)"
+	// compileWeight multiplies the charge of compiling a computed pattern.
+	compileWeight = 10
+	// These names are not valid identifiers, so an expression can neither call nor shadow them.
+	chargeName, matchName = "(charge)", "(matches)"
 )
 
 var errBudget = errors.New("the expression needs too much memory or time: simplify it")
@@ -30,17 +34,27 @@ var errBudget = errors.New("the expression needs too much memory or time: simpli
 type program struct{ code *vm.Program }
 
 // budget is the number of steps that one evaluation has left.
-type budget struct{ left int }
+type budget struct {
+	left int
+	// patterns holds the computed patterns that the evaluation has paid for.
+	patterns map[string]pattern
+}
+
+type pattern struct {
+	*regexp.Regexp
+	size int
+}
 
 // newProgram compiles an expression that language.parse has accepted.
 func newProgram(text string, options []expr.Option) (*program, error) {
-	code, err := expr.Compile(text, append(slices.Clip(options), expr.Function(chargeName, spend), expr.Patch(visitor(addCharges)))...)
+	options = append(slices.Clip(options), expr.Function(chargeName, spend), expr.Function(matchName, match), expr.Patch(visitor(addCharges)))
+	code, err := expr.Compile(text, options...)
 	return &program{code}, err
 }
 
 // run evaluates a copy of the program, in which a new budget replaces the empty ones among the constants.
 func (p *program) run(env any) (any, error) {
-	code, left := *p.code, &budget{maxSteps}
+	code, left := *p.code, &budget{left: maxSteps}
 	code.Constants = slices.Clone(code.Constants)
 	for i, c := range code.Constants {
 		if _, ok := c.(budget); ok {
@@ -57,6 +71,53 @@ func spend(args ...any) (any, error) {
 		return nil, errBudget
 	}
 	return args[0], nil
+}
+
+// match takes a text, a computed pattern and the budget, and reports whether the text matches.
+func match(args ...any) (any, error) {
+	if args[0] == nil || args[1] == nil {
+		return false, nil
+	}
+	text, isText := args[0].(string)
+	source, isSource := args[1].(string)
+	if !isText || !isSource {
+		return nil, errors.New("matches needs text on both sides")
+	}
+	b := args[2].(*budget)
+	p, err := b.compile(source)
+	if err == nil {
+		_, err = spend(text, 1+p.size/16, b)
+	}
+	return err == nil && p.MatchString(text), err
+}
+
+// compile returns a computed pattern. Each step is charged before it runs.
+func (b *budget) compile(source string) (p pattern, err error) {
+	if _, err := spend(source, 1, b); err != nil {
+		return p, err
+	}
+	if p, ok := b.patterns[source]; ok {
+		return p, nil
+	}
+	weight := compileWeight
+	if strings.Contains(source, "(?") { // ignoring case makes large ranges slow to parse
+		weight = slowWeight
+	}
+	if b.left -= len(source) * weight; len(source) > maxPatterns || b.left < 0 {
+		return p, errBudget
+	}
+	p.size = patternSize(source)
+	if b.left -= p.size * compileWeight; p.size > maxPatterns || b.left < 0 {
+		return p, errBudget
+	}
+	if p.Regexp, err = regexp.Compile(source); err != nil {
+		return p, err
+	}
+	if b.patterns == nil {
+		b.patterns = map[string]pattern{}
+	}
+	b.patterns[source] = p
+	return p, nil
 }
 
 // sizeOf returns the size of v in steps. It stops counting above limit.
@@ -93,11 +154,19 @@ func addCharges(node ast.Node) {
 	}
 	switch n := node.(type) {
 	case *ast.BinaryNode:
-		if n.Operator == "matches" {
-			charge(&n.Left, 1+patternSize(n.Right)/16)
-		} else {
+		switch literal, ok := n.Right.(*ast.StringNode); {
+		case n.Operator != "matches":
 			charge(&n.Left, 1)
 			charge(&n.Right, 1)
+		case ok:
+			charge(&n.Left, 1+patternSize(literal.Value)/16)
+		default: // becomes match(left, right, budget) == true
+			call := &ast.CallNode{
+				Callee:    &ast.IdentifierNode{Value: matchName},
+				Arguments: []ast.Node{n.Left, n.Right, &ast.ConstantNode{Value: budget{}}},
+			}
+			call.SetLocation(n.Location())
+			n.Operator, n.Left, n.Right = "==", call, &ast.BoolNode{Value: true}
 		}
 	case *ast.PredicateNode:
 		charge(&n.Node, 1)
@@ -131,13 +200,9 @@ func addCharges(node ast.Node) {
 	}
 }
 
-// patternSize estimates the compiled size of a regular expression. One that is not a literal counts as too large.
-func patternSize(pattern ast.Node) int {
-	literal, ok := pattern.(*ast.StringNode)
-	if !ok {
-		return maxPatterns + 1
-	}
-	parsed, err := syntax.Parse(literal.Value, syntax.Perl)
+// patternSize estimates the compiled size of a regular expression.
+func patternSize(source string) int {
+	parsed, err := syntax.Parse(source, syntax.Perl)
 	if err != nil {
 		return 0 // the compiler reports it
 	}
@@ -163,12 +228,14 @@ func checkSize(root ast.Node) (err error) {
 	nodes, patterns := 0, 0
 	ast.Walk(&root, visitor(func(n ast.Node) {
 		if b, ok := n.(*ast.BinaryNode); ok && b.Operator == "matches" {
-			patterns += patternSize(b.Right)
+			if literal, ok := b.Right.(*ast.StringNode); ok {
+				patterns += patternSize(literal.Value)
+			}
 		}
 		if nodes++; nodes > 2*maxNodes {
 			err = errBudget
 		} else if patterns > maxPatterns {
-			err = errors.New("the pattern after matches must be quoted text without large repeat counts")
+			err = errors.New("the pattern after matches is too large: use smaller repeat counts")
 		}
 		if err != nil {
 			panic(err)

@@ -35,6 +35,8 @@ func TestExpensiveExpressions(t *testing.T) {
 		`repeat(repeat("a", 900), 900000) == ""`, long + `replace(s, "a", s) == ""`, long + `join(split(s[:20000], ""), s) == ""`,
 		strings.Repeat(`date("2027-12-22").Format(`, 30) + `"2 2"` + strings.Repeat(")", 30) + ` == ""`,
 		`"a" matches "(` + strings.Repeat("a", 900) + `){1000}"`, `"a" matches repeat("a{1000}", 3000)`,
+		`"a" matches "(" + repeat("a", 900) + "){1000}"`, `all(instances, repeat("a", 50000) not matches "a{900}" + .app)`,
+		`len(map(instances, "a" matches "a{900}" + string(#index))) > 0`, `"a" matches "(" + nodes[0].name`,
 		strings.Repeat("(1 < ", 60) + "1" + strings.Repeat(" < 1)", 60),
 	} {
 		var before, after runtime.MemStats
@@ -53,6 +55,8 @@ func TestOrdinaryExpressions(t *testing.T) {
 		`mean(map(nodes, .cpu)) == 50 and sum(instances, .restarts) / len(instances) == 2`,
 		`len(uniq(map(instances, .node))) == 1 and len(filter(instances, .restarts in [1, 2])) == 1000`,
 		`all(instances, .node matches "^[a-z]+-[0-9]{1,3}$" and .app not matches "x")`,
+		`all(instances, .node matches "^" + "roof" and .app not matches .service and .node matches "(?i)^" + upper(.node))`,
+		`any(nodes, let n = .name; all(instances, .node matches n + "$")) and !(nodes[0].labels?.site matches nodes[0].name)`,
 		`any(nodes, 40 < .cpu < 60 and "site" in .labels and int(.labels.rack) == 3 and (.labels?.site ?? "") != "")`,
 		`any(nodes, .labels.none == "" and .labels[.name] == "" and upper(.name[:4]) + "!" == "ROOF!")`,
 		`first(sortBy(nodes, .cpu, "desc")).name == nodes[-1].name and find(nodes, .lost) == nil`,
