@@ -25,7 +25,11 @@ const (
 	maxImportFiles       = 100_000
 )
 
-var errTooLarge = errors.New("too large")
+var (
+	errTooLarge         = errors.New("too large")
+	errTooLargeToImport = fmt.Errorf("%w to import", errTooLarge)
+	errLeaves           = errors.New("is a symbolic link that leaves the project")
+)
 
 // Import is a writable file or directory of the project that is too large for a secret. It must be copied to the node of
 // Service before the app is deployed.
@@ -57,9 +61,8 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 	if err = cmp.Or(dirErr, err); err != nil {
 		return err
 	}
-	const leaves = "%s is a symbolic link that leaves the project"
 	if !folder(dir).has(top) {
-		return fmt.Errorf(leaves, written(a.rel))
+		return fmt.Errorf("%s %w", written(a.rel), errLeaves)
 	}
 	err = filepath.WalkDir(top, func(file string, d fs.DirEntry, err error) error {
 		name, _ := filepath.Rel(top, file) // file is below top
@@ -73,7 +76,7 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 		}
 		link, _ := os.Readlink(file) // empty unless it is a link
 		if link != "" && (filepath.IsAbs(link) || !folder(dir).has(filepath.Join(filepath.Dir(file), link))) {
-			return fmt.Errorf(leaves, written(path.Join(a.rel, name)))
+			return fmt.Errorf("%s %w", written(path.Join(a.rel, name)), errLeaves)
 		}
 		info, err := d.Info()
 		if err != nil {
@@ -103,6 +106,15 @@ func (a archive) measure(maxBytes int64, maxFiles int) (size int64, err error) {
 		size, maxFiles = size+h.Size, maxFiles-1
 		return only(size > maxBytes || maxFiles < 0, errTooLarge)
 	})
+	return size, err
+}
+
+// importSize is measure with the limits of an Import.
+func (a archive) importSize() (int64, error) {
+	size, err := a.measure(maxImportBytes, maxImportFiles)
+	if errors.Is(err, errTooLarge) {
+		err = errTooLargeToImport
+	}
 	return size, err
 }
 

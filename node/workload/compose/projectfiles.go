@@ -28,8 +28,12 @@ func (s *service) projectFiles() {
 	spec.Mounts = slices.Clip(declared[:0])
 	for _, m := range declared {
 		rel := s.relative(m.Source)
-		if m.Type != workload.MountBind || rel == "" || s.space == nil || s.space.staysOnHost(rel) {
+		if m.Type != workload.MountBind || rel == "" || s.space == nil {
 			spec.Mounts = append(spec.Mounts, m)
+			continue
+		}
+		if s.space.staysOnHost(rel) {
+			spec.Mounts = append(spec.Mounts, s.leave(m, rel))
 			continue
 		}
 		s.bring(m, rel)
@@ -48,12 +52,31 @@ func (s *service) projectFiles() {
 	lean.SortStableFunc(spec.Secrets, func(a, b workload.SecretUse) int { return strings.Compare(projectKey(a), projectKey(b)) })
 }
 
+// leave converts the mount of a project path that remains a host path. If the project has files there that cannot be
+// uploaded, the node must not create an empty directory in their place.
+func (s *service) leave(m workload.Mount, rel string) workload.Mount {
+	m.CreatePath = m.CreatePath && !s.space.awaited(s.out.Name, m.Target, rel)
+	for _, left := range slices.Sorted(maps.Keys(s.space.left)) {
+		if (inside(rel, left) || inside(left, rel)) && s.folder.exists(m.Source) {
+			m.CreatePath = false
+			s.warnAt(fmt.Sprintf("cannot upload %s: %v; %s is therefore a host path, and the service does not start until its node has it",
+				written(left), explainUpload(s.space.left[left]), written(rel)), "copy it to the node, or "+insteadOfUpload, "volumes", "~"+m.Target)
+			break
+		}
+	}
+	return m
+}
+
 // bring converts the mount of a project path.
 func (s *service) bring(m workload.Mount, rel string) {
 	at := []string{"volumes", "~" + m.Target}
 	switch info, err := s.folder.stat(m.Source); {
 	case s.space.isWritten(rel), err != nil && s.space.root(rel) != "":
-		if m = s.mountOwn(m, rel); !m.ReadOnly {
+		m = s.mountOwn(m, rel)
+		if own := workload.OwnPath(s.app.Name, ownName(s.space.root(rel))); s.space.isLeftOver(own) {
+			s.warnAt(written(rel)+" already exists in the cluster, so the service gets those files and not the project's",
+				"if they are from a removed app and not wanted, find them with `piccolo volume ls` and delete them with `piccolo volume rm`", at...)
+		} else if !m.ReadOnly {
 			s.warnAt(written(rel)+" is filled from the project only once, and is then kept in the cluster"+s.effect(m),
 				"append :ro to upload it with every deploy", at...)
 		}
@@ -74,12 +97,20 @@ func (s *service) bring(m workload.Mount, rel string) {
 	}
 }
 
+const insteadOfUpload = "put such files in the image, in a named volume with `piccolo volume import`, or at an absolute path on a node"
+
 func (s *service) refuseUpload(rel string, err error, target string) {
-	if errors.Is(err, errTooLarge) {
-		err = fmt.Errorf("it exceeds %d KiB compressed, %d MiB unpacked or %d files", workload.MaxFileBytes>>10, workload.MaxDirectoryBytes>>20, workload.MaxDirectoryFiles)
+	s.fail(fmt.Sprintf("cannot upload %s: %v", written(rel), explainUpload(err)), insteadOfUpload, "volumes", "~"+target)
+}
+
+func explainUpload(err error) error {
+	switch {
+	case errors.Is(err, errTooLargeToImport):
+		return fmt.Errorf("it exceeds %d GiB or %d files", maxImportBytes>>30, maxImportFiles)
+	case errors.Is(err, errTooLarge):
+		return fmt.Errorf("it exceeds %d KiB compressed, %d MiB unpacked or %d files", workload.MaxFileBytes>>10, workload.MaxDirectoryBytes>>20, workload.MaxDirectoryFiles)
 	}
-	s.fail(fmt.Sprintf("cannot upload %s: %v", written(rel), err),
-		"put such files in the image, in a named volume with `piccolo volume import`, or at an absolute path on a node", "volumes", "~"+target)
+	return err
 }
 
 // mountOwn adds m with the source that rel has in the app's own space, and returns it.
@@ -120,10 +151,7 @@ func (s *service) firstContents(root string, kept bool) (secret string, err erro
 	case !errors.Is(err, errTooLarge), s.folder != "", s.out.Mode == workload.ModeGlobal, s.out.Replicas != 1:
 		return "", err
 	}
-	size, err := files.measure(maxImportBytes, maxImportFiles)
-	if errors.Is(err, errTooLarge) {
-		return "", fmt.Errorf("it exceeds %d GiB or %d files", maxImportBytes>>30, maxImportFiles)
-	}
+	size, err := files.importSize()
 	s.imports = append(s.imports, Import{written(root), ownName(root), s.out.Name, size, files})
 	return "", err
 }

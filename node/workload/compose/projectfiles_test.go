@@ -2,8 +2,10 @@ package compose_test
 
 import (
 	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -84,16 +86,51 @@ func TestAnotherCheckoutChangesNothing(t *testing.T) {
 	}
 }
 
-func TestRefusedProjectFiles(t *testing.T) {
-	refused(t, mounting(t, "./large:/c:ro", compose.Past{}), "compose.yaml:1", "cannot upload ./large", "256 KiB")
+// staysOnHost checks that a path is a host path that no node creates, also in the next deploy.
+func staysOnHost(t *testing.T, o compose.Options, rel, why string) {
+	t.Helper()
+	r := load(t, o)
+	if notes := fmt.Sprint(r.Warnings); !strings.Contains(notes, why) || !strings.Contains(notes, "does not start until") {
+		t.Errorf("%s: got the notes %s", rel, notes)
+	}
+	o.Past = func(string) compose.Past { return compose.Past{Services: r.App.Services} }
+	for _, app := range []workload.App{r.App, load(t, o).App} {
+		awaited := func(m workload.Mount) bool { return m.Source == filepath.Join(o.Dir, rel) && !m.CreatePath }
+		if mounts := app.Services[0].Spec.Mounts; !slices.ContainsFunc(mounts, awaited) {
+			t.Errorf("%s: got %+v", rel, mounts)
+		}
+	}
+}
+
+func TestWhatCannotBeUploadedIsAHostPath(t *testing.T) {
+	staysOnHost(t, mounting(t, "./large:/c:ro, ./conf:/d:ro", compose.Past{}), "large", "cannot upload ./large: it exceeds 256 KiB")
+	staysOnHost(t, mounting(t, "./large/x:/c:ro", compose.Past{}), "large/x", "256 KiB")
+	staysOnHost(t, mounting(t, "./:/c:ro, ./conf:/d", compose.Past{}), "conf", "256 KiB")
 	o := mounting(t, "./large:/c", compose.Past{})
 	runtest.OK(t, os.Truncate(o.Dir+"/large/x", 5<<30))
-	refused(t, o, "4 GiB")
+	staysOnHost(t, o, "large", "4 GiB")
 	for link, to := range map[string]string{"conf/up": "../..", "conf/absolute": t.TempDir(), "data": t.TempDir()} {
 		o := mounting(t, "./conf:/c:ro, ./data:/d", compose.Past{})
 		runtest.OK(t, os.Symlink(to, filepath.Join(o.Dir, link)))
-		refused(t, o, "./"+link+" is a symbolic link that leaves the project")
+		staysOnHost(t, o, link[:4], "./"+link+" is a symbolic link that leaves the project")
 	}
-	before := load(t, mounting(t, "./conf:/c:ro", compose.Past{})).App
-	refused(t, mounting(t, "./gone:/c:ro", compose.Past{Services: before.Services}), "./gone not found")
+}
+
+func TestRefusedProjectFiles(t *testing.T) {
+	before := compose.Past{Services: load(t, mounting(t, "./conf:/c:ro", compose.Past{})).App.Services}
+	refused(t, mounting(t, "./large:/c:ro", before), "compose.yaml:1", "cannot upload ./large", "256 KiB")
+	o := mounting(t, "./conf:/c:ro", before)
+	runtest.OK(t, os.Symlink("../..", filepath.Join(o.Dir, "conf/up")))
+	refused(t, o, "./conf/up is a symbolic link that leaves the project")
+	refused(t, mounting(t, "./gone:/c:ro", before), "./gone not found")
+}
+
+func TestExistingFilesAreNoted(t *testing.T) {
+	past := compose.Past{Paths: []string{ownSpace + "conf"}}
+	for _, want := range []bool{true, false} {
+		if notes := fmt.Sprint(load(t, mounting(t, "./conf:/c", past)).Warnings); strings.Contains(notes, "./conf already exists") != want {
+			t.Errorf("with %+v: got %s", past, notes)
+		}
+		past.Current = map[string]string{ownSpace + "conf": ""}
+	}
 }

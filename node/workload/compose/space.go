@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"errors"
 	"maps"
 	"path"
 	"slices"
@@ -34,6 +35,16 @@ type space struct {
 	roots []string
 	// fills has, by root, the name of the secret with its first contents, or "".
 	fills map[string]string
+	// left has the reason for each path that remains a host path because it cannot be uploaded.
+	left map[string]error
+}
+
+// use is a mount of a project path.
+type use struct {
+	types.ServiceVolumeConfig
+	service, rel string
+	// single means that the service has one instance.
+	single bool
 }
 
 // ownName returns the name of a project path in the app's space, which is flat; see workload.IsOwnPath.
@@ -62,16 +73,12 @@ func (p *project) relative(source string) string {
 
 // planSpace sets p.space if the project's files must come along.
 func (p *project) planSpace() {
-	type use struct {
-		types.ServiceVolumeConfig
-		service, rel string
-	}
 	var uses []use
 	var absolute []string
 	for name, s := range p.compose.Services {
 		for _, v := range s.Volumes {
 			if rel := p.relative(clean(v.Source)); v.Type == types.VolumeTypeBind && rel != "" {
-				uses = append(uses, use{v, p.names[name], rel})
+				uses = append(uses, use{v, p.names[name], rel, s.GetScale() == 1 && (s.Deploy == nil || s.Deploy.Mode != string(workload.ModeGlobal))})
 			} else {
 				absolute = append(absolute, clean(v.Source))
 			}
@@ -80,7 +87,7 @@ func (p *project) planSpace() {
 	if p.past == nil || len(uses) == 0 || len(p.errors) > 0 {
 		return
 	}
-	sp := &space{Past: p.past(p.app.Name), fills: map[string]string{}}
+	sp := &space{Past: p.past(p.app.Name), fills: map[string]string{}, left: map[string]error{}}
 	for _, kept := range slices.AppendSeq(slices.Clone(sp.Paths), maps.Keys(sp.Current)) {
 		if rest, ok := strings.CutPrefix(kept, workload.OwnPath(p.app.Name, "")); ok {
 			name, _, _ := strings.Cut(rest, "/")
@@ -99,6 +106,27 @@ func (p *project) planSpace() {
 		}
 	}
 	lean.SortFunc(uses, func(a, b use) int { return len(path.Join("/", a.rel)) - len(path.Join("/", b.rel)) }) // parents first
+	kept := slices.Clip(sp.roots)
+	sp.addRoots(uses)
+	for _, u := range uses {
+		related := func(rel string) bool { return inside(rel, u.rel) || inside(u.rel, rel) }
+		inCluster := slices.ContainsFunc(kept, related) || slices.ContainsFunc(uses, func(o use) bool {
+			return related(o.rel) && sp.wasUploaded(o.service, clean(o.Target)) && (o.rel == u.rel || !p.isConfig(o))
+		})
+		if !inCluster && !sp.staysOnHost(u.rel) {
+			if err := p.obstacle(sp, u); errors.Is(err, errTooLarge) || errors.Is(err, errLeaves) {
+				sp.left[u.rel] = err
+			}
+		}
+	}
+	sp.onHost, sp.roots, sp.writes = slices.AppendSeq(sp.onHost, maps.Keys(sp.left)), kept, nil
+	sp.addRoots(uses)
+	p.space = sp
+}
+
+// addRoots adds the paths that services write to in the app's space. Parents must come first.
+func (sp *space) addRoots(uses []use) {
+	sp.roots = slices.Clone(sp.roots)
 	for _, u := range uses {
 		if u.ReadOnly || sp.staysOnHost(u.rel) {
 			continue
@@ -108,7 +136,47 @@ func (p *project) planSpace() {
 		}
 	}
 	slices.Sort(sp.roots)
-	sp.roots, p.space = slices.Compact(sp.roots), sp
+	sp.roots = slices.Compact(sp.roots)
+}
+
+// isConfig reports whether a mount is uploaded as a config.
+func (p *project) isConfig(u use) bool {
+	info, err := p.folder.stat(clean(u.Source))
+	return u.ReadOnly && err == nil && info.Mode().IsRegular() && info.Size() <= workload.MaxFileBytes
+}
+
+// obstacle returns the error that uploading a path would give.
+func (p *project) obstacle(sp *space, u use) error {
+	info, err := p.folder.stat(clean(u.Source))
+	switch {
+	case err != nil, p.isConfig(u), sp.isWritten(u.rel) && (u.ReadOnly || sp.root(u.rel) != u.rel): // its root decides
+		return nil
+	case u.ReadOnly && !info.IsDir():
+		return only(info.Mode().IsRegular(), errTooLarge)
+	case u.ReadOnly:
+		_, err = archive{p.dir, u.rel, sp.nested(u.rel), normalize}.secret()
+		return err
+	}
+	files := archive{p.dir, u.rel, sp.nested(u.rel), p.ownership(u.rel)}
+	if _, err = files.secret(); errors.Is(err, errTooLarge) && p.folder == "" && u.single {
+		_, err = files.importSize()
+	}
+	return err
+}
+
+// isLeftOver reports whether a node has data at a path in the app's space that the latest revision does not write to.
+func (sp *space) isLeftOver(own string) bool {
+	within := func(path string) bool { return workload.PathWithin(path, own) }
+	return slices.ContainsFunc(sp.Paths, within) && !slices.ContainsFunc(slices.Collect(maps.Keys(sp.Current)), within)
+}
+
+// awaited reports whether a node must not create a host path, because an earlier deploy left its files to the user.
+func (sp *space) awaited(service, target, rel string) bool {
+	return slices.ContainsFunc(sp.Services, func(s workload.Service) bool {
+		return slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool {
+			return m.Type == workload.MountBind && !m.CreatePath && (strings.HasSuffix(m.Source, "/"+rel) || s.Name == service && m.Target == target)
+		})
+	})
 }
 
 // wasOnHost reports whether an earlier deploy, perhaps from another directory, has made rel a host path. The paths in
