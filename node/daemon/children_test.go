@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/host/runtest"
@@ -105,4 +106,20 @@ func TestChildrenReceive(t *testing.T) {
 	deploy()
 	contains(t, there, api.ListApps, none, third, true)
 	contains(t, hq, api.ListAlerts, none, "ClusterUpdateStopped", false)
+
+	marked := pushTiny(t, holder(t, parent, "ci", auth.Rights{Role: auth.RoleOperator}), "shop:2", runtime.GOARCH, "an operator's")
+	deploy()
+	contains(t, there, api.ListApps, none, marked, true)
+	root := everywhere("root")
+	root.Services[0].Spec.Image, root.Services[0].Spec.Privileged = "parent.internal/shop:2-"+marked[7:19], true
+	if _, err := there.Deploy(bounded(t), root, true); err == nil || !strings.Contains(err.Error(), "pushed its image") {
+		t.Errorf("an app with host access may use the operator's image: %v", err)
+	}
+	// The administrator trusts the digest. The second time, the child's app with host access already uses the name.
+	for revision := range 2 {
+		spec := &app.Services[0].Spec
+		spec.Image, spec.Privileged, spec.Hostname = "shop:2@"+marked, true, fmt.Sprint("trusted", revision)
+		deploy()
+		contains(t, there, api.ListRevisions, "shop", spec.Hostname, true)
+	}
 }

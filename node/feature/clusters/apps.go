@@ -198,7 +198,7 @@ func (m *manager) dueApps(c workload.ChildCluster, s *session) (out []delivery) 
 			continue
 		}
 		out = append(out, delivery{name: a.App.Name, version: version{a.Revision, a.Removed}, state: string(app.State), send: func(ctx context.Context) error {
-			return m.sendApp(ctx, c.ID, childAPI{s, a.By}, a)
+			return m.sendApp(ctx, c.ID, childAPI{session: s, user: a.By}, a)
 		}})
 	}
 	return out

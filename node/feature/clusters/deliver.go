@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -138,6 +139,8 @@ func (m *manager) due(id string, s *session) []delivery {
 type childAPI struct {
 	session *session
 	user    string
+	// rights limits the requests as for a user who is not an administrator.
+	rights *auth.Rights
 }
 
 // errNoRoute is the response of a child that predates a kind of delivery.
@@ -164,6 +167,10 @@ func (c childAPI) send(ctx context.Context, method, path, contentType string, bo
 	}
 	q.Header.Set("Content-Type", contentType)
 	q.Header.Set(workload.UserHeader, c.user)
+	if c.rights != nil {
+		text, _ := json.Marshal(c.rights) // cannot fail
+		q.Header.Set(workload.RightsHeader, string(text))
+	}
 	res, err := c.session.RoundTrip(q)
 	if err != nil {
 		return err

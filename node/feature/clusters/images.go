@@ -64,6 +64,9 @@ func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a w
 		if at < 0 {
 			continue
 		}
+		if same := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && s.Spec.Image == i.Ref+"@"+i.Digest }); same >= 0 {
+			at = same // another user may have pushed the same content under another name
+		}
 		name := childName(s.Spec.Image)
 		err := m.sendImage(ctx, child, all[at], name, func(percent int64) error {
 			if m.superseded(id, a) {
@@ -74,6 +77,9 @@ func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a w
 		})
 		if err != nil {
 			return app, fmt.Errorf("send image %s: %w", all[at].Ref, err)
+		}
+		if all[at].ByOperator && app.HostAccess() != "" { // pinImages has made sure that the administrator trusts this digest
+			name += "@" + all[at].Digest
 		}
 		app.Services[n].Spec.Image = name
 	}
@@ -106,7 +112,22 @@ func (m *manager) sendImage(ctx context.Context, child childAPI, i workload.Imag
 		}
 		done += b.Size
 	}
-	_, err = api.PutImage.Call(ctx, child, api.ImageRequest{Ref: name, Digest: i.Digest})
+	return nameImage(ctx, child, i, name)
+}
+
+// nameImage names an image in a child. That of an operator is named with an operator's rights, so that it keeps its mark.
+func nameImage(ctx context.Context, child childAPI, i workload.Image, name string) error {
+	pusher := child
+	if i.ByOperator {
+		pusher.user, pusher.rights = i.By, &auth.Rights{Role: auth.RoleOperator}
+	}
+	_, err := api.PutImage.Call(ctx, pusher, api.ImageRequest{Ref: name, Digest: i.Digest})
+	if err != nil && i.ByOperator { // an operator cannot repeat a name that an app with host access uses
+		has, _ := api.ListImages.Call(ctx, child, api.ImagesQuery{Ref: name})
+		if slices.ContainsFunc(has, func(o api.ImageStatus) bool { return o.Digest == i.Digest }) {
+			return nil
+		}
+	}
 	return err
 }
 

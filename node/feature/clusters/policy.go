@@ -157,7 +157,7 @@ func (m *manager) duePolicy(c workload.ChildCluster, s *session) []delivery {
 		p.Policy, p.Removed = Policy{}, true
 	}
 	return []delivery{{name: policyName, version: version{p.Revision, p.Removed}, state: c.Summary.Version, send: func(ctx context.Context) error {
-		_, err := childAPI{s, p.By}.Do(ctx, http.MethodPut, policyPath, p, nil)
+		_, err := childAPI{session: s, user: p.By}.Do(ctx, http.MethodPut, policyPath, p, nil)
 		return err
 	}}}
 }
