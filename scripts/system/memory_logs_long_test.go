@@ -96,7 +96,7 @@ func TestLogsInMemory(t *testing.T) {
 			f.piccolo(b, ok(), "app rm shop")
 			f.piccolo(b, ok(), "app rm crash")
 			f.prints(b, "", `test -z "$(ls /run/piccolo-logs)"`)
-			f.shows(b, "logs --previous shop", "worker: ")
+			f.prints(b, "", `test -z "$(ls `+dataDir+`/cache/previous-logs)"`)
 		})
 	}
 }

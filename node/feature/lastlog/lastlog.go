@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
@@ -33,6 +34,7 @@ var Read = op.Op[PreviousLogQuery, []workload.LogLine]{
 
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
+	h.Reconcile((&forgetter{h: h}).step, master.AppsChanged|master.NodesChanged)
 	h.PlanWith(name, func(map[string][]workload.Instance) func(string) any {
 		var part any
 		if storage := h.Topology().Config.LogStorage; storage != "" {

@@ -121,7 +121,7 @@ func (m *memory) recordCrash(c podman.Container) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.noted[c.ID].Equal(c.StartedAt) {
+	if m.noted[c.ID].Equal(c.StartedAt) || m.files.discards(c) {
 		return
 	}
 	m.noted[c.ID] = c.StartedAt

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/node/agent"
@@ -37,12 +38,19 @@ type files struct {
 	dir string
 	// unsaved holds the output of crashes that is not on disk yet, by file name.
 	unsaved map[string]string
+	// discarded lists the containers of removed apps, by ID.
+	discarded atomic.Pointer[[]string]
+}
+
+func (f *files) discards(c podman.Container) bool {
+	ids := f.discarded.Load()
+	return ids != nil && slices.Contains(*ids, c.ID)
 }
 
 // ServeNode manages the logs in memory, saves the containers' last output, and serves it to the masters.
 func ServeNode(n *feature.Node) {
 	f := &files{dir: filepath.Join(n.DataDir, datadir.CacheDir, name), unsaved: map[string]string{}}
-	serveMemory(n, f, agent.OnCard())
+	n.Handle(forgetName, serveMemory(n, f, agent.OnCard()).forget)
 	n.OnRemove(func(ctx context.Context, id string) {
 		list := n.Containers()
 		if i := slices.IndexFunc(list, func(c podman.Container) bool { return c.ID == id }); i >= 0 {
@@ -72,6 +80,9 @@ func (f *files) keep(ctx context.Context, engine *podman.Engine, c podman.Contai
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.discards(c) {
+		return nil
+	}
 	delete(f.unsaved, file)
 	if err := f.makeRoom(file); err != nil {
 		return err

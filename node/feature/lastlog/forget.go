@@ -1,0 +1,127 @@
+package lastlog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
+)
+
+const (
+	// forgetName identifies the nodes' handler that deletes the output of all apps but those in its request.
+	forgetName = "forget-previous-logs"
+	// forgetFormat is the first format whose nodes have that handler.
+	forgetFormat = 4
+	// forgetAgain is the pause after a node did not answer.
+	forgetAgain = 10 * time.Second
+)
+
+// forgetter is the leader's loop that deletes the output of removed apps, which a new app of the same name must not read.
+type forgetter struct {
+	h    *feature.Host
+	term store.Term
+	seen map[string]workload.App
+	// owed has the removed apps that each node has yet to forget. A node without an entry was not asked in this term.
+	owed map[string][]string
+}
+
+func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Duration) {
+	if f.seen == nil || f.term != w.Term {
+		f.term, f.seen, f.owed = w.Term, map[string]workload.App{}, map[string][]string{}
+	}
+	nodes := f.h.Cluster.Nodes()
+	maps.DeleteFunc(f.owed, func(id string, _ []string) bool {
+		return !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == id })
+	})
+	removed := f.removed()
+	for _, n := range nodes {
+		owed, asked := f.owed[n.ID]
+		if owed = slices.Compact(slices.Sorted(slices.Values(append(owed, removed...)))); len(owed) > 0 {
+			f.owed[n.ID] = owed[:min(len(owed), maxFiles)] // the node also forgets every app that does not exist
+		} else if asked {
+			continue
+		}
+		if n.Lost() || n.Status == topology.StatusPending || topology.Understood([]topology.Node{n}, forgetFormat, "") != nil {
+			continue
+		}
+		keep := []string{}
+		for _, app := range f.h.Manager().Apps() {
+			if !slices.Contains(owed, app.Name) {
+				keep = append(keep, app.Name)
+			}
+		}
+		if feature.Ask[bool](ctx, f.h, []topology.Node{n}, forgetName, keep)[0].Err != nil {
+			again = forgetAgain
+		} else {
+			f.owed[n.ID] = nil
+		}
+	}
+	return again
+}
+
+// removed returns the apps that were removed since the last call, even if they have been deployed again.
+func (f *forgetter) removed() (names []string) {
+	for name := range f.seen {
+		if _, _, exists := f.h.Rollout(name); !exists {
+			names = append(names, name)
+			delete(f.seen, name)
+		}
+	}
+	for _, app := range f.h.Apps() {
+		if was, ok := f.seen[app.Name]; ok && app.Revision <= was.Revision && app.CreatedAt.After(was.CreatedAt) {
+			names = append(names, app.Name)
+		}
+		f.seen[app.Name] = workload.App{Revision: app.Revision, CreatedAt: app.CreatedAt}
+	}
+	return names
+}
+
+// forget deletes the output of the apps that a request does not list, and discards that of their remaining containers.
+func (m *memory) forget(_ context.Context, request json.RawMessage, s io.ReadWriter) error {
+	var keep []string
+	if err := json.Unmarshal(request, &keep); err != nil {
+		return err
+	}
+	var ids []string
+	for _, c := range m.Containers() {
+		if m.files.discards(c) || !slices.Contains(keep, c.Labels[workload.LabelApp]) {
+			ids = append(ids, c.ID)
+		}
+	}
+	unwanted := func(file, _ string) bool {
+		app, _, _ := strings.Cut(file, ",")
+		return !slices.ContainsFunc(keep, func(name string) bool { return url.PathEscape(name) == app })
+	}
+	f := m.files
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m.mu.Lock()
+	f.discarded.Store(&ids)
+	maps.DeleteFunc(m.crashes, unwanted)
+	m.mu.Unlock()
+	maps.DeleteFunc(f.unsaved, unwanted)
+	var err error
+	entries, _ := os.ReadDir(f.dir) // it may not exist yet
+	for _, e := range entries {
+		if unwanted(e.Name(), "") {
+			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(s).Encode(true)
+}
