@@ -55,6 +55,9 @@ func (a *app) deployCommand() command {
 				return a.deployToChildren(c, conn, files)
 			}
 			read, err := a.readCompose(c, conn, files)
+			if err == nil {
+				err = mayImport(c.Context, conn, read.Imports)
+			}
 			if err != nil {
 				return err
 			}

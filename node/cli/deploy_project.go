@@ -6,14 +6,18 @@ import (
 	"compress/gzip"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/console"
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
@@ -32,6 +36,22 @@ func (a *app) past(ctx context.Context, conn *client.HTTP, app string) (compose.
 		err = nil
 	}
 	return past, err
+}
+
+// mayImport returns the denial that importFiles would meet, so that a dry run gives it too and a deploy changes nothing.
+func mayImport(ctx context.Context, conn op.Doer, imports []compose.Import) error {
+	if len(imports) == 0 {
+		return nil
+	}
+	var session api.ConsoleSession
+	if _, err := conn.Do(ctx, http.MethodGet, console.SessionPath, nil, &session); err != nil || slices.Contains(session.Actions, volume.Fill.Needs) {
+		return err
+	}
+	return &api.Error{
+		Kind: api.KindDenied, Err: auth.ErrDenied,
+		Message: fmt.Sprintf("cannot copy %s: it exceeds %d KiB, and %s lacks %s", imports[0].Source, workload.MaxFileBytes>>10, session.User, volume.Fill.Needs),
+		Hint:    "deploy once as an administrator, or as an operator with --exec",
+	}
 }
 
 // importFiles copies large project files to the nodes on which a dry run places their services.
