@@ -170,7 +170,7 @@ func detachFlag() ucli.Flag {
 }
 
 func (a *app) appPage(w io.Writer, d api.AppDetail) {
-	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, sanitize(d.Name)), a.paint(appColor(d.State), d.Word()), d.Revision, sanitize(d.By), ago(d.CreatedAt, a.now()))
+	fmt.Fprintf(w, "%s  %s, revision %d by %s, %s\n", a.paint(bold, sanitize(d.Name)), a.paint(appColor(workload.AppState(d.Word())), d.Word()), d.Revision, sanitize(d.By), ago(d.CreatedAt, a.now()))
 	if d.Source != "" {
 		fmt.Fprintf(w, "  follows %s\n", sanitize(d.Source))
 	}

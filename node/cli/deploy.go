@@ -259,6 +259,9 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 		switch st.State {
 		case workload.AppRunning:
 			fmt.Fprintf(w, "App %s is up to date: revision %d.\n", sanitize(d.App), d.Revision)
+			if st.Failing {
+				fmt.Fprintf(w, "It is failing: %s.\n", sanitize(st.Reason))
+			}
 			a.endpointLines(w, now.Endpoints)
 		case workload.AppStopped:
 			fmt.Fprintf(w, "App %s is unchanged and stopped. Run `piccolo app start %s` to start it.\n", sanitize(d.App), sanitize(d.App))
@@ -347,7 +350,7 @@ func appColor(s workload.AppState) color {
 	switch s {
 	case workload.AppRunning:
 		return green
-	case workload.AppPaused, workload.AppDegraded, workload.AppRolledBack, "Down":
+	case workload.AppPaused, workload.AppDegraded, workload.AppRolledBack, "Down", "Failing":
 		return red
 	case workload.AppStopped:
 		return faint

@@ -26,6 +26,7 @@ func (m *Master) newApps() *apps.Manager {
 		LogEvent: m.log, OnApps: func() { m.Notify(AppsChanged) }, OnImages: m.opts.OnImages,
 		Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
+		Failing:   func(app string) bool { return m.alerts.Has(alertID(appDown, app)) },
 		AlertsUse: func(secret string) bool { return m.Hooks.AlertsUse(secret) },
 		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
 		Rekeyed: m.opts.Rekeyed, OldKeys: m.oldKeys.Has,

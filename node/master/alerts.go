@@ -1,6 +1,7 @@
 package master
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,6 +106,9 @@ func (m *Master) clear(ctx context.Context, id string) (gone bool) {
 
 func (m *Master) alertChanged(id string, old, new *workload.Alert) {
 	m.Notify(AlertsChanged)
+	if cmp.Or(new, old).Kind == appDown {
+		m.apps.Changed()
+	}
 	if new == nil {
 		m.opts.Publisher.Publish("alert", id, nil)
 		text := workload.Say("cleared: ", workload.Text{Plain: old.Message, Marks: old.MessageMarks})

@@ -22,6 +22,7 @@ const (
 	masterMissing = "MasterMissing"
 	backupOld     = "BackupOld"
 	outdatedFile  = "OutdatedFile"
+	addressDown   = "AddressDown"
 	// certificateEnding is raised when a certificate supplied in a secret is about to expire. Such certificates are not
 	// renewed automatically.
 	certificateEnding = "CertificateEnding"
@@ -39,7 +40,7 @@ const (
 
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
 var troubleKinds = []string{
-	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate,
+	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate, addressDown,
 }
 
 // watchTrouble maintains one alert for each current problem in the cluster.
@@ -179,7 +180,7 @@ type condition struct {
 // conditions returns the conditions that currently hold.
 func (m *Master) conditions(now time.Time) []condition {
 	config, _ := m.config()
-	out := slices.Concat(missingMasters(m.nodes.Masters(), config), m.featureConditions())
+	out := slices.Concat(missingMasters(m.nodes.Masters(), config), unheldAddresses(m.apps.Addresses()), m.featureConditions())
 	if newest := m.snapshot.Load(); len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
 	}
@@ -215,6 +216,24 @@ func missingMasters(masters []topology.Node, config topology.Config) []condition
 		ID: masterMissing, Kind: masterMissing, Severity: workload.SeverityWarning,
 		Message: fmt.Sprintf("the cluster has %d of its %d masters", there, wanted), Hint: "run `piccolo status` to see the effect of another failure and what to do",
 	}, workload.TroublePatience}}
+}
+
+// unheldAddresses returns a condition for each floating address that no node holds.
+func unheldAddresses(addresses []workload.ClusterAddress) (out []condition) {
+	for _, a := range addresses {
+		if a.Holder != "" {
+			continue
+		}
+		address := a.Address.String()
+		why, hint := "", "check that no other machine uses it, and that its nodes are connected: "+strings.Join(a.Nodes, ", ")
+		if len(a.Nodes) == 0 {
+			why, hint = ": no node is in its subnet", "if the subnet has changed, run `piccolo address rm "+address+"` and add an address of the new one"
+		}
+		out = append(out, condition{workload.Alert{
+			ID: alertID(addressDown, address), Kind: addressDown, Severity: workload.SeverityError, Message: "no node holds the floating address " + address + why, Hint: hint,
+		}, workload.TroublePatience})
+	}
+	return out
 }
 
 // oldBackups returns a condition if no sub holds a backup of the newest snapshot or from the last two days. An

@@ -43,10 +43,14 @@ func outages(apps ...AppStatus) []Text {
 	return append(stuck, others...)
 }
 
-// Word returns the state to display: "Down" for a Degraded app whose services are all down, otherwise State.
+// Word returns the state to display: "Down" for a Degraded app whose services are all down, "Failing" for a Running app
+// that is Failing, otherwise State.
 func (s AppStatus) Word() string {
 	if s.Down && s.State == AppDegraded {
 		return "Down"
+	}
+	if s.Failing && s.State == AppRunning {
+		return "Failing"
 	}
 	return string(s.State)
 }

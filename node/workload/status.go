@@ -48,6 +48,8 @@ type AppStatus struct {
 	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Down reports that every service is down, except for jobs that have completed.
 	Down bool `json:"down,omitempty"`
+	// Failing reports that the app has an AppDown alert although its instances are ready now, as between two crashes.
+	Failing bool `json:"failing,omitempty"`
 	// Unreachable describes the services that cannot reach a service that they refer to.
 	Unreachable []string `json:"unreachable,omitempty"`
 	// Generation is that of the AppRecord that this status describes.

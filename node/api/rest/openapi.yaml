@@ -2376,6 +2376,7 @@ components:
         created_at: {format: date-time, type: string}
         down: {description: '`down` reports that every service is down, except for jobs that have completed.', type: boolean}
         endpoints: {items: {$ref: '#/components/schemas/Endpoint'}, type: array}
+        failing: {description: '`failing` reports that the app has an AppDown alert although its instances are ready now, as between two crashes.', type: boolean}
         generation: {description: '`generation` is that of the AppRecord that this status describes.', type: integer}
         instances: {items: {$ref: '#/components/schemas/Instance'}, type: array}
         log: {items: {type: string}, type: array}
@@ -2420,6 +2421,7 @@ components:
         by: {type: string}
         created_at: {format: date-time, type: string}
         down: {description: '`down` reports that every service is down, except for jobs that have completed.', type: boolean}
+        failing: {description: '`failing` reports that the app has an AppDown alert although its instances are ready now, as between two crashes.', type: boolean}
         generation: {description: '`generation` is that of the AppRecord that this status describes.', type: integer}
         log: {items: {type: string}, type: array}
         name: {type: string}

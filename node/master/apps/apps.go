@@ -338,6 +338,9 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	wanted, _ := m.revisions.Get(revisionKey(record.Name, record.Revision))
 	s := workload.Describe(record, app.Value.WithReplicas(record.Replicas), rollout.Value, instances)
 	s.CreatedAt, s.By = wanted.Value.CreatedAt, wanted.Value.By
+	if s.Failing = s.State == workload.AppRunning && m.opts.Failing != nil && m.opts.Failing(s.Name); s.Failing {
+		s.SetWhy(workload.Say("an instance has failed repeatedly, and has not run steadily since"))
+	}
 	return s
 }
 

@@ -70,6 +70,8 @@ type Options struct {
 	Watchers Watchers
 	// LogEvent adds a line to the cluster log and history.
 	LogEvent func(workload.Event)
+	// Failing reports whether an app has an alert for failing instances. Call Changed when that changes. It may be nil.
+	Failing func(app string) bool
 	// AlertsUse reports whether a notification channel uses a secret. It may be nil.
 	AlertsUse func(secret string) bool
 	// Upgrade returns the upgrade order for a node's plan. It may be nil.

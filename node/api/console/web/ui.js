@@ -144,13 +144,13 @@ export function Table({ caption, columns, rows, empty, rowKey = (row, i) => row.
 const tones = {
   ok: 'ready running healthy online serving connected ok',
   warn: 'degraded warning maintenance paused rolledback suspect terminating',
-  bad: 'down notready unhealthy backoff failed lost offline removed error nomajority away disconnected denied',
+  bad: 'down failing notready unhealthy backoff failed lost offline removed error nomajority away disconnected denied',
   busy: 'pending initializing pulling starting stopping deploying rollingback catchingup info',
 };
 export const toneOf = (value) => Object.keys(tones).find((tone) => tones[tone].split(' ').includes(String(value).toLowerCase())) ?? 'idle';
 
 // appState returns the state to display for an app.
-export const appState = (app) => (app.down && app.state === 'Degraded' ? 'Down' : app.state);
+export const appState = (app) => (app.down && app.state === 'Degraded' ? 'Down' : app.failing ? 'Failing' : app.state);
 
 // State renders a label with a shape and a color. tone (ok, warn, bad, busy, idle) is derived from the label by default.
 export const State = ({ value, tone }) => html`<span class="state ${tone ?? toneOf(value)}">${value}</span>`;

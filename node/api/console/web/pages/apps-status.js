@@ -8,10 +8,10 @@ const MAX_LINES = 5;
 
 export const total = (list, number) => list.reduce((sum, item) => sum + number(item), 0);
 
-function summary({ name, state, revision, running_revision: good, services }) {
+function summary({ name, state, failing, revision, running_revision: good, services }) {
   const ready = `${total(services, (s) => s.good)} of ${total(services, (s) => s.wanted)} instances are ready`;
   return {
-    Running: `App ${name} is running: revision ${revision}, ${ready}.`,
+    Running: `App ${name} is ${failing ? 'failing' : 'running'}: revision ${revision}, ${ready}.`,
     Stopped: `App ${name} is stopped.`,
     Deploying: `Revision ${revision} is being ${services.every((s) => s.good >= s.wanted) ? 'rolled out and watched for failures' : 'deployed'}: ${ready}.`,
     RollingBack: `Revision ${revision} failed and is being rolled back to revision ${good}: ${ready}.`,
@@ -70,7 +70,7 @@ export function Status({ app, instances, brief }) {
   const waiting = app.state === 'Deploying' ? app.services.filter((s) => s.down && !troubles.some((t) => t.service === s)) : [];
   const failed = ['RolledBack', 'Paused'].includes(app.state);
   const calm = alerts.some((a) => a.severity !== 'info') ? 'warn' : 'ok';
-  const tone = app.services.some((s) => s.down) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
+  const tone = app.failing || app.services.some((s) => s.down) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
   const details = html`
     ${app.reason && !(troubles.length && ['Degraded', 'Paused'].includes(app.state)) && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${troubles.some((t) => t.instance.log?.length) && app.state !== 'RolledBack' ? [] : app.log} />`}
     ${failed && !troubles.length && may('apps:write', app.name) && html`<p>Fix the cause in <a href="${link('apps', app.name)}?tab=compose&revision=${app.revision}">the Compose file</a>.</p>`}

@@ -4,7 +4,7 @@ import { isDegraded, loadColumns, NodeLink, NodeState, roleOf, useNodes } from '
 
 const maxAlerts = 10;
 const maxOutages = 3;
-const inTrouble = (app) => ['warn', 'bad'].includes(toneOf(app.state)) || app.state === 'RollingBack';
+const inTrouble = (app) => ['warn', 'bad'].includes(toneOf(appState(app))) || app.state === 'RollingBack';
 const are = (list, noun, state) => list.length > 0 && `${list.length === 1 ? `${list[0].name} is` : `${list.length} ${noun}s are`} ${state}`;
 
 // verdict summarizes the cluster's health and lists the findings behind the summary.
@@ -87,7 +87,7 @@ export default function Overview() {
       <${Verdict} ...${verdict({ status, nodes, apps, alerts, ...connection })} advice=${advice} from=${self.name} />
       <div class="tiles">
         <${Tile} href="#/nodes" title="Nodes" value=${nodes.filter((n) => n.status === 'Ready').length} of=${nodes.length} word="Ready" />
-        <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => a.state === 'Running').length} of=${apps.length} word="Running" />
+        <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => appState(a) === 'Running').length} of=${apps.length} word="Running" />
         <${Tile} href="#/nodes" title="Containers" value=${status.running} of=${Math.max(status.running, status.containers - idle)}
           word="Running${idle ? `, plus ${idle} idle` : ''}" />
         <${Tile} href="#/alerts" title="Alerts" value=${alerts.length} word=${count(alerts.filter((a) => a.severity === 'error').length, 'error')} />
