@@ -83,6 +83,8 @@ type Container struct {
 	VolumeAt map[string]string `json:"volume_at,omitempty"`
 	// LogFile is the path of the log, if its driver uses a file.
 	LogFile string `json:"-"`
+	// Networks lists the networks of a container with its own network namespace, sorted.
+	Networks []string `json:"-"`
 }
 
 // List returns all containers, running or not, sorted by name. A container that cannot be inspected has only the fields
@@ -291,7 +293,8 @@ type inspected struct {
 		StopTimeout uint              `json:"StopTimeout"` // in seconds
 	} `json:"Config"`
 	HostConfig struct {
-		LogConfig struct{ Path string }
+		LogConfig   struct{ Path string }
+		NetworkMode string
 	} `json:"HostConfig"`
 	Mounts []struct {
 		Type   MountType `json:"Type"`
@@ -303,6 +306,7 @@ type inspected struct {
 			HostIP   string `json:"HostIp"`
 			HostPort string `json:"HostPort"`
 		} `json:"Ports"`
+		Networks map[string]struct{}
 	} `json:"NetworkSettings"`
 }
 
@@ -337,6 +341,9 @@ func decodeInspect(body []byte) (Container, error) {
 		}
 	}
 	slices.Sort(c.Volumes)
+	if in.HostConfig.NetworkMode == "bridge" {
+		c.Networks = slices.Sorted(maps.Keys(in.NetworkSettings.Networks))
+	}
 	for inside, bindings := range in.NetworkSettings.Ports {
 		for _, b := range bindings {
 			if p, ok := toPort(inside, b.HostIP, b.HostPort); ok {

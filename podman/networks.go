@@ -367,6 +367,11 @@ func ReloadNetworks(ctx context.Context) error {
 	return runOnHost(ctx, "podman", "network", "reload", "--all")
 }
 
+// ReloadNetworksOf recreates the network interfaces and firewall rules of running containers, with the same addresses.
+func ReloadNetworksOf(ctx context.Context, ids ...string) error {
+	return runOnHost(ctx, append([]string{"podman", "network", "reload", "--"}, ids...)...)
+}
+
 // runOnHost runs a command as root. It uses systemd-run if available, because this process may be sandboxed.
 func runOnHost(ctx context.Context, command ...string) error {
 	if _, err := os.Stat("/run/systemd/system"); !errors.Is(err, fs.ErrNotExist) {

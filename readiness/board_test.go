@@ -147,7 +147,7 @@ func TestBoards(t *testing.T) {
 				want, wrong := tt.want[res.Check]
 				switch {
 				case wrong:
-				case res.Check == "master", res.Check == "gossip", res.Check == "ports":
+				case res.Check == "master", res.Check == "gossip", res.Check == "ports", res.Check == "dependencies":
 					want.severity = SeveritySkipped // nobody has named any
 				default:
 					want.severity = SeverityOK

@@ -60,6 +60,8 @@ type Options struct {
 	Overlap func() (string, error)
 	// Diverted, if set, describes where packets for the cluster network are misrouted, or returns "" if they are not.
 	Diverted func() string
+	// Changed, if set, describes what other software has changed of the things that the node depends on.
+	Changed func(context.Context) []string
 	// Ports must be free at GateJoin and GateStart.
 	Ports []Port
 	// Master is the "host:port" of the master's API. If it is empty, the master is not checked.

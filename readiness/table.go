@@ -167,6 +167,8 @@ func table() []spec {
 			asks: "Can Podman set up container networks?", remedy: "`apt-get install -y netavark aardvark-dns iptables nftables`"},
 		{name: "cluster_network", join: w, start: w, running: w, timeout: quick, run: (*Checker).checkClusterNetwork, limits: "WireGuard or TUN in the kernel; after joining: no local address or route overlaps the cluster network's range, and no routing rule diverts that range",
 			asks: "Can the board join [the cluster network](network.md)?", remedy: "[network.md](network.md#ports-and-firewalls)"},
+		{name: "dependencies", join: w, start: w, timeout: slow, run: (*Checker).checkDependencies, limits: "kernel settings, bridges, containers' links and Podman's DNS server are as Piccolo needs them",
+			asks: "Has other software changed [what the node depends on](repairs.md)?", remedy: "nothing: the daemon repairs it, or raises an alert"},
 		{name: "clock", join: e, start: w, running: w, timeout: slow, run: (*Checker).checkClock, limits: fmt.Sprintf("not more than %d min before the build or %d years after it; not more than %[1]d min off the master's", clockSkew/time.Minute, clockHorizon/year),
 			asks: "Is the clock plausible?", remedy: "`date -s`, then a time service"},
 		{name: "time_service", join: w, start: w, timeout: quick, run: (*Checker).checkTimeService, limits: "timesyncd, chrony, ntpsec or openntpd is running, or the kernel clock is synchronized",

@@ -11,7 +11,6 @@ import (
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -93,14 +92,6 @@ func (d *daemon) announceSelf(ctx context.Context) error {
 	}
 	return mdns.Announce(ctx, d.announcement, d.announce, func(err error) {
 		d.opts.Logger.Warn("cannot announce this master on the local network; pass its address to `piccolo join`", "error", err)
-	})
-}
-
-// keepFirewall makes Podman recreate its firewall rules whenever they are removed, until ctx is done.
-func (d *daemon) keepFirewall(ctx context.Context) error {
-	return netmon.FirewallLost(ctx, d.opts.Logger, func(ctx context.Context) error {
-		defer d.agent.NetworksReloaded()
-		return podman.ReloadNetworks(ctx)
 	})
 }
 

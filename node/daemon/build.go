@@ -46,7 +46,7 @@ import (
 // build creates all components and decides whether a master may use its store.
 func (d *daemon) build(ctx context.Context) error {
 	for _, build := range []func(context.Context) error{
-		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildMaster, d.buildInstaller, d.buildRenewer, d.buildService,
+		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildRepairs, d.buildMaster, d.buildInstaller, d.buildRenewer, d.buildService,
 	} {
 		if err := build(ctx); err != nil {
 			return err
@@ -195,7 +195,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.agent, err = agent.New(agent.Options{
 		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
-		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting, Settle: d.images.Sync, Unverified: d.images.Unverified,
+		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting, Exited: d.exited, Settle: d.images.Sync, Unverified: d.images.Unverified,
 	})
 	return err
 }

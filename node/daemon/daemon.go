@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/feature/files"
 	"piccolo.io/piccolo/node/feature/images"
 	"piccolo.io/piccolo/node/feature/images/distribution"
+	"piccolo.io/piccolo/node/feature/repair"
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/network"
@@ -77,6 +78,8 @@ type daemon struct {
 	hub        *feed.Hub
 	service    *api.Service
 	uploads    *deploy.Reader // nil on a sub
+	board      *repair.Board
+	repairs    *repair.Keeper
 	registries *images.RegistryConfig
 	// nodeLost signals that gossip suspects another node. Capacity 1.
 	nodeLost chan struct{}

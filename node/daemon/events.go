@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/cluster/planrelay"
 	"piccolo.io/piccolo/node/daemon/wiring"
+	"piccolo.io/piccolo/node/feature/repair"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/network/address"
@@ -98,6 +99,7 @@ func (d *daemon) SetView(v workload.View) {
 // notifies watchers.
 func (d *daemon) SetContainers(containers []workload.Container) {
 	wake.Up(d.containersChanged)
+	d.repairs.Notify(repair.Containers)
 	d.features.ContainersChanged()
 	wake.Up(d.features.Changed)
 	d.logs.Wake()

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/mdns"
 	"piccolo.io/piccolo/node/feature/install/preflight"
+	"piccolo.io/piccolo/node/feature/repair"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network"
@@ -25,7 +25,6 @@ import (
 	"piccolo.io/piccolo/node/network/endpoints"
 	"piccolo.io/piccolo/node/network/paths"
 	"piccolo.io/piccolo/node/network/ports"
-	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/web"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -53,7 +52,7 @@ func (d *daemon) buildNetwork(context.Context) error {
 		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: func() { d.network.Refresh() }, Logger: d.opts.Logger,
 	})
 	d.network = network.New(network.Options{
-		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: d.forward, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken,
+		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: func() error { return repair.Forward(d.opts.Start) }, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken,
 		OnFailure: d.networkFailed, Logger: d.opts.Logger,
 	})
 	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, OnChange: d.addressesChanged, Logger: d.opts.Logger})
@@ -170,21 +169,6 @@ func (d *daemon) startTunnel(name string) error {
 	return nil
 }
 
-// forward enables IP forwarding, as Podman does for its first container.
-func (d *daemon) forward() error {
-	const path = "/proc/sys/net/ipv4/ip_forward"
-	if on, err := os.ReadFile(path); err == nil && bytes.Equal(bytes.TrimSpace(on), []byte("1")) {
-		return nil
-	}
-	if d.opts.Start != nil {
-		return d.opts.Start("piccolo-forward", "Enable IP forwarding for containers", []string{"/bin/sh", "-c", "echo 1 >" + path})
-	}
-	if err := os.WriteFile(path, []byte("1"), 0o644); err != nil {
-		return fmt.Errorf("enable IP forwarding: %w", err)
-	}
-	return nil
-}
-
 // onNeighbour passes a gossip event to the network components.
 func (d *daemon) onNeighbour(e gossip.Event) {
 	if d.network == nil {
@@ -218,21 +202,6 @@ func (d *daemon) Drain(ctx context.Context, i workload.Instance) {
 	if d.network != nil {
 		d.network.Drain(ctx, i)
 	}
-}
-
-// keepRules reloads the cluster's firewall rules when they are removed, and makes other firewalls allow container
-// traffic.
-func (d *daemon) keepRules(ctx context.Context) error {
-	return netmon.FirewallChanged(ctx, d.opts.Logger, func(ctx context.Context) error {
-		if !d.network.Range().IsValid() {
-			return nil
-		}
-		there, err := netmon.TableThere(rules.Name)
-		if err == nil && !there {
-			d.network.RulesRemoved()
-		}
-		return errors.Join(err, network.Open(ctx))
-	})
 }
 
 // keepHairpins lets containers reach themselves through their service address.

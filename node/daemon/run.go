@@ -23,8 +23,6 @@ import (
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/machine"
-	"piccolo.io/piccolo/node/host/netmon"
-	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -238,9 +236,7 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	s.start("master discovery", d.finder.Run)
 	s.start("address watch", d.followAddress)
 	s.start("link watch", d.followCable)
-	if d.opts.PodmanSocket == config.DefaultPodmanSocket { // the podman command only manages the default socket's engine
-		s.start("firewall", d.keepFirewall)
-	}
+	d.startRepairs()
 	if d.failover.Away() {
 		s.start("rejoin", d.failover.Rejoin)
 	}
@@ -264,16 +260,12 @@ func (d *daemon) startNetwork() {
 	s := d.supervisor
 	s.start("network", d.network.Run)
 	s.start("endpoints", d.endpoints.Run)
-	s.start("network rules", d.keepRules)
 	s.start("NAT traversal", d.paths.Run)
 	s.start("tunnel watch", d.paths.Watch)
 	s.start("reverse proxy", d.web.Run)
 	s.start("cluster addresses", d.addresses.Run)
 	s.start("mDNS host names", d.announceHosts)
 	s.start("hairpin mode", d.keepHairpins)
-	s.start("tunnel", func(ctx context.Context) error {
-		return netmon.LinkLost(ctx, d.opts.Logger, rules.Tunnel, d.network.Refresh)
-	})
 }
 
 // storeTimeout is how long startup waits for the store. Without a quorum, the daemon continues so that it can report

@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/network/ports"
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/network/tunnel"
+	"piccolo.io/piccolo/node/workload"
 )
 
 // nftTime is the timeout for one run of nft.
@@ -43,6 +44,9 @@ type kernel struct {
 	conns connections
 	// table is the last loaded nftables table, or "".
 	table string
+	// applied is the plan of the last update. partial is set if that failed before its table was loaded.
+	applied workload.ClusterNetwork
+	partial bool
 }
 
 func (k *kernel) close() {
@@ -55,6 +59,7 @@ func (k *kernel) close() {
 
 // apply reconciles the kernel with s. It leaves correct settings untouched.
 func (k *kernel) apply(ctx context.Context, s rules.State) error {
+	k.applied, k.partial = s.Network, s.Network.Slot > 0
 	if s.Network.Slot == 0 {
 		return k.remove(ctx)
 	}
@@ -79,6 +84,7 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		}
 		k.table, k.conns.checked = table, time.Time{}
 	}
+	k.partial = false
 	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget))
 }
 
@@ -249,13 +255,12 @@ func nft(ctx context.Context, script string) error {
 	return nil
 }
 
-// Open allows container traffic through this machine's other firewalls, since Docker, ufw and firewalld drop unknown
-// traffic. Piccolo's own table runs first and enforces access control.
+// Open allows container traffic through this machine's other firewalls, since Docker and ufw drop unknown traffic.
+// Piccolo's own table runs first and enforces access control.
 func Open(ctx context.Context) error {
-	trusted := firewalld(ctx, "addInterface")
 	forward, input, err := netmon.Closed()
 	if err != nil || len(forward)+len(input) == 0 {
-		return errors.Join(trusted, err)
+		return err
 	}
 	var script strings.Builder
 	insert := func(chains []string, match string) {
@@ -269,8 +274,11 @@ func Open(ctx context.Context) error {
 		insert(input, fmt.Sprintf("iifname %q udp dport %d", from, NamesPort))
 		insert(input, fmt.Sprintf("iifname %q tcp dport %d", from, NamesPort))
 	}
-	return errors.Join(trusted, nft(ctx, script.String()))
+	return nft(ctx, script.String())
 }
+
+// Trust is like Open for firewalld.
+func Trust(ctx context.Context) error { return firewalld(ctx, "addInterface") }
 
 // firewalld adds the tunnel to firewalld's trusted zone or removes it, as Podman does for its networks. Other programs
 // cannot change firewalld's rules directly.

@@ -14,6 +14,7 @@ func forget(func(flow) bool) error       { return errors.ErrUnsupported }
 func (segment) send() error              { return errors.ErrUnsupported }
 
 func preferMainTable(topology.NetworkRange) error { return errors.ErrUnsupported }
+func lacksRoutingRule() bool                      { return false }
 func removeRoutingRules() error                   { return nil }
 
 // Diverted returns "", because only Linux has a cluster network.

@@ -52,6 +52,8 @@ type Options struct {
 type Network struct {
 	opts Options
 	wake chan struct{}
+	// inspections carries functions for Run to call between updates.
+	inspections chan func(*kernel)
 
 	mu      sync.Mutex
 	planned bool // SetPlan was called; until then the previous daemon's kernel state stays
@@ -66,7 +68,7 @@ type Network struct {
 
 // New returns a Network. Call Run to start it.
 func New(o Options) *Network {
-	return &Network{opts: o, wake: make(chan struct{}, 1), reset: map[string]bool{}}
+	return &Network{opts: o, wake: make(chan struct{}, 1), inspections: make(chan func(*kernel)), reset: map[string]bool{}}
 }
 
 func (n *Network) change(f func()) {
@@ -147,9 +149,6 @@ func (n *Network) Drain(ctx context.Context, i workload.Instance) {
 	}
 }
 
-// RulesRemoved reloads the rules. Call it when another program has reloaded the firewall.
-func (n *Network) RulesRemoved() { n.change(func() { n.reload = true }) }
-
 // State returns the desired kernel state.
 func (n *Network) State() rules.State {
 	n.mu.Lock()
@@ -210,6 +209,9 @@ func (n *Network) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case inspect := <-n.inspections:
+			inspect(k)
+			continue
 		case <-n.wake:
 		case <-again:
 		}

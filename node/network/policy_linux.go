@@ -47,6 +47,16 @@ func routingRules() ([]netlink.Rule, error) {
 	return slices.DeleteFunc(all, func(r netlink.Rule) bool { return r.Priority != rulePriority || r.Protocol != ruleProtocol }), err
 }
 
+// lacksRoutingRule reports whether a rule of preferMainTable is missing in a kernel that supports rules.
+func lacksRoutingRule() bool {
+	all, err := netlink.RuleList(unix.AF_INET)
+	if err != nil || !slices.ContainsFunc(all, func(r netlink.Rule) bool { return r.Family == unix.AF_INET }) {
+		return false
+	}
+	own, err := routingRules()
+	return err == nil && len(own) < 2
+}
+
 func removeRoutingRules() error {
 	own, err := routingRules()
 	for _, rule := range own {

@@ -57,7 +57,9 @@ type Options struct {
 	Etc string
 	// Mountinfo is the kernel's mount table. Default: /proc/self/mountinfo.
 	Mountinfo string
-	Logger    *slog.Logger
+	// Proc has the mount tables of other processes. Default: /proc.
+	Proc   string
+	Logger *slog.Logger
 }
 
 // Paths checks the host paths and volumes that instances mount. It is safe for concurrent use. A nil *Paths accepts
@@ -66,6 +68,9 @@ type Paths struct {
 	opts    Options
 	changed chan struct{}
 	later   *time.Timer // fires volumeDelay after the last change
+	// intact holds the processes in which Stale found nothing while the host had these disks.
+	intact map[int]bool
+	disks  map[device]string
 
 	mu      sync.Mutex
 	memory  Memory
@@ -79,6 +84,7 @@ type Paths struct {
 func New(opts Options) *Paths {
 	opts.Etc = cmp.Or(opts.Etc, "/etc")
 	opts.Mountinfo = cmp.Or(opts.Mountinfo, "/proc/self/mountinfo")
+	opts.Proc = cmp.Or(opts.Proc, "/proc")
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	if opts.Cleared == nil {
 		opts.Cleared = []string{"/tmp", "/var/tmp", "/run"}

@@ -12,5 +12,6 @@
 // An instance with a gate is created like any other, but its container starts only on request: see [Runner.RunJob] and
 // [Runner.Enable].
 //
-// While Podman is down, the runner draws no conclusions about containers. Without instances, it sets no timer.
+// While Podman is down, the runner only observes the processes and health checks of running containers.
+// Without instances, it sets no timer.
 package runner

@@ -48,6 +48,8 @@ type probe struct {
 	cancelCheck context.CancelFunc
 	// next is when the next check is due.
 	next time.Duration
+	// skipped counts the consecutive checks that could not run.
+	skipped int
 	checkHistory
 }
 
@@ -218,7 +220,7 @@ func (p *probe) stop() {
 type checkFunc func(context.Context, podman.Container, []string, time.Duration) (podman.HealthResult, error)
 
 // check runs one check in the background, independently of the unit's operations, and passes the result to record. A
-// check that could not run does not affect the container's health.
+// check that could not run does not count as a failure.
 func (w *Runner) check(u *unit, p *probe, c workload.HealthCheck, do checkFunc, record func(*unit, workload.HealthCheck, finding)) {
 	container, run := *u.ctr, u.ctr.StartedAt
 	next := p.checkHistory
@@ -238,7 +240,9 @@ func (w *Runner) check(u *unit, p *probe, c workload.HealthCheck, do checkFunc, 
 				u.uncertain = true
 			case f.err != nil:
 				w.opts.Logger.Debug("cannot run health check", "instance", u.id, "error", f.err)
+				w.unchecked(u, p, c)
 			default:
+				p.skipped = 0
 				record(u, c, f)
 			}
 			p.next = due(&c, p.passed, u.runsSince, w.now, w.least(u))

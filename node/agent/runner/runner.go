@@ -75,6 +75,8 @@ type Options struct {
 	Guard Guard
 	// Kill kills a container's main process without Podman. The default sends SIGKILL.
 	Kill func(c podman.Container) error
+	// Exited reports whether a container's main process is gone, without Podman. Optional.
+	Exited func(pid int) bool
 	// Drain blocks until traffic is no longer routed to an instance that is being removed.
 	Drain func(ctx context.Context, i workload.Instance)
 	// Starting is called before each start of a container. Optional.
@@ -177,6 +179,8 @@ type inbox struct {
 	enabled map[string]bool
 	// networks and volumes mean that those of Podman may have changed.
 	networks, volumes bool
+	// outdated holds the reasons passed to Recreate, by container ID.
+	outdated map[string]string
 }
 
 // New returns a Runner without starting it. Options.Cluster is required, or the Runner would claim unmanaged
@@ -331,6 +335,8 @@ func (w *Runner) step() {
 			w.expiry(u)
 			if w.up {
 				w.decide(u)
+			} else {
+				w.observeDirectly(u)
 			}
 			w.killOverdue(u)
 		}
@@ -359,6 +365,7 @@ func (w *Runner) read() {
 		w.plan(in.plan)
 	}
 	w.readLocal(in)
+	w.readOutdated(in)
 	w.jobs = append(w.jobs, in.jobs...)
 	if in.enabled != nil {
 		w.enabled = in.enabled

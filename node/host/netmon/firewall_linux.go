@@ -243,6 +243,14 @@ func TableThere(name string) (bool, error) {
 	}), nil
 }
 
+// CountRules returns the number of rules in the inet table with the given name.
+func CountRules(table string) (int, error) {
+	all, err := listFirewall(unix.NFT_MSG_GETRULE)
+	return len(slices.DeleteFunc(all, func(r firewallItem) bool {
+		return r.family != unix.NFPROTO_INET || text(r.attributes[unix.NFTA_RULE_TABLE].Value) != table
+	})), err
+}
+
 // Closed returns the chains that have a drop policy, like those of Docker and ufw, and no rule with Mark. Each has the
 // form "ip filter FORWARD".
 func Closed() (forward, input []string, err error) {

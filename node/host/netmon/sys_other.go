@@ -19,7 +19,7 @@ func Marked() ([]string, error)                    { return nil, errors.ErrUnsup
 
 func Watch(context.Context, *slog.Logger, func()) error             { return errors.ErrUnsupported }
 func Reconnect(context.Context, *slog.Logger, func(), func()) error { return errors.ErrUnsupported }
-func LinkLost(context.Context, *slog.Logger, string, func()) error  { return errors.ErrUnsupported }
+func Altered(context.Context, *slog.Logger, func()) error           { return errors.ErrUnsupported }
 func Hairpin(context.Context, *slog.Logger, func(netip.Addr) bool) error {
 	return errors.ErrUnsupported
 }
@@ -31,3 +31,15 @@ func FirewallLost(context.Context, *slog.Logger, func(context.Context) error) er
 func FirewallChanged(context.Context, *slog.Logger, func(context.Context) error) error {
 	return errors.ErrUnsupported
 }
+
+// Links is empty without netlink.
+type Links struct{}
+
+func CountRules(string) (int, error)                    { return 0, errors.ErrUnsupported }
+func ListLinks() (Links, error)                         { return Links{}, errors.ErrUnsupported }
+func RestoreBridge(string, []netip.Prefix) error        { return errors.ErrUnsupported }
+func (Links) State(string) (exists, up bool)            { return false, false }
+func (Links) HasAddress(string, netip.Prefix) bool      { return false }
+func (Links) HasRoute(string, netip.Prefix) bool        { return false }
+func (Links) BridgeFault(string, []netip.Prefix) string { return "" }
+func (Links) Detached(int, string) bool                 { return false }

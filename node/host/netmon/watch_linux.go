@@ -145,17 +145,6 @@ func Reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) e
 	return persist(ctx, logger, "link changes", func() error { return reconnect(ctx, logger, changed, back) }, back)
 }
 
-// LinkLost calls lost whenever the named interface is removed or set down, until ctx is done.
-func LinkLost(ctx context.Context, logger *slog.Logger, name string, lost func()) error {
-	return persist(ctx, logger, "interface "+name, func() error {
-		return followLinks(ctx, false, func(u netlink.LinkUpdate) {
-			if u.Attrs().Name == name && (u.Header.Type == unix.RTM_DELLINK || u.IfInfomsg.Flags&unix.IFF_UP == 0) {
-				lost()
-			}
-		})
-	}, lost)
-}
-
 // followLinks calls changed for each link update of one subscription. If existing is set, it starts with the current
 // links.
 func followLinks(ctx context.Context, existing bool, changed func(netlink.LinkUpdate)) error {

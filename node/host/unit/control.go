@@ -67,6 +67,33 @@ func Restart(ctx context.Context, name string) error {
 	})
 }
 
+// Status returns a unit's LoadState, such as loaded or masked, and its ActiveState.
+func Status(ctx context.Context, name string) (load, active string, err error) {
+	err = machineManager{}.with(ctx, func(c *dbus.Conn) error {
+		p, err := c.GetUnitPropertiesContext(ctx, name)
+		load, _ = p["LoadState"].(string)
+		active, _ = p["ActiveState"].(string)
+		return err
+	})
+	if err != nil {
+		return "", "", fmt.Errorf("query systemd for %s: %w", name, err)
+	}
+	return load, active, nil
+}
+
+// Revive starts or restarts a unit and waits for the job. It fails if the job conflicts with another, as at shutdown.
+func Revive(ctx context.Context, name string) error {
+	err := machineManager{}.with(ctx, func(c *dbus.Conn) error {
+		done := make(chan string, 1)
+		_, err := c.RestartUnitContext(ctx, name, "fail", done)
+		return await(ctx, done, err)
+	})
+	if err != nil {
+		return fmt.Errorf("start %s: %w", name, err)
+	}
+	return nil
+}
+
 // Add installs and enables another service. The change is durable when Add returns.
 func Add(ctx context.Context, name string, text []byte) error {
 	const dir = "/etc/systemd/system"

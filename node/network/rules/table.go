@@ -71,6 +71,11 @@ func (s State) Table() string {
 	return b.String()
 }
 
+// Count returns the number of rules in a result of Table.
+func Count(table string) int {
+	return strings.Count(table, "\n\t\t") - strings.Count(table, "\n\t\ttype ")
+}
+
 // Endpoints returns the targets for new connections to a service. These are the ready endpoints or, if there are none,
 // all endpoints on reachable nodes, since their state may be stale. If the result is empty, clients are refused.
 func (s State) Endpoints(v workload.NetworkService) []workload.Endpoint {

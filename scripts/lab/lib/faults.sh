@@ -103,11 +103,12 @@ cmd_podman() {
         inside "$B" pkill -TERM -f '^podman system service' || true
         wait_until 20 "Podman's service on $B ends" podman_gone "$B"
       else
+        inside "$B" systemctl mask --quiet --runtime podman.socket # or Piccolo would start it again
         inside "$B" systemctl stop podman.socket podman.service
       fi
       ;;
     start)
-      if [[ $host ]]; then inside "$B" rm -f /run/podman/stopped; else inside "$B" systemctl start podman.socket; fi
+      if [[ $host ]]; then inside "$B" rm -f /run/podman/stopped; else inside "$B" sh -c 'systemctl unmask --quiet --runtime podman.socket && systemctl start podman.socket'; fi
       wait_until 20 "Podman's socket on $B" podman_ready "$B"
       ;;
     *) usage_error "usage: lab podman B stop|start" ;;

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/repair"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/network"
@@ -126,8 +127,8 @@ func Start(ctx context.Context, o config.Options, m datadir.Membership) error {
 	if !wake.Sleep(ctx, startDelay) {
 		return nil
 	}
-	m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0 // the daemon is binding them concurrently
-	checker, err := newChecker(o, m, readiness.Options{})
+	m.APIPort, m.GossipPort, m.EtcdPeerPort = 0, 0, 0                                                           // the daemon is binding them concurrently
+	checker, err := newChecker(o, m, readiness.Options{Changed: func(context.Context) []string { return nil }}) // the daemon checks those itself
 	if err != nil {
 		return err
 	}
@@ -147,6 +148,11 @@ func newChecker(o config.Options, m datadir.Membership, r readiness.Options) (*r
 	}
 	r.PodmanVersion = podmanVersion(engine, o.PodmanSocket)
 	r.PodmanNetwork = engine.NetworkBackend
+	if r.Changed == nil && o.PodmanSocket == config.DefaultPodmanSocket {
+		r.Changed = func(ctx context.Context) []string {
+			return repair.Inspect(ctx, (&repair.Board{Podman: engine}).Table())
+		}
+	}
 	return Checker(o, m, r)
 }
 

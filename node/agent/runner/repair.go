@@ -1,0 +1,49 @@
+package runner
+
+import (
+	"time"
+
+	"piccolo.io/piccolo/node/workload"
+)
+
+// Recreate replaces the container with the given ID, if it still exists. reason becomes the instance's status reason.
+func (w *Runner) Recreate(container, reason string) {
+	w.changed(func(in *inbox) { in.outdated = labelled(in.outdated, map[string]string{container: reason}) })
+}
+
+func (w *Runner) readOutdated(in inbox) {
+	for _, u := range w.order {
+		if u.want != nil && u.ctr != nil && in.outdated[u.ctr.ID] != "" {
+			u.outdated = in.outdated[u.ctr.ID]
+		}
+	}
+}
+
+// exitAgain is the interval between checks of a container's process while Podman is down.
+const exitAgain = 2 * time.Second
+
+// observeDirectly keeps the state of a running unit current while Podman is down. Its process and its health checks can
+// be observed without Podman.
+func (w *Runner) observeDirectly(u *unit) {
+	if u.want == nil || !u.state.Runs() || !u.runs() || u.run != u.ctr.StartedAt {
+		return
+	}
+	if w.opts.Exited != nil && u.ctr.PID > 0 {
+		if w.opts.Exited(u.ctr.PID) {
+			u.stop()
+			w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, workload.Say("exited, and cannot be restarted until Podman responds"))
+			return
+		}
+		w.deadline(w.now + exitAgain)
+	}
+	w.examine(u)
+}
+
+// unchecked records a check that could not run. After several of them, the last result is too old. The container is
+// not restarted, because it may be working.
+func (w *Runner) unchecked(u *unit, p *probe, c workload.HealthCheck) {
+	decides := p == &u.ready || u.instance().Spec.Ready == nil
+	if p.skipped++; decides && p.skipped >= max(c.Retries, checkRetries) && u.state == workload.StateHealthy {
+		w.signal(u, workload.LifeIll, workload.Say("its health is unknown, because its check cannot run"))
+	}
+}

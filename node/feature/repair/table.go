@@ -1,0 +1,106 @@
+package repair
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"piccolo.io/piccolo/node/agent"
+	"piccolo.io/piccolo/node/host/netmon"
+	"piccolo.io/piccolo/node/network"
+	"piccolo.io/piccolo/podman"
+)
+
+// Podman is the part of the container engine that the checks use.
+type Podman interface {
+	List(ctx context.Context) ([]podman.Container, error)
+	Networks(ctx context.Context) ([]podman.Network, error)
+}
+
+// Board is what the checks examine. Table omits the dependencies whose fields are nil.
+type Board struct {
+	// Podman must be the machine's own, which podman.socket and the podman command control.
+	Podman Podman
+	// Agent, Network and Address, which returns the node's address, are set only in the daemon.
+	Agent   *agent.Agent
+	Network *network.Network
+	Address func() netip.Addr
+	// Start runs a command outside the daemon's sandbox. It is nil if there is no sandbox.
+	Start func(name, description string, command []string) error
+
+	// reloading is held while Podman reloads networks or is queried about them.
+	reloading sync.Mutex
+	listed    atomic.Pointer[listing]
+	// place is the last result of lan.
+	place netmon.Place
+	// rulesLost is set from the loss of Podman's rules until their repair closes it.
+	rulesLost atomic.Pointer[chan struct{}]
+}
+
+// Table returns the board's dependencies.
+func (b *Board) Table() []Dependency {
+	const reload = "run `podman network reload --all` on the node, or restart the app"
+	const logs = "run `piccolo check` and `journalctl -u 'piccolo*'` on the node"
+	var table []Dependency
+	add := func(has bool, d ...Dependency) {
+		if has {
+			table = append(table, d...)
+		}
+	}
+	add(b.Podman != nil,
+		Dependency{"podman_socket", Containers, true, b.checkSocket, "run `systemctl unmask podman.socket podman.service; systemctl restart podman.socket` on the node"},
+		Dependency{"kernel_settings", Links | Poll, true, b.onNetworks(b.checkSettings), "look for the setting in /etc/sysctl.conf, /etc/sysctl.d and the network's configuration"},
+		Dependency{"bridges", Links | Containers, true, b.onNetworks(checkBridges), "exclude the interfaces podman* from the node's network manager"},
+		Dependency{"container_links", Links | Containers, true, b.onNetworks(b.checkLinks), "exclude the interfaces veth* from the node's network manager; " + reload},
+		Dependency{"podman_dns", Poll, true, b.onNetworks(b.checkResolver), reload},
+		Dependency{"podman_rules", Firewall, false, b.checkPodmanRules, reload},
+	)
+	add(b.Network != nil,
+		Dependency{"cluster_network", Links | Firewall, false, b.restoring(b.Network.Altered), logs},
+		Dependency{"cluster_dns", Poll, false, b.restoring(b.Network.DNSStopped), logs},
+		Dependency{"other_firewalls", Firewall, false, b.checkFirewalls, "allow forwarding for the interfaces podman* and piccolo0 in that firewall"},
+	)
+	add(b.Podman != nil && b.Agent != nil,
+		Dependency{"mounts", Mounts | Containers, true, b.checkMounts, "check the disk with `dmesg` on the node, and mount it again; Piccolo then recreates the container"},
+	)
+	return table
+}
+
+// restoring returns a check whose faults the network's own loop repairs.
+func (b *Board) restoring(altered func(context.Context) (string, error)) func(context.Context) ([]Fault, error) {
+	return func(ctx context.Context) ([]Fault, error) {
+		found, err := altered(ctx)
+		if found == "" {
+			return nil, err
+		}
+		return []Fault{{found, "set up the cluster network again", b.Network.Restore}}, nil
+	}
+}
+
+func (b *Board) checkFirewalls(context.Context) ([]Fault, error) {
+	if !b.Network.Range().IsValid() {
+		return nil, nil
+	}
+	forward, input, err := netmon.Closed()
+	if len(forward)+len(input) == 0 {
+		return nil, err
+	}
+	return []Fault{{"another firewall drops container traffic in " + strings.Join(append(forward, input...), ", "), "added rules that accept it", network.Open}}, nil
+}
+
+func (b *Board) checkMounts(context.Context) (faults []Fault, _ error) {
+	stale, err := b.Agent.StaleMounts()
+	for _, m := range stale {
+		f := Fault{Found: m.Point + " was unmounted while " + m.Instance + " uses it"}
+		if m.Returned {
+			f = Fault{m.Point + " was mounted again under " + m.Instance, "recreated the container", func(context.Context) error {
+				b.Agent.Runner().Recreate(m.Container, m.Point+" was mounted again; recreating the container")
+				return nil
+			}}
+		}
+		faults = append(faults, f)
+	}
+	return faults, err
+}
