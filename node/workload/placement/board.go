@@ -26,6 +26,8 @@ type board struct {
 	claims int
 	// sizes caches the results of sizeOf.
 	sizes map[definition]int64
+	// images holds the images of the node's containers. It is nil until imageOn needs it.
+	images map[string]bool
 }
 
 // A tenth of a node's memory, within these bounds, is reserved for the system and piccolo. A master reserves

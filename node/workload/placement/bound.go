@@ -16,7 +16,7 @@ func (p *planner) open() []*service {
 	var out []*service
 	for _, a := range p.apps {
 		for _, s := range a.services {
-			if !a.Record.Stops(s.name) && slices.ContainsFunc(s.wanted, (*slot).open) {
+			if !a.Record.Stops(s.name) && (slices.ContainsFunc(s.wanted, (*slot).open) || p.mayLackImage(s)) {
 				out = append(out, s)
 			}
 		}

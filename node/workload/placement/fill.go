@@ -17,7 +17,7 @@ func (p *planner) fill(s *service) {
 		p.resume(sl)
 		live := sl.live()
 		switch {
-		case p.followData(sl), settledIn(live):
+		case p.followData(sl), p.followImage(sl, live), settledIn(live):
 		case len(live) > 0:
 			if b == nil {
 				b = p.budget(s)
@@ -62,6 +62,7 @@ func (p *planner) start(sl *slot, from *item) bool {
 	}
 	i := sl.service.instance(sl, def, of)
 	q := p.opening(sl, def, of)
+	q.recovers = from != nil && from.board.Lost
 	to, reason := p.find(q)
 	if to == nil && p.makeRoom(q) {
 		to, reason = p.find(q)

@@ -18,6 +18,9 @@ type ask struct {
 	// node.
 	instead *item
 	only    *board
+	// recovers means that the slot is down, so nodes with the image are preferred. seeksImage also excludes the nodes
+	// that have failed to get it.
+	recovers, seeksImage bool
 }
 
 // search caches a service's last failed search.
@@ -44,14 +47,17 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 		if q.only != nil && b != q.only || q.refusal(b) != "" {
 			continue
 		}
-		c := candidate{b, b.Statuses[id].State.Runs(), q.near(b), hashed(seed, b.Node.ID)}
+		c := candidate{b, b.Statuses[id].State.Runs(), q.near(b), p.imageOn(b, q), hashed(seed, b.Node.ID)}
 		// Ranking is cheap and checking is not, so only a node that would be the best so far is checked.
-		if (best.board == nil || s.better(c, best)) && p.refuses(q, b, homes) == "" {
+		if (best.board == nil || s.better(c, best)) && !q.futile(b, c.image) && p.refuses(q, b, homes) == "" {
 			best = c
 		}
 	}
 	if best.board != nil {
 		return best.board, workload.Text{}
+	}
+	if q.seeksImage { // the instance keeps its own reason
+		return nil, workload.Text{}
 	}
 	why := p.explain(q, homes)
 	if plain {
@@ -67,9 +73,10 @@ type candidate struct {
 	// lost in a restore is redeployed, or when the instance was just removed. Placing it there leaves the container
 	// untouched.
 	runs bool
-	// near is the affinity score from ask.near. rank is a hash of the slot and the node, which breaks ties.
-	near int
-	rank uint64
+	// near is the affinity score from ask.near, and image the result of imageOn. rank is a hash of the slot and the node,
+	// which breaks ties.
+	near, image int
+	rank        uint64
 }
 
 const fnvOffset, fnvPrime = 14695981039346656037, 1099511628211
@@ -98,7 +105,7 @@ func (s *service) better(x, y candidate) bool {
 			return nx < ny
 		}
 	}
-	if n := cmp.Or(s.count[x.index]-s.count[y.index], s.app.count[x.index]-s.app.count[y.index], x.claims-y.claims); n != 0 {
+	if n := cmp.Or(s.count[x.index]-s.count[y.index], y.image-x.image, s.app.count[x.index]-s.app.count[y.index], x.claims-y.claims); n != 0 {
 		return n < 0
 	}
 	return cmp.Or(cmp.Compare(x.share(), y.share()), len(x.items)-len(y.items), cmp.Compare(x.rank, y.rank), x.index-y.index) < 0

@@ -281,6 +281,7 @@ func (p *planner) account() {
 	}
 	p.findTraces()
 	p.findVolumes()
+	p.findFailedPulls()
 	for _, a := range p.apps {
 		for _, s := range a.services {
 			for _, sl := range s.slots {

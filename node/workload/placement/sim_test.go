@@ -55,6 +55,8 @@ type simBoard struct {
 	deaf, mute int
 	// startedAt is reported for all its containers.
 	startedAt *time.Time
+	// noRegistry makes every pull fail.
+	noRegistry bool
 }
 
 type simContainer struct {
@@ -68,6 +70,7 @@ type simContainer struct {
 	// waiting are the instances of its slot that lost boards have in their plans: a board
 	// keeps the old one until it is back and the new one works.
 	waiting []string
+	noImage bool
 }
 
 func newSim(nodes ...topology.Node) *sim {
@@ -219,7 +222,7 @@ func (b *simBoard) work() {
 			if i.Hold != "" || b.inTheWay(i) || i.Exclusive && stale {
 				continue
 			}
-			c = &simContainer{}
+			c = &simContainer{noImage: b.noRegistry}
 			b.runs[i.ID] = c
 		}
 		c.Instance = i
@@ -296,6 +299,9 @@ func (c *simContainer) status() workload.InstanceStatus {
 	bad := func(kind string) bool {
 		return !c.mended && strings.HasPrefix(c.Spec.Image, "bad-"+kind) || c.ill && kind == "crash"
 	}
+	if c.noImage {
+		st.Container = ""
+	}
 	switch {
 	case c.ending, c.Stopped && !c.ended():
 		st.State = workload.StateStopping
@@ -303,6 +309,8 @@ func (c *simContainer) status() workload.InstanceStatus {
 		st.State, st.Halted = workload.StateStopped, true
 	case c.age <= 1, strings.HasPrefix(c.Spec.Image, "slow-") && c.age <= slowPull:
 		st.State, st.Container = workload.StatePulling, ""
+	case c.noImage:
+		st.State, st.Failures, st.ReasonCode = workload.StateBackOff, c.age, workload.ReasonPullNoRegistry
 	case bad("pull"):
 		st.State, st.Container, st.Failures, st.Reason = workload.StateBackOff, "", c.age, "no such image"
 	case bad("crash"):

@@ -73,6 +73,8 @@ type Progress struct {
 	Trying map[string]time.Duration
 	// Seen is when a container's current run was first observed, for slots that have or may get a second copy.
 	Seen map[string]time.Duration
+	// FailedPulls is when a node was last seen failing to get an image.
+	FailedPulls map[string]time.Duration
 }
 
 // Schedule is the scheduler's output.
