@@ -2,49 +2,11 @@ package podman
 
 import (
 	"context"
-	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
 )
-
-// ArchiveFormat is the archive format of SaveImage.
-//
-// Deprecated: Run podman save.
-type ArchiveFormat string
-
-// Archive formats.
-//
-// Deprecated: Run podman save.
-const (
-	ArchiveDocker ArchiveFormat = "docker-archive"
-	ArchiveOCI    ArchiveFormat = "oci-archive"
-)
-
-// SaveImage writes an image to w as a tar archive, within Timeouts.Transfer.
-//
-// Deprecated: Run podman save.
-func (e *Engine) SaveImage(ctx context.Context, ref string, format ArchiveFormat, w io.Writer) error {
-	op := "save image " + ref
-	if format != ArchiveDocker && format != ArchiveOCI {
-		return fmt.Errorf("%s: %w", op, bad("format", "%q must be %s or %s", format, ArchiveDocker, ArchiveOCI))
-	}
-	ctx, cancel := context.WithTimeout(ctx, e.limits.Transfer)
-	defer cancel()
-	archive, err := e.streamWithin(ctx, request{
-		op: op, path: "/images/%s/get", values: []string{ref}, query: url.Values{"format": {string(format)}}, missing: ErrImageNotFound,
-	}, e.limits.Transfer)
-	if err != nil {
-		return err
-	}
-	defer archive.Close()
-	if _, err := io.Copy(w, archive); err != nil {
-		return fmt.Errorf("%s: %w", op, err)
-	}
-	return nil
-}
 
 // Kill sends a signal such as "SIGHUP", "HUP" or "1" to a container's first process.
 //

@@ -482,6 +482,38 @@ func Sources(config, name string) ([]Source, error) {
 	return CachedSources(config, name)
 }
 
+// vendorConfig returns /usr/share/containers for /etc/containers. Podman 6 reads its defaults there.
+func vendorConfig(config string) string { return filepath.Join(config, "../../usr/share/containers") }
+
+// ConfigFile returns the path of a file such as policy.json: in config, usually /etc/containers, or else the
+// distribution's default. The file may not exist.
+func ConfigFile(config, name string) string {
+	if _, err := os.Stat(filepath.Join(config, name)); errors.Is(err, fs.ErrNotExist) {
+		config = vendorConfig(config)
+	}
+	return filepath.Join(config, name)
+}
+
+// RegistryFiles returns the paths of registries.conf and its drop-in files, in the order in which Podman applies them.
+func RegistryFiles(config string) []string {
+	byName := map[string]string{}
+	for _, dir := range []string{vendorConfig(config), config} {
+		for _, dropIns := range []string{"registries.conf.d", "registries.rootful.conf.d"} {
+			files, _ := os.ReadDir(filepath.Join(dir, dropIns)) // Podman skips a missing directory too
+			for _, f := range files {
+				if filepath.Ext(f.Name()) == ".conf" {
+					byName[f.Name()] = filepath.Join(dir, dropIns, f.Name())
+				}
+			}
+		}
+	}
+	paths := []string{ConfigFile(config, "registries.conf")}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		paths = append(paths, byName[name])
+	}
+	return paths
+}
+
 // ForgetSources makes CachedSources parse the files again.
 func ForgetSources() { sysregistriesv2.InvalidateCache() }
 
@@ -491,7 +523,7 @@ func CachedSources(config, name string) ([]Source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("image name %s: %w", name, err)
 	}
-	file := filepath.Join(config, "registries.conf")
+	file := ConfigFile(config, "registries.conf")
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
 		file = os.DevNull // the library rejects a missing file
 	}

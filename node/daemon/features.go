@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/feature/lastlog"
 	"piccolo.io/piccolo/node/feature/pulls"
 	"piccolo.io/piccolo/node/feature/reboot"
@@ -40,6 +41,7 @@ func Features(h *feature.Host) {
 	reboot.Serve(h)
 	lastlog.Serve(h)
 	pulls.Serve(h)
+	distribution.Serve(h)
 	alerts.Serve(h)
 	clusters.Serve(h)
 	upgrade.Serve(h)
@@ -54,6 +56,7 @@ func serveNode(n *feature.Node) {
 	reboot.ServeNode(n)
 	lastlog.ServeNode(n)
 	pulls.ServeNode(n)
+	distribution.ServeNode(n)
 	usagehistory.ServeNode(n)
 	board.ServeNode(n)
 	volume.ServeNode(n)

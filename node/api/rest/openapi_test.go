@@ -257,6 +257,7 @@ func exchanges(t *testing.T, c *cluster) []exchange {
 		{"GET", "/api/v1/blobs/{digest}", "/api/v1/blobs/" + image, "", 200},
 		{"GET", "/api/v1/blobs/{digest}/upload", "/api/v1/blobs/" + image + "/upload", "", 200},
 		{"POST", "/api/v1/blobs/{digest}/sources", "/api/v1/blobs/" + image + "/sources", `{"port":7443}`, 400},
+		{"GET", "/api/v1/image-export", "", "", 400},
 		{"PUT", "/api/v1/images", "", `{"ref":"localhost/app:1","digest":"` + image + `"}`, 200},
 		{"GET", "/api/v1/images", "/api/v1/images?ref=app:1", "", 200},
 		{"GET", "/api/v1/images/{id}", "/api/v1/images/" + workload.ImageID("app:1", image), "", 200},

@@ -2,7 +2,9 @@ package images
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/google/go-containerregistry/pkg/v1/validate"
 
 	"piccolo.io/piccolo/podman"
@@ -106,7 +109,7 @@ func (e *engine) Pull(ctx context.Context, ref string, o podman.PullOptions, _ f
 		if err != nil {
 			return image, err
 		}
-		if err := validate.Image(got); err != nil {
+		if err := readAllLayers(got); err != nil {
 			return image, err
 		}
 		config, err := got.ConfigFile()
@@ -166,4 +169,25 @@ func (e *engine) all() (out []string) {
 	}
 	slices.Sort(out)
 	return out
+}
+
+// readAllLayers downloads and verifies an image. The library validates only compressed layers.
+func readAllLayers(image v1.Image) error {
+	layers, err := image.Layers()
+	if err != nil {
+		return err
+	}
+	for _, l := range layers {
+		if media, _ := l.MediaType(); media != types.DockerUncompressedLayer {
+			return validate.Image(image)
+		}
+		r, err := l.Compressed()
+		if err != nil {
+			return err
+		}
+		if _, err = io.Copy(io.Discard, r); errors.Join(err, r.Close()) != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"strings"
@@ -46,6 +47,9 @@ type LocalOptions struct {
 	// the registry.
 	Sharing func(ref string) NearFunc
 	Origin  Origin
+	// Export, if not nil, writes another node's export of an image; see the function Export. It returns ErrNotFound if no
+	// node has the image.
+	Export func(ctx context.Context, ref string, platform podman.Platform, w io.Writer) error
 	// Flush writes Podman's storage to disk.
 	Flush func(context.Context) error
 	// Platform is this node's platform.
@@ -144,16 +148,46 @@ func (l *Local) download(ctx context.Context, ref string, r workload.ImageRef, o
 	if strings.HasPrefix(ref, "localhost/") && inCluster == nil {
 		return podman.Image{}, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)
 	}
+	got, err := l.fromOrigin(ctx, ref, r, o, want, progress)
+	if err != nil && inCluster != nil {
+		err = fmt.Errorf("%w; fetching it from the cluster also failed: %w", err, inCluster)
+	}
+	return got, err
+}
+
+// fromOrigin gets a registry's image. If the registry fails, it copies a digest from another node's Podman, which costs
+// both nodes more disk writes than a pull.
+func (l *Local) fromOrigin(ctx context.Context, ref string, r workload.ImageRef, o podman.PullOptions, want podman.Platform, progress func(string)) (got podman.Image, err error) {
+	var places []podman.Source
+	if l.opts.Export != nil && r.Digest != "" {
+		places, _ = l.opts.Origin.unrestricted(r) // Podman reports the error
+	}
+	var uncopied error
+	copied := func() bool {
+		if got, uncopied = l.fromNode(ctx, r, ref, o, want, progress); uncopied == nil {
+			l.opts.Logger.Info("copied an image from another node, because its registry failed", "image", ref)
+		}
+		return uncopied == nil
+	}
+	// Podman can take minutes to give up on a registry that does not answer.
+	if len(places) > 0 && !l.opts.Origin.answers(ctx, places) && copied() {
+		return got, nil
+	}
 	if near := l.opts.Sharing(ref); near != nil && r.Digest != "" && !o.Suspect {
-		got, err := l.share(ctx, r, o, near, progress)
-		if err == nil || ctx.Err() != nil {
+		if got, err = l.share(ctx, r, o, near, progress); err == nil || ctx.Err() != nil {
 			return got, err
 		}
 		l.opts.Logger.Info("pulling an image without sharing its layers", "image", ref, "error", err)
 	}
-	got, err := l.fromRegistry(ctx, ref, r, o, progress)
-	if err != nil && inCluster != nil {
-		err = fmt.Errorf("%w; fetching it from the cluster also failed: %w", err, inCluster)
+	if got, err = l.fromRegistry(ctx, ref, r, o, progress); err == nil {
+		return got, nil
+	}
+	ownFault := errors.Is(err, podman.ErrDown) || errors.Is(err, podman.ErrNoSpace) || errors.Is(err, podman.ErrWrongPlatform)
+	if len(places) > 0 && uncopied == nil && !ownFault && ctx.Err() == nil && copied() {
+		return got, nil
+	}
+	if uncopied != nil && !errors.Is(uncopied, ErrNotFound) {
+		err = fmt.Errorf("%w; copying it from another node also failed: %s", err, uncopied.Error())
 	}
 	return got, err
 }

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -25,13 +24,9 @@ type registries struct {
 
 type configFile struct{ path, text string }
 
-// configFiles returns registries.conf and the files of registries.conf.d in dir. Missing files are ignored.
+// configFiles returns registries.conf and its drop-in files. Missing files are ignored.
 func configFiles(dir string) (files []configFile, _ error) {
-	paths, err := filepath.Glob(filepath.Join(dir, "registries.conf.d", "*.conf"))
-	if err != nil {
-		return nil, err
-	}
-	for _, path := range append([]string{filepath.Join(dir, "registries.conf")}, paths...) {
+	for _, path := range podman.RegistryFiles(dir) {
 		if text, err := os.ReadFile(path); err == nil {
 			files = append(files, configFile{path, string(text)})
 		} else if !errors.Is(err, fs.ErrNotExist) {

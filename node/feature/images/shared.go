@@ -8,7 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -73,15 +73,34 @@ type upstream struct {
 // restrictive matches the requirements in policy.json that refuse some images.
 var restrictive = lean.Regexp(`"(reject|signedBy|sigstoreSigned|signedBaseLayer)"`)
 
-// upstream connects to the first of an image's sources that has it.
-func (o Origin) upstream(ctx context.Context, r workload.ImageRef) (*upstream, error) {
+// unrestricted returns the sources of an image with a digest, or an error if Podman must pull it from there itself.
+func (o Origin) unrestricted(r workload.ImageRef) ([]podman.Source, error) {
 	// Podman selects a policy by the registry's name, which it does not see when it pulls from this process.
-	for _, dir := range []string{o.Config, "/root/.config/containers"} {
-		if policy, _ := os.ReadFile(filepath.Join(dir, "policy.json")); restrictive.MatchString(string(policy)) {
+	for _, path := range []string{podman.ConfigFile(o.Config, "policy.json"), "/root/.config/containers/policy.json"} {
+		if policy, _ := os.ReadFile(path); restrictive.MatchString(string(policy)) {
 			return nil, errors.New("policy.json restricts images")
 		}
 	}
-	places, failed := o.places(r, "@"+r.Digest)
+	return o.places(r, "@"+r.Digest)
+}
+
+// answers reports whether any of the sources responds. It requests no manifest, which Docker Hub would count as a pull.
+func (o Origin) answers(ctx context.Context, places []podman.Source) bool {
+	return slices.ContainsFunc(places, func(place podman.Source) bool {
+		ctx, cancel := context.WithTimeout(ctx, originTime)
+		defer cancel()
+		ref, _, direct, err := o.access(ctx, place)
+		if err == nil {
+			defer direct.CloseIdleConnections()
+			_, err = transport.Ping(ctx, ref.Context().Registry, guarded{direct, place.Insecure, new(atomic.Int64)})
+		}
+		return err == nil
+	})
+}
+
+// upstream connects to the first of an image's sources that has it.
+func (o Origin) upstream(ctx context.Context, r workload.ImageRef) (*upstream, error) {
+	places, failed := o.unrestricted(r)
 	for _, place := range places {
 		u, err := o.connect(ctx, place)
 		if err == nil {

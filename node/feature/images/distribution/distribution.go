@@ -149,7 +149,7 @@ func New(o Options) (*Images, error) {
 	p := machine.Platform()
 	o.Origin.Login = k.login
 	k.local = images.NewLocal(images.LocalOptions{
-		Sharing: k.sharing, Origin: o.Origin,
+		Sharing: k.sharing, Origin: o.Origin, Export: k.export,
 		Flush:  func(ctx context.Context) error { return machine.Settle(ctx, o.PodmanRoot, "/etc/containers") }, // which holds the networks
 		Engine: o.Engine, Store: k.store, Fetcher: k.fetch, Resolve: k.resolve, Known: k.knows, Login: k.login, Registries: o.Registries,
 		Platform: podman.Platform{OS: p.OS, Architecture: p.Arch, Variant: p.Variant}, Logger: o.Logger,

@@ -39,15 +39,21 @@ func (k *Images) sharing(ref string) images.NearFunc {
 		return nil
 	}
 	return func(ctx context.Context, digest string, not []string) ([]images.Neighbour, error) {
-		guides := k.masters()
-		for _, n := range k.opts.View().Nodes { // a master must choose the same guide as its neighbors
-			if n.ID == k.opts.Self.ID && n.Role == topology.RoleMaster {
-				guides = append(guides, imageSource{k, n, workload.HostPort(n.IP, n.APIPort)})
-			}
-		}
+		guides := k.guides() // a master must choose the same guide as its neighbors
 		if len(guides) == 0 {
 			return nil, nil
 		}
 		return k.rank(guides, digest)[0].near(ctx, digest, not, true)
 	}
+}
+
+// guides is like masters, but includes this node, first, if it is a master.
+func (k *Images) guides() []imageSource {
+	guides := k.masters()
+	for _, n := range k.opts.View().Nodes {
+		if n.ID == k.opts.Self.ID && n.Role == topology.RoleMaster {
+			guides = slices.Insert(guides, 0, imageSource{k, n, workload.HostPort(n.IP, n.APIPort)})
+		}
+	}
+	return guides
 }
