@@ -110,6 +110,7 @@ type request struct {
 	limit   time.Duration // default Timeouts.Act
 	fine    int           // a non-2xx status that counts as success
 	missing error         // the error for HTTP 404; default ErrNotFound
+	pulls   bool          // an error may be the registry's
 }
 
 // stalled is how late a timeout may fire. A longer delay means that this process was suspended or starved of CPU, and

@@ -179,6 +179,8 @@ var (
 	ErrWrongPlatform error = &refusal{text: "the image is for another platform", hint: "build or pull the image for this node's platform", also: ErrRejected}
 )
 
+var errNoBus error = &refusal{text: "the container runtime cannot reach D-Bus", hint: "piccolo check on this node", also: ErrRejected}
+
 // refusal is a sentinel error with a hint. It also matches the more general error in also.
 type refusal struct {
 	text, hint string
@@ -217,6 +219,7 @@ var errorPatterns = []struct {
 	{"container state improper", ErrNotRunning},
 	{"is not running", ErrNotRunning},
 	{"cannot read logs", ErrNoLogs},
+	{"cannot open sd-bus", errNoBus}, // Podman reports it as a missing command
 	{"executable file not found", ErrNoCommand},
 	{"command not found", ErrNoCommand},
 	{noCommand, ErrNoCommand},
@@ -250,6 +253,11 @@ func (r request) rejection(status int, body []byte) error {
 		text = model.Message
 		if model.Because != "" && !strings.Contains(text, model.Because) {
 			text += ": " + model.Because
+		}
+	}
+	if r.pulls { // Podman 6 reports an early failure with the registry's status, instead of in the progress stream
+		if means := pullMeaning(fmt.Sprint(text, " ", status, " ", http.StatusText(status))); means != ErrRejected {
+			return pullFailure(means, text)
 		}
 	}
 	missing := status == http.StatusNotFound

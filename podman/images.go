@@ -337,7 +337,7 @@ func (e *Engine) pull(parent context.Context, ref string, o PullOptions, want Pl
 	op := "pull image " + ref
 	ctx, cancel := context.WithTimeout(parent, e.limits.Transfer)
 	defer cancel()
-	r := request{op: op, method: http.MethodPost, path: "/images/pull", query: url.Values{"reference": {ref}, "policy": {"always"}}}
+	r := request{op: op, method: http.MethodPost, path: "/images/pull", pulls: true, query: url.Values{"reference": {ref}, "policy": {"always"}}}
 	if o.Platform != "" || want.Variant == "v6" {
 		r.query.Set("OS", want.OS)
 		r.query.Set("Arch", want.Architecture)
@@ -389,7 +389,7 @@ func readPull(answer io.Reader, progress func(string)) (id string, err error) {
 		case err != nil:
 			return "", fmt.Errorf("%w: %w", errStreamEnded, err)
 		case report.Error != "":
-			return "", pullFailure(report.Error)
+			return "", pullFailure(pullMeaning(report.Error), report.Error)
 		}
 		for line := range strings.Lines(report.Stream) {
 			if line = strings.TrimSpace(line); line != "" {
@@ -442,15 +442,18 @@ var pullErrorPatterns = []struct {
 	{"404 ", ErrImageNotFound},
 }
 
-// pullFailure converts Podman's pull error message to a sentinel error with a hint.
-func pullFailure(text string) error {
-	means := ErrRejected
+// pullMeaning returns the sentinel error for Podman's pull error message.
+func pullMeaning(text string) error {
 	for _, t := range pullErrorPatterns {
 		if strings.Contains(text, t.words) {
-			means = t.means
-			break
+			return t.means
 		}
 	}
+	return ErrRejected
+}
+
+// pullFailure wraps means with Podman's message and a hint.
+func pullFailure(means error, text string) error {
 	hint := Hint(means)
 	if errors.Is(means, ErrImageNotFound) {
 		hint = "check the image's name and tag"

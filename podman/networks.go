@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -54,6 +55,12 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 		return Network{}, fmt.Errorf("create network %s: %w", n.Name, err)
 	}
 	n = toNetwork(wire) // normalize for comparison
+	if _, set := wire.Options[types.IsolateOption]; !set && n.Driver == types.BridgeNetworkDriver {
+		// Podman 6 isolates by default, which also blocks the ports that other networks publish. The option is not
+		// compared, because replacing an older network would restart its containers; install.sh adds it to those.
+		wire.Options = maps.Clone(wire.Options)
+		wire.Options[types.IsolateOption] = "false"
+	}
 	create := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire}
 	return ensure(ctx, e, inspectNetwork(n.Name), create, decodeNetwork, n.differs)
 }

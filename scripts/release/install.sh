@@ -237,6 +237,20 @@ start_installed() {
   say "after its next restart, the service will run $bin instead of $other"
 }
 
+# open_networks adds isolate=false to the bridges of earlier releases, because Podman 6 would isolate them. Podman has no
+# command for that, and recreating a network would restart its containers.
+open_networks() {
+  for file in "$destdir"/etc/containers/networks/*.json; do
+    if ! grep -qs '"io.piccolo.cluster":' "$file" || ! grep -q '"driver": "bridge"' "$file" || grep -q '"isolate":' "$file"; then continue; fi
+    edit='1s/^{$/{"options": {"isolate": "false"},/'
+    if grep -q '^ *"options": {$' "$file"; then edit='s/^ *"options": {$/&"isolate": "false",/'; fi
+    if ! { sed "$edit" "$file" >"$file.new" && sync "$file.new" && mv -f "$file.new" "$file"; }; then
+      rm -f "$file.new"
+      say "could not write $file: with Podman 6, its containers will not reach other apps' ports on this node"
+    fi
+  done
+}
+
 # field NAME DIRECTORY prints a field of DIRECTORY/RELEASE, or nothing.
 field() { sed -n "s/^$1=//p" "$2/RELEASE" 2>/dev/null || true; }
 
@@ -273,6 +287,7 @@ install_here() {
   each_file stage
   each_file replace
   start_installed
+  open_networks
   sync
   say "installed piccolo $version ($arch)${old:+; previous version: $old}"
   if booted; then

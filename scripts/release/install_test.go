@@ -2,6 +2,7 @@ package release
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"os"
@@ -340,5 +341,37 @@ func TestNamedPagesAreInstalled(t *testing.T) {
 	})
 	if err != nil || named == 0 {
 		t.Errorf("%d pages are named, %v", named, err)
+	}
+}
+
+func TestInstallOpensOlderNetworks(t *testing.T) {
+	dir, root := tree(t, "amd64"), t.TempDir()
+	type values = map[string]string
+	own := values{"io.piccolo.cluster": "c"}
+	networks := map[string]struct {
+		Driver  string `json:"driver"`
+		Labels  values `json:"labels,omitempty"`
+		Options values `json:"options,omitempty"`
+		IPAM    values `json:"ipam_options,omitempty"`
+		want    string
+	}{
+		"cluster": {"bridge", own, values{"mtu": "1420"}, nil, "map[isolate:false mtu:1420]"},
+		"local":   {"bridge", own, nil, values{"driver": "host-local"}, "map[isolate:false]"},
+		"chosen":  {"bridge", own, values{"isolate": "true"}, nil, "map[isolate:true]"},
+		"macvlan": {"macvlan", own, nil, nil, "map[]"},
+		"foreign": {"bridge", nil, nil, nil, "map[]"},
+	}
+	path := func(name string) string { return filepath.Join(root, "etc/containers/networks", name+".json") }
+	for name, n := range networks {
+		text, _ := json.MarshalIndent(n, "", "     ") // as Podman does
+		write(t, path(name), string(text), 0o644)
+	}
+	command{env: onMachine(t, "x86_64"), args: []string{"sh", filepath.Join(dir, "install.sh"), "--destdir", root}}.must(t)
+	for name, n := range networks {
+		var got struct{ Options values }
+		text, _ := os.ReadFile(path(name))
+		if err := json.Unmarshal(text, &got); err != nil || fmt.Sprint(got.Options) != n.want {
+			t.Errorf("%s: %v: %s", name, err, text)
+		}
 	}
 }
