@@ -59,7 +59,9 @@ func healthyProbe() probe {
 		netavark: func(context.Context, string) []byte {
 			return []byte(`{"version": "1.14.0", "default_fw_driver": "nftables"}`)
 		},
-		pageSize: 4096, goarch: "arm64",
+		connect:    func(context.Context, string) error { return nil },
+		savesPower: func(context.Context, string, string) bool { return false },
+		pageSize:   4096, goarch: "arm64",
 	}
 }
 

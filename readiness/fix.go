@@ -30,6 +30,12 @@ const (
 	FixRestrictDataDir FixID = "restrict_data_directory"
 	// FixLoadOverlay loads the overlay module, now and at every boot.
 	FixLoadOverlay FixID = "load_overlay"
+	// FixSystemBus starts D-Bus.
+	FixSystemBus FixID = "start_dbus"
+	// FixNetworkManager makes NetworkManager leave the containers' interfaces alone.
+	FixNetworkManager FixID = "configure_network_manager"
+	// FixWiFiPower turns Wi-Fi power saving off, now and at every boot.
+	FixWiFiPower FixID = "disable_wifi_power_saving"
 )
 
 // Outcome is the result of a fix.
@@ -71,6 +77,9 @@ func (c *Checker) remedies() map[FixID]func(context.Context) (detail string, cha
 		FixCreateDataDir:   c.fixCreateDataDir,
 		FixRestrictDataDir: c.fixRestrictDataDir,
 		FixLoadOverlay:     c.fixLoadOverlay,
+		FixSystemBus:       c.command("systemctl", "start", "dbus.socket", "dbus.service"),
+		FixNetworkManager:  c.fixNetworkManager,
+		FixWiFiPower:       c.fixWiFi,
 	}
 }
 

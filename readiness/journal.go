@@ -9,6 +9,9 @@ const persistJournal = `mkdir -p /etc/systemd/journald.conf.d && printf '[Journa
 // checkJournal looks at where journald writes, which several files and defaults decide. A persistent journal leaves
 // nothing in /run once it has been flushed at boot.
 func (c *Checker) checkJournal(context.Context, Gate) finding {
+	if c.opts.LogsInMemory {
+		return ok("not used: log_storage keeps container logs in memory, where a reboot erases them")
+	}
 	// The pattern matches a machine ID without the suffix of a journal namespace.
 	if len(c.glob("run/log/journal/????????????????????????????????/system.journal")) > 0 {
 		return warn(persistJournal, "the journal is only in memory: a reboot erases container logs, including lines that were not forwarded yet")

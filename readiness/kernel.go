@@ -244,7 +244,22 @@ func (c *Checker) raspberryRemedy() finding {
 // bootFile returns the path from which the Raspberry Pi firmware reads a file: /boot/firmware since Debian 12, and
 // /boot before. Debian 12 leaves a placeholder of the same name in /boot.
 func (c *Checker) bootFile(name string) string {
-	return cmp.Or(c.find(name, "/boot/firmware", "/boot"), filepath.Join("/boot/firmware", name))
+	prefixed := OSPrefix(c.read("/boot/firmware/config.txt")) + name
+	return cmp.Or(c.find(prefixed, "/boot/firmware"), c.find(name, "/boot/firmware", "/boot"), filepath.Join("/boot/firmware", name))
+}
+
+// OSPrefix returns what a Raspberry Pi's config.txt puts before the names of the kernel and cmdline.txt in a normal boot,
+// such as "current/" on Ubuntu.
+func OSPrefix(config string) (prefix string) {
+	trial := false
+	for line := range strings.Lines(config) {
+		line = strings.TrimSpace(line)
+		trial = line == "[tryboot]" || trial && line != "[all]"
+		if value, found := strings.CutPrefix(line, "os_prefix="); found && !trial && !strings.Contains(value, "..") {
+			prefix = strings.TrimPrefix(value, "/")
+		}
+	}
+	return prefix
 }
 
 // memoryController returns the version ("v1" or "v2") of the hierarchy that has the memory controller, or "". It also

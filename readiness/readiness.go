@@ -70,6 +70,8 @@ type Options struct {
 	MasterTime func(context.Context) (time.Time, error)
 	// ClockDoubt, if set, returns why the node distrusts the system clock, or "" if it trusts the clock.
 	ClockDoubt func() string
+	// LogsInMemory means that new containers do not log to the journal.
+	LogsInMemory bool
 	// Name is the node's name. It defaults to topology.NameFrom(hostname).
 	Name string
 	// BuildTime is when the binary was built, and so a lower bound for the clock. It defaults to 2026-01-01.
@@ -284,6 +286,10 @@ type probe struct {
 	await func(ctx context.Context, path string, wanted func(string) bool) error
 	// netavark returns the version information of the binary at path, as JSON.
 	netavark func(ctx context.Context, path string) []byte
+	// connect tests a Unix socket.
+	connect func(ctx context.Context, path string) error
+	// savesPower reports whether a Wi-Fi device has power saving on, according to the program iw.
+	savesPower func(ctx context.Context, iw, device string) bool
 	// pageSize is the kernel's page size in bytes.
 	pageSize int
 	// goarch and goarm are this binary's build target.
@@ -295,6 +301,7 @@ func machineProbe() probe {
 	return probe{
 		now: time.Now, hostname: os.Hostname, machine: host.KernelArch, clockSynced: ClockSynced,
 		usage: disk.UsageWithContext, readOnly: mountedReadOnly, fsync: timeWrites, await: awaitContent, netavark: netavarkVersion,
+		connect: connectSocket, savesPower: savesPower,
 		pageSize: os.Getpagesize(), goarch: runtime.GOARCH, goarm: buildSetting("GOARM"),
 	}
 }

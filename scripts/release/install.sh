@@ -71,6 +71,7 @@ units=$destdir/etc/systemd/system
 unit=$units/piccolo.service
 podman=$destdir/etc/systemd/system/podman.service.d/10-piccolo.conf
 journal=$units/systemd-journald-sync@piccolo.service.d/10-piccolo.conf
+networkmanager=$destdir/etc/NetworkManager/conf.d/90-piccolo.conf
 dropin=$unit.d/machine.conf
 config=$destdir/etc/piccolo/piccolo.yaml
 data=$destdir/var/lib/piccolo
@@ -109,6 +110,7 @@ each_file() {
     "$1" "$here/piccolo.service" "$unit" 644
     "$1" "$here/podman.service.conf" "$podman" 644
   fi
+  "$1" "$here/networkmanager.conf" "$networkmanager" 644 # also for a NetworkManager that is installed later
   "$1" "$here/completions/piccolo.bash" "$bash" 644
   "$1" "$here/completions/_piccolo" "$zsh" 644
   "$1" "$here/completions/piccolo.fish" "$fish" 644
@@ -285,6 +287,8 @@ install_here() {
   trap 'each_file unstage' EXIT
   trap 'exit 1' HUP INT TERM
   each_file stage
+  reload=
+  if [ -e "$networkmanager.new" ]; then reload=1; fi
   each_file replace
   start_installed
   open_networks
@@ -292,6 +296,9 @@ install_here() {
   say "installed piccolo $version ($arch)${old:+; previous version: $old}"
   if booted; then
     systemctl daemon-reload
+    if [ -n "$reload" ] && systemctl is-active --quiet NetworkManager.service; then
+      systemctl reload NetworkManager.service || say "could not reload NetworkManager: it applies $networkmanager at its next start"
+    fi
     if systemctl is-active --quiet piccolo.service; then
       say "the service is still running the old binary: run systemctl restart piccolo"
       return
@@ -357,9 +364,10 @@ uninstall() {
   if [ "$(ls -A "$data" 2>/dev/null)" = lock ]; then rm -f "$data/lock"; fi
   rmdir "$data" 2>/dev/null || true
   if [ -n "$purge" ]; then rm -f "$dropin"; fi
-  rm -f "$bin" "$podman" "$journal" "$bash" "$zsh" "$fish"
+  rm -f "$bin" "$podman" "$journal" "$networkmanager" "$destdir/etc/udev/rules.d/90-piccolo-wifi.rules" "$bash" "$zsh" "$fish"
   rm -rf "$own"
   rmdir "$unit.d" "${podman%/*}" "${journal%/*}" "${config%/*}" 2>/dev/null || true
+  if ! has /usr/sbin/NetworkManager; then rmdir "${networkmanager%/*}" "${networkmanager%/*/*}" 2>/dev/null || true; fi
   if booted; then systemctl daemon-reload; fi
   sync
   say "removed Piccolo"

@@ -20,6 +20,7 @@ var installed = []string{
 	"usr/local/bin/piccolo",
 	"etc/systemd/system/piccolo.service",
 	"etc/systemd/system/podman.service.d/10-piccolo.conf",
+	"etc/NetworkManager/conf.d/90-piccolo.conf",
 	"etc/piccolo/piccolo.yaml",
 	"usr/local/share/bash-completion/completions/piccolo",
 	"usr/local/share/zsh/site-functions/_piccolo",
@@ -43,7 +44,7 @@ func tree(t *testing.T, arch string) string {
 	sums := ""
 	for name, text := range map[string]string{
 		"piccolo": "#!/bin/sh\necho piccolo v1\n", "install.sh": string(script), "RELEASE": "version=v1\narch=" + arch + "\n",
-		"piccolo.service": "[Service]\n", "podman.service.conf": "[Service]\n",
+		"piccolo.service": "[Service]\n", "podman.service.conf": "[Service]\n", "networkmanager.conf": "[keyfile]\n",
 		"piccolo.yaml": "# nothing\n", "LICENSE": "free\n", "docs/install.md": "# Installing\n",
 		"completions/piccolo.bash": "b\n", "completions/_piccolo": "z\n", "completions/piccolo.fish": "f\n", "licenses/modules.txt": "go\n",
 	} {

@@ -129,7 +129,7 @@ func (r *releases) testTarball(t *testing.T) {
 		t.Errorf("SHA256SUMS in the tarball is %s, want %s", have["SHA256SUMS"].text, sums)
 	}
 	for _, file := range []string{
-		"piccolo", "install.sh", "piccolo.service", "podman.service.conf", "piccolo.yaml", "docs/install.md", "docs/compose.md", "docs/recovery.md", "docs/dev/offline.md", "LICENSE", "RELEASE",
+		"piccolo", "install.sh", "piccolo.service", "podman.service.conf", "networkmanager.conf", "piccolo.yaml", "docs/install.md", "docs/compose.md", "docs/recovery.md", "docs/dev/offline.md", "LICENSE", "RELEASE",
 		"docs/examples/README.md", "docs/examples/time/compose.yaml", "docs/examples/time/Containerfile",
 		"completions/piccolo.bash", "completions/_piccolo", "completions/piccolo.fish", "licenses/modules.txt",
 		"licenses/console/preact/LICENSE", "licenses/console/xterm/LICENSE",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -49,6 +50,15 @@ type memory struct {
 	crashes map[string]string
 }
 
+// memoryMarker exists in the run directory while new containers log to memory.
+const memoryMarker = "logs-in-memory"
+
+// InMemory reports whether the daemon with the given run directory keeps the logs of new containers in memory.
+func InMemory(runDir string) bool {
+	_, err := os.Stat(filepath.Join(runDir, memoryMarker))
+	return err == nil
+}
+
 func serveMemory(n *feature.Node, f *files, onCard bool) *memory {
 	m := &memory{
 		Node: n, files: f, logs: podman.NewLogDir(unit.LogDir(n.RunDir)), changed: make(chan struct{}, 1),
@@ -58,6 +68,12 @@ func serveMemory(n *feature.Node, f *files, onCard bool) *memory {
 		var storage string
 		_ = json.Unmarshal(part, &storage) // without a setting, logs go to the journal
 		m.enabled.Store(storage == topology.LogStorageMemory || storage == topology.LogStorageAuto && onCard)
+		// An error only affects the advice of `piccolo check`.
+		if marker := filepath.Join(n.RunDir, memoryMarker); m.enabled.Load() {
+			_ = os.WriteFile(marker, nil, 0o600)
+		} else {
+			_ = os.Remove(marker)
+		}
 	})
 	n.OnCreate(m.assign)
 	n.OnStart(func(c podman.Container) {

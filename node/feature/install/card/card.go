@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -73,9 +74,19 @@ func Inspect(dir string) (*Card, error) {
 	if err != nil {
 		return nil, err
 	}
+	cmdline := readiness.OSPrefix(p["config.txt"]) + cmdlineFile
+	if text, err := readText(filepath.Join(dir, cmdline)); err == nil {
+		p[cmdlineFile] = text
+	} else {
+		cmdline = cmdlineFile // the firmware ignores a prefix without files too
+	}
 	c, err := identify(p)
 	if err != nil {
 		return nil, topology.Invalidf("%s: %w", dir, err)
+	}
+	if text, edited := c.edits[cmdlineFile]; edited {
+		delete(c.edits, cmdlineFile)
+		c.edits[cmdline] = text
 	}
 	c.Dir = dir
 	return c, nil

@@ -203,3 +203,14 @@ func TestChooseArches(t *testing.T) {
 		}
 	}
 }
+
+func TestOSPrefix(t *testing.T) {
+	dir := newCard(t, t.TempDir(), "debian", map[string]string{cmdlineFile: absent, "config.txt": "os_prefix=current/\n"})
+	check(t, os.Mkdir(filepath.Join(dir, "current"), 0o755))
+	check(t, os.WriteFile(filepath.Join(dir, "current", cmdlineFile), []byte("root=LABEL=writable\n"), 0o644))
+	c, err := Inspect(dir)
+	check(t, err)
+	if len(c.edits) != 1 || !strings.Contains(c.edits["current/cmdline.txt"], "systemd.run=") {
+		t.Errorf("got %q", c.edits)
+	}
+}

@@ -17,7 +17,7 @@ state=$root/var/lib/piccolo-firstboot
 data=$root/var/lib/piccolo
 piccolo=$root/usr/local/bin/piccolo
 status=$boot/piccolo-status.txt
-packages='podman netavark aardvark-dns iptables nftables'
+packages='podman netavark aardvark-dns iptables nftables dbus'
 reboot_code=200 # no command that a step runs exits with this code
 max_reboots=4
 max_reports=8
@@ -45,10 +45,11 @@ enable_unit() {
   cmp -s "$card/$unit" "$target" || install -m 644 "$card/$unit" "$target" || return
   systemctl enable --quiet "$unit" || return
   sync
-  if grep -q "/${card##*/}/" "$boot/cmdline.txt"; then
-    edit "$boot/cmdline.txt" -e "s| systemd\.run=[^ ]*/${card##*/}/firstboot\.sh||" -e 's/ systemd\.run_[a-z]*_action=none//g' \
-      -e 's/ systemd\.unit=graphical\.target systemd\.wants=kernel-command-line\.service//'
-  fi
+  for cmdline in "$boot"/*cmdline.txt "$boot"/*/cmdline.txt; do # config.txt may set an os_prefix
+    grep -qs "/${card##*/}/" "$cmdline" || continue
+    edit "$cmdline" -e "s| systemd\.run=[^ ]*/${card##*/}/firstboot\.sh||" -e 's/ systemd\.run_[a-z]*_action=none//g' \
+      -e 's/ systemd\.unit=graphical\.target systemd\.wants=kernel-command-line\.service//' || return
+  done
 }
 
 # A reboot must not interrupt the system's first-boot tasks, such as creating the user.

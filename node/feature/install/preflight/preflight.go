@@ -9,9 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/agent"
 	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/feature/lastlog"
 	"piccolo.io/piccolo/node/feature/repair"
 	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/host/wake"
@@ -153,7 +155,15 @@ func newChecker(o config.Options, m datadir.Membership, r readiness.Options) (*r
 			return repair.Inspect(ctx, (&repair.Board{Podman: engine}).Table())
 		}
 	}
+	if r.LogsInMemory = lastlog.InMemory(o.RunDir); !isMember(o) {
+		r.LogsInMemory = agent.OnCard() // the default of a new cluster
+	}
 	return Checker(o, m, r)
+}
+
+func isMember(o config.Options) bool {
+	_, err := datadir.ReadMembership(o.DataDir)
+	return err == nil
 }
 
 // Checker returns a readiness checker configured with r and this node's settings. The checker does not query Podman,

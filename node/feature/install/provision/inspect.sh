@@ -39,6 +39,7 @@ if has apt-get; then # without apt, `piccolo check` reports the other missing pa
   need catatonit catatonit
   need iptables iptables
   need nftables nft
+  need dbus /lib/systemd/system/dbus.service /lib/systemd/system/dbus-broker.service
   need ca-certificates /etc/ssl/certs/ca-certificates.crt
 fi
 line missing "$missing"
