@@ -13,17 +13,23 @@ import (
 // and vmlinuz-6.12.43+deb13-arm64.
 var kernelFile = lean.Regexp(`^vmlinuz-([0-9.]+(?:(?:-|-rpi|\+deb)[0-9.]+)*)(.*)$`)
 
-// newerKernel reports whether dir has the running kernel and a later version of the same flavor.
-func newerKernel(dir, release string) bool {
-	running, flavor := parseKernel("vmlinuz-" + release)
+// newerKernel returns the latest release in dir with the flavor of the running one. It returns "" if that is the running
+// release, or if dir lacks the running kernel.
+func newerKernel(dir, release string) string {
+	latest, flavor := parseKernel("vmlinuz-" + release)
 	files, _ := os.ReadDir(dir) // a system container has no kernels
-	installed, newer := false, false
+	installed, newer := false, ""
 	for _, f := range files {
 		version, other := parseKernel(f.Name())
 		installed = installed || f.Name() == "vmlinuz-"+release
-		newer = newer || other == flavor && slices.Compare(version, running) > 0
+		if other == flavor && slices.Compare(version, latest) > 0 {
+			latest, newer = version, strings.TrimPrefix(f.Name(), "vmlinuz-")
+		}
 	}
-	return installed && newer
+	if !installed {
+		return ""
+	}
+	return newer
 }
 
 func parseKernel(file string) (version []int, flavor string) {

@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/store/cache"
 )
 
 const (
@@ -20,6 +21,29 @@ const (
 	requiredFile     = "/run/reboot-required"
 	requiredInterval = 5 * time.Minute
 )
+
+// attempt is the last reboot that the node was told to make while it had a newer kernel. The node keeps it in its cache.
+type attempt struct {
+	Boot   string `json:"boot"`
+	Kernel string `json:"kernel"`
+}
+
+// need returns the node's part of the report: true if it needs a reboot, the release of a newer kernel that it has already
+// failed to boot, or nil. Older masters ignore a release.
+func need(flagged bool, kernel, boot string, last attempt) any {
+	switch {
+	case flagged, kernel != "" && (kernel != last.Kernel || boot == last.Boot):
+		return true
+	case kernel != "":
+		return kernel
+	}
+	return nil
+}
+
+func pendingKernel() string {
+	release, _ := os.ReadFile("/proc/sys/kernel/osrelease") // without it, no kernel counts as newer
+	return newerKernel("/boot", strings.TrimSpace(string(release)))
+}
 
 // ServeNode adds the part of the feature that runs on every node.
 func ServeNode(n *feature.Node) {
@@ -35,6 +59,11 @@ func ServeNode(n *feature.Node) {
 		if _, err := io.WriteString(s, current); err != nil || boot != current {
 			return err
 		}
+		if kernel := pendingKernel(); kernel != "" {
+			if _, err := cache.Save(n.Cache, name, attempt{current, kernel}); err != nil {
+				n.Logger.Warn("cannot record the reboot; it may be repeated", "error", err)
+			}
+		}
 		null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 		if err != nil {
 			return err
@@ -43,13 +72,11 @@ func ServeNode(n *feature.Node) {
 		return n.Launch([]string{"systemctl", "reboot"}, null)
 	})
 	n.Go(func(ctx context.Context) error {
-		release, _ := os.ReadFile("/proc/sys/kernel/osrelease") // without it, no kernel counts as newer
+		last, _ := cache.Load[attempt](n.Cache, name) // a lost record costs one more reboot
+		boot := bootID()
 		for running := true; running; running = wake.Sleep(ctx, requiredInterval) {
-			var required any
-			if _, err := os.Stat(requiredFile); err == nil || newerKernel("/boot", strings.TrimSpace(string(release))) {
-				required = true
-			}
-			n.Report(name, required)
+			_, err := os.Stat(requiredFile)
+			n.Report(name, need(err == nil, pendingKernel(), boot, last.Value))
 		}
 		return nil
 	})

@@ -105,6 +105,15 @@ func (s *server) alerts() (out []workload.Alert) {
 			Message: "the system needs a reboot to finish an update", Hint: "run `piccolo node reboot " + n.Name + "`",
 		})
 	}
+	for _, n := range s.Cluster.Nodes() {
+		if kernel, unbooted := feature.Reported[string](s.Host, n.ID, name); unbooted && n.Status == topology.StatusReady {
+			out = append(out, workload.Alert{
+				Kind: "KernelNotBooted", Node: n.ID, Severity: workload.SeverityWarning,
+				Message: "a reboot did not start kernel " + topology.Shorten(kernel) + ", so the node is not rebooted for it again",
+				Hint:    "make the boot loader use that kernel and run `piccolo node reboot " + n.Name + "`, or uninstall that kernel",
+			})
+		}
+	}
 	last, _ := s.reboots.Get(name)
 	if step := last.Value.failure(s.Cluster.Nodes()); step != nil && s.Topology().Config.Reboot.At != "" {
 		out = append(out, workload.Alert{

@@ -157,12 +157,12 @@ func TestNewerKernel(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		for _, release := range []string{c.other, c.running} {
-			if newerKernel(dir, c.running) {
+			if newerKernel(dir, c.running) != "" {
 				t.Errorf("%s: true although it is not installed", c.running)
 			}
 			runtest.OK(t, os.WriteFile(dir+"/vmlinuz-"+release, nil, 0o600))
 		}
-		if got := newerKernel(dir, c.running); got != c.want {
+		if got := newerKernel(dir, c.running); (got == c.other) != c.want || (got == "") == c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}

@@ -90,6 +90,7 @@ func TestSchedule(t *testing.T) {
 	}
 	c.RunNode(serve(nil))
 	c.Join("updated").Run(serve(true))
+	c.Join("stuck").Run(serve("6.12.25"))
 	away := c.Join("away").Run(serve(nil))
 	away.Lose()
 	c.Must(set(topology.RebootSchedule{At: "* * * * *"}))
@@ -117,8 +118,29 @@ func TestSchedule(t *testing.T) {
 	c.Skip(time.Hour)
 	runtest.Until(t, "the alerts", func() bool {
 		alerts := fmt.Sprint(c.Master.Alerts())
-		return strings.Contains(alerts, "suspended because the reboot of updated failed") && strings.Contains(alerts, "RebootRequired")
+		return strings.Contains(alerts, "suspended because the reboot of updated failed") && strings.Contains(alerts, "RebootRequired") &&
+			strings.Contains(alerts, "did not start kernel 6.12.25")
 	})
 	c.WantAudit("admin topology:write apply topology home: ok", "schedule nodes:write reboot updated: ok",
 		"admin topology:write apply topology home: invalid", "admin topology:write apply topology home: invalid", "admin topology:write apply topology home: invalid")
+}
+
+func TestNeed(t *testing.T) {
+	last := attempt{Boot: "first", Kernel: "6.12"}
+	for _, c := range []struct {
+		name         string
+		flagged      bool
+		kernel, boot string
+		want         any
+	}{
+		{"not rebooted yet", false, "6.12", "first", true},
+		{"booted", false, "", "second", nil},
+		{"not booted", false, "6.12", "second", "6.12"},
+		{"another kernel", false, "6.18", "second", true},
+		{"another update", true, "6.12", "second", true},
+	} {
+		if got := need(c.flagged, c.kernel, c.boot, last); got != c.want {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
 }
