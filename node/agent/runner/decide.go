@@ -108,7 +108,7 @@ func (w *Runner) forget(u *unit) {
 // keepStopped stops a planned unit that may not run, and keeps it stopped.
 func (w *Runner) keepStopped(u *unit, reason workload.Text) {
 	u.stop()
-	u.restart = false
+	u.restart, u.rested = false, u.rested || w.stoppedLocally(u)
 	if u.ctr == nil && !u.want.Stopped {
 		w.containerGone(u, workload.Say("container was removed"))
 		w.wait(u, reason)

@@ -298,7 +298,7 @@ func TestStopped(t *testing.T) {
 		}
 		r.obey(plan...)
 		r.after(5 * time.Second)
-		if s := r.want("web", workload.StateRunning, ""); s.Failures != 0 || r.count("create") != 2 {
+		if s := r.want("web", workload.StateRunning, ""); s.Failures+s.Restarts != 0 || r.count("create") != 2 {
 			t.Errorf("%+v", s)
 		}
 		r.engine.edit(func() { // frozen by hand, it keeps nothing else from stopping

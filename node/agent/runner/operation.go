@@ -180,9 +180,10 @@ func (w *Runner) start(u *unit) {
 			if u.ctr != nil {
 				u.routed = u.ctr.StartedAt
 			}
-			if again {
+			if again && !u.rested {
 				u.restarts++
 			}
+			u.rested = false
 		})
 	})
 }

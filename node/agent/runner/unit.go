@@ -98,6 +98,8 @@ type exitHistory struct {
 	log                []string
 	delays             *backoff.ExponentialBackOff
 	ending             ending
+	// rested means that the container was stopped on request, so its next start is no restart.
+	rested bool
 	// seenRunning means that this daemon has seen the container running.
 	seenRunning bool
 	// runsSince is when the current run was first seen, or when it became healthy.
