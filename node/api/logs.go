@@ -157,7 +157,20 @@ func (m *merge) start(parent context.Context, c workload.Container, r workload.L
 	n := topology.Node{ID: c.Node, Name: c.NodeName}
 	m.readers.Go(func() {
 		defer cancel()
+		put := func(l workload.LogLine) error {
+			if err := src.capacity.Acquire(ctx, weight(l)); err != nil {
+				return err
+			}
+			return m.put(ctx, item{from: src, line: l})
+		}
+		resumed := read.broken && !read.last.IsZero()
 		err := m.s.readLog(ctx, n, c, r, func(l workload.LogLine) error {
+			if resumed && l.Time.After(read.last) { // the log no longer has the last line that was read
+				if err := put(notice(c, read.last, "gap: lines may be missing: the node no longer has those before %s", l.Time.UTC().Format(time.RFC3339))); err != nil {
+					return err
+				}
+			}
+			resumed = false
 			switch {
 			case l.Time.Before(read.last):
 				return nil
@@ -165,10 +178,7 @@ func (m *merge) start(parent context.Context, c workload.Container, r workload.L
 				read.same--
 				return nil
 			}
-			if err := src.capacity.Acquire(ctx, weight(l)); err != nil {
-				return err
-			}
-			return m.put(ctx, item{from: src, line: l})
+			return put(l)
 		})
 		_ = m.put(parent, item{from: src, end: true, err: err})
 	})
@@ -384,6 +394,9 @@ func (m *merge) rescan(ctx context.Context, now time.Time) {
 // rest returns the request that resumes a followed log. If no line has arrived yet, it repeats the previous request.
 func (p *progress) rest() workload.LogRequest {
 	r, from := p.request, p.last
+	if !from.IsZero() {
+		from = from.Add(-time.Microsecond) // Podman excludes the time itself, and the last line shows that none is missing
+	}
 	if from.IsZero() && r.Tail == 0 {
 		from = p.began // only new lines, including those written since the first attempt
 	}

@@ -246,6 +246,8 @@ func TestLostMeanwhile(t *testing.T) {
 		want  []string
 	}{
 		"ended": {true, append(lost[:2:2], "sub:pic:reconnected: the missed lines follow", "sub:std:b")},
+		"rotated": {true, append(lost[:2:2], "sub:pic:reconnected: the missed lines follow",
+			"sub:pic:gap: lines may be missing: the node no longer has those before "+now().Add(5*time.Second).UTC().Format(time.RFC3339), "sub:std:b")},
 		"removed": {false, append(lost[:2:2],
 			"sub:pic:container was removed before its log could be read: lines after "+now().Add(time.Second).UTC().Format(time.RFC3339)+" are missing")},
 	} {
@@ -256,7 +258,10 @@ func TestLostMeanwhile(t *testing.T) {
 				f.list = f.list[1:2]
 				f.streams = func(c *stream.Conn, _ string, _ workload.StreamRequest) {
 					if runs++; runs > 1 {
-						write(c, written{1, "a"}, written{5, "b"})
+						if name != "rotated" {
+							write(c, written{1, "a"})
+						}
+						write(c, written{5, "b"})
 						return
 					}
 					write(c, written{1, "a"})
