@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
 
@@ -169,6 +170,15 @@ func Classify(err error) *Error {
 	if err == nil {
 		return nil
 	}
+	e := classify(err)
+	if dns, ok := errors.AsType[*net.DNSError](err); ok && e.Hint == "" && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
+		local := *e
+		return local.WithHint("piccolo does not resolve .local names by mDNS: use the IP address, or a name from DNS or /etc/hosts")
+	}
+	return e
+}
+
+func classify(err error) *Error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e
 	}

@@ -35,7 +35,7 @@ const (
 	// defaultEvery and minEvery apply to Source.Every.
 	defaultEvery, minEvery = topology.Duration(5 * time.Minute), topology.Duration(10 * time.Second)
 	maxURL                 = 2048
-	fetchHint              = "check the repository's URL, --branch and --path; a private repository needs --secret with a token that may read it"
+	fetchHint              = "check the repository's URL, --branch and --path; a private repository needs --secret with a token that may read it (on GitLab, with the scope read_api)"
 )
 
 // Request names an app and its source.
