@@ -177,7 +177,7 @@ func TestWhatPodmanSaysOfAPull(t *testing.T) {
 		`reading manifest 1 in docker.io/library/nginx: toomanyrequests: You have reached your unauthenticated pull rate limit.`:            ErrPullLimit,
 		`something new`: ErrRejected,
 	} {
-		err, told := pullFailure(text), text
+		err, told := pullFailure(pullMeaning(text), text), text
 		if want == ErrNoRegistry { // once which registry, and why
 			told = want.Error() + ": " + text[strings.Index(text, "dial "):]
 		}
