@@ -1113,6 +1113,20 @@ paths:
       summary: Show the health scores
       tags: [figures]
       x-permission: apps:read
+  /api/v1/image-export:
+    get:
+      description: Relays an image from the Podman of a node that has it. Nodes call it when the image's registry fails.
+      operationId: exportImage
+      parameters:
+        - {description: '`image` is the name with its digest.', in: query, name: image, schema: {type: string}}
+        - {description: '`platform` is the node''s platform, such as linux/arm64.', in: query, name: platform, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/octet-stream: {schema: {format: binary, type: string}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Copy an image from another node
+      tags: [image-export]
+      x-permission: images:read
   /api/v1/images:
     get:
       description: Lists the cluster's images, sorted by name and then newest first.
