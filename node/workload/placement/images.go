@@ -79,16 +79,20 @@ func (p *planner) mayLackImage(s *service) bool {
 // followImage moves an instance off a node that cannot get its image, and reports whether it is doing so. The image must
 // have worked before: a new one that cannot be pulled fails its rollout instead.
 func (p *planner) followImage(sl *slot, live []*item) bool {
-	if len(p.out.Progress.FailedPulls) == 0 || len(live) != 1 {
+	if len(p.out.Progress.FailedPulls) == 0 {
 		return false
 	}
-	it, s := live[0], sl.service
+	staying := slices.DeleteFunc(slices.Clone(live), func(it *item) bool { return it.away != "" })
+	if len(staying) != 1 {
+		return false
+	}
+	it, s := staying[0], sl.service
 	def, of := s.source(it)
 	q := ask{slot: sl, def: def, volumes: of.Volumes, instead: it, recovers: true}
 	switch {
 	case s.good == nil || it.Spec.Image != s.good.Spec.Image || it.ID != q.id() || it.want && s.changed && s.app.moving():
 		return false
-	case def.Mode == workload.ModeGlobal || it.away != "" || it.pinned() || it.handsOver():
+	case def.Mode == workload.ModeGlobal || it.pinned() || it.handsOver():
 		return false
 	case !cannotPull(it.status) && !(it.Instance.Stopped && it.status.Container == "" && p.imageOn(it.board, q) == imageFailed):
 		return false

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 )
 
 // onFirstBoard returns three boards, of which the first runs shop/web.
@@ -40,6 +41,22 @@ func TestLeavesNodeWithoutImage(t *testing.T) {
 			if s.serving("shop", "web")["web:1"] != 1 || len(s.boards[offline].plan) > 0 {
 				t.Errorf("%s, %s without a registry: %s", name, offline, s.on("shop", "web"))
 			}
+		}
+	}
+}
+
+func TestDrainLeavesNodeWithoutImage(t *testing.T) {
+	for _, offline := range []string{"n-2", "n-3"} {
+		s := onFirstBoard()
+		s.boards[offline].noRegistry = true
+		s.boards["n-1"].Node.Status = topology.StatusMaintenance
+		for range 15 {
+			if s.turn(); s.serving("shop", "web")["web:1"] == 0 {
+				t.Fatalf("the service is down: %s", s.on("shop", "web"))
+			}
+		}
+		if len(s.boards["n-1"].plan)+len(s.boards[offline].plan) > 0 {
+			t.Errorf("%s without a registry: %s", offline, s.on("shop", "web"))
 		}
 	}
 }
