@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -235,10 +236,18 @@ func (g guarded) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errNoTLS
 	}
 	response, err := g.Transport.RoundTrip(r)
-	if err == nil {
-		g.retryAfter.Store(int64(RetryDelay(response.Header.Get("Retry-After"))))
+	if err != nil {
+		return nil, err
 	}
-	return response, err
+	g.retryAfter.Store(int64(RetryDelay(response.Header.Get("Retry-After"))))
+	for r.Response != nil { // a redirect
+		r = r.Response.Request
+	}
+	// The library reads tokens and errors into memory without a limit.
+	if response.StatusCode >= http.StatusMultipleChoices || path.Base(path.Dir(r.URL.Path)) != "blobs" {
+		response.Body = http.MaxBytesReader(nil, response.Body, workload.MaxManifest)
+	}
+	return response, nil
 }
 
 var errNoTLS = errors.New("registries.conf does not allow connecting without TLS")

@@ -24,6 +24,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/budget"
@@ -319,5 +320,28 @@ func TestRetryAfter(t *testing.T) {
 	_, err := origin.Resolve(t.Context(), workload.ImageRef{Name: host + "/web", Tag: "1", Digest: "sha256:0"})
 	if retry, ok := errors.AsType[*RetryError](err); !ok || retry.After.Hours() != 1 || methods.Load() != "HEAD" {
 		t.Errorf("got %v after the requests %s, want a delay of an hour after one HEAD", err, methods.Load())
+	}
+}
+
+func TestOnlyBlobsMayBeLarge(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/v2/a/blobs/moved":
+			http.Redirect(w, r, "/cdn", http.StatusTemporaryRedirect)
+			return
+		case "/v2/a/blobs/missing":
+			w.WriteHeader(http.StatusNotFound)
+		}
+		_, _ = w.Write(make([]byte, workload.MaxManifest+1))
+	}))
+	defer server.Close()
+	client := http.Client{Transport: transport.NewRetry(guarded{&http.Transport{DisableKeepAlives: true}, true, new(atomic.Int64)})}
+	for path, want := range map[string]bool{"/token": false, "/v2/a/blobs/missing": false, "/v2/a/blobs/here": true, "/v2/a/blobs/moved": true} {
+		response, err := client.Get(server.URL + path)
+		must(t, err)
+		_, err = io.Copy(io.Discard, response.Body)
+		if response.Body.Close(); (err == nil) != want {
+			t.Errorf("%s: got %v", path, err)
+		}
 	}
 }
