@@ -65,7 +65,10 @@ var clusterOperations = []clusterOperation{
 		u.log("# the card of %s stalls for %d s", board.Name, seconds)
 		u.on(board, "", fmt.Sprintf("trap 'fsfreeze -u /.lab/data' EXIT; trap '' TERM; fsfreeze -f /.lab/data; sleep %d", seconds))
 	}},
-	{"fault", 6, faulty, func(u *user) { require(harness, u.Fault(u.ctx, u.random, u.boards(), u.log)) }},
+	{"fault", 6, faulty, func(u *user) {
+		u.changeBoard()
+		require(harness, u.Fault(u.ctx, u.random, u.boards(), u.log))
+	}},
 }
 
 // anyBoard returns a random board, except for the first few.

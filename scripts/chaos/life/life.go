@@ -57,6 +57,8 @@ type world struct {
 	disturbed, alerting atomic.Bool
 	// rolesChange is set during a round in which nodes are promoted and demoted.
 	rolesChange atomic.Bool
+	// changed lists the board of each call of changeBoard.
+	changed []string
 	// term is the last known term of the leader.
 	term       atomic.Uint64
 	background sync.WaitGroup
@@ -239,6 +241,7 @@ func (w *world) round() {
 		}))
 		w.alerting.Store(false)
 	}))
+	w.admin.report(catch(w.checkRepairs))
 	w.eachApp((*app).endExcuses)
 }
 
