@@ -145,7 +145,12 @@ func (b *Board) checkLinks(used []bridge) (faults []Fault, _ error) {
 		for _, c := range n.containers {
 			if !listed[c.ID] && links.Detached(c.PID, n.Interface) {
 				listed[c.ID] = true
-				faults = append(faults, Fault{c.Name + " lost its link to bridge " + n.Interface, "reconnected the container", b.reload(c.ID)})
+				faults = append(faults, Fault{c.Name + " lost its link to bridge " + n.Interface, "reconnected the container", func(ctx context.Context) error {
+					if links.Reattach(c.PID, n.Interface) { // a network manager could take a new interface again
+						return nil
+					}
+					return b.reload(c.ID)(ctx)
+				}})
 			}
 		}
 	}

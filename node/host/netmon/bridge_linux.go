@@ -131,6 +131,19 @@ func (l Links) Detached(pid int, bridge string) bool {
 	})
 }
 
+// Reattach puts the loose interface of a process's network namespace back on a bridge, and sets it up. It reports
+// false if the bridge or the interface is gone, or if several interfaces are loose.
+func (l Links) Reattach(pid int, bridge string) bool {
+	namespace, err := netlink.GetNetNsIdByPid(pid)
+	index, _ := l.index(bridge)
+	loose := slices.DeleteFunc(slices.Clone(l.links), func(link netlink.Link) bool {
+		a := link.Attrs()
+		return link.Type() != "veth" || a.NetNsID != namespace || a.MasterIndex != 0 && a.MasterIndex != index
+	})
+	return err == nil && namespace >= 0 && index > 0 && len(loose) == 1 &&
+		netlink.LinkSetMasterByIndex(loose[0], index) == nil && netlink.LinkSetUp(loose[0]) == nil
+}
+
 // RestoreBridge sets a bridge up, and adds the gateways' addresses and routes.
 func RestoreBridge(name string, gateways []netip.Prefix) error {
 	link, err := netlink.LinkByName(name)

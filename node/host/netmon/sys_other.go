@@ -43,3 +43,4 @@ func (Links) HasAddress(string, netip.Prefix) bool      { return false }
 func (Links) HasRoute(string, netip.Prefix) bool        { return false }
 func (Links) BridgeFault(string, []netip.Prefix) string { return "" }
 func (Links) Detached(int, string) bool                 { return false }
+func (Links) Reattach(int, string) bool                 { return false }
