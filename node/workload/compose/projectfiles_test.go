@@ -94,11 +94,12 @@ func staysOnHost(t *testing.T, o compose.Options, rel, why string) {
 		t.Errorf("%s: got the notes %s", rel, notes)
 	}
 	o.Past = func(string) compose.Past { return compose.Past{Services: r.App.Services} }
-	for _, app := range []workload.App{r.App, load(t, o).App} {
-		awaited := func(m workload.Mount) bool { return m.Source == filepath.Join(o.Dir, rel) && !m.CreatePath }
-		if mounts := app.Services[0].Spec.Mounts; !slices.ContainsFunc(mounts, awaited) {
-			t.Errorf("%s: got %+v", rel, mounts)
-		}
+	awaited := func(m workload.Mount) bool { return m.Source == filepath.Join(o.Dir, rel) && !m.CreatePath }
+	if mounts := r.App.Services[0].Spec.Mounts; !slices.ContainsFunc(mounts, awaited) {
+		t.Errorf("%s: got %+v", rel, mounts)
+	}
+	if diff := cmp.Diff(r.App, load(t, o).App); diff != "" {
+		t.Errorf("%s: the next deploy differs: %s", rel, diff)
 	}
 }
 
