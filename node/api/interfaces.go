@@ -252,6 +252,9 @@ type Status struct {
 	Down []string `json:"down,omitempty"`
 	// Unprotected lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.
 	Unprotected []string `json:"unprotected,omitempty"`
+	// Unsaved describes the other files of apps that are in no backup: volumes that have only copies, read-only host paths
+	// and anonymous volumes.
+	Unsaved []string `json:"unsaved,omitempty"`
 	// OldCopies lists the anonymous volumes, as APP/VOLUME, that services have left behind.
 	OldCopies []string `json:"old_copies,omitempty"`
 	// AsOf is set if the response is stale.

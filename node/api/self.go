@@ -55,7 +55,7 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 		apps := visible(p, s.AppStatus.Apps(), seeApp)
 		st.Down = workload.Outages(apps...)
 		st.Advice = append(st.Advice, unreachable(apps)...)
-		st.Unprotected = s.unprotected(apps)
+		st.Unprotected, st.Unsaved = s.unprotected(apps), s.unsaved(apps, instances)
 	}
 	return st, nil
 }

@@ -41,7 +41,7 @@ func (a *app) leaveCommand() command {
 				return a.notMember(err)
 			}
 			a.warnAboutKey("run `piccolo backup key --replace FILE` on a remaining master to create a key for future backups")
-			awaited := awaitedVolumes(st.Value.Self.Volumes)
+			awaited := awaitedVolumes(st.Value.Self.Volumes, []string{"restore a backup with `piccolo volume restore`"})
 			if err := a.confirm(c, "This node will leave its cluster, and its containers will be stopped. To return, it must join again."+awaited+" Continue?"); err != nil {
 				return err
 			}
@@ -97,13 +97,18 @@ func (a *app) resetCommand() command {
 }
 
 // awaitedVolumes returns a warning about the volumes (APP/VOLUME) on a node that is being removed, or "" if there are
-// none.
-func awaitedVolumes(volumes []string) string {
+// none. restores has the ways to restore them.
+func awaitedVolumes(volumes, restores []string) string {
 	if len(volumes) == 0 {
 		return ""
 	}
 	app, _, _ := strings.Cut(volumes[0], "/")
-	return fmt.Sprintf(" Volumes on the node: %s. Their services will wait until it returns or you run `piccolo app start %s --empty`.", sanitize(strings.Join(volumes, ", ")), sanitize(app))
+	keep := ""
+	if len(restores) > 0 {
+		keep = " Otherwise, " + strings.Join(restores, ", and ") + "."
+	}
+	return sanitize(fmt.Sprintf(" Volumes on the node: %s. Their services will wait until it returns.%s To start without the data, run the command that `piccolo app show %s` names.",
+		strings.Join(volumes, ", "), keep, app))
 }
 
 // warnAboutKey warns if the data directory contains the recovery key, which would be deleted with it.

@@ -13,7 +13,9 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume"
+	volumebackup "piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -454,18 +456,26 @@ func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node)
 	if n.Status == topology.StatusPending {
 		return "", nil
 	}
-	volumes, err := conn.Volumes(ctx, "")
+	volumes, err := volume.Copies(ctx, conn, volume.VolumeQuery{})
 	if err != nil {
 		return "", err
 	}
 	warning, protected := volume.RemovalWarning(ctx, conn, n.Name)
-	var names []string
-	for _, v := range volumes.Value {
-		if v.Node == n.ID && v.App != "" && !v.Floating && !protected[v.App+"/"+v.Volume] {
-			names = append(names, v.App+"/"+v.Volume)
+	var names, restores []string
+	for _, v := range volumes {
+		if v.Node == n.ID && v.App != "" && !v.Floating && !v.Old && !protected[v.Ref()] {
+			names = append(names, v.Ref())
 		}
 	}
-	return awaitedVolumes(names) + sanitize(warning), nil
+	if len(names) > 0 {
+		backups, _ := volumebackup.ListStatus.Call(ctx, conn, op.None{}) // older masters have none
+		for _, b := range backups {
+			if hint := b.RestoreHint(); hint != "" && slices.Contains(names, b.Name) {
+				restores = append(restores, hint)
+			}
+		}
+	}
+	return awaitedVolumes(names, restores) + sanitize(warning), nil
 }
 
 func (a *app) setRole(role topology.Role) serverFunc {

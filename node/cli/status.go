@@ -53,6 +53,9 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	if len(st.Unprotected) > 0 {
 		line("Data", "no copy and no backup: %s (piccolo volume ls)", sanitize(strings.Join(st.Unprotected, ", ")))
 	}
+	if len(st.Unsaved) > 0 {
+		line("Data", "in no backup: %s", sanitize(strings.Join(st.Unsaved, ", ")))
+	}
 	if len(st.OldCopies) > 0 {
 		line("Old copies", "left by services that moved or were removed: %s (piccolo volume restore, or volume rm --old)", sanitize(strings.Join(st.OldCopies, ", ")))
 	}

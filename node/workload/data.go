@@ -150,6 +150,8 @@ type Home struct {
 	Postponed bool
 	// Failure, if set, is why the app's update cannot be prepared. The update fails before it replaces any instance.
 	Failure string
+	// Restore, if set, tells the user how to restore the data from a backup if it is missing.
+	Restore string
 }
 
 // Merge combines h with a later Home of the same data. The later one wins, except that no Wait or Standby is dropped
@@ -157,10 +159,11 @@ type Home struct {
 func (h Home) Merge(later Home) Home {
 	wait, revision, standby := cmp.Or(h.Wait, later.Wait), cmp.Or(later.Revision, h.Revision), slices.Concat(later.Standby, h.Standby)
 	postponed, failure := h.Postponed || later.Postponed, cmp.Or(h.Failure, later.Failure)
+	restore := cmp.Or(h.Restore, later.Restore)
 	if later.Node != "" || later.Dir != "" {
 		h = later
 	}
-	h.Postponed, h.Failure = postponed, failure
+	h.Postponed, h.Failure, h.Restore = postponed, failure, restore
 	h.Wait, h.Revision, h.Standby, h.Generation = wait, revision, standby, cmp.Or(later.Generation, h.Generation)
 	return h
 }

@@ -611,7 +611,7 @@ paths:
       x-permission: backups:write
   /api/v1/backups/archives:
     get:
-      description: Lists the backups of a volume or of the cluster on a target, oldest first.
+      description: Lists the backups of the cluster on a target, or those of all volumes that have had a name, oldest first.
       operationId: listBackupArchives
       parameters:
         - {description: '`name` is APP/VOLUME, APP or "cluster".', in: query, name: name, schema: {type: string}}
@@ -655,6 +655,7 @@ paths:
       operationId: pruneBackups
       parameters:
         - {description: '`name` is APP/VOLUME, APP or "cluster".', in: query, name: name, schema: {type: string}}
+        - {description: '`deleted` also deletes the backups of earlier volumes of the same name.', in: query, name: deleted, schema: {type: boolean}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Pruned'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
@@ -2467,8 +2468,10 @@ components:
       description: One backup on a target.
       properties:
         bytes: {type: integer}
+        deleted: {description: '`deleted` means that it is the backup of an earlier volume of the same name.', type: boolean}
         name: {description: '`name` is the file''s path in the cluster''s directory on the target.', type: string}
         number: {description: '`number` increases with each backup of the same data. `time` is from the leader''s clock.', type: integer}
+        old_keys: {description: '`old_keys` is set for a backup from before the cluster got new keys. It is the cluster''s directory of that time.', type: string}
         time: {format: date-time, type: string}
       required: [name, number, time, bytes]
       type: object
@@ -2528,6 +2531,7 @@ components:
       properties:
         app: {type: string}
         archive: {$ref: '#/components/schemas/Archive', description: '`archive` is the newest backup. A protected volume has none.'}
+        changed: {description: '`changed` means that files changed while `archive` was made, so a database in it may be unusable.', type: boolean}
         error: {description: '`error` is the reason why the last attempt failed.', type: string}
         last: {description: '`last` is when the data was last uploaded or found unchanged.', format: date-time, type: string}
         late: {type: boolean}
@@ -3717,7 +3721,7 @@ components:
         all: {type: boolean}
         as: {description: '`as` restores into a new volume of that name, and leaves the original and its services alone.', type: string}
         at: {description: '`at` selects the newest state from before that time. The default is the newest state.', format: date-time, type: string}
-        deleted: {description: '`deleted` selects the backups that a protected volume had before it was deleted and created again.', type: boolean}
+        deleted: {description: '`deleted` selects the backups that a volume had before it was deleted and created again.', type: boolean}
         from: {description: '`from` is a backup target. For a plain volume, the default is the one that receives its backups.', type: string}
         key: {description: '`key` is the content of the recovery key''s file. It is never stored.', type: string}
         node: {description: '`node` receives data that is on no reachable node. The default is the best node that can run the services.', type: string}
@@ -4044,6 +4048,7 @@ components:
         running: {type: integer}
         self: {$ref: '#/components/schemas/Self'}
         unprotected: {description: '`unprotected` lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.', items: {type: string}, type: array}
+        unsaved: {description: '`unsaved` describes the other files of apps that are in no backup: volumes that have only copies, read-only host paths and anonymous volumes.', items: {type: string}, type: array}
       required: [cluster, self, nodes, degraded, containers, running, alerts, advice]
       type: object
     Store:
@@ -4347,6 +4352,7 @@ components:
         disk: {$ref: '#/components/schemas/DiskInfo', description: '`disk` is set for a protected volume. `node` is then its writer.'}
         external: {type: boolean}
         floating: {description: '`floating` means that the service may start on another node with an empty volume.', type: boolean}
+        missing: {description: '`missing` means that the node was asked for `bytes`, and does not have the files.', type: boolean}
         name: {description: '`name` is the Podman name. `app` and `volume` identify the volume in a Compose file, and are empty if no app revision defines it anymore.', type: string}
         node: {type: string}
         node_name: {type: string}

@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	diskserver "piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
@@ -104,7 +105,7 @@ func (b *board) boot() {
 	b.Run(func(n *feature.Node) {
 		n.Program, n.Podman, n.PodmanRoot = program, b.podman, b.volumes
 		n.Prefetch = func(context.Context, workload.ContainerSpec) error { return nil }
-	}, transfer.ServeNode, place.ServeNode, b.serveDisk)
+	}, transfer.ServeNode, place.ServeNode, backup.ServeNode, b.serveDisk)
 }
 
 func (b *board) report(p workload.Plan, r *workload.Report) {

@@ -62,15 +62,20 @@ func Commands() []op.Command {
 	}, takeoverCommand(), repairCommand(), snapshotCommand()}
 }
 
+// Copies calls List. Older masters list only named volumes.
+func Copies(ctx context.Context, c op.Doer, q VolumeQuery) ([]VolumeCopy, error) {
+	list, err := List.Call(ctx, c, q)
+	if err != nil && api.Classify(err).Kind == api.KindNotFound {
+		_, err = api.ListVolumes.Spec().Send(ctx, c, api.AppQuery{App: q.App}, &list)
+	}
+	return list, err
+}
+
 func runList(ctx context.Context, c op.Doer, r struct {
 	VolumeQuery
 	Of string `arg:""`
 }) (op.Output, error) {
-	q := VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true}
-	list, err := List.Call(ctx, c, q)
-	if err != nil && api.Classify(err).Kind == api.KindNotFound { // older masters list only named volumes
-		_, err = api.ListVolumes.Spec().Send(ctx, c, api.AppQuery{App: q.App}, &list)
-	}
+	list, err := Copies(ctx, c, VolumeQuery{App: cmp.Or(r.Of, r.App), Sizes: true})
 	out := op.Output{Value: list, Text: "No volumes found.", Columns: []string{"APP", "VOLUME", "NODE", "NAME", "IN USE BY", "SIZE", "NOTE"}}
 	for _, v := range list {
 		out.Rows = append(out.Rows, []any{v.App, v.Volume, v.node(), v.name(), v.UsedBy, v.size(), v.notes()})
@@ -111,6 +116,9 @@ func (c VolumeCopy) notes() (notes []string) {
 		notes = append(notes, "old copy of "+c.Left.Local().Format(time.DateTime))
 	} else if c.Old {
 		notes = append(notes, "old copy")
+	}
+	if c.Missing {
+		notes = append(notes, "missing on this node")
 	}
 	if len(c.Replaced) > 0 {
 		notes = append(notes, "keeps replaced contents")

@@ -101,8 +101,12 @@ func (d *Drilled) check(ctx context.Context) func(io.Reader) error {
 	}
 }
 
+func (x *drill) newest(ctx context.Context, v place.Volume) (*backup.Source, error) {
+	return x.backups.Find(ctx, v.Data, backup.Wanted{Key: x.key, Newest: true, Scheduled: true})
+}
+
 func (x *drill) plain(ctx context.Context, v place.Volume, d *Drilled) error {
-	src, err := x.backups.Find(ctx, v.Data, "", x.key, false, time.Time{})
+	src, err := x.newest(ctx, v)
 	if err != nil {
 		return err
 	}
@@ -118,7 +122,7 @@ func (x *drill) protected(ctx context.Context, v place.Volume, d *Drilled) (err 
 	}
 	if x.image == nil || x.image.Disk != r.disk.ID || x.target != d.Target || !x.image.Has(v.Name) {
 		x.close()
-		if x.image, err = x.rebuild(ctx, r, d.Target); err != nil {
+		if x.image, err = x.rebuild(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -126,7 +130,7 @@ func (x *drill) protected(ctx context.Context, v place.Volume, d *Drilled) (err 
 	return backup.Pipe(func(w io.Writer) error { return x.image.Export(ctx, v.Name, w) }, d.check(ctx))
 }
 
-func (x *drill) rebuild(ctx context.Context, r *diskRestore, target string) (*history.Image, error) {
+func (x *drill) rebuild(ctx context.Context, r *diskRestore) (*history.Image, error) {
 	node, err := r.destination()
 	if err != nil && x.DrillRequest.Node == "" {
 		return nil, err
@@ -137,7 +141,12 @@ func (x *drill) rebuild(ctx context.Context, r *diskRestore, target string) (*hi
 	}
 	reading, cancel := context.WithCancel(ctx)
 	defer cancel()
-	src, err := x.history.InBackup(reading, target, x.key, r.disk, history.Wanted{Volume: r.volume.Name, Disk: history.PresentDisk})
+	b, err := x.newest(reading, r.volume)
+	if err != nil {
+		return nil, err
+	}
+	defer b.Close()
+	src, err := x.history.InBackup(reading, b)
 	if err != nil {
 		return nil, err
 	}

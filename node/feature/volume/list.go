@@ -33,6 +33,8 @@ type VolumeCopy struct {
 	Left time.Time `json:"left,omitzero"`
 	// Bytes is the size without holes. It is absent unless it was requested and the node measured it in time.
 	Bytes *int64 `json:"bytes,omitempty"`
+	// Missing means that the node was asked for Bytes, and does not have the files.
+	Missing bool `json:"missing,omitempty"`
 	// Replaced lists the paths of the earlier contents that imports, moves and restores have kept. It comes with Bytes.
 	Replaced []string `json:"replaced,omitempty"`
 	// Disk is set for a protected volume. Node is then its writer.
@@ -205,7 +207,8 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 				s.measureProtected(ctx, &list[i])
 				return nil
 			}
-			u, _ := transfer.On(s.Host, c.Node).Stat(ctx, c.place) // zero after an error
+			u, err := transfer.On(s.Host, c.Node).Stat(ctx, c.place) // zero after an error
+			list[i].Missing = err == nil && !u.Exists && !c.Old
 			if list[i].Replaced = u.Kept; u.Exists {
 				list[i].Bytes = &u.Bytes
 			}

@@ -290,7 +290,7 @@ func (m *move) copy(ctx context.Context) error {
 			return err
 		}
 		step := fmt.Sprintf("copying %s to %s", p.Ref(), m.to.Name)
-		staged, err := transfer.Copy(ctx, from, p.Place, to, p.Place, transfer.Options{Size: before.Bytes, File: before.File}, step)
+		staged, err := transfer.Copy(ctx, from, p.Place, to, p.Place, transfer.Options{Size: before.Bytes, File: before.File, Created: before.Created}, step)
 		if err != nil {
 			return err
 		}

@@ -38,7 +38,7 @@ type RestoreRequest struct {
 	At time.Time `json:"at,omitzero"`
 	// Snapshot selects a snapshot of a protected volume. With At but neither From nor Key, its history is used too.
 	Snapshot string `json:"snapshot,omitempty"`
-	// Deleted selects the backups that a protected volume had before it was deleted and created again.
+	// Deleted selects the backups that a volume had before it was deleted and created again.
 	Deleted bool `json:"deleted,omitempty"`
 	// As restores into a new volume of that name, and leaves the original and its services alone.
 	As string `json:"as,omitempty"`
@@ -120,11 +120,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		if err := s.places.Allow(p, v.Data); err != nil {
 			return nil, err
 		}
-		if r.Deleted && v.Protection.Copies == nil && v.Ref() == r.Volume {
-			return nil, api.Invalidf("--deleted needs a protected volume, and %s is a plain one", v.Ref()).
-				WithHint("use --at with a time from `piccolo backup archives %s`", v.Ref())
-		}
-		if v.Protection.Copies != nil || r.Snapshot != "" || r.Deleted {
+		if v.Protection.Copies != nil || r.Snapshot != "" {
 			mirrored = append(mirrored, v)
 		} else {
 			plain = append(plain, v)
@@ -174,6 +170,13 @@ func (r RestoreRequest) recoveryKey() (bundle.Key, error) {
 	return bundle.ParseKey([]byte(r.Key))
 }
 
+// wanted returns the backups that the request selects.
+func (r RestoreRequest) wanted() (w backup.Wanted, err error) {
+	w = backup.Wanted{From: r.From, TrustOldKeys: r.TrustOldKeys, At: r.At, Deleted: r.Deleted}
+	w.Key, err = r.recoveryKey()
+	return w, err
+}
+
 // restore is a restore of plain volumes that must be on one node. It replaces none of them until all have arrived.
 type restore struct {
 	*server
@@ -182,6 +185,7 @@ type restore struct {
 	// together also has the volumes on that node that are not restored.
 	together []place.Volume
 	to       topology.Node
+	files    *unpacker
 	done     []Restored
 }
 
@@ -201,12 +205,12 @@ func (x *restore) run(ctx context.Context) (err error) {
 		refs = append(refs, p.Ref())
 	}
 	defer func() { err = backup.Explain(err, "cannot restore %s", strings.Join(refs, ", ")) }()
-	key, err := x.recoveryKey()
+	wanted, err := x.wanted()
 	if err != nil {
 		return err
 	}
 	for _, p := range x.parts {
-		if p.source, err = x.backups.Find(ctx, p.Data, x.From, key, x.TrustOldKeys, x.At); err != nil {
+		if p.source, err = x.backups.Find(ctx, p.Data, wanted); err != nil {
 			return err
 		}
 		defer p.source.Close()
@@ -214,12 +218,14 @@ func (x *restore) run(ctx context.Context) (err error) {
 	if err := x.chooseNode(); err != nil {
 		return err
 	}
+	x.files = x.unpackOn(x.to)
+	defer x.files.close()
 	for _, p := range x.parts {
 		if err := x.sharedPath(x.to.ID, p.Place, x.together...); err != nil && x.As == "" {
 			return err
 		}
-		if !p.missing || x.As != "" { // a damaged backup must not even stop a service or create a volume
-			if err := p.source.Verify(ctx); err != nil {
+		if !p.missing || x.As != "" || p.source.Disk != "" { // a damaged backup must not even stop a service or create a volume
+			if err := x.files.prepare(ctx, p.source); err != nil {
 				return err
 			}
 		}
@@ -240,7 +246,7 @@ func (x *restore) survey(ctx context.Context) error {
 		}
 		p.missing = n.Lost() || err != nil && api.Classify(err).Kind == api.KindNotFound
 		backedUp := p.Protection.Backup.To != ""
-		if err == nil && backedUp {
+		if err == nil && (backedUp || x.All && p.Path != "") { // a service waits on its new node for a missing directory
 			var exists bool
 			exists, err = transfer.On(x.Host, n.ID).Exists(ctx, p.Place)
 			p.missing = err == nil && !exists
@@ -290,25 +296,15 @@ func (x *restore) chooseNode() (err error) {
 	return err
 }
 
-func (x *restore) stage(ctx context.Context, p *restorePart, into transfer.Place) (staged *transfer.Staged, err error) {
-	err = p.source.Read(ctx, func(r io.Reader) (err error) {
-		text := fmt.Sprintf("restoring %s on %s", p.Ref(), x.to.Name)
-		r = io.TeeReader(r, op.Counting(ctx, text, p.source.Bytes, io.Discard))
-		staged, err = transfer.On(x.Host, x.to.ID).Stage(ctx, into, r, p.source.Options)
-		return err
-	})
-	return staged, err
-}
-
 // copy restores the only part into a new volume.
 func (x *restore) copy(ctx context.Context) error {
 	p := x.parts[0]
 	p.source.Options.File = false // a single file goes into the volume's directory
 	name, err := x.newVolume(ctx, x.to.ID, p.App, x.As, func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
-		return x.stage(ctx, p, into)
+		return x.files.stage(ctx, p.source, into)
 	})
 	if err == nil {
-		x.done = append(x.done, Restored{Volume: name, Node: x.to.Name, Time: p.source.Time})
+		x.done = append(x.done, Restored{Volume: name, Node: x.to.Name, Time: x.files.time(p.source)})
 	}
 	return err
 }
@@ -400,7 +396,7 @@ func (x *restore) replace(ctx context.Context) error {
 		if slices.ContainsFunc(x.parts, contains) || slices.ContainsFunc(x.parts[:i], same) {
 			continue
 		}
-		if staged[i], err = x.stage(ctx, p, p.Place); err != nil {
+		if staged[i], err = x.files.stage(ctx, p.source, p.Place); err != nil {
 			return err
 		}
 		defer staged[i].Discard(ctx)
@@ -409,7 +405,7 @@ func (x *restore) replace(ctx context.Context) error {
 		return api.Conflictf("a service has started meanwhile").WithHint("try again")
 	}
 	for i, p := range x.parts {
-		done := Restored{Volume: p.Ref(), Node: x.to.Name, Time: p.source.Time}
+		done := Restored{Volume: p.Ref(), Node: x.to.Name, Time: x.files.time(p.source)}
 		if staged[i] != nil {
 			if done.Replaced, err = staged[i].Commit(ctx); err != nil {
 				return err
@@ -451,7 +447,7 @@ type restoreFlags struct {
 	Key      string `help:"{FILE} containing the cluster's recovery key"`
 	At       string `help:"restore the newest state from before {TIME}"`
 	Snapshot string `help:"restore snapshot {NAME} of a protected volume"`
-	Deleted  bool   `help:"restore a protected volume as it was before it was deleted and created again"`
+	Deleted  bool   `help:"restore a volume as it was before it was deleted and created again"`
 	As       string `help:"restore into a new volume {NAME}, and leave the original alone"`
 	Node     string `help:"{NODE} for data whose node is gone"`
 	Yes      bool   `help:"do not ask for confirmation"`

@@ -3,7 +3,6 @@ package volume
 import (
 	"cmp"
 	"context"
-	"io"
 	"path"
 	"slices"
 
@@ -15,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/place"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/topology"
 )
 
 // restoreProtected restores volumes that have copies, one disk at a time.
@@ -44,7 +44,7 @@ func (s *server) restoreProtected(ctx context.Context, r RestoreRequest, volumes
 		case r.As != "":
 			out = append(out, done)
 		default:
-			for _, v := range x.disk.Volumes {
+			for _, v := range x.replaced {
 				done.Volume = x.disk.App + "/" + v.Name
 				out = append(out, done)
 			}
@@ -59,6 +59,10 @@ type diskRestore struct {
 	RestoreRequest
 	volume place.Volume
 	disk   disk.Record
+	// archive is set if the state is from a time when the volume was a plain one.
+	archive *backup.Source
+	// replaced lists the volumes that get the earlier state.
+	replaced []disk.Volume
 }
 
 // skip returns why --all must leave the disk alone, or "". unsettled is the error of server.settled.
@@ -99,9 +103,12 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 		return err
 	}
 	done.Node, done.Time = n.Name, src.Time
-	if x.As != "" || src.Disk != x.disk.ID {
+	if on, _ := x.disk.Volume(x.volume.Key); x.archive != nil {
+		return x.copyArchives(ctx, n, done)
+	} else if x.As != "" || x.fromTarget() && !src.Continues(x.disk, on) {
 		return x.copyFiles(ctx, src, n.ID, done)
 	}
+	x.replaced = x.disk.Volumes
 	image, err := x.history.Prepare(ctx, x.disk, src, n.ID)
 	if err != nil {
 		return err
@@ -119,9 +126,11 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	return err
 }
 
-// source finds the requested state. A connection to a target lasts until ctx ends.
+func (x *diskRestore) fromTarget() bool { return x.From != "" || x.Key != "" || x.All }
+
+// source finds the requested state, or sets x.archive. A connection to a target lasts until ctx ends.
 func (x *diskRestore) source(ctx context.Context) (src history.Source, err error) {
-	switch local := x.From == "" && x.Key == "" && !x.All; {
+	switch local := !x.fromTarget(); {
 	case x.Snapshot != "":
 		return x.history.Named(ctx, x.disk, x.Snapshot)
 	case local && !x.At.IsZero():
@@ -129,21 +138,24 @@ func (x *diskRestore) source(ctx context.Context) (src history.Source, err error
 	case local:
 		return src, api.Invalidf("no state is selected").WithHint("use --at or --snapshot for its history, or --key for its backups")
 	}
-	key, err := x.recoveryKey()
+	w, err := x.wanted()
 	if err != nil {
 		return src, err
 	}
-	target := cmp.Or(x.From, x.volume.Protection.Backup.To)
-	if target == "" {
+	if w.From = cmp.Or(x.From, x.volume.Protection.Backup.To); w.From == "" {
 		return src, api.Invalidf("it has no backup target").WithHint("use --from to name one, or omit --key to use its history")
 	}
-	w := history.Wanted{Volume: x.volume.Name, At: x.At, TrustOldKeys: x.TrustOldKeys}
-	if x.Deleted {
-		w.Disk = history.DeletedDisk
-	} else if x.At.IsZero() && !x.history.Missing(x.disk) {
-		w.Disk = history.ObviousDisk
+	w.Newest = x.history.Missing(x.disk) // a deleted volume can be restored only to a mounted disk
+	b, err := x.backups.Find(ctx, x.volume.Data, w)
+	if err != nil {
+		return src, err
 	}
-	return x.history.InBackup(ctx, target, key, x.disk, w)
+	context.AfterFunc(ctx, b.Close)
+	if b.Disk == "" {
+		x.archive = b
+		return src, nil
+	}
+	return x.history.InBackup(ctx, b)
 }
 
 // destination returns the ID or name of the node that receives the data.
@@ -172,26 +184,72 @@ func (x *diskRestore) destination() (string, error) {
 	return n.ID, err
 }
 
-// copyFiles restores files instead of an image: into a new volume, or from the backup of a disk that was deleted.
+// copyFiles restores files instead of an image: into a new volume, or from the backup of a volume that was deleted.
 func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node string, done *Restored) error {
 	image, err := x.history.Open(ctx, x.disk, src, node)
 	if err != nil {
 		return err
 	}
 	defer image.Close()
-	stage := func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
-		r, w := io.Pipe()
-		defer r.Close()
-		go func() { _ = w.CloseWithError(image.Export(ctx, volume, w)) }()
-		return transfer.On(x.Host, node).Stage(ctx, into, r, transfer.Options{})
+	for _, v := range x.disk.Volumes {
+		if src.Has(v.Name) && !src.Continues(x.disk, v) {
+			x.replaced = append(x.replaced, v)
+		}
 	}
+	return x.deliver(ctx, node, done, func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
+		return x.stageImage(ctx, image, volume, node, into, x.options())
+	})
+}
+
+// copyArchives restores the archives that the volumes of the disk had as plain ones.
+func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *Restored) error {
+	files, archives := x.unpackOn(to), map[string]*backup.Source{}
+	defer files.close()
+	for _, v := range x.disk.Volumes {
+		b := x.archive
+		if v.Key != x.volume.Key {
+			other, err := x.places.Find(x.disk.App + "/" + v.Name)
+			if err != nil || x.As != "" { // no service mounts it
+				continue
+			}
+			if b, err = x.backups.Find(ctx, other.Data, x.archive.Wanted); err != nil && api.Classify(err).Kind == api.KindNotFound {
+				continue
+			} else if err != nil {
+				return err
+			}
+			defer b.Close()
+			if b.Disk == x.disk.ID { // it was on this disk at that time, so it has a state of its own
+				continue
+			}
+		}
+		if err := files.prepare(ctx, b); err != nil {
+			return err
+		}
+		b.Options = x.options()
+		archives[v.Name], x.replaced = b, append(x.replaced, v)
+	}
+	done.Time = x.archive.Time
+	return x.deliver(ctx, to.ID, done, func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
+		return files.stage(ctx, archives[volume], into)
+	})
+}
+
+// options lets the files fill a disk, which may be smaller than the reserve that a node needs.
+func (x *diskRestore) options() transfer.Options {
+	return transfer.Options{SkipDevices: true, NoReserve: x.As == ""}
+}
+
+// deliver puts what stage extracts into a new volume, or into those in x.replaced.
+func (x *diskRestore) deliver(ctx context.Context, node string, done *Restored,
+	stage func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error),
+) (err error) {
 	if x.As != "" {
 		done.Volume, err = x.newVolume(ctx, node, x.disk.App, x.As, func(ctx context.Context, into transfer.Place) (*transfer.Staged, error) {
 			return stage(ctx, x.volume.Name, into)
 		})
 		return err
 	}
-	done.Snapshot, err = x.replaceFiles(ctx, x.disk, x.disk.Volumes, "restore", stage)
+	done.Snapshot, err = x.replaceFiles(ctx, x.disk, x.replaced, "restore", stage)
 	return err
 }
 

@@ -39,7 +39,7 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 	}
 	var best candidate
 	homes := p.homes(q)
-	if why := cmp.Or(p.awaitsData(q), q.missingData(homes)); why != "" {
+	if why := cmp.Or(p.awaitsData(q), p.missingData(q, homes)); why != "" {
 		return nil, workload.Say(why)
 	}
 	id, seed := q.id(), hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
@@ -441,12 +441,16 @@ func (p *planner) findLeft() {
 }
 
 // missingData returns a reason if a volume that the instance needs exists only on a removed node.
-func (q ask) missingData(homes []home) string {
+func (p *planner) missingData(q ask, homes []home) string {
 	for _, h := range homes {
 		if len(h.boards) > 0 || h.left == "" {
 			continue
 		}
-		why := fmt.Sprintf("its volume was on removed node %s: rejoin that node, or run `piccolo app start %s --empty`", h.left, q.slot.service.app.Record.Name)
+		keep := "rejoin that node"
+		if restore := p.Homes[h.name].Restore; restore != "" {
+			keep += ", " + restore
+		}
+		why := fmt.Sprintf("its volume was on removed node %s: %s, or run `piccolo app start %s --empty`", h.left, keep, q.slot.service.app.Record.Name)
 		if len(h.copies) > 0 {
 			slices.Sort(h.copies)
 			why += fmt.Sprintf(", which would use a different volume named %s on %s", h.name, andList(h.copies))

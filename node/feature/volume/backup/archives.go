@@ -31,6 +31,10 @@ type Archive struct {
 	Number int       `json:"number"`
 	Time   time.Time `json:"time"`
 	Bytes  int64     `json:"bytes"`
+	// Deleted means that it is the backup of an earlier volume of the same name.
+	Deleted bool `json:"deleted,omitempty"`
+	// OldKeys is set for a backup from before the cluster got new keys. It is the cluster's directory of that time.
+	OldKeys string `json:"old_keys,omitempty"`
 }
 
 var (
@@ -63,7 +67,7 @@ func parse(objects []target.Object) []Archive {
 		if m := archiveName.FindStringSubmatch(path.Base(o.Name)); m != nil {
 			number, _ := strconv.Atoi(m[1]) // eight digits
 			if at, err := time.Parse(timeLayout, m[2]); err == nil {
-				list = append(list, Archive{o.Name, number, at, o.Size})
+				list = append(list, Archive{Name: o.Name, Number: number, Time: at, Bytes: o.Size})
 			}
 		}
 	}

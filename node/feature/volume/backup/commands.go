@@ -52,15 +52,41 @@ func Commands() []op.Command {
 		Action:   op.Table(Now, "", statusColumns(), statusRow),
 	}, {
 		Path: "backup status", Usage: "show the state of the scheduled backups",
-		Action: op.Table(ListStatus, "No backups are scheduled. To begin, run `piccolo backup target add`.", statusColumns(), statusRow),
+		Action: op.Custom(runStatus),
 	}, {
 		Path: "backup archives", Args: "VOLUME", Usage: "list the backups of a volume or of the cluster on a target",
-		Help:     "VOLUME is APP/VOLUME or `cluster`.",
+		Help:     "VOLUME is APP/VOLUME or `cluster`. The list includes the backups of deleted volumes of that name.",
 		Examples: []string{"piccolo backup archives shop/pgdata", "piccolo backup archives cluster --from nas"},
-		Action: op.Table(ListArchives, "No backups found.", []string{"TIME", "CREATED", "SIZE", "FILE"}, func(a Archive) []any {
-			return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name}
+		Action: op.Table(ListArchives, "No backups found.", []string{"TIME", "CREATED", "SIZE", "FILE", "NOTE"}, func(a Archive) []any {
+			var notes []string
+			if a.Deleted {
+				notes = append(notes, "deleted volume")
+			}
+			if a.OldKeys != "" {
+				notes = append(notes, "old keys, in "+a.OldKeys)
+			}
+			return []any{a.Time.Local().Format(time.DateTime), a.Time, op.Bytes(a.Bytes), a.Name, strings.Join(notes, "; ")}
 		}),
 	}, pruneCommand()}
+}
+
+func runStatus(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
+	list, err := ListStatus.Call(ctx, c, op.None{})
+	if err != nil {
+		return op.Output{}, err
+	}
+	out := op.Output{Value: list, Text: "No backups are scheduled. To begin, run `piccolo backup target add`.", Columns: statusColumns()}
+	for _, s := range list {
+		out.Rows = append(out.Rows, statusRow(s))
+	}
+	st, _ := api.GetStatus.Call(ctx, c, op.None{}) // the table is useful without it
+	if names := append(st.Unprotected, st.Unsaved...); len(names) > 0 {
+		out.Footer = []string{"", "In no backup: " + strings.Join(names, ", ")}
+		if len(list) == 0 {
+			out.Page = []string{out.Text}
+		}
+	}
+	return out, nil
 }
 
 func statusColumns() []string { return []string{"NAME", "TARGET", "BACKED UP", "SIZE", "STATE"} }
@@ -76,6 +102,8 @@ func statusRow(s Status) []any {
 		state = "overdue"
 	case s.Last.IsZero():
 		state = "waiting for the first backup"
+	case s.Changed:
+		state = "ok, but files changed during the backup: a database needs `stop` or `copies`"
 	}
 	var size any = ""
 	if s.Archive.Name != "" {

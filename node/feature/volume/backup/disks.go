@@ -20,9 +20,13 @@ type Disks interface {
 	// Uploaded returns the time of the last upload, or zero.
 	Uploaded(Listing) time.Time
 	// Expired returns the objects that are no longer needed, in the order in which to delete them.
-	Expired(r *Series, l Listing, now time.Time) []string
-	// Archives lists the backups of d.
-	Archives(ctx context.Context, st *Store, d workload.Data) ([]Archive, error)
+	// Unless deleted is set, the last backup of each volume that has left the disk stays.
+	Expired(ctx context.Context, st *Store, r *Series, l Listing, now time.Time, deleted bool) ([]string, error)
+	// Spans returns the backups of all disks that have had a volume with the name of d. It sets Present only for the
+	// directory that d has now.
+	Spans(ctx context.Context, st *Store, d workload.Data) ([]Span, error)
+	// Created returns the identity that d had as a plain volume, or 0.
+	Created(d workload.Data) int64
 }
 
 // Job is one attempt to back up a disk.

@@ -36,9 +36,24 @@ func (s *Service) inheritMarker(ctx context.Context, st *Store) (bool, error) {
 	return false, err
 }
 
-// OpenFor is like Open, for reading the backups that key decrypts. A key of a former CA requires trustOld, because anyone who
+// former returns the directories that the cluster's former CAs used on the target of st, unless st is one of them. They
+// share its connection.
+func (s *Service) former(ctx context.Context, st *Store) (list []*Store, _ error) {
+	if st.oldCA != nil {
+		return nil, nil
+	}
+	all, _, err := s.oldCAs.List(ctx)
+	for _, r := range all {
+		if ca, err := x509.ParseCertificate(r.Value); err == nil && rootOf(r.Key) != st.root {
+			list = append(list, &Store{target: st.target, root: rootOf(r.Key), identity: st.identity, oldCA: ca})
+		}
+	}
+	return list, err
+}
+
+// openFor is like Open, for reading the backups that key decrypts. A key of a former CA requires trustOld, because anyone who
 // has that CA's key can forge its backups.
-func (s *Service) OpenFor(ctx context.Context, name string, key bundle.Key, trustOld bool) (*Store, error) {
+func (s *Service) openFor(ctx context.Context, name string, key bundle.Key, trustOld bool) (*Store, error) {
 	r, err := s.oldCAs.Read(ctx, key.Fingerprint)
 	switch {
 	case errors.Is(err, store.ErrNotFound):

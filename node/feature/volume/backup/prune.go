@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"path"
 	"slices"
 
 	"piccolo.io/piccolo/node/api"
@@ -17,14 +19,26 @@ type Pruned struct {
 	Deleted int `json:"deleted"`
 }
 
-// Prune applies a volume's present retention to the backups that were made with a longer one.
-var Prune = op.Op[Selection, Pruned]{
-	ID: "pruneBackups", Route: "POST /api/v1/backups/prunes", Summary: "apply a shortened retention to existing backups",
-	Needs: auth.BackupsWrite, ServedBy: op.Leader, Flags: op.Long,
-	Audit: func(s Selection) (string, string) { return "prune backups", s.Name },
+// PruneRequest selects the backups to prune.
+type PruneRequest struct {
+	Selection
+	// Deleted also deletes the backups of earlier volumes of the same name.
+	Deleted bool `json:"-" query:"deleted" help:"also delete the backups of earlier volumes of that name"`
 }
 
-func (s *Service) prune(ctx context.Context, _ auth.Principal, r Selection) (out Pruned, err error) {
+// Prune applies a volume's present retention to the backups that were made with a longer one.
+var Prune = op.Op[PruneRequest, Pruned]{
+	ID: "pruneBackups", Route: "POST /api/v1/backups/prunes", Summary: "apply a shortened retention to existing backups",
+	Needs: auth.BackupsWrite, ServedBy: op.Leader, Flags: op.Long, Repeatable: op.Always[PruneRequest],
+	Audit: func(r PruneRequest) (string, string) {
+		if r.Deleted {
+			return "prune backups, also of deleted volumes", r.Name
+		}
+		return "prune backups", r.Name
+	},
+}
+
+func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (out Pruned, err error) {
 	all := s.tasks()
 	i := slices.IndexFunc(all, func(t task) bool { return t.name == r.Name && t.name != clusterName && t.dir() != "" })
 	if i < 0 {
@@ -37,11 +51,22 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r Selection) (out
 		return out, err
 	}
 	defer leave()
+	defer func() {
+		if err != nil && ctx.Err() != nil { // the client repeats the request after a change of the leader
+			err = context.Cause(ctx)
+		}
+	}()
 	st, err := s.Open(ctx, t.To)
 	if err != nil {
 		return out, err
 	}
 	defer st.Close()
+	var deleted []string
+	if r.Deleted {
+		if deleted, err = s.ofDeleted(ctx, st, t, all); err != nil {
+			return out, err
+		}
+	}
 	if err := st.Delete(ctx, (&Series{Dir: t.dir()}).state(keepName)); err != nil {
 		return out, err
 	}
@@ -49,11 +74,43 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r Selection) (out
 	if err != nil {
 		return out, err
 	}
-	old := series.expired(parse(l.Complete), s.h.Now(), t.every())
+	var old []string
 	if t.protected() {
-		old = s.Disks.Expired(series, l, s.h.Now())
+		old, err = s.Disks.Expired(ctx, st, series, l, s.h.Now(), r.Deleted)
+	} else {
+		old, err = st.expiredOf(ctx, series, parse(l.Complete), s.h.Now(), t.every())
 	}
+	if err != nil {
+		return out, err
+	}
+	seen := map[string]bool{}
+	old = slices.DeleteFunc(append(deleted, old...), func(name string) (repeated bool) {
+		name = path.Join(st.root, name)
+		repeated, seen[name] = seen[name], true
+		return repeated
+	})
 	return Pruned{len(old)}, st.Delete(ctx, old...)
+}
+
+// ofDeleted returns the objects of the earlier volumes with the name of t, except those of a disk that is still needed.
+func (s *Service) ofDeleted(ctx context.Context, st *Store, t task, all []task) (names []string, _ error) {
+	c, err := s.catalog(ctx, st, t.data)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(c.spans, func(sp Span) bool { return sp.Present && sp.oldKeys == "" }) {
+		return nil, api.Conflictf("the present volume has no backup yet").WithHint("run `piccolo backup now %s` first", t.name)
+	}
+	for _, sp := range c.spans {
+		needed := slices.ContainsFunc(all, func(o task) bool { return o.disk == sp.Dir }) ||
+			slices.ContainsFunc(c.spans, func(o Span) bool { return o.Present && o.Dir == sp.Dir })
+		if !sp.Present && (sp.Disk == "" || !needed) {
+			for _, name := range sp.Objects {
+				names = append(names, path.Join("..", cmp.Or(sp.oldKeys, st.root), name))
+			}
+		}
+	}
+	return names, c.incomplete
 }
 
 // series lists the backups of a task, and announces a shortened retention.
@@ -70,20 +127,25 @@ func (s *Service) series(ctx context.Context, st *Store, t task) (*Series, Listi
 }
 
 type pruneFlags struct {
-	Name string `arg:""`
-	Yes  bool   `help:"do not ask for confirmation"`
+	PruneRequest
+	Yes bool `help:"do not ask for confirmation"`
 }
 
 func pruneCommand() op.Command {
 	return op.Command{
 		Path: "backup prune", Args: "VOLUME", Usage: "apply a shortened `keep` to a volume's existing backups",
-		Help:     "A backup is kept for as long as `keep` said when it was made. This command applies the present `keep` instead.",
-		Examples: []string{"piccolo backup prune shop/pgdata"},
+		Help: "A backup is kept for as long as `keep` said when it was made. This command applies the present `keep` instead. " +
+			"The last backup of a volume that was deleted and created again never expires: --deleted deletes it.",
+		Examples: []string{"piccolo backup prune shop/pgdata", "piccolo backup prune shop/pgdata --deleted"},
 		Action: op.Custom(func(ctx context.Context, c op.Doer, f pruneFlags) (op.Output, error) {
-			if err := op.TerminalOf(ctx).Confirm("Delete the backups of " + f.Name + " that are older than its present `keep`?"); err != nil {
+			question := "Delete the backups of " + f.Name + " that are older than its present `keep`"
+			if f.Deleted {
+				question += ", and those of deleted volumes of that name, including the other volumes on their deleted disks"
+			}
+			if err := op.TerminalOf(ctx).Confirm(question + "?"); err != nil {
 				return op.Output{}, err
 			}
-			done, err := Prune.Call(ctx, c, Selection{f.Name})
+			done, err := Prune.Call(ctx, c, f.PruneRequest)
 			return op.Output{Value: done, Text: fmt.Sprintf("Backups of %s pruned: %d deleted.", f.Name, done.Deleted)}, err
 		}),
 	}

@@ -26,6 +26,10 @@ const (
 	metaVersion = "version"
 	// metaSize is the space that the data takes, in bytes. metaFile is "true" if the data is a single file.
 	metaSize, metaFile = "size", "file"
+	// metaCreated is the volume's identity, and metaSince the number of the first archive of its Span.
+	metaCreated, metaSince = "created", "since"
+	// metaChanged is set if files changed while they were archived.
+	metaChanged = "changed"
 )
 
 // garbage is the GC target percentage during a backup, whose stream would otherwise fill the heap with spent buffers.
@@ -43,6 +47,11 @@ type upload struct {
 	node          transfer.Node
 	place         transfer.Place
 	meta          map[string]string
+	// spans divides list, and next is the number of the next archive.
+	spans []Span
+	next  int
+	// fingerprint is that of the files before the upload.
+	fingerprint string
 	// made is the new archive, and into its directory.
 	made Archive
 	into string
@@ -73,6 +82,15 @@ func (s *Service) attempt(ctx context.Context, group []task, force bool) error {
 			return err
 		}
 		u := &upload{task: t, series: series, list: parse(l.Complete), partial: parse(l.Partial)}
+		s.update(t, func(st *state) { u.next = st.Archive.Number + 1 })
+		if len(u.list) > 0 {
+			u.next = max(u.next, u.list[len(u.list)-1].Number+1)
+		}
+		if t.name != clusterName {
+			if u.spans, err = st.split(ctx, series.Dir, u.list); err != nil {
+				return err
+			}
+		}
 		if err := s.examine(ctx, u); err != nil {
 			return err
 		}
@@ -85,14 +103,14 @@ func (s *Service) attempt(ctx context.Context, group []task, force bool) error {
 	}
 	for _, u := range uploads {
 		now, newest := s.h.Now(), u.list[len(u.list)-1]
-		s.update(u.task, func(st *state) { st.Archive = newest })
-		old := u.series.expired(u.list, now, u.every())
+		s.update(u.task, func(st *state) { st.Archive, st.Changed = newest, u.meta[metaChanged] != "" })
+		old, unknown := st.expiredOf(ctx, u.series, u.list, now, u.every())
 		for _, a := range u.partial {
 			if now.Sub(a.Time) > u.series.KeepOf(a.Number) && a.Number <= newest.Number {
 				old = append(old, a.Name)
 			}
 		}
-		err = cmp.Or(err, u.series.Finish(ctx, st), Explain(st.Delete(ctx, old...), "the backup is stored, but older ones cannot be removed"))
+		err = cmp.Or(err, u.series.Finish(ctx, st), Explain(cmp.Or(unknown, st.Delete(ctx, old...)), "the backup is stored, but older ones cannot be removed"))
 	}
 	return err
 }
@@ -113,10 +131,7 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 		return err
 	}
 	u.node, u.place = transfer.On(s.h, node.ID), v.Place
-	measuring, cancel := context.WithTimeoutCause(ctx, measureTimeout,
-		api.Unavailablef("node %s did not list its files within %s", node.Name, measureTimeout).WithHint("check their disk or mount"))
-	defer cancel()
-	usage, err := u.node.Stat(measuring, u.place)
+	usage, err := u.measure(ctx)
 	if err != nil {
 		return err
 	} else if !usage.Exists {
@@ -130,7 +145,16 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop), MetaChecked: "true",
 		metaSize: strconv.FormatInt(usage.Bytes, 10), metaFile: strconv.FormatBool(usage.File),
 	}
+	u.fingerprint = usage.Fingerprint
+	identify(u.meta, u.spans, usage.Created, u.next)
 	return err
+}
+
+func (u *upload) measure(ctx context.Context) (transfer.Usage, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, measureTimeout,
+		api.Unavailablef("its node did not list its files within %s", measureTimeout).WithHint("check their disk or mount"))
+	defer cancel()
+	return u.node.Stat(ctx, u.place)
 }
 
 // locate ties the services of a bind mount to the node that has its files, as a named volume does.
@@ -213,11 +237,7 @@ func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) (err e
 	}
 	now := s.h.Now().UTC().Truncate(time.Second)
 	for _, u := range uploads {
-		u.made = Archive{Number: 1, Time: now}
-		s.update(u.task, func(st *state) { u.made.Number += st.Archive.Number })
-		if len(u.list) > 0 {
-			u.made.Number = max(u.made.Number, u.list[len(u.list)-1].Number+1)
-		}
+		u.made = Archive{Number: u.next, Time: now}
 		put := s.putVolume
 		if u.name == clusterName {
 			put = s.putCluster
@@ -247,7 +267,7 @@ func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest
 	size, _ := strconv.ParseInt(u.meta[metaSize], 10, 64) // from examine
 	u.made.Name = nameOf(u.into, u.made.Number, u.made.Time, volumeSuffix)
 	check := func(r io.Reader) error { _, _, err := transfer.Check(r); return err }
-	return st.Put(ctx, u.made.Name, u.meta, Checked(func(w io.Writer) error {
+	m, err := st.upload(ctx, u.made.Name, u.meta, st.sealed(Checked(func(w io.Writer) error {
 		// These settings use one core and a few megabytes.
 		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 			zstd.WithWindowSize(512<<10), zstd.WithLowerEncoderMem(true))
@@ -258,5 +278,15 @@ func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest
 			return err
 		}
 		return z.Close()
-	}, check))
+	}, check)))
+	if err != nil {
+		return m, err
+	}
+	// GNU tar reports only a file that changes while it is read, not a database that changes before its log is read.
+	if !u.Stop {
+		if after, _ := u.measure(ctx); after.Fingerprint != u.fingerprint { // after an error, a change cannot be ruled out
+			u.meta[metaChanged] = "true"
+		}
+	}
+	return m, st.putManifest(ctx, m)
 }

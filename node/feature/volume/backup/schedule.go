@@ -292,8 +292,12 @@ func (s *Service) inspect(ctx context.Context, t task) {
 	st, err := s.Open(ctx, t.To)
 	var series *Series
 	var l Listing
+	var meta map[string]string
 	if err == nil {
 		series, l, err = s.series(ctx, st, t)
+		if list := parse(l.Complete); err == nil && len(list) > 0 && t.name != clusterName {
+			meta, err = st.Meta(ctx, list[len(list)-1].Name)
+		}
 		st.Close()
 	}
 	if err != nil {
@@ -309,7 +313,7 @@ func (s *Service) inspect(ctx context.Context, t task) {
 			st.Last = s.Disks.Uploaded(l)
 		} else if list := parse(l.Complete); len(list) > 0 {
 			st.Archive = list[len(list)-1]
-			st.Last = st.Archive.Time
+			st.Last, st.Changed = st.Archive.Time, meta[metaChanged] != ""
 		}
 		if age := s.h.Now().Sub(st.Last); series.unfinished {
 			st.distrust(errInterrupted)

@@ -91,9 +91,9 @@ func TestSeriesOfEarlierLeader(t *testing.T) {
 	c.Must(os.Truncate(filepath.Join(root, st.root, stateDir, dir, "keep.json"), 10))
 	c.WantError(expires(time.Minute, year, 0).Err, api.KindConflict, "backup prune")
 
-	_, err = Prune.Call(ctx, c.As(auth.RoleOperator, "shop"), Selection{"shop/db"})
+	_, err = Prune.Call(ctx, c.As(auth.RoleOperator, "shop"), PruneRequest{Selection: Selection{"shop/db"}})
 	c.WantError(err, api.KindDenied, "only administrators")
-	if done, err := Prune.Call(ctx, admin, Selection{"shop/db"}); done.Deleted != 4 || err != nil {
+	if done, err := Prune.Call(ctx, admin, PruneRequest{Selection: Selection{"shop/db"}}); done.Deleted != 4 || err != nil {
 		t.Errorf("pruned %v, %v", done, err)
 	}
 	c.Must(expires(time.Minute, year, 0).Err)

@@ -55,6 +55,7 @@ func Serve(h *feature.Host, places *place.Service, disks ...records.Input) *Serv
 	}
 	h.Alerts(s.alerts)
 	h.Admit(s.admit)
+	places.RestoreHint = s.restoreHint
 	return s
 }
 
@@ -91,8 +92,37 @@ type Status struct {
 	Archive Archive `json:"archive,omitzero"`
 	Running bool    `json:"running,omitempty"`
 	Late    bool    `json:"late,omitempty"`
+	// Changed means that files changed while Archive was made, so a database in it may be unusable.
+	Changed bool `json:"changed,omitempty"`
 	// Error is the reason why the last attempt failed.
 	Error string `json:"error,omitempty"`
+}
+
+// RestoreHint tells the user how to restore the newest backup. It returns "" if there is none.
+func (s Status) RestoreHint() string {
+	if at := cmp.Or(s.Archive.Time, s.Last); !at.IsZero() {
+		return fmt.Sprintf("restore the backup of %s with %s", at.UTC().Format("2006-01-02 15:04 MST"), restoreCommand(s.Name))
+	}
+	return ""
+}
+
+func restoreCommand(volume string) string {
+	return "`piccolo volume restore " + volume + " --key FILE`"
+}
+
+// restoreHint is like Status.RestoreHint, but omits the date if this master knows of no archive. The target may be
+// unreachable, or have backups from a time when the volume had copies.
+func (s *Service) restoreHint(d workload.Data) string {
+	t := taskOf(d)
+	if t.To == "" {
+		return ""
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if st := s.laneOf(t).states[t.key()]; st != nil && st.Archive.Name != "" {
+		return st.RestoreHint()
+	}
+	return "restore a backup with " + restoreCommand(t.name)
 }
 
 // Selection selects backups.
@@ -121,7 +151,7 @@ var ListStatus = op.Op[op.None, []Status]{
 	Needs: auth.BackupsRead, On: op.Filtered[op.None], ServedBy: op.Leader,
 }
 
-// ListArchives lists the backups of a volume or of the cluster on a target, oldest first.
+// ListArchives lists the backups of the cluster on a target, or those of all volumes that have had a name, oldest first.
 var ListArchives = op.Op[ArchivesRequest, []Archive]{
 	ID: "listBackupArchives", Route: "GET /api/v1/backups/archives", Summary: "list the backups on a target",
 	Needs: auth.BackupsRead, On: func(r ArchivesRequest) auth.Resource { return auth.OfApp(r.App()) }, Flags: op.Long,
@@ -140,10 +170,8 @@ func (s *Service) listStatus(_ context.Context, p auth.Principal, _ op.None) ([]
 }
 
 func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r ArchivesRequest) ([]Archive, error) {
-	dir := clusterDir
-	if app, volume, ok := strings.Cut(r.Name, "/"); ok && topology.ValidateName(app) == nil && volume != "" {
-		dir = Dir(app, volume) // the app may have been removed
-	} else if r.Name != clusterName {
+	app, volume, _ := strings.Cut(r.Name, "/")
+	if r.Name != clusterName && (topology.ValidateName(app) != nil || volume == "") {
 		return nil, api.Invalidf("invalid name %.80q: must be APP/VOLUME or %q", r.Name, clusterName)
 	}
 	for _, t := range s.tasks() {
@@ -159,10 +187,15 @@ func (s *Service) listArchives(ctx context.Context, _ auth.Principal, r Archives
 		return nil, err
 	}
 	defer st.Close()
-	if v, err := s.places.Find(r.Name); err == nil && v.Protection.Copies != nil {
-		return s.Disks.Archives(ctx, st, v.Data)
+	if r.Name == clusterName {
+		return st.archives(ctx, clusterDir)
 	}
-	return st.archives(ctx, dir)
+	v, err := s.places.Find(r.Name)
+	if err != nil { // the app may have been removed
+		v.App, v.Name = app, volume
+	}
+	c, err := s.catalog(ctx, st, v.Data)
+	return c.archives(), cmp.Or(err, c.incomplete)
 }
 
 func (s *Service) now(ctx context.Context, _ auth.Principal, r Selection) ([]Status, error) {

@@ -210,6 +210,19 @@ func (s *Store) Manifest(ctx context.Context, name string) (m Manifest, err erro
 	return m, nil
 }
 
+// Meta returns the metadata of an object, or nil if its manifest is damaged or unreadable, so that one bad file does not
+// block the others. It fails only if the target does not respond.
+func (s *Store) Meta(ctx context.Context, name string) (map[string]string, error) {
+	m, err := s.Manifest(ctx, name)
+	if err != nil && !errors.Is(err, ErrDamaged) {
+		if _, err := s.marked(ctx, s.root); err != nil {
+			return nil, err
+		}
+		m, _ = s.Manifest(ctx, name) // the first failure may have been transient
+	}
+	return m.Meta, ctx.Err()
+}
+
 // Verify reads an object back and compares it with its manifest. It needs no key.
 func (s *Store) Verify(ctx context.Context, name string) error {
 	m, err := s.Manifest(ctx, name)

@@ -130,7 +130,6 @@ func TestStoreDetectsChanges(t *testing.T) {
 }
 
 func TestExpired(t *testing.T) {
-	const day = 24 * time.Hour
 	today := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
 		daysAgo []int // of the archives a, b, c and so on

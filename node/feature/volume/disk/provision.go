@@ -326,7 +326,7 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
 		return p.abandon(r, v)
 	case u.Exists && (node == "" || node == r.Writer):
-		v.From, v.Converted = u.Path, !u.Empty
+		v.From, v.Converted, v.Created = u.Path, !u.Empty, u.Created
 	}
 	v.Stage, v.Origin = Filling, r.Writer
 	return p.edit(r.ID, func(r *Record) { r.set(v) })
@@ -374,12 +374,16 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	}
 	defer lock.Release()
 	ctx, node := lock.Context(), transfer.On(p.h, r.Writer)
+	created, err := node.Created(ctx, transfer.Place{Path: r.Path(v)})
+	if err != nil {
+		return err
+	}
 	archive, w := io.Pipe()
 	defer archive.Close()
 	go func() {
 		_ = w.CloseWithError(node.Export(ctx, transfer.Place{Path: r.Path(v)}, w))
 	}()
-	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, transfer.Options{}); err != nil {
+	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, transfer.Options{Created: cmp.Or(v.Created, created)}); err != nil {
 		return err
 	}
 	if err := lock.Set(r.Writer, d); err != nil {

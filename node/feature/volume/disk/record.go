@@ -49,6 +49,8 @@ type Volume struct {
 	Stage  Stage  `json:"stage,omitempty"`
 	// Converted means that the volume began with the files of a plain one, rather than empty.
 	Converted bool `json:"converted,omitempty"`
+	// Created is transfer.Usage.Created of that plain volume, whose backups are also those of this one.
+	Created int64 `json:"created,omitempty"`
 }
 
 // Stage is the progress of a volume's conversion. Its services are stopped in every stage but Settled.

@@ -32,10 +32,13 @@ func (diskBackups) Uploaded(l backup.Listing) (at time.Time) {
 	return at
 }
 
-func (diskBackups) Expired(r *backup.Series, l backup.Listing, now time.Time) []string {
+func (diskBackups) Expired(ctx context.Context, st *backup.Store, r *backup.Series, l backup.Listing, now time.Time, deleted bool) (_ []string, err error) {
 	list, _ := distinct(parse(l.Complete))
 	_, old := expire(list, now, r.KeepOf, recordedLosses(l)...)
-	return newestFirst(old)
+	if !deleted {
+		old, err = spare(ctx, st, list, old)
+	}
+	return newestFirst(old), err
 }
 
 func (s diskBackups) Uploader() func(context.Context, backup.Job) error {

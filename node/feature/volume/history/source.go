@@ -31,6 +31,11 @@ type Source struct {
 // Has reports whether a volume was on the disk.
 func (s Source) Has(volume string) bool { return s.dirs[volume] != "" }
 
+// Continues reports whether v, which is on the disk r, is the same volume as the one of its name in this state.
+func (s Source) Continues(r disk.Record, v disk.Volume) bool {
+	return s.Disk == r.ID && s.dirs[v.Name] == v.Dir
+}
+
 func dirsOf(r disk.Record) map[string]string {
 	dirs := map[string]string{}
 	for _, v := range r.Volumes {

@@ -120,7 +120,11 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 	if base.Meta[backup.MetaChecked] != "" {
 		a.based, a.recipient = time.Unix(needed[0].uploaded, 0), base.Recipient
 	}
+	all := list
 	list, old := expire(list, a.now, series.KeepOf, a.recordLosses(ctx, l)...)
+	if old, err = spare(ctx, a.store, all, old); err != nil {
+		return nil, err
+	}
 	abandoned := slices.DeleteFunc(parse(l.Partial), func(o object) bool { return a.now.Sub(time.Unix(o.uploaded, 0)) <= a.Keep })
 	a.garbage = newestFirst(slices.Concat(merged, old, abandoned))
 	return list, nil

@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"math"
 	"os"
 	"path"
 	"path/filepath"
@@ -31,6 +32,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -192,15 +194,18 @@ func (w *world) replay(src Source) (int, error) {
 	return c.writes, err
 }
 
-func (w *world) find(at time.Time, choice DiskChoice) (Source, error) {
-	return Wanted{Volume: "db", At: at, Disk: choice}.find(w.Context(), w.store, w.key, w.record)
+func (w *world) find(st *backup.Store, at time.Time, last int) (Source, error) {
+	return find(w.Context(), &backup.Source{
+		Archive: backup.Archive{Number: last}, Wanted: backup.Wanted{Key: w.key, At: at}, Dir: "disks/shop/" + w.record.ID,
+		Volume: workload.Data{App: "shop", Name: "db"}, Store: st,
+	})
 }
 
 // restores checks that the target has exactly the writes up to each of the times ago.
 func (w *world) restores(ago ...time.Duration) {
 	w.Helper()
 	for _, d := range ago {
-		src, err := w.find(w.now.Add(-d), AnyDisk)
+		src, err := w.find(w.store, w.now.Add(-d), math.MaxInt)
 		w.must(err)
 		got, err := w.replay(src)
 		if want, _ := slices.BinarySearchFunc(w.writes, w.now.Add(1-d), time.Time.Compare); got != want || err != nil {
@@ -262,7 +267,7 @@ func TestBackupFromBeforeDamageNeverExpires(t *testing.T) {
 	}
 	w.restores(0, w.Keep, w.now.Sub(before))
 	for _, ago := range []time.Duration{30 * day, 79 * day} {
-		if src, err := w.find(w.now.Add(-ago), AnyDisk); err == nil {
+		if src, err := w.find(w.store, w.now.Add(-ago), math.MaxInt); err == nil {
 			if writes, _ := w.replay(src); writes == 80-int(ago/day) {
 				t.Errorf("the backup of %s ago has not expired", ago)
 			}
@@ -306,7 +311,7 @@ func TestOverfilledTargetRecovers(t *testing.T) {
 	directory, err := target.Open(t.Context(), target.Config{URL: dir})
 	w.must(err)
 	defer directory.Close()
-	src, err := Wanted{Volume: "db"}.find(t.Context(), backup.NewStore(directory, "c", "", w.identity), w.key, w.record)
+	src, err := w.find(backup.NewStore(directory, "c", "", w.identity), time.Time{}, math.MaxInt)
 	if err != nil || !src.Time.Equal(w.now) {
 		t.Fatalf("in a directory of %d files, found the state of %s: %v", len(w.files), src.Time, err)
 	}
@@ -356,7 +361,7 @@ func TestMergeSparesARunningRestore(t *testing.T) {
 	w := newWorld(t)
 	w.work(5, time.Minute)
 	w.readers.Add(1)
-	src, err := w.find(time.Time{}, AnyDisk)
+	src, err := w.find(w.store, time.Time{}, math.MaxInt)
 	w.must(err)
 	w.work(4, time.Hour)
 	if n, err := w.replay(src); n != 5 || err != nil {
@@ -372,31 +377,65 @@ func TestShorterKeepSparesEarlierObjects(t *testing.T) {
 	w.work(4, day)
 	w.restores(0, 7*day)
 	w.work(10, day)
-	if src, err := w.find(w.now.Add(-7*day), AnyDisk); err == nil {
+	if src, err := w.find(w.store, w.now.Add(-7*day), math.MaxInt); err == nil {
 		t.Errorf("at %s, the state of %s has not expired", w.now, src.Time)
 	}
+}
+
+// spans checks the spans of the volume db, as DISK, with + if it is present and ? if it is young.
+func (w *world) spans(want string) []backup.Span {
+	w.Helper()
+	spans, err := spansOf(w.Context(), w.store, "shop", w.record.ID, w.record.Volumes[0])
+	var got []string
+	for _, sp := range spans {
+		got = append(got, sp.Disk+map[bool]string{true: "+"}[sp.Present]+map[bool]string{true: "?"}[sp.Young])
+	}
+	if strings.Join(got, " ") != want || err != nil {
+		w.Fatalf("got spans %q, %v; want %q", got, err, want)
+	}
+	return spans
 }
 
 func TestBackupOfDeletedDisk(t *testing.T) {
 	w := newWorld(t)
 	w.work(2, time.Minute)
-	w.record.ID = "new"
-	check := func(choice DiskChoice, disk, failure string) {
-		t.Helper()
-		if src, err := w.find(time.Time{}, choice); src.Disk != disk || !strings.Contains(fmt.Sprint(err), failure) {
-			t.Errorf("got disk %q, %v", src.Disk, err)
-		}
-	}
-	check(ObviousDisk, "d", "")
-	check(PresentDisk, "", "no backup")
+	w.record.ID, w.record.Volumes[0].Name = "other", "files"
 	w.newLeader()
 	w.work(1, time.Minute)
-	check(ObviousDisk, "", "--deleted")
-	check(AnyDisk, "new", "")
+	w.record.ID, w.record.Volumes[0].Name = "new", "db"
+	w.spans("d?")
+	w.newLeader()
+	w.work(1, time.Minute)
+	w.spans("d? new+?")
 	w.record.Volumes[0].Converted = true
-	check(ObviousDisk, "new", "")
+	w.spans("d? new+")
 	w.record.Volumes[0].Converted = false
 	w.work(20, day)
-	check(ObviousDisk, "new", "")
-	check(DeletedDisk, "d", "")
+	w.spans("d? new+")
+}
+
+// TestVolumeDeletedFromSharedDisk deletes a volume and creates it again, while another one keeps the disk.
+func TestVolumeDeletedFromSharedDisk(t *testing.T) {
+	w := newWorld(t)
+	w.record.Volumes = append(w.record.Volumes, disk.Volume{Name: "wal", Dir: "wal"})
+	w.work(5, time.Minute)
+	writes := len(w.writes)
+	w.record.Volumes[0].Dir = "db-2"
+	w.work(5, time.Minute)
+	w.spans("d? d+?")
+	w.work(40, day)
+	deleted := w.spans("d? d+")[0]
+	src, err := w.find(w.store, time.Time{}, deleted.Archives[len(deleted.Archives)-1].Number)
+	w.must(err)
+	if got, err := w.replay(src); got != writes || err != nil || src.Continues(w.record, w.record.Volumes[0]) {
+		t.Errorf("the deleted volume has %d writes, want %d: %v", got, writes, err)
+	}
+	w.restores(0, 6*day)
+
+	series, l, err := w.List(t.Context(), w.store)
+	w.must(err)
+	old, err := diskBackups{}.Expired(t.Context(), w.store, series, l, w.now, true)
+	w.must(errors.Join(err, w.store.Delete(t.Context(), old...)))
+	w.spans("d+")
+	w.restores(0, 6*day)
 }

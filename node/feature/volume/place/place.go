@@ -50,6 +50,9 @@ type Location struct {
 
 // Service finds, locates and holds volumes. It works on every master.
 type Service struct {
+	// RestoreHint tells the user how to restore data from its backup, or returns "" if it has none. Package backup sets it.
+	RestoreHint func(workload.Data) string
+
 	h         *feature.Host
 	locations *records.Set[Location]
 	holds     *records.Set[holdRecord]
@@ -65,6 +68,8 @@ func ServeNode(n *feature.Node) {
 // New adds the records and their effect on placement to a node.
 func New(h *feature.Host) *Service {
 	s := &Service{
+		RestoreHint: func(workload.Data) string { return "" },
+
 		h: h, downloads: downloads{all: map[string]*download{}},
 		locations: feature.Open[Location](h, records.Kind{
 			Prefix: "volumelocations", Tag: "volume-location", Noun: "moved volume", List: "piccolo volume ls", Format: format,
@@ -126,14 +131,17 @@ func (s *Service) homes() map[string]workload.Home {
 	for _, l := range s.locations.Values() {
 		homes[l.Key] = workload.Home{Node: l.Node}
 	}
-	if len(homes) > 0 {
+	if missing := len(s.h.MissingData()) > 0; missing || len(homes) > 0 {
 		for _, v := range s.All() {
 			home, ok := homes[v.Key]
 			if v.Protection.Copies != nil || v.Remote || v.Place.Definition.Floating { // its files no longer tie it to a node
 				delete(homes, v.Key)
 			} else if _, err := s.h.Cluster.Node(home.Node); ok && err != nil {
-				home.Wait = fmt.Sprintf("volume %s was on a removed node: restore it, or run `piccolo volume move %[1]s NODE --no-copy`", v.Ref())
+				home.Wait = fmt.Sprintf("volume %s was on a removed node: %s, or run `piccolo volume move %[1]s NODE --no-copy`",
+					v.Ref(), cmp.Or(s.RestoreHint(v.Data), "restore it"))
 				homes[v.Key] = home
+			} else if missing && !ok {
+				homes[v.Key] = workload.Home{Restore: s.RestoreHint(v.Data)}
 			}
 		}
 	}

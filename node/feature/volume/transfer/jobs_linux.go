@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -184,8 +185,8 @@ func export(ctx context.Context, path string, resolved bool, out io.Writer) erro
 	}
 	// ACLs and capabilities are extended attributes. SELinux labels are valid only on this node.
 	tar := exec.CommandContext(ctx, "tar", "--create", "--file=-", "--format=posix", "--blocking-factor=64", "--numeric-owner",
-		"--sparse", "--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--pax-option=delete=atime,delete=ctime",
-		"--warning=none", "--no-unquote", name)
+		"--sparse", "--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--xattrs-exclude="+createdAttribute,
+		"--pax-option=delete=atime,delete=ctime", "--warning=none", "--no-unquote", name)
 	complaints := &head{}
 	tar.Dir, tar.Env, tar.Stdout, tar.Stderr = dir, []string{"LC_ALL=C"}, out, complaints
 	// Exit code 1 without a message means that files changed while they were read, which is normal while the service runs.
@@ -237,6 +238,11 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 	if err := extract(ctx, pathOf(dir), in, o); err != nil {
 		return err
 	}
+	staged := pathOf(dir) + "/."
+	if old, err := os.Lstat(path); o.File || err == nil && !old.IsDir() {
+		staged = filepath.Join(pathOf(dir), filepath.Base(path))
+	}
+	setCreated(staged, cmp.Or(o.Created, created(path)))
 	return os.NewSyscallError("sync "+staging, unix.Syncfs(fd))
 }
 
@@ -313,7 +319,7 @@ func stat(ctx context.Context, path string) (Usage, error) {
 		subtle.XORBytes(sum[:], sum[:], one[:]) // independent of the order
 	})
 	u.Exists, u.File, u.Fingerprint = true, !info.IsDir(), hex.EncodeToString(sum[:])
-	u.Empty = info.IsDir() && isEmpty(path)
+	u.Empty, u.Created = info.IsDir() && isEmpty(path), created(path)
 	return u, err
 }
 

@@ -14,5 +14,7 @@ func (job) run(context.Context, io.Reader, io.Writer) (string, error) {
 
 func stat(context.Context, string) (Usage, error) { return Usage{}, errors.ErrUnsupported }
 
+func created(string) int64 { return 0 }
+
 // Check is supported only on Linux.
 func Check(io.Reader) (files int, size int64, err error) { return 0, 0, errors.ErrUnsupported }

@@ -126,7 +126,7 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		return r, err
 	case j.Do == doExists:
 		_, err := os.Stat(path)
-		r.Usage.Exists = err == nil
+		r.Usage.Exists, r.Usage.Created = err == nil, created(path)
 		return r, nil
 	case j.Do == doSetAside && path == "":
 		return r, nil

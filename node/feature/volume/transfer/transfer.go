@@ -73,6 +73,9 @@ type Usage struct {
 	Free  int64 `json:"free,omitempty"`
 	// Fingerprint changes with the names, sizes and change times of the files. Writes through mmap may go unnoticed.
 	Fingerprint string `json:"fingerprint,omitempty"`
+	// Created is the identity of a volume: when its directory or file was created, in Unix nanoseconds by its first node's
+	// clock. It survives moves, imports and restores. It is 0 if the node or its file system does not record that.
+	Created int64 `json:"created,omitempty"`
 	// Kept lists the paths of the contents that imports have replaced, oldest first.
 	Kept []string `json:"kept,omitempty"`
 }
@@ -85,6 +88,8 @@ type Options struct {
 	Strip int `json:"strip,omitempty"`
 	// File is Usage.File of the exported place.
 	File bool `json:"file,omitempty"`
+	// Created becomes Usage.Created of the place. By default, the place keeps its own.
+	Created int64 `json:"created,omitempty"`
 	// IfMissing discards the archive if the place exists.
 	IfMissing bool `json:"if_missing,omitempty"`
 	// SkipDevices leaves out device nodes and hard links to them, instead of refusing the archive.
@@ -109,6 +114,12 @@ func (n Node) Stat(ctx context.Context, p Place) (Usage, error) {
 func (n Node) Exists(ctx context.Context, p Place) (bool, error) {
 	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
 	return r.Usage.Exists, err
+}
+
+// Created returns Usage.Created of a place without reading its directories, or 0 if the node does not have it.
+func (n Node) Created(ctx context.Context, p Place) (int64, error) {
+	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
+	return r.Usage.Created, err
 }
 
 // Export writes an uncompressed tar archive to w. After an error, the archive may look complete but lack files.

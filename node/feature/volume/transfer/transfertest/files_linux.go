@@ -82,7 +82,7 @@ func Describe(t testing.TB, dir string) string {
 		buffer := make([]byte, 4096)
 		n, _ := unix.Llistxattr(path, buffer) // not every file system has attributes
 		for _, name := range slices.Sorted(strings.SplitSeq(string(buffer[:max(n, 0)]), "\x00")) {
-			if n, err := unix.Lgetxattr(path, name, buffer); err == nil && name != "security.selinux" {
+			if n, err := unix.Lgetxattr(path, name, buffer); err == nil && name != "security.selinux" && name != "user.piccolo.created" {
 				fmt.Fprintf(&text, " %s=%x", name, buffer[:n])
 			}
 		}

@@ -1,0 +1,142 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/api"
+	bundle "piccolo.io/piccolo/node/api/backup"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/backup"
+	"piccolo.io/piccolo/node/feature/volume/target"
+	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/node/host/unit"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
+)
+
+// bundles stands in for the daemon, which creates the cluster's backups.
+type bundles struct {
+	api.Backups
+	key bundle.Key
+}
+
+func (b bundles) List(context.Context) (workload.Backups, error) {
+	return workload.Backups{Fingerprint: b.key.Fingerprint, Key: &workload.RecoveryKey{Recipient: b.key.Recipient()}}, nil
+}
+
+func (b bundles) Prepare(context.Context) (api.Bundle, error) { return b, nil }
+func (bundles) Close() error                                  { return nil }
+func (bundles) Write(io.Writer) (bundle.Info, error)          { return bundle.Info{}, nil }
+
+// TestBackupsFollowIdentity moves a plain volume, creates it again, and finally removes its node.
+func TestBackupsFollowIdentity(t *testing.T) {
+	usb, ctx := t.TempDir(), t.Context()
+	var st unix.Statx_t
+	if unit.Booted() {
+		t.Skip("under systemd, a transfer runs as a system service")
+	} else if unix.Setxattr(usb, "user.test", nil, 0) != nil || unix.Statx(0, usb, 0, unix.STATX_BTIME, &st) != nil || st.Mask&unix.STATX_BTIME == 0 {
+		t.Skip("the file system has no extended attributes or creation times")
+	}
+	c := startShop(t, workload.Protection{})
+	admin, on := c.As(auth.RoleAdmin), c.running()
+	key, err := bundle.NewKey("home", c.CA.Fingerprint(), time.Now())
+	c.Must(err)
+	c.server.Backups = bundles{key: key}
+	_, err = backup.AddTarget.Call(ctx, admin, backup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name})
+	c.Must(err)
+	app := protectedApp("shop", 1, workload.Protection{Backup: workload.BackupPolicy{To: "usb"}})
+	_, err = api.DeployApp.Call(ctx, admin, api.DeployRequest{Name: "shop", App: app})
+	c.Must(err)
+
+	file := func() string { return filepath.Join(on.volumes, podmanName, "_data", "db") }
+	write := func(text string) error { return os.WriteFile(file(), []byte(text), 0o600) }
+	backUp := func(ctx context.Context, changed bool) {
+		t.Helper()
+		list, err := backup.Now.Run(ctx, c.Service.Router, auth.Admin("anna"), backup.Selection{Name: ref})
+		if err != nil || list[0].Changed != changed {
+			t.Fatalf("the backup is %+v, %v", list, err)
+		}
+	}
+	restore := func(deleted bool) error {
+		_, err := Restore.Call(ctx, admin, RestoreRequest{Volume: ref, Key: string(key.Encode()), Deleted: deleted})
+		return err
+	}
+	restores := func(deleted bool, want string) {
+		t.Helper()
+		c.Must(errors.Join(write("unsaved"), restore(deleted)))
+		if got, err := os.ReadFile(file()); string(got) != want {
+			t.Fatalf("restored %q, %v; want %q", got, err, want)
+		}
+	}
+	wantDeleted := func(want ...bool) {
+		t.Helper()
+		list, err := backup.ListArchives.Call(ctx, admin, backup.ArchivesRequest{Selection: backup.Selection{Name: ref}})
+		if !slices.EqualFunc(list, want, func(a backup.Archive, deleted bool) bool { return a.Deleted == deleted }) {
+			t.Fatalf("the archives are %+v, %v", list, err)
+		}
+	}
+	_, err = on.podman.EnsureVolume(ctx, podman.Volume{Name: podmanName})
+	c.Must(errors.Join(err, write(string(random(1<<20)))))
+	on.Report(on.report)
+	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.Cluster.Volumes()) == 1 })
+	var once sync.Once
+	backUp(op.WithProgress(ctx, func(p op.Progress) {
+		if strings.HasPrefix(p.Text, "backing up") {
+			once.Do(func() { _ = os.WriteFile(file()+".log", nil, 0o600) })
+		}
+	}), true)
+
+	from := on
+	for _, b := range c.boards {
+		if b != from && b.Node != c.Main {
+			on = b
+		}
+	}
+	c.Must(errors.Join(c.move(ctx, on)(), write("precious")))
+	backUp(ctx, false)
+	restores(false, "precious")
+	backUp(ctx, false)
+	wantDeleted(false, false, false)
+
+	c.Must(errors.Join(os.RemoveAll(filepath.Dir(file())), os.Mkdir(filepath.Dir(file()), 0o755), write("new")))
+	prune := backup.PruneRequest{Selection: backup.Selection{Name: ref}, Deleted: true}
+	_, err = backup.Prune.Call(ctx, admin, prune)
+	c.WantError(err, api.KindConflict, "no backup yet")
+	backUp(ctx, false)
+	wantDeleted(true, true, true, false)
+	c.WantError(restore(false), api.KindConflict, "created again")
+	restores(true, "precious")
+	restores(true, "precious") // a client may repeat the request
+	_, err = backup.Prune.Call(ctx, admin, prune)
+	c.Must(err)
+	wantDeleted(false)
+	restores(false, "new")
+
+	c.Must(errors.Join(os.RemoveAll(filepath.Join(from.volumes, podmanName)), c.server.places.Forget(ctx, podmanName, from.ID)))
+	from.Report(from.report)
+	runtest.Until(t, "the old copy is gone", func() bool { return len(c.server.Cluster.Volumes()) == 1 })
+	on.Lose()
+	_, err = api.RemoveNode.Call(ctx, admin, on.ID)
+	c.Must(err)
+	runtest.Eventually(t, "the hint", func() string {
+		st, err := api.GetStatus.Call(ctx, admin, op.None{})
+		_, hint, _ := strings.Cut(fmt.Sprint(st.Down), "restore the backup of 2")
+		if !strings.Contains(hint, "`piccolo volume restore "+ref+" --key FILE`, or run `piccolo app start shop --empty`") {
+			return fmt.Sprint(st.Down, err)
+		}
+		return ""
+	})
+}
