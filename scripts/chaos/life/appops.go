@@ -116,6 +116,7 @@ var appOperations = []appOperation{
 	}, false},
 	{"back up", 2, hasData, (*app).backUp, true},
 	{"restore a backup", 3, hasData, func(a *app) { a.restore(a.backUp, "--key ../cluster/recovery.key", !a.want.Copies) }, false},
+	{"delete and restore the volume", 2, func(a *app) bool { return hasData(a) && !a.Postgres }, (*app).recreate, false},
 	{"restore a snapshot", 2, func(a *app) bool { return a.want.Copies }, func(a *app) {
 		name := a.fresh("snapshot")
 		a.restore(func() { a.piccolo("volume snapshot %s/data %s", a.name, name) }, "--snapshot "+name, true)

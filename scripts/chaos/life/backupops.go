@@ -1,0 +1,57 @@
+package life
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// recreate deletes the app and its data, deploys it again with or without copies, and restores the deleted volume
+// although the new one has a newer backup.
+func (a *app) recreate() {
+	a.check()
+	rows := a.acknowledged()
+	a.backUp()
+	a.deleteWithData()
+	a.releaseWeb("web")
+	a.history, a.want.web, a.backedUp = nil, "", false
+	f := a.edited()
+	f.Copies = a.oneIn(2)
+	a.deploy(f)
+	a.keepOnly(nil)
+	a.check()
+	if len(missing(rows, a.answer(a.Port, "rows"))) != len(rows) {
+		fail(asExpected, "the new volume has rows of the deleted one")
+	}
+	a.backUp()
+
+	restore := "volume restore " + a.name + "/data --key ../cluster/recovery.key --yes"
+	if r := a.command(admin, 0, restore); r.code == 0 {
+		fail(dataStays, "the restore chose the new volume's backup without asking")
+	} else {
+		r.expect(exitFailed)
+	}
+	a.run("%s --deleted", restore).expect(0)
+	a.keepOnly(rows)
+	a.check()
+	a.backUp()
+	a.piccolo("backup prune %s/data --deleted --yes", a.name) // later restores need not ask
+}
+
+// deleteWithData removes the app and all copies of its data.
+func (a *app) deleteWithData() {
+	own := a.volumes()
+	a.run("app rm %s --yes", a.name).expect(0, exitNotFound)
+	require(operationEnd, poll(a.ctx, settleLimit, "the data is deleted", func() (err error) {
+		for _, v := range read[[]volume](a.world, "volumes/copies") {
+			name := cmp.Or(v.Name, v.Path)
+			if v.App == a.name {
+				name = v.App + "/" + v.Volume
+			} else if !slices.ContainsFunc(own, func(o volume) bool { return o.Name == v.Name }) {
+				continue
+			}
+			err = fmt.Errorf("%s is left: %s", name, a.command(admin, 0, "volume rm --yes "+name).out)
+		}
+		return err
+	}))
+}
