@@ -4,34 +4,51 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
 )
 
-// Address returns the address at which the host reaches the container whose main process is pid. It asks the kernel,
-// which works for any network type and does not wake Podman. The error matches fs.ErrNotExist if the process has exited.
-func Address(pid int) (netip.Addr, error) {
-	trie, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/fib_trie", pid))
-	if err != nil {
-		return netip.Addr{}, err
+// Address returns the address at which the host reaches a running container. It comes from Podman's records, because a
+// process can give itself a network namespace with any addresses. The error matches ErrNotRunning if the process has exited.
+func (c Container) Address() (netip.Addr, error) {
+	if _, err := os.Stat(fmt.Sprintf("/proc/%d", c.PID)); err != nil { // another container may have the address by now
+		return netip.Addr{}, ErrNotRunning
 	}
-	own, _ := os.ReadFile("/proc/self/net/fib_trie") // on error, assume that the container is not on the host network
-	theirs := localAddresses(string(trie))
-	switch {
-	case string(trie) == string(own), len(theirs) > 0 && slices.Equal(theirs, localAddresses(string(own))): // network_mode: host
-		return netip.AddrFrom4([4]byte{127, 0, 0, 1}), nil
-	case len(theirs) == 0:
+	return reachable(c.Addresses)
+}
+
+// reachable returns the one of a container's addresses that the host can connect to.
+func reachable(addresses []netip.Addr) (netip.Addr, error) {
+	switch len(addresses) {
+	case 0:
 		return netip.Addr{}, errors.New("the container has no IPv4 address")
-	case len(theirs) == 1:
-		return theirs[0], nil
+	case 1:
+		return addresses[0], nil
 	}
 	routes, _ := os.ReadFile("/proc/self/net/route") // on error, the first address is used
-	return preferBridged(theirs, string(routes), func(link string) bool {
+	return preferBridged(addresses, string(routes), func(link string) bool {
 		_, err := os.Stat("/sys/class/net/" + link + "/bridge")
 		return err == nil
 	}), nil
+}
+
+// loopback is the address of a container on the host network.
+func loopback() netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, 1}) }
+
+// addresses returns the value of Container.Addresses.
+func (in inspected) addresses() (out []netip.Addr) {
+	if in.HostConfig.NetworkMode == "host" {
+		return []netip.Addr{loopback()}
+	}
+	for _, name := range slices.Sorted(maps.Keys(in.NetworkSettings.Networks)) {
+		if a, err := netip.ParseAddr(in.NetworkSettings.Networks[name].IPAddress); err == nil && a.Is4() {
+			out = append(out, a)
+		}
+	}
+	return out
 }
 
 // preferBridged returns an address that is on one of the host's bridges according to the contents of /proc/net/route, or
@@ -50,18 +67,4 @@ func preferBridged(addresses []netip.Addr, routes string, isBridge func(link str
 		}
 	}
 	return addresses[0]
-}
-
-// localAddresses returns the non-loopback local addresses in the contents of /proc/net/fib_trie.
-func localAddresses(trie string) (out []netip.Addr) {
-	var last netip.Addr
-	for line := range strings.Lines(trie) {
-		line = strings.TrimSpace(line)
-		if text, leaf := strings.CutPrefix(line, "|-- "); leaf {
-			last, _ = netip.ParseAddr(text) // invalid addresses are skipped below
-		} else if line == "/32 host LOCAL" && last.IsValid() && !last.IsLoopback() {
-			out = append(out, last)
-		}
-	}
-	return out
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -85,6 +86,8 @@ type Container struct {
 	LogFile string `json:"-"`
 	// Networks lists the networks of a container with its own network namespace, sorted.
 	Networks []string `json:"-"`
+	// Addresses lists the IPv4 addresses that Podman has assigned. On the host network, it is 127.0.0.1.
+	Addresses []netip.Addr `json:"-"`
 }
 
 // List returns all containers, running or not, sorted by name. A container that cannot be inspected has only the fields
@@ -247,7 +250,7 @@ func (c *Container) key() rowKey {
 func (r *row) container() Container {
 	c := Container{
 		ID: r.ID, Name: r.name(), Image: r.Image, ImageID: r.ImageID, State: toState(r.State),
-		Restarts: r.Restarts, CreatedAt: toTime(r.Created), Labels: r.Labels, PID: r.PID,
+		Restarts: r.Restarts, CreatedAt: toTime(r.Created), Labels: withoutForged(r.Labels), PID: r.PID,
 	}
 	if c.State == StateExited {
 		c.ExitCode, c.CutOff = r.ExitCode, !r.Ended
@@ -306,7 +309,8 @@ type inspected struct {
 			HostIP   string `json:"HostIp"`
 			HostPort string `json:"HostPort"`
 		} `json:"Ports"`
-		Networks map[string]struct{}
+		// Networks are those of the container whose network this one shares, if any.
+		Networks map[string]struct{ IPAddress string }
 	} `json:"NetworkSettings"`
 }
 
@@ -325,9 +329,10 @@ func decodeInspect(body []byte) (Container, error) {
 		OOMKilled: in.State.OOMKilled, Restarts: in.RestartCount,
 		CreatedAt: toTime(in.Created), StartedAt: toTime(in.State.StartedAt), FinishedAt: toTime(in.State.FinishedAt),
 		PID: in.State.PID, StopTimeout: time.Duration(in.Config.StopTimeout) * time.Second, LogFile: in.HostConfig.LogConfig.Path,
+		Addresses: in.addresses(),
 	}
 	if len(in.Config.Labels) > 0 {
-		c.Labels = in.Config.Labels
+		c.Labels = withoutForged(in.Config.Labels)
 	}
 	if c.State == StateExited {
 		c.ExitCode = in.State.ExitCode

@@ -220,7 +220,7 @@ func (s Spec) generator() (*createRequest, error) {
 	g.RawImageName = s.Image
 	g.Name, g.RestartPolicy = s.Name, "no"
 	g.Command, g.Entrypoint = s.Command, s.Entrypoint
-	g.Env, g.Labels, g.Annotations = s.Env, s.Labels, s.Annotations
+	g.Env, g.Labels, g.Annotations = s.Env, markOwn(s.Labels), s.Annotations
 	g.Hostname, g.User, g.Groups, g.WorkDir = s.Hostname, s.User, s.Groups, s.WorkDir
 	g.CreateWorkingDir = yes(s.WorkDir != "") // as Docker does
 	g.Terminal, g.Stdin = yes(s.TTY), yes(s.Stdin)

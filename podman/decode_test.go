@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -46,6 +47,9 @@ func TestRealAnswersOfBothVersions(t *testing.T) {
 			want := []Port{{"0.0.0.0", 8080, 80, "tcp"}, {"127.0.0.1", 5000, 5000, "udp"}, {"127.0.0.1", 5001, 5001, "udp"}}
 			if diff := cmp.Diff(want, web.Ports); diff != "" {
 				t.Errorf("ports (-want +got):\n%s", diff)
+			}
+			if len(web.Addresses) != 1 || web.Addresses[0].String() != "10.88.0.2" {
+				t.Errorf("addresses are %v", web.Addresses)
 			}
 			states := map[string]State{}
 			for _, r := range rows {
@@ -240,4 +244,19 @@ func FuzzDecodeStats(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestImageCannotSetOwnLabels(t *testing.T) {
+	own := map[string]string{"io.piccolo.app": "shop", "a": "b"}
+	g, err := Spec{Name: "web", Image: "web", Labels: own}.generator()
+	ok(t, err)
+	labels := map[string]string{"io.piccolo.files": "{}", "io.piccolo.exclusive": "true", ownLabels: "files", "a": "image"}
+	maps.Copy(labels, g.Labels)
+	body, err := json.Marshal(map[string]any{"Id": "1", "Config": map[string]any{"Labels": labels}})
+	ok(t, err)
+	c, err := decodeInspect(body)
+	ok(t, err)
+	if listed := (&row{Labels: labels}).container(); !maps.Equal(c.Labels, own) || !maps.Equal(listed.Labels, own) {
+		t.Errorf("inspected %v, listed %v, want %v", c.Labels, listed.Labels, own)
+	}
 }

@@ -2,8 +2,12 @@ package podman
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"net/netip"
 	"net/url"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -45,4 +49,35 @@ func (e *Engine) Healthcheck(ctx context.Context, id string) (health Health, out
 		output = strings.TrimSpace(log[len(log)-1].Output)
 	}
 	return toHealth(in.State.Health.Status), output, err
+}
+
+// Address returns the address of the network namespace that process pid is in. The error matches fs.ErrNotExist if the
+// process has exited.
+//
+// Deprecated: A container can choose the result. Use Container.Address.
+func Address(pid int) (netip.Addr, error) {
+	trie, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/fib_trie", pid))
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	own, _ := os.ReadFile("/proc/self/net/fib_trie") // on error, assume that the container is not on the host network
+	theirs := localAddresses(string(trie))
+	if string(trie) == string(own) || len(theirs) > 0 && slices.Equal(theirs, localAddresses(string(own))) {
+		return loopback(), nil
+	}
+	return reachable(theirs)
+}
+
+// localAddresses returns the non-loopback local addresses in the contents of /proc/net/fib_trie.
+func localAddresses(trie string) (out []netip.Addr) {
+	var last netip.Addr
+	for line := range strings.Lines(trie) {
+		line = strings.TrimSpace(line)
+		if text, leaf := strings.CutPrefix(line, "|-- "); leaf {
+			last, _ = netip.ParseAddr(text) // invalid addresses are skipped below
+		} else if line == "/32 host LOCAL" && last.IsValid() && !last.IsLoopback() {
+			out = append(out, last)
+		}
+	}
+	return out
 }

@@ -102,8 +102,9 @@ func (h *HealthChecker) WasHealthy(c Container) bool {
 
 // Healthcheck runs a check, such as {"CMD", "/app", "health"}, once in a running container, with the container's user,
 // environment, working directory, privileges and limits. The timeout starts when the check is ready to run. If it
-// expires or ctx is done, the check and its descendants are killed. The checks {"HTTP", "PORT/PATH"} and
-// {"TCP", "PORT"} connect to the container instead.
+// expires or ctx is done, the check and its descendants are killed. The checks {"HTTP", "PORT/PATH"},
+// {"HTTPS", "PORT/PATH"} and {"TCP", "PORT"} connect to c.Address instead. A third element replaces localhost as the Host
+// header.
 //
 // An error means that the container's health is unknown. Errors match ErrNotFound, ErrNotRunning, ErrNoHealthCheck,
 // ErrRejected, ErrDown or context.Canceled.
@@ -135,8 +136,8 @@ func (h *HealthChecker) check(ctx context.Context, c Container, test []string, t
 	switch command := healthCommand(test); {
 	case len(command) > 0:
 		result, err = h.Run(ctx, c, command, timeout)
-	case len(test) == 2 && (test[0] == "HTTP" || test[0] == "TCP"):
-		result, err = probe(ctx, c, test[0], test[1], timeout)
+	case len(test) > 1 && slices.Contains([]string{"HTTP", "HTTPS", "TCP"}, test[0]):
+		result, err = probe(ctx, c, test, timeout)
 	default:
 		err = ErrNoHealthCheck
 	}
@@ -361,6 +362,10 @@ func findRuntime(proc string, c Container) (ociRuntime, error) {
 	if err != nil {
 		return ociRuntime{}, err
 	}
+	// If the PID has been reused in a container, the command line is that container's, and could name any program.
+	if pidNamespaces(proc, strconv.Itoa(s.parent)) != pidNamespaces(proc, "self") {
+		return ociRuntime{}, fmt.Errorf("%w: the parent of process %d is in a container", errNoRuntime, c.PID)
+	}
 	var r ociRuntime
 	id, words := "", strings.Split(string(line), "\x00")
 	for i, word := range words[:len(words)-1] {
@@ -373,6 +378,14 @@ func findRuntime(proc string, c Container) (ociRuntime, error) {
 		return ociRuntime{}, fmt.Errorf("%w: process %d is not a child of the container's conmon", errNoRuntime, c.PID)
 	}
 	return r, nil
+}
+
+// pidNamespaces returns the number of nested PID namespaces that a process is in, or 0 if it is unknown.
+func pidNamespaces(proc, pid string) int {
+	status, _ := os.ReadFile(filepath.Join(proc, pid, "status"))
+	_, rest, _ := strings.Cut(string(status), "\nNSpid:") // the kernel escapes line breaks in the process's name
+	line, _, _ := strings.Cut(rest, "\n")
+	return len(strings.Fields(line))
 }
 
 // process returns the OCI process spec of the container, with command as its arguments and no terminal.

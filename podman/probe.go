@@ -1,27 +1,37 @@
 package podman
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/http"
+	"net/netip"
+	"strconv"
 	"strings"
 	"time"
 )
 
-// probe runs an HTTP or TCP check from the host. target is PORT[/PATH].
-func probe(ctx context.Context, c Container, kind, target string, timeout time.Duration) (HealthResult, error) {
-	address, err := Address(c.PID)
-	if errors.Is(err, fs.ErrNotExist) {
-		return HealthResult{}, ErrNotRunning
+// probe runs an HTTP, HTTPS or TCP check from the host. The test is KIND PORT[/PATH] [HOST].
+func probe(ctx context.Context, c Container, test []string, timeout time.Duration) (HealthResult, error) {
+	address, err := c.Address()
+	if errors.Is(err, ErrNotRunning) {
+		return HealthResult{}, err
+	} else if err != nil && c.StartedAt.IsZero() {
+		return HealthResult{}, fmt.Errorf("%w: its address is unknown", ErrRejected) // Podman cannot inspect it
 	}
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err == nil {
-		port, path, _ := strings.Cut(target, "/")
-		err = connectTo(bounded, kind, net.JoinHostPort(address.String(), port), "/"+path)
+	text, path, _ := strings.Cut(test[1], "/")
+	port, invalid := strconv.ParseUint(text, 10, 16) // an image's own health check has not been validated
+	host := "localhost:" + text
+	if len(test) > 2 {
+		host = test[2]
+	}
+	if err = cmp.Or(err, invalid); err == nil {
+		err = connectTo(bounded, test[0], netip.AddrPortFrom(address, uint16(port)).String(), host, "/"+path)
 	}
 	if err != nil {
 		return HealthResult{TimedOut: bounded.Err() != nil, ExitCode: 1, Output: fmt.Sprintf("%.*s", maxHealthOutput, err)}, ctx.Err()
@@ -29,7 +39,7 @@ func probe(ctx context.Context, c Container, kind, target string, timeout time.D
 	return HealthResult{Passed: true}, nil
 }
 
-func connectTo(ctx context.Context, kind, address, path string) error {
+func connectTo(ctx context.Context, kind, address, host, path string) error {
 	if kind == "TCP" {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		if err == nil {
@@ -37,14 +47,17 @@ func connectTo(ctx context.Context, kind, address, path string) error {
 		}
 		return err
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.ToLower(kind)+"://"+address+path, nil)
 	if err != nil {
 		return err
 	}
+	request.Host = host
 	request.Header.Set("User-Agent", "piccolo-probe")
 	// Use a transport directly, so that no proxy or redirect sends the request elsewhere.
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10}
-	defer transport.CloseIdleConnections() // also cancels a pending dial
+	name, _, _ := strings.Cut(host, ":")
+	transport.TLSClientConfig = &tls.Config{ServerName: name, InsecureSkipVerify: true} // such services sign their own certificates
+	defer transport.CloseIdleConnections()                                              // also cancels a pending dial
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return err

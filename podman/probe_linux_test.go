@@ -24,7 +24,7 @@ func TestProbes(t *testing.T) {
 	}))
 	defer server.Close()
 	port := server.URL[strings.LastIndex(server.URL, ":")+1:]
-	opts, c := HealthOptions{Dir: t.TempDir()}, Container{ID: "web", PID: os.Getpid()} // as if on the host network
+	opts, c := HealthOptions{Dir: t.TempDir()}, Container{ID: "web", PID: os.Getpid(), Addresses: []netip.Addr{loopback()}}
 	h := NewHealthChecker(opts)
 	check := func(kind, path string, timeout time.Duration, want bool) HealthResult {
 		t.Helper()
@@ -45,6 +45,54 @@ func TestProbes(t *testing.T) {
 	}
 	server.Close()
 	check("TCP", "", time.Minute, false)
+}
+
+func TestProbeTarget(t *testing.T) {
+	hosts := make(chan string, 10)
+	record := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { hosts <- r.Host })
+	plain, secure := httptest.NewServer(record), httptest.NewTLSServer(record)
+	defer plain.Close()
+	defer secure.Close()
+	portOf := func(s *httptest.Server) string { return s.URL[strings.LastIndex(s.URL, ":")+1:] }
+	here, h := []netip.Addr{loopback()}, NewHealthChecker(HealthOptions{Dir: t.TempDir()})
+	for _, c := range []struct {
+		addresses []netip.Addr
+		test      []string
+		host      string // empty if no request may arrive
+	}{
+		{here, []string{"HTTP", portOf(plain)}, "localhost:" + portOf(plain)},
+		{here, []string{"HTTP", portOf(plain) + "/x", "shop.test"}, "shop.test"},
+		{here, []string{"HTTPS", portOf(secure) + "/x", "shop.test"}, "shop.test"},
+		{here, []string{"HTTP", portOf(secure)}, ""},
+		{here, []string{"HTTP", "1@" + plain.Listener.Addr().String()}, ""}, // from an image
+		{nil, []string{"HTTP", portOf(plain)}, ""},                          // although the process has the host's addresses
+	} {
+		result, err := h.Healthcheck(t.Context(), Container{ID: "web", PID: os.Getpid(), StartedAt: time.Now(), Addresses: c.addresses}, c.test, time.Minute)
+		host := ""
+		if len(hosts) > 0 {
+			host = <-hosts
+		}
+		if err != nil || result.Passed != (c.host != "") || host != c.host {
+			t.Errorf("%q: %+v, %v, with host %q", c.test, result, err, host)
+		}
+	}
+}
+
+func TestConmonIsNotInAContainer(t *testing.T) {
+	proc := t.TempDir()
+	write := func(name, text string) {
+		ok(t, os.MkdirAll(filepath.Dir(filepath.Join(proc, name)), 0o700))
+		ok(t, os.WriteFile(filepath.Join(proc, name), []byte(text), 0o600))
+	}
+	write("self/status", "Name:\tpiccolo\nNSpid:\t5\n")
+	write("20/stat", "20 (app) S 10 20 20")
+	write("10/cmdline", "conmon\x00-c\x00box\x00-r\x00/bin/crun\x00-b\x00/bundle\x00")
+	for pids, want := range map[string]bool{"10": true, "10\t7": false} {
+		write("10/status", "Name:\tconmon\nNSpid:\t"+pids+"\n")
+		if _, err := findRuntime(proc, Container{ID: "box", PID: 20}); (err == nil) != want {
+			t.Errorf("a parent with the PIDs %q: %v", pids, err)
+		}
+	}
 }
 
 func TestPreferBridged(t *testing.T) {

@@ -19,10 +19,12 @@ const scrapeTime = 9 * time.Second
 func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeRequest) error {
 	all := a.Instances()
 	i := slices.IndexFunc(all, func(s workload.InstanceStatus) bool { return s.ID == r.Instance && s.PID > 0 })
-	if i < 0 {
+	containers := a.Processes()
+	at := slices.IndexFunc(containers, func(c podman.Container) bool { return i >= 0 && c.ID == all[i].Container })
+	if at < 0 {
 		return fmt.Errorf("%s is not running: %w", r.Instance, podman.ErrConflict)
 	}
-	address, err := podman.Address(all[i].PID)
+	address, err := containers[at].Address()
 	if err != nil {
 		return fmt.Errorf("find the address of %s: %w: %w", r.Instance, err, podman.ErrConflict)
 	}
