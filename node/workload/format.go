@@ -35,6 +35,7 @@ func (r *Requirement) instance(i Instance) {
 	r.need(3, "x-piccolo: {probes: …}", i.Spec.Live != nil || i.Spec.Ready != nil)
 	r.need(3, "project files", slices.ContainsFunc(i.Spec.Secrets, SecretUse.FromProject))
 	r.need(3, "x-piccolo: {secret_env: …}", slices.ContainsFunc(i.Spec.Secrets, func(u SecretUse) bool { return u.Env != "" }))
+	r.need(tlsFormat, "an https probe", i.Spec.Live.is("HTTPS") || i.Spec.Ready.is("HTTPS"))
 }
 
 // service is like instance, for fields that only masters read.

@@ -63,6 +63,8 @@ type Instance struct {
 	Lingers topology.Duration `json:"lingers,omitempty"`
 	// Logs is the service's log target. It is not part of Spec, so changing it restarts nothing.
 	Logs topology.LogTarget `json:"logs,omitzero"`
+	// Website is set if a probe requests the port of the service's website. That probe uses its host name.
+	Website Website `json:"website,omitzero"`
 	// Gate, if set, keeps the container idle until a rule starts it.
 	Gate Gate `json:"gate,omitempty"`
 	// BrokerSecret is the app's Broker.Secret, if the service has rules that may read MQTT signals on the node.
@@ -76,6 +78,9 @@ type Instance struct {
 func (a App) Instance(s Service) Instance {
 	i := Instance{App: a.Name, Service: s.Name, Revision: a.Revision, Spec: s.Spec, DependsOn: s.DependsOn, Exclusive: s.Exclusive, Logs: s.Logs}
 	i.Gate, i.Priority = s.Gate(), s.Priority
+	if w := s.Web; w != nil && (s.Spec.Live.requests(w.Target()) || s.Spec.Ready.requests(w.Target())) {
+		i.Website = Website{w.Host, w.Target()}
+	}
 	if a.Broker != nil && slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.Do.OnNode() && r.When != "" }) {
 		i.BrokerSecret = a.Broker.Secret
 	}

@@ -265,10 +265,13 @@ func (s ContainerSpec) HasPodman() bool {
 // tunnelMTU is the MTU of the tunnel between nodes; see package tunnel.
 const tunnelMTU = "1420"
 
-// OnNode returns the plan's instances as the node runs them, with templates expanded and cluster networks translated to
-// node-local networks, addresses and names.
+// OnNode returns the plan's instances as the node runs them, with templates expanded, host names added to probes, and
+// cluster networks translated to node-local networks, addresses and names.
 func (p Plan) OnNode() []Instance {
 	out := p.withTemplates()
+	for n := range out {
+		out[n].Spec = out[n].withProbeHost()
+	}
 	if p.Network == nil || p.Network.Slot == 0 {
 		return out
 	}

@@ -15,7 +15,32 @@ func (s ContainerSpec) Readiness() *HealthCheck { return cmp.Or(s.Ready, s.Liven
 
 // Dials reports whether the check connects to the container instead of running a command in it.
 func (h HealthCheck) Dials() bool {
-	return len(h.Test) == 2 && (h.Test[0] == "HTTP" || h.Test[0] == "TCP")
+	return h.is("HTTP") || h.is("HTTPS") || h.is("TCP")
+}
+
+// is reports whether a check, which may be nil, is of the given kind.
+func (h *HealthCheck) is(kind string) bool { return h != nil && len(h.Test) > 1 && h.Test[0] == kind }
+
+// requests reports whether a check, which may be nil, sends an HTTP request to a port.
+func (h *HealthCheck) requests(port int) bool {
+	return (h.is("HTTP") || h.is("HTTPS")) && strings.HasPrefix(h.Test[1]+"/", strconv.Itoa(port)+"/")
+}
+
+// withProbeHost returns the instance's spec with the website's name added to the probes of its port.
+func (i Instance) withProbeHost() ContainerSpec {
+	for _, probe := range []**HealthCheck{&i.Spec.Live, &i.Spec.Ready} {
+		if h := *probe; i.Website != (Website{}) && h.requests(i.Website.Port) {
+			*probe = new(*h)
+			(*probe).Test = []string{h.Test[0], h.Test[1], i.Website.Host}
+		}
+	}
+	return i.Spec
+}
+
+// Website is the host name under which a container's port is served.
+type Website struct {
+	Host string `json:"host"`
+	Port int    `json:"port"`
 }
 
 func (s ContainerSpec) probes(f findings) {
@@ -27,8 +52,8 @@ func (s ContainerSpec) probes(f findings) {
 			continue
 		}
 		f, h := f.at("%s", name), *probe
-		if len(h.Test) < 2 {
-			f.add("must have exactly one of http, tcp and command")
+		if len(h.Test) < 2 || h.Dials() && len(h.Test) > 2 {
+			f.add("must have exactly one of http, https, tcp and command")
 			continue
 		}
 		if h.Dials() {

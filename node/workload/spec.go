@@ -80,7 +80,7 @@ type ContainerSpec struct {
 	Reservations Amount `json:"reservations,omitzero"`
 
 	// Live replaces Health. Ready, if set, alone decides whether the container receives traffic, and never restarts it.
-	// Their Test may also be {"HTTP", "PORT/PATH"} or {"TCP", "PORT"}.
+	// Their Test may also be {"HTTP", "PORT/PATH"}, {"HTTPS", "PORT/PATH"} or {"TCP", "PORT"}.
 	Live  *HealthCheck `json:"live,omitempty"`
 	Ready *HealthCheck `json:"ready,omitempty"`
 

@@ -27,6 +27,8 @@ type Web struct {
 	Access WebAccess `json:"access,omitzero"`
 	// H2C means that the service accepts only cleartext HTTP/2. gRPC requests always use it.
 	H2C bool `json:"h2c,omitempty"`
+	// TLS means that the service accepts only HTTPS. Its certificate is not verified.
+	TLS bool `json:"tls,omitempty"`
 	// TrustedProxies is a comma-separated list of the addresses and networks whose X-Forwarded headers are trusted. It
 	// is a string so that Web stays comparable.
 	TrustedProxies string `json:"trusted_proxies,omitempty"`
@@ -158,6 +160,9 @@ func (w *Web) validate(f findings) {
 	if port := w.Target(); port < 1 || port > 65535 {
 		f.add("invalid port %d: must be between 1 and 65535", port)
 	}
+	if w.H2C && w.TLS {
+		f.add("h2c and tls cannot be combined")
+	}
 	w.validateAccess(f)
 	_, err := w.Proxies()
 	f.check(err)
@@ -195,6 +200,7 @@ func (w Web) Requires() Requirement {
 	r.need(2, "x-piccolo: {trusted_proxies: …}", w.TrustedProxies != "")
 	r.need(2, "x-piccolo: {path: …}", w.Path != "")
 	r.need(accessFormat, "x-piccolo: {allow_from: …} and {basic_auth: …}", w.Restricted())
+	r.need(tlsFormat, "x-piccolo: {protocol: https}", w.TLS)
 	return r
 }
 

@@ -11,8 +11,8 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// accessFormat is the first format with WebAccess.
-const accessFormat = 3
+// accessFormat is the first format with WebAccess, and tlsFormat the first with HTTPS for services and probes.
+const accessFormat, tlsFormat = 3, 4
 
 // WebAccess restricts a website. A request must meet every condition that is set.
 type WebAccess struct {
@@ -55,15 +55,18 @@ func (w Web) validateAccess(f findings) {
 // ForFormat returns the network as a node of the given format reads it. The node's plan thus changes when the node is
 // upgraded, and it fetches what it could not read before.
 func (n *ClusterNetwork) ForFormat(format int) *ClusterNetwork {
-	if n == nil || format >= accessFormat {
+	if n == nil || format >= tlsFormat {
 		return n
 	}
 	out := *n
 	out.Services = slices.Clone(n.Services)
 	for i, v := range out.Services {
 		if v.Web != nil {
-			out.Services[i].Web = new(*v.Web)
-			out.Services[i].Web.Access = WebAccess{}
+			w := *v.Web
+			if w.TLS = false; format < accessFormat {
+				w.Access = WebAccess{}
+			}
+			out.Services[i].Web = &w
 		}
 	}
 	return &out

@@ -2395,6 +2395,7 @@ components:
         generation: {description: '`generation` is that of the AppRecord that this status describes.', type: integer}
         instances: {items: {$ref: '#/components/schemas/Instance'}, type: array}
         log: {items: {type: string}, type: array}
+        lost_restrictions: {description: '`lost_restrictions` describes the access restrictions that an automatic rollback has removed.', items: {type: string}, type: array}
         name: {type: string}
         previous_revision: {description: '`previous_revision` is the default target of a rollback, or 0 if there is none.', type: integer}
         reason: {description: '`reason` explains the state, and `log` holds the last output lines of the failed container.', type: string}
@@ -2439,6 +2440,7 @@ components:
         failing: {description: '`failing` reports that the app has an AppDown alert although its instances are ready now, as between two crashes.', type: boolean}
         generation: {description: '`generation` is that of the AppRecord that this status describes.', type: integer}
         log: {items: {type: string}, type: array}
+        lost_restrictions: {description: '`lost_restrictions` describes the access restrictions that an automatic rollback has removed.', items: {type: string}, type: array}
         name: {type: string}
         previous_revision: {description: '`previous_revision` is the default target of a rollback, or 0 if there is none.', type: integer}
         reason: {description: '`reason` explains the state, and `log` holds the last output lines of the failed container.', type: string}
@@ -4403,6 +4405,7 @@ components:
         host: {description: '`host` is a lowercase hostname such as shop.example.org.', type: string}
         path: {description: '`path` limits the route to requests at or below a path such as /api. The longest matching path of a host wins.', type: string}
         port: {description: '`port` is the container''s HTTP port. It is 0 if `access` is set.', type: integer}
+        tls: {description: '`tls` means that the service accepts only HTTPS. Its certificate is not verified.', type: boolean}
         trusted_proxies: {description: '`trusted_proxies` is a comma-separated list of the addresses and networks whose X-Forwarded headers are trusted. It is a string so that Web stays comparable.', type: string}
       required: [host, port]
       type: object

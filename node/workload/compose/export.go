@@ -209,7 +209,7 @@ func describeExtension(s, implied workload.Service) doc {
 	if w := s.Web; w != nil {
 		x["host"], x["path"], x["port"], x["certificate"] = w.Host, w.Path, w.Target(), w.Secret
 		x["allow_from"], x["basic_auth"] = w.Access.AllowFrom, w.Access.BasicAuth
-		x["protocol"], x["trusted_proxies"] = only(w.H2C, "h2c"), w.TrustedProxies
+		x["protocol"], x["trusted_proxies"] = only(w.H2C, "h2c")+only(w.TLS, "https"), w.TrustedProxies
 	}
 	return x
 }

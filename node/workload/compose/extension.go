@@ -113,7 +113,7 @@ func (s *service) webSetting(key string, keys map[string]any) bool {
 			return false
 		}
 		s.out.Web.Secret, _ = keys["certificate"].(string)
-		s.out.Web.H2C = keys["protocol"] == "h2c"
+		s.out.Web.H2C, s.out.Web.TLS = keys["protocol"] == "h2c", keys["protocol"] == "https"
 		return s.trustedProxies(keys["trusted_proxies"]) && s.access(keys)
 	case "path":
 		if text = strings.TrimSuffix(fmt.Sprint(value), "/"); s.out.Web != nil { // keys are sorted, so host came first
@@ -125,7 +125,7 @@ func (s *service) webSetting(key string, keys map[string]any) bool {
 		return s.must(text != "", "must be the name of a secret that contains a certificate and its key", key) &&
 			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	case "protocol":
-		return s.must(text == "http" || text == "h2c", "must be http, or h2c for a service that supports only HTTP/2", key) &&
+		return s.must(text == "http" || text == "https" || text == "h2c", "must be http, https, or h2c for a service that supports only HTTP/2", key) &&
 			s.must(keys["host"] != nil, "requires x-piccolo.host", key)
 	}
 	return s.must(keys["host"] != nil, "requires x-piccolo.host", key)

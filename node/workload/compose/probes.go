@@ -34,18 +34,20 @@ func (s *service) probes(value any) bool {
 
 func (s *service) probe(name string, keys any) *workload.HealthCheck {
 	var h workload.HealthCheck
-	var http, tcp string
+	var http, https, tcp string
 	var command []string
 	s.decode(keys, map[string]any{
-		"http": &http, "tcp": &tcp, "command": &command,
+		"http": &http, "https": &https, "tcp": &tcp, "command": &command,
 		"interval": &h.Interval, "timeout": &h.Timeout, "retries": &h.Retries, "start_period": &h.StartPeriod,
 	}, "services", s.written, extension, "probes", name)
 	switch { // Validate rejects a probe without a test
-	case http == "" && tcp == "":
+	case http+https+tcp == "":
 		h.Test = append([]string{"CMD"}, command...)
-	case command == nil && tcp == "":
+	case command == nil && https+tcp == "":
 		h.Test = []string{"HTTP", http}
-	case command == nil && http == "":
+	case command == nil && http+tcp == "":
+		h.Test = []string{"HTTPS", https}
+	case command == nil && http+https == "":
 		h.Test = []string{"TCP", tcp}
 	}
 	h.Interval, h.Timeout, h.Retries = cmp.Or(h.Interval, probeInterval), cmp.Or(h.Timeout, probeTimeout), cmp.Or(h.Retries, probeRetries)

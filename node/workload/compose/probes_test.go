@@ -37,6 +37,7 @@ func TestInvalidProbesAndSecretVariables(t *testing.T) {
 		`x-piccolo: {probes: {ready: {http: "db:80/x"}}}`:                     "without a host",
 		`x-piccolo: {probes: {ready: {tcp: 80/x}}}`:                           "invalid target",
 		`x-piccolo: {probes: {ready: {tcp: 80, http: 80}}}`:                   "exactly one",
+		`x-piccolo: {probes: {ready: {https: 1, http: 80}}}`:                  "exactly one",
 		`x-piccolo: {probes: {ready: {}}}`:                                    "exactly one",
 		`x-piccolo: {probes: {ready: {tcp: 80, interval: -1s}}}`:              "invalid duration",
 		`x-piccolo: {probes: {startup: {tcp: 80}}}`:                           "live or ready",

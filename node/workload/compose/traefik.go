@@ -121,7 +121,7 @@ func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string
 	if schemes := l.values("http.services.*.server.scheme"); slices.Contains(schemes, "h2c") {
 		line += ", protocol: h2c"
 	} else if slices.Contains(schemes, "https") {
-		lost = append(lost, "HTTPS to the service")
+		line += ", protocol: https"
 	}
 	split := func(lists []string) []string {
 		return strings.Fields(strings.ReplaceAll(strings.Join(lists, ","), ",", " "))

@@ -15,12 +15,14 @@ func TestHosts(t *testing.T) {
   published: {image: a, ports: ["81:8080", "8080", "53:53/udp"], x-piccolo: {host: shop, certificate: shop-tls}}
   told: {image: a, ports: ["81:8080", "82:8081"], x-piccolo: {host: api.example.org, port: "9000"}}
   behind: {image: a, x-piccolo: {host: rpc, port: 1, protocol: h2c, trusted_proxies: [10.0.0.2, "fd00::/8"]}}
+  unifi: {image: a, x-piccolo: {host: unifi, port: 1, protocol: https}}
   private: {image: a, x-piccolo: {host: lan, port: 1, allow_from: [10.0.0.0/8, "::1"], basic_auth: users}}
   plain: {image: a, ports: ["83:80"]}
 `)
 	for name, want := range map[string]workload.Web{
 		"exposed": {Host: "blog.example.org", Port: 3000}, "published": {Host: "shop", Port: 8080, Secret: "shop-tls"}, "told": {Host: "api.example.org", Port: 9000},
 		"private": {Host: "lan", Access: workload.WebAccess{Port: 1, AllowFrom: "10.0.0.0/8,::1", BasicAuth: "users"}},
+		"unifi":   {Host: "unifi", Port: 1, TLS: true},
 		"behind":  {Host: "rpc", Port: 1, H2C: true, TrustedProxies: "10.0.0.2,fd00::/8"},
 	} {
 		if got := service(t, r, name).Web; got == nil || *got != want {
@@ -31,7 +33,7 @@ func TestHosts(t *testing.T) {
 		t.Errorf("%+v without a host", got)
 	}
 	for setting, want := range map[string]string{
-		"trusted_proxies: [router]": `invalid trusted proxy "router"`, "protocol: h3": "must be http, or h2c",
+		"trusted_proxies: [router]": `invalid trusted proxy "router"`, "protocol: h3": "must be http, https, or h2c",
 		"allow_from: [lan]": `invalid client "lan"`, "allow_from: []": "must list", "allow_from: null": "must list", "allow_from: '${UNSET}'": "must list",
 		"basic_auth: null": "name of a secret", "basic_auth: 'ann:x'": "name of a secret",
 	} {

@@ -120,9 +120,11 @@ func (p *pod) probe(in field, start int) doc {
 		in.get("grpc").note("becomes a TCP probe")
 	case !http.set():
 		in.fail("must have exec, httpGet, tcpSocket or grpc")
-	case http.text("scheme") == "HTTPS" || len(http.get("httpHeaders").list()) > 0:
+	case len(http.get("httpHeaders").list()) > 0:
 		out["tcp"] = port(http)
-		http.note("becomes a TCP probe, because it uses HTTPS or headers")
+		http.note("becomes a TCP probe, because it uses headers")
+	case http.text("scheme") == "HTTPS":
+		out["https"] = fmt.Sprint(port(http), "/", strings.TrimPrefix(http.text("path"), "/"))
 	default:
 		out["http"] = fmt.Sprint(port(http), "/", strings.TrimPrefix(http.text("path"), "/"))
 	}
