@@ -128,7 +128,11 @@ func (s *Service) getApp(_ context.Context, p auth.Principal, name string) (AppD
 		return AppDetail{}, noApp(name, storeerr.ErrNotFound)
 	}
 	instances := visible(p, s.Knowledge.Instances(name), seeInstance)
-	scaled := app.WithReplicas(record.Replicas)
+	running, err := s.AppStatus.Running(name) // after a rollback, the addresses are those of the restored revision
+	if err != nil {
+		return AppDetail{}, noApp(name, err)
+	}
+	scaled := running.WithReplicas(record.Replicas)
 	endpoints := append(s.hosts(scaled, instances), s.endpoints(scaled, instances)...)
 	return AppDetail{AppStatus: list[i], Spec: app, Instances: instances, Endpoints: endpoints, Source: record.Source.Redacted()}, nil
 }
@@ -385,15 +389,16 @@ func (s *Service) rollBackApp(ctx context.Context, p auth.Principal, r RollbackR
 		return Deployment{}, err
 	}
 	kept := append(s.keptVolumes(old), s.joinedNetworks(old)...)
+	var lost []string
 	app, changed, err := s.AppRecords.ReviseApp(ctx, r.App, p.String(), fmt.Sprintf("rollback to %d", old.Revision), func(app *workload.App) error {
-		*app = old
+		lost, *app = app.LostRestrictions(old), old
 		return nil
 	})
 	if err != nil {
 		return Deployment{}, noApp(r.App, err)
 	}
 	d := s.deployment(app, changed)
-	d.Notes = kept
+	d.Notes = append(kept, lost...)
 	return d, nil
 }
 

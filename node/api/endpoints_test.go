@@ -3,8 +3,10 @@ package api
 import (
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -104,5 +106,30 @@ func TestEndpointsAtClusterAddress(t *testing.T) {
 		if !slices.Equal(got, want) || (all[0].Hint == "") != (name == "shop") {
 			t.Errorf("%s: %q, want %q; hint %q", name, got, want, all[0].Hint)
 		}
+	}
+}
+
+// rolledBack is an app whose revision 2, which asks for a password, has been rolled back.
+type rolledBack struct{ appList }
+
+func website(revision int, access workload.WebAccess) workload.App {
+	return workload.App{Name: "shop", Revision: revision, Services: []workload.Service{{Name: "web", Replicas: 1, Web: &workload.Web{Host: "shop.test", Access: access}}}}
+}
+
+func (rolledBack) Running(string) (workload.App, error) { return website(1, workload.WebAccess{}), nil }
+
+// runningWeb is a board that runs the service web.
+type runningWeb struct{ board }
+
+func (runningWeb) Instances(string) []workload.InstanceStatus {
+	return []workload.InstanceStatus{{App: "shop", Service: "web", Slot: "1", Node: "n-1", State: workload.StateHealthy}}
+}
+
+func TestEndpointsOfTheRunningRevision(t *testing.T) {
+	failed := wantedApps{apps: map[string]workload.App{"shop": website(2, workload.WebAccess{BasicAuth: "users"})}}
+	s := &Service{Options: Options{AppRecords: failed, AppStatus: rolledBack{}, Knowledge: runningWeb{}, Self: second{}, Networking: withAddresses{}}}
+	d, err := s.getApp(t.Context(), auth.Holder("ann", auth.Rights{Role: auth.RoleAdmin}), "shop")
+	if err != nil || len(d.Endpoints) != 1 || !strings.Contains(d.Endpoints[0].Hint, "http://shop.test works too") {
+		t.Errorf("got %+v, %v", d.Endpoints, err)
 	}
 }

@@ -190,7 +190,7 @@ func (a *app) appPage(w io.Writer, d api.AppDetail) {
 	}
 	a.instanceTable(d.Instances).write(w)
 	a.endpointLines(w, d.Endpoints)
-	a.unreachableWarnings(d.AppStatus)
+	a.networkWarnings(d.AppStatus)
 }
 
 // maxEndpoints limits the list so that the page fits on one screen.

@@ -227,7 +227,7 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 	if c.Command.Name == "deploy" {
 		a.imageVolumeWarnings(c, conn, d)
 	}
-	a.unreachableWarnings(st)
+	a.networkWarnings(st)
 	return settledError(st)
 }
 
@@ -245,8 +245,11 @@ func (a *app) imageVolumeWarnings(c *ucli.Context, conn *client.HTTP, d api.Depl
 	a.warnings(notes[len(d.Notes):])
 }
 
-// unreachableWarnings warns about services of an app that cannot reach each other.
-func (a *app) unreachableWarnings(st workload.AppStatus) {
+// networkWarnings warns about services of an app that cannot reach each other, or have lost a restriction.
+func (a *app) networkWarnings(st workload.AppStatus) {
+	for _, text := range st.LostRestrictions {
+		a.notef("Warning: after the rollback, %s", sanitize(text))
+	}
 	for _, text := range st.Unreachable {
 		a.notef("Warning: %s: their network is limited to one node until piccolo is upgraded on all nodes and the app is redeployed without a custom subnet", sanitize(text))
 	}
@@ -272,7 +275,7 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 	if err != nil {
 		return err
 	}
-	a.unreachableWarnings(st)
+	a.networkWarnings(st)
 	return settledError(st)
 }
 

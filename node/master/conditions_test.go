@@ -51,4 +51,10 @@ func TestConditions(t *testing.T) {
 	if len(due) != 1 || due[0].App != "shop" || due[0].Message != "the update of app shop to revision 4 was rolled back" {
 		t.Errorf("%+v", due)
 	}
+	for state, want := range map[workload.AppState]int{workload.AppRollingBack: 1, workload.AppDegraded: 1, workload.AppStopped: 0} {
+		due := failedUpdates([]workload.AppStatus{{Name: "shop", State: state, LostRestrictions: []string{"it is open"}}})
+		if len(due) != want || want > 0 && due[0].Kind != restrictionLost {
+			t.Errorf("%s: %+v", state, due)
+		}
+	}
 }

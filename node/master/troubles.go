@@ -23,6 +23,8 @@ const (
 	backupOld     = "BackupOld"
 	outdatedFile  = "OutdatedFile"
 	addressDown   = "AddressDown"
+	// restrictionLost is raised when an automatic rollback has removed an access restriction.
+	restrictionLost = "RestrictionLost"
 	// certificateEnding is raised when a certificate supplied in a secret is about to expire. Such certificates are not
 	// renewed automatically.
 	certificateEnding = "CertificateEnding"
@@ -40,7 +42,7 @@ const (
 
 // troubleKinds lists the alert kinds that updateTroubleAlerts clears when their cause is gone.
 var troubleKinds = []string{
-	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate, addressDown,
+	nodeLost, appDown, updateFailed, masterMissing, backupOld, outdatedFile, certificateEnding, noCertificate, addressDown, restrictionLost,
 }
 
 // watchTrouble maintains one alert for each current problem in the cluster.
@@ -154,9 +156,17 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 	return due, next
 }
 
-// failedUpdates returns an alert for each app whose update was rolled back or paused.
+// failedUpdates returns an alert for each app whose update was rolled back or paused, and another if the rollback
+// removed a restriction.
 func failedUpdates(apps []workload.AppStatus) (due []workload.Alert) {
 	for _, a := range apps {
+		if len(a.LostRestrictions) > 0 && a.State != workload.AppStopped {
+			due = append(due, workload.Alert{
+				ID: alertID(restrictionLost, a.Name), Kind: restrictionLost, App: a.Name, Severity: workload.SeverityError,
+				Message: fmt.Sprintf("app %s was rolled back, so %s", a.Name, strings.Join(a.LostRestrictions, "; ")),
+				Hint:    "deploy a working revision with the restriction, or run `piccolo app stop " + a.Name + "`",
+			})
+		}
 		if what := map[workload.AppState]string{workload.AppRolledBack: "was rolled back", workload.AppPaused: "is paused"}[a.State]; what != "" {
 			message := fmt.Sprintf("the update of app %s to revision %d %s", a.Name, a.Revision, what)
 			if a.RestartFailed() {

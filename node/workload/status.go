@@ -52,6 +52,8 @@ type AppStatus struct {
 	Failing bool `json:"failing,omitempty"`
 	// Unreachable describes the services that cannot reach a service that they refer to.
 	Unreachable []string `json:"unreachable,omitempty"`
+	// LostRestrictions describes the access restrictions that an automatic rollback has removed.
+	LostRestrictions []string `json:"lost_restrictions,omitempty"`
 	// Generation is that of the AppRecord that this status describes.
 	Generation int64 `json:"generation,omitempty"`
 	// Since is when the rollout entered its state. CreatedAt and By refer to the desired revision.

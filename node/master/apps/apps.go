@@ -341,6 +341,9 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	if s.Failing = s.State == workload.AppRunning && m.opts.Failing != nil && m.opts.Failing(s.Name); s.Failing {
 		s.SetWhy(workload.Say("an instance has failed repeatedly, and has not run steadily since"))
 	}
+	if shown != record.Revision {
+		s.LostRestrictions = wanted.Value.LostRestrictions(app.Value)
+	}
 	return s
 }
 
@@ -513,6 +516,8 @@ func (m *Manager) understood(app workload.App) error {
 func (m *Manager) Adapt(app workload.App) (workload.App, []string) {
 	app, notes := m.onNetwork(app)
 	notes = append(notes, m.dataNotes(app)...)
+	before, _ := m.standing(app.Name) // zero for a new app
+	notes = append(notes, before.LostRestrictions(app)...)
 	var old *topology.OutdatedError
 	reduced, options := app.WithoutTmpfsOptions()
 	if len(options) == 0 || !errors.As(m.plannable(app), &old) || m.understood(reduced) != nil {

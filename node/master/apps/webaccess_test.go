@@ -63,6 +63,32 @@ func TestRestrictedWebsite(t *testing.T) {
 	wantError(t, app.Validate(), "invalid port 0")
 }
 
+func TestRollbackReportsLostRestriction(t *testing.T) {
+	t.Parallel()
+	c := networked(t, func(o *Options) { o.SignHost = clusterCA(t).SignHost })
+	c.newNodes()
+	board := topology.Node{ID: "n-board"}
+	open, closed := shop("a:1"), shop("a:2")
+	open.Networks = map[string]workload.Network{"default": {}}
+	closed.Networks = map[string]workload.Network{"default": {Internal: true}}
+	for _, app := range []workload.App{open, closed} {
+		app.Services[0].Spec.Networks = []workload.NetworkUse{{Name: "default"}}
+		app.Services[0].Update.FailureAction = workload.FailureRollback
+	}
+	const want = "service web is no longer limited to internal networks"
+	runtest.OK(t, c.deploy(open))
+	c.until(workload.RolloutDone, board)
+	runtest.OK(t, c.deploy(closed))
+	if _, notes := c.Adapt(open); !slices.Contains(notes, want) {
+		t.Errorf("a deploy notes %q", notes)
+	}
+	c.until(workload.RolloutRolledBack, board, "web")
+	record, _, _ := c.App("shop")
+	if lost := c.describe(record, nil).LostRestrictions; !slices.Equal(lost, []string{want}) {
+		t.Errorf("after the rollback: %q", lost)
+	}
+}
+
 func (c *cluster) putSecret(name, content string) error {
 	_, _, err := c.PutFile(c.t.Context(), workload.KindSecret, name, []byte(content), "test")
 	return err

@@ -1,0 +1,102 @@
+package workload
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// LostRestrictions describes the restrictions of network access that a has and next does not: those of websites, of
+// outbound traffic and of internal networks. It omits what next no longer serves or runs.
+func (a App) LostRestrictions(next App) (lost []string) {
+	for _, s := range next.Services {
+		old := a.Service(s.Name)
+		if old != nil && old.Spec.Egress != nil && s.Spec.Egress == nil {
+			lost = append(lost, "service "+s.Name+" is no longer limited by egress")
+		} else if old != nil && old.Spec.Egress != nil && widensEgress(old.Spec.Egress, s.Spec.Egress) {
+			lost = append(lost, "the egress of service "+s.Name+" allows more destinations")
+		}
+		if old != nil && a.confined(*old) && !next.confined(s) {
+			lost = append(lost, "service "+s.Name+" is no longer limited to internal networks")
+		}
+		if s.Web == nil {
+			continue
+		}
+		address, back := s.Web.Host+s.Web.Path, next.Revision > 0 && next.Revision < a.Revision
+		lost = append(lost, a.website(address).lost(s.Web, address, back)...)
+		if old != nil {
+			lost = append(lost, old.Web.lost(s.Web, address, back)...)
+		}
+		for _, o := range a.Services { // its requests may now go to a shorter path
+			if o.Web != nil && next.website(o.Web.Host+o.Web.Path) == s.Web {
+				lost = append(lost, o.Web.lost(s.Web, o.Web.Host+o.Web.Path, back)...)
+			}
+		}
+	}
+	slices.Sort(lost)
+	return slices.Compact(lost)
+}
+
+// confined reports whether all networks of a service are internal.
+func (a App) confined(s Service) bool {
+	return len(s.Spec.Networks) > 0 && !slices.ContainsFunc(s.Spec.Networks, func(use NetworkUse) bool { return !a.Networks[use.Name].Internal })
+}
+
+// website returns the website that serves a host name with an optional path, or nil.
+func (a App) website(address string) (found *Web) {
+	for _, s := range a.Services {
+		if w := s.Web; w != nil && strings.HasPrefix(address+"/", w.Host+w.Path+"/") && (found == nil || len(w.Path) > len(found.Path)) {
+			found = w
+		}
+	}
+	return found
+}
+
+// lost describes the restrictions of w, which may be nil, that next does not have. back means that next is older.
+func (w *Web) lost(next *Web, address string, back bool) (lost []string) {
+	if w == nil {
+		return nil
+	}
+	add := func(what string) { lost = append(lost, fmt.Sprintf("website %s %s", address, what)) }
+	switch was, now := w.Access, next.Access; {
+	case was.BasicAuth != "" && now.BasicAuth == "":
+		add("no longer requires a password")
+	case was.BasicAuth != "" && now.BasicAuth != was.BasicAuth && back:
+		add("accepts its earlier passwords again")
+	}
+	switch was, now := w.Access, next.Access; {
+	case was.AllowFrom == "":
+	case now.AllowFrom == "":
+		add("is no longer limited by allow_from")
+	case widens(was.AllowFrom, now.AllowFrom):
+		add("allows more addresses")
+	case widens(w.TrustedProxies, next.TrustedProxies):
+		add("lets more proxies state a client's address")
+	}
+	return lost
+}
+
+// widens reports whether a list of networks has an entry that the list before it does not cover.
+func widens(before, now string) bool {
+	old, _ := parseNetworks("", before) // both have been validated
+	all, _ := parseNetworks("", now)
+	return slices.ContainsFunc(all, func(p netip.Prefix) bool {
+		return !slices.ContainsFunc(old, func(o netip.Prefix) bool { return covers(o, p) })
+	})
+}
+
+func covers(outer, inner netip.Prefix) bool {
+	return outer == inner || outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
+}
+
+// widensEgress is like widens, for the entries of ContainerSpec.Egress.
+func widensEgress(before, now []string) bool {
+	return slices.ContainsFunc(now, func(entry string) bool {
+		d, _ := ParseEgress(entry) // both have been validated
+		return !slices.ContainsFunc(before, func(entry string) bool {
+			o, _ := ParseEgress(entry)
+			return covers(o.To, d.To) && (o.Port == 0 || o.Port == d.Port)
+		})
+	})
+}

@@ -1,0 +1,56 @@
+package workload
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestLostRestrictions(t *testing.T) {
+	before := App{Revision: 2, Networks: map[string]Network{"back": {Internal: true}}, Services: []Service{
+		{Name: "admin", Web: &Web{Host: "shop", Path: "/admin", Access: WebAccess{BasicAuth: "users", AllowFrom: "10.0.0.0/24"}}},
+		{Name: "db", Spec: ContainerSpec{Networks: []NetworkUse{{Name: "back"}}}},
+		{Name: "web", Web: &Web{Host: "shop"}, Spec: ContainerSpec{Egress: []string{"10.0.0.0/24", "internet:443"}}},
+	}}
+	const both = "website shop/admin is no longer limited by allow_from; website shop/admin no longer requires a password"
+	for _, c := range []struct {
+		change func(a *App, admin *Web)
+		want   string
+	}{
+		{func(*App, *Web) {}, ""},
+		{func(a *App, _ *Web) { a.Services = a.Services[1:2] }, ""},
+		{func(a *App, _ *Web) { a.Services[0].Name = "renamed" }, ""},
+		{func(_ *App, w *Web) { w.Access.AllowFrom, w.Access.BasicAuth = "10.0.0.7", "newer" }, ""},
+		{func(a *App, _ *Web) { a.Services[2].Spec.Egress = []string{"10.0.0.7:80", "internet:443"} }, ""},
+		{func(_ *App, w *Web) { w.Access = WebAccess{} }, both},
+		{func(a *App, _ *Web) { a.Services = a.Services[1:] }, both},
+		{func(a *App, _ *Web) { a.Services[1].Web = &Web{Host: "shop", Path: "/admin/db"} }, strings.ReplaceAll(both, "admin", "admin/db")},
+		{func(a *App, w *Web) { a.Services, w.Host, w.Access.BasicAuth = a.Services[:1], "new", "" }, "website new/admin no longer requires a password"},
+		{func(_ *App, w *Web) { w.Access.AllowFrom = "10.0.0.0/8" }, "website shop/admin allows more addresses"},
+		{func(_ *App, w *Web) { w.TrustedProxies = "10.1.0.1" }, "website shop/admin lets more proxies state a client's address"},
+		{func(a *App, w *Web) { a.Revision, w.Access.BasicAuth = 1, "older" }, "website shop/admin accepts its earlier passwords again"},
+		{func(a *App, _ *Web) { a.Services[2].Spec.Egress = nil }, "service web is no longer limited by egress"},
+		{func(a *App, _ *Web) { a.Services[2].Spec.Egress = []string{"internet"} }, "the egress of service web allows more destinations"},
+		{func(a *App, _ *Web) { a.Networks["back"] = Network{} }, "service db is no longer limited to internal networks"},
+	} {
+		next := before.Clone()
+		c.change(&next, next.Services[0].Web)
+		if got := strings.Join(before.LostRestrictions(next), "; "); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestProbesUseTheWebsitesName(t *testing.T) {
+	s := Service{Web: &Web{Host: "shop.test", Port: 80}, Spec: ContainerSpec{
+		Live: &HealthCheck{Test: []string{"HTTP", "8080/health"}}, Ready: &HealthCheck{Test: []string{"HTTPS", "80"}},
+	}}
+	i := App{}.Instance(s)
+	got := Plan{Instances: []Instance{i}}.OnNode()[0].Spec
+	if len(got.Live.Test) != 2 || !slices.Equal(got.Ready.Test, []string{"HTTPS", "80", "shop.test"}) || !got.Ready.Dials() || len(s.Spec.Ready.Test) != 2 {
+		t.Errorf("the node probes %q and %q, and the plan has %q", got.Live.Test, got.Ready.Test, s.Spec.Ready.Test)
+	}
+	if i.Requires().Format != 4 || (Web{TLS: true}).Requires().Format != 4 {
+		t.Error("HTTPS does not require format 4")
+	}
+}
