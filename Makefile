@@ -81,7 +81,7 @@ test-32bit: ## Test files above 2 GiB as a 32-bit program
 # Everything is built and synced first: a compiler or a large write-back next to a test stalls its etcd.
 # TestIoT needs two CPUs for itself, so it runs alone, even if another test has failed.
 test-lab: build ## Run the tests with real Podman, systemd and several hosts (root)
-	scripts/deps lab rootfs release
+	scripts/deps lab rootfs release web
 	scripts/lab/prepare
 	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^TestIoT$$' $(call only,lab); status=$$?; \
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status

@@ -48,7 +48,8 @@ func (d *daemon) Apply(p workload.Plan) error {
 	d.logs.setPlan(p)
 	if d.network != nil {
 		d.network.SetPlan(p.Network, p.Instances)
-		d.setWebRoutes(p.Network)
+		d.web.Update(d.network.State)
+		wake.Up(d.hostsChanged)
 		d.addresses.SetPlan(p.Network)
 	}
 	if err := d.mesh.SetPlan(p.Revision); err != nil {

@@ -49,7 +49,7 @@ func (d *daemon) buildNetwork(context.Context) error {
 		Warn: func(message, hint string) { d.agent.Warn(paths.AlertTunnel, message, hint) }, Logger: d.opts.Logger,
 	})
 	d.endpoints = endpoints.New(endpoints.Options{
-		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: func() { d.network.Refresh() }, Logger: d.opts.Logger,
+		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: d.endpointsChanged, Logger: d.opts.Logger,
 	})
 	d.network = network.New(network.Options{
 		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: func() error { return repair.Forward(d.opts.Start) }, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken,
@@ -224,18 +224,10 @@ func (d *daemon) buildWeb() {
 	d.web = web.New(web.Options{HTTP: ":80", HTTPS: ":443", Certificate: d.files.Certificate, Passwords: d.files.Passwords, OnListen: d.webListens, Logger: d.opts.Logger})
 }
 
-// setWebRoutes updates the proxy routes from a plan. n is nil if there is no cluster network.
-func (d *daemon) setWebRoutes(n *workload.ClusterNetwork) {
-	routes := map[string]web.Route{}
-	if n != nil && n.Slot > 0 {
-		for _, v := range n.Services {
-			if v.Web != nil {
-				routes[v.Web.Host+v.Web.Path] = web.Route{Web: *v.Web, To: netip.AddrPortFrom(n.Range.Service(v.Number), uint16(v.Web.Target()))}
-			}
-		}
-	}
-	d.web.Set(routes)
-	wake.Up(d.hostsChanged)
+// endpointsChanged is called when the readiness of an instance or a node may have changed.
+func (d *daemon) endpointsChanged() {
+	d.network.Refresh()
+	d.web.Update(d.network.State)
 }
 
 // localHosts returns the .local names to announce while this node holds a cluster address.

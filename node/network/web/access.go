@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
+	"encoding/binary"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -19,10 +20,10 @@ import (
 )
 
 const (
-	// A client may send maxGuesses wrong passwords, and then one for each guessPause.
+	// A client may send maxGuesses different wrong passwords for a user, and then one for each guessPause.
 	maxGuesses = 10
 	guessPause = 5 * time.Second
-	// maxGuessers is the number of such clients that a node remembers.
+	// maxGuessers limits the guessers that a node remembers, separately for known and unknown users.
 	maxGuessers = 1024
 )
 
@@ -45,7 +46,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, site workload.Web
 	}
 	status := http.StatusUnauthorized
 	if name, password, sent := r.BasicAuth(); sent {
-		status = s.guard.check(r.Context(), from.client, users[name], password)
+		status = s.guard.check(r.Context(), guesserOf(from.client, site.Access, name), users[name], password)
 	}
 	switch status {
 	case http.StatusUnauthorized:
@@ -78,50 +79,81 @@ func (u *user) knows(sum [sha256.Size]byte) bool {
 type guard struct {
 	hashing chan struct{} // capacity 1
 
-	mu       sync.Mutex
-	guessers *simplelru.LRU // *rate.Limiter by netip.Prefix
+	mu sync.Mutex
+	// known and unknown hold *guesses by guesser. They are separate so that invented names cannot evict a user's entry.
+	known, unknown *simplelru.LRU
 }
 
 func newGuard() *guard {
-	guessers, _ := simplelru.NewLRU(maxGuessers, nil) // the size is valid
-	return &guard{hashing: make(chan struct{}, 1), guessers: guessers}
+	known, _ := simplelru.NewLRU(maxGuessers, nil) // the size is valid
+	unknown, _ := simplelru.NewLRU(maxGuessers, nil)
+	return &guard{hashing: make(chan struct{}, 1), known: known, unknown: unknown}
 }
 
-// guessesOf returns a client's remaining guesses. An IPv6 client can use any address of its network.
-func (g *guard) guessesOf(client netip.Addr) *rate.Limiter {
-	key, _ := client.Prefix(min(client.BitLen(), 64)) // the length is valid
+// guesser identifies a client that logs in as one user of one version of a secret. Many people can share an address.
+type guesser struct {
+	network         netip.Prefix
+	secret, version string
+	user            [sha256.Size]byte // a hash, because the client chooses the name's length
+}
+
+func guesserOf(client netip.Addr, a workload.WebAccess, name string) guesser {
+	network, _ := client.Prefix(min(client.BitLen(), 64)) // an IPv6 client can use any address of its network
+	return guesser{network, a.BasicAuth, a.Version, sha256.Sum256([]byte(name))}
+}
+
+// guesses is the state of a guesser.
+type guesses struct {
+	mu   sync.Mutex
+	left *rate.Limiter
+	// wrong holds fingerprints of the latest wrong passwords. Repeating one, as a device with an old password does, reveals
+	// nothing, and so is not counted.
+	wrong []uint64
+}
+
+func (g *guard) guessesOf(who guesser, known bool) *guesses {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	left, ok := g.guessers.Get(key)
-	if !ok {
-		left = rate.NewLimiter(rate.Every(guessPause), maxGuesses)
-		g.guessers.Add(key, left)
+	all := g.unknown
+	if known {
+		all = g.known
 	}
-	return left.(*rate.Limiter)
+	found, ok := all.Get(who)
+	if !ok {
+		found = &guesses{left: rate.NewLimiter(rate.Every(guessPause), maxGuesses)}
+		all.Add(who, found)
+	}
+	return found.(*guesses)
 }
 
 // check returns the HTTP status for a password. u is nil for an unknown user.
-func (g *guard) check(ctx context.Context, client netip.Addr, u *user, password string) int {
-	left, sum := g.guessesOf(client), sha256.Sum256([]byte(password))
-	needsHash := func() bool { return left.Tokens() >= 1 && u != nil && u.hash != nil && !u.knows(sum) }
-	if needsHash() {
+func (g *guard) check(ctx context.Context, who guesser, u *user, password string) int {
+	tried, sum := g.guessesOf(who, u != nil), sha256.Sum256([]byte(password))
+	fingerprint := binary.BigEndian.Uint64(sum[:])
+	tried.mu.Lock()
+	defer tried.mu.Unlock()
+	switch {
+	case slices.Contains(tried.wrong, fingerprint):
+		return http.StatusUnauthorized
+	case tried.left.Tokens() < 1: // also for the right password, or guessing could continue
+		return http.StatusTooManyRequests
+	case u == nil:
+	case u.knows(sum):
+		return http.StatusOK
+	case u.hash != nil:
 		select {
 		case g.hashing <- struct{}{}:
 			defer func() { <-g.hashing }()
 		case <-ctx.Done():
 			return http.StatusTooManyRequests
 		}
-		if needsHash() && bcrypt.CompareHashAndPassword(u.hash, []byte(password)) == nil {
+		if bcrypt.CompareHashAndPassword(u.hash, []byte(password)) == nil {
 			u.known.Store(&sum)
+			return http.StatusOK
 		}
 	}
-	switch {
-	case left.Tokens() < 1: // also for the right password, or guessing could continue
-		return http.StatusTooManyRequests
-	case u != nil && u.knows(sum):
-		return http.StatusOK
-	}
-	left.Reserve()
+	tried.left.Reserve()
+	tried.wrong = append(tried.wrong[max(0, len(tried.wrong)+1-maxGuesses):], fingerprint)
 	return http.StatusUnauthorized
 }
 

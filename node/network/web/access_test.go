@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
+	"strconv"
 	"testing"
 
 	"golang.org/x/crypto/bcrypt"
@@ -32,12 +32,12 @@ func TestAccess(t *testing.T) {
 		return []byte(secrets[a.Version]), nil
 	}})
 	use := func(version string) (missing bool) {
-		to := netip.MustParseAddrPort(service.Listener.Addr().String())
+		to := at(service.Listener)
 		s.Set(map[string]Route{
 			"shop":       {To: to},
-			"shop/admin": {to, workload.Web{Path: "/admin", Access: workload.WebAccess{BasicAuth: "users", Version: version}}},
-			"lan":        {to, workload.Web{TrustedProxies: "10.0.0.1", Access: workload.WebAccess{AllowFrom: "10.0.0.0/24,fd00::/8"}}},
-			"both":       {to, workload.Web{Access: workload.WebAccess{AllowFrom: "10.0.0.2", BasicAuth: "users", Version: version}}},
+			"shop/admin": {To: to, Web: workload.Web{Path: "/admin", Access: workload.WebAccess{BasicAuth: "users", Version: version}}},
+			"lan":        {To: to, Web: workload.Web{TrustedProxies: "10.0.0.1", Access: workload.WebAccess{AllowFrom: "10.0.0.0/24,fd00::/8"}}},
+			"both":       {To: to, Web: workload.Web{Access: workload.WebAccess{AllowFrom: "10.0.0.2", BasicAuth: "users", Version: version}}},
 		})
 		return s.loadUsers(t.Context())
 	}
@@ -79,10 +79,33 @@ func TestAccess(t *testing.T) {
 	}
 	want(401, get(admin, inside, "", "bob", "wrong"))
 
-	runtest.Until(t, "wrong passwords block the client's network", func() bool {
-		return get(admin, "[2001:db8::1]", "", "ann", "wrong") == 429 && get(admin, "[2001:db8::2]", "", "ann", "pla:in") == 429
-	})
+	for range 3 * maxGuesses { // devices with old passwords
+		for _, login := range [][]string{{"ann", "old"}, {"ann", "older"}, {"bob", "old"}, {"left", "old"}} {
+			want(401, get(admin, outside, "", login...))
+		}
+	}
+	want(200, get(admin, outside, "", "ann", "pla:in"))
+	want(200, get(admin, outside, "", "bob", "hashed"))
+
+	guess := 0
+	blocked := func(name string) bool {
+		for range 2 * maxGuesses {
+			guess++
+			get(admin, "[2001:db8::1]", "", name, strconv.Itoa(guess))
+		}
+		return get(admin, "[2001:db8::2]", "", name, "pla:in") == 429
+	}
+	runtest.Until(t, "wrong passwords block the user in the client's network", func() bool { return blocked("ann") })
+	runtest.Until(t, "an unknown user is treated alike", func() bool { return blocked("eve" + strconv.Itoa(guess)) })
+	want(200, get(admin, "[2001:db8::1]", "", "bob", "hashed"))
 	want(200, get(admin, inside, "", "ann", "pla:in"))
+	known := s.guard.known.Len()
+	for i := range 2 * maxGuessers {
+		get(admin, "[2001:db8::1]", "", strconv.Itoa(i), "guess")
+	}
+	if s.guard.known.Len() != known || s.guard.unknown.Len() != maxGuessers {
+		t.Errorf("after invented names: %d entries for users, %d for others", s.guard.known.Len(), s.guard.unknown.Len())
+	}
 
 	for _, version := range []string{"2", "damaged"} {
 		if !use(version) {
@@ -90,8 +113,8 @@ func TestAccess(t *testing.T) {
 		}
 		want(503, get(admin, inside, "", "ann", "pla:in"))
 	}
-	secrets["2"] = "ann:new"
+	secrets["2"] = "ann:old"
 	use("2")
-	want(200, get(admin, inside, "", "ann", "new"))
+	want(200, get(admin, outside, "", "ann", "old"))
 	want(401, get(admin, inside, "", "bob", "hashed"))
 }

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http/httptest"
-	"net/netip"
 	"testing"
 	"time"
 
@@ -45,7 +44,7 @@ func TestProxyBudget(t *testing.T) {
 		}
 	}()
 	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
-	s.Set(map[string]Route{"shop": {To: netip.MustParseAddrPort(service.Addr().String())}})
+	s.Set(map[string]Route{"shop": {To: at(service)}})
 	front := httptest.NewServer(s)
 	defer front.Close()
 	c, err := net.Dial("tcp", front.Listener.Addr().String())

@@ -19,9 +19,9 @@ type origin struct {
 }
 
 // originOf returns a request's origin. It honors X-Forwarded headers only from the host's trusted proxies.
-func originOf(r *http.Request, w workload.Web) origin {
+func originOf(r *http.Request, host string, w workload.Web) origin {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr)
-	o := origin{client: peer.Addr().Unmap().WithZone(""), scheme: "http", host: r.Host}
+	o := origin{client: peer.Addr().Unmap().WithZone(""), scheme: "http", host: host}
 	if r.TLS != nil {
 		o.scheme = "https"
 	}

@@ -10,10 +10,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/netip"
 	"net/url"
 	"path"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +20,6 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"golang.org/x/net/netutil"
 
-	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -42,12 +39,6 @@ const (
 	maxPause = time.Minute
 )
 
-// Route is the destination of the requests for a host, or for a path of it.
-type Route struct {
-	To  netip.AddrPort
-	Web workload.Web
-}
-
 // Options configures a Server. All fields are required.
 type Options struct {
 	// HTTP and HTTPS are the listen addresses, such as ":80" and ":443".
@@ -63,10 +54,13 @@ type Options struct {
 
 // Server proxies requests for the hosts that have a route. It listens only while there are routes.
 type Server struct {
-	opts    Options
-	wake    chan struct{} // capacity 1
-	forward http.Handler
-	guard   *guard
+	opts      Options
+	wake      chan struct{} // capacity 1
+	forward   http.Handler
+	transport *transport
+	guard     *guard
+	// updating serializes Update.
+	updating sync.Mutex
 
 	mu sync.RWMutex
 	// routes and certificates are keyed by lowercase host name. A host's routes are in descending order of their paths.
@@ -78,32 +72,19 @@ type Server struct {
 
 // New returns a Server. Call Run to start it.
 func New(o Options) *Server {
-	return &Server{opts: o, wake: make(chan struct{}, 1), forward: forwarder(o.Logger), guard: newGuard()}
-}
-
-// Set replaces the routes. Each key is a host name followed by the route's path, if it has one.
-func (s *Server) Set(all map[string]Route) {
-	routes := map[string][]Route{}
-	for _, key := range slices.Backward(slices.Sorted(maps.Keys(all))) {
-		host, _, _ := strings.Cut(key, "/")
-		routes[host] = append(routes[host], all[key])
-	}
-	s.mu.Lock()
-	same := reflect.DeepEqual(s.routes, routes)
-	s.routes = routes
-	s.mu.Unlock()
-	if !same {
-		wake.Up(s.wake)
-	}
+	s := &Server{opts: o, wake: make(chan struct{}, 1), guard: newGuard()}
+	s.transport = newTransport(s.current)
+	s.forward = forwarder(s.transport, o.Logger)
+	return s
 }
 
 // ServeHTTP proxies a request to the service for its host.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	name := r.Host
-	if host, _, err := net.SplitHostPort(name); err == nil {
-		name = host
+	name, host := splitHost(r.Host)
+	if r.URL.Opaque != "" { // an opaque target would reach the service unchecked
+		http.Error(w, "The request has an invalid path.", http.StatusBadRequest)
+		return
 	}
-	name = workload.CleanHost(name)
 	s.mu.RLock()
 	routes := s.routes[name]
 	_, secure := s.certificates[name]
@@ -114,11 +95,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	// A route must match with and without dot segments, because the service may or may not resolve them.
 	at := slices.IndexFunc(routes, func(route Route) bool {
-		prefix := route.Web.Path + "/"
-		return prefix == "/" || strings.HasPrefix(r.URL.Path+"/", prefix) && strings.HasPrefix(path.Clean(r.URL.Path)+"/", prefix)
+		return route.Web.Path == "" || within(r.URL.Path, route.Web.Path) && within(path.Clean(r.URL.Path), route.Web.Path)
 	})
 	route := routes[max(at, 0)] // all routes of a host have the same certificate and challenge
-	from := originOf(r, route.Web)
+	from := originOf(r, host, route.Web)
+	guarded := slices.ContainsFunc(routes, func(other Route) bool { return other.differs(route) })
 	switch {
 	case route.Web.Challenge != nil && r.URL.Path == workload.ChallengePath+route.Web.Challenge.Token:
 		_, _ = io.WriteString(w, route.Web.Challenge.Response) // the ACME server retries
@@ -129,10 +110,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case at < 0:
 		http.Error(w, "No service is configured for this path.", http.StatusNotFound)
 		return
+	case guarded && ambiguous(r.URL, routes, route):
+		http.Error(w, "This path could refer to a restricted part of the website. Use its plain spelling.", http.StatusBadRequest)
+		return
 	case !s.admit(w, r, route.Web, from):
 		return
 	}
-	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, request{route, from})))
+	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, &request{route, from, name, host, guarded})))
 }
 
 // Run listens while there are routes, until ctx is canceled.
@@ -310,7 +294,7 @@ const (
 	// idleConnTimeout is shorter than the idle timeout of common servers. A request is lost if the server closes the
 	// connection just as it is sent.
 	idleConnTimeout = 3 * time.Second
-	// maxIdleConns applies to each service. With more concurrent requests than this, some need a new connection.
+	// maxIdleConns applies to each instance. With more concurrent requests than this, some need a new connection.
 	// Each closed connection stays in the kernel's connection tracking table for two minutes.
 	maxIdleConns = 256
 	copyBytes    = 32 << 10
@@ -326,6 +310,10 @@ type target struct{}
 type request struct {
 	route Route
 	from  origin
+	// host is the website's name, and hostHeader may also have a port.
+	host, hostHeader string
+	// guarded means that another route of the host has a restriction that the request has not passed.
+	guarded bool
 }
 
 // buffers is a pool of buffers for copying bodies.
@@ -341,19 +329,28 @@ func (b *buffers) Get() []byte {
 func (b *buffers) Put(buf []byte) { b.pool.Put((*[copyBytes]byte)(buf)) }
 
 // forwarder returns a proxy that sends each request to the route in its context.
-func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
+func forwarder(t *transport, logger *slog.Logger) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			known := r.In.Context().Value(target{}).(request)
-			r.SetURL(&url.URL{Scheme: "http", Host: known.route.To.String()})
-			r.Out.Host = r.In.Host
+			known := r.In.Context().Value(target{}).(*request)
+			r.SetURL(&url.URL{Scheme: "http"}) // the transport picks the instance
+			r.Out.Host = known.hostHeader
 			r.Out.URL.RawQuery = r.In.URL.RawQuery // unmodified, since an app may parse it differently
 			known.from.setHeaders(r.Out.Header)
 			if known.route.Web.Access.BasicAuth != "" {
 				r.Out.Header.Del("Authorization") // other websites may have the same users
 			}
+			if known.guarded { // some frameworks use these instead of the path
+				r.Out.Header.Del("X-Original-Url")
+				r.Out.Header.Del("X-Rewrite-Url")
+			}
+			// After an upgrade to HTTP/2, the client could request any host and path on the same connection.
+			if strings.Contains(strings.ToLower(r.Out.Header.Get("Upgrade")), "h2") {
+				r.Out.Header.Del("Upgrade")
+				r.Out.Header.Del("Connection")
+			}
 		},
-		Transport:      newTransport(),
+		Transport:      t,
 		ModifyResponse: grpcStatusAsTrailer,
 		FlushInterval:  flushDelay,
 		BufferPool:     &buffers{},
@@ -366,12 +363,4 @@ func forwarder(logger *slog.Logger) *httputil.ReverseProxy {
 			http.Error(w, "The service behind this address is not responding. Run `piccolo network show` for details.", http.StatusBadGateway)
 		},
 	}
-}
-
-// dial connects to a service, with retries. Nothing has been sent yet, so each attempt may safely reach a different
-// instance.
-func dial(ctx context.Context, network, address string) (net.Conn, error) {
-	return backoff.Retry(ctx, func() (net.Conn, error) {
-		return (&net.Dialer{Timeout: dialTime}).DialContext(ctx, network, address)
-	}, backoff.WithBackOff(backoff.NewConstantBackOff(dialPause)), backoff.WithMaxElapsedTime(dialTimeout))
 }

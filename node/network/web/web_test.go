@@ -29,6 +29,11 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
+// at returns the instance that a listener stands for.
+func at(l net.Listener) []Instance {
+	return []Instance{{Address: netip.MustParseAddrPort(l.Addr().String())}}
+}
+
 // through sends a request for a host by way of a proxy.
 func through(t *testing.T, proxy, method, host, path string, body io.Reader) (*http.Response, string) {
 	t.Helper()
@@ -74,10 +79,10 @@ func TestProxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	gone := netip.MustParseAddrPort(nobody.Addr().String())
+	gone := at(nobody)
 	nobody.Close()
 	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
-	to := netip.MustParseAddrPort(service.Listener.Addr().String())
+	to := at(service.Listener)
 	s.Set(map[string]Route{"shop.example.org": {To: to}, "gone.example.org": {To: gone}})
 	front := httptest.NewServer(s)
 	defer front.Close()
@@ -139,7 +144,7 @@ func TestBurstsReuseConnections(t *testing.T) {
 	service.Start()
 	defer service.Close()
 	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
-	s.Set(map[string]Route{"shop": {To: netip.MustParseAddrPort(service.Listener.Addr().String())}})
+	s.Set(map[string]Route{"shop": {To: at(service.Listener)}})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for range complete {
@@ -182,7 +187,7 @@ func TestListen(t *testing.T) {
 		Certificate: func(_ context.Context, w workload.Web) ([]byte, error) { return selfSigned(t, w.Host), nil },
 	})
 	runtest.Run(t, "server", s.Run)
-	route := Route{To: netip.MustParseAddrPort(service.Listener.Addr().String()), Web: workload.Web{Host: "shop.example.org", Certificate: "1", Trusted: true}}
+	route := Route{To: at(service.Listener), Web: workload.Web{Host: "shop.example.org", Certificate: "1", Trusted: true}}
 	s.Set(map[string]Route{"shop.example.org": route})
 	if err := <-trouble; !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("with a port that is taken: %v", err)
@@ -246,7 +251,7 @@ func TestTrustedProxies(t *testing.T) {
 	}))
 	defer service.Close()
 	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
-	s.Set(map[string]Route{"shop": {To: netip.MustParseAddrPort(service.Listener.Addr().String()), Web: workload.Web{Trusted: true, TrustedProxies: "10.0.0.2,10.1.0.0/16"}}})
+	s.Set(map[string]Route{"shop": {To: at(service.Listener), Web: workload.Web{Trusted: true, TrustedProxies: "10.0.0.2,10.1.0.0/16"}}})
 	s.certificates = map[string]certificate{"shop": {}}
 	for _, c := range []struct{ name, peer, url, proto, chain, want string }{
 		{"a proxy that ends TLS", "10.0.0.2", "http://shop/", "https", "192.0.2.7", "[https] [192.0.2.7] [192.0.2.7]"},
@@ -284,7 +289,7 @@ func TestHTTP2Service(t *testing.T) {
 	service.Start()
 	defer service.Close()
 	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
-	to := netip.MustParseAddrPort(service.Listener.Addr().String())
+	to := at(service.Listener)
 	s.Set(map[string]Route{"plain": {To: to}, "h2c": {To: to, Web: workload.Web{H2C: true}}})
 	f := s.open()
 	defer f.close()
@@ -316,7 +321,7 @@ func TestHTTP2Service(t *testing.T) {
 func TestRoutesByPath(t *testing.T) {
 	s, routes := New(Options{Logger: slog.New(slog.DiscardHandler)}), map[string]Route{}
 	s.forward = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.WriteString(w, "to "+r.Context().Value(target{}).(request).route.Web.Path)
+		_, _ = io.WriteString(w, "to "+r.Context().Value(target{}).(*request).route.Web.Path)
 	})
 	challenge := &workload.Challenge{Token: "token", Response: "proof"}
 	for _, w := range []workload.Web{
