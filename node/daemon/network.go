@@ -53,7 +53,7 @@ func (d *daemon) buildNetwork(context.Context) error {
 	})
 	d.network = network.New(network.Options{
 		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: func() error { return repair.Forward(d.opts.Start) }, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken,
-		OnFailure: d.networkFailed, Logger: d.opts.Logger,
+		LANAddress: d.lanAddress, OnFailure: d.networkFailed, Logger: d.opts.Logger,
 	})
 	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, OnChange: d.addressesChanged, Logger: d.opts.Logger})
 	return nil
@@ -228,6 +228,17 @@ func (d *daemon) buildWeb() {
 func (d *daemon) endpointsChanged() {
 	d.network.Refresh()
 	d.web.Update(d.network.State)
+}
+
+// lanAddress returns the private address at which other nodes reach a node directly, or the zero value. A public one may
+// belong to its router.
+func (d *daemon) lanAddress(id string) netip.Addr {
+	for _, n := range d.agent.View().Nodes {
+		if a, _ := netip.ParseAddr(n.IP); n.ID == id && n.TunnelIP == "" && a.IsPrivate() {
+			return a
+		}
+	}
+	return netip.Addr{}
 }
 
 // localHosts returns the .local names to announce while this node holds a cluster address.

@@ -77,7 +77,7 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		handshake(s)
 	}
 	namesErr := k.names.set(ctx, s) // the rest works without DNS
-	s = k.publish(s)
+	s = k.withLAN(k.publish(s))
 	if table := s.Table(); table != k.table {
 		if err := nft(ctx, table); err != nil {
 			return err
@@ -86,6 +86,20 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 	}
 	k.partial = false
 	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget))
+}
+
+// withLAN returns s with the other nodes' addresses, if its rules need them.
+func (k *kernel) withLAN(s rules.State) rules.State {
+	if !s.ChecksClients() {
+		return s
+	}
+	s.LAN = map[netip.Addr]int{}
+	for _, n := range s.Network.Nodes {
+		if a := k.opts.LANAddress(n.ID); a.IsValid() && n.Slot != s.Network.Slot {
+			s.LAN[a] = n.Slot
+		}
+	}
+	return s
 }
 
 // connect configures the tunnel's peers and reports whether they changed. It recreates a missing tunnel, whose process

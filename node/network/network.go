@@ -34,6 +34,8 @@ type Options struct {
 	Forward func() error
 	// Address returns another node's tunnel address, or the zero value if it is unknown.
 	Address func(node string) netip.AddrPort
+	// LANAddress returns another node's own address on a private network, or the zero value.
+	LANAddress func(node string) netip.Addr
 	// Behind reports whether this node is behind NAT, and so reachable only through tunnels that it opens.
 	Behind func() bool
 	// Relay returns the node that relays traffic to the given node while the direct link is down, or "" for a direct

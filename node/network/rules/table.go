@@ -41,6 +41,8 @@ type State struct {
 	Away, Unreachable, Lost []int
 	// HostUDP lists the UDP ports that Podman publishes for this node's running instances.
 	HostUDP []HostPort
+	// LAN holds the slots of the other nodes by their own addresses. It is needed only if ChecksClients is true.
+	LAN map[netip.Addr]int
 }
 
 // HostPort is a port that an instance publishes on this node only.
@@ -190,6 +192,7 @@ func (s State) translation(w func(string, ...any)) {
 	w("\t}")
 	w("\tchain prerouting {\n\t\ttype nat hook prerouting priority dstnat - 10; policy accept;")
 	w("\t\tip saddr %s ip daddr %s jump to_service", s.Ranges(), s.Network.Range.Services())
+	s.websites(w)
 	w("\t\tip daddr != 127.0.0.0/8 fib daddr type local jump to_port\n\t}")
 	w("\tchain probe {\n\t\ttype filter hook output priority raw; policy accept;\n\t\tmeta mark %#x notrack tcp sport set tcp sport ^ %d\n\t}", Probe, ProbePortMask)
 	w("\tchain output {\n\t\ttype nat hook output priority -110; policy accept;")
