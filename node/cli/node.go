@@ -463,7 +463,7 @@ func (a *app) volumesOn(ctx context.Context, conn *client.HTTP, n topology.Node)
 	warning, protected := volume.RemovalWarning(ctx, conn, n.Name)
 	var names, restores []string
 	for _, v := range volumes {
-		if v.Node == n.ID && v.App != "" && !v.Floating && !v.Old && !protected[v.Ref()] {
+		if v.Node == n.ID && v.App != "" && v.Target == "" && !v.Floating && !v.Old && !protected[v.Ref()] {
 			names = append(names, v.Ref())
 		}
 	}

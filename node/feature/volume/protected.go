@@ -197,12 +197,15 @@ func describeTakeover(volume string, t disk.Takeover) string {
 		volume, t.Node, t.Written.Local().Format(time.DateTime), time.Since(t.Written).Round(time.Second), t.Writer)
 }
 
-// RemovalWarning describes what protected volumes lose with a node, if anything. It also returns the names of all of them.
+// RemovalWarning describes what protected and anonymous volumes lose with a node. It also returns the names of all protected ones.
 func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string, protected map[string]bool) {
 	list, _ := List.Call(ctx, c, VolumeQuery{}) // older masters have no protected volumes
 	protected = map[string]bool{}
-	var names, histories []string
+	var names, histories, anonymous []string
 	for _, v := range list {
+		if v.Target != "" && v.NodeName == node {
+			anonymous = append(anonymous, v.Ref())
+		}
 		if v.Disk == nil {
 			continue
 		}
@@ -221,6 +224,9 @@ func RemovalWarning(ctx context.Context, c op.Doer, node string) (warning string
 	}
 	if len(histories) > 0 {
 		warning += fmt.Sprintf(" The history and snapshots of %s on this node will be lost.", strings.Join(histories, ", "))
+	}
+	if len(anonymous) > 0 {
+		warning += fmt.Sprintf(" Only this node has the anonymous volumes %s: to keep them, drain it and run `piccolo volume restore` first.", strings.Join(anonymous, ", "))
 	}
 	return warning, protected
 }
