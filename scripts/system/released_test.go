@@ -237,7 +237,7 @@ func (c *cluster) checkFormat2(r released) {
 func (c *cluster) checkFormat3() {
 	master, sub := c.Board(1), c.Board(2)
 	c.piccolo(master, ok(regexp.QuoteMeta("web: serving on [::]:8080")), "logs --previous mill/wheel")
-	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --key /root/recovery.key")
+	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --key /root/recovery.key --at 2026-12-30T08:12:00Z")
 	c.expect(master, ok(), "bash", "-o", "pipefail", "-c", "piccolo volume export piccolo-mill-flour - | tar -xO ./noise | cmp - /srv/piccolo-apps/mill/sacks/noise")
 	for from, status := range map[*lab.Board]string{master: "403", sub: "401"} {
 		c.Eventually(ready, "the website answers "+from.Name+" with "+status, func() error {

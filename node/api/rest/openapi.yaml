@@ -2107,7 +2107,7 @@ paths:
       x-permission: volumes:takeover
   /api/v1/volumes/copies:
     get:
-      description: Lists the named volumes and writable bind mounts on each node, including old copies and those of removed apps.
+      description: Lists the volumes and writable bind mounts on each node, including old copies and those of removed apps.
       operationId: listVolumeCopies
       parameters:
         - {description: '`app` limits the list to one app.', in: query, name: app, schema: {type: string}}
@@ -4047,6 +4047,7 @@ components:
         degraded: {description: '`degraded` counts the live nodes that some other nodes cannot reach.', type: integer}
         down: {description: '`down` has a sentence for each service without a ready instance.', items: {type: string}, type: array}
         nodes: {additionalProperties: {type: integer}, description: '`nodes` counts the nodes by state.', propertyNames: {$ref: '#/components/schemas/NodeStatus'}, type: object}
+        old_copies: {description: '`old_copies` lists the anonymous volumes, as APP/VOLUME, that services have left behind.', items: {type: string}, type: array}
         running: {type: integer}
         self: {$ref: '#/components/schemas/Self'}
         unprotected: {description: '`unprotected` lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.', items: {type: string}, type: array}
@@ -4354,13 +4355,15 @@ components:
         disk: {$ref: '#/components/schemas/DiskInfo', description: '`disk` is set for a protected volume. `node` is then its writer.'}
         external: {type: boolean}
         floating: {description: '`floating` means that the service may start on another node with an empty volume.', type: boolean}
+        left: {description: '`left` is when an anonymous volume became an old copy.', format: date-time, type: string}
         missing: {description: '`missing` means that the node was asked for `bytes`, and does not have the files.', type: boolean}
         name: {description: '`name` is the Podman name. `app` and `volume` identify the volume in a Compose file, and are empty if no app revision defines it anymore.', type: string}
         node: {type: string}
         node_name: {type: string}
-        old: {description: '`old` means that the volume has moved to another node. No service uses this copy again.', type: boolean}
+        old: {description: '`old` means that the volume or its service has moved to another node. No service uses this copy again by itself.', type: boolean}
         path: {description: '`path` is the host path of a bind mount.', type: string}
         replaced: {description: '`replaced` lists the paths of the earlier contents that imports, moves and restores have kept. It comes with `bytes`.', items: {type: string}, type: array}
+        target: {description: '`target` is the path in the container of an anonymous volume.', type: string}
         used_by: {description: '`used_by` lists the instances in the node''s plan that mount the volume.', items: {type: string}, type: array}
         volume: {type: string}
       required: [name, node, node_name]
