@@ -22,6 +22,7 @@ func installed() []string {
 		"etc/systemd/system/piccolo.service",
 		"etc/systemd/system/piccolo.service.d/machine.conf",
 		"etc/systemd/system/podman.service.d/10-piccolo.conf",
+		"etc/NetworkManager/conf.d/90-piccolo.conf",
 		"usr/local/share/bash-completion/completions/piccolo",
 		"usr/local/share/zsh/site-functions/_piccolo",
 		"usr/local/share/fish/vendor_completions.d/piccolo.fish",
