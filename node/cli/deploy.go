@@ -62,12 +62,7 @@ func (a *app) deployCommand() command {
 				return err
 			}
 			if c.Bool("dry-run") {
-				for _, b := range read.Builds {
-					a.notef("note: the image of %s would be built first; if it changes, the running instances are replaced", sanitize(b.Service))
-				}
-				for _, i := range read.Imports {
-					a.notef("note: %s would be copied to the node of %s first", sanitize(i.Source), sanitize(i.Service))
-				}
+				a.notePreparations(read)
 				return a.tryDeploy(c, conn, read.App, read.Files)
 			}
 			if err := makeDirs(read.Dirs); err != nil {
@@ -102,6 +97,16 @@ func (a *app) deployCommand() command {
 			}
 			return a.changed(c, conn, d)
 		},
+	}
+}
+
+// notePreparations names the steps before a deploy that a dry run omits.
+func (a *app) notePreparations(read compose.Result) {
+	for _, b := range read.Builds {
+		a.notef("note: the image of %s would be built first; if it changes, the running instances are replaced", sanitize(b.Service))
+	}
+	for _, i := range read.Imports {
+		a.notef("note: %s would be copied to the node of %s first", sanitize(i.Source), sanitize(i.Service))
 	}
 }
 

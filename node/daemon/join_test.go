@@ -151,7 +151,8 @@ func checkOfAMember(t *testing.T, c *nodetest.Cluster) {
 		t.Errorf("gate %s with %d checks, %d before it was a member", report.Gate, len(report.Results), len(before.Results))
 	}
 	for _, r := range report.Results {
-		if skipped := r.Check == "ports" || r.Check == "master" || r.Check == "gossip"; skipped != (r.Severity == readiness.SeveritySkipped) {
+		// The dependencies are those of the machine's own Podman, and this cluster has a fake one.
+		if skipped := r.Check == "ports" || r.Check == "master" || r.Check == "gossip" || r.Check == "dependencies"; skipped != (r.Severity == readiness.SeveritySkipped) {
 			t.Errorf("%+v", r)
 		}
 	}
