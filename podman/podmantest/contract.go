@@ -3,6 +3,7 @@ package podmantest
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -135,7 +136,7 @@ func (c *contract) run(t *testing.T) {
 	}
 	all, err := c.e.List(c.context(t))
 	ok(t, err)
-	if diff := cmp.Diff([]podman.Container{got}, all); diff != "" {
+	if diff := cmp.Diff([]podman.Container{got}, all, addresses()); diff != "" {
 		t.Errorf("List and Inspect differ (-inspect +list):\n%s", diff)
 	}
 }
@@ -258,8 +259,8 @@ func (c *contract) killed(t *testing.T) {
 	}
 	// A question that the dying service had already accepted ends with a reset; the next one is plain.
 	s, _ = w.Until(t, "nobody to listen", func(s podman.Snapshot) bool { return errors.Is(s.Err, podman.ErrRefused) })
-	if got, _ := Find(s, id); !cmp.Equal(got, web) {
-		t.Errorf("the last known container is lost: %s", cmp.Diff(web, got))
+	if got, _ := Find(s, id); !cmp.Equal(got, web, addresses()) {
+		t.Errorf("the last known container is lost: %s", cmp.Diff(web, got, addresses()))
 	}
 	if _, err := c.e.Version(c.context(t)); !errors.Is(err, podman.ErrRefused) || podman.Hint(err) == "" {
 		t.Errorf("Version of a dead Podman: %v", err)
@@ -614,3 +615,6 @@ func (c *contract) volumes(t *testing.T) {
 		t.Errorf("after the container is gone: %+v, %v", all, err)
 	}
 }
+
+// addresses lets cmp compare the addresses of containers.
+func addresses() cmp.Option { return cmp.Comparer(func(a, b netip.Addr) bool { return a == b }) }
