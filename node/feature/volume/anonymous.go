@@ -55,7 +55,8 @@ func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r Remo
 		return Removed{}, err
 	}
 	if app, _ := s.Cluster.App(v.App); len(v.UsedBy) > 0 && app.Service(v.Service) != nil {
-		return Removed{}, api.Conflictf("the files of volume %s belong to a service", r.Volume).WithHint("remove the service or the app first")
+		return Removed{}, api.Conflictf("the files of volume %s belong to a service", r.Volume).
+			WithHint("each old copy has a name of its own: see `piccolo volume ls %s`", v.App)
 	}
 	s.places.Await(ctx, "waiting for the service to stop", func() bool {
 		now, ok := s.anonymous.Find(r.Volume)

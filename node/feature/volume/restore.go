@@ -429,7 +429,8 @@ func restoreCommand() op.Command {
 		Help: "VOLUME is APP/VOLUME, or an app for all its volumes that have backups. The services stop meanwhile, and the previous " +
 			"contents are kept until you run `piccolo volume rm --old`. Data that was on a lost or removed node is restored on " +
 			"another one. --all restores only such data, so it is safe to repeat. Without --key, a protected volume is restored " +
-			"from its history, together with the other volumes on its disk, and its previous state is kept as a snapshot.",
+			"from its history, together with the other volumes on its disk, and its previous state is kept as a snapshot. " +
+			"The old copy of an anonymous volume, as `piccolo volume ls` names it, goes back to its service without any option.",
 		Examples: []string{
 			"piccolo volume restore shop/pgdata --key recovery.key",
 			"piccolo volume restore shop/pgdata --from nas --key recovery.key --at 2026-05-17 --as old",
