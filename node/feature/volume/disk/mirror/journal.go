@@ -29,7 +29,7 @@ const (
 	heldAt, heldSize = 1 << 28, (1 + maxHeld) * blockSize
 )
 
-// journal lets a writer tell damage from an interrupted write after a power cut. A block reaches the image only after a
+// journal lets a writer distinguish damage from an interrupted write after a power cut. A block reaches the image only after a
 // record with its sum is synced, and is held in memory until then. The record of a small flush also has the blocks, so
 // that the image needs no sync.
 type journal struct {
@@ -44,7 +44,7 @@ type journal struct {
 
 	// inlined and bare count the blocks since the image's last sync whose records have and lack their data.
 	inlined, bare int
-	// err is final, because nothing tells what the files contain after it.
+	// err is final, because the content of the files is unknown after it.
 	err error
 }
 

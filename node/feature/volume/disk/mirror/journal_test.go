@@ -113,6 +113,31 @@ func TestDamagedJournalLosesNoWrite(t *testing.T) {
 	}
 }
 
+func TestRepairSurvivesAPowerCut(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, time.Second, 1, state.Record{Size: mib})
+	a, w := c.nodes["a"], c.writer()
+	data := c.fill(w, 0, maxHeld*blockSize)
+	c.equal()
+	for block := range int64(maxInline) {
+		a.damage(imageName, block*blockSize)
+	}
+	c.expect(w, 0, data[:maxInline*blockSize])
+	next := noise(len(data))
+	for range 2 { // the second write pushes the first one into the image, without a sync
+		_, err := w.writer.image.WriteAt(next, 0)
+		c.must(err)
+	}
+	c.setMaster(false)
+	a.unplug()
+	image := a.recovered()
+	for at := 0; at < len(data); at += blockSize {
+		if got := image[at:][:blockSize]; !bytes.Equal(got, data[at:][:blockSize]) && !bytes.Equal(got, next[at:][:blockSize]) {
+			t.Fatalf("the damage at offset %d is back", at)
+		}
+	}
+}
+
 func TestKilledWriterKeepsUnflushedWrites(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, time.Minute, 0, state.Record{Size: mib})

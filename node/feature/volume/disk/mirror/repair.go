@@ -73,7 +73,8 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 	w.d.Logger.Error("this node's card has returned wrong data", "offset", region*regionSize, "blocks", found, "repaired", found-missing)
 	w.syncing.Lock()
 	defer w.syncing.Unlock()
-	if err := errors.Join(r.err, w.image.Sync()); err != nil {
+	// The journal alone would not do: its replay cannot distinguish the old damage from a later write that was damaged.
+	if err := errors.Join(r.err, w.image.Sync(), w.image.saveSums()); err != nil {
 		return w.fail(err)
 	}
 	return w.d.recordDamage(func(s *stored) { s.Suspect = s.Suspect || len(r.bad) > 0 })
