@@ -1,6 +1,7 @@
 package lastlog
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,7 +22,7 @@ import (
 )
 
 const (
-	// forgetName identifies the nodes' handler that deletes the output of all apps but those in its request.
+	// forgetName identifies the nodes' handler that deletes the output of the apps in its request.
 	forgetName = "forget-previous-logs"
 	// forgetFormat is the first format whose nodes have that handler.
 	forgetFormat = 4
@@ -50,23 +51,24 @@ func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Dura
 	for _, n := range nodes {
 		owed, asked := f.owed[n.ID]
 		if owed = slices.Compact(slices.Sorted(slices.Values(append(owed, removed...)))); len(owed) > 0 {
-			f.owed[n.ID] = owed[:min(len(owed), maxFiles)] // the node also forgets every app that does not exist
+			owed = owed[:min(len(owed), maxFiles)] // the node's answer names the rest
+			f.owed[n.ID] = owed
 		} else if asked {
 			continue
 		}
 		if n.Lost() || n.Status == topology.StatusPending || topology.Understood([]topology.Node{n}, forgetFormat, "") != nil {
 			continue
 		}
-		keep := []string{}
-		for _, app := range f.h.Manager().Apps() {
-			if !slices.Contains(owed, app.Name) {
-				keep = append(keep, app.Name)
-			}
+		a := feature.Ask[[]string](ctx, f.h, []topology.Node{n}, forgetName, owed)[0]
+		if a.Err != nil {
+			again = cmp.Or(again, forgetAgain)
+			continue
 		}
-		if feature.Ask[bool](ctx, f.h, []topology.Node{n}, forgetName, keep)[0].Err != nil {
-			again = forgetAgain
-		} else {
-			f.owed[n.ID] = nil
+		f.owed[n.ID] = nil
+		for _, name := range a.Value {
+			if _, known := f.seen[name]; !known { // the next step finds out whether it exists
+				f.seen[name], again = workload.App{}, time.Millisecond
+			}
 		}
 	}
 	return again
@@ -89,23 +91,28 @@ func (f *forgetter) removed() (names []string) {
 	return names
 }
 
-// forget deletes the output of the apps that a request does not list, and discards that of their remaining containers.
+// forget deletes the output of the apps that a request lists, and discards that of their remaining containers. It answers
+// with the apps that are left. The request does not list what to keep, because it may arrive after another deploy.
 func (m *memory) forget(_ context.Context, request json.RawMessage, s io.ReadWriter) error {
-	var keep []string
-	if err := json.Unmarshal(request, &keep); err != nil {
+	var removed []string
+	if err := json.Unmarshal(request, &removed); err != nil {
 		return err
+	}
+	f, left := m.files, map[string]bool{}
+	unwanted := func(file, _ string) bool {
+		app, _, _ := strings.Cut(file, ",")
+		app, _ = url.PathUnescape(app)
+		if app != "" && !slices.Contains(removed, app) {
+			left[app] = true
+		}
+		return !left[app]
 	}
 	var ids []string
 	for _, c := range m.Containers() {
-		if m.files.discards(c) || !slices.Contains(keep, c.Labels[workload.LabelApp]) {
+		if f.discards(c) || unwanted(prefix(c.Labels[workload.LabelApp], ""), "") {
 			ids = append(ids, c.ID)
 		}
 	}
-	unwanted := func(file, _ string) bool {
-		app, _, _ := strings.Cut(file, ",")
-		return !slices.ContainsFunc(keep, func(name string) bool { return url.PathEscape(name) == app })
-	}
-	f := m.files
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m.mu.Lock()
@@ -123,5 +130,5 @@ func (m *memory) forget(_ context.Context, request json.RawMessage, s io.ReadWri
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(s).Encode(true)
+	return json.NewEncoder(s).Encode(slices.Collect(maps.Keys(left)))
 }
