@@ -22,7 +22,7 @@ const (
 	requiredInterval = 5 * time.Minute
 )
 
-// attempt is the last reboot that the node was told to make while it had a newer kernel. The node keeps it in its cache.
+// attempt is the last reboot that was requested of the node while it had a newer kernel. The node keeps it in its cache.
 type attempt struct {
 	Boot   string `json:"boot"`
 	Kernel string `json:"kernel"`

@@ -98,7 +98,7 @@ type Status struct {
 	Error string `json:"error,omitempty"`
 }
 
-// RestoreHint tells the user how to restore the newest backup. It returns "" if there is none.
+// RestoreHint explains how to restore the newest backup. It returns "" if there is none.
 func (s Status) RestoreHint() string {
 	if at := cmp.Or(s.Archive.Time, s.Last); !at.IsZero() {
 		return fmt.Sprintf("restore the backup of %s with %s", at.UTC().Format("2006-01-02 15:04 MST"), restoreCommand(s.Name))
