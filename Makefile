@@ -39,8 +39,9 @@ LAB_TEST := go test -vet=off -count 1
 # $(call only,CONSTRAINT) expands to the arguments that select the tests in files with this build constraint.
 # The reverse order puts scripts/system, the slowest package, first.
 tagged = $(shell grep -rlx --include='*_test.go' '//go:build $(1)' .)
-only = -run '^($(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(tagged) | sort -u | paste -sd'|'))$$' \
-	$(shell dirname $(tagged) | sort -ru)
+tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $(1) </dev/null | sort -u)
+dirs = $(shell dirname $(tagged) | sort -ru)
+only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
 .PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life release proto clean
 
@@ -86,17 +87,18 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^TestIoT$$' $(call only,lab); status=$$?; \
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
 
-test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release (root)
+test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release; a second run resumes (root)
 	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling peers examples
 	scripts/lab/prepare
-	RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)
-	$(MAKE) --no-print-directory test-race RACE=./...
-	$(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30
-	$(LAB_TEST) -tags lab,long -timeout 120m -p 1 -parallel $$(nproc) $(call only,lab && long)
-	$(MAKE) --no-print-directory chaos MINUTES=30
-	$(MAKE) --no-print-directory chaos-data FAULTS=1000
-	$(MAKE) --no-print-directory chaos-life OPERATIONS=300 FROM=e9f9fefa
-	bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m
+	@scripts/long/run \
+		"properties: RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)" \
+		'race: make --no-print-directory test-race RACE=./...' \
+		"agent model: $(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30" \
+		$(foreach dir,$(call dirs,lab && long),'lab: lab $(dir) $(call tests,$(filter $(wildcard $(dir)/*_test.go),$(call tagged,lab && long)))') \
+		'chaos: make --no-print-directory chaos MINUTES=30' \
+		'chaos-data: make --no-print-directory chaos-data FAULTS=1000' \
+		'chaos-life: make --no-print-directory chaos-life OPERATIONS=300 FROM=e9f9fefa' \
+		'two releases: bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m'
 
 lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
 	@test -z "$$(gofmt -l . | tee /dev/stderr)" || { echo "gofmt: run gofmt -w on the files above"; exit 1; }
