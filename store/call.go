@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -14,6 +15,7 @@ import (
 	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/raft/v3"
 )
 
 const (
@@ -193,5 +195,7 @@ var transientErrors = []error{
 }
 
 func transient(err error) bool {
-	return slices.ContainsFunc(transientErrors, func(t error) bool { return errors.Is(err, t) })
+	// Raft drops proposals while the leadership is handed over. etcd passes on only the text of that error.
+	return slices.ContainsFunc(transientErrors, func(t error) bool { return errors.Is(err, t) }) ||
+		err != nil && strings.HasSuffix(err.Error(), raft.ErrProposalDropped.Error())
 }

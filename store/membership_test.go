@@ -6,6 +6,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -227,7 +229,22 @@ func TestLeaderRemovesItself(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	old := g.Leader()
-	wantErr(t, "Remove of the leader itself", g.Member(old).Remove(bg(), g.Name(old)), store.ErrNotLeader)
+	var writers sync.WaitGroup
+	var handedOver atomic.Bool
+	for w := range 4 {
+		writers.Go(func() {
+			for i := 0; i < 1000 && !handedOver.Load(); i++ {
+				name := fmt.Sprint("w", w, "-", i)
+				if _, err := fruits(g.Member(old)).Create(bg(), name, fruit{name, i}); err != nil && !errors.Is(err, store.ErrNoQuorum) {
+					t.Errorf("a write during the handover failed: %v", err)
+				}
+			}
+		})
+	}
+	err := g.Member(old).Remove(bg(), g.Name(old))
+	handedOver.Store(true)
+	writers.Wait()
+	wantErr(t, "Remove of the leader itself", err, store.ErrNotLeader)
 	eventually(t, "the heir removes it", func() bool { return g.Member(g.Leader()).Remove(bg(), g.Name(old)) == nil })
 	wantErr(t, "Run of the old leader", g.Ended(old), store.ErrRemoved)
 }
