@@ -189,6 +189,9 @@ func classify(err error) *Error {
 	}
 	var h hinter
 	switch {
+	case errors.Is(err, topology.ErrBehind) && errors.Is(err, storeerr.ErrClosed):
+		e.Message = "this master is stopping or changing its role"
+		e.interrupted().Hint = "try again in a moment, or use another master"
 	case errors.As(err, &h):
 		e.Hint = h.Hint()
 	case errors.Is(err, storeerr.ErrDiskFull):

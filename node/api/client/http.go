@@ -23,6 +23,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/topology"
@@ -43,7 +44,8 @@ type HTTPOptions struct {
 	Socket string
 	// Server is a master's URL, https://host:port.
 	Server string
-	// Fallbacks are the URLs of the other masters, https://host:port. They are tried in order if Server is unreachable.
+	// Fallbacks are the URLs of the other masters, https://host:port. They are tried in order if Server is unreachable
+	// or stopping.
 	Fallbacks []string
 	// FellBack, if not nil, is called during dialing with the host:port of the unreachable master and of its
 	// replacement.
@@ -91,6 +93,8 @@ type HTTP struct {
 	name, base string
 	http       *http.Client
 	transport  *http.Transport
+	// dialer is nil for a socket.
+	dialer *dialer
 	// stale allows stale reads.
 	stale bool
 }
@@ -117,16 +121,16 @@ func NewHTTP(o HTTPOptions) (*HTTP, error) {
 		// Use HTTP/1.1, because the HTTP/2 transport hides why a connection was closed, such as a rejected certificate.
 		config := o.TLS.Clone()
 		config.NextProtos = []string{"http/1.1"}
-		d := &dialer{config: config, fellBack: func(lost, answers string) {
+		d := &dialer{config: config, masters: []string{hostOf(o.Server)}, fellBack: func(lost, answers string) {
 			t.CloseIdleConnections() // all calls must go to the same master
 			if o.FellBack != nil {
 				o.FellBack(lost, answers)
 			}
 		}}
 		for _, server := range o.Fallbacks {
-			d.fallbacks = append(d.fallbacks, strings.Trim(strings.TrimPrefix(server, "https:"), "/"))
+			d.masters = append(d.masters, hostOf(server))
 		}
-		t.DialTLSContext = d.dial
+		c.dialer, t.DialTLSContext = d, d.dial
 	}
 	c.http = &http.Client{
 		Transport: t,
@@ -254,8 +258,27 @@ func (c *HTTP) request(ctx context.Context, method, path string, body io.Reader,
 	return r, nil
 }
 
-// exchange sends r and returns the response if its status is 2xx. The caller must close the body.
-func (c *HTTP) exchange(r *http.Request) (*http.Response, retry, error) {
+// exchange sends r and returns the response if its status is 2xx. The caller must close the body. If a master is
+// stopping and has not started the operation, the request goes to the next one.
+func (c *HTTP) exchange(r *http.Request) (res *http.Response, again retry, err error) {
+	if c.dialer == nil || r.Body != nil && r.GetBody == nil {
+		return c.roundTrip(r)
+	}
+	for left := len(c.dialer.masters) - 1; ; left-- {
+		asked := c.dialer.last.Load()
+		if res, again, err = c.roundTrip(r); left == 0 || !again.notStarted || !errors.Is(err, op.ErrInterrupted) {
+			return res, again, err
+		}
+		c.dialer.skip(asked)
+		if r = r.Clone(r.Context()); r.Body != nil {
+			if r.Body, err = r.GetBody(); err != nil {
+				return nil, retry{}, err
+			}
+		}
+	}
+}
+
+func (c *HTTP) roundTrip(r *http.Request) (*http.Response, retry, error) {
 	res, err := c.http.Do(r)
 	if err != nil {
 		return nil, retry{possible: broken(err)}, c.explain(r.Context(), err)
@@ -368,19 +391,29 @@ var errNoMaster = errors.New("no other master is reachable")
 // dialer connects to the server or to the first reachable fallback. Failover happens before a request is written, so no
 // request is sent twice.
 type dialer struct {
-	config    *tls.Config
-	fallbacks []string // host:port
-	fellBack  func(lost, answers string)
+	config *tls.Config
+	// masters has the host:port of the server, and then of the fallbacks.
+	masters  []string
+	fellBack func(lost, answers string)
 	// last is the index of the master that was reached last; 0 is the server. The next dial starts there, so an
 	// unreachable master causes only one delay.
 	last atomic.Int64
 }
 
+func hostOf(server string) string { return strings.Trim(strings.TrimPrefix(server, "https:"), "/") }
+
+// skip makes the next dial start behind the master with the given index.
+func (d *dialer) skip(at int64) {
+	if next := (at + 1) % int64(len(d.masters)); d.last.CompareAndSwap(at, next) {
+		d.fellBack(d.masters[at], d.masters[next])
+	}
+}
+
 func (d *dialer) dial(ctx context.Context, _, address string) (net.Conn, error) {
-	if len(d.fallbacks) == 0 {
+	if len(d.masters) == 1 {
 		return pki.Dial(ctx, address, d.config)
 	}
-	masters := append([]string{address}, d.fallbacks...)
+	masters := append([]string{address}, d.masters[1:]...)
 	begin := d.last.Load()
 	var first error
 	for i := range masters {
@@ -415,6 +448,6 @@ func (d *dialer) try(ctx context.Context, address string) (net.Conn, error) {
 
 // lost reports whether err means that the master is unreachable or no longer a master, as opposed to an untrusted peer.
 func lost(err error) bool {
-	var op *net.OpError
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, pki.ErrNotAMaster) || errors.As(err, &op) && op.Op == "dial"
+	var failed *net.OpError
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, pki.ErrNotAMaster) || errors.As(err, &failed) && failed.Op == "dial"
 }

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"context"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -10,6 +11,9 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
+	"piccolo.io/piccolo/node/api/rest"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/store/storeerr"
 )
 
 // nobody is an address at which nothing listens.
@@ -97,5 +101,31 @@ func TestWhenAnotherMasterIsAsked(t *testing.T) {
 				t.Errorf("another master was asked: %v", fell)
 			}
 		})
+	}
+}
+
+func TestStoppingMasterIsSkipped(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	stopping, _, _ := c.Serve(func(o *rest.Options) {
+		o.Handler = c.Handler(func(o *rest.HandlerOptions) {
+			o.Authenticate = func(context.Context, string) (auth.Principal, error) { return auth.Principal{}, storeerr.ErrClosed }
+		})
+	})
+	other, _, _ := c.Serve()
+	connect := func() *client.HTTP {
+		return newHTTP(t, client.HTTPOptions{
+			Server: "https://" + stopping.Addr().String(), Fallbacks: []string{"https://" + other.Addr().String()}, TLS: c.ClientTLS(nil), Token: c.Token,
+		})
+	}
+	topo, err := connect().Topology(t.Context())
+	must(t, err)
+	topo.Value.Name = "farm"
+	if changed, err := connect().PutTopology(t.Context(), topo.Value); err != nil || changed.Name != "farm" {
+		t.Errorf("a change returned %+v, %v", changed, err)
+	}
+	enough := api.Conflictf("enough")
+	if err := connect().Watch(t.Context(), nil, "", func(feed.Change) error { return enough }); err != enough {
+		t.Errorf("a stream returned %v", err)
 	}
 }

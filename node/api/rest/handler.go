@@ -30,6 +30,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -187,7 +188,9 @@ func (h *Handler) serve(route route) http.Handler {
 func (h *Handler) run(route route, w http.ResponseWriter, r *http.Request) (err error) {
 	c := call{Request: r.WithContext(api.WithOrigin(r.Context(), h.origin(r))), w: w}
 	if !route.Is(op.Public) {
-		if c.principal, err = h.Principal(r); err != nil {
+		if c.principal, err = h.Principal(r); errors.Is(err, storeerr.ErrClosed) {
+			return fmt.Errorf("%w: %w", topology.ErrBehind, storeerr.ErrClosed) // the operation has not started
+		} else if err != nil {
 			return err
 		}
 		if c.principal.Kind == auth.KindAnonymous { // reject before reading the body
@@ -464,6 +467,9 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	}
 	if errors.Is(err, topology.ErrBehind) {
 		w.Header().Set("Retry-After", "1")
+		if errors.Is(err, storeerr.ErrClosed) { // the client must dial again to reach another master
+			skipBody(w, r)
+		}
 	}
 	writeProblem(w, r, api.ProblemOf(api.Classify(err), status, r.URL.Path))
 }
