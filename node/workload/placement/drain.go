@@ -22,29 +22,36 @@ func (p *planner) stopBoundLast(b *board) {
 	if b.Node.Status != topology.StatusMaintenance || b.Lost {
 		return
 	}
-	byJobs, byStarts := map[*service]bool{}, map[*service]bool{}
+	byJobs, byMoves := map[*service]bool{}, map[*service]bool{}
+	moving := false
 	for _, other := range p.boards {
 		for _, it := range other.items {
-			if it.midRun() {
+			moves := other == b && p.beingMoved(it)
+			if moving = moving || moves; it.midRun() {
 				it.slot.service.addNeeded(byJobs)
-			} else if other != b && p.starting(it) {
+			} else if moves || other != b && p.starting(it) {
 				for _, d := range it.DependsOn {
-					it.slot.service.app.byName[d.Service].addNeeded(byStarts)
+					it.slot.service.app.byName[d.Service].addNeeded(byMoves)
 				}
 			}
 		}
 	}
-	moving := slices.ContainsFunc(b.items, p.beingMoved)
 	runs := func(it *item) bool { return !it.added && !it.Instance.Stopped && it.status.State.Runs() }
-	if moving || slices.ContainsFunc(b.items, func(it *item) bool { return runs(it) && byStarts[it.slot.service] }) {
-		if left := p.since("drain of "+b.Node.ID) + moveTimeout - p.Elapsed; left > 0 {
+	// A needed service may be between two containers. Once the drain has ended, nothing starts it again.
+	key := "drain of " + b.Node.ID
+	_, draining := p.Progress.Trying[key]
+	needed := func(it *item) bool {
+		return byMoves[it.slot.service] && (runs(it) || (moving || draining) && it.Gate != workload.GateJob && !it.status.Completed)
+	}
+	if moving || slices.ContainsFunc(b.items, needed) {
+		if left := p.since(key) + moveTimeout - p.Elapsed; left > 0 {
 			p.wake(left)
 		} else {
-			moving, byStarts = false, nil
+			moving, byMoves = false, nil
 		}
 	}
 	for _, it := range b.items {
-		it.spared = runs(it) && (moving || byJobs[it.slot.service] || byStarts[it.slot.service])
+		it.spared = needed(it) || runs(it) && (moving || byJobs[it.slot.service])
 	}
 }
 

@@ -90,3 +90,35 @@ func TestDrainWaitsForAJob(t *testing.T) {
 	}
 	wantDrained(t, s, b)
 }
+
+func TestDrainDuringAnUpdateOfTheDependency(t *testing.T) {
+	for _, order := range []workload.Order{workload.OrderStartFirst, workload.OrderStopFirst} {
+		for turns := range 5 {
+			web := service("web", "slow-v1", 1, dependsOn("db", workload.ConditionStarted), func(s *workload.Service) { s.Update.Order = order })
+			s, b := draining(web)
+			b.Node.Status = topology.StatusReady
+			s.deploy(app("shop", service("db", "v2", 1, data("d")), web))
+			s.turns(turns)
+			b.Node.Status = topology.StatusMaintenance
+			if s.turns(slowPull); s.served("shop", "db") != 1 {
+				t.Errorf("%s, %d turns after the deploy: the database does not run while its client moves", order, turns)
+			}
+			wantDrained(t, s, b)
+		}
+	}
+}
+
+func TestDrainedNodeStartsNothingForANewClient(t *testing.T) {
+	web := func(replicas int) workload.Service {
+		return service("web", "slow-v1", replicas, dependsOn("db", workload.ConditionStarted))
+	}
+	s, b := draining(web(1))
+	s.turns(slowPull)
+	wantDrained(t, s, b)
+	s.deploy(app("shop", service("db", "v1", 1, data("d")), web(2)))
+	for range slowPull {
+		if s.turns(1); !b.plan[0].Stopped {
+			t.Fatal("the database was started on a drained node")
+		}
+	}
+}
