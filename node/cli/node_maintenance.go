@@ -166,7 +166,7 @@ type drain struct {
 	synced    bool
 }
 
-// change returns errSettled when all steps are finished.
+// change returns errSettled when all steps are finished or stranded.
 func (d *drain) change(ch feed.Change) error {
 	switch {
 	case ch.Type == feed.TypeReset:
@@ -192,6 +192,7 @@ func (d *drain) change(ch feed.Change) error {
 		return nil
 	}
 	var open []placement.DrainStep
+	settled := true
 	for _, s := range d.open {
 		line, finished, err := d.progress(s)
 		if err != nil {
@@ -202,13 +203,29 @@ func (d *drain) change(ch feed.Change) error {
 			d.notef("%s", sanitize(s.Instance+"  "+line))
 		}
 		if !finished {
-			open = append(open, s)
+			open, settled = append(open, s), settled && d.stranded(s)
 		}
 	}
-	if d.open = open; len(open) == 0 {
+	if d.open = open; settled {
 		return errSettled
 	}
 	return nil
+}
+
+// stranded reports whether an instance has left the node, and its replacement waits for something that the drain does
+// not bring about: a node for itself, or for another instance of its app.
+func (d *drain) stranded(s placement.DrainStep) bool {
+	unplaced := false
+	for _, i := range d.instances {
+		if i.App != s.App || i.State == workload.StateLost {
+			continue
+		}
+		unplaced = unplaced || i.Node == ""
+		if i.Service == s.Service && i.Slot == s.Slot && i.Node != "" && (i.Node == d.node.ID || i.State != workload.StatePending) {
+			return false
+		}
+	}
+	return unplaced
 }
 
 // progress describes the state of a step. It returns an error if the replacement instance fails.

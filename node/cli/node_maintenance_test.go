@@ -37,6 +37,13 @@ func TestDrainProgress(t *testing.T) {
 			[]feed.Change{put("web", "new", workload.StateBackOff, 1), put("web", "new", workload.StateBackOff, 3)},
 			"web  BackOff on new\n", "web fails to start on new",
 		},
+		"the app is deployed again, and its database has no node": {
+			[]feed.Change{
+				put("db", "", workload.StatePending, 0), put("web", "new", workload.StatePending, 0),
+				{Type: feed.TypeDelete, Kind: feed.KindInstance, Key: "old/web"}, {Type: feed.TypeDelete, Kind: feed.KindInstance, Key: "old/db"},
+			},
+			"db  waiting: \nweb  Pending on new\n", errSettled.Error(),
+		},
 		"the node resumes": {[]feed.Change{{Kind: feed.KindNode, Key: "old", Object: []byte(`{"status": "Ready"}`)}}, "", "no longer in maintenance"},
 	} {
 		var lines strings.Builder
