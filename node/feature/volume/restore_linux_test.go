@@ -112,6 +112,15 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	wantDeleted(false, false, false)
 
 	c.Must(errors.Join(os.RemoveAll(filepath.Dir(file())), os.Mkdir(filepath.Dir(file()), 0o755), write("new")))
+	_, err = backup.AddTarget.Call(ctx, admin, backup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name, Replace: true})
+	c.Must(err) // the leader now reads the target again, as it does after a deploy
+	runtest.Eventually(t, "the new volume has no backup", func() string {
+		list, err := backup.ListStatus.Call(ctx, admin, op.None{})
+		if slices.ContainsFunc(list, func(s backup.Status) bool { return s.Name == ref && s.Archive.Deleted && s.Last.IsZero() }) {
+			return ""
+		}
+		return fmt.Sprint(list, err)
+	})
 	prune := backup.PruneRequest{Selection: backup.Selection{Name: ref}, Deleted: true}
 	_, err = backup.Prune.Call(ctx, admin, prune)
 	c.WantError(err, api.KindConflict, "no backup yet")

@@ -237,6 +237,9 @@ func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 		outline := s.outline(t)
 		s.update(t, func(st *state) {
 			now := time.Now()
+			if st.outline == "" && outline != "" && st.Archive.Name != "" && st.Error == "" {
+				st.listed = false // the data that has returned may be another volume of this name
+			}
 			st.observe(t, outline, now)
 			if wait := st.wait(t, now); wait > 0 {
 				again = loop.Earlier(again, wait)
@@ -304,6 +307,7 @@ func (s *Service) inspect(ctx context.Context, t task) {
 		s.record(t, err, true)
 		return
 	}
+	deleted := s.recreatedSince(ctx, t.data, meta)
 	s.update(t, func(st *state) {
 		if st.listed { // by a manual backup
 			return
@@ -314,6 +318,9 @@ func (s *Service) inspect(ctx context.Context, t task) {
 		} else if list := parse(l.Complete); len(list) > 0 {
 			st.Archive = list[len(list)-1]
 			st.Last, st.Changed = st.Archive.Time, meta[metaChanged] != ""
+			if st.Archive.Deleted = deleted; deleted {
+				st.Last, st.Changed = time.Time{}, false
+			}
 		}
 		if age := s.h.Now().Sub(st.Last); series.unfinished {
 			st.distrust(errInterrupted)

@@ -192,6 +192,16 @@ func (s *Service) created(ctx context.Context, d workload.Data) int64 {
 	return created
 }
 
+// recreatedSince reports whether d is known to be another volume than that of the archive with this metadata.
+func (s *Service) recreatedSince(ctx context.Context, d workload.Data, meta map[string]string) bool {
+	archived, _ := strconv.ParseInt(meta[metaCreated], 10, 64)
+	if archived == 0 {
+		return false
+	}
+	present := s.created(ctx, d)
+	return present != 0 && present != archived
+}
+
 // archives returns the archives of all spans.
 func (c catalog) archives() []Archive {
 	list := []Archive{}
