@@ -28,6 +28,7 @@ import (
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/install/preflight"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/node/feature/volume/disk/server"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/unit"
@@ -90,6 +91,10 @@ func (a *app) daemonCommands() []command {
 			}
 			return err
 		},
+	}, {
+		path: storage.Command, args: "STEP", hidden: true, usage: "check a disk, or prepare to move the storage to it (started by the daemon)",
+		help:  "STEP is JSON.",
+		local: a.storageStep,
 	}, {
 		path: "upgrade-begin", args: "TRIAL", hidden: true,
 		usage: "save the current binary and start piccolo-upgrade.service (started by the daemon)",

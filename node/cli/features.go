@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/feature/expected"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
+	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/feature/volume"
@@ -24,6 +25,7 @@ func featureCommands() []op.Command {
 		expected.Commands(),
 		rules.Commands(),
 		reboot.Commands(),
+		storage.Commands(),
 		upgrade.Commands(),
 		users.Commands(),
 		volume.Commands(),

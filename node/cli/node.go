@@ -34,7 +34,7 @@ func (a *app) nodeCommands() []command {
 		path: "node show", args: "NODE", usage: "show the details of a node",
 		examples: []string{"piccolo node show board-2", "piccolo node show board-2 -o yaml"},
 		flags:    []ucli.Flag{staleFlag()},
-		run:      showPage(a, cachedByName(a, (*client.HTTP).Node), a.nodePage),
+		run:      a.showNode,
 	}, {
 		path: "node set", args: "NODE", usage: "set a node's site or the ports that it publishes",
 		help:     "The site is stored in the node's \"site\" label. Running containers are not moved. Websites require both ports 80 and 443.",

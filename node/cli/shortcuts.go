@@ -95,7 +95,7 @@ func equivalentHint(typed []string, known int) string {
 func destructive(c *ucli.Command) bool {
 	return slices.Contains([]string{
 		"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance",
-		"move", "takeover", "unblock", "import", "reboot", "prune", "repair",
+		"move", "takeover", "unblock", "import", "reboot", "prune", "repair", "storage",
 	}, c.Name)
 }
 

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/rules/board"
+	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/node/feature/upgrade"
 	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/feature/users"
@@ -39,6 +40,7 @@ func Features(h *feature.Host) {
 	expected.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)
+	storage.Serve(h)
 	lastlog.Serve(h)
 	pulls.Serve(h)
 	distribution.Serve(h)
@@ -54,6 +56,7 @@ func Features(h *feature.Host) {
 // serveNode adds the parts of the features that run on every node.
 func serveNode(n *feature.Node) {
 	reboot.ServeNode(n)
+	storage.ServeNode(n)
 	lastlog.ServeNode(n)
 	pulls.ServeNode(n)
 	distribution.ServeNode(n)

@@ -53,7 +53,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"mvoa":  "GET /metrics",
 		"vloa": "GET /rules, GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
-			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /nodes/{name}/usage/services, GET /reboots, GET /upgrade, GET /upgrade/keys",
+			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /nodes/{name}/usage/services, GET /nodes/{name}/storage, GET /reboots, GET /upgrade, GET /upgrade/keys",
 		"voa": "GET /apps/{app}/rules/{service}/{name}, GET /apps/{app}/signals, GET /apps/{app}/paths, GET /apps/{app}/pulls, " +
 			"GET /volumes/{volume}, GET /backups/archives, GET /apps/{app}, GET /apps/{app}/revisions, GET /apps/{app}/diff, GET /nodes/{id}/plan, GET /nodes/{id}/drain, GET /apps/{name}/usage, GET /network, GET /addresses, GET /clusters, GET /clusters/{cluster}, GET /cluster-apps, GET /backups",
 		"loa": "GET /configs/{name}, GET /nodes/{id}/containers/{container}/logs, PUT /images, DELETE /silences/{id}, POST /console/deploy",
@@ -61,7 +61,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 			"POST /apps/{app}/rules/{service}/{name}/run, PUT /apps/{app}/signals/{name}, GET /apps/{app}/previous-logs, " +
 			"GET /apps/{app}/config, GET /apps/{app}/compose, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
 			"POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
-		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /self/leave, POST /self/rules/run, GET /self/recovery, POST /self/recovery",
+		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /nodes/{id}/storage/missing, POST /self/leave, POST /self/rules/run, GET /self/recovery, POST /self/recovery",
 	} {
 		for route := range strings.SplitSeq(routes, ", ") {
 			may[route] = who

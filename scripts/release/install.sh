@@ -327,6 +327,20 @@ remove_unit() {
   rm -f "$units/$1" "$units"/*.wants/"$1"
 }
 
+# leave_storage cancels a pending move to a disk. The mounts of a completed one stay, because Podman needs them.
+leave_storage() {
+  storage=$destdir/var/lib/piccolo-storage
+  rm -f "$storage/next"
+  if [ -n "$purge" ]; then rm -rf "$storage/identity"; fi
+  if [ -e "$storage/current" ]; then
+    say "kept piccolo-storage.service, which mounts the containers and the data from $(cat "$storage/current")"
+    if [ -e "$storage/old" ]; then say "kept the files from before that move, with the keys of that time: to delete them, run sh $storage/storage.sh delete-old"; fi
+  else
+    rm -rf "$storage" "$units"/piccolo-storage*.service "$units"/*.wants/piccolo-storage*.service "$units"/*.requires/piccolo-storage.service
+    rmdir "$unit.requires" "$units/podman.service.requires" 2>/dev/null || true
+  fi
+}
+
 uninstall() {
   elsewhere=$(sed -n 's/^data_dir:[[:space:]]*//p' "$config" 2>/dev/null) || elsewhere=
   remove_unit piccolo-upgrade.service # written by an upgrade; it could restart piccolo.service
@@ -337,6 +351,7 @@ uninstall() {
     say "unmounted the protected volumes and stopped the containers that used them"
   fi
   rm -rf "$destdir/var/lib/piccolo-upgrade"
+  leave_storage
   # The tunnel process exits when its interface is deleted.
   if booted && ip link show piccolo0 >/dev/null 2>&1; then
     nft delete table inet piccolo 2>/dev/null || true

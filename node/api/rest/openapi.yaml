@@ -1444,6 +1444,72 @@ paths:
       summary: Show a node's plan
       tags: [nodes]
       x-permission: apps:read
+  /api/v1/nodes/{id}/storage/missing:
+    post:
+      description: Repeated by a node for as long as it waits for its disk. Masters keep it in memory.
+      operationId: reportMissingDisk
+      parameters:
+        - {in: path, name: id, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/MissingDisk'}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Report that the calling node waits for its disk
+      tags: [nodes]
+      x-permission: self:write
+  /api/v1/nodes/{name}/storage:
+    get:
+      description: Asks a node for its disks.
+      operationId: getNodeStorage
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/NodeStorage'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List a node's disks
+      tags: [nodes]
+      x-permission: nodes:read
+  /api/v1/nodes/{name}/storage/move:
+    delete:
+      description: Makes a node forget a move that is pending or has failed.
+      operationId: cancelNodeStorageMove
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Forget a pending or failed move of a node's storage
+      tags: [nodes]
+      x-permission: storage:write
+    post:
+      description: Checks a disk, and starts the reboot during which the node moves its storage there.
+      operationId: moveNodeStorage
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/StorageRequest'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/StorageMove'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Move a node's storage to a mounted disk
+      tags: [nodes]
+      x-permission: storage:write
+  /api/v1/nodes/{name}/storage/old:
+    delete:
+      description: Deletes the files that a move has left behind.
+      operationId: deleteOldNodeStorage
+      parameters:
+        - {in: path, name: name, required: true, schema: {type: string}}
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Delete the files from before a move of a node's storage
+      tags: [nodes]
+      x-permission: storage:write
   /api/v1/nodes/{name}/usage:
     get:
       description: Returns the usage history of one node.
@@ -3268,6 +3334,13 @@ components:
         port: {type: integer}
       required: [port, path]
       type: object
+    MissingDisk:
+      additionalProperties: false
+      description: The report of a node that cannot start without its disk.
+      properties:
+        disk: {type: string}
+      required: [disk]
+      type: object
     Move:
       additionalProperties: false
       description: One change made by a schedule.
@@ -3386,6 +3459,24 @@ components:
         version: {description: '`version` is the node''s Piccolo version.', type: string}
       required: [id, name, ip, role, status, reasons, resources, created_at, status_since, labels, version, platform, gossip_port]
       type: object
+    NodeDisk:
+      additionalProperties: false
+      description: A mounted file system with the state of its disk, or a disk that has none mounted.
+      properties:
+        device: {description: '`device` is the kernel''s name of the partition or disk, such as sda1.', type: string}
+        file_system_errors: {description: '`file_system_errors` counts ext4''s errors since its last check, and `io_errors` the commands that have failed since the disk was attached.', type: integer}
+        io_errors: {type: integer}
+        kind: {description: '`kind` is SD card, eMMC, NVMe, USB, SSD, HDD or virtual.', type: string}
+        model: {type: string}
+        mount: {type: string}
+        offline: {description: '`offline` means that the kernel has given up on the disk.', type: boolean}
+        size: {description: '`size` and `used` are in bytes. `used` includes the space that is reserved for root.', type: integer}
+        storage: {description: '`storage` is set if the node''s data directory or Podman''s storage is here.', type: boolean}
+        used: {type: integer}
+        wear: {description: '`wear` is the most that an eMMC has used of its life, in percent. `worn_out` means that it has used over 90% of that, or 80% of its spare blocks.', type: integer}
+        worn_out: {type: boolean}
+      required: [device, kind, size]
+      type: object
     NodePatch:
       additionalProperties: false
       description: A JSON merge patch (RFC 7396) for a node. Absent fields are unchanged; null removes a label or the log level.
@@ -3415,6 +3506,17 @@ components:
     NodeStatus:
       description: A node's lifecycle state.
       enum: [Pending, Initializing, Ready, NotReady, Maintenance, Terminating]
+    NodeStorage:
+      additionalProperties: false
+      description: Describes a node's disks and the place of its storage.
+      properties:
+        disks: {items: {$ref: '#/components/schemas/NodeDisk'}, type: array}
+        failure: {description: '`failure` is the reason why the last move was abandoned.', type: string}
+        location: {description: '`location` is the directory to which the storage was moved, if it was.', type: string}
+        old_files: {description: '`old_files` is set until the files from before the move are deleted.', type: boolean}
+        pending: {description: '`pending` is the mount point to which the storage moves at the next boot.', type: string}
+      required: [disks]
+      type: object
     NodeSummary:
       additionalProperties: false
       description: Describes a node in a ClusterSummary.
@@ -4053,6 +4155,23 @@ components:
         unprotected: {description: '`unprotected` lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.', items: {type: string}, type: array}
         unsaved: {description: '`unsaved` describes the other files of apps that are in no backup: volumes that have only copies, read-only host paths and anonymous volumes.', items: {type: string}, type: array}
       required: [cluster, self, nodes, degraded, containers, running, alerts, advice]
+      type: object
+    StorageMove:
+      additionalProperties: false
+      description: A move that has passed its checks.
+      properties:
+        bytes: {type: integer}
+        disk: {description: '`disk` is the mount point without symbolic links, and `bytes` the size of the storage.', type: string}
+        reboot: {$ref: '#/components/schemas/Reboot', description: '`reboot` is the reboot during which the node copies its files. A dry run has none.'}
+      required: [disk, bytes]
+      type: object
+    StorageRequest:
+      additionalProperties: false
+      description: Asks to move a node's storage.
+      properties:
+        disk: {description: '`disk` is a mount point on the node.', type: string}
+        dry_run: {type: boolean}
+      required: [disk]
       type: object
     Store:
       additionalProperties: false

@@ -56,6 +56,9 @@ type RebootStep struct {
 
 func (s RebootStep) text() string { return strings.TrimSuffix(s.State+": "+s.Message, ": ") }
 
+// InProgress reports whether the reboot has not ended yet.
+func (r Reboot) InProgress() bool { return r.current() != nil }
+
 // current returns the step in progress, or nil if the reboot has ended.
 func (r Reboot) current() *RebootStep {
 	i := slices.IndexFunc(r.Steps, func(s RebootStep) bool { return s.State != stateDone })

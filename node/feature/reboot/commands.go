@@ -57,7 +57,7 @@ func run(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {
 	if err != nil {
 		return op.Output{}, err
 	}
-	return follow(ctx, c, r)
+	return Follow(ctx, c, r)
 }
 
 // preview lists the effects of draining each selected node, given where the instances are now.
@@ -89,8 +89,8 @@ func preview(ctx context.Context, c op.Doer, q RebootRequest) (op.Output, error)
 	return out, nil
 }
 
-// follow prints the progress of a reboot until it ends. It polls, because the master that it asks may itself reboot.
-func follow(ctx context.Context, c op.Doer, r Reboot) (op.Output, error) {
+// Follow prints the progress of a reboot until it ends. It polls, because the master that it asks may itself reboot.
+func Follow(ctx context.Context, c op.Doer, r Reboot) (op.Output, error) {
 	shown, heard := "", time.Now()
 	for s := r.current(); s != nil; s = r.current() {
 		if line := s.Name + "  " + s.text(); line != shown {

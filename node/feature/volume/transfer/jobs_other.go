@@ -16,5 +16,7 @@ func stat(context.Context, string) (Usage, error) { return Usage{}, errors.ErrUn
 
 func created(string) int64 { return 0 }
 
+func setCreated(string, int64) {}
+
 // Check is supported only on Linux.
 func Check(io.Reader) (files int, size int64, err error) { return 0, 0, errors.ErrUnsupported }

@@ -116,6 +116,10 @@ func (n Node) Exists(ctx context.Context, p Place) (bool, error) {
 	return r.Usage.Exists, err
 }
 
+// KeepIdentity stores Usage.Created on the directory or file of a volume, so that a copy with its attributes continues
+// its backups.
+func KeepIdentity(path string) { setCreated(path, created(path)) }
+
 // Created returns Usage.Created of a place without reading its directories, or 0 if the node does not have it.
 func (n Node) Created(ctx context.Context, p Place) (int64, error) {
 	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)

@@ -107,6 +107,27 @@ function Work({ node, instances }) {
     <//>`}`;
 }
 
+function Disks({ node }) {
+  const { data } = useLoad(!isLost(node) && node.usage && `/nodes/${encodeURIComponent(node.id)}/storage`);
+  const faults = (d) => [
+    d.file_system_errors && count(d.file_system_errors, 'file system error'), d.io_errors && count(d.io_errors, 'I/O error'),
+    d.offline && 'offline', d.worn_out && 'worn out',
+  ].filter(Boolean).join(', ');
+  if (!data) return null;
+  return html`
+    <${Section} title="Disks">
+      <${Table} caption="Disks of ${node.name}" rows=${data.disks} empty="No disks found." columns=${[
+        { title: 'Device', cell: (d) => html`${d.device} <small>${d.model}</small>` },
+        { title: 'Kind', cell: (d) => d.kind },
+        { title: 'Mounted at', cell: (d) => html`${d.mount ?? 'not mounted'} <small>${d.storage && 'holds the storage'}</small>` },
+        { title: 'Size', class: 'num', cell: (d) => size(d.size) },
+        { title: 'Used', class: 'num', cell: (d) => d.mount && size(d.used ?? 0) },
+        data.disks.some((d) => d.wear) && { title: 'Wear', class: 'num', cell: (d) => d.wear && `up to ${d.wear}%` },
+        { title: 'Errors', cell: (d) => faults(d) || 'none reported' },
+      ]} />
+    <//>`;
+}
+
 function About({ node }) {
   const { platform, resources, usage } = node;
   const labels = Object.entries(node.labels ?? {});
@@ -140,6 +161,7 @@ function One({ id, nodes }) {
       <${Troubles} node=${node} />
       <${Section} title="Usage"><${Usage} node=${node} /><//>
       <${Work} node=${node} instances=${instances} />
+      <${Disks} node=${node} />
       <${Section} title="About"><${About} node=${node} /><//>
     <//>`;
 }

@@ -1,0 +1,156 @@
+package storage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature"
+	"piccolo.io/piccolo/node/host/unit"
+	"piccolo.io/piccolo/node/host/wake"
+)
+
+const (
+	// watchInterval is the interval between readings of the error counters, for which the kernel has no event.
+	watchInterval = time.Minute
+	// errorsLast is how long new I/O errors are reported.
+	errorsLast = 24 * time.Hour
+)
+
+// report is the node's part of its report. It is missing while nothing is wrong.
+type report struct {
+	// Faulty lists the disks with faults. They have only the fields that an alert needs, so that use changes nothing.
+	Faulty []NodeDisk `json:"faulty,omitempty"`
+	// Dropped is the mount point of the storage's disk if that has gone away under the running node.
+	Dropped string `json:"dropped,omitempty"`
+	Failure string `json:"failure,omitempty"`
+}
+
+// ServeNode adds the part of the feature that runs on every node.
+func ServeNode(n *feature.Node) {
+	changed := make(chan struct{}, 1)
+	n.Handle(name, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
+		var step Step
+		if err := json.Unmarshal(request, &step); err != nil {
+			return err
+		}
+		if step.Do == doShow {
+			state, disks := observe(n)
+			return json.NewEncoder(s).Encode(NodeStorage{
+				Disks: disks, Location: state.current, Pending: diskOf(state.next), Failure: state.failure, OldFiles: state.old != "",
+			})
+		}
+		out, err := privileged(ctx, n, step)
+		if wake.Up(changed); err != nil {
+			return err
+		}
+		return json.NewEncoder(s).Encode(out)
+	})
+	n.Go(func(ctx context.Context) error {
+		var w watcher
+		for ctx.Err() == nil {
+			s, disks := observe(n)
+			if n.Report(name, w.report(s, disks, time.Now())); len(s.outdated()) > 0 {
+				if _, err := privileged(ctx, n, Step{Do: doRemember}); err != nil && ctx.Err() == nil {
+					n.Logger.Warn("cannot copy the node's identity; it may be unable to report a missing disk", "error", err)
+				}
+			}
+			select {
+			case <-ctx.Done():
+			case <-changed:
+			case <-time.After(watchInterval):
+			}
+		}
+		return nil
+	})
+}
+
+func observe(n *feature.Node) (s state, _ []NodeDisk) {
+	if n.Launch != nil {
+		s = readState(stateDir)
+	}
+	mounts, _ := mountinfo.GetMounts(nil) // without them, the disks are listed as not mounted
+	return s, listDisks("/sys", mounts, resolve(n.DataDir), resolve(n.PodmanRoot))
+}
+
+// watcher distinguishes new I/O errors from old ones. Many healthy disks reject a few commands when they are attached.
+type watcher struct{ seen map[string]counter }
+
+type counter struct {
+	errors int64
+	rose   time.Time
+}
+
+// report returns nil if nothing is wrong.
+func (w *watcher) report(s state, disks []NodeDisk, now time.Time) *report {
+	r := report{Faulty: w.faulty(disks, now), Failure: s.failure}
+	if s.current != "" && (!s.attached() || !slices.ContainsFunc(disks, func(d NodeDisk) bool { return d.Storage })) {
+		r.Dropped = diskOf(s.current)
+	}
+	if r.Faulty == nil && r.Dropped == "" && r.Failure == "" {
+		return nil
+	}
+	return &r
+}
+
+// faulty returns the disks that need an alert.
+func (w *watcher) faulty(disks []NodeDisk, now time.Time) (out []NodeDisk) {
+	seen := map[string]counter{}
+	for _, d := range disks {
+		c, known := w.seen[d.Device]
+		if known && d.IOErrors > c.errors {
+			c.rose = now
+		}
+		seen[d.Device] = counter{d.IOErrors, c.rose}
+		if now.Sub(c.rose) > errorsLast {
+			d.IOErrors = 0
+		}
+		if d.Size, d.Used = 0, 0; d.faults() != nil {
+			out = append(out, d)
+		}
+	}
+	w.seen = seen
+	return out
+}
+
+// privileged runs a step outside the daemon's sandbox.
+func privileged(ctx context.Context, n *feature.Node, step Step) (StorageMove, error) {
+	var answer struct {
+		StorageMove
+		api.Problem
+	}
+	if n.Launch == nil {
+		return answer.StorageMove, api.Conflictf("the node does not run under systemd").WithHint("move its directories by hand")
+	}
+	null, err := os.Open(os.DevNull)
+	if err != nil {
+		return answer.StorageMove, err
+	}
+	defer null.Close()
+	r, w, err := os.Pipe()
+	if err != nil {
+		return answer.StorageMove, err
+	}
+	defer r.Close()
+	defer context.AfterFunc(ctx, func() { _ = r.Close() })()
+	step.DataDir = n.DataDir
+	err = unit.Attach(ctx, "piccolo-storage-step", "Check or change Piccolo's storage", []string{n.Program, "-o", "json", Command, step.String()}, null, w, w)
+	if err = errors.Join(err, w.Close()); err == nil {
+		err = json.NewDecoder(r).Decode(&answer)
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("run %s: %w", Command, err)
+	case answer.Detail != "":
+		err = &api.Error{Kind: answer.Kind, Message: answer.Detail, Hint: answer.Hint}
+	}
+	return answer.StorageMove, err
+}
