@@ -28,6 +28,7 @@ func provisionFlags() []ucli.Flag {
 	return append([]ucli.Flag{
 		&ucli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` that lists the boards, each with address, name, role, labels"},
 		&ucli.StringSliceFlag{Name: "label", Usage: "label for every board as `KEY=VALUE`; may be repeated"},
+		&ucli.StringFlag{Name: "storage", Usage: "keep each new node's storage on the disk that is mounted at `DIR`"},
 		&ucli.BoolFlag{Name: "dry-run", Usage: "inspect the boards and show what would be done without changing anything"},
 		&ucli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "SSH private key `FILE`"},
 		&ucli.StringFlag{Name: "ssh-config", Usage: "SSH configuration `FILE`", DefaultText: "~/.ssh/config"},
@@ -164,7 +165,7 @@ func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error)
 	return o, nil
 }
 
-// listedBoards returns the boards from --file and the arguments, with --label and --role applied as defaults.
+// listedBoards returns the boards from --file and the arguments, with --label, --role and --storage applied as defaults.
 func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error) {
 	if c.IsSet("file") {
 		text, err := a.readFile(c.String("file"))
@@ -197,6 +198,7 @@ func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error
 		labels := maps.Clone(common)
 		maps.Copy(labels, b.Labels)
 		boards[i].Labels, boards[i].Role = labels, cmp.Or(b.Role, role)
+		boards[i].Storage = cmp.Or(b.Storage, c.String("storage"))
 	}
 	return boards, nil
 }

@@ -280,6 +280,11 @@ func (l *laptop) makeRaspberry(b *lab.Board) {
 	b.Exec("sh", "-ec", `mkdir -p /boot/firmware /etc/systemd/system/ssh.service.d; echo 'console=tty1 rootwait' >/boot/firmware/cmdline.txt
 		printf '[Service]\nExecStart=\nExecStart=unshare --mount --propagation private sh /usr/local/sbin/pi-sshd\n' >/etc/systemd/system/ssh.service.d/pi.conf
 		systemctl daemon-reload; systemctl restart ssh`)
+	l.startWhenDown(b)
+}
+
+// startWhenDown completes a board's next reboot, which the lab does not do.
+func (l *laptop) startWhenDown(b *lab.Board) {
 	pid, ctx := b.InitPID(), l.t.Context()
 	var firmware sync.WaitGroup
 	l.t.Cleanup(firmware.Wait)

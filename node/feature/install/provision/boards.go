@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -31,6 +32,8 @@ type Board struct {
 	Labels map[string]string
 	// Advertise is IP[:PORT], as for `piccolo join`.
 	Advertise string
+	// Storage is the mount point of a disk for the node's storage. It is optional.
+	Storage string
 }
 
 // ParseBoard parses [NAME=]ADDRESS.
@@ -89,6 +92,9 @@ func (b Board) validate() error {
 		if _, noPort := netip.ParseAddrPort(b.Advertise); noIP != nil && noPort != nil {
 			err = fmt.Errorf("invalid advertise address %q: must be IP or IP:PORT", topology.Shorten(b.Advertise))
 		}
+	}
+	if err == nil && b.Storage != "" {
+		err = storage.CheckPath(b.Storage)
 	}
 	if err != nil {
 		return api.Invalidf("board %s: %w", b.Address, err)
@@ -202,14 +208,14 @@ func parseEntry(entry *yaml.Node) (Board, error) {
 	var b Board
 	var fields map[string]yaml.Node
 	if entry.Decode(&fields) != nil {
-		return b, errors.New("a board must be an address, or a mapping with the keys address, name, role, labels and advertise, each at most once")
+		return b, errors.New("a board must be an address, or a mapping with the keys address, name, role, labels, advertise and storage, each at most once")
 	}
-	into := map[string]any{"address": &b.Address, "name": &b.Name, "role": &b.Role, "labels": &b.Labels, "advertise": &b.Advertise}
+	into := map[string]any{"address": &b.Address, "name": &b.Name, "role": &b.Role, "labels": &b.Labels, "advertise": &b.Advertise, "storage": &b.Storage}
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		value := fields[key]
 		switch {
 		case into[key] == nil:
-			return b, fmt.Errorf("unknown key %q: valid keys are address, name, role, labels and advertise", topology.Shorten(key))
+			return b, fmt.Errorf("unknown key %q: valid keys are address, name, role, labels, advertise and storage", topology.Shorten(key))
 		case value.Decode(into[key]) == nil:
 		case key == "labels":
 			return b, errors.New("labels must be a mapping with unique keys, such as {room: kitchen}")

@@ -16,6 +16,7 @@ import (
 	"github.com/docker/go-units"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/readiness"
 	"piccolo.io/piccolo/topology"
 )
@@ -80,6 +81,10 @@ func (r *run) prepareOnce(ctx context.Context, b *target) error {
 	}
 	r.step(b, checkStep)
 	reboot, err := b.check(ctx, true)
+	if err == nil && b.Storage != "" && b.storage(ctx, storage.DoVerify) != nil {
+		r.step(b, storageStep(b))
+		reboot, err = true, b.storage(ctx, storage.DoMove)
+	}
 	if err != nil || !reboot {
 		return err
 	}
@@ -87,9 +92,23 @@ func (r *run) prepareOnce(ctx context.Context, b *target) error {
 	if err := b.reboot(ctx); err != nil {
 		return during("reboot", err)
 	}
+	if b.Storage != "" {
+		if err := b.storage(ctx, storage.DoVerify); err != nil {
+			return err
+		}
+	}
 	_, err = b.check(ctx, false)
 	return err
 }
+
+// storage runs a step of moving the board's storage. A starting piccolo-storage.service may still be copying.
+func (b *target) storage(ctx context.Context, do string) error {
+	const text = `systemctl start piccolo-storage.service 2>/dev/null || :; piccolo -o json "$@"`
+	_, err := b.shell.do(ctx, script{text: text, args: []string{storage.Command, storage.Step{Do: do, Disk: b.Storage}.String()}, timeout: slowTimeout})
+	return during("move the storage", err)
+}
+
+func storageStep(b *target) string { return "put the storage on " + b.Storage }
 
 const checkStep, rebootStep = "check the board and apply safe fixes", "reboot"
 
@@ -102,7 +121,10 @@ func (r *run) plannedSteps(b *target) (steps []string) {
 		steps = append(steps, r.installStep(b))
 	}
 	steps = append(steps, checkStep)
-	if b.facts.memoryCgroupOff {
+	if b.Storage != "" {
+		steps = append(steps, storageStep(b))
+	}
+	if b.facts.memoryCgroupOff || b.Storage != "" {
 		steps = append(steps, rebootStep)
 	}
 	return steps
