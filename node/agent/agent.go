@@ -191,7 +191,7 @@ func New(o Options) (*Agent, error) {
 	a.work, err = runner.New(runner.Options{
 		Cluster: o.Identity.ClusterID, Silent: silent, Podman: o.Podman, Files: o.Files, Paths: a.paths, Guard: o.Guard, Drain: o.Node.Drain, Settle: o.Settle, Clock: o.Clock, Now: o.Now, Logger: o.Logger,
 		Unfinished: a.loadExitRecords(unfinishedName), Completed: a.loadExitRecords(completedName),
-		Starting: o.Starting, Exited: o.Exited, Unverified: o.Unverified, Anonymous: a.loadAnonymous(), KeepAnonymous: a.saveAnonymous,
+		Starting: o.Starting, EnsureParent: o.EnsureParent, Exited: o.Exited, Unverified: o.Unverified, Anonymous: a.loadAnonymous(), KeepAnonymous: a.saveAnonymous,
 		OnChange: func() {
 			wake.Up(a.exitRecords.changed)
 			a.recordInstances()

@@ -49,6 +49,8 @@ type Options struct {
 	Guard runner.Guard
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)
+	// EnsureParent is called with the parent interface of each macvlan or ipvlan network before it is used. Optional.
+	EnsureParent func(name string) error
 	// Exited reports whether a container's main process is gone, without Podman. Optional.
 	Exited func(pid int) bool
 	// Unverified reports whether a power cut may have interrupted the pull of an image. Optional.

@@ -33,6 +33,7 @@ import (
 	"piccolo.io/piccolo/node/feature/usagehistory"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/machine"
+	"piccolo.io/piccolo/node/host/netmon"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -195,7 +196,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.agent, err = agent.New(agent.Options{
 		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
-		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting, Exited: d.exited, Settle: d.images.Sync, Unverified: d.images.Unverified,
+		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting, EnsureParent: netmon.EnsureVLAN, Exited: d.exited, Settle: d.images.Sync, Unverified: d.images.Unverified,
 	})
 	return err
 }

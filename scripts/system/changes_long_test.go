@@ -27,6 +27,13 @@ networks:
   back: {internal: true}
 `
 
+const onVLAN = `name: iot
+services:
+  sensor: {image: "localhost/sensor:1", networks: [lan], x-piccolo: {pin: board2}}
+networks:
+  lan: {driver: macvlan, driver_opts: {parent: eth0.20}, ipam: {config: [{subnet: 192.168.20.0/24}]}}
+`
+
 // onBoard2 defines the variables that the changes use.
 const onBoard2 = `web=$(podman ps -qf name=shop-web); pid=$(podman inspect -f '{{.State.Pid}}' $web)
 	bridge=$(podman network inspect -f '{{.NetworkInterface}}' $(podman inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' $web))
@@ -50,6 +57,7 @@ var boardChanges = []struct{ row, script, event string }{
 	{"podman_rules", "nft flush ruleset", "Podman's firewall rules were removed"},
 	{"cluster_dns", "kill -9 $(pgrep -xf 'nft -i')", "the DNS server or its nft process has exited"},
 	{"other_firewalls", "nft 'table inet other { chain forward { type filter hook forward priority 0; policy drop; }; }'", "drops container traffic in inet other forward"},
+	{"vlans", "ip link set eth0.20 down", "VLAN eth0.20 was set down; Piccolo set it up"},
 	{"mounts", "umount /mnt/usb; mount -o loop /root/second.img /mnt/usb", "/mnt/usb was mounted again under shop-web.*; Piccolo recreated the container"},
 	{"cluster_network", "ip link delete piccolo0", "piccolo0 was removed; Piccolo set up the cluster network again"},
 	{"cluster_network", "ip -4 route flush dev piccolo0", "the route to .* was removed"},
@@ -74,9 +82,12 @@ func TestBoardChanges(t *testing.T) {
 	b.Exec("sh", "-ec", `mount --make-rshared /; mkdir -p /mnt/usb /root/files/media; cd /root
 		for disk in first second; do echo $disk >files/media/disk; mkfs.ext4 -q -d files $disk.img 8M; done
 		mount -o loop first.img /mnt/usb`)
+	// Piccolo creates the VLAN itself, unless this machine's kernel has no VLANs.
+	b.Exec("sh", "-c", "ip link add link eth0 name trial type vlan id 1 && ip link delete trial || ip link add eth0.20 type veth peer name trunk")
 	c.startWithSystemd()
 	c.chapter("a healthy node repairs nothing", func(c *cluster) {
 		c.deploy(underChange, ok("3 of 3 instances are ready"))
+		c.deploy(onVLAN, ok("App iot is running"))
 		for _, command := range []string{"app restart shop", "app stop shop", "app start shop"} {
 			c.piccolo(c.Board(1), ok(), command)
 		}

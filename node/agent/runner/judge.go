@@ -150,6 +150,9 @@ func (w *Runner) judge(u *unit, log []string) {
 		if !ranStably || restart.Delay > 0 {
 			delay = u.nextDelay(restart)
 		}
+		if !failed && !ranStably {
+			why = workload.Say(why, ` (set restart: "no" if it should run only once)`)
+		}
 		w.retry(u, why, delay)
 		w.suspectImage(u, log...)
 	}

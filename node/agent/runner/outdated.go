@@ -188,6 +188,9 @@ func replaceable(want, found podman.Network, err error) bool {
 
 // networks creates the instance's missing networks and recreates those that differ from the plan.
 func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
+	if err := w.ensureParents(i); err != nil {
+		return err
+	}
 	for name, n := range usedNetworks(i) {
 		want := networkOf(w.opts.Cluster, i.App, name, n)
 		found, err := w.opts.Podman.EnsureNetwork(ctx, want)
@@ -213,6 +216,19 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
 		}
 		if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// ensureParents provides the parent interfaces of the instance's networks. A VLAN does not survive a reboot, so each
+// start needs this too.
+func (w *Runner) ensureParents(i workload.Instance) error {
+	for _, n := range usedNetworks(i) {
+		if parent := n.DriverOpts["parent"]; parent != "" && w.opts.EnsureParent != nil {
+			if err := w.opts.EnsureParent(parent); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

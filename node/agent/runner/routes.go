@@ -31,6 +31,9 @@ func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 
 // startRouted starts a container. Its routes and egress rules are set first, because its process may connect at once.
 func (w *Runner) startRouted(ctx context.Context, id string, i workload.Instance) error {
+	if err := w.ensureParents(i); err != nil {
+		return err
+	}
 	if r, needed := routesOf(i); needed {
 		if err := w.opts.Podman.Init(ctx, id); err != nil {
 			return err

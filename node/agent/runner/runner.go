@@ -81,6 +81,8 @@ type Options struct {
 	Drain func(ctx context.Context, i workload.Instance)
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)
+	// EnsureParent is called with the parent interface of each macvlan or ipvlan network before it is used. Optional.
+	EnsureParent func(name string) error
 	// Unverified reports whether a power cut may have interrupted the pull of an image. Optional.
 	Unverified func(image string) bool
 	// Settle flushes Podman's storage to disk.

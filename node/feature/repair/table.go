@@ -63,6 +63,7 @@ func (b *Board) Table() []Dependency {
 		Dependency{"other_firewalls", Firewall, false, b.checkFirewalls, "allow forwarding for the interfaces podman* and piccolo0 in that firewall"},
 	)
 	add(b.Podman != nil && b.Agent != nil,
+		Dependency{"vlans", Links | Containers, true, b.checkVLANs, "check that the VLAN's link is present and up, and exclude the VLAN from the node's network manager"},
 		Dependency{"mounts", Mounts | Containers, true, b.checkMounts, "check the disk with `dmesg` on the node, and mount it again; Piccolo then recreates the container"},
 	)
 	return table

@@ -37,6 +37,7 @@ type Links struct{}
 
 func CountRules(string) (int, error)                    { return 0, errors.ErrUnsupported }
 func ListLinks() (Links, error)                         { return Links{}, errors.ErrUnsupported }
+func EnsureVLAN(string) error                           { return errors.ErrUnsupported }
 func RestoreBridge(string, []netip.Prefix) error        { return errors.ErrUnsupported }
 func (Links) State(string) (exists, up bool)            { return false, false }
 func (Links) HasAddress(string, netip.Prefix) bool      { return false }
