@@ -159,6 +159,12 @@ func operateOneApp(c *cluster) {
 	b.waitText("App meter is running", "sensor/1")
 	b.lacksControls("Terminal")
 
+	b.click("Update images of meter")
+	b.waitInDialog("newer images with the same tags")
+	b.click("Update images")
+	b.waitText("no registry has a newer image for app meter")
+	b.waitNoDialog()
+
 	before, err := c.api.Instances(c.t.Context(), "meter")
 	c.must(err)
 	b.click("Restart sensor")

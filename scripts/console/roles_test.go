@@ -46,7 +46,7 @@ func screens(node string) []screen {
 		{"#/upgrades", "Upgrades", readers, node, nil},
 		{"#/nodes/" + node, "", readers, "sensor", map[string]string{"Drain": admins, "Logs of": operators, "Terminal of": withExec}},
 		{"#/apps", "Apps", readers, "shop", map[string]string{"Deploy an app": operators, "blog": "viewer " + unlimited}},
-		{"#/apps/shop", "", readers, "sensor", map[string]string{"Restart": operators, "Stop": operators, "Compose": operators, "Remove": operators}},
+		{"#/apps/shop", "", readers, "sensor", map[string]string{"Restart": operators, "Update images": operators, "Stop": operators, "Compose": operators, "Remove": operators}},
 		{"#/secrets", "Secrets", readers, "No secrets found.", map[string]string{"Add a secret": unlimited}},
 		{"#/apps/shop?tab=rules", "", readers, "This app has no rules", nil},
 		{"#/images", "Images", readers, "No images found.", nil},

@@ -9,7 +9,7 @@ const heightOf = (lines) => (lines.length > 2 ? 260 : 150);
 // The colors are in chart.css. Further lines repeat them, dashed.
 const COLORS = 8;
 
-const percent = (value) => `${+value.toPrecision(value < 10 ? 2 : 3)} %`;
+const percent = (value) => `${+(value < 1 ? value.toFixed(2) : value.toPrecision(value < 10 ? 2 : 3))} %`;
 const memory = (mib) => size(mib * 2 ** 20);
 const rate = (value) => `${size(value)}/s`;
 const date = (seconds, options) => new Date(1000 * seconds).toLocaleString(undefined, options);

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/host/wake"
@@ -28,7 +29,7 @@ type updater struct {
 	asked map[string]request
 }
 
-// Serve adds the actions update and check, and the alert UpdateAvailable.
+// Serve adds the actions update and check, the alert UpdateAvailable and the operation Pull.
 func Serve(h *feature.Host, t *action.Table) { serve(h, t) }
 
 func serve(h *feature.Host, t *action.Table) *updater {
@@ -38,6 +39,7 @@ func serve(h *feature.Host, t *action.Table) *updater {
 	}
 	u.seen = feature.Open[sighting](h, records.Kind{Prefix: "sightings", Tag: "sighting", Noun: "followed image", Format: 2})
 	t.Do[workload.DoUpdate], t.Do[workload.DoCheck] = u.act, u.act
+	op.Handle(h.Router, Pull, u.pull)
 	h.Alerts(u.alerts)
 	h.Reconcile(u.tidy, master.AppsChanged|master.NodesChanged, u.seen)
 	return u

@@ -72,6 +72,14 @@ export function Restart(props) {
       run=${() => post(props, 'restart', service ? { services: [service] } : {})} />`;
 }
 
+export function Pull(props) {
+  const { app } = props;
+  return html`
+    <${ConfirmButton} label="Update images" name="Update images of ${app.name}" title="Update the images of ${app.name}?"
+      effect="This checks the registries for newer images with the same tags, and deploys them as a new revision. Only services with a newer image restart. A revision that fails is rolled back."
+      run=${() => post(props, 'pull')} />`;
+}
+
 // StopOrStart acts on one service, or on the whole app if service is not set. It is a single button so that it keeps the focus.
 export function StopOrStart(props) {
   const { app, service } = props;

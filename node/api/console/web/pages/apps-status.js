@@ -71,8 +71,10 @@ export function Status({ app, instances, brief }) {
   const failed = ['RolledBack', 'Paused'].includes(app.state);
   const calm = alerts.some((a) => a.severity !== 'info') ? 'warn' : 'ok';
   const tone = app.failing || app.services.some((s) => s.down) ? 'bad' : { Running: calm, Stopped: 'idle', Deploying: 'busy', RollingBack: 'busy' }[app.state] ?? 'warn';
+  const explained = troubles.length > 0 && ['Degraded', 'Paused'].includes(app.state);
   const details = html`
-    ${app.reason && !(troubles.length && ['Degraded', 'Paused'].includes(app.state)) && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${troubles.some((t) => t.instance.log?.length) && app.state !== 'RolledBack' ? [] : app.log} />`}
+    ${app.reason && !explained && html`<p><${Words} text=${app.reason} /></p><${Lines} log=${troubles.some((t) => t.instance.log?.length) && app.state !== 'RolledBack' ? [] : app.log} />`}
+    ${app.reason && explained && !troubles.some((t) => t.instance.log?.length) && html`<${Lines} log=${app.log} />`}
     ${failed && !troubles.length && may('apps:write', app.name) && html`<p>Fix the cause in <a href="${link('apps', app.name)}?tab=compose&revision=${app.revision}">the Compose file</a>.</p>`}
     ${waiting.slice(0, MAX_SERVICES).map((s) => html`<p><${Words} text=${s.down} />.</p>`)}
     ${app.unreachable?.map((line) => html`<p>${line}</p>`)}

@@ -2,7 +2,7 @@
 import { may, useCluster, useLoad } from '../state.js';
 import { appState, html, link, Loading, Note, Page, Problem, Section, State, Table, Time, useState, useStyle, useTick } from '../ui.js';
 import { Usage } from '../chart.js';
-import { appPath, Remove, Restart, StopOrStart } from './apps-changes.js';
+import { appPath, Pull, Remove, Restart, StopOrStart } from './apps-changes.js';
 import { Editor } from './apps-editor.js';
 import { Notes } from './apps-plan.js';
 import { Revisions } from './apps-revisions.js';
@@ -61,6 +61,7 @@ function App({ name, query }) {
   const actions = html`
     ${may('logs:read', name) && html`<a class="button" href=${link('logs', { app: name })}>Logs</a>`}
     ${write && live.state !== 'Stopped' && html`<${Restart} ...${change} />`}
+    ${write && html`<${Pull} key="pull" ...${change} />`}
     ${write && html`<${StopOrStart} key="power" ...${change} />`}
     ${write && html`<${Remove} key="remove" app=${live} />`}`;
   const lead = html`<${State} value=${appState(live)} /> revision ${live.revision} by ${live.by}, <${Time} value=${live.created_at} />`;
