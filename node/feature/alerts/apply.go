@@ -78,6 +78,7 @@ func fileName(file string) string {
 
 func runApply(ctx context.Context, c op.Doer, f applyFlags) (out op.Output, err error) {
 	var config alerting.Config
+	before, _ := api.GetAlertConfig.Call(ctx, c, op.None{}) // the change reports any error
 	err = ApplyFile(ctx, f.File, &config, func() (err error) {
 		config, err = api.PutAlertConfig.Call(ctx, c, api.AlertConfigChange{Config: config, DryRun: f.DryRun})
 		return err
@@ -90,7 +91,28 @@ func runApply(ctx context.Context, c op.Doer, f applyFlags) (out op.Output, err 
 	default:
 		out.Text = "Configuration applied. Run `piccolo alert test " + config.Channels[0].Name + "` to test a channel."
 	}
+	if gone := removed(before, config); gone != "" && f.DryRun {
+		out.Text += "\nApplying it would remove " + gone + "."
+	} else if gone != "" {
+		out.Text += "\nRemoved, because the file does not have them: " + gone + "."
+	}
 	return out, err
+}
+
+// removed lists the channels and rules that only before has.
+func removed(before, after alerting.Config) string {
+	var gone []string
+	for _, old := range before.Channels {
+		if !slices.ContainsFunc(after.Channels, func(c alerting.Channel) bool { return c.Name == old.Name }) {
+			gone = append(gone, "channel "+old.Name)
+		}
+	}
+	for _, old := range before.Rules {
+		if !slices.ContainsFunc(after.Rules, func(r alerting.Rule) bool { return r.Name == old.Name }) {
+			gone = append(gone, "rule "+old.Name)
+		}
+	}
+	return strings.Join(gone, ", ")
 }
 
 // lineAt returns the line number of the field path place, or of its nearest ancestor in the file.

@@ -51,3 +51,10 @@ func TestSeveralDocuments(t *testing.T) {
 		}
 	}
 }
+
+func TestApplyNamesWhatItRemoves(t *testing.T) {
+	before := alerting.Config{Channels: []alerting.Channel{{Name: "phone"}, {Name: "mail"}}, Rules: []alerting.Rule{{Name: "hot"}}}
+	if got := removed(before, alerting.Config{Channels: before.Channels[1:]}); got != "channel phone, rule hot" || removed(before, before) != "" {
+		t.Errorf("got %q", got)
+	}
+}
