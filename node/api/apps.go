@@ -27,6 +27,9 @@ type Apps interface {
 	Revisions(name string) []workload.App
 	// PutApp makes app the desired revision and reports whether anything changed.
 	PutApp(ctx context.Context, app workload.App, by, reason string) (workload.App, bool, error)
+	// PutServices is like PutApp, but starts only the services in start, or all if it is empty. It replaces the containers
+	// of those in recreate even if they are unchanged.
+	PutServices(ctx context.Context, app workload.App, by string, start, recreate []string) (workload.App, bool, error)
 	// Adapt returns app without the optional settings that older nodes do not support, and notes about that
 	// for the user.
 	Adapt(app workload.App) (workload.App, []string)
@@ -193,8 +196,12 @@ type DeployRequest struct {
 	// IfRevision, unless it is 0, refuses the deploy if the app's desired revision is another one.
 	IfRevision int `query:"if_revision"`
 	// Changes lists the files that a dry run assumes to have new content, such as "config shop_nginx".
-	Changes []string     `query:"changes"`
-	App     workload.App `body:"json"`
+	Changes []string `query:"changes"`
+	// Services, if set, lists the only services to create, update and start. The app's others stay as they are.
+	Services []string `query:"service"`
+	// Recreate lists the services whose containers are replaced even if they are unchanged. A dry run ignores it.
+	Recreate []string     `query:"recreate"`
+	App      workload.App `body:"json"`
 	// parent is set if a parent cluster deploys the app.
 	parent string
 }
@@ -212,7 +219,7 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 	if err != nil {
 		return Deployment{}, err
 	}
-	app, err := s.deployable(ctx, p, r.App)
+	app, err := s.requested(ctx, p, &r)
 	if err == nil {
 		err = s.keepsUnknown(ctx, app)
 	}
@@ -228,7 +235,12 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 	app, notes := s.AppRecords.Adapt(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app))
 	app.Original = r.App.Original
-	app, changed, err := s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
+	var changed bool
+	if len(r.Services)+len(r.Recreate) > 0 {
+		app, changed, err = s.AppRecords.PutServices(ctx, app, p.String(), r.Services, r.Recreate)
+	} else {
+		app, changed, err = s.AppRecords.PutApp(ctx, app, p.String(), "deploy")
+	}
 	d := s.deployment(app, changed)
 	if err == nil {
 		d.Notes = append(notes, ended...)

@@ -78,7 +78,7 @@ func TestFresh(t *testing.T) {
 		fresh.err = store.ErrNoQuorum
 		f.forget()
 		err := do(t.Context(), s, admin)
-		if kindOf(err) != api.KindUnavailable || !errors.Is(err, store.ErrNoQuorum) || !strings.Contains(err.Error(), "stale=1") || f.wrote {
+		if kindOf(err) != api.KindUnavailable || !errors.Is(err, store.ErrNoQuorum) || !strings.Contains(err.Error(), "piccolo status") || f.wrote {
 			t.Errorf("%s without a majority: %v, wrote %t", name, err, f.wrote)
 		}
 		if !mayBeStale {

@@ -192,7 +192,7 @@ func (s *Service) fresh(ctx context.Context) error {
 			message = fmt.Sprintf("the store on %s did not respond in time: the node is starting, or its disk or CPU is overloaded", self.Name)
 		}
 		return &Error{Kind: KindUnavailable, Message: message, Err: err,
-			Hint: "run `piccolo status` to see the last known state, or add ?stale=1 to the API request"}
+			Hint: "run `piccolo status` to see the last known state"}
 	}
 	return classified(err)
 }

@@ -114,7 +114,11 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 	}
 	if r.OneOff { // an older node, or an older master that relays the request, would use the existing container
 		involved := slices.DeleteFunc(slices.Clone(s.Knowledge.Nodes()), func(o topology.Node) bool { return o.ID != n.ID && o.Role != topology.RoleMaster })
-		if err := topology.Understood(involved, 3, "a command in a new container"); err != nil {
+		format, what := 3, "a command in a new container"
+		if len(r.Command) == 0 {
+			format, what = 4, "running a service's own command"
+		}
+		if err := topology.Understood(involved, format, what); err != nil {
 			return nil, Classify(err)
 		}
 	}

@@ -79,7 +79,7 @@ func (a *app) appChangeCommands() []command {
 			return a.appChange(a.rollBackApp)(c, conn, arg)
 		},
 	}, {
-		path: "app restart", synopsis: "APP | [APP/]SERVICE…",
+		path: "app restart", synopsis: "[APP | [APP/]SERVICE…]", project: true,
 		usage: "recreate the containers of an app, or of some services",
 		help: "Replaces the containers one at a time, like an update. New containers go to the nodes with the fewest containers, " +
 			"so a restart rebalances the app after a node returns. Instances that have data or are exclusive stay on their " +
@@ -88,13 +88,15 @@ func (a *app) appChangeCommands() []command {
 		examples: []string{"piccolo app restart shop", "piccolo app restart shop/web", "piccolo app restart --all"},
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "all", Usage: "restart all apps that are not stopped, one at a time"}},
 		local: func(c *ucli.Context) error {
-			if c.Bool("all") {
+			if c.Bool("all") && a.project.explicit {
+				return api.Invalidf("flag --all restarts all apps, not only %s", a.project.App).WithHint("omit it")
+			} else if c.Bool("all") {
 				return a.request(c, nil, a.restartAll)
 			}
-			return a.request(c, []string{"APP", "[SERVICE…]"}, a.appChange(restartApp))
+			return a.request(c, []string{"APP", "[SERVICE…]"}, a.appChange(a.restartApp))
 		},
 	}, {
-		path: "app stop", args: "APP [SERVICE…]", synopsis: "APP | [APP/]SERVICE…",
+		path: "app stop", args: "APP [SERVICE…]", synopsis: "[APP | [APP/]SERVICE…]", project: true,
 		usage: "stop an app or some services, and keep the containers",
 		help: "The next deploy starts them again.\n" +
 			"On a sub, stops only the local containers, even if no master is reachable. They stay stopped until you run " +
@@ -102,13 +104,13 @@ func (a *app) appChangeCommands() []command {
 		examples: []string{"piccolo app stop shop", "piccolo app stop shop/worker"},
 		run:      a.stopApp,
 	}, {
-		path: "app start", args: "APP [SERVICE…]", synopsis: "APP | [APP/]SERVICE…",
+		path: "app start", args: "APP [SERVICE…]", synopsis: "[APP | [APP/]SERVICE…]", project: true,
 		usage: "start a stopped app, or some services",
 		help: "On a sub, starts only the containers that were stopped locally. With --empty, instances that are waiting for data " +
 			"on a removed node start without that data.",
 		examples: []string{"piccolo app start shop", "piccolo app start shop/worker", "piccolo app start shop --empty"},
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
-		run:      a.appChange(startApp),
+		run:      a.appChange(a.startApp),
 	}, {
 		path: "app rm", args: "APP", usage: "stop and remove an app, keeping its volumes",
 		help:     "Also deletes the app's revisions and the files that its deploys uploaded. On a terminal, prompts for confirmation.",
@@ -149,7 +151,7 @@ func (a *app) showApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 }
 
 func (a *app) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
-	app, services, err := servicesOf(c.Context, conn, arg)
+	app, services, err := a.servicesOf(c.Context, conn, arg)
 	if err != nil {
 		return err
 	}
@@ -265,16 +267,16 @@ func (a *app) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api
 	return volume.RollBackWithData.Call(op.WithProgress(c.Context, shown.show), conn, api.RollbackRequest{App: arg[0], Revision: revision})
 }
 
-func startApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
-	app, services, err := servicesOf(c.Context, conn, arg)
+func (a *app) startApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+	app, services, err := a.servicesOf(c.Context, conn, arg)
 	if err != nil {
 		return api.Deployment{}, err
 	}
 	return api.StartApp.Call(c.Context, conn, api.StartRequest{App: app, Services: services, Empty: c.Bool("empty")})
 }
 
-func restartApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
-	app, services, err := servicesOf(c.Context, conn, arg)
+func (a *app) restartApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+	app, services, err := a.servicesOf(c.Context, conn, arg)
 	if err != nil {
 		return api.Deployment{}, err
 	}

@@ -14,43 +14,43 @@ import (
 
 func (a *app) appRunCommand() command {
 	return command{
-		path: "app run", synopsis: "SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]",
+		path: "app run", synopsis: "SERVICE|APP/SERVICE[/SLOT] [-- COMMAND [ARGUMENT…]]", project: true,
 		usage: "run a command in a new container of a service",
 		help: "The container has the service's image, variables, secrets and volumes, and is removed afterward. The service may " +
-			"be stopped.\nExits with the command's exit code. Requires the right to exec.",
-		examples: []string{"piccolo app run shop/web -- ./manage.py migrate", "piccolo app run -it --entrypoint sh shop/db"},
+			"be stopped. COMMAND defaults to the service's own.\nExits with the command's exit code. Requires the right to exec. " +
+			"-i is the default for piped input, and -it on a terminal.",
+		examples: []string{"piccolo app run shop/web -- ./manage.py migrate", "piccolo app run -it --entrypoint sh shop/db", "piccolo run --rm db psql -h db < dump.sql"},
 		flags: append(processFlags(),
 			&ucli.StringFlag{Name: "entrypoint", Usage: "run `PROGRAM` instead of the entrypoint, with COMMAND as its arguments"},
+			&ucli.BoolFlag{Name: "no-deps", Usage: "has no effect: dependencies are never started"},
 			&ucli.BoolFlag{Name: "rm", Usage: "has no effect: the container is always removed"}),
 		local: func(c *ucli.Context) error {
 			r := workload.ExecRequest{Command: c.Args().Tail(), OneOff: true, NoEntrypoint: c.IsSet("entrypoint")}
 			if program := c.String("entrypoint"); program != "" {
 				r.Command = append([]string{program}, r.Command...)
 			}
-			if !c.Args().Present() || len(r.Command) == 0 {
+			if !c.Args().Present() || r.NoEntrypoint && len(r.Command) == 0 {
 				return api.Invalidf("%s: SERVICE or COMMAND is missing", c.Command.HelpName).WithHint("see: %s --help", c.Command.HelpName)
 			}
 			if c.Bool("tty") && !a.terminal(a.streams.In) {
 				return api.Invalidf("flag --tty: standard input is not a terminal").WithHint("omit -t")
 			}
 			return a.connect(c, func(conn *client.HTTP) error {
-				i, err := instanceToCopy(c.Context, conn, c.Args().First())
+				i, err := a.instanceToCopy(c.Context, conn, c.Args().First())
 				if err != nil {
 					return err
 				}
-				r.Container = i.Container
-				return a.runProcess(c, conn, i.Node, r)
+				return a.runProcess(c, conn, workload.Container{ID: i.Container, Name: i.App + "/" + i.Service, Node: i.Node, NodeName: i.NodeName}, r)
 			})
 		},
 	}
 }
 
 // instanceToCopy returns the first instance of a service that has a container, running or not.
-func instanceToCopy(ctx context.Context, conn *client.HTTP, target string) (none workload.InstanceStatus, err error) {
+func (a *app) instanceToCopy(ctx context.Context, conn *client.HTTP, target string) (none workload.InstanceStatus, err error) {
 	app, service, ok := strings.Cut(target, "/")
 	if !ok {
-		service = target
-		if app, err = appWith(ctx, conn, service); err != nil {
+		if app, service, err = a.findService(ctx, conn, target); err != nil {
 			return none, err
 		}
 	}

@@ -18,7 +18,8 @@ import (
 // program name of exec.
 //
 // args[0] is the binary name. An unknown flag or command is an error with a suggestion. No argument is dropped or
-// changed, except that "-ojson" becomes "-o json" and "help" becomes "--help".
+// changed, except that "-ojson" becomes "-o json", "help" becomes "--help", "run SERVICE" becomes "app run SERVICE", and
+// projectFlags before the command become its own.
 func arrange(root *ucli.App, args []string) ([]string, error) {
 	if len(args) == 0 {
 		return args, nil
@@ -29,6 +30,9 @@ func arrange(root *ucli.App, args []string) ([]string, error) {
 		if rest, err = w.readArg(rest); err != nil {
 			return nil, err
 		}
+	}
+	if len(w.leading) > 0 && len(w.help) == 0 {
+		return nil, w.unknownFlag(w.leading[0], "")
 	}
 	// --help applies to the innermost command, wherever it appears.
 	last := len(w.flags) - 1
@@ -70,6 +74,8 @@ type walk struct {
 	args  []string
 	words []string
 	help  []string
+	// leading holds the projectFlags that precede the command.
+	leading []string
 }
 
 // readArg consumes one argument, or a flag and its value, and returns the remaining arguments.
@@ -86,7 +92,13 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		}
 		return nil, nil
 	case len(arg) > 1 && arg[0] == '-':
+		if flag, n := leadingFlag(rest); n > 0 && len(w.names) == 0 {
+			w.leading = append(w.leading, flag)
+			return rest[n:], nil
+		}
 		return w.readFlag(rest)
+	case arg == "run" && len(w.names) == 0 && !w.onlyGlobalFlags(rest[1:]): // the daemon has no arguments or flags of its own
+		return append([]string{"app"}, rest...), nil
 	case len(w.commands) == 0:
 		w.words = append(w.words, arg)
 		return rest[1:], nil
@@ -109,11 +121,26 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		rest = append(w.flags[parent], rest...)
 		w.scopes[parent], w.flags[parent] = nil, nil
 	}
+	if len(c.Subcommands) == 0 {
+		rest, w.leading = append(w.leading, rest...), nil
+	}
 	w.commands, w.args = c.Subcommands, strings.Fields(c.ArgsUsage)
 	w.scopes = append(w.scopes, withHelp(c.Flags))
 	w.flags = append(w.flags, nil)
 	w.path, w.names = append(w.path, arg), append(w.names, c.Name)
 	return rest, nil
+}
+
+// onlyGlobalFlags reports whether args consists of global flags and their values.
+func (w *walk) onlyGlobalFlags(args []string) bool {
+	trial := walk{scopes: w.scopes, flags: [][]string{nil}}
+	for len(args) > 0 && strings.HasPrefix(args[0], "-") && args[0] != "--" {
+		var err error
+		if args, err = trial.readFlag(args); err != nil {
+			return false
+		}
+	}
+	return len(args) == 0 || slices.Equal(args, []string{"--"})
 }
 
 // takesPath reports whether word is the RELEASE argument of upgrade rather than a mistyped subcommand. No other command

@@ -16,7 +16,7 @@ import (
 
 // deployToChildren deploys an app to the child clusters.
 func (a *app) deployToChildren(c *ucli.Context, conn *client.HTTP, files []string) error {
-	for _, other := range []string{"dry-run", "build", "push"} {
+	for _, other := range []string{"dry-run", "build", "push", "force-recreate", "wait"} {
 		if c.IsSet(other) {
 			return api.Invalidf("flags --clusters and --%s cannot be combined", other).WithHint("run `piccolo --cluster NAME deploy --%s` for a single cluster", other)
 		}
@@ -31,6 +31,9 @@ func (a *app) deployToChildren(c *ucli.Context, conn *client.HTTP, files []strin
 	read, err := a.readCompose(c, conn, files)
 	if err != nil {
 		return err
+	}
+	if read.Selected != nil {
+		return api.Invalidf("flag --clusters deploys a whole app").WithHint("omit the services")
 	}
 	if len(read.Builds) > 0 {
 		return api.Invalidf("service %s is built from a directory that exists only on this machine", read.Builds[0].Service).WithHint("use an image that the child clusters can pull")

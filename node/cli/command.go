@@ -22,6 +22,8 @@ type command struct {
 	alias, category string
 	hidden          bool
 	flags           []ucli.Flag
+	// project means that the command sets app.project, and that its APP argument defaults to the project's.
+	project bool
 	// A command has run if it needs a server, local if it does not or connects by itself, or neither if it is a group.
 	run   serverFunc
 	local ucli.ActionFunc
@@ -82,6 +84,16 @@ func (a *app) mount(root *ucli.Command, cmd command) {
 				return err
 			}
 			return cmd.local(c)
+		}
+	}
+	if act := c.Action; cmd.project {
+		c.Flags = slices.Concat(c.Flags, projectFlags(false))
+		c.Description = strings.Replace(c.Description, "\nExamples:", projectHelp+"\n\nExamples:", 1)
+		c.Action = func(c *ucli.Context) error {
+			if err := a.findProject(c); err != nil {
+				return err
+			}
+			return act(c)
 		}
 	}
 }

@@ -206,9 +206,12 @@ func (a *app) connect(c *ucli.Context, do func(*client.HTTP) error) error {
 }
 
 // request validates the arguments against names (see positionals) and then connects. If the first argument is an app, it adds
-// hints to errors about it.
+// hints to errors about it. In a project, that argument may be omitted, and do then gets no arguments.
 func (a *app) request(c *ucli.Context, names []string, do serverFunc) error {
 	ofApp := len(names) > 0 && strings.HasPrefix(names[0], "APP")
+	if ofApp && !c.Args().Present() && a.project.App != "" {
+		names, ofApp = nil, false
+	}
 	args, err := positionals(c, names...)
 	if err != nil && ofApp && !c.Args().Present() {
 		return a.nameDirectoryApp(c, err)

@@ -230,7 +230,7 @@ func (a *app) loginCommand() command {
 		help: "The API token pins the cluster's CA, so no other server is trusted. The initial token is in admin.token in the " +
 			"first master's data directory. The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.",
 		examples: []string{"piccolo login 10.0.0.1 --token-file admin.token",
-			"ssh root@10.0.0.1 cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm"},
+			"ssh pi@10.0.0.1 sudo cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm"},
 		flags: []ucli.Flag{
 			&ucli.StringFlag{Name: "token", Usage: "API `TOKEN` [$PICCOLO_TOKEN]"},
 			&ucli.StringFlag{Name: "token-file", Usage: "read the API token from `FILE`; - for standard input"},
@@ -258,7 +258,9 @@ func (a *app) login(c *ucli.Context) error {
 		}
 	}
 	text, err := a.readToken(c)
-	if err != nil {
+	if errors.Is(err, errNoToken) {
+		return classify(err).WithHint("pass /var/lib/piccolo/admin.token of the first master with --token-file FILE or PICCOLO_TOKEN, or run `piccolo install USER@MASTER` to log in over SSH")
+	} else if err != nil {
 		return err
 	}
 	token, err := auth.ParseAPIToken(text)

@@ -42,7 +42,7 @@ func (a *app) daemonCommands() []command {
 	return []command{{
 		path: "run", usage: "run this node's daemon (used by the systemd unit)",
 		help: "Starts from the state in the data directory, with or without a network, and runs until SIGINT or SIGTERM. Logs are " +
-			"written to stderr.",
+			"written to stderr.\nWith a service as its argument, this is `piccolo app run`.",
 		examples: []string{"piccolo run", "piccolo run --data-dir /srv/p1 --run-dir /run/p1 --log-level debug"},
 		local: func(c *ucli.Context) error {
 			return a.machine.run(c.Context, a.daemonOptions())

@@ -25,88 +25,95 @@ import (
 
 func (a *app) deployCommand() command {
 	return command{
-		path: "deploy", args: "[FILE…]", synopsis: "[FILE…|DIR]", alias: "up",
+		path: "deploy", args: "[FILE…]", synopsis: "[FILE…|DIR] [SERVICE…]", alias: "up",
 		usage: "deploy or update an app from a Compose file",
-		help: "Reads the given Compose files, or the one in the current directory, and deploys them as a new revision of the " +
-			"app.\nUnchanged services keep running. A revision that fails is rolled back.",
-		examples: []string{"piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d",
+		help: "Reads the given Compose files, or the one in the current directory or above it, and deploys them as a new revision of the " +
+			"app.\nUnchanged services keep running. A revision that fails is rolled back. With SERVICE, only that service and its " +
+			"dependencies are created, updated and started.",
+		examples: []string{"piccolo deploy", "piccolo deploy shop.yaml", "piccolo up -d", "piccolo up --no-deps --force-recreate web",
 			"piccolo deploy -f compose.yaml -f compose.prod.yaml", "piccolo deploy --dry-run",
 			"piccolo deploy -p shop --detach < compose.yaml -f -",
 			"piccolo deploy -p shop --from https://git.example.org/team/ops --branch main --path shop"},
-		flags: append([]ucli.Flag{
-			&ucli.StringSliceFlag{Name: "file", Aliases: []string{"f"}, Usage: "Compose `FILE`; multiple files are merged in order; - for standard input"},
-			&ucli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "`NAME` of the app", DefaultText: "from the file, or the directory name"},
-			&ucli.StringFlag{Name: "project-directory", Usage: "base `DIR` for relative paths in the file", DefaultText: "the directory of the first file"},
-			&ucli.StringSliceFlag{Name: "env-file", Usage: "read variables from `FILE` instead of .env"},
-			&ucli.StringSliceFlag{Name: "profile", Usage: "also deploy the services in `PROFILE`"},
+		flags: slices.Concat(projectFlags(true), []ucli.Flag{
 			&ucli.StringFlag{Name: "pull", Usage: "image pull `POLICY`: never, missing or always (resolves tags in the registry again)", DefaultText: "the file's pull_policy, or missing"},
 			&ucli.BoolFlag{Name: "build", Usage: "also build services that have an image name in the file"},
 			&ucli.BoolFlag{Name: "push", Usage: "push locally built images to the cluster first"},
 			&ucli.BoolFlag{Name: "dry-run", Usage: "show the changed values and what would start, stop and move, without deploying"},
 			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the app is running"},
+			&ucli.BoolFlag{Name: "wait", Usage: "wait until the app is running, even with --detach"},
+			&ucli.BoolFlag{Name: "force-recreate", Usage: "replace the containers even if nothing has changed"},
+			&ucli.BoolFlag{Name: "no-deps", Usage: "do not deploy the dependencies of SERVICE"},
 			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
-		}, fromFlags()...),
-		run: func(c *ucli.Context, conn *client.HTTP, files []string) error {
-			if slices.ContainsFunc(fromFlags(), func(f ucli.Flag) bool { return c.IsSet(f.Names()[0]) }) {
-				return a.deployFrom(c, conn, files)
-			}
-			if c.IsSet("clusters") {
-				return a.deployToChildren(c, conn, files)
-			}
-			read, err := a.readCompose(c, conn, files)
-			if err == nil {
-				err = mayImport(c.Context, conn, read.Imports)
-			}
-			if err != nil {
-				return err
-			}
-			if c.Bool("dry-run") {
-				a.notePreparations(read)
-				return a.tryDeploy(c, conn, read.App, read.Files)
-			}
-			if err := makeDirs(read.Dirs); err != nil {
-				return err
-			}
-			if err := a.build(c.Context, conn, read.Builds); err != nil {
-				return err
-			}
-			app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, read.App, read.Files)
-			for _, f := range changes {
-				a.step("saved " + f.What)
-			}
-			if err != nil {
-				return err
-			}
-			if err := a.importFiles(c.Context, conn, app, read.Imports); err != nil {
-				return err
-			}
-			if acceptsOriginal(c.Context, conn) {
-				app.Original = read.Text
-			}
-			d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
-			if err != nil {
-				return err
-			}
-			for _, image := range d.Loose {
-				if a.engineWith(c.Context, image) != nil {
-					a.notef("note: cannot resolve %s in a registry, but it exists on this machine; run `piccolo deploy --push` to push it to the cluster", sanitize(image))
-					continue
-				}
-				a.notef("note: %s", sanitize(deploy.LooseNote(image)))
-			}
-			return a.changed(c, conn, d)
-		},
+		}, fromFlags()),
+		run: a.deploy,
 	}
 }
 
-// notePreparations names the steps before a deploy that a dry run omits.
-func (a *app) notePreparations(read compose.Result) {
+func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
+	if slices.ContainsFunc(fromFlags(), func(f ucli.Flag) bool { return c.IsSet(f.Names()[0]) }) {
+		return a.deployFrom(c, conn, files)
+	}
+	if c.IsSet("clusters") {
+		return a.deployToChildren(c, conn, files)
+	}
+	read, err := a.readCompose(c, conn, files)
+	if err == nil {
+		err = a.selectServices(c, conn, read)
+	}
+	if err == nil {
+		err = mayImport(c.Context, conn, read.Imports)
+	}
+	if err != nil {
+		return err
+	}
+	if c.Bool("dry-run") {
+		a.noteSkippedSteps(read)
+		return a.tryDeploy(c, conn, read.App, read.Files)
+	}
+	if err := makeDirs(read.Dirs); err != nil {
+		return err
+	}
+	if err := a.build(c.Context, conn, read.App, read.Builds); err != nil {
+		return err
+	}
+	app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, read.App, read.Files)
+	for _, f := range changes {
+		a.step("saved " + f.What)
+	}
+	if err != nil {
+		return err
+	}
+	if err := a.importFiles(c.Context, conn, app, read.Imports); err != nil {
+		return err
+	}
+	if acceptsOriginal(c.Context, conn) {
+		app.Original = read.Text
+	}
+	d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
+	if err != nil {
+		return err
+	}
+	for _, image := range d.Loose {
+		if a.engineWith(c.Context, image) != nil {
+			a.notef("note: cannot resolve %s in a registry, but it exists on this machine; run `piccolo deploy --push` to push it to the cluster", sanitize(image))
+			continue
+		}
+		a.notef("note: %s", sanitize(deploy.LooseNote(image)))
+	}
+	return a.changed(c, conn, d)
+}
+
+// noteSkippedSteps prints the steps of a deploy that a dry run skips.
+func (a *app) noteSkippedSteps(read compose.Result) {
 	for _, b := range read.Builds {
 		a.notef("note: the image of %s would be built first; if it changes, the running instances are replaced", sanitize(b.Service))
 	}
 	for _, i := range read.Imports {
 		a.notef("note: %s would be copied to the node of %s first", sanitize(i.Source), sanitize(i.Service))
+	}
+	if names := a.selection.Recreate; len(names) > 0 {
+		a.notef("note: the containers of %s would be replaced in any case", strings.Join(names, ", "))
 	}
 }
 
@@ -128,31 +135,26 @@ func (a *app) environment() map[string]string {
 
 // readCompose loads the Compose files named on the command line and prints their warnings.
 func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (compose.Result, error) {
-	dir, files := c.String("project-directory"), append(c.StringSlice("file"), files...)
-	if info, err := os.Stat(strings.Join(files, "")); len(files) == 1 && err == nil && info.IsDir() && dir == "" {
-		dir, files = files[0], nil
-	}
-	if dir == "" && len(files) == 0 {
-		dir = "."
-	}
 	var homeErr error
-	read, err := compose.Load(c.Context, compose.Options{
-		Files: files, Stdin: a.streams.In, Dir: dir, ProjectName: c.String("project-name"),
-		EnvFiles: c.StringSlice("env-file"), Env: a.environment(), Profiles: c.StringSlice("profile"), Build: c.Bool("build"),
-		Past: func(app string) compose.Past {
-			if c.IsSet("clusters") { // each child has its own past
-				return compose.Past{InPlace: true}
-			}
-			past, err := a.past(c.Context, conn, app)
-			homeErr = cmp.Or(homeErr, err)
-			return past
-		},
-		Keep: func(app, service string) compose.Home {
-			home, err := a.home(c.Context, conn, app, service)
-			homeErr = cmp.Or(homeErr, err)
-			return home
-		},
-	})
+	o := a.deployOptions(c, files)
+	o.Past = func(app string) compose.Past {
+		if c.IsSet("clusters") { // each child has its own past
+			return compose.Past{InPlace: true}
+		}
+		past, err := a.past(c.Context, conn, app)
+		homeErr = cmp.Or(homeErr, err)
+		return past
+	}
+	o.Keep = func(app, service string) compose.Home {
+		home, err := a.home(c.Context, conn, app, service)
+		homeErr = cmp.Or(homeErr, err)
+		return home
+	}
+	read, err := compose.Load(c.Context, o)
+	if deployedFromHere(c.Context, conn, o, read) {
+		o.Dir = "."
+		read, err = compose.Load(c.Context, o)
+	}
 	if homeErr != nil { // continuing could move a service away from its bind mounts
 		return read, homeErr
 	}
@@ -188,7 +190,7 @@ func (a *app) notes(all []compose.Finding) {
 // changed prints the result of a change. Unless --detach is set, it first waits for the app to settle.
 func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) error {
 	a.warnings(d.Notes)
-	if c.Bool("detach") {
+	if c.Bool("detach") && !c.Bool("wait") {
 		return a.print(d, func(w io.Writer) {
 			switch {
 			case d.Stopped:
@@ -409,7 +411,7 @@ func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, fi
 		changes = append(changes, f.What)
 		g.add(f.Verb, f.What, "-", "-", f.Why)
 	}
-	d, err := conn.Deploy(c.Context, app, true, changes...)
+	d, err := a.submit(c.Context, conn, app, true, changes...)
 	if err != nil {
 		return err
 	}

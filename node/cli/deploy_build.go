@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"os/exec"
+	"path"
 	"runtime"
 	"slices"
 	"strings"
@@ -13,11 +14,13 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
 
 // build builds the images of an app and pushes them to the cluster.
-func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Build) error {
+func (a *app) build(ctx context.Context, conn *client.HTTP, app workload.App, builds []compose.Build) error {
 	if len(builds) == 0 {
 		return nil
 	}
@@ -33,8 +36,9 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 	for _, n := range nodes.Value {
 		archs = append(archs, n.Platform.Arch)
 	}
-	for _, b := range builds { // validate all builds first, because each may be slow
-		if err := fitsNodes(b, archs); err != nil {
+	for i, b := range builds { // validate all builds first, because each may be slow
+		builds[i].Platform = cmp.Or(b.Platform, defaultPlatform(app.Service(b.Service).Placement, nodes.Value))
+		if err := fitsNodes(builds[i], archs); err != nil {
 			return err
 		}
 	}
@@ -47,7 +51,11 @@ func (a *app) build(ctx context.Context, conn *client.HTTP, builds []compose.Bui
 		if err := c.Run(); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
-			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, err).WithHint("see the build output above; nothing was deployed")
+			hint := "see the build output above; nothing was deployed"
+			if b.Platform != "" && !strings.HasPrefix(b.Platform+"/", "linux/"+runtime.GOARCH+"/") {
+				hint += "; for " + b.Platform + ", RUN instructions require qemu-user-static on this machine"
+			}
+			return api.Invalidf("cannot build the image of %s: %s build failed: %w", b.Service, program, err).WithHint("%s", hint)
 		}
 		if err := a.pushFrom(ctx, conn, program, b.Image); err != nil {
 			return err
@@ -66,6 +74,28 @@ func builder() (string, error) {
 		WithHint("deploy from a machine with Podman or Docker; or build there, run `piccolo image push NAME`, and replace build: with image: NAME")
 }
 
+// defaultPlatform returns the most common platform of the nodes that a service may run on. It returns "" if one of them
+// has this machine's architecture, which needs no emulation.
+func defaultPlatform(p workload.Placement, nodes []topology.Node) (best string) {
+	allowed := slices.DeleteFunc(slices.Clone(nodes), func(n topology.Node) bool { return n.Platform.Arch == "" || !placement.Permits(p, n) })
+	if len(allowed) == 0 { // its node may join later
+		allowed = nodes
+	}
+	count := map[string]int{}
+	for _, n := range allowed {
+		if n.Platform.Arch == runtime.GOARCH {
+			return ""
+		} else if n.Platform.Arch == "" {
+			continue
+		}
+		platform := path.Join("linux", n.Platform.Arch, n.Platform.Variant)
+		if count[platform]++; count[platform] > count[best] || count[platform] == count[best] && platform < best {
+			best = platform
+		}
+	}
+	return best
+}
+
 // fitsNodes returns an error if no node could run the image that b builds.
 func fitsNodes(b compose.Build, archs []string) error {
 	platform := cmp.Or(b.Platform, "linux/"+runtime.GOARCH)
@@ -77,7 +107,7 @@ func fitsNodes(b compose.Build, archs []string) error {
 	}
 	slices.Sort(archs)
 	return api.Invalidf("the image of %s would be built for %s, but the nodes are linux/%s", b.Service, platform, strings.Join(slices.Compact(archs), ", linux/")).
-		WithHint("add platform: linux/%s to the service; RUN instructions then require qemu-user-static on this machine", archs[0])
+		WithHint("remove the service's platform, or set it to linux/%s", archs[0])
 }
 
 // fitsEnvironment reports whether a build argument can be passed as an environment variable without affecting the
@@ -153,7 +183,8 @@ func (a *app) pushBuilt(ctx context.Context, conn *client.HTTP, app workload.App
 	done := map[string]bool{}
 	for _, s := range app.Services {
 		image := s.Spec.Image
-		if r, err := workload.ParseImageRef(image); done[image] || err != nil || r.Digest != "" {
+		skipped := a.selection.Services != nil && !slices.Contains(a.selection.Services, s.Name)
+		if r, err := workload.ParseImageRef(image); done[image] || skipped || err != nil || r.Digest != "" {
 			continue
 		}
 		done[image] = true
@@ -188,7 +219,7 @@ func (a *app) deployPushed(ctx context.Context, conn *client.HTTP, app workload.
 			return api.Deployment{}, err
 		}
 	}
-	d, err := conn.Deploy(ctx, app, false)
+	d, err := a.submit(ctx, conn, app, false)
 	if err != nil || !push {
 		return d, err
 	}
@@ -204,7 +235,7 @@ func (a *app) deployPushed(ctx context.Context, conn *client.HTTP, app workload.
 	if !sent {
 		return d, nil
 	}
-	return conn.Deploy(ctx, app, false)
+	return a.submit(ctx, conn, app, false)
 }
 
 // notFetched reports whether an instance's reason is a failed image pull.

@@ -71,11 +71,11 @@ func TestBuildForOtherMachines(t *testing.T) {
 		{"", []string{runtime.GOARCH, "riscv64"}, ""},
 		{"", []string{""}, ""},
 		{"linux/arm64/v8", []string{"arm64"}, ""},
-		{"", []string{"riscv64", "riscv64"}, "add platform: linux/riscv64"},
-		{"linux/arm/v7", []string{"arm64"}, "add platform: linux/arm64"},
+		{"", []string{"riscv64", "riscv64"}, "linux/riscv64"},
+		{"linux/arm/v7", []string{"arm64"}, "linux/arm64"},
 	} {
 		err := fitsNodes(compose.Build{Service: "web", Platform: c.platform}, c.nodes)
-		if (err == nil) != (c.hint == "") || err != nil && !strings.HasPrefix(classify(err).Hint, c.hint) {
+		if (err == nil) != (c.hint == "") || err != nil && !strings.HasSuffix(classify(err).Hint, c.hint) {
 			t.Errorf("for %q on %q: %v, want the hint %q", c.platform, c.nodes, err, c.hint)
 		}
 	}

@@ -23,7 +23,7 @@ func fromFlags() []ucli.Flag {
 }
 
 func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) error {
-	for _, name := range []string{"file", "project-directory", "env-file", "profile", "build", "push", "dry-run", "clusters"} {
+	for _, name := range []string{"file", "project-directory", "env-file", "profile", "build", "push", "dry-run", "clusters", "force-recreate", "no-deps"} {
 		if c.IsSet(name) {
 			return api.Invalidf("flag --%s cannot be used when deploying from Git", name)
 		}

@@ -60,7 +60,7 @@ func (a *app) importFiles(ctx context.Context, conn *client.HTTP, app workload.A
 	defer shown.show(op.Progress{})
 	app.Protections = nil // a protected volume is created where its files are
 	for _, i := range imports {
-		d, err := conn.Deploy(ctx, app, true)
+		d, err := a.submit(ctx, conn, app, true)
 		if err != nil {
 			return err
 		} else if len(d.Missing) > 0 {

@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -23,11 +25,11 @@ import (
 
 func (a *app) execCommand() command {
 	return command{
-		path: "exec", synopsis: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]",
+		path: "exec", synopsis: "CONTAINER|SERVICE|APP/SERVICE[/SLOT] -- COMMAND [ARGUMENT…]", project: true,
 		usage: "run a command in a container on any node",
 		help: "Exits with the command's exit code. APP is required only if several apps have a service with that name. SLOT " +
 			"defaults to the lowest running slot; for a global service, it is the node name.\nThe audit log records the user, " +
-			"program and container, but never the arguments.",
+			"program and container, but never the arguments.\nIn a project, -i is the default for piped input, and -it on a terminal.",
 		examples: []string{"piccolo exec -it shop/web -- sh", "piccolo exec shop/db/1 -- pg_dump shop > shop.sql",
 			"piccolo exec -i shop/db -- psql shop < shop.sql", "piccolo exec --node board-2 mosquitto -- cat /etc/hosts"},
 		flags: append(processFlags(), &ucli.StringFlag{Name: "node", Usage: "`NODE` that runs the container"}),
@@ -52,7 +54,7 @@ func processFlags() []ucli.Flag {
 	return []ucli.Flag{
 		&ucli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
 		&ucli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal for the command"},
-		&ucli.BoolFlag{Name: "no-TTY", Aliases: []string{"T", "no-tty"}, Hidden: true}, // Compose needs it for what is the default here
+		&ucli.BoolFlag{Name: "no-TTY", Aliases: []string{"T", "no-tty"}, Usage: "do not allocate a terminal by default"},
 		&ucli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `NAME=VALUE`; may be repeated"},
 		&ucli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `NAME[:GROUP]`"},
 		&ucli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in `DIRECTORY`"},
@@ -61,17 +63,34 @@ func processFlags() []ucli.Flag {
 
 // exec runs a command in a running container.
 func (a *app) exec(c *ucli.Context, conn *client.HTTP, target string, command []string) error {
-	node, container, err := a.target(c.Context, conn, c.String("node"), target)
+	in, err := a.target(c.Context, conn, c.String("node"), target)
 	if err != nil {
 		return err
 	}
-	return a.runProcess(c, conn, node, workload.ExecRequest{Container: container, Command: command})
+	return a.runProcess(c, conn, in, workload.ExecRequest{Command: command})
+}
+
+// attachment reports whether a command gets the standard input and a terminal. Without flags, Docker Compose's defaults
+// apply to run, and to exec in a project. Elsewhere, exec leaves the input to the calling script, as `docker exec` does.
+func (a *app) attachment(c *ucli.Context, oneOff bool) (stdin, tty bool) {
+	if c.IsSet("interactive") || c.Bool("tty") || !oneOff && a.project.App == "" {
+		return c.Bool("interactive"), c.Bool("tty")
+	}
+	if a.terminal(a.streams.In) {
+		tty = !c.Bool("no-TTY") && !c.IsSet("tty") && a.terminal(a.streams.Out) && a.terminal(a.streams.Err)
+		return tty, tty
+	}
+	if f, ok := a.streams.In.(*os.File); ok { // under nohup, it is a device that cannot be read
+		info, err := f.Stat()
+		return err == nil && info.Mode()&(os.ModeDevice|os.ModeDir) == 0, false
+	}
+	return a.streams.In != nil, false
 }
 
 // runProcess completes r from the flags and runs it. It returns a nonzero exit status as an exitCode error.
-func (a *app) runProcess(c *ucli.Context, conn *client.HTTP, node string, r workload.ExecRequest) error {
-	r.Env, r.User, r.WorkDir = c.StringSlice("env"), c.String("user"), c.String("workdir")
-	r.Stdin, r.TTY = c.Bool("interactive"), c.Bool("tty")
+func (a *app) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Container, r workload.ExecRequest) error {
+	r.Container, r.Env, r.User, r.WorkDir = in.ID, c.StringSlice("env"), c.String("user"), c.String("workdir")
+	r.Stdin, r.TTY = a.attachment(c, r.OneOff)
 	t := client.Terminal{Stdin: a.streams.In, Stdout: a.streams.Out, Stderr: a.streams.Err}
 	if r.TTY {
 		restore, err := a.rawTerminal(c.Context, &r, &t)
@@ -80,8 +99,12 @@ func (a *app) runProcess(c *ucli.Context, conn *client.HTTP, node string, r work
 		}
 		defer restore()
 	}
-	code, err := conn.Exec(c.Context, node, r, t)
-	if err == nil && code != 0 {
+	code, err := conn.Exec(c.Context, in.Node, r, t)
+	if known, ok := errors.AsType[*api.Error](err); ok && in.Name != "" && in.NodeName != "" { // the user does not know the IDs
+		e := *known
+		e.Message = strings.ReplaceAll(strings.ReplaceAll(e.Message, in.ID, in.Name), in.Node, in.NodeName)
+		return &e
+	} else if err == nil && code != 0 {
 		err = exitCode(code)
 	}
 	return err
@@ -134,30 +157,33 @@ func (a *app) rawTerminal(ctx context.Context, r *workload.ExecRequest, t *clien
 	}, nil
 }
 
-// target resolves the user's argument to a node and a container.
-func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string) (nodeID, container string, err error) {
+// target resolves the user's argument to a container.
+func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string) (none workload.Container, err error) {
+	if a.project.explicit && !strings.Contains(target, "/") {
+		target = a.project.App + "/" + cmp.Or(a.project.Services[target], target)
+	}
 	instance := strings.Contains(target, "/")
 	if node != "" && !instance {
-		return node, target, nil
+		return workload.Container{Node: node, ID: target}, nil
 	}
 	list, err := conn.Containers(ctx, node, false)
 	if err != nil {
-		return "", "", err
+		return none, err
 	}
 	found := named(list.Value, target)
 	if err := requireOne(found, target); err != nil && !instance {
-		return "", "", err
+		return none, err
 	}
 	if len(found) == 0 && !instance {
-		app, err := appWith(ctx, conn, target)
+		app, service, err := a.findService(ctx, conn, target)
 		if err != nil && !notFound(err) {
-			return "", "", err
+			return none, err
 		}
-		target, instance = app+"/"+target, err == nil
+		target, instance = app+"/"+service, err == nil
 	}
 	if instance {
 		if found, err = instances(list.Value, target); err != nil {
-			return "", "", err
+			return none, err
 		}
 		if len(found) > 1 {
 			states, _ := api.ListInstances.Call(ctx, conn, api.AppQuery{App: found[0].Labels[workload.LabelApp]}) // without them, any instance will do
@@ -169,14 +195,14 @@ func (a *app) target(ctx context.Context, conn *client.HTTP, node, target string
 		name := strings.TrimPrefix(target, "/")
 		for _, c := range list.Value {
 			if app, service := c.Labels[workload.LabelApp], c.Labels[workload.LabelService]; app == name && service != "" {
-				return "", "", api.Invalidf("%s is an app", topology.Shorten(name)).WithHint("specify one of its services, such as %s/%s", app, service)
+				return none, api.Invalidf("%s is an app", topology.Shorten(name)).WithHint("specify one of its services, such as %s/%s", app, service)
 			}
 		}
-		return "", "", api.NotFoundf("no running container %q found", topology.Shorten(name)).WithHint("run `piccolo ps` to list the running containers")
+		return none, api.NotFoundf("no running container %q found", topology.Shorten(name)).WithHint("run `piccolo ps` to list the running containers")
 	case len(found) > 1:
 		a.notef("piccolo: %d instances are running; using %s on %s", len(found), sanitize(found[0].Name), sanitize(found[0].NodeName))
 	}
-	return found[0].Node, found[0].ID, nil
+	return found[0], nil
 }
 
 // staying omits the containers that an update or rollback is removing, unless there are no others.

@@ -23,7 +23,7 @@ import (
 
 func (a *app) logsCommand() command {
 	return command{
-		path: "logs", synopsis: "APP | [APP/]SERVICE… | CONTAINER", usage: "show container logs",
+		path: "logs", synopsis: "[APP | [APP/]SERVICE… | CONTAINER]", project: true, usage: "show container logs",
 		help: "Shows the logs of an app or service from all nodes, merged by time, or the logs of a single container as named by " +
 			"`piccolo ps`.\nWith -o json, prints one JSON object per line.",
 		examples: []string{"piccolo logs shop", "piccolo logs -f --tail 20 shop/web", "piccolo logs --since 10m -t shop",
@@ -54,7 +54,7 @@ func (a *app) logRequest(c *ucli.Context) (r workload.LogRequest, err error) {
 	if c.Bool("previous") && r.Follow {
 		return r, api.Invalidf("flags --previous and --follow cannot be combined")
 	}
-	if c.IsSet("node") && (c.Bool("previous") || c.NArg() > 1) {
+	if c.IsSet("node") && (c.Bool("previous") || c.NArg() != 1) {
 		return r, api.Invalidf("flag --node selects a single, existing container").WithHint("omit it, and name an app or its services")
 	}
 	if text := c.String("tail"); text != "" && text != "all" {
@@ -101,15 +101,15 @@ func parseWhen(text string, now time.Time) (time.Time, error) {
 }
 
 func (a *app) logs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest) error {
-	p, target := &logPrinter{a: a, times: c.Bool("timestamps")}, names[0]
+	p, target := &logPrinter{a: a, times: c.Bool("timestamps")}, c.Args().First()
 	var partly bool
 	var err error
 	if node := c.String("node"); node != "" {
 		r.Container = target
 		_, err = conn.Logs(c.Context, node, r, p.line)
-	} else if len(names) > 1 || c.Bool("previous") {
+	} else if len(names) != 1 || c.Bool("previous") || a.project.explicit {
 		p.prefix = true
-		partly, err = serviceLogs(c, conn, names, r, p)
+		partly, err = a.serviceLogs(c, conn, names, r, p)
 	} else {
 		app, service, _ := strings.Cut(target, "/")
 		if app == "" || strings.Contains(service, "/") {
@@ -131,8 +131,8 @@ func (a *app) logs(c *ucli.Context, conn *client.HTTP, names []string, r workloa
 }
 
 // serviceLogs prints the current or previous logs of an app, or of some of its services.
-func serviceLogs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest, p *logPrinter) (partly bool, err error) {
-	app, services, err := servicesOf(c.Context, conn, names)
+func (a *app) serviceLogs(c *ucli.Context, conn *client.HTTP, names []string, r workload.LogRequest, p *logPrinter) (partly bool, err error) {
+	app, services, err := a.servicesOf(c.Context, conn, names)
 	if err != nil {
 		return false, err
 	}
@@ -193,13 +193,13 @@ func (a *app) otherLogs(c *ucli.Context, conn *client.HTTP, name string, r workl
 		r.Container, p.prefix = found[0].ID, false
 		return conn.Logs(c.Context, found[0].Node, r, p.line)
 	}
-	app, err := appWith(c.Context, conn, name)
+	app, service, err := a.findService(c.Context, conn, name)
 	if notFound(err) {
 		return false, none
 	} else if err != nil {
 		return false, err
 	}
-	return conn.AppLogs(c.Context, app, name, r, p.line)
+	return conn.AppLogs(c.Context, app, service, r, p.line)
 }
 
 type logPrinter struct {

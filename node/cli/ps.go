@@ -37,7 +37,7 @@ func (a *app) psCommand() command {
 				if !notFound(err) {
 					return answer, err
 				}
-				target, other := qualify(ctx, conn, arg[0])
+				target, other := a.qualify(ctx, conn, arg[0])
 				if other != nil {
 					return answer, other
 				}
@@ -237,7 +237,7 @@ func (a *app) topPage(c *ucli.Context, conn *client.HTTP, target string) (any, *
 func (a *app) topContainers(c *ucli.Context, conn *client.HTTP, target string) ([]workload.Container, error) {
 	answer, err := conn.Containers(c.Context, "", true)
 	if err == nil && len(ofApp(answer.Value, target)) == 0 {
-		target, err = qualify(c.Context, conn, target)
+		target, err = a.qualify(c.Context, conn, target)
 	}
 	if err != nil {
 		return nil, err

@@ -68,6 +68,9 @@ type app struct {
 	remote bool
 	// context is the name of the context that dial selected, if any.
 	context string
+	// project is set for the commands that use one, and selection by deploy, to its Services and Recreate.
+	project   project
+	selection api.DeployRequest
 	// terminal reports whether a stream is a terminal.
 	terminal func(stream any) bool
 	now      func() time.Time
@@ -186,7 +189,8 @@ func (a *app) resolve(c *ucli.Context) error {
 	if err := needsLinux(a.system, c.Command.HelpName); err != nil {
 		return err
 	}
-	a.starting.Store(c.Command.Name == "run")
+	daemon := c.Command.HelpName == "piccolo run"
+	a.starting.Store(daemon)
 	dot := c.Command.HelpName == "piccolo topology show" && c.String("output") == formatDot // the only command with graph output
 	s, err := resolve(func(name string) (string, bool) { return c.String(name), c.IsSet(name) && !(dot && name == "output") }, a.env.Lookup)
 	if err != nil && tolerant(c) {
@@ -194,7 +198,7 @@ func (a *app) resolve(c *ucli.Context) error {
 		a.settings = settings{"output": c.String("output")}
 		return nil
 	}
-	if unknown, ok := errors.AsType[unknownKeys](err); ok && c.Command.Name == "run" {
+	if unknown, ok := errors.AsType[unknownKeys](err); ok && daemon {
 		// The file may be from a newer release, and a node that was rolled back must still start.
 		a.settings = s
 		log := a.daemonOptions().Logger

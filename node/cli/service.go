@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -11,8 +12,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// appWith returns the only app that has the named service, according to the queried node.
-func appWith(ctx context.Context, conn *client.HTTP, service string) (string, error) {
+// appsWith returns the apps that have the named service, according to the queried node.
+func appsWith(ctx context.Context, conn *client.HTTP, service string) ([]string, error) {
 	var apps []string
 	add := func(app, has string) {
 		if has == service && !slices.Contains(apps, app) {
@@ -32,6 +33,12 @@ func appWith(ctx context.Context, conn *client.HTTP, service string) (string, er
 			add(i.App, i.Service)
 		}
 	}
+	return apps, err
+}
+
+// appWith returns the only app that has the named service.
+func appWith(ctx context.Context, conn *client.HTTP, service string) (string, error) {
+	apps, err := appsWith(ctx, conn, service)
 	switch {
 	case err != nil:
 		return "", err
@@ -69,13 +76,16 @@ func explainApp(ctx context.Context, conn *client.HTTP, word string, err error) 
 }
 
 // servicesOf resolves APP [SERVICE…] or [APP/]SERVICE… to an app and its services. An app takes precedence over a
-// service with the same name, and an unknown name is returned as an app.
-func servicesOf(ctx context.Context, conn *client.HTTP, names []string) (app string, services []string, err error) {
+// service with the same name, and an unknown name is returned as an app. No names mean the project's app.
+func (a *app) servicesOf(ctx context.Context, conn *client.HTTP, names []string) (app string, services []string, err error) {
+	if len(names) == 0 {
+		return a.project.App, nil, nil
+	}
 	app, _, qualified := strings.Cut(names[0], "/")
 	if !qualified {
-		if hasApp(ctx, conn, app) {
+		if !a.project.explicit && hasApp(ctx, conn, app) {
 			names = names[1:]
-		} else if app, err = appWith(ctx, conn, app); notFound(err) {
+		} else if app, _, err = a.findService(ctx, conn, app); notFound(err) {
 			app, names = names[0], names[1:]
 		} else if err != nil {
 			return "", nil, err
@@ -86,17 +96,20 @@ func servicesOf(ctx context.Context, conn *client.HTTP, names []string) (app str
 		if app == "" || service == "" || strings.Contains(service, "/") {
 			return "", nil, api.Invalidf("invalid service %q", topology.Shorten(name)).WithHint("use APP/SERVICE, and name services of only one app")
 		}
+		if app == a.project.App {
+			service = cmp.Or(a.project.Services[service], service)
+		}
 		services = append(services, service)
 	}
 	return app, services, nil
 }
 
 // qualify returns APP/SERVICE if name is a service without its app, and otherwise name.
-func qualify(ctx context.Context, conn *client.HTTP, name string) (string, error) {
+func (a *app) qualify(ctx context.Context, conn *client.HTTP, name string) (string, error) {
 	if name == "" {
 		return "", nil
 	}
-	app, services, err := servicesOf(ctx, conn, []string{name})
+	app, services, err := a.servicesOf(ctx, conn, []string{name})
 	return strings.Join(append([]string{app}, services...), "/"), err
 }
 

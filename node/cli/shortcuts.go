@@ -8,7 +8,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/workload/compose"
 )
 
 // shortCommands returns the top-level shortcuts for `piccolo app` subcommands, as in Docker Compose.
@@ -21,12 +20,17 @@ func (a *app) shortCommands() []command {
 			c.examples[n] = strings.Replace(example, "piccolo app ", "piccolo ", 1)
 		}
 		if remove := c.run; c.path == "rm" {
-			c.alias = "down"
+			c.alias, c.project = "down", true
+			c.help += " Only `piccolo down` on a terminal may omit APP."
 			c.flags = append(c.flags, orphansFlag(), &ucli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Hidden: true})
 			c.run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
 				if c.Bool("volumes") {
 					return api.Invalidf("piccolo does not delete volumes").
 						WithHint("omit --volumes; to delete a volume, find it with `piccolo volume ls` and run `piccolo volume rm`")
+				}
+				args, err := a.downProject(c, args)
+				if err != nil {
+					return err
 				}
 				return remove(c, conn, args)
 			}
@@ -97,14 +101,4 @@ func destructive(c *ucli.Command) bool {
 		"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance",
 		"move", "takeover", "unblock", "import", "reboot", "prune", "repair", "storage",
 	}, c.Name)
-}
-
-// nameDirectoryApp adds a hint to the error for a missing APP argument, naming the app of the Compose file in the
-// current directory.
-func (a *app) nameDirectoryApp(c *ucli.Context, missing error) error {
-	read, err := compose.Load(c.Context, compose.Options{Dir: ".", Env: a.environment()})
-	if err != nil || read.App.Name == "" {
-		return missing
-	}
-	return classify(missing).WithHint("the Compose file in this directory defines app %s; try: %s %s", read.App.Name, c.Command.HelpName, read.App.Name)
 }

@@ -75,8 +75,8 @@ func (a *app) selfLines(line func(name, format string, args ...any), self api.Se
 		who = "Answered by"
 	}
 	line(who, "%s (%s, %s)", a.paint(bold, sanitize(self.Name)), self.Role, self.ID)
-	if self.Hostname != "" && self.Refusal() != workload.ReasonIdentityInUse { // renaming would take the name from the other machine
-		line("  host name", "%s (run `piccolo node rename %s %s` to use it as the node name)", sanitize(self.Hostname), sanitize(self.Name), sanitize(self.Hostname))
+	if self.Hostname != "" {
+		line("  host name", "%s", sanitize(self.Hostname))
 	}
 	a.modeLines(line, self, now)
 	if self.Master != "" && self.Role != topology.RoleMaster {

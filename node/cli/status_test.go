@@ -23,7 +23,7 @@ func TestStatusPage(t *testing.T) {
 	}
 	for want, st := range map[string]api.Status{
 		"  leader       board-2\n":                                    {Self: api.SelfStatus{Leader: "board-2"}},
-		"piccolo node rename a b":                                     {Self: api.SelfStatus{Name: "a", Hostname: "b"}},
+		"  host name    b\n":                                          {Self: api.SelfStatus{Name: "a", Hostname: "b"}},
 		"Offline since 2026-12-18 21:31:00,":                          {Self: api.SelfStatus{Mode: "Offline", Since: now.Add(time.Hour)}},
 		"- (available 10m after startup)":                             {Self: api.SelfStatus{StartedAt: now.Add(-time.Minute)}},
 		"no other node":                                               {Self: api.SelfStatus{ReachableNodes: &api.ReachableNodes{}}},
@@ -34,7 +34,7 @@ func TestStatusPage(t *testing.T) {
 			t.Errorf("want %q in\n%s", want, got)
 		}
 	}
-	// A copy of a node is not offered a rename, which would rename the original.
+	// No rename is suggested: the name may be intended, or belong to the node that this one is a copy of.
 	got := page(true, api.Status{Self: api.SelfStatus{Name: "a", Hostname: "b", ModeReason: topology.ErrIdentityInUse.Error()}})
 	if strings.Contains(got, "node rename") || !strings.Contains(got, "Answered by    a") {
 		t.Errorf("status of a remote copy:\n%s", got)

@@ -73,7 +73,7 @@ func runFake(c *stream.Conn, container string, q workload.ExecRequest) workload.
 		if q.TTY {
 			_ = c.Write(workload.PieceStdout, fmt.Appendf(nil, "%dx%d\r\n", q.Rows, q.Cols))
 		}
-		for {
+		for q.Stdin || q.TTY {
 			p, err := c.Next()
 			switch {
 			case err != nil, p.Kind == workload.PieceClosed:
@@ -86,6 +86,7 @@ func runFake(c *stream.Conn, container string, q workload.ExecRequest) workload.
 				_ = c.Write(workload.PieceStdout, p.Data)
 			}
 		}
+		return workload.StreamEnd{}
 	case "nothing":
 		return workload.StreamEnd{Fault: workload.FaultNotFound, Message: "the container has no such command"}
 	}

@@ -76,7 +76,7 @@ type ExecRequest struct {
 	Rows  uint16 `json:"rows,omitempty"`
 	Cols  uint16 `json:"cols,omitempty"`
 	// OneOff runs the command in a temporary copy of the container, which must belong to a service but need not run.
-	// Command is then passed to the entrypoint, unless NoEntrypoint is set.
+	// Command is then passed to the entrypoint, unless NoEntrypoint is set. It defaults to the service's command.
 	OneOff       bool `json:"one_off,omitempty"`
 	NoEntrypoint bool `json:"no_entrypoint,omitempty"`
 }
@@ -152,7 +152,7 @@ func (r StreamRequest) Validate() error {
 }
 
 func (r ExecRequest) validate() error {
-	if len(r.Command) == 0 || r.Command[0] == "" {
+	if len(r.Command) == 0 && (!r.OneOff || r.NoEntrypoint) || len(r.Command) > 0 && r.Command[0] == "" {
 		return topology.Invalidf("no command specified")
 	}
 	size := len(r.User) + len(r.WorkDir)

@@ -121,7 +121,7 @@ func nodes(c *cluster) {
 	c.piccolo(master, ok(`board3 +Maintenance`), "events")
 	c.piccolo(master, ok(`board3 renamed to attic`), "node rename board3 attic")
 	c.piccolo(master, fails(4, `belongs to node attic`), "node rename board2 board3")
-	c.shows(c.Board(3), "status", "node rename attic board3")
+	c.shows(c.Board(3), "status", "host name +board3")
 	c.piccolo(c.Board(3), ok(`attic`), "events --node attic")
 	c.piccolo(master, ok(`renamed to board3`), "node rename board3 board3")
 	c.Eventually(soon, "board2 has confirmed its labels", func() error { return c.confirmed(c.Board(2)) })

@@ -103,9 +103,11 @@ func (o *oneOff) instance(r workload.ExecRequest) workload.Instance {
 	i := o.of
 	i.ID, i.Service, i.Slot = fmt.Sprintf("%s-%s-run-%.8s", i.App, i.Service, strings.ToLower(rand.Text())), "", ""
 	s := &i.Spec
-	s.Command, s.User, s.WorkingDir, s.TTY, s.StdinOpen = r.Command, cmp.Or(r.User, s.User), cmp.Or(r.WorkDir, s.WorkingDir), r.TTY, r.Stdin
+	s.User, s.WorkingDir, s.TTY, s.StdinOpen = cmp.Or(r.User, s.User), cmp.Or(r.WorkDir, s.WorkingDir), r.TTY, r.Stdin
 	if r.NoEntrypoint {
 		s.Entrypoint, s.Command = r.Command, nil
+	} else if len(r.Command) > 0 {
+		s.Command = r.Command
 	}
 	s.Env, s.Labels, s.Ports, s.Expose, s.Logging = labelled(s.Env, r.Variables()), nil, nil, nil, &workload.Logging{Driver: "none"}
 	if o.network != "" { // these settings come with the network

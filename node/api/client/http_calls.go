@@ -264,7 +264,13 @@ const deployTimeouts = 3
 // Deploy makes app the desired revision. With dryRun it only returns what would happen, assuming that the files in
 // changes, such as "config NAME", have new content.
 func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
-	path, body := api.DeployApp.Spec().Encode(api.DeployRequest{Name: app.Name, App: c.forMasters(ctx, app), DryRun: dryRun, Changes: changes})
+	return c.Submit(ctx, api.DeployRequest{App: app, DryRun: dryRun, Changes: changes})
+}
+
+// Submit is like Deploy, with all options of the request. The name is that of r.App.
+func (c *HTTP) Submit(ctx context.Context, r api.DeployRequest) (api.Deployment, error) {
+	r.Name, r.App = r.App.Name, c.forMasters(ctx, r.App)
+	path, body := api.DeployApp.Spec().Encode(r)
 	// Retry, because an SD card that is busy with image pulls can delay a write. Deploying the same app twice creates
 	// only one revision.
 	slow := c.withHeaderTimeout(deployTimeouts * c.opts.Timeout)

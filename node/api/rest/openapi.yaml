@@ -209,6 +209,8 @@ paths:
         - {description: '`dry_run` only returns what would start, stop and move.', in: query, name: dry_run, schema: {type: boolean}}
         - {description: '`if_revision`, unless it is 0, refuses the deploy if the app''s desired revision is another one.', in: query, name: if_revision, schema: {type: integer}}
         - {description: '`changes` lists the files that a dry run assumes to have new content, such as "config shop_nginx".', in: query, name: changes, schema: {items: {type: string}, type: array}}
+        - {description: '`service`, if set, lists the only services to create, update and start. The app''s others stay as they are.', in: query, name: service, schema: {items: {type: string}, type: array}}
+        - {description: '`recreate` lists the services whose containers are replaced even if they are unchanged. A dry run ignores it.', in: query, name: recreate, schema: {items: {type: string}, type: array}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/App'}}}
         required: true
@@ -306,6 +308,18 @@ paths:
       summary: Read the last output of replaced containers
       tags: [apps]
       x-permission: logs:read
+  /api/v1/apps/{app}/pull:
+    post:
+      description: 'Resolves the tags of an app''s registry images again, and creates a revision if any has a new image. Nothing else changes: the app keeps its source, and stays stopped if it is.'
+      operationId: pullApp
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Update an app's images
+      tags: [apps]
+      x-permission: apps:write
   /api/v1/apps/{app}/pulls:
     get:
       description: Returns the downloads on the nodes where an app's instances are Pulling. It omits nodes that do not respond.
@@ -3067,7 +3081,7 @@ components:
         container: {description: Ignored. The path names the container., type: string}
         env: {description: '`env` holds additional variables as NAME=value.', items: {type: string}, type: array}
         no_entrypoint: {type: boolean}
-        one_off: {description: '`one_off` runs the command in a temporary copy of the container, which must belong to a service but need not run. `command` is then passed to the entrypoint, unless `no_entrypoint` is set.', type: boolean}
+        one_off: {description: '`one_off` runs the command in a temporary copy of the container, which must belong to a service but need not run. `command` is then passed to the entrypoint, unless `no_entrypoint` is set. It defaults to the service''s command.', type: boolean}
         rows: {maximum: 65535, minimum: 0, type: integer}
         stdin: {description: '`stdin` attaches standard input. `tty` allocates a terminal of size `rows` by `cols`, which sends all output to stdout.', type: boolean}
         tty: {type: boolean}

@@ -160,11 +160,12 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 	if !start {
 		next.StoppedServices = slices.DeleteFunc(slices.Clone(record.Value.StoppedServices), func(s string) bool { return app.Service(s) == nil })
 	}
+	c.applySelection(record.Value, &next, app)
 	// An app that stays stopped does not retry a failed rollout, but may request the rolled-back revision again.
 	again := rollout.Value.WentBack(record.Value) || rollout.Value.Failed(record.Value) && !next.Stopped
 	if i := slices.IndexFunc(old, func(a workload.App) bool { return exists && a.Revision == next.Revision }); i >= 0 && sameApp(old[i], app) && !again {
 		sameStops := next.Stopped == record.Value.Stopped && slices.Equal(next.StoppedServices, record.Value.StoppedServices)
-		if sameStops && reflect.DeepEqual(next.Source, record.Value.Source) {
+		if sameStops && len(c.Recreate) == 0 && reflect.DeepEqual(next.Source, record.Value.Source) {
 			return old[i], false, nil
 		}
 		err := m.apps.Commit(ctx, append(with, m.apps.OpPut(app.Name, record.Revision, next))...)

@@ -2,6 +2,8 @@ package apps
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
@@ -22,6 +24,23 @@ type Change struct {
 	// Source is where PutApp's app comes from, or nil for a file. If From is set too, that must still be the app's source,
 	// and stopped services stay stopped.
 	From, Source *workload.Source
+	// Start, if set, lists the only services that PutApp starts. Recreate lists those that get new containers in any case.
+	Start, Recreate []string
+}
+
+// applySelection applies Start and Recreate to next, which follows the record before.
+func (c Change) applySelection(before workload.AppRecord, next *workload.AppRecord, app workload.App) {
+	turns := map[string]int{}
+	maps.Copy(turns, next.Turns)
+	for _, s := range app.Services {
+		if len(c.Start) > 0 && before.Stops(s.Name) && !slices.Contains(c.Start, s.Name) {
+			next.StoppedServices = append(next.StoppedServices, s.Name)
+		}
+		if slices.Contains(c.Recreate, s.Name) {
+			turns[s.Name] = max(turns[s.Name], before.Turns[s.Name]) + 1
+			next.Turns = turns
+		}
+	}
 }
 
 // ops returns the operations that the transaction must include.

@@ -24,7 +24,7 @@ type Build struct {
 	// Dockerfile is the path of the Dockerfile; Inline is its content instead. If both are empty, the builder uses the
 	// one in the context.
 	Dockerfile, Inline string
-	// Platform is the service's platform, such as linux/arm64. Empty means this machine's platform.
+	// Platform is the service's platform, such as linux/arm64. If it is empty, the caller chooses one.
 	Platform string
 	Target   string
 	Network  string

@@ -20,6 +20,7 @@ import (
 
 // convert builds the app from the merged model and records any findings. It reports whether it produced an app.
 func (p *project) convert(model map[string]any) bool {
+	raw := takeRawEnv(model)
 	err := guarded(func() (err error) {
 		p.compose, err = loader.ModelToProject(model, p.opts, p.details)
 		return err
@@ -29,7 +30,7 @@ func (p *project) convert(model map[string]any) bool {
 		return false
 	}
 	p.app = workload.App{
-		Name: strings.Trim(strings.ReplaceAll(p.compose.Name, "_", "-"), "-"), Volumes: map[string]workload.Volume{}, Networks: map[string]workload.Network{},
+		Name: appName(p.compose.Name), Volumes: map[string]workload.Volume{}, Networks: map[string]workload.Network{},
 	}
 	if err := topology.ValidateName(p.app.Name); err != nil {
 		p.errors = append(p.errors, Finding{Message: fmt.Sprintf("cannot determine the app name: %v", err), Hint: "set it with -p or with name: in the file"})
@@ -56,6 +57,9 @@ func (p *project) convert(model map[string]any) bool {
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		s := &service{project: p, in: p.compose.Services[written], written: written}
 		s.out.Name = p.names[written]
+		if files := raw[written]; files != nil {
+			s.readEnvFiles(files)
+		}
 		s.convert()
 		p.app.Services = append(p.app.Services, s.out)
 	}

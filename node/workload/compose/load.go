@@ -31,16 +31,22 @@ type Options struct {
 	// compose.yml, docker-compose.yml or docker-compose.yaml in Dir, plus its override file.
 	Files []string
 	Stdin io.Reader
-	// Dir is the project directory. It defaults to the directory of the first file.
+	// Dir is the project directory. It defaults to the directory of the first file, which is searched for in the working
+	// directory and its parents.
 	Dir string
 	// ProjectName overrides COMPOSE_PROJECT_NAME, the file's "name" and the
 	// directory's name.
 	ProjectName string
-	// EnvFiles replace .env in Dir. Env, the caller's environment, takes precedence over them.
+	// EnvFiles replace .env in Dir, and default to COMPOSE_ENV_FILES. Env, the caller's environment, takes precedence over
+	// them.
 	EnvFiles []string
 	Env      map[string]string
 	// Profiles lists the profiles to enable. It defaults to COMPOSE_PROFILES.
 	Profiles []string
+	// Services, if set, selects the services to deploy, and enables their profiles. Their dependencies are selected too,
+	// unless NoDeps is set.
+	Services []string
+	NoDeps   bool
 	// Keep returns the node to pin a service with bind mounts to. If Keep is nil, no service is pinned automatically.
 	Keep func(app, service string) Home
 	// Past, if set, makes the project's files come along: read-only directories become secrets, and writable paths move to
@@ -68,6 +74,13 @@ type Result struct {
 	Imports []Import
 	// Builds lists the images to build first, sorted by service.
 	Builds []Build
+	// Dir is the absolute path of the project directory.
+	Dir string
+	// Named holds the cluster names of Options.Services, and Selected also those of their dependencies. App has all
+	// enabled services, but Files, Imports and Builds cover only the selected ones.
+	Named, Selected []string
+	// Disabled lists the services whose profiles are not enabled.
+	Disabled []string
 }
 
 // File is a config or a secret that comes with an app.
@@ -102,6 +115,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	}
 	if model != nil {
 		p.check(model)
+		p.enable(model, o.Services)
 		if p.mayReadFiles(model) && p.convert(model) {
 			p.validate()
 			p.checkRules()
@@ -110,7 +124,8 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	if len(p.errors) > 0 {
 		return Result{Warnings: tidy(p.warnings)}, &Error{Findings: tidy(p.errors)}
 	}
-	return Result{App: p.app, Text: p.text, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}, nil
+	r := Result{App: p.app, Text: p.text, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}
+	return p.narrowed(r, o), nil
 }
 
 // project holds the state of one Load call.
@@ -166,10 +181,13 @@ func (p *project) prepare(o Options) error {
 		return err
 	}
 	files := o.Files
-	if len(files) == 0 {
-		if files, err = p.defaults(); err != nil {
-			return err
-		}
+	if len(files) == 0 && o.Dir == "" && p.folder == "" {
+		files, err = p.locate(o)
+	} else if len(files) == 0 {
+		files, err = p.defaults()
+	}
+	if err != nil {
+		return err
 	}
 	for _, name := range files {
 		if err := p.open(name, o.Stdin); err != nil {
@@ -206,7 +224,7 @@ func (p *project) prepare(o Options) error {
 func (p *project) environment(o Options) error {
 	p.env = types.Mapping{}
 	maps.Copy(p.env, o.Env)
-	files := o.EnvFiles
+	files := p.envFiles(o)
 	if off, _ := strconv.ParseBool(p.env["COMPOSE_DISABLE_ENV_FILE"]); len(files) == 0 && !off {
 		if info, err := p.folder.stat(filepath.Join(p.dir, ".env")); err == nil && !info.IsDir() {
 			files = []string{filepath.Join(p.dir, ".env")}
@@ -281,7 +299,7 @@ func (p *project) defaults() ([]string, error) {
 		if len(there) > 0 {
 			files = append(files, filepath.Join(p.dir, there[0]))
 		} else if len(files) == 0 {
-			return nil, fmt.Errorf("no Compose file found in %s (tried %s): specify one with -f", p.dir, strings.Join(defaultFiles, ", "))
+			return nil, fmt.Errorf("%w in %s (tried %s): specify one with -f", ErrNoFile, p.dir, strings.Join(defaultFiles, ", "))
 		}
 	}
 	return files, nil

@@ -10,6 +10,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+// Permits reports whether n meets the pin and the constraints of p.
+func Permits(p workload.Placement, n topology.Node) bool {
+	return forbids(&workload.Service{Placement: p}, n) == ""
+}
+
 // forbids returns why a service may never run on a node, regardless of the node's state, or "" if it may.
 func forbids(s *workload.Service, n topology.Node) string {
 	if p := s.Placement.Node; p != "" && p != n.ID && !n.Called(p) {

@@ -1,0 +1,85 @@
+package compose
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// takeRawEnv removes the env_file lists that have a raw file from the model, and returns them by service. compose-go
+// supports that format only through a global table.
+func takeRawEnv(model map[string]any) map[string][]types.EnvFile {
+	taken := map[string][]types.EnvFile{}
+	services, _ := model["services"].(map[string]any)
+	for name, service := range services {
+		service, _ := service.(map[string]any)
+		entries, _ := service["env_file"].([]any)
+		var files []types.EnvFile
+		for _, entry := range entries {
+			long, _ := entry.(map[string]any)
+			path, _ := long["path"].(string)
+			format, _ := long["format"].(string)
+			files = append(files, types.EnvFile{Path: path, Format: format, Required: fmt.Sprint(long["required"]) != "false"})
+		}
+		if slices.ContainsFunc(files, func(f types.EnvFile) bool { return f.Format == "raw" }) {
+			taken[name] = files
+			delete(service, "env_file")
+		}
+	}
+	return taken
+}
+
+// readEnvFiles adds the variables of the files from takeRawEnv to the service's environment, with compose-go's precedence.
+func (s *service) readEnvFiles(files []types.EnvFile) {
+	own, vars := s.in.Environment.ToMapping(), s.in.Environment.ToMapping()
+	known := s.env.Clone().Merge(own)
+	for _, f := range files {
+		text, err := os.ReadFile(f.Path)
+		switch name := display(f.Path, s.dir); {
+		case errors.Is(err, fs.ErrNotExist) && !bool(f.Required):
+			continue
+		case errors.Is(err, fs.ErrNotExist):
+			err = fmt.Errorf("env file %s not found", name)
+		case err == nil && f.Format == "raw":
+			err = parseRaw(string(text), name, vars, known.Resolve)
+		case err == nil:
+			err = dotenv.ParseWithFormat(bytes.NewReader(text), name, vars, known.Resolve, f.Format)
+		}
+		if err != nil {
+			s.fail(err.Error(), "", "env_file")
+		}
+	}
+	s.in.Environment, s.in.EnvFiles = vars.ToMappingWithEquals().OverrideBy(s.in.Environment), files
+}
+
+// parseRaw reads an env file as `docker run --env-file` does: a value is the rest of its line, and a name alone takes
+// its value from the environment. Errors do not quote the line, which may be a password.
+func parseRaw(text, file string, vars map[string]string, lookup func(string) (string, bool)) error {
+	for n, line := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+		line = strings.TrimLeftFunc(strings.TrimSuffix(line, "\r"), unicode.IsSpace)
+		name, value, set := strings.Cut(line, "=")
+		switch {
+		case !utf8.ValidString(line):
+			return fmt.Errorf("%s: line %d is not valid UTF-8; %s", file, n+1, saveAsUTF8)
+		case line == "" || line[0] == '#':
+			continue
+		case name == "" || strings.ContainsAny(name, " \t"):
+			return fmt.Errorf("%s: line %d must have the form NAME=VALUE, without spaces in the name", file, n+1)
+		case !set:
+			value, set = lookup(name)
+		}
+		if set {
+			vars[name] = value
+		}
+	}
+	return nil
+}
