@@ -95,6 +95,11 @@ func TestAbandonedMoveAsRoot(t *testing.T) {
 
 func TestLifeOnADiskAsRoot(t *testing.T) {
 	b := newBoard(t)
+	b.must(":")
+	writeFiles(t, b.dir, map[string]string{"a/node.json": "written while the mounts were gone"})
+	if b.must(intact); read(b.dir, "a/.before-move/node.json") != "rows" {
+		t.Error("an old file was replaced")
+	}
 	b.must(`sh "$PWD/state/storage.sh" delete-old; ` + fmt.Sprintf(onDisk, "piccolo-1"))
 	if left, _ := os.ReadDir(b.dir + "/b b"); len(left) > 0 || b.state().old != "" {
 		t.Errorf("the old files remain: %v", left)

@@ -69,7 +69,7 @@ move() {
 # set_aside hides the old files from programs that would start on them if the mounts were ever missing.
 set_aside() {
   mkdir -p "$1/$aside" && chmod 700 "$1/$aside" &&
-    find "$1/" -mindepth 1 -maxdepth 1 ! -name $aside ! -name lost+found -exec mv -t "$1/$aside" {} + && sync "$1"
+    find "$1/" -mindepth 1 -maxdepth 1 ! -name $aside ! -name lost+found -exec mv -n -t "$1/$aside" {} + && sync "$1"
 }
 
 attach() {
