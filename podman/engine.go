@@ -107,6 +107,7 @@ type request struct {
 	values  []string
 	header  http.Header
 	body    any           // sent as JSON, unless nil
+	archive []byte        // sent instead of body, unless nil
 	limit   time.Duration // default Timeouts.Act
 	fine    int           // a non-2xx status that counts as success
 	missing error         // the error for HTTP 404; default ErrNotFound
@@ -232,6 +233,8 @@ func (e *Engine) send(ctx context.Context, r request) (*bindings.APIResponse, er
 		}
 		body = bytes.NewReader(b)
 		header.Set("Content-Type", "application/json")
+	} else if r.archive != nil {
+		body = bytes.NewReader(r.archive)
 	}
 	resp, err := e.conn.DoRequest(ctx, body, cmp.Or(r.method, http.MethodGet), r.path, r.query, header, r.values...)
 	if err != nil {

@@ -29,6 +29,8 @@ type ExecOptions struct {
 	User    string            // default: the container's
 	WorkDir string            // default: the container's
 	TTY     bool
+	// Privileged gives the command all capabilities.
+	Privileged bool
 	// Stdin is the command's input, or nil for none. Exec does not wait for a pending Read when the command exits, so
 	// the caller should close Stdin afterward.
 	Stdin io.Reader
@@ -85,7 +87,7 @@ func (e *Engine) execCreate(ctx context.Context, op, id string, o ExecOptions) (
 	return fetch(ctx, e, request{
 		op: op, method: http.MethodPost, path: "/containers/%s/exec", values: []string{id},
 		body: map[string]any{
-			"Cmd": o.Command, "Env": env, "User": o.User, "WorkingDir": o.WorkDir, "Tty": o.TTY,
+			"Cmd": o.Command, "Env": env, "User": o.User, "WorkingDir": o.WorkDir, "Tty": o.TTY, "Privileged": o.Privileged,
 			"AttachStdin": o.Stdin != nil, "AttachStdout": true, "AttachStderr": true,
 		},
 	}, decodeID)

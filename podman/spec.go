@@ -134,6 +134,8 @@ type Mount struct {
 	Mode        uint32 // mode of the tmpfs root; 0: 01777
 	// Options lists additional mount options, such as "noexec".
 	Options []string
+	// Group, unless it is 0, and the bits of Mode are given to a new Subpath. See also InitVolumes.
+	Group int
 }
 
 // Device is a host device that a container may use.

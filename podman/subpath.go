@@ -42,19 +42,17 @@ func (e *Engine) provideSubpath(ctx context.Context, s Spec, m Mount) error {
 	}
 	if err != nil && strings.Contains(err.Error(), "exists but is not a directory") { // Podman has no code for this
 		err = nil
+	} else if err == nil && v.localDir() != "" {
+		if a, unknown := accessOf(path.Join(v.localDir(), m.Subpath)); unknown == nil && a.with(m) != a {
+			err = e.setAccess(ctx, id, path.Join(target, m.Subpath), a.with(m))
+		}
 	}
 	return errors.Join(err, remove())
 }
 
 // contains reports whether subpath is known to exist. It returns an error if the path leads out of the volume.
 func (v Volume) contains(subpath string) (bool, error) {
-	dir := v.Mountpoint
-	if v.Options["o"] == "bind" {
-		dir = v.Options["device"]
-	} else if v.Options["device"] != "" { // a dead file server would block the lookup
-		return false, nil
-	}
-	root, err := os.OpenRoot(dir)
+	root, err := os.OpenRoot(v.localDir())
 	if err != nil { // Podman may still have access
 		return false, nil
 	}

@@ -192,6 +192,9 @@ func New(o Options) (*Agent, error) {
 		Cluster: o.Identity.ClusterID, Silent: silent, Podman: o.Podman, Files: o.Files, Paths: a.paths, Guard: o.Guard, Drain: o.Node.Drain, Settle: o.Settle, Clock: o.Clock, Now: o.Now, Logger: o.Logger,
 		Unfinished: a.loadExitRecords(unfinishedName), Completed: a.loadExitRecords(completedName),
 		Starting: o.Starting, EnsureParent: o.EnsureParent, Exited: o.Exited, Unverified: o.Unverified, Anonymous: a.loadAnonymous(), KeepAnonymous: a.saveAnonymous,
+		HookDir: o.HookDir, BootID: o.BootID, HookFailed: func(i workload.Instance, why workload.Text) {
+			a.AppEvent("HookFailed", i.App, i.App+"/"+i.Service, workload.SeverityWarning, why)
+		},
 		OnChange: func() {
 			wake.Up(a.exitRecords.changed)
 			a.recordInstances()

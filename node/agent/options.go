@@ -61,6 +61,8 @@ type Options struct {
 	Clock runner.Clock
 	// BootID is a random ID of the current boot, or empty if unknown.
 	BootID string
+	// HookDir holds the progress of the containers' hooks. Optional.
+	HookDir string
 	// DeviceDir is the directory of device nodes. Default: /dev.
 	DeviceDir string
 	// CDIDirs lists the directories of Container Device Interface files. Default: none.

@@ -151,6 +151,9 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 		if service.Logs.Remote() && !slices.ContainsFunc(now, func(a workload.App) bool { return a.SendsLogs(service.Logs) }) {
 			return forbidden(p, "service %s sends its logs to a custom address", service.Name)
 		}
+		if key := newHook(now, service); key != "" && !may(p, auth.ContainersExec) {
+			return forbidden(p, "service %s has a new %s hook, which requires the right to exec", service.Name, key)
+		}
 		for _, r := range service.Rules {
 			if r.Do == workload.DoExec && !may(p, auth.ContainersExec) && !runsCommand(now, service.Name, r) {
 				return forbidden(p, "rule %s of service %s runs a new command in a container, which requires the right to exec", r.Name, service.Name)
@@ -191,6 +194,21 @@ func runsCommand(revisions []workload.App, service string, rule workload.Rule) b
 		s := a.Service(service)
 		return s != nil && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return slices.Equal(r.Command, rule.Command) && r.User == rule.User })
 	})
+}
+
+// newHook returns the key of a hook that the service has in none of the revisions, or "".
+func newHook(revisions []workload.App, service workload.Service) string {
+	for key, hooks := range service.Spec.Hooks() {
+		for _, h := range hooks {
+			if !slices.ContainsFunc(revisions, func(a workload.App) bool {
+				s := a.Service(service.Name)
+				return s != nil && slices.ContainsFunc(s.Spec.Hooks()[key], h.SameCommand)
+			}) {
+				return key
+			}
+		}
+	}
+	return ""
 }
 
 // mayDisplace rejects reservations that would stop a service of low priority in an app out of p's reach.
@@ -295,12 +313,15 @@ func (s *Service) mayShare(ctx context.Context, p auth.Principal, app workload.A
 		others = append(others, s.AppRecords.Revisions(name)...)
 	}
 	for _, service := range app.Services {
-		image := service.Spec.Image
-		impersonates := func(o workload.Service) bool { // a local image name contains only a prefix of the digest
-			return workload.LocalImage(o.Spec.Image) == workload.LocalImage(image) && digestOf(o.Spec.Image) != digestOf(image)
-		}
-		if slices.ContainsFunc(others, func(a workload.App) bool { return slices.ContainsFunc(a.Services, impersonates) }) {
-			return forbidden(p, "image %s has the same local name as another app's image", image)
+		for _, image := range service.Spec.Images() {
+			impersonates := func(o workload.Service) bool { // a local image name contains only a prefix of the digest
+				return slices.ContainsFunc(o.Spec.Images(), func(other string) bool {
+					return workload.LocalImage(other) == workload.LocalImage(image) && digestOf(other) != digestOf(image)
+				})
+			}
+			if slices.ContainsFunc(others, func(a workload.App) bool { return slices.ContainsFunc(a.Services, impersonates) }) {
+				return forbidden(p, "image %s has the same local name as another app's image", image)
+			}
 		}
 	}
 	for key, v := range app.Volumes {
@@ -409,8 +430,10 @@ func seesImage(p auth.Principal, i workload.Image) bool {
 
 func imagesOf(a workload.App) (names []string) {
 	for _, service := range a.Services {
-		if ref, err := workload.ParseImageRef(service.Spec.Image); err == nil && ref.Tag != "" {
-			names = append(names, ref.Tagged())
+		for _, image := range service.Spec.Images() {
+			if ref, err := workload.ParseImageRef(image); err == nil && ref.Tag != "" {
+				names = append(names, ref.Tagged())
+			}
 		}
 	}
 	return names

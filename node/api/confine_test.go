@@ -167,6 +167,29 @@ func TestExecRuleNeedsTheRightToExec(t *testing.T) {
 	wantError(t, "another user", err1(api.DeployApp.Run(t.Context(), s.Router, deployer, deploying(asRoot))), "requires the right to exec")
 }
 
+func TestHookNeedsTheRightToExec(t *testing.T) {
+	hooked := func(key string, h workload.Hook) workload.App {
+		return webApp("shop", func(_ *workload.App, s *workload.Service) {
+			*map[string]*[]workload.Hook{"pre_start": &s.Spec.PreStart, "post_start": &s.Spec.PostStart, "pre_stop": &s.Spec.PreStop}[key] = []workload.Hook{h}
+		})
+	}
+	deployer := shopKey()
+	deployer.Rights.Exec = false
+	granted := workload.Hook{Command: []string{"cron"}}
+	s := beside(t, hooked("pre_stop", granted)).Service
+	for _, key := range []string{"pre_start", "post_start", "pre_stop"} {
+		deploy := func(p auth.Principal, h workload.Hook, want string) {
+			t.Helper()
+			wantError(t, key, err1(api.DeployApp.Run(t.Context(), s.Router, p, deploying(hooked(key, h)))), want)
+		}
+		deploy(shopKey(), granted, "")
+		deploy(deployer, granted, "")
+		deploy(deployer, workload.Hook{Command: granted.Command, User: "root"}, "has a new "+key+" hook")
+		deploy(shopKey(), workload.Hook{Command: []string{"cat"}}, "")
+		deploy(shopKey(), workload.Hook{Command: granted.Command, Privileged: true}, "privileged in a hook")
+	}
+}
+
 // crowded stops app batch for a second replica.
 type crowded struct{ api.Work }
 

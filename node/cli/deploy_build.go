@@ -181,10 +181,14 @@ func (a *app) engineWith(ctx context.Context, image string) engine {
 // pushBuilt pushes the app's images that were built locally or were pushed before.
 func (a *app) pushBuilt(ctx context.Context, conn *client.HTTP, app workload.App) error {
 	done := map[string]bool{}
+	var images []string
 	for _, s := range app.Services {
-		image := s.Spec.Image
-		skipped := a.selection.Services != nil && !slices.Contains(a.selection.Services, s.Name)
-		if r, err := workload.ParseImageRef(image); done[image] || skipped || err != nil || r.Digest != "" {
+		if a.selection.Services == nil || slices.Contains(a.selection.Services, s.Name) {
+			images = append(images, s.Spec.Images()...)
+		}
+	}
+	for _, image := range images {
+		if r, err := workload.ParseImageRef(image); done[image] || err != nil || r.Digest != "" {
 			continue
 		}
 		done[image] = true

@@ -110,7 +110,7 @@ func (s ContainerSpec) hostAccess(app string) string {
 			}
 		}
 	}
-	return ""
+	return s.hookAccess(app)
 }
 
 // Redacted returns a copy of the app without the values that often contain passwords: environment variables, commands
@@ -127,6 +127,14 @@ func (a App) Redacted() App {
 		for _, h := range []*HealthCheck{s.Health, s.Live, s.Ready} {
 			if h != nil {
 				commands = append(commands, &h.Test)
+			}
+		}
+		for _, hooks := range s.Hooks() {
+			for n, h := range hooks {
+				for name := range h.Env {
+					h.Env[name] = hidden
+				}
+				commands = append(commands, &hooks[n].Command, &hooks[n].Entrypoint)
 			}
 		}
 		for n := range a.Services[i].Rules {

@@ -148,8 +148,10 @@ func RegistrySecret(host string) string { return "registry-" + strings.ReplaceAl
 // registries function returns the registries of an image.
 func (p Plan) PullsWith(secret string, registries func(ImageRef) []string) bool {
 	return slices.ContainsFunc(p.Instances, func(i Instance) bool {
-		r, err := ParseImageRef(i.Spec.Image)
-		return err == nil && slices.ContainsFunc(registries(r), func(host string) bool { return RegistrySecret(host) == secret })
+		return slices.ContainsFunc(i.Spec.Images(), func(image string) bool {
+			r, err := ParseImageRef(image)
+			return err == nil && slices.ContainsFunc(registries(r), func(host string) bool { return RegistrySecret(host) == secret })
+		})
 	})
 }
 
@@ -198,24 +200,32 @@ func (a App) WithImages(find func(ref string) (Image, bool), nodes []string) (Ap
 	var unfit []string
 	services := slices.Clone(a.Services)
 	for n, s := range services {
-		r, err := ParseImageRef(s.Spec.Image)
-		if err != nil || r.Digest != "" {
-			continue
+		var ownArchs []string
+		spec := s.Spec.MapImages(func(image string) string {
+			r, err := ParseImageRef(image)
+			if err != nil || r.Digest != "" {
+				return image
+			}
+			i, ok := find(r.Tagged())
+			if !ok || i.Registry != "" && (s.Spec.PullPolicy == PullNever || strings.HasPrefix(image, "localhost/")) { // refers to the node's local image
+				return image
+			}
+			archs := i.Architectures()
+			if len(nodes) > 0 && len(archs) > 0 && !slices.ContainsFunc(nodes, func(n string) bool { return slices.Contains(archs, n) }) {
+				unfit = append(unfit, fmt.Sprintf("%s is built for %s, but the nodes are %s", i.Ref, strings.Join(i.Platforms, ", "), strings.Join(nodes, ", ")))
+			}
+			if image == s.Spec.Image {
+				ownArchs = archs
+			}
+			return r.Tagged() + "@" + i.Digest
+		})
+		if spec.Image != s.Spec.Image {
+			if spec.PullPolicy == PullAlways { // a pinned image never changes
+				spec.PullPolicy = PullMissing
+			}
+			services[n].Placement.Constraints = append(slices.Clone(s.Placement.Constraints), notOn(ownArchs)...)
 		}
-		i, ok := find(r.Tagged())
-		if !ok || i.Registry != "" && (s.Spec.PullPolicy == PullNever || strings.HasPrefix(s.Spec.Image, "localhost/")) { // refers to the node's local image
-			continue
-		}
-		archs := i.Architectures()
-		if len(nodes) > 0 && len(archs) > 0 && !slices.ContainsFunc(nodes, func(n string) bool { return slices.Contains(archs, n) }) {
-			unfit = append(unfit, fmt.Sprintf("%s is built for %s, but the nodes are %s", i.Ref, strings.Join(i.Platforms, ", "), strings.Join(nodes, ", ")))
-		}
-		s.Spec.Image = r.Tagged() + "@" + i.Digest
-		if s.Spec.PullPolicy == PullAlways { // a pinned image never changes
-			s.Spec.PullPolicy = PullMissing
-		}
-		s.Placement.Constraints = append(slices.Clone(s.Placement.Constraints), notOn(archs)...)
-		services[n] = s
+		services[n].Spec = spec
 	}
 	a.Services = services
 	return a, unfit
@@ -226,10 +236,11 @@ func (a App) WithImages(find func(ref string) (Image, bool), nodes []string) (Ap
 func (a App) LooseImages() []string {
 	var out []string
 	for _, s := range a.Services {
-		text := s.Spec.Image
-		r, err := ParseImageRef(text)
-		if err == nil && r.Digest == "" && s.Spec.PullPolicy != PullNever && !strings.HasPrefix(text, "localhost/") && !slices.Contains(out, text) {
-			out = append(out, text)
+		for _, text := range s.Spec.Images() {
+			r, err := ParseImageRef(text)
+			if err == nil && r.Digest == "" && s.Spec.PullPolicy != PullNever && !strings.HasPrefix(text, "localhost/") && !slices.Contains(out, text) {
+				out = append(out, text)
+			}
 		}
 	}
 	return out

@@ -101,7 +101,7 @@ const MaxAnonymous = 8
 // no anonymous volumes. Its target may be the path itself.
 func (s ContainerSpec) DataAbove(target string) (above Mount, ok bool) {
 	for _, m := range s.Mounts {
-		if (m.Type != MountVolume || m.Source != "") && PathWithin(target, m.Target) && len(m.Target) > len(above.Target) {
+		if m.Step == 0 && (m.Type != MountVolume || m.Source != "") && PathWithin(target, m.Target) && len(m.Target) > len(above.Target) {
 			above = m
 		}
 	}

@@ -94,6 +94,11 @@ type ContainerSpec struct {
 	StopAfter topology.Duration `json:"stop_after,omitempty"`
 	// Turn increases each time the user restarts the service.
 	Turn int `json:"turn,omitempty"`
+
+	// PreStart, PostStart and PreStop run in order.
+	PreStart  []Hook `json:"pre_start,omitempty"`
+	PostStart []Hook `json:"post_start,omitempty"`
+	PreStop   []Hook `json:"pre_stop,omitempty"`
 }
 
 // SharesNetwork returns the service whose network namespace the container shares, or "".
@@ -183,7 +188,8 @@ type Mount struct {
 	Source   string `json:"source,omitempty"`
 	Target   string `json:"target"`
 	ReadOnly bool   `json:"read_only,omitempty"`
-	// Size is the size of a tmpfs in bytes, or 0 if unset. Mode is the file mode of its root.
+	// Size is the size of a tmpfs in bytes, or 0 if unset. Mode is the file mode of its root. For a volume, it holds
+	// bits that are added to the mode of its root before each start.
 	Size int64  `json:"size,omitempty"`
 	Mode uint32 `json:"mode,omitempty"`
 	// Options are tmpfs options, such as "noexec".
@@ -196,6 +202,13 @@ type Mount struct {
 	// NoCopy leaves a new volume empty.
 	NoCopy  bool   `json:"no_copy,omitempty"`
 	Subpath string `json:"subpath,omitempty"`
+	// Group, unless it is 0, becomes the group of a volume's root before each start.
+	Group int `json:"group,omitempty"`
+	// Scratch names a volume that is created and deleted with the instance. Its steps, and the services that share its
+	// network, can mount the same one. Source is empty.
+	Scratch string `json:"scratch,omitempty"`
+	// Step, unless it is 0, is the position in PreStart of the only hook that has this mount, counted from 1.
+	Step int `json:"step,omitempty"`
 }
 
 // Device is a host device passed to a container.
@@ -224,6 +237,8 @@ type SecretUse struct {
 	// Fills, if set, is a name in the app's own space; see OwnPath. If that path does not exist, it is created from the
 	// secret, a tar.gz archive. Target is empty.
 	Fills string `json:"fills,omitempty"`
+	// Step is like Mount.Step.
+	Step int `json:"step,omitempty"`
 }
 
 // Ulimit is a kernel resource limit; -1 means unlimited.

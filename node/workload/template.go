@@ -47,12 +47,23 @@ func (p Plan) withTemplates() []Instance {
 			continue
 		}
 		spec, values := &out[n].Spec, templateValues(p, i)
-		spec.Hostname, spec.Env = fillIn(spec.Hostname, values), maps.Clone(spec.Env)
-		for name, value := range spec.Env {
-			spec.Env[name] = fillIn(value, values)
+		spec.Hostname, spec.Env = fillIn(spec.Hostname, values), fillInAll(spec.Env, values)
+		for _, hooks := range []*[]Hook{&spec.PreStart, &spec.PostStart, &spec.PreStop} {
+			*hooks = slices.Clone(*hooks)
+			for n, h := range *hooks {
+				(*hooks)[n].Env = fillInAll(h.Env, values)
+			}
 		}
 	}
 	return out
+}
+
+func fillInAll(env, values map[string]string) map[string]string {
+	env = maps.Clone(env)
+	for name, value := range env {
+		env[name] = fillIn(value, values)
+	}
+	return env
 }
 
 // sampleHostname returns Hostname with short sample values for its placeholders, for validation.

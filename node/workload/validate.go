@@ -368,10 +368,11 @@ func absolute(s string) bool { return strings.HasPrefix(s, "/") && path.Clean(s)
 func (s ContainerSpec) validate(f findings) {
 	s.process(f)
 	s.network(f)
-	s.files(f)
+	s.Only(0).files(f)
 	s.kernel(f)
 	s.probes(f.at("probes"))
-	s.secretEnv(f.at("secret_env"))
+	s.Only(0).secretEnv(f.at("secret_env"))
+	s.validateHooks(f)
 	if h := s.Health; h != nil {
 		h.validate(f.at("health"))
 	}
@@ -608,6 +609,7 @@ func (m Mount) validate(f findings) {
 		f.add("%.80s: subpath %.80q is outside the volume", m.Target, m.Subpath)
 	}
 	text(f, "subpath", m.Subpath)
+	m.validateSharing(f)
 	for _, option := range m.Options {
 		if m.Type != MountTmpfs || !slices.Contains(TmpfsOptions(), option) {
 			f.add("%.80s: invalid tmpfs option %.40q", m.Target, option)

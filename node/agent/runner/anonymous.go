@@ -134,7 +134,7 @@ func slotOf(i workload.Instance) string { return workload.SlotName(i.App, i.Serv
 func anonymousOf(c *podman.Container, i workload.Instance) map[string]string {
 	found := maps.Clone(c.VolumeAt)
 	maps.DeleteFunc(found, func(target, name string) bool {
-		named := func(m workload.Mount) bool { return m.Target == target && m.Source != "" }
+		named := func(m workload.Mount) bool { return m.Target == target && m.Source != "" && m.Step == 0 }
 		return len(name) != 64 || strings.Trim(name, "0123456789abcdef") != "" || slices.ContainsFunc(i.Spec.Mounts, named)
 	})
 	return found

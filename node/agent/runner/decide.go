@@ -20,6 +20,7 @@ func (w *Runner) decide(u *unit) {
 		w.deadline(u.notBefore)
 	case u.uncertain:
 		w.inspect(u)
+	case w.settleSteps(u):
 	case w.keptUnderStalePlan(u):
 		w.keepUnderStalePlan(u)
 	case u.leaving():
@@ -34,6 +35,7 @@ func (w *Runner) decide(u *unit) {
 	case u.ctr.State == podman.StateRemoving:
 		w.remove(u)
 	case w.gated(u):
+	case u.runs() && w.postStart(u):
 	case u.runs():
 		w.reconcileRunning(u)
 	default:
@@ -45,7 +47,8 @@ func (w *Runner) decide(u *unit) {
 func (w *Runner) interrupt(u *unit) {
 	early := u.busy == opFetch || u.busy == opMake
 	late := u.busy == opStart && u.was != nil && u.was.Exclusive // a hung Podman could start it at any later time
-	if (early || late) && (u.leaving() || w.mayNotRun(u) != noReason) && u.cancel != nil {
+	hook := u.busy == opHook && w.abandonsHooks(u)
+	if (hook || (early || late) && (u.leaving() || w.mayNotRun(u) != noReason)) && u.cancel != nil {
 		u.cancel()
 		u.cancel = nil
 	}
@@ -100,7 +103,7 @@ func (w *Runner) forget(u *unit) {
 	w.signal(u, workload.LifeGone, noReason)
 	delete(w.units, u.id)
 	w.reorder()
-	if w.up && (w.leavesNetwork(u) || len(u.instance().Homes)+len(w.Anonymous().of(slotOf(u.instance()))) > 0) {
+	if w.up && (w.leavesNetwork(u) || hasScratch(u.instance().Spec) || len(u.instance().Homes)+len(w.Anonymous().of(slotOf(u.instance()))) > 0) {
 		w.survey()
 	}
 }
@@ -255,7 +258,9 @@ func (w *Runner) reconcileStopped(u *unit) {
 		w.stopAndRemove(u)
 		return
 	}
-	w.start(u)
+	if !w.preStart(u) {
+		w.start(u)
+	}
 }
 
 // grace returns the time between the container's stop signal and SIGKILL.

@@ -12,6 +12,9 @@
 // An instance with a gate is created like any other, but its container starts only on request: see [Runner.RunJob] and
 // [Runner.Enable].
 //
+// Hooks are operations too. The container of a pre_start hook, called a step, belongs to the unit of its service; see
+// hookRecord.
+//
 // While Podman is down, the runner only observes the processes and health checks of running containers.
 // Without instances, it sets no timer.
 package runner

@@ -136,13 +136,16 @@ func (w *Runner) stopExclusive() {
 			known = u.ctr
 			left.Store(true) // keep the fencer armed for that case
 		}
+		if step := w.stepOf(u); known == nil && step != "" {
+			known = &podman.Container{ID: step}
+		}
 		if known == nil {
 			continue
 		}
 		u.ending = endingRest
-		id, ctr, limit := known.ID, *known, min(grace(u), surrenderGrace)
+		id, ctr, limit, preStop := known.ID, *known, min(grace(u), surrenderGrace), w.preStop(u)
 		all.Go(func() {
-			err := w.opts.Podman.Stop(ctx, id, limit)
+			err := w.opts.Podman.Stop(ctx, id, preStop(ctx, limit))
 			if err != nil && ctr.PID != 0 {
 				err = w.opts.Kill(ctr)
 			}
@@ -209,6 +212,9 @@ func (w *Runner) updateFencer() {
 				grant.Targets = append(grant.Targets, fencer.Target{Container: c.ID, Grace: grace(u), Signal: u.instance().Spec.StopSignal})
 				before = c.ID
 			}
+		}
+		if step := w.stepOf(u); step != "" {
+			grant.Targets = append(grant.Targets, fencer.Target{Container: step, Grace: grace(u)})
 		}
 	}
 	if len(grant.Targets) == 0 {

@@ -59,7 +59,7 @@ func (w *Runner) make(u *unit) {
 					}
 				}
 			}
-			image, pulled, err := w.fetch(ctx, u, i, suspect)
+			image, pulled, err := w.fetchAll(ctx, u, i, suspect)
 			return func() {
 				w.unsettled = w.unsettled || pulled
 				if suspect {
@@ -180,6 +180,9 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		if v.Name == "" && ofAnotherApp(found.Labels, i.App) {
 			return "", fmt.Errorf("volume %s on this node belongs to another app; rename %s in the Compose file", found.Name, name)
 		}
+	}
+	if homed, err = w.withShared(ctx, homed, network); err != nil {
+		return "", err
 	}
 	spec, err := specOf(w.opts.Cluster, homed, w.opts.Files)
 	if err == nil {

@@ -30,6 +30,7 @@ func (w *Runner) setObserved(s podman.Snapshot) {
 	}
 	w.seen = true
 	w.picture = slices.DeleteFunc(slices.Clone(s.Containers), func(c podman.Container) bool { return !w.belongsToCluster(c) || c.Labels[labelOneOff] == w.id })
+	w.observeSteps()
 	if w.planned {
 		w.assign(back)
 	}
@@ -107,6 +108,8 @@ func (w *Runner) survey() {
 				w.surveyed(volumes, networks)
 				w.sweep(networks)
 				w.sweepAnonymous()
+				w.sweepScratch(volumes)
+				w.sweepHooks()
 			}
 			if w.surveyAgain {
 				w.surveyAgain = false
@@ -149,7 +152,7 @@ func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 	w.listed = nil
 	for _, v := range volumes {
 		w.listed = append(w.listed, v.Name)
-		if !v.Anonymous && anonymous.Index(v.Name) < 0 && len(names) < maxNames {
+		if !v.Anonymous && !isScratch(v.Name) && anonymous.Index(v.Name) < 0 && len(names) < maxNames {
 			names = append(names, v.Name)
 		}
 	}

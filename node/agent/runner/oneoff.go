@@ -83,7 +83,7 @@ func (w *Runner) admit(o *oneOff, container string) error {
 		return refusal("an exclusive service cannot have a second container: use `piccolo exec`")
 	case o.of.Wait != "":
 		return refusal("the service is waiting: " + o.of.Wait)
-	case u.busy == opStart, u.busy == opStop, u.busy == opRemove:
+	case u.busy == opStart, u.busy == opStop, u.busy == opRemove, u.busy == opStep, u.busy == opHook && !u.runs():
 		return refusal("the service is starting or stopping: try again")
 	case u.replaced():
 		return refusal("a service that is not running can have only one such command at a time")

@@ -24,6 +24,8 @@ const (
 	opCollectExitReason = "exit reason"
 	opLearn             = "learn"
 	opRoute             = "route"
+	opHook              = "hook" // runs a hook
+	opStep              = "step" // creates or removes the container of a pre_start hook
 )
 
 const (
@@ -244,12 +246,12 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 	if why == endingRest {
 		slots = nil // do not queue: another node may take over after a fixed time
 	}
-	i := u.instance()
+	i, preStop := u.instance(), w.preStop(u)
 	w.operation(u, opStop, slots, grace+operationTimeout, func(ctx context.Context) func() {
 		if why == endingGone {
 			w.opts.Drain(ctx, i)
 		}
-		err := w.opts.Podman.Stop(ctx, id, grace)
+		err := w.opts.Podman.Stop(ctx, id, preStop(ctx, grace))
 		return w.after(ctx, u, id, func() {
 			if err != nil && !errors.Is(err, podman.ErrNotFound) {
 				w.postpone(u, err)

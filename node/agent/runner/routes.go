@@ -34,6 +34,9 @@ func (w *Runner) startRouted(ctx context.Context, id string, i workload.Instance
 	if err := w.ensureParents(i); err != nil {
 		return err
 	}
+	if err := w.initVolumes(ctx, id, i); err != nil {
+		return err
+	}
 	if r, needed := routesOf(i); needed {
 		if err := w.opts.Podman.Init(ctx, id); err != nil {
 			return err

@@ -28,10 +28,12 @@ type Podman interface {
 	Inspect(ctx context.Context, id string) (podman.Container, error)
 	Create(ctx context.Context, s podman.Spec) (string, error)
 	Init(ctx context.Context, id string) error
+	InitVolumes(ctx context.Context, id string, mounts []podman.Mount, keep bool) error
 	Route(ctx context.Context, id string, r podman.Routes) error
 	Start(ctx context.Context, id string) error
 	Stop(ctx context.Context, id string, grace time.Duration) error
 	Remove(ctx context.Context, id string, force, volumes bool) error
+	Exec(ctx context.Context, id string, o podman.ExecOptions) (int, error)
 
 	Image(ctx context.Context, ref string) (podman.Image, error)
 	Pull(ctx context.Context, ref string, o podman.PullOptions, progress func(line string)) (podman.Image, error)
@@ -69,6 +71,10 @@ type Options struct {
 	// Anonymous is the value last passed to KeepAnonymous, which saves it to disk. Both are optional.
 	Anonymous     Anonymous
 	KeepAnonymous func(Anonymous) error
+	// HookDir, if set, holds the progress of hooks, which is valid while BootID is the same.
+	HookDir, BootID string
+	// HookFailed reports a failed pre_stop hook, which no status shows. It must not block.
+	HookFailed func(i workload.Instance, why workload.Text)
 	// Clock must keep counting while the machine is suspended.
 	Clock Clock
 	// Guard stops exclusive containers if this process fails to. Optional.
@@ -137,7 +143,8 @@ type Runner struct {
 	picture         []podman.Container
 	suspended       []string // instance IDs; see Suspend
 	jobs            []*job
-	enabled         map[string]bool // see Enable
+	hooks           map[string]hookRecord // by container ID
+	enabled         map[string]bool       // see Enable
 	lease           lease
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
@@ -199,6 +206,7 @@ func New(o Options) (*Runner, error) {
 		pulls: semaphore.NewWeighted(maxPulls), starts: semaphore.NewWeighted(maxStarts), stops: semaphore.NewWeighted(maxStops),
 		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects), shares: o.Paths.Shares(),
 	}
+	w.hooks = loadHooks(o)
 	w.anonymous.Store(new(o.Anonymous))
 	return w, nil
 }

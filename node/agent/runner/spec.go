@@ -193,7 +193,7 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 		}
 		out = append(out, podman.Mount{
 			Type: podman.MountType(m.Type), Source: source, Target: m.Target, ReadOnly: m.ReadOnly, CreatePath: m.CreatePath, Propagation: m.Propagation,
-			SELinux: m.SELinux, NoCopy: m.NoCopy, Subpath: m.Subpath, Size: m.Size, Mode: m.Mode, Options: m.Options,
+			SELinux: m.SELinux, NoCopy: m.NoCopy, Subpath: m.Subpath, Size: m.Size, Mode: m.Mode, Group: m.Group, Options: m.Options,
 		})
 	}
 	for kind, uses := range map[workload.FileKind][]workload.SecretUse{workload.KindSecret: i.Spec.Secrets, workload.KindConfig: i.Spec.Configs} {

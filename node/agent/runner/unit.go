@@ -61,6 +61,9 @@ type unit struct {
 	idleSince time.Time
 	// oneOffs lists the commands that run in copies of the container.
 	oneOffs []*oneOff
+	// stepChanged wakes the operation that waits for a pre_start hook. stepGivenUp means that one has failed for good.
+	stepChanged chan struct{}
+	stepGivenUp bool
 	// fetched means that the image for the next container is present.
 	fetched bool
 	// busy is the name of the operation in progress, or empty. cancel cancels it.
@@ -221,11 +224,11 @@ func (w *Runner) wait(u *unit, reason workload.Text) {
 // halted reports whether the plan has stopped the unit and its container is confirmed not to be running.
 func (w *Runner) halted(u *unit) bool {
 	switch u.busy {
-	case opMake, opStart, opStop:
+	case opMake, opStart, opStop, opStep:
 		return false
 	}
 	still := !u.runs() || u.ctr.State == podman.StatePaused
-	return u.want != nil && u.want.Stopped && still && !u.uncertain && w.up && len(u.oneOffs) == 0
+	return u.want != nil && u.want.Stopped && still && !u.uncertain && w.up && len(u.oneOffs) == 0 && w.stepOf(u) == ""
 }
 
 func (w *Runner) status(u *unit) workload.InstanceStatus {

@@ -22,26 +22,39 @@ var errSuperseded = errors.New("the app has changed")
 // pinImages adds the digest to each image that was pushed to this cluster, so that a child that reconnects later gets the
 // same content as the others.
 func (m *manager) pinImages(app workload.App) (workload.App, error) {
-	app.Services = slices.Clone(app.Services)
-	for n, s := range app.Services {
-		ref, err := workload.ParseImageRef(s.Spec.Image)
+	return mapImages(app, func(image string) (string, error) {
+		ref, err := workload.ParseImageRef(image)
 		i, known := m.h.Manager().FindImage(ref.Tagged())
 		if err != nil || ref.Digest != "" || !known || i.Registry != "" {
-			continue
+			return image, nil
 		}
 		if i.ByOperator && app.HostAccess() != "" {
-			return app, api.Invalidf("deploy %s: the app has host access, and %s pushed its image %s", app.Name, topology.Shorten(i.By), i.Ref).
+			return image, api.Invalidf("deploy %s: the app has host access, and %s pushed its image %s", app.Name, topology.Shorten(i.By), i.Ref).
 				WithHint("push your own image, or specify %s@%s if you trust this one", i.Ref, i.Digest)
 		}
-		app.Services[n].Spec.Image = i.Ref + "@" + i.Digest
+		return i.Ref + "@" + i.Digest, nil
+	})
+}
+
+// mapImages returns a copy of an app in which f has replaced each image. It stops at the first error.
+func mapImages(app workload.App, f func(image string) (string, error)) (_ workload.App, err error) {
+	app.Services = slices.Clone(app.Services)
+	for n, s := range app.Services {
+		app.Services[n].Spec = s.Spec.MapImages(func(image string) string {
+			if err == nil {
+				image, err = f(image)
+			}
+			return image
+		})
 	}
-	return app, nil
+	return app, err
 }
 
 // imageUsers names the apps for children that use the image with a digest.
 func (m *manager) imageUsers(digest string) (out []string) {
+	pinned := func(image string) bool { return strings.HasSuffix(image, "@"+digest) }
 	for _, a := range m.apps.Values() {
-		if slices.ContainsFunc(a.App.Services, func(s workload.Service) bool { return strings.HasSuffix(s.Spec.Image, "@"+digest) }) {
+		if slices.ContainsFunc(a.App.Services, func(s workload.Service) bool { return slices.ContainsFunc(s.Spec.Images(), pinned) }) {
 			out = append(out, a.App.Name+" (child clusters)")
 		}
 	}
@@ -58,16 +71,15 @@ func childName(pinned string) string {
 // sendImages copies an app's pushed images to a child through its push routes, and returns the app with their names there.
 func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a workload.ClusterApp) (workload.App, error) {
 	app, all := a.App, m.h.Manager().Images()
-	app.Services = slices.Clone(app.Services)
-	for n, s := range app.Services {
-		at := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && strings.HasSuffix(s.Spec.Image, "@"+i.Digest) })
+	return mapImages(app, func(image string) (string, error) {
+		at := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && strings.HasSuffix(image, "@"+i.Digest) })
 		if at < 0 {
-			continue
+			return image, nil
 		}
-		if same := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && s.Spec.Image == i.Ref+"@"+i.Digest }); same >= 0 {
+		if same := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && image == i.Ref+"@"+i.Digest }); same >= 0 {
 			at = same // another user may have pushed the same content under another name
 		}
-		name := childName(s.Spec.Image)
+		name := childName(image)
 		err := m.sendImage(ctx, child, all[at], name, func(percent int64) error {
 			if m.superseded(id, a) {
 				return errSuperseded
@@ -76,14 +88,13 @@ func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a w
 			return nil
 		})
 		if err != nil {
-			return app, fmt.Errorf("send image %s: %w", all[at].Ref, err)
+			return image, fmt.Errorf("send image %s: %w", all[at].Ref, err)
 		}
 		if all[at].ByOperator && app.HostAccess() != "" { // pinImages has made sure that the administrator trusts this digest
 			name += "@" + all[at].Digest
 		}
-		app.Services[n].Spec.Image = name
-	}
-	return app, nil
+		return name, nil
+	})
 }
 
 // sendImage sends the parts of an image that the child lacks, and names the image. An error from progress ends the transfer.

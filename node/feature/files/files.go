@@ -401,9 +401,11 @@ func (f *Files) gather(ctx context.Context) error {
 	var missing error
 	names, uses := map[string]bool{}, websiteFiles(hosts)
 	for _, i := range instances {
-		if r, err := workload.ParseImageRef(i.Spec.Image); err == nil {
-			for _, host := range f.opts.Registries(r) {
-				names[credentials(workload.RegistrySecret(host)).entry()] = true
+		for _, image := range i.Spec.Images() {
+			if r, err := workload.ParseImageRef(image); err == nil {
+				for _, host := range f.opts.Registries(r) {
+					names[credentials(workload.RegistrySecret(host)).entry()] = true
+				}
 			}
 		}
 		if i.BrokerSecret != "" {

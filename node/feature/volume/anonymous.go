@@ -139,7 +139,7 @@ func (s *server) fits(v anonymous.Volume) error {
 	if err != nil || app.Service(v.Service) == nil {
 		return cmp.Or[error](err, api.NotFoundf("service %s/%s not found", v.App, v.Service))
 	}
-	for _, m := range app.Service(v.Service).Spec.Mounts {
+	for _, m := range app.Service(v.Service).Spec.Only(0).Mounts {
 		if m.Target == v.Target && (m.Source != "" || m.Type != workload.MountVolume) {
 			return api.Conflictf("service %s/%s no longer has an anonymous volume at %s", v.App, v.Service, v.Target).
 				WithHint("copy the files with `piccolo volume export %s FILE` and `piccolo volume import`", v.Ref())

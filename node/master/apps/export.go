@@ -22,12 +22,20 @@ func (m *Manager) AsWritten(revision workload.App) workload.App {
 	app, tags := revision.WithoutAssigned(), revision.Clone()
 	for i := range tags.Services {
 		s := &tags.Services[i]
-		s.Spec.Image, _, _ = strings.Cut(s.Spec.Image, "@")
+		s.Spec = s.Spec.MapImages(func(image string) string {
+			tag, _, _ := strings.Cut(image, "@")
+			return tag
+		})
 		s.Placement.Constraints = nil
 	}
 	pinned, _, untrusted := m.resolveImages(tags)
 	for i, p := range pinned.Services {
 		s, added := &app.Services[i], p.Placement.Constraints
+		for n, h := range p.Spec.PreStart {
+			if untrusted == nil && h.Image == s.Spec.PreStart[n].Image {
+				s.Spec.PreStart[n].Image = tags.Services[i].Spec.PreStart[n].Image
+			}
+		}
 		own := len(s.Placement.Constraints) - len(added)
 		if untrusted == nil && p.Spec.Image == s.Spec.Image && own >= 0 && slices.Equal(s.Placement.Constraints[own:], added) {
 			s.Placement.Constraints = s.Placement.Constraints[:own]

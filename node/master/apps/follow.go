@@ -51,7 +51,7 @@ func (m *Manager) Image(r workload.ImageRef) (workload.Image, bool) {
 func (m *Manager) Repin(s *workload.Service, to workload.Image) error {
 	pin := func(s workload.Service, i workload.Image) (workload.Service, []string) {
 		s.Spec.Image = i.Ref
-		find := func(string) (workload.Image, bool) { return i, true }
+		find := func(ref string) (workload.Image, bool) { return i, ref == i.Ref }
 		app, unfit := workload.App{Services: []workload.Service{s}}.WithImages(find, m.architectures())
 		return app.Services[0], unfit
 	}

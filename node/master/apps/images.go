@@ -70,7 +70,9 @@ func (m *Manager) imageUsers() func(workload.Image) []string {
 	byImage := map[string][]string{}
 	for _, r := range m.revisions.All() {
 		for _, s := range r.Value.Services {
-			byImage[s.Spec.Image] = append(byImage[s.Spec.Image], r.Value.Name)
+			for _, image := range s.Spec.Images() {
+				byImage[image] = append(byImage[image], r.Value.Name)
+			}
 		}
 	}
 	byDigest, byTag := map[string][]string{}, map[string][]string{}
@@ -233,7 +235,7 @@ func (m *Manager) checkImages(images []store.Record[workload.Image], app workloa
 	var out []store.Op
 	for _, r := range images {
 		exact := r.Value.Ref + "@" + r.Value.Digest
-		if slices.ContainsFunc(app.Services, func(s workload.Service) bool { return s.Spec.Image == exact }) {
+		if slices.ContainsFunc(app.Services, func(s workload.Service) bool { return slices.Contains(s.Spec.Images(), exact) }) {
 			out = append(out, m.images.Collection.OpCheck(r.Key, store.AnyRevision))
 		}
 	}
@@ -385,16 +387,17 @@ func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
 	out := map[string]workload.ImageRef{}
 	loose := m.loose(app.Name)
 	for _, s := range app.Services {
-		text, policy := s.Spec.Image, s.Spec.PullPolicy
-		r, err := workload.ParseImageRef(text)
-		if err != nil || r.Digest != "" || policy == workload.PullNever || strings.HasPrefix(text, "localhost/") {
-			continue
+		for _, text := range s.Spec.Images() {
+			r, err := workload.ParseImageRef(text)
+			if err != nil || r.Digest != "" || s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(text, "localhost/") {
+				continue
+			}
+			i, known := m.FindImage(r.Tagged())
+			if known && i.Registry == "" || s.Spec.PullPolicy != workload.PullAlways && (known || loose[text]) {
+				continue
+			}
+			out[text] = r
 		}
-		i, known := m.FindImage(r.Tagged())
-		if known && i.Registry == "" || policy != workload.PullAlways && (known || loose[text]) {
-			continue
-		}
-		out[text] = r
 	}
 	return out
 }
@@ -405,8 +408,10 @@ func (m *Manager) loose(app string) map[string]bool {
 	out := map[string]bool{}
 	for _, a := range m.sharedRevisions(app) {
 		for _, s := range a.Services {
-			if r, err := workload.ParseImageRef(s.Spec.Image); err == nil && r.Digest == "" && !s.Does(workload.DoUpdate) {
-				out[s.Spec.Image] = true
+			for _, image := range s.Spec.Images() {
+				if r, err := workload.ParseImageRef(image); err == nil && r.Digest == "" && (image != s.Spec.Image || !s.Does(workload.DoUpdate)) {
+					out[image] = true
+				}
 			}
 		}
 	}
@@ -417,8 +422,10 @@ func (m *Manager) loose(app string) map[string]bool {
 func (m *Manager) finder(app workload.App) func(ref string) (workload.Image, bool) {
 	loose, left := m.loose(app.Name), map[string]bool{}
 	for _, s := range app.Services {
-		if r, err := workload.ParseImageRef(s.Spec.Image); err == nil && loose[s.Spec.Image] && s.Spec.PullPolicy != workload.PullAlways {
-			left[r.Tagged()] = true
+		for _, image := range s.Spec.Images() {
+			if r, err := workload.ParseImageRef(image); err == nil && loose[image] && s.Spec.PullPolicy != workload.PullAlways {
+				left[r.Tagged()] = true
+			}
 		}
 	}
 	followed := m.followedImages(app)

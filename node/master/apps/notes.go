@@ -13,12 +13,12 @@ func (m *Manager) dataNotes(app workload.App) (notes []string) {
 	before, _ := m.standing(app.Name) // zero for a new app
 	placed, hasPaths := m.Placed(app.Name), false
 	for _, s := range app.Services {
-		for _, now := range s.Spec.Mounts {
+		for _, now := range s.Spec.Only(0).Mounts {
 			hasPaths = hasPaths || now.HostPath(app.Volumes) != ""
 			anonymous := func(i workload.InstanceStatus) bool {
 				return i.Service == s.Name && slices.Contains(i.Anonymous, now.Target)
 			}
-			if protected := app.ProtectsPath(s.Name, now.Target); now.Type == workload.MountVolume && now.Source == "" && !protected {
+			if protected := app.ProtectsPath(s.Name, now.Target); now.Type == workload.MountVolume && now.Source+now.Scratch == "" && !protected {
 				notes = append(notes, workload.AnonymousNote(s.Name, now.Target))
 			} else if now.HoldsData() && !protected && slices.ContainsFunc(placed, anonymous) {
 				notes = append(notes, fmt.Sprintf("service %s starts without the files of its anonymous volume at %s: "+
@@ -48,7 +48,7 @@ func replacedData(before, app workload.App, service string, now workload.Mount) 
 		if s.Name != service && (before.Service(service) != nil || app.Service(s.Name) != nil) {
 			continue
 		}
-		for _, old := range s.Spec.Mounts {
+		for _, old := range s.Spec.Only(0).Mounts {
 			if old.Target != now.Target || !old.HoldsData() || now.Type == workload.MountTmpfs {
 				continue
 			}

@@ -54,6 +54,7 @@ func (p *project) convert(model map[string]any) bool {
 		p.names[written], taken[name] = name, written
 	}
 	p.planSpace()
+	services, _ := model["services"].(map[string]any)
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		s := &service{project: p, in: p.compose.Services[written], written: written}
 		s.out.Name = p.names[written]
@@ -61,6 +62,7 @@ func (p *project) convert(model map[string]any) bool {
 			s.readEnvFiles(files)
 		}
 		s.convert()
+		s.hooks(services[written])
 		p.app.Services = append(p.app.Services, s.out)
 	}
 	lean.SortFunc(p.app.Services, func(a, b workload.Service) int { return strings.Compare(a.Name, b.Name) })

@@ -22,7 +22,10 @@ func describe(app workload.App) []doc {
 	services, volumes, networks, paths, secrets, configs := doc{}, doc{}, doc{}, doc{}, doc{}, doc{}
 	for i, implied := range implied(app) {
 		s := app.Services[i]
+		all := s
+		s.Spec = s.Spec.Only(0)
 		d := describeSpec(s, configs, secrets)
+		describeHooks(all, d, configs, secrets)
 		d["deploy"], d[extension] = describeDeploy(s), describeExtension(s, implied)
 		services[s.Name] = d
 	}
@@ -135,14 +138,15 @@ func describeNetworks(uses []workload.NetworkUse) doc {
 
 func describeMount(m workload.Mount) any {
 	bind := m.Type == workload.MountBind
-	plain := m.Source != "" && m.CreatePath == bind && !m.NoCopy && m.Propagation+m.SELinux+m.Subpath == ""
+	plain := m.Source != "" && m.CreatePath == bind && !m.NoCopy && m.Propagation+m.SELinux+m.Subpath == "" && !m.Shared()
 	if plain && !strings.Contains(m.Source+m.Target, ":") {
 		return m.Source + ":" + m.Target + only(m.ReadOnly, ":ro")
 	}
 	return doc{
 		"type": m.Type, "source": m.Source, "target": m.Target, "read_only": m.ReadOnly,
 		"bind":   doc{"propagation": m.Propagation, "selinux": m.SELinux, "create_host_path": only(bind, &m.CreatePath)},
-		"volume": doc{"nocopy": m.NoCopy, "subpath": m.Subpath}, "tmpfs": doc{"size": sizeText(m.Size), "mode": m.Mode},
+		"volume": doc{"nocopy": m.NoCopy, "subpath": m.Subpath}, "tmpfs": doc{"size": sizeText(m.Size), "mode": only(!m.Shared(), m.Mode)},
+		extension: doc{"scratch": m.Scratch, "group": m.Group, "mode": only(m.Shared() && m.Mode != 0, fmt.Sprintf("%04o", m.Mode))},
 	}
 }
 

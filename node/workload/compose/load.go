@@ -103,6 +103,7 @@ var (
 // the Result still holds the warnings.
 func Load(ctx context.Context, o Options) (Result, error) {
 	logrus.SetLevel(logrus.ErrorLevel) // compose-go's relevant warnings are reported as Findings
+	allowPreStart()
 	p := &project{folder: folder(o.Within), keep: o.Keep, past: o.Past, buildAll: o.Build, uploaded: map[string]string{}}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
 		return Result{}, err

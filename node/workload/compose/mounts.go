@@ -45,6 +45,7 @@ func (s *service) mounts() {
 			s.fail(fmt.Sprintf("mount type %q is not supported", in.Type), "use volume, bind or tmpfs, or configs for your own files", "volumes", "~"+in.Target)
 			continue
 		}
+		s.mountExtension(in, &out)
 		s.out.Spec.Mounts = append(s.out.Spec.Mounts, out)
 	}
 	for _, line := range s.in.Tmpfs {

@@ -118,6 +118,7 @@ func serviceRules() map[string]rule {
 	m["gpus"] = rule{keys: gpuRules()}
 	m["build"] = rule{keys: buildRules()}
 	m["deploy"] = rule{keys: deployRules()}
+	addHookRules(m)
 	maps.Copy(m, skippedRules())
 	maps.Copy(m, refusedRules())
 	return m
@@ -174,9 +175,6 @@ func refusedRules() map[string]rule {
 		"memswap_limit":       {skip: ignored, hint: "mem_limit still applies"},
 		"models":              {no: unsupported, hint: "run the model as a service"},
 		"oom_kill_disable":    {skip: ignored, hint: "use oom_score_adj to make the container the last to be killed"},
-		"post_start":          {no: unsupported, hint: "use a separate service with depends_on"},
-		"pre_start":           {no: unsupported, hint: "use a separate service and depends_on with condition: service_completed_successfully"},
-		"pre_stop":            {no: unsupported, hint: "handle stop_signal in the container within stop_grace_period"},
 		"provider":            {no: unsupported, hint: "run it as a service"},
 		"pull_refresh_after":  {no: unsupported, hint: "use pull_policy: always"},
 		"runtime":             {no: unsupported, same: "runc", hint: "set it in the node's containers.conf"},
@@ -271,8 +269,11 @@ func (p *project) apply(r rule, known bool, value any, path ...string) {
 	}
 }
 
-// allowsExtension reports whether path is a key of the top level, a service or a volume.
+// allowsExtension reports whether path is a key of the top level, a service, a volume, a mount or a pre_start hook.
 func allowsExtension(path []string) bool {
+	if n := len(path); n >= 5 && path[0] == "services" {
+		return (path[2] == "volumes" || path[2] == "pre_start") && (n == 5 || n == 7 && path[4] == "volumes")
+	}
 	return len(path) == 1 || len(path) == 3 && (path[0] == "services" || path[0] == "volumes")
 }
 

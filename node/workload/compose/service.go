@@ -25,16 +25,18 @@ const defaultGrace = 10 * time.Second
 type service struct {
 	*project
 	written string
-	in      types.ServiceConfig
-	out     workload.Service
+	// hookPath is the key and index of the hook that is being converted, if any.
+	hookPath []string
+	in       types.ServiceConfig
+	out      workload.Service
 }
 
 func (s *service) fail(message, hint string, path ...string) {
-	s.project.fail(message, hint, append([]string{"services", s.written}, path...)...)
+	s.project.fail(message, hint, slices.Concat([]string{"services", s.written}, s.hookPath, path)...)
 }
 
 func (s *service) warnAt(message, hint string, path ...string) {
-	s.project.warnAt(message, hint, append([]string{"services", s.written}, path...)...)
+	s.project.warnAt(message, hint, slices.Concat([]string{"services", s.written}, s.hookPath, path)...)
 }
 
 func (s *service) convert() {

@@ -19,6 +19,9 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
+// MaxFileSize is the size of the largest Compose file, in bytes.
+const MaxFileSize = maxFile
+
 const (
 	// maxFile limits the size of a Compose file, and maxNodes the number of YAML nodes after alias expansion.
 	maxFile  = 1 << 20

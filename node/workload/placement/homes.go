@@ -215,8 +215,10 @@ func (p *planner) reserveStandby(a *app) {
 			if s.count[b.index] == 0 && b.Node.ID != l.node {
 				b.memory += s.def.Spec.Reservations.Memory
 			}
-			spec := workload.ContainerSpec{Image: s.def.Spec.Image, Platform: s.def.Spec.Platform, PullPolicy: s.def.Spec.PullPolicy}
-			p.out.Standby[b.Node.ID] = append(p.out.Standby[b.Node.ID], workload.Instance{App: a.Record.Name, Service: s.name, Spec: spec})
+			for _, image := range s.def.Spec.Images() {
+				spec := workload.ContainerSpec{Image: image, Platform: s.def.Spec.Platform, PullPolicy: s.def.Spec.PullPolicy}
+				p.out.Standby[b.Node.ID] = append(p.out.Standby[b.Node.ID], workload.Instance{App: a.Record.Name, Service: s.name, Spec: spec})
+			}
 		}
 	}
 }

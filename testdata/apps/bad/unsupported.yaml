@@ -4,7 +4,7 @@ services:
     uts: host
     userns_mode: keep-id
     volumes_from: [db]
-    pre_start: [{command: a}]
+    pre_start: [{command: a, ports: [80]}]
   db:
     imag: b
     ports: ['80:80']

@@ -182,7 +182,7 @@ func (k *Images) Apply(p workload.Plan) {
 	k.setStandby(p.Standby)
 	var refs []string
 	for _, i := range slices.Concat(p.Instances, p.Standby) {
-		refs = append(refs, i.Spec.Image)
+		refs = append(refs, i.Spec.Images()...)
 	}
 	slices.Sort(refs)
 	k.mu.Lock()

@@ -51,7 +51,7 @@ func Serve(h *feature.Host) {
 		}
 		// A node gets a registry's credentials on the same condition.
 		plan := h.PlanOf(p.ID)
-		if !slices.ContainsFunc(slices.Concat(plan.Instances, plan.Standby), func(i workload.Instance) bool { return i.Spec.Image == r.Image }) {
+		if !slices.ContainsFunc(slices.Concat(plan.Instances, plan.Standby), func(i workload.Instance) bool { return slices.Contains(i.Spec.Images(), r.Image) }) {
 			return api.NotFoundf("the node's plan has no image %s", topology.Shorten(r.Image))
 		}
 		caller, err := h.Cluster.Node(p.ID)

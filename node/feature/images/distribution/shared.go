@@ -22,7 +22,7 @@ func sharedImages(p workload.Plan) (refs []string) {
 		}
 		for _, i := range all {
 			if i.App == v.App && i.Service == v.Name {
-				refs = append(refs, i.Spec.Image)
+				refs = append(refs, i.Spec.Images()...)
 			}
 		}
 	}

@@ -67,10 +67,12 @@ func (s *Service) pull(ctx context.Context, node string, keys []string, app work
 			continue
 		}
 		op.Report(ctx, op.Progress{Text: fmt.Sprintf("pulling the image of %s/%s on %s", app.Name, service.Name, n.Name)})
-		if err := s.pullImage(ctx, node, service.Spec); err != nil {
-			e := *api.Classify(err)
-			e.Message = fmt.Sprintf("node %s cannot get the image of %s/%s, so the service was not stopped: %s", n.Name, app.Name, service.Name, e.Message)
-			return &e
+		for _, service.Spec.Image = range service.Spec.Images() {
+			if err := s.pullImage(ctx, node, service.Spec); err != nil {
+				e := *api.Classify(err)
+				e.Message = fmt.Sprintf("node %s cannot get the image of %s/%s, so the service was not stopped: %s", n.Name, app.Name, service.Name, e.Message)
+				return &e
+			}
 		}
 	}
 	return nil
