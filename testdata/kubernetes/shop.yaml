@@ -24,7 +24,7 @@ spec:
           startupProbe: {tcpSocket: {port: http}, failureThreshold: 12}
           livenessProbe: {httpGet: {port: http, path: /live}, periodSeconds: 20}
           readinessProbe: {httpGet: {port: 8443, scheme: HTTPS}}
-          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          lifecycle: {postStart: {exec: {command: [warm-up]}}, preStop: {sleep: {seconds: 5}}}
           volumeMounts:
             - {name: site, mountPath: /site}
             - {name: login, mountPath: /login}

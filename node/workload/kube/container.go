@@ -7,21 +7,49 @@ import (
 	"strings"
 )
 
-func (c *converter) container(p *pod, in field, out doc) {
+// process converts what a service and a pre_start hook have in common.
+func (c *converter) process(p *pod, in field, out doc) {
 	if out["image"] = in.text("image"); out["image"] == "" {
 		in.get("image").fail("is missing")
 	}
-	out.put("pull_policy", map[string]string{"Always": "always", "Never": "never"}[in.text("imagePullPolicy")])
-	env := c.environment(in)
+	env := c.environment(p, in)
 	out.put("environment", env.plain)
 	out.put("x-piccolo.secret_env", env.secret)
 	out.put("entrypoint", env.expandAll(in.get("command")))
 	out.put("command", env.expandAll(in.get("args")))
 	out.put("working_dir", in.text("workingDir"))
+	in.ignore("terminationMessagePath", "terminationMessagePolicy")
+	p.security(in.get("securityContext"), out)
+	for _, m := range in.get("volumeMounts").list() {
+		c.mount(p, m, out)
+	}
+}
+
+// initContainer adds a pre_start hook, which inherits neither the mounts nor the variables of its service.
+func (c *converter) initContainer(p *pod, in field) {
+	out := doc{"per_replica": true, "x-piccolo": doc{"inherit": false}}
+	c.process(p, in, out)
+	in.ignore("name")
+	in.implied("imagePullPolicy", "IfNotPresent")
+	out.put("cpus", rounded(in.get("resources", "limits", "cpu").quantity()))
+	out.put("mem_limit", size(in.get("resources", "limits", "memory").quantity()))
+	steps, _ := p.main["pre_start"].([]any)
+	p.main["pre_start"] = append(steps, out)
+}
+
+func isHook(out doc) bool { return out["per_replica"] != nil }
+
+func (c *converter) container(p *pod, in field, out doc) {
+	c.process(p, in, out)
+	out.put("pull_policy", map[string]string{"Always": "always", "Never": "never"}[in.text("imagePullPolicy")])
+	for from, to := range map[string]string{"postStart": "post_start", "preStop": "pre_stop"} {
+		if command := in.get("lifecycle", from, "exec", "command").texts(); command != nil {
+			out.add(to, doc{"command": command})
+		}
+	}
 	out.put("tty", in.flag("tty"))
 	out.put("stdin_open", in.flag("stdin"))
 	out["stop_grace_period"] = fmt.Sprint(p.spec.number("terminationGracePeriodSeconds", 30), "s")
-	in.ignore("terminationMessagePath", "terminationMessagePolicy")
 	for from, to := range map[string]string{"limits": "limits", "requests": "reservations"} {
 		out.put("deploy.resources."+to+".cpus", rounded(in.get("resources", from, "cpu").quantity()))
 		out.put("deploy.resources."+to+".memory", size(in.get("resources", from, "memory").quantity()))
@@ -33,11 +61,8 @@ func (c *converter) container(p *pod, in field, out doc) {
 			p.main.add("ports", published)
 		}
 	}
-	p.security(in.get("securityContext"), out)
+	p.shared(out)
 	p.probes(in, out)
-	for _, m := range in.get("volumeMounts").list() {
-		c.mount(p, m, out)
-	}
 }
 
 func protocol(port field) string { return strings.ToLower(cmp.Or(port.text("protocol"), "tcp")) }
@@ -62,11 +87,6 @@ func (p *pod) security(own field, out doc) {
 		own.ignore("runAsNonRoot")
 		shared.ignore("runAsNonRoot")
 	}
-	out.put("group_add", shared.get("supplementalGroups").texts())
-	if group := shared.get("fsGroup"); group.set() {
-		out.put("group_add", append(shared.get("supplementalGroups").texts(), group.text()))
-		group.note("the containers join this group, but the owner of their volumes is not changed")
-	}
 	own.get("seccompProfile").implied("type", "RuntimeDefault")
 	shared.get("seccompProfile").implied("type", "RuntimeDefault")
 	out.put("privileged", own.flag("privileged"))
@@ -75,6 +95,17 @@ func (p *pod) security(own field, out doc) {
 	out.put("cap_drop", own.get("capabilities", "drop").texts())
 	if own.get("allowPrivilegeEscalation").set() && !own.flag("allowPrivilegeEscalation") {
 		out.add("security_opt", "no-new-privileges")
+	}
+}
+
+// shared converts the groups and namespaces of a pod. Hooks have those of their service.
+func (p *pod) shared(out doc) {
+	context := p.spec.get("securityContext")
+	context.ignore("fsGroupChangePolicy")
+	for _, group := range append(context.get("supplementalGroups").texts(), context.text("fsGroup")) {
+		if group != "" {
+			out.add("group_add", group)
+		}
 	}
 	if p.spec.flag("hostPID") {
 		out["pid"] = "host"
@@ -90,15 +121,15 @@ func (p *pod) probes(in field, out doc) {
 		start = s.number("initialDelaySeconds", 0) + s.number("periodSeconds", 10)*s.number("failureThreshold", 3)
 		s.note("is not run; its %d seconds become the start_period of the other probes", start)
 	}
-	live := p.probe(in.get("livenessProbe"), start)
+	live := p.probe(in, in.get("livenessProbe"), start)
 	if out.put("x-piccolo.probes.live", live); live == nil { // Kubernetes ignores the image's check
 		out.put("healthcheck.disable", true)
 	}
 	// Kubernetes waits this long for a ready pod before a rollout fails.
-	out.put("x-piccolo.probes.ready", p.probe(ready, max(start, p.get("spec").number("progressDeadlineSeconds", 600))))
+	out.put("x-piccolo.probes.ready", p.probe(in, ready, max(start, p.get("spec").number("progressDeadlineSeconds", 600))))
 }
 
-func (p *pod) probe(in field, start int) doc {
+func (p *pod) probe(container, in field, start int) doc {
 	if !in.set() {
 		return nil
 	}
@@ -112,7 +143,7 @@ func (p *pod) probe(in field, start int) doc {
 	out, http := doc{}, in.get("httpGet")
 	switch {
 	case in.get("exec").set():
-		out["command"] = in.get("exec", "command").texts()
+		out["command"] = literalEnvironment(container).expandAll(in.get("exec", "command"))
 	case in.get("tcpSocket").set():
 		out["tcp"] = port(in.get("tcpSocket"))
 	case in.get("grpc").set():

@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/topology"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // MaxInput is the number of bytes of manifests that a caller should read at most.
@@ -49,6 +51,11 @@ type converter struct {
 	// all is the whole input. selected and byID hold the objects of the namespace that are not skipped.
 	all, selected []*object
 	byID          map[string]*object
+	// storage holds the selected claims and PersistentVolumes. secretSources holds the objects that define a Secret, and
+	// keys its sorted keys, by its name.
+	storage       []*object
+	secretSources map[string][]*object
+	keys          map[string][]string
 	pods          []*pod
 	owners        map[string]*pod // by service name or alias
 	timezone      string
@@ -61,26 +68,26 @@ type converter struct {
 // lists them.
 func Convert(ctx context.Context, files []File, o Options) (Result, error) {
 	c := &converter{Options: o, byID: map[string]*object{}, owners: map[string]*pod{}, commands: map[string]string{},
-		services: doc{}, volumes: doc{}, secrets: doc{}, configs: doc{}}
+		secretSources: map[string][]*object{}, keys: map[string][]string{}, services: doc{}, volumes: doc{}, secrets: doc{}, configs: doc{}}
 	for _, f := range files {
-		found, err := read(f)
+		found, err := read(ctx, f)
 		if err != nil {
 			return Result{}, err
 		}
 		c.all = append(c.all, found...)
 	}
-	if err := cmp.Or(c.err(), c.selectObjects()); err != nil {
+	if err := cmp.Or(c.err(), c.selectObjects(), c.index()); err != nil {
 		return Result{}, err
 	}
-	c.each(c.workload, workloadKinds()...)
-	if len(c.pods) == 0 {
+	c.each(ctx, c.workload, workloadKinds()...)
+	if len(c.pods) == 0 && ctx.Err() == nil {
 		return Result{}, fmt.Errorf("no workload found in namespace %s: expected one of %s", c.Namespace, strings.Join(workloadKinds(), ", "))
 	}
-	c.each(c.service, "Service")
-	c.each(c.autoscaler, "HorizontalPodAutoscaler")
-	c.each(c.networkPolicy, "NetworkPolicy")
+	c.each(ctx, c.service, "Service")
+	c.each(ctx, c.autoscaler, "HorizontalPodAutoscaler")
+	c.each(ctx, c.networkPolicy, "NetworkPolicy")
 	c.routes()
-	if err := c.err(); err != nil {
+	if err := cmp.Or(ctx.Err(), c.err()); err != nil {
 		return Result{}, err
 	}
 	file := doc{"name": c.Name, "services": c.services}
@@ -122,10 +129,10 @@ func (c *converter) selectObjects() error {
 	for _, o := range c.all {
 		named := func(id string) bool { return strings.EqualFold(id, o.id()) }
 		hook, _ := o.get("metadata", "annotations", "helm.sh/hook").value.(string)
+		unmatched = slices.DeleteFunc(unmatched, named) // a binding in another namespace can refuse a workload too
 		switch first := c.byID[o.id()]; {
 		case o.kind == "Namespace", o.kind != "PersistentVolume" && cmp.Or(o.namespace, c.Namespace) != c.Namespace:
 		case slices.ContainsFunc(c.Skip, named):
-			unmatched = slices.DeleteFunc(unmatched, named)
 		case hook != "" && !strings.Contains(hook, "install"):
 			o.note("is left out: it is a Helm hook for %s", hook)
 		case slices.Contains(workloadKinds(), o.kind) && len(o.get("metadata", "ownerReferences").list()) > 0:
@@ -137,15 +144,38 @@ func (c *converter) selectObjects() error {
 		}
 	}
 	if len(unmatched) > 0 {
-		return fmt.Errorf("cannot skip %s: namespace %s has no such KIND/NAME", unmatched[0], c.Namespace)
+		return fmt.Errorf("cannot skip %s: the input has no such KIND/NAME", unmatched[0])
 	}
 	return nil
 }
 
-// each converts the selected objects of the given kinds.
-func (c *converter) each(convert func(*object), kinds ...string) {
+// index prepares the lookups of the selected objects, and refuses more workloads than an app can have services.
+func (c *converter) index() error {
+	workloads := 0
 	for _, o := range c.selected {
-		if slices.Contains(kinds, o.kind) {
+		switch name := o.name; o.kind {
+		case "PersistentVolume", "PersistentVolumeClaim":
+			c.storage = append(c.storage, o)
+		case "ExternalSecret":
+			name = cmp.Or(o.text("spec", "target", "name"), name)
+			fallthrough
+		case "Secret", "SealedSecret":
+			c.secretSources[name] = append(c.secretSources[name], o)
+		}
+		if slices.Contains(workloadKinds(), o.kind) {
+			workloads++
+		}
+	}
+	if workloads > workload.MaxServices {
+		return fmt.Errorf("namespace %s has %d workloads, but an app can have at most %d services: convert them in groups", c.Namespace, workloads, workload.MaxServices)
+	}
+	return nil
+}
+
+// each converts the selected objects of the given kinds, until ctx is done.
+func (c *converter) each(ctx context.Context, convert func(*object), kinds ...string) {
+	for _, o := range c.selected {
+		if slices.Contains(kinds, o.kind) && ctx.Err() == nil {
 			o.handled = true
 			convert(o)
 		}
@@ -179,6 +209,12 @@ func (c *converter) err() error {
 
 // validate loads the Compose file, and attributes its errors to the workloads.
 func (c *converter) validate(ctx context.Context, text string) error {
+	if len(c.services) > workload.MaxServices {
+		return fmt.Errorf("the containers become %d services, but an app can have at most %d: convert them in groups", len(c.services), workload.MaxServices)
+	}
+	if len(text) > compose.MaxFileSize {
+		return fmt.Errorf("the generated Compose file would have %d KiB, but the limit is %d KiB%s", len(text)>>10, compose.MaxFileSize>>10, c.largestConfigs())
+	}
 	_, err := compose.Load(ctx, compose.Options{Files: []string{"-"}, Stdin: strings.NewReader(text), Dir: os.DevNull})
 	if invalid, ok := errors.AsType[*compose.Error](err); ok {
 		for i, f := range invalid.Findings {
@@ -190,6 +226,21 @@ func (c *converter) validate(ctx context.Context, text string) error {
 		}
 	}
 	return err
+}
+
+// largestConfigs returns a clause that names the three largest configs, or "" if there is none.
+func (c *converter) largestConfigs() string {
+	size := func(name string) int { return len(c.configs[name].(doc)["content"].(string)) }
+	names := slices.Sorted(maps.Keys(c.configs))
+	lean.SortStableFunc(names, func(a, b string) int { return size(b) - size(a) })
+	var largest []string
+	for _, name := range names[:min(len(names), 3)] {
+		largest = append(largest, fmt.Sprintf("%s (%d KiB)", strings.Replace(name, "_", " key ", 1), size(name)>>10))
+	}
+	if largest == nil {
+		return ""
+	}
+	return "; its largest configs come from ConfigMap " + strings.Join(largest, ", ") + ": remove them, and mount their files from the project"
 }
 
 // notes returns all notes, with one for each object or field that was not used.

@@ -108,6 +108,12 @@ func TestGuardedRoutesAreNotPublished(t *testing.T) {
 	check(true, open+ingress("b", "a.test", "/api", ""))
 	check(true, open+ingress(auth, "b.test", "/", ""))
 	check(true, gateway(""))
+	for parent, published := range map[string]bool{
+		"{name: external, sectionName: https}": true, "{name: internal}, {name: envoy-external}": true,
+		"{name: internal, namespace: network}": false, "{name: gateway}": false, "{name: traefik-gateway, sectionName: lan}": false,
+	} {
+		check(published, strings.Replace(gateway(""), "hostnames:", "parentRefs: ["+parent+"], hostnames:", 1))
+	}
 	check(true, traefik("", "", "entryPoints: [web]"))
 	check(false, ingress(auth, "a.test", "/", ""))
 	check(false, ingress("a", "a.test", "/", "ingressClassName: tailscale"))

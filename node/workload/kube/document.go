@@ -34,10 +34,11 @@ func (d doc) put(path string, value any) {
 	}
 }
 
-// add appends a value to the list at a dotted path, unless the list has it.
+// add appends a value to the list at a dotted path, unless the list has it. A list that is too long for Compose is not searched.
 func (d doc) add(path string, value any) {
 	d, key := d.in(path)
-	if list, _ := d[key].([]any); !slices.ContainsFunc(list, func(v any) bool { return reflect.DeepEqual(v, value) }) {
+	const longest = 500
+	if list, _ := d[key].([]any); len(list) > longest || !slices.ContainsFunc(list, func(v any) bool { return reflect.DeepEqual(v, value) }) {
 		d[key] = append(list, value)
 	}
 }

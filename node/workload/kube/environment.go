@@ -1,11 +1,12 @@
 package kube
 
 import (
-	"regexp"
+	"cmp"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // environment holds a container's variables: the values of plain ones, and the names of the secrets of the others.
@@ -21,7 +22,7 @@ func (e environment) setSecret(name, secret string) {
 	e.secret[name] = secret
 }
 
-func (c *converter) environment(container field) environment {
+func (c *converter) environment(p *pod, container field) environment {
 	e := environment{doc{}, doc{}}
 	for _, from := range container.get("envFrom").list() {
 		prefix := from.text("prefix")
@@ -37,7 +38,7 @@ func (c *converter) environment(container field) environment {
 	}
 	for _, v := range container.get("env").list() {
 		if from := v.get("valueFrom"); from.set() {
-			c.variable(e, v.text("name"), from)
+			c.variable(p, e, v.text("name"), from)
 		} else {
 			e.setPlain(v.text("name"), e.expand(v.get("value")))
 		}
@@ -45,7 +46,16 @@ func (c *converter) environment(container field) environment {
 	return e
 }
 
-func (c *converter) variable(e environment, name string, from field) {
+// literalEnvironment returns the variables that the kubelet expands in a probe: only the values written under env.
+func literalEnvironment(container field) environment {
+	e := environment{doc{}, doc{}}
+	for _, v := range container.get("env").list() {
+		e.setPlain(v.text("name"), v.text("value"))
+	}
+	return e
+}
+
+func (c *converter) variable(p *pod, e environment, name string, from field) {
 	if ref := from.get("secretKeyRef"); ref.set() {
 		if keys, _ := c.secretKeys(ref.text("name")); ref.flag("optional") && !slices.Contains(keys, ref.text("key")) {
 			ref.note("%s is not set: its optional secret is not in the input", name)
@@ -64,7 +74,12 @@ func (c *converter) variable(e environment, name string, from field) {
 		}
 		return
 	}
-	known := map[string]string{"metadata.name": "{{.Task.Name}}", "metadata.uid": "{{.Task.ID}}", "metadata.namespace": c.Namespace, "spec.nodeName": "{{.Node.Hostname}}"}
+	known := map[string]string{
+		"metadata.name": cmp.Or(p.fixedName(), "{{.Task.Name}}"), "metadata.uid": "{{.Task.ID}}", "metadata.namespace": c.Namespace, "spec.nodeName": "{{.Node.Hostname}}",
+	}
+	if p.kind == "StatefulSet" {
+		known["metadata.labels['statefulset.kubernetes.io/pod-name']"], known["metadata.labels['apps.kubernetes.io/pod-index']"] = p.fixedName(), "0"
+	}
 	value := known[from.text("fieldRef", "fieldPath")]
 	if from.use(); value == "" {
 		from.fail("has no equivalent; give %s a fixed value", name)
@@ -72,13 +87,15 @@ func (c *converter) variable(e environment, name string, from field) {
 	e.setPlain(name, value)
 }
 
+var reference = lean.Regexp(`\$\$|\$\([^)]*\)`)
+
 // expand replaces $(NAME) and $$ as Kubernetes does.
 func (e environment) expand(f field) string {
 	if !strings.Contains(f.text(), "$") {
 		return f.text()
 	}
 	added := 0
-	return regexp.MustCompile(`\$\$|\$\([^)]*\)`).ReplaceAllStringFunc(f.text(), func(ref string) string {
+	return reference.Compiled().ReplaceAllStringFunc(f.text(), func(ref string) string {
 		if ref == "$$" {
 			return "$"
 		}

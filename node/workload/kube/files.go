@@ -12,13 +12,16 @@ import (
 
 // secretKeys returns the keys of a Secret, and whether the input lists all of them. It never reads the values.
 func (c *converter) secretKeys(name string) (keys []string, known bool) {
-	for _, o := range c.selected {
-		switch {
-		case o.kind == "Secret" && o.name == name:
+	if keys, known = c.keys[name]; known {
+		return keys, true
+	}
+	for _, o := range c.secretSources[name] {
+		switch o.kind {
+		case "Secret":
 			keys, known = append(o.get("data").keys(), o.get("stringData").keys()...), true
-		case o.kind == "SealedSecret" && o.name == name:
+		case "SealedSecret":
 			keys, known = append(o.get("spec", "encryptedData").keys(), o.get("spec", "template", "data").keys()...), true
-		case o.kind == "ExternalSecret" && cmp.Or(o.text("spec", "target", "name"), o.name) == name:
+		case "ExternalSecret":
 			template := o.get("spec", "target", "template")
 			keys, known = template.get("data").keys(), !template.get("templateFrom").set()
 			if len(keys) == 0 || template.text("mergePolicy") == "Merge" {
@@ -27,11 +30,12 @@ func (c *converter) secretKeys(name string) (keys []string, known bool) {
 				}
 				known = known && !o.get("spec", "dataFrom").set()
 			}
-		default:
-			continue
 		}
 		o.handled = true
 		o.use()
+	}
+	if slices.Sort(keys); known {
+		c.keys[name] = keys
 	}
 	return keys, known
 }
@@ -55,7 +59,8 @@ func (c *converter) secret(ref field, keys ...string) string {
 	}
 	template := ""
 	for _, key := range keys {
-		if all, known := c.secretKeys(ref.text()); known && !slices.Contains(all, key) {
+		all, known := c.secretKeys(ref.text())
+		if _, found := slices.BinarySearch(all, key); known && !found {
 			ref.fail("Secret %q has no key %q", ref.text(), key)
 		}
 		template += fmt.Sprintf("{{index .data %q | base64decode}}", key)

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -30,8 +31,8 @@ func (o *object) id() string { return strings.Trim(o.kind+"/"+o.name, "/") }
 const unrendered = "this is an unrendered template; run `helm template NAME CHART | piccolo convert -`"
 
 // read returns the objects of a YAML or JSON file.
-func read(f File) (out []*object, err error) {
-	for decoder := yaml.NewDecoder(bytes.NewReader(f.Content)); ; {
+func read(ctx context.Context, f File) (out []*object, err error) {
+	for decoder := yaml.NewDecoder(bytes.NewReader(f.Content)); ctx.Err() == nil; {
 		var node yaml.Node
 		var value any
 		if err = decoder.Decode(&node); errors.Is(err, io.EOF) {
@@ -50,6 +51,7 @@ func read(f File) (out []*object, err error) {
 			out = append(out, objects(f.Name, node.Content[0].Line, value)...)
 		}
 	}
+	return nil, ctx.Err()
 }
 
 // syntaxHint names a likely cause of a syntax error that the parser does not explain, or returns "".

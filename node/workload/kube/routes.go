@@ -117,11 +117,12 @@ func (c *converter) publish(r route) {
 	}
 }
 
+var harmless = lean.Regexp(`^(.*\bcert-manager\.io|external-dns\.alpha\.kubernetes\.io|kubectl\.kubernetes\.io|meta\.helm\.sh|` +
+	`argocd\.argoproj\.io|.*\.fluxcd\.io|gethomepage\.dev)/|/(ingress\.class|tls-acme|(force-)?ssl-redirect|` +
+	`proxy-(body-size|buffering|\w+-timeout)|router\.(entrypoints|tls|tls\.certresolver))$`)
+
 // annotationGuard returns the first annotation that is neither converted nor known to leave access unrestricted, or "".
 func annotationGuard(o *object, converted ...string) string {
-	harmless := regexp.MustCompile(`^(.*\bcert-manager\.io|external-dns\.alpha\.kubernetes\.io|kubectl\.kubernetes\.io|meta\.helm\.sh|` +
-		`argocd\.argoproj\.io|.*\.fluxcd\.io|gethomepage\.dev)/|/(ingress\.class|tls-acme|(force-)?ssl-redirect|` +
-		`proxy-(body-size|buffering|\w+-timeout)|router\.(entrypoints|tls|tls\.certresolver))$`)
 	annotations := o.get("metadata", "annotations")
 	for _, key := range annotations.keys() {
 		if !harmless.MatchString(key) && !slices.Contains(converted, key) || strings.HasSuffix(key, "entrypoints") && !public(strings.Split(annotations.text(key), ",")) {
@@ -186,8 +187,23 @@ func routeTo(rule, backends field) route {
 	return route{at: rule, service: to.get("name"), port: to.get("port"), guard: cmp.Or(annotationGuard(rule.of), unusedGuard(rule))}
 }
 
+// gatewayGuard names a route's gateway, unless one of its gateways has a name that is usual for a public one.
+func gatewayGuard(o *object) (guard string) {
+	parents := o.get("spec", "parentRefs")
+	parents.use()
+	for _, parent := range parents.list() {
+		name, listener := parent.text("name"), parent.text("sectionName")
+		short := strings.TrimSuffix(strings.TrimPrefix(name, "envoy-"), "-gateway")
+		if (short == "external" || public([]string{short})) && public([]string{listener}) {
+			return ""
+		}
+		guard = "the gateway " + strings.TrimSuffix(name+"/"+listener, "/")
+	}
+	return guard
+}
+
 func gatewayRoutes(o *object) (out []route) {
-	hosts := o.get("spec", "hostnames").texts()
+	hosts, guard := o.get("spec", "hostnames").texts(), gatewayGuard(o)
 	if hosts == nil {
 		hosts = []string{""}
 	}
@@ -206,6 +222,7 @@ func gatewayRoutes(o *object) (out []route) {
 			paths = []string{""}
 		}
 		r := routeTo(rule, rule.get("backendRefs"))
+		r.guard = cmp.Or(guard, r.guard)
 		for _, r.host = range hosts {
 			for _, r.path = range paths {
 				out = append(out, r)

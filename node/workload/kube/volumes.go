@@ -2,6 +2,7 @@ package kube
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -29,12 +30,19 @@ func (c *converter) mount(p *pod, m field, out doc) {
 	switch subpath := m.text("subPath"); {
 	case use["type"] == "bind":
 		source = path.Join(source, subpath)
-		if use["source"] = source; strings.HasPrefix(source, "/dev/") && source != "/dev/shm" {
+		if use["source"] = source; strings.HasPrefix(source, "/dev/") && source != "/dev/shm" && !isHook(out) {
 			out.add("devices", doc{"source": source, "target": use["target"]})
 			return
 		}
 		use.put("bind.propagation", map[string]string{"HostToContainer": "rslave", "Bidirectional": "rshared"}[m.text("mountPropagation")])
-	case source != "":
+	case use["type"] == "tmpfs" && use["read_only"] == nil && !isHook(out): // only the short syntax can allow programs
+		options := "exec"
+		if tmpfs, limited := use["tmpfs"].(doc); limited {
+			options += fmt.Sprint(",size=", tmpfs["size"])
+		}
+		out.add("tmpfs", fmt.Sprint(use["target"], ":", options))
+		return
+	case source != "", use["type"] == "volume" && p.mounts(name) > 1: // a subpath requires Podman 5
 		use.put("volume.subpath", subpath)
 	}
 	out.add("volumes", use)
@@ -53,8 +61,14 @@ func (c *converter) fileVolume(p *pod, v, m field, out doc) bool {
 		}
 		mounted += c.mountFiles(p, source, m, v.get("projected").number("defaultMode", 0o644), out)
 	}
-	if mounted == 0 {
+	target := path.Join("/", m.text("mountPath"))
+	configs, _ := out["configs"].([]any)
+	secrets, _ := out["secrets"].([]any)
+	switch {
+	case mounted == 0 && m.text("subPath") != "":
 		m.note("is not converted: the volume has no file for it")
+	case !slices.ContainsFunc(slices.Concat(configs, secrets), func(use any) bool { return use.(doc)["target"] == target }):
+		out.add("volumes", doc{"type": "tmpfs", "target": target, "read_only": true}) // hides the image's files
 	}
 	return true
 }
@@ -74,29 +88,51 @@ func (c *converter) volume(p *pod, v field, use, out doc) {
 	}
 }
 
-func (c *converter) emptyDir(p *pod, v field, use doc) {
-	mounts := 0
+// mounts returns how often the pod's containers mount a volume.
+func (p *pod) mounts(volume string) (n int) {
 	for _, container := range p.containers() {
 		for _, m := range container.get("volumeMounts").list() {
-			if m.text("name") == v.text("name") {
-				mounts++
+			if m.text("name") == volume {
+				n++
 			}
 		}
 	}
+	return n
+}
+
+// emptyDir converts a volume that starts empty in each pod, and that all of its users may write.
+func (c *converter) emptyDir(p *pod, v field, use doc) {
+	mounts := p.mounts(v.text("name"))
 	if dir := v.get("emptyDir"); mounts == 1 && dir.text("medium") == "Memory" {
 		use["type"] = "tmpfs"
 		use.put("tmpfs.size", size(dir.get("sizeLimit").quantity()))
 		return
 	}
 	use.put("volume.nocopy", true)
-	if mounts == 1 {
+	use.put("x-piccolo.mode", "0777")
+	p.fsGroup(use, "2777")
+	if mounts == 1 || !p.spec.flag("hostNetwork") || !p.hasSidecar() {
+		use.put("x-piccolo.scratch", v.text("name"))
 		return
-	}
-	if p.replicas > 1 {
-		v.fail("an emptyDir can be shared only in a workload with one replica")
 	}
 	name := p.name + "_" + v.text("name")
 	use["source"], c.volumes[name] = name, doc{"x-piccolo": doc{"floating": true}}
+	v.get("name").note("becomes the volume %s, which updates do not empty, because sidecars on the host's network are independent services", name)
+}
+
+func (p *pod) hasSidecar() bool {
+	return len(p.spec.get("containers").list()) > 1 ||
+		slices.ContainsFunc(p.spec.get("initContainers").list(), func(in field) bool { return in.text("restartPolicy") == "Always" })
+}
+
+// fsGroup gives a volume the pod's fsGroup and a mode, and reports whether the pod has that setting.
+func (p *pod) fsGroup(use doc, mode string) bool {
+	context := p.spec.get("securityContext")
+	if context.get("fsGroup").set() {
+		use.put("x-piccolo.group", context.number("fsGroup", 0))
+		use.put("x-piccolo.mode", mode)
+	}
+	return context.get("fsGroup").set()
 }
 
 // existingStorage converts a volume or PersistentVolume that is on a host or an NFS server, and reports whether it is.
@@ -131,7 +167,13 @@ func (c *converter) claim(p *pod, name string, spec field, use, out doc) {
 	if pv := c.boundVolume(name, class, spec); pv != nil && c.existingStorage(name, pv.get("spec"), use) {
 		pv.handled = true
 		pv.get("spec").ignore("accessModes", "capacity", "claimRef", "persistentVolumeReclaimPolicy", "storageClassName", "volumeMode")
-		nodeAffinity(pv.get("spec", "nodeAffinity", "required"), out)
+		required := pv.get("spec", "nodeAffinity", "required")
+		if nodeAffinity(required, p.main); !isHook(out) {
+			nodeAffinity(required, out)
+		}
+		if group := p.spec.get("securityContext", "fsGroup"); group.set() && !pv.get("spec", "hostPath").set() && !pv.get("spec", "nfs").set() {
+			group.note("does not change the group of the existing files of %s", pv.id())
+		}
 		return
 	}
 	if p.replicas > 1 || p.kind == "DaemonSet" {
@@ -142,6 +184,10 @@ func (c *converter) claim(p *pod, name string, spec field, use, out doc) {
 		volume.put("x-piccolo.copies", 1)
 	}
 	use["source"], c.volumes[name] = name, volume
+	use.put("volume.nocopy", true)
+	if p.fsGroup(use, "2770") {
+		p.spec.get("securityContext", "fsGroup").note("applies to a claim's top directory and to new files; files that you import keep their group and mode")
+	}
 	spec.get("resources").note("becomes the empty volume %s, without this size limit; bring its data with `piccolo volume import`", name)
 }
 
@@ -152,10 +198,7 @@ func (c *converter) boundVolume(name, class string, spec field) *object {
 	}
 	var free []*object
 	claims := 0
-	for _, o := range c.selected {
-		if o.kind != "PersistentVolume" && o.kind != "PersistentVolumeClaim" {
-			continue
-		}
+	for _, o := range c.storage {
 		switch ref := o.get("spec", "claimRef"); {
 		case ref.text("name") == name && cmp.Or(ref.text("namespace"), c.Namespace) == c.Namespace:
 			return o

@@ -7,18 +7,35 @@ import (
 	"strings"
 )
 
-// pod is a workload with its pod template. Each container becomes a service.
+// pod is a workload with its pod template. Each init container becomes a pre_start hook, and each other one a service.
 type pod struct {
 	*object
 	spec, labels field
 	replicas     int
 	// main is the service of the first container. It owns the network that the sidecars share.
 	main doc
-	// services holds main, the sidecars and the init containers.
+	// services holds main and the sidecars.
 	services []doc
 }
 
 func (p *pod) isJob() bool { return p.kind == "Job" || p.kind == "CronJob" }
+
+// fixedName returns the name of the workload's only pod, or "" if Kubernetes generates it.
+func (p *pod) fixedName() string {
+	return map[string]string{"StatefulSet": p.name + "-0", "Pod": p.name}[p.kind]
+}
+
+// hostname returns the host name of the pod's containers, or "" if it is not fixed.
+func (p *pod) hostname() string {
+	switch own := p.spec.text("hostname"); {
+	case p.spec.flag("hostNetwork"):
+		return own
+	case p.kind == "StatefulSet": // its controller overrides the template
+		return p.fixedName()
+	default:
+		return cmp.Or(own, p.fixedName())
+	}
+}
 
 func (p *pod) containers() []field {
 	return append(p.spec.get("initContainers").list(), p.spec.get("containers").list()...)
@@ -81,14 +98,17 @@ func (c *converter) apiAccess(p *pod) {
 	}
 }
 
-// containers adds the services of a pod. Init containers run in order before the others.
+// containers adds the services of a pod. Init containers run in order before the first one, on its node.
 func (c *converter) containers(p *pod) {
 	all, inits := p.containers(), len(p.spec.get("initContainers").list())
 	if len(all) == inits {
 		p.spec.get("containers").fail("must list a container")
 	}
-	after := doc{}
 	for i, in := range all {
+		if i < inits && in.text("restartPolicy") != "Always" {
+			c.initContainer(p, in)
+			continue
+		}
 		name, out := p.name+"-"+in.text("name"), doc{}
 		if i == inits {
 			name, out = p.name, p.main
@@ -97,16 +117,12 @@ func (c *converter) containers(p *pod) {
 			in.fail("would become service %s, like a container of %s; rename one", name, other.id())
 		}
 		c.owners[name], c.services[name], p.services = p, out, append(p.services, out)
-		out.put("depends_on", after)
+		out.put("hostname", p.hostname())
 		switch {
 		case i == inits:
 			p.network(out)
 		case p.kind == "CronJob":
-			in.fail("a scheduled job can have only one container; merge their commands")
-		case i < inits && in.text("restartPolicy") != "Always":
-			in.get("name").note("runs once as service %s, outside the pod's network, and again only when that service changes", name)
-			after = doc{name: doc{"condition": "service_completed_successfully"}}
-			p.network(out)
+			in.fail("a scheduled job cannot have a sidecar; merge their commands")
 		default:
 			p.sidecar(in, out, i < inits)
 		}
@@ -123,11 +139,12 @@ func (p *pod) sidecar(in field, out doc, early bool) {
 		in.fail("a sidecar requires a workload that keeps running, with one replica")
 	}
 	if early {
-		in.get("restartPolicy").note("the sidecar starts after the main container, not before it")
+		in.get("restartPolicy").note("the sidecar starts after the main container and all init containers, not before them")
 	}
 	if out["network_mode"] = "service:" + p.name; p.spec.flag("hostNetwork") {
 		out["network_mode"] = "host"
 		out.add("x-piccolo.beside", p.name)
+		out.add("depends_on", p.name) // and so on the init containers
 		in.get("name").note("shares the host's network only if it runs on the node of %s; pin both services", p.name)
 	}
 }
@@ -143,7 +160,6 @@ func (p *pod) network(out doc) {
 		out.put("dns", p.spec.get("dnsConfig", "nameservers").texts())
 	}
 	out.put("dns_search", p.spec.get("dnsConfig", "searches").texts())
-	p.main.put("hostname", p.spec.text("hostname"))
 	for _, alias := range p.spec.get("hostAliases").list() {
 		for _, name := range alias.get("hostnames").texts() {
 			out.add("extra_hosts", name+"="+alias.text("ip"))
