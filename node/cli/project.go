@@ -111,7 +111,9 @@ func (a *app) findService(ctx context.Context, conn *client.HTTP, name string) (
 			return a.project.App, service, nil
 		}
 	}
-	app, err = appWith(ctx, conn, name)
+	if app, err = appWith(ctx, conn, name); service != "" && notFound(err) {
+		err = api.NotFoundf("service %s of app %s is not deployed", service, a.project.App).WithHint("run `piccolo up %s` first", service)
+	}
 	return app, name, err
 }
 

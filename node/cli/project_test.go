@@ -47,6 +47,7 @@ func TestCommandsInAProject(t *testing.T) {
 		{"logs front", 0, "web/1@"},
 		{"exec front cat", 0, "piped"},
 		{"run --rm nothing true", 3, `service "nothing" not found`},
+		{"run blog true", 3, "run `piccolo up blog` first"},
 		{"down", 2, "run `piccolo down shop`"},
 		{"down --yes", 2, "APP is missing"},
 		{"-p shop rm", 2, "APP is missing"},
