@@ -21,8 +21,8 @@ up_options() {
     esac
     shift || usage_error "an option is missing its value"
   done
-  [[ $BASE =~ ^(host|bookworm|trixie|firewalls|updates|bookworm-ssh|trixie-ssh|arm64|arm64-16k|armhf)$ ]] ||
-    usage_error "unknown base \"$BASE\": use host, bookworm, trixie, firewalls, updates, bookworm-ssh, trixie-ssh, arm64, arm64-16k or armhf"
+  [[ $BASE =~ ^(host|bookworm|trixie|docker|firewalls|updates|bookworm-ssh|trixie-ssh|arm64|arm64-16k|armhf)$ ]] ||
+    usage_error "unknown base \"$BASE\": use host, bookworm, trixie, docker, firewalls, updates, bookworm-ssh, trixie-ssh, arm64, arm64-16k or armhf"
   [[ $SWITCH =~ ^(bridge|tap)$ ]] || usage_error "unknown switch \"$SWITCH\": use bridge or tap"
   # 16 MB is the least on which ext4 makes a journal of any use.
   if [[ ! $DATA_MB =~ ^[1-9][0-9]{0,5}$ ]] || ((DATA_MB < 16)); then usage_error "invalid --data-mb \"$DATA_MB\": must be at least 16"; fi
