@@ -412,6 +412,7 @@ func sortByName(all []Container) {
 // Start starts a container. It succeeds if the container is already running. Errors match ErrNotFound, ErrPortInUse,
 // ErrRejected or ErrDown.
 func (e *Engine) Start(ctx context.Context, id string) error {
+	e.keepHook(ctx)
 	return e.ask(ctx, request{
 		op: "start container " + id, method: http.MethodPost, path: "/containers/%s/start", values: []string{id},
 		limit: e.limits.Act, fine: http.StatusNotModified,

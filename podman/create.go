@@ -28,7 +28,12 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", op, err)
 	}
-	if generator.HealthConfig, err = e.healthConfig(ctx, s); err != nil {
+	image, err := fetch(ctx, e, inspectImage(s.Image), decodeJSON[inspectedImage])
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", op, err)
+	}
+	generator.UnsetEnv = s.podmanVariables(image.Config.Env)
+	if generator.HealthConfig, err = s.healthConfig(image.healthCheck()); err != nil {
 		return "", fmt.Errorf("%s: %w", op, err)
 	}
 	if err := e.supports(ctx, s); err != nil {
@@ -160,17 +165,13 @@ const (
 
 // healthConfig returns the health check with an interval of 0, which disables Podman's timer. It is always sent,
 // because Podman would otherwise run the image's check on a timer.
-func (e *Engine) healthConfig(ctx context.Context, s Spec) (*manifest.Schema2HealthConfig, error) {
+func (s Spec) healthConfig(image *HealthCheck) (*manifest.Schema2HealthConfig, error) {
 	var h HealthCheck
 	if s.Health != nil {
 		h = *s.Health
 	}
 	if len(h.Test) == 0 {
-		image, err := e.Image(ctx, s.Image)
-		if err != nil {
-			return nil, err
-		}
-		h = h.over(image.HealthCheck)
+		h = h.over(image)
 	}
 	if len(h.Test) == 0 || h.Test[0] == "NONE" {
 		return &manifest.Schema2HealthConfig{Test: []string{"NONE"}}, nil
@@ -224,9 +225,9 @@ func (s Spec) generator() (*createRequest, error) {
 	g.Hostname, g.User, g.Groups, g.WorkDir = s.Hostname, s.User, s.Groups, s.WorkDir
 	g.CreateWorkingDir = yes(s.WorkDir != "") // as Docker does
 	g.Terminal, g.Stdin = yes(s.TTY), yes(s.Stdin)
-	g.Init = yes(s.Init)
+	g.Init = yes(s.Init && !s.PIDHost) // Docker ignores it there, and Podman refuses it
 	for _, fill := range []func(*createRequest) error{
-		s.network, s.mounts, s.devices, s.security, s.resources, s.logging, s.stopping,
+		s.network, s.mounts, s.devices, s.security, s.resources, s.logging, s.stopping, s.likeDocker,
 	} {
 		if err := fill(g); err != nil {
 			return nil, err

@@ -62,6 +62,7 @@ type createRequest struct {
 	Sysctl             map[string]string     `json:"sysctl,omitempty"`
 	Terminal           *bool                 `json:"terminal,omitempty"`
 	Unmask             []string              `json:"unmask,omitempty"`
+	UnsetEnv           []string              `json:"unsetenv,omitempty"`
 	User               string                `json:"user,omitempty"`
 	Volumes            []*namedVolume        `json:"volumes,omitempty"`
 	WorkDir            string                `json:"work_dir,omitempty"`

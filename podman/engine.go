@@ -44,6 +44,8 @@ type Engine struct {
 	downloaded   atomic.Int64  // see Downloaded
 	suspectDown  chan struct{} // signals Watch to check whether Podman is down
 
+	hookMu sync.Mutex
+
 	journalMu sync.Mutex
 	journal   *journalFeed // nil before the first use
 }

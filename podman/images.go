@@ -47,8 +47,11 @@ type Image struct {
 // Image returns the image with the given name or ID. Errors match ErrImageNotFound, ErrRejected, ErrBadAnswer or
 // ErrDown.
 func (e *Engine) Image(ctx context.Context, ref string) (Image, error) {
-	r := request{op: "inspect image " + ref, path: "/images/%s/json", values: []string{ref}, missing: ErrImageNotFound}
-	return fetch(ctx, e, r, decodeImage)
+	return fetch(ctx, e, inspectImage(ref), decodeImage)
+}
+
+func inspectImage(ref string) request {
+	return request{op: "inspect image " + ref, path: "/images/%s/json", values: []string{ref}, missing: ErrImageNotFound}
 }
 
 // Images returns all images except intermediate ones, sorted by name.
@@ -95,6 +98,7 @@ type inspectedImage struct {
 	Labels       map[string]string `json:"Labels"`
 	Config       struct {
 		Volumes map[string]struct{} `json:"Volumes"`
+		Env     []string            `json:"Env"`
 	} `json:"Config"`
 	HealthCheck *struct {
 		Test        []string      `json:"Test"`
@@ -114,17 +118,20 @@ func decodeImage(body []byte) (Image, error) {
 	if in.ID == "" {
 		return Image{}, fmt.Errorf("%w: image has no ID", ErrBadAnswer)
 	}
-	image := Image{
+	return Image{
 		ID: bareID(in.ID), Digest: in.Digest, Names: sorted(in.RepoTags), Digests: sorted(in.RepoDigests), Size: in.Size,
 		Architecture: in.Architecture, OS: in.OS, Variant: in.Variant, CreatedAt: toTime(in.Created), Labels: in.Labels,
-		Volumes: slices.Sorted(maps.Keys(in.Config.Volumes)),
+		Volumes: slices.Sorted(maps.Keys(in.Config.Volumes)), HealthCheck: in.healthCheck(),
+	}, nil
+}
+
+// healthCheck returns nil if the image has none.
+func (in inspectedImage) healthCheck() *HealthCheck {
+	h := in.HealthCheck
+	if h == nil || len(h.Test) == 0 {
+		return nil
 	}
-	if h := in.HealthCheck; h != nil && len(h.Test) > 0 {
-		image.HealthCheck = &HealthCheck{
-			Test: h.Test, Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, Retries: h.Retries,
-		}
-	}
-	return image, nil
+	return &HealthCheck{Test: h.Test, Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, Retries: h.Retries}
 }
 
 // decodeImages parses the response of GET /libpod/images/json.
@@ -222,6 +229,8 @@ type PullOptions struct {
 	// Suspect requests that the image be verified, and pulled again if it is damaged. Engine.Pull verifies only what it
 	// has just pulled; wrappers also verify an image that is present.
 	Suspect bool
+	// FromCluster lets a wrapper fetch an image that was pushed to the cluster despite PullNever. Engine.Pull ignores it.
+	FromCluster bool
 	// TLSVerify, if not nil, overrides the setting in /etc/containers/registries.conf.
 	TLSVerify *bool
 }

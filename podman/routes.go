@@ -27,6 +27,7 @@ type Routes struct {
 // Init sets up a container's networks and mounts without starting its process. It succeeds if the container is already
 // initialized or running. It returns the same errors as Start.
 func (e *Engine) Init(ctx context.Context, id string) error {
+	e.keepHook(ctx)
 	c, err := fetch(ctx, e, request{op: "start container " + id, path: "/containers/%s/json", values: []string{id}}, decodeJSON[attached])
 	if err != nil {
 		return err

@@ -51,6 +51,8 @@ type Spec struct {
 	DNS         []string // name server addresses
 	DNSSearch   []string
 	DNSOptions  []string
+	// NameServer is the IPv4 address that receives the queries for DockerNameServer. Empty means none.
+	NameServer string
 
 	Mounts []Mount
 	// NoImageVolumes creates no anonymous volumes for the paths that the image declares.
@@ -70,7 +72,7 @@ type Spec struct {
 	IPCHost     bool
 	Sysctls     map[string]string
 	Ulimits     map[string]Ulimit // by name without RLIMIT_, such as "nofile"
-	ShmSize     int64             // bytes; 0: Podman's default
+	ShmSize     int64             // bytes; 0: 64 MiB
 	OOMScoreAdj int               // -1000 to 1000
 	Limits      Limits
 
@@ -421,7 +423,9 @@ func (s Spec) network(g *createRequest) (err error) {
 		if ip == nil {
 			return bad("DNS", "%q is not an IP address", server)
 		}
-		g.DNSServers = append(g.DNSServers, ip)
+		if server != DockerNameServer { // it stands for the default
+			g.DNSServers = append(g.DNSServers, ip)
+		}
 	}
 	g.DNSSearch, g.DNSOptions = s.DNSSearch, s.DNSOptions
 	return nil
@@ -520,7 +524,11 @@ func (m Mount) options() []string {
 		if m.NoCopy {
 			o = append(o, "nocopy")
 		}
-	case MountTmpfs:
+	case MountTmpfs: // as in Docker, it starts empty and has no programs
+		o = append(o, "notmpcopyup")
+		if !slices.Contains(m.Options, "exec") && !slices.Contains(m.Options, "noexec") {
+			o = append(o, "noexec")
+		}
 		if m.Size > 0 {
 			o = append(o, "size="+strconv.FormatInt(m.Size, 10))
 		}

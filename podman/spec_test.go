@@ -77,6 +77,7 @@ func TestGeneratorLeavesPodmansDefaults(t *testing.T) {
 	want := newCreateRequest("b")
 	want.RawImageName, want.Name, want.RestartPolicy = "b", "a", "no"
 	want.NetNS.NSMode, want.CapAdd = "bridge", []string{"NET_RAW"}
+	ok(t, Spec{}.likeDocker(want))
 	if !reflect.DeepEqual(g, want) {
 		t.Errorf("an empty spec asks for\n%+v, want\n%+v", g, want)
 	}

@@ -380,6 +380,7 @@ uninstall() {
   rmdir "$data" 2>/dev/null || true
   if [ -n "$purge" ]; then rm -f "$dropin"; fi
   rm -f "$bin" "$podman" "$journal" "$networkmanager" "$destdir/etc/udev/rules.d/90-piccolo-wifi.rules" "$bash" "$zsh" "$fish"
+  rm -f "$destdir/usr/share/containers/oci/hooks.d/piccolo.json"
   rm -rf "$own"
   rmdir "$unit.d" "${podman%/*}" "${journal%/*}" "${config%/*}" 2>/dev/null || true
   if ! has /usr/sbin/NetworkManager; then rmdir "${networkmanager%/*}" "${networkmanager%/*/*}" 2>/dev/null || true; fi

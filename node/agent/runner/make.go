@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/agent/hostpath"
@@ -126,9 +127,10 @@ func (w *Runner) unmade(u *unit, err error) {
 // true if the image may have been downloaded.
 func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspect bool) (image podman.Image, pulled bool, err error) {
 	o := podman.PullOptions{Policy: podman.PullPolicy(i.Spec.PullPolicy), Platform: i.Spec.Platform, Suspect: suspect}
+	o.FromCluster = o.Policy == podman.PullNever && strings.Contains(i.Spec.Image, "@") // the masters pin a pushed image
 	if !suspect && o.Policy != podman.PullAlways {
 		image, err = w.opts.Podman.Pull(ctx, i.Spec.Image, podman.PullOptions{Policy: podman.PullNever, Platform: o.Platform}, func(string) {})
-		if o.Policy == podman.PullNever || !errors.Is(err, podman.ErrImageNotFound) && !errors.Is(err, podman.ErrWrongPlatform) {
+		if o.Policy == podman.PullNever && !o.FromCluster || !errors.Is(err, podman.ErrImageNotFound) && !errors.Is(err, podman.ErrWrongPlatform) {
 			return image, false, err
 		}
 	}
@@ -202,9 +204,11 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		spec.NetworkMode, spec.Labels[workload.LabelNetwork] = podman.NetworkOf+network, network
 	}
 	for try := 0; ; try++ {
-		if err := w.networks(ctx, i); err != nil {
+		servers, err := w.networks(ctx, i)
+		if err != nil {
 			return "", err
 		}
+		spec.NameServer = nameServer(i, servers)
 		id, err := w.opts.Podman.Create(ctx, spec)
 		switch {
 		case errors.Is(err, podman.ErrNetworkNotFound) && try == 0: // removed concurrently with the app's last instance

@@ -206,7 +206,7 @@ func (w *Runner) launch(ctx context.Context, c podman.Container, i workload.Inst
 		err = w.startRouted(ctx, c.ID, i)
 	}
 	if errors.Is(err, podman.ErrNetworkNotFound) { // a power cut can truncate the network's config file
-		if err = w.networks(ctx, i); err == nil {
+		if _, err = w.networks(ctx, i); err == nil {
 			err = w.startRouted(ctx, c.ID, i)
 		}
 	}

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -186,21 +187,23 @@ func replaceable(want, found podman.Network, err error) bool {
 	return errors.Is(err, podman.ErrConflict) || known && made != want.Labels[workload.LabelDefinition]
 }
 
-// networks creates the instance's missing networks and recreates those that differ from the plan.
-func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
+// networks creates the instance's missing networks and recreates those that differ from the plan. It returns
+// their gateways that answer DNS queries, by network.
+func (w *Runner) networks(ctx context.Context, i workload.Instance) (map[string]string, error) {
 	if err := w.ensureParents(i); err != nil {
-		return err
+		return nil, err
 	}
+	servers := map[string]string{}
 	for name, n := range usedNetworks(i) {
 		want := networkOf(w.opts.Cluster, i.App, name, n)
 		found, err := w.opts.Podman.EnsureNetwork(ctx, want)
 		if n.Name == "" && ofAnotherApp(found.Labels, i.App) {
-			return fmt.Errorf("network %s on this node belongs to another app; rename %s in the Compose file", want.Name, name)
+			return nil, fmt.Errorf("network %s on this node belongs to another app; rename %s in the Compose file", want.Name, name)
 		}
 		if replaceable(want, found, err) {
 			switch removed := w.opts.Podman.RemoveNetwork(ctx, want.Name); {
 			case removed == nil:
-				_, err = w.opts.Podman.EnsureNetwork(ctx, want)
+				found, err = w.opts.Podman.EnsureNetwork(ctx, want)
 			case !errors.Is(removed, podman.ErrInUse): // if it is still in use, keep the old network
 				err = removed
 			}
@@ -208,17 +211,33 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) error {
 		if err != nil {
 			freed, held := w.freeSubnets(ctx, want)
 			if freed {
-				_, err = w.opts.Podman.EnsureNetwork(ctx, want)
+				found, err = w.opts.Podman.EnsureNetwork(ctx, want)
 			}
 			if err != nil && held != "" {
-				return fmt.Errorf("network %s overlaps %s and has leftover containers; if you do not need them, run `podman network rm -f %s`", held, want.Name, held)
+				return nil, fmt.Errorf("network %s overlaps %s and has leftover containers; if you do not need them, run `podman network rm -f %s`", held, want.Name, held)
 			}
 		}
 		if err != nil {
-			return err
+			return nil, err
+		}
+		for _, s := range found.Subnets {
+			if found.DNS && strings.Contains(s.Gateway, ".") {
+				servers[name] = s.Gateway
+			}
 		}
 	}
-	return nil
+	return servers, nil
+}
+
+// nameServer chooses among the result of networks. It prefers the cluster network, where all names are known.
+func nameServer(i workload.Instance, servers map[string]string) (local string) {
+	for _, use := range i.Spec.Networks {
+		if use.Cluster && servers[use.Name] != "" {
+			return servers[use.Name]
+		}
+		local = cmp.Or(local, servers[use.Name])
+	}
+	return local
 }
 
 // ensureParents provides the parent interfaces of the instance's networks. A VLAN does not survive a reboot, so each

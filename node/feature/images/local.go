@@ -119,6 +119,7 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 	case o.Policy != podman.PullNever && (o.Suspect || podman.Unreadable(err)): // an interrupted pull has left it under another name
 	case err != nil && !errors.Is(err, podman.ErrImageNotFound):
 		return here, err
+	case o.Policy == podman.PullNever && err != nil && o.FromCluster && r.Digest != "":
 	case o.Policy == podman.PullNever && err != nil:
 		return here, fmt.Errorf("%w %s on this node, and the pull policy is never", podman.ErrImageNotFound, ref)
 	case err == nil && want.Runs(here.Platform()) && (o.Policy != podman.PullAlways || r.Digest != ""):
@@ -144,6 +145,9 @@ func (l *Local) download(ctx context.Context, ref string, r workload.ImageRef, o
 			return got, err
 		}
 		inCluster = err
+	}
+	if o.Policy == podman.PullNever {
+		return podman.Image{}, fmt.Errorf("image %s is not on this node, and the pull policy is never; fetching it from the cluster failed: %w", ref, inCluster)
 	}
 	if strings.HasPrefix(ref, "localhost/") && inCluster == nil {
 		return podman.Image{}, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)

@@ -158,6 +158,21 @@ func TestWrongPlatform(t *testing.T) {
 	}
 }
 
+func TestNeverFetchesPushedImage(t *testing.T) {
+	r := newRig(t)
+	ref, o := "app:1@"+spread(t, r.peer, picture(t, "arm64")), podman.PullOptions{Policy: podman.PullNever}
+	if _, err := r.Pull(t.Context(), ref, o, nil); !errors.Is(err, podman.ErrImageNotFound) {
+		t.Fatalf("a check for the image returned %v", err)
+	}
+	o.FromCluster = true
+	_, err := r.Pull(t.Context(), ref, o, nil)
+	must(t, err)
+	r.engine.pulled = nil
+	if _, err := r.Pull(t.Context(), "redis@sha256:"+strings.Repeat("1", 64), o, nil); err == nil || len(r.engine.pulled) > 0 {
+		t.Errorf("an image of a registry: %v; pulled %v", err, r.engine.pulled)
+	}
+}
+
 func TestPolicies(t *testing.T) {
 	r := newRig(t)
 	r.engine.remote["redis:7"] = podman.Image{ID: "1", OS: "linux", Architecture: "arm64"}

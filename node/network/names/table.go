@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/podman"
 )
 
 const (
@@ -134,6 +135,10 @@ func (t *Table) Inside(from netip.Addr) bool {
 func (t *Table) servers(from netip.Addr) (servers []string, chosen bool) {
 	asker := t.askers[from]
 	for _, text := range asker.Spec.DNS {
+		if text == podman.DockerNameServer { // this server
+			continue
+		}
+		chosen = true
 		a, err := netip.ParseAddr(text)
 		switch a = a.Unmap(); {
 		case err != nil:
@@ -145,7 +150,7 @@ func (t *Table) servers(from netip.Addr) (servers []string, chosen bool) {
 		}
 		servers = append(servers, netip.AddrPortFrom(a, 53).String())
 	}
-	return servers, len(asker.Spec.DNS) > 0
+	return servers, chosen
 }
 
 // reaches reports whether a is the address of a service on one of the asker's networks.

@@ -1,0 +1,83 @@
+package podman
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestLowPorts(t *testing.T) {
+	const key = "net.ipv4.ip_unprivileged_port_start"
+	for want, specs := range map[string][]Spec{
+		"0":  {{}, {NetworkMode: NetworkNone}},
+		"80": {{Sysctls: map[string]string{key: "80"}}},
+		"":   {{NetworkMode: NetworkHost}, {NetworkMode: NetworkOf + "a"}}, // the namespace is not the container's own
+	} {
+		for _, s := range specs {
+			s.Name, s.Image = "a", "b"
+			if g, err := s.generator(); err != nil || g.Sysctl[key] != want {
+				t.Errorf("%+v: got %q, %v, want %q", s, g.Sysctl[key], err, want)
+			}
+		}
+	}
+}
+
+func TestTemporaryMounts(t *testing.T) {
+	for want, s := range map[string]Spec{
+		"/dev/shm size=67108864,mode=1777,noexec,notmpcopyup": {ReadOnly: true},
+		"/dev/shm size=4096,mode=1777,noexec,notmpcopyup":     {ReadOnly: true, ShmSize: 4096},
+		"/dev/shm notmpcopyup,noexec":                         {ReadOnly: true, Mounts: []Mount{{Type: MountTmpfs, Target: "/dev/shm"}}},
+		"/tmp notmpcopyup,exec":                               {Mounts: []Mount{{Type: MountTmpfs, Target: "/tmp", Options: []string{"exec"}}}},
+	} {
+		s.Name, s.Image = "a", "b"
+		g, err := s.generator()
+		ok(t, err)
+		if len(g.Mounts) != 1 || g.Mounts[0].Destination+" "+strings.Join(g.Mounts[0].Options, ",") != want {
+			t.Errorf("got %+v, want %s", g.Mounts, want)
+		}
+	}
+}
+
+func TestNameServerAnnotation(t *testing.T) {
+	own := map[string]string{nameServerAnnotation: "192.0.2.1"}
+	for mode, want := range map[string]string{"": "10.0.0.1", NetworkHost: ""} {
+		g, err := Spec{Name: "a", Image: "b", NetworkMode: mode, NameServer: "10.0.0.1", Annotations: own, DNS: []string{DockerNameServer}}.generator()
+		if got, set := g.Annotations[nameServerAnnotation]; err != nil || !set || got != want || len(g.DNSServers) > 0 {
+			t.Errorf("mode %q: got %v, %v, %v", mode, g.Annotations, g.DNSServers, err)
+		}
+	}
+	if own[nameServerAnnotation] != "192.0.2.1" {
+		t.Error("the caller's annotations were changed")
+	}
+}
+
+func TestPodmanVariables(t *testing.T) {
+	if got := (Spec{}).podmanVariables([]string{"PATH=/bin"}); !slices.Equal(got, []string{"container", "TERM"}) {
+		t.Errorf("got %q", got)
+	}
+	if got := (Spec{TTY: true}).podmanVariables([]string{"container=docker"}); len(got) > 0 {
+		t.Errorf("the image's or the terminal's variable is removed: %q", got)
+	}
+}
+
+func TestHookMarksTheRoot(t *testing.T) {
+	bundle, root := t.TempDir(), t.TempDir()
+	marker, outside := filepath.Join(root, ".dockerenv"), filepath.Join(bundle, "outside")
+	ok(t, os.WriteFile(filepath.Join(bundle, "config.json"), fmt.Appendf(nil, `{"process":{},"root":{"path":%q}}`, root), 0o644))
+	run := func() {
+		cmd := exec.Command("sh", "-c", hookScript)
+		cmd.Stdin = strings.NewReader(fmt.Sprintf(`{"pid":0,"bundle":%q,"annotations":{%q:""}}`, bundle, nameServerAnnotation))
+		ok(t, cmd.Run())
+	}
+	run()
+	ok(t, os.Remove(marker))
+	ok(t, os.Symlink(outside, marker))
+	run()
+	if _, err := os.Stat(outside); err == nil {
+		t.Error("the hook followed a link in the image")
+	}
+}
