@@ -336,6 +336,8 @@ func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o 
 	}
 	if use.Mode != nil {
 		out.Mode = uint32(*use.Mode)
+	} else if o.File != "" && use.UID+use.GID == "" {
+		s.keepMode(&out, o.File)
 	}
 	for _, id := range []struct {
 		text string
