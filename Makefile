@@ -10,6 +10,7 @@ NODES ?= 3
 TOPOLOGY ?= basic
 MINUTES ?= 3
 SEED ?= 0
+SEEDS ?= 1
 FAULTS ?= 0
 OPERATIONS ?= 0
 
@@ -43,7 +44,7 @@ tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $
 dirs = $(shell dirname $(tagged) | sort -ru)
 only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
-.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-compose test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -86,6 +87,12 @@ test-lab: build ## Run the tests with real Podman, systemd and several hosts (ro
 	scripts/lab/prepare
 	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^TestIoT$$' $(call only,lab); status=$$?; \
 	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
+
+test-compose: build ## Compare SEEDS generated projects with Docker Compose; SEED=n repeats a run (root)
+	scripts/deps lab rootfs
+	scripts/lab/rootfs docker >/dev/null
+	go build -ldflags '-s -w' -o bin/ ./scripts/compose ./scripts/compose/probe
+	bin/compose -seed $(SEED) -seeds $(SEEDS)
 
 test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release; a second run resumes (root)
 	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling peers examples

@@ -1,0 +1,9 @@
+// Probe is the program in the containers of `make test-compose`. It reports what a process can observe, as lines of the
+// form NAME=VALUE. The last argument that is a mode selects it:
+//
+//	serve          run as a service, and answer requests on port $PORT and on a local socket
+//	ask REQUEST    send a request to the service in this container: facts, write or crash
+//	once           print the facts, and exit with code 7
+//	job            record a run in /m/job
+//	dns ADDRESS    answer for the names that end in .test
+package main
