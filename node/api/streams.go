@@ -130,6 +130,17 @@ func (s *Service) runInContainer(ctx context.Context, p auth.Principal, command 
 // number, a node name, or empty for the lowest running slot. The operation must have the op.HandlerAudits flag: Enter
 // audits its start, and again if it fails.
 func (v View) Enter(ctx context.Context, p auth.Principal, app, service, slot, operation, resource string,
+	use func(node, container string) error) error {
+	return v.enter(ctx, p, app, service, slot, operation, resource, false, use)
+}
+
+// EnterMounts is like Enter, but uses a container that is not running if no other one matches.
+func (v View) EnterMounts(ctx context.Context, p auth.Principal, app, service, slot, operation, resource string,
+	use func(node, container string) error) error {
+	return v.enter(ctx, p, app, service, slot, operation, resource, true, use)
+}
+
+func (v View) enter(ctx context.Context, p auth.Principal, app, service, slot, operation, resource string, orStopped bool,
 	use func(node, container string) error) (err error) {
 	e := v.s.entry(ctx, p, auth.ContainersExec, operation, resource)
 	e.App = topology.Shorten(app)
@@ -138,10 +149,12 @@ func (v View) Enter(ctx context.Context, p auth.Principal, app, service, slot, o
 			v.s.record(p, e, err)
 		}
 	}()
-	for _, i := range v.Instances(app) {
+	all := v.Instances(app)
+	for n, i := range slices.Concat(all, all) { // the second round takes those that are not running
+		stopped := orStopped && n >= len(all) && i.State != workload.StateLost
 		selected := i.App == app && i.Service == service && (slot == "" || slot == i.Slot || slot == i.NodeName)
 		c, found := v.s.container(i.Node, i.Container)
-		if !selected || !found || !i.State.Runs() || i.State == workload.StateStopping {
+		if !selected || !found || !i.State.Runs() && !stopped || i.State == workload.StateStopping {
 			continue
 		}
 		if err := v.s.mayEnter(ctx, p, i.Node, c); err != nil {

@@ -25,11 +25,13 @@ type tree struct {
 	open func(dir string) (*os.Root, error)
 	// uid and gid own new files; -1 means this process.
 	uid, gid int
+	// The paths that callers use have the prefix at in place of as.
+	at, as string
 }
 
 // locate follows the symlinks in path without leaving the tree, and returns the directory and name of the result.
 func (t tree) locate(path string) (dir *os.Root, name string, err error) {
-	full, err := securejoin.SecureJoin(t.top, path)
+	full, err := securejoin.SecureJoin(t.top, t.as+strings.TrimPrefix(path, t.at))
 	if err != nil {
 		return nil, "", err
 	}
@@ -168,7 +170,7 @@ func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (
 	case replaces:
 		// A rename from outside the container would detach a mounted file. A hard link to such a file fails.
 		if errors.Is(dir.Link(name, temporary), syscall.EXDEV) {
-			return errors.New("the file is mounted into the container: change it at its source")
+			return errors.New("the file is mounted into the container: change it at its source, or stop the service first")
 		}
 		_ = dir.Remove(temporary) // the file system may not support links
 		stat := old.Sys().(*syscall.Stat_t)

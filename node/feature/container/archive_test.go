@@ -26,7 +26,7 @@ func newTree(t *testing.T, files map[string]string) tree {
 			runtest.OK(t, os.WriteFile(name, []byte(content), 0o600))
 		}
 	}
-	return tree{top, func(dir string) (*os.Root, error) { return os.OpenRoot(top + dir) }, -1, -1}
+	return tree{top, func(dir string) (*os.Root, error) { return os.OpenRoot(top + dir) }, -1, -1, "", ""}
 }
 
 func wantFiles(t *testing.T, in tree, want map[string]string) {

@@ -19,7 +19,7 @@ import (
 // Command is the name of the hidden command that runs Main, and of the nodes' handler.
 const Command = "container-access"
 
-// Target selects a running container.
+// Target selects a container. Of one that is not running, only the mounts can be copied.
 type Target struct {
 	App     string `path:"app"`
 	Service string `path:"service"`
@@ -108,13 +108,20 @@ type job struct {
 	Read      string `json:"read,omitempty"`
 	Write     string `json:"write,omitempty"`
 	Port      int    `json:"port,omitempty"`
+	// Source and Target take the place of PID if the container is not running. They describe the mount with the path.
+	Source string `json:"source,omitempty"`
+	Target string `json:"target,omitempty"`
 }
 
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	// run passes j to the target's node, and calls use with the stream. A nil use only checks the target.
 	run := func(ctx context.Context, p auth.Principal, t Target, operation, resource string, j job, use func(feature.Stream) error) error {
-		return h.Cluster.Enter(ctx, p, t.App, t.Service, t.Slot, operation, resource, func(node, container string) error {
+		enter := h.Cluster.EnterMounts
+		if j.Port != 0 || use == nil {
+			enter = h.Cluster.Enter
+		}
+		return enter(ctx, p, t.App, t.Service, t.Slot, operation, resource, func(node, container string) error {
 			if j.Container = container; use == nil {
 				return nil
 			}

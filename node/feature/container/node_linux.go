@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/host/unit"
+	"piccolo.io/piccolo/node/workload"
 )
 
 const (
@@ -32,6 +34,9 @@ const (
 // ServeNode adds the part of the feature that works in the containers.
 func ServeNode(n *feature.Node) {
 	running := make(chan struct{}, maxCommands)
+	var plan atomic.Pointer[[]workload.Instance]
+	plan.Store(new([]workload.Instance))
+	n.OnWholePlan(func(p workload.Plan) { plan.Store(&p.Instances) })
 	n.Handle(Command, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var j job
 		if err := json.Unmarshal(request, &j); err != nil {
@@ -40,6 +45,11 @@ func ServeNode(n *feature.Node) {
 		c, err := n.Podman.Inspect(ctx, j.Container)
 		if err != nil {
 			return api.Unavailablef("cannot find the container: %w", err)
+		}
+		if j.Source, j.Target = "", ""; c.PID == 0 && j.Port == 0 {
+			if err := j.findMount(ctx, n.Podman, *plan.Load(), c); err != nil {
+				return err
+			}
 		}
 		select {
 		case running <- struct{}{}:
@@ -137,6 +147,13 @@ func Main(ctx context.Context, arg string, status io.Writer) error {
 }
 
 func (j job) run(ctx context.Context) error {
+	if j.Source != "" {
+		files, err := mounted(j.Source, j.Target)
+		if err != nil {
+			return explain("open", j.Target, err)
+		}
+		return j.copy(files)
+	}
 	process := "/proc/" + strconv.Itoa(j.PID)
 	root, rootErr := os.OpenRoot(process + "/root")
 	network, networkErr := os.Open(process + "/ns/net")
@@ -148,9 +165,13 @@ func (j job) run(ctx context.Context) error {
 	if j.Port != 0 {
 		return connect(ctx, network, j.Port)
 	}
-	unix.Umask(0)
 	owner := info.Sys().(*syscall.Stat_t)
-	files := tree{process + "/root", func(dir string) (*os.Root, error) { return root.OpenRoot("." + dir) }, int(owner.Uid), int(owner.Gid)}
+	files := tree{process + "/root", func(dir string) (*os.Root, error) { return root.OpenRoot("." + dir) }, int(owner.Uid), int(owner.Gid), "", ""}
+	return j.copy(files)
+}
+
+func (j job) copy(files tree) error {
+	unix.Umask(0)
 	if j.Read != "" {
 		return files.pack(os.Stdin, j.Read)
 	}
