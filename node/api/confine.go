@@ -160,6 +160,9 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 			}
 		}
 	}
+	if name := newDelivery(app, s.AppRecords.Revisions(app.Name)); name != "" && !may(p, auth.ContainersExec) {
+		return forbidden(p, "the deploy changes the files in %s, which requires the right to exec", workload.OwnPath(app.Name, name))
+	}
 	granted := func(a workload.App) bool { return a.Broker != nil && a.Broker.URL == app.Broker.URL }
 	if app.Broker != nil && app.Broker.URL != "" && !slices.ContainsFunc(now, granted) {
 		return forbidden(p, "x-piccolo.mqtt connects to a custom address")
@@ -186,6 +189,22 @@ func (s *Service) mayRun(ctx context.Context, p auth.Principal, app workload.App
 		return err
 	}
 	return s.mayDisplace(p, app, used)
+}
+
+// newDelivery returns the name of a writable project path that the app has had before, but not with these files, or "".
+func newDelivery(app workload.App, revisions []workload.App) string {
+	for name, id := range app.Deliveries() {
+		var had []string
+		for _, r := range revisions {
+			if before, ok := r.Deliveries()[name]; ok {
+				had = append(had, before)
+			}
+		}
+		if id != "" && len(had) > 0 && !slices.Contains(had, id) {
+			return name
+		}
+	}
+	return ""
 }
 
 // runsCommand reports whether a service has an exec rule with the same command and user in one of the revisions.

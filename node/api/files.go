@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
@@ -102,7 +103,16 @@ type filesOf struct {
 }
 
 func (s filesOf) list(_ context.Context, p auth.Principal, _ op.None) ([]workload.File, error) {
-	return visible(p, s.FileStore.Files(s.kind), seeFile), nil
+	files, revisions := s.FileStore.Files(s.kind), map[string][]workload.App{}
+	for n, f := range files {
+		if f.App == "" || s.kind != workload.KindSecret {
+			continue
+		} else if revisions[f.App] == nil {
+			revisions[f.App] = s.AppRecords.Revisions(f.App)
+		}
+		files[n].Project = slices.ContainsFunc(revisions[f.App], func(a workload.App) bool { return a.Uploaded(f.Name) })
+	}
+	return visible(p, files, seeFile), nil
 }
 
 // GetConfig returns a config with its content. Secrets are never shown.

@@ -77,6 +77,11 @@ func mergeServices(old, next workload.App, names []string) workload.App {
 	absent := func(name string) bool { return out.Service(name) == nil }
 	for i := range out.Services {
 		s := &out.Services[i]
+		if !slices.Contains(names, s.Name) { // a shared path has one version
+			for _, name := range names {
+				s.Spec = s.Spec.WithDeliveriesOf(next.Name, next.Service(name).Spec)
+			}
+		}
 		s.DependsOn = slices.DeleteFunc(s.DependsOn, func(d workload.Dependency) bool { return absent(d.Service) })
 		s.Placement.Beside = slices.DeleteFunc(s.Placement.Beside, absent)
 	}

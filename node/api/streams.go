@@ -154,7 +154,7 @@ func (v View) enter(ctx context.Context, p auth.Principal, app, service, slot, o
 		stopped := orStopped && n >= len(all) && i.State != workload.StateLost
 		selected := i.App == app && i.Service == service && (slot == "" || slot == i.Slot || slot == i.NodeName)
 		c, found := v.s.container(i.Node, i.Container)
-		if !selected || !found || !i.State.Runs() && !stopped || i.State == workload.StateStopping {
+		if !selected || !found || !stopped && (!i.State.Runs() || i.State == workload.StateStopping) {
 			continue
 		}
 		if err := v.s.mayEnter(ctx, p, i.Node, c); err != nil {

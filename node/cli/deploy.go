@@ -45,7 +45,7 @@ func (a *app) deployCommand() command {
 			&ucli.BoolFlag{Name: "no-deps", Usage: "do not deploy the dependencies of SERVICE"},
 			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
-		}, fromFlags()),
+		}, conflictFlags(), fromFlags()),
 		run: a.deploy,
 	}
 }
@@ -61,8 +61,9 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	if err == nil {
 		err = a.selectServices(c, conn, read)
 	}
+	var deliveries *deploy.Deliveries
 	if err == nil {
-		err = mayImport(c.Context, conn, read.Imports)
+		deliveries, err = a.planFiles(c, conn, &read)
 	}
 	if err != nil {
 		return err
@@ -79,12 +80,12 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	}
 	app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, read.App, read.Files)
 	for _, f := range changes {
-		a.step("saved " + f.What)
+		a.step("saved " + f.Shown)
 	}
 	if err != nil {
 		return err
 	}
-	if err := a.importFiles(c.Context, conn, app, read.Imports); err != nil {
+	if err := a.sendFiles(c.Context, conn, app, read.Imports, deliveries); err != nil {
 		return err
 	}
 	if acceptsOriginal(c.Context, conn) {
@@ -409,7 +410,7 @@ func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, fi
 	var changes []string
 	for _, f := range changed {
 		changes = append(changes, f.What)
-		g.add(f.Verb, f.What, "-", "-", f.Why)
+		g.add(f.Verb, f.Shown, "-", "-", f.Why)
 	}
 	d, err := a.submit(c.Context, conn, app, true, changes...)
 	if err != nil {

@@ -19,6 +19,7 @@ func fromFlags() []ucli.Flag {
 		&ucli.StringFlag{Name: "secret", Usage: "with --from: `NAME` of the secret with a token or USER:PASSWORD"},
 		&ucli.DurationFlag{Name: "every", Usage: "with --from: `DURATION` between fetches", DefaultText: "5m"},
 		&ucli.BoolFlag{Name: "trusted", Usage: "with --from: give later commits the rights of an administrator"},
+		&ucli.BoolFlag{Name: "exec", Usage: "with --from: let later commits change writable project paths and exec rules"},
 	}
 }
 
@@ -35,9 +36,13 @@ func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) err
 	if !c.IsSet("from") || !c.IsSet("project-name") || len(files) > 0 {
 		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").WithHint("run `piccolo deploy -p APP --from URL`")
 	}
-	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Branch: c.String("branch"), Pull: pull, Source: workload.Source{
+	choice, err := conflictChoice(c)
+	if err != nil {
+		return err
+	}
+	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Branch: c.String("branch"), Pull: pull, Conflicts: choice, Source: workload.Source{
 		URL: c.String("from"), Path: c.String("path"), Secret: c.String("secret"),
-		Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"),
+		Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"), Exec: c.Bool("exec"),
 	}})
 	if err != nil {
 		return err

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 
+	ucli "github.com/urfave/cli/v2"
+
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/console"
@@ -22,6 +24,7 @@ import (
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/placement"
+	"piccolo.io/piccolo/topology"
 )
 
 // past calls deploy.Past for Compose files read on this machine, which may itself be a node.
@@ -32,10 +35,72 @@ func (a *app) past(ctx context.Context, conn *client.HTTP, app string) (compose.
 	}
 	paths, err := deploy.ListPaths.Call(ctx, conn, app)
 	past := deploy.Past(revisions.Value, paths)
+	if nodes, err := conn.Nodes(ctx); err == nil { // otherwise the deploy fails too
+		past.Layers = topology.Understood(nodes.Value, workload.DeliveryFormat, "") == nil
+	}
 	if past.InPlace = !a.remote || err != nil; err != nil && notFound(err) { // a master of an earlier release
 		err = nil
 	}
 	return past, err
+}
+
+func conflictFlags() []ucli.Flag {
+	return []ucli.Flag{
+		&ucli.BoolFlag{Name: "overwrite-files", Usage: "deliver the project's version of files that the service has changed too"},
+		&ucli.BoolFlag{Name: "keep-files", Usage: "keep the service's version of files that the project has changed too"},
+	}
+}
+
+// conflictChoice returns the choice that the flags make, or "".
+func conflictChoice(c *ucli.Context) (string, error) {
+	switch overwrite, keep := c.Bool("overwrite-files"), c.Bool("keep-files"); {
+	case overwrite && keep:
+		return "", api.Invalidf("flags --overwrite-files and --keep-files cannot be used together")
+	case overwrite:
+		return deploy.Overwrite, nil
+	case keep:
+		return deploy.Keep, nil
+	}
+	return "", nil
+}
+
+// planFiles decides what a deploy does with the project's writable paths, and then pushes its large directories. It
+// changes no app.
+func (a *app) planFiles(c *ucli.Context, conn *client.HTTP, read *compose.Result) (*deploy.Deliveries, error) {
+	choice, err := conflictChoice(c)
+	if err = cmp.Or(err, mayImport(c.Context, conn, read.Imports)); err != nil {
+		return nil, err
+	}
+	d := &deploy.Deliveries{
+		Conflicts: choice,
+		Compare: func(ctx context.Context, r deploy.FilesRequest) (deploy.FilesComparison, error) {
+			return deploy.CompareFiles.Call(ctx, conn, r)
+		},
+		Prepare: func(ctx context.Context, r deploy.FilesRequest) (op.None, error) {
+			return deploy.PrepareFiles.Call(ctx, conn, r)
+		},
+	}
+	if err := d.Plan(c.Context, read); err != nil {
+		return nil, err
+	}
+	if a.warnings(d.Warnings); !c.Bool("dry-run") {
+		return d, a.pushLayers(c.Context, conn, read)
+	}
+	for _, files := range d.Changes {
+		a.notef("note: the deploy would deliver %s", sanitize(files))
+	}
+	return d, nil
+}
+
+// sendFiles copies the first contents of large paths, and the edits of the others, to the nodes.
+func (a *app) sendFiles(ctx context.Context, conn *client.HTTP, app workload.App, imports []compose.Import, d *deploy.Deliveries) error {
+	if err := a.importFiles(ctx, conn, app, imports); err != nil {
+		return err
+	}
+	for _, files := range d.Changes {
+		a.step("delivering " + sanitize(files))
+	}
+	return d.Send(ctx)
 }
 
 // mayImport returns the denial that importFiles would meet, so that a dry run gives it too and a deploy changes nothing.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	ucli "github.com/urfave/cli/v2"
 
@@ -101,7 +102,11 @@ func (a *app) readFile(path string) ([]byte, error) {
 }
 
 func (a *app) fileListCommand(kind workload.FileKind) command {
-	list := func(conn *client.HTTP, ctx context.Context) ([]workload.File, error) { return conn.Files(ctx, kind) }
+	list := func(conn *client.HTTP, ctx context.Context) ([]workload.File, error) {
+		files, err := conn.Files(ctx, kind)
+		all := a.wide() || a.format() == "json" || a.format() == "yaml"
+		return slices.DeleteFunc(files, func(f workload.File) bool { return f.Project && !all }), err
+	}
 	return command{
 		path: string(kind) + " ls", usage: fmt.Sprintf("list the %ss without their content", kind),
 		run: showTable(a, live(list), fmt.Sprintf("No %[1]ss found. Run `piccolo %[1]s create` to create one.", kind),

@@ -268,6 +268,14 @@ func (d *daemon) buildFiles(engine *podman.Engine) error {
 		Directories: d.dir.Join(datadir.ProjectsDir), Fill: func(ctx context.Context, path string, archive io.Reader) error {
 			return transfer.Here(d.features).Fill(ctx, path, archive, 0)
 		},
+		Deliver: func(ctx context.Context, path string, files transfer.Delivery, archive io.Reader) (string, error) {
+			return transfer.Here(d.features).Deliver(ctx, path, files, archive)
+		},
+		Hold:  func(digests ...string) func() { return d.images.Hold(digests...) },
+		Fetch: func(ctx context.Context, digest string) (string, error) { return d.images.Fetch(ctx, digest) },
+		User:  engine.User, Warn: func(app, message string) {
+			d.features.Event("FilesKept", app, app, workload.SeverityWarning, workload.Say(message))
+		},
 	})
 	return nil
 }

@@ -60,7 +60,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 		"oa": "PUT /apps/{app}, DELETE /apps/{app}, POST /apps/{app}/rollback, POST /apps/{app}/scale, POST /apps/{app}/pull, POST /apps/{app}/restart, POST /apps/{app}/stop, POST /apps/{app}/start, " +
 			"POST /apps/{app}/rules/{service}/{name}/run, PUT /apps/{app}/signals/{name}, GET /apps/{app}/previous-logs, " +
 			"GET /apps/{app}/config, GET /apps/{app}/compose, POST /apps/{app}/rollback-with-data, POST /restores, POST /volumes/{volume}/snapshots/{name}, DELETE /volumes/{volume}/snapshots/{name}, " +
-			"POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
+			"POST /apps/{app}/paths/{name}/comparison, POST /volumes/{volume}/move, PUT /secrets/{name}, DELETE /secrets/{name}, PUT /configs/{name}, DELETE /configs/{name}, GET /logs, DELETE /alerts/{id}, POST /alerts/{id}/ack, POST /silences",
 		"": "POST /admins, DELETE /admins/{id}, POST /upgrade/keys, DELETE /upgrade/keys/{id}, POST /nodes/{id}/storage/missing, POST /self/leave, POST /self/rules/run, GET /self/recovery, POST /self/recovery",
 	} {
 		for route := range strings.SplitSeq(routes, ", ") {
@@ -76,6 +76,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 	bodies := map[string]string{"PUT /apps/{app}": `{"name":"x"}`, "POST /restores": `{"volume":"x/x"}`, "POST /reboots": `{"nodes":["x"]}`, "PUT /cluster-apps/{app}": `{"app":{"name":"x"}}`}
 	queries := map[string]string{
 		"GET /logs": "?app=x", "POST /apps/{app}/services/{service}/connect": "?port=1",
+		"POST /apps/{app}/paths/{name}/comparison": "?digest=1", "POST /apps/{app}/paths/{name}/deliveries": "?digest=1",
 		"GET /apps/{app}/services/{service}/files": "?path=/x", "PUT /apps/{app}/services/{service}/files": "?path=/x",
 	}
 	page, err := os.ReadFile("../../docs/api-routes.md") // generated from the declarations

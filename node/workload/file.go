@@ -46,6 +46,9 @@ type File struct {
 	Of  string `json:"of,omitempty"`
 	// UsedBy lists the apps whose desired revision uses the file. It is set only in API responses.
 	UsedBy []string `json:"used_by,omitempty"`
+	// Project means that a secret holds files of App's project, and is not one that the user has declared. It is set only
+	// in API responses.
+	Project bool `json:"project,omitempty"`
 	// Content is never returned for a secret.
 	Content []byte `json:"content,omitempty"`
 }

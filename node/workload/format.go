@@ -34,6 +34,8 @@ func (r *Requirement) instance(i Instance) {
 	r.need(2, "a CDI device", len(i.Spec.CDI) > 0)
 	r.need(3, "x-piccolo: {probes: …}", i.Spec.Live != nil || i.Spec.Ready != nil)
 	r.need(3, "project files", slices.ContainsFunc(i.Spec.Secrets, SecretUse.FromProject))
+	r.need(DeliveryFormat, "a large project directory", slices.ContainsFunc(i.Spec.Secrets, func(u SecretUse) bool { return u.Layers(i.App) != "" }))
+	r.need(DeliveryFormat, "edits of project files", slices.ContainsFunc(i.Spec.Mounts, func(m Mount) bool { return m.Delivery != "" }))
 	r.need(3, "x-piccolo: {secret_env: …}", slices.ContainsFunc(i.Spec.Secrets, func(u SecretUse) bool { return u.Env != "" }))
 	r.need(tlsFormat, "an https probe", i.Spec.Live.is("HTTPS") || i.Spec.Ready.is("HTTPS"))
 	r.need(4, "a pre_start, post_start or pre_stop hook", i.Spec.HasHooks())

@@ -17,6 +17,8 @@ type Source struct {
 	Every topology.Duration `json:"every,omitempty"`
 	// Trusted gives commits the rights of an administrator, instead of those of an operator limited to the app.
 	Trusted bool `json:"trusted,omitempty"`
+	// Exec adds the right to exec to those of an operator. Commits need it to change writable project paths.
+	Exec bool `json:"exec,omitempty"`
 	// Digest identifies the app and files that were last deployed from the archive. The masters set it.
 	Digest string `json:"digest,omitempty"`
 }

@@ -209,6 +209,9 @@ type Mount struct {
 	Scratch string `json:"scratch,omitempty"`
 	// Step, unless it is 0, is the position in PreStart of the only hook that has this mount, counted from 1.
 	Step int `json:"step,omitempty"`
+	// Delivery names the version of the project's files that a path in the app's own space is to have; see OwnPath. It begins
+	// with their digest. It is empty if no version is known.
+	Delivery string `json:"delivery,omitempty"`
 }
 
 // Device is a host device passed to a container.

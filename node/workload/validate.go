@@ -608,6 +608,9 @@ func (m Mount) validate(f findings) {
 	if m.Subpath != "" && (strings.HasPrefix(m.Subpath, "/") || slices.Contains(strings.Split(m.Subpath, "/"), "..")) {
 		f.add("%.80s: subpath %.80q is outside the volume", m.Target, m.Subpath)
 	}
+	if m.Delivery != "" && (!ValidDelivery(m.Delivery) || m.Type != MountBind || !PathWithin(m.Source, AppsDir)) {
+		f.add("%.80s: invalid delivery %.40q", m.Target, m.Delivery)
+	}
 	text(f, "subpath", m.Subpath)
 	m.validateSharing(f)
 	for _, option := range m.Options {

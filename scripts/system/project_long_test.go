@@ -110,12 +110,16 @@ func TestProjectComesAlong(t *testing.T) {
 	}
 	intact("1884")
 
-	laptop("", "echo second | tee settings.ini photos/index notes/index; cp -r . ../other; cd ../other; $P deploy", ok("up to date"))
+	laptop("", "cp -r . ../other; cd ../other; $P deploy", ok("up to date"))
+	laptop("", "cd ../other; echo second | tee settings.ini photos/index notes/index; $P deploy",
+		fails(4, "nothing was deployed", "./settings.ini", "./photos/index", "./notes/index"))
 	laptop("", "$P app config home | $P deploy -f -", ok("up to date"))
-	laptop("", "sed -i s/1884/1885/ mosquitto/config/conf.d/*; echo >>scripts/db.sh; $P deploy", ok("revision 2"))
+	laptop("", "sed -i s/1884/1885/ mosquitto/config/conf.d/*; echo >>scripts/db.sh; echo new | tee photos/new notes/new; $P deploy", ok("revision 2"))
 	intact("1885")
+	prints("$P exec home/db -- cat /photos/new; $P exec home/notes -- cat /notes/new", "new new")
 	laptop("", "$P app rollback home", ok())
 	intact("1884")
+	prints("$P exec home/db -- ls /photos", "cat.jpg index")
 
 	master.Spawn("piccolo", "node", "reboot", "--all", "--yes")
 	for range l.Boards() {

@@ -61,6 +61,9 @@ func (w *Runner) make(u *unit) {
 				}
 			}
 			image, pulled, err := w.fetchAll(ctx, u, i, suspect)
+			if files, ok := w.opts.Files.(prefetcher); ok && err == nil {
+				err = files.Prefetch(ctx, i)
+			}
 			return func() {
 				w.unsettled = w.unsettled || pulled
 				if suspect {
@@ -261,6 +264,11 @@ type Files interface {
 	Provide(ctx context.Context, i workload.Instance) error
 	// Path returns the path of the file for use. The file has the owner and mode that use specifies.
 	Path(kind workload.FileKind, use workload.SecretUse) (string, error)
+}
+
+// prefetcher is a Files with downloads that must finish before an instance's predecessor stops.
+type prefetcher interface {
+	Prefetch(ctx context.Context, i workload.Instance) error
 }
 
 // present checks that the host paths and volumes are available for an instance that has no container yet.

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -50,6 +51,8 @@ type PutFile func(ctx context.Context, kind workload.FileKind, name string, in a
 type FileChange struct {
 	// What is the kind and name, in the form that a dry-run deploy accepts.
 	What string
+	// Shown is What for the user: the path for files of the project.
+	Shown string
 	// Verb and Why are accurate only after a dry run.
 	Verb, Why string
 }
@@ -77,7 +80,7 @@ func PutFiles(ctx context.Context, put PutFile, app workload.App, files []compos
 
 func fileChange(app workload.App, f compose.File, have api.FileChanged) FileChange {
 	c := FileChange{What: string(f.Kind) + " " + f.Name, Verb: "adds", Why: "for " + strings.Join(app.Uses(f.Kind, f.Name), ", ")}
-	if have.Version != "" {
+	if c.Shown = cmp.Or(f.Source, c.What); have.Version != "" {
 		c.Verb, c.Why = "changes", "new content "+c.Why
 	}
 	if others := slices.DeleteFunc(slices.Clone(have.UsedBy), func(name string) bool { return name == app.Name }); len(others) > 0 {

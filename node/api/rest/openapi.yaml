@@ -294,6 +294,44 @@ paths:
       summary: Upload the first contents of a project directory
       tags: [apps]
       x-permission: containers:exec
+  /api/v1/apps/{app}/paths/{name}/comparison:
+    post:
+      description: Compares the project's version of a writable path with its last delivery and with the nodes' files. It changes nothing. A path that has changed requires the right to exec.
+      operationId: compareAppPath
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`digest` identifies the files.', in: query, name: digest, schema: {type: string}}
+        - {description: '`conflicts` is "overwrite", "keep" or empty.', in: query, name: conflicts, schema: {type: string}}
+        - {description: '`delivery` is that of the comparison. Only a preparation has it.', in: query, name: delivery, schema: {type: string}}
+      requestBody:
+        content: {application/octet-stream: {schema: {format: binary, type: string}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/FilesComparison'}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Compare a project path with the nodes' files
+      tags: [apps]
+      x-permission: apps:write
+  /api/v1/apps/{app}/paths/{name}/deliveries:
+    post:
+      description: Stores changed files beside a writable path. Each node delivers them when it creates a container whose mount names the delivery.
+      operationId: prepareAppPath
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {in: path, name: name, required: true, schema: {type: string}}
+        - {description: '`digest` identifies the files.', in: query, name: digest, schema: {type: string}}
+        - {description: '`conflicts` is "overwrite", "keep" or empty.', in: query, name: conflicts, schema: {type: string}}
+        - {description: '`delivery` is that of the comparison. Only a preparation has it.', in: query, name: delivery, schema: {type: string}}
+      requestBody:
+        content: {application/octet-stream: {schema: {format: binary, type: string}}}
+        required: true
+      responses:
+        "204": {description: No content}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Send the changes of a project path to its nodes
+      tags: [apps]
+      x-permission: containers:exec
   /api/v1/apps/{app}/previous-logs:
     get:
       description: Returns the last lines of the container that each node last removed from each slot, or of its last crash if its log is in memory, in time order. A node that cannot be read is reported in a line with the stream "piccolo".
@@ -524,6 +562,7 @@ paths:
         - {in: path, name: app, required: true, schema: {type: string}}
         - {description: '`branch` is a branch or tag, if the source''s URL is that of a repository. The default is the repository''s own.', in: query, name: branch, schema: {type: string}}
         - {description: '`pull` resolves the tags of the images in their registries again.', in: query, name: pull, schema: {type: boolean}}
+        - {description: '`conflicts` is "overwrite" or "keep" for the files that have changed in both the repository and the cluster. It does not apply to later commits.', in: query, name: conflicts, schema: {type: string}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Source'}}}
         required: true
@@ -3049,6 +3088,18 @@ components:
         url: {description: '`url` is the address to open. Its scheme is guessed from the container port, and is tcp for known non-HTTP ports.', type: string}
       required: [service, node_name, url]
       type: object
+    Entry:
+      additionalProperties: false
+      description: Describes a file, directory or symbolic link.
+      properties:
+        binary: {type: boolean}
+        gid: {type: integer}
+        mode: {type: integer}
+        size: {type: integer}
+        sum: {type: string}
+        time: {description: '`time` is the modification time, in Unix seconds.', type: integer}
+        uid: {type: integer}
+      type: object
     Escalation:
       additionalProperties: false
       description: Notifies additional channels when an alert stays active and unacknowledged for After.
@@ -3122,6 +3173,7 @@ components:
         created_at: {format: date-time, type: string}
         name: {type: string}
         of: {type: string}
+        project: {description: '`project` means that a secret holds files of `app`''s project, and is not one that the user has declared. It is set only in API responses.', type: boolean}
         used_by: {description: '`used_by` lists the apps whose desired revision uses the file. It is set only in API responses.', items: {type: string}, type: array}
         version: {description: '`version` is random and changes whenever the content does.', type: string}
       required: [name, version, bytes, created_at, by]
@@ -3138,6 +3190,7 @@ components:
         created_at: {format: date-time, type: string}
         name: {type: string}
         of: {type: string}
+        project: {description: '`project` means that a secret holds files of `app`''s project, and is not one that the user has declared. It is set only in API responses.', type: boolean}
         replaced: {description: '`replaced` is set if the file had other content. `updated` lists the apps whose services get the content now.', type: boolean}
         updated: {items: {type: string}, type: array}
         used_by: {description: '`used_by` lists the apps whose desired revision uses the file. It is set only in API responses.', items: {type: string}, type: array}
@@ -3151,6 +3204,20 @@ components:
         app: {description: '`app` is the app whose Compose file defines the file. If it is set, each version is stored as a separate file, so that earlier revisions keep their content, and the response has the generated name.', type: string}
         content: {contentEncoding: base64, description: '`content` is base64 in JSON.', type: string}
       required: [content]
+      type: object
+    FilesComparison:
+      additionalProperties: false
+      description: What a deploy does with a writable path.
+      properties:
+        changed: {additionalProperties: {$ref: '#/components/schemas/Entry'}, description: '`changed` has the files that change on a node. `conflicts` has those that have changed there too, and `unknown` those that differ although no record shows which side has changed.', type: object}
+        conflicts: {additionalProperties: {$ref: '#/components/schemas/Entry'}, type: object}
+        delivery: {description: '`delivery` is the value for the app''s mounts of the path. `new` means that it has the project''s files. Otherwise the app keeps its delivery, and `secret` is its first contents.', type: string}
+        new: {type: boolean}
+        others: {additionalProperties: {items: {type: string}, type: array}, description: '`others` is set for a new app. It lists the services of other apps, also removed ones, that have a path of the same name.', type: object}
+        prepare: {description: '`prepare` means that the nodes need a preparation before the deploy.', type: boolean}
+        secret: {type: string}
+        skipped: {description: '`skipped` is the reason why the files were not compared.', type: string}
+        unknown: {additionalProperties: {$ref: '#/components/schemas/Entry'}, type: object}
       type: object
     Finding:
       additionalProperties: false
@@ -4145,6 +4212,7 @@ components:
       properties:
         digest: {description: '`digest` identifies the app and files that were last deployed from the archive. The masters set it.', type: string}
         every: {$ref: '#/components/schemas/Duration', description: '`every` is the interval between fetches.'}
+        exec: {description: '`exec` adds the right to exec to those of an operator. Commits need it to change writable project paths.', type: boolean}
         path: {type: string}
         secret: {description: '`secret` names the secret with the server''s credentials: a token, or USER:PASSWORD.', type: string}
         trusted: {description: '`trusted` gives commits the rights of an administrator, instead of those of an operator limited to the app.', type: boolean}

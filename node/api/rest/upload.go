@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -48,6 +49,10 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if err != nil {
 		return err
 	}
+	deliveries := deploy.DeliveriesOn(h.opts.Service.Router, c.principal, "")
+	if err := deliveries.Plan(c.Context(), &read); err != nil {
+		return err
+	}
 	request := api.DeployRequest{Name: read.App.Name, App: read.App, DryRun: true, IfRevision: q.IfRevision}
 	if q.IfRevision != 0 && !q.DryRun && len(read.Files) > 0 { // an outdated edit must not change shared files
 		if _, err := api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request); err != nil {
@@ -57,16 +62,19 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	app, changes, err := deploy.PutFiles(c.Context(), func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error) {
 		return h.opts.Service.PutFile(ctx, c.principal, kind, api.FileRequest{Name: name, DryRun: q.DryRun, File: in})
 	}, read.App, read.Files)
+	if err == nil && !q.DryRun {
+		err = deliveries.Send(c.Context())
+	}
 	if err != nil {
 		return err
 	}
-	out := api.UploadDeployment{App: app.Name, Notes: deploy.Notes(read.Warnings, "")}
+	out := api.UploadDeployment{App: app.Name, Notes: append(deploy.Notes(read.Warnings, ""), deliveries.Warnings...)}
 	request.App, request.DryRun = app, q.DryRun
 	request.App.Original = read.Text
 	if q.DryRun {
 		for _, f := range changes {
 			request.Changes = append(request.Changes, f.What)
-			out.Notes = append(out.Notes, fmt.Sprintf("the deploy %s the %s: %s", f.Verb, f.What, f.Why))
+			out.Notes = append(out.Notes, fmt.Sprintf("the deploy %s %s: %s", f.Verb, strings.Replace("the "+f.Shown, "the .", ".", 1), f.Why))
 		}
 	}
 	out.Deployment, err = api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request)
@@ -98,7 +106,9 @@ func (h *Handler) readUpload(c call, q uploadQuery) (read compose.Result, err er
 			return compose.Past{}, err
 		}
 		paths, err := deploy.ListPaths.Run(c.Context(), h.opts.Service.Router, c.principal, app)
-		return deploy.Past(revisions, paths), err
+		past := deploy.Past(revisions, paths)
+		past.Partial = true
+		return past, err
 	}
 	rc := http.NewResponseController(c.w)
 	_, _ = rc.SetReadDeadline(time.Now().Add(uploadTime)), rc.SetWriteDeadline(time.Now().Add(answerTime))

@@ -46,10 +46,8 @@ func ServeNode(n *feature.Node) {
 		if err != nil {
 			return api.Unavailablef("cannot find the container: %w", err)
 		}
-		if j.Source, j.Target = "", ""; c.PID == 0 && j.Port == 0 {
-			if err := j.findMount(ctx, n.Podman, *plan.Load(), c); err != nil {
-				return err
-			}
+		if err := j.findMount(ctx, n.Podman, *plan.Load(), c); err != nil {
+			return err
 		}
 		select {
 		case running <- struct{}{}:

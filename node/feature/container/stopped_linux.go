@@ -18,11 +18,13 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// findMount sets Source and Target for a container that is not running. It follows the plan, because such a container may
-// still name an earlier location of its data.
+// findMount sets Source and Target for a copy if the container is not running, or is about to stop. It follows the plan,
+// because such a container may still name an earlier location of its data.
 func (j *job) findMount(ctx context.Context, engine *podman.Engine, plan []workload.Instance, c podman.Container) error {
 	at := slices.IndexFunc(plan, func(i workload.Instance) bool { return i.ID == c.Labels[workload.LabelInstance] })
-	if at < 0 {
+	if j.Source, j.Target = "", ""; j.Port != 0 || c.PID != 0 && (at < 0 || !plan[at].Stopped) {
+		return nil
+	} else if at < 0 {
 		return api.Conflictf("the container is being removed")
 	}
 	i, file := plan[at], cmp.Or(j.Read, j.Write)
@@ -75,7 +77,7 @@ func mountOf(i workload.Instance, c podman.Container, file string) (found worklo
 		mounts = append(mounts, workload.Mount{Type: workload.MountTmpfs, Target: u.Target})
 	}
 	for _, m := range mounts {
-		if len(m.Target) > len(found.Target) && workload.PathWithin(file, m.Target) {
+		if m.Step == 0 && len(m.Target) > len(found.Target) && workload.PathWithin(file, m.Target) {
 			found = m
 		}
 	}

@@ -76,7 +76,9 @@ func align(ctx context.Context, h *feature.Host, p auth.Principal, config api.Ap
 	}
 	past := func(app string) (compose.Past, error) {
 		paths, err := deploy.ListPaths.Run(ctx, h.Router, p, app)
-		return deploy.Past(revisions, paths), err
+		past := deploy.Past(revisions, paths)
+		past.Partial = true
+		return past, err
 	}
 	read, err := h.Uploads.Read(ctx, multipart.NewReader(&body, form.Boundary()), deploy.Request{Name: config.App, Past: past, Original: original},
 		func(_, service string) (compose.Home, error) {

@@ -17,6 +17,7 @@ import (
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature/files/sealedfiles"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 )
@@ -30,6 +31,15 @@ type Options struct {
 	Directories string
 	// Fill creates a host path from an archive, unless it exists.
 	Fill func(ctx context.Context, path string, archive io.Reader) error
+	// Deliver updates a host path to a version of the project's files; see transfer.Node.Deliver.
+	Deliver func(ctx context.Context, path string, d transfer.Delivery, archive io.Reader) (skipped string, err error)
+	// Hold keeps blobs on this node until release is called. Fetch downloads a held blob, and returns its path.
+	Hold  func(digests ...string) (release func())
+	Fetch func(ctx context.Context, digest string) (path string, err error)
+	// User returns the user of a container, or podman.ErrNotFound.
+	User func(ctx context.Context, container string) (uid, gid int, err error)
+	// Warn records a warning about an app. It must not block.
+	Warn func(app, message string)
 	// Node is this node's ID.
 	Node string
 	// Kept stores the node's encrypted copies.
@@ -53,8 +63,9 @@ type Files struct {
 	opts Options
 	// changed signals a new plan or a newly attached master. Its capacity is 1.
 	changed chan struct{}
-	// unpacking serializes the changes to project files. It is taken before mu.
-	unpacking sync.Mutex
+	// unpacking serializes the changes to project files. It is taken before mu. layering is taken before it, and lets one large
+	// directory at a time be unpacked without delaying the others.
+	unpacking, layering sync.Mutex
 
 	mu        sync.Mutex
 	instances []workload.Instance
@@ -140,7 +151,7 @@ func (f *Files) Path(kind workload.FileKind, u workload.SecretUse) (string, erro
 	return filepath.Join(f.opts.Dir, fmt.Sprintf("%s-%d-%d-%o", fileUse{kind, u}.entry(), u.UID, u.GID, u.Mode)), nil
 }
 
-// Provide creates any missing secret and config files of an instance.
+// Provide creates any missing secret and config files of an instance, and updates its project files.
 func (f *Files) Provide(ctx context.Context, i workload.Instance) error {
 	for _, u := range usesOf(i) {
 		path, err := f.Path(u.kind, u.SecretUse)
@@ -157,7 +168,10 @@ func (f *Files) Provide(ctx context.Context, i workload.Instance) error {
 			return fmt.Errorf("provide %s %s: %w", u.kind, u.Name, err)
 		}
 	}
-	return nil
+	if err := f.deliver(ctx, i, false); err != nil {
+		return err
+	}
+	return f.giveToUser(ctx, i)
 }
 
 func (f *Files) place(ctx context.Context, path string, u fileUse) error {
@@ -412,6 +426,7 @@ func (f *Files) gather(ctx context.Context) error {
 			names[credentials(i.BrokerSecret).entry()] = true
 		}
 		uses = append(uses, usesOf(i)...)
+		missing = errors.Join(missing, f.deliver(ctx, i, true)) // a rollback need not replace a container
 	}
 	for _, u := range uses {
 		if names[u.entry()] {
@@ -419,7 +434,7 @@ func (f *Files) gather(ctx context.Context) error {
 		}
 		names[u.entry()] = true
 		err := f.secure(ctx, u)
-		if err == nil && u.Directory { // before the previous container stops
+		if err == nil && u.Directory && !u.layered() { // before the previous container stops
 			err = f.unpack(ctx, u)
 		}
 		if err != nil && !errors.Is(err, errSuperseded) {

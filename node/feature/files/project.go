@@ -13,6 +13,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
@@ -39,6 +40,9 @@ func (f *Files) unpack(ctx context.Context, u fileUse) error {
 	if err != nil {
 		return err
 	}
+	if u.layered() {
+		return f.unpackLayers(ctx, u, dir)
+	}
 	f.unpacking.Lock()
 	defer f.unpacking.Unlock()
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
@@ -49,8 +53,8 @@ func (f *Files) unpack(ctx context.Context, u fileUse) error {
 		return err
 	}
 	temp := f.scratch()
-	defer os.RemoveAll(temp)
-	if err := cmp.Or(os.RemoveAll(temp), os.MkdirAll(temp, 0o700)); err != nil {
+	defer func() { _ = remove(temp) }() // the next one tries again
+	if err := cmp.Or(remove(temp), os.MkdirAll(temp, 0o700)); err != nil {
 		return err
 	}
 	if err := extract(temp, content); err != nil {
@@ -62,57 +66,107 @@ func (f *Files) unpack(ctx context.Context, u fileUse) error {
 // scratch returns the path of a directory while it is incomplete. The caller must hold f.unpacking.
 func (f *Files) scratch() string { return filepath.Join(f.opts.Directories, ".partial") }
 
-// extract unpacks an untrusted tar.gz archive, makes it readable for all, and syncs it.
+// remove deletes a directory. The daemon may change owners, but not write to the directories of other users.
+func remove(dir string) error {
+	_ = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error { // RemoveAll reports what remains
+		if err == nil && d.IsDir() {
+			_, _ = os.Lchown(name, os.Geteuid(), -1), os.Chmod(name, 0o700)
+		}
+		return nil
+	})
+	return os.RemoveAll(dir)
+}
+
+// extractor unpacks untrusted archives into a directory.
+type extractor struct {
+	root *os.Root
+	// bytes and files are what remains of the limits.
+	bytes int64
+	files int
+	// dirs has the directories, whose attributes are set last.
+	dirs map[string]*tar.Header
+}
+
+// extract unpacks a tar.gz archive, and syncs it.
 func extract(dir string, content []byte) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	plain, err := gzip.NewReader(bytes.NewReader(content))
+	x := &extractor{root, workload.MaxDirectoryBytes, workload.MaxDirectoryFiles, map[string]*tar.Header{}}
+	if err := x.archive(bytes.NewReader(content)); err != nil {
+		return err
+	}
+	return x.finish()
+}
+
+func (x *extractor) archive(compressed io.Reader) error {
+	plain, err := gzip.NewReader(compressed)
 	if err != nil {
 		return err
 	}
-	archive, left := tar.NewReader(plain), int64(workload.MaxDirectoryBytes)
-	for n := 0; ; n++ {
+	for archive := tar.NewReader(plain); ; {
 		h, err := archive.Next()
 		if err == io.EOF {
-			break
+			return nil
 		} else if err != nil {
 			return err
 		}
-		if left -= max(h.Size, 0); left < 0 || n == workload.MaxDirectoryFiles {
+		if x.bytes, x.files = x.bytes-max(h.Size, 0), x.files-1; x.bytes < 0 || x.files < 0 {
 			return errors.New("it is too large")
 		}
-		if err := extractEntry(root, h, archive); err != nil {
+		if err := x.entry(h, archive); err != nil {
 			return err
 		}
 	}
-	return filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
-		if err != nil || !d.IsDir() {
-			return err
-		}
-		return cmp.Or(os.Chmod(name, 0o755), disk.SyncDir(name))
-	})
 }
 
-func extractEntry(root *os.Root, h *tar.Header, content io.Reader) error {
-	switch err := root.MkdirAll(path.Dir(h.Name), 0o700); {
+func (x *extractor) entry(h *tar.Header, content io.Reader) error {
+	switch err := x.root.MkdirAll(path.Dir(h.Name), 0o700); {
 	case err != nil:
 		return err
 	case h.Typeflag == tar.TypeDir:
-		return root.MkdirAll(h.Name, 0o700)
+		x.dirs[path.Clean(h.Name)] = &tar.Header{Mode: h.Mode, Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime}
+		return x.root.MkdirAll(h.Name, 0o700)
 	case h.Typeflag == tar.TypeSymlink: // only a container follows it
-		return root.Symlink(h.Linkname, h.Name)
+		return x.root.Symlink(h.Linkname, h.Name)
 	case h.Typeflag != tar.TypeReg:
 		return fmt.Errorf("%.200q is not a file, directory or symbolic link", h.Name)
 	}
-	file, err := disk.OpenIn(root, h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	file, err := disk.OpenIn(x.root, h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = io.Copy(file, content)
-	return cmp.Or(err, file.Chmod(0o644|fs.FileMode(h.Mode&0o111)), file.Sync(), file.Close())
+	return cmp.Or(err, x.attributes(h.Name, h), file.Sync(), file.Close())
+}
+
+// attributes sets the owner last, because the daemon cannot change another user's file.
+func (x *extractor) attributes(name string, h *tar.Header) error {
+	err := x.root.Chmod(name, fs.FileMode(h.Mode).Perm())
+	if h.ModTime.Unix() > 0 {
+		_ = x.root.Chtimes(name, h.ModTime, h.ModTime) // fails after 2038 on a 32-bit node
+	}
+	if err != nil || os.Geteuid() != 0 {
+		return err
+	}
+	return x.root.Lchown(name, h.Uid, h.Gid)
+}
+
+// finish sets the attributes of the directories, and syncs them.
+func (x *extractor) finish() error {
+	return filepath.WalkDir(x.root.Name(), func(file string, d fs.DirEntry, err error) error {
+		if err != nil || !d.IsDir() {
+			return err
+		}
+		name, _ := filepath.Rel(x.root.Name(), file) // file is below the root
+		h := cmp.Or(x.dirs[name], &tar.Header{Mode: 0o755})
+		if h.Mode&0o004 != 0 { // the daemon and Podman may have to create mount points
+			h.Uid, h.Gid, h.Mode = 0, 0, h.Mode|0o111
+		}
+		return cmp.Or(x.attributes(name, h), disk.SyncDir(file))
+	})
 }
 
 // keepDirectories removes the directories that are not in names, unless a newer plan than the given one may use them.
@@ -125,12 +179,12 @@ func (f *Files) keepDirectories(names map[string]bool, plan int) error {
 	entries, _ := os.ReadDir(f.opts.Directories) // missing until it is needed
 	for _, e := range entries {
 		dir := filepath.Join(f.opts.Directories, e.Name())
-		if names[e.Name()] || dir == f.scratch() {
+		if names[e.Name()] || strings.HasPrefix(dir, f.scratch()) {
 			continue
 		} else if outdated {
 			return errOlder
 		}
-		if err := cmp.Or(os.RemoveAll(f.scratch()), os.Rename(dir, f.scratch()), os.RemoveAll(f.scratch())); err != nil {
+		if err := cmp.Or(remove(f.scratch()), os.Rename(dir, f.scratch()), remove(f.scratch())); err != nil {
 			return err
 		}
 	}

@@ -44,7 +44,7 @@ func TestDirectoryLastsAsLongAsItsContainer(t *testing.T) {
 	if err := b.gather(t.Context()); !errors.Is(err, errOlder) {
 		t.Errorf("got %v while the container exists", err)
 	}
-	if info, err := os.Stat(dir + "/secret-conf-v1/bin/run"); err != nil || info.Mode() != 0o755 {
+	if info, err := os.Stat(dir + "/secret-conf-v1/bin/run"); err != nil || info.Mode() != 0o711 {
 		t.Errorf("got %v, %v", info, err)
 	}
 	b.boxes = nil

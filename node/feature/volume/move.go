@@ -301,6 +301,11 @@ func (m *move) copy(ctx context.Context) error {
 		} else if after.Fingerprint != before.Fingerprint {
 			return api.Conflictf("the files of volume %s changed while they were copied", p.Ref()).WithHint("stop whatever else writes to them")
 		}
+		if workload.IsOwnPath(p.App, p.Place.Path) {
+			if err := transfer.CopyRecord(ctx, from, to, p.Place.Path); err != nil {
+				return err
+			}
+		}
 	}
 	for _, staged := range all {
 		if _, err := staged.Commit(ctx); err != nil {

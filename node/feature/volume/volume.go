@@ -46,6 +46,8 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Import, s.importArchive)
 	op.Handle(h.Router, deploy.ListPaths, s.paths)
 	op.HandleAction(h.Router, Fill, s.fill)
+	op.Handle(h.Router, deploy.CompareFiles, s.compareFiles)
+	op.HandleAction(h.Router, deploy.PrepareFiles, s.prepareFiles)
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = backup.Serve(h, s.places, s.disks)
 	op.Handle(h.Router, Restore, s.restore)

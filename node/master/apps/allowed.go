@@ -104,7 +104,11 @@ func (m *Manager) portsFree(app workload.App) error {
 		for _, o := range other.Services {
 			for _, s := range app.Services {
 				if p, both := s.Spec.Collides(o.Spec); both {
-					return refusef(fmt.Sprintf("%s, or run `piccolo app stop %s`", another, other.Name), "%w: %s is used by service %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
+					hint := fmt.Sprintf("%s, or run `piccolo app stop %s`", another, other.Name)
+					if s.Name == o.Name && !m.apps.Has(app.Name) {
+						hint += "; if this is that app in a renamed folder, deploy with `-p " + other.Name + "` to keep its data"
+					}
+					return refusef(hint, "%w: %s is used by service %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
 				}
 			}
 		}

@@ -67,11 +67,16 @@ func (m *Manager) FindImage(ref string) (found workload.Image, ok bool) {
 // imageUsers returns a function that lists the apps that use an image in a stored revision. A reference without a
 // digest uses the newest image.
 func (m *Manager) imageUsers() func(workload.Image) []string {
-	byImage := map[string][]string{}
+	byImage, layered := map[string][]string{}, map[string][]string{}
 	for _, r := range m.revisions.All() {
 		for _, s := range r.Value.Services {
 			for _, image := range s.Spec.Images() {
 				byImage[image] = append(byImage[image], r.Value.Name)
+			}
+			for _, u := range s.Spec.Secrets {
+				if image := u.Layers(r.Value.Name); image != "" {
+					layered[image] = append(layered[image], r.Value.Name)
+				}
 			}
 		}
 	}
@@ -84,7 +89,7 @@ func (m *Manager) imageUsers() func(workload.Image) []string {
 		}
 	}
 	return func(i workload.Image) []string {
-		out := slices.Clone(byDigest[i.Digest])
+		out := slices.Concat(byDigest[i.Digest], layered[i.Ref])
 		if i.Newest {
 			out = append(out, byTag[i.Ref]...)
 		}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/tree"
 )
 
 // Limits on an Import.
@@ -26,9 +27,10 @@ const (
 )
 
 var (
-	errTooLarge         = errors.New("too large")
-	errTooLargeToImport = fmt.Errorf("%w to import", errTooLarge)
-	errLeaves           = errors.New("is a symbolic link that leaves the project")
+	errTooLarge          = errors.New("too large")
+	errTooLargeToImport  = fmt.Errorf("%w to import", errTooLarge)
+	errTooLargeForLayers = fmt.Errorf("%w for layers", errTooLarge)
+	errLeaves            = errors.New("is a symbolic link that leaves the project")
 )
 
 // Import is a writable file or directory of the project that is too large for a secret. It must be copied to the node of
@@ -54,7 +56,7 @@ type archive struct {
 	adjust func(*tar.Header)
 }
 
-// walk calls visit for each entry. It follows no links except in rel itself, and refuses those that leave the project.
+// walk calls visit for each entry. It follows no links except in rel itself, which must not leave the project.
 func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 	dir, dirErr := filepath.EvalSymlinks(a.dir)
 	top, err := filepath.EvalSymlinks(filepath.Join(a.dir, a.rel))
@@ -69,15 +71,12 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 		switch rel := path.Join(a.rel, name); {
 		case err != nil:
 			return err
-		case d.Name() == ".git", d.Name() == ".gitkeep", d.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0, slices.Contains(a.hollow, rel):
+		case rel == ".git", d.Name() == ".gitkeep", d.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0, slices.Contains(a.hollow, rel):
 			return only(d.IsDir(), fs.SkipDir)
 		case file == top && !d.IsDir():
 			name = ownName(a.rel)
 		}
 		link, _ := os.Readlink(file) // empty unless it is a link
-		if link != "" && (filepath.IsAbs(link) || !folder(dir).has(filepath.Join(filepath.Dir(file), link))) {
-			return fmt.Errorf("%s %w", written(path.Join(a.rel, name)), errLeaves)
-		}
 		info, err := d.Info()
 		if err != nil {
 			return err
@@ -86,7 +85,7 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 		if err != nil {
 			return err
 		}
-		h.Name, h.Uname, h.Gname = name, "", ""
+		h.Name, h.Uname, h.Gname, h.ModTime = name, "", "", h.ModTime.Truncate(time.Second)
 		a.adjust(h)
 		return visit(h, file)
 	})
@@ -118,31 +117,58 @@ func (a archive) importSize() (int64, error) {
 	return size, err
 }
 
-func (a archive) write(w io.Writer) error {
-	const lfsPointer = "version https://git-lfs.github.com/spec/"
-	out := tar.NewWriter(w)
-	err := a.walk(func(h *tar.Header, file string) error {
-		if err := out.WriteHeader(h); err != nil || h.Size == 0 {
-			return err
+// list describes the files.
+func (a archive) list() (tree.Tree, error) {
+	files := tree.Tree{}
+	return files, a.walk(func(h *tar.Header, file string) error {
+		if h.Size == 0 {
+			return files.Add(h, bytes.NewReader(nil))
 		}
 		f, err := os.Open(file)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		content := bufio.NewReader(f)
-		if head, _ := content.Peek(len(lfsPointer)); string(head) == lfsPointer {
-			return fmt.Errorf("%s is stored in Git LFS, and its content is missing", display(file, a.dir))
+		return files.Add(h, f)
+	})
+}
+
+func (a archive) write(w io.Writer) error {
+	return a.writeSome(w, func(*tar.Header) bool { return true })
+}
+
+func (a archive) writeSome(w io.Writer, wanted func(*tar.Header) bool) error {
+	out := tar.NewWriter(w)
+	err := a.walk(func(h *tar.Header, file string) error {
+		if !wanted(h) {
+			return nil
 		}
-		if _, err = io.CopyN(out, content, h.Size); err == io.EOF {
-			return fmt.Errorf("%s shrank while it was read", display(file, a.dir))
-		}
-		return err
+		return a.add(out, h, file)
 	})
 	if err != nil {
 		return err
 	}
 	return out.Close()
+}
+
+func (a archive) add(out *tar.Writer, h *tar.Header, file string) error {
+	const lfsPointer = "version https://git-lfs.github.com/spec/"
+	if err := out.WriteHeader(h); err != nil || h.Size == 0 {
+		return err
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	content := bufio.NewReader(f)
+	if head, _ := content.Peek(len(lfsPointer)); string(head) == lfsPointer {
+		return fmt.Errorf("%s is stored in Git LFS, and its content is missing", display(file, a.dir))
+	}
+	if _, err = io.CopyN(out, content, h.Size); err == io.EOF {
+		return fmt.Errorf("%s shrank while it was read", display(file, a.dir))
+	}
+	return err
 }
 
 // secret returns the archive compressed with gzip, or errTooLarge if a secret cannot hold it.

@@ -197,6 +197,7 @@ func describeExtension(s, implied workload.Service) doc {
 			uploads[projectKey(u)] = u.Name
 		}
 	}
+	describeDeliveries(s.Spec, uploads)
 	x := doc{
 		"exclusive": s.Exclusive, "move_after": unless(s.MoveAfter, implied.MoveAfter), "offline": doc{"stop_after": s.Spec.StopAfter},
 		"pin": s.Placement.Node, "beside": only(!slices.Equal(s.Placement.Beside, implied.Placement.Beside), &s.Placement.Beside),

@@ -137,6 +137,11 @@ func (p *project) narrowed(r Result, o Options) Result {
 	selected.Services = slices.DeleteFunc(slices.Clone(r.App.Services), func(s workload.Service) bool { return !slices.Contains(r.Selected, s.Name) })
 	r.Files = slices.DeleteFunc(r.Files, func(f File) bool { return len(selected.Uses(f.Kind, f.Name)) == 0 })
 	r.Imports = slices.DeleteFunc(r.Imports, func(i Import) bool { return selected.Service(i.Service) == nil })
+	r.Layered = slices.DeleteFunc(r.Layered, func(l Layered) bool { return !selected.Uploaded(l.Secret) })
+	r.Writable = slices.DeleteFunc(r.Writable, func(w Writable) bool {
+		_, mounted := selected.Deliveries()[w.Name]
+		return !mounted
+	})
 	r.Builds = slices.DeleteFunc(r.Builds, func(b Build) bool { return selected.Service(b.Service) == nil })
 	return r
 }

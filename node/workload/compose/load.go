@@ -72,6 +72,12 @@ type Result struct {
 	Dirs []string
 	// Imports lists the files to copy to the nodes first. It is empty if Options.Within is set.
 	Imports []Import
+	// Writable lists the project paths that services write to. App names their earlier deliveries until Deliver changes that.
+	Writable []Writable
+	// Layered lists the read-only directories whose layers must be pushed first. Their secrets in Files then get their content.
+	Layered []Layered
+	// OwnName means that the user has named the app. Otherwise it is named after its directory.
+	OwnName bool
 	// Builds lists the images to build first, sorted by service.
 	Builds []Build
 	// Dir is the absolute path of the project directory.
@@ -91,6 +97,8 @@ type File struct {
 	// Own means that the file is private to the app. A file with a custom name may be shared with other apps.
 	Own     bool
 	Content []byte
+	// Source is the path, as in the Compose file, of the project files that a secret holds.
+	Source string
 }
 
 // defaultFiles and defaultOverrides are in search order.
@@ -126,6 +134,7 @@ func Load(ctx context.Context, o Options) (Result, error) {
 		return Result{Warnings: tidy(p.warnings)}, &Error{Findings: tidy(p.errors)}
 	}
 	r := Result{App: p.app, Text: p.text, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}
+	r.Writable, r.Layered, r.OwnName = p.writable, p.layered, p.hasOwnName()
 	return p.narrowed(r, o), nil
 }
 
@@ -154,6 +163,8 @@ type project struct {
 	paths    map[string]map[string]any
 	keep     func(app, service string) Home
 	past     func(app string) Past
+	writable []Writable
+	layered  []Layered
 	space    *space // nil if project paths remain host paths
 	imports  []Import
 	dirs     []string

@@ -118,8 +118,14 @@ func (s *service) uploadAsConfig(m workload.Mount) bool {
 	}
 	shown := display(m.Source, s.dir)
 	info, err := s.folder.stat(m.Source)
+	if shown != m.Source && err != nil {
+		return s.reuseFile(m)
+	}
 	if shown == m.Source || err != nil || !info.Mode().IsRegular() || info.Size() > workload.MaxFileBytes {
 		return false
+	}
+	if info.Mode()&0o004 == 0 && s.space != nil && s.uploadPrivate(m, shown, info) {
+		return true
 	}
 	key := s.keyOf(shown)
 	if key == "" {

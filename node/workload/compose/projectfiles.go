@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"path/filepath"
@@ -48,7 +47,11 @@ func (s *service) projectFiles() {
 			}
 		}
 	}
-	// An exported file must give the same order.
+	sortArchives(spec)
+}
+
+// sortArchives orders the secrets as an exported file does.
+func sortArchives(spec *workload.ContainerSpec) {
 	lean.SortStableFunc(spec.Secrets, func(a, b workload.SecretUse) int { return strings.Compare(projectKey(a), projectKey(b)) })
 }
 
@@ -74,12 +77,13 @@ func (s *service) bring(m workload.Mount, rel string) {
 	case s.space.isWritten(rel), err != nil && s.space.root(rel) != "":
 		m = s.mountOwn(m, rel)
 		if own := workload.OwnPath(s.app.Name, ownName(s.space.root(rel))); s.space.isLeftOver(own) {
-			s.warnAt(written(rel)+" already exists in the cluster, so the service gets those files and not the project's",
+			s.warnAt(written(rel)+" already exists in the cluster, so the service gets those files and the project's edits",
 				"if they are from a removed app and not wanted, find them with `piccolo volume ls` and delete them with `piccolo volume rm`", at...)
 		} else if !m.ReadOnly {
-			s.warnAt(written(rel)+" is filled from the project only once, and is then kept in the cluster"+s.effect(m),
-				"append :ro to upload it with every deploy", at...)
+			s.warnAt(written(rel)+" is kept in the cluster, and each deploy delivers the project's edits"+s.effect(m),
+				"use `piccolo cp` to fetch what the service writes", at...)
 		}
+	case err != nil && s.reuseUpload(m):
 	case err != nil && (!m.CreatePath || s.space.wasUploaded(s.out.Name, m.Target)):
 		s.fail(written(rel)+" not found in the project", "deploy from a directory that has it", at...)
 	case err != nil:
@@ -87,12 +91,10 @@ func (s *service) bring(m workload.Mount, rel string) {
 	case !info.IsDir():
 		s.refuseUpload(rel, fmt.Errorf("it must be a regular file of at most %d KiB", workload.MaxFileBytes>>10), m.Target)
 	default:
-		content, err := archive{s.dir, rel, s.space.nested(rel), normalize}.secret()
-		if err != nil {
+		if err := s.uploadDirectory(m.Target, rel); err != nil {
 			s.refuseUpload(rel, err, m.Target)
 			return
 		}
-		s.useArchive(m.Target, s.addArchive(rel, content))
 		s.warnAt(written(rel)+" is uploaded to the cluster", "deploy again after changing its files", at...)
 	}
 }
@@ -107,6 +109,8 @@ func explainUpload(err error) error {
 	switch {
 	case errors.Is(err, errTooLargeToImport):
 		return fmt.Errorf("it exceeds %d GiB or %d files", maxImportBytes>>30, maxImportFiles)
+	case errors.Is(err, errTooLargeForLayers):
+		return fmt.Errorf("it exceeds %d GiB or %d files", workload.MaxLayeredBytes>>30, workload.MaxLayeredFiles)
 	case errors.Is(err, errTooLarge):
 		return fmt.Errorf("it exceeds %d KiB compressed, %d MiB unpacked or %d files", workload.MaxFileBytes>>10, workload.MaxDirectoryBytes>>20, workload.MaxDirectoryFiles)
 	}
@@ -117,17 +121,16 @@ func explainUpload(err error) error {
 func (s *service) mountOwn(m workload.Mount, rel string) workload.Mount {
 	root := cmp.Or(s.space.root(rel), rel)
 	own := workload.OwnPath(s.app.Name, ownName(root))
-	m.Source, m.CreatePath = path.Join(own, below(rel, root)), true
+	m.Source, m.CreatePath, m.Delivery = path.Join(own, below(rel, root)), true, s.space.delivery(own)
 	s.out.Spec.Mounts = append(s.out.Spec.Mounts, m)
-	secret, done := s.space.Current[own] // a later change in the project must not restart the service
+	secret, done := s.space.fills[root]
 	if !done {
-		secret, done = s.space.fills[root]
-	}
-	if !done {
-		var err error
-		if secret, err = s.firstContents(root, slices.Contains(s.space.Paths, own)); err != nil {
+		kept, current := s.space.Current[own] // only Result.Deliver replaces it
+		first, err := s.addWritable(root, current)
+		if err != nil {
 			s.refuseUpload(root, err, m.Target)
 		}
+		secret = cmp.Or(kept, first)
 		s.space.fills[root] = secret
 	}
 	if secret != "" {
@@ -136,30 +139,10 @@ func (s *service) mountOwn(m workload.Mount, rel string) workload.Mount {
 	return m
 }
 
-// firstContents adds the files of a root as a secret, whose name it returns, or else as an Import. kept means that a node
-// already has the root.
-func (s *service) firstContents(root string, kept bool) (secret string, err error) {
-	if _, err := s.folder.stat(filepath.Join(s.dir, root)); err != nil {
-		return "", only(!errors.Is(err, fs.ErrNotExist), err)
-	}
-	files := archive{s.dir, root, s.space.nested(root), s.ownership(root)}
-	switch content, err := files.secret(); {
-	case err == nil:
-		return s.addArchive(root, content), nil
-	case kept:
-		return "", nil
-	case !errors.Is(err, errTooLarge), s.folder != "", s.out.Mode == workload.ModeGlobal, s.out.Replicas != 1:
-		return "", err
-	}
-	size, err := files.importSize()
-	s.imports = append(s.imports, Import{written(root), ownName(root), s.out.Name, size, files})
-	return "", err
-}
-
 // ownership gives the files of the project's owner to the user who writes to root. Other files, such as those that a
 // container has created, keep their owner.
 func (p *project) ownership(root string) func(*tar.Header) {
-	uid, gid, owner := firstUser, firstUser, 0
+	uid, gid, owner := firstUser, firstUser, p.owner()
 	for _, name := range slices.Sorted(maps.Keys(p.compose.Services)) {
 		user, group, _ := strings.Cut(p.compose.Services[name].User, ":")
 		for _, v := range p.compose.Services[name].Volumes {
@@ -168,10 +151,6 @@ func (p *project) ownership(root string) func(*tar.Header) {
 				gid, _ = strconv.Atoi(cmp.Or(group, user)) // 0 for a name
 			}
 		}
-	}
-	if info, err := p.folder.stat(p.dir); err == nil {
-		h, _ := tar.FileInfoHeader(info, "") // cannot fail for a directory
-		owner = h.Uid
 	}
 	return func(h *tar.Header) {
 		mine := h.Uid == owner
@@ -184,13 +163,30 @@ func (p *project) ownership(root string) func(*tar.Header) {
 	}
 }
 
-// addArchive adds the secret for a project path, and returns its name. It is not a config, because such files often
-// contain passwords and keys.
-func (p *project) addArchive(rel string, content []byte) string {
-	readable := strings.Map(func(r rune) rune { return cmp.Or(only(strings.ContainsRune(hostLetters, r), r), '-') }, rel)
-	name := fmt.Sprintf("%s_%.40s-%.3x", p.app.Name, readable, sha256.Sum256([]byte(rel)))
+// owner returns the user who owns the project directory.
+func (p *project) owner() int {
+	info, err := p.folder.stat(p.dir)
+	if err != nil {
+		return 0
+	}
+	h, _ := tar.FileInfoHeader(info, "") // cannot fail for a directory
+	return h.Uid
+}
+
+func readable(rel string) string {
+	return strings.Map(func(r rune) rune { return cmp.Or(only(strings.ContainsRune(hostLetters, r), r), '-') }, rel)
+}
+
+// archiveName returns the name of the secret for a project path. It is not a config, because such files often contain
+// passwords and keys.
+func (p *project) archiveName(rel string) string {
+	return fmt.Sprintf("%s_%.40s-%.3x", p.app.Name, readable(rel), sha256.Sum256([]byte(rel)))
+}
+
+// addUpload adds the secret for a project path, and returns its name.
+func (p *project) addUpload(name, rel string, content []byte) string {
 	if !slices.ContainsFunc(p.files, func(f File) bool { return f.Kind == workload.KindSecret && f.Name == name }) {
-		p.addFile(File{Kind: workload.KindSecret, Name: name, Own: true, Content: content})
+		p.addFile(File{Kind: workload.KindSecret, Name: name, Own: true, Content: content, Source: written(rel)})
 	}
 	return name
 }
@@ -213,7 +209,11 @@ func (s *service) useArchive(key, secret string) {
 func (s *service) uploadedFiles(value any) bool {
 	all, ok := value.(map[string]any)
 	for key, secret := range all {
-		s.useArchive(key, fmt.Sprint(secret))
+		if name, ok := strings.CutSuffix(key, deliverySuffix); ok && !path.IsAbs(key) {
+			setDelivery(&s.out.Spec, workload.OwnPath(s.app.Name, name), fmt.Sprint(secret))
+		} else {
+			s.useArchive(key, fmt.Sprint(secret))
+		}
 	}
 	return s.must(ok, "must be a mapping, as `piccolo app config` prints it", "project_files")
 }
@@ -227,12 +227,12 @@ func (p *project) local(source string) string {
 	return source
 }
 
-// WithoutFirstContents returns the app and its files without the secrets that fill writable paths. Only the first deploy
-// of a path has their content.
+// WithoutFirstContents returns the app and its files without the secrets that fill writable paths, and without their
+// deliveries. Both depend on earlier deploys.
 func (r Result) WithoutFirstContents() (app workload.App, files []File) {
-	app, fills := r.App, map[string]bool{}
-	app.Services = slices.Clone(app.Services)
+	app, fills := r.App.Clone(), map[string]bool{}
 	for i, s := range app.Services {
+		setDelivery(&s.Spec, workload.AppsDir, "")
 		app.Services[i].Spec.Secrets = slices.DeleteFunc(slices.Clone(s.Spec.Secrets), func(u workload.SecretUse) bool {
 			fills[u.Name] = u.Fills != ""
 			return fills[u.Name]

@@ -3,6 +3,7 @@ package compose_test
 import (
 	"crypto/rand"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -77,11 +78,95 @@ func TestProjectFiles(t *testing.T) {
 	}
 }
 
+// deployed returns the past of a deploy, in which the cluster has given each file its own name.
+func deployed(r compose.Result) compose.Past {
+	for _, f := range r.Files {
+		r.App = r.App.Renamed(f.Kind, f.Name, f.Name+"-version")
+	}
+	return compose.Past{Services: r.App.Services}
+}
+
 func TestAnotherCheckoutChangesNothing(t *testing.T) {
-	a, b := mounting(t, "./conf:/c:ro", compose.Past{}), mounting(t, "./conf:/c:ro", compose.Past{})
-	runtest.OK(t, os.Chtimes(b.Dir+"/conf/a", time.Unix(1, 0), time.Unix(1, 0)))
-	runtest.OK(t, os.Chmod(b.Dir+"/conf/a", 0o600))
-	if diff := cmp.Diff(load(t, a).Files, load(t, b).Files); diff != "" {
+	past := deployed(load(t, mounting(t, "./conf:/c:ro", compose.Past{})))
+	o := mounting(t, "./conf:/c:ro", past)
+	runtest.OK(t, os.Chtimes(o.Dir+"/conf/a", time.Unix(1, 0), time.Unix(1, 0)))
+	runtest.OK(t, os.Chmod(o.Dir+"/conf/a", 0o664))
+	r := load(t, o)
+	if diff := cmp.Diff(past.Services, r.App.Clone().Services); diff != "" || len(r.Files) > 0 {
+		t.Errorf("%d files: %s", len(r.Files), diff)
+	}
+	runtest.OK(t, os.Chmod(o.Dir+"/conf/a", 0o600))
+	if uses := load(t, o).App.Services[0].Spec.Secrets; !uses[0].Private() {
+		t.Errorf("with a private file: got %+v", uses)
+	}
+}
+
+func TestPrivateFileIsASecretOfItsUser(t *testing.T) {
+	dir := project(t, "compose.yaml", "services: {web: {image: web, user: '70', volumes: ['./key:/key:ro']}}", "key", "x")
+	runtest.OK(t, os.Chmod(dir+"/key", 0o600))
+	r := load(t, compose.Options{Dir: dir, Past: func(string) compose.Past { return compose.Past{} }})
+	if spec := r.App.Services[0].Spec; len(spec.Configs) > 0 || len(spec.Secrets) != 1 || spec.Secrets[0].UID != 70 || spec.Secrets[0].Mode != 0o600 {
+		t.Errorf("got %+v and %+v", spec.Configs, spec.Secrets)
+	}
+	roundTrip(t, r.App)
+}
+
+func TestWritablePathIsCompleteAndKeepsItsDelivery(t *testing.T) {
+	o := mounting(t, "./conf:/c", compose.Past{})
+	runtest.OK(t, os.MkdirAll(o.Dir+"/conf/.git/refs", 0o755))
+	runtest.OK(t, os.Symlink("/run/mysql.sock", o.Dir+"/conf/link"))
+	r := load(t, o)
+	if got := r.Writable[0].Files.Paths(); !slices.Equal(got, []string{".", ".git", ".git/refs", "a", "link", "sub", "sub/b"}) {
+		t.Errorf("got %q", got)
+	}
+	r.Deliver(r.Writable[0], "abc-1", true, "")
+	roundTrip(t, r.App)
+	past := deployed(r)
+	past.Current = map[string]string{ownSpace + "conf": past.Services[0].Spec.Secrets[0].Name}
+	if diff := cmp.Diff(past.Services, load(t, mounting(t, "./conf:/c", past)).App.Clone().Services); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestLargeDirectoryIsSentInLayers(t *testing.T) {
+	o := mounting(t, "./large:/c:ro", compose.Past{Layers: true})
+	for n := range 12 {
+		runtest.OK(t, os.WriteFile(fmt.Sprint(o.Dir, "/large/", n), make([]byte, 1<<20), 0o644))
+	}
+	pack := func() (r compose.Result, layers []string) {
+		r = load(t, o)
+		runtest.OK(t, r.Layered[0].Write(func(write func(io.Writer) error) error {
+			var layer strings.Builder
+			err := write(&layer)
+			layers = append(layers, layer.String())
+			return err
+		}))
+		return r, layers
+	}
+	r, before := pack()
+	if image := r.App.Services[0].Spec.Secrets[0].Layers(r.App.Name); image == "" || image != r.Layered[0].Image {
+		t.Errorf("the secret names the image %q, want %q", image, r.Layered[0].Image)
+	}
+	runtest.OK(t, os.WriteFile(o.Dir+"/large/x", []byte("edited"), 0o644))
+	_, after := pack()
+	if sent := slices.DeleteFunc(after, func(l string) bool { return slices.Contains(before, l) }); len(before) < 4 || len(sent) != 1 {
+		t.Errorf("%d of %d layers have changed", len(sent), len(before))
+	}
+
+	past := deployed(r)
+	past.Layers = true
+	o.Past = func(string) compose.Past { return past }
+	runtest.OK(t, os.Truncate(o.Dir+"/large/x", workload.MaxLayeredBytes))
+	refused(t, o, "cannot upload ./large", "1 GiB")
+}
+
+func TestPartialProjectKeepsItsUploads(t *testing.T) {
+	o := mounting(t, "./conf/sub:/c:ro, ./conf/a:/a:ro", compose.Past{})
+	past := deployed(load(t, o))
+	past.Partial = true
+	o.Past = func(string) compose.Past { return past }
+	runtest.OK(t, os.RemoveAll(o.Dir+"/conf"))
+	if diff := cmp.Diff(past.Services, load(t, o).App.Clone().Services); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -110,19 +195,17 @@ func TestWhatCannotBeUploadedIsAHostPath(t *testing.T) {
 	o := mounting(t, "./large:/c", compose.Past{})
 	runtest.OK(t, os.Truncate(o.Dir+"/large/x", 5<<30))
 	staysOnHost(t, o, "large", "4 GiB")
-	for link, to := range map[string]string{"conf/up": "../..", "conf/absolute": t.TempDir(), "data": t.TempDir()} {
-		o := mounting(t, "./conf:/c:ro, ./data:/d", compose.Past{})
-		runtest.OK(t, os.Symlink(to, filepath.Join(o.Dir, link)))
-		staysOnHost(t, o, link[:4], "./"+link+" is a symbolic link that leaves the project")
-	}
+	o = mounting(t, "./conf:/c:ro, ./data:/d", compose.Past{})
+	runtest.OK(t, os.Symlink(t.TempDir(), filepath.Join(o.Dir, "data")))
+	staysOnHost(t, o, "data", "./data is a symbolic link that leaves the project")
 }
 
 func TestRefusedProjectFiles(t *testing.T) {
 	before := compose.Past{Services: load(t, mounting(t, "./conf:/c:ro", compose.Past{})).App.Services}
 	refused(t, mounting(t, "./large:/c:ro", before), "compose.yaml:1", "cannot upload ./large", "256 KiB")
-	o := mounting(t, "./conf:/c:ro", before)
-	runtest.OK(t, os.Symlink("../..", filepath.Join(o.Dir, "conf/up")))
-	refused(t, o, "./conf/up is a symbolic link that leaves the project")
+	o := mounting(t, "./up:/c:ro", before)
+	runtest.OK(t, os.Symlink("..", filepath.Join(o.Dir, "up")))
+	refused(t, o, "./up is a symbolic link that leaves the project")
 	refused(t, mounting(t, "./gone:/c:ro", before), "./gone not found")
 }
 

@@ -24,6 +24,11 @@ type Past struct {
 	// InPlace keeps relative paths as host paths, as for a project that is on a node. It has no effect on an app whose
 	// project files are already in the cluster.
 	InPlace bool
+	// Layers means that the caller and the cluster support Result.Layered.
+	Layers bool
+	// Partial means that the project may lack the read-only paths that were uploaded before, as a file in the console's
+	// editor does. Their services keep those uploads.
+	Partial bool
 }
 
 // space decides where the project's paths are on the nodes. Its paths are relative to the project directory.
@@ -153,6 +158,9 @@ func (p *project) obstacle(sp *space, u use) error {
 		return nil
 	case u.ReadOnly && !info.IsDir():
 		return only(info.Mode().IsRegular(), errTooLarge)
+	case u.ReadOnly && sp.Layers:
+		_, err = archive{p.dir, u.rel, sp.nested(u.rel), normalize}.layeredSize()
+		return err
 	case u.ReadOnly:
 		_, err = archive{p.dir, u.rel, sp.nested(u.rel), normalize}.secret()
 		return err

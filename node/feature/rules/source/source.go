@@ -27,6 +27,7 @@ import (
 	"piccolo.io/piccolo/node/master/apps"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/tree"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -46,6 +47,9 @@ type Request struct {
 	Branch string `query:"branch"`
 	// Pull resolves the tags of the images in their registries again.
 	Pull bool `query:"pull"`
+	// Conflicts is "overwrite" or "keep" for the files that have changed in both the repository and the cluster. It does not
+	// apply to later commits.
+	Conflicts string `query:"conflicts"`
 }
 
 // Follow deploys an app from the archive of a Git repository. From then on, the rule APP/sync deploys each change,
@@ -128,7 +132,7 @@ func committer(app string, from workload.Source) auth.Principal {
 	if from.Trusted {
 		return auth.Admin(app + "/sync")
 	}
-	return auth.Holder(app+"/sync", auth.Rights{Role: auth.RoleOperator, Apps: []string{app}})
+	return auth.Holder(app+"/sync", auth.Rights{Role: auth.RoleOperator, Apps: []string{app}, Exec: from.Exec})
 }
 
 func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api.Deployment, err error) {
@@ -146,11 +150,11 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 			c.App.Services[i].Spec.PullPolicy = workload.PullAlways
 		}
 	}
-	app, err := s.prepare(ctx, p, c)
+	app, err := s.prepare(ctx, p, c, r.Conflicts)
 	if err != nil {
 		return d, err
 	}
-	notes := deploy.Notes(c.Warnings, "")
+	notes := append(deploy.Notes(c.Warnings, ""), c.undelivered...)
 	if _, err := s.h.Cluster.Deployable(ctx, committer(r.App, from), app); err != nil { // such as for an external secret
 		notes = append(notes, "this deploy uses your rights, which later commits do not have: "+api.Classify(err).Message)
 	}
@@ -184,7 +188,7 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 		s.etags.Store(name, version{next, c.etag})
 		return "", nil
 	}
-	app, err := s.prepare(ctx, committer(name, from), c)
+	app, err := s.prepare(ctx, committer(name, from), c, "")
 	var notes []string
 	if err == nil {
 		app, notes = s.h.Manager().Adapt(app)
@@ -196,7 +200,7 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 		return "", c.failed(err)
 	}
 	s.etags.Store(name, version{next, c.etag})
-	return fmt.Sprintf("revision %d: %s", app.Revision, strings.Join(append([]string{c.reason}, notes...), "; ")), nil
+	return fmt.Sprintf("revision %d: %s", app.Revision, strings.Join(slices.Concat([]string{c.reason}, notes, c.undelivered), "; ")), nil
 }
 
 // commit is the app that an archive describes.
@@ -204,6 +208,8 @@ type commit struct {
 	compose.Result
 	// digest identifies the app and its files, and reason is the Reason for its revision.
 	digest, reason, etag string
+	// undelivered has the warnings about edits that do not reach the nodes.
+	undelivered []string
 }
 
 // failed adds the commit to the message of an error.
@@ -250,7 +256,13 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 		return nil, c.failed(err)
 	}
 	app, files := c.WithoutFirstContents()
-	text, err := json.Marshal([]any{app, files})
+	parts := []any{app, files}
+	for _, w := range c.Writable {
+		if digest := w.Files.Digest(); digest != tree.Empty().Digest() { // a missing path is listed only until it is deployed
+			parts = append(parts, w.Name, digest)
+		}
+	}
+	text, err := json.Marshal(parts)
 	c.digest = fmt.Sprintf("%x", sha256.Sum256(text))
 	return c, err
 }
@@ -335,7 +347,12 @@ func (s *syncer) try(ctx context.Context, p auth.Principal, c *commit) error {
 }
 
 // prepare stores the configs and secrets of a commit as p, and returns its app if p may deploy it.
-func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit) (workload.App, error) {
+func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit, conflicts string) (workload.App, error) {
+	deliveries := deploy.DeliveriesOn(s.h.Router, p, conflicts)
+	if err := deliveries.Plan(ctx, &c.Result); err != nil {
+		return c.App, err
+	}
+	c.undelivered = deliveries.Warnings
 	if err := s.try(ctx, p, c); err != nil {
 		return c.App, err
 	}
@@ -351,7 +368,9 @@ func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit) (work
 	if err != nil {
 		return app, err
 	}
-	app, err = s.h.Cluster.Deployable(ctx, p, app)
+	if app, err = s.h.Cluster.Deployable(ctx, p, app); err == nil {
+		err = deliveries.Send(ctx)
+	}
 	app.Original = c.Text
 	return app, err
 }

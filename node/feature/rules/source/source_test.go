@@ -12,11 +12,11 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/deploy"
-	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/feature/rules/action"
+	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -64,7 +64,7 @@ func start(t *testing.T) *repository {
 	r.Cluster = featuretest.Start(t, func(h *feature.Host) {
 		self, _ := os.Executable()
 		h.Uploads = deploy.NewReader([]string{self, "read-upload"}, t.TempDir())
-		op.Handle(h.Router, deploy.ListPaths, func(context.Context, auth.Principal, string) ([]string, error) { return nil, nil })
+		volume.Serve(h)
 		serve(h, &r.table, server.Client().Transport)
 	})
 	for _, name := range []string{"token", "granted", "other"} {
@@ -199,15 +199,29 @@ func TestProjectDirectoriesNeedNoTrust(t *testing.T) {
 	_, err := r.follow(auth.RoleAdmin)
 	r.Must(err)
 	r.sync("", 1)
-	r.commit(writable, "2")
-	r.sync("", 1)
-	r.commit("user: www, "+writable, "2")
+	r.commit("user: www, "+writable, "1")
 	r.sync("revision 2", 2)
 	r.commit(readOnly, "2")
 	r.sync("revision 3", 3)
 	r.sync("", 3)
 	r.commit(readOnly, "3")
 	r.sync("revision 4", 4)
+}
+
+func TestEditOfAWritablePathNeedsExec(t *testing.T) {
+	r := start(t)
+	const unplaced = "deploy: {placement: {constraints: [node.labels.none==1]}}, volumes: ['./conf:/conf']"
+	r.commit(unplaced, "1")
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	r.commit(unplaced, "2")
+	r.sync("requires the right to exec", 1)
+	r.source.Exec = true
+	_, err = r.follow(auth.RoleAdmin)
+	r.Must(err)
+	r.sync("", 2)
+	r.commit(unplaced, "3")
+	r.sync("revision 3", 3)
 }
 
 func TestPullKeepsSource(t *testing.T) {

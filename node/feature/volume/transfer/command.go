@@ -35,12 +35,14 @@ type job struct {
 	// ID names the staging directory.
 	ID      string  `json:"id,omitempty"`
 	Options Options `json:"options,omitzero"`
+	// Delivery is set for the jobs on project files.
+	Delivery Delivery `json:"delivery,omitzero"`
 }
 
 // result is the outcome of a job.
 type result struct {
 	Usage Usage `json:"usage,omitzero"`
-	// Kept is the path of the contents that a commit replaced.
+	// Kept is the path of the contents that a commit replaced, or the reason why a delivery was skipped.
 	Kept    string       `json:"kept,omitempty"`
 	Problem *api.Problem `json:"problem,omitempty"`
 }

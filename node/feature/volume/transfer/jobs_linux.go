@@ -37,6 +37,9 @@ func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string,
 	if j.Do == doExport {
 		return "", export(ctx, path, len(j.Place.Binds) > 0, out)
 	}
+	if j.Do == doCompare || j.Do == doPrepare || j.Do == doDeliver {
+		return j.onProject(ctx, in, out)
+	}
 	if j.Do == doMark {
 		return "", mark(path)
 	}
@@ -111,7 +114,7 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 	case doRemoveOld:
 		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
 	case doRemove:
-		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix), []string{path}))
+		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix), []string{path + recordSuffix, path}))
 	}
 	return "", api.Invalidf("unknown job %.40q", j.Do)
 }

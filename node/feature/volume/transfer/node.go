@@ -48,7 +48,7 @@ func ServeNode(n *feature.Node) {
 			case <-ctx.Done():
 				return ctx.Err()
 			}
-		case doExport, doStage:
+		case doExport, doStage, doPrepare:
 			select {
 			case transfers <- struct{}{}:
 				defer func() { <-transfers }()
@@ -60,7 +60,10 @@ func ServeNode(n *feature.Node) {
 		case doExport:
 			_, err := here.run(ctx, j, nil, s)
 			return err
-		case doStage:
+		case doCompare:
+			_, err := here.run(ctx, j, s, s)
+			return err
+		case doStage, doPrepare:
 			return answer(s)(here.run(ctx, j, s, nil))
 		}
 		return answer(s)(here.run(ctx, j, nil, nil))
@@ -140,6 +143,11 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		return r, api.NotFoundf("volume %s not found", volume)
 	}
 	j.Place = Place{Path: path, Binds: j.Place.Binds}
+	if j.Do == doCompare {
+		if done, err := j.compareQuickly(path, out); done {
+			return r, err
+		}
+	}
 	if in == nil {
 		return privileged(ctx, n.Program, j, nil, out)
 	}

@@ -100,7 +100,7 @@ type Options struct {
 
 // Node runs transfers on one node. Its methods do not check whether containers use a place.
 type Node struct {
-	// run reads in only for doStage, and writes out only for doExport.
+	// run has in and out only for the jobs that use them.
 	run func(ctx context.Context, j job, in io.Reader, out io.Writer) (result, error)
 }
 
@@ -214,14 +214,13 @@ func On(h *feature.Host, id string) Node {
 			return r, err
 		}
 		defer s.Close()
-		if out != nil {
-			_, err := io.Copy(out, s)
-			return r, causeIfFailed(ctx, err)
-		}
 		answered := make(chan error, 1)
 		go func() {
-			answer, err := io.ReadAll(io.LimitReader(s, maxStatus))
-			if err == nil {
+			var answer []byte
+			var err error
+			if out != nil {
+				_, err = io.Copy(out, s)
+			} else if answer, err = io.ReadAll(io.LimitReader(s, maxStatus)); err == nil {
 				err = json.Unmarshal(answer, &r)
 			}
 			answered <- err

@@ -49,7 +49,8 @@ function Store({ kind, file, text, done }) {
 }
 
 function Files({ kind, title }) {
-  const files = useLoad(`/${kind}s`, [useCluster().apps]);
+  const stored = useLoad(`/${kind}s`, [useCluster().apps]);
+  const files = { ...stored, data: stored.data?.filter((f) => !f.project) };
   const [outcome, report] = useOutcome();
   const done = (text) => { report(text); files.reload(); };
   const name = (f) => (kind === 'config' && may('configs:read') ? html`<a href=${link('secrets', f.name)}>${f.of ?? f.name}</a>` : f.of ?? f.name);

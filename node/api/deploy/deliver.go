@@ -1,0 +1,216 @@
+package deploy
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/tree"
+	"piccolo.io/piccolo/topology"
+)
+
+// The choices for files that have changed in both the project and the cluster.
+const (
+	Overwrite = "overwrite"
+	Keep      = "keep"
+)
+
+// FilesRequest carries the project's version of a writable path.
+type FilesRequest struct {
+	App  string `json:"-" path:"app"`
+	Name string `json:"-" path:"name"`
+	// Digest identifies the files.
+	Digest string `json:"-" query:"digest"`
+	// Conflicts is "overwrite", "keep" or empty.
+	Conflicts string `json:"-" query:"conflicts"`
+	// Delivery is that of the comparison. Only a preparation has it.
+	Delivery string `json:"-" query:"delivery"`
+	// From is the list of the files in JSON. In a preparation, a tar.gz archive of the changed files follows.
+	From io.Reader `json:"-" upload:"binary"`
+}
+
+func (r FilesRequest) resource() auth.Resource { return auth.OfApp(r.App) }
+
+func (r FilesRequest) check() error {
+	switch {
+	case topology.ValidateName(r.App) != nil || !workload.ValidOwnName(r.Name):
+		return api.Invalidf("invalid app or directory name %q", topology.Shorten(r.App+"/"+r.Name))
+	case r.Digest == "" || !workload.ValidDelivery(r.Digest) || !workload.ValidDelivery(r.Delivery):
+		return api.Invalidf("invalid digest or delivery")
+	case r.Conflicts != "" && r.Conflicts != Overwrite && r.Conflicts != Keep:
+		return api.Invalidf("invalid choice %q for conflicts: must be overwrite or keep", topology.Shorten(r.Conflicts))
+	}
+	return nil
+}
+
+// FilesComparison is what a deploy does with a writable path.
+type FilesComparison struct {
+	// Delivery is the value for the app's mounts of the path. New means that it has the project's files. Otherwise the app
+	// keeps its delivery, and Secret is its first contents.
+	Delivery string `json:"delivery,omitempty"`
+	New      bool   `json:"new,omitempty"`
+	Secret   string `json:"secret,omitempty"`
+	// Prepare means that the nodes need a preparation before the deploy.
+	Prepare bool `json:"prepare,omitempty"`
+	// Changed has the files that change on a node. Conflicts has those that have changed there too, and Unknown those that
+	// differ although no record shows which side has changed.
+	Changed   tree.Tree `json:"changed,omitempty"`
+	Conflicts tree.Tree `json:"conflicts,omitempty"`
+	Unknown   tree.Tree `json:"unknown,omitempty"`
+	// Others is set for a new app. It lists the services of other apps, also removed ones, that have a path of the same name.
+	Others map[string][]string `json:"others,omitempty"`
+	// Skipped is the reason why the files were not compared.
+	Skipped string `json:"skipped,omitempty"`
+}
+
+// CompareFiles compares the project's version of a writable path with its last delivery and with the nodes' files. It
+// changes nothing. A path that has changed requires the right to exec.
+var CompareFiles = op.Op[FilesRequest, FilesComparison]{
+	ID: "compareAppPath", Route: "POST /api/v1/apps/{app}/paths/{name}/comparison", Summary: "compare a project path with the nodes' files",
+	Needs: auth.AppsWrite, On: FilesRequest.resource, Flags: op.Long, Audit: op.Unaudited[FilesRequest], Check: FilesRequest.check,
+}
+
+// PrepareFiles stores changed files beside a writable path. Each node delivers them when it creates a container whose mount
+// names the delivery.
+var PrepareFiles = op.Op[FilesRequest, op.None]{
+	ID: "prepareAppPath", Route: "POST /api/v1/apps/{app}/paths/{name}/deliveries", Summary: "send the changes of a project path to its nodes",
+	Needs: auth.ContainersExec, On: FilesRequest.resource, Flags: op.Long, Check: FilesRequest.check,
+	Audit: func(r FilesRequest) (string, string) {
+		if r.Conflicts == Overwrite {
+			return "overwrite files", r.App + "/" + r.Name
+		}
+		return "deliver files", r.App + "/" + r.Name
+	},
+}
+
+// Deliveries brings the edits of a project's writable paths to the nodes.
+type Deliveries struct {
+	// Compare and Prepare call CompareFiles and PrepareFiles.
+	Compare func(context.Context, FilesRequest) (FilesComparison, error)
+	Prepare func(context.Context, FilesRequest) (op.None, error)
+	// Conflicts is the user's choice, or empty.
+	Conflicts string
+	// Changes and Warnings are for the user. Plan sets them.
+	Changes, Warnings []string
+
+	pending []pending
+}
+
+type pending struct {
+	FilesRequest
+	path    compose.Writable
+	changed tree.Tree
+}
+
+// DeliveriesOn returns the Deliveries of a deploy that a master makes as p.
+func DeliveriesOn(router *op.Router, p auth.Principal, conflicts string) *Deliveries {
+	return &Deliveries{
+		Conflicts: conflicts,
+		Compare: func(ctx context.Context, r FilesRequest) (FilesComparison, error) {
+			return CompareFiles.Run(ctx, router, p, r)
+		},
+		Prepare: func(ctx context.Context, r FilesRequest) (op.None, error) { return PrepareFiles.Run(ctx, router, p, r) },
+	}
+}
+
+const chooseHint = "run `piccolo deploy` with --overwrite-files to deliver the project's version and keep the replaced files, " +
+	"or with --keep-files to leave the node's version of these files and deliver the rest"
+
+// Plan compares the writable paths, and makes read name the deliveries. It changes nothing in the cluster, and fails on a
+// conflict.
+func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
+	conflicts, alike := "", map[string]int{}
+	for _, w := range read.Writable {
+		r := FilesRequest{App: read.App.Name, Name: w.Name, Digest: w.Files.Digest(), Conflicts: d.Conflicts, From: listOf(w)}
+		c, err := d.Compare(ctx, r)
+		switch {
+		case err != nil && api.Classify(err).Kind == api.KindNotFound: // a master of an earlier release
+			c.Skipped = "the cluster's version of piccolo is too old"
+		case err != nil:
+			return err
+		case len(c.Conflicts) > 0 && d.Conflicts == "":
+			conflicts += ", " + c.Conflicts.List(w.Source)
+		default:
+			read.Deliver(w, c.Delivery, c.New, c.Secret)
+		}
+		for app, services := range c.Others {
+			if !read.OwnName && writes(read.App, w.Name, services) {
+				alike[app]++
+			}
+		}
+		if c.Skipped != "" && w.Kept {
+			d.Warnings = append(d.Warnings, fmt.Sprintf("edits of %s are not delivered: %s", w.Source, c.Skipped))
+		}
+		if len(c.Unknown) > 0 {
+			d.Warnings = append(d.Warnings, fmt.Sprintf("the node's version of %s differs and stays, because Piccolo has no record of what it delivered: %s",
+				c.Unknown.List(w.Source), chooseHint))
+		}
+		if len(c.Changed) > 0 {
+			d.Changes = append(d.Changes, c.Changed.List(w.Source))
+		}
+		if r.Delivery = c.Delivery; c.Prepare || w.Imported && c.New {
+			d.pending = append(d.pending, pending{r, w, c.Changed})
+		}
+	}
+	if conflicts != "" {
+		return api.Conflictf("nothing was deployed, because these files have changed in the project, and the service has written to them "+
+			"or, for a binary file, beside them: %s", conflicts[2:]).WithHint(chooseHint)
+	}
+	for _, other := range slices.Sorted(maps.Keys(alike)) {
+		if alike[other] == len(read.Writable) {
+			return api.Conflictf("the new app %s has the services and project paths of app %s, and would start without the data in %s",
+				read.App.Name, other, workload.OwnPath(other, read.Writable[0].Name)).
+				WithHint("if you renamed the project's folder, deploy with `-p %s` or add `name: %[1]s` to the Compose file; for a separate app, use `-p %s`", other, read.App.Name)
+		}
+	}
+	return nil
+}
+
+// writes reports whether the app has all the services, and they mount a name in its own space.
+func writes(app workload.App, name string, services []string) bool {
+	return !slices.ContainsFunc(services, func(service string) bool {
+		s := app.Service(service)
+		if s == nil {
+			return true
+		}
+		_, mounts := s.Spec.Deliveries(app.Name)[name]
+		return !mounts
+	})
+}
+
+func listOf(w compose.Writable) io.Reader {
+	list, _ := json.Marshal(w.Files) // cannot fail
+	return bytes.NewReader(list)
+}
+
+// Send sends the changed files to the nodes, where they wait for the deploy.
+func (d *Deliveries) Send(ctx context.Context) error {
+	for _, p := range d.pending {
+		r, w := io.Pipe()
+		packed := make(chan error, 1)
+		go func() {
+			err := p.path.Write(w, p.changed)
+			_ = w.CloseWithError(err)
+			packed <- err
+		}()
+		p.From = io.MultiReader(listOf(p.path), r)
+		_, err := d.Prepare(ctx, p.FilesRequest)
+		_ = r.Close()
+		if cause := <-packed; cause != nil && !errors.Is(cause, io.ErrClosedPipe) {
+			return api.Invalidf("cannot copy %s: %w", p.path.Source, cause)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,219 @@
+package volume
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
+	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/tree"
+	"piccolo.io/piccolo/topology"
+)
+
+// maxShared limits a request whose files go to several nodes, and so must be held in memory.
+const maxShared = 8 << 20
+
+// holder is a node with current files of a project path, and their directory there.
+type holder struct{ node, path string }
+
+func (s *server) holders(app, own string) (list []holder) {
+	for _, c := range s.copies() {
+		h := holder{c.Node, own}
+		if c.Old || c.key != app+":"+c.Path || !workload.PathWithin(c.Path, own) {
+			continue
+		}
+		if r, ok := s.disks.Of(c.key); ok && c.Disk != nil {
+			v, _ := r.Volume(c.key)
+			if c.Path != own {
+				continue
+			} else if v.Stage == disk.Settled || v.Stage == disk.Leaving {
+				h.path = r.Path(v)
+			}
+		}
+		if !slices.Contains(list, h) {
+			list = append(list, h)
+		}
+	}
+	return list
+}
+
+// standing returns the revision that an app runs or is changing to, or the zero App.
+func (s *server) standing(name string) workload.App {
+	for _, app := range s.Apps() {
+		if app.Name == name {
+			return app
+		}
+	}
+	return workload.App{}
+}
+
+// onHolders calls do for each node that has a project path, with the request's body.
+func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n transfer.Node, path string, d transfer.Delivery, body io.Reader) error) error {
+	d := transfer.Delivery{
+		ID: r.Delivery, From: from, Digest: r.Digest, Plain: workload.OwnPath(r.App, r.Name),
+		Overwrite: r.Conflicts == deploy.Overwrite, Keep: r.Conflicts == deploy.Keep,
+	}
+	holders, body := s.holders(r.App, d.Plain), func() io.Reader { return r.From }
+	if len(holders) > 1 {
+		all, err := io.ReadAll(io.LimitReader(r.From, maxShared+1))
+		if err != nil {
+			return err
+		} else if len(all) > maxShared {
+			return api.Invalidf("%s is on several nodes, so its changes may have at most %d MiB", d.Plain, maxShared>>20)
+		}
+		body = func() io.Reader { return bytes.NewReader(all) }
+	}
+	for _, h := range holders {
+		n, err := s.Cluster.Node(h.node)
+		if err != nil { // removed
+			continue
+		} else if n.Lost() {
+			return api.Unavailablef("cannot compare %s: its node %s is lost", d.Plain, n.Name).WithHint("deploy again when the node is back")
+		}
+		if err := topology.Understood([]topology.Node{n}, workload.DeliveryFormat, "edits of project files"); err != nil {
+			return err
+		}
+		if err := do(transfer.On(s.Host, n.ID), h.path, d, body()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compareFiles serves deploy.CompareFiles.
+func (s *server) compareFiles(ctx context.Context, p auth.Principal, r deploy.FilesRequest) (deploy.FilesComparison, error) {
+	if err := s.Fresh(ctx); err != nil {
+		return deploy.FilesComparison{}, err
+	}
+	if err := s.Cluster.MayReach(p, r.App); err != nil {
+		return deploy.FilesComparison{}, err
+	}
+	app, own := s.standing(r.App), workload.OwnPath(r.App, r.Name)
+	current, mounted := app.Deliveries()[r.Name]
+	kept := deploy.FilesComparison{Delivery: current, Secret: app.FirstContents(own)}
+	if _, removed := s.Cluster.App(r.App); removed == nil && app.Name == "" {
+		return kept, api.Unavailablef("app %s is being changed", r.App).WithHint("try again")
+	}
+	var nodes []transfer.Comparison
+	var err error
+	if current == "" {
+		err = topology.Understood(s.Cluster.Nodes(), workload.DeliveryFormat, "this")
+	}
+	if err == nil && (mounted || len(s.holders(r.App, own)) > 0) && auth.Authorize(p, auth.ContainersExec, auth.OfApp(r.App)) != nil {
+		err = &api.Error{
+			Kind: api.KindDenied, Err: auth.ErrDenied, Message: "delivering edits to " + own + " requires the right to exec",
+			Hint: "deploy as an administrator or as an operator with --exec; for a Git source, run `piccolo deploy --from` with --exec",
+		}
+	}
+	if err == nil {
+		err = s.onHolders(r, current, func(n transfer.Node, path string, d transfer.Delivery, body io.Reader) error {
+			c, err := n.Compare(ctx, path, d, body)
+			if c.Exists {
+				nodes = append(nodes, c)
+			}
+			return err
+		})
+	}
+	switch {
+	case err == nil:
+		out := decide(r, kept, nodes)
+		if app.Name == "" && len(nodes) == 0 {
+			out.Others = s.namesakes(p, r.Name)
+		}
+		return out, nil
+	case current == "" && r.Conflicts == "":
+		kept.Skipped = api.Classify(err).Message
+	case tree.DigestOf(current) != r.Digest:
+		return kept, err
+	}
+	return kept, nil
+}
+
+// namesakes returns, by app, the services that write or wrote to the given name in their app's own space.
+func (s *server) namesakes(p auth.Principal, name string) map[string][]string {
+	all := map[string][]string{}
+	add := func(app, path string, services ...string) {
+		if path == workload.OwnPath(app, name) && p.Sees(app) {
+			all[app] = slices.Compact(slices.Sorted(slices.Values(append(all[app], services...))))
+		}
+	}
+	for _, kept := range s.Manager().Paths() {
+		for _, k := range kept.Paths {
+			add(k.App, k.Path, k.Service)
+		}
+	}
+	for _, v := range s.places.All() {
+		add(v.App, v.Path, v.Services...)
+	}
+	return all
+}
+
+// decide combines the comparisons of the nodes that have a path. kept is the result if nothing is to be delivered.
+func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer.Comparison) deploy.FilesComparison {
+	out := deploy.FilesComparison{New: true, Prepare: true, Changed: tree.Tree{}, Conflicts: tree.Tree{}}
+	edited := tree.DigestOf(kept.Delivery) != r.Digest
+	if len(nodes) == 0 && edited {
+		return deploy.FilesComparison{New: true, Delivery: r.Digest}
+	}
+	due, unknown := edited && kept.Delivery != "", tree.Tree{}
+	for _, c := range nodes {
+		if !c.Known && len(c.Conflicts) > 0 && r.Conflicts == "" && (kept.Delivery == "" || !edited) {
+			if edited {
+				maps.Copy(unknown, c.Conflicts)
+			}
+			continue
+		}
+		maps.Copy(out.Changed, c.Changed)
+		maps.Copy(out.Conflicts, c.Conflicts)
+		switch {
+		case len(c.Conflicts) > 0:
+			due = true
+		case !c.Known:
+			kept.Prepare = true // records that the node has these files
+		case c.Current == kept.Delivery:
+			due = due || c.Digest != r.Digest
+		default: // the node has yet to get the app's delivery, or the app was removed
+			due = due || edited
+		}
+	}
+	if len(unknown) > 0 {
+		kept.Unknown, kept.Prepare = unknown, false
+		return kept
+	} else if !due {
+		return kept
+	}
+	if r.Conflicts == deploy.Keep {
+		maps.DeleteFunc(out.Changed, func(name string, _ tree.Entry) bool { return out.Conflicts.Has(name) && len(nodes) == 1 })
+	}
+	out.Delivery = r.Digest + "-" + strings.ToLower(rand.Text()[:6])
+	return out
+}
+
+// prepareFiles serves deploy.PrepareFiles.
+func (s *server) prepareFiles(ctx context.Context, p auth.Principal, r deploy.FilesRequest) error {
+	if err := s.Cluster.MayReach(p, r.App); err != nil {
+		return err
+	}
+	if err := s.Fresh(ctx); err != nil {
+		return err
+	}
+	from := s.standing(r.App).Deliveries()[r.Name]
+	if r.Delivery == r.Digest { // the files were just imported
+		from = r.Delivery
+	}
+	return s.onHolders(r, from, func(n transfer.Node, path string, d transfer.Delivery, body io.Reader) error {
+		if exists, err := n.Exists(ctx, transfer.Place{Path: path}); !exists {
+			return err
+		}
+		return n.Prepare(ctx, path, d, body)
+	})
+}

@@ -1,0 +1,428 @@
+package transfer
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/tree"
+)
+
+// maxListing limits a tree.Tree in JSON, and quickSize is the size from which a file's time stands for its content where a
+// wrong guess overwrites nothing.
+const maxListing, quickSize = 32 << 20, 1 << 20
+
+// version is what a node keeps about a delivery.
+type version struct {
+	Files tree.Tree `json:"files"`
+	// Overwrite and Keep are the conflicts that the user has resolved. Overwrite holds only once: Delivered is set
+	// when the next delivery follows.
+	Overwrite tree.Tree `json:"overwrite,omitempty"`
+	Keep      tree.Tree `json:"keep,omitempty"`
+	Delivered bool      `json:"delivered,omitempty"`
+	// Instead has the service's version of the paths that the next delivery has changed. A rollback returns to it.
+	Instead tree.Tree `json:"instead,omitempty"`
+}
+
+// project is a project path on this node, while a job has locked it.
+type project struct {
+	Delivery
+	record
+	ctx context.Context
+	// path has the files, and dir their record. known means that the record exists.
+	path, dir string
+	known     bool
+}
+
+// onProject runs a job for project files.
+func (j job) onProject(ctx context.Context, in io.Reader, out io.Writer) (skipped string, err error) {
+	p := &project{Delivery: j.Delivery, ctx: ctx, path: j.Place.Path, dir: j.Place.Path + recordSuffix}
+	if !workload.ValidDelivery(p.ID) || !workload.ValidDelivery(p.From) {
+		return "", api.Invalidf("invalid delivery")
+	}
+	parent, _, err := pin(filepath.Dir(p.path))
+	if err != nil {
+		return "", err
+	}
+	defer parent.Close()
+	if err := cmp.Or(unix.Flock(int(parent.Fd()), unix.LOCK_EX), p.open()); err != nil {
+		return "", err
+	}
+	if j.Do == doDeliver {
+		return p.deliver(in)
+	}
+	var files tree.Tree
+	listing := json.NewDecoder(io.LimitReader(in, maxListing))
+	if err := listing.Decode(&files); err != nil || files.Digest() != p.Delivery.Digest {
+		return "", api.Invalidf("the list of files is incomplete or invalid")
+	}
+	if j.Do == doPrepare {
+		return "", p.prepare(files, io.MultiReader(listing.Buffered(), in))
+	}
+	c, _, err := p.compare(files)
+	if err != nil {
+		return "", err
+	}
+	return "", json.NewEncoder(out).Encode(c)
+}
+
+// open reads the record, and undoes a delivery that was interrupted.
+func (p *project) open() error {
+	if p.record, p.known = readRecord(p.path); p.known {
+		return p.undo()
+	}
+	if r, ok := readRecord(p.Plain); ok { // the path has become a protected volume
+		v, err := (&project{dir: p.Plain + recordSuffix}).version(r.Current)
+		if err == nil {
+			return p.adopt(r.Current, v.Files)
+		}
+	}
+	if _, err := os.Lstat(p.path); err == nil && p.From == tree.Empty().Digest() { // the node has created the directory
+		return p.adopt(p.From, tree.Empty())
+	}
+	return nil
+}
+
+func (p *project) save() error { return p.write("record", p.record) }
+
+func (p *project) write(name string, value any) error {
+	text, err := json.Marshal(value)
+	if err = cmp.Or(err, os.MkdirAll(p.dir, 0o700)); err != nil {
+		return err
+	}
+	return disk.WriteFile(filepath.Join(p.dir, name), text)
+}
+
+func (p *project) version(id string) (v version, err error) {
+	text, err := os.ReadFile(filepath.Join(p.dir, "version-"+id))
+	return v, cmp.Or(err, json.Unmarshal(text, &v))
+}
+
+// put stores a version, and makes it the newest of the record. The caller must save that.
+func (p *project) put(id string, v version) error {
+	p.Versions = append(slices.DeleteFunc(p.Versions, func(o string) bool { return o == id }), id)
+	return p.write("version-"+id, v)
+}
+
+// adopt records files as the last delivery, without changing any. A wrong guess can hide an edit or cause a conflict, but
+// cannot overwrite anything: only a file that equals the project's former version is replaced.
+func (p *project) adopt(id string, files tree.Tree) error {
+	if err := p.put(id, version{Files: files, Delivered: true}); err != nil {
+		return err
+	}
+	p.Current, p.record.Digest, p.known = id, files.Digest(), true
+	return cmp.Or(p.save(), disk.SyncDir(filepath.Dir(p.dir)))
+}
+
+// compare also returns the files that count as delivered.
+func (p *project) compare(files tree.Tree) (c Comparison, base tree.Tree, err error) {
+	c = Comparison{Exists: true, Known: p.known, Current: p.Current, Digest: p.record.Digest, Changed: tree.Tree{}, Conflicts: tree.Tree{}}
+	if !p.known {
+		base = maps.Clone(files)
+		for name, e := range files {
+			if !matches(filepath.Join(p.path, name), e) {
+				base[name], c.Changed[name], c.Conflicts[name] = tree.Entry{Sum: tree.Unknown}, tree.Entry{}, tree.Entry{}
+			}
+		}
+		return c, base, nil
+	}
+	last, err := p.version(p.Current)
+	if err != nil {
+		return c, nil, err
+	}
+	changes, conflicts := p.states(last.Files, files).Plan()
+	for _, change := range changes {
+		c.Changed[change.Path] = tree.Entry{}
+	}
+	c.Conflicts = conflicts
+	return c, last.Files, nil
+}
+
+func (p *project) states(base, target tree.Tree) tree.States {
+	return tree.States{
+		Base: base, Target: target,
+		Node: func(name string) tree.Entry { return entryAt(filepath.Join(p.path, name), true) },
+		Written: func() bool {
+			seen := 0
+			return filepath.WalkDir(p.path, func(file string, _ fs.DirEntry, err error) error {
+				name, _ := filepath.Rel(p.path, file) // file is below path
+				if seen++; err != nil || !matches(file, base[name]) {
+					return fs.ErrExist
+				}
+				return nil
+			}) != nil || seen != len(base)
+		},
+	}
+}
+
+// errNoParent means that a path's parent is missing, or is not reached through directories alone.
+var errNoParent = fmt.Errorf("its directory was moved or replaced: %w", fs.ErrNotExist)
+
+// within calls do with a path for file that no container can redirect. do must not follow a link.
+func within(file string, do func(pinned string) error) error {
+	dir, pinned, err := pin(filepath.Dir(file))
+	if errors.As(err, new(*api.Error)) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+		return errNoParent
+	} else if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return do(filepath.Join(pinned, filepath.Base(file)))
+}
+
+// entryAt describes a file, which counts as changed if it cannot be read. Without read, a file's Sum is meaningless.
+func entryAt(file string, read bool) (e tree.Entry) {
+	err := within(file, func(pinned string) error {
+		info, err := os.Lstat(pinned)
+		if err != nil {
+			return err
+		}
+		link, _ := os.Readlink(pinned) // empty unless it is a link
+		h, err := tar.FileInfoHeader(info, link)
+		if err != nil {
+			return err
+		}
+		var content io.Reader = bytes.NewReader(nil)
+		if read && info.Mode().IsRegular() {
+			f, err := os.OpenFile(pinned, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+			content = f
+		}
+		e, err = tree.EntryOf(h, content)
+		return err
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		return tree.Entry{}
+	} else if err != nil {
+		return tree.Entry{Sum: "unreadable"}
+	}
+	return e
+}
+
+// matches reports whether a file has the content of e. It avoids reading large files.
+func matches(file string, e tree.Entry) bool {
+	if e.Size >= quickSize {
+		if quick := entryAt(file, false); quick.Size != e.Size || quick.Time == e.Time {
+			return quick.Size == e.Size
+		}
+	}
+	return e.Sum != "" && entryAt(file, true).Sum == e.Sum
+}
+
+// prepare stores a delivery with the user's consent to the conflicts that it has now.
+func (p *project) prepare(files tree.Tree, archive io.Reader) error {
+	c, base, err := p.compare(files)
+	if err == nil && !p.known {
+		err = p.adopt(p.From, base)
+	}
+	if err != nil || p.ID == p.From {
+		return err
+	}
+	v := version{Files: files}
+	switch {
+	case p.Overwrite:
+		v.Overwrite = c.Conflicts
+	case p.Keep:
+		v.Keep = c.Conflicts
+	case len(c.Conflicts) > 0:
+		return p.conflict(c.Conflicts)
+	}
+	if err := p.receive(files, archive); err != nil {
+		return err
+	}
+	if err := p.put(p.ID, v); err != nil {
+		return err
+	}
+	return p.prune()
+}
+
+func (p *project) conflict(files tree.Tree) error {
+	return api.Conflictf("the service has written to %s, and the project differs in %s: deploy with --overwrite-files or --keep-files",
+		cmp.Or(p.Plain, p.path), files.List(""))
+}
+
+// incoming returns the directory with the files that a delivery has brought.
+func (p *project) incoming(id string) string { return filepath.Join(p.dir, "incoming-"+id) }
+
+// receive unpacks the archive of the delivery, if it is not empty.
+func (p *project) receive(files tree.Tree, archive io.Reader) error {
+	buffered := bufio.NewReader(archive)
+	if _, err := buffered.Peek(1); err == io.EOF {
+		return nil
+	}
+	dir := p.incoming(p.ID)
+	into := dir
+	if files["."].Sum == tree.Dir {
+		into = filepath.Join(dir, filepath.Base(p.path))
+	}
+	if err := cmp.Or(os.RemoveAll(dir), os.MkdirAll(into, 0o700)); err != nil {
+		return err
+	}
+	if err := extract(p.ctx, into, buffered, Options{}); err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+	return p.sync()
+}
+
+func (p *project) sync() error {
+	dir, err := os.Open(p.dir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return os.NewSyscallError("sync "+p.dir, unix.Syncfs(int(dir.Fd())))
+}
+
+// listing returns the tree of a tar.gz archive, or nil if it is invalid or too large.
+func listing(archive []byte) tree.Tree {
+	plain, err := gzip.NewReader(bytes.NewReader(archive))
+	if err != nil {
+		return nil
+	}
+	files, entries := tree.Tree{}, tar.NewReader(io.LimitReader(plain, 2*workload.MaxDirectoryBytes))
+	for {
+		h, err := entries.Next()
+		if err == io.EOF {
+			return files
+		} else if err != nil || !filepath.IsLocal(h.Name) || h.Size > workload.MaxDirectoryBytes || files.Add(h, entries) != nil {
+			return nil
+		}
+	}
+}
+
+// deliver makes the delivery the current one. A failure stops the start of a new revision, but not that of an automatic
+// rollback, which has no other way out.
+func (p *project) deliver(in io.Reader) (skipped string, err error) {
+	archive, err := io.ReadAll(io.LimitReader(in, workload.MaxFileBytes))
+	if err != nil || p.known && p.Current == p.ID {
+		return "", err
+	}
+	files := listing(archive)
+	if files == nil || files.Digest() != tree.DigestOf(p.ID) { // the first contents of an earlier delivery
+		files, archive = nil, nil
+	}
+	if !p.known {
+		if files == nil {
+			return "", nil
+		}
+		return "", p.adopt(p.ID, files)
+	}
+	last, err := p.version(p.Current)
+	if err != nil {
+		return "", err
+	}
+	next, err := p.version(p.ID)
+	lost := err != nil && files == nil
+	switch {
+	case lost:
+		err = errors.New("this node does not have the files of the revision")
+	case err != nil:
+		next = version{Files: files}
+		fallthrough
+	default:
+		if err = p.receive(next.Files, bytes.NewReader(archive)); err == nil {
+			err = p.update(last, next)
+		}
+	}
+	if err == nil || !lost && p.Delivery.Revision >= p.record.Revision || len(p.Moves) > 0 {
+		return "", err
+	}
+	p.record.Revision = p.Delivery.Revision
+	return err.Error(), p.adopt(p.ID, last.Files)
+}
+
+// update changes the files from those of the last delivery to those of the next.
+func (p *project) update(last, next version) error {
+	s := p.states(last.Files, maps.Clone(next.Files))
+	maps.Copy(s.Target, next.Instead)
+	if s.Keep, s.Overwrite = next.Keep, next.Overwrite; next.Delivered { // a rollback undoes what the last delivery did
+		s.Keep, s.Overwrite, s.Allowed = tree.Tree{}, nil, last.Overwrite
+		maps.Copy(s.Keep, next.Keep)
+		maps.Copy(s.Keep, last.Keep)
+	}
+	last.Delivered, last.Instead = true, tree.Tree{}
+	s.Node = func(name string) tree.Entry {
+		e := entryAt(filepath.Join(p.path, name), true)
+		if e.Sum != last.Files[name].Sum {
+			last.Instead[name] = e
+		}
+		return e
+	}
+	changes, conflicts := s.Plan()
+	if len(conflicts) > 0 {
+		return p.conflict(conflicts)
+	}
+	for _, c := range changes {
+		if c.Have.Sum == tree.Dir && c.Want.Sum != "" { // it is replaced with all its contents
+			_ = filepath.WalkDir(filepath.Join(p.path, c.Path), func(file string, _ fs.DirEntry, _ error) error { // never fails
+				name, _ := filepath.Rel(p.path, file) // file is below path
+				s.Node(name)
+				return nil
+			})
+		}
+	}
+	moves, err := p.movesFor(changes, last.Files, next.Delivered)
+	if err != nil {
+		return err
+	}
+	if err := p.put(p.Current, last); err != nil {
+		return err
+	}
+	if err := p.commit(moves, next); err != nil {
+		return err
+	}
+	for _, c := range slices.Backward(changes) {
+		if c.Have.Sum == tree.Dir && c.Want.Sum == "" {
+			_ = within(filepath.Join(p.path, c.Path), unix.Rmdir) // it stays if the service has files in it
+		}
+	}
+	return nil
+}
+
+// commit makes the moves. The record that names the delivery also drops their journal, so a crash before that undoes them.
+func (p *project) commit(moves []move, next version) error {
+	p.Moves = moves
+	err := p.save()
+	for _, m := range moves {
+		if err == nil {
+			err = p.rename(m.From, m.To, m.Exchange)
+		}
+	}
+	if err == nil {
+		err = p.sync()
+	}
+	if err == nil {
+		err = p.put(p.ID, next)
+	}
+	before := p.record
+	if err == nil {
+		p.record = record{Current: p.ID, Digest: next.Files.Digest(), Revision: p.Delivery.Revision, Versions: p.Versions}
+		err = p.save()
+	}
+	if err != nil {
+		p.record = before
+		return errors.Join(err, p.undo())
+	}
+	_, _ = os.RemoveAll(p.incoming(p.ID)), p.prune() // later deliveries try again
+	return nil
+}

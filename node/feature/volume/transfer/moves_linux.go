@@ -1,0 +1,184 @@
+package transfer
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/tree"
+)
+
+const (
+	// The files that the last keptDeliveries deliveries have replaced are kept. Those of the last one are always kept, and the
+	// others up to keptBytes in all.
+	keptDeliveries, keptBytes = workload.RevisionsKept, 256 << 20
+	// keptIncoming limits the deliveries that wait for their revision.
+	keptIncoming = 3
+)
+
+// replaced returns the directories with replaced files, newest first.
+func (p *project) replaced() []string {
+	dirs := siblings(filepath.Join(p.dir, "replaced"), "-")
+	slices.Reverse(dirs)
+	return dirs
+}
+
+// movesFor returns the renames that make the changes. Whatever they displace ends up in a new directory of replaced files.
+// back prefers replaced files to the project's, because they have the owners and times that the service knew.
+func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (moves []move, err error) {
+	sources, number := p.replaced(), 0
+	if len(sources) > 0 {
+		number, _ = strconv.Atoi(strings.TrimPrefix(filepath.Base(sources[0]), "replaced-")) // 0 on error
+	}
+	if back {
+		sources = append(sources, p.incoming(p.ID))
+	} else {
+		sources = slices.Insert(sources, 0, p.incoming(p.ID))
+	}
+	parent, name := filepath.Split(p.path)
+	add := func(from, to string, inode uint64, exchange bool) {
+		moves = append(moves, move{[]byte(from[len(parent):]), []byte(to[len(parent):]), inode, exchange})
+	}
+	for n, c := range changes {
+		live, kept := filepath.Join(p.path, c.Path), filepath.Join(p.dir, fmt.Sprintf("replaced-%06d", number+1), name, c.Path)
+		source := live
+		if c.Want.Sum == "" && c.Have.Sum == tree.Dir {
+			continue
+		} else if c.Want.Sum != "" {
+			source, err = p.source(sources, n, c, base[c.Path])
+		}
+		if err == nil && c.Have.Sum != "" {
+			err = os.MkdirAll(filepath.Dir(kept), 0o700)
+		}
+		switch inode := inodeOf(source); {
+		case err != nil:
+			return nil, fmt.Errorf("deliver %s: %w", live, err)
+		case c.Want.Sum == "":
+			add(live, kept, inode, false)
+		case c.Have.Sum == "":
+			add(source, live, inode, false)
+		default: // the path always exists
+			add(source, kept, inode, false)
+			add(kept, live, inode, true)
+		}
+	}
+	return moves, nil
+}
+
+// source returns a file that can become c.Want. A file from the project gets the owner that the service gave its
+// predecessor, and also the mode unless the project has changed that.
+func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (string, error) {
+	if c.Want.Sum == tree.Dir {
+		dir := filepath.Join(p.incoming(p.ID), ".piccolo-"+strconv.Itoa(n))
+		return dir, cmp.Or(os.MkdirAll(dir, 0o700), os.Lchown(dir, c.Want.UID, c.Want.GID), unix.Chmod(dir, c.Want.Mode))
+	}
+	for _, dir := range dirs {
+		file := filepath.Join(dir, filepath.Base(p.path), c.Path)
+		found := entryAt(file, true)
+		if found.Sum != c.Want.Sum {
+			continue
+		}
+		mode, err := c.Want.Mode, error(nil)
+		if dir == p.incoming(p.ID) && c.Have.IsFile() {
+			if err = os.Lchown(file, c.Have.UID, c.Have.GID); was.Mode == mode {
+				mode = c.Have.Mode & 0o777
+			}
+		} else if found.Same(c.Want) {
+			return file, nil
+		}
+		if err == nil && found.IsFile() {
+			err = unix.Chmod(file, mode)
+		}
+		return file, err
+	}
+	return "", errors.New("this node no longer has that version of the file")
+}
+
+// inodeOf returns 0 if there is no such file.
+func inodeOf(file string) (inode uint64) {
+	_ = within(file, func(pinned string) error {
+		info, err := os.Lstat(pinned)
+		if err == nil {
+			inode = info.Sys().(*syscall.Stat_t).Ino
+		}
+		return err
+	})
+	return inode
+}
+
+func (p *project) abs(name []byte) string { return filepath.Join(filepath.Dir(p.path), string(name)) }
+
+// rename never replaces a file.
+func (p *project) rename(from, to []byte, exchange bool) error {
+	flags := uint(unix.RENAME_NOREPLACE)
+	if exchange {
+		flags = unix.RENAME_EXCHANGE
+	}
+	err := within(p.abs(from), func(from string) error {
+		return within(p.abs(to), func(to string) error { return unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, flags) })
+	})
+	if err != nil {
+		return fmt.Errorf("move %s to %s: %w", p.abs(from), p.abs(to), err)
+	}
+	return nil
+}
+
+// undo reverses the journal's moves that were made. It can be repeated after another crash.
+func (p *project) undo() error {
+	if len(p.Moves) == 0 {
+		return nil
+	}
+	for _, m := range slices.Backward(p.Moves) {
+		if inodeOf(p.abs(m.To)) != m.Inode {
+			continue
+		}
+		// If a running service has created or removed the file meanwhile, its change stays.
+		if err := p.rename(m.To, m.From, m.Exchange); err != nil && !errors.Is(err, fs.ErrExist) && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := p.sync(); err != nil {
+		return err
+	}
+	p.Moves = nil
+	return p.save()
+}
+
+// prune saves the record without its oldest versions, and deletes what is beyond the limits.
+func (p *project) prune() error {
+	var old []string
+	for n, id := range slices.Backward(slices.Clone(p.Versions)) {
+		if n < len(p.Versions)-keptIncoming {
+			old = append(old, p.incoming(id))
+		}
+	}
+	for excess := len(p.Versions) - 2*keptDeliveries; excess > 0; excess-- {
+		at := slices.IndexFunc(p.Versions, func(id string) bool { return id != p.Current })
+		old = append(old, filepath.Join(p.dir, "version-"+p.Versions[at]))
+		p.Versions = slices.Delete(p.Versions, at, at+1)
+	}
+	var size int64
+	for n, dir := range p.replaced() {
+		u, _ := stat(p.ctx, dir) // zero after an error
+		if size += u.Bytes; n >= keptDeliveries || n > 0 && size > keptBytes {
+			old = append(old, dir)
+		}
+	}
+	err := p.save()
+	for _, name := range old {
+		if err == nil {
+			err = os.RemoveAll(name)
+		}
+	}
+	return err
+}

@@ -1,0 +1,152 @@
+package compose
+
+import (
+	"archive/tar"
+	"bufio"
+	"cmp"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/tree"
+)
+
+// Writable is the project's version of a path that services write to.
+type Writable struct {
+	// Source is its path as in the Compose file, and Name its name in the app's own space.
+	Source, Name string
+	Files        tree.Tree
+	// Kept means that the cluster already has the path, and Imported that it is one of the Imports.
+	Kept, Imported bool
+	// Secret has all the files. Its Content is nil if they do not fit, or if the project lacks the path.
+	Secret File
+	files  archive
+}
+
+// Write writes a tar.gz archive with at least the changed files, or nothing if there are none.
+func (w Writable) Write(out io.Writer, changed tree.Tree) error {
+	if len(changed) == 0 {
+		return nil
+	} else if w.Secret.Content != nil || w.files.adjust == nil {
+		_, err := out.Write(w.Secret.Content)
+		return err
+	}
+	buffered := bufio.NewWriterSize(out, workload.MaxPiece)
+	compressed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
+	err := w.files.writeSome(compressed, func(h *tar.Header) bool {
+		_, ok := changed[h.Name]
+		return ok || h.Name == "." || w.Files["."].Sum != tree.Dir
+	})
+	if err != nil {
+		return err
+	}
+	return cmp.Or(compressed.Close(), buffered.Flush())
+}
+
+// Deliver sets the delivery that the mounts of a writable path name. If fresh is set, a new copy of the path is filled with
+// the project's files. Otherwise it is filled from the given secret, unless that is empty.
+func (r *Result) Deliver(w Writable, delivery string, fresh bool, secret string) {
+	if fresh && w.Secret.Content != nil {
+		if secret = w.Secret.Name; !slices.ContainsFunc(r.Files, func(f File) bool { return f.Kind == w.Secret.Kind && f.Name == secret }) {
+			r.Files = append(slices.Clip(r.Files), w.Secret)
+		}
+	}
+	r.App = r.App.Clone()
+	for n := range r.App.Services {
+		spec := &r.App.Services[n].Spec
+		if !setDelivery(spec, workload.OwnPath(r.App.Name, w.Name), delivery) || secret == "" {
+			continue
+		}
+		spec.Secrets = slices.DeleteFunc(spec.Secrets, func(u workload.SecretUse) bool { return u.Fills == w.Name })
+		spec.Secrets = append(spec.Secrets, workload.SecretUse{Name: secret, Fills: w.Name})
+		sortArchives(spec)
+	}
+}
+
+// setDelivery reports whether the spec mounts own or a part of it.
+func setDelivery(spec *workload.ContainerSpec, own, delivery string) (found bool) {
+	for n, m := range spec.Mounts {
+		if m.Type == workload.MountBind && workload.PathWithin(m.Source, own) {
+			spec.Mounts[n].Delivery, found = delivery, true
+		}
+	}
+	return found
+}
+
+// deliverySuffix follows the name of a path in the key of its delivery in x-piccolo.project_files.
+const deliverySuffix = "/delivery"
+
+// addWritable lists the files of a root. current means that the latest revision mounts it. It returns the name of the secret
+// with the first contents, if the root needs one, and adds that secret or an Import.
+func (s *service) addWritable(root string, current bool) (secret string, err error) {
+	own := workload.OwnPath(s.app.Name, ownName(root))
+	w := Writable{Source: written(root), Name: ownName(root), Files: tree.Empty(), Kept: current || slices.Contains(s.space.Paths, own)}
+	if _, err := s.folder.stat(filepath.Join(s.dir, root)); errors.Is(err, fs.ErrNotExist) {
+		if !w.Kept { // otherwise this copy of the project just lacks the path
+			s.writable = append(s.writable, w)
+		}
+		return "", nil
+	}
+	w.files = archive{s.dir, root, s.space.nested(root), s.ownership(root)}
+	content, err := w.files.secret()
+	var size int64
+	if err == nil {
+		w.Secret = File{Kind: workload.KindSecret, Name: s.archiveName(root), Own: true, Content: content, Source: w.Source}
+	} else if errors.Is(err, errTooLarge) && s.folder == "" && s.out.Mode != workload.ModeGlobal && s.out.Replicas == 1 {
+		size, err = w.files.importSize()
+	}
+	if err == nil {
+		w.Files, err = w.files.list()
+	}
+	switch {
+	case err != nil && w.Kept:
+		s.warnAt(fmt.Sprintf("edits of %s are not delivered: %v", w.Source, explainUpload(err)), "use `piccolo cp` to change its files", "volumes")
+		return "", nil
+	case err != nil:
+		return "", err
+	case w.Secret.Content != nil && !current:
+		secret = s.addUpload(w.Secret.Name, root, content)
+	case !w.Kept:
+		w.Imported, s.imports = true, append(s.imports, Import{w.Source, w.Name, s.out.Name, size, w.files})
+	}
+	s.writable = append(s.writable, w)
+	return secret, nil
+}
+
+// delivery returns the delivery that the latest revision with the path own names.
+func (sp *space) delivery(own string) string {
+	for _, s := range sp.Services {
+		for _, m := range s.Spec.Mounts {
+			if _, current := sp.Current[m.Source]; current && workload.PathWithin(m.Source, own) {
+				return m.Delivery
+			}
+		}
+	}
+	return ""
+}
+
+// describeDeliveries adds a spec's deliveries to x-piccolo.project_files.
+func describeDeliveries(spec workload.ContainerSpec, uploads doc) {
+	for _, m := range spec.Mounts {
+		if m.Delivery != "" {
+			parts := strings.Split(strings.TrimPrefix(m.Source, workload.AppsDir+"/"), "/")
+			uploads[path.Join(parts[min(1, len(parts)-1)], deliverySuffix)] = m.Delivery
+		}
+	}
+}
+
+// hasOwnName reports whether the app's name is independent of its directory's.
+func (p *project) hasOwnName() bool {
+	return p.explicit || p.env["COMPOSE_PROJECT_NAME"] != "" || slices.ContainsFunc(p.sources, func(s *source) bool {
+		return s.main && slices.ContainsFunc(s.docs, func(d *yaml.Node) bool { return entry(root(d), "name") != nil })
+	})
+}
