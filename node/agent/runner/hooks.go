@@ -71,7 +71,7 @@ func (w *Runner) saveHooks(r hookRecord) {
 func (w *Runner) sweepHooks() {
 	for id := range w.hooks {
 		has := func(u *unit) bool { return u.ctr != nil && u.ctr.ID == id || u.hint != nil && u.hint.ID == id }
-		if !w.planned || slices.ContainsFunc(w.order, has) {
+		if !w.planned || !w.seen || slices.ContainsFunc(w.order, has) {
 			continue
 		}
 		if delete(w.hooks, id); w.opts.HookDir != "" {
@@ -83,7 +83,7 @@ func (w *Runner) sweepHooks() {
 // hooksOfRun returns the record of the unit's running container, and whether it already described this run.
 func (w *Runner) hooksOfRun(u *unit) (r hookRecord, known bool) {
 	r = w.hooks[u.ctr.ID]
-	if known = r.Run.Equal(u.ctr.StartedAt); !known {
+	if known = r.Run.Equal(u.ctr.StartedAt) || u.ctr.StartedAt.IsZero(); !known { // zero if Podman cannot inspect the container
 		s := u.instance().Spec
 		r.Container, r.Run, r.PostStart, r.PreStop = u.ctr.ID, u.ctr.StartedAt, s.PostStart, s.PreStop
 	}

@@ -56,6 +56,8 @@ func (r *rig) restartDaemon(instances ...workload.Instance) {
 	}
 	r.start()
 	r.obey(instances...)
+	r.after(time.Millisecond)
+	r.post(context.Background(), r.survey) // a changed volume directory can cause one before the first snapshot
 }
 
 func (r *rig) wantCalls(prefix string, want int) {
