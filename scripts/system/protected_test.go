@@ -37,14 +37,21 @@ func startMirrored(t *testing.T, boards, masters int, volume string) *mirrored {
 }
 
 func startMirroredIn(t *testing.T, l *lab.Lab, masters int, volume string) *mirrored {
+	return startMirroredFrom(t, l, masters, volume, "")
+}
+
+// startMirroredFrom pulls the image from a registry, unless it is empty.
+func startMirroredFrom(t *testing.T, l *lab.Lab, masters int, volume, image string) *mirrored {
 	m := &mirrored{cluster: &cluster{Lab: l, t: t}, master: l.Board(1)}
 	hosts := &lab.Cluster{Script: l.Script}
 	for i, b := range l.Boards() {
 		hosts.Hosts = append(hosts.Hosts, l.Host(i+1, 0))
 		b.Do("systemctl", "is-system-running", "--wait")
 	}
-	m.db = postgres.Database{Lab: hosts, App: "shop"}
-	m.must(postgres.LoadImage(t.Context(), hosts, hosts.Hosts))
+	m.db = postgres.Database{Lab: hosts, App: "shop", From: image}
+	if image == "" {
+		m.must(postgres.LoadImage(t.Context(), hosts, hosts.Hosts))
+	}
 	m.master.Exec("piccolo", "init")
 	for _, b := range l.Boards()[1:] {
 		b.Exec(strings.Fields(m.master.Exec("piccolo", "token", "create"))[:5]...)

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -19,13 +20,13 @@ const (
 	startTimeout = 2 * time.Minute
 )
 
-// app takes the app's name, its placement constraints and the definition of its volume. Frequent checkpoints keep
+// app takes the app's name, its image, its placement constraints and the definition of its volume. Frequent checkpoints keep
 // recovery short, and let faults hit them.
 const app = `
 name: %s
 services:
   db:
-    image: ` + Image + `
+    image: %s
     network_mode: host
     stop_signal: SIGINT
     volumes: [data:/data]
@@ -52,6 +53,8 @@ volumes:
 type Database struct {
 	Lab *lab.Cluster
 	App string
+	// From replaces Image, for a copy of it in a registry.
+	From string
 }
 
 // LoadImage loads Image on the hosts.
@@ -87,7 +90,7 @@ func (d Database) Deploy(ctx context.Context, constraints, volume string) error 
 
 // Apply deploys the app without creating the tables.
 func (d Database) Apply(ctx context.Context, constraints, volume string) error {
-	file := strings.NewReader(fmt.Sprintf(app, d.App, constraints, volume))
+	file := strings.NewReader(fmt.Sprintf(app, d.App, cmp.Or(d.From, Image), constraints, volume))
 	_, err := d.Lab.Run(ctx, file, "exec", d.Lab.Hosts[0].Name, "--", "piccolo", "deploy", "-f", "-")
 	return err
 }
