@@ -86,6 +86,8 @@ type Container struct {
 	LogFile string `json:"-"`
 	// Networks lists the networks of a container with its own network namespace, sorted.
 	Networks []string `json:"-"`
+	// NetNS is the path of the namespace that Podman has connected to Networks, while the container runs.
+	NetNS string `json:"-"`
 	// Addresses lists the IPv4 addresses that Podman has assigned. On the host network, it is 127.0.0.1.
 	Addresses []netip.Addr `json:"-"`
 }
@@ -310,7 +312,8 @@ type inspected struct {
 			HostPort string `json:"HostPort"`
 		} `json:"Ports"`
 		// Networks are those of the container whose network this one shares, if any.
-		Networks map[string]struct{ IPAddress string }
+		Networks   map[string]struct{ IPAddress string }
+		SandboxKey string
 	} `json:"NetworkSettings"`
 }
 
@@ -347,7 +350,7 @@ func decodeInspect(body []byte) (Container, error) {
 	}
 	slices.Sort(c.Volumes)
 	if in.HostConfig.NetworkMode == "bridge" {
-		c.Networks = slices.Sorted(maps.Keys(in.NetworkSettings.Networks))
+		c.Networks, c.NetNS = slices.Sorted(maps.Keys(in.NetworkSettings.Networks)), in.NetworkSettings.SandboxKey
 	}
 	for inside, bindings := range in.NetworkSettings.Ports {
 		for _, b := range bindings {

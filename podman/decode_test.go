@@ -51,6 +51,9 @@ func TestRealAnswersOfBothVersions(t *testing.T) {
 			if len(web.Addresses) != 1 || web.Addresses[0].String() != "10.88.0.2" {
 				t.Errorf("addresses are %v", web.Addresses)
 			}
+			if !strings.HasPrefix(web.NetNS, "/run/netns/netns-") {
+				t.Errorf("the network namespace is %q", web.NetNS)
+			}
 			states := map[string]State{}
 			for _, r := range rows {
 				c := r.container()

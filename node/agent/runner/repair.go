@@ -11,7 +11,40 @@ func (w *Runner) Recreate(container, reason string) {
 	w.changed(func(in *inbox) { in.outdated = labelled(in.outdated, map[string]string{container: reason}) })
 }
 
-func (w *Runner) readOutdated(in inbox) {
+// Impair replaces the containers that cannot work because of one of the node's dependencies. reasons is keyed by
+// container ID. Their instances are reported as Unhealthy but not restarted, because the fault is the node's.
+func (w *Runner) Impair(dependency string, reasons map[string]string) {
+	w.changed(func(in *inbox) {
+		if in.impaired == nil {
+			in.impaired = map[string]map[string]string{}
+		}
+		in.impaired[dependency] = reasons
+	})
+}
+
+// showImpaired applies Impair to a status. The unit keeps its state, so that its checks continue.
+func (w *Runner) showImpaired(u *unit, s *workload.InstanceStatus) {
+	reason := ""
+	if s.State == workload.StateRunning || s.State == workload.StateHealthy {
+		for _, reasons := range w.impaired {
+			reason = max(reason, reasons[s.Container])
+		}
+	}
+	if impaired := reason != ""; impaired != u.impaired {
+		u.impaired, u.since = impaired, w.opts.Now()
+		s.Since = u.since
+	}
+	if u.impaired {
+		s.State = workload.StateUnhealthy
+		s.SetWhy(workload.Say(reason))
+	}
+}
+
+// readRepairs processes the calls of Recreate and Impair.
+func (w *Runner) readRepairs(in inbox) {
+	for dependency, reasons := range in.impaired {
+		w.impaired[dependency] = reasons
+	}
 	for _, u := range w.order {
 		if u.want != nil && u.ctr != nil && in.outdated[u.ctr.ID] != "" {
 			u.outdated = in.outdated[u.ctr.ID]

@@ -70,3 +70,22 @@ func TestOldCheckIsNotHealthy(t *testing.T) {
 		})
 	}
 }
+
+func TestImpaired(t *testing.T) {
+	run(t, func(r *rig) {
+		r.obey(instance("web", health(5*time.Second)))
+		r.after(time.Minute)
+		before := r.want("web", workload.StateHealthy, "")
+		r.Impair("mounts", map[string]string{before.Container: "its disk was unmounted"})
+		r.Impair("bridges", nil)
+		r.after(time.Minute)
+		if s := r.want("web", workload.StateUnhealthy, "its disk was unmounted"); !s.Since.After(before.Since) {
+			t.Errorf("it is unhealthy since %s", s.Since)
+		}
+		r.Impair("mounts", nil)
+		r.after(time.Second)
+		if s := r.want("web", workload.StateHealthy, ""); s.Restarts != 0 || s.Container != before.Container {
+			t.Errorf("it was restarted: %+v", s)
+		}
+	})
+}

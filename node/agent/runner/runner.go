@@ -149,6 +149,8 @@ type Runner struct {
 	now             time.Duration
 	next            time.Duration // earliest deadline, or 0 for none
 	turns           int           // counts unit state changes
+	// impaired holds the reasons passed to Impair, by dependency and container ID.
+	impaired map[string]map[string]string
 	// imagesChecked records when each image was last verified.
 	imagesChecked map[string]time.Duration
 	// surveying means that volumes and networks are being listed, and surveyAgain that they may have changed since.
@@ -190,6 +192,8 @@ type inbox struct {
 	networks, volumes bool
 	// outdated holds the reasons passed to Recreate, by container ID.
 	outdated map[string]string
+	// impaired holds the arguments of Impair.
+	impaired map[string]map[string]string
 }
 
 // New returns a Runner without starting it. Options.Cluster is required, or the Runner would claim unmanaged
@@ -205,6 +209,7 @@ func New(o Options) (*Runner, error) {
 		opts: o, id: rand.Text(), unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
 		pulls: semaphore.NewWeighted(maxPulls), starts: semaphore.NewWeighted(maxStarts), stops: semaphore.NewWeighted(maxStops),
 		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects), shares: o.Paths.Shares(),
+		impaired: map[string]map[string]string{},
 	}
 	w.hooks = loadHooks(o)
 	w.anonymous.Store(new(o.Anonymous))
@@ -375,7 +380,7 @@ func (w *Runner) read() {
 		w.plan(in.plan)
 	}
 	w.readLocal(in)
-	w.readOutdated(in)
+	w.readRepairs(in)
 	w.jobs = append(w.jobs, in.jobs...)
 	if in.enabled != nil {
 		w.enabled = in.enabled

@@ -38,6 +38,8 @@ type unit struct {
 	suspect bool
 	// outdated is the reason for recreating an intact container, or empty.
 	outdated string
+	// impaired means that the last status was Unhealthy because of Impair.
+	impaired bool
 	// noted is the ID of the last container whose anonymous volumes were recorded.
 	noted string
 	// placeAt is when checkDNSAddresses runs next.
@@ -254,6 +256,7 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 	if i.Gate == workload.GateJob { // see examine
 		s.HealthyWithin = new(topology.Duration)
 	}
+	w.showImpaired(u, &s)
 	w.hideRun(u, &s)
 	return s
 }

@@ -64,6 +64,8 @@ type Fault struct {
 	Found, Did string
 	// Repair is nil if only the administrator may undo the change.
 	Repair func(context.Context) error
+	// Containers lists the IDs of those that cannot work until it is repaired.
+	Containers []string
 }
 
 // errPostponed is returned by a repair that waits for other software to finish. It raises no alert.
@@ -112,7 +114,9 @@ type Options struct {
 	// Event records a repair.
 	Event func(dependency, message string)
 	// Warn raises an alert, or clears it if message is empty.
-	Warn   func(kind, message, hint string)
+	Warn func(kind, message, hint string)
+	// Impair replaces the containers that cannot work because of a dependency. reasons is keyed by container ID.
+	Impair func(dependency string, reasons map[string]string)
 	Logger *slog.Logger
 }
 
@@ -130,6 +134,7 @@ type row struct {
 	failure   error     // of the last repair
 	notBefore time.Time // of the next repair
 	pause     backoff.ExponentialBackOff
+	impairs   bool // the last call of Impair named a container
 	// repairs counts the repairs that followed each other within contestedGap. The last was at repaired, for undone.
 	repairs  int
 	repaired time.Time
@@ -198,7 +203,10 @@ func (r *row) step(ctx context.Context) time.Duration {
 		r.opts.Logger.Debug("cannot check a dependency", "dependency", r.Name, "error", err)
 		return interval
 	case len(faults) == 0:
+		r.impair(nil)
 		return r.intact()
+	case !r.since.IsZero(): // the first repair has not helped
+		r.impair(faults)
 	}
 	r.since = cmp.Or(r.since, time.Now())
 	if !time.Now().Before(r.notBefore) {
@@ -237,6 +245,20 @@ func (r *row) repair(ctx context.Context, faults []Fault) error {
 		r.tried = tried
 	}
 	return failure
+}
+
+// impair reports the containers that the faults affect.
+func (r *row) impair(faults []Fault) {
+	reasons := map[string]string{}
+	for _, f := range faults {
+		for _, id := range f.Containers {
+			reasons[id] = f.Found
+		}
+	}
+	if r.impairs || len(reasons) > 0 {
+		r.opts.Impair(r.Name, reasons)
+	}
+	r.impairs = len(reasons) > 0
 }
 
 // alert reports faults that have outlasted their repair.

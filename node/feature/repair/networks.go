@@ -31,6 +31,13 @@ func (n bridge) managed() bool {
 	return podmanBridge.MatchString(n.Interface) && n.Options["vrf"] == "" && n.Options["mode"] != "unmanaged"
 }
 
+func (n bridge) ids() (ids []string) {
+	for _, c := range n.containers {
+		ids = append(ids, c.ID)
+	}
+	return ids
+}
+
 // bridgesOf returns the bridges in use. complete is false if a container is on a network that is not listed.
 func bridgesOf(containers []podman.Container, networks []podman.Network) (used []bridge, complete bool) {
 	complete = true
@@ -124,9 +131,9 @@ func checkBridges(used []bridge) (faults []Fault, _ error) {
 			}
 		}
 		if found := links.BridgeFault(n.Interface, gateways); found != "" && n.managed() {
-			faults = append(faults, Fault{"bridge " + n.Interface + " " + found, "restored the bridge", func(context.Context) error {
+			faults = append(faults, Fault{Found: "bridge " + n.Interface + " " + found, Did: "restored the bridge", Repair: func(context.Context) error {
 				return netmon.RestoreBridge(n.Interface, gateways)
-			}})
+			}, Containers: n.ids()})
 		}
 	}
 	return faults, nil
@@ -143,14 +150,14 @@ func (b *Board) checkLinks(used []bridge) (faults []Fault, _ error) {
 	listed := map[string]bool{}
 	for _, n := range used {
 		for _, c := range n.containers {
-			if !listed[c.ID] && links.Detached(c.PID, n.Interface) {
+			if !listed[c.ID] && links.Detached(c.NetNS, n.Interface) {
 				listed[c.ID] = true
-				faults = append(faults, Fault{c.Name + " lost its link to bridge " + n.Interface, "reconnected the container", func(ctx context.Context) error {
-					if links.Reattach(c.PID, n.Interface) { // a network manager could take a new interface again
+				faults = append(faults, Fault{Found: c.Name + " lost its link to bridge " + n.Interface, Did: "reconnected the container", Repair: func(ctx context.Context) error {
+					if links.Reattach(c.NetNS, n.Interface) { // a network manager could take a new interface again
 						return nil
 					}
 					return b.reload(c.ID)(ctx)
-				}})
+				}, Containers: []string{c.ID}})
 			}
 		}
 	}
@@ -180,7 +187,7 @@ func (b *Board) checkResolver(used []bridge) ([]Fault, error) {
 	}
 	for _, n := range used {
 		if _, err := os.Stat(filepath.Join(resolverDir, n.Name)); err == nil {
-			return []Fault{{"Podman's DNS server aardvark-dns has exited", "started it", b.reload(n.containers[0].ID)}}, nil
+			return []Fault{{Found: "Podman's DNS server aardvark-dns has exited", Did: "started it", Repair: b.reload(n.containers[0].ID)}}, nil
 		}
 	}
 	return nil, nil
@@ -207,7 +214,7 @@ func (b *Board) checkPodmanRules(context.Context) ([]Fault, error) {
 	if restored == nil {
 		return nil, nil
 	}
-	return []Fault{{"Podman's firewall rules were removed", "restored them", func(ctx context.Context) error {
+	return []Fault{{Found: "Podman's firewall rules were removed", Did: "restored them", Repair: func(ctx context.Context) error {
 		err := b.reload()(ctx)
 		if err == nil {
 			b.rulesLost.Store(nil)

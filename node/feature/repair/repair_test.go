@@ -32,6 +32,7 @@ type rig struct {
 	checks, repairs int
 	events          []string
 	alert           string
+	impaired        []string // the reason of each call of Impair
 }
 
 func run(t *testing.T, test func(*rig)) {
@@ -41,6 +42,9 @@ func run(t *testing.T, test func(*rig)) {
 			Table: []Dependency{{Name: "link", On: Links, Settles: true, Check: r.check}}, Logger: slog.New(slog.DiscardHandler),
 			Event: func(_, message string) { r.edit(func() { r.events = append(r.events, message) }) },
 			Warn:  func(_, message, _ string) { r.edit(func() { r.alert = message }) },
+			Impair: func(_ string, reasons map[string]string) {
+				r.edit(func() { r.impaired = append(r.impaired, reasons["web"]) })
+			},
 		})
 		go func() { _ = r.Run(t.Context()) }()
 		r.after(time.Minute, 0, "")
@@ -57,10 +61,10 @@ func (r *rig) edit(f func()) {
 func (r *rig) check(context.Context) (faults []Fault, _ error) {
 	r.edit(func() {
 		if r.checks++; r.broken {
-			faults = []Fault{{"the link is down", "set it up", func(context.Context) (err error) {
+			faults = []Fault{{Found: "the link is down", Did: "set it up", Repair: func(context.Context) (err error) {
 				r.edit(func() { r.repairs, r.broken, err = r.repairs+1, r.failure != nil, r.failure })
 				return err
-			}}}
+			}, Containers: []string{"web"}}}
 		}
 	})
 	return faults, nil
@@ -121,6 +125,28 @@ func TestFailedRepair(t *testing.T) {
 			}
 		})
 		r.after(time.Minute, 1, "")
+	})
+}
+
+func TestLastingFaultImpairs(t *testing.T) {
+	run(t, func(r *rig) {
+		want := func(reasons ...string) {
+			t.Helper()
+			r.edit(func() {
+				if got := slices.Compact(slices.Clone(r.impaired)); !slices.Equal(got, reasons) {
+					t.Errorf("got %q, want %q", got, reasons)
+				}
+			})
+		}
+		r.change(nil)
+		r.after(time.Minute, 1, "")
+		want()
+		r.change(errors.New("denied"))
+		r.after(interval/2, 1, "")
+		want("the link is down")
+		r.edit(func() { r.failure = nil })
+		r.after(time.Minute, 2, "")
+		want("the link is down", "")
 	})
 }
 

@@ -70,7 +70,7 @@ func (b *Board) checkSettings(used []bridge) ([]Fault, error) {
 		return nil, nil
 	}
 	s := wanted[at]
-	return []Fault{{strings.ReplaceAll(s.name, "/", ".") + " was changed", "set it to " + s.value, func(context.Context) error {
+	return []Fault{{Found: strings.ReplaceAll(s.name, "/", ".") + " was changed", Did: "set it to " + s.value, Repair: func(context.Context) error {
 		return write(b.Start, wanted[at:]...)
 	}}}, nil
 }

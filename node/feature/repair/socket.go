@@ -42,9 +42,9 @@ func socketFaults(load, active string, exists bool, restart func(context.Context
 	case load != "loaded": // PodmanDown reports a Podman that is not installed
 		return nil
 	case stopped:
-		return []Fault{{socketUnit + " was stopped", "started it", restart}}
+		return []Fault{{Found: socketUnit + " was stopped", Did: "started it", Repair: restart}}
 	case active == "active" && !exists:
-		return []Fault{{config.DefaultPodmanSocket + " was deleted", "restarted " + socketUnit, restart}}
+		return []Fault{{Found: config.DefaultPodmanSocket + " was deleted", Did: "restarted " + socketUnit, Repair: restart}}
 	}
 	return nil
 }

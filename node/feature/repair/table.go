@@ -76,7 +76,7 @@ func (b *Board) restoring(altered func(context.Context) (string, error)) func(co
 		if found == "" {
 			return nil, err
 		}
-		return []Fault{{found, "set up the cluster network again", b.Network.Restore}}, nil
+		return []Fault{{Found: found, Did: "set up the cluster network again", Repair: b.Network.Restore}}, nil
 	}
 }
 
@@ -88,7 +88,7 @@ func (b *Board) checkFirewalls(context.Context) ([]Fault, error) {
 	if len(forward)+len(input) == 0 {
 		return nil, err
 	}
-	return []Fault{{"another firewall drops container traffic in " + strings.Join(append(forward, input...), ", "), "added rules that accept it", network.Open}}, nil
+	return []Fault{{Found: "another firewall drops container traffic in " + strings.Join(append(forward, input...), ", "), Did: "added rules that accept it", Repair: network.Open}}, nil
 }
 
 func (b *Board) checkMounts(context.Context) (faults []Fault, _ error) {
@@ -96,11 +96,12 @@ func (b *Board) checkMounts(context.Context) (faults []Fault, _ error) {
 	for _, m := range stale {
 		f := Fault{Found: m.Point + " was unmounted while " + m.Instance + " uses it"}
 		if m.Returned {
-			f = Fault{m.Point + " was mounted again under " + m.Instance, "recreated the container", func(context.Context) error {
+			f = Fault{Found: m.Point + " was mounted again under " + m.Instance, Did: "recreated the container", Repair: func(context.Context) error {
 				b.Agent.Runner().Recreate(m.Container, m.Point+" was mounted again; recreating the container")
 				return nil
 			}}
 		}
+		f.Containers = []string{m.Container}
 		faults = append(faults, f)
 	}
 	return faults, err

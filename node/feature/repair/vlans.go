@@ -39,14 +39,16 @@ func (b *Board) checkVLANs(context.Context) (faults []Fault, _ error) {
 	for name, ids := range used {
 		switch exists, up := links.State(name); {
 		case !exists: // the containers' interfaces were removed with it
-			faults = append(faults, Fault{"VLAN " + name + " was removed", "created it and reconnected its containers", func(ctx context.Context) error {
+			faults = append(faults, Fault{Found: "VLAN " + name + " was removed", Did: "created it and reconnected its containers", Repair: func(ctx context.Context) error {
 				if err := netmon.EnsureVLAN(name); err != nil {
 					return err
 				}
 				return b.reload(ids...)(ctx)
-			}})
+			}, Containers: ids})
 		case !up:
-			faults = append(faults, Fault{"VLAN " + name + " was set down", "set it up", func(context.Context) error { return netmon.EnsureVLAN(name) }})
+			faults = append(faults, Fault{Found: "VLAN " + name + " was set down", Did: "set it up", Repair: func(context.Context) error {
+				return netmon.EnsureVLAN(name)
+			}, Containers: ids})
 		}
 	}
 	return faults, nil

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"syscall"
 
@@ -121,9 +122,20 @@ func (l Links) BridgeFault(name string, gateways []netip.Prefix) string {
 	return ""
 }
 
-// Detached reports whether a process is running and its network namespace has no working port on a bridge.
-func (l Links) Detached(pid int, bridge string) bool {
-	namespace, err := netlink.GetNetNsIdByPid(pid)
+// namespaceID returns the ID by which links refer to the network namespace at a path. It is negative if none ever has.
+func namespaceID(path string) (int, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	return netlink.GetNetNsIdByFd(int(f.Fd()))
+}
+
+// Detached reports whether the network namespace at a path exists and has no working port on a bridge. It takes no
+// process, because a container's process can move to a namespace of its own.
+func (l Links) Detached(path, bridge string) bool {
+	namespace, err := namespaceID(path)
 	index, _ := l.index(bridge)
 	return err == nil && !slices.ContainsFunc(l.links, func(link netlink.Link) bool {
 		a := link.Attrs()
@@ -131,10 +143,10 @@ func (l Links) Detached(pid int, bridge string) bool {
 	})
 }
 
-// Reattach puts the loose interface of a process's network namespace back on a bridge, and sets it up. It reports
+// Reattach puts the loose interface of the network namespace at a path back on a bridge, and sets it up. It reports
 // false if the bridge or the interface is gone, or if several interfaces are loose.
-func (l Links) Reattach(pid int, bridge string) bool {
-	namespace, err := netlink.GetNetNsIdByPid(pid)
+func (l Links) Reattach(path, bridge string) bool {
+	namespace, err := namespaceID(path)
 	index, _ := l.index(bridge)
 	loose := slices.DeleteFunc(slices.Clone(l.links), func(link netlink.Link) bool {
 		a := link.Attrs()

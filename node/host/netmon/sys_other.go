@@ -43,5 +43,5 @@ func (Links) State(string) (exists, up bool)            { return false, false }
 func (Links) HasAddress(string, netip.Prefix) bool      { return false }
 func (Links) HasRoute(string, netip.Prefix) bool        { return false }
 func (Links) BridgeFault(string, []netip.Prefix) string { return "" }
-func (Links) Detached(int, string) bool                 { return false }
-func (Links) Reattach(int, string) bool                 { return false }
+func (Links) Detached(string, string) bool              { return false }
+func (Links) Reattach(string, string) bool              { return false }
