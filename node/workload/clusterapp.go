@@ -85,6 +85,10 @@ type ClusterAppState struct {
 	Current bool `json:"current"`
 	// State is empty if the child does not run the app.
 	State AppState `json:"state,omitempty"`
+	// Down reports that every service is down.
+	Down bool `json:"down,omitempty"`
+	// Failing reports that the app keeps failing although its instances are ready now.
+	Failing bool `json:"failing,omitempty"`
 	// Reason explains why the app is not in its desired state.
 	Reason string `json:"reason,omitempty"`
 	// ReasonMarks locates the parts of Reason that some users may not see.

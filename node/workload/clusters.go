@@ -84,12 +84,21 @@ type NodeSummary struct {
 type AppSummary struct {
 	Name  string   `json:"name"`
 	State AppState `json:"state"`
+	// Down reports that every service is down.
+	Down bool `json:"down,omitempty"`
+	// Failing reports that the app keeps failing although its instances are ready now.
+	Failing bool `json:"failing,omitempty"`
 	// Reason explains why the app is not in its desired state.
 	Reason string `json:"reason,omitempty"`
 	// ReasonMarks locates the parts of Reason that some users may not see.
 	ReasonMarks Marks `json:"reason_marks,omitempty"`
 	// Own means that the desired revision did not come from the parent.
 	Own bool `json:"own,omitempty"`
+}
+
+// Word returns the state to display, like AppStatus.Word.
+func (s AppSummary) Word() string {
+	return AppStatus{State: s.State, Down: s.Down, Failing: s.Failing}.Word()
 }
 
 // AlertSummary describes an alert in a ClusterSummary.

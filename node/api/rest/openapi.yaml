@@ -2577,6 +2577,8 @@ components:
       additionalProperties: false
       description: Describes an app in a ClusterSummary.
       properties:
+        down: {description: '`down` reports that every service is down.', type: boolean}
+        failing: {description: '`failing` reports that the app keeps failing although its instances are ready now.', type: boolean}
         name: {type: string}
         own: {description: '`own` means that the desired revision did not come from the parent.', type: boolean}
         reason: {description: '`reason` explains why the app is not in its desired state.', type: string}
@@ -2811,6 +2813,8 @@ components:
       properties:
         cluster: {type: string}
         current: {description: '`current` reports whether the child has the latest revision.', type: boolean}
+        down: {description: '`down` reports that every service is down.', type: boolean}
+        failing: {description: '`failing` reports that the app keeps failing although its instances are ready now.', type: boolean}
         reason: {description: '`reason` explains why the app is not in its desired state.', type: string}
         reason_marks: {description: '`reason_marks` locates the parts of `reason` that some users may not see.', type: string}
         state: {description: '`state` is empty if the child does not run the app.', type: string}

@@ -62,7 +62,7 @@ func (m *manager) appState(a clusterApp, c workload.ChildCluster) workload.Clust
 	has, given := c.Summary.ParentApps[a.App.Name]
 	st.Current = given && !a.Revision.After(has)
 	there, runs := appOf(c.Summary, a.App.Name)
-	st.State = there.State
+	st.State, st.Down, st.Failing = there.State, there.Down, there.Failing
 	switch last := m.attempt(c.ID, a.App.Name); {
 	case st.Current && !runs:
 		st.Reason = "the app was removed on the child cluster"

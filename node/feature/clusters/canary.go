@@ -41,6 +41,8 @@ func (m *manager) newTrial(app string) *trial {
 	return &trial{}
 }
 
+func healthy(a workload.AppSummary) bool { return a.State == workload.AppRunning && !a.Failing }
+
 // nextTrial returns the state of an update's trial, given the children that may receive the update.
 func nextTrial(a clusterApp, children []workload.ChildCluster) trial {
 	t, name := *a.Trial, a.App.Name
@@ -56,14 +58,14 @@ func nextTrial(a clusterApp, children []workload.ChildCluster) trial {
 		switch {
 		case anyLabeled && !labeled(c), keeps(c.Summary, name) != "", current && !runs:
 		case c.ID == t.Canary:
-			t.Passed = current && app.State == workload.AppRunning
+			t.Passed = current && healthy(app)
 			if current && slices.Contains([]workload.AppState{workload.AppRollingBack, workload.AppRolledBack, workload.AppPaused}, app.State) {
 				t.FailedOn = c.Name
 			}
 			return t
 		case c.Connected:
 			// Where the app is already unhealthy, the update could fail for another reason.
-			if other, _ := appOf(best.Summary, name); best.ID == "" || other.State != workload.AppRunning && app.State == workload.AppRunning {
+			if other, _ := appOf(best.Summary, name); best.ID == "" || !healthy(other) && healthy(app) {
 				best = c
 			}
 		}

@@ -67,6 +67,8 @@ func TestNextTrial(t *testing.T) {
 	a, b := child("a", older, workload.AppRunning), child("b", older, workload.AppRunning)
 	away, labeled, removed := a, b, child("a", newest, "")
 	away.Connected, labeled.Labels, removed.Summary.Apps = false, map[string]string{canaryLabel: "true"}, nil
+	failing := child("a", newest, workload.AppRunning)
+	failing.Summary.Apps[0].Failing = true
 	onA, onB, failed := trial{Canary: "a"}, trial{Canary: "b"}, trial{Canary: "a", FailedOn: "a"}
 	for _, c := range []struct {
 		name     string
@@ -87,6 +89,7 @@ func TestNextTrial(t *testing.T) {
 		{"removed there", onA, children{removed, b}, onB},
 		{"no longer matches", onA, children{b}, onB},
 		{"running", onA, children{child("a", newest, workload.AppRunning), b}, trial{Canary: "a", Passed: true}},
+		{"between two crashes", onA, children{failing, b}, onA},
 		{"rolled back", onA, children{child("a", newest, workload.AppRolledBack), b}, failed},
 		{"paused", onA, children{child("a", newest, workload.AppPaused), b}, failed},
 		{"repaired locally", failed, children{child("a", newest, workload.AppRunning), b}, failed},

@@ -158,7 +158,7 @@ func runShow(ctx context.Context, c op.Doer, name string) (op.Output, error) {
 	}
 	apps := op.Output{Columns: []string{"APP", "STATE"}}
 	for _, a := range child.Summary.Apps {
-		apps.Rows = append(apps.Rows, []any{a.Name, string(a.State)})
+		apps.Rows = append(apps.Rows, []any{a.Name, a.Word()})
 	}
 	active := op.Output{Columns: []string{"SEVERITY", "NODE", "ALERT", "AGE"}}
 	for _, a := range child.Summary.Alerts {
@@ -188,7 +188,8 @@ func AppTable(list ...workload.ClusterAppStatus) op.Output {
 			case c.State != "":
 				revision = "older"
 			}
-			out.Rows = append(out.Rows, []any{s.Name, workload.SelectorText(s.Selector), c.Cluster, revision, string(c.State), c.Reason})
+			state := workload.AppSummary{State: c.State, Down: c.Down, Failing: c.Failing}.Word()
+			out.Rows = append(out.Rows, []any{s.Name, workload.SelectorText(s.Selector), c.Cluster, revision, state, c.Reason})
 		}
 	}
 	return out

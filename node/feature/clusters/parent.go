@@ -313,7 +313,10 @@ func (m *manager) status() workload.ClusterSummary {
 	}
 	for _, a := range m.h.Manager().Apps() {
 		_, wanted, err := m.h.Manager().App(a.Name)
-		s.Apps = append(s.Apps, workload.AppSummary{Name: a.Name, State: a.State, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks, Own: err == nil && wanted.Parent != p.Value.ID})
+		s.Apps = append(s.Apps, workload.AppSummary{
+			Name: a.Name, State: a.State, Down: a.Down, Failing: a.Failing, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks,
+			Own: err == nil && wanted.Parent != p.Value.ID,
+		})
 	}
 	alerts := m.h.Cluster.Alerts()
 	lean.SortStableFunc(alerts, func(a, b workload.Alert) int { return b.Severity.Rank() - a.Severity.Rank() })

@@ -1,5 +1,5 @@
 import { useCluster, useLoad, useSession } from '../state.js';
-import { count, Facts, html, link, Loading, Page, Problem, Section, State, Table, Time, useLayoutEffect, useRef, useState, useStyle, useTick, Words } from '../ui.js';
+import { appState, count, Facts, html, link, Loading, Page, Problem, Section, State, Table, Time, useLayoutEffect, useRef, useState, useStyle, useTick, Words } from '../ui.js';
 import { isDegraded, isLost, NodeLink, roleOf, siteOf, statusOf, toneOfNode, useNodes } from '../boards.js';
 import { arc, cardHeight, layout } from './topology-layout.js';
 
@@ -167,7 +167,7 @@ function Child({ child }) {
       <${Section} title="Nodes"><${Table} caption="Nodes of the child cluster" rows=${nodes} columns=${[
         name, { title: 'Role', cell: (n) => n.role }, { title: 'State', cell: (n) => html`<${State} value=${n.status} />` }]} /><//>
       <${Section} title="Apps"><${Table} caption="Apps of the child cluster" rows=${apps} columns=${[
-        name, { title: 'State', cell: (a) => html`<${State} value=${a.state} /><small>${a.reason}</small>` }]} /><//>
+        name, { title: 'State', cell: (a) => html`<${State} value=${appState(a)} /><small>${a.reason}</small>` }]} /><//>
       <${Section} title="Alerts"><${Table} caption="Most severe alerts of the child cluster" rows=${alerts} columns=${[
         { title: 'Severity', cell: (a) => html`<${State} value=${a.severity} />` },
         { title: 'Message', cell: (a) => `${a.node || 'cluster'}: ${a.message}` },
