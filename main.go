@@ -29,6 +29,7 @@ func main() { os.Exit(run()) }
 func run() int {
 	// Memory profiles are never served, and the profiling table grows to 1.5 MB.
 	runtime.MemProfileRate = 0
+	cli.ResolveLocalNames()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	// Restore the default handlers, so that a second signal terminates the process. The delay lets the command remove its

@@ -173,7 +173,7 @@ func Classify(err error) *Error {
 	e := classify(err)
 	if dns, ok := errors.AsType[*net.DNSError](err); ok && e.Hint == "" && strings.HasSuffix(strings.TrimSuffix(dns.Name, "."), ".local") {
 		local := *e
-		return local.WithHint("piccolo does not resolve .local names by mDNS: use the IP address, or a name from DNS or /etc/hosts")
+		return local.WithHint(".local names need Avahi for mDNS on the machine that looks them up: install avahi-daemon there, or use the IP address")
 	}
 	return e
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"os"
 	"runtime"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/host/avahi"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/topology"
 )
@@ -82,6 +84,9 @@ type app struct {
 func Run(ctx context.Context, args []string, s Streams, env Environment) int {
 	return newApp(s, env).run(ctx, args)
 }
+
+// ResolveLocalNames makes the whole process resolve .local names, as the machine's other programs do. Call it before Run.
+func ResolveLocalNames() { net.DefaultResolver.Dial = avahi.Dial(avahi.Socket) }
 
 func newApp(s Streams, env Environment) *app {
 	if env.All == nil {
