@@ -61,9 +61,15 @@ func newLaptop(t *testing.T, bases ...string) *laptop { return newLaptopWith(t, 
 
 // newLaptopWith also sets the size of the data disks, unless it is 0.
 func newLaptopWith(t *testing.T, dataMB int, bases ...string) *laptop {
-	l := &laptop{Lab: lab.Up(t, 1, lab.Options{Base: bases[0] + "-ssh", DataMB: dataMB}), t: t, home: t.TempDir()}
+	options := func(base string) lab.Options {
+		if base == "bookworm" || base == "trixie" {
+			base += "-ssh"
+		}
+		return lab.Options{Base: base, DataMB: dataMB}
+	}
+	l := &laptop{Lab: lab.Up(t, 1, options(bases[0])), t: t, home: t.TempDir()}
 	for _, base := range bases[1:] {
-		l.Add(lab.Options{Base: base + "-ssh", DataMB: dataMB})
+		l.Add(options(base))
 	}
 	for key, phrase := range map[string]string{"plain": "", "locked": passphrase} {
 		l.Switch().Exec("ssh-keygen", "-q", "-t", "ed25519", "-a", "1", "-N", phrase, "-f", l.path(key))
@@ -75,7 +81,9 @@ func newLaptopWith(t *testing.T, dataMB int, bases ...string) *laptop {
 			echo 'pi ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/pi
 			for home in /root /home/pi; do mkdir -p $home/.ssh; echo "$1" >$home/.ssh/authorized_keys; done
 			printf 'printf "Welcome"\n' >/home/pi/.bashrc
-			ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key; systemctl enable --quiet --now ssh; sync`,
+			key=/etc/ssh/ssh_host_ed25519_key server=ssh; ssh-keygen -q -t ed25519 -N '' -f $key
+			if [ -d /etc/dropbear ]; then server=dropbear; dropbearconvert openssh dropbear $key /etc/dropbear/dropbear_ed25519_host_key; fi
+			systemctl enable --quiet --now $server; sync`,
 			"sh", l.read("plain.pub")+l.read("locked.pub"), password)
 		known += b.Address() + " " + b.Exec("cat", "/etc/ssh/ssh_host_ed25519_key.pub")
 	}

@@ -33,13 +33,46 @@ const phoneAddress = "10.77.0.1:9099"
 // TestTutorial follows docs/tutorial.md, except for building the release. The lab has no internet access, so Debian's
 // PostgreSQL replaces the official image, and a local server replaces ntfy.sh.
 func TestTutorial(t *testing.T) {
+	t.Run("bookworm", func(t *testing.T) { newLaptopWith(t, 8192, "bookworm", "bookworm", "bookworm").followTutorial() })
+	for _, base := range []string{"pios", "dietpi"} {
+		t.Run(base, func(t *testing.T) {
+			l := newLaptopWith(t, 8192, base, base, base)
+			for _, b := range l.Boards() {
+				makeBare(b)
+			}
+			l.followTutorial()
+			if events := l.must("events", "--limit", "1000").Out; strings.Contains(events, "Repaired") {
+				t.Error("the boards' own software has changed what Piccolo needs")
+			}
+			l.enter("ssh "+login(l.Board(1))+" sudo piccolo check", []string{"the system bus is listening"})
+			if base == "pios" {
+				l.checkRaspberryPiOS()
+			}
+		})
+	}
+}
+
+// checkRaspberryPiOS checks how Piccolo gets along with NetworkManager, Avahi and a volatile journal.
+func (l *laptop) checkRaspberryPiOS() {
+	for _, b := range l.Boards() { // at least one has not rebooted since install.sh reloaded NetworkManager
+		devices := b.Exec("nmcli", "--terse", "device")
+		if !strings.Contains(devices, "eth0:ethernet:connected:") || strings.Count(devices, ":unmanaged:") != strings.Count(devices, "\n")-2 { // all but eth0 and lo
+			l.t.Errorf("NetworkManager on %s has:\n%s", b.Name, devices)
+		}
+	}
+	nas := l.Board(3)
+	hostKey := strings.Fields(nas.Exec("ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub"))[1]
+	l.must("backup", "target", "add", "nas", "sftp://pi@"+nas.Name+".local/home/pi", "--credentials", "plain", "--host-key", hostKey)
+}
+
+func (l *laptop) followTutorial() {
+	t := l.t
 	page, pageErr := os.ReadFile("../../docs/tutorial.md")
 	entrypoint, scriptErr := os.ReadFile("../../testdata/iot/db.sh")
 	image, imageErr := exec.Command("../lab/images", "real").Output()
 	if err := errors.Join(pageErr, scriptErr, imageErr); err != nil {
 		t.Fatal(err)
 	}
-	l := newLaptopWith(t, 8192, "bookworm", "bookworm", "bookworm")
 	command := fmt.Sprintf("command: [sh, -c, %q]", strings.ReplaceAll(string(entrypoint), "$", "$$"))
 	text := strings.NewReplacer("10.0.0.", "10.77.0.", "https://ntfy.sh", "http://"+phoneAddress,
 		"docker.io/library/postgres:17", "localhost/real:1\n    stop_signal: SIGINT\n    "+command).Replace(string(page))

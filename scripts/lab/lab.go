@@ -13,7 +13,7 @@ import (
 
 // Options selects the kind of boards. The zero value uses this machine's system and a bridge.
 type Options struct {
-	Base   string // "host" (default), "bookworm", "trixie", "docker", "firewalls", "updates", "bookworm-ssh", "trixie-ssh", "arm64", "arm64-16k" or "armhf"
+	Base   string // "host" (default), "bookworm", "trixie", "docker", "firewalls", "updates", "bookworm-ssh", "trixie-ssh", "pios", "dietpi", "arm64", "arm64-16k" or "armhf"
 	Switch string // "bridge" (default), or "tap", which can delay
 	DataMB int    // size of the data disk, at least 16; default 2048
 }

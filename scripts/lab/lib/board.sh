@@ -21,8 +21,8 @@ up_options() {
     esac
     shift || usage_error "an option is missing its value"
   done
-  [[ $BASE =~ ^(host|bookworm|trixie|docker|firewalls|updates|bookworm-ssh|trixie-ssh|arm64|arm64-16k|armhf)$ ]] ||
-    usage_error "unknown base \"$BASE\": use host, bookworm, trixie, docker, firewalls, updates, bookworm-ssh, trixie-ssh, arm64, arm64-16k or armhf"
+  [[ $BASE =~ ^(host|bookworm|trixie|docker|firewalls|updates|bookworm-ssh|trixie-ssh|pios|dietpi|arm64|arm64-16k|armhf)$ ]] ||
+    usage_error "unknown base \"$BASE\": use host, bookworm, trixie, docker, firewalls, updates, bookworm-ssh, trixie-ssh, pios, dietpi, arm64, arm64-16k or armhf"
   [[ $SWITCH =~ ^(bridge|tap)$ ]] || usage_error "unknown switch \"$SWITCH\": use bridge or tap"
   # 16 MB is the least on which ext4 makes a journal of any use.
   if [[ ! $DATA_MB =~ ^[1-9][0-9]{0,5}$ ]] || ((DATA_MB < 16)); then usage_error "invalid --data-mb \"$DATA_MB\": must be at least 16"; fi
@@ -32,6 +32,7 @@ build_base() {
   case $BASE in
     host) ;;
     arm*) "$here/card" "$BASE" >/dev/null 8>&- ;;
+    pios | dietpi) "$here/layer" "$BASE" >/dev/null 8>&- ;;
     *) "$here/rootfs" "$BASE" >/dev/null 8>&- ;;
   esac
 }
@@ -125,7 +126,11 @@ loop_nodes() {
 boot_begin() {
   local dir=$LAB/boards/$1 base lower=/
   base=$(<"$dir/base")
-  if [[ $base != host ]]; then lower=$CACHE/$base; fi
+  case $base in
+    host) ;;
+    pios | dietpi) lower=$CACHE/$base:$CACHE/trixie-ssh ;;
+    *) lower=$CACHE/$base ;;
+  esac
   # Mounting an image that an earlier life of the board still holds would destroy it.
   wait_until 20 "$1's disks are free" disks_free "$1" || die "$1 cannot start: its disks are still in use"
   rm -f "$dir/up" "$dir/init.pid"
