@@ -42,6 +42,7 @@ func TestSystemChecks(t *testing.T) {
 		{"read-only root", "persistence", withFiles(t, "proc/self/mounts", "tmpfs-root /media/root-rw tmpfs rw 0 0\n"+overlay), e, "overlay in memory", "raspi-config"},
 		{"overlay on a disk", "persistence", withFiles(t, "proc/self/mounts", "/dev/sda1 /media/root-rw ext4 rw 0 0\n"+overlay), fine, "", ""},
 		{"tmpfs", "persistence", withFiles(t, "proc/self/mounts", "tmpfs / tmpfs rw 0 0\n"), w, "is in memory", "mount a disk"},
+		{"/var/log in memory", "journal", withFiles(t, "proc/self/mounts", "tmpfs /var/log tmpfs rw 0 0\n"), w, "only in memory", "/etc/fstab"},
 		{"unused", "journal", func(o *Options, p *probe) {
 			withFiles(t, "run/log/journal/0123456789abcdef0123456789abcdef/system.journal", "")(o, p)
 			o.LogsInMemory = true

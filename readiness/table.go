@@ -181,7 +181,7 @@ func table() []spec {
 			asks: "Is the clock plausible?", remedy: "`date -s`, then a time service"},
 		{name: "time_service", join: w, start: w, timeout: quick, run: (*Checker).checkTimeService, limits: "timesyncd, chrony, ntpsec or openntpd is running, or the kernel clock is synchronized",
 			asks: "Is the clock kept synchronized?", remedy: "`systemctl enable --now systemd-timesyncd`"},
-		{name: "journal", join: w, start: w, timeout: quick, run: (*Checker).checkJournal, limits: "the system journal is not in `/run`, unless `log_storage` keeps the logs in memory anyway",
+		{name: "journal", join: w, start: w, timeout: quick, run: (*Checker).checkJournal, limits: "the system journal is not in memory, unless `log_storage` keeps the logs in memory anyway",
 			asks: "Do container logs in the journal survive a reboot?", remedy: "`Storage=persistent` for journald, at the cost of writes to the card"},
 		{name: "hostname", join: e, start: w, timeout: slow, run: (*Checker).checkHostname, limits: fmt.Sprintf("RFC 1123, at most %d characters, not localhost, not another node's", topology.MaxNameLength),
 			asks: "Is the name valid and unique?", remedy: "`hostnamectl set-hostname NAME`, or `--name`"},
