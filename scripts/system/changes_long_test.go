@@ -24,7 +24,7 @@ services:
   near: {image: "localhost/web:1", networks: [default, back], x-piccolo: {pin: board2}}
   far: {image: "localhost/web:1", x-piccolo: {pin: board1}}
 networks:
-  back: {internal: true}
+  back: {internal: true, ipam: {config: [{subnet: 172.30.9.0/24}]}} # with a subnet, Podman isolates it
 `
 
 const onVLAN = `name: iot
@@ -179,7 +179,7 @@ func (c *cluster) restoredInOtherWays() {
 	c.piccolo(c.Board(1), ok(), "address add "+sharedAddress)
 	floating := "http://" + sharedAddress + ":8000/"
 	c.reaches([]*lab.Board{c.Switch()}, floating)
-	const remove = `held=$(ip -4 -o address show eth0 | grep -o "$0/[0-9]*") && ip address delete "$held" dev eth0`
+	const remove = `held=$(ip -4 -o address show lo | grep -o "$0/[0-9]*") && ip address delete "$held" dev lo`
 	if !slices.ContainsFunc(c.Boards(), func(b *lab.Board) bool { return b.Do("sh", "-c", remove, sharedAddress).Code == 0 }) {
 		c.t.Fatal("no board has the floating address")
 	}
