@@ -135,7 +135,7 @@ func fileKeys() []generator {
 			s.compose.at("secrets", "token")["file"] = "./token"
 			s.add("secrets", pick[any](s.project, "token", object{"source": "token", "target": "renamed"}))
 		}},
-		{"secrets", "root", func(s *service) {
+		{"secrets", "root user", func(s *service) { // Docker 26 cannot copy it with an owner into a container that has a user
 			s.compose.at("secrets", "inline")["environment"] = "TOKEN"
 			s.add("secrets", object{"source": "inline", "uid": "70", "gid": "80", "mode": pick(s.project, 0o440, 0o444)})
 		}},
@@ -157,7 +157,7 @@ func projectKeys() []generator {
 		return generator{"volumes", "single", func(s *service) {
 			for path, f := range map[string]file{
 				"main.conf": {"first", 0o644}, "key": {"private", 0o600}, "run.sh": {"#!/bin/sh", 0o755}, "empty": {"", fs.ModeDir | 0o755},
-				"link": {"main.conf", fs.ModeSymlink}, "flows/.git/HEAD": {"head", 0o644},
+				"link": {pick(s.project, "main.conf", "empty", "/etc/hostname"), fs.ModeSymlink}, "flows/.git/HEAD": {"head", 0o644},
 			} {
 				s.files[name+"/"+path] = f
 			}

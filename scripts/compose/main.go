@@ -33,7 +33,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "bin/piccolo", "the Piccolo `binary` to test")
 	flag.StringVar(&o.probe, "probe", "bin/probe", "the `binary` of scripts/compose/probe")
-	flag.StringVar(&o.compose, "compose", "", "a static `binary` of Docker Compose 2.32 or later, instead of Debian's; adds the keys that need it")
+	flag.StringVar(&o.compose, "compose", "", "a `binary` of Docker Compose 2.32 or later, instead of Debian's; adds the keys that need it")
 	flag.Uint64Var(&o.seed, "seed", 0, "the first seed; 0 picks one")
 	flag.IntVar(&o.seeds, "seeds", 1, "the number of projects")
 	flag.IntVar(&o.parallel, "parallel", 3, "the number of projects that run at once")
