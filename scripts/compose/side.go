@@ -56,7 +56,11 @@ func hyphenated(name string) string { return strings.ReplaceAll(name, "_", "-") 
 // try runs a command for a slot of a service.
 func (d *side) try(ctx context.Context, command string, s *service, slot int, argument string) (lab.Output, error) {
 	line := strings.NewReplacer("APP", s.project.name, "SERVICE", s.name, "NAME", hyphenated(s.name), "SLOT", fmt.Sprint(slot)).Replace(d.commands[command])
-	return d.Output(ctx, nil, "exec", d.host, "--", "sh", "-ec", "cd '"+d.dir+"'; "+d.program+line+" "+argument)
+	input := ""
+	if command == "run" {
+		input = "echo input | "
+	}
+	return d.Output(ctx, nil, "exec", d.host, "--", "sh", "-ec", "cd '"+d.dir+"'; "+input+d.program+line+" "+argument)
 }
 
 // do runs a command that must succeed.

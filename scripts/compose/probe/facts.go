@@ -109,8 +109,11 @@ func (r report) limits() {
 }
 
 func (r report) mounts() {
-	for _, dir := range []string{"/tmp", "/run", "/etc", "/dev", "/dev/shm", "/proc/sys/kernel/domainname", "/sys/kernel"} {
+	for _, dir := range []string{"/tmp", "/run", "/etc", "/dev", "/dev/shm", "/proc/sys/kernel/domainname"} {
 		r("writable"+dir, syscall.Access(dir, 2) == nil)
+	}
+	if os.Getenv("SHARED_NETWORK") == "" { // in a shared network, it depends on how the first container mounted it
+		r("writable/sys", syscall.Access("/sys/kernel", 2) == nil)
 	}
 	for line := range strings.Lines(read("/proc/self/mounts")) {
 		f := strings.Fields(line)
