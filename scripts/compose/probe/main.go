@@ -93,7 +93,8 @@ func respond(l net.Listener, start string) {
 			case "write":
 				dirs, _ := filepath.Glob("/m/*")
 				for _, dir := range append(dirs, "/var/lib/app") {
-					if !strings.Contains(dir, "tmpfs") { // its content would depend on earlier restarts
+					// Elsewhere, the file would only repeat whether the container was replaced.
+					if !strings.Contains(dir, "tmpfs") && strings.Contains(read("/proc/self/mounts"), " "+dir+" ") {
 						_ = os.WriteFile(dir+"/written", []byte("by the service"), 0o640) // the facts show where it worked
 					}
 				}
