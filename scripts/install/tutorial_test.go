@@ -62,7 +62,8 @@ func (l *laptop) checkRaspberryPiOS() {
 	}
 	nas := l.Board(3)
 	hostKey := strings.Fields(nas.Exec("ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub"))[1]
-	l.must("backup", "target", "add", "nas", "sftp://pi@"+nas.Name+".local/home/pi", "--credentials", "plain", "--host-key", hostKey)
+	// Not as pi, whose .bashrc prints a greeting that breaks SFTP.
+	l.must("backup", "target", "add", "nas", "sftp://root@"+nas.Name+".local/srv", "--credentials", "plain", "--host-key", hostKey)
 }
 
 func (l *laptop) followTutorial() {
