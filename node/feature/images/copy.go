@@ -135,7 +135,7 @@ func (l *Local) fromNode(ctx context.Context, r workload.ImageRef, ref string, o
 	received()
 	root, _ := json.Marshal(m) // cannot fail
 	return l.load(ctx, ref, workload.LocalImage(ref), &registry{
-		store: store, root: sumOf(root), fetch: func(context.Context, string) error { return nil },
+		store: store, held: true, root: sumOf(root), fetch: func(context.Context, string) error { return nil },
 		manifest: func(context.Context, string) ([]byte, error) { return root, nil },
 	}, o, progress)
 }

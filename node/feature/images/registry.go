@@ -32,6 +32,8 @@ type registry struct {
 	requested sync.Map
 	// The manifest with the digest root is served as name:tag.
 	name, tag, root string
+	// held means that the caller holds the blobs. A request's own hold can outlast the pull, and keep them from being dropped.
+	held bool
 	// interrupted is set once a layer was cut short. From then on, only complete blobs are served.
 	interrupted atomic.Bool
 }
@@ -81,7 +83,9 @@ func (g *registry) serveManifest(w http.ResponseWriter, r *http.Request, digest 
 }
 
 func (g *registry) serveBlob(w http.ResponseWriter, r *http.Request, digest string) {
-	defer g.store.Hold(digest)()
+	if !g.held {
+		defer g.store.Hold(digest)()
+	}
 	fetching, done := context.WithCancel(r.Context())
 	fetched := make(chan error, 1)
 	go func() {
