@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/daemon"
+	"piccolo.io/piccolo/node/feature/storage"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -45,7 +46,8 @@ func TestEveryOperationIsGuarded(t *testing.T) {
 		if !gated && api.Classify(err).Kind == api.KindInvalid {
 			continue // its Check rejects the empty request
 		}
-		audited := s.Method() != "GET" && s.ID != api.WriteBlob.ID && s.ID != api.GetBlobSources.ID || s.ID == api.OpenTerminal.ID
+		frequent := slices.Contains([]string{api.WriteBlob.ID, api.GetBlobSources.ID, storage.Missing.ID}, s.ID)
+		audited := s.Method() != "GET" && !frequent || s.ID == api.OpenTerminal.ID
 		if api.Classify(err).Kind != api.KindDenied || slices.Equal(audit.outcomes, []string{auth.OutcomeDenied}) != audited {
 			t.Errorf("%s: %v, recorded %q", s.ID, err, audit.outcomes)
 		}
