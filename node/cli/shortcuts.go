@@ -21,7 +21,7 @@ func (a *app) shortCommands() []command {
 		}
 		if remove := c.run; c.path == "rm" {
 			c.alias, c.project = "down", true
-			c.help += " Only `piccolo down` on a terminal may omit APP."
+			c.help += " `piccolo down` also waits until the containers are gone, and may omit APP on a terminal."
 			c.flags = append(c.flags, orphansFlag(), &ucli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Hidden: true})
 			c.run = func(c *ucli.Context, conn *client.HTTP, args []string) error {
 				if c.Bool("volumes") {
@@ -32,7 +32,10 @@ func (a *app) shortCommands() []command {
 				if err != nil {
 					return err
 				}
-				return remove(c, conn, args)
+				if err := remove(c, conn, args); err != nil || c.Lineage()[1].Args().First() != "down" {
+					return err
+				}
+				return a.awaitRemoval(c.Context, conn, args[0])
 			}
 		}
 	}

@@ -42,7 +42,7 @@ func sides(t *testbed, app string) [2]*side {
 	}, {
 		testbed: t, name: "Piccolo", host: "switch", dir: t.home + "/" + app, path: t.home + "/" + app, program: t.piccolo(),
 		commands: map[string]string{
-			"deploy": "deploy", "remove": "app rm -y APP", "restart": "app restart APP/NAME", "stop": "app stop APP/NAME", "start": "app start APP/NAME",
+			"deploy": "deploy", "remove": "down -y APP", "restart": "app restart APP/NAME", "stop": "app stop APP/NAME", "start": "app start APP/NAME",
 			"logs": "logs APP/NAME", "run": "app run APP/NAME -- once", "ask": "exec APP/NAME/SLOT -- /probe ask",
 		},
 		addresses: []string{t.Hosts[0].Address, t.Hosts[1].Address}, boards: []string{"board1", "board2"}, serviceLabel: "io.piccolo.service",

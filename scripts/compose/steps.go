@@ -220,7 +220,7 @@ func (t *trial) remove(ctx context.Context) error {
 		if err := d.do(ctx, "remove", t.services[0]); err != nil {
 			return err
 		}
-		if err := eventually(ctx, func() error { return d.gone(ctx) }); err != nil {
+		if err := d.gone(ctx); err != nil {
 			return err
 		}
 		return d.deploy(ctx, t.project)
