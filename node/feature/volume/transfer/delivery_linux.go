@@ -43,7 +43,7 @@ type version struct {
 
 // project is a project path on this node, while a job has locked it.
 type project struct {
-	Delivery
+	Delivery `json:"-"`
 	record
 	ctx context.Context
 	// path has the files, and dir their record. known means that the record exists.
