@@ -100,7 +100,7 @@ func TestChildrenReceive(t *testing.T) {
 	pushTiny(t, hq, "shop:2", "s390x", "second")
 	deploy()
 	contains(t, hq, api.ListClusterApps, none, "built for linux/s390x", true)
-	contains(t, hq, api.ListClusterApps, none, "{Cluster:farm Current:false State:Running Reason:the update stopped because barn rejected it", true)
+	contains(t, hq, api.ListClusterApps, none, "{Cluster:farm Current:false State:Running Down:false Failing:false Reason:the update stopped because barn rejected it", true)
 	contains(t, hq, api.ListAlerts, none, "ClusterUpdateStopped", true)
 	third := pushTiny(t, hq, "shop:2", runtime.GOARCH, "third")
 	deploy()
