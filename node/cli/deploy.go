@@ -69,7 +69,7 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 		return err
 	}
 	if c.Bool("dry-run") {
-		a.noteSkippedSteps(read)
+		a.printSkippedSteps(read)
 		return a.tryDeploy(c, conn, read.App, read.Files)
 	}
 	if err := makeDirs(read.Dirs); err != nil {
@@ -105,8 +105,8 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	return a.changed(c, conn, d)
 }
 
-// noteSkippedSteps prints the steps of a deploy that a dry run skips.
-func (a *app) noteSkippedSteps(read compose.Result) {
+// printSkippedSteps prints the steps of a deploy that a dry run skips.
+func (a *app) printSkippedSteps(read compose.Result) {
 	for _, b := range read.Builds {
 		a.notef("note: the image of %s would be built first; if it changes, the running instances are replaced", sanitize(b.Service))
 	}

@@ -20,7 +20,7 @@ func (w *Runner) decide(u *unit) {
 		w.deadline(u.notBefore)
 	case u.uncertain:
 		w.inspect(u)
-	case w.settleSteps(u):
+	case w.stopUnwantedStep(u):
 	case w.keptUnderStalePlan(u):
 		w.keepUnderStalePlan(u)
 	case u.leaving():

@@ -220,9 +220,9 @@ func (w *Runner) stepFailed(u *unit, why workload.Text, log []string) {
 	}
 }
 
-// settleSteps stops a step whose start is no longer wanted, and keeps a unit Failed after its step has failed for good. It
+// stopUnwantedStep stops a step whose start is no longer wanted, and keeps a unit Failed after its step has failed for good. It
 // reports whether it has handled the unit.
-func (w *Runner) settleSteps(u *unit) bool {
+func (w *Runner) stopUnwantedStep(u *unit) bool {
 	if u.stepGivenUp && (u.restart || u.ctr == nil || u.runs() || u.leaving() || w.stoppedLocally(u)) {
 		u.stepGivenUp = false
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// takeRawEnv removes the env_file lists that have a raw file from the model, and returns them by service. compose-go
+// extractRawEnvFiles removes the env_file lists that have a raw file from the model, and returns them by service. compose-go
 // supports that format only through a global table.
-func takeRawEnv(model map[string]any) map[string][]types.EnvFile {
+func extractRawEnvFiles(model map[string]any) map[string][]types.EnvFile {
 	taken := map[string][]types.EnvFile{}
 	services, _ := model["services"].(map[string]any)
 	for name, service := range services {
@@ -38,7 +38,7 @@ func takeRawEnv(model map[string]any) map[string][]types.EnvFile {
 	return taken
 }
 
-// readEnvFiles adds the variables of the files from takeRawEnv to the service's environment, with compose-go's precedence.
+// readEnvFiles adds the variables of the files from extractRawEnvFiles to the service's environment, with compose-go's precedence.
 func (s *service) readEnvFiles(files []types.EnvFile) {
 	own, vars := s.in.Environment.ToMapping(), s.in.Environment.ToMapping()
 	known := s.env.Clone().Merge(own)

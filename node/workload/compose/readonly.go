@@ -86,7 +86,7 @@ func (s *service) uploadPrivate(m workload.Mount, rel string, info fs.FileInfo) 
 	}
 	h, _ := tar.FileInfoHeader(info, "") // cannot fail for a regular file
 	s.reader()(h)
-	e := tree.Entry{Sum: tree.Dir, Mode: uint32(h.Mode), UID: h.Uid, GID: h.Gid} // the cluster tells contents apart
+	e := tree.Entry{Sum: tree.Dir, Mode: uint32(h.Mode), UID: h.Uid, GID: h.Gid} // the cluster compares the content itself
 	name := s.addUpload(s.uploadName(rel, tree.Tree{".": e}), rel, content)
 	s.out.Spec.Secrets = append(s.out.Spec.Secrets, workload.SecretUse{Name: name, Target: m.Target, UID: e.UID, GID: e.GID, Mode: e.Mode})
 	s.warnAt(written(rel)+" is uploaded to the cluster", "deploy again after changing its files", "volumes", "~"+m.Target)
@@ -110,7 +110,7 @@ func (s *service) reuseUpload(m workload.Mount) bool {
 	before, ok := s.space.uploaded(s.out.Name, m.Target, workload.KindSecret)
 	if ok = ok && s.space.Partial && before.Directory; ok {
 		s.useArchive(m.Target, before.Name)
-		s.noteReuse(m)
+		s.warnNotUploaded(m)
 	}
 	return ok
 }
@@ -127,10 +127,10 @@ func (s *service) reuseFile(m workload.Mount) bool {
 	} else {
 		return false
 	}
-	s.noteReuse(m)
+	s.warnNotUploaded(m)
 	return true
 }
 
-func (s *service) noteReuse(m workload.Mount) {
+func (s *service) warnNotUploaded(m workload.Mount) {
 	s.warnAt(written(s.relative(m.Source))+" is not in the upload, so the service keeps the files of its last deploy", "", "volumes", "~"+m.Target)
 }
