@@ -187,17 +187,22 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 	ops = append(ops, moves...)
 	checks := m.checkImages(images, app)
 	checks = checks[:min(len(checks), max(0, store.MaxTxnOps-len(ops)))] // those that do not fit in the transaction are skipped
-	return m.commitRevision(ctx, app, append(ops, checks...))
+	return m.commitRevision(ctx, app, append(ops, checks...), len(moves) > 0)
 }
 
 // commitRevision commits the operations that create a revision, and then deletes the files that no revision uses.
-func (m *Manager) commitRevision(ctx context.Context, app workload.App, ops []store.Op) (workload.App, bool, error) {
+func (m *Manager) commitRevision(ctx context.Context, app workload.App, ops []store.Op, movesTags bool) (workload.App, bool, error) {
 	revision, err := m.opts.Store.Commit(ctx, ops...)
 	if err != nil {
 		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
 	}
 	if err := errors.Join(m.apps.Wait(ctx, revision), m.revisions.Wait(ctx, revision)); err != nil {
 		return app, true, err
+	}
+	if movesTags { // the next deploy must resolve the tags to their new images
+		if err := m.images.Wait(ctx, revision); err != nil {
+			return app, true, err
+		}
 	}
 	if err := m.forgetFiles(ctx, app.Name); err != nil { // the next deploy retries
 		m.opts.Logger.Info("cannot delete files of earlier revisions", "app", app.Name, "error", err)
