@@ -1,6 +1,16 @@
 # Merged over compose.yaml by `make demo`: the database has a copy on a second board, and a sensor keeps publishing.
+
+# All boards share one machine, which may be busy. A start period ends with the first passed check, so a long one costs nothing.
+x-slow: &slow
+  healthcheck: {start_period: 10m}
+
 services:
+  db: *slow
+  cache: *slow
+  api: *slow
+  web: *slow
   mqtt:
+    <<: *slow
     deploy:
       placement: {constraints: !override [node.hostname==board1]}
   sensor:
