@@ -19,21 +19,26 @@ import (
 // limitCell is the value of a row: "256 KiB <!-- node/workload: MaxFileBytes -->".
 var limitCell = regexp.MustCompile(`\| ([\d,]+) (?:(\w+) )?<!-- (\S+): (.+?) --> \|`)
 
-// TestLimitsPage compares each value in docs/limits.md with the constant that its row names.
+// TestLimitsPage compares each value in docs/limits.md and docs/dev/limits.md with the constant that its row names.
 func TestLimitsPage(t *testing.T) {
+	src := sourceImporter{token.NewFileSet(), map[string]*types.Package{}}
+	compareLimits(t, src, "../../docs/limits.md")
+	compareLimits(t, src, "../../docs/dev/limits.md")
+}
+
+func compareLimits(t *testing.T, src sourceImporter, file string) {
 	units := map[string]int64{
 		"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30,
 		"s": int64(time.Second), "min": int64(time.Minute), "hours": int64(time.Hour), "days": int64(24 * time.Hour),
 	}
-	page, err := os.ReadFile("../../docs/limits.md")
+	page, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	rows := regexp.MustCompile(`(?m)^\|.*$`).FindAllString(string(page), -1)
 	if len(rows) < 20 {
-		t.Fatalf("the table has only %d rows", len(rows))
+		t.Fatalf("%s has only %d rows", file, len(rows))
 	}
-	src := sourceImporter{token.NewFileSet(), map[string]*types.Package{}}
 	for _, row := range rows[2:] {
 		m := limitCell.FindStringSubmatch(row)
 		if m == nil || units[m[2]] == 0 {
