@@ -73,11 +73,12 @@ func (s *service) addNeeded(set map[*service]bool) {
 
 // staysDisplaced reports whether the instance keeps its node and its container while it is displaced.
 func (it *item) staysDisplaced() bool {
-	return it.pinned() || it.status.Completed || it.slot.service.def.Mode == workload.ModeGlobal ||
+	return it.pinned() || it.handsOver() || it.status.Completed || it.slot.service.def.Mode == workload.ModeGlobal ||
 		slices.ContainsFunc(it.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountVolume || m.HoldsData() })
 }
 
-// hidesData reports whether displacing the instance would delete a volume that only its image declares.
+// hidesData reports whether displacing the instance would delete a volume that only its image declares. That
+// concerns released nodes that do not report their anonymous volumes.
 func (it *item) hidesData() bool {
 	runs := it.status.State.Runs() || it.status.StartedAt != nil // a Starting container may already run
 	return runs && !it.status.NoVolumes && !it.staysDisplaced()

@@ -70,7 +70,7 @@ func TestVictims(t *testing.T) {
 		"the lowest first": {[]workload.Service{of("a", 200, low), of("b", 200, low), of("c", 500)}, "a b"},
 		"no equal":         {[]workload.Service{of("a", 900, high)}, ""},
 		"none in vain":     {[]workload.Service{of("a", 200, low), of("b", 700, high)}, ""},
-		"an image's data":  {[]workload.Service{service("a", "volume-v1", 1, memory(400), low), of("b", 500)}, "b"},
+		"an image's data":  {[]workload.Service{service("a", "volume-v1", 1, memory(400), low), of("b", 500)}, "a"},
 		"declared data":    {[]workload.Service{service("a", "volume-v1", 1, memory(400), low, data("a")), of("b", 500)}, "a"},
 		"not for a port":   {[]workload.Service{of("a", 900, low, port(80))}, ""},
 	} {
@@ -86,6 +86,22 @@ func TestVictims(t *testing.T) {
 			}
 		}
 		same(t, name, strings.Join(stopped, " "), c.stopped)
+	}
+}
+
+// TestDisplacedImageVolume: an instance with its image's volume keeps its node, also if it is between two crashes.
+func TestDisplacedImageVolume(t *testing.T) {
+	for _, crashing := range []bool{false, true} {
+		s := newSim(board(1, 1024))
+		s.deploy(app("fun", service("films", "volume-v1", 1, memory(400), low)))
+		s.turns(10)
+		s.add(board(2, 512))
+		b := s.boards["n-1"]
+		b.runs[planned(t, b, "films").ID].ill = crashing
+		s.deploy(app("car", service("brakes", "v1", 1, memory(600), high)))
+		s.turns(10)
+		same(t, "brakes", s.serving("car", "brakes")["v1"], 1)
+		same(t, "films", s.on("fun", "films"), "1@board1!")
 	}
 }
 
