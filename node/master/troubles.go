@@ -74,7 +74,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 		}
 		due = append(due, workload.Alert{
 			ID: alertID(noCertificate, host), Kind: noCertificate, Severity: workload.SeverityWarning, Message: "browsers do not trust " + host + ": " + why,
-			Hint: hint + "; the request is retried automatically",
+			Hint: hint + "; the request is retried automatically, and when you restart the website's service",
 		})
 	}
 	done := o.forgetOldKeys(ctx)

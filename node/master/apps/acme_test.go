@@ -81,7 +81,12 @@ func pebble(t *testing.T, port int, resolver string) *httptest.Server {
 func TestACME(t *testing.T) {
 	var c *cluster
 	board := web.New(web.Options{Logger: slog.New(slog.DiscardHandler)})
+	var forwarded atomic.Bool
 	http80 := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !forwarded.Load() {
+			http.NotFound(w, r)
+			return
+		}
 		plan, _ := c.opts.Plans.Get("n-board")
 		routes := map[string]web.Route{}
 		for _, host := range plan.Value.Network.Hosts() {
@@ -107,6 +112,18 @@ func TestACME(t *testing.T) {
 	c.newNodes()
 	putRow(c.t, c.opts.Reports, "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")})
 	runtest.OK(t, c.deploy(at(named("shop", nil), "shop.example.org")))
+	runtest.Eventually(t, "the first order fails", func() string {
+		if len(c.Uncertified()) == 0 {
+			return "no failure is reported"
+		}
+		return ""
+	})
+	forwarded.Store(true)
+	_, err := c.EditApp(t.Context(), "shop", Change{By: "test"}, func(r *workload.AppRecord, _ workload.Rollout) error {
+		r.Turns = map[string]int{"a": 1} // as `piccolo restart` does
+		return nil
+	})
+	runtest.OK(t, err)
 	runtest.Eventually(t, "a certificate of the directory", func() string {
 		plan, _ := c.opts.Plans.Get("n-board")
 		for _, w := range plan.Value.Network.Hosts() {
@@ -144,19 +161,36 @@ func TestACME(t *testing.T) {
 func TestFailedOrdersBackOff(t *testing.T) {
 	failed, now := failedOrders{}, time.Unix(0, 0)
 	var hours []int
+	never := func(string) int { return 0 }
 	for hour := range 100 {
-		if now = now.Add(certificatesEvery); len(failed.due([]string{"shop"}, "staging", now)) > 0 {
+		if now = now.Add(certificatesEvery); len(failed.due([]string{"shop"}, "staging", never, now)) > 0 {
 			hours = append(hours, hour)
-			failed.add("shop", "staging", now.Add(orderTime))
+			failed.add("shop", "staging", 0, now.Add(orderTime))
 		}
 	}
 	if want := []int{0, 1, 3, 7, 15, 31, 55, 79}; !slices.Equal(hours, want) {
 		t.Errorf("attempts in hours %v, want %v", hours, want)
 	}
-	if len(maps.Clone(failed).due([]string{"shop"}, "production", now)) != 1 {
+	if len(maps.Clone(failed).due([]string{"shop"}, "production", never, now)) != 1 {
 		t.Error("the pause holds for another directory too")
 	}
-	if failed.due(nil, "staging", now); len(failed) > 0 {
+	if failed.due(nil, "staging", never, now); len(failed) > 0 {
 		t.Error("the pause outlives its host")
+	}
+}
+
+// TestRestartsRetryAnOrder: a service that restarts every minute causes three more orders per pause.
+func TestRestartsRetryAnOrder(t *testing.T) {
+	failed := failedOrders{}
+	var minutes []int
+	for minute := range 150 {
+		now := time.Unix(int64(minute)*60, 0)
+		if len(failed.due([]string{"shop"}, "", func(string) int { return minute }, now)) > 0 {
+			minutes = append(minutes, minute)
+			failed.add("shop", "", minute, now)
+		}
+	}
+	if want := []int{0, 1, 2, 3, 55, 56, 57, 58}; !slices.Equal(minutes, want) {
+		t.Errorf("attempts in minutes %v, want %v", minutes, want)
 	}
 }

@@ -110,6 +110,8 @@ const (
 	maxOrderPause = 24 * time.Hour
 	// orderSlack shortens a pause so that it ends before the periodic check at which the retry is due.
 	orderSlack = 5 * time.Minute
+	// earlyOrders limits the orders that restarts cause within one pause, because a rule may restart a service every minute.
+	earlyOrders = 3
 	// appliedTime is how long to wait for the nodes to serve a challenge. appliedAgain is the polling interval.
 	appliedTime  = 10 * time.Second
 	appliedAgain = 200 * time.Millisecond
@@ -122,7 +124,8 @@ func (o *leaderTerm) orderCertificates(ctx context.Context) error {
 		config, _ := o.m.opts.Config()
 		secret, _ := o.m.secrets.Get(config.ACMEDNS.Secret)
 		settings := fmt.Sprint(config.ACMEDirectory, config.ACMEDNS, secret.Value.Version)
-		for _, host := range failed.due(o.m.hostsToOrder(config.ACMEDirectory), settings, time.Now()) {
+		for _, host := range failed.due(o.m.hostsToOrder(config.ACMEDirectory), settings, o.m.restartsOf, time.Now()) {
+			restarts := o.m.restartsOf(host)
 			err := o.order(ctx, host, config.ACMEDirectory, o.m.acmeDNS(config.ACMEDNS, secret.Value.Content))
 			if ctx.Err() != nil {
 				return nil
@@ -131,7 +134,7 @@ func (o *leaderTerm) orderCertificates(ctx context.Context) error {
 				delete(failed, host)
 				continue
 			}
-			pause := failed.add(host, settings, time.Now())
+			pause := failed.add(host, settings, restarts, time.Now())
 			o.m.opts.Logger.Warn("ACME certificate order failed", "host", host, "again_in", pause, "error", err)
 		}
 	}
@@ -145,23 +148,46 @@ type failedOrder struct {
 	settings string
 	at       time.Time
 	pause    time.Duration
+	// restarts is the result of restartsOf before the last order, and early counts the orders during this pause.
+	restarts, early int
 }
+
+func (o failedOrder) pauses(now time.Time) bool { return now.Sub(o.at) < o.pause-orderSlack }
 
 // add records a failure and returns the pause until the next attempt.
-func (f failedOrders) add(host, settings string, now time.Time) time.Duration {
-	f[host] = failedOrder{settings, now, min(max(2*f[host].pause, certificatesEvery), maxOrderPause)}
-	return f[host].pause
+func (f failedOrders) add(host, settings string, restarts int, now time.Time) time.Duration {
+	o := f[host]
+	if o.early++; !o.pauses(now) {
+		o = failedOrder{settings: settings, at: now, pause: min(max(2*o.pause, certificatesEvery), maxOrderPause)}
+	}
+	o.restarts = restarts
+	f[host] = o
+	return o.pause - now.Sub(o.at)
 }
 
-// due returns the hosts that are not backing off. It drops the failures with other settings and of other hosts.
-func (f failedOrders) due(hosts []string, settings string, now time.Time) []string {
+// due returns the hosts that are not backing off, or whose service was restarted since the failure. It drops the
+// failures with other settings and of other hosts.
+func (f failedOrders) due(hosts []string, settings string, restartsOf func(string) int, now time.Time) []string {
 	maps.DeleteFunc(f, func(host string, o failedOrder) bool {
 		return o.settings != settings || !slices.Contains(hosts, host)
 	})
 	return slices.DeleteFunc(hosts, func(host string) bool {
 		o, ok := f[host]
-		return ok && now.Sub(o.at) < o.pause-orderSlack
+		return ok && o.pauses(now) && (o.early >= earlyOrders || o.restarts == restartsOf(host))
 	})
+}
+
+// restartsOf returns a number that changes when a service of the host is restarted.
+func (m *Manager) restartsOf(host string) (n int) {
+	for _, app := range m.Standing() {
+		record, _ := m.apps.Get(app.Name)
+		for _, s := range app.Services {
+			if s.Web != nil && s.Web.Host == host {
+				n += record.Value.Turns[s.Name]
+			}
+		}
+	}
+	return n
 }
 
 // hostsToOrder returns the hosts whose certificate is not from this directory or is due for renewal.
