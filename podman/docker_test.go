@@ -81,3 +81,50 @@ func TestHookMarksTheRoot(t *testing.T) {
 		t.Error("the hook followed a link in the image")
 	}
 }
+
+func TestHookTakesTheRootOnlyFromTheRuntime(t *testing.T) {
+	root, other := t.TempDir(), t.TempDir()
+	for _, state := range []string{
+		fmt.Sprintf(`{"pid":0,"root":%q,"bundle":"/missing","annotations":{"root":%q}}`, root, other),
+		fmt.Sprintf(`{"pid":0,"bundle":"/missing","annotations":{"root":%q}}`, other),
+	} {
+		cmd := exec.Command("sh", "-c", hookScript)
+		cmd.Stdin = strings.NewReader(state)
+		ok(t, cmd.Run())
+	}
+	_, err := os.Stat(root + "/.dockerenv")
+	ok(t, err)
+	if _, err := os.Stat(other + "/.dockerenv"); err == nil {
+		t.Error("the hook wrote to the path in an annotation")
+	}
+}
+
+func TestHookChoosesTheAddressInTheServersSubnet(t *testing.T) {
+	const trie = `Main:
+  +-- 0.0.0.0/0 3 0 5
+     |-- 0.0.0.0
+        /0 universe UNICAST
+     +-- 10.89.0.0/23 2 0 2
+        |-- 10.89.0.0
+           /24 link UNICAST
+        |-- 10.89.0.250
+           /32 host LOCAL
+        |-- 10.89.0.255
+           /32 link BROADCAST
+        |-- 10.89.1.2
+           /32 host LOCAL
+     |-- 127.0.0.0
+        /8 host LOCAL
+     |-- 192.168.7.9
+        /32 host LOCAL
+`
+	_, functions, _ := strings.Cut(hookScript, "read -r state\n")
+	functions, _, _ = strings.Cut(functions, "\nmark\n")
+	for server, want := range map[string]string{"10.89.0.1": "10.89.0.250", "10.89.1.1": "10.89.1.2", "192.168.7.254": "192.168.7.9"} {
+		cmd := exec.Command("sh", "-c", functions+`nearest "$0"; printf %s "$own"`, server)
+		cmd.Stdin = strings.NewReader(trie)
+		if got, err := cmd.Output(); err != nil || string(got) != want {
+			t.Errorf("server %s: got %q, %v, want %s", server, got, err, want)
+		}
+	}
+}
