@@ -187,7 +187,10 @@ func lifecycleKeys() []generator {
 	}
 	return []generator{
 		{"healthcheck", "", func(s *service) {
-			s.object["healthcheck"] = object{"test": pick[any](s.project, list("CMD", "/probe", "ask", "nothing"), "test -n $$PORT"), "interval": "2s", "timeout": "20s", "retries": 30}
+			s.object["healthcheck"] = object{
+				"test":     pick[any](s.project, list("CMD", "/probe", "ask", "nothing"), "test -n $$PORT"),
+				"interval": "20s", "timeout": "20s", "retries": 30, "start_period": "1m", "start_interval": "1s",
+			}
 		}},
 		{"depends_on", "single !placement", func(s *service) {
 			job := s.compose.at("services", "job")

@@ -7,6 +7,10 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +32,8 @@ type side struct {
 	written map[string]file
 	// before holds the facts after the previous step, and results those that the current step has produced itself.
 	before, results facts
+	// exec holds the latest facts that an exec has returned for each instance.
+	exec map[string]string
 }
 
 func sides(t *testbed, app string) [2]*side {
@@ -81,16 +87,53 @@ func (d *side) deploy(ctx context.Context, p *project) error {
 	return d.do(ctx, "deploy", p.services[0])
 }
 
-// ask sends a request to the probe. It uses the published port if there is one, which also spares the machine two processes.
+// ask sends a request to the probe, through its published port if it has one.
 func (d *side) ask(ctx context.Context, s *service, slot int, request string) (string, error) {
-	if !s.published() {
-		out, err := d.try(ctx, "ask", s, slot, request)
-		return complete(out.Out+out.Err, err)
+	if s.published() {
+		c, err := d.Dial(ctx, "tcp", fmt.Sprint(d.addresses[s.port%len(d.addresses)], ":", s.port))
+		if err != nil {
+			return "", err
+		}
+		return exchange(c, request)
 	}
-	c, err := d.Dial(ctx, "tcp", fmt.Sprint(d.addresses[s.port%len(d.addresses)], ":", s.port))
+	instance := fmt.Sprint(s.name, "/", slot)
+	if request == "facts" {
+		if answer, ok := askAgain(ctx, d.exec[instance], s.port); ok {
+			return answer, nil
+		}
+	}
+	out, err := d.try(ctx, "ask", s, slot, request)
+	if request == "facts" {
+		d.exec[instance] = out.Out
+	}
+	return complete(out.Out+out.Err, err)
+}
+
+// askAgain returns the facts of the process that gave an earlier answer, if it still runs. It connects in that process's
+// network namespace, because an exec for every question would take a third of a run's time.
+func askAgain(ctx context.Context, earlier string, port int) (string, bool) {
+	process, _, _ := strings.Cut(earlier, "\n")
+	_, namespace, found := strings.Cut(strings.TrimSpace(earlier), "\nend=")
+	if !found {
+		return "", false
+	}
+	paths, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	at := slices.IndexFunc(paths, func(path string) bool {
+		target, err := os.Readlink(path + "/ns/net")
+		return err == nil && target == namespace
+	})
+	if at < 0 {
+		return "", false
+	}
+	c, err := lab.DialIn(ctx, paths[at]+"/ns/net", "unix", fmt.Sprint("@probe-", port))
 	if err != nil {
-		return "", err
+		return "", false
 	}
+	answer, err := exchange(c, "facts")
+	return answer, err == nil && strings.HasPrefix(answer, process+"\n")
+}
+
+func exchange(c net.Conn, request string) (string, error) {
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(timeout / 2)) // the connection is open
 	fmt.Fprintln(c, request)
@@ -108,7 +151,7 @@ func complete(answer string, err error) (string, error) {
 // add adds the probe's output under the name of an instance.
 func (f facts) add(instance, output string) {
 	for line := range strings.Lines(output) {
-		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok {
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok && name != "end" {
 			f[instance+" "+name] = value
 		}
 	}

@@ -91,7 +91,7 @@ func (t *trial) agree(ctx context.Context, step string, stopped *service) error 
 // run deploys the project and takes every step once, in a random order.
 func (t *trial) run(ctx context.Context) error {
 	for _, d := range t.sides {
-		d.before = facts{}
+		d.before, d.exec = facts{}, map[string]string{}
 	}
 	err := t.step(ctx, "deploy", nil, func(d *side) error {
 		if err := d.deploy(ctx, t.project); err != nil {

@@ -101,7 +101,8 @@ func respond(l net.Listener, start string) {
 			case "crash":
 				os.Exit(3)
 			}
-			fmt.Fprintln(c, "end=")
+			namespace, _ := os.Readlink("/proc/self/ns/net") // tells the caller where the local socket is
+			fmt.Fprintln(c, "end="+namespace)
 		}()
 	}
 }
