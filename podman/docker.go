@@ -51,7 +51,11 @@ func (s Spec) likeDocker(g *createRequest) error {
 		maps.Copy(defaults, g.Sysctl)
 		g.Sysctl = defaults
 	}
-	if s.IPCHost || slices.ContainsFunc(s.Mounts, func(m Mount) bool { return m.Target == "/dev/shm" }) {
+	if slices.ContainsFunc(s.Mounts, func(m Mount) bool { return m.Target == "/dev/shm" }) {
+		return nil
+	}
+	if s.IPCHost { // Podman's own mount would be noexec, and read-only with the root
+		g.Mounts = append(g.Mounts, specs.Mount{Type: "bind", Source: "/dev/shm", Destination: "/dev/shm", Options: []string{"rbind"}})
 		return nil
 	}
 	if s.ShmSize <= 0 {

@@ -30,8 +30,9 @@ func TestTemporaryMounts(t *testing.T) {
 	for want, s := range map[string]Spec{
 		"/dev/shm size=67108864,mode=1777,noexec,notmpcopyup": {ReadOnly: true},
 		"/dev/shm size=4096,mode=1777,noexec,notmpcopyup":     {ReadOnly: true, ShmSize: 4096},
-		"/dev/shm notmpcopyup,noexec":                         {ReadOnly: true, Mounts: []Mount{{Type: MountTmpfs, Target: "/dev/shm"}}},
-		"/tmp notmpcopyup,exec":                               {Mounts: []Mount{{Type: MountTmpfs, Target: "/tmp", Options: []string{"exec"}}}},
+		"/dev/shm rbind":              {ReadOnly: true, IPCHost: true},
+		"/dev/shm notmpcopyup,noexec": {ReadOnly: true, Mounts: []Mount{{Type: MountTmpfs, Target: "/dev/shm"}}},
+		"/tmp notmpcopyup,exec":       {Mounts: []Mount{{Type: MountTmpfs, Target: "/tmp", Options: []string{"exec"}}}},
 	} {
 		s.Name, s.Image = "a", "b"
 		g, err := s.generator()
