@@ -23,6 +23,17 @@ type trial struct {
 	table []row
 	// log reports progress, and used a row of the table that has excused a difference.
 	log, used func(string)
+	// failures holds the steps after which facts have differed, and reported those facts. Later steps ignore them, so that
+	// one difference does not hide the next.
+	failures []error
+	reported []string
+}
+
+// differences lists the facts that differ without a row in the table.
+type differences []string
+
+func (d differences) Error() string {
+	return fmt.Sprintf("%d facts differ, from Docker to Piccolo:\n  %s", len(d), strings.Join(d, "\n  "))
 }
 
 // both runs f for the two sides at once.
@@ -48,11 +59,18 @@ func (t *trial) step(ctx context.Context, name string, stopped *service, f func(
 		d.results = facts{}
 		return f(d)
 	})
+	var seen [2]facts
 	if err == nil {
-		err = eventually(ctx, func() error { return t.agree(ctx, strings.Fields(name)[0], stopped) })
+		err = eventually(ctx, func() error { return t.agree(ctx, strings.Fields(name)[0], stopped, &seen) })
 	}
-	if err != nil {
+	if lines, ok := errors.AsType[differences](err); ok && ctx.Err() == nil {
+		t.log(name + ": " + err.Error())
+		t.failures, t.reported = append(t.failures, fmt.Errorf("step %q: %w", name, err)), append(t.reported, lines...)
+	} else if err != nil {
 		return fmt.Errorf("step %q: %w", name, err)
+	}
+	for n, d := range t.sides {
+		maps.Copy(d.before, seen[n])
 	}
 	return nil
 }
@@ -67,8 +85,8 @@ func eventually(ctx context.Context, try func() error) error {
 	}
 }
 
-func (t *trial) agree(ctx context.Context, step string, stopped *service) error {
-	var seen [2]facts
+// agree stores the facts of both sides in seen, and compares them.
+func (t *trial) agree(ctx context.Context, step string, stopped *service, seen *[2]facts) error {
 	if err := t.both(func(d *side) (err error) {
 		seen[slices.Index(t.sides[:], d)], err = d.observe(ctx, t.project, stopped)
 		return err
@@ -76,11 +94,8 @@ func (t *trial) agree(ctx context.Context, step string, stopped *service) error 
 		return err
 	}
 	unintended, used := compare(t.table, step, t.sides[0].changes(seen[0]), t.sides[1].changes(seen[1]))
-	if len(unintended) > 0 {
-		return fmt.Errorf("%d facts differ, from Docker to Piccolo:\n  %s", len(unintended), strings.Join(unintended, "\n  "))
-	}
-	for n, d := range t.sides {
-		maps.Copy(d.before, seen[n])
+	if unintended = slices.DeleteFunc(unintended, func(line string) bool { return slices.Contains(t.reported, line) }); len(unintended) > 0 {
+		return differences(unintended)
 	}
 	for _, text := range used {
 		t.used(text)
@@ -105,7 +120,7 @@ func (t *trial) run(ctx context.Context) error {
 			err = steps[n](ctx)
 		}
 	}
-	return err
+	return errors.Join(append(t.failures, err)...)
 }
 
 // choose returns a random service for which ok is true, or else the plain one.
