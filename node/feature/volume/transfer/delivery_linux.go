@@ -357,7 +357,15 @@ func (p *project) update(last, next version) error {
 	maps.Copy(s.Target, next.Instead)
 	if s.Keep, s.Overwrite = next.Keep, next.Overwrite; next.Delivered { // a rollback undoes what the last delivery did
 		s.Keep, s.Overwrite, s.Allowed = tree.Tree{}, nil, last.Overwrite
-		maps.Copy(s.Keep, next.Keep)
+		for name, kept := range next.Keep { // a later delivery may have replaced the service's version after all
+			switch _, replaced := next.Instead[name]; {
+			case replaced:
+			case !last.Files[name].Same(next.Files[name]) && s.Node(name).Sum == last.Files[name].Sum:
+				s.Target[name] = kept
+			default:
+				s.Keep[name] = kept
+			}
+		}
 		maps.Copy(s.Keep, last.Keep)
 	}
 	last.Delivered, last.Instead = true, tree.Tree{}

@@ -174,6 +174,43 @@ func TestThreeStates(t *testing.T) {
 	}
 }
 
+func TestRollbackToAKeptFile(t *testing.T) {
+	type deploy struct {
+		files string
+		Delivery
+	}
+	overwrite := deploy{"a=3 b=2", Delivery{Overwrite: true}}
+	for name, c := range map[string]struct {
+		later []deploy
+		want  string
+	}{
+		"overwritten next":  {[]deploy{overwrite}, "a=s b=1"},
+		"kept again":        {[]deploy{{"a=3 b=1", Delivery{Keep: true}}, {files: "a=3 b=2"}}, "a=s b=1"},
+		"left alone":        {[]deploy{{files: "a=2 b=2"}}, "a=s b=1"},
+		"overwritten later": {[]deploy{{files: "a=2 b=2"}, overwrite}, "a=s b=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := filled(t, "a=1 b=1", true)
+			s.write("a=s")
+			s.deploy("a=2 b=1", Delivery{Keep: true})
+			kept := s.id
+			for _, d := range c.later {
+				s.deploy(d.files, d.Delivery)
+			}
+			must(t, s.start(kept))
+			s.want(c.want)
+		})
+	}
+}
+
+func TestFileWithoutATimeGetsThatOfItsDelivery(t *testing.T) {
+	s := filled(t, "a=1", true)
+	s.deploy("a=2", Delivery{})
+	if e := entryAt(filepath.Join(s.path, "a"), false); e.Time <= 0 {
+		t.Errorf("got the time %d", e.Time)
+	}
+}
+
 func TestWithoutRecordEveryDifferenceIsAConflict(t *testing.T) {
 	s := filled(t, "a=1 b=1", false)
 	s.write("db=s")

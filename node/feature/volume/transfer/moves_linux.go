@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -87,6 +88,12 @@ func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (s
 		found := entryAt(file, true)
 		if found.Sum != c.Want.Sum {
 			continue
+		}
+		if now := time.Now(); dir == p.incoming(p.ID) && found.IsFile() && found.Time <= 0 {
+			// Files from Git and the console have no time. Caches that compare it would miss an edit of the same size.
+			if err := os.Chtimes(file, now, now); err != nil {
+				return "", err
+			}
 		}
 		mode, err := c.Want.Mode, error(nil)
 		if dir == p.incoming(p.ID) && c.Have.IsFile() {
