@@ -196,7 +196,13 @@ func (w *Runner) execHook(ctx context.Context, container, name string, h workloa
 	case err != nil:
 		return workload.Say(name, " cannot run: ", failure(err)), err
 	case code != 0:
-		return hookFailure(name, fmt.Sprint("exited with code ", code), string(out)), nil
+		output := string(out)
+		if at := strings.LastIndex(output, h.Command[0]); at >= 0 && (code == 126 || code == 127) {
+			// Podman follows the reason why it cannot run the command with an error about its own socket.
+			rest, _, _ := strings.Cut(output[at:], "\n")
+			output = output[:at] + rest
+		}
+		return hookFailure(name, fmt.Sprint("exited with code ", code), output), nil
 	}
 	return noReason, nil
 }

@@ -172,6 +172,13 @@ func TestPostStart(t *testing.T) {
 		r.after(500 * time.Millisecond)
 		r.want("web", workload.StateBackOff, "post_start hook 1 exited with code 2: refused")
 
+		r.engine.edit(func() {
+			r.engine.lives["register"] = life{code: 127, says: []string{"`register` not found", "connection reset"}}
+		})
+		r.Restart([]string{web.ID})
+		r.after(500 * time.Millisecond)
+		r.want("web", workload.StateBackOff, "exited with code 127: `register` not found")
+
 		r.engine.edit(func() { r.engine.lives["register"] = life{runs: time.Hour} })
 		r.after(time.Minute)
 		r.obey()
