@@ -30,9 +30,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// buildNetwork creates the cluster network components, unless the network is disabled on this node.
+// buildNetwork creates the cluster network components, unless the network is disabled on this node, or a test has replaced
+// the machine's.
 func (d *daemon) buildNetwork(context.Context) error {
-	if len(d.opts.Tunnel) == 0 {
+	if len(d.opts.Tunnel) == 0 || d.opts.Network != nil {
 		return nil
 	}
 	key, err := d.ident.Derive("tunnel", curve25519.ScalarSize)

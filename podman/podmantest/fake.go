@@ -35,6 +35,7 @@ type Fake struct {
 	server     *http.Server
 	served     chan struct{}
 	serial     int
+	around     func(op string, w http.ResponseWriter, r *http.Request, serve func())
 
 	store
 	made  map[string]*making
@@ -256,6 +257,7 @@ const (
 	OpVolume       = "volume"
 	OpVolumes      = "volumes"
 	OpCreateVolume = "create volume"
+	OpRemoveVolume = "remove volume"
 )
 
 // routes are the operations by what is asked for.
@@ -271,6 +273,7 @@ var routes = map[string]string{
 	"GET /networks/json": OpNetworks, "GET /networks/{name}/json": OpNetwork, "POST /networks/create": OpCreateNetwork,
 	"DELETE /networks/{name}": OpRemoveNetwork,
 	"GET /volumes/json":       OpVolumes, "GET /volumes/{name}/json": OpVolume, "POST /volumes/create": OpCreateVolume,
+	"DELETE /volumes/{name}": OpRemoveVolume,
 }
 
 var operations = slices.Sorted(maps.Values(routes))
@@ -279,7 +282,7 @@ func (f *Fake) routes() http.Handler {
 	mux := http.NewServeMux()
 	for route, op := range routes {
 		method, path, _ := strings.Cut(route, " ")
-		mux.HandleFunc(method+" /{version}/libpod"+path, func(w http.ResponseWriter, r *http.Request) { f.serve(op, w, r) })
+		mux.HandleFunc(method+" /{version}/libpod"+path, func(w http.ResponseWriter, r *http.Request) { f.intercept(op, w, r) })
 	}
 	return mux
 }
@@ -335,7 +338,7 @@ func (f *Fake) serve(op string, w http.ResponseWriter, r *http.Request) {
 		f.serveSave(w, r)
 	case OpNetwork, OpNetworks, OpCreateNetwork, OpRemoveNetwork:
 		f.serveNetworks(op, w, r)
-	case OpVolume, OpVolumes, OpCreateVolume:
+	case OpVolume, OpVolumes, OpCreateVolume, OpRemoveVolume:
 		f.serveVolumes(op, w, r)
 	}
 }

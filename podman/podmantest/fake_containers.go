@@ -308,7 +308,7 @@ func (f *Fake) serveAct(op string, w http.ResponseWriter, r *http.Request) {
 		f.remove(c)
 		if m := f.made[c.ID]; m != nil && r.URL.Query().Get("volumes") == "true" {
 			for _, name := range m.nameless {
-				delete(f.volumes, name)
+				f.removeVolume(name)
 			}
 		}
 		answer(w, []any{map[string]any{"Id": c.ID, "Err": nil}})

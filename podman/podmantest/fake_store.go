@@ -282,7 +282,7 @@ func (f *Fake) serveVolumes(op string, w http.ResponseWriter, r *http.Request) {
 	defer f.mu.Unlock()
 	name := r.PathValue("name")
 	v, found := f.volumes[name]
-	if op == OpVolume && !found {
+	if (op == OpVolume || op == OpRemoveVolume) && !found {
 		reject(w, http.StatusNotFound, "no volume with name \""+name+"\" found: no such volume")
 		return
 	}
@@ -291,6 +291,8 @@ func (f *Fake) serveVolumes(op string, w http.ResponseWriter, r *http.Request) {
 		answer(w, v)
 	case OpVolumes:
 		answer(w, slices.Collect(maps.Values(f.volumes)))
+	case OpRemoveVolume:
+		f.serveRemoveVolume(w, name)
 	case OpCreateVolume:
 		var in struct {
 			Name, Driver    string
@@ -303,6 +305,24 @@ func (f *Fake) serveVolumes(op string, w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusCreated)
 		answer(w, f.putVolume(in.Name, in.Driver, in.Labels, in.Options))
 	}
+}
+
+func (f *Fake) serveRemoveVolume(w http.ResponseWriter, name string) {
+	for _, c := range f.containers {
+		if slices.Contains(c.Volumes, name) {
+			reject(w, http.StatusConflict, "volume "+name+" is being used by the following container(s): "+c.ID+": volume is being used")
+			return
+		}
+	}
+	f.removeVolume(name)
+	w.WriteHeader(http.StatusNoContent)
+}
+
+func (f *Fake) removeVolume(name string) {
+	if delete(f.volumes, name); f.volumeDir != "" {
+		_ = os.RemoveAll(filepath.Join(f.volumeDir, name)) // a test's own directory
+	}
+	f.wrote()
 }
 
 // KeepVolumesIn gives each new volume the directory dir/NAME/_data.
