@@ -15,8 +15,7 @@ func (w *world) oldAnonymous(match func(volume) bool) []volume {
 // rowsOf exports an old copy, and lists the rows of its database. One that was stopped at once may have no table.
 func (u *user) rowsOf(v volume) string {
 	u.piccolo("volume export %s/%s old.tar", v.App, v.Volume)
-	return must(shell(u.ctx, filepath.Join(u.dir, u.name), `rm -rf old; mkdir old; tar -xf old.tar -C old
-		if sqlite3 old/db .tables | grep -q t; then sqlite3 old/db 'select n from t'; fi; rm -r old old.tar`)) + "\n"
+	return must(u.site.Rows(filepath.Join(u.dir, u.name, "old.tar"))) + "\n"
 }
 
 // saveOldCopies reads the old copies on a board before it is removed.
@@ -30,6 +29,9 @@ func (u *user) saveOldCopies(board string) {
 // findRows checks that every row of an app with an anonymous volume is in the service or in a listed old copy. The user
 // then restores one of those copies or none, and deletes them all.
 func (a *app) findRows() {
+	if a.calm != nil {
+		<-a.calm
+	}
 	a.atRest(0)
 	rows, own := a.acknowledged(), func(v volume) bool { return v.App == a.name }
 	found := a.answer(a.Port, "rows") + "\n"

@@ -25,12 +25,14 @@ type features struct {
 	Name, Registry, Storage                 string
 	Port                                    int
 	Postgres, Git, Job, Autoscale, ChecksDB bool
+	// HasNote means that the project has a file in the directory that the database writes to.
+	HasNote bool
 }
 
 // file is the part of the Compose file that the user edits. A service whose image, config or secret contains "bad" exits.
 type file struct {
-	Tag, Config      string
-	Copies, ExecRule bool
+	Tag, Config, Note string
+	Copies, ExecRule  bool
 }
 
 // version is what a revision of an app runs.
@@ -75,6 +77,12 @@ func (w *world) newApp(n int) *app {
 		Git:     (n+int(w.Seed))%3 == 0, Job: a.oneIn(2), Autoscale: a.oneIn(4), ChecksDB: a.oneIn(2),
 	}
 	a.want.Copies = n%appCount < 2
+	if a.HasNote = a.Storage == bindMount && !a.Git && w.Seed%2 == 1 && !w.awaitsUpgrade(); a.HasNote {
+		a.want.Note = "first"
+	}
+	if !w.inLab() {
+		a.Postgres, a.Git, a.want.Copies = false, false, false
+	}
 	return a
 }
 
@@ -129,6 +137,9 @@ func (a *app) save(f file) string {
 		file
 	}{a.features, f}))
 	a.write("compose.yaml", text.String())
+	if a.HasNote {
+		a.write("data/note", f.Note)
+	}
 	a.log("# compose.yaml: %+v", f)
 	if !a.Git {
 		return "deploy"
@@ -180,15 +191,15 @@ func (a *app) denied(login, line string) {
 
 // otherBoard returns a random board that does not run the database.
 func (a *app) otherBoard() string {
-	boards, at := a.boards(), ""
+	boards, at := a.site.Boards(), ""
 	for _, in := range a.detail().Instances {
 		if in.Service == "db" {
 			at = cmp.Or(at, in.NodeName)
 		}
 	}
 	i := a.random.IntN(len(boards))
-	if boards[i].Name == at {
+	if boards[i] == at {
 		i = (i + 1) % len(boards)
 	}
-	return boards[i].Name
+	return boards[i]
 }

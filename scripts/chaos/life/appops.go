@@ -16,11 +16,15 @@ type appOperation struct {
 	// applies may be nil.
 	applies func(*app) bool
 	do      func(*app)
-	// anytime means that the operation also runs during a drain or a fault. If it fails then, the user repeats it afterwards.
+	// anytime means that the operation also runs during a drain or a fault in a lab. If it fails then, the user repeats it
+	// afterwards. In a simulation, all operations do.
 	anytime bool
 }
 
 func hasData(a *app) bool { return a.Storage != anonymousVolume }
+
+// labOnly marks an operation that needs real software.
+func labOnly(a *app) bool { return a.inLab() }
 
 var appOperations = []appOperation{
 	{"deploy", 3, nil, func(a *app) { a.deploy(a.edited()) }, true},
@@ -100,8 +104,8 @@ var appOperations = []appOperation{
 		a.want.web = release
 	}, false},
 	{"run a job", 3, func(a *app) bool { return a.Job }, func(a *app) { a.piccolo("rule run %s/job", a.name) }, true},
-	{"run a one-off command", 2, nil, (*app).runOnce, false},
-	{"add or remove copies", 3, hasData, func(a *app) {
+	{"run a one-off command", 2, labOnly, (*app).runOnce, false},
+	{"add or remove copies", 3, func(a *app) bool { return hasData(a) && labOnly(a) }, func(a *app) {
 		f := a.edited()
 		f.Copies = !f.Copies
 		a.deploy(f)
@@ -123,6 +127,7 @@ var appOperations = []appOperation{
 		a.piccolo("volume snapshot %s/data %s --rm", a.name, name)
 	}, false},
 	{"delete old copies", 2, hasData, (*app).deleteOldCopies, false},
+	{"edit a project file", 6, func(a *app) bool { return a.HasNote }, (*app).editNote, false},
 }
 
 // deployBad deploys a file that cannot work. The app must return to what it ran.

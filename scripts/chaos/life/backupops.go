@@ -16,7 +16,7 @@ func (a *app) recreate() {
 	a.releaseWeb("web")
 	a.history, a.want.web, a.backedUp = nil, "", false
 	f := a.edited()
-	f.Copies = a.oneIn(2)
+	f.Copies = a.oneIn(2) && a.inLab()
 	a.deploy(f)
 	a.keepOnly(nil)
 	a.check()

@@ -3,9 +3,6 @@ package life
 import (
 	"errors"
 	"fmt"
-	"io"
-	"math/rand/v2"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -15,15 +12,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// read returns the first master's answer for a path of the API. It waits while that master is down.
+// read returns a master's answer for a path of the API. It waits while there is none.
 func read[T any](w *world, path string) (answer T) {
-	require(greenIsTrue, poll(w.ctx, settleLimit, "the API answers "+path, func() error {
-		conn, err := w.boards()[0].Client()
-		if err == nil {
-			_, err = conn.Do(w.ctx, http.MethodGet, "/api/v1/"+path, nil, &answer)
-		}
-		return err
-	}))
+	require(greenIsTrue, poll(w.ctx, settleLimit, "the API answers "+path, func() error { return w.site.Read("/api/v1/"+path, &answer) }))
 	return answer
 }
 
@@ -46,28 +37,21 @@ func (a *app) detail() api.AppDetail { return read[api.AppDetail](a.world, "apps
 
 func (a *app) volumes() []volume { return read[[]volume](a.world, "volumes/copies?app="+a.name) }
 
-// ask sends a query to service.sh through a random board: to the database's port, or with port 80 to the website.
 func (a *app) ask(port int, query any) (string, error) {
-	boards := a.boards()
-	url := fmt.Sprintf("http://%s:%d/cgi-bin/app?%v", boards[rand.IntN(len(boards))].Address, port, query)
-	req := must(http.NewRequestWithContext(a.ctx, http.MethodGet, url, nil))
-	req.Host = a.name + ".example.org"
-	resp, err := a.Lab.Web(5 * time.Second).Do(req)
-	if err != nil {
-		return "", err
+	return a.site.Ask(a.name, port, fmt.Sprint(query))
+}
+
+// serviceLimit is how long a service may take to answer.
+func (a *app) serviceLimit() time.Duration {
+	if a.calm != nil {
+		return settleLimit
 	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	answer, complete := strings.CutSuffix(string(body), "\nok")
-	if err == nil && !complete {
-		err = fmt.Errorf("%s: %s: %.200q", url, resp.Status, body)
-	}
-	return answer, err
+	return answerLimit
 }
 
 // answer is like ask for a service that Piccolo reports as running.
 func (a *app) answer(port int, query string) (answer string) {
-	require(greenIsTrue, poll(a.ctx, answerLimit, "the running service answers", func() (err error) {
+	require(greenIsTrue, poll(a.ctx, a.serviceLimit(), "the running service answers", func() (err error) {
 		answer, err = a.ask(port, query)
 		return err
 	}))
@@ -80,7 +64,7 @@ func (a *app) addRow() (int, error) {
 
 // mustAddRow returns the number of a new, acknowledged row.
 func (a *app) mustAddRow(promise string) (row int) {
-	require(promise, poll(a.ctx, answerLimit, "the database commits", func() (err error) { row, err = a.addRow(); return err }))
+	require(promise, poll(a.ctx, a.serviceLimit(), "the database commits", func() (err error) { row, err = a.addRow(); return err }))
 	return row
 }
 
@@ -119,10 +103,11 @@ func (a *app) check() {
 	d := a.atRest(0)
 	a.mustAddRow(greenIsTrue)
 	rows := a.acknowledged()
-	if lost := missing(rows, a.answer(a.Port, "rows")); len(lost) > 0 {
+	mayHaveMoved := !hasData(a) && a.calm != nil // findRows follows
+	if lost := missing(rows, a.answer(a.Port, "rows")); len(lost) > 0 && !mayHaveMoved {
 		fail(dataStays, "%d of %d acknowledged rows are lost, from row %d to %d", len(lost), len(rows), lost[0], lost[len(lost)-1])
 	}
-	require(asExpected, poll(a.ctx, answerLimit, "the app runs what the user expects", func() error {
+	require(asExpected, poll(a.ctx, a.serviceLimit(), "the app runs what the user expects", func() error {
 		d = a.atRest(0)
 		web, replicas := a.answer(80, "version"), a.want.replicas
 		if a.want.web == "" {
@@ -180,7 +165,7 @@ func (a *app) keepsRunning(do func()) {
 	before := a.answer(a.Port, "start")
 	do()
 	a.check()
-	if a.answer(a.Port, "start") != before {
+	if a.answer(a.Port, "start") != before && a.calm == nil {
 		fail(prepareFirst, "the database was restarted for an update that could not begin")
 	}
 }
@@ -200,12 +185,19 @@ func (w *world) falseAlerts() []workload.Alert {
 // nodesReady waits until every node is Ready and three masters vote.
 func (w *world) nodesReady() {
 	require(operationEnd, poll(w.ctx, settleLimit, "all nodes are Ready", func() error {
+		voters := 0
 		for _, n := range read[[]topology.Node](w, "nodes") {
+			if n.Seat == topology.SeatVoter {
+				voters++
+			}
 			if n.Status != topology.StatusReady {
 				return fmt.Errorf("%s is %s", n.Name, n.Status)
 			}
 		}
-		return w.boards()[0].MastersVote(w.ctx, 0, masters)
+		if voters != masters {
+			return fmt.Errorf("%d masters vote", voters)
+		}
+		return nil
 	}))
 }
 

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"aead.dev/minisign"
@@ -38,19 +37,21 @@ type clusterOperation struct {
 	weight int
 	impact impact
 	do     func(*user)
+	// labOnly marks an operation that needs real software.
+	labOnly bool
 }
 
 var clusterOperations = []clusterOperation{
-	{"drain", 3, planned, func(u *user) {
-		board := u.anyBoard(0).Name
+	{name: "drain", weight: 3, impact: planned, do: func(u *user) {
+		board := u.anyBoard(0)
 		defer u.piccolo("node resume %s", board)
 		u.piccolo("node maintenance %s --yes --wait", board)
 	}},
-	{"reboot", 3, planned, func(u *user) {
-		u.reboot(func(board *lab.Host) { u.piccolo("node reboot %s --yes", board.Name) })
+	{name: "reboot", weight: 3, impact: planned, do: func(u *user) {
+		u.reboot(func(board string) { u.piccolo("node reboot %s --yes", board) })
 	}},
-	{"reboot on schedule", 1, planned, (*user).rebootOnSchedule},
-	{"promote and demote", 2, unnoticed, func(u *user) {
+	{name: "reboot on schedule", weight: 1, impact: planned, do: (*user).rebootOnSchedule, labOnly: true},
+	{name: "promote and demote", weight: 2, impact: unnoticed, do: func(u *user) {
 		sub := u.withRole(topology.RoleSub)
 		master := u.withRole(topology.RoleMaster)
 		u.rolesChange.Store(true)
@@ -58,22 +59,19 @@ var clusterOperations = []clusterOperation{
 		u.piccolo("node demote %s", master)
 		u.piccolo("node ls") // refreshes the laptop's list of masters
 	}},
-	{"replace a board", 1, planned, (*user).replaceBoard},
-	{"replace the keys", 1, outage, (*user).replaceKeys},
-	{"stall a card", 3, unnoticed, func(u *user) {
+	{name: "replace a board", weight: 1, impact: planned, do: (*user).replaceBoard, labOnly: true},
+	{name: "replace the keys", weight: 1, impact: outage, do: (*user).replaceKeys, labOnly: true},
+	{name: "stall a card", weight: 3, impact: unnoticed, do: func(u *user) {
 		board, seconds := u.anyBoard(0), 1+u.random.IntN(5)
-		u.log("# the card of %s stalls for %d s", board.Name, seconds)
-		u.on(board, "", fmt.Sprintf("trap 'fsfreeze -u /.lab/data' EXIT; trap '' TERM; fsfreeze -f /.lab/data; sleep %d", seconds))
+		u.log("# the card of %s stalls for %d s", board, seconds)
+		require(harness, u.site.Stall(board, seconds))
 	}},
-	{"fault", 6, faulty, func(u *user) {
-		u.changeBoard()
-		require(harness, u.Fault(u.ctx, u.random, u.boards(), u.log))
-	}},
+	{name: "fault", weight: 6, impact: faulty, do: func(u *user) { require(harness, u.site.Fault(u.random, u.log)) }},
 }
 
 // anyBoard returns a random board, except for the first few.
-func (u *user) anyBoard(except int) *lab.Host {
-	boards := u.boards()[except:]
+func (u *user) anyBoard(except int) string {
+	boards := u.site.Boards()[except:]
 	return boards[u.random.IntN(len(boards))]
 }
 
@@ -81,7 +79,7 @@ func (u *user) anyBoard(except int) *lab.Host {
 func (u *user) withRole(role topology.Role) string {
 	var names []string
 	for _, n := range read[[]topology.Node](u.world, "nodes") {
-		if n.Role == role && n.Name != u.boards()[0].Name {
+		if n.Role == role && n.Name != u.site.Boards()[0] {
 			names = append(names, n.Name)
 		}
 	}
@@ -92,32 +90,11 @@ func (u *user) withRole(role topology.Role) string {
 	return names[u.random.IntN(len(names))]
 }
 
-// on runs a script on a board.
-func (u *user) on(board *lab.Host, stdin, script string) string {
-	return must(u.Lab.Run(u.ctx, strings.NewReader(stdin), "exec", board.Name, "--", "sh", "-ec", script))
-}
-
-// prepare makes a new board trust the forge.
-func (u *user) prepare(board *lab.Host) {
-	u.on(board, u.forge.certificate, `cat >/etc/ssl/certs/forge.pem
-		systemctl is-system-running --wait || true
-		mkdir -p /mnt/usb
-		sync -f /etc`)
-}
-
-// reboot calls start for a random board, and switches the board on again, because a lab board stays off after it shuts down.
-func (u *user) reboot(start func(*lab.Host)) {
+// reboot calls start for a random board, which must then reboot.
+func (u *user) reboot(start func(board string)) {
 	board := u.anyBoard(0)
-	process := fmt.Sprint("/proc/", must(board.Init()))
-	started := make(chan error, 1)
-	go func() {
-		started <- poll(u.ctx, commandLimit, board.Name+" reboots", func() error {
-			if _, err := os.Stat(process); err == nil {
-				return fmt.Errorf("%s exists", process)
-			}
-			return u.Lab.Do(u.ctx, "start", board.Name)
-		})
-	}()
+	rebooted, started := must(u.site.ExpectReboot(board)), make(chan error, 1)
+	go func() { started <- poll(u.ctx, commandLimit, board+" reboots", rebooted) }()
 	start(board)
 	require(greenIsTrue, <-started)
 }
@@ -129,8 +106,8 @@ func (u *user) rebootOnSchedule() {
 		u.write("topology.json", string(must(json.Marshal(t))))
 		u.piccolo("topology apply topology.json")
 	}
-	u.reboot(func(board *lab.Host) {
-		u.on(board, "", "touch /run/reboot-required; systemctl restart piccolo") // which saves five minutes until its next check
+	u.reboot(func(board string) {
+		u.on(u.host(board), "", "touch /run/reboot-required; systemctl restart piccolo") // which saves five minutes until its next check
 		u.nodesReady()
 		schedule("* * * * *")
 	})
@@ -140,7 +117,7 @@ func (u *user) rebootOnSchedule() {
 }
 
 func (u *user) replaceBoard() {
-	old := u.anyBoard(1)
+	old := u.host(u.anyBoard(1))
 	role := read[topology.Node](u.world, "nodes/"+old.Name).Role
 	u.Lab.Hosts = append(u.Lab.Hosts, u.Lab.Host(len(u.Lab.Hosts)+1, 0))
 	fresh := u.Lab.Hosts[len(u.Lab.Hosts)-1]

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -32,8 +33,13 @@ import (
 	"piccolo.io/piccolo/scripts/lab"
 )
 
-// Both addresses are in the namespace of the lab's switch.
-const forgeAddress, registryAddress = "10.77.0.1:5443", "127.0.0.1:5000"
+// LaptopAddress is the address of the machine with the users and the forge. In a lab, that is the switch.
+const LaptopAddress = "10.77.0.1"
+
+// RegistryAddress is where the registry behind the forge listens on the laptop.
+const RegistryAddress = "127.0.0.1:5000"
+
+const forgeAddress = LaptopAddress + ":5443"
 
 //go:embed service.sh
 var serviceScript string
@@ -54,7 +60,7 @@ type forge struct {
 
 func startForge(ctx context.Context, c *lab.Cluster, dir string) (f *forge, err error) {
 	f = &forge{dir: dir, transport: &http.Transport{DialContext: c.Dial}}
-	if f.certificate, err = shell(ctx, dir, `echo "{version: 0.1, log: {level: error}, http: {addr: '`+registryAddress+`'},
+	if f.certificate, err = shell(ctx, dir, `echo "{version: 0.1, log: {level: error}, http: {addr: '`+RegistryAddress+`'},
 			storage: {filesystem: {rootdirectory: '$PWD/blobs'}}}" >registry.yml
 		openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=forge -addext subjectAltName=IP:10.77.0.1 -keyout key -out crt
 		cat crt`); err != nil {
@@ -74,8 +80,13 @@ func startForge(ctx context.Context, c *lab.Cluster, dir string) (f *forge, err 
 	if err != nil {
 		return nil, err
 	}
+	return f, f.serve(ctx, listener)
+}
+
+// serve returns once the registry works. The forge's directory must have the files crt and key.
+func (f *forge) serve(ctx context.Context, listener net.Listener) error {
 	quiet := log.New(io.Discard, "", 0)
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: registryAddress})
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: RegistryAddress})
 	proxy.Transport, proxy.ErrorLog = f.transport, quiet
 	mux := http.NewServeMux()
 	mux.HandleFunc("/v2/", func(w http.ResponseWriter, r *http.Request) {
@@ -87,14 +98,14 @@ func startForge(ctx context.Context, c *lab.Cluster, dir string) (f *forge, err 
 	})
 	mux.HandleFunc("/git/{app}/main.tar.gz", func(w http.ResponseWriter, r *http.Request) {
 		git := exec.CommandContext(r.Context(), "git", "archive", "--format=tar.gz", "--prefix=ops/", "HEAD")
-		git.Dir, git.Stdout = filepath.Join(dir, r.PathValue("app")), w
+		git.Dir, git.Stdout = filepath.Join(f.dir, r.PathValue("app")), w
 		if err := git.Run(); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	})
 	f.server = &http.Server{Handler: mux, ErrorLog: quiet}
-	go func() { _ = f.server.ServeTLS(listener, dir+"/crt", dir+"/key") }()
-	return f, poll(ctx, answerLimit, "the registry accepts images", func() error {
+	go func() { _ = f.server.ServeTLS(listener, f.dir+"/crt", f.dir+"/key") }()
+	return poll(ctx, answerLimit, "the registry accepts images", func() error {
 		_, err := f.publish(ctx, "first:1", "1", false)
 		return err
 	})
@@ -148,7 +159,7 @@ func (f *forge) publish(ctx context.Context, tag, release string, postgres bool)
 		image, err = mutate.AppendLayers(mutate.ConfigMediaType(mutate.MediaType(image, types.OCIManifestSchema1), types.OCIConfigJSON), base, top)
 	}
 	digest, digestErr := top.Digest()
-	ref, refErr := name.NewTag(registryAddress + "/" + tag)
+	ref, refErr := name.NewTag(RegistryAddress + "/" + tag)
 	if err := errors.Join(err, digestErr, refErr); err != nil {
 		return "", err
 	}

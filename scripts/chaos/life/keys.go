@@ -17,8 +17,8 @@ func (u *user) fetchKeys() {
 
 // promoteMasters turns a cluster with one master into one with three.
 func (u *user) promoteMasters() {
-	for _, board := range u.boards()[1:masters] {
-		u.piccolo("node promote %s", board.Name)
+	for _, board := range u.site.Boards()[1:masters] {
+		u.piccolo("node promote %s", board)
 	}
 	u.nodesReady()
 	u.piccolo("node ls") // refreshes the laptop's list of masters

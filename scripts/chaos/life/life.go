@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/scripts/lab"
-	"piccolo.io/piccolo/topology"
 )
 
 const (
@@ -29,11 +28,13 @@ type Options struct {
 	// Lab has not been booted. If its binary is not Binary, the first operation is an upgrade to Binary.
 	Lab    *lab.Cluster
 	Binary string
-	Seed   uint64
+	// Simulation is used if Lab is nil.
+	Simulation Simulation
+	Seed       uint64
 	// The run ends after the round in which it reaches Operations or, if that is 0, Duration.
 	Operations int
 	Duration   time.Duration
-	// Fault injects a fault on one of the boards, logs it, and ends it.
+	// Fault injects a fault on one of the lab's boards, logs it, and ends it.
 	Fault func(ctx context.Context, random *rand.Rand, boards []*lab.Host, log func(string, ...any)) error
 	// Note adds to the timeline, and Say also prints.
 	Note, Say func(format string, args ...any)
@@ -43,7 +44,8 @@ type Options struct {
 // world is what the users share.
 type world struct {
 	Options
-	ctx context.Context
+	site Site
+	ctx  context.Context
 	// dir has the users' files. It is in /srv, because earlier releases use the same path for ./data on a node.
 	dir    string
 	forge  *forge
@@ -52,9 +54,11 @@ type world struct {
 	byName sync.Map // all apps of the run
 	// savedRows holds, by app, the rows of the old copies that were exported from removed boards.
 	savedRows sync.Map
-	active    atomic.Value // the []*lab.Host in the cluster
+	active    atomic.Value // the []*lab.Host in the cluster, in a lab
 	// disturbed is set while services may stop or move, and alerting while alerts have a cause.
 	disturbed, alerting atomic.Bool
+	// calm is closed when the operation on the cluster has ended. It is nil unless all operations overlap a disturbance.
+	calm chan struct{}
 	// rolesChange is set during a round in which nodes are promoted and demoted.
 	rolesChange atomic.Bool
 	// changed lists the board of each call of changeBoard.
@@ -68,12 +72,13 @@ type world struct {
 	total    int
 }
 
-func (w *world) boards() []*lab.Host { return w.active.Load().([]*lab.Host) }
-
 // Run creates the cluster, uses it, and returns a summary of the operations. The caller removes the lab.
 func Run(ctx context.Context, o Options) string {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &world{Options: o, ctx: ctx, dir: "/srv/piccolo-" + o.Lab.Name, counts: map[string]int{}}
+	w := &world{Options: o, ctx: ctx, site: o.Simulation.Site, dir: o.Simulation.Dir, counts: map[string]int{}}
+	if w.inLab() {
+		w.site, w.dir = labSite{w}, "/srv/piccolo-"+o.Lab.Name
+	}
 	defer os.RemoveAll(w.dir)
 	w.admin = user{world: w, name: "cluster", random: rand.New(rand.NewPCG(o.Seed, 0))}
 	end := time.Now().Add(o.Duration)
@@ -98,27 +103,20 @@ func Run(ctx context.Context, o Options) string {
 }
 
 func (w *world) start() {
-	u, c := &w.admin, w.Lab
-	c.Systemd, c.DataMB = true, 8192
-	require(harness, c.Boot(w.ctx, boardCount, "bridge", 0))
-	w.active.Store(slices.Clone(c.Hosts))
-	w.forge = must(startForge(w.ctx, c, w.dir))
-	for _, board := range c.Hosts {
-		u.prepare(board)
+	u := &w.admin
+	if w.inLab() {
+		u.startLab()
+	} else {
+		u.startSimulation()
 	}
-	require(asExpected, c.Init(w.ctx))
-	for _, board := range c.Hosts[1:] {
-		require(asExpected, c.Join(w.ctx, board, topology.RoleSub))
-	}
-	u.fetchKeys()
 	u.promoteMasters()
-	u.piccolo("backup target add usb /mnt/usb --node %s", c.Hosts[0].Name)
+	u.piccolo("backup target add usb /mnt/usb --node %s", w.site.Boards()[0])
 	u.addOperator(stranger)
 	w.createApps()
-	if c.Binary != w.Binary {
+	if w.awaitsUpgrade() {
 		u.begin("upgrade")
 		u.upgrade()
-		c.Binary = w.Binary
+		w.Lab.Binary = w.Binary
 		w.eachApp((*app).check)
 	}
 	w.background.Go(w.watchAlerts)
@@ -138,7 +136,7 @@ func (w *world) createApps() {
 		if _, exists := w.byName.LoadOrStore(a.name, a); exists {
 			return
 		}
-		if w.Lab.Binary != w.Binary { // older releases refuse a deploy while other pulls stall their disks
+		if w.awaitsUpgrade() { // older releases refuse a deploy while other pulls stall their disks
 			turn.Lock()
 			defer turn.Unlock()
 		}
@@ -203,7 +201,7 @@ func pick[T any](random *rand.Rand, list []T, weight func(T) int) T {
 // next begins the app's next operation.
 func (a *app) next() appOperation {
 	op := pick(a.random, appOperations, func(op appOperation) int {
-		if op.applies != nil && !op.applies(a) || a.disturbed.Load() && !op.anytime {
+		if op.applies != nil && !op.applies(a) || a.inLab() && a.disturbed.Load() && !op.anytime {
 			return 0
 		}
 		return op.weight
@@ -217,7 +215,12 @@ func (w *world) round() {
 	w.readTerm()
 	w.rolesChange.Store(false)
 	w.createApps()
-	op := pick(w.admin.random, clusterOperations, func(op clusterOperation) int { return op.weight })
+	op := pick(w.admin.random, clusterOperations, func(op clusterOperation) int {
+		if op.labOnly && !w.inLab() {
+			return 0
+		}
+		return op.weight
+	})
 	work := func(a *app) {
 		for i := range perRound {
 			a.next().do(a)
@@ -226,9 +229,12 @@ func (w *world) round() {
 			}
 		}
 	}
-	if op.impact == unnoticed {
+	switch {
+	case op.impact == unnoticed:
 		w.during(op, work)
-	} else {
+	case !w.inLab():
+		w.overlap(op, work)
+	default:
 		w.eachApp(work)
 		w.disturb(op)
 	}
@@ -250,7 +256,14 @@ func (w *world) during(op clusterOperation, work func(*app)) {
 	ended := make(chan *violation, 1)
 	w.background.Go(func() {
 		ended <- catch(func() {
-			require(harness, lab.Sleep(w.ctx, time.Duration(w.admin.random.IntN(3000))*time.Millisecond))
+			latest := 3000  // milliseconds
+			if !w.inLab() { // waiting is cheap, so the later steps of the users' operations get their turn
+				latest = 30000
+			}
+			if w.calm != nil {
+				defer close(w.calm)
+			}
+			require(harness, lab.Sleep(w.ctx, time.Duration(w.admin.random.IntN(latest))*time.Millisecond))
 			w.admin.begin(op.name)
 			op.do(&w.admin)
 			w.nodesReady()
@@ -262,7 +275,24 @@ func (w *world) during(op clusterOperation, work func(*app)) {
 	}
 }
 
-// disturb runs an operation that stops or moves services. Every second time, the users work meanwhile.
+// overlap runs an operation that stops or moves services, while the users do all their work. They repeat a command that
+// fails when the operation has ended.
+func (w *world) overlap(op clusterOperation, work func(*app)) {
+	w.calm = make(chan struct{})
+	w.disturbed.Store(true)
+	w.alerting.Store(true)
+	w.during(op, func(a *app) { a.mayAlert.Store(true); work(a) })
+	w.calm = nil
+	w.eachApp(func(a *app) {
+		if !hasData(a) { // the service may have moved
+			a.findRows()
+		}
+		a.check()
+	})
+	w.disturbed.Store(false)
+}
+
+// disturb runs an operation that stops or moves services in a lab. Every second time, the users work meanwhile.
 func (w *world) disturb(op clusterOperation) {
 	overlap := w.admin.oneIn(2) && op.impact != outage
 	w.disturbed.Store(true)
@@ -330,10 +360,9 @@ func (w *world) removeAll() {
 			u.command(admin, 0, "volume rm --yes "+name).expect(0, exitNotFound)
 		}
 	}
-	for _, board := range w.boards() {
-		require(nothingGrows, poll(w.ctx, answerLimit, board.Name+" is empty", func() error {
-			const list = `podman ps -a --format '{{.Names}}'; podman volume ls -q; find /var/lib/piccolo -path '*/disks/*' -size +1M`
-			if left := u.on(board, "", list); strings.TrimSpace(left) != "" {
+	for _, board := range w.site.Boards() {
+		require(nothingGrows, poll(w.ctx, answerLimit, board+" is empty", func() error {
+			if left := must(w.site.Contents(board)); strings.TrimSpace(left) != "" {
 				return errors.New("it has:\n" + tail(left, 10))
 			}
 			return nil

@@ -10,3 +10,14 @@ func (a *app) runOnce() {
 		fail(asExpected, "the one-off command printed %q, want the database's config %s", out, a.want.Config)
 	}
 }
+
+// editNote changes a project file beside the database's own files. The deploy must deliver it, and keep those.
+func (a *app) editNote() {
+	f := a.want.file
+	f.Note = a.fresh("note")
+	a.deploy(f)
+	a.check()
+	if got := a.answer(a.Port, "note"); got != f.Note {
+		fail(asExpected, "the service has the project file with %q, want %q", got, f.Note)
+	}
+}

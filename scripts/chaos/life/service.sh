@@ -21,6 +21,7 @@ case ${QUERY_STRING:-$1} in
     exit
     ;;
   version) answer="$(busybox cat /release) $CONFIG $(busybox cat /run/secrets/password)" ;;
+  note) answer=$(busybox cat /data/note) ;;
   start) answer=$(busybox cat /dev/shm/start) ;;
   rows) answer=$($SQL 'select n from t') ;;
   *) answer=$($SQL "$PRAGMA insert into t values ($QUERY_STRING)") ;;

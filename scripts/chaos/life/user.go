@@ -1,12 +1,12 @@
 package life
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -97,10 +97,15 @@ type user struct {
 type result struct {
 	line, out string
 	code      int
+	// again is set if a disturbance may have affected the command. It repeats the command afterwards.
+	again func() result
 }
 
 // expect fails unless the command ended with one of the codes.
 func (r result) expect(codes ...int) result {
+	if !slices.Contains(codes, r.code) && r.again != nil {
+		r = r.again()
+	}
 	if !slices.Contains(codes, r.code) {
 		panic(&violation{asExpected, fmt.Sprintf("`piccolo %s` exited with %d, want %v:\n%s", r.line, r.code, codes, tail(r.out, 12)), true})
 	}
@@ -123,8 +128,15 @@ func (u *user) piccolo(format string, args ...any) string {
 // command runs piccolo with a login in the user's directory. Unless interrupt is 0, the user presses Ctrl-C after that time.
 // Piccolo does not repeat a command that runs the user's code, so the user does if a change of the masters has cut it short.
 func (u *user) command(login string, interrupt time.Duration, line string) result {
-	term := u.term.Load()
+	term, overlaps := u.term.Load(), u != &u.admin && u.unsettled()
 	r := u.execute(login, interrupt, line)
+	if overlaps {
+		r.again = func() result {
+			<-u.calm
+			u.log("# once more")
+			return u.execute(login, 0, line)
+		}
+	}
 	runsCode := strings.HasPrefix(line, "rule run ") || strings.HasPrefix(line, "app run ")
 	if runsCode && r.code == exitUnavailable && interrupt == 0 && !u.disturbed.Load() && (u.rolesChange.Load() || u.readTerm() != term) {
 		u.Say("%s: repeating `piccolo %s` after a change of the masters", u.name, line)
@@ -137,18 +149,12 @@ func (u *user) command(login string, interrupt time.Duration, line string) resul
 func (u *user) execute(login string, interrupt time.Duration, line string) result {
 	ctx, cancel := context.WithTimeout(u.ctx, commandLimit)
 	defer cancel()
-	var out strings.Builder
-	cmd := exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + u.Lab.SwitchNamespace(), u.Lab.Binary}, strings.Fields(line)...)...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(u.dir, u.name), &out, &out
-	cmd.Env = []string{"HOME=" + filepath.Join(u.dir, "homes", login), "PATH=" + os.Getenv("PATH")}
 	u.log("%s$ piccolo %s", login, line)
-	require(harness, cmd.Start())
 	if interrupt > 0 {
 		u.log("Ctrl-C after %s", interrupt)
-		defer time.AfterFunc(interrupt, func() { _ = cmd.Process.Signal(os.Interrupt) }).Stop()
 	}
-	_ = cmd.Wait() // the caller judges the exit code
-	r := result{line, out.String(), cmd.ProcessState.ExitCode()}
+	r := result{line: line}
+	r.out, r.code = u.site.Type(ctx, Command{strings.Fields(line), filepath.Join(u.dir, u.name), filepath.Join(u.dir, "homes", login), interrupt})
 	if !strings.HasPrefix(line, "key create") {
 		u.Note("%s: exit code %d\n%s", u.name, r.code, tail(r.out, 20))
 	}
@@ -158,16 +164,26 @@ func (u *user) execute(login string, interrupt time.Duration, line string) resul
 	return r
 }
 
+// unsettled reports whether a disturbance that overlaps all operations has yet to end.
+func (w *world) unsettled() bool {
+	select {
+	case <-w.calm:
+		return false
+	default:
+		return w.calm != nil
+	}
+}
+
 // write saves a file in the user's directory.
 func (u *user) write(name, content string) {
-	require(harness, os.MkdirAll(filepath.Join(u.dir, u.name), 0o755))
+	require(harness, os.MkdirAll(filepath.Dir(filepath.Join(u.dir, u.name, name)), 0o755))
 	require(harness, os.WriteFile(filepath.Join(u.dir, u.name, name), []byte(content), 0o600))
 }
 
 // login stores a credential under a login's name.
 func (u *user) login(login, token string) {
 	u.write("token", token)
-	u.command(login, 0, "login "+lab.FirstAddress+" --token-file token").expect(0)
+	u.command(login, 0, "login "+cmp.Or(u.Simulation.API, lab.FirstAddress)+" --token-file token").expect(0)
 }
 
 // addOperator creates a login that is limited to the app of the same name.
