@@ -44,7 +44,7 @@ tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $
 dirs = $(shell dirname $(tagged) | sort -ru)
 only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
-.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-compose test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-compose test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -147,6 +147,10 @@ chaos-life: build ## Use a lab cluster as people do, for MINUTES or OPERATIONS=n
 	go build -o bin/chaos ./scripts/chaos
 	bin/chaos -binary bin/piccolo -life -for $(MINUTES)m -operations $(OPERATIONS) -seed $(SEED) \
 		$(if $(FROM),-older $$(scripts/lab/build piccolo $(FROM)))
+
+sim: ## Run OPERATIONS of chaos-life on simulated time, for each of SEEDS seeds; SEED=n is the first
+	scripts/sim/kernel/build test -c -vet=off -o bin/sim ./scripts/sim
+	scripts/sim/run $(SEED) $(SEEDS) $(OPERATIONS)
 
 release: ## Build signed tarballs in dist/ for all targets, or for ARCH=arm64, and dist/piccolo for this machine
 	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'

@@ -1,0 +1,155 @@
+//go:build sim
+
+package sim
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"piccolo.io/piccolo/node/cli"
+	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/scripts/chaos/life"
+	"piccolo.io/piccolo/scripts/sim/kernel"
+)
+
+// cluster implements life.Site.
+type cluster struct {
+	t          *testing.T
+	dir        string
+	laptop     *kernel.Host
+	nodes      *nodetest.Cluster
+	boards     []*board
+	violations atomic.Int64
+}
+
+func (c *cluster) start() {
+	for n := 1; n <= 4; n++ {
+		c.boards = append(c.boards, c.newBoard(n))
+	}
+}
+
+func (c *cluster) board(name string) *board { return c.boards[slices.Index(c.Boards(), name)] }
+
+func (c *cluster) Boards() (names []string) {
+	for _, b := range c.boards {
+		names = append(names, b.Name)
+	}
+	return names
+}
+
+// terminal collects a command's two outputs.
+type terminal struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (t *terminal) Write(b []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.text.Write(b)
+}
+
+func (c *cluster) Type(ctx context.Context, command life.Command) (_ string, code int) {
+	ctx, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	if command.Interrupt > 0 {
+		defer time.AfterFunc(command.Interrupt, interrupt).Stop()
+	}
+	process := c.laptop.NewProcess(command.Dir)
+	defer process.Kill()
+	var out terminal
+	process.Do(func() {
+		code = cli.Run(ctx, append([]string{"piccolo"}, command.Args...), cli.Streams{In: strings.NewReader(""), Out: &out, Err: &out},
+			cli.Environment{Lookup: func(name string) (string, bool) {
+				value, ok := map[string]string{"HOME": command.Home}[name]
+				return value, ok
+			}})
+	})
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	return out.text.String(), code
+}
+
+// Read takes the first current answer of a board that is not cut off.
+func (c *cluster) Read(path string, answer any) error {
+	problem := errors.New("no master has a current answer")
+	for _, b := range c.boards {
+		if b.isolated.Load() {
+			continue
+		}
+		var raw json.RawMessage
+		asOf, err := b.API().Do(c.t.Context(), http.MethodGet, path, nil, &raw)
+		if err == nil && asOf == nil {
+			return json.Unmarshal(raw, answer)
+		} else if err != nil {
+			problem = fmt.Errorf("%w; %s: %w", problem, b.Name, err)
+		}
+	}
+	return problem
+}
+
+func (c *cluster) Contents(name string) (string, error) {
+	podman := c.board(name).Podman
+	names := podman.VolumeNames()
+	for _, container := range podman.Containers() {
+		names = append(names, container.Name)
+	}
+	return strings.Join(names, "\n"), nil
+}
+
+func (c *cluster) ExpectReboot(name string) (func() error, error) {
+	b := c.board(name)
+	before := b.boots.Load()
+	return func() error {
+		if b.boots.Load() == before {
+			return errors.New("it has not")
+		}
+		return nil
+	}, nil
+}
+
+func (c *cluster) Stall(name string, seconds int) error {
+	c.board(name).host.Stall(time.Duration(seconds) * time.Second)
+	time.Sleep(time.Duration(seconds) * time.Second)
+	return nil
+}
+
+// faults return the function that ends them.
+var faults = []struct {
+	name string
+	do   func(on *board, others []*board) func()
+}{
+	{"orderly restart", func(on *board, _ []*board) func() { on.stopDaemon(); return on.startDaemon }},
+	{"kill", func(on *board, _ []*board) func() { on.killDaemon(); return on.startDaemon }},
+	{"power cut", func(on *board, _ []*board) func() { on.powerOff(); return on.boot }},
+	{"unplug", func(on *board, _ []*board) func() { on.unplug(); return on.heal }},
+	{"cut", func(on *board, others []*board) func() { on.cutFrom(others[:1]); return on.heal }},
+	{"partition", func(on *board, others []*board) func() { on.cutFrom(others); return on.heal }},
+}
+
+// Fault hits the leader four times in ten, and otherwise a random board.
+func (c *cluster) Fault(random *rand.Rand, log func(string, ...any)) error {
+	boards := slices.Clone(c.boards)
+	random.Shuffle(len(boards), func(i, j int) { boards[i], boards[j] = boards[j], boards[i] })
+	if leader := slices.IndexFunc(boards, (*board).leads); random.IntN(10) < 4 && leader > 0 {
+		boards[0], boards[leader] = boards[leader], boards[0]
+	}
+	f := faults[random.IntN(len(faults))]
+	log("# %s: %s (from %s)", f.name, boards[0].Name, boards[1].Name)
+	end := f.do(boards[0], boards[1:])
+	time.Sleep(time.Duration(500+random.IntN(20000)) * time.Millisecond)
+	end()
+	log("# the fault ends")
+	return nil
+}
