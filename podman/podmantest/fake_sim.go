@@ -8,7 +8,7 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// Intercept passes each request to around, which either calls serve or answers itself.
+// Intercept passes each request to around, which either calls serve or answers itself. Only then can volumes be removed.
 func (f *Fake) Intercept(around func(op string, w http.ResponseWriter, r *http.Request, serve func())) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -19,11 +19,14 @@ func (f *Fake) intercept(op string, w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	around := f.around
 	f.mu.Unlock()
-	if around == nil {
+	switch {
+	case around != nil:
+		around(op, w, r, func() { f.serve(op, w, r) })
+	case op == OpRemoveVolume:
+		http.Error(w, http.StatusText(http.StatusMethodNotAllowed), http.StatusMethodNotAllowed)
+	default:
 		f.serve(op, w, r)
-		return
 	}
-	around(op, w, r, func() { f.serve(op, w, r) })
 }
 
 // NumberFrom makes the IDs of containers and anonymous volumes begin after n, so that they differ between fakes.
