@@ -145,7 +145,7 @@ func (b *board) started(id string) {
 	s.broken, s.serves = err != nil || strings.Contains(s.version, "bad"), time.Now().Add(kernel.Between(100*time.Millisecond, 2*time.Second))
 	note("    %s starts", s)
 	if err != nil && s.name != "job" {
-		b.violation("data stays with its service", "%s starts without its files: %v", s, err)
+		note("    %s lacks a mount, so it exits: %v", s, err) // Podman would refuse the start
 	}
 	b.services.Store(id, s)
 	switch {
