@@ -28,6 +28,8 @@ type board struct {
 	api  *client.HTTP
 	// disks are the figures that the kernel keeps of all the board's disks.
 	disks []string
+	// card is set if the board has one.
+	card *card
 	// returned is when it was last Ready again after a fault.
 	returned time.Time
 }

@@ -69,6 +69,11 @@ func (c *cluster) start(ctx context.Context) error {
 		if err := b.find(); err != nil {
 			return err
 		}
+		if c.is.cards && len(c.boards) >= c.is.masters {
+			if err := c.insertCard(ctx, b); err != nil {
+				return err
+			}
+		}
 		c.boards = append(c.boards, b)
 	}
 	if err := c.lab.Init(ctx); err != nil {

@@ -36,6 +36,8 @@ type shape struct {
 	late int
 	// dataMB is the size of the data disks, if not the default.
 	dataMB int
+	// cards puts the data and the volumes of each sub on a model of an SD card.
+	cards bool
 	// simulated is the number of simulated subs that the group adds.
 	simulated int
 }
@@ -50,6 +52,9 @@ func (s shape) String() string {
 	}
 	if s.images {
 		text += ", without containers"
+	}
+	if s.cards {
+		text += ", on cards"
 	}
 	if s.simulated > 0 {
 		text += fmt.Sprintf(", and %d simulated", s.simulated)
@@ -84,6 +89,7 @@ const (
 	spread              // in one of six nodes without containers, of which three join at other sites
 	linked              // in one of three nodes for each other profile of links
 	stored              // in one of three nodes with systemd and room for protected volumes
+	carded              // in the same with models of SD cards
 	solo                // in one of a single master, for each number of simulated subs
 	mixed               // in one of two nodes, beside two unused boards and an emulated one
 )
@@ -113,7 +119,9 @@ func groups() []group {
 		{"clusters", apart, measureClusters},
 		{"sites", spread, measureSites},
 		{"links", linked, measureLinks},
+		{"commits", stored, measureCommits},
 		{"volumes", stored, measureVolumes},
+		{"cards", carded, measureCommits},
 		{"scale", solo, measureScale},
 		{"arm", mixed, measureARM},
 	}
@@ -174,6 +182,7 @@ func (s *session) places() (out []place) {
 	out = append(out, place{shape{nodes: s.opts.children + 1, masters: 1, images: true}, []where{apart}})
 	out = append(out, place{shape{nodes: 6, masters: 1, images: true, late: 3}, []where{spread}})
 	out = append(out, place{shape{nodes: 3, masters: 1, images: true, systemd: true, dataMB: 6144}, []where{stored}})
+	out = append(out, place{shape{nodes: 3, masters: 1, images: true, systemd: true, cards: true}, []where{carded}})
 	for _, l := range links() {
 		out = append(out, place{shape{nodes: 3, masters: 1, link: l.profile}, []where{linked}})
 	}

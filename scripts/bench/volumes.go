@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -18,8 +16,8 @@ import (
 const (
 	// onSubs keeps a service off the only master, whose loss would prevent a failover.
 	onSubs = "node.hostname!=board1"
-	// pgbenchSeconds is the length of one throughput run.
-	pgbenchSeconds = "10"
+	// protectedVolume is the definition of the database's volume.
+	protectedVolume = "{x-piccolo: {copies: 1, size: 512m, history: 1g}}"
 	// volumeRuns limits the samples of each fault, because every one is followed by a boot and a catch-up.
 	volumeRuns = 3
 	bulkMB     = 200
@@ -28,43 +26,16 @@ const (
 // volumes measures a cluster of one master and two subs.
 type volumes struct{ *cluster }
 
-// pgResult is what pgbench achieved on one kind of volume.
-type pgResult struct {
-	tps float64
-	// written is the bytes that each board wrote for a fixed number of transactions and a checkpoint.
-	written map[string]float64
-}
-
-// measureVolumes compares a protected volume with a plain one, and takes its boards away.
+// measureVolumes takes the boards of a protected volume away, and measures bulk writes and backups.
 func measureVolumes(ctx context.Context, _ *session, c *cluster) error {
 	v := volumes{c}
 	if err := postgres.LoadImage(ctx, c.lab, c.lab.Hosts[1:]); err != nil {
 		return err
 	}
-	plain, replicated, err := v.baseline(ctx)
-	if err != nil {
-		return err
-	}
 	db := postgres.Database{Lab: c.lab, App: "protected"}
-	if err := db.Deploy(ctx, onSubs, "{x-piccolo: {copies: 1, size: 512m, history: 1g}}"); err != nil {
+	if err := db.Deploy(ctx, onSubs, protectedVolume); err != nil {
 		return err
 	}
-	holders, err := db.Protected(ctx, waitLimit)
-	if err != nil {
-		return err
-	}
-	mirrored, err := v.pgbench(ctx, db)
-	if err != nil {
-		return err
-	}
-	v.add("protected volume: pgbench, against a plain volume", "%", atLeast(60, "≥ 60 %"), 100*mirrored.tps/plain.tps,
-		"%.0f and %.0f transactions a second", mirrored.tps, plain.tps)
-	v.add("protected volume: pgbench, against synchronous replication", "%", none, 100*mirrored.tps/replicated,
-		"%.0f and %.0f transactions a second", mirrored.tps, replicated)
-	base := plain.written[v.sub(0).Name]
-	v.add("protected volume: bytes written, writer", "times", atMost(1.2, "≤ 1.2 times"), mirrored.written[holders[0]]/base,
-		"a plain volume wrote %.1f MB", base/1e6)
-	v.add("protected volume: bytes written, copy", "times", atMost(1.5, "≤ 1.5 times"), mirrored.written[holders[1]]/base, "with its history")
 	return errors.Join(v.faults(ctx, db), v.threeDisks(ctx, db), v.backup(ctx))
 }
 
@@ -81,36 +52,6 @@ func (v volumes) shell(ctx context.Context, board, script string) error {
 	return v.lab.Do(ctx, "exec", board, "--", "sh", "-ec", script)
 }
 
-// baseline runs pgbench on a plain volume, alone and then with a synchronous standby on the other sub.
-func (v volumes) baseline(ctx context.Context) (plain pgResult, replicated float64, err error) {
-	db, primary, standby := postgres.Database{Lab: v.lab, App: "plain"}, v.sub(0), v.sub(1)
-	if err := db.Deploy(ctx, "node.hostname=="+primary.Name, "{}"); err != nil {
-		return plain, 0, err
-	}
-	if plain, err = v.pgbench(ctx, db); err != nil {
-		return plain, 0, err
-	}
-	err = v.shell(ctx, standby.Name, `podman run -d --name standby --network host --user postgres -v standby:/var/lib/postgresql `+
-		postgres.Image+` sh -ec 'export PGDATA=/var/lib/postgresql/standby
-pg_basebackup -h `+primary.Address+` -D $PGDATA -R -c fast
-exec postgres -p 5433 -c unix_socket_directories= -c shared_buffers=32MB'`)
-	for _, sql := range []string{"alter system set synchronous_standby_names = 'walreceiver'", "select pg_reload_conf()"} {
-		if err == nil {
-			_, err = db.Query(ctx, sql)
-		}
-	}
-	if err == nil {
-		err = poll(ctx, "the standby is synchronous", 200*time.Millisecond, func() (bool, error) {
-			n, err := db.Query(ctx, "select count(*) from pg_stat_replication where sync_state = 'sync'")
-			return n == "1", err
-		})
-	}
-	if err == nil {
-		replicated, err = throughput(ctx, db)
-	}
-	return plain, replicated, errors.Join(err, v.shell(ctx, standby.Name, "podman rm -ft 0 standby"), v.remove(ctx, db))
-}
-
 // remove removes the database's app and waits until its port is free.
 func (v volumes) remove(ctx context.Context, db postgres.Database) error {
 	h, err := db.Host(ctx)
@@ -124,54 +65,6 @@ func (v volumes) remove(ctx context.Context, db postgres.Database) error {
 		err := v.shell(ctx, h.Name, `test -z "$(podman ps -q --filter label=io.piccolo.app=`+db.App+`)"`)
 		return err == nil, err
 	})
-}
-
-// pgbench creates its tables, and measures the bytes written at a steady rate and then the throughput.
-func (v volumes) pgbench(ctx context.Context, db postgres.Database) (r pgResult, err error) {
-	// read syncs the subs. The pause lets the copy apply and sync its last frame.
-	read := func(script string) (map[string]float64, error) {
-		if _, err := db.Exec(ctx, "sh", "-ec", script+"; psql -c checkpoint; sync -f /data; sleep 2"); err != nil {
-			return nil, err
-		}
-		written := map[string]float64{}
-		for _, b := range v.subs() {
-			now, err := b.read()
-			if err != nil {
-				return nil, err
-			}
-			written[b.Name] = float64(now.written)
-		}
-		return written, nil
-	}
-	// A timed checkpoint in one of the runs would add its own writes.
-	before, err := read(`psql -c "alter system set checkpoint_timeout = '1h'" -c 'select pg_reload_conf()'; pgbench -iq -s 4`)
-	if err != nil {
-		return r, err
-	}
-	if r.written, err = read("pgbench -n --rate 50 --transactions 500 --random-seed 1"); err != nil {
-		return r, err
-	}
-	for name := range r.written {
-		r.written[name] -= before[name]
-	}
-	if _, err := db.Exec(ctx, "psql", "-c", "alter system reset checkpoint_timeout", "-c", "select pg_reload_conf()"); err != nil {
-		return r, err
-	}
-	r.tps, err = throughput(ctx, db)
-	return r, err
-}
-
-// throughput returns the transactions per second of four clients.
-func throughput(ctx context.Context, db postgres.Database) (float64, error) {
-	out, err := db.Exec(ctx, "pgbench", "-n", "--client", "4", "--time", pgbenchSeconds)
-	if err != nil {
-		return 0, err
-	}
-	m := regexp.MustCompile(`tps = ([0-9.]+)`).FindStringSubmatch(out)
-	if m == nil {
-		return 0, fmt.Errorf("pgbench printed no rate: %s", out)
-	}
-	return strconv.ParseFloat(m[1], 64)
 }
 
 // faults measures how long a client waits after each kind of fault, and checks its commits.
