@@ -47,8 +47,8 @@ func logFiles(dir, part string) []extent {
 		}
 	}
 	return slices.DeleteFunc(files, func(e extent) bool {
-		info, err := os.Stat(e.path)
-		return err != nil || info.Size() <= e.from || filepath.Ext(e.path) != "."+part
+		size, err := e.size()
+		return err != nil || size <= e.from || filepath.Ext(e.path) != "."+part
 	})
 }
 
@@ -58,15 +58,15 @@ func garbleFile(e extent, random *mathrand.Rand) (where string, err error) {
 		return "", err
 	}
 	defer f.Close()
-	info, err := f.Stat()
+	size, err := e.size()
 	if err != nil {
 		return "", err
 	}
-	block := (e.from + random.Int64N(max(info.Size()-e.from, 1))) / blockSize
-	garbage := make([]byte, min(blockSize, info.Size()-block*blockSize))
+	block := (e.from + random.Int64N(max(size-e.from, 1))) / blockSize
+	garbage := make([]byte, min(blockSize, size-block*blockSize))
 	_, _ = rand.Read(garbage) // never fails
 	_, err = f.WriteAt(garbage, block*blockSize)
-	return fmt.Sprintf("block %d of %s, which has %d bytes", block, info.Name(), info.Size()), err
+	return fmt.Sprintf("block %d of %s, which has %d bytes", block, filepath.Base(e.path), size), err
 }
 
 // garbleImage overwrites a block that has data. One time in four that is the superblock, which every mount reads.

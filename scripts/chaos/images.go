@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -85,6 +86,35 @@ type extent struct {
 	from int64
 }
 
+// size returns the size of the file without the filler that may end a segment, give or take a frame's last bytes.
+func (e extent) size() (int64, error) {
+	if filepath.Ext(e.path) != ".segment" {
+		info, err := os.Stat(e.path)
+		if err != nil {
+			return 0, err
+		}
+		return info.Size(), nil
+	}
+	data, err := os.ReadFile(e.path)
+	for len(data) > 0 && data[len(data)-1] == chain.Filler {
+		data = data[:len(data)-1]
+	}
+	return int64(len(data)), err
+}
+
+// lastFrames returns the frames of the last segment. Only filler may follow them.
+func lastFrames(segment io.Reader) (io.Reader, error) {
+	data, err := io.ReadAll(segment)
+	if err != nil {
+		return nil, err
+	}
+	length, _, _ := chain.Seek(bytes.NewReader(data), chain.Forever)
+	if rest := data[length:]; bytes.Count(rest, []byte{chain.Filler}) == len(rest) {
+		data = data[:length]
+	}
+	return bytes.NewReader(data), nil
+}
+
 // growingChain returns the base and the segments of the chain that receives new frames.
 func growingChain(dir string) ([]extent, error) {
 	var index chain.History
@@ -124,6 +154,9 @@ func replay(dir string) (blocks, error) {
 		}
 		defer f.Close()
 		parts = append(parts, io.NewSectionReader(f, e.from, 2*imageSize))
+	}
+	if parts[len(parts)-1], err = lastFrames(parts[len(parts)-1]); err != nil {
+		return nil, err
 	}
 	image := slices.Repeat(blocks{zeroSum()}, imageSize/blockSize)
 	_, err = chain.Replay(io.MultiReader(parts...), image, imageSize)

@@ -14,7 +14,7 @@ import (
 type Condition int
 
 const (
-	// Intact includes a log whose last frame was cut short, because that frame was never synced.
+	// Intact includes a log whose last frame was cut short or has gaps of filler, because that frame was never synced.
 	Intact Condition = iota
 	// Repaired means that the index was damaged, and its copy was used.
 	Repaired
@@ -36,19 +36,24 @@ func damaged(err error) error {
 	return err
 }
 
-// classifyTail returns the condition of a last segment that could not be read beyond from, because of cause.
-func (l *Log) classifyTail(from Position, cause error) Condition {
+// classifyTail returns the condition of a last segment that has something invalid after the Whole frame that ends at from.
+func (l *Log) classifyTail(from Position) Condition {
 	data, err := os.ReadFile(l.segmentPath(from.segment()))
 	if err != nil || int64(len(data)) < from.offset() {
 		return Broken
 	}
 	var p parser
-	for data = data[from.offset():]; len(data) >= headerSize; data = data[1:] {
-		if data[versionAt] == version && data[versionAt+1] == 1 && p.next(bytes.NewReader(data)) == nil {
+	for rest := data[from.offset():]; len(rest) >= headerSize; rest = rest[1:] {
+		if rest[versionAt] == version && rest[versionAt+1] == 1 && p.next(bytes.NewReader(rest)) == nil {
 			return Broken // a Whole frame follows the damage
 		}
 	}
-	if errors.Is(cause, errTruncated) {
+	start, r := 0, bytes.NewReader(data[from.offset():])
+	for err == nil {
+		start = len(data) - r.Len()
+		err = p.next(r)
+	}
+	if errors.Is(err, errTruncated) || unwritten(data, start, len(data)-r.Len()) {
 		return Intact
 	}
 	return Torn

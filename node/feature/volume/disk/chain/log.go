@@ -47,6 +47,8 @@ type Log struct {
 	dir     string
 	encoder *zstd.Encoder
 	found   Condition
+	// syncFile is replaced by tests.
+	syncFile func(f *os.File, resized bool) error
 
 	// The locks are taken in the order of their declaration.
 	applying sync.Mutex
@@ -58,6 +60,9 @@ type Log struct {
 	tail      Position
 	whole     Point // the last Whole frame, which may not be synced
 	out       []byte
+	// The last segment is synced up to the offset synced, and any filler ends at filled. resized means that its size is not synced.
+	synced, filled int64
+	resized        bool
 
 	mu       sync.Mutex
 	index    index
@@ -79,7 +84,7 @@ func Open(dir string, limit int64) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Log{dir: dir, encoder: encoder, limit: limit, segments: map[uint64]int64{}, changed: make(chan struct{})}
+	l := &Log{dir: dir, encoder: encoder, syncFile: syncFile, limit: limit, segments: map[uint64]int64{}, changed: make(chan struct{})}
 	if err := l.load(); err != nil {
 		return nil, fmt.Errorf("cannot open the log in %s: %w", dir, err)
 	}
@@ -117,7 +122,7 @@ func (l *Log) load() error {
 		if _, found := l.segments[n]; n < last && (err != nil || !found) {
 			condition = Broken
 		} else if err != nil {
-			condition = l.classifyTail(from+Position(length), err)
+			condition = l.classifyTail(from + Position(length))
 		}
 		if l.found = max(l.found, condition); condition == Broken {
 			l.end.Position = position(last, l.segments[last])
@@ -190,7 +195,7 @@ func (l *Log) openSegment(at Position) error {
 		return errors.Join(err, f.Close())
 	}
 	l.closeSegment()
-	l.file = f
+	l.file, l.synced, l.filled, l.resized = f, at.offset(), 0, true
 	l.advance(at)
 	return nil
 }
@@ -214,7 +219,7 @@ func (l *Log) Append(f *Frame) error {
 	l.appending.Lock()
 	defer l.appending.Unlock()
 	l.out = f.encode(l.encoder, l.out)
-	if err := l.withRoom(func() error { return l.write(l.out) }); err != nil {
+	if err := l.withRoom(func() error { return l.write(l.out, f.Whole) }); err != nil {
 		return l.failed(err)
 	}
 	if f.Whole {
@@ -223,12 +228,12 @@ func (l *Log) Append(f *Frame) error {
 	return nil
 }
 
-func (l *Log) write(frame []byte) error {
+func (l *Log) write(frame []byte, whole bool) error {
 	if l.file == nil {
 		return fs.ErrClosed
 	}
 	if l.tail.offset()+int64(len(frame)) > segmentSize {
-		if err := l.sync(); err != nil {
+		if err := l.trim(); err != nil {
 			return fmt.Errorf("cannot sync: %v", err) // not wrapped: a failed sync must never be retried
 		}
 		if err := l.mayGrow(0, segmentSize); err != nil {
@@ -238,11 +243,16 @@ func (l *Log) write(frame []byte) error {
 			return err
 		}
 		l.prune()
+	} else if whole && l.overwriting() {
+		if err := l.sync(); err != nil {
+			return fmt.Errorf("cannot sync: %v", err) // likewise
+		}
 	}
 	if _, err := l.file.WriteAt(frame, l.tail.offset()); err != nil {
 		return err
 	}
 	l.advance(l.tail + Position(len(frame)))
+	l.resized = l.resized || l.tail.offset() > l.filled
 	return nil
 }
 
@@ -267,6 +277,7 @@ func (l *Log) failed(err error) error {
 func (l *Log) Sync() error {
 	l.appending.Lock()
 	defer l.appending.Unlock()
+	l.fill()
 	if err := l.sync(); err != nil {
 		return l.failed(err)
 	}
@@ -274,9 +285,10 @@ func (l *Log) Sync() error {
 }
 
 func (l *Log) sync() error {
-	if err := l.file.Sync(); err != nil {
+	if err := l.syncFile(l.file, l.resized); err != nil {
 		return err
 	}
+	l.synced, l.resized = l.tail.offset(), false
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.end != l.whole {

@@ -3,6 +3,7 @@ package mirror
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -29,9 +30,44 @@ func (n *node) damage(name string, offset int64) {
 func (n *node) damageLog(random *rand.Rand) {
 	entries, err := os.ReadDir(filepath.Join(n.dir, "log"))
 	n.c.must(err)
-	info, err := entries[random.IntN(len(entries))].Info()
+	name := "log/" + entries[random.IntN(len(entries))].Name()
+	n.damage(name, random.Int64N(max(n.used(name), 1))/blockSize*blockSize)
+}
+
+// used returns the size of a file without its filler.
+func (n *node) used(name string) int64 {
+	data, err := os.ReadFile(filepath.Join(n.dir, name))
 	n.c.must(err)
-	n.damage("log/"+info.Name(), random.Int64N(max(info.Size(), 1))/blockSize*blockSize)
+	for len(data) > 0 && data[len(data)-1] == chain.Filler {
+		data = data[:len(data)-1]
+	}
+	return int64(len(data))
+}
+
+func segmentName(at chain.Position) string { return fmt.Sprintf("log/%010d.segment", at>>24) }
+
+// tearLog loses a part of the frames after end. Appended ones are cut short. The last one that replaces filler gets gaps.
+func (n *node) tearLog(end chain.Position, random *rand.Rand) {
+	const sector, header = 512, 44
+	path, synced := filepath.Join(n.dir, segmentName(end)), int(end&(1<<24-1))
+	data, err := os.ReadFile(path)
+	if _, later := os.Stat(filepath.Join(n.dir, segmentName(end+1<<24))); err != nil || later == nil || len(data) <= synced {
+		return
+	}
+	last, tail := synced, synced
+	for tail+header <= len(data) && data[tail+8] != chain.Filler {
+		last, tail = tail, tail+header+int(le.Uint32(data[tail+4:]))
+	}
+	if tail >= len(data) {
+		n.c.must(os.Truncate(path, int64(synced+random.IntN(len(data)-synced))))
+		return
+	}
+	for at := last / sector * sector; at < tail; at += sector {
+		if random.IntN(3) == 0 {
+			copy(data[max(at, last):tail], bytes.Repeat([]byte{chain.Filler}, at+sector-max(at, last)))
+		}
+	}
+	n.c.must(os.WriteFile(path, data, 0o600))
 }
 
 // clone copies the directory of a node that is off.

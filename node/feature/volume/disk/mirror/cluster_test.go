@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -330,12 +329,7 @@ func (n *node) powerCut(random *rand.Rand) {
 		f.Close()
 	}
 	clear(n.unsynced)
-	segment, synced := filepath.Join(n.dir, "log", fmt.Sprintf("%010d.segment", end>>24)), int64(end&(1<<24-1))
-	if info, err := os.Stat(segment); err == nil && info.Size() > synced {
-		if _, err := os.Stat(filepath.Join(n.dir, "log", fmt.Sprintf("%010d.segment", end>>24+1))); err != nil {
-			n.c.must(os.Truncate(segment, synced+random.Int64N(info.Size()-synced)))
-		}
-	}
+	n.tearLog(end, random)
 }
 
 // reboot shuts the node down cleanly and starts it again.

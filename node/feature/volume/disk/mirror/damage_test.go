@@ -302,9 +302,8 @@ func TestDamagedEndOfTheLogLosesNoWrite(t *testing.T) {
 	data := c.fill(c.writer(), 0, 2*blockSize)
 	c.cycle((*node).unplug, func() {
 		paths, _ := filepath.Glob(filepath.Join(b.dir, "log", "*.segment"))
-		info, err := os.Stat(paths[len(paths)-1])
-		c.must(err)
-		b.damage("log/"+info.Name(), info.Size()-100)
+		name := "log/" + filepath.Base(paths[len(paths)-1])
+		b.damage(name, b.used(name)-100)
 	})
 	c.expect(c.writer(), 0, data)
 	c.consistent()

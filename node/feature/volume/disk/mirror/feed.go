@@ -91,7 +91,7 @@ func (f *feed) serve() error {
 	close(f.filled)
 	f.filling.Unlock()
 	pipeline.Wait()
-	f.check(f.d.log.Sync())
+	f.check(f.d.log.Trim())
 	if f.check(f.apply(true)) {
 		return nil
 	}

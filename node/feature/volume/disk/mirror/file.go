@@ -32,7 +32,7 @@ type storage interface {
 // dataFile is a file whose Sync omits the time stamps, which would cost a commit of the journal.
 type dataFile struct{ *os.File }
 
-func (f dataFile) Sync() error { return datasync(f.File) }
+func (f dataFile) Sync() error { return chain.SyncData(f.File) }
 
 // file is one of the files in the disk's directory.
 type file struct {

@@ -195,6 +195,33 @@ func TestCopyTakesOverAfterAllLosePower(t *testing.T) {
 	c.expect(c.writer(), 0, data)
 }
 
+func TestFillerIsNotTakenForDamage(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, time.Minute, 1, state.Record{Size: mib})
+	a, b := c.nodes["a"], c.nodes["b"]
+	filler := func(end chain.Position) int64 {
+		info, err := os.Stat(filepath.Join(b.dir, segmentName(end)))
+		c.must(err)
+		return info.Size() - int64(end&(1<<24-1))
+	}
+	c.withoutMaster()
+	c.fill(c.writer(), 0, blockSize)
+	end := c.disk("b").Log().End()
+	if c.must(b.stop()); filler(end.Position) != 0 {
+		t.Error("a clean stop has left filler, which format 3 takes for a torn frame")
+	}
+	b.start()
+	c.fill(c.writer(), 0, blockSize)
+	end = c.disk("b").Log().End()
+	a.isolated.Store(true)
+	if b.unplug(); filler(end.Position) == 0 {
+		t.Fatal("a small commit was appended")
+	}
+	if b.start(); c.disk("b").snapshot().Torn || c.disk("b").Status().Holds == 0 || c.disk("b").Log().End() != end {
+		t.Errorf("after a power cut: %+v", c.disk("b").snapshot())
+	}
+}
+
 func TestCatchUpReadsAndSendsOnlyWhatChanged(t *testing.T) {
 	c, a, b := pair(t, 2*mib)
 	c.fill(c.writer(), 0, mib)

@@ -9,17 +9,6 @@ import (
 
 const directIO = unix.O_DIRECT
 
-func datasync(f *os.File) error {
-	raw, err := f.SyscallConn()
-	if err != nil {
-		return err
-	}
-	if closed := raw.Control(func(fd uintptr) { err = unix.Fdatasync(int(fd)) }); closed != nil {
-		return closed
-	}
-	return os.NewSyscallError("fdatasync", err)
-}
-
 // allocate extends f to size and reserves the blocks, if the file system can.
 func allocate(f *os.File, size int64) error {
 	var err error = unix.EINTR
