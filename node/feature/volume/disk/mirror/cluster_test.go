@@ -19,6 +19,9 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
+// smallJournal makes checkpoints frequent enough for faults to hit them.
+const smallJournal = 512 << 10
+
 var errDead = errors.New("the process is dead")
 
 // cluster is a set of nodes with real files and TCP connections, and a master that runs state.Step.
@@ -262,7 +265,7 @@ func (n *node) start() {
 	p := &process{n: n, done: make(chan error, 1)}
 	var err error
 	p.Disk, err = Open(Options{Dir: n.dir, Node: n.id, Memory: n.memory, Dial: p.dial, second: n.c.second, minute: n.c.minute,
-		Changed: func() { kick(n.c.wake) }, wrap: func(f *os.File) storage { return faulty{f, p} }})
+		journalSize: smallJournal, Changed: func() { kick(n.c.wake) }, wrap: func(f *os.File) storage { return faulty{f, p} }})
 	n.c.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	p.cancel = cancel

@@ -38,8 +38,9 @@ type Options struct {
 	Changed func()
 	Logger  *slog.Logger
 
-	// Tests scale all timeouts with second and all schedules with minute, and inject faults with wrap.
+	// Tests scale all timeouts with second and all schedules with minute, shrink the journal, and inject faults with wrap.
 	second, minute time.Duration
+	journalSize    int64
 	wrap           func(*os.File) storage
 }
 
@@ -78,7 +79,7 @@ type Disk struct {
 // Open opens or creates the disk in o.Dir and resumes its stored role. The caller must call Run.
 func Open(o Options) (*Disk, error) {
 	o.second, o.Logger = cmp.Or(o.second, time.Second), cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
-	o.minute = cmp.Or(o.minute, time.Minute)
+	o.minute, o.journalSize = cmp.Or(o.minute, time.Minute), cmp.Or(o.journalSize, defaultJournalSize)
 	d := &Disk{Options: o, changed: make(chan struct{}, 1), scrubNow: make(chan struct{}, 1)}
 	d.news = sync.NewCond(&d.mu)
 	var err error

@@ -59,7 +59,7 @@ func (d *Disk) openImage(flags int, logged bool) (*image, error) {
 		return nil, errors.Join(err, data.raw.Close(), im.sums.raw.Close())
 	}
 	_ = allocate(im.sums.raw, sumsSize(d.snapshot().Size)) // on a full card, blocks stay without a sum
-	_ = allocate(im.records.raw, journalSize)              // a copy may have to take over when its card is full
+	_ = allocate(im.records.raw, d.journalSize)            // a copy may have to take over when its card is full
 	if err := d.recoverJournal(im); err != nil {
 		return nil, errors.Join(err, im.Close())
 	}

@@ -13,7 +13,9 @@ import (
 )
 
 const (
-	journalName, journalSize = "journal", 1 << 20
+	journalName = "journal"
+	// defaultJournalSize holds some hundred commits, so that the three syncs of a checkpoint add little to theirs.
+	defaultJournalSize = 4 << 20
 	// headSize is the room for a record's head. A record starts and ends with it, so that one bad block cannot hide it.
 	headSize = blockSize / 2
 	// maxHeld is the number of blocks that a head can list.
@@ -35,7 +37,7 @@ const (
 type journal struct {
 	// id is random, so that neither older records nor the disk's own data can pass for a record.
 	id, generation uint64
-	end            int64
+	end, size      int64
 	buf            []byte
 
 	// held outlives the process. slots has the index of each held block's last version, by offset.
@@ -51,7 +53,7 @@ type journal struct {
 func (j *journal) count() int               { return int(le.Uint64(j.held)) }
 func (j *journal) offset(slot int) int64    { return int64(le.Uint64(j.held[8+8*slot:])) }
 func (j *journal) data(from, to int) []byte { return j.held[(1+from)*blockSize : (1+to)*blockSize] }
-func (j *journal) full() bool               { return j.end+maxRecord > journalSize }
+func (j *journal) full() bool               { return j.end+maxRecord > j.size }
 func (j *journal) fits(blocks []byte) bool  { return j.count()+len(blocks)/blockSize <= maxHeld }
 
 // hold adds a write. A killed process leaves all of it or nothing.
@@ -110,14 +112,14 @@ func decodeRecord(head []byte, id uint64) (r record, ok bool) {
 	for e := range slices.Chunk(b[24:], 8) {
 		r.entries = append(r.entries, entry{int64(le.Uint32(e)) * blockSize, le.Uint32(e[4:])})
 	}
-	return r, r.start+maxRecord <= journalSize && (!r.inline || len(r.entries) <= maxInline)
+	return r, !r.inline || len(r.entries) <= maxInline
 }
 
 // startJournal makes the image a writer's, and adopts the writes that a killed process has left in memory. On a full card,
 // the writer works without a journal, and a crash discards all sums.
 func (d *Disk) startJournal(im *image) error {
-	j := &journal{slots: map[int64]int{}}
-	if allocate(im.records.raw, journalSize) == nil {
+	j := &journal{slots: map[int64]int{}, size: d.journalSize}
+	if allocate(im.records.raw, j.size) == nil {
 		j.id = rand.Uint64() | 1
 	}
 	err := errors.Join(im.file.Sync(), im.records.raw.Sync(), disk.SyncDir(d.Dir))
@@ -217,9 +219,10 @@ func (im *image) restartJournal() error {
 }
 
 // readJournal returns the file's content, and the records of its last generation in order.
-func (im *image) readJournal(id uint64) (content []byte, list []record, err error) {
-	content = aligned(journalSize)
-	for at := int64(0); at < journalSize; at += blockSize {
+func (im *image) readJournal(id uint64, size int64) (content []byte, list []record, err error) {
+	content = aligned(int(size))
+	n, _ := im.records.ReadAt(content, 0) // the rest is read block by block
+	for at := int64(n - n%blockSize); at < size; at += blockSize {
 		// An unreadable block is like one with wrong bytes.
 		if _, err := im.records.ReadAt(content[at:][:blockSize], at); err != nil && !errors.Is(err, io.EOF) && !unreadable(err) {
 			return nil, nil, err
@@ -227,7 +230,7 @@ func (im *image) readJournal(id uint64) (content []byte, list []record, err erro
 	}
 	for head := range slices.Chunk(content, headSize) {
 		switch r, ok := decodeRecord(head, id); {
-		case !ok:
+		case !ok || r.start+maxRecord > size:
 		case len(list) == 0 || r.generation > list[0].generation:
 			list = []record{r}
 		case r.generation == list[0].generation && r.start > list[len(list)-1].start:
@@ -247,8 +250,8 @@ type unsettled struct {
 
 // replay completes the image and its sums after a crash. A block that is none of its possible versions keeps the sum of
 // the last one, so that reading it starts a repair.
-func (im *image) replay(id uint64) error {
-	content, list, err := im.readJournal(id)
+func (im *image) replay(id uint64, size int64) error {
+	content, list, err := im.readJournal(id, size)
 	if err = cmp.Or(err, im.records.Sync()); err != nil { // a killed process may have left a record unsynced
 		return err
 	}
@@ -304,7 +307,7 @@ func (d *Disk) recoverJournal(im *image) error {
 	}
 	info, err := im.raw.Stat()
 	if err == nil && info.Size() >= s.Size { // otherwise the image is lost
-		err = im.replay(s.Journal)
+		err = im.replay(s.Journal, d.journalSize)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot replay the journal: %w", err)

@@ -29,7 +29,7 @@ func (n *node) recovered() []byte {
 		data, err := os.ReadFile(filepath.Join(n.dir, name))
 		n.c.must(errors.Join(err, os.WriteFile(filepath.Join(dir, name), data, 0o600)))
 	}
-	d := &Disk{Options: Options{Dir: dir, wrap: func(f *os.File) storage { return unsynced{f} }}}
+	d := &Disk{Options: Options{Dir: dir, journalSize: smallJournal, wrap: func(f *os.File) storage { return unsynced{f} }}}
 	d.news = sync.NewCond(&d.mu)
 	var err error
 	d.file, d.stored, err = openState(d.Options)
@@ -159,8 +159,8 @@ func TestSyncsOfTheWriter(t *testing.T) {
 		writes, length, between int
 		limit                   int64
 	}{
-		{"small commits", 1000, 2 * blockSize, 1, 1050},
-		{"large commits", 100, maxWrite, 1, 205},
+		{"small commits", 1000, 2 * blockSize, 1, 1015},
+		{"large commits", 100, maxWrite, 1, 202},
 		{"a stream", 256, maxWrite, 256, 95},
 	} {
 		t.Run(test.name, func(t *testing.T) {
