@@ -173,8 +173,7 @@ func TestDroppedFramesDoNotReturn(t *testing.T) {
 	c := newCard(t)
 	c.commit(1)
 	before := slices.Clone(c.disk)
-	c.add(1, false)
-	c.add(1, false)
+	c.add(MaxBlocks, false) // longer than the next filler
 	c.must(c.Sync())
 	c.must(c.Discard())
 	c.disk = before
