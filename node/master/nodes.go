@@ -206,8 +206,8 @@ func (m *Master) release(ctx context.Context, id string, fence ...store.Op) erro
 
 func (m *Master) releaseOnce(ctx context.Context, id string, fence []store.Op) error {
 	r, err := m.nodes.Collection.Get(ctx, id)
-	if errors.Is(err, store.ErrNotFound) {
-		return nil
+	if errors.Is(err, store.ErrNotFound) { // released concurrently, which the mirror may not have seen yet
+		return m.fresh.Pass(ctx)
 	}
 	if err != nil {
 		return err
