@@ -86,7 +86,7 @@ func Reported[T any](h *Host, node, name string) (T, bool) {
 }
 
 // Apps returns the revisions that the apps run or are changing to, sorted by name. For an app that was rolled back
-// automatically, that is the earlier revision. An app whose revision is unreadable or still being loaded is omitted.
+// automatically, that is the earlier revision. An app whose revision is unreadable is omitted.
 // The revisions must not be modified.
 func (h *Host) Apps() []workload.App { return h.master.Apps().Standing() }
 

@@ -152,6 +152,8 @@ func New(o Options) *Manager {
 	m.Hooks.Plans = map[string]PlanHook{}
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", func(string, *workload.AppRecord, *workload.AppRecord) { m.workChanged() })
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
+	// Otherwise an app would seem removed for a moment during each deploy, and features would delete its records.
+	mirror.Refers(m.apps, m.revisions, func(r *workload.AppRecord) string { return revisionKey(r.Name, r.Revision) })
 	m.secrets = mirror.New(o.Store, o.Logger, "secrets", "secret", func(string, *workload.File, *workload.File) { m.workChanged() })
 	m.configs = mirror.New(o.Store, o.Logger, "configs", "config", func(string, *workload.File, *workload.File) { m.workChanged() })
 	m.replaced = mirror.New(o.Store, o.Logger, "replaced-files", "replaced-file", func(string, *workload.File, *workload.File) { m.opts.OnApps() })

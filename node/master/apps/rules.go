@@ -30,7 +30,7 @@ func (s State) RollingOut() bool {
 	return !started || s.Rollout.State == workload.RolloutUpdating || s.Rollout.State == workload.RolloutRollingBack && !s.Rollout.Paused()
 }
 
-// State returns the state of an app, or false if the app does not exist or its revision is unreadable or still loading.
+// State returns the state of an app, or false if the app does not exist or its revision is unreadable.
 func (m *Manager) State(name string) (State, bool) {
 	record, _ := m.apps.Get(name)
 	return m.stateOf(record.Value)

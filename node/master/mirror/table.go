@@ -39,6 +39,9 @@ type position struct {
 	changed func(key string, old, new any)
 	// damaged is called for an unreadable record. The row keeps its previous value, because the record was not deleted.
 	damaged func(key string, err error)
+	// referred and keyIn are the arguments of Refers, or nil.
+	referred Any
+	keyIn    func(value any) string
 
 	mu       sync.RWMutex
 	rows     map[string]row
@@ -61,11 +64,31 @@ func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, chang
 				r := &b.Puts[i]
 				puts[i] = row{Key: r.Key, Value: copyOf[T](&r.Value), Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}
 			}
+			if at.awaitReferred(ctx, puts) != nil {
+				return nil // ctx is done
+			}
 			at.apply(store.Batch[any]{Reset: b.Reset, Puts: puts, Deletes: b.Deletes, Unreadable: b.Unreadable, Revision: b.Revision})
 			return nil
 		})
 	}
 	return &Table[T]{Collection: c, store: s, at: at}
+}
+
+// Refers declares that each row of t names a row of other. Mirrors advance independently, so t then holds a row back
+// until other has caught up with it. It must be called before Follow, and both tables must be followed together.
+func Refers[T any](t *Table[T], other Any, key func(*T) string) {
+	t.at.referred, t.at.keyIn = other, func(value any) string { return key(value.(*T)) }
+}
+
+func (p *position) awaitReferred(ctx context.Context, puts []row) error {
+	for _, r := range puts {
+		if p.referred != nil && !p.referred.Has(p.keyIn(r.Value)) {
+			if err := p.referred.Wait(ctx, r.Revision); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // copyOf returns a shallow copy of value, which is a *T, or nil for nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"strconv"
 	"testing"
 	"time"
 
@@ -57,6 +58,32 @@ func TestWaitForTheRevisionOfAnotherCollection(t *testing.T) {
 	defer cancel()
 	Follow(ctx, &following, idle)
 	if err := idle.Commit(ctx, store.NewCollection[int](member, "nodes", "node").OpCreate("n-1", 1)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestRefers: a row never appears before the row that it names, and a row that names a missing one still appears.
+func TestRefers(t *testing.T) {
+	member, logger := storetest.New(t), slog.New(slog.DiscardHandler)
+	revisions := New(member, logger, "revisions", "revision", func(string, *int, *int) {})
+	apps := New(member, logger, "apps", "app", func(_ string, _, revision *string) {
+		if *revision != "missing" && !revisions.Has(*revision) {
+			t.Errorf("the app appeared before revision %s", *revision)
+		}
+	})
+	Refers(apps, revisions, func(revision *string) string { return *revision })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var following errgroup.Group
+	defer following.Wait()
+	defer cancel()
+	Follow(ctx, &following, apps, revisions)
+	for n := range 50 {
+		key := strconv.Itoa(n)
+		if err := apps.Commit(ctx, apps.OpPut(key, 0, key), revisions.OpPut(key, 0, n)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := apps.Commit(ctx, apps.OpPut("broken", 0, "missing")); err != nil {
 		t.Fatal(err)
 	}
 }
