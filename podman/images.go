@@ -42,6 +42,7 @@ type Image struct {
 	// The following fields are set by Engine.Image and Engine.Pull, but not by Engine.Images.
 	HealthCheck *HealthCheck `json:"health_check,omitempty"`
 	Volumes     []string     `json:"volumes,omitempty"` // paths that get an anonymous volume
+	User        string       `json:"user,omitempty"`    // empty for root
 }
 
 // Image returns the image with the given name or ID. Errors match ErrImageNotFound, ErrRejected, ErrBadAnswer or
@@ -99,6 +100,7 @@ type inspectedImage struct {
 	Config       struct {
 		Volumes map[string]struct{} `json:"Volumes"`
 		Env     []string            `json:"Env"`
+		User    string              `json:"User"`
 	} `json:"Config"`
 	HealthCheck *struct {
 		Test        []string      `json:"Test"`
@@ -121,7 +123,7 @@ func decodeImage(body []byte) (Image, error) {
 	return Image{
 		ID: bareID(in.ID), Digest: in.Digest, Names: sorted(in.RepoTags), Digests: sorted(in.RepoDigests), Size: in.Size,
 		Architecture: in.Architecture, OS: in.OS, Variant: in.Variant, CreatedAt: toTime(in.Created), Labels: in.Labels,
-		Volumes: slices.Sorted(maps.Keys(in.Config.Volumes)), HealthCheck: in.healthCheck(),
+		Volumes: slices.Sorted(maps.Keys(in.Config.Volumes)), HealthCheck: in.healthCheck(), User: in.Config.User,
 	}, nil
 }
 

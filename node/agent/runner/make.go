@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -178,7 +179,9 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		return "", err
 	}
 	for name, v := range usedVolumes(homed) {
-		found, err := w.opts.Podman.EnsureVolume(ctx, volumeOf(w.opts.Cluster, i.App, name, v))
+		wanted := volumeOf(w.opts.Cluster, i.App, name, v)
+		wanted.KeepOwner = w.emptyForRoot(ctx, homed.Spec, name)
+		found, err := w.opts.Podman.EnsureVolume(ctx, wanted)
 		if err != nil {
 			return "", err
 		}
@@ -377,4 +380,15 @@ func (w *Runner) examined(u *unit) workload.Text {
 		}
 	}
 	return noReason
+}
+
+// emptyForRoot reports whether a container that runs as root mounts a volume with nocopy. Podman would give a new volume the
+// owner of the image's directory, where root cannot write once it has dropped its capabilities.
+func (w *Runner) emptyForRoot(ctx context.Context, s workload.ContainerSpec, volume string) bool {
+	if !slices.ContainsFunc(s.Mounts, func(m workload.Mount) bool { return m.NoCopy && m.Source == volume }) {
+		return false
+	}
+	image, err := w.opts.Podman.Image(ctx, s.Image)
+	user, _, _ := strings.Cut(cmp.Or(s.User, image.User), ":")
+	return err == nil && (user == "" || user == "0" || user == "root")
 }
