@@ -251,6 +251,9 @@ func (f *Fake) make(m *making, image *podman.Image) *podman.Container {
 		if v.Name == "" {
 			f.serial++
 			v.Name = fmt.Sprintf("%064x", f.serial)
+			if f.around != nil { // the user sees only the first digits
+				v.Name = fmt.Sprintf("%08x%056x", f.serial, 0)
+			}
 			m.nameless = append(m.nameless, v.Name)
 		}
 		if f.volumes[v.Name] == nil {

@@ -4,12 +4,14 @@ package sim
 
 import (
 	"archive/tar"
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -44,6 +46,12 @@ func (b *board) servePodman(op string, w http.ResponseWriter, r *http.Request, s
 		return
 	case podmantest.OpCreate, podmantest.OpStart, podmantest.OpStop, podmantest.OpRemove:
 		time.Sleep(kernel.Between(50*time.Millisecond, 600*time.Millisecond))
+	case podmantest.OpCreateVolume: // the fake does not convert the options as Podman does, and the files need no owner
+		var volume map[string]any
+		if json.NewDecoder(r.Body).Decode(&volume) == nil {
+			maps.DeleteFunc(volume, func(key string, _ any) bool { return strings.EqualFold(key, "options") })
+		}
+		r.Body = io.NopCloser(bytes.NewReader(must(json.Marshal(volume))))
 	case podmantest.OpExec: // a health check
 		if s := b.running(id); s != nil {
 			b.Podman.Act(b.t, map[bool]podmantest.Act{true: podmantest.Heal, false: podmantest.Sicken}[s.healthy()], id, "")
