@@ -35,6 +35,13 @@ func (a *app) past(ctx context.Context, conn *client.HTTP, app string) (compose.
 	}
 	paths, err := deploy.ListPaths.Call(ctx, conn, app)
 	past := deploy.Past(revisions.Value, paths)
+	past.Stored = func(secret string, content []byte) string {
+		have, err := conn.TryFile(ctx, workload.KindSecret, secret, api.FileContent{Content: content, App: app})
+		if err != nil || have.Changed { // after an error, the files are uploaded again
+			return ""
+		}
+		return have.Name
+	}
 	if nodes, err := conn.Nodes(ctx); err == nil { // otherwise the deploy fails too
 		past.Layers = topology.Understood(nodes.Value, workload.DeliveryFormat, "") == nil
 	}

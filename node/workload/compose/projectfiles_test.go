@@ -1,7 +1,11 @@
 package compose_test
 
 import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -98,6 +102,46 @@ func TestAnotherCheckoutChangesNothing(t *testing.T) {
 	runtest.OK(t, os.Chmod(o.Dir+"/conf/a", 0o600))
 	if uses := load(t, o).App.Services[0].Spec.Secrets; !uses[0].Private() {
 		t.Errorf("with a private file: got %+v", uses)
+	}
+}
+
+func TestUploadOfAnEarlierReleaseStaysUntilItChanges(t *testing.T) {
+	const name = "my-shop_conf-0c326c"
+	var archive bytes.Buffer
+	compressed := gzip.NewWriter(&archive)
+	w := tar.NewWriter(compressed)
+	for _, e := range [][2]string{{"."}, {"a", "1"}, {"sub"}, {"sub/b", "2"}} {
+		h := &tar.Header{Typeflag: tar.TypeReg, Name: e[0], Mode: 0o644, Size: int64(len(e[1]))}
+		if e[1] == "" {
+			h.Typeflag, h.Mode = tar.TypeDir, 0o755
+		}
+		runtest.OK(t, w.WriteHeader(h))
+		_, _ = w.Write([]byte(e[1]))
+	}
+	runtest.OK(t, errors.Join(w.Close(), compressed.Close()))
+	use := workload.SecretUse{Name: name + "-version", Target: "/c", Directory: true}
+	past := compose.Past{
+		Services: []workload.Service{{Name: "web", Spec: workload.ContainerSpec{Secrets: []workload.SecretUse{use}}}},
+		Stored: func(secret string, content []byte) string {
+			if secret == name && bytes.Equal(content, archive.Bytes()) {
+				return use.Name
+			}
+			return ""
+		},
+	}
+	for change, edit := range map[string]func(file string) error{
+		"":        func(file string) error { return os.Chmod(file, 0o644) },
+		"content": func(file string) error { return os.WriteFile(file, []byte("2"), 0o644) },
+		"mode":    func(file string) error { return os.Chmod(file, 0o600) },
+	} {
+		o := mounting(t, "./conf:/c:ro", past)
+		for file, mode := range map[string]os.FileMode{"": 0o755, "a": 0o644, "sub": 0o755, "sub/b": 0o644} {
+			runtest.OK(t, os.Chmod(o.Dir+"/conf/"+file, mode))
+		}
+		runtest.OK(t, edit(o.Dir+"/conf/a"))
+		if got := load(t, o).App.Services[0].Spec.Secrets[0]; (got == use) != (change == "") {
+			t.Errorf("change %q: got %+v", change, got)
+		}
 	}
 }
 

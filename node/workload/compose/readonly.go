@@ -24,6 +24,7 @@ func (s *service) uploadDirectory(target, rel string) error {
 		return err
 	}
 	if s.folder == "" { // an upload has no modes or times
+		normalized := files
 		files.adjust = s.reader()
 		list, err := files.list()
 		if err != nil {
@@ -31,7 +32,8 @@ func (s *service) uploadDirectory(target, rel string) error {
 		}
 		// The name ignores times, so that another checkout of the same files replaces no container.
 		name = s.uploadName(rel, list)
-		if before, ok := s.space.uploaded(s.out.Name, target, workload.KindSecret); ok && strings.HasPrefix(before.Name, name+"-") {
+		if before, ok := s.space.uploaded(s.out.Name, target, workload.KindSecret); ok && (strings.HasPrefix(before.Name, name+"-") ||
+			!(workload.SecretUse{Name: name}).Private() && s.hasNormalized(before.Name, normalized)) {
 			s.useArchive(target, before.Name)
 			return nil
 		}
@@ -48,6 +50,17 @@ func (s *service) uploadDirectory(target, rel string) error {
 		s.useArchive(target, s.addUpload(name, rel, content))
 	}
 	return err
+}
+
+// hasNormalized reports whether a secret has these files without their modes and times, as the console and releases up to
+// format 3 upload them.
+func (s *service) hasNormalized(secret string, files archive) bool {
+	name := s.archiveName(files.rel)
+	if s.space.Stored == nil || !strings.HasPrefix(secret, name+"-") {
+		return false
+	}
+	content, err := files.secret()
+	return err == nil && s.space.Stored(name, content) == secret
 }
 
 // reader sets the owners of read-only files. A private file belongs to the service's numeric user; the node resolves any other.

@@ -29,6 +29,8 @@ type Past struct {
 	// Partial means that the project may lack the read-only paths that were uploaded before, as a file in the console's
 	// editor does. Their services keep those uploads.
 	Partial bool
+	// Stored, if set, returns the name under which the cluster already has this content of one of the app's secrets, or "".
+	Stored func(secret string, content []byte) string `json:"-"`
 }
 
 // space decides where the project's paths are on the nodes. Its paths are relative to the project directory.
