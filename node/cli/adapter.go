@@ -27,7 +27,7 @@ import (
 
 func (a *app) adapt(from op.Command) command {
 	cmd := command{path: from.Path, args: from.Args, usage: from.Usage, help: from.Help, examples: from.Examples}
-	cmd.synopsis, cmd.alias = from.Synopsis, from.Alias
+	cmd.synopsis, cmd.alias, cmd.project = from.Synopsis, from.Alias, from.Project
 	if from.Action.Run == nil {
 		return cmd
 	}
@@ -79,7 +79,10 @@ func (a *app) terminalOf(c *ucli.Context, conn *client.HTTP) op.Terminal {
 		Confirm: func(question string) error { return a.confirm(c, sanitize(question)) },
 		Show:    func(out op.Output) { a.writeOutput(a.streams.Err, out) },
 		Text:    (&grid{app: a}).cell, Password: a.readPassword, ReadFile: a.readFile,
-		AppOf: func(service string) (string, error) { return appWith(c.Context, conn, service) },
+		Service: func(name string) (string, error) {
+			app, service, err := a.findService(c.Context, conn, name)
+			return app + "/" + service, err
+		},
 		Upload: func(path, digest string, size int64) error {
 			p, blob := &pusher{a: a, conn: conn, pause: sendPause}, workload.Blob{Digest: digest, Size: size}
 			_, err := p.sendBlobs(c.Context, archive.Image{Blobs: []archive.Blob{{Blob: blob, Path: path}}})

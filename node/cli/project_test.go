@@ -46,6 +46,8 @@ func TestCommandsInAProject(t *testing.T) {
 		{"logs", 0, "web/1@"},
 		{"logs front", 0, "web/1@"},
 		{"exec front cat", 0, "piped"},
+		{"cp blog:/file .", 3, "run `piccolo up blog` first"},
+		{"port-forward blog 80", 3, "run `piccolo up blog` first"},
 		{"run --rm nothing true", 3, `service "nothing" not found`},
 		{"run blog true", 3, "run `piccolo up blog` first"},
 		{"down", 2, "run `piccolo down shop`"},

@@ -33,6 +33,8 @@ type Command struct {
 	Examples []string
 	// Stale adds --stale, and falls back to the queried node's cached state if the masters have no quorum.
 	Stale bool
+	// Project makes Terminal.Service prefer the Compose project that the working directory or the flags select.
+	Project bool
 	// Action is the result of Line, Done, Table or Custom. It is omitted if the command only groups subcommands.
 	Action Action
 }
@@ -88,8 +90,8 @@ type Terminal struct {
 	Password func() (string, error)
 	// ReadFile reads a small, nonempty file, or In if path is "-".
 	ReadFile func(path string) ([]byte, error)
-	// AppOf returns the only app that has a service with the given name.
-	AppOf func(service string) (string, error)
+	// Service returns APP/SERVICE for the name of a service: that of the project, or else of the only app that has it.
+	Service func(name string) (string, error)
 	// Upload sends a file to the master as a blob, and resumes after connection errors.
 	Upload func(path, digest string, size int64) error
 }

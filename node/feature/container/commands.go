@@ -20,14 +20,14 @@ import (
 // Commands returns the feature's commands.
 func Commands() []op.Command {
 	return []op.Command{{
-		Path: "cp", Args: "SOURCE DESTINATION", Usage: "copy a file or directory to or from a container",
+		Path: "cp", Args: "SOURCE DESTINATION", Project: true, Usage: "copy a file or directory to or from a container",
 		Help: "One argument is a local path, and the other is SERVICE:PATH or APP/SERVICE[/SLOT]:PATH. If DESTINATION is an existing directory, " +
 			"the copy is created in it. A file is replaced only by a complete copy. The local path - is a tar archive on " +
 			"standard input or output. Requires the right to exec.",
 		Examples: []string{"piccolo cp dump.sql shop/db:/tmp", "piccolo cp shop/web/2:/var/log/nginx ./logs"},
 		Action:   op.Custom(copyFiles),
 	}, {
-		Path: "port-forward", Args: "APP/SERVICE PORTS", Synopsis: "[APP/]SERVICE PORTS", Usage: "forward a local TCP port to a container",
+		Path: "port-forward", Args: "APP/SERVICE PORTS", Synopsis: "[APP/]SERVICE PORTS", Project: true, Usage: "forward a local TCP port to a container",
 		Help: "PORTS is LOCAL:PORT, or one number for both. Listens on 127.0.0.1 until Ctrl-C; LOCAL 0 selects a free port. The " +
 			"container need not publish the port. APP/SERVICE/SLOT selects an instance. Requires the right to exec.",
 		Examples: []string{"piccolo port-forward shop/db 5432", "piccolo port-forward shop/web/2 8080:80"},
@@ -50,7 +50,7 @@ func parseTarget(text string) (Target, bool) {
 	return Target{}, false
 }
 
-var servicePattern = lean.Regexp(`^[a-z0-9-]+$`)
+var servicePattern = lean.Regexp(`^\w[\w.-]*$`)
 
 // withApp adds the app to an argument that starts with a service's name alone.
 func withApp(ctx context.Context, text string) (string, error) {
@@ -58,8 +58,8 @@ func withApp(ctx context.Context, text string) (string, error) {
 	if !servicePattern.MatchString(service) {
 		return text, nil
 	}
-	app, err := op.TerminalOf(ctx).AppOf(service)
-	return app + "/" + text, err
+	qualified, err := op.TerminalOf(ctx).Service(service)
+	return qualified + text[len(service):], err
 }
 
 // qualified applies withApp to the argument that has a colon. If both have one, a bare name is a local file.
