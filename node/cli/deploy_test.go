@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
@@ -26,6 +27,13 @@ func TestDeployAgainWaits(t *testing.T) {
 	file := b.write("compose.yaml", "name: shop\nservices: {web: {image: localhost/web:1}}\n")
 	b.want(0, b.do(t.Context(), "deploy", file), "App shop is running: revision 2, 2 of 2 instances are ready.\nhttp://10.0.0.1:8080", "")
 	b.want(0, b.do(t.Context(), "deploy", file, "--detach"), "App shop is unchanged: revision 2.", "")
+}
+
+func TestNotesDoNotRepeatAKey(t *testing.T) {
+	f := compose.Finding{Key: "services.a.volumes", Message: "./a is here"}
+	if got := deploy.Notes([]compose.Finding{f, f}, ""); len(got) != 1 || !strings.HasSuffix(got[0], "(and 1 more like it)") {
+		t.Errorf("got %q", got)
+	}
 }
 
 // Minor findings are hidden and similar ones are merged, except with -o wide.

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -100,6 +102,8 @@ type Deliveries struct {
 	Prepare func(context.Context, FilesRequest) (op.None, error)
 	// Conflicts is the user's choice, or empty.
 	Conflicts string
+	// Command is the command that accepts that choice, if it is not `piccolo deploy`.
+	Command string
 	// Changes and Warnings are for the user. Plan sets them.
 	Changes, Warnings []string
 
@@ -123,13 +127,16 @@ func DeliveriesOn(router *op.Router, p auth.Principal, conflicts string) *Delive
 	}
 }
 
-const chooseHint = "run `piccolo deploy` with --overwrite-files to deliver the project's version and keep the replaced files, " +
-	"or with --keep-files to leave the node's version of these files and deliver the rest"
+func (d *Deliveries) chooseHint() string {
+	return "run `" + cmp.Or(d.Command, "piccolo deploy") + "` with --overwrite-files to deliver the project's version and keep the replaced files, " +
+		"or with --keep-files to leave the node's version of these files and deliver the rest"
+}
 
 // Plan compares the writable paths, and makes read name the deliveries. It changes nothing in the cluster, and fails on a
 // conflict.
 func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
-	conflicts, alike := "", map[string]int{}
+	var conflicts, unknown []string
+	alike := map[string]int{}
 	for _, w := range read.Writable {
 		r := FilesRequest{App: read.App.Name, Name: w.Name, Digest: w.Files.Digest(), Conflicts: d.Conflicts, From: listOf(w)}
 		c, err := d.Compare(ctx, r)
@@ -139,7 +146,7 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 		case err != nil:
 			return err
 		case len(c.Conflicts) > 0 && d.Conflicts == "":
-			conflicts += ", " + c.Conflicts.List(w.Source)
+			conflicts = append(conflicts, c.Conflicts.List(w.Source))
 		default:
 			read.Deliver(w, c.Delivery, c.New, c.Secret)
 		}
@@ -152,8 +159,7 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 			d.Warnings = append(d.Warnings, fmt.Sprintf("edits of %s are not delivered: %s", w.Source, c.Skipped))
 		}
 		if len(c.Unknown) > 0 {
-			d.Warnings = append(d.Warnings, fmt.Sprintf("the node's version of %s differs and stays, because Piccolo has no record of what it delivered: %s",
-				c.Unknown.List(w.Source), chooseHint))
+			unknown = append(unknown, c.Unknown.List(w.Source))
 		}
 		if len(c.Changed) > 0 {
 			d.Changes = append(d.Changes, c.Changed.List(w.Source))
@@ -162,9 +168,13 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 			d.pending = append(d.pending, pending{r, w, c.Changed})
 		}
 	}
-	if conflicts != "" {
+	if len(unknown) > 0 {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("the node's version of %s differs and stays, because Piccolo has no record of what it delivered: %s",
+			strings.Join(unknown, ", "), d.chooseHint()))
+	}
+	if len(conflicts) > 0 {
 		return api.Conflictf("nothing was deployed, because these files have changed in the project, and the service has written to them "+
-			"or, for a binary file, beside them: %s", conflicts[2:]).WithHint(chooseHint)
+			"or, for a binary file, beside them: %s", strings.Join(conflicts, ", ")).WithHint("%s", d.chooseHint())
 	}
 	for _, other := range slices.Sorted(maps.Keys(alike)) {
 		if alike[other] == len(read.Writable) {

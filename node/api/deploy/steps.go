@@ -21,8 +21,13 @@ const maxAlike = 2
 func Notes(all []compose.Finding, rest string) []string {
 	var order []string
 	places := map[string][]string{}
+	keys, repeated := map[string]bool{}, map[string]bool{} // a key that occurs twice does not identify a finding
 	for _, f := range all {
-		switch kind := f.Kind(); {
+		kind := f.Kind()
+		if !f.Minor {
+			repeated[kind], keys[kind+f.Key] = repeated[kind] || keys[kind+f.Key], true
+		}
+		switch {
 		case f.Minor:
 		case places[kind] == nil:
 			order = append(order, kind)
@@ -34,7 +39,8 @@ func Notes(all []compose.Finding, rest string) []string {
 	var lines []string
 	for _, kind := range order {
 		more := ""
-		if others := places[kind][1:]; len(others) > maxAlike {
+		others := places[kind][1:]
+		if len(others) > maxAlike || repeated[kind] {
 			more = fmt.Sprintf(" (and %d more like it%s)", len(others), rest)
 		} else if len(others) > 0 {
 			more = " (also " + strings.Join(others, ", ") + ")"

@@ -79,7 +79,7 @@ func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n transfe
 		} else if n.Lost() {
 			return api.Unavailablef("cannot compare %s: its node %s is lost", d.Plain, n.Name).WithHint("deploy again when the node is back")
 		}
-		if err := topology.Understood([]topology.Node{n}, workload.DeliveryFormat, "edits of project files"); err != nil {
+		if err := topology.Understood([]topology.Node{n}, workload.DeliveryFormat, "file deliveries"); err != nil {
 			return err
 		}
 		if err := do(transfer.On(s.Host, n.ID), h.path, d, body()); err != nil {
@@ -106,7 +106,7 @@ func (s *server) compareFiles(ctx context.Context, p auth.Principal, r deploy.Fi
 	var nodes []transfer.Comparison
 	var err error
 	if current == "" {
-		err = topology.Understood(s.Cluster.Nodes(), workload.DeliveryFormat, "this")
+		err = topology.Understood(s.Cluster.Nodes(), workload.DeliveryFormat, "file deliveries")
 	}
 	if err == nil && (mounted || len(s.holders(r.App, own)) > 0) && auth.Authorize(p, auth.ContainersExec, auth.OfApp(r.App)) != nil {
 		err = &api.Error{

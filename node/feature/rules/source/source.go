@@ -92,7 +92,7 @@ func Serve(h *feature.Host, t *action.Table) {
 func serve(h *feature.Host, t *action.Table, transport http.RoundTripper) {
 	s := &syncer{h: h, transport: transport, turn: make(chan struct{}, 1), paused: map[string]time.Time{}}
 	op.Handle(h.Router, Follow, s.follow)
-	t.Do[doSync], t.Builtins = s.sync, append(t.Builtins, s.rules)
+	t.Do[doSync], t.Builtins = s.syncWithHint, append(t.Builtins, s.rules)
 }
 
 func (s *syncer) rules() (out []action.Builtin) {
@@ -165,6 +165,17 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 	d = s.h.Cluster.Deployment(app, d.Changed)
 	d.Notes = append(notes, adapted...)
 	return d, nil
+}
+
+// syncWithHint moves the hint of an error into its message, because a rule's run keeps only that.
+func (s *syncer) syncWithHint(ctx context.Context, call action.Call) (string, error) {
+	done, err := s.sync(ctx, call)
+	if err == nil || api.Classify(err).Hint == "" {
+		return done, err
+	}
+	e := *api.Classify(err)
+	e.Message, e.Hint, e.Err = e.Message+"; "+e.Hint, "", err
+	return done, &e
 }
 
 func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
@@ -349,6 +360,7 @@ func (s *syncer) try(ctx context.Context, p auth.Principal, c *commit) error {
 // prepare stores the configs and secrets of a commit as p, and returns its app if p may deploy it.
 func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit, conflicts string) (workload.App, error) {
 	deliveries := deploy.DeliveriesOn(s.h.Router, p, conflicts)
+	deliveries.Command = "piccolo deploy --from" // a deploy of the file would end the following
 	if err := deliveries.Plan(ctx, &c.Result); err != nil {
 		return c.App, err
 	}

@@ -216,6 +216,7 @@ func TestEditOfAWritablePathNeedsExec(t *testing.T) {
 	r.Must(err)
 	r.commit(unplaced, "2")
 	r.sync("requires the right to exec", 1)
+	r.sync("run `piccolo deploy --from` with --exec", 1)
 	r.source.Exec = true
 	_, err = r.follow(auth.RoleAdmin)
 	r.Must(err)
