@@ -18,8 +18,6 @@ var (
 	// ErrNoQuorum means that a majority of the members (or the disk of a single member) did not respond before the
 	// deadline. A write may or may not have been applied; read the record to find out.
 	ErrNoQuorum = storeerr.ErrNoQuorum
-	// ErrElection accompanies ErrNoQuorum if another attempt may succeed. See [Member.Electing].
-	ErrElection = storeerr.ErrElection
 	// ErrClosed means that the member has stopped, or is about to stop because etcd failed.
 	ErrClosed = storeerr.ErrClosed
 	// ErrInvalid means that a key, an option or a combination of operations is not allowed. Nothing was sent.

@@ -87,16 +87,6 @@ func (l *leadership) lastLed() time.Time {
 	return l.led
 }
 
-// slowElection is how long an election may take among busy members.
-const slowElection = 4 * time.Second
-
-// Electing reports whether a leader was lost so recently that a missing quorum may be only an election.
-func (m *Member) Electing() bool {
-	m.leads.mu.Lock()
-	defer m.leads.mu.Unlock()
-	return time.Since(m.leads.led) < slowElection
-}
-
 func (l *leadership) set(v leaderView) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -37,7 +37,7 @@ type Options struct {
 	Sealer *Sealer
 	// Logger receives etcd's warnings and errors. Default: discard.
 	Logger *slog.Logger
-	// RequestTimeout limits every call that has no earlier deadline. Default 2 s, or up to 8 s while there is a leader.
+	// RequestTimeout limits every call that has no earlier deadline. Default 2 s, or up to 8 s: see WithTimeout.
 	RequestTimeout time.Duration
 	// TryTimeout limits one attempt of a call, so that a proposal lost on its way to the leader is retried. A leader
 	// change triggers a retry immediately. It does not apply to a single voter, which cannot lose proposals. It doubles

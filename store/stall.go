@@ -69,21 +69,29 @@ func (m *Member) hasLeader(v leaderView) bool {
 	return v.leads() || v.id != raft.None && !m.transport.ActiveSince(types.ID(v.id)).IsZero()
 }
 
-// WithTimeout is like context.WithTimeout, for work that needs a quorum. While there is a leader, the quorum exists and
-// is only slow, so the timeout is extended by up to 6 s to outlast a stalled disk. It is not extended if
-// Options.RequestTimeout is set.
+// slowElection is how long an election may take among busy members.
+const slowElection = 4 * time.Second
+
+// WithTimeout is like context.WithTimeout, for work that needs a quorum. While there is a leader, or one was lost so
+// recently that an election may be under way, the quorum may only be slow, so the timeout is extended by up to 6 s. It
+// is not extended if Options.RequestTimeout is set.
 func (m *Member) WithTimeout(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	longest, release := context.WithTimeout(parent, timeout+m.extension)
 	early, cancel := context.WithCancelCause(longest)
 	timer := time.AfterFunc(timeout, func() {
-		for v, changed := m.leads.get(); m.hasLeader(v); v, changed = m.leads.get() {
+		for early.Err() == nil {
+			v, changed := m.leads.get()
+			var noQuorum <-chan time.Time
+			if !m.hasLeader(v) {
+				noQuorum = time.After(time.Until(m.leads.lastLed().Add(slowElection)))
+			}
 			select {
 			case <-changed:
 			case <-early.Done():
-				return
+			case <-noQuorum:
+				cancel(context.DeadlineExceeded)
 			}
 		}
-		cancel(context.DeadlineExceeded)
 	})
 	return expiring{longest, early}, func() { timer.Stop(); release() }
 }

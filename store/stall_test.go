@@ -67,3 +67,18 @@ func TestTimeoutWithoutLeader(t *testing.T) {
 		t.Error("the timeout was extended")
 	}
 }
+
+func TestTimeoutOutlastsAnElection(t *testing.T) {
+	t.Parallel()
+	g := storetest.Cluster(t, 3)
+	leader := g.Leader()
+	m, began := g.Member(leader), time.Now()
+	g.Cut(leader)
+	ctx, cancel := m.WithTimeout(bg(), 0)
+	defer cancel()
+	<-ctx.Done()
+	wantErr(t, "the context", ctx.Err(), context.DeadlineExceeded)
+	if waited := time.Since(began); waited < 3*time.Second {
+		t.Errorf("gave up %s after the quorum was lost", waited)
+	}
+}

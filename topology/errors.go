@@ -38,8 +38,8 @@ var ErrPortTaken = errors.New("port already in use")
 // ErrHostTaken means that a hostname to be routed to a service is already in use.
 var ErrHostTaken = errors.New("hostname already in use")
 
-// ErrBehind means that a master could not catch up in time with the writes that other masters have acknowledged. The
-// request was not started and can be retried.
+// ErrBehind means that a master could not catch up in time with the writes that other masters have acknowledged. It
+// does not mean that the request has had no effect.
 var ErrBehind = errors.New("cannot confirm that this master is up to date")
 
 // ErrClusterFull means that the cluster has reached a limit, such as on nodes, networks or containers.

@@ -209,9 +209,11 @@ type DeployRequest struct {
 // DeployApp makes the app the desired revision. An unchanged app creates no new revision.
 var DeployApp = op.Op[DeployRequest, Deployment]{
 	ID: "deployApp", Route: "PUT /api/v1/apps/{app}", Summary: "deploy an app",
-	Needs: auth.AppsWrite, Flags: op.NoWait, On: func(r DeployRequest) auth.Resource { return auth.OfApp(r.Name) },
+	Needs: auth.AppsWrite, On: func(r DeployRequest) auth.Resource { return auth.OfApp(r.Name) },
 	Audit: func(r DeployRequest) (string, string) { return "deploy", r.Name },
 	Check: func(r DeployRequest) error { return sameName(r.Name, r.App) },
+	// A second attempt would recreate the containers again, or conflict with the revision of the first.
+	Repeatable: func(r DeployRequest) bool { return len(r.Recreate) == 0 && r.IfRevision == 0 },
 }
 
 func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployRequest) (Deployment, error) {
@@ -311,9 +313,6 @@ func (s *Service) joinedNetworks(app workload.App) (notes []string) {
 
 // tryDeploy is a dry run. It assumes that the files in r.Changes have new content.
 func (s *Service) tryDeploy(ctx context.Context, p auth.Principal, app workload.App, r DeployRequest) (Deployment, error) {
-	if err := s.fresh(ctx); err != nil {
-		return Deployment{}, err
-	}
 	record, _, _ := s.AppRecords.App(app.Name) // a new app has revision 0
 	if err := record.Expect(r.IfRevision); err != nil {
 		return Deployment{}, fmt.Errorf("deploy %s: %w", app.Name, err)
@@ -508,7 +507,7 @@ type StopRequest struct {
 // StopApp stops an app's containers without removing them.
 var StopApp = op.Op[StopRequest, Deployment]{
 	ID: "stopApp", Route: "POST /api/v1/apps/{app}/stop", Summary: "stop an app",
-	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
+	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot,
 	On:    func(r StopRequest) auth.Resource { return auth.OfApp(r.App) },
 	Audit: func(r StopRequest) (string, string) { return withServices("stop", r.Services), r.App },
 }
@@ -536,7 +535,7 @@ type StartRequest struct {
 // StartApp starts a stopped app.
 var StartApp = op.Op[StartRequest, Deployment]{
 	ID: "startApp", Route: "POST /api/v1/apps/{app}/start", Summary: "start an app",
-	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
+	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot,
 	On: func(r StartRequest) auth.Resource { return auth.OfApp(r.App) },
 	Audit: func(r StartRequest) (string, string) {
 		if r.Empty {
@@ -609,7 +608,7 @@ type RestartRequest struct {
 // revision.
 var RestartApp = op.Op[RestartRequest, Deployment]{
 	ID: "restartApp", Route: "POST /api/v1/apps/{app}/restart", Summary: "restart services",
-	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot, Flags: op.NoWait,
+	Needs: auth.AppsWrite, ServedBy: op.MastersOrSubRoot,
 	On:    func(r RestartRequest) auth.Resource { return auth.OfApp(r.App) },
 	Audit: func(r RestartRequest) (string, string) { return withServices("restart", r.Services), r.App },
 	Check: func(r RestartRequest) error {
@@ -655,9 +654,6 @@ func (s *Service) restartApp(ctx context.Context, p auth.Principal, req RestartR
 }
 
 func (s *Service) edit(ctx context.Context, name string, edit func(*workload.AppRecord, workload.Rollout, workload.App) error) (d Deployment, err error) {
-	if err := s.fresh(ctx); err != nil {
-		return d, err
-	}
 	_, app, err := s.AppRecords.App(name)
 	if err != nil {
 		return d, noApp(name, err)

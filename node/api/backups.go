@@ -67,7 +67,7 @@ func (s *Service) saveBackup(ctx context.Context, _ auth.Principal, _ op.None) (
 // SetRecoveryKey sets the key that encrypts future backups.
 var SetRecoveryKey = op.Op[RecoveryKeyRequest, workload.RecoveryKey]{
 	ID: "setRecoveryKey", Route: "PUT /api/v1/backups/key", Summary: "set the recovery key",
-	Needs: auth.BackupsWrite, Flags: op.NoWait,
+	Needs: auth.BackupsWrite,
 	Audit: func(RecoveryKeyRequest) (string, string) { return "set recovery key", "key" },
 }
 

@@ -113,21 +113,21 @@ func (s *Service) DismissCluster(ctx context.Context, id string, credential auth
 // RemoveCluster detaches a child from this cluster. Its apps keep running.
 var RemoveCluster = op.Op[string, op.None]{
 	ID: "removeCluster", Route: "DELETE /api/v1/clusters/{cluster}", Summary: "remove a child cluster",
-	Needs: auth.TopologyWrite, ServedBy: op.Leader, Flags: op.NoWait,
+	Needs: auth.TopologyWrite, ServedBy: op.Leader,
 	Audit: func(name string) (string, string) { return "remove cluster", name },
 }
 
 // JoinParent makes this cluster a child of another one.
 var JoinParent = op.Op[workload.ParentRequest, workload.ParentCluster]{
 	ID: "joinParent", Route: "PUT /api/v1/parent", Summary: "join a parent cluster",
-	Needs: auth.TopologyWrite, ServedBy: op.Leader, Flags: op.NoWait,
+	Needs: auth.TopologyWrite, ServedBy: op.Leader,
 	Audit: func(r workload.ParentRequest) (string, string) { return "join parent", r.Master },
 }
 
 // LeaveParent detaches this cluster from its parent. Its apps keep running.
 var LeaveParent = op.Op[op.None, op.None]{
 	ID: "leaveParent", Route: "DELETE /api/v1/parent", Summary: "leave the parent cluster",
-	Needs: auth.TopologyWrite, ServedBy: op.Leader, Flags: op.NoWait,
+	Needs: auth.TopologyWrite, ServedBy: op.Leader,
 	Audit: func(op.None) (string, string) { return "leave parent", "parent" },
 }
 

@@ -90,6 +90,9 @@ type Error struct {
 	Field string
 	// Err is the cause, for logs and errors.Is.
 	Err error
+	// NotStarted is true if the request had no effect because the server cannot serve it now. It may be sent again, to
+	// any master.
+	NotStarted bool
 }
 
 // Error returns the message and, in parentheses, the hint.
@@ -102,6 +105,37 @@ func (e *Error) Error() string {
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
+
+// Is makes an error of KindUnavailable an op.ErrInterrupted if its cause is a change among the masters.
+func (e *Error) Is(target error) bool { return target == op.ErrInterrupted && e.mastersChanged() }
+
+// mastersChanged reports whether the cause of e is that this master has stopped, or has lost its quorum or leadership.
+func (e *Error) mastersChanged() bool {
+	is := func(target error) bool { return errors.Is(e.Err, target) }
+	return e.Kind == KindUnavailable && (is(storeerr.ErrClosed) || is(context.Canceled) || is(storeerr.ErrNoQuorum) || is(storeerr.ErrDeposed))
+}
+
+// NotStarted classifies the error of a request that has had no effect, and sets Error.NotStarted if another master or a
+// later attempt may succeed. It returns nil for nil.
+func NotStarted(err error) error {
+	e := Classify(err)
+	if e == nil || !e.mastersChanged() {
+		return classified(err)
+	}
+	marked := *e
+	marked.NotStarted = true
+	return &marked
+}
+
+var errOutcomeUnknown = errors.New("the request may or may not have taken effect")
+
+// OutcomeUnknown returns e with a message that says that the request may have taken effect.
+func (e *Error) OutcomeUnknown() *Error {
+	if !errors.Is(e, errOutcomeUnknown) {
+		e.Message, e.Err = e.Message+"; "+errOutcomeUnknown.Error(), errors.Join(e.Err, errOutcomeUnknown)
+	}
+	return e
+}
 
 // Invalidf returns an error of KindInvalid.
 func Invalidf(format string, args ...any) *Error { return newError(KindInvalid, format, args...) }
@@ -117,7 +151,8 @@ func Unavailablef(format string, args ...any) *Error {
 	return newError(KindUnavailable, format, args...)
 }
 
-// Interruptedf returns an error of KindUnavailable that is also an op.ErrInterrupted.
+// Interruptedf returns an error of KindUnavailable that is also an op.ErrInterrupted. It is for the code that detects a
+// lost connection or a restart. Other code uses Unavailablef, and passes on the cause with %w.
 func Interruptedf(format string, args ...any) *Error {
 	return Unavailablef(format, args...).interrupted()
 }
@@ -189,9 +224,9 @@ func classify(err error) *Error {
 	}
 	var h hinter
 	switch {
-	case errors.Is(err, topology.ErrBehind) && errors.Is(err, storeerr.ErrClosed):
+	case errors.Is(err, storeerr.ErrClosed):
 		e.Message = "this master is stopping or changing its role"
-		e.interrupted().Hint = "try again in a moment, or use another master"
+		e.Hint = "try again in a moment, or use another master"
 	case errors.As(err, &h):
 		e.Hint = h.Hint()
 	case errors.Is(err, storeerr.ErrDiskFull):
@@ -287,6 +322,8 @@ type Problem struct {
 	Field string `json:"field,omitempty"`
 	// Interrupted is true if the cause should end within seconds, as a change of the leader or a daemon's restart does.
 	Interrupted bool `json:"interrupted,omitempty"`
+	// NotStarted is true if the request had no effect, and may be sent again to any master.
+	NotStarted bool `json:"not_started,omitempty"`
 	// Reasons lists the individual causes if there are several.
 	Reasons []string `json:"reasons,omitempty"`
 	// Findings lists the first errors in uploaded Compose files, with their lines.
@@ -307,7 +344,9 @@ func ProblemOf(e *Error, status int, path string) Problem {
 		Hint:     e.Hint,
 		Field:    e.Field,
 	}
-	p.Interrupted = errors.Is(e, op.ErrInterrupted)
+	p.NotStarted = e.NotStarted
+	// A request that was held in vain has already waited for an election.
+	p.Interrupted = errors.Is(e, op.ErrInterrupted) && !(e.NotStarted && errors.Is(e, storeerr.ErrNoQuorum))
 	if invalid, ok := errors.AsType[*compose.Error](e.Err); ok {
 		p.Findings = invalid.Findings[:min(len(invalid.Findings), 20)]
 	}
@@ -320,7 +359,7 @@ func ProblemOf(e *Error, status int, path string) Problem {
 // Err converts a received problem back to an error. If the kind is unknown, it is derived from the status.
 func (p Problem) Err() *Error {
 	message := cmp.Or(p.Detail, strings.TrimSpace(p.Title), "the server returned "+http.StatusText(p.Status))
-	e := &Error{Kind: p.Kind, Message: message, Hint: p.Hint, Field: p.Field}
+	e := &Error{Kind: p.Kind, Message: message, Hint: p.Hint, Field: p.Field, NotStarted: p.NotStarted}
 	if p.Kind.Codes().Kind != p.Kind {
 		e.Kind = KindOfHTTP(p.Status)
 	}

@@ -65,14 +65,14 @@ var ListSecrets = op.Op[op.None, []workload.File]{
 // PutSecret stores a secret. Services that use it are updated with the new content.
 var PutSecret = op.Op[FileRequest, FileChanged]{
 	ID: "putSecret", Route: "PUT /api/v1/secrets/{name}", Summary: "store a secret",
-	Needs: auth.AppsWrite, Flags: op.NoWait, On: func(r FileRequest) auth.Resource { return auth.OfApp(r.File.App) },
+	Needs: auth.AppsWrite, On: func(r FileRequest) auth.Resource { return auth.OfApp(r.File.App) },
 	Audit: func(r FileRequest) (string, string) { return "put", "secret " + r.Name },
 }
 
 // RemoveSecret removes a secret that no app uses.
 var RemoveSecret = op.Op[string, op.None]{
 	ID: "removeSecret", Route: "DELETE /api/v1/secrets/{name}", Summary: "remove a secret",
-	Needs: auth.AppsWrite, Flags: op.NoWait,
+	Needs: auth.AppsWrite,
 	Audit: func(name string) (string, string) { return "remove", "secret " + name },
 }
 
@@ -85,14 +85,14 @@ var ListConfigs = op.Op[op.None, []workload.File]{
 // PutConfig stores a config. Services that use it are updated with the new content.
 var PutConfig = op.Op[FileRequest, FileChanged]{
 	ID: "putConfig", Route: "PUT /api/v1/configs/{name}", Summary: "store a config",
-	Needs: auth.AppsWrite, Flags: op.NoWait, On: func(r FileRequest) auth.Resource { return auth.OfApp(r.File.App) },
+	Needs: auth.AppsWrite, On: func(r FileRequest) auth.Resource { return auth.OfApp(r.File.App) },
 	Audit: func(r FileRequest) (string, string) { return "put", "config " + r.Name },
 }
 
 // RemoveConfig removes a config that no app uses.
 var RemoveConfig = op.Op[string, op.None]{
 	ID: "removeConfig", Route: "DELETE /api/v1/configs/{name}", Summary: "remove a config",
-	Needs: auth.AppsWrite, Flags: op.NoWait,
+	Needs: auth.AppsWrite,
 	Audit: func(name string) (string, string) { return "remove", "config " + name },
 }
 
@@ -146,7 +146,7 @@ func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (File
 		return FileChanged{}, err
 	}
 	if r.DryRun {
-		return s.tryFile(ctx, p, kind, name, in)
+		return s.tryFile(p, kind, name, in)
 	}
 	if in.App == "" {
 		return s.putShared(ctx, p, name, in.Content)
@@ -158,9 +158,6 @@ func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (File
 
 // putShared stores a file that belongs to no app, and reports the effect on the apps that use it.
 func (s filesOf) putShared(ctx context.Context, p auth.Principal, name string, content []byte) (out FileChanged, err error) {
-	if err := s.fresh(ctx); err != nil {
-		return out, err
-	}
 	old, _ := s.FileStore.File(s.kind, name) // zero for a new file
 	before := map[string]workload.AppRecord{}
 	for _, app := range old.UsedBy {
@@ -176,10 +173,7 @@ func (s filesOf) putShared(ctx context.Context, p auth.Principal, name string, c
 	return out, classified(err)
 }
 
-func (s *Service) tryFile(ctx context.Context, p auth.Principal, kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
-	if err := s.fresh(ctx); err != nil {
-		return FileChanged{}, err
-	}
+func (s *Service) tryFile(p auth.Principal, kind workload.FileKind, name string, in FileContent) (FileChanged, error) {
 	if in.App != "" {
 		out := s.tryAppFile(kind, name, in)
 		out.UsedBy = seeApps(p, out.UsedBy)

@@ -112,23 +112,36 @@ func TestLoneMasterIsSlow(t *testing.T) {
 	}
 }
 
-// election fails a number of times, as a master does without a leader.
-type election struct{ failures int }
-
-func (e *election) Fresh(context.Context) error {
-	if e.failures--; e.failures >= 0 {
-		return errors.Join(store.ErrNoQuorum, store.ErrElection)
-	}
-	return nil
-}
-
-func TestRequestOutlastsAnElection(t *testing.T) {
+// TestOutcome checks what the gate reports about a request that fails because of a change among the masters.
+func TestOutcome(t *testing.T) {
 	t.Parallel()
-	s := newSnapshot().serve(t, true)
-	for failures, want := range map[int]error{1: nil, 100: store.ErrNoQuorum} {
-		s.Freshness = &election{failures}
-		if _, err := api.ListNodes.Run(t.Context(), s.Router, admin, op.None{}); !errors.Is(err, want) {
-			t.Errorf("after %d failures: got %v, want %v", failures, err, want)
+	s := start(t).Service
+	fresh := &freshness{Freshness: s.Freshness}
+	s.Freshness = fresh
+	read := op.Op[op.None, op.None]{ID: "read", Route: "GET /read", Needs: auth.AppsRead}
+	change := op.Op[op.None, op.None]{
+		ID: "change", Route: "POST /change", Needs: auth.AppsWrite, Audit: func(op.None) (string, string) { return "change", "" },
+	}
+	op.HandleAction(s.Router, read, func(context.Context, auth.Principal, op.None) error {
+		return api.Unavailablef("cannot read: %w", store.ErrDeposed)
+	})
+	op.HandleAction(s.Router, change, func(ctx context.Context, p auth.Principal, _ op.None) error {
+		return err1(read.Run(ctx, s.Router, p, op.None{}))
+	})
+	for _, x := range []struct {
+		op                      *op.Op[op.None, op.None]
+		held                    error
+		notStarted, interrupted bool
+	}{
+		{&read, nil, true, true},
+		{&change, nil, false, true},
+		{&change, store.ErrClosed, true, true},
+		{&change, store.ErrNoQuorum, true, false},
+	} {
+		fresh.err = x.held
+		p := api.ProblemOf(api.Classify(err1(x.op.Run(t.Context(), s.Router, admin, op.None{}))), 0, "")
+		if p.NotStarted != x.notStarted || p.Interrupted != x.interrupted || strings.Contains(p.Detail, "may or may not") == x.notStarted {
+			t.Errorf("%s, held with %v: %+v", x.op.ID, x.held, p)
 		}
 	}
 }

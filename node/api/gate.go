@@ -37,8 +37,27 @@ func (s *Service) gate(ctx context.Context, p auth.Principal, a op.Access, do fu
 	if a.Method() == http.MethodDelete && s.Administration != nil {
 		s.Administration.BeginRemoval(ctx)
 	}
-	return classified(do(ctx))
+	return outcome(a, do(ctx))
 }
+
+// outcome classifies a handler's error, and states what has become of the request. See the package's documentation.
+func outcome(a op.Access, err error) error {
+	if a.Method() == http.MethodGet && !a.Is(op.Long) { // it has had no effect
+		return NotStarted(err)
+	}
+	if err = classified(err); err == nil || !errors.Is(err, op.ErrInterrupted) && !Classify(err).NotStarted {
+		return err
+	}
+	e := *Classify(err)
+	e.NotStarted = false // the handler may have done something before it called another operation
+	if a.Operation != "" && !a.Is(op.HandlerAudits) {
+		return e.OutcomeUnknown()
+	}
+	return &e
+}
+
+// Hold waits until this master can serve a request, which includes an election. Its error is a NotStarted.
+func (s *Service) Hold(ctx context.Context) error { return NotStarted(s.fresh(ctx)) }
 
 // admit authorizes a request, refuses it if this node cannot serve it, and waits until the state is current.
 func (s *Service) admit(ctx context.Context, p auth.Principal, a op.Access) error {
@@ -64,5 +83,5 @@ func (s *Service) admit(ctx context.Context, p auth.Principal, a op.Access) erro
 	if err != nil || a.Is(op.NoWait) {
 		return classified(err)
 	}
-	return s.fresh(ctx)
+	return s.Hold(ctx)
 }

@@ -166,7 +166,7 @@ func (s *Service) getImage(ctx context.Context, p auth.Principal, q ImageQuery) 
 // PutImage tags an image. All of its blobs must be on this master; the other masters then fetch them.
 var PutImage = op.Op[ImageRequest, ImageStatus]{
 	ID: "putImage", Route: "PUT /api/v1/images", Summary: "tag an image",
-	Needs: auth.ImagesPush, On: op.Filtered[ImageRequest], Flags: op.NoWait,
+	Needs: auth.ImagesPush, On: op.Filtered[ImageRequest],
 	Audit: func(r ImageRequest) (string, string) { return "push image", r.Ref },
 }
 
@@ -206,7 +206,7 @@ func (s *Service) putImage(ctx context.Context, p auth.Principal, r ImageRequest
 // RemoveImage removes an image that no retained app revision uses.
 var RemoveImage = op.Op[string, op.None]{
 	ID: "removeImage", Route: "DELETE /api/v1/images/{id}", Summary: "remove an image",
-	Needs: auth.ImagesWrite, On: op.Filtered[string], Flags: op.NoWait,
+	Needs: auth.ImagesWrite, On: op.Filtered[string],
 	Audit: func(id string) (string, string) { return "remove image", id },
 }
 
@@ -217,7 +217,7 @@ func (s *Service) removeImage(ctx context.Context, _ auth.Principal, id string) 
 // PruneImages removes and returns all images that no retained app revision uses.
 var PruneImages = op.Op[op.None, []ImageStatus]{
 	ID: "pruneImages", Route: "POST /api/v1/images/prune", Summary: "remove unused images",
-	Needs: auth.ImagesWrite, On: op.Filtered[op.None], Flags: op.NoWait,
+	Needs: auth.ImagesWrite, On: op.Filtered[op.None],
 	Audit: func(op.None) (string, string) { return "prune images", "prune" },
 }
 

@@ -277,14 +277,14 @@ type AddressRequest struct {
 // AddAddress adds an unused LAN address to the cluster. Checking that it is free takes about two seconds.
 var AddAddress = op.Op[AddressRequest, op.None]{
 	ID: "addAddress", Route: "PUT /api/v1/addresses/{address}", Summary: "add a cluster address",
-	Needs: auth.TopologyWrite, Flags: op.NoWait,
+	Needs: auth.TopologyWrite,
 	Audit: func(r AddressRequest) (string, string) {
 		return "add", strings.TrimSuffix("address "+r.Address+" following "+r.Follow, " following ")
 	},
 }
 
 func (s *Service) addAddress(ctx context.Context, p auth.Principal, r AddressRequest) error {
-	a, err := s.changedAddress(ctx, r.Address)
+	a, err := parseAddress(r.Address)
 	if err != nil {
 		return err
 	}
@@ -306,12 +306,12 @@ func (s *Service) addAddress(ctx context.Context, p auth.Principal, r AddressReq
 // RemoveAddress removes an address from the cluster.
 var RemoveAddress = op.Op[string, op.None]{
 	ID: "removeAddress", Route: "DELETE /api/v1/addresses/{address}", Summary: "remove a cluster address",
-	Needs: auth.TopologyWrite, Flags: op.NoWait,
+	Needs: auth.TopologyWrite,
 	Audit: func(text string) (string, string) { return "remove", "address " + text },
 }
 
 func (s *Service) removeAddress(ctx context.Context, _ auth.Principal, text string) error {
-	a, err := s.changedAddress(ctx, text)
+	a, err := parseAddress(text)
 	if err != nil {
 		return err
 	}
@@ -322,13 +322,12 @@ func (s *Service) removeAddress(ctx context.Context, _ auth.Principal, text stri
 	return err
 }
 
-// changedAddress parses an address and then waits until the state is current.
-func (s *Service) changedAddress(ctx context.Context, text string) (netip.Addr, error) {
+func parseAddress(text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if err != nil || !a.Is4() {
 		return a, Invalidf("%s is not an IPv4 address", topology.Shorten(text)).WithHint("use a free address on your LAN, such as 192.168.1.50")
 	}
-	return a, s.fresh(ctx)
+	return a, nil
 }
 
 // addressFree asks the first reachable node whether an address is in use.

@@ -25,9 +25,6 @@ func (s *Service) requested(ctx context.Context, p auth.Principal, r *DeployRequ
 	if len(r.Services) == 0 {
 		return s.deployable(ctx, p, r.App)
 	}
-	if err := s.fresh(ctx); err != nil {
-		return r.App, err
-	}
 	record, _, _ := s.AppRecords.App(r.Name) // a new app has no revision and no services
 	running, err := s.AppStatus.Running(r.Name)
 	if err != nil && record.Revision != 0 {

@@ -184,7 +184,7 @@ func (s *Service) fresh(ctx context.Context) error {
 	if s.Freshness == nil || allowsStale(ctx) {
 		return nil
 	}
-	err := storeerr.OutlastElection(ctx, s.Freshness.Fresh)
+	err := s.Freshness.Fresh(ctx)
 	if errors.Is(err, storeerr.ErrNoQuorum) {
 		self := s.Self.Status()
 		message := fmt.Sprintf("no quorum: %s cannot reach a majority of the masters", self.Name)

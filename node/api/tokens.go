@@ -26,7 +26,7 @@ const (
 // CreateToken creates a join token. Its secret appears only in this response.
 var CreateToken = op.Op[TokenRequest, TokenCreated]{
 	ID: "createToken", Route: "POST /api/v1/tokens", Summary: "create a join token",
-	Needs: auth.TokensWrite, Flags: op.NoWait,
+	Needs:   auth.TokensWrite,
 	Audit:   func(r TokenRequest) (string, string) { return "create join token", r.Description },
 	Created: func(x TokenCreated) string { return x.ID },
 }
@@ -89,7 +89,7 @@ func (s *Service) listTokens(ctx context.Context, _ auth.Principal, _ op.None) (
 // DeleteToken revokes a join token immediately. Nodes that joined with it are not affected.
 var DeleteToken = op.Op[string, op.None]{
 	ID: "deleteToken", Route: "DELETE /api/v1/tokens/{id}", Summary: "revoke a join token",
-	Needs: auth.TokensWrite, Flags: op.NoWait, Audit: func(id string) (string, string) { return "remove join token", id },
+	Needs: auth.TokensWrite, Audit: func(id string) (string, string) { return "remove join token", id },
 }
 
 func (s *Service) deleteToken(ctx context.Context, _ auth.Principal, id string) (err error) {
@@ -132,7 +132,7 @@ func showAdmin(r auth.APIRecord) AdminToken {
 // more.
 var CreateAdminToken = op.Op[AdminTokenRequest, AdminTokenCreated]{
 	ID: "createAdminToken", Route: "POST /api/v1/admins", Summary: "create an admin token",
-	Needs: auth.AdminsWrite, Flags: op.NoWait,
+	Needs:   auth.AdminsWrite,
 	Audit:   func(r AdminTokenRequest) (string, string) { return "create administrator's token", r.User },
 	Created: func(x AdminTokenCreated) string { return x.ID },
 }
@@ -183,7 +183,7 @@ func (s *Service) listAdminTokens(ctx context.Context, _ auth.Principal, _ op.No
 // DeleteAdminToken revokes an admin token immediately. Only root on a master may call it.
 var DeleteAdminToken = op.Op[string, op.None]{
 	ID: "deleteAdminToken", Route: "DELETE /api/v1/admins/{id}", Summary: "revoke an admin token",
-	Needs: auth.AdminsWrite, Flags: op.NoWait,
+	Needs: auth.AdminsWrite,
 	Audit: func(id string) (string, string) { return "remove administrator's token", id },
 }
 

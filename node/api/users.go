@@ -90,7 +90,7 @@ var ListUsers = op.Op[op.None, []User]{
 // AddUser creates a user without a password or key. Only root on a master may create an administrator.
 var AddUser = op.Op[UserRequest, User]{
 	ID: "addUser", Route: "POST /api/v1/users", Summary: "create a user",
-	Needs: auth.UsersWrite, Flags: op.NoWait,
+	Needs:   auth.UsersWrite,
 	Audit:   func(r UserRequest) (string, string) { return "add user" + rightsText(&r.Rights), r.Name },
 	Created: func(x User) string { return x.Name },
 }
@@ -104,7 +104,7 @@ type UserChange struct {
 // PatchUser changes a user's rights or password. New rights apply immediately to the user's keys and sessions.
 var PatchUser = op.Op[UserChange, User]{
 	ID: "patchUser", Route: "PATCH /api/v1/users/{name}", Summary: "change a user",
-	Needs: auth.UsersWrite, Flags: op.NoWait,
+	Needs: auth.UsersWrite,
 	Audit: func(r UserChange) (string, string) {
 		operation := "change user" + rightsText(r.Patch.Rights)
 		if r.Patch.Password != nil {
@@ -117,7 +117,7 @@ var PatchUser = op.Op[UserChange, User]{
 // RemoveUser removes a user, including all keys and sessions.
 var RemoveUser = op.Op[string, op.None]{
 	ID: "removeUser", Route: "DELETE /api/v1/users/{name}", Summary: "remove a user",
-	Needs: auth.UsersWrite, Flags: op.NoWait, Audit: func(name string) (string, string) { return "remove user", name },
+	Needs: auth.UsersWrite, Audit: func(name string) (string, string) { return "remove user", name },
 }
 
 // ListKeys lists the keys without their secrets, sorted by name.
@@ -128,7 +128,7 @@ var ListKeys = op.Op[op.None, []Key]{
 // CreateKey creates a key. Its secret appears only in this response.
 var CreateKey = op.Op[KeyRequest, Key]{
 	ID: "createKey", Route: "POST /api/v1/keys", Summary: "create a key",
-	Needs: auth.UsersWrite, Flags: op.NoWait,
+	Needs:   auth.UsersWrite,
 	Audit:   func(r KeyRequest) (string, string) { return "create key" + rightsText(r.Rights), r.Name },
 	Created: func(x Key) string { return x.ID },
 }
@@ -136,7 +136,7 @@ var CreateKey = op.Op[KeyRequest, Key]{
 // RemoveKey revokes a key immediately.
 var RemoveKey = op.Op[string, op.None]{
 	ID: "removeKey", Route: "DELETE /api/v1/keys/{id}", Summary: "revoke a key",
-	Needs: auth.UsersWrite, Flags: op.NoWait, Audit: func(id string) (string, string) { return "remove key", id },
+	Needs: auth.UsersWrite, Audit: func(id string) (string, string) { return "remove key", id },
 	Check: func(id string) error {
 		if _, bad := auth.ParseAPIToken(id); bad == nil {
 			return Invalidf("remove key: expected a key ID, not the key itself").WithHint("run `piccolo key ls` to list the IDs")

@@ -210,16 +210,5 @@ func (a *app) selectServices(c *ucli.Context, conn *client.HTTP, read compose.Re
 func (a *app) submit(ctx context.Context, conn *client.HTTP, app workload.App, dryRun bool, changes ...string) (api.Deployment, error) {
 	r := a.selection
 	r.App, r.DryRun, r.Changes = app, dryRun, changes
-	d, err := conn.Submit(ctx, r)
-	if err == nil || dryRun || classify(err).Kind != api.KindUnavailable || notListening(err) {
-		return d, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
-	defer cancel()
-	if st, _ := conn.Stale().Status(ctx); st.Value.Self.Role == topology.RoleSub { // it has refused the request
-		return d, err
-	}
-	e := *classify(err)
-	e.Message += "; the deploy may or may not have been applied, and is safe to repeat"
-	return d, &e
+	return conn.Submit(ctx, r)
 }

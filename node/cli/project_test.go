@@ -143,14 +143,6 @@ volumes: {data%[1]d: }`, version))
 	b.expect("up -d", 0, "App web: revision", "")
 }
 
-func TestDeployWithUnknownOutcome(t *testing.T) {
-	t.Parallel()
-	b, mux := newBench(t), http.NewServeMux()
-	mux.HandleFunc("PUT /api/v1/apps/shop", func(w http.ResponseWriter, _ *http.Request) { b.daemon.refuse(w, api.Unavailablef("no quorum")) })
-	b.serveWith(mux)
-	b.expect("up "+b.write("shop.yaml", "name: shop\nservices: {web: {image: x}}"), 5, "", "no quorum; the deploy may or may not have been applied")
-}
-
 func TestDefaultPlatform(t *testing.T) {
 	t.Parallel()
 	node := func(name, arch, variant string) topology.Node {

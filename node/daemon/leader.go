@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
@@ -36,7 +37,8 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 		nodes := d.master.Nodes()
 		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == leader.Name })
 		if i < 0 {
-			return rest.Leader{}, api.Interruptedf("the cluster has no leader").WithHint("try again in a moment, or run `piccolo status` for details")
+			return rest.Leader{}, &api.Error{Kind: api.KindUnavailable, NotStarted: true, Err: op.ErrInterrupted,
+				Message: "the cluster has no leader", Hint: "try again in a moment, or run `piccolo status` for details"}
 		}
 		return rest.Leader{Address: workload.HostPort(nodes[i].IP, nodes[i].APIPort), Via: via, Changed: changed}, nil
 	}, nil

@@ -75,7 +75,7 @@ func (h *Host) AlertsAfter(delay time.Duration, list func() []workload.Alert) {
 func (h *Host) Changed() { h.master.Notify(master.FeaturesChanged) }
 
 // Fresh blocks until this master's memory has every write that any master has acknowledged.
-func (h *Host) Fresh(ctx context.Context) error { return h.master.AwaitFresh(ctx) }
+func (h *Host) Fresh(ctx context.Context) error { return h.master.Fresh(ctx) }
 
 // Reported returns the value that a node last passed to [Node.Report], or false if there is none. The report of a lost
 // node stays available.

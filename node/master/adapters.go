@@ -22,7 +22,7 @@ func (m *Master) Apps() *apps.Manager { return m.apps }
 func (m *Master) newApps() *apps.Manager {
 	return apps.New(apps.Options{
 		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases,
-		Sessions: adapters{m}, Contested: m.hasPlanConflict, MayCompress: m.mayCompress, Fresh: m.AwaitFresh, Ready: m.ready, Watchers: m.opts.Publisher,
+		Sessions: adapters{m}, Contested: m.hasPlanConflict, MayCompress: m.mayCompress, Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher,
 		LogEvent: m.log, OnApps: func() { m.Notify(AppsChanged) }, OnImages: m.opts.OnImages,
 		Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
@@ -61,7 +61,7 @@ func (m *Master) Stopped() time.Time { return m.monitor.Stopped() }
 
 func (m *Master) newMembers() *membership.Manager {
 	return membership.New(membership.Options{
-		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Cluster: adapters{m}, Fresh: m.AwaitFresh, LogEvent: m.log,
+		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Cluster: adapters{m}, Fresh: m.Fresh, LogEvent: m.log,
 		SeatLimit: m.opts.SeatLimit, ReplaceAfter: m.opts.ReplaceAfter, PairPatience: m.opts.PairPatience, Now: m.opts.Now, Logger: m.opts.Logger,
 	})
 }

@@ -3,7 +3,6 @@ package master
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -11,23 +10,16 @@ import (
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
-	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
 // readyTimeout is how long a read waits for the master to become ready once the mirrors are filled.
 const readyTimeout = time.Second
 
-// AwaitFresh is like Fresh, but outlasts an election. It is for users' requests; a node would rather try another master.
-func (m *Master) AwaitFresh(ctx context.Context) error { return storeerr.OutlastElection(ctx, m.Fresh) }
-
 // Fresh blocks until the mirrors contain every write that any master acknowledged before the call. It returns
-// ErrNoQuorum after two seconds without a quorum, and also ErrElection if the leader has just been lost.
+// ErrNoQuorum after two seconds without a quorum, but outlasts an election.
 func (m *Master) Fresh(ctx context.Context) error {
 	if err := m.fresh.Pass(ctx); err != nil {
-		if errors.Is(err, store.ErrNoQuorum) && m.opts.Store.Electing() {
-			err = fmt.Errorf("%w: %w", err, store.ErrElection)
-		}
 		return err
 	}
 	// Until the master is ready, the API answers from the node's cache, which may be stale.

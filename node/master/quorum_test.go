@@ -1,9 +1,7 @@
 package master
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"testing"
 
 	"piccolo.io/piccolo/node/pki"
@@ -28,27 +26,6 @@ func TestStartWithoutQuorum(t *testing.T) {
 	g.Cut(2)
 	if err := m.checkCluster(t.Context()); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestLostQuorumIsAnElectionOnlyAtFirst(t *testing.T) {
-	t.Parallel()
-	g := storetest.Cluster(t, 3)
-	c := &cluster{t: t, wall: &wall{}, mesh: &mesh{}, watchers: &watchers{last: map[string]any{}}, store: g.Member(0), self: "n-main"}
-	o := c.options(nil)
-	o.CA = must[*pki.CA](t)(pki.NewCA("home", must[*pki.Clock](t)(pki.NewClock(pki.ClockOptions{}))))
-	m := must[*Master](t)(New(o))
-	g.Cut(1)
-	g.Cut(2)
-	expired, cancel := context.WithTimeout(t.Context(), 0)
-	defer cancel()
-	for _, want := range []bool{true, false} {
-		eventually(t, fmt.Sprint("election is ", want), func() string {
-			if err := m.Fresh(expired); !errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrElection) != want {
-				return fmt.Sprint(err)
-			}
-			return ""
-		})
 	}
 }
 

@@ -8,7 +8,6 @@ var (
 	ErrExists        = errors.New("already exists")
 	ErrConflict      = errors.New("modified concurrently")
 	ErrNoQuorum      = errors.New("timed out waiting for quorum")
-	ErrElection      = errors.New("the masters are electing a leader")
 	ErrClosed        = errors.New("store is closed")
 	ErrInvalid       = errors.New("invalid")
 	ErrTooLarge      = errors.New("too large")

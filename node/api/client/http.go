@@ -20,11 +20,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/topology"
 )
@@ -34,8 +33,9 @@ const (
 	maxAnswer = 32 << 20
 	// maxProblem is the maximum size of an error body, in bytes.
 	maxProblem = 64 << 10
-	// maxTries is the number of attempts when the server is temporarily unavailable.
-	maxTries = 3
+	// retryTime is how long a request is repeated after its first failure, and restartTime how long a Repeatable one is
+	// after an interruption, which may be the restart of a node that it needs.
+	retryTime, restartTime = 5 * time.Second, 30 * time.Second
 )
 
 // HTTPOptions configures an HTTP client. Exactly one of Socket and Server must be set.
@@ -45,7 +45,7 @@ type HTTPOptions struct {
 	// Server is a master's URL, https://host:port.
 	Server string
 	// Fallbacks are the URLs of the other masters, https://host:port. They are tried in order if Server is unreachable
-	// or stopping.
+	// or cannot serve a request.
 	Fallbacks []string
 	// FellBack, if not nil, is called during dialing with the host:port of the unreachable master and of its
 	// replacement.
@@ -93,7 +93,7 @@ type HTTP struct {
 	name, base string
 	http       *http.Client
 	transport  *http.Transport
-	// dialer is nil for a socket.
+	// dialer has no masters for a socket.
 	dialer *dialer
 	// stale allows stale reads.
 	stale bool
@@ -109,7 +109,7 @@ func NewHTTP(o HTTPOptions) (*HTTP, error) {
 		IdleConnTimeout:       30 * time.Second,
 		ResponseHeaderTimeout: o.Timeout,
 	}
-	c := &HTTP{opts: o, transport: t}
+	c := &HTTP{opts: o, transport: t, dialer: &dialer{}}
 	if o.Socket != "" {
 		c.name, c.base = "the daemon at "+o.Socket, "http://piccolo"
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -147,9 +147,9 @@ func (c *HTTP) Close() { c.transport.CloseIdleConnections() }
 // out; either may be nil. If the response is not live, the returned time is that of the server's last contact with a
 // master.
 //
-// A GET is retried if the server is temporarily unavailable or the connection is lost. Other requests are retried only
-// if the server reports that it has not started them, as a busy master may when it cannot reach the others in time.
-func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (*time.Time, error) {
+// A request that the server has not started is repeated, at the next master if there is one. So is an interrupted one,
+// if it is a read or Repeatable. Otherwise the error of an interrupted change says that its outcome is unknown.
+func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (asOf *time.Time, err error) {
 	if c.stale && method == http.MethodGet {
 		sign := "?"
 		if strings.Contains(path, "?") {
@@ -157,80 +157,109 @@ func (c *HTTP) Do(ctx context.Context, method, path string, in, out any) (*time.
 		}
 		path += sign + "stale=1"
 	}
-	return c.call(ctx, method, path, in, out, method == http.MethodGet)
-}
-
-// call implements Do. An idempotent request is retried like a GET.
-func (c *HTTP) call(ctx context.Context, method, path string, in, out any, idempotent bool) (*time.Time, error) {
 	var body []byte
 	if in != nil {
-		var err error
 		if body, err = json.Marshal(in); err != nil {
 			return nil, api.Invalidf("encode the request: %w", err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
-	var last error
-	wait := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: time.Second}
-	asOf, err := backoff.Retry(ctx, func() (*time.Time, error) {
-		asOf, again, err := c.once(ctx, method, path, body, out)
-		if last = err; err == nil {
-			return asOf, nil
-		}
-		if !again.possible || !idempotent && !again.notStarted {
-			return asOf, backoff.Permanent(err)
-		}
-		if again.after > 0 {
-			return asOf, backoff.RetryAfter(again.after)
-		}
-		return asOf, err
-	}, backoff.WithBackOff(wait), backoff.WithMaxTries(maxTries), backoff.WithMaxElapsedTime(c.opts.Timeout))
-	if err != nil && last != nil && !errors.Is(ctx.Err(), context.Canceled) {
-		err = last
-	}
+	err = c.repeat(ctx, reads(method, path), func() (err error) {
+		asOf, err = c.once(ctx, method, path, body, out)
+		return err
+	})
 	return asOf, err
 }
 
-// retry describes whether and when a failed call can be retried.
-type retry struct {
-	possible bool
-	// notStarted is true if the server has not started the operation.
-	notStarted bool
-	// after is the Retry-After value in seconds, or 0.
-	after int
+// reads reports whether a request changes nothing.
+func reads(method, path string) bool {
+	_, query, _ := strings.Cut(path, "?")
+	values, _ := url.ParseQuery(query) // the server rejects an invalid query
+	return method == http.MethodGet || values.Get("dry_run") == "true"
+}
+
+// repeat calls attempt again while its request has not started, or was interrupted and is a read or Repeatable. The
+// time in which a server works on the request does not count toward the limit.
+func (c *HTTP) repeat(ctx context.Context, read bool, attempt func() error) error {
+	limit, waited := retryTime, time.Duration(0)
+	var unknown error // of an attempt that may have taken effect
+	for n := 0; ; n++ {
+		began, asked := time.Now(), c.dialer.next.Load()
+		err := attempt()
+		e, ok := errors.AsType[*api.Error](err)
+		if !ok {
+			return err
+		}
+		interrupted := errors.Is(e, op.ErrInterrupted)
+		switch {
+		case n == 0 && errors.Is(e, errUnreachable) && !interrupted: // nothing suggests that a server will return
+			return err
+		case e.NotStarted:
+			if n > 0 {
+				waited += time.Since(began)
+			}
+			err = cmp.Or(unknown, err)
+		case op.IsRepeatable(ctx) && interrupted:
+			limit, unknown = restartTime, err
+			op.Report(ctx, op.Progress{Text: "trying again after an interruption"})
+		case !read || !interrupted && e.Kind != api.KindTooMany:
+			return err
+		}
+		pause := min(max(time.Second, waited), limit-waited)
+		if pause <= 0 || ctx.Err() != nil {
+			return err
+		}
+		if e.NotStarted {
+			c.dialer.skip(asked)
+			if c.Close(); n < len(c.dialer.masters)-1 {
+				continue
+			}
+		}
+		if waited += pause; !wake.Sleep(ctx, pause) {
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return ctx.Err()
+			}
+			return err
+		}
+	}
 }
 
 // once makes a single attempt.
-func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out any) (*time.Time, retry, error) {
-	res, again, err := c.send(ctx, method, path, body, http.Header{"Accept": {"application/json"}})
+func (c *HTTP) once(ctx context.Context, method, path string, body []byte, out any) (*time.Time, error) {
+	res, err := c.sendOnce(ctx, method, path, body, http.Header{"Accept": {"application/json"}})
 	if err != nil {
-		return nil, again, err
+		return nil, err
 	}
 	defer res.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(res.Body, maxAnswer+1))
 	if err != nil {
-		return nil, retry{possible: true}, c.explain(ctx, err)
+		return nil, c.failed(res.Request, err, false)
 	}
 	if len(text) > maxAnswer {
-		return nil, retry{}, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the response from %s is larger than %d bytes", c.name, maxAnswer)}
-	}
-	asOf := readAsOf(res)
-	if out == nil {
-		return asOf, retry{}, nil
+		return nil, &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("the response from %s is larger than %d bytes", c.name, maxAnswer)}
 	}
 	if raw, ok := out.(*[]byte); ok {
 		*raw = text
-		return asOf, retry{}, nil
+	} else if out != nil {
+		if err := json.Unmarshal(text, out); err != nil {
+			return nil, c.notPiccolo(fmt.Errorf("cannot decode the response: %w", err))
+		}
 	}
-	if err := json.Unmarshal(text, out); err != nil {
-		return nil, retry{}, c.notPiccolo(fmt.Errorf("cannot decode the response: %w", err))
-	}
-	return asOf, retry{}, nil
+	return readAsOf(res), nil
 }
 
-// send sends a request and returns the response if its status is 2xx. The caller must close the body.
-func (c *HTTP) send(ctx context.Context, method, path string, body []byte, head http.Header) (*http.Response, retry, error) {
+// send is like sendOnce, but repeats a request that has not started.
+func (c *HTTP) send(ctx context.Context, method, path string, head http.Header) (res *http.Response, err error) {
+	err = c.repeat(ctx, false, func() (err error) {
+		res, err = c.sendOnce(ctx, method, path, nil, head)
+		return err
+	})
+	return res, err
+}
+
+// sendOnce is like exchange, for a request with a JSON body or none.
+func (c *HTTP) sendOnce(ctx context.Context, method, path string, body []byte, head http.Header) (*http.Response, error) {
 	if body != nil {
 		head.Set("Content-Type", "application/json")
 		if method == http.MethodPatch {
@@ -239,7 +268,7 @@ func (c *HTTP) send(ctx context.Context, method, path string, body []byte, head 
 	}
 	r, err := c.request(ctx, method, path, bytes.NewReader(body), head)
 	if err != nil {
-		return nil, retry{}, err
+		return nil, err
 	}
 	return c.exchange(r)
 }
@@ -258,37 +287,39 @@ func (c *HTTP) request(ctx context.Context, method, path string, body io.Reader,
 	return r, nil
 }
 
-// exchange sends r and returns the response if its status is 2xx. The caller must close the body. If a master is
-// stopping and has not started the operation, the request goes to the next one.
-func (c *HTTP) exchange(r *http.Request) (res *http.Response, again retry, err error) {
-	if c.dialer == nil || r.Body != nil && r.GetBody == nil {
-		return c.roundTrip(r)
-	}
-	for left := len(c.dialer.masters) - 1; ; left-- {
-		asked := c.dialer.last.Load()
-		if res, again, err = c.roundTrip(r); left == 0 || !again.notStarted || !errors.Is(err, op.ErrInterrupted) {
-			return res, again, err
-		}
-		c.dialer.skip(asked)
-		if r = r.Clone(r.Context()); r.Body != nil {
-			if r.Body, err = r.GetBody(); err != nil {
-				return nil, retry{}, err
-			}
-		}
-	}
-}
-
-func (c *HTTP) roundTrip(r *http.Request) (*http.Response, retry, error) {
-	res, err := c.http.Do(r)
+// exchange sends r and returns the response unless its status is an error. The caller must close the body.
+func (c *HTTP) exchange(r *http.Request) (*http.Response, error) {
+	ctx, unsent := op.TraceDial(r.Context())
+	res, err := c.http.Do(r.WithContext(ctx))
 	if err != nil {
-		return nil, retry{possible: broken(err)}, c.explain(r.Context(), err)
+		return nil, c.failed(r, err, unsent())
 	}
-	if res.StatusCode >= 200 && res.StatusCode < 300 {
-		return res, retry{}, nil
+	if res.StatusCode < 300 {
+		return res, nil
 	}
 	defer res.Body.Close()
-	again, err := c.refusal(res)
-	return nil, again, err
+	return nil, c.refusal(res)
+}
+
+// errUnreachable is the cause of an error if no connection could be made.
+var errUnreachable = errors.New("unreachable")
+
+// failed is like explain, and also states what has become of the request.
+func (c *HTTP) failed(r *http.Request, cause error, unsent bool) error {
+	err := c.explain(r.Context(), cause)
+	e, ok := errors.AsType[*api.Error](err)
+	if !ok || e.Kind != api.KindUnavailable {
+		return err
+	}
+	if broken(cause) {
+		e.Err = errors.Join(e.Err, op.ErrInterrupted)
+	}
+	if unsent {
+		e.NotStarted, e.Err = true, errors.Join(e.Err, errUnreachable)
+	} else if !reads(r.Method, r.URL.RequestURI()) {
+		return e.OutcomeUnknown()
+	}
+	return e
 }
 
 func readAsOf(res *http.Response) *time.Time {
@@ -299,24 +330,23 @@ func readAsOf(res *http.Response) *time.Time {
 	return &t
 }
 
-// refusal returns the error in a response and whether to retry.
-func (c *HTTP) refusal(res *http.Response) (retry, error) {
+// refusal returns the error in a response.
+func (c *HTTP) refusal(res *http.Response) error {
 	text, err := io.ReadAll(io.LimitReader(res.Body, maxProblem))
 	if res.StatusCode == http.StatusRequestedRangeNotSatisfiable { // sent by http.ServeContent, without a problem document
-		return retry{}, api.Conflictf("request to %s: the requested range is beyond the end of the data", c.name)
+		return api.Conflictf("request to %s: the requested range is beyond the end of the data", c.name)
 	}
 	media, _, _ := mime.ParseMediaType(res.Header.Get("Content-Type"))
 	var p api.Problem
 	if err != nil || media != api.ProblemType || json.Unmarshal(text, &p) != nil {
-		return retry{}, c.notPiccolo(fmt.Errorf("unexpected status %s", res.Status))
+		return c.notPiccolo(fmt.Errorf("unexpected status %s", res.Status))
 	}
 	p.Status = res.StatusCode
-	again := retry{possible: res.StatusCode == http.StatusTooManyRequests || res.StatusCode == http.StatusServiceUnavailable}
-	if n, err := strconv.Atoi(res.Header.Get("Retry-After")); err == nil && n > 0 {
-		again.after = n
-		again.notStarted = res.StatusCode == http.StatusServiceUnavailable
+	// Masters before format 4 send only this header, and may do so in the middle of a long operation.
+	if p.Status == http.StatusServiceUnavailable && res.Header.Get("Retry-After") != "" && res.Request.Header.Get("Accept") == "application/json" {
+		p.NotStarted = true
 	}
-	return again, p.Err()
+	return p.Err()
 }
 
 // notPiccolo returns the error for a response that a Piccolo server would not send.
@@ -395,17 +425,17 @@ type dialer struct {
 	// masters has the host:port of the server, and then of the fallbacks.
 	masters  []string
 	fellBack func(lost, answers string)
-	// last is the index of the master that was reached last; 0 is the server. The next dial starts there, so an
-	// unreachable master causes only one delay.
-	last atomic.Int64
+	// last is the index of the master that was reached last; 0 is the server. next is where the next dial starts. It is
+	// usually the same, so an unreachable master causes only one delay.
+	last, next atomic.Int64
 }
 
 func hostOf(server string) string { return strings.Trim(strings.TrimPrefix(server, "https:"), "/") }
 
 // skip makes the next dial start behind the master with the given index.
 func (d *dialer) skip(at int64) {
-	if next := (at + 1) % int64(len(d.masters)); d.last.CompareAndSwap(at, next) {
-		d.fellBack(d.masters[at], d.masters[next])
+	if len(d.masters) > 1 {
+		d.next.CompareAndSwap(at, (at+1)%int64(len(d.masters)))
 	}
 }
 
@@ -414,14 +444,15 @@ func (d *dialer) dial(ctx context.Context, _, address string) (net.Conn, error) 
 		return pki.Dial(ctx, address, d.config)
 	}
 	masters := append([]string{address}, d.masters[1:]...)
-	begin := d.last.Load()
+	begin := d.next.Load()
 	var first error
 	for i := range masters {
 		at := (int(begin) + i) % len(masters)
 		conn, err := d.try(ctx, masters[at])
 		if err == nil {
-			if i > 0 && d.last.CompareAndSwap(begin, int64(at)) {
-				d.fellBack(masters[begin], masters[at])
+			d.next.Store(int64(at))
+			if last := d.last.Swap(int64(at)); last != int64(at) {
+				d.fellBack(masters[last], masters[at])
 			}
 			return conn, nil
 		}

@@ -192,7 +192,7 @@ func (c *HTTP) Recover(ctx context.Context) (api.RecoveryOutlook, error) {
 func (c *HTTP) Ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
-	_, _, err := c.once(ctx, http.MethodGet, "/readyz", nil, nil)
+	_, err := c.once(ctx, http.MethodGet, "/readyz", nil, nil)
 	return err
 }
 
@@ -270,15 +270,10 @@ func (c *HTTP) Deploy(ctx context.Context, app workload.App, dryRun bool, change
 // Submit is like Deploy, with all options of the request. The name is that of r.App.
 func (c *HTTP) Submit(ctx context.Context, r api.DeployRequest) (api.Deployment, error) {
 	r.Name, r.App = r.App.Name, c.forMasters(ctx, r.App)
-	path, body := api.DeployApp.Spec().Encode(r)
-	// Retry, because an SD card that is busy with image pulls can delay a write. Deploying the same app twice creates
-	// only one revision.
 	slow := c.withHeaderTimeout(deployTimeouts * c.opts.Timeout)
 	defer slow.Close()
 	slow.opts.Timeout *= deployTimeouts
-	var d api.Deployment
-	_, err := slow.call(ctx, http.MethodPut, path, body, &d, true)
-	return d, err
+	return api.DeployApp.Call(ctx, slow, r)
 }
 
 // forMasters clears Placement.Floating if a master is too old to accept it. Such a master lets the service move anyway.
@@ -408,7 +403,7 @@ func (c *HTTP) Blob(ctx context.Context, digest string, offset int64) (io.ReadCl
 	if offset > 0 {
 		head.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 	}
-	res, _, err := c.send(ctx, http.MethodGet, blobsPath+digest, nil, head)
+	res, err := c.sendOnce(ctx, http.MethodGet, blobsPath+digest, nil, head)
 	if err != nil {
 		cancel(nil)
 		return nil, 0, err
@@ -473,7 +468,7 @@ func (c *HTTP) WriteBlob(ctx context.Context, digest string, offset, size int64,
 	if r.ContentLength == 0 {
 		r.Body = http.NoBody
 	}
-	res, _, err := slow.exchange(r)
+	res, err := slow.exchange(r)
 	if err != nil {
 		if errors.Is(context.Cause(ctx), silent) {
 			return u, silent
@@ -506,7 +501,7 @@ func (c *HTTP) SaveBackup(ctx context.Context, w io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	head := http.Header{"Accept": {"application/octet-stream"}}
-	res, _, err := slow.send(ctx, http.MethodPost, api.SaveBackup.Spec().Path(), nil, head)
+	res, err := slow.send(ctx, http.MethodPost, api.SaveBackup.Spec().Path(), head)
 	if err != nil {
 		return err
 	}

@@ -15,9 +15,17 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 )
 
-// Stream is like Do for an operation with the op.Long flag. It has no overall timeout and never retries. If in is an
-// io.Reader it is uploaded, and if out is an io.Writer it receives the download. Progress goes to op.Report.
+// Stream is like Do for an operation with the op.Long flag. It has no overall timeout. If in is an io.Reader it is
+// uploaded, and never repeated. If out is an io.Writer it receives the download. Progress goes to op.Report.
 func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) error {
+	if _, uploads := in.(io.Reader); uploads {
+		return c.streamOnce(ctx, method, path, in, out)
+	}
+	_, downloads := out.(io.Writer)
+	return c.repeat(ctx, reads(method, path) && !downloads, func() error { return c.streamOnce(ctx, method, path, in, out) })
+}
+
+func (c *HTTP) streamOnce(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	head := http.Header{"Accept": {"application/x-ndjson"}, "Te": {"trailers"}}
@@ -37,10 +45,8 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 	if err != nil {
 		return err
 	}
-	res, _, err := c.exchange(r)
-	if broken(err) {
-		return c.interrupted(ctx, errors.Unwrap(err))
-	} else if err != nil {
+	res, err := c.exchange(r)
+	if err != nil {
 		return err
 	}
 	defer res.Body.Close()

@@ -55,7 +55,7 @@ func (c *HTTP) logs(ctx context.Context, path string, q url.Values, r workload.L
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	res, _, err := c.send(ctx, http.MethodGet, path+"?"+q.Encode(), nil, http.Header{"Accept": {"application/x-ndjson"}})
+	res, err := c.send(ctx, http.MethodGet, path+"?"+q.Encode(), http.Header{"Accept": {"application/x-ndjson"}})
 	if err != nil {
 		return false, err
 	}
@@ -220,7 +220,11 @@ func (c *HTTP) openExec(ctx context.Context, node string, r workload.ExecRequest
 		return nil, api.Invalidf("encode the request: %w", err)
 	}
 	path, _ := api.RunInContainer.Spec().Encode(api.Command{Node: node, Container: r.Container})
-	conn, _, err := c.upgrade(ctx, http.MethodPost, path, stream.Protocol, body)
+	var conn *upgradedConn
+	err = c.repeat(ctx, false, func() (err error) {
+		conn, _, err = c.upgrade(ctx, http.MethodPost, path, stream.Protocol, body)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -245,25 +249,13 @@ func (c *upgradedConn) Close() error                { return c.both.Close() }
 func (c *HTTP) upgrade(ctx context.Context, method, path, protocol string, body []byte) (*upgradedConn, http.Header, error) {
 	var conn net.Conn
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }})
-	head := http.Header{"Connection": {"Upgrade"}, "Upgrade": {protocol}}
-	if body != nil {
-		head.Set("Content-Type", "application/json")
-	}
-	q, err := c.request(traced, method, path, bytes.NewReader(body), head)
+	res, err := c.sendOnce(traced, method, path, body, http.Header{"Connection": {"Upgrade"}, "Upgrade": {protocol}})
 	if err != nil {
 		return nil, nil, err
-	}
-	res, err := c.http.Do(q)
-	if err != nil {
-		return nil, nil, c.explain(ctx, err)
 	}
 	if res.StatusCode != http.StatusSwitchingProtocols {
-		defer res.Body.Close()
-		if res.StatusCode < 300 {
-			return nil, nil, c.notPiccolo(fmt.Errorf("unexpected status %s for a connection upgrade", res.Status))
-		}
-		_, err := c.refusal(res)
-		return nil, nil, err
+		_ = res.Body.Close()
+		return nil, nil, c.notPiccolo(fmt.Errorf("unexpected status %s for a connection upgrade", res.Status))
 	}
 	both, ok := res.Body.(io.ReadWriteCloser)
 	if !ok {
@@ -343,7 +335,7 @@ func (w *watch) once(ctx context.Context) (received bool, err error) {
 	if w.lastID != "" {
 		head.Set("Last-Event-ID", w.lastID)
 	}
-	res, _, err := w.c.send(ctx, http.MethodGet, w.path, nil, head)
+	res, err := w.c.send(ctx, http.MethodGet, w.path, head)
 	if err != nil {
 		return false, w.cause(ctx, err)
 	}

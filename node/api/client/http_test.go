@@ -13,17 +13,20 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/api/rest"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -253,61 +256,90 @@ func fake(t testing.TB, h http.HandlerFunc) string {
 }
 
 func problem(w http.ResponseWriter, kind api.Kind) {
-	p := api.ProblemOf(&api.Error{Kind: kind, Message: "told so", Hint: "do this"}, 0, "/x")
+	refuse(w, &api.Error{Kind: kind, Message: "told so", Hint: "do this"})
+}
+
+func refuse(w http.ResponseWriter, err error) {
+	p := api.ProblemOf(api.Classify(err), 0, "/x")
 	w.Header().Set("Content-Type", api.ProblemType)
 	w.WriteHeader(p.Status)
 	_ = json.NewEncoder(w).Encode(p)
 }
 
+// TestRepeats checks which requests are sent again after one failure, and which report an unknown outcome.
 func TestRepeats(t *testing.T) {
-	for name, x := range map[string]struct {
-		fail         func(http.ResponseWriter)
-		get, put     int32
-		kind         api.Kind
-		recoversFrom bool
+	t.Parallel()
+	shop := workload.App{Name: "shop"}
+	long := op.Op[op.None, op.None]{Route: "POST /api/v1/work", Flags: op.Long}
+	requests := map[string]func(context.Context, *client.HTTP) error{
+		"read":   func(ctx context.Context, c *client.HTTP) error { _, err := c.Topology(ctx); return err },
+		"change": func(ctx context.Context, c *client.HTTP) error { _, err := c.StopApp(ctx, "shop"); return err },
+		"deploy": func(ctx context.Context, c *client.HTTP) error { _, err := c.Deploy(ctx, shop, false); return err },
+		"long":   func(ctx context.Context, c *client.HTTP) error { _, err := long.Call(ctx, c, op.None{}); return err },
+		"ready":  func(ctx context.Context, c *client.HTTP) error { return c.Ready(ctx) },
+		"recreate": func(ctx context.Context, c *client.HTTP) error {
+			_, err := c.Submit(ctx, api.DeployRequest{App: shop, Recreate: []string{"web"}})
+			return err
+		},
+	}
+	later := func(kind api.Kind) func(http.ResponseWriter) {
+		return func(w http.ResponseWriter) { w.Header().Set("Retry-After", "1"); problem(w, kind) }
+	}
+	var all sync.WaitGroup
+	defer all.Wait()
+	for failure, x := range map[string]struct {
+		fail              func(http.ResponseWriter)
+		repeated, unknown string
 	}{
-		"busy":     {func(w http.ResponseWriter) { problem(w, api.KindUnavailable) }, 3, 1, api.KindUnavailable, true},
-		"too many": {func(w http.ResponseWriter) { w.Header().Set("Retry-After", "1"); problem(w, api.KindTooMany) }, 3, 1, api.KindTooMany, true},
-		"unbegun":  {func(w http.ResponseWriter) { w.Header().Set("Retry-After", "1"); problem(w, api.KindUnavailable) }, 3, 3, api.KindUnavailable, true},
-		"broken":   {func(http.ResponseWriter) { panic(http.ErrAbortHandler) }, 3, 1, api.KindUnavailable, true},
-		"denied":   {func(w http.ResponseWriter) { problem(w, api.KindDenied) }, 1, 1, api.KindDenied, false},
+		"not started":       {func(w http.ResponseWriter) { refuse(w, api.NotStarted(storeerr.ErrClosed)) }, "read change deploy long recreate", ""},
+		"a released master": {later(api.KindUnavailable), "read change deploy recreate", ""},
+		"interrupted":       {func(w http.ResponseWriter) { refuse(w, storeerr.ErrDeposed) }, "read deploy", ""},
+		"connection lost":   {func(http.ResponseWriter) { panic(http.ErrAbortHandler) }, "read deploy", "change long recreate"},
+		"too many":          {later(api.KindTooMany), "read", ""},
+		"unavailable":       {func(w http.ResponseWriter) { problem(w, api.KindUnavailable) }, "", ""},
+		"denied":            {func(w http.ResponseWriter) { problem(w, api.KindDenied) }, "", ""},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var asked, until atomic.Int32
-			until.Store(100)
-			c := newHTTP(t, client.HTTPOptions{Socket: fake(t, func(w http.ResponseWriter, _ *http.Request) {
-				if asked.Add(1) >= until.Load() {
-					fmt.Fprint(w, "[]")
-					return
+		for name, send := range requests {
+			var asked atomic.Int32
+			c := newHTTP(t, client.HTTPOptions{Timeout: patience, Socket: fake(t, func(w http.ResponseWriter, _ *http.Request) {
+				if asked.Add(1) == 1 {
+					x.fail(w)
+				} else {
+					fmt.Fprint(w, `{"result":{}}`)
 				}
-				x.fail(w)
 			})})
-			_, err := c.Nodes(t.Context())
-			isError(t, err, x.kind, "")
-			if got := asked.Swap(0); got != x.get {
-				t.Errorf("a GET was sent %d times, want %d", got, x.get)
-			}
-			isError(t, c.Ready(t.Context()), x.kind, "")
-			if got := asked.Swap(0); got != 1 {
-				t.Errorf("whether it is ready was asked %d times, want once", got)
-			}
-			_, err = c.PutTopology(t.Context(), topology.ClusterTopology{})
-			isError(t, err, x.kind, "")
-			if got := asked.Swap(0); got != x.put {
-				t.Errorf("a PUT was sent %d times, want %d", got, x.put)
-			}
-			_, err = c.Deploy(t.Context(), workload.App{Name: "shop"}, false)
-			isError(t, err, x.kind, "")
-			if got := asked.Swap(0); got != x.get {
-				t.Errorf("a deploy was sent %d times, want %d", got, x.get)
-			}
-			if until.Store(2); x.recoversFrom {
-				if _, err := c.Nodes(t.Context()); err != nil {
-					t.Errorf("the second attempt was good, but: %v", err)
+			all.Go(func() {
+				err := send(t.Context(), c)
+				repeated, unknown := strings.Contains(x.repeated, name), strings.Contains(x.unknown, name)
+				if (err == nil) != repeated || (asked.Load() == 2) != repeated || strings.Contains(fmt.Sprint(err), "may or may not") != unknown {
+					t.Errorf("%s, %s: sent %d times, error %v", name, failure, asked.Load(), err)
 				}
-			}
-		})
+			})
+		}
+	}
+}
+
+// TestRepeatsEnd checks the error of the last attempt: it must not hide that an earlier one may have taken effect.
+func TestRepeatsEnd(t *testing.T) {
+	t.Parallel()
+	var deploys atomic.Int32
+	c := newHTTP(t, client.HTTPOptions{Timeout: patience, Socket: fake(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut && deploys.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		refuse(w, api.NotStarted(storeerr.ErrNoQuorum))
+	})})
+	var all sync.WaitGroup
+	defer all.Wait()
+	all.Go(func() {
+		if _, err := c.StopApp(t.Context(), "shop"); err == nil || !api.Classify(err).NotStarted {
+			t.Errorf("a change returned %v", err)
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	if _, err := c.Deploy(ctx, workload.App{Name: "shop"}, false); deploys.Load() > 0 && !strings.Contains(fmt.Sprint(err), "may or may not") {
+		t.Errorf("a deploy returned %v", err)
 	}
 }
 

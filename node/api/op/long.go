@@ -5,9 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
-
-	"piccolo.io/piccolo/node/host/wake"
+	"net/http/httptrace"
+	"sync/atomic"
 )
 
 // Progress is the state of a Long operation.
@@ -62,20 +61,19 @@ type Streamer interface {
 // restarts, or a connection was lost.
 var ErrInterrupted = errors.New("interrupted")
 
-// maxRepeats is how often an interrupted operation is sent again. The pauses double from one second.
-const maxRepeats = 5
+type repeatableKey struct{}
 
-func repeat(ctx context.Context, send func() error) error {
-	for n := 0; ; n++ {
-		err := send()
-		if n == maxRepeats || !errors.Is(err, ErrInterrupted) {
-			return err
-		}
-		Report(ctx, Progress{Text: "trying again after an interruption"})
-		if !wake.Sleep(ctx, time.Second<<n) {
-			return ctx.Err()
-		}
-	}
+// IsRepeatable reports whether ctx is that of a request whose operation declares it Repeatable.
+func IsRepeatable(ctx context.Context) bool { return ctx.Value(repeatableKey{}) != nil }
+
+// TraceDial returns a context for an HTTP request, and a function that reports after a failure whether the request was
+// still waiting for a connection, and so was not sent.
+func TraceDial(ctx context.Context) (_ context.Context, unsent func() bool) {
+	var dialing atomic.Bool
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { dialing.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { dialing.Store(false) },
+	}), dialing.Load
 }
 
 // Bytes is a size that is printed in binary units, like sizes in the console and in Compose files.

@@ -27,8 +27,8 @@ type Op[In, Out any] struct {
 	Check func(In) error
 	// Created returns the ID of the new record, and makes the response a 201 with a Location header.
 	Created func(Out) string
-	// Repeatable reports whether a Long request without an upload or download may be sent again after ErrInterrupted,
-	// even if it has succeeded.
+	// Repeatable reports whether a change without an upload or download may be sent again after ErrInterrupted, even if
+	// it has succeeded.
 	Repeatable func(In) bool
 }
 
@@ -57,7 +57,8 @@ type Flags uint8
 const (
 	// Public operations need no authentication. The handler verifies any credential in the request.
 	Public Flags = 1 << iota
-	// NoWait runs the handler without waiting until this master's state is current, and so without a quorum.
+	// NoWait runs the handler without waiting until this master's state is current, and so without a quorum. A
+	// change that needs a quorum must not have it, because only the gate can report that it has not started.
 	NoWait
 	// OwnNode also admits callers that have the permission only for their own node. The handler must check the node.
 	OwnNode

@@ -111,6 +111,9 @@ func (s *Spec) Send(ctx context.Context, c Doer, in, out any) (asOf *time.Time, 
 	if s.Out == reflect.TypeFor[None]() {
 		out = nil
 	}
+	if isSet(s.repeatable) && call(s.repeatable, in)[0].Bool() {
+		ctx = context.WithValue(ctx, repeatableKey{}, true)
+	}
 	path, body := s.Encode(in)
 	if streamer, ok := c.(Streamer); ok && s.Is(Long) {
 		for _, p := range s.Params() {
@@ -118,11 +121,7 @@ func (s *Spec) Send(ctx context.Context, c Doer, in, out any) (asOf *time.Time, 
 				out = p.Of(reflect.ValueOf(in)).Interface()
 			}
 		}
-		send := func() error { return streamer.Stream(ctx, s.Method(), path, body, out) }
-		if isSet(s.repeatable) && call(s.repeatable, in)[0].Bool() {
-			return nil, repeat(ctx, send)
-		}
-		return nil, send()
+		return nil, streamer.Stream(ctx, s.Method(), path, body, out)
 	}
 	return c.Do(ctx, s.Method(), path, body, out)
 }

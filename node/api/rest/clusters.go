@@ -17,7 +17,6 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
-	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -80,16 +79,16 @@ func (h *Handler) passToLeader(c *call) (passed bool, err error) {
 	return true, nil
 }
 
-// electionTime is how long a request waits for a leader.
-const electionTime = 3 * time.Second
-
+// awaitLeader returns the leader. Unless that is this master, it first holds the request until a leader has responded,
+// so that nothing is sent to one that has just died.
 func (h *Handler) awaitLeader(ctx context.Context) (Leader, error) {
-	for deadline := time.Now().Add(electionTime); ; {
-		leader, err := h.opts.Leader()
-		if err == nil || time.Now().After(deadline) || !wake.Sleep(ctx, 50*time.Millisecond) {
-			return leader, err
-		}
+	if leader, err := h.opts.Leader(); err == nil && leader.Address == "" {
+		return leader, nil
 	}
+	if err := h.opts.Service.Hold(ctx); err != nil {
+		return Leader{}, err
+	}
+	return h.opts.Leader()
 }
 
 // relay proxies a request. It removes the deadlines if the caller is authenticated.
@@ -99,13 +98,18 @@ func relay(c call, via http.RoundTripper, rewrite func(*httputil.ProxyRequest), 
 		_, _ = rc.SetReadDeadline(time.Time{}), rc.SetWriteDeadline(time.Time{})
 	}
 	clear(c.w.Header()) // the upstream response has its own headers
+	ctx, unsent := op.TraceDial(c.Context())
 	p := &httputil.ReverseProxy{
 		Transport: via, Rewrite: rewrite, FlushInterval: -1,
-		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
-			writeError(w, r, api.Interruptedf("request to %s: connection lost", to).WithHint("try again in a moment"))
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, _ error) {
+			e := api.Interruptedf("request to %s: connection lost", to).WithHint("try again in a moment")
+			if e.NotStarted = unsent(); !e.NotStarted && r.Method != http.MethodGet {
+				e = e.OutcomeUnknown()
+			}
+			writeError(w, r, e)
 		},
 	}
-	p.ServeHTTP(&relayWriter{c.w}, c.Request)
+	p.ServeHTTP(&relayWriter{c.w}, c.WithContext(ctx))
 }
 
 // relayWriter exempts an upgraded connection from deadlines and eviction.

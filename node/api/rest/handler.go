@@ -30,7 +30,6 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store/storeerr"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -188,10 +187,8 @@ func (h *Handler) serve(route route) http.Handler {
 func (h *Handler) run(route route, w http.ResponseWriter, r *http.Request) (err error) {
 	c := call{Request: r.WithContext(api.WithOrigin(r.Context(), h.origin(r))), w: w}
 	if !route.Is(op.Public) {
-		if c.principal, err = h.Principal(r); errors.Is(err, storeerr.ErrClosed) {
-			return fmt.Errorf("%w: %w", topology.ErrBehind, storeerr.ErrClosed) // the operation has not started
-		} else if err != nil {
-			return err
+		if c.principal, err = h.Principal(r); err != nil {
+			return api.NotStarted(err)
 		}
 		if c.principal.Kind == auth.KindAnonymous { // reject before reading the body
 			return fmt.Errorf("%w: %s requires a token or a client certificate", auth.ErrUnauthenticated, route.Route)
@@ -465,13 +462,12 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if special, ok := errors.AsType[*statusError](err); ok {
 		status = special.status
 	}
-	if errors.Is(err, topology.ErrBehind) {
+	e := api.Classify(err)
+	if e.NotStarted {
 		w.Header().Set("Retry-After", "1")
-		if errors.Is(err, storeerr.ErrClosed) { // the client must dial again to reach another master
-			skipBody(w, r)
-		}
+		skipBody(w, r) // a client must dial again to reach another master
 	}
-	writeProblem(w, r, api.ProblemOf(api.Classify(err), status, r.URL.Path))
+	writeProblem(w, r, api.ProblemOf(e, status, r.URL.Path))
 }
 
 // skipBody keeps the server from reading the rest of a request's body. HTTP/2 never does, and there the header would

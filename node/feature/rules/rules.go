@@ -22,6 +22,7 @@ import (
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -144,7 +145,7 @@ func (s *server) leading(ctx context.Context) (*leader, error) {
 		}
 		wake.Sleep(ctx, 100*time.Millisecond)
 	}
-	return nil, api.Unavailablef("the leader is changing").WithHint("try again in a few seconds")
+	return nil, api.Unavailablef("this master is %w", store.ErrDeposed).WithHint("try again in a few seconds")
 }
 
 // statuses returns the rules of the matching apps, sorted by name. The cluster's rules have the app "".

@@ -105,7 +105,9 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 	// After a store error the action may have taken effect, so it is retried only if its record would show that.
 	guarded := !c.Manual && !slices.ContainsFunc(rules, func(d due) bool { return !d.rule.Durable() })
 	unstored := errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists)
-	later := errors.Is(err, action.ErrLater) || errors.Is(err, store.ErrDeposed) || err != nil && ctx.Err() != nil || guarded && unstored
+	interrupted := errors.Is(err, store.ErrDeposed) || err != nil && ctx.Err() != nil ||
+		c.Manual && (errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrClosed))
+	later := errors.Is(err, action.ErrLater) || interrupted || guarded && unstored
 	failures, partial := errors.AsType[action.Failures](err)
 	if err != nil && !partial {
 		run = withFailure(run, err)
@@ -126,8 +128,8 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 			d.finish(withFailure(run, failures[d.service()]), c.Manual)
 		}
 	}
-	if later && (errors.Is(err, store.ErrDeposed) || ctx.Err() != nil) {
-		return run, api.Interruptedf("rule %s was interrupted: %v", ref, err).WithHint("run `piccolo rule show %s` to see its last run", ref)
+	if interrupted {
+		return run, api.Unavailablef("rule %s was interrupted: %w", ref, err).WithHint("run `piccolo rule show %s` to see its last run", ref)
 	} else if later {
 		return run, api.Conflictf("cannot run rule %s: %v", ref, err)
 	}

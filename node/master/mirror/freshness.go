@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// freshTimeout is how long a read waits for a quorum. An election takes less.
+	// freshTimeout is how long a read waits for a quorum, unless store.Member.WithTimeout extends it.
 	freshTimeout = 2 * time.Second
 	// askProgressAgain is the delay before a progress request is repeated. The reply arrives within a millisecond or
 	// not at all.

@@ -115,7 +115,7 @@ func (s *Service) followMove(ctx context.Context, id string, to topology.Node) e
 			return nil
 		case r.Target != to.ID || r.Deleted():
 			if err := s.places.Restarting(to.ID); err != nil {
-				return api.Interruptedf("the move was called off, because node %s was lost", to.Name)
+				return api.Unavailablef("the move was called off: %w", err)
 			}
 			return api.Unavailablef("the move was called off, because node %s was lost or another change interfered", to.Name)
 		case status.Problem != "":
