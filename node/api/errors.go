@@ -225,8 +225,7 @@ func classify(err error) *Error {
 	var h hinter
 	switch {
 	case errors.Is(err, storeerr.ErrClosed):
-		e.Message = "this master is stopping or changing its role"
-		e.Hint = "try again in a moment, or use another master"
+		e.Hint = "this master is stopping or changing its role; try again in a moment, or use another master"
 	case errors.As(err, &h):
 		e.Hint = h.Hint()
 	case errors.Is(err, storeerr.ErrDiskFull):

@@ -147,7 +147,7 @@ func (h *Handler) whileAllowed(ctx context.Context, c call, allowed func(auth.Pr
 			}
 			keepalive()
 		case <-stopping(c.Context()):
-			cancel(api.Unavailablef("the server is shutting down"))
+			cancel(api.Interruptedf("the server is shutting down"))
 			return
 		case <-ctx.Done():
 			return

@@ -3,6 +3,7 @@ package rest
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"reflect"
 	"strings"
@@ -50,7 +51,13 @@ func (h *Handler) serveLong(c call, s *op.Spec) error {
 	checking.Go(func() { h.whileAllowed(ctx, c, func(auth.Principal) error { return nil }, w.keepalive, cancel) })
 	out, err := h.opts.Service.Router.Run(op.WithProgress(ctx, w.progress), s.ID, c.principal, in.Elem().Interface())
 	if cause := context.Cause(ctx); cause != nil && err != nil {
-		err = cause
+		e := *api.Classify(cause)
+		if errors.Is(cause, op.ErrInterrupted) {
+			if e.NotStarted = api.Classify(err).NotStarted; !e.NotStarted && c.Method != http.MethodGet {
+				e.OutcomeUnknown()
+			}
+		}
+		err = &e
 	}
 	cancel(nil)
 	checking.Wait()

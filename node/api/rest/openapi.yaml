@@ -3717,6 +3717,7 @@ components:
         instance: {description: '`instance` is the request path without the query. It is empty if the problem did not come from a request.', type: string}
         interrupted: {description: '`interrupted` is true if the cause should end within seconds, as a change of the leader or a daemon''s restart does.', type: boolean}
         kind: {enum: [invalid, not-found, conflict, unauthenticated, denied, unavailable, too-large, too-many-requests, internal]}
+        not_started: {description: '`not_started` is true if the request had no effect, and may be sent again to any master.', type: boolean}
         reasons: {description: '`reasons` lists the individual causes if there are several.', items: {type: string}, type: array}
         status: {maximum: 599, minimum: 400, type: integer}
         title: {minLength: 1, type: string}
