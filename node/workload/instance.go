@@ -58,6 +58,12 @@ type Instance struct {
 	// the revision of the last plan in which the instance was not stopped.
 	Stopped  bool  `json:"stopped,omitempty"`
 	StopMark int64 `json:"stop_mark,omitempty"`
+	// Finish means that a drain or a move waits for this job. The node reports its runs without delay, and lets the one
+	// in progress end before it applies Stopped. StopMark is set even without Stopped, so that the report confirms this.
+	Finish bool `json:"finish,omitempty"`
+	// ServedUntil is when the job stopped on its previous node, if it had to stop before it moved. This node makes up the
+	// due times since then.
+	ServedUntil time.Time `json:"served_until,omitzero"`
 	// Lingers is the time that the exclusive instance replaced by this one on the same node may need to stop. It is 0
 	// if there is none or once that instance is known to be gone.
 	Lingers topology.Duration `json:"lingers,omitempty"`

@@ -203,14 +203,19 @@ func (w *Runner) endJob(j *job, problem workload.Text) {
 // replaced it on this node.
 func (w *Runner) finishes(u *unit) bool {
 	return u.want == nil && u.job != nil && u.runs() && slices.ContainsFunc(w.order, func(next *unit) bool {
-		return u.job.isFor(next.want) && w.mayNotRun(next) == noReason && reflect.DeepEqual(u.was.Networks, next.want.Networks) &&
-			!w.contended(u, next)
+		return u.job.isFor(next.want) && (next.want.Finish || w.mayNotRun(next) == noReason) &&
+			reflect.DeepEqual(u.was.Networks, next.want.Networks) && !w.contended(u, next)
 	})
 }
 
-// hideRun gives an Idle unit a constant status, which also covers the first seconds of a job's run.
+// stopsNow reports whether the plan stops the unit, and does not let a run finish first.
+func (u *unit) stopsNow() bool {
+	return u.want.Stopped && (!u.want.Finish || u.job == nil && !u.runs())
+}
+
+// hideRun gives an Idle unit a constant status, which also covers the first seconds of a run that no drain waits for.
 func (w *Runner) hideRun(u *unit, s *workload.InstanceStatus) {
-	brief := u.job != nil && u.want != nil && w.now < u.job.began+briefRun && w.mayNotRun(u) == noReason
+	brief := u.job != nil && u.want != nil && !u.want.Finish && w.now < u.job.began+briefRun && w.mayNotRun(u) == noReason
 	if !brief && u.state != workload.StateIdle {
 		u.idleSince = time.Time{}
 		return

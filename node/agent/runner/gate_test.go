@@ -165,6 +165,36 @@ func TestJobStopped(t *testing.T) {
 	})
 }
 
+func TestJobFinishesForADrain(t *testing.T) {
+	run(t, func(r *rig) {
+		job := dump()
+		r.behave("dump", life{runs: time.Minute})
+		r.obey(job)
+		ended := r.request(time.Hour, time.Time{})
+		r.after(time.Second)
+		r.want("dump", workload.StateIdle, "")
+		job.Finish, job.StopMark = true, 7
+		r.obey(job)
+		r.after(time.Second)
+		if s := r.want("dump", workload.StateRunning, ""); s.StopMark != 7 {
+			t.Errorf("not confirmed: %+v", s)
+		}
+		job.Stopped = true
+		r.obey(job)
+		r.after(30 * time.Second)
+		if s := r.want("dump", workload.StateRunning, ""); s.Halted {
+			t.Errorf("halted during the run: %+v", s)
+		}
+		r.after(time.Minute)
+		if ended("", 1); !r.status("dump").Halted {
+			t.Errorf("not halted: %+v", r.status("dump"))
+		}
+		ended = r.request(time.Hour, time.Time{})
+		r.after(time.Minute)
+		ended("stopped before it started", 1)
+	})
+}
+
 func TestJobOutlivesUpdate(t *testing.T) {
 	run(t, func(r *rig) {
 		r.behave("dump", life{runs: time.Hour, says: []string{"done"}})

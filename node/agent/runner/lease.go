@@ -57,7 +57,7 @@ func (l lease) silent() time.Duration {
 func (w *Runner) mayNotRun(u *unit) workload.Text {
 	i := u.want
 	switch {
-	case i.Stopped:
+	case u.stopsNow():
 		return workload.Say("stopped by the node's plan")
 	case slices.Contains(w.suspended, u.id):
 		return workload.ReasonStoppedLocally.Say(workload.StoppedLocally)

@@ -486,7 +486,7 @@ func (w *Runner) readLocal(in inbox) {
 
 // stoppedLocally reports whether a planned unit was stopped on request, either by the plan or by Suspend.
 func (w *Runner) stoppedLocally(u *unit) bool {
-	return u.want.Stopped || slices.Contains(w.suspended, u.id)
+	return u.stopsNow() || slices.Contains(w.suspended, u.id)
 }
 
 // resetBackoff clears the failure state of a unit that the user restarts.

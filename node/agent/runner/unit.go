@@ -230,7 +230,7 @@ func (w *Runner) halted(u *unit) bool {
 		return false
 	}
 	still := !u.runs() || u.ctr.State == podman.StatePaused
-	return u.want != nil && u.want.Stopped && still && !u.uncertain && w.up && len(u.oneOffs) == 0 && w.stepOf(u) == ""
+	return u.want != nil && u.stopsNow() && still && !u.uncertain && w.up && len(u.oneOffs) == 0 && w.stepOf(u) == ""
 }
 
 func (w *Runner) status(u *unit) workload.InstanceStatus {

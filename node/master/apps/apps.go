@@ -483,6 +483,12 @@ func (m *Manager) Drain(node string) ([]placement.DrainStep, error) {
 	return s.Drain(node), nil
 }
 
+// AwaitsJob returns the result of [placement.Situation.AwaitsJob], or true while the state is unknown.
+func (m *Manager) AwaitsJob(app string) bool {
+	s, err := m.situation(nil)
+	return err != nil || s.AwaitsJob(app)
+}
+
 // RebalanceSetting returns [topology.Config.Rebalance].
 func (m *Manager) RebalanceSetting() string {
 	config, _ := m.opts.Config() // nothing is scheduled without one

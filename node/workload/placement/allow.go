@@ -149,9 +149,11 @@ func (s *service) refusal(b *board) string {
 func (p *planner) mustLeave(it *item) string {
 	b := it.board
 	switch {
-	case it.slot.service.def.Mode == workload.ModeGlobal, b.Lost, it.pinned(), it.finished():
+	case b.Lost, it.immovable(), it.finished():
 		return ""
-	case b.Node.Status == topology.StatusMaintenance && !it.midRun():
+	case !it.Instance.Stopped && (it.midRun() || b.Node.Status == topology.StatusMaintenance && it.unconfirmed()):
+		return ""
+	case b.Node.Status == topology.StatusMaintenance:
 		return b.Node.Name + " is in Maintenance"
 	}
 	if why := p.yieldsToCopy(it); why != "" || it.def == nil {

@@ -113,6 +113,9 @@ func (p *planner) put(it *item, from *board, why string) {
 	p.addPaths(it)
 	p.changes++
 	if from != nil && from != it.board {
+		if st := from.Statuses[it.ID]; it.Gate == workload.GateJob && st.Halted {
+			it.ServedUntil = st.Since
+		}
 		if empty := from.leftBehind(it.Instance); empty != "" {
 			why += "; " + empty
 		}
@@ -144,9 +147,10 @@ func (p *planner) remove(it *item, why string) {
 }
 
 // release removes an instance without replacing it. An exclusive instance stays in the plan, stopped, until it has
-// definitely exited. Otherwise its slot could be filled elsewhere while it still runs.
+// definitely exited. Otherwise its slot could be filled elsewhere while it still runs. So does a job that has moved,
+// because a run may have begun since the last report.
 func (p *planner) release(it *item, why string) {
-	if it.Exclusive && !it.board.Released && !it.stopConfirmed() {
+	if (it.Exclusive && !it.board.Released || it.movedJob()) && !it.stopConfirmed() {
 		it.stopping = why
 		return
 	}
@@ -164,7 +168,12 @@ func (old *item) inherit(i *workload.Instance) {
 // node leaves Maintenance.
 func (it *item) parked() bool {
 	return it.Displaced || it.slot.service.stopped() ||
-		it.board.Node.Status == topology.StatusMaintenance && !it.spared && (it.slot.service.def.Mode == workload.ModeGlobal || it.pinned())
+		it.board.Node.Status == topology.StatusMaintenance && !it.spared && it.immovable()
+}
+
+// immovable reports whether the instance stops instead of moving when its node is drained.
+func (it *item) immovable() bool {
+	return it.slot.service.def.Mode == workload.ModeGlobal || it.pinned()
 }
 
 // stopped reports whether the user has stopped the service individually.

@@ -87,7 +87,7 @@ func expected(i workload.Instance, st workload.InstanceStatus) workload.Instance
 	switch {
 	case i.Stopped:
 		st.State = workload.StateStopped
-	case i.Gate == workload.GateJob && (st.Halted || !slices.Contains(stays, st.State)):
+	case i.Gate == workload.GateJob && (st.Halted || inRun(st) || !slices.Contains(stays, st.State)):
 		st.State = workload.StateIdle
 	case st.Halted || !slices.Contains(stays, st.State):
 		st.State = workload.StateHealthy

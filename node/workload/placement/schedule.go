@@ -14,7 +14,9 @@ import (
 
 // Schedule computes the next step from the current state toward the desired state. It is pure: equal situations give
 // equal schedules, regardless of the order of their elements. Correctly placed instances are not moved.
-func (s Situation) Schedule() Schedule {
+func (s Situation) Schedule() Schedule { return s.plan().result() }
+
+func (s Situation) plan() *planner {
 	p := newPlanner(s)
 	for _, a := range p.apps {
 		p.begin(a)
@@ -37,7 +39,7 @@ func (s Situation) Schedule() Schedule {
 	for _, b := range p.boards {
 		p.stopBoundLast(b)
 	}
-	return p.result()
+	return p
 }
 
 // planner holds the state of one call to Schedule.
@@ -147,8 +149,8 @@ type item struct {
 	homed, astray bool
 	// path is a host path that keeps the instance on its node, or "".
 	path string
-	// spared means that the instance does not stop for Maintenance yet.
-	spared bool
+	// spared means that the instance does not stop for Maintenance yet. awaited means that a drain waits for this job.
+	spared, awaited bool
 	// size is the instance's size in the plan, or 0 until it is needed.
 	size int64
 }
@@ -319,8 +321,8 @@ func (p *planner) result() Schedule {
 		list := make([]workload.Instance, 0, len(b.items))
 		for _, it := range b.items {
 			i := it.Instance
-			i.Stopped = it.toStop()
-			i.StopMark = it.stopMark()
+			i.Stopped, i.Finish = it.toStop(), it.awaited || it.stopping != "" && it.activeJob()
+			i.StopMark = it.stopMark(i.Stopped, i.Finish)
 			i.Hold, i.NoWait = p.startOrder(it)
 			i.Missing = it.missing()
 			i.DataOn = p.leftSlots[it.slot.key()]
@@ -350,12 +352,12 @@ func (it *item) toStop() bool {
 	return it.slot.service.app.Record.Stopped || it.stopping != "" || it.Wait != "" || it.parked()
 }
 
-// stopMark returns the mark of the current stop request, or 0 if there is none.
-func (it *item) stopMark() int64 {
+// stopMark returns the mark of the current request to stop or to finish, or 0 if there is none.
+func (it *item) stopMark(stop, finish bool) int64 {
 	switch {
-	case !it.toStop():
+	case !stop && !finish:
 		return 0
-	case it.Instance.Stopped && !it.added:
+	case !it.added && stop == it.Instance.Stopped && (stop || it.Finish):
 		return it.StopMark
 	}
 	return it.board.Node.PlanRevision

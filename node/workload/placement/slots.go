@@ -100,7 +100,7 @@ func (s *service) recognize(it *item) {
 		old := it.Instance
 		it.Instance = s.instance(it.slot, &s.def, s.app.def)
 		it.Stopped, it.StopMark, it.Hold, it.NoWait, it.Lingers = old.Stopped, old.StopMark, old.Hold, old.NoWait, old.Lingers
-		it.Homes, it.Displaced = old.Homes, old.Displaced
+		it.Homes, it.Displaced, it.Finish, it.ServedUntil = old.Homes, old.Displaced, old.Finish, old.ServedUntil
 		if it.board.Lost {
 			it.Exclusive = old.Exclusive
 		}

@@ -131,7 +131,7 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 			parts = b.parts
 		}
 	}
-	old, subscriptions := b.entries, map[string]signal.App{}
+	old, before, subscriptions := b.entries, b.plan, map[string]signal.App{}
 	b.plan, b.parts, b.entries = p, parts, nil
 	for _, app := range slices.Sorted(maps.Keys(parts)) {
 		part := parts[app]
@@ -151,6 +151,9 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 					e.state.On = r.Do == workload.DoEnable && slices.ContainsFunc(b.statuses(e), runs)
 				}
 				e.define(r, workload.App{Timezone: part.Timezone, Signals: part.Signals})
+				if e.state.Served.IsZero() {
+					e.state.Served = servedElsewhere(e.Ref, before, p)
+				}
 				b.entries = append(b.entries, e)
 				if r.Do == workload.DoRun && !e.running && !e.Requested.IsZero() && e.rule != nil {
 					e.Interrupted = true
@@ -161,6 +164,17 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 	}
 	b.findDeparted(old)
 	b.signals.Set(subscriptions)
+}
+
+// servedElsewhere returns the ServedUntil of a job that has arrived with the plan p, or zero. The daemon's first plan does
+// not count, because an earlier daemon may have served its due times.
+func servedElsewhere(ref Ref, before, p workload.Plan) time.Time {
+	of := func(i workload.Instance) bool { return i.App == ref.App && i.Service == ref.Service }
+	at := slices.IndexFunc(p.Instances, of)
+	if at < 0 || before.Revision == 0 || slices.ContainsFunc(before.Instances, of) {
+		return time.Time{}
+	}
+	return p.Instances[at].ServedUntil
 }
 
 // step evaluates the rules, starts the due runs and reports the failures. It returns when to step again, or 0.
@@ -175,7 +189,7 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 	failures, again := b.lostRuns(clocks.Date)
 	for _, e := range b.entries {
 		e.suspended = b.suspension(e)
-		if e.rule != nil && (e.suspended == "" || e.def.Do == workload.DoEnable) {
+		if e.rule != nil && (e.suspended == "" && !b.awaitsData(e) || e.def.Do == workload.DoEnable) {
 			facts.Signals = b.values(e.App)
 			act, wait := e.step(facts, clocks)
 			again = loop.Earlier(again, wait)
@@ -228,7 +242,13 @@ const (
 	notAvailable = "its service has no ready container"
 )
 
-// suspension returns why a rule may not act now, or "". A job that waits for its data is not suspended: its run waits.
+// awaitsData reports whether the rule's service is stopped for its data. Its due times stay open, because it may resume on
+// another node.
+func (b *board) awaitsData(e *entry) bool {
+	return slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool { return i.App == e.App && i.Service == e.Service && i.Wait != "" })
+}
+
+// suspension returns why a rule may not act now, or "". A job that waits for its data is not suspended: a manual run waits.
 func (b *board) suspension(e *entry) string {
 	statuses := b.statuses(e)
 	active := slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool {

@@ -172,6 +172,9 @@ func (p *pass) group(g group) {
 			if ok, err := p.places.Prefetched(p.ctx, to, r.Keys(), g.app); !ok {
 				return err
 			}
+			if writer.Status == topology.StatusMaintenance && p.h.Manager().AwaitsJob(r.App) {
+				return nil // the report of the run's end starts another pass
+			}
 			return p.edit(r.ID, func(r *Record) { r.Target = to })
 		})
 	}
