@@ -63,7 +63,7 @@ func (a *app) appChangeCommands() []command {
 			"stays stopped. APP is optional if only one app has a service with that name.",
 		examples: []string{"piccolo app scale shop/web=3", "piccolo app scale shop web=3 worker=0"},
 		flags:    []ucli.Flag{detachFlag()},
-		run:      a.appChange(scaleApp),
+		run:      a.appChange(scaleApp, a.unchanged),
 	}, {
 		path: "app rollback", args: "APP [REVISION]", usage: "roll back to an earlier revision",
 		help:     "Deploys a copy of REVISION, by default the previous one, as a new revision. A stopped app stays stopped.",
@@ -76,7 +76,7 @@ func (a *app) appChangeCommands() []command {
 			if c.Bool("dry-run") {
 				return showPage(a, rollbackDiff, a.diffPage)(c, conn, arg)
 			}
-			return a.appChange(a.rollBackApp)(c, conn, arg)
+			return a.appChange(a.rollBackApp, a.unchanged)(c, conn, arg)
 		},
 	}, {
 		path: "app restart", synopsis: "[APP | [APP/]SERVICE…]", project: true,
@@ -93,7 +93,7 @@ func (a *app) appChangeCommands() []command {
 			} else if c.Bool("all") {
 				return a.request(c, nil, a.restartAll)
 			}
-			return a.request(c, []string{"APP", "[SERVICE…]"}, a.appChange(a.restartApp))
+			return a.request(c, []string{"APP", "[SERVICE…]"}, a.appChange(a.restartApp, a.unchanged))
 		},
 	}, {
 		path: "app stop", args: "APP [SERVICE…]", synopsis: "[APP | [APP/]SERVICE…]", project: true,
@@ -110,7 +110,7 @@ func (a *app) appChangeCommands() []command {
 			"on a removed node start without that data.",
 		examples: []string{"piccolo app start shop", "piccolo app start shop/worker", "piccolo app start shop --empty"},
 		flags:    []ucli.Flag{detachFlag(), &ucli.BoolFlag{Name: "empty", Usage: "start without the data that was on a removed node"}},
-		run:      a.appChange(a.startApp),
+		run:      a.appChange(a.startApp, a.alreadyStarted),
 	}, {
 		path: "app rm", args: "APP", usage: "stop and remove an app, keeping its volumes",
 		help:     "Also deletes the app's revisions and the files that its deploys uploaded. On a terminal, prompts for confirmation.",
@@ -216,7 +216,7 @@ func (a *app) endpointLines(w io.Writer, list []api.Endpoint) {
 }
 
 // appChange returns an action that changes an app and waits for the change to complete.
-func (a *app) appChange(change query[api.Deployment]) serverFunc {
+func (a *app) appChange(change query[api.Deployment], unchanged noChange) serverFunc {
 	return func(c *ucli.Context, conn *client.HTTP, arg []string) error {
 		d, err := change(c, conn, arg)
 		switch {
@@ -225,7 +225,7 @@ func (a *app) appChange(change query[api.Deployment]) serverFunc {
 		case d.Node != "":
 			return a.changedLocally(d)
 		}
-		return a.changed(c, conn, d)
+		return a.changed(c, conn, d, unchanged)
 	}
 }
 

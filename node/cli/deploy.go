@@ -102,7 +102,7 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 		}
 		a.notef("note: %s", sanitize(deploy.LooseNote(image)))
 	}
-	return a.changed(c, conn, d)
+	return a.changed(c, conn, d, a.unchanged)
 }
 
 // printSkippedSteps prints the steps of a deploy that a dry run skips.
@@ -188,8 +188,12 @@ func (a *app) notes(all []compose.Finding) {
 	}
 }
 
+// noChange prints the result of a request that changed nothing.
+type noChange func(api.Deployment, api.AppDetail) error
+
 // changed prints the result of a change. Unless --detach is set, it first waits for the app to settle.
-func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) error {
+// unchanged prints the result if nothing has changed and there is nothing to wait for.
+func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment, unchanged noChange) error {
 	a.warnings(d.Notes)
 	if c.Bool("detach") && !c.Bool("wait") {
 		return a.print(d, func(w io.Writer) {
@@ -205,14 +209,11 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment) erro
 	}
 	if !d.Changed {
 		now, err := conn.App(c.Context, d.App)
-		switch st := now.Value.AppStatus; {
+		switch v, _ := verdict(now.Value.AppStatus, now.Value.Instances); {
 		case err != nil:
 			return err
-		case st.State == workload.AppDegraded && slices.ContainsFunc(now.Value.Instances, justLost):
-		case st.State == workload.AppRolledBack && c.Command.Name == "start": // the failed update is not this command's failure
-			return a.printLine(st, "App %s is already running: revision %d.\n", sanitize(d.App), st.Running)
-		case st.Revision == d.Revision && st.Settled():
-			return a.unchanged(d, now.Value)
+		case now.Value.Revision == d.Revision && v != workload.VerdictPending:
+			return unchanged(d, now.Value)
 		}
 	}
 	st, err := a.followApp(c.Context, conn, d)
@@ -287,6 +288,14 @@ func (a *app) unchanged(d api.Deployment, now api.AppDetail) error {
 	return settledError(st)
 }
 
+// alreadyStarted is unchanged for `app start`, which did not ask for the update that was rolled back.
+func (a *app) alreadyStarted(d api.Deployment, now api.AppDetail) error {
+	if now.State != workload.AppRolledBack {
+		return a.unchanged(d, now)
+	}
+	return a.printLine(now.AppStatus, "App %s is already running: revision %d.\n", sanitize(d.App), now.Running)
+}
+
 func (a *app) warnings(notes []string) {
 	for _, n := range notes {
 		a.notef("Warning: %s", sanitizeLines(n))
@@ -312,31 +321,24 @@ func (a *app) settledLine(w io.Writer, st workload.AppStatus) {
 	}
 }
 
-// settledError returns an error if the app's rollout failed or the app is degraded.
+// settledError returns the error that describes the app's verdict, or nil.
 func settledError(st workload.AppStatus) error {
 	hint := "run `piccolo app show " + st.Name + "` for details; " + remedy(st)
-	logLines := ""
+	why := st.Reason
 	if len(st.Log) > 0 {
-		logLines = "; last log lines of the failed container:\n  " + strings.Join(st.Log, "\n  ")
+		why += "; last log lines of the failed container:\n  " + strings.Join(st.Log, "\n  ")
 	}
-	if st.RestartFailed() && st.Settled() {
-		outcome := ""
-		if st.State == workload.AppRolledBack {
-			outcome = fmt.Sprintf(" and was undone; revision %d is running", st.Running)
-		}
-		return api.Conflictf("the restart of app %s failed%s: %s%s", st.Name, outcome, st.Reason, logLines).WithHint("%s", hint)
-	}
-	if st.State == workload.AppDegraded && st.Running > 0 && st.Running != st.Revision {
-		st.State = workload.AppRolledBack
-	}
-	switch st.State {
-	case workload.AppRolledBack:
-		return &api.Error{Kind: api.KindConflict, Hint: hint,
-			Message: fmt.Sprintf("revision %d of app %s failed and was rolled back to revision %d: %s%s", st.Revision, st.Name, st.Running, st.Reason, logLines)}
-	case workload.AppPaused:
-		return &api.Error{Kind: api.KindConflict, Hint: hint, Message: fmt.Sprintf("revision %d of app %s failed: %s%s", st.Revision, st.Name, st.Reason, logLines)}
-	case workload.AppDegraded:
-		return &api.Error{Kind: api.KindUnavailable, Hint: "run `piccolo app show " + st.Name + "` for details", Message: fmt.Sprintf("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are ready"))}
+	switch v, _ := verdict(st, nil); {
+	case v == workload.VerdictRolledBack && st.RestartFailed():
+		return api.Conflictf("the restart of app %s failed and was undone; revision %d is running: %s", st.Name, st.Running, why).WithHint("%s", hint)
+	case v == workload.VerdictRolledBack:
+		return api.Conflictf("revision %d of app %s failed and was rolled back to revision %d: %s", st.Revision, st.Name, st.Running, why).WithHint("%s", hint)
+	case v == workload.VerdictFailed && st.RestartFailed():
+		return api.Conflictf("the restart of app %s failed: %s", st.Name, why).WithHint("%s", hint)
+	case v == workload.VerdictFailed:
+		return api.Conflictf("revision %d of app %s failed: %s", st.Revision, st.Name, why).WithHint("%s", hint)
+	case v == workload.VerdictDegraded:
+		return api.Unavailablef("app %s: %s", st.Name, cmp.Or(st.Reason, "not all instances are ready")).WithHint("run `piccolo app show %s` for details", st.Name)
 	}
 	return nil
 }

@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -31,9 +31,8 @@ const unavailableTimeout = 5 * time.Minute
 
 // following tracks the state of an app during a rollout.
 type following struct {
-	// recovery calls endRecovery, which ends the wait.
-	recovery    *time.Timer
-	endRecovery func()
+	// expiry ends the wait when time alone changes a verdict that the master is too old to publish.
+	expiry *time.Timer
 
 	app  *app
 	conn *client.HTTP
@@ -52,8 +51,8 @@ func (a *app) followApp(ctx context.Context, conn *client.HTTP, d api.Deployment
 	f := &following{app: a, conn: conn, deployed: d, want: d, instances: map[string]workload.InstanceStatus{}, progress: a.newRolloutProgress()}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	f.endRecovery = func() { cancel(errSettled) }
-	defer f.recovering(false)
+	f.expiry = time.AfterFunc(math.MaxInt64, func() { cancel(errSettled) })
+	defer f.expiry.Stop()
 	stop := f.progress.watchPulls(ctx, conn, d.App)
 	err := conn.Watch(ctx, []string{feed.KindApp, feed.KindInstance}, "", func(ch feed.Change) error { return f.change(ctx, ch) })
 	stop()
@@ -109,51 +108,31 @@ func (f *following) change(ctx context.Context, ch feed.Change) error {
 	if !f.synced || !f.known {
 		return nil
 	}
-	if f.status.Generation >= f.want.Generation {
-		f.progress.update(f.status, slices.Collect(maps.Values(f.instances)))
+	if f.status.Generation < f.want.Generation { // the status predates our change
+		return nil
 	}
-	switch {
-	case f.status.Generation < f.want.Generation: // the status predates our change
+	instances := slices.Collect(maps.Values(f.instances))
+	f.progress.update(f.status, instances)
+	f.expiry.Stop()
+	switch v, again := verdict(f.status, instances); {
 	case f.status.Revision > f.want.Revision && strings.HasSuffix(f.status.By, auth.Parent("").String()): // the parent cluster's revision was waiting for this change
 		f.want.Revision = f.status.Revision
 	case f.status.Revision != f.want.Revision:
 		return &api.Error{Kind: api.KindConflict, Message: fmt.Sprintf("revision %d of app %s was deployed in the meantime", f.status.Revision, f.want.App)}
-	case f.recovering(f.status.State == workload.AppDegraded && !anyStuck(maps.Values(f.instances))):
-	case f.status.Settled():
+	case v != workload.VerdictPending:
 		return errSettled
+	case again > 0:
+		f.expiry.Reset(again)
 	}
 	return nil
 }
 
-// recoveryTime is how long a degraded app may take to recover from a dependency that was down, or from a node's restart.
-const recoveryTime = 20 * time.Second
-
-// anyStuck reports whether an instance will not be ready soon.
-func anyStuck(instances iter.Seq[workload.InstanceStatus]) (is bool) {
-	for i := range instances {
-		if justLost(i) { // the others may be waiting for its node
-			return false
-		}
-		stopped := i.State == workload.StateStopped && !i.Completed
-		is = is || stopped || i.State == workload.StateLost || i.State == workload.StateFailed || i.Node == "" || i.Failures > 3
+// verdict returns the master's verdict. For an older master, it returns what a current one would decide.
+func verdict(st workload.AppStatus, instances []workload.InstanceStatus) (workload.Verdict, time.Duration) {
+	if st.Verdict != "" {
+		return st.Verdict, 0
 	}
-	return is
-}
-
-// justLost reports whether an instance's node may only be restarting, as it does for a new role.
-func justLost(i workload.InstanceStatus) bool {
-	return i.State == workload.StateLost && time.Since(i.Since).Abs() < recoveryTime
-}
-
-// recovering starts or stops the recoveryTime, and returns its argument.
-func (f *following) recovering(on bool) bool {
-	if on && f.recovery == nil {
-		f.recovery = time.AfterFunc(recoveryTime, f.endRecovery)
-	} else if !on && f.recovery != nil {
-		f.recovery.Stop()
-		f.recovery = nil
-	}
-	return on
+	return st.Judge(instances, time.Now())
 }
 
 func (f *following) removed() error {
@@ -170,11 +149,6 @@ func retryUnavailable[T any](ctx context.Context, request func() (T, error)) (T,
 		}
 		return answer, err
 	}, backoff.WithBackOff(wait), backoff.WithMaxElapsedTime(unavailableTimeout))
-}
-
-// instanceReady reports whether an instance is ready: healthy, idle, or running without a health check.
-func instanceReady(i workload.InstanceStatus) bool {
-	return i.State == workload.StateHealthy || i.State == workload.StateIdle || i.State == workload.StateRunning && !i.Checked(nil)
 }
 
 // slotText returns the slot to display. It hides slots that are node IDs, because the node name is already shown.

@@ -47,5 +47,5 @@ func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) err
 	if err != nil {
 		return err
 	}
-	return a.changed(c, conn, d)
+	return a.changed(c, conn, d, a.unchanged)
 }

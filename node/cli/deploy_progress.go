@@ -142,7 +142,7 @@ func (p *rolloutProgress) describe(service string) (ready int, activity string) 
 
 // urgency orders instances from ready (0) to failing.
 func urgency(i workload.InstanceStatus) int {
-	if instanceReady(i) || i.Completed {
+	if i.Ready() || i.Completed {
 		return 0
 	}
 	return 2 + slices.Index([]workload.InstanceState{

@@ -132,7 +132,7 @@ func TestDeployWaitsForARestartingNode(t *testing.T) {
 			}
 			put(feed.KindInstance, "db", workload.InstanceStatus{App: "shop", Node: "n1", State: workload.StateLost, Since: time.Now().Add(-lostFor)})
 			put(feed.KindInstance, "web", workload.InstanceStatus{App: "shop", State: workload.StatePending})
-			put(feed.KindApp, "shop", workload.AppStatus{State: workload.AppDegraded})
+			put(feed.KindApp, "shop", workload.AppStatus{Name: "shop", State: workload.AppDegraded})
 			fmt.Fprint(w, "data: {\"type\":\"synced\"}\n\n")
 			put(feed.KindApp, "shop", workload.AppStatus{State: workload.AppRunning})
 		})
@@ -142,6 +142,14 @@ func TestDeployWaitsForARestartingNode(t *testing.T) {
 		if err != nil || st.State != want {
 			t.Errorf("node lost for %s: got %s, %v, want %s", lostFor, st.State, err, want)
 		}
+	}
+}
+
+// The command shows the master's verdict, even if its own clock would give another.
+func TestPublishedVerdictIsFinal(t *testing.T) {
+	lost := []workload.InstanceStatus{{App: "shop", Node: "n1", State: workload.StateLost, Since: time.Now()}}
+	if v, again := verdict(workload.AppStatus{Name: "shop", State: workload.AppDegraded, Verdict: workload.VerdictDegraded}, lost); v != workload.VerdictDegraded || again != 0 {
+		t.Errorf("got %s and %s", v, again)
 	}
 }
 

@@ -38,6 +38,8 @@ type AppStatus struct {
 	// Previous is the default target of a rollback, or 0 if there is none.
 	Previous int      `json:"previous_revision,omitempty"`
 	State    AppState `json:"state"`
+	// Verdict is the outcome of the latest change. Masters before format 4 omit it.
+	Verdict Verdict `json:"verdict,omitempty"`
 	// Reason explains the state, and Log holds the last output lines of the failed container.
 	Reason   string          `json:"reason,omitempty"`
 	Log      []string        `json:"log,omitempty"`
@@ -85,6 +87,65 @@ type ServiceStatus struct {
 // Settled reports whether no deploy or rollback is in progress.
 func (s AppStatus) Settled() bool {
 	return s.State != AppDeploying && s.State != AppRollingBack
+}
+
+// Verdict is the outcome of a deploy, or of another change to an app.
+type Verdict string
+
+const (
+	// VerdictPending means that a rollout is in progress, or that the app may still recover on its own.
+	VerdictPending Verdict = "pending"
+	// VerdictSucceeded means that the app runs as requested, or is stopped.
+	VerdictSucceeded Verdict = "succeeded"
+	// VerdictRolledBack means that the change failed and was undone, and VerdictFailed that it was not undone.
+	VerdictRolledBack Verdict = "rolled-back"
+	VerdictFailed     Verdict = "failed"
+	// VerdictDegraded means that instances are not ready although no rollout has failed.
+	VerdictDegraded Verdict = "degraded"
+)
+
+// recoveryTime is how long a degraded app may take to recover from a dependency that was down, or from a node's restart.
+const recoveryTime = 20 * time.Second
+
+// Judge returns the Verdict for s. If time alone can change it, again is the time until then. It ignores the instances of
+// other apps.
+func (s AppStatus) Judge(instances []InstanceStatus, now time.Time) (v Verdict, again time.Duration) {
+	if s.State == AppDegraded {
+		again = s.recovery(instances, now)
+	}
+	switch {
+	case !s.Settled(), again > 0:
+		return VerdictPending, again
+	case s.State == AppPaused:
+		return VerdictFailed, 0
+	case s.State == AppRolledBack, s.State == AppDegraded && s.Running > 0 && s.Running != s.Revision:
+		return VerdictRolledBack, 0
+	case s.State == AppDegraded:
+		return VerdictDegraded, 0
+	}
+	return VerdictSucceeded, 0
+}
+
+// recovery returns what is left of the recoveryTime since an instance last changed. If an instance will not be ready soon,
+// only the loss of a node counts: the node may be restarting, and the others may be waiting for it.
+func (s AppStatus) recovery(instances []InstanceStatus, now time.Time) time.Duration {
+	var changed, lost time.Duration
+	stuck := false
+	for _, i := range instances {
+		if i.App != s.Name {
+			continue
+		}
+		left := recoveryTime - now.Sub(i.Since).Abs()
+		if changed = max(changed, left); i.State == StateLost {
+			lost = max(lost, left)
+		}
+		stopped := i.State == StateStopped && !i.Completed
+		stuck = stuck || stopped || i.State == StateLost || i.State == StateFailed || i.Node == "" || i.Failures > 3
+	}
+	if stuck {
+		return lost
+	}
+	return changed
 }
 
 // RestartFailed reports whether what failed is a restart of the running revision, not a new revision.
@@ -196,6 +257,11 @@ func (i InstanceStatus) Good(s Service) bool {
 		return i.Completed
 	}
 	return false
+}
+
+// Ready reports whether the instance is healthy, idle, or running without a health check.
+func (i InstanceStatus) Ready() bool {
+	return i.State == StateHealthy || i.State == StateIdle || i.State == StateRunning && !i.Checked(nil)
 }
 
 // onTheWay reports whether an instance that is not ready can become ready without intervention.

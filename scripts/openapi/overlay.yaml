@@ -91,7 +91,9 @@ enums:
   - node/workload.Severity
   - node/workload.StepState
   - node/workload.UpgradeState
+  - node/workload.Verdict
   - node/workload/placement.DrainAction
+  - node/workload/placement.DrainState
   - topology.Approval
   - topology.ClusterType
   - topology.NodeStatus

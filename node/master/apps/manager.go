@@ -208,9 +208,11 @@ func (m *Manager) Run(ctx context.Context) error {
 				m.opts.Watchers.Publish(kind, key, value)
 			}
 		}
-		instances := m.Instances("")
+		instances, at, again := m.Instances(""), m.opts.Now(), time.Duration(0)
 		for _, a := range m.describeAll(instances) {
 			publish("app", a.Name, a)
+			_, left := a.Judge(instances, at)
+			again = loop.Earlier(again, left)
 		}
 		for _, i := range instances {
 			publish("instance", i.Node+"/"+i.ID, i)
@@ -221,7 +223,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			}
 		}
 		published = now
-		if !loop.Wait(ctx, m.statusChanged, 0) {
+		if !loop.Wait(ctx, m.statusChanged, again) {
 			return nil
 		}
 	}
