@@ -229,6 +229,32 @@ func (s *Service) getNodeDrain(_ context.Context, _ auth.Principal, ref string) 
 	return s.Plans.Drain(n.ID)
 }
 
+// DrainQuery selects the drain of a node.
+type DrainQuery struct {
+	Node string `path:"id"`
+	// Follow lists slots, as APP/SERVICE/SLOT, that are reported even after they have left the node.
+	Follow []string `query:"follow"`
+}
+
+// GetDrainStatus returns whether the drain of a node is moving, done or stuck. It assumes that the node is in
+// Maintenance.
+var GetDrainStatus = op.Op[DrainQuery, placement.DrainStatus]{
+	ID: "getDrainStatus", Route: "GET /api/v1/nodes/{id}/drain/status", Summary: "show the progress of a drain",
+	Needs: auth.AppsRead,
+}
+
+func (s *Service) getDrainStatus(_ context.Context, p auth.Principal, q DrainQuery) (placement.DrainStatus, error) {
+	n, err := s.find(q.Node)
+	if err != nil {
+		return placement.DrainStatus{}, err
+	}
+	steps, err := s.Plans.Drain(n.ID)
+	if err != nil { // this master is catching up with a deploy
+		return placement.DrainStatus{}, Unavailablef("%v", err)
+	}
+	return placement.JudgeDrain(n.ID, steps, visible(p, s.Knowledge.Instances(""), seeInstance), q.Follow), nil
+}
+
 // acceptPlan applies the masters' plan to a node that has kept its own.
 func (s *Service) acceptPlan(ctx context.Context, n topology.Node, patch NodePatch) (topology.Node, error) {
 	if patch.edits() || patch.Status != nil {
@@ -269,4 +295,5 @@ func (s *Service) serveNodes() {
 	op.Handle(s.Router, PatchNode, s.patchNode)
 	op.Handle(s.Router, GetNodePlan, s.getNodePlan)
 	op.Handle(s.Router, GetNodeDrain, s.getNodeDrain)
+	op.Handle(s.Router, GetDrainStatus, s.getDrainStatus)
 }

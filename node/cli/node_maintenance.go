@@ -1,12 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	ucli "github.com/urfave/cli/v2"
 
@@ -15,6 +16,7 @@ import (
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume"
+	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
@@ -130,132 +132,90 @@ func servicesThat(steps []placement.DrainStep, action placement.DrainAction) str
 	return sanitize(strings.Join(names, ", "))
 }
 
-// followDrain reports each instance that has moved or stopped, and the end of the drain.
+// followDrain prints the master's status of a drain after each change, until the drain is done or stuck.
 func (a *app) followDrain(ctx context.Context, conn *client.HTTP, n topology.Node, steps []placement.DrainStep) error {
-	d := &drain{node: n, notef: a.notef, instances: map[string]workload.InstanceStatus{}, reported: map[string]string{}}
-	d.open = slices.DeleteFunc(slices.Clone(steps), func(s placement.DrainStep) bool { return s.Action == placement.DrainStays })
-	err := conn.Watch(ctx, []string{feed.KindNode, feed.KindInstance}, "", d.change)
 	name := sanitize(n.Name)
 	again := "run `piccolo node maintenance " + name + " --wait` to keep watching"
-	switch {
-	case errors.Is(err, errSettled):
-	case ctx.Err() != nil:
+	watching, cancel := context.WithCancelCause(ctx)
+	changed := make(chan struct{}, 1)
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	defer cancel(nil)
+	watch.Go(func() {
+		closed := api.Unavailablef("the master closed the stream before %s was drained", name).WithHint("%s", again)
+		cancel(cmp.Or[error](watchDrain(watching, conn, n, changed), closed))
+	})
+	q, names, printed := api.DrainQuery{Node: n.ID}, map[string]string{}, map[string]string{}
+	done := map[string]bool{} // a slot reappears while its stopped container is removed
+	for _, s := range steps {
+		slot := workload.SlotName(s.App, s.Service, s.Slot)
+		q.Follow, names[slot], printed[slot] = append(q.Follow, slot), s.Instance, s.Why
+	}
+	for watching.Err() == nil {
+		select {
+		case <-changed:
+		case <-watching.Done():
+		}
+		st, err := retryUnavailable(watching, func() (placement.DrainStatus, error) { return drainStatus(watching, conn, q) })
+		if err != nil {
+			cancel(err)
+			break
+		}
+		q.Follow = nil
+		for _, p := range st.Instances {
+			if p.Message != "" && p.Message != printed[p.Slot] && !done[p.Slot] {
+				printed[p.Slot] = p.Message
+				a.notef("%s", sanitize(cmp.Or(names[p.Slot], p.Slot)+"  "+p.Message))
+			}
+			if done[p.Slot] = done[p.Slot] || p.State == placement.DrainDone; !done[p.Slot] {
+				q.Follow = append(q.Follow, p.Slot)
+			}
+		}
+		switch st.State {
+		case placement.DrainStuck:
+			return api.Unavailablef("%s is not drained: %s", name, sanitize(st.Reason)).WithHint("%s", sanitize(st.Hint))
+		case placement.DrainDone:
+			a.notef("Node %s is drained. Run `piccolo node resume %s` to return it to service.", name, name)
+			return nil
+		}
+	}
+	if ctx.Err() != nil {
 		a.notef("The drain continues: %s.", again)
 		return exitCode(exitInterrupted)
-	case err == nil:
-		return api.Unavailablef("the master closed the stream before %s was drained", name).WithHint("%s", again)
-	default:
-		return err
 	}
-	if stays := servicesThat(steps, placement.DrainStays); stays != "" {
-		return api.Unavailablef("%s is not drained: no other node can run %s, which keeps running there", name, stays).
-			WithHint("free up capacity on another node, or stop the app with `piccolo app stop`")
-	}
-	a.notef("Node %s is drained. Run `piccolo node resume %s` to return it to service.", name, name)
-	return nil
+	return context.Cause(watching)
 }
 
-// drain tracks the progress of a drain from the watch stream.
-type drain struct {
-	node  topology.Node
-	notef func(format string, args ...any)
-	// open holds the unfinished steps. reported maps each instance to the last line printed for it.
-	open      []placement.DrainStep
-	reported  map[string]string
-	instances map[string]workload.InstanceStatus
-	synced    bool
-}
-
-// change returns errSettled when all steps are finished or stranded.
-func (d *drain) change(ch feed.Change) error {
-	switch {
-	case ch.Type == feed.TypeReset:
-		d.synced = false
-		clear(d.instances)
-	case ch.Type == feed.TypeSynced:
-		d.synced = true
-	case ch.Kind == feed.KindNode && ch.Key == d.node.ID:
-		var n topology.Node
-		if ch.Type == feed.TypeDelete || json.Unmarshal(ch.Object, &n) == nil && n.Status != topology.StatusMaintenance && d.synced {
-			return api.Conflictf("node %s is no longer in maintenance", sanitize(d.node.Name))
+// watchDrain signals each change that can affect the drain of n. It returns an error if n leaves maintenance.
+func watchDrain(ctx context.Context, conn *client.HTTP, n topology.Node, changed chan struct{}) error {
+	synced := false
+	return conn.Watch(ctx, []string{feed.KindNode, feed.KindInstance}, "", func(ch feed.Change) error {
+		synced = ch.Type == feed.TypeSynced || synced && ch.Type != feed.TypeReset
+		if ch.Kind == feed.KindNode && ch.Key == n.ID {
+			var now topology.Node
+			if ch.Type == feed.TypeDelete || json.Unmarshal(ch.Object, &now) == nil && now.Status != topology.StatusMaintenance && synced {
+				return api.Conflictf("node %s is no longer in maintenance", sanitize(n.Name))
+			}
 		}
-	case ch.Kind == feed.KindInstance && ch.Type == feed.TypeDelete:
-		delete(d.instances, ch.Key)
-	case ch.Kind == feed.KindInstance:
-		var i workload.InstanceStatus
-		if err := json.Unmarshal(ch.Object, &i); err != nil {
-			return fmt.Errorf("cannot decode instance: %w", err)
+		if synced {
+			wake.Up(changed)
 		}
-		d.instances[ch.Key] = i
-	}
-	if !d.synced || len(d.instances) == 0 && len(d.open) > 0 && ch.Type == feed.TypeSynced { // a master that has just started lists no instances yet
 		return nil
-	}
-	var open []placement.DrainStep
-	settled := true
-	for _, s := range d.open {
-		line, finished, err := d.progress(s)
-		if err != nil {
-			return err
-		}
-		if line != "" && line != d.reported[s.Instance] {
-			d.reported[s.Instance] = line
-			d.notef("%s", sanitize(s.Instance+"  "+line))
-		}
-		if !finished {
-			open, settled = append(open, s), settled && d.stranded(s)
-		}
-	}
-	if d.open = open; settled {
-		return errSettled
-	}
-	return nil
+	})
 }
 
-// stranded reports whether an instance has left the node, and its replacement waits for something that the drain does
-// not bring about: a node for itself, or for another instance of its app.
-func (d *drain) stranded(s placement.DrainStep) bool {
-	unplaced := false
-	for _, i := range d.instances {
-		if i.App != s.App || i.State == workload.StateLost {
-			continue
-		}
-		unplaced = unplaced || i.Node == ""
-		if i.Service == s.Service && i.Slot == s.Slot && i.Node != "" && (i.Node == d.node.ID || i.State != workload.StatePending) {
-			return false
-		}
+// drainStatus returns the master's status of a drain. For an older master, it returns what a current one would decide.
+func drainStatus(ctx context.Context, conn *client.HTTP, q api.DrainQuery) (placement.DrainStatus, error) {
+	st, err := api.GetDrainStatus.Call(ctx, conn, q)
+	if !notFound(err) {
+		return st, err
 	}
-	return unplaced
+	steps, err := conn.Drain(ctx, q.Node)
+	if err != nil && classify(err).Kind == api.KindConflict { // it is catching up with a deploy
+		return st, api.Unavailablef("%v", err)
+	} else if err != nil {
+		return st, err
+	}
+	instances, err := conn.Instances(ctx, "")
+	return placement.JudgeDrain(q.Node, steps.Value, instances.Value, q.Follow), err
 }
-
-// progress describes the state of a step. It returns an error if the replacement instance fails.
-func (d *drain) progress(s placement.DrainStep) (line string, finished bool, err error) {
-	left, listed := true, false
-	var next *workload.InstanceStatus
-	for _, i := range d.instances {
-		switch {
-		case i.App != s.App || i.Service != s.Service || i.Slot != s.Slot || i.State == workload.StateLost:
-		case i.Node == d.node.ID:
-			left, listed = left && i.Halted, true
-		case next == nil || instanceReady(i):
-			next = &i
-		}
-	}
-	switch {
-	case next == nil && left: // a moving instance may have to stop before its replacement is placed
-		return "stopped", s.Action == placement.DrainStops || !listed, nil
-	case next == nil:
-		return "", false, nil
-	case next.Node == "":
-		return "waiting: " + next.Reason, false, nil
-	case left && (instanceReady(*next) || next.Completed || next.Halted):
-		return "moved to " + next.NodeName, true, nil
-	case next.State == workload.StateFailed || next.State == workload.StateBackOff && next.Failures >= drainFailures:
-		return "", false, api.Unavailablef("%s is not drained: %s fails to start on %s: %s", sanitize(d.node.Name), sanitize(next.ID), sanitize(next.NodeName), sanitize(next.Reason)).
-			WithHint("the cluster keeps trying; run `piccolo app show %s` for details", sanitize(s.App))
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%s on %s: %s", next.State, next.NodeName, next.Reason), ": "), false, nil
-}
-
-// drainFailures is the number of consecutive failures of a replacement instance that ends the wait for a drain.
-const drainFailures = 3

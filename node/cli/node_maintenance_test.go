@@ -3,67 +3,98 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/topology"
 )
 
-// A drain ends when every instance has stopped or moved, or with an error if a replacement keeps failing.
+// The command prints the same for a master that publishes the status and for an older one.
 func TestDrainProgress(t *testing.T) {
-	put := func(service, node string, state workload.InstanceState, failures int) feed.Change {
-		object, _ := json.Marshal(workload.InstanceStatus{
-			ID: service, App: "iot", Service: service, Slot: "1", Node: node, NodeName: node, State: state, Halted: state == workload.StateStopped, Failures: failures,
-		})
-		return feed.Change{Kind: feed.KindInstance, Key: node + "/" + service, Object: object}
+	type list = []workload.InstanceStatus
+	on := func(service, node string, state workload.InstanceState, failures int) workload.InstanceStatus {
+		return workload.InstanceStatus{
+			ID: service, App: "iot", Service: service, Slot: "1", Node: node, NodeName: node, State: state, Failures: failures,
+			Halted: state == workload.StateStopped, ReasonCode: workload.ReasonMaintenance,
+		}
 	}
-	begin := []feed.Change{put("db", "old", workload.StateHealthy, 0), put("web", "old", workload.StateHealthy, 0), {Type: feed.TypeSynced}}
+	db, stopped, web := on("db", "old", workload.StateHealthy, 0), on("db", "old", workload.StateStopped, 0), on("web", "old", workload.StateHealthy, 0)
+	steps := []placement.DrainStep{
+		{Instance: "db", App: "iot", Service: "db", Slot: "1", Action: placement.DrainStops},
+		{Instance: "web", App: "iot", Service: "web", Slot: "1", Action: placement.DrainMoves},
+	}
 	for name, c := range map[string]struct {
-		changes    []feed.Change
-		lines, end string
+		states []list // the node resumes after the last
+		code   int
+		want   string
 	}{
 		"it ends": {
-			[]feed.Change{put("web", "new", workload.StatePulling, 0), put("db", "old", workload.StateStopped, 0), put("web", "new", workload.StateHealthy, 0), {Type: feed.TypeDelete, Kind: feed.KindInstance, Key: "old/web"}},
-			"web  Pulling on new\ndb  stopped\nweb  Healthy on new\nweb  moved to new\n", errSettled.Error(),
-		},
-		"it stops before it moves": {
-			[]feed.Change{put("db", "old", workload.StateStopped, 0), put("web", "old", workload.StateStopped, 0), put("web", "new", workload.StateHealthy, 0)},
-			"db  stopped\nweb  stopped\nweb  moved to new\n", errSettled.Error(),
+			[]list{{db, web, on("web", "new", workload.StatePulling, 0)}, {stopped, web, on("web", "new", workload.StateHealthy, 0)}, {stopped, on("web", "new", workload.StateHealthy, 0)}},
+			0, "web  Pulling on new\ndb  stopped\nweb  Healthy on new\nweb  moved to new\nNode old is drained.",
 		},
 		"the replacement fails": {
-			[]feed.Change{put("web", "new", workload.StateBackOff, 1), put("web", "new", workload.StateBackOff, 3)},
-			"web  BackOff on new\n", "web fails to start on new",
+			[]list{{db, web, on("web", "new", workload.StateBackOff, 1)}, {db, web, on("web", "new", workload.StateBackOff, 3)}},
+			5, "old is not drained: web fails to start on new",
 		},
 		"the app is deployed again, and its database has no node": {
-			[]feed.Change{
-				put("db", "", workload.StatePending, 0), put("web", "new", workload.StatePending, 0),
-				{Type: feed.TypeDelete, Kind: feed.KindInstance, Key: "old/web"}, {Type: feed.TypeDelete, Kind: feed.KindInstance, Key: "old/db"},
-			},
-			"db  waiting: \nweb  Pending on new\n", errSettled.Error(),
+			[]list{{db, web}, {on("db", "", workload.StatePending, 0), on("web", "new", workload.StatePending, 0)}},
+			0, "db  waiting: \nweb  Pending on new\nNode old is drained.",
 		},
-		"the node resumes": {[]feed.Change{{Kind: feed.KindNode, Key: "old", Object: []byte(`{"status": "Ready"}`)}}, "", "no longer in maintenance"},
+		"the node resumes": {[]list{{db, web}}, 4, "no longer in maintenance"},
 	} {
-		var lines strings.Builder
-		d := &drain{
-			node: topology.Node{ID: "old", Name: "old"}, instances: map[string]workload.InstanceStatus{}, reported: map[string]string{},
-			notef: func(format string, args ...any) { fmt.Fprintf(&lines, format+"\n", args...) },
-			open: []placement.DrainStep{
-				{Instance: "db", App: "iot", Service: "db", Slot: "1", Action: placement.DrainStops},
-				{Instance: "web", App: "iot", Service: "web", Slot: "1", Action: placement.DrainMoves},
-			},
-		}
-		var err error
-		for _, ch := range append(begin[:len(begin):len(begin)], c.changes...) {
-			if err != nil {
-				t.Fatalf("%s: it ended early: %v", name, err)
-			}
-			err = d.change(ch)
-		}
-		if err == nil || !strings.Contains(err.Error(), c.end) || lines.String() != c.lines {
-			t.Errorf("%s: %v, after\n%s", name, err, &lines)
+		for _, older := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " older=", older), func(t *testing.T) {
+				var reads atomic.Int64
+				read := make(chan struct{}, len(c.states))
+				next := func() list {
+					n := int(reads.Add(1))
+					if n <= len(c.states) {
+						read <- struct{}{}
+					}
+					return c.states[min(n, len(c.states))-1]
+				}
+				mux, f := http.NewServeMux(), newFakeServer()
+				answer := func(route string, value func(*http.Request) any) {
+					mux.HandleFunc("GET /api/v1/"+route, func(w http.ResponseWriter, r *http.Request) { _ = json.NewEncoder(w).Encode(value(r)) })
+				}
+				answer("nodes/old", func(*http.Request) any {
+					return topology.Node{ID: "old", Name: "old", Status: topology.StatusMaintenance}
+				})
+				answer("nodes/old/drain", func(*http.Request) any { return steps })
+				if older {
+					answer("instances", func(*http.Request) any { return next() })
+					mux.HandleFunc("GET /api/v1/nodes/old/drain/status", func(w http.ResponseWriter, r *http.Request) { f.refuse(w, api.NotFoundf("no route %s", r.URL.Path)) })
+				} else {
+					answer("nodes/old/drain/status", func(r *http.Request) any { return placement.JudgeDrain("old", nil, next(), r.URL.Query()["follow"]) })
+				}
+				mux.HandleFunc("GET /api/v1/watch", func(w http.ResponseWriter, r *http.Request) {
+					w.Header().Set("Content-Type", "text/event-stream")
+					for n, ch := 0, (feed.Change{Type: feed.TypeSynced}); ; n++ {
+						if n == len(c.states) && c.code == 4 {
+							ch = feed.Change{Type: feed.TypePut, Kind: feed.KindNode, Key: "old", Object: []byte(`{"status":"Ready"}`)}
+						}
+						line, _ := json.Marshal(ch)
+						fmt.Fprintf(w, "data: %s\n\n", line)
+						_ = http.NewResponseController(w).Flush()
+						select {
+						case <-read:
+						case <-r.Context().Done():
+							return
+						}
+					}
+				})
+				b := newBench(t)
+				b.serveWith(mux)
+				if code := b.do(t.Context(), "node", "drain", "old", "--wait"); code != c.code || !strings.Contains(b.err.String(), c.want) {
+					t.Errorf("exit %d, want %d, after\n%s", code, c.code, &b.err)
+				}
+			})
 		}
 	}
 }

@@ -77,7 +77,7 @@ func drainAndResume(c *cluster, b *browser) {
 	b.waitText("Moves to other nodes")
 	b.enter("Drain")
 	b.waitNoDialog()
-	b.waitText("No instances on this node")
+	b.waitText("No instances on this node", "The node is drained")
 	b.waitFor(`document.getElementById('announcer').textContent.includes(' is Maintenance')`)
 
 	b.enter("Resume")

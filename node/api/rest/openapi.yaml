@@ -1470,6 +1470,20 @@ paths:
       summary: Preview draining a node
       tags: [nodes]
       x-permission: apps:read
+  /api/v1/nodes/{id}/drain/status:
+    get:
+      description: Returns whether the drain of a node is moving, done or stuck. It assumes that the node is in Maintenance.
+      operationId: getDrainStatus
+      parameters:
+        - {in: path, name: id, required: true, schema: {type: string}}
+        - {description: '`follow` lists slots, as APP/SERVICE/SLOT, that are reported even after they have left the node.', in: query, name: follow, schema: {items: {type: string}, type: array}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/DrainStatus'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show the progress of a drain
+      tags: [nodes]
+      x-permission: apps:read
   /api/v1/nodes/{id}/instances/{instance}/metrics:
     get:
       description: Fetches an instance's metrics through its node. It needs no quorum.
@@ -2528,6 +2542,7 @@ components:
         spec: {$ref: '#/components/schemas/App'}
         state: {enum: [Running, Deploying, Degraded, RollingBack, RolledBack, Paused, Stopped]}
         unreachable: {description: '`unreachable` describes the services that cannot reach a service that they refer to.', items: {type: string}, type: array}
+        verdict: {description: '`verdict` is the outcome of the latest change. Masters before format 4 omit it.', enum: [pending, succeeded, rolled-back, failed, degraded]}
       required: [name, revision, running_revision, state, services, since, created_at, by, spec, instances]
       type: object
     AppDiff:
@@ -2571,6 +2586,7 @@ components:
         since: {description: '`since` is when the rollout entered its state. `created_at` and `by` refer to the desired revision.', format: date-time, type: string}
         state: {enum: [Running, Deploying, Degraded, RollingBack, RolledBack, Paused, Stopped]}
         unreachable: {description: '`unreachable` describes the services that cannot reach a service that they refer to.', items: {type: string}, type: array}
+        verdict: {description: '`verdict` is the outcome of the latest change. Masters before format 4 omit it.', enum: [pending, succeeded, rolled-back, failed, degraded]}
       required: [name, revision, running_revision, state, services, since, created_at, by]
       type: object
     AppSummary:
@@ -3031,6 +3047,25 @@ components:
         volumes: {description: '`volumes` lists the names of the app''s volumes that share the disk.', items: {type: string}, type: array}
         writer: {description: '`writer` is the name of the node that mounts the disk.', type: string}
       required: [state, writer, copies, volumes, size, max_loss]
+      type: object
+    DrainProgress:
+      additionalProperties: false
+      description: The progress of one slot in a drain.
+      properties:
+        message: {description: '`message` is empty until the instance has stopped, has a replacement or is stuck.', type: string}
+        slot: {description: '`slot` is APP/SERVICE/SLOT.', type: string}
+        state: {enum: [moving, done, stuck]}
+      required: [slot, state]
+      type: object
+    DrainStatus:
+      additionalProperties: false
+      description: The progress of a node's drain.
+      properties:
+        hint: {type: string}
+        instances: {items: {$ref: '#/components/schemas/DrainProgress'}, type: array}
+        reason: {description: '`reason` says why the drain is stuck, and `hint` what to try.', type: string}
+        state: {description: '`state` stays moving while a replacement that has failed gets its first retries.', enum: [moving, done, stuck]}
+      required: [state, instances]
       type: object
     DrainStep:
       additionalProperties: false

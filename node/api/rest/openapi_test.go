@@ -156,6 +156,7 @@ func exchanges(t *testing.T, c *cluster) []exchange {
 	topo := `{"name":"farm","type":"basic","config":{"heartbeat_interval":"20s","log_level":"info","approval":"manual"}}`
 	return []exchange{
 		{"GET", "/api/v1/nodes/{id}/drain", "/api/v1/nodes/board/drain", "", 200},
+		{"GET", "/api/v1/nodes/{id}/drain/status", "/api/v1/nodes/board/drain/status?follow=shop/web/1", "", 200},
 		{"GET", "/api/v1/nodes/{id}/plan", "/api/v1/nodes/board/plan", "", 200},
 		{"GET", "/api/v1/nodes/{id}/plan", "/api/v1/nodes/nobody/plan", "", 404},
 		{"GET", "/api/v1/status", "", "", 200},

@@ -70,9 +70,8 @@ func (r Reboot) current() *RebootStep {
 
 // facts is the state of the cluster.
 type facts struct {
-	nodes     []topology.Node
-	apps      []workload.AppStatus
-	instances []workload.InstanceStatus
+	nodes []topology.Node
+	apps  []workload.AppStatus
 	// volumes has the protected volumes of deployed apps, and unreached the IDs of the masters that are disconnected from
 	// the store.
 	volumes   []volume.VolumeCopy
@@ -80,9 +79,9 @@ type facts struct {
 	upgrading bool
 	epoch     uint64
 
-	// The other fields describe the current step: the time in its state, the rest of its drain, and its node's answer.
+	// The other fields describe the current step: the time in its state, the status of its drain, and its node's answer.
 	waited  time.Duration
-	drain   []placement.DrainStep
+	drain   placement.DrainStatus
 	boot    string
 	refusal error
 	// job names a run that the drain could break. jobTimeout is the longest that such a run may take.
@@ -224,18 +223,17 @@ func (f facts) unprotected() string {
 	return ""
 }
 
-// undrained names something that must still leave the node or stop, or returns "".
-func (f facts) undrained(n topology.Node) (why string) {
+// undrained names something that is still leaving the node, or returns "". An instance that is stuck goes down with it.
+func (f facts) undrained(n topology.Node) string {
+	for _, p := range f.drain.Instances {
+		if p.State == placement.DrainMoving {
+			return p.Service() + " is still running on the node"
+		}
+	}
 	for _, v := range f.volumes {
 		if v.Disk.Writer == n.Name && v.Disk.State == "protected" {
-			why = "volume " + v.Ref() + " is moving"
+			return "volume " + v.Ref() + " is moving"
 		}
 	}
-	for _, i := range f.instances {
-		stays := func(d placement.DrainStep) bool { return d.Instance == i.ID && d.Action == placement.DrainStays }
-		if i.Node == n.ID && i.State.Runs() && !i.Halted && !slices.ContainsFunc(f.drain, stays) {
-			why = i.App + "/" + i.Service + " is still running on the node"
-		}
-	}
-	return why
+	return ""
 }

@@ -200,38 +200,41 @@ func (s *server) ask(ctx context.Context, node, boot string) (string, error) {
 }
 
 func (s *server) facts(ctx context.Context) (facts, error) {
-	f := facts{nodes: s.Cluster.Nodes(), apps: s.Manager().Apps(), epoch: s.Epoch().Number, upgrading: s.Upgrading()}
+	f := facts{nodes: s.Cluster.Nodes(), epoch: s.Epoch().Number, upgrading: s.Upgrading()}
 	peers, err := s.Store.Unreached(ctx)
 	for _, p := range peers {
 		f.unreached = append(f.unreached, p.Name)
 	}
 	volumes, unlisted := volume.List.Run(ctx, s.Router, auth.Admin(name), volume.VolumeQuery{})
 	f.volumes = slices.DeleteFunc(volumes, func(v volume.VolumeCopy) bool { return v.Disk == nil || !s.mounted(v) })
-	return f, errors.Join(err, unlisted)
+	apps, unknown := api.ListApps.Run(ctx, s.Router, auth.Admin(name), op.None{})
+	f.apps = apps
+	return f, errors.Join(err, unlisted, unknown)
 }
 
 // mounted reports whether a service uses the volume. An unused disk does not move in a drain.
 func (s *server) mounted(v volume.VolumeCopy) bool {
-	state, _ := s.Manager().State(v.App)
-	return slices.ContainsFunc(state.App.Data(), func(d workload.Data) bool { return d.Name == v.Volume })
+	return slices.ContainsFunc(s.Apps(), func(app workload.App) bool {
+		return app.Name == v.App && slices.ContainsFunc(app.Data(), func(d workload.Data) bool { return d.Name == v.Volume })
+	})
 }
 
 // findJobs sets the facts about the jobs of the apps on a node. It asks their nodes, because reports omit the first
 // seconds of a run.
 func (s *server) findJobs(ctx context.Context, f *facts, node string) {
-	for _, state := range s.Manager().States() {
-		here := func(i workload.InstanceStatus) bool { return i.App == state.App.Name && i.Node == node }
-		if !slices.ContainsFunc(state.App.Services, workload.Service.IsJob) || !slices.ContainsFunc(f.instances, here) {
+	for _, app := range s.Apps() {
+		here := func(i workload.InstanceStatus) bool { return i.Node == node }
+		if !slices.ContainsFunc(app.Services, workload.Service.IsJob) || !slices.ContainsFunc(s.Cluster.Instances(app.Name), here) {
 			continue
 		}
-		for _, service := range state.App.Services {
+		for _, service := range app.Services {
 			for _, r := range service.Rules {
 				if r.Do == workload.DoRun {
 					f.jobTimeout = max(f.jobTimeout, cmp.Or(time.Duration(r.Timeout), rule.DefaultTimeout))
 				}
 			}
 		}
-		for _, r := range board.Status(ctx, s.Host, state.App) {
+		for _, r := range board.Status(ctx, s.Host, app) {
 			if r.Do == workload.DoRun && r.State == "running" {
 				f.job = "job " + r.App + "/" + r.Service + " is running"
 			}
@@ -263,12 +266,12 @@ func (s *server) pass(ctx context.Context, w records.Writer, row store.Record[Re
 	if err != nil {
 		return err
 	}
-	f.waited, f.instances = time.Since(s.since), s.Cluster.Instances("")
+	f.waited = time.Since(s.since)
 	switch {
 	case step.State == stateWaiting:
 		s.findJobs(ctx, &f, step.Node)
-	case step.State == stateDraining:
-		f.drain, err = s.Manager().Drain(step.Node)
+	case step.State == stateDraining && slices.ContainsFunc(f.nodes, func(n topology.Node) bool { return n.ID == step.Node }):
+		f.drain, err = api.GetDrainStatus.Run(ctx, s.Router, auth.Admin(name), api.DrainQuery{Node: step.Node})
 	case step.State != stateRebooting:
 	case r.Epoch == f.epoch && f.missing() == "":
 		f.boot, f.refusal = s.ask(ctx, step.Node, step.Boot)

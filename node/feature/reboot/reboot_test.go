@@ -51,11 +51,9 @@ func TestAdvance(t *testing.T) {
 		late    change = func(f *facts, _ *Reboot) { f.waited = stateTimeout }
 		cancel  change = func(_ *facts, r *Reboot) { r.Canceled = true }
 		running change = func(f *facts, _ *Reboot) {
-			f.instances = []workload.InstanceStatus{{ID: "i", App: "shop", Service: "web", Node: "a", State: workload.StateStopping}}
+			f.drain.Instances = append(f.drain.Instances, placement.DrainProgress{Slot: "shop/web/1", State: placement.DrainMoving})
 		}
-		stays change = func(f *facts, _ *Reboot) {
-			f.drain = []placement.DrainStep{{Instance: "i", Action: placement.DrainStays}}
-		}
+		stays change = func(f *facts, _ *Reboot) { f.drain.Instances[0].State = placement.DrainStuck }
 	)
 	for _, c := range []struct {
 		from    string

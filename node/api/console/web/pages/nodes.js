@@ -25,33 +25,42 @@ function List({ nodes, site }) {
     <//>`;
 }
 
-// DrainEffect describes how maintenance affects the node's current instances.
-function DrainEffect({ node, nodes, instances }) {
-  const volumes = useLoad('/volumes').data ?? [];
-  const bound = (i) => i.slot === node.id || volumes.some((v) => v.node === node.id && !v.floating && v.used_by?.includes(i.id));
-  const working = instances.filter((i) => !['Stopped', 'Failed'].includes(i.state));
-  const names = (list) => [...new Set(list.map((i) => `${i.app}/${i.service}`))].join(', ');
-  const [stopping, moving] = [working.filter(bound), working.filter((i) => !bound(i))];
-  const elsewhere = nodes.some((n) => n.id !== node.id && n.status === 'Ready');
+// DrainEffect shows the master's preview of a drain.
+function DrainEffect({ node }) {
+  const { data: steps, error } = useLoad(`/nodes/${encodeURIComponent(node.id)}/drain`);
+  const item = (action, title, note) => {
+    const names = new Set(steps?.filter((s) => s.action === action).map((s) => `${s.app}/${s.service}`));
+    return names.size > 0 && html`<li><strong>${title}:</strong> ${[...names].join(', ')}. ${note}</li>`;
+  };
   return html`
     <p>${node.name} enters maintenance and receives no instances until you resume it.</p>
+    ${error && html`<${Problem} error=${error} />`}
     <ul>
-      ${!working.length && html`<li>No instances are running on this node.</li>`}
-      ${moving.length > 0 && html`<li>${elsewhere
-        ? html`<strong>Moves to other nodes:</strong> ${names(moving)}. Services pinned to this node stop instead.`
-        : html`<strong>Cannot move,</strong> because no other node is Ready: ${names(moving)}.`}</li>`}
-      ${stopping.length > 0 && html`<li><strong>Stops:</strong> ${names(stopping)}. Global services and services with a volume on this node cannot move. Their data is kept.</li>`}
+      ${steps?.length === 0 && html`<li>No instances are running on this node.</li>`}
+      ${item('moves', 'Moves to other nodes')}
+      ${item('stays', 'Cannot move', 'No other node can run them, so they keep running here.')}
+      ${item('stops', 'Stops', 'Global and pinned services, and those with a volume on this node, cannot move. Their data is kept.')}
       ${node.role === 'master' && html`<li>The node remains a master.</li>`}
       <li>Containers started directly with Podman keep running.</li>
     </ul>`;
 }
 
+// DrainStatus shows the master's status of a drain.
+function DrainStatus({ node }) {
+  const path = node.status === 'Maintenance' && !isLost(node) && may('apps:read') && `/nodes/${encodeURIComponent(node.id)}/drain/status`;
+  const { data } = useLoad(path, [useCluster().instances]);
+  if (!data) return null;
+  const text = { moving: 'Instances are still moving or stopping.', done: 'The node is drained.' }[data.state]
+    ?? `The node is not drained: ${data.reason}. Hint: ${data.hint}`;
+  return html`<div class="notice ${data.state === 'stuck' ? 'warn' : ''}"><p><${Words} text=${text} /></p></div>`;
+}
+
 // StatusButton offers the one transition that the node's state allows. It is a single button so that it keeps the focus.
-function StatusButton({ node, nodes, instances }) {
+function StatusButton({ node }) {
   const change = {
     Pending: { label: 'Approve', to: 'Initializing', effect: `${node.name} at ${node.ip} joins the cluster and can receive instances and their secrets.` },
     Maintenance: { label: 'Resume', to: 'Ready', effect: `${node.name} leaves maintenance and can receive instances again. Stopped instances that are bound to this node restart.` },
-  }[node.status] ?? { label: 'Drain', to: 'Maintenance', effect: html`<${DrainEffect} node=${node} nodes=${nodes} instances=${instances} />` };
+  }[node.status] ?? { label: 'Drain', to: 'Maintenance', effect: html`<${DrainEffect} node=${node} />` };
   if (!may('nodes:write') || ['Initializing', 'Terminating'].includes(node.status)) return null;
   return html`<${ConfirmButton} label=${change.label} title="${change.label} ${node.name}?" effect=${change.effect}
     run=${() => call('PATCH', `/nodes/${encodeURIComponent(node.id)}`, { status: change.to })} />`;
@@ -156,9 +165,10 @@ function One({ id, nodes }) {
   const instances = cluster.instances.filter((i) => i.node === node.id);
   const facts = [roleOf(node, cluster.status?.self.leader), ...node.reasons].join(' · ');
   return html`
-    <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} nodes=${nodes} instances=${instances} /><${Reject} node=${node} />`}
+    <${Page} title=${node.name} back=${back} actions=${html`<${StatusButton} node=${node} /><${Reject} node=${node} />`}
       lead=${html`<${NodeState} node=${node} /> ${facts} · changed <${Time} value=${node.status_since} />`}>
       <${Troubles} node=${node} />
+      <${DrainStatus} node=${node} />
       <${Section} title="Usage"><${Usage} node=${node} /><//>
       <${Work} node=${node} instances=${instances} />
       <${Disks} node=${node} />
