@@ -15,8 +15,8 @@ import (
 // downTimeout limits the wait for the containers of a removed app.
 const downTimeout = 5 * time.Minute
 
-// awaitRemoval waits until no reachable node has an instance of a removed app. Otherwise the `up` that often follows
-// `down` could adopt the old containers, and skip the jobs that they have completed.
+// awaitRemoval waits until no reachable node has an instance of a removed app. Scripts written for Docker Compose rely on
+// that, for example to copy a volume after `down`.
 func (a *app) awaitRemoval(ctx context.Context, conn *client.HTTP, name string) error {
 	limited, cancel := context.WithTimeout(ctx, downTimeout)
 	defer cancel()

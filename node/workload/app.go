@@ -318,6 +318,9 @@ type AppRecord struct {
 	Name string `json:"name"`
 	// Revision is the desired revision.
 	Revision int `json:"revision"`
+	// FirstRevision is set if the app was created while a removed app of the same name had instances left. Those have
+	// lower revisions.
+	FirstRevision int `json:"first_revision,omitempty"`
 	// Stopped means that the app's containers should be stopped but not removed.
 	Stopped bool `json:"stopped,omitempty"`
 	// StoppedServices lists the services that are stopped individually, sorted.

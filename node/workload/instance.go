@@ -26,6 +26,8 @@ type Instance struct {
 	// Revision is the app revision. An instance that is unchanged in a newer revision keeps its ID and its container.
 	Revision int           `json:"revision"`
 	Spec     ContainerSpec `json:"spec"`
+	// FirstRevision is that of the AppRecord.
+	FirstRevision int `json:"first_revision,omitempty"`
 	// Volumes and Networks hold the definitions that Spec refers to.
 	Volumes  map[string]Volume  `json:"volumes,omitempty"`
 	Networks map[string]Network `json:"networks,omitempty"`

@@ -285,6 +285,15 @@ func (e *enclosure) record(a Anonymous, planned map[string]AnonymousVolume) Anon
 	return a
 }
 
+// retireAnonymous turns the volumes of a removed app's container into old copies, before a new app gets its slot.
+func (w *Runner) retireAnonymous(u *unit) {
+	if slices.ContainsFunc(w.order, func(next *unit) bool { return next.ctr == nil && u.predates(next) }) {
+		w.recordAnonymous(func(a Anonymous) Anonymous {
+			return a.leave(w.opts.Now(), func(v AnonymousVolume) bool { return v.Slot == slotOf(u.instance()) })
+		})
+	}
+}
+
 // sweepAnonymous turns the volumes of the slots that have left the node into old copies.
 func (w *Runner) sweepAnonymous() {
 	if !w.planned || w.older {

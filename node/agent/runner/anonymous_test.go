@@ -78,3 +78,35 @@ func TestAnonymousVolumesFollowTheirSlot(t *testing.T) {
 		}
 	})
 }
+
+func TestNewAppInheritsNothingFromARemovedOne(t *testing.T) {
+	run(t, func(r *rig) {
+		db := func(version string, revision, first int) workload.Instance {
+			return instance("db", env("V", version), func(i *workload.Instance) {
+				i.Revision, i.FirstRevision, i.Spec.Mounts = revision, first, []workload.Mount{{Type: workload.MountVolume, Target: "/data"}}
+			})
+		}
+		volumeOf := func(i workload.Instance) string {
+			r.obey(i)
+			r.after(time.Minute)
+			return r.engine.named(i.ID).VolumeAt["/data"]
+		}
+		old := volumeOf(db("1", 1, 0))
+		held := db("2", 2, 2)
+		held.Hold = "waiting for another node"
+		r.obey(held)
+		r.after(time.Minute)
+		if got := r.sight(); len(got) > 0 {
+			t.Errorf("while the new app waits: %v", got)
+		}
+		// Without the wait, no survey comes between the two containers.
+		second, third := volumeOf(db("2", 2, 2)), volumeOf(db("3", 3, 3))
+		list := r.Anonymous()
+		if second == old || third == second || len(r.engine.volumes) != 3 || !list[list.Index(old)].Old() || !list[list.Index(second)].Old() {
+			t.Errorf("the apps got %s, %s and %s of %+v", old, second, third, list)
+		}
+		if got := volumeOf(db("4", 4, 3)); got != third {
+			t.Errorf("an update got %s, want %s", got, third)
+		}
+	})
+}

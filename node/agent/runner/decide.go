@@ -91,6 +91,7 @@ func (w *Runner) stopAndRemove(u *unit) {
 		}
 		return
 	}
+	w.retireAnonymous(u)
 	w.remove(u)
 }
 

@@ -204,7 +204,7 @@ func (w *Runner) endJob(j *job, problem workload.Text) {
 func (w *Runner) finishes(u *unit) bool {
 	return u.want == nil && u.job != nil && u.runs() && slices.ContainsFunc(w.order, func(next *unit) bool {
 		return u.job.isFor(next.want) && (next.want.Finish || w.mayNotRun(next) == noReason) &&
-			reflect.DeepEqual(u.was.Networks, next.want.Networks) && !w.contended(u, next)
+			reflect.DeepEqual(u.was.Networks, next.want.Networks) && !w.contended(u, next) && !u.predates(next)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -139,6 +140,16 @@ func (u *unit) instance() workload.Instance {
 	i := workload.Labelled(u.ctr.Labels)
 	i.ID, i.Spec.Image = u.id, u.ctr.Image
 	return i
+}
+
+// predates reports whether the unit's container belongs to a removed app, and next is planned in its slot by a new app of
+// the same name.
+func (u *unit) predates(next *unit) bool {
+	if u.want != nil || u.ctr == nil || next.want == nil || next.want.FirstRevision == 0 {
+		return false
+	}
+	revision, err := strconv.Atoi(u.ctr.Labels[workload.LabelRevision])
+	return err == nil && revision < next.want.FirstRevision && slotOf(u.instance()) == slotOf(*next.want)
 }
 
 // broken reports whether the container repeatedly failed to start or to be inspected.

@@ -243,7 +243,7 @@ func (w *Runner) dependencyCycle() bool {
 func (w *Runner) successor(u *unit) (next, lacks *unit) {
 	i := u.instance()
 	for _, o := range w.order {
-		if o == u || o.want == nil || o.want.App != i.App || o.want.Service != i.Service || o.want.Slot != i.Slot {
+		if o == u || o.want == nil || o.want.App != i.App || o.want.Service != i.Service || o.want.Slot != i.Slot || u.predates(o) {
 			continue
 		}
 		lacks = w.lacking(o, map[*unit]bool{})

@@ -83,7 +83,9 @@ func (f *forgetter) removed() (names []string) {
 		}
 	}
 	for _, app := range f.h.Apps() {
-		if was, ok := f.seen[app.Name]; ok && app.Revision <= was.Revision && app.CreatedAt.After(was.CreatedAt) {
+		record, _, _ := f.h.Rollout(app.Name)
+		was, ok := f.seen[app.Name]
+		if ok && app.Revision <= was.Revision && app.CreatedAt.After(was.CreatedAt) || 0 < was.Revision && was.Revision < record.FirstRevision {
 			names = append(names, app.Name)
 		}
 		f.seen[app.Name] = workload.App{Revision: app.Revision, CreatedAt: app.CreatedAt}

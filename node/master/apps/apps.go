@@ -153,9 +153,9 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 	}
 	if exists {
 		next.Turns, next.Revision = m.nextTurns(record.Value, rollout.Value, app), record.Value.Revision
-		next.Replicas = m.keptReplicas(record.Value, app)
-	} else { // a removed app with this name may have left a rollout, which must not apply to this app
-		next.Revision = max(rollout.Value.Revision, rollout.Value.Good) + 1
+		next.Replicas, next.FirstRevision = m.keptReplicas(record.Value, app), record.Value.FirstRevision
+	} else {
+		next.Revision, next.FirstRevision = m.firstRevision(app.Name)
 	}
 	if !start {
 		next.StoppedServices = slices.DeleteFunc(slices.Clone(record.Value.StoppedServices), func(s string) bool { return app.Service(s) == nil })
@@ -575,6 +575,9 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 		if err := understandStops([]topology.Node{n}, r.Value); err != nil {
 			return err
 		}
+		if err := understandSuccessors(n); err != nil && r.Value.FirstRevision > 0 {
+			return err
+		}
 	}
 	for _, r := range m.revisions.All() {
 		needs := r.Value.Requires()
@@ -592,12 +595,15 @@ func (m *Manager) changeApp(app workload.App, changes []string) (placement.Situa
 	if err != nil {
 		return s, nil, err
 	}
-	record, _ := m.apps.Get(app.Name)
+	record, exists := m.apps.Get(app.Name)
 	rollout, _ := m.rollouts.Get(app.Name)
 	app, _, _ = m.resolveImages(app) // the schedule reports images that run on no node
-	app.Revision = record.Value.Revision + 1
+	if app.Revision = record.Value.Revision + 1; !exists {
+		app.Revision, record.Value.FirstRevision = m.firstRevision(app.Name)
+	}
 	app = app.WithReplicas(m.keptReplicas(record.Value, app))
 	t := placement.Target{Record: workload.AppRecord{Name: app.Name, Revision: app.Revision, Turns: m.nextTurns(record.Value, rollout.Value, app)}, Wanted: app}
+	t.Record.FirstRevision = record.Value.FirstRevision
 	if i := slices.IndexFunc(s.Targets, func(have placement.Target) bool { return have.Record.Name == app.Name }); i >= 0 {
 		t.Rollout, t.Good = s.Targets[i].Rollout, s.Targets[i].Good
 		s.Targets = slices.Delete(s.Targets, i, i+1)

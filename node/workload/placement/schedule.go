@@ -253,8 +253,12 @@ func (s *service) slot(name string) *slot {
 	return s.slots[name]
 }
 
-// id returns the ID of the slot's instance with the given spec hash.
+// id returns the ID of the slot's instance with the given spec hash. It differs from the IDs of a removed app of the same
+// name, or a node would adopt that app's container and skip a job that it has completed.
 func (s *slot) id(hash string) string {
+	if first := s.service.app.Record.FirstRevision; first > 0 {
+		hash += "/" + strconv.Itoa(first)
+	}
 	return workload.InstanceID(s.service.app.Record.Name, s.service.name, s.name, hash)
 }
 

@@ -116,6 +116,7 @@ func (s *service) recognize(it *item) {
 func (s *service) instance(sl *slot, def *workload.Service, of workload.App) workload.Instance {
 	i := of.Instance(*def)
 	i.App, i.Service, i.Slot, i.ID = s.app.Record.Name, s.name, sl.name, sl.id(s.hash)
+	i.FirstRevision = s.app.Record.FirstRevision
 	if def == s.good {
 		i.ID = sl.id(s.goodHash)
 	}

@@ -8,8 +8,9 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// tidy removes surplus instances: duplicates within a slot, and instances whose replacement is good.
+// tidy removes surplus instances: those of a removed app, duplicates within a slot, and instances whose replacement is good.
 func (p *planner) tidy(a *app) {
+	p.dropRemoved(a)
 	if a.Record.Stopped {
 		return
 	}
@@ -21,6 +22,22 @@ func (p *planner) tidy(a *app) {
 			p.tidyDisplaced(sl)
 			if len(sl.items) > 1 {
 				p.tidySlot(sl)
+			}
+		}
+	}
+}
+
+// dropRemoved removes the instances that a removed app of the same name has left in the plans.
+func (p *planner) dropRemoved(a *app) {
+	if a.Record.FirstRevision == 0 {
+		return
+	}
+	for _, s := range a.services {
+		for _, sl := range slices.Concat(s.wanted, s.extra) {
+			for _, it := range slices.Clone(sl.items) {
+				if it.Revision < a.Record.FirstRevision {
+					p.release(it, "the app was removed")
+				}
 			}
 		}
 	}
