@@ -90,9 +90,6 @@ func Reported[T any](h *Host, node, name string) (T, bool) {
 // The revisions must not be modified.
 func (h *Host) Apps() []workload.App { return h.master.Apps().Standing() }
 
-// Manager returns the store of apps, which checks no permissions and writes no audit entries.
-func (h *Host) Manager() *apps.Manager { return h.master.Apps() }
-
 // Rollout returns an app's record and rollout, or false if there is no such app.
 func (h *Host) Rollout(app string) (workload.AppRecord, workload.Rollout, bool) {
 	return h.master.Apps().Rollout(app)

@@ -95,7 +95,7 @@ func (l *leader) evaluate(ctx context.Context) {
 	if err != nil { // another version accepted these rules
 		l.h.Logger.Error("cannot evaluate an alert rule", "error", err)
 	}
-	for apps := l.h.Manager(); ; {
+	for apps := l.h.Status(); ; {
 		standing := slices.DeleteFunc(l.h.Cluster.Alerts(), func(a workload.Alert) bool { return !strings.HasPrefix(a.Kind, alerting.RuleKind) })
 		if len(standing)+len(l.c.Rules) == 0 {
 			return

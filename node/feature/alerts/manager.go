@@ -89,7 +89,7 @@ func (m *manager) current() alerting.Config {
 
 // secret returns a secret without the byte order mark and white space that an editor or echo may add.
 func (m *manager) secret(name string) (string, bool) {
-	f, err := m.h.Manager().File(workload.KindSecret, name)
+	f, err := m.h.File(workload.KindSecret, name)
 	return strings.TrimSpace(strings.TrimPrefix(string(f.Content), "\ufeff")), err == nil
 }
 
@@ -159,7 +159,7 @@ func (m *manager) situation(alerts []workload.Alert) alerting.Situation {
 		s.Nodes[n.ID] = n
 	}
 	if slices.ContainsFunc(alerts, func(a workload.Alert) bool { return a.App != "" }) {
-		for _, a := range m.h.Manager().Apps() {
+		for _, a := range m.h.Status().Apps() {
 			s.Apps[a.Name] = a
 		}
 	}

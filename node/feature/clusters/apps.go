@@ -253,7 +253,7 @@ func (m *manager) apply(ctx context.Context, a workload.ClusterApp) error {
 // that was stopped or deployed locally.
 func (m *manager) deploy(ctx context.Context, parent string, a workload.ClusterApp) error {
 	p := auth.Parent(a.By)
-	record, now, err := m.h.Manager().App(a.App.Name)
+	record, now, err := m.h.Revisions().App(a.App.Name)
 	switch {
 	case err == nil && now.Parent != parent:
 		return api.Conflictf("this cluster already has its own app named %s", a.App.Name)

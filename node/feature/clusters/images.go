@@ -24,7 +24,7 @@ var errSuperseded = errors.New("the app has changed")
 func (m *manager) pinImages(app workload.App) (workload.App, error) {
 	return mapImages(app, func(image string) (string, error) {
 		ref, err := workload.ParseImageRef(image)
-		i, known := m.h.Manager().FindImage(ref.Tagged())
+		i, known := m.h.Images().FindImage(ref.Tagged())
 		if err != nil || ref.Digest != "" || !known || i.Registry != "" {
 			return image, nil
 		}
@@ -70,7 +70,7 @@ func childName(pinned string) string {
 
 // sendImages copies an app's pushed images to a child through its push routes, and returns the app with their names there.
 func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a workload.ClusterApp) (workload.App, error) {
-	app, all := a.App, m.h.Manager().Images()
+	app, all := a.App, m.h.Images().Images()
 	return mapImages(app, func(image string) (string, error) {
 		at := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && strings.HasSuffix(image, "@"+i.Digest) })
 		if at < 0 {

@@ -311,8 +311,8 @@ func (m *manager) status() workload.ClusterSummary {
 			s.Version = n.Version
 		}
 	}
-	for _, a := range m.h.Manager().Apps() {
-		_, wanted, err := m.h.Manager().App(a.Name)
+	for _, a := range m.h.Status().Apps() {
+		_, wanted, err := m.h.Revisions().App(a.Name)
 		s.Apps = append(s.Apps, workload.AppSummary{
 			Name: a.Name, State: a.State, Down: a.Down, Failing: a.Failing, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks,
 			Own: err == nil && wanted.Parent != p.Value.ID,

@@ -37,7 +37,7 @@ func Serve(h *feature.Host) {
 		if err != nil || h.Uploads == nil {
 			return out, err
 		}
-		own, err := h.Manager().Original(ctx, q.App)
+		own, err := h.Revisions().Original(ctx, q.App)
 		if own == "" {
 			return out, err
 		}
@@ -55,7 +55,7 @@ func Serve(h *feature.Host) {
 
 // align runs [compose.Original.Align] in the parser process, which will also read the edited file.
 func align(ctx context.Context, h *feature.Host, p auth.Principal, config api.AppConfig, text string) (string, error) {
-	revisions := h.Manager().Revisions(config.App)
+	revisions := h.Revisions().Revisions(config.App)
 	original := &compose.Original{Text: text, Configs: map[string]string{}}
 	for _, r := range revisions {
 		if r.Revision != config.Revision {
@@ -63,7 +63,7 @@ func align(ctx context.Context, h *feature.Host, p auth.Principal, config api.Ap
 		}
 		for _, s := range r.Services {
 			for _, use := range s.Spec.Configs {
-				if f, err := h.Manager().File(workload.KindConfig, use.Name); err == nil {
+				if f, err := h.File(workload.KindConfig, use.Name); err == nil {
 					original.Configs[compose.ConfigID(cmp.Or(f.Of, f.Name), f.Content)] = f.Name
 				}
 			}

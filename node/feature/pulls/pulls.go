@@ -32,7 +32,7 @@ var List = op.Op[string, []Pull]{
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	op.Handle(h.Router, List, func(ctx context.Context, _ auth.Principal, app string) ([]Pull, error) {
-		instances, list := h.Manager().Placed(app), []Pull{}
+		instances, list := h.Status().Placed(app), []Pull{}
 		nodes := slices.DeleteFunc(h.Cluster.Nodes(), func(n topology.Node) bool {
 			return !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Node == n.ID && i.State == workload.StatePulling })
 		})

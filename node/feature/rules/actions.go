@@ -16,7 +16,7 @@ func (s *server) restart(ctx context.Context, c action.Call) (string, error) {
 	for _, r := range c.Rules {
 		services = append(services, r.Service)
 	}
-	return "restarting " + strings.Join(services, ", "), s.Manager().Restart(ctx, c.App.Name, c.Change(""), services...)
+	return "restarting " + strings.Join(services, ", "), s.Deployer().Restart(ctx, c.App.Name, c.Change(""), services...)
 }
 
 // scale adds or removes one replica. It is called with one rule at a time.
@@ -31,7 +31,7 @@ func (s *server) scale(ctx context.Context, c action.Call) (string, error) {
 	if r.Do == workload.DoGrow && to > r.To || r.Do == workload.DoShrink && to < r.To {
 		return "", nil
 	}
-	return fmt.Sprintf("scaled from %d to %d replicas", from, to), s.Manager().SetReplicas(ctx, c.App.Name, c.Change(""), r.Service, to)
+	return fmt.Sprintf("scaled from %d to %d replicas", from, to), s.Deployer().SetReplicas(ctx, c.App.Name, c.Change(""), r.Service, to)
 }
 
 func scales(r workload.Rule) bool { return r.Do == workload.DoGrow || r.Do == workload.DoShrink }

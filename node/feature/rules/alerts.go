@@ -23,7 +23,7 @@ func (s *server) alerts() (out []workload.Alert) {
 		}
 		out = append(out, failed(Ref{f.App, f.Service, f.Name}, f.Node, why))
 	}
-	for _, state := range s.Manager().States() {
+	for _, state := range s.Status().States() {
 		s.eachLevel(state.App, workload.DoAlert, func(ref Ref, r workload.Rule, on bool) {
 			if on {
 				out = append(out, alert(ref, "AppRule", cmp.Or(r.Severity, workload.SeverityWarning), ref.String()+": "+cmp.Or(r.Message, r.When)))

@@ -162,7 +162,7 @@ func (e *entry) autoscales() bool {
 
 // facts returns a function that gives the facts of a rule, from one view of the cluster. The caller must hold l.mu.
 func (l *leader) facts() func(*entry) rule.Facts {
-	overview := sync.OnceValues(l.Manager().Overview)
+	overview := sync.OnceValues(l.Status().Overview)
 	return func(e *entry) (f rule.Facts) {
 		service := e.app.App.WithReplicas(e.app.Record.Replicas).Service(e.ref.Service)
 		if service == nil || e.rule.When == "" {

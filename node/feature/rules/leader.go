@@ -121,7 +121,7 @@ func (l *leader) load() {
 		l.entries[ref] = e
 		l.define(e, app, source)
 	}
-	for _, app := range l.Manager().States() {
+	for _, app := range l.Status().States() {
 		for _, service := range app.App.Services {
 			for _, r := range append(autoscaleRules(service.Autoscale), service.Rules...) {
 				if !r.Do.OnNode() {
@@ -132,7 +132,7 @@ func (l *leader) load() {
 	}
 	for _, list := range l.table.Builtins {
 		for _, b := range list() {
-			app, _ := l.Manager().State(b.App)
+			app, _ := l.Status().State(b.App)
 			add(app, "", b)
 		}
 	}
@@ -285,7 +285,7 @@ func (l *leader) save(ctx context.Context) error {
 // settled reports whether an app is removed or has finished its rollout. Until then a rollback may restore its rules and
 // signals.
 func (s *server) settled(app string) bool {
-	state, ok := s.Manager().State(app)
+	state, ok := s.Status().State(app)
 	return ok && !state.RollingOut() || !s.exists(app)
 }
 

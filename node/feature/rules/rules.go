@@ -126,7 +126,7 @@ func (s *server) wake() { wake.Up(s.changed) }
 
 func (s *server) withinLimit(app workload.App) error {
 	total := app.RuleCount()
-	for _, other := range s.Manager().States() {
+	for _, other := range s.Status().States() {
 		if other.App.Name != app.Name {
 			total += other.App.RuleCount()
 		}
@@ -154,7 +154,7 @@ func (s *server) statuses(ctx context.Context, matches func(app string) bool) ([
 	if err != nil {
 		return nil, err
 	}
-	states := s.Manager().States()
+	states := s.Status().States()
 	onNodes := make([][]workload.RuleStatus, len(states))
 	var asking sync.WaitGroup
 	for i, state := range states {
@@ -226,7 +226,7 @@ func (s *server) mayTrigger(p auth.Principal, app workload.App, selected func(se
 }
 
 func (s *server) run(ctx context.Context, p auth.Principal, ref Ref) (workload.RuleRun, error) {
-	state, _ := s.Manager().State(ref.App)
+	state, _ := s.Status().State(ref.App)
 	named := func(service string, r workload.Rule) bool { return service == ref.Service && r.Name == ref.Name }
 	if err := s.mayTrigger(p, state.App, named); err != nil {
 		return workload.RuleRun{}, err

@@ -63,7 +63,7 @@ type storedSignal struct {
 
 // storedValues returns the signals of an app that come from the API or from set rules.
 func (s *server) storedValues(name string) map[string]any {
-	state, _ := s.Manager().State(name)
+	state, _ := s.Status().State(name)
 	values := map[string]any{}
 	for key, def := range state.App.Signals {
 		if sourceOf(state.App, key) == "api" || sourceOf(state.App, key) == "rule" {
@@ -127,7 +127,7 @@ func (l *leader) subscribe() {
 }
 
 func (s *server) secret(_ context.Context, name string) ([]byte, error) {
-	f, err := s.Manager().File(workload.KindSecret, name)
+	f, err := s.File(workload.KindSecret, name)
 	return f.Content, err
 }
 
@@ -135,7 +135,7 @@ func (s *server) secret(_ context.Context, name string) ([]byte, error) {
 func (l *leader) pruneSignals(ctx context.Context) error {
 	for _, row := range l.signals.All() {
 		app, name, _ := strings.Cut(row.Key, "/")
-		if state, _ := l.Manager().State(app); state.App.Signals[name].Default == nil && l.settled(app) {
+		if state, _ := l.Status().State(app); state.App.Signals[name].Default == nil && l.settled(app) {
 			if err := l.writer.Commit(ctx, l.signals.Delete(row.Key, row.Revision)); err != nil {
 				return err
 			}
@@ -146,7 +146,7 @@ func (l *leader) pruneSignals(ctx context.Context) error {
 
 // appOf returns the revision that an app runs, or an error for the user.
 func (s *server) appOf(name string) (workload.App, error) {
-	if state, ok := s.Manager().State(name); ok {
+	if state, ok := s.Status().State(name); ok {
 		return state.App, nil
 	}
 	return s.Cluster.App(name)

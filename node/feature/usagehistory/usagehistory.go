@@ -137,7 +137,7 @@ func (s *sampler) run(ctx context.Context) error {
 
 func (s *sampler) sample(ctx context.Context) {
 	var keys []string
-	for _, a := range s.Manager().Apps() {
+	for _, a := range s.Status().Apps() {
 		for _, v := range a.Services {
 			keys = append(keys, a.Name+"/"+v.Name)
 		}

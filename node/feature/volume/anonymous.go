@@ -116,7 +116,7 @@ func (s *server) restoreAnonymous(ctx context.Context, p auth.Principal, v anony
 
 // heir returns the instance that gets an old copy: the one in the same slot, or else the service's only one.
 func (s *server) heir(v anonymous.Volume) (workload.InstanceStatus, error) {
-	all := slices.DeleteFunc(s.Manager().Placed(v.App), func(i workload.InstanceStatus) bool {
+	all := slices.DeleteFunc(s.Status().Placed(v.App), func(i workload.InstanceStatus) bool {
 		planned := func(o workload.Instance) bool { return o.ID == i.ID }
 		return i.Service != v.Service || i.State == workload.StateLost || !slices.ContainsFunc(s.PlanOf(i.Node).Instances, planned)
 	})

@@ -146,7 +146,7 @@ func (s *server) namesakes(p auth.Principal, name string) map[string][]string {
 			all[app] = slices.Compact(slices.Sorted(slices.Values(append(all[app], services...))))
 		}
 	}
-	for _, kept := range s.Manager().Paths() {
+	for _, kept := range s.Status().Paths() {
 		for _, k := range kept.Paths {
 			add(k.App, k.Path, k.Service)
 		}

@@ -137,7 +137,7 @@ func (s *server) copies() []VolumeCopy {
 	for _, l := range s.places.Locations() {
 		unmounted(l.Key, l.Path)
 	}
-	for _, kept := range s.Manager().Paths() {
+	for _, kept := range s.Status().Paths() {
 		for _, k := range kept.Paths {
 			unmounted(k.Key(), k.Path)
 		}
@@ -182,7 +182,7 @@ func (s *server) bindCopies(v place.Volume) (list []VolumeCopy) {
 		if n.Lost() {
 			c.AsOf = new(n.LostAt())
 		}
-		for _, i := range s.Manager().Placed(v.App) {
+		for _, i := range s.Status().Placed(v.App) {
 			if i.Node == id && slices.Contains(v.Services, i.Service) {
 				c.UsedBy = append(c.UsedBy, i.ID)
 			}
@@ -222,7 +222,7 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 // Services of the volumes in own do not count.
 func (s *server) sharedPath(node string, p transfer.Place, own ...place.Volume) error {
 	for _, app := range s.Apps() {
-		for _, i := range s.Manager().Placed(app.Name) {
+		for _, i := range s.Status().Placed(app.Name) {
 			if i.Node != node || slices.ContainsFunc(own, func(v place.Volume) bool { return v.App == i.App && slices.Contains(v.Services, i.Service) }) {
 				continue
 			}

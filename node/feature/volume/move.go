@@ -333,7 +333,7 @@ func (m *move) undo(ctx context.Context) {
 // leavesReader returns an error if a service of v's app would stay behind, and read the old copy through a parent directory.
 func (m *move) leavesReader(v place.Volume) error {
 	app, err := m.Cluster.App(v.App)
-	for _, i := range m.Manager().Placed(v.App) {
+	for _, i := range m.Status().Placed(v.App) {
 		s := app.Service(i.Service)
 		moves := func(o place.Volume) bool { return o.App == i.App && slices.Contains(o.Services, i.Service) }
 		if i.Node != m.from.ID || s == nil || s.Placement.Floating || s.Mode == workload.ModeGlobal || slices.ContainsFunc(m.volumes, moves) {

@@ -105,7 +105,7 @@ func (s *server) protectedCopies() (list []VolumeCopy) {
 				c.AsOf = new(n.LostAt())
 			}
 			mounted, _ := s.places.Find(c.Ref()) // zero if no service mounts it
-			for _, i := range s.Manager().Placed(r.App) {
+			for _, i := range s.Status().Placed(r.App) {
 				if i.Node == r.Writer && slices.Contains(mounted.Services, i.Service) {
 					c.UsedBy = append(c.UsedBy, i.ID)
 				}

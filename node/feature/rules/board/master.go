@@ -103,7 +103,7 @@ func partsByNode(
 		do      workload.RuleAction
 	}
 	all, nodes := map[string]map[string]part{}, h.Cluster.Nodes()
-	for _, state := range h.Manager().States() {
+	for _, state := range h.Status().States() {
 		app, on := state.App, map[action][]string{}
 		var involved []string
 		for _, s := range app.Services {
@@ -186,7 +186,7 @@ func Failures(h *feature.Host) (all []Failure) {
 	for _, n := range h.Cluster.Nodes() {
 		failures, _ := feature.Reported[[]Failure](h, n.ID, partName)
 		for _, f := range failures {
-			state, _ := h.Manager().State(f.App)
+			state, _ := h.Status().State(f.App)
 			s := state.App.Service(f.Service)
 			if s != nil && !state.Record.Stops(s.Name) && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return r.Name == f.Name }) {
 				f.Node = n.ID

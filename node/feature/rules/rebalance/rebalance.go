@@ -47,15 +47,15 @@ func (h hosted) state() (setting, nodes string) {
 			nodes += fmt.Sprintln(n.ID, n.StatusSince.UnixNano())
 		}
 	}
-	return h.Manager().RebalanceSetting(), nodes
+	return h.Planner().RebalanceSetting(), nodes
 }
 
 func (h hosted) unbalanced(all bool) (services, rollingOut []string, err error) {
-	return h.Manager().Unbalanced(all)
+	return h.Planner().Unbalanced(all)
 }
 
 func (h hosted) restart(ctx context.Context, c action.Call, app, service string) error {
-	return h.Manager().Restart(ctx, app, c.Change(""), service)
+	return h.Deployer().Restart(ctx, app, c.Change(""), service)
 }
 
 // rebalancer makes one pass over the services after each change of the nodes or of the setting.

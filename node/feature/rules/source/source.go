@@ -96,7 +96,7 @@ func serve(h *feature.Host, t *action.Table, transport http.RoundTripper) {
 }
 
 func (s *syncer) rules() (out []action.Builtin) {
-	for _, app := range s.h.Manager().States() {
+	for _, app := range s.h.Status().States() {
 		if from := app.Record.Source; from != nil {
 			out = append(out, action.Builtin{
 				App: app.Record.Name, Rule: workload.Rule{Name: string(doSync), Do: doSync, Every: from.Every},
@@ -158,8 +158,8 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 	if _, err := s.h.Cluster.Deployable(ctx, committer(r.App, from), app); err != nil { // such as for an external secret
 		notes = append(notes, "this deploy uses your rights, which later commits do not have: "+api.Classify(err).Message)
 	}
-	app, adapted := s.h.Manager().Adapt(app)
-	if app, d.Changed, err = s.h.Manager().PutApp(ctx, app, apps.Change{By: p.String(), Reason: c.reason, Source: &from}); err != nil {
+	app, adapted := s.h.Planner().Adapt(app)
+	if app, d.Changed, err = s.h.Deployer().PutApp(ctx, app, apps.Change{By: p.String(), Reason: c.reason, Source: &from}); err != nil {
 		return d, err
 	}
 	d = s.h.Cluster.Deployment(app, d.Changed)
@@ -202,10 +202,10 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 	app, err := s.prepare(ctx, committer(name, from), c, "")
 	var notes []string
 	if err == nil {
-		app, notes = s.h.Manager().Adapt(app)
+		app, notes = s.h.Planner().Adapt(app)
 		change := call.Change(c.reason)
 		change.From, change.Source = &from, &next
-		app, _, err = s.h.Manager().PutApp(ctx, app, change)
+		app, _, err = s.h.Deployer().PutApp(ctx, app, change)
 	}
 	if err != nil {
 		return "", c.failed(err)
@@ -235,7 +235,7 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 	if s.h.Uploads == nil {
 		return nil, api.Unavailablef("this master cannot parse Compose files")
 	}
-	secret, err := s.h.Manager().File(workload.KindSecret, from.Secret)
+	secret, err := s.h.File(workload.KindSecret, from.Secret)
 	if err != nil && from.Secret != "" {
 		return nil, api.Invalidf("secret %q not found", topology.Shorten(from.Secret)).WithHint("run `piccolo secret create` first")
 	}
@@ -256,11 +256,11 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 		c.reason = "commit " + a.commit[:12]
 	}
 	home := func(app, service string) (compose.Home, error) {
-		return deploy.Home(s.h.Manager().Revisions(app), service, "", s.h.Cluster.Node)
+		return deploy.Home(s.h.Revisions().Revisions(app), service, "", s.h.Cluster.Node)
 	}
 	past := func(app string) (compose.Past, error) {
 		paths, err := deploy.ListPaths.Run(ctx, s.h.Router, committer(app, from), app)
-		return deploy.Past(s.h.Manager().Revisions(app), paths), err
+		return deploy.Past(s.h.Revisions().Revisions(app), paths), err
 	}
 	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), deploy.Request{Name: name, Past: past}, home)
 	if err = cmp.Or(err, a.checkMounts(c.App), checkLFS(c.Files), c.check(name, from)); err != nil {
@@ -344,13 +344,13 @@ func (s *syncer) try(ctx context.Context, p auth.Principal, c *commit) error {
 	if app, err = s.h.Cluster.Deployable(ctx, p, app); err != nil {
 		return err
 	}
-	app, _ = s.h.Manager().Adapt(app) // returns a copy
+	app, _ = s.h.Planner().Adapt(app) // returns a copy
 	for _, service := range app.Services {
 		if service.Web != nil && slices.Contains(changes, string(workload.KindSecret)+" "+service.Web.Secret) {
 			service.Web.Secret = "" // the stored certificate need not fit the new host
 		}
 	}
-	_, missing, err := s.h.Manager().TryApp(app, changes)
+	_, missing, err := s.h.Planner().TryApp(app, changes)
 	if err == nil && len(missing) > 0 {
 		return api.Invalidf("%s", workload.NotThere(app.Name, missing))
 	}

@@ -24,15 +24,14 @@ var Pull = op.Op[string, api.Deployment]{
 }
 
 func (u *updater) pull(ctx context.Context, p auth.Principal, name string) (d api.Deployment, err error) {
-	m := u.h.Manager()
 	if _, err := u.h.Cluster.App(name); err != nil {
 		return d, err
 	}
 	if err := u.h.Cluster.MayReach(p, name); err != nil {
 		return d, err
 	}
-	app, err := m.Running(name)
-	file, fileErr := m.Original(ctx, name)
+	app, err := u.h.Revisions().Running(name)
+	file, fileErr := u.h.Revisions().Original(ctx, name)
 	if err = cmp.Or(err, fileErr); err != nil {
 		return d, err
 	}
@@ -40,7 +39,7 @@ func (u *updater) pull(ctx context.Context, p auth.Principal, name string) (d ap
 	for i := range app.Services {
 		s := &app.Services[i]
 		ref, ok := u.followed(*s)
-		old, pinned := m.Image(ref)
+		old, pinned := u.h.Images().Image(ref)
 		if !ok || ref.Digest != "" && (!pinned || strings.Contains(file, ref.Digest)) { // the user chose the digest
 			continue
 		}
@@ -50,10 +49,10 @@ func (u *updater) pull(ctx context.Context, p auth.Principal, name string) (d ap
 				return d, api.Unavailablef("cannot check %s for a new image: %w", ref.Tagged(), err).WithHint("nothing was changed; try again later")
 			}
 		}
-		if pinned && m.SameImage(old, image) {
+		if pinned && u.h.Images().SameImage(old, image) {
 			continue
 		}
-		if err := m.Repin(s, image); err != nil {
+		if err := u.h.Images().Repin(s, image); err != nil {
 			return d, err
 		}
 		image.By = p.String()
@@ -65,7 +64,7 @@ func (u *updater) pull(ctx context.Context, p auth.Principal, name string) (d ap
 		return d, nil
 	}
 	change := apps.Change{By: p.String(), Reason: "update " + strings.Join(changes, ", "), Code: workload.ReasonImageUpdate, Tags: slices.Collect(maps.Values(tags))}
-	next, changed, err := m.ReviseApp(ctx, name, change, func(current *workload.App) error {
+	next, changed, err := u.h.Deployer().ReviseApp(ctx, name, change, func(current *workload.App) error {
 		if current.Revision != app.Revision {
 			return api.Conflictf("app %s was changed in the meantime", name).WithHint("try again")
 		}

@@ -40,8 +40,8 @@ func keyOf(tag string) string { return workload.ImageID(tag, "") }
 // another digest, which may be newer.
 func (u *updater) latest(tag string) (sighting, bool) {
 	row, ok := u.seen.Get(keyOf(tag))
-	pinned, _ := u.h.Manager().FindImage(tag)
-	return row.Value, ok && (u.h.Manager().SameImage(pinned, row.Value.Image) || !pinned.PushedAt.After(row.Value.Since))
+	pinned, _ := u.h.Images().FindImage(tag)
+	return row.Value, ok && (u.h.Images().SameImage(pinned, row.Value.Image) || !pinned.PushedAt.After(row.Value.Since))
 }
 
 // ask refreshes the sighting of a tag, unless the last request was too recent. It downloads the manifest and writes to
@@ -55,7 +55,7 @@ func (u *updater) ask(ctx context.Context, w records.Writer, ref workload.ImageR
 	row, stored := u.seen.Get(keyOf(tag))
 	known := row.Value.Image
 	if !stored {
-		known, _ = u.h.Manager().FindImage(tag)
+		known, _ = u.h.Images().FindImage(tag)
 	}
 	ref.Digest = known.Digest
 	image, err := u.resolve(ctx, ref)
@@ -71,7 +71,7 @@ func (u *updater) ask(ctx context.Context, w records.Writer, ref workload.ImageR
 	}
 	if have, ok := u.latest(tag); err == nil && (!ok || have.Image.Digest != image.Digest) {
 		seen := sighting{Image: image, Since: u.h.Now().UTC()}
-		if u.h.Manager().SameImage(have.Image, image) {
+		if u.h.Images().SameImage(have.Image, image) {
 			if seen.Rejected = have.Rejected; ok {
 				seen.Since = have.Since
 			}

@@ -35,7 +35,7 @@ func Serve(h *feature.Host, t *action.Table) { serve(h, t) }
 func serve(h *feature.Host, t *action.Table) *updater {
 	u := &updater{h: h, asked: map[string]request{}}
 	u.resolve = func(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
-		return h.Manager().Resolve(ctx, r)
+		return h.Images().Resolve(ctx, r)
 	}
 	u.seen = feature.Open[sighting](h, records.Kind{Prefix: "sightings", Tag: "sighting", Noun: "followed image", Format: 2})
 	t.Do[workload.DoUpdate], t.Do[workload.DoCheck] = u.act, u.act
@@ -48,7 +48,7 @@ func serve(h *feature.Host, t *action.Table) *updater {
 // followed returns a service's image, and false if it does not come from a registry.
 func (u *updater) followed(s workload.Service) (workload.ImageRef, bool) {
 	ref, err := workload.ParseImageRef(s.Spec.Image)
-	pinned, known := u.h.Manager().FindImage(ref.Tagged())
+	pinned, known := u.h.Images().FindImage(ref.Tagged())
 	local := s.Spec.PullPolicy == workload.PullNever || strings.HasPrefix(s.Spec.Image, "localhost/") || known && pinned.Registry == ""
 	return ref, err == nil && ref.Tag != "" && !local
 }
@@ -109,11 +109,11 @@ func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 
 // adopt creates one revision in which services have the wanted images. It moves those that no node can run to failed.
 func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]workload.Image, failed action.Failures) (string, error) {
-	m, next := u.h.Manager(), c.App.Clone()
+	next := c.App.Clone()
 	var changes []string
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		service := *next.Service(name)
-		if err := m.Repin(&service, wanted[name]); err != nil {
+		if err := u.h.Images().Repin(&service, wanted[name]); err != nil {
 			failed[name] = err
 			delete(wanted, name)
 			continue
@@ -135,8 +135,8 @@ func (u *updater) adopt(ctx context.Context, c action.Call, wanted map[string]wo
 	reason := "update " + strings.Join(changes, ", ")
 	change := c.Change(reason)
 	change.Code, change.Tags = workload.ReasonImageUpdate, slices.Collect(maps.Values(tags))
-	next, _, err := m.ReviseApp(ctx, c.App.Name, change, func(app *workload.App) error {
-		if record, _, _ := m.Rollout(app.Name); app.Revision != c.App.Revision || record.Stopped {
+	next, _, err := u.h.Deployer().ReviseApp(ctx, c.App.Name, change, func(app *workload.App) error {
+		if record, _, _ := u.h.Rollout(app.Name); app.Revision != c.App.Revision || record.Stopped {
 			return action.Later("the app has just changed")
 		}
 		*app = next
@@ -153,7 +153,7 @@ func (u *updater) mayUpdate(name string, manual bool) error {
 	if u.h.Upgrading() {
 		return action.Later("the cluster is being upgraded")
 	}
-	for _, s := range u.h.Manager().States() {
+	for _, s := range u.h.Status().States() {
 		switch own := s.Record.Name == name; {
 		case own && s.RollingOut():
 			return action.Later("the app is being rolled out")
@@ -172,7 +172,7 @@ func announces(r workload.Rule) bool {
 }
 
 func (u *updater) alerts() (out []workload.Alert) {
-	for _, state := range u.h.Manager().States() {
+	for _, state := range u.h.Status().States() {
 		app, hint := state.App, "run `piccolo deploy --pull always`"
 		if state.Record.Source != nil {
 			hint = "repeat the app's `piccolo deploy --from` command with `--pull always`"
@@ -238,18 +238,17 @@ func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Durati
 // revert points the tags of a rolled-back update at the images of good again. Otherwise the next deploy of any app with
 // such a tag would get the image that failed. It skips tags whose new image is in use or was deployed again since.
 func (u *updater) revert(ctx context.Context, term store.Term, good workload.App, used map[string]bool) error {
-	m := u.h.Manager()
-	_, failed, err := m.App(good.Name)
+	_, failed, err := u.h.Revisions().App(good.Name)
 	if err != nil || failed.Revision == good.Revision || !failed.IsImageUpdate() {
 		return nil
 	}
 	for _, s := range good.Services {
 		ref, _ := workload.ParseImageRef(s.Spec.Image)
-		pinned, _ := m.FindImage(ref.Tagged())
+		pinned, _ := u.h.Images().FindImage(ref.Tagged())
 		bad, tried := pinned.Ref+"@"+pinned.Digest, failed.Service(s.Name)
-		old, known := m.Image(ref)
+		old, known := u.h.Images().Image(ref)
 		if known && tried != nil && tried.Spec.Image == bad && !used[bad] && !pinned.PushedAt.After(failed.CreatedAt) {
-			if err := m.PutImageInTerm(ctx, term, old); err != nil {
+			if err := u.h.Images().PutImageInTerm(ctx, term, old); err != nil {
 				return err
 			}
 		}

@@ -25,21 +25,20 @@ func (v verdict) retryAt() time.Time { return v.tried.Add(askEvery << v.misses /
 
 // judge returns the verdict for a service of the app's standing revision.
 func (u *updater) judge(app workload.App, service string, seen sighting) verdict {
-	m := u.h.Manager()
 	has := func(s *workload.Service) bool {
 		if s == nil {
 			return false
 		}
 		ref, _ := workload.ParseImageRef(s.Spec.Image)
-		image, _ := m.Image(ref)
+		image, _ := u.h.Images().Image(ref)
 		image.Digest = ref.Digest // also if it has no record
-		return m.SameImage(image, seen.Image)
+		return u.h.Images().SameImage(image, seen.Image)
 	}
 	if has(app.Service(service)) {
 		return verdict{current: true}
 	}
-	_, rollout, _ := m.Rollout(app.Name)
-	v := judgeHistory(m.Revisions(app.Name), rollout.Failures, service, has)
+	_, rollout, _ := u.h.Rollout(app.Name)
+	v := judgeHistory(u.h.Revisions().Revisions(app.Name), rollout.Failures, service, has)
 	if v.tried.IsZero() {
 		v.rejected = slices.Contains(seen.Rejected, app.Name+"/"+service)
 	}

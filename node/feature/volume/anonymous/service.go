@@ -143,7 +143,7 @@ func (s *Service) alerts() (list []workload.Alert) {
 		if len(app.Protections) == 0 {
 			continue
 		}
-		for _, i := range s.h.Manager().Placed(app.Name) {
+		for _, i := range s.h.Status().Placed(app.Name) {
 			for _, target := range i.Anonymous {
 				id := app.Name + "/" + i.Service + ":" + target
 				if !app.ProtectsPath(i.Service, target) || slices.ContainsFunc(list, func(a workload.Alert) bool { return a.ID == id }) {

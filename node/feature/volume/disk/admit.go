@@ -242,7 +242,7 @@ func (s *Service) survey(ctx context.Context, g group) (origin string, bytes int
 // enclosing returns the ID of a node on which one of the group's services has an anonymous volume that belongs on the
 // disk, or "". Only the writer can copy it there.
 func (s *Service) enclosing(g group) string {
-	for _, i := range s.h.Manager().Placed(g.app.Name) {
+	for _, i := range s.h.Status().Placed(g.app.Name) {
 		belongs := func(target string) bool { return g.app.ProtectsPath(i.Service, target) }
 		if i.State != workload.StateLost && slices.Contains(g.services, i.Service) && slices.ContainsFunc(i.Anonymous, belongs) {
 			return i.Node

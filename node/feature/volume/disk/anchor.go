@@ -18,11 +18,11 @@ func (g group) needs(k workload.KeptPath) bool {
 
 // tether returns a plain host path that keeps one of a disk's services on the writer's node, or the zero value.
 func (s *Service) tether(r Record) workload.KeptPath {
-	paths := s.h.Manager().Paths()[r.Writer].Paths
+	paths := s.h.Status().Paths()[r.Writer].Paths
 	if !slices.ContainsFunc(paths, func(k workload.KeptPath) bool { return k.App == r.App }) {
 		return workload.KeptPath{}
 	}
-	_, app, _ := s.h.Manager().App(r.App) // a removed app has no groups
+	_, app, _ := s.h.Revisions().App(r.App) // a removed app has no groups
 	for _, g := range groups(app, []Record{r}) {
 		if i := slices.IndexFunc(paths, g.needs); i >= 0 && g.has(r) {
 			return paths[i]
@@ -34,7 +34,7 @@ func (s *Service) tether(r Record) workload.KeptPath {
 // anchor returns the Ready node that a disk must return to, or "". A service that also writes to a plain host path cannot
 // follow its disk, so it is down until then.
 func (s *Service) anchor(g group, r Record) string {
-	paths := s.h.Manager().Paths()
+	paths := s.h.Status().Paths()
 	if slices.ContainsFunc(paths[r.Writer].Paths, g.needs) {
 		return ""
 	}

@@ -172,7 +172,7 @@ func (p *pass) group(g group) {
 			if ok, err := p.places.Prefetched(p.ctx, to, r.Keys(), g.app); !ok {
 				return err
 			}
-			if writer.Status == topology.StatusMaintenance && p.h.Manager().AwaitsJob(r.App) {
+			if writer.Status == topology.StatusMaintenance && p.h.Status().AwaitsJob(r.App) {
 				return nil // the report of the run's end starts another pass
 			}
 			return p.edit(r.ID, func(r *Record) { r.Target = to })
@@ -337,7 +337,7 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 
 // fromProject creates the plain data of a new project directory, which is then converted like any other.
 func (p *pass) fromProject(ctx context.Context, app workload.App, d workload.Data, node string) (transfer.Usage, error) {
-	secret, err := p.h.Manager().File(workload.KindSecret, app.FirstContents(d.Path))
+	secret, err := p.h.File(workload.KindSecret, app.FirstContents(d.Path))
 	if err == nil {
 		err = transfer.On(p.h, node).Fill(ctx, d.Path, bytes.NewReader(secret.Content), 0)
 	}

@@ -32,7 +32,7 @@ func (s *Service) AwaitReplaced(ctx context.Context, before workload.InstanceSta
 	s.Await(ctx, "restarting the service", func() bool {
 		app, _ := s.h.Cluster.App(before.App) // zero if it was removed
 		service := app.Service(before.Service)
-		return service == nil || !slices.ContainsFunc(s.h.Manager().Placed(before.App), func(i workload.InstanceStatus) bool {
+		return service == nil || !slices.ContainsFunc(s.h.Status().Placed(before.App), func(i workload.InstanceStatus) bool {
 			over := i.Halted || i.Completed || i.State == workload.StateLost || i.Failures > before.Failures+1
 			return i.ID == before.ID && i.Node == before.Node && !over && (i.Container == before.Container || !i.Good(*service))
 		})
@@ -113,7 +113,7 @@ func (s *Service) unready(v Volume) []workload.InstanceStatus {
 	if at < 0 || record.Stopped {
 		return nil
 	}
-	return slices.DeleteFunc(s.h.Manager().Instances(v.App), func(i workload.InstanceStatus) bool {
+	return slices.DeleteFunc(s.h.Status().Instances(v.App), func(i workload.InstanceStatus) bool {
 		service := apps[at].Service(i.Service)
 		return service == nil || !slices.Contains(v.Services, i.Service) || slices.Contains(record.StoppedServices, i.Service) || i.Good(*service)
 	})

@@ -227,13 +227,13 @@ func (s *Service) Nodes(d workload.Data) []string {
 		}
 	}
 	if len(have) == 0 { // a bind mount, or a volume that its first container has yet to create
-		for _, i := range s.h.Manager().Placed(d.App) {
+		for _, i := range s.h.Status().Placed(d.App) {
 			if slices.Contains(d.Services, i.Service) {
 				use = append(use, i.Node)
 			}
 		}
 	}
-	for node, kept := range s.h.Manager().Paths() {
+	for node, kept := range s.h.Status().Paths() {
 		if slices.ContainsFunc(kept.Paths, func(k workload.KeptPath) bool { return k.Key() == d.Key }) {
 			have = append(have, node)
 		}
@@ -298,7 +298,7 @@ func (s *Service) set(ctx context.Context, writes []records.Write, node, also st
 // Forget records that a node no longer has a copy. Remove the current copy last. The Location is deleted with the
 // last copy, or already with the last old copy of a named volume, which the nodes' reports then locate.
 func (s *Service) Forget(ctx context.Context, key, node string) error {
-	if err := s.h.Manager().ForgetPath(ctx, key, node); err != nil {
+	if err := s.h.Deployer().ForgetPath(ctx, key, node); err != nil {
 		return err
 	}
 	r, ok := s.locations.Get(recordKey(key))

@@ -131,7 +131,7 @@ func (s *Service) recall(ctx context.Context, w records.Writer) (again time.Dura
 
 // appOf returns the first app that uses the data with this key, or "".
 func (s *Service) appOf(key string) string {
-	for _, state := range s.h.Manager().States() {
+	for _, state := range s.h.Status().States() {
 		if slices.ContainsFunc(state.App.Data(), func(d workload.Data) bool { return d.Key == key }) {
 			return state.App.Name
 		}
