@@ -3,15 +3,10 @@ package master
 import (
 	"context"
 	"fmt"
-	"maps"
-	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
-	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -90,51 +85,8 @@ func (m *Master) Departed(id string) { m.monitor.Suspect(id, "goodbye") }
 // Rewired is called when gossip reports that the set of broken links has changed.
 func (m *Master) Rewired() { m.monitor.Rewired() }
 
-// Inquire queries a node attached to this master on behalf of another master.
-func (m *Master) Inquire(ctx context.Context, master string, q workload.Inquiry) (*workload.StatsAnswer, error) {
-	if err := m.requireMaster(ctx, master); err != nil {
-		return nil, fmt.Errorf("query node %s: %w", topology.Shorten(q.Node), err)
-	}
-	if q.Stats {
-		stats, err := m.ContainerStats(ctx, q.Node)
-		if err != nil {
-			return nil, err
-		}
-		return &workload.StatsAnswer{Stats: stats}, nil
-	}
-	if !m.sessions.Ping(ctx, q.Node) {
-		return nil, fmt.Errorf("query node %s: %w, or not responding", topology.Shorten(q.Node), sessions.ErrNotAttached)
-	}
-	return nil, nil
-}
-
-// ContainerStats requests the resource usage of a node's containers.
-func (m *Master) ContainerStats(ctx context.Context, id string) (map[string]workload.ContainerStats, error) {
-	return m.sessions.ContainerStats(ctx, id)
-}
-
 // statsTimeout limits StatsOf.
 const statsTimeout = 3 * time.Second
-
-// StatsOf queries the nodes concurrently for the resource usage of their containers. It omits the nodes that fail or do
-// not respond in time.
-func (m *Master) StatsOf(ctx context.Context, nodes []topology.Node) map[string]workload.ContainerStats {
-	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
-	defer cancel()
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	out := map[string]workload.ContainerStats{}
-	for _, n := range nodes {
-		all.Go(func() {
-			stats, _ := m.ContainerStats(ctx, n.ID)
-			mu.Lock()
-			defer mu.Unlock()
-			maps.Copy(out, stats)
-		})
-	}
-	all.Wait()
-	return out
-}
 
 const (
 	// reattachTimeout is how long a node may take to notice that its master is gone and to attach to another.
@@ -164,68 +116,4 @@ func (m *Master) awaitSession(ctx context.Context, id string) {
 			return
 		}
 	}
-}
-
-// OpenStream opens a stream to a node attached to any master. The stream lasts until it is closed or the node's session
-// ends.
-func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
-	m.awaitSession(ctx, node)
-	w, err := m.sessions.Open(ctx, node, r)
-	if err != nil {
-		return nil, fmt.Errorf("open a stream to node %s: %w", m.nodes.NameOf(node), err)
-	}
-	return w, nil
-}
-
-// RelayStream opens a stream to a node attached to this master on behalf of another master.
-func (m *Master) RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error) {
-	if err := m.requireMaster(ctx, master); err != nil {
-		return nil, fmt.Errorf("relay a stream to node %s: %w", topology.Shorten(node), err)
-	}
-	m.awaitSession(ctx, node) // the other master may not know yet that the session has ended
-	if m.sessions.Get(node) == nil {
-		return nil, fmt.Errorf("relay a stream to node %s: %w", topology.Shorten(node), sessions.ErrAway)
-	}
-	return m.OpenStream(ctx, node, r)
-}
-
-// AcceptStream passes a stream that a node has opened to the caller that requested it.
-func (m *Master) AcceptStream(ctx context.Context, connection, node string, id uint64, w workload.Wire) error {
-	_, s, err := m.sessionNode(ctx, connection, node)
-	if err != nil {
-		return err
-	}
-	if !s.Accept(id, w) {
-		return fmt.Errorf("accept a stream from node %s: no pending request: %w", topology.Shorten(node), store.ErrNotFound)
-	}
-	return nil
-}
-
-// Secrets returns the secrets that all masters share, for a new master.
-func (m *Master) Secrets(ctx context.Context, master string) (workload.Secrets, error) {
-	if err := m.requireMaster(ctx, master); err != nil {
-		return workload.Secrets{}, fmt.Errorf("fetch the masters' secrets: %w", err)
-	}
-	return m.opts.Secrets()
-}
-
-// TakeSeat adds a master to the store's members and returns the peer addresses of the other members. lost is true if
-// the master was a member but has lost its data.
-func (m *Master) TakeSeat(ctx context.Context, master, peerAddress string, lost bool) ([]string, error) {
-	if err := m.requireMaster(ctx, master); err != nil {
-		return nil, fmt.Errorf("add store member: %w", err)
-	}
-	return m.members.AddMember(ctx, master, peerAddress, lost)
-}
-
-// requireMaster returns an error unless the node is currently a master, regardless of its certificate.
-func (m *Master) requireMaster(ctx context.Context, id string) error {
-	n, err := m.member(ctx, id)
-	if err != nil {
-		return err
-	}
-	if n.Role != topology.RoleMaster {
-		return fmt.Errorf("%w: node %s is not a master", auth.ErrDenied, n.Name)
-	}
-	return nil
 }

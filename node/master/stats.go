@@ -1,12 +1,16 @@
 package master
 
 import (
+	"context"
+	"fmt"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -172,4 +176,47 @@ func (p *rateLimits) forget(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.nodes, id)
+}
+
+// Inquire queries a node attached to this master on behalf of another master.
+func (m *Master) Inquire(ctx context.Context, master string, q workload.Inquiry) (*workload.StatsAnswer, error) {
+	if err := m.requireMaster(ctx, master); err != nil {
+		return nil, fmt.Errorf("query node %s: %w", topology.Shorten(q.Node), err)
+	}
+	if q.Stats {
+		stats, err := m.ContainerStats(ctx, q.Node)
+		if err != nil {
+			return nil, err
+		}
+		return &workload.StatsAnswer{Stats: stats}, nil
+	}
+	if !m.sessions.Ping(ctx, q.Node) {
+		return nil, fmt.Errorf("query node %s: %w, or not responding", topology.Shorten(q.Node), sessions.ErrNotAttached)
+	}
+	return nil, nil
+}
+
+// ContainerStats requests the resource usage of a node's containers.
+func (m *Master) ContainerStats(ctx context.Context, id string) (map[string]workload.ContainerStats, error) {
+	return m.sessions.ContainerStats(ctx, id)
+}
+
+// StatsOf queries the nodes concurrently for the resource usage of their containers. It omits the nodes that fail or do
+// not respond in time.
+func (m *Master) StatsOf(ctx context.Context, nodes []topology.Node) map[string]workload.ContainerStats {
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	out := map[string]workload.ContainerStats{}
+	for _, n := range nodes {
+		all.Go(func() {
+			stats, _ := m.ContainerStats(ctx, n.ID)
+			mu.Lock()
+			defer mu.Unlock()
+			maps.Copy(out, stats)
+		})
+	}
+	all.Wait()
+	return out
 }
