@@ -169,7 +169,7 @@ func (c *Controller) Serve(member *store.Member, master ControlPlane) {
 
 // StoreOptions returns the options for this master's store member.
 func (c *Controller) StoreOptions() store.Options {
-	return config.StoreOptions(c.opts.Dir, c.m, c.opts.Sealer, c.logger)
+	return StoreOptions(c.opts.Dir, c.m, c.opts.Sealer, c.logger)
 }
 
 // Unseated returns a channel that is closed when this master is removed from the store.

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -124,7 +123,7 @@ type newerEpochReport struct {
 
 // ReportNewerEpoch records that a node follows a newer epoch than this master.
 func (c *Controller) ReportNewerEpoch(node string, knows workload.Epoch) {
-	if knows.Number <= c.master.Epoch().Known().Number+config.EpochMargin {
+	if knows.Number <= c.master.Epoch().Known().Number+EpochMargin {
 		c.reportedEpoch.Store(&newerEpochReport{node, knows, time.Now()})
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"time"
 
-	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/workload"
@@ -55,7 +54,7 @@ func (c *Controller) rebuildStore(ctx context.Context) error {
 		_, err = c.opts.Dir.Change(func(m *datadir.Membership) { m.Begin.From, m.Begin.Lost = remedy.Revision, remedy.Lost })
 	}
 	if err == nil {
-		remedy.From.MinRevision = config.RevisionAbove(max(c.m.Epoch.Known().Number, c.m.Begin.After.Number))
+		remedy.From.MinRevision = RevisionAbove(max(c.m.Epoch.Known().Number, c.m.Begin.After.Number))
 		if err = os.MkdirAll(o.Dir, 0o700); err == nil { // the directory may have been quarantined
 			restored, aside, err = store.Replace(ctx, remedy.From, o, c.opts.Clock.Now())
 		}

@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/failover"
 	"piccolo.io/piccolo/node/cluster/masterconn"
 	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/node/feature/volume/backup"
@@ -126,9 +127,9 @@ func (r *replacement) prepare(ctx context.Context, dir, next *datadir.Dir, m *da
 	}
 	r.opts.Progress("encrypting the store")
 	// With the margin, the new epoch stays the newest if a master with the old keys is recovered by mistake.
-	last := workload.Epoch{Number: m.Epoch.Known().Number + config.EpochMargin, Gaps: m.Epoch.Gaps}
-	m.Peers, from.MinRevision = nil, config.RevisionAbove(last.Number)
-	o := config.StoreOptions(next, *m, sealer, r.opts.Logger)
+	last := workload.Epoch{Number: m.Epoch.Known().Number + failover.EpochMargin, Gaps: m.Epoch.Gaps}
+	m.Peers, from.MinRevision = nil, failover.RevisionAbove(last.Number)
+	o := failover.StoreOptions(next, *m, sealer, r.opts.Logger)
 	restored, err := store.Restore(ctx, from, o)
 	if err != nil {
 		return err

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/api/backup"
-	"piccolo.io/piccolo/node/cluster/config"
 	"piccolo.io/piccolo/node/cluster/datadir"
+	"piccolo.io/piccolo/node/cluster/failover"
 	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/pki"
@@ -125,7 +125,7 @@ func (r *restoration) run(ctx context.Context) (RestoreResult, error) {
 		return RestoreResult{}, err
 	}
 	r.m.ClusterID = revived.ClusterID // differs from the manifest's if the cluster has had new keys
-	r.m.BeginEpoch(workload.Epoch{Number: r.info.Epoch + config.EpochMargin, Gaps: revived.Epoch.Gaps}, restored.From, restored.Revision, "restored from a backup of "+r.info.Time.UTC().Format(time.DateTime)+" UTC", r.clock.Now())
+	r.m.BeginEpoch(workload.Epoch{Number: r.info.Epoch + failover.EpochMargin, Gaps: revived.Epoch.Gaps}, restored.From, restored.Revision, "restored from a backup of "+r.info.Time.UTC().Format(time.DateTime)+" UTC", r.clock.Now())
 	if err := errors.Join(r.clock.Save(), r.dir.Keep(r.m)); err != nil {
 		return RestoreResult{}, err
 	}
@@ -186,8 +186,8 @@ func (r *restoration) store(ctx context.Context) (store.Restored, master.Revived
 	if err != nil {
 		return store.Restored{}, master.Revived{}, err
 	}
-	o := config.StoreOptions(r.dir, r.m, sealer, r.opts.Logger)
-	restored, err := store.Restore(ctx, store.RestoreFrom{Snapshot: r.dir.Join(datadir.RestoreFile), MinRevision: config.RevisionAbove(r.info.Epoch + config.EpochMargin)}, o)
+	o := failover.StoreOptions(r.dir, r.m, sealer, r.opts.Logger)
+	restored, err := store.Restore(ctx, store.RestoreFrom{Snapshot: r.dir.Join(datadir.RestoreFile), MinRevision: failover.RevisionAbove(r.info.Epoch + failover.EpochMargin)}, o)
 	if err != nil {
 		return restored, master.Revived{}, err
 	}
