@@ -21,6 +21,7 @@ type Status interface {
 	States() (out []apps.State)
 	Paths() map[string]workload.KeptPaths
 	AwaitsJob(app string) bool
+	Files(kind workload.FileKind) []workload.File
 }
 
 // Revisions reads what was deployed.
