@@ -21,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -96,7 +97,7 @@ func TestConsoleSession(t *testing.T) {
 	c := nodetest.New(t, 2)
 	first, sub, second := c.Master(), c.Node(1), c.AddMaster("second")
 	waitState(t, second, second, topology.StatusReady)
-	sub.Options.APIPort, sub.Options.SubConsole = nodetest.FreePort(t), true
+	sub.Options.APIPort, sub.Options.SubConsole = storetest.FreePort(t), true
 	sub.Restart()
 	stranger := newBrowser(t)
 	stranger.expect(200, "style-nonce", sub, "GET", "/", "")
@@ -149,7 +150,7 @@ func TestSubLeavesItsPortToContainers(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 2)
 	master, sub := c.Master().API(), c.Node(1)
-	port := nodetest.FreePort(t)
+	port := storetest.FreePort(t)
 	sub.Options.APIPort, sub.Options.SubConsole = port, true
 	sub.Restart()
 	publishing, inHost := everywhere("publishing"), everywhere("in-host")

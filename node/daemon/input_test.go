@@ -28,6 +28,7 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 	"piccolo.io/piccolo/podman/podmantest"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -103,7 +104,7 @@ func TestJoinRefuses(t *testing.T) {
 		"bad label":       {func(o *setup.JoinOptions) { o.Labels = map[string]string{"a b": "c"} }, topology.ErrInvalid, "a b"},
 		"bad role":        {func(o *setup.JoinOptions) { o.Role = "boss" }, topology.ErrInvalid, "sub or master"},
 		"as master": {func(o *setup.JoinOptions) {
-			o.Role, o.APIPort, o.EtcdPeerPort = topology.RoleMaster, nodetest.FreePort(t), nodetest.FreePort(t)
+			o.Role, o.APIPort, o.EtcdPeerPort = topology.RoleMaster, storetest.FreePort(t), storetest.FreePort(t)
 		}, nil, "as sub"},
 		"relative path":   {func(o *setup.JoinOptions) { o.DataDir = "data" }, nil, "absolute"},
 		"bad port number": {func(o *setup.JoinOptions) { o.GossipPort = 70000 }, nil, "gossip-port"},
@@ -156,7 +157,7 @@ func machine(t testing.TB) setup.InitOptions {
 	t.Cleanup(func() { _ = os.RemoveAll(run) })
 	return setup.InitOptions{Options: config.Options{
 		DataDir: filepath.Join(t.TempDir(), "data"), RunDir: run, PodmanSocket: podmantest.NewFake(t, "").Socket(), PodmanRoot: t.TempDir(),
-		APIPort: nodetest.FreePort(t), GossipPort: nodetest.FreePort(t), EtcdPeerPort: nodetest.FreePort(t), Version: "test",
+		APIPort: storetest.FreePort(t), GossipPort: storetest.FreePort(t), EtcdPeerPort: storetest.FreePort(t), Version: "test",
 	}, Name: "main", Advertise: netip.MustParseAddrPort("127.0.0.1:0")}
 }
 

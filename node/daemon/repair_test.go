@@ -11,13 +11,14 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/daemon/nodetest"
 	"piccolo.io/piccolo/node/host/runtest"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
 // restartWithPorts restarts a sub with the free ports that it needs to become a master.
 func restartWithPorts(t testing.TB, n *nodetest.Node) {
 	t.Helper()
-	n.Options.APIPort, n.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
+	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(t), storetest.FreePort(t)
 	n.Restart()
 }
 

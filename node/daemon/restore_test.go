@@ -14,6 +14,7 @@ import (
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -93,7 +94,7 @@ func TestRestoreRefuses(t *testing.T) {
 	other, err := backup.NewKey(key.Cluster, key.Fingerprint, time.Now())
 	ok(t, err)
 	n := c.Prepare("fresh")
-	n.Options.APIPort, n.Options.EtcdPeerPort = nodetest.FreePort(t), nodetest.FreePort(t)
+	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(t), storetest.FreePort(t)
 	for name, x := range map[string]struct {
 		data []byte
 		key  backup.Key

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -367,10 +366,4 @@ func Launch(t testing.TB, opts store.Options) (m *store.Member, stop func()) {
 	}
 	t.Cleanup(stop)
 	return m, stop
-}
-
-// FreeAddr returns an unused "IP:port": a random one of 16 million loopback addresses, with a port below the ephemeral
-// range. It does not listen to check, because a concurrent fork would keep that socket open until its exec.
-func FreeAddr() string {
-	return fmt.Sprintf("127.%d.%d.%d:%d", 1+rand.IntN(254), rand.IntN(256), 1+rand.IntN(254), 18400+rand.IntN(500))
 }

@@ -1,19 +1,26 @@
-package nodetest
+package storetest
 
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/gofrs/flock"
 )
 
-// FreePort is a TCP port that nobody listens on and that no other test, of
-// this process or another, is given until this one ends. It lies below the
-// range from which the kernel takes ports for outgoing connections.
+// FreeAddr and FreePort use distinct ranges of ports, both below the ephemeral range.
+
+// FreeAddr returns an unused "IP:port": a random one of 16 million loopback addresses. Other tests may use
+// the same port, so a listener on all addresses needs FreePort.
+func FreeAddr() string {
+	return fmt.Sprintf("127.%d.%d.%d:%d", 1+rand.IntN(254), rand.IntN(256), 1+rand.IntN(254), 18400+rand.IntN(500))
+}
+
+// FreePort returns a TCP port that is unused on all addresses. No other test, in this process or another, gets it until
+// this one ends.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 200 {
@@ -22,20 +29,26 @@ func FreePort(t testing.TB) int {
 		if held, err := lock.TryLock(); err != nil || !held {
 			continue
 		}
-		l, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
-		if err == nil {
-			err = l.Close()
-		}
-		if err != nil {
-			_ = lock.Unlock()
-			continue
-		}
 		t.Cleanup(func() {
 			_ = os.Remove(lock.Path())
 			_ = lock.Unlock()
 		})
+		if !canBind(port) {
+			continue
+		}
 		return port
 	}
-	t.Fatal("no free port was found between 20000 and 32000")
+	t.Fatal("found no free port between 20000 and 32000")
 	return 0
+}
+
+func canBind(port int) bool {
+	syscall.ForkLock.RLock() // no child may inherit the socket
+	defer syscall.ForkLock.RUnlock()
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return false
+	}
+	defer syscall.Close(fd)
+	return syscall.Bind(fd, &syscall.SockaddrInet4{Port: port}) == nil
 }

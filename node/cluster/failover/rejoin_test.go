@@ -164,7 +164,7 @@ func TestPowerCutWhileAnEpochBegins(t *testing.T) {
 	if c.opts.Snapshots, err = store.NewSnapshotStore(store.SnapshotStoreOptions{Dir: c.opts.Dir.Join(datadir.SnapshotsDir), Sealer: c.opts.Sealer, Logger: c.logger}); err != nil {
 		t.Fatal(err)
 	}
-	c.m.EtcdPeerPort = int(netip.MustParseAddrPort(storetest.FreeAddr()).Port())
+	c.m.EtcdPeerPort = storetest.FreePort(t)
 	member, stop := storetest.Start(t, c.StoreOptions())
 	_, err = store.NewCollection[string](member, "things", "thing").Create(t.Context(), "a", "b")
 	if stop(); err != nil {

@@ -19,6 +19,7 @@ import (
 	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/podman/podmantest"
+	"piccolo.io/piccolo/store/storetest"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -80,9 +81,9 @@ func New(t testing.TB, n int) *Cluster {
 // With is New with options.
 func With(t testing.TB, n int, o Options) *Cluster {
 	t.Helper()
-	c := &Cluster{t: t, opts: o, net: gossiptest.New(1), port: FreePort(t)}
+	c := &Cluster{t: t, opts: o, net: gossiptest.New(1), port: storetest.FreePort(t)}
 	m := c.Prepare("main")
-	m.Options.APIPort, m.Options.EtcdPeerPort = FreePort(t), FreePort(t)
+	m.Options.APIPort, m.Options.EtcdPeerPort = storetest.FreePort(t), storetest.FreePort(t)
 	born := m.Options
 	born.Wall = o.Born
 	init, err := setup.Init(t.Context(), setup.InitOptions{Options: born, Name: m.Name, Cluster: "home", Advertise: m.advertise})
@@ -174,7 +175,7 @@ func (c *Cluster) AddMaster(name string, before ...func(*Node)) *Node {
 		c.t.Fatalf("token for %s: %v", name, err)
 	}
 	n := c.Prepare(name)
-	n.Options.APIPort, n.Options.EtcdPeerPort = FreePort(c.t), FreePort(c.t)
+	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(c.t), storetest.FreePort(c.t)
 	o := c.JoinOptions(n)
 	o.Role, o.Token = topology.RoleMaster, token.Token
 	res, err := setup.Join(c.t.Context(), o)

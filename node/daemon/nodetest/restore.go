@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/api/backup"
 	"piccolo.io/piccolo/node/feature/install/setup"
+	"piccolo.io/piccolo/store/storetest"
 )
 
 // Restore brings the cluster back from a backup on a fresh machine, at an
@@ -12,7 +13,7 @@ import (
 func (c *Cluster) Restore(name string, from io.Reader, key backup.Key, before ...func(*Node)) (*Node, setup.RestoreResult) {
 	c.t.Helper()
 	n := c.Prepare(name)
-	n.Options.APIPort, n.Options.EtcdPeerPort = FreePort(c.t), FreePort(c.t)
+	n.Options.APIPort, n.Options.EtcdPeerPort = storetest.FreePort(c.t), storetest.FreePort(c.t)
 	for _, change := range before {
 		change(n)
 	}
