@@ -344,7 +344,9 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	wanted, _ := m.revisions.Get(revisionKey(record.Name, record.Revision))
 	s := workload.Describe(record, app.Value.WithReplicas(record.Replicas), rollout.Value, instances)
 	s.CreatedAt, s.By = wanted.Value.CreatedAt, wanted.Value.By
-	s.Verdict, _ = s.Judge(instances, m.opts.Now())
+	if s.Verdict, _ = s.Judge(instances, m.opts.Now()); s.Verdict == workload.VerdictRolledBack && !rollout.Value.WentBack(record) {
+		s.Verdict = workload.VerdictDegraded // the revision has not run yet, for example because its node is drained
+	}
 	if s.Failing = s.State == workload.AppRunning && m.opts.Failing != nil && m.opts.Failing(s.Name); s.Failing {
 		s.SetWhy(workload.Say("an instance has failed repeatedly, and has not run steadily since"))
 	}
