@@ -44,7 +44,7 @@ tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $
 dirs = $(shell dirname $(tagged) | sort -ru)
 only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
-.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-compose test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -93,6 +93,12 @@ test-compose: build ## Compare SEEDS generated projects with Docker Compose; SEE
 	scripts/lab/rootfs docker >/dev/null
 	go build -ldflags '-s -w' -o bin/ ./scripts/compose ./scripts/compose/probe
 	bin/compose -seed $(SEED) -seeds $(SEEDS)
+
+test-boards: ## Install on three spare boards over SSH, measure, and uninstall: BOARDS="pi@a pi@b pi@c"; ARCH=arm64
+	@test $(words $(BOARDS)) = 3 || { echo 'three boards are required, as in: make test-boards BOARDS="pi@a pi@b pi@c"' >&2; exit 2; }
+	@$(MAKE) --no-print-directory release ARCH='$(or $(ARCH),arm64)' DIST=bin/boards
+	go build -o bin/bench ./scripts/bench
+	bin/bench boards -release bin/boards $(BOARDS)
 
 test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release; a second run resumes (root)
 	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling peers examples

@@ -69,6 +69,10 @@ func subcommand(args []string) (func(context.Context) error, error) {
 		p, err := parsePeers(args[1:], os.Stderr)
 		return func(ctx context.Context) error { return runPeers(ctx, p, os.Stdout) }, err
 	}
+	if len(args) > 0 && args[0] == "boards" {
+		p, err := parseBoards(args[1:], os.Stderr)
+		return func(ctx context.Context) error { return p.run(ctx, os.Stdin, os.Stdout) }, err
+	}
 	o, err := parse(args, os.Stderr)
 	return func(ctx context.Context) error { return run(ctx, o, os.Stdout, os.Stderr) }, err
 }

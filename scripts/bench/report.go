@@ -31,6 +31,8 @@ type report struct {
 	Compared []*comparedRow    `json:"compared,omitempty"`
 	Versions map[string]string `json:"versions,omitempty"`
 	Failures []string          `json:"failures,omitempty"`
+	// Boards describes the hardware of `bench boards`, which replaces that of this machine.
+	Boards []string `json:"boards,omitempty"`
 }
 
 // machine is where and what was measured.
@@ -108,6 +110,10 @@ func (r *report) facts() []string {
 		fmt.Sprintf("%s, commit %s", m.Piccolo, cmp.Or(m.Commit, "unknown")),
 		fmt.Sprintf("%s, for %.0f minutes; load %.1f at the start, %.1f at the end",
 			r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Seconds/60, r.LoadBegin[0], r.LoadEnd[0]),
+	}
+	if r.Boards != nil {
+		when, _, _ := strings.Cut(lines[2], ";")
+		lines = append(slices.Clone(r.Boards), lines[1], when)
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
 		lines = append(lines, name+" boards: "+r.Versions[name])

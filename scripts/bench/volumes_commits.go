@@ -170,8 +170,13 @@ func (v volumes) pgbench(ctx context.Context, db postgres.Database) (r pgResult,
 	return r, err
 }
 
+// executor runs one of PostgreSQL's tools beside a server.
+type executor interface {
+	Exec(ctx context.Context, command ...string) (string, error)
+}
+
 // throughput returns samples of the transactions per second of four clients.
-func (v volumes) throughput(ctx context.Context, db postgres.Database) (samples []float64, err error) {
+func (v volumes) throughput(ctx context.Context, db executor) (samples []float64, err error) {
 	for range min(v.s.opts.runs, commitRuns) {
 		out, err := db.Exec(ctx, "pgbench", "-n", "--client", "4", "--time", pgbenchSeconds)
 		if err != nil {
@@ -196,14 +201,23 @@ func (v volumes) smallFiles(ctx context.Context, board string) error {
 mkdir "$disk/files"
 podman run --rm --network none -v files:/plain -v "$disk/files:/protected" ` + postgres.Image + ` bash -ec '
 for d in /plain/new /protected/new; do
-  install -d -o postgres $d
-  sync -f $d
-  began=$(date +%%s%%N)
   %s
-  echo $(($(date +%%s%%N) - began))
-  mv $d $d$began
 done'
 mv "$disk/files" "$disk/files$$"`
+	return v.compareFiles(func(timed string) (string, error) {
+		return v.lab.Run(ctx, nil, "exec", board, "--", "sh", "-ec", fmt.Sprintf(script, timed))
+	})
+}
+
+// compareFiles reports the rows of smallFiles. both runs a script for a new directory $d on a plain and then on a
+// protected volume, and returns both outputs.
+func (v volumes) compareFiles(both func(timed string) (string, error)) error {
+	const timed = `install -d -o postgres $d
+sync -f $d
+began=$(date +%%s%%N)
+%s
+echo $(($(date +%%s%%N) - began))
+mv $d $d$began`
 	for _, work := range []struct {
 		name, script string
 		promise      promise
@@ -216,7 +230,7 @@ mv "$disk/files" "$disk/files$$"`
 		f := newFigure(v.cluster, "protected volume: "+work.name+", against a plain volume", "times", work.promise)
 		var plains []float64
 		for range min(v.s.opts.runs, commitRuns) {
-			out, err := v.lab.Run(ctx, nil, "exec", board, "--", "sh", "-ec", fmt.Sprintf(script, work.script))
+			out, err := both(fmt.Sprintf(timed, work.script))
 			if err != nil {
 				return err
 			}

@@ -195,7 +195,9 @@ type console struct {
 	seen   int
 }
 
-func (l *laptop) start(args ...string) *console {
+func (l *laptop) start(args ...string) *console { return l.startLine(l.line(args...)) }
+
+func (l *laptop) startLine(line []string) *console {
 	fd, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	l.check(err)
 	l.check(unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0))
@@ -205,7 +207,7 @@ func (l *laptop) start(args ...string) *console {
 	l.check(err)
 	defer tty.Close()
 	c := &console{laptop: l, keys: os.NewFile(uintptr(fd), "/dev/ptmx")}
-	c.cmd = exec.CommandContext(l.t.Context(), l.Path, append([]string{"--lab", l.Dir(), "exec", "switch", "--"}, l.line(args...)...)...)
+	c.cmd = exec.CommandContext(l.t.Context(), l.Path, append([]string{"--lab", l.Dir(), "exec", "switch", "--"}, line...)...)
 	c.cmd.Stdin, c.cmd.Stdout, c.cmd.Stderr = tty, tty, tty
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	l.check(c.cmd.Start())
