@@ -84,9 +84,9 @@ func (p *spares) install(ctx context.Context) error {
 		args = append(args, b.Name+"="+p.logins[i])
 	}
 	cmd := p.command(ctx, args...)
-	cmd.Stdout, cmd.Stderr = p.s.talk, p.s.talk
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("piccolo install: %w (its output is above)", err)
+	cmd.Stderr = p.s.talk
+	if summary, err := cmd.Output(); err != nil { // after a success, it would ask the user to keep the recovery key
+		return fmt.Errorf("piccolo install: %s (%w)\n%s", submatch(`Error: (.*)`, string(summary)), err, summary)
 	}
 	for i := range p.boards {
 		version, err := p.on(ctx, i, "podman")

@@ -28,9 +28,10 @@ import (
 
 const registryAddress = "10.77.0.1:5000"
 
-// TestBoards runs `make test-boards`: Ctrl-C during the installation and during a fault, refusals, and a whole run.
+// TestBoards runs `make test-boards`: Ctrl-C during the installation and during a fault, refusals, a failure, and a whole run.
 func TestBoards(t *testing.T) {
-	l := newLaptopWith(t, 8192, "trixie", "trixie", "trixie")
+	l := newLaptopWith(t, 8192, "trixie", "trixie", "pios")
+	makeBare(l.Board(3))
 	l.servePostgres()
 	ssh, err := exec.LookPath("ssh")
 	l.check(err)
@@ -43,7 +44,7 @@ func TestBoards(t *testing.T) {
 	one, two := l.Board(1), l.Board(2)
 	logins := []string{login(one), "root@" + two.Address(), login(l.Board(3)) + ":22"}
 	bench := func(logins ...string) *console {
-		return l.startLine(slices.Concat(env, strings.Fields("bin/bench boards -release bin/boards -runs 1 -settle 0s -window 3s"), logins))
+		return l.startLine(slices.Concat(env, strings.Fields("bin/bench boards -release bin/boards -runs 2 -settle 0s -window 3s"), logins))
 	}
 	two.Containers(1) // not the test's
 	before := l.inventory()
@@ -81,6 +82,14 @@ func TestBoards(t *testing.T) {
 	c.exits(1)
 	l.contains(c.screen, "another test is using it")
 	unchanged("the refusals")
+
+	two.Exec("sh", "-c", `printf '#!/bin/sh\n/bin/date -d "-3 days" "$@"\n' >/usr/local/sbin/date; chmod +x /usr/local/sbin/date`)
+	c = bench(logins...)
+	c.answer("Continue? [y/N]", "y", false)
+	c.exits(1)
+	l.contains(c.screen, "pi1 is Ready", "not measured: install and the later steps", "clock is 3 days behind")
+	two.Exec("rm", "/usr/local/sbin/date")
+	unchanged("a failure")
 
 	c = bench(logins...)
 	c.answer("Continue? [y/N]", "y", false)
@@ -154,7 +163,7 @@ func (c *console) interrupt() {
 func (l *laptop) inventory() (list string) {
 	for _, b := range l.Boards() {
 		list += b.Name + "\n" + b.Exec("sh", "-c", `find /etc /root /srv /usr/local /usr/share/containers /var/lib /var/log /var/tmp -path '*piccolo*' ! -path '/var/log/journal/*' | sort
-			podman ps -a --format '{{.Names}} {{.State}}'; podman images -aq | sort; podman volume ls -q; podman network ls -q
+			podman ps -a --format '{{.Names}} {{.State}}'; podman images -aq | sort; podman volume ls -q; podman network ls -q | grep -vx podman
 			nft list ruleset | grep -i piccolo; ip -o link | grep -o 'piccolo[^:]*'; findmnt -nlo target | grep piccolo; ps -eo args | grep '[p]iccolo '; true`)
 	}
 	return list
@@ -200,6 +209,7 @@ func (l *laptop) servePostgres() {
 	go func() { _ = server.Serve(listener) }()
 	l.t.Cleanup(func() { _ = server.Close() })
 	for _, b := range l.Boards() {
+		b.Exec("mkdir", "-p", "/etc/containers/registries.conf.d")
 		b.WriteFile("/etc/containers/registries.conf.d/lab.conf", fmt.Sprintf("[[registry]]\nprefix = \"docker.io\"\nlocation = %q\ninsecure = true\n", registryAddress))
 	}
 }
