@@ -142,6 +142,13 @@ func (b *board) serveDisk(n *feature.Node) {
 	n.Handle("disks", func(_ context.Context, _ json.RawMessage, s io.ReadWriter) error {
 		return json.NewEncoder(s).Encode(map[string]any{"free": int64(10 << 30), "live": d.Live()})
 	})
+	n.Handle("history", func(ctx context.Context, body json.RawMessage, s io.ReadWriter) error {
+		var q mirror.Query
+		if err := json.Unmarshal(body, &q); err != nil {
+			return err
+		}
+		return d.Answer(ctx, q, func(r mirror.Reply, _ ...io.Reader) error { return json.NewEncoder(s).Encode(r) })
+	})
 	var wanted atomic.Pointer[diskserver.Disk]
 	n.OnPlan("disks", func(plan json.RawMessage) {
 		var disks []diskserver.Disk

@@ -146,3 +146,46 @@ func TestRestoreWaitsForARestartingCopy(t *testing.T) {
 		t.Errorf("got %v and %v, want interruptions", named, at)
 	}
 }
+
+// TestRestoreRefusesAGap checks the times around an absence of the copy.
+func TestRestoreRefusesAGap(t *testing.T) {
+	c, writer, replica := startProtected(t)
+	history, r, data := c.server.history, c.server.disks.All()[0], writer.commit(nil)
+	restorable := func(at time.Time) string {
+		if _, err := history.At(t.Context(), r, at); err != nil {
+			return err.Error()
+		}
+		return ""
+	}
+	runtest.Eventually(t, "the first base", func() string { return restorable(time.Now()) })
+	idle := distinctTime(t)
+	replica.Lose()
+	c.awaitState("unprotected", writer)
+	idleAndAway := distinctTime(t)
+	writer.commit(data)
+	missed := distinctTime(t)
+	replica.boot()
+	r = c.awaitState("protected", writer)
+
+	for _, at := range []time.Time{idle, idleAndAway, distinctTime(t)} {
+		runtest.Eventually(t, "a time outside the gap", func() string { return restorable(at) })
+	}
+	ranges := history.Describe(t.Context(), r).Ranges
+	if len(ranges) != 2 || ranges[1].From.Before(missed) {
+		t.Fatalf("the history covers %v, but lacks the state of %s", ranges, missed)
+	}
+	_, err := history.At(t.Context(), r, ranges[1].From.Add(-time.Millisecond))
+	c.WantError(err, api.KindNotFound, "its history")
+}
+
+// distinctTime returns a time that the history, which counts milliseconds, can tell from all earlier and later events.
+func distinctTime(t *testing.T) time.Time {
+	at := time.Now().Add(2 * time.Millisecond)
+	runtest.Eventually(t, "a later time", func() string {
+		if time.Since(at) < 2*time.Millisecond {
+			return "not yet"
+		}
+		return ""
+	})
+	return at
+}

@@ -2,9 +2,11 @@ package history
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/disk/chain"
 	"piccolo.io/piccolo/node/feature/volume/target"
 	"piccolo.io/piccolo/node/workload"
@@ -82,6 +84,22 @@ func TestServed(t *testing.T) {
 	} {
 		if c.Service = "db"; update.served(c.InstanceStatus) != c.want {
 			t.Errorf("%s: want %t", name, c.want)
+		}
+	}
+}
+
+func TestGapErrorNamesTheNearestTimes(t *testing.T) {
+	c := chain.Chain{Start: chain.Point{Position: 1, Stamp: chain.Stamp{Time: 1000}}, End: chain.Point{Position: 9}, Until: 50_000}
+	p := part{History: chain.History{Chains: []chain.Chain{c}, Gaps: []chain.Gap{
+		{Position: 2, From: 10_500, To: 20_100}, {Position: 3, From: 20_900, To: 30_500}, {Position: 10, From: 40_000, To: 45_000},
+	}}}
+	h := new(Service).describe(disk.Record{}, []part{p})
+	for second, want := range map[int64]string{
+		15: "is in a gap of its history; the nearest times that can be restored are 1970-01-01T00:00:10Z and 1970-01-01T00:00:31Z",
+		51: "which covers 1970-01-01T00:00:01Z to 1970-01-01T00:00:10Z, 1970-01-01T00:00:31Z to 1970-01-01T00:00:50Z",
+	} {
+		if err := h.lacksTime(time.Unix(second, 0).UTC()); !strings.Contains(err.Error(), want) {
+			t.Errorf("at %d: got %q, want %q", second, err, want)
 		}
 	}
 }

@@ -216,7 +216,7 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 			h.Unreachable = append(h.Unreachable, s.nameOf(p.node))
 		}
 		for _, c := range p.Chains {
-			ranges = append(ranges, s.rangeOf(r, p.node, c))
+			ranges = append(ranges, s.rangesOf(r, p, c)...)
 		}
 		for _, pin := range p.Pins {
 			i := slices.IndexFunc(h.Snapshots, func(o VolumeSnapshot) bool { return o.Name == pin.Name })
@@ -238,13 +238,25 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 	return h
 }
 
-// rangeOf returns the period that a chain covers. An idle disk's history reaches the present without any frame.
-func (s *Service) rangeOf(r disk.Record, node string, c chain.Chain) TimeRange {
-	to := max(c.Start.Time, c.End.Time, c.Until)
-	if c.Until == 0 && slices.Contains(s.loggers(r), node) {
+// rangesOf returns the periods that a chain covers. An idle disk's history reaches the present without any frame.
+func (s *Service) rangesOf(r disk.Record, p part, c chain.Chain) (ranges []TimeRange) {
+	from, to := c.Start.Time, max(c.Start.Time, c.End.Time, c.Until)
+	if c.Until == 0 && slices.Contains(s.loggers(r), p.node) {
 		to = max(to, s.h.Now().UnixMilli())
 	}
-	return TimeRange{timeOf(c.Start.Time), timeOf(to)}
+	add := func(until int64) {
+		if from <= until {
+			ranges = append(ranges, TimeRange{timeOf(from), timeOf(until)})
+		}
+	}
+	for _, g := range p.Gaps {
+		if c.Contains(g.Position) {
+			add(min(g.From, to))
+			from = max(from, g.To)
+		}
+	}
+	add(to)
+	return ranges
 }
 
 func timeOf(milliseconds int64) time.Time { return time.UnixMilli(milliseconds).UTC() }
@@ -294,13 +306,33 @@ func (h VolumeHistory) lacks(text string) *api.Error {
 	return api.NotFoundf("%s", text).WithHint("run `piccolo volume show` to see the history")
 }
 
-// Covers describes the ranges in a time zone. It rounds inward to seconds, so that the times can be restored.
-func (h VolumeHistory) Covers(zone *time.Location, layout string) string {
-	var texts []string
+// lacksTime returns the error for a time that no range contains.
+func (h VolumeHistory) lacksTime(at time.Time) error {
+	show := func(t time.Time) string { return t.In(at.Location()).Format(time.RFC3339) }
+	text, ranges := "outside its history, which covers "+h.Covers(at.Location(), time.RFC3339), h.inSeconds()
+	for i := 1; i < len(ranges); i++ {
+		if before, after := ranges[i-1].To, ranges[i].From; at.After(before) && at.Before(after) {
+			text = "in a gap of its history; the nearest times that can be restored are " + show(before) + " and " + show(after)
+		}
+	}
+	return h.lacks(show(at) + " is " + text).WithHint("choose another time, or restore a backup with --key")
+}
+
+// inSeconds returns the ranges rounded inward to seconds, so that the printed times can be restored.
+func (h VolumeHistory) inSeconds() (ranges []TimeRange) {
 	for _, r := range h.Ranges {
 		if from := r.From.Add(time.Second - 1).Truncate(time.Second); !from.After(r.To) {
-			texts = append(texts, from.In(zone).Format(layout)+" to "+r.To.In(zone).Format(layout))
+			ranges = append(ranges, TimeRange{from, r.To.Truncate(time.Second)})
 		}
+	}
+	return ranges
+}
+
+// Covers describes the ranges in a time zone.
+func (h VolumeHistory) Covers(zone *time.Location, layout string) string {
+	var texts []string
+	for _, r := range h.inSeconds() {
+		texts = append(texts, r.From.In(zone).Format(layout)+" to "+r.To.In(zone).Format(layout))
 	}
 	return cmp.Or(strings.Join(texts, ", "), "nothing yet")
 }

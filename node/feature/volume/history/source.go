@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk"
@@ -94,7 +95,7 @@ func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Sour
 	}
 	for _, p := range parts {
 		for _, c := range p.Chains {
-			if covered := s.rangeOf(r, p.node, c); at.Before(covered.From) || at.After(covered.To) {
+			if !slices.ContainsFunc(s.rangesOf(r, p, c), func(t TimeRange) bool { return !at.Before(t.From) && !at.After(t.To) }) {
 				continue
 			}
 			found, failed := s.ask(ctx, p.node, r.ID, mirror.Query{Do: mirror.DoFind, Chain: c, Until: at.UnixMilli()}, nil)
@@ -107,9 +108,7 @@ func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Sour
 		}
 	}
 	if src.read == nil && err == nil {
-		h := s.describe(r, parts)
-		text := fmt.Sprintf("%s is outside its history, which covers %s", at.Format(time.RFC3339), h.Covers(at.Location(), time.RFC3339))
-		err = h.lacks(text).WithHint("choose another time, or restore a backup with --key")
+		err = s.describe(r, parts).lacksTime(at)
 	}
 	return src, err
 }

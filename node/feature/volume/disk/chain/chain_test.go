@@ -289,3 +289,19 @@ func BenchmarkAppendAndApply(b *testing.B) {
 		}
 	}
 }
+
+func TestGapsAreBoundedAndStored(t *testing.T) {
+	f := newFixture(t, 1<<30)
+	f.add(1, true)
+	f.apply()
+	f.base()
+	for i := range int64(maxGaps - 1) {
+		f.index.Gaps = append(f.index.Gaps, Gap{f.End().Position, i * 100, i*100 + 10})
+	}
+	f.must(f.AddGap(20_000, 20_010))
+	f.must(f.AddGap(20_020, 20_030))
+	f.powerCut()
+	if gaps := f.History().Gaps; len(gaps) != maxGaps || gaps[maxGaps-1] != (Gap{f.End().Position, 20_000, 20_030}) {
+		t.Errorf("got %v", gaps)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"syscall"
+	"time"
 )
 
 // Condition is the state in which Open found a log.
@@ -137,7 +138,7 @@ func (l *Log) cutBack(id string, intact *Point) (bool, error) {
 	if i < 0 {
 		return false, nil // it expired meanwhile
 	} else if chains[i].Until == 0 {
-		chains = l.closed(l.end)
+		chains = l.closed(l.end, time.Now().UnixMilli())
 	}
 	lost := func(p Pin) bool {
 		return chains[i].Contains(p.Position) && (intact == nil || p.Position > intact.Position)
@@ -152,7 +153,7 @@ func (l *Log) cutBack(id string, intact *Point) (bool, error) {
 		chains[i].End, chains[i].Until = *intact, max(intact.Time, 1)
 	}
 	defer l.notify()
-	return true, l.save(index{l.index.Applied, chains, l.index.Pins})
+	return true, l.save(index{l.index.Applied, chains, l.index.Pins, l.index.Gaps})
 }
 
 type paused struct {

@@ -55,9 +55,10 @@ type span struct{ from, to Position }
 
 // History describes what a log can restore.
 type History struct {
-	// Chains and Pins are ordered from oldest to newest.
+	// Chains, Pins and Gaps are ordered from oldest to newest.
 	Chains []Chain `json:"chains,omitempty"`
 	Pins   []Pin   `json:"pins,omitempty"`
+	Gaps   []Gap   `json:"gaps,omitempty"`
 	Bytes  int64   `json:"bytes"`
 }
 
@@ -73,7 +74,7 @@ func (h History) Growing() (Chain, bool) {
 func (l *Log) History() History {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return History{l.chains(), slices.Clone(l.index.Pins), l.bytes()}
+	return History{l.chains(), slices.Clone(l.index.Pins), slices.Clone(l.index.Gaps), l.bytes()}
 }
 
 // chains returns a copy of the chains, in which the growing one ends at End. The caller holds mu.
@@ -86,10 +87,10 @@ func (l *Log) chains() []Chain {
 }
 
 // closed returns a copy of the chains, in which the growing one has ended. The caller holds mu.
-func (l *Log) closed(at Point) []Chain {
+func (l *Log) closed(at Point, until int64) []Chain {
 	chains := slices.Clone(l.index.Chains)
 	if n := len(chains); n > 0 && chains[n-1].Until == 0 {
-		chains[n-1].End, chains[n-1].Until = at, max(time.Now().UnixMilli(), at.Time, 1)
+		chains[n-1].End, chains[n-1].Until = at, max(until, at.Time, 1)
 	}
 	return chains
 }
@@ -154,7 +155,7 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 	}
 	if err != nil {
 		_ = os.Remove(l.basePath(c.ID)) // Open tries again
-	} else if err = l.save(index{l.index.Applied, append(l.closed(c.Start), c), l.index.Pins}); err == nil {
+	} else if err = l.save(index{l.index.Applied, append(l.closed(c.Start, time.Now().UnixMilli()), c), l.index.Pins, l.index.Gaps}); err == nil {
 		l.notify()
 	}
 	if l.basing = false; err != nil && ctx.Err() == nil && breaks == l.breaks && !errors.Is(err, ErrBadBlock) {
@@ -233,7 +234,7 @@ func (l *Log) Pin(name string, at Point) error {
 	case !slices.ContainsFunc(l.chains(), func(c Chain) bool { return c.Contains(at.Position) }):
 		return ErrGone
 	}
-	return l.save(index{l.index.Applied, l.index.Chains, append(slices.Clone(l.index.Pins), Pin{name, at, time.Now().UnixMilli()})})
+	return l.save(index{l.index.Applied, l.index.Chains, append(slices.Clone(l.index.Pins), Pin{name, at, time.Now().UnixMilli()}), l.index.Gaps})
 }
 
 // Unpin removes a pin, if it exists.
@@ -245,7 +246,7 @@ func (l *Log) Unpin(name string) error {
 	if len(pins) == len(l.index.Pins) {
 		return nil
 	}
-	return l.save(index{l.index.Applied, l.index.Chains, pins})
+	return l.save(index{l.index.Applied, l.index.Chains, pins, l.index.Gaps})
 }
 
 // SetLimit changes the size above which old history is deleted.
@@ -297,7 +298,7 @@ func (l *Log) shrink() bool {
 		default:
 			continue
 		}
-		if l.save(index{l.index.Applied, chains, l.index.Pins}) == nil {
+		if l.save(index{l.index.Applied, chains, l.index.Pins, l.index.Gaps}) == nil {
 			l.sweep()
 			return true
 		}

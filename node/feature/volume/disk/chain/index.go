@@ -27,6 +27,7 @@ type index struct {
 	Applied Point   `json:"applied"`
 	Chains  []Chain `json:"chains,omitempty"`
 	Pins    []Pin   `json:"pins,omitempty"`
+	Gaps    []Gap   `json:"gaps,omitempty"`
 }
 
 // sumKey starts the last field of a stored index: the CRC-32 of the text before it. Format 2 did not write one.

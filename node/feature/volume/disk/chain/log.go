@@ -381,12 +381,15 @@ func (l *Log) setApplied(to Point, checkpoint bool) error {
 	if l.applied = to; !checkpoint {
 		return nil
 	}
-	return l.checkpoint(index{to, l.index.Chains, l.index.Pins})
+	return l.checkpoint(index{to, l.index.Chains, l.index.Pins, l.index.Gaps})
 }
 
 // Break ends the newest chain. Call it before anything but Apply writes to the image: earlier frames are never applied
 // again. The stamp becomes that of End.
-func (l *Log) Break(stamp Stamp) error {
+func (l *Log) Break(stamp Stamp) error { return l.BreakAt(stamp, time.Now().UnixMilli()) }
+
+// BreakAt is like Break for a log that may lack the writes after the time until.
+func (l *Log) BreakAt(stamp Stamp, until int64) error {
 	l.applying.Lock()
 	defer l.applying.Unlock()
 	l.appending.Lock()
@@ -398,7 +401,7 @@ func (l *Log) Break(stamp Stamp) error {
 	err := l.withRoom(func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if err := l.save(index{next, l.closed(l.end), l.index.Pins}); err != nil {
+		if err := l.save(index{next, l.closed(l.end, until), l.index.Pins, l.index.Gaps}); err != nil {
 			return err
 		}
 		l.applied, l.end, l.retryAt = next, next, time.Time{}

@@ -74,6 +74,8 @@ type Disk struct {
 	unable, stopped bool
 	// confirmed means that this process has caught up with a writer.
 	confirmed bool
+	// markedAt is when this process last acknowledged a mark, in Unix milliseconds.
+	markedAt int64
 }
 
 // Open opens or creates the disk in o.Dir and resumes its stored role. The caller must call Run.
@@ -294,7 +296,11 @@ func (d *Disk) lead(image *image) error {
 		parent = d.left
 	}
 	if d.left = (chain.Stamp{}); s.Led != s.Record.Epoch {
-		if err := d.log.Break(chain.Stamp{}); err != nil {
+		breakLog := d.log.Break // a copy that was current has missed nothing
+		if s.Record.Forked == s.Record.Epoch {
+			breakLog = d.breakLog
+		}
+		if err := breakLog(chain.Stamp{}); err != nil {
 			return err
 		}
 		if err := d.update(func(s *stored) { s.Led, s.Usable, s.Torn = s.Record.Epoch, true, false }); err != nil {

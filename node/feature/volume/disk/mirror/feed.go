@@ -25,6 +25,8 @@ type feed struct {
 	hello  hello
 	ctx    context.Context
 	cancel context.CancelFunc
+	// greeted is when hello arrived.
+	greeted time.Time
 
 	speaking sync.Mutex
 	out      []byte
@@ -143,7 +145,7 @@ func (f *feed) prepare() (at position, err error) {
 	if f.run != f.hello.Run {
 		switch {
 		case f.direct:
-			err = log.Break(chain.Stamp{})
+			err = f.d.breakLog(chain.Stamp{})
 		case f.owner != nil && !f.continues():
 			err = log.Break(chain.Stamp{Epoch: f.hello.Epoch, Run: f.hello.Run, Seq: f.hello.Seq}) // a base follows
 		default:
@@ -225,7 +227,7 @@ func (f *feed) write(m message) {
 	}
 	f.frame.Put(m.offset, m.data)
 	f.stamp(m.seq)
-	f.unsynced = true
+	f.unsynced, f.missed = true, f.missed || !f.inSync && len(m.data) > 0
 }
 
 func (f *feed) stamp(seq uint64) {
@@ -304,6 +306,9 @@ func (f *feed) acknowledge(m message) {
 	}
 	f.d.mu.Lock()
 	ok := f.failure == nil && f.ctx.Err() == nil
+	if ok {
+		f.d.markedAt = time.Now().UnixMilli()
+	}
 	if ok && f.owner == nil && (f.holds != m.ticket || f.problem != nil || !f.d.confirmed) {
 		f.holds, f.problem, f.d.confirmed = m.ticket, nil, true
 		kick(f.d.changed)
@@ -324,7 +329,9 @@ func (f *feed) finishCatchUp(seq uint64) {
 	}
 	f.filling.Lock()
 	f.inSync, f.cursor, f.cursorSeq = true, 0, 0
-	f.stamp(seq)
+	if f.stamp(seq); f.missed {
+		f.missed = !f.check(f.d.log.AddGap(f.completeUntil(), f.frame.Time))
+	}
 	f.commit()
 	f.unsynced = true
 	f.filling.Unlock()
@@ -340,6 +347,18 @@ func (f *feed) finishCatchUp(seq uint64) {
 		f.repairing = false
 	}
 	f.appended <- struct{}{} // starts the first base
+}
+
+// completeUntil returns the last time at which the log is known to have had every write. The writer knows best: this node
+// may have been off, or have handled its last messages late.
+func (f *feed) completeUntil() int64 {
+	end := f.d.log.End()
+	if f.hello.Acked != 0 && end.Run == f.hello.Run && end.Seq >= f.hello.Acked {
+		return f.greeted.Add(-f.hello.Behind).UnixMilli()
+	}
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
+	return max(end.Time, f.d.markedAt)
 }
 
 // appendFrames appends frames to the log. It syncs whenever no other frame is waiting.

@@ -170,7 +170,7 @@ func (d *Disk) restore() error {
 	staged := filepath.Join(d.Dir, RestorePrefix+filepath.Base(name))
 	_, err := os.Stat(staged)
 	if d.left = (chain.Stamp{}); err == nil {
-		if err = d.log.Break(chain.Stamp{}); err == nil {
+		if err = d.breakLog(chain.Stamp{}); err == nil {
 			err = d.update(func(s *stored) { s.Restored, s.Summed, s.Journal = name, false, 0 })
 		}
 		if err == nil {

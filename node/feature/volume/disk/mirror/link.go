@@ -56,6 +56,8 @@ type link struct {
 	marked, acked uint64
 	// leased is when the last acknowledged mark was sent, and heard when the copy's node last showed that it is alive.
 	leased, heard time.Duration
+	// complete is the last time at which the copy is known to have had every write.
+	complete time.Duration
 	// These times are 0 unless, since then, the copy is not in sync, owes an acknowledgment, or holds up a write.
 	behind, owing, blocked time.Duration
 	silent, failed, dozing bool
@@ -108,7 +110,14 @@ func (l *link) stop() {
 	l.group.Wait()
 }
 
-// The caller of the following five methods holds mu.
+// The caller of the following six methods holds mu.
+
+// noteComplete advances complete if there has been no write since the last acknowledgment.
+func (l *link) noteComplete() {
+	if l.acked == l.w.seq {
+		l.complete = machine.Uptime()
+	}
+}
 
 // wants reports whether a write at offset must be forwarded.
 func (l *link) wants(offset int64) bool { return l.session != nil && offset < l.session.cursor }
@@ -200,7 +209,8 @@ func (l *link) attempt() error {
 	s.ctx, s.cancel = context.WithCancelCause(l.ctx)
 	l.d.mu.Lock()
 	s.size, s.began, l.session = l.w.size, l.w.seq, s
-	l.put(jsonMessage(kindHello, hello{protocolVersion, l.w.epoch, l.w.run, s.began, s.size, true}))
+	l.noteComplete()
+	l.put(jsonMessage(kindHello, hello{protocolVersion, l.w.epoch, l.w.run, s.began, s.size, true, l.acked, machine.Uptime() - l.complete}))
 	l.d.mu.Unlock()
 
 	var group sync.WaitGroup
@@ -293,7 +303,7 @@ func (l *link) acknowledged(s *session, m message) error {
 			kick(l.d.scrubNow) // this copy may have the missing blocks
 		}
 	}
-	if l.acked, l.leased, l.owing = m.seq, m.sent, now; m.sent == s.sent && s.mark == 0 {
+	if l.acked, l.leased, l.complete, l.owing = m.seq, m.sent, m.sent, now; m.sent == s.sent && s.mark == 0 {
 		l.owing = 0
 	}
 	await := l.local == nil && l.d.stored.Ticket(l.node) == 0

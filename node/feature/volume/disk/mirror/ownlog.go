@@ -32,7 +32,18 @@ func (d *Disk) closeLog() error {
 	if _, growing := d.log.History().Growing(); !growing && d.log.End().Run == 0 {
 		return nil
 	}
-	return d.log.Break(chain.Stamp{})
+	return d.breakLog(chain.Stamp{})
+}
+
+// breakLog ends the newest chain. On a copy, it ends at the last mark, because the writer may have continued alone.
+func (d *Disk) breakLog(stamp chain.Stamp) error {
+	d.mu.Lock()
+	until := d.markedAt
+	if d.stored.Led != 0 {
+		until = time.Now().UnixMilli()
+	}
+	d.mu.Unlock()
+	return d.log.BreakAt(stamp, until)
 }
 
 // countQuery changes the number of queries that wait for this node's log. While there are any, a writer keeps one.

@@ -35,6 +35,8 @@ type replica struct {
 	cursor         int64
 	// repairing means that this catch-up began after damage was found, and so repairs it.
 	repairing bool
+	// missed means that this catch-up has brought data, so that the history has a gap.
+	missed bool
 
 	// Disk.mu guards the rest.
 	interrupt context.CancelFunc
@@ -83,7 +85,7 @@ func (r *replica) recover() error {
 	}
 	if _, growing := r.d.log.History().Growing(); err == nil && growing && r.d.snapshot().Torn {
 		r.run = 0
-		return r.d.log.Break(r.d.log.End().Stamp) // the catch-up does not resend what only the image has
+		return r.d.breakLog(r.d.log.End().Stamp) // the catch-up does not resend what only the image has
 	}
 	return err
 }
@@ -223,7 +225,7 @@ func (r *replica) accept(conn net.Conn, peer string) {
 	_ = conn.SetDeadline(time.Now().Add(deadSeconds * r.d.second)) // fails only if conn is closed
 	var err error
 	if f.hello, err = f.in.hello(); err == nil {
-		err = r.admit(f, peer)
+		f.greeted, err = time.Now(), r.admit(f, peer)
 	}
 	if err != nil {
 		f.explain(kindRefused, err)

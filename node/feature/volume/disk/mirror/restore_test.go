@@ -6,7 +6,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
+	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
@@ -104,5 +106,25 @@ func TestWriterKeepsSnapshotsWhileItsCopyIsAway(t *testing.T) {
 		if !bytes.Equal(c.restore(w, pin.Point), images[pin.Name]) {
 			t.Errorf("snapshot %q has other data", pin.Name)
 		}
+	}
+}
+
+func TestHistoryOfAReplacedCopyEndsWhenItLeft(t *testing.T) {
+	c, _, b := pair(t, mib)
+	w := c.writer()
+	c.fill(w, 0, mib)
+	c.consistent()
+	c.must(b.stop())
+	left := time.Now().UnixMilli()
+	c.fill(w, 0, blockSize)
+	c.edit(func(*state.Record) { c.copies = 0 })
+	c.await("the end of the link", func() bool {
+		return !slices.ContainsFunc(w.Status().Links, func(l state.Link) bool { return l.Node == "b" })
+	})
+	b.start()
+	log := c.disk("b").Log()
+	c.await("the end of the chain", func() bool { _, growing := log.History().Growing(); return !growing })
+	if chains := log.History().Chains; chains[len(chains)-1].Until > left {
+		t.Errorf("the chains %+v reach beyond %d", chains, left)
 	}
 }

@@ -102,7 +102,7 @@ func (d *Disk) abandonLog() error {
 	if err != nil {
 		return err
 	}
-	return d.log.Break(chain.Stamp{})
+	return d.breakLog(chain.Stamp{})
 }
 
 // throttle returns a function that pauses so that its caller works a quarter of the time.

@@ -64,6 +64,9 @@ type hello struct {
 	Size    int64  `json:"size"`
 	// Repairs means that the writer understands position.Compare.
 	Repairs bool `json:"repairs,omitempty"`
+	// Acked is the last write that the copy has acknowledged in this run, or 0. Until Behind ago, there was no later one.
+	Acked  uint64        `json:"acked,omitempty"`
+	Behind time.Duration `json:"behind,omitempty"`
 }
 
 // position tells the writer what the copy has.

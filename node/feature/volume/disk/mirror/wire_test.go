@@ -14,7 +14,7 @@ import (
 )
 
 func FuzzParser(f *testing.F) {
-	session := jsonMessage(kindHello, hello{protocolVersion, 1, 1, 1, batchSize + chunkSize, true}).appendTo(nil)
+	session := jsonMessage(kindHello, hello{protocolVersion, 1, 1, 1, batchSize + chunkSize, true, 0, 0}).appendTo(nil)
 	for _, m := range []message{
 		{kind: kindWrite, offset: batchSize, seq: 2, data: make([]byte, blockSize)},
 		{kind: kindMark, seq: 2, ticket: 3, sent: time.Second},
@@ -55,11 +55,11 @@ func TestCopyRefusesOtherWriters(t *testing.T) {
 		peer  string
 		hello hello
 	}{
-		"other node":    {"c", hello{protocolVersion, epoch, 1, 1, mib, true}},
-		"other epoch":   {"a", hello{protocolVersion, epoch + 1, 1, 1, mib, true}},
-		"other version": {"a", hello{protocolVersion + 1, epoch, 1, 1, mib, true}},
-		"smaller":       {"a", hello{protocolVersion, epoch, 1, 1, mib / 2, true}},
-		"too large":     {"a", hello{protocolVersion, epoch, 1, 1, 2 * maxSize, true}},
+		"other node":    {"c", hello{protocolVersion, epoch, 1, 1, mib, true, 0, 0}},
+		"other epoch":   {"a", hello{protocolVersion, epoch + 1, 1, 1, mib, true, 0, 0}},
+		"other version": {"a", hello{protocolVersion + 1, epoch, 1, 1, mib, true, 0, 0}},
+		"smaller":       {"a", hello{protocolVersion, epoch, 1, 1, mib / 2, true, 0, 0}},
+		"too large":     {"a", hello{protocolVersion, epoch, 1, 1, 2 * maxSize, true, 0, 0}},
 	} {
 		near, far, err := socketPair()
 		c.must(err)

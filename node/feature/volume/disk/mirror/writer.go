@@ -331,6 +331,9 @@ func (w *writer) queue(p []byte, offset int64) error {
 	if w.err != nil {
 		return w.err
 	}
+	for _, l := range w.links {
+		l.noteComplete()
+	}
 	w.seq = w.table.record(offset, len(p))
 	for _, l := range w.links {
 		if l.blocked = 0; l.wants(offset) {
