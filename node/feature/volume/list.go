@@ -90,7 +90,9 @@ const listTime, showTime, maxMeasuring = 3 * time.Second, 10 * time.Second, 8
 
 func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]VolumeCopy, error) {
 	list := slices.DeleteFunc(s.copies(), func(c VolumeCopy) bool {
-		return q.App != "" && c.App != q.App && !workload.IsOwnPath(q.App, c.Path) || !p.Sees(c.App)
+		// Only its name links a volume to a removed app.
+		left := c.App == "" && strings.HasPrefix(c.Name, workload.VolumeName(q.App, "", workload.Volume{}))
+		return q.App != "" && c.App != q.App && !left && !workload.IsOwnPath(q.App, c.Path) || !p.Sees(c.App)
 	})
 	if q.Sizes {
 		s.measure(ctx, list, listTime)

@@ -18,6 +18,11 @@ func TestRemoveLeftoverByItsFormerName(t *testing.T) {
 	c.Must(err)
 	b.Report(func(_ workload.Plan, r *workload.Report) { r.Volumes = []string{name} })
 	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.copiesOf(name)) > 0 })
+	for app, want := range map[string]int{"old": 1, "ol": 0} {
+		if list, err := List.Call(ctx, c.As(auth.RoleViewer), VolumeQuery{App: app}); len(list) != want || err != nil {
+			t.Errorf("the volumes of %s: got %v, %v", app, list, err)
+		}
+	}
 
 	_, err = Remove.Call(ctx, c.As(auth.RoleAdmin), RemoveRequest{Volume: "old-db/data"})
 	c.WantError(err, api.KindConflict, "belongs to another app")
