@@ -112,15 +112,19 @@ func versions(nodes []topology.Node) string {
 		format, differ = max(format, n.Format), differ || n.Version != nodes[0].Version
 	}
 	var older, have []string
+	var consequence string
 	for _, n := range nodes {
 		if n.Format < format {
 			older = append(older, n.Name)
+		}
+		if n.Format == 0 { // it has no cluster network
+			consequence = " Until you upgrade and redeploy an app, its services can reach each other only on the same node."
 		}
 		have = append(have, n.Name+" "+n.Version)
 	}
 	switch {
 	case len(older) > 0:
-		return "An older piccolo version is running on " + strings.Join(older, ", ") + ": upgrade it there. Until you upgrade and redeploy an app, its services can reach each other only on the same node."
+		return "An older piccolo version is running on " + strings.Join(older, ", ") + ": upgrade it there." + consequence
 	case differ:
 		return "The nodes run different versions of piccolo (" + strings.Join(have, ", ") + "): run `piccolo upgrade RELEASE` to bring them to the same version."
 	}
