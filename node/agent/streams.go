@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -193,7 +194,23 @@ func (a *Agent) exec(ctx context.Context, c *stream.Conn, r workload.ExecRequest
 			return a.opts.Attach(ctx, id, o, start)
 		})
 	}
+	o.Stderr = &startFailure{Writer: o.Stderr}
 	return a.opts.Streams.Exec(ctx, r.Container, o)
+}
+
+// startFailure drops the error about its own socket that Podman adds to the reason why it cannot start a command.
+type startFailure struct {
+	io.Writer
+	// reported means that the previous write was such a reason.
+	reported bool
+}
+
+func (s *startFailure) Write(p []byte) (int, error) {
+	if s.reported && bytes.HasPrefix(p, []byte("Error: read unixpacket ")) {
+		return len(p), nil
+	}
+	s.reported = bytes.HasPrefix(p, []byte("Error: ")) && bytes.Contains(p, []byte("OCI "))
+	return s.Writer.Write(p)
 }
 
 // batch coalesces writes while a send is in progress. Many short lines then need few messages, and a single line is

@@ -14,6 +14,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
+// notFound is what Podman 5.4 reports for a missing command.
+const notFound = "Error: crun: executable file `nosuch` not found in $PATH: No such file or directory: OCI runtime attempted to invoke a command that was not found\n"
+
 // talker is an engine that does as it is told.
 type talker struct{}
 
@@ -35,6 +38,10 @@ func (talker) Exec(ctx context.Context, id string, o podman.ExecOptions) (int, e
 	case o.Command[0] == "hang":
 		<-ctx.Done()
 		return 0, ctx.Err()
+	case o.Command[0] == "nosuch":
+		fmt.Fprint(o.Stderr, notFound)
+		fmt.Fprint(o.Stderr, "Error: read unixpacket @->/proc/self/fd/13/attach: read: connection reset by peer\n")
+		return 127, nil
 	case o.Command[0] == "size":
 		s := <-o.Resize
 		_, err := fmt.Fprintf(o.Stdout, "%dx%d, %dx%d", o.Size.Rows, o.Size.Columns, s.Rows, s.Columns)
@@ -82,6 +89,7 @@ func TestStreams(t *testing.T) {
 		end  workload.StreamEnd
 	}{
 		"command":        {exec("web", "ls"), "", "[ls] map[A:1] me /x false", workload.StreamEnd{ExitCode: 5}},
+		"not found":      {exec("web", "nosuch"), "", notFound, workload.StreamEnd{ExitCode: 127}},
 		"stopped":        {exec("stopped", "ls"), "", "", workload.StreamEnd{Fault: workload.FaultConflict, Message: "the container is not running"}},
 		"no command":     {exec("web"), "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
 		"nothing":        {workload.StreamRequest{}, "", "", workload.StreamEnd{Fault: workload.FaultInvalid}},
