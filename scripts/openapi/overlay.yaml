@@ -202,7 +202,7 @@ operations:
         name: Piccolo-Format
         in: header
         schema: {type: integer}
-        description: The client's format. Without it, a `config` with none of `acme_directory`, `logs` and `trusted_origins` keeps all three.
+        description: The client's format, 0 if absent. The update keeps the settings of each later format, unless `config` contains a setting of that format or a later one.
   scaleApp: {requestBody: {content: {application/json: {schema: {additionalProperties: {minimum: 0, maximum: 1000}}}}}}
   putAlertConfig: {parameters: {dry_run: *asFlag}}
   listContainers: {parameters: {stats: *asFlag}}

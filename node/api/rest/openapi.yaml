@@ -1920,7 +1920,7 @@ paths:
       description: Replaces the cluster's name and configuration. Fields that follow from the nodes may be omitted or sent back unchanged. If a revision is given, it must be the current one.
       operationId: putTopology
       parameters:
-        - {description: 'The client''s format. Without it, a `config` with none of `acme_directory`, `logs` and `trusted_origins` keeps all three.', in: header, name: Piccolo-Format, schema: {type: integer}}
+        - {description: 'The client''s format, 0 if absent. The update keeps the settings of each later format, unless `config` contains a setting of that format or a later one.', in: header, name: Piccolo-Format, schema: {type: integer}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/TopologyChange'}}}
         required: true
