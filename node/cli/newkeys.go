@@ -44,6 +44,30 @@ func (d *pausedDaemon) resume(ctx context.Context, failure error) error {
 	return failure
 }
 
+// resetClock does not wait for the daemon, which may lack a quorum until the other masters are reset too.
+func (a *app) resetClock(c *ucli.Context) error {
+	p, err := a.choosePlace(c.Context, false)
+	if err != nil {
+		return err
+	}
+	if err := a.confirm(c, "The cluster's time will go back to this node's clock, "+a.now().UTC().Format(time.DateTime)+" UTC. "+
+		"Certificates, tokens and API keys that expire after that will be valid again, unless they were revoked. Continue?"); err != nil {
+		return err
+	}
+	daemon := &pausedDaemon{a: a, service: p.service}
+	now, err := setup.ResetClock(c.Context, a.nodeOptions(), daemon.stop)
+	if err != nil {
+		return daemon.resume(c.Context, err)
+	}
+	if p.service == nil {
+		a.notef("Start the daemon with `piccolo run`.")
+	} else if err := a.startService(c.Context, p.service); err != nil {
+		return err
+	}
+	return a.printLine(map[string]any{"time": now.UTC()},
+		"This master's time is now %s UTC. Repeat this on any other master. Subs follow if their own clocks are right.\n", now.UTC().Format(time.DateTime))
+}
+
 // newKeysOutput is the output of `piccolo recover --new-keys -o json`.
 type newKeysOutput struct {
 	setup.NewKeysResult
@@ -60,7 +84,7 @@ func (a *app) newKeys(c *ucli.Context) error {
 		return err
 	}
 	daemon := &pausedDaemon{a: a, service: p.service}
-	res, err := a.machine.newKeys(c.Context, setup.NewKeysOptions{Options: a.nodeOptions(), Stop: daemon.stop, Progress: a.step})
+	res, err := a.machine.newKeys(c.Context, setup.NewKeysOptions{Options: a.nodeOptions(), Stop: daemon.stop, Progress: a.step, ResetClock: c.Bool("clock")})
 	if err != nil {
 		return daemon.resume(c.Context, err)
 	}

@@ -20,6 +20,7 @@ func TestNewKeys(t *testing.T) {
 		{"done", []string{"--new-keys", "--yes"}, nil, 0, "Run this on board-2, board-3, as root, within 24 hours:\n\npiccolo join --rekey\n\nThen:\n  - Run `piccolo node promote board-2`.", "", []string{"stop", "install", "start", "reload"}},
 		{"a refusal starts the daemon again", []string{"--new-keys", "--yes"}, errors.New("no"), 1, "", "no", []string{"stop", "install", "start"}},
 		{"unconfirmed", []string{"--new-keys"}, nil, 2, "", "use --yes", nil},
+		{"clock, unconfirmed", []string{"--clock"}, nil, 2, "", "use --yes", nil},
 		{"foreground alone", []string{"--foreground"}, nil, 2, "", "requires --new-keys", nil},
 	} {
 		t.Run(x.name, func(t *testing.T) {

@@ -32,11 +32,13 @@ func (a *app) recoverCommand() command {
 		help: "Run this on a standby whose active master is permanently lost, or on the last of three masters. Requires the local " +
 			"daemon.\nWarns about possibly missing data first. All nodes reconnect automatically, and a lost master that " +
 			"returns becomes a standby.\nIf a master was stolen, remove it with \"piccolo node rm\", and then use --new-keys. " +
-			"That replaces the cluster's CA and all keys and tokens, and prints a command to run on every other node.",
-		examples: []string{"piccolo recover", "piccolo recover --yes -o json", "piccolo recover --new-keys"},
+			"That replaces the cluster's CA and all keys and tokens, and prints a command to run on every other node.\n" +
+			"If a wrong clock has moved the cluster's time ahead, set the clocks, and then use --clock on each master.",
+		examples: []string{"piccolo recover", "piccolo recover --yes -o json", "piccolo recover --new-keys", "piccolo recover --clock"},
 		flags: []ucli.Flag{
 			yesFlag(),
 			&ucli.BoolFlag{Name: "new-keys", Usage: "replace the cluster's CA, keys and tokens"},
+			&ucli.BoolFlag{Name: "clock", Usage: "set the cluster's time back to this node's clock"},
 			&ucli.BoolFlag{Name: "foreground", Usage: "with --new-keys, run the daemon in this terminal instead of under systemd"},
 		},
 		local: a.recover,
@@ -48,6 +50,8 @@ func (a *app) recover(c *ucli.Context) error {
 		return a.newKeys(c)
 	} else if c.Bool("foreground") {
 		return api.Invalidf("--foreground requires --new-keys")
+	} else if c.Bool("clock") {
+		return a.resetClock(c)
 	}
 	conn, err := a.dialLocal()
 	if err != nil {

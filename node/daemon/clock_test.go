@@ -1,6 +1,7 @@
 package daemon_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/feature/install/setup"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/topology"
 )
@@ -56,6 +58,69 @@ func TestInitYearsAhead(t *testing.T) {
 		t.Errorf("the warnings are %q", said)
 	}
 	ok(t, tokenIsCurrent(t, c.Master()))
+}
+
+func monthsAhead() time.Time { return time.Now().AddDate(0, 0, 200) }
+
+// startAt restarts n with another system clock.
+func startAt(t testing.TB, n *nodetest.Node, wall func() time.Time) {
+	t.Helper()
+	ok(t, n.Stop())
+	n.Options.Wall = wall
+	n.Start()
+	ok(t, n.Err())
+}
+
+func resetClock(t testing.TB, n *nodetest.Node) error {
+	_, err := setup.ResetClock(bounded(t), n.Options, func(context.Context) error { return n.Stop() })
+	return err
+}
+
+// waitTime waits until n is online with the time of wall.
+func waitTime(t testing.TB, n *nodetest.Node, wall func() time.Time) {
+	t.Helper()
+	waitStatus(t, n, "online with the expected time", func(s api.Status) bool {
+		return s.Self.Mode == "Online" && s.Self.Now.Sub(wall()).Abs() < time.Hour
+	})
+}
+
+// The only master's clock is ahead by a plausible time, so its certificates spread that time.
+func TestResetClock(t *testing.T) {
+	runtest.Slow(t)
+	c := nodetest.With(t, 2, nodetest.Options{Log: true})
+	m, sub := c.Master(), c.Node(1)
+	startAt(t, m, monthsAhead)
+	waitTime(t, sub, monthsAhead)
+	startAt(t, m, nil)
+	waitStatus(t, m, "an alert with the command", func(s api.Status) bool { return strings.Contains(fmt.Sprint(s.Alerts), "piccolo recover --clock") })
+	if tokenIsCurrent(t, m) == nil {
+		t.Fatal("the time went back without consent")
+	}
+	if err := resetClock(t, sub); err == nil || !strings.Contains(err.Error(), "is a sub") {
+		t.Errorf("on a sub: %v", err)
+	}
+
+	ok(t, resetClock(t, m))
+	m.Start()
+	ok(t, m.Err())
+	waitTime(t, sub, time.Now)
+	sub.Restart()
+	waitTime(t, sub, time.Now)
+	ok(t, tokenIsCurrent(t, m))
+	c.WaitStatus(c.Add("late"), topology.StatusReady)
+}
+
+// A CA that was created with the wrong clock must be replaced.
+func TestResetClockWithNewKeys(t *testing.T) {
+	runtest.Slow(t)
+	m := nodetest.With(t, 1, nodetest.Options{Log: true, Born: monthsAhead}).Master()
+	if err := resetClock(t, m); err == nil || !strings.Contains(api.Classify(err).Hint, "--clock --new-keys") {
+		t.Fatalf("got %v", err)
+	}
+	_, err := setup.NewKeys(bounded(t), setup.NewKeysOptions{Options: m.Options, Stop: func(context.Context) error { return m.Stop() }, Progress: ignore, ResetClock: true})
+	ok(t, err)
+	m.Start()
+	waitTime(t, m, time.Now)
 }
 
 // tokenIsCurrent returns an error unless a token created through n carries the real time.

@@ -39,7 +39,7 @@ type ClockOptions struct {
 // Clock provides a time that is never earlier than the floor, the latest time known to have passed. The floor comes
 // from the build time, certificate issue times, the time saved before the last reboot, and the time reported by a
 // master since startup. It lets boards without a clock battery, which boot in 1970, validate certificates. Clock is
-// safe for concurrent use and writes to disk only in Save.
+// safe for concurrent use and writes to disk only in Save, and when Observe lowers the floor.
 type Clock struct {
 	build  time.Time
 	path   string
@@ -156,9 +156,9 @@ func (c *Clock) raise(t time.Time) {
 // Observe records a master's time as a hint. Call it only for a connection verified by ClientTLS, with the certificate
 // that the master presented. A hint outside that certificate's validity period is rejected with a ClockError.
 //
-// The hint only moves the floor forward, at most to MaxLifetime after the certificate's NotBefore, and is persisted
-// only if the system clock agrees. A single dishonest master therefore cannot set a node's time back, or lock the node
-// out beyond its next restart.
+// The hint alone only moves the floor forward, at most to MaxLifetime after the certificate's NotBefore. It is persisted,
+// or lowers the floor, only if the system clock agrees. A single dishonest master therefore cannot set a node's time
+// back, or lock the node out beyond its next restart.
 func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 	if t.Before(master.NotBefore) || t.After(master.NotAfter) {
 		return fmt.Errorf("adopt the master's time %s: %w", stamp(t),
@@ -170,9 +170,16 @@ func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 	if t.Sub(master.NotBefore) <= MaxLifetime {
 		c.raise(t)
 	}
-	if c.agreed() {
-		c.confirmed, c.confirmedAt = c.wall().Round(0), time.Now()
-		c.prove(t)
+	if !c.agreed() {
+		return nil
+	}
+	c.confirmed, c.confirmedAt = c.wall().Round(0), time.Now()
+	c.prove(t)
+	if c.floorNow().Sub(t) > clockTolerance && t.After(c.build) { // the master's clock has been corrected
+		c.floor, c.floorAt, c.proven = c.hint, c.hintAt, c.hint
+	}
+	if c.saved.After(c.proven) {
+		return c.save()
 	}
 	return nil
 }
@@ -238,7 +245,11 @@ func (c *Clock) Save() error {
 	if c.agreed() {
 		c.prove(c.wall().Round(0))
 	}
-	if c.path == "" || !c.proven.After(c.saved) {
+	return c.save()
+}
+
+func (c *Clock) save() error {
+	if c.path == "" || c.proven.Equal(c.saved) {
 		return nil
 	}
 	if err := writeFile(c.path, []byte(stamp(c.proven)+"\n")); err != nil {
@@ -357,9 +368,11 @@ func (c *Clock) isSuspect() bool {
 func (c *Clock) Doubt() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch {
+	switch wall, floor := c.wall().Round(0), c.floorNow(); {
+	case floor.Sub(wall) > clockTolerance && wall.After(c.build):
+		return fmt.Sprintf("it is %s behind the cluster's time (if the clock is right, run `piccolo recover --clock` on a master)", span(floor.Sub(wall)))
 	case c.isSuspect():
-		return fmt.Sprintf("it is %d days ahead of the last verified time, and no time server or other master confirms it", int(c.wall().Round(0).Sub(c.floorNow()).Hours()/24))
+		return fmt.Sprintf("it is %d days ahead of the last verified time, and no time server or other master confirms it", int(wall.Sub(floor).Hours()/24))
 	case !c.hint.IsZero() && c.skew() > clockTolerance:
 		return fmt.Sprintf("it is %s ahead of the other masters' clocks", span(c.skew()))
 	case !c.hint.IsZero() && c.skew() < -clockTolerance:

@@ -222,6 +222,32 @@ func TestClockKeepsOnlyWhatIsProven(t *testing.T) {
 	}
 }
 
+func TestClockGoesBackOnlyWithAMasterAndTheSystemClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		right, ahead := built.AddDate(0, 0, 10), built.AddDate(0, 0, 200)
+		master := &x509.Certificate{NotBefore: built, NotAfter: ahead.Add(DefaultLifetime)}
+		for name, x := range map[string]struct{ wall, hint, want time.Time }{
+			"only the master":       {year1970, right, ahead},
+			"only the system clock": {right, ahead, ahead},
+			"different times":       {right, right.Add(time.Hour), ahead},
+			"both":                  {right, right, right},
+		} {
+			o := ClockOptions{Build: built, Path: filepath.Join(t.TempDir(), "clock"), Wall: func() time.Time { return x.wall }}
+			c, err := NewClock(o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.Raise(ahead)
+			if err := errors.Join(c.Save(), c.Observe(x.hint, master)); err != nil {
+				t.Fatal(err)
+			}
+			if restarted, err := NewClock(o); err != nil || !c.Now().Equal(x.want) || !restarted.Now().Equal(x.want) {
+				t.Errorf("%s: got %s, want %s, also after a restart: %v", name, c.Now(), x.want, err)
+			}
+		}
+	})
+}
+
 func TestClockIgnoresDamagedFile(t *testing.T) {
 	for name, content := range map[string]string{
 		"empty": "", "text": "yesterday", "huge": strings.Repeat("2", 1<<20), "2099": stamp(year2099), "zeros": "\x00\x00\x00\x00",
@@ -271,7 +297,11 @@ func TestClockProperty(t *testing.T) {
 				if at.After(floor) {
 					floor = at
 				}
-				confirmed = confirmed || c.skew().Abs() <= clockTolerance
+				if agreed := c.skew().Abs() <= clockTolerance; agreed {
+					if confirmed = true; at.After(built) {
+						floor = at
+					}
+				}
 			}
 			if now := c.Now(); now.Before(floor) || !confirmed && now.Before(wall) {
 				rt.Fatalf("Now %s is before the floor %s or the wall %s", now, floor, wall)

@@ -50,6 +50,8 @@ type NodeProfile struct {
 	DNSNames []string
 	// Lifetime counts from now and must be between MinLifetime and MaxLifetime. Zero means DefaultLifetime.
 	Lifetime time.Duration
+	// Until extends the validity if it is later than the end of Lifetime, for peers whose time is still ahead.
+	Until time.Time
 }
 
 func (p NodeProfile) validate() error {
@@ -187,6 +189,9 @@ func (ca *CA) template(p NodeProfile) (*x509.Certificate, error) {
 	notBefore, notAfter, err := ca.validity(p.Lifetime)
 	if err != nil {
 		return nil, err
+	}
+	if p.Until.After(notAfter) {
+		notAfter = p.Until
 	}
 	names := append([]string{p.ID + "." + Zone}, p.DNSNames...)
 	if p.Role == topology.RoleMaster {

@@ -55,9 +55,9 @@ func (d *Dir) finishSwitch(installing func(name string)) error {
 // install moves the staged entries into place, node.json last.
 func (d *Dir) install(entries []fs.DirEntry, installing func(name string)) error {
 	next := d.Join(stagingDir)
-	// The old store key decrypts these copies, and the seed has the old tokens.
+	// The old store key decrypts these copies, the seed has the old tokens, and the old CA vouched for the saved time.
 	obsolete, err := filepath.Glob(d.Join(asidePrefix + "*"))
-	for _, path := range append(obsolete, d.Join(SnapshotsDir), d.Join(SeedFile)) {
+	for _, path := range append(obsolete, d.Join(SnapshotsDir), d.Join(SeedFile), d.Join(ClockFile)) {
 		err = cmp.Or(err, os.RemoveAll(path))
 	}
 	for _, e := range entries {

@@ -117,7 +117,14 @@ func (l *Links) renewExpired(ctx context.Context, address string) error {
 	if err != nil {
 		return err
 	}
-	return l.opts.Source.Renew(a.Certificate)
+	if err := l.opts.Source.Renew(a.Certificate); err != nil || l.opts.Member.Role == topology.RoleMaster {
+		return err
+	}
+	// If the masters' time was set back, the new certificate has expired by this node's time until that follows.
+	if err := l.opts.Clock.Observe(a.MasterTime, link.Master); err != nil {
+		l.opts.Logger.Debug("rejected the master's time", "time", a.MasterTime, "error", err)
+	}
+	return nil
 }
 
 // Renew requests a new certificate over the open connection.

@@ -52,7 +52,7 @@ func (o *leaderTerm) certify(ctx context.Context, n *workload.ClusterNetwork) (t
 		have, known := m.certificates.Get(web.Host)
 		c := have.Value
 		web.Challenge = c.Challenge
-		if known && (m.opts.Now().Before(c.RenewAt()) || c.Trusted && m.opts.Now().Before(c.Until)) {
+		if now := m.opts.Now(); known && (!now.Before(c.From) && now.Before(c.RenewAt()) || c.Trusted && now.Before(c.Until)) {
 			web.Certificate, web.Trusted = c.Version, c.Trusted
 			continue
 		}

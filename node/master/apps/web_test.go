@@ -96,7 +96,10 @@ func TestCertificates(t *testing.T) {
 	}
 	later.Store(int64(pki.HostLifetime * 3 / 4))
 	c.Replan()
-	second := shown(first)
+	ahead := shown(first)
+	later.Store(0) // the clock is corrected, so that certificate is not valid yet
+	c.Replan()
+	second := shown(ahead)
 
 	// One's own certificate is a secret.
 	own := at(named("shop", nil), "shop.example.org")

@@ -268,11 +268,11 @@ func ownCertificate(dir *datadir.Dir, ca *pki.CA, m datadir.Membership, lifetime
 	if err != nil {
 		return "", err
 	}
-	return identity.ID(), certify(identity, ca, m, lifetime)
+	return identity.ID(), certify(identity, ca, m, lifetime, time.Time{})
 }
 
 // certify signs and saves a master's certificate.
-func certify(identity *pki.Identity, ca *pki.CA, m datadir.Membership, lifetime time.Duration) error {
+func certify(identity *pki.Identity, ca *pki.CA, m datadir.Membership, lifetime time.Duration, until time.Time) error {
 	csr, err := identity.CSR()
 	if err != nil {
 		return err
@@ -282,7 +282,7 @@ func certify(identity *pki.Identity, ca *pki.CA, m datadir.Membership, lifetime 
 		return fmt.Errorf("address %q: %w", m.Address, err)
 	}
 	chain, err := ca.SignNode(csr, pki.NodeProfile{
-		ID: identity.ID(), Role: m.Role, IPs: []netip.Addr{addr}, DNSNames: []string{m.Name}, Lifetime: lifetime,
+		ID: identity.ID(), Role: m.Role, IPs: []netip.Addr{addr}, DNSNames: []string{m.Name}, Lifetime: lifetime, Until: until,
 	})
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/auth"
@@ -34,6 +35,8 @@ type NewKeysOptions struct {
 	Stop func(context.Context) error
 	// Progress is called with a description of each step.
 	Progress func(step string)
+	// ResetClock dates the new keys by the system clock, even if the cluster's time is later.
+	ResetClock bool
 }
 
 // NewKeysResult describes a cluster with new keys. Its JoinCommand gives them to the other nodes.
@@ -104,9 +107,15 @@ type replacement struct {
 // prepare writes the new keys and a store that is encrypted with them to next.
 func (r *replacement) prepare(ctx context.Context, dir, next *datadir.Dir, m *datadir.Membership) error {
 	old, _, err := pki.LoadMember(dir.Path())
-	clock, clockErr := r.opts.Clock(dir)
+	oldClock, clockErr := r.opts.Clock(dir)
 	if err := cmp.Or(err, clockErr); err != nil {
 		return err
+	}
+	clock := oldClock
+	if r.opts.ResetClock {
+		if clock, err = systemClock(r.opts.Options); err != nil {
+			return err
+		}
 	}
 	from, err := wholeStore(ctx, dir, *m)
 	if err != nil {
@@ -120,7 +129,7 @@ func (r *replacement) prepare(ctx context.Context, dir, next *datadir.Dir, m *da
 	identity, err := pki.LoadIdentity(next.Path())
 	sealer, sealerErr := store.LoadKeyFile(next.Join(datadir.StoreKeyFile))
 	if err = cmp.Or(err, sealerErr); err == nil {
-		err = certify(identity, ca, *m, r.opts.CertificateLifetime)
+		err = certify(identity, ca, *m, r.opts.CertificateLifetime, time.Time{})
 	}
 	if err != nil {
 		return err
@@ -149,7 +158,7 @@ func (r *replacement) prepare(ctx context.Context, dir, next *datadir.Dir, m *da
 		if r.res.Nodes = append(r.res.Nodes, n.Name); n.Role != topology.RoleMaster {
 			continue
 		}
-		if r.res.Masters = append(r.res.Masters, n.Name); leads(ctx, old, clock, *m, n) {
+		if r.res.Masters = append(r.res.Masters, n.Name); leads(ctx, old, oldClock, *m, n) {
 			return api.Conflictf("master %s has a quorum without this node", n.Name).WithHint("run it on %s", n.Name)
 		}
 	}
