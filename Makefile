@@ -44,7 +44,7 @@ tests = $(shell sed -nE 's/^func (Test[A-Za-z0-9_]+)\(t \*testing\.T\).*/\1/p' $
 dirs = $(shell dirname $(tagged) | sort -ru)
 only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
-.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo test test-users test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
+.PHONY: help build bin/piccolo-arm bin/piccolo-arm64 demo pictures test test-users test-race test-32bit test-lab test-compose test-boards test-long lint lint-tools bench bench-peers chaos chaos-data chaos-life sim release proto clean
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
@@ -61,6 +61,10 @@ bin/piccolo-arm bin/piccolo-arm64:
 demo: build ## Run a cluster of NODES boards on this machine until Ctrl-C; TOPOLOGY=edge-cloud or multi-cluster (root)
 	scripts/deps lab rootfs demo
 	scripts/lab/demo $(NODES) $(TOPOLOGY)
+
+pictures: build ## Renew the console's pictures in docs/console from the demo (root)
+	scripts/deps lab rootfs demo browser
+	$(LAB_TEST) -tags lab,long -timeout 1h -run '^TestPictures$$' ./scripts/console -pictures '$(CURDIR)/docs/console' -history $(or $(HISTORY),5m)
 
 test: ## Run the tests that need only Go, with real etcd, memberlist and gRPC
 	$(UNIT_TEST) $(CLUSTERS)
@@ -101,7 +105,7 @@ test-boards: ## Install on three spare boards over SSH, measure, and uninstall: 
 	bin/bench boards -release bin/boards $(BOARDS)
 
 test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and long chaos runs, before a release; a second run resumes (root)
-	scripts/deps lab rootfs race release arm kernel browser backup nfs deploy dns scaling peers examples
+	scripts/deps lab rootfs race release arm kernel demo browser backup nfs deploy dns scaling peers examples
 	scripts/lab/prepare
 	@scripts/long/run \
 		"properties: RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)" \

@@ -28,6 +28,9 @@ const timeout = 90 * time.Second
 // hostile would make an element, a request and an error, if a page read it as markup.
 const hostile = `"'><img src=x onerror=alert(1) data-hostile>&amp;`
 
+// ownLoad hides this machine's load average from a board, which would raise alerts about work that is not its own.
+const ownLoad = "echo 0.10 0.10 0.10 1/100 1 >/run/loadavg && mount --bind /run/loadavg /proc/loadavg"
+
 // shop is an app for a cluster of any size.
 const shop = `
 name: shop
@@ -71,9 +74,8 @@ func (c *cluster) startLab(nodes, masters int, boards lab.Options) {
 	c.t.Helper()
 	ctx := c.t.Context()
 	c.lab = lab.Up(c.t, nodes, boards)
-	// The lab's boards share this machine's load average, and would raise alerts about work that is not theirs.
 	for _, b := range c.lab.Boards() {
-		b.Exec("sh", "-c", "echo 0.10 0.10 0.10 1/100 1 >/run/loadavg && mount --bind /run/loadavg /proc/loadavg")
+		b.Exec("sh", "-c", ownLoad)
 	}
 	run := func(b *lab.Board, command ...string) {
 		if boards.Base == "" { // no systemd
