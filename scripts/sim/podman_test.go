@@ -42,6 +42,7 @@ func (b *board) servePodman(op string, w http.ResponseWriter, r *http.Request, s
 		if err != nil {
 			answer = map[string]any{"error": "initializing source: " + strings.ReplaceAll(err.Error(), "MANIFEST_UNKNOWN", "manifest unknown")}
 		}
+		w.Header().Set("Libpod-API-Version", "5.4.2")
 		_ = json.NewEncoder(w).Encode(answer) // the daemon may have gone
 		return
 	case podmantest.OpCreate, podmantest.OpStart, podmantest.OpStop, podmantest.OpRemove:

@@ -86,7 +86,7 @@ var ticks atomic.Int64
 
 // watchClock ends a run whose simulated time stands still.
 func watchClock() {
-	for last := int64(-1); ticks.Load() != last; time.Sleep(2 * time.Minute) {
+	for last := int64(-1); ticks.Load() != last; time.Sleep(30 * time.Second) {
 		last = ticks.Load()
 	}
 	fmt.Println("VIOLATION: simulated time stands still: a goroutine loops, or waits for something that scripts/sim/kernel does not simulate")

@@ -4,6 +4,7 @@ package kernel
 
 import (
 	"bytes"
+	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -13,7 +14,7 @@ import (
 )
 
 // private lists the beginnings of the paths that each host has to itself. It also hides the real machine's processes and load.
-var private = strings.Fields(`/var/lib /var/log /run /mnt /boot /etc/containers /etc/piccolo /proc/sys/kernel/random/boot_id
+var private = strings.Fields(`/var/lib /var/log /run /srv /mnt /boot /etc/containers /etc/piccolo /proc/sys/kernel/random/boot_id
 	/proc/loadavg /proc/pressure /proc/net /proc/self/smaps /proc/1 /proc/2 /proc/3 /proc/4 /proc/5 /proc/6 /proc/7 /proc/8 /proc/9`)
 
 // Path returns the real path of a file of the host.
@@ -67,9 +68,21 @@ func withPaths(arguments ...int) handler {
 			if path = p.host.Path(path); path != given {
 				c.Ptr[i] = unsafe.Pointer(unsafe.StringData(path + "\x00"))
 			}
+			if creates(c) && !simulated(path) {
+				panic("the simulation would create " + path + " on the real machine: add it to the private paths")
+			}
 		}
 		return c.Real()
 	}
+}
+
+func creates(c syscall.SimCall) bool {
+	return c.Trap == unix.SYS_MKDIRAT || c.Trap == unix.SYS_OPENAT && c.Arg[2]&unix.O_CREAT != 0
+}
+
+// simulated reports whether a real path belongs to this run. All hosts and runs would share any other.
+func simulated(path string) bool {
+	return !strings.HasPrefix(path, "/") || strings.HasPrefix(path, os.TempDir()+"/") || strings.HasPrefix(path, "/proc/self/fd/")
 }
 
 // syncCard takes as long as an SD card.

@@ -145,19 +145,31 @@ func (*poller) Reset(ctx uintptr, mode int) int {
 	return f.await(d, func() bool { return d == writing || !f.cut() })
 }
 
+// Wait adds the network's latency. It must end as soon as the file is closed, because the clock stops while Close waits for it.
 func (*poller) Wait(ctx uintptr, mode int) int {
+	latency := Between(200*time.Microsecond, time.Millisecond)
 	mu.Lock()
+	defer mu.Unlock()
 	f, d := files[int(ctx-1)], direction(mode)
 	result := f.await(d, func() bool { return (f.ready[d] || f.connecting) && !f.cut() })
 	if f.ready[d] = false; result == pollReady && f.connecting {
 		f.finishConnect()
 	}
-	remote := f.peer != nil && f.peer != f.owner.host
-	mu.Unlock()
-	if result == pollReady && remote {
-		time.Sleep(Between(200*time.Microsecond, time.Millisecond))
+	if result != pollReady || f.peer == nil || f.peer == f.owner.host {
+		return result
+	}
+	arrival := time.Now().Add(latency)
+	defer time.AfterFunc(latency, f.wake).Stop()
+	for !f.closing && time.Now().Before(arrival) {
+		f.changed.Wait()
 	}
 	return result
+}
+
+func (f *file) wake() {
+	mu.Lock()
+	defer mu.Unlock()
+	f.changed.Broadcast()
 }
 
 // await waits until done returns true, the deadline passes or the file is closed. The caller holds mu.
@@ -173,7 +185,7 @@ func (f *file) await(d int, done func() bool) int {
 		}
 		var alarm *time.Timer
 		if !f.due[d].IsZero() {
-			alarm = time.AfterFunc(time.Until(f.due[d]), func() { mu.Lock(); f.changed.Broadcast(); mu.Unlock() })
+			alarm = time.AfterFunc(time.Until(f.due[d]), f.wake)
 		}
 		f.waiters[d]++
 		f.changed.Wait()
