@@ -210,7 +210,7 @@ func (m *Master) Report(ctx context.Context, connection string, r workload.Repor
 		return ctx.Err()
 	}
 	cost := 1 + len(content)/reportUnit
-	if !m.stored(r.Node, content) && m.stats.paces.of(r.Node).reports.reserve(time.Now(), cost) > 0 {
+	if !m.stored(r.Node, content) && m.reserveReport(r.Node, cost) > 0 {
 		s.Late(&r, cost)
 		wake.Up(s.Overdue)
 		return nil
@@ -272,7 +272,6 @@ func (m *Master) lateReports(ctx context.Context, s *sessions.Session) {
 }
 
 func (m *Master) keepLate(ctx context.Context, s *sessions.Session) error {
-	pace := m.stats.paces.of(s.Hello.Node).reports
 	var cost int
 	for {
 		var waits bool
@@ -280,7 +279,7 @@ func (m *Master) keepLate(ctx context.Context, s *sessions.Session) error {
 		if !waits {
 			return nil
 		}
-		wait := pace.reserve(time.Now(), cost)
+		wait := m.reserveReport(s.Hello.Node, cost)
 		if wait == 0 {
 			break
 		}

@@ -37,6 +37,34 @@ func TestPace(t *testing.T) {
 	}
 }
 
+// A node that has used up its tokens still reports a rollout at once, and a restart loop gains nothing from that.
+func TestNewInstancesReturnReportTokens(t *testing.T) {
+	t.Parallel()
+	limits, now := &nodeLimits{reports: newRateLimit(reportEvery)}, time.Now()
+	passed := func(planned ...workload.Instance) (n int) {
+		for limits.reserveReport(now, 1, planned) == 0 {
+			n, now = n+1, now.Add(quickEvery)
+		}
+		return n
+	}
+	passed()
+	for _, step := range []struct {
+		name    string
+		planned workload.Instance
+		returns bool
+	}{
+		{"a new instance", workload.Instance{ID: "a"}, true},
+		{"the same plan", workload.Instance{ID: "a"}, false},
+		{"a dependency fails", workload.Instance{ID: "a", Hold: "waiting for db"}, false},
+		{"a stop", workload.Instance{ID: "a", Stopped: true}, true},
+		{"a replacement", workload.Instance{ID: "b"}, true},
+	} {
+		if n := passed(step.planned); (n >= quickBurst) != step.returns || n > quickBurst+2 {
+			t.Errorf("%s: %d reports passed", step.name, n)
+		}
+	}
+}
+
 // tight makes a node's buckets small: two writes, then one in every.
 func (c *cluster) tight(id string, every time.Duration) {
 	n := c.stats.paces.of(id)

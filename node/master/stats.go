@@ -3,6 +3,7 @@ package master
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -150,6 +151,31 @@ type nodeLimits struct {
 	reports, attaches, alerts, renewals, returns *rateLimit
 	// backlogs limits history batches that are written before they are acknowledged. links limits link alerts.
 	backlogs, links *rate.Limiter
+	// orders is a checksum of what the node's plan asked for when its reports last got tokens back.
+	orders atomic.Uint32
+}
+
+// reserveReport is like reserve. A node that was asked to start or stop instances gets tokens back, because a rollout waits
+// for each of its reports. Other parts of a plan do not count, since a restart loop changes them.
+func (n *nodeLimits) reserveReport(now time.Time, cost int, planned []workload.Instance) time.Duration {
+	wait := n.reports.reserve(now, cost)
+	if wait == 0 {
+		return 0
+	}
+	sum := crc32.NewIEEE()
+	for _, i := range planned {
+		fmt.Fprintln(sum, i.ID, i.Stopped, i.StopMark)
+	}
+	if n.orders.Swap(sum.Sum32()) == sum.Sum32() {
+		return wait
+	}
+	n.reports.steady.ReserveN(now, -quickBurst)
+	return n.reports.reserve(now, cost)
+}
+
+func (m *Master) reserveReport(id string, cost int) time.Duration {
+	plan, _ := m.plans.Get(id)
+	return m.stats.paces.of(id).reserveReport(time.Now(), cost, plan.Value.Instances)
 }
 
 // rateLimits holds the limits of each cluster member.
