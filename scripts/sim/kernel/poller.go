@@ -32,6 +32,7 @@ type file struct {
 	local, remote         netip.AddrPort
 	peer                  *Host
 	connecting, connected bool
+	broken                bool // a write has failed
 	err                   syscall.Errno
 }
 
@@ -43,7 +44,7 @@ func newFile(fd int) *file {
 	return f
 }
 
-func (f *file) cut() bool { return f.peer != nil && cuts[[2]*Host{f.owner.host, f.peer}] }
+func (f *file) cut() bool { return !f.broken && f.peer != nil && cuts[[2]*Host{f.owner.host, f.peer}] }
 
 const reading, writing = 0, 1
 
@@ -160,7 +161,7 @@ func (*poller) Wait(ctx uintptr, mode int) int {
 	}
 	arrival := time.Now().Add(latency)
 	defer time.AfterFunc(latency, f.wake).Stop()
-	for !f.closing && time.Now().Before(arrival) {
+	for !f.closing && !f.broken && time.Now().Before(arrival) {
 		f.changed.Wait()
 	}
 	return result

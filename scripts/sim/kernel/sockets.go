@@ -30,6 +30,7 @@ func handleSockets() {
 	}, unix.SYS_CLOSE)
 	handle(0b110, accept, unix.SYS_ACCEPT4)
 	handle(0b10, connect, unix.SYS_CONNECT)
+	handle(0b10, write, unix.SYS_WRITE)
 	handle(0b10, onInet(func(f *file, c syscall.SimCall) syscall.Errno { return f.bind(readAddress(c.Ptr[1])) }), unix.SYS_BIND)
 	handle(0b110, onInet(func(f *file, c syscall.SimCall) syscall.Errno { return writeAddress(c, f.local) }), unix.SYS_GETSOCKNAME)
 	handle(0b110, onInet(func(f *file, c syscall.SimCall) syscall.Errno { return writeAddress(c, f.remote) }), unix.SYS_GETPEERNAME)
@@ -53,6 +54,21 @@ func onInet(do func(*file, syscall.SimCall) syscall.Errno) handler {
 		}
 		return c.Real()
 	}
+}
+
+// write lets the reader of a broken connection see that at once. Until it does, gRPC repeats its calls without a pause, which
+// stops the clock.
+func write(_ *Process, c syscall.SimCall) (uintptr, syscall.Errno) {
+	n, err := c.Real()
+	if err == unix.EPIPE || err == unix.ECONNRESET {
+		mu.Lock()
+		defer mu.Unlock()
+		if f := files[int(c.Arg[0])]; f != nil {
+			f.broken, f.ready[reading] = true, true
+			f.changed.Broadcast()
+		}
+	}
+	return n, err
 }
 
 func forget(fd int) {
