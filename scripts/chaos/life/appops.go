@@ -154,7 +154,9 @@ func (a *app) deploySlowly() {
 	case <-time.After(settleLimit):
 		fail(operationEnd, "no node has requested the image")
 	}
-	a.mustAddRow(prepareFirst)
+	if a.calm == nil { // otherwise a drain or a fault may have stopped the old container
+		a.mustAddRow(prepareFirst)
+	}
 	release()
 	a.deployed(f)
 	a.atRest(before)

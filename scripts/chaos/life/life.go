@@ -275,13 +275,16 @@ func (w *world) during(op clusterOperation, work func(*app)) {
 	}
 }
 
-// overlap runs an operation that stops or moves services, while the users do all their work. They repeat a command that
-// fails when the operation has ended.
+// overlap runs an operation that stops or moves services, while the users do all their work. If a command fails because of
+// the operation, they repeat it afterwards.
 func (w *world) overlap(op clusterOperation, work func(*app)) {
 	w.calm = make(chan struct{})
 	w.disturbed.Store(true)
 	w.alerting.Store(true)
-	w.during(op, func(a *app) { a.mayAlert.Store(true); work(a) })
+	w.during(op, func(a *app) {
+		a.mayAlert.CompareAndSwap(false, op.impact >= faulty)
+		work(a)
+	})
 	w.calm = nil
 	w.eachApp(func(a *app) {
 		if !hasData(a) { // the service may have moved

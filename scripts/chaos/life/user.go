@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -125,24 +126,39 @@ func (u *user) piccolo(format string, args ...any) string {
 	return u.command(admin, 0, fmt.Sprintf(format, args...)).expect(0).out
 }
 
+// disturbance matches the reasons for which a command may fail during a drain or a fault: its outcome is unknown, or a node
+// that it needs is away. An election is no such reason, because the other masters have a quorum.
+var disturbance = regexp.MustCompile(`may or may not have taken effect|check its result|(?i:\blost\b|maintenance)|NotReady|not connected`)
+
 // command runs piccolo with a login in the user's directory. Unless interrupt is 0, the user presses Ctrl-C after that time.
 // Piccolo does not repeat a command that runs the user's code, so the user does if a change of the masters has cut it short.
 func (u *user) command(login string, interrupt time.Duration, line string) result {
 	term, overlaps := u.term.Load(), u != &u.admin && u.unsettled()
 	r := u.execute(login, interrupt, line)
-	if overlaps {
+	if overlaps && r.code != 0 && disturbance.MatchString(r.out) {
 		r.again = func() result {
 			<-u.calm
 			u.log("# once more")
-			return u.execute(login, 0, line)
+			return u.repeat(login, line)
 		}
 	}
 	runsCode := strings.HasPrefix(line, "rule run ") || strings.HasPrefix(line, "app run ")
 	if runsCode && r.code == exitUnavailable && interrupt == 0 && !u.disturbed.Load() && (u.rolesChange.Load() || u.readTerm() != term) {
 		u.Say("%s: repeating `piccolo %s` after a change of the masters", u.name, line)
 		u.nodesReady()
-		r = u.execute(login, 0, line)
+		r = u.repeat(login, line)
 	}
+	return r
+}
+
+// repeat runs a command again. If the first attempt has started a job, the user waits for the end of that run.
+func (u *user) repeat(login, line string) (r result) {
+	require(operationEnd, poll(u.ctx, settleLimit, "the first run ends", func() error {
+		if r = u.execute(login, 0, line); r.code == exitFailed && strings.Contains(r.out, "is already running") {
+			return errors.New(r.out)
+		}
+		return nil
+	}))
 	return r
 }
 
