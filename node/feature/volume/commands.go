@@ -170,6 +170,9 @@ func runMove(ctx context.Context, c op.Doer, r struct {
 
 // String describes the move in a sentence or two.
 func (m Moved) String() string {
+	if m.From == m.To {
+		return fmt.Sprintf("Node %s has %s.", m.To, strings.Join(m.Volumes, ", "))
+	}
 	text := fmt.Sprintf("Moved %s to %s.", strings.Join(m.Volumes, ", "), m.To)
 	if m.From != "" && m.Bytes > 0 {
 		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run `piccolo volume rm VOLUME --old`.", m.From, op.Bytes(m.Bytes))

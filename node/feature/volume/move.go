@@ -35,7 +35,8 @@ type Moved struct {
 }
 
 // Move stops the services of a volume, copies all their volumes to another node and starts them there. The source
-// keeps an old copy. If the move fails or the caller disconnects, the services start again on the source.
+// keeps an old copy. If the move fails or the caller disconnects, the services start again on the source. A move to the
+// node that has the volume succeeds, and changes nothing.
 var Move = op.Op[MoveRequest, Moved]{
 	ID: "moveVolume", Route: "POST /api/v1/volumes/{volume}/move", Summary: "move a volume and its services to another node",
 	Needs: auth.AppsWrite, On: func(r MoveRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
@@ -72,6 +73,9 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 	out := Moved{From: m.from.Name, To: m.to.Name}
 	for _, v := range m.volumes {
 		out.Volumes = append(out.Volumes, v.Ref())
+	}
+	if m.to.ID == m.from.ID { // an interrupted attempt may have moved it
+		return out, nil
 	}
 	if r.NoCopy {
 		lock, err := s.places.Lock(ctx, m.keys()...)
@@ -169,7 +173,7 @@ func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
 	case err != nil:
 		return err
 	case m.to.ID == m.from.ID:
-		return api.Conflictf("volume %s is already on node %s", r.Volume, m.to.Name)
+		return nil
 	case !slices.Contains(candidates, m.to.ID):
 		return cmp.Or[error](m.places.Restarting(m.to.ID),
 			api.Conflictf("node %s cannot run the services of volume %s", m.to.Name, r.Volume).WithHint(hint))

@@ -68,6 +68,8 @@ func TestInterruptedMove(t *testing.T) {
 	if _, err := os.Stat(file(to)); err == nil || to.ran.Load() {
 		t.Fatalf("%s has installed or used the partial copy", to.Name)
 	}
-	c.Must(c.move(t.Context(), to)())
-	wantData(to)
+	for range 2 { // a client repeats a move whose answer it has lost
+		c.Must(c.move(t.Context(), to)())
+		wantData(to)
+	}
 }

@@ -118,8 +118,10 @@ func TestInterruptedProtectedMove(t *testing.T) {
 	writer.busy.Store(false)
 	target.boot()
 	c.awaitState("protected", writer)
-	c.Must(c.move(t.Context(), target)())
-	c.awaitState("protected", target)
+	for range 2 { // a client repeats a move whose answer it has lost
+		c.Must(c.move(t.Context(), target)())
+		c.awaitState("protected", target)
+	}
 	target.wantData(data)
 }
 

@@ -63,8 +63,8 @@ func (s *Service) Move(ctx context.Context, r Record, ref string, around func(to
 	restarting := cmp.Or(s.places.Restarting(r.Writer), s.places.Restarting(to.ID))
 	switch info := s.Info(r); {
 	case err != nil:
-	case to.ID == r.Writer:
-		err = api.Conflictf("volume %s is already on node %s", r.label(), to.Name)
+	case to.ID == r.Writer: // an interrupted attempt may have moved it
+		return to, nil
 	case restarting != nil:
 		err = restarting
 	case info.State != stateProtected && info.State != stateUnprotected:
