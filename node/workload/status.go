@@ -185,7 +185,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 				if !i.State.Runs() {
 					completed++
 				}
-			case !i.onTheWay():
+			case !i.onTheWay() && !i.replaced(service, instances):
 				unwell++
 			}
 		}
@@ -262,6 +262,13 @@ func (i InstanceStatus) Good(s Service) bool {
 // Ready reports whether the instance is healthy, idle, or running without a health check.
 func (i InstanceStatus) Ready() bool {
 	return i.State == StateHealthy || i.State == StateIdle || i.State == StateRunning && !i.Checked(nil)
+}
+
+// replaced reports whether the instance has stopped, and another one in its slot is ready.
+func (i InstanceStatus) replaced(s Service, instances []InstanceStatus) bool {
+	return i.State == StateStopped && slices.ContainsFunc(instances, func(o InstanceStatus) bool {
+		return o.Service == i.Service && o.Slot == i.Slot && o.Good(s)
+	})
 }
 
 // onTheWay reports whether an instance that is not ready can become ready without intervention.

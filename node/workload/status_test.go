@@ -42,6 +42,19 @@ func TestStateOfWhatIsKeptStopped(t *testing.T) {
 	}
 }
 
+// A job that a drain has moved stays on its old node for a moment. That must not end the wait for another service.
+func TestStateWhileAJobMoves(t *testing.T) {
+	shown := workload.App{Services: []workload.Service{{Name: "db", Replicas: 1}, {Name: "job", Replicas: 1}}}
+	for slot, want := range map[string]string{"1": "Deploying", "2": "Degraded"} {
+		got := workload.Describe(workload.AppRecord{Name: "shop", Revision: 1}, shown, workload.Rollout{Revision: 1, State: workload.RolloutDone, Good: 1}, []workload.InstanceStatus{
+			{Service: "db", Slot: "1", State: workload.StateStarting, Node: "n-1"},
+			{Service: "job", Slot: "1", State: workload.StateStopped, ExitCode: 143, ReasonCode: workload.ReasonMaintenance, Node: "n-1"},
+			{Service: "job", Slot: slot, State: workload.StateIdle, Node: "n-2"},
+		})
+		same(t, "ready job in slot "+slot, string(got.State), want)
+	}
+}
+
 // TestGoodByItsCheck: what runs is good once its health check has passed, or where none is
 // made of it. An older node does not say, and the file's counts.
 func TestGoodByItsCheck(t *testing.T) {
