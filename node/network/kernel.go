@@ -42,6 +42,8 @@ type kernel struct {
 	// taken holds the published ports that other programs are using.
 	taken map[ports.Port]bool
 	conns connections
+	// running holds the addresses of this node's running endpoints.
+	running map[netip.Addr]bool
 	// table is the last loaded nftables table, or "".
 	table string
 	// applied is the plan of the last update. partial is set if that failed before its table was loaded.
@@ -85,7 +87,21 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		k.table, k.conns.checked = table, time.Time{}
 	}
 	k.partial = false
-	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget))
+	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget), forgetNeighbors(k.started(s)))
+}
+
+// started returns the addresses of this node's endpoints that have started since the last call.
+func (k *kernel) started(s rules.State) (out []netip.Addr) {
+	before := k.running
+	k.running = map[netip.Addr]bool{}
+	for a, e := range s.Leads() {
+		if e.Slot == s.Network.Slot && s.Runs(e) {
+			if k.running[a] = true; !before[a] {
+				out = append(out, a)
+			}
+		}
+	}
+	return out
 }
 
 // withLAN returns s with the other nodes' addresses, if its rules need them.

@@ -68,6 +68,25 @@ func forget(match func(flow) bool) error {
 	return nil
 }
 
+// forgetNeighbors deletes the MAC addresses that the kernel has cached for new containers. Where a service sets mac_address,
+// the previous container at an address may have had another one.
+func forgetNeighbors(addresses []netip.Addr) error {
+	if len(addresses) == 0 {
+		return nil
+	}
+	all, err := netlink.NeighList(0, unix.AF_INET)
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+		return fmt.Errorf("cannot list the cached MAC addresses: %w", err)
+	}
+	for _, n := range all {
+		// An unresolved entry holds the packets that wait for the container.
+		if a, _ := netip.AddrFromSlice(n.IP.To4()); len(n.HardwareAddr) > 0 && slices.Contains(addresses, a) {
+			_ = netlink.NeighDel(&n) // it may have expired
+		}
+	}
+	return nil
+}
+
 type flowFilter func(flow) bool
 
 // MatchConntrackFlow reports whether the entry should be deleted.

@@ -4,6 +4,7 @@ package network
 
 import (
 	"errors"
+	"net/netip"
 
 	"piccolo.io/piccolo/node/network/rules"
 	"piccolo.io/piccolo/topology"
@@ -11,6 +12,7 @@ import (
 
 func (*kernel) routes(rules.State) error { return errors.ErrUnsupported }
 func forget(func(flow) bool) error       { return errors.ErrUnsupported }
+func forgetNeighbors([]netip.Addr) error { return errors.ErrUnsupported }
 func (segment) send() error              { return errors.ErrUnsupported }
 
 func preferMainTable(topology.NetworkRange) error { return errors.ErrUnsupported }
