@@ -126,6 +126,6 @@ func Home(revisions []workload.App, service, self string, find func(ref string) 
 
 // LooseNote returns the note for an image listed in Deployment.Loose.
 func LooseNote(image string) string {
-	return "image " + image + " is not pinned because its registry was unreachable, so nodes may run different versions: " +
+	return "image " + image + " is not pinned because the lookup in its registry failed, so nodes may run different versions: " +
 		"run `piccolo events` for details, or `piccolo deploy --pull always` to retry"
 }
