@@ -191,11 +191,12 @@ var transientErrors = []error{
 	etcderrors.ErrTimeoutWaitAppliedIndex, etcderrors.ErrUnhealthy, etcderrors.ErrTooManyRequests,
 	lease.ErrNotPrimary,
 	// etcd stops before the member notices; the retry then finds the member closed.
-	rpctypes.ErrStopped, etcderrors.ErrStopped,
+	rpctypes.ErrStopped, etcderrors.ErrStopped, etcderrors.ErrCanceled,
 }
 
 func transient(err error) bool {
-	// Raft drops proposals while the leadership is handed over. etcd passes on only the text of that error.
+	// Raft drops proposals while the leadership is handed over, and when it stops. etcd passes on only the text of its errors.
+	fromRaft := func(t error) bool { return strings.HasSuffix(err.Error(), t.Error()) }
 	return slices.ContainsFunc(transientErrors, func(t error) bool { return errors.Is(err, t) }) ||
-		err != nil && strings.HasSuffix(err.Error(), raft.ErrProposalDropped.Error())
+		err != nil && (fromRaft(raft.ErrProposalDropped) || fromRaft(raft.ErrStopped))
 }
