@@ -9,6 +9,7 @@ import (
 	"embed"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"net/http"
 	"path"
 	"strconv"
@@ -48,7 +49,7 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head.Set("Cross-Origin-Resource-Policy", "same-origin")
 	head.Set("Content-Security-Policy", closedPolicy)
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, Path), "index.html")
-	content, err := web.ReadFile("web/" + name)
+	content, err := readFile("web/" + name)
 	if name == "ca.crt" && f.opts.CA != nil {
 		content, err = f.opts.CA, nil
 	}
@@ -85,6 +86,19 @@ func (f *Files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	head.Set("Content-Length", strconv.Itoa(len(content)))
 	_, _ = w.Write(content) // fails only if the client is gone
+}
+
+// readFile returns an embedded file. A large library is stored as NAME.gz, to keep the binary small.
+func readFile(name string) ([]byte, error) {
+	packed, err := web.ReadFile(name + ".gz")
+	if err != nil {
+		return web.ReadFile(name)
+	}
+	z, err := gzip.NewReader(bytes.NewReader(packed))
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(z)
 }
 
 // closedPolicy blocks everything in a file that is opened directly.

@@ -55,6 +55,9 @@ func TestFiles(t *testing.T) {
 	if text, err := io.ReadAll(z); err != nil || !bytes.Equal(text, plain.Body.Bytes()) || !strings.HasPrefix(plain.Header().Get("Content-Type"), "text/javascript") {
 		t.Errorf("app.js differs with gzip, or has the wrong type: %v, %v", err, plain.Header())
 	}
+	if text := serve(f, "GET", "/ui/vendor/xterm.js").Body.String(); !strings.Contains(text, "The xterm.js authors") {
+		t.Errorf("a library that is stored compressed is served as %.40q", text)
+	}
 	for target, want := range map[string]int{"/ui/app.js": 304, "/ui/style.css": 200, "/ui/ca.crt": 200, "/ui/pages": 404, "/ui/../files.go": 404, "/ui/nothing.js": 404} {
 		if got := serve(f, "GET", target, "If-None-Match", plain.Header().Get("ETag")).Code; got != want {
 			t.Errorf("%s with the tag of app.js: %d, want %d", target, got, want)
@@ -90,7 +93,7 @@ func TestBudgets(t *testing.T) {
 	all := 0
 	err := fs.WalkDir(web, "web", func(name string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
-			all += size(strings.TrimPrefix(name, "web/"))
+			all += size(strings.TrimSuffix(strings.TrimPrefix(name, "web/"), ".gz"))
 		}
 		return err
 	})
@@ -115,17 +118,20 @@ func TestNoImportCycle(t *testing.T) {
 			return
 		}
 		done[name] = true
-		text, err := web.ReadFile(name)
+		text, err := readFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, m := range specifier.FindAllStringSubmatch(string(text), -1) {
 			targets, err := fs.Glob(web, path.Join(path.Dir(name), variable.ReplaceAllString(m[1], "*")))
+			if name := path.Join(path.Dir(name), m[1]); len(targets) == 0 {
+				targets, err = fs.Glob(web, name+".gz")
+			}
 			if err != nil || len(targets) == 0 {
 				t.Errorf("%s imports %s, which does not exist (%v)", name, m[1], err)
 			}
 			for _, target := range targets {
-				visit(target, append(slices.Clip(chain), name))
+				visit(strings.TrimSuffix(target, ".gz"), append(slices.Clip(chain), name))
 			}
 		}
 	}
