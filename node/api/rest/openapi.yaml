@@ -2172,7 +2172,7 @@ paths:
       x-permission: containers:exec
   /api/v1/volumes/{volume}/move:
     post:
-      description: Stops the services of a volume, copies all their volumes to another node and starts them there. The source keeps an old copy. If the move fails or the caller disconnects, the services start again on the source.
+      description: Stops the services of a volume, copies all their volumes to another node and starts them there. The source keeps an old copy. If the move fails or the caller disconnects, the services start again on the source. A move to the node that has the volume succeeds, and changes nothing.
       operationId: moveVolume
       parameters:
         - {in: path, name: volume, required: true, schema: {type: string}}
