@@ -28,6 +28,16 @@ type (
 // Deprecated: [FindRemedy] never returns it.
 const WayRejoin Way = "rejoin"
 
+// ErrElection means that the masters are electing a leader.
+//
+// Deprecated: Calls wait for an election, and return only [ErrNoQuorum] if it fails.
+var ErrElection = errors.New("the masters are electing a leader")
+
+// Electing reports whether a leader was lost so recently that a missing quorum may be only an election.
+//
+// Deprecated: Use [Member.WithTimeout], which waits for an election.
+func (m *Member) Electing() bool { return time.Since(m.leads.lastLed()) < slowElection }
+
 // Lease is a granted lease.
 //
 // Deprecated: [Member.Grant] returns only the LeaseID.
