@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/runtest"
@@ -73,4 +74,14 @@ func TestHoldRejectsStalePlan(t *testing.T) {
 	armed.Store(true)
 	s.h.Changed()
 	runtest.Until(t, "the next plan is written", func() bool { return string(c.Master.PlanOf(c.Main.ID).Features["probe"]) == `"current"` })
+}
+
+// TestPrefetchWaitsForAHold: a move that is repeated after the loss of a master finds that master's hold.
+func TestPrefetchWaitsForAHold(t *testing.T) {
+	var s *Service
+	c := featuretest.Start(t, func(h *feature.Host) { s = New(h) })
+	lock, err := s.Lock(t.Context(), "db")
+	c.Must(err)
+	ctx := op.WithProgress(t.Context(), func(op.Progress) { lock.Release() })
+	c.Must(s.Prefetch(ctx, c.Main.ID, []string{"db"}))
 }
