@@ -177,6 +177,10 @@ func anyApp(t *rapid.T, name string, images []string) workload.App {
 		if other := rapid.SampledFrom(services).Draw(t, "beside").Name; has("company") {
 			services[i].Placement.Beside = []string{other}
 		}
+		if i > 0 && has("dependency") { // on an earlier service, so that there is no cycle
+			condition := rapid.SampledFrom([]workload.Condition{workload.ConditionStarted, workload.ConditionHealthy}).Draw(t, "condition")
+			dependsOn(rapid.SampledFrom(services[:i]).Draw(t, "depends on").Name, condition)(&services[i])
+		}
 		services[i].Priority = rapid.SampledFrom([]workload.Priority{"", workload.PriorityLow, workload.PriorityHigh}).Draw(t, "priority")
 	}
 	return app(name, services...)

@@ -63,10 +63,15 @@ func (s *service) applyDefinition(p *planner) {
 			good := *of
 			good.Spec.Turn = a.Rollout.GoodTurns[s.name]
 			p.unpin(s, &good, a.Good.Volumes)
-			s.good, s.goodHash, s.goodRequires = &good, good.Spec.Hash(), a.Good.Instance(good).Requires()
+			s.good, s.goodHash, s.goodRequires = &good, s.hashOf(good.Spec), a.Good.Instance(good).Requires()
 		}
-		s.changed = s.goodHash != HashOf(a.Wanted, s.name, a.Record.Turns)
-		if wanted := a.Wanted.Service(s.name); wanted != nil && s.good != nil && !s.changed {
+		wanted, wantedHash := a.Wanted.Service(s.name), ""
+		if wanted != nil {
+			spec := wanted.Spec
+			spec.Turn = a.Record.Turns[s.name]
+			wantedHash = s.hashOf(spec)
+		}
+		if s.changed = s.goodHash != wantedHash; wanted != nil && s.good != nil && !s.changed {
 			s.rewired = !reflect.DeepEqual(a.Good.Instance(*s.good).Networks, a.Wanted.Instance(*wanted).Networks)
 		}
 	}
@@ -77,6 +82,14 @@ func (s *service) applyDefinition(p *planner) {
 		}
 	}
 	s.choose(p)
+}
+
+// hashOf returns the hash of a spec. Most equal the target's, and comparing is much cheaper than hashing.
+func (s *service) hashOf(spec workload.ContainerSpec) string {
+	if reflect.DeepEqual(&spec, &s.def.Spec) {
+		return s.hash
+	}
+	return spec.Hash()
 }
 
 // HashOf returns the hash of a service's spec in a revision, including its restart counter from turns. It returns "" if
