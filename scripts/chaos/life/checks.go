@@ -175,7 +175,9 @@ func (w *world) falseAlerts() []workload.Alert {
 	return slices.DeleteFunc(read[[]workload.Alert](w, "alerts"), func(al workload.Alert) bool {
 		if found, ok := w.byName.Load(al.App); ok {
 			a := found.(*app)
-			return a.retired.Load() || a.mayAlert.Load() && slices.Contains([]string{"UpdateFailed", "UpdateAvailable", "RuleFailed", "OutdatedFile"}, al.Kind)
+			ofUpdate := slices.Contains([]string{"UpdateFailed", "UpdateAvailable", "OutdatedFile"}, al.Kind) ||
+				al.Kind == "RuleFailed" && !strings.Contains(al.ID, a.name+":job")
+			return a.retired.Load() || a.mayAlert.Load() && ofUpdate
 		}
 		// The boards share this machine's load and kernel.
 		return al.Severity == workload.SeverityInfo || al.Kind == "DegradedLink" || strings.HasPrefix(al.Kind, "Readiness/") && !strings.Contains(al.Kind, "disk")
