@@ -98,8 +98,7 @@ type Deployment struct {
 	Instances []workload.InstanceStatus `json:"instances,omitempty"`
 	// Unkept explains why the local change was not saved to disk. The change then lasts until the daemon exits.
 	Unkept string `json:"unkept,omitempty"`
-	// Loose lists the images that are not pinned to a digest because their registry was unreachable. Nodes may run
-	// different versions of them.
+	// Loose lists the images that are not pinned to a digest. Nodes may run different versions of them.
 	Loose []string `json:"loose,omitempty"`
 	// Notes describes effects of the deploy that the user may not expect.
 	Notes []string `json:"notes,omitempty"`

@@ -21,7 +21,7 @@ func (d *daemon) buildPlanRelay(kept *cache.Cache) {
 	o := planrelay.Options{
 		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Apply: d.applyRelayedPlan,
 		Own:   func() (uint64, int64) { return d.agent.Epoch().Known().Number, d.agent.Status().PlanRevision },
-		Known: d.knows, Neighbours: d.neighbours, Tell: d.mesh.Tell, Logger: d.opts.Logger,
+		Known: d.knows, Neighbors: d.neighbors, Send: d.mesh.Tell, Logger: d.opts.Logger,
 	}
 	if d.failover.UsesStore() {
 		o.Written = func(node string) []byte { return d.master.SealedPlan(node) }
@@ -85,8 +85,8 @@ func (d *daemon) knows(node string) bool {
 	return slices.ContainsFunc(d.agent.View().Nodes, func(n topology.Node) bool { return n.ID == node })
 }
 
-// neighbours returns the IDs of the live gossip members.
-func (d *daemon) neighbours() []string {
+// neighbors returns the IDs of the live gossip members.
+func (d *daemon) neighbors() []string {
 	var out []string
 	for _, m := range d.mesh.Members() {
 		if m.State == gossip.Alive {

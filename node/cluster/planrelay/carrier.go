@@ -65,11 +65,11 @@ type Options struct {
 	Known func(node string) bool
 	// Apply applies a plan relayed by a neighbor. signed is when a master signed it.
 	Apply func(epoch workload.Epoch, p workload.Plan, signed time.Time) error
-	// Neighbours returns the IDs of the nodes visible in gossip. Tell sends one of them a message of at most
+	// Neighbors returns the IDs of the nodes visible in gossip. Send sends one of them a message of at most
 	// MaxSealedPlan + 16 bytes.
-	Neighbours func() []string
-	Tell       func(ctx context.Context, node string, message []byte) error
-	Logger     *slog.Logger
+	Neighbors func() []string
+	Send      func(ctx context.Context, node string, message []byte) error
+	Logger    *slog.Logger
 }
 
 // Carrier stores and relays the plans of other nodes, and requests this node's plan from them.
@@ -208,7 +208,7 @@ func (c *Carrier) ask(ctx context.Context) {
 	w := request{From: c.opts.Identity.ID()}
 	w.Epoch, w.Revision = c.opts.Own()
 	body, _ := json.Marshal(w) // strings and numbers only: cannot fail
-	for _, node := range c.opts.Neighbours() {
+	for _, node := range c.opts.Neighbors() {
 		c.send(ctx, node, append([]byte{kindWant}, body...))
 	}
 }
@@ -216,7 +216,7 @@ func (c *Carrier) ask(ctx context.Context) {
 func (c *Carrier) send(ctx context.Context, node string, message []byte) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
-	if err := c.opts.Tell(ctx, node, message); err != nil {
+	if err := c.opts.Send(ctx, node, message); err != nil {
 		c.opts.Logger.Debug("cannot send a message to a neighbor", "neighbour", node, "error", err)
 	}
 }

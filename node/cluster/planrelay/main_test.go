@@ -90,7 +90,7 @@ func (in *island) add(id *pki.Identity, revision int64, change func(*Options)) *
 
 func (in *island) start(n *islander, change func(*Options)) {
 	o := Options{
-		Identity: n.Identity, Cache: n.disk, Fetch: n.fetch, Own: n.own, Alone: n.isAlone, Apply: n.apply, Neighbours: n.neighbours, Tell: n.tell,
+		Identity: n.Identity, Cache: n.disk, Fetch: n.fetch, Own: n.own, Alone: n.isAlone, Apply: n.apply, Neighbors: n.neighbors, Send: n.tell,
 		Known: func(string) bool { return true }, Logger: slog.New(slog.NewTextHandler(in.t.Output(), nil)),
 	}
 	if change != nil {
@@ -144,7 +144,7 @@ func (n *islander) apply(epoch workload.Epoch, p workload.Plan, _ time.Time) err
 	return nil
 }
 
-func (n *islander) neighbours() (out []string) {
+func (n *islander) neighbors() (out []string) {
 	n.in.edit(func() {
 		for id := range n.in.nodes {
 			if id != n.ID() {

@@ -112,8 +112,8 @@ func (l *link) stop() {
 
 // The caller of the following six methods holds mu.
 
-// noteComplete advances complete if there has been no write since the last acknowledgment.
-func (l *link) noteComplete() {
+// advanceComplete sets complete to now if there has been no write since the last acknowledgment.
+func (l *link) advanceComplete() {
 	if l.acked == l.w.seq {
 		l.complete = machine.Uptime()
 	}
@@ -209,7 +209,7 @@ func (l *link) attempt() error {
 	s.ctx, s.cancel = context.WithCancelCause(l.ctx)
 	l.d.mu.Lock()
 	s.size, s.began, l.session = l.w.size, l.w.seq, s
-	l.noteComplete()
+	l.advanceComplete()
 	l.put(jsonMessage(kindHello, hello{protocolVersion, l.w.epoch, l.w.run, s.began, s.size, true, l.acked, machine.Uptime() - l.complete}))
 	l.d.mu.Unlock()
 

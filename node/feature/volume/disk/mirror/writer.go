@@ -332,7 +332,7 @@ func (w *writer) queue(p []byte, offset int64) error {
 		return w.err
 	}
 	for _, l := range w.links {
-		l.noteComplete()
+		l.advanceComplete()
 	}
 	w.seq = w.table.record(offset, len(p))
 	for _, l := range w.links {
