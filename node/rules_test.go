@@ -81,7 +81,7 @@ const (
 		Fingerprint Freshness HeldBundles HostVolumes ImageIndex Knowledge LocalWork Logger MasterAddress Masters Networking Now
 		Plans Recorder Recovery Self Sessions StreamHub Streams Tokens UsageHistory`
 	// corePackages lists the packages below node/master.
-	corePackages = "acme apps history loop membership mirror monitor records sessions usage validate"
+	corePackages = "acme addresses apps certs history loop membership mirror monitor records sessions usage validate"
 )
 
 // topLevel lists the entries allowed in the module root, besides build output.

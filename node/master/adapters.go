@@ -7,6 +7,7 @@ import (
 	"piccolo.io/piccolo/gossip"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/apps"
+	"piccolo.io/piccolo/node/master/certs"
 	"piccolo.io/piccolo/node/master/history"
 	"piccolo.io/piccolo/node/master/membership"
 	"piccolo.io/piccolo/node/master/monitor"
@@ -28,7 +29,7 @@ func (m *Master) newApps() *apps.Manager {
 		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
 		Failing:   func(app string) bool { return m.alerts.Has(alertID(appDown, app)) },
 		AlertsUse: func(secret string) bool { return m.Hooks.AlertsUse(secret) },
-		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey,
+		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, Issuers: certs.Issuers{SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey},
 		Rekeyed: m.opts.Rekeyed, OldKeys: m.oldKeys.Has,
 		Upgrade: func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
 	})

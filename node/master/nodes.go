@@ -268,7 +268,7 @@ func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (t
 	if err := m.checkLogTarget(t.Config.Logs); err != nil {
 		return t, err
 	}
-	if err := m.apps.CheckACMEDNS(ctx, t.Config); err != nil {
+	if err := m.apps.Certs.CheckDNS(ctx, t.Config); err != nil {
 		return t, err
 	}
 	if t.Type == topology.TypeMultiCluster || t.Type == topology.TypeGeoDistributed {

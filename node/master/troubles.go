@@ -67,7 +67,7 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 	lasting, soon := o.lasting(append(m.conditions(m.opts.Now()), outages(apps, instances, standing)...), standing, time.Now())
 	due = slices.Concat(due, lasting, failedUpdates(apps))
 	next = loop.Earlier(loop.Earlier(troubleEvery, quiet), loop.Earlier(next, soon))
-	for host, why := range m.apps.Uncertified() {
+	for host, why := range m.apps.Certs.Uncertified() {
 		hint := "point the hostname at the cluster and forward port 80 on your router to a node, or set acme_dns"
 		if config, _ := m.config(); config.ACMEDNS.ZoneOf(host) != "" {
 			hint = "check acme_dns in `piccolo topology show`, and secret " + config.ACMEDNS.Secret
@@ -190,7 +190,7 @@ type condition struct {
 // conditions returns the conditions that currently hold.
 func (m *Master) conditions(now time.Time) []condition {
 	config, _ := m.config()
-	out := slices.Concat(missingMasters(m.nodes.Masters(), config), unheldAddresses(m.apps.Addresses()), m.featureConditions())
+	out := slices.Concat(missingMasters(m.nodes.Masters(), config), unheldAddresses(m.apps.Addresses.Addresses()), m.featureConditions())
 	if newest := m.snapshot.Load(); len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
 	}

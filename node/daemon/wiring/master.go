@@ -10,6 +10,6 @@ func Master(o *api.Options, m *master.Master) {
 	o.Administration, o.Tokens, o.Plans, o.UsageHistory = m, m, m, m
 	o.Enrolment, o.Sessions, o.Masters, o.Freshness, o.Streams, o.StreamHub = m, m, m, m, m, m
 	apps := m.Apps()
-	o.AppRecords, o.AppStatus, o.FileStore, o.Addresses, o.HostVolumes, o.ImageIndex = requests{apps}, apps, apps, apps, apps, apps
+	o.AppRecords, o.AppStatus, o.FileStore, o.Addresses, o.HostVolumes, o.ImageIndex = requests{apps}, apps, apps, apps.Addresses, apps, apps
 	o.Audit = m.Audit()
 }

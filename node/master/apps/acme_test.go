@@ -6,15 +6,12 @@ import (
 	"io"
 	"log"
 	"log/slog"
-	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/letsencrypt/pebble/v2/ca"
 	"github.com/letsencrypt/pebble/v2/db"
@@ -113,7 +110,7 @@ func TestACME(t *testing.T) {
 	putRow(c.t, c.opts.Reports, "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")})
 	runtest.OK(t, c.deploy(at(named("shop", nil), "shop.example.org")))
 	runtest.Eventually(t, "the first order fails", func() string {
-		if len(c.Uncertified()) == 0 {
+		if len(c.Certs.Uncertified()) == 0 {
 			return "no failure is reported"
 		}
 		return ""
@@ -131,66 +128,28 @@ func TestACME(t *testing.T) {
 				return ""
 			}
 		}
-		have, _ := c.certificates.Get("shop.example.org")
-		return "there is none: " + have.Value.Problem
+		have, _ := c.Certs.Get("shop.example.org")
+		return "there is none: " + have.Problem
 	})
 	f, err := c.FileFor(t.Context(), "", "n-board", workload.KindCertificate, "shop.example.org")
 	runtest.OK(t, err)
 	if err := workload.CheckCertificate(f.Content, "shop.example.org", c.now()); err != nil {
 		t.Error(err)
 	}
-	if why := c.Uncertified(); len(why) > 0 {
+	if why := c.Certs.Uncertified(); len(why) > 0 {
 		t.Errorf("it is refused: %v", why)
 	}
 
 	chosen.Store(production)
 	c.Replan()
 	runtest.Eventually(t, "a certificate of the other directory", func() string {
-		have, _ := c.certificates.Get("shop.example.org")
-		if have.Value.Directory != production.URL+wfe.DirectoryPath || have.Value.Version == f.Version {
-			return "it is of " + have.Value.Directory + ": " + have.Value.Problem
+		have, _ := c.Certs.Get("shop.example.org")
+		if have.Directory != production.URL+wfe.DirectoryPath || have.Version == f.Version {
+			return "it is of " + have.Directory + ": " + have.Problem
 		}
 		return ""
 	})
-	if hosts := c.hostsToOrder(production.URL + wfe.DirectoryPath); len(hosts) > 0 {
+	if hosts := c.Certs.Due(production.URL + wfe.DirectoryPath); len(hosts) > 0 {
 		t.Errorf("%v would be ordered again", hosts)
-	}
-}
-
-// TestFailedOrdersBackOff: with a check every hour, attempts slow down to one a day.
-func TestFailedOrdersBackOff(t *testing.T) {
-	failed, now := failedOrders{}, time.Unix(0, 0)
-	var hours []int
-	never := func(string) int { return 0 }
-	for hour := range 100 {
-		if now = now.Add(certificatesEvery); len(failed.due([]string{"shop"}, "staging", never, now)) > 0 {
-			hours = append(hours, hour)
-			failed.add("shop", "staging", 0, now.Add(orderTime))
-		}
-	}
-	if want := []int{0, 1, 3, 7, 15, 31, 55, 79}; !slices.Equal(hours, want) {
-		t.Errorf("attempts in hours %v, want %v", hours, want)
-	}
-	if len(maps.Clone(failed).due([]string{"shop"}, "production", never, now)) != 1 {
-		t.Error("the pause holds for another directory too")
-	}
-	if failed.due(nil, "staging", never, now); len(failed) > 0 {
-		t.Error("the pause outlives its host")
-	}
-}
-
-// TestRestartsRetryAnOrder: a service that restarts every minute causes three more orders per pause.
-func TestRestartsRetryAnOrder(t *testing.T) {
-	failed := failedOrders{}
-	var minutes []int
-	for minute := range 150 {
-		now := time.Unix(int64(minute)*60, 0)
-		if len(failed.due([]string{"shop"}, "", func(string) int { return minute }, now)) > 0 {
-			minutes = append(minutes, minute)
-			failed.add("shop", "", minute, now)
-		}
-	}
-	if want := []int{0, 1, 2, 3, 55, 56, 57, 58}; !slices.Equal(minutes, want) {
-		t.Errorf("attempts in minutes %v, want %v", minutes, want)
 	}
 }

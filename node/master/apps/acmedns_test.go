@@ -54,12 +54,12 @@ func (p dnsProvider) certifies(t *testing.T) {
 	config.ACMEDNS.Zones, config.ACMEDNS.Secret = "Shop.test.", "dns"
 	runtest.OK(t, config.Validate())
 	c.change(c.self, func(n *topology.Node) { n.Format = 2 })
-	wantError(t, c.CheckACMEDNS(t.Context(), config), "too old for acme_dns")
+	wantError(t, c.Certs.CheckDNS(t.Context(), config), "too old for acme_dns")
 	c.newNodes()
-	wantError(t, c.CheckACMEDNS(t.Context(), config), "not found")
+	wantError(t, c.Certs.CheckDNS(t.Context(), config), "not found")
 	for secret, want := range p.bad {
 		runtest.OK(t, c.putSecret("dns", secret))
-		wantError(t, c.CheckACMEDNS(t.Context(), config), want)
+		wantError(t, c.Certs.CheckDNS(t.Context(), config), want)
 	}
 
 	// The provider refuses the first order, as after the token was revoked. A new secret ends the pause.
@@ -67,13 +67,13 @@ func (p dnsProvider) certifies(t *testing.T) {
 	putRow(t, c.opts.Reports, "n-board", workload.Report{Node: "n-board", TunnelKey: []byte("key")})
 	const host = "lan.shop.test"
 	runtest.OK(t, c.deploy(at(named("shop", nil), host)))
-	runtest.Until(t, "the order fails", func() bool { return c.Uncertified()[host] != "" })
+	runtest.Until(t, "the order fails", func() bool { return c.Certs.Uncertified()[host] != "" })
 	for _, secret := range p.good {
 		runtest.OK(t, c.putSecret("dns", secret))
 	}
 	runtest.Eventually(t, "a trusted certificate", func() string {
-		if have, _ := c.certificates.Get(host); !have.Value.Trusted {
-			return "there is none: " + have.Value.Problem
+		if have, _ := c.Certs.Get(host); !have.Trusted {
+			return "there is none: " + have.Problem
 		}
 		return ""
 	})
@@ -88,7 +88,7 @@ func (p dnsProvider) certifies(t *testing.T) {
 	wantError(t, c.RemoveFile(t.Context(), workload.KindSecret, "dns"), workload.UsedByACME)
 	other := config
 	other.ACMEDNS.Zones = "shop.test, other.test"
-	wantError(t, c.CheckACMEDNS(t.Context(), other), "zone other.test")
+	wantError(t, c.Certs.CheckDNS(t.Context(), other), "zone other.test")
 }
 
 func askDNS(server, name string, kind uint16) (*dns.Msg, error) {

@@ -7,23 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
 	"piccolo.io/piccolo/topology"
 )
-
-// refused is an error with a hint for the user.
-type refused struct {
-	error
-	hint string
-}
-
-func (r refused) Unwrap() error { return r.error }
-func (r refused) Hint() string  { return r.hint }
-
-func refusef(hint, format string, args ...any) error {
-	return refused{fmt.Errorf(format, args...), hint}
-}
 
 // allowed rejects an app that the nodes do not support or that conflicts with other apps on the cluster network. It
 // runs before anything is changed.
@@ -69,7 +57,7 @@ func (m *Manager) staysWithVolumes(app workload.App) error {
 	if x == nil {
 		return nil
 	}
-	return refusef("allow "+x.Node.Name+" again, or move the data first with `piccolo volume move`", "%w",
+	return records.Refusef("allow "+x.Node.Name+" again, or move the data first with `piccolo volume move`", "%w",
 		topology.Invalidf("%s cannot move: its volume %s is on %s, which %s", x.Service, x.Volume, x.Node.Name, x.Why))
 }
 
@@ -79,7 +67,7 @@ func (m *Manager) siteKnown(app workload.App) error {
 	for _, s := range app.Services {
 		site := s.Placement.Site()
 		if site != "" && !slices.ContainsFunc(sites, func(known string) bool { return strings.EqualFold(known, site) }) {
-			return refusef("run `piccolo node set BOARD --site "+site+"` to add a node to the site", "%w", topology.Invalidf("%s requires site %s, which has no nodes: the sites are %s", s.Name, site, strings.Join(sites, ", ")))
+			return records.Refusef("run `piccolo node set BOARD --site "+site+"` to add a node to the site", "%w", topology.Invalidf("%s requires site %s, which has no nodes: the sites are %s", s.Name, site, strings.Join(sites, ", ")))
 		}
 	}
 	return nil
@@ -91,12 +79,12 @@ func (m *Manager) portsFree(app workload.App) error {
 	for i, s := range app.Services {
 		for _, p := range s.Spec.Ports {
 			if own := m.ownPort(p); own != "" && s.Spec.Everywhere(p) {
-				return refusef(another, "%w: %s uses %s, which %s publishes", topology.ErrPortTaken, own, p, s.Name)
+				return records.Refusef(another, "%w: %s uses %s, which %s publishes", topology.ErrPortTaken, own, p, s.Name)
 			}
 		}
 		for _, o := range app.Services[i+1:] {
 			if p, both := s.Spec.Collides(o.Spec); both {
-				return refusef(another+" in one of them", "%w: %s and %s both publish %s, but the nodes can forward it to only one service", topology.ErrPortTaken, s.Name, o.Name, p)
+				return records.Refusef(another+" in one of them", "%w: %s and %s both publish %s, but the nodes can forward it to only one service", topology.ErrPortTaken, s.Name, o.Name, p)
 			}
 		}
 	}
@@ -108,7 +96,7 @@ func (m *Manager) portsFree(app workload.App) error {
 					if s.Name == o.Name && !m.apps.Has(app.Name) {
 						hint += "; if this is that app in a renamed folder, deploy with `-p " + other.Name + "` to keep its data"
 					}
-					return refusef(hint, "%w: %s is used by service %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
+					return records.Refusef(hint, "%w: %s is used by service %s of app %s", topology.ErrPortTaken, p, o.Name, other.Name)
 				}
 			}
 		}
@@ -162,7 +150,7 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 		return nil
 	}
 	if _, err := m.networkRange(); err != nil {
-		return refusef("set an unused range, such as network: 10.9.0.0/16, in /etc/piccolo/config.yaml on each master and restart piccolo", "%w", err)
+		return records.Refusef("set an unused range, such as network: 10.9.0.0/16, in /etc/piccolo/config.yaml on each master and restart piccolo", "%w", err)
 	}
 	all := []workload.App{app}
 	for _, r := range m.apps.All() {
@@ -178,10 +166,10 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 	mostNetworks, mostContainers := topology.NetworkLimits(!outdated)
 	networks, services := addressing.Keys(all)
 	if n := len(networks); n > mostNetworks {
-		return refusef(remove, "%w: too many app networks (%d): the limit is %d", topology.ErrClusterFull, n, mostNetworks)
+		return records.Refusef(remove, "%w: too many app networks (%d): the limit is %d", topology.ErrClusterFull, n, mostNetworks)
 	}
 	if n, most := len(services), topology.MaxService-topology.FirstService+1; n > most {
-		return refusef("remove an unused app with `piccolo app rm`", "%w: too many services on the cluster network (%d): the limit is %d", topology.ErrClusterFull, n, most)
+		return records.Refusef("remove an unused app with `piccolo app rm`", "%w: too many services on the cluster network (%d): the limit is %d", topology.ErrClusterFull, n, most)
 	}
 	boards := len(slices.DeleteFunc(m.opts.Nodes.Values(), func(n topology.Node) bool {
 		return n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
@@ -191,7 +179,7 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 			continue
 		}
 		if n := addressing.Containers(all, name, boards); n > boards*mostContainers {
-			return refusef(spread, "%w: network %s would have %d containers: the limit is %d per node", topology.ErrClusterFull, name, n, mostContainers)
+			return records.Refusef(spread, "%w: network %s would have %d containers: the limit is %d per node", topology.ErrClusterFull, name, n, mostContainers)
 		}
 	}
 	return nil
@@ -205,7 +193,7 @@ func (m *Manager) hostsFree(app workload.App) error {
 	for _, other := range m.runningBeside(app.Name) {
 		for _, host := range app.Hosts() {
 			if slices.Contains(other.Hosts(), host) {
-				return refusef(fmt.Sprintf("use a different hostname, or run `piccolo app stop %s`", other.Name), "%w: %s belongs to app %s", topology.ErrHostTaken, host, other.Name)
+				return records.Refusef(fmt.Sprintf("use a different hostname, or run `piccolo app stop %s`", other.Name), "%w: %s belongs to app %s", topology.ErrHostTaken, host, other.Name)
 			}
 		}
 		if err := cmp.Or(webPortFree(app, other), webPortFree(other, app)); err != nil {
@@ -219,7 +207,7 @@ func (m *Manager) hostsFree(app workload.App) error {
 func (m *Manager) checkHostRouting(app workload.App) error {
 	for _, n := range m.opts.Nodes.Values() { // masters also authenticate with their node names
 		if slices.Contains(app.Hosts(), n.Name) {
-			return refusef("use a longer name, such as shop.example.org", "%w: %s is the name of a node", topology.ErrHostTaken, n.Name)
+			return records.Refusef("use a longer name, such as shop.example.org", "%w: %s is the name of a node", topology.ErrHostTaken, n.Name)
 		}
 	}
 	_, reached := addressing.Keys([]workload.App{app})
@@ -242,7 +230,7 @@ func (m *Manager) checkHostRouting(app workload.App) error {
 		case reachable:
 			continue
 		}
-		return refusef("also attach the service to a network without a subnet or driver, or publish a port instead", "%w", topology.Invalidf("cannot route host %s: the networks of %s are local to one node", s.Web.Host, s.Name))
+		return records.Refusef("also attach the service to a network without a subnet or driver, or publish a port instead", "%w", topology.Invalidf("cannot route host %s: the networks of %s are local to one node", s.Web.Host, s.Name))
 	}
 	return nil
 }
@@ -253,14 +241,14 @@ func (m *Manager) websitesAccept(app workload.App, secret string, content []byte
 	for _, s := range app.Services {
 		if s.Web != nil && s.Web.Access.BasicAuth == secret {
 			if _, err := workload.ParseWebLogins(content); err != nil {
-				return refusef("write one USER:PASSWORD on each line, or use the output of `htpasswd -nB USER`", "%w", topology.Invalidf("secret %s is not valid for basic_auth of %s: %w", secret, s.Web.Host, err))
+				return records.Refusef("write one USER:PASSWORD on each line, or use the output of `htpasswd -nB USER`", "%w", topology.Invalidf("secret %s is not valid for basic_auth of %s: %w", secret, s.Web.Host, err))
 			}
 		}
 		if s.Web == nil || s.Web.Secret != secret {
 			continue
 		}
 		if err := workload.CheckCertificate(content, s.Web.Host, m.opts.Now()); err != nil {
-			return refusef("run `cat fullchain.pem privkey.pem | piccolo secret create "+secret+" -` to store a certificate from an ACME client", "%w", topology.Invalidf("secret %s is not a valid certificate for %s: %w", secret, s.Web.Host, err))
+			return records.Refusef("run `cat fullchain.pem privkey.pem | piccolo secret create "+secret+" -` to store a certificate from an ACME client", "%w", topology.Invalidf("secret %s is not a valid certificate for %s: %w", secret, s.Web.Host, err))
 		}
 	}
 	return nil
@@ -281,7 +269,7 @@ func webPortFree(publishes, has workload.App) error {
 			if publishes.Name == has.Name {
 				hint = "remove the port: the hostname is sufficient"
 			}
-			return refusef(hint, "%w: %s of app %s publishes %s, on which every node serves host %s of app %s", topology.ErrPortTaken, s.Name, publishes.Name, p, hosts[0], has.Name)
+			return records.Refusef(hint, "%w: %s of app %s publishes %s, on which every node serves host %s of app %s", topology.ErrPortTaken, s.Name, publishes.Name, p, hosts[0], has.Name)
 		}
 	}
 	return nil

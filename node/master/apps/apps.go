@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"piccolo.io/piccolo/node/master/certs"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -554,7 +555,7 @@ func (m *Manager) CheckMasterFormat(n topology.Node) error {
 		return err
 	}
 	if config, _ := m.opts.Config(); config.ACMEDNS != (topology.ACMEDNS{}) {
-		if err := understandACMEDNS(n); err != nil {
+		if err := certs.UnderstandDNS(n); err != nil {
 			return err
 		}
 	}

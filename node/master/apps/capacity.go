@@ -3,6 +3,7 @@ package apps
 import (
 	"fmt"
 
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
 	"piccolo.io/piccolo/topology"
@@ -24,7 +25,7 @@ const maxAliasBytes = 128 << 10
 // withinPortLimit refuses a revision that adds published ports beyond maxPorts.
 func (m *Manager) withinPortLimit(app workload.App) error {
 	if all, grows := m.totalWith(app, clusterPorts); grows && all > maxPorts {
-		return refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every node: at most %d are allowed", topology.ErrClusterFull, all, maxPorts)
+		return records.Refusef("use smaller ranges, or `network_mode: host` for a service that needs many ports", "%w: its apps would publish %d ports on every node: at most %d are allowed", topology.ErrClusterFull, all, maxPorts)
 	}
 	return nil
 }
@@ -32,7 +33,7 @@ func (m *Manager) withinPortLimit(app workload.App) error {
 // withinAliasLimit refuses a revision that adds aliases beyond maxAliasBytes.
 func (m *Manager) withinAliasLimit(app workload.App) error {
 	if all, grows := m.totalWith(app, addressing.AliasBytes); grows && all > maxAliasBytes {
-		return refusef("use fewer or shorter aliases, in this app or another", "%w: the network aliases of its apps would total %s", topology.ErrClusterFull, kibOver(int64(all), maxAliasBytes))
+		return records.Refusef("use fewer or shorter aliases, in this app or another", "%w: the network aliases of its apps would total %s", topology.ErrClusterFull, kibOver(int64(all), maxAliasBytes))
 	}
 	return nil
 }
@@ -90,13 +91,13 @@ func (m *Manager) withinLimits(app workload.App) error {
 	const smaller = "use fewer replicas, or move long variables and commands into configs"
 	switch {
 	case more && own.Instances > workload.MaxAppInstances:
-		return refusef("use fewer replicas", "%w", topology.Invalidf("the app would have %d instances: at most %d are allowed", own.Instances, workload.MaxAppInstances))
+		return records.Refusef("use fewer replicas", "%w", topology.Invalidf("the app would have %d instances: at most %d are allowed", own.Instances, workload.MaxAppInstances))
 	case larger && own.Bytes > workload.MaxAppBytes:
-		return refusef(smaller, "%w", topology.Invalidf("the definitions of its %d instances would total %s", own.Instances, kibOver(own.Bytes, workload.MaxAppBytes)))
+		return records.Refusef(smaller, "%w", topology.Invalidf("the definitions of its %d instances would total %s", own.Instances, kibOver(own.Bytes, workload.MaxAppBytes)))
 	case more && all.Instances > workload.MaxClusterInstances:
-		return refusef("use fewer replicas, or scale down or remove another app", "%w: it would have %d instances: at most %d are allowed", topology.ErrClusterFull, all.Instances, workload.MaxClusterInstances)
+		return records.Refusef("use fewer replicas, or scale down or remove another app", "%w: it would have %d instances: at most %d are allowed", topology.ErrClusterFull, all.Instances, workload.MaxClusterInstances)
 	case larger && all.Bytes > workload.MaxClusterBytes:
-		return refusef(smaller+", in this app or another", "%w: the definitions of its instances would total %s", topology.ErrClusterFull, kibOver(all.Bytes, workload.MaxClusterBytes))
+		return records.Refusef(smaller+", in this app or another", "%w: the definitions of its instances would total %s", topology.ErrClusterFull, kibOver(all.Bytes, workload.MaxClusterBytes))
 	}
 	return nil
 }

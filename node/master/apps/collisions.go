@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
@@ -22,7 +23,7 @@ func (m *Manager) namesFree(app workload.App) error {
 			continue
 		}
 		if other := m.generatesVolume(name, app.Name); other != "" {
-			return refusef("rename the volume; to share it, give it `name: "+name+"`", "%w", topology.Invalidf("volume %s would be named %s on the nodes, which is a volume of app %s", key, name, other))
+			return records.Refusef("rename the volume; to share it, give it `name: "+name+"`", "%w", topology.Invalidf("volume %s would be named %s on the nodes, which is a volume of app %s", key, name, other))
 		}
 	}
 	for _, claim := range app.NameClaims() {
@@ -32,7 +33,7 @@ func (m *Manager) namesFree(app workload.App) error {
 			continue
 		}
 		if slices.ContainsFunc(m.current(r.Value), func(a workload.App) bool { return a.Service(service) != nil && a.UsesNetwork(claim.Network) }) {
-			return refusef("use another alias or hostname", "%w", topology.Invalidf("%s on network %s is the name of service %s of app %s", claim.Name, claim.Network, service, owner))
+			return records.Refusef("use another alias or hostname", "%w", topology.Invalidf("%s on network %s is the name of service %s of app %s", claim.Name, claim.Network, service, owner))
 		}
 	}
 	return nil

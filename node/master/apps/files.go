@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -107,7 +108,7 @@ func (m *Manager) PutFile(ctx context.Context, kind workload.FileKind, name stri
 		}
 	}
 	if config, _ := m.opts.Config(); kind == workload.KindSecret && config.ACMEDNS.Secret == name {
-		if err := m.checkDNSSecret(ctx, config.ACMEDNS, content); err != nil {
+		if err := m.Certs.CheckDNSSecret(ctx, config.ACMEDNS, content); err != nil {
 			return workload.File{}, false, err
 		}
 	}
@@ -183,7 +184,7 @@ func (m *Manager) checkAppFileQuota(kind workload.FileKind, f workload.File, dro
 		}
 	}
 	if number > workload.MaxAppFiles || sum > workload.MaxAppFilesSize {
-		return refusef("use fewer or smaller files, or have an administrator deploy the app", "%w", topology.Invalidf(
+		return records.Refusef("use fewer or smaller files, or have an administrator deploy the app", "%w", topology.Invalidf(
 			"app %s would have %d %ss totaling %d bytes: for users limited to specific apps, the limit is %d totaling %d bytes per app", f.App, number, kind, sum, workload.MaxAppFiles, workload.MaxAppFilesSize))
 	}
 	return nil

@@ -71,8 +71,8 @@ func startClusterOn(t testing.TB, s *store.Member, lead bool, edit ...func(*Opti
 		Sessions: c, Fresh: func(ctx context.Context) error { return fresh.Pass(ctx) }, Ready: ready, Watchers: c, LogEvent: c.Log, Now: c.now, Logger: logger,
 		Contested: func(string) bool { return false }, OnApps: func() { c.changes.Add(1) }, OnImages: func() {},
 		Registries: func(r workload.ImageRef) []string { return []string{r.Host()} },
-		SignHost:   func(string) ([]byte, error) { return nil, errors.New("no authority") },
 	}
+	o.SignHost = func(string) ([]byte, error) { return nil, errors.New("no authority") }
 	for _, f := range edit {
 		f(&o)
 	}

@@ -2,15 +2,15 @@ package apps
 
 import (
 	"context"
-	"crypto"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"reflect"
 	"sync/atomic"
 	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/master/addresses"
+	"piccolo.io/piccolo/node/master/certs"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/mirror"
 	"piccolo.io/piccolo/node/workload"
@@ -92,22 +92,19 @@ type Options struct {
 	OwnPorts []workload.PublishedPort
 	// Wired reports whether a node is known to have a wired link. It may be nil.
 	Wired func(node string) bool
-	// SignHost issues a host certificate from the cluster CA and returns it with its key in PEM format.
-	SignHost func(host string) ([]byte, error)
-	// Account returns the cluster's ACME account key. ACMEClient is the client for ACME requests; the default is
-	// http.DefaultClient.
-	Account    func() (crypto.Signer, error)
-	ACMEClient *http.Client
-	// NameServer is optional; see acme.DNS.
-	NameServer string
-	Now        func() time.Time
-	Logger     *slog.Logger
+	certs.Issuers
+	Now    func() time.Time
+	Logger *slog.Logger
 }
 
 // Manager stores apps and schedules them. Its exported methods are safe for concurrent use.
 type Manager struct {
 	Hooks Hooks
-	opts  Options
+	// Certs and Addresses each add their part to a schedule.
+	Certs     *certs.Manager
+	Addresses *addresses.Manager
+
+	opts Options
 	// apps and revisions hold the desired state, and rollouts holds the scheduler's progress.
 	apps             *mirror.Table[workload.AppRecord]
 	revisions        *mirror.Table[workload.App]
@@ -122,14 +119,8 @@ type Manager struct {
 	images      *mirror.Table[workload.Image]
 	// numbers has one record, the address allocations on the cluster network.
 	numbers *mirror.Table[addressing.Record]
-	// certificates is keyed by hostname.
-	certificates *mirror.Table[workload.Certificate]
-	// addresses holds the shared addresses at which clients reach the cluster.
-	addresses *mirror.Table[workload.ClusterAddress]
 	// originals holds the users' Compose files, by app. They are rarely read, so they are not mirrored.
 	originals *store.Collection[string]
-	// order wakes orderCertificates.
-	order chan struct{}
 	// replaced holds the earlier versions of secrets and configs, by replacedKey.
 	replaced *mirror.Table[workload.File]
 	// replan wakes the planner.
@@ -148,7 +139,7 @@ type Manager struct {
 
 // New returns a Manager without starting it.
 func New(o Options) *Manager {
-	m := &Manager{opts: o, replan: make(chan struct{}, 1), order: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), statusChanged: make(chan struct{}, 1)}
+	m := &Manager{opts: o, replan: make(chan struct{}, 1), imagesUsed: make(chan struct{}, 1), statusChanged: make(chan struct{}, 1)}
 	m.Hooks.Plans = map[string]PlanHook{}
 	m.apps = mirror.New(o.Store, o.Logger, "apps", "app", func(string, *workload.AppRecord, *workload.AppRecord) { m.workChanged() })
 	m.revisions = mirror.New(o.Store, o.Logger, "revisions", "revision", func(string, *workload.App, *workload.App) { m.workChanged() })
@@ -162,11 +153,15 @@ func New(o Options) *Manager {
 	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() })
 	m.paths = mirror.New(o.Store, o.Logger, "hostpaths", "host-paths", func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() })
 	m.numbers = mirror.New(o.Store, o.Logger, "network", "network-numbers", func(string, *addressing.Record, *addressing.Record) { m.workChanged() })
-	m.certificates = mirror.New(o.Store, o.Logger, "certificates", "certificate", func(string, *workload.Certificate, *workload.Certificate) {
-		m.workChanged()
-		m.opts.OnApps()
+	m.Certs = certs.New(certs.Options{
+		Issuers: o.Issuers, Store: o.Store, Config: o.Config, Nodes: o.Nodes, Plans: o.Plans, Secrets: m.secrets, Fresh: o.Fresh,
+		Applied: func(node string) int64 { return o.Sessions.Applied(node) }, Restarts: m.restartsOf,
+		OnChange: m.workChanged, LogEvent: o.LogEvent, Now: o.Now, Logger: o.Logger,
 	})
-	m.addresses = mirror.New(o.Store, o.Logger, "addresses", "address", func(string, *workload.ClusterAddress, *workload.ClusterAddress) { m.workChanged() })
+	m.Addresses = addresses.New(addresses.Options{
+		Store: o.Store, Nodes: o.Nodes, Plans: o.Plans, Reports: o.Reports, Fresh: o.Fresh, Network: o.Network, Wired: o.Wired,
+		HasService: m.hasService, OnChange: m.workChanged, Now: o.Now, Logger: o.Logger,
+	})
 	m.images = mirror.New(o.Store, o.Logger, "images", "image", func(string, *workload.Image, *workload.Image) { m.imagesChanged() })
 	m.rollouts = mirror.New(o.Store, o.Logger, "rollouts", "rollout", m.rolloutChanged)
 	return m
@@ -177,7 +172,7 @@ func (m *Manager) Ready() <-chan struct{} { return m.opts.Ready }
 
 // Mirrors returns the mirrors that the caller must run for the Manager.
 func (m *Manager) Mirrors() []mirror.Any {
-	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.replaced, m.images, m.left, m.paths, m.numbers, m.certificates, m.addresses}
+	return []mirror.Any{m.apps, m.revisions, m.rollouts, m.secrets, m.configs, m.replaced, m.images, m.left, m.paths, m.numbers, m.Certs.Mirror(), m.Addresses.Mirror()}
 }
 
 func (m *Manager) workChanged() {

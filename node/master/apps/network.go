@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/master/addresses"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/addressing"
 	"piccolo.io/piccolo/node/workload/placement"
@@ -91,7 +92,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 	}
 	networks, services := addressing.Keys(apps)
 	have, known := m.numbers.Get(numbersKey)
-	if len(services)+len(m.addresses.All()) == 0 && len(have.Value.Slots) == 0 && !m.connect.Load() {
+	if len(services) == 0 && !m.Addresses.Any() && len(have.Value.Slots) == 0 && !m.connect.Load() {
 		return nil, o.reserveRange(ctx, have)
 	}
 	nodes := m.networkNodes(have.Value)
@@ -127,8 +128,8 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 		}
 	}
 	out := next.Network(nodes, running, serving)
-	out.Addresses = m.shared(next.Slots, plans)
-	routeDNS(&out, running)
+	out.Addresses = m.Addresses.Shared(next.Slots, plans)
+	addresses.RouteDNS(&out, running)
 	return &out, nil
 }
 
@@ -289,4 +290,9 @@ func (m *Manager) createdManually(network string) (on []string) {
 		}
 	}
 	return on
+}
+
+func (m *Manager) hasService(app, service string) bool {
+	_, a, err := m.App(app)
+	return err == nil && a.Service(service) != nil
 }

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -288,4 +289,25 @@ func TestNetworkRange(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+func TestPutAddress(t *testing.T) {
+	t.Parallel()
+	c, a := networked(t), netip.MustParseAddr("10.0.0.50")
+	if err := c.deploy(named("shop", nil)); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Addresses.PutAddress(t.Context(), a, "shop/a", "anna"); !errors.Is(err, topology.ErrOutdated) {
+		t.Errorf("with an older master: %v", err)
+	}
+	c.newNodes()
+	if err := c.Addresses.PutAddress(t.Context(), a, "shop/b", "anna"); !errors.Is(err, topology.ErrInvalid) || len(c.Addresses.Addresses()) > 0 {
+		t.Errorf("an unknown service: %v, %v", err, c.Addresses.Addresses())
+	}
+	for _, follows := range []string{"shop/a", ""} {
+		err := c.Addresses.PutAddress(t.Context(), a, follows, "anna")
+		if got := c.Addresses.Addresses(); err != nil || len(got) != 1 || got[0].Follows != follows {
+			t.Errorf("following %q: %+v, %v", follows, got, err)
+		}
+	}
 }

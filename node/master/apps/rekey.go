@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"piccolo.io/piccolo/node/master/records"
+	"piccolo.io/piccolo/node/master/certs"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -40,5 +40,5 @@ func Rekey(ctx context.Context, st *store.Member) (names []string, _ error) {
 	for _, r := range secrets {
 		names = append(names, r.Key)
 	}
-	return names, records.DeleteAll(ctx, store.NewCollection[workload.Certificate](st, "certificates", "certificate"))
+	return names, certs.DeleteAll(ctx, st)
 }

@@ -222,7 +222,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	renew, err := o.certify(ctx, network)
+	renew, err := m.Certs.Assign(ctx, o.scheduleFence(), network)
 	if err != nil {
 		return 0, err
 	}
@@ -328,7 +328,7 @@ func (m *Manager) Lead(ctx context.Context, term store.Term) error {
 	g.Go(func() error { return o.plan(ctx) })
 	g.Go(func() error { return o.probeStopped(ctx) })
 	g.Go(func() error { return o.pruneImages(ctx) })
-	g.Go(func() error { return o.orderCertificates(ctx) })
+	g.Go(func() error { return m.Certs.Order(ctx, term) })
 	return g.Wait()
 }
 

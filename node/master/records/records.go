@@ -74,6 +74,12 @@ type hintedError struct {
 	message, hint string
 }
 
+// Refusef formats an error that has a hint for the user.
+func Refusef(hint, format string, args ...any) error {
+	err := fmt.Errorf(format, args...)
+	return &hintedError{err, err.Error(), hint}
+}
+
 func (e *hintedError) Error() string { return e.message }
 func (e *hintedError) Hint() string  { return e.hint }
 func (e *hintedError) Unwrap() error { return e.cause }

@@ -1,13 +1,17 @@
-package apps
+package addresses
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
+	"piccolo.io/piccolo/node/master/mirror"
+	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
@@ -16,6 +20,41 @@ import (
 
 // maxAddresses limits the cluster addresses, because all of them may move to one node at once.
 const maxAddresses = 16
+
+// Options configures a Manager. The fields are like those of apps.Options.
+type Options struct {
+	Store   *store.Member
+	Nodes   mirror.Nodes
+	Plans   *mirror.Table[workload.Plan]
+	Reports *mirror.Table[workload.Report]
+	Fresh   func(context.Context) error
+	Network bool
+	Wired   func(node string) bool
+	// HasService reports whether a deployed app has a service.
+	HasService func(app, service string) bool
+	// OnChange is called when an address changes. It must not block.
+	OnChange func()
+	Now      func() time.Time
+	Logger   *slog.Logger
+}
+
+// Manager stores the addresses. It is safe for concurrent use.
+type Manager struct {
+	opts      Options
+	addresses *mirror.Table[workload.ClusterAddress]
+}
+
+// New returns a Manager. The caller must run its Mirror.
+func New(o Options) *Manager {
+	changed := func(string, *workload.ClusterAddress, *workload.ClusterAddress) { o.OnChange() }
+	return &Manager{o, mirror.New(o.Store, o.Logger, "addresses", "address", changed)}
+}
+
+// Mirror returns the mirror of the addresses.
+func (m *Manager) Mirror() mirror.Any { return m.addresses }
+
+// Any reports whether the cluster has an address.
+func (m *Manager) Any() bool { return len(m.addresses.All()) > 0 }
 
 // Addresses returns the shared addresses at which clients reach the cluster, sorted.
 func (m *Manager) Addresses() []workload.ClusterAddress {
@@ -63,12 +102,12 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 		return nil, err
 	}
 	if n := len(m.addresses.All()); n >= maxAddresses {
-		return nil, refusef("remove an unused address with `piccolo address rm`", "%w: the limit of %d addresses is reached", topology.ErrClusterFull, n)
+		return nil, records.Refusef("remove an unused address with `piccolo address rm`", "%w: the limit of %d addresses is reached", topology.ErrClusterFull, n)
 	}
 	var lans []string
 	for _, n := range m.opts.Nodes.Values() {
 		if n.IP == a.String() {
-			return nil, refusef("choose an unused address", "%w", topology.Invalidf("%s is the address of node %s", a, n.Name))
+			return nil, records.Refusef("choose an unused address", "%w", topology.Invalidf("%s is the address of node %s", a, n.Name))
 		}
 		report, _ := m.opts.Reports.Get(n.ID)
 		lans = append(lans, report.Value.LANs...)
@@ -77,11 +116,11 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 	lans = slices.Compact(lans)
 	near := m.onLAN(a)
 	if len(near) == 0 {
-		return nil, refusef("choose an unused address in "+cmp.Or(strings.Join(lans, ", "), "a node's LAN"), "%w", topology.Invalidf("%s is outside every node's LAN", a))
+		return nil, records.Refusef("choose an unused address in "+cmp.Or(strings.Join(lans, ", "), "a node's LAN"), "%w", topology.Invalidf("%s is outside every node's LAN", a))
 	}
 	for _, text := range lans {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Contains(a) && (a == p.Addr() || !p.Contains(a.Next())) {
-			return nil, refusef("choose a different address", "%w", topology.Invalidf("%s is not a host address in %s", a, p))
+			return nil, records.Refusef("choose a different address", "%w", topology.Invalidf("%s is not a host address in %s", a, p))
 		}
 	}
 	return near, nil
@@ -91,9 +130,8 @@ func (m *Manager) AddressAllowed(a netip.Addr) ([]topology.Node, error) {
 // APP/SERVICE, or empty for none.
 func (m *Manager) PutAddress(ctx context.Context, a netip.Addr, follows, by string) error {
 	if follows != "" {
-		name, service, _ := strings.Cut(follows, "/")
-		if _, app, err := m.App(name); err != nil || app.Service(service) == nil {
-			return refusef("specify APP/SERVICE of a deployed app; run `piccolo ps` to list them", "%w", topology.Invalidf("service %q not found", topology.Shorten(follows)))
+		if app, service, _ := strings.Cut(follows, "/"); !m.opts.HasService(app, service) {
+			return records.Refusef("specify APP/SERVICE of a deployed app; run `piccolo ps` to list them", "%w", topology.Invalidf("service %q not found", topology.Shorten(follows)))
 		}
 		if err := topology.Understood(m.opts.Nodes.Masters(), 2, "an address that follows a service"); err != nil {
 			return err
@@ -122,8 +160,8 @@ func (m *Manager) RemoveAddress(ctx context.Context, a netip.Addr) error {
 	return nil
 }
 
-// shared returns the cluster addresses as they appear in plans. plans holds the instances of each node.
-func (m *Manager) shared(slots map[string]int, plans map[string][]workload.Instance) []workload.SharedAddress {
+// Shared returns the cluster addresses as they appear in plans. plans holds the instances of each node.
+func (m *Manager) Shared(slots map[string]int, plans map[string][]workload.Instance) []workload.SharedAddress {
 	var out []workload.SharedAddress
 	for _, r := range m.addresses.All() {
 		a, before := r.Value, m.announcingNodes(r.Value.Address)
@@ -203,9 +241,9 @@ func isDNS(p workload.PublishedPort) bool {
 	return p.HostPort == 53 && (p.HostIP == "" || p.HostIP == "0.0.0.0")
 }
 
-// routeDNS forwards port 53 of each cluster address to the services that publish it, whichever node holds the address.
+// RouteDNS forwards port 53 of each cluster address to the services that publish it, whichever node holds the address.
 // An address that follows one of these services is forwarded only to that service.
-func routeDNS(n *workload.ClusterNetwork, apps []workload.App) {
+func RouteDNS(n *workload.ClusterNetwork, apps []workload.App) {
 	ports := map[string][]workload.PublishedPort{}
 	for _, app := range apps {
 		for _, s := range app.Services {

@@ -1,4 +1,4 @@
-package apps
+package certs
 
 import (
 	"context"
@@ -7,7 +7,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func understandACMEDNS(masters ...topology.Node) error {
+// UnderstandDNS returns an error if a master is too old for acme_dns.
+func UnderstandDNS(masters ...topology.Node) error {
 	return topology.Understood(masters, 3, "acme_dns")
 }
 
@@ -15,8 +16,8 @@ func (m *Manager) acmeDNS(config topology.ACMEDNS, secret []byte) acme.DNS {
 	return acme.DNS{Config: config, Secret: secret, Client: m.opts.ACMEClient, NameServer: m.opts.NameServer}
 }
 
-// CheckACMEDNS rejects a change of acme_dns that a master does not support or that the DNS provider refuses.
-func (m *Manager) CheckACMEDNS(ctx context.Context, next topology.Config) error {
+// CheckDNS rejects a change of acme_dns that a master does not support or that the DNS provider refuses.
+func (m *Manager) CheckDNS(ctx context.Context, next topology.Config) error {
 	d := next.ACMEDNS
 	if now, _ := m.opts.Config(); d == now.ACMEDNS || d == (topology.ACMEDNS{}) {
 		return nil
@@ -24,20 +25,21 @@ func (m *Manager) CheckACMEDNS(ctx context.Context, next topology.Config) error 
 	if next.ACMEDirectory == "" {
 		return topology.Invalidf("acme_dns requires acme_directory")
 	}
-	if err := understandACMEDNS(m.opts.Nodes.Masters()...); err != nil {
+	if err := UnderstandDNS(m.opts.Nodes.Masters()...); err != nil {
 		return err
 	}
 	if err := m.opts.Fresh(ctx); err != nil {
 		return err
 	}
-	secret, ok := m.secrets.Get(d.Secret)
+	secret, ok := m.opts.Secrets.Get(d.Secret)
 	if !ok {
 		return topology.Invalidf("acme_dns: secret %q not found: create it with `piccolo secret create`", topology.Shorten(d.Secret))
 	}
-	return m.checkDNSSecret(ctx, d, secret.Value.Content)
+	return m.CheckDNSSecret(ctx, d, secret.Value.Content)
 }
 
-func (m *Manager) checkDNSSecret(ctx context.Context, d topology.ACMEDNS, content []byte) error {
+// CheckDNSSecret rejects a secret that the DNS provider refuses.
+func (m *Manager) CheckDNSSecret(ctx context.Context, d topology.ACMEDNS, content []byte) error {
 	if err := m.acmeDNS(d, content).Check(ctx); err != nil {
 		return topology.Invalidf("acme_dns does not work with secret %s: %v", d.Secret, err) // not wrapped: a timeout is not the cluster's
 	}

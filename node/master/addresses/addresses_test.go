@@ -1,13 +1,11 @@
-package apps
+package addresses
 
 import (
-	"errors"
 	"net/netip"
 	"slices"
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
-	"piccolo.io/piccolo/topology"
 )
 
 func TestOrderOfHolders(t *testing.T) {
@@ -33,7 +31,7 @@ func TestOrderOfHolders(t *testing.T) {
 func TestFollowedService(t *testing.T) {
 	t.Parallel()
 	web := workload.Instance{ID: "web", App: "shop", Service: "web"}
-	hole := workload.Instance{ID: "hole", App: "dns", Service: "hole", Spec: workload.ContainerSpec{Ports: tcp(53)}}
+	hole := workload.Instance{ID: "hole", App: "dns", Service: "hole", Spec: publishes(53)}
 	stopped := hole
 	stopped.Stopped = true
 	reported := []workload.InstanceStatus{{ID: "web", State: workload.StateBackOff}, {ID: "hole", State: workload.StateRunning}}
@@ -51,27 +49,6 @@ func TestFollowedService(t *testing.T) {
 	}
 }
 
-func TestPutAddress(t *testing.T) {
-	t.Parallel()
-	c, a := networked(t), netip.MustParseAddr("10.0.0.50")
-	if err := c.deploy(named("shop", nil)); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.PutAddress(t.Context(), a, "shop/a", "anna"); !errors.Is(err, topology.ErrOutdated) {
-		t.Errorf("with an older master: %v", err)
-	}
-	c.newNodes()
-	if err := c.PutAddress(t.Context(), a, "shop/b", "anna"); !errors.Is(err, topology.ErrInvalid) || len(c.Addresses()) > 0 {
-		t.Errorf("an unknown service: %v, %v", err, c.Addresses())
-	}
-	for _, follows := range []string{"shop/a", ""} {
-		err := c.PutAddress(t.Context(), a, follows, "anna")
-		if got := c.Addresses(); err != nil || len(got) != 1 || got[0].Follows != follows {
-			t.Errorf("following %q: %+v, %v", follows, got, err)
-		}
-	}
-}
-
 func TestRouteDNS(t *testing.T) {
 	t.Parallel()
 	n := workload.ClusterNetwork{
@@ -82,7 +59,7 @@ func TestRouteDNS(t *testing.T) {
 			{Address: netip.MustParseAddr("10.0.0.52"), Serving: 1, Follows: "dns/c"},
 		},
 	}
-	routeDNS(&n, []workload.App{named("dns", tcp(53), tcp(53), tcp(80))})
+	RouteDNS(&n, []workload.App{{Name: "dns", Services: []workload.Service{{Name: "a", Spec: publishes(53)}, {Name: "b", Spec: publishes(53)}, {Name: "c", Spec: publishes(80)}}}})
 	for i, want := range [][]string{{"10.0.0.50", "10.0.0.52"}, {"10.0.0.50", "10.0.0.51", "10.0.0.52"}, nil} {
 		var got []string
 		for _, p := range n.Services[i].DNS {
@@ -95,4 +72,8 @@ func TestRouteDNS(t *testing.T) {
 	if n.Addresses[0].Serving != 0 || n.Addresses[1].Serving != 1 {
 		t.Errorf("%+v", n.Addresses)
 	}
+}
+
+func publishes(port int) workload.ContainerSpec {
+	return workload.ContainerSpec{Ports: []workload.PublishedPort{{HostPort: port, ContainerPort: 80, Protocol: "tcp"}}}
 }
