@@ -122,3 +122,21 @@ func TestDrainedNodeStartsNothingForANewClient(t *testing.T) {
 		}
 	}
 }
+
+// TestDrainedServiceIsJudgedLater: another service that works does not vouch for one that a drain has stopped.
+func TestDrainedServiceIsJudgedLater(t *testing.T) {
+	for image, good := range map[string]int{"v2": 2, "bad-crash": 1} {
+		s, b := draining(service("web", "v1", 1))
+		wantDrained(t, s, b)
+		s.deploy(app("shop", service("db", image, 1, data("d")), service("web", "v2", 1)))
+		s.turns(20)
+		during := s.rollouts["shop"]
+		if s.turns(5); during.State != workload.RolloutDone || during.Good != 1 || !s.rollouts["shop"].Since.Equal(during.Since) {
+			t.Errorf("%s, during the maintenance: %+v, then %+v", image, during, s.rollouts["shop"])
+		}
+		b.Node.Status = topology.StatusReady
+		if s.turns(60); s.rollouts["shop"].Good != good || s.served("shop", "db") != 1 {
+			t.Errorf("%s, afterwards: %+v", image, s.rollouts["shop"])
+		}
+	}
+}

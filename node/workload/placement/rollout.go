@@ -51,15 +51,23 @@ func (a *app) outdated() bool {
 	return false
 }
 
-// returned reports whether the rollout finished while all nodes of its changed services were away, and one of them is
-// now back, so that the revision can be evaluated.
+// returned reports whether the rollout finished before the revision could be evaluated, and it can be now.
 func (a *app) returned() bool {
 	r := a.rollout
-	if r.State != workload.RolloutDone || r.Good == r.Revision && maps.Equal(r.GoodTurns, r.Turns) {
+	if r.State != workload.RolloutDone || r.Good == r.Revision && maps.Equal(r.GoodTurns, r.Turns) || a.drained() {
 		return false
 	}
 	return slices.ContainsFunc(a.services, func(s *service) bool {
 		return s.changed && s.has(func(it *item) bool { return it.want && !it.idle() })
+	})
+}
+
+// drained reports whether a changed service is stopped until its node leaves Maintenance. Unlike a lost node, that one
+// is expected back, so the revision is evaluated then.
+func (a *app) drained() bool {
+	return slices.ContainsFunc(a.services, func(s *service) bool {
+		return s.changed && !s.gone && !s.stopped() && !s.has(func(it *item) bool { return it.want && !it.idle() }) &&
+			s.has(func(it *item) bool { return it.board.Node.Status == topology.StatusMaintenance && it.immovable() })
 	})
 }
 
@@ -277,7 +285,7 @@ func (p *planner) finish(a *app) {
 			p.dropExtra(a)
 		}
 		p.enter(a, workload.RolloutDone, reason, log)
-		if !a.seen() {
+		if !a.seen() || a.drained() {
 			return // an untested revision must not become the rollback target
 		}
 		if a.rollout.Good != a.rollout.Revision {
