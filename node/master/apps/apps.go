@@ -393,10 +393,13 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 	for _, s := range report.Instances {
 		s.Node, s.NodeName, known[s.ID] = n.ID, n.Name, true
 		s.SetWhy(s.Why()) // an older node reports no code
+		// An instance between two attempts has nothing to stop, and the rollout can end before its node reports that.
+		stopped := s.Halted || s.State == workload.StateBackOff &&
+			slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Stopped })
 		if lost {
 			s.SetWhy(workload.Say("node lost (last state: ", s.State, ")"))
 			s.State, s.Since = workload.StateLost, n.LostAt()
-		} else if s.Halted && n.Status == topology.StatusMaintenance {
+		} else if stopped && n.Status == topology.StatusMaintenance {
 			s.SetWhy(workload.ReasonMaintenance.Say(workload.StoppedInMaintenance))
 		}
 		if at := slices.IndexFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Wait != "" }); at >= 0 && s.Halted && !lost {

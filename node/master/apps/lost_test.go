@@ -23,3 +23,14 @@ func TestLostSince(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainStopsACrashingInstanceAtOnce(t *testing.T) {
+	report := workload.Report{Instances: []workload.InstanceStatus{{ID: "db", State: workload.StateBackOff, Failures: 4}}}
+	for _, stopped := range []bool{false, true} {
+		plan := workload.Plan{Instances: []workload.Instance{{ID: "db", Stopped: stopped}}}
+		got := instancesOf(topology.Node{Status: topology.StatusMaintenance}, plan, report, true)[0]
+		if (got.Why().Code == workload.ReasonMaintenance) != stopped {
+			t.Errorf("stopped in the plan: %t; reason %q", stopped, got.Reason)
+		}
+	}
+}
