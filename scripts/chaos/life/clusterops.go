@@ -75,11 +75,11 @@ func (u *user) anyBoard(except int) string {
 	return boards[u.random.IntN(len(boards))]
 }
 
-// withRole returns the name of a random node. The first board keeps its role, because the checks read from it.
+// withRole returns the name of a random node. In a lab, the first board keeps its role, because the checks read from it.
 func (u *user) withRole(role topology.Role) string {
 	var names []string
 	for _, n := range read[[]topology.Node](u.world, "nodes") {
-		if n.Role == role && n.Name != u.site.Boards()[0] {
+		if n.Role == role && (n.Name != u.site.Boards()[0] || !u.inLab()) {
 			names = append(names, n.Name)
 		}
 	}
