@@ -387,6 +387,9 @@ func (x *restore) replace(ctx context.Context) error {
 		if err := hold.Pin(nodes[0], x.to.ID, p.Data); err != nil {
 			return err
 		}
+		if n, err := x.Cluster.Node(nodes[0]); err == nil { // it may only be cut off from the masters
+			op.Report(ctx, op.Progress{Text: fmt.Sprintf("%s is lost: until it returns, it may still run the services on its old copy of %s", n.Name, p.Ref())})
+		}
 		missing = append(missing, p.Data)
 	}
 	staged := make([]*transfer.Staged, len(x.parts))

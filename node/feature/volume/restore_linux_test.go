@@ -41,8 +41,8 @@ func (b bundles) Prepare(context.Context) (api.Bundle, error) { return b, nil }
 func (bundles) Close() error                                  { return nil }
 func (bundles) Write(io.Writer) (bundle.Info, error)          { return bundle.Info{}, nil }
 
-// TestBackupsFollowIdentity moves a plain volume, creates it again, and finally removes its node.
-func TestBackupsFollowIdentity(t *testing.T) {
+// startBackedUpShop starts a plain volume with backups, and returns the board that runs its service.
+func startBackedUpShop(t *testing.T) (c *cluster, on *board, key bundle.Key, usb string) {
 	usb, ctx := t.TempDir(), t.Context()
 	var st unix.Statx_t
 	if unit.Booted() {
@@ -50,8 +50,9 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	} else if unix.Setxattr(usb, "user.test", nil, 0) != nil || unix.Statx(0, usb, 0, unix.STATX_BTIME, &st) != nil || st.Mask&unix.STATX_BTIME == 0 {
 		t.Skip("the file system has no extended attributes or creation times")
 	}
-	c := startShop(t, workload.Protection{})
-	admin, on := c.As(auth.RoleAdmin), c.running()
+	c = startShop(t, workload.Protection{})
+	admin := c.As(auth.RoleAdmin)
+	on = c.running()
 	key, err := bundle.NewKey("home", c.CA.Fingerprint(), time.Now())
 	c.Must(err)
 	c.server.Backups = bundles{key: key}
@@ -60,7 +61,45 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	app := protectedApp("shop", 1, workload.Protection{Backup: workload.BackupPolicy{To: "usb"}})
 	_, err = api.DeployApp.Call(ctx, admin, api.DeployRequest{Name: "shop", App: app})
 	c.Must(err)
+	_, err = on.podman.EnsureVolume(ctx, podman.Volume{Name: podmanName})
+	c.Must(err)
+	on.Report(on.report)
+	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.Cluster.Volumes()) == 1 })
+	return c, on, key, usb
+}
 
+// TestRestoreFromALostNode: the command warns of the lost node's instance, and waits for the one that replaces it.
+func TestRestoreFromALostNode(t *testing.T) {
+	c, on, key, _ := startBackedUpShop(t)
+	for _, b := range c.boards {
+		if b.Node != c.Main && on.Node == c.Main {
+			c.Must(c.move(t.Context(), b)())
+			on = b
+		}
+	}
+	_, err := backup.Now.Call(t.Context(), c.As(auth.RoleAdmin), backup.Selection{Name: ref})
+	c.Must(err)
+	on.Lose()
+	c.Skip(time.Minute) // it is not restarting
+	var steps sync.Map
+	ctx := op.WithProgress(t.Context(), func(p op.Progress) { steps.Store(p.Text, true) })
+	_, err = Restore.Run(ctx, c.Service.Router, auth.Admin("anna"), RestoreRequest{Volume: ref, Key: string(key.Encode())})
+	c.Must(err)
+	warned := false
+	for step := range steps.Range {
+		if warned = warned || strings.HasPrefix(step.(string), on.Name+" is lost"); strings.Contains(step.(string), "not ready") {
+			t.Errorf("the command ended with %q", step)
+		}
+	}
+	if !warned {
+		t.Error("the command does not name the lost node")
+	}
+}
+
+// TestBackupsFollowIdentity moves a plain volume, creates it again, and finally removes its node.
+func TestBackupsFollowIdentity(t *testing.T) {
+	c, on, key, usb := startBackedUpShop(t)
+	admin, ctx := c.As(auth.RoleAdmin), t.Context()
 	file := func() string { return filepath.Join(on.volumes, podmanName, "_data", "db") }
 	write := func(text string) error { return os.WriteFile(file(), []byte(text), 0o600) }
 	backUp := func(ctx context.Context, changed bool) {
@@ -88,10 +127,7 @@ func TestBackupsFollowIdentity(t *testing.T) {
 			t.Fatalf("the archives are %+v, %v", list, err)
 		}
 	}
-	_, err = on.podman.EnsureVolume(ctx, podman.Volume{Name: podmanName})
-	c.Must(errors.Join(err, write(string(random(1<<20)))))
-	on.Report(on.report)
-	runtest.Until(t, "the volume is listed", func() bool { return len(c.server.Cluster.Volumes()) == 1 })
+	c.Must(write(string(random(1 << 20))))
 	var once sync.Once
 	backUp(op.WithProgress(ctx, func(p op.Progress) {
 		if strings.HasPrefix(p.Text, "backing up") {
@@ -112,7 +148,7 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	wantDeleted(false, false, false)
 
 	c.Must(errors.Join(os.RemoveAll(filepath.Dir(file())), os.Mkdir(filepath.Dir(file()), 0o755), write("new")))
-	_, err = backup.AddTarget.Call(ctx, admin, backup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name, Replace: true})
+	_, err := backup.AddTarget.Call(ctx, admin, backup.TargetRequest{Name: "usb", Config: target.Config{URL: usb}, Node: c.Main.Name, Replace: true})
 	c.Must(err) // the leader now reads the target again, as it does after a deploy
 	runtest.Eventually(t, "the new volume has no backup", func() string {
 		list, err := backup.ListStatus.Call(ctx, admin, op.None{})

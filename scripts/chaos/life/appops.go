@@ -3,6 +3,7 @@ package life
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -222,11 +223,18 @@ func (a *app) restore(save func(), flags string, exact bool) {
 	rows := a.acknowledged()
 	save()
 	later := a.mustAddRow(greenIsTrue)
-	a.run("volume restore %s/data %s --yes", a.name, flags).expect(0)
+	a.restored(a.run("volume restore %s/data %s --yes", a.name, flags))
 	a.keepOnly(rows)
 	a.isRunning()
 	if exact && len(missing([]int{later}, a.answer(a.Port, "rows"))) == 0 {
 		fail(asExpected, "the restored data has row %d, which was written later", later)
+	}
+}
+
+// restored expects a restore to succeed. After its warning, the user relies on no answer until the lost node is back.
+func (a *app) restored(r result) {
+	if strings.Contains(r.expect(0).out, "may still run the services") {
+		a.atRest(0)
 	}
 }
 

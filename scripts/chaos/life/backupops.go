@@ -31,7 +31,7 @@ func (a *app) recreate() {
 	} else {
 		r.expect(exitFailed)
 	}
-	a.run("%s --deleted", restore).expect(0)
+	a.restored(a.run("%s --deleted", restore))
 	a.keepOnly(rows)
 	a.check()
 	a.backUp()

@@ -113,8 +113,19 @@ func (s *Service) unready(v Volume) []workload.InstanceStatus {
 	if at < 0 || record.Stopped {
 		return nil
 	}
-	return slices.DeleteFunc(s.h.Status().Instances(v.App), func(i workload.InstanceStatus) bool {
+	all, unready := s.h.Status().Instances(v.App), []workload.InstanceStatus(nil)
+	l, located := s.Location(v.Key)
+	for _, i := range all {
+		if located && v.Protection.Copies == nil && i.State == workload.StateLost && i.Node != l.Node { // the data was restored elsewhere
+			if slices.ContainsFunc(all, func(o workload.InstanceStatus) bool { return o.Service == i.Service && o.Node == l.Node }) {
+				continue
+			}
+			i.Node, i.Failures = l.Node, 0 // its replacement is about to be placed
+		}
 		service := apps[at].Service(i.Service)
-		return service == nil || !slices.Contains(v.Services, i.Service) || slices.Contains(record.StoppedServices, i.Service) || i.Good(*service)
-	})
+		if service != nil && slices.Contains(v.Services, i.Service) && !slices.Contains(record.StoppedServices, i.Service) && !i.Good(*service) {
+			unready = append(unready, i)
+		}
+	}
+	return unready
 }
