@@ -176,7 +176,7 @@ func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
 		return nil
 	case !slices.Contains(candidates, m.to.ID):
 		return cmp.Or[error](m.places.Restarting(m.to.ID),
-			api.Conflictf("node %s cannot run the services of volume %s", m.to.Name, r.Volume).WithHint(hint))
+			api.Conflictf("node %s cannot run the services of volume %s; its status is %s", m.to.Name, r.Volume, m.to.Status).WithHint(hint))
 	}
 	return nil
 }
