@@ -39,7 +39,7 @@ func TestDrainProgress(t *testing.T) {
 			0, "web  Pulling on new\ndb  stopped\nweb  Healthy on new\nweb  moved to new\nNode old is drained.",
 		},
 		"the replacement fails": {
-			[]list{{db, web, on("web", "new", workload.StateBackOff, 1)}, {db, web, on("web", "new", workload.StateBackOff, 3)}},
+			[]list{{db, web, on("web", "new", workload.StateBackOff, 1)}, {db, web, on("web", "new", workload.StateBackOff, 4)}},
 			5, "old is not drained: web fails to start on new",
 		},
 		"the app is deployed again, and its database has no node": {

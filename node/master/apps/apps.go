@@ -393,9 +393,12 @@ func instancesOf(n topology.Node, plan workload.Plan, report workload.Report, re
 	for _, s := range report.Instances {
 		s.Node, s.NodeName, known[s.ID] = n.ID, n.Name, true
 		s.SetWhy(s.Why()) // an older node reports no code
-		// An instance between two attempts has nothing to stop, and the rollout can end before its node reports that.
-		stopped := s.Halted || s.State == workload.StateBackOff &&
-			slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Stopped })
+		// A command can see the effect of a stop on the app before the node reports it.
+		toStop := slices.ContainsFunc(plan.Instances, func(i workload.Instance) bool { return i.ID == s.ID && i.Stopped && !i.Finish })
+		stopped := s.Halted || toStop && s.State == workload.StateBackOff
+		if toStop && !lost && s.State.Runs() {
+			s.State = workload.StateStopping
+		}
 		if lost {
 			s.SetWhy(workload.Say("node lost (last state: ", s.State, ")"))
 			s.State, s.Since = workload.StateLost, n.LostAt()

@@ -34,3 +34,11 @@ func TestDrainStopsACrashingInstanceAtOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestInstanceToStopIsNotReady(t *testing.T) {
+	report := workload.Report{Instances: []workload.InstanceStatus{{ID: "db", State: workload.StateHealthy}}}
+	plan := workload.Plan{Instances: []workload.Instance{{ID: "db", Stopped: true}}}
+	if got := instancesOf(topology.Node{}, plan, report, true)[0]; got.State != workload.StateStopping {
+		t.Errorf("it is %s", got.State)
+	}
+}

@@ -1,6 +1,7 @@
 package placement_test
 
 import (
+	"slices"
 	"testing"
 
 	"piccolo.io/piccolo/node/workload"
@@ -138,5 +139,42 @@ func TestDrainedServiceIsJudgedLater(t *testing.T) {
 		if s.turns(60); s.rollouts["shop"].Good != good || s.served("shop", "db") != 1 {
 			t.Errorf("%s, afterwards: %+v", image, s.rollouts["shop"])
 		}
+	}
+}
+
+// TestDrainDuringABadUpdate: the client waits for its crashing database, which the drain spares for that client.
+func TestDrainDuringABadUpdate(t *testing.T) {
+	web := service("web", "v1", 1, dependsOn("db", workload.ConditionStarted), func(s *workload.Service) { s.Spec.Image = "slow-v1" })
+	s, b := draining(web)
+	b.Node.Status = topology.StatusReady
+	s.deploy(app("shop", service("db", "bad-crash", 1, data("d")), web))
+	s.turns(2)
+	b.Node.Status = topology.StatusMaintenance
+	s.turn()
+	for _, step := range s.situation().Drain(b.Node.ID) {
+		if step.Service == "db" && step.Action != placement.DrainStops {
+			t.Errorf("the database %s: %s", step.Action, step.Why)
+		}
+	}
+	if s.turns(slowPull + 10); state(s, "shop") != workload.RolloutRolledBack {
+		t.Errorf("the rollout is %s", state(s, "shop"))
+	}
+	wantDrained(t, s, b)
+}
+
+func TestStartAwaitsTheStop(t *testing.T) {
+	s := newSim(board(1, 2048))
+	s.deploy(app("shop", service("db", "v1", 1)))
+	s.turns(10)
+	now := s.situation()
+	now.Boards[0].Assigned = slices.Clone(now.Boards[0].Assigned)
+	now.Boards[0].Assigned[0].Stopped = true
+	id, node := now.Boards[0].Assigned[0].ID, now.Boards[0].Node.ID
+	if !now.Schedule().Plans[node][0].Stopped {
+		t.Error("the stop was withdrawn while the container was reported as running")
+	}
+	now.Boards[0].Statuses = map[string]workload.InstanceStatus{id: {ID: id, State: workload.StateStopped, Halted: true}}
+	if now.Schedule().Plans[node][0].Stopped {
+		t.Error("the stopped container does not start")
 	}
 }

@@ -123,7 +123,8 @@ func progressOf(node string, step DrainStep, instances []workload.InstanceStatus
 	return p, next
 }
 
-// keepsFailing reports whether a replacement has failed for good, or too often to wait for it.
+// keepsFailing reports whether a replacement has failed for good, or too often to wait for it. It allows one more failure
+// than an update does, whose rollback may still provide another replacement.
 func keepsFailing(i workload.InstanceStatus) bool {
-	return i.State == workload.StateFailed || (i.State == workload.StateBackOff || i.State == workload.StateUnhealthy) && i.Failures >= crashes
+	return i.State == workload.StateFailed || (i.State == workload.StateBackOff || i.State == workload.StateUnhealthy) && i.Failures > crashes
 }

@@ -30,7 +30,7 @@ func TestJudgeDrain(t *testing.T) {
 		"still shutting down":   {"", list{on("old", workload.StateStopping, 0), on("new", workload.StateHealthy, 0)}, "moving|moving|Healthy on new|"},
 		"moved":                 {"", list{on("new", workload.StateHealthy, 0), on("third", workload.StateLost, 0)}, "done|done|moved to new|"},
 		"replacement retried":   {placement.DrainStays, list{old, on("new", workload.StateBackOff, 1)}, "moving|stuck|BackOff on new|"},
-		"replacement fails":     {"", list{on("new", workload.StateBackOff, 3)}, "stuck|stuck|BackOff on new|web fails to start on new: "},
+		"replacement fails":     {"", list{on("new", workload.StateBackOff, 4)}, "stuck|stuck|BackOff on new|web fails to start on new: "},
 		"fits nowhere":          {placement.DrainStays, list{old, on("", workload.StatePending, 0)}, "stuck|stuck|waiting: |no other node can run iot/web, which keeps running there"},
 		"deployed again":        {"", list{on("", workload.StatePending, 0)}, "done|done|waiting: |"},
 		"database has no node":  {"", list{on("new", workload.StatePending, 0), db}, "done|done|Pending on new|"},

@@ -16,7 +16,7 @@ func (it *item) key() string {
 
 // serves reports whether the instance is known to be ready or Idle, or is a job that has finished.
 func (it *item) serves() bool {
-	if it.board.Lost || !it.known || it.toStop() {
+	if it.board.Lost || !it.known || it.toStop() || it.stillStopping() {
 		return false
 	}
 	switch it.status.State {
@@ -120,11 +120,13 @@ func (it *item) readyTimeout() time.Duration {
 	return it.slot.service.readyTimeout(it.status.HealthyWithin)
 }
 
-// failed returns why a new instance counts as failed, if it does. An instance on a node that is not Ready never fails, since
-// the revision is not at fault.
+// failed returns why a new instance counts as failed, if it does. On a node that is not Ready, the revision is not at fault,
+// unless the instance keeps crashing while a drain waits for it.
 func (p *planner) failed(it *item) workload.Text {
 	st := it.status
 	switch {
+	case it.crashesInDrain():
+		return describeStatus(st)
 	case it.idle() || it.board.Node.Status != topology.StatusReady || it.serves():
 		return workload.Text{}
 	case st.State == workload.StateFailed, st.State == workload.StateUnhealthy,
@@ -136,6 +138,11 @@ func (p *planner) failed(it *item) workload.Text {
 		return workload.Text{}
 	}
 	return workload.Say("not ready after "+topology.Roughly(it.readyTimeout())+": ", describeStatus(st))
+}
+
+func (it *item) crashesInDrain() bool {
+	spared := it.board.Node.Status == topology.StatusMaintenance && !it.board.Lost && !it.Instance.Stopped && it.immovable()
+	return spared && it.status.State == workload.StateBackOff && it.status.Failures >= crashes
 }
 
 // unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.

@@ -201,7 +201,7 @@ func (s Situation) Drain(node string) []DrainStep {
 			step.Action, step.ToName, step.Why = DrainMoves, elsewhere[slot], b.leftBehind(i)
 		case !here, st.Completed, st.Halted && now.Stopped:
 			continue
-		case now.Stopped:
+		case now.Stopped, s.bound(node, i.ID): // the latter stops once the others have moved
 			step.Action, step.Why = DrainStops, whyBound(i, b.Node)
 		default:
 			step.Action, step.Why = DrainStays, cmp.Or(waiting[slot], "its replacement is not ready yet")
@@ -209,6 +209,13 @@ func (s Situation) Drain(node string) []DrainStep {
 		out = append(out, step)
 	}
 	return out
+}
+
+// bound reports whether an instance stops instead of moving when its node is drained.
+func (s Situation) bound(node, id string) bool {
+	return slices.ContainsFunc(s.plan().boards, func(b *board) bool {
+		return b.Node.ID == node && slices.ContainsFunc(b.items, func(it *item) bool { return it.ID == id && it.immovable() })
+	})
 }
 
 // homesWithout returns the Homes after the data on a node has switched to a standby, as it does in Maintenance.

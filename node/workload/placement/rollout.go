@@ -251,6 +251,8 @@ func (p *planner) finish(a *app) {
 	case a.rollout.State == workload.RolloutDone, a.rollout.State == workload.RolloutRolledBack:
 		p.renewIdle(a)
 		return
+	case a.rollout.State == workload.RolloutRollingBack: // the others may wait for an instance that a drain has spared
+		p.renewIdle(a)
 	}
 	settled, open := true, false
 	for _, s := range a.services {
@@ -293,7 +295,6 @@ func (p *planner) finish(a *app) {
 		}
 		a.rollout.Good, a.rollout.GoodTurns = a.rollout.Revision, maps.Clone(a.rollout.Turns)
 	case workload.RolloutRollingBack:
-		p.renewIdle(a)
 		p.enter(a, workload.RolloutRolledBack, a.rollout.Why(), a.rollout.Log)
 	}
 }

@@ -325,7 +325,7 @@ func (p *planner) result() Schedule {
 		list := make([]workload.Instance, 0, len(b.items))
 		for _, it := range b.items {
 			i := it.Instance
-			i.Stopped, i.Finish = it.toStop(), it.awaited || it.stopping != "" && it.activeJob()
+			i.Stopped, i.Finish = it.toStop() || it.stillStopping(), it.awaited || it.stopping != "" && it.activeJob()
 			i.StopMark = it.stopMark(i.Stopped, i.Finish)
 			i.Hold, i.NoWait = p.startOrder(it)
 			i.Missing = it.missing()
@@ -354,6 +354,12 @@ func (m Move) compare(o Move) int {
 // toStop reports whether the container should exist but not run.
 func (it *item) toStop() bool {
 	return it.slot.service.app.Record.Stopped || it.stopping != "" || it.Wait != "" || it.parked()
+}
+
+// stillStopping reports whether the node has yet to confirm a stop that is no longer wanted. If the plan withdrew it, the
+// last report of the running container would pass for its next start.
+func (it *item) stillStopping() bool {
+	return it.Instance.Stopped && !it.added && !it.board.Lost && it.Gate != workload.GateJob && it.status.State.Runs()
 }
 
 // stopMark returns the mark of the current request to stop or to finish, or 0 if there is none.
