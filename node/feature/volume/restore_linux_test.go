@@ -80,7 +80,14 @@ func TestRestoreFromALostNode(t *testing.T) {
 	_, err := backup.Now.Call(t.Context(), c.As(auth.RoleAdmin), backup.Selection{Name: ref})
 	c.Must(err)
 	on.Lose()
-	c.Skip(time.Minute) // it is not restarting
+	waited := false
+	c.server.places.AwaitStart(op.WithProgress(t.Context(), func(p op.Progress) {
+		waited = waited || p.Text == "starting the services"
+		c.Skip(time.Minute)
+	}), []string{ref})
+	if !waited {
+		t.Error("a command does not wait for a node that may be restarting")
+	}
 	var steps sync.Map
 	ctx := op.WithProgress(t.Context(), func(p op.Progress) { steps.Store(p.Text, true) })
 	_, err = Restore.Run(ctx, c.Service.Router, auth.Admin("anna"), RestoreRequest{Volume: ref, Key: string(key.Encode())})

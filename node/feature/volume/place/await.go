@@ -33,7 +33,7 @@ func (s *Service) AwaitReplaced(ctx context.Context, before workload.InstanceSta
 		app, _ := s.h.Cluster.App(before.App) // zero if it was removed
 		service := app.Service(before.Service)
 		return service == nil || !slices.ContainsFunc(s.h.Status().Placed(before.App), func(i workload.InstanceStatus) bool {
-			over := i.Halted || i.Completed || i.State == workload.StateLost || i.Failures > before.Failures+1
+			over := i.Halted || i.Completed || i.State == workload.StateLost && s.Restarting(i.Node) == nil || i.Failures > before.Failures+1
 			return i.ID == before.ID && i.Node == before.Node && !over && (i.Container == before.Container || !i.Good(*service))
 		})
 	})
@@ -97,7 +97,7 @@ func (s *Service) AwaitStart(ctx context.Context, refs []string) {
 		}
 		return !slices.ContainsFunc(waiting, func(i workload.InstanceStatus) bool {
 			n, _ := s.h.Cluster.Node(i.Node)
-			return i.Failures < 2 && i.State != workload.StateFailed && !n.Lost() && n.Status != topology.StatusMaintenance
+			return i.Failures < 2 && i.State != workload.StateFailed && (!n.Lost() || s.Restarting(n.ID) != nil) && n.Status != topology.StatusMaintenance
 		})
 	})
 	for _, i := range waiting {
