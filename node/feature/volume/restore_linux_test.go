@@ -80,6 +80,7 @@ func TestRestoreFromALostNode(t *testing.T) {
 	_, err := backup.Now.Call(t.Context(), c.As(auth.RoleAdmin), backup.Selection{Name: ref})
 	c.Must(err)
 	on.Lose()
+	c.Skip(on.Record().LostAt().Sub(c.Now())) // however long that took
 	waited := false
 	c.server.places.AwaitStart(op.WithProgress(t.Context(), func(p op.Progress) {
 		waited = waited || p.Text == "starting the services"
