@@ -24,3 +24,27 @@ func TestVerdictOfARevisionThatHasNotRun(t *testing.T) {
 		}
 	}
 }
+
+// A client has become unhealthy while its database was stopped, and the user starts the database.
+func TestVerdictAwaitsAStart(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, false)
+	c.mustPutApp(named("shop", nil, nil))
+	putRow(t, c.rollouts, "shop", workload.Rollout{App: "shop", Revision: 1, Good: 1, State: workload.RolloutDone})
+	instances := []workload.InstanceStatus{
+		{ID: "db", App: "shop", Service: "a", Node: "n", State: workload.StateStopped, Halted: true, StopMark: 7},
+		{ID: "web", App: "shop", Service: "b", Node: "n", State: workload.StateUnhealthy},
+	}
+	for _, x := range []struct {
+		stopped []string
+		wait    string
+		want    workload.Verdict
+	}{{nil, "", workload.VerdictPending}, {[]string{"a"}, "", workload.VerdictDegraded}, {nil, "its data is missing", workload.VerdictDegraded}} {
+		putRow(t, c.opts.Plans, "n", workload.Plan{Instances: []workload.Instance{{ID: "db", Stopped: true, Wait: x.wait}}})
+		record, _ := c.apps.Get("shop")
+		record.Value.StoppedServices = x.stopped
+		if got := c.describe(record.Value, instances); got.Verdict != x.want {
+			t.Errorf("%+v: got verdict %s in state %s", x, got.Verdict, got.State)
+		}
+	}
+}
