@@ -334,15 +334,6 @@ func (m *Manager) describeAll(instances []workload.InstanceStatus) []workload.Ap
 	return out
 }
 
-// resumes reports whether an instance is stopped only because its node has yet to get the plan that starts it.
-func (m *Manager) resumes(record workload.AppRecord, i workload.InstanceStatus) bool {
-	if i.State != workload.StateStopped || i.StopMark == 0 || i.Completed || i.Why().Code != "" || record.Stops(i.Service) {
-		return false
-	}
-	plan, _ := m.opts.Plans.Get(i.Node)
-	return slices.ContainsFunc(plan.Value.Instances, func(p workload.Instance) bool { return p.ID == i.ID && p.Wait == "" })
-}
-
 // describe returns the status of the revision being rolled out, which is the desired revision or the rollback target.
 func (m *Manager) describe(record workload.AppRecord, instances []workload.InstanceStatus) workload.AppStatus {
 	rollout, _ := m.rollouts.Get(record.Name)
@@ -354,12 +345,7 @@ func (m *Manager) describe(record workload.AppRecord, instances []workload.Insta
 	wanted, _ := m.revisions.Get(revisionKey(record.Name, record.Revision))
 	s := workload.Describe(record, app.Value.WithReplicas(record.Replicas), rollout.Value, instances)
 	s.CreatedAt, s.By = wanted.Value.CreatedAt, wanted.Value.By
-	if s.Verdict, _ = s.Judge(instances, m.opts.Now()); s.Verdict == workload.VerdictRolledBack && !rollout.Value.WentBack(record) {
-		s.Verdict = workload.VerdictDegraded // the revision has not run yet, for example because its node is drained
-	}
-	if s.State == workload.AppDegraded && slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return m.resumes(record, i) }) {
-		s.Verdict = workload.VerdictPending // the others may be failing for want of it
-	}
+	s.Verdict = m.verdict(record, rollout.Value, s, instances)
 	if s.Failing = s.State == workload.AppRunning && m.opts.Failing != nil && m.opts.Failing(s.Name); s.Failing {
 		s.SetWhy(workload.Say("an instance has failed repeatedly, and has not run steadily since"))
 	}

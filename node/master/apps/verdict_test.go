@@ -48,3 +48,20 @@ func TestVerdictAwaitsAStart(t *testing.T) {
 		}
 	}
 }
+
+// A revision was deployed while its node was lost. The node returns with the old container, and cannot pull the new image.
+func TestVerdictAwaitsAReturnedNode(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, false)
+	c.ready("a")
+	c.mustPutApp(shop("a:1"))
+	c.mustPutApp(shop("a:2"))
+	record, _ := c.apps.Get("shop")
+	putRow(t, c.rollouts, "shop", workload.Rollout{App: "shop", Revision: 2, Turns: record.Value.Turns, Good: 1, State: workload.RolloutDone})
+	old := workload.InstanceStatus{App: "shop", Service: shop("a:1").Services[0].Name, Node: "a", Revision: 1, State: workload.StateHealthy}
+	next := old
+	next.Revision, next.State = 2, workload.StateBackOff
+	if got := c.describe(record.Value, []workload.InstanceStatus{old, next}); got.Verdict != workload.VerdictPending {
+		t.Errorf("got verdict %s in state %s", got.Verdict, got.State)
+	}
+}
