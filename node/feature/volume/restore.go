@@ -379,7 +379,7 @@ func (x *restore) replace(ctx context.Context) error {
 	for _, p := range x.parts {
 		nodes := append(x.places.Nodes(p.Data), nowhere)
 		if nodes[0] != x.to.ID && x.reachable(nodes[0]) {
-			return api.Conflictf("volume %s has moved meanwhile", p.Ref()).WithHint("try again")
+			return api.Interruptedf("volume %s has moved meanwhile, or its node has returned", p.Ref()).WithHint("try again")
 		} else if nodes[0] == x.to.ID {
 			continue
 		}

@@ -89,9 +89,28 @@ func TestRestoreFromALostNode(t *testing.T) {
 	if !waited {
 		t.Error("a command does not wait for a node that may be restarting")
 	}
+	request := RestoreRequest{Volume: ref, Key: string(key.Encode())}
+	lock, err := c.server.places.Lock(t.Context(), podmanName)
+	c.Must(err)
+	returns := sync.OnceFunc(func() {
+		on.boot()
+		runtest.Until(t, "the node returns", func() bool { return !on.Record().Lost() })
+		lock.Release()
+	})
+	_, err = Restore.Run(op.WithProgress(t.Context(), func(p op.Progress) {
+		if strings.HasPrefix(p.Text, "waiting for another") {
+			returns()
+		}
+	}), c.Service.Router, auth.Admin("anna"), request)
+	if !errors.Is(err, op.ErrInterrupted) {
+		t.Fatalf("the client would not repeat a restore whose node has returned: %v", err)
+	}
+	on.Lose()
+	c.Skip(time.Minute)
+
 	var steps sync.Map
 	ctx := op.WithProgress(t.Context(), func(p op.Progress) { steps.Store(p.Text, true) })
-	_, err = Restore.Run(ctx, c.Service.Router, auth.Admin("anna"), RestoreRequest{Volume: ref, Key: string(key.Encode())})
+	_, err = Restore.Run(ctx, c.Service.Router, auth.Admin("anna"), request)
 	c.Must(err)
 	warned := false
 	for step := range steps.Range {
