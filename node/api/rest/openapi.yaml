@@ -3001,7 +3001,7 @@ components:
         dry_run: {description: '`dry_run` is set if nothing was applied. `moves` and `pending` are the expected result if the files in `changes`, such as "config shop_nginx", had new content. `missing` lists absent files that would make the deploy fail.', type: boolean}
         generation: {description: '`generation` is the generation of the app''s record. An AppStatus with an older generation does not reflect the change yet.', type: integer}
         instances: {items: {$ref: '#/components/schemas/Instance'}, type: array}
-        loose: {description: '`loose` lists the images that are not pinned to a digest because their registry was unreachable. Nodes may run different versions of them.', items: {type: string}, type: array}
+        loose: {description: '`loose` lists the images that are not pinned to a digest. Nodes may run different versions of them.', items: {type: string}, type: array}
         missing: {items: {type: string}, type: array}
         moves: {items: {$ref: '#/components/schemas/Move'}, type: array}
         node: {description: '`node` is set if root on a sub changed only that sub''s instances, which `instances` lists.', type: string}
