@@ -168,14 +168,28 @@ type firewallItem struct {
 	attributes map[uint16]syscall.NetlinkRouteAttr
 }
 
+// dump repeats a request until two results in a row have the same length. The kernel resumes a long dump by position, and
+// also counts the objects of unfinished transactions, so it may skip or repeat some without reporting an interruption.
+func dump(request *nl.NetlinkRequest) ([][]byte, error) {
+	last := -1
+	for range 20 {
+		rows, err := request.Execute(unix.NETLINK_NETFILTER, 0)
+		if errors.Is(err, nl.ErrDumpInterrupted) {
+			continue
+		}
+		if err != nil || len(rows) == last {
+			return rows, err
+		}
+		last = len(rows)
+	}
+	return nil, nl.ErrDumpInterrupted
+}
+
 // listFirewall dumps the objects of all tables. question is the netlink message type.
 func listFirewall(question int) ([]firewallItem, error) {
 	request := nl.NewNetlinkRequest(nftables<<8|question, unix.NLM_F_DUMP)
 	request.AddData(&nl.Nfgenmsg{})
-	rows, err := request.Execute(unix.NETLINK_NETFILTER, 0)
-	for n := 0; errors.Is(err, nl.ErrDumpInterrupted) && n < 10; n++ { // the ruleset changed during the dump
-		rows, err = request.Execute(unix.NETLINK_NETFILTER, 0)
-	}
+	rows, err := dump(request)
 	if err != nil {
 		return nil, fmt.Errorf("list firewall ruleset: %w", err)
 	}
@@ -245,10 +259,11 @@ func TableThere(name string) (bool, error) {
 
 // CountRules returns the number of rules in the inet table with the given name.
 func CountRules(table string) (int, error) {
-	all, err := listFirewall(unix.NFT_MSG_GETRULE)
-	return len(slices.DeleteFunc(all, func(r firewallItem) bool {
-		return r.family != unix.NFPROTO_INET || text(r.attributes[unix.NFTA_RULE_TABLE].Value) != table
-	})), err
+	request := nl.NewNetlinkRequest(nftables<<8|unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP)
+	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_INET})
+	request.AddData(nl.NewRtAttr(unix.NFTA_RULE_TABLE, nl.ZeroTerminated(table)))
+	rows, err := dump(request)
+	return len(rows), err
 }
 
 // Closed returns the chains that have a drop policy, like those of Docker and ufw, and no rule with Mark. Each has the

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -225,5 +226,35 @@ func TestFirewallChanged(t *testing.T) {
 		return errors.Join(err, exec.Command("nft", map[bool]string{false: "add", true: "delete"}[there], "table", "inet", "other").Run())
 	}); err != nil || !slices.Equal(seen, []bool{false, true, false}) {
 		t.Errorf("the table was seen as %v, %v", seen, err)
+	}
+}
+
+// Uncommitted rules in an earlier table, such as Podman's, shift a dump without interrupting it.
+func TestCountRulesDuringOtherTransactions(t *testing.T) {
+	wiretest.Wire(t)
+	const want = 300
+	load := exec.Command("nft", "-f", "-")
+	load.Stdin = strings.NewReader("table inet other { chain c { }; }\ntable inet own { chain c {\n" + strings.Repeat("tcp dport 80 accept\n", want) + "}; }\n")
+	if out, err := load.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	other := exec.CommandContext(t.Context(), "sh", "-ec", `for i in $(seq 40); do echo "$0" | nft -f -; nft flush table inet other; done`,
+		strings.Repeat("add rule inet other c accept\n", 200))
+	if err := other.Start(); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() { done <- other.Wait() }()
+	counts := map[int]int{}
+	for len(done) == 0 {
+		if n, err := CountRules("own"); err == nil {
+			counts[n]++
+		}
+	}
+	if err := <-done; err != nil || len(counts) != 1 || counts[want] == 0 {
+		t.Errorf("got the counts %v, want only %d: %v", counts, want, err)
+	}
+	if n, err := CountRules("missing"); n != 0 || err != nil {
+		t.Errorf("a missing table has %d rules: %v", n, err)
 	}
 }
