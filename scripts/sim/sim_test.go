@@ -86,8 +86,11 @@ var ticks atomic.Int64
 
 // watchClock ends a run whose simulated time stands still.
 func watchClock() {
-	for last := int64(-1); ticks.Load() != last; time.Sleep(30 * time.Second) {
+	for last := int64(-1); ticks.Load() != last; {
 		last = ticks.Load()
+		for range 1500 { // short steps take longer in a starved or suspended process
+			time.Sleep(20 * time.Millisecond)
+		}
 	}
 	fmt.Println("VIOLATION: simulated time stands still: a goroutine loops, or waits for something that scripts/sim/kernel does not simulate")
 	check(pprof.Lookup("goroutine").WriteTo(os.Stdout, 2))
