@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -192,6 +193,7 @@ func (s Situation) Drain(node string) []DrainStep {
 	for _, p := range rest.Pending {
 		waiting[workload.SlotName(p.App, p.Service, p.Slot)] = p.Reason
 	}
+	bound := sync.OnceValue(func() map[string]bool { return s.bound(node) }) // most drains do not need it
 	for _, i := range b.Assigned {
 		st, slot := b.Statuses[i.ID], slotOf(i)
 		now, here := kept[slot]
@@ -201,7 +203,7 @@ func (s Situation) Drain(node string) []DrainStep {
 			step.Action, step.ToName, step.Why = DrainMoves, elsewhere[slot], b.leftBehind(i)
 		case !here, st.Completed, st.Halted && now.Stopped:
 			continue
-		case now.Stopped, s.bound(node, i.ID): // the latter stops once the others have moved
+		case now.Stopped, bound()[i.ID]: // the latter stops once the others have moved
 			step.Action, step.Why = DrainStops, whyBound(i, b.Node)
 		default:
 			step.Action, step.Why = DrainStays, cmp.Or(waiting[slot], "its replacement is not ready yet")
@@ -211,11 +213,15 @@ func (s Situation) Drain(node string) []DrainStep {
 	return out
 }
 
-// bound reports whether an instance stops instead of moving when its node is drained.
-func (s Situation) bound(node, id string) bool {
-	return slices.ContainsFunc(s.plan().boards, func(b *board) bool {
-		return b.Node.ID == node && slices.ContainsFunc(b.items, func(it *item) bool { return it.ID == id && it.immovable() })
-	})
+// bound returns the IDs of the instances that stop instead of moving when the node is drained.
+func (s Situation) bound(node string) map[string]bool {
+	ids := map[string]bool{}
+	for _, it := range s.plan().boardOf(node).items {
+		if it.immovable() {
+			ids[it.ID] = true
+		}
+	}
+	return ids
 }
 
 // homesWithout returns the Homes after the data on a node has switched to a standby, as it does in Maintenance.
