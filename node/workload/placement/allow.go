@@ -28,6 +28,9 @@ func forbids(s *workload.Service, n topology.Node) string {
 	if p := s.Spec.Platform; p != "" && !runsPlatform(n.Platform, p) {
 		return fmt.Sprintf("is %s, but the image is for %s", platformName(n.Platform), p)
 	}
+	if n.Ports == "" { // the common case, which need not copy the spec or parse addresses
+		return ""
+	}
 	if p, closed := s.Spec.Unoffered(n.Ports); closed {
 		return fmt.Sprintf("does not allow port %s (see `piccolo node set --ports`)", p)
 	}
@@ -111,7 +114,7 @@ func (b *board) lacks(s *workload.Service) string {
 
 // unready returns why b accepts no new instances, or "" if it does.
 func (b *board) unready() string {
-	n := b.Node
+	n := &b.Node
 	switch {
 	case n.Status == topology.StatusReady && !b.Lost:
 		return ""
@@ -132,16 +135,23 @@ func (b *board) older(r workload.Requirement) string {
 	return "has an older piccolo version that does not support " + r.Key
 }
 
-// refusal returns why b cannot run the service regardless of other instances, or "". The result is cached.
+// refusal returns why b cannot run the service regardless of other instances, or "".
 func (s *service) refusal(b *board) string {
-	if s.static == nil {
-		s.static, s.staticDone = make([]string, len(s.count)), make([]bool, len(s.count))
+	if s.eligible != nil && s.eligible[b.index] {
+		return ""
 	}
-	if !s.staticDone[b.index] {
-		s.static[b.index] = cmp.Or(forbids(&s.def, b.Node), b.unready(), b.older(s.requires), b.lacks(&s.def))
-		s.staticDone[b.index] = true
+	return cmp.Or(forbids(&s.def, b.Node), b.unready(), b.older(s.requires), b.lacks(&s.def))
+}
+
+// eligible returns, by board index, whether each node has no refusal for the target definition. The result is cached.
+func (p *planner) eligible(s *service) []bool {
+	if s.eligible == nil {
+		s.eligible = make([]bool, len(p.boards))
+		for i, b := range p.boards {
+			s.eligible[i] = s.refusal(b) == ""
+		}
 	}
-	return s.static[b.index]
+	return s.eligible
 }
 
 // mustLeave returns why an instance must move off its node, such as Maintenance or a placement rule, or "" if it may

@@ -16,8 +16,10 @@ type board struct {
 	// CPU is in billionths of a processor, and memory in bytes.
 	cpu, cpuAll       int64
 	memory, memoryAll int64
-	ports             map[int][]*item
-	devices           map[string][]*item
+	// share is the reserved fraction of the memory, in thousandths.
+	share   int64
+	ports   map[int][]*item
+	devices map[string][]*item
 	// onNetwork counts the containers on each cluster-wide network, by network name.
 	onNetwork map[string]int
 	// perNetwork is the maximum number of containers on one network.
@@ -51,7 +53,16 @@ func newBoard(index int, b Board) *board {
 		reserve += reserveMaster
 	}
 	out.memoryAll = max(memory-reserve, 0)
+	out.reserve(0)
 	return out
+}
+
+// reserve adds to the reserved memory and updates share.
+func (b *board) reserve(memory int64) {
+	b.memory, b.share = b.memory+memory, 1000
+	if b.memoryAll > 0 {
+		b.share = b.memory * 1000 / b.memoryAll
+	}
 }
 
 func (b *board) add(it *item) {
@@ -97,9 +108,22 @@ func (s *service) counted(b *board, n int) {
 	if b.Lost {
 		return
 	}
-	for i, label := range s.def.Placement.Spread {
-		s.spread[i][b.Node.Labels[label]] += n
+	for _, l := range s.spread {
+		l.count[l.group[b.index]] += n
 	}
+}
+
+// spread counts a service's instances by the value of a node label. group maps a board index to an index in count.
+type spread struct{ group, count []int }
+
+func (p *planner) newSpread(label string) spread {
+	if p.groups[label] == nil {
+		for _, b := range p.boards {
+			same := func(o *board) bool { return o.Node.Labels[label] == b.Node.Labels[label] }
+			p.groups[label] = append(p.groups[label], slices.IndexFunc(p.boards, same))
+		}
+	}
+	return spread{p.groups[label], make([]int, len(p.boards))}
 }
 
 // put places a new instance.

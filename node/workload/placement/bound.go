@@ -60,10 +60,10 @@ func (p *planner) ready() int {
 
 // candidates returns the nodes that may run a service, ignoring other instances.
 func (p *planner) candidates(s *service) []*board {
-	var out []*board
-	reaches := p.besideVolumes(s)
+	out := make([]*board, 0, len(p.boards))
+	eligible, reaches := p.eligible(s), p.besideVolumes(s)
 	for _, b := range p.boards {
-		if s.refusal(b) == "" && reaches(b) {
+		if eligible[b.index] && reaches(b) {
 			out = append(out, b)
 		}
 	}

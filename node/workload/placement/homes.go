@@ -213,7 +213,7 @@ func (p *planner) reserveStandby(a *app) {
 				continue
 			}
 			if s.count[b.index] == 0 && b.Node.ID != l.node {
-				b.memory += s.def.Spec.Reservations.Memory
+				b.reserve(s.def.Spec.Reservations.Memory)
 			}
 			for _, image := range s.def.Spec.Images() {
 				spec := workload.ContainerSpec{Image: image, Platform: s.def.Spec.Platform, PullPolicy: s.def.Spec.PullPolicy}
@@ -263,7 +263,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 				def.Placement.Node = ""
 			}
 			if !slices.ContainsFunc(p.out.Standby[b.Node.ID], func(i workload.Instance) bool { return i.App == name && i.Service == def.Name }) {
-				b.memory += def.Spec.Reservations.Memory
+				b.reserve(def.Spec.Reservations.Memory)
 			}
 			b.cpu += nano(def.Spec.Reservations.CPU)
 			room := (def.Spec.Reservations.Memory == 0 || b.memory <= b.memoryAll) && (def.Spec.Reservations.CPU == 0 || b.cpu <= b.cpuAll)
@@ -275,7 +275,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 		}
 	}
 	lean.SortStableFunc(found, func(x, y *board) int {
-		return cmp.Or(cmp.Compare(near[y], near[x]), cmp.Compare(x.share(), y.share()), cmp.Compare(len(x.items), len(y.items)))
+		return cmp.Or(cmp.Compare(near[y], near[x]), cmp.Compare(x.share, y.share), cmp.Compare(len(x.items), len(y.items)))
 	})
 	var out []string
 	for _, b := range found {

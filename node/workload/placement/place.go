@@ -37,24 +37,18 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 	if plain && s.failedSearch.why.Plain != "" && s.failedSearch.changes == p.changes {
 		return nil, s.failedSearch.why
 	}
-	var best candidate
 	homes := p.homes(q)
 	if why := cmp.Or(p.awaitsData(q), p.missingData(q, homes)); why != "" {
 		return nil, workload.Say(why)
 	}
-	id, seed := q.id(), hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
-	for _, b := range p.boards {
-		if q.only != nil && b != q.only || q.refusal(b) != "" {
-			continue
-		}
-		c := candidate{b, b.Statuses[id].State.Runs(), q.near(b), p.imageOn(b, q), hashed(seed, b.Node.ID)}
-		// Ranking is cheap and checking is not, so only a node that would be the best so far is checked.
-		if (best.board == nil || s.better(c, best)) && !q.futile(b, c.image) && p.refuses(q, b, homes) == "" {
-			best = c
-		}
+	// Ranking is cheap and checking is not, and the first choice usually passes.
+	passes := func(b *board) bool { return !q.futile(b, p.imageOn(b, q)) && p.refuses(q, b, homes) == "" }
+	best := p.best(q, func(*board) bool { return true })
+	if best != nil && !passes(best) {
+		best = p.best(q, passes)
 	}
-	if best.board != nil {
-		return best.board, workload.Text{}
+	if best != nil {
+		return best, workload.Text{}
 	}
 	if q.seeksImage { // the instance keeps its own reason
 		return nil, workload.Text{}
@@ -66,6 +60,30 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 	return nil, why
 }
 
+// best returns the highest-ranked eligible node that passes, or nil. It calls passes only for the best node so far.
+func (p *planner) best(q ask, passes func(*board) bool) *board {
+	s := q.slot.service
+	boards, eligible := p.boards, p.eligible(s)
+	if q.only != nil {
+		boards = []*board{q.only}
+	}
+	var best candidate
+	id, seed := q.id(), hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
+	for _, b := range boards {
+		if q.def == &s.def && !eligible[b.index] || q.def != &s.def && q.refusal(b) != "" {
+			continue
+		}
+		c := candidate{board: b, runs: len(b.Statuses) > 0 && b.Statuses[id].State.Runs()}
+		if q.recovers || len(s.company) > 0 {
+			c.near, c.image = q.near(b), p.imageOn(b, q)
+		}
+		if (best.board == nil || s.better(c, best, seed)) && passes(b) {
+			best = c
+		}
+	}
+	return best.board
+}
+
 // candidate is a node that an instance may be placed on.
 type candidate struct {
 	*board
@@ -73,10 +91,8 @@ type candidate struct {
 	// lost in a restore is redeployed, or when the instance was just removed. Placing it there leaves the container
 	// untouched.
 	runs bool
-	// near is the affinity score from ask.near, and image the result of imageOn. rank is a hash of the slot and the node,
-	// which breaks ties.
+	// near is the affinity score from ask.near, and image the result of imageOn.
 	near, image int
-	rank        uint64
 }
 
 const fnvOffset, fnvPrime = 14695981039346656037, 1099511628211
@@ -92,23 +108,35 @@ func hashed(h uint64, parts ...string) uint64 {
 	return h
 }
 
-// better reports whether x is preferred to y for an instance of s.
-func (s *service) better(x, y candidate) bool {
+// better reports whether x is preferred to y for an instance of s. seed is a hash of the slot, which breaks ties.
+// It runs for every instance and node, so it avoids cmp.Or, which evaluates all its arguments.
+func (s *service) better(x, y candidate, seed uint64) bool {
 	if x.runs != y.runs {
 		return x.runs
 	}
 	if x.near != y.near {
 		return x.near > y.near
 	}
-	for i, label := range s.def.Placement.Spread {
-		if nx, ny := s.spread[i][x.Node.Labels[label]], s.spread[i][y.Node.Labels[label]]; nx != ny {
-			return nx < ny
+	for _, l := range s.spread {
+		if n := l.count[l.group[x.index]] - l.count[l.group[y.index]]; n != 0 {
+			return n < 0
 		}
 	}
-	if n := cmp.Or(s.count[x.index]-s.count[y.index], y.image-x.image, s.app.count[x.index]-s.app.count[y.index], x.claims-y.claims); n != 0 {
-		return n < 0
+	switch {
+	case s.count[x.index] != s.count[y.index]:
+		return s.count[x.index] < s.count[y.index]
+	case x.image != y.image:
+		return x.image > y.image
+	case s.app.count[x.index] != s.app.count[y.index]:
+		return s.app.count[x.index] < s.app.count[y.index]
+	case x.claims != y.claims:
+		return x.claims < y.claims
+	case x.share != y.share:
+		return x.share < y.share
+	case len(x.items) != len(y.items):
+		return len(x.items) < len(y.items)
 	}
-	return cmp.Or(cmp.Compare(x.share(), y.share()), len(x.items)-len(y.items), cmp.Compare(x.rank, y.rank), x.index-y.index) < 0
+	return hashed(seed, x.Node.ID) < hashed(seed, y.Node.ID)
 }
 
 // id returns the ID of the requested instance.
@@ -117,14 +145,6 @@ func (q ask) id() string {
 		return q.slot.id(s.goodHash)
 	}
 	return q.slot.id(q.slot.service.hash)
-}
-
-// share returns the reserved fraction of the node's memory, in thousandths.
-func (b *board) share() int64 {
-	if b.memoryAll == 0 {
-		return 1000
-	}
-	return b.memory * 1000 / b.memoryAll
 }
 
 // refuses returns why the instance cannot be placed on b, or "" if it can.
@@ -175,7 +195,7 @@ func (q ask) others(b *board) int {
 	return n
 }
 
-// refusal returns why b is unsuitable regardless of other instances. The result is cached only for the target revision.
+// refusal returns why b is unsuitable regardless of other instances.
 func (q ask) refusal(b *board) string {
 	s := q.slot.service
 	if q.def == &s.def {

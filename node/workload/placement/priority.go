@@ -23,7 +23,7 @@ func (it *item) reserved() workload.Amount {
 // charge adds the instance's reservation to its node if sign is 1, and subtracts it if sign is -1.
 func (it *item) charge(sign int64) {
 	it.board.cpu += sign * nano(it.reserved().CPU)
-	it.board.memory += sign * it.reserved().Memory
+	it.board.reserve(sign * it.reserved().Memory)
 }
 
 func (it *item) setDisplaced(displaced bool) {

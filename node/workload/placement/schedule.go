@@ -60,6 +60,8 @@ type planner struct {
 	leftSlots   map[string]string
 	// protected holds the keys of the data that should have copies.
 	protected map[string]bool
+	// groups caches spread.group by label.
+	groups map[string][]int
 	// changes counts placements and removals. A failed search is not repeated until it increases.
 	changes int
 	// lowest is a priority rank that no service is below.
@@ -110,9 +112,8 @@ type service struct {
 	// wanted slots should have an instance, and extra slots should not.
 	wanted, extra []*slot
 	count         []int
-	spread        []map[string]int
-	static        []string
-	staticDone    []bool
+	spread        []spread
+	eligible      []bool
 	failedSearch  search
 	// size caches the result of sizeOf for the definition sized.
 	size  int64
@@ -166,7 +167,7 @@ func (s *slot) roomKey() string {
 }
 
 func newPlanner(s Situation) *planner {
-	p := &planner{Situation: s, byName: map[string]*app{}}
+	p := &planner{Situation: s, byName: map[string]*app{}, groups: map[string][]int{}}
 	p.out = Schedule{
 		Plans: map[string][]workload.Instance{}, Standby: map[string][]workload.Instance{}, Rollouts: map[string]workload.Rollout{},
 		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}, Seen: map[string]time.Duration{}},

@@ -47,10 +47,9 @@ func (p *planner) adopt(a *app) {
 // instances match it, and which slots it needs.
 func (s *service) applyDefinition(p *planner) {
 	a := s.app
-	s.static, s.staticDone, s.failedSearch, s.sized = nil, nil, search{}, nil
-	s.spread = make([]map[string]int, len(s.def.Placement.Spread))
-	for i := range s.spread {
-		s.spread[i] = map[string]int{}
+	s.eligible, s.spread, s.failedSearch, s.sized = nil, nil, search{}, nil
+	for _, label := range s.def.Placement.Spread {
+		s.spread = append(s.spread, p.newSpread(label))
 	}
 	s.def.Spec.Turn = a.turns[s.name]
 	s.hash = s.def.Spec.Hash()
