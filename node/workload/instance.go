@@ -3,6 +3,7 @@ package workload
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -116,7 +117,7 @@ func (a App) Instance(s Service) Instance {
 // service names that look the same when joined.
 func InstanceID(app, service, slot, hash string) string {
 	sum := sha256.Sum256([]byte(app + "/" + service + "/" + hash))
-	return fmt.Sprintf("%s-%s-%s-%x", app, service, slot, sum[:4])
+	return app + "-" + service + "-" + slot + "-" + hex.EncodeToString(sum[:4])
 }
 
 // Labels on the containers that Piccolo creates. Piccolo never touches a container unless LabelCluster holds this

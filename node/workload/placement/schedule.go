@@ -172,19 +172,19 @@ func newPlanner(s Situation) *planner {
 		Plans: map[string][]workload.Instance{}, Standby: map[string][]workload.Instance{}, Rollouts: map[string]workload.Rollout{},
 		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}, Seen: map[string]time.Duration{}},
 	}
-	sorted := lean.SortedFunc(slices.Values(s.Boards), func(a, b Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
+	sorted := inOrder(s.Boards, func(a, b *Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
 	nodes := make([]topology.Node, len(sorted))
 	for i, b := range sorted {
 		nodes[i] = b.Node
 	}
 	_, perNetwork := topology.NetworkLimits(topology.Understood(nodes, topology.OverflowFormat, "") == nil)
 	for i, b := range sorted {
-		p.boards = append(p.boards, newBoard(i, b))
+		p.boards = append(p.boards, newBoard(i, *b))
 		p.boards[i].perNetwork = perNetwork
 	}
-	targets := lean.SortedFunc(slices.Values(s.Targets), func(a, b Target) int { return cmp.Compare(a.Record.Name, b.Record.Name) })
+	targets := inOrder(s.Targets, func(a, b *Target) int { return cmp.Compare(a.Record.Name, b.Record.Name) })
 	for _, t := range targets {
-		p.newApp(t)
+		p.newApp(*t)
 	}
 	p.findLeft()
 	p.findProtected()
@@ -192,15 +192,20 @@ func newPlanner(s Situation) *planner {
 	return p
 }
 
+// inOrder returns sorted pointers to the elements of list, which are expensive to copy.
+func inOrder[E any](list []E, compare func(x, y *E) int) []*E {
+	out := make([]*E, len(list))
+	for i := range list {
+		out[i] = &list[i]
+	}
+	lean.SortFunc(out, compare)
+	return out
+}
+
 // group sorts the planned instances into apps, services and slots.
 func (p *planner) group() {
 	for _, b := range p.boards {
-		order := make([]*workload.Instance, len(b.Assigned))
-		for n := range b.Assigned {
-			order[n] = &b.Assigned[n]
-		}
-		lean.SortFunc(order, func(x, y *workload.Instance) int { return cmp.Compare(x.ID, y.ID) })
-		for _, i := range order {
+		for _, i := range inOrder(b.Assigned, func(x, y *workload.Instance) int { return cmp.Compare(x.ID, y.ID) }) {
 			if b.Node.Status == topology.StatusTerminating && (!i.Exclusive || b.Released) {
 				p.move(*i, b, nil, b.Node.Name+" is leaving the cluster")
 				continue
@@ -324,6 +329,7 @@ func (p *planner) wake(d time.Duration) {
 func (p *planner) result() Schedule {
 	for _, b := range p.boards {
 		list := make([]workload.Instance, 0, len(b.items))
+		lean.SortFunc(b.items, func(x, y *item) int { return cmp.Compare(x.ID, y.ID) })
 		for _, it := range b.items {
 			i := it.Instance
 			i.Stopped, i.Finish = it.toStop() || it.stillStopping(), it.awaited || it.stopping != "" && it.activeJob()
@@ -335,7 +341,6 @@ func (p *planner) result() Schedule {
 			list = append(list, i)
 			p.remember(it)
 		}
-		lean.SortFunc(list, func(x, y workload.Instance) int { return cmp.Compare(x.ID, y.ID) })
 		p.out.Plans[b.Node.ID] = list
 	}
 	for _, a := range p.apps {

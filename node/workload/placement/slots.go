@@ -15,24 +15,17 @@ import (
 // adopt selects the app's target revision and derives its services.
 func (p *planner) adopt(a *app) {
 	a.def, a.turns = a.Wanted, a.Record.Turns
-	back := a.rollout.State == workload.RolloutRollingBack || a.rollout.State == workload.RolloutRolledBack
-	if back && a.Good != nil {
+	if a.wentBack() {
 		a.def, a.turns = *a.Good, a.Rollout.GoodTurns
 	}
 	for _, s := range a.byName {
 		s.gone, s.def = true, workload.Service{Name: s.name}
 	}
-	all := a.Wanted.Services
-	if a.Good != nil {
-		all = slices.Concat(all, a.Good.Services)
-	}
-	for _, d := range all {
-		s := a.service(d.Name)
-		s.def, s.gone = d, true
-	}
-	for _, d := range a.def.Services {
-		s := a.byName[d.Name]
-		s.def, s.gone = d, false
+	for _, of := range []*workload.App{&a.Wanted, a.Good, &a.def} { // the last definition applies
+		for i := 0; of != nil && i < len(of.Services); i++ {
+			s := a.service(of.Services[i].Name)
+			s.def, s.gone = of.Services[i], of != &a.def
+		}
 	}
 	a.services = nil
 	for _, name := range slices.Sorted(maps.Keys(a.byName)) {
@@ -41,6 +34,11 @@ func (p *planner) adopt(a *app) {
 		s.applyDefinition(p)
 	}
 	a.findCompany()
+}
+
+// wentBack reports whether the target is the good revision instead of the wanted one.
+func (a *app) wentBack() bool {
+	return a.Good != nil && (a.rollout.State == workload.RolloutRollingBack || a.rollout.State == workload.RolloutRolledBack)
 }
 
 // applyDefinition derives the service's state from its target definition: how it differs from the good revision, which
@@ -55,24 +53,28 @@ func (s *service) applyDefinition(p *planner) {
 	s.hash = s.def.Spec.Hash()
 	p.unpin(s, &s.def, a.def.Volumes)
 	s.mounts = p.hostMounts(s, s.def.Spec, a.def.Volumes)
-	s.requires = a.def.Instance(s.def).Requires()
+	target := a.def.Instance(s.def)
+	s.requires = target.Requires()
 	s.good, s.goodHash, s.changed, s.rewired = nil, "", true, false
 	if a.Good != nil {
+		var goodNetworks map[string]workload.Network
 		if of := a.Good.Service(s.name); of != nil {
 			good := *of
 			good.Spec.Turn = a.Rollout.GoodTurns[s.name]
 			p.unpin(s, &good, a.Good.Volumes)
-			s.good, s.goodHash, s.goodRequires = &good, s.hashOf(good.Spec), a.Good.Instance(good).Requires()
+			i := a.Good.Instance(good)
+			s.good, s.goodHash, s.goodRequires, goodNetworks = &good, s.hashOf(&good.Spec), i.Requires(), i.Networks
 		}
-		wanted, wantedHash := a.Wanted.Service(s.name), ""
-		if wanted != nil {
-			spec := wanted.Spec
-			spec.Turn = a.Record.Turns[s.name]
-			wantedHash = s.hashOf(spec)
+		wantedHash, networks := s.hash, target.Networks
+		if wanted := a.Wanted.Service(s.name); wanted == nil {
+			wantedHash = ""
+		} else if a.wentBack() { // otherwise the wanted revision is the target
+			i := a.Wanted.Instance(*wanted)
+			i.Spec.Turn = a.Record.Turns[s.name]
+			wantedHash, networks = s.hashOf(&i.Spec), i.Networks
 		}
-		if s.changed = s.goodHash != wantedHash; wanted != nil && s.good != nil && !s.changed {
-			s.rewired = !reflect.DeepEqual(a.Good.Instance(*s.good).Networks, a.Wanted.Instance(*wanted).Networks)
-		}
+		s.changed = s.goodHash != wantedHash
+		s.rewired = s.good != nil && !s.changed && !reflect.DeepEqual(goodNetworks, networks)
 	}
 	for _, sl := range s.slots {
 		for _, it := range sl.items {
@@ -84,8 +86,8 @@ func (s *service) applyDefinition(p *planner) {
 }
 
 // hashOf returns the hash of a spec. Most equal the target's, and comparing is much cheaper than hashing.
-func (s *service) hashOf(spec workload.ContainerSpec) string {
-	if reflect.DeepEqual(&spec, &s.def.Spec) {
+func (s *service) hashOf(spec *workload.ContainerSpec) string {
+	if reflect.DeepEqual(spec, &s.def.Spec) {
 		return s.hash
 	}
 	return spec.Hash()
