@@ -12,16 +12,16 @@ import (
 
 // Permits reports whether n meets the pin and the constraints of p.
 func Permits(p workload.Placement, n topology.Node) bool {
-	return forbids(&workload.Service{Placement: p}, n) == ""
+	return forbids(&workload.Service{Placement: p}, &n) == ""
 }
 
 // forbids returns why a service may never run on a node, regardless of the node's state, or "" if it may.
-func forbids(s *workload.Service, n topology.Node) string {
+func forbids(s *workload.Service, n *topology.Node) string {
 	if p := s.Placement.Node; p != "" && p != n.ID && !n.Called(p) {
 		return "is not " + p + ", which the service is pinned to"
 	}
 	for _, c := range s.Placement.Constraints {
-		if !holds(c, n) {
+		if !holds(c, *n) {
 			return "does not meet " + c.String()
 		}
 	}
@@ -137,21 +137,23 @@ func (b *board) older(r workload.Requirement) string {
 
 // refusal returns why b cannot run the service regardless of other instances, or "".
 func (s *service) refusal(b *board) string {
-	if s.eligible != nil && s.eligible[b.index] {
-		return ""
-	}
-	return cmp.Or(forbids(&s.def, b.Node), b.unready(), b.older(s.requires), b.lacks(&s.def))
+	return cmp.Or(forbids(&s.def, &b.Node), b.unready(), b.older(s.requires), b.lacks(&s.def))
 }
 
-// eligible returns, by board index, whether each node has no refusal for the target definition. The result is cached.
-func (p *planner) eligible(s *service) []bool {
+// eligible returns the nodes without a refusal for the service. The result is cached and must not be modified.
+func (p *planner) eligible(s *service) []*board {
 	if s.eligible == nil {
-		s.eligible = make([]bool, len(p.boards))
-		for i, b := range p.boards {
-			s.eligible[i] = s.refusal(b) == ""
-		}
+		s.eligible = except(p.boards, func(b *board) bool { return s.refusal(b) != "" })
 	}
 	return s.eligible
+}
+
+// except returns the nodes that do not match. It copies the list only if some do.
+func except(boards []*board, match func(*board) bool) []*board {
+	if !slices.ContainsFunc(boards, match) {
+		return boards
+	}
+	return slices.DeleteFunc(slices.Clone(boards), match)
 }
 
 // mustLeave returns why an instance must move off its node, such as Maintenance or a placement rule, or "" if it may
@@ -169,7 +171,7 @@ func (p *planner) mustLeave(it *item) string {
 	if why := p.yieldsToCopy(it); why != "" || it.def == nil {
 		return why
 	}
-	if why := cmp.Or(it.slot.service.apart(it.def, b), forbids(it.def, b.Node), it.misses(it.def)); why != "" {
+	if why := cmp.Or(it.slot.service.apart(it.def, b), forbids(it.def, &b.Node), it.misses(it.def)); why != "" {
 		return b.Node.Name + " " + why
 	}
 	return ""

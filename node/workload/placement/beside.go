@@ -103,7 +103,7 @@ func (it *item) besideData() bool {
 	if b.Lost && b.Node.Status != topology.StatusMaintenance {
 		bonded = s.reached
 	}
-	if len(bonded) == 0 || forbids(&s.def, b.Node) != "" || it.misses(&s.def) != "" {
+	if len(bonded) == 0 || forbids(&s.def, &b.Node) != "" || it.misses(&s.def) != "" {
 		return false
 	}
 	bound := func(x *item) bool { return x.board == b && x.bound() }

@@ -213,7 +213,7 @@ func (it *item) pinned() bool { return it.bound() || it.besideData() }
 // bound reports whether the instance has data on its node or its service is restricted to that node.
 func (it *item) bound() bool {
 	s := &it.slot.service.def
-	return it.hasData() || s.Placement.Node != "" && forbids(s, it.board.Node) == ""
+	return it.hasData() || s.Placement.Node != "" && forbids(s, &it.board.Node) == ""
 }
 
 func (it *item) hasData() bool {

@@ -59,30 +59,18 @@ func (p *planner) ready() int {
 }
 
 // candidates returns the nodes that may run a service, ignoring other instances.
-func (p *planner) candidates(s *service) []*board {
-	out := make([]*board, 0, len(p.boards))
-	eligible, reaches := p.eligible(s), p.besideVolumes(s)
-	for _, b := range p.boards {
-		if eligible[b.index] && reaches(b) {
-			out = append(out, b)
-		}
-	}
-	return out
-}
+func (p *planner) candidates(s *service) []*board { return p.besideVolumes(s, p.eligible(s)) }
 
-// besideVolumes returns a function that reports whether a node has all of the service's existing volumes.
-func (p *planner) besideVolumes(s *service) func(*board) bool {
-	locations := []map[*board]bool{}
+// besideVolumes returns those of the nodes that have all of the service's existing volumes.
+func (p *planner) besideVolumes(s *service, boards []*board) []*board {
 	if s.def.Mode != workload.ModeGlobal {
 		for _, v := range s.def.Spec.HomeVolumes(s.app.def.Volumes) {
 			if on := p.volumes[workload.VolumeName(s.app.Record.Name, v, s.app.def.Volumes[v])]; len(on) > 0 {
-				locations = append(locations, on)
+				boards = except(boards, func(b *board) bool { return !on[b] })
 			}
 		}
 	}
-	return func(b *board) bool {
-		return !slices.ContainsFunc(locations, func(on map[*board]bool) bool { return !on[b] })
-	}
+	return boards
 }
 
 // findClaims counts, for each node, the services that can run there and on few other nodes. Unconstrained services

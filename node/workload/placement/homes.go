@@ -251,7 +251,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 				continue
 			}
 			sv := a.byName[def.Name]
-			if def.Placement.Node != "" && forbids(&def, b.Node) == "" {
+			if def.Placement.Node != "" && forbids(&def, &b.Node) == "" {
 				near[b]++
 			}
 			for _, m := range sv.mounts {
@@ -268,7 +268,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 			b.cpu += nano(def.Spec.Reservations.CPU)
 			room := (def.Spec.Reservations.Memory == 0 || b.memory <= b.memoryAll) && (def.Spec.Reservations.CPU == 0 || b.cpu <= b.cpuAll)
 			q := ask{slot: &slot{service: sv}, def: &def}
-			fits = fits && room && cmp.Or(forbids(&def, b.Node), b.older(sv.requires), b.lacks(&def), q.unconnected(b), b.collides(q).Plain) == ""
+			fits = fits && room && cmp.Or(forbids(&def, &b.Node), b.older(sv.requires), b.lacks(&def), q.unconnected(b), b.collides(q).Plain) == ""
 		}
 		if fits {
 			found = append(found, b)

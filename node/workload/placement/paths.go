@@ -166,7 +166,7 @@ func (p *planner) pathHomes(q ask, homes []home) []home {
 	}
 	homed := p.lodge(s, q.def.Spec, q.volumes).node != ""
 	join := func(path string, boards map[*board]bool) {
-		maps.DeleteFunc(boards, func(b *board, _ bool) bool { return forbids(q.def, b.Node) != "" })
+		maps.DeleteFunc(boards, func(b *board, _ bool) bool { return forbids(q.def, &b.Node) != "" })
 		if len(boards) == 0 || homed {
 			return
 		}
@@ -303,9 +303,9 @@ func (s Situation) Apart(name string) (out []Stranded) {
 				on = p.sharedFiles(sv.wanted[0], m.path)
 			}
 			reach := p.reaching(on, m.path)
-			allowed := func(b *board) bool { return reach[b] && forbids(&sv.def, b.Node) == "" }
+			allowed := func(b *board) bool { return reach[b] && forbids(&sv.def, &b.Node) == "" }
 			if len(on) > 0 && m.home == "" && !slices.ContainsFunc(p.boards, allowed) {
-				out = append(out, Stranded{Service: sv.name, Volume: m.path, Node: on[0].Node, Why: forbids(&sv.def, on[0].Node)})
+				out = append(out, Stranded{Service: sv.name, Volume: m.path, Node: on[0].Node, Why: forbids(&sv.def, &on[0].Node)})
 			}
 		}
 	}

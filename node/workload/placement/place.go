@@ -60,24 +60,22 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 	return nil, why
 }
 
-// best returns the highest-ranked eligible node that passes, or nil. It calls passes only for the best node so far.
+// best returns the highest-ranked node that passes, or nil. It calls passes only for the best node so far.
 func (p *planner) best(q ask, passes func(*board) bool) *board {
-	s := q.slot.service
-	boards, eligible := p.boards, p.eligible(s)
+	s, boards := q.slot.service, p.boards
 	if q.only != nil {
 		boards = []*board{q.only}
+	} else if q.def == &s.def {
+		boards = p.eligible(s)
 	}
 	var best candidate
 	id, seed := q.id(), hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
 	for _, b := range boards {
-		if q.def == &s.def && !eligible[b.index] || q.def != &s.def && q.refusal(b) != "" {
-			continue
-		}
 		c := candidate{board: b, runs: len(b.Statuses) > 0 && b.Statuses[id].State.Runs()}
 		if q.recovers || len(s.company) > 0 {
 			c.near, c.image = q.near(b), p.imageOn(b, q)
 		}
-		if (best.board == nil || s.better(c, best, seed)) && passes(b) {
+		if (best.board == nil || s.better(&c, &best, seed)) && passes(b) {
 			best = c
 		}
 	}
@@ -93,6 +91,16 @@ type candidate struct {
 	runs bool
 	// near is the affinity score from ask.near, and image the result of imageOn.
 	near, image int
+	// hash caches the result of rank.
+	hash uint64
+}
+
+// rank returns a hash of the slot and the node, which breaks ties.
+func (c *candidate) rank(seed uint64) uint64 {
+	if c.hash == 0 {
+		c.hash = hashed(seed, c.Node.ID)
+	}
+	return c.hash
 }
 
 const fnvOffset, fnvPrime = 14695981039346656037, 1099511628211
@@ -108,9 +116,9 @@ func hashed(h uint64, parts ...string) uint64 {
 	return h
 }
 
-// better reports whether x is preferred to y for an instance of s. seed is a hash of the slot, which breaks ties.
+// better reports whether x is preferred to y for an instance of s. seed is a hash of the slot.
 // It runs for every instance and node, so it avoids cmp.Or, which evaluates all its arguments.
-func (s *service) better(x, y candidate, seed uint64) bool {
+func (s *service) better(x, y *candidate, seed uint64) bool {
 	if x.runs != y.runs {
 		return x.runs
 	}
@@ -136,7 +144,7 @@ func (s *service) better(x, y candidate, seed uint64) bool {
 	case len(x.items) != len(y.items):
 		return len(x.items) < len(y.items)
 	}
-	return hashed(seed, x.Node.ID) < hashed(seed, y.Node.ID)
+	return x.rank(seed) < y.rank(seed)
 }
 
 // id returns the ID of the requested instance.
@@ -201,7 +209,7 @@ func (q ask) refusal(b *board) string {
 	if q.def == &s.def {
 		return s.refusal(b)
 	}
-	return cmp.Or(forbids(q.def, b.Node), b.unready(), b.older(s.goodRequires), b.lacks(q.def))
+	return cmp.Or(forbids(q.def, &b.Node), b.unready(), b.older(s.goodRequires), b.lacks(q.def))
 }
 
 // unconnected returns a reason if b lacks an external network that the instance needs.

@@ -276,8 +276,8 @@ func (s Situation) Stranded(name string, before workload.App) *Stranded {
 		}
 		for _, sl := range sv.wanted {
 			for _, it := range sl.items {
-				why, old := forbids(&sv.def, it.board.Node), before.Service(sv.name)
-				if why == "" || old != nil && forbids(old, it.board.Node) == why {
+				why, old := forbids(&sv.def, &it.board.Node), before.Service(sv.name)
+				if why == "" || old != nil && forbids(old, &it.board.Node) == why {
 					continue
 				}
 				for _, m := range sv.mounts {

@@ -397,7 +397,7 @@ func (s *service) surplus(it *item) string {
 	case s.gone:
 		return fmt.Sprintf("revision %d has no service %s", s.app.def.Revision, s.name)
 	case s.def.Mode == workload.ModeGlobal:
-		if why := forbids(&s.def, it.board.Node); why != "" {
+		if why := forbids(&s.def, &it.board.Node); why != "" {
 			return it.board.Node.Name + " " + why
 		}
 		return it.board.Node.Name + " " + it.board.lacks(&s.def)
@@ -416,7 +416,7 @@ func (p *planner) renewIdle(a *app) {
 			old := sl.items[0]
 			q := ask{slot: sl, def: &s.def, volumes: a.def.Volumes, instead: old, only: old.board}
 			fits := old.board.collides(q).Plain == "" && (old.Displaced || old.board.short(q) == "")
-			if !fits || forbids(&s.def, old.board.Node) != "" || old.board.older(s.requires) != "" {
+			if !fits || forbids(&s.def, &old.board.Node) != "" || old.board.older(s.requires) != "" {
 				continue
 			}
 			p.remove(old, "")

@@ -113,7 +113,7 @@ type service struct {
 	wanted, extra []*slot
 	count         []int
 	spread        []spread
-	eligible      []bool
+	eligible      []*board
 	failedSearch  search
 	// size caches the result of sizeOf for the definition sized.
 	size  int64

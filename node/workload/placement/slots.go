@@ -170,7 +170,7 @@ func (s *service) choose(p *planner) {
 // belongs reports whether a global service should have an instance on b: either b is eligible and accepts new
 // instances, or the instance is already there and may stay.
 func (s *service) belongs(b *board) bool {
-	if b.Node.Status == topology.StatusTerminating || forbids(&s.def, b.Node) != "" {
+	if b.Node.Status == topology.StatusTerminating || forbids(&s.def, &b.Node) != "" {
 		return false
 	}
 	sl := s.slots[b.Node.ID]

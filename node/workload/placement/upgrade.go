@@ -37,20 +37,19 @@ func (p *planner) upgrade(s *service) []*board {
 		return nil
 	}
 	var out, able []*board
-	reaches := p.besideVolumes(s)
 	for _, b := range p.boards {
 		keeps := s.on(b, func(it *item) bool { return it.want || it.pinned() })
-		may := forbids(&s.def, b.Node) == "" && b.unready() == "" && b.lacks(&s.def) == ""
+		may := forbids(&s.def, &b.Node) == "" && b.unready() == "" && b.lacks(&s.def) == ""
 		switch {
 		case b.older(s.requires) == "":
 		case keeps, may && s.def.Mode == workload.ModeGlobal:
 			out = append(out, b)
-		case may && reaches(b):
+		case may:
 			able = append(able, b)
 		}
 	}
 	if len(out) == 0 && len(s.wanted) > 0 && len(p.candidates(s)) == 0 {
-		return able
+		return p.besideVolumes(s, able)
 	}
 	return out
 }
