@@ -294,6 +294,23 @@ func TestProtectedVolumeLife(t *testing.T) {
 	m.deleted()
 }
 
+// SQLite's first commit in a directory must survive a power cut, although other directories are not synced.
+func TestProtectedVolumeKeepsSQLiteCommit(t *testing.T) {
+	m := startMirrored(t, 3, 1, "{x-piccolo: {copies: 1, size: 512MiB}}")
+	const sqlite = `podman run --rm --network none -v $(echo /run/piccolo-volumes/*/):/disk ` + postgres.Image + " sqlite3 /disk/"
+	for dir, before := range map[string]string{"first": "true", "second": "systemctl stop piccolo; " + killDisk} {
+		writer, mirror := m.roles()
+		m.commitsOn(writer)
+		// Neither PostgreSQL nor ext4's timer may sync the commit by chance.
+		writer.Exec("sh", "-ec", before+`; pkill -STOP -x postgres; cd /run/piccolo-volumes/*/; mount -o remount,commit=600 .; mkdir -p files `+dir)
+		writer.Exec("sh", "-ec", sqlite+dir+`/db 'create table t as select 42'; touch $(echo /run/piccolo-volumes/*/)files/unsynced`)
+		writer.PowerCut()
+		m.commitsOn(mirror)
+		m.expect(mirror, ok(`^42\s*$`), "sh", "-ec", sqlite+dir+`/db 'select * from t'; ls /run/piccolo-volumes/*/files`)
+		writer.Start()
+	}
+}
+
 func TestProtectedVolumeMaxLoss(t *testing.T) {
 	m := startMirrored(t, 3, 1, "{x-piccolo: {copies: 1, max_loss: 3s, size: 512MiB}}")
 	writer, mirror := m.roles()

@@ -32,6 +32,8 @@ const (
 	opView = "view"
 	// opAttach serves a disk on the attached FUSE connection and returns its view. The previous device fails.
 	opAttach = "attach"
+	// opWatch makes a disk's device look for SQLite's journals in the attached fanotify group.
+	opWatch = "watch"
 	// opFail makes a disk's device fail every request.
 	opFail = "fail"
 	opLive = "live"
@@ -43,6 +45,9 @@ const (
 
 // callTimeout limits a request other than opApply.
 const callTimeout = 30 * time.Second
+
+// ErrNoService means that the service is not running, as during its restart.
+var ErrNoService = errors.New("no response from " + serviceName)
 
 type reply[T any] struct {
 	Error  string `json:"error,omitempty"`
@@ -82,7 +87,7 @@ func send(ctx context.Context, r request, descriptors ...int) (*json.Decoder, er
 func dial(ctx context.Context, r request, descriptors ...int) (net.Conn, error) {
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socketPath})
 	if err != nil {
-		return nil, fmt.Errorf("cannot reach %s: %w", serviceName, err)
+		return nil, fmt.Errorf("%w: %w", ErrNoService, err)
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
 	var rights []byte
@@ -99,7 +104,7 @@ func dial(ctx context.Context, r request, descriptors ...int) (net.Conn, error) 
 func receive[T any](replies *json.Decoder) (T, error) {
 	var r reply[T]
 	if err := replies.Decode(&r); err != nil {
-		return r.Result, fmt.Errorf("no response from %s: %w", serviceName, err)
+		return r.Result, fmt.Errorf("%w: %w", ErrNoService, err)
 	}
 	if r.Error != "" {
 		return r.Result, errors.New(r.Error)

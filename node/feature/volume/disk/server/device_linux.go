@@ -20,7 +20,8 @@ const (
 	pageSize = 4096
 	maxIO    = 256 << 10
 
-	memoryFormat = 1
+	// watchedFormat has the same layout, and means that the mount relies on a journalWatch, which older releases lack.
+	memoryFormat, watchedFormat = 1, 2
 	// Offsets in the first page, which the slots follow.
 	formatAt, failedAt, epochAt = 0, 4, 8
 
@@ -65,6 +66,8 @@ type device struct {
 	// using is held for reading while a request uses the backend, which is nil if the device started as failed.
 	using   sync.RWMutex
 	backend backend
+	// journals is nil if the disk is mounted with dirsync.
+	journals atomic.Pointer[journalWatch]
 	// broken is called when a write or flush has failed, and with it the device.
 	broken func()
 	// progress increases when a write or flush starts and when it ends, so it is odd while one is waiting.
@@ -92,7 +95,7 @@ func openDevice(name string, connection, memory *os.File, epoch uint64) (*device
 		binary.NativeEndian.PutUint64(d.memory[epochAt:], epoch)
 		word(d.memory, formatAt).Store(memoryFormat)
 	}
-	if format := word(d.memory, formatAt).Load(); format != memoryFormat {
+	if format := word(d.memory, formatAt).Load(); format != memoryFormat && format != watchedFormat {
 		return nil, errors.Join(fmt.Errorf("the requests of %s have the unknown format %d", name, format), unix.Munmap(d.memory))
 	}
 	d.epoch = binary.NativeEndian.Uint64(d.memory[epochAt:])
@@ -110,6 +113,9 @@ func (d *device) close() {
 	_ = unix.Munmap(d.memory) // it is a valid mapping
 	d.memory = nil
 	d.connection.Close()
+	if w := d.journals.Load(); w != nil {
+		w.events.Close()
+	}
 }
 
 // fail makes all further requests fail, also in a successor. It returns when none uses the backend anymore.
@@ -231,6 +237,9 @@ func (d *device) answer(slot []byte) uint32 {
 func (d *device) transfer(opcode uint32, slot []byte) (int, error) {
 	if d.failed() { // do not delay fail
 		return 0, unix.EIO
+	}
+	if w := d.journals.Load(); w != nil && opcode == fuseFsync {
+		w.beforeFlush()
 	}
 	d.using.RLock()
 	defer d.using.RUnlock()

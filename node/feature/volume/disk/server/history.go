@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
@@ -31,7 +32,7 @@ func (c *Client) History(ctx context.Context, id string, q mirror.Query, w io.Wr
 		_, err = io.CopyN(w, rest, r.Length)
 	}
 	if errors.Is(err, io.EOF) {
-		return errors.New("the history is damaged, or " + serviceName + " has stopped")
+		return fmt.Errorf("%w: it has stopped, or the history is damaged", ErrNoService)
 	}
 	return err
 }

@@ -62,7 +62,7 @@ func repair(ctx context.Context, id string, loop *os.File, d damage, force bool)
 		err = fsck(ctx, loop, force)
 	}
 	if err == nil {
-		err = mountLoop(id, loop)
+		err = mountLoop(ctx, id, loop)
 	}
 	if err == nil {
 		return os.Remove(damageFile(id))

@@ -174,7 +174,7 @@ func TestSuccessorFinishesARequest(t *testing.T) {
 
 func TestUnknownMemoryFormatIsRefused(t *testing.T) {
 	k := newKernel(t)
-	word(k.open().memory, formatAt).Store(memoryFormat + 1)
+	word(k.open().memory, formatAt).Store(watchedFormat + 1)
 	if _, err := openDevice("test", k.theirs, k.memory, 0); err == nil {
 		t.Error("the device was opened")
 	}

@@ -39,7 +39,7 @@ const (
 )
 
 // The names in systemd's descriptor store are these prefixes, followed by the name of a device or the ID of a disk.
-const connectionPrefix, requestsPrefix, statePrefix = "fuse.", "requests.", "state."
+const connectionPrefix, requestsPrefix, journalsPrefix, statePrefix = "fuse.", "requests.", "journals.", "state."
 
 // service is the process of piccolo-disk.service.
 type service struct {
@@ -181,6 +181,10 @@ func (s *service) resume(stored []*os.File) {
 		delete(files, requestsPrefix+name)
 		delete(files, f.Name())
 		id, _, _ := strings.Cut(name, ".")
+		if events := files[journalsPrefix+name]; events != nil {
+			d.journals.Store(newJournalWatch(id, events, s.logger))
+			delete(files, events.Name())
+		}
 		if k := s.keepers[id]; k != nil && k.inherited == nil && !d.failed() {
 			k.inherited = d
 			continue
@@ -200,8 +204,8 @@ func (s *service) resume(stored []*os.File) {
 // serve runs a device until the kernel ends it.
 func (s *service) serve(d *device) {
 	d.serve()
-	s.forget(connectionPrefix+d.name, requestsPrefix+d.name)
 	d.close()
+	s.forget(connectionPrefix+d.name, requestsPrefix+d.name, journalsPrefix+d.name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.keepers {
@@ -261,7 +265,7 @@ func (s *service) handle(conn *net.UnixConn) {
 	if err != nil {
 		answer = reply[any]{Error: err.Error()}
 	}
-	if attached != nil && (err != nil || r.Op != opAttach) {
+	if attached != nil && (err != nil || r.Op != opAttach && r.Op != opWatch) {
 		attached.Close()
 	}
 	_ = json.NewEncoder(conn).Encode(answer) // the caller may be gone
@@ -282,7 +286,7 @@ func readFile(conn *net.UnixConn) (*os.File, error) {
 	if err != nil || len(fds) == 0 {
 		return nil, err
 	}
-	return os.NewFile(uintptr(fds[0]), "fuse"), nil
+	return os.NewFile(uintptr(fds[0]), "attached"), nil
 }
 
 // answer executes a request that concerns one disk.
@@ -313,6 +317,8 @@ func (s *service) answer(r request, attached *os.File) (any, error) {
 		return nil, errors.New("the disk is not open")
 	case r.Op == opAttach && attached != nil:
 		return k.attach(attached)
+	case r.Op == opWatch && attached != nil:
+		return view{}, k.watch(attached)
 	case r.Op == opLive:
 		return Live{Live: engine.Live()}, nil
 	}

@@ -34,6 +34,20 @@ var serviceText string
 //go:embed piccolo-disk-mounts.service
 var mountsText string
 
+//go:embed piccolo-disk-dirsync.socket
+var dirSyncSocketText string
+
+//go:embed piccolo-disk-dirsync.service
+var dirSyncText string
+
+// unitTexts returns the templates of the units, by name.
+func unitTexts() map[string]string {
+	return map[string]string{
+		serviceName: serviceText, mountsName: mountsText,
+		"piccolo-disk-dirsync.socket": dirSyncSocketText, "piccolo-disk-dirsync@.service": dirSyncText,
+	}
+}
+
 // step is the argument of the privileged command.
 type step struct {
 	Do   string `json:"do"`
@@ -52,6 +66,7 @@ const (
 	doMount     = "mount"
 	doUnmount   = "unmount"
 	doSync      = "sync"
+	doDirSync   = "dirsync"
 )
 
 type installOptions struct {
@@ -118,10 +133,10 @@ func install(ctx context.Context, o installOptions) error {
 	fill := strings.NewReplacer(
 		"@PROGRAM@", unit.Quote(o.Program, true), "@NODE@", unit.Quote(o.Node, true), "@DATA@", unit.Quote(o.DataDir, true),
 		"@DISKS@", unit.Quote(DiskDir(o.DataDir, ""), false), "@HIDDEN@", strings.Join(hidden, " "))
-	err := errors.Join(
-		os.MkdirAll(DiskDir(o.DataDir, ""), 0o700), os.MkdirAll(mountRoot, 0o700),
-		os.WriteFile(unitDir+mountsName, []byte(fill.Replace(mountsText)), 0o644),
-		os.WriteFile(unitDir+serviceName, []byte(fill.Replace(serviceText)), 0o644))
+	err := errors.Join(os.MkdirAll(DiskDir(o.DataDir, ""), 0o700), os.MkdirAll(mountRoot, 0o700))
+	for name, text := range unitTexts() {
+		err = errors.Join(err, os.WriteFile(unitDir+name, []byte(fill.Replace(text)), 0o644))
+	}
 	if err == nil {
 		err = errors.Join(disk.SyncDir(o.DataDir), unit.Reload(ctx))
 	}

@@ -34,9 +34,7 @@ const (
 		"huge_file,dir_nlink,extra_isize,metadata_csum"
 	// A new image is all zeros, so its inode tables need no initialization in the background.
 	mountOptions = "errors=remount-ro,noinit_itable"
-	// SQLite commits by deleting its journal, and by default does not sync that. Without MS_DIRSYNC, a failover would
-	// bring the journal back and undo the commit.
-	mountFlags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOATIME | unix.MS_DIRSYNC
+	mountFlags   = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOATIME
 	// growSlack is the end of a device that ext4 may leave unused, because it is too small for a block group.
 	growSlack = 4 << 20
 	// releaseTime is how long a step waits for the last user of an unmounted disk to let go.
@@ -54,6 +52,8 @@ func Step(ctx context.Context, text string) error {
 		return install(ctx, *s.Options)
 	case s.Do == doUninstall:
 		return uninstall(ctx)
+	case s.Do == doDirSync:
+		return answerDirSync(os.Stdin, os.Stdout)
 	}
 	err := checkID(s.ID)
 	for _, d := range s.Dirs {
@@ -167,7 +167,7 @@ func attach(ctx context.Context, id string, force bool) (view, error) {
 	}
 	d, damaged := readDamage(id, v)
 	if !damaged && !markedBad(loop) {
-		err := mountLoop(id, loop)
+		err := mountLoop(ctx, id, loop)
 		if !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EUCLEAN) && !errors.Is(err, unix.EBADMSG) {
 			return v, err
 		}
@@ -175,11 +175,11 @@ func attach(ctx context.Context, id string, force bool) (view, error) {
 	return v, repair(ctx, id, loop, d, force)
 }
 
-func mountLoop(id string, loop *os.File) error {
+func mountLoop(ctx context.Context, id string, loop *os.File) error {
 	if err := errors.Join(os.Symlink(loop.Name(), source(id)), os.Mkdir(MountDir(id), 0o700)); err != nil {
 		return err
 	}
-	if err := unix.Mount(source(id), MountDir(id), "ext4", mountFlags, mountOptions); err != nil {
+	if err := mountWatched(ctx, id); err != nil {
 		return errors.Join(fmt.Errorf("%w (for details, run dmesg)", err), unmount(id, false))
 	}
 	return nil
@@ -433,5 +433,8 @@ func uninstall(ctx context.Context) error {
 	for _, path := range sources {
 		err = errors.Join(err, unmount(strings.TrimSuffix(filepath.Base(path), ".dev"), kill))
 	}
-	return errors.Join(err, os.RemoveAll(unitDir+serviceName), os.RemoveAll(unitDir+mountsName))
+	for name := range unitTexts() {
+		err = errors.Join(err, os.RemoveAll(unitDir+name))
+	}
+	return err
 }
