@@ -339,6 +339,9 @@ func FromStreamEnd(doing string, e workload.StreamEnd) error {
 	if e.Fault == "" {
 		return nil
 	}
+	if e.Fault == workload.FaultInterrupted {
+		return Interruptedf("%s: %s", doing, e.Message)
+	}
 	return &Error{Kind: cmp.Or(faults()[e.Fault], KindInternal), Message: doing + ": " + e.Message}
 }
 

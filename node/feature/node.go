@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"log/slog"
 	"os"
@@ -12,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/stream"
 	"piccolo.io/piccolo/node/host/wake"
@@ -215,6 +217,10 @@ func (n *Node) Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequ
 	}
 	e, end := api.Classify(err), api.ToStreamEnd(err)
 	end.Message, end.Hint = e.Message, e.Hint
+	// During a shutdown, the services and mounts that a handler needs may be gone before the daemon is.
+	if errors.Is(e, op.ErrInterrupted) || e.Kind == api.KindInternal && n.Stopping != nil && n.Stopping() {
+		end.Fault = workload.FaultInterrupted
+	}
 	return end
 }
 

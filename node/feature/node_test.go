@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"testing"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
 	"piccolo.io/piccolo/node/host/runtest"
@@ -58,6 +61,31 @@ func TestStreams(t *testing.T) {
 	c.WantError(err, api.KindConflict, "is full")
 	_, err = io.ReadAll(open("unknown"))
 	c.WantError(err, api.KindInvalid, "does not support")
+}
+
+func TestFailureDuringAShutdownIsAnInterruption(t *testing.T) {
+	t.Parallel()
+	var h *feature.Host
+	var stopping atomic.Bool
+	c := featuretest.Start(t, func(host *feature.Host) { h = host })
+	c.RunNode(func(n *feature.Node) {
+		n.Stopping = stopping.Load
+		for name, err := range map[string]error{"fails": io.ErrClosedPipe, "refuses": api.Conflictf("full"), "restarts": api.Interruptedf("away")} {
+			n.Handle(name, func(context.Context, json.RawMessage, io.ReadWriter) error { return err })
+		}
+	})
+	for _, test := range []struct {
+		handler        string
+		stopping, want bool
+	}{{"fails", false, false}, {"fails", true, true}, {"refuses", true, false}, {"restarts", false, true}} {
+		stopping.Store(test.stopping)
+		s, err := h.Open(t.Context(), h.Self(), test.handler, "disk")
+		c.Must(err)
+		if _, err := io.ReadAll(s); err == nil || errors.Is(err, op.ErrInterrupted) != test.want {
+			t.Errorf("%+v: got %v", test, err)
+		}
+		s.Close()
+	}
 }
 
 // A record reaches the node in its plan, comes back in its report, and becomes an alert.

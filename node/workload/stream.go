@@ -223,6 +223,7 @@ const (
 	FaultConflict    Fault = "conflict"    // the container is not running
 	FaultTooMany     Fault = "too-many"    // too many concurrent streams
 	FaultUnavailable Fault = "unavailable" // Podman is not responding
+	FaultInterrupted Fault = "interrupted" // the node or one of its services is restarting
 	FaultFailed      Fault = "failed"
 )
 

@@ -78,7 +78,11 @@ func ServeNode(n *feature.Node, disks *server.Client) {
 				return err
 			}
 		}
-		return disks.History(ctx, r.Disk, r.Query, s)
+		err := disks.History(ctx, r.Disk, r.Query, s)
+		if errors.Is(err, server.ErrNoService) {
+			return api.Interruptedf("%w", err)
+		}
+		return err
 	})
 }
 
