@@ -367,10 +367,10 @@ func (f *feed) appendFrames() {
 	for frame := range f.filled {
 		// After an error, no frame may follow the gap.
 		whole := f.check(nil) && f.check(f.d.log.Append(frame)) && frame.Whole && (len(f.filled) > 0 || f.check(f.d.log.Sync()))
-		frame.Reset()
-		if f.free <- frame; whole {
+		if frame.Reset(); whole {
 			f.appended <- struct{}{}
 		}
+		f.free <- frame // last, because Go runs the goroutine first that it has woken last, and this one acknowledges
 	}
 }
 

@@ -123,8 +123,12 @@ func (l *link) advanceComplete() {
 func (l *link) wants(offset int64) bool { return l.session != nil && offset < l.session.cursor }
 
 func (l *link) put(m message) {
-	l.session.queue = m.appendTo(l.session.queue)
-	l.rouse()
+	s := l.session
+	s.queue = m.appendTo(s.queue)
+	// A small write travels with its mark, which saves both nodes a wakeup. Without a flush, check adds the mark.
+	if m.kind != kindWrite || s.cursor != caughtUp || len(s.queue) > maxRecord || l.dozing {
+		l.rouse()
+	}
 }
 
 func (l *link) mark(k kind) {

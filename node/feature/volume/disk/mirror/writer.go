@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -396,6 +397,7 @@ func (d *Disk) flush(ctx context.Context, enough func(state.Local, func(string) 
 		}
 	}
 	d.mu.Unlock()
+	runtime.Gosched() // the copies take longer, so their marks must not wait behind this thread's system calls
 	err = w.sync(seq)
 	d.mu.Lock()
 	for ; err == nil && w.err == nil && !w.satisfied(seq, enough); d.news.Wait() {
