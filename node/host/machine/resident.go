@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"io"
 	"log/slog"
 	"os"
 	"time"
@@ -74,7 +73,9 @@ func (r *resident) check(available int64) error {
 			return err
 		}
 		if first || available >= ample {
-			r.read()
+			for _, path := range r.paths {
+				loadFile(path)
+			}
 			return nil
 		}
 		r.until = time.Now().Add(pinTime)
@@ -84,16 +85,6 @@ func (r *resident) check(available int64) error {
 		r.release()
 	}
 	return err
-}
-
-// read brings the files into the page cache, as far as they exist and can be read.
-func (r *resident) read() {
-	for _, path := range r.paths {
-		if f, err := os.Open(path); err == nil {
-			_, _ = io.Copy(io.Discard, f)
-			_ = f.Close()
-		}
-	}
 }
 
 // pinAll pins the files that fit into spare bytes, and again those that have grown or were replaced.

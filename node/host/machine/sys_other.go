@@ -21,6 +21,7 @@ func Uptime() time.Duration {
 func RoundTrip(net.Conn) time.Duration { return 0 }
 
 func isCached(string) (bool, error)  { return true, nil }
+func loadFile(string)                {}
 func pinFile(string) (func(), error) { return nil, errors.ErrUnsupported }
 
 func syncFileSystem(string) error { return errors.ErrUnsupported }
