@@ -14,8 +14,9 @@ SEEDS ?= 1
 FAULTS ?= 0
 OPERATIONS ?= 0
 
-# All targets use the same flags, so that they share the build cache.
-export GOFLAGS := -buildvcs=false -trimpath
+# All targets use the same flags, so that they share the build cache. Collecting garbage less often speeds up the compiler,
+# the linker and vet; -toolexec keeps that setting from the tests.
+export GOFLAGS := -buildvcs=false -trimpath "-toolexec=env GOGC=400 GOMEMLIMIT=1500MiB"
 export CGO_ENABLED := 0
 # Property tests generate the same cases on every run. Use 0 for random cases.
 export RAPID_SEED ?= 1

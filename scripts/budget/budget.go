@@ -17,8 +17,8 @@ const (
 	PlanBytesPerApp = 3_100
 	SentBytesPerApp = 455
 	// ScheduleAllocations100 and ScheduleAllocations1000 are for a schedule of so many running instances on ten nodes.
-	ScheduleAllocations100  = 3_750
-	ScheduleAllocations1000 = 35_300
+	ScheduleAllocations100  = 2_300
+	ScheduleAllocations1000 = 21_000
 )
 
 // Work on a node.
