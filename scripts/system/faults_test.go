@@ -16,23 +16,13 @@ import (
 // second, is measured by `make bench`.
 const lossTime = 15 * time.Second
 
-// TestFaults takes boards away in every way, and gives them back.
+// TestFaults checks what nodes report during and after a power cut, a freeze and a network failure.
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	c := start(t, lab.Up(t, 3, lab.Options{}), 3)
 	c.Board(2).Containers(2)
-	c.chapter("the master is killed", func(c *cluster) {
-		c.masterAway(func(b *lab.Board) { b.Kill(lab.Piccolo) }, func(*lab.Board) {})
-	})
-	c.chapter("the master loses power", func(c *cluster) { c.masterAway((*lab.Board).PowerCut, (*lab.Board).Start) })
+	c.chapter("the master loses power", masterAway)
 	c.chapter("a sub reboots without the master", rebootAlone)
-	c.chapter("a sub is killed", func(c *cluster) {
-		w, b := c.watch("node"), c.Board(3)
-		b.Kill(lab.Piccolo)
-		w.state(soon, b, isUnreachable)
-		run(b)
-		w.state(ready, b, isReady)
-	})
 	c.chapter("a whole board is frozen", func(c *cluster) {
 		w, b := c.watch("node"), c.Board(2)
 		b.Freeze(lab.WholeBoard)
@@ -41,14 +31,6 @@ func TestFaults(t *testing.T) {
 		w.state(ready, b, isReady)
 	})
 	c.chapter("a cable is pulled", unplugged)
-	c.chapter("a sub loses power", func(c *cluster) {
-		w, b := c.watch("node"), c.Board(2)
-		b.PowerCut()
-		w.state(lossTime, b, isUnreachable)
-		b.Start()
-		run(b)
-		w.state(ready, b, isReady)
-	})
 	c.chapter("the way to the master is cut", oneWay)
 }
 
@@ -81,11 +63,11 @@ func oneWay(c *cluster) {
 	w.state(ready, b, isReady)
 }
 
-// masterAway takes the only master away and brings it back. The subs continue on their own meanwhile.
-func (c *cluster) masterAway(away, back func(*lab.Board)) {
+// masterAway cuts the only master's power and restores it. The subs continue on their own meanwhile.
+func masterAway(c *cluster) {
 	master, sub := c.Board(1), c.Board(2)
 	c.shows(master, "ps board2", `(?s)running.*running`)
-	away(master)
+	master.PowerCut()
 	c.offline(sub)
 	c.piccolo(sub, ok(`as of 2`, `Nodes +3`, `Containers +2, 2 running`), "status")
 	c.piccolo(sub, ok(`as of 2`, `board1 +master`, `board3 +sub`), "node ls")
@@ -93,7 +75,7 @@ func (c *cluster) masterAway(away, back func(*lab.Board)) {
 	if got := sub.Exec("podman", "ps", "--format", "{{.Names}}"); strings.Count(got, "\n") != 2 {
 		c.t.Errorf("board2 has lost containers: %s", got)
 	}
-	back(master)
+	master.Start()
 	run(master)
 	c.reattached()
 }

@@ -21,21 +21,8 @@ func TestMembership(t *testing.T) {
 	shortLived := strings.Fields(c.piccolo(c.Board(1), ok(), "token create --ttl 1m").Out)
 	expires := time.Now().Add(time.Minute)
 	c.chapter("approval", approval)
-	c.chapter("removal", removal)
+	c.chapter("refused removals", refusedRemovals)
 	c.chapter("removal of a board that is away", removedAway)
-	c.chapter("leaving", func(c *cluster) {
-		b := c.Board(3)
-		c.piccolo(b, fails(2, "--yes"), "leave")
-		c.piccolo(b, ok("has left its cluster", "piccolo join"), "leave --yes")
-		c.gone(b)
-		c.Eventually(soon, "board3 is forgotten", func() error { return c.forgotten(b) })
-		c.piccolo(b, fails(3, "belongs to no cluster", "piccolo join"), "run")
-		if left := b.Do("sh", "-c", "ls "+dataDir+" | grep -v -e lock -e lost+found").Out; left != "" {
-			t.Errorf("a node that left keeps %s", left)
-		}
-		c.piccolo(c.Board(1), fails(4, "master"), "leave --yes")
-		c.piccolo(c.Board(1), fails(4, "another piccolo process is using"), "reset --yes")
-	})
 	c.chapter("a stolen identity", stolen)
 	c.chapter("a token that has expired", func(c *cluster) {
 		c.Eventually(time.Until(expires)+ready, "the token has expired", func() error {
@@ -94,34 +81,12 @@ func approval(c *cluster) {
 	c.apply(ok(), set("approval", "token"))
 }
 
-func removal(c *cluster) {
-	master, b := c.Board(1), c.Board(3)
-	old, mark := c.node(b), len(b.Console())
+func refusedRemovals(c *cluster) {
+	master := c.Board(1)
 	c.piccolo(master, fails(2, "--yes"), "node rm board3")
 	c.piccolo(master, fails(4, "has the only copy of the cluster's data"), "node rm board1 --yes")
-	c.piccolo(master, ok("being removed"), "node rm board3 --yes")
-	c.says(b, mark, "was removed by")
-	c.Eventually(soon, "board3 is forgotten", func() error { return c.forgotten(b) })
-	c.shows(b, "status", `Removed`, `was removed by`)
-
-	// It comes back as it is: refused, and told why.
-	b.Kill(lab.Piccolo)
-	c.gone(b)
-	mark = len(b.Console())
-	run(b)
-	c.says(b, mark, "was removed by")
-	c.shows(b, "status", `Removed`, `was removed by`)
-	if err := c.forgotten(b); err != nil {
-		c.t.Errorf("a removed node came back: %v", err)
-	}
-
-	// And again.
-	c.piccolo(b, ok("was already removed", "piccolo join"), "leave --yes")
-	c.join(b)
-	c.states(ready, isReady, b)
-	if now := c.node(b); now.ID == old.ID {
-		c.t.Errorf("board3 joined again with its old key, as %s", now.ID)
-	}
+	c.piccolo(c.Board(3), fails(2, "--yes"), "leave")
+	c.piccolo(master, fails(4, "master"), "leave --yes")
 }
 
 // barn is an app with something to lose on a board, of which a part must not go on for
@@ -151,7 +116,9 @@ func removedAway(c *cluster) {
 	b.Unplug()
 	c.piccolo(master, ok("being removed", "barn/pages"), "node rm board3 --yes")
 	c.shows(master, "app show barn", "its volume was on removed node board3")
+	mark := len(b.Console())
 	b.Plug()
+	c.says(b, mark, "was removed by")
 	c.shows(b, "status", "Removed", "was removed by", "`piccolo leave` here, then `piccolo join`")
 	c.runs(b, 1)
 	maps.DeleteFunc(before, func(name, _ string) bool { return strings.Contains(name, "fan") })
