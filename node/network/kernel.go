@@ -87,7 +87,7 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		k.table, k.conns.checked = table, time.Time{}
 	}
 	k.partial = false
-	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget), forgetNeighbors(k.started(s)))
+	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget), resolveNeighbors(k.started(s)))
 }
 
 // started returns the addresses of this node's endpoints that have started since the last call.

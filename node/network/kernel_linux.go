@@ -68,9 +68,9 @@ func forget(match func(flow) bool) error {
 	return nil
 }
 
-// forgetNeighbors deletes the MAC addresses that the kernel has cached for new containers. Where a service sets mac_address,
-// the previous container at an address may have had another one.
-func forgetNeighbors(addresses []netip.Addr) error {
+// resolveNeighbors makes the kernel ask for the MAC addresses of new containers now. It repeats a request that came too early
+// only after a second. And where a service sets mac_address, the previous container at an address may have had another one.
+func resolveNeighbors(addresses []netip.Addr) error {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -79,9 +79,13 @@ func forgetNeighbors(addresses []netip.Addr) error {
 		return fmt.Errorf("cannot list the cached MAC addresses: %w", err)
 	}
 	for _, n := range all {
-		// An unresolved entry holds the packets that wait for the container.
-		if a, _ := netip.AddrFromSlice(n.IP.To4()); len(n.HardwareAddr) > 0 && slices.Contains(addresses, a) {
-			_ = netlink.NeighDel(&n) // it may have expired
+		if a, _ := netip.AddrFromSlice(n.IP.To4()); !slices.Contains(addresses, a) || n.State&netlink.NUD_NOARP != 0 {
+			continue
+		}
+		// The entry is reset and then used. Deleting it would drop the packets that wait for the container.
+		n.State, n.HardwareAddr = netlink.NUD_NONE, make([]byte, 6)
+		for _, n.Flags = range []int{0, netlink.NTF_USE} {
+			_ = netlink.NeighSet(&n) // its link may be gone
 		}
 	}
 	return nil

@@ -10,10 +10,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func (*kernel) routes(rules.State) error { return errors.ErrUnsupported }
-func forget(func(flow) bool) error       { return errors.ErrUnsupported }
-func forgetNeighbors([]netip.Addr) error { return errors.ErrUnsupported }
-func (segment) send() error              { return errors.ErrUnsupported }
+func (*kernel) routes(rules.State) error  { return errors.ErrUnsupported }
+func forget(func(flow) bool) error        { return errors.ErrUnsupported }
+func resolveNeighbors([]netip.Addr) error { return errors.ErrUnsupported }
+func (segment) send() error               { return errors.ErrUnsupported }
 
 func preferMainTable(topology.NetworkRange) error { return errors.ErrUnsupported }
 func lacksRoutingRule() bool                      { return false }
