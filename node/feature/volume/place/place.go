@@ -132,11 +132,12 @@ func (s *Service) homes() map[string]workload.Home {
 		homes[l.Key] = workload.Home{Node: l.Node}
 	}
 	if missing := len(s.h.MissingData()) > 0; missing || len(homes) > 0 {
+		nodes := s.h.Cluster.Nodes()
 		for _, v := range s.All() {
 			home, ok := homes[v.Key]
 			if v.Protection.Copies != nil || v.Remote || v.Place.Definition.Floating { // its files no longer tie it to a node
 				delete(homes, v.Key)
-			} else if _, err := s.h.Cluster.Node(home.Node); ok && err != nil {
+			} else if ok && !slices.ContainsFunc(nodes, func(n topology.Node) bool { return n.ID == home.Node }) {
 				home.Wait = fmt.Sprintf("volume %s was on a removed node: %s, or run `piccolo volume move %[1]s NODE --no-copy`",
 					v.Ref(), cmp.Or(s.RestoreHint(v.Data), "restore it"))
 				homes[v.Key] = home
