@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"sync"
 
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -193,7 +192,7 @@ func (s Situation) Drain(node string) []DrainStep {
 	for _, p := range rest.Pending {
 		waiting[workload.SlotName(p.App, p.Service, p.Slot)] = p.Reason
 	}
-	bound := sync.OnceValue(func() map[string]bool { return s.bound(node) }) // most drains do not need it
+	bound := s.bound(node)
 	for _, i := range b.Assigned {
 		st, slot := b.Statuses[i.ID], slotOf(i)
 		now, here := kept[slot]
@@ -203,7 +202,7 @@ func (s Situation) Drain(node string) []DrainStep {
 			step.Action, step.ToName, step.Why = DrainMoves, elsewhere[slot], b.leftBehind(i)
 		case !here, st.Completed, st.Halted && now.Stopped:
 			continue
-		case now.Stopped, bound()[i.ID]: // the latter stops once the others have moved
+		case now.Stopped, bound[i.ID]: // the latter stops once the others have moved
 			step.Action, step.Why = DrainStops, whyBound(i, b.Node)
 		default:
 			step.Action, step.Why = DrainStays, cmp.Or(waiting[slot], "its replacement is not ready yet")
