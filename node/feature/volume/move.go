@@ -275,13 +275,22 @@ func (m *move) run(ctx context.Context) error {
 	if err := hold.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
 		return err
 	}
-	if err := m.cargo.carry(hold.Context(), m.to, func() error { return m.copy(hold.Context()) }); err != nil {
+	if err := m.cargo.carry(hold.Context(), m.to, func() error { return cmp.Or(m.copy(hold.Context()), m.checkDestination()) }); err != nil {
 		m.undo(ctx)
 		e := *api.Classify(err)
 		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
 		return &e
 	}
 	return hold.Set(m.to.ID, m.data()...)
+}
+
+// checkDestination fails if a drain of the destination has begun during the move. The services could not start there.
+func (m *move) checkDestination() error {
+	n, err := m.Cluster.Node(m.to.ID)
+	if err == nil && (n.Status == topology.StatusMaintenance || n.Status == topology.StatusTerminating) {
+		return api.Conflictf("its status has changed to %s", n.Status).WithHint("choose another node, or try again when it is Ready")
+	}
+	return err
 }
 
 // copy replaces nothing on the destination until all parts have arrived.

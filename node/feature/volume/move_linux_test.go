@@ -11,10 +11,12 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/host/unit"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
+	"piccolo.io/piccolo/topology"
 )
 
 // TestInterruptedMove loses the destination of a plain volume in the middle of the copy.
@@ -68,6 +70,27 @@ func TestInterruptedMove(t *testing.T) {
 	if _, err := os.Stat(file(to)); err == nil || to.ran.Load() {
 		t.Fatalf("%s has installed or used the partial copy", to.Name)
 	}
+
+	setStatus := func(s topology.NodeStatus) {
+		_, err := api.PatchNode.Call(t.Context(), c.As(auth.RoleAdmin), api.NodeChange{Node: to.Name, Patch: api.NodePatch{Status: &s}})
+		c.Must(err)
+		runtest.Until(t, "the status has changed", func() bool { n, _ := c.server.Cluster.Node(to.Name); return n.Status == s })
+	}
+	var copying atomic.Bool
+	drained, proceed := context.WithCancel(t.Context())
+	wait = c.move(op.WithProgress(t.Context(), func(p op.Progress) {
+		if p.Done > 0 {
+			copying.Store(true)
+			<-drained.Done()
+		}
+	}), to)
+	runtest.Until(t, "the copy has begun", copying.Load)
+	setStatus(topology.StatusMaintenance)
+	proceed()
+	c.WantError(wait(), api.KindConflict, "its status has changed to Maintenance")
+	wantData(from)
+	setStatus(topology.StatusReady)
+
 	for range 2 { // a client repeats a move whose answer it has lost
 		c.Must(c.move(t.Context(), to)())
 		wantData(to)
