@@ -313,4 +313,7 @@ func TestStreamWaitsForNextSession(t *testing.T) {
 	if _, err := c.RelayStream(ctx, c.self, b.id, workload.StreamRequest{}); err == nil || ctx.Err() == nil {
 		t.Fatalf("RelayStream did not wait for the node: %v", err)
 	}
+	if _, err := c.RelayStream(t.Context(), b.id, c.self, workload.StreamRequest{}); !errors.Is(err, topology.ErrNotConnected) {
+		t.Errorf("a demoted master must be refused in a way that lets its client try another: %v", err)
+	}
 }

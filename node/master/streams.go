@@ -2,8 +2,10 @@ package master
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
+	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/master/sessions"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
@@ -24,6 +26,9 @@ func (m *Master) OpenStream(ctx context.Context, node string, r workload.StreamR
 // RelayStream opens a stream to a node attached to this master on behalf of another master.
 func (m *Master) RelayStream(ctx context.Context, master, node string, r workload.StreamRequest) (workload.Wire, error) {
 	if err := m.requireMaster(ctx, master); err != nil {
+		if errors.Is(err, auth.ErrDenied) { // it was demoted during a user's request, which another master can repeat
+			err = fmt.Errorf("%w through %s, which is no longer a master", topology.ErrNotConnected, m.nodes.NameOf(master))
+		}
 		return nil, fmt.Errorf("relay a stream to node %s: %w", topology.Shorten(node), err)
 	}
 	m.awaitSession(ctx, node) // the other master may not know yet that the session has ended

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,8 +22,31 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 	if _, uploads := in.(io.Reader); uploads {
 		return c.streamOnce(ctx, method, path, in, out)
 	}
-	_, downloads := out.(io.Writer)
-	return c.repeat(ctx, reads(method, path) && !downloads, func() error { return c.streamOnce(ctx, method, path, in, out) })
+	to, downloads := out.(io.Writer)
+	if !downloads {
+		return c.repeat(ctx, reads(method, path), func() error { return c.streamOnce(ctx, method, path, in, out) })
+	}
+	var late error
+	w := &usedWriter{Writer: to}
+	err := c.repeat(ctx, false, func() error {
+		err := c.streamOnce(ctx, method, path, in, w)
+		if w.used { // another attempt would append to the first one's bytes
+			late, err = err, nil
+		}
+		return err
+	})
+	return cmp.Or(err, late)
+}
+
+// usedWriter records whether it has been written to.
+type usedWriter struct {
+	io.Writer
+	used bool
+}
+
+func (w *usedWriter) Write(b []byte) (int, error) {
+	w.used = true
+	return w.Writer.Write(b)
 }
 
 func (c *HTTP) streamOnce(ctx context.Context, method, path string, in, out any) error {

@@ -102,3 +102,31 @@ func TestInterruptedOperationIsRepeated(t *testing.T) {
 		}
 	}
 }
+
+func TestDownloadIsRepeatedOnlyBeforeItsFirstByte(t *testing.T) {
+	t.Parallel()
+	type download struct {
+		To io.Writer `download:"binary"`
+	}
+	get := op.Op[download, op.None]{
+		ID: "get", Route: "POST /api/v1/get", Needs: auth.AppsWrite, Flags: op.Long, Audit: op.Unaudited[download], Repeatable: op.Always[download],
+	}
+	cluster := start(t)
+	var calls atomic.Int32
+	op.HandleAction(cluster.Service.Router, get, func(_ context.Context, _ auth.Principal, r download) error {
+		if calls.Add(1) > 1 {
+			_, _ = io.WriteString(r.To, "part") // checked below
+		}
+		return api.LostStream("get", io.ErrUnexpectedEOF)
+	})
+	_, socket, _ := cluster.Serve()
+	c, err := client.NewHTTP(client.HTTPOptions{Socket: socket})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var got strings.Builder
+	if _, err := get.Call(t.Context(), c, download{&got}); err == nil || got.String() != "part" || calls.Load() != 2 {
+		t.Errorf("got %q after %d calls, error %v", got.String(), calls.Load(), err)
+	}
+}

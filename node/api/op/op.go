@@ -27,8 +27,8 @@ type Op[In, Out any] struct {
 	Check func(In) error
 	// Created returns the ID of the new record, and makes the response a 201 with a Location header.
 	Created func(Out) string
-	// Repeatable reports whether a change without an upload or download may be sent again after ErrInterrupted, even if
-	// it has succeeded.
+	// Repeatable reports whether a change without an upload may be sent again after ErrInterrupted, even if it has
+	// succeeded. A download is repeated only until its first byte.
 	Repeatable func(In) bool
 }
 

@@ -30,7 +30,8 @@ type ExportRequest struct {
 var Export = op.Op[ExportRequest, op.None]{
 	ID: "exportVolume", Route: "POST /api/v1/volumes/{volume}/export", Summary: "download a volume as a tar archive",
 	Needs: auth.ContainersExec, On: func(r ExportRequest) auth.Resource { return OfVolume(r.Volume) }, Flags: op.Long,
-	Audit: func(r ExportRequest) (string, string) { return "export volume", r.Volume },
+	Audit:      func(r ExportRequest) (string, string) { return "export volume", r.Volume },
+	Repeatable: op.Always[ExportRequest],
 }
 
 // ImportRequest carries an archive.
