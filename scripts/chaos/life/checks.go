@@ -108,7 +108,9 @@ func (a *app) check() {
 		fail(dataStays, "%d of %d acknowledged rows are lost, from row %d to %d", len(lost), len(rows), lost[0], lost[len(lost)-1])
 	}
 	require(asExpected, poll(a.ctx, a.serviceLimit(), "the app runs what the user expects", func() error {
-		d = a.atRest(0)
+		if d = a.atRest(0); d.Running == 0 { // the leader records it after the instances' reports
+			return errors.New("no revision is recorded as running")
+		}
 		web, replicas := a.answer(80, "version"), a.want.replicas
 		if a.want.web == "" {
 			a.want.web, _, _ = strings.Cut(web, " ")

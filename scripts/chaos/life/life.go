@@ -59,6 +59,8 @@ type world struct {
 	disturbed, alerting atomic.Bool
 	// calm is closed when the operation on the cluster has ended. It is nil unless all operations overlap a disturbance.
 	calm chan struct{}
+	// overlapping is the impact of the operation that calm belongs to.
+	overlapping impact
 	// rolesChange is set during a round in which nodes are promoted and demoted.
 	rolesChange atomic.Bool
 	// changed lists the board of each call of changeBoard.
@@ -278,7 +280,7 @@ func (w *world) during(op clusterOperation, work func(*app)) {
 // overlap runs an operation that stops or moves services, while the users do all their work. If a command fails because of
 // the operation, they repeat it afterwards.
 func (w *world) overlap(op clusterOperation, work func(*app)) {
-	w.calm = make(chan struct{})
+	w.calm, w.overlapping = make(chan struct{}), op.impact
 	w.disturbed.Store(true)
 	w.alerting.Store(true)
 	w.during(op, func(a *app) {

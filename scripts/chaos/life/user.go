@@ -135,7 +135,8 @@ var disturbance = regexp.MustCompile(`may or may not have taken effect|check its
 func (u *user) command(login string, interrupt time.Duration, line string) result {
 	term, overlaps := u.term.Load(), u != &u.admin && u.unsettled()
 	r := u.execute(login, interrupt, line)
-	if overlaps && r.code != 0 && disturbance.MatchString(r.out) {
+	// A fault, unlike planned work, may take the database from a running job.
+	if overlaps && r.code != 0 && (disturbance.MatchString(r.out) || u.overlapping == faulty && strings.Contains(r.out, "/job failed: exited")) {
 		r.again = func() result {
 			<-u.calm
 			u.log("# once more")
