@@ -113,8 +113,18 @@ func TestReconnect(t *testing.T) {
 		return netlink.NUD_NONE
 	}
 	lost, known := net.IPv4(10, 9, 0, 8), net.IPv4(10, 9, 0, 9)
-	turn := func() (err error) {
-		err = kernel.LinkSetDown(far) // with which the kernel forgets everybody
+	// The kernel handles a change of carrier in the background, and flushes all neighbors when it is lost. The link's
+	// operational state changes in the same step.
+	await := func(up bool) error {
+		for ctx.Err() == nil {
+			if l, err := kernel.LinkByIndex(cable.Attrs().Index); err != nil || (l.Attrs().OperState == netlink.OperUp) == up {
+				return err
+			}
+		}
+		return ctx.Err()
+	}
+	turn := func() error {
+		err := errors.Join(await(true), kernel.LinkSetDown(far), await(false))
 		for ip, state := range map[*net.IP]int{&lost: netlink.NUD_FAILED, &known: netlink.NUD_REACHABLE} {
 			n := &netlink.Neigh{LinkIndex: cable.Attrs().Index, Family: netlink.FAMILY_V4, State: state, IP: *ip, HardwareAddr: far.Attrs().HardwareAddr}
 			err = errors.Join(err, kernel.NeighSet(n))
