@@ -529,15 +529,16 @@ func (c *HTTP) withHeaderTimeout(limit time.Duration) *HTTP {
 	return &slow
 }
 
-// ownWriter records write errors, to distinguish them from connection errors.
+// ownWriter records whether it was used, and its errors, to distinguish them from connection errors.
 type ownWriter struct {
-	w   io.Writer
-	err error
+	w    io.Writer
+	used bool
+	err  error
 }
 
 func (o *ownWriter) Write(b []byte) (int, error) {
 	n, err := o.w.Write(b)
-	o.err = errors.Join(o.err, err)
+	o.used, o.err = true, errors.Join(o.err, err)
 	return n, err
 }
 

@@ -27,7 +27,7 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 		return c.repeat(ctx, reads(method, path), func() error { return c.streamOnce(ctx, method, path, in, out) })
 	}
 	var late error
-	w := &usedWriter{Writer: to}
+	w := &ownWriter{w: to}
 	err := c.repeat(ctx, false, func() error {
 		err := c.streamOnce(ctx, method, path, in, w)
 		if w.used { // another attempt would append to the first one's bytes
@@ -36,17 +36,6 @@ func (c *HTTP) Stream(ctx context.Context, method, path string, in, out any) err
 		return err
 	})
 	return cmp.Or(err, late)
-}
-
-// usedWriter records whether it has been written to.
-type usedWriter struct {
-	io.Writer
-	used bool
-}
-
-func (w *usedWriter) Write(b []byte) (int, error) {
-	w.used = true
-	return w.Writer.Write(b)
 }
 
 func (c *HTTP) streamOnce(ctx context.Context, method, path string, in, out any) error {
