@@ -55,7 +55,7 @@ func ServeNode(n *feature.Node) {
 		if n.Launch == nil {
 			return api.Conflictf("the node does not run under systemd").WithHint("reboot it by hand")
 		}
-		current := bootID()
+		current := machine.StartID()
 		if _, err := io.WriteString(s, current); err != nil || boot != current {
 			return err
 		}
@@ -73,23 +73,11 @@ func ServeNode(n *feature.Node) {
 	})
 	n.Go(func(ctx context.Context) error {
 		last, _ := cache.Load[attempt](n.Cache, name) // a lost record costs one more reboot
-		boot := bootID()
+		boot := machine.StartID()
 		for running := true; running; running = wake.Sleep(ctx, requiredInterval) {
 			_, err := os.Stat(requiredFile)
 			n.Report(name, need(err == nil, pendingKernel(), boot, last.Value))
 		}
 		return nil
 	})
-}
-
-// bootID identifies the current boot, and is never empty. It includes the start time of init, because a system container
-// keeps its host's boot ID when it reboots.
-func bootID() string {
-	const startTime = 21 // index in /proc/PID/stat
-	id := machine.BootID() + "/"
-	stat, _ := os.ReadFile("/proc/1/stat") // the boot ID alone is enough on a board
-	if fields := strings.Fields(string(stat)); len(fields) > startTime {
-		id += fields[startTime]
-	}
-	return id
 }

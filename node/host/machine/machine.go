@@ -98,6 +98,18 @@ func BootID() string {
 	return strings.TrimSpace(string(b))
 }
 
+// StartID identifies the current boot, and is never empty. It includes the start time of init, because a system container
+// keeps its host's boot ID when it reboots.
+func StartID() string {
+	const startTime = 21 // index in /proc/PID/stat
+	id := BootID() + "/"
+	stat, _ := os.ReadFile("/proc/1/stat") // the boot ID alone is enough on a board
+	if fields := strings.Fields(string(stat)); len(fields) > startTime {
+		id += fields[startTime]
+	}
+	return id
+}
+
 // AnyAddress returns the wildcard listen address for port. It is dual-stack if IPv6 is available.
 func AnyAddress(port uint16) netip.AddrPort {
 	if _, err := os.Stat("/proc/net/if_inet6"); err == nil {
