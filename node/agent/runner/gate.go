@@ -23,9 +23,10 @@ type Job struct {
 	App, Service, Slot string
 	// Timeout includes the wait for the container and its dependencies, and the retries of the restart policy.
 	Timeout time.Duration
-	// Resume, if set, is the system time at which an earlier daemon requested this run. The container is then started
-	// only if its restart policy retries failures.
-	Resume time.Time
+	// Resume, if set, is the system time at which an earlier daemon requested this run, and SameBoot means that the
+	// machine has been up since. After a reboot, the container is started only if its restart policy retries failures.
+	Resume   time.Time
+	SameBoot bool
 }
 
 // job is a Job in progress.
@@ -109,6 +110,7 @@ func (w *Runner) claim(u *unit) {
 	switch {
 	case u.runs(), !j.Resume.IsZero() && !u.ctr.StartedAt.Before(j.Resume):
 		u.jobStarted()
+	case j.SameBoot: // Podman knows of no start, so the run was still waiting
 	case !j.Resume.IsZero() && u.want.Spec.Restart.Policy == workload.RestartNo: // Podman may have lost the record of the start
 		j.problem = workload.Say("interrupted when the node or its daemon went down")
 	}

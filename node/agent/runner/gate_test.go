@@ -26,8 +26,9 @@ func (r *rig) request(timeout time.Duration, resume time.Time) func(problem stri
 	ctx, cancel := context.WithCancel(context.Background())
 	r.t.Cleanup(cancel)
 	w, done := r.Runner, make(chan workload.RuleRun, 1)
+	job := Job{App: "shop", Service: "dump", Slot: "1", Timeout: timeout, Resume: resume, SameBoot: resume.After(r.lastPowerCut)}
 	go func() {
-		run, _ := w.RunJob(ctx, Job{App: "shop", Service: "dump", Slot: "1", Timeout: timeout, Resume: resume})
+		run, _ := w.RunJob(ctx, job)
 		done <- run
 	}()
 	return func(problem string, starts int) (run workload.RuleRun) {
@@ -254,6 +255,28 @@ func TestJobResumed(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A run that still waits for its dependency is not lost when the daemon restarts, as it does for a promotion.
+func TestWaitingJobResumed(t *testing.T) {
+	run(t, func(r *rig) {
+		seed := instance("seed", policy(workload.RestartNo, 0))
+		job := dump(needs("seed", workload.ConditionCompleted))
+		r.behave("seed", life{runs: 5 * time.Minute})
+		r.behave("dump", life{runs: time.Second})
+		r.obey(seed, job)
+		r.after(time.Second)
+		requested := time.Now()
+		r.request(time.Hour, time.Time{})
+		r.after(time.Minute)
+		r.want("dump", workload.StatePending, "waiting for seed")
+		r.stop()
+		r.start()
+		r.obey(seed, job)
+		ended := r.request(time.Hour, requested)
+		r.after(10 * time.Minute)
+		ended("", 1)
+	})
 }
 
 func TestEnable(t *testing.T) {

@@ -68,6 +68,8 @@ type rig struct {
 	from   time.Time
 	stop   func()
 	keeper Keeper
+
+	lastPowerCut time.Time
 }
 
 // run calls test with a node that runs, in a bubble of time.
@@ -129,6 +131,7 @@ func (r *rig) start() {
 // begins another daemon a minute later.
 func (r *rig) powerCut(state podman.State) {
 	r.stop()
+	r.lastPowerCut = time.Now()
 	r.engine.edit(func() {
 		for _, b := range r.engine.boxes {
 			if b.State == podman.StateRunning { // Podman knows of no end

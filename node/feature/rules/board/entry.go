@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/rule"
 )
@@ -17,8 +18,9 @@ type record struct {
 	// Served is the latest due time of a durable rule, and Schedule identifies the schedule that it belongs to.
 	Served   time.Time `json:"served,omitzero"`
 	Schedule string    `json:"schedule,omitempty"`
-	// Requested is the system time at which the job's run in progress was requested.
+	// Requested is the system time at which the job's run in progress was requested, and Boot identifies that boot.
 	Requested time.Time `json:"requested,omitzero"`
+	Boot      string    `json:"boot,omitempty"`
 	// Failed is a failed run that no successful run has followed.
 	Failed *workload.RuleRun `json:"failed,omitempty"`
 	// Interrupted means that the daemon stopped, or the job left the plan, during the latest run.
@@ -74,7 +76,7 @@ func (e *entry) step(f rule.Facts, c rule.Clocks) (act bool, again time.Duration
 // request marks the rule as running. A job's container outlives the daemon, so its run is also recorded.
 func (e *entry) request() {
 	if e.running = true; e.def.Do == workload.DoRun {
-		e.Requested, e.Interrupted = time.Now().UTC().Round(0), false
+		e.Requested, e.Boot, e.Interrupted = time.Now().UTC().Round(0), machine.StartID(), false
 	}
 }
 

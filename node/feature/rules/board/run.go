@@ -13,6 +13,7 @@ import (
 
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 	"piccolo.io/piccolo/topology"
@@ -30,9 +31,10 @@ const (
 func (b *board) start(ctx context.Context, e *entry, resume time.Time, result chan<- workload.RuleRun) {
 	e.running = true
 	r, statuses, began := e.rule.Rule, b.statuses(e), time.Now()
+	sameBoot := !resume.IsZero() && e.Boot == machine.StartID()
 	var jobs []runner.Job
 	for _, i := range b.plan.Instances {
-		job := runner.Job{App: e.App, Service: e.Service, Slot: i.Slot, Timeout: time.Duration(r.Timeout), Resume: resume}
+		job := runner.Job{App: e.App, Service: e.Service, Slot: i.Slot, Timeout: time.Duration(r.Timeout), Resume: resume, SameBoot: sameBoot}
 		if i.App == e.App && i.Service == e.Service && i.Gate == workload.GateJob && !slices.Contains(jobs, job) {
 			jobs = append(jobs, job)
 		}
@@ -98,7 +100,7 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 
 // finish records the result of a run.
 func (b *board) finish(e *entry, run workload.RuleRun) {
-	e.running, e.Requested = false, time.Time{}
+	e.running, e.Requested, e.Boot = false, time.Time{}, ""
 	e.runs = append([]workload.RuleRun{run}, e.runs[:min(len(e.runs), keptRuns-1)]...)
 	failed, message, severity := run.Error != "", workload.Say("succeeded"), workload.SeverityInfo
 	if failed {
