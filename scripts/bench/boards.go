@@ -111,6 +111,7 @@ func (p *spares) run(ctx context.Context, in io.Reader, answer io.Writer) (err e
 	if err != nil && ctx.Err() == nil {
 		p.fail(err)
 	}
+	signal.Ignore(os.Interrupt) // another Ctrl-C could hit an ssh that has yet to leave this process group
 	p.s.say("cleaning up")
 	left := p.clean(context.WithoutCancel(ctx), claimed)
 	return errors.Join(r.finish(ctx, "", answer), left)
