@@ -52,7 +52,8 @@ func (d *daemon) buildNetwork(context.Context) error {
 		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: func() error { return repair.Forward(d.opts.Start) }, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken,
 		LANAddress: d.lanAddress, OnFailure: d.networkFailed, Logger: d.opts.Logger,
 	})
-	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, OnChange: d.addressesChanged, Logger: d.opts.Logger})
+	drain := func(ctx context.Context) error { return d.web.Drain(ctx) } // the proxy is built later
+	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, Drain: drain, OnChange: d.addressesChanged, Logger: d.opts.Logger})
 	return nil
 }
 

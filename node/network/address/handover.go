@@ -14,7 +14,8 @@ import (
 const (
 	// Kind is the first byte of the message that offers an address to another node. The address follows.
 	Kind = 'h'
-	// offerTimeout limits the time to send all offers, so that shutdown does not wait for a lost node.
+	// offerTimeout limits the time to drain and to send all offers, so that shutdown does not wait for a lost node. It is
+	// also the time after which a client repeats its connection request.
 	offerTimeout = time.Second
 	// overlap is how long a node keeps an address after offering it, so that clients always reach one of the two nodes.
 	overlap = 300 * time.Millisecond
@@ -74,6 +75,11 @@ func (m *Manager) handOver(ctx context.Context) error {
 		to := successor(plan, a, m.opts.Hears)
 		if to == "" || !slices.Contains(held, a.Address) {
 			continue
+		}
+		if len(offered) == 0 {
+			draining, cancel := context.WithTimeout(ctx, offerTimeout/2)
+			errs = append(errs, m.opts.Drain(draining))
+			cancel()
 		}
 		if err := m.opts.Send(ctx, to, append([]byte{Kind}, a.Address.AsSlice()...)); err != nil {
 			errs = append(errs, fmt.Errorf("cannot offer %s: %w", a.Address, err))

@@ -157,7 +157,7 @@ func TestTakeover(t *testing.T) {
 // names the former holder. A wireless link is promiscuous only while it has the address.
 func TestHandover(t *testing.T) {
 	s := newStreet(t)
-	boards := map[string]*Manager{}
+	boards, drained := map[string]*Manager{}, false
 	reconcile := func(board string) {
 		s.on(board, func() error {
 			_, err := boards[board].reconcile(t.Context(), map[netip.Addr]*wait{})
@@ -175,7 +175,11 @@ func TestHandover(t *testing.T) {
 	for i, board := range []string{"board1", "board2"} {
 		m := New(Options{
 			Hears: func(string) bool { return true }, OnChange: func() {}, Logger: slog.New(slog.DiscardHandler),
+			Drain: func(context.Context) error { drained = true; return nil },
 			Send: func(_ context.Context, to string, message []byte) error {
+				if !drained {
+					t.Error("the address was offered before the drain")
+				}
 				boards[to].Receive(message)
 				reconcile(to)
 				check("during the handover", board, true)

@@ -35,6 +35,8 @@ type Options struct {
 	Hears func(node string) bool
 	// Send delivers a message to Manager.Receive on another node.
 	Send func(ctx context.Context, node string, message []byte) error
+	// Drain lets the websites finish their requests before the first handover.
+	Drain func(context.Context) error
 	// OnChange is called when the set of addresses that this node holds changes. It must not block.
 	OnChange func()
 	Logger   *slog.Logger

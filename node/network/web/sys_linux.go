@@ -1,6 +1,7 @@
 package web
 
 import (
+	"errors"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -12,4 +13,23 @@ func deferPortChoice(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) // the connection works without it
 	})
+}
+
+// ignoreClients makes a TCP listener drop connection requests without refusing them. Handshakes in progress complete.
+func ignoreClients(listener syscall.Conn) error {
+	const flags, syn = 13, 0x02 // in the TCP header
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: flags},
+		{Code: unix.BPF_JMP | unix.BPF_JSET, K: syn, Jf: 1},
+		{Code: unix.BPF_RET},
+		{Code: unix.BPF_RET, K: ^uint32(0)},
+	}
+	c, err := listener.SyscallConn()
+	if err != nil {
+		return err
+	}
+	closed := c.Control(func(fd uintptr) {
+		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})
+	})
+	return errors.Join(closed, err)
 }

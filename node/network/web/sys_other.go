@@ -5,3 +5,5 @@ package web
 import "syscall"
 
 func deferPortChoice(string, string, syscall.RawConn) error { return nil }
+
+func ignoreClients(syscall.Conn) error { return nil }

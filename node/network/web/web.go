@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -54,8 +55,10 @@ type Options struct {
 
 // Server proxies requests for the hosts that have a route. It listens only while there are routes.
 type Server struct {
-	opts      Options
-	wake      chan struct{} // capacity 1
+	opts Options
+	wake chan struct{} // capacity 1
+	// surrender passes the front, or nil, from Run to Drain.
+	surrender chan *front
 	forward   http.Handler
 	transport *transport
 	guard     *guard
@@ -72,7 +75,7 @@ type Server struct {
 
 // New returns a Server. Call Run to start it.
 func New(o Options) *Server {
-	s := &Server{opts: o, wake: make(chan struct{}, 1), guard: newGuard()}
+	s := &Server{opts: o, wake: make(chan struct{}, 1), surrender: make(chan *front), guard: newGuard()}
 	s.transport = newTransport(s.current)
 	s.forward = forwarder(s.transport, o.Logger)
 	return s
@@ -130,6 +133,9 @@ func (s *Server) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case s.surrender <- f:
+			<-ctx.Done()
+			return nil
 		case <-s.wake:
 		case <-again: // there is no event when a port becomes free
 		}
@@ -165,6 +171,8 @@ type front struct {
 	end     context.CancelFunc
 	// http and https are nil until the port is open.
 	http, https net.Listener
+	clients     atomic.Int32
+	left        chan struct{} // capacity 1
 }
 
 func (s *Server) open() *front {
@@ -173,7 +181,7 @@ func (s *Server) open() *front {
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
-	return &front{s: s, end: end, server: &http.Server{
+	f := &front{s: s, end: end, left: make(chan struct{}, 1), server: &http.Server{
 		Handler: s, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHead,
 		TLSConfig:   &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}, // without h2 here, HTTP/2 works only if https is served before http
 		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: streamBuffer * 2, MaxReceiveBufferPerStream: streamBuffer},
@@ -181,6 +189,8 @@ func (s *Server) open() *front {
 		Protocols:   protocols,
 		ErrorLog:    slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
 	}}
+	f.server.ConnState = f.count
+	return f
 }
 
 // listen opens the listeners that are not open yet.
@@ -195,7 +205,9 @@ func (f *front) serve(ctx context.Context, at *net.Listener, address string, ser
 	if *at != nil {
 		return nil
 	}
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", address)
+	var config net.ListenConfig
+	config.SetMultipathTCP(false) // its sockets take no filter, which Drain needs
+	l, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}
