@@ -70,7 +70,7 @@ func repeated(cluster string, s *workload.ClusterSummary, active []workload.Aler
 			out = append(out, standing[i])
 			continue
 		}
-		if a.Node != "" {
+		if !strings.Contains(a.Message, a.Node) {
 			a.Message = a.Node + ": " + a.Message
 		}
 		out = append(out, workload.Alert{

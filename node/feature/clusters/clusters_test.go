@@ -28,6 +28,11 @@ func TestRepeatedAlerts(t *testing.T) {
 	if len(first) != 1 || first[0].Message != "cluster farm: roof: is hot" || first[0].Severity != hot.Severity {
 		t.Fatalf("got %+v", first)
 	}
+	named := hot
+	named.Message = "roof: is hot"
+	if got := repeated("farm", with(named), nil); got[0] != first[0] {
+		t.Errorf("with the node's name in the message: got %+v", got)
+	}
 	stored := first[0]
 	stored.ID = "feature." + childAlert + "-" + stored.ID
 	active, silenced, reworded := []workload.Alert{stored}, hot, hot
