@@ -254,6 +254,10 @@ func TestDiskOnRealKernel(t *testing.T) {
 	c.prints(b, "grown", `[ $(df -m --output=size /run/piccolo-volumes/*/ | tail -n 1) -gt 200 ] && echo grown`)
 	t.Log("the disk has grown")
 
+	// Only a directory with an SQLite journal gets the attribute dirsync, by the time that the journal is synced.
+	c.expect(b, ok(`D\S* sqlite\n[^D]* plain`), "sh", "-ec",
+		"cd /run/piccolo-volumes/*/; mkdir sqlite plain; echo | tee plain/db >sqlite/db-journal; sync sqlite/db-journal; lsattr -d sqlite plain")
+
 	// The emulator can need longer for this than one command may run.
 	b.Spawn("sh", "-ec", pressure)
 	c.Eventually(20*time.Minute, "the memory pressure has ended", func() error {
