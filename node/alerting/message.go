@@ -79,11 +79,16 @@ func (c Config) Compose(cluster string, due []Notice, now time.Time) Message {
 	return m
 }
 
-func (n Notice) line(now time.Time) string {
-	what := OneLine(n.Alert.Message)
-	if name := n.Alert.NodeName; !strings.Contains(what, name) {
-		what = OneLine(name) + ": " + what
+// WithNode puts a node's name before an alert's message, unless it is empty or already in the message.
+func WithNode(name, message string) string {
+	if strings.Contains(message, name) {
+		return message
 	}
+	return name + ": " + message
+}
+
+func (n Notice) line(now time.Time) string {
+	what := WithNode(OneLine(n.Alert.NodeName), OneLine(n.Alert.Message))
 	switch {
 	case !n.Over.IsZero():
 		return "resolved after " + topology.Roughly(n.Over.Sub(n.Alert.RaisedAt)) + ": " + what

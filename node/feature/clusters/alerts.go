@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/alerting"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -70,9 +71,7 @@ func repeated(cluster string, s *workload.ClusterSummary, active []workload.Aler
 			out = append(out, standing[i])
 			continue
 		}
-		if !strings.Contains(a.Message, a.Node) {
-			a.Message = a.Node + ": " + a.Message
-		}
+		a.Message = alerting.WithNode(a.Node, a.Message)
 		out = append(out, workload.Alert{
 			ID: id, Kind: childAlert, Cluster: cluster, Severity: a.Severity, Message: fmt.Sprintf("cluster %s: %.1000s", cluster, a.Message),
 			Hint: "run `piccolo --cluster " + cluster + " status` for advice",
