@@ -13,9 +13,12 @@ import (
 	"time"
 )
 
-// TestDrain checks that a drain closes idle connections, waits for a request in progress, and neither accepts nor refuses
+// TestDrainAsRoot checks that a drain closes idle connections, waits for a request in progress, and neither accepts nor refuses
 // new clients.
-func TestDrain(t *testing.T) {
+func TestDrainAsRoot(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("recent kernels require CAP_NET_ADMIN for a filter on a TCP socket")
+	}
 	arrived, finish := make(chan struct{}), make(chan struct{})
 	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		close(arrived)
