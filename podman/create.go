@@ -33,6 +33,7 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 		return "", fmt.Errorf("%s: %w", op, err)
 	}
 	generator.UnsetEnv = s.podmanVariables(image.Config.Env)
+	generator.Annotations = s.shutdownAnnotations(generator.Annotations, image.Config.StopSignal)
 	if generator.HealthConfig, err = s.healthConfig(image.healthCheck()); err != nil {
 		return "", fmt.Errorf("%s: %w", op, err)
 	}

@@ -2,12 +2,14 @@ package podman
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestLowPorts(t *testing.T) {
@@ -126,6 +128,24 @@ func TestHookChoosesTheAddressInTheServersSubnet(t *testing.T) {
 		cmd.Stdin = strings.NewReader(trie)
 		if got, err := cmd.Output(); err != nil || string(got) != want {
 			t.Errorf("server %s: got %q, %v, want %s", server, got, err, want)
+		}
+	}
+}
+
+func TestShutdownAnnotations(t *testing.T) {
+	const kill, timeout = "org.systemd.property.KillSignal", "org.systemd.property.TimeoutStopUSec"
+	for _, c := range []struct {
+		spec        Spec
+		imageSignal string
+		want        map[string]string
+	}{
+		{Spec{}, "", nil},
+		{Spec{}, "SIGQUIT", map[string]string{kill: "3"}},
+		{Spec{StopSignal: "INT", StopTimeout: 2 * time.Hour}, "SIGQUIT", map[string]string{kill: "2", timeout: "uint64 7200000000"}},
+		{Spec{StopSignal: "INT", Annotations: map[string]string{kill: "1"}}, "", map[string]string{kill: "1"}},
+	} {
+		if got := c.spec.shutdownAnnotations(c.spec.Annotations, c.imageSignal); !maps.Equal(got, c.want) {
+			t.Errorf("got %v, want %v", got, c.want)
 		}
 	}
 }

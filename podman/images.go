@@ -98,9 +98,10 @@ type inspectedImage struct {
 	Size         int64             `json:"Size"`
 	Labels       map[string]string `json:"Labels"`
 	Config       struct {
-		Volumes map[string]struct{} `json:"Volumes"`
-		Env     []string            `json:"Env"`
-		User    string              `json:"User"`
+		Volumes    map[string]struct{} `json:"Volumes"`
+		Env        []string            `json:"Env"`
+		User       string              `json:"User"`
+		StopSignal string              `json:"StopSignal"`
 	} `json:"Config"`
 	HealthCheck *struct {
 		Test        []string      `json:"Test"`

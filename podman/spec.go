@@ -2,6 +2,7 @@ package podman
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"math"
 	"net"
@@ -355,6 +356,20 @@ func (s Spec) stopping(g *createRequest) error {
 	}
 	g.StopSignal = &n
 	return nil
+}
+
+// shutdownAnnotations returns annotations plus those that make systemd use the container's stop signal and timeout when
+// the machine shuts down. Podman 5 adds them itself. With Podman 4, systemd would send SIGTERM and wait 90 seconds.
+func (s Spec) shutdownAnnotations(annotations map[string]string, imageSignal string) map[string]string {
+	all := map[string]string{}
+	if n, ok := signal(cmp.Or(s.StopSignal, imageSignal)); ok {
+		all["org.systemd.property.KillSignal"] = strconv.Itoa(int(n))
+	}
+	if s.StopTimeout > 0 {
+		all["org.systemd.property.TimeoutStopUSec"] = fmt.Sprint("uint64 ", uint64(wholeSeconds(s.StopTimeout))*1e6)
+	}
+	maps.Copy(all, annotations)
+	return all
 }
 
 // wholeSeconds rounds up, so that a container is never killed early.
