@@ -134,10 +134,15 @@ func install(ctx context.Context, o installOptions) error {
 		"@PROGRAM@", unit.Quote(o.Program, true), "@NODE@", unit.Quote(o.Node, true), "@DATA@", unit.Quote(o.DataDir, true),
 		"@DISKS@", unit.Quote(DiskDir(o.DataDir, ""), false), "@HIDDEN@", strings.Join(hidden, " "))
 	err := errors.Join(os.MkdirAll(DiskDir(o.DataDir, ""), 0o700), os.MkdirAll(mountRoot, 0o700))
+	changed := o.Restart
 	for name, text := range unitTexts() {
-		err = errors.Join(err, os.WriteFile(unitDir+name, []byte(fill.Replace(text)), 0o644))
+		text = fill.Replace(text)
+		if old, _ := os.ReadFile(unitDir + name); string(old) != text {
+			changed, err = true, errors.Join(err, os.WriteFile(unitDir+name, []byte(text), 0o644))
+		}
 	}
-	if err == nil {
+	// On Debian 12, a reload resets the count of starts. The daemon calls this during a crash loop, which would never end.
+	if err == nil && changed {
 		err = errors.Join(disk.SyncDir(o.DataDir), unit.Reload(ctx))
 	}
 	if err != nil {
