@@ -33,11 +33,15 @@ volumes:
 
 const (
 	diskPID = `$(systemctl show -P MainPID piccolo-disk)`
-	// crashDisk kills the disk service and waits for its successor.
-	crashDisk = `old=` + diskPID + `; kill -9 $old; until [ ` + diskPID + ` != $old ] && systemctl -q is-active piccolo-disk; do sleep 0.05; done`
 	// forgive keeps the next start from counting as part of a crash loop.
-	forgive  = `systemctl reset-failed piccolo-disk; `
-	killDisk = forgive + crashDisk
+	forgive = `systemctl reset-failed piccolo-disk; `
+	// killDisk kills the disk service and waits for its successor.
+	killDisk = forgive + `old=` + diskPID + `; kill -9 $old; until [ ` + diskPID + ` != $old ] && systemctl -q is-active piccolo-disk; do sleep 0.05; done`
+	// crashLoop makes each start fail after a second, as on a slow board, until systemd gives up.
+	crashLoop = `dir=/run/systemd/system/piccolo-disk.service.d; mkdir $dir
+		printf '[Service]\nExecStartPre=/bin/sh -c "sleep 1; exit 1"\n' >$dir/crash.conf
+		systemctl daemon-reload; trap 'rm -r $dir; systemctl daemon-reload' EXIT; kill -9 ` + diskPID + `
+		for i in $(seq 200); do [ $(systemctl show -P NFileDescriptorStore piccolo-disk) = 0 ] && exit; sleep 0.2; done; exit 1`
 	// lastBoot prints what the disk units logged before the last boot.
 	lastBoot = `journalctl --namespace '*' -o cat -u piccolo-disk -u piccolo-disk-mounts`
 )
@@ -159,6 +163,8 @@ func (d diskLab) shutdowns() {
 			b.Exec("systemctl", "stop", "piccolo") // no master can release the copy
 			d.Board(2).Unplug()
 		}
+		// These mounts outlive the containers, as they do when the shutdown kills Podman's cleanup.
+		b.Exec("sh", "-ec", `for volume in $(podman volume ls -q); do podman volume mount $volume; done`)
 		before := len(b.Exec("sh", "-c", lastBoot))
 		b.Reboot()
 		d.Board(2).Plug()
@@ -170,13 +176,15 @@ func (d diskLab) shutdowns() {
 		d.client.Lab.Hosts[0].Close()
 		d.commits()
 	}
+	// PostgreSQL logs this for its stop signal, SIGINT.
+	d.expect(b, ok(), "sh", "-c", `journalctl -o cat | grep 'received fast shutdown request'`)
 }
 
 // remounts checks that PostgreSQL comes back after its disk was taken away, or its disk service was in a crash loop.
 func (d diskLab) remounts() {
 	for _, script := range []string{
 		"systemctl stop piccolo-disk-mounts piccolo-disk",
-		forgive + "for i in $(seq 11); do " + crashDisk + "; done",
+		forgive + crashLoop,
 	} {
 		before := d.commits()
 		d.Board(1).Exec("sh", "-c", script)

@@ -428,10 +428,16 @@ func users(id string) (pids []int) {
 // uninstall unmounts every disk and removes the units. At shutdown, systemd stops the containers gracefully.
 func uninstall(ctx context.Context) error {
 	system, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // fails in most states
-	kill := !strings.Contains(string(system), "stopping")
+	shutdown := strings.Contains(string(system), "stopping")
 	sources, err := filepath.Glob(source("*"))
 	for _, path := range sources {
-		err = errors.Join(err, unmount(strings.TrimSuffix(filepath.Base(path), ".dev"), kill))
+		id := strings.TrimSuffix(filepath.Base(path), ".dev")
+		err = errors.Join(err, unmount(id, !shutdown))
+		if shutdown { // it can kill Podman's cleanup, and Podman resets its mount counts at the next boot
+			for _, m := range mountsOf("self", id) {
+				_ = unix.Unmount(m.Mountpoint, unix.MNT_DETACH) // Podman may have been faster
+			}
+		}
 	}
 	for name := range unitTexts() {
 		err = errors.Join(err, os.RemoveAll(unitDir+name))
