@@ -71,8 +71,8 @@ func TestDiskService(t *testing.T) {
 	d.restarts()
 	d.threeDisks()
 	d.shutdowns()
-	d.remounts()
 	d.unblocks()
+	d.remounts() // last, because a crash loop makes the volumes fail over
 	stop()
 	lost, err := d.client.Lost(t.Context(), d.client.Commits())
 	if len(lost) > 0 || err != nil {
@@ -80,7 +80,7 @@ func TestDiskService(t *testing.T) {
 	}
 	d.must(d.client.Check(t.Context()))
 
-	for _, b := range f.Boards() { // a copy, then a writer with its containers
+	for _, b := range f.Boards() {
 		b.Exec("systemctl", "stop", "piccolo")
 		f.piccolo(b, ok(), "reset --yes")
 		f.expect(b, ok(`^3 0 0\s*$`), "sh", "-c", `echo $(ls /var/lib/piccolo/disks/*/image | wc -l) `+
