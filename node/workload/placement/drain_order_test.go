@@ -142,6 +142,20 @@ func TestDrainedServiceIsJudgedLater(t *testing.T) {
 	}
 }
 
+// TestUpdateIsProvenDuringADrain: a later rollback must not go past a revision that has run on the drained node.
+func TestUpdateIsProvenDuringADrain(t *testing.T) {
+	web := service("web", "slow-v1", 1, dependsOn("db", workload.ConditionStarted))
+	s, b := draining(web)
+	b.Node.Status = topology.StatusReady
+	s.deploy(app("shop", service("db", "v2", 1, data("d")), web))
+	s.turns(2)
+	b.Node.Status = topology.StatusMaintenance
+	s.turns(slowPull)
+	if wantDrained(t, s, b); s.rollouts["shop"].Good != 2 {
+		t.Errorf("got %+v, want the good revision 2", s.rollouts["shop"])
+	}
+}
+
 // TestDrainDuringABadUpdate: the client waits for its crashing database, which the drain spares for that client.
 func TestDrainDuringABadUpdate(t *testing.T) {
 	web := service("web", "v1", 1, dependsOn("db", workload.ConditionStarted), func(s *workload.Service) { s.Spec.Image = "slow-v1" })

@@ -145,6 +145,14 @@ func (it *item) crashesInDrain() bool {
 	return spared && it.status.State == workload.StateBackOff && it.status.Failures >= crashes
 }
 
+// goodInDrain reports whether the instance has become good before a drain stops it. Rollouts are judged before the drain
+// decides what it spares.
+func (p *planner) goodInDrain(it *item) bool {
+	spared := *it
+	spared.spared = true
+	return !it.Instance.Stopped && p.good(&spared)
+}
+
 // unproven reports whether the instance is new and its node was lost before the instance was seen to be ready.
 func (it *item) unproven() bool {
 	st := it.status.State

@@ -31,7 +31,7 @@ func (p *planner) begin(a *app) {
 	}
 	p.adopt(a)
 	again := map[workload.RolloutState]workload.RolloutState{workload.RolloutDone: workload.RolloutUpdating, workload.RolloutRolledBack: workload.RolloutRollingBack}[r.State]
-	if again != "" && !want.Stopped && (a.outdated() || a.returned()) {
+	if again != "" && !want.Stopped && (a.outdated() || p.returned(a)) {
 		p.enter(a, again, r.Why(), r.Log)
 		p.adopt(a)
 	}
@@ -52,33 +52,34 @@ func (a *app) outdated() bool {
 }
 
 // returned reports whether the rollout finished before the revision could be evaluated, and it can be now.
-func (a *app) returned() bool {
+func (p *planner) returned(a *app) bool {
 	r := a.rollout
-	if r.State != workload.RolloutDone || r.Good == r.Revision && maps.Equal(r.GoodTurns, r.Turns) || a.drained() {
+	if r.State != workload.RolloutDone || r.Good == r.Revision && maps.Equal(r.GoodTurns, r.Turns) || p.drained(a) {
 		return false
 	}
-	return slices.ContainsFunc(a.services, func(s *service) bool {
-		return s.changed && s.has(func(it *item) bool { return it.want && !it.idle() })
-	})
+	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed && s.has(p.evaluable) })
 }
+
+// evaluable reports whether the instance can show that the target revision works.
+func (p *planner) evaluable(it *item) bool { return it.want && (!it.idle() || p.goodInDrain(it)) }
 
 // drained reports whether a changed service is stopped until its node leaves Maintenance. Unlike a lost node, that one
 // is expected back, so the revision is evaluated then.
-func (a *app) drained() bool {
+func (p *planner) drained(a *app) bool {
 	return slices.ContainsFunc(a.services, func(s *service) bool {
-		return s.changed && !s.gone && !s.stopped() && !s.has(func(it *item) bool { return it.want && !it.idle() }) &&
+		return s.changed && !s.gone && !s.stopped() && !s.has(p.evaluable) &&
 			s.has(func(it *item) bool { return it.board.Node.Status == topology.StatusMaintenance && it.immovable() })
 	})
 }
 
 // seen reports whether any changed service has been seen running. It is also true if no changed service should run.
-func (a *app) seen() bool {
+func (p *planner) seen(a *app) bool {
 	unseen := false
 	for _, s := range a.services {
 		if s.gone || !s.changed || len(s.wanted) == 0 {
 			continue
 		}
-		if s.has(func(it *item) bool { return it.want && !it.parked() && !it.unproven() }) {
+		if s.has(func(it *item) bool { return it.want && (!it.parked() || p.goodInDrain(it)) && !it.unproven() }) {
 			return true
 		}
 		unseen = true
@@ -287,7 +288,7 @@ func (p *planner) finish(a *app) {
 			p.dropExtra(a)
 		}
 		p.enter(a, workload.RolloutDone, reason, log)
-		if !a.seen() || a.drained() {
+		if !p.seen(a) || p.drained(a) {
 			return // an untested revision must not become the rollback target
 		}
 		if a.rollout.Good != a.rollout.Revision {
