@@ -203,7 +203,8 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 				e.request()
 			}
 		}
-		if f := e.failure(clocks.Mono); f.Error != "" && e.suspended != stopped && len(failures) < maxFailures {
+		f := e.failure(clocks.Mono)
+		if (f.Error != "" || len(e.runs) > 0 && b.moved(e.Ref)) && e.suspended != stopped && len(failures) < maxFailures {
 			failures = append(failures, f)
 		}
 	}

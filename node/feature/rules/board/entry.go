@@ -87,7 +87,7 @@ func (e *entry) failure(uptime time.Duration) Failure {
 	case e.rule == nil, e.state.Problem != "" && uptime >= time.Minute:
 		return Failure{Ref: e.Ref, Error: e.state.Problem}
 	case e.Failed == nil:
-		return Failure{}
+		return Failure{Ref: e.Ref}
 	}
 	return Failure{Ref: e.Ref, Error: e.Failed.Error, Marks: e.Failed.ErrorMarks, Output: e.Failed.Output[max(0, len(e.Failed.Output)-failureLines):]}
 }

@@ -1,6 +1,7 @@
 package board
 
 import (
+	"encoding/json"
 	"testing"
 	"time"
 
@@ -33,5 +34,8 @@ func TestLostRuns(t *testing.T) {
 	want(now, "power-cut;")
 	running.running, running.Requested, running.Failed = false, time.Time{}, failed
 	want(time.Time{}, "power-cut;running;")
+	b.plan.Features = map[string]json.RawMessage{movedName: []byte(`[{"app": "shop", "service": "dump", "name": "power-cut"}]`)}
+	b.findDeparted(nil)
+	want(now, "running;")
 	want(now.Add(lostFor), "")
 }

@@ -38,7 +38,8 @@ type Ref struct {
 
 func (r Ref) String() string { return strings.TrimSuffix(r.App+"/"+r.Service+"/"+r.Name, "/") }
 
-// Failure describes a rule that has not succeeded since it failed, or that cannot be evaluated.
+// Failure describes a rule that has not succeeded since it failed, or that cannot be evaluated. In a report, one
+// without an Error is the success of a moved job.
 type Failure struct {
 	Ref
 	// Node is the ID of the reporting node.
@@ -74,6 +75,10 @@ func Serve(h *feature.Host, values func(app string) map[string]any) {
 	h.PlanWith(partName, func(plans map[string][]workload.Instance) func(string) any {
 		parts := partsByNode(h, plans, values)
 		return func(node string) any { return parts[node] } // a nil map adds nothing to the plan
+	})
+	h.PlanWith(movedName, func(plans map[string][]workload.Instance) func(string) any {
+		lists := movedJobs(h, plans)
+		return func(node string) any { return lists[node] }
 	})
 	h.Admit(func(app workload.App) error {
 		if !slices.ContainsFunc(app.Services, workload.Service.HasRuleUser) {
@@ -188,7 +193,8 @@ func Failures(h *feature.Host) (all []Failure) {
 		for _, f := range failures {
 			state, _ := h.Status().State(f.App)
 			s := state.App.Service(f.Service)
-			if s != nil && !state.Record.Stops(s.Name) && slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return r.Name == f.Name }) {
+			named := func(r workload.Rule) bool { return r.Name == f.Name }
+			if f.Error != "" && s != nil && !state.Record.Stops(s.Name) && slices.ContainsFunc(s.Rules, named) {
 				f.Node = n.ID
 				all = append(all, f)
 			}
