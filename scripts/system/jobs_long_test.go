@@ -209,3 +209,36 @@ func TestJobWithProtectedVolume(t *testing.T) {
 	m.shows(m.master, "app show shop", mirror.Name+" .*Idle")
 	m.piccolo(m.master, ok("worker: 1"), "rule run shop/archive")
 }
+
+// TestLostRunOfAMovedJob cuts the power during a run. The old node's alert must end when the job succeeds on its new node.
+func TestLostRunOfAMovedJob(t *testing.T) {
+	const job = `
+name: shop
+services:
+  dump:
+    image: localhost/worker:1
+    command: [worker, -exit-after, %s]
+    x-piccolo: {rules: [{do: run}]}
+`
+	c := start(t, lab.Up(t, 2, lab.Options{}), 2)
+	master, sub := c.Board(1), c.Board(2)
+	master.Load()
+	sub.Load()
+	defer c.explainRules(master)
+	c.piccolo(master, ok(), "node drain board1")
+	c.deploy(fmt.Sprintf(job, "1h"), ok())
+	c.piccolo(master, ok(), "node resume board1")
+	master.Spawn("piccolo", "rule", "run", "shop/dump")
+	c.settled(1)
+	sub.PowerCut()
+	c.shows(master, "app show shop", "board1 .*Idle")
+	sub.Start()
+	run(sub)
+	c.shows(master, "alert ls", "the job has moved")
+
+	c.deploy(fmt.Sprintf(job, "1ms"), ok())
+	c.shows(master, "app show shop", "board1 .*Idle")
+	c.shows(master, "alert ls", "the job has moved")
+	c.piccolo(master, ok("worker: 1"), "rule run shop/dump")
+	c.noAlert("RuleFailed")
+}
