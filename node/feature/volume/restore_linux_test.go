@@ -197,9 +197,9 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	wantDeleted(false)
 	restores(false, "new")
 
-	c.Must(errors.Join(os.RemoveAll(filepath.Join(from.volumes, podmanName)), c.server.places.Forget(ctx, podmanName, from.ID)))
+	c.Must(os.RemoveAll(filepath.Join(from.volumes, podmanName)))
 	from.Report(from.report)
-	runtest.Until(t, "the old copy is gone", func() bool { return len(c.server.Cluster.Volumes()) == 1 })
+	c.Must(c.server.places.Forget(ctx, podmanName, from.ID))
 	on.Lose()
 	_, err = api.RemoveNode.Call(ctx, admin, on.ID)
 	c.Must(err)

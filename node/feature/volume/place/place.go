@@ -307,8 +307,15 @@ func (s *Service) Forget(ctx context.Context, key, node string) error {
 		return nil
 	}
 	l := r.Value
+	// Without the Location, a report from before the deletion would let the service start there, on an empty volume.
+	reported := func() []workload.KeptVolume {
+		return slices.DeleteFunc(s.h.Cluster.Volumes(), func(v workload.KeptVolume) bool { return v.Name != key || v.Node == l.Node })
+	}
+	await(ctx, busyTimeout, "waiting for the node to confirm the deletion", func() bool {
+		return !slices.ContainsFunc(reported(), func(v workload.KeptVolume) bool { return v.Node == node })
+	})
 	l.Old = slices.DeleteFunc(slices.Clone(l.Old), func(id string) bool { return id == node })
-	if len(l.Old) == 0 && (l.Node == node || l.Path == "") {
+	if len(l.Old) == 0 && (l.Node == node || l.Path == "" && len(reported()) == 0) {
 		return records.Commit(ctx, s.locations.Delete(r.Key, r.Revision))
 	}
 	return records.Commit(ctx, s.locations.Put(r.Key, r.Revision, l, store.ForRemoval()))

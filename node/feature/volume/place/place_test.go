@@ -85,3 +85,20 @@ func TestPrefetchWaitsForAHold(t *testing.T) {
 	ctx := op.WithProgress(t.Context(), func(op.Progress) { lock.Release() })
 	c.Must(s.Prefetch(ctx, c.Main.ID, []string{"db"}))
 }
+
+// TestLocationOutlastsTheReportOfAnOldCopy: until the next report, the scheduler takes a deleted copy for the volume.
+func TestLocationOutlastsTheReportOfAnOldCopy(t *testing.T) {
+	var s *Service
+	c := featuretest.Start(t, func(h *feature.Host) { s = New(h) })
+	db := workload.Data{Key: "piccolo-shop-db", Volume: "piccolo-shop-db"}
+	c.Main.Report(func(_ workload.Plan, r *workload.Report) { r.Volumes = []string{db.Volume} })
+	c.Main.Run(func(*feature.Node) {})
+	runtest.Until(t, "the volume is listed", func() bool { return len(s.h.Cluster.Volumes()) == 1 })
+	c.Must(s.Set(t.Context(), "n-000000000002", db))
+
+	waits := op.WithProgress(t.Context(), func(op.Progress) { c.Main.Report(func(workload.Plan, *workload.Report) {}) })
+	c.Must(s.Forget(waits, db.Key, c.Main.ID))
+	if len(s.h.Cluster.Volumes()) > 0 || len(s.Locations()) > 0 {
+		t.Errorf("got the volumes %+v and the locations %+v, want none", s.h.Cluster.Volumes(), s.Locations())
+	}
+}
