@@ -4,6 +4,7 @@ package system
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"piccolo.io/piccolo/node/feature/volume/transfer/transfertest"
@@ -78,6 +79,9 @@ func TestVolumes(t *testing.T) {
 	c.piccolo(one, fails(4, "belong to a service"), "volume rm notes/data --yes")
 	c.piccolo(one, ok(), "volume rm notes/data --old --yes")
 	c.piccolo(one, ok(), "volume rm notes/files --old --yes")
+	if list := one.Exec("piccolo", "volume", "ls"); strings.Contains(list, one.Name) {
+		t.Errorf("a deleted copy is still listed:\n%s", list)
+	}
 	for dir := range want {
 		same(two, dir)
 		if _, err := os.Stat(onBoard(one, dir)); !os.IsNotExist(err) {
