@@ -191,7 +191,7 @@ func (w *world) nodesReady() {
 	require(operationEnd, poll(w.ctx, settleLimit, "all nodes are Ready", func() error {
 		voters := 0
 		for _, n := range read[[]topology.Node](w, "nodes") {
-			if n.Seat == topology.SeatVoter {
+			if n.Seat == topology.SeatVoter && n.Role == topology.RoleMaster { // a demoted master still votes for a moment
 				voters++
 			}
 			if n.Status != topology.StatusReady {
