@@ -175,7 +175,11 @@ func (m Moved) String() string {
 	}
 	text := fmt.Sprintf("Moved %s to %s.", strings.Join(m.Volumes, ", "), m.To)
 	if m.From != "" && m.Bytes > 0 {
-		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run `piccolo volume rm VOLUME --old`.", m.From, op.Bytes(m.Bytes))
+		volume := "VOLUME"
+		if len(m.Volumes) == 1 {
+			volume = m.Volumes[0]
+		}
+		text += fmt.Sprintf(" The old copy on %s (%s) is kept until you run `piccolo volume rm %s --old`.", m.From, op.Bytes(m.Bytes), volume)
 	}
 	return text
 }

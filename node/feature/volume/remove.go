@@ -95,7 +95,11 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 	ctx = lock.Context()
 	for _, c := range copies {
 		node := transfer.On(s.Host, c.Node)
-		op.Report(ctx, op.Progress{Text: "deleting files on " + c.NodeName})
+		what := "files"
+		if r.Old {
+			what = "any old copies"
+		}
+		op.Report(ctx, op.Progress{Text: "deleting " + what + " on " + c.NodeName})
 		if r.Old && !c.Old {
 			err = node.RemoveOld(ctx, c.place)
 		} else if err = s.removeCopy(ctx, node, c); err == nil {
