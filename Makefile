@@ -109,7 +109,7 @@ test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and lon
 	scripts/deps lab rootfs race release arm kernel demo browser backup nfs deploy dns scaling peers examples
 	scripts/lab/prepare
 	@scripts/long/run \
-		"properties: RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) $(PURE)" \
+		"properties: RAPID_SEED=0 RAPID_CHECKS=1000 $(UNIT_TEST) -count 1 $(PURE)" \
 		'race: make --no-print-directory test-race RACE=./...' \
 		"agent model: $(UNIT_TEST) ./node/agent -run TestModel -model.nodes=30" \
 		$(foreach dir,$(call dirs,lab && long),'lab: lab $(dir) $(call tests,$(filter $(wildcard $(dir)/*_test.go),$(call tagged,lab && long)))') \
