@@ -76,6 +76,23 @@ func (it *item) metElsewhere() bool {
 	return found
 }
 
+// uncheckedDependency returns a service that the instance would wait for forever, because it has no health check, or "".
+// Only the node knows whether the image has one.
+func (it *item) uncheckedDependency() string {
+	if it.status.State != workload.StatePending || it.NoWait || it.started() {
+		return ""
+	}
+	unchecked := func(x *item) bool {
+		return x.want && x.status.State == workload.StateRunning && x.status.HealthyWithin != nil && !x.checked()
+	}
+	for _, d := range it.DependsOn {
+		if on := it.slot.service.app.byName[d.Service]; d.Condition == workload.ConditionHealthy && !d.Optional && on != nil && on.has(unchecked) {
+			return on.name
+		}
+	}
+	return ""
+}
+
 // missing returns the instance's Missing. It is empty unless the instance is failing, so that an outage does not
 // rewrite the plans of clients that tolerate it.
 func (it *item) missing() []string {

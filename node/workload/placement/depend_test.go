@@ -102,6 +102,16 @@ func TestOneReplicaMeetsDependency(t *testing.T) {
 	same(t, "without one", noWait(), false)
 }
 
+// TestDependencyWithoutHealthCheck: the deploy fails instead of waiting forever.
+func TestDependencyWithoutHealthCheck(t *testing.T) {
+	s := newSim(board(1, 1024), board(2, 1024))
+	s.deploy(app("web", service("api", "v1", 1, constraint("node.hostname", "board2")),
+		service("front", "v1", 1, constraint("node.hostname", "board1"), dependsOn("api", workload.ConditionHealthy))))
+	s.turns(10)
+	same(t, "state", state(s, "web"), workload.RolloutPaused)
+	same(t, "reason", s.rollouts["web"].Reason, "front 1 on board1: its dependency api has no health check: add one, or use the condition service_started")
+}
+
 func TestMissingDependencies(t *testing.T) {
 	s := chain()
 	b := s.boards["n-2"]
