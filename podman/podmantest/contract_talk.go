@@ -107,10 +107,17 @@ func (c *contract) checks(t *testing.T) {
 	c.h.Act(t, Heal, id, "")
 	check(true, "feeling well")
 	c.h.Act(t, Stall, id, "")
-	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	defer cancel()
-	if result, err := checker.Healthcheck(short, podman.Container{ID: id}, test, time.Minute); result.Passed || !result.TimedOut || err != nil {
-		t.Errorf("a check that does not end: %+v, %v", result, err)
+	for timeout := 300 * time.Millisecond; ; timeout *= 2 {
+		short, cancel := context.WithTimeout(ctx, timeout)
+		result, err := checker.Healthcheck(short, podman.Container{ID: id}, test, time.Minute)
+		cancel()
+		if errors.Is(err, podman.ErrTimeout) && timeout < 4*time.Second {
+			continue // a busy Podman has not started the check yet
+		}
+		if result.Passed || !result.TimedOut || err != nil {
+			t.Errorf("a check that does not end: %+v, %v", result, err)
+		}
+		break
 	}
 	if _, err := checker.Healthcheck(ctx, podman.Container{ID: id}, []string{"NONE"}, time.Minute); !errors.Is(err, podman.ErrNoHealthCheck) {
 		t.Errorf("one without a check: %v, want ErrNoHealthCheck", err)
