@@ -85,15 +85,16 @@ func TestMastersExchangeAddresses(t *testing.T) {
 			return ""
 		})
 	}
-	change(other.id, topology.RoleMaster, "10.0.0.2")
+	change(c.self, topology.RoleMaster, "127.10.0.1")
+	change(other.id, topology.RoleMaster, "127.10.0.2")
 	peers, err := c.store.Peers(t.Context())
 	runtest.OK(t, err)
 	_, port, err := net.SplitHostPort(peers[0].Address)
 	runtest.OK(t, err)
-	runtest.OK(t, c.store.AddLearner(t.Context(), other.id, net.JoinHostPort("10.0.0.2", port)))
-	at("10.0.0.1", "10.0.0.2")
-	change(c.self, topology.RoleMaster, "10.0.0.2")
-	at("10.0.0.2", "")
-	change(other.id, topology.RoleMaster, "10.0.0.1")
-	at("10.0.0.2", "10.0.0.1")
+	c.addLearner(other.id, net.JoinHostPort("127.10.0.2", port))
+	at("127.10.0.1", "127.10.0.2")
+	change(c.self, topology.RoleMaster, "127.10.0.2")
+	at("127.10.0.2", "")
+	change(other.id, topology.RoleMaster, "127.10.0.1")
+	at("127.10.0.2", "127.10.0.1")
 }

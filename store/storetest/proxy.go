@@ -39,7 +39,7 @@ func newNetwork(t testing.TB) *network {
 // proxy forwards to member i at target and returns the address where it listens.
 func (n *network) proxy(t testing.TB, i int, target string) (addr string, stop func()) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", FreeAddr()) // members keep dialing an old address, so no other test may get it
 	if err != nil {
 		t.Fatal(err)
 	}
