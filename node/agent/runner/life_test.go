@@ -263,6 +263,33 @@ func TestOptional(t *testing.T) {
 	})
 }
 
+func TestOptionalHealthy(t *testing.T) {
+	for name, c := range map[string]struct {
+		life  life
+		cache workload.Instance
+		want  workload.InstanceState
+	}{
+		"no check":  {life{}, instance("cache"), workload.StateRunning},
+		"unhealthy": {life{ill: true}, instance("cache", health(time.Second)), workload.StateRunning},
+		"crashes":   {life{ill: true, runs: time.Second, code: 1}, instance("cache", health(time.Minute)), workload.StateRunning},
+		"exits":     {life{ill: true, runs: time.Second}, instance("cache", health(time.Minute), policy(workload.RestartNo, 0)), workload.StateRunning},
+		"starting":  {life{ill: true}, instance("cache", health(time.Minute)), workload.StatePending},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(r *rig) {
+				r.engine.lives["cache"] = c.life
+				r.obey(c.cache, instance("web", func(i *workload.Instance) {
+					i.DependsOn = []workload.Dependency{{Service: "cache", Condition: workload.ConditionHealthy, Optional: true}}
+				}))
+				r.after(30 * time.Second)
+				if got := r.status("web").State; got != c.want {
+					t.Errorf("web is %s, want %s", got, c.want)
+				}
+			})
+		})
+	}
+}
+
 // TestHold keeps a container from being made, and touches none that is there.
 func TestHold(t *testing.T) {
 	run(t, func(r *rig) {

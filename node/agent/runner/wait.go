@@ -146,7 +146,7 @@ func (w *Runner) unmet(app string, d workload.Dependency) string {
 			return ""
 		}
 		found = true
-		failed = failed && o.state == workload.StateFailed
+		failed = failed && misses(o, d.Condition)
 	}
 	if !found || failed && d.Optional {
 		return ""
@@ -186,6 +186,16 @@ func fulfils(o *unit, c workload.Condition) bool {
 		return o.verdict == verdictDone && o.state == workload.StateStopped && !o.runs()
 	}
 	return o.state != workload.StateStopping && o.state.Runs() || o.verdict == verdictDone && o.state == workload.StateStopped
+}
+
+// misses reports whether o has failed to fulfil c. Like Compose, a dependent then skips an optional dependency.
+func misses(o *unit, c workload.Condition) bool {
+	if o.state == workload.StateFailed || c == workload.ConditionCompleted {
+		return o.state == workload.StateFailed
+	}
+	within := o.healthyWithin(o.want.Spec.Readiness())
+	return o.failures > 0 || o.state == workload.StateUnhealthy || fulfils(o, workload.ConditionCompleted) ||
+		o.state == workload.StateRunning && within != nil && *within == 0
 }
 
 // dependent returns a unit that depends on u and must stop first, or nil. It ignores the order if there is a cycle.

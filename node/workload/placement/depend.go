@@ -76,21 +76,26 @@ func (it *item) metElsewhere() bool {
 	return found
 }
 
-// uncheckedDependency returns a service that the instance would wait for forever, because it has no health check, or "".
-// Only the node knows whether the image has one.
-func (it *item) uncheckedDependency() string {
+// neverHealthy returns why the instance would wait forever for a dependency to be healthy, or the zero Text.
+// Only the node knows whether the image has a health check.
+func (it *item) neverHealthy() workload.Text {
 	if it.status.State != workload.StatePending || it.NoWait || it.started() {
-		return ""
+		return workload.Text{}
 	}
 	unchecked := func(x *item) bool {
 		return x.want && x.status.State == workload.StateRunning && x.status.HealthyWithin != nil && !x.checked()
 	}
+	exited := func(x *item) bool { return x.want && x.finished() && x.status.Completed }
 	for _, d := range it.DependsOn {
-		if on := it.slot.service.app.byName[d.Service]; d.Condition == workload.ConditionHealthy && !d.Optional && on != nil && on.has(unchecked) {
-			return on.name
+		switch on := it.slot.service.app.byName[d.Service]; {
+		case d.Condition != workload.ConditionHealthy || d.Optional || on == nil:
+		case on.has(unchecked):
+			return workload.Say("its dependency ", on.name, " has no health check: add one, or use the condition service_started")
+		case on.has(exited) && !on.has(func(x *item) bool { return !exited(x) }):
+			return workload.Say("its dependency ", on.name, " has exited: for a job, use the condition service_completed_successfully")
 		}
 	}
-	return ""
+	return workload.Text{}
 }
 
 // missing returns the instance's Missing. It is empty unless the instance is failing, so that an outage does not

@@ -112,6 +112,16 @@ func TestDependencyWithoutHealthCheck(t *testing.T) {
 	same(t, "reason", s.rollouts["web"].Reason, "front 1 on board1: its dependency api has no health check: add one, or use the condition service_started")
 }
 
+func TestHealthyDependencyHasExited(t *testing.T) {
+	s := newSim(board(1, 1024), board(2, 1024))
+	job := service("seed", "v1", 1, constraint("node.hostname", "board2"), func(s *workload.Service) { s.Spec.Restart.Policy = workload.RestartNo })
+	s.deploy(app("web", job))
+	s.turns(10)
+	s.deploy(app("web", job, service("front", "v1", 1, constraint("node.hostname", "board1"), dependsOn("seed", workload.ConditionHealthy))))
+	s.turns(10)
+	same(t, "reason", s.rollouts["web"].Reason, "front 1 on board1: its dependency seed has exited: for a job, use the condition service_completed_successfully")
+}
+
 func TestMissingDependencies(t *testing.T) {
 	s := chain()
 	b := s.boards["n-2"]

@@ -133,8 +133,8 @@ func (p *planner) failed(it *item) workload.Text {
 		st.State == workload.StateBackOff && (st.Failures >= crashes || st.Failures >= createFailures && st.Container == ""):
 		return describeStatus(st)
 	}
-	if on := it.uncheckedDependency(); on != "" {
-		return workload.Say("its dependency ", on, " has no health check: add one, or use the condition service_started")
+	if why := it.neverHealthy(); why.Plain != "" {
+		return why
 	}
 	since, ok := p.Progress.Trying[it.tryKey()]
 	if left := since + it.readyTimeout() - p.Elapsed; !ok || left > 0 {
