@@ -133,7 +133,7 @@ func install(ctx context.Context, o installOptions) error {
 	fill := strings.NewReplacer(
 		"@PROGRAM@", unit.Quote(o.Program, true), "@NODE@", unit.Quote(o.Node, true), "@DATA@", unit.Quote(o.DataDir, true),
 		"@DISKS@", unit.Quote(DiskDir(o.DataDir, ""), false), "@HIDDEN@", strings.Join(hidden, " "))
-	err := errors.Join(os.MkdirAll(DiskDir(o.DataDir, ""), 0o700), os.MkdirAll(mountRoot, 0o700))
+	err := errors.Join(os.MkdirAll(DiskDir(o.DataDir, ""), 0o700), os.MkdirAll(mountRoot, 0o700), disk.SyncDir(o.DataDir))
 	changed := o.Restart
 	for name, text := range unitTexts() {
 		text = fill.Replace(text)
@@ -143,7 +143,7 @@ func install(ctx context.Context, o installOptions) error {
 	}
 	// On Debian 12, a reload resets the count of starts. The daemon calls this during a crash loop, which would never end.
 	if err == nil && changed {
-		err = errors.Join(disk.SyncDir(o.DataDir), unit.Reload(ctx))
+		err = unit.Reload(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("install %s: %w", serviceName, err)
