@@ -177,8 +177,11 @@ func (f facts) next(r Reboot, s RebootStep, n topology.Node) (state, why string)
 // missing returns the reason why the masters cannot spare a node now, or "".
 func (f facts) missing() string {
 	for _, n := range f.masters() {
-		if n.Lost() || n.Seat != topology.SeatVoter && n.Seat != topology.SeatStandby || slices.Contains(f.unreached, n.ID) {
+		if n.Lost() || slices.Contains(f.unreached, n.ID) {
 			return "master " + n.Name + " is missing"
+		}
+		if n.Seat != topology.SeatVoter && n.Seat != topology.SeatStandby {
+			return "master " + n.Name + " is not in sync with the others yet"
 		}
 	}
 	if f.upgrading {

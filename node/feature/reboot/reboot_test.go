@@ -65,6 +65,7 @@ func TestAdvance(t *testing.T) {
 		{stateWaiting, []change{lose(1)}, "|waiting: master b is missing"},
 		{stateWaiting, []change{func(f *facts, _ *Reboot) { f.unreached = []string{"c"} }}, "|waiting: master c is missing"},
 		{stateWaiting, []change{func(f *facts, _ *Reboot) { f.upgrading = true }}, "|waiting: an upgrade"},
+		{stateWaiting, []change{func(f *facts, _ *Reboot) { f.nodes[1].Seat = "" }}, "|waiting: master b is not in sync"},
 		{stateWaiting, []change{short}, "|waiting: shop/web is not ready"},
 		{stateWaiting, []change{short, func(_ *facts, r *Reboot) { r.Unready = []string{"shop/web"} }}, "maintain|draining."},
 		{stateWaiting, []change{protected(disk.DiskInfo{Copies: []disk.DiskCopy{{State: "catching up"}}})}, "|waiting: the copy of"},

@@ -24,7 +24,7 @@ type lodging struct {
 
 const (
 	waitUnprepared = "waiting for its protected data to be set up"
-	waitRevision   = "waiting for its data to be prepared for another revision"
+	waitRevision   = "waiting for its data to be prepared"
 )
 
 // findProtected collects the keys of the data that should have copies.

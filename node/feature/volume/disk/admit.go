@@ -361,7 +361,7 @@ func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found [
 		few.Hint = cmp.Or(cause.Hint, few.Hint)
 	}
 	if err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies")); err != nil {
-		few.Message += ": " + err.Error()
+		few.Message += ": " + strings.TrimSuffix(err.Error(), " ("+few.Hint+")")
 	}
 	if isTemporary(err) || s.expects(func(id string) bool { return !slices.Contains(found, id) && !slices.Contains(r.Nodes(), id) }) {
 		return found, temporary{few}
