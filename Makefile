@@ -72,6 +72,7 @@ test: ## Run the tests that need only Go, with real etcd, memberlist and gRPC
 	$(UNIT_TEST) $(PACKAGES)
 
 test-users: ## Run the same tests as the user nobody, then the few that need root (root)
+	scripts/deps lab
 	$(UNIT_TEST) -exec "'$(CURDIR)/scripts/unprivileged'" $(CLUSTERS)
 	$(UNIT_TEST) -exec "'$(CURDIR)/scripts/unprivileged'" $(PACKAGES)
 	$(UNIT_TEST) -run 'AsRoot$$' $$(grep -rlE --include='*_test.go' '^func Test\w+AsRoot\(' . | xargs dirname | sort -u)
