@@ -29,6 +29,9 @@ type Job struct {
 	SameBoot bool
 }
 
+// NotStarted is the error of a run whose instance was stopped or removed first. Masters recognize it, so it must not change.
+const NotStarted = "stopped before it started"
+
 // job is a Job in progress.
 type job struct {
 	Job
@@ -172,7 +175,7 @@ func (w *Runner) awaitUnit(j *job, late bool) {
 	})
 	switch {
 	case at < 0 && (late || w.now >= j.began+briefRun):
-		w.endJob(j, workload.Say("stopped before it started"))
+		w.endJob(j, workload.Say(NotStarted))
 	case late:
 		u := w.order[at]
 		w.endJob(j, workload.Say("did not start within "+span(j.Timeout)+": ", cmp.Or(workload.Say(u.want.Wait), u.reason, workload.Say(u.state))))

@@ -2,18 +2,14 @@ package board
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
-	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
@@ -201,78 +197,4 @@ func Failures(h *feature.Host) (all []Failure) {
 		}
 	}
 	return all
-}
-
-// Status returns the status of an app's node rules, with one entry for each node that has the rule. A rule that no node
-// answers for has the state unknown.
-func Status(ctx context.Context, h *feature.Host, app workload.App) (all []workload.RuleStatus) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	for _, s := range app.Services {
-		if !slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return r.Do.OnNode() }) {
-			continue
-		}
-		answers, err := ask[[]workload.RuleStatus](ctx, h, statusCall, Ref{App: app.Name, Service: s.Name})
-		found := slices.Concat(answers...)
-		for _, r := range s.Rules {
-			if r.Do.OnNode() && !slices.ContainsFunc(found, func(st workload.RuleStatus) bool { return st.Name == r.Name }) {
-				e := entry{Ref: Ref{app.Name, s.Name, r.Name}}
-				e.define(r, app)
-				st := e.status()
-				st.State, st.Problem = stateUnknown, cmp.Or(err, errNoNode(e.Ref)).Error()
-				found = append(found, st)
-			}
-		}
-		all = append(all, found...)
-	}
-	return all
-}
-
-// Run runs a rule on the nodes that have it, and waits for the runs to end. It returns a failed run if there is one.
-func Run(ctx context.Context, h *feature.Host, app, service, name string) (workload.RuleRun, error) {
-	ref := Ref{app, service, name}
-	runs, err := ask[workload.RuleRun](ctx, h, runCall, ref)
-	if len(runs) == 0 {
-		return workload.RuleRun{}, cmp.Or(err, errNoNode(ref))
-	}
-	run := runs[max(0, slices.IndexFunc(runs, func(r workload.RuleRun) bool { return r.Error != "" }))]
-	if err != nil {
-		run.Message = "some nodes did not run the rule: " + err.Error()
-	}
-	return run, nil
-}
-
-func errNoNode(r Ref) error {
-	return api.Conflictf("no node has rule %s yet", r).WithHint("run `piccolo app show %s` to see its instances", r.App)
-}
-
-// ask calls a handler on all nodes with an instance of the service. It returns their answers, and the first error other
-// than that of a node without the rule.
-func ask[T any](ctx context.Context, h *feature.Host, handler string, ref Ref) (answers []T, err error) {
-	var nodes []string
-	for _, i := range h.Cluster.Instances(ref.App) {
-		if i.Service == ref.Service && i.Node != "" && !slices.Contains(nodes, i.Node) {
-			nodes = append(nodes, i.Node)
-		}
-	}
-	all, errs := make([]T, len(nodes)), make([]error, len(nodes))
-	var calls sync.WaitGroup
-	for n, node := range nodes {
-		calls.Go(func() {
-			var s feature.Stream
-			if s, errs[n] = h.Open(ctx, node, handler, ref); errs[n] == nil {
-				defer s.Close()
-				errs[n] = json.NewDecoder(io.LimitReader(s, maxAnswer)).Decode(&all[n])
-			}
-		})
-	}
-	calls.Wait()
-	for n, e := range errs {
-		if e == nil {
-			answers = append(answers, all[n])
-		} else if err == nil && api.Classify(e).Kind != api.KindNotFound {
-			err = e
-		}
-	}
-	return answers, err
 }
