@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -52,10 +53,14 @@ var Move = op.Op[MoveRequest, Moved]{
 
 func (s *server) move(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {
 	out, err := s.moveData(ctx, p, r)
-	if err == nil {
-		s.places.AwaitStart(ctx, out.Volumes)
+	if err != nil {
+		return out, err
 	}
-	return out, err
+	s.places.AwaitStart(ctx, out.Volumes)
+	if cause := context.Cause(ctx); errors.Is(cause, op.ErrInterrupted) && Move.Repeatable(r) {
+		return out, cause // another master continues the wait
+	}
+	return out, nil
 }
 
 func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) (Moved, error) {

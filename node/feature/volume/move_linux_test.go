@@ -95,4 +95,10 @@ func TestInterruptedMove(t *testing.T) {
 		c.Must(c.move(t.Context(), to)())
 		wantData(to)
 	}
+
+	stopping, stop := context.WithCancelCause(t.Context())
+	stop(api.Interruptedf("the server is shutting down"))
+	if _, err := c.server.move(stopping, auth.Admin("test"), MoveRequest{Volume: ref, Node: to.Name}); !errors.Is(err, op.ErrInterrupted) {
+		t.Errorf("a master that cannot wait for the services returned %v, want an interruption", err)
+	}
 }
