@@ -13,6 +13,13 @@ SEED ?= 0
 SEEDS ?= 1
 FAULTS ?= 0
 OPERATIONS ?= 0
+LOSSES ?= 0
+
+# From 1.21 on, Go downloads the version that go.mod names. An older one would fail with an obscure error about GOFLAGS.
+OLD_GO := $(shell GOFLAGS= GOTOOLCHAIN=local go version 2>/dev/null | grep -owE 'go1\.(1?[0-9]|20)')
+ifneq ($(OLD_GO),)
+$(error Piccolo needs Go $(shell sed -n 's/^go //p' go.mod) or newer, but found $(OLD_GO): install it from https://go.dev/dl)
+endif
 
 # All targets use the same flags, so that they share the build cache. Collecting garbage less often speeds up the compiler,
 # the linker and vet; -toolexec keeps that setting from the tests.
@@ -49,7 +56,7 @@ only = -run '^($(subst $() ,|,$(call tests,$(tagged))))$$' $(dirs)
 
 help: ## Show this help
 	@echo "Piccolo: a container cluster for small boards. Targets:"
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 22
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## (.*)/  make \1\t\2/' | expand -t 22
 	@echo "Targets marked (root) need root and install their dependencies with apt."
 	@echo "Variables: NODES=$(NODES) TOPOLOGY=$(TOPOLOGY) (demo), MINUTES=$(MINUTES) SEED=$(SEED) (chaos), VERSION=$(VERSION) (build, release)"
 
@@ -116,7 +123,7 @@ test-long: build bin/piccolo-arm bin/piccolo-arm64 ## Run the slow tests and lon
 		$(foreach dir,$(call dirs,lab && long),'lab: lab $(dir) $(call tests,$(filter $(wildcard $(dir)/*_test.go),$(call tagged,lab && long)))') \
 		'chaos: make --no-print-directory chaos MINUTES=30' \
 		'chaos-data: make --no-print-directory chaos-data FAULTS=1000' \
-		'chaos-life: make --no-print-directory chaos-life OPERATIONS=300 FROM=e9f9fefa' \
+		'chaos-life: make --no-print-directory chaos-life OPERATIONS=300 FROM=06cac941' \
 		'two releases: bin/chaos -binary bin/piccolo -older $$(scripts/lab/build piccolo 0bffca2) -traffic=false -for 5m'
 
 lint: lint-tools ## Run gofmt, go vet, staticcheck, shellcheck and the portability and API checks
@@ -141,7 +148,7 @@ bench: build bin/piccolo-arm64 ## Measure the performance targets, or the groups
 
 bench-peers: build ## Compare Piccolo with its last release, Swarm, and Nomad if it is on the PATH; writes bin/peers.json (root)
 	scripts/deps lab rootfs peers
-	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo e9f9fefa) -json bin/peers.json -only '$(ONLY)'
+	go run ./scripts/bench peers -binary bin/piccolo -previous $$(scripts/lab/build piccolo 06cac941) -json bin/peers.json -only '$(ONLY)'
 
 chaos: build ## Inject random faults into a lab cluster for MINUTES; SEED=n repeats a run (root)
 	scripts/deps lab
@@ -157,12 +164,12 @@ chaos-data: build ## The same with PostgreSQL on a protected volume; FAULTS=n in
 chaos-life: build ## Use a lab cluster as people do, for MINUTES or OPERATIONS=n; FROM=COMMIT begins with an upgrade (root)
 	scripts/deps lab rootfs life
 	go build -o bin/chaos ./scripts/chaos
-	bin/chaos -binary bin/piccolo -life -for $(MINUTES)m -operations $(OPERATIONS) -seed $(SEED) \
+	bin/chaos -binary bin/piccolo -life -for $(MINUTES)m -operations $(OPERATIONS) -losses $(LOSSES) -seed $(SEED) \
 		$(if $(FROM),-older $$(scripts/lab/build piccolo $(FROM)))
 
 sim: ## Run OPERATIONS of chaos-life on simulated time, for each of SEEDS seeds; SEED=n is the first
 	scripts/sim/kernel/build test -c -vet=off -o bin/sim ./scripts/sim
-	scripts/sim/run $(SEED) $(SEEDS) $(OPERATIONS)
+	scripts/sim/run $(SEED) $(SEEDS) $(OPERATIONS) $(LOSSES)
 
 release: ## Build signed tarballs in dist/ for all targets, or for ARCH=arm64, and dist/piccolo for this machine
 	@go run ./scripts/release/build -version '$(VERSION)' -time '$(BUILD_TIME)' -ldflags '$(LDFLAGS)'

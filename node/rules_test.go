@@ -86,7 +86,7 @@ const (
 
 // topLevel lists the entries allowed in the module root, besides build output.
 var topLevel = []string{
-	".ci", ".git", ".gitignore", "LICENSE", "Makefile", "README.md", "docs", "go.mod", "go.sum", "gossip", "main.go", "node", "podman",
+	".ci", ".git", ".gitattributes", ".gitignore", "LICENSE", "Makefile", "README.md", "docs", "go.mod", "go.sum", "gossip", "main.go", "node", "podman",
 	"readiness", "scripts", "store", "testdata", "topology",
 }
 

@@ -95,7 +95,8 @@ type Container struct {
 // List returns all containers, running or not, sorted by name. A container that cannot be inspected has only the fields
 // from Podman's list. Errors match ErrDown, ErrRejected or ErrBadAnswer.
 func (e *Engine) List(ctx context.Context) ([]Container, error) {
-	rows, err := e.rows(ctx, nil, e.limits.Act)
+	locked, others := e.containerLocks.exclude("id")
+	rows, err := e.rows(ctx, others, e.limits.Act)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +114,7 @@ func (e *Engine) List(ctx context.Context) ([]Container, error) {
 			all = append(all, s.container)
 		}
 	}
+	all = slices.AppendSeq(all, maps.Values(locked))
 	sortByName(all)
 	return all, nil
 }
@@ -154,6 +156,9 @@ func (e *Engine) Inspect(ctx context.Context, id string) (Container, error) {
 // inspect implements Inspect. listed is the container's row from a recent list, or nil.
 func (e *Engine) inspect(ctx context.Context, id string, listed *row, limit time.Duration) (Container, error) {
 	r := request{op: "inspect container " + id, path: "/containers/%s/json", values: []string{id}, limit: limit}
+	if err := e.containerLocks.await(ctx, r.op, id, limit); err != nil {
+		return Container{}, err
+	}
 	c, err := fetch(ctx, e, r, decodeInspect)
 	switch {
 	case err != nil:

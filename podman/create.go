@@ -43,6 +43,9 @@ func (e *Engine) Create(ctx context.Context, s Spec) (string, error) {
 	if generator.HostAdd, err = e.hosts(ctx, s); err != nil {
 		return "", fmt.Errorf("%s: %w", op, err)
 	}
+	if err := e.withoutLoopbackNames(ctx, s, generator); err != nil {
+		return "", fmt.Errorf("%s: %w", op, err)
+	}
 	for _, m := range s.Mounts {
 		if m.Type == MountVolume && m.Source != "" && m.Subpath != "" {
 			if err := e.provideSubpath(ctx, s, m); err != nil {
@@ -145,7 +148,7 @@ func (e *Engine) gateway(ctx context.Context, s Spec) (string, error) {
 		networks = []NetworkUse{{Name: "podman"}} // Podman's default network
 	}
 	for _, use := range networks {
-		n, err := fetch(ctx, e, inspectNetwork(use.Name), decodeNetwork)
+		n, err := e.network(ctx, use.Name)
 		if err != nil {
 			return "", err
 		}

@@ -16,6 +16,7 @@ type createRequest struct {
 	Image              string              `json:"image"`
 	Annotations        map[string]string   `json:"annotations,omitempty"`
 	ApparmorProfile    string              `json:"apparmor_profile,omitempty"`
+	BaseHostsFile      string              `json:"base_hosts_file,omitempty"`
 	CapAdd             []string            `json:"cap_add,omitempty"`
 	CapDrop            []string            `json:"cap_drop,omitempty"`
 	Command            []string            `json:"command,omitempty"`

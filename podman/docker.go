@@ -32,7 +32,7 @@ const (
 	sharedMemory = 64 << 20
 )
 
-// hookScript creates /.dockerenv and forwards DockerNameServer. Podman's API can do neither.
+// hookScript creates /.dockerenv, forwards DockerNameServer and edits the hosts file of Podman 4, which the API cannot.
 //
 //go:embed hook.sh
 var hookScript string

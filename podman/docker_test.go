@@ -121,7 +121,7 @@ func TestHookChoosesTheAddressInTheServersSubnet(t *testing.T) {
      |-- 192.168.7.9
         /32 host LOCAL
 `
-	_, functions, _ := strings.Cut(hookScript, "read -r state\n")
+	_, functions, _ := strings.Cut(hookScript, "# field JSON NAME sets value.\n")
 	functions, _, _ = strings.Cut(functions, "\nmark\n")
 	for server, want := range map[string]string{"10.89.0.1": "10.89.0.250", "10.89.1.1": "10.89.1.2", "192.168.7.254": "192.168.7.9"} {
 		cmd := exec.Command("sh", "-c", functions+`nearest "$0"; printf %s "$own"`, server)
@@ -147,5 +147,39 @@ func TestShutdownAnnotations(t *testing.T) {
 		if got := c.spec.shutdownAnnotations(c.spec.Annotations, c.imageSignal); !maps.Equal(got, c.want) {
 			t.Errorf("got %v, want %v", got, c.want)
 		}
+	}
+}
+
+func TestHookAcceptsAnyJSONLayout(t *testing.T) {
+	for _, layout := range []string{
+		`{"pid":0,"root":"ROOT","annotations":{}}`,
+		`{ "pid": 0, "root": "ROOT", "annotations": { } }`,
+		"{\n\t\"pid\" : 0,\n\t\"root\" : \"ROOT\"\n}\n",
+	} {
+		for _, slash := range []string{"/", `\/`} {
+			root := t.TempDir()
+			state := strings.Replace(layout, "ROOT", strings.ReplaceAll(root, "/", slash), 1)
+			cmd := exec.Command("sh", "-c", hookScript)
+			cmd.Stdin = strings.NewReader(state)
+			ok(t, cmd.Run())
+			if _, err := os.Stat(root + "/.dockerenv"); err != nil {
+				t.Errorf("state %s: got %v, want a marker", state, err)
+			}
+		}
+	}
+}
+
+func TestContainerInheritsNoLoopbackNameOfTheNode(t *testing.T) {
+	const file = `127.0.0.1 localhost pi1
+::1 localhost ip6-localhost
+127.0.1.1	pi1.lan pi1
+192.168.1.5 NAS db box # printer
+fe80::1%eth0 router
+not an address
+`
+	s := Spec{Hostname: "box", ExtraHosts: []string{"db:10.0.0.2"}}
+	want := []string{"ip6-localhost:::1", "nas:192.168.1.5"}
+	if got := s.inheritedHosts(file); !slices.Equal(got, want) {
+		t.Errorf("inherited hosts = %q, want %q", got, want)
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // Downloaded returns the bytes that the current pull has received. It returns 0 if there is none, or if Podman is
-// configured to download to another directory than /var/tmp.
+// configured to download to another directory than /var/tmp or tmp in its storage.
 func (e *Engine) Downloaded() int64 { return e.downloaded.Load() }
 
 // watchDownload measures a pull until stop is called, and calls progress whenever more has arrived. Podman's own
@@ -45,7 +45,8 @@ func (e *Engine) watchDownload(progress func(string)) (report func(string), stop
 // downloadDirs returns the directories of Podman's pulls, which are named storageN or container_images_storageN.
 func (e *Engine) downloadDirs() []string {
 	dirs, _ := filepath.Glob(filepath.Join(e.root, "/var/tmp/*storage[0-9]*"))
-	return dirs
+	moved, _ := filepath.Glob(filepath.Join(e.root, e.storageDir(), "tmp/*storage[0-9]*"))
+	return append(dirs, moved...)
 }
 
 func sizeOfFiles(dirs []string) (n int64) {

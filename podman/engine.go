@@ -44,6 +44,13 @@ type Engine struct {
 	downloaded   atomic.Int64  // see Downloaded
 	suspectDown  chan struct{} // signals Watch to check whether Podman is down
 
+	graphRoot atomic.Value // a string, set by Info
+
+	containerLocks locks[Container]
+	volumeLocks    locks[Volume]
+	shares         sync.Map      // the Volume values that noteShare has kept, by name
+	unlocked       chan struct{} // signals Watch that Podman has released a lock
+
 	hookMu sync.Mutex
 
 	journalMu sync.Mutex
@@ -57,12 +64,17 @@ func New(o Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{socket: o.Socket, root: o.Root, log: o.Logger, limits: o.Timeouts, usable: o.Usable, suspectDown: make(chan struct{}, 1)}
+	e.unlocked = make(chan struct{}, 1)
 	e.conn, e.base = connect(o.Socket, &e.listener)
 	return e, nil
 }
 
 // Close closes idle connections. It does not cancel calls or watches in progress.
-func (e *Engine) Close() { e.base.CloseIdleConnections() }
+func (e *Engine) Close() {
+	e.containerLocks.stop()
+	e.volumeLocks.stop()
+	e.base.CloseIdleConnections()
+}
 
 // Version returns Podman's version, such as "4.3.1". Errors match ErrDown.
 func (e *Engine) Version(ctx context.Context) (string, error) {
@@ -95,6 +107,7 @@ type Info struct {
 func (e *Engine) Info(ctx context.Context) (Info, error) {
 	info, err := fetch(ctx, e, request{op: "get Podman info", path: "/info"}, decodeJSON[Info])
 	if err == nil {
+		e.graphRoot.Store(info.Store.GraphRoot)
 		e.platform.Store(&Platform{OS: info.Host.OS, Architecture: info.Host.Arch, Variant: info.Host.Variant})
 	}
 	return info, err
@@ -145,8 +158,10 @@ func fetch[T any](ctx context.Context, e *Engine, r request, decode func(body []
 }
 
 // ensure looks up an object and sends create if it does not exist. It checks an existing object with differs.
-func ensure[T any](ctx context.Context, e *Engine, lookup, create request, decode func([]byte) (T, error), differs func(T) error) (T, error) {
-	found, err := fetch(ctx, e, lookup, decode)
+func ensure[T any](
+	ctx context.Context, e *Engine, lookup func() (T, error), create request, decode func([]byte) (T, error), differs func(T) error,
+) (T, error) {
+	found, err := lookup()
 	if err == nil {
 		return found, differs(found)
 	}
@@ -155,7 +170,7 @@ func ensure[T any](ctx context.Context, e *Engine, lookup, create request, decod
 	}
 	found, err = fetch(ctx, e, create, decode)
 	if errors.Is(err, ErrConflict) { // possibly created concurrently
-		if existing, err := fetch(ctx, e, lookup, decode); err == nil {
+		if existing, err := lookup(); err == nil {
 			return existing, differs(existing)
 		}
 	}

@@ -4,7 +4,11 @@
 # what it can itself.
 exec >/dev/null 2>&1
 umask 022
-read -r state
+state=
+while read -r line || [ -n "$line" ]; do state=$state$line; done
+case $state in *\"[:,][[:space:]]* | *\"[[:space:]]* | *\\/*) # most runtimes write compact JSON, but crun 1.28 does not
+  state=$(printf %s "$state" | sed -E 's/[[:space:]]*([{}:,])[[:space:]]*/\1/g; s|\\/|/|g') ;;
+esac
 runtime=${state%%\"annotations\":*} # a user's annotation may have any name
 
 # field JSON NAME sets value.
@@ -61,6 +65,24 @@ forward() {
   }
 }
 
+# Podman 4.3 has copied the node's /etc/hosts by now. In a container with its own network, the node's line for 127.0.1.1
+# would lead to the container itself.
+hosts() {
+  field "$runtime" id
+  set -- /run/containers/storage/*-containers/"$value"/userdata
+  dir=$1
+  field "$runtime" pid
+  # shellcheck disable=SC3013 # dash and BusyBox have -ef
+  if [ ! -s "$dir/hosts" ] || [ "/proc/$value/ns/net" -ef /proc/self/ns/net ]; then return; fi
+  read -r _ node _ <<END
+$(grep '^127\.0\.1\.1[[:space:]]' /etc/hosts)
+END
+  read -r name <"$dir/hostname"
+  if [ -z "$node" ] || [ "$node" = "$name" ]; then return; fi # Podman gives such a container no line of its own
+  kept=$(grep -v "^127\.0\.1\.1[[:space:]]*$node" "$dir/hosts") && printf '%s\n' "$kept" >"$dir/hosts"
+}
+
 mark
+hosts
 forward
 exit 0

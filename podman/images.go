@@ -538,13 +538,7 @@ func CachedSources(config, name string) ([]Source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("image name %s: %w", name, err)
 	}
-	file := ConfigFile(config, "registries.conf")
-	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
-		file = os.DevNull // the library rejects a missing file
-	}
-	registry, err := sysregistriesv2.FindRegistry(&types.SystemContext{
-		SystemRegistriesConfPath: file, SystemRegistriesConfDirPath: filepath.Join(config, "registries.conf.d"),
-	}, ref.String())
+	registry, err := findRegistry(config, ref.String())
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read registries.conf: %w", err)
@@ -562,6 +556,25 @@ func CachedSources(config, name string) ([]Source, error) {
 		out = append(out, Source{Ref: p.Reference.String(), Insecure: p.Endpoint.Insecure})
 	}
 	return out, nil
+}
+
+// findRegistry returns the entry with the longest prefix of name, from the last file that has it, or nil. It reads the files
+// one by one, because the library knows only one of Podman 6's drop-in directories.
+func findRegistry(config, name string) (best *sysregistriesv2.Registry, _ error) {
+	for _, file := range RegistryFiles(config) {
+		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		only := &types.SystemContext{SystemRegistriesConfPath: file, SystemRegistriesConfDirPath: os.DevNull}
+		entry, err := sysregistriesv2.FindRegistry(only, name)
+		if err != nil {
+			return nil, err
+		}
+		if entry != nil && (best == nil || len(entry.Prefix) >= len(best.Prefix)) {
+			best = entry
+		}
+	}
+	return best, nil
 }
 
 // ownLogins returns the credentials that the root user saved with "podman login" on the file system at root. For each

@@ -62,7 +62,8 @@ func (e *Engine) EnsureNetwork(ctx context.Context, n Network) (Network, error) 
 		wire.Options[types.IsolateOption] = "false"
 	}
 	create := request{op: "create network " + n.Name, method: http.MethodPost, path: "/networks/create", body: &wire}
-	return ensure(ctx, e, inspectNetwork(n.Name), create, decodeNetwork, n.differs)
+	lookup := func() (Network, error) { return e.network(ctx, n.Name) }
+	return ensure(ctx, e, lookup, create, decodeNetwork, n.differs)
 }
 
 // Networks returns all networks, including Podman's default network, sorted by name.
@@ -103,8 +104,18 @@ func (e *Engine) RemoveNetwork(ctx context.Context, name string) error {
 	return unless(err, ErrNotFound)
 }
 
-func inspectNetwork(name string) request {
-	return request{op: "inspect network " + name, path: "/networks/%s/json", values: []string{name}, missing: ErrNetworkNotFound}
+// network finds a network in the list. To inspect one, Podman 5 locks every container, and one of them may hang.
+func (e *Engine) network(ctx context.Context, name string) (Network, error) {
+	all, err := e.Networks(ctx)
+	if err != nil {
+		return Network{}, err
+	}
+	for _, n := range all {
+		if n.Name == name {
+			return n, nil
+		}
+	}
+	return Network{}, refused(ErrNetworkNotFound, http.StatusNotFound, name)
 }
 
 // wire converts n to Podman's type. It translates Docker's option names, because Podman 4.3 accepts none of them and

@@ -50,7 +50,7 @@ func TestNetworksAreNotIsolated(t *testing.T) {
 		socket := serve(t, podmanHeader("6.0.0", func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			if r.Method == http.MethodGet {
-				http.NotFound(w, r)
+				fmt.Fprint(w, "[]")
 			} else if fmt.Fprintf(w, "%s", body); !strings.Contains(string(body), want) {
 				t.Errorf("got %s, want %s", body, want)
 			}
@@ -58,7 +58,7 @@ func TestNetworksAreNotIsolated(t *testing.T) {
 		_, err := engine(t, socket, podman.Timeouts{}).EnsureNetwork(t.Context(), n)
 		ok(t, err)
 	}
-	older := serve(t, podmanHeader("6.0.0", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"name":"older","driver":"bridge"}`) }))
+	older := serve(t, podmanHeader("6.0.0", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `[{"name":"older","driver":"bridge"}]`) }))
 	_, err := engine(t, older, podman.Timeouts{}).EnsureNetwork(t.Context(), podman.Network{Name: "older"})
 	ok(t, err)
 }

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
 	"piccolo.io/piccolo/topology/lean"
 )
@@ -37,12 +39,18 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	if v.KeepOwner && len(options) == 0 {
 		options = keepOwner()
 	}
-	lookup := request{op: "inspect volume " + v.Name, path: "/volumes/%s/json", values: []string{v.Name}, missing: ErrVolumeNotFound}
+	inspect := request{op: "inspect volume " + v.Name, path: "/volumes/%s/json", values: []string{v.Name}, missing: ErrVolumeNotFound}
 	create := request{
 		op: "create volume " + v.Name, method: http.MethodPost, path: "/volumes/create",
 		body: map[string]any{"Name": v.Name, "Driver": v.Driver, "Options": options, "Labels": v.Labels},
 	}
-	return ensure(ctx, e, lookup, create, decodeVolume, v.differs)
+	if err := e.volumeLocks.await(ctx, inspect.op, v.Name, e.limits.Act); err != nil {
+		return Volume{}, err
+	}
+	lookup := func() (Volume, error) { return fetch(ctx, e, inspect, decodeVolume) }
+	found, err := ensure(ctx, e, lookup, create, decodeVolume, v.differs)
+	e.noteShare(found)
+	return found, err
 }
 
 // RemoveVolume deletes a volume and its files. It does nothing if the volume does not exist, and fails if a container,
@@ -52,7 +60,11 @@ func (e *Engine) RemoveVolume(ctx context.Context, name string) error {
 		op: "remove volume " + name, method: http.MethodDelete, path: "/volumes/%s", values: []string{name},
 		limit: e.limits.Act, missing: ErrVolumeNotFound,
 	}
-	return unless(e.call(ctx, r, func(http.Header, []byte) error { return nil }), ErrNotFound)
+	err := unless(e.ask(ctx, r), ErrNotFound)
+	if err == nil {
+		e.shares.Delete(name)
+	}
+	return err
 }
 
 // differs returns an error if found has a different driver or options than v.
@@ -94,9 +106,11 @@ func kept(options map[string]string) map[string]string {
 	return out
 }
 
-// Volumes returns all volumes, sorted by name.
-func (e *Engine) Volumes(ctx context.Context) ([]Volume, error) {
-	return fetch(ctx, e, request{op: "list volumes", path: "/volumes/json"}, func(body []byte) ([]Volume, error) {
+// listVolumes makes one attempt for Volumes.
+func (e *Engine) listVolumes(ctx context.Context, limit time.Duration) ([]Volume, error) {
+	locked, others := e.volumeLocks.exclude("name")
+	r := request{op: "list volumes", path: "/volumes/json", query: others, limit: limit}
+	return fetch(ctx, e, r, func(body []byte) ([]Volume, error) {
 		rows, err := decodeJSON[[]json.RawMessage](body)
 		if err != nil {
 			return nil, err
@@ -106,7 +120,9 @@ func (e *Engine) Volumes(ctx context.Context) ([]Volume, error) {
 			if all[i], err = decodeVolume(row); err != nil {
 				return nil, err
 			}
+			e.noteShare(all[i])
 		}
+		all = slices.AppendSeq(all, maps.Values(locked))
 		lean.SortFunc(all, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })
 		return all, nil
 	})

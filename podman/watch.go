@@ -158,6 +158,8 @@ func (w *watcher) snapshot(err error) Snapshot {
 // delaying the others; the ping detects whether Podman is hung.
 func (w *watcher) inspectChanged(ctx context.Context, events map[string]time.Time) error {
 	maps.DeleteFunc(events, func(id string, last time.Time) bool { return w.known[id].at.After(last) })
+	// A list follows when a locked container is released.
+	maps.DeleteFunc(events, func(id string, _ time.Time) bool { return w.engine.containerLocks.released(id) != nil })
 	var rows []row
 	for id := range events {
 		rows = append(rows, row{ID: id}) // without a state, so that inspect does not rely on the row
@@ -192,11 +194,15 @@ func (w *watcher) relist(ctx context.Context) error {
 	if w.up {
 		limit = w.engine.limits.Call
 	}
-	rows, err := w.engine.rows(ctx, nil, limit)
+	locked, others := w.engine.containerLocks.exclude("id")
+	rows, err := w.engine.rows(ctx, others, limit)
 	if err != nil {
 		return err
 	}
 	listed := make(map[string]bool, len(rows))
+	for id := range locked {
+		listed[id] = true
+	}
 	var changed []row
 	for _, r := range rows {
 		listed[r.ID] = true
@@ -398,6 +404,8 @@ func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 			settled.Reset(limits.Settle)
 		case <-settled.C:
 			changes, full = m.changes, true
+		case <-w.engine.unlocked:
+			full = true
 		case <-listen.C:
 			if !listening(w.engine.socket) {
 				wake(w.engine.suspectDown)
@@ -437,6 +445,8 @@ func (w *watcher) refresh(ctx context.Context, pending map[string]time.Time, ful
 			w.held = time.Now()
 		case time.Since(w.held) > w.engine.limits.Act:
 			return false, err
+		default:
+			w.findLocked(ctx)
 		}
 		again = !w.held.IsZero()
 	}

@@ -267,5 +267,5 @@ var (
 	dataDisk = diskLimits{256 * MiB, 1024 * MiB, Band{Enter: 128 * MiB, Leave: 192 * MiB},
 		"free up space: 'journalctl --vacuum-size=50M', 'apt-get clean', 'podman image prune --all'"}
 	podmanDisk = diskLimits{512 * MiB, 2048 * MiB, Band{Enter: 256 * MiB, Leave: 384 * MiB},
-		"free up space: 'podman image prune --all' removes unused images"}
+		"free up space: 'podman image prune --all' removes unused images, and 'piccolo volume ls' shows large volumes"}
 )

@@ -66,6 +66,9 @@ func electorateOf(nodes []Node) (e electorate) {
 
 func (e electorate) spare() int { return e.reachable - (e.voters/2 + 1) }
 
+// HasQuorum reports whether a majority of the voters among nodes is not lost.
+func HasQuorum(nodes []Node) bool { return electorateOf(nodes).spare() >= 0 }
+
 // Survival describes how many more master failures the cluster can tolerate, and what the user can do about it. A
 // non-empty repair, which describes what self-repair is doing, replaces the advice while there is quorum.
 func Survival(nodes []Node, repair string) string {

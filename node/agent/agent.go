@@ -105,6 +105,8 @@ type Agent struct {
 	watched, examined first
 	// streaming is a semaphore that limits the number of open streams.
 	streaming chan struct{}
+	// handlers serve the masters' requests. They are canceled with their session, but the next one does not wait for them.
+	handlers sync.WaitGroup
 	// exitRecords is owned by watchExitRecords.
 	exitRecords exitRecords
 
@@ -192,7 +194,8 @@ func New(o Options) (*Agent, error) {
 		Cluster: o.Identity.ClusterID, Silent: silent, Podman: o.Podman, Files: o.Files, Paths: a.paths, Guard: o.Guard, Drain: o.Node.Drain, Settle: o.Settle, Clock: o.Clock, Now: o.Now, Logger: o.Logger,
 		Unfinished: a.loadExitRecords(unfinishedName), Completed: a.loadExitRecords(completedName),
 		Starting: o.Starting, EnsureParent: o.EnsureParent, Exited: o.Exited, Unverified: o.Unverified, Anonymous: a.loadAnonymous(), KeepAnonymous: a.saveAnonymous,
-		HookDir: o.HookDir, BootID: o.BootID, HookFailed: func(i workload.Instance, why workload.Text) {
+		MetElsewhere: o.MetElsewhere,
+		HookDir:      o.HookDir, BootID: o.BootID, HookFailed: func(i workload.Instance, why workload.Text) {
 			a.AppEvent("HookFailed", i.App, i.App+"/"+i.Service, workload.SeverityWarning, why)
 		},
 		OnChange: func() {

@@ -46,6 +46,7 @@ var errUnresponsive = errors.New("master is not responding")
 func (a *Agent) stayConnected(ctx context.Context) error {
 	pause := backoff.NewExponentialBackOff()
 	pause.InitialInterval, pause.MaxInterval, pause.RandomizationFactor = retryMin, retryMax, 0.3
+	defer a.awaitHandlers()
 	var rejected answer
 	for turn := 0; ; turn++ {
 		masters := a.masters()
@@ -206,8 +207,21 @@ func (a *Agent) session(ctx context.Context, master string) error {
 	if cause := context.Cause(ctx); errors.Is(cause, errUnresponsive) {
 		err = cause
 	}
-	s.asked.Wait()
 	return fmt.Errorf("session with master %s: %w", master, err)
+}
+
+// awaitHandlers gives the canceled handlers time to clean up when the agent stops. One may be blocked in the kernel.
+func (a *Agent) awaitHandlers() {
+	done := make(chan struct{})
+	go func() {
+		a.handlers.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(callTimeout):
+		a.opts.Logger.Warn("stopping although a master's request is still running")
+	}
 }
 
 // address returns the address to advertise, given the connection's local address.
@@ -235,7 +249,6 @@ type session struct {
 	refused  chan error    // capacity 1
 	answers  chan workload.Answer
 	last     atomic.Uint64 // sequence number of the last heartbeat
-	asked    sync.WaitGroup
 	// timed is marked after the first heartbeat reply, reported after the first report, and planned once the latest
 	// plan is applied or rejected.
 	timed, reported, planned first

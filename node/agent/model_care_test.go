@@ -22,6 +22,8 @@ const (
 	modelRetries  = 3
 	// modelNeglect is how long a container may be ill before it is restarted.
 	modelNeglect = (modelRetries + 1) * modelInterval
+	// modelSlowStart is the longest additional time for a run that has never passed its check.
+	modelSlowStart = 32 * time.Hour
 )
 
 // withCheck gives service a health check, and those that need it wait for it.
@@ -63,7 +65,11 @@ func (e *modelEngine) neglected(since time.Time) (wrong []string) {
 		if from.Before(since) {
 			from = since
 		}
-		if ill && e.checked[c.Name] && c.State == podman.StateRunning && time.Since(from) > modelNeglect {
+		limit := modelNeglect
+		if !e.passed[c.Name] {
+			limit += modelSlowStart
+		}
+		if ill && e.checked[c.Name] && c.State == podman.StateRunning && time.Since(from) > limit {
 			wrong = append(wrong, fmt.Sprintf("%s runs, and has been ill for %s", c.Name, time.Since(from)))
 		}
 	}
@@ -85,10 +91,17 @@ func (c modelClient) Healthcheck(ctx context.Context, container podman.Container
 		return podman.HealthResult{}, podman.ErrNotRunning
 	}
 	_, ill := c.ill[box.Name]
+	if !ill {
+		c.passed[box.Name] = true
+	}
 	return podman.HealthResult{Passed: !ill, Output: "no answer"}, nil
 }
 
-func (c modelClient) WasHealthy(podman.Container) bool { return false }
+func (c modelClient) WasHealthy(container podman.Container) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.passed[container.Name]
+}
 
 func (c modelClient) CheckReady(ctx context.Context, container podman.Container, test []string, timeout time.Duration) (podman.HealthResult, error) {
 	return c.Healthcheck(ctx, container, test, timeout)

@@ -43,12 +43,17 @@ type modelEngine struct {
 	// checked has those that have one.
 	ill     map[string]time.Time
 	checked map[string]bool
+	// passed has the containers whose current run has passed a check.
+	passed map[string]bool
 	// judge is asked, before it is done, whether there is a cause for something.
 	judge func(op, name string)
 }
 
 func newModelEngine() *modelEngine {
-	return &modelEngine{boxes: map[string]*podman.Container{}, changed: make(chan struct{}), mounts: map[string][]podman.Mount{}, ill: map[string]time.Time{}, checked: map[string]bool{}}
+	return &modelEngine{
+		boxes: map[string]*podman.Container{}, changed: make(chan struct{}), mounts: map[string][]podman.Mount{},
+		ill: map[string]time.Time{}, checked: map[string]bool{}, passed: map[string]bool{},
+	}
 }
 
 // news tells that something has changed. The caller holds mu.
@@ -222,6 +227,7 @@ func (c modelClient) Start(ctx context.Context, id string) error {
 	case box.State != podman.StateRunning:
 		box.State, box.StartedAt, box.ExitCode, box.PID = podman.StateRunning, time.Now(), 0, 1000+c.serial
 		delete(c.ill, box.Name)
+		delete(c.passed, box.Name)
 		c.news()
 	}
 	return nil

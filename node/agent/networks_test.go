@@ -36,7 +36,8 @@ func TestNetworkMadeByHand(t *testing.T) {
 			return ""
 		})
 	}
-	if n := b.podman.Calls(podmantest.OpNetworks); n > 5 {
+	const ownLists = 2 // by the calls of EnsureNetwork above
+	if n := b.podman.Calls(podmantest.OpNetworks) - ownLists; n > 5 {
 		t.Errorf("Podman was asked %d times for its networks", n)
 	}
 }

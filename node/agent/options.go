@@ -47,6 +47,8 @@ type Options struct {
 	NetworkDirs []string
 	// Guard stops exclusive containers if the daemon fails to. Default: none.
 	Guard runner.Guard
+	// MetElsewhere reports whether an instance on another node satisfies a dependency of app. It must not block. Optional.
+	MetElsewhere func(app string, d workload.Dependency) bool
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)
 	// EnsureParent is called with the parent interface of each macvlan or ipvlan network before it is used. Optional.

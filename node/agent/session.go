@@ -38,13 +38,13 @@ func (s *session) onNotice(ctx context.Context, n workload.Notice) {
 	case n.Ping != 0:
 		s.answer(workload.Answer{Pong: n.Ping})
 	case n.StatsQuery != 0:
-		s.asked.Go(func() { // bounded by callTimeout and by the master's limit on queries
+		s.a.handlers.Go(func() { // bounded by callTimeout and by the master's limit on queries
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			s.answer(workload.Answer{Stats: s.a.stats(ctx, n.StatsQuery)})
 		})
 	case n.Open != nil:
-		s.asked.Go(func() { s.openStream(ctx, *n.Open) })
+		s.a.handlers.Go(func() { s.openStream(ctx, *n.Open) })
 	case n.PlanRevision != 0:
 		s.a.fetchNewerPlan(n.PlanRevision)
 	}

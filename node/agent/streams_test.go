@@ -194,3 +194,31 @@ func TestStreamOfASession(t *testing.T) {
 		t.Error("it goes on without its session")
 	}
 }
+
+// blockedExec ignores cancellation, as a system call on a hung share does.
+type blockedExec struct {
+	talker
+	entered, release chan struct{}
+}
+
+func (b blockedExec) Exec(context.Context, string, podman.ExecOptions) (int, error) {
+	close(b.entered)
+	<-b.release
+	return 0, nil
+}
+
+func TestReconnectingDoesNotWaitForAHandler(t *testing.T) {
+	handler := blockedExec{entered: make(chan struct{}), release: make(chan struct{})}
+	defer close(handler.release)
+	b := newBoard(t, func(o *Options) { o.Streams = handler })
+	b.online()
+	b.master.tell(workload.Notice{Open: &workload.Open{ID: 1, Request: exec("web", "ls")}})
+	<-handler.entered
+
+	sessions := 0
+	b.master.edit(func(m *fakeMaster) {
+		sessions = len(m.hellos)
+		m.cut(errUnresponsive)
+	})
+	b.waitMaster("a new session", func(m *fakeMaster) bool { return len(m.hellos) > sessions })
+}

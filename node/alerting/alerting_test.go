@@ -318,3 +318,13 @@ func TestInvalidStoredRuleFailsAlone(t *testing.T) {
 		t.Errorf("got %+v, %v", due, err)
 	}
 }
+
+func TestOnlyANewRevisionMutesAnOutage(t *testing.T) {
+	for revision, want := range map[int]string{1: "", 2: "app is being updated"} {
+		app := workload.AppStatus{State: workload.AppDeploying, Running: 1, Revision: revision, Since: at(0)}
+		s := Situation{Now: at(1), Apps: map[string]workload.AppStatus{"shop": app}}
+		if got, _ := s.Silenced(workload.Alert{Kind: workload.AlertAppDown, App: "shop"}); got != want {
+			t.Errorf("revision %d: muted as %q, want %q", revision, got, want)
+		}
+	}
+}

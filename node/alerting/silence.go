@@ -71,10 +71,19 @@ func (s Situation) Silenced(a workload.Alert) (why string, until time.Time) {
 	if s.Nodes[a.Node].Status == topology.StatusMaintenance {
 		return "node is in maintenance", time.Time{}
 	}
-	if app, ok := s.Apps[a.App]; ok && !app.Settled() && !s.Nodes[a.Node].Lost() && s.Now.Before(app.Since.Add(rolloutSilence)) {
+	if app, ok := s.Apps[a.App]; ok && updateExplains(app, a) && !s.Nodes[a.Node].Lost() && s.Now.Before(app.Since.Add(rolloutSilence)) {
 		return "app is being updated", app.Since.Add(rolloutSilence)
 	}
 	return "", time.Time{}
+}
+
+// updateExplains reports whether an update of the app may be the cause of an alert. An app is also Deploying while an
+// instance of its running revision waits, as for the data of a removed node. That is no excuse for an outage.
+func updateExplains(app workload.AppStatus, a workload.Alert) bool {
+	if a.Kind == workload.AlertAppDown && app.Running == app.Revision {
+		return false
+	}
+	return !app.Settled()
 }
 
 // Eclipsed reports whether a belongs to a lost node and is not about the loss itself. The state of such an alert is

@@ -42,7 +42,8 @@ func TestAdminTokens(t *testing.T) {
 			t.Errorf("%s: %+v, %v, %v", name, got, err, parseErr)
 			continue
 		}
-		if p, err := f.Master.Authenticate(t.Context(), got.Token); err != nil || p != auth.Admin(got.User) || got.ExpiresAt.IsZero() != (try.request.TTL == 0) {
+		want := auth.Principal{Kind: auth.KindAdmin, ID: got.User, TokenID: got.ID}
+		if p, err := f.Master.Authenticate(t.Context(), got.Token); err != nil || p != want || got.ExpiresAt.IsZero() != (try.request.TTL == 0) {
 			t.Errorf("%s: it is of %v: %v", name, p, err)
 		}
 		if list, err := api.ListAdminTokens.Run(t.Context(), s.Router, admin, op.None{}); err != nil || !slices.ContainsFunc(list, func(a api.AdminToken) bool { return cmp.Equal(a, got.AdminToken) }) {

@@ -274,7 +274,7 @@ func remedyOf(r topology.Reason) string {
 	case topology.ReasonMemoryPressure:
 		return "stop unneeded processes on NODE; run `piccolo check` there to see the limit"
 	case topology.ReasonDiskPressure:
-		return "free up space on NODE, for example with `podman image prune --all`"
+		return "free up space on NODE: look for large volumes with `piccolo volume ls`, or run `podman image prune --all` there"
 	case topology.ReasonCPUPressure:
 		return "find the cause with `top` on NODE; move work to other nodes"
 	case topology.ReasonPodmanDown:

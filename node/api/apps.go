@@ -234,7 +234,7 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 	}
 	app.Parent, app.Revision = r.parent, r.IfRevision
 	app, notes := s.AppRecords.Adapt(app)
-	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app))
+	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app), s.Hooks.WarningsFor(p, app))
 	app.Original = r.App.Original
 	var changed bool
 	if len(r.Services)+len(r.Recreate) > 0 {
@@ -326,6 +326,7 @@ func (s *Service) tryDeploy(ctx context.Context, p auth.Principal, app workload.
 	if err != nil {
 		return Deployment{}, Classify(err)
 	}
+	notes = append(notes, s.Hooks.WarningsFor(p, app)...)
 	diff := s.changesOf(p, app)
 	return Deployment{
 		App: app.Name, DryRun: true, Changes: r.Changes, Missing: missing, Moves: tried.Moves, Pending: tried.Pending, Diff: diff,

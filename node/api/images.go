@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/netip"
 	"slices"
+	"time"
 
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
@@ -92,6 +93,8 @@ type ImageStatus struct {
 	ID string `json:"id"`
 	// HeldBy lists the masters that have the complete image, if requested.
 	HeldBy []string `json:"held_by,omitempty"`
+	// Missing is set in the list of all images if no reachable master has a pushed image, as after a restore.
+	Missing bool `json:"missing,omitempty"`
 	// Unfit lists the nodes whose architecture the image does not support.
 	Unfit []string `json:"unfit,omitempty"`
 	// Changed is false if the tag already referred to this content.
@@ -123,6 +126,26 @@ func (s *Service) listImages(_ context.Context, p auth.Principal, q ImagesQuery)
 		}
 	}
 	return out, nil
+}
+
+// locateTimeout limits how long a list of images waits for the other masters.
+const locateTimeout = 2 * time.Second
+
+// listAndLocateImages is like listImages, and sets Missing in a user's list of all images.
+func (s *Service) listAndLocateImages(ctx context.Context, p auth.Principal, q ImagesQuery) ([]ImageStatus, error) {
+	list, err := s.listImages(ctx, p, q)
+	if q.Ref != "" || p.Kind == auth.KindNode {
+		return list, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
+	defer cancel()
+	for n, i := range list {
+		absentHere := i.Registry == "" && len(s.Blobs.Holders(ctx, i.Image, false)) == 0
+		if absentHere && ctx.Err() == nil {
+			list[n].Missing = len(s.Blobs.Holders(ctx, i.Image, true)) == 0
+		}
+	}
+	return list, err
 }
 
 func (s *Service) imageStatus(i workload.Image) ImageStatus {
@@ -340,7 +363,7 @@ func noImage(id string, err error) error {
 }
 
 func (s *Service) serveImages() {
-	op.Handle(s.Router, ListImages, s.listImages)
+	op.Handle(s.Router, ListImages, s.listAndLocateImages)
 	op.Handle(s.Router, GetImage, s.getImage)
 	op.Handle(s.Router, PutImage, s.putImage)
 	op.HandleAction(s.Router, RemoveImage, s.removeImage)

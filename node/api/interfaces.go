@@ -250,6 +250,8 @@ type Status struct {
 	Alerts     []workload.Alert `json:"alerts"`
 	// Down has a sentence for each service without a ready instance.
 	Down []string `json:"down,omitempty"`
+	// Forecast says in one line what the loss of a node would do. Only a master with a quorum knows it.
+	Forecast string `json:"forecast,omitempty"`
 	// Unprotected lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.
 	Unprotected []string `json:"unprotected,omitempty"`
 	// Unsaved describes the other files of apps that are in no backup: volumes that have only copies, read-only host paths

@@ -54,27 +54,3 @@ func TestKeptVolumes(t *testing.T) {
 		}
 	}
 }
-
-func TestUnprotectedVolumes(t *testing.T) {
-	mounts := []workload.Mount{{Type: workload.MountVolume, Source: "db"}, {Type: workload.MountBind, Source: "/srv/conf", ReadOnly: true}}
-	for _, test := range []struct {
-		volume     workload.Volume
-		protection workload.Protection
-		want       int
-	}{
-		{want: 1},
-		{protection: workload.Protection{Copies: new(0)}, want: 1},
-		{protection: workload.Protection{Copies: new(1)}},
-		{protection: workload.Protection{Backup: workload.BackupPolicy{To: "nas"}}},
-		{volume: workload.Volume{Floating: true}},
-		{volume: workload.Volume{DriverOpts: map[string]string{"type": "nfs"}}},
-	} {
-		s := &Service{Options: Options{AppRecords: keptApp{app: workload.App{
-			Name: "shop", Services: []workload.Service{{Spec: workload.ContainerSpec{Mounts: mounts}}},
-			Volumes: map[string]workload.Volume{"db": test.volume}, Protections: map[string]workload.Protection{"db": test.protection},
-		}}}}
-		if got := s.unprotected([]workload.AppStatus{{Name: "shop"}}); len(got) != test.want || len(got) > 0 && got[0] != "shop/db" {
-			t.Errorf("%+v: got %v", test, got)
-		}
-	}
-}

@@ -55,25 +55,12 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 		apps := visible(p, s.AppStatus.Apps(), seeApp)
 		st.Down = workload.Outages(apps...)
 		st.Advice = append(st.Advice, unreachable(apps)...)
-		st.Unprotected, st.Unsaved = s.unprotected(apps), s.unsaved(apps, instances)
+		st.Unsaved = s.unsaved(apps, instances)
+	}
+	if s.Hooks.Forecast != nil {
+		s.Hooks.Forecast(p, &st)
 	}
 	return st, nil
-}
-
-// unprotected returns the volumes, as APP/VOLUME, that would be lost with a node. Floating volumes are expendable.
-func (s *Service) unprotected(apps []workload.AppStatus) (names []string) {
-	for _, a := range apps {
-		_, app, err := s.AppRecords.App(a.Name)
-		if err != nil {
-			continue
-		}
-		for _, d := range app.Data() {
-			if !d.Remote && !app.Volumes[d.Source()].Floating && !d.Protection.Mirrored() && d.Protection.Backup.To == "" {
-				names = append(names, a.Name+"/"+d.Name)
-			}
-		}
-	}
-	return names
 }
 
 // GetVersion returns the version of the responding node.

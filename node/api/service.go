@@ -70,6 +70,18 @@ type Hooks struct {
 	Children     Children
 	// OldCopies returns Status.OldCopies for all apps.
 	OldCopies func() []string
+	// Forecast sets Status.Forecast and Status.Unprotected.
+	Forecast func(auth.Principal, *Status)
+	// DeployWarnings describes what the deploy of an app would make less safe.
+	DeployWarnings func(auth.Principal, workload.App) []string
+}
+
+// WarningsFor calls DeployWarnings, if it is set. Call it before deploying app.
+func (h *Hooks) WarningsFor(p auth.Principal, app workload.App) []string {
+	if h.DeployWarnings == nil {
+		return nil
+	}
+	return h.DeployWarnings(p, app)
 }
 
 // Service implements the API operations. It is safe for concurrent use.

@@ -31,7 +31,7 @@ var CreateToken = op.Op[TokenRequest, TokenCreated]{
 	Created: func(x TokenCreated) string { return x.ID },
 }
 
-func (s *Service) createToken(ctx context.Context, _ auth.Principal, r TokenRequest) (TokenCreated, error) {
+func (s *Service) createToken(ctx context.Context, p auth.Principal, r TokenRequest) (TokenCreated, error) {
 	r.Role = cmp.Or(r.Role, topology.RoleSub)
 	ttl := cmp.Or(time.Duration(r.TTL), DefaultTokenTTL)
 	switch {
@@ -54,6 +54,7 @@ func (s *Service) createToken(ctx context.Context, _ auth.Principal, r TokenRequ
 	if err != nil {
 		return TokenCreated{}, err
 	}
+	kept.CreatedBy = p.Creator(Origin(ctx))
 	if err := s.Tokens.CreateToken(ctx, kept); err != nil {
 		return TokenCreated{}, err
 	}
@@ -114,8 +115,12 @@ type AdminToken struct {
 	User      string    `json:"user"`
 	CreatedAt time.Time `json:"created_at"`
 	// ExpiresAt is zero for a token that does not expire.
-	ExpiresAt   time.Time `json:"expires_at,omitzero"`
-	Description string    `json:"description,omitempty"`
+	ExpiresAt   time.Time    `json:"expires_at,omitzero"`
+	Description string       `json:"description,omitempty"`
+	CreatedBy   auth.Creator `json:"created_by,omitzero"`
+	LastUsed    time.Time    `json:"last_used,omitzero"`
+	// LastUsedFrom is the caller's address at LastUsed.
+	LastUsedFrom string `json:"last_used_from,omitempty"`
 }
 
 // AdminTokenCreated is the only response that contains an admin token's secret.
@@ -125,7 +130,16 @@ type AdminTokenCreated struct {
 }
 
 func showAdmin(r auth.APIRecord) AdminToken {
-	return AdminToken{ID: r.ID, User: r.User, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt, Description: r.Description}
+	return AdminToken{
+		ID:           r.ID,
+		User:         r.User,
+		CreatedAt:    r.CreatedAt,
+		ExpiresAt:    r.ExpiresAt,
+		Description:  r.Description,
+		CreatedBy:    r.CreatedBy,
+		LastUsed:     r.LastUse.At,
+		LastUsedFrom: r.LastUse.From,
+	}
 }
 
 // CreateAdminToken creates an admin token. Only root on a master may call it, so that a stolen token cannot create
@@ -137,7 +151,7 @@ var CreateAdminToken = op.Op[AdminTokenRequest, AdminTokenCreated]{
 	Created: func(x AdminTokenCreated) string { return x.ID },
 }
 
-func (s *Service) createAdminToken(ctx context.Context, _ auth.Principal, r AdminTokenRequest) (AdminTokenCreated, error) {
+func (s *Service) createAdminToken(ctx context.Context, p auth.Principal, r AdminTokenRequest) (AdminTokenCreated, error) {
 	r.User = cmp.Or(r.User, "admin")
 	ttl := time.Duration(r.TTL)
 	if err := topology.ValidateName(r.User); err != nil {
@@ -153,6 +167,7 @@ func (s *Service) createAdminToken(ctx context.Context, _ auth.Principal, r Admi
 	if err != nil {
 		return AdminTokenCreated{}, err
 	}
+	kept.CreatedBy = p.Creator(Origin(ctx))
 	if err := s.Tokens.CreateAdminToken(ctx, kept); err != nil {
 		return AdminTokenCreated{}, err
 	}

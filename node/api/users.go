@@ -11,10 +11,13 @@ import (
 
 // User is a user account without its password.
 type User struct {
-	Name        string      `json:"name"`
-	Rights      auth.Rights `json:"rights"`
-	HasPassword bool        `json:"has_password"`
-	CreatedAt   time.Time   `json:"created_at"`
+	Name        string       `json:"name"`
+	Rights      auth.Rights  `json:"rights"`
+	HasPassword bool         `json:"has_password"`
+	CreatedAt   time.Time    `json:"created_at"`
+	CreatedBy   auth.Creator `json:"created_by,omitzero"`
+	// PasswordSetBy is zero if the user has no password.
+	PasswordSetBy auth.Creator `json:"password_set_by,omitzero"`
 }
 
 // UserRequest is a request to create a user.
@@ -45,11 +48,14 @@ type Key struct {
 	Name   string      `json:"name"`
 	Rights auth.Rights `json:"rights"`
 	// OfUser is set if the key has the rights of the named user and is removed with that user.
-	OfUser      bool      `json:"of_user"`
-	CreatedAt   time.Time `json:"created_at"`
-	ExpiresAt   time.Time `json:"expires_at,omitzero"`
-	LastUsed    time.Time `json:"last_used,omitzero"`
-	Description string    `json:"description,omitempty"`
+	OfUser      bool         `json:"of_user"`
+	CreatedAt   time.Time    `json:"created_at"`
+	ExpiresAt   time.Time    `json:"expires_at,omitzero"`
+	LastUsed    time.Time    `json:"last_used,omitzero"`
+	Description string       `json:"description,omitempty"`
+	CreatedBy   auth.Creator `json:"created_by,omitzero"`
+	// LastUsedFrom is the caller's address at LastUsed.
+	LastUsedFrom string `json:"last_used_from,omitempty"`
 	// Token is set only in the response to a KeyRequest.
 	Token string `json:"token,omitempty"`
 }

@@ -81,6 +81,9 @@ func seeAlert(p auth.Principal, a *workload.Alert) bool {
 	if a.App != "" {
 		seeMarked(p, &a.Message, &a.MessageMarks)
 	}
+	if a.HintMarks != "" {
+		seeMarked(p, &a.Hint, &a.HintMarks)
+	}
 	return p.Sees(a.App) || a.App == "" && a.Node != ""
 }
 

@@ -35,6 +35,8 @@ type Principal struct {
 	Role topology.Role `json:"role,omitempty"`
 	// Rights is set for KindUser, and for a KindParent user who is not an administrator of the parent.
 	Rights *Rights `json:"rights,omitempty"`
+	// TokenID is the ID of the admin token or key that the caller presented, if any.
+	TokenID string `json:"-"`
 }
 
 // Anonymous returns the principal of a caller without credentials.

@@ -47,7 +47,10 @@ type JoinRecord struct {
 	Once   bool   `json:"once,omitempty"`
 	UsedBy string `json:"used_by,omitempty"`
 	// ExpectedOnly limits the token to expected boards, each of which can join once.
-	ExpectedOnly bool `json:"expected_only,omitempty"`
+	ExpectedOnly bool    `json:"expected_only,omitempty"`
+	CreatedBy    Creator `json:"created_by,omitzero"`
+	// LastUsed is when a node last joined with the token.
+	LastUsed time.Time `json:"last_used,omitzero"`
 }
 
 // Limited reports whether the token restricts which boards can join.
@@ -168,6 +171,9 @@ type APIRecord struct {
 	// ExpiresAt is zero for a token that does not expire.
 	ExpiresAt   time.Time `json:"expires_at,omitzero"`
 	Description string    `json:"description,omitempty"`
+	CreatedBy   Creator   `json:"created_by,omitzero"`
+	// LastUse is stored rarely, so a master may have a later use in memory.
+	LastUse Use `json:"last_use,omitzero"`
 }
 
 // APIOptions configures a new API token.

@@ -59,6 +59,9 @@ type UserRecord struct {
 	// Password is the result of HashPassword, or empty if the user has no password.
 	Password  string    `json:"password,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
+	CreatedBy Creator   `json:"created_by,omitzero"`
+	// PasswordSetBy is zero if the user has no password.
+	PasswordSetBy Creator `json:"password_set_by,omitzero"`
 }
 
 // KeyRecord is the stored form of a key, which is an API token with a role. Keys are stored separately from admin
@@ -67,7 +70,7 @@ type KeyRecord struct {
 	Token APIRecord `json:"token"`
 	// Rights is nil for a user's key, which has the rights of the user named in Token and is removed with that user.
 	Rights *Rights `json:"rights,omitempty"`
-	// LastUsed is updated at most once a day.
+	// LastUsed is the time of Token.LastUse. Masters before format 5 read and write only this field.
 	LastUsed time.Time `json:"last_used,omitzero"`
 }
 

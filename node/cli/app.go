@@ -27,57 +27,57 @@ func (a *app) appCommands() []command {
 		flags:    []ucli.Flag{staleFlag()},
 		run:      a.listApps,
 	}, {
-		path: "app show", args: "APP", usage: "show the status of an app and its instances",
+		path: "app show", args: "APP", synopsis: "[APP]", project: true,
+		usage:    "show the status of an app and its instances",
 		examples: []string{"piccolo app show shop", "piccolo app show shop -o yaml"},
 		flags:    []ucli.Flag{staleFlag()},
-		run:      a.showApp,
+		run:      a.withProjectApp(0, a.showApp),
 	}, {
-		path: "app config", args: "APP [REVISION]", usage: "print an app as a Compose file",
+		path: "app config", args: "APP [REVISION]", synopsis: "[APP] [REVISION]", project: true,
+		usage: "print an app as a Compose file",
 		help: "Deploying the output changes nothing. It has the values of environment variables, but only the names of secrets " +
 			"and configs. REVISION defaults to the running one.",
 		examples: []string{"piccolo app config shop > shop.yaml", "piccolo app config shop 3"},
-		run: showPage(a, appConfig, func(w io.Writer, c api.AppConfig) {
+		run: a.withProjectApp(1, showPage(a, appConfig, func(w io.Writer, c api.AppConfig) {
 			if c.Source != "" {
 				a.notef("Note: the app follows %s; deploying this file ends that.", sanitize(c.Source))
 			}
 			fmt.Fprint(w, sanitizeLines(c.Compose))
-		}),
+		})),
 	}, {
-		path: "app diff", args: "APP [FROM] [TO]", usage: "show the values that differ between two revisions",
+		path: "app diff", args: "APP [FROM] [TO]", synopsis: "[APP] [FROM] [TO]", project: true,
+		usage:    "show the values that differ between two revisions",
 		help:     "TO defaults to the current revision, and FROM to the last revision before it that did not fail.",
 		examples: []string{"piccolo app diff shop", "piccolo app diff shop 3 5"},
-		run:      showPage(a, appDiff, a.diffPage),
+		run:      a.withProjectApp(2, showPage(a, appDiff, a.diffPage)),
 	}, {
-		path: "app history", args: "APP", usage: "list the revisions of an app and what each changed, newest first",
+		path: "app history", args: "APP", synopsis: "[APP]", project: true,
+		usage:    "list the revisions of an app and what each changed, newest first",
 		examples: []string{"piccolo app history shop", "piccolo app history shop -o wide"},
-		run:      showPage(a, revisionsOf, a.historyPage),
+		run:      a.withProjectApp(0, showPage(a, revisionsOf, a.historyPage)),
 	}}
 }
 
 // appChangeCommands returns the app commands that also have a top-level shortcut.
 func (a *app) appChangeCommands() []command {
 	return []command{{
-		path: "app scale", args: "APP [SERVICE=NUMBER…]", synopsis: "[APP/]SERVICE=NUMBER…",
+		path: "app scale", args: "APP [SERVICE=NUMBER…]", synopsis: "[APP/]SERVICE=NUMBER…", project: true,
 		usage: "set the number of replicas of a service",
 		help: "Creates a new revision. The next deploy resets the replica counts to those in the Compose file. A stopped app " +
 			"stays stopped. APP is optional if only one app has a service with that name.",
 		examples: []string{"piccolo app scale shop/web=3", "piccolo app scale shop web=3 worker=0"},
 		flags:    []ucli.Flag{detachFlag()},
-		run:      a.appChange(scaleApp, a.unchanged),
+		run:      a.appChange(a.scaleApp, a.unchanged),
 	}, {
-		path: "app rollback", args: "APP [REVISION]", usage: "roll back to an earlier revision",
+		path: "app rollback", args: "APP [REVISION]", synopsis: "[APP] [REVISION]", project: true,
+		usage:    "roll back to an earlier revision",
 		help:     "Deploys a copy of REVISION, by default the previous one, as a new revision. A stopped app stays stopped.",
 		examples: []string{"piccolo app rollback shop", "piccolo app rollback shop 3", "piccolo app rollback shop --with-data"},
 		flags: []ucli.Flag{
 			&ucli.BoolFlag{Name: "with-data", Usage: "also restore the protected volumes as that revision left them"}, yesFlag(), detachFlag(),
 			&ucli.BoolFlag{Name: "dry-run", Usage: "only show the values that would change"},
 		},
-		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			if c.Bool("dry-run") {
-				return showPage(a, rollbackDiff, a.diffPage)(c, conn, arg)
-			}
-			return a.appChange(a.rollBackApp, a.unchanged)(c, conn, arg)
-		},
+		run: a.rollBack,
 	}, {
 		path: "app restart", synopsis: "[APP | [APP/]SERVICE…]", project: true,
 		usage: "recreate the containers of an app, or of some services",
@@ -229,7 +229,10 @@ func (a *app) appChange(change query[api.Deployment], unchanged noChange) server
 	}
 }
 
-func scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+func (a *app) scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {
+	if len(arg) == 0 {
+		arg = []string{a.project.App} // scaleArgs reports what is missing
+	}
 	app, numbers := arg[0], arg[1:]
 	service, _, noApp := strings.Cut(app, "=")
 	if noApp {
@@ -243,12 +246,35 @@ func scaleApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment,
 	}
 	replicas, err := scaleArgs(numbers)
 	if err == nil && noApp {
-		app, err = appWith(c.Context, conn, service)
+		app, _, err = a.findService(c.Context, conn, service)
 	}
 	if err != nil {
 		return api.Deployment{}, err
 	}
-	return conn.Scale(c.Context, app, replicas)
+	byService := map[string]int{}
+	for name, n := range replicas {
+		if own, ok := a.project.Services[name]; ok && app == a.project.App {
+			name = own
+		}
+		byService[name] = n
+	}
+	return conn.Scale(c.Context, app, byService)
+}
+
+// rollBack runs `app rollback`. As for `down`, a script must name the app or select the project, so that an unset variable
+// cannot roll back the app of the working directory.
+func (a *app) rollBack(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	apply := a.appChange(a.rollBackApp, a.unchanged)
+	switch {
+	case c.Bool("dry-run"):
+		return a.withProjectApp(1, showPage(a, rollbackDiff, a.diffPage))(c, conn, arg)
+	case a.project.explicit || a.terminal(a.streams.In):
+		return a.withProjectApp(1, apply)(c, conn, arg)
+	case len(arg) == 0:
+		return api.Invalidf("%s: APP is missing", c.Command.HelpName).
+			WithHint("a script must name the app: %s %s", c.Command.HelpName, a.project.App)
+	}
+	return apply(c, conn, arg)
 }
 
 func (a *app) rollBackApp(c *ucli.Context, conn *client.HTTP, arg []string) (api.Deployment, error) {

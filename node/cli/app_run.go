@@ -18,11 +18,12 @@ func (a *app) appRunCommand() command {
 		usage: "run a command in a new container of a service",
 		help: "The container has the service's image, variables, secrets and volumes, and is removed afterward. The service may " +
 			"be stopped. COMMAND defaults to the service's own.\nExits with the command's exit code. Requires the right to exec. " +
-			"-i is the default for piped input, and -it on a terminal.",
+			"The command gets input only with -i. For `piccolo run`, -i is the default for piped input, and -it on a terminal.",
 		examples: []string{"piccolo app run shop/web -- ./manage.py migrate", "piccolo app run -it --entrypoint sh shop/db", "piccolo run --rm db psql -h db < dump.sql"},
 		flags: append(processFlags(),
 			&ucli.StringFlag{Name: "entrypoint", Usage: "run `PROGRAM` instead of the entrypoint, with COMMAND as its arguments"},
 			&ucli.BoolFlag{Name: "no-deps", Usage: "has no effect: dependencies are never started"},
+			&ucli.BoolFlag{Name: shortRunFlag, Hidden: true},
 			&ucli.BoolFlag{Name: "rm", Usage: "has no effect: the container is always removed"}),
 		local: func(c *ucli.Context) error {
 			r := workload.ExecRequest{Command: c.Args().Tail(), OneOff: true, NoEntrypoint: c.IsSet("entrypoint")}

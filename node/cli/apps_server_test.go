@@ -39,6 +39,7 @@ func (f *fakeServer) instances(app string) []workload.InstanceStatus {
 		for n, node := range []string{"board-1", "board-2"} {
 			i := workload.InstanceStatus{ID: fmt.Sprintf("%s-web-%d-0123abcd", s.Name, n+1), App: s.Name, Service: "web", Slot: fmt.Sprint(n + 1), Revision: s.Running,
 				State: workload.StateRunning, Since: f.past(3 * time.Minute), Node: "n-00000000000" + fmt.Sprint(n+1), NodeName: node}
+			i.Container = i.ID
 			if app == "" || app == i.App {
 				out = append(out, i)
 			}

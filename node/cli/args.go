@@ -98,7 +98,7 @@ func (w *walk) readArg(rest []string) ([]string, error) {
 		}
 		return w.readFlag(rest)
 	case arg == "run" && len(w.names) == 0 && !w.onlyGlobalFlags(rest[1:]): // the daemon has no arguments or flags of its own
-		return append([]string{"app"}, rest...), nil
+		return append([]string{"app", "run", "--" + shortRunFlag}, rest[1:]...), nil
 	case len(w.commands) == 0:
 		w.words = append(w.words, arg)
 		return rest[1:], nil

@@ -40,7 +40,7 @@ func (a *app) commands() []command {
 		a.appCommands(), a.appChangeCommands(), []command{a.appRunCommand()}, a.fileCommands(), a.imageCommands(),
 		a.networkCommands(), a.addressCommands(), a.nodeCommands(), a.nodeLifecycleCommands(),
 		[]command{a.psCommand(), a.topCommand(), a.healthCommand(), a.logsCommand(), a.execCommand(), a.eventsCommand()},
-		a.alertCommands(), placeOf("user"), placeOf("key"), a.auditCommands(), a.tokenCommands(), a.topologyCommands(),
+		placeOf("forecast"), a.alertCommands(), placeOf("user"), placeOf("key"), a.auditCommands(), a.tokenCommands(), a.topologyCommands(),
 		a.clusterCommands(), placeOf("upgrade"), []command{a.recoverCommand()}, a.backupCommands(),
 		[]command{a.loginCommand()}, a.contextCommands(), []command{a.versionCommand(), a.completionCommand()}, a.shortCommands(),
 	)

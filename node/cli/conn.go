@@ -108,6 +108,9 @@ func (a *app) noDaemon(err error) error {
 	if a.remote || !errors.As(err, &known) || !notListening(err) || !errors.Is(setup.Member(a.nodeOptions()), datadir.ErrNotMember) {
 		return err
 	}
+	if err := a.storageAbsent(); err != nil {
+		return err
+	}
 	return &api.Error{Kind: api.KindUnavailable, Message: known.Message + ": this machine is not in a cluster", Err: err,
 		Hint: "run `piccolo init` to create a cluster, `piccolo join` to join one, `piccolo login` to manage one remotely, or `piccolo install` to set up boards over SSH"}
 }

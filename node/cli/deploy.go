@@ -45,7 +45,7 @@ func (a *app) deployCommand() command {
 			&ucli.BoolFlag{Name: "no-deps", Usage: "do not deploy the dependencies of SERVICE"},
 			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
 			orphansFlag(),
-		}, conflictFlags(), fromFlags()),
+		}, fileChoiceFlags(), fromFlags()),
 		run: a.deploy,
 	}
 }
@@ -260,7 +260,7 @@ func (a *app) networkWarnings(st workload.AppStatus) {
 		a.notef("Warning: after the rollback, %s", sanitize(text))
 	}
 	for _, text := range st.Unreachable {
-		a.notef("Warning: %s: their network is limited to one node until piccolo is upgraded on all nodes and the app is redeployed without a custom subnet", sanitize(text))
+		a.notef("Warning: %s", sanitize(text))
 	}
 }
 

@@ -36,14 +36,23 @@ func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) err
 	if !c.IsSet("from") || !c.IsSet("project-name") || len(files) > 0 {
 		return api.Invalidf("deploying from Git needs --from and -p, and takes no file").WithHint("run `piccolo deploy -p APP --from URL`")
 	}
-	choice, err := conflictChoice(c)
+	choices, err := fileChoices(c, conn)
 	if err != nil {
 		return err
 	}
-	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{App: c.String("project-name"), Branch: c.String("branch"), Pull: pull, Conflicts: choice, Source: workload.Source{
-		URL: c.String("from"), Path: c.String("path"), Secret: c.String("secret"),
-		Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"), Exec: c.Bool("exec"),
-	}})
+	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{
+		App:       c.String("project-name"),
+		Branch:    c.String("branch"),
+		Pull:      pull,
+		Conflicts: choices.Conflicts,
+		Overwrite: choices.Paths.Overwrite,
+		Keep:      choices.Paths.Keep,
+		Remove:    choices.Paths.Remove,
+		Source: workload.Source{
+			URL: c.String("from"), Path: c.String("path"), Secret: c.String("secret"),
+			Every: topology.Duration(c.Duration("every")), Trusted: c.Bool("trusted"), Exec: c.Bool("exec"),
+		},
+	})
 	if err != nil {
 		return err
 	}

@@ -51,35 +51,15 @@ func (a *app) past(ctx context.Context, conn *client.HTTP, app string) (compose.
 	return past, err
 }
 
-func conflictFlags() []ucli.Flag {
-	return []ucli.Flag{
-		&ucli.BoolFlag{Name: "overwrite-files", Usage: "deliver the project's version of files that the service has changed too"},
-		&ucli.BoolFlag{Name: "keep-files", Usage: "keep the service's version of files that the project has changed too"},
-	}
-}
-
-// conflictChoice returns the choice that the flags make, or "".
-func conflictChoice(c *ucli.Context) (string, error) {
-	switch overwrite, keep := c.Bool("overwrite-files"), c.Bool("keep-files"); {
-	case overwrite && keep:
-		return "", api.Invalidf("flags --overwrite-files and --keep-files cannot be used together")
-	case overwrite:
-		return deploy.Overwrite, nil
-	case keep:
-		return deploy.Keep, nil
-	}
-	return "", nil
-}
-
 // planFiles decides what a deploy does with the project's writable paths, and then pushes its large directories. It
 // changes no app.
 func (a *app) planFiles(c *ucli.Context, conn *client.HTTP, read *compose.Result) (*deploy.Deliveries, error) {
-	choice, err := conflictChoice(c)
+	choices, err := fileChoices(c, conn)
 	if err = cmp.Or(err, mayImport(c.Context, conn, read.Imports)); err != nil {
 		return nil, err
 	}
 	d := &deploy.Deliveries{
-		Conflicts: choice,
+		Choices: choices,
 		Compare: func(ctx context.Context, r deploy.FilesRequest) (deploy.FilesComparison, error) {
 			return deploy.CompareFiles.Call(ctx, conn, r)
 		},
@@ -105,7 +85,7 @@ func (a *app) sendFiles(ctx context.Context, conn *client.HTTP, app workload.App
 		return err
 	}
 	for _, files := range d.Changes {
-		a.step("delivering " + sanitize(files))
+		a.notef("· delivering %s", sanitize(files))
 	}
 	return d.Send(ctx)
 }

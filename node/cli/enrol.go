@@ -421,6 +421,9 @@ func (a *app) initCommand() command {
 }
 
 func (a *app) initCluster(c *ucli.Context) error {
+	if err := a.storageAbsent(); err != nil {
+		return err
+	}
 	d, err := a.describe(c)
 	if err != nil {
 		return err
@@ -488,6 +491,9 @@ func (a *app) joinCommand() command {
 }
 
 func (a *app) joinCluster(c *ucli.Context) error {
+	if err := a.storageAbsent(); err != nil {
+		return err
+	}
 	if c.Args().Present() {
 		if err := checkMaster(c.Args().First()); err != nil {
 			return err

@@ -29,7 +29,8 @@ func (a *app) execCommand() command {
 		usage: "run a command in a container on any node",
 		help: "Exits with the command's exit code. APP is required only if several apps have a service with that name. SLOT " +
 			"defaults to the lowest running slot; for a global service, it is the node name.\nThe audit log records the user, " +
-			"program and container, but never the arguments.\nIn a project, -i is the default for piped input, and -it on a terminal.",
+			"program and container, but never the arguments.\nThe command gets input only with -i. After `piccolo -p NAME` or " +
+			"`piccolo -f FILE`, -i is the default for piped input, and -it on a terminal.",
 		examples: []string{"piccolo exec -it shop/web -- sh", "piccolo exec shop/db/1 -- pg_dump shop > shop.sql",
 			"piccolo exec -i shop/db -- psql shop < shop.sql", "piccolo exec --node board-2 mosquitto -- cat /etc/hosts"},
 		flags: append(processFlags(), &ucli.StringFlag{Name: "node", Usage: "`NODE` that runs the container"}),
@@ -70,27 +71,10 @@ func (a *app) exec(c *ucli.Context, conn *client.HTTP, target string, command []
 	return a.runProcess(c, conn, in, workload.ExecRequest{Command: command})
 }
 
-// attachment reports whether a command gets the standard input and a terminal. Without flags, Docker Compose's defaults
-// apply to run, and to exec in a project. Elsewhere, exec leaves the input to the calling script, as `docker exec` does.
-func (a *app) attachment(c *ucli.Context, oneOff bool) (stdin, tty bool) {
-	if c.IsSet("interactive") || c.Bool("tty") || !oneOff && a.project.App == "" {
-		return c.Bool("interactive"), c.Bool("tty")
-	}
-	if a.terminal(a.streams.In) {
-		tty = !c.Bool("no-TTY") && !c.IsSet("tty") && a.terminal(a.streams.Out) && a.terminal(a.streams.Err)
-		return tty, tty
-	}
-	if f, ok := a.streams.In.(*os.File); ok { // under nohup, it is a device that cannot be read
-		info, err := f.Stat()
-		return err == nil && info.Mode()&(os.ModeDevice|os.ModeDir) == 0, false
-	}
-	return a.streams.In != nil, false
-}
-
 // runProcess completes r from the flags and runs it. It returns a nonzero exit status as an exitCode error.
 func (a *app) runProcess(c *ucli.Context, conn *client.HTTP, in workload.Container, r workload.ExecRequest) error {
 	r.Container, r.Env, r.User, r.WorkDir = in.ID, c.StringSlice("env"), c.String("user"), c.String("workdir")
-	r.Stdin, r.TTY = a.attachment(c, r.OneOff)
+	r.Stdin, r.TTY = a.attachment(c)
 	t := client.Terminal{Stdin: a.streams.In, Stdout: a.streams.Out, Stderr: a.streams.Err}
 	if r.TTY {
 		restore, err := a.rawTerminal(c.Context, &r, &t)

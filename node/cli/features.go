@@ -8,6 +8,7 @@ import (
 	"piccolo.io/piccolo/node/feature/clusters"
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
 	"piccolo.io/piccolo/node/feature/storage"
@@ -23,6 +24,7 @@ func featureCommands() []op.Command {
 		clusters.Commands(),
 		container.Commands(),
 		expected.Commands(),
+		forecast.Commands(),
 		rules.Commands(),
 		reboot.Commands(),
 		storage.Commands(),

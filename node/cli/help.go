@@ -26,7 +26,7 @@ Watch and debug:
   alert	list alerts and set up notifications
 
 Protect data:
-  volume	list, move, export and restore the data of apps
+  volume, forecast	manage the data of apps; see what a lost node would do
   backup, recover	back up volumes and the cluster; replace lost masters
 
 Run the cluster:

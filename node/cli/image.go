@@ -129,6 +129,9 @@ func imagePlace(i api.ImageStatus) string {
 	if i.Registry != "" {
 		return "at " + sanitize(i.Registry)
 	}
+	if i.Missing {
+		return "missing: push it again"
+	}
 	return size(i.Size)
 }
 
@@ -175,6 +178,8 @@ type pusher struct {
 	conn                 *client.HTTP
 	from, platform, name string
 	detach               bool
+	// uploaded is set once a blob was sent. A restored cluster lists images whose blobs it lacks.
+	uploaded bool
 	// pause is sendPause, or shorter in tests.
 	pause time.Duration
 }
@@ -322,6 +327,7 @@ func (p *pusher) send(ctx context.Context, name string, i archive.Image) (status
 		}
 	}
 	p.a.step(fmt.Sprintf("%s: uploaded %s of %s; the rest was already in the cluster", name, size(sent), size(all)))
+	p.uploaded = p.uploaded || sent > 0
 	if !p.detach {
 		p.awaitCopy(ctx, &status)
 	}
@@ -415,7 +421,7 @@ func (p *pusher) awaitCopy(ctx context.Context, status *api.ImageStatus) {
 func (p *pusher) page(w io.Writer, list []api.ImageStatus) {
 	for _, i := range list {
 		word := "is in the cluster"
-		if !i.Changed {
+		if !i.Changed && !p.uploaded {
 			word = "is already in the cluster"
 		}
 		fmt.Fprintf(w, "%s %s: %s, %s, for %s, on %s.\n", sanitize(i.Ref), word, shortDigest(i.Digest), size(i.Size), strings.Join(i.Platforms, ", "), strings.Join(i.HeldBy, ", "))

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,7 +124,7 @@ func (a *app) warnAboutKey(remedy string) {
 // in a cluster. Otherwise it returns err.
 func (a *app) notMember(err error) error {
 	if member := setup.Member(a.nodeOptions()); notListening(err) && errors.Is(member, datadir.ErrNotMember) {
-		return member
+		return cmp.Or(a.storageAbsent(), member)
 	}
 	return err
 }

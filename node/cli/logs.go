@@ -117,7 +117,7 @@ func (a *app) logs(c *ucli.Context, conn *client.HTTP, names []string, r workloa
 		}
 		p.prefix = true
 		partly, err = conn.AppLogs(c.Context, app, service, r, p.line)
-		if notFound(err) && service == "" {
+		if notVisible(err) && service == "" {
 			partly, err = a.otherLogs(c, conn, target, r, p, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/feed"
 	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -42,7 +43,11 @@ func (a *app) maintain(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	}
 	steps := answer.Value
 	if c.Bool("dry-run") {
-		return a.printTable(steps, a.drainTable(steps), "Nothing would move or stop on "+sanitize(n.Name)+".")
+		err := a.printTable(steps, a.drainTable(steps), "Nothing would move or stop on "+sanitize(n.Name)+".")
+		if effect := forecast.AfterDrain(c.Context, conn, n.ID); effect != "" {
+			a.notef("%s", sanitize(effect))
+		}
+		return err
 	}
 	if len(steps) > 0 {
 		a.drainTable(steps).write(a.streams.Err)

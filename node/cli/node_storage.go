@@ -36,3 +36,6 @@ func (a *app) storageStep(c *ucli.Context) error {
 	}
 	return a.printLine(out, "Done.\n")
 }
+
+// storageAbsent returns an error if this machine waits for the disk that holds its data directory.
+func (a *app) storageAbsent() error { return storage.Absent(a.nodeOptions().WithDefaults().DataDir) }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	ucli "github.com/urfave/cli/v2"
@@ -98,6 +99,32 @@ func (a *app) nameDirectoryApp(c *ucli.Context, missing error) error {
 		return missing
 	}
 	return classify(missing).WithHint("the Compose file in this directory defines app %s; try: %s %s", found.App, c.Command.HelpName, found.App)
+}
+
+// withProjectApp adds the project's app to the arguments "[APP] [REVISION]…" if they name no app. revisions is the
+// most that the command takes.
+func (a *app) withProjectApp(revisions int, do serverFunc) serverFunc {
+	return func(c *ucli.Context, conn *client.HTTP, args []string) error {
+		app := a.project.App
+		withApp := make([]string, 1+revisions) // omitted arguments are empty
+		withApp[0] = app
+		copy(withApp[1:], args)
+		if len(args) == 0 {
+			return do(c, conn, withApp)
+		}
+		if app == "" || args[0] == app {
+			return do(c, conn, args)
+		}
+		_, err := strconv.Atoi(args[0])
+		mayBeRevision := err == nil && c.NArg() <= revisions
+		if mayBeRevision && (a.project.explicit || !hasApp(c.Context, conn, args[0])) {
+			return do(c, conn, withApp)
+		}
+		if a.project.explicit {
+			return api.Invalidf("the flags select app %s, not %q", app, topology.Shorten(args[0])).WithHint("omit one of them")
+		}
+		return do(c, conn, args)
+	}
 }
 
 // findService resolves the name of a service without its app. The project's services and container names take

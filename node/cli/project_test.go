@@ -41,6 +41,14 @@ func TestCommandsInAProject(t *testing.T) {
 		{"start -d", 0, "start shop"},
 		{"restart -d front", 0, `restart shop {"services":["web"]}`},
 		{"-p shop restart --all", 2, "all apps"},
+		{"app show", 0, "shop"},
+		{"app history", 0, "REVISION"},
+		{"scale -d front=3", 0, `scale shop {"web":3}`},
+		{"rollback", 2, "piccolo rollback shop"},
+		{"rollback 1", 3, `no app "1"`},
+		{"-p shop rollback -d 1", 0, "App shop"},
+		{"-p shop rollback -d", 0, "App shop"},
+		{"-p shop rollback blog", 2, "select app shop"},
 		{"logs", 0, "web/1@"},
 		{"logs front", 0, "web/1@"},
 		{"exec front cat", 0, "piped"},
@@ -81,8 +89,8 @@ func TestRunIsAlsoAppRun(t *testing.T) {
 	for typed, want := range map[string]string{
 		"run":                        "run",
 		"run --data-dir /x":          "--data-dir /x run",
-		"run web":                    "app run -- web",
-		"-p shop run --rm web ls -l": "app run --project-name=shop --rm -- web ls -l",
+		"run web":                    "app run --short-form -- web",
+		"-p shop run --rm web ls -l": "app run --project-name=shop --short-form --rm -- web ls -l",
 		"-f a.yaml logs -f":          "logs --file=a.yaml -f",
 	} {
 		got, err := arrange(testProgram(), strings.Fields("piccolo "+typed))

@@ -50,14 +50,19 @@ func appWith(ctx context.Context, conn *client.HTTP, service string) (string, er
 	return apps[0], nil
 }
 
-// hasApp reports whether the named app exists, according to the queried node.
+// hasApp reports whether the named app exists and the user may see it, according to the queried node.
 func hasApp(ctx context.Context, conn *client.HTTP, name string) bool {
 	_, err := conn.App(ctx, name)
 	if err != nil && classify(err).Kind == api.KindUnavailable { // a sub can still list its own instances
 		own, err := conn.Instances(ctx, name)
 		return err != nil || len(own.Value) > 0
 	}
-	return !notFound(err)
+	return !notVisible(err)
+}
+
+// notVisible is like notFound, but includes a denial: a key that is limited to some apps gets one for every other name.
+func notVisible(err error) bool {
+	return notFound(err) || err != nil && classify(err).Kind == api.KindDenied
 }
 
 func notFound(err error) bool { return err != nil && classify(err).Kind == api.KindNotFound }

@@ -50,7 +50,9 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	}
 	line("Nodes", "%s", nodes)
 	line("Containers", "%d, %d running", st.Containers, st.Running)
-	if len(st.Unprotected) > 0 {
+	if st.Forecast != "" {
+		line("Forecast", "%s (piccolo forecast)", sanitize(st.Forecast))
+	} else if len(st.Unprotected) > 0 {
 		line("Data", "no copy and no backup: %s (piccolo volume ls)", sanitize(strings.Join(st.Unprotected, ", ")))
 	}
 	if len(st.Unsaved) > 0 {

@@ -11,6 +11,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
+	"piccolo.io/piccolo/node/feature/users"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -41,17 +42,24 @@ func (a *app) tokenCommands() []command {
 		run:      a.listTokens,
 	}, {
 		path: "token rm", args: "ID", usage: "revoke a token",
-		help:     "Nodes that joined with the token stay in the cluster.",
+		help: "Nodes that joined with the token stay in the cluster. With --admin, lists the keys, users and join tokens " +
+			"that the token has created, and the commands that revoke them.",
 		examples: []string{"piccolo token rm abcdefghij", "piccolo token rm --admin klmnopqrst"},
 		flags:    []ucli.Flag{adminFlag()},
-		run: func(c *ucli.Context, conn *client.HTTP, arg []string) error {
-			remove := (*client.HTTP).DeleteToken
-			if c.Bool("admin") {
-				remove = (*client.HTTP).DeleteAdminToken
-			}
-			return a.change(remove, "removed", "Token %s removed.\n")(c, conn, arg)
-		},
+		run:      a.removeToken,
 	}}
+}
+
+func (a *app) removeToken(c *ucli.Context, conn *client.HTTP, arg []string) error {
+	const done = "Token %s removed.\n"
+	if !c.Bool("admin") {
+		return a.change((*client.HTTP).DeleteToken, "removed", done)(c, conn, arg)
+	}
+	if err := a.change((*client.HTTP).DeleteAdminToken, "removed", done)(c, conn, arg); err != nil {
+		return err
+	}
+	users.NoteRemainingAccess(op.WithTerminal(c.Context, a.terminalOf(c, conn)), conn, auth.Creator{TokenID: arg[0]})
+	return nil
 }
 
 func (a *app) createToken(c *ucli.Context, conn *client.HTTP, _ []string) error {
@@ -81,15 +89,36 @@ func (a *app) createToken(c *ucli.Context, conn *client.HTTP, _ []string) error 
 
 func (a *app) listTokens(c *ucli.Context, conn *client.HTTP, _ []string) error {
 	if c.Bool("admin") {
-		return showTable(a, live((*client.HTTP).AdminTokens), "No admin tokens found.",
-			[]string{"ID", "USER", "EXPIRES", "AGE", "DESCRIPTION"}, func(t api.AdminToken) []any {
-				return []any{t.ID, t.User, op.Expiry(t.ExpiresAt), op.Age(t.CreatedAt), t.Description}
-			})(c, conn, nil)
+		columns := []string{"ID", "USER", "EXPIRES", "AGE", "LAST USED", "USED FROM", "CREATED BY", "DESCRIPTION"}
+		return showTable(a, live((*client.HTTP).AdminTokens), "No admin tokens found.", columns, adminTokenRow)(c, conn, nil)
 	}
-	return showTable(a, live((*client.HTTP).Tokens), "No join tokens found. Run `piccolo token create` to create one.",
-		[]string{"ID", "ROLE", "EXPIRES", "USES", "AGE", "DESCRIPTION"}, func(t auth.JoinRecord) []any {
-			return []any{t.ID, string(t.Role), op.Expiry(t.ExpiresAt), usesCell(t), op.Age(t.CreatedAt), t.Description}
-		})(c, conn, nil)
+	const none = "No join tokens found. Run `piccolo token create` to create one."
+	columns := []string{"ID", "ROLE", "EXPIRES", "USES", "AGE", "LAST USED", "CREATED BY", "DESCRIPTION"}
+	return showTable(a, live((*client.HTTP).Tokens), none, columns, joinTokenRow)(c, conn, nil)
+}
+
+func adminTokenRow(t api.AdminToken) []any {
+	return []any{
+		t.ID, t.User, op.Expiry(t.ExpiresAt), op.Age(t.CreatedAt),
+		lastUsedCell(t.LastUsed, t.CreatedBy), t.LastUsedFrom, t.CreatedBy.String(), t.Description,
+	}
+}
+
+func joinTokenRow(t auth.JoinRecord) []any {
+	return []any{
+		t.ID, string(t.Role), op.Expiry(t.ExpiresAt), usesCell(t), op.Age(t.CreatedAt),
+		lastUsedCell(t.LastUsed, t.CreatedBy), t.CreatedBy.String(), t.Description,
+	}
+}
+
+func lastUsedCell(at time.Time, creator auth.Creator) any {
+	switch {
+	case !at.IsZero():
+		return at
+	case creator.Known():
+		return "never"
+	}
+	return "unknown" // the release that created the token did not record uses either
 }
 
 func usesCell(t auth.JoinRecord) string {

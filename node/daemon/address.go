@@ -36,6 +36,7 @@ func (d *daemon) followAddress(ctx context.Context) error {
 		d.onLinkChange()
 		wake.Up(d.announce) // the address may have moved to another interface
 		d.agent.Retry()     // the network may be up now
+		d.agent.AddressesChanged()
 	})
 }
 

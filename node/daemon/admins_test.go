@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api/client"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/pki"
 )
 
@@ -64,5 +65,28 @@ func adminToken(t *testing.T, c *nodetest.Cluster) {
 	ok(t, master.API().DeleteAdminToken(bounded(t), made.ID))
 	if _, err := anna.AdminTokens(bounded(t)); api.Classify(err).Kind != api.KindUnauthenticated {
 		t.Errorf("a token that is taken back: %v", err)
+	}
+}
+
+func TestEveryMasterKnowsTheLastUseOfAToken(t *testing.T) {
+	runtest.Slow(t)
+	c := nodetest.New(t, 1)
+	second := c.AddMaster("second")
+	laptop := overTLS(t, c, c.Master())
+	for range 2 { // only the first use is stored
+		eventually(t, "both masters list the same use", func() error {
+			want, err := laptop.AdminTokens(bounded(t))
+			if err != nil {
+				return err
+			}
+			got, err := second.API().AdminTokens(bounded(t))
+			if err != nil {
+				return err
+			}
+			if !got[0].LastUsed.Equal(want[0].LastUsed) || got[0].LastUsedFrom == "" {
+				return fmt.Errorf("the second master lists %+v, want %+v with an address", got[0], want[0])
+			}
+			return nil
+		})
 	}
 }

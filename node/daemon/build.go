@@ -65,6 +65,7 @@ func (d *daemon) buildIdentity(context.Context) error {
 	if err := d.loadIdentity(); err != nil {
 		return err
 	}
+	d.clockWatch = newClockWatch(d.readClocks())
 	if d.source, err = pki.NewSource(d.ident, d.clock); err != nil {
 		return err
 	}
@@ -196,7 +197,7 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	d.agent, err = agent.New(agent.Options{
 		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
 		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
-		HookDir: filepath.Join(d.dir.Join(datadir.CacheDir), "hooks"),
+		HookDir: filepath.Join(d.dir.Join(datadir.CacheDir), "hooks"), MetElsewhere: d.metElsewhere,
 		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting, EnsureParent: netmon.EnsureVLAN, Exited: d.exited, Settle: d.images.Sync, Unverified: d.images.Unverified,
 	})
 	return err
@@ -353,6 +354,7 @@ func (d *daemon) buildService(context.Context) error {
 	}
 	d.serveFeatures()
 	d.features.Runner, d.features.Event = d.agent.Runner(), d.agent.AppEvent
+	d.features.Paths = d.agent.PathGuard()
 	serveNode(d.features)
 	if d.master != nil {
 		usagehistory.Keep(d.features, d.master.Usage(), filepath.Join(d.dir.Join(datadir.CacheDir), "usage.gz"))

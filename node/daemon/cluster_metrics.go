@@ -9,11 +9,15 @@ import (
 
 	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/loss"
 	"piccolo.io/piccolo/topology"
 )
 
 // clusterCollector exports metrics for all nodes, apps and instances. Every master exports the same ones.
-type clusterCollector struct{ m *master.Master }
+type clusterCollector struct {
+	m        *master.Master
+	forecast func() (loss.Forecast, error)
+}
 
 // Describe sends no descriptors, because the set of metrics depends on the cluster.
 func (clusterCollector) Describe(chan<- *prometheus.Desc) {}
@@ -56,6 +60,11 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 			e.gauge("service_instances_wanted", "Desired number of instances of the service; 0 while its app is stopped.", float64(s.Wanted)*truth(a.State != workload.AppStopped))
 			e.gauge("service_instances_good", "Number of ready instances of the service.", float64(s.Good))
 		}
+	}
+	forecast, _ := c.forecast() // empty after an error
+	for _, risk := range forecast.ServiceRisks() {
+		e := emitter{ch, prometheus.Labels{"app": risk.App, "service": risk.Service}}
+		e.gauge("service_survives_node_loss", "1 if the service would survive the loss of any one node.", truth(risk.Survives()))
 	}
 	instances := c.m.Apps().Instances("")
 	stats := c.m.StatsOf(context.Background(), withUsage(nodes, instances))

@@ -49,11 +49,12 @@ type daemon struct {
 	leaving    atomic.Bool
 
 	// Identity and address.
-	ident   *pki.Identity
-	clock   *pki.Clock
-	source  *pki.Source
-	renewer *pki.Renewer
-	address *advertise.Address
+	ident      *pki.Identity
+	clock      *pki.Clock
+	clockWatch *clockWatch
+	source     *pki.Source
+	renewer    *pki.Renewer
+	address    *advertise.Address
 
 	// Connections to other nodes.
 	links  *masterconn.Links

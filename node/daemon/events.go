@@ -152,6 +152,13 @@ func (d *daemon) ObserveTime(t time.Time) {
 	if err := d.clock.Observe(t, link.Master); err != nil {
 		d.opts.Logger.Debug("rejected the master's time", "time", t, "error", err)
 	}
+	// The master's time counts only while the certificate of this connection is valid. If that has expired by both
+	// clocks, as after months without power, only a new connection lets this node follow.
+	expiry := link.Master.NotAfter
+	if t.After(expiry) && time.Now().After(expiry) {
+		d.opts.Logger.Info("reconnecting, because the master's certificate has expired since this session began")
+		_ = link.Close() // the session ends with its own error
+	}
 }
 
 func (d *daemon) publisher() wiring.Publisher {

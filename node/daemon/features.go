@@ -9,6 +9,7 @@ import (
 	"piccolo.io/piccolo/node/feature/container"
 	"piccolo.io/piccolo/node/feature/editor"
 	"piccolo.io/piccolo/node/feature/expected"
+	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/feature/lastlog"
 	"piccolo.io/piccolo/node/feature/pulls"
@@ -38,6 +39,7 @@ func (d *daemon) serveFeatures() {
 func Features(h *feature.Host) {
 	editor.Serve(h)
 	expected.Serve(h)
+	forecast.Serve(h)
 	rules.Serve(h)
 	reboot.Serve(h)
 	storage.Serve(h)
@@ -58,6 +60,7 @@ func serveNode(n *feature.Node) {
 	reboot.ServeNode(n)
 	storage.ServeNode(n)
 	lastlog.ServeNode(n)
+	forecast.ServeNode(n)
 	pulls.ServeNode(n)
 	distribution.ServeNode(n)
 	usagehistory.ServeNode(n)

@@ -102,13 +102,17 @@ func (d *daemon) checkPeerClock(link *client.Agent, s workload.Standing) {
 	}
 }
 
-// compareClocks periodically queries another master's clock until ctx is done.
+// compareClocks queries another master's clock periodically and after a step, until ctx is done.
 func (d *daemon) compareClocks(ctx context.Context, link *client.Agent) {
 	tick := time.NewTicker(clockEvery)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
+		case <-d.clockWatch.nextStep():
+			if !d.clock.Say().Sound {
+				continue // an implausible time may be set back before the next comparison
+			}
 		case <-ctx.Done():
 			return
 		}

@@ -26,7 +26,7 @@ func newMetrics(d *daemon) (prometheus.Gatherer, error) {
 	if d.master == nil {
 		return own, nil
 	}
-	if err := own.Register(clusterCollector{d.master}); err != nil {
+	if err := own.Register(clusterCollector{m: d.master, forecast: d.host.Forecast}); err != nil {
 		return nil, err
 	}
 	return prometheus.Gatherers{own, prometheus.GathererFunc(etcdMetrics)}, nil

@@ -195,6 +195,11 @@ func (d *daemon) ownInstances() {
 	}
 }
 
+// metElsewhere reports whether another node satisfies a dependency of app. It is true if this node cannot know that.
+func (d *daemon) metElsewhere(app string, on workload.Dependency) bool {
+	return d.network == nil || d.network.Meets(app, on)
+}
+
 // Drain blocks until traffic is routed away from an instance that is about to stop.
 func (d *daemon) Drain(ctx context.Context, i workload.Instance) {
 	if d.network != nil {

@@ -252,7 +252,10 @@ func (d *daemon) start(ctx context.Context, server *rest.Server) error {
 	s.start("restart notice", d.announceReturn)
 	d.opts.Ready()
 	d.opts.Status(d.summary())
-	d.parts.set(d.summary)
+	d.parts.set(func() string {
+		d.checkClock()
+		return d.summary()
+	})
 	return nil
 }
 

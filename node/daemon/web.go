@@ -20,6 +20,7 @@ func (d *daemon) buildWeb() {
 // endpointsChanged is called when the readiness of an instance or a node may have changed.
 func (d *daemon) endpointsChanged() {
 	d.network.Refresh()
+	d.agent.DependenciesChanged()
 	d.web.Update(d.network.State)
 }
 

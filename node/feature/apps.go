@@ -35,6 +35,8 @@ type Revisions interface {
 // Planner computes what a change would do, and changes nothing.
 type Planner interface {
 	TryApp(app workload.App, changes []string) (placement.Schedule, []string, error)
+	Situation() (placement.Situation, error)
+	SituationWith(app workload.App) (placement.Situation, error)
 	Adapt(app workload.App) (workload.App, []string)
 	Unbalanced(all bool) (services, rollingOut []string, err error)
 	RebalanceSetting() string

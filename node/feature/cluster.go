@@ -112,6 +112,9 @@ func (h *Host) Outlives(n topology.Node, app string) bool { return h.master.Apps
 // MissingData returns the app data that was on removed nodes and has not returned.
 func (h *Host) MissingData() []workload.LeftData { return h.master.Apps().MissingData() }
 
+// Addresses returns the floating addresses, with the nodes that hold them or could.
+func (h *Host) Addresses() []workload.ClusterAddress { return h.master.Apps().Addresses.Addresses() }
+
 // Stats returns the usage of the containers on the given nodes, by container ID. It omits nodes that do not respond.
 func (h *Host) Stats(ctx context.Context, nodes []topology.Node) map[string]workload.ContainerStats {
 	return h.master.StatsOf(ctx, nodes)
@@ -123,6 +126,11 @@ func (h *Host) Audited(ctx context.Context, e auth.AuditEntry) context.Context {
 	e.At, e.Outcome = h.Now(), auth.OutcomeOK
 	ctx, _ = h.master.Audit().Attach(ctx, e)
 	return ctx
+}
+
+// UpdateAdminToken changes a stored administrator token. See [master.Master.UpdateAdminToken].
+func (h *Host) UpdateAdminToken(ctx context.Context, id string, change func(*auth.APIRecord) error) error {
+	return h.master.UpdateAdminToken(ctx, id, change)
 }
 
 // OwnPlan returns the plan of this master's node. It must not be modified.

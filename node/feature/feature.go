@@ -15,6 +15,8 @@ import (
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/pki"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/loss"
 	"piccolo.io/piccolo/store"
 )
 
@@ -52,6 +54,13 @@ type Host struct {
 	// package alerts sets.
 	InheritedRules func() []alerting.Rule
 	RulesChanged   func()
+	// Forecast returns what the loss of each node would do, which must not be modified. Package forecast sets it. The
+	// functions passed to Homes and Plan must not call it.
+	Forecast func() (loss.Forecast, error)
+	// DescribeData adds the disks and backups to the facts of a forecast, and ExpectedDisks returns the disks that an app
+	// would have after its deploy. Package volume sets both.
+	DescribeData  func(*loss.Cluster)
+	ExpectedDisks func(workload.App) []loss.Disk
 
 	master  *master.Master
 	streams api.Streams
@@ -64,6 +73,9 @@ func NewHost(s *api.Service, m *master.Master) *Host {
 	h.Backups, h.streams, h.APIHooks = s.Backups, s.Streams, &api.Hooks{}
 	h.Upgrading = func() bool { return false }
 	h.InheritedRules, h.RulesChanged = func() []alerting.Rule { return nil }, func() {}
+	h.Forecast = func() (loss.Forecast, error) { return loss.Forecast{}, nil }
+	h.DescribeData = func(*loss.Cluster) {}
+	h.ExpectedDisks = func(workload.App) []loss.Disk { return nil }
 	if m != nil {
 		h.Store, h.Hooks, h.APIHooks = m.Store(), &m.Hooks, &s.Hooks
 	}

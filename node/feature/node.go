@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
@@ -55,6 +56,8 @@ type Node struct {
 	// Runner runs the plan's instances, and Checker runs commands in their containers without writing to disk.
 	Runner  *runner.Runner
 	Checker *podman.HealthChecker
+	// Paths guards the calls on users' paths, which may hang.
+	Paths *hostpath.Guard
 	// Changed has capacity 1, and is signaled when Online or the status of an instance may have changed. Only one
 	// feature may receive from it.
 	Changed chan struct{}
@@ -214,6 +217,9 @@ func (n *Node) Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequ
 	}
 	if err == nil {
 		return workload.StreamEnd{}
+	}
+	if silent, ok := errors.AsType[*hostpath.SilentError](err); ok {
+		err = api.Conflictf("%v", silent).WithHint("check its server or disk, then try again")
 	}
 	e, end := api.Classify(err), api.ToStreamEnd(err)
 	end.Message, end.Hint = e.Message, e.Hint

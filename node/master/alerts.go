@@ -81,12 +81,15 @@ func (m *Master) AcknowledgeAlert(ctx context.Context, id string) error {
 	if !ok && !slices.ContainsFunc(m.Alerts(), func(a workload.Alert) bool { return a.ID == id }) {
 		return store.ErrNotFound
 	}
-	orphaned := r.Value.Node != "" && !m.nodes.Has(r.Value.Node) // nothing else clears it
+	orphaned := endsWithNode(r.Value) && !m.nodes.Has(r.Value.Node) // nothing else clears it
 	if !ok || !orphaned && !slices.Contains([]string{storeRestored, identityInUse, unknownNode}, r.Value.Kind) {
 		return fmt.Errorf("%w: this alert clears automatically when its cause is resolved", topology.ErrTransition)
 	}
 	return m.alerts.Collection.Delete(ctx, id, r.Revision)
 }
+
+// endsWithNode reports whether removing the alert's node resolves it. An outage outlasts the node that caused it.
+func endsWithNode(a workload.Alert) bool { return a.Node != "" && a.Kind != appDown }
 
 // clear deletes an alert and reports whether it is gone.
 func (m *Master) clear(ctx context.Context, id string) (gone bool) {

@@ -123,6 +123,9 @@ func (m *Master) Notify(change Change) {
 	}
 }
 
+// ClockStepped wakes all controllers, so that they compute their deadlines again. Call it when the clock has been set.
+func (m *Master) ClockStepped() { m.Notify(^Change(0)) }
+
 // mirrors returns all mirrors in the two stages in which they are filled: other records refer to the nodes.
 func (m *Master) mirrors() (first, then []mirror.Any) {
 	for _, c := range m.controllers {

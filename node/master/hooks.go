@@ -29,10 +29,16 @@ type Hooks struct {
 	// unknown. CheckSession authenticates a user's session. By default, both refuse every credential.
 	CheckKey     func(context.Context, auth.Token) (auth.Principal, error)
 	CheckSession func(ctx context.Context, user, bearer string) (auth.Principal, error)
+	// TokenUsed is called for each request with a valid admin token or key, and must not block. AddLastUse adds the uses
+	// that are not stored yet to a list of tokens.
+	TokenUsed  func(ctx context.Context, id string)
+	AddLastUse func(context.Context, []auth.APIRecord)
 	// Related returns the names of the parent cluster, if any, and of the children. See [Master.TopologyChanged].
 	Related func() (parent string, children []string)
 	// Alerts return the features' current alerts.
 	Alerts []AlertSource
+	// NodeHint may add to the hint of an alert that a node reports.
+	NodeHint func(*workload.Alert)
 }
 
 // defaultHooks returns the hooks of a master without features.
@@ -43,6 +49,9 @@ func defaultHooks() Hooks {
 		CheckSession: func(context.Context, string, string) (auth.Principal, error) {
 			return auth.Principal{}, auth.ErrUnauthenticated
 		},
+		NodeHint:     func(*workload.Alert) {},
+		TokenUsed:    func(context.Context, string) {},
+		AddLastUse:   func(context.Context, []auth.APIRecord) {},
 		AlertsUse:    func(string) bool { return false },
 		UpgradeOrder: func(topology.Node) *workload.UpgradeOrder { return nil },
 		ClaimBoard: func(_ context.Context, r workload.Registration) (workload.Registration, []store.Op, error) {

@@ -144,6 +144,7 @@ func (m *Master) Alerts() []workload.Alert {
 		for _, a := range r.Value.Alerts {
 			a.Node, a.NodeName = r.Key, n.Value.Name
 			out = append(out, a)
+			m.Hooks.NodeHint(&out[len(out)-1])
 		}
 	}
 	return out

@@ -226,7 +226,7 @@ func (m *Master) releaseOnce(ctx context.Context, id string, fence []store.Op) e
 		ops = append(ops, m.reports.Collection.OpDelete(id, store.AnyRevision))
 	}
 	for _, a := range m.alerts.All() {
-		if a.Value.Node == id {
+		if a.Value.Node == id && endsWithNode(a.Value) {
 			ops = append(ops, m.alerts.Collection.OpDelete(a.Key, store.AnyRevision))
 		}
 	}

@@ -23,7 +23,11 @@ func outageID(app, service string) string { return alertID(appDown, app+"."+serv
 func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, standing map[string]workload.Alert) (out []condition) {
 	for _, app := range apps {
 		for _, s := range app.Services {
+			before, active := standing[outageID(app.Name, s.Name)]
 			if s.Down == "" {
+				if active && lacksReadyInstance(app, s) { // for example, a deploy is starting it again
+					out = append(out, condition{Alert: before})
+				}
 				continue
 			}
 			c := condition{workload.Alert{
@@ -38,9 +42,10 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 				case i.Node != "":
 					c.delay = workload.TroublePatience // a replacement is starting
 					failing, pending = failing || i.Failures > 0, pending || i.State == workload.StatePending
+				default: // no node can run it
+					pending = true
 				}
 			}
-			before, active := standing[c.ID]
 			if active && c.Node == "" && !failing && !pending { // keep the original cause for the resolved notification
 				c.Alert = before
 			}
@@ -50,6 +55,12 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 		}
 	}
 	return out
+}
+
+// lacksReadyInstance reports whether a service should run, but has no ready instance. That raises no alert by itself,
+// because every start passes through this state, but it keeps an active one from being resolved.
+func lacksReadyInstance(app workload.AppStatus, s workload.ServiceStatus) bool {
+	return app.State != workload.AppStopped && s.Wanted > 0 && s.Good == 0
 }
 
 func showHint(app string) string { return "run `piccolo app show " + app + "` for details" }

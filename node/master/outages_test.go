@@ -90,3 +90,37 @@ func TestRestartLoop(t *testing.T) {
 	look(time.Minute)
 	expect("after ten quiet minutes", "")
 }
+
+func TestAppDownResolvesOnlyWhenTheServiceIsReadyOrUnwanted(t *testing.T) {
+	active := map[string]workload.Alert{
+		"AppDown-iot":    {ID: "AppDown-iot"},
+		"AppDown-iot.db": {ID: "AppDown-iot.db"},
+	}
+	for name, c := range map[string]struct {
+		state        workload.AppState
+		wanted, good int
+		standing     map[string]workload.Alert
+		want         int
+	}{
+		"a deploy is starting it": {state: workload.AppDeploying, wanted: 1, standing: active, want: 2},
+		"it was never down":       {state: workload.AppDeploying, wanted: 1},
+		"it is ready":             {state: workload.AppRunning, wanted: 1, good: 1, standing: active},
+		"the app is stopped":      {state: workload.AppStopped, wanted: 1, standing: active},
+		"it is scaled to zero":    {state: workload.AppRunning, standing: active},
+	} {
+		service := workload.ServiceStatus{Name: "db", Wanted: c.wanted, Good: c.good}
+		apps := []workload.AppStatus{{Name: "iot", State: c.state, Services: []workload.ServiceStatus{service}}}
+		ofApp, _ := troubles(nil, apps, nil, nil, c.standing, time.Now())
+		if got := len(ofApp) + len(outages(apps, nil, c.standing)); got != c.want {
+			t.Errorf("%s: got %d alerts, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestOutageAlertOutlastsItsNode(t *testing.T) {
+	for kind, want := range map[string]bool{appDown: false, nodeLost: true} {
+		if got := endsWithNode(workload.Alert{Kind: kind, Node: "n-3"}); got != want {
+			t.Errorf("%s ends with its node: got %t, want %t", kind, got, want)
+		}
+	}
+}

@@ -122,6 +122,7 @@ func (m *Master) useForRole(ctx context.Context, r workload.Registration) error 
 		err = fmt.Errorf("check join token %s: %w", token.Value.ID, auth.ErrTokenUsed)
 	}
 	if err == nil {
+		used.LastUsed = m.opts.Now().UTC()
 		_, err = m.tokens.Update(ctx, token.Key, token.Revision, used)
 	}
 	return err
@@ -138,6 +139,7 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	if err != nil {
 		return topology.Node{}, err
 	}
+	used.LastUsed = m.opts.Now().UTC()
 	writes := []store.Op{m.tokens.OpUpdate(token.Key, token.Revision, used)}
 	if used.ExpectedOnly {
 		var claim []store.Op

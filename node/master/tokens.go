@@ -20,7 +20,18 @@ func (m *Master) CreateAdminToken(ctx context.Context, r auth.APIRecord) error {
 
 // ListAdminTokens returns all administrator tokens.
 func (m *Master) ListAdminTokens(ctx context.Context) ([]auth.APIRecord, error) {
-	return records.Values(ctx, m.admins)
+	all, err := records.Values(ctx, m.admins)
+	if err != nil {
+		return nil, err
+	}
+	m.Hooks.AddLastUse(ctx, all)
+	return all, nil
+}
+
+// UpdateAdminToken changes a stored administrator token. It writes nothing if change leaves the record as it is.
+func (m *Master) UpdateAdminToken(ctx context.Context, id string, change func(*auth.APIRecord) error) error {
+	_, _, err := m.admins.Modify(ctx, id, change)
+	return err
 }
 
 // DeleteAdminToken revokes an administrator token.
@@ -40,6 +51,16 @@ func (m *Master) Authenticate(ctx context.Context, bearer string) (auth.Principa
 	if err != nil {
 		return auth.Principal{}, fmt.Errorf("%w: %w", auth.ErrUnauthenticated, err)
 	}
+	p, err := m.checkAPIToken(ctx, token)
+	if err != nil {
+		return p, err
+	}
+	p.TokenID = token.ID
+	m.Hooks.TokenUsed(ctx, token.ID)
+	return p, nil
+}
+
+func (m *Master) checkAPIToken(ctx context.Context, token auth.Token) (auth.Principal, error) {
 	r, err := records.Credential(ctx, m.admins, token.ID)
 	if err == nil {
 		return r.Check(token, m.opts.Now())

@@ -150,6 +150,13 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 			soon(i.Since)
 		}
 	}
+	for _, app := range apps {
+		alert, active := standing[alertID(appDown, app.Name)]
+		unready := func(s workload.ServiceStatus) bool { return lacksReadyInstance(app, s) }
+		if active && slices.ContainsFunc(app.Services, unready) {
+			down[app.Name] = alert
+		}
+	}
 	for _, a := range down {
 		due = append(due, a)
 	}

@@ -25,6 +25,9 @@ func (k *kernel) routes(s rules.State) error {
 	if err := setAddress(link, ipNet(netip.PrefixFrom(own, 32))); err != nil {
 		return fmt.Errorf("cannot assign an address to %s: %w", rules.Tunnel, err)
 	}
+	if err := restoreLocalRoute(link, own); err != nil {
+		return fmt.Errorf("cannot restore the local route of %s: %w", rules.Tunnel, err)
+	}
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return err
@@ -58,6 +61,24 @@ func (k *kernel) routes(s rules.State) error {
 		}
 	}
 	return nil
+}
+
+// restoreLocalRoute adds the route that the kernel creates with an address, if other software has removed it. Without it,
+// the address receives nothing, and the kernel refuses it as the source of a route.
+func restoreLocalRoute(link netlink.Link, own netip.Addr) error {
+	err := netlink.RouteAdd(&netlink.Route{
+		LinkIndex: link.Attrs().Index,
+		Dst:       ipNet(netip.PrefixFrom(own, 32)),
+		Src:       own.AsSlice(),
+		Table:     unix.RT_TABLE_LOCAL,
+		Type:      unix.RTN_LOCAL,
+		Scope:     unix.RT_SCOPE_HOST,
+		Protocol:  unix.RTPROT_KERNEL,
+	})
+	if errors.Is(err, unix.EEXIST) {
+		return nil
+	}
+	return err
 }
 
 // forget deletes the connection tracking entries for which match returns true.

@@ -61,6 +61,7 @@ type Network struct {
 	planned bool // SetPlan was called; until then the previous daemon's kernel state stays
 	plan    workload.ClusterNetwork
 	local   []rules.Container
+	leaving []rules.Container // no longer planned; they need their names and routes until they have stopped
 	hostUDP []rules.HostPort
 	reload  bool // another program has changed the firewall
 	renew   bool // other nodes may have lost their tunnels to this node
@@ -83,7 +84,8 @@ func (n *Network) change(f func()) {
 // SetPlan sets the network part of the plan. plan is nil if the cluster has no network.
 func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.Instance) {
 	n.change(func() {
-		before := n.plan.Nodes
+		before, containers := n.plan.Nodes, n.containers()
+		n.leaving = nil
 		n.planned, n.plan, n.local, n.hostUDP = true, workload.ClusterNetwork{}, nil, nil
 		if plan == nil {
 			return
@@ -111,7 +113,52 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 				n.local = append(n.local, rules.Container{App: i.App, Host: i.Host, Networks: i.ClusterNetworks(), Instance: &i})
 			}
 		}
+		n.leaving = slices.DeleteFunc(containers, n.superseded)
 	})
+}
+
+// superseded reports whether the plan has a container with one of the addresses of old. The caller holds mu.
+func (n *Network) superseded(old rules.Container) bool {
+	shared := func(network int) bool { return slices.Contains(old.Networks, network) }
+	return slices.ContainsFunc(n.local, func(c rules.Container) bool {
+		return c.Instance.ID == old.Instance.ID || (c.Host == old.Host && slices.ContainsFunc(c.Networks, shared))
+	})
+}
+
+// containers returns the planned containers and those that are still stopping. The caller holds mu.
+func (n *Network) containers() []rules.Container {
+	all := slices.Clone(n.local)
+	for _, c := range n.leaving {
+		if n.opts.Endpoints.RunsHere(c.Instance.ID) {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// Meets reports whether another node has announced an instance that satisfies a dependency of app. It is also true for a
+// service outside the cluster network, about which nothing is known.
+func (n *Network) Meets(app string, d workload.Dependency) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	at := slices.IndexFunc(n.plan.Services, func(v workload.NetworkService) bool {
+		return v.App == app && v.Name == d.Service
+	})
+	if at < 0 {
+		return true
+	}
+	least := endpoints.Draining
+	if d.Condition == workload.ConditionHealthy {
+		least = endpoints.Ready
+	}
+	for _, e := range n.plan.Services[at].Endpoints {
+		for _, node := range n.plan.Nodes {
+			if node.Slot == e.Slot && n.opts.Endpoints.Announced(node.ID, e.Instance) >= least {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // Range returns the cluster network's address range, or the zero value if there is no network.
@@ -170,7 +217,7 @@ func (n *Network) state() rules.State {
 		}
 	}
 	s := rules.State{
-		Network: n.plan, Local: n.local,
+		Network: n.plan, Local: n.containers(),
 		Serves: func(e workload.Endpoint) bool { return answers[e] == endpoints.Ready },
 		Runs: func(e workload.Endpoint) bool {
 			node, known := nodes[e.Slot]

@@ -15,8 +15,7 @@ import (
 )
 
 const (
-	// longestSleep is how often the renewer rechecks the clock. A clock step changes the due time, but does not affect
-	// timers.
+	// longestSleep is how often the renewer rechecks the clock and the certificate, which others may replace.
 	longestSleep = time.Hour
 	// renewTimeout is the timeout for one attempt.
 	renewTimeout = 30 * time.Second
@@ -52,15 +51,22 @@ func (o *RenewerOptions) validate() error {
 
 // Renewer renews a node certificate after two thirds of its lifetime. If the new certificate cannot be written to disk,
 // it keeps renewing until a write succeeds.
-type Renewer struct{ opts RenewerOptions }
+type Renewer struct {
+	opts    RenewerOptions
+	stepped chan struct{}
+}
 
 // NewRenewer validates the options and returns a Renewer. Call Run to start it.
 func NewRenewer(o RenewerOptions) (*Renewer, error) {
 	if err := o.validate(); err != nil {
 		return nil, fmt.Errorf("set up certificate renewal: %w", err)
 	}
-	return &Renewer{o}, nil
+	return &Renewer{opts: o, stepped: make(chan struct{}, 1)}, nil
 }
+
+// ClockStepped makes the renewer check at once whether the certificate is due, even if it has just renewed it or failed
+// to. Call it when the clock has been set. It never blocks.
+func (r *Renewer) ClockStepped() { wake.Up(r.stepped) }
 
 // Run renews the certificate until ctx is canceled, then returns nil. It retries failures with randomized exponential
 // backoff, capped at a tenth of the certificate's lifetime and at one hour.
@@ -89,7 +95,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	return nil
 }
 
-// gate holds the earliest times for the next attempt. They are monotonic, so clock steps do not affect them. Without
+// gate holds the earliest times for the next attempt. They are monotonic, and a step lifts them once. Without
 // the gate, a clock that is far ahead would make every new certificate due immediately and renew in a loop. unsaved
 // applies while the certificate is not on disk.
 type gate struct{ due, unsaved time.Time }
@@ -115,7 +121,11 @@ func (r *Renewer) wait(ctx context.Context, next gate) bool {
 		if d <= 0 {
 			return ctx.Err() == nil
 		}
-		if !wake.Sleep(ctx, min(d, longestSleep)) {
+		select {
+		case <-time.After(min(d, longestSleep)):
+		case <-r.stepped:
+			next = gate{}
+		case <-ctx.Done():
 			return false
 		}
 	}

@@ -183,6 +183,24 @@ func TestRenewsOnAFullDisk(t *testing.T) {
 	})
 }
 
+func TestCorrectedClockRenewsAtOnce(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, uptime := range map[string]time.Duration{"after the boot": time.Minute, "after a renewal": 61 * day} {
+		synctest.Test(t, func(t *testing.T) {
+			r := startRenewal(t, DefaultLifetime)
+			defer r.stop()
+			r.pass(uptime)
+			before := len(r.attempts())
+			r.setShift(120 * day)
+			r.renewer.ClockStepped()
+			synctest.Wait()
+			if got := len(r.attempts()) - before; got != 1 {
+				t.Errorf("a step %s caused %d renewals, want 1", name, got)
+			}
+		})
+	}
+}
+
 func TestClockStepsNeitherLoopNorForget(t *testing.T) {
 	const day = 24 * time.Hour
 	synctest.Test(t, func(t *testing.T) {

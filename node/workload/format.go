@@ -39,6 +39,7 @@ func (r *Requirement) instance(i Instance) {
 	r.need(3, "x-piccolo: {secret_env: …}", slices.ContainsFunc(i.Spec.Secrets, func(u SecretUse) bool { return u.Env != "" }))
 	r.need(tlsFormat, "an https probe", i.Spec.Live.is("HTTPS") || i.Spec.Ready.is("HTTPS"))
 	r.need(4, "a pre_start, post_start or pre_stop hook", i.Spec.HasHooks())
+	r.need(OrderFormat, "the timeout of a hook", i.Spec.HookTime() > 0)
 	r.need(4, "x-piccolo on a mount", slices.ContainsFunc(i.Spec.Mounts, func(m Mount) bool { return m.Scratch != "" || m.Shared() }))
 }
 

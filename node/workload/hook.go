@@ -4,10 +4,16 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
+
+	"piccolo.io/piccolo/topology"
 )
 
 // MaxHooks limits the hooks of each kind in a service.
 const MaxHooks = 20
+
+// MaxHookTimeout limits Hook.Timeout.
+const MaxHookTimeout = 30 * 24 * time.Hour
 
 // Hook is a command at a point in a container's life. A post_start or pre_stop hook runs in that container. A pre_start
 // hook, called a step, runs in a temporary one.
@@ -17,6 +23,8 @@ type Hook struct {
 	WorkingDir string            `json:"working_dir,omitempty"`
 	Env        map[string]string `json:"env,omitempty"`
 	Privileged bool              `json:"privileged,omitempty"`
+	// Timeout is how long the hook may run before it fails, or 0 for the default.
+	Timeout topology.Duration `json:"timeout,omitempty"`
 
 	// The remaining fields are for steps. A step's own mounts, secrets and configs are in the service's lists, where
 	// placement and permission checks find them; see Mount.Step.
@@ -42,9 +50,18 @@ func (s ContainerSpec) Hooks() map[string][]Hook {
 // HasHooks reports whether the container has any hook.
 func (s ContainerSpec) HasHooks() bool { return len(s.PreStart)+len(s.PostStart)+len(s.PreStop) > 0 }
 
-// SameCommand reports whether two hooks differ at most in their images.
+// HookTime returns the sum of the timeouts that are set on the hooks of a start.
+func (s ContainerSpec) HookTime() time.Duration {
+	var sum time.Duration
+	for _, h := range slices.Concat(s.PreStart, s.PostStart) {
+		sum += time.Duration(h.Timeout)
+	}
+	return sum
+}
+
+// SameCommand reports whether two hooks differ at most in their images and timeouts.
 func (h Hook) SameCommand(o Hook) bool {
-	h.Image = o.Image
+	h.Image, h.Timeout = o.Image, o.Timeout
 	return ContainerSpec{PreStart: []Hook{h}}.Hash() == ContainerSpec{PreStart: []Hook{o}}.Hash()
 }
 
@@ -172,6 +189,12 @@ func (s ContainerSpec) validateHooks(f findings) {
 			}
 			if len(h.Command) == 0 && (key != "pre_start" || h.Image == "" && len(h.Entrypoint) == 0 && !h.Isolated) {
 				f.add("needs a command")
+			}
+			if h.Timeout != 0 && key == "pre_stop" {
+				f.add("cannot have a timeout: use stop_grace_period")
+			}
+			if h.Timeout < 0 || time.Duration(h.Timeout) > MaxHookTimeout {
+				f.add("timeout must be positive, and at most %s", MaxHookTimeout)
 			}
 			own.process(f)
 			own.files(f)

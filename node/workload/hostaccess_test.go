@@ -59,7 +59,7 @@ func TestEveryFieldIsJudged(t *testing.T) {
 			Image PullPolicy Platform Command Entrypoint Env Labels Hostname Domainname User GroupAdd WorkingDir TTY StdinOpen Init Expose Networks ExtraHosts
 			DNS DNSSearch DNSOptions Secrets Configs CapDrop ReadOnly Ulimits ShmSize Limits Reservations Health Live Ready Restart StopSignal StopGrace StopAfter Turn Templates
 			Egress CDI PreStart PostStart PreStop`,
-		reflect.TypeFor[Hook]():    "Privileged CapAdd SecurityOpt Command User WorkingDir Env Image Entrypoint CapDrop ReadOnly Limits Isolated",
+		reflect.TypeFor[Hook]():    "Privileged CapAdd SecurityOpt Command User WorkingDir Env Image Entrypoint CapDrop ReadOnly Limits Isolated Timeout",
 		reflect.TypeFor[Mount]():   "Type Source ReadOnly SELinux Target Size Mode Options Propagation CreatePath NoCopy Subpath Group Scratch Step Delivery",
 		reflect.TypeFor[Volume]():  "Name External Driver DriverOpts Labels Floating",
 		reflect.TypeFor[Network](): "Name Driver DriverOpts Subnets External Internal Labels IPv6 Gateways Number OfApp",

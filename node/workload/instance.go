@@ -15,6 +15,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
+const (
+	// DependencyTimeout limits the wait for a dependency on another node, if it is optional or the start is a cold one.
+	DependencyTimeout = 2 * time.Minute
+	// OrderFormat is the first format with Instance.Awaits and Hook.Timeout.
+	OrderFormat = 5
+)
+
 // Instance is one container of a service, as specified in a node's plan.
 type Instance struct {
 	// ID is unique on the node and is also the container's name; see InstanceID.
@@ -45,6 +52,9 @@ type Instance struct {
 	// replicas on other nodes satisfy its dependencies. It is cleared once the instance has started, so that the next
 	// cold start respects the order.
 	NoWait bool `json:"no_wait,omitempty"`
+	// Awaits names the dependencies that run only on other nodes. Before a cold start of an existing container, the node
+	// waits up to DependencyTimeout until those nodes report them. That needs no master.
+	Awaits []string `json:"awaits,omitempty"`
 	// Missing lists the direct and indirect dependencies that have no ready instance, while
 	// this instance is failing. Its restart back-off ends when one leaves the list.
 	Missing []string `json:"missing,omitempty"`

@@ -48,6 +48,9 @@ func ValidOwnName(name string) bool {
 // DeliveryFormat is the first format whose nodes deliver edits to writable project paths, and unpack Layers.
 const DeliveryFormat = 4
 
+// RemovalFormat is the first format whose nodes remove project files only on request, and accept choices for single paths.
+const RemovalFormat = 5
+
 // ValidDelivery reports whether id can be a Mount.Delivery.
 func ValidDelivery(id string) bool {
 	return len(id) <= 40 && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""

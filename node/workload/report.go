@@ -92,6 +92,8 @@ type Alert struct {
 	RaisedAt time.Time `json:"raised_at"`
 	// MessageMarks locates the parts of Message that some users may not see.
 	MessageMarks Marks `json:"message_marks,omitempty"`
+	// HintMarks does the same for Hint. Only the master that lists the alert sets and reads it.
+	HintMarks Marks `json:"-"`
 	// Silenced explains why notifications are currently suppressed. It is set only in API responses.
 	Silenced string `json:"silenced,omitempty"`
 	// Cluster is the name of the affected child cluster, if any.

@@ -301,8 +301,9 @@ func (a App) unreachable(instances []InstanceStatus) (out []string) {
 	for _, s := range a.Services {
 		for _, o := range a.Services {
 			parted := at[s.Name] != "" && at[o.Name] != "" && at[s.Name] != at[o.Name]
-			if parted && slices.Contains(s.Placement.Beside, o.Name) && !a.Reaches(s, o) {
-				out = append(out, fmt.Sprintf("%s on %s cannot reach %s on %s", s.Name, at[s.Name], o.Name, at[o.Name]))
+			if parted && slices.Contains(s.Placement.Beside, o.Name) && !a.Reaches(s, o) && !besideByGuess(s, o) {
+				apart := fmt.Sprintf("%s on %s cannot reach %s on %s", s.Name, at[s.Name], o.Name, at[o.Name])
+				out = append(out, apart+": "+whyUnreachable(s, o))
 			}
 		}
 	}

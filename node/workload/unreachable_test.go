@@ -17,14 +17,23 @@ func TestServicesApart(t *testing.T) {
 	}
 	home := service("home", "db")
 	home.Spec.NetworkMode, home.Spec.Networks = "host", nil
+	dns := service("db")
+	dns.Spec.Ports = []workload.PublishedPort{{HostPort: 53}}
+	resolver := home
+	resolver.Spec.Env = map[string]string{"DNS": "127.0.0.1:53"}
+	const onHost = "home on b cannot reach db on a: they connect through the host network, so pin both to the same node"
+	const onNetwork = "web on b cannot reach db on a: their network is limited to one node " +
+		"until piccolo is upgraded on all nodes and the app is redeployed without a custom subnet"
 	for name, c := range map[string]struct {
 		services    []workload.Service
 		nodes, want string
 	}{
 		"together":    {[]workload.Service{service("db"), service("web", "db")}, "a a", ""},
-		"apart":       {[]workload.Service{service("db"), service("web", "db")}, "a b", "web on b cannot reach db on a"},
+		"apart":       {[]workload.Service{service("db"), service("web", "db")}, "a b", onNetwork},
 		"strangers":   {[]workload.Service{service("broker"), service("flows")}, "a b", ""},
-		"host":        {[]workload.Service{service("db"), home}, "a b", "home on b cannot reach db on a"},
+		"host":        {[]workload.Service{service("db"), home}, "a b", onHost},
+		"unused port": {[]workload.Service{dns, home}, "a b", ""},
+		"named port":  {[]workload.Service{dns, resolver}, "a b", onHost},
 		"not running": {[]workload.Service{service("db"), service("web", "db")}, "a -", ""},
 		"everywhere":  {[]workload.Service{onCluster(service("db")), onCluster(service("web", "db"))}, "a b", ""},
 	} {

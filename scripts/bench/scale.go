@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -20,6 +21,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/loss"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
@@ -33,6 +35,8 @@ const (
 	joinWave = 25
 	// scaleDeploys is the number of deploys that are measured for each size.
 	scaleDeploys = 3
+	// scaleForecasts is that number for forecasts.
+	scaleForecasts = 5
 	// scaleService is the only service of each app. Only simulated nodes can run it.
 	scaleService = "    image: localhost/worker:1\n    deploy: {replicas: 2, placement: {constraints: [node.role==worker]}}\n"
 )
@@ -243,7 +247,30 @@ func (f *fleet) measure(ctx context.Context, apps int) error {
 	for _, idle := range []*figure{memory, cpu, traffic} {
 		idle.add(f.s)
 	}
+	if err := f.forecasts(ctx, row("forecast for every node", "s")); err != nil {
+		return err
+	}
 	return f.deploys(ctx, row("one deploy, CPU", "s"), row("one deploy, written", "KB"), row("one deploy, traffic", "KB"))
+}
+
+// forecasts measures the request of `piccolo forecast`, which the master computes each time.
+func (f *fleet) forecasts(ctx context.Context, took *figure) error {
+	if len(f.agents) <= 10 && f.apps <= 250 {
+		took.held(atMost(0.2, "≤ 200 ms"))
+	}
+	for range min(f.s.opts.runs, scaleForecasts) {
+		var forecast loss.Forecast
+		began := time.Now()
+		if _, err := f.master().api.Do(ctx, http.MethodGet, "/api/v1/forecast", nil, &forecast); err != nil {
+			return err
+		}
+		took.sample(time.Since(began))
+		if len(forecast.Nodes) != took.Nodes {
+			return fmt.Errorf("the forecast covers %d nodes, want %d", len(forecast.Nodes), took.Nodes)
+		}
+	}
+	took.add(f.s)
+	return nil
 }
 
 // deploys measures new apps from the request until all nodes have their own and their neighbors' plans.

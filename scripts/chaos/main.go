@@ -29,6 +29,7 @@ type options struct {
 	keep, traffic, database  bool
 	life                     bool
 	faults, operations       int      // end the run instead of time, unless 0
+	losses                   int      // replace the operations, unless 0
 	kinds                    []string // empty for all
 }
 
@@ -74,6 +75,7 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 	f.IntVar(&o.faults, "faults", 0, "inject this many faults in quick succession, instead of running for a time")
 	f.BoolVar(&o.life, "life", false, "run users' operations on generated apps, on four boards with systemd")
 	f.IntVar(&o.operations, "operations", 0, "with -life, run at least this many operations, instead of running for a time")
+	f.IntVar(&o.losses, "losses", 0, "with -life, only compare this many power cuts with their forecasts")
 	only := f.String("kinds", "", "comma-separated kinds of fault (default all)")
 	f.StringVar(&o.evidence, "evidence", "", "directory for the logs of a failed run (default a new temporary directory)")
 	if err := f.Parse(args); err != nil {
@@ -94,6 +96,8 @@ func parse(args []string, talk io.Writer) (o options, err error) {
 		return o, fmt.Errorf("invalid -faults %d: must not be negative", o.faults)
 	case o.operations < 0 || o.operations > 0 && !o.life:
 		return o, errors.New("-operations needs -life and must not be negative")
+	case o.losses < 0 || o.losses > 0 && !o.life:
+		return o, errors.New("-losses needs -life and must not be negative")
 	case o.database && o.older != "":
 		return o, errors.New("-database cannot be used with -older")
 	case o.network != "tap" && o.network != "bridge":
@@ -133,6 +137,9 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	}
 	if o.operations > 0 {
 		length = fmt.Sprintf("%d operations", o.operations)
+	}
+	if o.losses > 0 {
+		length = fmt.Sprintf("%d losses", o.losses)
 	}
 	r.say("seed %d, %s, load %.1f", o.seed, length, load())
 	c := &cluster{lab: o.lab.NewCluster(labOwner, o.binary)}

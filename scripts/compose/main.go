@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -71,10 +72,34 @@ func run(ctx context.Context, o options) (err error) {
 	if err := t.start(ctx, probe, o.compose); err != nil {
 		return cmp.Or(err, os.RemoveAll(t.home))
 	}
-	if failed := t.trials(ctx, o, table); failed > 0 {
-		return fmt.Errorf("%d of %d seeds failed; their projects are in %s", failed, o.seeds, t.home)
+	if err := t.compareAll(ctx, o, table); err != nil {
+		return fmt.Errorf("%w\nthe projects are in %s", err, t.home)
 	}
 	return os.RemoveAll(t.home)
+}
+
+// compareAll runs the order project beside the seeds, and its cold boot after them.
+func (t *testbed) compareAll(ctx context.Context, o options, table []row) error {
+	began := time.Now()
+	order := newOrderTrial(t, func(step string) {
+		if o.verbose {
+			fmt.Printf("order: %3.0f s: %s\n", time.Since(began).Seconds(), step)
+		}
+	})
+	var beside errgroup.Group
+	beside.Go(func() error { return order.run(ctx) })
+	var err error
+	if failed := t.trials(ctx, o, table); failed > 0 {
+		err = fmt.Errorf("%d of %d seeds failed", failed, o.seeds)
+	}
+	if err := errors.Join(err, beside.Wait()); err != nil {
+		return err
+	}
+	if err := order.coldBoot(ctx); err != nil {
+		return err
+	}
+	fmt.Printf("order: ok, %.0f s\n", time.Since(began).Seconds())
+	return nil
 }
 
 // trials runs the seeds, and returns how many failed.

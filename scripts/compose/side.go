@@ -42,6 +42,7 @@ func sides(t *testbed, app string) [2]*side {
 		commands: map[string]string{
 			"deploy": "up -d", "remove": "down", "restart": "restart --no-deps SERVICE", "stop": "stop SERVICE", "start": "start SERVICE",
 			"logs": "logs --no-log-prefix SERVICE", "run": "run --rm --no-deps -T SERVICE once", "ask": "exec -T --index SLOT SERVICE /probe ask",
+			"stop-all": "stop", "start-all": "start",
 		},
 		addresses: []string{dockerAddress}, boards: []string{dockerBoard}, serviceLabel: "com.docker.compose.service",
 		inspect: "docker ps -aq --filter label=com.docker.compose.project=" + app + " | xargs -r docker inspect",
@@ -49,7 +50,8 @@ func sides(t *testbed, app string) [2]*side {
 		testbed: t, name: "Piccolo", host: "switch", dir: t.home + "/" + app, path: t.home + "/" + app, program: t.piccolo(),
 		commands: map[string]string{
 			"deploy": "deploy", "remove": "down -y APP", "restart": "app restart APP/NAME", "stop": "app stop APP/NAME", "start": "app start APP/NAME",
-			"logs": "logs APP/NAME", "run": "app run APP/NAME -- once", "ask": "exec APP/NAME/SLOT -- /probe ask",
+			"logs": "logs APP/NAME", "run": "run APP/NAME -- once", "ask": "exec APP/NAME/SLOT -- /probe ask",
+			"stop-all": "app stop APP", "start-all": "app start --detach APP",
 		},
 		addresses: []string{t.Hosts[0].Address, t.Hosts[1].Address}, boards: []string{"board1", "board2"}, serviceLabel: "io.piccolo.service",
 		inspect: "podman ps -aq --filter label=io.piccolo.app=" + app + " | xargs -r podman inspect",

@@ -42,6 +42,8 @@ func screens(node string) []screen {
 	return []screen{
 		{"#/topology", "Topology", readers, node, nil},
 		{"#/nodes", "Nodes", readers, node, map[string]string{"Add a board": admins}},
+		{"#/forecast", "Forecast", readers, "need a person", nil},
+		{"#/forecast/" + node, "", readers, "stays down", map[string]string{"shop/": readers, "blog/": "viewer " + unlimited}},
 		{"#/network", "Network", "viewer " + unlimited, "Services", nil},
 		{"#/upgrades", "Upgrades", readers, node, nil},
 		{"#/nodes/" + node, "", readers, "sensor", map[string]string{"Drain": admins, "Logs of": operators, "Terminal of": withExec}},
@@ -167,7 +169,7 @@ func TestHostileInput(t *testing.T) {
 	for _, name := range []string{"node", "container", "app", "service", "site", "user", "search", "kind", "since", "limit"} {
 		query.Set(name, hostile)
 	}
-	for _, route := range []string{"nodes/" + text, "apps/" + text, "topology/" + text, text, "nodes", "logs", "terminal", "events", "audit"} {
+	for _, route := range []string{"nodes/" + text, "apps/" + text, "topology/" + text, "forecast/" + text, "forecast", text, "nodes", "logs", "terminal", "events", "audit"} {
 		b.follow("#/" + route + "?" + query.Encode())
 		b.check("")
 	}

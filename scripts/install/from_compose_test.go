@@ -24,6 +24,44 @@ docker compose exec -T mqtt mosquitto_pub -t barn/door -m closed -r -q 1
 docker compose exec -T web sh -c 'echo Welcome to the farm >/var/www/html/index.html'
 `
 
+// withDataDirectory adds a second database and some uploads to the page's project. Both are in ./data, and come along as
+// project files.
+const withDataDirectory = `cat >compose.override.yaml <<END
+services:
+  ledger:
+    extends: {file: compose.yaml, service: db}
+    volumes: [./data/postgres:/var/lib/postgresql/data]
+  web:
+    volumes: [./data/uploads:/uploads]
+END
+mkdir -p data/postgres data/uploads; echo first >data/uploads/title
+for n in $(seq 20); do echo "page $n" >data/uploads/$n.md; head -c 50000 /dev/urandom >data/uploads/$n.jpg; done
+(cd data/uploads; sha256sum *.md *.jpg) >~/uploads.sums
+docker compose up --wait ledger
+docker compose exec -T ledger psql -U postgres -c 'CREATE TABLE sales AS SELECT generate_series(1, 1000) AS n'
+`
+
+// fromFreshClone deletes the local data, deploys twice from a copy of what Git would track, and checks every file and row.
+const fromFreshClone = `set -x
+databaseFiles() { piccolo exec farm/ledger -- find /var/lib/postgresql/data -type f ! -name pg_internal.init | sort; }
+piccolo exec ledger psql -U postgres -c 'INSERT INTO sales SELECT generate_series(1001, 2000)'
+databaseFiles >~/database.files
+rm -r data site
+mkdir ~/clone; cp -r . ~/clone/farm; cd ~/clone/farm
+mkdir -p site data/postgres data/uploads; touch site/.gitkeep data/postgres/.gitkeep
+echo second >data/uploads/title
+piccolo up 2>&1 | tee ~/output
+grep -q 'the node keeps 40 files .* --remove-files' ~/output
+echo third >data/uploads/title
+piccolo up --keep-files --force-recreate
+test "$(piccolo exec web cat /uploads/title)" = third
+piccolo exec -i web sh -c 'cd /uploads; sha256sum --quiet -c' <~/uploads.sums
+test -z "$(databaseFiles | comm -13 - ~/database.files)"
+test "$(piccolo exec ledger psql -AtU postgres -c 'SELECT count(DISTINCT n) FROM sales')" = 2000
+test "$(piccolo exec db psql -AtU postgres -c 'TABLE readings')" = 21.5
+test "$(piccolo exec web cat /var/www/html/index.html)" = 'Welcome to the farm'
+`
+
 // TestFromCompose follows docs/from-compose.md on a Docker host beside a cluster of two nodes. The lab has no internet
 // access, so Debian's PostgreSQL, Mosquitto and nginx replace the official images.
 func TestFromCompose(t *testing.T) {
@@ -55,6 +93,7 @@ func TestFromCompose(t *testing.T) {
 		return append([]string{"env", "-C", "/root/farm", "HOME=/root", "bash", "-eo", "pipefail", "-c", script, "bash"}, args...)
 	}
 	host.Exec(shell(farmOnDocker, blocks[0][1], l.Board(1).Exec("cat", "/var/lib/piccolo/admin.token"))...)
+	host.Exec(shell(withDataDirectory)...)
 
 	for _, block := range blocks[1:] {
 		for _, step := range strings.Split("\n"+block[1], "\n$ ")[1:] {
@@ -65,6 +104,12 @@ func TestFromCompose(t *testing.T) {
 				t.Fatalf("exit code %d, want 0 and %q", o.Code, want)
 			}
 		}
+	}
+
+	o := host.Do(shell(fromFreshClone)...)
+	t.Logf("%s%s", o.Err, o.Out)
+	if o.Code != 0 {
+		t.Errorf("exit code of the deploys from a fresh clone = %d, want 0", o.Code)
 	}
 }
 

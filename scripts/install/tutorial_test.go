@@ -124,7 +124,7 @@ func (l *laptop) enter(command string, want []string) (output string) {
 		}
 		return nil
 	}
-	if regexp.MustCompile(`^piccolo (status|logs|alert ls|volume show)|"TABLE`).MatchString(command) {
+	if regexp.MustCompile(`^piccolo (status|forecast|logs|alert ls|volume show)|"TABLE`).MatchString(command) {
 		l.Eventually(3*time.Minute, command, run)
 	} else {
 		l.check(run())

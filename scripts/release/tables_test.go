@@ -103,7 +103,7 @@ func alertKinds(file *ast.File) (kinds []ast.Expr) {
 			case *ast.CompositeLit:
 				found = append(found, kindFields(n)...)
 			case *ast.CallExpr:
-				if slices.Contains([]string{"Warn", "alert", "raise"}, lastName(n.Fun)) || file.Name.Name == "agent" && lastName(n.Fun) == "add" {
+				if slices.Contains([]string{"Warn", "alert", "newAlert", "raise"}, lastName(n.Fun)) || file.Name.Name == "agent" && lastName(n.Fun) == "add" {
 					found = append(found, n.Args...)
 				}
 			case *ast.AssignStmt:

@@ -19,6 +19,7 @@ import (
 
 	"piccolo.io/piccolo/node/cli"
 	"piccolo.io/piccolo/node/daemon/nodetest"
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/chaos/life"
 	"piccolo.io/piccolo/scripts/sim/kernel"
 )
@@ -125,6 +126,35 @@ func (c *cluster) Stall(name string, seconds int) error {
 	return nil
 }
 
+func (c *cluster) Running(name string) (services []string, _ error) {
+	for _, container := range c.board(name).Podman.Containers() {
+		if container.PID != 0 {
+			services = append(services, container.Labels[workload.LabelApp]+"/"+container.Labels[workload.LabelService])
+		}
+	}
+	return services, nil
+}
+
+func (c *cluster) CutPower(name string) (func() error, error) {
+	b := c.board(name)
+	b.powerOff()
+	return func() error { b.boot(); return nil }, nil
+}
+
+// StepClocks also moves the laptop's clock.
+func (c *cluster) StepClocks(by time.Duration) error {
+	c.laptop.StepClock(by)
+	for _, b := range c.boards {
+		b.unplug()
+		b.host.StepClock(by)
+	}
+	time.Sleep(life.Disconnection)
+	for _, b := range c.boards {
+		b.heal()
+	}
+	return nil
+}
+
 // faults return the function that ends them.
 var faults = []struct {
 	name string
@@ -136,19 +166,32 @@ var faults = []struct {
 	{"unplug", func(on *board, _ []*board) func() { on.unplug(); return on.heal }},
 	{"cut", func(on *board, others []*board) func() { on.cutFrom(others[:1]); return on.heal }},
 	{"partition", func(on *board, others []*board) func() { on.cutFrom(others); return on.heal }},
+	{"clock step", func(on *board, _ []*board) func() {
+		const decade = 10 * 365 * 24 * time.Hour
+		steps := []time.Duration{time.Hour, -time.Hour, decade, -decade}
+		step := steps[rand.IntN(len(steps))]
+		note("    the clock of %s moves by %s", on.Name, step)
+		on.host.StepClock(step)
+		return func() { on.host.StepClock(-step) }
+	}},
 }
 
 // Fault hits the leader four times in ten, and otherwise a random board.
-func (c *cluster) Fault(random *rand.Rand, log func(string, ...any)) error {
+func (c *cluster) Fault(random *rand.Rand, log func(string, ...any), forecast life.Forecaster) error {
 	boards := slices.Clone(c.boards)
 	random.Shuffle(len(boards), func(i, j int) { boards[i], boards[j] = boards[j], boards[i] })
 	if leader := slices.IndexFunc(boards, (*board).leads); random.IntN(10) < 4 && leader > 0 {
 		boards[0], boards[leader] = boards[leader], boards[0]
 	}
 	f := faults[random.IntN(len(faults))]
+	compare := func() {}
+	if f.name == "power cut" {
+		compare = forecast(boards[0].Name)
+	}
 	log("# %s: %s (from %s)", f.name, boards[0].Name, boards[1].Name)
 	end := f.do(boards[0], boards[1:])
 	time.Sleep(time.Duration(500+random.IntN(20000)) * time.Millisecond)
+	compare()
 	end()
 	log("# the fault ends")
 	return nil

@@ -34,6 +34,7 @@ import (
 var (
 	seed       = flag.Uint64("seed", 1, "seed of the operations, faults and delays")
 	operations = flag.Int("operations", 200, "end after the round with this many operations")
+	losses     = flag.Int("losses", 0, "only compare this many power cuts with their forecasts")
 	profile    = flag.String("profile", "", "file for a CPU profile")
 )
 
@@ -121,7 +122,7 @@ func (c *cluster) live() {
 	c.start()
 	init := c.nodes.Init
 	note("RESULT %s", life.Run(c.t.Context(), life.Options{
-		Seed: *seed, Operations: *operations, Note: note, Say: note, Violation: c.violation,
+		Seed: *seed, Operations: *operations, Losses: *losses, Note: note, Say: note, Violation: c.violation,
 		Simulation: life.Simulation{
 			Site: c, Dir: users, API: init.API, AdminToken: string(must(os.ReadFile(init.AdminToken))), RecoveryKey: string(must(os.ReadFile(init.RecoveryKey))),
 		},
@@ -134,7 +135,7 @@ func (c *cluster) live() {
 // certify writes the forge's certificate and key.
 func certify(dir string) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	c := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().AddDate(1, 0, 0), IPAddresses: []net.IP{net.ParseIP(life.LaptopAddress)}}
+	c := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().AddDate(20, 0, 0), IPAddresses: []net.IP{net.ParseIP(life.LaptopAddress)}}
 	writeFile(dir+"/crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, c, c, key.Public(), key))}), 0o600)
 	writeFile(dir+"/key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}), 0o600)
 }

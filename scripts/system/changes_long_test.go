@@ -76,7 +76,7 @@ var boardChanges = []struct{ row, script, event string }{
 	{"vlans", "ip link set eth0.20 down", "VLAN eth0.20 was set down; Piccolo set it up"},
 	{"mounts", "umount /mnt/usb; mount -o loop /root/second.img /mnt/usb", "/mnt/usb was mounted again under shop-web.*; Piccolo recreated the container"},
 	{"cluster_network", "ip link delete piccolo0", "piccolo0 was removed; Piccolo set up the cluster network again"},
-	{"cluster_network", "ip -4 route flush dev piccolo0", "the route to .* was removed"},
+	{"cluster_network", "ip -4 route flush table all dev piccolo0", "the route to .* was removed"},
 	{"cluster_network", "ip link set piccolo0 down", "piccolo0 was set down"},
 	{"cluster_network", "ip -4 address flush dev piccolo0", "piccolo0 lost its address"},
 	{"cluster_network", "ip rule delete priority 100", "a routing rule"},
@@ -91,7 +91,7 @@ func TestBoardChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, row := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\|").FindAllStringSubmatch(string(manual), -1) {
-		if !slices.ContainsFunc(boardChanges, func(c struct{ row, script, event string }) bool { return c.row == row[1] }) {
+		if hangs[row[1]] == nil && !slices.ContainsFunc(boardChanges, func(c struct{ row, script, event string }) bool { return c.row == row[1] }) {
 			t.Errorf("no change breaks %s", row[1])
 		}
 	}

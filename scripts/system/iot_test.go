@@ -242,8 +242,12 @@ func (b *backend) cutDatabasePower() {
 	b.awaitWhole()
 	b.report("return", began, b.database)
 	b.Eventually(ready, "status no longer reports the database", func() error {
-		if out := b.piccolo(b.Board(1), ok(), "status").Out; strings.Contains(out, "iot/db") {
-			return errors.New(out)
+		out := b.piccolo(b.Board(1), ok(), "status").Out
+		for line := range strings.Lines(out) {
+			// The forecast rightly says that the database cannot fail over.
+			if strings.Contains(line, "iot/db") && !strings.HasPrefix(line, "Forecast ") {
+				return errors.New(out)
+			}
 		}
 		return nil
 	})

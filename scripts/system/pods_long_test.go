@@ -143,14 +143,14 @@ func podsKeepGuarantees(c *cluster) {
 		c.printsInside("pods/q-side", "hostname; ls /w", "q-0 main once page side")
 		c.printsInside("pods/web", "ls /etc/nginx/sites-enabled; curl -s --noproxy '*' http://127.0.0.1/", "site "+release)
 	}
-	protected := func() { c.shows(master, "volume ls pods", ` protected`) }
+	copied := func() { c.shows(master, "volume ls pods", `protected, copies: board. .current.`) } // also on the only master
 	release(1)
 	check("1", "q-0-1")
 	release(2)
 	history := "q-0-1 stop q-0-2"
 	check("2", history)
 	for _, b := range []*lab.Board{sub, master} { // everything moves at least once, and ends on the sub
-		protected()
+		copied()
 		if c.where("pods", "q")[0] == b.Name {
 			history += " stop q-0-2"
 		}
@@ -164,7 +164,7 @@ func podsKeepGuarantees(c *cluster) {
 		})
 		c.piccolo(master, ok(), "node resume "+b.Name)
 	}
-	protected()
+	c.shows(master, "volume ls pods", ` protected`)
 	sub.PowerCut()
 	check("2", history+" q-0-2")
 }

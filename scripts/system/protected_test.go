@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"piccolo.io/piccolo/node/feature/volume/disk"
+	"piccolo.io/piccolo/node/workload/loss"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/scripts/lab/postgres"
 )
@@ -97,14 +98,22 @@ func (m *mirrored) named(name string) *lab.Board {
 	return m.Boards()[slices.IndexFunc(m.Boards(), func(b *lab.Board) bool { return b.Name == name })]
 }
 
-// reaches waits until the volume has a state, and returns its description.
-func (m *mirrored) reaches(want string) (d disk.DiskInfo) {
+// needsPerson stands for the state of a volume that has a current copy, but whose writer the masters need for a quorum.
+const needsPerson = "unprotected for lack of masters"
+
+// reaches waits until the volume has one of the states, and returns its description.
+func (m *mirrored) reaches(want ...string) (d disk.DiskInfo) {
 	m.t.Helper()
-	m.Eventually(databaseTime, "the volume is "+want, func() error {
+	m.Eventually(databaseTime, "the volume is "+strings.Join(want, " or "), func() error {
 		out := m.master.Do("piccolo", "volume", "show", "shop/data", "-o", "json")
 		var detail struct{ Disk disk.DiskInfo }
 		err := json.Unmarshal([]byte(out.Out), &detail)
-		if d = detail.Disk; err != nil || d.State != want || want == "protected" && len(d.Copies) != 1 {
+		d = detail.Disk
+		state := d.State
+		if d.Cause == loss.NoQuorum {
+			state = needsPerson
+		}
+		if err != nil || !slices.Contains(want, state) || d.Movable() && len(d.Copies) != 1 {
 			return fmt.Errorf("it is %+v %s", d, out.Err)
 		}
 		return nil
@@ -112,10 +121,10 @@ func (m *mirrored) reaches(want string) (d disk.DiskInfo) {
 	return d
 }
 
-// roles waits until the volume is protected, and returns its writer and its copy.
+// roles waits until the volume has a current copy that can run its service, and returns its writer and its copy.
 func (m *mirrored) roles() (writer, mirror *lab.Board) {
 	m.t.Helper()
-	d := m.reaches("protected")
+	d := m.reaches("protected", needsPerson)
 	return m.named(d.Writer), m.named(d.Copies[0].Node)
 }
 
@@ -166,6 +175,7 @@ func TestProtectedVolumeFaults(t *testing.T) {
 	if writer == m.master || mirror == m.master {
 		t.Fatalf("the disk is on %s and %s, but must avoid the only master", writer.Name, mirror.Name)
 	}
+	m.reaches("protected")
 	m.check("start", false)
 
 	writer.PowerCut()
@@ -265,6 +275,7 @@ func TestProtectedVolumeLife(t *testing.T) {
 
 	m.piccolo(m.master, ok("Moved shop/data to board1"), "volume move shop/data board1")
 	m.commitsOn(m.master)
+	m.reaches(needsPerson)
 	m.check("move to a node without a copy", false)
 	_, mirror := m.roles()
 	m.piccolo(m.master, ok(), "volume move shop/data "+mirror.Name)
@@ -334,6 +345,7 @@ func TestProtectedVolumeTwoBoards(t *testing.T) {
 	if writer != m.master {
 		t.Fatalf("the writer is %s, but must be the active master", writer.Name)
 	}
+	m.reaches(needsPerson)
 	if err := m.db.Apply(t.Context(), "", "{x-piccolo: {copies: 2, size: 512MiB}}"); err == nil || !strings.Contains(err.Error(), "needs 3 nodes") {
 		t.Errorf("two copies on two boards: got %v", err)
 	}

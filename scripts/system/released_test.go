@@ -27,9 +27,10 @@ const (
 	format1 released = "e8481b7"
 	format2 released = "b98d9ac4"
 	format3 released = "e9f9fefa"
+	format4 released = "06cac941"
 )
 
-func releases() []released { return []released{format0, format1, format2, format3} }
+func releases() []released { return []released{format0, format1, format2, format3, format4} }
 
 func (r released) before(other released) bool {
 	return slices.Index(releases(), r) < slices.Index(releases(), other)
@@ -78,7 +79,11 @@ func (r released) commands() []string {
 	if r == format2 {
 		return commands
 	}
-	return append(commands, "app history mill", "cluster policy show", "backup archives mill/sacks")
+	commands = append(commands, "app history mill", "cluster policy show", "backup archives mill/sacks")
+	if r == format3 {
+		return commands
+	}
+	return append(commands, "app history dairy", "app history pail", "backup archives pail/milk")
 }
 
 // TestReleasedData checks that everything a release has stored opens with today's program: a master
@@ -105,7 +110,10 @@ func testReleasedData(t *testing.T, r released) {
 		c.unpackReleased(b, r, b.Name+".tar.xz", "/var/lib")
 	}
 	sub.Exec("podman", "volume", "create", "piccolo-shop-ledger")
-	if r == format3 {
+	if !r.before(format4) {
+		c.unpackVolumes(r)
+	}
+	if !r.before(format3) {
 		c.unpackReleased(master, r, "apps1.tar.xz", "/srv")
 		c.unpackReleased(sub, r, "apps2.tar.xz", "/srv")
 	}
@@ -130,8 +138,11 @@ func testReleasedData(t *testing.T, r released) {
 	if !r.before(format2) {
 		c.checkFormat2(r)
 	}
-	if r == format3 {
-		c.checkFormat3()
+	if !r.before(format3) {
+		c.checkFormat3(r)
+	}
+	if !r.before(format4) {
+		c.checkFormat4()
 	}
 	c.expectWith(second, r.file(t, "anna.token"), ok("Logged in to cluster farm"), "piccolo", "login", "https://10.77.0.11", "--token-file", "-")
 	c.piccolo(second, ok("board2 +sub"), "node ls")
@@ -162,7 +173,7 @@ func (c *cluster) unpackReleased(b *lab.Board, r released, name, dir string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.expectWith(b, string(archive), ok(), "tar", "-xf", "-", "-C", dir)
+	c.expectWith(b, string(archive), ok(), "tar", "--xattrs", "-xf", "-", "-C", dir)
 	b.Exec("sync", "-f", dir)
 }
 
@@ -205,7 +216,7 @@ func (c *cluster) startFormat2(r released) {
 	}
 	c.unpackReleased(c.Board(2), r, "usb.tar.xz", "/srv")
 	for _, b := range c.Boards()[:2] {
-		b.Exec("podman", "volume", "create", "piccolo-barn-uploads")
+		b.Exec("podman", "volume", "create", "--ignore", "piccolo-barn-uploads")
 		b.WriteFile("/etc/systemd/system/piccolo.service", string(service))
 		b.Exec("systemctl", "start", "piccolo")
 	}
@@ -234,10 +245,11 @@ func (c *cluster) checkFormat2(r released) {
 
 // checkFormat3 checks what format 3 added: project directories with their backups, the output of replaced containers, and
 // a website's restrictions.
-func (c *cluster) checkFormat3() {
+func (c *cluster) checkFormat3(r released) {
 	master, sub := c.Board(1), c.Board(2)
 	c.piccolo(master, ok(regexp.QuoteMeta("web: serving on [::]:8080")), "logs --previous mill/wheel")
-	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --key /root/recovery.key --at 2026-12-30T08:12:00Z")
+	afterBackup := map[released]string{format3: "2026-12-30T08:12:00Z", format4: "2026-12-31T18:58:00Z"}
+	c.piccolo(master, ok(), "volume restore mill/sacks --as flour --key /root/recovery.key --at "+afterBackup[r])
 	c.expect(master, ok(), "bash", "-o", "pipefail", "-c", "piccolo volume export piccolo-mill-flour - | tar -xO ./noise | cmp - /srv/piccolo-apps/mill/sacks/noise")
 	for from, status := range map[*lab.Board]string{master: "403", sub: "401"} {
 		c.Eventually(ready, "the website answers "+from.Name+" with "+status, func() error {
@@ -251,10 +263,48 @@ func (c *cluster) checkFormat3() {
 	}
 }
 
+// unpackVolumes creates the Podman volumes that format 4 refers to by their identity.
+func (c *cluster) unpackVolumes(r released) {
+	const storage = "/var/lib/containers/storage/volumes"
+	master, sub := c.Board(1), c.Board(2)
+	master.Exec("podman", "volume", "create", "piccolo-barn-uploads")
+	for _, name := range []string{
+		"piccolo-barn-uploads",
+		"piccolo-pail-milk",
+		"7ec570f4c3abb0df789cc11d98779fc556925ea0dbd1550b21a972b6c9f859fe",
+		"a3f579f7cdaa9b408c89a7615ab3f189dc45ed92dabfa50938822334b9efafa3",
+	} {
+		sub.Exec("podman", "volume", "create", name)
+	}
+	c.unpackReleased(master, r, "volumes1.tar.xz", storage)
+	c.unpackReleased(sub, r, "volumes2.tar.xz", storage)
+}
+
+// checkFormat4 checks what format 4 added: delivered files, directories in layers, anonymous volumes with their old
+// copies, and the backups of a volume that was deleted and created again.
+func (c *cluster) checkFormat4() {
+	master, sub := c.Board(1), c.Board(2)
+	prints := func(command, want string) {
+		c.t.Helper()
+		c.expect(master, ok(want), "bash", "-o", "pipefail", "-c", command)
+	}
+	prints("piccolo cp dairy/churn:/recipes /root/recipes >&2 && cat /root/recipes/{butter,notes}", `^sweet\s+mine`)
+	c.expect(sub, ok("/gone"), "find", "/srv/piccolo-apps/dairy", "-name", "gone")
+	prints("piccolo cp dairy/churn:/album /root/album >&2 && find /root/album -type f | wc -l", `^1001\b`)
+	prints("piccolo cp dairy/cellar:/data/state /root/state >&2 && cat /root/state", "^cellar-1")
+	prints("piccolo volume export dairy/cellar-7ec570f4 - | tar -xO ./state", "^cellar-2")
+	c.piccolo(master, ok(), "volume restore pail/milk --as cream --key /root/recovery.key --at 2026-12-31T19:00:00Z")
+	prints("piccolo volume export piccolo-pail-cream - | tar -xO ./state", "^fresh")
+}
+
 // expected returns what a command printed in the release.
 func (r released) expected(t testing.TB, command string) (answer any) {
 	t.Helper()
-	if err := json.Unmarshal([]byte(r.file(t, "expected/"+strings.NewReplacer(" ", "-", "/", "_").Replace(command)+".json")), &answer); err != nil {
+	text := r.file(t, "expected/"+strings.NewReplacer(" ", "-", "/", "_").Replace(command)+".json")
+	// The releases wrongly called a volume protected whose writer is the only master, and which cannot fail over.
+	onMaster := regexp.MustCompile(`"state": "protected",(\s*"writer": "board1")`)
+	text = onMaster.ReplaceAllString(text, `"state": "unprotected", "cause": "no_quorum",$1`)
+	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		t.Fatal(err)
 	}
 	return answer

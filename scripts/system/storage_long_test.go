@@ -102,11 +102,15 @@ func TestStorageMove(t *testing.T) {
 	l.do(ok(`loop\d+: virtual, .* in use at /mnt/ssd, holds the storage`, "--delete-old"), "node show board2")
 
 	l.prints(b, "", "test -e /var/lib/piccolo-storage/identity/node.json")
+	l.prints(b, "imageCopyTmpDir: /var/lib/containers/storage/tmp", "systemctl stop podman.service; podman --remote info")
 	b.Exec("mv", ssd, ssd+".unplugged")
 	b.Reboot()
 	l.shows(l.master, "alert ls", "board2 cannot start: the disk at /mnt/ssd")
 	l.expect(b, ok(), "sh", "-exc", `! systemctl is-active piccolo || exit 1; ! podman ps || exit 1; test ! -e /var/lib/piccolo/node.json
 		test -s /var/lib/containers/storage/.before-move/volumes/piccolo-shop-data/_data/PG_VERSION`)
+	for _, command := range []string{"status", "init"} {
+		l.prints(b, "waiting for the disk at /mnt/ssd", "! piccolo "+command+" 2>&1")
+	}
 	b.Exec("mv", ssd+".unplugged", ssd)
 	check("boot without the disk")
 

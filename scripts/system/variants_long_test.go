@@ -18,6 +18,8 @@ func TestUpgradeFromFormat1(t *testing.T) { testUpgrade(t, format1) }
 
 func TestUpgradeFromFormat2(t *testing.T) { testUpgrade(t, format2) }
 
+func TestUpgradeFromFormat3(t *testing.T) { testUpgrade(t, format3) }
+
 func TestImagesWithPodman5(t *testing.T) { testImages(t, "trixie") }
 
 // TestStandbyRenumbered: a master, its standby and a sub come back elsewhere.

@@ -3,4 +3,7 @@
 //
 // [Paths.Check] therefore rejects a path at or below an unmounted mount point that is listed in /etc/fstab or a systemd
 // unit, or that held app data before. It also rejects a missing path that an instance has used before.
+//
+// A system call on a share or disk that hangs cannot be canceled. The daemon therefore touches users' paths through
+// [Call] or [Work].
 package hostpath

@@ -66,6 +66,7 @@ type Options struct {
 // everything.
 type Paths struct {
 	opts    Options
+	guard   *Guard
 	changed chan struct{}
 	later   *time.Timer // fires volumeDelay after the last change
 	// intact holds the processes in which Stale found nothing while the host had these disks.
@@ -77,7 +78,6 @@ type Paths struct {
 	unsaved bool // memory has not been saved
 	// folders watches the awaited paths. It is nil unless Run is running.
 	folders *machine.FolderEvents
-	awaited []string
 }
 
 // New returns a Paths. Call Run to watch for changes.
@@ -90,6 +90,7 @@ func New(opts Options) *Paths {
 		opts.Cleared = []string{"/tmp", "/var/tmp", "/run"}
 	}
 	p := &Paths{opts: opts, changed: make(chan struct{}, 1)}
+	p.guard = newGuard(opts.Mountinfo, p.notify)
 	p.later = time.AfterFunc(volumeDelay, p.notify)
 	p.later.Stop() // until Run
 	if opts.Memory != nil {
@@ -110,7 +111,7 @@ func (p *Paths) adopt(plan []workload.Instance) {
 	var found Memory
 	for _, i := range plan {
 		for _, s := range sourcesOf(i) {
-			if path, err := p.resolve(s); err == nil && !p.neverMade(s, path) {
+			if path, err := p.resolve(s, table); err == nil && !p.neverMade(s, path) {
 				p.addFound(&found, s, path, table)
 			}
 		}
@@ -149,8 +150,8 @@ func (p *Paths) Changed() <-chan struct{} {
 	return p.changed
 }
 
-// Check returns a *MissingError if data that the instance mounts is missing. It records the sources that exist, and
-// requires them from then on.
+// Check returns a *MissingError if data that the instance mounts is missing or does not respond. It records the
+// sources that exist, and requires them from then on.
 //
 // volumes maps the names of Podman's volumes to their directories, or to "" if the directory need not exist. It is nil
 // if the container already exists and holds its volumes.
@@ -158,11 +159,24 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 	if p == nil {
 		return nil
 	}
+	return waitIfSilent(p.check(i, volumes))
+}
+
+// waitIfSilent turns a *SilentError into a reason to wait. Changed fires when the file system responds again.
+func waitIfSilent(err error) error {
+	if silent, ok := errors.AsType[*SilentError](err); ok {
+		return missing("%v", silent)
+	}
+	return err
+}
+
+func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 	for _, h := range i.Homes {
 		if h.Dir == "" {
 			continue
 		}
-		if there, err := p.exists(source{path: h.Dir}, h.Dir, nil); err != nil || !there {
+		there, err := Call(p.guard, h.Dir, func() (bool, error) { return p.exists(source{path: h.Dir}, h.Dir, nil) })
+		if err != nil || !there {
 			return missing("waiting for the disk with its data to be mounted")
 		}
 	}
@@ -179,15 +193,23 @@ func (p *Paths) Check(i workload.Instance, volumes map[string]string) error {
 	p.mu.Unlock()
 	var found Memory
 	for _, s := range sources {
-		path, err := p.resolve(s)
+		path, err := p.resolve(s, table)
+		if err == nil && s.volume != "" {
+			err = p.reachSharesBelow(path, table)
+		}
 		if err != nil {
 			return err
 		}
-		if point := table.lacking(path, points); point != "" {
+		point, err := p.lacking(path, table, points)
+		if err != nil {
+			return err
+		}
+		if point != "" {
 			p.await(mountConfig(p.opts.Etc)...) // the user may remove the disk from the configuration
 			return missing("%s is not mounted", point)
 		}
-		switch there, err := p.exists(s, path, volumes); {
+		there, err := callAt(p.files(table), path, func() (bool, error) { return p.exists(s, path, volumes) })
+		switch {
 		case err != nil:
 			return err
 		case there:
@@ -207,9 +229,9 @@ func (p *Paths) CheckBound(dir, point string) error {
 	if p == nil {
 		return nil
 	}
-	want, err := os.Stat(dir)
+	want, err := Call(p.guard, dir, func() (os.FileInfo, error) { return os.Stat(dir) })
 	if err != nil {
-		return err
+		return waitIfSilent(err)
 	}
 	if got, err := os.Stat(point); err == nil && os.SameFile(want, got) {
 		return nil
@@ -217,13 +239,22 @@ func (p *Paths) CheckBound(dir, point string) error {
 	return missing("%s was unmounted outside Podman, so the volume would be empty: run `piccolo app restart` for the app, or reboot the node", point)
 }
 
+func (p *Paths) files(table mountTable) guardedFiles {
+	return guardedFiles{guard: p.guard, table: table}
+}
+
+// lacking is mountTable.lacking with a deadline, because an automount waits for its server.
+func (p *Paths) lacking(path string, table mountTable, points []string) (string, error) {
+	return callAt(p.files(table), path, func() (string, error) { return table.lacking(path, points), nil })
+}
+
 // resolve returns the path of s with symlinks resolved. The path need not exist.
-func (p *Paths) resolve(s source) (string, error) {
+func (p *Paths) resolve(s source, table mountTable) (string, error) {
 	path := s.path
 	if s.volume != "" {
 		path = filepath.Join(p.opts.Volumes, s.volume)
 	}
-	real, err := securejoin.SecureJoin("/", path)
+	real, err := securejoin.SecureJoinVFS("/", path, p.files(table))
 	if err != nil {
 		return "", fmt.Errorf("resolve %s: %w", path, err)
 	}
@@ -287,10 +318,15 @@ func (p *Paths) await(paths ...string) {
 		paths[i] = path
 	}
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.awaited = union(p.awaited, paths)
-	if p.folders != nil && p.folders.Follow(p.awaited) {
-		p.later.Reset(volumeDelay) // a volume may have appeared before the watch began
+	folders := p.folders
+	p.mu.Unlock()
+	if folders == nil { // when Run begins, Changed fires, and the caller checks again
+		return
+	}
+	for _, path := range paths {
+		if folders.Add(path) { // without mu, because it can block on the path
+			p.later.Reset(volumeDelay) // a volume may have appeared before the watch began
+		}
 	}
 }
 
@@ -341,6 +377,7 @@ func (p *Paths) Run(ctx context.Context) error {
 	if p == nil {
 		return nil
 	}
+	defer p.guard.stop()
 	p.remember(Memory{})
 	stop, err := watchMounts(p.opts.Mountinfo, p.notify)
 	if err != nil {
@@ -357,9 +394,7 @@ func (p *Paths) Run(ctx context.Context) error {
 	follow := func(f *machine.FolderEvents) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.folders = f; f != nil {
-			f.Follow(p.awaited)
-		}
+		p.folders = f
 	}
 	follow(folders)
 	defer folders.Close()

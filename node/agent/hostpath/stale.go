@@ -86,11 +86,11 @@ func (p *Paths) stale(i workload.Instance, host, inside mountTable) (_ Stale, ok
 	points := union(plannedMounts(p.opts.Etc), p.memory.Mounts)
 	p.mu.Unlock()
 	for _, s := range hostSources(i) {
-		path, err := p.resolve(s)
+		path, err := p.resolve(s, host)
 		if err != nil {
 			continue
 		}
-		if point := host.lacking(path, points); point != "" {
+		if point, _ := p.lacking(path, host, points); point != "" {
 			return Stale{Instance: i.ID, Point: point}, true
 		}
 		over, _ := host.over(path)

@@ -77,7 +77,12 @@ func (w *Runner) stopAndRemove(u *unit) {
 		return
 	}
 	if before := w.dependent(u); before != nil && u.want == nil {
-		w.setStopping(u, workload.Say("waiting for dependent ", before.id, " to stop first"))
+		why := workload.Say("waiting for dependent ", before.id, " to stop first")
+		if u.runs() && u.state.Runs() { // as Stopping, it would share its traffic with a successor that does not run yet
+			w.setState(u, u.state, why)
+		} else {
+			w.setStopping(u, why)
+		}
 		return
 	}
 	w.setStopping(u, workload.Say(reason))
@@ -113,6 +118,9 @@ func (w *Runner) forget(u *unit) {
 func (w *Runner) keepStopped(u *unit, reason workload.Text) {
 	u.stop()
 	u.restart, u.rested = false, u.rested || w.stoppedLocally(u)
+	if w.stoppedLocally(u) {
+		u.cold, u.coldUntil = true, 0
+	}
 	if u.ctr == nil && !u.want.Stopped {
 		w.containerGone(u, workload.Say("container was removed"))
 		w.wait(u, reason)
@@ -162,6 +170,7 @@ const signalled = 128
 
 // reconcileRunning reconciles a unit whose container is running.
 func (w *Runner) reconcileRunning(u *unit) {
+	u.cold, u.coldUntil = false, 0
 	switch u.state {
 	case workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy:
 		if u.run != u.ctr.StartedAt { // restarted outside Piccolo
@@ -183,14 +192,13 @@ func (w *Runner) reconcileRunning(u *unit) {
 	if w.followLender(u) || w.restarted(u) || w.restoreRoutes(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
 		return
 	}
-	unhealthy := w.examine(u)
-	if unhealthy && u.want.Spec.Restart.Policy != workload.RestartNo {
+	if w.examine(u) {
 		w.setState(u, u.state, workload.Say(u.unhealthyReason, "; restarting"))
 		w.stop(u, endingUnhealthy, grace(u))
 		return
 	}
 	checked := effective(u.want.Spec.Liveness(), u.image) != nil
-	if u.failures > 0 && !unhealthy && (u.passed || !checked) {
+	if u.failures > 0 && u.unhealthyReason == noReason && (u.passed || !checked) {
 		steady := u.runsSince + forgetFailuresAfter(u.want.Spec.Restart)
 		if w.now >= steady {
 			u.exitHistory.forget()

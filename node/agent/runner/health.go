@@ -40,6 +40,8 @@ type healthState struct {
 	ready probe
 	// unhealthyReason is the reason why that check has failed, or empty.
 	unhealthyReason workload.Text
+	// mustRestart means that this failure ends the run. Until then, the checks continue and the container may recover.
+	mustRestart bool
 }
 
 // probe holds the state of one periodic check.
@@ -132,8 +134,8 @@ func checksCountAfter(c *workload.HealthCheck) time.Duration {
 	return max(time.Duration(c.StartPeriod), time.Duration(c.Interval))
 }
 
-// examine starts a health check of a running container if one is due, and reports whether the container is unhealthy.
-func (w *Runner) examine(u *unit) (unhealthy bool) {
+// examine starts a health check of a running container if one is due, and reports whether the container must restart.
+func (w *Runner) examine(u *unit) (restart bool) {
 	found := !u.seenRunning && !u.touched
 	if u.run != u.ctr.StartedAt {
 		u.reset()
@@ -143,7 +145,7 @@ func (w *Runner) examine(u *unit) (unhealthy bool) {
 	if u.ctr.State != podman.StateRunning || u.want.Gate == workload.GateJob { // a job is judged by its exit code
 		return false
 	}
-	if u.unhealthyReason != noReason {
+	if u.mustRestart {
 		return true
 	}
 	w.examineReadiness(u, found)
@@ -201,6 +203,7 @@ func (w *Runner) least(u *unit) time.Duration {
 func (d *healthState) reset() {
 	d.stop()
 	d.probe, d.ready, d.unhealthyReason = probe{}, probe{}, noReason
+	d.mustRestart = false
 }
 
 // stop cancels the running checks.
@@ -264,10 +267,11 @@ const checkSlack = time.Second
 func (w *Runner) healthcheck(ctx context.Context, do checkFunc, container podman.Container, c workload.HealthCheck, last bool) (f finding) {
 	timeout := time.Duration(c.Timeout)
 	if !c.Dials() {
-		if f.err = w.checks.Acquire(ctx, 1); f.err != nil {
-			return f
+		release, err := takeSlot(ctx, w.checks)
+		if err != nil {
+			return finding{err: err}
 		}
-		defer w.checks.Release(1)
+		defer release()
 		timeout += checkSlack
 	}
 	f.HealthResult, f.err = do(ctx, container, c.Test, timeout)
@@ -287,11 +291,46 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 		if first {
 			u.runsSince = w.now // measure from when it became healthy
 		}
+		u.unhealthyReason = noReason
 		w.alive(u)
-	} else if unhealthy {
-		u.unhealthyReason, u.log = f.reason(c, u.failed), f.log
-		w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, u.unhealthyReason)
 	}
+	if !unhealthy {
+		return
+	}
+	spec := u.instance().Spec
+	starting := first && w.now-u.runsSince < startAllowance(spec.Live, u.failures)
+	u.mustRestart = !starting && spec.Restart.Policy != workload.RestartNo
+	if u.unhealthyReason != noReason && !u.mustRestart { // report it only once, because the masters store every change
+		return
+	}
+	u.unhealthyReason, u.log = f.reason(c, u.failed), f.log
+	why := u.unhealthyReason
+	if starting {
+		why = workload.Say(why, "; if it is still starting, raise start_period")
+	}
+	w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, why)
+}
+
+const (
+	// slowStart is how long a container may run without ever passing its health check. Docker sets no limit, and a
+	// database's crash recovery on an SD card takes far longer than most published checks allow.
+	slowStart = 15 * time.Minute
+	// maxDoublings limits the growth of a start allowance.
+	maxDoublings = 7
+)
+
+// startAllowance returns how long a run that has never passed its check is spared a restart. It doubles with each
+// failure, so that a slow start eventually finishes. A live probe, which may be nil, asks for restarts, so its own limit
+// applies to the first attempt.
+func startAllowance(live *workload.HealthCheck, failures int) time.Duration {
+	doublings := min(failures, maxDoublings)
+	switch {
+	case live == nil:
+		return slowStart << doublings
+	case failures == 0:
+		return 0
+	}
+	return time.Duration(live.Deadline()) << doublings
 }
 
 // reason describes the last of several consecutive failures.

@@ -20,7 +20,11 @@ func TestHealth(t *testing.T) {
 		r.after(time.Second)
 		r.want("web", workload.StateRunning, "")
 		r.after(14300 * time.Millisecond)
-		s := r.want("web", workload.StateBackOff, "its health check failed 3 times in a row: no answer at port 80; attempt 2 in")
+		r.want("web", workload.StateUnhealthy, "its health check failed 3 times in a row: no answer at port 80; if it")
+		for end := time.Now().Add(slowStart); r.status("web").State == workload.StateUnhealthy && time.Now().Before(end); {
+			r.after(100 * time.Millisecond)
+		}
+		s := r.want("web", workload.StateBackOff, "times in a row: no answer at port 80; attempt 2 in")
 		if s.Failures != 1 {
 			t.Errorf("%+v", s)
 		}

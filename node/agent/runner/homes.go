@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
@@ -50,7 +51,7 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 		if h.Dir == "" {
 			continue
 		}
-		empty, err := isEmpty(h.Dir)
+		empty, err := w.isEmpty(h.Dir)
 		switch {
 		case m.Type == workload.MountBind:
 			m.Source, m.CreatePath = h.Dir, false
@@ -113,13 +114,17 @@ func (w *Runner) sweepHomeVolumes(ctx context.Context, volumes []podman.Volume) 
 		if !isHome(v.Name) {
 			continue
 		}
-		if empty, _ := isEmpty(v.Mountpoint); !empty {
+		if empty, _ := w.isEmpty(v.Mountpoint); !empty {
 			continue
 		}
 		if err := w.opts.Podman.RemoveVolume(ctx, v.Name); err != nil && !errors.Is(err, podman.ErrInUse) {
 			w.opts.Logger.Debug("cannot remove volume", "volume", v.Name, "error", err)
 		}
 	}
+}
+
+func (w *Runner) isEmpty(dir string) (bool, error) {
+	return hostpath.Call(w.opts.Paths.Guard(), dir, func() (bool, error) { return isEmpty(dir) })
 }
 
 func isEmpty(dir string) (bool, error) {

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,13 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
+// The timeouts of hooks that set none. They are long, because Compose has no limit, and interrupting a migration can do
+// more harm than waiting for it.
+const (
+	preStartTimeout  = 24 * time.Hour
+	postStartTimeout = 2 * time.Hour
+)
+
 // hookRecord is the progress of one container's hooks. The main loop owns the records. An operation gets a copy, and saves
 // it after each hook, so that the next daemon continues where this one stopped.
 type hookRecord struct {
@@ -27,6 +35,8 @@ type hookRecord struct {
 	Steps  int       `json:"steps,omitempty"`
 	Step   string    `json:"step,omitempty"`
 	Rested bool      `json:"rested,omitempty"`
+	// StepUntil is the Clock time at which Step times out.
+	StepUntil time.Duration `json:"step_until,omitempty"`
 	// PostStart and PreStop are the remaining hooks of the run that began at Run. The plan no longer has them once the
 	// instance is removed.
 	Run       time.Time       `json:"run,omitzero"`
@@ -117,7 +127,11 @@ func (w *Runner) postStart(u *unit) bool {
 	if len(r.PostStart) > 0 && !u.state.Runs() {
 		w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, workload.Say("running ", name))
 	}
-	w.operation(u, opHook, nil, makeTime, func(ctx context.Context) func() {
+	timeout := postStartTimeout
+	if len(r.PostStart) > 0 {
+		timeout = cmp.Or(time.Duration(r.PostStart[0].Timeout), timeout)
+	}
+	w.operation(u, opHook, nil, timeout, func(ctx context.Context) func() {
 		var why workload.Text
 		var err error
 		if !known {

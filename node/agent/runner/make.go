@@ -63,7 +63,9 @@ func (w *Runner) make(u *unit) {
 			}
 			image, pulled, err := w.fetchAll(ctx, u, i, suspect)
 			if files, ok := w.opts.Files.(prefetcher); ok && err == nil {
-				err = files.Prefetch(ctx, i)
+				err = files.Prefetch(ctx, i, func() {
+					w.post(ctx, func() { w.setState(u, u.state, workload.Say("unpacking project files")) })
+				})
 			}
 			return func() {
 				w.unsettled = w.unsettled || pulled
@@ -153,7 +155,7 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 	stall := time.AfterFunc(pullStall, func() { cancel(errStalled) })
 	defer stall.Stop()
 	image, err = w.opts.Podman.Pull(ctx, i.Spec.Image, o, func(string) { stall.Reset(pullStall) })
-	if errors.Is(context.Cause(ctx), errStalled) {
+	if errors.Is(context.Cause(ctx), errStalled) && !errors.Is(err, podman.ErrPullLimit) {
 		err = fmt.Errorf("pull image %s: %w", i.Spec.Image, errStalled)
 	}
 	return image, true, err
@@ -271,7 +273,7 @@ type Files interface {
 
 // prefetcher is a Files with downloads that must finish before an instance's predecessor stops.
 type prefetcher interface {
-	Prefetch(ctx context.Context, i workload.Instance) error
+	Prefetch(ctx context.Context, i workload.Instance, begin func()) error
 }
 
 // present checks that the host paths and volumes are available for an instance that has no container yet.

@@ -69,6 +69,7 @@ func (w *Runner) applyObserved(u *unit, c *podman.Container, back bool) {
 	case same(c, u.ctr):
 	case !u.touched && !u.asked && u.busy == "":
 		w.put(u, c)
+		u.cold = u.cold || !u.seenRunning
 	case news:
 		u.uncertain = true
 	}

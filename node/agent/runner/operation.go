@@ -52,13 +52,11 @@ func (w *Runner) operation(u *unit, name string, slots *semaphore.Weighted, limi
 	w.operations.Go(func() {
 		defer cancel()
 		outcome := func() {}
-		if slots == nil || slots.Acquire(ctx, 1) == nil {
+		if release, err := takeSlot(ctx, slots); err == nil {
 			bounded, stop := context.WithTimeout(ctx, limit)
 			outcome = do(bounded)
 			stop()
-			if slots != nil {
-				slots.Release(1)
-			}
+			release()
 		}
 		w.post(w.ctx, func() {
 			u.busy, u.cancel = "", nil

@@ -22,12 +22,15 @@ func (w *Runner) Impair(dependency string, reasons map[string]string) {
 	})
 }
 
-// showImpaired applies Impair to a status. The unit keeps its state, so that its checks continue.
+// showImpaired applies Impair and a pause to a status. The unit keeps its state, so that its checks continue.
 func (w *Runner) showImpaired(u *unit, s *workload.InstanceStatus) {
 	reason := ""
 	if s.State == workload.StateRunning || s.State == workload.StateHealthy {
 		for _, reasons := range w.impaired {
 			reason = max(reason, reasons[s.Container])
+		}
+		if s.Paused {
+			reason = "paused outside Piccolo; run `podman unpause " + u.ctr.Name + "` on its node"
 		}
 	}
 	if impaired := reason != ""; impaired != u.impaired {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -85,6 +86,8 @@ type Options struct {
 	Exited func(pid int) bool
 	// Drain blocks until traffic is no longer routed to an instance that is being removed.
 	Drain func(ctx context.Context, i workload.Instance)
+	// MetElsewhere reports whether an instance on another node satisfies a dependency of app. It must not block. Optional.
+	MetElsewhere func(app string, d workload.Dependency) bool
 	// Starting is called before each start of a container. Optional.
 	Starting func(podman.Container)
 	// EnsureParent is called with the parent interface of each macvlan or ipvlan network before it is used. Optional.
@@ -151,6 +154,8 @@ type Runner struct {
 	turns           int           // counts unit state changes
 	// impaired holds the reasons passed to Impair, by dependency and container ID.
 	impaired map[string]map[string]string
+	// addresses is the last argument of SetAddresses.
+	addresses map[netip.Addr]bool
 	// imagesChecked records when each image was last verified.
 	imagesChecked map[string]time.Duration
 	// surveying means that volumes and networks are being listed, and surveyAgain that they may have changed since.
@@ -190,6 +195,8 @@ type inbox struct {
 	enabled map[string]bool
 	// networks and volumes mean that those of Podman may have changed.
 	networks, volumes bool
+	// addresses holds the argument of SetAddresses.
+	addresses map[netip.Addr]bool
 	// outdated holds the reasons passed to Recreate, by container ID.
 	outdated map[string]string
 	// impaired holds the arguments of Impair.
@@ -381,6 +388,7 @@ func (w *Runner) read() {
 	}
 	w.readLocal(in)
 	w.readRepairs(in)
+	w.readAddresses(in)
 	w.jobs = append(w.jobs, in.jobs...)
 	if in.enabled != nil {
 		w.enabled = in.enabled

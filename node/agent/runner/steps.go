@@ -1,12 +1,14 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
@@ -106,6 +108,7 @@ func (w *Runner) createStep(u *unit, r hookRecord) {
 	seed := u.stepInstance(workload.ContainerSpec{
 		Image: s.Image, Command: s.Command, Entrypoint: s.Entrypoint, User: s.User, Mounts: s.Mounts, NetworkMode: "none",
 	}, true)
+	r.StepUntil = 0
 	seeds := r.Steps == 0 && u.ctr.StartedAt.IsZero() && slices.ContainsFunc(u.ctr.Volumes, func(name string) bool { return !isScratch(name) })
 	w.operation(u, opStep, w.starts, 2*operationTimeout, func(ctx context.Context) func() {
 		err := w.opts.Podman.Remove(ctx, i.ID, true, true)
@@ -146,8 +149,13 @@ func (w *Runner) runStep(u *unit, r hookRecord) {
 	i, name, asOf := u.step(r), r.stepTitle(), w.pathChanges
 	u.stepChanged = make(chan struct{}, 1)
 	changed := u.stepChanged
-	w.operation(u, opHook, nil, makeTime, func(ctx context.Context) func() {
-		c, err := w.awaitStep(ctx, r.Step, i, changed)
+	timeout := cmp.Or(time.Duration(u.want.Spec.PreStart[r.Steps].Timeout), preStartTimeout)
+	r.StepUntil = cmp.Or(r.StepUntil, w.now+timeout)
+	w.hooks[r.Container] = r
+	left := max(r.StepUntil-w.now, 0)
+	w.operation(u, opHook, nil, left+2*operationTimeout, func(ctx context.Context) func() {
+		w.saveHooks(r)
+		c, err := w.awaitStep(ctx, r.Step, i, changed, time.After(left))
 		var why workload.Text
 		var log []string
 		switch {
@@ -156,12 +164,14 @@ func (w *Runner) runStep(u *unit, r hookRecord) {
 		case ctx.Err() != nil, errors.Is(err, podman.ErrDown): // it may still be running
 			return func() { w.postpone(u, err) }
 		case errors.Is(err, podman.ErrNotFound), err == nil && c.CutOff: // it runs again
+		case errors.Is(err, errStepTimeout):
+			_ = w.opts.Podman.Stop(ctx, r.Step, min(time.Duration(i.Spec.StopGrace), unknownGrace)) // Remove kills it
+			log = w.stepLog(ctx, c)
+			why = hookFailure(name, "timed out after "+span(timeout), strings.Join(log, "\n"))
 		case err != nil:
 			why = workload.Say(name, " cannot start: ", failure(err))
 		case c.ExitCode != 0:
-			reading, cancel := context.WithTimeout(ctx, exitReasonTime)
-			log = w.lastLines(reading, c.ID, c.CreatedAt)
-			cancel()
+			log = w.stepLog(ctx, c)
 			c.StartedAt = c.FinishedAt // omits the duration
 			why = hookFailure(name, ended(&c), strings.Join(log, "\n"))
 		default:
@@ -181,8 +191,19 @@ func (w *Runner) runStep(u *unit, r hookRecord) {
 	})
 }
 
-// awaitStep returns the container of a step once it has exited.
-func (w *Runner) awaitStep(ctx context.Context, id string, i workload.Instance, changed <-chan struct{}) (podman.Container, error) {
+// stepLog returns the last lines of a step's output.
+func (w *Runner) stepLog(ctx context.Context, c podman.Container) []string {
+	ctx, cancel := context.WithTimeout(ctx, exitReasonTime)
+	defer cancel()
+	return w.lastLines(ctx, c.ID, c.CreatedAt)
+}
+
+var errStepTimeout = errors.New("timed out")
+
+// awaitStep returns the container of a step once it has exited, or with errStepTimeout if it still runs at the timeout.
+func (w *Runner) awaitStep(
+	ctx context.Context, id string, i workload.Instance, changed <-chan struct{}, timeout <-chan time.Time,
+) (podman.Container, error) {
 	for launched := false; ; launched = true {
 		c, err := w.opts.Podman.Inspect(ctx, id)
 		switch {
@@ -194,6 +215,8 @@ func (w *Runner) awaitStep(ctx context.Context, id string, i workload.Instance, 
 		default:
 			select {
 			case <-changed:
+			case <-timeout:
+				err = errStepTimeout
 			case <-ctx.Done():
 				err = ctx.Err()
 			}

@@ -39,7 +39,7 @@ type unit struct {
 	suspect bool
 	// outdated is the reason for recreating an intact container, or empty.
 	outdated string
-	// impaired means that the last status was Unhealthy because of Impair.
+	// impaired means that the last status was Unhealthy because of Impair or a pause.
 	impaired bool
 	// noted is the ID of the last container whose anonymous volumes were recorded.
 	noted string
@@ -57,6 +57,10 @@ type unit struct {
 	// Runner.pathChanges at the last check.
 	missing   string
 	missingAt int
+	// cold means that the container has not run since the daemon found it, or since it was stopped on request. coldUntil
+	// is when its wait for other nodes ends, or 0 if that has not begun.
+	cold      bool
+	coldUntil time.Duration
 	// restart means that the user has requested a restart.
 	restart bool
 	// job is the run in progress, or nil. idleSince is when the status became Idle; see hideRun.

@@ -30,6 +30,9 @@ func (w *Runner) blockedBy(u *unit) workload.Text {
 			return workload.Say(why)
 		}
 	}
+	if why := w.unmetElsewhere(u); why != noReason {
+		return why
+	}
 	if name := u.want.Spec.SharesNetwork(); name != "" && w.networkLender(*u.want) == nil {
 		return workload.Say("waiting for ", name, " to start (shared network)")
 	}
@@ -181,7 +184,7 @@ func fulfils(o *unit, c workload.Condition) bool {
 	}
 	switch c {
 	case workload.ConditionHealthy:
-		return o.state == workload.StateHealthy
+		return o.state == workload.StateHealthy && (o.ctr == nil || o.ctr.State != podman.StatePaused)
 	case workload.ConditionCompleted:
 		return o.verdict == verdictDone && o.state == workload.StateStopped && !o.runs()
 	}

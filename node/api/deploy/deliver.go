@@ -2,12 +2,12 @@ package deploy
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -35,6 +35,13 @@ type FilesRequest struct {
 	Digest string `json:"-" query:"digest"`
 	// Conflicts is "overwrite", "keep" or empty.
 	Conflicts string `json:"-" query:"conflicts"`
+	// Overwrite and Keep make that choice for single files or directories, relative to the writable path.
+	Overwrite []string `json:"-" query:"overwrite"`
+	Keep      []string `json:"-" query:"keep"`
+	// Remove selects where the files that the project no longer has are removed. "." selects all.
+	Remove []string `json:"-" query:"remove"`
+	// Inspect asks a comparison whether a service has written to the path.
+	Inspect bool `json:"-" query:"inspect"`
 	// Delivery is that of the comparison. Only a preparation has it.
 	Delivery string `json:"-" query:"delivery"`
 	// From is the list of the files in JSON. In a preparation, a tar.gz archive of the changed files follows.
@@ -43,7 +50,22 @@ type FilesRequest struct {
 
 func (r FilesRequest) resource() auth.Resource { return auth.OfApp(r.App) }
 
+// Paths returns the request's choices for single paths.
+func (r FilesRequest) Paths() tree.Choices {
+	return tree.Choices{Overwrite: r.Overwrite, Keep: r.Keep, Remove: r.Remove}
+}
+
+// Choices returns all the request's choices.
+func (r FilesRequest) Choices() tree.Choices {
+	return r.Paths().WithDefault(r.Conflicts == Overwrite, r.Conflicts == Keep)
+}
+
 func (r FilesRequest) check() error {
+	for _, name := range slices.Concat(r.Overwrite, r.Keep, r.Remove) {
+		if !fs.ValidPath(name) {
+			return api.Invalidf("invalid path %q: must be relative, such as pages/old.md", topology.Shorten(name))
+		}
+	}
 	switch {
 	case topology.ValidateName(r.App) != nil || !workload.ValidOwnName(r.Name):
 		return api.Invalidf("invalid app or directory name %q", topology.Shorten(r.App+"/"+r.Name))
@@ -69,6 +91,14 @@ type FilesComparison struct {
 	Changed   tree.Tree `json:"changed,omitempty"`
 	Conflicts tree.Tree `json:"conflicts,omitempty"`
 	Unknown   tree.Tree `json:"unknown,omitempty"`
+	// Removed counts the files that the project no longer has and the request removes. Left counts those that stay,
+	// except where the request chooses to keep them.
+	Removed tree.Summary `json:"removed,omitzero"`
+	Left    tree.Summary `json:"left,omitzero"`
+	// Restored means that a restore has taken the files back to before the app's delivery.
+	Restored bool `json:"restored,omitempty"`
+	// Written means that a node's files are neither the delivered ones nor the project's. It is set only on request.
+	Written bool `json:"written,omitempty"`
 	// Others is set for a new app. It lists the services of other apps, also removed ones, that have a path of the same name.
 	Others map[string][]string `json:"others,omitempty"`
 	// Skipped is the reason why the files were not compared.
@@ -88,7 +118,10 @@ var PrepareFiles = op.Op[FilesRequest, op.None]{
 	ID: "prepareAppPath", Route: "POST /api/v1/apps/{app}/paths/{name}/deliveries", Summary: "send the changes of a project path to its nodes",
 	Needs: auth.ContainersExec, On: FilesRequest.resource, Flags: op.Long, Check: FilesRequest.check,
 	Audit: func(r FilesRequest) (string, string) {
-		if r.Conflicts == Overwrite {
+		if len(r.Remove) > 0 {
+			return "remove files", r.App + "/" + r.Name
+		}
+		if len(r.Choices().Overwrite) > 0 {
 			return "overwrite files", r.App + "/" + r.Name
 		}
 		return "deliver files", r.App + "/" + r.Name
@@ -100,9 +133,8 @@ type Deliveries struct {
 	// Compare and Prepare call CompareFiles and PrepareFiles.
 	Compare func(context.Context, FilesRequest) (FilesComparison, error)
 	Prepare func(context.Context, FilesRequest) (op.None, error)
-	// Conflicts is the user's choice, or empty.
-	Conflicts string
-	// Command is the command that accepts that choice, if it is not `piccolo deploy`.
+	Choices
+	// Command is the command that accepts the choices, if it is not `piccolo deploy`.
 	Command string
 	// Changes and Warnings are for the user. Plan sets them.
 	Changes, Warnings []string
@@ -117,9 +149,9 @@ type pending struct {
 }
 
 // DeliveriesOn returns the Deliveries of a deploy that a master makes as p.
-func DeliveriesOn(router *op.Router, p auth.Principal, conflicts string) *Deliveries {
+func DeliveriesOn(router *op.Router, p auth.Principal, choices Choices) *Deliveries {
 	return &Deliveries{
-		Conflicts: conflicts,
+		Choices: choices,
 		Compare: func(ctx context.Context, r FilesRequest) (FilesComparison, error) {
 			return CompareFiles.Run(ctx, router, p, r)
 		},
@@ -127,29 +159,37 @@ func DeliveriesOn(router *op.Router, p auth.Principal, conflicts string) *Delive
 	}
 }
 
-func (d *Deliveries) chooseHint() string {
-	return "run `" + cmp.Or(d.Command, "piccolo deploy") + "` with --overwrite-files to deliver the project's version and keep the replaced files, " +
-		"or with --keep-files to leave the node's version of these files and deliver the rest"
-}
-
 // Plan compares the writable paths, and makes read name the deliveries. It changes nothing in the cluster, and fails on a
 // conflict.
 func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
+	if err := d.checkPaths(read.Writable); err != nil {
+		return err
+	}
 	var conflicts, unknown []string
+	restored := false
 	alike := map[string]int{}
 	for _, w := range read.Writable {
-		r := FilesRequest{App: read.App.Name, Name: w.Name, Digest: w.Files.Digest(), Conflicts: d.Conflicts, From: listOf(w)}
+		r := d.request(read.App.Name, w)
+		if err := d.checkRenamed(ctx, read.App, w); err != nil {
+			return err
+		}
 		c, err := d.Compare(ctx, r)
+		if err == nil {
+			err = RefuseRemovals("the cluster", w.Source, c.Changed, w.Files)
+		}
+		_, _, undecided := r.Choices().Resolve(c.Conflicts)
 		switch {
 		case err != nil && api.Classify(err).Kind == api.KindNotFound: // a master of an earlier release
 			c.Skipped = "the cluster's version of piccolo is too old"
 		case err != nil:
 			return err
-		case len(c.Conflicts) > 0 && d.Conflicts == "":
-			conflicts = append(conflicts, c.Conflicts.List(w.Source))
+		case len(undecided) > 0:
+			conflicts = append(conflicts, undecided.List(w.Source))
+			restored = restored || c.Restored
 		default:
 			read.Deliver(w, c.Delivery, c.New, c.Secret)
 		}
+		d.warnOfMissing(read.App, w, c)
 		for app, services := range c.Others {
 			if !read.OwnName && writes(read.App, w.Name, services) {
 				alike[app]++
@@ -173,8 +213,7 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 			strings.Join(unknown, ", "), d.chooseHint()))
 	}
 	if len(conflicts) > 0 {
-		return api.Conflictf("nothing was deployed, because these files have changed in the project, and the service has written to them "+
-			"or, for a binary file, beside them: %s", strings.Join(conflicts, ", ")).WithHint("%s", d.chooseHint())
+		return d.conflict(conflicts, restored)
 	}
 	for _, other := range slices.Sorted(maps.Keys(alike)) {
 		if alike[other] == len(read.Writable) {

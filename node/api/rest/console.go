@@ -44,7 +44,7 @@ func (h *Handler) session(r *http.Request) (*console.Session, error) {
 
 // holder authenticates the credential in s and returns its principal.
 func (h *Handler) holder(r *http.Request, s console.Session) (auth.Principal, error) {
-	p, err := h.opts.Authenticate(r.Context(), s.Bearer.Reveal())
+	p, err := h.opts.Authenticate(api.WithOrigin(r.Context(), h.origin(r)), s.Bearer.Reveal())
 	switch {
 	case errors.Is(err, auth.ErrTokenExpired):
 		return p, console.Ended("the session has ended: its token has expired", console.ClockHint(h.opts.Service.Now()))

@@ -396,7 +396,7 @@ func (h *Handler) Principal(r *http.Request) (auth.Principal, error) {
 		return h.localPrincipal(local)
 	}
 	if values := r.Header.Values("Authorization"); len(values) > 0 {
-		return h.bearer(r.Context(), values)
+		return h.bearer(api.WithOrigin(r.Context(), h.origin(r)), values)
 	}
 	if s, err := h.session(r); err != nil {
 		return auth.Principal{}, err

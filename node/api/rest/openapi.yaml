@@ -303,6 +303,10 @@ paths:
         - {in: path, name: name, required: true, schema: {type: string}}
         - {description: '`digest` identifies the files.', in: query, name: digest, schema: {type: string}}
         - {description: '`conflicts` is "overwrite", "keep" or empty.', in: query, name: conflicts, schema: {type: string}}
+        - {description: '`overwrite` and `keep` make that choice for single files or directories, relative to the writable path.', in: query, name: overwrite, schema: {items: {type: string}, type: array}}
+        - {in: query, name: keep, schema: {items: {type: string}, type: array}}
+        - {description: '`remove` selects where the files that the project no longer has are removed. "." selects all.', in: query, name: remove, schema: {items: {type: string}, type: array}}
+        - {description: '`inspect` asks a comparison whether a service has written to the path.', in: query, name: inspect, schema: {type: boolean}}
         - {description: '`delivery` is that of the comparison. Only a preparation has it.', in: query, name: delivery, schema: {type: string}}
       requestBody:
         content: {application/octet-stream: {schema: {format: binary, type: string}}}
@@ -322,6 +326,10 @@ paths:
         - {in: path, name: name, required: true, schema: {type: string}}
         - {description: '`digest` identifies the files.', in: query, name: digest, schema: {type: string}}
         - {description: '`conflicts` is "overwrite", "keep" or empty.', in: query, name: conflicts, schema: {type: string}}
+        - {description: '`overwrite` and `keep` make that choice for single files or directories, relative to the writable path.', in: query, name: overwrite, schema: {items: {type: string}, type: array}}
+        - {in: query, name: keep, schema: {items: {type: string}, type: array}}
+        - {description: '`remove` selects where the files that the project no longer has are removed. "." selects all.', in: query, name: remove, schema: {items: {type: string}, type: array}}
+        - {description: '`inspect` asks a comparison whether a service has written to the path.', in: query, name: inspect, schema: {type: boolean}}
         - {description: '`delivery` is that of the comparison. Only a preparation has it.', in: query, name: delivery, schema: {type: string}}
       requestBody:
         content: {application/octet-stream: {schema: {format: binary, type: string}}}
@@ -563,6 +571,9 @@ paths:
         - {description: '`branch` is a branch or tag, if the source''s URL is that of a repository. The default is the repository''s own.', in: query, name: branch, schema: {type: string}}
         - {description: '`pull` resolves the tags of the images in their registries again.', in: query, name: pull, schema: {type: boolean}}
         - {description: '`conflicts` is "overwrite" or "keep" for the files that have changed in both the repository and the cluster. It does not apply to later commits.', in: query, name: conflicts, schema: {type: string}}
+        - {description: '`overwrite` and `keep` make that choice for single files or directories, relative to the Compose file.', in: query, name: overwrite, schema: {items: {type: string}, type: array}}
+        - {in: query, name: keep, schema: {items: {type: string}, type: array}}
+        - {description: '`remove` selects where the files that the repository no longer has are removed. "." selects all. Later commits remove none.', in: query, name: remove, schema: {items: {type: string}, type: array}}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Source'}}}
         required: true
@@ -1155,6 +1166,21 @@ paths:
       summary: Stop expecting a board
       tags: [tokens]
       x-permission: tokens:write
+  /api/v1/forecast:
+    get:
+      description: Returns what would happen if a node or a site were lost now. It changes nothing.
+      operationId: getForecast
+      parameters:
+        - {in: query, name: node, schema: {type: string}}
+        - {in: query, name: site, schema: {type: string}}
+        - {description: '`drained` assumes that the node is drained before it is lost.', in: query, name: drained, schema: {type: boolean}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Forecast'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show what the loss of a node or site would do
+      tags: [forecast]
+      x-permission: apps:read
   /api/v1/health:
     get:
       description: Scores the cluster, its nodes and its apps.
@@ -2351,9 +2377,12 @@ components:
       description: An admin token without its secret.
       properties:
         created_at: {format: date-time, type: string}
+        created_by: {$ref: '#/components/schemas/Creator'}
         description: {type: string}
         expires_at: {description: '`expires_at` is zero for a token that does not expire.', format: date-time, type: string}
         id: {type: string}
+        last_used: {format: date-time, type: string}
+        last_used_from: {description: '`last_used_from` is the caller''s address at `last_used`.', type: string}
         user: {type: string}
       required: [id, user, created_at]
       type: object
@@ -2362,9 +2391,12 @@ components:
       description: The only response that contains an admin token's secret.
       properties:
         created_at: {format: date-time, type: string}
+        created_by: {$ref: '#/components/schemas/Creator'}
         description: {type: string}
         expires_at: {description: '`expires_at` is zero for a token that does not expire.', format: date-time, type: string}
         id: {type: string}
+        last_used: {format: date-time, type: string}
+        last_used_from: {description: '`last_used_from` is the caller''s address at `last_used`.', type: string}
         token: {type: string}
         user: {type: string}
       required: [id, user, created_at, token]
@@ -2975,6 +3007,15 @@ components:
         memory_limit: {description: 'The limit in bytes, or 0 for none.', type: integer}
       required: [cpu_percent, memory_bytes, memory_limit]
       type: object
+    Creator:
+      additionalProperties: false
+      description: Records who created a credential. It is zero if a master before format 5 has written the credential.
+      properties:
+        host: {description: '`host` is the caller''s address, or the node''s name for root.', type: string}
+        token_id: {description: '`token_id` identifies the admin token or key that was used. It is empty for root and for a password session.', type: string}
+        user: {description: '`user` is the name of a user or key, or "root".', type: string}
+      required: [user]
+      type: object
     Data:
       additionalProperties: false
       description: A named volume or a writable bind mount of an app.
@@ -2989,6 +3030,22 @@ components:
         services: {description: '`services` lists the services that mount the data, sorted.', items: {type: string}, type: array}
         volume: {description: 'Exactly one of `volume`, the Podman name, and `path`, the host path, is set.', type: string}
       required: [key, app, name, services]
+      type: object
+    DataFate:
+      additionalProperties: false
+      description: What happens to a volume or a writable bind mount.
+      properties:
+        app: {type: string}
+        backup: {description: '`backup` names the target of a backup that outlasts the loss. `backup_at` is the time of that backup, if it is known.', type: string}
+        backup_at: {format: date-time, type: string}
+        cause: {type: string}
+        fate: {description: '`fate` is stays, follows, safe, behind, backup, empty or lost.', type: string}
+        max_loss: {$ref: '#/components/schemas/Duration', description: '`max_loss` is the age of the acknowledged writes that a current copy may lack.'}
+        name: {description: '`name` follows "APP/" on the command line. For an anonymous volume it is SERVICE:PATH.', type: string}
+        node: {description: '`node` names the node that has the data afterward.', type: string}
+        reason: {type: string}
+        remedy: {$ref: '#/components/schemas/Remedy'}
+      required: [app, name, fate]
       type: object
     Deployment:
       additionalProperties: false
@@ -3037,6 +3094,7 @@ components:
       additionalProperties: false
       description: Describes the disk of a protected volume.
       properties:
+        cause: {description: '`cause` is set if the forecast is why the disk is unprotected. It is a cause of the forecast, such as no_quorum.', type: string}
         copies: {items: {$ref: '#/components/schemas/DiskCopy'}, type: array}
         hint: {type: string}
         max_loss: {$ref: '#/components/schemas/Duration'}
@@ -3126,6 +3184,21 @@ components:
         silent: {items: {type: string}, type: array}
         url: {description: '`url` is the address to open. Its scheme is guessed from the container port, and is tcp for known non-HTTP ports.', type: string}
       required: [service, node_name, url]
+      type: object
+    EndpointFate:
+      additionalProperties: false
+      description: What happens to a published port, a website or a floating address.
+      properties:
+        app: {description: '`app` and `service` are empty for an address.', type: string}
+        cause: {type: string}
+        fate: {description: '`fate` is answers, moves, impaired or down.', type: string}
+        kind: {description: '`kind` is port, website or address.', type: string}
+        name: {description: '`name` is a port such as 8080/tcp, a host name with its path, or an IP address.', type: string}
+        nodes: {description: '`nodes` names the nodes at which a port or website can be reached afterward, or one of which takes an address.', items: {type: string}, type: array}
+        reason: {type: string}
+        remedy: {$ref: '#/components/schemas/Remedy'}
+        service: {type: string}
+      required: [kind, name, fate]
       type: object
     Entry:
       additionalProperties: false
@@ -3251,12 +3324,16 @@ components:
         changed: {additionalProperties: {$ref: '#/components/schemas/Entry'}, description: '`changed` has the files that change on a node. `conflicts` has those that have changed there too, and `unknown` those that differ although no record shows which side has changed.', type: object}
         conflicts: {additionalProperties: {$ref: '#/components/schemas/Entry'}, type: object}
         delivery: {description: '`delivery` is the value for the app''s mounts of the path. `new` means that it has the project''s files. Otherwise the app keeps its delivery, and `secret` is its first contents.', type: string}
+        left: {$ref: '#/components/schemas/Summary'}
         new: {type: boolean}
         others: {additionalProperties: {items: {type: string}, type: array}, description: '`others` is set for a new app. It lists the services of other apps, also removed ones, that have a path of the same name.', type: object}
         prepare: {description: '`prepare` means that the nodes need a preparation before the deploy.', type: boolean}
+        removed: {$ref: '#/components/schemas/Summary', description: '`removed` counts the files that the project no longer has and the request removes. `left` counts those that stay, except where the request chooses to keep them.'}
+        restored: {description: '`restored` means that a restore has taken the files back to before the app''s delivery.', type: boolean}
         secret: {type: string}
         skipped: {description: '`skipped` is the reason why the files were not compared.', type: string}
         unknown: {additionalProperties: {$ref: '#/components/schemas/Entry'}, type: object}
+        written: {description: '`written` means that a node''s files are neither the delivered ones nor the project''s. It is set only on request.', type: boolean}
       type: object
     Finding:
       additionalProperties: false
@@ -3270,6 +3347,15 @@ components:
         minor: {description: '`minor` marks a finding that has no effect on the app.', type: boolean}
         service: {description: '`service` is empty if the finding is not about a service.', type: string}
       required: [message]
+      type: object
+    Forecast:
+      additionalProperties: false
+      description: Says what would happen if a node or a site were lost now.
+      properties:
+        nodes: {description: '`nodes` is sorted by name, and omits the nodes that are already lost.', items: {$ref: '#/components/schemas/Loss'}, type: array}
+        sites: {description: '`sites` is empty if the cluster has only one site.', items: {$ref: '#/components/schemas/Loss'}, type: array}
+        summary: {description: '`summary` is the forecast for the nodes in one line.', type: string}
+      required: [summary, nodes, sites]
       type: object
     Health:
       additionalProperties: false
@@ -3304,6 +3390,7 @@ components:
         digest: {description: '`digest` identifies the manifest or index, as "sha256:…".', type: string}
         held_by: {description: '`held_by` lists the masters that have the complete image, if requested.', items: {type: string}, type: array}
         id: {description: '`id` identifies the image in the API.', type: string}
+        missing: {description: '`missing` is set in the list of all images if no reachable master has a pushed image, as after a restore.', type: boolean}
         newest: {description: '`newest` reports whether `ref` currently refers to this image. `used_by` lists the apps with a retained revision that uses it. Both are set only in API responses.', type: boolean}
         platforms: {description: '`platforms` lists the supported platforms, such as "linux/arm64".', items: {type: string}, type: array}
         pushed_at: {description: '`pushed_at` is always later than that of earlier images with the same `ref`, even if clocks disagree.', format: date-time, type: string}
@@ -3376,10 +3463,12 @@ components:
       description: An API token with a role.
       properties:
         created_at: {format: date-time, type: string}
+        created_by: {$ref: '#/components/schemas/Creator'}
         description: {type: string}
         expires_at: {format: date-time, type: string}
         id: {type: string}
         last_used: {format: date-time, type: string}
+        last_used_from: {description: '`last_used_from` is the caller''s address at `last_used`.', type: string}
         name: {type: string}
         of_user: {description: '`of_user` is set if the key has the rights of the named user and is removed with that user.', type: boolean}
         rights: {$ref: '#/components/schemas/Rights'}
@@ -3436,6 +3525,20 @@ components:
         to: {enum: [loki, syslog, file, none], type: string}
         url: {description: '`url` is the address of a Loki server (http://host:3100) or a syslog server (tls://host:6514).', type: string}
       required: [to]
+      type: object
+    Loss:
+      additionalProperties: false
+      description: The effect of losing one node or site. It lists only what is affected.
+      properties:
+        data: {items: {$ref: '#/components/schemas/DataFate'}, type: array}
+        data_summary: {type: string}
+        endpoints: {items: {$ref: '#/components/schemas/EndpointFate'}, type: array}
+        name: {type: string}
+        quorum: {description: '`quorum` means that the other masters still accept changes. Without it, nothing moves until a user intervenes.', type: boolean}
+        remedy: {$ref: '#/components/schemas/Remedy', description: '`remedy` is the change that would keep the quorum.'}
+        services: {items: {$ref: '#/components/schemas/ServiceFate'}, type: array}
+        services_summary: {description: '`services_summary` and `data_summary` describe `services` and `data` in a few words.', type: string}
+      required: [name, quorum, services_summary, data_summary, services, data, endpoints]
       type: object
     LostMaster:
       additionalProperties: false
@@ -3584,7 +3687,7 @@ components:
       description: A mounted file system with the state of its disk, or a disk that has none mounted.
       properties:
         device: {description: '`device` is the kernel''s name of the partition or disk, such as sda1.', type: string}
-        file_system_errors: {description: '`file_system_errors` counts ext4''s errors since its last check, and `io_errors` the commands that have failed since the disk was attached.', type: integer}
+        file_system_errors: {description: '`file_system_errors` counts ext4''s errors since its last check, and `io_errors` the reads and writes that have failed in the last day.', type: integer}
         io_errors: {type: integer}
         kind: {description: '`kind` is SD card, eMMC, NVMe, USB, SSD, HDD or virtual.', type: string}
         model: {type: string}
@@ -3916,6 +4019,16 @@ components:
         key: {type: string}
       required: [id, key]
       type: object
+    Remedy:
+      additionalProperties: false
+      description: The change that removes a weakness.
+      properties:
+        command: {description: '`command` is a shell command, and `compose` a line for the service in its `compose` file. Both are absent if the change is a deletion or needs hardware.', type: string}
+        compose: {type: string}
+        text: {description: '`text` is the whole advice. It quotes `command` and `compose` in backticks.', type: string}
+        top_level: {description: '`top_level` means that the line belongs at the top level of the file instead.', type: boolean}
+      required: [text]
+      type: object
     Removed:
       additionalProperties: false
       description: The result of a removal.
@@ -3959,6 +4072,7 @@ components:
       description: The outcome for one volume.
       properties:
         node: {description: '`node` is the name of the node that has the volume.', type: string}
+        recreated: {description: '`recreated` means that the volume was recently created again, and that the target also has the deleted one.', type: boolean}
         replaced: {description: '`replaced` is the path on that node of the previous contents, if there were any.', type: string}
         skipped: {description: '`skipped` is the reason why the volume was left alone.', type: string}
         snapshot: {description: '`snapshot` has the previous contents of a protected volume.', type: string}
@@ -4139,6 +4253,20 @@ components:
         reason: {type: string}
       required: [instance, node_name, address, answers]
       type: object
+    ServiceFate:
+      additionalProperties: false
+      description: What happens to a service.
+      properties:
+        after: {$ref: '#/components/schemas/Duration', description: '`after` is how long the masters wait before they move it.'}
+        app: {type: string}
+        cause: {type: string}
+        fate: {description: '`fate` is answers, moves, impaired or down.', type: string}
+        nodes: {description: '`nodes` names the nodes on which it keeps answering, or to which it moves.', items: {type: string}, type: array}
+        reason: {type: string}
+        remedy: {$ref: '#/components/schemas/Remedy'}
+        service: {type: string}
+      required: [app, service, fate]
+      type: object
     ServiceNames:
       additionalProperties: false
       description: Lists a service's names on a network.
@@ -4270,6 +4398,7 @@ components:
         containers: {description: '`containers` counts all containers. `running` counts the running containers on nodes that are not lost.', type: integer}
         degraded: {description: '`degraded` counts the live nodes that some other nodes cannot reach.', type: integer}
         down: {description: '`down` has a sentence for each service without a ready instance.', items: {type: string}, type: array}
+        forecast: {description: '`forecast` says in one line what the loss of a node would do. Only a master with a quorum knows it.', type: string}
         nodes: {additionalProperties: {type: integer}, description: '`nodes` counts the nodes by state.', propertyNames: {$ref: '#/components/schemas/NodeStatus'}, type: object}
         old_copies: {description: '`old_copies` lists the anonymous volumes, as APP/VOLUME, that services have left behind.', items: {type: string}, type: array}
         running: {type: integer}
@@ -4304,6 +4433,14 @@ components:
         since: {format: date-time, type: string}
         state: {enum: [Serving, NoMajority, Away]}
       required: [state]
+      type: object
+    Summary:
+      additionalProperties: false
+      description: Describes a set of files for a message.
+      properties:
+        bytes: {type: integer}
+        files: {type: integer}
+        first: {description: '`first` is the path that sorts first.', type: string}
       type: object
     Takeover:
       additionalProperties: false
@@ -4356,10 +4493,12 @@ components:
       description: The stored form of a join token.
       properties:
         created_at: {format: date-time, type: string}
+        created_by: {$ref: '#/components/schemas/Creator'}
         description: {type: string}
         expected_only: {description: '`expected_only` limits the token to expected boards, each of which can join once.', type: boolean}
         expires_at: {format: date-time, type: string}
         id: {type: string}
+        last_used: {description: '`last_used` is when a node last joined with the token.', format: date-time, type: string}
         once: {description: '`once` limits the token to one node, which is then recorded in `used_by`.', type: boolean}
         role: {description: '`role` is the only role in which a node can join with this token.', enum: [master, sub, cluster]}
         used_by: {type: string}
@@ -4371,11 +4510,13 @@ components:
       description: The only response that contains a join token's secret.
       properties:
         created_at: {format: date-time, type: string}
+        created_by: {$ref: '#/components/schemas/Creator'}
         description: {type: string}
         expected_only: {description: '`expected_only` limits the token to expected boards, each of which can join once.', type: boolean}
         expires_at: {format: date-time, type: string}
         id: {type: string}
         join_command: {description: '`join_command` is the command to run on the new board.', type: string}
+        last_used: {description: '`last_used` is when a node last joined with the token.', format: date-time, type: string}
         once: {description: '`once` limits the token to one node, which is then recorded in `used_by`.', type: boolean}
         role: {description: '`role` is the only role in which a node can join with this token.', enum: [master, sub, cluster]}
         token: {type: string}
@@ -4540,8 +4681,10 @@ components:
       description: A user account without its password.
       properties:
         created_at: {format: date-time, type: string}
+        created_by: {$ref: '#/components/schemas/Creator'}
         has_password: {type: boolean}
         name: {type: string}
+        password_set_by: {$ref: '#/components/schemas/Creator', description: '`password_set_by` is zero if the user has no password.'}
         rights: {$ref: '#/components/schemas/Rights'}
       required: [name, rights, has_password, created_at]
       type: object
@@ -4603,7 +4746,7 @@ components:
         node_name: {type: string}
         old: {description: '`old` means that the volume or its service has moved to another node. No service uses this copy again by itself.', type: boolean}
         path: {description: '`path` is the host path of a bind mount.', type: string}
-        replaced: {description: '`replaced` lists the paths of the earlier contents that imports, moves and restores have kept. It comes with `bytes`.', items: {type: string}, type: array}
+        replaced: {description: '`replaced` lists the paths of the earlier contents that imports, moves, restores and deliveries have kept. It comes with `bytes`.', items: {type: string}, type: array}
         target: {description: '`target` is the path in the container of an anonymous volume.', type: string}
         used_by: {description: '`used_by` lists the instances in the node''s plan that mount the volume.', items: {type: string}, type: array}
         volume: {type: string}

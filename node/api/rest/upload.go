@@ -49,7 +49,7 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if err != nil {
 		return err
 	}
-	deliveries := deploy.DeliveriesOn(h.opts.Service.Router, c.principal, "")
+	deliveries := deploy.DeliveriesOn(h.opts.Service.Router, c.principal, deploy.Choices{})
 	if err := deliveries.Plan(c.Context(), &read); err != nil {
 		return err
 	}
@@ -72,6 +72,9 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	request.App, request.DryRun = app, q.DryRun
 	request.App.Original = read.Text
 	if q.DryRun {
+		for _, files := range deliveries.Changes {
+			out.Notes = append(out.Notes, "the deploy delivers "+files)
+		}
 		for _, f := range changes {
 			request.Changes = append(request.Changes, f.What)
 			out.Notes = append(out.Notes, fmt.Sprintf("the deploy %s %s: %s", f.Verb, strings.Replace("the "+f.Shown, "the .", ".", 1), f.Why))

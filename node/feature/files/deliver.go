@@ -43,11 +43,18 @@ func (f *Files) deliver(ctx context.Context, i workload.Instance, settled bool) 
 				return err
 			}
 		}
+		before := transfer.RemovedFiles(path)
 		skipped, err := f.opts.Deliver(ctx, path, d, bytes.NewReader(archive))
 		if err != nil {
 			return fmt.Errorf("deliver the project's files: %w", err)
 		} else if skipped != "" {
 			f.opts.Warn(i.App, fmt.Sprintf("app %s: %s keeps its files instead of getting those of revision %d: %s", i.App, own, i.Revision, skipped))
+		}
+		for _, dir := range transfer.RemovedFiles(path) {
+			if !slices.Contains(before, dir) {
+				f.opts.Warn(i.App, fmt.Sprintf("app %s: files that were removed from %s or overwritten stay in %s "+
+					"until you run `piccolo volume rm` with --old", i.App, own, dir))
+			}
 		}
 	}
 	return nil

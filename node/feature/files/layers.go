@@ -16,10 +16,12 @@ import (
 
 func (u fileUse) layered() bool { return u.Layers("") != "" }
 
-// Prefetch downloads and unpacks the large directories of an instance, so that its predecessor can run meanwhile.
-func (f *Files) Prefetch(ctx context.Context, i workload.Instance) error {
+// Prefetch downloads and unpacks the large directories of an instance, so that its predecessor can run meanwhile. It calls
+// begin before each one.
+func (f *Files) Prefetch(ctx context.Context, i workload.Instance, begin func()) error {
 	for _, u := range usesOf(i) {
 		if u.layered() {
+			begin()
 			if err := f.unpack(ctx, u); err != nil {
 				return fmt.Errorf("get the files for %s: %w", u.Target, err)
 			}
@@ -71,7 +73,7 @@ func (f *Files) unpackLayers(ctx context.Context, u fileUse, dir string) error {
 	if err := x.finish(); err != nil {
 		return err
 	}
-	return os.Rename(temp, dir)
+	return publish(ctx, temp, dir)
 }
 
 func (f *Files) addLayer(ctx context.Context, x *extractor, digest string) error {

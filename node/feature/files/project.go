@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/host/disk"
+	"piccolo.io/piccolo/node/host/machine"
 	"piccolo.io/piccolo/node/workload"
 )
 
@@ -60,6 +61,14 @@ func (f *Files) unpack(ctx context.Context, u fileUse) error {
 	if err := extract(temp, content); err != nil {
 		return fmt.Errorf("unpack the directory: %w", err)
 	}
+	return publish(ctx, temp, dir)
+}
+
+// publish renames an unpacked directory once it is on the disk. A sync for each file would take minutes on an SD card.
+func publish(ctx context.Context, temp, dir string) error {
+	if err := machine.Settle(ctx, temp); err != nil {
+		return err
+	}
 	return os.Rename(temp, dir)
 }
 
@@ -87,7 +96,7 @@ type extractor struct {
 	dirs map[string]*tar.Header
 }
 
-// extract unpacks a tar.gz archive, and syncs it.
+// extract unpacks a tar.gz archive.
 func extract(dir string, content []byte) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -139,7 +148,7 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) error {
 		return err
 	}
 	_, err = io.Copy(file, content)
-	return cmp.Or(err, x.attributes(h.Name, h), file.Sync(), file.Close())
+	return cmp.Or(err, x.attributes(h.Name, h), file.Close())
 }
 
 // attributes sets the owner last, because the daemon cannot change another user's file.
@@ -154,7 +163,7 @@ func (x *extractor) attributes(name string, h *tar.Header) error {
 	return x.root.Lchown(name, h.Uid, h.Gid)
 }
 
-// finish sets the attributes of the directories, and syncs them.
+// finish sets the attributes of the directories.
 func (x *extractor) finish() error {
 	return filepath.WalkDir(x.root.Name(), func(file string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
@@ -165,7 +174,7 @@ func (x *extractor) finish() error {
 		if h.Mode&0o004 != 0 { // the daemon and Podman may have to create mount points
 			h.Uid, h.Gid, h.Mode = 0, 0, h.Mode|0o111
 		}
-		return cmp.Or(x.attributes(name, h), disk.SyncDir(file))
+		return x.attributes(name, h)
 	})
 }
 

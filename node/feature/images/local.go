@@ -153,10 +153,20 @@ func (l *Local) download(ctx context.Context, ref string, r workload.ImageRef, o
 		return podman.Image{}, fmt.Errorf("%w %s: it is neither on this node nor in the cluster, and localhost/ is not a registry; try: piccolo image push %s on the machine that built it", podman.ErrImageNotFound, ref, ref)
 	}
 	got, err := l.fromOrigin(ctx, ref, r, o, want, progress)
+	if err != nil && found && inCluster != nil && l.wasPushed(ctx, r) { // the registry never had it
+		const lost = "%w on any reachable master: %w; after a restore, try: piccolo image push %s"
+		return got, fmt.Errorf(lost, podman.ErrImageNotFound, inCluster, r.Tagged())
+	}
 	if err != nil && inCluster != nil {
 		err = fmt.Errorf("%w; fetching it from the cluster also failed: %w", err, inCluster)
 	}
 	return got, err
+}
+
+// wasPushed reports whether the masters list r as an image that a user has pushed.
+func (l *Local) wasPushed(ctx context.Context, r workload.ImageRef) bool {
+	listed, found, _ := l.resolve(ctx, workload.ImageRef{Name: r.Name, Tag: r.Tag}) // not found after an error
+	return found && listed.Registry == "" && (r.Digest == "" || r.Digest == listed.Digest)
 }
 
 // fromOrigin gets a registry's image. If the registry fails, it copies a digest from another node's Podman, which costs
@@ -168,26 +178,39 @@ func (l *Local) fromOrigin(ctx context.Context, ref string, r workload.ImageRef,
 	}
 	var uncopied error
 	copied := func() bool {
+		if len(places) == 0 || uncopied != nil {
+			return false
+		}
 		if got, uncopied = l.fromNode(ctx, r, ref, o, want, progress); uncopied == nil {
 			l.opts.Logger.Info("copied an image from another node, because its registry failed", "image", ref)
 		}
 		return uncopied == nil
 	}
-	// Podman can take minutes to give up on a registry that does not answer.
-	if len(places) > 0 && !l.opts.Origin.answers(ctx, places) && copied() {
+	// Podman can take minutes to give up on a registry that does not answer or is at its pull limit.
+	unavailable := l.opts.Origin.probe(ctx, places)
+	if unavailable != nil && copied() {
 		return got, nil
 	}
+	limited := errors.Is(unavailable, errRateLimit)
 	if near := l.opts.Sharing(ref); near != nil && r.Digest != "" && !o.Suspect {
 		if got, err = l.share(ctx, r, o, near, progress); err == nil || ctx.Err() != nil {
 			return got, err
 		}
+		limited = limited || errors.Is(err, errRateLimit)
+		if limited && copied() {
+			return got, nil
+		}
 		l.opts.Logger.Info("pulling an image without sharing its layers", "image", ref, "error", err)
 	}
+	// Podman tries even at the limit, because the node's own `podman login` may have a higher one.
 	if got, err = l.fromRegistry(ctx, ref, r, o, progress); err == nil {
 		return got, nil
 	}
 	ownFault := errors.Is(err, podman.ErrDown) || errors.Is(err, podman.ErrNoSpace) || errors.Is(err, podman.ErrWrongPlatform)
-	if len(places) > 0 && uncopied == nil && !ownFault && ctx.Err() == nil && copied() {
+	if limited && !ownFault && !errors.Is(err, podman.ErrPullLimit) {
+		err = fmt.Errorf("pull image %s: %w; try: %s", r.Tagged(), podman.ErrPullLimit, podman.Hint(podman.ErrPullLimit))
+	}
+	if !ownFault && ctx.Err() == nil && copied() {
 		return got, nil
 	}
 	if uncopied != nil && !errors.Is(uncopied, ErrNotFound) {

@@ -174,6 +174,8 @@ func RetryDelay(header string) time.Duration {
 	return min(max(delay, 0), 24*time.Hour)
 }
 
+var errRateLimit = errors.New("rate limit exceeded")
+
 // registryError shortens a registry's error response.
 func registryError(err error) error {
 	response, ok := errors.AsType[*transport.Error](err)
@@ -190,7 +192,7 @@ func registryError(err error) error {
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return fmt.Errorf("access denied: %s", text)
 	case http.StatusTooManyRequests:
-		return fmt.Errorf("rate limit exceeded: %s", text)
+		return fmt.Errorf("%w: %s", errRateLimit, text)
 	}
 	return fmt.Errorf("registry returned status %d: %s", response.StatusCode, text)
 }

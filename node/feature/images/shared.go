@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -84,18 +83,34 @@ func (o Origin) unrestricted(r workload.ImageRef) ([]podman.Source, error) {
 	return o.places(r, "@"+r.Digest)
 }
 
-// answers reports whether any of the sources responds. It requests no manifest, which Docker Hub would count as a pull.
-func (o Origin) answers(ctx context.Context, places []podman.Source) bool {
-	return slices.ContainsFunc(places, func(place podman.Source) bool {
-		ctx, cancel := context.WithTimeout(ctx, originTime)
-		defer cancel()
-		ref, _, direct, err := o.access(ctx, place)
-		if err == nil {
-			defer direct.CloseIdleConnections()
-			_, err = transport.Ping(ctx, ref.Context().Registry, guarded{direct, place.Insecure, new(atomic.Int64)})
+// probe returns nil if any of the sources responds and is not at its pull limit, and otherwise the last one's error.
+func (o Origin) probe(ctx context.Context, places []podman.Source) (err error) {
+	for _, place := range places {
+		if err = o.probeSource(ctx, place); err == nil {
+			break
 		}
-		return err == nil
-	})
+	}
+	return err
+}
+
+// probeSource does not download the manifest, which Docker Hub would count as a pull.
+func (o Origin) probeSource(ctx context.Context, place podman.Source) error {
+	ctx, cancel := context.WithTimeout(ctx, originTime)
+	defer cancel()
+	ref, auth, direct, err := o.access(ctx, place)
+	if err != nil {
+		return err
+	}
+	defer direct.CloseIdleConnections()
+	link := guarded{Transport: direct, insecure: place.Insecure, retryAfter: new(atomic.Int64)}
+	if _, err := transport.Ping(ctx, ref.Context().Registry, link); err != nil {
+		return registryError(err)
+	}
+	_, err = remote.Head(ref, remote.WithContext(ctx), remote.WithAuth(auth), remote.WithTransport(link))
+	if err = registryError(err); errors.Is(err, errRateLimit) {
+		return err
+	}
+	return nil // Podman reports any other refusal at once
 }
 
 // upstream connects to the first of an image's sources that has it.

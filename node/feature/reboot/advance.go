@@ -234,7 +234,7 @@ func (f facts) undrained(n topology.Node) string {
 		}
 	}
 	for _, v := range f.volumes {
-		if v.Disk.Writer == n.Name && v.Disk.State == "protected" {
+		if v.Disk.Writer == n.Name && v.Disk.Movable() {
 			return "volume " + v.Ref() + " is moving"
 		}
 	}

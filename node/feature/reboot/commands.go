@@ -10,6 +10,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/wake"
+	"piccolo.io/piccolo/node/workload/placement"
 )
 
 type arguments struct {
@@ -43,6 +44,7 @@ func run(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {
 	case starts:
 		question := "Reboot " + cmp.Or(a.Node, "all nodes") + "? Instances that cannot move stop until their node returns."
 		if err = Start.Check(q); err == nil {
+			WarnOfEmptyVolumes(ctx, c, q)
 			err = op.TerminalOf(ctx).Confirm(question)
 		}
 		if err == nil {
@@ -65,18 +67,13 @@ func preview(ctx context.Context, c op.Doer, q RebootRequest) (op.Output, error)
 	if err := Start.Check(q); err != nil {
 		return op.Output{}, err
 	}
-	if q.All {
-		nodes, err := api.ListNodes.Call(ctx, c, op.None{})
-		if err != nil {
-			return op.Output{}, err
-		}
-		for _, n := range nodes {
-			q.Nodes = append(q.Nodes, n.Name)
-		}
+	nodes, err := selectedNames(ctx, c, q)
+	if err != nil {
+		return op.Output{}, err
 	}
 	byNode := map[string]any{}
 	out := op.Output{Value: byNode, Text: "Nothing would move or stop.", Columns: []string{"NODE", "CHANGE", "INSTANCE", "TO", "REASON"}}
-	for _, node := range q.Nodes {
+	for _, node := range nodes {
 		steps, err := api.GetNodeDrain.Call(ctx, c, node)
 		if err != nil {
 			return out, err
@@ -87,6 +84,32 @@ func preview(ctx context.Context, c op.Doer, q RebootRequest) (op.Output, error)
 		}
 	}
 	return out, nil
+}
+
+// selectedNames returns the nodes that a request would reboot.
+func selectedNames(ctx context.Context, c op.Doer, q RebootRequest) (names []string, _ error) {
+	if !q.All {
+		return q.Nodes, nil
+	}
+	nodes, err := api.ListNodes.Call(ctx, c, op.None{})
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	return names, err
+}
+
+// WarnOfEmptyVolumes names the instances that a reboot moves away from their anonymous volumes. It ignores errors, which
+// the request itself reports.
+func WarnOfEmptyVolumes(ctx context.Context, c op.Doer, q RebootRequest) {
+	nodes, _ := selectedNames(ctx, c, q)
+	for _, node := range nodes {
+		steps, _ := api.GetNodeDrain.Call(ctx, c, node)
+		for _, s := range steps {
+			if s.Action == placement.DrainMoves && s.Why != "" {
+				op.TerminalOf(ctx).Note(fmt.Sprintf("Warning: %s/%s moves to %s: %s.", s.App, s.Service, s.ToName, s.Why))
+			}
+		}
+	}
 }
 
 // Follow prints the progress of a reboot until it ends. It polls, because the master that it asks may itself reboot.

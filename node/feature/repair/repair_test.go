@@ -232,3 +232,12 @@ func TestWantedSettings(t *testing.T) {
 		t.Errorf("a board without a network needs %v", got)
 	}
 }
+
+func TestOnlyAFailedMountIsRetried(t *testing.T) {
+	for active, want := range map[string]bool{"failed": true, "activating": false, "inactive": false, "active": false} {
+		faults := mountFaults("/mnt/nas", active, func(context.Context) error { return nil })
+		if got := len(faults) > 0 && faults[0].Repair != nil; got != want {
+			t.Errorf("retry of a mount that is %s = %t, want %t", active, got, want)
+		}
+	}
+}

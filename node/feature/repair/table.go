@@ -17,6 +17,7 @@ import (
 type Podman interface {
 	List(ctx context.Context) ([]podman.Container, error)
 	Networks(ctx context.Context) ([]podman.Network, error)
+	Locked() []podman.Container
 }
 
 // Board is what the checks examine. Table omits the dependencies whose fields are nil.
@@ -65,6 +66,24 @@ func (b *Board) Table() []Dependency {
 	add(b.Podman != nil && b.Agent != nil,
 		Dependency{"vlans", Links | Containers, true, b.checkVLANs, "check that the VLAN's link is present and up, and exclude the VLAN from the node's network manager"},
 		Dependency{"mounts", Mounts | Containers, true, b.checkMounts, "check the disk with `dmesg` on the node, and mount it again; Piccolo then recreates the container"},
+		Dependency{
+			Name:  "failed_mounts",
+			On:    Poll,
+			Check: b.checkFailedMounts,
+			Hint:  "check its server or disk, and run `systemctl status` with the mount point on the node; Piccolo keeps trying",
+		},
+		Dependency{
+			Name:  "silent_mounts",
+			On:    Poll,
+			Check: b.checkSilentMounts,
+			Hint:  "check its server or disk; what uses it continues when it responds",
+		},
+		Dependency{
+			Name:  "hung_containers",
+			On:    Poll,
+			Check: b.checkHungContainers,
+			Hint:  "check the shares, disks and devices that the container uses; if they work, reboot the node",
+		},
 	)
 	return table
 }

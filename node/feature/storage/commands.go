@@ -59,6 +59,7 @@ func move(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {
 	if err != nil || a.DryRun {
 		return op.Output{Value: m, Text: fmt.Sprintf("The storage of %s (%s) can move to %s.", a.Node, op.Bytes(m.Bytes), m.Disk)}, err
 	}
+	reboot.WarnOfEmptyVolumes(ctx, c, reboot.RebootRequest{Nodes: []string{a.Node}})
 	question := fmt.Sprintf("Reboot %s and copy %s to %s? Instances that cannot move stop until the copy is complete.", a.Node, op.Bytes(m.Bytes), m.Disk)
 	if err := op.TerminalOf(ctx).Confirm(question); err != nil {
 		return op.Output{}, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
+	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
@@ -29,8 +30,8 @@ type NodeDisk struct {
 	Mount string `json:"mount,omitempty"`
 	// Storage is set if the node's data directory or Podman's storage is here.
 	Storage bool `json:"storage,omitempty"`
-	// FileSystemErrors counts ext4's errors since its last check, and IOErrors the commands that have failed since the
-	// disk was attached.
+	// FileSystemErrors counts ext4's errors since its last check, and IOErrors the reads and writes that have failed
+	// in the last day.
 	FileSystemErrors int64 `json:"file_system_errors,omitempty"`
 	IOErrors         int64 `json:"io_errors,omitempty"`
 	// Offline means that the kernel has given up on the disk.
@@ -39,6 +40,10 @@ type NodeDisk struct {
 	// or 80% of its spare blocks.
 	Wear    int64 `json:"wear,omitempty"`
 	WornOut bool  `json:"worn_out,omitempty"`
+
+	// wholeDisk is the kernel's name of the disk, and rejectedCommands its ioerr_cnt; see ioErrors.
+	wholeDisk        string
+	rejectedCommands int64
 }
 
 // String describes the disk in one line.
@@ -105,7 +110,9 @@ func describe(dir string) NodeDisk {
 	if d.Size == 0 {
 		return d
 	}
-	d.Model, d.IOErrors = cmp.Or(read(dir, "device/model"), read(dir, "device/name")), number(read(dir, "device/ioerr_cnt"))
+	d.Model = cmp.Or(read(dir, "device/model"), read(dir, "device/name"))
+	d.wholeDisk = d.Device
+	d.rejectedCommands = number(read(dir, "device/ioerr_cnt"))
 	d.Offline = slices.Contains([]string{"offline", "transport-offline", "dead"}, read(dir, "device/state"))
 	for tenths := range strings.FieldsSeq(read(dir, "device/life_time")) {
 		d.Wear = max(d.Wear, 10*number(tenths))
@@ -131,7 +138,7 @@ func describe(dir string) NodeDisk {
 	return d
 }
 
-// findMount fills in the use of the device with the given numbers, and reports whether it is mounted.
+// findMount fills in the mount point of the device with the given numbers, and reports whether it is mounted.
 func (d *NodeDisk) findMount(numbers string, mounts []*mountinfo.Info, storage []string) bool {
 	var best *mountinfo.Info
 	for _, m := range mounts {
@@ -148,10 +155,24 @@ func (d *NodeDisk) findMount(numbers string, mounts []*mountinfo.Info, storage [
 		return false
 	}
 	d.Mount = best.Mountpoint
-	if free, size, err := disk.Space(d.Mount); err == nil {
-		d.Size, d.Used = size, size-free
-	}
 	return true
+}
+
+// measured returns d with the size and use of its file system, if that responds.
+func (d NodeDisk) measured(guard *hostpath.Guard) NodeDisk {
+	if d.Mount == "" {
+		return d
+	}
+	out, err := hostpath.Call(guard, d.Mount, func() (NodeDisk, error) {
+		free, size, err := disk.Space(d.Mount)
+		out := d
+		out.Size, out.Used = size, size-free
+		return out, err
+	})
+	if err != nil {
+		return d
+	}
+	return out
 }
 
 // mountOf returns the topmost mount that contains path. It is empty if there is none.

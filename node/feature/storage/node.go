@@ -18,12 +18,8 @@ import (
 	"piccolo.io/piccolo/node/host/wake"
 )
 
-const (
-	// watchInterval is the interval between readings of the error counters, for which the kernel has no event.
-	watchInterval = time.Minute
-	// errorsLast is how long new I/O errors are reported.
-	errorsLast = 24 * time.Hour
-)
+// watchInterval is the interval between readings of the error counters, for which the kernel has no event.
+const watchInterval = time.Minute
 
 // report is the node's part of its report. It is missing while nothing is wrong.
 type report struct {
@@ -37,13 +33,17 @@ type report struct {
 // ServeNode adds the part of the feature that runs on every node.
 func ServeNode(n *feature.Node) {
 	changed := make(chan struct{}, 1)
+	failures := &ioErrors{readLog: kernelErrors}
 	n.Handle(name, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var step Step
 		if err := json.Unmarshal(request, &step); err != nil {
 			return err
 		}
 		if step.Do == doShow {
-			state, disks := observe(n)
+			state, disks := observe(ctx, n, failures)
+			for i, d := range disks {
+				disks[i] = d.measured(n.Paths)
+			}
 			return json.NewEncoder(s).Encode(NodeStorage{
 				Disks: disks, Location: state.current, Pending: diskOf(state.next), Failure: state.failure, OldFiles: state.old != "",
 			})
@@ -55,12 +55,17 @@ func ServeNode(n *feature.Node) {
 		return json.NewEncoder(s).Encode(out)
 	})
 	n.Go(func(ctx context.Context) error {
-		var w watcher
 		for ctx.Err() == nil {
-			s, disks := observe(n)
-			if n.Report(name, w.report(s, disks, time.Now())); len(s.outdated()) > 0 {
+			s, disks := observe(ctx, n, failures)
+			n.Report(name, reportOf(s, disks))
+			if len(s.outdated()) > 0 {
 				if _, err := privileged(ctx, n, Step{Do: doRemember}); err != nil && ctx.Err() == nil {
 					n.Logger.Warn("cannot copy the node's identity; it may be unable to report a missing disk", "error", err)
+				}
+			}
+			if s.tmpOnCard() {
+				if _, err := privileged(ctx, n, Step{Do: doMoveTmp}); err != nil && ctx.Err() == nil {
+					n.Logger.Warn("cannot move Podman's temporary files to the disk", "error", err)
 				}
 			}
 			select {
@@ -73,25 +78,21 @@ func ServeNode(n *feature.Node) {
 	})
 }
 
-func observe(n *feature.Node) (s state, _ []NodeDisk) {
+func observe(ctx context.Context, n *feature.Node, failures *ioErrors) (s state, _ []NodeDisk) {
 	if n.Launch != nil {
 		s = readState(stateDir)
 	}
 	mounts, _ := mountinfo.GetMounts(nil) // without them, the disks are listed as not mounted
-	return s, listDisks("/sys", mounts, resolve(n.DataDir), resolve(n.PodmanRoot))
+	disks := listDisks("/sys", mounts, resolve(n.DataDir), resolve(n.PodmanRoot))
+	if err := failures.fill(ctx, disks); err != nil {
+		n.Logger.Debug("cannot read the kernel's log for I/O errors", "error", err)
+	}
+	return s, disks
 }
 
-// watcher distinguishes new I/O errors from old ones. Many healthy disks reject a few commands when they are attached.
-type watcher struct{ seen map[string]counter }
-
-type counter struct {
-	errors int64
-	rose   time.Time
-}
-
-// report returns nil if nothing is wrong.
-func (w *watcher) report(s state, disks []NodeDisk, now time.Time) *report {
-	r := report{Faulty: w.faulty(disks, now), Failure: s.failure}
+// reportOf returns nil if nothing is wrong.
+func reportOf(s state, disks []NodeDisk) *report {
+	r := report{Faulty: faulty(disks), Failure: s.failure}
 	if s.current != "" && (!s.attached() || !slices.ContainsFunc(disks, func(d NodeDisk) bool { return d.Storage })) {
 		r.Dropped = diskOf(s.current)
 	}
@@ -102,22 +103,13 @@ func (w *watcher) report(s state, disks []NodeDisk, now time.Time) *report {
 }
 
 // faulty returns the disks that need an alert.
-func (w *watcher) faulty(disks []NodeDisk, now time.Time) (out []NodeDisk) {
-	seen := map[string]counter{}
+func faulty(disks []NodeDisk) (out []NodeDisk) {
 	for _, d := range disks {
-		c, known := w.seen[d.Device]
-		if known && d.IOErrors > c.errors {
-			c.rose = now
-		}
-		seen[d.Device] = counter{d.IOErrors, c.rose}
-		if now.Sub(c.rose) > errorsLast {
-			d.IOErrors = 0
-		}
-		if d.Size, d.Used = 0, 0; d.faults() != nil {
+		if d.faults() != nil {
+			d.Size, d.Used = 0, 0
 			out = append(out, d)
 		}
 	}
-	w.seen = seen
 	return out
 }
 

@@ -76,6 +76,19 @@ func (s state) attached() bool {
 	})
 }
 
+// Absent returns an error if dataDir was moved to a disk that this machine has not mounted yet. The directory then looks
+// like that of a machine without a cluster.
+func Absent(dataDir string) error { return readState(stateDir).absent(resolve(dataDir)) }
+
+func (s state) absent(dataDir string) error {
+	moved := s.current != "" && slices.Contains(s.dirs, dataDir)
+	if !moved || s.attached() {
+		return nil
+	}
+	return api.Unavailablef("this node is waiting for the disk at %s, which holds its storage", diskOf(s.current)).
+		WithHint("connect the disk, and check its cable and power; the node then starts by itself")
+}
+
 // diskOf returns the mount point of the disk that has a storage directory.
 func diskOf(storage string) string {
 	if storage == "" {
@@ -91,6 +104,7 @@ const (
 	doCancel    = "cancel"
 	doDeleteOld = "delete-old"
 	doRemember  = "remember"
+	doMoveTmp   = "move-tmp"
 	doNotify    = "notify"
 	// DoMove makes the node move its storage at its next boot.
 	DoMove = "move"
@@ -142,6 +156,8 @@ func Main(ctx context.Context, argument, dataDir string) (out StorageMove, err e
 		err = s.deleteOld(ctx)
 	case doRemember:
 		err = s.remember()
+	case doMoveTmp:
+		err = moveTmp(ctx)
 	case doNotify:
 		err = notify(ctx, identityDir, diskOf(s.current))
 	default:
@@ -155,7 +171,7 @@ func (s state) move(ctx context.Context, step Step) (out StorageMove, err error)
 	if err := CheckPath(step.Disk); err != nil {
 		return out, err
 	}
-	podman, err := run(ctx, "podman", "info", "--format", "{{.Store.GraphRoot}}")
+	podman, err := podmanRoot(ctx)
 	if err != nil {
 		return out, err
 	}

@@ -59,7 +59,7 @@ func TestListDisks(t *testing.T) {
 		"mmcblk0p2: SD card SC32G, SIZE, 0 % in use at /none, file system errors: 3",
 		"mmcblk1: eMMC, SIZE, not mounted, up to 40 % worn, worn out",
 		"nvme0n1: NVMe, SIZE, not mounted, offline",
-		"sda1: USB T7, SIZE, 0 % in use at /none/ssd, holds the storage, I/O errors: 26",
+		"sda1: USB T7, SIZE, 0 % in use at /none/ssd, holds the storage",
 		"sdb: HDD, SIZE, not mounted",
 	}
 	if !slices.Equal(got, want) {
@@ -67,22 +67,48 @@ func TestListDisks(t *testing.T) {
 	}
 }
 
-func TestOnlyNewIOErrorsAreReported(t *testing.T) {
-	var w watcher
-	now := time.Now()
-	for i, c := range []struct {
-		after    time.Duration
-		errors   int64
-		reported bool
-	}{{0, 2, false}, {time.Minute, 2, false}, {time.Minute, 3, true}, {time.Hour, 3, true}, {errorsLast, 3, false}, {time.Minute, 0, false}} {
-		now = now.Add(c.after)
-		r := w.report(state{}, []NodeDisk{{Device: "sda", IOErrors: c.errors, Used: int64(i)}}, now)
-		if (r != nil) != c.reported || r != nil && r.Faulty[0].Used != 0 {
-			t.Errorf("reading %d: got %+v", i, r)
+func TestOnlyFailedReadsAndWritesAreReported(t *testing.T) {
+	const (
+		discard = "critical target error, dev sda, sector 8 op 0x3:(DISCARD) flags 0x0 phys_seg 1 prio class 2\n"
+		other   = "I/O error, dev sdaa, sector 8 op 0x0:(READ) flags 0x0 phys_seg 1 prio class 2\n"
+		write   = "I/O error, dev sda, sector 8 op 0x1:(WRITE) flags 0x800 phys_seg 1 prio class 2\n"
+	)
+	sys := t.TempDir()
+	var failures ioErrors
+	for _, step := range []struct {
+		name, counter, log string
+		after              time.Duration
+		want               int64
+	}{
+		{name: "attached", counter: "0x3"},
+		{name: "polled for SMART", counter: "0x5"},
+		{name: "TRIM refused", counter: "0x6", log: discard + other},
+		{name: "write failed", counter: "0x7", log: discard + write, want: 1},
+		{name: "log not read again", counter: "0x7", want: 1},
+		{name: "a day later", counter: "0x7", after: errorsLast},
+	} {
+		writeFiles(t, sys, map[string]string{"block/sda/size": "2048", "block/sda/device/ioerr_cnt": step.counter})
+		failures.readLog = func(context.Context) (string, error) { return step.log, nil }
+		failures.readAt = failures.readAt.Add(-step.after)
+		disks := listDisks(sys, nil)
+		runtest.OK(t, failures.fill(t.Context(), disks))
+		r := reportOf(state{}, disks)
+		if disks[0].IOErrors != step.want || (r != nil) != (step.want > 0) {
+			t.Errorf("%s: got %d errors and the report %+v, want %d errors", step.name, disks[0].IOErrors, r, step.want)
 		}
 	}
-	if r := w.report(state{current: "/none/piccolo-x", dirs: []string{t.TempDir()}}, nil, now); r == nil || r.Dropped != "/none" {
-		t.Errorf("without the disk: got %+v", r)
+}
+
+func TestMissingDiskIsNamed(t *testing.T) {
+	s := state{current: "/none/piccolo-x", dirs: []string{t.TempDir()}}
+	if r := reportOf(s, nil); r == nil || r.Dropped != "/none" {
+		t.Errorf("report = %+v, want /none as dropped", r)
+	}
+	if err := s.absent(s.dirs[0]); !strings.Contains(fmt.Sprint(err), "the disk at /none,") {
+		t.Errorf("absent = %v, want an error that names /none", err)
+	}
+	if err := s.absent("/srv/other"); err != nil {
+		t.Errorf("absent for another data directory = %v, want nil", err)
 	}
 }
 

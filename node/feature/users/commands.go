@@ -46,7 +46,7 @@ func userCommands() []op.Command {
 	}, {
 		Path: "user ls", Usage: "list the users",
 		Action: op.Table(api.ListUsers, "No users found. Run `piccolo user add` to create one.",
-			[]string{"NAME", "ROLE", "APPS", "PASSWORD", "AGE"}, userRow),
+			[]string{"NAME", "ROLE", "APPS", "PASSWORD", "AGE", "CREATED BY"}, userRow),
 	}, {
 		Path: "user rm", Args: "NAME", Usage: "remove a user and their keys",
 		Examples: []string{"piccolo user rm anna"},
@@ -68,7 +68,7 @@ func keyCommands() []op.Command {
 	}, {
 		Path: "key ls", Usage: "list the keys and when each was last used",
 		Action: op.Table(api.ListKeys, "No keys found. Run `piccolo key create` to create one.",
-			[]string{"ID", "NAME", "ROLE", "APPS", "EXPIRES", "LAST USED", "DESCRIPTION"}, keyRow),
+			[]string{"ID", "NAME", "ROLE", "APPS", "EXPIRES", "LAST USED", "USED FROM", "CREATED BY", "DESCRIPTION"}, keyRow),
 	}, {
 		Path: "key rm", Args: "ID", Usage: "revoke a key",
 		Examples: []string{"piccolo key rm abcdefghij"},
@@ -106,7 +106,7 @@ func rightsCells(r auth.Rights) (role, apps string) {
 
 func userRow(u api.User) []any {
 	role, apps := rightsCells(u.Rights)
-	return []any{u.Name, role, apps, map[bool]string{true: "yes"}[u.HasPassword], op.Age(u.CreatedAt)}
+	return []any{u.Name, role, apps, map[bool]string{true: "yes"}[u.HasPassword], op.Age(u.CreatedAt), u.CreatedBy.String()}
 }
 
 func keyRow(k api.Key) []any {
@@ -115,7 +115,7 @@ func keyRow(k api.Key) []any {
 		used = "never"
 	}
 	role, apps := rightsCells(k.Rights)
-	return []any{k.ID, k.Name, role, apps, op.Expiry(k.ExpiresAt), used, k.Description}
+	return []any{k.ID, k.Name, role, apps, op.Expiry(k.ExpiresAt), used, k.LastUsedFrom, k.CreatedBy.String(), k.Description}
 }
 
 func runAdd(ctx context.Context, c op.Doer, f rightsFlags) (op.Output, error) {
@@ -172,6 +172,9 @@ func runRemoveKey(ctx context.Context, c op.Doer, id string) (op.Output, error) 
 	_, err := api.RemoveKey.Call(ctx, c, id)
 	if i := slices.IndexFunc(keys, func(k api.Key) bool { return k.ID == id }); i >= 0 && err == nil {
 		noteRemainingRules(ctx, c, auth.Holder(keys[i].Name, keys[i].Rights))
+		if keys[i].Rights.Role == auth.RoleAdmin {
+			NoteRemainingAccess(ctx, c, auth.Creator{TokenID: id})
+		}
 	}
 	return op.Output{Value: op.Outcome{Done: "removed"}, Text: "Key " + id + " removed."}, err
 }
@@ -181,6 +184,9 @@ func runRemoveUser(ctx context.Context, c op.Doer, name string) (op.Output, erro
 	_, err := api.RemoveUser.Call(ctx, c, name)
 	if i := slices.IndexFunc(users, func(u api.User) bool { return u.Name == name }); i >= 0 && err == nil {
 		noteRemainingRules(ctx, c, auth.Holder(name, users[i].Rights))
+		if users[i].Rights.Role == auth.RoleAdmin {
+			NoteRemainingAccess(ctx, c, auth.Creator{User: name})
+		}
 	}
 	return op.Output{Value: op.Outcome{Done: "removed"}, Text: "User " + name + " removed."}, err
 }

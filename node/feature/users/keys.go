@@ -19,7 +19,16 @@ import (
 func showKey(k auth.KeyRecord, rights auth.Rights) api.Key {
 	t := k.Token
 	return api.Key{
-		ID: t.ID, Name: t.User, Rights: rights, OfUser: k.Rights == nil, CreatedAt: t.CreatedAt, ExpiresAt: t.ExpiresAt, LastUsed: k.LastUsed, Description: t.Description,
+		ID:           t.ID,
+		Name:         t.User,
+		Rights:       rights,
+		OfUser:       k.Rights == nil,
+		CreatedAt:    t.CreatedAt,
+		CreatedBy:    t.CreatedBy,
+		ExpiresAt:    t.ExpiresAt,
+		LastUsed:     t.LastUse.At,
+		LastUsedFrom: t.LastUse.From,
+		Description:  t.Description,
 	}
 }
 
@@ -43,17 +52,18 @@ func (m *manager) listKeys(ctx context.Context, p auth.Principal, _ op.None) ([]
 	return out, err
 }
 
-// allKeys returns all keys, with the latest use known to this master.
+// allKeys returns all keys, with the latest use that any master knows.
 func (m *manager) allKeys(ctx context.Context) ([]auth.KeyRecord, error) {
 	all, err := m.keys.ListValues(ctx)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for i, k := range all {
-		if at := m.used[k.Token.ID]; at.After(k.LastUsed) {
-			all[i].LastUsed = at
-		}
+	if err != nil {
+		return nil, err
 	}
-	return all, err
+	recent := m.recentUses(ctx)
+	for i, k := range all {
+		stored := later(k.Token.LastUse, auth.Use{At: k.LastUsed})
+		all[i].Token.LastUse = later(stored, recent[k.Token.ID])
+	}
+	return all, nil
 }
 
 func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequest) (api.Key, error) {
@@ -76,6 +86,7 @@ func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequ
 	if err != nil {
 		return api.Key{}, err
 	}
+	t.CreatedBy = p.Creator(api.Origin(ctx))
 	k := auth.KeyRecord{Token: t, Rights: r.Rights}
 	rights, err := m.storeKey(ctx, p, k)
 	if errors.Is(err, store.ErrNotFound) {
@@ -131,9 +142,6 @@ func (m *manager) removeKey(ctx context.Context, p auth.Principal, id string) er
 	if err := m.mayGrant(p, rights); err != nil {
 		return err
 	}
-	m.mu.Lock()
-	delete(m.used, id)
-	m.mu.Unlock()
 	return m.keys.Remove(ctx, id)
 }
 
@@ -159,32 +167,5 @@ func (m *manager) checkKey(ctx context.Context, t auth.Token) (auth.Principal, e
 	if err != nil {
 		return auth.Principal{}, err
 	}
-	m.mu.Lock()
-	m.used[t.ID] = now
-	m.mu.Unlock()
-	if now.Sub(k.LastUsed) >= usedEvery {
-		m.unwritten.Add(t.ID)
-	}
 	return auth.Holder(k.Token.User, rights), nil
-}
-
-// recordUse stores the last-use times of keys until ctx is done.
-func (m *manager) recordUse(ctx context.Context) error {
-	for {
-		ids, ok := m.unwritten.Next(ctx)
-		if !ok {
-			return nil
-		}
-		for _, id := range ids {
-			_, err := m.keys.Update(ctx, records.Writer{}, id, func(k *auth.KeyRecord) error {
-				if now := m.h.Now().UTC(); now.Sub(k.LastUsed) >= usedEvery {
-					k.LastUsed = now
-				}
-				return nil
-			})
-			if err != nil {
-				m.h.Logger.Debug("cannot record key use", "key", id, "error", err)
-			}
-		}
-	}
 }

@@ -6,13 +6,11 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
-	"piccolo.io/piccolo/node/master"
 	"piccolo.io/piccolo/node/master/loop"
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/store"
@@ -22,8 +20,6 @@ import (
 const (
 	// Limits on users and keys. A user's keys must fit in the transaction that deletes the user.
 	maxUsers, maxKeys, maxKeysOfUser = 100, 200, 20
-	// usedEvery is how often a key's last use is stored. A metrics scraper uses its key constantly.
-	usedEvery = 24 * time.Hour
 )
 
 var (
@@ -38,7 +34,10 @@ func RevokeAll(ctx context.Context, st *store.Member) error {
 	users, keys := records.NewDirect[auth.UserRecord](o, userKind), records.NewDirect[auth.KeyRecord](o, keyKind)
 	all, _, err := users.List(ctx)
 	for i := 0; err == nil && i < len(all); i++ {
-		_, err = users.Update(ctx, records.Writer{}, all[i].Key, func(u *auth.UserRecord) error { u.Password = ""; return nil })
+		_, err = users.Update(ctx, records.Writer{}, all[i].Key, func(u *auth.UserRecord) error {
+			u.Password, u.PasswordSetBy = "", auth.Creator{}
+			return nil
+		})
 	}
 	if err != nil {
 		return err
@@ -59,18 +58,16 @@ type manager struct {
 	creating sync.Mutex
 	// hashing is a semaphore held while a password is hashed.
 	hashing chan struct{}
-	// unwritten holds the IDs of the keys whose last use must be stored.
-	unwritten *loop.Marks
+	uses    *useLog
 
 	mu       sync.Mutex
-	used     map[string]time.Time // last use on this master, by key ID
 	failures map[string]failures
 }
 
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	m := &manager{
-		h: h, hashing: make(chan struct{}, 1), unwritten: loop.NewMarks(), used: map[string]time.Time{}, failures: map[string]failures{},
+		h: h, hashing: make(chan struct{}, 1), uses: newUseLog(), failures: map[string]failures{},
 	}
 	// Credentials have no mirror, so that a revocation applies on every master at once.
 	m.users, m.keys = feature.OpenDirect[auth.UserRecord](h, userKind), feature.OpenDirect[auth.KeyRecord](h, keyKind)
@@ -82,7 +79,7 @@ func Serve(h *feature.Host) {
 	op.Handle(h.Router, api.CreateKey, m.createKey)
 	op.HandleAction(h.Router, api.RemoveKey, m.removeKey)
 	op.Handle(h.Router, api.SignIn, m.signIn)
-	h.Add(master.Controller{Run: m.recordUse})
+	m.trackUse()
 	h.Hooks.CheckKey, h.Hooks.CheckSession = m.checkKey, m.checkSession
 }
 
@@ -95,7 +92,14 @@ func (m *manager) mayGrant(p auth.Principal, r auth.Rights) error {
 }
 
 func showUser(u auth.UserRecord) api.User {
-	return api.User{Name: u.Name, Rights: u.Rights, HasPassword: u.Password != "", CreatedAt: u.CreatedAt}
+	return api.User{
+		Name:          u.Name,
+		Rights:        u.Rights,
+		HasPassword:   u.Password != "",
+		CreatedAt:     u.CreatedAt,
+		CreatedBy:     u.CreatedBy,
+		PasswordSetBy: u.PasswordSetBy,
+	}
 }
 
 func noUser(name string, err error) error {
@@ -121,7 +125,7 @@ func (m *manager) addUser(ctx context.Context, p auth.Principal, r api.UserReque
 	if err := cmp.Or(auth.ValidateUserName(r.Name), r.Rights.Validate()); err != nil {
 		return api.User{}, api.Invalidf("add user: %w", err)
 	}
-	u := auth.UserRecord{Name: r.Name, Rights: r.Rights, CreatedAt: m.h.Now().UTC()}
+	u := auth.UserRecord{Name: r.Name, Rights: r.Rights, CreatedAt: m.h.Now().UTC(), CreatedBy: p.Creator(api.Origin(ctx))}
 	if err = m.storeUser(ctx, u); errors.Is(err, store.ErrExists) {
 		return api.User{}, api.Conflictf("user %s already exists", r.Name).WithHint("run `piccolo user set %s --role ROLE` to change the role", r.Name)
 	}
@@ -152,11 +156,13 @@ func (m *manager) patchUser(ctx context.Context, p auth.Principal, r api.UserCha
 			return out, err
 		}
 	}
-	hash := ""
+	var hash string
+	var setBy auth.Creator
 	if password := patch.Password; password != nil && *password != "" {
 		if err := auth.ValidatePassword(auth.Secret(*password)); err != nil {
 			return out, err
 		}
+		setBy = p.Creator(api.Origin(ctx))
 		if hash, err = m.hashPassword(ctx, auth.Secret(*password)); err != nil {
 			return out, err
 		}
@@ -167,7 +173,7 @@ func (m *manager) patchUser(ctx context.Context, p auth.Principal, r api.UserCha
 			u.Rights = *patch.Rights
 		}
 		if patch.Password != nil {
-			u.Password = hash
+			u.Password, u.PasswordSetBy = hash, setBy
 		}
 		out = showUser(*u)
 		return refused

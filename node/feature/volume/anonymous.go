@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/anonymous"
 	"piccolo.io/piccolo/node/feature/volume/place"
@@ -156,8 +155,8 @@ type cargo struct {
 }
 
 // cargoOf returns the anonymous volumes with files that the services of some volumes have on a node. It fails if they
-// cannot go to another node, which also needs room for other bytes.
-func (s *server) cargoOf(ctx context.Context, volumes []place.Volume, from, to topology.Node, other int64) (*cargo, error) {
+// cannot go to another node, in addition to the space in need.
+func (s *server) cargoOf(ctx context.Context, volumes []place.Volume, from, to topology.Node, need transfer.Space) (*cargo, error) {
 	c := &cargo{server: s}
 	moves := func(app, service string) bool {
 		return slices.ContainsFunc(volumes, func(v place.Volume) bool { return v.App == app && slices.Contains(v.Services, service) })
@@ -176,6 +175,7 @@ func (s *server) cargoOf(ctx context.Context, volumes []place.Volume, from, to t
 			return nil, err
 		} else if u.Exists && !u.Empty {
 			c.volumes, c.bytes = append(c.volumes, v), c.bytes+u.Bytes
+			need = need.Plus(u.Needs())
 		}
 	}
 	if len(c.volumes) == 0 {
@@ -185,15 +185,10 @@ func (s *server) cargoOf(ctx context.Context, volumes []place.Volume, from, to t
 		return nil, err
 	}
 	there, err := transfer.On(s.Host, to.ID).Stat(ctx, c.volumes[0].Place())
-	if need := other + c.bytes + transfer.Reserve; err == nil && there.Free < need {
-		err = noSpace(to, need, there.Free)
+	if err != nil {
+		return nil, err
 	}
-	return c, err
-}
-
-func noSpace(n topology.Node, need, free int64) error {
-	return api.Conflictf("not enough disk space on node %s: %s needed, %s free", n.Name, op.Bytes(need), op.Bytes(free)).
-		WithHint("free up space there, for example with `podman image prune --all`")
+	return c, there.CheckRoom("on node "+to.Name, need, transfer.Reserve)
 }
 
 // carry copies the volumes, whose services must be stopped, and calls finish. If that fails, it deletes the copies.

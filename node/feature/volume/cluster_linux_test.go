@@ -20,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/featuretest"
+	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/feature/volume/backup"
 	"piccolo.io/piccolo/node/feature/volume/disk/mirror"
 	diskserver "piccolo.io/piccolo/node/feature/volume/disk/server"
@@ -73,7 +74,7 @@ type board struct {
 func startShop(t *testing.T, p workload.Protection) *cluster {
 	t.Parallel()
 	c := &cluster{t: t, boards: map[string]*board{}}
-	c.Cluster = featuretest.Start(t, func(h *feature.Host) { c.server = serve(h) })
+	c.Cluster = featuretest.Start(t, forecast.Serve, func(h *feature.Host) { c.server = serve(h) })
 	for _, n := range []*featuretest.Node{c.Main, c.Join("attic"), c.Join("barn")} {
 		b, fake := &board{Node: n, c: c, volumes: t.TempDir()}, podmantest.NewFake(t, "")
 		fake.KeepVolumesIn(b.volumes)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"io"
 	"maps"
 	"slices"
@@ -57,10 +58,11 @@ func (s *server) standing(name string) workload.App {
 }
 
 // onHolders calls do for each node that has a project path, with the request's body.
-func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n transfer.Node, path string, d transfer.Delivery, body io.Reader) error) error {
+func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n topology.Node, path string, d transfer.Delivery, body io.Reader) error) error {
 	d := transfer.Delivery{
 		ID: r.Delivery, From: from, Digest: r.Digest, Plain: workload.OwnPath(r.App, r.Name),
 		Overwrite: r.Conflicts == deploy.Overwrite, Keep: r.Conflicts == deploy.Keep,
+		Paths: r.Paths(), Inspect: r.Inspect,
 	}
 	holders, body := s.holders(r.App, d.Plain), func() io.Reader { return r.From }
 	if len(holders) > 1 {
@@ -82,11 +84,35 @@ func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n transfe
 		if err := topology.Understood([]topology.Node{n}, workload.DeliveryFormat, "file deliveries"); err != nil {
 			return err
 		}
-		if err := do(transfer.On(s.Host, n.ID), h.path, d, body()); err != nil {
+		if !d.Paths.IsZero() {
+			if err := topology.Understood([]topology.Node{n}, workload.RemovalFormat, deploy.PathChoices); err != nil {
+				return err
+			}
+		}
+		if err := do(n, h.path, d, body()); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// compareOn compares a path on one node. It fails if the node is of a release that would remove files without being asked.
+func (s *server) compareOn(ctx context.Context, n topology.Node, path string, d transfer.Delivery, list io.Reader,
+) (transfer.Comparison, error) {
+	node := transfer.On(s.Host, n.ID)
+	if n.Format >= workload.RemovalFormat {
+		return node.Compare(ctx, path, d, list)
+	}
+	var files tree.Tree
+	text, err := io.ReadAll(io.LimitReader(list, transfer.MaxListing))
+	if err != nil || json.Unmarshal(text, &files) != nil {
+		return transfer.Comparison{}, api.Invalidf("the list of files is incomplete or invalid")
+	}
+	c, err := node.Compare(ctx, path, d, bytes.NewReader(text))
+	if err != nil {
+		return c, err
+	}
+	return c, deploy.RefuseRemovals("node "+n.Name, d.Plain, c.Changed, files)
 }
 
 // compareFiles serves deploy.CompareFiles.
@@ -115,8 +141,8 @@ func (s *server) compareFiles(ctx context.Context, p auth.Principal, r deploy.Fi
 		}
 	}
 	if err == nil {
-		err = s.onHolders(r, current, func(n transfer.Node, path string, d transfer.Delivery, body io.Reader) error {
-			c, err := n.Compare(ctx, path, d, body)
+		err = s.onHolders(r, current, func(n topology.Node, path string, d transfer.Delivery, body io.Reader) error {
+			c, err := s.compareOn(ctx, n, path, d, body)
 			if c.Exists {
 				nodes = append(nodes, c)
 			}
@@ -126,10 +152,13 @@ func (s *server) compareFiles(ctx context.Context, p auth.Principal, r deploy.Fi
 	switch {
 	case err == nil:
 		out := decide(r, kept, nodes)
+		addFindings(&out, nodes)
 		if app.Name == "" && len(nodes) == 0 {
 			out.Others = s.namesakes(p, r.Name)
 		}
 		return out, nil
+	case !r.Paths().IsZero():
+		return kept, err
 	case current == "" && r.Conflicts == "":
 		kept.Skipped = api.Classify(err).Message
 	case tree.DigestOf(current) != r.Digest:
@@ -157,6 +186,20 @@ func (s *server) namesakes(p auth.Principal, name string) map[string][]string {
 	return all
 }
 
+// addFindings adds what the nodes have found for the user. Each count is that of the node with the most files.
+func addFindings(out *deploy.FilesComparison, nodes []transfer.Comparison) {
+	for _, c := range nodes {
+		if c.Left.Files > out.Left.Files {
+			out.Left = c.Left
+		}
+		if c.Removed.Files > out.Removed.Files {
+			out.Removed = c.Removed
+		}
+		out.Restored = out.Restored || c.Restored
+		out.Written = out.Written || c.Written
+	}
+}
+
 // decide combines the comparisons of the nodes that have a path. kept is the result if nothing is to be delivered.
 func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer.Comparison) deploy.FilesComparison {
 	out := deploy.FilesComparison{New: true, Prepare: true, Changed: tree.Tree{}, Conflicts: tree.Tree{}}
@@ -164,9 +207,15 @@ func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer
 	if len(nodes) == 0 && edited {
 		return deploy.FilesComparison{New: true, Delivery: r.Digest}
 	}
+	needsDelivery := func(c transfer.Comparison) bool { return !c.Needless || c.Current != kept.Delivery }
+	if !slices.ContainsFunc(nodes, needsDelivery) { // a checkout that only lacks files restarts nothing
+		return kept
+	}
+	choices := r.Choices()
+	resolves := len(choices.Overwrite)+len(choices.Keep) > 0
 	due, unknown := edited && kept.Delivery != "", tree.Tree{}
 	for _, c := range nodes {
-		if !c.Known && len(c.Conflicts) > 0 && r.Conflicts == "" && (kept.Delivery == "" || !edited) {
+		if !c.Known && len(c.Conflicts) > 0 && !resolves && (kept.Delivery == "" || !edited) {
 			if edited {
 				maps.Copy(unknown, c.Conflicts)
 			}
@@ -175,7 +224,7 @@ func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer
 		maps.Copy(out.Changed, c.Changed)
 		maps.Copy(out.Conflicts, c.Conflicts)
 		switch {
-		case len(c.Conflicts) > 0:
+		case len(c.Conflicts) > 0, c.Removed.Files > 0:
 			due = true
 		case !c.Known:
 			kept.Prepare = true // records that the node has these files
@@ -191,8 +240,9 @@ func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer
 	} else if !due {
 		return kept
 	}
-	if r.Conflicts == deploy.Keep {
-		maps.DeleteFunc(out.Changed, func(name string, _ tree.Entry) bool { return out.Conflicts.Has(name) && len(nodes) == 1 })
+	if len(nodes) == 1 {
+		_, keep, _ := choices.Resolve(out.Conflicts)
+		maps.DeleteFunc(out.Changed, func(name string, _ tree.Entry) bool { return keep.Has(name) })
 	}
 	out.Delivery = r.Digest + "-" + strings.ToLower(rand.Text()[:6])
 	return out
@@ -210,7 +260,8 @@ func (s *server) prepareFiles(ctx context.Context, p auth.Principal, r deploy.Fi
 	if r.Delivery == r.Digest { // the files were just imported
 		from = r.Delivery
 	}
-	return s.onHolders(r, from, func(n transfer.Node, path string, d transfer.Delivery, body io.Reader) error {
+	return s.onHolders(r, from, func(node topology.Node, path string, d transfer.Delivery, body io.Reader) error {
+		n := transfer.On(s.Host, node.ID)
 		if exists, err := n.Exists(ctx, transfer.Place{Path: path}); !exists {
 			return err
 		}

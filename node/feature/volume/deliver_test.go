@@ -15,6 +15,8 @@ func TestDecideOnADelivery(t *testing.T) {
 	has := func(id string) transfer.Comparison {
 		return transfer.Comparison{Known: true, Current: id, Digest: tree.DigestOf(id)}
 	}
+	removes := has("p")
+	removes.Removed.Files = 1
 	differs := transfer.Comparison{Changed: file, Conflicts: file}
 	for name, c := range map[string]struct {
 		app, choice string // the project's digest is "p"
@@ -24,6 +26,8 @@ func TestDecideOnADelivery(t *testing.T) {
 		"first deploy":                {"", "", nil, "fill"},
 		"unchanged":                   {"p-1", "", nodes{has("p-1")}, "keep"},
 		"edited":                      {"o", "", nodes{has("o")}, "deliver"},
+		"only lacks files":            {"o", "", nodes{{Known: true, Current: "o", Needless: true}}, "keep"},
+		"removal of left files":       {"p", "", nodes{removes}, "deliver"},
 		"not delivered yet":           {"p-1", "", nodes{has("o")}, "keep"},
 		"reverted before it arrived":  {"o-1", "", nodes{has("p")}, "deliver"},
 		"a rollback has left files":   {"p", "", nodes{{Known: true, Current: "p", Digest: "o"}}, "deliver"},

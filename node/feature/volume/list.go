@@ -35,7 +35,8 @@ type VolumeCopy struct {
 	Bytes *int64 `json:"bytes,omitempty"`
 	// Missing means that the node was asked for Bytes, and does not have the files.
 	Missing bool `json:"missing,omitempty"`
-	// Replaced lists the paths of the earlier contents that imports, moves and restores have kept. It comes with Bytes.
+	// Replaced lists the paths of the earlier contents that imports, moves, restores and deliveries have kept.
+	// It comes with Bytes.
 	Replaced []string `json:"replaced,omitempty"`
 	// Disk is set for a protected volume. Node is then its writer.
 	Disk *disk.DiskInfo `json:"disk,omitempty"`
@@ -90,13 +91,14 @@ const listTime, showTime, maxMeasuring = 3 * time.Second, 10 * time.Second, 8
 
 func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]VolumeCopy, error) {
 	list := slices.DeleteFunc(s.copies(), func(c VolumeCopy) bool {
-		// Only its name links a volume to a removed app.
-		left := c.App == "" && strings.HasPrefix(c.Name, workload.VolumeName(q.App, "", workload.Volume{}))
-		return q.App != "" && c.App != q.App && !left && !workload.IsOwnPath(q.App, c.Path) || !p.Sees(c.App)
+		selected := q.App == "" || c.App == q.App || c.namedAfter(q.App) || workload.IsOwnPath(q.App, c.Path)
+		return !selected || !p.Sees(c.App)
 	})
+	list = s.withoutOthersLeftovers(ctx, q.App, list)
 	if q.Sizes {
 		s.measure(ctx, list, listTime)
 	}
+	s.confirmProtection(p, list)
 	return list, nil
 }
 
@@ -108,6 +110,7 @@ func (s *server) show(ctx context.Context, p auth.Principal, ref string) (Volume
 		return d, err
 	}
 	s.measure(ctx, d.Copies, showTime)
+	s.confirmProtection(p, d.Copies)
 	for _, c := range d.Copies {
 		d.Disk = cmp.Or(d.Disk, c.Disk)
 	}

@@ -93,7 +93,7 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 	if out.Bytes, err = m.check(ctx); err != nil {
 		return out, err
 	}
-	if m.cargo, err = s.cargoOf(ctx, m.volumes, m.from, m.to, out.Bytes); err != nil {
+	if m.cargo, err = s.cargoOf(ctx, m.volumes, m.from, m.to, m.needs); err != nil {
 		return out, err
 	}
 	m.cargo.addTo(&out)
@@ -125,8 +125,9 @@ type move struct {
 	*server
 	volumes  []place.Volume
 	from, to topology.Node
-	// parts lists what to copy.
+	// parts lists what to copy, and needs is the space that it takes.
 	parts []part
+	needs transfer.Space
 	cargo *cargo
 }
 
@@ -238,8 +239,10 @@ func (m *move) check(ctx context.Context) (total int64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if total += source.Bytes; there.Free < total+transfer.Reserve {
-			return 0, noSpace(m.to, total+transfer.Reserve, there.Free)
+		total += source.Bytes
+		m.needs = m.needs.Plus(source.Needs())
+		if err := there.CheckRoom("on node "+m.to.Name, m.needs, transfer.Reserve); err != nil {
+			return 0, err
 		}
 		m.parts = append(m.parts, part{v, !there.Exists})
 	}
@@ -320,7 +323,7 @@ func (m *move) copy(ctx context.Context) error {
 			return api.Conflictf("the files of volume %s changed while they were copied", p.Ref()).WithHint("stop whatever else writes to them")
 		}
 		if workload.IsOwnPath(p.App, p.Place.Path) {
-			if err := transfer.CopyRecord(ctx, from, to, p.Place.Path); err != nil {
+			if err := transfer.CopyRecord(ctx, from, p.Place.Path, to, p.Place.Path); err != nil {
 				return err
 			}
 		}

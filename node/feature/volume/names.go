@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
@@ -20,14 +21,35 @@ func (s *server) namesFree(app workload.App) error {
 		if v.App != "" || i < 0 {
 			continue
 		}
-		node := transfer.On(s.Host, v.Node)
-		if _, err := node.Exists(ctx, transfer.PlaceOf(app, data[i])); err == nil || api.Classify(err).Kind != api.KindConflict {
-			continue
-		}
-		if exists, _ := node.Exists(ctx, transfer.Place{Volume: v.Name}); exists { // so only the owner was wrong
+		if s.hasOtherOwner(ctx, v.Node, transfer.PlaceOf(app, data[i])) {
 			return api.Conflictf("volume %s would be named %s, which another app has left on node %s", data[i].Name, v.Name, v.NodeName).
 				WithHint("rename the volume, or have an administrator run `piccolo volume rm %s`", v.Name)
 		}
 	}
 	return nil
+}
+
+// hasOtherOwner reports whether a node confirms that it has the Podman volume of p, but for another app than p.App.
+func (s *server) hasOtherOwner(ctx context.Context, id string, p transfer.Place) bool {
+	node := transfer.On(s.Host, id)
+	if _, err := node.Exists(ctx, p); err == nil || api.Classify(err).Kind != api.KindConflict {
+		return false
+	}
+	exists, _ := node.Exists(ctx, transfer.Place{Volume: p.Volume}) // if so, only the owner was wrong
+	return exists
+}
+
+// withoutOthersLeftovers drops the volumes whose names suggest that app has left them, although another app has. Those
+// of a node that does not answer stay in the list.
+func (s *server) withoutOthersLeftovers(ctx context.Context, app string, list []VolumeCopy) []VolumeCopy {
+	ctx, cancel := context.WithTimeout(ctx, listTime)
+	defer cancel()
+	return slices.DeleteFunc(list, func(c VolumeCopy) bool {
+		return c.namedAfter(app) && c.AsOf == nil && s.hasOtherOwner(ctx, c.Node, transfer.Place{Volume: c.Name, App: app})
+	})
+}
+
+// namedAfter reports whether no app defines the volume, and its name begins like those of the given app's volumes.
+func (c VolumeCopy) namedAfter(app string) bool {
+	return c.App == "" && strings.HasPrefix(c.Name, workload.VolumeName(app, "", workload.Volume{}))
 }

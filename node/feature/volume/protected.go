@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/feature/volume/disk"
 	"piccolo.io/piccolo/node/feature/volume/place"
+	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/wake"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -74,7 +75,7 @@ func (s *server) moveProtected(ctx context.Context, v place.Volume, r MoveReques
 	to, err := s.disks.Move(ctx, d, r.Node, func(to topology.Node, switchOver func() error) error {
 		from, _ := s.Cluster.Node(d.Writer) // zero if it was removed
 		m := &move{volumes: s.together(v)}
-		c, err := s.cargoOf(ctx, m.volumes, from, to, 0)
+		c, err := s.cargoOf(ctx, m.volumes, from, to, transfer.Space{})
 		if err != nil {
 			return err
 		} else if len(c.volumes) == 0 {
@@ -122,6 +123,8 @@ func (s *server) measureProtected(ctx context.Context, c *VolumeCopy) {
 		if c.Disk = new(s.disks.Measure(ctx, r)); c.Disk.Used > 0 {
 			c.Bytes = &c.Disk.Used
 		}
+		v, _ := r.Volume(c.key)
+		c.Replaced, _ = transfer.On(s.Host, r.Writer).OldCopies(ctx, mounted(r, v)) // none after an error
 	}
 }
 

@@ -108,7 +108,9 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 		if err != nil {
 			return out, err
 		}
-		out.Nodes = append(out.Nodes, c.NodeName)
+		if !slices.Contains(out.Nodes, c.NodeName) {
+			out.Nodes = append(out.Nodes, c.NodeName)
+		}
 	}
 	return out, nil
 }
@@ -142,7 +144,19 @@ func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, 
 	if r.Old && r.Node == "" && !slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.Old }) {
 		return nil, api.Conflictf("only old copies of volume %s are left", r.Volume).WithHint("use --node to delete one anyway")
 	}
-	copies = slices.DeleteFunc(copies, func(c VolumeCopy) bool { return c.Disk != nil })
+	for i, c := range copies {
+		if d, ok := s.disks.Of(c.key); ok && c.Disk != nil {
+			v, _ := d.Volume(c.key)
+			copies[i].place = mounted(d, v)
+		}
+	}
+	copies = slices.DeleteFunc(copies, func(c VolumeCopy) bool {
+		if c.Disk == nil || !r.Old {
+			return c.Disk != nil
+		}
+		kept, _ := transfer.On(s.Host, c.Node).OldCopies(ctx, c.place) // after an error, they stay listed
+		return len(kept) == 0
+	})
 	if r.Node != "" {
 		n, err := s.Cluster.Node(r.Node)
 		if err != nil {

@@ -23,6 +23,10 @@ func TestRemoveLeftoverByItsFormerName(t *testing.T) {
 			t.Errorf("the volumes of %s: got %v, %v", app, list, err)
 		}
 	}
+	runtest.Until(t, "the volume is not listed for old-db", func() bool { // the node may answer too late
+		list, err := List.Call(ctx, c.As(auth.RoleViewer), VolumeQuery{App: "old-db"})
+		return len(list) == 0 && err == nil
+	})
 
 	_, err = Remove.Call(ctx, c.As(auth.RoleAdmin), RemoveRequest{Volume: "old-db/data"})
 	c.WantError(err, api.KindConflict, "belongs to another app")

@@ -57,6 +57,8 @@ type Restored struct {
 	Replaced string `json:"replaced,omitempty"`
 	// Snapshot has the previous contents of a protected volume.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Recreated means that the volume was recently created again, and that the target also has the deleted one.
+	Recreated bool `json:"recreated,omitempty"`
 	// Skipped is the reason why the volume was left alone.
 	Skipped string `json:"skipped,omitempty"`
 }
@@ -233,7 +235,29 @@ func (x *restore) run(ctx context.Context) (err error) {
 	if x.As != "" {
 		return x.copy(ctx)
 	}
+	if err := x.checkRoom(ctx); err != nil {
+		return err
+	}
 	return x.replace(ctx)
+}
+
+// checkRoom refuses archives that do not fit beside the present files, while the services still run.
+func (x *restore) checkRoom(ctx context.Context) error {
+	var named transfer.Space // named volumes share a disk, but each host path may have its own
+	for _, p := range x.parts {
+		need := p.source.Needs
+		if need.Bytes == 0 {
+			continue
+		}
+		if p.Place.Volume != "" {
+			named = named.Plus(need)
+			need = named
+		}
+		if err := x.files.checkRoom(ctx, p.Place, "on node "+x.to.Name, need, transfer.Reserve); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // survey finds out which parts are missing. With All, it drops the others and those without backups.
@@ -399,6 +423,7 @@ func (x *restore) replace(ctx context.Context) error {
 		if slices.ContainsFunc(x.parts, contains) || slices.ContainsFunc(x.parts[:i], same) {
 			continue
 		}
+		p.source.Options = p.source.Options.Restoring(x.standing(p.App), p.Place.Path)
 		if staged[i], err = x.files.stage(ctx, p.source, p.Place); err != nil {
 			return err
 		}
@@ -485,6 +510,9 @@ func runRestore(ctx context.Context, c op.Doer, f restoreFlags) (out op.Output, 
 			result += "; the previous contents are kept"
 		} else if d.Snapshot != "" {
 			result += "; the previous state is snapshot " + d.Snapshot
+		}
+		if d.Recreated {
+			result += "; it was recently created again: use --deleted to restore the deleted volume instead"
 		}
 		out.Rows = append(out.Rows, []any{d.Volume, d.Node, result})
 	}

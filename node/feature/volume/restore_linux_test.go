@@ -190,6 +190,7 @@ func TestBackupsFollowIdentity(t *testing.T) {
 	backUp(ctx, false)
 	wantDeleted(true, true, true, false)
 	c.WantError(restore(false), api.KindConflict, "created again")
+	c.wantRecreated(backup.Wanted{Key: key, Newest: true})
 	restores(true, "precious")
 	restores(true, "precious") // a client may repeat the request
 	_, err = backup.Prune.Call(ctx, admin, prune)
@@ -211,4 +212,15 @@ func TestBackupsFollowIdentity(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// wantRecreated checks that a restore which cannot refuse the first backup of a recreated volume can point that out.
+func (c *cluster) wantRecreated(w backup.Wanted) {
+	c.t.Helper()
+	source, err := c.server.backups.Find(c.t.Context(), c.server.places.All()[0].Data, w)
+	c.Must(err)
+	defer source.Close()
+	if !source.Recreated {
+		c.t.Error("Recreated = false, want true")
+	}
 }

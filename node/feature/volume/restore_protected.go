@@ -61,6 +61,8 @@ type diskRestore struct {
 	disk   disk.Record
 	// archive is set if the state is from a time when the volume was a plain one.
 	archive *backup.Source
+	// recreated is backup.Source.Recreated.
+	recreated bool
 	// replaced lists the volumes that get the earlier state.
 	replaced []disk.Volume
 }
@@ -103,6 +105,7 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 		return err
 	}
 	done.Node, done.Time = n.Name, src.Time
+	done.Recreated = x.recreated
 	if on, _ := x.disk.Volume(x.volume.Key); x.archive != nil {
 		return x.copyArchives(ctx, n, done)
 	} else if x.As != "" || x.fromTarget() && !src.Continues(x.disk, on) {
@@ -114,6 +117,9 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 		return err
 	}
 	defer image.Close()
+	if err := image.KeepProjectFiles(ctx, x.standing(x.disk.App)); err != nil {
+		return err
+	}
 	hold, err := x.history.Hold(ctx, "restoring its data", x.disk)
 	if err != nil {
 		return err
@@ -151,6 +157,7 @@ func (x *diskRestore) source(ctx context.Context) (src history.Source, err error
 		return src, err
 	}
 	context.AfterFunc(ctx, b.Close)
+	x.recreated = b.Recreated
 	if b.Disk == "" {
 		x.archive = b
 		return src, nil
@@ -197,7 +204,7 @@ func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node st
 		}
 	}
 	return x.deliver(ctx, node, done, func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
-		return x.stageImage(ctx, image, volume, node, into, x.options())
+		return x.stageImage(ctx, image, volume, node, into, x.options(volume))
 	})
 }
 
@@ -205,6 +212,7 @@ func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node st
 func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *Restored) error {
 	files, archives := x.unpackOn(to), map[string]*backup.Source{}
 	defer files.close()
+	var need transfer.Space
 	for _, v := range x.disk.Volumes {
 		b := x.archive
 		if v.Key != x.volume.Key {
@@ -225,7 +233,13 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 		if err := files.prepare(ctx, b); err != nil {
 			return err
 		}
-		b.Options = x.options()
+		need = need.Plus(b.Needs)
+		if x.As == "" && x.disks.Status(to.ID, x.disk.ID).Mounted {
+			if err := files.checkRoom(ctx, mounted(x.disk, v), "on its disk", need, 0); err != nil {
+				return api.Classify(err).WithHint("raise the volume's size, or restore into a new volume with --as")
+			}
+		}
+		b.Options = x.options(v.Name)
 		archives[v.Name], x.replaced = b, append(x.replaced, v)
 	}
 	done.Time = x.archive.Time
@@ -235,8 +249,14 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 }
 
 // options lets the files fill a disk, which may be smaller than the reserve that a node needs.
-func (x *diskRestore) options() transfer.Options {
-	return transfer.Options{SkipDevices: true, NoReserve: x.As == ""}
+func (x *diskRestore) options(volume string) transfer.Options {
+	o := transfer.Options{SkipDevices: true, NoReserve: x.As == ""}
+	for _, v := range x.disk.Volumes {
+		if v.Name == volume && x.As == "" {
+			return o.Restoring(x.standing(x.disk.App), v.Path)
+		}
+	}
+	return o
 }
 
 // deliver puts what stage extracts into a new volume, or into those in x.replaced.
@@ -277,11 +297,12 @@ func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk
 		}
 		defer staged[i].Discard(ctx)
 	}
-	for i, v := range volumes {
-		if _, err := staged[i].Commit(ctx); err != nil {
-			return "", err
+	for _, files := range staged {
+		replaced, err := files.Commit(ctx)
+		if err == nil && replaced != "" { // the snapshot has these contents
+			err = transfer.On(s.Host, d.Writer).Remove(ctx, transfer.Place{Path: replaced})
 		}
-		if err := transfer.On(s.Host, d.Writer).RemoveOld(ctx, mounted(d, v)); err != nil {
+		if err != nil {
 			return "", err
 		}
 	}
@@ -300,9 +321,10 @@ func (s *server) importProtected(ctx context.Context, v place.Volume, r ImportRe
 	}
 	on, _ := d.Volume(v.Key)
 	out.Node = s.disks.Info(d).Writer
+	o := transfer.Options{Strip: r.Strip}.Restoring(s.standing(v.App), v.Path)
 	out.Snapshot, err = s.replaceFiles(ctx, d, []disk.Volume{on}, "import",
 		func(ctx context.Context, _ string, into transfer.Place) (*transfer.Staged, error) {
-			return transfer.On(s.Host, d.Writer).Stage(ctx, into, r.From, transfer.Options{Strip: r.Strip})
+			return transfer.On(s.Host, d.Writer).Stage(ctx, into, r.From, o)
 		})
 	return out, err
 }

@@ -80,6 +80,21 @@ func (u *unpacker) stage(ctx context.Context, b *backup.Source, into transfer.Pl
 func (s *server) stageImage(ctx context.Context, image *history.Image, volume, node string, into transfer.Place, o transfer.Options) (*transfer.Staged, error) {
 	r, w := io.Pipe()
 	defer r.Close()
-	go func() { _ = w.CloseWithError(image.Export(ctx, volume, w)) }()
+	go func() { _ = w.CloseWithError(transfer.On(s.Host, node).ExportWithRecord(ctx, image.Place(volume), w)) }()
 	return transfer.On(s.Host, node).Stage(ctx, into, r, o)
 }
+
+// checkRoom returns an error if the disk of a place is known to lack the space. A place that cannot be measured in time
+// passes, because damage may be the reason for its restore.
+func (u *unpacker) checkRoom(ctx context.Context, p transfer.Place, where string, need transfer.Space, reserve int64) error {
+	ctx, cancel := context.WithTimeout(ctx, measureTime)
+	defer cancel()
+	there, err := transfer.On(u.s.Host, u.to.ID).Stat(ctx, p)
+	if err != nil {
+		return nil
+	}
+	return there.CheckRoom(where, need, reserve)
+}
+
+// measureTime limits a measurement that is worth a longer wait than a listing.
+const measureTime = time.Minute

@@ -36,6 +36,7 @@ func serve(h *feature.Host) *server {
 	s := &server{Host: h, places: place.New(h), anonymous: anonymous.New(h)}
 	s.disks = disk.New(h, s.places)
 	h.Admit(s.namesFree)
+	s.adviseOnFullDisks()
 	h.Cluster.AlsoList(s.protectedVolumes)
 	op.Handle(h.Router, TakeOver, s.takeOver)
 	op.HandleAction(h.Router, Repair, s.repair)
@@ -50,6 +51,7 @@ func serve(h *feature.Host) *server {
 	op.HandleAction(h.Router, deploy.PrepareFiles, s.prepareFiles)
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = backup.Serve(h, s.places, s.disks)
+	h.DescribeData, h.ExpectedDisks = s.describeData, s.disks.Expected
 	op.Handle(h.Router, Restore, s.restore)
 	op.Handle(h.Router, Drill, s.drill)
 	s.history = history.New(h, s.places, s.disks, s.backups)

@@ -19,6 +19,9 @@ type FolderEvents struct {
 	file    *os.File
 	watched map[string]int // watch descriptors by path
 	reader  sync.WaitGroup
+
+	mu     sync.Mutex
+	newest int // the highest watch descriptor that Add has seen
 }
 
 // WatchFolders returns a watcher with no paths. Use Follow to add them.
@@ -46,11 +49,7 @@ func (e *FolderEvents) Follow(paths []string) (more bool) {
 	before := e.watched
 	e.watched = map[string]int{}
 	for _, path := range paths {
-		// Adding an existing watch returns the same descriptor.
-		watch, err := unix.InotifyAddWatch(e.fd, path, unix.IN_CREATE|unix.IN_DELETE|unix.IN_MOVED_FROM|unix.IN_MOVED_TO|unix.IN_ONLYDIR)
-		if errors.Is(err, unix.ENOTDIR) {
-			watch, err = unix.InotifyAddWatch(e.fd, path, unix.IN_CLOSE_WRITE)
-		}
+		watch, err := e.watch(path)
 		if err != nil {
 			continue
 		}
@@ -58,6 +57,29 @@ func (e *FolderEvents) Follow(paths []string) (more bool) {
 		more = more || before[path] != watch // also true if the path was recreated
 	}
 	return more
+}
+
+// Add watches one more directory or file, and reports whether the watch is new. Unlike Follow, it touches no other path,
+// and is safe for concurrent use.
+func (e *FolderEvents) Add(path string) bool {
+	watch, err := e.watch(path)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err != nil || watch <= e.newest { // the kernel numbers watches in ascending order
+		return false
+	}
+	e.newest = watch
+	return true
+}
+
+// watch returns the watch descriptor of a path, which is the same if it is watched already.
+func (e *FolderEvents) watch(path string) (int, error) {
+	const entries = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVED_FROM | unix.IN_MOVED_TO
+	watch, err := unix.InotifyAddWatch(e.fd, path, entries|unix.IN_ONLYDIR)
+	if errors.Is(err, unix.ENOTDIR) {
+		return unix.InotifyAddWatch(e.fd, path, unix.IN_CLOSE_WRITE)
+	}
+	return watch, err
 }
 
 // Close stops the watcher.

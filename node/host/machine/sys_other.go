@@ -31,4 +31,7 @@ type FolderEvents struct{ C chan struct{} }
 
 func WatchFolders() (*FolderEvents, error) { return nil, errors.ErrUnsupported }
 func (*FolderEvents) Follow([]string) bool { return false }
-func (*FolderEvents) Close()               {}
+
+// Add does nothing.
+func (*FolderEvents) Add(string) bool { return false }
+func (*FolderEvents) Close()          {}

@@ -112,6 +112,18 @@ func (m *Manager) Candidates(app workload.App, services []string) []string {
 	return s.Candidates(app.Name, services)
 }
 
+// Situation returns the scheduler's current input. What it refers to must not be modified.
+func (m *Manager) Situation() (placement.Situation, error) { return m.situation(nil) }
+
+// SituationWith is like Situation, as if app had just been deployed. It fails for an app that is too large to plan.
+func (m *Manager) SituationWith(app workload.App) (placement.Situation, error) {
+	if err := firstError(app, m.withinLimits, m.withinPortLimit); err != nil {
+		return placement.Situation{}, err
+	}
+	s, _, err := m.changeApp(app, nil)
+	return s, err
+}
+
 // Outlives reports whether an app still runs on a node that is lost only because its daemon was stopped.
 func (m *Manager) Outlives(n topology.Node, app string) bool {
 	report, _ := m.opts.Reports.Get(n.ID)

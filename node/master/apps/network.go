@@ -73,6 +73,7 @@ func (m *Manager) TunnelIP(node string) (ip string, may bool) {
 func (o *leaderTerm) network(ctx context.Context, situation placement.Situation, plans map[string][]workload.Instance) (*workload.ClusterNetwork, error) {
 	m := o.m
 	var apps, running []workload.App
+	stopped := map[string]bool{}
 	for _, t := range situation.Targets {
 		apps = append(apps, t.Wanted)
 		runs := t.Wanted
@@ -83,6 +84,7 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 			}
 		}
 		if t.Record.Stopped { // another app may now use its ports
+			stopped[runs.Name] = true
 			runs.Services = slices.Clone(runs.Services)
 			for i := range runs.Services {
 				runs.Services[i].Spec.Ports, runs.Services[i].Web = nil, nil
@@ -90,7 +92,8 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 		}
 		running = append(running, runs)
 	}
-	networks, services := addressing.Keys(apps)
+	running = addressing.WithDeparting(running, stopped, plans)
+	networks, services := addressing.Keys(append(apps, running...))
 	have, known := m.numbers.Get(numbersKey)
 	if len(services) == 0 && !m.Addresses.Any() && len(have.Value.Slots) == 0 && !m.connect.Load() {
 		return nil, o.reserveRange(ctx, have)

@@ -65,6 +65,9 @@ func (o *leaderTerm) repairFacts(c topology.Config, peers []store.Peer) (f topol
 			if p.Name == n.ID && p.Started && !p.Health.Reachable {
 				s.Silent, silent = true, true
 			}
+			if p.Name == n.ID && p.Leader { // even if its agent is silent, it must not remove itself from the store
+				s.LostFor = 0
+			}
 		}
 		s.Degraded = o.m.opts.Cluster.HasBadLinks(n.ID)
 		s.Failed = o.joiners.HasFailed(n.ID)

@@ -25,13 +25,22 @@ type stateJudge struct {
 
 	mu       sync.Mutex
 	verdicts map[string]verdict
+	// ownHeartbeat is the time of the last heartbeat of the leader's own agent, or the start of the term.
+	ownHeartbeat time.Time
 }
 
 // verdict holds the failures of a node that the monitor has confirmed and that no later contact has disproved.
 type verdict struct{ unreachable, missed, late bool }
 
 func newStateJudge(o *leaderTerm) *stateJudge {
-	return &stateJudge{leader: o, dirty: loop.NewMarks(), verdicts: map[string]verdict{}}
+	return &stateJudge{leader: o, dirty: loop.NewMarks(), verdicts: map[string]verdict{}, ownHeartbeat: time.Now()}
+}
+
+// ownSilence returns how long the leader's own agent has been silent in this term.
+func (j *stateJudge) ownSilence() time.Duration {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return time.Since(j.ownHeartbeat)
 }
 
 // setVerdict updates a node's verdict and schedules its evaluation.
@@ -48,6 +57,9 @@ func (j *stateJudge) setVerdict(id string, change func(*verdict)) {
 // state change.
 func (j *stateJudge) alive(id string) {
 	j.mu.Lock()
+	if id == j.leader.m.opts.Self {
+		j.ownHeartbeat = time.Now()
+	}
 	v := j.verdicts[id]
 	j.mu.Unlock()
 	if (v.unreachable || v.missed) && j.leader.m.opts.Cluster.MayReturn(id) {

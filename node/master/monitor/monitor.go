@@ -150,10 +150,13 @@ func (mo *monitor) suspect(id, source string) {
 // examine confirms or dismisses a suspicion. It returns the source for a follow-up check, or "" if none is needed.
 func (mo *monitor) examine(ctx context.Context, s suspicion) (next string) {
 	r, ok := mo.m.opts.Nodes.Get(s.node)
-	if !ok || s.node == mo.m.opts.Self {
+	if !ok {
 		return ""
 	}
 	n := r.Value
+	if n.ID == mo.m.opts.Self {
+		return mo.examineSelf(ctx, n, s)
+	}
 	switch n.Status {
 	case topology.StatusPending:
 		return ""
@@ -179,6 +182,20 @@ func (mo *monitor) examine(ctx context.Context, s suspicion) (next string) {
 		return "session"
 	}
 	return next
+}
+
+// examineSelf judges the leader's own node. It is never unreachable, but its agent can stop sending heartbeats. An expired
+// lease does not prove that: it also expires on a full disk, or while the master is restarting or suspended.
+func (mo *monitor) examineSelf(ctx context.Context, n topology.Node, s suspicion) (next string) {
+	if s.source != "lease" || mo.m.opts.Leases.Has(n.ID) {
+		return ""
+	}
+	ttl := mo.m.opts.Cluster.LeaseTTL()
+	if mo.leader.judge.ownSilence() < ttl || mo.m.suspend.graceLeft(ttl) > 0 {
+		return "lease"
+	}
+	mo.leaseExpired(ctx, n)
+	return ""
 }
 
 // confirm probes the node over gossip and over its session concurrently. A reply to either shows that the node is

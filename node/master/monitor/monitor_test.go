@@ -187,10 +187,18 @@ func TestFaultOfLinks(t *testing.T) {
 	})
 }
 
-// TestMasterDoesNotJudgeItself, nor anybody that waits for a decision.
-func TestMasterDoesNotJudgeItself(t *testing.T) {
+func TestLeaderWithASilentAgentIsNotReady(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 30*time.Second)
+	c := newCluster(t, 100*time.Millisecond)
+	c.Suspect(c.opts.Self, "lease")
+	c.waitStatus(c.opts.Self, topology.StatusNotReady, topology.ReasonHeartbeatMissed)
+	c.Alive(c.opts.Self)
+	c.waitStatus(c.opts.Self, topology.StatusReady)
+}
+
+func TestLeaderWithARecentHeartbeatDismissesSuspicionsOfItself(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, time.Hour)
 	c.lose(c.opts.Self, gossip.ErrRefused)
 	for _, source := range []string{"session", "gossip", "lease", "start"} {
 		c.leads().monitor.examine(t.Context(), suspicion{c.opts.Self, source})

@@ -255,6 +255,24 @@ func (t *Table) State(id, instance string) State {
 	return max(Down, min(n.state, r.state(instance)))
 }
 
+// Announced is like State for another node, but an instance is Down until that node has reported it.
+func (t *Table) Announced(id, instance string) State {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n := t.nodes[id]
+	if n == nil || n.state <= Down {
+		return Down
+	}
+	return n.reports[n.run].state(instance)
+}
+
+// RunsHere reports whether an instance is known to run on this node.
+func (t *Table) RunsHere(instance string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.local != nil && t.local.state(instance) != Down
+}
+
 // NodeState returns the result of a node's last probe, or Ready if it has never been suspected.
 func (t *Table) NodeState(id string) State {
 	t.mu.Lock()

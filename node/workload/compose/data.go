@@ -283,14 +283,9 @@ func (p *project) mobility(s *workload.Service) {
 	s.Placement.Floating = given && s.Placement.Node == "" && s.Mode != workload.ModeGlobal &&
 		slices.ContainsFunc(s.Spec.Mounts, func(m workload.Mount) bool { return m.HostPath(nil) != "" && p.app.Protections[m.Source].Copies == nil })
 	written := slices.DeleteFunc(s.Spec.WrittenPaths(), func(path string) bool { return p.app.Protections[path].Mirrored() })
+	tied := bound != "" || s.Placement.Node != "" || len(written) > 0 && !s.Placement.Floating
 	switch {
-	case mirrored && bound != "":
-		p.warnAt(fmt.Sprintf("the service cannot fail over: its volume %s has no copies", bound), "set copies on the service instead of on one volume", append(path, "volumes")...)
-	case mirrored && behind != "" && s.Placement.Node != "":
-		p.warnAt(fmt.Sprintf("the service cannot fail over: %s is only on %s", behind, s.Placement.Node), "use a named volume or a config instead", append(path, "volumes")...)
-	case mirrored && len(written) > 0 && !s.Placement.Floating:
-		p.warnAt(fmt.Sprintf("the service cannot fail over unless %s is on a network file system", written[0]),
-			"use a named volume, or set x-piccolo: {move_after: 1s} to fail over without these files", append(path, "volumes")...)
+	case mirrored && tied: // the masters refuse it, or their forecast warns
 	case mirrored && behind != "":
 		p.warnAt(behind+" has no copies, and"+onEach, "use a named volume or a config instead", append(path, "volumes")...)
 	case given && bound != "":

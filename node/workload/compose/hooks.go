@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/schema"
@@ -15,6 +16,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology"
 	"piccolo.io/piccolo/topology/lean"
 )
 
@@ -39,7 +41,8 @@ func (s *service) hooks(model any) {
 	for key, to := range map[string]*[]workload.Hook{"post_start": &spec.PostStart, "pre_stop": &spec.PreStop} {
 		for n, h := range map[string][]types.ServiceHook{"post_start": s.in.PostStart, "pre_stop": s.in.PreStop}[key] {
 			in := types.ServiceConfig{Command: h.Command, User: h.User, Privileged: h.Privileged, WorkingDir: h.WorkingDir, Environment: h.Environment}
-			_, hook := s.hook(in, key, n)
+			converter, hook := s.hook(in, key, n)
+			converter.execExtension(h.Extensions[extension], &hook)
 			*to = append(*to, hook)
 		}
 	}
@@ -58,11 +61,33 @@ func (s *service) hooks(model any) {
 			return
 		}
 		s.step(in, n)
-		if each, _ := boolean(keys["per_replica"]); !each && (s.out.Replicas > 1 || s.out.Mode == workload.ModeGlobal || s.out.Autoscale != nil) {
-			s.warnAt("runs before each replica starts, not once for the service", "set per_replica: true if that is safe, or use a separate service "+
-				"and depends_on with condition: service_completed_successfully", "pre_start", index(n))
+		if each, _ := boolean(keys["per_replica"]); !each {
+			s.warnAt("runs before each replica starts, also after a restart, reboot or move, not once for the service",
+				"set per_replica: true if that is safe, or use a separate service "+
+					"and depends_on with condition: service_completed_successfully", "pre_start", index(n))
 		}
 	}
+}
+
+// hookTimeout parses the timeout of the hook that s converts.
+func (s *service) hookTimeout(value any) topology.Duration {
+	text, _ := value.(string)
+	d, err := time.ParseDuration(text)
+	s.must(err == nil && d > 0, "must be a duration such as 10m", "timeout")
+	return topology.Duration(d)
+}
+
+// execExtension converts the x-piccolo of a post_start hook, which may be nil.
+func (s *service) execExtension(value any, out *workload.Hook) {
+	if value == nil {
+		return
+	}
+	settings, _ := value.(map[string]any)
+	if len(settings) != 1 || settings["timeout"] == nil {
+		s.fail("accepts only a timeout", "use {timeout: 10m}", extension)
+		return
+	}
+	out.Timeout = s.hookTimeout(settings["timeout"])
 }
 
 // hook converts the keys that all hooks have. It also returns the converter for the others.
@@ -94,8 +119,12 @@ func (s *service) step(in types.ServiceConfig, n int) {
 			h.secretEnv(x[key])
 			continue
 		}
+		if key == "timeout" {
+			out.Timeout = h.hookTimeout(x[key])
+			continue
+		}
 		inherits, ok := boolean(x[key])
-		out.Isolated = h.must(key == "inherit", "unknown key: use inherit or secret_env", key) && h.must(ok, "must be true or false", key) && !inherits
+		out.Isolated = h.must(key == "inherit", "unknown key: use inherit, secret_env or timeout", key) && h.must(ok, "must be true or false", key) && !inherits
 	}
 	own, spec := h.out.Spec, &s.out.Spec
 	out.Image, out.Limits = only(in.Image != spec.Image, in.Image), own.Limits // the service's image may be built, or updated by a rule
@@ -153,7 +182,9 @@ func describeHooks(service workload.Service, d, configs, secrets doc) {
 		var list []any
 		for n, h := range hooks {
 			out := doc{"command": h.Command, "user": h.User, "working_dir": h.WorkingDir, "environment": h.Env, "privileged": h.Privileged}
-			if list = append(list, out); key != "pre_start" {
+			out[extension] = doc{"timeout": h.Timeout}
+			list = append(list, out)
+			if key != "pre_start" {
 				continue
 			}
 			own, variables := service.Spec.Only(n+1), doc{}
@@ -167,7 +198,7 @@ func describeHooks(service workload.Service, d, configs, secrets doc) {
 				"cap_add": h.CapAdd, "cap_drop": h.CapDrop, "security_opt": h.SecurityOpt, "read_only": h.ReadOnly,
 				"cpus": h.Limits.CPU, "mem_limit": sizeText(h.Limits.Memory), "volumes": mapped(own.Mounts, describeMount),
 				"secrets": describeFiles(own.Secrets, "/run/secrets/", secrets), "configs": describeFiles(own.Configs, "/", configs),
-				extension: doc{"inherit": unless(!h.Isolated, true), "secret_env": variables},
+				extension: doc{"inherit": unless(!h.Isolated, true), "secret_env": variables, "timeout": h.Timeout},
 			})
 		}
 		d[key] = list

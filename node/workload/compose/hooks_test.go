@@ -64,11 +64,30 @@ func TestInvalidHooks(t *testing.T) {
 		`pre_start: [{command: a, comand: b}]`:                        "comand",
 		`pre_start: [{command: a, volumes: ["./here:/here"]}]`:        "mount them in the service",
 		`pre_start: [{command: a, volumes: ["gone:/data"]}]`:          "undefined volume gone",
-		`pre_start: [{command: a, x-piccolo: {pin: b}}]`:              "use inherit or secret_env",
+		`pre_start: [{command: a, x-piccolo: {pin: b}}]`:              "use inherit, secret_env or timeout",
+		`pre_start: [{command: a, x-piccolo: {timeout: 5}}]`:          "must be a duration",
+		`post_start: [{command: a, x-piccolo: {timeout: 999h}}]`:      "at most 720h",
+		`post_start: [{command: a, x-piccolo: {pin: b}}]`:             "accepts only a timeout",
 		`per_replica: true`:                                           "is not supported",
 		`volumes: [{type: volume, target: /w, x-piccolo: {mode: 7}}]`: "invalid x-piccolo",
 		`volumes: [{type: tmpfs, target: /w, x-piccolo: {group: 7}}]`: "invalid x-piccolo",
 	} {
 		refused(t, compose.Options{Dir: project(t, "compose.yaml", "services: {web: {image: a, "+keys+"}}")}, want)
 	}
+}
+
+func TestHookTimeoutsAreReadAndExported(t *testing.T) {
+	r := load(t, compose.Options{}, "compose.yaml", `
+services:
+  web:
+    image: a
+    pre_start: [{command: migrate, x-piccolo: {timeout: 10m}}]
+    post_start: [{command: warm, x-piccolo: {timeout: 30s}}]
+`)
+	contains(t, service(t, r, "web").Spec.HookTime().String(), "10m30s")
+	contains(t, fmt.Sprint(r.Warnings), "also after a restart")
+	if got := r.App.Requires().Format; got != 5 {
+		t.Errorf("required format = %d, want 5", got)
+	}
+	roundTrip(t, r.App)
 }

@@ -126,7 +126,7 @@ func (s *service) mountOwn(m workload.Mount, rel string) workload.Mount {
 	secret, done := s.space.fills[root]
 	if !done {
 		kept, current := s.space.Current[own] // only Result.Deliver replaces it
-		first, err := s.addWritable(root, current)
+		first, err := s.addWritable(root, m.Target, current)
 		if err != nil {
 			s.refuseUpload(root, err, m.Target)
 		}

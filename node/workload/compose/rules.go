@@ -269,10 +269,11 @@ func (p *project) apply(r rule, known bool, value any, path ...string) {
 	}
 }
 
-// allowsExtension reports whether path is a key of the top level, a service, a volume, a mount or a pre_start hook.
+// allowsExtension reports whether path is a key of the top level, a service, a volume, a mount or a start hook.
 func allowsExtension(path []string) bool {
 	if n := len(path); n >= 5 && path[0] == "services" {
-		return (path[2] == "volumes" || path[2] == "pre_start") && (n == 5 || n == 7 && path[4] == "volumes")
+		listed := path[2] == "volumes" || path[2] == "pre_start" || path[2] == "post_start"
+		return listed && (n == 5 || n == 7 && path[4] == "volumes")
 	}
 	return len(path) == 1 || len(path) == 3 && (path[0] == "services" || path[0] == "volumes")
 }

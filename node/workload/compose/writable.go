@@ -27,6 +27,8 @@ type Writable struct {
 	Files        tree.Tree
 	// Kept means that the cluster already has the path, and Imported that it is one of the Imports.
 	Kept, Imported bool
+	// Replaces is set for a new path. It is the Name of the one that the latest revision mounts in its place, if any.
+	Replaces string
 	// Secret has all the files. Its Content is nil if they do not fit, or if the project lacks the path.
 	Secret File
 	files  archive
@@ -87,9 +89,12 @@ const deliverySuffix = "/delivery"
 
 // addWritable lists the files of a root. current means that the latest revision mounts it. It returns the name of the secret
 // with the first contents, if the root needs one, and adds that secret or an Import.
-func (s *service) addWritable(root string, current bool) (secret string, err error) {
+func (s *service) addWritable(root, target string, current bool) (secret string, err error) {
 	own := workload.OwnPath(s.app.Name, ownName(root))
 	w := Writable{Source: written(root), Name: ownName(root), Files: tree.Empty(), Kept: current || slices.Contains(s.space.Paths, own)}
+	if !w.Kept {
+		w.Replaces = s.formerlyAt(target)
+	}
 	if _, err := s.folder.stat(filepath.Join(s.dir, root)); errors.Is(err, fs.ErrNotExist) {
 		if !w.Kept { // otherwise this copy of the project just lacks the path
 			s.writable = append(s.writable, w)
@@ -120,6 +125,23 @@ func (s *service) addWritable(root string, current bool) (secret string, err err
 	}
 	s.writable = append(s.writable, w)
 	return secret, nil
+}
+
+// formerlyAt returns the name of the writable project path that the service has at target in the latest revision, or "".
+func (s *service) formerlyAt(target string) string {
+	for _, before := range s.space.Services {
+		if before.Name != s.out.Name {
+			continue
+		}
+		for _, m := range before.Spec.Mounts {
+			_, current := s.space.Current[m.Source]
+			name := path.Base(m.Source)
+			if current && m.Target == target && m.Source == workload.OwnPath(s.app.Name, name) {
+				return name
+			}
+		}
+	}
+	return ""
 }
 
 // delivery returns the delivery that the latest revision with the path own names.

@@ -81,7 +81,7 @@ func Convert(ctx context.Context, files []File, o Options) (Result, error) {
 	}
 	c.each(ctx, c.workload, workloadKinds()...)
 	if len(c.pods) == 0 && ctx.Err() == nil {
-		return Result{}, fmt.Errorf("no workload found in namespace %s: expected one of %s", c.Namespace, strings.Join(workloadKinds(), ", "))
+		return Result{}, c.noWorkload()
 	}
 	c.each(ctx, c.service, "Service")
 	c.each(ctx, c.autoscaler, "HorizontalPodAutoscaler")
@@ -103,6 +103,25 @@ func Convert(ctx context.Context, files []File, o Options) (Result, error) {
 		return Result{}, err
 	}
 	return Result{Compose: text, Notes: c.notes(), Secrets: slices.Sorted(maps.Values(c.commands))}, nil
+}
+
+// noWorkload returns the error for an input without workloads. It lists the kinds that the input has, to reveal a typo.
+func (c *converter) noWorkload() error {
+	const maxKinds = 10
+	var found []string
+	seen := map[string]bool{}
+	for _, o := range c.selected {
+		if !seen[o.kind] && len(found) < maxKinds {
+			seen[o.kind] = true
+			found = append(found, fmt.Sprintf("%q (%s:%d)", topology.Shorten(o.kind), o.file, o.line))
+		}
+	}
+	expected := strings.Join(workloadKinds(), ", ")
+	err := fmt.Errorf("no workload found in namespace %s: expected one of %s", c.Namespace, expected)
+	if len(found) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w, but found kind %s", err, strings.Join(found, ", "))
 }
 
 func workloadKinds() []string {

@@ -156,3 +156,11 @@ func TestLoadSuggestsConvert(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestMisspelledKindIsQuoted(t *testing.T) {
+	_, err := convert(t, "apiVersion: apps/v1\nkind: Deploymnet\nmetadata: {name: web}\n")
+	const want = `found kind "Deploymnet" (`
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("error = %v, want it to contain %s", err, want)
+	}
+}

@@ -15,7 +15,7 @@ func (p *planner) startOrder(it *item) (hold string, noWait bool) {
 	if it.NoWait {
 		return "", true
 	}
-	hold = it.hold()
+	hold = p.hold(it)
 	if (it.added || hold != "") && p.replaces(it) || hold == "" && it.metElsewhere() {
 		return "", true
 	}
@@ -123,21 +123,73 @@ func (it *item) missing() []string {
 
 // hold returns the dependency on other nodes that an instance must wait for before its container is created, or "". The
 // node handles local dependencies itself.
-func (it *item) hold() string {
+func (p *planner) hold(it *item) string {
 	s := it.slot.service
 	if it.status.Container != "" {
 		return ""
 	}
 	for _, d := range it.DependsOn {
 		on := s.app.byName[d.Service]
-		if d.Optional || on == nil || on.gone || len(on.wanted) == 0 {
+		if on == nil || on.gone || len(on.wanted) == 0 {
 			continue
 		}
-		if why := on.unmet(d.Condition, it.board); why != "" {
+		why := on.unmet(d.Condition, it.board)
+		if why != "" && (!d.Optional || p.awaitsOptional(it, on, d.Condition)) {
 			return why
 		}
 	}
 	return ""
+}
+
+// awaitsOptional reports whether the instance still waits for a dependency with `required: false`. The time of a pull
+// does not count.
+func (p *planner) awaitsOptional(it *item, on *service, c workload.Condition) bool {
+	if !on.mayMeet(c) {
+		return false
+	}
+	pulls := func(x *item) bool { return !x.board.Lost && x.status.State == workload.StatePulling }
+	return on.has(pulls) || p.within(it.tryKey()+" awaits "+on.name, workload.DependencyTimeout)
+}
+
+// mayMeet reports whether an instance of s may still satisfy c. Like Compose, a dependent skips an optional dependency
+// that has failed.
+func (s *service) mayMeet(c workload.Condition) bool {
+	return s.has(func(it *item) bool {
+		st := it.status
+		switch {
+		case it.board.Lost, it.parked(), st.State == workload.StateFailed:
+			return false
+		case c == workload.ConditionCompleted:
+			return true
+		case st.Failures > 0, st.State == workload.StateUnhealthy, it.finished():
+			return false
+		}
+		unchecked := st.State == workload.StateRunning && st.HealthyWithin != nil && !it.checked()
+		return c != workload.ConditionHealthy || !unchecked
+	})
+}
+
+// awaits returns the instance's Awaits. It does not depend on the dependencies' health, because the plan must still be
+// right after a power cut.
+func (it *item) awaits() []string {
+	if it.board.Node.Format < workload.OrderFormat {
+		return nil
+	}
+	var names []string
+	for _, d := range it.DependsOn {
+		on := it.slot.service.app.byName[d.Service]
+		if on == nil || on.stopped() || d.Condition == workload.ConditionCompleted {
+			continue
+		}
+		local := on.has(func(x *item) bool { return x.board == it.board })
+		starts := on.has(func(x *item) bool {
+			return x.Gate == "" && !x.status.Completed && x.status.State != workload.StateFailed
+		})
+		if starts && !local {
+			names = append(names, on.name)
+		}
+	}
+	return names
 }
 
 // unmet returns why s does not satisfy c for a dependent on the node here, or "". One started or healthy instance is

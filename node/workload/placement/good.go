@@ -106,7 +106,7 @@ const minReadyTimeout = 2 * time.Minute
 // readyTimeout returns the timeout for an instance that is neither good nor clearly failed, or that cannot be placed. check
 // is the deadline of its health check, or nil if no node has reported it.
 func (s *service) readyTimeout(check *topology.Duration) time.Duration {
-	d := max(5*time.Duration(s.config().Monitor), minReadyTimeout)
+	d := max(5*time.Duration(s.config().Monitor), minReadyTimeout) + s.def.Spec.HookTime()
 	if check != nil {
 		return d + time.Duration(*check)
 	}

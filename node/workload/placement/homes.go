@@ -30,11 +30,8 @@ const (
 // findProtected collects the keys of the data that should have copies.
 func (p *planner) findProtected() {
 	p.protected = map[string]bool{}
-	for _, t := range p.Targets {
-		standing := t.Wanted
-		if t.Good != nil && t.Rollout.WentBack(t.Record) {
-			standing = *t.Good
-		}
+	for i := range p.Targets {
+		standing := p.Targets[i].Standing()
 		for source, protection := range standing.Protections {
 			if protection.Copies != nil {
 				p.protected[workload.VolumeName(standing.Name, source, standing.Volumes[source])] = true
@@ -152,15 +149,15 @@ func (p *planner) waitsForData(sl *slot) bool {
 		sl.pending && p.awaitsData(ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes}) != ""
 }
 
-// converting reports whether the update adds or removes the copies of the slot's data, and its instance does not run on
+// converting reports whether a rollout adds or removes the copies of the slot's data, and its instance does not run on
 // the converted data yet.
 func (p *planner) converting(sl *slot) bool {
 	s, a := sl.service, sl.service.app
-	if a.Good == nil || a.rollout.State != workload.RolloutUpdating {
+	if a.Good == nil || !a.moving() {
 		return false
 	}
 	return slices.ContainsFunc(s.def.Spec.Mounts, func(m workload.Mount) bool {
-		if (a.Good.Protections[m.Source].Copies == nil) == (a.def.Protections[m.Source].Copies == nil) {
+		if !a.converts(m) {
 			return false
 		}
 		key := m.DataKey(a.Record.Name, a.def.Volumes)
@@ -259,7 +256,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 					near[b]++
 				}
 			}
-			if pinnedForData(def) {
+			if PinnedForData(def) {
 				def.Placement.Node = ""
 			}
 			if !slices.ContainsFunc(p.out.Standby[b.Node.ID], func(i workload.Instance) bool { return i.App == name && i.Service == def.Name }) {
@@ -284,9 +281,9 @@ func (s Situation) Candidates(name string, services []string) []string {
 	return out
 }
 
-// pinnedForData reports whether a service's pin only records where its writable host paths are. Those can be moved,
+// PinnedForData reports whether a service's pin only records where its writable host paths are. Those can be moved,
 // unlike read-only paths and node addresses.
-func pinnedForData(s workload.Service) bool {
+func PinnedForData(s workload.Service) bool {
 	fixed := func(m workload.Mount) bool {
 		return m.Type == workload.MountBind && m.ReadOnly && !workload.OnEveryBoard(m.Source)
 	}

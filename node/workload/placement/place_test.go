@@ -235,7 +235,7 @@ func TestHolds(t *testing.T) {
 		{"started", []func(*workload.Service){on(1)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, false)}, "waiting for db on board1 to start", 3},
 		{"healthy", []func(*workload.Service){on(1), health}, []func(*workload.Service){on(2), needs(workload.ConditionHealthy, false)}, "waiting for db on board1 to be healthy", 4},
 		{"completed", []func(*workload.Service){on(1), once}, []func(*workload.Service){on(2), needs(workload.ConditionCompleted, false)}, "waiting for db on board1 to complete", 4},
-		{"optional", []func(*workload.Service){on(1)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, true)}, "", 0},
+		{"optional", []func(*workload.Service){on(1)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, true)}, "waiting for db on board1 to start", 3},
 		{"same board", []func(*workload.Service){on(1)}, []func(*workload.Service){on(1), needs(workload.ConditionStarted, false)}, "", 0},
 		{"nowhere", []func(*workload.Service){on(7)}, []func(*workload.Service){on(2), needs(workload.ConditionStarted, false)}, "waiting for db to be scheduled", 99},
 	} {

@@ -1,6 +1,10 @@
 package placement
 
-import "piccolo.io/piccolo/node/workload"
+import (
+	"slices"
+
+	"piccolo.io/piccolo/node/workload"
+)
 
 // postpones reports whether the app's instances keep running although the data is not prepared for its update. The
 // instances of a failed revision never do.
@@ -12,10 +16,18 @@ func (l lodging) postpones(a *app) bool {
 func (p *planner) postponed(s *service) bool {
 	a := s.app
 	l := p.lodge(s, s.def.Spec, a.def.Volumes)
-	if l.failure == "" || a.rollout.State != workload.RolloutUpdating || !s.changed && !l.postpones(a) {
+	if l.failure == "" || a.rollout.State != workload.RolloutUpdating {
 		return l.postpones(a)
 	}
-	if !p.fail(s, workload.Say(l.failure), nil) { // there is nothing to continue with
+	converts := s.good != nil && slices.ContainsFunc(s.def.Spec.Mounts, a.converts)
+	switch {
+	case converts && (l.wait != "" || !s.changed):
+		// Only the good revision can use the unconverted data, so a pause would leave the service without any.
+		p.blame(s)
+		p.enter(a, workload.RolloutRollingBack, workload.Say(l.failure), nil)
+	case !s.changed && !l.postpones(a):
+		return false
+	case !p.fail(s, workload.Say(l.failure), nil): // there is nothing to continue with
 		p.enter(a, workload.RolloutPaused, workload.Say(l.failure), nil)
 	}
 	a.failed = true
@@ -27,4 +39,9 @@ func (p *planner) postponed(s *service) bool {
 func (p *planner) preparing(s *service) bool {
 	l := p.lodge(s, s.def.Spec, s.app.def.Volumes)
 	return s.app.moving() && (l.unprepared || !l.preparedFor(s.app.def.Revision))
+}
+
+// converts reports whether the wanted revision adds or removes the copies of a mount. The app must have a good revision.
+func (a *app) converts(m workload.Mount) bool {
+	return (a.Good.Protections[m.Source].Copies == nil) != (a.Wanted.Protections[m.Source].Copies == nil)
 }

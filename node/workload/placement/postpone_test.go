@@ -39,3 +39,31 @@ func TestCreatingADiskIsNoOutage(t *testing.T) {
 	same(t, "pending", len(s.last.Pending), 1)
 	same(t, "outage", status.Services[0].Down, "")
 }
+
+func TestFailedConversionReturnsToTheOriginal(t *testing.T) {
+	for _, image := range []string{"v1", "v2"} {
+		for _, action := range []workload.FailureAction{workload.FailureRollback, workload.FailurePause, workload.FailureContinue} {
+			t.Run(image+" "+string(action), func(t *testing.T) {
+				s := three()
+				s.deploy(shop("v1"))
+				s.turns(10)
+				home := workload.Home{Wait: "copying"}
+				s.deploy(mirrored(shop(image, func(s *workload.Service) { s.Update.FailureAction = action })))
+				s.home(home)
+				s.turns(10)
+				same(t, "serving during the copy", s.serving("shop", "db")["v1"], 0)
+
+				home.Failure = "no space left"
+				s.home(home)
+				s.turns(10)
+				same(t, "rollout while the service is stopped", state(s, "shop"), workload.RolloutRollingBack)
+
+				s.home(workload.Home{})
+				s.turns(10)
+				same(t, "rollout", state(s, "shop"), workload.RolloutRolledBack)
+				same(t, "reason", s.rollouts["shop"].Reason, home.Failure)
+				same(t, "serving", s.serving("shop", "db")["v1"], 1)
+			})
+		}
+	}
+}

@@ -16,7 +16,16 @@ const previewRounds = 10
 
 // Preview returns the schedule that the situation converges to if every new instance becomes healthy. Its Moves are the
 // net changes: an instance that stops on one node and starts on another is one move.
-func (s Situation) Preview() Schedule {
+func (s Situation) Preview() Schedule { return s.converge() }
+
+// Settled returns the situation after the nodes have applied its Preview.
+func (s Situation) Settled() Situation {
+	s.converge()
+	return s
+}
+
+// converge advances s until nothing moves, and returns the result of Preview. It modifies nothing that s refers to.
+func (s *Situation) converge() Schedule {
 	before := s.Boards
 	s.Boards, s.Targets = slices.Clone(s.Boards), slices.Clone(s.Targets)
 	for i := range s.Targets {
@@ -26,13 +35,13 @@ func (s Situation) Preview() Schedule {
 	why := map[place]string{}
 	for round := range previewRounds {
 		out = s.Schedule()
+		s.advance(out)
 		if round > 0 && len(out.Moves) == 0 {
 			break
 		}
 		for _, m := range out.Moves {
 			why[place{m.From, m.Instance}], why[place{m.To, m.Instance}] = m.Why, m.Why
 		}
-		s.advance(out)
 	}
 	out.Moves = netMoves(before, out.Plans, why)
 	return out
@@ -174,10 +183,8 @@ func (s Situation) Drain(node string) []DrainStep {
 	if at < 0 || s.Boards[at].Lost {
 		return out
 	}
-	s.Boards = slices.Clone(s.Boards)
+	s = s.inMaintenance(node)
 	b := &s.Boards[at]
-	b.Node.Status = topology.StatusMaintenance
-	s.Homes = s.homesWithout(node)
 	rest := s.Preview()
 	kept, waiting, elsewhere := map[string]workload.Instance{}, map[string]string{}, map[string]string{}
 	for _, o := range s.Boards {
@@ -210,6 +217,21 @@ func (s Situation) Drain(node string) []DrainStep {
 		out = append(out, step)
 	}
 	return out
+}
+
+// Drained returns the situation after the drain of a node.
+func (s Situation) Drained(node string) Situation { return s.inMaintenance(node).Settled() }
+
+// inMaintenance returns the situation at the start of a node's drain.
+func (s Situation) inMaintenance(node string) Situation {
+	s.Boards = slices.Clone(s.Boards)
+	for i := range s.Boards {
+		if n := &s.Boards[i].Node; n.ID == node {
+			n.Status = topology.StatusMaintenance
+		}
+	}
+	s.Homes = s.homesWithout(node)
+	return s
 }
 
 // bound returns the IDs of the instances that stop instead of moving when the node is drained.

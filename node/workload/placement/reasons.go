@@ -21,7 +21,7 @@ func (p *planner) explain(q ask, homes []home) workload.Text {
 	all := 0
 	var tight []*board
 	for _, b := range p.boards {
-		if q.only != nil && b != q.only {
+		if b.assumedLost || (q.only != nil && b != q.only) {
 			continue
 		}
 		all++

@@ -381,12 +381,18 @@ func (p *planner) tolerated(sl *slot) bool {
 
 // dropExtra removes the instances of slots that the target revision does not have.
 func (p *planner) dropExtra(a *app) {
+	var extra []*item
 	for _, s := range a.services {
 		for _, sl := range s.extra {
-			for _, it := range slices.Clone(sl.items) {
-				p.release(it, s.surplus(it))
+			for _, it := range sl.items {
+				it.stopping = s.surplus(it)
+				extra = append(extra, it)
 			}
 		}
+	}
+	stays := func(it *item) bool { return it.slot.service.gone && p.leavesLater(it) }
+	for _, it := range slices.DeleteFunc(extra, stays) {
+		p.release(it, it.stopping)
 	}
 }
 

@@ -332,9 +332,11 @@ func (p *planner) result() Schedule {
 		lean.SortFunc(b.items, func(x, y *item) int { return cmp.Compare(x.ID, y.ID) })
 		for _, it := range b.items {
 			i := it.Instance
-			i.Stopped, i.Finish = it.toStop() || it.stillStopping(), it.awaited || it.stopping != "" && it.activeJob()
+			i.Stopped = it.stillStopping() || (it.toStop() && !p.stopsLater(it))
+			i.Finish = it.awaited || it.stopping != "" && it.activeJob()
 			i.StopMark = it.stopMark(i.Stopped, i.Finish)
 			i.Hold, i.NoWait = p.startOrder(it)
+			i.Awaits = it.awaits()
 			i.Missing = it.missing()
 			i.DataOn = p.leftSlots[it.slot.key()]
 			p.reportStop(it, i.Stopped)

@@ -33,6 +33,8 @@ type Board struct {
 	// Returning is the time left for a node that has just come back to send a new report. Until then Statuses may be
 	// stale. It is 0 for other nodes.
 	Returning time.Duration
+	// assumedLost means that the node is lost only in a forecast, so no reason may say that it is.
+	assumedLost bool
 }
 
 // Target is the scheduler's view of an app.
@@ -43,6 +45,14 @@ type Target struct {
 	Good   *workload.App
 	// Rollout is the stored rollout. Its Revision is 0 for a new app.
 	Rollout workload.Rollout
+}
+
+// Standing returns the revision that the app runs or is changing to. After an automatic rollback, that is the good one.
+func (t *Target) Standing() *workload.App {
+	if t.Good != nil && t.Rollout.WentBack(t.Record) {
+		return t.Good
+	}
+	return &t.Wanted
 }
 
 // Situation is the scheduler's complete input.
@@ -59,6 +69,8 @@ type Situation struct {
 	Homes map[string]workload.Home
 	// Progress is from this leader's previous schedule.
 	Progress Progress
+	// hashes is nil unless CachingHashes has set it.
+	hashes map[specKey]string
 }
 
 // Progress is the state that a leader keeps in memory between schedules. A new leader starts with none. All times are

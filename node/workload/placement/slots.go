@@ -50,7 +50,7 @@ func (s *service) applyDefinition(p *planner) {
 		s.spread = append(s.spread, p.newSpread(label))
 	}
 	s.def.Spec.Turn = a.turns[s.name]
-	s.hash = s.def.Spec.Hash()
+	s.hash = p.cachedHash(&a.def, &s.def, (*workload.ContainerSpec).Hash)
 	p.unpin(s, &s.def, a.def.Volumes)
 	s.mounts = p.hostMounts(s, s.def.Spec, a.def.Volumes)
 	target := a.def.Instance(s.def)
@@ -63,7 +63,7 @@ func (s *service) applyDefinition(p *planner) {
 			good.Spec.Turn = a.Rollout.GoodTurns[s.name]
 			p.unpin(s, &good, a.Good.Volumes)
 			i := a.Good.Instance(good)
-			s.good, s.goodHash, s.goodRequires, goodNetworks = &good, s.hashOf(&good.Spec), i.Requires(), i.Networks
+			s.good, s.goodHash, s.goodRequires, goodNetworks = &good, p.cachedHash(a.Good, &good, s.hashOf), i.Requires(), i.Networks
 		}
 		wantedHash, networks := s.hash, target.Networks
 		if wanted := a.Wanted.Service(s.name); wanted == nil {
@@ -83,6 +83,31 @@ func (s *service) applyDefinition(p *planner) {
 		}
 	}
 	s.choose(p)
+}
+
+// specKey identifies the spec of a service within a situation.
+type specKey struct {
+	serviceKey
+	revision, turn int
+}
+
+// CachingHashes returns a situation that hashes each spec only once, for a caller that schedules it many times. Its apps
+// must not change, and it is not safe for concurrent use.
+func (s Situation) CachingHashes() Situation {
+	s.hashes = map[specKey]string{}
+	return s
+}
+
+// cachedHash returns the hash of a service's spec in a revision. It calls compute unless the hash is cached.
+func (p *planner) cachedHash(of *workload.App, s *workload.Service, compute func(*workload.ContainerSpec) string) string {
+	if p.hashes == nil {
+		return compute(&s.Spec)
+	}
+	key := specKey{serviceKey: serviceKey{of.Name, s.Name}, revision: of.Revision, turn: s.Spec.Turn}
+	if p.hashes[key] == "" {
+		p.hashes[key] = compute(&s.Spec)
+	}
+	return p.hashes[key]
 }
 
 // hashOf returns the hash of a spec. Most equal the target's, and comparing is much cheaper than hashing.

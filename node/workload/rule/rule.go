@@ -93,7 +93,7 @@ func (r *Rule) Interval() time.Duration {
 }
 
 // Durable reports whether State.Served must be stored whenever it changes, before acting. Due times less than an hour
-// apart are kept in memory and are not made up after a restart.
+// apart are kept in memory while the daemon runs, so they are not made up after a crash.
 func (r *Rule) Durable() bool { return r.schedule != nil && r.schedule.gap() >= time.Hour }
 
 // Clocks is the current time.

@@ -61,8 +61,12 @@ type app struct {
 	history []revision
 	// backedUp means that the data has had its first backup, which stops the service at a time of Piccolo's choice.
 	backedUp bool
+	// noteMayBeRestored means that the data was restored, so that the delivery of the note may need consent.
+	noteMayBeRestored bool
 	// mayAlert excuses the alerts about a failed update.
 	mayAlert atomic.Bool
+	// resting is set while the user leaves the app alone, so that a forecast for it must come true.
+	resting atomic.Bool
 	// retired is set after a violation, because the model no longer applies.
 	retired        atomic.Bool
 	number, serial int
@@ -82,6 +86,9 @@ func (w *world) newApp(n int) *app {
 	}
 	if !w.inLab() {
 		a.Postgres, a.Git, a.want.Copies = false, false, false
+	}
+	if w.Losses > 0 { // nothing but the loss may start or stop a container
+		a.Git, a.Job, a.Autoscale = false, false, false
 	}
 	return a
 }
@@ -141,6 +148,9 @@ func (a *app) save(f file) string {
 		a.write("data/note", f.Note)
 	}
 	a.log("# compose.yaml: %+v", f)
+	if a.HasNote && a.noteMayBeRestored {
+		return "deploy --overwrite-files=data/note"
+	}
 	if !a.Git {
 		return "deploy"
 	}

@@ -129,6 +129,7 @@ var appOperations = []appOperation{
 	}, false},
 	{"delete old copies", 2, hasData, (*app).deleteOldCopies, false},
 	{"edit a project file", 6, func(a *app) bool { return a.HasNote }, (*app).editNote, false},
+	{"deploy from a fresh clone", 6, func(a *app) bool { return a.HasNote }, (*app).deployFromClone, false},
 }
 
 // deployBad deploys a file that cannot work. The app must return to what it ran.
@@ -233,6 +234,7 @@ func (a *app) restore(save func(), flags string, exact bool) {
 
 // restored expects a restore to succeed. After its warning, the user relies on no answer until the lost node is back.
 func (a *app) restored(r result) {
+	a.noteMayBeRestored = true
 	if strings.Contains(r.expect(0).out, "may still run the services") {
 		a.atRest(0)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/loss"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -30,7 +31,7 @@ type volume struct {
 	NodeName                string `json:"node_name"`
 	Old                     bool
 	Replaced                []string
-	Disk                    *struct{ State, Problem string }
+	Disk                    *struct{ State, Problem, Cause string }
 }
 
 func (a *app) detail() api.AppDetail { return read[api.AppDetail](a.world, "apps/"+a.name) }
@@ -132,6 +133,9 @@ func (a *app) check() {
 		for _, v := range a.volumes() {
 			if v.Disk != nil && v.Volume == "data" {
 				state = strings.TrimSpace(v.Disk.State + " " + v.Disk.Problem)
+				if a.masterCount < masters && v.Disk.Cause == string(loss.NoQuorum) { // all that a copy can do here
+					state = "protected"
+				}
 			}
 		}
 		if a.want.Copies && state != "protected" || !a.want.Copies && state != "plain" {
@@ -142,6 +146,14 @@ func (a *app) check() {
 	if n := len(a.history); n == 0 || a.history[n-1].number != d.Running {
 		a.history = append(a.history, revision{d.Running, a.want})
 	}
+}
+
+// checkAfterMove is like check for an app that may have left an anonymous volume behind.
+func (a *app) checkAfterMove() {
+	if !hasData(a) {
+		a.findRows()
+	}
+	a.check()
 }
 
 // rolledBack waits for the rollback of a revision after the given one, which must raise an alert.
@@ -186,7 +198,7 @@ func (w *world) falseAlerts() []workload.Alert {
 	})
 }
 
-// nodesReady waits until every node is Ready and three masters vote.
+// nodesReady waits until every node is Ready and the masters vote.
 func (w *world) nodesReady() {
 	require(operationEnd, poll(w.ctx, settleLimit, "all nodes are Ready", func() error {
 		voters := 0
@@ -198,7 +210,8 @@ func (w *world) nodesReady() {
 				return fmt.Errorf("%s is %s", n.Name, n.Status)
 			}
 		}
-		if voters != masters {
+		standbys := 1 - w.masterCount%2
+		if voters != w.masterCount-standbys {
 			return fmt.Errorf("%d masters vote", voters)
 		}
 		return nil

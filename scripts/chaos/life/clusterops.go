@@ -66,7 +66,11 @@ var clusterOperations = []clusterOperation{
 		u.log("# the card of %s stalls for %d s", board, seconds)
 		require(harness, u.site.Stall(board, seconds))
 	}},
-	{name: "fault", weight: 6, impact: faulty, do: func(u *user) { require(harness, u.site.Fault(u.random, u.log)) }},
+	{name: "silent share", weight: 1, impact: faulty, do: (*user).silenceShare, labOnly: true},
+	{name: "fault", weight: 6, impact: faulty, do: func(u *user) {
+		require(harness, u.site.Fault(u.random, u.log, u.takeForecast))
+	}},
+	{name: "lose a board", weight: 2, impact: outage, do: func(u *user) { u.loseBoard(u.anyBoard(0)) }},
 }
 
 // anyBoard returns a random board, except for the first few.

@@ -17,7 +17,7 @@ func (u *user) fetchKeys() {
 
 // promoteMasters turns a cluster with one master into one with three.
 func (u *user) promoteMasters() {
-	for _, board := range u.site.Boards()[1:masters] {
+	for _, board := range u.site.Boards()[1:u.masterCount] {
 		u.piccolo("node promote %s", board)
 	}
 	u.nodesReady()

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/scripts/lab"
 	"piccolo.io/piccolo/topology"
 )
@@ -88,7 +89,8 @@ func (s labSite) Read(path string, answer any) error {
 
 // Ask goes through a random board.
 func (s labSite) Ask(app string, port int, query string) (string, error) {
-	boards := s.boards()
+	off := s.off.Load()
+	boards := slices.DeleteFunc(slices.Clone(s.boards()), func(h *lab.Host) bool { return h.Name == off })
 	url := fmt.Sprintf("http://%s:%d/cgi-bin/app?%s", boards[rand.IntN(len(boards))].Address, port, query)
 	req := must(http.NewRequestWithContext(s.ctx, http.MethodGet, url, nil))
 	req.Host = app + ".example.org"
@@ -131,7 +133,17 @@ func (s labSite) Stall(board string, seconds int) error {
 }
 
 // Fault first makes a change that the node must repair.
-func (s labSite) Fault(random *rand.Rand, log func(string, ...any)) error {
+func (s labSite) Fault(random *rand.Rand, log func(string, ...any), forecast Forecaster) error {
 	s.admin.changeBoard()
-	return s.Options.Fault(s.ctx, random, s.boards(), log)
+	return s.Options.Fault(s.ctx, random, s.boards(), log, forecast)
+}
+
+func (s labSite) Running(board string) ([]string, error) {
+	format := fmt.Sprintf("{{index .Labels %q}}/{{index .Labels %q}}", workload.LabelApp, workload.LabelService)
+	out, err := s.Lab.Run(s.ctx, strings.NewReader(""), "exec", board, "--", "podman", "ps", "--format", format)
+	return strings.Fields(out), err
+}
+
+func (s labSite) CutPower(board string) (func() error, error) {
+	return func() error { return s.Lab.Do(s.ctx, "start", board) }, s.Lab.Do(s.ctx, "power-cut", board)
 }

@@ -34,8 +34,10 @@ type Options struct {
 	// The run ends after the round in which it reaches Operations or, if that is 0, Duration.
 	Operations int
 	Duration   time.Duration
+	// Losses, unless it is 0, replaces the operations by this many power cuts. The cluster then has 1 + Seed%3 masters.
+	Losses int
 	// Fault injects a fault on one of the lab's boards, logs it, and ends it.
-	Fault func(ctx context.Context, random *rand.Rand, boards []*lab.Host, log func(string, ...any)) error
+	Fault func(ctx context.Context, random *rand.Rand, boards []*lab.Host, log func(string, ...any), f Forecaster) error
 	// Note adds to the timeline, and Say also prints.
 	Note, Say func(format string, args ...any)
 	Violation func(promise, format string, args ...any)
@@ -50,7 +52,7 @@ type world struct {
 	dir    string
 	forge  *forge
 	admin  user
-	apps   [appCount]*app
+	apps   []*app
 	byName sync.Map // all apps of the run
 	// savedRows holds, by app, the rows of the old copies that were exported from removed boards.
 	savedRows sync.Map
@@ -63,6 +65,10 @@ type world struct {
 	overlapping impact
 	// rolesChange is set during a round in which nodes are promoted and demoted.
 	rolesChange atomic.Bool
+	// masterCount includes a standby.
+	masterCount int
+	// off names the board that has no power while a forecast is compared.
+	off atomic.Value
 	// changed lists the board of each call of changeBoard.
 	changed []string
 	// term is the last known term of the leader.
@@ -83,14 +89,21 @@ func Run(ctx context.Context, o Options) string {
 	}
 	defer os.RemoveAll(w.dir)
 	w.admin = user{world: w, name: "cluster", random: rand.New(rand.NewPCG(o.Seed, 0))}
+	w.apps = make([]*app, appCount)
+	w.masterCount = masters
+	if o.Losses > 0 {
+		w.apps = []*app{w.newApp(1), w.newApp(2), w.newApp(4)} // one for each kind of storage
+		w.masterCount = 1 + int(o.Seed%masters)
+	}
 	end := time.Now().Add(o.Duration)
 	w.admin.report(catch(func() {
 		w.start()
-		for w.total < o.Operations || o.Operations == 0 && time.Now().Before(end) {
-			w.round()
-			w.Say("%d operations", w.total)
+		if o.Losses > 0 {
+			w.admin.loseBoards()
+			w.removeAll()
+		} else {
+			w.live(end)
 		}
-		w.removeAll()
 	}), "status", "node ls", "app ls", "volume ls", "events --since 3m")
 	cancel()
 	w.background.Wait()
@@ -102,6 +115,22 @@ func Run(ctx context.Context, o Options) string {
 		summary += fmt.Sprintf("\n  %4d %s", w.counts[name], name)
 	}
 	return summary
+}
+
+// live runs rounds until the run has its operations or, if it has no such limit, until the end.
+func (w *world) live(end time.Time) {
+	for round := 0; w.total < w.Operations || w.Operations == 0 && time.Now().Before(end); round++ {
+		if round == 1 && !w.inLab() {
+			w.admin.correctClocks()
+			w.eachApp((*app).checkAfterMove)
+		}
+		w.round()
+		w.Say("%d operations", w.total)
+	}
+	w.removeAll()
+	if w.inLab() && w.Operations > 0 {
+		w.admin.correctClocks()
+	}
 }
 
 func (w *world) start() {
@@ -191,6 +220,13 @@ func (u *user) begin(name string) {
 	u.total++
 }
 
+// tally adds to a line of the summary that is not an operation.
+func (w *world) tally(name string) {
+	w.counting.Lock()
+	defer w.counting.Unlock()
+	w.counts[name]++
+}
+
 // pick returns a random element, in proportion to its weight.
 func pick[T any](random *rand.Rand, list []T, weight func(T) int) T {
 	var pool []T
@@ -217,6 +253,7 @@ func (w *world) round() {
 	w.readTerm()
 	w.rolesChange.Store(false)
 	w.createApps()
+	w.eachApp(func(a *app) { a.resting.Store(false) })
 	op := pick(w.admin.random, clusterOperations, func(op clusterOperation) int {
 		if op.labOnly && !w.inLab() {
 			return 0
@@ -234,7 +271,7 @@ func (w *world) round() {
 	switch {
 	case op.impact == unnoticed:
 		w.during(op, work)
-	case !w.inLab():
+	case !w.inLab() && op.impact != outage:
 		w.overlap(op, work)
 	default:
 		w.eachApp(work)
@@ -286,18 +323,14 @@ func (w *world) overlap(op clusterOperation, work func(*app)) {
 	w.during(op, func(a *app) {
 		a.mayAlert.CompareAndSwap(false, op.impact >= faulty)
 		work(a)
+		a.resting.Store(true)
 	})
 	w.calm = nil
-	w.eachApp(func(a *app) {
-		if !hasData(a) { // the service may have moved
-			a.findRows()
-		}
-		a.check()
-	})
+	w.eachApp((*app).checkAfterMove)
 	w.disturbed.Store(false)
 }
 
-// disturb runs an operation that stops or moves services in a lab. Every second time, the users work meanwhile.
+// disturb runs an operation that stops or moves services. Every second time, the users work meanwhile.
 func (w *world) disturb(op clusterOperation) {
 	overlap := w.admin.oneIn(2) && op.impact != outage
 	w.disturbed.Store(true)
@@ -305,6 +338,7 @@ func (w *world) disturb(op clusterOperation) {
 	var repeat sync.Map
 	w.during(op, func(a *app) {
 		if !overlap {
+			a.resting.Store(true)
 			return
 		}
 		a.mayAlert.Store(true)
@@ -321,10 +355,7 @@ func (w *world) disturb(op clusterOperation) {
 			a.log("# once more")
 			next.(appOperation).do(a)
 		}
-		if !hasData(a) { // the service may have moved
-			a.findRows()
-		}
-		a.check()
+		a.checkAfterMove()
 	})
 	w.disturbed.Store(false)
 }

@@ -1,6 +1,10 @@
 package life
 
-import "strings"
+import (
+	"os"
+	"path/filepath"
+	"strings"
+)
 
 // runOnce checks that a one-off command reaches the database.
 func (a *app) runOnce() {
@@ -19,5 +23,26 @@ func (a *app) editNote() {
 	a.check()
 	if got := a.answer(a.Port, "note"); got != f.Note {
 		fail(asExpected, "the service has the project file with %q, want %q", got, f.Note)
+	}
+}
+
+// deployFromClone deploys a checkout whose data directory is empty. The node must keep the note and the database.
+func (a *app) deployFromClone() {
+	a.editNote()
+	f := a.edited()
+	a.save(f)
+	a.log("# data/note is missing, as in a fresh clone")
+	require(harness, os.Remove(filepath.Join(a.dir, a.name, "data", "note")))
+	command := "deploy"
+	if a.oneIn(2) {
+		command += " --keep-files"
+	}
+	a.run("%s", command).expect(0)
+	a.write("data/note", f.Note)
+	a.deployed(f)
+	a.isRunning()
+	a.check()
+	if got := a.answer(a.Port, "note"); got != f.Note {
+		fail(dataStays, "after a deploy from a fresh clone, the service has the note %q, want %q", got, f.Note)
 	}
 }

@@ -30,7 +30,13 @@ type Site interface {
 	// Stall blocks a board's card for some time.
 	Stall(board string, seconds int) error
 	// Fault injects a fault, logs it, and ends it.
-	Fault(random *rand.Rand, log func(string, ...any)) error
+	Fault(random *rand.Rand, log func(string, ...any), forecast Forecaster) error
+	// Running returns APP/SERVICE for each running container of a board.
+	Running(board string) ([]string, error)
+	// CutPower switches a board off without a shutdown.
+	CutPower(board string) (switchOn func() error, err error)
+	// StepClocks moves the clocks of all boards, and unplugs the boards for the time Disconnection.
+	StepClocks(by time.Duration) error
 }
 
 // Command is one run of piccolo.

@@ -164,6 +164,7 @@ func (r report) files() {
 }
 
 func (r report) network() {
+	r("hosts/board", strings.Contains(read("/etc/hosts"), "127.0.1.1"))
 	if os.Getenv("SHARED_NETWORK") == "host" {
 		return
 	}

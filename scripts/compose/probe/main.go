@@ -32,6 +32,10 @@ func main() {
 		case "job":
 			f := must(os.OpenFile("/m/job/runs", os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644))
 			must(f.WriteString("x"))
+		case "database":
+			database()
+		case "client":
+			client(last)
 		case "dns":
 			answer(must(net.ListenPacket("udp", last)))
 		default:

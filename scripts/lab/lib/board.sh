@@ -53,7 +53,6 @@ cmd_up() {
   mkdir -p "$LAB/boards"
   echo "$SWITCH" >"$LAB/switch"
   : >"$LAB/faults"
-  : >"$LAB/hosts"
   network_up "$SWITCH"
   for ((i = 1; i <= N; i++)); do make_board "board$i" "$BASE" "$DATA_MB"; done
   write_hosts

@@ -132,15 +132,14 @@ router_address() {
   ip -n "$ns" addr add "$2/24" dev eth0
 }
 
-# One hosts file, bind-mounted into every board, so that boards know each other by name.
+# Each board mounts a hosts file with the names of all. As on Raspberry Pi OS, its own name is also 127.0.1.1.
 write_hosts() {
-  local board
-  {
-    printf '127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost\n%s\tswitch\n' "$GATEWAY"
-    for board in $(board_names); do printf '%s\t%s\n' "$(<"$LAB/boards/$board/address")" "$board"; done
-  } >"$LAB/hosts.new"
-  cat "$LAB/hosts.new" >"$LAB/hosts" # in place: a rename would leave the boards with the old file
-  rm "$LAB/hosts.new"
+  local board all
+  all=$(for board in $(board_names); do printf '%s\t%s\n' "$(<"$LAB/boards/$board/address")" "$board"; done)
+  for board in $(board_names); do # in place: a rename would leave the board with the old file
+    printf '127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost\n127.0.1.1\t%s\n%s\tswitch\n%s\n' \
+      "$board" "$GATEWAY" "$all" >"$LAB/boards/$board/hosts"
+  done
 }
 
 # tapswitch_up: starts the user-space switch, with no ports yet.

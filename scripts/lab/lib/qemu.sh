@@ -34,7 +34,7 @@ qemu_prepare_card() {
     printf "link set eth0 up\naddr add %s/24 dev eth0\nroute add default via %s\n" "$(<"$dir/address")" "$gateway" >etc/lab-network
     mkdir -p usr/local/bin etc/piccolo
     if [[ -x $piccolo ]]; then cp --update --preserve=timestamps,mode "$piccolo" usr/local/bin/piccolo; fi
-  ' bash "$1" "$dir" "$LAB/hosts" "$GATEWAY" "$(realpath -m "$BIN-$(qemu_goarch "$1")")"
+  ' bash "$1" "$dir" "$dir/hosts" "$GATEWAY" "$(realpath -m "$BIN-$(qemu_goarch "$1")")"
   wait_until 20 "$1's card is free" disks_free "$1"
 }
 

@@ -12,8 +12,8 @@ import (
 
 // disk is the part of the API's answer that describes a protected volume.
 type disk struct {
-	State, Problem, Writer string
-	Copies                 []struct{ Node, State string }
+	State, Cause, Problem, Writer string
+	Copies                        []struct{ Node, State string }
 }
 
 // Protected waits until the first host reports a current copy of the app's volume. It returns the names of the writer and
@@ -32,7 +32,7 @@ func (d Database) Protected(ctx context.Context, limit time.Duration) (holders [
 			if v.Disk == nil {
 				continue
 			}
-			if v.Disk.State != "protected" {
+			if v.Disk.State != "protected" && v.Disk.Cause != "no_quorum" { // the writer may be the only master
 				_ = lab.Sleep(ctx, 100*time.Millisecond)
 				return fmt.Errorf("it is %+v", *v.Disk)
 			}

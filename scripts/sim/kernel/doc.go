@@ -7,6 +7,7 @@
 //   - A goroutine inherits its Process, which selects its address, its working directory and its private paths.
 //   - TCP sockets are Unix sockets with abstract names, so they can be delayed and cut, and reach nothing else.
 //   - Syncs take simulated time, the boot clock follows it, and calls that would change the real machine fail.
+//   - Each host has a wall clock that can be stepped. Times have a monotonic reading, which a bubble otherwise omits.
 //   - A child process is a function.
 //   - Programs cannot change the settings of the garbage collector, which they share.
 //

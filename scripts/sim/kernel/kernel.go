@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -79,6 +80,8 @@ type Host struct {
 	port    uint16 // the last ephemeral one
 	booted  time.Time
 	stalled time.Time // until when syncs block
+	// ahead is the number of seconds that the wall clock is ahead of the bubble's. time.Now reads it, also while mu is held.
+	ahead atomic.Int64
 }
 
 // NewHost adds a machine that keeps its private paths below root.
@@ -143,41 +146,4 @@ func (p *Process) Kill() {
 			}
 		}
 	})
-}
-
-func handleClocks() {
-	handle(0b10, func(p *Process, c syscall.SimCall) (uintptr, syscall.Errno) {
-		mu.Lock()
-		defer mu.Unlock()
-		*(*unix.Timespec)(c.Ptr[1]) = unix.NsecToTimespec(int64(time.Since(p.host.booted)))
-		return 0, 0
-	}, unix.SYS_CLOCK_GETTIME)
-	handle(0, func(_ *Process, c syscall.SimCall) (uintptr, syscall.Errno) {
-		return syscall.SimCall{Trap: unix.SYS_EVENTFD2, Arg: [6]uintptr{0, c.Arg[1]}}.Real()
-	}, unix.SYS_TIMERFD_CREATE)
-	handle(0b1100, setTimer, unix.SYS_TIMERFD_SETTIME)
-}
-
-// setTimer supports only single, absolute times on the boot clock.
-func setTimer(p *Process, c syscall.SimCall) (uintptr, syscall.Errno) {
-	mu.Lock()
-	defer mu.Unlock()
-	fd, at := int(c.Arg[0]), time.Duration((*unix.ItimerSpec)(c.Ptr[2]).Value.Nano())
-	f := files[fd]
-	if f == nil {
-		return 0, unix.EBADF
-	}
-	if f.timer != nil {
-		f.timer.Stop()
-	}
-	if at != 0 {
-		f.timer = time.AfterFunc(time.Until(p.host.booted.Add(at)), func() {
-			mu.Lock()
-			defer mu.Unlock()
-			if files[fd] == f {
-				_, _ = unix.Write(fd, []byte{1, 0, 0, 0, 0, 0, 0, 0})
-			}
-		})
-	}
-	return 0, 0
 }

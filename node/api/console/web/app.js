@@ -16,6 +16,7 @@ const pages = [
   { name: 'terminal', needs: 'containers:exec' },
   { name: 'topology', label: 'Topology', group: true, needs: 'topology:read', icon: 'M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4' },
   { name: 'nodes', label: 'Nodes', needs: 'nodes:read', icon: 'M6 6h12v12H6zM10 10h4v4h-4zM9 3v3M15 3v3M9 18v3M15 18v3M3 9h3M3 15h3M18 9h3M18 15h3' },
+  { name: 'forecast', label: 'Forecast', needs: 'apps:read', icon: 'M3 12a9 9 0 0 1 18 0zM12 12v7a2 2 0 0 1-4 0' },
   { name: 'network', label: 'Network', needs: 'apps:read', on: everyApp, icon: 'M4 8h16l-4-4M20 16H4l4 4' },
   { name: 'upgrades', label: 'Upgrades', needs: 'upgrades:read', icon: 'm6 12 6-6 6 6M6 18l6-6 6 6' },
   { name: 'events', label: 'Events', group: true, needs: 'events:read', icon: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2' },

@@ -2,6 +2,7 @@ package provision
 
 import (
 	"context"
+	"os"
 	"sync"
 	"time"
 
@@ -50,11 +51,15 @@ func (m *Master) DeleteToken(ctx context.Context, id string) error {
 	return m.ask(ctx, new(any), "token", "rm", "--", id)
 }
 
-// CreateAdminToken creates a token for `piccolo login`.
+// CreateAdminToken creates a token for `piccolo login`. Its description names this machine.
 func (m *Master) CreateAdminToken(ctx context.Context) (string, error) {
 	var t struct {
 		Token string `json:"token"`
 	}
-	err := m.ask(ctx, &t, "token", "create", "--admin", "--description=made by install")
+	description := "made by install"
+	if host, err := os.Hostname(); err == nil {
+		description += " for " + topology.Shorten(host)
+	}
+	err := m.ask(ctx, &t, "token", "create", "--admin", "--description="+description)
 	return t.Token, err
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -78,7 +79,7 @@ func (c *connection) open(ctx context.Context) error {
 	for { // ssh creates the socket after a successful login
 		select {
 		case <-ended:
-			return loginError(c.address, stderr.String())
+			return loginError(runtime.GOOS, c.address, stderr.String())
 		case <-ctx.Done():
 			c.close()
 			return api.Unavailablef("log in: %w", ctx.Err())
@@ -153,8 +154,8 @@ func (c *connection) awaitEnd(ctx context.Context, limit time.Duration) bool {
 	}
 }
 
-// loginError converts ssh's error output to an error with a hint.
-func loginError(address, stderr string) error {
+// loginError converts ssh's error output to an error with a hint. system is this machine's GOOS.
+func loginError(system, address, stderr string) error {
 	message := strings.TrimPrefix(lastLines(stderr, 2), "ssh: ")
 	switch {
 	case strings.Contains(stderr, "IDENTIFICATION HAS CHANGED"):
@@ -166,6 +167,9 @@ func loginError(address, stderr string) error {
 	case strings.Contains(stderr, "Permission denied"), strings.Contains(stderr, "Too many authentication failures"):
 		return &api.Error{Kind: api.KindDenied, Message: "the login was refused: " + lastLines(stderr, 1),
 			Hint: "check the user name, run `ssh-copy-id` to install your key on the board, or select another key with -i FILE"}
+	case system == "darwin" && strings.Contains(stderr, "No route to host"):
+		const hint = "allow your terminal in System Settings > Privacy & Security > Local Network, and check that %s is powered on"
+		return api.Unavailablef("ssh cannot connect: %s", message).WithHint(hint, address)
 	}
 	return api.Unavailablef("ssh cannot connect: %s", message).WithHint("check that %s is powered on and has SSH enabled", address)
 }

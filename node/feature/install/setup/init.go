@@ -253,6 +253,8 @@ func createKeys(dir *datadir.Dir, cluster string, clock *pki.Clock, origin strin
 	if err := cmp.Or(err, adminErr, joinErr); err != nil {
 		return nil, join, seed, err
 	}
+	root := auth.Creator{User: "root"}
+	user.CreatedBy, record.CreatedBy = root, root
 	seed = master.Seed{
 		AdminUser: user, JoinToken: record, Keyring: masterconn.WireKeyring(keyring),
 		Recovery: workload.RecoveryKey{Recipient: recovery.Recipient(), CreatedAt: recovery.Created},

@@ -71,6 +71,7 @@ func (b *board) run(ctx context.Context) error {
 		case <-b.Changed:
 		case <-due:
 		case <-ctx.Done():
+			b.handOver()
 			return nil
 		}
 		if due = nil; b.plan.Revision > 0 {
@@ -78,6 +79,19 @@ func (b *board) run(ctx context.Context) error {
 				due = time.After(again)
 			}
 		}
+	}
+}
+
+// handOver stores the state of the frequent schedules for the next daemon.
+func (b *board) handOver() {
+	if b.plan.Revision == 0 { // there are no entries yet, so saving would delete the records
+		return
+	}
+	for _, e := range b.entries {
+		e.handOver()
+	}
+	if err := b.save(); err != nil {
+		b.Logger.Warn("cannot store the state of rules", "error", err)
 	}
 }
 
@@ -108,7 +122,7 @@ func (b *board) load() {
 func (b *board) save() error {
 	records := map[string]record{}
 	for _, e := range slices.Concat(b.entries, b.departed) {
-		if !e.Served.IsZero() || !e.Requested.IsZero() || e.Failed != nil {
+		if !e.Served.IsZero() || !e.Requested.IsZero() || e.Failed != nil || !e.Handover.Served.IsZero() {
 			records[e.String()] = e.record
 		}
 	}

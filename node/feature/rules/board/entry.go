@@ -18,6 +18,8 @@ type record struct {
 	// Served is the latest due time of a durable rule, and Schedule identifies the schedule that it belongs to.
 	Served   time.Time `json:"served,omitzero"`
 	Schedule string    `json:"schedule,omitempty"`
+	// Handover is set for a schedule that is not durable, from a clean stop of the daemon until the rule's next step.
+	Handover handover `json:"handover,omitzero"`
 	// Requested is the system time at which the job's run in progress was requested, and Boot identifies that boot.
 	Requested time.Time `json:"requested,omitzero"`
 	Boot      string    `json:"boot,omitempty"`
@@ -25,6 +27,13 @@ type record struct {
 	Failed *workload.RuleRun `json:"failed,omitempty"`
 	// Interrupted means that the daemon stopped, or the job left the plan, during the latest run.
 	Interrupted bool `json:"interrupted,omitempty"`
+}
+
+// handover lets the next daemon of the same boot make up a due time that passes during a restart, as in an upgrade. After
+// a reboot, the job may have run on another node meanwhile.
+type handover struct {
+	Served time.Time `json:"served"`
+	Boot   string    `json:"boot"`
 }
 
 // entry is a rule and its state.
@@ -50,9 +59,13 @@ func (e *entry) define(r workload.Rule, app workload.App) {
 	}
 	if schedule := r.At + " " + app.Timezone; schedule != e.Schedule {
 		e.Schedule, e.Served, e.state = schedule, time.Time{}, rule.State{On: e.state.On}
+		e.Handover = handover{}
 	}
 	if e.rule == nil {
 		e.state.Served = e.Served
+		if !e.Handover.Served.IsZero() && e.Handover.Boot == machine.StartID() {
+			e.state.Served = e.Handover.Served
+		}
 	}
 	if r.Every != e.def.Every {
 		e.state = rule.State{On: e.state.On, Served: e.state.Served}
@@ -67,10 +80,18 @@ func (e *entry) define(r workload.Rule, app workload.App) {
 // step evaluates the rule. The record must be saved before the rule acts.
 func (e *entry) step(f rule.Facts, c rule.Clocks) (act bool, again time.Duration) {
 	e.state, act, again = e.rule.Step(e.state, f, c)
+	e.Handover = handover{} // after a crash, it would repeat a run
 	if e.rule.Durable() {
 		e.Served = e.state.Served
 	}
 	return act, again
+}
+
+// handOver adds to the record what a frequent schedule otherwise keeps only in memory.
+func (e *entry) handOver() {
+	if e.rule != nil && e.def.At != "" && !e.rule.Durable() {
+		e.Handover = handover{Served: e.state.Served, Boot: machine.StartID()}
+	}
 }
 
 // request marks the rule as running. A job's container outlives the daemon, so its run is also recorded.

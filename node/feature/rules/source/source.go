@@ -50,6 +50,11 @@ type Request struct {
 	// Conflicts is "overwrite" or "keep" for the files that have changed in both the repository and the cluster. It does not
 	// apply to later commits.
 	Conflicts string `query:"conflicts"`
+	// Overwrite and Keep make that choice for single files or directories, relative to the Compose file.
+	Overwrite []string `query:"overwrite"`
+	Keep      []string `query:"keep"`
+	// Remove selects where the files that the repository no longer has are removed. "." selects all. Later commits remove none.
+	Remove []string `query:"remove"`
 }
 
 // Follow deploys an app from the archive of a Git repository. From then on, the rule APP/sync deploys each change,
@@ -150,7 +155,10 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 			c.App.Services[i].Spec.PullPolicy = workload.PullAlways
 		}
 	}
-	app, err := s.prepare(ctx, p, c, r.Conflicts)
+	app, err := s.prepare(ctx, p, c, deploy.Choices{
+		Conflicts: r.Conflicts,
+		Paths:     tree.Choices{Overwrite: r.Overwrite, Keep: r.Keep, Remove: r.Remove},
+	})
 	if err != nil {
 		return d, err
 	}
@@ -159,6 +167,7 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 		notes = append(notes, "this deploy uses your rights, which later commits do not have: "+api.Classify(err).Message)
 	}
 	app, adapted := s.h.Planner().Adapt(app)
+	notes = append(notes, s.h.APIHooks.WarningsFor(p, app)...)
 	if app, d.Changed, err = s.h.Deployer().PutApp(ctx, app, apps.Change{By: p.String(), Reason: c.reason, Source: &from}); err != nil {
 		return d, err
 	}
@@ -199,7 +208,7 @@ func (s *syncer) sync(ctx context.Context, call action.Call) (string, error) {
 		s.etags.Store(name, version{next, c.etag})
 		return "", nil
 	}
-	app, err := s.prepare(ctx, committer(name, from), c, "")
+	app, err := s.prepare(ctx, committer(name, from), c, deploy.Choices{})
 	var notes []string
 	if err == nil {
 		app, notes = s.h.Planner().Adapt(app)
@@ -358,8 +367,8 @@ func (s *syncer) try(ctx context.Context, p auth.Principal, c *commit) error {
 }
 
 // prepare stores the configs and secrets of a commit as p, and returns its app if p may deploy it.
-func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit, conflicts string) (workload.App, error) {
-	deliveries := deploy.DeliveriesOn(s.h.Router, p, conflicts)
+func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit, choices deploy.Choices) (workload.App, error) {
+	deliveries := deploy.DeliveriesOn(s.h.Router, p, choices)
 	deliveries.Command = "piccolo deploy --from" // a deploy of the file would end the following
 	if err := deliveries.Plan(ctx, &c.Result); err != nil {
 		return c.App, err

@@ -15,7 +15,6 @@ import (
 
 	"piccolo.io/piccolo/node/agent/runner"
 	"piccolo.io/piccolo/node/api"
-	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/transfer"
 	"piccolo.io/piccolo/node/host/disk"
@@ -85,8 +84,8 @@ func (k *keeper) Enclose(ctx context.Context, volume, dir, sub string, replace b
 			return err
 		}
 		_, total, _ := disk.Space(dir) // a protected disk may be smaller than the usual reserve
-		if need := source.Bytes + min(transfer.Reserve, total/10); there.Free < need {
-			return api.Conflictf("not enough space: %s needed, %s free", op.Bytes(need), op.Bytes(there.Free))
+		if err := there.CheckRoom("on the volume", source.Needs(), min(transfer.Reserve, total/10)); err != nil {
+			return err
 		}
 		staged, err := transfer.Copy(ctx, k.here, from, k.here, to, transfer.Options{NoReserve: true}, "")
 		if err != nil {

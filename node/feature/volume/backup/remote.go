@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/volume/target"
@@ -127,7 +128,9 @@ func ServeNode(n *feature.Node) {
 		if err := json.Unmarshal(request, &c); err != nil {
 			return err
 		}
-		err := c.serve(ctx, s)
+		_, err := hostpath.Work(ctx, n.Paths, c.Dir, func(ctx context.Context) (struct{}, error) {
+			return struct{}{}, c.serve(ctx, s)
+		})
 		if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) {
 			return api.Invalidf("%w", err).WithHint("use a directory that root owns below /mnt, /media, /srv or /opt, on a writable disk")
 		}

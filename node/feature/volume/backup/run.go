@@ -26,6 +26,8 @@ const (
 	metaVersion = "version"
 	// metaSize is the space that the data takes, in bytes. metaFile is "true" if the data is a single file.
 	metaSize, metaFile = "size", "file"
+	// metaSpace and metaInodes are the transfer.Space of the data. Backups before format 5 lack them.
+	metaSpace, metaInodes = "space", "inodes"
 	// metaCreated is the volume's identity, and metaSince the number of the first archive of its Span.
 	metaCreated, metaSince = "created", "since"
 	// metaChanged is set if files changed while they were archived.
@@ -144,6 +146,8 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 	u.meta = map[string]string{
 		metaVersion: fmt.Sprint(usage.Fingerprint, " stop=", u.Stop), MetaChecked: "true",
 		metaSize: strconv.FormatInt(usage.Bytes, 10), metaFile: strconv.FormatBool(usage.File),
+		metaSpace:  strconv.FormatInt(usage.Needs().Bytes, 10),
+		metaInodes: strconv.FormatInt(usage.Needs().Files, 10),
 	}
 	u.fingerprint = usage.Fingerprint
 	identify(u.meta, u.spans, usage.Created, u.next)
@@ -274,7 +278,7 @@ func (s *Service) putVolume(ctx context.Context, st *Store, u *upload) (Manifest
 		if err != nil {
 			return err
 		}
-		if err := u.node.Export(ctx, u.place, op.Counting(ctx, "backing up "+u.name+" to "+u.To, size, z)); err != nil {
+		if err := u.node.ExportWithRecord(ctx, u.place, op.Counting(ctx, "backing up "+u.name+" to "+u.To, size, z)); err != nil {
 			return err
 		}
 		return z.Close()

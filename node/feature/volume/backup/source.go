@@ -42,6 +42,10 @@ type Source struct {
 	Volume    workload.Data
 	Options   transfer.Options
 	Store     *Store
+	// Recreated means that Newest has selected one of the first backups of a volume that was created again.
+	Recreated bool
+	// Needs is the space that the files of an archive take.
+	Needs transfer.Space
 }
 
 // Find returns the backup of d that w selects. For an archive, it checks the signature and the key. The caller must close
@@ -78,9 +82,11 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 		if err := s.withheld(t, src); err != nil {
 			return nil, err
 		}
-		if err := c.ambiguous(t.name); err != nil && !w.Newest {
+		err := c.ambiguous(t.name)
+		if err != nil && !w.Newest {
 			return nil, err
 		}
+		src.Recreated = err != nil
 	}
 	if src.Disk != "" {
 		return src, nil
@@ -90,6 +96,8 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 		return nil, suggestOlder(err)
 	}
 	src.Options.Size, _ = strconv.ParseInt(m.Meta[metaSize], 10, 64) // only an estimate
+	src.Needs.Bytes, _ = strconv.ParseInt(cmp.Or(m.Meta[metaSpace], m.Meta[metaSize]), 10, 64)
+	src.Needs.Files, _ = strconv.ParseInt(m.Meta[metaInodes], 10, 64)
 	src.Options.File = m.Meta[metaFile] == "true"
 	if err := m.Opens(w.Key); err != nil {
 		return nil, err

@@ -129,11 +129,11 @@ func (s *Service) canLeave(ctx context.Context, r Record, app workload.App, d wo
 	node := transfer.On(s.h, r.Writer)
 	from, err := node.Stat(ctx, transfer.Place{Path: r.Path(v)})
 	to, other := node.Stat(ctx, transfer.PlaceOf(app, d))
-	if err == nil && other == nil && to.Free < from.Bytes+transfer.Reserve {
-		return api.Conflictf("not enough disk space on node %s to make %s/%s a plain volume: %s needed, %s free",
-			s.nameOf(r.Writer), d.App, d.Name, op.Bytes(from.Bytes+transfer.Reserve), op.Bytes(to.Free))
+	if err != nil || other != nil {
+		return nil
 	}
-	return nil
+	where := fmt.Sprintf("on node %s to make %s/%s a plain volume", s.nameOf(r.Writer), d.App, d.Name)
+	return to.CheckRoom(where, from.Needs(), transfer.Reserve)
 }
 
 // tied refuses plain data that would keep a service of the group on one node.
@@ -184,7 +184,7 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	case len(g.disks) == 0 && len(s.records.All()) >= maxDisks:
 		return r, api.Conflictf("too many protected volumes: the limit is %d", maxDisks)
 	}
-	origin, bytes, err := s.survey(ctx, g)
+	origin, data, err := s.survey(ctx, g)
 	if err != nil {
 		return r, err
 	}
@@ -194,14 +194,17 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	}
 	next := r
 	next.Settings, next.MaxLoss, next.Volumes = settings, maxLoss, slices.Clone(r.Volumes)
-	if next.resize(settings.size(r.Size, bytes)); bytes > next.Size/100*fillPercent-overhead {
-		return r, api.Invalidf("volume %s has %s of data, which does not fit a size of %s", g.label(), op.Bytes(bytes), op.Bytes(next.Size)).
-			WithHint("raise size, or remove it to let the volume grow")
+	next.resize(settings.size(r.Size, diskShare(data)))
+	if err := s.checkFit(ctx, g, r, next.Size, data); err != nil {
+		return r, failIfRefused(err, g.added()...)
 	}
 	if len(g.disks) == 0 {
 		err = s.choose(ctx, g, &next, origin)
 	} else {
 		err = s.canGrow(ctx, r, next, g.pending...)
+	}
+	if origin != "" {
+		err = failIfRefused(err, g.added()...)
 	}
 	for _, d := range g.added() {
 		v := Volume{Key: d.Key, Name: d.Name, Path: d.Path, Dir: d.Name + "-" + newID()[:6], Stage: Stopping}
@@ -213,30 +216,30 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 func newID() string { return strings.ToLower(rand.Text()[:12]) }
 
 // survey returns the node that has plain data of the group, if any, and its size.
-func (s *Service) survey(ctx context.Context, g group) (origin string, bytes int64, err error) {
+func (s *Service) survey(ctx context.Context, g group) (origin string, data transfer.Space, err error) {
 	for _, d := range g.added() {
 		node, err := s.origin(g.app, d)
 		if err != nil {
-			return "", 0, err
+			return "", data, err
 		} else if node == "" {
 			continue
 		}
 		u, err := s.measure(ctx, g.app, d, node)
 		if err != nil {
-			return "", 0, err
+			return "", data, err
 		}
 		if !u.Exists || u.Empty {
 			continue
 		}
 		if origin = cmp.Or(origin, node); origin != node {
-			return "", 0, api.Conflictf("the volumes of %s are on different nodes", g.label()).WithHint("move them to one with `piccolo volume move`")
+			return "", data, api.Conflictf("the volumes of %s are on different nodes", g.label()).WithHint("move them to one with `piccolo volume move`")
 		}
-		bytes += u.Bytes
+		data = data.Plus(u.Needs())
 	}
 	if origin == "" && len(g.disks) == 0 {
 		origin = s.enclosing(g)
 	}
-	return origin, bytes, nil
+	return origin, data, nil
 }
 
 // enclosing returns the ID of a node on which one of the group's services has an anonymous volume that belongs on the

@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/loss"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -23,6 +24,8 @@ type DiskInfo struct {
 	// Problem explains the state, and Hint says what to do about it.
 	Problem string `json:"problem,omitempty"`
 	Hint    string `json:"hint,omitempty"`
+	// Cause is set if the forecast is why the disk is unprotected. It is a cause of the forecast, such as no_quorum.
+	Cause loss.Cause `json:"cause,omitempty"`
 	// Writer is the name of the node that mounts the disk.
 	Writer string     `json:"writer"`
 	Copies []DiskCopy `json:"copies"`
@@ -61,7 +64,8 @@ const (
 // blockedDelay is how long a disk must be blocked before the alert is raised.
 const blockedDelay = 15 * time.Second
 
-// Info describes a disk from the masters' state.
+// Info describes a disk from the masters' state. It calls any disk with a current copy protected, so a response to a user
+// must also pass [DiskInfo.Confirm].
 func (s *Service) Info(r Record) DiskInfo {
 	f := s.facts(r)
 	info := DiskInfo{Writer: s.nameOf(r.Writer), Copies: []DiskCopy{}, Size: r.Size, MaxLoss: r.MaxLoss}
@@ -132,27 +136,12 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.State = stateMoving
 	case protected:
 		info.State = stateProtected
-		if problem, hint := s.failoverObstacle(r); problem != "" {
-			info.State, info.Problem, info.Hint = stateUnprotected, problem, hint
-		}
 	case r.Settings.Copies == 0: // as requested
 		info.State = stateUnprotected
 	default:
 		info.State, info.Problem = stateUnprotected, cmp.Or(info.Problem, why)
 	}
 	return info
-}
-
-// failoverObstacle explains why a disk's services could not follow it to a current copy, if they could not.
-func (s *Service) failoverObstacle(r Record) (problem, hint string) {
-	if slices.ContainsFunc(r.Nodes(), s.contests) {
-		return "its services cannot fail over while one of its nodes keeps a plan that the masters have lost", "run `piccolo node plan --all`"
-	}
-	if k := s.tether(r); k.Path != "" {
-		return fmt.Sprintf("service %s cannot fail over, because it also writes to a bind mount on %s", k.Service, s.nameOf(r.Writer)),
-			"use a named volume instead, or deploy with `x-piccolo: {move_after: 1s}` to fail over without those files"
-	}
-	return "", ""
 }
 
 // wayOut returns the hint for a disk that has no writer.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -37,11 +38,14 @@ type pass struct {
 	before map[string]setback
 	failed map[string]setback
 	again  time.Duration
+	// stillTroubled is the next value of troubledSince.
+	stillTroubled map[attempt]time.Time
 }
 
 // provision makes the disks follow the apps. A disk whose volumes no app mounts only keeps its number of copies.
 func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration {
 	p := &pass{Service: s, ctx: ctx, w: w, before: s.currentSetbacks(), failed: map[string]setback{}}
+	p.stillTroubled = map[attempt]time.Time{}
 	mounted := map[string]bool{}
 	for _, app := range s.h.Apps() {
 		disks := s.All()
@@ -55,6 +59,7 @@ func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration
 			mounted[d.Key] = true
 			if r, ok := s.Of(d.Key); ok && r.App == app.Name && r.Verified(s.cluster()) {
 				p.try(app, r.App+"/"+d.Name, "convert", func() error { return p.convert(r, app, d) })
+				p.watchFill(r, app, d)
 			}
 		}
 	}
@@ -68,10 +73,12 @@ func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration
 			p.keepCopies(r)
 		}
 	}
+	s.troubledSince = p.stillTroubled
 	s.mu.Lock()
 	s.setbacks = p.failed
 	s.mu.Unlock()
-	if len(p.failed) != len(p.before) {
+	same := func(a, b setback) bool { return a.revision == b.revision && a.err.Error() == b.err.Error() }
+	if !maps.EqualFunc(p.failed, p.before, same) {
 		s.h.Changed()
 	}
 	return p.again
@@ -325,7 +332,7 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	}
 	switch {
 	case err != nil:
-		return err
+		return failIfRefused(err, d)
 	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
 		return p.abandon(r, v)
 	case u.Exists && (node == "" || node == r.Writer):
@@ -377,7 +384,7 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	}
 	defer lock.Release()
 	ctx, node := lock.Context(), transfer.On(p.h, r.Writer)
-	created, err := node.Created(ctx, transfer.Place{Path: r.Path(v)})
+	usage, err := node.Stat(ctx, transfer.Place{Path: r.Path(v)})
 	if err != nil {
 		return err
 	}
@@ -386,13 +393,19 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	go func() {
 		_ = w.CloseWithError(node.Export(ctx, transfer.Place{Path: r.Path(v)}, w))
 	}()
-	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, transfer.Options{Created: cmp.Or(v.Created, created)}); err != nil {
-		return err
+	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, transfer.Options{Created: cmp.Or(v.Created, usage.Created)}); err != nil {
+		return failIfRefused(err, d)
+	}
+	if workload.IsOwnPath(app.Name, d.Path) {
+		if err := transfer.CopyRecord(ctx, node, r.Path(v), node, d.Path); err != nil {
+			return err
+		}
 	}
 	if err := lock.Set(r.Writer, d); err != nil {
 		return err
 	}
 	keep := slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps })
+	keep = keep || len(usage.Kept) > 0 // the files that deliveries have removed
 	err = p.Edit(ctx, p.w, r.ID, func(now *Record) error {
 		if now.Epoch != r.Epoch {
 			return api.Unavailablef("its writer changed during the copy")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"reflect"
 	"slices"
 	"sync"
@@ -19,6 +20,7 @@ import (
 	"piccolo.io/piccolo/node/master/records"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/store"
+	"piccolo.io/piccolo/topology"
 )
 
 // Service keeps the records of the disks. Its methods work on every master.
@@ -31,6 +33,8 @@ type Service struct {
 	// leaving holds the results of the conversions to plain volumes that run in the background, by Volume.Dir. Only
 	// provision accesses it.
 	leaving map[string]chan error
+	// troubledSince holds when each problem that watchFill sees began. Only provision accesses it.
+	troubledSince map[attempt]time.Time
 
 	mu sync.Mutex
 	// setbacks holds the failures of provision, by task.
@@ -48,7 +52,10 @@ func New(h *feature.Host, places *place.Service) *Service {
 		Prefix: "disks", Tag: "disk", Noun: "protected volume", List: "piccolo volume ls", Format: 2, Limit: maxDisks,
 	})}
 	h.Homes(s.homes)
-	h.Plan(name, s.plan)
+	h.Homes(s.failureHomes)
+	h.PlanWith(name, func(instances map[string][]workload.Instance) func(string) any {
+		return func(node string) any { return s.plan(node, instances[node]) }
+	})
 	h.Admit(s.admit)
 	h.Quota(s.quota)
 	const cluster = master.NodesChanged | master.ReportsChanged | master.PlansChanged | master.AppsChanged | master.EpochChanged
@@ -293,8 +300,8 @@ func (s *Service) homes() map[string]workload.Home {
 	return homes
 }
 
-// plan returns the disks of a node.
-func (s *Service) plan(node string) any {
+// plan returns the disks of a node that has the given instances.
+func (s *Service) plan(node string, instances []workload.Instance) any {
 	var disks []planned
 	for _, r := range s.records.Values() {
 		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.HistoryNodes(), node) || s.sought(r, node)
@@ -321,9 +328,22 @@ func (s *Service) plan(node string) any {
 				d.Dirs = append(d.Dirs, server.Dir{Name: v.Dir, From: v.From})
 			}
 		}
+		d.StopGrace = stopGrace(r.ID, instances)
 		disks = append(disks, planned{d, owned{r.App, r.Version, r.Contents}})
 	}
 	return disks
+}
+
+// stopGrace returns the longest grace period of the instances that mount a directory of a disk.
+func stopGrace(id string, instances []workload.Instance) (longest topology.Duration) {
+	for _, i := range instances {
+		for _, home := range i.Homes {
+			if path.Dir(home.Dir) == server.MountDir(id) {
+				longest = max(longest, i.Spec.StopGrace)
+			}
+		}
+	}
+	return longest
 }
 
 func (s *Service) nameOf(id string) string {

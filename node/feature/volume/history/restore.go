@@ -120,7 +120,29 @@ func (i *Image) Close() {
 
 // Export writes the files of one volume as a tar archive.
 func (i *Image) Export(ctx context.Context, volume string, w io.Writer) error {
-	return transfer.On(i.s.h, i.node).Export(ctx, transfer.Place{Image: i.path, Path: i.dirs[volume]}, w)
+	return transfer.On(i.s.h, i.node).Export(ctx, i.Place(volume), w)
+}
+
+// Place returns the place of one volume on the image's node.
+func (i *Image) Place(volume string) transfer.Place {
+	return transfer.Place{Image: i.path, Path: i.dirs[volume]}
+}
+
+// KeepProjectFiles makes the project paths in the image count as the app's deliveries. Otherwise the node would deliver
+// those again, over the restored files.
+func (i *Image) KeepProjectFiles(ctx context.Context, app workload.App) error {
+	for _, v := range i.record.Volumes {
+		o := transfer.Options{}.Restoring(app, v.Path)
+		if !o.Record {
+			continue
+		}
+		inImage := transfer.Place{Image: i.path, Path: v.Dir}
+		d := transfer.Delivery{ID: o.Delivery, Plain: v.Path}
+		if err := transfer.On(i.s.h, i.node).KeepRestored(ctx, inImage, d); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Hold stops the services that use the disks. Those on a lost node cannot be stopped, but a new epoch fences them.

@@ -14,7 +14,7 @@ func TestCheck(t *testing.T) {
 	dir := t.TempDir()
 	exported := func() []byte {
 		var b bytes.Buffer
-		if err := export(t.Context(), dir, false, &b); err != nil {
+		if err := (job{}).export(t.Context(), dir, false, &b); err != nil {
 			t.Fatal(err)
 		}
 		return b.Bytes()

@@ -10,18 +10,33 @@ import (
 	"slices"
 	"strings"
 
+	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/tree"
 )
 
 // The kinds of job for project files. docs/dev/project-files.md describes them.
 const (
-	doCompare = "compare"
-	doPrepare = "prepare"
-	doDeliver = "deliver"
+	doCompare      = "compare"
+	doPrepare      = "prepare"
+	doDeliver      = "deliver"
+	doKeepRestored = "keep-restored"
 )
 
 // recordSuffix follows the name of a project path in that of the directory that records its deliveries.
 const recordSuffix = ".piccolo-files"
+
+// MaxListing limits a tree.Tree in JSON, in bytes.
+const MaxListing = 32 << 20
+
+// removedSuffix ends the name of an old copy with the files that a delivery has removed.
+const removedSuffix = "-removed"
+
+// RemovedFiles returns the old copies that deliveries have made of a path on this node, oldest first.
+func RemovedFiles(path string) []string {
+	return slices.DeleteFunc(siblings(path, oldSuffix), func(dir string) bool {
+		return !strings.HasSuffix(dir, removedSuffix)
+	})
+}
 
 // Delivery is a version of the project's files for a place.
 type Delivery struct {
@@ -30,9 +45,13 @@ type Delivery struct {
 	From string `json:"from,omitempty"`
 	// Digest is that of the project's files in a comparison.
 	Digest string `json:"digest,omitempty"`
-	// Overwrite and Keep resolve the conflicts.
+	// Overwrite and Keep resolve all conflicts that Paths does not.
 	Overwrite bool `json:"overwrite,omitempty"`
 	Keep      bool `json:"keep,omitempty"`
+	// Paths has the user's choices for single paths.
+	Paths tree.Choices `json:"paths,omitzero"`
+	// Inspect asks for Comparison.Written.
+	Inspect bool `json:"inspect,omitempty"`
 	// Plain is the host path that the place stands for. It differs for a protected volume.
 	Plain string `json:"plain,omitempty"`
 	// Revision is that of the instance that is about to start.
@@ -50,6 +69,16 @@ type Comparison struct {
 	// Changed has the files that would change, and Conflicts those that need the user's consent.
 	Changed   tree.Tree `json:"changed,omitempty"`
 	Conflicts tree.Tree `json:"conflicts,omitempty"`
+	// Of the files that the project no longer has, Removed counts those that the user removes, and Left those that stay
+	// without the user's decision. A node of format 4 removes them all, and lists them in Changed.
+	Removed tree.Summary `json:"removed,omitzero"`
+	Left    tree.Summary `json:"left,omitzero"`
+	// Needless means that all the project's files were delivered before, and that nothing is to be removed.
+	Needless bool `json:"needless,omitempty"`
+	// Restored means that a restore has taken the files back to before the app's delivery.
+	Restored bool `json:"restored,omitempty"`
+	// Written means that the node's files are neither the delivered ones nor the project's.
+	Written bool `json:"written,omitempty"`
 }
 
 // record is the state of the deliveries to a place.
@@ -58,6 +87,8 @@ type record struct {
 	Current  string `json:"current"`
 	Digest   string `json:"digest"`
 	Revision int    `json:"revision,omitempty"`
+	// HasLeft means that the last delivery has left files that its project lacked.
+	HasLeft bool `json:"has_left,omitempty"`
 	// Versions lists the deliveries whose files are listed on disk, oldest first.
 	Versions []string `json:"versions"`
 	// Moves is the journal of a delivery that has not completed.
@@ -116,13 +147,35 @@ func (n Node) Deliver(ctx context.Context, path string, d Delivery, archive io.R
 	return r.Kept, err
 }
 
+// KeepRestored makes the files of a project path in a restored disk image count as the delivery d.ID. A node of format 4
+// does nothing.
+func (n Node) KeepRestored(ctx context.Context, inImage Place, d Delivery) error {
+	_, err := n.run(ctx, job{Do: doKeepRestored, Place: inImage, Delivery: d}, nil, nil)
+	return err
+}
+
+// ExportWithRecord is like Export, but the archive of a project path also lists what was delivered to it.
+func (n Node) ExportWithRecord(ctx context.Context, p Place, w io.Writer) error {
+	_, err := n.run(ctx, job{Do: doExport, Place: p, Options: Options{Record: true}}, nil, w)
+	return err
+}
+
+// Restoring returns the options for restoring an app's data at a host path. They differ from o only for a project path.
+func (o Options) Restoring(app workload.App, path string) Options {
+	if name := filepath.Base(path); path == workload.OwnPath(app.Name, name) {
+		o.Delivery, o.Record = app.Deliveries()[name]
+	}
+	return o
+}
+
 // CopyRecord copies the record of a project path's deliveries, with the replaced files, if there is one.
-func CopyRecord(ctx context.Context, from, to Node, path string) error {
-	p := Place{Path: path + recordSuffix}
-	if exists, err := from.Exists(ctx, p); !exists {
+func CopyRecord(ctx context.Context, from Node, fromPath string, to Node, toPath string) error {
+	source := Place{Path: fromPath + recordSuffix}
+	p := Place{Path: toPath + recordSuffix}
+	if exists, err := from.Exists(ctx, source); !exists {
 		return err
 	}
-	staged, err := Copy(ctx, from, p, to, p, Options{}, "")
+	staged, err := Copy(ctx, from, source, to, p, Options{}, "")
 	if err != nil {
 		return err
 	}
@@ -135,7 +188,9 @@ func CopyRecord(ctx context.Context, from, to Node, path string) error {
 func (j job) compareQuickly(path string, out io.Writer) (done bool, err error) {
 	r, known := readRecord(path)
 	_, missing := os.Lstat(path)
-	if !os.IsNotExist(missing) && (!known || r.Digest != j.Delivery.Digest) {
+	unchanged := known && r.Digest == j.Delivery.Digest && !r.HasLeft
+	needsFiles := !unchanged || j.Delivery.Inspect
+	if needsFiles && !os.IsNotExist(missing) {
 		return false, nil
 	}
 	return true, json.NewEncoder(out).Encode(Comparison{Exists: missing == nil, Known: known, Current: r.Current, Digest: r.Digest})

@@ -16,6 +16,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -25,13 +26,22 @@ import (
 	"piccolo.io/piccolo/node/workload/tree"
 )
 
-// maxListing limits a tree.Tree in JSON, and quickSize is the size from which a file's time stands for its content where a
-// wrong guess overwrites nothing.
-const maxListing, quickSize = 32 << 20, 1 << 20
+// quickSize is the size from which a file's time stands for its content where a wrong guess overwrites nothing.
+const quickSize = 1 << 20
+
+// maxLeft is the length from which version.Left omits the files that the service has deleted.
+const maxLeft = 100_000
 
 // version is what a node keeps about a delivery.
 type version struct {
 	Files tree.Tree `json:"files"`
+	// Left has the files of earlier deliveries that this one lacks and has not removed. They still count as delivered, so a
+	// checkout that has them changes nothing, even if the service has since rewritten or deleted them.
+	Left tree.Tree `json:"left,omitempty"`
+	// Remove has the files whose removal the user has asked for.
+	Remove tree.Tree `json:"remove,omitempty"`
+	// Restored means that Files are those of an earlier delivery, which a restore has brought back.
+	Restored bool `json:"restored,omitempty"`
 	// Overwrite and Keep are the conflicts that the user has resolved. Overwrite holds only once: Delivered is set
 	// when the next delivery follows.
 	Overwrite tree.Tree `json:"overwrite,omitempty"`
@@ -39,6 +49,14 @@ type version struct {
 	Delivered bool      `json:"delivered,omitempty"`
 	// Instead has the service's version of the paths that the next delivery has changed. A rollback returns to it.
 	Instead tree.Tree `json:"instead,omitempty"`
+}
+
+// all returns the files that count as delivered.
+func (v version) all() tree.Tree { return v.Left.With(v.Files) }
+
+// listsOnly returns the version without the user's consent, and without what a rollback needs.
+func (v version) listsOnly() version {
+	return version{Files: v.Files, Left: v.Left, Restored: v.Restored, Delivered: true}
 }
 
 // project is a project path on this node, while a job has locked it.
@@ -51,25 +69,42 @@ type project struct {
 	known     bool
 }
 
+// lockProject waits for the other jobs on a project path, and opens its record.
+func lockProject(ctx context.Context, path string, d Delivery) (p *project, unlock func(), err error) {
+	if !workload.ValidDelivery(d.ID) || !workload.ValidDelivery(d.From) {
+		return nil, nil, api.Invalidf("invalid delivery")
+	}
+	parent, _, err := pin(filepath.Dir(path))
+	if err != nil {
+		return nil, nil, err
+	}
+	unlock = func() { _ = parent.Close() } // read-only
+	p = &project{Delivery: d, ctx: ctx, path: path, dir: path + recordSuffix}
+	if err := cmp.Or(unix.Flock(int(parent.Fd()), unix.LOCK_EX), p.open()); err != nil {
+		unlock()
+		return nil, nil, err
+	}
+	return p, unlock, nil
+}
+
+// choices returns all the user's choices.
+func (p *project) choices() tree.Choices { return p.Paths.WithDefault(p.Overwrite, p.Keep) }
+
 // onProject runs a job for project files.
 func (j job) onProject(ctx context.Context, in io.Reader, out io.Writer) (skipped string, err error) {
-	p := &project{Delivery: j.Delivery, ctx: ctx, path: j.Place.Path, dir: j.Place.Path + recordSuffix}
-	if !workload.ValidDelivery(p.ID) || !workload.ValidDelivery(p.From) {
-		return "", api.Invalidf("invalid delivery")
-	}
-	parent, _, err := pin(filepath.Dir(p.path))
+	p, unlock, err := lockProject(ctx, j.Place.Path, j.Delivery)
 	if err != nil {
 		return "", err
 	}
-	defer parent.Close()
-	if err := cmp.Or(unix.Flock(int(parent.Fd()), unix.LOCK_EX), p.open()); err != nil {
-		return "", err
-	}
-	if j.Do == doDeliver {
+	defer unlock()
+	switch j.Do {
+	case doDeliver:
 		return p.deliver(in)
+	case doKeepRestored:
+		return "", p.keepRestored()
 	}
 	var files tree.Tree
-	listing := json.NewDecoder(io.LimitReader(in, maxListing))
+	listing := json.NewDecoder(io.LimitReader(in, MaxListing))
 	if err := listing.Decode(&files); err != nil || files.Digest() != p.Delivery.Digest {
 		return "", api.Invalidf("the list of files is incomplete or invalid")
 	}
@@ -91,11 +126,11 @@ func (p *project) open() error {
 	if r, ok := readRecord(p.Plain); ok { // the path has become a protected volume
 		v, err := (&project{dir: p.Plain + recordSuffix}).version(r.Current)
 		if err == nil {
-			return p.adopt(r.Current, v.Files)
+			return p.adopt(r.Current, v)
 		}
 	}
 	if _, err := os.Lstat(p.path); err == nil && p.From == tree.Empty().Digest() { // the node has created the directory
-		return p.adopt(p.From, tree.Empty())
+		return p.adopt(p.From, version{Files: tree.Empty()})
 	}
 	return nil
 }
@@ -123,12 +158,26 @@ func (p *project) put(id string, v version) error {
 
 // adopt records files as the last delivery, without changing any. A wrong guess can hide an edit or cause a conflict, but
 // cannot overwrite anything: only a file that equals the project's former version is replaced.
-func (p *project) adopt(id string, files tree.Tree) error {
-	if err := p.put(id, version{Files: files, Delivered: true}); err != nil {
+func (p *project) adopt(id string, v version) error {
+	if last, err := p.version(p.Current); err == nil && !last.Delivered { // its consent is used up
+		last.Delivered = true
+		if err := p.put(p.Current, last); err != nil {
+			return err
+		}
+	}
+	if err := p.put(id, v.listsOnly()); err != nil {
 		return err
 	}
-	p.Current, p.record.Digest, p.known = id, files.Digest(), true
+	p.setCurrent(id, v)
 	return cmp.Or(p.save(), disk.SyncDir(filepath.Dir(p.dir)))
+}
+
+// setCurrent makes the record name a delivery. The caller must save it.
+func (p *project) setCurrent(id string, v version) {
+	p.known = true
+	p.Current = id
+	p.record.Digest = v.Files.Digest()
+	p.HasLeft = len(v.Left) > 0
 }
 
 // compare also returns the files that count as delivered.
@@ -147,19 +196,46 @@ func (p *project) compare(files tree.Tree) (c Comparison, base tree.Tree, err er
 	if err != nil {
 		return c, nil, err
 	}
-	changes, conflicts := p.states(last.Files, files).Plan()
+	base = last.all()
+	remove := p.toRemove(base, files)
+	left := tree.Left(base, files, remove)
+	s := p.states(base, left.With(files))
+	s.Restored = last.Restored
+	changes, conflicts := s.Plan()
+	choices := p.choices()
+	_, kept, _ := choices.Resolve(conflicts)
 	for _, change := range changes {
-		c.Changed[change.Path] = tree.Entry{}
+		if change.Want.Sum != "" {
+			c.Changed[change.Path] = tree.Entry{}
+		} else if !kept.Has(change.Path) {
+			c.Removed.Add(change.Path, change.Have)
+		}
+	}
+	for name := range left {
+		if !choices.Keeps(name) {
+			c.Left.Add(name, entryAt(filepath.Join(p.path, name), false))
+		}
 	}
 	c.Conflicts = conflicts
-	return c, last.Files, nil
+	c.Restored = last.Restored
+	c.Needless = len(remove) == 0 && base.Contains(files)
+	c.Written = p.Inspect && s.Written() && p.states(files, nil).Written()
+	return c, base, nil
+}
+
+// toRemove returns the delivered files that the project lacks and the user wants removed.
+func (p *project) toRemove(delivered, files tree.Tree) tree.Tree {
+	choices := p.choices()
+	remove := delivered.Without(files)
+	maps.DeleteFunc(remove, func(name string, _ tree.Entry) bool { return !choices.Removes(name) })
+	return remove
 }
 
 func (p *project) states(base, target tree.Tree) tree.States {
 	return tree.States{
 		Base: base, Target: target,
 		Node: func(name string) tree.Entry { return entryAt(filepath.Join(p.path, name), true) },
-		Written: func() bool {
+		Written: sync.OnceValue(func() bool {
 			seen := 0
 			return filepath.WalkDir(p.path, func(file string, _ fs.DirEntry, err error) error {
 				name, _ := filepath.Rel(p.path, file) // file is below path
@@ -168,7 +244,7 @@ func (p *project) states(base, target tree.Tree) tree.States {
 				}
 				return nil
 			}) != nil || seen != len(base)
-		},
+		}),
 	}
 }
 
@@ -233,20 +309,16 @@ func matches(file string, e tree.Entry) bool {
 func (p *project) prepare(files tree.Tree, archive io.Reader) error {
 	c, base, err := p.compare(files)
 	if err == nil && !p.known {
-		err = p.adopt(p.From, base)
+		err = p.adopt(p.From, version{Files: base})
 	}
 	if err != nil || p.ID == p.From {
 		return err
 	}
-	v := version{Files: files}
-	switch {
-	case p.Overwrite:
-		v.Overwrite = c.Conflicts
-	case p.Keep:
-		v.Keep = c.Conflicts
-	case len(c.Conflicts) > 0:
-		return p.conflict(c.Conflicts)
+	overwrite, keep, undecided := p.choices().Resolve(c.Conflicts)
+	if len(undecided) > 0 {
+		return p.conflict(undecided)
 	}
+	v := version{Files: files, Overwrite: overwrite, Keep: keep, Remove: p.toRemove(base, files)}
 	if err := p.receive(files, archive); err != nil {
 		return err
 	}
@@ -278,7 +350,7 @@ func (p *project) receive(files tree.Tree, archive io.Reader) error {
 	if err := cmp.Or(os.RemoveAll(dir), os.MkdirAll(into, 0o700)); err != nil {
 		return err
 	}
-	if err := extract(p.ctx, into, buffered, Options{}); err != nil {
+	if _, err := extract(p.ctx, into, buffered, Options{}); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	return p.sync()
@@ -325,7 +397,7 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 		if files == nil {
 			return "", nil
 		}
-		return "", p.adopt(p.ID, files)
+		return "", p.adopt(p.ID, version{Files: files})
 	}
 	last, err := p.version(p.Current)
 	if err != nil {
@@ -348,30 +420,62 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 		return "", err
 	}
 	p.record.Revision = p.Delivery.Revision
-	return err.Error(), p.adopt(p.ID, last.Files)
+	return err.Error(), p.adopt(p.ID, last)
+}
+
+// forward returns the states for a new delivery, and the files that it leaves.
+func (p *project) forward(last, next version) (s tree.States, left tree.Tree) {
+	base := last.all()
+	left = tree.Left(base, next.Files, next.Remove)
+	s = p.states(base, left.With(next.Files))
+	s.Keep = next.Keep
+	s.Overwrite = next.Overwrite
+	return s, left
+}
+
+// backward is like forward for a rollback. That undoes what later deliveries did, so it also removes the files that they
+// added, unless a delivery has shown that the project no longer has them.
+func (p *project) backward(last, next version) (s tree.States, left tree.Tree) {
+	base, earlier := last.all(), next.all()
+	remove := last.Files
+	instead := maps.Clone(next.Instead)
+	if p.ID == "" { // this may also be a removed app that is deployed again from a checkout without the path
+		remove = nil
+		maps.DeleteFunc(instead, func(_ string, e tree.Entry) bool { return e.Sum == "" })
+	}
+	left = tree.Left(base, earlier, remove)
+	s = p.states(base, earlier.With(instead).With(left))
+	s.Rollback = true
+	s.Allowed = last.Overwrite
+	s.Keep = tree.Tree{}
+	for name, kept := range next.Keep { // a later delivery may have replaced the service's version after all
+		switch _, replaced := next.Instead[name]; {
+		case replaced:
+		case !base[name].Same(earlier[name]) && s.Node(name).Sum == base[name].Sum:
+			s.Target[name] = kept
+		default:
+			s.Keep[name] = kept
+		}
+	}
+	maps.Copy(s.Keep, last.Keep)
+	return s, left.With(next.Left)
 }
 
 // update changes the files from those of the last delivery to those of the next.
 func (p *project) update(last, next version) error {
-	s := p.states(last.Files, maps.Clone(next.Files))
-	maps.Copy(s.Target, next.Instead)
-	if s.Keep, s.Overwrite = next.Keep, next.Overwrite; next.Delivered { // a rollback undoes what the last delivery did
-		s.Keep, s.Overwrite, s.Allowed = tree.Tree{}, nil, last.Overwrite
-		for name, kept := range next.Keep { // a later delivery may have replaced the service's version after all
-			switch _, replaced := next.Instead[name]; {
-			case replaced:
-			case !last.Files[name].Same(next.Files[name]) && s.Node(name).Sum == last.Files[name].Sum:
-				s.Target[name] = kept
-			default:
-				s.Keep[name] = kept
-			}
-		}
-		maps.Copy(s.Keep, last.Keep)
+	var s tree.States
+	if next.Delivered {
+		s, next.Left = p.backward(last, next)
+	} else {
+		s, next.Left = p.forward(last, next)
+	}
+	if len(next.Left) > maxLeft {
+		maps.DeleteFunc(next.Left, func(name string, _ tree.Entry) bool { return inodeOf(filepath.Join(p.path, name)) == 0 })
 	}
 	last.Delivered, last.Instead = true, tree.Tree{}
 	s.Node = func(name string) tree.Entry {
 		e := entryAt(filepath.Join(p.path, name), true)
-		if e.Sum != last.Files[name].Sum {
+		if e.Sum != s.Base[name].Sum {
 			last.Instead[name] = e
 		}
 		return e
@@ -389,7 +493,7 @@ func (p *project) update(last, next version) error {
 			})
 		}
 	}
-	moves, err := p.movesFor(changes, last.Files, next.Delivered)
+	moves, err := p.movesFor(changes, s.Base, next.Delivered)
 	if err != nil {
 		return err
 	}
@@ -424,7 +528,8 @@ func (p *project) commit(moves []move, next version) error {
 	}
 	before := p.record
 	if err == nil {
-		p.record = record{Current: p.ID, Digest: next.Files.Digest(), Revision: p.Delivery.Revision, Versions: p.Versions}
+		p.record = record{Revision: p.Delivery.Revision, Versions: p.Versions}
+		p.setCurrent(p.ID, next)
 		err = p.save()
 	}
 	if err != nil {

@@ -45,9 +45,19 @@ func packed(t *testing.T, files string) []byte {
 	return gzipped(t, out.Bytes())
 }
 
+// memoryDir is like t.TempDir, but prefers a file system in memory, because each delivery syncs the whole file system.
+func memoryDir(t *testing.T) string {
+	dir, err := os.MkdirTemp("/dev/shm", "piccolo-test-")
+	if err != nil {
+		return t.TempDir()
+	}
+	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
+	return dir
+}
+
 // filled returns a path as its first deploy leaves it. Without a record, it is one of an earlier release.
 func filled(t *testing.T, files string, record bool) *site {
-	dir, err := filepath.EvalSymlinks(t.TempDir())
+	dir, err := filepath.EvalSymlinks(memoryDir(t))
 	must(t, err)
 	s, archive := &site{t: t, path: filepath.Join(dir, "data")}, packed(t, files)
 	_, err = inProcess().Import(t.Context(), Place{Path: s.path}, bytes.NewReader(archive), Options{File: strings.HasPrefix(files, "data=")})
@@ -104,8 +114,9 @@ func (s *site) prepare(files string, d Delivery) (id, conflicts string) {
 	d.Digest, d.From = listing(archive).Digest(), s.id
 	d.ID = fmt.Sprint(d.Digest, "-", s.revision)
 	c, err := inProcess().Compare(s.t.Context(), s.path, d, bytes.NewReader(list))
-	if must(s.t, err); len(c.Conflicts) > 0 && !d.Overwrite && !d.Keep {
-		return "", strings.Join(c.Conflicts.Paths(), " ")
+	must(s.t, err)
+	if _, _, undecided := d.Paths.WithDefault(d.Overwrite, d.Keep).Resolve(c.Conflicts); len(undecided) > 0 {
+		return "", strings.Join(undecided.Paths(), " ")
 	}
 	must(s.t, inProcess().Prepare(s.t.Context(), s.path, d, io.MultiReader(bytes.NewReader(list), bytes.NewReader(archive))))
 	return d.ID, ""
@@ -136,20 +147,21 @@ func TestThreeStates(t *testing.T) {
 		conflicts, want, kept string
 	}{
 		"only the service":        {first: "a=1", service: "a=s", project: "a=1", want: "a=s"},
-		"only the project":        {first: "a=1 b=1 d/ d/x=1", project: "a=2 e/ e/\xff=1 l->/etc", want: "a=2 e/ e/\xff=1 l->/etc"},
+		"only the project":        {first: "a=1 b=1 d/ d/x=1", project: "a=2 e/ e/\xff=1 l->/etc", want: "a=2 b=1 d/ d/x=1 e/ e/\xff=1 l->/etc"},
 		"different files":         {first: "a=1 b=1", service: "b=s db=\x00", project: "a=2 b=1", want: "a=2 b=s db=\x00"},
 		"the same edit":           {first: "a=1 b=1", service: "db=s", project: "a=1 b=2 db=s", want: "a=1 b=2 db=s"},
 		"a single file":           {first: "data=1", project: "data=2", want: "data=2"},
-		"a used directory":        {first: "d/ d/x=1", service: "d/y=s", project: "", want: "d/ d/y=s"},
-		"types":                   {first: "a=1 d/ d/x=1", project: "a/ a/x=1 d=1", want: "a/ a/x=1 d=1"},
+		"a used directory":        {first: "d/ d/x=1", service: "d/y=s", project: "", want: "d/ d/x=1 d/y=s"},
+		"types":                   {first: "a=1 d/ d/x=1", project: "a/ a/x=1 d=1", conflicts: "a d", want: "a/ a/x=1 d=1", kept: "a=1 d/ d/x=1"},
+		"a placeholder":           {first: "i=\x001", project: "i=lfs", conflicts: "i", want: "i=lfs", kept: "i=\x001"},
 		"binary, nothing written": {first: "i=\x001", project: "i=\x002", want: "i=\x002"},
 		"both":                    {"a=1 b=1", "a=s", "a=2 b=2", "a", "a=2 b=2", "a=s b=2"},
 		"both, a single file":     {"data=1", ".=s", "data=2", ".", "data=2", "data=s"},
 		"both have added":         {"", "a=s", "a=2", "a", "a=2", "a=s"},
-		"the project removes":     {"a=1", "a=s", "", "a", "", "a=s"},
+		"the project removes":     {first: "a=1", service: "a=s", want: "a=s"},
 		"the service removes":     {"a=1", "a", "a=2", "a", "a=2", ""},
 		"a database":              {"a=1 db=\x001", "wal=s", "a=2 db=\x002 new=\x00", "db new", "a=2 db=\x002 new=\x00 wal=s", "a=2 db=\x001 wal=s"},
-		"a removed database":      {"db=\x001", "wal=s", "", "db", "wal=s", "db=\x001 wal=s"},
+		"a removed database":      {first: "db=\x001", service: "wal=s", want: "db=\x001 wal=s"},
 		"a directory in use":      {"d/", "d/x=s", "d=1", "d", "d=1", "d/ d/x=s"},
 		"a link in the way":       {"d/ d/x=1 e/ e/x=1", "d->e", "d/ d/x=2 e/ e/x=1", "d d/x", "d/ d/x=2 e/ e/x=1", "d->e e/ e/x=1"},
 	} {
@@ -220,7 +232,7 @@ func TestWithoutRecordEveryDifferenceIsAConflict(t *testing.T) {
 	s.deploy("a=2 b=1 c=1", Delivery{Overwrite: true})
 	s.want("a=2 b=1 c=1 db=s")
 	must(t, s.start(""))
-	s.want("a=1 b=1 db=s")
+	s.want("a=1 b=1 c=1 db=s")
 	if got := s.deploy("a=3 b=1", Delivery{}); !strings.HasPrefix(got, "a") {
 		t.Errorf("after the rollback: got the conflicts %q", got)
 	}
@@ -252,7 +264,7 @@ func TestCrashAtEveryMove(t *testing.T) {
 	const before, after = "a=1 b=1 d/ d/x=1 f=1", "a=2 c/ c/x=1 d=1 f/ f/x=1"
 	for done, all := 0, 1; done <= all; done++ {
 		s := filled(t, before, true)
-		id, _ := s.prepare(after, Delivery{})
+		id, _ := s.prepare(after, Delivery{Overwrite: true, Paths: tree.Choices{Remove: []string{"."}}})
 		p := &project{Delivery: Delivery{ID: id}, ctx: t.Context(), path: s.path, dir: s.path + recordSuffix}
 		must(t, p.open())
 		base := listing(packed(t, before))

@@ -38,23 +38,24 @@ const (
 )
 
 // extract unpacks a tar archive, which may be compressed, into dir. It reads in to the end, and never writes outside dir.
-func extract(ctx context.Context, dir string, in io.Reader, o Options) error {
+// It returns the archive's record of deliveries, if it has one.
+func extract(ctx context.Context, dir string, in io.Reader, o Options) (record []byte, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer root.Close()
 	x := &extractor{ctx: ctx, root: root, strip: o.Strip, skipDevices: o.SkipDevices, noReserve: o.NoReserve, buffer: make([]byte, 64*block)}
 	switch err = x.all(in); {
 	case err == nil:
-		return nil
+		return x.record, nil
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
-		return api.Conflictf("not enough disk space: an import leaves at least %s free", op.Bytes(Reserve)).
+		return nil, api.Conflictf("not enough disk space or inodes: an import leaves at least %s free", op.Bytes(Reserve)).
 			WithHint("free up space, for example with `podman image prune --all`")
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return api.Invalidf("the archive is truncated, or is not a tar file")
+		return nil, api.Invalidf("the archive is truncated, or is not a tar file")
 	}
-	return api.Invalidf("cannot extract the archive: %w", err)
+	return nil, api.Invalidf("cannot extract the archive: %w", err)
 }
 
 type extractor struct {
@@ -68,6 +69,8 @@ type extractor struct {
 	open []*tar.Header
 	// unchecked is the number of bytes written since the free space was checked.
 	unchecked int
+	// record is the record of deliveries, as far as it has been read.
+	record []byte
 }
 
 func decompress(in io.Reader) (io.ReadCloser, error) {
@@ -153,7 +156,11 @@ func (x *extractor) local(name string) (string, error) {
 }
 
 func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err error) {
-	if h.Typeflag == tar.TypeXGlobalHeader || x.skipDevices && (h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock) {
+	if h.Typeflag == tar.TypeXGlobalHeader {
+		x.collectRecord(h)
+		return false, nil
+	}
+	if x.skipDevices && (h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock) {
 		return false, nil
 	}
 	if h.Name, err = x.local(h.Name); err != nil {

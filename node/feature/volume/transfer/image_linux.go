@@ -15,7 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api"
 )
 
-// inImage finds or exports a directory of a disk image. Only this thread sees the mount, so it ends with the process.
+// inImage runs a job on a directory of a disk image. Only this thread sees the mount, so it ends with the process.
 func (j job) inImage(ctx context.Context, out io.Writer) (err error) {
 	runtime.LockOSThread()
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
@@ -35,8 +35,13 @@ func (j job) inImage(ctx context.Context, out io.Writer) (err error) {
 	if _, err := os.Lstat(path); err != nil {
 		return api.NotFoundf("the volume did not exist at that time")
 	}
-	if j.Do == doExport {
-		return export(ctx, path, false, out)
+	switch j.Do {
+	case doExport:
+		return j.export(ctx, path, false, out)
+	case doKeepRestored:
+		if j.Place.Path, err = filepath.EvalSymlinks(path); err == nil {
+			_, err = j.onProject(ctx, nil, nil)
+		}
 	}
-	return nil
+	return err
 }

@@ -26,16 +26,13 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// A staging directory and the replaced contents are named after their place, followed by one of these and an ID or time.
-const newSuffix, oldSuffix = ".piccolo-new-", ".piccolo-old-"
-
 func (j job) run(ctx context.Context, in io.Reader, out io.Writer) (kept string, err error) {
 	path := j.Place.Path
 	if j.Place.Image != "" {
 		return "", j.inImage(ctx, out)
 	}
 	if j.Do == doExport {
-		return "", export(ctx, path, len(j.Place.Binds) > 0, out)
+		return "", j.export(ctx, path, len(j.Place.Binds) > 0, out)
 	}
 	if j.Do == doCompare || j.Do == doPrepare || j.Do == doDeliver {
 		return j.onProject(ctx, in, out)
@@ -100,6 +97,9 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 	case doStage:
 		return "", stage(ctx, path, staging, in, j.Options)
 	case doCommit:
+		if j.Options.Record {
+			return j.commitRestored(ctx, path, staging)
+		}
 		return commit(path, staging, j.Options)
 	case doSetAside:
 		kept = keptName(path)
@@ -110,7 +110,7 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 		}
 		return kept, disk.SyncDir(filepath.Dir(path))
 	case doDiscard:
-		return "", os.RemoveAll(staging)
+		return "", cmp.Or(os.RemoveAll(staging), os.RemoveAll(staging+stagedRecordSuffix))
 	case doRemoveOld:
 		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
 	case doRemove:
@@ -138,13 +138,6 @@ func isMountPoint(path string) bool {
 	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
-// siblings returns the paths that consist of path, suffix and any text, in sorted order.
-func siblings(path, suffix string) []string {
-	quoted := strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(path)
-	found, _ := filepath.Glob(quoted + suffix + "*") // the pattern is valid
-	return found
-}
-
 // removeAll deletes paths. It renames each one first, so that an interruption leaves no partial copy under its name.
 func removeAll(place string, paths []string) error {
 	for _, path := range paths {
@@ -169,7 +162,7 @@ func removeAll(place string, paths []string) error {
 }
 
 // export archives path. If resolved is set, path had no symlinks, and export fails if it has gained one.
-func export(ctx context.Context, path string, resolved bool, out io.Writer) error {
+func (j job) export(ctx context.Context, path string, resolved bool, out io.Writer) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return api.NotFoundf("cannot read the volume: %w", err)
@@ -185,6 +178,11 @@ func export(ctx context.Context, path string, resolved bool, out io.Writer) erro
 		}
 		defer opened.Close()
 		dir = pinned
+	}
+	if j.Options.Record {
+		if err := exportRecord(path, out); err != nil {
+			return err
+		}
 	}
 	// ACLs and capabilities are extended attributes. SELinux labels are valid only on this node.
 	tar := exec.CommandContext(ctx, "tar", "--create", "--file=-", "--format=posix", "--blocking-factor=64", "--numeric-owner",
@@ -238,8 +236,14 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 			return err
 		}
 	}
-	if err := extract(ctx, pathOf(dir), in, o); err != nil {
+	record, err := extract(ctx, pathOf(dir), in, o)
+	if err != nil {
 		return err
+	}
+	if o.Record && len(record) > 0 {
+		if err := os.WriteFile(staging+stagedRecordSuffix, record, 0o600); err != nil {
+			return err
+		}
 	}
 	staged := pathOf(dir) + "/."
 	if old, err := os.Lstat(path); o.File || err == nil && !old.IsDir() {
@@ -302,13 +306,8 @@ func isEmpty(path string) bool {
 
 // stat measures path. It needs no privilege except to read all directories.
 func stat(ctx context.Context, path string) (Usage, error) {
-	u := Usage{Path: path, Kept: siblings(path, oldSuffix)}
-	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) { // the nearest directory that exists
-		var err error
-		if u.Free, _, err = disk.Space(dir); err == nil || dir == filepath.Dir(dir) {
-			break
-		}
-	}
+	u, _ := roomIn(filepath.Dir(path)) // the files can be measured without it
+	u.Path, u.Kept = path, siblings(path, oldSuffix)
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return u, nil
@@ -316,11 +315,14 @@ func stat(ctx context.Context, path string) (Usage, error) {
 		return u, err
 	}
 	var sum [sha256.Size]byte
+	taken := tally{linked: map[fileID]bool{}}
 	err = walk(ctx, path, info, func(name string, st *syscall.Stat_t) {
 		u.Bytes += min(st.Size, st.Blocks*512)
+		taken.add(st)
 		one := sha256.Sum256(fmt.Append(nil, name, st.Ino, st.Size, st.Ctim))
 		subtle.XORBytes(sum[:], sum[:], one[:]) // independent of the order
 	})
+	u.Taken = taken.Space
 	u.Exists, u.File, u.Fingerprint = true, !info.IsDir(), hex.EncodeToString(sum[:])
 	u.Empty, u.Created = info.IsDir() && isEmpty(path), created(path)
 	return u, err

@@ -290,7 +290,7 @@ func FuzzExtract(f *testing.F) {
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		volume, outside := twoDirectories(t)
 		before := transfertest.Describe(t, outside)
-		_ = extract(t.Context(), volume.Path, bytes.NewReader(archive), Options{})
+		_, _ = extract(t.Context(), volume.Path, bytes.NewReader(archive), Options{})
 		if after := transfertest.Describe(t, outside); after != before {
 			t.Fatalf("outside:\n%s\nbefore:\n%s", after, before)
 		}

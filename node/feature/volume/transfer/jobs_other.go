@@ -20,3 +20,5 @@ func setCreated(string, int64) {}
 
 // Check is supported only on Linux.
 func Check(io.Reader) (files int, size int64, err error) { return 0, 0, errors.ErrUnsupported }
+
+func freeFiles(string) *int64 { return nil }

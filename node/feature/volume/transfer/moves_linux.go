@@ -34,24 +34,35 @@ func (p *project) replaced() []string {
 	return dirs
 }
 
-// movesFor returns the renames that make the changes. Whatever they displace ends up in a new directory of replaced files.
+// movesFor returns the renames that make the changes. Whatever they displace ends up in a new directory of replaced files,
+// or in an old copy if it may exist nowhere else.
 // back prefers replaced files to the project's, because they have the owners and times that the service knew.
 func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (moves []move, err error) {
 	sources, number := p.replaced(), 0
 	if len(sources) > 0 {
 		number, _ = strconv.Atoi(strings.TrimPrefix(filepath.Base(sources[0]), "replaced-")) // 0 on error
 	}
+	replaced := filepath.Join(p.dir, fmt.Sprintf("replaced-%06d", number+1))
+	oldCopy := p.nextOldCopy()
+	sources = append(sources, RemovedFiles(p.path)...)
 	if back {
 		sources = append(sources, p.incoming(p.ID))
 	} else {
 		sources = slices.Insert(sources, 0, p.incoming(p.ID))
+	}
+	for n, dir := range sources {
+		sources[n] = p.filesIn(dir)
 	}
 	parent, name := filepath.Split(p.path)
 	add := func(from, to string, inode uint64, exchange bool) {
 		moves = append(moves, move{[]byte(from[len(parent):]), []byte(to[len(parent):]), inode, exchange})
 	}
 	for n, c := range changes {
-		live, kept := filepath.Join(p.path, c.Path), filepath.Join(p.dir, fmt.Sprintf("replaced-%06d", number+1), name, c.Path)
+		live := filepath.Join(p.path, c.Path)
+		kept := filepath.Join(replaced, name, c.Path)
+		if c.Removes {
+			kept = filepath.Join(oldCopy, name, c.Path)
+		}
 		source := live
 		if c.Want.Sum == "" && c.Have.Sum == tree.Dir {
 			continue
@@ -84,19 +95,20 @@ func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (s
 		return dir, cmp.Or(os.MkdirAll(dir, 0o700), os.Lchown(dir, c.Want.UID, c.Want.GID), unix.Chmod(dir, c.Want.Mode))
 	}
 	for _, dir := range dirs {
-		file := filepath.Join(dir, filepath.Base(p.path), c.Path)
+		file := filepath.Join(dir, c.Path)
+		fromProject := filepath.Dir(dir) == p.incoming(p.ID)
 		found := entryAt(file, true)
 		if found.Sum != c.Want.Sum {
 			continue
 		}
-		if now := time.Now(); dir == p.incoming(p.ID) && found.IsFile() && found.Time <= 0 {
+		if now := time.Now(); fromProject && found.IsFile() && found.Time <= 0 {
 			// Files from Git and the console have no time. Caches that compare it would miss an edit of the same size.
 			if err := os.Chtimes(file, now, now); err != nil {
 				return "", err
 			}
 		}
 		mode, err := c.Want.Mode, error(nil)
-		if dir == p.incoming(p.ID) && c.Have.IsFile() {
+		if fromProject && c.Have.IsFile() {
 			if err = os.Lchown(file, c.Have.UID, c.Have.GID); was.Mode == mode {
 				mode = c.Have.Mode & 0o777
 			}
@@ -109,6 +121,18 @@ func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (s
 		return file, err
 	}
 	return "", errors.New("this node no longer has that version of the file")
+}
+
+// filesIn returns what stands for the project path in a directory of incoming, replaced or removed files. It has another
+// name than the path if that was a protected volume at the time.
+func (p *project) filesIn(dir string) string {
+	entries, _ := os.ReadDir(dir) // the directory need not exist
+	for _, e := range entries {
+		if workload.ValidOwnName(e.Name()) {
+			return filepath.Join(dir, e.Name())
+		}
+	}
+	return filepath.Join(dir, filepath.Base(p.path))
 }
 
 // inodeOf returns 0 if there is no such file.
@@ -158,6 +182,7 @@ func (p *project) undo() error {
 		return err
 	}
 	p.Moves = nil
+	p.dropEmptyOldCopies()
 	return p.save()
 }
 
@@ -178,9 +203,12 @@ func (p *project) prune() error {
 	for n, dir := range p.replaced() {
 		u, _ := stat(p.ctx, dir) // zero after an error
 		if size += u.Bytes; n >= keptDeliveries || n > 0 && size > keptBytes {
-			old = append(old, dir)
+			if err := p.expire(dir); err != nil {
+				return err
+			}
 		}
 	}
+	p.dropEmptyOldCopies()
 	err := p.save()
 	for _, name := range old {
 		if err == nil {

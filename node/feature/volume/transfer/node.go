@@ -15,9 +15,9 @@ import (
 
 	securejoin "github.com/cyphar/filepath-securejoin"
 
+	"piccolo.io/piccolo/node/agent/hostpath"
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/feature"
-	"piccolo.io/piccolo/node/host/disk"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/podman"
 )
@@ -28,7 +28,6 @@ const maxJobs = 4
 // ServeNode lets the masters run transfers on a node.
 func ServeNode(n *feature.Node) {
 	here, transfers, measurements := Here(n), make(chan struct{}, maxJobs), make(chan struct{}, maxJobs)
-	var measuring turns
 	n.Handle(streamName, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var j job
 		if err := json.Unmarshal(request, &j); err != nil {
@@ -36,12 +35,6 @@ func ServeNode(n *feature.Node) {
 		}
 		switch j.Do {
 		case doStat:
-			// A measurement on a hung mount never returns, so each place may occupy only one slot.
-			done, err := measuring.take(ctx, j.Place.String())
-			if err != nil {
-				return err
-			}
-			defer done()
 			select {
 			case measurements <- struct{}{}:
 				defer func() { <-measurements }()
@@ -99,9 +92,28 @@ func answer(w io.Writer) func(result, error) error {
 }
 
 // Here returns the node on which this process runs.
-func Here(n *feature.Node) Node { return Node{local{n}.run} }
+func Here(n *feature.Node) Node { return Node{local{Node: n, measuring: new(turns)}.runGuarded} }
 
-type local struct{ *feature.Node }
+type local struct {
+	*feature.Node
+	measuring *turns
+}
+
+// runGuarded runs a job so that it ends, and frees its slot, even if its file system hangs.
+func (n local) runGuarded(ctx context.Context, j job, in io.Reader, out io.Writer) (result, error) {
+	path := cmp.Or(j.Place.Image, j.Place.Path, n.PodmanRoot)
+	return hostpath.Work(ctx, n.Paths, path, func(ctx context.Context) (result, error) {
+		if j.Do == doStat {
+			// A measurement may also hang on a mount below the path, so each place may block only one thread.
+			done, err := n.measuring.take(ctx, j.Place.String())
+			if err != nil {
+				return result{}, err
+			}
+			defer done()
+		}
+		return n.run(ctx, j, in, out)
+	})
+}
 
 func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r result, err error) {
 	if j.Place.Image != "" {
@@ -130,11 +142,12 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 	case j.Do == doExists:
 		_, err := os.Stat(path)
 		r.Usage.Exists, r.Usage.Created = err == nil, created(path)
+		r.Usage.Kept = siblings(path, oldSuffix)
 		return r, nil
 	case j.Do == doSetAside && path == "":
 		return r, nil
 	case j.Do == doStat && path == "":
-		r.Usage.Free, _, err = disk.Space(n.PodmanRoot)
+		r.Usage, err = roomIn(filepath.Join(n.PodmanRoot, "volumes")) // it may be a disk of its own
 		return r, err
 	case j.Do == doStat:
 		r.Usage, err = stat(ctx, path)

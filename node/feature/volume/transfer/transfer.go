@@ -21,7 +21,8 @@ const Reserve = 100_000_000
 type Place struct {
 	Volume string `json:"volume,omitempty"`
 	Path   string `json:"path,omitempty"`
-	// Image is a disk image on the node, which Path is then a directory of. Only Export and Exists support it.
+	// Image is a disk image on the node, which Path is then a directory of. Only exports, Exists and KeepRestored
+	// support it.
 	Image string `json:"image,omitempty"`
 	// Binds lists the host paths that the app's containers can write. Path must not pass through a symlink below them.
 	Binds []string `json:"binds,omitempty"`
@@ -71,12 +72,16 @@ type Usage struct {
 	// Bytes is the size of the files without their holes, and Free the space left on their disk.
 	Bytes int64 `json:"bytes,omitempty"`
 	Free  int64 `json:"free,omitempty"`
+	// Taken is the space of the files; use Needs to read it. FreeFiles is the number of free inodes, if it is known.
+	Taken     Space  `json:"taken,omitzero"`
+	FreeFiles *int64 `json:"free_files,omitempty"`
 	// Fingerprint changes with the names, sizes and change times of the files. Writes through mmap may go unnoticed.
 	Fingerprint string `json:"fingerprint,omitempty"`
 	// Created is the identity of a volume: when its directory or file was created, in Unix nanoseconds by its first node's
 	// clock. It survives moves, imports and restores. It is 0 if the node or its file system does not record that.
 	Created int64 `json:"created,omitempty"`
-	// Kept lists the paths of the contents that imports have replaced, oldest first.
+	// Kept lists the paths of the contents that deliveries have removed and then of those that imports have replaced,
+	// each oldest first.
 	Kept []string `json:"kept,omitempty"`
 }
 
@@ -96,6 +101,10 @@ type Options struct {
 	SkipDevices bool `json:"skip_devices,omitempty"`
 	// NoReserve lets the files use the space of Reserve.
 	NoReserve bool `json:"no_reserve,omitempty"`
+	// Record makes an export include the record of deliveries. It makes an import adopt that record, and count the files as
+	// the delivery with the ID in Delivery.
+	Record   bool   `json:"record,omitempty"`
+	Delivery string `json:"delivery,omitempty"`
 }
 
 // Node runs transfers on one node. Its methods do not check whether containers use a place.
@@ -124,6 +133,12 @@ func KeepIdentity(path string) { setCreated(path, created(path)) }
 func (n Node) Created(ctx context.Context, p Place) (int64, error) {
 	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
 	return r.Usage.Created, err
+}
+
+// OldCopies returns Usage.Kept of a place without reading its directories. A node of format 4 returns none.
+func (n Node) OldCopies(ctx context.Context, p Place) ([]string, error) {
+	r, err := n.run(ctx, job{Do: doExists, Place: p}, nil, nil)
+	return r.Usage.Kept, err
 }
 
 // Export writes an uncompressed tar archive to w. After an error, the archive may look complete but lack files.

@@ -14,7 +14,7 @@ export default function Images() {
     { title: 'Image', cell: (i) => html`${imageName(i.ref)} ${!i.newest && html`<span class="tag">older</span>`}<small class="mono">${imageName(i.digest)}</small>` },
     { title: 'Used by', cell: (i) => html`<${UsedBy} apps=${i.used_by} />` },
     { title: 'Platforms', cell: (i) => i.platforms?.map((p) => p.replace('linux/', '')).join(', ') },
-    { title: 'Size', class: 'num', cell: (i) => (i.registry ? `on ${i.registry}` : size(i.size)) },
+    { title: 'Size', class: 'num', cell: (i) => (i.registry ? `on ${i.registry}` : i.missing ? 'missing: push it again' : size(i.size)) },
     { title: 'Added', cell: (i) => html`<${Time} value=${i.pushed_at} /><${Note} text=${i.by && `by ${i.by}`} />` },
     unused.length > 0 && actionsColumn((i) => unused.includes(i) && html`
       <${ConfirmButton} label="Remove" name="Remove ${i.ref} ${imageName(i.digest)}" title="Remove ${i.ref}?" danger effect="No kept revision uses this image."

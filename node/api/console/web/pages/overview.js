@@ -30,9 +30,10 @@ function verdict({ status, nodes, apps, alerts, lostSince, stale }) {
   return { tone: 'ok', title: 'The cluster is healthy', findings: [`${count(nodes.filter((n) => n.status === 'Ready').length, 'node')} Ready`, resting, 'no warnings'].filter(Boolean) };
 }
 
-const Verdict = ({ tone, title, findings, advice, from }) => html`
+const Verdict = ({ tone, title, findings, forecast, advice, from }) => html`
   <div class="card verdict ${tone}">
     <div class="headline" role="status"><h2>${title}</h2><p>${findings.join(' · ')}</p></div>
+    ${forecast && html`<div class="advice"><h3><a href="#/forecast">If a node is lost</a></h3><p>${forecast}</p></div>`}
     ${advice.length > 0 && html`<div class="advice"><h3>Advice from ${from}</h3><ul>${advice.map((line) => html`<li><${Words} text=${line} /></li>`)}</ul></div>`}
   </div>`;
 
@@ -84,7 +85,7 @@ export default function Overview() {
   const idle = instances.filter((i) => i.container && isIdle(i)).length;
   return html`
     <${Page} title="Overview" lead="Cluster ${cluster.name} (${cluster.type})">
-      <${Verdict} ...${verdict({ status, nodes, apps, alerts, ...connection })} advice=${advice} from=${self.name} />
+      <${Verdict} ...${verdict({ status, nodes, apps, alerts, ...connection })} forecast=${status.forecast} advice=${advice} from=${self.name} />
       <div class="tiles">
         <${Tile} href="#/nodes" title="Nodes" value=${nodes.filter((n) => n.status === 'Ready').length} of=${nodes.length} word="Ready" />
         <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => appState(a) === 'Running').length} of=${apps.length} word="Running" />

@@ -13,6 +13,11 @@ const lifetimes = [['720h', 'In 30 days'], ['2160h', 'In 90 days'], ['', 'In a y
 
 const roleOf = ({ role, exec }) => role + (exec ? ' with exec' : '');
 const appsOf = ({ apps }) => apps?.join(', ') || 'all';
+const creatorColumn = {
+  title: 'Created by',
+  cell: ({ created_by: by }) => (by ? html`${by.user} <small>${by.token_id} ${by.host}</small>` : 'unknown'),
+};
+
 const rightsColumns = [{ title: 'Role', class: 'word', cell: (x) => roleOf(x.rights) }, { title: 'Apps', class: 'word', cell: (x) => appsOf(x.rights) }];
 const buttonsColumn = (buttons) => may('users:write') && actionsColumn((x) => (x.rights.role === 'admin' ? html`<small>requires root on a master</small>` : buttons(x)));
 const pathOf = (user) => `/users/${encodeURIComponent(user.name)}`;
@@ -87,6 +92,7 @@ function Users({ users, keys, changed }) {
     ...rightsColumns,
     { title: 'Password', class: 'tight', cell: (u) => (u.has_password ? 'yes' : 'no') },
     { title: 'Added', class: 'tight', cell: (u) => html`<${Time} value=${u.created_at} />` },
+    creatorColumn,
     buttonsColumn((u) => html`<${UserButtons} user=${u} keys=${keys.data} done=${done} />`),
   ];
   return html`
@@ -142,7 +148,8 @@ function Keys({ keys, users }) {
     { title: 'ID', class: 'tight', cell: (k) => html`<span class="mono">${k.id}</span>` },
     ...rightsColumns,
     { title: 'Expires', class: 'tight', cell: expiryOf },
-    { title: 'Last used', class: 'tight', cell: (k) => (k.last_used ? html`<${Time} value=${k.last_used} />` : 'never') },
+    { title: 'Last used', class: 'tight', cell: (k) => (k.last_used ? html`<${Time} value=${k.last_used} /><small>${k.last_used_from}</small>` : 'never') },
+    creatorColumn,
     buttonsColumn((k) => html`
       <${ConfirmButton} label="Remove" name="Remove key ${k.id}" title="Remove the key ${k.id} of ${k.name}?" danger run=${remove(k)}
         effect="This revokes the key immediately and ends its sessions. This cannot be undone." />`),

@@ -289,8 +289,8 @@ func (p *process) die() {
 	if !p.dead.Load() {
 		_, _ = p.n.memory.ReadAt(p.magic[:], 0)
 		p.dead.Store(true)
+		p.log.Close() // first, because a copy trims its log when its connection closes
 		p.hangUp()
-		p.log.Close()
 	}
 }
 

@@ -23,6 +23,9 @@ const (
 	mountRoot  = "/run/piccolo-volumes"
 )
 
+// BytesPerFile is the share of a new disk's size for which its file system gets one inode.
+const BytesPerFile = 16 << 10
+
 // Disk is a disk that the node must keep.
 type Disk struct {
 	Record state.Record `json:"record"`
@@ -30,6 +33,8 @@ type Disk struct {
 	Addresses map[string]string `json:"addresses,omitempty"`
 	// Dirs are the directories that the writer creates if they are missing. It never replaces or deletes one.
 	Dirs []Dir `json:"dirs,omitempty"`
+	// StopGrace is the longest time that a container which uses the disk on this node may take to stop.
+	StopGrace topology.Duration `json:"stop_grace,omitempty"`
 	// Remove deletes the node's image and history. Only Record.ID matters then.
 	Remove bool `json:"remove,omitempty"`
 }

@@ -25,6 +25,8 @@ const (
 	// stuckTime. Otherwise an unreachable copy would block the shutdown.
 	unmountTime = time.Minute
 	stuckTime   = 5 * time.Second
+	// exitTime is the time for each step that follows a container's grace period: the unmount, and this process's exit.
+	exitTime = 30 * time.Second
 )
 
 // keeper runs one disk in the service.
@@ -251,13 +253,14 @@ func (k *keeper) drain(ctx context.Context, engine *mirror.Disk) {
 // retire waits a limited time for the disk to be unmounted and for its copies to catch up. A restart skips all of that.
 func (k *keeper) retire(ctx context.Context, engine *mirror.Disk) {
 	_, d := k.parts()
+	limit := k.extendStop()
 	var progress uint64
 	began, moved := time.Now(), time.Now()
 	for last := d; last != nil && wake.Sleep(ctx, 50*time.Millisecond); _, last = k.parts() {
 		if now := last.progress.Load(); now != progress || now%2 == 0 {
 			progress, moved = now, time.Now()
 		}
-		if time.Since(began) > unmountTime || time.Since(moved) > stuckTime {
+		if time.Since(began) > limit || time.Since(moved) > stuckTime {
 			k.logger.Warn("disk was not unmounted in time; failing its requests", "disk", k.id)
 			break
 		}
@@ -273,6 +276,23 @@ func (k *keeper) retire(ctx context.Context, engine *mirror.Disk) {
 		defer cancel()
 		_ = engine.Drain(ctx) // a copy that is behind catches up later
 	}
+}
+
+// extendStop returns how long the disk may stay mounted. If a shutdown gives its containers more than unmountTime, it
+// also asks systemd to wait for this process.
+func (k *keeper) extendStop() time.Duration {
+	k.mu.Lock()
+	stopping := k.stopping
+	limit := time.Duration(k.wanted[k.id].StopGrace) + exitTime
+	k.mu.Unlock()
+	if !stopping || limit <= unmountTime {
+		return unmountTime
+	}
+	if err := notify(fmt.Sprint("EXTEND_TIMEOUT_USEC=", (limit + exitTime).Microseconds())); err != nil {
+		k.logger.Warn("cannot extend the time to stop", "disk", k.id, "error", err)
+		return unmountTime
+	}
+	return limit
 }
 
 // fail makes the disk's device fail, if it has one. The caller holds k.changing.

@@ -159,8 +159,8 @@ func attach(ctx context.Context, id string, force bool) (view, error) {
 	defer loop.Close()
 	size, err := fileSystemSize(loop)
 	if err == nil && size == 0 && v.Record.Phase == state.Creating { // mkfs.ext4 writes the superblock last
-		err = command(ctx, "mkfs.ext4", "-q", "-F", "-b", "4096", "-I", "256", "-i", "16384", "-m", "0", "-O", features,
-			"-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=0", loop.Name())
+		err = command(ctx, "mkfs.ext4", "-q", "-F", "-b", "4096", "-I", "256", "-i", strconv.Itoa(BytesPerFile),
+			"-m", "0", "-O", features, "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=0", loop.Name())
 	}
 	if err != nil {
 		return v, err

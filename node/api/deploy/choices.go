@@ -1,0 +1,145 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/op"
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/tree"
+	"piccolo.io/piccolo/topology"
+)
+
+// PathChoices names, for an error, what needs workload.RemovalFormat.
+const PathChoices = "--remove-files and flags with =PATH"
+
+// Choices holds the user's decisions about the writable paths of a project.
+type Choices struct {
+	// Conflicts is Overwrite, Keep or empty. It applies to the files that Paths does not name.
+	Conflicts string
+	// Paths are relative to the project's directory.
+	Paths tree.Choices
+}
+
+// request returns the comparison of one writable path, with the choices that concern it.
+func (c Choices) request(app string, w compose.Writable) FilesRequest {
+	return FilesRequest{
+		App:       app,
+		Name:      w.Name,
+		Digest:    w.Files.Digest(),
+		Conflicts: c.Conflicts,
+		Overwrite: inside(w, c.Paths.Overwrite...),
+		Keep:      inside(w, c.Paths.Keep...),
+		Remove:    inside(w, c.Paths.Remove...),
+		From:      listOf(w),
+	}
+}
+
+// inside makes paths of the project relative to a writable path, and omits those that do not overlap it.
+func inside(w compose.Writable, paths ...string) (relative []string) {
+	root := path.Clean(w.Source)
+	for _, name := range paths {
+		name = path.Clean(name)
+		if name == "." || strings.HasPrefix(root+"/", name+"/") {
+			relative = append(relative, ".")
+		} else if rest, below := strings.CutPrefix(name, root+"/"); below || root == "." {
+			relative = append(relative, rest)
+		}
+	}
+	return relative
+}
+
+// checkPaths refuses a path that can have no effect.
+func (c Choices) checkPaths(writable []compose.Writable) error {
+	for _, name := range slices.Concat(c.Paths.Overwrite, c.Paths.Keep, c.Paths.Remove) {
+		overlaps := func(w compose.Writable) bool { return len(inside(w, name)) > 0 }
+		if name == "" || name != "." && !slices.ContainsFunc(writable, overlaps) {
+			return api.Invalidf("%q is not in a writable path that this copy of the project has", topology.Shorten(name)).
+				WithHint("name it relative to the project's directory, such as data/config.yaml")
+		}
+	}
+	return nil
+}
+
+// RefuseRemovals returns an error if a comparison's changes include files that the project lacks. Only format 4 lists
+// those, and it removes them whatever the user has chosen.
+func RefuseRemovals(who, dir string, changed, project tree.Tree) error {
+	removed := changed.Without(project)
+	if len(removed) == 0 {
+		return nil
+	}
+	return api.Conflictf("nothing was deployed, because %s has an older version of piccolo, which would remove "+
+		"the files that the project no longer has: %s", who, removed.List(dir)).
+		WithHint("run `piccolo upgrade` first, or deploy from a copy of the project that has these files")
+}
+
+func (d *Deliveries) command() string { return cmp.Or(d.Command, "piccolo deploy") }
+
+func (d *Deliveries) chooseHint() string {
+	return "run `" + d.command() + "` with --keep-files to leave the node's version of these files, " +
+		"or with --overwrite-files to move it to an old copy; add =PATH to either flag to choose for one file or directory"
+}
+
+func (d *Deliveries) conflict(files []string, restored bool) error {
+	why := "these files have changed in the project, and may hold the service's data on the node"
+	if restored {
+		why = "the project differs from these restored files"
+	}
+	return api.Conflictf("nothing was deployed, because %s: %s", why, strings.Join(files, ", ")).
+		WithHint("%s", d.chooseHint())
+}
+
+// warnOfMissing reports what becomes of the files that the project no longer has.
+func (d *Deliveries) warnOfMissing(app workload.App, w compose.Writable, c FilesComparison) {
+	if c.Left.Files > 0 {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("the node keeps %s that the project no longer has; "+
+			"to remove such files, run `%s` with --remove-files=PATH", describe(w, c.Left), d.command()))
+	}
+	if c.Removed.Files > 0 {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("the deploy moves %s to an old copy, "+
+			"which stays until you run `piccolo volume rm %s --old`", describe(w, c.Removed), volumeOf(app, w)))
+	}
+}
+
+// volumeOf returns the name of a writable path for the volume commands.
+func volumeOf(app workload.App, w compose.Writable) string {
+	for _, data := range app.Data() {
+		if data.Path == workload.OwnPath(app.Name, w.Name) {
+			return app.Name + "/" + data.Name
+		}
+	}
+	return app.Name + "/" + w.Name
+}
+
+func describe(w compose.Writable, s tree.Summary) string {
+	if s.Files == 1 {
+		return fmt.Sprintf("1 file (%s, %s/%s)", op.Bytes(s.Bytes), w.Source, s.First)
+	}
+	return fmt.Sprintf("%d files (%s, such as %s/%s)", s.Files, op.Bytes(s.Bytes), w.Source, s.First)
+}
+
+// checkRenamed refuses to start a service on the project's copy of a renamed path if it has written to the former one.
+// If the nodes cannot be asked, the deploy only warns, as for any mount that is replaced.
+func (d *Deliveries) checkRenamed(ctx context.Context, app workload.App, w compose.Writable) error {
+	_, stillMounted := app.Deliveries()[w.Replaces]
+	if w.Replaces == "" || stillMounted {
+		return nil
+	}
+	if slices.Contains(d.request(app.Name, w).Choices().Overwrite, ".") {
+		return nil
+	}
+	former := FilesRequest{App: app.Name, Name: w.Replaces, Digest: w.Files.Digest(), Inspect: true, From: listOf(w)}
+	if c, _ := d.Compare(ctx, former); !c.Written {
+		return nil
+	}
+	return api.Conflictf("nothing was deployed, because %s would take the place of %s, "+
+		"without what the service has written there", w.Source, workload.OwnPath(app.Name, w.Replaces)).
+		WithHint("keep the former name, or run `%s` with --overwrite-files=%s to start with the project's files; "+
+			"the former path is kept", d.command(), w.Source)
+}

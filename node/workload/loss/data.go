@@ -1,0 +1,216 @@
+package loss
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/topology/lean"
+)
+
+// located is data together with where it is.
+type located struct {
+	workload.Data
+	// app is nil for a protected volume that no app mounts.
+	app *workload.App
+	// nodes holds the IDs of the nodes that have current files. Each replica has its own.
+	nodes []string
+	// disk is nil for plain data.
+	disk *Disk
+}
+
+// floating reports whether the user has declared that the data's services may start without it.
+func (d located) floating() bool {
+	if d.disk != nil {
+		return false
+	}
+	if d.Path == "" {
+		return d.app.Volumes[d.Name].Floating
+	}
+	return !slices.ContainsFunc(d.Services, func(name string) bool { return !d.app.Service(name).Placement.Floating })
+}
+
+// Unprotected returns the data of an app, as APP/NAME, that is on the nodes and has neither copies nor backups. Floating
+// volumes are expendable.
+func Unprotected(app workload.App) (refs []string) {
+	for _, d := range app.Data() {
+		protected := d.Protection.Mirrored() || d.Protection.Backup.To != ""
+		if !protected && !d.Remote && !app.Volumes[d.Source()].Floating {
+			refs = append(refs, app.Name+"/"+d.Name)
+		}
+	}
+	return refs
+}
+
+// locateData returns the data that is on the nodes, by app.
+func (c *Cluster) locateData() map[string][]located {
+	mounted := c.mounts()
+	all := map[string][]located{}
+	for n := range c.Targets {
+		app := c.Targets[n].Standing()
+		for _, data := range app.Data() {
+			d := located{Data: data, app: app, disk: c.diskOf(data.Key)}
+			switch home := c.Homes[d.Key].Node; {
+			case d.Remote:
+				continue
+			case home != "":
+				d.nodes = []string{home}
+			case len(mounted[d.Key]) > 0:
+				d.nodes = slices.Clone(mounted[d.Key])
+			default:
+				d.nodes = c.keepers(data)
+			}
+			if path := cmp.Or(d.Path, app.Volumes[d.Source()].Bound()); path != "" && d.disk == nil {
+				d.nodes = slices.DeleteFunc(d.nodes, func(id string) bool { return c.board(id).Shares.Locate(path) != "" })
+			}
+			all[app.Name] = append(all[app.Name], d)
+		}
+	}
+	for n, disk := range c.Disks {
+		for key, name := range disk.Volumes {
+			if !slices.ContainsFunc(all[disk.App], func(d located) bool { return d.Key == key }) {
+				data := workload.Data{Key: key, App: disk.App, Name: name}
+				all[disk.App] = append(all[disk.App], located{Data: data, nodes: []string{disk.Writer}, disk: &c.Disks[n]})
+			}
+		}
+	}
+	return all
+}
+
+// mounts returns the IDs of the nodes whose plans mount each piece of data, by its key.
+func (c *Cluster) mounts() map[string][]string {
+	nodes := map[string][]string{}
+	for _, b := range c.Boards {
+		for _, i := range b.Assigned {
+			for _, m := range i.Spec.Mounts {
+				key := m.DataKey(i.App, i.Volumes)
+				nodes[key] = append(nodes[key], b.Node.ID)
+			}
+		}
+	}
+	return nodes
+}
+
+// keepers returns the IDs of the nodes that have data that no instance mounts.
+func (c *Cluster) keepers(d workload.Data) (nodes []string) {
+	for _, b := range c.Boards {
+		hasPath := slices.ContainsFunc(b.Paths, func(k workload.KeptPath) bool { return k.Key() == d.Key })
+		if hasPath || slices.Contains(b.Volumes, d.Key) {
+			nodes = append(nodes, b.Node.ID)
+		}
+	}
+	return nodes
+}
+
+// dataFates returns the fates of the data on the lost nodes, sorted by name. services holds those of the services.
+func (s *scenario) dataFates(services map[string]ServiceFate) []DataFate {
+	list := s.anonymousFates()
+	for _, all := range s.data {
+		for _, d := range all {
+			losesCopy := d.disk != nil && slices.ContainsFunc(d.disk.Copies, s.loses)
+			if losesCopy || slices.ContainsFunc(d.nodes, s.loses) {
+				list = append(list, s.dataFate(d, services))
+			}
+		}
+	}
+	lean.SortFunc(list, func(x, y DataFate) int { return strings.Compare(x.Ref(), y.Ref()) })
+	return slices.Compact(list)
+}
+
+func (s *scenario) dataFate(d located, services map[string]ServiceFate) DataFate {
+	fate := DataFate{App: d.App, Name: d.Name}
+	backup, known := s.Backups[d.Key]
+	noBackupYet := known && backup.At.IsZero()
+	target := d.Protection.Backup.To
+	losesTarget := !s.outlasts(target)
+	if target != "" && !losesTarget && !noBackupYet {
+		fate.Backup, fate.BackupAt = target, backup.At
+	}
+	if d.disk != nil && s.followDisk(&fate, d, services) {
+		return fate
+	}
+	if d.floating() && target == "" {
+		fate.Fate = Empty
+		return fate
+	}
+	fate.Fate = Lost
+	fate.Weakness = s.uncopied(d)
+	switch {
+	case fate.Backup != "":
+		fate.Fate = FromBackup
+	case target == "":
+		fate.Reason += ", and there is no backup"
+	case losesTarget:
+		fate.Reason += ", and its backups are on " + s.BackupTargets[target]
+		fate.Remedy = Remedy{Text: "back it up to a target elsewhere, which `piccolo backup target add` adds"}
+	default:
+		fate.Reason += ", and there is no backup yet"
+		fate.Remedy = run("piccolo backup now " + fate.Ref())
+	}
+	return fate
+}
+
+// outlasts reports whether a backup target is on a server or on a remaining node.
+func (s *scenario) outlasts(target string) bool {
+	node := s.BackupTargets[target]
+	return node == "" || slices.Contains(s.names(s.remaining), node)
+}
+
+// followDisk sets the fate of data on a disk, unless no node of the disk remains. It reports whether one does.
+func (s *scenario) followDisk(fate *DataFate, d located, services map[string]ServiceFate) bool {
+	successor := s.successor(d.disk)
+	copies := within(d.disk.Copies, s.remaining)
+	switch {
+	case slices.Contains(s.remaining, d.disk.Writer):
+		fate.Fate, fate.Node = Stays, s.name(d.disk.Writer)
+	case successor != "":
+		fate.Fate, fate.Node = Follows, s.name(successor)
+		fate.MaxLoss = d.disk.MaxLoss
+		fate.Weakness = s.failoverObstacle(d, services)
+		if fate.Cause != "" {
+			fate.Fate = Safe
+		}
+	case len(copies) > 0:
+		fate.Fate, fate.Node = Behind, s.name(copies[0])
+		fate.Weakness = s.uncopied(d)
+	default:
+		return false
+	}
+	return true
+}
+
+// failoverObstacle returns why the services of some data cannot continue on its current copy, if they cannot.
+func (s *scenario) failoverObstacle(d located, services map[string]ServiceFate) Weakness {
+	for _, name := range d.Services {
+		if service := services[d.App+"/"+name]; service.Fate == Down {
+			w := service.Weakness
+			w.setWhy(workload.Say("service ", name, " cannot fail over: ", w.Why()))
+			return w
+		}
+	}
+	if w := s.contested(append([]string{d.disk.Writer}, d.disk.Copies...)); w.Cause != "" {
+		return w
+	}
+	if !s.quorum {
+		return s.noQuorum("it cannot fail over: " + s.quorumReason())
+	}
+	return Weakness{}
+}
+
+// anonymousFates returns the fates of the anonymous volumes on the lost nodes.
+func (s *scenario) anonymousFates() []DataFate {
+	list := []DataFate{}
+	for _, id := range s.lost {
+		for _, i := range s.board(id).Statuses {
+			for _, target := range i.Anonymous {
+				list = append(list, DataFate{App: i.App, Name: i.Service + ":" + target, Fate: Empty, Weakness: Weakness{
+					Cause:  NoCopy,
+					Reason: "it is an anonymous volume",
+					Remedy: Remedy{Text: "to keep the files, mount a named volume with copies at " + target},
+				}})
+			}
+		}
+	}
+	return list
+}
