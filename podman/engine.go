@@ -48,7 +48,7 @@ type Engine struct {
 
 	containerLocks locks[Container]
 	volumeLocks    locks[Volume]
-	shares         sync.Map      // the Volume values that noteShare has kept, by name
+	shares         sync.Map      // the Volume values that rememberShare has kept, by name
 	unlocked       chan struct{} // signals Watch that Podman has released a lock
 
 	hookMu sync.Mutex

@@ -221,8 +221,8 @@ func (e *Engine) Volumes(ctx context.Context) ([]Volume, error) {
 	return e.listVolumes(ctx, e.limits.Act)
 }
 
-// noteShare remembers a volume if mounting it can hang.
-func (e *Engine) noteShare(v Volume) {
+// rememberShare remembers a volume if mounting it can hang.
+func (e *Engine) rememberShare(v Volume) {
 	if !slices.Contains([]string{"", "none", "bind", "tmpfs"}, v.Options["type"]) {
 		e.shares.Store(v.Name, v)
 	}

@@ -104,7 +104,7 @@ func TestLockedContainerDoesNotTakePodmanDown(t *testing.T) {
 func TestLockedVolumeDoesNotBlockTheList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := make(lockingPodman).engine(t)
-		e.noteShare(Volume{Name: "hung", Options: map[string]string{"type": "nfs"}})
+		e.rememberShare(Volume{Name: "hung", Options: map[string]string{"type": "nfs"}})
 		if all, err := e.Volumes(t.Context()); len(all) != 2 {
 			t.Errorf("Volumes = %v, %v, want both volumes", all, err)
 		}

@@ -49,7 +49,7 @@ func (e *Engine) EnsureVolume(ctx context.Context, v Volume) (Volume, error) {
 	}
 	lookup := func() (Volume, error) { return fetch(ctx, e, inspect, decodeVolume) }
 	found, err := ensure(ctx, e, lookup, create, decodeVolume, v.differs)
-	e.noteShare(found)
+	e.rememberShare(found)
 	return found, err
 }
 
@@ -120,7 +120,7 @@ func (e *Engine) listVolumes(ctx context.Context, limit time.Duration) ([]Volume
 			if all[i], err = decodeVolume(row); err != nil {
 				return nil, err
 			}
-			e.noteShare(all[i])
+			e.rememberShare(all[i])
 		}
 		all = slices.AppendSeq(all, maps.Values(locked))
 		lean.SortFunc(all, func(a, b Volume) int { return strings.Compare(a.Name, b.Name) })

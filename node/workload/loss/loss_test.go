@@ -171,6 +171,16 @@ func TestServiceThatMovesFirstTakesTheRoom(t *testing.T) {
 	c.want("pi2", "blog/web down no_room; shop/web moves pi1")
 }
 
+func TestDisplacedServiceMovesBeforeOneThatWaits(t *testing.T) {
+	c := newCluster(t, 3, 1)
+	onlyFitsOnPi1 := "deploy: {resources: {reservations: {memory: 440M}}, placement: {constraints: [node.hostname!=pi2]}}"
+	c.deploy("blog", web(reserves(440)), "pi1")
+	c.deploy("wiki", web(reserves(440)), "pi2")
+	c.deploy("shop", web(onlyFitsOnPi1, "x-piccolo: {priority: high}"), "pi3")
+	c.deploy("late", web(reserves(440), "x-piccolo: {move_after: 5m}"), "pi3")
+	c.want("pi3", "blog/web moves pi2; late/web down no_room; shop/web moves pi1")
+}
+
 func TestServiceMovesToTheNodeWithItsImage(t *testing.T) {
 	for lacks, has := range map[string]string{"pi2": "pi3", "pi3": "pi2"} {
 		c := newCluster(t, 3, 3)

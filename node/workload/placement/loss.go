@@ -55,22 +55,11 @@ func (s Situation) Lose(nodes []string, lacks LacksImage) []Outcome {
 	stages := s.stages(nodes)
 	s.Boards, s.Targets = slices.Clone(s.Boards), slices.Clone(s.Targets)
 	s.markLost(nodes, stages[0])
-	p := s.plan()
+	p := s.settle(s.plan(), outcomes, lacks)
 	for _, lostFor := range stages[1:] {
 		s.markLost(nodes, lostFor)
 		p.fillLater(s.Boards)
-	}
-	for range previewRounds {
-		if smooth := p.noteSetbacks(outcomes, lacks); smooth {
-			break
-		}
-		schedule := p.result()
-		if len(schedule.Moves) == 0 {
-			break
-		}
-		s.advance(schedule)
-		s.failPulls(lacks)
-		p = s.plan()
+		p = s.settle(p, outcomes, lacks)
 	}
 	list := make([]Outcome, 0, len(outcomes))
 	for _, a := range p.apps {
@@ -82,6 +71,25 @@ func (s Situation) Lose(nodes []string, lacks LacksImage) []Outcome {
 		}
 	}
 	return list
+}
+
+// settle advances s from the schedule p until the nodes' next reports would move nothing, and returns the last schedule.
+// Each stage must settle before the next: a displacement changes the room that a later service finds.
+func (s *Situation) settle(p *planner, outcomes map[serviceKey]*Outcome, lacks LacksImage) *planner {
+	for range previewRounds {
+		p.recordDisplaced(outcomes)
+		if !p.awaitsReports(lacks) {
+			break
+		}
+		schedule := p.result()
+		if len(schedule.Moves) == 0 {
+			break
+		}
+		s.advance(schedule)
+		s.failPulls(lacks)
+		p = s.plan()
+	}
+	return p
 }
 
 // running returns an Outcome with Before and Ready for each service that is meant to run.
@@ -171,22 +179,31 @@ func (p *planner) fillLater(boards []Board) {
 	}
 }
 
-// noteSetbacks records the displaced services. It reports whether no instance has to stop or lacks its image, so that the
-// nodes' next reports would move nothing.
-func (p *planner) noteSetbacks(outcomes map[serviceKey]*Outcome, lacks LacksImage) (smooth bool) {
-	smooth = true
+// recordDisplaced marks the outcomes of the services that this schedule stops for a higher priority.
+func (p *planner) recordDisplaced(outcomes map[serviceKey]*Outcome) {
 	for _, b := range p.boards {
 		for _, it := range b.items {
-			if o := outcomes[serviceKey{it.App, it.Service}]; o != nil && it.Displaced && !it.Instance.Stopped {
-				o.Displaced = true
+			if !it.Displaced || it.Instance.Stopped {
+				continue
 			}
-			stops := it.Displaced && !it.stopConfirmed() || it.stopping != ""
-			if stops || lacks.of(b.Node.ID, &it.Instance, &it.status) != "" {
-				smooth = false
+			if o := outcomes[serviceKey{it.App, it.Service}]; o != nil {
+				o.Displaced = true
 			}
 		}
 	}
-	return smooth
+}
+
+// awaitsReports reports whether an instance has to stop or lacks its image. Its node's next report may then cause a move.
+func (p *planner) awaitsReports(lacks LacksImage) bool {
+	for _, b := range p.boards {
+		for _, it := range b.items {
+			makesRoom := it.Displaced && !it.stopConfirmed()
+			if makesRoom || it.stopping != "" || lacks.of(b.Node.ID, &it.Instance, &it.status) != "" {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // of returns an image that keeps a node from creating an instance's container, or "".
