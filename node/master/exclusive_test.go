@@ -176,3 +176,27 @@ func TestUnseenInstances(t *testing.T) {
 		t.Errorf("with Podman: %+v", got)
 	}
 }
+
+// At the shortest heartbeat, the connection of an unplugged node can outlast its lease. In a quiet cluster, only the end
+// of that session then wakes the scheduler.
+func TestExclusiveMovesIfTheSessionOutlastsTheLease(t *testing.T) {
+	runtest.Slow(t)
+	p := newExclusivePair(t)
+	p.has.sleep(true)
+	p.mesh.lose(p.has.id, gossip.ErrRefused)
+	runtest.OK(t, p.leases.Collection.Delete(t.Context(), p.has.id, store.AnyRevision))
+	runtest.Until(t, "the holder is lost", func() bool { return p.node(p.has.id).Lost() })
+	// The loss itself must have been scheduled before the session ends.
+	runtest.Poll(time.Second, 100*time.Millisecond, func() bool { return p.holds(p.other) })
+	if p.holds(p.other) {
+		t.Fatal("the instance moved while its node had a session")
+	}
+	p.has.detach()
+	moved := runtest.Poll(runtest.Patience, time.Second, func() bool {
+		p.other.beat()
+		return p.holds(p.other)
+	})
+	if !moved {
+		t.Error("the instance stayed on the lost node, want it on the other")
+	}
+}

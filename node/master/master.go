@@ -210,7 +210,9 @@ func New(o Options) (*Master, error) {
 	m.history = history.New(history.Options{
 		Store: o.Store, Nodes: m.nodes, Leading: m.fence, Ready: m.ready, Watchers: o.Publisher, Audit: m.audit, Linger: o.HistoryLinger, Now: o.Now, Logger: o.Logger,
 	})
-	m.sessions = sessions.New(o.Peers, func(node string) time.Duration { return o.Prober.Profile(node).AnswerTime() })
+	pingTimeout := func(node string) time.Duration { return o.Prober.Profile(node).AnswerTime() }
+	// Exclusive instances wait for the end of their node's lease and of its session. Either may come last.
+	m.sessions = sessions.New(o.Peers, pingTimeout, m.apps.Replan)
 	m.monitor = m.newMonitor()
 	first, _ := m.mirrors()
 	m.fresh = mirror.NewFreshness(o.Store, first...)

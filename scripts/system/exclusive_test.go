@@ -57,10 +57,23 @@ func TestExclusive(t *testing.T) {
 	c.states(ready, isReady, c.Boards()...)
 	c.apply(ok(), set("heartbeat_interval", "5s"))
 	c.deploy(app, ok("App x is running"))
+	defer c.logConsoles()
 	c.chapter("cuts", exclusiveCuts)
 	c.chapter("return", exclusiveReturn)
 	c.chapter("leader and Podman", exclusiveLeader)
-	c.chapter("drain", exclusiveDrain)
+	if !t.Failed() { // otherwise board1 may still be frozen
+		c.chapter("drain", exclusiveDrain)
+	}
+}
+
+// logConsoles logs the last output of every board if the test has failed.
+func (c *cluster) logConsoles() {
+	if !c.t.Failed() {
+		return
+	}
+	for _, b := range c.Boards() {
+		c.t.Logf("%s:\n%s", b.Name, tail(b.Console(), 40))
+	}
 }
 
 func exclusivePlaces() []string {

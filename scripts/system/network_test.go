@@ -65,9 +65,7 @@ func (c *cluster) explainNetwork() {
 	if !c.t.Failed() {
 		return
 	}
-	for _, b := range c.Boards() {
-		c.t.Logf("%s:\n%s", b.Name, tail(b.Console(), 40))
-	}
+	c.logConsoles()
 	out := c.Board(1).Do("timeout", "20", "sh", "-c", "piccolo node ls; piccolo ps; piccolo network ls --links; piccolo events | tail -30")
 	c.t.Log(out.Out, out.Err)
 }

@@ -7,6 +7,7 @@ import (
 
 	"piccolo.io/piccolo/node/host/runtest"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/store"
 	"piccolo.io/piccolo/topology"
 )
@@ -185,5 +186,19 @@ func TestNoConfiguration(t *testing.T) {
 	c.damaged.Store(true)
 	if _, err := c.leading().schedule(t.Context()); !errors.Is(err, ErrNoCluster) {
 		t.Errorf("the planner saw no difficulty: %v", err)
+	}
+}
+
+func TestReleaseDuringAScheduleCausesAnother(t *testing.T) {
+	t.Parallel()
+	p := newExclusivePair(t)
+	p.silence()
+	p.leasedBefore(time.Hour)
+	s := p.aged()
+	if delay := s.untilRelease(p.Manager, placement.Board{Node: p.has}); delay <= 0 {
+		t.Errorf("delay after a schedule that missed the release = %s, want another schedule", delay)
+	}
+	if delay := s.untilRelease(p.Manager, placement.Board{Node: p.has, Released: true}); delay != 0 {
+		t.Errorf("delay after a schedule that saw the release = %s, want none", delay)
 	}
 }

@@ -115,6 +115,16 @@ func (s *scheduler) released(m *Manager, n topology.Node, assigned []workload.In
 	return left <= 0, max(left, 0)
 }
 
+// untilRelease returns the delay until the release of a node needs another schedule, or 0 if none is due. b is the node
+// as the last schedule saw it.
+func (s *scheduler) untilRelease(m *Manager, b placement.Board) time.Duration {
+	released, left := s.released(m, b.Node, b.Assigned)
+	if released && !b.Released { // the deadline passed during that schedule
+		return time.Millisecond
+	}
+	return left
+}
+
 // errBehind means that one mirror lags behind another.
 var errBehind = fmt.Errorf("store mirror is out of date: %w", store.ErrConflict)
 
@@ -234,8 +244,7 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	var changes []planChange
 	tables := map[tableKey]digest{}
 	for _, b := range situation.Boards {
-		_, left := s.released(m, b.Node, b.Assigned)
-		again = loop.Earlier(again, left)
+		again = loop.Earlier(again, s.untilRelease(m, b))
 		want := workload.PlanFor(config, b.Node)
 		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID).Offering(b.Node.Ports).ForFormat(b.Node.Format)
 		if m.opts.Upgrade != nil {

@@ -89,8 +89,9 @@ func (s *Sessions) Note(master, id string, attached bool) (before bool) {
 	before = nodes[id]
 	if attached {
 		nodes[id] = true
-	} else {
+	} else if before {
 		delete(nodes, id)
+		s.detached()
 	}
 	return before
 }
@@ -102,6 +103,9 @@ func (s *Sessions) ForgetPresence(master string) map[string]bool {
 	defer p.mu.Unlock()
 	nodes := p.away[master]
 	delete(p.away, master)
+	if len(nodes) > 0 {
+		s.detached()
+	}
 	return nodes
 }
 

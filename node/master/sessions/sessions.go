@@ -26,6 +26,7 @@ var ErrReplaced = errors.New("replaced by a newer session of the same node")
 type Sessions struct {
 	peers       Peers
 	pingTimeout func(node string) time.Duration
+	detached    func()
 	counter     atomic.Uint64
 	streams     *streams
 	presences   *presenceTable
@@ -35,10 +36,18 @@ type Sessions struct {
 }
 
 // New returns an empty set of sessions. peers is nil if there are no other masters. pingTimeout returns the ping
-// timeout for a node, which depends on its link.
-func New(peers Peers, pingTimeout func(node string) time.Duration) *Sessions {
+// timeout for a node, which depends on its link. detached is called when a session with any master has ended. It must
+// not block or call a method of Sessions.
+func New(peers Peers, pingTimeout func(node string) time.Duration, detached func()) *Sessions {
 	presences := &presenceTable{followers: map[*loop.Marks]bool{}, away: map[string]map[string]bool{}}
-	return &Sessions{peers: peers, pingTimeout: pingTimeout, streams: newStreams(), presences: presences, open: map[string]*Session{}}
+	return &Sessions{
+		peers:       peers,
+		pingTimeout: pingTimeout,
+		detached:    detached,
+		streams:     newStreams(),
+		presences:   presences,
+		open:        map[string]*Session{},
+	}
 }
 
 // Session is one node's open connection. Outgoing notices wait in a mailbox that keeps only the latest of each kind, so
@@ -118,6 +127,7 @@ func (s *Sessions) Remove(n *Session) bool {
 		return false
 	}
 	delete(s.open, n.Hello.Node)
+	s.detached()
 	return true
 }
 

@@ -50,7 +50,7 @@ func TestMailbox(t *testing.T) {
 
 // TestQuestionInVain: one that nobody asks any more is forgotten.
 func TestQuestionInVain(t *testing.T) {
-	all := New(nil, func(string) time.Duration { return time.Millisecond })
+	all := New(nil, func(string) time.Duration { return time.Millisecond }, func() {})
 	s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 	all.Put(s)
 	if all.Answers(t.Context(), "n-1") {
@@ -63,7 +63,7 @@ func TestQuestionInVain(t *testing.T) {
 
 func TestPingWaitsAsLongAsTheLinkNeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := New(nil, func(string) time.Duration { return 2 * time.Second })
+		all := New(nil, func(string) time.Duration { return 2 * time.Second }, func() {})
 		s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 		all.Put(s)
 		time.AfterFunc(time.Second, func() { s.answer(workload.Answer{Pong: s.drain()[0].Ping}) })
@@ -71,4 +71,24 @@ func TestPingWaitsAsLongAsTheLinkNeeds(t *testing.T) {
 			t.Error("an answer after a second was too late")
 		}
 	})
+}
+
+func TestEndOfASessionWithAnyMasterIsReportedOnce(t *testing.T) {
+	local := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
+	endings := map[string]func(*Sessions){
+		"this master's session ends":    func(all *Sessions) { all.Remove(local) },
+		"another master's session ends": func(all *Sessions) { all.Note("m-2", "n-2", false) },
+		"the other master is lost":      func(all *Sessions) { all.ForgetPresence("m-2") },
+	}
+	for name, end := range endings {
+		calls := 0
+		all := New(nil, nil, func() { calls++ })
+		all.Put(local)
+		all.Note("m-2", "n-2", true)
+		end(all)
+		end(all)
+		if calls != 1 {
+			t.Errorf("%s: detached was called %d times, want 1", name, calls)
+		}
+	}
 }
