@@ -181,6 +181,13 @@ func TestDisplacedServiceMovesBeforeOneThatWaits(t *testing.T) {
 	c.want("pi3", "blog/web moves pi2; late/web down no_room; shop/web moves pi1")
 }
 
+func TestLaterMovePrefersTheImageThatAnEarlierOneBrought(t *testing.T) {
+	c := newCluster(t, 3, 1)
+	c.deploy("first", web("deploy: {placement: {constraints: [node.role==worker]}}"), "pi3")
+	c.deploy("late", web("x-piccolo: {move_after: 5m}"), "pi3")
+	c.want("pi3", "first/web moves pi2; late/web moves pi2")
+}
+
 func TestServiceMovesToTheNodeWithItsImage(t *testing.T) {
 	for lacks, has := range map[string]string{"pi2": "pi3", "pi3": "pi2"} {
 		c := newCluster(t, 3, 3)

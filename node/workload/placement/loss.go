@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -58,6 +59,7 @@ func (s Situation) Lose(nodes []string, lacks LacksImage) []Outcome {
 	p := s.settle(s.plan(), outcomes, lacks)
 	for _, lostFor := range stages[1:] {
 		s.markLost(nodes, lostFor)
+		s.assumeCreated(p, lacks)
 		p.fillLater(s.Boards)
 		p = s.settle(p, outcomes, lacks)
 	}
@@ -166,12 +168,36 @@ func (s *Situation) markLost(nodes []string, lostFor time.Duration) {
 	}
 }
 
+// assumeCreated gives a container to the instances that p has placed. A later move prefers the nodes that have their images.
+func (s *Situation) assumeCreated(p *planner, lacks LacksImage) {
+	for i := range s.Boards {
+		b := &s.Boards[i]
+		if b.Lost {
+			continue
+		}
+		statuses := make(map[string]workload.InstanceStatus, len(b.Statuses))
+		maps.Copy(statuses, b.Statuses)
+		for _, it := range p.boardOf(b.Node.ID).items {
+			status := statuses[it.ID]
+			if status.Container != "" || it.toStop() || lacks.of(b.Node.ID, &it.Instance, &status) != "" {
+				continue
+			}
+			status.Container = it.ID
+			status.Image = it.Spec.Image
+			statuses[it.ID] = status
+		}
+		b.Statuses = statuses
+	}
+}
+
 // fillLater places the instances that may move once the lost ones among boards have been lost for longer. It is much
 // cheaper than another schedule.
 func (p *planner) fillLater(boards []Board) {
 	for _, later := range boards {
 		b := p.boardOf(later.Node.ID)
 		b.LostFor, b.Released = later.LostFor, later.Released
+		b.Statuses = later.Statuses
+		b.images = nil
 	}
 	p.changes++
 	for _, s := range p.open() {
