@@ -94,12 +94,13 @@ test-32bit: ## Test files above 2 GiB as a 32-bit program
 	GOARCH=$(if $(filter arm%,$(shell go env GOHOSTARCH)),arm,386) $(UNIT_TEST) ./node/host/disk
 
 # Everything is built and synced first: a compiler or a large write-back next to a test stalls its etcd.
-# TestIoT needs two CPUs for itself, so it runs alone, even if another test has failed.
+# Two tests run alone, even if another has failed. TestIoT needs two CPUs. TestExclusive has eight boards, and each
+# election caused by a stall restarts the waits that it tests.
 test-lab: build ## Run the tests with real Podman, systemd and several hosts (root)
 	scripts/deps lab rootfs release web
 	scripts/lab/prepare
-	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^TestIoT$$' $(call only,lab); status=$$?; \
-	$(LAB_TEST) -tags lab -run '^TestIoT$$' ./scripts/system && exit $$status
+	$(LAB_TEST) -tags lab -timeout 30m -p 2 -skip '^Test(IoT|Exclusive)$$' $(call only,lab); status=$$?; \
+	$(LAB_TEST) -tags lab -timeout 20m -parallel 1 -run '^Test(IoT|Exclusive)$$' ./scripts/system && exit $$status
 
 test-compose: build ## Compare SEEDS generated projects with Docker Compose; SEED=n repeats a run (root)
 	scripts/deps lab rootfs
