@@ -13,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/auth"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
 	"piccolo.io/piccolo/node/workload/placement"
 	"piccolo.io/piccolo/node/workload/rule"
 	"piccolo.io/piccolo/store/storeerr"
@@ -93,6 +94,8 @@ type Deployment struct {
 	Pending []workload.InstanceStatus `json:"pending,omitempty"`
 	// Diff lists the values of an existing app that a dry run would change.
 	Diff []workload.Difference `json:"diff,omitempty"`
+	// Summary is Diff in the user's names, for display.
+	Summary []workload.Difference `json:"summary,omitempty"`
 	// Node is set if root on a sub changed only that sub's instances, which Instances lists.
 	Node      string                    `json:"node,omitempty"`
 	Instances []workload.InstanceStatus `json:"instances,omitempty"`
@@ -102,6 +105,8 @@ type Deployment struct {
 	Loose []string `json:"loose,omitempty"`
 	// Notes describes effects of the deploy that the user may not expect.
 	Notes []string `json:"notes,omitempty"`
+	// Findings is set by a deploy from Git. It lists the notes on the Compose files, which Notes summarizes.
+	Findings []compose.Finding `json:"findings,omitempty"`
 }
 
 // ListApps lists the apps, sorted by name.
@@ -327,10 +332,11 @@ func (s *Service) tryDeploy(ctx context.Context, p auth.Principal, app workload.
 		return Deployment{}, Classify(err)
 	}
 	notes = append(notes, s.Hooks.WarningsFor(p, app)...)
-	diff := s.changesOf(p, app)
+	diff, summary := s.changesOf(p, app)
 	return Deployment{
 		App: app.Name, DryRun: true, Changes: r.Changes, Missing: missing, Moves: tried.Moves, Pending: tried.Pending, Diff: diff,
 		Changed: len(tried.Moves)+len(r.Changes)+len(diff) > 0, Notes: slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app)),
+		Summary: summary,
 	}, nil
 }
 

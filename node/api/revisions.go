@@ -83,6 +83,8 @@ type AppDiff struct {
 	From    int                   `json:"from"`
 	To      int                   `json:"to"`
 	Changes []workload.Difference `json:"changes"`
+	// Summary is Changes in the user's names, for display.
+	Summary []workload.Difference `json:"summary,omitempty"`
 }
 
 // DiffApp compares two revisions. Environment values and commands are compared only if the caller may see them.
@@ -113,14 +115,20 @@ func (s *Service) diffApp(_ context.Context, p auth.Principal, q AppDiffQuery) (
 	if err != nil {
 		return AppDiff{}, err
 	}
-	return AppDiff{App: q.App, From: from.Revision, To: to.Revision, Changes: compose.Diff(from, to)}, nil
+	return AppDiff{
+		App:     q.App,
+		From:    from.Revision,
+		To:      to.Revision,
+		Changes: compose.Diff(from, to),
+		Summary: compose.Summary(from, to),
+	}, nil
 }
 
 // changesOf returns the values that a deploy of app would change. It returns nil for a new app.
-func (s *Service) changesOf(p auth.Principal, app workload.App) []workload.Difference {
+func (s *Service) changesOf(p auth.Principal, app workload.App) (diff, summary []workload.Difference) {
 	running, err := s.AppStatus.Running(app.Name)
 	if app = s.AppStatus.Pinned(app); err != nil || !seeRevision(p, &running) || !seeRevision(p, &app) {
-		return nil
+		return nil, nil
 	}
-	return compose.Diff(running, app)
+	return compose.Diff(running, app), compose.Summary(running, app)
 }

@@ -67,12 +67,52 @@ func rollbackDiff(c *ucli.Context, conn *client.HTTP, arg []string) (api.AppDiff
 }
 
 func (a *app) diffPage(w io.Writer, d api.AppDiff) {
-	fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n", sanitize(d.App), d.From, d.To, len(d.Changes))
-	a.diffLines(w, d.Changes)
+	changes := summaryOr(d.Summary, d.Changes)
+	fmt.Fprintf(w, "App %s, revision %d to %d. Changed values: %d.\n", sanitize(d.App), d.From, d.To, len(changes))
+	a.diffLines(w, changes)
+}
+
+// summaryOr returns the summary of a diff, or the diff itself if the master is too old to summarize it.
+func summaryOr(summary, diff []workload.Difference) []workload.Difference {
+	if len(summary) == 0 {
+		return diff
+	}
+	return summary
+}
+
+// contentLines names a file with new content, and writes its changed lines.
+func (a *app) contentLines(w io.Writer, c workload.Difference) {
+	fmt.Fprintln(w, a.paint(yellow, sanitize("~ "+c.Key+": "+c.Content)))
+	for line := range strings.Lines(c.Lines) {
+		text := "    " + escapeInvisible(strings.TrimSuffix(line, "\n"))
+		switch line[0] {
+		case '-':
+			text = a.paint(red, text)
+		case '+':
+			text = a.paint(green, text)
+		}
+		fmt.Fprintln(w, text)
+	}
+}
+
+// escapeInvisible escapes the characters that a terminal would hide or act on, because they may be what has changed.
+func escapeInvisible(line string) string {
+	var out strings.Builder
+	for _, r := range line {
+		if r == '\t' || strconv.IsPrint(r) {
+			out.WriteRune(r)
+		} else {
+			out.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
+		}
+	}
+	return out.String()
 }
 
 func (a *app) diffLines(w io.Writer, changes []workload.Difference) {
 	for _, c := range changes {
+		if c.Content != "" {
+			a.contentLines(w, c)
+		}
 		if c.From != "" {
 			fmt.Fprintln(w, a.paint(red, sanitize("- "+c.Key+": "+c.From)))
 		}
@@ -102,8 +142,12 @@ func (a *app) historyPage(w io.Writer, revisions []workload.App) {
 		}
 		back := 1 + max(0, slices.IndexFunc(revisions[i+1:], func(a workload.App) bool { return !a.Failed }))
 		if i+back < len(revisions) && revisions[i+back].Revision == r.Revision-back { // earlier revisions may have been deleted
-			for _, c := range compose.Diff(revisions[i+back], r) {
-				keys = append(keys, strings.TrimPrefix(c.Key, "services."))
+			for _, c := range compose.Summary(revisions[i+back], r) {
+				key := strings.TrimPrefix(c.Key, "services.")
+				if c.Content != "" {
+					key += ": " + c.Content
+				}
+				keys = append(keys, key)
 			}
 		}
 		reason, list, changes := r.Reason, strings.Join(images, ", "), strings.Join(keys, ", ")

@@ -43,7 +43,8 @@ func (a *app) backupCommands() []command {
 		run: a.saveBackup,
 	}, {
 		path: "backup ls", usage: "list the newest backups of the cluster and its volumes",
-		help: "Snapshots are stored on the disk of the queried master. Backups are encrypted. On a sub, lists the backup that the " +
+		help: "The last row is the newest snapshot of the queried master's store; -o wide lists all of them. " +
+			"Backups are encrypted. On a sub, lists the backup that the " +
 			"sub holds and its path. For the backups on targets, `piccolo backup status` has details and JSON output, and " +
 			"`piccolo volume restore` restores a volume.",
 		examples: []string{"piccolo backup ls", "piccolo backup ls -o json"},
@@ -86,21 +87,8 @@ func (a *app) listBackups(c *ucli.Context, conn *client.HTTP, _ []string) error 
 	st, err := conn.Stale().Status(c.Context)
 	a.adviseBackups(list, answer.AsOf != nil, err != nil || st.Value.Self.Store != nil && st.Value.Self.Store.State != api.StoreServing)
 	return a.print(list, func(w io.Writer) {
-		g := a.backupTable(list)
 		scheduled, _ := volumebackup.ListStatus.Call(c.Context, conn, op.None{}) // only a leader knows the targets
-		for _, s := range scheduled {
-			if !s.Last.IsZero() {
-				kind, bytes := "volume", ""
-				if s.App == "" {
-					kind = "backup"
-				}
-				if s.Archive.Name != "" {
-					bytes = size(s.Archive.Bytes)
-				}
-				g.add(kind, "target "+s.Target, "", ago(s.Last, a.now()), bytes, s.Name)
-			}
-		}
-		g.write(w)
+		a.backupTable(list, scheduled).write(w)
 	})
 }
 
@@ -265,12 +253,31 @@ func (a *app) adviseBackups(list workload.Backups, sub, alone bool) {
 	}
 }
 
-func (a *app) backupTable(list workload.Backups) *grid {
+// backupTable lists the backups of volumes, then those of the cluster, and then the snapshots of the master's store.
+func (a *app) backupTable(list workload.Backups, scheduled []volumebackup.Status) *grid {
 	g := &grid{app: a, head: []string{"TYPE", "NODE", "REVISION", "CREATED", "SIZE", "PATH"}}
+	addScheduled := func(kind string, ofCluster bool) {
+		for _, s := range scheduled {
+			if s.Last.IsZero() || (s.App == "") != ofCluster {
+				continue
+			}
+			bytes := ""
+			if s.Archive.Name != "" {
+				bytes = size(s.Archive.Bytes)
+			}
+			g.add(kind, "target "+s.Target, "", ago(s.Last, a.now()), bytes, s.Name)
+		}
+	}
+	addScheduled("volume", false)
+	addScheduled("backup", true)
 	for _, h := range list.Held {
 		g.add("backup", h.NodeName, fmt.Sprint(h.Revision), ago(h.Time, a.now()), size(h.Bytes), h.Path)
 	}
-	for _, s := range list.Snapshots {
+	snapshots := list.Snapshots // newest first
+	if !a.wide() {
+		snapshots = snapshots[:min(len(snapshots), 1)]
+	}
+	for _, s := range snapshots {
 		g.add("snapshot", "this master", fmt.Sprint(s.Revision), ago(s.Time, a.now()), size(s.Bytes), s.Path)
 	}
 	return g

@@ -56,7 +56,7 @@ func (a *app) deployToChildren(c *ucli.Context, conn *client.HTTP, files []strin
 	for _, old := range before {
 		for _, was := range old.Clusters {
 			if old.Name == st.Name && !slices.ContainsFunc(st.Clusters, func(c workload.ClusterAppState) bool { return c.Cluster == was.Cluster }) {
-				a.notef("Warning: cluster %s no longer matches and will remove the app; its volumes are kept", sanitize(was.Cluster))
+				a.remarks.warn("cluster " + was.Cluster + " no longer matches and will remove the app; its volumes are kept")
 			}
 		}
 	}

@@ -38,7 +38,7 @@ func (a *app) deployCommand() command {
 			&ucli.StringFlag{Name: "pull", Usage: "image pull `POLICY`: never, missing or always (resolves tags in the registry again)", DefaultText: "the file's pull_policy, or missing"},
 			&ucli.BoolFlag{Name: "build", Usage: "also build services that have an image name in the file"},
 			&ucli.BoolFlag{Name: "push", Usage: "push locally built images to the cluster first"},
-			&ucli.BoolFlag{Name: "dry-run", Usage: "show the changed values and what would start, stop and move, without deploying"},
+			&ucli.BoolFlag{Name: "dry-run", Usage: "show the changed values and lines, and what would start, stop and move, without deploying"},
 			&ucli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the app is running"},
 			&ucli.BoolFlag{Name: "wait", Usage: "wait until the app is running, even with --detach"},
 			&ucli.BoolFlag{Name: "force-recreate", Usage: "replace the containers even if nothing has changed"},
@@ -51,6 +51,8 @@ func (a *app) deployCommand() command {
 }
 
 func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
+	a.remarks = &remarks{}
+	defer a.printRemarks(c.Context, conn)
 	if slices.ContainsFunc(fromFlags(), func(f ucli.Flag) bool { return c.IsSet(f.Names()[0]) }) {
 		return a.deployFrom(c, conn, files)
 	}
@@ -68,10 +70,12 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	if err != nil {
 		return err
 	}
+	edits := deploy.Edits{Mounted: read.Mounted, Delivered: deliveries.Files}
 	if c.Bool("dry-run") {
-		a.printSkippedSteps(read)
-		return a.tryDeploy(c, conn, read.App, read.Files)
+		a.noteSkippedSteps(read)
+		return a.tryDeploy(c, conn, read, deliveries, edits)
 	}
+	a.baseline = readBaseline(c.Context, conn, read.App.Name, edits)
 	if err := makeDirs(read.Dirs); err != nil {
 		return err
 	}
@@ -80,7 +84,9 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	}
 	app, changes, err := deploy.PutFiles(c.Context, conn.PutFile, read.App, read.Files)
 	for _, f := range changes {
-		a.step("saved " + f.Shown)
+		if !f.Own { // it takes effect even if the deploy fails
+			a.step("saved " + f.Shown)
+		}
 	}
 	if err != nil {
 		return err
@@ -97,24 +103,26 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	}
 	for _, image := range d.Loose {
 		if a.engineWith(c.Context, image) != nil {
-			a.notef("note: cannot resolve %s in a registry, but it exists on this machine; run `piccolo deploy --push` to push it to the cluster", sanitize(image))
+			a.remarks.warn("cannot resolve " + image + " in a registry, but it exists on this machine; " +
+				"run `piccolo deploy --push` to push it to the cluster")
 			continue
 		}
-		a.notef("note: %s", sanitize(deploy.LooseNote(image)))
+		a.remarks.note(deploy.LooseNote(image))
 	}
 	return a.changed(c, conn, d, a.unchanged)
 }
 
-// printSkippedSteps prints the steps of a deploy that a dry run skips.
-func (a *app) printSkippedSteps(read compose.Result) {
+// noteSkippedSteps notes the steps of a deploy that a dry run skips.
+func (a *app) noteSkippedSteps(read compose.Result) {
 	for _, b := range read.Builds {
-		a.notef("note: the image of %s would be built first; if it changes, the running instances are replaced", sanitize(b.Service))
+		a.remarks.note("the image of " + b.Service + " would be built first; " +
+			"if it changes, the running instances are replaced")
 	}
 	for _, i := range read.Imports {
-		a.notef("note: %s would be copied to the node of %s first", sanitize(i.Source), sanitize(i.Service))
+		a.remarks.note(i.Source + " would be copied to the node of " + i.Service + " first")
 	}
 	if names := a.selection.Recreate; len(names) > 0 {
-		a.notef("note: the containers of %s would be replaced in any case", strings.Join(names, ", "))
+		a.remarks.note("the containers of " + strings.Join(names, ", ") + " would be replaced in any case")
 	}
 }
 
@@ -134,7 +142,7 @@ func (a *app) environment() map[string]string {
 	return env
 }
 
-// readCompose loads the Compose files named on the command line and prints their warnings.
+// readCompose loads the Compose files named on the command line and collects their notes and warnings.
 func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (compose.Result, error) {
 	var homeErr error
 	o := a.deployOptions(c, files)
@@ -162,7 +170,10 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 	if err != nil {
 		return read, &api.Error{Kind: api.KindInvalid, Message: err.Error(), Hint: deploy.ComposeHint, Err: err}
 	}
-	a.notes(read.Warnings)
+	a.remarks.addFindings(read.Warnings)
+	if !c.Bool("dry-run") && !c.IsSet("clusters") {
+		a.remarks.app = read.App.Name
+	}
 	switch policy := workload.PullPolicy(c.String("pull")); policy {
 	case "":
 	case workload.PullNever, workload.PullMissing, workload.PullAlways:
@@ -175,28 +186,20 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 	return read, nil
 }
 
-// notes prints the warnings about a Compose file: one line per kind, or one per occurrence with -o wide.
-func (a *app) notes(all []compose.Finding) {
-	if a.wide() {
-		for _, f := range all {
-			a.notef("note: %s", sanitize(f.String()))
-		}
-		return
-	}
-	for _, line := range deploy.Notes(all, "; use -o wide to list them") {
-		a.notef("note: %s", sanitize(line))
-	}
-}
-
 // noChange prints the result of a request that changed nothing.
 type noChange func(api.Deployment, api.AppDetail) error
 
 // changed prints the result of a change. Unless --detach is set, it first waits for the app to settle.
 // unchanged prints the result if nothing has changed and there is nothing to wait for.
 func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment, unchanged noChange) error {
-	a.warnings(d.Notes)
+	a.warnings(deploy.Without(d.Notes, deploy.Notes(d.Findings, "")))
 	if c.Bool("detach") && !c.Bool("wait") {
+		var now api.AppDetail
+		if a.remarks != nil {
+			now = a.appAfterChange(c.Context, conn, d.App)
+		}
 		return a.print(d, func(w io.Writer) {
+			a.changeLines(w, now, false)
 			switch {
 			case d.Stopped:
 				stoppedLine(w, d.App, d.Revision)
@@ -213,6 +216,7 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment, unch
 		case err != nil:
 			return err
 		case now.Value.Revision == d.Revision && v != workload.VerdictPending:
+			a.noteAnonymousVolumes(now.Value)
 			return unchanged(d, now.Value)
 		}
 	}
@@ -224,43 +228,29 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment, unch
 	case err != nil:
 		return err
 	}
+	now := a.appAfterChange(c.Context, conn, st.Name)
 	err = a.print(st, func(w io.Writer) {
+		succeeded := st.State == workload.AppRunning
+		endpoints := a.changeLines(w, now, succeeded)
 		a.settledLine(w, st)
-		if now, err := conn.App(c.Context, st.Name); err == nil && st.State == workload.AppRunning { // on error, omit the endpoints
-			a.endpointLines(w, now.Value.Endpoints)
+		if succeeded {
+			a.endpointLines(w, endpoints)
 		}
 	})
 	if err != nil {
 		return err
 	}
-	if c.Command.Name == "deploy" {
-		a.imageVolumeWarnings(c, conn, d)
-	}
 	a.networkWarnings(st)
 	return settledError(st)
-}
-
-// imageVolumeWarnings names the anonymous volumes that the images declare, which are known only once the containers exist.
-func (a *app) imageVolumeWarnings(c *ucli.Context, conn *client.HTTP, d api.Deployment) {
-	now, _ := conn.App(c.Context, d.App) // on error, omit the warnings
-	notes := slices.Clone(d.Notes)
-	for _, i := range now.Value.Instances {
-		for _, target := range i.Anonymous {
-			if note := workload.AnonymousNote(i.Service, target); !slices.Contains(notes, note) {
-				notes = append(notes, note)
-			}
-		}
-	}
-	a.warnings(notes[len(d.Notes):])
 }
 
 // networkWarnings warns about services of an app that cannot reach each other, or have lost a restriction.
 func (a *app) networkWarnings(st workload.AppStatus) {
 	for _, text := range st.LostRestrictions {
-		a.notef("Warning: after the rollback, %s", sanitize(text))
+		a.warnings([]string{"after the rollback, " + sanitize(text)})
 	}
 	for _, text := range st.Unreachable {
-		a.notef("Warning: %s", sanitize(text))
+		a.warnings([]string{sanitize(text)})
 	}
 }
 
@@ -294,12 +284,6 @@ func (a *app) alreadyStarted(d api.Deployment, now api.AppDetail) error {
 		return a.unchanged(d, now)
 	}
 	return a.printLine(now.AppStatus, "App %s is already running: revision %d.\n", sanitize(d.App), now.Running)
-}
-
-func (a *app) warnings(notes []string) {
-	for _, n := range notes {
-		a.notef("Warning: %s", sanitizeLines(n))
-	}
 }
 
 func stoppedLine(w io.Writer, app string, revision int) {
@@ -403,22 +387,37 @@ func servicesCell(st workload.AppStatus) string {
 
 // tryDeploy prints what a deployment would change. Like a real deployment, it fails if the app uses secrets or configs
 // that neither exist nor are defined in its files.
-func (a *app) tryDeploy(c *ucli.Context, conn *client.HTTP, app workload.App, files []compose.File) error {
+func (a *app) tryDeploy(
+	c *ucli.Context, conn *client.HTTP, read compose.Result, deliveries *deploy.Deliveries, edits deploy.Edits,
+) error {
 	g := &grid{app: a, head: []string{"CHANGE", "NAME", "FROM", "TO", "REASON"}}
-	app, changed, err := deploy.PutFiles(c.Context, conn.TryFile, app, files)
+	app, changed, err := deploy.PutFiles(c.Context, conn.TryFile, read.App, read.Files)
 	if err != nil {
 		return err
 	}
 	var changes []string
 	for _, f := range changed {
 		changes = append(changes, f.What)
-		g.add(f.Verb, f.Shown, "-", "-", f.Why)
 	}
 	d, err := a.submit(c.Context, conn, app, true, changes...)
 	if err != nil {
 		return err
 	}
+	summarized := len(d.Summary) > 0 // not for a new app, or by an older master
+	for _, f := range changed {
+		if !f.Own || !summarized {
+			g.add(f.Verb, f.Shown, "-", "-", f.Why)
+		}
+	}
+	if !summarized {
+		for _, files := range deliveries.Changes {
+			a.remarks.note("the deploy would deliver " + files)
+		}
+	}
+	d.Summary = edits.Show(summaryOr(d.Summary, d.Diff))
 	a.warnings(d.Notes)
+	running, _ := conn.App(c.Context, app.Name) // a new app has no instances
+	a.noteAnonymousVolumes(api.AppDetail{Spec: app, Instances: running.Value.Instances})
 	if err := a.print(d, func(w io.Writer) { a.dryRunPage(w, g, d) }); err != nil || len(d.Missing) == 0 {
 		return err
 	}
@@ -446,7 +445,8 @@ func (a *app) dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 	for _, p := range d.Pending {
 		g.add("waits", p.ID, "-", "-", p.Reason)
 	}
-	if a.diffLines(w, d.Diff); len(g.rows) == 0 {
+	a.diffLines(w, d.Summary)
+	if len(g.rows) == 0 {
 		fmt.Fprintln(w, "No container would change.")
 		return
 	}

@@ -5,6 +5,7 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
+	"piccolo.io/piccolo/node/api/deploy"
 	gitsource "piccolo.io/piccolo/node/feature/rules/source"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
@@ -40,6 +41,8 @@ func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) err
 	if err != nil {
 		return err
 	}
+	a.remarks.app = c.String("project-name")
+	a.baseline = readBaseline(c.Context, conn, a.remarks.app, deploy.Edits{})
 	d, err := gitsource.Follow.Call(c.Context, conn, gitsource.Request{
 		App:       c.String("project-name"),
 		Branch:    c.String("branch"),
@@ -56,5 +59,6 @@ func (a *app) deployFrom(c *ucli.Context, conn *client.HTTP, files []string) err
 	if err != nil {
 		return err
 	}
+	a.remarks.addFindings(d.Findings)
 	return a.changed(c, conn, d, a.unchanged)
 }

@@ -26,6 +26,9 @@ const (
 type rolloutProgress struct {
 	app  *app
 	live bool
+	// brief means that the command ends with its own line per service. A pipe then gets only the services that wait,
+	// download or fail, and a terminal is cleared after a success.
+	brief bool
 
 	mu        sync.Mutex
 	status    workload.AppStatus
@@ -37,7 +40,13 @@ type rolloutProgress struct {
 }
 
 func (a *app) newRolloutProgress() *rolloutProgress {
-	return &rolloutProgress{app: a, live: a.terminal(a.streams.Err), screen: screen{out: a.streams.Err}, printed: map[string]string{}}
+	return &rolloutProgress{
+		app:     a,
+		live:    a.terminal(a.streams.Err),
+		brief:   a.baseline != nil && a.format() == "table",
+		screen:  screen{out: a.streams.Err},
+		printed: map[string]string{},
+	}
 }
 
 func (p *rolloutProgress) update(status workload.AppStatus, instances []workload.InstanceStatus) {
@@ -93,17 +102,21 @@ func (p *rolloutProgress) show(last bool) {
 	page, tail := sanitize(fmt.Sprintf("%s: revision %d is %s", p.status.Name, p.status.Revision, p.status.State))+"\n", ""
 	crowded := p.screen.rows() > 0 && len(p.status.Services) >= p.screen.rows()
 	for _, s := range p.status.Services {
-		ready, activity := p.describe(s.Name)
+		ready, activity, delayed := p.describe(s.Name)
 		line := sanitize(fmt.Sprintf("%-*s  %d/%d  %s", width, s.Name, min(ready, s.Wanted), s.Wanted, activity))
 		if crowded && ready >= s.Wanted { // truncation should hide only what is finished
 			tail += line + "\n"
 		} else {
 			page += line + "\n"
 		}
-		if !p.live && activity != "" && p.printed[s.Name] != line {
+		worthALine := activity != "" && (delayed || !p.brief)
+		if !p.live && worthALine && p.printed[s.Name] != line {
 			p.printed[s.Name] = line
 			p.app.notef("%s", line)
 		}
+	}
+	if last && p.brief && p.status.State == workload.AppRunning {
+		page, tail = "", ""
 	}
 	if p.live {
 		p.drawn = time.Now()
@@ -112,7 +125,8 @@ func (p *rolloutProgress) show(last bool) {
 }
 
 // describe returns the number of a service's ready instances, and the state of the one that most needs attention.
-func (p *rolloutProgress) describe(service string) (ready int, activity string) {
+// delayed means that this one waits, downloads or fails.
+func (p *rolloutProgress) describe(service string) (ready int, activity string, delayed bool) {
 	var worst workload.InstanceStatus
 	var nodes []string
 	for _, i := range p.instances {
@@ -137,7 +151,7 @@ func (p *rolloutProgress) describe(service string) (ready int, activity string) 
 	if worst.Reason != "" {
 		activity += ": " + worst.Reason
 	}
-	return ready, activity
+	return ready, activity, urgency(worst) > 1
 }
 
 // urgency orders instances from ready (0) to failing.

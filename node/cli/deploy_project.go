@@ -70,22 +70,17 @@ func (a *app) planFiles(c *ucli.Context, conn *client.HTTP, read *compose.Result
 	if err := d.Plan(c.Context, read); err != nil {
 		return nil, err
 	}
-	if a.warnings(d.Warnings); !c.Bool("dry-run") {
-		return d, a.pushLayers(c.Context, conn, read)
+	a.warnings(d.Warnings)
+	if c.Bool("dry-run") {
+		return d, nil
 	}
-	for _, files := range d.Changes {
-		a.notef("note: the deploy would deliver %s", sanitize(files))
-	}
-	return d, nil
+	return d, a.pushLayers(c.Context, conn, read)
 }
 
 // sendFiles copies the first contents of large paths, and the edits of the others, to the nodes.
 func (a *app) sendFiles(ctx context.Context, conn *client.HTTP, app workload.App, imports []compose.Import, d *deploy.Deliveries) error {
 	if err := a.importFiles(ctx, conn, app, imports); err != nil {
 		return err
-	}
-	for _, files := range d.Changes {
-		a.notef("· delivering %s", sanitize(files))
 	}
 	return d.Send(ctx)
 }

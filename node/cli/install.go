@@ -265,7 +265,8 @@ func (a *app) installPage(w io.Writer, answer installOutput) {
 	}
 	fmt.Fprintln(w)
 	g.write(w)
-	for _, b := range answer.Boards {
+	boards := writeSharedWarnings(w, answer.Boards)
+	for _, b := range boards {
 		var lines []string
 		if answer.DryRun {
 			for _, step := range b.Steps {

@@ -560,7 +560,8 @@ func (a *app) planPages(w io.Writer, plans []workload.NodePlan) {
 
 func planLines(w io.Writer, verb string, list []workload.PlanChange) {
 	for _, x := range list {
-		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n", verb, sanitize(x.Instance), sanitize(x.App), sanitize(x.Service), sanitize(x.Image))
+		image := sanitize(workload.ImageName(x.Image))
+		fmt.Fprintf(w, "  %-5s  %s (%s/%s, %s)\n", verb, sanitize(x.Instance), sanitize(x.App), sanitize(x.Service), image)
 	}
 }
 

@@ -218,7 +218,8 @@ func (a *app) selectServices(c *ucli.Context, conn *client.HTTP, read compose.Re
 		now, _ := conn.App(c.Context, read.App.Name) // a new app has no services
 		for _, s := range now.Value.Services {
 			if slices.Contains(read.Disabled, s.Name) {
-				a.notef("Warning: this deploy removes service %s, whose profile is not enabled; use --profile or COMPOSE_PROFILES to keep it", sanitize(s.Name))
+				a.remarks.warn("this deploy removes service " + s.Name + ", whose profile is not enabled; " +
+					"use --profile or COMPOSE_PROFILES to keep it")
 			}
 		}
 	}

@@ -121,7 +121,8 @@ func (a *app) containerTable(list []workload.Container, stats bool) *grid {
 			state += "?"
 			started = "as of " + ago(*c.AsOf, a.now())
 		}
-		cells := []string{c.NodeName, c.Name, c.Image, state, c.Health, strconv.Itoa(c.Restarts), started, portText(c.Ports)}
+		image := workload.ImageName(c.Image)
+		cells := []string{c.NodeName, c.Name, image, state, c.Health, strconv.Itoa(c.Restarts), started, portText(c.Ports)}
 		if stats {
 			cells = append(cells, statText(c.Stats)...)
 		}

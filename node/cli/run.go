@@ -73,6 +73,9 @@ type app struct {
 	// project is set for the commands that use one, and selection by deploy, to its Services and Recreate.
 	project   project
 	selection api.DeployRequest
+	// remarks and baseline are set during a deploy.
+	remarks  *remarks
+	baseline *baseline
 	// terminal reports whether a stream is a terminal.
 	terminal func(stream any) bool
 	now      func() time.Time

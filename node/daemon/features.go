@@ -12,6 +12,7 @@ import (
 	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/feature/lastlog"
+	"piccolo.io/piccolo/node/feature/notes"
 	"piccolo.io/piccolo/node/feature/pulls"
 	"piccolo.io/piccolo/node/feature/reboot"
 	"piccolo.io/piccolo/node/feature/rules"
@@ -44,6 +45,7 @@ func Features(h *feature.Host) {
 	reboot.Serve(h)
 	storage.Serve(h)
 	lastlog.Serve(h)
+	notes.Serve(h)
 	pulls.Serve(h)
 	distribution.Serve(h)
 	alerts.Serve(h)

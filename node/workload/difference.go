@@ -1,5 +1,7 @@
 package workload
 
+import "strings"
+
 // Difference is a value that differs between the Compose files of two revisions.
 type Difference struct {
 	// Key is the value's path in the file, such as services.web.environment.MODE.
@@ -7,4 +9,18 @@ type Difference struct {
 	// From and To are YAML on one line. From is empty for an added key, and To for a removed one.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
+	// Content is set instead of From and To, in a summary only. It names a file, directory or secret with new content.
+	Content string `json:"content,omitempty"`
+	// Lines has the changed lines of Content as the hunks of a unified diff, in a dry run only. It may be truncated.
+	Lines string `json:"lines,omitempty"`
+}
+
+// Service splits Key into a service's name and the key within that service. The name is empty for other keys.
+func (d Difference) Service() (name, key string) {
+	rest, ok := strings.CutPrefix(d.Key, "services.")
+	if !ok {
+		return "", d.Key
+	}
+	name, key, _ = strings.Cut(rest, ".")
+	return name, key
 }

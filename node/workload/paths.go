@@ -121,6 +121,6 @@ func (a App) ProtectsPath(service, target string) bool {
 
 // AnonymousNote returns the note that a deploy shows for an anonymous volume of a service.
 func AnonymousNote(service, target string) string {
-	return "service " + service + " keeps " + target + " in an anonymous volume, which survives updates but starts empty after a failover or a drain " +
-		"(each node keeps its newest old copy and the two largest before it): mount a named volume there for data, or a tmpfs to update without stopping first"
+	return "service " + service + " keeps " + target + " in an anonymous volume, which a failover or drain " +
+		"leaves behind as an old copy; mount a named volume for data"
 }

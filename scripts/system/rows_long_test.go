@@ -156,7 +156,7 @@ func TestRowsSurvive(t *testing.T) {
 
 	// laptop/safe also has a plain directory, so its disk must return to that node after a drain.
 	deploy := func(version int, dir string) {
-		laptop(fmt.Sprintf(rowsApp, "laptop", version, ", ./uploads:/uploads"), "cd "+dir+"; cat >compose.yaml; $P deploy --detach", ok("stays with these files"))
+		laptop(fmt.Sprintf(rowsApp, "laptop", version, ", ./uploads:/uploads"), "cd "+dir+"; cat >compose.yaml; $P deploy --detach -o wide", ok("stays with these files"))
 		laptop(fmt.Sprintf(rowsApp, "git", version, ""), "cd repo; cat >compose.yaml; git add -A; "+
 			"git -c user.name=ci -c user.email=ci@example.org commit -qm change; git archive --prefix=ops/ -o ../www/main.tar.gz HEAD; "+
 			"$P deploy --detach -p git --from https://10.77.0.1:8443/main.tar.gz", ok())

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -138,6 +139,8 @@ type Deliveries struct {
 	Command string
 	// Changes and Warnings are for the user. Plan sets them.
 	Changes, Warnings []string
+	// Files lists the files that change on a node, relative to the project directory. Plan sets it.
+	Files []string
 
 	pending []pending
 }
@@ -203,6 +206,11 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 		}
 		if len(c.Changed) > 0 {
 			d.Changes = append(d.Changes, c.Changed.List(w.Source))
+		}
+		for _, name := range c.Changed.Paths() {
+			if w.Files[name].Sum != tree.Dir {
+				d.Files = append(d.Files, path.Join(w.Source, name))
+			}
 		}
 		if r.Delivery = c.Delivery; c.Prepare || w.Imported && c.New {
 			d.pending = append(d.pending, pending{r, w, c.Changed})

@@ -50,6 +50,19 @@ func Notes(all []compose.Finding, rest string) []string {
 	return lines
 }
 
+// AnonymousNotes returns the texts in Deployment.Notes that may describe an app's anonymous volumes. Unlike the others,
+// they are not about the effect of one deploy.
+func AnonymousNotes(app workload.App) (texts []string) {
+	for _, service := range app.Services {
+		for _, mount := range service.Spec.Mounts {
+			if mount.Type == workload.MountVolume && mount.Source == "" {
+				texts = append(texts, workload.AnonymousNote(service.Name, mount.Target))
+			}
+		}
+	}
+	return texts
+}
+
 // PutFile stores a secret or config or, in a dry run, only reports what would change.
 type PutFile func(ctx context.Context, kind workload.FileKind, name string, in api.FileContent) (api.FileChanged, error)
 
@@ -61,6 +74,8 @@ type FileChange struct {
 	Shown string
 	// Verb and Why are accurate only after a dry run.
 	Verb, Why string
+	// Own means that no other app can use the file.
+	Own bool
 }
 
 // PutFiles calls put for each config and secret whose content comes from the Compose files. It returns the app, updated
@@ -86,6 +101,7 @@ func PutFiles(ctx context.Context, put PutFile, app workload.App, files []compos
 
 func fileChange(app workload.App, f compose.File, have api.FileChanged) FileChange {
 	c := FileChange{What: string(f.Kind) + " " + f.Name, Verb: "adds", Why: "for " + strings.Join(app.Uses(f.Kind, f.Name), ", ")}
+	c.Own = f.Own
 	if c.Shown = cmp.Or(f.Source, c.What); have.Version != "" {
 		c.Verb, c.Why = "changes", "new content "+c.Why
 	}
@@ -128,4 +144,9 @@ func Home(revisions []workload.App, service, self string, find func(ref string) 
 func LooseNote(image string) string {
 	return "image " + image + " is not pinned because the lookup in its registry failed, so nodes may run different versions: " +
 		"run `piccolo events` for details, or `piccolo deploy --pull always` to retry"
+}
+
+// Without returns the notes that are not among the others.
+func Without(notes, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(notes), func(note string) bool { return slices.Contains(others, note) })
 }

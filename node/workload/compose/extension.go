@@ -153,7 +153,7 @@ func (s *service) access(keys map[string]any) bool {
 		return false
 	}
 	if slices.ContainsFunc(s.out.Spec.Ports, func(p workload.PublishedPort) bool { return p.ContainerPort == a.Port }) || s.out.Spec.NetworkMode == "host" {
-		s.warnAt(fmt.Sprintf("port %d is also reachable directly, where allow_from and basic_auth do not apply", a.Port), "do not publish it", extension, "host")
+		s.warnAlways(fmt.Sprintf("port %d is also reachable directly, where allow_from and basic_auth do not apply", a.Port), "do not publish it", extension, "host")
 	}
 	s.out.Web.Port, s.out.Web.Access = 0, a
 	return true

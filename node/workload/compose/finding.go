@@ -23,6 +23,8 @@ type Finding struct {
 	Hint    string `json:"hint,omitempty"`
 	// Minor marks a finding that has no effect on the app.
 	Minor bool `json:"minor,omitempty"`
+	// Warning marks a probable mistake, which every deploy shows. Other findings are notes, which are shown once.
+	Warning bool `json:"warning,omitempty"`
 }
 
 // Kind returns a key that groups findings that report the same problem in different places.

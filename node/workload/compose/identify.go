@@ -116,6 +116,7 @@ func (p *project) narrowed(r Result, o Options) Result {
 	for _, written := range slices.Sorted(maps.Keys(p.compose.DisabledServices)) {
 		r.Disabled = append(r.Disabled, clusterName(written))
 	}
+	r.Mounted = p.mountedPaths()
 	if len(o.Services) == 0 {
 		return r
 	}
@@ -142,6 +143,7 @@ func (p *project) narrowed(r Result, o Options) Result {
 		_, mounted := selected.Deliveries()[w.Name]
 		return !mounted
 	})
+	r.Mounted = slices.DeleteFunc(r.Mounted, func(m MountedPath) bool { return selected.Service(m.Service) == nil })
 	r.Builds = slices.DeleteFunc(r.Builds, func(b Build) bool { return selected.Service(b.Service) == nil })
 	return r
 }

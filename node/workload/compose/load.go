@@ -76,6 +76,8 @@ type Result struct {
 	Writable []Writable
 	// Layered lists the read-only directories whose layers must be pushed first. Their secrets in Files then get their content.
 	Layered []Layered
+	// Mounted lists the project paths that the selected services mount.
+	Mounted []MountedPath
 	// OwnName means that the user has named the app. Otherwise it is named after its directory.
 	OwnName bool
 	// Builds lists the images to build first, sorted by service.
@@ -453,7 +455,8 @@ func (p *project) substitute(text string, env template.Mapping) (string, error) 
 			value, set, err := template.DefaultReplacementAppliedFunc(part, env, c)
 			if name := strings.Trim(part, "${}"); err == nil && !set && variableName.MatchString(name) {
 				file, line := p.sources.variable(name)
-				p.warn(Finding{File: file, Line: line, Message: fmt.Sprintf("variable %s is not set: defaulting to an empty string", name)})
+				message := fmt.Sprintf("variable %s is not set: defaulting to an empty string", name)
+				p.warn(Finding{File: file, Line: line, Message: message, Warning: true})
 			}
 			return value, err
 		}), template.WithoutLogging)

@@ -62,7 +62,7 @@ func (s *service) leave(m workload.Mount, rel string) workload.Mount {
 	for _, left := range slices.Sorted(maps.Keys(s.space.left)) {
 		if (inside(rel, left) || inside(left, rel)) && s.folder.exists(m.Source) {
 			m.CreatePath = false
-			s.warnAt(fmt.Sprintf("cannot upload %s: %v; %s is therefore a host path, and the service does not start until its node has it",
+			s.warnAlways(fmt.Sprintf("cannot upload %s: %v; %s is therefore a host path, and the service does not start until its node has it",
 				written(left), explainUpload(s.space.left[left]), written(rel)), "copy it to the node, or "+insteadOfUpload, "volumes", "~"+m.Target)
 			break
 		}
@@ -77,11 +77,10 @@ func (s *service) bring(m workload.Mount, rel string) {
 	case s.space.isWritten(rel), err != nil && s.space.root(rel) != "":
 		m = s.mountOwn(m, rel)
 		if own := workload.OwnPath(s.app.Name, ownName(s.space.root(rel))); s.space.isLeftOver(own) {
-			s.warnAt(written(rel)+" already exists in the cluster, so the service gets those files and the project's edits",
-				"if they are from a removed app and not wanted, find them with `piccolo volume ls` and delete them with `piccolo volume rm`", at...)
+			s.warnAlways(written(rel)+" already exists in the cluster, so the service gets those files and the project's edits",
+				"`piccolo volume rm` deletes the files of a removed app", at...)
 		} else if !m.ReadOnly {
-			s.warnAt(written(rel)+" is kept in the cluster, and each deploy delivers the project's edits"+s.effect(m),
-				"use `piccolo cp` to fetch what the service writes", at...)
+			s.warnAt(written(rel)+" is kept in the cluster"+s.effect(m), "deploys deliver your edits", at...)
 		}
 	case err != nil && s.reuseUpload(m):
 	case err != nil && (!m.CreatePath || s.space.wasUploaded(s.out.Name, m.Target)):

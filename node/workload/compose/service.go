@@ -39,6 +39,13 @@ func (s *service) warnAt(message, hint string, path ...string) {
 	s.project.warnAt(message, hint, slices.Concat([]string{"services", s.written}, s.hookPath, path)...)
 }
 
+// warnAlways is like warnAt for a finding that every deploy must show.
+func (s *service) warnAlways(message, hint string, path ...string) {
+	f := s.finding(message, hint, slices.Concat([]string{"services", s.written}, s.hookPath, path)...)
+	f.Warning = true
+	s.warn(f)
+}
+
 func (s *service) convert() {
 	in, spec := s.in, &s.out.Spec
 	*spec = workload.ContainerSpec{
@@ -93,7 +100,7 @@ func (s *service) process() {
 	}
 	for key, args := range map[string][]string{"command": s.in.Command, "entrypoint": s.in.Entrypoint} {
 		if slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, nonBreaking) }) {
-			s.warnAt("contains a non-breaking space, which does not separate arguments", "replace it with a regular space", key)
+			s.warnAlways("contains a non-breaking space, which does not separate arguments", "replace it with a regular space", key)
 		}
 	}
 	if len(s.in.Command) == 0 {

@@ -114,7 +114,7 @@ func (s *service) addWritable(root, target string, current bool) (secret string,
 	}
 	switch {
 	case err != nil && w.Kept:
-		s.warnAt(fmt.Sprintf("edits of %s are not delivered: %v", w.Source, explainUpload(err)), "use `piccolo cp` to change its files", "volumes")
+		s.warnAlways(fmt.Sprintf("edits of %s are not delivered: %v", w.Source, explainUpload(err)), "use `piccolo cp` to change its files", "volumes")
 		return "", nil
 	case err != nil:
 		return "", err

@@ -173,6 +173,7 @@ func (s *syncer) follow(ctx context.Context, p auth.Principal, r Request) (d api
 	}
 	d = s.h.Cluster.Deployment(app, d.Changed)
 	d.Notes = append(notes, adapted...)
+	d.Findings = c.Warnings
 	return d, nil
 }
 

@@ -46,15 +46,26 @@ export function ShortPlan({ deployment }) {
     </ul>`;
 }
 
-// Diff lists changed keys with their old and new values.
+const Old = ({ text }) => html`<del class="bad"><span class="sr-only">old: </span>${visible(text)}</del>`;
+const New = ({ text }) => html`<ins class="ok"><span class="sr-only">new: </span>${visible(text)}</ins>`;
+
+// Line is a line of a unified diff.
+function Line({ text }) {
+  if (text.startsWith('-')) return html`<${Old} text=${text.slice(1) || ' '} />`;
+  if (text.startsWith('+')) return html`<${New} text=${text.slice(1) || ' '} />`;
+  return html`<samp class="muted">${visible(text.replace(/^ (?=.)/, ''))}</samp>`;
+}
+
+// Diff lists changed keys with their old and new values, and changed files with their lines.
 export function Diff({ changes }) {
   useStyle('pages/deploy.css');
   return html`
-    <ul class="card diff mono" aria-label="Changes">${changes.map(({ key, from, to }) => html`
+    <ul class="card diff mono" aria-label="Changes">${changes.map(({ key, from, to, content, lines }) => html`
       <li>
-        <strong>${visible(key)}</strong>
-        ${from !== undefined && html`<del class="bad"><span class="sr-only">old: </span>${visible(from)}</del>`}
-        ${to !== undefined && html`<ins class="ok"><span class="sr-only">new: </span>${visible(to)}</ins>`}
+        <strong>${visible(content ? `${key}: ${content} changed` : key)}</strong>
+        ${from !== undefined && html`<${Old} text=${from} />`}
+        ${to !== undefined && html`<${New} text=${to} />`}
+        ${lines?.split('\n').map((text) => html`<${Line} text=${text} />`)}
       </li>`)}
     </ul>`;
 }
@@ -74,7 +85,8 @@ export function Review({ outcome: { plan, busy, error, quotes }, deploy }) {
       </div>`;
   }
   if (!plan) return null;
-  const { app, missing, diff } = plan.deployment;
+  const { app, missing } = plan.deployment;
+  const diff = plan.deployment.summary ?? plan.deployment.diff;
   const lack = missing?.length > 0 && {
     detail: `App ${app} requires secrets or configs that do not exist: ${missing.join(', ')}.`,
     hint: 'Add them on the page Secrets and configs, then show the plan again.',

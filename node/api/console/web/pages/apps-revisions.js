@@ -15,7 +15,7 @@ function Compare({ app, numbers, from }) {
       <div class="row">${choice('from', 'From')}${choice('to', 'To')}</div>
       <${Problem} error=${error} />
       ${!data && !error && html`<${Loading} />`}
-      ${data && (data.changes.length ? html`<${Diff} changes=${data.changes} />` : html`<p class="empty">No differences${may('configs:read') ? '' : ' that your role can see'}.</p>`)}
+      ${data && (data.changes.length ? html`<${Diff} changes=${data.summary ?? data.changes} />` : html`<p class="empty">No differences${may('configs:read') ? '' : ' that your role can see'}.</p>`)}
     <//>`;
 }
 

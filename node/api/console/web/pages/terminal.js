@@ -1,6 +1,6 @@
 // A terminal in a container, like `piccolo exec -it`.
 import { mayEnter, useCluster } from '../state.js';
-import { Field, html, link, Loading, Page, Problem, State, Table, useEffect, useRef, useState, useStyle } from '../ui.js';
+import { Field, html, imageName, link, Loading, Page, Problem, State, Table, useEffect, useRef, useState, useStyle } from '../ui.js';
 import { connect, openScreen } from './terminal-screen.js';
 
 // Keys missing from phone keyboards: label, name, and the sequence to send. Arrow keys list only the final letter.
@@ -90,7 +90,7 @@ function Containers() {
       <${Table} caption="Containers" rows=${synced ? rows : undefined} empty="No running containers." columns=${[
         { title: 'Container', cell: (c) => html`<a href=${link('terminal', { node: c.node_name, container: c.name })}>${c.name}</a>` },
         { title: 'Node', cell: (c) => c.node_name },
-        { title: 'Image', cell: (c) => c.image },
+        { title: 'Image', cell: (c) => imageName(c.image) },
       ]} />
     <//>`;
 }
