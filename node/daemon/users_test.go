@@ -51,7 +51,7 @@ func TestEveryRouteWithEveryRole(t *testing.T) {
 	for who, routes := range map[string]string{
 		"mvloa": "GET /version, GET /console/session, GET /prometheus/targets, GET /nodes/{id}/instances/{instance}/metrics",
 		"mvoa":  "GET /metrics",
-		"vloa": "GET /rules, GET /forecast, GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
+		"vloa": "GET /updates, GET /rules, GET /forecast, GET /status, GET /nodes, GET /nodes/{id}, GET /nodes/{id}/containers, GET /containers, GET /apps, GET /instances, GET /volumes, GET /network/links, " +
 			"GET /secrets, GET /configs, GET /images, GET /images/{id}, GET /blobs/{digest}/upload, GET /topology, GET /alerts, GET /silences, GET /events, GET /watch, " +
 			"GET /volumes/copies, GET /backups/status, GET /backups/targets, GET /health, GET /usage, GET /nodes/{name}/usage, GET /nodes/{name}/usage/services, GET /nodes/{name}/storage, GET /reboots, GET /upgrade, GET /upgrade/keys",
 		"voa": "GET /apps/{app}/rules/{service}/{name}, GET /apps/{app}/signals, GET /apps/{app}/paths, GET /apps/{app}/pulls, " +

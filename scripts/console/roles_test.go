@@ -51,7 +51,7 @@ func screens(node string) []screen {
 		{"#/apps/shop", "", readers, "sensor", map[string]string{"Restart": operators, "Update images": operators, "Stop": operators, "Compose": operators, "Remove": operators}},
 		{"#/secrets", "Secrets", readers, "No secrets found.", map[string]string{"Add a secret": unlimited}},
 		{"#/apps/shop?tab=rules", "", readers, "This app has no rules", nil},
-		{"#/images", "Images", readers, "No images found.", nil},
+		{"#/images", "Images", readers, "No images found.", map[string]string{"Check for updates": readers}},
 		{"#/volumes", "Volumes", readers, "No volumes found.", map[string]string{"Add a target": admins}},
 		{"#/deploy", "Deploy", operators, "Compose", nil},
 		{"#/logs?app=shop", "Logs", operators, "shop", nil},

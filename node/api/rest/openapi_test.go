@@ -266,6 +266,7 @@ func exchanges(t *testing.T, c *cluster) []exchange {
 		{"GET", "/api/v1/images/{id}", "/api/v1/images/nothing", "", 404},
 		{"DELETE", "/api/v1/images/{id}", "/api/v1/images/nothing", "", 404},
 		{"POST", "/api/v1/images/prune", "", "", 200},
+		{"GET", "/api/v1/updates", "/api/v1/updates", "", 200},
 		{"POST", "/api/v1/apps/{app}/pull", "/api/v1/apps/nothing/pull", "", 404},
 		{"POST", "/api/v1/apps/{app}/paths/{name}/comparison", "/api/v1/apps/shop/paths/data/comparison", "", 400},
 		{"POST", "/api/v1/apps/{app}/paths/{name}/deliveries", "/api/v1/apps/shop/paths/data/deliveries", "", 400},

@@ -90,6 +90,12 @@ var appOperations = []appOperation{
 		a.want.web, _ = a.releaseWeb("web")
 		a.atRest(a.update())
 	}, false},
+	{"update an outdated image", 1, nil, func(a *app) {
+		before := a.atRest(0).Revision
+		a.want.web, _ = a.releaseWeb("web")
+		a.piccolo("app update %s/web --detach", a.name)
+		a.atRest(before)
+	}, false},
 	{"update to a bad image", 1, nil, func(a *app) {
 		a.mayAlert.Store(true)
 		a.releaseWeb("bad")

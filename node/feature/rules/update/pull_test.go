@@ -17,7 +17,7 @@ func TestPull(t *testing.T) {
 	operator := s.As(auth.RoleOperator)
 	want := func(changed bool, n int) {
 		t.Helper()
-		d, err := Pull.Call(t.Context(), operator, "shop")
+		d, err := Pull.Call(t.Context(), operator, PullRequest{App: "shop"})
 		s.Must(err)
 		_, app, err := s.Master.Apps().App("shop")
 		s.Must(err)
@@ -32,10 +32,10 @@ func TestPull(t *testing.T) {
 	want(false, 2)
 
 	s.refusal = errors.New("no route")
-	_, err := Pull.Call(t.Context(), operator, "shop")
+	_, err := Pull.Call(t.Context(), operator, PullRequest{App: "shop"})
 	s.WantError(err, api.KindUnavailable, "no route")
-	_, err = Pull.Call(t.Context(), operator, "blog")
+	_, err = Pull.Call(t.Context(), operator, PullRequest{App: "blog"})
 	s.WantError(err, api.KindNotFound, "blog")
-	_, err = Pull.Call(t.Context(), s.As(auth.RoleViewer), "shop")
+	_, err = Pull.Call(t.Context(), s.As(auth.RoleViewer), PullRequest{App: "shop"})
 	s.WantError(err, api.KindDenied, "apps:write")
 }

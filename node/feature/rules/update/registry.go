@@ -30,7 +30,7 @@ type sighting struct {
 // request is the outcome of the last request for a tag.
 type request struct {
 	err error
-	// next is the earliest time of another request. If the registry has set it, it also applies to `rule run`.
+	// next is the earliest time of another scheduled request.
 	next time.Time
 }
 
@@ -49,25 +49,17 @@ func (u *updater) latest(tag string) (sighting, bool) {
 func (u *updater) ask(ctx context.Context, w records.Writer, ref workload.ImageRef, manual bool) error {
 	tag, start := ref.Tagged(), time.Now()
 	last := u.asked[tag]
-	if _, told := errors.AsType[*images.RetryError](last.err); start.Before(last.next) && (told || !manual) {
+	if !manual && start.Before(last.next) {
 		return last.err
 	}
-	row, stored := u.seen.Get(keyOf(tag))
-	known := row.Value.Image
-	if !stored {
-		known, _ = u.h.Images().FindImage(tag)
-	}
-	ref.Digest = known.Digest
-	image, err := u.resolve(ctx, ref)
+	row, _ := u.seen.Get(keyOf(tag))
+	image, err := u.lookup(ctx, ref)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	next := start.Add(askEvery - maxJitter) // so that `every: 15m` asks each time, whatever the jitter
 	if retry, ok := errors.AsType[*images.RetryError](err); ok {
 		next = time.Now().Add(retry.After)
-	}
-	if err == nil && image.Digest == known.Digest { // the registry only confirmed the digest
-		image.Platforms, image.Builds = known.Platforms, known.Builds
 	}
 	if have, ok := u.latest(tag); err == nil && (!ok || have.Image.Digest != image.Digest) {
 		seen := sighting{Image: image, Since: u.h.Now().UTC()}

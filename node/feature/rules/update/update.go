@@ -27,18 +27,29 @@ type updater struct {
 	// mu lets one action work at a time, and guards asked, which is keyed by tag.
 	mu    sync.Mutex
 	asked map[string]request
+	// answersMu guards answers, which is keyed by tag.
+	answersMu sync.Mutex
+	answers   map[string]answer
+	// checking admits one Check at a time, which bounds the requests that viewers can cause.
+	checking chan struct{}
 }
 
-// Serve adds the actions update and check, the alert UpdateAvailable and the operation Pull.
+// Serve adds the actions update and check, the alert UpdateAvailable and the operations Check and Pull.
 func Serve(h *feature.Host, t *action.Table) { serve(h, t) }
 
 func serve(h *feature.Host, t *action.Table) *updater {
-	u := &updater{h: h, asked: map[string]request{}}
+	u := &updater{
+		h:        h,
+		asked:    map[string]request{},
+		answers:  map[string]answer{},
+		checking: make(chan struct{}, 1),
+	}
 	u.resolve = func(ctx context.Context, r workload.ImageRef) (workload.Image, error) {
 		return h.Images().Resolve(ctx, r)
 	}
 	u.seen = feature.Open[sighting](h, records.Kind{Prefix: "sightings", Tag: "sighting", Noun: "followed image", Format: 2})
 	t.Do[workload.DoUpdate], t.Do[workload.DoCheck] = u.act, u.act
+	op.Handle(h.Router, Check, u.check)
 	op.Handle(h.Router, Pull, u.pull)
 	h.Alerts(u.alerts)
 	h.Reconcile(u.tidy, master.AppsChanged|master.NodesChanged, u.seen)
@@ -59,6 +70,7 @@ func (u *updater) act(ctx context.Context, c action.Call) (string, error) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	u.forgetUnusedAnswers()
 	var (
 		wanted, again = map[string]workload.Image{}, map[string]workload.Image{}
 		asked, failed = map[string]bool{}, action.Failures{}
@@ -173,10 +185,7 @@ func announces(r workload.Rule) bool {
 
 func (u *updater) alerts() (out []workload.Alert) {
 	for _, state := range u.h.Status().States() {
-		app, hint := state.App, "run `piccolo deploy --pull always`"
-		if state.Record.Source != nil {
-			hint = "repeat the app's `piccolo deploy --from` command with `--pull always`"
-		}
+		app := state.App
 		for _, service := range app.Services {
 			if !slices.ContainsFunc(service.Rules, announces) {
 				continue
@@ -186,7 +195,7 @@ func (u *updater) alerts() (out []workload.Alert) {
 				out = append(out, workload.Alert{
 					ID: app.Name + "." + service.Name, Kind: "UpdateAvailable", App: app.Name, Severity: workload.SeverityInfo,
 					Message: fmt.Sprintf("service %s/%s: %s has a new image, %.19s", app.Name, service.Name, ref.Tagged(), s.Image.Digest),
-					Hint:    hint + " to deploy it now",
+					Hint:    fmt.Sprintf("run `piccolo app update %s/%s` to deploy it now", app.Name, service.Name),
 				})
 			}
 		}
@@ -198,7 +207,8 @@ func (u *updater) alerts() (out []workload.Alert) {
 func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if len(u.seen.All())+len(u.asked) == 0 {
+	hasRules := len(u.seen.All())+len(u.asked) > 0
+	if !hasRules && !slices.ContainsFunc(u.h.Apps(), u.wasRolledBack) {
 		return 0
 	}
 	all, tags, used := u.h.Apps(), map[string]bool{}, map[string]bool{}
@@ -206,7 +216,10 @@ func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Durati
 	for _, app := range all {
 		for _, s := range app.Services {
 			used[s.Spec.Image] = true
-			if ref, ok := u.followed(s); ok && (s.Does(workload.DoUpdate) || s.Does(workload.DoCheck)) {
+			if !s.Does(workload.DoUpdate) && !s.Does(workload.DoCheck) {
+				continue
+			}
+			if ref, ok := u.followed(s); ok {
 				tags[ref.Tagged()] = true
 				if row, ok := u.seen.Get(keyOf(ref.Tagged())); ok && u.judge(app, s.Name, row.Value).rejected {
 					rejected[row.Key] = append(rejected[row.Key], app.Name+"/"+s.Name)
@@ -233,6 +246,12 @@ func (u *updater) tidy(ctx context.Context, w records.Writer) (again time.Durati
 		}
 	}
 	return again
+}
+
+// wasRolledBack reports whether app runs in place of a later revision that has failed.
+func (u *updater) wasRolledBack(app workload.App) bool {
+	record, _, _ := u.h.Rollout(app.Name)
+	return record.Revision != app.Revision
 }
 
 // revert points the tags of a rolled-back update at the images of good again. Otherwise the next deploy of any app with

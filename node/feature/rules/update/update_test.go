@@ -38,9 +38,11 @@ type shop struct {
 	current  workload.Image
 	refusal  error
 	requests int
+	// downloads counts the requests that Docker Hub would count as pulls.
+	downloads int
 }
 
-func start(t *testing.T, rule workload.Rule) *shop {
+func start(t *testing.T, rules ...workload.Rule) *shop {
 	s := &shop{t: t, current: image(1, "linux/amd64"), file: workload.App{Name: "shop"}}
 	terms := make(chan store.Term, 1)
 	s.Cluster = featuretest.Start(t, func(h *feature.Host) {
@@ -52,6 +54,8 @@ func start(t *testing.T, rule workload.Rule) *shop {
 			}
 			if s.requests++; r.Digest == i.Digest {
 				i.Platforms, i.Builds = nil, nil
+			} else {
+				s.downloads++
 			}
 			return i, s.refusal
 		}
@@ -60,7 +64,7 @@ func start(t *testing.T, rule workload.Rule) *shop {
 	s.term = <-terms
 	for _, name := range []string{"api", "web"} {
 		s.file.Services = append(s.file.Services, workload.Service{
-			Name: name, Mode: workload.ModeReplicated, Spec: workload.ContainerSpec{Image: tag}, Rules: []workload.Rule{rule},
+			Name: name, Mode: workload.ModeReplicated, Spec: workload.ContainerSpec{Image: tag}, Rules: rules,
 		})
 	}
 	s.pull(s.current)

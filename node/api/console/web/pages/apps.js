@@ -16,7 +16,9 @@ function List() {
   const stats = useStats();
   const deploy = may('apps:write');
   return html`
-    <${Page} title="Apps" actions=${deploy && html`<a class="button primary" href="#/deploy">Deploy an app</a>`}>
+    <${Page} title="Apps" actions=${html`
+      <a class="button" href="#/images?check">Check for updates</a>
+      ${deploy && html`<a class="button primary" href="#/deploy">Deploy an app</a>`}`}>
       <${Table} caption="Apps" rows=${synced ? apps : undefined} empty="No apps found.${deploy ? ' Deploy a Compose file to create one.' : ''}" columns=${[
         { title: 'App', cell: (a) => html`<a href=${link('apps', a.name)}>${a.name}</a>` },
         { title: 'State', cell: (a) => html`<${State} value=${appState(a)} /><${Note} text=${a.reason} />` },

@@ -1,10 +1,11 @@
 // The images that the cluster stores, and the registry images whose digests it has recorded.
 import { call } from '../api.js';
 import { may, useCluster, useLoad } from '../state.js';
-import { ConfirmButton, count, html, imageName, Note, Page, size, Time, Words } from '../ui.js';
+import { ConfirmButton, count, html, imageName, Note, Page, Section, size, Time, Words } from '../ui.js';
+import { Updates } from './images-updates.js';
 import { actionsColumn, Loaded, UsedBy, useOutcome, useRecordsStyle } from './records.js';
 
-export default function Images() {
+export default function Images({ query }) {
   useRecordsStyle();
   const images = useLoad('/images', [useCluster().apps]);
   const [outcome, report] = useOutcome();
@@ -26,6 +27,9 @@ export default function Images() {
   return html`
     <${Page} title="Images" lead="Images pushed to the cluster, and registry images that apps are pinned to." actions=${actions}>
       ${outcome}
-      <${Loaded} from=${images} caption="Images" columns=${columns} empty=${html`<${Words} text="No images found. Run \`piccolo image push\` to add one." />`} />
+      <${Updates} checkNow=${query.has('check')} />
+      <${Section} title="All images">
+        <${Loaded} from=${images} caption="Images" columns=${columns} empty=${html`<${Words} text="No images found. Run \`piccolo image push\` to add one." />`} />
+      <//>
     <//>`;
 }
