@@ -80,18 +80,22 @@ func Survival(nodes []Node, repair string) string {
 	if repair != "" && e.spare() >= 0 {
 		advice = repair
 	}
-	if e.joining > 0 && e.spare() >= 0 && strings.Contains(advice, promote) {
+	addsMaster := strings.Contains(advice, promote) || strings.Contains(advice, replace)
+	if e.joining > 0 && e.spare() >= 0 && addsMaster {
 		advice = "Another master is joining."
 	}
 	return strings.TrimSpace(state + " " + advice)
 }
 
-const promote = "`piccolo node promote NODE`"
+const (
+	promote = "`piccolo node promote NODE`"
+	replace = "`piccolo node replace "
+)
 
 // describe returns a description of the fault tolerance, and advice for the user.
 func (e electorate) describe() (state, advice string) {
 	instead := func(lost string) string {
-		return "Bring " + lost + " back, or run `piccolo node rm " + lost + "` and then " + promote + "."
+		return "Bring " + lost + " back, or flash a new board and run " + replace + lost + " USER@HOST`."
 	}
 	const alone = " containers keep running but no changes can be made."
 	switch spare := e.spare(); {

@@ -23,6 +23,7 @@ func TestSurvival(t *testing.T) {
 	}{
 		{"", ""}, {"v", "has one master"}, {"vj", "until the new master has replicated all data"}, {"vs", "its standby, but not of its active"}, {"vS", "The standby is lost. If the remaining master fails"},
 		{"vJ", "m1 is listed as a master but is lost"},
+		{"vvV", "`piccolo node replace m2 USER@HOST`"}, {"vvVj", "Another master is joining."},
 		{"vvv", "one more master"}, {"vvV", "Bring m2 back"}, {"vVV", "no quorum"}, {"vvvs", "one more"}, {"vvVs", "cannot tolerate the loss of another master"},
 		{"vv", "will become a standby"}, {"vvj", "Another master is joining."}, {"vsj", "Another master is joining."}, {"vvvvv", "2 more masters"}, {"vvvvV", "one more"},
 		{"vvvVV", "cannot tolerate the loss of another master"}, {"vvVVV", "no quorum"}, {"?", "has one master"}, {"??", "its standby, but not of"}, {"???", "one more master"}, {"?!", "The standby is lost"}, {"??!", "Bring m2 back"}, {"?!!", "no quorum"},

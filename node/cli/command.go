@@ -39,6 +39,7 @@ func (a *app) commands() []command {
 		[]command{a.leaveCommand(), a.resetCommand(), a.checkCommand(), a.statusCommand(), a.uiCommand(), a.deployCommand(), a.convertCommand()},
 		a.appCommands(), a.appChangeCommands(), []command{a.appRunCommand()}, a.fileCommands(), a.imageCommands(),
 		a.networkCommands(), a.addressCommands(), a.nodeCommands(), a.nodeLifecycleCommands(),
+		a.appUpdateCommands(), []command{a.replaceCommand()},
 		[]command{a.psCommand(), a.topCommand(), a.healthCommand(), a.logsCommand(), a.execCommand(), a.eventsCommand()},
 		placeOf("forecast"), a.alertCommands(), placeOf("user"), placeOf("key"), a.auditCommands(), a.tokenCommands(), a.topologyCommands(),
 		a.clusterCommands(), placeOf("upgrade"), []command{a.recoverCommand()}, a.backupCommands(),

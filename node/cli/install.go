@@ -69,7 +69,7 @@ func (a *app) install(c *ucli.Context) error {
 	if err != nil {
 		return err
 	}
-	o, err := a.provisionOptions(c)
+	o, err := a.provisionOptions(c, c.Args().Slice())
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (a *app) install(c *ucli.Context) error {
 }
 
 func (a *app) addNodes(c *ucli.Context) error {
-	o, err := a.provisionOptions(c)
+	o, err := a.provisionOptions(c, c.Args().Slice())
 	if err != nil {
 		return err
 	}
@@ -128,14 +128,15 @@ func (j joinable) Nodes(ctx context.Context) ([]topology.Node, error) {
 	return nodes.Value, err
 }
 
-// provisionOptions parses the flags and arguments shared by install and node add.
-func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error) {
+// provisionOptions parses the flags and arguments shared by the commands that log in to boards.
+func (a *app) provisionOptions(c *ucli.Context, addresses []string) (o provision.Options, err error) {
+	connects := c.Command.Name == "add" || c.Command.Name == "replace"
 	for _, s := range settingTable() {
-		if s.node && c.IsSet(s.name) && (s.name != "network" || c.Command.Name != "install") && (s.name != "run-dir" || c.Command.Name != "add") {
+		if s.node && c.IsSet(s.name) && (s.name != "network" || c.Command.Name != "install") && (s.name != "run-dir" || !connects) {
 			return o, api.Invalidf("flag --%s is not passed to the boards", s.name).WithHint("set it in /etc/piccolo/piccolo.yaml on each board")
 		}
 	}
-	if o.Boards, err = a.listedBoards(c); err != nil {
+	if o.Boards, err = a.listedBoards(c, addresses); err != nil {
 		return o, err
 	}
 	if len(o.Boards) == 0 {
@@ -166,7 +167,7 @@ func (a *app) provisionOptions(c *ucli.Context) (o provision.Options, err error)
 }
 
 // listedBoards returns the boards from --file and the arguments, with --label, --role and --storage applied as defaults.
-func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error) {
+func (a *app) listedBoards(c *ucli.Context, addresses []string) (boards []provision.Board, err error) {
 	if c.IsSet("file") {
 		text, err := a.readFile(c.String("file"))
 		if err != nil {
@@ -176,7 +177,7 @@ func (a *app) listedBoards(c *ucli.Context) (boards []provision.Board, err error
 			return nil, err
 		}
 	}
-	for _, word := range c.Args().Slice() {
+	for _, word := range addresses {
 		if ext := filepath.Ext(word); ext == ".yaml" || ext == ".yml" {
 			return nil, api.Invalidf("invalid board %q", topology.Shorten(word)).WithHint("use -f to read the boards from a file")
 		}

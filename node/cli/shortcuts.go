@@ -81,7 +81,7 @@ func equivalents() map[string]string {
 
 		"compose": "omit the word compose, as in `piccolo up -d`", "docker": "omit the word docker, as in `piccolo ps`", "podman": "omit the word podman, as in `piccolo ps`", "kubectl": "omit the word kubectl; run `piccolo ps` to list the containers", "ls": apps, "container": all, "container ls": all, "containers": all, "pods": all, "nodes": nodes, "apps": apps, "services": apps,
 		"images": "run `piccolo image ls` to list the images", "push": "run `piccolo image push IMAGE` to push an image to the cluster",
-		"pull": "nodes pull images automatically; run `piccolo deploy --pull always` to check the registries for updates", "attach": "run `piccolo logs -f APP` to follow an app's logs",
+		"pull": "nodes pull images automatically; run `piccolo app outdated` to check the registries for updates", "attach": "run `piccolo logs -f APP` to follow an app's logs",
 		"build": "run `piccolo deploy --build` to build the images of a Compose file",
 
 		"server": first, "agent": join, "start-master": first, "uninstall": "see docs/install.md for how to remove piccolo from a board",
@@ -102,6 +102,6 @@ func equivalentHint(typed []string, known int) string {
 func destructive(c *ucli.Command) bool {
 	return slices.Contains([]string{
 		"rm", "reset", "leave", "recover", "restore", "demote", "stop", "restart", "rollback", "maintenance",
-		"move", "takeover", "unblock", "import", "reboot", "prune", "repair", "storage",
+		"move", "takeover", "unblock", "import", "reboot", "prune", "repair", "storage", "replace",
 	}, c.Name)
 }

@@ -14,7 +14,7 @@ func (a *app) upgradeOverSSH(c *ucli.Context) error {
 	if _, err := gateOf(c); err != nil {
 		return err
 	}
-	o, err := a.provisionOptions(c)
+	o, err := a.provisionOptions(c, c.Args().Slice())
 	if err != nil {
 		return err
 	}

@@ -134,7 +134,7 @@ func (l *laptop) sshConfig(hosts string) {
 
 // line is piccolo as the user types it in the home directory. ssh reads no $HOME, and so is told its file.
 func (l *laptop) line(args ...string) []string {
-	if args[0] == "install" || args[0] == "node" && args[1] == "add" {
+	if args[0] == "install" || args[0] == "node" && (args[1] == "add" || args[1] == "replace") {
 		args = append(slices.Clone(args), "--ssh-config", l.path("ssh_config"))
 		if !slices.Contains(args, "--key") {
 			args = append(args, "--key", l.release.Key.Public)

@@ -136,7 +136,7 @@ func TestAssignNames(t *testing.T) {
 	}
 	list[2].Name, list[6].facts.nodeKey = "kitchen", true
 	assignNames(list, []topology.Node{{Name: "hall"}, {Name: "attic"}})
-	for i, want := range []string{"also used by b", "NAME=b", "", "is not a valid node name", "is not a valid node name", "node rm hall", "", ""} {
+	for i, want := range []string{"also used by b", "NAME=b", "", "is not a valid node name", "is not a valid node name", "node replace hall", "", ""} {
 		wantError(t, list[i].Address, list[i].err, want)
 	}
 	if list[7].Name != "cellar" {

@@ -38,6 +38,8 @@ type Options struct {
 	JoinID string
 	// Name is the cluster name. It may be empty for a new cluster.
 	Name string
+	// Replaces is set if the only board takes the place of a node of Join.
+	Replaces *Predecessor
 
 	// The remaining fields apply only if Join is nil.
 
@@ -213,6 +215,10 @@ func (r *run) plan(ctx context.Context) {
 	if r.cluster != nil {
 		nodes, _ = r.cluster.Nodes(ctx) // the daemon may not be running yet; join also rejects a duplicate name
 	}
+	if old := r.opts.Replaces; old != nil {
+		nodes = slices.DeleteFunc(nodes, func(n topology.Node) bool { return n.ID == old.Node.ID })
+		all[0].refuse(old.checkSuccessor(all[0].facts, nodes))
+	}
 	assignNames(all, nodes)
 	if r.cluster == nil && r.identity.ClusterID != "" {
 		for _, c := range all { // cannot check that the release is compatible with that cluster
@@ -341,6 +347,7 @@ func (r *run) finish(ctx context.Context, b *target) {
 	case b.err != nil:
 	case r.cluster == nil:
 		r.wait(b)
+	case b.nodeID == "" && r.fail(b, r.removePredecessor(ctx, b)):
 	case b.nodeID == "" && r.fail(b, r.join(ctx, b, b.role)):
 	default:
 		r.fail(b, r.awaitReady(ctx, b))
@@ -385,6 +392,9 @@ func (r *run) rehearse() {
 			continue
 		}
 		b.steps = r.plannedSteps(b)
+		if old := r.opts.Replaces; old != nil {
+			b.steps = append(b.steps, old.removeStep())
+		}
 		b.role = roleFor(b.Board, r.masters, r.opts.Masters)
 		switch {
 		case founded:
