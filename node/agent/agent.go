@@ -92,6 +92,9 @@ type Status struct {
 
 // Agent is the node agent. Create it with New and call Run once.
 type Agent struct {
+	// announced holds the address in the last Hello, as a string.
+	announced atomic.Value
+
 	opts    Options
 	board   *boardStats
 	work    *runner.Runner
@@ -194,8 +197,8 @@ func New(o Options) (*Agent, error) {
 		Cluster: o.Identity.ClusterID, Silent: silent, Podman: o.Podman, Files: o.Files, Paths: a.paths, Guard: o.Guard, Drain: o.Node.Drain, Settle: o.Settle, Clock: o.Clock, Now: o.Now, Logger: o.Logger,
 		Unfinished: a.loadExitRecords(unfinishedName), Completed: a.loadExitRecords(completedName),
 		Starting: o.Starting, EnsureParent: o.EnsureParent, Exited: o.Exited, Unverified: o.Unverified, Anonymous: a.loadAnonymous(), KeepAnonymous: a.saveAnonymous,
-		MetElsewhere: o.MetElsewhere,
-		HookDir:      o.HookDir, BootID: o.BootID, HookFailed: func(i workload.Instance, why workload.Text) {
+		MetElsewhere: o.MetElsewhere, Host: a.host,
+		HookDir: o.HookDir, BootID: o.BootID, HookFailed: func(i workload.Instance, why workload.Text) {
 			a.AppEvent("HookFailed", i.App, i.App+"/"+i.Service, workload.SeverityWarning, why)
 		},
 		OnChange: func() {

@@ -231,7 +231,14 @@ func (a *Agent) address(own string) string {
 	return cmp.Or(a.advertise, own)
 }
 
+// host returns the address at which hints tell the user to log in to this node. It takes no lock.
+func (a *Agent) host() string {
+	announced, _ := a.announced.Load().(string)
+	return cmp.Or(announced, a.opts.Identity.Advertise, a.opts.Identity.Name)
+}
+
 func (a *Agent) hello(own string) workload.Hello {
+	a.announced.Store(own)
 	i := a.opts.Identity
 	return workload.Hello{
 		Node: i.ID, Instance: i.Instance, MachineID: i.MachineID, IP: own, GossipPort: i.GossipPort, APIPort: i.APIPort,

@@ -109,7 +109,7 @@ func (a *Agent) openPaths() *hostpath.Paths {
 		return nil
 	}
 	opts := hostpath.Options{
-		Plan: a.plan.Instances, Volumes: a.opts.Volumes, Logger: a.opts.Logger,
+		Plan: a.plan.Instances, Volumes: a.opts.Volumes, Host: a.host, Logger: a.opts.Logger,
 		Keep: func(m hostpath.Memory) error {
 			_, err := cache.Save(a.opts.Cache, pathsName, m)
 			return err

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -92,7 +93,7 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	down := !s.Up
 	toggled := down != a.conditions.Has(topology.ReasonPodmanDown)
 	a.containers, a.processes, a.complete, a.podmanVer = containers, s.Containers, s.Up, s.Version
-	a.podmanErr, a.podmanHint = "", "run `systemctl status podman.socket` on the node"
+	a.podmanErr, a.podmanHint = "", "run `ssh NODE sudo systemctl status podman.socket`"
 	if s.Err != nil {
 		a.podmanErr = s.Err.Error()
 	}
@@ -194,6 +195,7 @@ func (a *Agent) alerts() []workload.Alert {
 		}
 		at = a.redated(at)
 		active[kind] = at
+		hint = strings.ReplaceAll(hint, "ssh "+workload.AnyHost, "ssh "+a.host())
 		out = append(out, workload.Alert{
 			ID: kind + "-" + a.opts.Identity.ID, Kind: kind, Node: a.opts.Identity.ID, NodeName: a.opts.Identity.Name,
 			Severity: severity, Message: message, Hint: hint, RaisedAt: at.at,
@@ -204,7 +206,7 @@ func (a *Agent) alerts() []workload.Alert {
 	}
 	if a.opts.Outbox != nil {
 		if trouble := a.opts.Outbox.Stats().Trouble; trouble != nil {
-			add("OutboxFailing", workload.SeverityError, "cannot save node events to disk: "+trouble.Error(), "run `df` and `dmesg` on the node to check for a full or damaged disk")
+			add("OutboxFailing", workload.SeverityError, "cannot save node events to disk: "+trouble.Error(), "run `ssh NODE 'df -h; sudo dmesg'` to check for a full or damaged disk")
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(a.warnings)) {
@@ -214,7 +216,11 @@ func (a *Agent) alerts() []workload.Alert {
 		if f.Condition == topology.ReasonPodmanDown {
 			continue // already reported by the Podman watch
 		}
-		add("Readiness/"+f.Check, workload.Severity(f.Severity), f.Check+": "+f.Found, f.Mend)
+		hint := f.Mend
+		if hint != "" { // it is written for `piccolo check`, which runs on the node
+			hint += " (log in with `ssh NODE`)"
+		}
+		add("Readiness/"+f.Check, workload.Severity(f.Severity), f.Check+": "+f.Found, hint)
 	}
 	a.raised = active
 	return out
@@ -223,7 +229,8 @@ func (a *Agent) alerts() []workload.Alert {
 // warning is an alert raised by another component through Warn.
 type warning struct{ message, hint string }
 
-// Warn raises a node alert of the given kind, or clears it if message is empty.
+// Warn raises a node alert of the given kind, or clears it if message is empty. In the hint, "ssh NODE" gets the node's
+// address.
 func (a *Agent) Warn(kind, message, hint string) {
 	a.mu.Lock()
 	before := a.warnings[kind]

@@ -140,7 +140,7 @@ func TestReadinessBecomesConditionsAndAlerts(t *testing.T) {
 		return ""
 	})
 	raised := b.Alerts()
-	if raised[0].ID != "Readiness/data_disk-n-1" || raised[0].Severity != workload.SeverityError || raised[0].Hint != "free space" || raised[0].RaisedAt.IsZero() {
+	if raised[0].ID != "Readiness/data_disk-n-1" || raised[0].Severity != workload.SeverityError || raised[0].Hint != "free space (log in with `ssh "+b.host()+"`)" || raised[0].RaisedAt.IsZero() {
 		t.Errorf("%+v", raised[0])
 	}
 

@@ -13,9 +13,32 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// advice describes current problems and how to fix them, in this order: this node, NotReady nodes, apps, and nodes
-// waiting for approval.
-func advice(self SelfStatus, config topology.Config, nodes []topology.Node, instances []workload.InstanceStatus, now time.Time) []string {
+// findings is what a node concludes from its own state and from the list of nodes.
+type findings struct {
+	// own describes this node's problems, each with its remedy.
+	own []string
+	// notices describes states that need no action, and general the weaknesses of the cluster.
+	notices, general []string
+	notReady         []topology.Node
+	// pending names the nodes that wait for approval.
+	pending []string
+}
+
+// advice returns Status.Advice, in this order: this node, NotReady nodes, apps, and nodes waiting for approval.
+func (f statusFacts) advice() []string {
+	out := slices.Concat(f.own, f.notices)
+	for _, n := range f.notReady {
+		out = append(out, notReady(n, f.now))
+	}
+	out = slices.Concat(out, unhealthyApps(f.instances, f.now), f.general)
+	if len(f.pending) > 0 {
+		out = append(out, fmt.Sprintf("%d node(s) waiting for approval: run `piccolo node approve NODE`.", len(f.pending)))
+	}
+	return append(out, unreachable(f.apps)...)
+}
+
+// connectionAdvice explains why this node has no session with a master.
+func connectionAdvice(self SelfStatus, nodes []topology.Node) []string {
 	var out []string
 	if self.ClockDoubt != "" && !self.Attached {
 		out = append(out, "This node's clock may be wrong: "+self.ClockDoubt+". A wrong clock makes certificates appear invalid, so the node cannot connect to a master. Set it with `timedatectl set-ntp true`, or with `date -s` if there is no time server, then run `systemctl restart piccolo`.")
@@ -35,51 +58,55 @@ func advice(self SelfStatus, config topology.Config, nodes []topology.Node, inst
 		out = append(out, "This node cannot reach a master. Its containers keep running, but only a master can change its plan (`piccolo app stop|start|restart` here affects only local instances). "+
 			"Check this node's cable or Wi-Fi, then run `systemctl status piccolo` on the master.")
 	}
-	if line := storeAdvice(self, nodes); line != "" {
-		out = append(out, line)
+	return out
+}
+
+func examine(self SelfStatus, config topology.Config, nodes []topology.Node, now time.Time) findings {
+	f := findings{own: connectionAdvice(self, nodes)}
+	switch line := storeAdvice(self, nodes); {
+	case line == "":
+	case self.Store.State == StoreServing:
+		f.notices = append(f.notices, line)
+	default:
+		f.own = append(f.own, line)
 	}
 	lean.SortFunc(nodes, func(a, b topology.Node) int { return cmp.Compare(a.Name, b.Name) })
 	// A disconnected sub has only outdated information about the other nodes.
 	alone := self.Role != topology.RoleMaster && (self.Mode == "Offline" || self.Mode == "Removed")
-	pending := 0
 	counted := slices.Clone(nodes) // a restarting master does not count as lost in this copy
 	for i, n := range nodes {
 		if n.Contested && n.ID == self.ID && self.Role != topology.RoleMaster { // on a master, an alert covers this
-			out = append(out, fmt.Sprintf("The masters have lost this node's current plan. The node keeps it until an administrator chooses a plan: run `piccolo node plan %s` on a master.", n.Name))
+			f.own = append(f.own, fmt.Sprintf("The masters have lost this node's current plan. The node keeps it until an administrator chooses a plan: run `piccolo node plan %s` on a master.", n.Name))
 		}
 		switch {
 		case alone:
 		case restartsAsMaster(n, nodes, now):
-			out = append(out, "Node "+n.Name+" is restarting to become a master.")
+			f.notices = append(f.notices, "Node "+n.Name+" is restarting to become a master.")
 			counted[i].Reasons = nil
 			if n.Seat != topology.SeatVoter {
 				counted[i].Seat = topology.SeatJoining
 			}
 		case n.Status == topology.StatusNotReady:
-			out = append(out, notReady(n, now))
+			f.notReady = append(f.notReady, n)
 		case n.Status == topology.StatusPending:
-			pending++
+			f.pending = append(f.pending, n.Name)
 		}
 	}
-	out = append(out, unhealthyApps(instances, now)...)
 	repair := topology.Repair(topology.KnownFacts(config, nodes, now))
 	survival := topology.Survival(counted, repair.Words)
 	if name := silentMaster(self, nodes); name != "" {
 		survival = "No heartbeat from master " + name + " since this node started. The cluster's fault tolerance will be known shortly."
 	}
 	if survival != "" && storeAdvice(self, nodes) == "" && self.Mode != "Offline" && self.Mode != "Removed" {
-		out = append(out, survival)
+		f.general = append(f.general, survival)
 	}
 	if line := versions(nodes); line != "" && !alone {
-		out = append(out, line)
+		f.general = append(f.general, line)
 	}
 	if line := cardWear(config, nodes); line != "" {
-		out = append(out, line)
+		f.general = append(f.general, line)
 	}
-	if pending > 0 {
-		out = append(out, fmt.Sprintf("%d node(s) waiting for approval: run `piccolo node approve NODE`.", pending))
-	}
-	return out
+	return f
 }
 
 // wornMBPerDay is the write rate above which cardWear gives advice.
@@ -153,15 +180,22 @@ func OneMaster(self string, nodes []topology.Node) bool {
 // storeAdvice explains how to make a master's store available again.
 func storeAdvice(self SelfStatus, nodes []topology.Node) string {
 	s := self.Store
+	host := self.Name
+	for _, n := range nodes {
+		if n.ID == self.ID {
+			host = cmp.Or(n.IP, host)
+		}
+	}
 	switch {
 	case s == nil:
 		return ""
 	case s.State == StoreNoMajority && s.Partial:
 		return s.Reason + ". Bring a lost master back: this master had not finished copying the data. If the others are permanently lost, restore a backup."
 	case s.State == StoreNoMajority && OneMaster(self.ID, nodes):
-		return s.Reason + ". If this lasts, check this node's load and disk, and run `journalctl -u piccolo`."
+		return s.Reason + ". If this lasts, check this node's load and disk, and run " + daemonLog(host) + "."
 	case s.State == StoreNoMajority:
-		return s.Reason + ". Bring a lost master back; if it is permanently lost, run `piccolo recover` here to make this node the master, using its copy of the data."
+		return s.Reason + ". Bring a lost master back; if it is permanently lost, run `piccolo recover` as root on " +
+			self.Name + " (`ssh " + host + "`) to make it the master, using its copy of the data."
 	case s.State == StoreAway:
 		return "This master is not using its store: " + s.Reason + ". Its containers keep running."
 	case s.Reason != "":
@@ -209,11 +243,11 @@ func notReady(n topology.Node, now time.Time) string {
 	}
 	remedies := []string{}
 	for _, r := range reasons {
-		if remedy := remedyOf(r); remedy != "" && !slices.Contains(remedies, remedy) {
+		if remedy := remedyOf(r, n); remedy != "" && !slices.Contains(remedies, remedy) {
 			remedies = append(remedies, remedy)
 		}
 	}
-	return fmt.Sprintf("%s is NotReady%s (%s): %s", n.Name, since, strings.ReplaceAll(reasons.String(), ",", ", "), strings.ReplaceAll(strings.Join(remedies, "; "), "NODE", n.Name))
+	return fmt.Sprintf("%s is NotReady%s (%s): %s", n.Name, since, strings.ReplaceAll(reasons.String(), ",", ", "), strings.Join(remedies, "; "))
 }
 
 // maxUnhealthyApps limits how many apps the advice lists.
@@ -230,7 +264,7 @@ func unhealthyApps(instances []workload.InstanceStatus, now time.Time) []string 
 		if len(out) == maxUnhealthyApps {
 			return append(out, fmt.Sprintf("%d apps in total are unhealthy: run `piccolo app ls` to list them", len(byApp)))
 		}
-		line := describeInstance(byApp[app][0], now)
+		line := describeInstance(byApp[app][0], now) + " (`piccolo app show " + app + "`)"
 		if n := len(byApp[app]); n > 1 {
 			line = fmt.Sprintf("%d instances are unhealthy; %s", n, line)
 		}
@@ -251,7 +285,7 @@ func describeInstance(i workload.InstanceStatus, now time.Time) string {
 	if i.Reason != "" {
 		state += ": " + i.Reason
 	}
-	return fmt.Sprintf("%s is %s (`piccolo app show %s`)", name, state, i.App)
+	return name + " is " + state
 }
 
 // unreachable returns a line for each app in which a service cannot reach another service that it refers to.
@@ -265,26 +299,30 @@ func unreachable(apps []workload.AppStatus) []string {
 	return out
 }
 
-// remedyOf returns the fix for a reason, as in the last column of docs/troubleshooting.md. NODE is a placeholder for
-// the node name.
-func remedyOf(r topology.Reason) string {
+// daemonLog returns the command that shows the log of a node's daemon.
+func daemonLog(host string) string {
+	return workload.SSHCommand(host, "journalctl", "--namespace", "+piccolo", "-u", "piccolo")
+}
+
+// remedyOf returns the fix for a reason why a node is NotReady, as in the last column of docs/troubleshooting.md.
+func remedyOf(r topology.Reason, n topology.Node) string {
+	host := cmp.Or(n.IP, n.Name)
 	switch r {
 	case topology.ReasonUnreachable, topology.ReasonHeartbeatMissed:
-		return "check its power, cable and Wi-Fi; run `systemctl status piccolo` on NODE"
-	case topology.ReasonMemoryPressure:
-		return "stop unneeded processes on NODE; run `piccolo check` there to see the limit"
+		return workload.LostNodeAlert(n).Hint
+	case topology.ReasonMemoryPressure, topology.ReasonCPUPressure:
+		return "run `piccolo top` to find a service on " + n.Name + " that you can stop or move"
 	case topology.ReasonDiskPressure:
-		return "free up space on NODE: look for large volumes with `piccolo volume ls`, or run `podman image prune --all` there"
-	case topology.ReasonCPUPressure:
-		return "find the cause with `top` on NODE; move work to other nodes"
+		return "free up space: look for large volumes with `piccolo volume ls`, or run " +
+			workload.SSHCommand(host, "podman", "image", "prune", "--all")
 	case topology.ReasonPodmanDown:
-		return "run `systemctl status podman.socket` on NODE"
+		return "run " + workload.SSHCommand(host, "systemctl", "status", "podman.socket")
 	case topology.ReasonReadinessFailed:
-		return "run `piccolo check` on NODE"
+		return "run " + workload.SSHCommand(host, "piccolo", "check")
 	case topology.ReasonClockSkew:
-		return "run `timedatectl set-ntp true` on NODE"
+		return "run " + workload.SSHCommand(host, "timedatectl", "set-ntp", "true")
 	case topology.ReasonCertificateExpired:
-		return "run `journalctl --namespace +piccolo -u piccolo` on NODE to see why it cannot reach a master"
+		return "run " + daemonLog(host) + " to see why it cannot reach a master"
 	}
 	return ""
 }

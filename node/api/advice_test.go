@@ -65,7 +65,7 @@ func TestAdvice(t *testing.T) {
 		"its vote is there first":    {"Online", voting, []string{"b is restarting to become a master", "the loss of one more master"}},
 		"a third master stays away":  {"Online", promoted(topology.SeatJoining, 5*time.Minute), []string{"b is NotReady for 5m (Unreachable)", "add a third"}},
 		"lost nodes": {"Online", []topology.Node{main, node("z", topology.StatusNotReady, topology.ReasonHeartbeatMissed, topology.ReasonUnreachable), node("c", topology.StatusNotReady, topology.ReasonPodmanDown)},
-			[]string{"c is NotReady for 5m (PodmanDown): run `systemctl status podman.socket` on c", "z is NotReady for 5m (HeartbeatMissed, Unreachable): check its power", "one master and no failover"}},
+			[]string{"c is NotReady for 5m (PodmanDown): run `ssh c sudo systemctl status podman.socket`", "z is NotReady for 5m (HeartbeatMissed, Unreachable): check its power", "one master and no failover"}},
 		"hot, then lost": {"Online", []topology.Node{main, node("a", topology.StatusNotReady, topology.ReasonCPUPressure, topology.ReasonUnreachable)},
 			[]string{"a is NotReady for 5m (Unreachable): check its power", "one master and no failover"}},
 		"the master":   {"Online", []topology.Node{full}, []string{"main is NotReady (DiskPressure): free up space", "one master and no failover"}},

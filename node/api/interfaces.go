@@ -263,6 +263,8 @@ type Status struct {
 	AsOf *time.Time `json:"as_of,omitempty"`
 	// Advice describes current problems and how to fix them.
 	Advice []string `json:"advice"`
+	// Overview merges Down, Alerts and Advice for people. Nodes before format 5 omit it.
+	Overview *Overview `json:"overview,omitempty"`
 }
 
 // Event is an entry in the cluster's event log.

@@ -50,13 +50,18 @@ func (s *Service) getStatus(ctx context.Context, p auth.Principal, _ op.None) (S
 			}
 		}
 	}
-	st.Advice = advice(st.Self, st.Cluster.Config, nodes, instances, s.Now())
+	facts := statusFacts{instances: instances, alerts: st.Alerts, now: s.Now()}
+	facts.findings = examine(st.Self, st.Cluster.Config, nodes, facts.now)
 	if s.AppStatus != nil {
-		apps := visible(p, s.AppStatus.Apps(), seeApp)
-		st.Down = workload.Outages(apps...)
-		st.Advice = append(st.Advice, unreachable(apps)...)
-		st.Unsaved = s.unsaved(apps, instances)
+		facts.apps = visible(p, s.AppStatus.Apps(), seeApp)
+		st.Down = workload.Outages(facts.apps...)
+		st.Unsaved = s.unsaved(facts.apps, instances)
+		if s.Hooks.ClosedPorts != nil && st.AsOf == nil {
+			facts.ports = s.Hooks.ClosedPorts(ctx, p)
+		}
 	}
+	st.Advice = facts.advice()
+	st.Overview = overview(facts)
 	if s.Hooks.Forecast != nil {
 		s.Hooks.Forecast(p, &st)
 	}

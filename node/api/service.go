@@ -72,6 +72,8 @@ type Hooks struct {
 	OldCopies func() []string
 	// Forecast sets Status.Forecast and Status.Unprotected.
 	Forecast func(auth.Principal, *Status)
+	// ClosedPorts returns a problem for each service that does not listen on a published port.
+	ClosedPorts func(context.Context, auth.Principal) []StatusProblem
 	// DeployWarnings describes what the deploy of an app would make less safe.
 	DeployWarnings func(auth.Principal, workload.App) []string
 }

@@ -160,7 +160,7 @@ func matches(t Token, kind Kind, id, hash string) bool {
 	return secret && t.Kind == kind && t.ID == id
 }
 
-// APIRecord is the stored form of an API token.
+// APIRecord is the stored form of an API key.
 type APIRecord struct {
 	ID string `json:"id"`
 	// Hash is HashSecret of the token's secret.
@@ -176,7 +176,7 @@ type APIRecord struct {
 	LastUse Use `json:"last_use,omitzero"`
 }
 
-// APIOptions configures a new API token.
+// APIOptions configures a new API key.
 type APIOptions struct {
 	// Fingerprint is the fingerprint of the cluster CA.
 	Fingerprint string
@@ -203,14 +203,14 @@ func (o *APIOptions) validate() error {
 	return checkDescription(o.Description)
 }
 
-// NewAPIToken generates an API token and the record to store for it.
+// NewAPIToken generates an API key and the record to store for it.
 func NewAPIToken(o APIOptions) (Token, APIRecord, error) {
 	if err := o.validate(); err != nil {
-		return Token{}, APIRecord{}, fmt.Errorf("create API token: %w", err)
+		return Token{}, APIRecord{}, fmt.Errorf("create API key: %w", err)
 	}
 	t, err := newToken(KindAPI, o.Fingerprint)
 	if err != nil {
-		return Token{}, APIRecord{}, fmt.Errorf("create API token: %w", err)
+		return Token{}, APIRecord{}, fmt.Errorf("create API key: %w", err)
 	}
 	r := APIRecord{
 		ID:          t.ID,
@@ -230,9 +230,9 @@ func NewAPIToken(o APIOptions) (Token, APIRecord, error) {
 func (r APIRecord) Check(t Token, now time.Time) (Principal, error) {
 	switch {
 	case !matches(t, KindAPI, r.ID, r.Hash):
-		return Principal{}, fmt.Errorf("check API token: %w: %w", ErrUnauthenticated, ErrTokenUnknown)
+		return Principal{}, fmt.Errorf("check API key: %w: %w", ErrUnauthenticated, ErrTokenUnknown)
 	case !r.ExpiresAt.IsZero() && !now.Before(r.ExpiresAt):
-		return Principal{}, fmt.Errorf("check API token %s: %w: %w", r.ID, ErrUnauthenticated, ErrTokenExpired)
+		return Principal{}, fmt.Errorf("check API key %s: %w: %w", r.ID, ErrUnauthenticated, ErrTokenExpired)
 	}
 	return Admin(r.User), nil
 }

@@ -25,7 +25,7 @@ const (
 // what returns the name of the kind for messages.
 func (k Kind) what() string {
 	if k == KindAPI {
-		return "API token"
+		return "API key"
 	}
 	return "join token"
 }
@@ -123,7 +123,7 @@ func (t Token) checkSum(raw []byte) []byte {
 // matches both ErrBadToken and a more specific cause.
 func ParseJoinToken(s string) (Token, error) { return parseToken(s, KindJoin) }
 
-// ParseAPIToken is like ParseJoinToken for an API token.
+// ParseAPIToken is like ParseJoinToken for an API key.
 func ParseAPIToken(s string) (Token, error) { return parseToken(s, KindAPI) }
 
 func parseToken(s string, want Kind) (Token, error) {

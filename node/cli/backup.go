@@ -192,7 +192,7 @@ func (a *app) warnIncomplete(info backup.Info) {
 
 // fetchBackup streams a backup to out and verifies its checksum.
 func (a *app) fetchBackup(ctx context.Context, conn *client.HTTP, out io.Writer) (info backup.Info, err error) {
-	a.step("taking a snapshot on the master")
+	a.step("creating the backup on the master")
 	r, w := io.Pipe()
 	var checkErr error
 	var checking sync.WaitGroup

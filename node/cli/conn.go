@@ -59,7 +59,7 @@ func (a *app) dialChosen() (*client.HTTP, error) {
 	}
 	if token == "" {
 		return nil, &api.Error{Kind: api.KindUnauthenticated, Message: "not logged in to " + server,
-			Hint: fmt.Sprintf("run `piccolo login %s --token-file FILE`, or set PICCOLO_TOKEN to an API token", server)}
+			Hint: fmt.Sprintf("run `piccolo login %s --token-file FILE`, or set PICCOLO_TOKEN to an API key", server)}
 	}
 	return a.dialServer(server, token)
 }

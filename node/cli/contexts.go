@@ -180,7 +180,7 @@ func (a *app) contextCommands() []command {
 			return a.changeContexts(c, "Switched to context", func(cs *contexts, name string) { cs.Current = name })
 		},
 	}, {
-		path: "context rm", args: "NAME", usage: "remove a context and its credential",
+		path: "context rm", args: "NAME", usage: "remove a context and its API key",
 		examples: []string{"piccolo context rm farm"},
 		local: func(c *ucli.Context) error {
 			return a.changeContexts(c, "Removed context", func(cs *contexts, name string) {
@@ -227,13 +227,14 @@ func (a *app) changeContexts(c *ucli.Context, did string, change func(*contexts,
 func (a *app) loginCommand() command {
 	return command{
 		path: "login", args: "MASTER[:PORT]", usage: "log in to a cluster from this machine",
-		help: "The API token pins the cluster's CA, so no other server is trusted. The initial token is in admin.token in the " +
+		help: "Log in with an API key or an admin token. It pins the cluster's CA, so no other server is trusted. " +
+			"The first admin token is in admin.token in the " +
 			"first master's data directory. The token is verified and then saved to ~/.config/piccolo/config.yaml, readable only by you.",
 		examples: []string{"piccolo login 10.0.0.1 --token-file admin.token",
 			"ssh pi@10.0.0.1 sudo cat /var/lib/piccolo/admin.token | piccolo login https://10.0.0.1 --token-file - --context farm"},
 		flags: []ucli.Flag{
-			&ucli.StringFlag{Name: "token", Usage: "API `TOKEN` [$PICCOLO_TOKEN]"},
-			&ucli.StringFlag{Name: "token-file", Usage: "read the API token from `FILE`; - for standard input"},
+			&ucli.StringFlag{Name: "token", Usage: "API key or admin `TOKEN` [$PICCOLO_TOKEN]"},
+			&ucli.StringFlag{Name: "token-file", Usage: "read the API key from `FILE`; - for standard input"},
 			&ucli.StringFlag{Name: "context", Usage: "`NAME` of the context", DefaultText: "the cluster's name"},
 		},
 		local: a.login,

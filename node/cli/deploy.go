@@ -217,6 +217,7 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment, unch
 			return err
 		case now.Value.Revision == d.Revision && v != workload.VerdictPending:
 			a.noteAnonymousVolumes(now.Value)
+			defer a.portWarnings(c.Context, conn, now.Value) // after the result
 			return unchanged(d, now.Value)
 		}
 	}
@@ -241,6 +242,7 @@ func (a *app) changed(c *ucli.Context, conn *client.HTTP, d api.Deployment, unch
 		return err
 	}
 	a.networkWarnings(st)
+	a.portWarnings(c.Context, conn, now)
 	return settledError(st)
 }
 

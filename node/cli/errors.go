@@ -58,7 +58,7 @@ func classifyCause(err error) *api.Error {
 func badToken(err error) *api.Error {
 	e := &api.Error{Kind: api.KindInvalid, Message: strings.Replace(err.Error(), auth.ErrBadToken.Error()+": ", "", 1), Err: err}
 	if errors.Is(err, auth.ErrTokenKind) {
-		return e.WithHint("run `piccolo token create` on a master to get a join token; API tokens are for `piccolo login`")
+		return e.WithHint("run `piccolo token create` on a master to get a join token; API keys are for `piccolo login`")
 	}
 	return e.WithHint("copy the whole token again, or run `piccolo token create` on a master to get a new one")
 }
@@ -95,7 +95,7 @@ func causes() []cause {
 		{preflight.ErrNotReady, api.KindUnavailable, check},
 		{readiness.ErrNotReady, api.KindUnavailable, check},
 		{pki.ErrWrongFingerprint, api.KindDenied, "check the address: the token belongs to a different cluster"},
-		{pki.ErrOtherCluster, api.KindDenied, "check the address: the credential belongs to a different cluster"},
+		{pki.ErrOtherCluster, api.KindDenied, "check the address: the token or API key belongs to a different cluster"},
 		{pki.ErrRevoked, api.KindDenied, "this node was removed; run `piccolo leave` on it, then join again"},
 		{pki.ErrNotAMaster, api.KindUnavailable, "specify the address of a master"},
 		{pki.ErrNotPiccolo, api.KindUnavailable, "check the address; masters listen on port 7443"},

@@ -60,7 +60,7 @@ func TestBadInput(t *testing.T) {
 		{[]string{"login", "http://10.0.0.1", "--token", api}, 2, "invalid server"},
 		{[]string{"login", "https://10.0.0.1/x", "--token", api}, 2, "invalid server"},
 		{[]string{"login", "https://10.0.0.1", "--token", "pic1.x"}, 2, "Hint: copy the whole token again (the initial token is in admin.token"},
-		{[]string{"login", "https://10.0.0.1", "--token", "pic1.x"}, 2, "Error: read API token: wrong kind of token"},
+		{[]string{"login", "https://10.0.0.1", "--token", "pic1.x"}, 2, "Error: read API key: wrong kind of token"},
 		{[]string{"login", "https://10.0.0.1", "--token", api[:50]}, 2, "token is incomplete"},
 		{[]string{"login", "https://10.0.0.1", "--token", api + "x"}, 2, "token is too long"},
 		{[]string{"login", "https://10.0.0.1", "--token", "hello"}, 2, "not a piccolo token"},

@@ -11,7 +11,6 @@ import (
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/api/client"
-	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -36,13 +35,6 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-14s %s\n", name, fmt.Sprintf(format, args...))
 	}
-	for i, outage := range st.Down {
-		if i == maxAlerts && !a.wide() {
-			line("Down", "… and %d more (-o wide)", len(st.Down)-i)
-			break
-		}
-		line("Down", "%s", a.paint(red, sanitize(outage)))
-	}
 	line("Cluster", "%s (%s)", a.paint(bold, sanitize(st.Cluster.Name)), orDash(string(st.Cluster.Type)))
 	nodes := a.nodeCounts(st.Nodes)
 	if st.Degraded > 0 {
@@ -62,10 +54,11 @@ func (a *app) statusPage(w io.Writer, st api.Status) {
 		line("Old copies", "left by services that moved or were removed: %s (piccolo volume restore, or volume rm --old)", sanitize(strings.Join(st.OldCopies, ", ")))
 	}
 	a.selfLines(line, st.Self, now)
-	a.alertLines(w, st.Alerts, now)
-	if len(st.Advice) > 0 {
+	overview := st.Summary()
+	a.problemLines(w, overview.Problems, now)
+	if len(overview.Advice) > 0 {
 		fmt.Fprintf(w, "\nAdvice:\n")
-		for _, s := range st.Advice {
+		for _, s := range overview.Advice {
 			fmt.Fprintf(w, "  %s\n", sanitize(s))
 		}
 	}
@@ -204,30 +197,6 @@ func (a *app) nodeCounts(counts map[topology.NodeStatus]int) string {
 		return "0"
 	}
 	return fmt.Sprintf("%d: %s", total, strings.Join(parts, ", "))
-}
-
-// maxAlerts limits the list so that the page fits on one screen.
-const maxAlerts = 10
-
-func (a *app) alertLines(w io.Writer, alerts []workload.Alert, now time.Time) {
-	if len(alerts) == 0 {
-		return
-	}
-	fmt.Fprintf(w, "\nAlerts:\n")
-	for i, al := range alerts {
-		if i == maxAlerts && !a.wide() {
-			fmt.Fprintf(w, "  … and %d more (-o wide)\n", len(alerts)-i)
-			return
-		}
-		where := orDash(al.NodeName)
-		if al.Node == "" {
-			where = "cluster"
-		}
-		fmt.Fprintf(w, "  %s %s: %s (%s)\n", a.paint(severityColor(string(al.Severity)), string(al.Severity)), sanitize(where), sanitize(al.Message), ago(al.RaisedAt, now))
-		if al.Hint != "" {
-			fmt.Fprintf(w, "    try: %s\n", sanitize(al.Hint))
-		}
-	}
 }
 
 func statusColor(s string) color {

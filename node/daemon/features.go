@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"os"
+	"path/filepath"
 
 	"piccolo.io/piccolo/node/feature"
 	"piccolo.io/piccolo/node/feature/alerts"
@@ -12,6 +13,7 @@ import (
 	"piccolo.io/piccolo/node/feature/forecast"
 	"piccolo.io/piccolo/node/feature/images/distribution"
 	"piccolo.io/piccolo/node/feature/lastlog"
+	"piccolo.io/piccolo/node/feature/listening"
 	"piccolo.io/piccolo/node/feature/notes"
 	"piccolo.io/piccolo/node/feature/pulls"
 	"piccolo.io/piccolo/node/feature/reboot"
@@ -46,6 +48,7 @@ func Features(h *feature.Host) {
 	storage.Serve(h)
 	lastlog.Serve(h)
 	notes.Serve(h)
+	listening.Serve(h)
 	pulls.Serve(h)
 	distribution.Serve(h)
 	alerts.Serve(h)
@@ -63,6 +66,7 @@ func serveNode(n *feature.Node) {
 	storage.ServeNode(n)
 	lastlog.ServeNode(n)
 	forecast.ServeNode(n)
+	listening.ServeNode(n)
 	pulls.ServeNode(n)
 	distribution.ServeNode(n)
 	usagehistory.ServeNode(n)
@@ -85,5 +89,6 @@ func (d *daemon) buildFeatures(engine *podman.Engine, kept *cache.Cache) {
 		Checker:    d.health, Cache: kept, Changed: make(chan struct{}, 1), Online: func() bool { return d.agent.Status().Mode.Attached() },
 		Secret: d.files.Login, Prefetch: d.images.Prefetch, Epoch: func() workload.Epoch { return d.agent.Epoch() },
 		View: func() workload.View { return d.agent.View() }, OnReport: func() { d.agent.ReportSoon() },
+		Proc: filepath.Join("/", d.opts.PodmanFS, "proc"),
 	}
 }

@@ -63,7 +63,7 @@ func (d *daemon) networkFailed(err error) {
 	if err != nil {
 		message = fmt.Sprintf("cannot configure the cluster network, so published ports and service names may not work: %.300v", err)
 	}
-	d.agent.Warn("NetworkFailed", message, "run `piccolo check` and `journalctl -u 'piccolo*'` on the node")
+	d.agent.Warn("NetworkFailed", message, "run `ssh NODE sudo piccolo check`")
 }
 
 // hears reports whether a node is alive according to both gossip and the masters.
@@ -219,5 +219,5 @@ func (d *daemon) portsTaken(taken []ports.Port) {
 		return
 	}
 	d.agent.Warn(workload.AlertPorts, fmt.Sprintf("published port %s is in use by another process on this node: the app is reachable only through other nodes", taken[0]),
-		"run `ss -lntup` on the node to find the process and stop it; the alert then clears automatically")
+		"run `ssh NODE sudo ss -lntup` to find the process and stop it; the alert then clears automatically")
 }

@@ -71,7 +71,7 @@ func (d *daemon) webListens(err error) {
 	case err == nil:
 		d.agent.Warn(workload.AlertHosts, "", "")
 	case errors.Is(err, syscall.EADDRINUSE):
-		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node because another process is using port 80 or 443: "+err.Error(), "run `ss -ltnp` on the node to find the process and stop it; the alert then clears automatically")
+		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node because another process is using port 80 or 443: "+err.Error(), "run `ssh NODE sudo ss -ltnp` to find the process and stop it; the alert then clears automatically")
 	default:
 		d.agent.Warn(workload.AlertHosts, "cannot serve host names on this node: "+err.Error(), "reinstall this release of piccolo so that its service is allowed to use ports 80 and 443")
 	}

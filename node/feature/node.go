@@ -39,6 +39,8 @@ type Node struct {
 	// Stopping reports whether the machine is shutting down. It is nil without systemd.
 	Stopping func() bool
 	Podman   *podman.Engine
+	// Proc is the mount point of procfs.
+	Proc string
 	// PodmanRoot is Podman's storage directory.
 	PodmanRoot string
 	Identity   *pki.Identity

@@ -155,7 +155,9 @@ func (m *Master) alertUnknownNode(ctx context.Context, h workload.Hello) {
 	m.raise(ctx, workload.Alert{
 		Kind: unknownNode, Node: h.Node, NodeName: h.Node, Severity: workload.SeverityWarning,
 		Message: fmt.Sprintf("node %s at %s belongs to this cluster but has no record: it joined after the restored backup was taken", h.Node, h.IP),
-		Hint:    "its containers keep running; to rejoin it, run `piccolo token create` here, then `systemctl stop piccolo && piccolo reset` and `piccolo join` on the node, then `piccolo alert ack " + alertID(unknownNode, h.Node) + "`",
+		Hint: "its containers keep running; to rejoin it, run `piccolo token create`, then " +
+			"`systemctl stop piccolo && piccolo reset` and `piccolo join` as root on the node (`ssh " + h.IP + "`), " +
+			"then `piccolo alert ack " + alertID(unknownNode, h.Node) + "`",
 	})
 }
 

@@ -171,10 +171,12 @@ func (m *Master) checkClock(ctx context.Context, h workload.Heartbeat) {
 	if skew < 0 {
 		direction = "behind"
 	}
+	n, _ := m.nodes.Get(h.Node)
+	enableNTP := workload.SSHCommand(n.Value.IP, "timedatectl", "set-ntp", "true")
 	m.raise(ctx, workload.Alert{
 		Kind: "ClockSkew", Node: h.Node, Severity: workload.SeverityWarning,
 		Message: "the node's clock is far " + direction + " the master's",
-		Hint:    "run `timedatectl set-ntp true` on the node, or set its clock with `date -s`",
+		Hint:    "run " + enableNTP + ", or set its clock with `date -s`",
 	})
 }
 

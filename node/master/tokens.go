@@ -37,7 +37,7 @@ func (m *Master) UpdateAdminToken(ctx context.Context, id string, change func(*a
 // DeleteAdminToken revokes an administrator token.
 func (m *Master) DeleteAdminToken(ctx context.Context, id string) error {
 	if err := m.admins.Delete(ctx, id, store.AnyRevision); err != nil {
-		return fmt.Errorf("delete administrator token: %w", err)
+		return fmt.Errorf("delete admin token: %w", err)
 	}
 	return nil
 }
@@ -70,7 +70,7 @@ func (m *Master) checkAPIToken(ctx context.Context, token auth.Token) (auth.Prin
 		p, err = m.Hooks.CheckKey(ctx, token)
 	}
 	if errors.Is(err, store.ErrNotFound) {
-		return p, fmt.Errorf("%w: unknown API token %s", auth.ErrUnauthenticated, token.ID)
+		return p, fmt.Errorf("%w: unknown API key %s", auth.ErrUnauthenticated, token.ID)
 	}
 	return p, err
 }

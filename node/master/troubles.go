@@ -18,8 +18,8 @@ import (
 const (
 	nodeLost      = workload.AlertNodeLost
 	appDown       = workload.AlertAppDown
-	updateFailed  = "UpdateFailed"
-	masterMissing = "MasterMissing"
+	updateFailed  = workload.AlertUpdateFailed
+	masterMissing = workload.AlertMasterMissing
 	backupOld     = "BackupOld"
 	outdatedFile  = "OutdatedFile"
 	addressDown   = "AddressDown"
@@ -113,10 +113,7 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 			soon(n.LostAt())
 			continue
 		}
-		due = append(due, workload.Alert{
-			ID: alertID(nodeLost, n.ID), Kind: nodeLost, Node: n.ID, Severity: workload.SeverityError, Message: n.Name + " is lost: no master can reach it",
-			Hint: "check the node's power, cable and Wi-Fi, and run `systemctl status piccolo` on it",
-		})
+		due = append(due, workload.LostNodeAlert(n))
 	}
 	outage := map[string]workload.ServiceStatus{}
 	for _, a := range apps {

@@ -128,6 +128,8 @@ func (i InstanceStatus) progress() Text {
 	switch {
 	case i.State == StateFailed:
 		return Say("it has failed" + on)
+	case i.State == StateUnhealthy && i.ReasonCode == ReasonImpaired:
+		return Say("it is not working", on, ": ", i.Why().WithoutOutput())
 	case i.State == StateUnhealthy:
 		return Say("its health check is failing" + on)
 	case i.State == StateStopped:

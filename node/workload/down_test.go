@@ -19,6 +19,8 @@ func TestDown(t *testing.T) {
 	lost, starting := on("board3", workload.StateLost, ""), on("board1", workload.StateStarting, "")
 	nowhere, completed := on("", workload.StatePending, "board1: has no /dev/ttyUSB0"), lost
 	completed.Completed = true
+	paused := on("board1", workload.StateUnhealthy, "paused")
+	paused.ReasonCode = workload.ReasonImpaired
 	for name, c := range map[string]struct {
 		service   workload.Service
 		instances instances
@@ -35,6 +37,7 @@ func TestDown(t *testing.T) {
 		"moving":              {plain, instances{lost, starting}, false, "iot/db is down: board3 is lost, and it is starting on board1"},
 		"never placed":        {plain, instances{nowhere}, true, "iot/db is down: no node can run it: board1: has no /dev/ttyUSB0"},
 		"unhealthy":           {plain, instances{on("board1", workload.StateUnhealthy, workload.CheckFailed(3, "secret"))}, false, "iot/db is down: its health check is failing on board1"},
+		"paused":              {plain, instances{paused}, false, "iot/db is down: it is not working on board1: paused"},
 		"crashing":            {plain, instances{on("board1", workload.StateBackOff, "attempt 3")}, false, "iot/db is down: it keeps failing on board1"},
 		"moved":               {plain, instances{lost, on("board1", workload.StateHealthy, "")}, false, ""},
 		"being deployed":      {plain, instances{starting}, true, ""},

@@ -11,6 +11,9 @@ const (
 	ReasonStoppedLocally ReasonCode = "stopped_locally"
 	ReasonMaintenance    ReasonCode = "maintenance"
 	ReasonDaemonStopped  ReasonCode = "daemon_stopped"
+	// ReasonImpaired means that the instance is Unhealthy although no health check has failed: it is paused, or its
+	// node has a fault.
+	ReasonImpaired ReasonCode = "impaired"
 	// ReasonPlanPending means that the node has not applied the plan with the instance yet.
 	ReasonPlanPending ReasonCode = "plan_pending"
 

@@ -106,6 +106,12 @@ const AlertAppDown = "AppDown"
 // AlertNodeLost is the alert kind for a node that no master can reach.
 const AlertNodeLost = "NodeLost"
 
+// AlertUpdateFailed is the alert kind for an update that was rolled back or paused.
+const AlertUpdateFailed = "UpdateFailed"
+
+// AlertMasterMissing is the kind and the ID of the alert for a cluster with too few masters.
+const AlertMasterMissing = "MasterMissing"
+
 // Report is the observed state of one node. It is sent whenever it changes. Live usage is sent with the heartbeat
 // instead.
 type Report struct {

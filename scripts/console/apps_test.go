@@ -210,7 +210,10 @@ func TestServiceThatIsDown(t *testing.T) {
 	})
 	b := c.as(auth.RoleViewer)
 	c.kill(1)
-	b.waitFor(`document.querySelector('.headline p').innerText.startsWith('iot/db is down and cannot move: its volume pgdata is on board2, which is lost')`)
+	b.waitText("board2 is lost", "iot/db is down and cannot move: its volume pgdata is on board2, which is lost")
+	if got := eval[int](b, `document.querySelector('main').innerText.split('iot/db is down').length - 1`); got != 1 {
+		t.Errorf("the overview names the outage %d times, want once", got)
+	}
 	b.open("#/apps")
 	b.waitFor(`document.querySelector('td .state.bad')?.innerText === 'Down'`)
 	b.click("iot")

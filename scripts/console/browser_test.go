@@ -273,7 +273,7 @@ func (b *browser) waitLoaded() {
 func (b *browser) signIn(token string) {
 	b.t.Helper()
 	b.open("#/")
-	b.fill("Token", token)
+	b.fill("API key", token)
 	b.submitSignIn()
 }
 

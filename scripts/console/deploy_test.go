@@ -164,7 +164,7 @@ func TestPastedFileOutlivesTheSession(t *testing.T) {
 		t.Errorf("after the sign-in the file is %q", got)
 	}
 	b.click("Sign out")
-	b.fill("Token", c.key(auth.Rights{Role: auth.RoleOperator}))
+	b.fill("API key", c.key(auth.Rights{Role: auth.RoleOperator}))
 	b.submitSignIn()
 	if got := b.value(pasteField); got != "" {
 		t.Errorf("somebody else sees %q", got)

@@ -103,10 +103,10 @@ func pullCables(c *cluster, b *browser) {
 	b.waitText("Unreachable", "check its power, cable and Wi-Fi")
 	b.check("node-unplugged")
 	b.enter("Overview")
-	b.waitText("The cluster has errors", "board3 is NotReady", "check its power, cable and Wi-Fi")
+	b.waitText("The cluster has errors", "board3 is lost", "check its power, cable and Wi-Fi")
 	b.check("overview-unplugged")
 	c.lab.Board(3).Plug()
-	b.waitNoText("board3 is NotReady")
+	b.waitNoText("board3 is lost")
 }
 
 // TestBoardsThatWait: one is approved and one refused, with the keyboard alone.

@@ -39,7 +39,7 @@ func TestSignInAndOut(t *testing.T) {
 		t.Errorf("the link to the CA gives %q", ca)
 	}
 
-	b.fill("Token", hostile)
+	b.fill("API key", hostile)
 	b.press(kb.Enter)
 	b.waitText("piccolo key create")
 	b.check("")

@@ -120,7 +120,7 @@ func TestUsersPage(t *testing.T) {
 	other.waitText("session has ended")
 	other.waitNoText("Cluster events, newest first")
 	other.check("session-ended")
-	other.fill("Token", token)
+	other.fill("API key", token)
 	other.submitSignIn()
 	other.waitText("Cluster events, newest first")
 

@@ -77,7 +77,7 @@ func (c *cluster) podmanAway(b *lab.Board) {
 	w, daemon := c.watch("node"), b.Exec("pgrep", "-x", "piccolo")
 	b.StopPodman()
 	w.state(ready, b, isPodmanDown)
-	c.shows(c.Board(1), "status", `(?s)Alerts:.*error `+b.Name)
+	c.shows(c.Board(1), "status", `(?s)Problems:.*error `+b.Name)
 	b.StartPodman()
 	w.state(ready, b, isReady)
 	b.Exec("curl", "-sS", "--unix-socket", "/run/podman/podman.sock", "http://d/_ping") // systemd lets it sleep

@@ -47,6 +47,8 @@ type Options struct {
 	// everything that its instances mount counts as used.
 	Memory *Memory
 	Plan   []workload.Instance
+	// Host returns the node's address for hints. By default, they have a placeholder.
+	Host func() string
 	// Keep saves the Memory to disk.
 	Keep func(Memory) error
 	// Volumes is the directory of Podman's named volumes.
@@ -86,6 +88,9 @@ func New(opts Options) *Paths {
 	opts.Mountinfo = cmp.Or(opts.Mountinfo, "/proc/self/mountinfo")
 	opts.Proc = cmp.Or(opts.Proc, "/proc")
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	if opts.Host == nil {
+		opts.Host = func() string { return workload.AnyHost }
+	}
 	if opts.Cleared == nil {
 		opts.Cleared = []string{"/tmp", "/var/tmp", "/run"}
 	}
@@ -215,9 +220,10 @@ func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 		case there:
 			p.addFound(&found, s, path, table)
 		case slices.Contains(had, s.key()):
-			return s.gone()
+			return s.gone(p.opts.Host())
 		case s.volume == "" && i.DataOn != "":
-			return missing("%s was on removed node %s: copy it here, or run `mkdir -p %s` on this node to start with an empty directory", s.path, i.DataOn, s.path)
+			return missing("%s was on removed node %s: copy it to %s, or run %s to start with an empty directory",
+				s.path, i.DataOn, p.opts.Host(), workload.SSHCommand(p.opts.Host(), "mkdir", "-p", s.path))
 		}
 	}
 	p.remember(found)
@@ -277,7 +283,8 @@ func (p *Paths) exists(s source, path string, volumes map[string]string) (bool, 
 		if there, err := p.exists(source{path: dir}, dir, nil); there || err != nil {
 			return there, err
 		}
-		return false, missing("the files of volume %s are missing: mount their disk, or run `mkdir -p %s` on the node to start with an empty volume", s.volume, dir)
+		return false, missing("the files of volume %s are missing: mount their disk, or run %s to start with an empty volume",
+			s.volume, workload.SSHCommand(p.opts.Host(), "mkdir", "-p", dir))
 	}
 	_, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -458,9 +465,11 @@ func (s source) key() string {
 }
 
 // gone returns the error for a previously used source that is now missing.
-func (s source) gone() error {
+func (s source) gone(host string) error {
 	if s.volume != "" {
-		return missing("volume %s is missing: run `podman volume create %s` on the node to start with an empty volume", s.volume, s.volume)
+		return missing("volume %s is missing: run %s to start with an empty volume",
+			s.volume, workload.SSHCommand(host, "podman", "volume", "create", s.volume))
 	}
-	return missing("%s is missing: mount its disk, or run `mkdir -p %s` on the node to start with an empty directory", s.path, s.path)
+	return missing("%s is missing: mount its disk, or run %s to start with an empty directory",
+		s.path, workload.SSHCommand(host, "mkdir", "-p", s.path))
 }

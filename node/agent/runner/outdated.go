@@ -214,7 +214,8 @@ func (w *Runner) networks(ctx context.Context, i workload.Instance) (map[string]
 				found, err = w.opts.Podman.EnsureNetwork(ctx, want)
 			}
 			if err != nil && held != "" {
-				return nil, fmt.Errorf("network %s overlaps %s and has leftover containers; if you do not need them, run `podman network rm -f %s`", held, want.Name, held)
+				return nil, fmt.Errorf("network %s overlaps %s and has leftover containers; if you do not need them, run %s",
+					held, want.Name, workload.SSHCommand(w.host(), "podman", "network", "rm", "-f", held))
 			}
 		}
 		if err != nil {

@@ -30,7 +30,7 @@ func (w *Runner) showImpaired(u *unit, s *workload.InstanceStatus) {
 			reason = max(reason, reasons[s.Container])
 		}
 		if s.Paused {
-			reason = "paused outside Piccolo; run `podman unpause " + u.ctr.Name + "` on its node"
+			reason = "paused outside Piccolo; run " + workload.SSHCommand(w.host(), "podman", "unpause", u.ctr.Name)
 		}
 	}
 	if impaired := reason != ""; impaired != u.impaired {
@@ -39,8 +39,16 @@ func (w *Runner) showImpaired(u *unit, s *workload.InstanceStatus) {
 	}
 	if u.impaired {
 		s.State = workload.StateUnhealthy
-		s.SetWhy(workload.Say(reason))
+		s.SetWhy(workload.ReasonImpaired.Say(reason))
 	}
+}
+
+// host returns the node's address for hints, or "" if it is unknown.
+func (w *Runner) host() string {
+	if w.opts.Host == nil {
+		return ""
+	}
+	return w.opts.Host()
 }
 
 // readRepairs processes the calls of Recreate and Impair.
@@ -67,7 +75,7 @@ func (w *Runner) observeDirectly(u *unit) {
 	if w.opts.Exited != nil && u.ctr.PID > 0 {
 		if w.opts.Exited(u.ctr.PID) {
 			u.stop()
-			w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, workload.Say("exited, and cannot be restarted until Podman responds"))
+			w.signalOrExplain(u, workload.StateUnhealthy, workload.LifeIll, workload.ReasonImpaired.Say("exited, and cannot be restarted until Podman responds"))
 			return
 		}
 		w.deadline(w.now + exitAgain)
@@ -80,6 +88,6 @@ func (w *Runner) observeDirectly(u *unit) {
 func (w *Runner) unchecked(u *unit, p *probe, c workload.HealthCheck) {
 	decides := p == &u.ready || u.instance().Spec.Ready == nil
 	if p.skipped++; decides && p.skipped >= max(c.Retries, checkRetries) && u.state == workload.StateHealthy {
-		w.signal(u, workload.LifeIll, workload.Say("its health is unknown, because its check cannot run"))
+		w.signal(u, workload.LifeIll, workload.ReasonImpaired.Say("its health is unknown, because its check cannot run"))
 	}
 }

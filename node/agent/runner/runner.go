@@ -61,6 +61,8 @@ type Options struct {
 	// Cluster is the ID of the cluster that owns the containers.
 	Cluster string
 	Podman  Podman
+	// Host returns the node's address for hints. It must not block. Optional.
+	Host func() string
 	// Files provides secrets and configs.
 	Files Files
 	// Paths checks the host paths that instances mount. If nil, no path is considered missing.

@@ -105,7 +105,7 @@ func (h *Handler) newSession(c call, r api.ConsoleSignIn) (console.Session, erro
 	return console.Session{Bearer: auth.Secret(token.Reveal()), Until: service.Now().Add(auth.SessionLifetime).UTC().Truncate(time.Second)}, nil
 }
 
-const tokenHint = "run `sudo piccolo key create NAME --role admin` on a master to create a token"
+const tokenHint = "run `sudo piccolo key create NAME --role admin` on a master to create an API key"
 
 // getConsoleSession returns the caller and its permissions.
 var getConsoleSession = op.Op[op.None, api.ConsoleSession]{

@@ -231,6 +231,7 @@ func exchanges(t *testing.T, c *cluster) []exchange {
 		{"GET", "/api/v1/apps/{app}/previous-logs", "/api/v1/apps/shop/previous-logs", "", 200},
 		{"GET", "/api/v1/apps/{app}/pulls", "/api/v1/apps/shop/pulls", "", 200},
 		{"POST", "/api/v1/apps/{app}/shown-notes", "/api/v1/apps/shop/shown-notes", `{"ids":["0123456789ab"]}`, 200},
+		{"GET", "/api/v1/apps/{app}/closed-ports", "/api/v1/apps/shop/closed-ports", "", 200},
 		{"GET", "/api/v1/apps/{app}/paths", "/api/v1/apps/shop/paths", "", 200},
 		{"PUT", "/api/v1/apps/{app}/paths/{name}", "/api/v1/apps/shop/paths/data?node=nothing", "", 404},
 		{"POST", "/api/v1/apps/{app}/rollback", "/api/v1/apps/shop/rollback", `{"revision":1}`, 200},

@@ -79,7 +79,8 @@ type Options struct {
 	Network gossip.Network
 	// Streams, if not nil, replaces Podman's container streams. For tests only.
 	Streams agent.Streams
-	// PodmanFS, if set, replaces / as the root of the file system in which Podman's files are watched. For tests only.
+	// PodmanFS, if set, replaces / as the root of the file system in which Podman's files are watched and its
+	// containers' sockets are read. For tests only.
 	PodmanFS string
 	// LocalUser is a user ID that the local socket treats as root. For tests only.
 	LocalUser uint32

@@ -296,6 +296,6 @@ func (r *row) intact() time.Duration {
 	}
 	r.notBefore = r.repaired.Add(interval)
 	r.opts.Warn(AlertPrefix+r.Name, "other software keeps undoing a repair: "+r.undone,
-		"`piccolo events` lists the repairs; find what runs at those times with `journalctl` on the node, and reconfigure it")
+		"`piccolo events` lists the repairs; find what runs at those times with `ssh NODE sudo journalctl`, and reconfigure it")
 	return max(contestedGap-time.Since(r.repaired), debounce)
 }

@@ -42,8 +42,8 @@ type Board struct {
 
 // Table returns the board's dependencies.
 func (b *Board) Table() []Dependency {
-	const reload = "run `podman network reload --all` on the node, or restart the app"
-	const logs = "run `piccolo check` and `journalctl -u 'piccolo*'` on the node"
+	const reload = "run `ssh NODE sudo podman network reload --all`, or restart the app"
+	const logs = "run `ssh NODE sudo piccolo check`"
 	var table []Dependency
 	add := func(has bool, d ...Dependency) {
 		if has {
@@ -51,7 +51,7 @@ func (b *Board) Table() []Dependency {
 		}
 	}
 	add(b.Podman != nil,
-		Dependency{"podman_socket", Containers, true, b.checkSocket, "run `systemctl unmask podman.socket podman.service; systemctl restart podman.socket` on the node"},
+		Dependency{"podman_socket", Containers, true, b.checkSocket, "run `ssh NODE 'sudo systemctl unmask podman.socket podman.service; sudo systemctl restart podman.socket'`"},
 		Dependency{"kernel_settings", Links | Poll, true, b.onNetworks(b.checkSettings), "look for the setting in /etc/sysctl.conf, /etc/sysctl.d and the network's configuration"},
 		Dependency{"bridges", Links | Containers, true, b.onNetworks(checkBridges), "exclude the interfaces podman* from the node's network manager"},
 		Dependency{"container_links", Links | Containers, true, b.onNetworks(b.checkLinks), "exclude the interfaces veth* from the node's network manager; " + reload},
@@ -65,12 +65,12 @@ func (b *Board) Table() []Dependency {
 	)
 	add(b.Podman != nil && b.Agent != nil,
 		Dependency{"vlans", Links | Containers, true, b.checkVLANs, "check that the VLAN's link is present and up, and exclude the VLAN from the node's network manager"},
-		Dependency{"mounts", Mounts | Containers, true, b.checkMounts, "check the disk with `dmesg` on the node, and mount it again; Piccolo then recreates the container"},
+		Dependency{"mounts", Mounts | Containers, true, b.checkMounts, "check the disk with `ssh NODE sudo dmesg`, and mount it again; Piccolo then recreates the container"},
 		Dependency{
 			Name:  "failed_mounts",
 			On:    Poll,
 			Check: b.checkFailedMounts,
-			Hint:  "check its server or disk, and run `systemctl status` with the mount point on the node; Piccolo keeps trying",
+			Hint:  "check its server or disk, and run `ssh NODE systemctl --failed --type mount`; Piccolo keeps trying",
 		},
 		Dependency{
 			Name:  "silent_mounts",

@@ -77,7 +77,7 @@ func move(ctx context.Context, c op.Doer, a arguments) (op.Output, error) {
 		return op.Output{}, stillPending(a.Node, cmp.Or[error](unfinished, err, api.Conflictf("the node has not started the move")))
 	case diskOf(s.Location) != m.Disk:
 		return op.Output{}, api.Conflictf("the storage of %s was not moved: %s", a.Node, cmp.Or(s.Failure, "the move was canceled")).
-			WithHint("the node uses its files as before; run `journalctl -u piccolo-storage` on it for details")
+			WithHint("the node uses its files as before; run `ssh %s sudo journalctl -u piccolo-storage` for details", a.Node)
 	case unfinished != nil:
 		return op.Output{}, fmt.Errorf("the storage was moved, but %w", unfinished)
 	}

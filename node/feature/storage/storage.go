@@ -208,7 +208,8 @@ func (s *server) alerts() (out []workload.Alert) {
 
 func (r report) alerts(n topology.Node) (out []workload.Alert) {
 	for _, d := range r.Faulty {
-		hint := "run `dmesg` on the node, check the disk's cable and power, and back up its volumes; a check with fsck resets the file system's count"
+		hint := "run " + workload.SSHCommand(n.IP, "dmesg") + ", check the disk's cable and power, " +
+			"and back up its volumes; a check with fsck resets the file system's count"
 		if d.WornOut {
 			hint = "move the storage to another disk with `piccolo node storage " + n.Name + " DIR`, or replace the board"
 		}

@@ -41,13 +41,13 @@ func Commands() []op.Command {
 		Examples: []string{"piccolo upgrade back --dry-run", "piccolo upgrade back"},
 		Action:   op.Custom(runBack),
 	}, {
-		Path: "upgrade trust", Args: "[KEY]", Usage: "trust a release signing key (requires root on a master)",
+		Path: "upgrade trust", Args: "[KEY]", Usage: "trust a release key (requires root on a master)",
 		Help: "KEY is a minisign public key, a key file, or the KEYS file of a release. Without KEY, lists the trusted keys. The " +
 			"keys built into the masters' binary are always trusted.",
 		Examples: []string{"piccolo upgrade trust dist/KEYS", "piccolo upgrade trust"},
 		Action:   op.Custom(runTrust),
 	}, {
-		Path: "upgrade distrust", Args: "ID", Usage: "stop trusting a release signing key (requires root on a master)",
+		Path: "upgrade distrust", Args: "ID", Usage: "stop trusting a release key (requires root on a master)",
 		Examples: []string{"piccolo upgrade distrust 6A1F0C3E9B27D485"},
 		Action:   op.Done(api.DistrustKey, "distrusted", func(id string) string { return "Key " + id + " is no longer trusted." }),
 	}}

@@ -48,7 +48,7 @@ func userCommands() []op.Command {
 		Action: op.Table(api.ListUsers, "No users found. Run `piccolo user add` to create one.",
 			[]string{"NAME", "ROLE", "APPS", "PASSWORD", "AGE", "CREATED BY"}, userRow),
 	}, {
-		Path: "user rm", Args: "NAME", Usage: "remove a user and their keys",
+		Path: "user rm", Args: "NAME", Usage: "remove a user and their API keys",
 		Examples: []string{"piccolo user rm anna"},
 		Action:   op.Custom(runRemoveUser),
 	}}
@@ -60,17 +60,17 @@ func keyCommands() []op.Command {
 		Examples: []string{"piccolo key create anna", "piccolo key create prometheus --role metrics", "piccolo key ls",
 			"piccolo key rm ID"},
 	}, {
-		Path: "key create", Args: "NAME", Usage: "create a key and print it",
+		Path: "key create", Args: "NAME", Usage: "create an API key and print it",
 		Help: "Without --role, the key belongs to the user NAME: it has that user's permissions and is removed with the user. The " +
 			"key is shown only once and is not stored.\n\n" + rolesHelp,
 		Examples: []string{"piccolo key create anna > anna.key", "piccolo key create ci --role operator --app shop --ttl 90d"},
 		Action:   op.Custom(runCreateKey),
 	}, {
-		Path: "key ls", Usage: "list the keys and when each was last used",
+		Path: "key ls", Usage: "list the API keys and when each was last used",
 		Action: op.Table(api.ListKeys, "No keys found. Run `piccolo key create` to create one.",
 			[]string{"ID", "NAME", "ROLE", "APPS", "EXPIRES", "LAST USED", "USED FROM", "CREATED BY", "DESCRIPTION"}, keyRow),
 	}, {
-		Path: "key rm", Args: "ID", Usage: "revoke a key",
+		Path: "key rm", Args: "ID", Usage: "revoke an API key",
 		Examples: []string{"piccolo key rm abcdefghij"},
 		Action:   op.Custom(runRemoveKey),
 	}}

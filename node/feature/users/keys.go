@@ -90,7 +90,7 @@ func (m *manager) createKey(ctx context.Context, p auth.Principal, r api.KeyRequ
 	k := auth.KeyRecord{Token: t, Rights: r.Rights}
 	rights, err := m.storeKey(ctx, p, k)
 	if errors.Is(err, store.ErrNotFound) {
-		return api.Key{}, api.NotFoundf("user %q not found", r.Name).WithHint("to create a service key with its own role, run `piccolo key create %s --role ROLE`", r.Name)
+		return api.Key{}, api.NotFoundf("user %q not found", r.Name).WithHint("to create an API key with its own role, run `piccolo key create %s --role ROLE`", r.Name)
 	} else if err != nil {
 		return api.Key{}, err
 	}

@@ -176,5 +176,5 @@ func tunnelAlert(nodes []topology.Node, failures map[string]int) (message, hint 
 	}
 	slices.Sort(names)
 	return fmt.Sprintf("the tunnel to %s loses every packet: containers on this node cannot reach containers there", strings.Join(names, ", ")),
-		fmt.Sprintf("check that UDP port %d is open between the nodes; run `piccolo network ls --links` on this node for details", config.TunnelPort)
+		fmt.Sprintf("check that UDP port %d is open between the nodes; run `ssh NODE sudo piccolo network ls --links` for details", config.TunnelPort)
 }

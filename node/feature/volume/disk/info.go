@@ -129,7 +129,8 @@ func (s *Service) Info(r Record) DiskInfo {
 		info.State, info.Problem = StateBlocked, "its file system has errors: "+info.Problem
 		info.Hint = fmt.Sprintf("go back with `piccolo volume restore %s --at TIME`, or accept a loss of files with `piccolo volume repair %[1]s`", r.label())
 	case info.Problem != "" && !writer.Status.Mounted:
-		info.State, info.Hint = StateBlocked, "run `journalctl --namespace +piccolo -u piccolo -u piccolo-disk` on "+info.Writer
+		info.State = StateBlocked
+		info.Hint = "run `ssh " + info.Writer + " sudo journalctl --namespace +piccolo -u piccolo -u piccolo-disk`"
 	case slices.ContainsFunc(r.Volumes, func(v Volume) bool { return !v.onDisk() }):
 		info.State = stateCreating
 	case r.Target != "":

@@ -35,6 +35,7 @@ function remedy({ app, service, state, reason_code: code = '', node_name: node, 
   if (code === 'maintenance') return html`Resume ${board} when its maintenance is done.`;
   if (code === 'stopped_locally') return html`Run <code>piccolo app start ${app}</code> on ${board}.`;
   if (code === 'displaced') return 'It starts again when there is room: add a node, or stop another service.';
+  if (code === 'impaired') return html`The cause is on ${board}, not in the service.`;
   if (state === 'Unhealthy') return html`Read ${logs}, and compare them with the health check in ${file}.`;
   if (!['BackOff', 'Failed'].includes(state) && !(failures > 0 && state === 'Starting')) return null;
   if (code.startsWith('pull_')) return html`Check the image name in ${file}, and that ${board} can reach the registry.`;
@@ -59,7 +60,9 @@ function Trouble({ service: { name, down, good, wanted }, instance }) {
 
 // If brief is set, the details are collapsed, which leaves room for the rest of the page.
 export function Status({ app, instances, brief }) {
-  const alerts = useCluster().alerts.filter((a) => a.app === app.name && !['AppDown', 'UpdateFailed'].includes(a.kind));
+  const cluster = useCluster();
+  const closedPorts = cluster.status?.overview?.problems?.filter((p) => p.kind === 'PortClosed') ?? [];
+  const alerts = [...cluster.alerts, ...closedPorts].filter((a) => a.app === app.name && !['AppDown', 'UpdateFailed'].includes(a.kind));
   const text = summary(app);
   useEffect(() => announce(text), [text]);
   // A service on a lost node comes first, because it is the likely cause of other failures.

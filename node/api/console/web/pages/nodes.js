@@ -74,9 +74,10 @@ const Reject = ({ node }) => node.status === 'Pending' && may('nodes:write') && 
 function Troubles({ node }) {
   const { status, alerts } = useCluster();
   const advice = status?.advice.filter((line) => line.startsWith(`${node.name} is `)) ?? [];
+  const repeatsAdvice = (alert) => alert.kind === 'NodeLost' && advice.some((line) => line.endsWith(alert.hint));
   const others = [
     ...(node.degraded ?? []).map((l) => `${l.from} cannot reach ${l.to}, although both are up: check the network and firewalls between them.`),
-    ...alerts.filter((a) => a.node === node.id).map((a) => (a.hint ? `${a.message}. Hint: ${a.hint}` : a.message)),
+    ...alerts.filter((a) => a.node === node.id && !repeatsAdvice(a)).map((a) => (a.hint ? `${a.message}. Hint: ${a.hint}` : a.message)),
     node.apply_error,
   ].filter(Boolean);
   if (!advice.length && !others.length) return null;

@@ -1,64 +1,89 @@
 import { isIdle, may, useCluster, useConnection } from '../state.js';
-import { appState, count, Facts, html, link, Loading, Page, Section, span, State, Time, toneOf, useStyle, Words } from '../ui.js';
+import { appState, count, Facts, html, link, Loading, Page, Section, span, State, Time, toneOf, useState, useStyle, Words } from '../ui.js';
 import { isDegraded, loadColumns, NodeLink, NodeState, roleOf, useNodes } from '../boards.js';
 
-const maxAlerts = 10;
-const maxOutages = 3;
+const maxProblems = 10;
 const inTrouble = (app) => ['warn', 'bad'].includes(toneOf(appState(app))) || app.state === 'RollingBack';
-const are = (list, noun, state) => list.length > 0 && `${list.length === 1 ? `${list[0].name} is` : `${list.length} ${noun}s are`} ${state}`;
 
-// verdict summarizes the cluster's health and lists the findings behind the summary.
-function verdict({ status, nodes, apps, alerts, lostSince, stale }) {
-  if (lostSince) return { tone: 'idle', title: 'Cluster state unknown', findings: ['this page has no connection to the cluster'] };
-  const serious = alerts.filter((alert) => alert.severity !== 'info');
-  const down = nodes.filter((node) => node.status === 'NotReady');
-  const impact = status.down ?? [];
-  const findings = [
-    ...impact.slice(0, maxOutages),
-    impact.length > maxOutages && `${impact.length} services are down in total`,
-    stale && 'changes are not possible',
-    status.self.mode !== 'Online' && `${status.self.name}, which serves this page, is ${status.self.mode}`,
-    are(down, 'node', 'NotReady'),
-    are(nodes.filter(isDegraded), 'node', 'degraded'),
-    are(nodes.filter((node) => node.status === 'Pending'), 'node', 'waiting for approval'),
-    are(apps.filter(inTrouble), 'app', 'unhealthy'),
-    serious.length > 0 && count(serious.length, 'alert'),
-  ].filter(Boolean);
-  if (stale || impact.length || down.length || serious.some((alert) => alert.severity === 'error')) return { tone: 'bad', title: 'The cluster has errors', findings };
-  if (findings.length) return { tone: 'warn', title: 'The cluster needs attention', findings };
-  const resting = are(nodes.filter((node) => node.status === 'Maintenance'), 'node', 'in maintenance');
-  return { tone: 'ok', title: 'The cluster is healthy', findings: [`${count(nodes.filter((n) => n.status === 'Ready').length, 'node')} Ready`, resting, 'no warnings'].filter(Boolean) };
+// overviewOf returns the problems and the advice. A node before format 5 sends only the lists that they are merged from.
+function overviewOf({ overview, down = [], alerts, advice }) {
+  if (overview) return { problems: [], advice: [], ...overview };
+  const outages = down.filter((message) => !alerts.some((alert) => alert.message === message));
+  return { problems: [...outages.map((message) => ({ severity: 'error', message })), ...alerts], advice };
 }
 
-const Verdict = ({ tone, title, findings, forecast, advice, from }) => html`
+// verdict summarizes the cluster's health. It only counts the problems, which are listed below it.
+function verdict({ self, nodes, apps, problems, lostSince, stale }) {
+  if (lostSince) return { tone: 'idle', title: 'Cluster state unknown', findings: ['this page has no connection to the cluster'] };
+  const counted = (list, noun) => list.length > 0 && count(list.length, noun);
+  const ofSeverity = (severity) => counted(problems.filter((problem) => problem.severity === severity), severity);
+  const inState = (state) => nodes.filter((node) => node.status === state);
+  const findings = [
+    ofSeverity('error'),
+    ofSeverity('warning'),
+    stale && 'changes are not possible',
+    self.mode !== 'Online' && `${self.name}, which serves this page, is ${self.mode}`,
+  ].filter(Boolean);
+  if (stale || ofSeverity('error') || inState('NotReady').length) return { tone: 'bad', title: 'The cluster has errors', findings };
+  // What has only just begun is no problem yet, but is not healthy either.
+  const recent = counted(apps.filter(inTrouble), 'unhealthy app') || counted(nodes.filter(isDegraded), 'degraded node');
+  if (recent && !findings.length) findings.push(recent);
+  if (findings.length) return { tone: 'warn', title: 'The cluster needs attention', findings };
+  const resting = counted(inState('Maintenance'), 'node');
+  const facts = [`${count(inState('Ready').length, 'node')} Ready`, resting && `${resting} in maintenance`, 'no warnings'];
+  return { tone: 'ok', title: 'The cluster is healthy', findings: facts.filter(Boolean) };
+}
+
+const Verdict = ({ tone, title, findings }) => html`
   <div class="card verdict ${tone}">
     <div class="headline" role="status"><h2>${title}</h2><p>${findings.join(' · ')}</p></div>
+  </div>`;
+
+// dataNotes describes the data at risk, as `piccolo status` does. The forecast already names unprotected volumes.
+const dataNotes = ({ forecast, unprotected, unsaved, old_copies: old }) => [
+  !forecast && unprotected && `No copy and no backup: ${unprotected.join(', ')}`,
+  unsaved && `In no backup: ${unsaved.join(', ')}`,
+  old && `Old copies, left by services that moved or were removed: ${old.join(', ')}`,
+].filter(Boolean);
+
+const Notes = ({ title, lines }) => lines.length > 0 && html`
+  <div class="advice"><h3>${title}</h3><ul>${lines.map((line) => html`<li><${Words} text=${line} /></li>`)}</ul></div>`;
+
+const Outlook = ({ forecast, data, advice }) => (forecast || data.length + advice.length > 0) && html`
+  <div class="card verdict">
     ${forecast && html`<div class="advice"><h3><a href="#/forecast">If a node is lost</a></h3><p>${forecast}</p></div>`}
-    ${advice.length > 0 && html`<div class="advice"><h3>Advice from ${from}</h3><ul>${advice.map((line) => html`<li><${Words} text=${line} /></li>`)}</ul></div>`}
+    <${Notes} title="Data" lines=${data} />
+    <${Notes} title="Advice" lines=${advice} />
   </div>`;
 
 const Tile = ({ href, title, value, of, word }) => html`
   <a class="card tile" href=${href}><span>${title}</span> <strong>${value}${of !== undefined && html`<span> of ${of}</span>`}</strong> <small>${word}</small></a>`;
 
-const Alerts = ({ alerts }) => html`
-  <${Section} title="Alerts" actions=${html`<a href="#/alerts">${alerts.length > maxAlerts ? `All ${alerts.length} alerts` : 'All alerts'}</a>`}>
-    <ul class="card list">${alerts.slice(0, maxAlerts).map((alert) => html`
-      <li key=${alert.id} class="alert">
-        <${State} value=${alert.severity} />
-        <div>
-          <p><strong>${alert.node_name || 'cluster'}:</strong> <${Words} text=${alert.message} /></p>
-          ${alert.hint && html`<p class="muted">Hint: <${Words} text=${alert.hint} /></p>`}
-        </div>
-        <small><${Time} value=${alert.raised_at} /></small>
-      </li>`)}
-    </ul>
-  <//>`;
+const Problem = ({ severity, node_name: node, message, details = [], hint, since }) => html`
+  <li class="alert">
+    <${State} value=${severity} />
+    <div>
+      <p><strong>${node && `${node}: `}<${Words} text=${message} /></strong></p>
+      ${details.map((line) => html`<p><${Words} text=${line} /></p>`)}
+      ${hint && html`<p class="muted">Hint: <${Words} text=${hint} /></p>`}
+    </div>
+    ${since && html`<small><${Time} value=${since} /></small>`}
+  </li>`;
+
+function Problems({ problems }) {
+  const [limit, setLimit] = useState(maxProblems);
+  const showAll = html`<button class="small" onClick=${() => setLimit(Infinity)}>Show all ${problems.length}</button>`;
+  return html`
+    <${Section} title="Problems" actions=${problems.length > limit && showAll}>
+      <ul class="card list" id="problems">${problems.slice(0, limit).map((p) => html`<${Problem} ...${p} />`)}</ul>
+    <//>`;
+}
 
 function Apps({ apps }) {
   if (!apps.length) return html`<p class="empty">No apps are deployed. ${may('apps:write') && html`<a href="#/deploy">Deploy an app</a>`}</p>`;
   return html`
     <ul class="card list">${apps.map((app) => html`
-      <li key=${app.name}><div><a href=${link('apps', app.name)}>${app.name}</a> <small>${app.reason || count(app.services.length, 'service')}</small></div><${State} value=${appState(app)} /></li>`)}
+      <li key=${app.name}><div><a href=${link('apps', app.name)}>${app.name}</a> <small>${count(app.services.length, 'service')}</small></div><${State} value=${appState(app)} /></li>`)}
     </ul>`;
 }
 
@@ -81,11 +106,13 @@ export default function Overview() {
   const connection = useConnection();
   const nodes = useNodes();
   if (!status || !nodes || !styled) return html`<${Page} title="Overview"><${Loading} /><//>`;
-  const { alerts, advice, self, cluster } = status;
+  const { alerts, self, cluster } = status;
+  const { problems, advice } = overviewOf(status);
   const idle = instances.filter((i) => i.container && isIdle(i)).length;
   return html`
     <${Page} title="Overview" lead="Cluster ${cluster.name} (${cluster.type})">
-      <${Verdict} ...${verdict({ status, nodes, apps, alerts, ...connection })} forecast=${status.forecast} advice=${advice} from=${self.name} />
+      <${Verdict} ...${verdict({ self, nodes, apps, problems, ...connection })} />
+      ${problems.length > 0 && html`<${Problems} problems=${problems} />`}
       <div class="tiles">
         <${Tile} href="#/nodes" title="Nodes" value=${nodes.filter((n) => n.status === 'Ready').length} of=${nodes.length} word="Ready" />
         <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => appState(a) === 'Running').length} of=${apps.length} word="Running" />
@@ -93,7 +120,7 @@ export default function Overview() {
           word="Running${idle ? `, plus ${idle} idle` : ''}" />
         <${Tile} href="#/alerts" title="Alerts" value=${alerts.length} word=${count(alerts.filter((a) => a.severity === 'error').length, 'error')} />
       </div>
-      ${alerts.length > 0 && html`<${Alerts} alerts=${alerts} />`}
+      <${Outlook} forecast=${status.forecast} data=${dataNotes(status)} advice=${advice} />
       <div class="grid">
         <${Section} title="Nodes">
           <ul class="card list">${nodes.map((node) => html`

@@ -6,8 +6,8 @@ const Password = () => html`
   <${Field} label="Password" name="password" type="password" required autocomplete="current-password" />`;
 
 const Token = () => html`
-  <${Field} label="Token" name="token" type="password" required autocomplete="off"
-    hint=${html`A key, or the administrator's token from <code>/var/lib/piccolo/admin.token</code> on the first master.`} />`;
+  <${Field} label="API key" name="token" type="password" required autocomplete="off"
+    hint=${html`From <code>piccolo key create</code>, or the admin token in <code>/var/lib/piccolo/admin.token</code> on the first master.`} />`;
 
 const Certificate = () => html`
   <details>
@@ -40,7 +40,7 @@ export default function SignIn() {
     <h1 tabindex="-1">Sign in to Piccolo</h1>
     ${!error && html`<${Problem} error=${login.error} />`}
     <form class="card stack" method="post" onSubmit=${submit}>
-      <div class="segments" role="group" aria-label="Sign in with">${choice('With a token', true)}${choice('With a password', false)}</div>
+      <div class="segments" role="group" aria-label="Sign in with">${choice('With an API key', true)}${choice('With a password', false)}</div>
       <${byToken ? Token : Password} />
       <${Problem} error=${error} />
       <button type="submit" class="primary" aria-disabled=${busy ? 'true' : null}>${busy ? 'Signing in…' : 'Sign in'}</button>

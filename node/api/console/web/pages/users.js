@@ -106,7 +106,7 @@ function KeyFields({ users }) {
   const [user, setUser] = useState('');
   const owners = users.filter((u) => u.rights.role !== 'admin').map((u) => [u.name, `User ${u.name}`]);
   return html`
-    <${Select} label="Owner" name="user" options=${[['', 'A program (service key with its own role)'], ...owners]} onChange=${(e) => setUser(e.target.value)}
+    <${Select} label="Owner" name="user" options=${[['', 'A program (with its own role)'], ...owners]} onChange=${(e) => setUser(e.target.value)}
       hint=${user && `The key has the permissions of ${user}, and is revoked when that user is removed.`} />
     ${!user && html`<${NameField} /><${RightsFields} />`}
     <div class="row">

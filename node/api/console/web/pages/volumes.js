@@ -22,7 +22,7 @@ function Protection({ volume: { disk, old }, backups }) {
   const targets = backups.map((b) => b.target).join(', ');
   return html`
     ${disk ? html`<${DiskState} value=${disk.state} />` : !targets && html`<${State} value="no copy or backup" tone="warn" />`}
-    <${Note} text=${copies && `mirrored to ${copies}`} /><${Note} text=${disk?.problem} /><${Note} text=${targets && `backed up to ${targets}`} />`;
+    <${Note} text=${copies && `copy on ${copies}`} /><${Note} text=${disk?.problem} /><${Note} text=${targets && `backed up to ${targets}`} />`;
 }
 
 function Backups({ rows, error, reload }) {
