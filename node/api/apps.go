@@ -241,6 +241,7 @@ func (s *Service) deployApp(ctx context.Context, p auth.Principal, r DeployReque
 	app, notes := s.AppRecords.Adapt(app)
 	notes = slices.Concat(notes, s.keptVolumes(app), s.joinedNetworks(app), s.Hooks.WarningsFor(p, app))
 	app.Original = r.App.Original
+	app.Project = r.App.Project
 	var changed bool
 	if len(r.Services)+len(r.Recreate) > 0 {
 		app, changed, err = s.AppRecords.PutServices(ctx, app, p.String(), r.Services, r.Recreate)

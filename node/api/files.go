@@ -35,6 +35,10 @@ type FileContent struct {
 	// App is the app whose Compose file defines the file. If it is set, each version is stored as a separate file, so
 	// that earlier revisions keep their content, and the response has the generated name.
 	App string `json:"app,omitempty"`
+	// Base names a secret with a directory of App's project. Content is then a tar.gz archive, to which the files of Base
+	// that it lacks are added, except those in Deleted.
+	Base    string   `json:"base,omitempty"`
+	Deleted []string `json:"deleted,omitempty"`
 }
 
 // FileChanged is the response to a change to a secret or config.
@@ -145,6 +149,11 @@ func (s filesOf) put(ctx context.Context, p auth.Principal, r FileRequest) (File
 	if err := s.mayPutFile(ctx, p, kind, name, in); err != nil {
 		return FileChanged{}, err
 	}
+	content, err := s.merged(in)
+	if err != nil {
+		return FileChanged{}, err
+	}
+	in.Content = content
 	if r.DryRun {
 		return s.tryFile(p, kind, name, in)
 	}

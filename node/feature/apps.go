@@ -29,6 +29,7 @@ type Revisions interface {
 	App(name string) (workload.AppRecord, workload.App, error)
 	Revisions(name string) []workload.App
 	Original(ctx context.Context, app string) (string, error)
+	Project(ctx context.Context, revision workload.App) (*workload.Project, error)
 	Running(name string) (workload.App, error)
 }
 

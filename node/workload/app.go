@@ -35,6 +35,10 @@ type App struct {
 	// Original is the text of the user's Compose file, for the console's editor. It is part of a deploy request only. The
 	// masters keep the latest one apart from the revisions.
 	Original string `json:"original,omitempty"`
+	// Project has the files that the app was read from. It is part of a deploy request only. The masters keep it apart
+	// from the revision, and set ProjectID to refer to it.
+	Project   *Project `json:"project,omitempty"`
+	ProjectID string   `json:"project_id,omitempty"`
 	// CreatedAt, By (a principal) and Reason ("deploy", "rollback to 3", …) are
 	// set by the masters.
 	CreatedAt time.Time `json:"created_at,omitzero"`

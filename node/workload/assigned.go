@@ -8,6 +8,7 @@ func (a App) WithoutAssigned() App {
 	a = a.Clone()
 	a.Revision, a.CreatedAt, a.By, a.Reason, a.ReasonCode, a.Parent = 0, time.Time{}, "", "", "", ""
 	a.FileVersions, a.Original, a.Failed = nil, "", false
+	a.Project, a.ProjectID = nil, ""
 	for name, n := range a.Networks {
 		n.Number, n.OfApp = 0, false
 		a.Networks[name] = n

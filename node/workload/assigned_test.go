@@ -65,7 +65,8 @@ func TestWithoutAssigned(t *testing.T) {
 	var app workload.App
 	fillAll(reflect.ValueOf(&app).Elem())
 	want := []string{
-		".By", ".CreatedAt", ".Failed", ".FileVersions", ".Networks.Number", ".Networks.OfApp", ".Original", ".Parent", ".Reason", ".ReasonCode", ".Revision",
+		".By", ".CreatedAt", ".Failed", ".FileVersions", ".Networks.Number", ".Networks.OfApp", ".Original", ".Parent",
+		".Project", ".ProjectID", ".Reason", ".ReasonCode", ".Revision",
 		".Services.Spec.Configs.Version", ".Services.Spec.Networks.Cluster", ".Services.Spec.Secrets.Version", ".Services.Spec.Turn",
 		".Services.Web.Access.Version", ".Services.Web.Certificate", ".Services.Web.Challenge", ".Services.Web.Trusted",
 	}

@@ -141,6 +141,8 @@ type Deliveries struct {
 	Changes, Warnings []string
 	// Files lists the files that change on a node, relative to the project directory. Plan sets it.
 	Files []string
+	// Removable lists the writable paths in which a node keeps files that the project no longer has. Plan sets it.
+	Removable []string
 
 	pending []pending
 }
@@ -173,6 +175,9 @@ func (d *Deliveries) Plan(ctx context.Context, read *compose.Result) error {
 	alike := map[string]int{}
 	for _, w := range read.Writable {
 		r := d.request(read.App.Name, w)
+		if err := checkUnfetched(w, r); err != nil {
+			return err
+		}
 		if err := d.checkRenamed(ctx, read.App, w); err != nil {
 			return err
 		}

@@ -57,6 +57,12 @@ func answer(ctx context.Context, from *json.Decoder, out io.Writer) error {
 		lost = cmp.Or(lost, json.NewEncoder(out).Encode(message{App: app}), from.Decode(&past))
 		return past
 	}
+	if q.Original == nil {
+		o.Deployed = func(app string) (deployed compose.Deployed) {
+			lost = cmp.Or(lost, json.NewEncoder(out).Encode(message{App: app, Deployed: true}), from.Decode(&deployed))
+			return deployed
+		}
+	}
 	read, err := compose.Load(ctx, o)
 	if err == nil && q.Original != nil {
 		read.Text = q.Original.Align(ctx, o, read.App)
@@ -86,6 +92,9 @@ func inJSON(s string) string {
 
 func (q question) options() compose.Options {
 	o := compose.Options{Within: string(q.Upload), Dir: q.Upload.files(), ProjectName: q.Name}
+	if q.Edited {
+		return o
+	}
 	for _, name := range q.Files {
 		o.Files = append(o.Files, filepath.Join(q.Upload.files(), name))
 	}

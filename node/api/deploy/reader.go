@@ -45,6 +45,10 @@ type Request struct {
 	Past func(app string) (compose.Past, error) `json:"-"`
 	// Original, if set, is aligned with the uploaded app and becomes the Text of the result.
 	Original *compose.Original
+	// Deployed, if set, returns an app's revision and project; see compose.Options.
+	Deployed func(app string) (compose.Deployed, error) `json:"-"`
+	// Edit, if set, is the project that the upload changes.
+	Edit *Edit `json:"-"`
 }
 
 // question is the first input to the parser process. The process replies with messages, and receives a compose.Home for
@@ -52,14 +56,18 @@ type Request struct {
 type question struct {
 	Request
 	Upload upload
+	// Edited means that the upload is a kept project, which selects its own env files.
+	Edited bool
 }
 
 type message struct {
 	// App and Service request the compose.Home of that service. App alone requests its compose.Past.
 	App, Service string
-	Result       *compose.Result
-	Error        string
-	Invalid      *compose.Error
+	// Deployed requests the app's compose.Deployed instead.
+	Deployed bool
+	Result   *compose.Result
+	Error    string
+	Invalid  *compose.Error
 }
 
 // Read parses an upload into an app. home returns the node that a service with bind mounts is pinned to.
@@ -85,10 +93,20 @@ func (r *Reader) Read(ctx context.Context, parts *multipart.Reader, request Requ
 		return compose.Result{}, err
 	}
 	defer os.RemoveAll(dir)
-	if err := upload(dir).save(parts); err != nil {
+	q := question{Request: request, Upload: upload(dir), Edited: request.Edit != nil}
+	if q.Edited {
+		err = q.Edit.save(q.Upload, parts)
+	} else {
+		err = q.Upload.save(parts)
+	}
+	if err != nil {
 		return compose.Result{}, err
 	}
-	return r.ask(ctx, question{request, upload(dir)}, home)
+	read, err := r.ask(ctx, q, home)
+	if err == nil && q.Edited {
+		err = q.Edit.check(read)
+	}
+	return read, err
 }
 
 func (r *Reader) ask(ctx context.Context, q question, home func(app, service string) (compose.Home, error)) (compose.Result, error) {
@@ -124,6 +142,10 @@ func (r *Reader) ask(ctx context.Context, q question, home func(app, service str
 		}
 		var err error
 		switch {
+		case m.Deployed && q.Deployed != nil:
+			next, err = q.Deployed(m.App)
+		case m.Deployed:
+			next = compose.Deployed{}
 		case m.Service != "":
 			next, err = home(m.App, m.Service)
 		case q.Past != nil:

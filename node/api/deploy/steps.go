@@ -83,7 +83,7 @@ type FileChange struct {
 func PutFiles(ctx context.Context, put PutFile, app workload.App, files []compose.File) (workload.App, []FileChange, error) {
 	var changes []FileChange
 	for _, f := range files {
-		content := api.FileContent{Content: f.Content}
+		content := api.FileContent{Content: f.Content, Base: f.Base, Deleted: f.Deleted}
 		if f.Own {
 			content.App = app.Name
 		}

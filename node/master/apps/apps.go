@@ -79,6 +79,8 @@ func (m *Manager) PutApp(ctx context.Context, app workload.App, c Change) (workl
 	}
 	original := app.Original
 	app.Original = ""
+	c.project = app.Project
+	app.Project, app.ProjectID = nil, ""
 	out, changed, err := m.putApp(ctx, app.Name, c, c.From == nil, func() (workload.App, error) {
 		record, _ := m.apps.Get(app.Name)
 		if err := record.Value.Expect(app.Revision); c.Source == nil && err != nil {
@@ -162,15 +164,23 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 		next.StoppedServices = slices.DeleteFunc(slices.Clone(record.Value.StoppedServices), func(s string) bool { return app.Service(s) == nil })
 	}
 	c.applySelection(record.Value, &next, app)
+	newProject, err := m.storeProject(ctx, &app, c, record.Revision)
+	if err != nil {
+		return app, false, fmt.Errorf("deploy %s: %w", app.Name, err)
+	}
 	// An app that stays stopped does not retry a failed rollout, but may request the rolled-back revision again.
 	again := rollout.Value.WentBack(record.Value) || rollout.Value.Failed(record.Value) && !next.Stopped
 	if i := slices.IndexFunc(old, func(a workload.App) bool { return exists && a.Revision == next.Revision }); i >= 0 && sameApp(old[i], app) && !again {
-		sameStops := next.Stopped == record.Value.Stopped && slices.Equal(next.StoppedServices, record.Value.StoppedServices)
-		if sameStops && len(c.Recreate) == 0 && reflect.DeepEqual(next.Source, record.Value.Source) {
-			return old[i], false, nil
+		changed := c.changesRecord(record.Value, next)
+		if !changed {
+			next, with = record.Value, nil
 		}
-		err := m.apps.Commit(ctx, append(with, m.apps.OpPut(app.Name, record.Revision, next))...)
-		return old[i], err == nil, err
+		if len(newProject) > 0 {
+			err = m.replaceProject(ctx, record, next, app.ProjectID, append(with, newProject...))
+		} else if changed {
+			err = m.apps.Commit(ctx, append(with, m.apps.OpPut(app.Name, record.Revision, next))...)
+		}
+		return old[i], changed && err == nil, err
 	}
 	if len(old) > 0 {
 		next.Revision = max(next.Revision, old[0].Revision) + 1
@@ -182,10 +192,7 @@ func (m *Manager) tryPutApp(ctx context.Context, name string, c Change, with []s
 		ops = append(ops, m.apps.Collection.OpCheckAll(others))
 	}
 	ops = append(ops, m.apps.OpPut(app.Name, record.Revision, next))
-	for _, a := range m.outdated(app, old) {
-		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(a.Name, a.Revision), store.AnyRevision))
-	}
-	ops = append(ops, moves...)
+	ops = slices.Concat(ops, newProject, m.deleteRevisions(ctx, app, m.outdated(app, old)...), moves)
 	checks := m.checkImages(images, app)
 	checks = checks[:min(len(checks), max(0, store.MaxTxnOps-len(ops)))] // those that do not fit in the transaction are skipped
 	return m.commitRevision(ctx, app, append(ops, checks...), len(moves) > 0)
@@ -228,6 +235,7 @@ func (m *Manager) outdated(app workload.App, old []workload.App) []workload.App 
 func sameApp(a, b workload.App) bool {
 	for _, x := range []*workload.App{&a, &b} {
 		x.Revision, x.CreatedAt, x.By, x.Reason, x.ReasonCode, x.Parent = 0, b.CreatedAt, "", "", "", ""
+		x.ProjectID = ""
 	}
 	return sameJSON(a, b)
 }
@@ -295,9 +303,7 @@ func (m *Manager) RemoveApp(ctx context.Context, name string, c Change) error {
 		return err
 	}
 	ops := append(with, m.apps.Collection.OpDelete(name, store.AnyRevision))
-	for _, a := range m.Revisions(name) {
-		ops = append(ops, m.revisions.Collection.OpDelete(revisionKey(name, a.Revision), store.AnyRevision))
-	}
+	ops = append(ops, m.deleteRevisions(ctx, workload.App{}, m.sharedRevisions(name)...)...)
 	if text, _ := m.Original(ctx, name); text != "" {
 		ops = append(ops, m.originals.OpDelete(name, store.AnyRevision))
 	}

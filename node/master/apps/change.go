@@ -3,6 +3,7 @@ package apps
 import (
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 
 	"piccolo.io/piccolo/node/master/records"
@@ -26,6 +27,9 @@ type Change struct {
 	From, Source *workload.Source
 	// Start, if set, lists the only services that PutApp starts. Recreate lists those that get new containers in any case.
 	Start, Recreate []string
+
+	// project is the App.Project that PutApp was given.
+	project *workload.Project
 }
 
 // applySelection applies Start and Recreate to next, which follows the record before.
@@ -41,6 +45,12 @@ func (c Change) applySelection(before workload.AppRecord, next *workload.AppReco
 			next.Turns = turns
 		}
 	}
+}
+
+// changesRecord reports whether a deploy of an unchanged revision has an effect on the app.
+func (c Change) changesRecord(before, next workload.AppRecord) bool {
+	sameStops := next.Stopped == before.Stopped && slices.Equal(next.StoppedServices, before.StoppedServices)
+	return !sameStops || len(c.Recreate) > 0 || !reflect.DeepEqual(next.Source, before.Source)
 }
 
 // ops returns the operations that the transaction must include.

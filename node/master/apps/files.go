@@ -309,7 +309,7 @@ func (m *Manager) dropOldest(ctx context.Context, app string) (bool, error) {
 		if slices.ContainsFunc(needed, func(n workload.App) bool { return n.Revision == a.Revision }) {
 			continue
 		}
-		if err := m.revisions.Commit(ctx, m.revisions.Collection.OpDelete(revisionKey(app, a.Revision), store.AnyRevision)); err != nil {
+		if err := m.revisions.Commit(ctx, m.deleteRevisions(ctx, workload.App{}, a)...); err != nil {
 			return false, fmt.Errorf("delete revision %d of app %s to free space: %w", a.Revision, app, err)
 		}
 		return true, m.forgetFiles(ctx, app)

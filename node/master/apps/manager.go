@@ -121,6 +121,8 @@ type Manager struct {
 	numbers *mirror.Table[addressing.Record]
 	// originals holds the users' Compose files, by app. They are rarely read, so they are not mirrored.
 	originals *store.Collection[string]
+	// projects holds the files that revisions were deployed from, by projectKey. They are not mirrored either.
+	projects *store.Collection[workload.Project]
 	// replaced holds the earlier versions of secrets and configs, by replacedKey.
 	replaced *mirror.Table[workload.File]
 	// replan wakes the planner.
@@ -150,6 +152,7 @@ func New(o Options) *Manager {
 	m.replaced = mirror.New(o.Store, o.Logger, "replaced-files", "replaced-file", func(string, *workload.File, *workload.File) { m.opts.OnApps() })
 	m.hostVolumes = store.NewCollection[bool](o.Store, "host-volumes", "host-volume")
 	m.originals = store.NewCollection[string](o.Store, "compose-files", "compose-file")
+	m.projects = store.NewCollection[workload.Project](o.Store, "projects", "project")
 	m.left = mirror.New(o.Store, o.Logger, "leftdata", "left-data", func(string, *workload.LeftData, *workload.LeftData) { m.workChanged() })
 	m.paths = mirror.New(o.Store, o.Logger, "hostpaths", "host-paths", func(string, *workload.KeptPaths, *workload.KeptPaths) { m.Replan() })
 	m.numbers = mirror.New(o.Store, o.Logger, "network", "network-numbers", func(string, *addressing.Record, *addressing.Record) { m.workChanged() })

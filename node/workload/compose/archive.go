@@ -73,6 +73,8 @@ func (a archive) walk(visit func(h *tar.Header, file string) error) error {
 			return err
 		case rel == ".git", d.Name() == ".gitkeep", d.Type()&^(fs.ModeDir|fs.ModeSymlink) != 0, slices.Contains(a.hollow, rel):
 			return only(d.IsDir(), fs.SkipDir)
+		case rel == FetchedFile, rel == VariablesFile:
+			return only(d.IsDir(), fs.SkipDir)
 		case file == top && !d.IsDir():
 			name = ownName(a.rel)
 		}

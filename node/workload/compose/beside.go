@@ -74,6 +74,7 @@ func (p *project) named(s workload.Service, names map[string]string) []string {
 		}
 	}
 	texts := slices.Concat(slices.Collect(maps.Values(s.Spec.Env)), s.Spec.Command, s.Spec.Entrypoint, p.mounted(s.Spec))
+	texts = append(texts, p.deployedConfigs(s)...)
 	for _, text := range texts {
 		for _, word := range strings.FieldsFunc(text, func(r rune) bool { return !strings.ContainsRune(hostLetters, r) }) {
 			if to, ok := names[word]; ok {

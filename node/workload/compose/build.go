@@ -120,7 +120,10 @@ func (s *service) dockerfile(b *Build) {
 // image converts the image and the pull policy.
 func (s *service) image() {
 	switch {
+	case s.keepBuiltImage():
+		s.built = append(s.built, s.out.Name)
 	case s.build():
+		s.built = append(s.built, s.out.Name)
 		s.out.Spec.Image = s.builds[len(s.builds)-1].Image
 	case s.in.Image == "" && s.in.Provider == nil && !s.misspelled():
 		s.fail("no image specified", "add image: or build:")

@@ -92,6 +92,8 @@ func (p *project) mayReadFiles(model map[string]any) bool {
 				} else if err := p.checkSize(path); err != nil {
 					p.fail(err.Error(), "", "services", name, key)
 					may = false
+				} else {
+					p.inputs.serviceFiles = append(p.inputs.serviceFiles, path)
 				}
 			}
 		}

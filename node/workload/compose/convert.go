@@ -53,6 +53,7 @@ func (p *project) convert(model map[string]any) bool {
 		}
 		p.names[written], taken[name] = name, written
 	}
+	p.loadDeployed()
 	p.planSpace()
 	services, _ := model["services"].(map[string]any)
 	for _, written := range slices.Sorted(maps.Keys(p.compose.Services)) {
@@ -284,6 +285,9 @@ func (p *project) object(kind workload.FileKind, key string, o types.FileObjectC
 	}
 	if slices.ContainsFunc(p.files, func(x File) bool { return x.Kind == kind && x.Name == f.Name }) {
 		return f.Name, true
+	}
+	if name, ok := p.deployedObject(f, o); ok {
+		return name, true
 	}
 	switch {
 	case o.File != "":

@@ -52,6 +52,8 @@ type Options struct {
 	// Past, if set, makes the project's files come along: read-only directories become secrets, and writable paths move to
 	// the app's own space. It is called at most once.
 	Past func(app string) Past
+	// Deployed, if set, makes Load return the Project. Its result supplies what a fetched project lacks.
+	Deployed func(app string) Deployed
 	// Build also builds services that specify an image.
 	Build bool
 	// Within, if set, confines file reads to this directory. It must be absolute and free of symlinks, and contain Dir,
@@ -64,6 +66,8 @@ type Result struct {
 	App workload.App
 	// Text is the first Compose file, for App.Original. It is empty if the file is too large for that.
 	Text string
+	// Project has the files for App.Project, or is nil if they cannot be kept; see Options.Deployed.
+	Project *workload.Project
 	// Warnings is sorted by location.
 	Warnings []Finding
 	// Files holds the configs and secrets to create in the cluster before the app, sorted by kind and name.
@@ -101,6 +105,9 @@ type File struct {
 	Content []byte
 	// Source is the path, as in the Compose file, of the project files that a secret holds.
 	Source string
+	// Base is the secret with the files of Source that a fetched project lacks. Deleted lists those that it must not supply.
+	Base    string   `json:",omitempty"`
+	Deleted []string `json:",omitempty"`
 }
 
 // defaultFiles and defaultOverrides are in search order.
@@ -115,6 +122,8 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	logrus.SetLevel(logrus.ErrorLevel) // compose-go's relevant warnings are reported as Findings
 	allowPreStart()
 	p := &project{folder: folder(o.Within), keep: o.Keep, past: o.Past, buildAll: o.Build, uploaded: map[string]string{}}
+	p.askDeployed = o.Deployed
+	p.inputs.variables = map[string]bool{}
 	if err := p.prepare(o); errors.As(err, new(*Error)) {
 		return Result{}, err
 	} else if err != nil {
@@ -137,7 +146,9 @@ func Load(ctx context.Context, o Options) (Result, error) {
 	}
 	r := Result{App: p.app, Text: p.text, Warnings: tidy(p.warnings), Files: p.files, Dirs: p.dirs, Imports: p.imports, Builds: p.builds}
 	r.Writable, r.Layered, r.OwnName = p.writable, p.layered, p.hasOwnName()
-	return p.narrowed(r, o), nil
+	r = p.narrowed(r, o)
+	r.Project = p.collect(r.Selected)
+	return r, nil
 }
 
 // project holds the state of one Load call.
@@ -152,6 +163,16 @@ type project struct {
 	text     string
 	opts     *loader.Options
 	details  types.ConfigDetails
+	inputs   inputs
+
+	// fetched is nil unless the project is a copy of one that a cluster keeps.
+	fetched     *fetchedProject
+	askDeployed func(app string) Deployed
+	deployed    Deployed
+	// reused maps the configs that are taken from the deployed revision to their paths.
+	reused map[string]string
+	// built lists the services whose images are built from the project, now or earlier.
+	built []string
 
 	compose *types.Project
 	names   map[string]string // service name in the file → name in the cluster
@@ -189,6 +210,9 @@ func (p *project) prepare(o Options) error {
 		return err
 	}
 	if err := p.folder.enter(); err != nil {
+		return err
+	}
+	if o, err = p.openFetched(o); err != nil {
 		return err
 	}
 	if err := p.environment(o); err != nil {
@@ -231,6 +255,7 @@ func (p *project) prepare(o Options) error {
 	if p.explicit = p.name != ""; !p.explicit {
 		p.name = loader.NormalizeProjectName(filepath.Base(p.dir))
 	}
+	p.nameFetched(o)
 	return nil
 }
 
@@ -244,6 +269,10 @@ func (p *project) environment(o Options) error {
 			files = []string{filepath.Join(p.dir, ".env")}
 		}
 	}
+	if variables := filepath.Join(p.dir, VariablesFile); p.fetched != nil && p.isRegular(variables) {
+		files = append(slices.Clip(files), variables)
+	}
+	p.inputs.envFiles = append(p.inputs.envFiles, files...)
 	for _, file := range files {
 		if err := cmp.Or(p.checkSize(file), p.checkLineEnds(file)); err != nil {
 			return err
@@ -450,7 +479,7 @@ func (p *project) options(o *loader.Options) {
 
 // substitute substitutes variables and warns about unset ones.
 func (p *project) substitute(text string, env template.Mapping) (string, error) {
-	return template.SubstituteWithOptions(text, env, template.WithReplacementFunction(
+	return template.SubstituteWithOptions(text, p.inputs.recording(env), template.WithReplacementFunction(
 		func(part string, env template.Mapping, c *template.Config) (string, error) {
 			value, set, err := template.DefaultReplacementAppliedFunc(part, env, c)
 			if name := strings.Trim(part, "${}"); err == nil && !set && variableName.MatchString(name) {

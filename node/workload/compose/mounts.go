@@ -117,6 +117,9 @@ func (s *service) uploadAsConfig(m workload.Mount) bool {
 		return false
 	}
 	shown := display(m.Source, s.dir)
+	if s.keepDeployedFile(shown, m.Target) {
+		return true
+	}
 	info, err := s.folder.stat(m.Source)
 	if shown != m.Source && err != nil {
 		return s.reuseFile(m)

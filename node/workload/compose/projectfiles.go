@@ -82,6 +82,7 @@ func (s *service) bring(m workload.Mount, rel string) {
 		} else if !m.ReadOnly {
 			s.warnAt(written(rel)+" is kept in the cluster"+s.effect(m), "deploys deliver your edits", at...)
 		}
+	case s.completeDirectory(rel, m.Target):
 	case err != nil && s.reuseUpload(m):
 	case err != nil && (!m.CreatePath || s.space.wasUploaded(s.out.Name, m.Target)):
 		s.fail(written(rel)+" not found in the project", "deploy from a directory that has it", at...)
@@ -153,7 +154,7 @@ func (p *project) ownership(root string) func(*tar.Header) {
 	}
 	return func(h *tar.Header) {
 		mine := h.Uid == owner
-		if p.folder != "" { // an upload has no modes or times
+		if p.folder != "" && !p.isPrivateInDeployed(root, h) { // an upload has no modes or times
 			normalize(h)
 		}
 		if mine {

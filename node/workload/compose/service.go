@@ -343,7 +343,7 @@ func (s *service) file(kind workload.FileKind, use types.FileReferenceConfig, o 
 	}
 	if use.Mode != nil {
 		out.Mode = uint32(*use.Mode)
-	} else if o.File != "" && use.UID+use.GID == "" {
+	} else if o.File != "" && use.UID+use.GID == "" && !s.keepDeployedMode(&out, o.File) {
 		s.keepMode(&out, o.File)
 	}
 	for _, id := range []struct {

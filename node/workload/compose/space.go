@@ -94,7 +94,7 @@ func (p *project) planSpace() {
 	if p.past == nil || len(uses) == 0 || len(p.errors) > 0 {
 		return
 	}
-	sp := &space{Past: p.past(p.app.Name), fills: map[string]string{}, left: map[string]error{}}
+	sp := &space{Past: p.fromDeployed(p.past(p.app.Name)), fills: map[string]string{}, left: map[string]error{}}
 	for _, kept := range slices.AppendSeq(slices.Clone(sp.Paths), maps.Keys(sp.Current)) {
 		if rest, ok := strings.CutPrefix(kept, workload.OwnPath(p.app.Name, "")); ok {
 			name, _, _ := strings.Cut(rest, "/")

@@ -29,6 +29,8 @@ type Writable struct {
 	Kept, Imported bool
 	// Replaces is set for a new path. It is the Name of the one that the latest revision mounts in its place, if any.
 	Replaces string
+	// Unfetched lists the paths of the project that this copy lacks because the cluster does not keep them.
+	Unfetched []string
 	// Secret has all the files. Its Content is nil if they do not fit, or if the project lacks the path.
 	Secret File
 	files  archive
@@ -92,6 +94,13 @@ const deliverySuffix = "/delivery"
 func (s *service) addWritable(root, target string, current bool) (secret string, err error) {
 	own := workload.OwnPath(s.app.Name, ownName(root))
 	w := Writable{Source: written(root), Name: ownName(root), Files: tree.Empty(), Kept: current || slices.Contains(s.space.Paths, own)}
+	w.Unfetched = s.unfetched(root)
+	if len(w.Unfetched) > 0 && !w.Kept {
+		return "", errors.New("not all of it was fetched")
+	}
+	if len(w.Unfetched) > 0 && current && s.isUntouched(root) {
+		return "", nil
+	}
 	if !w.Kept {
 		w.Replaces = s.formerlyAt(target)
 	}
@@ -106,6 +115,10 @@ func (s *service) addWritable(root, target string, current bool) (secret string,
 	var size int64
 	if err == nil {
 		w.Secret = File{Kind: workload.KindSecret, Name: s.archiveName(root), Own: true, Content: content, Source: w.Source}
+		if len(w.Unfetched) > 0 && !s.isRegular(filepath.Join(s.dir, root)) {
+			w.Secret.Base = s.space.Current[own]
+			w.Secret.Deleted = s.deleted(root)
+		}
 	} else if errors.Is(err, errTooLarge) && s.folder == "" && s.out.Mode != workload.ModeGlobal && s.out.Replicas == 1 {
 		size, err = w.files.importSize()
 	}

@@ -272,7 +272,13 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 		paths, err := deploy.ListPaths.Run(ctx, s.h.Router, committer(app, from), app)
 		return deploy.Past(s.h.Revisions().Revisions(app), paths), err
 	}
-	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), deploy.Request{Name: name, Past: past}, home)
+	request := deploy.Request{Name: name, Past: past}
+	request.Deployed = func(string) (compose.Deployed, error) {
+		running, _ := s.h.Revisions().Running(name) // zero for a new app
+		project, err := s.h.Revisions().Project(ctx, running)
+		return compose.Deployed{Project: project, App: running}, err
+	}
+	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), request, home)
 	if err = cmp.Or(err, a.checkMounts(c.App), checkLFS(c.Files), c.check(name, from)); err != nil {
 		return nil, c.failed(err)
 	}
@@ -394,5 +400,6 @@ func (s *syncer) prepare(ctx context.Context, p auth.Principal, c *commit, choic
 		err = deliveries.Send(ctx)
 	}
 	app.Original = c.Text
+	app.Project = c.Project
 	return app, err
 }
