@@ -92,4 +92,6 @@ type UploadDeployment struct {
 	// Notes holds the notes that `piccolo deploy` would print. The masters' own notes are in Deployment.
 	Notes      []string   `json:"notes"`
 	Deployment Deployment `json:"deployment"`
+	// Removable lists the paths at which a node keeps files that the project no longer has, as values for remove_files.
+	Removable []string `json:"removable,omitempty"`
 }

@@ -37,7 +37,7 @@ func (a *app) commands() []command {
 	list := slices.Concat(
 		[]command{a.installCommand(), a.initCommand(), a.joinCommand(), a.cardCommand(), a.discoverCommand()}, a.daemonCommands(),
 		[]command{a.leaveCommand(), a.resetCommand(), a.checkCommand(), a.statusCommand(), a.uiCommand(), a.deployCommand(), a.convertCommand()},
-		a.appCommands(), a.appChangeCommands(), []command{a.appRunCommand()}, a.fileCommands(), a.imageCommands(),
+		a.appCommands(), a.appChangeCommands(), []command{a.appRunCommand(), a.appFetchCommand()}, a.fileCommands(), a.imageCommands(),
 		a.networkCommands(), a.addressCommands(), a.nodeCommands(), a.nodeLifecycleCommands(),
 		a.appUpdateCommands(), []command{a.replaceCommand()},
 		[]command{a.psCommand(), a.topCommand(), a.healthCommand(), a.logsCommand(), a.execCommand(), a.eventsCommand()},

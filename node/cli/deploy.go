@@ -44,6 +44,7 @@ func (a *app) deployCommand() command {
 			&ucli.BoolFlag{Name: "force-recreate", Usage: "replace the containers even if nothing has changed"},
 			&ucli.BoolFlag{Name: "no-deps", Usage: "do not deploy the dependencies of SERVICE"},
 			&ucli.StringFlag{Name: "clusters", Usage: "deploy to the child clusters whose labels match `SELECTOR`, such as site=farm, name=farm or all"},
+			&ucli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask before undoing a change made elsewhere"},
 			orphansFlag(),
 		}, fileChoiceFlags(), fromFlags()),
 		run: a.deploy,
@@ -62,6 +63,9 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	read, err := a.readCompose(c, conn, files)
 	if err == nil {
 		err = a.selectServices(c, conn, read)
+	}
+	if err == nil {
+		err = a.confirmUndoing(c, read)
 	}
 	var deliveries *deploy.Deliveries
 	if err == nil {
@@ -94,13 +98,12 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	if err := a.sendFiles(c.Context, conn, app, read.Imports, deliveries); err != nil {
 		return err
 	}
-	if acceptsOriginal(c.Context, conn) {
-		app.Original = read.Text
-	}
+	app = withSources(c.Context, conn, app, read)
 	d, err := a.deployPushed(c.Context, conn, app, c.Bool("push"))
 	if err != nil {
 		return err
 	}
+	a.rememberDeploy(c.Context, conn, read, d)
 	for _, image := range d.Loose {
 		if a.engineWith(c.Context, image) != nil {
 			a.remarks.warn("cannot resolve " + image + " in a registry, but it exists on this machine; " +
@@ -126,11 +129,17 @@ func (a *app) noteSkippedSteps(read compose.Result) {
 	}
 }
 
-// acceptsOriginal reports whether a deploy may include the Compose file's text. Older masters refuse unknown fields.
-func acceptsOriginal(ctx context.Context, conn *client.HTTP) bool {
+// withSources adds the Compose file's text and the project to a deploy. Older masters refuse unknown fields.
+func withSources(ctx context.Context, conn *client.HTTP, app workload.App, read compose.Result) workload.App {
 	nodes, err := conn.Nodes(ctx)
 	masters := slices.DeleteFunc(nodes.Value, func(n topology.Node) bool { return n.Role != topology.RoleMaster })
-	return err == nil && topology.Understood(masters, workload.OriginalFormat, "") == nil
+	if err == nil && topology.Understood(masters, workload.OriginalFormat, "") == nil {
+		app.Original = read.Text
+	}
+	if err == nil && topology.Understood(masters, workload.ProjectFormat, "") == nil {
+		app.Project = read.Project
+	}
+	return app
 }
 
 func (a *app) environment() map[string]string {
@@ -153,6 +162,16 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 		past, err := a.past(c.Context, conn, app)
 		homeErr = cmp.Or(homeErr, err)
 		return past
+	}
+	if !c.IsSet("clusters") {
+		o.Deployed = func(app string) compose.Deployed {
+			kept, err := keptProject(c.Context, conn, app, 0)
+			a.kept = kept
+			if err != nil && classify(err).Kind != api.KindDenied { // the deploy itself names the missing right
+				homeErr = cmp.Or(homeErr, err)
+			}
+			return kept.Deployed()
+		}
 	}
 	o.Keep = func(app, service string) compose.Home {
 		home, err := a.home(c.Context, conn, app, service)

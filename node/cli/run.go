@@ -15,6 +15,7 @@ import (
 	ucli "github.com/urfave/cli/v2"
 
 	"piccolo.io/piccolo/node/api"
+	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/api/op"
 	"piccolo.io/piccolo/node/host/avahi"
 	"piccolo.io/piccolo/node/host/unit"
@@ -76,6 +77,8 @@ type app struct {
 	// remarks and baseline are set during a deploy.
 	remarks  *remarks
 	baseline *baseline
+	// kept is the cluster's project of the app that is being deployed.
+	kept deploy.KeptProject
 	// terminal reports whether a stream is a terminal.
 	terminal func(stream any) bool
 	now      func() time.Time

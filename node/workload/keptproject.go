@@ -98,6 +98,17 @@ func (p Project) File(path string) ProjectFile {
 	return ProjectFile{}
 }
 
+// Texts returns the contents of the text files, by path.
+func (p Project) Texts() map[string]string {
+	texts := map[string]string{}
+	for _, f := range p.Files {
+		if f.HasText() {
+			texts[f.Path] = f.Text
+		}
+	}
+	return texts
+}
+
 // IsText reports whether content can be shown in an editor.
 func IsText(content string) bool {
 	return utf8.ValidString(content) && !strings.ContainsRune(content, 0)

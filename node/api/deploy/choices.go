@@ -97,11 +97,7 @@ func (d *Deliveries) conflict(files []string, restored bool) error {
 
 // warnOfMissing reports what becomes of the files that the project no longer has.
 func (d *Deliveries) warnOfMissing(app workload.App, w compose.Writable, c FilesComparison) {
-	if c.Left.Files > 0 && len(w.Unfetched) == 0 {
-		d.Removable = append(d.Removable, w.Source)
-		d.Warnings = append(d.Warnings, fmt.Sprintf("the node keeps %s that the project no longer has; "+
-			"to remove such files, run `%s` with --remove-files=PATH", describe(w, c.Left), d.command()))
-	}
+	d.warnOfLeft(w, c.Left)
 	if c.Removed.Files > 0 {
 		d.Warnings = append(d.Warnings, fmt.Sprintf("the deploy moves %s to an old copy, "+
 			"which stays until you run `piccolo volume rm %s --old`", describe(w, c.Removed), volumeOf(app, w)))

@@ -7,12 +7,14 @@ import (
 	"maps"
 	"mime/multipart"
 	"os"
+	"path"
 	"slices"
 	"strings"
 
 	"piccolo.io/piccolo/node/api"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/node/workload/tree"
 	"piccolo.io/piccolo/topology"
 )
 
@@ -63,6 +65,9 @@ func (e *Edit) apply(parts *multipart.Reader) (workload.Project, error) {
 			return project, topology.Invalidf("the project has no text file %q", topology.Shorten(name))
 		}
 		delete(files, name)
+		if dir := path.Dir(name); files[dir].Path == "" { // the directory stays, even if it is now empty
+			files[dir] = workload.ProjectFile{Path: dir, Directory: true}
+		}
 	}
 	for {
 		part, err := parts.NextRawPart()
@@ -114,6 +119,28 @@ func (e *Edit) check(read compose.Result) error {
 		}
 	}
 	return nil
+}
+
+// warnOfLeft reports the files that stay on a node although the project no longer has them. In a fetched project, those
+// are only the files that the user has deleted.
+func (d *Deliveries) warnOfLeft(w compose.Writable, left tree.Summary) {
+	what, paths := describe(w, left), []string{w.Source}
+	if len(w.Unfetched) > 0 {
+		paths = nil
+		chosen := d.request("", w).Choices()
+		for _, name := range w.Secret.Deleted {
+			if !chosen.Removes(name) && !chosen.Keeps(name) {
+				paths = append(paths, w.Source+"/"+name)
+			}
+		}
+		what = "the files (" + strings.Join(paths, ", ") + ")"
+	}
+	if left.Files == 0 || len(paths) == 0 {
+		return
+	}
+	d.Removable = append(d.Removable, paths...)
+	d.Warnings = append(d.Warnings, "the node keeps "+what+" that the project no longer has; "+
+		"to remove such files, run `"+d.command()+"` with --remove-files=PATH")
 }
 
 // checkUnfetched refuses a removal that would include files which a fetched project merely lacks.

@@ -70,6 +70,9 @@ func (k KeptProject) Undone(next *workload.Project, since Baseline, zone *time.L
 	return warnings
 }
 
+// ChangedLines returns the first lines of a unified diff between two versions of a file.
+func ChangedLines(before, after string) []string { return changedLines(before, after, maxFileLines) }
+
 // Author returns who made a change, where and when.
 func Author(c workload.ProjectChange, zone *time.Location) string {
 	where := ""

@@ -7,8 +7,6 @@ import (
 	"mime/multipart"
 	"net/http"
 	"os"
-	"slices"
-	"strings"
 	"time"
 
 	"piccolo.io/piccolo/node/api"
@@ -32,6 +30,15 @@ type uploadQuery struct {
 	Name string `query:"name"`
 	// Files lists the Compose files in the upload. The default is compose.yaml or one of its usual alternatives.
 	Files []string `query:"file"`
+	// Project makes the upload an edit: its files replace or add to those of the kept project with this project_id, which
+	// must still be that of Revision. Revision defaults to the running one. Delete lists the files to delete.
+	Project  string   `query:"project"`
+	Revision int      `query:"revision"`
+	Delete   []string `query:"delete"`
+	// Conflicts is "overwrite" or "keep", for files that have changed in both the project and a writable path.
+	Conflicts string `query:"conflicts"`
+	// RemoveFiles selects where the files that the project no longer has are moved to an old copy.
+	RemoveFiles []string `query:"remove_files"`
 }
 
 // deployUpload is the equivalent of `piccolo deploy` for a browser. The upload has at most 4 MiB in 500 files. No other
@@ -49,8 +56,8 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if err != nil {
 		return err
 	}
-	deliveries := deploy.DeliveriesOn(h.opts.Service.Router, c.principal, deploy.Choices{})
-	if err := deliveries.Plan(c.Context(), &read); err != nil {
+	deliveries := deploy.DeliveriesOn(h.opts.Service.Router, c.principal, q.choices())
+	if err := deliveries.Plan(c.Context(), &read.Result); err != nil {
 		return err
 	}
 	request := api.DeployRequest{Name: read.App.Name, App: read.App, DryRun: true, IfRevision: q.IfRevision}
@@ -71,16 +78,20 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	out := api.UploadDeployment{App: app.Name, Notes: append(deploy.Notes(read.Warnings, ""), deliveries.Warnings...)}
 	request.App, request.DryRun = app, q.DryRun
 	request.App.Original = read.Text
+	if read.Project != nil {
+		read.Project.Changed.Console = true
+		request.App.Project = read.Project
+	}
+	out.Notes = append(out.Notes, read.undone(q)...)
 	if q.DryRun {
-		for _, files := range deliveries.Changes {
-			out.Notes = append(out.Notes, "the deploy delivers "+files)
-		}
 		for _, f := range changes {
 			request.Changes = append(request.Changes, f.What)
-			out.Notes = append(out.Notes, fmt.Sprintf("the deploy %s %s: %s", f.Verb, strings.Replace("the "+f.Shown, "the .", ".", 1), f.Why))
 		}
 	}
 	out.Deployment, err = api.DeployApp.Run(c.Context(), h.opts.Service.Router, c.principal, request)
+	if q.DryRun {
+		read.describeFiles(&out, deliveries, changes)
+	}
 	for _, image := range out.Deployment.Loose {
 		out.Notes = append(out.Notes, deploy.LooseNote(image))
 	}
@@ -88,8 +99,7 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 }
 
 // readUpload parses the upload. It checks the size and content type before reading the body.
-func (h *Handler) readUpload(c call, q uploadQuery) (read compose.Result, err error) {
-	request := deploy.Request{Name: q.Name, Files: slices.DeleteFunc(q.Files, func(name string) bool { return name == "" })}
+func (h *Handler) readUpload(c call, q uploadQuery) (read parsedUpload, err error) {
 	tooLarge := &api.Error{Kind: api.KindTooLarge, Message: fmt.Sprintf("deploy: the upload is larger than %d MiB", api.MaxUpload>>20), Hint: deploy.TooLargeHint}
 	if c.ContentLength > api.MaxUpload {
 		return read, tooLarge
@@ -103,6 +113,10 @@ func (h *Handler) readUpload(c call, q uploadQuery) (read compose.Result, err er
 	if h.opts.Uploads == nil {
 		return read, api.Unavailablef("deploy: this master does not accept uploads").WithHint("use `piccolo deploy`")
 	}
+	request, err := h.uploadRequest(c, q, &read.kept)
+	if err != nil {
+		return read, err
+	}
 	request.Past = func(app string) (compose.Past, error) {
 		revisions, err := api.ListRevisions.Run(c.Context(), h.opts.Service.Router, c.principal, app)
 		if err != nil && api.Classify(err).Kind != api.KindNotFound {
@@ -115,7 +129,7 @@ func (h *Handler) readUpload(c call, q uploadQuery) (read compose.Result, err er
 	}
 	rc := http.NewResponseController(c.w)
 	_, _ = rc.SetReadDeadline(time.Now().Add(uploadTime)), rc.SetWriteDeadline(time.Now().Add(answerTime))
-	read, err = h.opts.Uploads.Read(c.Context(), parts, request, func(app, service string) (compose.Home, error) {
+	read.Result, err = h.opts.Uploads.Read(c.Context(), parts, request, func(app, service string) (compose.Home, error) {
 		revisions, err := api.ListRevisions.Run(c.Context(), h.opts.Service.Router, c.principal, app)
 		if err != nil && api.Classify(err).Kind != api.KindNotFound {
 			return compose.Home{}, err

@@ -64,6 +64,7 @@ func (p *project) convert(model map[string]any) bool {
 		}
 		s.convert()
 		s.hooks(services[written])
+		s.out.Placement.Constraints = append(s.out.Placement.Constraints, s.architectures...)
 		p.app.Services = append(p.app.Services, s.out)
 	}
 	lean.SortFunc(p.app.Services, func(a, b workload.Service) int { return strings.Compare(a.Name, b.Name) })

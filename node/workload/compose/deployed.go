@@ -77,8 +77,12 @@ func (p *project) unfetched(rel string) (paths []string) {
 	if !p.isCompletedByCluster() {
 		return nil
 	}
-	for _, f := range p.deployedFiles(rel) {
-		if p.lacks(f) {
+	files := p.deployedFiles(rel)
+	if len(files) == 0 { // the path was not mounted in the meantime
+		files = p.fetched.Omitted
+	}
+	for _, f := range files {
+		if inside(f.Path, rel) && p.lacks(f) {
 			paths = append(paths, f.Path)
 		}
 	}
@@ -294,6 +298,7 @@ func (s *service) keepBuiltImage() bool {
 		return false
 	}
 	s.out.Spec.Image = before.Spec.Image
+	s.architectures = before.Placement.Constraints[len(before.OwnConstraints()):]
 	s.warnAt("the service keeps its image, because a fetched project has no build context",
 		"to build it, add the sources and run `piccolo deploy --build`", "build")
 	return true

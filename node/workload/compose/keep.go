@@ -74,10 +74,17 @@ func (p *project) collect(selected []string) *workload.Project {
 		c.out.Files = append(c.out.Files, f)
 	}
 	c.out.Built = p.built
-	if c.out.Validate() != nil {
+	if c.out.Validate() != nil || !c.fitsInRequest() {
 		return nil
 	}
 	return &c.out
+}
+
+// fitsInRequest reports whether a deploy can carry the project beside the app.
+func (c *collector) fitsInRequest() bool {
+	const spare = 64 << 10                                  // for the names that the cluster gives to files
+	encoded, _ := json.Marshal([]any{c.app, c.text, c.out}) // plain data always marshals
+	return len(encoded) < workload.MaxAppBytes-spare
 }
 
 func (p *project) isRegular(file string) bool {

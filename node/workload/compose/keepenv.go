@@ -122,17 +122,34 @@ func (c *collector) addEnvFile(file string) string {
 		if name == "" || c.inputs.variables[name] {
 			continue
 		}
-		line := regexp.MustCompile(`(?m)^[\x{feff} \t]*(export\s+)?` + regexp.QuoteMeta(name) + `[ \t]*[=:].*`)
+		line := definitionOf(name)
 		for _, definition := range line.FindAllString(f.Text, -1) {
 			_, err := dotenv.UnmarshalWithLookup(definition, c.env.Resolve)
 			if err != nil || mounted { // the value continues on the next line, or a service needs the whole file
 				f = workload.ProjectFile{Path: rel, Omitted: omittedSecret}
 			}
 		}
-		f.Text = line.ReplaceAllLiteralString(f.Text, "# "+name+" is a secret, which keeps its value in the cluster.")
+		f.Text = line.ReplaceAllLiteralString(f.Text, "# "+name+secretComment)
 	}
 	c.add(f)
 	return rel
+}
+
+// secretComment follows the name of a variable in the comment that replaces its definition.
+const secretComment = " is a secret, which keeps its value in the cluster."
+
+func definitionOf(name string) *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[\x{feff} \t]*(export\s+)?` + regexp.QuoteMeta(name) + `[ \t]*[=:].*`)
+}
+
+// WithoutSecrets returns a local env file without the variables that were removed from its kept version.
+func WithoutSecrets(local, kept string) string {
+	for line := range strings.SplitSeq(kept, "\n") {
+		if name, ok := strings.CutSuffix(strings.TrimPrefix(line, "# "), secretComment); ok {
+			local = definitionOf(name).ReplaceAllLiteralString(local, line)
+		}
+	}
+	return local
 }
 
 // addVariables adds the VariablesFile, if the app uses values that the kept env files do not provide.

@@ -145,5 +145,5 @@ func (s *service) reuseFile(m workload.Mount) bool {
 }
 
 func (s *service) warnNotUploaded(m workload.Mount) {
-	s.warnAt(written(s.relative(m.Source))+" is not in the upload, so the service keeps the files of its last deploy", "", "volumes", "~"+m.Target)
+	s.warnAt(written(s.relative(m.Source))+" keeps the files of the last deploy", "", "volumes", "~"+m.Target)
 }

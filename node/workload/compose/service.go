@@ -24,7 +24,9 @@ const defaultGrace = 10 * time.Second
 // service holds the state for converting one service.
 type service struct {
 	*project
-	written string
+	// architectures has the constraints that the masters added for an image which the service keeps.
+	architectures []workload.Constraint
+	written       string
 	// hookPath is the key and index of the hook that is being converted, if any.
 	hookPath []string
 	in       types.ServiceConfig

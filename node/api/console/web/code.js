@@ -1,4 +1,4 @@
-// A YAML editor with line numbers and highlighting. The library is loaded when the first editor is shown.
+// A text editor with line numbers, which highlights YAML. The library is loaded when the first editor is shown.
 import { reloadWhenPossible } from './boot.js';
 import { Field, html, Loading, useEffect, useLayoutEffect, useRef, useState, useStyle } from './ui.js';
 
@@ -24,11 +24,11 @@ function mark({ lines, container, textarea, value }, findings) {
 }
 
 function Editor(props) {
-  const { library, value, saved = '', placeholder = '', findings } = props;
+  const { library, value, saved = '', placeholder = '', language = 'yaml', findings } = props;
   const [box, editor, latest] = [useRef(), useRef(), useRef()];
   latest.current = props;
   useLayoutEffect(() => {
-    const made = library.createEditor(box.current, { language: 'yaml', value });
+    const made = library.createEditor(box.current, { language, value });
     made.keyCommandMap.Enter = keepIndent;
     delete made.keyCommandMap.Escape; // it would lose the focus
     made.textarea.placeholder = placeholder;

@@ -72,8 +72,18 @@ export function Diff({ changes }) {
 
 export const notesOf = ({ notes, deployment }) => [...new Set([...(notes ?? []), ...(deployment.notes ?? [])])];
 
+// addChoices adds the user's decisions about writable files to the query of an upload, and returns the query.
+export function addChoices(query, { conflicts, remove = [] } = {}) {
+  if (conflicts) query.set('conflicts', conflicts);
+  for (const path of remove) query.append('remove_files', path);
+  return query;
+}
+
 // Review shows a dry run with the button that deploys it, or the reason why the file was refused.
-export function Review({ outcome: { plan, busy, error, quotes }, deploy }) {
+// It calls choose(choices) for a plan with other decisions about writable files.
+export function Review({ outcome: { plan, busy, error, quotes, choices }, deploy, choose }) {
+  const option = (label, more) => html`
+    <button type="button" onClick=${() => busy || choose({ ...choices, ...more })}>${label}</button>`;
   const heading = useRef();
   useEffect(() => heading.current?.focus(), [plan]);
   useEffect(() => document.querySelector('#refusal')?.scrollIntoView({ block: 'nearest' }), [error]);
@@ -81,6 +91,11 @@ export function Review({ outcome: { plan, busy, error, quotes }, deploy }) {
     return html`
       <div class="stack" id="refusal">
         <${Problem} error=${error} />
+        ${error.hint?.includes('--keep-files') && html`
+          <div class="actions">
+            ${option('Keep the node’s files', { conflicts: 'keep' })}
+            ${option('Overwrite the node’s files', { conflicts: 'overwrite' })}
+          </div>`}
         ${quotes?.length > 0 && html`<pre>${quotes.map(([place, line]) => `${place}  ${line}`).join('\n')}</pre>`}
       </div>`;
   }
@@ -100,6 +115,7 @@ export function Review({ outcome: { plan, busy, error, quotes }, deploy }) {
       ${lack ? html`<${Problem} error=${lack} />` : html`
         <div class="actions">
           <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>
+          ${plan.removable?.map((path) => option(`Also remove old files: ${path}`, { remove: [...(choices?.remove ?? []), path] }))}
           <span class="muted">Nothing has changed yet. Instances that are not in the plan keep running.</span>
         </div>`}
     </section>`;

@@ -3,7 +3,7 @@ import { call } from '../api.js';
 import { Code } from '../code.js';
 import { useSession } from '../state.js';
 import { count, Field, html, link, Page, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
-import { notesOf, Review } from './apps-plan.js';
+import { addChoices, notesOf, Review } from './apps-plan.js';
 import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
 
 const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
@@ -17,13 +17,13 @@ function filesOf({ project, text }) {
   return [{ path: 'compose.yaml', file: new Blob([text]) }];
 }
 
-function upload(input, limit, dryRun) {
+function upload(input, limit, dryRun, choices) {
   const files = [...filesOf(input), ...(input.env.trim() ? [{ path: ':env', file: new Blob([input.env]) }] : [])];
   checkSize(files, limit);
   const form = new FormData();
   for (const { path, file } of files) form.append(path, file, 'file');
   const query = Object.entries({ dry_run: dryRun && '1', name: input.name.trim(), file: input.project?.main }).filter(([, value]) => value);
-  return call('POST', `/console/deploy?${new URLSearchParams(query)}`, form);
+  return call('POST', `/console/deploy?${addChoices(new URLSearchParams(query), choices)}`, form);
 }
 
 // drafts keeps undeployed input across page changes and expired sessions.
@@ -45,18 +45,18 @@ function useDeploy({ upload_limit: limit, user, role }) {
     const next = await work(current).catch((error) => ({ error }));
     if (current()) setOutcome(next);
   }
-  async function tryOut(what) {
+  async function tryOut(what, choices) {
     const files = filesOf(what);
     try {
-      return { plan: await upload(what, limit, true) };
+      return { plan: await upload(what, limit, true, choices), choices };
     } catch (error) {
-      return { error, quotes: await quotedLines(error.findings ?? [], files) };
+      return { error, choices, quotes: await quotedLines(error.findings ?? [], files) };
     }
   }
   return {
     input, outcome,
     edit(change) { newest.current++; setOutcome({}); setInput((old) => ({ ...old, ...change })); },
-    plan: () => step({ busy: true }, () => tryOut(input)),
+    plan: (choices) => step({ busy: true }, () => tryOut(input, choices)),
     open: (listing) => step({ busy: true }, async (current) => {
       const project = await readProject(await listing, limit);
       const next = { ...input, project, name: project.folder ? await defaultName(project) : keptName(input) };
@@ -65,7 +65,7 @@ function useDeploy({ upload_limit: limit, user, role }) {
       return tryOut(next);
     }),
     deploy: () => step({ ...outcome, busy: true }, async (current) => {
-      const answer = await upload(input, limit, false);
+      const answer = await upload(input, limit, false, outcome.choices);
       drafts.delete(owner);
       if (current()) {
         history.pushState({ notes: notesOf(answer) }, '', link('apps', answer.app));
@@ -150,6 +150,6 @@ export default function Deploy() {
           <button type="submit" class=${outcome.plan ? '' : 'primary'} aria-disabled=${outcome.busy ? 'true' : null}>${outcome.busy && !outcome.plan ? 'Reading…' : 'Show the plan'}</button>
         </div>
       </form>
-      <${Review} outcome=${outcome} deploy=${deploy} />
+      <${Review} outcome=${outcome} deploy=${deploy} choose=${plan} />
     <//>`;
 }
