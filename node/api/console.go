@@ -92,6 +92,8 @@ type UploadDeployment struct {
 	// Notes holds the notes that `piccolo deploy` would print. The masters' own notes are in Deployment.
 	Notes      []string   `json:"notes"`
 	Deployment Deployment `json:"deployment"`
+	// Warnings repeats the notes of both lists that need the user's attention.
+	Warnings []string `json:"warnings,omitempty"`
 	// Removable lists the paths at which a node keeps files that the project no longer has, as values for remove_files.
 	Removable []string `json:"removable,omitempty"`
 }

@@ -74,7 +74,7 @@ func (a *app) deploy(c *ucli.Context, conn *client.HTTP, files []string) error {
 	if err != nil {
 		return err
 	}
-	edits := deploy.Edits{Mounted: read.Mounted, Delivered: deliveries.Files}
+	edits := deploy.EditsOf(a.kept.Project, read, deliveries)
 	if c.Bool("dry-run") {
 		a.noteSkippedSteps(read)
 		return a.tryDeploy(c, conn, read, deliveries, edits)

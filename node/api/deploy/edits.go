@@ -30,6 +30,16 @@ type Edits struct {
 	Before, After map[string]string
 }
 
+// EditsOf compares a project with the kept one, which is nil if there is none or the user may not read it.
+func EditsOf(kept *workload.Project, read compose.Result, planned *Deliveries) Edits {
+	edits := Edits{Mounted: read.Mounted, Delivered: planned.Files}
+	if kept != nil && read.Project != nil {
+		edits.Before = kept.Texts()
+		edits.After = read.Project.Texts()
+	}
+	return edits
+}
+
 // Name returns the result of compose.Summary with the project's files in place of the mounts that contain them.
 func (e Edits) Name(summary []workload.Difference) (named []workload.Difference) {
 	add := func(key string, files ...string) {

@@ -75,14 +75,13 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if err != nil {
 		return err
 	}
-	out := api.UploadDeployment{App: app.Name, Notes: append(deploy.Notes(read.Warnings, ""), deliveries.Warnings...)}
+	out := api.UploadDeployment{App: app.Name}
 	request.App, request.DryRun = app, q.DryRun
 	request.App.Original = read.Text
 	if read.Project != nil {
 		read.Project.Changed.Console = true
 		request.App.Project = read.Project
 	}
-	out.Notes = append(out.Notes, read.undone(q)...)
 	if q.DryRun {
 		for _, f := range changes {
 			request.Changes = append(request.Changes, f.What)
@@ -92,9 +91,7 @@ func (h *Handler) deployUpload(c call, q uploadQuery) error {
 	if q.DryRun {
 		read.describeFiles(&out, deliveries, changes)
 	}
-	for _, image := range out.Deployment.Loose {
-		out.Notes = append(out.Notes, deploy.LooseNote(image))
-	}
+	read.addNotes(&out, append(read.undone(q), deliveries.Warnings...))
 	return answer(c, out, err)
 }
 

@@ -67,11 +67,7 @@ func (u parsedUpload) undone(q uploadQuery) []string {
 
 // describeFiles adds the changed files, with their lines, to the result of a dry run.
 func (u parsedUpload) describeFiles(out *api.UploadDeployment, deliveries *deploy.Deliveries, files []deploy.FileChange) {
-	edits := deploy.Edits{Mounted: u.Mounted, Delivered: deliveries.Files}
-	if u.kept.Project != nil && u.Project != nil {
-		edits.Before = u.kept.Project.Texts()
-		edits.After = u.Project.Texts()
-	}
+	edits := deploy.EditsOf(u.kept.Project, u.Result, deliveries)
 	out.Deployment.Summary = edits.Show(out.Deployment.Summary)
 	out.Removable = deliveries.Removable
 	summarized := len(out.Deployment.Summary) > 0 // not for a new app

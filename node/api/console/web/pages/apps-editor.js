@@ -4,7 +4,7 @@ import { Code } from '../code.js';
 import { useLoad, useSession } from '../state.js';
 import { Field, html, link, Loading, Problem, useMemo, useRef, useState } from '../ui.js';
 import { appPath } from './apps-changes.js';
-import { addChoices, notesOf, Review } from './apps-plan.js';
+import { addChoices, Review } from './apps-plan.js';
 
 const origins = {
   own: 'Your file, as you deployed it.',
@@ -155,7 +155,7 @@ export function Editor({ app, revision, onDone }) {
     setOutcome({ ...outcome, busy: true });
     upload(outcome.reviewed, outcome.choices, false).then((answer) => {
       drafts.delete(owner);
-      onDone({ notes: notesOf(answer) });
+      onDone({ notes: answer.warnings });
       if (!form.current) return; // the user has left the editor
       location.hash = link('apps', app.name);
       document.querySelector('main h1').focus();

@@ -18,9 +18,9 @@ const steps = ({ moves, pending }) => [
   ...(pending ?? []).map((i) => ({ change: 'waits', what: i.id, why: i.reason })),
 ];
 
-export const Notes = ({ notes }) => notes?.length > 0 && html`
+export const Notes = ({ notes, title = 'Warnings' }) => notes?.length > 0 && html`
   <div class="notice">
-    <p><strong>Notes</strong></p>
+    <p><strong>${title}</strong></p>
     <ul>${notes.map((text) => html`<li><${Words} text=${text} /></li>`)}</ul>
   </div>`;
 
@@ -70,7 +70,11 @@ export function Diff({ changes }) {
     </ul>`;
 }
 
-export const notesOf = ({ notes, deployment }) => [...new Set([...(notes ?? []), ...(deployment.notes ?? [])])];
+// notesOf returns the notes that are not warnings. Only the plan shows them.
+function notesOf({ notes, warnings, deployment }) {
+  const all = new Set([...(notes ?? []), ...(deployment.notes ?? [])]);
+  return [...all].filter((note) => !warnings?.includes(note));
+}
 
 // addChoices adds the user's decisions about writable files to the query of an upload, and returns the query.
 export function addChoices(query, { conflicts, remove = [] } = {}) {
@@ -111,7 +115,8 @@ export function Review({ outcome: { plan, busy, error, quotes, choices }, deploy
       <h2 tabindex="-1" ref=${heading} id="plan">Plan for ${app}</h2>
       ${diff?.length > 0 && html`<${Diff} changes=${diff} />`}
       <${Plan} deployment=${plan.deployment} />
-      <${Notes} notes=${notesOf(plan)} />
+      <${Notes} title="Notes" notes=${notesOf(plan)} />
+      <${Notes} notes=${plan.warnings} />
       ${lack ? html`<${Problem} error=${lack} />` : html`
         <div class="actions">
           <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>

@@ -3,7 +3,7 @@ import { call } from '../api.js';
 import { Code } from '../code.js';
 import { useSession } from '../state.js';
 import { count, Field, html, link, Page, size, useEffect, useLayoutEffect, useRef, useState, useStyle } from '../ui.js';
-import { addChoices, notesOf, Review } from './apps-plan.js';
+import { addChoices, Review } from './apps-plan.js';
 import { checkSize, chosen, defaultName, dropped, quotedLines, readProject } from './deploy-files.js';
 
 const EXAMPLE = 'services:\n  web:\n    image: nginx\n    ports: ["8080:80"]';
@@ -68,7 +68,7 @@ function useDeploy({ upload_limit: limit, user, role }) {
       const answer = await upload(input, limit, false, outcome.choices);
       drafts.delete(owner);
       if (current()) {
-        history.pushState({ notes: notesOf(answer) }, '', link('apps', answer.app));
+        history.pushState({ notes: answer.warnings }, '', link('apps', answer.app));
         dispatchEvent(new Event('hashchange'));
       }
       return {};
