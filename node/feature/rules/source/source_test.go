@@ -236,3 +236,14 @@ func TestPullKeepsSource(t *testing.T) {
 		t.Errorf("got %+v", app)
 	}
 }
+
+func TestCommitKeepsItsProject(t *testing.T) {
+	r := start(t)
+	r.commit("user: www", "a secret")
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	project, err := r.Master.Apps().Project(t.Context(), r.Master.Apps().Revisions("shop")[0])
+	if project == nil || len(project.Texts()) != 1 || !strings.Contains(project.File("compose.yaml").Text, "user: www") {
+		t.Errorf("got the project %+v (%v), want only the text of the Compose file", project, err)
+	}
+}
