@@ -165,7 +165,9 @@ func (c *projectCluster) edit(query string, files map[string]string, status int,
 	c.Must(err)
 	r.Header.Set("Content-Type", form.FormDataContentType())
 	r.Header.Set("Authorization", "Bearer "+c.Token.Reveal())
-	response, err := (&http.Transport{TLSClientConfig: c.ClientTLS(nil), DisableKeepAlives: true}).RoundTrip(r)
+	config := c.ClientTLS(nil)
+	config.NextProtos = nil // HTTP/1.1
+	response, err := (&http.Transport{TLSClientConfig: config, DisableKeepAlives: true}).RoundTrip(r)
 	c.Must(err)
 	defer response.Body.Close()
 	got, err := io.ReadAll(response.Body)
