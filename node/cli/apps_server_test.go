@@ -99,6 +99,9 @@ func (f *fakeServer) appRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/v1/apps/{app}/paths", func(w http.ResponseWriter, _ *http.Request) {
 		f.write(w, http.StatusOK, "application/json", []string{})
 	})
+	mine("GET /api/v1/apps/{app}/project", func(*http.Request, workload.AppStatus) (any, *api.Error) {
+		return nil, api.NotFoundf("no such route") // as a master of format 4 responds
+	})
 	mine("PUT /api/v1/apps/{app}", f.putApp)
 	for _, change := range []string{"rollback", "scale", "restart", "stop", "start"} {
 		mine("POST /api/v1/apps/{app}/"+change, func(r *http.Request, s workload.AppStatus) (any, *api.Error) {
