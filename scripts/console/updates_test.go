@@ -36,7 +36,7 @@ func TestOutdatedImagesAreUpdatedFromConsoleAndCommandLine(t *testing.T) {
 	push := func(version string) {
 		registry.WriteFile("/root/Containerfile", "FROM localhost/web:1\nENV VERSION="+version+"\n")
 		registry.Exec("mkdir", "-p", "/root/empty")
-		registry.Exec("podman", "build", "-q", "--format=docker", "-t", "next", "-f", "/root/Containerfile", "/root/empty")
+		registry.Exec("podman", "build", "--format=docker", "-t", "next", "-f", "/root/Containerfile", "/root/empty")
 		registry.Exec("podman", "push", "-q", "--tls-verify=false", "next", image)
 	}
 	downloads := func() int { return strings.Count(registry.Console(), "GET /v2/web/manifests/stable") }

@@ -248,7 +248,8 @@ func assignNames(boards []*candidate, nodes []topology.Node) {
 			c.refuse(api.Conflictf("the name %s is also used by %s", c.Name, fresh[twin].Address).WithHint("%s", hint))
 		case taken && !c.facts.nodeKey: // with a key, the node may be this board after an interrupted join
 			c.refuse(api.Conflictf("a node named %s already exists", c.Name).
-				WithHint("%s; if this board replaces that node, run `piccolo node replace %s %s`", hint, c.Name, c.Address))
+				WithHint("%s; if this board replaces that node, run `piccolo node replace %s %s`",
+					hint, c.Name, c.Address))
 		}
 	}
 }

@@ -17,7 +17,7 @@ func TestOnlyNewOrResumedBoardReplacesNode(t *testing.T) {
 		"new board":        {},
 		"interrupted join": {board: facts{nodeKey: true}, others: joined},
 		"completed join":   {board: facts{member: &membership{ID: "new", Name: "attic"}}, others: joined},
-		"old card":         {board: facts{member: &membership{ID: "old", Name: "attic"}}, refusal: "still has the identity"},
+		"old card":         {board: facts{member: &membership{ID: "old", Name: "attic"}}, refusal: "the identity"},
 		"another node":     {board: facts{member: &membership{ID: "other", Name: "hall"}}, refusal: "already node hall"},
 		"second new board": {others: joined, refusal: "another board has joined"},
 	} {

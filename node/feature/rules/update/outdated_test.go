@@ -135,7 +135,8 @@ func TestFailedUpdateWithoutRuleRevertsTheTag(t *testing.T) {
 	good, bad := s.current, image(2, "linux/amd64")
 	s.Main.Run().Report(func(p workload.Plan, r *workload.Report) {
 		for _, i := range p.Instances {
-			status := workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision}
+			status := workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot}
+			status.Revision = i.Revision
 			status.State = workload.StateHealthy
 			status.Container = i.ID
 			if strings.HasSuffix(i.Spec.Image, bad.Digest) {
