@@ -195,7 +195,7 @@ func TestConsoleDeployAndTerminal(t *testing.T) {
 	}
 	upload(operator, 200, "the deploy adds the config shop_site.conf", "name=shop&dry_run=1&file=", "")
 	operator.expect(404, "", m, "GET", "/api/v1/apps/shop", "")
-	upload(operator, 200, `"warnings": [`, "name=shop&dry_run=1", "    hostname: web${UNSET}")
+	upload(operator, 200, `"warnings":["compose.yaml:6: variable UNSET`, "name=shop&dry_run=1", "    hostname: web${UNSET}")
 	upload(viewer, 403, "apps:write", "name=shop", "")
 	upload(operator, 403, "only for shop", "name=blog", "")
 	upload(operator, 403, "privileged", "name=shop&dry_run=1", "    privileged: true")
