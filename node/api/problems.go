@@ -315,6 +315,9 @@ func (m *merger) addApp(app workload.AppStatus, faults []fault) {
 		if app.Reason != "" {
 			p.Details = []string{app.Reason}
 		}
+		if app.Reason != "" && len(app.Log) == 0 && !app.RestartFailed() { // there are no further details
+			p.Hint = "fix the cause, and deploy again"
+		}
 		m.add(p)
 	}
 	if len(app.Unreachable) > 0 {
@@ -334,7 +337,9 @@ func nextStep(i workload.InstanceStatus) string {
 		return "run `piccolo node resume " + i.NodeName + "` when its maintenance is done"
 	case code == workload.ReasonPullNotFound:
 		return "correct the image of " + i.Service + " in the Compose file, and deploy again"
-	case code == workload.ReasonImpaired, strings.HasPrefix(string(code), "pull_"): // its output would not help
+	case code == workload.ReasonImpaired: // its reason or the alert of its node has the step
+		return ""
+	case strings.HasPrefix(string(code), "pull_"): // its output would not help
 	case failing(i) && i.Container != "":
 		return "run `piccolo logs " + i.App + "/" + i.Service + "` to see its output"
 	}

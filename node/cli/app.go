@@ -147,10 +147,11 @@ func (a *app) showApp(c *ucli.Context, conn *client.HTTP, arg []string) error {
 	if err != nil {
 		return a.ownInstances(c, conn, arg[0], err)
 	}
-	return a.print(d, func(w io.Writer) {
-		a.appPage(w, d)
-		a.portWarnings(c.Context, conn, d)
-	})
+	if err := a.print(d, func(w io.Writer) { a.appPage(w, d) }); err != nil {
+		return err
+	}
+	a.portWarnings(c.Context, conn, d)
+	return nil
 }
 
 func (a *app) stopApp(c *ucli.Context, conn *client.HTTP, arg []string) error {

@@ -58,7 +58,7 @@ func (a *app) createClusterToken(c *ucli.Context, conn *client.HTTP, _ []string)
 		return err
 	}
 	return a.print(t, func(w io.Writer) {
-		a.notef("Token %s for one cluster, %s. Run this on a master of that cluster:", t.ID, op.Expiry(t.ExpiresAt))
+		a.notef("Join token %s for one cluster, %s. Run this on a master of that cluster:", t.ID, op.Expiry(t.ExpiresAt))
 		fmt.Fprintln(w, sanitize(t.JoinCommand))
 	})
 }

@@ -6,9 +6,12 @@ import (
 	"os"
 	"os/signal"
 	"testing"
+	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 	"go.uber.org/goleak"
+
+	"piccolo.io/piccolo/node/host/runtest"
 )
 
 // leakless fails the run when a test has left a goroutine behind.
@@ -17,6 +20,8 @@ type leakless struct{ m *testing.M }
 func (l leakless) Run() int {
 	code := l.m.Run()
 	if code == 0 {
+		// A stopped node's gossip probe of a dead one ends only at its timeout.
+		runtest.Poll(time.Minute, 100*time.Millisecond, func() bool { return goleak.Find() == nil })
 		if err := goleak.Find(); err != nil {
 			fmt.Fprintln(os.Stderr, "goroutines were left behind:", err)
 			return 1

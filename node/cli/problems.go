@@ -48,7 +48,8 @@ const portCheckTimeout = 2 * time.Second
 
 // portWarnings warns about the published ports of an app on which nothing listens.
 func (a *app) portWarnings(ctx context.Context, conn *client.HTTP, app api.AppDetail) {
-	if len(app.Endpoints) == 0 {
+	forPeople := a.format() == "table" || a.wide()
+	if !forPeople || len(app.Endpoints) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, portCheckTimeout)

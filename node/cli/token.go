@@ -82,7 +82,7 @@ func (a *app) createToken(c *ucli.Context, conn *client.HTTP, _ []string) error 
 		return err
 	}
 	return a.print(t, func(w io.Writer) {
-		a.notef("Token %s for role %s, %s. Run this on the new board as root:", t.ID, t.Role, op.Expiry(t.ExpiresAt))
+		a.notef("Join token %s for role %s, %s. Run this on the new board as root:", t.ID, t.Role, op.Expiry(t.ExpiresAt))
 		fmt.Fprintln(w, sanitize(t.JoinCommand))
 	})
 }

@@ -124,7 +124,7 @@ func runAdd(ctx context.Context, c op.Doer, f rightsFlags) (op.Output, error) {
 		return op.Output{}, err
 	}
 	u, err := api.AddUser.Call(ctx, c, api.UserRequest{Name: f.Name, Rights: rights})
-	const text = "User %s created with role %s. Run `piccolo key create %[1]s` to create a key for `piccolo login`."
+	const text = "User %s created with role %s. Run `piccolo key create %[1]s` to create an API key for `piccolo login`."
 	return op.Output{Value: u, Text: fmt.Sprintf(text, u.Name, u.Rights.Role)}, err
 }
 
@@ -163,7 +163,7 @@ func runCreateKey(ctx context.Context, c op.Doer, f keyFlags) (op.Output, error)
 		r.Rights = &rights
 	}
 	k, err := api.CreateKey.Call(ctx, c, r)
-	const note = "Key %s for %s with role %s, %s. It is shown only once; keep it secret."
+	const note = "API key %s for %s with role %s, %s. It is shown only once; keep it secret."
 	return op.Output{Value: k, Text: k.Token, Note: fmt.Sprintf(note, k.ID, k.Name, k.Rights.Role, op.Expiry(k.ExpiresAt))}, err
 }
 
