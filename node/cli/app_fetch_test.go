@@ -231,7 +231,6 @@ func TestKeptProjectDeploysUnchangedFromEverywhere(t *testing.T) {
 	c := startProjectCluster(t)
 	want := c.kept()
 	second := c.fetch()
-	t.Log(second.out.String())
 	for where, deploy := range map[string]func(){
 		"the original": func() { c.first.deploy("unchanged") },
 		"a copy":       func() { second.deploy("unchanged") },
@@ -310,10 +309,8 @@ func TestKeptProjectChangesAreNotUndoneSilently(t *testing.T) {
 	onTerminal.terminal = func(any) bool { return true }
 	code := onTerminal.run(t.Context(), []string{"piccolo", "deploy", "-d", first.path})
 	first.want(1, code, "", "undoes the change to web.conf, web.env by "+c.kept().Project.Changed.By+" in the console on")
-	t.Log(first.err.String())
 
 	first.expect("app fetch home "+first.path, 0, "web.conf: changed in the cluster", "")
-	t.Log(first.out.String())
 	first.wantFile("web.conf", "upstream db\n")
 	first.expect("app fetch home "+first.path+" --update", 0, "web.env: changed here and in the cluster", "")
 	first.wantFile("web.conf", "phone\n")
