@@ -304,10 +304,7 @@ func TestKeptProjectChangesAreNotUndoneSilently(t *testing.T) {
 	c.edit("", map[string]string{"web.conf": "phone\n", "web.env": "LEVEL=debug\n"}, 200, "")
 	first.save("web.env", "LEVEL=warn\n")
 
-	first.in = "n\n"
-	onTerminal := first.app(&first.out)
-	onTerminal.terminal = func(any) bool { return true }
-	code := onTerminal.run(t.Context(), []string{"piccolo", "deploy", "-d", first.path})
+	code := first.declineOnTerminal()
 	first.want(1, code, "", "undoes the change to web.conf, web.env by "+c.kept().Project.Changed.By+" in the console on")
 
 	first.expect("app fetch home "+first.path, 0, "web.conf: changed in the cluster", "")
@@ -324,4 +321,17 @@ func TestKeptProjectChangesAreNotUndoneSilently(t *testing.T) {
 	second.save("web.conf", "second\n")
 	second.deploy("revision 5")
 	first.expect("deploy -d "+first.path, 0, "revision 6", "undoes the change to web.conf by")
+
+	c.Must(os.RemoveAll(filepath.Join(second.dir, ".config", "piccolo", "projects"))) // as in a fresh clone
+	second.want(1, second.declineOnTerminal(), "", "undoes the change to web.conf by admin on")
+	second.deploy("revision 7")
+}
+
+// declineOnTerminal deploys, answers a question with no, and returns the exit code.
+func (c checkout) declineOnTerminal() int {
+	c.in = "n\n"
+	c.err.Reset()
+	a := c.app(&c.out)
+	a.terminal = func(any) bool { return true }
+	return a.run(c.t.Context(), []string{"piccolo", "deploy", "-d", c.path})
 }

@@ -35,11 +35,15 @@ func (a *app) confirmUndoing(c *ucli.Context, read compose.Result) error {
 	if a.kept.Project == nil {
 		return nil
 	}
-	undone := a.kept.Undone(read.Project, a.projectBaseline(read.Dir, *a.kept.Project), time.Local)
+	interactive := a.terminal(a.streams.In) && a.terminal(a.streams.Err)
+	kept := a.kept
+	if interactive { // a user's laptops share one name; only a script's fresh checkout is presumed to be current
+		kept.Caller = ""
+	}
+	undone := kept.Undone(read.Project, a.projectBaseline(read.Dir, *a.kept.Project), time.Local)
 	if len(undone) == 0 {
 		return nil
 	}
-	interactive := a.terminal(a.streams.In) && a.terminal(a.streams.Err)
 	if !interactive || c.Bool("dry-run") || c.Bool("yes") {
 		a.warnings(undone)
 		return nil
