@@ -220,6 +220,19 @@ paths:
       summary: Deploy an app
       tags: [apps]
       x-permission: apps:write
+  /api/v1/apps/{app}/closed-ports:
+    get:
+      description: Returns a problem for each service of an app that does not listen on a published TCP port. Its severity is info if the service may still be starting. Nodes that do not respond within a second are omitted.
+      operationId: checkPorts
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/StatusProblem'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: List the ports on which nothing listens
+      tags: [apps]
+      x-permission: apps:read
   /api/v1/apps/{app}/compose:
     get:
       description: Returns a revision as a Compose file that is based on the user's own, if the cluster has it.
@@ -354,12 +367,27 @@ paths:
       summary: Read the last output of replaced containers
       tags: [apps]
       x-permission: logs:read
+  /api/v1/apps/{app}/project:
+    get:
+      description: Returns the Compose files, env files and small text files of a revision. The files of secrets, private keys, and mounted files that not everyone may read are listed without their content.
+      operationId: getAppProject
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`revision` defaults to the desired revision or, after an automatic rollback, to the restored one.', in: query, name: revision, schema: {type: integer}}
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {$ref: '#/components/schemas/KeptProject'}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Show an app's project files
+      tags: [apps]
+      x-permission: configs:read
   /api/v1/apps/{app}/pull:
     post:
       description: 'Resolves the tags of an app''s registry images again, and creates a revision if any has a new image. Nothing else changes: the app keeps its source, and stays stopped if it is.'
       operationId: pullApp
       parameters:
         - {in: path, name: app, required: true, schema: {type: string}}
+        - {description: '`service` lists the services to update. Empty means all whose tag is in a registry.', in: query, name: service, schema: {items: {type: string}, type: array}}
       responses:
         "200": {content: {application/json: {schema: {$ref: '#/components/schemas/Deployment'}}}, description: OK}
         default: {$ref: '#/components/responses/Problem'}
@@ -533,6 +561,21 @@ paths:
       summary: Copy files to a container
       tags: [apps]
       x-permission: containers:exec
+  /api/v1/apps/{app}/shown-notes:
+    post:
+      description: Records that a deploy shows these notes, and returns the IDs of those that an earlier deploy has shown.
+      operationId: markNotesShown
+      parameters:
+        - {in: path, name: app, required: true, schema: {type: string}}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/ShownNotes'}}}
+        required: true
+      responses:
+        "200": {content: {application/json: {schema: {items: {type: string}, type: array}}}, description: OK}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Record the notes that a deploy shows
+      tags: [apps]
+      x-permission: apps:write
   /api/v1/apps/{app}/signals:
     get:
       description: Lists an app's signals, sorted by name.
@@ -1057,6 +1100,11 @@ paths:
         - {description: '`if_revision`, unless it is 0, refuses the deploy if the app''s desired revision is another one.', in: query, name: if_revision, schema: {type: integer}}
         - {description: '`name` is the app name. It is required if neither the Compose file nor its directory provides one.', in: query, name: name, schema: {type: string}}
         - {description: '`file` lists the Compose files in the upload. The default is compose.yaml or one of its usual alternatives.', in: query, name: file, schema: {items: {type: string}, type: array}}
+        - {description: '`project` makes the upload an edit: its files replace or add to those of the kept project with this project_id, which must still be that of `revision`. `revision` defaults to the running one. `delete` lists the files to delete.', in: query, name: project, schema: {type: string}}
+        - {in: query, name: revision, schema: {type: integer}}
+        - {in: query, name: delete, schema: {items: {type: string}, type: array}}
+        - {description: '`conflicts` is "overwrite" or "keep", for files that have changed in both the project and a writable path.', in: query, name: conflicts, schema: {type: string}}
+        - {description: '`remove_files` selects where the files that the project no longer has are moved to an old copy.', in: query, name: remove_files, schema: {items: {type: string}, type: array}}
       requestBody:
         content: {multipart/form-data: {schema: {additionalProperties: {type: string}, description: 'Each field is named after the relative path of a file. The field `:env` holds variables that override .env.', type: object}}}
         required: true
@@ -1956,6 +2004,18 @@ paths:
       summary: Replace the topology
       tags: [cluster]
       x-permission: topology:write
+  /api/v1/updates:
+    get:
+      description: Asks the registries whether the tags of the services refer to newer images, and lists all services by app. It changes nothing. A registry that fails affects only the state of its own services.
+      operationId: checkUpdates
+      parameters:
+        - {$ref: '#/components/parameters/Stale'}
+      responses:
+        "200": {content: {application/json: {schema: {items: {$ref: '#/components/schemas/ServiceImage'}, type: array}}}, description: OK, headers: {Piccolo-As-Of: {$ref: '#/components/headers/AsOf'}}}
+        default: {$ref: '#/components/responses/Problem'}
+      summary: Check all services for newer images
+      tags: [updates]
+      x-permission: apps:read
   /api/v1/upgrade:
     get:
       description: Returns the cluster's latest upgrade.
@@ -2526,6 +2586,8 @@ components:
         networks: {additionalProperties: {type: object}, type: object}
         original: {description: '`original` is the text of the user''s Compose file, for the console''s editor. It is part of a deploy request only. The masters keep the latest one apart from the revisions.', type: string}
         parent: {description: '`parent` is the ID of the parent cluster that deployed the app, or empty for a local app. The masters set it.', type: string}
+        project: {$ref: '#/components/schemas/Project', description: '`project` has the files that the app was read from. It is part of a deploy request only. The masters keep it apart from the revision, and set `project_id` to refer to it.'}
+        project_id: {type: string}
         protections: {additionalProperties: {$ref: '#/components/schemas/Protection'}, description: '`protections` is keyed by Mount.Source: a volume''s name in the file, or a host path. Changing it restarts nothing.', type: object}
         reason: {type: string}
         reason_code: {description: '`reason_code` identifies the reason for programs.', type: string}
@@ -2584,6 +2646,7 @@ components:
         app: {type: string}
         changes: {items: {$ref: '#/components/schemas/Difference'}, type: array}
         from: {type: integer}
+        summary: {description: '`summary` is `changes` in the user''s names, for display.', items: {$ref: '#/components/schemas/Difference'}, type: array}
         to: {type: integer}
       required: [app, from, to, changes]
       type: object
@@ -3056,6 +3119,7 @@ components:
         changes: {items: {type: string}, type: array}
         diff: {description: '`diff` lists the values of an existing app that a dry run would change.', items: {$ref: '#/components/schemas/Difference'}, type: array}
         dry_run: {description: '`dry_run` is set if nothing was applied. `moves` and `pending` are the expected result if the files in `changes`, such as "config shop_nginx", had new content. `missing` lists absent files that would make the deploy fail.', type: boolean}
+        findings: {description: '`findings` is set by a deploy from Git. It lists the notes on the Compose files, which `notes` summarizes.', items: {$ref: '#/components/schemas/Finding'}, type: array}
         generation: {description: '`generation` is the generation of the app''s record. An AppStatus with an older generation does not reflect the change yet.', type: integer}
         instances: {items: {$ref: '#/components/schemas/Instance'}, type: array}
         loose: {description: '`loose` lists the images that are not pinned to a digest. Nodes may run different versions of them.', items: {type: string}, type: array}
@@ -3066,6 +3130,7 @@ components:
         pending: {items: {$ref: '#/components/schemas/Instance'}, type: array}
         revision: {type: integer}
         stopped: {description: '`stopped` is set if the app is stopped. Nothing runs until it is started.', type: boolean}
+        summary: {description: '`summary` is `diff` in the user''s names, for display.', items: {$ref: '#/components/schemas/Difference'}, type: array}
         unkept: {description: '`unkept` explains why the local change was not saved to disk. The change then lasts until the daemon exits.', type: string}
       required: [app, revision, changed]
       type: object
@@ -3073,8 +3138,10 @@ components:
       additionalProperties: false
       description: A value that differs between the Compose files of two revisions.
       properties:
+        content: {description: '`content` is set instead of `from` and `to`, in a summary only. It names a file, directory or secret with new content.', type: string}
         from: {description: '`from` and `to` are YAML on one line. `from` is empty for an added key, and `to` for a removed one.', type: string}
         key: {description: '`key` is the value''s path in the file, such as services.web.environment.MODE.', type: string}
+        lines: {description: '`lines` has the changed lines of `content` as the hunks of a unified diff, in a dry run only. It may be truncated.', type: string}
         to: {type: string}
       required: [key]
       type: object
@@ -3314,7 +3381,9 @@ components:
       description: The body of a request to store a secret or config.
       properties:
         app: {description: '`app` is the app whose Compose file defines the file. If it is set, each version is stored as a separate file, so that earlier revisions keep their content, and the response has the generated name.', type: string}
+        base: {description: '`base` names a secret with a directory of `app`''s project. `content` is then a tar.gz archive, to which the files of `base` that it lacks are added, except those in `deleted`.', type: string}
         content: {contentEncoding: base64, description: '`content` is base64 in JSON.', type: string}
+        deleted: {items: {type: string}, type: array}
       required: [content]
       type: object
     FilesComparison:
@@ -3346,6 +3415,7 @@ components:
         message: {description: '`message` describes the problem, and `hint` suggests a fix if there is one.', type: string}
         minor: {description: '`minor` marks a finding that has no effect on the app.', type: boolean}
         service: {description: '`service` is empty if the finding is not about a service.', type: string}
+        warning: {description: '`warning` marks a probable mistake, which every deploy shows. Other findings are notes, which are shown once.', type: boolean}
       required: [message]
       type: object
     Forecast:
@@ -3457,6 +3527,16 @@ components:
         newest_plan: {description: '`newest_plan` is the highest plan revision applied by any node in the group, including this one. Each node has its own plan.', type: integer}
         nodes: {description: '`nodes` lists the other nodes visible in the gossip mesh, sorted by name.', items: {$ref: '#/components/schemas/Neighbour'}, type: array}
       required: [nodes, newest_plan]
+      type: object
+    KeptProject:
+      additionalProperties: false
+      description: A revision of an app with the files that it was deployed from.
+      properties:
+        caller: {description: '`caller` is the name that a change by the caller would have as its author.', type: string}
+        current: {description: '`current` is the desired revision. Pass it as if_revision when deploying an edit.', type: integer}
+        project: {$ref: '#/components/schemas/Project', description: '`project` is absent if the deploy included none, as with an earlier release or a file from standard input.'}
+        spec: {$ref: '#/components/schemas/App'}
+      required: [spec, current, caller]
       type: object
     Key:
       additionalProperties: false
@@ -3749,6 +3829,13 @@ components:
         status: {$ref: '#/components/schemas/NodeStatus'}
       required: [name, role, status]
       type: object
+    Overview:
+      additionalProperties: false
+      description: 'What `piccolo status` and the console show of a status: its outages, alerts and advice, merged so that each problem appears once.'
+      properties:
+        advice: {description: '`advice` is the advice that is not about one of the problems.', items: {type: string}, type: array}
+        problems: {description: '`problems` has errors before warnings, and likely causes before their effects.', items: {$ref: '#/components/schemas/StatusProblem'}, type: array}
+      type: object
     ParentCluster:
       additionalProperties: false
       description: The parent of this cluster.
@@ -3861,6 +3948,54 @@ components:
         title: {minLength: 1, type: string}
         type: {pattern: '^urn:piccolo:problem:', type: string}
       required: [type, title, status, detail, kind]
+      type: object
+    Project:
+      additionalProperties: false
+      description: Holds the text files that a revision was deployed from. It never has the content of a secret.
+      properties:
+        built: {description: '`built` lists the services whose images were built from the project.', items: {type: string}, type: array}
+        changed: {$ref: '#/components/schemas/ProjectChange', description: '`changed` describes the deploy that stored this version.'}
+        files: {description: '`files` is sorted by path.', items: {$ref: '#/components/schemas/ProjectFile'}, type: array}
+        main: {description: '`main` is the path of the first Compose file.', type: string}
+        options: {$ref: '#/components/schemas/ProjectOptions'}
+        series: {description: '`series` is the same for all versions of an app''s project in one cluster. The masters set it.', type: string}
+        uploads: {additionalProperties: {type: string}, description: '`uploads` maps "SERVICE:TARGET" to the read-only path of the project that is mounted there.', type: object}
+      required: [main, options, files]
+      type: object
+    ProjectChange:
+      additionalProperties: false
+      description: Describes a deploy that changed a project.
+      properties:
+        at: {format: date-time, type: string}
+        by: {type: string}
+        console: {type: boolean}
+        version: {description: '`version` grows with each change in a series.', type: integer}
+      type: object
+    ProjectFile:
+      additionalProperties: false
+      description: A file of a Project.
+      properties:
+        changed: {$ref: '#/components/schemas/ProjectChange', description: '`changed` describes the deploy that last changed the text. The masters set it.'}
+        directory: {description: '`directory` marks an empty directory or, with `omitted`, one that has files which are not listed.', type: boolean}
+        executable: {type: boolean}
+        omitted: {description: '`omitted` is the reason why the content is not kept, for the user.', type: string}
+        path: {description: '`path` is relative to the project''s directory.', type: string}
+        private: {type: boolean}
+        text: {type: string}
+        writable: {description: '`writable` means that the file is delivered to a path that a service writes to.', type: boolean}
+      required: [path]
+      type: object
+    ProjectOptions:
+      additionalProperties: false
+      description: Holds what a deploy needs besides the files. Its paths are relative to the project's directory.
+      properties:
+        compose_files: {description: '`compose_files`, `env_files` and `profiles` are set if the deploy did not use the defaults.', items: {type: string}, type: array}
+        env_files: {items: {type: string}, type: array}
+        name: {description: '`name` stands for the name of the directory. If `named` is set, it also overrides a name in the files, as -p does.', type: string}
+        named: {type: boolean}
+        needs: {description: '`needs` lists the Compose and env files that were not kept. The project cannot be read without them.', items: {type: string}, type: array}
+        profiles: {items: {type: string}, type: array}
+      required: [name]
       type: object
     Protection:
       additionalProperties: false
@@ -4267,6 +4402,20 @@ components:
         service: {type: string}
       required: [app, service, fate]
       type: object
+    ServiceImage:
+      additionalProperties: false
+      description: The result of checking one service for a newer image.
+      properties:
+        app: {type: string}
+        digest: {description: '`digest` identifies the service''s image, and `latest` the one that the tag refers to now.', type: string}
+        image: {description: '`image` is the image''s name and tag.', type: string}
+        latest: {type: string}
+        reason: {description: '`reason` is set if the service needs attention, but is not simply outdated.', type: string}
+        registry: {description: '`registry` is the registry that was asked.', type: string}
+        service: {type: string}
+        state: {type: string}
+      required: [app, service, image, state]
+      type: object
     ServiceNames:
       additionalProperties: false
       description: Lists a service's names on a network.
@@ -4299,6 +4448,13 @@ components:
         token: {type: string}
         user: {$ref: '#/components/schemas/User'}
       required: [user, token, expires_at]
+      type: object
+    ShownNotes:
+      additionalProperties: false
+      description: Lists notes of an app.
+      properties:
+        ids: {description: '`ids` has 12 hexadecimal digits for each note.', items: {type: string}, type: array}
+      required: [ids]
       type: object
     SignInRequest:
       additionalProperties: false
@@ -4401,11 +4557,26 @@ components:
         forecast: {description: '`forecast` says in one line what the loss of a node would do. Only a master with a quorum knows it.', type: string}
         nodes: {additionalProperties: {type: integer}, description: '`nodes` counts the nodes by state.', propertyNames: {$ref: '#/components/schemas/NodeStatus'}, type: object}
         old_copies: {description: '`old_copies` lists the anonymous volumes, as APP/VOLUME, that services have left behind.', items: {type: string}, type: array}
+        overview: {$ref: '#/components/schemas/Overview', description: '`overview` merges `down`, `alerts` and `advice` for people. `nodes` before format 5 omit it.'}
         running: {type: integer}
         self: {$ref: '#/components/schemas/Self'}
         unprotected: {description: '`unprotected` lists the volumes, as APP/VOLUME, that have neither a copy on another node nor a backup.', items: {type: string}, type: array}
         unsaved: {description: '`unsaved` describes the other files of apps that are in no backup: volumes that have only copies, read-only host paths and anonymous volumes.', items: {type: string}, type: array}
       required: [cluster, self, nodes, degraded, containers, running, alerts, advice]
+      type: object
+    StatusProblem:
+      additionalProperties: false
+      description: One thing that is wrong.
+      properties:
+        app: {description: '`app` is the affected app, if any.', type: string}
+        details: {description: '`details` has its causes and effects.', items: {type: string}, type: array}
+        hint: {description: '`hint` is the next step, unless `message` includes it.', type: string}
+        kind: {description: '`kind` is that of the problem''s alert, which may not be due yet, or PortClosed. Other problems have none.', type: string}
+        message: {description: '`message` says what is wrong.', type: string}
+        node_name: {description: '`node_name` is the node that `message` is about, if `message` may not name it.', type: string}
+        severity: {enum: [info, warning, error]}
+        since: {description: '`since` is when the problem began, if that is known.', format: date-time, type: string}
+      required: [severity, message]
       type: object
     StorageMove:
       additionalProperties: false
@@ -4643,6 +4814,8 @@ components:
         app: {description: '`app` is the app name.', type: string}
         deployment: {$ref: '#/components/schemas/Deployment'}
         notes: {description: '`notes` holds the notes that `piccolo deploy` would print. The masters'' own notes are in `deployment`.', items: {type: string}, type: array}
+        removable: {description: '`removable` lists the paths at which a node keeps files that the project no longer has, as values for remove_files.', items: {type: string}, type: array}
+        warnings: {description: '`warnings` repeats the notes of both lists that need the user''s attention.', items: {type: string}, type: array}
       required: [app, notes, deployment]
       type: object
     Usage:
