@@ -131,7 +131,7 @@ func TestWatchThatIsRefusedLater(t *testing.T) {
 	w := watch(t, admin(t, c, s), "")
 	w.next()
 	c.RevokeToken()
-	isError(t, w.end(), api.KindUnauthenticated, "token")
+	isError(t, w.end(), api.KindUnauthenticated, "unknown API key")
 }
 
 // lines is a server that sends one text per connection.

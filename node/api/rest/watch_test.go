@@ -103,7 +103,7 @@ func TestWatchEndsWithTheCredential(t *testing.T) {
 	ch := messages(t, tlsCaller(t, c, s, nil, true).admin().ask("GET", "/api/v1/watch", ""))
 	until(t, ch, feed.TypeSynced)
 	c.RevokeToken()
-	if m := until(t, ch, feed.TypeCut); !strings.Contains(m.change.Reason, "token") {
+	if m := until(t, ch, feed.TypeCut); !strings.Contains(m.change.Reason, "unknown API key") {
 		t.Errorf("reason %q", m.change.Reason)
 	}
 }

@@ -57,7 +57,8 @@ var MarkShown = op.Op[ShownNotes, []string]{
 	Summary: "record the notes that a deploy shows",
 	Needs:   auth.AppsWrite,
 	On:      func(n ShownNotes) auth.Resource { return auth.OfApp(n.App) },
-	Audit:   op.Unaudited[ShownNotes],
+	Audit:   func(n ShownNotes) (string, string) { return "record shown notes", n.App },
+	Flags:   op.HandlerAudits, // only a refusal is recorded: the deploy has its own entry
 	Check:   ShownNotes.check,
 }
 
