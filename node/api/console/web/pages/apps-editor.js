@@ -26,7 +26,7 @@ function fromProject({ project, spec, current }) {
     main: project.main,
     files: new Map(texts.map((f) => [f.path, f.text ?? ''])),
     omitted: project.files.filter((f) => f.omitted),
-    hint: `To get your changes on a laptop, run: piccolo app fetch ${spec.name} --update`,
+    hint: html`To get your changes on a laptop, run <code>piccolo app fetch ${spec.name} --update</code>.`,
   };
 }
 
@@ -155,7 +155,7 @@ export function Editor({ app, revision, onDone }) {
     setOutcome({ ...outcome, busy: true });
     upload(outcome.reviewed, outcome.choices, false).then((answer) => {
       drafts.delete(owner);
-      onDone({ notes: answer.warnings });
+      onDone({ warnings: answer.warnings });
       if (!form.current) return; // the user has left the editor
       location.hash = link('apps', app.name);
       document.querySelector('main h1').focus();

@@ -18,11 +18,15 @@ const steps = ({ moves, pending }) => [
   ...(pending ?? []).map((i) => ({ change: 'waits', what: i.id, why: i.reason })),
 ];
 
-export const Notes = ({ notes, title = 'Warnings' }) => notes?.length > 0 && html`
-  <div class="notice">
+const Notice = ({ title, tone = '', lines }) => lines?.length > 0 && html`
+  <div class="notice ${tone}">
     <p><strong>${title}</strong></p>
-    <ul>${notes.map((text) => html`<li><${Words} text=${text} /></li>`)}</ul>
+    <ul>${lines.map((text) => html`<li><${Words} text=${text} /></li>`)}</ul>
   </div>`;
+
+export const Notes = ({ notes, warnings }) => html`
+  <${Notice} title="Notes" lines=${notes} />
+  <${Notice} title="Warnings" tone="warn" lines=${warnings} />`;
 
 const nothing = (d) => (d.changed ? 'No instance would start, stop or move.' : `App ${d.app} is up to date: no value would change.`);
 
@@ -83,6 +87,9 @@ export function addChoices(query, { conflicts, remove = [] } = {}) {
   return query;
 }
 
+// conflictHint replaces the API's hint, which names the flags of `piccolo deploy`.
+const conflictHint = 'Keep the node’s version of these files, or overwrite it, which moves it to an old copy.';
+
 // Review shows a dry run with the button that deploys it, or the reason why the file was refused.
 // It calls choose(choices) for a plan with other decisions about writable files.
 export function Review({ outcome: { plan, busy, error, quotes, choices }, deploy, choose }) {
@@ -92,10 +99,11 @@ export function Review({ outcome: { plan, busy, error, quotes, choices }, deploy
   useEffect(() => heading.current?.focus(), [plan]);
   useEffect(() => document.querySelector('#refusal')?.scrollIntoView({ block: 'nearest' }), [error]);
   if (error) {
+    const isConflict = error.hint?.includes('--keep-files');
     return html`
       <div class="stack" id="refusal">
-        <${Problem} error=${error} />
-        ${error.hint?.includes('--keep-files') && html`
+        <${Problem} error=${isConflict ? { ...error, hint: conflictHint } : error} />
+        ${isConflict && html`
           <div class="actions">
             ${option('Keep the node’s files', { conflicts: 'keep' })}
             ${option('Overwrite the node’s files', { conflicts: 'overwrite' })}
@@ -115,8 +123,7 @@ export function Review({ outcome: { plan, busy, error, quotes, choices }, deploy
       <h2 tabindex="-1" ref=${heading} id="plan">Plan for ${app}</h2>
       ${diff?.length > 0 && html`<${Diff} changes=${diff} />`}
       <${Plan} deployment=${plan.deployment} />
-      <${Notes} title="Notes" notes=${notesOf(plan)} />
-      <${Notes} notes=${plan.warnings} />
+      <${Notes} notes=${notesOf(plan)} warnings=${plan.warnings} />
       ${lack ? html`<${Problem} error=${lack} />` : html`
         <div class="actions">
           <button class="primary" aria-disabled=${busy ? 'true' : null} onClick=${() => busy || deploy()}>${busy ? 'Deploying…' : `Deploy ${app}`}</button>

@@ -54,10 +54,10 @@ function App({ name, query }) {
   // The stream omits addresses and revisions, so refetch them when the app changes.
   const detail = useLoad(appPath(name), [live?.generation, instances.map((i) => i.node + i.state).join(), useTick(15000)]);
   const revisions = useLoad(live ? `${appPath(name)}/revisions` : null, [live?.revision, live?.state]);
-  const [notes, setNotes] = useState(history.state?.notes); // from the deploy page
+  const [result, setResult] = useState(history.state); // from the deploy page
   const back = { href: '#/apps', label: 'Apps' };
   if (!live) return html`<${Page} title=${name} back=${back}>${detail.error ? html`<${Problem} error=${detail.error} />` : html`<${Loading} />`}<//>`;
-  const change = { app: live, onDone: (deployment) => setNotes(deployment.notes) };
+  const change = { app: live, onDone: setResult };
   const serving = ['RolledBack', 'RollingBack'].includes(live.state) ? revisions.data?.find((r) => r.revision === live.running_revision) : detail.data?.spec;
   const write = may('apps:write', name);
   const actions = html`
@@ -78,7 +78,7 @@ function App({ name, query }) {
   return html`
     <${Page} title=${name} back=${back} lead=${lead} actions=${actions}>
       <${Status} app=${live} instances=${instances} brief=${current !== 'Services'} />
-      <${Notes} notes=${notes} />
+      <${Notes} notes=${result?.notes} warnings=${result?.warnings} />
       <${Tabs} app=${name} tabs=${tabs} current=${current} />
       ${tabs[current]}
     <//>`;

@@ -68,7 +68,7 @@ function useDeploy({ upload_limit: limit, user, role }) {
       const answer = await upload(input, limit, false, outcome.choices);
       drafts.delete(owner);
       if (current()) {
-        history.pushState({ notes: answer.warnings }, '', link('apps', answer.app));
+        history.pushState({ warnings: answer.warnings }, '', link('apps', answer.app));
         dispatchEvent(new Event('hashchange'));
       }
       return {};

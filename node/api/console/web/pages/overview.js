@@ -118,7 +118,7 @@ export default function Overview() {
         <${Tile} href="#/apps" title="Apps" value=${apps.filter((a) => appState(a) === 'Running').length} of=${apps.length} word="Running" />
         <${Tile} href="#/nodes" title="Containers" value=${status.running} of=${Math.max(status.running, status.containers - idle)}
           word="Running${idle ? `, plus ${idle} idle` : ''}" />
-        <${Tile} href="#/alerts" title="Alerts" value=${alerts.length} word=${count(alerts.filter((a) => a.severity === 'error').length, 'error')} />
+        <${Tile} href="#/alerts" title="Alerts" value=${alerts.length} word="Active" />
       </div>
       <${Outlook} forecast=${status.forecast} data=${dataNotes(status)} advice=${advice} />
       <div class="grid">
