@@ -163,6 +163,7 @@ func operateOneApp(c *cluster) {
 	b.waitInDialog("newer images with the same tags")
 	b.click("Update images")
 	b.waitText("no registry has a newer image for app meter")
+	b.waitNoText("Warnings")
 	b.waitNoDialog()
 
 	before, err := c.api.Instances(c.t.Context(), "meter")

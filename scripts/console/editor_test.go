@@ -175,7 +175,7 @@ func stopAndBreakService(_ *cluster, b *browser) {
 	b.waitFor(`/broken\/db is down.*code 3.*worker: 1.*Read the logs of db/s.test(document.getElementById('app-status')?.innerText)`)
 	b.waitFor(`/worker: 1.*\(\d+ times\)/.test(document.getElementById('app-status').innerText)`)
 	b.check("app-down")
-	b.click("Revisions")
+	b.enter("Revisions") // a click could miss: each restart resizes the notice above the tabs
 	b.waitNoText("worker: 1")
 	b.click("Details")
 	b.waitText("worker: 1")

@@ -138,10 +138,12 @@ func TestProjectIsSharedByTwoLaptopsAndAPhone(t *testing.T) {
 	b.editProjectFile("mosquitto/mosquitto.conf", "false", "true")
 	b.editProjectFile(".env", "8080", "8081")
 	b.click("Show the changes")
-	b.waitText("mosquitto/mosquitto.conf changed", "services.web.ports")
+	const note = "./mosquitto is kept in the cluster"
+	b.waitText("mosquitto/mosquitto.conf changed", "allow_anonymous true", "services.web.ports", note)
 	b.check("app-edit-project")
 	b.click("Deploy home")
 	b.waitText("App home is running: revision 2")
+	b.waitNoText(note)
 	first.run(publish+"; "+site, "first page", "\x00logo")
 
 	second := c.homeLaptop(token, t.TempDir())
@@ -185,14 +187,43 @@ func TestEditorAddsAndDeletesFilesAndShowsThemAsText(t *testing.T) {
 	b.check("")
 	b.click("Delete this file")
 	b.click("Other files")
+	b.fill("Path of a new file", "../outside.md")
+	b.click("Add the file")
+	b.click("Show the changes")
+	b.waitRefusal(`"../outside.md" is not a path inside the project`)
+	b.click("Delete this file")
 	b.fill("Path of a new file", "pages/new.md")
 	b.click("Add the file")
 	b.fill("pages/new.md of revision 1", "new")
 	b.click("Show the changes")
+	b.waitText("Warnings", "that the project no longer has")
+	b.check("app-edit-warning")
 	b.click("Also remove old files: ./pages")
 	b.waitText("to an old copy")
 	b.check("")
 	b.click("Deploy wiki")
 	b.waitText("App wiki is running: revision 2")
 	c.waitInContainer("wiki-web", "ls root/pages", "new.md")
+	resolveFileConflicts(c, b)
+}
+
+// resolveFileConflicts edits a file that the service has also changed, once for each choice.
+func resolveFileConflicts(c *cluster, b *browser) {
+	for _, choice := range []struct{ button, edit, want string }{
+		{button: "Overwrite the node’s files", edit: "first edit", want: "first edit"},
+		{button: "Keep the node’s files", edit: "second edit", want: "from the service"},
+	} {
+		c.waitInContainer("wiki-web", "echo from the service | tee root/pages/new.md", "from the service")
+		b.click("Compose")
+		b.choose("File", "pages/new.md")
+		b.fill(fmt.Sprint("pages/new.md of revision ", c.appStatus("wiki").Revision), choice.edit)
+		b.click("Show the changes")
+		b.waitRefusal("pages/new.md", "Keep the node’s version")
+		b.check("app-edit-conflict")
+		b.click(choice.button)
+		b.click("Deploy wiki")
+		b.waitNoText("Plan for wiki")
+		b.waitText(fmt.Sprint("App wiki is running: revision ", c.appStatus("wiki").Revision))
+		c.waitInContainer("wiki-web", "cat root/pages/new.md", choice.want)
+	}
 }

@@ -41,7 +41,7 @@ func TestSignInAndOut(t *testing.T) {
 
 	b.fill("API key", hostile)
 	b.press(kb.Enter)
-	b.waitText("piccolo key create")
+	b.waitFor(`document.querySelector('[role=alert]')?.innerText.includes('piccolo key create')`)
 	b.check("")
 
 	b.enter("With a password")
@@ -87,9 +87,9 @@ func TestMenuOfEachRole(t *testing.T) {
 	c := withoutBoards(t, 1)
 	for role, want := range map[auth.Role]string{
 		auth.RoleMetrics:  "",
-		auth.RoleViewer:   "Overview Apps Volumes Secrets Images Topology Nodes Network Upgrades Events Alerts",
-		auth.RoleOperator: "Overview Apps Deploy Logs Volumes Secrets Images Topology Nodes Network Upgrades Events Alerts",
-		auth.RoleAdmin:    "Overview Apps Deploy Logs Volumes Secrets Images Topology Nodes Network Upgrades Events Alerts Users Audit",
+		auth.RoleViewer:   "Overview Apps Volumes Secrets Images Topology Nodes Forecast Network Upgrades Events Alerts",
+		auth.RoleOperator: "Overview Apps Deploy Logs Volumes Secrets Images Topology Nodes Forecast Network Upgrades Events Alerts",
+		auth.RoleAdmin:    "Overview Apps Deploy Logs Volumes Secrets Images Topology Nodes Forecast Network Upgrades Events Alerts Users Audit",
 	} {
 		t.Run(string(role), func(t *testing.T) {
 			b := c.with(t).as(role)
@@ -147,5 +147,5 @@ func TestPageReconnects(t *testing.T) {
 	c.kill(1)
 	c.local.Node(0).Start()
 	b.waitNoText("No connection to")
-	b.waitText(c.names[1]+" is NotReady", "1 of 2")
+	b.waitText(c.names[1]+" is lost", "1 of 2")
 }
