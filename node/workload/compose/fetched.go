@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -141,6 +142,7 @@ func (p *project) readFetched() error {
 	}
 	p.fetched = &fetchedProject{}
 	text, err := os.ReadFile(file)
+	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	if err := cmp.Or(err, json.Unmarshal(text, p.fetched)); err != nil {
 		return fmt.Errorf("%s: %w; fetch the project again into an empty directory", FetchedFile, err)
 	}

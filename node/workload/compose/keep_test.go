@@ -149,3 +149,13 @@ func TestFetchedProjectIsRefusedIfFilesWouldBeLost(t *testing.T) {
 		t.Errorf("an env file outside the project: got %v, want %q", err, want)
 	}
 }
+
+func TestKeptEnvFileWithByteOrderMarkIsNotOverridden(t *testing.T) {
+	files := map[string]string{
+		"compose.yaml": "services: {web: {image: 'nginx:$TAG'}}",
+		".env":         "\ufeffTAG=1\r\n",
+	}
+	if got := loadOriginal(t, compose.Options{}, files).Project.Texts(); !reflect.DeepEqual(got, files) {
+		t.Errorf("kept files = %q, want %q", got, files)
+	}
+}

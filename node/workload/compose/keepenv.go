@@ -51,18 +51,23 @@ func (c *collector) addEnvFiles() {
 			text := c.entries[c.addEnvFile(file)].Text
 			c.require(file)
 			lookup := dotenv.LookupFn(c.inputs.recording(c.env.Resolve))
-			_, _ = dotenv.UnmarshalWithLookup(text, lookup) // only to record the variables that it refers to
+			_, _ = parseEnv(text, lookup) // only to record the variables that it refers to
 		}
 	}
 	provided := types.Mapping{"PWD": c.env["PWD"]}
 	for _, rel := range kept {
-		values, _ := dotenv.UnmarshalWithLookup(c.entries[rel].Text, provided.Resolve) // on error, it provides none
+		values, _ := parseEnv(c.entries[rel].Text, provided.Resolve) // on error, it provides none
 		maps.Copy(provided, values)
 	}
 	if strings.Join(c.opts.Profiles, ",") != provided["COMPOSE_PROFILES"] {
 		c.out.Options.Profiles = slices.Compact(slices.Sorted(slices.Values(c.opts.Profiles)))
 	}
 	c.addVariables(provided)
+}
+
+// parseEnv parses the text of an env file. Unlike dotenv.UnmarshalWithLookup, it accepts a byte order mark.
+func parseEnv(text string, lookup dotenv.LookupFn) (map[string]string, error) {
+	return dotenv.ParseWithLookup(strings.NewReader(text), lookup)
 }
 
 // findPassedVariables records the variables that reach the app without a substitution, as in `environment: [TZ]`.
@@ -124,7 +129,7 @@ func (c *collector) addEnvFile(file string) string {
 		}
 		line := definitionOf(name)
 		for _, definition := range line.FindAllString(f.Text, -1) {
-			_, err := dotenv.UnmarshalWithLookup(definition, c.env.Resolve)
+			_, err := parseEnv(definition, c.env.Resolve)
 			if err != nil || mounted { // the value continues on the next line, or a service needs the whole file
 				f = workload.ProjectFile{Path: rel, Omitted: omittedSecret}
 			}
