@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -191,6 +192,15 @@ func (a *archive) readEntries(content *io.LimitedReader, dir string) error {
 			return err
 		}
 	}
+}
+
+// filesDigest identifies the names and contents of the files.
+func (a *archive) filesDigest() string {
+	sum := sha256.New()
+	for part := range bytes.SplitSeq(a.form.Bytes(), []byte(a.boundary)) { // the boundary is random
+		sum.Write(part)
+	}
+	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
 // checkMounts rejects mounts of the repository's files that remain host paths, which the nodes do not have.

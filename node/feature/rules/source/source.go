@@ -1,6 +1,7 @@
 package source
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -278,9 +279,14 @@ func (s *syncer) read(ctx context.Context, name string, from workload.Source, et
 		project, err := s.h.Revisions().Project(ctx, running)
 		return compose.Deployed{Project: project, App: running}, err
 	}
-	c.Result, err = s.h.Uploads.Read(ctx, multipart.NewReader(&a.form, a.boundary), request, home)
+	form := multipart.NewReader(bytes.NewReader(a.form.Bytes()), a.boundary)
+	c.Result, err = s.h.Uploads.Read(ctx, form, request, home)
 	if err = cmp.Or(err, a.checkMounts(c.App), checkLFS(c.Files), c.check(name, from)); err != nil {
 		return nil, c.failed(err)
+	}
+	if a.paths[compose.FetchedFile] { // its app depends on the running revision, so a rollback would look like a commit
+		c.digest = a.filesDigest()
+		return c, nil
 	}
 	app, files := c.WithoutFirstContents()
 	parts := []any{app, files}

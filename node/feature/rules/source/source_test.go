@@ -18,6 +18,7 @@ import (
 	"piccolo.io/piccolo/node/feature/rules/action"
 	"piccolo.io/piccolo/node/feature/volume"
 	"piccolo.io/piccolo/node/workload"
+	"piccolo.io/piccolo/node/workload/compose"
 )
 
 func TestMain(m *testing.M) {
@@ -246,4 +247,26 @@ func TestCommitKeepsItsProject(t *testing.T) {
 	if project == nil || len(project.Texts()) != 1 || !strings.Contains(project.File("compose.yaml").Text, "user: www") {
 		t.Errorf("got the project %+v (%v), want only the text of the Compose file", project, err)
 	}
+}
+
+func TestFetchedProjectDoesNotUndoRollback(t *testing.T) {
+	r := start(t)
+	commit := func(conf string) {
+		content := tarOf(t,
+			"ops/shop/compose.yaml", "services: {web: {image: 'localhost/web:1', volumes: ['./conf:/conf:ro']}}",
+			"ops/shop/"+compose.FetchedFile, `{"name": "shop", "main": "compose.yaml"}`,
+			"ops/shop/conf/a", conf)
+		r.content.Store(&content)
+	}
+	commit("1")
+	_, err := r.follow(auth.RoleAdmin)
+	r.Must(err)
+	commit("2")
+	r.sync("revision 2", 2)
+	r.sync("", 2)
+	_, err = api.RollBackApp.Call(t.Context(), r.As(auth.RoleOperator), api.RollbackRequest{App: "shop", Revision: 1})
+	r.Must(err)
+	r.sync("", 3)
+	commit("3")
+	r.sync("revision 4", 4)
 }
