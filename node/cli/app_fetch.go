@@ -47,6 +47,7 @@ const (
 	fileEdited      = "changed here"
 	fileBothChanged = "changed here and in the cluster"
 	fileDiffers     = "differs"
+	fileMissing     = "missing here, and cannot be fetched"
 	fileDropped     = "no longer in the cluster's project"
 )
 
@@ -163,6 +164,10 @@ func (a *app) compareProject(out *fetchResult, dir *os.Root, project workload.Pr
 	isOriginal := err != nil
 	for _, f := range project.Files {
 		local := readLocalFile(dir, f.Path)
+		addedWithoutText := f.Omitted != "" && !f.Directory && f.Changed.Version > baseline.Version
+		if addedWithoutText && local.Path == "" && isOriginal && !f.Writable { // a deploy would remove it
+			out.Files = append(out.Files, fetchedFile{Path: f.Path, State: fileMissing, Changed: f.Changed})
+		}
 		localText := compose.WithoutSecrets(local.Text, f.Text)
 		if !f.HasText() || local.HasText() && localText == f.Text {
 			continue
@@ -292,7 +297,7 @@ func (a *app) differingFiles(w io.Writer, files []fetchedFile) {
 		}
 		fmt.Fprintln(w, sanitize(text))
 		for _, changed := range f.Lines {
-			fmt.Fprintln(w, "  "+sanitize(changed))
+			fmt.Fprintln(w, "  "+escapeInvisible(changed))
 		}
 	}
 }

@@ -327,6 +327,15 @@ func TestKeptProjectChangesAreNotUndoneSilently(t *testing.T) {
 	second.deploy("revision 7")
 }
 
+func TestKeptProjectWarnsBeforeRemovingBinaryFileAddedElsewhere(t *testing.T) {
+	c := startProjectCluster(t)
+	second := c.fetch()
+	second.save("photos/b.jpg", "\x00new")
+	second.deploy("revision 2")
+	c.first.expect("app fetch home "+c.first.path+" --update", 0, "photos/b.jpg: missing here", "")
+	c.first.want(1, c.first.declineOnTerminal(), "", "undoes the change to photos/b.jpg by")
+}
+
 // declineOnTerminal deploys, answers a question with no, and returns the exit code.
 func (c checkout) declineOnTerminal() int {
 	c.in = "n\n"

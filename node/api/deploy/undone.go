@@ -51,9 +51,9 @@ func (k KeptProject) Undone(next *workload.Project, since Baseline, zone *time.L
 	}
 	for _, f := range k.Project.Files {
 		local := next.File(f.Path)
-		replaced := local.Path != "" && local.Text != f.Text
+		replaced := f.HasText() && local.Path != "" && local.Text != f.Text
 		removed := local.Path == "" && !f.Writable // a node keeps a writable file that the project lacks
-		if f.HasText() && (replaced || removed) && !since.Has(f.Path, f.Text) {
+		if !f.Directory && (replaced || removed) && !since.Has(f.Path, f.Text) {
 			add(f.Path, f.Changed)
 		}
 	}
