@@ -97,6 +97,8 @@ func (a *app) outdatedPage(w io.Writer, list []imageupdate.ServiceImage) {
 	}
 	if len(g.rows) > 0 {
 		g.write(w)
+	} else {
+		fmt.Fprintln(w, "No newer images found.")
 	}
 
 	var totals []string
@@ -104,6 +106,9 @@ func (a *app) outdatedPage(w io.Writer, list []imageupdate.ServiceImage) {
 		totals = append(totals, fmt.Sprintf("%d %s", counts[state], state))
 	}
 	fmt.Fprintf(w, "Services: %s.\n", sanitize(cmp.Or(strings.Join(totals, ", "), "none")))
+	if counts[imageupdate.StateLocal] > 0 {
+		fmt.Fprintln(w, "Local images were built, pushed or loaded, so they have no registry to check.")
+	}
 	if counts[imageupdate.StateOutdated] > 0 {
 		fmt.Fprintln(w, "Run `piccolo app update --all`, or name an app or a service.")
 	}

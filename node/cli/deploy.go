@@ -153,7 +153,7 @@ func (a *app) environment() map[string]string {
 
 // readCompose loads the Compose files named on the command line and collects their notes and warnings.
 func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (compose.Result, error) {
-	var homeErr error
+	var homeErr, denied error
 	o := a.deployOptions(c, files)
 	o.Past = func(app string) compose.Past {
 		if c.IsSet("clusters") { // each child has its own past
@@ -167,7 +167,9 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 		o.Deployed = func(app string) compose.Deployed {
 			kept, err := keptProject(c.Context, conn, app, 0)
 			a.kept = kept
-			if err != nil && classify(err).Kind != api.KindDenied { // the deploy itself names the missing right
+			if err != nil && classify(err).Kind == api.KindDenied { // the deploy itself names the missing right
+				denied = err
+			} else {
 				homeErr = cmp.Or(homeErr, err)
 			}
 			return kept.Deployed()
@@ -185,6 +187,9 @@ func (a *app) readCompose(c *ucli.Context, conn *client.HTTP, files []string) (c
 	}
 	if homeErr != nil { // continuing could move a service away from its bind mounts
 		return read, homeErr
+	}
+	if err != nil && denied != nil { // a fetched project is incomplete without the cluster's
+		return read, denied
 	}
 	if err != nil {
 		return read, &api.Error{Kind: api.KindInvalid, Message: err.Error(), Hint: deploy.ComposeHint, Err: err}
@@ -461,10 +466,10 @@ func (a *app) dryRunPage(w io.Writer, g *grid, d api.Deployment) {
 		case m.From == m.To:
 			word = "replaces"
 		}
-		g.add(word, m.Instance, cmp.Or(m.FromName, m.From), cmp.Or(m.ToName, m.To), m.Why)
+		g.add(word, a.plannedName(d.App, m.App, m.Instance), cmp.Or(m.FromName, m.From), cmp.Or(m.ToName, m.To), m.Why)
 	}
 	for _, p := range d.Pending {
-		g.add("waits", p.ID, "-", "-", p.Reason)
+		g.add("waits", a.plannedName(d.App, p.App, p.ID), "-", "-", p.Reason)
 	}
 	a.diffLines(w, d.Summary)
 	if len(g.rows) == 0 {

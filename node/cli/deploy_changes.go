@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"piccolo.io/piccolo/node/api/deploy"
 	"piccolo.io/piccolo/node/workload"
 	"piccolo.io/piccolo/node/workload/compose"
+	"piccolo.io/piccolo/topology/lean"
 )
 
 // maxNamedChanges is the number of changes that a service's line names, unless the output is wide.
@@ -140,4 +142,17 @@ func (a *app) appAfterChange(ctx context.Context, conn *client.HTTP, name string
 	now, _ := conn.App(ctx, name) // the change has succeeded anyway
 	a.noteAnonymousVolumes(now.Value)
 	return now.Value
+}
+
+// serviceAndSlot matches an instance ID without its app. The slot of a global service is a node ID, and is not captured.
+var serviceAndSlot = lean.Regexp(`^(.+?)-(?:n-[0-9a-f]{12}|(\d+))-[0-9a-f]{8}$`)
+
+// plannedName returns the name of an instance in the dry run of a deploy, such as web/1. It returns the ID if the output
+// is wide, or if the instance's owner is another app.
+func (a *app) plannedName(deployed, owner, id string) string {
+	parts := serviceAndSlot.FindStringSubmatch(strings.TrimPrefix(id, deployed+"-"))
+	if parts == nil || a.wide() || cmp.Or(owner, deployed) != deployed {
+		return id
+	}
+	return path.Join(parts[1], parts[2])
 }

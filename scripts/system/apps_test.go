@@ -118,7 +118,7 @@ func TestApps(t *testing.T) {
 }
 
 func (c *cluster) deployApp() {
-	c.deploy(shop, ok("starts", "shop-web-1", "shop-store-1"), "--dry-run")
+	c.deploy(shop, ok("starts +web/1 ", "starts +store/1 "), "--dry-run")
 	if got := c.running(c.Boards()...); len(got) > 0 {
 		c.t.Errorf("a dry run started %v", got)
 	}

@@ -126,7 +126,7 @@ func (l laptop) revisions() {
 	}
 	l.run(ok("nothing would change", "up to date: revision 1"), "piccolo deploy --dry-run iot.yaml; piccolo deploy iot.yaml")
 	const change = `- services.api.environment.VERSION: "1"\n\+ services.api.environment.VERSION: "2"\n`
-	l.run(ok(change, "replaces +iot-api"), `sed -i '0,/VERSION: "1"/s//VERSION: "2"/' iot.yaml; piccolo deploy --dry-run iot.yaml`)
+	l.run(ok(change, "replaces +api/"), `sed -i '0,/VERSION: "1"/s//VERSION: "2"/' iot.yaml; piccolo deploy --dry-run iot.yaml`)
 	l.run(ok(change, `\n2 .* api.environment.VERSION\n`), "piccolo deploy iot.yaml; piccolo app diff iot; piccolo app history iot")
 	l.run(ok("Changed values: 0"), "HOME=$PWD/viewer.d piccolo app diff iot 1 2")
 	l.run(fails(3, "no revision 9"), "piccolo app diff iot 9")
