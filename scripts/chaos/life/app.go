@@ -63,6 +63,8 @@ type app struct {
 	backedUp bool
 	// noteMayBeRestored means that the data was restored, so that the delivery of the note may need consent.
 	noteMayBeRestored bool
+	// hasHostPath means that an earlier release has deployed ./data, possibly as a path that depends on the directory.
+	hasHostPath bool
 	// mayAlert excuses the alerts about a failed update.
 	mayAlert atomic.Bool
 	// resting is set while the user leaves the app alone, so that a forecast for it must come true.
@@ -81,6 +83,7 @@ func (w *world) newApp(n int) *app {
 		Git:     (n+int(w.Seed))%3 == 0, Job: a.oneIn(2), Autoscale: a.oneIn(4), ChecksDB: a.oneIn(2),
 	}
 	a.want.Copies = n%appCount < 2
+	a.hasHostPath = a.Storage == bindMount && w.awaitsUpgrade()
 	if a.HasNote = a.Storage == bindMount && !a.Git && w.Seed%2 == 1 && !w.awaitsUpgrade(); a.HasNote {
 		a.want.Note = "first"
 	}

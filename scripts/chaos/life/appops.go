@@ -136,6 +136,7 @@ var appOperations = []appOperation{
 	{"delete old copies", 2, hasData, (*app).deleteOldCopies, false},
 	{"edit a project file", 6, func(a *app) bool { return a.HasNote }, (*app).editNote, false},
 	{"deploy from a fresh clone", 6, func(a *app) bool { return a.HasNote }, (*app).deployFromClone, false},
+	{name: "fetch the project and deploy it", weight: 4, applies: canDeployFetched, do: (*app).deployFetched},
 }
 
 // deployBad deploys a file that cannot work. The app must return to what it ran.

@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"piccolo.io/piccolo/node/workload"
 )
 
 // runOnce checks that a one-off command reaches the database.
@@ -45,4 +47,37 @@ func (a *app) deployFromClone() {
 	if got := a.answer(a.Port, "note"); got != f.Note {
 		fail(dataStays, "after a deploy from a fresh clone, the service has the note %q, want %q", got, f.Note)
 	}
+}
+
+// canDeployFetched excludes an app that a deploy would detach from Git, and one that may change by itself meanwhile.
+func canDeployFetched(a *app) bool {
+	return !a.Git && !a.Autoscale && !a.hasHostPath && !a.disturbed.Load()
+}
+
+// deployFetched checks that a deploy of the fetched project changes nothing, if a deploy of the original would not.
+func (a *app) deployFetched() {
+	a.check()
+	if !a.runsItsProject() {
+		a.deploy(a.edited())
+		a.check()
+	}
+	dir := filepath.Join(a.dir, a.name+"-fetched")
+	require(harness, os.RemoveAll(dir))
+	fetch := "app fetch " + a.name + " " + dir
+	a.denied(stranger, fetch)
+	a.piccolo("%s", fetch)
+	if out := a.piccolo("deploy --detach %s", dir); !strings.Contains(out, "is unchanged") {
+		fail(asExpected, "the deploy of the fetched project printed %q, want no change", out)
+	}
+}
+
+// runsItsProject reports whether the cluster has the app's project, and a deploy of the original would change nothing.
+// That is not so after a scale, a failed update, or a deploy with an earlier release.
+func (a *app) runsItsProject() bool {
+	d := a.detail()
+	if d.State != workload.AppRunning || d.Spec.ProjectID == "" || a.want.secret != a.secret {
+		return false
+	}
+	plan := a.command(admin, 0, a.save(a.want.file)+" --dry-run")
+	return strings.Contains(plan.out, "nothing would change")
 }
