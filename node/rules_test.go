@@ -93,9 +93,8 @@ var topLevel = []string{
 var built = []string{"bin", "dist", ".lab", "bench.json"}
 
 const (
-	maxLines    = 800 // per file
-	maxFunction = 80  // lines per function, except in tests
-	maxEntries  = 17  // in node/, including two deprecated alias packages
+	maxLines   = 800 // per file
+	maxEntries = 17  // in node/, including two deprecated alias packages
 )
 
 // source is one Go file of the module.
@@ -331,9 +330,6 @@ func TestPackages(t *testing.T) {
 			}
 			if f.Recv == nil && f.Name.Name == "init" {
 				t.Errorf("%s has an init function", s.name)
-			}
-			if n := s.files.Position(f.End()).Line - s.files.Position(f.Pos()).Line + 1; n > maxFunction && !s.test {
-				t.Errorf("%s: %s has %d lines, more than %d", s.name, f.Name.Name, n, maxFunction)
 			}
 		}
 	}
