@@ -71,7 +71,8 @@ func (s *server) removeAnonymous(ctx context.Context, v anonymous.Volume, r Remo
 // keeps running until the files are on its node, and its present files become old copies.
 func (s *server) restoreAnonymous(ctx context.Context, p auth.Principal, v anonymous.Volume, r RestoreRequest) ([]Restored, error) {
 	if r != (RestoreRequest{Volume: r.Volume}) {
-		return nil, api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).WithHint("restore it without options")
+		return nil, api.Invalidf("volume %s is anonymous, so it has no backups or history", r.Volume).
+			WithHint("restore it without options")
 	}
 	if err := cmp.Or(s.Cluster.MayReach(p, v.App), s.reachable(v)); err != nil {
 		return nil, err
@@ -79,7 +80,8 @@ func (s *server) restoreAnonymous(ctx context.Context, p auth.Principal, v anony
 	if len(v.UsedBy) > 0 {
 		return []Restored{{Volume: r.Volume, Node: v.Node.Name, Skipped: "its service uses it"}}, nil
 	} else if !v.Old() {
-		return nil, api.Interruptedf("the former instance of volume %s is still stopping", r.Volume).WithHint("try again in a minute")
+		return nil, api.Interruptedf("the former instance of volume %s is still stopping", r.Volume).
+			WithHint("try again in a minute")
 	}
 	heir, err := s.heir(v)
 	if err != nil {
@@ -126,7 +128,8 @@ func (s *server) heir(v anonymous.Volume) (workload.InstanceStatus, error) {
 	case len(all) == 1:
 		return all[0], nil
 	case len(same) > 1:
-		return workload.InstanceStatus{}, api.Interruptedf("service %s/%s is being updated or moved", v.App, v.Service).WithHint("try again when it has finished")
+		return workload.InstanceStatus{}, api.Interruptedf("service %s/%s is being updated or moved", v.App, v.Service).
+			WithHint("try again when it has finished")
 	}
 	return workload.InstanceStatus{}, api.Conflictf("no instance of service %s/%s can get volume %s", v.App, v.Service, v.Ref()).
 		WithHint("deploy or scale the service first, or save the files with `piccolo volume export %s FILE`", v.Ref())
@@ -174,7 +177,8 @@ func (s *server) cargoOf(ctx context.Context, volumes []place.Volume, from, to t
 		if err != nil {
 			return nil, err
 		} else if u.Exists && !u.Empty {
-			c.volumes, c.bytes = append(c.volumes, v), c.bytes+u.Bytes
+			c.volumes = append(c.volumes, v)
+			c.bytes += u.Bytes
 			need = need.Plus(u.Needs())
 		}
 	}

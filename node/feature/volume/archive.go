@@ -89,8 +89,10 @@ func (s *server) export(ctx context.Context, p auth.Principal, r ExportRequest) 
 		return s.exportProtected(ctx, v, r)
 	}
 	if a, ok := s.anonymous.Find(r.Volume); ok {
-		if r.Node = cmp.Or(r.Node, a.Node.ID); r.Stop && len(a.UsedBy) > 0 {
-			return api.Invalidf("--stop needs a named volume").WithHint("run `piccolo app stop %s/%s` before the export", a.App, a.Service)
+		r.Node = cmp.Or(r.Node, a.Node.ID)
+		if r.Stop && len(a.UsedBy) > 0 {
+			return api.Invalidf("--stop needs a named volume").
+				WithHint("run `piccolo app stop %s/%s` before the export", a.App, a.Service)
 		}
 	}
 	n, err := s.nodeOf(v, r.Node)
@@ -130,7 +132,8 @@ func (s *server) importArchive(ctx context.Context, p auth.Principal, r ImportRe
 	}
 	nodes := s.places.Nodes(v.Data)
 	if len(nodes) > 0 && !slices.Contains(nodes, n.ID) {
-		return out, api.Conflictf("volume %s is not on node %s", r.Volume, n.Name).WithHint("move it there with `piccolo volume move`")
+		return out, api.Conflictf("volume %s is not on node %s", r.Volume, n.Name).
+			WithHint("move it there with `piccolo volume move`")
 	}
 	if err := s.sharedPath(n.ID, v.Place, s.together(v)...); err != nil {
 		return out, err

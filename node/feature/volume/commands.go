@@ -195,7 +195,8 @@ func runExport(ctx context.Context, c op.Doer, r struct {
 }) (op.Output, error) {
 	t := op.TerminalOf(ctx)
 	if r.File == "-" && t.OutIsTerminal {
-		return op.Output{}, api.Invalidf("refusing to write an archive to a terminal").WithHint("specify a file, or redirect standard output")
+		return op.Output{}, api.Invalidf("refusing to write an archive to a terminal").
+			WithHint("specify a file, or redirect standard output")
 	}
 	d, err := Show.Call(ctx, c, r.Volume)
 	if err != nil {
@@ -225,7 +226,8 @@ func save(name string, fill func(io.Writer) error) error {
 		return api.Invalidf("%s is not a regular file", name).WithHint("use - and redirect standard output")
 	}
 	if ext := strings.ToLower(filepath.Ext(name)); slices.Contains([]string{".zip", ".7z", ".xz", ".txz", ".bz2", ".tbz2"}, ext) {
-		return api.Invalidf("cannot save the archive: the %s format is not supported", ext).WithHint("use a name that ends in .tar, .tar.gz, .tgz or .tar.zst")
+		return api.Invalidf("cannot save the archive: the %s format is not supported", ext).
+			WithHint("use a name that ends in .tar, .tar.gz, .tgz or .tar.zst")
 	}
 	if err := bundle.CheckOverwrite(name); err != nil {
 		return err
@@ -256,7 +258,8 @@ func runImport(ctx context.Context, c op.Doer, r struct {
 	archiveFile
 }) (op.Output, error) {
 	t := op.TerminalOf(ctx)
-	in, total := t.In, int64(0)
+	in := t.In
+	total := int64(0)
 	if r.File != "-" {
 		f, err := os.Open(r.File)
 		if err != nil {
@@ -264,13 +267,15 @@ func runImport(ctx context.Context, c op.Doer, r struct {
 		}
 		defer f.Close()
 		if info, err := f.Stat(); err == nil && info.IsDir() {
-			return op.Output{}, api.Invalidf("%s is a directory", r.File).WithHint("pipe `tar -c -C %s .` to this command, with - as FILE", r.File)
+			return op.Output{}, api.Invalidf("%s is a directory", r.File).
+				WithHint("pipe `tar -c -C %s .` to this command, with - as FILE", r.File)
 		} else if err == nil {
 			total = info.Size()
 		}
 		in = f
 	} else if t.InIsTerminal {
-		return op.Output{}, api.Invalidf("refusing to read an archive from a terminal").WithHint("specify a file, or redirect standard input")
+		return op.Output{}, api.Invalidf("refusing to read an archive from a terminal").
+			WithHint("specify a file, or redirect standard input")
 	}
 	r.From = io.TeeReader(in, op.Counting(ctx, "importing "+r.Volume, total, io.Discard))
 	done, err := Import.Call(ctx, c, r.ImportRequest)

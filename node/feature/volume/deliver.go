@@ -64,7 +64,8 @@ func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n topolog
 		Overwrite: r.Conflicts == deploy.Overwrite, Keep: r.Conflicts == deploy.Keep,
 		Paths: r.Paths(), Inspect: r.Inspect,
 	}
-	holders, body := s.holders(r.App, d.Plain), func() io.Reader { return r.From }
+	holders := s.holders(r.App, d.Plain)
+	body := func() io.Reader { return r.From }
 	if len(holders) > 1 {
 		all, err := io.ReadAll(io.LimitReader(r.From, maxShared+1))
 		if err != nil {
@@ -79,7 +80,8 @@ func (s *server) onHolders(r deploy.FilesRequest, from string, do func(n topolog
 		if err != nil { // removed
 			continue
 		} else if n.Lost() {
-			return api.Unavailablef("cannot compare %s: its node %s is lost", d.Plain, n.Name).WithHint("deploy again when the node is back")
+			return api.Unavailablef("cannot compare %s: its node %s is lost", d.Plain, n.Name).
+				WithHint("deploy again when the node is back")
 		}
 		if err := topology.Understood([]topology.Node{n}, workload.DeliveryFormat, "file deliveries"); err != nil {
 			return err
@@ -123,7 +125,8 @@ func (s *server) compareFiles(ctx context.Context, p auth.Principal, r deploy.Fi
 	if err := s.Cluster.MayReach(p, r.App); err != nil {
 		return deploy.FilesComparison{}, err
 	}
-	app, own := s.standing(r.App), workload.OwnPath(r.App, r.Name)
+	app := s.standing(r.App)
+	own := workload.OwnPath(r.App, r.Name)
 	current, mounted := app.Deliveries()[r.Name]
 	kept := deploy.FilesComparison{Delivery: current, Secret: app.FirstContents(own)}
 	if _, removed := s.Cluster.App(r.App); removed == nil && app.Name == "" {
@@ -213,9 +216,12 @@ func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer
 	}
 	choices := r.Choices()
 	resolves := len(choices.Overwrite)+len(choices.Keep) > 0
-	due, unknown := edited && kept.Delivery != "", tree.Tree{}
+	newVersion := edited && kept.Delivery != ""
+	due := newVersion
+	unknown := tree.Tree{}
 	for _, c := range nodes {
-		if !c.Known && len(c.Conflicts) > 0 && !resolves && (kept.Delivery == "" || !edited) {
+		differsWithoutRecord := !c.Known && len(c.Conflicts) > 0
+		if differsWithoutRecord && !resolves && !newVersion {
 			if edited {
 				maps.Copy(unknown, c.Conflicts)
 			}
@@ -235,7 +241,8 @@ func decide(r deploy.FilesRequest, kept deploy.FilesComparison, nodes []transfer
 		}
 	}
 	if len(unknown) > 0 {
-		kept.Unknown, kept.Prepare = unknown, false
+		kept.Unknown = unknown
+		kept.Prepare = false
 		return kept
 	} else if !due {
 		return kept

@@ -64,7 +64,8 @@ func (s *server) drill(ctx context.Context, _ auth.Principal, r DrillRequest) (o
 		if v.Protection.Copies != nil {
 			read = x.protected
 		}
-		if err := read(ctx, v, &d); ctx.Err() != nil {
+		err := read(ctx, v, &d)
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		} else if err != nil {
 			d.Error = api.Words(api.Classify(err).Message)
@@ -73,7 +74,8 @@ func (s *server) drill(ctx context.Context, _ auth.Principal, r DrillRequest) (o
 		out = append(out, d)
 	}
 	if len(out) == 0 {
-		return nil, api.NotFoundf("no matching volume has backups").WithHint("run `piccolo backup status` to list the scheduled backups")
+		return nil, api.NotFoundf("no matching volume has backups").
+			WithHint("run `piccolo backup status` to list the scheduled backups")
 	}
 	return out, nil
 }
@@ -126,7 +128,8 @@ func (x *drill) protected(ctx context.Context, v place.Volume, d *Drilled) (err 
 			return err
 		}
 	}
-	x.target, d.Time = d.Target, x.image.Time
+	x.target = d.Target
+	d.Time = x.image.Time
 	return backup.Pipe(func(w io.Writer) error { return x.image.Export(ctx, v.Name, w) }, d.check(ctx))
 }
 
@@ -182,7 +185,8 @@ func runDrill(ctx context.Context, c op.Doer, f drillFlags) (out op.Output, err 
 	for _, d := range done {
 		row := []any{d.Volume, d.Target, d.Time, fmt.Sprint(d.Files), op.Bytes(d.Bytes), "ok"}
 		if d.Error != "" {
-			out.Exit, row = 1, append(row[:3], "", "", "failed: "+d.Error)
+			out.Exit = 1
+			row = append(row[:3], "", "", "failed: "+d.Error)
 		}
 		out.Rows = append(out.Rows, row)
 	}

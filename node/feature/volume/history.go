@@ -71,7 +71,8 @@ func (s *server) settled(v place.Volume) (disk.Record, error) {
 	}
 	r, _ := s.disks.Of(v.Key) // zero at first
 	if on, ok := r.Volume(v.Key); !ok || on.Stage != disk.Settled || r.Phase == state.Creating {
-		return r, api.Conflictf("volume %s is still being set up", v.Ref()).WithHint("run `piccolo volume show %s`", v.Ref())
+		return r, api.Conflictf("volume %s is still being set up", v.Ref()).
+			WithHint("run `piccolo volume show %s`", v.Ref())
 	}
 	return r, nil
 }

@@ -105,7 +105,8 @@ func (s *server) list(ctx context.Context, p auth.Principal, q VolumeQuery) ([]V
 func (s *server) show(ctx context.Context, p auth.Principal, ref string) (VolumeDetail, error) {
 	d := VolumeDetail{Copies: slices.DeleteFunc(s.withLeftovers(ref), func(c VolumeCopy) bool { return !p.Sees(c.App) })}
 	if v, err := s.places.Find(ref); err == nil {
-		d.Data, d.InUse = &v.Data, len(s.Users(v.Key)) > 0
+		d.Data = &v.Data
+		d.InUse = len(s.Users(v.Key)) > 0
 	} else if len(d.Copies) == 0 {
 		return d, err
 	}
@@ -126,7 +127,8 @@ func (s *server) copiesOf(ref string) []VolumeCopy {
 
 // copies returns all copies of all volumes, without sizes.
 func (s *server) copies() []VolumeCopy {
-	list, volumes := []VolumeCopy{}, s.places.All()
+	list := []VolumeCopy{}
+	volumes := s.places.All()
 	for _, kept := range s.Cluster.Volumes() {
 		c := VolumeCopy{KeptVolume: kept, key: kept.Name, place: transfer.Place{Volume: kept.Name}}
 		if i := slices.IndexFunc(volumes, func(v place.Volume) bool { return v.Ref() == c.Ref() && v.Key == c.key }); i >= 0 {
@@ -157,7 +159,8 @@ func (s *server) copies() []VolumeCopy {
 		l, moved := s.places.Location(c.key)
 		list[i].Old = moved && l.Node != c.Node
 		if s.disks.Supersedes(c.key) {
-			list[i].Old, list[i].UsedBy = true, nil
+			list[i].Old = true
+			list[i].UsedBy = nil
 		}
 	}
 	list = slices.Concat(s.protectedCopies(), list, s.anonymousCopies())
@@ -214,7 +217,8 @@ func (s *server) measure(ctx context.Context, list []VolumeCopy, limit time.Dura
 			}
 			u, err := transfer.On(s.Host, c.Node).Stat(ctx, c.place) // zero after an error
 			list[i].Missing = err == nil && !u.Exists && !c.Old
-			if list[i].Replaced = u.Kept; u.Exists {
+			list[i].Replaced = u.Kept
+			if u.Exists {
 				list[i].Bytes = &u.Bytes
 			}
 			return nil

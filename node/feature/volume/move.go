@@ -105,19 +105,37 @@ func (s *server) moveData(ctx context.Context, p auth.Principal, r MoveRequest) 
 
 // together returns v and the volumes that must be on the same node, because services mount several or share one.
 func (s *server) together(v place.Volume) []place.Volume {
-	group, all := []place.Volume{v}, s.places.All()
+	group := []place.Volume{v}
+	all := s.places.All()
 	for i := 0; i < len(group); i++ {
 		for _, o := range all {
-			shares := func(service string) bool { return o.App == group[i].App && slices.Contains(group[i].Services, service) }
 			known := slices.ContainsFunc(group, func(g place.Volume) bool { return g.Ref() == o.Ref() })
-			same := o.Key == group[i].Key ||
-				workload.PathsOverlap(o.Path, group[i].Path) && o.App == group[i].App && slices.Equal(s.places.Nodes(o.Data), s.places.Nodes(group[i].Data))
-			if !known && !o.Remote && !o.Place.Definition.Floating && (same || slices.ContainsFunc(o.Services, shares)) {
+			if known || o.Remote || o.Place.Definition.Floating {
+				continue
+			}
+			if s.shareFiles(o, group[i]) || shareService(o, group[i]) {
 				group = append(group, o)
 			}
 		}
 	}
 	return group
+}
+
+// shareFiles reports whether two volumes are the same data, or overlapping paths of one app on the same nodes.
+func (s *server) shareFiles(a, b place.Volume) bool {
+	if a.Key == b.Key {
+		return true
+	}
+	if a.App != b.App || !workload.PathsOverlap(a.Path, b.Path) {
+		return false
+	}
+	return slices.Equal(s.places.Nodes(a.Data), s.places.Nodes(b.Data))
+}
+
+// shareService reports whether a service mounts both volumes.
+func shareService(a, b place.Volume) bool {
+	mountsB := func(service string) bool { return slices.Contains(b.Services, service) }
+	return a.App == b.App && slices.ContainsFunc(a.Services, mountsB)
 }
 
 // move is a move of plain volumes.
@@ -164,7 +182,8 @@ func (m *move) prepare(p auth.Principal, r MoveRequest) (err error) {
 			return err
 		}
 		allowed := m.candidates(v)
-		candidates = slices.DeleteFunc(candidates, func(id string) bool { return id == m.from.ID || !slices.Contains(allowed, id) })
+		unsuitable := func(id string) bool { return id == m.from.ID || !slices.Contains(allowed, id) }
+		candidates = slices.DeleteFunc(candidates, unsuitable)
 	}
 	const hint = "the node must be Ready and satisfy the services' pin, constraints, platform and reservations"
 	switch {
@@ -225,7 +244,9 @@ func (m *move) check(ctx context.Context) (total int64, err error) {
 		if slices.ContainsFunc(m.volumes, contains) || slices.ContainsFunc(m.volumes[:i], same) {
 			continue
 		}
-		if err := cmp.Or(m.sharedPath(m.from.ID, v.Place, m.volumes...), m.sharedPath(m.to.ID, v.Place), m.leavesReader(v)); err != nil {
+		sharedAtSource := m.sharedPath(m.from.ID, v.Place, m.volumes...)
+		sharedAtDestination := m.sharedPath(m.to.ID, v.Place)
+		if err := cmp.Or(sharedAtSource, sharedAtDestination, m.leavesReader(v)); err != nil {
 			return 0, err
 		}
 		source, err := from.Stat(ctx, v.Place)
@@ -244,7 +265,7 @@ func (m *move) check(ctx context.Context) (total int64, err error) {
 		if err := there.CheckRoom("on node "+m.to.Name, m.needs, transfer.Reserve); err != nil {
 			return 0, err
 		}
-		m.parts = append(m.parts, part{v, !there.Exists})
+		m.parts = append(m.parts, part{Volume: v, isNew: !there.Exists})
 	}
 	return total, m.checkReadOnly(ctx)
 }
@@ -283,7 +304,8 @@ func (m *move) run(ctx context.Context) error {
 	if err := hold.Pin(m.from.ID, m.to.ID, m.data()...); err != nil {
 		return err
 	}
-	if err := m.cargo.carry(hold.Context(), m.to, func() error { return cmp.Or(m.copy(hold.Context()), m.checkDestination()) }); err != nil {
+	copyParts := func() error { return cmp.Or(m.copy(hold.Context()), m.checkDestination()) }
+	if err := m.cargo.carry(hold.Context(), m.to, copyParts); err != nil {
 		m.undo(ctx)
 		e := *api.Classify(err)
 		e.Message = fmt.Sprintf("cannot move to %s, so the services stay on %s: %s", m.to.Name, m.from.Name, e.Message)
@@ -296,7 +318,8 @@ func (m *move) run(ctx context.Context) error {
 func (m *move) checkDestination() error {
 	n, err := m.Cluster.Node(m.to.ID)
 	if err == nil && (n.Status == topology.StatusMaintenance || n.Status == topology.StatusTerminating) {
-		return api.Conflictf("its status has changed to %s", n.Status).WithHint("choose another node, or try again when it is Ready")
+		return api.Conflictf("its status has changed to %s", n.Status).
+			WithHint("choose another node, or try again when it is Ready")
 	}
 	return err
 }
@@ -311,7 +334,8 @@ func (m *move) copy(ctx context.Context) error {
 			return err
 		}
 		step := fmt.Sprintf("copying %s to %s", p.Ref(), m.to.Name)
-		staged, err := transfer.Copy(ctx, from, p.Place, to, p.Place, transfer.Options{Size: before.Bytes, File: before.File, Created: before.Created}, step)
+		options := transfer.Options{Size: before.Bytes, File: before.File, Created: before.Created}
+		staged, err := transfer.Copy(ctx, from, p.Place, to, p.Place, options, step)
 		if err != nil {
 			return err
 		}
@@ -320,7 +344,8 @@ func (m *move) copy(ctx context.Context) error {
 		if after, err := from.Stat(ctx, p.Place); err != nil {
 			return err
 		} else if after.Fingerprint != before.Fingerprint {
-			return api.Conflictf("the files of volume %s changed while they were copied", p.Ref()).WithHint("stop whatever else writes to them")
+			return api.Conflictf("the files of volume %s changed while they were copied", p.Ref()).
+				WithHint("stop whatever else writes to them")
 		}
 		if workload.IsOwnPath(p.App, p.Place.Path) {
 			if err := transfer.CopyRecord(ctx, from, p.Place.Path, to, p.Place.Path); err != nil {
@@ -345,7 +370,15 @@ func (m *move) undo(ctx context.Context) {
 		if !p.isNew {
 			continue
 		}
-		if u, err := to.Stat(ctx, p.Place); err == nil && (!u.Exists || u.Empty) && len(u.Kept) == 0 && to.Remove(ctx, p.Place) == nil {
+		u, err := to.Stat(ctx, p.Place)
+		if err != nil {
+			continue
+		}
+		hasFiles := u.Exists && !u.Empty
+		if hasFiles || len(u.Kept) > 0 {
+			continue
+		}
+		if err := to.Remove(ctx, p.Place); err == nil {
 			_ = m.places.Forget(ctx, p.Key, m.to.ID) // otherwise `volume rm` does
 		}
 	}
@@ -356,8 +389,12 @@ func (m *move) leavesReader(v place.Volume) error {
 	app, err := m.Cluster.App(v.App)
 	for _, i := range m.Status().Placed(v.App) {
 		s := app.Service(i.Service)
+		if i.Node != m.from.ID || s == nil {
+			continue
+		}
+		runsAnywhere := s.Placement.Floating || s.Mode == workload.ModeGlobal
 		moves := func(o place.Volume) bool { return o.App == i.App && slices.Contains(o.Services, i.Service) }
-		if i.Node != m.from.ID || s == nil || s.Placement.Floating || s.Mode == workload.ModeGlobal || slices.ContainsFunc(m.volumes, moves) {
+		if runsAnywhere || slices.ContainsFunc(m.volumes, moves) {
 			continue
 		}
 		if slices.ContainsFunc(hostPaths(app, s.Name), func(dir string) bool { return within(v.Path, dir) }) {

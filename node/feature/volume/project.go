@@ -78,7 +78,8 @@ func (s *server) fill(ctx context.Context, p auth.Principal, r FillRequest) erro
 		case slices.Contains(paths, path):
 			return api.Conflictf("%s already has data", path).WithHint("use `piccolo volume import` to replace it")
 		case len(paths) >= maxFilled:
-			return api.Conflictf("app %s has too many directories: the limit is %d", r.App, maxFilled).WithHint("delete some with `piccolo volume rm`")
+			return api.Conflictf("app %s has too many directories: the limit is %d", r.App, maxFilled).
+				WithHint("delete some with `piccolo volume rm`")
 		}
 		return err
 	}

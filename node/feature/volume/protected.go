@@ -52,7 +52,8 @@ func (s *server) diskOf(ref string) (r disk.Record, key string, ok bool) {
 
 func (s *server) takeOver(ctx context.Context, _ auth.Principal, r TakeoverRequest) (disk.Takeover, error) {
 	d, _, ok := s.diskOf(r.Volume)
-	if _, err := s.places.Find(r.Volume); !ok {
+	if !ok {
+		_, err := s.places.Find(r.Volume)
 		return disk.Takeover{}, cmp.Or[error](err, api.Conflictf("volume %s has no copies", r.Volume).
 			WithHint("restore it from a backup with `piccolo volume restore`"))
 	}

@@ -24,6 +24,9 @@ type RemoveRequest struct {
 	Node string `json:"-" query:"node" help:"delete only the files on {NODE}"`
 }
 
+// allOldCopies reports whether the request is for the old copies on every node.
+func (r RemoveRequest) allOldCopies() bool { return r.Old && r.Node == "" }
+
 // Removed is the result of a removal.
 type Removed struct {
 	// Nodes lists the names of the nodes on which files were deleted.
@@ -65,9 +68,12 @@ func (s *server) remove(ctx context.Context, _ auth.Principal, r RemoveRequest) 
 		out.Nodes = append(out.Nodes, s.disks.Info(d).Writer)
 	}
 	// After a cluster restore, the disk may no longer exist, and the old files may be the only ones.
-	if isProtected && r.Old && r.Node == "" && (!d.Verified(s.Epoch().Number) || !s.disks.Status(d.Writer, d.ID).Mounted) {
-		return out, api.Conflictf("the disk of volume %s is not mounted, so its old copies may be all that is left", r.Volume).
-			WithHint("use --node to delete one anyway")
+	if isProtected && r.allOldCopies() {
+		isMounted := d.Verified(s.Epoch().Number) && s.disks.Status(d.Writer, d.ID).Mounted
+		if !isMounted {
+			return out, api.Conflictf("the disk of volume %s is not mounted, so its old copies may be all that is left", r.Volume).
+				WithHint("use --node to delete one anyway")
+		}
 	}
 	var keys []string
 	for _, c := range s.withLeftovers(r.Volume) {
@@ -141,8 +147,10 @@ func (s *server) removeCopy(ctx context.Context, node transfer.Node, c VolumeCop
 // removable returns the copies that the request selects, old ones first, or an error if one of them must stay.
 func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, error) {
 	copies := s.withLeftovers(r.Volume)
-	if r.Old && r.Node == "" && !slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.Old }) {
-		return nil, api.Conflictf("only old copies of volume %s are left", r.Volume).WithHint("use --node to delete one anyway")
+	hasCurrent := slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.Old })
+	if r.allOldCopies() && !hasCurrent {
+		return nil, api.Conflictf("only old copies of volume %s are left", r.Volume).
+			WithHint("use --node to delete one anyway")
 	}
 	for i, c := range copies {
 		if d, ok := s.disks.Of(c.key); ok && c.Disk != nil {
@@ -151,8 +159,11 @@ func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, 
 		}
 	}
 	copies = slices.DeleteFunc(copies, func(c VolumeCopy) bool {
-		if c.Disk == nil || !r.Old {
-			return c.Disk != nil
+		if c.Disk == nil {
+			return false
+		}
+		if !r.Old { // only package disk removes the current files of a protected volume
+			return true
 		}
 		kept, _ := transfer.On(s.Host, c.Node).OldCopies(ctx, c.place) // after an error, they stay listed
 		return len(kept) == 0
@@ -168,28 +179,8 @@ func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, 
 	}
 	var old, current []VolumeCopy
 	for _, c := range copies {
-		needs := func(v place.Volume) bool {
-			return !c.Old && v.Key == c.key && slices.Contains(s.places.Nodes(v.Data), c.Node)
-		}
-		n, err := s.Cluster.Node(c.Node)
-		switch {
-		case err != nil:
+		if err := s.checkRemovable(ctx, r, c); err != nil {
 			return nil, err
-		case n.Lost():
-			return nil, api.Unavailablef("volume %s has files on node %s, which is lost", r.Volume, n.Name).WithHint("choose another node with --node")
-		case r.Old && !c.Old:
-		case len(c.UsedBy) > 0 || slices.ContainsFunc(s.places.All(), needs):
-			return nil, api.Conflictf("the files of volume %s on node %s belong to a service", r.Volume, n.Name).
-				WithHint("use --old to delete only old copies, or remove the app first")
-		default:
-			if err := s.sharedPath(c.Node, c.place); err != nil {
-				return nil, err
-			}
-		}
-		if c.Ref() != r.Volume { // shop/db-data and shop-db/data have the same Podman name, and only the node knows its owner
-			if _, err := transfer.On(s.Host, c.Node).Exists(ctx, c.place); err != nil {
-				return nil, err
-			}
 		}
 		if c.Old {
 			old = append(old, c)
@@ -198,4 +189,79 @@ func (s *server) removable(ctx context.Context, r RemoveRequest) ([]VolumeCopy, 
 		}
 	}
 	return append(old, current...), nil
+}
+
+// checkRemovable returns an error if the files that the request selects in a copy must stay.
+func (s *server) checkRemovable(ctx context.Context, r RemoveRequest, c VolumeCopy) error {
+	n, err := s.Cluster.Node(c.Node)
+	if err != nil {
+		return err
+	}
+	facts := removalFacts{
+		nodeLost: n.Lost(),
+		onlyOld:  r.Old,
+		isOld:    c.Old,
+		inUse:    len(c.UsedBy) > 0,
+		neededByApp: func() bool {
+			return slices.ContainsFunc(s.places.All(), func(v place.Volume) bool {
+				return v.Key == c.key && slices.Contains(s.places.Nodes(v.Data), c.Node)
+			})
+		},
+	}
+	switch facts.decide() {
+	case refuseLostNode:
+		return api.Unavailablef("volume %s has files on node %s, which is lost", r.Volume, n.Name).
+			WithHint("choose another node with --node")
+	case refuseInUse:
+		return api.Conflictf("the files of volume %s on node %s belong to a service", r.Volume, n.Name).
+			WithHint("use --old to delete only old copies, or remove the app first")
+	case deleteCopy:
+		if err := s.sharedPath(c.Node, c.place); err != nil {
+			return err
+		}
+	}
+	// shop/db-data and shop-db/data have the same Podman name, and only the node knows its owner.
+	if c.Ref() != r.Volume {
+		if _, err := transfer.On(s.Host, c.Node).Exists(ctx, c.place); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removalVerdict is what a removal may do to one copy of a volume.
+type removalVerdict string
+
+const (
+	refuseLostNode removalVerdict = "refuse: the node is lost"
+	refuseInUse    removalVerdict = "refuse: a service needs the files"
+	deleteReplaced removalVerdict = "delete only the replaced contents"
+	deleteCopy     removalVerdict = "delete the copy, unless its path is shared"
+)
+
+// removalFacts is what decides whether a copy of a volume may be deleted.
+type removalFacts struct {
+	nodeLost bool
+	// onlyOld means that the user has asked to delete only old copies and replaced contents.
+	onlyOld bool
+	// isOld means that the copy does not have the volume's current files.
+	isOld bool
+	// inUse means that an instance mounts the copy.
+	inUse bool
+	// neededByApp reports whether an app expects its data on the copy's node. It searches all apps, so it is called last.
+	neededByApp func() bool
+}
+
+func (f removalFacts) decide() removalVerdict {
+	switch {
+	case f.nodeLost:
+		return refuseLostNode
+	case f.onlyOld && !f.isOld:
+		return deleteReplaced
+	case f.inUse:
+		return refuseInUse
+	case !f.isOld && f.neededByApp():
+		return refuseInUse
+	}
+	return deleteCopy
 }

@@ -26,7 +26,8 @@ var Repair = op.Op[RepairRequest, op.None]{
 
 func (s *server) repair(ctx context.Context, _ auth.Principal, r RepairRequest) error {
 	d, _, ok := s.diskOf(r.Volume)
-	if _, err := s.places.Find(r.Volume); !ok {
+	if !ok {
+		_, err := s.places.Find(r.Volume)
 		return cmp.Or[error](err, api.Conflictf("volume %s has no copies, so it has no file system of its own", r.Volume))
 	}
 	return s.disks.Repair(ctx, d)

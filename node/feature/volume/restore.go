@@ -46,6 +46,17 @@ type RestoreRequest struct {
 	Node string `json:"node,omitempty"`
 }
 
+// selects reports whether the request is for a volume. The name of an app selects those with copies or backups.
+func (r RestoreRequest) selects(v place.Volume) bool {
+	if v.Remote {
+		return false
+	}
+	if r.All || v.Ref() == r.Volume {
+		return true
+	}
+	return v.App == r.Volume && v.Protection != workload.Protection{}
+}
+
 // Restored is the outcome for one volume.
 type Restored struct {
 	Volume string `json:"volume"`
@@ -116,7 +127,7 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 	}
 	var plain, mirrored []place.Volume
 	for _, v := range s.places.All() {
-		if v.Remote || !r.All && v.Ref() != r.Volume && (v.App != r.Volume || v.Protection == workload.Protection{}) {
+		if !r.selects(v) {
 			continue
 		}
 		if err := s.places.Allow(p, v.Data); err != nil {
@@ -135,10 +146,12 @@ func (s *server) restore(ctx context.Context, p auth.Principal, r RestoreRequest
 		}
 		mirrored = append(mirrored, v)
 	}
-	out, failures := []Restored{}, []error{}
+	out := []Restored{}
+	failures := []error{}
 	if len(mirrored) > 0 {
 		done, err := s.restoreProtected(ctx, r, mirrored)
-		out, failures = append(out, done...), append(failures, err)
+		out = append(out, done...)
+		failures = append(failures, err)
 	}
 	for len(plain) > 0 { // one group's failure must not keep the other apps down
 		together := s.together(plain[0])
@@ -301,7 +314,8 @@ func (x *restore) chooseNode() (err error) {
 	var candidates []string
 	for i, v := range x.together {
 		if n, err := x.places.Where(v.Data); err == nil && x.to.ID != "" && n.ID != x.to.ID {
-			return api.Conflictf("volume %s is on node %s, not on %s", v.Ref(), n.Name, x.to.Name).WithHint("move it with `piccolo volume move`")
+			return api.Conflictf("volume %s is on node %s, not on %s", v.Ref(), n.Name, x.to.Name).
+				WithHint("move it with `piccolo volume move`")
 		} else if err == nil {
 			x.to = n
 			return nil
@@ -379,7 +393,8 @@ func (x *restore) hold(ctx context.Context) (*place.Hold, error) {
 	m := &move{}
 	var users []string
 	for _, p := range x.parts {
-		m.volumes, users = append(m.volumes, p.Volume), append(users, x.Users(p.Key)...)
+		m.volumes = append(m.volumes, p.Volume)
+		users = append(users, x.Users(p.Key)...)
 	}
 	if len(users) > 0 && !slices.ContainsFunc(users, x.reachable) {
 		return x.places.Lock(ctx, m.keys()...)
@@ -403,7 +418,8 @@ func (x *restore) replace(ctx context.Context) error {
 	for _, p := range x.parts {
 		nodes := append(x.places.Nodes(p.Data), nowhere)
 		if nodes[0] != x.to.ID && x.reachable(nodes[0]) {
-			return api.Interruptedf("volume %s has moved meanwhile, or its node has returned", p.Ref()).WithHint("try again")
+			return api.Interruptedf("volume %s has moved meanwhile, or its node has returned", p.Ref()).
+				WithHint("try again")
 		} else if nodes[0] == x.to.ID {
 			continue
 		}

@@ -104,11 +104,14 @@ func (x *diskRestore) run(ctx context.Context, done *Restored) (err error) {
 	if err != nil {
 		return err
 	}
-	done.Node, done.Time = n.Name, src.Time
+	done.Node = n.Name
+	done.Time = src.Time
 	done.Recreated = x.recreated
-	if on, _ := x.disk.Volume(x.volume.Key); x.archive != nil {
+	if x.archive != nil {
 		return x.copyArchives(ctx, n, done)
-	} else if x.As != "" || x.fromTarget() && !src.Continues(x.disk, on) {
+	}
+	onDisk, _ := x.disk.Volume(x.volume.Key)
+	if x.As != "" || (x.fromTarget() && !src.Continues(x.disk, onDisk)) {
 		return x.copyFiles(ctx, src, n.ID, done)
 	}
 	x.replaced = x.disk.Volumes
@@ -142,14 +145,16 @@ func (x *diskRestore) source(ctx context.Context) (src history.Source, err error
 	case local && !x.At.IsZero():
 		return x.history.At(ctx, x.disk, x.At)
 	case local:
-		return src, api.Invalidf("no state is selected").WithHint("use --at or --snapshot for its history, or --key for its backups")
+		return src, api.Invalidf("no state is selected").
+			WithHint("use --at or --snapshot for its history, or --key for its backups")
 	}
 	w, err := x.wanted()
 	if err != nil {
 		return src, err
 	}
 	if w.From = cmp.Or(x.From, x.volume.Protection.Backup.To); w.From == "" {
-		return src, api.Invalidf("it has no backup target").WithHint("use --from to name one, or omit --key to use its history")
+		return src, api.Invalidf("it has no backup target").
+			WithHint("use --from to name one, or omit --key to use its history")
 	}
 	w.Newest = x.history.Missing(x.disk) // a deleted volume can be restored only to a mounted disk
 	b, err := x.backups.Find(ctx, x.volume.Data, w)
@@ -210,7 +215,8 @@ func (x *diskRestore) copyFiles(ctx context.Context, src history.Source, node st
 
 // copyArchives restores the archives that the volumes of the disk had as plain ones.
 func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *Restored) error {
-	files, archives := x.unpackOn(to), map[string]*backup.Source{}
+	files := x.unpackOn(to)
+	archives := map[string]*backup.Source{}
 	defer files.close()
 	var need transfer.Space
 	for _, v := range x.disk.Volumes {
@@ -240,7 +246,8 @@ func (x *diskRestore) copyArchives(ctx context.Context, to topology.Node, done *
 			}
 		}
 		b.Options = x.options(v.Name)
-		archives[v.Name], x.replaced = b, append(x.replaced, v)
+		archives[v.Name] = b
+		x.replaced = append(x.replaced, v)
 	}
 	done.Time = x.archive.Time
 	return x.deliver(ctx, to.ID, done, func(ctx context.Context, volume string, into transfer.Place) (*transfer.Staged, error) {
@@ -282,7 +289,8 @@ func (s *server) replaceFiles(ctx context.Context, d disk.Record, volumes []disk
 		return "", err
 	}
 	defer hold.Release()
-	ctx, kept = hold.Context(), s.history.SnapshotName(kind)
+	ctx = hold.Context()
+	kept = s.history.SnapshotName(kind)
 	if !s.disks.Status(d.Writer, d.ID).Mounted || s.history.Missing(d) {
 		return "", api.Unavailablef("its disk is not mounted").WithHint("run `piccolo volume show` to see its state")
 	}

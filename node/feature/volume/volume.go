@@ -51,7 +51,8 @@ func serve(h *feature.Host) *server {
 	op.HandleAction(h.Router, deploy.PrepareFiles, s.prepareFiles)
 	op.Handle(h.Router, Remove, s.remove)
 	s.backups = backup.Serve(h, s.places, s.disks)
-	h.DescribeData, h.ExpectedDisks = s.describeData, s.disks.Expected
+	h.DescribeData = s.describeData
+	h.ExpectedDisks = s.disks.Expected
 	op.Handle(h.Router, Restore, s.restore)
 	op.Handle(h.Router, Drill, s.drill)
 	s.history = history.New(h, s.places, s.disks, s.backups)
@@ -91,7 +92,8 @@ func (s *server) find(p auth.Principal, ref string) (place.Volume, error) {
 		return v, api.Conflictf("volume %s is on a file server", ref).WithHint("manage its files on that server")
 	}
 	if _, onDisk := s.disks.Of(v.Key); onDisk && v.Protection.Copies == nil {
-		return v, api.Conflictf("volume %s is still on a protected volume's disk", ref).WithHint("try again when it has been converted back")
+		return v, api.Conflictf("volume %s is still on a protected volume's disk", ref).
+			WithHint("try again when it has been converted back")
 	}
 	return v, s.places.Allow(p, v.Data)
 }
@@ -109,7 +111,8 @@ func (s *server) findAny(p auth.Principal, ref string) (place.Volume, error) {
 	c := copies[0]
 	v := place.Volume{Data: workload.Data{Key: c.key, App: c.App, Name: cmp.Or(c.Volume, c.Name), Volume: c.place.Volume}, Place: c.place}
 	if r, key, ok := s.diskOf(ref); ok {
-		v.Key, v.Protection.Copies = key, &r.Settings.Copies
+		v.Key = key
+		v.Protection.Copies = &r.Settings.Copies
 	}
 	return v, nil
 }
