@@ -79,12 +79,24 @@ func parse(objects []target.Object) []Archive {
 // least one.
 func (r *Series) expired(list []Archive, now time.Time, every time.Duration) (names []string) {
 	for _, a := range list {
-		keep, followers := r.KeepOf(a.Number), list[len(list)-1].Number-a.Number
-		if now.Sub(a.Time).Abs() > keep && followers >= max(int(keep/every), 1) {
+		keep := r.KeepOf(a.Number)
+		if now.Sub(a.Time).Abs() <= keep {
+			continue
+		}
+		followers := list[len(list)-1].Number - a.Number
+		required := max(int(keep/every), 1)
+		if followers >= required {
 			names = append(names, a.Name)
 		}
 	}
 	return names
+}
+
+// partialExpired reports whether an archive without a manifest may be deleted. newest is the last complete archive.
+func (r *Series) partialExpired(partial, newest Archive, now time.Time) bool {
+	pastRetention := now.Sub(partial.Time) > r.KeepOf(partial.Number)
+	superseded := partial.Number <= newest.Number
+	return pastRetention && superseded
 }
 
 // choose returns the newest archive, or if at is not zero, the newest that was made by then.
@@ -116,7 +128,8 @@ func OpenCluster(ctx context.Context, c target.Config, key bundle.Key, at time.T
 	var a Archive
 	var r io.ReadCloser
 	list, err := st.archives(ctx, clusterDir)
-	if what := fmt.Sprintf("cluster %s (%s)", key.Cluster, key.ClusterID); err == nil && len(list) == 0 {
+	what := fmt.Sprintf("cluster %s (%s)", key.Cluster, key.ClusterID)
+	if err == nil && len(list) == 0 {
 		err = api.NotFoundf("the target has no backup of %s", what).
 			WithHint("use the path that contains the directory %s, as given to `piccolo backup target add`, and check that the recovery key is this cluster's", st.root)
 	} else if err == nil {

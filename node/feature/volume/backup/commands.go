@@ -152,7 +152,8 @@ func (a Access) Config(url string, stdin io.Reader) (target.Config, error) {
 		c.PrivateKey = text
 	default:
 		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(text)); err == nil {
-			return c, api.Invalidf("the credentials file is a public key").WithHint("use the private key, which has the same name without .pub")
+			return c, api.Invalidf("the credentials file is a public key").
+				WithHint("use the private key, which has the same name without .pub")
 		}
 		if c.Password = strings.TrimRight(text, "\r\n"); strings.Contains(c.Password, "\n") {
 			return c, api.Invalidf("the credentials file is neither a private key in OpenSSH format nor a password on one line").

@@ -18,8 +18,12 @@ func (s *Service) Describe(c *loss.Cluster) {
 	for _, t := range tasks {
 		l := s.laneOf(t)
 		leads := l.term != nil && l.term.Err() == nil
+		st := l.states[t.key()]
+		if !leads || st == nil || t.name == clusterName {
+			continue
+		}
 		// After a damaged or unfinished backup, the time of the last good one is unknown.
-		if st := l.states[t.key()]; leads && st != nil && st.listed && !st.repeat && t.name != clusterName {
+		if st.listed && !st.repeat {
 			c.Backups[t.data.Key] = loss.Backup{At: st.Last}
 		}
 	}

@@ -12,7 +12,8 @@ import (
 // cleanupTimeout limits the work that follows a canceled backup.
 const cleanupTimeout = 15 * time.Second
 
-var errInterrupted = api.Interruptedf("the leader changed or restarted before it was finished").WithHint("it is repeated automatically")
+var errInterrupted = api.Interruptedf("the leader changed or restarted before it was finished").
+	WithHint("it is repeated automatically")
 
 // lane runs one backup at a time, which bounds their memory. Protected volumes have their own, so that their uploads do
 // not wait for a large archive.
@@ -65,7 +66,8 @@ func (s *Service) enter(ctx context.Context, t task) (_ context.Context, leave f
 // run backs up a group of tasks with the same target, and records the outcome. A scheduled run uploads nothing if all
 // are unchanged.
 func (s *Service) run(ctx context.Context, group []task, manual bool) (err error) {
-	first, force := group[0], manual
+	first := group[0]
+	force := manual
 	defer func() { err = Explain(err, "cannot back up %s", first.what()) }()
 	op.Report(ctx, op.Progress{Text: "preparing the backup of " + first.what()})
 	ctx, leave, err := s.enter(ctx, first)
@@ -74,7 +76,10 @@ func (s *Service) run(ctx context.Context, group []task, manual bool) (err error
 	}
 	defer leave()
 	for _, t := range group {
-		s.update(t, func(st *state) { st.Running, force = true, force || st.repeat })
+		s.update(t, func(st *state) {
+			st.Running = true
+			force = force || st.repeat
+		})
 		defer s.update(t, func(st *state) { st.Running = false })
 	}
 	if first.protected() {

@@ -70,7 +70,8 @@ func (s *Service) openFor(ctx context.Context, name string, key bundle.Key, trus
 	}
 	st, err := s.Open(ctx, name)
 	if err == nil {
-		st.root, st.oldCA = rootOf(key.Fingerprint), ca
+		st.root = rootOf(key.Fingerprint)
+		st.oldCA = ca
 	}
 	return st, err
 }

@@ -42,7 +42,8 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 	all := s.tasks()
 	i := slices.IndexFunc(all, func(t task) bool { return t.name == r.Name && t.name != clusterName && t.dir() != "" })
 	if i < 0 {
-		return out, api.NotFoundf("volume %.80q has no scheduled backups", r.Name).WithHint("run `piccolo backup status` to list the scheduled backups")
+		return out, api.NotFoundf("volume %.80q has no scheduled backups", r.Name).
+			WithHint("run `piccolo backup status` to list the scheduled backups")
 	}
 	t := all[i]
 	defer func() { err = Explain(err, "cannot prune the backups of %s", t.name) }()
@@ -86,10 +87,11 @@ func (s *Service) prune(ctx context.Context, _ auth.Principal, r PruneRequest) (
 	seen := map[string]bool{}
 	old = slices.DeleteFunc(append(deleted, old...), func(name string) (repeated bool) {
 		name = path.Join(st.root, name)
-		repeated, seen[name] = seen[name], true
+		repeated = seen[name]
+		seen[name] = true
 		return repeated
 	})
-	return Pruned{len(old)}, st.Delete(ctx, old...)
+	return Pruned{Deleted: len(old)}, st.Delete(ctx, old...)
 }
 
 // ofDeleted returns the objects of the earlier volumes with the name of t, except those of a disk that is still needed.
@@ -99,18 +101,31 @@ func (s *Service) ofDeleted(ctx context.Context, st *Store, t task, all []task) 
 		return nil, err
 	}
 	if !slices.ContainsFunc(c.spans, func(sp Span) bool { return sp.Present && sp.oldKeys == "" }) {
-		return nil, api.Conflictf("the present volume has no backup yet").WithHint("run `piccolo backup now %s` first", t.name)
+		return nil, api.Conflictf("the present volume has no backup yet").
+			WithHint("run `piccolo backup now %s` first", t.name)
 	}
 	for _, sp := range c.spans {
-		needed := slices.ContainsFunc(all, func(o task) bool { return o.disk == sp.Dir }) ||
-			slices.ContainsFunc(c.spans, func(o Span) bool { return o.Present && o.Dir == sp.Dir })
-		if !sp.Present && (sp.Disk == "" || !needed) {
+		if c.mayDelete(sp, all) {
 			for _, name := range sp.Objects {
 				names = append(names, path.Join("..", cmp.Or(sp.oldKeys, st.root), name))
 			}
 		}
 	}
 	return names, c.incomplete
+}
+
+// mayDelete reports whether `backup prune --deleted` may delete a span. The objects of a disk are shared by all its
+// volumes, so they stay while the disk is backed up or has backups of the present volume.
+func (c catalog) mayDelete(sp Span, scheduled []task) bool {
+	if sp.Present {
+		return false
+	}
+	if sp.Disk == "" {
+		return true
+	}
+	stillBackedUp := slices.ContainsFunc(scheduled, func(t task) bool { return t.disk == sp.Dir })
+	hasPresentVolume := slices.ContainsFunc(c.spans, func(o Span) bool { return o.Present && o.Dir == sp.Dir })
+	return !stillBackedUp && !hasPresentVolume
 }
 
 // series lists the backups of a task, and announces a shortened retention.

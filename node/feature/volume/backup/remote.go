@@ -132,7 +132,8 @@ func ServeNode(n *feature.Node) {
 			return struct{}{}, c.serve(ctx, s)
 		})
 		if errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission) {
-			return api.Invalidf("%w", err).WithHint("use a directory that root owns below /mnt, /media, /srv or /opt, on a writable disk")
+			return api.Invalidf("%w", err).
+				WithHint("use a directory that root owns below /mnt, /media, /srv or /opt, on a writable disk")
 		}
 		return err
 	})

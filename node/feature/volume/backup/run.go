@@ -96,7 +96,8 @@ func (s *Service) attempt(ctx context.Context, group []task, force bool) error {
 		if err := s.examine(ctx, u); err != nil {
 			return err
 		}
-		uploads, changed = append(uploads, u), changed || !u.unchanged(ctx, st, s.h.Now())
+		uploads = append(uploads, u)
+		changed = changed || !u.unchanged(ctx, st, s.h.Now())
 	}
 	if changed {
 		if err := s.replace(ctx, st, uploads); err != nil {
@@ -104,15 +105,22 @@ func (s *Service) attempt(ctx context.Context, group []task, force bool) error {
 		}
 	}
 	for _, u := range uploads {
-		now, newest := s.h.Now(), u.list[len(u.list)-1]
-		s.update(u.task, func(st *state) { st.Archive, st.Changed = newest, u.meta[metaChanged] != "" })
-		old, unknown := st.expiredOf(ctx, u.series, u.list, now, u.every())
+		now := s.h.Now()
+		newest := u.list[len(u.list)-1]
+		s.update(u.task, func(st *state) {
+			st.Archive = newest
+			st.Changed = u.meta[metaChanged] != ""
+		})
+		old, expiryErr := st.expiredOf(ctx, u.series, u.list, now, u.every())
 		for _, a := range u.partial {
-			if now.Sub(a.Time) > u.series.KeepOf(a.Number) && a.Number <= newest.Number {
+			if u.series.partialExpired(a, newest, now) {
 				old = append(old, a.Name)
 			}
 		}
-		err = cmp.Or(err, u.series.Finish(ctx, st), Explain(cmp.Or(unknown, st.Delete(ctx, old...)), "the backup is stored, but older ones cannot be removed"))
+		finishErr := u.series.Finish(ctx, st)
+		deleteErr := st.Delete(ctx, old...)
+		pruneErr := Explain(cmp.Or(expiryErr, deleteErr), "the backup is stored, but older ones cannot be removed")
+		err = cmp.Or(err, finishErr, pruneErr)
 	}
 	return err
 }
@@ -132,12 +140,14 @@ func (s *Service) examine(ctx context.Context, u *upload) error {
 	if err != nil {
 		return err
 	}
-	u.node, u.place = transfer.On(s.h, node.ID), v.Place
+	u.node = transfer.On(s.h, node.ID)
+	u.place = v.Place
 	usage, err := u.measure(ctx)
 	if err != nil {
 		return err
 	} else if !usage.Exists {
-		return api.Conflictf("node %s does not have its files", node.Name).WithHint("mount their disk, or run `piccolo volume restore`")
+		return api.Conflictf("node %s does not have its files", node.Name).
+			WithHint("mount their disk, or run `piccolo volume restore`")
 	}
 	if _, located := s.places.Location(u.data.Key); !located && u.data.Path != "" {
 		// Otherwise the service could fail over to an empty directory, which would then become the newest backup.
@@ -247,7 +257,8 @@ func (s *Service) send(ctx context.Context, st *Store, uploads []*upload) (err e
 			put = s.putCluster
 		}
 		m, err := put(ctx, st, u)
-		if u.made.Bytes = m.Bytes; err != nil {
+		u.made.Bytes = m.Bytes
+		if err != nil {
 			return err
 		}
 	}

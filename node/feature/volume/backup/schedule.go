@@ -51,7 +51,8 @@ func taskOf(d workload.Data) task {
 	if t.Every == 0 && t.protected() {
 		t.Every = topology.Duration(time.Minute)
 	}
-	t.Every, t.Keep = cmp.Or(t.Every, topology.Duration(defaultEvery)), cmp.Or(t.Keep, topology.Duration(DefaultKeep))
+	t.Every = cmp.Or(t.Every, topology.Duration(defaultEvery))
+	t.Keep = cmp.Or(t.Keep, topology.Duration(DefaultKeep))
 	return t
 }
 
@@ -75,12 +76,17 @@ func (s *Service) tasks() (list []task) {
 	for i := range list {
 		for _, o := range list {
 			if t := &list[i]; t.sharesDisk(o) {
-				t.Every, t.Keep = min(t.Every, o.Every), max(t.Keep, o.Keep)
+				t.Every = min(t.Every, o.Every)
+				t.Keep = max(t.Keep, o.Keep)
 			}
 		}
 	}
 	for _, r := range targets {
-		policy := workload.BackupPolicy{To: r.Name, Every: topology.Duration(clusterEvery), Keep: topology.Duration(clusterKeep)}
+		policy := workload.BackupPolicy{
+			To:    r.Name,
+			Every: topology.Duration(clusterEvery),
+			Keep:  topology.Duration(clusterKeep),
+		}
 		list = append(list, task{BackupPolicy: policy, name: clusterName})
 	}
 	return list
@@ -122,8 +128,13 @@ func related(d workload.Data, all []workload.Data) []workload.Data {
 	found := []workload.Data{d}
 	for i := 0; i < len(found); i++ {
 		for _, o := range all {
-			shares := slices.ContainsFunc(o.Services, func(name string) bool { return slices.Contains(found[i].Services, name) })
-			if shares && o.App == d.App && !slices.ContainsFunc(found, func(f workload.Data) bool { return f.Key == o.Key }) {
+			sharesService := slices.ContainsFunc(o.Services, func(name string) bool {
+				return slices.Contains(found[i].Services, name)
+			})
+			if !sharesService || o.App != d.App {
+				continue
+			}
+			if !slices.ContainsFunc(found, func(f workload.Data) bool { return f.Key == o.Key }) {
 				found = append(found, o)
 			}
 		}
@@ -168,7 +179,10 @@ func (s *Service) update(t task, change func(*state)) {
 		now := time.Now()
 		st = &state{
 			Status:   Status{Name: t.name, App: t.data.App, Target: t.To},
-			revision: r.Revision, disk: t.disk, current: now.Add(-t.every()), since: now,
+			revision: r.Revision,
+			disk:     t.disk,
+			current:  now.Add(-t.every()),
+			since:    now,
 		}
 		states[t.key()] = st
 	}
@@ -178,13 +192,17 @@ func (s *Service) update(t task, change func(*state)) {
 // observe notes the task's current outline, which is empty if its data is on no reachable node.
 func (st *state) observe(t task, outline string, now time.Time) {
 	if outline != st.outline && outline != "" {
-		st.since, st.failures = now, min(st.failures, 1)
+		st.since = now
+		st.failures = min(st.failures, 1)
 		if t.name == clusterName && st.outline != "" {
 			st.dueBy(t, now.Add(settle))
 		}
 	}
-	if st.outline = outline; outline == "" && st.listed && st.Archive.Name == "" { // the app has not created the data yet
-		st.current, st.since = now.Add(-t.every()), now
+	st.outline = outline
+	notCreatedYet := outline == "" && st.listed && st.Archive.Name == ""
+	if notCreatedYet {
+		st.current = now.Add(-t.every())
+		st.since = now
 	}
 }
 
@@ -195,25 +213,48 @@ func (st *state) dueBy(t task, at time.Time) {
 	}
 }
 
-// wait returns the time until the task should be attempted.
+// wait returns the time until the task should be attempted. The task is due if the result is not positive.
 func (st *state) wait(t task, now time.Time) time.Duration {
 	var wait time.Duration
 	switch {
-	case st.failures > 0 && t.Stop: // each attempt may stop a service
-		wait = min(time.Minute<<min(2*st.failures, 20), t.every()) - now.Sub(st.failed)
 	case st.failures > 0:
-		wait = min(time.Minute<<min(st.failures-1, 6), t.every()) - now.Sub(st.failed)
+		wait = t.backoff(st.failures) - now.Sub(st.failed)
 	case st.listed:
 		wait = t.every() - now.Sub(st.current)
 	}
-	if st.listed && t.name != clusterName && !t.protected() && (t.Stop || !st.repeat) {
-		wait = max(wait, min(settle, t.every())-now.Sub(st.since))
+	if st.mustSettle(t) {
+		untilSettled := min(settle, t.every()) - now.Sub(st.since)
+		wait = max(wait, untilSettled)
 	}
-	return max(wait, retryDelay-now.Sub(st.postponed))
+	untilRetry := retryDelay - now.Sub(st.postponed)
+	return max(wait, untilRetry)
 }
 
+// backoff returns the delay after one or more failures in a row. It never exceeds the task's interval.
+func (t task) backoff(failures int) time.Duration {
+	doublings := min(failures-1, 6)
+	if t.Stop { // each attempt may stop a service
+		doublings = min(2*failures, 20)
+	}
+	return min(time.Minute<<doublings, t.every())
+}
+
+// mustSettle reports whether the next attempt waits after the data has appeared: see settle.
+func (st *state) mustSettle(t task) bool {
+	if !st.listed { // the attempt only lists the target
+		return false
+	}
+	if t.name == clusterName || t.protected() {
+		return false
+	}
+	// An unfinished or damaged backup is repeated without this delay, unless that would stop a service.
+	return t.Stop || !st.repeat
+}
+
+// late reports whether the backup is overdue by more than its grace period.
 func (st *state) late(t task, now time.Time) bool {
-	return now.Sub(st.current) > t.every()+min(max(t.every(), minGrace), maxGrace)
+	grace := min(max(t.every(), minGrace), maxGrace)
+	return now.Sub(st.current) > t.every()+grace
 }
 
 // step attempts the task that has been due for the longest time, and returns the delay until the next step.
@@ -221,7 +262,8 @@ func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 	all := slices.DeleteFunc(s.tasks(), func(t task) bool { return s.laneOf(t) != l })
 	s.mu.Lock()
 	for key := range l.states {
-		if l.term != nil && l.term != ctx || !slices.ContainsFunc(all, func(t task) bool { return t.key() == key }) {
+		newTerm := l.term != nil && l.term != ctx
+		if newTerm || !slices.ContainsFunc(all, func(t task) bool { return t.key() == key }) {
 			delete(l.states, key)
 		}
 	}
@@ -237,14 +279,17 @@ func (s *Service) step(ctx context.Context, l *lane) (again time.Duration) {
 		outline := s.outline(t)
 		s.update(t, func(st *state) {
 			now := time.Now()
-			if st.outline == "" && outline != "" && st.Archive.Name != "" && st.Error == "" {
+			appeared := st.outline == "" && outline != ""
+			if appeared && st.Archive.Name != "" && st.Error == "" {
 				st.listed = false // the data that has returned may be another volume of this name
 			}
 			st.observe(t, outline, now)
 			if wait := st.wait(t, now); wait > 0 {
 				again = loop.Earlier(again, wait)
 			} else if due == nil || -wait > overdue {
-				due, overdue, listed = &t, -wait, st.listed
+				due = &t
+				overdue = -wait
+				listed = st.listed
 			}
 		})
 	}
@@ -265,7 +310,8 @@ func (s *Service) outline(t task) string {
 		return t.disk
 	} else if t.name != clusterName {
 		node, err := s.places.Where(t.data)
-		if err != nil && api.Classify(err).Kind != api.KindConflict { // for several nodes, let an attempt raise the alert
+		// A conflict means that several nodes have the data. An attempt then raises the alert.
+		if err != nil && api.Classify(err).Kind != api.KindConflict {
 			return ""
 		}
 		return cmp.Or(node.ID, "several")
@@ -312,17 +358,24 @@ func (s *Service) inspect(ctx context.Context, t task) {
 		if st.listed { // by a manual backup
 			return
 		}
-		st.listed, st.failures, st.Error, st.unavailable = true, 0, "", time.Time{}
+		st.listed = true
+		st.failures = 0
+		st.Error = ""
+		st.unavailable = time.Time{}
 		if t.protected() {
 			st.Last = s.Disks.Uploaded(l)
 		} else if list := parse(l.Complete); len(list) > 0 {
 			st.Archive = list[len(list)-1]
-			st.Last, st.Changed = st.Archive.Time, meta[metaChanged] != ""
-			if st.Archive.Deleted = deleted; deleted {
-				st.Last, st.Changed = time.Time{}, false
+			st.Last = st.Archive.Time
+			st.Changed = meta[metaChanged] != ""
+			st.Archive.Deleted = deleted
+			if deleted {
+				st.Last = time.Time{}
+				st.Changed = false
 			}
 		}
-		if age := s.h.Now().Sub(st.Last); series.unfinished {
+		age := s.h.Now().Sub(st.Last)
+		if series.unfinished {
 			st.distrust(errInterrupted)
 		} else if age > time.Second {
 			st.current = time.Now().Add(-min(age, t.every()))
@@ -349,35 +402,51 @@ func (s *Service) ReadFailed(d workload.Data, err error) {
 	}
 }
 
-func (st *state) distrust(e *api.Error) { st.repeat = true; st.report(e) }
-
-func (st *state) report(e *api.Error) {
-	st.Error, st.hint, st.interrupted = fmt.Sprintf("%.500s", api.Words(e.Message)), e.Hint, e == errInterrupted
+// distrust reports why the newest backup is unusable, and makes the next attempt upload even unchanged data.
+func (st *state) distrust(e *api.Error) {
+	st.repeat = true
+	st.report(e)
 }
 
-// record notes the outcome of an attempt. An interruption is no failure, nor with mayWait a node that is briefly unavailable.
+func (st *state) report(e *api.Error) {
+	st.Error = fmt.Sprintf("%.500s", api.Words(e.Message))
+	st.hint = e.Hint
+	st.interrupted = e == errInterrupted
+}
+
+// record notes the outcome of an attempt. An interruption does not count as a failure until attachTimeout has passed.
+// With mayWait, the same holds for an unavailable node.
 func (s *Service) record(t task, err error, mayWait bool) {
 	s.update(t, func(st *state) {
 		if err != nil {
 			st.fail(err, mayWait, time.Now())
 			return
 		}
-		st.Last, st.current, st.failures, st.Error = s.h.Now().UTC(), time.Now(), 0, ""
-		st.listed, st.repeat, st.unavailable = true, false, time.Time{}
+		st.Last = s.h.Now().UTC()
+		st.current = time.Now()
+		st.failures = 0
+		st.Error = ""
+		st.listed = true
+		st.repeat = false
+		st.unavailable = time.Time{}
 	})
 	s.h.Changed()
 }
 
 func (st *state) fail(err error, mayWait bool, now time.Time) {
 	e := api.Classify(err)
-	if mayWait = mayWait && e.Kind == api.KindUnavailable || errors.Is(e, op.ErrInterrupted); mayWait && st.unavailable.IsZero() {
+	awaitsNode := mayWait && e.Kind == api.KindUnavailable
+	temporary := awaitsNode || errors.Is(e, op.ErrInterrupted)
+	if temporary && st.unavailable.IsZero() {
 		st.unavailable = now
 	}
-	if errors.Is(err, ErrNotReady) || mayWait && now.Sub(st.unavailable) < attachTimeout {
+	withinTimeout := temporary && now.Sub(st.unavailable) < attachTimeout
+	if errors.Is(err, ErrNotReady) || withinTimeout {
 		st.postponed = now
 		return
 	}
-	st.failures, st.failed = st.failures+1, now
+	st.failures++
+	st.failed = now
 	st.report(e)
 }
 
@@ -402,7 +471,8 @@ func (s *Service) alerts() (out []workload.Alert) {
 		}
 		s.update(t, func(st *state) {
 			if st.Error != "" && !st.interrupted {
-				raise(alertFailed, workload.SeverityWarning, "failed: "+st.Error, cmp.Or(st.hint, "it is retried automatically"))
+				hint := cmp.Or(st.hint, "it is retried automatically")
+				raise(alertFailed, workload.SeverityWarning, "failed: "+st.Error, hint)
 			}
 			if st.late(t, time.Now()) {
 				raise(alertStale, workload.SeverityError, "is overdue", "run `piccolo backup status` to see the cause")

@@ -95,11 +95,17 @@ func (r *Series) load(ctx context.Context, st *Store, l Listing) error {
 	}
 	if before > r.Keep {
 		for _, o := range l.Complete {
-			r.earlier, r.through = max(r.earlier, before), max(r.through, numberOf(o))
+			r.earlier = max(r.earlier, before)
+			r.through = max(r.through, numberOf(o))
 		}
 	}
-	meta := map[string]string{"keep": r.Keep.String(), "earlier": r.earlier.String(), "through": strconv.Itoa(r.through)}
-	r.Err = Explain(st.putManifest(ctx, Manifest{Name: r.state(keepName), Meta: meta}), "cannot record how long backups are kept")
+	meta := map[string]string{
+		"keep":    r.Keep.String(),
+		"earlier": r.earlier.String(),
+		"through": strconv.Itoa(r.through),
+	}
+	err = st.putManifest(ctx, Manifest{Name: r.state(keepName), Meta: meta})
+	r.Err = Explain(err, "cannot record how long backups are kept")
 	r.shortened = before > r.Keep && r.through > 0 && r.Err == nil
 	return nil
 }
@@ -124,11 +130,13 @@ func (r *Series) KeepOf(number int) time.Duration {
 
 // Place returns the directory for one more object: Dir, or a numbered subdirectory if that is full.
 func (r *Series) Place() (string, error) {
-	for i, dir := 1, r.Dir; i <= maxSeries/maxPerDir; i, dir = i+1, path.Join(r.Dir, strconv.Itoa(i)) {
+	dir := r.Dir
+	for i := 1; i <= maxSeries/maxPerDir; i++ {
 		if r.counts[dir] < maxPerDir {
 			r.counts[dir]++
 			return dir, nil
 		}
+		dir = path.Join(r.Dir, strconv.Itoa(i))
 	}
 	return "", api.Conflictf("it has too many backups: the limit is %d", maxSeries).
 		WithHint("lengthen `every` or shorten `keep`, and run `piccolo backup prune` on the volume")
@@ -140,7 +148,8 @@ func (r *Series) Begin(ctx context.Context, st *Store) error {
 		return nil
 	}
 	r.unfinished = true
-	return st.target.Put(ctx, path.Join(st.root, r.state(unfinishedName)), strings.NewReader("A backup is running or was interrupted.\n"))
+	note := strings.NewReader("A backup is running or was interrupted.\n")
+	return st.target.Put(ctx, path.Join(st.root, r.state(unfinishedName)), note)
 }
 
 // Finish ends a successful attempt. Its error includes Err.

@@ -139,10 +139,11 @@ type ArchivesRequest struct {
 
 // App returns the app of APP/VOLUME or APP, and "" for the cluster.
 func (s Selection) App() string {
-	if app, _, _ := strings.Cut(s.Name, "/"); s.Name != clusterName {
-		return app
+	if s.Name == clusterName {
+		return ""
 	}
-	return ""
+	app, _, _ := strings.Cut(s.Name, "/")
+	return app
 }
 
 // ListStatus lists the scheduled backups.

@@ -76,8 +76,10 @@ func (s *Service) Find(ctx context.Context, d workload.Data, w Wanted) (_ *Sourc
 	if sp, src.Archive, err = c.choose(w, t.name); err != nil {
 		return nil, err
 	}
+	src.Dir = sp.Dir
+	src.Disk = sp.Disk
 	// A restore replaces the files of the present volume, which keeps its identity.
-	src.Dir, src.Disk, src.Options = sp.Dir, sp.Disk, transfer.Options{SkipDevices: true, Created: c.created}
+	src.Options = transfer.Options{SkipDevices: true, Created: c.created}
 	if w.At.IsZero() && !w.Deleted {
 		if err := s.withheld(t, src); err != nil {
 			return nil, err
@@ -112,7 +114,11 @@ func (s *Service) withheld(t task, src *Source) error {
 	}
 	var newest Archive
 	s.update(t, func(st *state) { newest = st.Archive })
-	if src.Disk == "" && newest.Number > src.Number || src.Disk != "" && newest.Name != "" && newest.Time.After(src.Time) {
+	madeNewer := newest.Number > src.Number
+	if src.Disk != "" { // a disk's objects are numbered separately
+		madeNewer = newest.Name != "" && newest.Time.After(src.Time)
+	}
+	if madeNewer {
 		return api.Conflictf("the target no longer has the newest backup, of %s", stamp(newest.Time)).
 			WithHint("use --at %s to restore the one before it", stamp(src.Time))
 	}

@@ -40,8 +40,11 @@ func (sp Span) last() Archive { return sp.Archives[len(sp.Archives)-1] }
 // of reports whether the span is of the volume with the given identity. Without an identity of its own, it belongs to
 // a volume that already had the name at its last upload.
 func (sp Span) of(created int64) bool {
-	if sp.created != 0 || created == 0 {
-		return created != 0 && sp.created == created
+	if created == 0 {
+		return false
+	}
+	if sp.created != 0 {
+		return sp.created == created
 	}
 	return time.Unix(0, created).Before(sp.End.Add(time.Second))
 }
@@ -49,8 +52,12 @@ func (sp Span) of(created int64) bool {
 // split divides the archives of a plain volume into spans. It reads one manifest per span, and all that have no identity.
 func (s *Store) split(ctx context.Context, dir string, list []Archive) (spans []Span, _ error) {
 	add := func(sp Span, first int) {
-		sp.Dir, sp.Archives, list = dir, list[first:], list[:first]
-		sp.Start, sp.End, sp.Young = sp.Archives[0].Time, sp.last().Time, sp.Archives[0].Number == sp.since
+		sp.Dir = dir
+		sp.Archives = list[first:]
+		list = list[:first]
+		sp.Start = sp.Archives[0].Time
+		sp.End = sp.last().Time
+		sp.Young = sp.Archives[0].Number == sp.since
 		for _, a := range sp.Archives {
 			sp.Objects = append(sp.Objects, a.Name)
 		}
@@ -85,9 +92,11 @@ func (s *Store) split(ctx context.Context, dir string, list []Archive) (spans []
 func identify(meta map[string]string, spans []Span, created int64, next int) {
 	if n := len(spans); n > 0 && (created == 0 || spans[n-1].of(created)) {
 		last := spans[n-1]
-		created, next = cmp.Or(created, last.created), cmp.Or(last.since, last.Archives[0].Number)
+		created = cmp.Or(created, last.created)
+		next = cmp.Or(last.since, last.Archives[0].Number)
 	}
-	meta[metaCreated], meta[metaSince] = strconv.FormatInt(created, 10), strconv.Itoa(next)
+	meta[metaCreated] = strconv.FormatInt(created, 10)
+	meta[metaSince] = strconv.Itoa(next)
 }
 
 // expiredOf is like Series.expired, but keeps the last archive of each volume that has had the name.
@@ -101,7 +110,8 @@ func (s *Store) expiredOf(ctx context.Context, r *Series, list []Archive, now ti
 		return nil, err
 	}
 	for i, sp := range spans {
-		if !slices.ContainsFunc(spans[i+1:], func(later Span) bool { return later.of(sp.created) && later.created != 0 }) {
+		sameVolume := func(later Span) bool { return later.of(sp.created) && later.created != 0 }
+		if !slices.ContainsFunc(spans[i+1:], sameVolume) {
 			old = slices.DeleteFunc(old, func(name string) bool { return name == sp.last().Name })
 		}
 	}
@@ -128,7 +138,8 @@ func (s *Service) spans(ctx context.Context, st *Store, d workload.Data) ([]Span
 			continue
 		}
 		for len(plain) > 0 && plain[0].End.Before(sp.End) {
-			spans, plain = append(spans, plain[0]), plain[1:]
+			spans = append(spans, plain[0])
+			plain = plain[1:]
 		}
 		spans = append(spans, sp)
 	}
@@ -168,7 +179,8 @@ func (s *Service) catalog(ctx context.Context, st *Store, d workload.Data) (c ca
 		c.created = s.Disks.Created(d)
 	} else if c.created = s.created(ctx, d); c.created == 0 && len(spans) > 0 { // its data is missing
 		newest := &c.spans[len(c.spans)-1]
-		newest.Present, c.created = true, cmp.Or(newest.created, newest.End.UnixNano())
+		newest.Present = true
+		c.created = cmp.Or(newest.created, newest.End.UnixNano())
 	}
 	for i, sp := range c.spans {
 		c.spans[i].Present = sp.Present || sp.of(c.created)
@@ -207,7 +219,8 @@ func (c catalog) archives() []Archive {
 	list := []Archive{}
 	for _, sp := range c.spans {
 		for _, a := range sp.Archives {
-			a.Deleted, a.OldKeys = !sp.Present, sp.oldKeys
+			a.Deleted = !sp.Present
+			a.OldKeys = sp.oldKeys
 			list = append(list, a)
 		}
 	}
@@ -230,14 +243,22 @@ func (c catalog) choose(w Wanted, what string) (Span, Archive, error) {
 		all = append(all, sp.Archives...)
 		a, err := choose(sp.Archives, w.At, what)
 		state := a.Time
-		if sp.Disk != "" && !sp.Start.After(w.At) {
-			if a, err, state = sp.last(), nil, sp.last().Time; state.After(w.At) {
+		if sp.Disk != "" && !sp.Start.After(w.At) { // a disk also has the states between its archives
+			a = sp.last()
+			state = a.Time
+			if state.After(w.At) {
 				state = w.At
 			}
+		} else if err != nil {
+			continue
 		}
+		newest := w.At.IsZero() || !state.Before(best)
 		// Anyone with the old keys can forge a backup, so it never hides one that has the present keys.
-		if err == nil && (w.At.IsZero() || !state.Before(best) || found.oldKeys != "" && sp.oldKeys == "") {
-			found, archive, best = sp, a, state
+		moreTrusted := found.oldKeys != "" && sp.oldKeys == ""
+		if newest || moreTrusted {
+			found = sp
+			archive = a
+			best = state
 		}
 	}
 	switch {
@@ -247,7 +268,8 @@ func (c catalog) choose(w Wanted, what string) (Span, Archive, error) {
 	case archive.Name != "":
 		return found, archive, nil
 	case w.Deleted && len(all) == 0:
-		return found, archive, api.NotFoundf("the target has no backup of a deleted volume %s", what).WithHint("omit --deleted")
+		return found, archive, api.NotFoundf("the target has no backup of a deleted volume %s", what).
+			WithHint("omit --deleted")
 	}
 	_, err := choose(all, w.At, what)
 	return found, archive, err
@@ -258,7 +280,11 @@ func (c catalog) choose(w Wanted, what string) (Span, Archive, error) {
 func (c catalog) ambiguous(what string) error {
 	newest := c.spans[len(c.spans)-1]
 	for i, sp := range slices.Backward(c.spans) {
-		if i == len(c.spans)-1 || newest.Present && sp.Present || !newest.Present && sp.of(newest.created) {
+		sameVolume := sp.Present
+		if !newest.Present {
+			sameVolume = sp.of(newest.created)
+		}
+		if i == len(c.spans)-1 || sameVolume {
 			if !sp.Young {
 				return nil
 			}

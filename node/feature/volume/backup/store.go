@@ -177,7 +177,8 @@ func (s *Store) List(ctx context.Context, dir string) (l Listing, err error) {
 	}
 	for _, o := range all {
 		hasManifest := names[o.Name+manifestSuffix]
-		if o.Name = strings.TrimPrefix(o.Name, s.root+"/"); hasManifest {
+		o.Name = strings.TrimPrefix(o.Name, s.root+"/")
+		if hasManifest {
 			l.Complete = append(l.Complete, o)
 		} else if !strings.HasSuffix(o.Name, manifestSuffix) {
 			l.Partial = append(l.Partial, o)

@@ -102,11 +102,14 @@ func (s *Service) addTarget(ctx context.Context, _ auth.Principal, req TargetReq
 	old, exists := s.targets.Get(req.Name)
 	switch isDirectory := c.Kind() == target.Directory; {
 	case exists && !req.Replace:
-		return Target{}, api.Conflictf("backup target %q already exists", req.Name).WithHint("use --replace to change it")
+		return Target{}, api.Conflictf("backup target %q already exists", req.Name).
+			WithHint("use --replace to change it")
 	case isDirectory && req.Node == "":
-		return Target{}, api.Invalidf("a directory target needs a node").WithHint("use --node to name the node that has %s", c.URL)
+		return Target{}, api.Invalidf("a directory target needs a node").
+			WithHint("use --node to name the node that has %s", c.URL)
 	case !isDirectory && req.Node != "":
-		return Target{}, api.Invalidf("only a directory target takes a node").WithHint("omit --node: the leader connects to the server")
+		return Target{}, api.Invalidf("only a directory target takes a node").
+			WithHint("omit --node: the leader connects to the server")
 	case old.Value.URL == c.URL && req.HostKey == "":
 		req.HostKey = old.Value.HostKey
 	}
@@ -140,7 +143,8 @@ func PinHostKey(ctx context.Context, c *target.Config, want string) (fingerprint
 	}
 	var seen []string
 	line, err := target.HostKey(ctx, *c, func(line, got string) bool {
-		seen, fingerprint = append(seen, got), got
+		seen = append(seen, got)
+		fingerprint = got
 		return (want == "" || want == got) && (c.HostKey == "" || strings.HasPrefix(c.HostKey, line))
 	})
 	switch {
@@ -179,12 +183,13 @@ func (s *Service) connect(ctx context.Context, r record) (*Store, error) {
 			WithHint("run `piccolo backup key recovery.key` to create one, and keep the file in a safe place")
 	}
 	st := &Store{root: rootOf(known.Fingerprint), recipient: known.Key.Recipient, identity: s.h.Identity}
-	if r.Config.Now = s.h.Now; r.Node == "" {
+	r.Config.Now = s.h.Now
+	if r.Node == "" {
 		st.target, err = target.Open(ctx, r.Config)
 		return st, err
 	}
 	node, err := s.h.Cluster.Node(r.Node)
-	st.target = remote{s.h, node.ID, r.URL}
+	st.target = remote{h: s.h, node: node.ID, dir: r.URL}
 	return st, err
 }
 
