@@ -30,7 +30,8 @@ func Check(in io.Reader) (files int, size int64, err error) {
 		case h.Typeflag == tar.TypeDir:
 			_, err = attributeRecords(h)
 		case h.Typeflag == tar.TypeReg:
-			files, size = files+1, size+h.Size
+			files++
+			size += h.Size
 		}
 		if err != nil {
 			return 0, 0, fmt.Errorf("%.200q: %w", h.Name, err)

@@ -182,12 +182,21 @@ func (p *project) setCurrent(id string, v version) {
 
 // compare also returns the files that count as delivered.
 func (p *project) compare(files tree.Tree) (c Comparison, base tree.Tree, err error) {
-	c = Comparison{Exists: true, Known: p.known, Current: p.Current, Digest: p.record.Digest, Changed: tree.Tree{}, Conflicts: tree.Tree{}}
+	c = Comparison{
+		Exists:    true,
+		Known:     p.known,
+		Current:   p.Current,
+		Digest:    p.record.Digest,
+		Changed:   tree.Tree{},
+		Conflicts: tree.Tree{},
+	}
 	if !p.known {
 		base = maps.Clone(files)
 		for name, e := range files {
 			if !matches(filepath.Join(p.path, name), e) {
-				base[name], c.Changed[name], c.Conflicts[name] = tree.Entry{Sum: tree.Unknown}, tree.Entry{}, tree.Entry{}
+				base[name] = tree.Entry{Sum: tree.Unknown}
+				c.Changed[name] = tree.Entry{}
+				c.Conflicts[name] = tree.Entry{}
 			}
 		}
 		return c, base, nil
@@ -233,19 +242,25 @@ func (p *project) toRemove(delivered, files tree.Tree) tree.Tree {
 
 func (p *project) states(base, target tree.Tree) tree.States {
 	return tree.States{
-		Base: base, Target: target,
-		Node: func(name string) tree.Entry { return entryAt(filepath.Join(p.path, name), true) },
-		Written: sync.OnceValue(func() bool {
-			seen := 0
-			return filepath.WalkDir(p.path, func(file string, _ fs.DirEntry, err error) error {
-				name, _ := filepath.Rel(p.path, file) // file is below path
-				if seen++; err != nil || !matches(file, base[name]) {
-					return fs.ErrExist
-				}
-				return nil
-			}) != nil || seen != len(base)
-		}),
+		Base:    base,
+		Target:  target,
+		Node:    func(name string) tree.Entry { return entryAt(filepath.Join(p.path, name), true) },
+		Written: sync.OnceValue(func() bool { return p.differsFrom(base) }),
 	}
+}
+
+// differsFrom reports whether a file on the node was added, changed or removed since base, or cannot be read.
+func (p *project) differsFrom(base tree.Tree) bool {
+	seen := 0
+	err := filepath.WalkDir(p.path, func(file string, _ fs.DirEntry, err error) error {
+		name, _ := filepath.Rel(p.path, file) // file is below path
+		seen++
+		if err != nil || !matches(file, base[name]) {
+			return fs.ErrExist
+		}
+		return nil
+	})
+	return err != nil || seen != len(base)
 }
 
 // errNoParent means that a path's parent is missing, or is not reached through directories alone.
@@ -371,12 +386,17 @@ func listing(archive []byte) tree.Tree {
 	if err != nil {
 		return nil
 	}
-	files, entries := tree.Tree{}, tar.NewReader(io.LimitReader(plain, 2*workload.MaxDirectoryBytes))
+	files := tree.Tree{}
+	entries := tar.NewReader(io.LimitReader(plain, 2*workload.MaxDirectoryBytes))
 	for {
 		h, err := entries.Next()
 		if err == io.EOF {
 			return files
-		} else if err != nil || !filepath.IsLocal(h.Name) || h.Size > workload.MaxDirectoryBytes || files.Add(h, entries) != nil {
+		}
+		if err != nil || !filepath.IsLocal(h.Name) || h.Size > workload.MaxDirectoryBytes {
+			return nil
+		}
+		if err := files.Add(h, entries); err != nil {
 			return nil
 		}
 	}
@@ -416,7 +436,13 @@ func (p *project) deliver(in io.Reader) (skipped string, err error) {
 			err = p.update(last, next)
 		}
 	}
-	if err == nil || !lost && p.Delivery.Revision >= p.record.Revision || len(p.Moves) > 0 {
+	if err == nil {
+		return "", nil
+	}
+	olderRevision := p.Delivery.Revision < p.record.Revision
+	undone := len(p.Moves) == 0
+	maySkip := (lost || olderRevision) && undone
+	if !maySkip {
 		return "", err
 	}
 	p.record.Revision = p.Delivery.Revision
@@ -436,7 +462,8 @@ func (p *project) forward(last, next version) (s tree.States, left tree.Tree) {
 // backward is like forward for a rollback. That undoes what later deliveries did, so it also removes the files that they
 // added, unless a delivery has shown that the project no longer has them.
 func (p *project) backward(last, next version) (s tree.States, left tree.Tree) {
-	base, earlier := last.all(), next.all()
+	base := last.all()
+	earlier := next.all()
 	remove := last.Files
 	instead := maps.Clone(next.Instead)
 	if p.ID == "" { // this may also be a removed app that is deployed again from a checkout without the path
@@ -470,9 +497,11 @@ func (p *project) update(last, next version) error {
 		s, next.Left = p.forward(last, next)
 	}
 	if len(next.Left) > maxLeft {
-		maps.DeleteFunc(next.Left, func(name string, _ tree.Entry) bool { return inodeOf(filepath.Join(p.path, name)) == 0 })
+		deleted := func(name string, _ tree.Entry) bool { return inodeOf(filepath.Join(p.path, name)) == 0 }
+		maps.DeleteFunc(next.Left, deleted)
 	}
-	last.Delivered, last.Instead = true, tree.Tree{}
+	last.Delivered = true
+	last.Instead = tree.Tree{}
 	s.Node = func(name string) tree.Entry {
 		e := entryAt(filepath.Join(p.path, name), true)
 		if e.Sum != s.Base[name].Sum {
@@ -536,6 +565,8 @@ func (p *project) commit(moves []move, next version) error {
 		p.record = before
 		return errors.Join(err, p.undo())
 	}
-	_, _ = os.RemoveAll(p.incoming(p.ID)), p.prune() // later deliveries try again
+	// If this cleanup fails, later deliveries try again.
+	_ = os.RemoveAll(p.incoming(p.ID))
+	_ = p.prune()
 	return nil
 }

@@ -108,7 +108,8 @@ func (x *extractor) all(in io.Reader) error {
 		return err
 	}
 	defer plain.Close()
-	archive, found := tar.NewReader(unending{plain}), false
+	archive := tar.NewReader(unending{plain})
+	found := false
 	for {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
@@ -219,7 +220,8 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) (written bool, err e
 // attributeRecords returns the PAX records that attributes reads. They are cloned, because all records of a header share
 // one string.
 func attributeRecords(h *tar.Header) (map[string]string, error) {
-	records, size := map[string]string{}, 0
+	records := map[string]string{}
+	size := 0
 	for key, value := range h.PAXRecords {
 		if !strings.HasPrefix(key, xattr) && !strings.HasPrefix(key, acl) {
 			continue

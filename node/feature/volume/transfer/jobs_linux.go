@@ -114,7 +114,8 @@ func (j job) change(ctx context.Context, path string, in io.Reader) (kept string
 	case doRemoveOld:
 		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix)))
 	case doRemove:
-		return "", removeAll(path, slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix), []string{path + recordSuffix, path}))
+		paths := slices.Concat(siblings(path, newSuffix), siblings(path, oldSuffix), []string{path + recordSuffix, path})
+		return "", removeAll(path, paths)
 	}
 	return "", api.Invalidf("unknown job %.40q", j.Do)
 }
@@ -135,7 +136,8 @@ func replaceable(path string) error {
 
 func isMountPoint(path string) bool {
 	var st unix.Statx_t
-	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+	err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st)
+	return err == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
 // removeAll deletes paths. It renames each one first, so that an interruption leaves no partial copy under its name.
@@ -189,7 +191,10 @@ func (j job) export(ctx context.Context, path string, resolved bool, out io.Writ
 		"--sparse", "--xattrs", "--xattrs-include=*", "--xattrs-exclude=security.selinux", "--xattrs-exclude="+createdAttribute,
 		"--pax-option=delete=atime,delete=ctime", "--warning=none", "--no-unquote", name)
 	complaints := &head{}
-	tar.Dir, tar.Env, tar.Stdout, tar.Stderr = dir, []string{"LC_ALL=C"}, out, complaints
+	tar.Dir = dir
+	tar.Env = []string{"LC_ALL=C"}
+	tar.Stdout = out
+	tar.Stderr = complaints
 	// Exit code 1 without a message means that files changed while they were read, which is normal while the service runs.
 	if err := tar.Run(); err != nil && (tar.ProcessState.ExitCode() != 1 || len(*complaints) > 0) {
 		return api.Unavailablef("cannot archive %s with GNU tar: %w: %s", path, err, strings.TrimSpace(string(*complaints)))
@@ -231,7 +236,9 @@ func stage(ctx context.Context, path, staging string, in io.Reader, o Options) (
 	fd := int(dir.Fd())
 	_ = unix.Fremovexattr(fd, "system.posix_acl_default") // inherited from the parent, if it has one
 	_ = unix.Fremovexattr(fd, "system.posix_acl_access")
-	if old := (unix.Stat_t{}); unix.Stat(path, &old) == nil && old.Mode&unix.S_IFMT == unix.S_IFDIR { // unless the archive has "."
+	// The directory keeps its owner and mode, unless the archive has an entry for ".".
+	var old unix.Stat_t
+	if unix.Stat(path, &old) == nil && old.Mode&unix.S_IFMT == unix.S_IFDIR {
 		if err := errors.Join(dir.Chown(int(old.Uid), int(old.Gid)), unix.Fchmod(fd, old.Mode&0o7777)); err != nil {
 			return err
 		}
@@ -307,7 +314,8 @@ func isEmpty(path string) bool {
 // stat measures path. It needs no privilege except to read all directories.
 func stat(ctx context.Context, path string) (Usage, error) {
 	u, _ := roomIn(filepath.Dir(path)) // the files can be measured without it
-	u.Path, u.Kept = path, siblings(path, oldSuffix)
+	u.Path = path
+	u.Kept = siblings(path, oldSuffix)
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return u, nil
@@ -323,8 +331,11 @@ func stat(ctx context.Context, path string) (Usage, error) {
 		subtle.XORBytes(sum[:], sum[:], one[:]) // independent of the order
 	})
 	u.Taken = taken.Space
-	u.Exists, u.File, u.Fingerprint = true, !info.IsDir(), hex.EncodeToString(sum[:])
-	u.Empty, u.Created = info.IsDir() && isEmpty(path), created(path)
+	u.Exists = true
+	u.File = !info.IsDir()
+	u.Fingerprint = hex.EncodeToString(sum[:])
+	u.Empty = info.IsDir() && isEmpty(path)
+	u.Created = created(path)
 	return u, err
 }
 

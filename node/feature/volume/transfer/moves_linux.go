@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// The files that the last keptDeliveries deliveries have replaced are kept. Those of the last one are always kept, and the
-	// others up to keptBytes in all.
-	keptDeliveries, keptBytes = workload.RevisionsKept, 256 << 20
+	// keptDeliveries and keptBytes limit the files that deliveries have replaced: see replacedExpired.
+	keptDeliveries = workload.RevisionsKept
+	keptBytes      = 256 << 20
 	// keptIncoming limits the deliveries that wait for their revision.
 	keptIncoming = 3
 )
@@ -38,7 +38,8 @@ func (p *project) replaced() []string {
 // or in an old copy if it may exist nowhere else.
 // back prefers replaced files to the project's, because they have the owners and times that the service knew.
 func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (moves []move, err error) {
-	sources, number := p.replaced(), 0
+	sources := p.replaced()
+	number := 0
 	if len(sources) > 0 {
 		number, _ = strconv.Atoi(strings.TrimPrefix(filepath.Base(sources[0]), "replaced-")) // 0 on error
 	}
@@ -55,7 +56,12 @@ func (p *project) movesFor(changes []tree.Change, base tree.Tree, back bool) (mo
 	}
 	parent, name := filepath.Split(p.path)
 	add := func(from, to string, inode uint64, exchange bool) {
-		moves = append(moves, move{[]byte(from[len(parent):]), []byte(to[len(parent):]), inode, exchange})
+		moves = append(moves, move{
+			From:     []byte(from[len(parent):]),
+			To:       []byte(to[len(parent):]),
+			Inode:    inode,
+			Exchange: exchange,
+		})
 	}
 	for n, c := range changes {
 		live := filepath.Join(p.path, c.Path)
@@ -101,15 +107,18 @@ func (p *project) source(dirs []string, n int, c tree.Change, was tree.Entry) (s
 		if found.Sum != c.Want.Sum {
 			continue
 		}
-		if now := time.Now(); fromProject && found.IsFile() && found.Time <= 0 {
+		if fromProject && found.IsFile() && found.Time <= 0 {
 			// Files from Git and the console have no time. Caches that compare it would miss an edit of the same size.
+			now := time.Now()
 			if err := os.Chtimes(file, now, now); err != nil {
 				return "", err
 			}
 		}
-		mode, err := c.Want.Mode, error(nil)
+		var err error
+		mode := c.Want.Mode
 		if fromProject && c.Have.IsFile() {
-			if err = os.Lchown(file, c.Have.UID, c.Have.GID); was.Mode == mode {
+			err = os.Lchown(file, c.Have.UID, c.Have.GID)
+			if was.Mode == mode {
 				mode = c.Have.Mode & 0o777
 			}
 		} else if found.Same(c.Want) {
@@ -156,7 +165,9 @@ func (p *project) rename(from, to []byte, exchange bool) error {
 		flags = unix.RENAME_EXCHANGE
 	}
 	err := within(p.abs(from), func(from string) error {
-		return within(p.abs(to), func(to string) error { return unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, flags) })
+		return within(p.abs(to), func(to string) error {
+			return unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, flags)
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("move %s to %s: %w", p.abs(from), p.abs(to), err)
@@ -173,8 +184,10 @@ func (p *project) undo() error {
 		if inodeOf(p.abs(m.To)) != m.Inode {
 			continue
 		}
+		err := p.rename(m.To, m.From, m.Exchange)
 		// If a running service has created or removed the file meanwhile, its change stays.
-		if err := p.rename(m.To, m.From, m.Exchange); err != nil && !errors.Is(err, fs.ErrExist) && !errors.Is(err, fs.ErrNotExist) {
+		changedByService := errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist)
+		if err != nil && !changedByService {
 			return err
 		}
 	}
@@ -184,6 +197,15 @@ func (p *project) undo() error {
 	p.Moves = nil
 	p.dropEmptyOldCopies()
 	return p.save()
+}
+
+// replacedExpired reports whether the files that a delivery has replaced are beyond the limits. newer counts the later
+// deliveries that have replaced files, and totalBytes includes theirs. Those of the last delivery are always kept.
+func replacedExpired(newer int, totalBytes int64) bool {
+	if newer == 0 {
+		return false
+	}
+	return newer >= keptDeliveries || totalBytes > keptBytes
 }
 
 // prune saves the record without its oldest versions, and deletes what is beyond the limits.
@@ -202,7 +224,8 @@ func (p *project) prune() error {
 	var size int64
 	for n, dir := range p.replaced() {
 		u, _ := stat(p.ctx, dir) // zero after an error
-		if size += u.Bytes; n >= keptDeliveries || n > 0 && size > keptBytes {
+		size += u.Bytes
+		if replacedExpired(n, size) {
 			if err := p.expire(dir); err != nil {
 				return err
 			}

@@ -27,7 +27,9 @@ const maxJobs = 4
 
 // ServeNode lets the masters run transfers on a node.
 func ServeNode(n *feature.Node) {
-	here, transfers, measurements := Here(n), make(chan struct{}, maxJobs), make(chan struct{}, maxJobs)
+	here := Here(n)
+	transfers := make(chan struct{}, maxJobs)
+	measurements := make(chan struct{}, maxJobs)
 	n.Handle(streamName, func(ctx context.Context, request json.RawMessage, s io.ReadWriter) error {
 		var j job
 		if err := json.Unmarshal(request, &j); err != nil {
@@ -46,7 +48,8 @@ func ServeNode(n *feature.Node) {
 			case transfers <- struct{}{}:
 				defer func() { <-transfers }()
 			default:
-				return api.Unavailablef("too many volume transfers on this node: the limit is %d", maxJobs).WithHint("try again later")
+				return api.Unavailablef("too many volume transfers on this node: the limit is %d", maxJobs).
+					WithHint("try again later")
 			}
 		}
 		switch j.Do {
@@ -118,7 +121,8 @@ func (n local) runGuarded(ctx context.Context, j job, in io.Reader, out io.Write
 func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r result, err error) {
 	if j.Place.Image != "" {
 		r, err = privileged(ctx, n.Program, j, nil, out)
-		if r.Usage.Exists = err == nil; j.Do == doExists && err != nil && api.Classify(err).Kind == api.KindNotFound {
+		r.Usage.Exists = err == nil
+		if j.Do == doExists && err != nil && api.Classify(err).Kind == api.KindNotFound {
 			err = nil
 		}
 		return r, err
@@ -141,7 +145,8 @@ func (n local) run(ctx context.Context, j job, in io.Reader, out io.Writer) (r r
 		return r, err
 	case j.Do == doExists:
 		_, err := os.Stat(path)
-		r.Usage.Exists, r.Usage.Created = err == nil, created(path)
+		r.Usage.Exists = err == nil
+		r.Usage.Created = created(path)
 		r.Usage.Kept = siblings(path, oldSuffix)
 		return r, nil
 	case j.Do == doSetAside && path == "":
@@ -219,7 +224,8 @@ func (n local) create(ctx context.Context, p Place) (string, error) {
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, p.Definition.Labels)
-	labels[workload.LabelCluster], labels[workload.LabelApp] = n.ClusterID, p.App
+	labels[workload.LabelCluster] = n.ClusterID
+	labels[workload.LabelApp] = p.App
 	v := podman.Volume{Name: p.Volume, Options: p.Definition.DriverOpts, Labels: labels, KeepOwner: true}
 	if _, err := n.Podman.EnsureVolume(ctx, v); err != nil {
 		return "", err

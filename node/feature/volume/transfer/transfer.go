@@ -243,9 +243,11 @@ func On(h *feature.Host, id string) Node {
 		}()
 		if in != nil {
 			source := &source{Reader: in}
-			if _, err := io.Copy(s, source); source.failed() != nil {
+			_, err := io.Copy(s, source)
+			if source.failed() != nil {
 				return result{}, causeIfFailed(ctx, source.failed())
-			} else if err == nil {
+			}
+			if err == nil {
 				_ = s.CloseWrite() // the read fails too
 			}
 		}
