@@ -20,7 +20,8 @@ const (
 	awaitPoll    = 250 * time.Millisecond
 )
 
-var errBusy = api.Conflictf("another operation on this volume is in progress").WithHint("try again when it has finished")
+var errBusy = api.Conflictf("another operation on this volume is in progress").
+	WithHint("try again when it has finished")
 
 // Await shows a step as the request's progress until done returns true, for as long as services may take to start.
 func (s *Service) Await(ctx context.Context, step string, done func() bool) {
@@ -32,10 +33,22 @@ func (s *Service) AwaitReplaced(ctx context.Context, before workload.InstanceSta
 	s.Await(ctx, "restarting the service", func() bool {
 		app, _ := s.h.Cluster.App(before.App) // zero if it was removed
 		service := app.Service(before.Service)
-		return service == nil || !slices.ContainsFunc(s.h.Status().Placed(before.App), func(i workload.InstanceStatus) bool {
-			over := i.Halted || i.Completed || i.State == workload.StateLost && s.Restarting(i.Node) == nil || i.Failures > before.Failures+1
-			return i.ID == before.ID && i.Node == before.Node && !over && (i.Container == before.Container || !i.Good(*service))
-		})
+		if service == nil {
+			return true
+		}
+		pending := func(i workload.InstanceStatus) bool {
+			if i.ID != before.ID || i.Node != before.Node {
+				return false
+			}
+			stopped := i.Halted || i.Completed
+			lost := i.State == workload.StateLost && s.Restarting(i.Node) == nil
+			failing := i.Failures > before.Failures+1
+			if stopped || lost || failing {
+				return false
+			}
+			return i.Container == before.Container || !i.Good(*service)
+		}
+		return !slices.ContainsFunc(s.h.Status().Placed(before.App), pending)
 	})
 }
 
@@ -64,7 +77,8 @@ func (s *Service) acquireSoon(ctx context.Context, record holdRecord) (h *Hold, 
 	}
 	before := nodes()
 	await(ctx, busyTimeout, "waiting for another operation on the volume", func() bool {
-		if err = errBusy; !slices.ContainsFunc(s.holds.Values(), held) { // an attempt writes to the store
+		err = errBusy
+		if !slices.ContainsFunc(s.holds.Values(), held) { // an attempt writes to the store
 			h, err = s.acquire(ctx, record)
 		}
 		return !errors.Is(err, errBusy)
@@ -79,8 +93,12 @@ func (s *Service) acquireSoon(ctx context.Context, record holdRecord) (h *Hold, 
 // AwaitUnused waits until the containers of removed services have released the data.
 func (s *Service) AwaitUnused(ctx context.Context, key string) {
 	await(ctx, startTimeout, "waiting for the services to stop", func() bool {
-		return slices.ContainsFunc(s.All(), func(v Volume) bool { return v.Key == key }) ||
-			!slices.ContainsFunc(s.h.Users(key), func(id string) bool { n, _ := s.h.Cluster.Node(id); return !n.Lost() })
+		stillDefined := slices.ContainsFunc(s.All(), func(v Volume) bool { return v.Key == key })
+		reachable := func(id string) bool {
+			n, _ := s.h.Cluster.Node(id)
+			return !n.Lost()
+		}
+		return stillDefined || !slices.ContainsFunc(s.h.Users(key), reachable)
 	})
 }
 
@@ -95,14 +113,23 @@ func (s *Service) AwaitStart(ctx context.Context, refs []string) {
 				waiting = append(waiting, s.unready(v)...)
 			}
 		}
-		return !slices.ContainsFunc(waiting, func(i workload.InstanceStatus) bool {
-			n, _ := s.h.Cluster.Node(i.Node)
-			return i.Failures < 2 && i.State != workload.StateFailed && (!n.Lost() || s.Restarting(n.ID) != nil) && n.Status != topology.StatusMaintenance
-		})
+		return !slices.ContainsFunc(waiting, s.mayBecomeReady)
 	})
 	for _, i := range waiting {
 		op.Report(ctx, op.Progress{Text: i.App + "/" + i.Service + " is not ready yet; see `piccolo app show " + i.App + "`"})
 	}
+}
+
+// mayBecomeReady reports whether an instance that is not ready is worth waiting for.
+func (s *Service) mayBecomeReady(i workload.InstanceStatus) bool {
+	if i.Failures >= 2 || i.State == workload.StateFailed {
+		return false
+	}
+	n, _ := s.h.Cluster.Node(i.Node)
+	if n.Lost() && s.Restarting(n.ID) == nil {
+		return false
+	}
+	return n.Status != topology.StatusMaintenance
 }
 
 // unready returns the instances that should run on a volume, but are not ready.
@@ -113,17 +140,25 @@ func (s *Service) unready(v Volume) []workload.InstanceStatus {
 	if at < 0 || record.Stopped {
 		return nil
 	}
-	all, unready := s.h.Status().Instances(v.App), []workload.InstanceStatus(nil)
+	var unready []workload.InstanceStatus
+	all := s.h.Status().Instances(v.App)
 	l, located := s.Location(v.Key)
 	for _, i := range all {
-		if located && v.Protection.Copies == nil && i.State == workload.StateLost && i.Node != l.Node { // the data was restored elsewhere
-			if slices.ContainsFunc(all, func(o workload.InstanceStatus) bool { return o.Service == i.Service && o.Node == l.Node }) {
+		restoredElsewhere := located && v.Protection.Copies == nil && i.Node != l.Node
+		if i.State == workload.StateLost && restoredElsewhere {
+			replaces := func(o workload.InstanceStatus) bool { return o.Service == i.Service && o.Node == l.Node }
+			if slices.ContainsFunc(all, replaces) {
 				continue
 			}
-			i.Node, i.Failures = l.Node, 0 // its replacement is about to be placed
+			// Its replacement is about to be placed.
+			i.Node = l.Node
+			i.Failures = 0
 		}
 		service := apps[at].Service(i.Service)
-		if service != nil && slices.Contains(v.Services, i.Service) && !slices.Contains(record.StoppedServices, i.Service) && !i.Good(*service) {
+		if service == nil || !slices.Contains(v.Services, i.Service) {
+			continue
+		}
+		if !slices.Contains(record.StoppedServices, i.Service) && !i.Good(*service) {
 			unready = append(unready, i)
 		}
 	}

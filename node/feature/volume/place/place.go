@@ -98,15 +98,20 @@ func (s *Service) Watch(changed func()) {
 func (s *Service) admit(app workload.App) error {
 	before, _ := s.h.Cluster.App(app.Name) // zero for a new app
 	for _, d := range app.Data() {
-		l, ok := s.Location(d.Key)
+		l, located := s.Location(d.Key)
+		if !located {
+			continue
+		}
 		for _, name := range d.Services {
-			if ok && multiplies(before.Services, *app.Service(name)) && !d.Remote && !transfer.PlaceOf(app, d).Definition.Floating {
+			scalesOut := multiplies(before.Services, *app.Service(name))
+			if scalesOut && !d.Remote && !transfer.PlaceOf(app, d).Definition.Floating {
 				return api.Conflictf("cannot run more instances of service %s: volume %s/%s was moved or restored, so they would all share its files", name, d.App, d.Name).
 					WithHint("run one instance, or give the service a volume with another name")
 			}
 			pin := app.Service(name).Placement.Node
-			unchanged := slices.ContainsFunc(before.Services, func(o workload.Service) bool { return o.Name == name && o.Placement.Node == pin })
-			if !ok || pin == "" || unchanged || before.Name == "" || d.Protection.Copies != nil {
+			samePin := func(o workload.Service) bool { return o.Name == name && o.Placement.Node == pin }
+			newPin := pin != "" && !slices.ContainsFunc(before.Services, samePin)
+			if !newPin || before.Name == "" || d.Protection.Copies != nil {
 				continue
 			}
 			if n, err := s.h.Cluster.Node(pin); err == nil && n.ID != l.Node {
@@ -148,7 +153,8 @@ func (s *Service) homes() map[string]workload.Home {
 	}
 	for _, hold := range s.holds.Values() {
 		for _, key := range hold.Keys {
-			if home := homes[key]; hold.Reason != "" {
+			home := homes[key]
+			if hold.Reason != "" {
 				home.Wait = hold.Reason
 				homes[key] = home
 			} else if hold.Standby != "" {
@@ -182,7 +188,8 @@ func (s *Service) Find(ref string) (Volume, error) {
 
 // NotFound returns the error for an unknown volume.
 func NotFound(ref string) error {
-	return api.NotFoundf("volume %q not found", topology.Shorten(ref)).WithHint("use the form APP/VOLUME, as listed by `piccolo volume ls`")
+	return api.NotFoundf("volume %q not found", topology.Shorten(ref)).
+		WithHint("use the form APP/VOLUME, as listed by `piccolo volume ls`")
 }
 
 // Allow returns an error unless p may change every app that uses the data. Operators may not if an app has host access.
@@ -222,7 +229,8 @@ func (s *Service) Nodes(d workload.Data) []string {
 	var have, use []string
 	for _, v := range s.h.Cluster.Volumes() {
 		if v.Name == d.Volume {
-			if have = append(have, v.Node); len(v.UsedBy) > 0 {
+			have = append(have, v.Node)
+			if len(v.UsedBy) > 0 {
 				use = append(use, v.Node)
 			}
 		}
@@ -251,7 +259,8 @@ func (s *Service) Where(d workload.Data) (topology.Node, error) {
 	var names []string
 	for _, id := range s.Nodes(d) {
 		if n, err := s.h.Cluster.Node(id); err == nil {
-			nodes, names = append(nodes, n), append(names, n.Name)
+			nodes = append(nodes, n)
+			names = append(names, n.Name)
 		}
 	}
 	switch {
@@ -260,7 +269,8 @@ func (s *Service) Where(d workload.Data) (topology.Node, error) {
 	case len(nodes) > 1:
 		return topology.Node{}, api.Conflictf("volume %s/%s has separate files on several nodes: %s", d.App, d.Name, strings.Join(names, ", "))
 	case nodes[0].Lost():
-		return nodes[0], cmp.Or[error](s.Restarting(nodes[0].ID), api.Unavailablef("volume %s/%s is on node %s, which is lost", d.App, d.Name, names[0]))
+		lost := api.Unavailablef("volume %s/%s is on node %s, which is lost", d.App, d.Name, names[0])
+		return nodes[0], cmp.Or[error](s.Restarting(nodes[0].ID), lost)
 	}
 	return nodes[0], nil
 }
@@ -268,7 +278,8 @@ func (s *Service) Where(d workload.Data) (topology.Node, error) {
 // Restarting returns an op.ErrInterrupted if a node is lost but expected back, so that a restart is not taken for a failure.
 func (s *Service) Restarting(node string) error {
 	if n, _ := s.h.Cluster.Node(node); n.Lost() && master.Expected(n, s.h.Now()) {
-		return api.Interruptedf("node %s was lost a moment ago, and may be restarting", n.Name).WithHint("try again in a minute")
+		return api.Interruptedf("node %s was lost a moment ago, and may be restarting", n.Name).
+			WithHint("try again in a minute")
 	}
 	return nil
 }

@@ -114,7 +114,8 @@ func (s *Service) Prefetched(ctx context.Context, node string, keys []string, ap
 	if !slices.ContainsFunc(keys, func(key string) bool { return len(s.h.Users(key)) > 0 }) {
 		return true, nil // nothing would stop
 	}
-	id, rollout := fmt.Sprint(node, keys), s.rolloutOf(app)
+	id := fmt.Sprint(node, keys)
+	rollout := s.rolloutOf(app)
 	s.downloads.mu.Lock()
 	defer s.downloads.mu.Unlock()
 	if d := s.downloads.all[id]; d != nil && d.rollout == rollout {

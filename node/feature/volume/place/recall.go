@@ -86,7 +86,8 @@ func (n notes) after(p workload.Plan, lost workload.Gaps) notes {
 // plan returns the notes that concern a node, and those that replace its notes from a lost history.
 func (s *Service) plan(node string) any {
 	reported, _ := feature.Reported[notes](s.h, node, notesName)
-	planned, lost := notes{}, s.h.Epoch().Gaps
+	planned := notes{}
+	lost := s.h.Epoch().Gaps
 	for _, row := range s.locations.All() {
 		if l := row.Value; l.Node == node || slices.Contains(l.Old, node) || lost.Lost(reported[l.Key].Revision) {
 			planned[l.Key] = note{l, row.Revision}
