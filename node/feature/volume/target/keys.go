@@ -54,7 +54,9 @@ func (c *Config) ReadKeys(text, profile string) error {
 	case k.SessionToken != "":
 		return errors.New("keys with a session token (aws_session_token) expire, and backups would then fail: create an access key for an IAM user")
 	}
-	c.AccessKey, c.SecretKey, c.Region = k.AccessKeyID, k.SecretAccessKey, cmp.Or(c.Region, k.Region)
+	c.AccessKey = k.AccessKeyID
+	c.SecretKey = k.SecretAccessKey
+	c.Region = cmp.Or(c.Region, k.Region)
 	return nil
 }
 
@@ -82,9 +84,11 @@ func (k *keys) set(name, value string) {
 	}
 	switch strings.TrimPrefix(strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(name)), "aws") {
 	case "accesskeyid":
-		k.repeated, k.AccessKeyID = k.repeated || k.AccessKeyID != "", value
+		k.repeated = k.repeated || k.AccessKeyID != ""
+		k.AccessKeyID = value
 	case "secretaccesskey", "secretkey":
-		k.repeated, k.SecretAccessKey = k.repeated || k.SecretAccessKey != "", value
+		k.repeated = k.repeated || k.SecretAccessKey != ""
+		k.SecretAccessKey = value
 	case "sessiontoken":
 		k.SessionToken = value
 	case "region":
@@ -96,7 +100,8 @@ func (k *keys) set(name, value string) {
 
 // readProfiles returns the profiles that have an access key.
 func readProfiles(text string) map[string]keys {
-	profiles, name := map[string]keys{}, "default"
+	profiles := map[string]keys{}
+	name := "default"
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if m := section.FindStringSubmatch(line); m != nil {
@@ -124,7 +129,11 @@ func readJSON(text string) (k keys) {
 // readCSV reads the rows below the one that names the column of the access key.
 func readCSV(text string, separator rune) (k keys) {
 	r := csv.NewReader(strings.NewReader(text))
-	r.Comma, r.Comment, r.FieldsPerRecord, r.LazyQuotes, r.TrimLeadingSpace = separator, '#', -1, true, separator != '\t'
+	r.Comma = separator
+	r.Comment = '#'
+	r.FieldsPerRecord = -1
+	r.LazyQuotes = true
+	r.TrimLeadingSpace = separator != '\t'
 	rows, _ := r.ReadAll() // another form has no keys
 	var header []string
 	for _, row := range rows {

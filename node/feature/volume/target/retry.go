@@ -73,7 +73,8 @@ func (d *download) Read(p []byte) (int, error) {
 	for d.err == nil {
 		n, err := d.ReadCloser.Read(p)
 		if n > 0 {
-			d.offset, d.failures = d.offset+int64(n), 0
+			d.offset += int64(n)
+			d.failures = 0
 		}
 		if err == nil {
 			return n, nil

@@ -51,10 +51,12 @@ type bucket struct {
 }
 
 func newBucket(c Config, u *url.URL) (Target, error) {
-	if c.Region = cmp.Or(c.Region, "us-east-1"); c.Now == nil {
+	c.Region = cmp.Or(c.Region, "us-east-1")
+	if c.Now == nil {
 		c.Now = time.Now
 	}
-	if c.Endpoint = cmp.Or(c.Endpoint, "s3."+c.Region+".amazonaws.com"); !strings.Contains(c.Endpoint, "://") {
+	c.Endpoint = cmp.Or(c.Endpoint, "s3."+c.Region+".amazonaws.com")
+	if !strings.Contains(c.Endpoint, "://") {
 		c.Endpoint = "https://" + c.Endpoint
 	}
 	b := &bucket{config: c, prefix: strings.Trim(u.Path, "/")}
@@ -64,7 +66,7 @@ func newBucket(c Config, u *url.URL) (Target, error) {
 		return nil, topology.Invalidf("invalid target: must be s3://BUCKET/PREFIX, with only letters, digits, '.', '_' and '-'; the server's address is the endpoint")
 	case !validName(c.Region) || strings.Contains(c.Region, "/"):
 		return nil, topology.Invalidf("invalid region %.80q", c.Region)
-	case err != nil || endpoint.Host == "" || endpoint.User != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https":
+	case err != nil || !validEndpoint(endpoint):
 		return nil, topology.Invalidf("invalid endpoint: must be https://HOST[:PORT] or http://HOST[:PORT]")
 	case c.AccessKey == "" || c.SecretKey == "":
 		return nil, topology.Invalidf("an s3:// target needs an access key and a secret key")
@@ -73,13 +75,22 @@ func newBucket(c Config, u *url.URL) (Target, error) {
 		b.prefix += "/"
 	}
 	endpoint.Path = path.Join("/", endpoint.Path, u.Host)
-	b.url, b.client = endpoint, &http.Client{
+	b.url = endpoint
+	b.client = &http.Client{
 		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSClientConfig: &tls.Config{Time: c.Now}, DisableCompression: true,
+			Proxy:              http.ProxyFromEnvironment,
+			DialContext:        dial,
+			TLSClientConfig:    &tls.Config{Time: c.Now},
+			DisableCompression: true,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return b, nil
+}
+
+func validEndpoint(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.User == nil
 }
 
 // s3Error is an error response. Its text comes from the server, so it is quoted.
@@ -122,7 +133,8 @@ func (e *s3Error) classified() error {
 // send sends one request about an object, or about the bucket if name is empty. It asks for the response from offset on.
 func (b *bucket) send(ctx context.Context, method, name string, query url.Values, body []byte, offset int64) (*http.Response, error) {
 	u := *b.url
-	if u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20"); name != "" {
+	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
+	if name != "" {
 		u.Path += "/" + b.prefix + name
 	}
 	req, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(body))
@@ -138,7 +150,9 @@ func (b *bucket) send(ctx context.Context, method, name string, query url.Values
 	}
 	sum := sha256.Sum256(body)
 	signer := sigv4.New(func(o *v4.SignerOptions) {
-		o.DisableDoublePathEscape, o.AddPayloadHashHeader, o.HeaderRules = true, true, allHeaders{}
+		o.DisableDoublePathEscape = true
+		o.AddPayloadHashHeader = true
+		o.HeaderRules = allHeaders{}
 	})
 	if err := signer.SignRequest(&sigv4.SignRequestInput{
 		Request: req, PayloadHash: sum[:], Service: "s3", Region: b.config.Region, Time: b.config.Now(),
@@ -290,7 +304,8 @@ func (b *bucket) abortAbandoned(ctx context.Context, name string) {
 	err := b.callOnce(ctx, http.MethodGet, "", url.Values{"uploads": {""}, "prefix": {prefix}}, nil, &list)
 	for _, u := range list.Upload {
 		old := !u.Initiated.IsZero() && b.config.Now().Sub(u.Initiated) > maxUploadAge
-		if err == nil && old && u.ID != "" && strings.HasPrefix(u.Key, prefix) && validName(u.Key) {
+		valid := u.ID != "" && strings.HasPrefix(u.Key, prefix) && validName(u.Key)
+		if err == nil && old && valid {
 			err = b.callOnce(ctx, http.MethodDelete, u.Key[len(b.prefix):], url.Values{"uploadId": {u.ID}}, nil, nil)
 		}
 	}

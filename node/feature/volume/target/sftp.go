@@ -163,7 +163,8 @@ func (u *upload) resume(c *sftp.Client) (err error) {
 		if err != nil {
 			return err
 		}
-		flags, u.written = os.O_WRONLY, min(u.written, info.Size())
+		flags = os.O_WRONLY
+		u.written = min(u.written, info.Size())
 	}
 	if !u.data.rewind(u.written) {
 		return errors.New("the server has lost a part of the file, as after a power cut")

@@ -147,7 +147,8 @@ func Open(ctx context.Context, c Config) (Target, error) {
 
 // Check verifies that the target stores, lists, returns and deletes an object.
 func Check(ctx context.Context, t Target) (err error) {
-	name, want := "check/"+rand.Text(), []byte(rand.Text())
+	name := "check/" + rand.Text()
+	want := []byte(rand.Text())
 	if err := t.Put(ctx, name, bytes.NewReader(want)); err != nil {
 		return err
 	}
@@ -171,13 +172,18 @@ func Check(ctx context.Context, t Target) (err error) {
 // validName reports whether name is safe in a path, a URL and a terminal.
 func validName(name string) bool {
 	for segment := range strings.SplitSeq(name, "/") {
-		if segment == "" || segment[0] == '.' || strings.ContainsFunc(segment, func(r rune) bool {
-			return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("._-", r)
-		}) {
+		if segment == "" || segment[0] == '.' || strings.ContainsFunc(segment, invalidInName) {
 			return false
 		}
 	}
 	return len(name) <= maxName
+}
+
+func invalidInName(r rune) bool {
+	lower := 'a' <= r && r <= 'z'
+	upper := 'A' <= r && r <= 'Z'
+	digit := '0' <= r && r <= '9'
+	return !lower && !upper && !digit && !strings.ContainsRune("._-", r)
 }
 
 func checkName(name string) error {
