@@ -73,7 +73,8 @@ func (k *keeper) VolumesChanged() { wake.Up(k.changed) }
 func (k *keeper) Enclosed(dir, sub string) bool { return transfer.Marked(dir, sub) }
 
 func (k *keeper) Enclose(ctx context.Context, volume, dir, sub string, replace bool) error {
-	from, to := transfer.Place{Volume: volume}, transfer.Place{Path: filepath.Join(dir, sub), Binds: []string{dir}}
+	from := transfer.Place{Volume: volume}
+	to := transfer.Place{Path: filepath.Join(dir, sub), Binds: []string{dir}}
 	there, err := k.here.Stat(ctx, to)
 	if err != nil {
 		return err
@@ -128,7 +129,8 @@ func withNext(list, next runner.Anonymous) runner.Anonymous {
 		}
 		for i, o := range list {
 			if o.Slot == v.Slot && o.Target == v.Target && o.Old() {
-				list[i].Next, list[i].Problem = o.Name == v.Name, ""
+				list[i].Next = o.Name == v.Name
+				list[i].Problem = ""
 			}
 		}
 	}
@@ -153,7 +155,9 @@ func (k *keeper) run(ctx context.Context) error {
 		list := k.prune(ctx)
 		k.report(list)
 		for _, v := range list {
-			if at := announced.Index(v.Name); v.Old() && !v.Next && (at < 0 || !announced[at].Old()) {
+			at := announced.Index(v.Name)
+			wasOld := at >= 0 && announced[at].Old()
+			if spare(v) && !wasOld {
 				k.event(v, " is no longer in use, and is kept as old copy ", ref(v), ": see `piccolo volume ls`")
 			}
 		}
@@ -164,8 +168,8 @@ func (k *keeper) run(ctx context.Context) error {
 
 func (k *keeper) event(v runner.AnonymousVolume, text ...any) {
 	app, service, _ := split(v.Slot)
-	k.Event("OldCopy", app, v.Name, workload.SeverityWarning,
-		workload.Say(slices.Concat([]any{"app ", app, ": the anonymous volume of ", service, " at ", v.Target}, text)...))
+	subject := []any{"app ", app, ": the anonymous volume of ", service, " at ", v.Target}
+	k.Event("OldCopy", app, v.Name, workload.SeverityWarning, workload.Say(slices.Concat(subject, text)...))
 }
 
 // report reports the current volumes, and the newest old copies that fit.
@@ -173,7 +177,8 @@ func (k *keeper) report(list runner.Anonymous) {
 	list = slices.Clone(list)
 	for i := 0; len(list) > maxReported && i < len(list); i++ {
 		if list[i].Old() {
-			list, i = slices.Delete(list, i, i+1), i-1
+			list = slices.Delete(list, i, i+1)
+			i--
 		}
 	}
 	if len(list) == 0 {
@@ -182,12 +187,14 @@ func (k *keeper) report(list runner.Anonymous) {
 	k.Report(name, list)
 }
 
+// spare reports whether v is an old copy that no container is about to receive. Only such a volume may be pruned.
+func spare(v runner.AnonymousVolume) bool { return v.Old() && !v.Next }
+
 // prune deletes the old copies that are empty or surplus, and returns the volumes that exist.
 func (k *keeper) prune(ctx context.Context) runner.Anonymous {
 	k.deleting.Lock()
 	defer k.deleting.Unlock()
 	list := slices.Clone(k.Runner.Anonymous())
-	spare := func(v runner.AnonymousVolume) bool { return v.Old() && !v.Next }
 	if !slices.ContainsFunc(list, spare) {
 		return list
 	}
@@ -200,13 +207,18 @@ func (k *keeper) prune(ctx context.Context) runner.Anonymous {
 		dirs[v.Name] = v.Mountpoint
 	}
 	list = slices.DeleteFunc(list, func(v runner.AnonymousVolume) bool {
-		return spare(v) && isEmpty(dirs[v.Name]) && k.remove(ctx, v.Name) == nil
+		if !spare(v) || !isEmpty(dirs[v.Name]) {
+			return false
+		}
+		err := k.remove(ctx, v.Name)
+		return err == nil
 	})
 	old := slices.DeleteFunc(slices.Clone(list), func(v runner.AnonymousVolume) bool { return !spare(v) })
-	for _, v := range surplus(old, func(v runner.AnonymousVolume) (int64, error) {
+	measure := func(v runner.AnonymousVolume) (int64, error) {
 		u, err := k.here.Stat(ctx, transfer.Place{Volume: v.Name})
 		return u.Bytes, err
-	}) {
+	}
+	for _, v := range surplus(old, measure) {
 		if err := k.remove(ctx, v.Name); err != nil {
 			k.Logger.Warn("cannot delete an old copy", "volume", v.Name, "error", err)
 			continue
@@ -227,7 +239,8 @@ func surplus(old runner.Anonymous, measure func(runner.AnonymousVolume) (int64, 
 		paths[key] = append(paths[key], v)
 	}
 	for _, copies := range paths {
-		earlier, sizes := copies[:len(copies)-1], map[string]int64{}
+		earlier := copies[:len(copies)-1]
+		sizes := map[string]int64{}
 		if len(earlier) <= keptEarlier {
 			continue
 		}
@@ -237,7 +250,8 @@ func surplus(old runner.Anonymous, measure func(runner.AnonymousVolume) (int64, 
 			}
 		}
 		if len(sizes) == len(earlier) {
-			lean.SortStableFunc(earlier, func(a, b runner.AnonymousVolume) int { return cmp.Compare(sizes[b.Name], sizes[a.Name]) })
+			largestFirst := func(a, b runner.AnonymousVolume) int { return cmp.Compare(sizes[b.Name], sizes[a.Name]) }
+			lean.SortStableFunc(earlier, largestFirst)
 			doomed = append(doomed, earlier[keptEarlier:]...)
 		}
 	}

@@ -101,7 +101,8 @@ func (s *Service) obstacle(app workload.App, service workload.Service, m workloa
 	if service.Replicas > 1 || service.Autoscale != nil {
 		return "each replica has its own"
 	}
-	if err := topology.Understood(s.h.Cluster.Nodes(), format, "protecting it"); err != nil { // an older node would hide the files
+	// An older node would hide the files.
+	if err := topology.Understood(s.h.Cluster.Nodes(), format, "protecting it"); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -122,8 +123,10 @@ func (s *Service) plan(instances map[string][]workload.Instance) func(node strin
 			service := app.Service(i.Service)
 			for _, m := range i.Spec.Mounts {
 				p := app.Protections[m.Source]
-				// With copies, wait for the disk: the plain files are being copied to it.
-				protected := p.Copies == nil && p.Backup.To != "" || p.Copies != nil && i.Homes[m.Source].Dir != ""
+				protected := p.Backup.To != ""
+				if p.Copies != nil { // wait for the disk: the plain files are being copied to it
+					protected = i.Homes[m.Source].Dir != ""
+				}
 				if !protected || service == nil || s.obstacle(app, *service, m) != "" {
 					continue
 				}
@@ -146,7 +149,8 @@ func (s *Service) alerts() (list []workload.Alert) {
 		for _, i := range s.h.Status().Placed(app.Name) {
 			for _, target := range i.Anonymous {
 				id := app.Name + "/" + i.Service + ":" + target
-				if !app.ProtectsPath(i.Service, target) || slices.ContainsFunc(list, func(a workload.Alert) bool { return a.ID == id }) {
+				sameAlert := func(a workload.Alert) bool { return a.ID == id }
+				if !app.ProtectsPath(i.Service, target) || slices.ContainsFunc(list, sameAlert) {
 					continue
 				}
 				service := *app.Service(i.Service)
@@ -154,13 +158,16 @@ func (s *Service) alerts() (list []workload.Alert) {
 				if above.Target == target || i.State == workload.StateLost { // it is not mounted, or has an alert already
 					continue
 				}
-				why, hint := s.obstacle(app, service, above), "mount a named volume at "+target+", or a tmpfs if its files do not matter"
+				why := s.obstacle(app, service, above)
+				hint := "mount a named volume at " + target + ", or a tmpfs if its files do not matter"
 				if why == "" {
-					why, hint = "it is copied there when the service next starts", "run `piccolo app restart "+app.Name+"/"+i.Service+"`"
+					why = "it is copied there when the service next starts"
+					hint = "run `piccolo app restart " + app.Name + "/" + i.Service + "`"
 				}
 				for _, v := range s.All() {
 					if v.Problem != "" && v.Target == target && slices.Contains(v.UsedBy, i.ID) {
-						why, hint = "copying it failed: "+v.Problem, "fix that, for example with a larger size, then "+hint
+						why = "copying it failed: " + v.Problem
+						hint = "fix that, for example with a larger size, then " + hint
 					}
 				}
 				list = append(list, workload.Alert{
@@ -192,8 +199,11 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 	var made []transfer.Place
 	dest := transfer.On(s.h, to.ID)
 	defer func() {
-		for i := 0; err != nil && i < len(made); i++ {
-			dest.Abandon(ctx, made[i])
+		if err == nil {
+			return
+		}
+		for _, place := range made {
+			dest.Abandon(ctx, place)
 		}
 	}()
 	for _, v := range volumes {
@@ -205,9 +215,13 @@ func (s *Service) Pass(ctx context.Context, volumes []Volume, to topology.Node) 
 			if err := s.copy(ctx, v, to, into); err != nil {
 				return nil, err
 			}
-			v.Name, v.Node, v.Left, v.Problem = into.Volume, to, s.h.Now(), ""
+			v.Name = into.Volume
+			v.Node = to
+			v.Left = s.h.Now()
+			v.Problem = ""
 		}
-		r.Next, passed = append(r.Next, v.AnonymousVolume), append(passed, v)
+		r.Next = append(r.Next, v.AnonymousVolume)
+		passed = append(passed, v)
 	}
 	return passed, s.call(ctx, to.ID, r)
 }
@@ -226,7 +240,8 @@ func (s *Service) copy(ctx context.Context, v Volume, to topology.Node, into tra
 		return api.NotFoundf("node %s does not have the files of volume %s", v.Node.Name, v.Ref())
 	}
 	text := fmt.Sprintf("copying %s of %s to %s", v.Target, v.Service, to.Name)
-	staged, err := transfer.Copy(ctx, from, v.Place(), transfer.On(s.h, to.ID), into, transfer.Options{Size: u.Bytes}, text)
+	dest := transfer.On(s.h, to.ID)
+	staged, err := transfer.Copy(ctx, from, v.Place(), dest, into, transfer.Options{Size: u.Bytes}, text)
 	if err != nil {
 		return err
 	}
