@@ -38,7 +38,9 @@ func (s States) Plan() (changes []Change, conflicts Tree) {
 		if s.Keep.Has(name) || replacedDirs.Has(name) {
 			continue
 		}
-		was, have, want := s.Base[name], s.Node(name), s.Target[name]
+		was := s.Base[name]
+		have := s.Node(name)
+		want := s.Target[name]
 		dirIsGone := want.Sum == "" && was.Sum == Dir && have.Sum != Dir
 		if have.Same(want) || want.Sum == Unknown || dirIsGone {
 			continue
@@ -99,7 +101,8 @@ func (s States) edited() Tree {
 		if want.Same(s.Base[name]) {
 			continue
 		}
-		for paths[name] = want; want.Sum != "" && name != "."; {
+		paths[name] = want
+		for want.Sum != "" && name != "." {
 			name = path.Dir(name)
 			paths[name] = s.Target[name]
 		}

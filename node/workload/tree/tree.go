@@ -41,9 +41,11 @@ func EntryOf(h *tar.Header, content io.Reader) (Entry, error) {
 	switch h.Typeflag {
 	case tar.TypeDir:
 	case tar.TypeSymlink:
-		e.Sum, e.Mode = fmt.Sprintf("link%.16x", sha256.Sum256([]byte(h.Linkname))), 0
+		e.Sum = fmt.Sprintf("link%.16x", sha256.Sum256([]byte(h.Linkname)))
+		e.Mode = 0
 	case tar.TypeReg:
-		buffered, sum := bufio.NewReaderSize(content, 8<<10), sha256.New()
+		buffered := bufio.NewReaderSize(content, 8<<10)
+		sum := sha256.New()
 		head, _ := buffered.Peek(buffered.Size()) // an error recurs below
 		e.Binary = bytes.IndexByte(head, 0) >= 0  // as Git decides
 		if _, err := io.Copy(sum, buffered); err != nil {
