@@ -50,7 +50,7 @@ func TestSaveKeepsRecoveryKey(t *testing.T) {
 		}
 		err := save(name, func(w io.Writer) error { _, err := io.WriteString(w, "new"); return err })
 		if got, _ := os.ReadFile(name); (string(got) == old) != kept || (err != nil) != kept {
-			t.Errorf("%q became %q: %v", old, got, err)
+			t.Errorf("saving over %q left %q with error %v; want the file kept and an error: %t", old, got, err, kept)
 		}
 	}
 }
@@ -59,7 +59,7 @@ func TestSaveRefusesOtherFormats(t *testing.T) {
 	for name, refused := range map[string]bool{"a.zip": true, "a.ZIP": true, "a.tar.xz": true, "a.tar.bz2": true, "a.7z": true, "a.tar": false, "a.tgz": false, "a.bak": false} {
 		err := save(filepath.Join(t.TempDir(), name), func(io.Writer) error { return nil })
 		if (err != nil) != refused {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("save(%q) = %v, want an error: %t", name, err, refused)
 		}
 	}
 }

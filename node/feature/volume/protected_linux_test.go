@@ -65,8 +65,8 @@ func (b *board) wantData(want []byte) {
 	}
 }
 
-// TestFailover loses the writer twice. The second failover needs the writes that the first writer missed.
-func TestFailover(t *testing.T) {
+// TestFailoverKeepsAllWrites loses the writer twice. The second failover needs the writes that the first writer missed.
+func TestFailoverKeepsAllWrites(t *testing.T) {
 	c, first, second := startProtected(t)
 	data := first.commit(nil)
 	first.Lose()
@@ -180,7 +180,7 @@ func TestRestoreRefusesAGap(t *testing.T) {
 	c.WantError(err, api.KindNotFound, "its history")
 }
 
-// distinctTime returns a time that the history, which counts milliseconds, can tell from all earlier and later events.
+// distinctTime returns a time that differs from all earlier and later events in the history, which counts milliseconds.
 func distinctTime(t *testing.T) time.Time {
 	at := time.Now().Add(2 * time.Millisecond)
 	runtest.Eventually(t, "a later time", func() string {

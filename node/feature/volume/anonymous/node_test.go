@@ -18,7 +18,7 @@ func copies(names string) (list runner.Anonymous) {
 	return list
 }
 
-func TestSurplus(t *testing.T) {
+func TestNewestAndLargestOldCopiesStay(t *testing.T) {
 	measure := func(v runner.AnonymousVolume) (int64, error) {
 		size, err := strconv.ParseInt(v.Name[1:], 10, 64)
 		return size, errors.Unwrap(err)

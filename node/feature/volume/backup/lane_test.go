@@ -9,8 +9,8 @@ import (
 	"piccolo.io/piccolo/node/api/op"
 )
 
-// TestLeaderChangeWhileQueued checks that the client may repeat a backup that was still waiting for its turn.
-func TestLeaderChangeWhileQueued(t *testing.T) {
+// TestQueuedBackupIsRepeatable checks that the client may repeat a backup that was still waiting for its turn.
+func TestQueuedBackupIsRepeatable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Service{plain: newLane()}
 		term, resign := context.WithCancel(t.Context())

@@ -69,7 +69,7 @@ func TestLastArchiveOfEachVolumeStays(t *testing.T) {
 	backUp(3, now.Add(time.Hour).UnixNano(), 9, 13, 18, 19, 21, 22)
 }
 
-func TestCatalog(t *testing.T) {
+func TestCatalogChoosesTheWantedBackup(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC) }
 	// A name that ends in + is the present volume's, one with "disk" is protected, and one with "keys" has old keys.
 	span := func(name string, young bool, hours ...int) Span {

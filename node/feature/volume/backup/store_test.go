@@ -129,7 +129,7 @@ func TestStoreDetectsChanges(t *testing.T) {
 	}
 }
 
-func TestExpired(t *testing.T) {
+func TestArchivesExpireByAgeAndCount(t *testing.T) {
 	today := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
 		daysAgo []int // of the archives a, b, c and so on
@@ -154,7 +154,7 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-func TestSchedule(t *testing.T) {
+func TestScheduleFollowsDataAndDeploys(t *testing.T) {
 	db := taskOf(workload.Data{App: "shop", Name: "db"})
 	now := time.Now()
 	st := &state{listed: true, current: now.Add(-db.every())}
@@ -182,7 +182,7 @@ func TestSchedule(t *testing.T) {
 	check("another deploy", time.Minute, "shop@3", settle-time.Minute, false)
 }
 
-func TestGroup(t *testing.T) {
+func TestVolumesThatStopTheSameServiceAreGrouped(t *testing.T) {
 	volume := func(name string, stop bool, services ...string) task {
 		policy := workload.BackupPolicy{To: "nas", Stop: stop}
 		return taskOf(workload.Data{Key: name, App: "shop", Name: name, Services: services, Protection: workload.Protection{Backup: policy}})
@@ -208,7 +208,7 @@ func TestParseTime(t *testing.T) {
 	}
 }
 
-func TestCredentials(t *testing.T) {
+func TestCredentialsAreParsedAndNeverShownInErrors(t *testing.T) {
 	read := func(url, text string) (target.Config, error) {
 		return Access{Credentials: "-"}.Config(url, strings.NewReader(text))
 	}
@@ -248,7 +248,7 @@ func TestCredentialsInAnyEncoding(t *testing.T) {
 		read := func(url, text string) target.Config {
 			c, err := Access{Credentials: "-"}.Config(url, strings.NewReader(encode(strings.ReplaceAll(text, "\n", "\r\n"))))
 			if err != nil {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("credentials encoded as %s: got %v, want no error", name, err)
 			}
 			return c
 		}

@@ -160,7 +160,7 @@ func TestSFTPWithoutPosixRename(t *testing.T) {
 	contract(t, open(t, c), 0, 100)
 }
 
-func TestCiphers(t *testing.T) {
+func TestCipherOrderDependsOnAESInstructions(t *testing.T) {
 	if slow, fast := ciphers(false), ciphers(true); slow[0] != ssh.CipherChaCha20Poly1305 || fast[0] == slow[0] || len(slow) != len(fast) {
 		t.Errorf("without AES instructions: %v, with them: %v", slow, fast)
 	}

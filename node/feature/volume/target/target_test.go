@@ -97,7 +97,7 @@ func TestDirectory(t *testing.T) {
 	wantError(t, err, "create it, or mount its disk")
 }
 
-func TestValidate(t *testing.T) {
+func TestInvalidTargetIsRefusedWithItsCause(t *testing.T) {
 	for text, c := range map[string]Config{
 		"or an absolute path":                  {URL: "backups"},
 		"instead of USER@HOST:PATH":            {URL: "nas:/backups"},

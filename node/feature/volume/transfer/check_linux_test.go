@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/transfer/transfertest"
 )
 
-func TestCheck(t *testing.T) {
+func TestCheckCountsFilesAndRefusesBadArchives(t *testing.T) {
 	dir := t.TempDir()
 	exported := func() []byte {
 		var b bytes.Buffer

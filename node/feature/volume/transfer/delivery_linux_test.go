@@ -140,7 +140,7 @@ func (s *site) deploy(files string, d Delivery) (conflicts string) {
 	return conflicts
 }
 
-func TestThreeStates(t *testing.T) {
+func TestDeliveryMergesEditsOrReportsConflicts(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, service, project string
 		// want is the result with no choice or, after the conflicts, with Overwrite. kept is the result with Keep.
@@ -238,7 +238,7 @@ func TestWithoutRecordEveryDifferenceIsAConflict(t *testing.T) {
 	}
 }
 
-func TestWriteAfterTheComparison(t *testing.T) {
+func TestWriteAfterTheComparisonIsNotOverwritten(t *testing.T) {
 	s := filled(t, "a=1 b=1", true)
 	first := s.id
 	id, _ := s.prepare("a=2 b=2", Delivery{Overwrite: true})
@@ -260,7 +260,7 @@ func TestWriteAfterTheComparison(t *testing.T) {
 	s.want("a=s b=s")
 }
 
-func TestCrashAtEveryMove(t *testing.T) {
+func TestCrashAtAnyMoveIsUndone(t *testing.T) {
 	const before, after = "a=1 b=1 d/ d/x=1 f=1", "a=2 c/ c/x=1 d=1 f/ f/x=1"
 	for done, all := 0, 1; done <= all; done++ {
 		s := filled(t, before, true)
