@@ -107,8 +107,10 @@ func (c *scan) step(offset int64, since uint64, theirs *digest) error {
 		spent = time.Since(start)
 	}
 	c.d.mu.Lock()
-	if end := offset + chunkSize; c.session == c.s {
-		if c.s.cursor = end; send {
+	end := offset + chunkSize
+	if c.session == c.s {
+		c.s.cursor = end
+		if send {
 			c.put(message{kind: kindWrite, offset: offset, seq: c.w.seq, data: c.buf})
 		} else if theirs != nil && end%batchSize == 0 {
 			c.put(message{kind: kindWrite, offset: end, seq: c.w.seq})
@@ -156,10 +158,16 @@ func (c *scan) examine(offset int64, theirs *digest) (bool, error) {
 		return false, nil
 	case yield:
 		return false, c.pull(offset, *theirs)
-	case untouched && c.w.crashed && !c.d.journaled && c.at.Epoch == c.w.epoch || c.d.snapshot().Lost:
+	case untouched && c.crashedWithoutJournal(), c.d.snapshot().Lost:
 		c.keep()
 	}
 	return true, nil
+}
+
+// crashedWithoutJournal reports whether the writer cannot check its image after a crash in the copy's epoch. The copy's
+// version of a chunk may then be the right one.
+func (c *scan) crashedWithoutJournal() bool {
+	return c.w.crashed && !c.d.journaled && c.at.Epoch == c.w.epoch
 }
 
 // pull replaces a chunk with the copy's. The caller holds order.
@@ -189,8 +197,11 @@ func (c *scan) keep() {
 func (c *scan) digest(offset int64) (digest, error) {
 	if batch := offset - offset%batchSize; c.theirs.data == nil || c.theirs.offset != batch {
 		c.d.mu.Lock()
-		for c.asked = max(c.asked, batch); c.session == c.s && c.asked < min(batch+2*batchSize, c.s.size); c.asked += batchSize {
+		c.asked = max(c.asked, batch)
+		end := min(batch+2*batchSize, c.s.size)
+		for c.session == c.s && c.asked < end {
 			c.put(message{kind: c.by, offset: c.asked})
+			c.asked += batchSize
 		}
 		c.d.mu.Unlock()
 		select {
@@ -209,7 +220,10 @@ func (c *scan) digest(offset int64) (digest, error) {
 // where the previous session stopped.
 func (c *scan) verify() error {
 	pause := throttle(c.s.ctx)
-	c.theirs, c.asked, c.kept, c.by = message{}, 0, false, kindCompare
+	c.theirs = message{}
+	c.asked = 0
+	c.kept = false
+	c.by = kindCompare
 	for ; c.verified < c.s.size; c.verified += chunkSize {
 		theirs, err := c.digest(c.verified)
 		if err == nil {
@@ -219,7 +233,8 @@ func (c *scan) verify() error {
 			return err
 		}
 	}
-	c.verified, c.compareAt = 0, machine.Uptime()+weekMinutes*c.d.minute
+	c.verified = 0
+	c.compareAt = machine.Uptime() + weekMinutes*c.d.minute
 	return nil
 }
 
@@ -234,7 +249,8 @@ func (c *scan) compare(offset int64, theirs digest) error {
 	}
 	c.w.order.Lock()
 	written := c.w.table.last(offset) > c.theirs.seq
-	if c.w.order.Unlock(); written {
+	c.w.order.Unlock()
+	if written {
 		return nil
 	}
 	c.keep()

@@ -36,7 +36,7 @@ func (w *writer) saveProgress() error {
 	w.saving.Lock()
 	defer w.saving.Unlock()
 	w.d.mu.Lock()
-	p := progress{w.epoch, w.run, w.seq, w.flushed}
+	p := progress{Epoch: w.epoch, Run: w.run, Written: w.seq, Flushed: w.flushed}
 	w.d.mu.Unlock()
 	data, _ := json.Marshal(p) // only numbers
 	w.image.syncing.Lock()
@@ -67,7 +67,10 @@ func (w *writer) track() {
 		w.d.mu.Lock()
 		flushed := w.flushed
 		w.d.mu.Unlock()
-		if w.sync(due) != nil || flushed != saved && w.saveProgress() != nil {
+		if w.sync(due) != nil {
+			return
+		}
+		if flushed != saved && w.saveProgress() != nil {
 			return
 		}
 		saved = flushed
@@ -94,18 +97,26 @@ func (w *writer) outdated(node string, at position, seq uint64) bool {
 // withdraw makes all requests fail for the rest of the epoch, so that no copy follows an outdated image.
 func (w *writer) withdraw() error {
 	err := w.d.update(func(s *stored) { s.Outdated = w.epoch })
-	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, errOutdated), cmp.Or(w.broken, errOutdated) })
+	w.d.set(func() {
+		w.err = cmp.Or(w.err, errOutdated)
+		w.broken = cmp.Or(w.broken, errOutdated)
+	})
 	w.cancel()
 	return errors.Join(errOutdated, err)
 }
 
-// authoritative reports whether the writer should take the copy's data wherever the two differ. After a power cut, the
-// writer's journal may be damaged or missing. The copy must have every flushed write, and the disk must not have been
-// mounted since.
+// authoritative reports whether the writer should take the copy's data wherever the two differ.
 func (l *link) authoritative(at position) bool {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
-	s, before := l.d.stored, l.w.before
-	complete := at.Epoch == before.Epoch && (at.Run > before.Run || at.Run == before.Run && at.Seq >= before.Flushed)
-	return l.w.crashed && l.acked == 0 && !s.Alone && !s.Record.Lossy && complete && at.Holds != 0 && at.Holds == s.Ticket(l.node)
+	facts := recoveryFacts{
+		crashed:      l.w.crashed,
+		before:       l.w.before,
+		acknowledged: l.acked != 0,
+		alone:        l.d.stored.Alone,
+		lossy:        l.d.stored.Record.Lossy,
+		ticket:       l.d.stored.Ticket(l.node),
+		copyAt:       at,
+	}
+	return facts.copyWins()
 }

@@ -80,8 +80,10 @@ type Disk struct {
 
 // Open opens or creates the disk in o.Dir and resumes its stored role. The caller must call Run.
 func Open(o Options) (*Disk, error) {
-	o.second, o.Logger = cmp.Or(o.second, time.Second), cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
-	o.minute, o.journalSize = cmp.Or(o.minute, time.Minute), cmp.Or(o.journalSize, defaultJournalSize)
+	o.second = cmp.Or(o.second, time.Second)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.minute = cmp.Or(o.minute, time.Minute)
+	o.journalSize = cmp.Or(o.journalSize, defaultJournalSize)
 	d := &Disk{Options: o, changed: make(chan struct{}, 1), scrubNow: make(chan struct{}, 1)}
 	d.news = sync.NewCond(&d.mu)
 	var err error
@@ -91,7 +93,8 @@ func Open(o Options) (*Disk, error) {
 	if d.stored.Node != o.Node { // a node that has joined again keeps the data, but the record gives its new ID no role
 		d.stored.Holds = 0
 	}
-	d.stored.Node, d.journaled = o.Node, d.stored.Journal != 0
+	d.stored.Node = o.Node
+	d.journaled = d.stored.Journal != 0
 	if d.log, err = chain.Open(filepath.Join(o.Dir, "log"), d.stored.Record.History); err != nil {
 		return nil, errors.Join(err, d.file.raw.Close())
 	}
@@ -153,7 +156,9 @@ func (d *Disk) Apply(r state.Record) error {
 	if d.stopped {
 		return ErrStopped
 	}
-	if id := d.Record().ID; r.Size > maxSize || r.Size < 0 || id != "" && r.ID != "" && r.ID != id {
+	id := d.Record().ID
+	otherDisk := id != "" && r.ID != "" && r.ID != id
+	if r.Size > maxSize || r.Size < 0 || otherDisk {
 		return fmt.Errorf("invalid record for disk %q with %d bytes: the limit is %d GiB", r.ID, r.Size, maxSize>>30)
 	}
 	err := d.adopt(r)
@@ -161,7 +166,10 @@ func (d *Disk) Apply(r state.Record) error {
 		err = d.become()
 	}
 	if err != nil || d.problem != nil {
-		d.set(func() { d.problem, d.unable = err, err != nil && d.stored.Writes() && d.writer == nil })
+		d.set(func() {
+			d.problem = err
+			d.unable = err != nil && d.stored.Writes() && d.writer == nil
+		})
 	}
 	if d.retry != nil {
 		d.retry.Stop()
@@ -179,9 +187,9 @@ func (d *Disk) adopt(r state.Record) error {
 	if !changed {
 		return nil
 	}
-	_, was := old.Record.Copy(d.Node)
-	_, is := next.Record.Copy(d.Node)
-	resign := next.Record.Epoch != old.Record.Epoch || next.Fenced() != old.Fenced() || was != is
+	_, wasCopy := old.Record.Copy(d.Node)
+	_, isCopy := next.Record.Copy(d.Node)
+	resign := next.Record.Epoch != old.Record.Epoch || next.Fenced() != old.Fenced() || wasCopy != isCopy
 	var holds uint64
 	if resign {
 		holds = d.resign(ErrNotWriter)
@@ -211,7 +219,10 @@ func (d *Disk) resign(cause error) (holds uint64) {
 		return d.snapshot().Holds
 	}
 	d.replica.stop()
-	d.set(func() { holds, d.replica = d.replica.holds, nil })
+	d.set(func() {
+		holds = d.replica.holds
+		d.replica = nil
+	})
 	return holds
 }
 
@@ -257,7 +268,14 @@ func (d *Disk) become() error {
 
 // retire deletes the image of a former copy, and leaves its history.
 func (d *Disk) retire() error {
-	err := d.update(func(s *stored) { s.Size, s.Usable, s.Holds, s.Led, s.Suspect, s.Journal = 0, false, 0, 0, false, 0 })
+	err := d.update(func(s *stored) {
+		s.Size = 0
+		s.Usable = false
+		s.Holds = 0
+		s.Led = 0
+		s.Suspect = false
+		s.Journal = 0
+	})
 	if err != nil {
 		return err
 	}
@@ -295,7 +313,8 @@ func (d *Disk) lead(image *image) error {
 	default:
 		parent = d.left
 	}
-	if d.left = (chain.Stamp{}); s.Led != s.Record.Epoch {
+	d.left = chain.Stamp{}
+	if s.Led != s.Record.Epoch {
 		breakLog := d.log.Break // a copy that was current has missed nothing
 		if s.Record.Forked == s.Record.Epoch {
 			breakLog = d.breakLog
@@ -303,7 +322,12 @@ func (d *Disk) lead(image *image) error {
 		if err := breakLog(chain.Stamp{}); err != nil {
 			return err
 		}
-		if err := d.update(func(s *stored) { s.Led, s.Usable, s.Torn = s.Record.Epoch, true, false }); err != nil {
+		err := d.update(func(s *stored) {
+			s.Led = s.Record.Epoch
+			s.Usable = true
+			s.Torn = false
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -318,7 +342,12 @@ func (d *Disk) lead(image *image) error {
 // follow makes this node a copy.
 func (d *Disk) follow(image *image, lost bool) error {
 	if lost {
-		if err := d.update(func(s *stored) { s.Size, s.Usable, s.Holds = 0, false, 0 }); err != nil {
+		err := d.update(func(s *stored) {
+			s.Size = 0
+			s.Usable = false
+			s.Holds = 0
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -357,23 +386,33 @@ func (d *Disk) Size() int64 {
 
 // Status returns what the node reports, except for the fields that concern the mount.
 func (d *Disk) Status() state.Status {
-	pins, end := d.log.History().Pins, d.log.End()
+	pins := d.log.History().Pins
+	end := d.log.End()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	w, problem := d.writer, d.problem
+	w := d.writer
+	problem := d.problem
 	s := d.stored.Status(func(node string) bool { return w != nil && w.links[node] != nil && w.links[node].silent })
-	s.Usable, s.Failed, s.Damage = d.stored.Usable && !errors.Is(problem, errNoImage), s.Failed || d.unable, d.stored.damage()
+	s.Usable = d.stored.Usable && !errors.Is(problem, errNoImage)
+	s.Failed = s.Failed || d.unable
+	s.Damage = d.stored.damage()
 	s.LostAt = d.stored.lostAt()
 	for _, pin := range pins {
-		if s.Keeps = s.Keeps || pin.Name != unverifiedName; strings.HasPrefix(pin.Name, differedPrefix) {
+		if pin.Name != unverifiedName {
+			s.Keeps = true
+		}
+		if strings.HasPrefix(pin.Name, differedPrefix) {
 			s.Differed = pin.Name
 		}
 	}
 	if r := d.replica; r != nil {
-		s.Holds, s.Usable, problem = r.holds, s.Usable && !r.torn, cmp.Or(problem, r.problem)
+		s.Holds = r.holds
+		s.Usable = s.Usable && !r.torn
+		problem = cmp.Or(problem, r.problem)
 	}
 	if s.Holds != 0 && end.Epoch == s.Epoch {
-		s.Run, s.Unconfirmed = end.Run, !d.confirmed
+		s.Run = end.Run
+		s.Unconfirmed = !d.confirmed
 	}
 	if w != nil {
 		problem = cmp.Or(w.report(&s), problem)

@@ -28,9 +28,10 @@ type feed struct {
 	// greeted is when hello arrived.
 	greeted time.Time
 
-	speaking sync.Mutex
-	out      []byte
-	// active wakes reassure. waiting means that the copy is in sync and has nothing to do.
+	// sending guards out and the writes to conn.
+	sending sync.Mutex
+	out     []byte
+	// active wakes reportBusy. waiting means that the copy is in sync and has nothing to do.
 	active  chan struct{}
 	waiting atomic.Bool
 
@@ -65,7 +66,7 @@ func (f *feed) serve() error {
 		<-interrupted
 	}()
 	kick(f.active)
-	helpers.Go(f.reassure)
+	helpers.Go(f.reportBusy)
 	f.busy.Lock()
 	defer f.busy.Unlock()
 	if f.ctx.Err() != nil {
@@ -76,14 +77,17 @@ func (f *feed) serve() error {
 		return err
 	}
 
-	f.free, f.filled = make(chan *chain.Frame, 2), make(chan *chain.Frame, 2)
-	f.appended, f.compares, f.frame = make(chan struct{}, maxUnapplied), make(chan message, 2), new(chain.Frame)
+	f.free = make(chan *chain.Frame, 2)
+	f.filled = make(chan *chain.Frame, 2)
+	f.appended = make(chan struct{}, maxUnapplied)
+	f.compares = make(chan message, 2)
+	f.frame = new(chain.Frame)
 	f.free <- new(chain.Frame)
 	f.timer = time.AfterFunc(time.Hour, f.cut)
 	pipeline.Go(f.appendFrames)
 	pipeline.Go(f.applyFrames)
 	pipeline.Go(f.answerCompares)
-	f.say(jsonMessage(kindPosition, at))
+	f.send(jsonMessage(kindPosition, at))
 	f.receive()
 
 	f.cancel()
@@ -109,12 +113,16 @@ func (f *feed) check(err error) bool {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
 	if err != nil {
-		f.failure, f.holds = cmp.Or(f.failure, err), 0
+		f.failure = cmp.Or(f.failure, err)
+		f.holds = 0
 		f.cancel()
 		kick(f.d.changed)
 	}
 	return f.failure == nil
 }
+
+// healthy reports whether the session is free of errors.
+func (f *feed) healthy() bool { return f.check(nil) }
 
 // prepare readies the log and the image for the writer's run, and returns what the copy has.
 func (f *feed) prepare() (at position, err error) {
@@ -124,10 +132,13 @@ func (f *feed) prepare() (at position, err error) {
 			return at, err
 		}
 		s := f.d.snapshot()
-		if f.direct = !s.Usable; f.repairing != s.Suspect {
-			f.run, f.repairing = 0, s.Suspect // the catch-up must start over
+		f.direct = !s.Usable
+		if f.repairing != s.Suspect {
+			f.run = 0 // the catch-up must start over
+			f.repairing = s.Suspect
 		}
-		if at = (position{Repairs: true, Compare: f.direct || s.Suspect || s.Torn}); !at.Compare {
+		at = position{Repairs: true, Compare: f.direct || s.Suspect || s.Torn}
+		if !at.Compare {
 			at.Holds = s.Holds
 		}
 		err = f.d.update(func(s *stored) {
@@ -154,9 +165,11 @@ func (f *feed) prepare() (at position, err error) {
 		if err != nil {
 			return at, err
 		}
-		f.run, f.cursor, f.cursorSeq = f.hello.Run, 0, 0
+		f.run = f.hello.Run
+		f.cursor, f.cursorSeq = 0, 0
 	}
-	if at.Cursor, at.CursorSeq = f.cursor, f.cursorSeq; !f.direct && (f.hello.Repairs || !at.Compare) {
+	at.Cursor, at.CursorSeq = f.cursor, f.cursorSeq
+	if !f.direct && (f.hello.Repairs || !at.Compare) {
 		end := log.End()
 		at.Epoch, at.Run, at.Seq = end.Epoch, end.Run, end.Seq
 	}
@@ -172,10 +185,12 @@ func (f *feed) continues() bool {
 
 // receive handles the writer's messages until the session ends.
 func (f *feed) receive() {
-	for passed := false; f.ctx.Err() == nil; {
+	passed := false
+	for f.ctx.Err() == nil {
 		f.waiting.Store(f.inSync)
 		head, err := f.in.in.Peek(4)
-		if f.waiting.Store(false); err != nil {
+		f.waiting.Store(false)
+		if err != nil {
 			return
 		}
 		if kind(le.Uint32(head)) != kindMark {
@@ -190,12 +205,16 @@ func (f *feed) receive() {
 			// The writer sends data only for chunks that its cursor has passed. Until it passes the place where the last
 			// session ended, only that session's progress is certain.
 			end := (m.offset + int64(len(m.data)) + chunkSize - 1) / chunkSize * chunkSize
-			if passed = passed || end >= f.cursor; passed && !f.inSync {
+			passed = passed || end >= f.cursor
+			if passed && !f.inSync {
 				f.cursor, f.cursorSeq = max(f.cursor, end), m.seq
 			}
 		case m.kind == kindMark || m.kind == kindCut:
 			f.acknowledge(m)
-		case (m.kind == kindCompare || m.kind == kindCompareSums) && f.owner == nil && len(f.compares) < cap(f.compares):
+		case m.kind == kindCompare || m.kind == kindCompareSums:
+			if f.owner != nil || len(f.compares) >= cap(f.compares) {
+				return
+			}
 			f.compares <- m
 		case m.kind == kindFetch && f.owner == nil:
 			f.sendChunk(m.offset)
@@ -227,7 +246,10 @@ func (f *feed) write(m message) {
 	}
 	f.frame.Put(m.offset, m.data)
 	f.stamp(m.seq)
-	f.unsynced, f.missed = true, f.missed || !f.inSync && len(m.data) > 0
+	f.unsynced = true
+	if !f.inSync && len(m.data) > 0 {
+		f.missed = true
+	}
 }
 
 func (f *feed) stamp(seq uint64) {
@@ -269,57 +291,85 @@ func (f *feed) sendChunk(offset int64) {
 	f.check(f.apply(false))
 	data := make([]byte, chunkSize)
 	_, _ = f.image.file.ReadAt(data, offset)
-	f.say(message{kind: kindChunk, offset: offset, data: data})
+	f.send(message{kind: kindChunk, offset: offset, data: data})
 	_, _ = f.ReadAt(data, offset) // starts a repair if the chunk is damaged
 }
 
 // keep makes a snapshot of the copy's last whole state. During a catch-up without lost blocks, a difference is usually an
 // unflushed write from a power cut, so only the latest such snapshot is kept.
 func (f *feed) keep(lostAt int64) {
-	if f.drain(); f.inSync {
+	f.drain()
+	if f.inSync {
 		f.check(f.snapshot(f.ctx, func(at chain.Point) error { return f.pinByDate(differedPrefix, at) }))
-	} else if chains := f.d.log.History().Chains; len(chains) > 0 && (lostAt == 0 || !f.d.keepIntact(lostAt)) {
-		if err := errors.Join(f.d.log.Unpin(unverifiedName), f.d.log.Pin(unverifiedName, chains[len(chains)-1].End)); err != nil {
-			f.d.Logger.Warn("cannot keep the copy's state as a snapshot", "error", err)
-		}
+		return
+	}
+	chains := f.d.log.History().Chains
+	if len(chains) == 0 {
+		return
+	}
+	if lostAt != 0 && f.d.keepIntact(lostAt) {
+		return
+	}
+	end := chains[len(chains)-1].End
+	if err := errors.Join(f.d.log.Unpin(unverifiedName), f.d.log.Pin(unverifiedName, end)); err != nil {
+		f.d.Logger.Warn("cannot keep the copy's state as a snapshot", "error", err)
 	}
 }
 
-// acknowledge answers a mark. Without MaxLoss it syncs first, because all nodes may lose power together.
+// acknowledge answers a mark, unless the session has failed or ended.
 func (f *feed) acknowledge(m message) {
 	if !f.inSync {
 		f.finishCatchUp(m.seq)
 	}
-	var durable uint64
-	s := f.d.snapshot()
-	if f.owner == nil && s.Record.MaxLoss == 0 {
-		f.drain()
-		durable = m.ticket
+	if f.owner == nil {
+		f.storeTicket(m.ticket)
 	}
-	if f.owner == nil && s.Holds != durable && f.check(nil) {
-		kick(f.active)
-		f.check(f.d.update(func(s *stored) {
-			if !s.Suspect {
-				s.Holds = durable
-			}
-		}))
-	}
-	f.d.mu.Lock()
-	ok := f.failure == nil && f.ctx.Err() == nil
-	if ok {
-		f.d.markedAt = time.Now().UnixMilli()
-	}
-	if ok && f.owner == nil && (f.holds != m.ticket || f.problem != nil || !f.d.confirmed) {
-		f.holds, f.problem, f.d.confirmed = m.ticket, nil, true
-		kick(f.d.changed)
-	}
-	f.d.mu.Unlock()
-	if ok {
-		f.say(message{kind: kindAck, seq: m.seq, ticket: m.ticket, sent: m.sent})
+	if f.confirmMark(m.ticket) {
+		f.send(message{kind: kindAck, seq: m.seq, ticket: m.ticket, sent: m.sent})
 	}
 	if m.kind == kindCut {
 		f.cut()
 	}
+}
+
+// storeTicket stores the ticket that the copy may claim after a power cut. Without MaxLoss it syncs the log first,
+// because all nodes may lose power together. With MaxLoss the copy acknowledges unsynced writes, and so stores none.
+func (f *feed) storeTicket(ticket uint64) {
+	var durable uint64
+	s := f.d.snapshot()
+	if s.Record.MaxLoss == 0 {
+		f.drain()
+		durable = ticket
+	}
+	if s.Holds == durable || !f.healthy() {
+		return
+	}
+	kick(f.active)
+	f.check(f.d.update(func(s *stored) {
+		if !s.Suspect {
+			s.Holds = durable
+		}
+	}))
+}
+
+// confirmMark reports whether a mark may be acknowledged. If so, the copy's status shows the mark's ticket from now on.
+func (f *feed) confirmMark(ticket uint64) bool {
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
+	if f.failure != nil || f.ctx.Err() != nil {
+		return false
+	}
+	f.d.markedAt = time.Now().UnixMilli()
+	if f.owner != nil {
+		return true // the writer's own log has no ticket
+	}
+	if f.holds != ticket || f.problem != nil || !f.d.confirmed {
+		f.holds = ticket
+		f.problem = nil
+		f.d.confirmed = true
+		kick(f.d.changed)
+	}
+	return true
 }
 
 // finishCatchUp makes the catch-up count, and waits until the synced image has it. A failover then has little to do.
@@ -328,22 +378,31 @@ func (f *feed) finishCatchUp(seq uint64) {
 		return
 	}
 	f.filling.Lock()
-	f.inSync, f.cursor, f.cursorSeq = true, 0, 0
-	if f.stamp(seq); f.missed {
+	f.inSync = true
+	f.cursor = 0
+	f.cursorSeq = 0
+	f.stamp(seq)
+	if f.missed {
 		f.missed = !f.check(f.d.log.AddGap(f.completeUntil(), f.frame.Time))
 	}
 	f.commit()
 	f.unsynced = true
 	f.filling.Unlock()
-	if f.drain(); f.check(nil) && f.direct {
+	f.drain()
+	if f.healthy() && f.direct {
 		f.direct = false
 		f.check(f.d.update(func(s *stored) { s.Usable = true }))
 	}
-	if !f.check(nil) || !f.check(f.apply(true)) {
+	if !f.healthy() || !f.check(f.apply(true)) {
 		return
 	}
 	if f.owner == nil {
-		f.check(f.d.update(func(s *stored) { s.Suspect, s.Torn = s.Suspect && !f.repairing, false }))
+		f.check(f.d.update(func(s *stored) {
+			if f.repairing {
+				s.Suspect = false
+			}
+			s.Torn = false
+		}))
 		f.repairing = false
 	}
 	f.appended <- struct{}{} // starts the first base
@@ -361,17 +420,32 @@ func (f *feed) completeUntil() int64 {
 	return max(end.Time, f.d.markedAt)
 }
 
-// appendFrames appends frames to the log. It syncs whenever no other frame is waiting.
+// appendFrames appends the filled frames to the log, and returns them for reuse.
 func (f *feed) appendFrames() {
 	defer close(f.appended)
 	for frame := range f.filled {
-		// After an error, no frame may follow the gap.
-		whole := f.check(nil) && f.check(f.d.log.Append(frame)) && frame.Whole && (len(f.filled) > 0 || f.check(f.d.log.Sync()))
-		if frame.Reset(); whole {
+		whole := f.appendFrame(frame)
+		frame.Reset()
+		if whole {
 			f.appended <- struct{}{}
 		}
 		f.free <- frame // last, because Go runs the goroutine first that it has woken last, and this one acknowledges
 	}
+}
+
+// appendFrame appends one frame, and reports whether the log now ends with a whole state. It syncs that state unless
+// another frame is waiting.
+func (f *feed) appendFrame(frame *chain.Frame) bool {
+	if !f.healthy() {
+		return false // after an error, no frame may follow the gap
+	}
+	if !f.check(f.d.log.Append(frame)) || !frame.Whole {
+		return false
+	}
+	if len(f.filled) > 0 {
+		return true
+	}
+	return f.check(f.d.log.Sync())
 }
 
 func (f *feed) applyFrames() {
@@ -379,7 +453,7 @@ func (f *feed) applyFrames() {
 		for len(f.appended) > 0 {
 			<-f.appended
 		}
-		if f.check(nil) && f.check(f.apply(false)) {
+		if f.healthy() && f.check(f.apply(false)) {
 			f.extendHistory()
 		}
 	}
@@ -402,11 +476,12 @@ func (f *feed) answerCompares() {
 		if buf == nil {
 			buf = make([]byte, chunkSize)
 		}
-		for offset := m.offset; offset < min(m.offset+batchSize, f.hello.Size) && f.ctx.Err() == nil; offset += chunkSize {
+		end := min(m.offset+batchSize, f.hello.Size)
+		for offset := m.offset; offset < end && f.ctx.Err() == nil; offset += chunkSize {
 			sum := f.digest(asked.kind, buf, offset)
 			m.data = append(m.data, sum[:]...)
 		}
-		f.say(m)
+		f.send(m)
 	}
 }
 
@@ -420,23 +495,26 @@ func (f *feed) digest(by kind, buf []byte, offset int64) digest {
 	return digestOf(by, buf)
 }
 
-// reassure signals to the writer that the copy is alive, while it has work that delays its acknowledgments.
-func (f *feed) reassure() {
+// reportBusy signals to the writer that the copy is alive, while it has work that delays its acknowledgments.
+func (f *feed) reportBusy() {
 	for {
 		select {
 		case <-f.active:
 		case <-f.ctx.Done():
 			return
 		}
-		for again := true; again && sleep(f.ctx, f.d.second/4); again = !f.waiting.Load() {
-			f.say(message{kind: kindBusy})
+		for sleep(f.ctx, f.d.second/4) {
+			f.send(message{kind: kindBusy})
+			if f.waiting.Load() {
+				break
+			}
 		}
 	}
 }
 
-func (f *feed) say(m message) {
-	f.speaking.Lock()
-	defer f.speaking.Unlock()
+func (f *feed) send(m message) {
+	f.sending.Lock()
+	defer f.sending.Unlock()
 	if f.ctx.Err() != nil {
 		return
 	}
@@ -451,7 +529,8 @@ func (f *feed) say(m message) {
 func (f *feed) explain(k kind, err error) {
 	text := []byte(err.Error())
 	_ = f.conn.SetDeadline(time.Now().Add(f.d.second / 4)) // fails only if conn is closed
-	if _, err := f.conn.Write(message{kind: k, data: text[:min(len(text), maxText)]}.appendTo(nil)); err == nil {
+	m := message{kind: k, data: text[:min(len(text), maxText)]}
+	if _, err := f.conn.Write(m.appendTo(nil)); err == nil {
 		_, _ = io.Copy(io.Discard, f.conn)
 	}
 }

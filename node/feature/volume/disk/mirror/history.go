@@ -61,7 +61,8 @@ func (d *Disk) Answer(ctx context.Context, q Query, send func(Reply, ...io.Reade
 	switch q.Do {
 	case DoList:
 	case DoMark:
-		if r.Point.Stamp = d.Mark(); r.Point.Run == 0 {
+		r.Point.Stamp = d.Mark()
+		if r.Point.Run == 0 {
 			err = ErrNotWriter
 		}
 	case DoReach, DoKeep:
@@ -83,12 +84,14 @@ func (d *Disk) Answer(ctx context.Context, q Query, send func(Reply, ...io.Reade
 		}
 	case DoRead, DoReadAll:
 		return readChain(d.log, q, func(length int64, frames io.Reader) error {
-			return send(Reply{Length: length}, watched{frames, func() { _, _ = d.checkChain(q.Chain.ID, ctx.Err) }})
+			onDamage := func() { _, _ = d.checkChain(q.Chain.ID, ctx.Err) }
+			return send(Reply{Length: length}, watched{Reader: frames, damaged: onDamage})
 		})
 	default:
 		err = fmt.Errorf("unknown query %.40q", q.Do)
 	}
-	if kick(d.changed); err != nil { // Status.Keeps depends on the pins
+	kick(d.changed) // Status.Keeps depends on the pins
+	if err != nil {
 		return err
 	}
 	r.History = d.log.History()
@@ -149,7 +152,9 @@ func readChain(log *chain.Log, q Query, use func(length int64, frames io.Reader)
 			return err
 		}
 		defer base.Close()
-		parts, length, q.From = append(parts, base), q.Chain.Bytes, q.Chain.From
+		parts = append(parts, base)
+		length = q.Chain.Bytes
+		q.From = q.Chain.From
 	}
 	frames, size, err := log.Read(q.Chain.ID, q.From, q.To)
 	if err != nil {
@@ -169,9 +174,14 @@ func (d *Disk) restore() error {
 	}
 	staged := filepath.Join(d.Dir, RestorePrefix+filepath.Base(name))
 	_, err := os.Stat(staged)
-	if d.left = (chain.Stamp{}); err == nil {
+	d.left = chain.Stamp{}
+	if err == nil {
 		if err = d.breakLog(chain.Stamp{}); err == nil {
-			err = d.update(func(s *stored) { s.Restored, s.Summed, s.Journal = name, false, 0 })
+			err = d.update(func(s *stored) {
+				s.Restored = name
+				s.Summed = false
+				s.Journal = 0
+			})
 		}
 		if err == nil {
 			err = os.Rename(staged, filepath.Join(d.Dir, imageName))
@@ -195,7 +205,11 @@ func (d *Disk) restore() error {
 		return fmt.Errorf("cannot reserve room for the restored image: %w", err)
 	}
 	return d.update(func(s *stored) {
-		s.Led, s.Size, s.Usable = s.Record.Epoch, info.Size(), true
-		s.Suspect, s.Torn, s.Lost = false, false, false
+		s.Led = s.Record.Epoch
+		s.Size = info.Size()
+		s.Usable = true
+		s.Suspect = false
+		s.Torn = false
+		s.Lost = false
 	})
 }

@@ -72,7 +72,9 @@ func (im *image) Close() error {
 	defer im.mu.Unlock()
 	if j := im.journal; j != nil && j.held != nil {
 		_ = unix.Munmap(j.held) // fails only for a wrong address
-		j.held, j.slots, j.err = nil, nil, os.ErrClosed
+		j.held = nil
+		j.slots = nil
+		j.err = os.ErrClosed
 	}
 	return errors.Join(im.raw.Close(), im.sums.raw.Close(), im.records.raw.Close())
 }
@@ -117,7 +119,8 @@ func (im *image) write(p []byte, offset int64) (err error) {
 	if err = cmp.Or(err, im.makeRoom()); err != nil {
 		return err
 	}
-	if im.setSums(p, offset); j != nil {
+	im.setSums(p, offset)
+	if j != nil {
 		j.hold(p, offset)
 		return nil
 	}
@@ -138,7 +141,8 @@ func (im *image) Sync() error {
 	}
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
-	err, im.failed = cmp.Or(im.failed, im.file.Sync(), err), nil
+	err = cmp.Or(im.failed, im.file.Sync(), err)
+	im.failed = nil
 	return err
 }
 
@@ -182,7 +186,8 @@ func digestOf(by kind, chunk []byte) digest {
 func (im *image) quickDigest(offset int64) (digest, bool) {
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	p, sums := im.page(offset), make([]byte, 0, chunkSize/blockSize*4)
+	p := im.page(offset)
+	sums := make([]byte, 0, chunkSize/blockSize*4)
 	for at := offset; at < offset+chunkSize; at += blockSize {
 		if p.sum(at) == noSum {
 			return digest{}, false
@@ -205,7 +210,8 @@ func (im *image) readChunk(buf []byte, offset int64) (int, error) {
 
 // badBlocks returns the expected sums of the damaged blocks in a range, by offset.
 func (im *image) badBlocks(from, to int64) map[int64]uint32 {
-	bad, buf := map[int64]uint32{}, aligned(chunkSize)
+	bad := map[int64]uint32{}
+	buf := aligned(chunkSize)
 	for chunk := from; chunk < to; chunk += chunkSize {
 		if _, err := im.readChunk(buf, chunk); !errors.Is(err, chain.ErrBadBlock) {
 			continue

@@ -60,9 +60,10 @@ func (j *journal) fits(blocks []byte) bool  { return j.count()+len(blocks)/block
 func (j *journal) hold(p []byte, offset int64) {
 	n := j.count()
 	copy(j.data(n, maxHeld), p)
-	for end := offset + int64(len(p)); offset < end; offset, n = offset+blockSize, n+1 {
+	for end := offset + int64(len(p)); offset < end; offset += blockSize {
 		le.PutUint64(j.held[8+8*n:], uint64(offset))
 		j.slots[offset] = n
+		n++
 	}
 	le.PutUint64(j.held, uint64(n))
 }
@@ -108,9 +109,14 @@ func decodeRecord(head []byte, id uint64) (r record, ok bool) {
 		return r, false
 	}
 	flags := le.Uint32(b[20:])
-	r = record{le.Uint64(b[8:]), int64(le.Uint32(b[16:])), flags&flagInline != 0, flags&flagSettled != 0, nil}
+	r = record{
+		generation: le.Uint64(b[8:]),
+		start:      int64(le.Uint32(b[16:])),
+		inline:     flags&flagInline != 0,
+		settled:    flags&flagSettled != 0,
+	}
 	for e := range slices.Chunk(b[24:], 8) {
-		r.entries = append(r.entries, entry{int64(le.Uint32(e)) * blockSize, le.Uint32(e[4:])})
+		r.entries = append(r.entries, entry{offset: int64(le.Uint32(e)) * blockSize, sum: le.Uint32(e[4:])})
 	}
 	return r, !r.inline || len(r.entries) <= maxInline
 }
@@ -124,7 +130,10 @@ func (d *Disk) startJournal(im *image) error {
 	}
 	err := errors.Join(im.file.Sync(), im.records.raw.Sync(), disk.SyncDir(d.Dir))
 	if err == nil {
-		err = d.update(func(s *stored) { s.Summed, s.Journal = false, j.id })
+		err = d.update(func(s *stored) {
+			s.Summed = false
+			s.Journal = j.id
+		})
 	}
 	if err != nil || j.id == 0 {
 		return err
@@ -132,7 +141,8 @@ func (d *Disk) startJournal(im *image) error {
 	if j.held, err = mapMemory(d.Memory, heldAt, heldSize); err != nil {
 		return err
 	}
-	im.journal, j.buf = j, aligned(maxRecord)
+	im.journal = j
+	j.buf = aligned(maxRecord)
 	for slot := range j.count() {
 		j.slots[j.offset(slot)] = slot
 		im.setSums(j.data(slot, slot+1), j.offset(slot))
@@ -145,7 +155,10 @@ func (d *Disk) endJournal(im *image) error {
 	if err := im.saveSums(); err != nil {
 		return err
 	}
-	return d.update(func(s *stored) { s.Summed, s.Journal = true, 0 })
+	return d.update(func(s *stored) {
+		s.Summed = true
+		s.Journal = 0
+	})
 }
 
 // The caller of the following methods holds mu.
@@ -156,17 +169,20 @@ func (im *image) commit(durable bool) error {
 	if j.err == nil && j.count() > 0 {
 		j.err = im.writeHeld(durable && j.count() <= maxInline && j.bare == 0)
 	}
-	if j.err == nil && (durable && j.bare > 0 || j.bare >= maxUnsettled) {
-		j.err, j.inlined, j.bare = im.file.Sync(), 0, 0
+	needsSync := (durable && j.bare > 0) || j.bare >= maxUnsettled
+	if j.err == nil && needsSync {
+		j.err = im.file.Sync()
+		j.inlined, j.bare = 0, 0
 	}
 	return j.err
 }
 
 func (im *image) writeHeld(inline bool) error {
-	j, n := im.journal, im.journal.count()
+	j := im.journal
+	n := im.journal.count()
 	r := record{inline: inline, settled: j.inlined+j.bare == 0, entries: make([]entry, n)}
 	for slot := range n {
-		r.entries[slot] = entry{j.offset(slot), sumOf(j.data(slot, slot+1))}
+		r.entries[slot] = entry{offset: j.offset(slot), sum: sumOf(j.data(slot, slot+1))}
 	}
 	if err := im.appendRecord(r); err != nil {
 		return err
@@ -191,7 +207,8 @@ func (im *image) writeHeld(inline bool) error {
 
 func (im *image) appendRecord(r record) error {
 	j := im.journal
-	r.generation, r.start = j.generation, j.end
+	r.generation = j.generation
+	r.start = j.end
 	out := j.buf[:2*blockSize]
 	if r.inline {
 		out = j.buf[:(len(r.entries)+1)*blockSize]
@@ -212,7 +229,9 @@ func (im *image) appendRecord(r record) error {
 func (im *image) restartJournal() error {
 	j := im.journal
 	if j.err == nil && j.end > 0 {
-		j.generation, j.end, j.inlined, j.bare = j.generation+1, 0, 0, 0
+		j.generation++
+		j.end = 0
+		j.inlined, j.bare = 0, 0
 		j.err = im.appendRecord(record{})
 	}
 	return j.err
@@ -224,7 +243,8 @@ func (im *image) readJournal(id uint64, size int64) (content []byte, list []reco
 	n, _ := im.records.ReadAt(content, 0) // the rest is read block by block
 	for at := int64(n - n%blockSize); at < size; at += blockSize {
 		// An unreadable block is like one with wrong bytes.
-		if _, err := im.records.ReadAt(content[at:][:blockSize], at); err != nil && !errors.Is(err, io.EOF) && !unreadable(err) {
+		_, err := im.records.ReadAt(content[at:][:blockSize], at)
+		if err != nil && !errors.Is(err, io.EOF) && !unreadable(err) {
 			return nil, nil, err
 		}
 	}
@@ -265,7 +285,8 @@ func (im *image) replay(id uint64, size int64) error {
 			if !ok {
 				b.sums = []uint32{im.page(e.offset).sum(e.offset)}
 			}
-			if b.sums = append(b.sums, e.sum); r.inline {
+			b.sums = append(b.sums, e.sum)
+			if r.inline {
 				if data := content[r.start+headSize:][i*blockSize:][:blockSize]; sumOf(data) == e.sum {
 					b.floor, b.data = len(b.sums)-1, data
 				} else if n < len(list)-1 { // only the last record can be incomplete
@@ -278,7 +299,8 @@ func (im *image) replay(id uint64, size int64) error {
 	}
 	buf := aligned(blockSize)
 	for _, offset := range slices.Sorted(maps.Keys(blocks)) {
-		b, found := blocks[offset], uint32(noSum)
+		b := blocks[offset]
+		found := uint32(noSum)
 		if _, err := im.file.ReadAt(buf, offset); err == nil {
 			found = sumOf(buf)
 		} else if !unreadable(err) {

@@ -89,7 +89,15 @@ type session struct {
 
 func newLink(w *writer, node string) *link {
 	now := machine.Uptime()
-	l := &link{w: w, d: w.d, node: node, wake: make(chan struct{}, 1), heard: now, behind: now, compareAt: now + 60*w.d.minute}
+	l := &link{
+		w:         w,
+		d:         w.d,
+		node:      node,
+		wake:      make(chan struct{}, 1),
+		heard:     now,
+		behind:    now,
+		compareAt: now + 60*w.d.minute,
+	}
 	l.ctx, l.cancel = context.WithCancel(w.ctx)
 	if node == w.d.Node {
 		l.local = newReplica(w.d, w.image, w)
@@ -127,19 +135,21 @@ func (l *link) put(m message) {
 	s.queue = m.appendTo(s.queue)
 	// A small write travels with its mark, which saves both nodes a wakeup. Without a flush, check adds the mark.
 	if m.kind != kindWrite || s.cursor != caughtUp || len(s.queue) > maxRecord || l.dozing {
-		l.rouse()
+		l.wakeSender()
 	}
 }
 
 func (l *link) mark(k kind) {
 	if s := l.session; s != nil && s.cursor == caughtUp {
-		s.mark, l.owing = max(s.mark, k), cmp.Or(l.owing, machine.Uptime())
-		l.rouse()
+		s.mark = max(s.mark, k)
+		l.owing = cmp.Or(l.owing, machine.Uptime())
+		l.wakeSender()
 	}
 }
 
-func (l *link) rouse() {
-	if kick(l.session.pending); l.dozing {
+func (l *link) wakeSender() {
+	kick(l.session.pending)
+	if l.dozing {
 		l.dozing = false
 		kick(l.wake)
 	}
@@ -149,7 +159,10 @@ func (l *link) rouse() {
 func (l *link) drop(cause error) {
 	if l.session != nil {
 		l.session.cancel(cause)
-		l.session, l.marked, l.owing, l.blocked = nil, 0, 0, 0
+		l.session = nil
+		l.marked = 0
+		l.owing = 0
+		l.blocked = 0
 		if l.behind == 0 {
 			l.behind = machine.Uptime()
 		}
@@ -163,9 +176,11 @@ func (l *link) connect() {
 	for delay := time.Duration(0); sleep(l.ctx, delay); {
 		err := l.attempt()
 		l.d.mu.Lock()
-		away, failed := machine.Uptime()-l.behind, errors.Is(err, errCopyFailed)
+		away := machine.Uptime() - l.behind
+		failed := errors.Is(err, errCopyFailed)
 		l.failed = l.failed || failed
-		report := l.problem == nil && l.ctx.Err() == nil && (failed || l.silent && away > 2*deadSeconds*l.d.second)
+		longSilent := l.silent && away > 2*deadSeconds*l.d.second
+		report := l.problem == nil && l.ctx.Err() == nil && (failed || longSilent)
 		if report {
 			l.problem = fmt.Errorf("cannot mirror to node %s: %w", l.node, err)
 			kick(l.d.changed)
@@ -174,7 +189,8 @@ func (l *link) connect() {
 		if report { // not under the lock, because writes would wait for a slow journal
 			l.d.Logger.Warn("cannot mirror the disk", "node", l.node, "error", err)
 		}
-		if delay = min(max(away/8, l.d.second/50), 2*l.d.second); failed {
+		delay = min(max(away/8, l.d.second/50), 2*l.d.second)
+		if failed {
 			delay = failedSeconds * l.d.second
 		}
 		kick(l.wake)
@@ -191,12 +207,12 @@ func (l *link) dial() (net.Conn, error) {
 	defer cancel()
 	conn, err := l.d.Dial(ctx, l.node)
 	if err == nil || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) {
-		l.hear() // the node is up, and its process may be restarting
+		l.noteAlive() // the node is up, and its process may be restarting
 	}
 	return conn, err
 }
 
-func (l *link) hear() {
+func (l *link) noteAlive() {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
 	l.heard = machine.Uptime()
@@ -208,13 +224,28 @@ func (l *link) attempt() error {
 	if err != nil {
 		return err
 	}
-	s := &session{pending: make(chan struct{}, 1), position: make(chan position, 1), digests: make(chan message, 2)}
-	s.chunks = make(chan message, 1)
+	s := &session{
+		pending:  make(chan struct{}, 1),
+		position: make(chan position, 1),
+		digests:  make(chan message, 2),
+		chunks:   make(chan message, 1),
+	}
 	s.ctx, s.cancel = context.WithCancelCause(l.ctx)
 	l.d.mu.Lock()
-	s.size, s.began, l.session = l.w.size, l.w.seq, s
+	s.size = l.w.size
+	s.began = l.w.seq
+	l.session = s
 	l.advanceComplete()
-	l.put(jsonMessage(kindHello, hello{protocolVersion, l.w.epoch, l.w.run, s.began, s.size, true, l.acked, machine.Uptime() - l.complete}))
+	l.put(jsonMessage(kindHello, hello{
+		Version: protocolVersion,
+		Epoch:   l.w.epoch,
+		Run:     l.w.run,
+		Seq:     s.began,
+		Size:    s.size,
+		Repairs: true,
+		Acked:   l.acked,
+		Behind:  machine.Uptime() - l.complete,
+	}))
 	l.d.mu.Unlock()
 
 	var group sync.WaitGroup
@@ -244,9 +275,13 @@ func (l *link) send(s *session, conn net.Conn) {
 			l.d.mu.Unlock()
 			return
 		}
-		if out, s.queue = s.queue, out[:0]; s.mark != 0 {
-			s.sent, s.ticket, l.marked = machine.Uptime(), l.d.stored.Ticket(l.node), l.w.seq
-			out, s.mark = message{kind: s.mark, seq: l.marked, ticket: s.ticket, sent: s.sent}.appendTo(out), 0
+		out, s.queue = s.queue, out[:0]
+		if s.mark != 0 {
+			s.sent = machine.Uptime()
+			s.ticket = l.d.stored.Ticket(l.node)
+			l.marked = l.w.seq
+			out = message{kind: s.mark, seq: l.marked, ticket: s.ticket, sent: s.sent}.appendTo(out)
+			s.mark = 0
 		}
 		if len(out) > queueSize/2 { // only then can a write or the catch-up be waiting
 			l.d.news.Broadcast()
@@ -265,14 +300,18 @@ func (l *link) receive(s *session, conn net.Conn) error {
 		if err != nil {
 			return err
 		}
-		l.hear()
+		l.noteAlive()
 		var at position
 		switch {
 		case m.kind == kindBusy:
 		case m.kind == kindAck:
 			err = l.acknowledged(s, m)
 		case m.kind == kindPosition && len(s.position) == 0 && json.Unmarshal(m.data, &at) == nil:
-			l.d.set(func() { s.greeted, s.repairs, s.holds = true, at.Repairs, at.Holds != 0 })
+			l.d.set(func() {
+				s.greeted = true
+				s.repairs = at.Repairs
+				s.holds = at.Holds != 0
+			})
 			s.position <- at
 		case m.kind == kindChunk && len(s.chunks) == 0:
 			m.data = append(aligned(chunkSize)[:0], m.data...)
@@ -302,27 +341,36 @@ func (l *link) acknowledged(s *session, m message) error {
 	}
 	now := machine.Uptime()
 	if l.behind != 0 {
-		l.behind, l.failed, l.silent, l.problem = 0, false, false, nil
-		if kick(l.d.changed); l.d.stored.Suspect {
+		l.behind = 0
+		l.failed = false
+		l.silent = false
+		l.problem = nil
+		kick(l.d.changed)
+		if l.d.stored.Suspect {
 			kick(l.d.scrubNow) // this copy may have the missing blocks
 		}
 	}
-	if l.acked, l.leased, l.complete, l.owing = m.seq, m.sent, m.sent, now; m.sent == s.sent && s.mark == 0 {
+	l.acked = m.seq
+	l.leased = m.sent
+	l.complete = m.sent
+	l.owing = now
+	if m.sent == s.sent && s.mark == 0 { // no later mark is sent or waiting
 		l.owing = 0
 	}
-	await := l.local == nil && l.d.stored.Ticket(l.node) == 0
+	needsTicket := l.local == nil && l.d.stored.Ticket(l.node) == 0
 	keepsUp := now-m.sent < l.silenceTimeout()
-	if await && !keepsUp {
+	if needsTicket && !keepsUp {
 		l.mark(kindMark)
 	}
 	l.d.news.Broadcast()
 	l.d.mu.Unlock()
-	if !await || !keepsUp {
+	if !needsTicket || !keepsUp {
 		return nil
 	}
 	err := l.d.update(func(s *stored) { s.Local, _ = s.Await(l.node) })
 	l.d.set(func() {
-		l.silent, l.heard = false, machine.Uptime() // no message was read meanwhile
+		l.silent = false
+		l.heard = machine.Uptime() // no message was read meanwhile
 		if l.d.stored.Ticket(l.node) != 0 {
 			l.mark(kindMark)
 		}
@@ -352,33 +400,65 @@ func (l *link) watch() {
 	}
 }
 
-// check returns the time until the next check. The caller holds mu.
-func (l *link) check(now time.Duration) time.Duration {
-	second, s, ticket := l.d.second, l.session, l.d.stored.Ticket(l.node)
-	var quiet time.Duration
-	if since := cmp.Or(l.behind, l.owing); since != 0 {
-		quiet = now - max(since, l.heard)
+// health gathers the facts about the copy. The caller holds mu.
+func (l *link) health(now time.Duration) linkHealth {
+	elapsed := func(since time.Duration) time.Duration {
+		if since == 0 {
+			return 0
+		}
+		return now - since
 	}
-	stuck := l.owing != 0 && now-l.owing > busySeconds*second
-	late := l.behind != 0 && now-l.behind > max(restartSeconds*second, l.silenceTimeout())
-	if silent := !l.awaited(now) && (quiet > l.silenceTimeout() || late) || stuck || l.failed; silent != l.silent {
+	h := linkHealth{
+		second:         l.d.second,
+		silenceTimeout: l.silenceTimeout(),
+		behindFor:      elapsed(l.behind),
+		owingFor:       elapsed(l.owing),
+		blockedFor:     elapsed(l.blocked),
+		hasTicket:      l.d.stored.Ticket(l.node) != 0,
+		awaited:        l.awaited(now),
+		failed:         l.failed,
+	}
+	if since := cmp.Or(l.behind, l.owing); since != 0 {
+		h.quietFor = now - max(since, l.heard)
+	}
+	return h
+}
+
+// check acts on the copy's health, and returns the time until the next check. The caller holds mu.
+func (l *link) check(now time.Duration) time.Duration {
+	connected := l.session != nil
+	health := l.health(now)
+	if silent := health.silent(); silent != l.silent {
 		l.silent = silent
 		l.d.news.Broadcast()
 		kick(l.d.changed)
 	}
 	switch {
-	case s == nil:
-	case stuck || quiet > max(deadSeconds*second, 2*l.silenceTimeout()):
+	case !connected:
+	case health.unresponsive():
 		l.drop(errors.New("the copy does not respond"))
-	case l.blocked != 0 && (ticket == 0 && now-l.blocked > l.silenceTimeout() || now-l.blocked > busySeconds*second):
+	case health.tooSlow():
 		l.drop(errors.New("the copy is too slow"))
-	case l.marked < l.w.seq || s.ticket != ticket || l.local == nil && l.owing == 0 && now-s.sent >= idleSeconds*second:
+	case l.markDue(now):
 		l.mark(kindMark)
 	}
-	if l.dozing = s == nil && l.silent || l.behind == 0 && l.owing == 0; l.dozing {
-		return idleSeconds * second
+	away := !connected && l.silent
+	upToDate := l.behind == 0 && l.owing == 0
+	l.dozing = away || upToDate
+	if l.dozing {
+		return idleSeconds * l.d.second
 	}
-	return second / 10
+	return l.d.second / 10
+}
+
+// markDue reports whether the session needs a mark: for new writes, for a new ticket, or as a heartbeat. The caller
+// holds mu.
+func (l *link) markDue(now time.Duration) bool {
+	s := l.session
+	if l.marked < l.w.seq || s.ticket != l.d.stored.Ticket(l.node) {
+		return true
+	}
+	return l.local == nil && l.owing == 0 && now-s.sent >= idleSeconds*l.d.second
 }
 
 // awaited reports whether the first mount after a power cut still waits for this copy to check the image. The caller

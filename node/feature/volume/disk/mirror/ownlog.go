@@ -15,16 +15,19 @@ const aloneMinutes = 3
 
 // keepsLog reports whether the writer must keep its own log. The caller holds applying.
 func (w *writer) keepsLog(r state.Record) bool {
-	if r.Phase == state.Creating || slices.ContainsFunc(r.Copies, func(c state.Copy) bool { return c.Current }) {
+	needed := len(r.Copies) == 0 || w.d.queries > 0
+	hasCurrentCopy := slices.ContainsFunc(r.Copies, func(c state.Copy) bool { return c.Current })
+	if r.Phase == state.Creating || hasCurrentCopy {
 		w.logAt = 0
-		return len(r.Copies) == 0 || w.d.queries > 0
+		return needed
 	}
 	if w.logAt == 0 {
 		w.logAt = machine.Uptime() + aloneMinutes*w.d.minute
 		time.AfterFunc(aloneMinutes*w.d.minute+time.Millisecond, func() { w.d.countQuery(0) })
 	}
 	_, growing := w.d.log.History().Growing()
-	return len(r.Copies) == 0 || w.d.queries > 0 || growing || w.links[w.d.Node] != nil || machine.Uptime() >= w.logAt
+	started := growing || w.links[w.d.Node] != nil
+	return needed || started || machine.Uptime() >= w.logAt
 }
 
 // closeLog ends the growing chain, to which no more frames will be added.
@@ -50,7 +53,8 @@ func (d *Disk) breakLog(stamp chain.Stamp) error {
 func (d *Disk) countQuery(change int) {
 	d.applying.Lock()
 	defer d.applying.Unlock()
-	if d.queries += change; d.writer != nil {
+	d.queries += change
+	if d.writer != nil {
 		_ = d.writer.configure(d.Record()) // Apply reports the same errors
 	}
 }

@@ -36,7 +36,9 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 	w.repairing.Lock()
 	defer w.repairing.Unlock()
 	w.d.mu.Lock()
-	links, size, err := slices.Collect(maps.Values(w.links)), w.size, w.err
+	links := slices.Collect(maps.Values(w.links))
+	size := w.size
+	err := w.err
 	w.d.mu.Unlock()
 	if err != nil {
 		return err
@@ -70,7 +72,8 @@ func (w *writer) repair(region int64, spare func(*link) bool) error {
 		}
 		r.accept()
 	}
-	w.d.Logger.Error("this node's card has returned wrong data", "offset", region*regionSize, "blocks", found, "repaired", found-missing)
+	w.d.Logger.Error("this node's card has returned wrong data",
+		"offset", region*regionSize, "blocks", found, "repaired", found-missing)
 	w.syncing.Lock()
 	defer w.syncing.Unlock()
 	// The journal alone would not do: its replay cannot distinguish the old damage from a later write that was damaged.
@@ -88,11 +91,16 @@ type repair struct {
 	err error
 }
 
-// offer uses the blocks that are needed and have the expected sum. An unreadable block without a sum needs a source that
-// is in sync.
+// canRepair reports whether a block may replace a damaged one with the given sum. An unreadable block without a sum
+// needs a source that is in sync.
+func canRepair(block []byte, sum uint32, inSync bool) bool {
+	return sum == sumOf(block) || (sum == noSum && inSync)
+}
+
+// offer uses the blocks that can repair damaged ones.
 func (r *repair) offer(p []byte, offset int64, inSync bool) {
 	for block := range slices.Chunk(p, blockSize) {
-		if sum, ok := r.bad[offset]; ok && r.err == nil && (sum == sumOf(block) || sum == noSum && inSync) {
+		if sum, needed := r.bad[offset]; needed && r.err == nil && canRepair(block, sum, inSync) {
 			r.err = r.image.replace(block, offset, sum)
 			delete(r.bad, offset)
 		}
@@ -122,7 +130,7 @@ func (r *repair) search(c chain.Chain) uint32 { return sumOf(fmt.Append(nil, c.I
 // fromHistory replays a chain. Only the last version of a block counts: if the card has dropped the write of a
 // sum, an earlier version would match it.
 func (r *repair) fromHistory(ctx context.Context, log *chain.Log, c chain.Chain) {
-	last := selection{ctx, map[int64][]byte{}}
+	last := selection{ctx: ctx, blocks: map[int64][]byte{}}
 	for offset := range r.bad {
 		last.blocks[offset] = make([]byte, blockSize)
 	}
@@ -168,10 +176,16 @@ func (w *writer) awaitCopies() {
 	w.d.mu.Lock()
 	defer w.d.mu.Unlock()
 	for _, l := range slices.Collect(maps.Values(w.links)) {
-		for (l.session == nil || !l.session.greeted) && !l.silent && w.err == nil && l.ctx.Err() == nil {
+		for l.reconnecting() && w.err == nil && l.ctx.Err() == nil {
 			w.d.news.Wait()
 		}
 	}
+}
+
+// reconnecting reports whether the copy has yet to send its position, and still has time to. The caller holds mu.
+func (l *link) reconnecting() bool {
+	greeted := l.session != nil && l.session.greeted
+	return !greeted && !l.silent
 }
 
 // fetch returns a chunk of the copy's image, unchecked, and whether it has every earlier write.
@@ -179,7 +193,8 @@ func (l *link) fetch(offset int64) ([]byte, bool, error) {
 	l.fetching.Lock()
 	defer l.fetching.Unlock()
 	l.d.mu.Lock()
-	s, inSync := l.session, l.behind == 0
+	s := l.session
+	inSync := l.behind == 0
 	if s == nil || !s.repairs {
 		l.d.mu.Unlock()
 		return nil, false, errors.New("the copy cannot send a chunk")

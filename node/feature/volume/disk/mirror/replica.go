@@ -12,7 +12,12 @@ import (
 )
 
 // The names of the snapshots that a node makes by itself.
-const stalePrefix, differedPrefix, intactPrefix, unverifiedName = "stale-", "differed-", "before-damage-", "unverified"
+const (
+	stalePrefix    = "stale-"
+	differedPrefix = "differed-"
+	intactPrefix   = "before-damage-"
+	unverifiedName = "unverified"
+)
 
 const pinDate = "20060102-150405"
 
@@ -60,7 +65,8 @@ func newReplica(d *Disk, image *image, owner *writer) *replica {
 		r.busy.Unlock()
 		for d.snapshot().Stale && r.ctx.Err() == nil {
 			err := r.keepStale()
-			if r.setProblem(err); err != nil {
+			r.setProblem(err)
+			if err != nil {
 				sleep(r.ctx, 10*failedSeconds*d.second)
 			}
 		}
@@ -101,7 +107,10 @@ func (r *replica) ReadAt(p []byte, offset int64) (int, error) {
 	r.d.mu.Unlock()
 	if !known {
 		r.d.Logger.Error("this node's card has returned wrong data", "error", err)
-		err = errors.Join(err, r.d.recordDamage(func(s *stored) { s.Suspect, s.Holds = true, 0 }))
+		err = errors.Join(err, r.d.recordDamage(func(s *stored) {
+			s.Suspect = true
+			s.Holds = 0
+		}))
 		r.d.set(func() {
 			r.holds = 0
 			r.interrupt()
@@ -173,7 +182,9 @@ func (r *replica) apply(sync bool) error {
 	end, err := r.d.log.Apply(r.image, sync)
 	r.d.mu.Lock()
 	defer r.d.mu.Unlock()
-	if r.applied, r.torn = end.Seq, err != nil; r.torn {
+	r.applied = end.Seq
+	r.torn = err != nil
+	if r.torn {
 		r.holds = 0
 	}
 	return err
@@ -189,7 +200,8 @@ func (r *replica) extendHistory() {
 func (r *replica) base() {
 	defer r.basing.Unlock()
 	var err error
-	if size := r.d.snapshot().Size; r.owner == nil {
+	size := r.d.snapshot().Size
+	if r.owner == nil {
 		_, err = r.d.log.Base(r.ctx, r, size, nil)
 	} else {
 		_, err = r.d.log.Base(r.ctx, orderedReader{r.owner}, size, func() error {
@@ -225,7 +237,8 @@ func (r *replica) accept(conn net.Conn, peer string) {
 	_ = conn.SetDeadline(time.Now().Add(deadSeconds * r.d.second)) // fails only if conn is closed
 	var err error
 	if f.hello, err = f.in.hello(); err == nil {
-		f.greeted, err = time.Now(), r.admit(f, peer)
+		f.greeted = time.Now()
+		err = r.admit(f, peer)
 	}
 	if err != nil {
 		f.explain(kindRefused, err)

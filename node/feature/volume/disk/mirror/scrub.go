@@ -26,7 +26,8 @@ const (
 func (d *Disk) recordDamage(change func(*stored)) error {
 	return d.update(func(s *stored) {
 		// A block that fails again and again must not cost a write each time.
-		s.LostAt, s.DamagedAt = s.lostAt(), max(time.Now().Truncate(time.Hour).Unix(), 1)
+		s.LostAt = s.lostAt()
+		s.DamagedAt = max(time.Now().Truncate(time.Hour).Unix(), 1)
 		change(s)
 	})
 }
@@ -54,7 +55,8 @@ func (s stored) lostAt() int64 {
 // keepIntact makes a snapshot of the last state before blocks were given up, because later bases have the wrong bytes.
 // It reports whether that snapshot exists.
 func (d *Disk) keepIntact(lostAt int64) bool {
-	name, until := intactPrefix+time.Unix(lostAt, 0).UTC().Format(pinDate), (lostAt+1)*1000
+	name := intactPrefix + time.Unix(lostAt, 0).UTC().Format(pinDate)
+	until := (lostAt + 1) * 1000
 	h := d.log.History()
 	if slices.ContainsFunc(h.Pins, func(p chain.Pin) bool { return p.Name == name }) {
 		return true
@@ -63,7 +65,8 @@ func (d *Disk) keepIntact(lostAt int64) bool {
 		if c.Damaged || c.Start.Time > until {
 			continue
 		}
-		at, err := c.End, error(nil)
+		var err error
+		at := c.End
 		if at.Time > until {
 			at, err = d.log.At(c, until)
 		}
@@ -80,7 +83,8 @@ func (d *Disk) keepIntact(lostAt int64) bool {
 
 // recoverLog draws the consequences from the state in which the log was found.
 func (d *Disk) recoverLog() error {
-	found, copying := d.log.Found(), d.stored.Led == 0 && d.stored.Usable
+	found := d.log.Found()
+	copying := d.stored.Led == 0 && d.stored.Usable
 	switch {
 	case found == chain.Intact:
 		return nil
@@ -98,7 +102,12 @@ func (d *Disk) recoverLog() error {
 // abandonLog continues without the frames that cannot be read. A copy then needs the writer to complete its image.
 func (d *Disk) abandonLog() error {
 	d.Logger.Error("this node's card has damaged the disk's log")
-	err := d.recordDamage(func(s *stored) { s.Suspect, s.Holds = s.Suspect || s.Led == 0 && s.Usable, 0 })
+	err := d.recordDamage(func(s *stored) {
+		if s.Led == 0 && s.Usable { // a copy's image depends on its log
+			s.Suspect = true
+		}
+		s.Holds = 0
+	})
 	if err != nil {
 		return err
 	}
@@ -140,7 +149,8 @@ func (d *Disk) maintain(ctx context.Context, im *image, check func(buf []byte, o
 }
 
 func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) error) error {
-	pause, buf := throttle(ctx), aligned(chunkSize)
+	pause := throttle(ctx)
+	buf := aligned(chunkSize)
 	uncache(im.raw)
 	var failure error
 	for offset, size := int64(0), d.Size(); offset < size && pause() == nil; offset += chunkSize {
@@ -167,7 +177,8 @@ func (d *Disk) scrub(ctx context.Context, im *image, check func([]byte, int64) e
 		case age.Abs() > 12*lostTime: // the clock was not set yet
 			s.DamagedAt = max(time.Now().Unix(), 1)
 		case !s.Suspect && age > repairedTime && (!s.Lost || age > lostTime):
-			s.DamagedAt, s.Lost = 0, false
+			s.DamagedAt = 0
+			s.Lost = false
 		}
 	}))
 }

@@ -63,7 +63,11 @@ func openState(o Options) (*stateFile, stored, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		slot := make([]byte, slotSize)
 		copy(slot, seal([]byte("{}")))
-		err = errors.Join(os.MkdirAll(o.Dir, 0o700), disk.SyncDir(filepath.Dir(o.Dir)), disk.WriteFile(path, bytes.Repeat(slot, 2)))
+		err = errors.Join(
+			os.MkdirAll(o.Dir, 0o700),
+			disk.SyncDir(filepath.Dir(o.Dir)),
+			disk.WriteFile(path, bytes.Repeat(slot, 2)),
+		)
 	}
 	if err != nil {
 		return nil, stored{}, err
@@ -77,7 +81,7 @@ func openState(o Options) (*stateFile, stored, error) {
 			if err := f.Sync(); err != nil { // a killed process may have left the slot unsynced
 				return nil, stored{}, errors.Join(err, f.raw.Close())
 			}
-			return &stateFile{f, 1 - slot}, s, nil
+			return &stateFile{file: f, spare: 1 - slot}, s, nil
 		}
 	}
 	return nil, stored{}, errors.Join(fmt.Errorf("%s is damaged", path), f.raw.Close())
@@ -109,7 +113,8 @@ func (d *Disk) stateIntact() bool {
 
 func (f *stateFile) save(s stored) error {
 	data, err := json.Marshal(s)
-	if data = seal(data); err != nil || len(data) > slotSize {
+	data = seal(data)
+	if err != nil || len(data) > slotSize {
 		return errors.Join(errors.New("the record is too large"), err)
 	}
 	for range 2 {
@@ -149,7 +154,8 @@ func (d *Disk) update(change func(*stored)) error {
 	defer d.storing.Unlock()
 	old := d.snapshot()
 	next := old
-	if change(&next); reflect.DeepEqual(next, old) {
+	change(&next)
+	if reflect.DeepEqual(next, old) {
 		return nil
 	}
 	if err := d.file.save(next); err != nil {

@@ -135,12 +135,14 @@ func (im *image) savePages() (err error) {
 	}
 	for _, p := range im.changed {
 		p.seal()
-		if _, failure := im.sums.WriteAt(p.data, pageOffset(p.region)); p.stored { // otherwise only the check is lost
+		_, failure := im.sums.WriteAt(p.data, pageOffset(p.region))
+		if p.stored { // otherwise only the check is lost
 			err = cmp.Or(err, failure)
 		}
 	}
 	clear(im.changed)
-	im.last, im.failed = nil, cmp.Or(err, im.sums.Sync())
+	im.failed = cmp.Or(err, im.sums.Sync())
+	im.last = nil
 	return im.failed
 }
 
@@ -154,7 +156,8 @@ func (im *image) saveSums() error {
 func (im *image) extendSums(from, to int64) error {
 	im.mu.Lock()
 	defer im.mu.Unlock()
-	zero, err := sumOf(make([]byte, blockSize)), allocate(im.sums.raw, sumsSize(to))
+	zero := sumOf(make([]byte, blockSize))
+	err := allocate(im.sums.raw, sumsSize(to))
 	for at := from; at < to && err == nil; at += blockSize {
 		im.setSum(at, zero)
 		err = im.makeRoom()

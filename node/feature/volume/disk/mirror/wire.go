@@ -42,7 +42,9 @@ const (
 	kindCompareSums // like kindCompare, for the digests of the sums
 	kindFetch       // the writer asks for the chunk at offset
 	kindChunk       // the answer
-	kindKeep        // the copy must keep its state as a snapshot, because data that may be wrong is about to replace it; offset is stored.lostAt
+	// The copy must keep its state as a snapshot, because data that may be wrong is about to replace it. The offset is
+	// stored.lostAt.
+	kindKeep
 )
 
 // message is a header of 40 bytes, which has the kind, the length of data and the other fields, followed by data.
@@ -116,8 +118,14 @@ func (p *parser) next() (message, error) {
 	if _, err := io.ReadFull(p.in, h); err != nil {
 		return message{}, err
 	}
-	m, length := message{kind: kind(le.Uint32(h)), offset: int64(le.Uint64(h[8:]))}, int64(le.Uint32(h[4:]))
-	m.seq, m.ticket, m.sent = le.Uint64(h[16:]), le.Uint64(h[24:]), time.Duration(le.Uint64(h[32:]))
+	length := int64(le.Uint32(h[4:]))
+	m := message{
+		kind:   kind(le.Uint32(h)),
+		offset: int64(le.Uint64(h[8:])),
+		seq:    le.Uint64(h[16:]),
+		ticket: le.Uint64(h[24:]),
+		sent:   time.Duration(le.Uint64(h[32:])),
+	}
 	if !p.valid(m, length) {
 		return message{}, fmt.Errorf("%w: message of kind %d with %d bytes for offset %d", errProtocol, m.kind, length, m.offset)
 	}

@@ -81,12 +81,25 @@ func newWriter(d *Disk, parent chain.Stamp) (*writer, error) {
 		t.close()
 		return nil, errors.Join(err, image.Close())
 	}
-	w := &writer{d: d, epoch: s.Led, run: t.get(wordRun), image: image, table: t, size: s.Size, links: map[string]*link{}}
+	w := &writer{
+		d:        d,
+		epoch:    s.Led,
+		run:      t.get(wordRun),
+		image:    image,
+		table:    t,
+		size:     s.Size,
+		links:    map[string]*link{},
+		active:   make(chan struct{}, 1),
+		searched: map[int64]uint32{},
+	}
 	w.parent = chain.Stamp{Run: t.get(wordParentRun), Seq: t.get(wordParentSeq)}
-	w.seq, w.done = t.get(wordSeq), t.get(wordSeq)
+	w.seq = t.get(wordSeq)
+	w.done = t.get(wordSeq)
 	w.ctx, w.cancel = context.WithCancel(context.Background())
-	w.resumed, w.crashed, w.before = t.get(wordResumed) == 1, started && w.parent.Run == 0, w.loadProgress()
-	if w.active, w.searched = make(chan struct{}, 1), map[int64]uint32{}; w.before.Run == w.run {
+	w.resumed = t.get(wordResumed) == 1
+	w.crashed = started && w.parent.Run == 0
+	w.before = w.loadProgress()
+	if w.before.Run == w.run {
 		w.flushed = w.before.Flushed
 	}
 	if len(image.changed) > 0 { // the previous process has left writes
@@ -117,7 +130,8 @@ func (w *writer) since(run, seq uint64) (uint64, bool) {
 
 // configure starts and stops links to match the record, and grows the image. One link may lead to this node's own log.
 func (w *writer) configure(r state.Record) error {
-	wanted, keepsLog := r.Nodes(), w.keepsLog(r)
+	wanted := r.Nodes()
+	keepsLog := w.keepsLog(r)
 	if !keepsLog {
 		wanted = wanted[1:]
 	}
@@ -205,7 +219,10 @@ func (w *writer) fail(err error) error {
 	w.d.Logger.Error("the disk has failed", "error", err)
 	endRun(w.d.Memory)
 	err = fmt.Errorf("%w: check this node's SD card or disk, then reboot the node", err)
-	w.d.set(func() { w.err, w.broken = cmp.Or(w.err, err), cmp.Or(w.broken, err) })
+	w.d.set(func() {
+		w.err = cmp.Or(w.err, err)
+		w.broken = cmp.Or(w.broken, err)
+	})
 	w.cancel()
 	return err
 }
@@ -217,7 +234,9 @@ func (w *writer) report(s *state.Status) error {
 	for _, node := range slices.Sorted(maps.Keys(w.links)) {
 		l := w.links[node]
 		// A bad sector is a reason to fail over, but without a current copy the rest of the image is still worth serving.
-		s.Failed = s.Failed || w.unreadable != nil && w.d.stored.Ticket(node) != 0 && !l.silent
+		if w.unreadable != nil && w.d.stored.Ticket(node) != 0 && !l.silent {
+			s.Failed = true
+		}
 		problem = cmp.Or(problem, l.problem)
 	}
 	return problem
@@ -239,10 +258,16 @@ func (d *Disk) request(p []byte, offset int64) (*writer, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	w, err := d.serving()
-	if length := int64(len(p)); err == nil && (offset < 0 || offset > w.size-length || (offset|length)%blockSize != 0) {
-		err = fmt.Errorf("%w: %d bytes at offset %d", syscall.EINVAL, length, offset)
+	if err != nil {
+		return w, err
 	}
-	return w, err
+	length := int64(len(p))
+	inBounds := offset >= 0 && offset <= w.size-length
+	wholeBlocks := (offset|length)%blockSize == 0
+	if !inBounds || !wholeBlocks {
+		return w, fmt.Errorf("%w: %d bytes at offset %d", syscall.EINVAL, length, offset)
+	}
+	return w, nil
 }
 
 // ReadAt reads from the writer's image, and waits for a copy only to repair a block. The offset, the length and the
@@ -337,8 +362,10 @@ func (w *writer) queue(p []byte, offset int64) error {
 	}
 	w.seq = w.table.record(offset, len(p))
 	for _, l := range w.links {
-		if l.blocked = 0; l.wants(offset) {
-			l.put(message{kind: kindWrite, offset: offset, seq: w.seq, data: p[:min(int64(len(p)), l.session.cursor-offset)]})
+		l.blocked = 0
+		if l.wants(offset) {
+			length := min(int64(len(p)), l.session.cursor-offset) // the catch-up sends the rest
+			l.put(message{kind: kindWrite, offset: offset, seq: w.seq, data: p[:length]})
 		}
 	}
 	return nil
@@ -348,7 +375,8 @@ func (w *writer) queue(p []byte, offset int64) error {
 func (w *writer) full(length int, offset int64) (full bool) {
 	for _, l := range w.links {
 		if l.wants(offset) && len(l.session.queue)+length > queueSize {
-			l.blocked, full = cmp.Or(l.blocked, machine.Uptime()), true
+			l.blocked = cmp.Or(l.blocked, machine.Uptime())
+			full = true
 		} else {
 			l.blocked = 0
 		}
@@ -361,7 +389,8 @@ func (w *writer) sync(seq uint64) error {
 	w.syncing.Lock()
 	defer w.syncing.Unlock()
 	w.d.mu.Lock()
-	done, broken := w.done, w.broken
+	done := w.done
+	broken := w.broken
 	w.d.mu.Unlock()
 	if broken != nil || w.synced >= seq {
 		return broken
@@ -390,7 +419,8 @@ func (d *Disk) flush(ctx context.Context, enough func(state.Local, func(string) 
 	if err != nil {
 		return err
 	}
-	seq, failures := w.done, w.failures
+	seq := w.done
+	failures := w.failures
 	for _, l := range w.links {
 		if l.marked < seq && l.local == nil {
 			l.mark(kindMark)
@@ -400,16 +430,24 @@ func (d *Disk) flush(ctx context.Context, enough func(state.Local, func(string) 
 	runtime.Gosched() // the copies take longer, so their marks must not wait behind this thread's system calls
 	err = w.sync(seq)
 	d.mu.Lock()
-	for ; err == nil && w.err == nil && !w.satisfied(seq, enough); d.news.Wait() {
+	if err != nil {
+		return cmp.Or(w.err, err)
+	}
+	for w.err == nil && !w.satisfied(seq, enough) {
 		if w.failures != failures || ctx.Err() != nil {
 			return cmp.Or(ctx.Err(), errAbandoned)
 		}
+		d.news.Wait()
 	}
-	if err == nil && w.err == nil && seq > w.flushed && !d.stored.Record.Lossy && len(d.stored.Tickets) > 0 {
+	if w.err != nil {
+		return w.err
+	}
+	waitsForCopies := !d.stored.Record.Lossy && len(d.stored.Tickets) > 0
+	if waitsForCopies && seq > w.flushed {
 		w.flushed = seq
 		kick(w.active)
 	}
-	return cmp.Or(w.err, err)
+	return nil
 }
 
 // satisfied applies one of the rules of [state.Local] to the writes up to seq. The caller holds mu.
