@@ -49,7 +49,8 @@ func (l *Log) classifyTail(from Position) Condition {
 			return Broken // a Whole frame follows the damage
 		}
 	}
-	start, r := 0, bytes.NewReader(data[from.offset():])
+	start := 0
+	r := bytes.NewReader(data[from.offset():])
 	for err == nil {
 		start = len(data) - r.Len()
 		err = p.next(r)
@@ -150,7 +151,8 @@ func (l *Log) cutBack(id string, intact *Point) (bool, error) {
 		_ = os.Remove(l.basePath(id)) // Open tries again
 		chains = slices.Delete(chains, i, i+1)
 	case intact.Position < chains[i].End.Position:
-		chains[i].End, chains[i].Until = *intact, max(intact.Time, 1)
+		chains[i].End = *intact
+		chains[i].Until = max(intact.Time, 1)
 	}
 	defer l.notify()
 	return true, l.save(index{l.index.Applied, chains, l.index.Pins, l.index.Gaps})

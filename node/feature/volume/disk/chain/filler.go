@@ -36,7 +36,8 @@ func (l *Log) fill() {
 	}
 	// On a full card, the frames are appended instead.
 	n, _ := l.file.WriteAt(bytes.Repeat([]byte{Filler}, int(min(fillerSize, segmentSize-tail))), tail)
-	l.filled, l.resized = tail+int64(n), true
+	l.filled = tail + int64(n)
+	l.resized = true
 }
 
 // overwriting reports whether unsynced frames have replaced filler. A power cut may then keep a later frame without them,
@@ -49,7 +50,8 @@ func (l *Log) trim() error {
 		if err := l.file.Truncate(tail); err != nil {
 			return err
 		}
-		l.filled, l.resized = tail, true
+		l.filled = tail
+		l.resized = true
 	}
 	return l.sync()
 }

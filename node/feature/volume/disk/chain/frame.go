@@ -55,7 +55,8 @@ type Frame struct {
 func (f *Frame) Put(offset int64, data []byte) int {
 	n := 0
 	for ; n+BlockSize <= len(data); n += BlockSize {
-		block, at := data[n:n+BlockSize], offset+int64(n)
+		block := data[n : n+BlockSize]
+		at := offset + int64(n)
 		if i := slices.Index(f.offsets, at); i >= 0 {
 			copy(f.data[i*BlockSize:], block)
 			continue
@@ -63,7 +64,8 @@ func (f *Frame) Put(offset int64, data []byte) int {
 		if f.Full() {
 			break
 		}
-		f.offsets, f.data = append(f.offsets, at), append(reserve(f.data, len(f.data)+BlockSize, maxData), block...)
+		f.offsets = append(f.offsets, at)
+		f.data = append(reserve(f.data, len(f.data)+BlockSize, maxData), block...)
 	}
 	return n
 }
@@ -203,7 +205,8 @@ func (p *parser) replay(r io.Reader, image io.WriterAt, size int64) (last Stamp,
 		if err := p.write(image, size); err != nil {
 			return last, blocks, err
 		}
-		last, blocks = p.Stamp, blocks+int64(p.Blocks)
+		last = p.Stamp
+		blocks += int64(p.Blocks)
 	}
 }
 
@@ -227,8 +230,10 @@ func Seek(r io.Reader, until int64) (length int64, last Stamp, err error) {
 		} else if err != nil || p.Stamp.Time > until {
 			return length, last, err
 		}
-		if read += headerSize + int64(p.Length); p.Whole {
-			length, last = read, p.Stamp
+		read += headerSize + int64(p.Length)
+		if p.Whole {
+			length = read
+			last = p.Stamp
 		}
 	}
 }

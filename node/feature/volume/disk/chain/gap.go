@@ -19,7 +19,8 @@ func (l *Log) AddGap(from, to int64) error {
 	return l.withRoom(func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		next, chains := l.index, l.chains()
+		next := l.index
+		chains := l.chains()
 		next.Gaps = nil
 		for _, g := range append(slices.Clone(l.index.Gaps), Gap{l.end.Position, from, to}) {
 			if g.From < g.To && slices.ContainsFunc(chains, func(c Chain) bool { return c.Contains(g.Position) }) {
@@ -38,13 +39,15 @@ func mergeClosest(gaps []Gap, chains []Chain) []Gap {
 	best, least := 0, int64(Forever)
 	for i := 1; i < len(gaps); i++ {
 		a, b := gaps[i-1], gaps[i]
-		if b.From-a.To < least && slices.ContainsFunc(chains, func(c Chain) bool { return c.Contains(a.Position) && c.Contains(b.Position) }) {
+		containsBoth := func(c Chain) bool { return c.Contains(a.Position) && c.Contains(b.Position) }
+		if b.From-a.To < least && slices.ContainsFunc(chains, containsBoth) {
 			best, least = i, b.From-a.To
 		}
 	}
 	if best == 0 { // each chain has only one
 		return gaps
 	}
-	gaps[best].From, gaps[best].To = min(gaps[best-1].From, gaps[best].From), max(gaps[best-1].To, gaps[best].To)
+	gaps[best].From = min(gaps[best-1].From, gaps[best].From)
+	gaps[best].To = max(gaps[best-1].To, gaps[best].To)
 	return slices.Delete(gaps, best-1, best)
 }

@@ -74,7 +74,12 @@ func (h History) Growing() (Chain, bool) {
 func (l *Log) History() History {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return History{l.chains(), slices.Clone(l.index.Pins), slices.Clone(l.index.Gaps), l.bytes()}
+	return History{
+		Chains: l.chains(),
+		Pins:   slices.Clone(l.index.Pins),
+		Gaps:   slices.Clone(l.index.Gaps),
+		Bytes:  l.bytes(),
+	}
 }
 
 // chains returns a copy of the chains, in which the growing one ends at End. The caller holds mu.
@@ -90,7 +95,8 @@ func (l *Log) chains() []Chain {
 func (l *Log) closed(at Point, until int64) []Chain {
 	chains := slices.Clone(l.index.Chains)
 	if n := len(chains); n > 0 && chains[n-1].Until == 0 {
-		chains[n-1].End, chains[n-1].Until = at, max(until, at.Time, 1)
+		chains[n-1].End = at
+		chains[n-1].Until = max(until, at.Time, 1)
 	}
 	return chains
 }
@@ -137,7 +143,8 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 		l.mu.Unlock()
 		return Point{}, errors.New("another base is being written")
 	}
-	c, breaks := Chain{ID: rand.Text()[:16], Size: size, From: l.applied.Position}, l.breaks
+	c := Chain{ID: rand.Text()[:16], Size: size, From: l.applied.Position}
+	breaks := l.breaks
 	l.basing = true
 	defer l.hold(c.From, Forever)()
 	l.mu.Unlock()
@@ -147,7 +154,8 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 		err = settle()
 	}
 	l.mu.Lock()
-	if c.Start = l.end; c.Start.Position.offset() == 0 {
+	c.Start = l.end
+	if c.Start.Position.offset() == 0 {
 		c.Start.Time = time.Now().UnixMilli() // no frame records when the image was last written
 	}
 	if err == nil && breaks != l.breaks {
@@ -155,10 +163,16 @@ func (l *Log) Base(ctx context.Context, image io.ReaderAt, size int64, settle fu
 	}
 	if err != nil {
 		_ = os.Remove(l.basePath(c.ID)) // Open tries again
-	} else if err = l.save(index{l.index.Applied, append(l.closed(c.Start, time.Now().UnixMilli()), c), l.index.Pins, l.index.Gaps}); err == nil {
-		l.notify()
+	} else {
+		next := l.index
+		next.Chains = append(l.closed(c.Start, time.Now().UnixMilli()), c)
+		if err = l.save(next); err == nil {
+			l.notify()
+		}
 	}
-	if l.basing = false; err != nil && ctx.Err() == nil && breaks == l.breaks && !errors.Is(err, ErrBadBlock) {
+	l.basing = false
+	interrupted := ctx.Err() != nil || breaks != l.breaks
+	if err != nil && !interrupted && !errors.Is(err, ErrBadBlock) {
 		l.retryAt = time.Now().Add(10 * time.Minute)
 	}
 	l.mu.Unlock()
@@ -177,7 +191,9 @@ func (l *Log) writeBase(ctx context.Context, c *Chain, image io.ReaderAt) error 
 	defer file.Close()
 	var f Frame
 	var out []byte
-	in, zero, synced := make([]byte, maxData/4), make([]byte, BlockSize), int64(0)
+	in := make([]byte, maxData/4)
+	zero := make([]byte, BlockSize)
+	synced := int64(0)
 	for at := int64(0); at < c.Size; at += int64(len(in)) {
 		in = in[:min(int64(len(in)), c.Size-at)]
 		if _, err := image.ReadAt(in, at); err != nil || ctx.Err() != nil {
@@ -188,7 +204,8 @@ func (l *Log) writeBase(ctx context.Context, c *Chain, image io.ReaderAt) error 
 				f.Put(at+int64(i), block)
 			}
 		}
-		if f.Whole = at+int64(len(in)) == c.Size; f.Len() == 0 && !f.Whole {
+		f.Whole = at+int64(len(in)) == c.Size
+		if f.Len() == 0 && !f.Whole {
 			continue
 		}
 		out = f.encode(l.encoder, out)
@@ -200,7 +217,8 @@ func (l *Log) writeBase(ctx context.Context, c *Chain, image io.ReaderAt) error 
 		}
 		f.Reset()
 		// Small syncs keep the card free for the log.
-		if c.Bytes += int64(len(out)); f.Whole || c.Bytes-synced > segmentSize {
+		c.Bytes += int64(len(out))
+		if f.Whole || c.Bytes-synced > segmentSize {
 			if err := file.Sync(); err != nil {
 				return err
 			}
@@ -234,7 +252,10 @@ func (l *Log) Pin(name string, at Point) error {
 	case !slices.ContainsFunc(l.chains(), func(c Chain) bool { return c.Contains(at.Position) }):
 		return ErrGone
 	}
-	return l.save(index{l.index.Applied, l.index.Chains, append(slices.Clone(l.index.Pins), Pin{name, at, time.Now().UnixMilli()}), l.index.Gaps})
+	pin := Pin{Name: name, Point: at, Created: time.Now().UnixMilli()}
+	next := l.index
+	next.Pins = append(slices.Clone(l.index.Pins), pin)
+	return l.save(next)
 }
 
 // Unpin removes a pin, if it exists.
@@ -246,7 +267,9 @@ func (l *Log) Unpin(name string) error {
 	if len(pins) == len(l.index.Pins) {
 		return nil
 	}
-	return l.save(index{l.index.Applied, l.index.Chains, pins, l.index.Gaps})
+	next := l.index
+	next.Pins = pins
+	return l.save(next)
 }
 
 // SetLimit changes the size above which old history is deleted.
@@ -270,6 +293,26 @@ func (l *Log) prune() {
 	}
 }
 
+// pinnedPart returns the part of an ended chain that must be kept: everything up to its last pin. If the chain has no
+// pin, all of it may be deleted.
+func pinnedPart(c Chain, pins []Pin) (part Chain, pinned bool) {
+	var last Pin
+	for _, pin := range pins {
+		if c.Contains(pin.Position) && pin.Position >= last.Position {
+			last = pin
+			pinned = true
+		}
+	}
+	if !pinned {
+		return Chain{}, false
+	}
+	if last.Position < c.End.Position {
+		c.End = last.Point
+		c.Until = max(last.Created, last.Time, 1) // 0 would mean that it still grows
+	}
+	return c, true
+}
+
 // shrink deletes the oldest chain, or its part after the last pin. It reports whether it found anything to delete.
 func (l *Log) shrink() bool {
 	l.mu.Lock()
@@ -278,14 +321,9 @@ func (l *Log) shrink() bool {
 		return true
 	}
 	chains := slices.Clone(l.index.Chains)
-	for i := 0; i < len(chains)-1; i++ {
-		c, last := chains[i], Pin{}
-		pinned := false
-		for _, pin := range l.index.Pins {
-			if c.Contains(pin.Position) && pin.Position >= last.Position {
-				last, pinned = pin, true
-			}
-		}
+	for i := 0; i < len(chains)-1; i++ { // the newest chain always stays
+		c := chains[i]
+		kept, pinned := pinnedPart(c, l.index.Pins)
 		switch {
 		case !pinned:
 			// The base goes first, because a full card has no room for the new index. Read reports a missing base.
@@ -293,12 +331,14 @@ func (l *Log) shrink() bool {
 				return false
 			}
 			chains = slices.Delete(chains, i, i+1)
-		case last.Position < c.End.Position:
-			chains[i].End, chains[i].Until = last.Point, max(last.Created, last.Time, 1)
+		case kept.End.Position < c.End.Position:
+			chains[i] = kept
 		default:
 			continue
 		}
-		if l.save(index{l.index.Applied, chains, l.index.Pins, l.index.Gaps}) == nil {
+		next := l.index
+		next.Chains = chains
+		if l.save(next) == nil {
 			l.sweep()
 			return true
 		}

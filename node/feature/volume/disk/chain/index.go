@@ -67,7 +67,8 @@ func (l *Log) loadIndex() (err error) {
 	segments, _ := filepath.Glob(filepath.Join(l.dir, "*.segment")) // the pattern is valid
 	if l.index, err = l.readIndex(copyName); len(segments) > 0 && err == nil {
 		l.found = Repaired
-	} else if aside := l.dir + ".damaged"; len(segments) > 0 {
+	} else if len(segments) > 0 {
+		aside := l.dir + ".damaged"
 		if err := errors.Join(os.RemoveAll(aside), os.Rename(l.dir, aside), os.Mkdir(l.dir, 0o700)); err != nil {
 			return err
 		}
@@ -99,7 +100,9 @@ func (l *Log) saveCopy(x index) error {
 
 // checkpoint is like save, but leaves the copy as it is.
 func (l *Log) checkpoint(next index) (err error) {
-	data, path, spare := next.encode(), filepath.Join(l.dir, indexName), filepath.Join(l.dir, spareName)
+	data := next.encode()
+	path := filepath.Join(l.dir, indexName)
+	spare := filepath.Join(l.dir, spareName)
 	if err = disk.WriteFile(path, data); err != nil && os.Remove(spare) == nil {
 		err = disk.WriteFile(path, data)
 	}

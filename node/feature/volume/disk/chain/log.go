@@ -84,7 +84,14 @@ func Open(dir string, limit int64) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Log{dir: dir, encoder: encoder, syncFile: syncFile, limit: limit, segments: map[uint64]int64{}, changed: make(chan struct{})}
+	l := &Log{
+		dir:      dir,
+		encoder:  encoder,
+		syncFile: syncFile,
+		limit:    limit,
+		segments: map[uint64]int64{},
+		changed:  make(chan struct{}),
+	}
 	if err := l.load(); err != nil {
 		return nil, fmt.Errorf("cannot open the log in %s: %w", dir, err)
 	}
@@ -101,7 +108,8 @@ func (l *Log) load() error {
 	if err := l.list(); err != nil {
 		return err
 	}
-	l.applied, l.end = l.index.Applied, l.index.Applied
+	l.applied = l.index.Applied
+	l.end = l.index.Applied
 	last := l.end.Position.segment()
 	for n := range l.segments {
 		last = max(last, n)
@@ -124,13 +132,16 @@ func (l *Log) load() error {
 		} else if err != nil {
 			condition = l.classifyTail(from + Position(length))
 		}
-		if l.found = max(l.found, condition); condition == Broken {
+		l.found = max(l.found, condition)
+		if condition == Broken {
 			l.end.Position = position(last, l.segments[last])
 			break
 		}
 	}
 	if at := l.end.Position; l.segments[at.segment()] < at.offset() {
-		l.end.Position, l.found = position(last+1, 0), Broken // likewise for a segment that is shorter than the checkpoint
+		// Likewise for a segment that is shorter than the checkpoint.
+		l.end.Position = position(last+1, 0)
+		l.found = Broken
 	}
 	return l.rewind(l.end)
 }
@@ -195,7 +206,10 @@ func (l *Log) openSegment(at Position) error {
 		return errors.Join(err, f.Close())
 	}
 	l.closeSegment()
-	l.file, l.synced, l.filled, l.resized = f, at.offset(), 0, true
+	l.file = f
+	l.synced = at.offset()
+	l.filled = 0
+	l.resized = true
 	l.advance(at)
 	return nil
 }
@@ -210,7 +224,8 @@ func (l *Log) closeSegment() {
 func (l *Log) advance(tail Position) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.tail, l.segments[tail.segment()] = tail, tail.offset()
+	l.tail = tail
+	l.segments[tail.segment()] = tail.offset()
 }
 
 // Append adds a frame without syncing it. On a full card it deletes old chains to make room. After an error the log
@@ -260,7 +275,8 @@ func (l *Log) write(frame []byte, whole bool) error {
 func (l *Log) withRoom(write func() error) error {
 	for {
 		err := write()
-		if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) || !l.shrink() {
+		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		if !full || !l.shrink() {
 			return err
 		}
 	}
@@ -288,7 +304,8 @@ func (l *Log) sync() error {
 	if err := l.syncFile(l.file, l.resized); err != nil {
 		return err
 	}
-	l.synced, l.resized = l.tail.offset(), false
+	l.synced = l.tail.offset()
+	l.resized = false
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.end != l.whole {
@@ -339,7 +356,9 @@ func (l *Log) Apply(image Image, sync bool) (Point, error) {
 	l.applying.Lock()
 	defer l.applying.Unlock()
 	l.mu.Lock()
-	from, to, saved := l.applied, l.end, l.index.Applied
+	from := l.applied
+	to := l.end
+	saved := l.index.Applied
 	l.mu.Unlock()
 
 	r := l.frames(from.Position, to.Position)
@@ -370,7 +389,8 @@ func (l *Log) Skip() error {
 	l.applying.Lock()
 	defer l.applying.Unlock()
 	l.mu.Lock()
-	to, saved := l.end, l.index.Applied
+	to := l.end
+	saved := l.index.Applied
 	l.mu.Unlock()
 	return l.withRoom(func() error { return l.setApplied(to, to.Position.segment() != saved.Position.segment()) })
 }
@@ -378,10 +398,13 @@ func (l *Log) Skip() error {
 func (l *Log) setApplied(to Point, checkpoint bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.applied = to; !checkpoint {
+	l.applied = to
+	if !checkpoint {
 		return nil
 	}
-	return l.checkpoint(index{to, l.index.Chains, l.index.Pins, l.index.Gaps})
+	next := l.index
+	next.Applied = to
+	return l.checkpoint(next)
 }
 
 // Break ends the newest chain. Call it before anything but Apply writes to the image: earlier frames are never applied
@@ -401,16 +424,24 @@ func (l *Log) BreakAt(stamp Stamp, until int64) error {
 	err := l.withRoom(func() error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if err := l.save(index{next, l.closed(l.end, until), l.index.Pins, l.index.Gaps}); err != nil {
+		ended := l.index
+		ended.Applied = next
+		ended.Chains = l.closed(l.end, until)
+		if err := l.save(ended); err != nil {
 			return err
 		}
-		l.applied, l.end, l.retryAt = next, next, time.Time{}
+		l.applied = next
+		l.end = next
+		l.retryAt = time.Time{}
 		l.breaks++
 		l.notify()
 		return nil
 	})
 	if err == nil {
-		l.unsynced, l.parser, l.out = 0, parser{}, nil // a writer does not need the buffers
+		l.unsynced = 0
+		// A writer does not need the buffers.
+		l.parser = parser{}
+		l.out = nil
 		err = l.rewind(next)
 	}
 	if err != nil {

@@ -32,7 +32,8 @@ func (r *reader) Read(p []byte) (int, error) {
 			r.file = file
 		}
 		n, err := r.file.ReadAt(p[:min(Position(len(p)), r.to-r.at)], r.at.offset())
-		r.at, r.read = r.at+Position(n), r.read+int64(n)
+		r.at += Position(n)
+		r.read += int64(n)
 		if n > 0 || !errors.Is(err, io.EOF) {
 			if errors.Is(err, io.EOF) {
 				err = nil
@@ -46,7 +47,8 @@ func (r *reader) Read(p []byte) (int, error) {
 			return 0, fmt.Errorf("%w: segment %d is truncated", ErrDamaged, r.at.segment())
 		}
 		r.file.Close()
-		r.file, r.at = nil, position(r.at.segment()+1, 0)
+		r.file = nil
+		r.at = position(r.at.segment()+1, 0)
 	}
 	return 0, io.EOF
 }
