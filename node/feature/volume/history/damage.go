@@ -47,8 +47,10 @@ func (a *attempt) recordLosses(ctx context.Context, l backup.Listing) []int64 {
 			continue
 		}
 		times = append(times, at)
+		name := fmt.Sprintf("%s/%s%d", a.series.Dir, lossPrefix, at)
+		empty := func(io.Writer) error { return nil }
 		// A full target must not stop the expiry that makes room. The next listing tries again.
-		if _, err := a.store.Put(ctx, fmt.Sprintf("%s/%s%d", a.series.Dir, lossPrefix, at), nil, func(io.Writer) error { return nil }); err != nil {
+		if _, err := a.store.Put(ctx, name, nil, empty); err != nil {
 			a.logger.Warn("cannot record the disk's damage on the backup target", "disk", a.record.ID, "error", err)
 		}
 	}
@@ -59,7 +61,8 @@ func (a *attempt) recordLosses(ctx context.Context, l backup.Listing) []int64 {
 // of the oldest.
 func lastIntact(list []object, loss int64) (number int) {
 	for _, o := range list {
-		if o.base && (number == 0 || o.uploaded < loss && o.written/1000 < loss) {
+		beforeLoss := o.uploaded < loss && o.written/1000 < loss
+		if o.base && (number == 0 || beforeLoss) {
 			number = o.number
 		}
 	}

@@ -51,7 +51,15 @@ func parse(files []target.Object) (list []object) {
 		if m := objectName.FindStringSubmatch(path.Base(f.Name)); m != nil {
 			n := func(i int) int64 { n, _ := strconv.ParseInt(m[i], 10, 64); return n } // at most 18 digits
 			list = append(list, object{
-				path.Dir(f.Name), int(n(1)), n(2), n(3), m[4], m[7] == "base", chain.Position(n(5)), chain.Position(n(6)), f.Size,
+				dir:      path.Dir(f.Name),
+				number:   int(n(1)),
+				uploaded: n(2),
+				written:  n(3),
+				chain:    m[4],
+				from:     chain.Position(n(5)),
+				to:       chain.Position(n(6)),
+				base:     m[7] == "base",
+				bytes:    f.Size,
 			})
 		}
 	}
@@ -68,7 +76,8 @@ func lineage(list []object) (needed []object) {
 		if len(needed) > 0 && !needed[len(needed)-1].follows(o) {
 			continue
 		}
-		if needed = append(needed, o); o.base {
+		needed = append(needed, o)
+		if o.base {
 			slices.Reverse(needed)
 			return needed
 		}
@@ -79,7 +88,10 @@ func lineage(list []object) (needed []object) {
 // distinct separates the objects whose frames a merged object has too. That has the number of the last of them.
 func distinct(list []object) (kept, merged []object) {
 	covers := func(a, b object) bool {
-		return !a.base && !b.base && a.chain == b.chain && a.from <= b.from && b.to <= a.to
+		if a.base || b.base || a.chain != b.chain {
+			return false
+		}
+		return a.from <= b.from && b.to <= a.to
 	}
 	for _, o := range list {
 		if n := len(kept); n > 0 && kept[n-1].number == o.number && covers(kept[n-1], o) {
@@ -100,13 +112,22 @@ func distinct(list []object) (kept, merged []object) {
 // whole period. The successor dates the end of that period, so it stays for as long, even if its own retention is shorter.
 // The last base from before each of the losses never expires.
 func expire(list []object, now time.Time, keep func(number int) time.Duration, losses ...int64) (kept, old []object) {
-	needed, previous, first := lineage(list), 0, 0
-	for i, o := range list {
-		if !o.base || i == 0 || needed == nil || list[i-1].number >= needed[0].number {
+	needed := lineage(list)
+	first := 0    // the start of the group, a base with its frames, that is judged next
+	previous := 0 // the start of the group before that, if there is one
+	for i, successor := range list {
+		if i == 0 || !successor.base {
 			continue
 		}
-		intact := slices.ContainsFunc(losses, func(loss int64) bool { return lastIntact(list, loss) == list[first].number })
-		if !intact && now.Sub(time.Unix(max(o.uploaded, list[i-1].uploaded), 0)) > keep(list[previous].number) {
+		last := list[i-1]
+		if needed == nil || last.number >= needed[0].number {
+			continue // only a complete, newer backup can replace the group
+		}
+		precedesLoss := slices.ContainsFunc(losses, func(loss int64) bool {
+			return lastIntact(list, loss) == list[first].number
+		})
+		replacedAt := time.Unix(max(successor.uploaded, last.uploaded), 0)
+		if !precedesLoss && now.Sub(replacedAt) > keep(list[previous].number) {
 			old = append(old, list[first:i]...)
 		} else {
 			kept = append(kept, list[first:i]...)
@@ -133,12 +154,18 @@ const smallObject, manyObjects, maxMerged = 1 << 20, 10_000, 1 << 30
 func mergeable(list []object) (runs [][]object) {
 	const hour, day = 3600_000, 24 * 3600_000
 	together := func(a, b object) bool {
-		past := a.written/day != list[len(list)-1].written/day
-		return !a.base && b.follows(a) && (a.written/hour == b.written/hour || past && a.written/day == b.written/day)
+		if a.base || !b.follows(a) {
+			return false
+		}
+		sameHour := a.written/hour == b.written/hour
+		sameDay := a.written/day == b.written/day
+		pastDay := a.written/day != list[len(list)-1].written/day
+		return sameHour || (sameDay && pastDay)
 	}
 	first, bytes := 0, int64(0)
 	for i := 1; i < len(list); i++ { // the last run may still grow
-		if bytes += list[i-1].bytes; together(list[i-1], list[i]) && bytes+list[i].bytes <= maxMerged {
+		bytes += list[i-1].bytes
+		if together(list[i-1], list[i]) && bytes+list[i].bytes <= maxMerged {
 			continue
 		}
 		if n := i - first; n > 1 && (bytes < int64(n)*smallObject || len(list) > manyObjects) {

@@ -150,7 +150,12 @@ func (s *Service) Hold(ctx context.Context, reason string, disks ...disk.Record)
 	var data []workload.Data
 	for _, r := range disks {
 		for _, v := range r.Volumes {
-			data = append(data, workload.Data{Key: v.Key, App: r.App, Name: v.Name, Protection: workload.Protection{Copies: &r.Settings.Copies}})
+			data = append(data, workload.Data{
+				Key:        v.Key,
+				App:        r.App,
+				Name:       v.Name,
+				Protection: workload.Protection{Copies: &r.Settings.Copies},
+			})
 		}
 	}
 	return s.places.Hold(ctx, reason, data...)
@@ -166,7 +171,8 @@ func (s *Service) Keep(ctx context.Context, r disk.Record, name string) error {
 	op.Report(ctx, op.Progress{Text: "keeping the current state as snapshot " + name})
 	_, err := s.capture(ctx, r, name)
 	if err != nil && len(r.Copies) > 0 {
-		_ = s.askAll(ctx, []string{r.Writer}, r.ID, mirror.Query{Do: mirror.DoMark}, markTimeout) // the disk may not be mounted
+		// The error is ignored, because the disk may not be mounted.
+		_ = s.askAll(ctx, []string{r.Writer}, r.ID, mirror.Query{Do: mirror.DoMark}, markTimeout)
 		_, err = s.ask(ctx, r.Writer, r.ID, mirror.Query{Do: mirror.DoKeep, Name: name}, nil)
 	}
 	return backup.Explain(err, "cannot keep its current state")
@@ -177,24 +183,34 @@ func (s *Service) Missing(r disk.Record) bool {
 	return !s.reachable(r.Writer) || s.disks.Status(r.Writer, r.ID).Failed
 }
 
+// replaceable reports whether an image that was prepared for one record may replace the disk as it is now: the disk
+// serves in the same epoch, is not moving, and has the same volumes, all settled.
+func replaceable(prepared, now disk.Record) bool {
+	if now.Epoch != prepared.Epoch || now.Successor != "" || now.Phase != state.Serving {
+		return false
+	}
+	return slices.EqualFunc(now.Volumes, prepared.Volumes, func(is, was disk.Volume) bool {
+		return is.Dir == was.Dir && is.Stage == disk.Settled
+	})
+}
+
 // Activate makes the image the disk's writer, and waits until it is mounted. The caller must hold the disk. It returns
 // name if the previous state was kept as a snapshot of that name, which is certain unless the writer was missing.
 func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (kept string, err error) {
 	s := i.s
 	changed := api.Conflictf("the volume has moved or changed meanwhile").WithHint("try again")
-	same := func(r disk.Record) bool {
-		return r.Epoch == i.record.Epoch && r.Successor == "" && r.Phase == state.Serving && slices.EqualFunc(r.Volumes, i.record.Volumes,
-			func(a, b disk.Volume) bool { return a.Dir == b.Dir && a.Stage == disk.Settled })
-	}
 	r, _ := s.disks.Of(i.record.Volumes[0].Key) // zero if it was removed
 	missing := s.Missing(r)
 	switch {
-	case r.Epoch != i.record.Epoch || missing != i.missing || !missing && (!same(r) || i.node != r.Writer):
+	case r.Epoch != i.record.Epoch || missing != i.missing:
 		return "", changed
 	case missing:
 		kept = s.keepCopies(ctx, r, name)
+	case !replaceable(i.record, r) || i.node != r.Writer:
+		return "", changed
 	default:
-		kept, err = name, s.Keep(ctx, r, name)
+		kept = name
+		err = s.Keep(ctx, r, name)
 	}
 	if err == nil {
 		err = i.step(ctx, doOffer, nil)
@@ -202,12 +218,15 @@ func (i *Image) Activate(ctx context.Context, w records.Writer, name string) (ke
 	if err != nil {
 		return "", err
 	}
-	restore := func(r *disk.Record) { r.Restore, r.Size = i.request.Image, max(r.Size, i.request.Size) }
+	restore := func(r *disk.Record) {
+		r.Restore = i.request.Image
+		r.Size = max(r.Size, i.request.Size)
+	}
 	if missing {
 		err = s.disks.Replace(ctx, w, r.ID, i.node, restore)
 	} else {
 		err = s.disks.Edit(ctx, w, r.ID, func(r *disk.Record) error {
-			if !same(*r) {
+			if !replaceable(i.record, *r) {
 				return changed
 			}
 			r.Promote(i.node, false)

@@ -119,11 +119,13 @@ func (s *Service) askAll(ctx context.Context, nodes []string, id string, q mirro
 	parts := make([]part, len(nodes))
 	var asking sync.WaitGroup
 	for i, node := range nodes {
-		parts[i] = part{node: node, err: cmp.Or[error](s.places.Restarting(node), api.Unavailablef("node %s is lost", s.nameOf(node)))}
+		unreachable := cmp.Or[error](s.places.Restarting(node), api.Unavailablef("node %s is lost", s.nameOf(node)))
+		parts[i] = part{node: node, err: unreachable}
 		if s.reachable(node) {
 			asking.Go(func() {
 				r, err := s.ask(ctx, node, id, q, nil)
-				parts[i].History, parts[i].err = r.History, err
+				parts[i].History = r.History
+				parts[i].err = err
 			})
 		}
 	}
@@ -151,8 +153,11 @@ func (s *Service) loggers(r disk.Record) (nodes []string) {
 // sources is like loggers, but fails if the writer should stand in for its copies and is too old for that.
 func (s *Service) sources(r disk.Record) ([]string, error) {
 	nodes := s.loggers(r)
-	if writer, _ := s.h.Cluster.Node(r.Writer); len(r.Copies) > 0 && nodes[0] == r.Writer && writer.Format < writerLogFormat {
-		return nil, api.Unavailablef("it has no current copy, so its history is not up to date").WithHint("run `piccolo volume show` to see its state")
+	writer, _ := s.h.Cluster.Node(r.Writer)
+	noCurrentCopy := len(r.Copies) > 0 && nodes[0] == r.Writer
+	if noCurrentCopy && writer.Format < writerLogFormat {
+		return nil, api.Unavailablef("it has no current copy, so its history is not up to date").
+			WithHint("run `piccolo volume show` to see its state")
 	}
 	return nodes, nil
 }
@@ -163,15 +168,18 @@ func (s *Service) capture(ctx context.Context, r disk.Record, name string) ([]pa
 	if err != nil {
 		return nil, err
 	}
-	limited, cancel := context.WithTimeoutCause(ctx, markTimeout, api.Unavailablef("cannot sync the disk within %s", markTimeout))
+	timedOut := api.Unavailablef("cannot sync the disk within %s", markTimeout)
+	limited, cancel := context.WithTimeoutCause(ctx, markTimeout, timedOut)
 	defer cancel()
 	mark, err := s.ask(limited, r.Writer, r.ID, mirror.Query{Do: mirror.DoMark}, nil)
 	if err != nil {
 		return nil, err
 	}
-	parts := s.askAll(ctx, nodes, r.ID, mirror.Query{Do: mirror.DoReach, Mark: mark.Point.Stamp, Name: name}, markTimeout)
+	reach := mirror.Query{Do: mirror.DoReach, Mark: mark.Point.Stamp, Name: name}
+	parts := s.askAll(ctx, nodes, r.ID, reach, markTimeout)
 	err = parts[0].err
-	if parts = slices.DeleteFunc(parts, func(p part) bool { return p.err != nil }); len(parts) == 0 {
+	parts = slices.DeleteFunc(parts, func(p part) bool { return p.err != nil })
+	if len(parts) == 0 {
 		return nil, err
 	}
 	return parts, nil
@@ -212,7 +220,8 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 	h := VolumeHistory{Ranges: []TimeRange{}, Snapshots: []VolumeSnapshot{}, Limit: r.History}
 	var ranges []TimeRange
 	for _, p := range parts {
-		if h.Bytes = max(h.Bytes, p.Bytes); p.err != nil {
+		h.Bytes = max(h.Bytes, p.Bytes)
+		if p.err != nil {
 			h.Unreachable = append(h.Unreachable, s.nameOf(p.node))
 		}
 		for _, c := range p.Chains {
@@ -221,7 +230,8 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 		for _, pin := range p.Pins {
 			i := slices.IndexFunc(h.Snapshots, func(o VolumeSnapshot) bool { return o.Name == pin.Name })
 			if i < 0 {
-				i, h.Snapshots = len(h.Snapshots), append(h.Snapshots, VolumeSnapshot{Name: pin.Name, Time: timeOf(pin.Created)})
+				i = len(h.Snapshots)
+				h.Snapshots = append(h.Snapshots, VolumeSnapshot{Name: pin.Name, Time: timeOf(pin.Created)})
 			}
 			h.Snapshots[i].Nodes = append(h.Snapshots[i].Nodes, s.nameOf(p.node))
 		}
@@ -240,7 +250,8 @@ func (s *Service) describe(r disk.Record, parts []part) VolumeHistory {
 
 // rangesOf returns the periods that a chain covers. An idle disk's history reaches the present without any frame.
 func (s *Service) rangesOf(r disk.Record, p part, c chain.Chain) (ranges []TimeRange) {
-	from, to := c.Start.Time, max(c.Start.Time, c.End.Time, c.Until)
+	from := c.Start.Time
+	to := max(c.Start.Time, c.End.Time, c.Until)
 	if c.Until == 0 && slices.Contains(s.loggers(r), p.node) {
 		to = max(to, s.h.Now().UnixMilli())
 	}
@@ -265,7 +276,8 @@ func timeOf(milliseconds int64) time.Time { return time.UnixMilli(milliseconds).
 func (s *Service) Snapshot(ctx context.Context, r disk.Record, name string) (VolumeSnapshot, error) {
 	parts := s.list(ctx, r)
 	if slices.ContainsFunc(s.describe(r, parts).Snapshots, func(o VolumeSnapshot) bool { return o.Name == name }) {
-		return VolumeSnapshot{}, api.Conflictf("snapshot %s already exists", name).WithHint("choose another name, or remove it with --rm")
+		return VolumeSnapshot{}, api.Conflictf("snapshot %s already exists", name).
+			WithHint("choose another name, or remove it with --rm")
 	}
 	for _, p := range parts {
 		if len(p.Pins) > 0 && len(p.Chains) > 1 && p.Bytes > r.History+r.History/8 {
@@ -309,7 +321,8 @@ func (h VolumeHistory) lacks(text string) *api.Error {
 // lacksTime returns the error for a time that no range contains.
 func (h VolumeHistory) lacksTime(at time.Time) error {
 	show := func(t time.Time) string { return t.In(at.Location()).Format(time.RFC3339) }
-	text, ranges := "outside its history, which covers "+h.Covers(at.Location(), time.RFC3339), h.inSeconds()
+	text := "outside its history, which covers " + h.Covers(at.Location(), time.RFC3339)
+	ranges := h.inSeconds()
 	for i := 1; i < len(ranges); i++ {
 		if before, after := ranges[i-1].To, ranges[i].From; at.After(before) && at.Before(after) {
 			text = "in a gap of its history; the nearest times that can be restored are " + show(before) + " and " + show(after)

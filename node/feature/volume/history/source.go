@@ -47,7 +47,11 @@ func dirsOf(r disk.Record) map[string]string {
 
 func (s *Service) inLog(r disk.Record, node string, c chain.Chain, at chain.Point) Source {
 	return Source{
-		Time: timeOf(cmp.Or(at.Time, c.Start.Time)), Disk: r.ID, Node: node, dirs: dirsOf(r), size: max(r.Size, c.Size),
+		Time: timeOf(cmp.Or(at.Time, c.Start.Time)),
+		Disk: r.ID,
+		Node: node,
+		dirs: dirsOf(r),
+		size: max(r.Size, c.Size),
 		read: func(ctx context.Context, w io.Writer) error {
 			_, err := s.ask(ctx, node, r.ID, mirror.Query{Do: mirror.DoReadAll, Chain: c, To: at.Position}, w)
 			return err
@@ -70,18 +74,21 @@ func (s *Service) Current(ctx context.Context, r disk.Record) (Source, error) {
 
 // Named returns a snapshot.
 func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src Source, err error) {
-	parts, newest := s.list(ctx, r), int64(0)
+	parts := s.list(ctx, r)
+	newest := int64(0)
 	for _, p := range parts {
 		for _, pin := range p.Pins {
 			for _, c := range p.Chains {
 				if pin.Name == name && pin.Created >= newest && c.Contains(pin.Position) {
-					src, newest = s.inLog(r, p.node, c, pin.Point), pin.Created
+					src = s.inLog(r, p.node, c, pin.Point)
+					newest = pin.Created
 				}
 			}
 		}
 	}
 	if src.read == nil {
-		return src, cmp.Or[error](interruption(parts), s.describe(r, parts).lacks(fmt.Sprintf("snapshot %.80q not found", name)))
+		text := fmt.Sprintf("snapshot %.80q not found", name)
+		return src, cmp.Or[error](interruption(parts), s.describe(r, parts).lacks(text))
 	}
 	return src, nil
 }
@@ -89,21 +96,27 @@ func (s *Service) Named(ctx context.Context, r disk.Record, name string) (src So
 // At returns the last state from before a time. If several chains cover that time, the most advanced state wins: the
 // others are on a copy that was behind, or on a deposed writer.
 func (s *Service) At(ctx context.Context, r disk.Record, at time.Time) (src Source, err error) {
-	parts, best := s.list(ctx, r), chain.Point{}
+	parts := s.list(ctx, r)
 	if err := interruption(parts); err != nil { // that node may have the most advanced state
 		return src, err
 	}
+	coversTime := func(t TimeRange) bool { return !at.Before(t.From) && !at.After(t.To) }
+	var best chain.Point
 	for _, p := range parts {
 		for _, c := range p.Chains {
-			if !slices.ContainsFunc(s.rangesOf(r, p, c), func(t TimeRange) bool { return !at.Before(t.From) && !at.After(t.To) }) {
+			if !slices.ContainsFunc(s.rangesOf(r, p, c), coversTime) {
 				continue
 			}
-			found, failed := s.ask(ctx, p.node, r.ID, mirror.Query{Do: mirror.DoFind, Chain: c, Until: at.UnixMilli()}, nil)
-			if err = cmp.Or(err, failed); failed != nil {
+			find := mirror.Query{Do: mirror.DoFind, Chain: c, Until: at.UnixMilli()}
+			found, failed := s.ask(ctx, p.node, r.ID, find, nil)
+			if failed != nil {
+				err = cmp.Or(err, failed)
 				continue
 			}
-			if src.read == nil || cmp.Or(cmp.Compare(found.Point.Epoch, best.Epoch), cmp.Compare(found.Point.Time, best.Time)) >= 0 {
-				src, best = s.inLog(r, p.node, c, found.Point), found.Point
+			order := cmp.Or(cmp.Compare(found.Point.Epoch, best.Epoch), cmp.Compare(found.Point.Time, best.Time))
+			if src.read == nil || order >= 0 {
+				src = s.inLog(r, p.node, c, found.Point)
+				best = found.Point
 			}
 		}
 	}

@@ -134,7 +134,8 @@ func archivesOf(objects []object) (list []backup.Archive) {
 	for i, o := range objects {
 		a := backup.Archive{Name: o.name(), Number: o.number, Time: o.time(), Bytes: o.bytes}
 		if i > 0 && !o.base && !objects[i-1].base {
-			a.Bytes, list = a.Bytes+list[len(list)-1].Bytes, list[:len(list)-1]
+			a.Bytes += list[len(list)-1].Bytes
+			list = list[:len(list)-1]
 		}
 		list = append(list, a)
 	}

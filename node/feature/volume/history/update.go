@@ -112,7 +112,8 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 	row, known := s.updates.Get(r.ID)
 	next := updates{Revision: app.Revision, Snapshots: slices.Clone(row.Value.Snapshots)}
 	var services []string
-	if services, next.Spec = usersOf(app, r); known && next.Revision == row.Value.Revision && next.Spec == row.Value.Spec {
+	services, next.Spec = usersOf(app, r)
+	if known && next.Revision == row.Value.Revision && next.Spec == row.Value.Spec {
 		return nil
 	}
 	save := func(ctx context.Context) error {
@@ -150,8 +151,9 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 		_, err = s.capture(ctx, r, made.Name)
 	}
 	s.mu.Lock()
-	if delete(s.trials, r.ID); err == nil && !kept {
-		s.trials[r.ID] = trial{w.Term, r.Epoch, app, services, made}
+	delete(s.trials, r.ID)
+	if err == nil && !kept {
+		s.trials[r.ID] = trial{term: w.Term, epoch: r.Epoch, app: app, services: services, before: made}
 	}
 	s.mu.Unlock()
 	if err == nil || kept {
@@ -159,8 +161,10 @@ func (s *Service) prepareUpdate(ctx context.Context, w records.Writer, r disk.Re
 	} else {
 		s.warn(r, err, "updating without a snapshot")
 	}
-	for ; len(next.Snapshots) > keptUpdates; next.Snapshots = next.Snapshots[1:] {
-		s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: next.Snapshots[0].Name}, listTimeout)
+	for len(next.Snapshots) > keptUpdates {
+		oldest := next.Snapshots[0]
+		s.askAll(ctx, r.Nodes(), r.ID, mirror.Query{Do: mirror.DoUnpin, Name: oldest.Name}, listTimeout)
+		next.Snapshots = next.Snapshots[1:]
 	}
 	return save(ctx)
 }
@@ -201,7 +205,10 @@ func (s *Service) watchTrials(_ context.Context, w records.Writer) time.Duration
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.trials, func(id string, t trial) bool {
 		intact := func(r disk.Record) bool { return r.ID == id && r.Epoch == t.epoch && s.reachable(r.Writer) }
-		return t.term != w.Term || !slices.ContainsFunc(s.disks.All(), intact) || slices.ContainsFunc(s.h.Cluster.Instances(t.app.Name), t.served)
+		if t.term != w.Term || !slices.ContainsFunc(s.disks.All(), intact) {
+			return true // the observation was interrupted
+		}
+		return slices.ContainsFunc(s.h.Cluster.Instances(t.app.Name), t.served)
 	})
 	return 0
 }
@@ -214,8 +221,12 @@ func (t trial) served(i workload.InstanceStatus) bool {
 	if i.State == workload.StateIdle { // a job's short runs are not reported
 		return i.Revision == t.app.Revision
 	}
-	ran := i.State.Runs() || i.StartedAt != nil && (i.Failures > 0 || i.Revision == t.app.Revision)
-	return i.State == workload.StateHealthy || ran && !i.Checked(t.app.Service(i.Service).Spec.Readiness())
+	if i.State == workload.StateHealthy {
+		return true
+	}
+	ranEarlier := i.StartedAt != nil && (i.Failures > 0 || i.Revision == t.app.Revision)
+	ran := i.State.Runs() || ranEarlier
+	return ran && !i.Checked(t.app.Service(i.Service).Spec.Readiness())
 }
 
 // RollBack restores the disks of an app to the state in which an earlier revision left them. It calls deploy once their
@@ -234,7 +245,8 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 			return nil, backup.Explain(err, "cannot roll back volume %s/%s", r.App, r.Volumes[0].Name)
 		}
 		defer image.Close()
-		images, disks = append(images, image), append(disks, r)
+		images = append(images, image)
+		disks = append(disks, r)
 	}
 	if len(disks) == 0 {
 		return nil, api.Conflictf("no service with a protected volume differs in revision %d", to.Revision).
@@ -250,7 +262,8 @@ func (s *Service) RollBack(ctx context.Context, to workload.App, deploy func() e
 	}
 	for i, r := range disks {
 		kept, err := images[i].Activate(hold.Context(), records.Writer{}, s.SnapshotName("restore"))
-		if row, _ := s.updates.Get(r.ID); err == nil {
+		row, _ := s.updates.Get(r.ID)
+		if err == nil {
 			_, row.Value.Spec = usersOf(to, r)
 			err = records.Commit(ctx, s.updates.Put(r.ID, row.Revision, row.Value))
 		}

@@ -85,7 +85,7 @@ func (a *attempt) run(ctx context.Context, open func() (*backup.Store, error)) (
 			return err
 		}
 	}
-	stuck := a.sweep(ctx) // first, because the target may be full
+	sweepErr := a.sweep(ctx) // first, because the target may be full
 	if a.recipient != a.store.Recipient() {
 		a.last.chain = "" // one key must open a base and all its frames
 	}
@@ -95,7 +95,8 @@ func (a *attempt) run(ctx context.Context, open func() (*backup.Store, error)) (
 		}
 	}
 	a.mergeAll(ctx, list)
-	return cmp.Or(a.series.Finish(ctx, a.store), backup.Explain(stuck, "the backup is stored, but older ones cannot be removed"))
+	finishErr := a.series.Finish(ctx, a.store)
+	return cmp.Or(finishErr, backup.Explain(sweepErr, "the backup is stored, but older ones cannot be removed"))
 }
 
 // inspect learns from the target where to continue and what to delete. It returns the objects that stay.
@@ -105,7 +106,11 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 		return nil, err
 	}
 	list, merged := distinct(parse(l.Complete))
-	a.series, a.listed, a.last, a.recipient, a.garbage = series, a.now, object{}, "", nil
+	a.series = series
+	a.listed = a.now
+	a.last = object{}
+	a.recipient = ""
+	a.garbage = nil
 	if len(list) == 0 {
 		return nil, nil
 	}
@@ -118,14 +123,16 @@ func (a *attempt) inspect(ctx context.Context) ([]object, error) {
 		return nil, err
 	}
 	if base.Meta[backup.MetaChecked] != "" {
-		a.based, a.recipient = time.Unix(needed[0].uploaded, 0), base.Recipient
+		a.based = time.Unix(needed[0].uploaded, 0)
+		a.recipient = base.Recipient
 	}
 	all := list
 	list, old := expire(list, a.now, series.KeepOf, a.recordLosses(ctx, l)...)
 	if old, err = spare(ctx, a.store, all, old); err != nil {
 		return nil, err
 	}
-	abandoned := slices.DeleteFunc(parse(l.Partial), func(o object) bool { return a.now.Sub(time.Unix(o.uploaded, 0)) <= a.Keep })
+	recent := func(o object) bool { return a.now.Sub(time.Unix(o.uploaded, 0)) <= a.Keep }
+	abandoned := slices.DeleteFunc(parse(l.Partial), recent)
 	a.garbage = newestFirst(slices.Concat(merged, old, abandoned))
 	return list, nil
 }
@@ -147,8 +154,15 @@ func (a *attempt) verify(ctx context.Context, needed []object) (backup.Manifest,
 	return m, nil
 }
 
+// sweep deletes the garbage in order.
 func (a *attempt) sweep(ctx context.Context) error {
-	for i := 0; (i < maxDeletions || !a.Continuous) && len(a.garbage) > 0 && a.readers.Load() == 0; i++ {
+	for deleted := 0; len(a.garbage) > 0; deleted++ {
+		if a.Continuous && deleted >= maxDeletions {
+			break // the next attempt continues
+		}
+		if a.readers.Load() != 0 {
+			break // a restore may need these objects
+		}
 		if err := a.store.Delete(ctx, a.garbage[0]); err != nil {
 			return err
 		}
@@ -176,9 +190,11 @@ func (a *attempt) send(ctx context.Context, c chain.Chain) (err error) {
 		}
 		// Objects expire only behind a base, so a chain that grows slowly is uploaded again as one. A chain that has
 		// ended may be damaged, which must not hold up its successor.
-		if previous.ID == c.ID && (err != nil || a.now.Sub(a.based).Abs() <= max(a.Keep, minBaseAge)+listEvery) {
+		baseIsRecent := a.now.Sub(a.based).Abs() <= max(a.Keep, minBaseAge)+listEvery
+		if previous.ID == c.ID && (err != nil || baseIsRecent) {
 			return err
-		} else if previous.ID != c.ID && previous.End == c.Start { // no second is lost between the two
+		}
+		if previous.ID != c.ID && previous.End == c.Start { // no second is lost between the two
 			start = c.Start
 		}
 	}
@@ -194,8 +210,13 @@ func (a *attempt) send(ctx context.Context, c chain.Chain) (err error) {
 // append uploads a chain up to a point, from its base or from the last object.
 func (a *attempt) append(ctx context.Context, c chain.Chain, to chain.Point, base bool) error {
 	o := object{
-		number: a.last.number + 1, uploaded: a.now.Unix(), written: cmp.Or(to.Time, c.Start.Time),
-		chain: c.ID, base: base, from: a.last.to, to: to.Position,
+		number:   a.last.number + 1,
+		uploaded: a.now.Unix(),
+		written:  cmp.Or(to.Time, c.Start.Time),
+		chain:    c.ID,
+		base:     base,
+		from:     a.last.to,
+		to:       to.Position,
 	}
 	if base {
 		o.from = c.From
@@ -204,9 +225,12 @@ func (a *attempt) append(ctx context.Context, c chain.Chain, to chain.Point, bas
 	if err := a.put(ctx, c, o, string(dirs)); err != nil {
 		return err
 	}
-	if a.last = o; base {
+	a.last = o
+	if base {
 		// The next attempt merges the previous chain's objects, before the node drops that chain.
-		a.based, a.recipient, a.listed = a.now, a.store.Recipient(), time.Time{}
+		a.based = a.now
+		a.recipient = a.store.Recipient()
+		a.listed = time.Time{}
 	}
 	return nil
 }
@@ -216,7 +240,8 @@ func (a *attempt) put(ctx context.Context, c chain.Chain, o object, dirs string)
 	if o.dir, err = a.series.Place(); err != nil {
 		return err
 	}
-	q, size := mirror.Query{Do: mirror.DoRead, Chain: c, From: o.from, To: o.to}, max(a.record.Size, c.Size)
+	q := mirror.Query{Do: mirror.DoRead, Chain: c, From: o.from, To: o.to}
+	size := max(a.record.Size, c.Size)
 	if o.base {
 		q.Do = mirror.DoReadAll
 	}
@@ -228,7 +253,8 @@ func (a *attempt) put(ctx context.Context, c chain.Chain, o object, dirs string)
 		return err
 	}
 	meta := map[string]string{metaSize: strconv.FormatInt(size, 10), metaDirs: dirs, backup.MetaChecked: "true"}
-	return a.store.PutVerified(ctx, o.name(), meta, backup.Checked(func(w io.Writer) error { return a.read(q, w) }, check))
+	write := func(w io.Writer) error { return a.read(q, w) }
+	return a.store.PutVerified(ctx, o.name(), meta, backup.Checked(write, check))
 }
 
 type discard struct{}
