@@ -38,11 +38,11 @@ func TestNamesAreParsedBack(t *testing.T) {
 		files = append(files, target.Object{Name: o.name()})
 	}
 	if got := parse(files); !slices.Equal(got, twoChains()) {
-		t.Errorf("got %+v", got)
+		t.Errorf("parsed objects = %+v, want %+v", got, twoChains())
 	}
 }
 
-func TestLineage(t *testing.T) {
+func TestLineageNeedsABaseAndEveryFrame(t *testing.T) {
 	for name, c := range map[string]struct {
 		list []object
 		want []int
@@ -68,7 +68,7 @@ func TestOnlyWholeChainsExpire(t *testing.T) {
 	}
 }
 
-func TestServed(t *testing.T) {
+func TestTrialEndsOnceAnInstanceMayHaveServed(t *testing.T) {
 	update := trial{app: workload.App{Revision: 2, Services: []workload.Service{{Name: "db"}}}, services: []string{"db"}}
 	checked, started := new(topology.Duration(time.Minute)), new(time.Unix(1, 0))
 	for name, c := range map[string]struct {
@@ -82,8 +82,9 @@ func TestServed(t *testing.T) {
 		"never started":         {workload.InstanceStatus{State: workload.StateBackOff, Failures: 2, Revision: 2}, false},
 		"the old container":     {workload.InstanceStatus{State: workload.StateStopped, Revision: 1, StartedAt: started}, false},
 	} {
-		if c.Service = "db"; update.served(c.InstanceStatus) != c.want {
-			t.Errorf("%s: want %t", name, c.want)
+		c.Service = "db"
+		if got := update.served(c.InstanceStatus); got != c.want {
+			t.Errorf("%s: served() = %t, want %t", name, got, c.want)
 		}
 	}
 }

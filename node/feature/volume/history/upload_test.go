@@ -214,7 +214,7 @@ func (w *world) restores(ago ...time.Duration) {
 	}
 }
 
-func TestFiveYears(t *testing.T) {
+func TestFiveYearsOfBackupsStayBounded(t *testing.T) {
 	for name, c := range map[string]struct {
 		keep, interval time.Duration
 		busy           bool
@@ -337,7 +337,7 @@ func TestDamagedLogIsNotUploaded(t *testing.T) {
 	w.log[len(w.log)-1] ^= 1
 	w.log[len(w.log)/2] ^= 1
 	if err := w.upload(); !errors.Is(err, chain.ErrDamaged) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("upload of a damaged log = %v, want ErrDamaged", err)
 	}
 	w.newChain()
 	w.work(3, time.Hour) // the failed merge must keep the intact objects
@@ -396,7 +396,7 @@ func (w *world) spans(want string) []backup.Span {
 	return spans
 }
 
-func TestBackupOfDeletedDisk(t *testing.T) {
+func TestDeletedDiskKeepsItsBackup(t *testing.T) {
 	w := newWorld(t)
 	w.work(2, time.Minute)
 	w.record.ID, w.record.Volumes[0].Name = "other", "files"
@@ -414,8 +414,8 @@ func TestBackupOfDeletedDisk(t *testing.T) {
 	w.spans("d? new+")
 }
 
-// TestVolumeDeletedFromSharedDisk deletes a volume and creates it again, while another one keeps the disk.
-func TestVolumeDeletedFromSharedDisk(t *testing.T) {
+// The volume is deleted and created again, while another one keeps the disk.
+func TestVolumeDeletedFromSharedDiskKeepsItsBackup(t *testing.T) {
 	w := newWorld(t)
 	w.record.Volumes = append(w.record.Volumes, disk.Volume{Name: "wal", Dir: "wal"})
 	w.work(5, time.Minute)

@@ -120,7 +120,7 @@ func (f *fixture) restore(c Chain, at Point) {
 	f.want(image, at.Seq)
 }
 
-func TestTornTail(t *testing.T) {
+func TestTornTailIsDropped(t *testing.T) {
 	for _, lost := range []int64{1, BlockSize, BlockSize + 70} {
 		f := newFixture(t, 1<<30)
 		f.add(3, true)
@@ -164,7 +164,7 @@ func TestDamageBeforeTheTailIsReported(t *testing.T) {
 		f.must(damage(f.segmentPath(0)))
 		f.powerCut()
 		if _, err := f.Apply(f.image, true); !errors.Is(err, ErrDamaged) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: Apply = %v, want ErrDamaged", name, err)
 		}
 		f.must(f.Break(Stamp{}))
 		f.apply()
@@ -228,13 +228,13 @@ func TestPruningKeepsPinsAndTheNewestChain(t *testing.T) {
 	f.powerCut()
 	h := f.History()
 	if len(h.Chains) != 2 || h.Chains[0].End != pinned || h.Bytes > 3*segmentSize+2*testSize {
-		t.Fatalf("got %+v", h)
+		t.Fatalf("history = %+v, want two chains within the size limit, the first ending at %+v", h, pinned)
 	}
 	f.restore(h.Chains[0], pinned)
 	f.restore(h.Chains[1], f.End())
 	f.must(f.Unpin("keep"))
 	if _, err := f.ReadBase(h.Chains[0].ID); !errors.Is(err, ErrGone) {
-		t.Errorf("after Unpin: got %v", err)
+		t.Errorf("ReadBase after Unpin = %v, want ErrGone", err)
 	}
 }
 
@@ -302,6 +302,6 @@ func TestGapsAreBoundedAndStored(t *testing.T) {
 	f.must(f.AddGap(20_020, 20_030))
 	f.powerCut()
 	if gaps := f.History().Gaps; len(gaps) != maxGaps || gaps[maxGaps-1] != (Gap{f.End().Position, 20_000, 20_030}) {
-		t.Errorf("got %v", gaps)
+		t.Errorf("gaps = %v, want %d, the last from 20000 to 20030 at the log's end", gaps, maxGaps)
 	}
 }

@@ -21,7 +21,7 @@ func TestLogBeyondItsLimitKeepsTheReserveAsRoot(t *testing.T) {
 	f.source.Read(image.data)
 	_, err := f.Base(t.Context(), image, int64(len(image.data)), nil)
 	if !errors.Is(err, unix.ENOSPC) {
-		t.Errorf("a base that takes the reserve: got %v", err)
+		t.Errorf("a base that takes the reserve: got %v, want ENOSPC", err)
 	}
 	frame := Frame{Whole: true}
 	frame.Put(0, image.data[:64*BlockSize])

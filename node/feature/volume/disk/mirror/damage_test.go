@@ -123,8 +123,10 @@ func TestKnownBadCopyDoesNotTakeOver(t *testing.T) {
 	b.scrub()
 	b.reboot()
 	c.setMaster(true)
-	if c.step(); c.current().Successor != "" || c.current().Writer != "a" || c.disk("b").Status().Damage != state.Repairing {
-		t.Fatalf("got %+v", c.current())
+	c.step()
+	if c.current().Successor != "" || c.current().Writer != "a" || c.disk("b").Status().Damage != state.Repairing {
+		t.Fatalf("record = %+v, b's damage = %q, want writer a, no successor and %q",
+			c.current(), c.disk("b").Status().Damage, state.Repairing)
 	}
 	a.isolated.Store(false)
 	c.equal()
@@ -143,7 +145,7 @@ func TestWrongBytesAreNotServedWhileTheCopyIsAway(t *testing.T) {
 	c.must(b.stop())
 	a.damage(imageName, 0)
 	if _, err := c.writer().ReadAt(aligned(blockSize), 0); !errors.Is(err, chain.ErrBadBlock) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("read of the damaged block = %v, want ErrBadBlock", err)
 	}
 	a.scrub()
 	c.awaitDamage(a, state.Repairing)
@@ -253,18 +255,18 @@ func TestSumsOfManyRegionsAreBounded(t *testing.T) {
 	}
 	(&node{c: c, dir: d.Dir}).damage(imageName, 0)
 	if _, err := im.ReadAt(block, 0); !errors.Is(err, chain.ErrBadBlock) || len(im.changed) > maxChanged {
-		t.Errorf("got %v with %d pages in memory", err, len(im.changed))
+		t.Errorf("read = %v with %d pages in memory, want ErrBadBlock with at most %d", err, len(im.changed), maxChanged)
 	}
 }
 
-func TestDamagedLog(t *testing.T) {
+func TestDamagedLogIsFoundAndRepaired(t *testing.T) {
 	finders := map[string]func(*cluster, *node, func()){
 		"scrub":     func(_ *cluster, b *node, damage func()) { damage(); b.scrub() },
 		"power cut": func(c *cluster, b *node, damage func()) { c.cycle((*node).unplug, damage); c.protected(); b.scrub() },
 		"backup": func(c *cluster, _ *node, damage func()) {
 			damage()
 			if _, err := c.replay(c.disk("b")); !errors.Is(err, chain.ErrDamaged) {
-				c.t.Errorf("got %v", err)
+				c.t.Errorf("replay of the damaged log = %v, want ErrDamaged", err)
 			}
 		},
 		"snapshot": func(c *cluster, _ *node, damage func()) {

@@ -30,7 +30,7 @@ func TestFullNodeCanTakeOverAndWriteAsRoot(t *testing.T) {
 	c.fill(c.writer(), mib/2, mib/2)
 	c.await("a problem", func() bool { return strings.Contains(c.disk("b").Status().Problem, "no space") })
 	if s := c.disk("b").Status(); !s.Usable || s.Holds != 0 {
-		t.Fatalf("got %+v", s)
+		t.Fatalf("b's status = %+v, want a usable image and no ticket", s)
 	}
 	a.isolated.Store(true)
 	c.edit(func(r *state.Record) { r.Promote("b", true) })

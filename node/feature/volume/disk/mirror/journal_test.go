@@ -69,7 +69,7 @@ func TestBlockDamagedAroundAPowerCutIsNeverCertified(t *testing.T) {
 				case err == nil && !bytes.Equal(got, data) && (b != nil || c.disk("a").Status().Damage != state.Lost):
 					t.Fatal("the wrong bytes were served")
 				case err != nil && (!errors.Is(err, chain.ErrBadBlock) || c.disk("a").Status().Damage == ""):
-					t.Fatalf("got %v and %+v", err, c.disk("a").Status())
+					t.Fatalf("got %v with status %+v, want ErrBadBlock and reported damage", err, c.disk("a").Status())
 				}
 			})
 		}
@@ -153,7 +153,7 @@ func TestKilledWriterKeepsUnflushedWrites(t *testing.T) {
 	}
 }
 
-func TestSyncsOfTheWriter(t *testing.T) {
+func TestWriterStaysWithinItsSyncBudget(t *testing.T) {
 	for _, test := range []struct {
 		name                    string
 		writes, length, between int
@@ -185,8 +185,9 @@ func TestSyncsOfTheWriter(t *testing.T) {
 					c.must(d.Flush())
 				}
 			}
-			if t.Logf("%d syncs", syncs.Load()); syncs.Load() > test.limit {
-				t.Errorf("want at most %d", test.limit)
+			t.Logf("%d syncs", syncs.Load())
+			if syncs.Load() > test.limit {
+				t.Errorf("the writer synced %d times, want at most %d", syncs.Load(), test.limit)
 			}
 		})
 	}

@@ -291,7 +291,7 @@ func TestInterruptedCatchUpResumes(t *testing.T) {
 	}
 }
 
-func TestGrowth(t *testing.T) {
+func TestDiskGrowsOnlyIfThereIsSpace(t *testing.T) {
 	c, a, _ := pair(t, mib)
 	w := c.writer()
 	c.edit(func(r *state.Record) { r.Size = 2*mib - 1 })
@@ -303,8 +303,9 @@ func TestGrowth(t *testing.T) {
 	}
 	c.edit(func(r *state.Record) { r.Size = maxSize })
 	c.await("a problem", func() bool { return strings.Contains(w.Status().Problem, "no space") })
-	if c.fill(w, mib, mib); w.Status().Failed || w.Size() != 2*mib {
-		t.Errorf("got %+v with %d bytes", w.Status(), w.Size())
+	c.fill(w, mib, mib)
+	if w.Status().Failed || w.Size() != 2*mib {
+		t.Errorf("after a refused growth: status %+v with %d bytes, want no failure and 2 MiB", w.Status(), w.Size())
 	}
 }
 
@@ -348,7 +349,7 @@ func TestFullCopyIsReleasedAndReturns(t *testing.T) {
 	// A slow copy is released too, which can happen before it has tried to write.
 	c.await("the copy's error", func() bool { return strings.Contains(c.disk("b").Status().Problem, "no space") })
 	if s := c.disk("b").Status(); s.Holds != 0 || s.Usable {
-		t.Errorf("got %+v", s)
+		t.Errorf("b's status = %+v, want no ticket and no usable image", s)
 	}
 	c.fill(w, 0, mib)
 	b.setHook(nil)
@@ -392,12 +393,12 @@ func TestStateSurvivesOneDamagedSlot(t *testing.T) {
 		c.must(os.WriteFile(path, data, 0))
 		f, s, err := openState(Options{Dir: a.dir})
 		if (err != nil) != (len(slots) == 2) || err == nil && (s.Ticket("b") == 0 || f.raw.Close() != nil) {
-			t.Errorf("with slots %v damaged: got %+v, %v", slots, s, err)
+			t.Errorf("with slots %v damaged: got %+v, %v, want b's ticket, or an error if both are damaged", slots, s, err)
 		}
 	}
 }
 
-func TestHistoryWithoutCopies(t *testing.T) {
+func TestWriterWithoutCopiesKeepsTheHistory(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, quick, 0, state.Record{Size: mib})
 	a := c.nodes["a"]
@@ -432,7 +433,7 @@ func TestIdleDiskWritesNothing(t *testing.T) {
 	}
 }
 
-func TestInvalidRequests(t *testing.T) {
+func TestInvalidRequestsAreRejected(t *testing.T) {
 	c, _, _ := pair(t, mib)
 	w, data := c.writer(), noise(2*blockSize)
 	for _, r := range []struct {
@@ -440,14 +441,15 @@ func TestInvalidRequests(t *testing.T) {
 		offset int64
 	}{{data, -blockSize}, {data, mib - blockSize}, {data, 512}, {data[:512], 0}, {data[1:][:blockSize], 0}} {
 		if _, err := w.WriteAt(r.data, r.offset); !errors.Is(err, syscall.EINVAL) {
-			t.Errorf("%d bytes at %d: got %v", len(r.data), r.offset, err)
+			t.Errorf("write of %d bytes at %d = %v, want EINVAL", len(r.data), r.offset, err)
 		}
 	}
 	if _, err := c.disk("b").WriteAt(data, 0); !errors.Is(err, ErrNotWriter) {
-		t.Errorf("on the copy: got %v", err)
+		t.Errorf("write on the copy = %v, want ErrNotWriter", err)
 	}
 	c.fill(w, 0, blockSize)
-	if c.must(c.nodes["a"].stop()); !errors.Is(w.Flush(), ErrStopped) {
-		t.Errorf("after Run: got %v", w.Flush())
+	c.must(c.nodes["a"].stop())
+	if !errors.Is(w.Flush(), ErrStopped) {
+		t.Errorf("flush after Run = %v, want ErrStopped", w.Flush())
 	}
 }

@@ -100,7 +100,7 @@ func TestWriterKeepsSnapshotsWhileItsCopyIsAway(t *testing.T) {
 		}))
 	}
 	if len(last.Pins) != 2 || !w.Status().Keeps {
-		t.Fatalf("got %+v", last)
+		t.Fatalf("history = %+v, Keeps = %t, want two pins and true", last, w.Status().Keeps)
 	}
 	for _, pin := range last.Pins {
 		if !bytes.Equal(c.restore(w, pin.Point), images[pin.Name]) {

@@ -68,7 +68,7 @@ func TestCopyRefusesOtherWriters(t *testing.T) {
 		c.must(err)
 		c.disk("b").Accept(far, test.peer)
 		if m, err := newParser(near, 0).next(); m.kind != kindRefused || !bytes.Equal(b.image(), before) {
-			t.Errorf("%s: got %+v, %v", name, m, err)
+			t.Errorf("%s: got %+v, %v, want a refusal and an unchanged image", name, m, err)
 		}
 		near.Close()
 	}
