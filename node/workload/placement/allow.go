@@ -39,7 +39,8 @@ func forbids(s *workload.Service, n *topology.Node) string {
 
 // holds reports whether n meets c. As in Swarm, the comparison ignores case and a missing label is empty.
 func holds(c workload.Constraint, n topology.Node) bool {
-	value, known := "", true
+	value := ""
+	known := true
 	switch c.Key {
 	case "node.id":
 		value = n.ID
@@ -86,8 +87,11 @@ func archName(s string) string {
 // runsPlatform reports whether p can run images for want (os/arch[/variant]). Older variants are compatible.
 func runsPlatform(p topology.Platform, want string) bool {
 	part := append(strings.Split(want, "/"), "", "")
-	arch, variant := archName(part[1]), part[2]
-	return part[0] == p.OS && (arch == "" || arch == p.Arch) && (variant == "" || p.Variant == "" || variant <= p.Variant)
+	arch := archName(part[1])
+	variant := part[2]
+	archMatches := arch == "" || arch == p.Arch
+	variantRuns := variant == "" || p.Variant == "" || variant <= p.Variant
+	return part[0] == p.OS && archMatches && variantRuns
 }
 
 func platformName(p topology.Platform) string {

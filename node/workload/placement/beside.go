@@ -11,22 +11,28 @@ import (
 // findCompany computes each service's company: the services that it reaches by name or that reach it, transitively.
 // They are preferably placed on one node. Those that cannot reach each other across nodes are bonded.
 func (a *app) findCompany() {
-	links, bonds, reached := map[*service][]*service{}, map[*service][]*service{}, map[*service][]*service{}
+	links := map[*service][]*service{}
+	bonds := map[*service][]*service{}
+	reached := map[*service][]*service{}
 	for _, s := range a.services {
 		for _, name := range append(slices.Clone(s.def.Placement.Beside), s.def.Spec.SharesNetwork()) {
 			o := a.byName[name]
 			if o == nil || o == s || !s.single() || !o.single() {
 				continue
 			}
-			links[s], links[o] = append(links[s], o), append(links[o], s)
+			links[s] = append(links[s], o)
+			links[o] = append(links[o], s)
 			if s.def.Spec.HasPodman() || !a.def.Reaches(s.def, o.def) {
 				reached[s] = append(reached[s], o)
-				bonds[s], bonds[o] = append(bonds[s], o), append(bonds[o], s)
+				bonds[s] = append(bonds[s], o)
+				bonds[o] = append(bonds[o], s)
 			}
 		}
 	}
 	for _, s := range a.services {
-		s.company, s.bonded, s.reached = follow(links, s), follow(bonds, s), follow(reached, s)
+		s.company = follow(links, s)
+		s.bonded = follow(bonds, s)
+		s.reached = follow(reached, s)
 	}
 }
 
@@ -63,7 +69,8 @@ func (q ask) near(b *board) int {
 	if len(q.slot.service.company) == 0 {
 		return 0
 	}
-	n, all := 0, *q.def
+	n := 0
+	all := *q.def
 	fits := true
 	for _, o := range q.slot.service.company {
 		switch {
@@ -98,7 +105,8 @@ func (it *item) stays() bool { return it.away == "" && (!it.board.Lost || it.pin
 // a lost node only the services that the instance itself reaches count: an instance that is merely reached can still
 // serve other clients from another node.
 func (it *item) besideData() bool {
-	s, b := it.slot.service, it.board
+	s := it.slot.service
+	b := it.board
 	bonded := s.bonded
 	if b.Lost && b.Node.Status != topology.StatusMaintenance {
 		bonded = s.reached
@@ -110,12 +118,16 @@ func (it *item) besideData() bool {
 	return slices.ContainsFunc(bonded, func(o *service) bool { return o.has(bound) })
 }
 
-// yieldsToCopy returns why an instance should yield to its copy on a node that is no longer lost, or "". The copy must be
-// next to its data and must not have failed. An exclusive instance never yields, because it cannot keep running until
-// the copy is ready.
+// yieldsToCopy returns why an instance should yield to its copy on a node that is no longer lost, or "". The copy
+// must be next to its data and must not have failed. An exclusive instance never yields, because it cannot keep
+// running until the copy is ready.
 func (p *planner) yieldsToCopy(it *item) string {
 	for _, x := range it.slot.items {
-		if x.ID == it.ID && x.board != it.board && !x.idle() && x.besideData() && it.serves() && !it.Exclusive && p.failed(x).Plain == "" {
+		isCopy := x.ID == it.ID && x.board != it.board
+		if !isCopy || x.idle() || !x.besideData() {
+			continue
+		}
+		if it.serves() && !it.Exclusive && p.failed(x).Plain == "" {
 			return x.board.Node.Name + " is back and runs the services that reach it by name"
 		}
 	}
@@ -141,7 +153,8 @@ func (p *planner) closer(old *item) *board {
 // running instances.
 func (p *planner) emptier(old *item) *board {
 	s := old.slot.service
-	if s.app.Record.Turns[s.name] == s.app.Rollout.GoodTurns[s.name] || s.app.rollout.State == workload.RolloutRollingBack {
+	restarts := s.app.Record.Turns[s.name] != s.app.Rollout.GoodTurns[s.name]
+	if !restarts || s.app.rollout.State == workload.RolloutRollingBack {
 		return nil
 	}
 	return p.lighter(old)
@@ -154,15 +167,17 @@ func (p *planner) lighter(old *item) *board {
 	if old.Instance.Stopped || s.def.Mode == workload.ModeGlobal || s.stopsEverywhere() || old.pinned() {
 		return nil
 	}
-	if old.handsOver() || slices.ContainsFunc(s.def.Spec.Mounts, workload.Mount.HoldsData) { // do not risk starting it without its data
-		return nil
+	if old.handsOver() || slices.ContainsFunc(s.def.Spec.Mounts, workload.Mount.HoldsData) {
+		return nil // do not risk starting it without its data
 	}
 	to, _ := p.find(ask{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old})
 	if to == nil || to == old.board {
 		return nil
 	}
-	own, all := s.count[old.board.index]-s.count[to.index], len(old.board.items)-len(to.items)
-	if own > 1 || own == 1 && all > 1 || own > 0 && old.crowds() {
+	extraReplicas := s.count[old.board.index] - s.count[to.index]
+	extraInstances := len(old.board.items) - len(to.items)
+	evensLoad := extraReplicas > 1 || (extraReplicas == 1 && extraInstances > 1)
+	if evensLoad || (extraReplicas > 0 && old.crowds()) {
 		return to
 	}
 	return nil

@@ -45,7 +45,13 @@ const billion = 1e9
 func nano(cpu float64) int64 { return int64(math.Round(cpu * billion)) }
 
 func newBoard(index int, b Board) *board {
-	out := &board{Board: b, index: index, ports: map[int][]*item{}, devices: map[string][]*item{}, onNetwork: map[string]int{}}
+	out := &board{
+		Board:     b,
+		index:     index,
+		ports:     map[int][]*item{},
+		devices:   map[string][]*item{},
+		onNetwork: map[string]int{},
+	}
 	out.cpuAll = int64(b.Node.Resources.CPU) * billion
 	memory := int64(b.Node.Resources.Memory) << 20
 	reserve := min(max(memory/10, reserveLeast), reserveMost)
@@ -59,7 +65,8 @@ func newBoard(index int, b Board) *board {
 
 // reserve adds to the reserved memory and updates share.
 func (b *board) reserve(memory int64) {
-	b.memory, b.share = b.memory+memory, 1000
+	b.memory += memory
+	b.share = 1000
 	if b.memoryAll > 0 {
 		b.share = b.memory * 1000 / b.memoryAll
 	}
@@ -123,7 +130,7 @@ func (p *planner) newSpread(label string) spread {
 			p.groups[label] = append(p.groups[label], slices.IndexFunc(p.boards, same))
 		}
 	}
-	return spread{p.groups[label], make([]int, len(p.boards))}
+	return spread{group: p.groups[label], count: make([]int, len(p.boards))}
 }
 
 // put places a new instance.
@@ -174,7 +181,8 @@ func (p *planner) remove(it *item, why string) {
 // definitely exited. Otherwise its slot could be filled elsewhere while it still runs. So does a job that has moved,
 // because a run may have begun since the last report.
 func (p *planner) release(it *item, why string) {
-	if (it.Exclusive && !it.board.Released || it.movedJob()) && !it.stopConfirmed() {
+	needsConfirmation := (it.Exclusive && !it.board.Released) || it.movedJob()
+	if needsConfirmation && !it.stopConfirmed() {
 		it.stopping = why
 		return
 	}
@@ -188,11 +196,13 @@ func (old *item) inherit(i *workload.Instance) {
 	}
 }
 
-// parked reports whether the instance stays, stopped, on its node until it has room again, its service is started or the
-// node leaves Maintenance.
+// parked reports whether the instance stays, stopped, on its node until it has room again, its service is started
+// or the node leaves Maintenance.
 func (it *item) parked() bool {
-	return it.Displaced || it.slot.service.stopped() ||
-		it.board.Node.Status == topology.StatusMaintenance && !it.spared && it.immovable()
+	if it.Displaced || it.slot.service.stopped() {
+		return true
+	}
+	return it.board.Node.Status == topology.StatusMaintenance && !it.spared && it.immovable()
 }
 
 // immovable reports whether the instance stops instead of moving when its node is drained.

@@ -31,20 +31,31 @@ func (p *planner) open() []*service {
 			width[s] = len(p.candidates(s))
 		}
 	}
-	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) }           // placed after the service whose network it shares
-	copies := func(s *service) int { return min(len(s.mounts), 1) * max(s.def.Replicas-1, 0) } // replicas follow a single user of their files
+	// A guest is placed after the service whose network it shares.
+	guest := func(s *service) int { return min(len(s.def.Spec.SharesNetwork()), 1) }
+	// Replicas with host paths are placed after a single user of their files, so that they follow it.
+	copies := func(s *service) int { return min(len(s.mounts), 1) * max(s.def.Replicas-1, 0) }
 	lean.SortStableFunc(out, func(x, y *service) int {
 		rx, ry := x.def.Spec.Reservations, y.def.Spec.Reservations
-		return cmp.Or(cmp.Compare(guest(x), guest(y)), y.def.Priority.Rank()-x.def.Priority.Rank(), cmp.Compare(width[x], width[y]),
-			copies(x)-copies(y), cmp.Compare(x.app.Record.Name, y.app.Record.Name),
-			cmp.Compare(ry.CPU, rx.CPU), cmp.Compare(ry.Memory, rx.Memory))
+		return cmp.Or(
+			cmp.Compare(guest(x), guest(y)),
+			y.def.Priority.Rank()-x.def.Priority.Rank(),
+			cmp.Compare(width[x], width[y]),
+			copies(x)-copies(y),
+			cmp.Compare(x.app.Record.Name, y.app.Record.Name),
+			cmp.Compare(ry.CPU, rx.CPU),
+			cmp.Compare(ry.Memory, rx.Memory),
+		)
 	})
 	return out
 }
 
 // open reports whether the slot has an instance to place, move or resume.
 func (s *slot) open() bool {
-	return !settledIn(s.live()) || slices.ContainsFunc(s.items, func(it *item) bool { return it.astray || it.Displaced })
+	if !settledIn(s.live()) {
+		return true
+	}
+	return slices.ContainsFunc(s.items, func(it *item) bool { return it.astray || it.Displaced })
 }
 
 // ready counts the nodes that accept new instances.
@@ -79,8 +90,9 @@ func (p *planner) findClaims() {
 	ready := p.ready()
 	for _, a := range p.apps {
 		for _, s := range a.services {
-			bound := s.def.Placement.Node != "" || len(s.def.Placement.Constraints) > 0 || len(s.def.Spec.Devices) > 0 || s.def.Spec.Platform != "" ||
-				len(s.def.Spec.CDI) > 0 || len(s.def.Spec.HomeVolumes(a.def.Volumes)) > 0
+			hasRules := s.def.Placement.Node != "" || len(s.def.Placement.Constraints) > 0
+			needsHardware := len(s.def.Spec.Devices) > 0 || len(s.def.Spec.CDI) > 0 || s.def.Spec.Platform != ""
+			bound := hasRules || needsHardware || len(s.def.Spec.HomeVolumes(a.def.Volumes)) > 0
 			if s.gone || !bound {
 				continue
 			}

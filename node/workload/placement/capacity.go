@@ -21,16 +21,19 @@ func (b *board) full(q ask) string {
 		of = s.app.Good
 	}
 	if s.sized != q.def {
-		s.sized, s.size = q.def, sizeOf(of.Instance(*q.def))
+		s.sized = q.def
+		s.size = sizeOf(of.Instance(*q.def))
 	}
 	want := b.remember(definition{s, of.Revision}, func() int64 { return s.size })
-	count, size := 1, want
+	count := 1
+	size := want
 	for _, it := range b.items {
 		if it.size == 0 {
 			it.size = b.remember(definition{it.slot.service, it.Revision}, func() int64 { return sizeOf(it.Instance) })
 		}
 		if it != q.instead {
-			count, size = count+1, size+it.size
+			count++
+			size += it.size
 		} else if want <= it.size { // allowed even if the node is already over a limit
 			return ""
 		}
@@ -59,7 +62,13 @@ func (b *board) remember(d definition, measure func() int64) int64 {
 func sizeOf(i workload.Instance) int64 {
 	const perSlot = 128 // ID, slot and network numbers
 	shared := workload.Instance{
-		App: i.App, Service: i.Service, Spec: i.Spec, Volumes: i.Volumes, Networks: i.Networks, DependsOn: i.DependsOn, Logs: i.Logs,
+		App:       i.App,
+		Service:   i.Service,
+		Spec:      i.Spec,
+		Volumes:   i.Volumes,
+		Networks:  i.Networks,
+		DependsOn: i.DependsOn,
+		Logs:      i.Logs,
 	}
 	return shared.Size() + perSlot
 }

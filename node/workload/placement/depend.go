@@ -16,7 +16,10 @@ func (p *planner) startOrder(it *item) (hold string, noWait bool) {
 		return "", true
 	}
 	hold = p.hold(it)
-	if (it.added || hold != "") && p.replaces(it) || hold == "" && it.metElsewhere() {
+	if (it.added || hold != "") && p.replaces(it) {
+		return "", true
+	}
+	if hold == "" && it.metElsewhere() {
 		return "", true
 	}
 	return hold, false
@@ -25,7 +28,8 @@ func (p *planner) startOrder(it *item) (hold string, noWait bool) {
 // started reports whether the instance is past waiting for its dependencies.
 func (it *item) started() bool {
 	st := it.status
-	return st.State.Runs() || st.State == workload.StateIdle || st.Completed || st.Container != "" && st.Failures > 0
+	hasCrashed := st.Container != "" && st.Failures > 0
+	return st.State.Runs() || st.State == workload.StateIdle || st.Completed || hasCrashed
 }
 
 // replaces reports whether the instance replaces an identical one that has run. It is false for a job that others wait
@@ -35,14 +39,18 @@ func (p *planner) replaces(it *item) bool {
 	if s.awaitedJob() {
 		return false
 	}
+	identical := func(i workload.Instance) bool { return i.ID == it.ID }
 	for _, b := range p.boards {
-		if b != it.board && b.Statuses[it.ID].Container != "" && slices.ContainsFunc(b.Assigned, func(i workload.Instance) bool { return i.ID == it.ID }) {
+		if b != it.board && b.Statuses[it.ID].Container != "" && slices.ContainsFunc(b.Assigned, identical) {
 			return true
 		}
 	}
 	// A removed node leaves no report, but everything in the good revision has run.
-	return s.good != nil && !s.changed && s.def.Mode == workload.ModeReplicated && s.def.Replicas <= s.good.Replicas &&
-		it.Spec.Restart.Policy != workload.RestartNo
+	if s.good == nil || s.changed {
+		return false
+	}
+	slotExisted := s.def.Mode == workload.ModeReplicated && s.def.Replicas <= s.good.Replicas
+	return slotExisted && it.Spec.Restart.Policy != workload.RestartNo
 }
 
 // awaitedJob reports whether another service waits for this one to complete.
@@ -195,7 +203,7 @@ func (it *item) awaits() []string {
 // unmet returns why s does not satisfy c for a dependent on the node here, or "". One started or healthy instance is
 // enough, but completion requires all instances.
 func (s *service) unmet(c workload.Condition, here *board) string {
-	total, met, local := 0, 0, 0
+	var total, met, local int
 	var open *item
 	for _, sl := range s.wanted {
 		for _, it := range sl.items {
@@ -240,6 +248,11 @@ func (it *item) meets(c workload.Condition) bool {
 	case workload.ConditionHealthy:
 		return !it.board.Lost && (st.State == workload.StateHealthy || st.State == workload.StateIdle)
 	}
-	started := []workload.InstanceState{workload.StateRunning, workload.StateHealthy, workload.StateUnhealthy, workload.StateIdle}
+	started := []workload.InstanceState{
+		workload.StateRunning,
+		workload.StateHealthy,
+		workload.StateUnhealthy,
+		workload.StateIdle,
+	}
 	return !it.board.Lost && (slices.Contains(started, st.State) || it.finished())
 }

@@ -46,16 +46,20 @@ func (p DrainProgress) Service() string { return p.Slot[:max(0, strings.LastInde
 // JudgeDrain returns the status of the drain of a node. steps is the current result of Situation.Drain. Nothing records
 // where an instance came from, so slots that have already left the node count only if follow lists them.
 func JudgeDrain(node string, steps []DrainStep, instances []workload.InstanceStatus, follow []string) DrainStatus {
-	slots, stepOf := slices.Clone(follow), map[string]DrainStep{}
+	slots := slices.Clone(follow)
+	stepOf := map[string]DrainStep{}
 	for _, s := range steps {
 		slot := workload.SlotName(s.App, s.Service, s.Slot)
-		slots, stepOf[slot] = append(slots, slot), s
+		slots = append(slots, slot)
+		stepOf[slot] = s
 	}
-	bySlot, unplaced := map[string][]workload.InstanceStatus{}, map[string]bool{}
+	bySlot := map[string][]workload.InstanceStatus{}
+	unplaced := map[string]bool{}
 	for _, i := range instances {
 		slot := workload.SlotName(i.App, i.Service, i.Slot)
 		if i.State != workload.StateLost {
-			bySlot[slot], unplaced[i.App] = append(bySlot[slot], i), unplaced[i.App] || i.Node == ""
+			bySlot[slot] = append(bySlot[slot], i)
+			unplaced[i.App] = unplaced[i.App] || i.Node == ""
 		}
 		if i.Node == node && i.State.Runs() && !i.Halted { // it may have left the plan
 			slots = append(slots, slot)
@@ -68,7 +72,8 @@ func JudgeDrain(node string, steps []DrainStep, instances []workload.InstanceSta
 	for _, slot := range slices.Compact(slots) {
 		p, next := progressOf(node, stepOf[slot], bySlot[slot], unplaced)
 		p.Slot = slot
-		switch out.Instances = append(out.Instances, p); {
+		out.Instances = append(out.Instances, p)
+		switch {
 		case p.State == DrainDone:
 		case keepsFailing(next):
 			fails = &next
@@ -79,52 +84,67 @@ func JudgeDrain(node string, steps []DrainStep, instances []workload.InstanceSta
 		}
 	}
 	if fails != nil {
-		out.State, out.Reason = DrainStuck, fmt.Sprintf("%s fails to start on %s: %s", fails.ID, fails.NodeName, fails.Reason)
+		out.State = DrainStuck
+		out.Reason = fmt.Sprintf("%s fails to start on %s: %s", fails.ID, fails.NodeName, fails.Reason)
 		out.Hint = "the cluster keeps trying; run `piccolo app show " + fails.App + "` for details"
 	} else if out.State == DrainDone && len(stay) > 0 {
-		out.State, out.Reason = DrainStuck, "no other node can run "+strings.Join(slices.Compact(stay), ", ")+", which keeps running there"
+		out.State = DrainStuck
+		out.Reason = "no other node can run " + strings.Join(slices.Compact(stay), ", ") + ", which keeps running there"
 		out.Hint = "free up capacity on another node, or stop the app with `piccolo app stop`"
 	}
 	return out
 }
 
-// progressOf returns the progress of the slot with these instances, and its replacement, which is zero if there is none.
-// unplaced holds the apps that have an instance without a node.
+// progressOf returns the progress of the slot with these instances, and its replacement, which is zero if there is
+// none. unplaced holds the apps that have an instance without a node.
 func progressOf(node string, step DrainStep, instances []workload.InstanceStatus, unplaced map[string]bool) (p DrainProgress, next workload.InstanceStatus) {
-	listed, stopped, parked := false, true, step.Action != DrainMoves
+	listed := false
+	stopped := true
+	parked := step.Action != DrainMoves
 	for _, i := range instances {
 		if i.Node == node {
-			listed, stopped = true, stopped && (i.Halted || i.Completed)
+			listed = true
+			stopped = stopped && (i.Halted || i.Completed)
 			code := i.Why().Code // with any other reason, it waits for its data to move
 			parked = parked && (i.Completed || code == workload.ReasonMaintenance || code == workload.ReasonDisplaced)
 		} else if next.Node == "" || i.Ready() {
 			next = i
 		}
 	}
-	if p.State = DrainMoving; next.Node != "" {
+	p.State = DrainMoving
+	if next.Node != "" {
 		p.Message = strings.TrimSuffix(fmt.Sprintf("%s on %s: %s", next.State, next.NodeName, next.Reason), ": ")
 	} else if next.ID != "" {
 		p.Message = "waiting: " + next.Reason
 	}
 	switch {
 	case step.Action == DrainStays && next.Node == "":
-		p.State, p.Message = DrainStuck, cmp.Or(step.Why, p.Message)
+		p.State = DrainStuck
+		p.Message = cmp.Or(step.Why, p.Message)
 	case stopped && next.ID == "":
-		if p.Message = "stopped"; parked || !listed {
+		p.Message = "stopped"
+		if parked || !listed {
 			p.State = DrainDone
 		}
 	case stopped && (next.Ready() || next.Completed || next.Halted):
-		p.State, p.Message = DrainDone, "moved to "+next.NodeName
-	case !listed && next.State == workload.StatePending && unplaced[next.App]: // it waits for a node, which no drain provides
 		p.State = DrainDone
+		p.Message = "moved to " + next.NodeName
+	case !listed && next.State == workload.StatePending && unplaced[next.App]:
+		p.State = DrainDone // it waits for a node, which no drain provides
 	case step.Action == DrainStays, keepsFailing(next):
 		p.State = DrainStuck
 	}
 	return p, next
 }
 
-// keepsFailing reports whether a replacement has failed for good, or too often to wait for it. It allows one more failure
-// than an update does, whose rollback may still provide another replacement.
+// keepsFailing reports whether a replacement has failed for good, or too often to wait for it. It allows one more
+// failure than an update does, whose rollback may still provide another replacement.
 func keepsFailing(i workload.InstanceStatus) bool {
-	return i.State == workload.StateFailed || (i.State == workload.StateBackOff || i.State == workload.StateUnhealthy) && i.Failures > crashes
+	switch i.State {
+	case workload.StateFailed:
+		return true
+	case workload.StateBackOff, workload.StateUnhealthy:
+		return i.Failures > crashes
+	}
+	return false
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"piccolo.io/piccolo/node/workload"
 )
@@ -12,22 +11,24 @@ import (
 // fill places an instance in each empty slot of a service, and moves the instances that must leave their node.
 func (p *planner) fill(s *service) {
 	var b *budget
-	next := false
+	batchMayStart := false
 	for _, sl := range s.wanted {
 		p.resume(sl)
 		live := sl.live()
 		switch {
-		case p.followData(sl), p.followImage(sl, live), settledIn(live):
-		case len(live) > 0:
+		case p.followData(sl): // its data is on another node
+		case p.followImage(sl, live): // its node cannot get the image
+		case settledIn(live): // it may stay
+		case len(live) > 0: // it must leave its node
 			if b == nil {
 				b = p.budget(s)
-				next = p.nextBatch(s, b)
+				batchMayStart = p.nextBatch(s, b)
 			}
-			if next || live[0].Instance.Stopped {
+			if batchMayStart || live[0].Instance.Stopped {
 				p.leave(sl, live[0], b)
 			}
-		case len(sl.items) > 0:
-			p.afterLoss(sl)
+		case len(sl.items) > 0: // it has only idle instances
+			p.failOver(sl)
 		default:
 			p.start(sl, nil)
 		}
@@ -44,8 +45,10 @@ func settledIn(live []*item) bool {
 // revision.
 func (s *service) source(from *item) (*workload.Service, workload.App) {
 	a := s.app
-	good := s.good != nil && (a.rollout.State == workload.RolloutPaused || from != nil && a.rollout.State == workload.RolloutUpdating)
-	if good && (from == nil || from.def == s.good) {
+	paused := a.rollout.State == workload.RolloutPaused
+	movesDuringUpdate := from != nil && a.rollout.State == workload.RolloutUpdating
+	prefersGood := s.good != nil && (paused || movesDuringUpdate)
+	if prefersGood && (from == nil || from.def == s.good) {
 		return s.good, *a.Good
 	}
 	return &s.def, a.def
@@ -93,43 +96,6 @@ func (p *planner) boardOf(id string) *board {
 		return nil
 	}
 	return p.boards[i]
-}
-
-// afterLoss reschedules a slot whose nodes have been lost for long enough. Lost nodes cannot be notified, so their
-// plans keep all but the exclusive instances.
-func (p *planner) afterLoss(sl *slot) {
-	s := sl.service
-	stays := func(it *item) bool {
-		return it.Wait != "" || it.pinned() || it.finished() || it.Displaced && !it.board.Lost ||
-			it.board.Answering[it.ID] && !it.Exclusive // an exclusive instance stops when its lease expires
-	}
-	if s.def.Mode == workload.ModeGlobal || slices.ContainsFunc(sl.items, stays) {
-		return
-	}
-	for _, it := range sl.items {
-		if left := time.Duration(s.def.MoveAfter) - it.board.LostFor; left > 0 {
-			p.wake(left)
-			return
-		}
-		if (s.def.Exclusive || it.Exclusive) && !it.board.Released {
-			return
-		}
-		if s.def.Exclusive && !it.Exclusive {
-			return // its node was lost before the service became exclusive, and will not stop it
-		}
-	}
-	lost := slices.Clone(sl.items)
-	from := slices.MinFunc(lost, func(x, y *item) int {
-		return cmp.Or(cmp.Compare(x.board.LostFor, y.board.LostFor), p.compare(x, y))
-	})
-	if !p.start(sl, from) {
-		return
-	}
-	for _, it := range lost {
-		if s.def.Exclusive || it.Exclusive {
-			p.remove(it, it.board.Node.Name+" is lost and its lease has expired")
-		}
-	}
 }
 
 // leave moves an instance off a node that it cannot stay on. The replacement starts first unless the two must not

@@ -36,7 +36,10 @@ func (it *item) checked() bool { return it.status.Checked(it.Spec.Readiness()) }
 // finished reports whether the instance is a job that exited successfully. A job that rules start is never finished.
 func (it *item) finished() bool {
 	once := it.Spec.Restart.Policy == workload.RestartNo || it.Spec.Restart.Policy == workload.RestartOnFailure
-	return once && it.Gate != workload.GateJob && it.status.State == workload.StateStopped && it.status.ExitCode == 0 && !it.Instance.Stopped
+	if !once || it.Gate == workload.GateJob {
+		return false
+	}
+	return it.status.State == workload.StateStopped && it.status.ExitCode == 0 && !it.Instance.Stopped
 }
 
 // runningSince returns when the leader first saw the instance serving.
@@ -103,8 +106,8 @@ const (
 // minReadyTimeout is the minimum timeout for a new instance to become good.
 const minReadyTimeout = 2 * time.Minute
 
-// readyTimeout returns the timeout for an instance that is neither good nor clearly failed, or that cannot be placed. check
-// is the deadline of its health check, or nil if no node has reported it.
+// readyTimeout returns the timeout for an instance that is neither good nor clearly failed, or that cannot be
+// placed. check is the deadline of its health check, or nil if no node has reported it.
 func (s *service) readyTimeout(check *topology.Duration) time.Duration {
 	d := max(5*time.Duration(s.config().Monitor), minReadyTimeout) + s.def.Spec.HookTime()
 	if check != nil {
@@ -120,8 +123,8 @@ func (it *item) readyTimeout() time.Duration {
 	return it.slot.service.readyTimeout(it.status.HealthyWithin)
 }
 
-// failed returns why a new instance counts as failed, if it does. On a node that is not Ready, the revision is not at fault,
-// unless the instance keeps crashing while a drain waits for it.
+// failed returns why a new instance counts as failed, if it does. On a node that is not Ready, the revision is not
+// at fault, unless the instance keeps crashing while a drain waits for it.
 func (p *planner) failed(it *item) workload.Text {
 	st := it.status
 	switch {
@@ -129,9 +132,13 @@ func (p *planner) failed(it *item) workload.Text {
 		return describeStatus(st)
 	case it.idle() || it.board.Node.Status != topology.StatusReady || it.serves():
 		return workload.Text{}
-	case st.State == workload.StateFailed, st.State == workload.StateUnhealthy,
-		st.State == workload.StateBackOff && (st.Failures >= crashes || st.Failures >= createFailures && st.Container == ""):
+	case st.State == workload.StateFailed, st.State == workload.StateUnhealthy:
 		return describeStatus(st)
+	case st.State == workload.StateBackOff:
+		cannotCreate := st.Container == "" && st.Failures >= createFailures
+		if st.Failures >= crashes || cannotCreate {
+			return describeStatus(st)
+		}
 	}
 	if why := it.neverHealthy(); why.Plain != "" {
 		return why
@@ -144,12 +151,13 @@ func (p *planner) failed(it *item) workload.Text {
 }
 
 func (it *item) crashesInDrain() bool {
-	spared := it.board.Node.Status == topology.StatusMaintenance && !it.board.Lost && !it.Instance.Stopped && it.immovable()
+	draining := it.board.Node.Status == topology.StatusMaintenance && !it.board.Lost
+	spared := draining && !it.Instance.Stopped && it.immovable()
 	return spared && it.status.State == workload.StateBackOff && it.status.Failures >= crashes
 }
 
-// goodInDrain reports whether the instance has become good before a drain stops it. Rollouts are judged before the drain
-// decides what it spares.
+// goodInDrain reports whether the instance has become good before a drain stops it. Rollouts are judged before the
+// drain decides what it spares.
 func (p *planner) goodInDrain(it *item) bool {
 	spared := *it
 	spared.spared = true
@@ -195,7 +203,11 @@ func (p *planner) remember(it *item) {
 		p.out.Progress.Seen[it.runKey()] = p.firstSeen(it)
 	}
 	a := it.slot.service.app
-	if a.rollout.State != workload.RolloutUpdating || a.Record.Stopped || !it.want || it.waits() || it.idle() || it.serves() && p.good(it) {
+	updating := a.rollout.State == workload.RolloutUpdating && !a.Record.Stopped
+	if !updating || !it.want || it.waits() || it.idle() {
+		return
+	}
+	if it.serves() && p.good(it) {
 		return
 	}
 	since := p.since(it.tryKey())

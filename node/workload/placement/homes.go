@@ -49,14 +49,21 @@ func (p *planner) lodge(s *service, spec workload.ContainerSpec, volumes map[str
 	for _, m := range spec.Mounts {
 		key := m.DataKey(s.app.Record.Name, volumes)
 		h := p.Homes[key]
-		l.unprepared = l.unprepared || p.protected[key] && h.Dir == ""
-		l.wait, l.standby = cmp.Or(l.wait, h.Wait), append(l.standby, h.Standby...)
-		l.postponed, l.failure = l.postponed || h.Postponed, cmp.Or(l.failure, h.Failure)
+		if !l.unprepared {
+			l.unprepared = p.protected[key] && h.Dir == ""
+		}
+		if h.Postponed {
+			l.postponed = true
+		}
+		l.wait = cmp.Or(l.wait, h.Wait)
+		l.failure = cmp.Or(l.failure, h.Failure)
+		l.standby = append(l.standby, h.Standby...)
 		if h.Revision != 0 {
 			l.revisions = append(l.revisions, h.Revision)
 		}
 		if h.Node != "" && s.def.Mode != workload.ModeGlobal {
-			if l.node = cmp.Or(l.node, h.Node); l.node != h.Node {
+			l.node = cmp.Or(l.node, h.Node)
+			if l.node != h.Node {
 				l.wait = cmp.Or(l.wait, "its volumes are on different nodes: move them to one with `piccolo volume move`")
 			}
 		}
@@ -88,19 +95,27 @@ func (p *planner) unpin(s *service, def *workload.Service, volumes map[string]wo
 
 // settle applies the Homes to an instance.
 func (p *planner) settle(it *item) {
-	s, had := it.slot.service, it.Homes
+	s := it.slot.service
+	had := it.Homes
 	l := p.lodge(s, it.Spec, it.Volumes)
-	it.Homes, it.Wait, it.homed, it.path = l.mounts, l.wait, l.node != "", p.tiedPath(it)
-	if it.astray = it.homed && l.node != it.board.Node.ID; it.astray {
-		it.Homes, it.Wait = had, cmp.Or(l.wait, "its data is on "+p.nameOf(l.node))
+	it.Homes = l.mounts
+	it.Wait = l.wait
+	it.homed = l.node != ""
+	it.path = p.tiedPath(it)
+	it.astray = it.homed && l.node != it.board.Node.ID
+	if it.astray {
+		it.Homes = had
+		it.Wait = cmp.Or(l.wait, "its data is on "+p.nameOf(l.node))
 		return
 	}
 	for source, h := range had {
 		if l.unprepared && h.Dir != "" && l.mounts[source].Dir == "" { // never go back to the plain data
-			it.Homes, it.Wait = had, cmp.Or(it.Wait, waitUnprepared)
+			it.Homes = had
+			it.Wait = cmp.Or(it.Wait, waitUnprepared)
 		}
 	}
-	if !it.want && !s.gone && s.app.moving() && !l.preparedFor(s.app.def.Revision) && !l.postpones(s.app) {
+	awaitsUpdate := !it.want && !s.gone && s.app.moving()
+	if awaitsUpdate && !l.preparedFor(s.app.def.Revision) && !l.postpones(s.app) {
 		it.Wait = cmp.Or(it.Wait, waitRevision)
 	}
 	if why := it.board.older(workload.Instance{Homes: it.Homes}.Requires()); why != "" && len(it.Homes) > 0 {
@@ -152,7 +167,8 @@ func (p *planner) waitsForData(sl *slot) bool {
 // converting reports whether a rollout adds or removes the copies of the slot's data, and its instance does not run on
 // the converted data yet.
 func (p *planner) converting(sl *slot) bool {
-	s, a := sl.service, sl.service.app
+	s := sl.service
+	a := sl.service.app
 	if a.Good == nil || !a.moving() {
 		return false
 	}
@@ -161,41 +177,21 @@ func (p *planner) converting(sl *slot) bool {
 			return false
 		}
 		key := m.DataKey(a.Record.Name, a.def.Volumes)
-		return p.protected[key] != (p.Homes[key].Dir != "") || slices.ContainsFunc(sl.items, func(it *item) bool {
-			return it.Wait != "" || it.status.Homes != it.HomesMark() || !it.serves() && p.failed(it).Plain == "" && !it.idle()
-		})
+		wantsCopies := p.protected[key]
+		hasCopies := p.Homes[key].Dir != ""
+		if wantsCopies != hasCopies {
+			return true
+		}
+		return slices.ContainsFunc(sl.items, p.switchingData)
 	})
 }
 
-// followData moves a slot whose data is now on another node, and reports whether the slot has such an instance.
-func (p *planner) followData(sl *slot) bool {
-	astray := slices.DeleteFunc(slices.Clone(sl.items), func(it *item) bool { return !it.astray })
-	if len(astray) == 0 {
-		return false
+// switchingData reports whether the instance has yet to mount its data at the current location, or is still starting.
+func (p *planner) switchingData(it *item) bool {
+	if it.Wait != "" || it.status.Homes != it.HomesMark() {
+		return true
 	}
-	for _, it := range astray {
-		fenced := it.board.Released || !it.Exclusive && !sl.service.def.Exclusive
-		if !it.stopConfirmed() && !(it.board.Lost && fenced) {
-			return true
-		}
-	}
-	from := astray[0]
-	if len(astray) == len(sl.items) {
-		def, of := sl.service.source(from)
-		i := sl.service.instance(sl, def, of)
-		to, reason := p.find(ask{slot: sl, def: def, volumes: of.Volumes, instead: from})
-		if to == nil {
-			p.wait(sl, i, reason)
-			return true
-		}
-		p.remove(from, "")
-		p.put(&item{Instance: i, board: to, slot: sl, want: def == &sl.service.def, def: def}, from.board, from.Wait)
-		astray = astray[1:]
-	}
-	for _, it := range astray {
-		p.remove(it, it.Wait)
-	}
-	return true
+	return !it.serves() && p.failed(it).Plain == "" && !it.idle()
 }
 
 // reserveStandby charges each service's memory to the nodes that stand by for its data, and lists its image for them.
@@ -213,8 +209,16 @@ func (p *planner) reserveStandby(a *app) {
 				b.reserve(s.def.Spec.Reservations.Memory)
 			}
 			for _, image := range s.def.Spec.Images() {
-				spec := workload.ContainerSpec{Image: image, Platform: s.def.Spec.Platform, PullPolicy: s.def.Spec.PullPolicy}
-				p.out.Standby[b.Node.ID] = append(p.out.Standby[b.Node.ID], workload.Instance{App: a.Record.Name, Service: s.name, Spec: spec})
+				spec := workload.ContainerSpec{
+					Image:      image,
+					Platform:   s.def.Spec.Platform,
+					PullPolicy: s.def.Spec.PullPolicy,
+				}
+				p.out.Standby[b.Node.ID] = append(p.out.Standby[b.Node.ID], workload.Instance{
+					App:     a.Record.Name,
+					Service: s.name,
+					Spec:    spec,
+				})
 			}
 		}
 	}
@@ -259,20 +263,37 @@ func (s Situation) Candidates(name string, services []string) []string {
 			if PinnedForData(def) {
 				def.Placement.Node = ""
 			}
-			if !slices.ContainsFunc(p.out.Standby[b.Node.ID], func(i workload.Instance) bool { return i.App == name && i.Service == def.Name }) {
+			ofService := func(i workload.Instance) bool { return i.App == name && i.Service == def.Name }
+			if !slices.ContainsFunc(p.out.Standby[b.Node.ID], ofService) { // a standby has already reserved it
 				b.reserve(def.Spec.Reservations.Memory)
 			}
 			b.cpu += nano(def.Spec.Reservations.CPU)
-			room := (def.Spec.Reservations.Memory == 0 || b.memory <= b.memoryAll) && (def.Spec.Reservations.CPU == 0 || b.cpu <= b.cpuAll)
+			hasMemory := def.Spec.Reservations.Memory == 0 || b.memory <= b.memoryAll
+			hasCPU := def.Spec.Reservations.CPU == 0 || b.cpu <= b.cpuAll
+			fits = fits && hasMemory && hasCPU
+			if !fits {
+				continue
+			}
 			q := ask{slot: &slot{service: sv}, def: &def}
-			fits = fits && room && cmp.Or(forbids(&def, &b.Node), b.older(sv.requires), b.lacks(&def), q.unconnected(b), b.collides(q).Plain) == ""
+			refusal := cmp.Or(
+				forbids(&def, &b.Node),
+				b.older(sv.requires),
+				b.lacks(&def),
+				q.unconnected(b),
+				b.collides(q).Plain,
+			)
+			fits = refusal == ""
 		}
 		if fits {
 			found = append(found, b)
 		}
 	}
 	lean.SortStableFunc(found, func(x, y *board) int {
-		return cmp.Or(cmp.Compare(near[y], near[x]), cmp.Compare(x.share, y.share), cmp.Compare(len(x.items), len(y.items)))
+		return cmp.Or(
+			cmp.Compare(near[y], near[x]),
+			cmp.Compare(x.share, y.share),
+			cmp.Compare(len(x.items), len(y.items)),
+		)
 	})
 	var out []string
 	for _, b := range found {
@@ -289,5 +310,7 @@ func PinnedForData(s workload.Service) bool {
 	}
 	return len(s.Spec.WrittenPaths()) > 0 &&
 		!slices.ContainsFunc(s.Spec.Mounts, fixed) &&
-		!slices.ContainsFunc(s.Spec.Ports, func(p workload.PublishedPort) bool { return p.HostIP != "" && p.HostIP != "0.0.0.0" })
+		!slices.ContainsFunc(s.Spec.Ports, func(p workload.PublishedPort) bool {
+			return p.HostIP != "" && p.HostIP != "0.0.0.0"
+		})
 }

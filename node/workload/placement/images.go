@@ -20,8 +20,8 @@ func cannotPull(st workload.InstanceStatus) bool {
 		return false
 	}
 	switch st.Why().Code {
-	case workload.ReasonPullNotFound, workload.ReasonPullUnauthorized, workload.ReasonPullNoRegistry, workload.ReasonPullLimit,
-		workload.ReasonPullBadTLS, workload.ReasonPullFailed:
+	case workload.ReasonPullNotFound, workload.ReasonPullUnauthorized, workload.ReasonPullNoRegistry,
+		workload.ReasonPullLimit, workload.ReasonPullBadTLS, workload.ReasonPullFailed:
 		return true
 	}
 	return false
@@ -29,8 +29,8 @@ func cannotPull(st workload.InstanceStatus) bool {
 
 func pullKey(b *board, image string) string { return b.Node.ID + "/" + image }
 
-// findFailedPulls records the pulls that fail now, and keeps earlier failures for moveTimeout. An instance therefore tries
-// each node once, and then stays for that long.
+// findFailedPulls records the pulls that fail now, and keeps earlier failures for moveTimeout. An instance
+// therefore tries each node once, and then stays for that long.
 func (p *planner) findFailedPulls() {
 	failed := map[string]time.Duration{}
 	for key, at := range p.Progress.FailedPulls {
@@ -73,11 +73,14 @@ func (p *planner) imageOn(b *board, q ask) int {
 
 // mayLackImage reports whether followImage may have work to do for the service.
 func (p *planner) mayLackImage(s *service) bool {
-	return len(p.out.Progress.FailedPulls) > 0 && s.has(func(it *item) bool { return it.known && it.status.Container == "" })
+	if len(p.out.Progress.FailedPulls) == 0 {
+		return false
+	}
+	return s.has(func(it *item) bool { return it.known && it.status.Container == "" })
 }
 
-// followImage moves an instance off a node that cannot get its image, and reports whether it is doing so. The image must
-// have worked before: a new one that cannot be pulled fails its rollout instead.
+// followImage moves an instance off a node that cannot get its image, and reports whether it is doing so. The image
+// must have worked before: a new one that cannot be pulled fails its rollout instead.
 func (p *planner) followImage(sl *slot, live []*item) bool {
 	if len(p.out.Progress.FailedPulls) == 0 {
 		return false
@@ -86,16 +89,25 @@ func (p *planner) followImage(sl *slot, live []*item) bool {
 	if len(staying) != 1 {
 		return false
 	}
-	it, s := staying[0], sl.service
+	it := staying[0]
+	s := sl.service
 	def, of := s.source(it)
 	q := ask{slot: sl, def: def, volumes: of.Volumes, instead: it, recovers: true}
 	switch {
-	case s.good == nil || it.Spec.Image != s.good.Spec.Image || it.ID != q.id() || it.want && s.changed && s.app.moving():
+	case s.good == nil || it.Spec.Image != s.good.Spec.Image: // the image is not known to work
+		return false
+	case it.ID != q.id(): // a move would also change its spec
+		return false
+	case it.want && s.changed && s.app.moving(): // its rollout evaluates it
 		return false
 	case def.Mode == workload.ModeGlobal || it.pinned() || it.handsOver():
 		return false
-	case !cannotPull(it.status) && !(it.Instance.Stopped && it.status.Container == "" && p.imageOn(it.board, q) == imageFailed):
-		return false
+	case !cannotPull(it.status):
+		// An instance that was stopped for this move no longer reports its failed pull.
+		stoppedBeforeCreation := it.Instance.Stopped && it.status.Container == ""
+		if !stoppedBeforeCreation || p.imageOn(it.board, q) != imageFailed {
+			return false
+		}
 	}
 	q.seeksImage = true
 	to, _ := p.find(q)
@@ -106,12 +118,16 @@ func (p *planner) followImage(sl *slot, live []*item) bool {
 		it.stopping = it.board.Node.Name + " cannot get the image"
 	default:
 		p.remove(it, "")
-		p.put(&item{Instance: s.instance(sl, def, of), board: to, slot: sl, want: def == &s.def, def: def}, it.board, it.board.Node.Name+" cannot get the image")
+		replacement := &item{Instance: s.instance(sl, def, of), board: to, slot: sl, want: def == &s.def, def: def}
+		p.put(replacement, it.board, it.board.Node.Name+" cannot get the image")
 	}
 	return true
 }
 
 // futile reports whether moving to b would not help an instance to get its image.
 func (q ask) futile(b *board, image int) bool {
-	return q.seeksImage && (image == imageFailed || slices.ContainsFunc(q.slot.items, func(it *item) bool { return it.board == b }))
+	if !q.seeksImage {
+		return false
+	}
+	return image == imageFailed || slices.ContainsFunc(q.slot.items, func(it *item) bool { return it.board == b })
 }

@@ -32,7 +32,7 @@ func (p *planner) hostMounts(s *service, spec workload.ContainerSpec, volumes ma
 	for _, m := range spec.Mounts {
 		if path := m.HostPath(volumes); path != "" {
 			if key := m.DataKey(s.app.Record.Name, volumes); !p.protected[key] && p.Homes[key].Dir == "" {
-				out = append(out, hostMount{path, !m.ReadOnly, p.Homes[key].Node})
+				out = append(out, hostMount{path: path, writes: !m.ReadOnly, home: p.Homes[key].Node})
 			}
 		}
 	}
@@ -49,7 +49,11 @@ func (p *planner) addPaths(it *item) {
 	s := it.slot.service
 	for _, m := range p.hostMounts(s, it.Spec, it.Volumes) {
 		if it.slot.number() > 0 && !roams(s.app.Wanted.Service(s.name)) {
-			p.paths = append(p.paths, pathUse{KeptPath: it.kept(m.path), board: cmp.Or(p.boardOf(m.home), it.board), writes: m.writes})
+			p.paths = append(p.paths, pathUse{
+				KeptPath: it.kept(m.path),
+				board:    cmp.Or(p.boardOf(m.home), it.board),
+				writes:   m.writes,
+			})
 		}
 	}
 }
@@ -60,8 +64,15 @@ func (it *item) kept(path string) workload.KeptPath {
 
 // unused reports whether the instance is known not to have written to a path yet, as when its first image is missing.
 func (it *item) unused(path string) bool {
-	return it.slot.service.good == nil && it.known && !it.board.Lost && it.status.Container == "" && !it.status.Completed &&
-		!slices.Contains(it.board.Paths, it.kept(path))
+	switch {
+	case it.slot.service.good != nil: // an earlier instance may have written to it
+		return false
+	case !it.known || it.board.Lost: // there is no current report
+		return false
+	case it.status.Container != "" || it.status.Completed:
+		return false
+	}
+	return !slices.Contains(it.board.Paths, it.kept(path))
 }
 
 // tiedPath returns a host path that keeps the instance on its node, or "". A pin takes precedence over paths.
@@ -74,7 +85,11 @@ func (p *planner) tiedPath(it *item) string {
 		writer := func(u pathUse) bool {
 			return u.board == it.board && u.writes && !u.past && workload.PathsOverlap(u.Path, m.path)
 		}
-		if it.board.Shares.Locate(m.path) == "" && !it.unused(m.path) && (m.writes || slices.ContainsFunc(p.paths, writer)) {
+		onFileServer := it.board.Shares.Locate(m.path) != ""
+		if onFileServer || it.unused(m.path) {
+			continue
+		}
+		if m.writes || slices.ContainsFunc(p.paths, writer) {
 			return m.path
 		}
 	}
@@ -102,12 +117,15 @@ func (p *planner) ownFiles(sl *slot, path string) []*board {
 	return planned
 }
 
-// sharedFiles returns the nodes on which other slots write, or wrote, to a path. If they differ, the closest match wins.
+// sharedFiles returns the nodes on which other slots write, or wrote, to a path. If they differ, the closest match
+// wins.
 func (p *planner) sharedFiles(sl *slot, path string) []*board {
 	s := sl.service
 	var ranked [5][]*board
 	for _, u := range p.paths {
-		inside, sameApp, rank := workload.PathWithin(u.Path, path), u.App == s.app.Record.Name, 0
+		inside := workload.PathWithin(u.Path, path)
+		sameApp := u.App == s.app.Record.Name
+		rank := 0
 		switch {
 		case !u.writes, !workload.PathsOverlap(u.Path, path):
 			continue
@@ -153,7 +171,9 @@ func (p *planner) reaching(boards []*board, path string) map[*board]bool {
 
 // mounting returns the nodes that mount a file server at or above path. A root file system on NFS is not shared.
 func (p *planner) mounting(path string) []*board {
-	return slices.DeleteFunc(slices.Clone(p.boards), func(b *board) bool { return b.Shares.Locate(path) == "" || b.Shares["/"] != "" })
+	return slices.DeleteFunc(slices.Clone(p.boards), func(b *board) bool {
+		return b.Shares.Locate(path) == "" || b.Shares["/"] != ""
+	})
 }
 
 // pathHomes adds the locations of the requested instance's host paths to those of its volumes. Only a pin separates a
@@ -171,7 +191,8 @@ func (p *planner) pathHomes(q ask, homes []home) []home {
 			return
 		}
 		for _, it := range q.slot.items { // an update does not move a service that already runs apart from the others
-			if slices.ContainsFunc(it.Spec.Mounts, func(m workload.Mount) bool { return m.HostPath(it.Volumes) == path }) {
+			mountsPath := func(m workload.Mount) bool { return m.HostPath(it.Volumes) == path }
+			if slices.ContainsFunc(it.Spec.Mounts, mountsPath) {
 				boards[it.board] = true
 			}
 		}
@@ -189,7 +210,8 @@ func (p *planner) pathHomes(q ask, homes []home) []home {
 			join(m.path, p.reaching(p.mounting(m.path), m.path))
 		}
 	}
-	if path, boards := p.sharers(s); !slices.ContainsFunc(homes, func(h home) bool { return h.local() }) {
+	path, boards := p.sharers(s)
+	if !slices.ContainsFunc(homes, func(h home) bool { return h.local() }) {
 		join(path, boards)
 	}
 	return homes
@@ -208,7 +230,8 @@ func (h home) local() bool {
 // sharers returns the nodes of the nearest placed service that shares local files with s, directly or through services
 // that are not placed yet, and the path of s that leads to it.
 func (p *planner) sharers(s *service) (string, map[*board]bool) {
-	via, boards := map[*service]string{s: ""}, map[*board]bool{}
+	via := map[*service]string{s: ""}
+	boards := map[*board]bool{}
 	for queue := []*service{s}; len(queue) > 0; queue = queue[1:] {
 		for _, a := range p.apps {
 			for _, o := range a.services {
@@ -219,7 +242,8 @@ func (p *planner) sharers(s *service) (string, map[*board]bool) {
 				if path == "" {
 					continue
 				}
-				via[o], queue = cmp.Or(via[queue[0]], path), append(queue, o)
+				via[o] = cmp.Or(via[queue[0]], path)
+				queue = append(queue, o)
 				for _, u := range p.paths {
 					if u.of(o) {
 						boards[u.board] = true
@@ -249,8 +273,13 @@ func (p *planner) sharedPath(s, o *service) string {
 // keepPaths computes Schedule.Paths. A path is recorded once a container has mounted it, and is forgotten when a
 // completed change has given its slot other files for that path.
 func (p *planner) keepPaths() {
-	anyService := func(k workload.KeptPath) workload.KeptPath { k.Service = ""; return k } // a service may be renamed
-	recorded, settled, used := map[workload.KeptPath]bool{}, map[workload.KeptPath]bool{}, map[*board][]workload.KeptPath{}
+	anyService := func(k workload.KeptPath) workload.KeptPath {
+		k.Service = "" // a service may be renamed
+		return k
+	}
+	recorded := map[workload.KeptPath]bool{} // in the previous schedule
+	settled := map[workload.KeptPath]bool{}  // written by a slot whose rollout has ended
+	used := map[*board][]workload.KeptPath{} // to be recorded now
 	for _, u := range p.paths {
 		recorded[u.KeptPath] = recorded[u.KeptPath] || u.past
 	}
@@ -264,7 +293,8 @@ func (p *planner) keepPaths() {
 					continue
 				}
 				settled[anyService(k)] = done
-				if !roams(&s.def) && it.Homes[path].Dir == "" && b.Shares.Locate(path) == "" && (done || !recorded[k]) {
+				tiedToNode := !roams(&s.def) && it.Homes[path].Dir == "" && b.Shares.Locate(path) == ""
+				if tiedToNode && (done || !recorded[k]) {
 					used[b] = append(used[b], k)
 				}
 			}
@@ -279,8 +309,10 @@ func (p *planner) keepPaths() {
 			if slices.Contains(list, k) {
 				continue
 			}
-			if list = append(list, k); len(list) > workload.MaxKeptPaths {
-				oldest := slices.IndexFunc(list, func(o workload.KeptPath) bool { return o == k || !slices.Contains(used[b], o) })
+			list = append(list, k)
+			if len(list) > workload.MaxKeptPaths {
+				mayForget := func(o workload.KeptPath) bool { return o == k || !slices.Contains(used[b], o) }
+				oldest := slices.IndexFunc(list, mayForget)
 				list = slices.Delete(list, oldest, oldest+1)
 			}
 		}
@@ -305,7 +337,12 @@ func (s Situation) Apart(name string) (out []Stranded) {
 			reach := p.reaching(on, m.path)
 			allowed := func(b *board) bool { return reach[b] && forbids(&sv.def, &b.Node) == "" }
 			if len(on) > 0 && m.home == "" && !slices.ContainsFunc(p.boards, allowed) {
-				out = append(out, Stranded{Service: sv.name, Volume: m.path, Node: on[0].Node, Why: forbids(&sv.def, &on[0].Node)})
+				out = append(out, Stranded{
+					Service: sv.name,
+					Volume:  m.path,
+					Node:    on[0].Node,
+					Why:     forbids(&sv.def, &on[0].Node),
+				})
 			}
 		}
 	}

@@ -33,8 +33,10 @@ type search struct {
 // rebalanced, so the ranking applies only once in an instance's life.
 func (p *planner) find(q ask) (*board, workload.Text) {
 	s := q.slot.service
-	plain := q.instead == nil && q.only == nil && len(q.slot.items) == 0 && q.def == &s.def && len(s.mounts) == 0
-	if plain && s.failedSearch.why.Plain != "" && s.failedSearch.changes == p.changes {
+	// The empty slots of a service share a failed search, unless each may have files of its own.
+	emptySlot := q.instead == nil && len(q.slot.items) == 0
+	cacheable := emptySlot && q.only == nil && q.def == &s.def && len(s.mounts) == 0
+	if cacheable && s.failedSearch.why.Plain != "" && s.failedSearch.changes == p.changes {
 		return nil, s.failedSearch.why
 	}
 	homes := p.homes(q)
@@ -54,7 +56,7 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 		return nil, workload.Text{}
 	}
 	why := p.explain(q, homes)
-	if plain {
+	if cacheable {
 		s.failedSearch = search{changes: p.changes, why: why}
 	}
 	return nil, why
@@ -62,18 +64,21 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 
 // best returns the highest-ranked node that passes, or nil. It calls passes only for the best node so far.
 func (p *planner) best(q ask, passes func(*board) bool) *board {
-	s, boards := q.slot.service, p.boards
+	s := q.slot.service
+	boards := p.boards
 	if q.only != nil {
 		boards = []*board{q.only}
 	} else if q.def == &s.def {
 		boards = p.eligible(s)
 	}
 	var best candidate
-	id, seed := q.id(), hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
+	id := q.id()
+	seed := hashed(fnvOffset, s.app.Record.Name, s.name, q.slot.name)
 	for _, b := range boards {
 		c := candidate{board: b, runs: len(b.Statuses) > 0 && b.Statuses[id].State.Runs()}
 		if q.recovers || len(s.company) > 0 {
-			c.near, c.image = q.near(b), p.imageOn(b, q)
+			c.near = q.near(b)
+			c.image = p.imageOn(b, q)
 		}
 		if (best.board == nil || s.better(&c, &best, seed)) && passes(b) {
 			best = c
@@ -252,7 +257,9 @@ func (b *board) short(q ask) string {
 	switch {
 	case want.Memory > 0 && memory+want.Memory > b.memoryAll:
 		free := max(b.memoryAll-memory, 0) >> 20
-		return fmt.Sprintf("insufficient memory (%d MiB of %d MiB free, %d MiB requested)", free, b.Node.Resources.Memory, (want.Memory+1<<20-1)>>20)
+		requested := (want.Memory + 1<<20 - 1) >> 20 // rounded up
+		return fmt.Sprintf("insufficient memory (%d MiB of %d MiB free, %d MiB requested)",
+			free, b.Node.Resources.Memory, requested)
 	case want.CPU > 0 && cpu+nano(want.CPU) > b.cpuAll:
 		free := float64(max(b.cpuAll-cpu, 0)) / billion
 		return fmt.Sprintf("insufficient CPU (%.3g of %d free, %.3g requested)", free, b.Node.Resources.CPU, want.CPU)
@@ -347,7 +354,11 @@ func (p *planner) homes(q ask) []home {
 	}
 	for _, v := range q.def.Spec.HomeVolumes(q.volumes) {
 		volume := q.volumes[v]
-		h := home{name: workload.VolumeName(s.app.Record.Name, v, volume), boards: map[*board]bool{}, external: volume.External}
+		h := home{
+			name:     workload.VolumeName(s.app.Record.Name, v, volume),
+			boards:   map[*board]bool{},
+			external: volume.External,
+		}
 		if p.Homes[h.name].Node != "" {
 			continue
 		}
@@ -404,7 +415,8 @@ func (p *planner) findTraces() {
 
 // ended reports whether the instance has no running container.
 func ended(st workload.InstanceStatus) bool {
-	return st.State == workload.StateStopped || st.State == workload.StateFailed || st.State == workload.StatePending && st.Container == ""
+	notCreated := st.State == workload.StatePending && st.Container == ""
+	return st.State == workload.StateStopped || st.State == workload.StateFailed || notCreated
 }
 
 // traced returns a reason if an exclusive slot is still running or planned on a node other than b.
@@ -429,11 +441,15 @@ func (p *planner) traced(q ask, b *board) string {
 // exited too. Confirmation of an earlier request does not count, because the instance may have been started since.
 func (it *item) stopConfirmed() bool {
 	st := it.status
-	if !it.Instance.Stopped || it.board.Lost || !it.known || !st.Halted || st.StopMark != it.StopMark {
+	if !it.Instance.Stopped || it.board.Lost || !it.known {
+		return false
+	}
+	if !st.Halted || st.StopMark != it.StopMark {
 		return false
 	}
 	for id, other := range it.board.Statuses {
-		if id != it.ID && other.App == it.App && other.Service == it.Service && other.Slot == it.Slot && !ended(other) {
+		sameSlot := other.App == it.App && other.Service == it.Service && other.Slot == it.Slot
+		if sameSlot && id != it.ID && !ended(other) {
 			return false
 		}
 	}
@@ -449,7 +465,8 @@ type leftVolume struct {
 
 // findLeft indexes the volumes and slots that were on removed nodes.
 func (p *planner) findLeft() {
-	p.leftVolumes, p.leftSlots = map[string]leftVolume{}, map[string]string{}
+	p.leftVolumes = map[string]leftVolume{}
+	p.leftSlots = map[string]string{}
 	for _, d := range p.Left {
 		for name, v := range d.Volumes {
 			l, ok := p.leftVolumes[name]
@@ -478,7 +495,8 @@ func (p *planner) missingData(q ask, homes []home) string {
 		if restore := p.Homes[h.name].Restore; restore != "" {
 			keep += ", " + restore
 		}
-		why := fmt.Sprintf("its volume was on removed node %s: %s, or run `piccolo app start %s --empty`", h.left, keep, q.slot.service.app.Record.Name)
+		why := fmt.Sprintf("its volume was on removed node %s: %s, or run `piccolo app start %s --empty`",
+			h.left, keep, q.slot.service.app.Record.Name)
 		if len(h.copies) > 0 {
 			slices.Sort(h.copies)
 			why += fmt.Sprintf(", which would use a different volume named %s on %s", h.name, andList(h.copies))

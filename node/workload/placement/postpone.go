@@ -12,7 +12,8 @@ func (l lodging) postpones(a *app) bool {
 	return l.postponed && a.rollout.State == workload.RolloutUpdating && !l.preparedFor(a.def.Revision)
 }
 
-// postponed reports whether the service's data keeps it from being updated, and fails the update if that will not change.
+// postponed reports whether the service's data keeps it from being updated, and fails the update if that will not
+// change.
 func (p *planner) postponed(s *service) bool {
 	a := s.app
 	l := p.lodge(s, s.def.Spec, a.def.Volumes)
@@ -41,7 +42,8 @@ func (p *planner) preparing(s *service) bool {
 	return s.app.moving() && (l.unprepared || !l.preparedFor(s.app.def.Revision))
 }
 
-// converts reports whether the wanted revision adds or removes the copies of a mount. The app must have a good revision.
+// converts reports whether the wanted revision adds or removes the copies of a mount. The app must have a good
+// revision.
 func (a *app) converts(m workload.Mount) bool {
 	return (a.Good.Protections[m.Source].Copies == nil) != (a.Wanted.Protections[m.Source].Copies == nil)
 }

@@ -27,7 +27,8 @@ func (s Situation) Settled() Situation {
 // converge advances s until nothing moves, and returns the result of Preview. It modifies nothing that s refers to.
 func (s *Situation) converge() Schedule {
 	before := s.Boards
-	s.Boards, s.Targets = slices.Clone(s.Boards), slices.Clone(s.Targets)
+	s.Boards = slices.Clone(s.Boards)
+	s.Targets = slices.Clone(s.Targets)
 	for i := range s.Targets {
 		s.Targets[i].unbatch()
 	}
@@ -40,7 +41,8 @@ func (s *Situation) converge() Schedule {
 			break
 		}
 		for _, m := range out.Moves {
-			why[place{m.From, m.Instance}], why[place{m.To, m.Instance}] = m.Why, m.Why
+			why[place{m.From, m.Instance}] = m.Why
+			why[place{m.To, m.Instance}] = m.Why
 		}
 	}
 	out.Moves = netMoves(before, out.Plans, why)
@@ -73,13 +75,15 @@ func (s *Situation) advance(out Schedule) {
 	s.Progress = out.Progress
 	for i := range s.Targets {
 		t := &s.Targets[i]
-		if t.Rollout = out.Rollouts[t.Record.Name]; t.Rollout.Good == t.Record.Revision {
+		t.Rollout = out.Rollouts[t.Record.Name]
+		if t.Rollout.Good == t.Record.Revision {
 			t.Good = &t.Wanted
 		}
 	}
 	for i := range s.Boards {
 		b := &s.Boards[i]
-		if b.Assigned = out.Plans[b.Node.ID]; b.Lost {
+		b.Assigned = out.Plans[b.Node.ID]
+		if b.Lost {
 			continue
 		}
 		statuses := make(map[string]workload.InstanceStatus, len(b.Assigned))
@@ -92,7 +96,13 @@ func (s *Situation) advance(out Schedule) {
 
 // expected returns the status that an instance will reach. A finished or failing instance keeps its state.
 func expected(i workload.Instance, st workload.InstanceStatus) workload.InstanceStatus {
-	stays := []workload.InstanceState{workload.StateStopped, workload.StateFailed, workload.StateBackOff, workload.StateUnhealthy, workload.StateIdle}
+	stays := []workload.InstanceState{
+		workload.StateStopped,
+		workload.StateFailed,
+		workload.StateBackOff,
+		workload.StateUnhealthy,
+		workload.StateIdle,
+	}
 	switch {
 	case i.Stopped:
 		st.State = workload.StateStopped
@@ -101,8 +111,13 @@ func expected(i workload.Instance, st workload.InstanceStatus) workload.Instance
 	case st.Halted || !slices.Contains(stays, st.State):
 		st.State = workload.StateHealthy
 	}
-	st.ID, st.App, st.Service, st.Slot, st.Revision = i.ID, i.App, i.Service, i.Slot, i.Revision
-	st.Halted, st.StopMark = i.Stopped, i.StopMark
+	st.ID = i.ID
+	st.App = i.App
+	st.Service = i.Service
+	st.Slot = i.Slot
+	st.Revision = i.Revision
+	st.Halted = i.Stopped
+	st.StopMark = i.StopMark
 	return st
 }
 
@@ -112,24 +127,32 @@ func netMoves(before []Board, after map[string][]workload.Instance, why map[plac
 	ending := map[string][]Move{} // by slot
 	var starting []workload.Instance
 	var startsOn []string
-	for _, b := range lean.SortedFunc(slices.Values(before), func(x, y Board) int { return cmp.Compare(x.Node.ID, y.Node.ID) }) {
+	byNodeID := func(x, y Board) int { return cmp.Compare(x.Node.ID, y.Node.ID) }
+	for _, b := range lean.SortedFunc(slices.Values(before), byNodeID) {
 		node := b.Node.ID
 		was, is := byID(b.Assigned), byID(after[node])
 		for _, i := range b.Assigned {
 			if now, kept := is[i.ID]; !kept || now.Stopped && !i.Stopped {
-				ending[slotOf(i)] = append(ending[slotOf(i)], Move{App: i.App, Instance: i.ID, From: node, Why: why[place{node, i.ID}]})
+				ending[slotOf(i)] = append(ending[slotOf(i)], Move{
+					App:      i.App,
+					Instance: i.ID,
+					From:     node,
+					Why:      why[place{node, i.ID}],
+				})
 			}
 		}
 		for _, i := range after[node] {
 			if old, had := was[i.ID]; !had || old.Stopped && !i.Stopped {
-				starting, startsOn = append(starting, i), append(startsOn, node)
+				starting = append(starting, i)
+				startsOn = append(startsOn, node)
 			}
 		}
 	}
 	for n, i := range starting {
 		m := Move{App: i.App, Instance: i.ID, To: startsOn[n], Why: why[place{startsOn[n], i.ID}]}
 		if old := ending[slotOf(i)]; len(old) > 0 {
-			m.From, ending[slotOf(i)] = old[0].From, old[1:]
+			m.From = old[0].From
+			ending[slotOf(i)] = old[1:]
 		}
 		out = append(out, m)
 	}
@@ -186,7 +209,9 @@ func (s Situation) Drain(node string) []DrainStep {
 	s = s.inMaintenance(node)
 	b := &s.Boards[at]
 	rest := s.Preview()
-	kept, waiting, elsewhere := map[string]workload.Instance{}, map[string]string{}, map[string]string{}
+	kept := map[string]workload.Instance{}
+	waiting := map[string]string{}
+	elsewhere := map[string]string{}
 	for _, o := range s.Boards {
 		for _, i := range rest.Plans[o.Node.ID] {
 			if o.Node.ID == node {
@@ -201,18 +226,23 @@ func (s Situation) Drain(node string) []DrainStep {
 	}
 	bound := s.bound(node)
 	for _, i := range b.Assigned {
-		st, slot := b.Statuses[i.ID], slotOf(i)
+		st := b.Statuses[i.ID]
+		slot := slotOf(i)
 		now, here := kept[slot]
 		step := DrainStep{Instance: i.ID, App: i.App, Service: i.Service, Slot: i.Slot}
 		switch {
 		case !here && elsewhere[slot] != "":
-			step.Action, step.ToName, step.Why = DrainMoves, elsewhere[slot], b.leftBehind(i)
+			step.Action = DrainMoves
+			step.ToName = elsewhere[slot]
+			step.Why = b.leftBehind(i)
 		case !here, st.Completed, st.Halted && now.Stopped:
 			continue
 		case now.Stopped, bound[i.ID]: // the latter stops once the others have moved
-			step.Action, step.Why = DrainStops, whyBound(i, b.Node)
+			step.Action = DrainStops
+			step.Why = whyBound(i, b.Node)
 		default:
-			step.Action, step.Why = DrainStays, cmp.Or(waiting[slot], "its replacement is not ready yet")
+			step.Action = DrainStays
+			step.Why = cmp.Or(waiting[slot], "its replacement is not ready yet")
 		}
 		out = append(out, step)
 	}
@@ -297,12 +327,14 @@ func (s Situation) Stranded(name string, before workload.App) *Stranded {
 		}
 		for _, sl := range sv.wanted {
 			for _, it := range sl.items {
-				why, old := forbids(&sv.def, &it.board.Node), before.Service(sv.name)
+				why := forbids(&sv.def, &it.board.Node)
+				old := before.Service(sv.name)
 				if why == "" || old != nil && forbids(old, &it.board.Node) == why {
 					continue
 				}
 				for _, m := range sv.mounts {
-					if it.path != "" && m.home == "" && it.board.Shares.Locate(m.path) == "" && slices.Contains(p.ownFiles(sl, m.path), it.board) {
+					tiedToNode := it.path != "" && m.home == "" && it.board.Shares.Locate(m.path) == ""
+					if tiedToNode && slices.Contains(p.ownFiles(sl, m.path), it.board) {
 						return &Stranded{Service: sv.name, Volume: m.path, Node: it.board.Node, Why: why}
 					}
 				}

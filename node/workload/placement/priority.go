@@ -34,7 +34,10 @@ func (it *item) setDisplaced(displaced bool) {
 
 // crowds reports whether the instance reserves room on a node where one of lower priority is displaced.
 func (it *item) crowds() bool {
-	return it.reserved() != workload.Amount{} && slices.ContainsFunc(it.board.items, func(x *item) bool { return x.Displaced && x.rank() < it.rank() })
+	if it.reserved() == (workload.Amount{}) {
+		return false
+	}
+	return slices.ContainsFunc(it.board.items, func(x *item) bool { return x.Displaced && x.rank() < it.rank() })
 }
 
 // mayDisplace reports whether the slot's next instance may stop others. Neither a second instance of a slot nor a
@@ -73,8 +76,11 @@ func (s *service) addNeeded(set map[*service]bool) {
 
 // staysDisplaced reports whether the instance keeps its node and its container while it is displaced.
 func (it *item) staysDisplaced() bool {
-	return it.pinned() || it.handsOver() || it.status.Completed || it.slot.service.def.Mode == workload.ModeGlobal ||
-		slices.ContainsFunc(it.Spec.Mounts, func(m workload.Mount) bool { return m.Type == workload.MountVolume || m.HoldsData() })
+	if it.pinned() || it.handsOver() || it.status.Completed || it.slot.service.def.Mode == workload.ModeGlobal {
+		return true
+	}
+	mayHoldData := func(m workload.Mount) bool { return m.Type == workload.MountVolume || m.HoldsData() }
+	return slices.ContainsFunc(it.Spec.Mounts, mayHoldData)
 }
 
 // hidesData reports whether displacing the instance would delete a volume that only its image declares. That
@@ -91,18 +97,27 @@ func (s *service) victims(b *board, fits func() bool) []*item {
 	needed := map[*service]bool{}
 	s.addNeeded(needed)
 	for _, it := range b.items {
-		if it.rank() < s.def.Priority.Rank() && it.reserved() != (workload.Amount{}) && !needed[it.slot.service] && !it.hidesData() {
+		if it.rank() >= s.def.Priority.Rank() || it.reserved() == (workload.Amount{}) {
+			continue
+		}
+		if !needed[it.slot.service] && !it.hidesData() {
 			it.setDisplaced(true)
 			lower = append(lower, it)
 		}
 	}
 	lean.SortFunc(lower, func(x, y *item) int { // sparing the smallest first leaves the fewest victims
 		rx, ry := x.Spec.Reservations, y.Spec.Reservations
-		return cmp.Or(y.rank()-x.rank(), cmp.Compare(rx.Memory, ry.Memory), cmp.Compare(rx.CPU, ry.CPU), cmp.Compare(x.ID, y.ID))
+		return cmp.Or(
+			y.rank()-x.rank(),
+			cmp.Compare(rx.Memory, ry.Memory),
+			cmp.Compare(rx.CPU, ry.CPU),
+			cmp.Compare(x.ID, y.ID),
+		)
 	})
 	enough := len(lower) > 0 && fits()
 	for _, it := range lower {
-		if it.setDisplaced(false); enough && !fits() {
+		it.setDisplaced(false)
+		if enough && !fits() {
 			it.setDisplaced(true)
 			out = append(out, it)
 		}
@@ -167,7 +182,11 @@ func (p *planner) resume(sl *slot) {
 			continue
 		}
 		fits := func() bool { return it.board.short(ask{def: &workload.Service{Spec: it.Spec}}) == "" }
-		if fits() || sl.mayDisplace() && it.board.unready() == "" && p.displace(sl.service.victims(it.board, fits)) {
+		hasRoom := fits()
+		if !hasRoom && sl.mayDisplace() && it.board.unready() == "" {
+			hasRoom = p.displace(sl.service.victims(it.board, fits))
+		}
+		if hasRoom {
 			it.setDisplaced(false)
 			p.changes++
 		}

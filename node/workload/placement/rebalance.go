@@ -27,7 +27,11 @@ func (s Situation) Unbalanced(all bool) (services, rollingOut []string) {
 			s.hash = "" // as after a restart, no node runs the next instances yet
 			spreads := func(it *item) bool {
 				to := p.lighter(it)
-				return to != nil && !it.idle() && (all || it.crowds() || s.count[it.board.index]-s.count[to.index] > 1)
+				if to == nil || it.idle() {
+					return false
+				}
+				extraReplicas := s.count[it.board.index] - s.count[to.index]
+				return all || it.crowds() || extraReplicas > 1
 			}
 			if s.restartsUnnoticed() && s.has(spreads) {
 				services = append(services, a.Record.Name+"/"+s.name)
@@ -37,13 +41,16 @@ func (s Situation) Unbalanced(all bool) (services, rollingOut []string) {
 	return services, rollingOut
 }
 
-// restartsUnnoticed reports whether all instances of the service are serving, and would be until their replacements are.
-// It also requires that no container has a volume: a move leaves anonymous ones behind.
+// restartsUnnoticed reports whether all instances of the service are serving, and would be until their replacements
+// are. It also requires that no container has a volume: a move leaves anonymous ones behind.
 func (s *service) restartsUnnoticed() bool {
 	steady := func(it *item) bool {
 		return it.serves() && it.status.State.Runs() && it.Gate == "" && it.status.NoVolumes
 	}
 	volume := func(m workload.Mount) bool { return m.Type == workload.MountVolume }
-	return !s.stopsFirst(&s.def) && len(s.bonded) == 0 && !slices.ContainsFunc(s.def.Spec.Mounts, volume) &&
-		!slices.ContainsFunc(s.wanted, func(sl *slot) bool { return len(sl.live()) != 1 || !steady(sl.live()[0]) })
+	if s.stopsFirst(&s.def) || len(s.bonded) > 0 || slices.ContainsFunc(s.def.Spec.Mounts, volume) {
+		return false
+	}
+	unsteady := func(sl *slot) bool { return len(sl.live()) != 1 || !steady(sl.live()[0]) }
+	return !slices.ContainsFunc(s.wanted, unsteady)
 }

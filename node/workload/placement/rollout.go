@@ -12,16 +12,27 @@ import (
 
 // begin resumes the app's rollout, or starts a new one if the record's revision or restart counters have changed.
 func (p *planner) begin(a *app) {
-	r, want := a.Rollout, a.Record
+	r := a.Rollout
+	want := a.Record
 	if r.Revision != want.Revision || !maps.Equal(r.Turns, want.Turns) || r.State == "" {
-		r = workload.Rollout{App: want.Name, Revision: want.Revision, Turns: maps.Clone(want.Turns), State: workload.RolloutUpdating, Since: p.Now}
-		if a.Good != nil { // otherwise the good revision belonged to a removed app of the same name
-			r.Good, r.GoodTurns, r.Before = a.Rollout.Good, a.Rollout.GoodTurns, a.Rollout.Before
+		r = workload.Rollout{
+			App:      want.Name,
+			Revision: want.Revision,
+			Turns:    maps.Clone(want.Turns),
+			State:    workload.RolloutUpdating,
+			Since:    p.Now,
 		}
-		if r.Failures = a.Rollout.Failures; a.Good == nil && a.Rollout.Good != 0 { // those of the removed app
+		if a.Good != nil { // otherwise the good revision belonged to a removed app of the same name
+			r.Good = a.Rollout.Good
+			r.GoodTurns = a.Rollout.GoodTurns
+			r.Before = a.Rollout.Before
+		}
+		r.Failures = a.Rollout.Failures
+		if a.Good == nil && a.Rollout.Good != 0 { // those of the removed app
 			r.Failures = nil
 		}
-		if last := a.Rollout; last.State == workload.RolloutPaused && last.Revision != last.Good && last.Revision != r.Revision {
+		last := &a.Rollout
+		if last.State == workload.RolloutPaused && last.Revision != last.Good && last.Revision != r.Revision {
 			addFailure(&r, workload.RolloutFailure{Revision: last.Revision})
 		}
 	}
@@ -30,7 +41,13 @@ func (p *planner) begin(a *app) {
 		p.enter(a, workload.RolloutUpdating, workload.Text{}, nil)
 	}
 	p.adopt(a)
-	again := map[workload.RolloutState]workload.RolloutState{workload.RolloutDone: workload.RolloutUpdating, workload.RolloutRolledBack: workload.RolloutRollingBack}[r.State]
+	var again workload.RolloutState // the state in which a completed rollout resumes
+	switch r.State {
+	case workload.RolloutDone:
+		again = workload.RolloutUpdating
+	case workload.RolloutRolledBack:
+		again = workload.RolloutRollingBack
+	}
 	if again != "" && !want.Stopped && (a.outdated() || p.returned(a)) {
 		p.enter(a, again, r.Why(), r.Log)
 		p.adopt(a)
@@ -54,7 +71,11 @@ func (a *app) outdated() bool {
 // returned reports whether the rollout finished before the revision could be evaluated, and it can be now.
 func (p *planner) returned(a *app) bool {
 	r := a.rollout
-	if r.State != workload.RolloutDone || r.Good == r.Revision && maps.Equal(r.GoodTurns, r.Turns) || p.drained(a) {
+	if r.State != workload.RolloutDone {
+		return false
+	}
+	alreadyGood := r.Good == r.Revision && maps.Equal(r.GoodTurns, r.Turns)
+	if alreadyGood || p.drained(a) {
 		return false
 	}
 	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed && s.has(p.evaluable) })
@@ -66,9 +87,12 @@ func (p *planner) evaluable(it *item) bool { return it.want && (!it.idle() || p.
 // drained reports whether a changed service is stopped until its node leaves Maintenance. Unlike a lost node, that one
 // is expected back, so the revision is evaluated then.
 func (p *planner) drained(a *app) bool {
+	stoppedByDrain := func(it *item) bool {
+		return it.board.Node.Status == topology.StatusMaintenance && it.immovable()
+	}
 	return slices.ContainsFunc(a.services, func(s *service) bool {
-		return s.changed && !s.gone && !s.stopped() && !s.has(p.evaluable) &&
-			s.has(func(it *item) bool { return it.board.Node.Status == topology.StatusMaintenance && it.immovable() })
+		needsEvaluation := s.changed && !s.gone && !s.stopped()
+		return needsEvaluation && !s.has(p.evaluable) && s.has(stoppedByDrain)
 	})
 }
 
@@ -100,11 +124,14 @@ func (s *slot) live() []*item {
 
 // moving reports whether an update or rollback is in progress.
 func (a *app) moving() bool {
-	return !a.Record.Stopped && (a.rollout.State == workload.RolloutUpdating || a.rollout.State == workload.RolloutRollingBack)
+	state := a.rollout.State
+	return !a.Record.Stopped && (state == workload.RolloutUpdating || state == workload.RolloutRollingBack)
 }
 
 func (p *planner) enter(a *app, state workload.RolloutState, reason workload.Text, log []string) {
-	a.rollout.State, a.rollout.Log, a.rollout.Since = state, log, p.Now
+	a.rollout.State = state
+	a.rollout.Log = log
+	a.rollout.Since = p.Now
 	a.rollout.SetWhy(reason)
 	a.rollout.Stalled = ""
 }
@@ -112,20 +139,26 @@ func (p *planner) enter(a *app, state workload.RolloutState, reason workload.Tex
 // judgeRollback marks a rollback as stalled once a slot has tried the good revision for too long. Early failures do not
 // count, because other services may still run the failed revision. For the same reason, the rollback continues.
 func (p *planner) judgeRollback(sl *slot) {
-	s, a := sl.service, sl.service.app
+	s := sl.service
+	a := sl.service.app
 	pulls := func(s *service) bool {
 		return s.has(func(it *item) bool { return it.want && !it.idle() && it.status.State == workload.StatePulling })
 	}
-	if a.rollout.State != workload.RolloutRollingBack || a.rollout.Stalled != "" || slices.ContainsFunc(a.services, pulls) {
+	if a.rollout.State != workload.RolloutRollingBack || a.rollout.Stalled != "" {
 		return
 	}
-	why, timeout := "", s.readyTimeout(nil)
+	if slices.ContainsFunc(a.services, pulls) {
+		return
+	}
+	why := ""
+	timeout := s.readyTimeout(nil)
 	if sl.pending {
 		why = "cannot be scheduled"
 	}
 	for _, it := range sl.live() {
 		if it.want && !p.good(it) {
-			why, timeout = "does not become ready on "+it.board.Node.Name, it.readyTimeout()
+			why = "does not become ready on " + it.board.Node.Name
+			timeout = it.readyTimeout()
 		}
 	}
 	if why == "" { // the slot waits for its turn or its data
@@ -153,15 +186,19 @@ func (p *planner) judge(a *app) {
 		if s.gone || !s.changed {
 			continue
 		}
-		failures, reason, log := 0, workload.Text{}, []string(nil)
+		failures := 0
+		var reason workload.Text
+		var log []string
 		for _, sl := range s.wanted {
 			for _, it := range sl.items {
 				why := p.failed(it)
 				if !it.want || why.Plain == "" {
 					continue
 				}
-				if failures++; failures == 1 {
-					reason, log = workload.Say(s.name, " ", sl.name, " on ", it.board.Node.Name, ": ", why), it.status.Log
+				failures++
+				if failures == 1 {
+					reason = workload.Say(s.name, " ", sl.name, " on ", it.board.Node.Name, ": ", why)
+					log = it.status.Log
 				}
 			}
 		}
@@ -178,7 +215,8 @@ func (s *service) tooMany(failures int) bool {
 
 // fail applies the service's failure action and reports whether that ended the update.
 func (p *planner) fail(s *service, reason workload.Text, log []string) bool {
-	a, action := s.app, s.config().FailureAction
+	a := s.app
+	action := s.config().FailureAction
 	switch {
 	case action == workload.FailureContinue:
 		if a.rollout.Reason == "" {
@@ -205,7 +243,10 @@ func (a *app) returns() bool {
 // ready.
 func (p *planner) unplaced(a *app, sl *slot, why workload.Text) {
 	s := sl.service
-	if a.rollout.State != workload.RolloutUpdating || !s.changed || p.hasViable(a) || p.waitsForData(sl) || p.excused(sl) {
+	if a.rollout.State != workload.RolloutUpdating || !s.changed {
+		return
+	}
+	if p.hasViable(a) || p.waitsForData(sl) || p.excused(sl) {
 		return
 	}
 	if left := p.since(sl.roomKey()) + s.readyTimeout(nil) - p.Elapsed; left > 0 {
@@ -227,7 +268,8 @@ func (p *planner) unplaced(a *app, sl *slot, why workload.Text) {
 // hasViable reports whether the app has new instances that may still become good.
 func (p *planner) hasViable(a *app) bool {
 	viable := func(it *item) bool {
-		return it.want && it.board.unready() == "" && it.Instance.Hold == "" && !p.good(it) && p.failed(it).Plain == ""
+		mayStart := it.want && it.board.unready() == "" && it.Instance.Hold == ""
+		return mayStart && !p.good(it) && p.failed(it).Plain == ""
 	}
 	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed && s.has(viable) })
 }
@@ -238,7 +280,9 @@ func (p *planner) hasViable(a *app) bool {
 func (p *planner) excused(sl *slot) bool {
 	s := sl.service
 	if len(sl.items) > 0 || s.good == nil {
-		return slices.ContainsFunc(sl.live(), func(it *item) bool { return it.away != "" || it.board.Node.Status != topology.StatusReady })
+		return slices.ContainsFunc(sl.live(), func(it *item) bool {
+			return it.away != "" || it.board.Node.Status != topology.StatusReady
+		})
 	}
 	to, _ := p.find(p.opening(sl, s.good, *s.app.Good))
 	return to == nil
@@ -255,12 +299,14 @@ func (p *planner) finish(a *app) {
 	case a.rollout.State == workload.RolloutRollingBack: // the others may wait for an instance that a drain has spared
 		p.renewIdle(a)
 	}
-	settled, open := true, false
+	settled := true
+	inProgress := false
 	for _, s := range a.services {
 		for _, sl := range s.wanted {
 			switch p.settled(sl) {
 			case notYet:
-				settled, open = false, true
+				settled = false
+				inProgress = true
 			case nowhere:
 				settled = false
 			default:
@@ -269,10 +315,10 @@ func (p *planner) finish(a *app) {
 			p.judgeRollback(sl)
 		}
 	}
-	if a.rollout.State == workload.RolloutUpdating && !open {
-		n := p.changes
+	if a.rollout.State == workload.RolloutUpdating && !inProgress {
+		changesBefore := p.changes
 		p.dropExtra(a)
-		if n != p.changes && !settled {
+		if p.changes != changesBefore && !settled {
 			p.wake(0)
 		}
 	}
@@ -282,9 +328,11 @@ func (p *planner) finish(a *app) {
 	switch a.rollout.State {
 	case workload.RolloutUpdating, workload.RolloutPaused:
 		p.renewIdle(a)
-		reason, log := a.rollout.Why(), a.rollout.Log
+		reason := a.rollout.Why()
+		log := a.rollout.Log
 		if a.rollout.State == workload.RolloutPaused {
-			reason, log = workload.Text{}, nil
+			reason = workload.Text{}
+			log = nil
 			p.dropExtra(a)
 		}
 		p.enter(a, workload.RolloutDone, reason, log)
@@ -294,7 +342,8 @@ func (p *planner) finish(a *app) {
 		if a.rollout.Good != a.rollout.Revision {
 			a.rollout.Before = a.rollout.Good
 		}
-		a.rollout.Good, a.rollout.GoodTurns = a.rollout.Revision, maps.Clone(a.rollout.Turns)
+		a.rollout.Good = a.rollout.Revision
+		a.rollout.GoodTurns = maps.Clone(a.rollout.Turns)
 	case workload.RolloutRollingBack:
 		p.enter(a, workload.RolloutRolledBack, a.rollout.Why(), a.rollout.Log)
 	}
@@ -337,9 +386,13 @@ func (p *planner) settled(sl *slot) verdict {
 	}
 	inGood := s.good != nil && (s.good.Mode == workload.ModeGlobal || sl.number() <= s.good.Replicas)
 	switch {
-	case sl.pending && (!s.changed || p.stranded(live) || len(live) == 0 && p.tolerated(sl)):
-		return done
 	case sl.pending:
+		if !s.changed || p.stranded(live) {
+			return done
+		}
+		if len(live) == 0 && p.tolerated(sl) {
+			return done
+		}
 		return nowhere
 	case fresh == nil:
 		return notYet
@@ -412,8 +465,8 @@ func (s *service) surplus(it *item) string {
 	return fmt.Sprintf("scaled to %d", s.def.Replicas)
 }
 
-// renewIdle writes the target revision into the plans of nodes that are lost or in Maintenance, which apply it when they
-// are back. It also replaces displaced instances.
+// renewIdle writes the target revision into the plans of nodes that are lost or in Maintenance, which apply it when
+// they are back. It also replaces displaced instances.
 func (p *planner) renewIdle(a *app) {
 	for _, s := range a.services {
 		for _, sl := range s.wanted {

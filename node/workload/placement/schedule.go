@@ -169,8 +169,15 @@ func (s *slot) roomKey() string {
 func newPlanner(s Situation) *planner {
 	p := &planner{Situation: s, byName: map[string]*app{}, groups: map[string][]int{}}
 	p.out = Schedule{
-		Plans: map[string][]workload.Instance{}, Standby: map[string][]workload.Instance{}, Rollouts: map[string]workload.Rollout{},
-		Progress: Progress{Good: map[string]time.Duration{}, Batch: map[string]time.Duration{}, Trying: map[string]time.Duration{}, Seen: map[string]time.Duration{}},
+		Plans:    map[string][]workload.Instance{},
+		Standby:  map[string][]workload.Instance{},
+		Rollouts: map[string]workload.Rollout{},
+		Progress: Progress{
+			Good:   map[string]time.Duration{},
+			Batch:  map[string]time.Duration{},
+			Trying: map[string]time.Duration{},
+			Seen:   map[string]time.Duration{},
+		},
 	}
 	sorted := inOrder(s.Boards, func(a, b *Board) int { return cmp.Compare(a.Node.ID, b.Node.ID) })
 	nodes := make([]topology.Node, len(sorted))
@@ -221,7 +228,9 @@ func (p *planner) group() {
 			p.addPaths(it)
 		}
 		for _, k := range b.Paths {
-			if home := p.Homes[k.Key()].Node; b.Node.Status != topology.StatusTerminating && (home == "" || home == b.Node.ID) {
+			home := p.Homes[k.Key()].Node
+			movedAway := home != "" && home != b.Node.ID
+			if b.Node.Status != topology.StatusTerminating && !movedAway {
 				p.paths = append(p.paths, pathUse{KeptPath: k, board: b, writes: true, past: true})
 			}
 		}
@@ -238,7 +247,8 @@ func (p *planner) removed(name string) *app {
 
 func (p *planner) newApp(t Target) *app {
 	a := &app{Target: t, byName: map[string]*service{}, count: make([]int, len(p.boards))}
-	p.apps, p.byName[t.Record.Name] = append(p.apps, a), a
+	p.apps = append(p.apps, a)
+	p.byName[t.Record.Name] = a
 	return a
 }
 
@@ -259,8 +269,8 @@ func (s *service) slot(name string) *slot {
 	return s.slots[name]
 }
 
-// id returns the ID of the slot's instance with the given spec hash. It differs from the IDs of a removed app of the same
-// name, or a node would adopt that app's container and skip a job that it has completed.
+// id returns the ID of the slot's instance with the given spec hash. It differs from the IDs of a removed app of
+// the same name, or a node would adopt that app's container and skip a job that it has completed.
 func (s *slot) id(hash string) string {
 	if first := s.service.app.Record.FirstRevision; first > 0 {
 		hash += "/" + strconv.Itoa(first)
@@ -356,7 +366,13 @@ func (p *planner) result() Schedule {
 }
 
 func (m Move) compare(o Move) int {
-	return cmp.Or(cmp.Compare(m.App, o.App), cmp.Compare(m.Instance, o.Instance), cmp.Compare(m.From, o.From), cmp.Compare(m.To, o.To), cmp.Compare(m.Why, o.Why))
+	return cmp.Or(
+		cmp.Compare(m.App, o.App),
+		cmp.Compare(m.Instance, o.Instance),
+		cmp.Compare(m.From, o.From),
+		cmp.Compare(m.To, o.To),
+		cmp.Compare(m.Why, o.Why),
+	)
 }
 
 // toStop reports whether the container should exist but not run.
@@ -364,10 +380,11 @@ func (it *item) toStop() bool {
 	return it.slot.service.app.Record.Stopped || it.stopping != "" || it.Wait != "" || it.parked()
 }
 
-// stillStopping reports whether the node has yet to confirm a stop that is no longer wanted. If the plan withdrew it, the
-// last report of the running container would pass for its next start.
+// stillStopping reports whether the node has yet to confirm a stop that is no longer wanted. If the plan withdrew
+// it, the last report of the running container would pass for its next start.
 func (it *item) stillStopping() bool {
-	return it.Instance.Stopped && !it.added && !it.board.Lost && it.Gate != workload.GateJob && it.status.State.Runs()
+	stopRequested := it.Instance.Stopped && !it.added
+	return stopRequested && !it.board.Lost && it.Gate != workload.GateJob && it.status.State.Runs()
 }
 
 // stopMark returns the mark of the current request to stop or to finish, or 0 if there is none.

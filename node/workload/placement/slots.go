@@ -14,17 +14,21 @@ import (
 
 // adopt selects the app's target revision and derives its services.
 func (p *planner) adopt(a *app) {
-	a.def, a.turns = a.Wanted, a.Record.Turns
+	a.def = a.Wanted
+	a.turns = a.Record.Turns
 	if a.wentBack() {
-		a.def, a.turns = *a.Good, a.Rollout.GoodTurns
+		a.def = *a.Good
+		a.turns = a.Rollout.GoodTurns
 	}
 	for _, s := range a.byName {
-		s.gone, s.def = true, workload.Service{Name: s.name}
+		s.gone = true
+		s.def = workload.Service{Name: s.name}
 	}
 	for _, of := range []*workload.App{&a.Wanted, a.Good, &a.def} { // the last definition applies
 		for i := 0; of != nil && i < len(of.Services); i++ {
 			s := a.service(of.Services[i].Name)
-			s.def, s.gone = of.Services[i], of != &a.def
+			s.def = of.Services[i]
+			s.gone = of != &a.def
 		}
 	}
 	a.services = nil
@@ -38,14 +42,18 @@ func (p *planner) adopt(a *app) {
 
 // wentBack reports whether the target is the good revision instead of the wanted one.
 func (a *app) wentBack() bool {
-	return a.Good != nil && (a.rollout.State == workload.RolloutRollingBack || a.rollout.State == workload.RolloutRolledBack)
+	state := a.rollout.State
+	return a.Good != nil && (state == workload.RolloutRollingBack || state == workload.RolloutRolledBack)
 }
 
 // applyDefinition derives the service's state from its target definition: how it differs from the good revision, which
 // instances match it, and which slots it needs.
 func (s *service) applyDefinition(p *planner) {
 	a := s.app
-	s.eligible, s.spread, s.failedSearch, s.sized = nil, nil, search{}, nil
+	s.eligible = nil
+	s.spread = nil
+	s.failedSearch = search{}
+	s.sized = nil
 	for _, label := range s.def.Placement.Spread {
 		s.spread = append(s.spread, p.newSpread(label))
 	}
@@ -55,7 +63,10 @@ func (s *service) applyDefinition(p *planner) {
 	s.mounts = p.hostMounts(s, s.def.Spec, a.def.Volumes)
 	target := a.def.Instance(s.def)
 	s.requires = target.Requires()
-	s.good, s.goodHash, s.changed, s.rewired = nil, "", true, false
+	s.good = nil
+	s.goodHash = ""
+	s.changed = true
+	s.rewired = false
 	if a.Good != nil {
 		var goodNetworks map[string]workload.Network
 		if of := a.Good.Service(s.name); of != nil {
@@ -63,15 +74,20 @@ func (s *service) applyDefinition(p *planner) {
 			good.Spec.Turn = a.Rollout.GoodTurns[s.name]
 			p.unpin(s, &good, a.Good.Volumes)
 			i := a.Good.Instance(good)
-			s.good, s.goodHash, s.goodRequires, goodNetworks = &good, p.cachedHash(a.Good, &good, s.hashOf), i.Requires(), i.Networks
+			s.good = &good
+			s.goodHash = p.cachedHash(a.Good, &good, s.hashOf)
+			s.goodRequires = i.Requires()
+			goodNetworks = i.Networks
 		}
-		wantedHash, networks := s.hash, target.Networks
+		wantedHash := s.hash
+		networks := target.Networks
 		if wanted := a.Wanted.Service(s.name); wanted == nil {
 			wantedHash = ""
 		} else if a.wentBack() { // otherwise the wanted revision is the target
 			i := a.Wanted.Instance(*wanted)
 			i.Spec.Turn = a.Record.Turns[s.name]
-			wantedHash, networks = s.hashOf(&i.Spec), i.Networks
+			wantedHash = s.hashOf(&i.Spec)
+			networks = i.Networks
 		}
 		s.changed = s.goodHash != wantedHash
 		s.rewired = s.good != nil && !s.changed && !reflect.DeepEqual(goodNetworks, networks)
@@ -91,8 +107,8 @@ type specKey struct {
 	revision, turn int
 }
 
-// CachingHashes returns a situation that hashes each spec only once, for a caller that schedules it many times. Its apps
-// must not change, and it is not safe for concurrent use.
+// CachingHashes returns a situation that hashes each spec only once, for a caller that schedules it many times. Its
+// apps must not change, and it is not safe for concurrent use.
 func (s Situation) CachingHashes() Situation {
 	s.hashes = map[specKey]string{}
 	return s
@@ -132,14 +148,23 @@ func HashOf(a workload.App, name string, turns map[string]int) string {
 
 // recognize matches an instance to the target revision or, failing that, to the good revision.
 func (s *service) recognize(it *item) {
-	it.want, it.def = false, nil
+	it.want = false
+	it.def = nil
 	switch {
 	case !s.gone && it.ID == it.slot.id(s.hash):
-		it.want, it.def = true, &s.def
+		it.want = true
+		it.def = &s.def
 		old := it.Instance
 		it.Instance = s.instance(it.slot, &s.def, s.app.def)
-		it.Stopped, it.StopMark, it.Hold, it.NoWait, it.Lingers = old.Stopped, old.StopMark, old.Hold, old.NoWait, old.Lingers
-		it.Homes, it.Displaced, it.Finish, it.ServedUntil = old.Homes, old.Displaced, old.Finish, old.ServedUntil
+		it.Stopped = old.Stopped
+		it.StopMark = old.StopMark
+		it.Hold = old.Hold
+		it.NoWait = old.NoWait
+		it.Lingers = old.Lingers
+		it.Homes = old.Homes
+		it.Displaced = old.Displaced
+		it.Finish = old.Finish
+		it.ServedUntil = old.ServedUntil
 		if it.board.Lost {
 			it.Exclusive = old.Exclusive
 		}
@@ -154,7 +179,10 @@ func (s *service) recognize(it *item) {
 // instance builds a slot's instance from a revision.
 func (s *service) instance(sl *slot, def *workload.Service, of workload.App) workload.Instance {
 	i := of.Instance(*def)
-	i.App, i.Service, i.Slot, i.ID = s.app.Record.Name, s.name, sl.name, sl.id(s.hash)
+	i.App = s.app.Record.Name
+	i.Service = s.name
+	i.Slot = sl.name
+	i.ID = sl.id(s.hash)
 	i.FirstRevision = s.app.Record.FirstRevision
 	if def == s.good {
 		i.ID = sl.id(s.goodHash)

@@ -8,7 +8,8 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// tidy removes surplus instances: those of a removed app, duplicates within a slot, and instances whose replacement is good.
+// tidy removes surplus instances: those of a removed app, duplicates within a slot, and instances whose replacement
+// is good.
 func (p *planner) tidy(a *app) {
 	p.dropRemoved(a)
 	if a.Record.Stopped {
@@ -45,7 +46,8 @@ func (p *planner) dropRemoved(a *app) {
 
 func (p *planner) tidySlot(sl *slot) {
 	for _, it := range sl.items {
-		if left := it.board.Returning; left > 0 && it.status.State.Runs() && !it.Exclusive && !sl.service.def.Exclusive {
+		exclusive := it.Exclusive || sl.service.def.Exclusive
+		if left := it.board.Returning; left > 0 && it.status.State.Runs() && !exclusive {
 			p.wake(left) // its report may be stale after a power cut
 			return
 		}
@@ -60,7 +62,8 @@ func (p *planner) tidySlot(sl *slot) {
 			leaving = append(leaving, it)
 		}
 	}
-	staying, leaving = p.single(staying), p.single(leaving)
+	staying = p.single(staying)
+	leaving = p.single(leaving)
 	switch {
 	case p.replaced(staying) || slices.ContainsFunc(p.oneOld(staying), p.good):
 		for _, it := range leaving {
@@ -85,8 +88,8 @@ func (p *planner) replaced(items []*item) bool {
 	return true
 }
 
-// tidyHandover removes an old instance whose replacement waits for its anonymous volumes. That happens if the update began
-// before the node reported them.
+// tidyHandover removes an old instance whose replacement waits for its anonymous volumes. That happens if the
+// update began before the node reported them.
 func (p *planner) tidyHandover(sl *slot) {
 	for _, old := range slices.Clone(sl.live()) {
 		waits := func(it *item) bool { return it.want && it.board == old.board && it.status.Container == "" }
@@ -169,7 +172,19 @@ func (p *planner) oneOld(items []*item) []*item {
 
 // stateRank ranks instance states, best first.
 func stateRank(s workload.InstanceState) int {
-	order := []workload.InstanceState{workload.StateHealthy, workload.StateRunning, workload.StateIdle, workload.StateStarting, workload.StatePulling, workload.StatePending, workload.StateUnhealthy, workload.StateBackOff, workload.StateStopped, workload.StateStopping, workload.StateFailed}
+	order := []workload.InstanceState{
+		workload.StateHealthy,
+		workload.StateRunning,
+		workload.StateIdle,
+		workload.StateStarting,
+		workload.StatePulling,
+		workload.StatePending,
+		workload.StateUnhealthy,
+		workload.StateBackOff,
+		workload.StateStopped,
+		workload.StateStopping,
+		workload.StateFailed,
+	}
 	if i := slices.Index(order, s); i >= 0 {
 		return i
 	}

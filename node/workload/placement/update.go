@@ -35,7 +35,7 @@ func (p *planner) budget(s *service) *budget {
 
 // inMotion reports whether the slot's instance is being replaced or moved and may still become good.
 func (p *planner) inMotion(sl *slot, live []*item) bool {
-	leaving, viable, arrived, fresh := false, false, false, false
+	var leaving, viable, arrived, fresh bool
 	for _, it := range live {
 		switch {
 		case it.Instance.Stopped && !it.added:
@@ -45,16 +45,21 @@ func (p *planner) inMotion(sl *slot, live []*item) bool {
 		case p.good(it):
 			arrived = true
 		case it.def != nil && p.failed(it).Plain == "": // otherwise it has failed or belongs to an abandoned revision
-			viable, fresh = true, fresh || it.want
+			viable = true
+			fresh = fresh || it.want
 		}
 	}
-	return leaving && viable && !arrived || fresh && sl.service.app.moving()
+	moves := leaving && viable && !arrived
+	return moves || (fresh && sl.service.app.moving())
 }
 
 // reserve takes one slot from the budget and reports whether it could. stops means that the instance stops before its
 // replacement is good. Stopping an instance that is already down does not reduce availability.
 func (b *budget) reserve(it *item, stops bool) bool {
-	if b.busy >= b.parallel || stops && it.serves() && b.busy+b.down >= b.parallel {
+	if b.busy >= b.parallel {
+		return false
+	}
+	if stops && it.serves() && b.busy+b.down >= b.parallel {
 		return false
 	}
 	if !it.serves() && b.down > 0 {
@@ -83,14 +88,15 @@ func (p *planner) updateService(s *service) {
 	if p.postponed(s) || len(old) == 0 {
 		return
 	}
-	b, n := p.budget(s), p.changes
+	b := p.budget(s)
+	changesBefore := p.changes
 	next := p.nextBatch(s, b)
 	for _, it := range old {
 		if (next || it.Instance.Stopped) && !s.app.failed {
 			p.replace(it, b)
 		}
 	}
-	if n != p.changes {
+	if p.changes != changesBefore {
 		p.out.Progress.Batch[key] = p.Elapsed
 	}
 }
@@ -164,23 +170,31 @@ func (s *service) stopsEverywhere() bool {
 // collidesWithItself reports whether two instances of s would conflict on one node.
 func collidesWithItself(s *workload.Service) bool {
 	spec := s.Spec
-	return spec.NetworkMode == "host" || spec.SharesNetwork() != "" || len(spec.Devices)+len(spec.CDI) > 0 ||
-		slices.ContainsFunc(spec.Ports, func(p workload.PublishedPort) bool { return p.HostPort > 0 && (p.OwnNode || !spec.OnCluster()) }) ||
-		slices.ContainsFunc(spec.Networks, func(n workload.NetworkUse) bool {
-			return n.IPv4Address != "" || n.IPv6Address != "" || n.MACAddress != ""
-		}) ||
-		slices.ContainsFunc(spec.Mounts, func(m workload.Mount) bool { // both would also create the same socket
-			return m.HoldsData() || m.Type == workload.MountBind && !m.ReadOnly && !workload.OnEveryBoard(m.Source)
-		})
+	if spec.NetworkMode == "host" || spec.SharesNetwork() != "" || len(spec.Devices)+len(spec.CDI) > 0 {
+		return true
+	}
+	bindsNodePort := func(p workload.PublishedPort) bool {
+		return p.HostPort > 0 && (p.OwnNode || !spec.OnCluster())
+	}
+	hasFixedAddress := func(n workload.NetworkUse) bool {
+		return n.IPv4Address != "" || n.IPv6Address != "" || n.MACAddress != ""
+	}
+	writesFiles := func(m workload.Mount) bool { // both would also create the same socket
+		return m.HoldsData() || (m.Type == workload.MountBind && !m.ReadOnly && !workload.OnEveryBoard(m.Source))
+	}
+	return slices.ContainsFunc(spec.Ports, bindsNodePort) ||
+		slices.ContainsFunc(spec.Networks, hasFixedAddress) ||
+		slices.ContainsFunc(spec.Mounts, writesFiles)
 }
 
-// handsOver reports whether the instance has anonymous volumes. Its replacement gets them only on the same node, and only
-// after it has stopped.
+// handsOver reports whether the instance has anonymous volumes. Its replacement gets them only on the same node,
+// and only after it has stopped.
 func (it *item) handsOver() bool { return len(it.status.Anonymous) > 0 }
 
 // replace starts the slot's new instance, either alongside the old one or after stopping it.
 func (p *planner) replace(old *item, b *budget) {
-	sl, s := old.slot, old.slot.service
+	sl := old.slot
+	s := old.slot.service
 	of := s.app.def
 	if to := cmp.Or(p.closer(old), p.emptier(old)); to != nil && !s.def.IsJob() { // a move would end the job's run
 		if b.reserve(old, false) {
@@ -226,7 +240,8 @@ func (p *planner) replace(old *item, b *budget) {
 
 // beside finds a node for the new instance while the old one keeps running. It prefers the old instance's node.
 func (p *planner) beside(old *item) (*board, workload.Text) {
-	sl, s := old.slot, old.slot.service
+	sl := old.slot
+	s := old.slot.service
 	q := ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes, only: old.board}
 	to, reason := p.find(q)
 	if to != nil || s.def.Mode == workload.ModeGlobal {
@@ -238,7 +253,8 @@ func (p *planner) beside(old *item) (*board, workload.Text) {
 
 // swap places the new instance and, if stop is set, removes the old one.
 func (p *planner) swap(old *item, to *board, stop bool) {
-	sl, s := old.slot, old.slot.service
+	sl := old.slot
+	s := old.slot.service
 	i := s.instance(sl, &s.def, s.app.def)
 	var was *board
 	if stop {
@@ -246,5 +262,6 @@ func (p *planner) swap(old *item, to *board, stop bool) {
 		p.remove(old, "")
 		old.inherit(&i)
 	}
-	p.put(&item{Instance: i, board: to, slot: sl, want: true, def: &s.def}, was, fmt.Sprintf("revision %d", s.app.def.Revision))
+	replacement := &item{Instance: i, board: to, slot: sl, want: true, def: &s.def}
+	p.put(replacement, was, fmt.Sprintf("revision %d", s.app.def.Revision))
 }
