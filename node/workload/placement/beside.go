@@ -65,7 +65,7 @@ func (s *service) single() bool {
 
 // near returns b's affinity score for an instance: the number of services in its company that are already on b, minus
 // one if the unplaced ones would not fit there.
-func (q ask) near(b *board) int {
+func (q request) near(b *board) int {
 	if len(q.slot.service.company) == 0 {
 		return 0
 	}
@@ -79,10 +79,10 @@ func (q ask) near(b *board) int {
 		case !o.has((*item).stays):
 			all.Spec.Reservations.CPU += o.def.Spec.Reservations.CPU
 			all.Spec.Reservations.Memory += o.def.Spec.Reservations.Memory
-			fits = fits && o.refusal(b) == "" && b.collides(ask{slot: q.slot, def: &o.def}).Plain == ""
+			fits = fits && o.refusal(b) == "" && b.collides(request{slot: q.slot, def: &o.def}).Plain == ""
 		}
 	}
-	if !fits || b.short(ask{def: &all, instead: q.instead}) != "" {
+	if !fits || b.short(request{def: &all, instead: q.instead}) != "" {
 		n--
 	}
 	return n
@@ -134,43 +134,44 @@ func (p *planner) yieldsToCopy(it *item) string {
 	return ""
 }
 
-// closer returns a node with a higher affinity score for the slot's next instance, or nil. Stop-first updates and
-// rollbacks stay on their node, because the other node may be unable to pull the image.
-func (p *planner) closer(old *item) *board {
+// nodeWithMorePeers returns a node with a higher affinity score for the slot's next instance, or nil. Stop-first
+// updates and rollbacks stay on their node, because the other node may be unable to pull the image.
+func (p *planner) nodeWithMorePeers(old *item) *board {
 	s := old.slot.service
 	stays := old.Instance.Stopped || s.stopsEverywhere() || s.app.rollout.State == workload.RolloutRollingBack
-	if len(s.company) == 0 || stays || old.pinned() || old.handsOver() {
+	if len(s.company) == 0 || stays || old.pinned() || old.hasAnonymousVolumes() {
 		return nil
 	}
-	q := ask{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old}
+	q := request{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old}
 	if to, _ := p.find(q); to != nil && q.near(to) > q.near(old.board) {
 		return to
 	}
 	return nil
 }
 
-// emptier returns a less loaded node for an instance that is being restarted, or nil. This is the only rebalancing of
-// running instances.
-func (p *planner) emptier(old *item) *board {
+// nodeForRestart returns a less loaded node for an instance that is being restarted, or nil. This is the only
+// rebalancing of running instances.
+func (p *planner) nodeForRestart(old *item) *board {
 	s := old.slot.service
 	restarts := s.app.Record.Turns[s.name] != s.app.Rollout.GoodTurns[s.name]
 	if !restarts || s.app.rollout.State == workload.RolloutRollingBack {
 		return nil
 	}
-	return p.lighter(old)
+	return p.lessLoadedNode(old)
 }
 
-// lighter returns the node that a restart would move an instance to, or nil. Unless the move makes room for a displaced
-// instance, the node must have at least two fewer instances, so that the next restart does not move the instance back.
-func (p *planner) lighter(old *item) *board {
+// lessLoadedNode returns the node that a restart would move an instance to, or nil. Unless the move makes room for
+// a displaced instance, the node must have at least two fewer instances, so that the next restart does not move the
+// instance back.
+func (p *planner) lessLoadedNode(old *item) *board {
 	s := old.slot.service
 	if old.Instance.Stopped || s.def.Mode == workload.ModeGlobal || s.stopsEverywhere() || old.pinned() {
 		return nil
 	}
-	if old.handsOver() || slices.ContainsFunc(s.def.Spec.Mounts, workload.Mount.HoldsData) {
+	if old.hasAnonymousVolumes() || slices.ContainsFunc(s.def.Spec.Mounts, workload.Mount.HoldsData) {
 		return nil // do not risk starting it without its data
 	}
-	to, _ := p.find(ask{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old})
+	to, _ := p.find(request{slot: old.slot, def: &s.def, volumes: s.app.def.Volumes, instead: old})
 	if to == nil || to == old.board {
 		return nil
 	}
@@ -197,7 +198,7 @@ func clusterNetworks(app string, spec workload.ContainerSpec, networks map[strin
 }
 
 // crowded returns a reason if one of the instance's networks has reached its container limit on b.
-func (b *board) crowded(q ask) string {
+func (b *board) crowded(q request) string {
 	a := q.slot.service.app
 	var gone []string
 	if q.instead != nil && q.instead.board == b {

@@ -136,7 +136,7 @@ func (p *planner) newSpread(label string) spread {
 // put places a new instance.
 func (p *planner) put(it *item, from *board, why string) {
 	it.added = true
-	p.settle(it)
+	p.applyHomes(it)
 	it.slot.items = append(it.slot.items, it)
 	it.slot.pending = false
 	it.board.add(it)

@@ -107,7 +107,7 @@ func (p *planner) findClaims() {
 
 // crowding returns a hint that names the largest movable instance on one of the tight nodes, which lack the resources
 // for q. It returns "" if there is none.
-func (p *planner) crowding(q ask, tight []*board) string {
+func (p *planner) crowding(q request, tight []*board) string {
 	lean.SortFunc(tight, func(x, y *board) int { return cmp.Compare(x.Node.Name, y.Node.Name) })
 	for _, b := range tight {
 		var most *item
@@ -141,6 +141,6 @@ func (p *planner) couldMove(it *item) bool {
 	if s.gone || s.def.Mode == workload.ModeGlobal || it.pinned() {
 		return false
 	}
-	q := ask{slot: it.slot, def: &s.def}
+	q := request{slot: it.slot, def: &s.def}
 	return slices.ContainsFunc(p.candidates(s), func(b *board) bool { return b != it.board && b.fits(q) })
 }

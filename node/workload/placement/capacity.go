@@ -14,7 +14,7 @@ type definition struct {
 
 // full returns why the node's plan has no room for another instance, or "" if it has. The store rejects an oversized
 // plan, and the plans of all other nodes along with it.
-func (b *board) full(q ask) string {
+func (b *board) full(q request) string {
 	s := q.slot.service
 	of := &s.app.def
 	if q.def == s.good {
@@ -24,12 +24,13 @@ func (b *board) full(q ask) string {
 		s.sized = q.def
 		s.size = sizeOf(of.Instance(*q.def))
 	}
-	want := b.remember(definition{s, of.Revision}, func() int64 { return s.size })
+	want := b.cachedSize(definition{service: s, revision: of.Revision}, func() int64 { return s.size })
 	count := 1
 	size := want
 	for _, it := range b.items {
 		if it.size == 0 {
-			it.size = b.remember(definition{it.slot.service, it.Revision}, func() int64 { return sizeOf(it.Instance) })
+			d := definition{service: it.slot.service, revision: it.Revision}
+			it.size = b.cachedSize(d, func() int64 { return sizeOf(it.Instance) })
 		}
 		if it != q.instead {
 			count++
@@ -47,8 +48,8 @@ func (b *board) full(q ask) string {
 	return ""
 }
 
-// remember returns the size of the instances of d on b. It calls measure only for the first.
-func (b *board) remember(d definition, measure func() int64) int64 {
+// cachedSize returns the size of the instances of d on b. It calls measure only for the first.
+func (b *board) cachedSize(d definition, measure func() int64) int64 {
 	if b.sizes == nil {
 		b.sizes = map[definition]int64{}
 	}

@@ -143,7 +143,7 @@ func (p *planner) followData(sl *slot) bool {
 	if len(astray) == len(sl.items) { // the slot has no instance next to its data yet
 		def, of := sl.service.source(from)
 		i := sl.service.instance(sl, def, of)
-		to, reason := p.find(ask{slot: sl, def: def, volumes: of.Volumes, instead: from})
+		to, reason := p.find(request{slot: sl, def: def, volumes: of.Volumes, instead: from})
 		if to == nil {
 			p.wait(sl, i, reason)
 			return true

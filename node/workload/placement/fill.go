@@ -64,7 +64,7 @@ func (p *planner) start(sl *slot, from *item) bool {
 		why = cmp.Or(from.away, from.board.Node.Name+" is lost")
 	}
 	i := sl.service.instance(sl, def, of)
-	q := p.opening(sl, def, of)
+	q := p.emptySlotRequest(sl, def, of)
 	q.recovers = from != nil && from.board.Lost
 	to, reason := p.find(q)
 	if to == nil && p.makeRoom(q) {
@@ -81,9 +81,9 @@ func (p *planner) start(sl *slot, from *item) bool {
 	return true
 }
 
-// opening returns the placement request for an empty slot.
-func (p *planner) opening(sl *slot, def *workload.Service, of workload.App) ask {
-	q := ask{slot: sl, def: def, volumes: of.Volumes}
+// emptySlotRequest returns the placement request for an empty slot.
+func (p *planner) emptySlotRequest(sl *slot, def *workload.Service, of workload.App) request {
+	q := request{slot: sl, def: def, volumes: of.Volumes}
 	if sl.service.def.Mode == workload.ModeGlobal {
 		q.only = p.boardOf(sl.name)
 	}
@@ -117,7 +117,7 @@ func (p *planner) leave(sl *slot, it *item, b *budget) {
 func (p *planner) stopAndMove(it *item, def *workload.Service, of workload.App, b *budget) workload.Text {
 	sl := it.slot
 	i := sl.service.instance(sl, def, of)
-	to, reason := p.find(ask{slot: sl, def: def, volumes: of.Volumes, instead: it})
+	to, reason := p.find(request{slot: sl, def: def, volumes: of.Volumes, instead: it})
 	switch {
 	case to == nil:
 		p.wait(sl, i, reason)

@@ -194,8 +194,8 @@ func (it *item) waits() bool {
 	return false
 }
 
-// remember records the instance's timers in Progress.
-func (p *planner) remember(it *item) {
+// recordTimers records the instance's timers in Progress.
+func (p *planner) recordTimers(it *item) {
 	if it.serves() {
 		p.out.Progress.Good[it.key()] = p.runningSince(it)
 	}

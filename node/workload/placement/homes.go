@@ -8,8 +8,8 @@ import (
 	"piccolo.io/piccolo/topology/lean"
 )
 
-// lodging is the combined effect of the Homes of the data that a container mounts.
-type lodging struct {
+// dataState is the combined effect of the Homes of the data that a container mounts.
+type dataState struct {
 	// node is the ID of the only node that may run the container, and wait is why it may not run. Both may be empty.
 	node, wait string
 	// unprepared means that some of the data should have copies, but has no Home yet.
@@ -41,45 +41,45 @@ func (p *planner) findProtected() {
 	}
 }
 
-// lodge returns the lodging of a container of s with the given spec and volumes.
-func (p *planner) lodge(s *service, spec workload.ContainerSpec, volumes map[string]workload.Volume) (l lodging) {
+// dataStateOf returns the dataState of a container of s with the given spec and volumes.
+func (p *planner) dataStateOf(s *service, spec workload.ContainerSpec, volumes map[string]workload.Volume) (data dataState) {
 	if len(p.Homes)+len(p.protected) == 0 {
-		return l
+		return data
 	}
 	for _, m := range spec.Mounts {
 		key := m.DataKey(s.app.Record.Name, volumes)
 		h := p.Homes[key]
-		if !l.unprepared {
-			l.unprepared = p.protected[key] && h.Dir == ""
+		if !data.unprepared {
+			data.unprepared = p.protected[key] && h.Dir == ""
 		}
 		if h.Postponed {
-			l.postponed = true
+			data.postponed = true
 		}
-		l.wait = cmp.Or(l.wait, h.Wait)
-		l.failure = cmp.Or(l.failure, h.Failure)
-		l.standby = append(l.standby, h.Standby...)
+		data.wait = cmp.Or(data.wait, h.Wait)
+		data.failure = cmp.Or(data.failure, h.Failure)
+		data.standby = append(data.standby, h.Standby...)
 		if h.Revision != 0 {
-			l.revisions = append(l.revisions, h.Revision)
+			data.revisions = append(data.revisions, h.Revision)
 		}
 		if h.Node != "" && s.def.Mode != workload.ModeGlobal {
-			l.node = cmp.Or(l.node, h.Node)
-			if l.node != h.Node {
-				l.wait = cmp.Or(l.wait, "its volumes are on different nodes: move them to one with `piccolo volume move`")
+			data.node = cmp.Or(data.node, h.Node)
+			if data.node != h.Node {
+				data.wait = cmp.Or(data.wait, "its volumes are on different nodes: move them to one with `piccolo volume move`")
 			}
 		}
 		if h.Dir != "" || h.Generation != 0 {
-			if l.mounts == nil {
-				l.mounts = map[string]workload.MountHome{}
+			if data.mounts == nil {
+				data.mounts = map[string]workload.MountHome{}
 			}
-			l.mounts[m.Source] = workload.MountHome{Dir: h.Dir, Generation: h.Generation}
+			data.mounts[m.Source] = workload.MountHome{Dir: h.Dir, Generation: h.Generation}
 		}
 	}
-	return l
+	return data
 }
 
 // preparedFor reports whether the data allows new containers of an app revision.
-func (l lodging) preparedFor(revision int) bool {
-	return !slices.ContainsFunc(l.revisions, func(r int) bool { return r != revision })
+func (data dataState) preparedFor(revision int) bool {
+	return !slices.ContainsFunc(data.revisions, func(r int) bool { return r != revision })
 }
 
 // unpin drops the pin of a service that follows its data, unless it also mounts a host path that stays behind.
@@ -88,34 +88,34 @@ func (p *planner) unpin(s *service, def *workload.Service, volumes map[string]wo
 		key := m.DataKey(s.app.Record.Name, volumes)
 		return m.Type == workload.MountBind && key != "" && p.Homes[key].Node == ""
 	}
-	if p.lodge(s, def.Spec, volumes).node != "" && !slices.ContainsFunc(def.Spec.Mounts, behind) {
+	if p.dataStateOf(s, def.Spec, volumes).node != "" && !slices.ContainsFunc(def.Spec.Mounts, behind) {
 		def.Placement.Node = ""
 	}
 }
 
-// settle applies the Homes to an instance.
-func (p *planner) settle(it *item) {
+// applyHomes applies the Homes to an instance.
+func (p *planner) applyHomes(it *item) {
 	s := it.slot.service
 	had := it.Homes
-	l := p.lodge(s, it.Spec, it.Volumes)
-	it.Homes = l.mounts
-	it.Wait = l.wait
-	it.homed = l.node != ""
+	data := p.dataStateOf(s, it.Spec, it.Volumes)
+	it.Homes = data.mounts
+	it.Wait = data.wait
+	it.homed = data.node != ""
 	it.path = p.tiedPath(it)
-	it.astray = it.homed && l.node != it.board.Node.ID
+	it.astray = it.homed && data.node != it.board.Node.ID
 	if it.astray {
 		it.Homes = had
-		it.Wait = cmp.Or(l.wait, "its data is on "+p.nameOf(l.node))
+		it.Wait = cmp.Or(data.wait, "its data is on "+p.nameOf(data.node))
 		return
 	}
 	for source, h := range had {
-		if l.unprepared && h.Dir != "" && l.mounts[source].Dir == "" { // never go back to the plain data
+		if data.unprepared && h.Dir != "" && data.mounts[source].Dir == "" { // never go back to the plain data
 			it.Homes = had
 			it.Wait = cmp.Or(it.Wait, waitUnprepared)
 		}
 	}
 	awaitsUpdate := !it.want && !s.gone && s.app.moving()
-	if awaitsUpdate && !l.preparedFor(s.app.def.Revision) && !l.postpones(s.app) {
+	if awaitsUpdate && !data.preparedFor(s.app.def.Revision) && !data.postpones(s.app) {
 		it.Wait = cmp.Or(it.Wait, waitRevision)
 	}
 	if why := it.board.older(workload.Instance{Homes: it.Homes}.Requires()); why != "" && len(it.Homes) > 0 {
@@ -131,37 +131,37 @@ func (p *planner) nameOf(node string) string {
 }
 
 // awaitsData returns why no node may run the requested instance for now, or "".
-func (p *planner) awaitsData(q ask) string {
+func (p *planner) awaitsData(q request) string {
 	s := q.slot.service
-	l := p.lodge(s, q.def.Spec, q.volumes)
+	data := p.dataStateOf(s, q.def.Spec, q.volumes)
 	moves := slices.ContainsFunc(q.slot.items, func(it *item) bool { return it.def == q.def })
 	switch {
-	case l.wait != "":
-		return l.wait
-	case l.unprepared:
+	case data.wait != "":
+		return data.wait
+	case data.unprepared:
 		return waitUnprepared
-	case l.node != "" && p.boardOf(l.node) == nil:
-		return "its data is on " + p.nameOf(l.node)
-	case q.def == &s.def && s.app.moving() && !moves && !l.preparedFor(s.app.def.Revision):
+	case data.node != "" && p.boardOf(data.node) == nil:
+		return "its data is on " + p.nameOf(data.node)
+	case q.def == &s.def && s.app.moving() && !moves && !data.preparedFor(s.app.def.Revision):
 		return waitRevision
 	}
 	return ""
 }
 
 // awayFromData returns a reason if the Homes rule out b for the requested instance.
-func (p *planner) awayFromData(q ask, b *board) string {
-	l := p.lodge(q.slot.service, q.def.Spec, q.volumes)
-	if l.node != "" && l.node != b.Node.ID {
-		return "does not have its data, which is on " + p.nameOf(l.node)
+func (p *planner) awayFromData(q request, b *board) string {
+	data := p.dataStateOf(q.slot.service, q.def.Spec, q.volumes)
+	if data.node != "" && data.node != b.Node.ID {
+		return "does not have its data, which is on " + p.nameOf(data.node)
 	}
-	return b.older(workload.Instance{Homes: l.mounts}.Requires())
+	return b.older(workload.Instance{Homes: data.mounts}.Requires())
 }
 
 // waitsForData reports whether the slot's instance is stopped, or cannot be placed, because of a Home.
 func (p *planner) waitsForData(sl *slot) bool {
 	s := sl.service
 	return slices.ContainsFunc(sl.items, func(it *item) bool { return it.Wait != "" }) ||
-		sl.pending && p.awaitsData(ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes}) != ""
+		sl.pending && p.awaitsData(request{slot: sl, def: &s.def, volumes: s.app.def.Volumes}) != ""
 }
 
 // converting reports whether a rollout adds or removes the copies of the slot's data, and its instance does not run on
@@ -200,12 +200,12 @@ func (p *planner) reserveStandby(a *app) {
 		if len(s.wanted) == 0 {
 			continue
 		}
-		l := p.lodge(s, s.def.Spec, a.def.Volumes)
+		data := p.dataStateOf(s, s.def.Spec, a.def.Volumes)
 		for _, b := range p.boards {
-			if !slices.Contains(l.standby, b.Node.ID) {
+			if !slices.Contains(data.standby, b.Node.ID) {
 				continue
 			}
-			if s.count[b.index] == 0 && b.Node.ID != l.node {
+			if s.count[b.index] == 0 && b.Node.ID != data.node {
 				b.reserve(s.def.Spec.Reservations.Memory)
 			}
 			for _, image := range s.def.Spec.Images() {
@@ -274,7 +274,7 @@ func (s Situation) Candidates(name string, services []string) []string {
 			if !fits {
 				continue
 			}
-			q := ask{slot: &slot{service: sv}, def: &def}
+			q := request{slot: &slot{service: sv}, def: &def}
 			refusal := cmp.Or(
 				forbids(&def, &b.Node),
 				b.older(sv.requires),

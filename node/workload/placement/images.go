@@ -52,7 +52,7 @@ func (p *planner) findFailedPulls() {
 
 // imageOn rates b for a slot that has lost its instance, or whose node cannot pull the image. Other placements ignore
 // images, so that they spread the load.
-func (p *planner) imageOn(b *board, q ask) int {
+func (p *planner) imageOn(b *board, q request) int {
 	if !q.recovers {
 		return imageUnknown
 	}
@@ -92,7 +92,7 @@ func (p *planner) followImage(sl *slot, live []*item) bool {
 	it := staying[0]
 	s := sl.service
 	def, of := s.source(it)
-	q := ask{slot: sl, def: def, volumes: of.Volumes, instead: it, recovers: true}
+	q := request{slot: sl, def: def, volumes: of.Volumes, instead: it, recovers: true}
 	switch {
 	case s.good == nil || it.Spec.Image != s.good.Spec.Image: // the image is not known to work
 		return false
@@ -100,7 +100,7 @@ func (p *planner) followImage(sl *slot, live []*item) bool {
 		return false
 	case it.want && s.changed && s.app.moving(): // its rollout evaluates it
 		return false
-	case def.Mode == workload.ModeGlobal || it.pinned() || it.handsOver():
+	case def.Mode == workload.ModeGlobal || it.pinned() || it.hasAnonymousVolumes():
 		return false
 	case !cannotPull(it.status):
 		// An instance that was stopped for this move no longer reports its failed pull.
@@ -124,8 +124,8 @@ func (p *planner) followImage(sl *slot, live []*item) bool {
 	return true
 }
 
-// futile reports whether moving to b would not help an instance to get its image.
-func (q ask) futile(b *board, image int) bool {
+// cannotGetImage reports whether moving to b would not help an instance to get its image.
+func (q request) cannotGetImage(b *board, image int) bool {
 	if !q.seeksImage {
 		return false
 	}

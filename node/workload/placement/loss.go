@@ -298,7 +298,7 @@ func (p *planner) explainOutage(o *Outcome, s *service, stuck []*item, lacks Lac
 			o.Why = pending.Why()
 		}
 	}
-	home := p.lodge(s, s.def.Spec, s.app.def.Volumes).node
+	home := p.dataStateOf(s, s.def.Spec, s.app.def.Volumes).node
 	for _, b := range p.eligible(s) {
 		o.Eligible = append(o.Eligible, b.Node.ID)
 		if free := b.memoryAll - b.memory; free >= o.Room.Memory && (home == "" || home == b.Node.ID) {

@@ -178,13 +178,13 @@ func (p *planner) mounting(path string) []*board {
 
 // pathHomes adds the locations of the requested instance's host paths to those of its volumes. Only a pin separates a
 // slot from its own files. Constraints and Homes also separate it from the files of other services.
-func (p *planner) pathHomes(q ask, homes []home) []home {
+func (p *planner) pathHomes(q request, homes []home) []home {
 	s := q.slot.service
 	mounts := p.hostMounts(s, q.def.Spec, q.volumes)
 	if len(mounts) == 0 || roams(q.def) || roams(&s.def) || q.def.Placement.Node != "" {
 		return homes
 	}
-	homed := p.lodge(s, q.def.Spec, q.volumes).node != ""
+	homed := p.dataStateOf(s, q.def.Spec, q.volumes).node != ""
 	join := func(path string, boards map[*board]bool) {
 		maps.DeleteFunc(boards, func(b *board, _ bool) bool { return forbids(q.def, &b.Node) != "" })
 		if len(boards) == 0 || homed {

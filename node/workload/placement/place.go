@@ -8,8 +8,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// ask is a request for a node to run an instance on.
-type ask struct {
+// request asks for a node to run an instance on.
+type request struct {
 	slot *slot
 	// def is the service to place, and volumes are the volumes of its revision.
 	def     *workload.Service
@@ -31,7 +31,7 @@ type search struct {
 
 // find returns the best node for an instance, or nil and the reason why none fits. Running instances are not
 // rebalanced, so the ranking applies only once in an instance's life.
-func (p *planner) find(q ask) (*board, workload.Text) {
+func (p *planner) find(q request) (*board, workload.Text) {
 	s := q.slot.service
 	// The empty slots of a service share a failed search, unless each may have files of its own.
 	emptySlot := q.instead == nil && len(q.slot.items) == 0
@@ -44,7 +44,7 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 		return nil, workload.Say(why)
 	}
 	// Ranking is cheap and checking is not, and the first choice usually passes.
-	passes := func(b *board) bool { return !q.futile(b, p.imageOn(b, q)) && p.refuses(q, b, homes) == "" }
+	passes := func(b *board) bool { return !q.cannotGetImage(b, p.imageOn(b, q)) && p.refuses(q, b, homes) == "" }
 	best := p.best(q, func(*board) bool { return true })
 	if best != nil && !passes(best) {
 		best = p.best(q, passes)
@@ -63,7 +63,7 @@ func (p *planner) find(q ask) (*board, workload.Text) {
 }
 
 // best returns the highest-ranked node that passes, or nil. It calls passes only for the best node so far.
-func (p *planner) best(q ask, passes func(*board) bool) *board {
+func (p *planner) best(q request, passes func(*board) bool) *board {
 	s := q.slot.service
 	boards := p.boards
 	if q.only != nil {
@@ -94,7 +94,7 @@ type candidate struct {
 	// lost in a restore is redeployed, or when the instance was just removed. Placing it there leaves the container
 	// untouched.
 	runs bool
-	// near is the affinity score from ask.near, and image the result of imageOn.
+	// near is the affinity score from request.near, and image the result of imageOn.
 	near, image int
 	// hash caches the result of rank.
 	hash uint64
@@ -153,7 +153,7 @@ func (s *service) better(x, y *candidate, seed uint64) bool {
 }
 
 // id returns the ID of the requested instance.
-func (q ask) id() string {
+func (q request) id() string {
 	if s := q.slot.service; q.def == s.good {
 		return q.slot.id(s.goodHash)
 	}
@@ -161,7 +161,7 @@ func (q ask) id() string {
 }
 
 // refuses returns why the instance cannot be placed on b, or "" if it can.
-func (p *planner) refuses(q ask, b *board, homes []home) string {
+func (p *planner) refuses(q request, b *board, homes []home) string {
 	if q.only != nil && b != q.only {
 		return "is not a candidate"
 	}
@@ -193,12 +193,12 @@ func (p *planner) refuses(q ask, b *board, homes []home) string {
 	if why := b.collides(q).Plain; why != "" {
 		return why
 	}
-	return p.traced(q, b)
+	return p.runsElsewhere(q, b)
 }
 
 // others counts the service's other slots on b. It counts slots because one slot may have two instances during an
 // update.
-func (q ask) others(b *board) int {
+func (q request) others(b *board) int {
 	n := 0
 	for _, sl := range q.slot.service.slots {
 		if sl != q.slot && slices.ContainsFunc(sl.items, func(it *item) bool { return it.board == b }) {
@@ -209,7 +209,7 @@ func (q ask) others(b *board) int {
 }
 
 // refusal returns why b is unsuitable regardless of other instances.
-func (q ask) refusal(b *board) string {
+func (q request) refusal(b *board) string {
 	s := q.slot.service
 	if q.def == &s.def {
 		return s.refusal(b)
@@ -218,7 +218,7 @@ func (q ask) refusal(b *board) string {
 }
 
 // unconnected returns a reason if b lacks an external network that the instance needs.
-func (q ask) unconnected(b *board) string {
+func (q request) unconnected(b *board) string {
 	if name := q.missingNetwork(b); name != "" {
 		return "has no network " + name
 	}
@@ -226,7 +226,7 @@ func (q ask) unconnected(b *board) string {
 }
 
 // missingNetwork returns the name of such a network, or "". Older nodes report no networks and always pass.
-func (q ask) missingNetwork(b *board) string {
+func (q request) missingNetwork(b *board) string {
 	if len(b.Networks) == 0 {
 		return ""
 	}
@@ -244,10 +244,10 @@ func (q ask) missingNetwork(b *board) string {
 }
 
 // fits reports whether b has the resources, ports and devices for the instance.
-func (b *board) fits(q ask) bool { return cmp.Or(b.short(q), b.collides(q).Plain) == "" }
+func (b *board) fits(q request) bool { return cmp.Or(b.short(q), b.collides(q).Plain) == "" }
 
 // short returns a reason if b has too little unreserved memory or CPU.
-func (b *board) short(q ask) string {
+func (b *board) short(q request) string {
 	want := q.def.Spec.Reservations
 	memory, cpu := b.memory, b.cpu
 	if q.instead != nil && q.instead.board == b {
@@ -268,7 +268,7 @@ func (b *board) short(q ask) string {
 }
 
 // collides returns a reason if a port or device is in use on b, or if a network or the plan is full.
-func (b *board) collides(q ask) workload.Text {
+func (b *board) collides(q request) workload.Text {
 	if why := cmp.Or(b.crowded(q), b.full(q)); why != "" {
 		return workload.Say(why)
 	}
@@ -340,7 +340,7 @@ func (h home) refuses(b *board) string {
 
 // homes returns the locations of the volumes that tie the instance to a node. A slot stays where it has the volume.
 // Otherwise it may use any node that has the volume and no other slot of the service.
-func (p *planner) homes(q ask) []home {
+func (p *planner) homes(q request) []home {
 	s := q.slot.service
 	if q.def.Mode == workload.ModeGlobal {
 		return nil
@@ -386,7 +386,7 @@ func (p *planner) homes(q ask) []home {
 }
 
 // fitsInsteadOf reports whether the new instance fits on a node once the given instance is removed from it.
-func (q ask) fitsInsteadOf(it *item) bool {
+func (q request) fitsInsteadOf(it *item) bool {
 	q.instead = it
 	b := it.board
 	return b.fits(q) && (!b.Reported || b.lacks(q.def) == "")
@@ -419,8 +419,8 @@ func ended(st workload.InstanceStatus) bool {
 	return st.State == workload.StateStopped || st.State == workload.StateFailed || notCreated
 }
 
-// traced returns a reason if an exclusive slot is still running or planned on a node other than b.
-func (p *planner) traced(q ask, b *board) string {
+// runsElsewhere returns a reason if an exclusive slot is still running or planned on a node other than b.
+func (p *planner) runsElsewhere(q request, b *board) string {
 	if !q.def.Exclusive {
 		return ""
 	}
@@ -486,7 +486,7 @@ func (p *planner) findLeft() {
 }
 
 // missingData returns a reason if a volume that the instance needs exists only on a removed node.
-func (p *planner) missingData(q ask, homes []home) string {
+func (p *planner) missingData(q request, homes []home) string {
 	for _, h := range homes {
 		if len(h.boards) > 0 || h.left == "" {
 			continue

@@ -8,28 +8,28 @@ import (
 
 // postpones reports whether the app's instances keep running although the data is not prepared for its update. The
 // instances of a failed revision never do.
-func (l lodging) postpones(a *app) bool {
-	return l.postponed && a.rollout.State == workload.RolloutUpdating && !l.preparedFor(a.def.Revision)
+func (data dataState) postpones(a *app) bool {
+	return data.postponed && a.rollout.State == workload.RolloutUpdating && !data.preparedFor(a.def.Revision)
 }
 
 // postponed reports whether the service's data keeps it from being updated, and fails the update if that will not
 // change.
 func (p *planner) postponed(s *service) bool {
 	a := s.app
-	l := p.lodge(s, s.def.Spec, a.def.Volumes)
-	if l.failure == "" || a.rollout.State != workload.RolloutUpdating {
-		return l.postpones(a)
+	data := p.dataStateOf(s, s.def.Spec, a.def.Volumes)
+	if data.failure == "" || a.rollout.State != workload.RolloutUpdating {
+		return data.postpones(a)
 	}
 	converts := s.good != nil && slices.ContainsFunc(s.def.Spec.Mounts, a.converts)
 	switch {
-	case converts && (l.wait != "" || !s.changed):
+	case converts && (data.wait != "" || !s.changed):
 		// Only the good revision can use the unconverted data, so a pause would leave the service without any.
 		p.blame(s)
-		p.enter(a, workload.RolloutRollingBack, workload.Say(l.failure), nil)
-	case !s.changed && !l.postpones(a):
+		p.enter(a, workload.RolloutRollingBack, workload.Say(data.failure), nil)
+	case !s.changed && !data.postpones(a):
 		return false
-	case !p.fail(s, workload.Say(l.failure), nil): // there is nothing to continue with
-		p.enter(a, workload.RolloutPaused, workload.Say(l.failure), nil)
+	case !p.fail(s, workload.Say(data.failure), nil): // there is nothing to continue with
+		p.enter(a, workload.RolloutPaused, workload.Say(data.failure), nil)
 	}
 	a.failed = true
 	p.wake(0)
@@ -38,8 +38,8 @@ func (p *planner) postponed(s *service) bool {
 
 // preparing reports whether a rollout waits for the service's protected data to be set up, or for its snapshot.
 func (p *planner) preparing(s *service) bool {
-	l := p.lodge(s, s.def.Spec, s.app.def.Volumes)
-	return s.app.moving() && (l.unprepared || !l.preparedFor(s.app.def.Revision))
+	data := p.dataStateOf(s, s.def.Spec, s.app.def.Volumes)
+	return s.app.moving() && (data.unprepared || !data.preparedFor(s.app.def.Revision))
 }
 
 // converts reports whether the wanted revision adds or removes the copies of a mount. The app must have a good

@@ -76,7 +76,8 @@ func (s *service) addNeeded(set map[*service]bool) {
 
 // staysDisplaced reports whether the instance keeps its node and its container while it is displaced.
 func (it *item) staysDisplaced() bool {
-	if it.pinned() || it.handsOver() || it.status.Completed || it.slot.service.def.Mode == workload.ModeGlobal {
+	global := it.slot.service.def.Mode == workload.ModeGlobal
+	if it.pinned() || it.hasAnonymousVolumes() || it.status.Completed || global {
 		return true
 	}
 	mayHoldData := func(m workload.Mount) bool { return m.Type == workload.MountVolume || m.HoldsData() }
@@ -130,7 +131,7 @@ func (s *service) victims(b *board, fits func() bool) []*item {
 
 // makeRoom displaces instances on one node so that q fits there, and reports whether that was possible. It prefers the
 // node whose victims have the lowest priority, then the one with the fewest victims.
-func (p *planner) makeRoom(q ask) bool {
+func (p *planner) makeRoom(q request) bool {
 	if q.slot.service.def.Priority.Rank() <= p.lowest || !q.slot.mayDisplace() {
 		return false
 	}
@@ -181,7 +182,7 @@ func (p *planner) resume(sl *slot) {
 		if !it.Displaced || it.board.Lost || it.stopping != "" {
 			continue
 		}
-		fits := func() bool { return it.board.short(ask{def: &workload.Service{Spec: it.Spec}}) == "" }
+		fits := func() bool { return it.board.short(request{def: &workload.Service{Spec: it.Spec}}) == "" }
 		hasRoom := fits()
 		if !hasRoom && sl.mayDisplace() && it.board.unready() == "" {
 			hasRoom = p.displace(sl.service.victims(it.board, fits))

@@ -14,7 +14,7 @@ import (
 const namesShown = 5
 
 // explain returns why each node rejects an instance, grouping nodes with the same reason.
-func (p *planner) explain(q ask, homes []home) workload.Text {
+func (p *planner) explain(q request, homes []home) workload.Text {
 	var order []string
 	names := map[string][]string{}
 	first := map[string]*board{}
@@ -30,7 +30,8 @@ func (p *planner) explain(q ask, homes []home) workload.Text {
 			tight = append(tight, b)
 		}
 		if names[why] == nil {
-			order, first[why] = append(order, why), b
+			order = append(order, why)
+			first[why] = b
 		}
 		names[why] = append(names[why], b.Node.Name)
 	}
@@ -42,9 +43,11 @@ func (p *planner) explain(q ask, homes []home) workload.Text {
 	}
 	lean.SortStableFunc(order, func(x, y string) int { return strings.Compare(names[x][0], names[y][0]) })
 	var out workload.Text
-	separator, hints := "", ""
+	separator := ""
+	hints := ""
 	for _, why := range order {
-		b, who := first[why], andList(names[why])
+		b := first[why]
+		who := andList(names[why])
 		if len(names[why]) == all && all > 2 {
 			who = fmt.Sprintf("all %d nodes", all)
 		}
@@ -60,7 +63,8 @@ func (p *planner) explain(q ask, homes []home) workload.Text {
 			part = workload.Say(fmt.Sprintf("no network %q on %s", q.missingNetwork(b), who))
 			hints += "; create it with `podman network create " + q.missingNetwork(b) + "`"
 		}
-		out, separator = workload.Say(out, separator, part), "; "
+		out = workload.Say(out, separator, part)
+		separator = "; "
 	}
 	if q.only != nil || len(p.candidates(q.slot.service)) < p.ready() {
 		return workload.Say(out, hints, workload.AboutOthers(p.crowding(q, tight)))

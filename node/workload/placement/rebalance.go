@@ -26,7 +26,7 @@ func (s Situation) Unbalanced(all bool) (services, rollingOut []string) {
 		for _, s := range a.services {
 			s.hash = "" // as after a restart, no node runs the next instances yet
 			spreads := func(it *item) bool {
-				to := p.lighter(it)
+				to := p.lessLoadedNode(it)
 				if to == nil || it.idle() {
 					return false
 				}

@@ -48,7 +48,7 @@ func (p *planner) begin(a *app) {
 	case workload.RolloutRolledBack:
 		again = workload.RolloutRollingBack
 	}
-	if again != "" && !want.Stopped && (a.outdated() || p.returned(a)) {
+	if again != "" && !want.Stopped && (a.outdated() || p.becameEvaluable(a)) {
 		p.enter(a, again, r.Why(), r.Log)
 		p.adopt(a)
 	}
@@ -68,8 +68,8 @@ func (a *app) outdated() bool {
 	return false
 }
 
-// returned reports whether the rollout finished before the revision could be evaluated, and it can be now.
-func (p *planner) returned(a *app) bool {
+// becameEvaluable reports whether the rollout finished before the revision could be evaluated, and it can be now.
+func (p *planner) becameEvaluable(a *app) bool {
 	r := a.rollout
 	if r.State != workload.RolloutDone {
 		return false
@@ -96,8 +96,9 @@ func (p *planner) drained(a *app) bool {
 	})
 }
 
-// seen reports whether any changed service has been seen running. It is also true if no changed service should run.
-func (p *planner) seen(a *app) bool {
+// seenRunning reports whether any changed service has been seen running. It is also true if no changed service
+// should run.
+func (p *planner) seenRunning(a *app) bool {
 	unseen := false
 	for _, s := range a.services {
 		if s.gone || !s.changed || len(s.wanted) == 0 {
@@ -224,7 +225,7 @@ func (p *planner) fail(s *service, reason workload.Text, log []string) bool {
 			a.rollout.Log = log
 		}
 		return false
-	case action == workload.FailurePause || a.Good == nil || !a.returns():
+	case action == workload.FailurePause || a.Good == nil || !a.canRollBack():
 		p.enter(a, workload.RolloutPaused, reason, log)
 	default:
 		p.blame(s)
@@ -233,8 +234,8 @@ func (p *planner) fail(s *service, reason workload.Text, log []string) bool {
 	return true
 }
 
-// returns reports whether the good revision differs from the failed one, so that a rollback is possible.
-func (a *app) returns() bool {
+// canRollBack reports whether the good revision differs from the failed one, so that a rollback is possible.
+func (a *app) canRollBack() bool {
 	return slices.ContainsFunc(a.services, func(s *service) bool { return s.changed })
 }
 
@@ -284,7 +285,7 @@ func (p *planner) excused(sl *slot) bool {
 			return it.away != "" || it.board.Node.Status != topology.StatusReady
 		})
 	}
-	to, _ := p.find(p.opening(sl, s.good, *s.app.Good))
+	to, _ := p.find(p.emptySlotRequest(sl, s.good, *s.app.Good))
 	return to == nil
 }
 
@@ -336,7 +337,7 @@ func (p *planner) finish(a *app) {
 			p.dropExtra(a)
 		}
 		p.enter(a, workload.RolloutDone, reason, log)
-		if !p.seen(a) || p.drained(a) {
+		if !p.seenRunning(a) || p.drained(a) {
 			return // an untested revision must not become the rollback target
 		}
 		if a.rollout.Good != a.rollout.Revision {
@@ -387,7 +388,7 @@ func (p *planner) settled(sl *slot) verdict {
 	inGood := s.good != nil && (s.good.Mode == workload.ModeGlobal || sl.number() <= s.good.Replicas)
 	switch {
 	case sl.pending:
-		if !s.changed || p.stranded(live) {
+		if !s.changed || p.hasGoodTarget(live) {
 			return done
 		}
 		if len(live) == 0 && p.tolerated(sl) {
@@ -411,9 +412,9 @@ func (p *planner) settled(sl *slot) verdict {
 	return notYet
 }
 
-// stranded reports whether the slot has a good instance of the target revision, on a node that it would leave if
+// hasGoodTarget reports whether the slot has a good instance of the target revision, on a node that it would leave if
 // another had room. The old instance may still exist.
-func (p *planner) stranded(live []*item) bool {
+func (p *planner) hasGoodTarget(live []*item) bool {
 	return slices.ContainsFunc(live, func(it *item) bool { return it.want && p.good(it) })
 }
 
@@ -474,7 +475,7 @@ func (p *planner) renewIdle(a *app) {
 				continue
 			}
 			old := sl.items[0]
-			q := ask{slot: sl, def: &s.def, volumes: a.def.Volumes, instead: old, only: old.board}
+			q := request{slot: sl, def: &s.def, volumes: a.def.Volumes, instead: old, only: old.board}
 			fits := old.board.collides(q).Plain == "" && (old.Displaced || old.board.short(q) == "")
 			if !fits || forbids(&s.def, &old.board.Node) != "" || old.board.older(s.requires) != "" {
 				continue

@@ -351,7 +351,7 @@ func (p *planner) result() Schedule {
 			i.DataOn = p.leftSlots[it.slot.key()]
 			p.reportStop(it, i.Stopped)
 			list = append(list, i)
-			p.remember(it)
+			p.recordTimers(it)
 		}
 		p.out.Plans[b.Node.ID] = list
 	}

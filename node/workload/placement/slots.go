@@ -95,7 +95,7 @@ func (s *service) applyDefinition(p *planner) {
 	for _, sl := range s.slots {
 		for _, it := range sl.items {
 			s.recognize(it)
-			p.settle(it)
+			p.applyHomes(it)
 		}
 	}
 	s.choose(p)

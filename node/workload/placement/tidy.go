@@ -62,10 +62,10 @@ func (p *planner) tidySlot(sl *slot) {
 			leaving = append(leaving, it)
 		}
 	}
-	staying = p.single(staying)
-	leaving = p.single(leaving)
+	staying = p.dropDuplicates(staying)
+	leaving = p.dropDuplicates(leaving)
 	switch {
-	case p.replaced(staying) || slices.ContainsFunc(p.oneOld(staying), p.good):
+	case p.replaced(staying) || slices.ContainsFunc(p.keepBestOutdated(staying), p.good):
 		for _, it := range leaving {
 			p.release(it, it.away)
 		}
@@ -93,7 +93,7 @@ func (p *planner) replaced(items []*item) bool {
 func (p *planner) tidyHandover(sl *slot) {
 	for _, old := range slices.Clone(sl.live()) {
 		waits := func(it *item) bool { return it.want && it.board == old.board && it.status.Container == "" }
-		if !old.want && old.handsOver() && sl.service.app.moving() && slices.ContainsFunc(sl.items, waits) {
+		if !old.want && old.hasAnonymousVolumes() && sl.service.app.moving() && slices.ContainsFunc(sl.items, waits) {
 			p.release(old, "its replacement needs its anonymous volumes")
 		}
 	}
@@ -134,9 +134,9 @@ func (p *planner) proven(it *item, staying []*item) bool {
 	return back && it.serves() && !slices.ContainsFunc(staying, func(x *item) bool { return x != it && x.serves() })
 }
 
-// single keeps the best copy of an instance that exists on several nodes. It prefers a copy that serves, then the one
-// that has run longest.
-func (p *planner) single(items []*item) []*item {
+// dropDuplicates keeps the best copy of an instance that exists on several nodes. It prefers a copy that serves,
+// then the one that has run longest.
+func (p *planner) dropDuplicates(items []*item) []*item {
 	lean.SortFunc(items, func(x, y *item) int { return cmp.Or(cmp.Compare(x.ID, y.ID), p.compare(x, y)) })
 	var out []*item
 	for _, it := range items {
@@ -149,8 +149,8 @@ func (p *planner) single(items []*item) []*item {
 	return out
 }
 
-// oneOld keeps only the best of the outdated instances.
-func (p *planner) oneOld(items []*item) []*item {
+// keepBestOutdated keeps only the best of the outdated instances.
+func (p *planner) keepBestOutdated(items []*item) []*item {
 	var out, old []*item
 	for _, it := range items {
 		if it.want {

@@ -187,30 +187,31 @@ func collidesWithItself(s *workload.Service) bool {
 		slices.ContainsFunc(spec.Mounts, writesFiles)
 }
 
-// handsOver reports whether the instance has anonymous volumes. Its replacement gets them only on the same node,
-// and only after it has stopped.
-func (it *item) handsOver() bool { return len(it.status.Anonymous) > 0 }
+// hasAnonymousVolumes reports whether the instance has anonymous volumes. Its replacement gets them only on the
+// same node, and only after it has stopped.
+func (it *item) hasAnonymousVolumes() bool { return len(it.status.Anonymous) > 0 }
 
 // replace starts the slot's new instance, either alongside the old one or after stopping it.
 func (p *planner) replace(old *item, b *budget) {
 	sl := old.slot
 	s := old.slot.service
 	of := s.app.def
-	if to := cmp.Or(p.closer(old), p.emptier(old)); to != nil && !s.def.IsJob() { // a move would end the job's run
+	better := cmp.Or(p.nodeWithMorePeers(old), p.nodeForRestart(old))
+	if better != nil && !s.def.IsJob() { // a move would end the job's run
 		if b.reserve(old, false) {
-			p.swap(old, to, false)
+			p.swap(old, better, false)
 		}
 		return
 	}
-	here := ask{slot: sl, def: &s.def, volumes: of.Volumes, instead: old, only: old.board}
+	here := request{slot: sl, def: &s.def, volumes: of.Volumes, instead: old, only: old.board}
 	same, why := p.find(here)
 	// If the new instance only fits on another node, the two do not conflict.
-	stops := s.stopsFirst(&s.def) && (same != nil || s.stopsEverywhere()) || old.handsOver()
+	stops := s.stopsFirst(&s.def) && (same != nil || s.stopsEverywhere()) || old.hasAnonymousVolumes()
 	if !stops && !old.Instance.Stopped {
 		if !b.reserve(old, false) {
 			return
 		}
-		to, reason := p.beside(old)
+		to, reason := p.findAlongside(old)
 		if to != nil {
 			p.swap(old, to, false)
 			return
@@ -238,11 +239,11 @@ func (p *planner) replace(old *item, b *budget) {
 	}
 }
 
-// beside finds a node for the new instance while the old one keeps running. It prefers the old instance's node.
-func (p *planner) beside(old *item) (*board, workload.Text) {
+// findAlongside finds a node for the new instance while the old one keeps running. It prefers the old instance's node.
+func (p *planner) findAlongside(old *item) (*board, workload.Text) {
 	sl := old.slot
 	s := old.slot.service
-	q := ask{slot: sl, def: &s.def, volumes: s.app.def.Volumes, only: old.board}
+	q := request{slot: sl, def: &s.def, volumes: s.app.def.Volumes, only: old.board}
 	to, reason := p.find(q)
 	if to != nil || s.def.Mode == workload.ModeGlobal {
 		return to, reason
