@@ -38,7 +38,8 @@ func (r Record) Known(slots map[string]int) Record {
 	taken := slices.Collect(maps.Values(out))
 	for _, id := range slices.Sorted(maps.Keys(slots)) {
 		if n := slots[id]; out[id] == 0 && n > 0 && n <= topology.MaxSlot && !slices.Contains(taken, n) {
-			out[id], taken = n, append(taken, n)
+			out[id] = n
+			taken = append(taken, n)
 		}
 	}
 	r.Slots = out
@@ -63,16 +64,23 @@ func (r Record) Update(nodes, networks, services []string) (Record, error) {
 
 // Equal reports whether r and o assign the same numbers.
 func (r Record) Equal(o Record) bool {
-	return r.Range == o.Range && maps.Equal(r.Slots, o.Slots) && maps.Equal(r.Networks, o.Networks) && maps.Equal(r.Services, o.Services)
+	return r.Range == o.Range &&
+		maps.Equal(r.Slots, o.Slots) &&
+		maps.Equal(r.Networks, o.Networks) &&
+		maps.Equal(r.Services, o.Services)
 }
 
 // number assigns each key a number from first to last. A new key gets the next number after the highest in use, so that
 // a recently released number is not confused with its previous owner.
 func number(given map[string]int, keys []string, first, last int, what string) (map[string]int, error) {
-	out, taken, next, free := map[string]int{}, map[int]bool{}, first, last-first+1
+	out := map[string]int{}
+	taken := map[int]bool{}
+	next := first
+	free := last - first + 1
 	for _, key := range keys {
 		if n, ok := given[key]; ok && !taken[n] {
-			out[key], taken[n] = n, true
+			out[key] = n
+			taken[n] = true
 			if first <= n && n <= last {
 				free--
 			}
@@ -97,7 +105,9 @@ func number(given map[string]int, keys []string, first, last int, what string) (
 				next = first
 			}
 		}
-		out[key], taken[next], free = next, true, free-1
+		out[key] = next
+		taken[next] = true
+		free--
 	}
 	if len(without) > 0 {
 		return out, fmt.Errorf("%w: the limit of %d %ss is reached; cannot add %s", ErrFull, len(taken), what, without[0])
@@ -119,11 +129,13 @@ func ServiceKey(app, service string) string { return app + "/" + service }
 // Keys returns the keys that need a number for the given app revisions: the cluster-wide networks and the services
 // reachable on them.
 func Keys(apps []workload.App) (networks, services []string) {
-	all, served := map[string]bool{}, map[string]bool{}
+	all := map[string]bool{}
+	served := map[string]bool{}
 	for _, a := range apps {
 		for _, s := range a.Services {
 			for _, n := range reachedBy(a, s) {
-				all[networkKey(a.Name, n.Name, a.Networks[n.Name])], served[ServiceKey(a.Name, s.Name)] = true, true
+				all[networkKey(a.Name, n.Name, a.Networks[n.Name])] = true
+				served[ServiceKey(a.Name, s.Name)] = true
 			}
 		}
 	}
@@ -199,7 +211,8 @@ func reachedBy(a workload.App, s workload.Service) []workload.NetworkUse {
 // Number assigns host numbers to the instances of a node's next plan. An instance keeps the number it has in before.
 // Number returns the IDs of the instances for which no number is left.
 func (r Record) Number(next, before []workload.Instance) (full []string) {
-	had, taken := map[string]workload.Instance{}, hosts{}
+	had := map[string]workload.Instance{}
+	taken := hosts{}
 	for _, i := range before {
 		had[i.ID] = i
 	}
@@ -207,10 +220,16 @@ func (r Record) Number(next, before []workload.Instance) (full []string) {
 		next[n].Host = 0
 		r.numberNetworks(&next[n])
 	}
-	for _, stays := range []bool{true, false} { // an instance that changes networks is recreated, so those already there go first
+	// An instance that changes networks is recreated, so those that stay on theirs go first.
+	for _, stays := range []bool{true, false} {
 		for n := range next {
-			i, was := &next[n], had[next[n].ID]
-			if was.Host > 0 && slices.Equal(was.ClusterNetworks(), i.ClusterNetworks()) == stays && i.Spec.OnCluster() && taken.free(*i, was.Host) {
+			i := &next[n]
+			was := had[next[n].ID]
+			if was.Host <= 0 {
+				continue
+			}
+			sameNetworks := slices.Equal(was.ClusterNetworks(), i.ClusterNetworks())
+			if sameNetworks == stays && i.Spec.OnCluster() && taken.free(*i, was.Host) {
 				taken.reserve(i, was.Host)
 			}
 		}
@@ -258,7 +277,8 @@ func (r Record) numberNetworks(i *workload.Instance) {
 type hosts map[[2]int]bool
 
 func (h hosts) free(i workload.Instance, host int) bool {
-	return !slices.ContainsFunc(slices.Collect(maps.Values(i.Networks)), func(n workload.Network) bool { return n.Number > 0 && h[[2]int{n.Number, host}] })
+	takenOn := func(n workload.Network) bool { return n.Number > 0 && h[[2]int{n.Number, host}] }
+	return !slices.ContainsFunc(slices.Collect(maps.Values(i.Networks)), takenOn)
 }
 
 func (h hosts) reserve(i *workload.Instance, host int) {
@@ -285,17 +305,26 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 			out.Nodes = append(out.Nodes, workload.NetworkNode{ID: n.ID, Slot: slot, Key: n.Key})
 		}
 	}
-	networks, endpoints := map[int]workload.AppNetwork{}, r.endpoints(plans)
+	networks := map[int]workload.AppNetwork{}
+	endpoints := r.endpoints(plans)
 	for _, a := range apps {
 		for _, s := range a.Services {
-			v := workload.NetworkService{App: a.Name, Name: s.Name, Number: r.Services[ServiceKey(a.Name, s.Name)], Web: s.Web}
+			v := workload.NetworkService{
+				App:    a.Name,
+				Name:   s.Name,
+				Number: r.Services[ServiceKey(a.Name, s.Name)],
+				Web:    s.Web,
+			}
 			for _, use := range reachedBy(a, s) {
 				n := a.Networks[use.Name]
 				number := r.Networks[networkKey(a.Name, use.Name, n)]
 				if number == 0 {
 					continue
 				}
-				v.Networks = append(v.Networks, workload.ServiceNetwork{Number: number, Aliases: aliases(a.Name, s, use)})
+				v.Networks = append(v.Networks, workload.ServiceNetwork{
+					Number:  number,
+					Aliases: aliases(a.Name, s, use),
+				})
 				named := appNetwork(a.Name, use.Name, n, number)
 				named.Internal = n.Internal || networks[number].Internal
 				networks[number] = named
@@ -323,7 +352,9 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 			}
 		}
 	}
-	out.Networks = lean.SortedFunc(maps.Values(networks), func(x, y workload.AppNetwork) int { return cmp.Compare(x.Number, y.Number) })
+	out.Networks = lean.SortedFunc(maps.Values(networks), func(x, y workload.AppNetwork) int {
+		return cmp.Compare(x.Number, y.Number)
+	})
 	lean.SortFunc(out.Nodes, func(x, y workload.NetworkNode) int { return cmp.Compare(x.Slot, y.Slot) })
 	lean.SortFunc(out.Services, func(x, y workload.NetworkService) int { return cmp.Compare(x.Number, y.Number) })
 	return out
@@ -333,7 +364,8 @@ func (r Record) Network(nodes []Node, apps []workload.App, plans map[string][]wo
 // spec, so adding one recreates no container.
 func aliases(app string, s workload.Service, use workload.NetworkUse) []string {
 	slot := ""
-	if s.Mode != workload.ModeGlobal && s.Replicas == 1 { // with several replicas, the resolver returns the instance's own address
+	// With several replicas, the resolver returns the instance's own address.
+	if s.Mode != workload.ModeGlobal && s.Replicas == 1 {
 		slot = "1"
 	}
 	return workload.Instance{App: app, Service: s.Name, Slot: slot, Spec: s.Spec}.Aliases(use)
@@ -367,7 +399,9 @@ func (r Record) endpoints(plans map[string][]workload.Instance) map[string][]wor
 			if i.Stopped || r.Slots[node] == 0 {
 				continue
 			}
-			if host, key := hostOf(i, plan), ServiceKey(i.App, i.Service); host > 0 || i.Spec.NetworkMode == "host" {
+			host := hostOf(i, plan)
+			key := ServiceKey(i.App, i.Service)
+			if host > 0 || i.Spec.NetworkMode == "host" {
 				out[key] = append(out[key], workload.Endpoint{Instance: i.ID, Slot: r.Slots[node], Host: host})
 			}
 		}
