@@ -18,7 +18,8 @@ import (
 const (
 	// maxSteps limits an evaluation, and maxOperand one operand.
 	maxSteps, maxOperand = 500_000, 30_000
-	// maxPatterns limits the compiled size of all literal regular expressions in an expression, and of each computed one.
+	// maxPatterns limits the compiled size of all literal regular expressions in an expression, and of each computed
+	// one.
 	maxPatterns = 4000
 	// slowWeight multiplies the charge of functions that take quadratic time or read files.
 	slowWeight = 100
@@ -47,14 +48,19 @@ type pattern struct {
 
 // newProgram compiles an expression that language.parse has accepted.
 func newProgram(text string, options []expr.Option) (*program, error) {
-	options = append(slices.Clip(options), expr.Function(chargeName, spend), expr.Function(matchName, match), expr.Patch(visitor(addCharges)))
+	options = append(slices.Clip(options),
+		expr.Function(chargeName, spend),
+		expr.Function(matchName, match),
+		expr.Patch(visitor(addCharges)),
+	)
 	code, err := expr.Compile(text, options...)
 	return &program{code}, err
 }
 
 // run evaluates a copy of the program, in which a new budget replaces the empty ones among the constants.
 func (p *program) run(env any) (any, error) {
-	code, left := *p.code, &budget{left: maxSteps}
+	code := *p.code
+	left := &budget{left: maxSteps}
 	code.Constants = slices.Clone(code.Constants)
 	for i, c := range code.Constants {
 		if _, ok := c.(budget); ok {
@@ -66,8 +72,10 @@ func (p *program) run(env any) (any, error) {
 
 // spend takes an operand, a weight and the budget, and returns the operand.
 func spend(args ...any) (any, error) {
-	n, b := sizeOf(reflect.ValueOf(args[0]), maxOperand), args[2].(*budget)
-	if b.left -= n * args[1].(int); n > maxOperand || b.left < 0 {
+	n := sizeOf(reflect.ValueOf(args[0]), maxOperand)
+	b := args[2].(*budget)
+	b.left -= n * args[1].(int)
+	if n > maxOperand || b.left < 0 {
 		return nil, errBudget
 	}
 	return args[0], nil
@@ -166,7 +174,9 @@ func addCharges(node ast.Node) {
 				Arguments: []ast.Node{n.Left, n.Right, &ast.ConstantNode{Value: budget{}}},
 			}
 			call.SetLocation(n.Location())
-			n.Operator, n.Left, n.Right = "==", call, &ast.BoolNode{Value: true}
+			n.Operator = "=="
+			n.Left = call
+			n.Right = &ast.BoolNode{Value: true}
 		}
 	case *ast.PredicateNode:
 		charge(&n.Node, 1)
@@ -181,13 +191,18 @@ func addCharges(node ast.Node) {
 	case *ast.CallNode:
 		if _, method := n.Callee.(*ast.MemberNode); method {
 			for i, arg := range n.Arguments {
-				if kind := arg.Type().Kind(); kind != reflect.Pointer && kind != reflect.Int { // these need their static type
+				kind := arg.Type().Kind()
+				needsStaticType := kind == reflect.Pointer || kind == reflect.Int
+				if !needsStaticType {
 					charge(&n.Arguments[i], 1)
 				}
 			}
 		}
 	case *ast.BuiltinNode:
-		loops := slices.ContainsFunc(n.Arguments, func(arg ast.Node) bool { _, ok := arg.(*ast.PredicateNode); return ok })
+		loops := slices.ContainsFunc(n.Arguments, func(arg ast.Node) bool {
+			_, ok := arg.(*ast.PredicateNode)
+			return ok
+		})
 		for i, arg := range n.Arguments {
 			switch {
 			case loops, n.Name == "len" && arg.Type().Kind() == reflect.Slice: // a loop is charged for each iteration

@@ -69,7 +69,8 @@ func Check(app workload.App) (all []Problem) {
 	if _, err := loadZone(app.Timezone); !top.at("timezone").check(err) {
 		top.app.Timezone = "" // do not report it again for each rule
 	}
-	if !top.at("signals").must(len(app.Signals) <= workload.MaxSignals, "too many signals: the limit is %d", workload.MaxSignals) {
+	withinLimit := len(app.Signals) <= workload.MaxSignals
+	if !top.at("signals").must(withinLimit, "too many signals: the limit is %d", workload.MaxSignals) {
 		return all
 	}
 	for _, name := range slices.Sorted(maps.Keys(app.Signals)) {
@@ -78,7 +79,8 @@ func Check(app workload.App) (all []Problem) {
 	if app.Broker != nil {
 		top.at("mqtt").broker(*app.Broker)
 	}
-	count, setters := 0, map[string]bool{}
+	count := 0
+	setters := map[string]bool{}
 	for _, s := range app.Services {
 		c := checker{app: top.app, service: s.Name, all: &all}
 		rules := c.at("x-piccolo", "rules")
@@ -102,7 +104,8 @@ func Check(app workload.App) (all []Problem) {
 			`must be "no" or on-failure for a service with a run rule`)
 		for _, d := range s.DependsOn {
 			other := app.Service(d.Service)
-			c.at("depends_on", d.Service).must(other == nil || !other.IsJob(), "cannot wait for a service with a run rule")
+			isJob := other != nil && other.IsJob()
+			c.at("depends_on", d.Service).must(!isJob, "cannot wait for a service with a run rule")
 		}
 	}
 	return all
@@ -166,11 +169,13 @@ func (c checker) broker(b workload.Broker) {
 	case !c.must((b.Service == "") != (b.URL == ""), "must have either service or url"):
 	case b.URL != "":
 		u, err := url.Parse(b.URL)
-		ok := err == nil && plain(b.URL) && u.Hostname() != "" && (b.URL == "mqtt://"+u.Host || b.URL == "mqtts://"+u.Host)
+		hasHost := err == nil && plain(b.URL) && u.Hostname() != ""
+		ok := hasHost && (b.URL == "mqtt://"+u.Host || b.URL == "mqtts://"+u.Host)
 		c.at("url").must(ok, "must be mqtt://HOST[:PORT] or mqtts://HOST[:PORT]; put the login in a secret")
 		c.at("port").must(b.Port == 0, "requires service: put the port in the url")
 	case c.at("service").must(c.app.Service(b.Service) != nil, "undefined service %.70q", b.Service):
-		c.at("service").must(c.app.Service(b.Service).Spec.NetworkMode == "", "must be on the cluster network: remove network_mode, or use url")
+		onCluster := c.app.Service(b.Service).Spec.NetworkMode == ""
+		c.at("service").must(onCluster, "must be on the cluster network: remove network_mode, or use url")
 		c.at("port").must(b.Port >= 1 && b.Port <= 65535, "must be a container port between 1 and 65535")
 	}
 	if b.Secret != "" {
@@ -209,13 +214,16 @@ func (c checker) rule(s workload.Service, r workload.Rule, earlier []workload.Ru
 	case workload.DoExec:
 		c.at("command").must(len(r.Command) > 0 && r.Command[0] != "", "is required, such as command: [php, cron.php]")
 		c.at("command").must(!strings.Contains(strings.Join(r.Command, ""), "\x00"), "must not contain a NUL byte")
-		c.at("user").must(len(r.User) <= maxText && !strings.ContainsAny(r.User, "\x00\n "), "must be NAME[:GROUP], by name or number")
+		validUser := len(r.User) <= maxText && !strings.ContainsAny(r.User, "\x00\n ")
+		c.at("user").must(validUser, "must be NAME[:GROUP], by name or number")
 		c.must(!s.IsJob(), "do: exec needs a running container, so it cannot be combined with do: run")
 	case workload.DoEnable:
 		c.must(!s.IsJob(), "do: enable cannot be combined with do: run; add the condition to the run rule")
-		c.must(!workload.Service{Rules: earlier}.Does(r.Do), "the service has another enable rule: combine their conditions with ||")
+		repeated := workload.Service{Rules: earlier}.Does(r.Do)
+		c.must(!repeated, "the service has another enable rule: combine their conditions with ||")
 	case workload.DoGrow, workload.DoShrink:
-		c.at("to").must(r.To >= 1 && r.To <= workload.MaxReplicas, "must be a number of replicas between 1 and %d", workload.MaxReplicas)
+		inRange := r.To >= 1 && r.To <= workload.MaxReplicas
+		c.at("to").must(inRange, "must be a number of replicas between 1 and %d", workload.MaxReplicas)
 		c.must(s.Autoscale == nil, "do: %s cannot be combined with autoscale", r.Do)
 		c.scalable(s)
 	case workload.DoAlert:
@@ -256,20 +264,24 @@ func (c checker) scalable(s workload.Service) {
 	c.must(s.Mode != workload.ModeGlobal, "cannot scale a global service")
 	c.must(!s.Exclusive, "cannot scale an exclusive service")
 	c.must(!s.IsJob(), "cannot scale a service with a run rule")
-	c.must(!slices.ContainsFunc(c.app.Data(), uses), "cannot scale a service with a named volume or a writable bind mount")
-	c.must(s.Spec.SharesNetwork() == "" && !slices.ContainsFunc(c.app.Services, shares), "cannot scale a service that shares its network")
+	hasData := slices.ContainsFunc(c.app.Data(), uses)
+	c.must(!hasData, "cannot scale a service with a named volume or a writable bind mount")
+	sharesNetwork := s.Spec.SharesNetwork() != "" || slices.ContainsFunc(c.app.Services, shares)
+	c.must(!sharesNetwork, "cannot scale a service that shares its network")
 }
 
 func (c checker) autoscale(s workload.Service) {
 	a := s.Autoscale
 	c.scalable(s)
-	c.must(a.Min >= 1 && a.Min <= a.Max && a.Max <= workload.MaxReplicas, "requires min and max, with 1 <= min <= max <= %d", workload.MaxReplicas)
+	validRange := a.Min >= 1 && a.Min <= a.Max && a.Max <= workload.MaxReplicas
+	c.must(validRange, "requires min and max, with 1 <= min <= max <= %d", workload.MaxReplicas)
 	targets := slices.DeleteFunc([]float64{a.CPU, a.Memory, a.PerInstance}, func(n float64) bool { return n == 0 })
-	if c.must(len(targets) == 1 && (a.Signal != "") == (a.PerInstance != 0), "requires one target: cpu, memory, or signal with per_instance") {
+	oneTarget := len(targets) == 1 && (a.Signal != "") == (a.PerInstance != 0)
+	if c.must(oneTarget, "requires one target: cpu, memory, or signal with per_instance") {
 		c.must(targets[0] > 0 && targets[0] < 1e12, "the target must be a positive number")
 	}
 	_, number := c.app.Signals[a.Signal].Default.(float64)
 	c.at("signal").must(a.Signal == "" || number, "must name a signal whose default is a number")
-	c.must(!slices.ContainsFunc(s.Rules, func(r workload.Rule) bool { return r.Name != string(r.Do) && (r.Name == "grow" || r.Name == "shrink") }),
-		"the rule names grow and shrink are reserved for autoscale")
+	reserved := func(r workload.Rule) bool { return r.Name != string(r.Do) && (r.Name == "grow" || r.Name == "shrink") }
+	c.must(!slices.ContainsFunc(s.Rules, reserved), "the rule names grow and shrink are reserved for autoscale")
 }

@@ -21,13 +21,18 @@ func (r *Rule) condition(text string, signals map[string]workload.Signal) (*prog
 	for name, s := range signals {
 		declared[name] = types.TypeOf(s.Default)
 	}
-	env := map[string]any{"signals": declared, "time": Time{}} // expr cannot compile the fields of a struct inside a types.Map
+	// expr cannot compile the fields of a struct inside a types.Map.
+	env := map[string]any{"signals": declared, "time": Time{}}
 	l := language{example: `signals.gear == "park"`}
 	if r.Do.OnNode() {
-		env["node"], env["online"] = Host{}, false
+		env["node"] = Host{}
+		env["online"] = false
 		l.names = fmt.Sprintf("a rule with do: %s runs on a node and can read signals, time, node and online", r.Do)
 	} else {
-		env["service"], env["nodes"], env["apps"], env["instances"] = Service{}, []Node{}, []App{}, []Instance{}
+		env["service"] = Service{}
+		env["nodes"] = []Node{}
+		env["apps"] = []App{}
+		env["instances"] = []Instance{}
 		l.names = fmt.Sprintf("a rule with do: %s runs on the leader and can read signals, time, service, nodes, apps and instances", r.Do)
 	}
 	l.options = []expr.Option{expr.Env(env), expr.DisableBuiltin("now")}
@@ -113,8 +118,10 @@ func (r *Rule) evaluate(s *State, f Facts, date time.Time) Verdict {
 	s.Values = make(map[string]any, len(r.reads))
 	for _, fact := range r.reads {
 		value, known := r.value(fact, f, now)
-		if s.Values[fact] = value; !known || date.IsZero() && strings.HasPrefix(fact, "time.") {
-			s.Values[fact], s.Unknown = nil, append(s.Unknown, fact)
+		s.Values[fact] = value
+		if !known || date.IsZero() && strings.HasPrefix(fact, "time.") {
+			s.Values[fact] = nil
+			s.Unknown = append(s.Unknown, fact)
 		}
 	}
 	if len(s.Unknown) > 0 {

@@ -44,7 +44,8 @@ func (l language) parse(text string) (ast.Node, error) {
 
 // compile compiles a boolean expression that parse has accepted. It checks the types first, because charges hide them.
 func (l language) compile(text string) (*program, error) {
-	if _, err := expr.Compile(text, append(l.options, expr.MaxNodes(maxNodes), expr.AsBool(), expr.WarnOnAny())...); err != nil {
+	strict := append(l.options, expr.MaxNodes(maxNodes), expr.AsBool(), expr.WarnOnAny())
+	if _, err := expr.Compile(text, strict...); err != nil {
 		return nil, l.explain(err)
 	}
 	p, err := newProgram(text, l.options)

@@ -139,9 +139,12 @@ const (
 // Step evaluates the rule. It returns the new state, whether to act now, and the time after which Step must be called
 // again. If that is 0, only a change of the facts can have an effect.
 func (r *Rule) Step(s State, f Facts, c Clocks) (next State, act bool, again time.Duration) {
-	s.Unknown, s.Problem, s.Next = nil, "", time.Time{}
+	s.Unknown = nil
+	s.Problem = ""
+	s.Next = time.Time{}
 	date := c.Date.Round(0).UTC()
-	was, known := s.On, true
+	was := s.On
+	known := true
 	var waits []time.Duration
 	if r.when == nil {
 		s.On = true
@@ -158,18 +161,22 @@ func (r *Rule) Step(s State, f Facts, c Clocks) (next State, act bool, again tim
 	}
 	switch {
 	case r.schedule != nil && date.IsZero():
-		s.Unknown, s.Problem = append(s.Unknown, "date"), "the schedule is waiting because the date is unknown: set the clock or enable NTP"
+		s.Unknown = append(s.Unknown, "date")
+		s.Problem = "the schedule is waiting because the date is unknown: set the clock or enable NTP"
 	case r.schedule != nil:
 		act = r.serve(&s, date, known) && s.On
-		if waits = append(waits, clockPeriod); s.Next.After(date) {
+		waits = append(waits, clockPeriod)
+		if s.Next.After(date) {
 			waits = append(waits, s.Next.Sub(date))
 		}
 	case !known || !s.On:
 	case r.Every > 0:
-		if act = !was || c.Mono >= s.repeatAt; act {
+		act = !was || c.Mono >= s.repeatAt
+		if act {
 			s.repeatAt = c.Mono + time.Duration(r.Every)
 		}
-		if waits = append(waits, s.repeatAt-c.Mono); !date.IsZero() {
+		waits = append(waits, s.repeatAt-c.Mono)
+		if !date.IsZero() {
 			s.Next = date.Add(s.repeatAt - c.Mono)
 		}
 	case r.when != nil && !was:
@@ -190,13 +197,16 @@ func (s *State) turn(v Verdict, delay, now time.Duration) time.Duration {
 	before := s.delay
 	on, wait := s.delay.Switch(s.On, v, delay, now)
 	if on && !s.On {
-		if wait = s.restedAt - (flapBurst-1)*flapPause - now; wait > 0 {
-			on, s.delay = false, before
+		wait = s.restedAt - (flapBurst-1)*flapPause - now
+		if wait > 0 {
+			on = false
+			s.delay = before
 		} else {
 			s.restedAt = max(s.restedAt, now) + flapPause
 		}
 	}
-	s.On, s.Pending = on, wait > 0
+	s.On = on
+	s.Pending = wait > 0
 	return wait
 }
 
@@ -207,11 +217,13 @@ func (r *Rule) serve(s *State, now time.Time, known bool) (due bool) {
 		s.Served = now
 	}
 	if !s.dueAfter.Equal(s.Served) {
-		s.due, s.dueAfter = r.schedule.next(s.Served), s.Served
+		s.due = r.schedule.next(s.Served)
+		s.dueAfter = s.Served
 	}
 	if known && !s.due.IsZero() && !s.due.After(now) {
 		s.Served = r.schedule.latest(s.due, now)
-		s.due, s.dueAfter = r.schedule.next(s.Served), s.Served
+		s.due = r.schedule.next(s.Served)
+		s.dueAfter = s.Served
 		due = r.Late == 0 || now.Sub(s.Served) <= time.Duration(r.Late)
 	}
 	s.Next = s.due
@@ -232,9 +244,9 @@ type Delay struct {
 	since   time.Duration
 }
 
-// Switch returns whether a rule is on after a verdict, and how much longer its condition must hold to turn it on. A rule
-// turns on once its condition has held for delay. It turns off as soon as the condition is false and the verdict clears
-// it. now is a monotonic time.
+// Switch returns whether a rule is on after a verdict, and how much longer its condition must hold to turn it on. A
+// rule turns on once its condition has held for delay. It turns off as soon as the condition is false and the
+// verdict clears it. now is a monotonic time.
 func (d *Delay) Switch(on bool, v Verdict, delay, now time.Duration) (bool, time.Duration) {
 	if on || v.Unknown || !v.Holds {
 		*d = Delay{}

@@ -51,7 +51,8 @@ func StandardSchedule(text string) string {
 		if from, step, ok := strings.Cut(day, "-7/"); ok {
 			first, _ := strconv.Atoi(from) // parseSchedule rejects invalid numbers
 			n, _ := strconv.Atoi(step)
-			if days[i] = from + "-6/" + step; n > 0 && (7-first)%n == 0 {
+			days[i] = from + "-6/" + step
+			if n > 0 && (7-first)%n == 0 {
 				days[i] += ",0"
 			}
 		}
@@ -80,7 +81,8 @@ func parseSchedule(text string, zone *time.Location) (*schedule, error) {
 		}
 	}
 	fields[4] = strings.Join(days, ",")
-	parsed, err := cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow).Parse(strings.Join(fields, " "))
+	parser := cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow)
+	parsed, err := parser.Parse(strings.Join(fields, " "))
 	if err != nil {
 		reason, _, _ := strings.Cut(err.Error(), ": strconv")
 		return nil, fmt.Errorf("invalid schedule %.70q: %.200s", text, reason)
@@ -113,13 +115,15 @@ func ForReboots(s topology.RebootSchedule) (r *Rule, err error) {
 
 // gap returns the shortest time between two due times, or an hour if that is longer.
 func (s *schedule) gap() time.Duration {
-	minutes, shortest := s.spec.Minute&allMinutes, 60
+	minutes := s.spec.Minute & allMinutes
+	shortest := 60
 	first := bits.TrailingZeros64(minutes)
 	adjacentHours := s.spec.Hour&(s.spec.Hour<<1|s.spec.Hour>>23&1)&allHours != 0
 	last := first
 	for m := first + 1; m < 60; m++ {
 		if minutes>>m&1 == 1 {
-			shortest, last = min(shortest, m-last), m
+			shortest = min(shortest, m-last)
+			last = m
 		}
 	}
 	if adjacentHours {
@@ -133,8 +137,8 @@ func (s *schedule) offset(t time.Time) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// next returns the first due time after t, or zero if there is none within five years. A wall-clock time that is skipped
-// is due when the gap ends, and one that is repeated is due only the first time.
+// next returns the first due time after t, or zero if there is none within five years. A wall-clock time that is
+// skipped is due when the gap ends, and one that is repeated is due only the first time.
 func (s *schedule) next(t time.Time) time.Time {
 	if s.spec.Hour&allHours == allHours {
 		return s.nextInRealTime(t)
@@ -149,7 +153,8 @@ func (s *schedule) next(t time.Time) time.Time {
 
 // reached returns the first instant at which the zone's clock shows wall or a later time.
 func (s *schedule) reached(wall time.Time) time.Time {
-	before, after := s.offset(wall.Add(-24*time.Hour)), s.offset(wall.Add(24*time.Hour))
+	before := s.offset(wall.Add(-24 * time.Hour))
+	after := s.offset(wall.Add(24 * time.Hour))
 	for _, offset := range []time.Duration{before, after} {
 		if t := wall.Add(-offset); s.offset(t) == offset {
 			return t
@@ -174,7 +179,8 @@ func (s *schedule) nextInRealTime(t time.Time) time.Time {
 		case !end.After(period): // ZoneBounds does this on the last day of some leap years
 			period = end.Add(24 * time.Hour)
 		default:
-			t, period = end.Add(-time.Second), end
+			t = end.Add(-time.Second)
+			period = end
 		}
 	}
 }
