@@ -32,9 +32,11 @@ func Table(p workload.Plan) (workload.Plan, [][]byte) {
 // cutTable leaves the JSON object open.
 func cutTable(p workload.Plan) (workload.Plan, []byte) {
 	network := *p.Network
-	table := fmt.Appendf(nil, `{"role":%s,"network":{"networks":%s,"services":%s}`, encode(p.Role), encode(network.Networks), encode(network.Services))
+	table := fmt.Appendf(nil, `{"role":%s,"network":{"networks":%s,"services":%s}`,
+		encode(p.Role), encode(network.Networks), encode(network.Services))
 	network.Networks, network.Services = nil, nil
-	p.Role, p.Network = incomplete, &network
+	p.Role = incomplete
+	p.Network = &network
 	return p, table
 }
 
@@ -50,17 +52,20 @@ func Containers(r workload.Report) (workload.Report, [][]byte) {
 	return r, parts
 }
 
-// Compress prepares a plan for a node of the given format. It returns p and nil if the plan is small or the node is too old.
+// Compress prepares a plan for a node of the given format. It returns p and nil if the plan is small or the node is
+// too old.
 func Compress(p workload.Plan, format int) (rest workload.Plan, compressed []byte) {
 	if format < Format || p.Network == nil || len(p.Network.Services) < minServices {
 		return p, nil
 	}
 	rest, table := cutTable(p)
-	if rest.Instances = nil; len(p.Instances) == 0 {
+	rest.Instances = nil
+	if len(p.Instances) == 0 {
 		return rest, deflate.Parts([][]byte{append(table, '}')})
 	}
 	parts := [][]byte{append(table, `,"instances":`...)}
-	return rest, deflate.Parts(appendList(parts, len(p.Instances), func(i int) (any, string) { return &p.Instances[i], p.Instances[i].App }))
+	instance := func(i int) (any, string) { return &p.Instances[i], p.Instances[i].App }
+	return rest, deflate.Parts(appendList(parts, len(p.Instances), instance))
 }
 
 // Restore reverses Compress.
@@ -75,9 +80,11 @@ func Restore(rest *workload.Plan, compressed []byte) error {
 	return json.Unmarshal(text, rest)
 }
 
-// appendList appends a JSON array of n > 0 elements, and closes the object. Only neighbors of the same app share a part.
+// appendList appends a JSON array of n > 0 elements, and closes the object. Only neighbors of the same app share a
+// part.
 func appendList(parts [][]byte, n int, element func(i int) (value any, app string)) [][]byte {
-	separator, last := byte('['), ""
+	separator := byte('[')
+	last := ""
 	for i := range n {
 		value, app := element(i)
 		if app != last || app == "" {
@@ -85,7 +92,8 @@ func appendList(parts [][]byte, n int, element func(i int) (value any, app strin
 		}
 		part := &parts[len(parts)-1]
 		*part = append(append(*part, separator), encode(value)...)
-		separator, last = ',', app
+		separator = ','
+		last = app
 	}
 	parts[len(parts)-1] = append(parts[len(parts)-1], "]}"...)
 	return parts
