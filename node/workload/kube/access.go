@@ -30,7 +30,8 @@ func (c *converter) ingressAccess(o *object) (a access, converted []string) {
 	annotations := o.get("metadata", "annotations")
 	for _, key := range []string{nginxPrefix + "allowlist-source-range", nginxPrefix + "whitelist-source-range"} {
 		if ranges := commaList(annotations.text(key)); len(ranges) > 0 && a.ranges == nil {
-			a.ranges, converted = ranges, append(converted, key)
+			a.ranges = ranges
+			converted = append(converted, key)
 		}
 	}
 	secret := annotations.get(nginxPrefix + "auth-secret")
@@ -38,8 +39,14 @@ func (c *converter) ingressAccess(o *object) (a access, converted []string) {
 	if annotations.text(nginxPrefix+"auth-type") == "basic" && name != "" && !strings.Contains(name, "/") &&
 		cmp.Or(annotations.text(nginxPrefix+"auth-secret-type"), "auth-file") == "auth-file" {
 		secret.value = name
-		a.secret, a.key = secret, "auth"
-		converted = append(converted, nginxPrefix+"auth-type", nginxPrefix+"auth-secret", nginxPrefix+"auth-secret-type", nginxPrefix+"auth-realm")
+		a.secret = secret
+		a.key = "auth"
+		converted = append(converted,
+			nginxPrefix+"auth-type",
+			nginxPrefix+"auth-secret",
+			nginxPrefix+"auth-secret-type",
+			nginxPrefix+"auth-realm",
+		)
 	}
 	for _, ref := range commaList(annotations.text(traefikMiddlewares)) {
 		name, local := strings.CutPrefix(ref, c.Namespace+"-")
@@ -69,7 +76,8 @@ func (c *converter) middleware(a *access, name string) bool {
 			return false
 		}
 		settings.ignore("realm", "removeHeader")
-		a.secret, a.key = settings.get("secret"), keys[0]
+		a.secret = settings.get("secret")
+		a.key = keys[0]
 	default:
 		return false
 	}

@@ -56,8 +56,14 @@ func (c *converter) container(p *pod, in field, out doc) {
 	}
 	for _, port := range in.get("ports").list() {
 		port.ignore("name")
-		published := doc{"target": port.number("containerPort", 0), "published": port.number("hostPort", 0), "protocol": protocol(port), "mode": "host"}
-		if published.put("host_ip", port.text("hostIP")); published["published"] != 0 && !p.spec.flag("hostNetwork") {
+		published := doc{
+			"target":    port.number("containerPort", 0),
+			"published": port.number("hostPort", 0),
+			"protocol":  protocol(port),
+			"mode":      "host",
+		}
+		published.put("host_ip", port.text("hostIP"))
+		if published["published"] != 0 && !p.spec.flag("hostNetwork") {
 			p.main.add("ports", published)
 		}
 	}
@@ -116,17 +122,20 @@ func (p *pod) shared(out doc) {
 }
 
 func (p *pod) probes(in field, out doc) {
-	start, ready := 0, in.get("readinessProbe")
+	start := 0
+	ready := in.get("readinessProbe")
 	if s := in.get("startupProbe"); s.set() {
 		start = s.number("initialDelaySeconds", 0) + s.number("periodSeconds", 10)*s.number("failureThreshold", 3)
 		s.note("is not run; its %d seconds become the start_period of the other probes", start)
 	}
 	live := p.probe(in, in.get("livenessProbe"), start)
-	if out.put("x-piccolo.probes.live", live); live == nil { // Kubernetes ignores the image's check
+	out.put("x-piccolo.probes.live", live)
+	if live == nil { // Kubernetes ignores the image's check
 		out.put("healthcheck.disable", true)
 	}
 	// Kubernetes waits this long for a ready pod before a rollout fails.
-	out.put("x-piccolo.probes.ready", p.probe(in, ready, max(start, p.get("spec").number("progressDeadlineSeconds", 600))))
+	deadline := p.get("spec").number("progressDeadlineSeconds", 600)
+	out.put("x-piccolo.probes.ready", p.probe(in, ready, max(start, deadline)))
 }
 
 func (p *pod) probe(container, in field, start int) doc {
@@ -140,7 +149,8 @@ func (p *pod) probe(container, in field, start int) doc {
 		}
 		return n
 	}
-	out, http := doc{}, in.get("httpGet")
+	out := doc{}
+	http := in.get("httpGet")
 	switch {
 	case in.get("exec").set():
 		out["command"] = literalEnvironment(container).expandAll(in.get("exec", "command"))

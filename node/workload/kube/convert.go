@@ -51,8 +51,8 @@ type converter struct {
 	// all is the whole input. selected and byID hold the objects of the namespace that are not skipped.
 	all, selected []*object
 	byID          map[string]*object
-	// storage holds the selected claims and PersistentVolumes. secretSources holds the objects that define a Secret, and
-	// keys its sorted keys, by its name.
+	// storage holds the selected claims and PersistentVolumes. secretSources holds the objects that define a Secret,
+	// and keys its sorted keys, by its name.
 	storage       []*object
 	secretSources map[string][]*object
 	keys          map[string][]string
@@ -64,11 +64,21 @@ type converter struct {
 	services, volumes, secrets, configs doc
 }
 
-// Convert converts the objects of one namespace. If some of them cannot be converted, the error is a *compose.Error that
-// lists them.
+// Convert converts the objects of one namespace. If some of them cannot be converted, the error is a *compose.Error
+// that lists them.
 func Convert(ctx context.Context, files []File, o Options) (Result, error) {
-	c := &converter{Options: o, byID: map[string]*object{}, owners: map[string]*pod{}, commands: map[string]string{},
-		secretSources: map[string][]*object{}, keys: map[string][]string{}, services: doc{}, volumes: doc{}, secrets: doc{}, configs: doc{}}
+	c := &converter{
+		Options:       o,
+		byID:          map[string]*object{},
+		owners:        map[string]*pod{},
+		commands:      map[string]string{},
+		secretSources: map[string][]*object{},
+		keys:          map[string][]string{},
+		services:      doc{},
+		volumes:       doc{},
+		secrets:       doc{},
+		configs:       doc{},
+	}
 	for _, f := range files {
 		found, err := read(ctx, f)
 		if err != nil {
@@ -159,7 +169,8 @@ func (c *converter) selectObjects() error {
 		case first != nil:
 			o.fail("is already defined at %s:%d", first.file, first.line)
 		default:
-			c.byID[o.id()], c.selected = o, append(c.selected, o)
+			c.byID[o.id()] = o
+			c.selected = append(c.selected, o)
 		}
 	}
 	if len(unmatched) > 0 {
@@ -237,9 +248,13 @@ func (c *converter) validate(ctx context.Context, text string) error {
 	_, err := compose.Load(ctx, compose.Options{Files: []string{"-"}, Stdin: strings.NewReader(text), Dir: os.DevNull})
 	if invalid, ok := errors.AsType[*compose.Error](err); ok {
 		for i, f := range invalid.Findings {
-			f.File, f.Line, f.Key = "", 0, "as Compose "+f.Key
+			f.File = ""
+			f.Line = 0
+			f.Key = "as Compose " + f.Key
 			if p := c.owners[f.Service]; p != nil {
-				f.File, f.Line, f.Key = p.file, p.line, p.id()+" "+f.Key
+				f.File = p.file
+				f.Line = p.line
+				f.Key = p.id() + " " + f.Key
 			}
 			invalid.Findings[i] = f
 		}

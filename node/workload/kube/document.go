@@ -34,11 +34,14 @@ func (d doc) put(path string, value any) {
 	}
 }
 
-// add appends a value to the list at a dotted path, unless the list has it. A list that is too long for Compose is not searched.
+// add appends a value to the list at a dotted path, unless the list has it. A list that is too long for Compose is
+// not searched.
 func (d doc) add(path string, value any) {
 	d, key := d.in(path)
 	const longest = 500
-	if list, _ := d[key].([]any); len(list) > longest || !slices.ContainsFunc(list, func(v any) bool { return reflect.DeepEqual(v, value) }) {
+	list, _ := d[key].([]any)
+	equal := func(v any) bool { return reflect.DeepEqual(v, value) }
+	if len(list) > longest || !slices.ContainsFunc(list, equal) {
 		d[key] = append(list, value)
 	}
 }

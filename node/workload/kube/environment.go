@@ -65,7 +65,9 @@ func (c *converter) variable(p *pod, e environment, name string, from field) {
 		return
 	}
 	if ref := from.get("configMapKeyRef"); ref.set() {
-		switch o, key := c.find("ConfigMap", ref.get("name"), ref.flag("optional")), ref.text("key"); {
+		o := c.find("ConfigMap", ref.get("name"), ref.flag("optional"))
+		key := ref.text("key")
+		switch {
 		case o == nil:
 		case o.get("data", key).set():
 			e.setPlain(name, o.text("data", key))
@@ -75,13 +77,18 @@ func (c *converter) variable(p *pod, e environment, name string, from field) {
 		return
 	}
 	known := map[string]string{
-		"metadata.name": cmp.Or(p.fixedName(), "{{.Task.Name}}"), "metadata.uid": "{{.Task.ID}}", "metadata.namespace": c.Namespace, "spec.nodeName": "{{.Node.Hostname}}",
+		"metadata.name":      cmp.Or(p.fixedName(), "{{.Task.Name}}"),
+		"metadata.uid":       "{{.Task.ID}}",
+		"metadata.namespace": c.Namespace,
+		"spec.nodeName":      "{{.Node.Hostname}}",
 	}
 	if p.kind == "StatefulSet" {
-		known["metadata.labels['statefulset.kubernetes.io/pod-name']"], known["metadata.labels['apps.kubernetes.io/pod-index']"] = p.fixedName(), "0"
+		known["metadata.labels['statefulset.kubernetes.io/pod-name']"] = p.fixedName()
+		known["metadata.labels['apps.kubernetes.io/pod-index']"] = "0"
 	}
 	value := known[from.text("fieldRef", "fieldPath")]
-	if from.use(); value == "" {
+	from.use()
+	if value == "" {
 		from.fail("has no equivalent; give %s a fixed value", name)
 	}
 	e.setPlain(name, value)

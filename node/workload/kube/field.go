@@ -90,7 +90,9 @@ func (f field) quantity() float64 {
 	n, err := strconv.ParseFloat(digits, 64)
 	scale := map[string]float64{"": 1, "m": 1e-3, "k": units.KB, "M": units.MB, "G": units.GB, "T": units.TB,
 		"Ki": units.KiB, "Mi": units.MiB, "Gi": units.GiB, "Ti": units.TiB}[text[len(digits):]]
-	if n *= scale; f.set() && (err != nil || scale == 0 || !(n >= 0 && n < 1<<60)) {
+	n *= scale
+	inRange := n >= 0 && n < 1<<60 // false for NaN
+	if f.set() && (err != nil || scale == 0 || !inRange) {
 		f.fail("must be a quantity such as 250m or 64Mi")
 		return 0
 	}
@@ -132,7 +134,8 @@ func (f field) unused() (out []field, touched bool) {
 	}
 	for _, child := range children {
 		below, used := child.unused()
-		out, touched = append(out, below...), touched || used
+		out = append(out, below...)
+		touched = touched || used
 	}
 	if !touched && len(out) > 1 {
 		return []field{f}, false
@@ -151,7 +154,12 @@ const maxFindings = 1000
 
 func (f field) report(to *[]compose.Finding, format string, args ...any) {
 	f.use()
-	found := compose.Finding{File: f.of.file, Line: f.of.line, Key: strings.TrimSpace(f.of.id() + " " + f.path), Message: fmt.Sprintf(format, args...)}
+	found := compose.Finding{
+		File:    f.of.file,
+		Line:    f.of.line,
+		Key:     strings.TrimSpace(f.of.id() + " " + f.path),
+		Message: fmt.Sprintf(format, args...),
+	}
 	if len(*to) < maxFindings && !slices.Contains(*to, found) {
 		*to = append(*to, found)
 	}

@@ -18,12 +18,15 @@ func (c *converter) secretKeys(name string) (keys []string, known bool) {
 	for _, o := range c.secretSources[name] {
 		switch o.kind {
 		case "Secret":
-			keys, known = append(o.get("data").keys(), o.get("stringData").keys()...), true
+			keys = append(o.get("data").keys(), o.get("stringData").keys()...)
+			known = true
 		case "SealedSecret":
-			keys, known = append(o.get("spec", "encryptedData").keys(), o.get("spec", "template", "data").keys()...), true
+			keys = append(o.get("spec", "encryptedData").keys(), o.get("spec", "template", "data").keys()...)
+			known = true
 		case "ExternalSecret":
 			template := o.get("spec", "target", "template")
-			keys, known = template.get("data").keys(), !template.get("templateFrom").set()
+			keys = template.get("data").keys()
+			known = !template.get("templateFrom").set()
 			if len(keys) == 0 || template.text("mergePolicy") == "Merge" {
 				for _, d := range o.get("spec", "data").list() {
 					keys = append(keys, d.text("secretKey"))
@@ -34,7 +37,8 @@ func (c *converter) secretKeys(name string) (keys []string, known bool) {
 		o.handled = true
 		o.use()
 	}
-	if slices.Sort(keys); known {
+	slices.Sort(keys)
+	if known {
 		c.keys[name] = keys
 	}
 	return keys, known
@@ -86,16 +90,19 @@ func (c *converter) config(ref field, key string) string {
 
 // mountFiles mounts each key of a ConfigMap or Secret as a file, and returns their number. mode is the default mode.
 func (c *converter) mountFiles(p *pod, source, m field, mode int, out doc) (mounted int) {
-	from, secret := source.get("configMap"), source.get("secret").set()
+	from := source.get("configMap")
+	secret := source.get("secret").set()
 	if secret {
 		from = source.get("secret")
 	}
-	ref, optional := from.get("name"), from.flag("optional")
+	ref := from.get("name")
+	optional := from.flag("optional")
 	if from.get("secretName").set() {
 		ref = from.get("secretName")
 	}
 	mode = from.number("defaultMode", mode)
-	subpath, items := m.text("subPath"), from.get("items").list()
+	subpath := m.text("subPath")
+	items := from.get("items").list()
 	var keys []string
 	switch {
 	case !secret:
@@ -110,20 +117,24 @@ func (c *converter) mountFiles(p *pod, source, m field, mode int, out doc) (moun
 		keys = []string{subpath}
 	}
 	mount := func(key, file string, mode int) {
-		rest, within := strings.CutPrefix(path.Join("/", file)+"/", strings.TrimSuffix(path.Join("/", subpath), "/")+"/")
+		prefix := strings.TrimSuffix(path.Join("/", subpath), "/") + "/"
+		rest, within := strings.CutPrefix(path.Join("/", file)+"/", prefix)
 		if !within || optional && !slices.Contains(keys, key) {
 			return
 		}
 		use := doc{"target": path.Join("/", m.text("mountPath"), rest)}
 		if group := p.spec.text("securityContext", "fsGroup"); group != "" {
-			use["gid"], mode = group, mode|0o440
+			use["gid"] = group
+			mode |= 0o440
 		}
 		if mode&^0o200 != 0o444 {
 			use["mode"] = fmt.Sprintf("%04o", mode)
 		}
-		if mounted++; secret {
+		mounted++
+		if secret {
 			name := c.secret(ref, key)
-			use["source"], c.secrets[name] = name, doc{"external": true}
+			use["source"] = name
+			c.secrets[name] = doc{"external": true}
 			out.add("secrets", use)
 		} else {
 			use["source"] = c.config(ref, key)

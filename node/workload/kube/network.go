@@ -10,7 +10,8 @@ import (
 // hasLabels reports whether labels contains all of want.
 func hasLabels(want, labels field) bool {
 	want.use()
-	return !slices.ContainsFunc(want.keys(), func(key string) bool { return !labels.get(key).set() || labels.text(key) != want.text(key) })
+	differs := func(key string) bool { return !labels.get(key).set() || labels.text(key) != want.text(key) }
+	return !slices.ContainsFunc(want.keys(), differs)
 }
 
 // selects evaluates a label selector.
@@ -19,7 +20,8 @@ func selects(selector, labels field) bool {
 	for _, e := range selector.get("matchExpressions").list() {
 		label := labels.get(e.text("key"))
 		in := label.set() && slices.Contains(e.get("values").texts(), label.text())
-		holds, known := map[string]bool{"In": in, "NotIn": !in, "Exists": label.set(), "DoesNotExist": !label.set()}[e.text("operator")]
+		byOperator := map[string]bool{"In": in, "NotIn": !in, "Exists": label.set(), "DoesNotExist": !label.set()}
+		holds, known := byOperator[e.text("operator")]
 		if !known {
 			e.fail("has an unknown operator")
 		}
@@ -55,7 +57,8 @@ func (p *pod) target(port field) int {
 }
 
 func (c *converter) service(o *object) {
-	spec, p := o.get("spec"), c.backend(o)
+	spec := o.get("spec")
+	p := c.backend(o)
 	switch {
 	case p == nil:
 		o.note("is not converted: it selects no workload in the input")
@@ -88,7 +91,8 @@ func (c *converter) service(o *object) {
 	}
 	for _, port := range spec.get("ports").list() {
 		port.ignore("name", "protocol")
-		outer, inner := port.number("port", 0), p.target(port)
+		outer := port.number("port", 0)
+		inner := p.target(port)
 		if outer != inner {
 			port.get("port").note("other services must connect to %s:%d instead of port %d", o.name, inner, outer)
 		}
@@ -104,11 +108,14 @@ func (c *converter) service(o *object) {
 	}
 }
 
-// networkPolicy converts egress rules for addresses. It refuses the other rules, so that no restriction is lost unnoticed.
+// networkPolicy converts egress rules for addresses. It refuses the other rules, so that no restriction is lost
+// unnoticed.
 func (c *converter) networkPolicy(o *object) {
 	const consent = "skip the policy to convert without it"
 	spec := o.get("spec")
-	pods := slices.DeleteFunc(slices.Clone(c.pods), func(p *pod) bool { return !selects(spec.get("podSelector"), p.labels) })
+	pods := slices.DeleteFunc(slices.Clone(c.pods), func(p *pod) bool {
+		return !selects(spec.get("podSelector"), p.labels)
+	})
 	if len(pods) == 0 {
 		o.note("is not converted: it selects no workload in the input")
 		return
@@ -121,7 +128,8 @@ func (c *converter) networkPolicy(o *object) {
 	for _, rule := range spec.get("egress").list() {
 		var addresses, ports []string
 		for _, to := range rule.get("to").list() {
-			if addresses = append(addresses, to.text("ipBlock", "cidr")); !to.get("ipBlock").set() || to.get("ipBlock", "except").set() {
+			addresses = append(addresses, to.text("ipBlock", "cidr"))
+			if !to.get("ipBlock").set() || to.get("ipBlock", "except").set() {
 				to.fail("only an ipBlock without exceptions is supported; " + consent)
 			}
 		}

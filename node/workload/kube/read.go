@@ -69,7 +69,10 @@ func syntaxHint(content []byte) string {
 
 // isTemplate reports whether text has Helm's placeholders. Other braces may be meant for the app.
 func isTemplate(text string) bool {
-	return strings.Contains(text, "{{") && regexp.MustCompile(`\{\{[^}]*(\.(Values|Release|Chart)\.|include ")`).MatchString(text)
+	if !strings.Contains(text, "{{") {
+		return false
+	}
+	return regexp.MustCompile(`\{\{[^}]*(\.(Values|Release|Chart)\.|include ")`).MatchString(text)
 }
 
 // keepText makes scalars decode as they are written, so that 1.10 does not become 1.1.

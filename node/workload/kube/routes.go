@@ -32,12 +32,17 @@ func (r route) covers(host string) bool {
 // routes publishes a host only if all of its routes are converted. Otherwise the route for / would also serve a path
 // that had a password, or that went to an authenticating proxy.
 func (c *converter) routes() {
-	readers := map[string]func(*object) []route{"Ingress": c.ingressRoutes, "HTTPRoute": gatewayRoutes, "IngressRoute": c.traefikRoutes}
+	readers := map[string]func(*object) []route{
+		"Ingress":      c.ingressRoutes,
+		"HTTPRoute":    gatewayRoutes,
+		"IngressRoute": c.traefikRoutes,
+	}
 	var all []route
 	policy := ""
 	for _, o := range c.all { // a route that is skipped, or in another namespace, still guards its path
 		if read := readers[o.kind]; read != nil {
-			o.handled, all = true, append(all, read(o)...)
+			o.handled = true
+			all = append(all, read(o)...)
 		} else if slices.Contains([]string{"SecurityPolicy", "AuthorizationPolicy", "AuthPolicy"}, o.kind) {
 			policy = o.id()
 		}
@@ -54,7 +59,9 @@ func (c *converter) routes() {
 		if i := slices.IndexFunc(kept, func(k route) bool { return k.pod == r.pod }); why == "" && i >= 0 {
 			k := kept[i]
 			alone := !slices.ContainsFunc(kept, func(o route) bool { return o.host == r.host && o.pod != r.pod })
-			if k.host == r.host && k.target == r.target && k.access.equal(r.access) && (k.path == r.path || alone && strings.HasPrefix(r.path, k.path+"/")) {
+			sameExceptPath := k.host == r.host && k.target == r.target && k.access.equal(r.access)
+			coversPath := k.path == r.path || (alone && strings.HasPrefix(r.path, k.path+"/"))
+			if sameExceptPath && coversPath {
 				continue
 			}
 			why = "a service can have only one route, and " + r.pod.name + " has " + k.host + k.path
@@ -125,7 +132,10 @@ var harmless = lean.Regexp(`^(.*\bcert-manager\.io|external-dns\.alpha\.kubernet
 func annotationGuard(o *object, converted ...string) string {
 	annotations := o.get("metadata", "annotations")
 	for _, key := range annotations.keys() {
-		if !harmless.MatchString(key) && !slices.Contains(converted, key) || strings.HasSuffix(key, "entrypoints") && !public(strings.Split(annotations.text(key), ",")) {
+		if !harmless.MatchString(key) && !slices.Contains(converted, key) {
+			return "the annotation " + key
+		}
+		if strings.HasSuffix(key, "entrypoints") && !public(strings.Split(annotations.text(key), ",")) {
 			return "the annotation " + key
 		}
 	}
@@ -134,8 +144,9 @@ func annotationGuard(o *object, converted ...string) string {
 
 // public reports whether all names are the usual ones for an ingress class or entry point that anyone may reach.
 func public(names []string) bool {
+	publicNames := []string{"", "traefik", "nginx", "haproxy", "public", "web", "websecure", "http", "https"}
 	return !slices.ContainsFunc(names, func(name string) bool {
-		return !slices.Contains([]string{"", "traefik", "nginx", "haproxy", "public", "web", "websecure", "http", "https"}, strings.TrimSpace(name))
+		return !slices.Contains(publicNames, strings.TrimSpace(name))
 	})
 }
 
@@ -149,16 +160,25 @@ func unusedGuard(f field) string {
 
 func (c *converter) ingressRoutes(o *object) (out []route) {
 	access, converted := c.ingressAccess(o)
-	spec, guard := o.get("spec"), annotationGuard(o, converted...)
-	if class := cmp.Or(spec.text("ingressClassName"), o.text("metadata", "annotations", "kubernetes.io/ingress.class")); !public([]string{class}) {
+	spec := o.get("spec")
+	guard := annotationGuard(o, converted...)
+	class := cmp.Or(spec.text("ingressClassName"), o.text("metadata", "annotations", "kubernetes.io/ingress.class"))
+	if !public([]string{class}) {
 		guard = "the ingress class " + class
 	}
 	for _, rule := range spec.get("rules").list() {
 		for _, p := range rule.get("http", "paths").list() {
 			to := p.get("backend", "service")
-			r := route{at: p, host: rule.text("host"), path: strings.TrimSuffix(p.text("path"), "/"), service: to.get("name"), port: to.get("port", "number")}
+			r := route{
+				at:      p,
+				host:    rule.text("host"),
+				path:    strings.TrimSuffix(p.text("path"), "/"),
+				service: to.get("name"),
+				port:    to.get("port", "number"),
+			}
 			if !to.set() { // before Kubernetes 1.19
-				r.service, r.port = p.get("backend", "serviceName"), p.get("backend", "servicePort")
+				r.service = p.get("backend", "serviceName")
+				r.port = p.get("backend", "servicePort")
 			} else if !r.port.set() {
 				r.port = to.get("port", "name")
 			}
@@ -170,7 +190,8 @@ func (c *converter) ingressRoutes(o *object) (out []route) {
 			r.service.use()
 			r.port.use()
 			p.implied("pathType", "Prefix", "ImplementationSpecific")
-			r.access, r.guard = access, cmp.Or(guard, unusedGuard(p))
+			r.access = access
+			r.guard = cmp.Or(guard, unusedGuard(p))
 			out = append(out, r)
 		}
 	}
@@ -184,7 +205,12 @@ func routeTo(rule, backends field) route {
 	to.implied("kind", "Service")
 	to.implied("group", "")
 	to.implied("namespace", rule.of.namespace)
-	return route{at: rule, service: to.get("name"), port: to.get("port"), guard: cmp.Or(annotationGuard(rule.of), unusedGuard(rule))}
+	return route{
+		at:      rule,
+		service: to.get("name"),
+		port:    to.get("port"),
+		guard:   cmp.Or(annotationGuard(rule.of), unusedGuard(rule)),
+	}
 }
 
 // gatewayGuard names a route's gateway, unless one of its gateways has a name that is usual for a public one.
@@ -192,7 +218,8 @@ func gatewayGuard(o *object) (guard string) {
 	parents := o.get("spec", "parentRefs")
 	parents.use()
 	for _, parent := range parents.list() {
-		name, listener := parent.text("name"), parent.text("sectionName")
+		name := parent.text("name")
+		listener := parent.text("sectionName")
 		short := strings.TrimSuffix(strings.TrimPrefix(name, "envoy-"), "-gateway")
 		if (short == "external" || public([]string{short})) && public([]string{listener}) {
 			return ""
@@ -203,13 +230,15 @@ func gatewayGuard(o *object) (guard string) {
 }
 
 func gatewayRoutes(o *object) (out []route) {
-	hosts, guard := o.get("spec", "hostnames").texts(), gatewayGuard(o)
+	hosts := o.get("spec", "hostnames").texts()
+	guard := gatewayGuard(o)
 	if hosts == nil {
 		hosts = []string{""}
 	}
 	for _, rule := range o.get("spec", "rules").list() {
 		if filters := rule.get("filters").list(); len(filters) == 1 {
-			if r := filters[0].get("requestRedirect"); r.get("scheme").value == "https" && !r.get("hostname").set() && !r.get("path").set() {
+			redirect := filters[0].get("requestRedirect")
+			if redirect.get("scheme").value == "https" && !redirect.get("hostname").set() && !redirect.get("path").set() {
 				continue // only redirects to the route for HTTPS
 			}
 		}
@@ -241,14 +270,18 @@ func (c *converter) traefikRoutes(o *object) (out []route) {
 		var access access
 		guard := ""
 		for _, m := range rule.get("middlewares").list() {
-			if m.implied("namespace", c.Namespace); !c.middleware(&access, m.text("name")) {
+			m.implied("namespace", c.Namespace)
+			if !c.middleware(&access, m.text("name")) {
 				guard = "the middleware " + m.text("name")
 			}
 		}
 		r := routeTo(rule, rule.get("services"))
-		r.access, r.guard = access, cmp.Or(guard, r.guard)
-		if r.certificate = spec.get("tls", "secretName"); match != nil {
-			r.host, r.path = match[1], strings.TrimSuffix(match[2], "/")
+		r.access = access
+		r.guard = cmp.Or(guard, r.guard)
+		r.certificate = spec.get("tls", "secretName")
+		if match != nil {
+			r.host = match[1]
+			r.path = strings.TrimSuffix(match[2], "/")
 		}
 		switch {
 		case match == nil || match[3] != "":

@@ -10,12 +10,14 @@ import (
 
 // mount converts one entry of volumeMounts.
 func (c *converter) mount(p *pod, m field, out doc) {
-	name, use := m.text("name"), doc{"type": "volume", "target": path.Join("/", m.text("mountPath"))}
+	name := m.text("name")
+	use := doc{"type": "volume", "target": path.Join("/", m.text("mountPath"))}
 	use.put("read_only", m.flag("readOnly"))
 	if m.get("subPathExpr").set() {
 		m.get("subPathExpr").fail("is not supported; use subPath")
 	}
-	volumes, templates := p.spec.get("volumes").list(), p.get("spec", "volumeClaimTemplates").list()
+	volumes := p.spec.get("volumes").list()
+	templates := p.get("spec", "volumeClaimTemplates").list()
 	if i := slices.IndexFunc(templates, func(t field) bool { return t.text("metadata", "name") == name }); i >= 0 {
 		templates[i].ignore("apiVersion", "kind", "status")
 		c.claim(p, name+"-"+p.name+"-0", templates[i].get("spec"), use, out)
@@ -30,11 +32,13 @@ func (c *converter) mount(p *pod, m field, out doc) {
 	switch subpath := m.text("subPath"); {
 	case use["type"] == "bind":
 		source = path.Join(source, subpath)
-		if use["source"] = source; strings.HasPrefix(source, "/dev/") && source != "/dev/shm" && !isHook(out) {
+		use["source"] = source
+		if strings.HasPrefix(source, "/dev/") && source != "/dev/shm" && !isHook(out) {
 			out.add("devices", doc{"source": source, "target": use["target"]})
 			return
 		}
-		use.put("bind.propagation", map[string]string{"HostToContainer": "rslave", "Bidirectional": "rshared"}[m.text("mountPropagation")])
+		propagation := map[string]string{"HostToContainer": "rslave", "Bidirectional": "rshared"}
+		use.put("bind.propagation", propagation[m.text("mountPropagation")])
 	case use["type"] == "tmpfs" && use["read_only"] == nil && !isHook(out): // only the short syntax can allow programs
 		options := "exec"
 		if tmpfs, limited := use["tmpfs"].(doc); limited {
@@ -116,13 +120,15 @@ func (c *converter) emptyDir(p *pod, v field, use doc) {
 		return
 	}
 	name := p.name + "_" + v.text("name")
-	use["source"], c.volumes[name] = name, doc{"x-piccolo": doc{"floating": true}}
+	use["source"] = name
+	c.volumes[name] = doc{"x-piccolo": doc{"floating": true}}
 	v.get("name").note("becomes the volume %s, which updates do not empty, because sidecars on the host's network are independent services", name)
 }
 
 func (p *pod) hasSidecar() bool {
+	keepsRunning := func(in field) bool { return in.text("restartPolicy") == "Always" }
 	return len(p.spec.get("containers").list()) > 1 ||
-		slices.ContainsFunc(p.spec.get("initContainers").list(), func(in field) bool { return in.text("restartPolicy") == "Always" })
+		slices.ContainsFunc(p.spec.get("initContainers").list(), keepsRunning)
 }
 
 // fsGroup gives a volume the pod's fsGroup and a mode, and reports whether the pod has that setting.
@@ -138,22 +144,26 @@ func (p *pod) fsGroup(use doc, mode string) bool {
 // existingStorage converts a volume or PersistentVolume that is on a host or an NFS server, and reports whether it is.
 func (c *converter) existingStorage(name string, v field, use doc) bool {
 	if dir := cmp.Or(v.text("hostPath", "path"), v.text("local", "path")); dir != "" {
-		use["type"], use["source"] = "bind", path.Join("/", dir)
+		use["type"] = "bind"
+		use["source"] = path.Join("/", dir)
 		kind := v.text("hostPath", "type")
 		use["bind"] = doc{"create_host_path": kind == "DirectoryOrCreate" || kind == "" && !v.get("local").set()}
 		return true
 	}
-	server, export := v.text("nfs", "server"), v.text("nfs", "path")
+	server := v.text("nfs", "server")
+	export := v.text("nfs", "path")
 	if csi := v.get("csi"); csi.get("driver").value == "nfs.csi.k8s.io" {
 		csi.ignore("driver", "volumeHandle")
 		a := csi.get("volumeAttributes")
-		server, export = a.text("server"), path.Join("/", a.text("share"), cmp.Or(a.text("subDir"), a.text("subdir")))
+		server = a.text("server")
+		export = path.Join("/", a.text("share"), cmp.Or(a.text("subDir"), a.text("subdir")))
 	}
 	if server == "" {
 		return false
 	}
 	options := strings.Join(append([]string{"addr=" + server}, v.get("mountOptions").texts()...), ",")
-	use["source"], c.volumes[name] = name, doc{"driver_opts": doc{"type": "nfs", "o": options, "device": ":" + export}}
+	use["source"] = name
+	c.volumes[name] = doc{"driver_opts": doc{"type": "nfs", "o": options, "device": ":" + export}}
 	use.put("read_only", v.get("nfs").flag("readOnly"))
 	use.put("volume.nocopy", true)
 	return true
@@ -168,10 +178,12 @@ func (c *converter) claim(p *pod, name string, spec field, use, out doc) {
 		pv.handled = true
 		pv.get("spec").ignore("accessModes", "capacity", "claimRef", "persistentVolumeReclaimPolicy", "storageClassName", "volumeMode")
 		required := pv.get("spec", "nodeAffinity", "required")
-		if nodeAffinity(required, p.main); !isHook(out) {
+		nodeAffinity(required, p.main)
+		if !isHook(out) {
 			nodeAffinity(required, out)
 		}
-		if group := p.spec.get("securityContext", "fsGroup"); group.set() && !pv.get("spec", "hostPath").set() && !pv.get("spec", "nfs").set() {
+		group := p.spec.get("securityContext", "fsGroup")
+		if group.set() && !pv.get("spec", "hostPath").set() && !pv.get("spec", "nfs").set() {
 			group.note("does not change the group of the existing files of %s", pv.id())
 		}
 		return
@@ -183,7 +195,8 @@ func (c *converter) claim(p *pod, name string, spec field, use, out doc) {
 	if strings.Contains(class, "longhorn") {
 		volume.put("x-piccolo.copies", 1)
 	}
-	use["source"], c.volumes[name] = name, volume
+	use["source"] = name
+	c.volumes[name] = volume
 	use.put("volume.nocopy", true)
 	if p.fsGroup(use, "2770") {
 		p.spec.get("securityContext", "fsGroup").note("applies to a claim's top directory and to new files; files that you import keep their group and mode")

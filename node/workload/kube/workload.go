@@ -52,14 +52,21 @@ func (c *converter) workload(o *object) {
 	}
 	ignoreBookkeeping(template.get("metadata"))
 	spec.ignore("selector", "revisionHistoryLimit", "serviceName", "podManagementPolicy")
-	p := &pod{object: o, spec: template.get("spec"), labels: template.get("metadata", "labels"), replicas: spec.number("replicas", 1), main: doc{}}
+	p := &pod{
+		object:   o,
+		spec:     template.get("spec"),
+		labels:   template.get("metadata", "labels"),
+		replicas: spec.number("replicas", 1),
+		main:     doc{},
+	}
 	c.pods = append(c.pods, p)
 	if o.kind == "StatefulSet" && p.replicas > 1 {
 		spec.get("replicas").fail("replicas cannot have their own names and volumes; use one, and protect its volume with copies")
 	}
 	c.apiAccess(p)
 	c.containers(p)
-	if policy := p.spec.text("restartPolicy"); p.isJob() {
+	policy := p.spec.text("restartPolicy")
+	if p.isJob() {
 		p.main["restart"] = "no"
 		if retries := spec.number("backoffLimit", 6); retries > 0 {
 			p.main["restart"] = fmt.Sprint("on-failure:", retries)
@@ -74,7 +81,8 @@ func (c *converter) workload(o *object) {
 		p.main.put("deploy.replicas", &p.replicas)
 	}
 	spec.get("updateStrategy").implied("type", "RollingUpdate")
-	if spec.text("strategy", "type") == "Recreate" || o.kind == "StatefulSet" || spec.get("strategy", "rollingUpdate", "maxSurge").value == "0" {
+	recreates := spec.text("strategy", "type") == "Recreate" || o.kind == "StatefulSet"
+	if recreates || spec.get("strategy", "rollingUpdate", "maxSurge").value == "0" {
 		p.main.put("deploy.update_config.order", "stop-first")
 	}
 	p.main.put("deploy.update_config.monitor", seconds(spec.number("minReadySeconds", 0)))
@@ -87,11 +95,13 @@ func (c *converter) apiAccess(p *pod) {
 		return
 	}
 	for _, o := range c.all {
-		if !strings.HasSuffix(o.kind, "RoleBinding") || slices.ContainsFunc(c.Skip, func(id string) bool { return strings.EqualFold(id, o.id()) }) {
+		namesObject := func(id string) bool { return strings.EqualFold(id, o.id()) }
+		if !strings.HasSuffix(o.kind, "RoleBinding") || slices.ContainsFunc(c.Skip, namesObject) {
 			continue
 		}
 		for _, s := range o.get("subjects").list() {
-			if s.text("kind") == "ServiceAccount" && s.text("name") == account && cmp.Or(s.text("namespace"), o.namespace, c.Namespace) == c.Namespace {
+			namesAccount := s.text("kind") == "ServiceAccount" && s.text("name") == account
+			if namesAccount && cmp.Or(s.text("namespace"), o.namespace, c.Namespace) == c.Namespace {
 				p.fail("uses the Kubernetes API through %s; skip the workload, or the binding if it works without the API", o.id())
 			}
 		}
@@ -100,7 +110,8 @@ func (c *converter) apiAccess(p *pod) {
 
 // containers adds the services of a pod. Init containers run in order before the first one, on its node.
 func (c *converter) containers(p *pod) {
-	all, inits := p.containers(), len(p.spec.get("initContainers").list())
+	all := p.containers()
+	inits := len(p.spec.get("initContainers").list())
 	if len(all) == inits {
 		p.spec.get("containers").fail("must list a container")
 	}
@@ -109,14 +120,18 @@ func (c *converter) containers(p *pod) {
 			c.initContainer(p, in)
 			continue
 		}
-		name, out := p.name+"-"+in.text("name"), doc{}
+		name := p.name + "-" + in.text("name")
+		out := doc{}
 		if i == inits {
-			name, out = p.name, p.main
+			name = p.name
+			out = p.main
 		}
 		if other := c.owners[name]; other != nil {
 			in.fail("would become service %s, like a container of %s; rename one", name, other.id())
 		}
-		c.owners[name], c.services[name], p.services = p, out, append(p.services, out)
+		c.owners[name] = p
+		c.services[name] = out
+		p.services = append(p.services, out)
 		out.put("hostname", p.hostname())
 		switch {
 		case i == inits:
@@ -141,7 +156,8 @@ func (p *pod) sidecar(in field, out doc, early bool) {
 	if early {
 		in.get("restartPolicy").note("the sidecar starts after the main container and all init containers, not before them")
 	}
-	if out["network_mode"] = "service:" + p.name; p.spec.flag("hostNetwork") {
+	out["network_mode"] = "service:" + p.name
+	if p.spec.flag("hostNetwork") {
 		out["network_mode"] = "host"
 		out.add("x-piccolo.beside", p.name)
 		out.add("depends_on", p.name) // and so on the init containers
@@ -189,7 +205,8 @@ func nodeAffinity(required field, out doc) {
 		return
 	}
 	for _, e := range terms[0].get("matchExpressions").list() {
-		operator, values := map[string]string{"In": "==", "NotIn": "!="}[e.text("operator")], e.get("values").texts()
+		operator := map[string]string{"In": "==", "NotIn": "!="}[e.text("operator")]
+		values := e.get("values").texts()
 		if operator == "" || operator == "==" && len(values) != 1 {
 			e.note("is not converted: a constraint compares with one value; give the nodes a label and require that")
 			continue
@@ -220,7 +237,11 @@ func (c *converter) schedule(p *pod, job field) {
 	spec := p.get("spec")
 	spec.ignore("successfulJobsHistoryLimit", "failedJobsHistoryLimit")
 	spec.implied("concurrencyPolicy", "Forbid")
-	rule := doc{"at": spec.text("schedule"), "do": "run", "timeout": seconds(job.number("activeDeadlineSeconds", 24*60*60))}
+	rule := doc{
+		"at":      spec.text("schedule"),
+		"do":      "run",
+		"timeout": seconds(job.number("activeDeadlineSeconds", 24*60*60)),
+	}
 	p.main.add("x-piccolo.rules", rule)
 	if spec.flag("suspend") {
 		p.replicas = 0
@@ -233,25 +254,36 @@ func (c *converter) schedule(p *pod, job field) {
 
 // autoscaler converts the first CPU or memory target of a HorizontalPodAutoscaler.
 func (c *converter) autoscaler(o *object) {
-	spec, target := o.get("spec"), o.get("spec", "scaleTargetRef")
+	spec := o.get("spec")
+	target := o.get("spec", "scaleTargetRef")
 	target.use()
 	scaled := c.find(target.text("kind"), target.get("name"), false)
 	p := c.owners[target.text("name")]
 	if p == nil || p.object != scaled || len(p.errors) > 0 {
 		return
 	}
-	resource, percent, amount := "cpu", spec.number("targetCPUUtilizationPercentage", 80), 0.0
+	resource := "cpu"
+	percent := spec.number("targetCPUUtilizationPercentage", 80)
+	amount := 0.0
 	if metrics := spec.get("metrics").list(); len(metrics) > 0 {
 		m := metrics[max(0, slices.IndexFunc(metrics, func(m field) bool { return m.get("resource").set() }))]
 		m.use()
 		goal := m.get("resource", "target")
-		resource, percent, amount = m.text("resource", "name"), goal.number("averageUtilization", 0), goal.get("averageValue").quantity()
+		resource = m.text("resource", "name")
+		percent = goal.number("averageUtilization", 0)
+		amount = goal.get("averageValue").quantity()
 	}
 	request := p.spec.get("containers").list()[0].get("resources")
-	amount = cmp.Or(amount, cmp.Or(request.get("requests", resource).quantity(), request.get("limits", resource).quantity())*float64(percent)/100)
-	if amount *= map[string]float64{"cpu": 100, "memory": 1.0 / (1 << 20)}[resource]; amount == 0 {
+	requested := cmp.Or(request.get("requests", resource).quantity(), request.get("limits", resource).quantity())
+	amount = cmp.Or(amount, requested*float64(percent)/100)
+	amount *= map[string]float64{"cpu": 100, "memory": 1.0 / (1 << 20)}[resource]
+	if amount == 0 {
 		o.note("is not converted: it needs a CPU or memory target, and a request for that resource")
 		return
 	}
-	p.main.put("x-piccolo.autoscale", doc{"min": spec.number("minReplicas", 1), "max": spec.number("maxReplicas", 0), resource: rounded(amount)})
+	p.main.put("x-piccolo.autoscale", doc{
+		"min":    spec.number("minReplicas", 1),
+		"max":    spec.number("maxReplicas", 0),
+		resource: rounded(amount),
+	})
 }
