@@ -74,13 +74,11 @@ func TestNetwork(t *testing.T) {
 		t.Errorf("%q, want %q", lines, want)
 	}
 	if len(n.Nodes) != 2 || len(n.Networks) != 3 || !n.Networks[1].Internal || n.Networks[0].App != "" || n.Networks[0].Name != "proxy" {
-		t.Errorf("%+v", n)
+		t.Errorf("network = %+v, want 2 nodes and 3 networks: first the shared proxy, then an internal one", n)
 	}
 }
 
-// TestHostsStay: on each network of a node no two containers have one number, and each keeps
-// its own.
-func TestHostsStay(t *testing.T) {
+func TestHostNumbersAreUniqueAndStable(t *testing.T) {
 	a := shop()
 	networks, services := addressing.Keys([]workload.App{a})
 	r, _ := addressing.Record{}.Update([]string{"n"}, networks, services)
@@ -154,8 +152,7 @@ func TestJoinsAnotherApp(t *testing.T) {
 	}
 }
 
-// TestOverflow: a full cluster grows beyond its range, and nothing is renumbered.
-func TestOverflow(t *testing.T) {
+func TestOverflowExtendsTheRangeWithoutRenumbering(t *testing.T) {
 	var networks []string
 	for n := range 300 {
 		networks = append(networks, fmt.Sprint("app", n, "/default"))

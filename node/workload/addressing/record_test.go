@@ -15,8 +15,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestNumbersStay: whatever comes and goes, each has a number of its own, and keeps it.
-func TestNumbersStay(t *testing.T) {
+func TestNumbersAreUniqueAndStable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var r addressing.Record
 		names := rapid.SliceOfNDistinct(rapid.IntRange(0, 80), 0, topology.MaxAppNetwork, rapid.ID[int])
@@ -47,19 +46,18 @@ func TestNumbersStay(t *testing.T) {
 	})
 }
 
-func TestFull(t *testing.T) {
+func TestUpdateFailsWhenSlotsRunOut(t *testing.T) {
 	var nodes []string
 	for i := range topology.MaxSlot + 1 {
 		nodes = append(nodes, fmt.Sprintf("n-%02d", i))
 	}
 	r, err := addressing.Record{}.Update(nodes, nil, nil)
 	if !errors.Is(err, addressing.ErrFull) || !strings.Contains(err.Error(), "n-31") || len(r.Slots) != topology.MaxSlot {
-		t.Errorf("%v: %v", err, r.Slots)
+		t.Errorf("error = %v, slots = %v; want ErrFull for n-31, and all slots assigned", err, r.Slots)
 	}
 }
 
-// TestFreed: the number of what has just gone is not the next one's.
-func TestFreed(t *testing.T) {
+func TestReleasedNumberIsNotReusedNext(t *testing.T) {
 	r, _ := addressing.Record{}.Update(nil, nil, []string{"a/x", "a/y"})
 	r, _ = r.Update(nil, nil, []string{"a/x", "b/y"})
 	if r.Services["b/y"] != topology.FirstService+2 {
@@ -67,21 +65,19 @@ func TestFreed(t *testing.T) {
 	}
 }
 
-// TestKnown: masters from an older backup leave each node the slot that it has.
-func TestKnown(t *testing.T) {
+func TestNodesKeepTheirSlotsAfterARestore(t *testing.T) {
 	restored := addressing.Record{Slots: map[string]int{"n-b": 2}}
 	r, err := restored.Known(map[string]int{"n-a": 0, "n-b": 7, "n-c": 5, "n-d": 5, "n-e": 2, "n-f": topology.MaxSlot + 1}).
 		Update([]string{"n-a", "n-b", "n-c", "n-d", "n-e", "n-f"}, nil, nil)
 	if err != nil || len(restored.Slots) != 1 || r.Slots["n-b"] != 2 || r.Slots["n-c"] != 5 {
-		t.Errorf("%v: %v", err, r.Slots)
+		t.Errorf("error = %v, slots = %v; want 2 for n-b, 5 for n-c, and the restored record unchanged", err, r.Slots)
 	}
 	if taken := slices.Compact(slices.Sorted(maps.Values(r.Slots))); len(taken) != 6 || taken[5] > topology.MaxSlot {
-		t.Errorf("%v", r.Slots)
+		t.Errorf("slots = %v, want six distinct ones up to MaxSlot", r.Slots)
 	}
 }
 
-// TestRemovedAppKeepsNumbers: the last instances of an app that was removed are still in a plan.
-// Until they have ended, nobody else is given their numbers, and their network keeps its name.
+// While its last instances are in a plan, their numbers are not reassigned and their network keeps its name.
 func TestRemovedAppKeepsNumbers(t *testing.T) {
 	db := workload.Instance{
 		ID: "shop-db-1", App: "shop", Service: "db", Host: 2, Spec: workload.ContainerSpec{Networks: []workload.NetworkUse{{Name: "default", Cluster: true}}},
@@ -92,7 +88,7 @@ func TestRemovedAppKeepsNumbers(t *testing.T) {
 	networks, services := addressing.Planned(plans)
 	next, err := have.Update([]string{"n-1"}, append(networks, "farm/default"), append(services, "farm/web"))
 	if err != nil || next.Networks["shop/default"] != 3 || next.Networks["farm/default"] == 3 || next.Services["shop/db"] != 70 {
-		t.Fatalf("%+v, %v", next, err)
+		t.Fatalf("Update() = %+v, %v; want shop alone to keep network 3 and service 70", next, err)
 	}
 	next.Number(plans["n-1"], plans["n-1"])
 	want := []workload.AppNetwork{{Number: 3, App: "shop", Name: "default"}}

@@ -15,9 +15,8 @@ func beside(names ...string) func(*workload.Service) {
 	return func(s *workload.Service) { s.Placement.Beside = names }
 }
 
-// TestTogether: services that reach each other by name are on one board, and the
-// next app on another.
-func TestTogether(t *testing.T) {
+// Services are linked if they reach each other by name. The next app goes to another node.
+func TestLinkedServicesShareANode(t *testing.T) {
 	for n := range 9 {
 		s := three()
 		a, b := fmt.Sprint("a", n), fmt.Sprint("b", n)
@@ -35,9 +34,8 @@ func TestTogether(t *testing.T) {
 	}
 }
 
-// TestTogetherWhereThereIsRoom: a board is chosen that takes all of them; where
-// none does, they are apart.
-func TestTogetherWhereThereIsRoom(t *testing.T) {
+// If there is no such node, they run apart.
+func TestLinkedServicesPreferANodeThatFitsAll(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024), board(3, 2048))
 	s.deploy(app("big", service("db", "v1", 1, memory(700)), service("web", "v1", 1, memory(600), beside("db"))))
 	s.turn()
@@ -46,7 +44,7 @@ func TestTogetherWhereThereIsRoom(t *testing.T) {
 	s = newSim(board(1, 1024), board(2, 1024))
 	s.deploy(app("apart", service("db", "v1", 1, memory(700), data("db")), service("web", "v1", 1, memory(600), beside("db"))))
 	if out := s.turn(); len(out.Pending) > 0 || s.on("apart", "db") == s.on("apart", "web") {
-		t.Errorf("%s, %s, %+v", s.on("apart", "db"), s.on("apart", "web"), out.Pending)
+		t.Errorf("db is on %s, web on %s, pending = %+v; want different nodes and nothing pending", s.on("apart", "db"), s.on("apart", "web"), out.Pending)
 	}
 
 	s = newSim(board(1, 1024), board(2, 1024), board(3, 1024))
@@ -57,9 +55,8 @@ func TestTogetherWhereThereIsRoom(t *testing.T) {
 	same(t, "the port", s.on("b", "db"), s.on("b", "web"))
 }
 
-// TestTogetherAfterALoss: what runs beside data waits for them, and the others move
-// together.
-func TestTogetherAfterALoss(t *testing.T) {
+// A service that is linked to one with data waits for the lost node.
+func TestLinkedServicesWaitOrFailOverTogether(t *testing.T) {
 	s := three()
 	s.deploy(app("kept", service("db", "v1", 1, data("db")), service("web", "v1", 1, beside("db"))))
 	s.deploy(app("free", service("db", "v1", 1), service("web", "v1", 1, beside("db"))))
@@ -79,9 +76,8 @@ func TestTogetherAfterALoss(t *testing.T) {
 	}
 }
 
-// TestTogetherInMaintenance: what runs beside data stops with them, and starts with
-// them; a constraint takes it away.
-func TestTogetherInMaintenance(t *testing.T) {
+// A constraint can still move it off the drained node.
+func TestLinkedServiceStopsAndResumesWithTheData(t *testing.T) {
 	s := three()
 	s.deploy(app("kept", service("db", "v1", 1, data("db")), service("web", "v1", 1, beside("db"))))
 	s.turns(6)
@@ -103,11 +99,9 @@ func TestTogetherInMaintenance(t *testing.T) {
 	same(t, "with a constraint", s.on("kept", "web"), "1@"+other)
 }
 
-// TestReachedByData: what something with data reaches serves elsewhere while their
-// board is lost, and is beside it again afterwards, without a gap; where it fails there,
-// it goes on elsewhere.
-func TestReachedByData(t *testing.T) {
-	for _, c := range []struct{ rebooted, ill bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
+// It returns without an outage, and stays away if it fails on the original node.
+func TestServiceCalledByABoundOneFailsOverAndReturns(t *testing.T) {
+	for _, c := range []struct{ rebooted, crashing bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
 		s := three()
 		s.deploy(app("a", service("monitor", "v1", 1, data("db"), beside("web")), service("web", "v1", 1)))
 		s.turns(6)
@@ -116,24 +110,22 @@ func TestReachedByData(t *testing.T) {
 		s.lose(home.Node.ID)
 		s.turns(10)
 		for _, i := range home.runs {
-			i.ill = c.ill && i.Service == "web"
+			i.crashing = c.crashing && i.Service == "web"
 		}
 		s.back(home.Node.ID, c.rebooted)
 		for range 12 {
 			if s.served("a", "web") < 1 {
-				t.Fatalf("%+v: nobody serves: %s", c, s.on("a", "web"))
+				t.Fatalf("%+v: no instance of web serves, want at least one; it is on %s", c, s.on("a", "web"))
 			}
 			s.turn()
 		}
-		if on := where(t, s, "a", "web"); (on == home) == c.ill {
+		if on := where(t, s, "a", "web"); (on == home) == c.crashing {
 			t.Errorf("%+v: after the return web is on %s", c, on.Node.Name)
 		}
 	}
 }
 
-// TestTogetherWhenTheyMove: a board is chosen that has room for those that are still to
-// follow.
-func TestTogetherWhenTheyMove(t *testing.T) {
+func TestMoveLeavesCapacityForLinkedServices(t *testing.T) {
 	for what, leave := range map[string]func(*sim, *simBoard){
 		"loss":        func(s *sim, b *simBoard) { s.lose(b.Node.ID) },
 		"Maintenance": func(_ *sim, b *simBoard) { b.Node.Status = topology.StatusMaintenance },
@@ -152,10 +144,9 @@ func TestTogetherWhenTheyMove(t *testing.T) {
 	}
 }
 
-// TestTogetherByAnUpdate: services that have been apart come together when they are
-// replaced, but not away from data, nor by stopping what serves before its next instance
-// works on the other board.
-func TestTogetherByAnUpdate(t *testing.T) {
+// The update neither moves a service away from its data, nor stops it before its replacement on the other node is
+// ready.
+func TestUpdateReunitesLinkedServices(t *testing.T) {
 	for _, c := range []struct {
 		what, image string
 		change      func(*workload.Service)
@@ -177,16 +168,15 @@ func TestTogetherByAnUpdate(t *testing.T) {
 		for range 20 {
 			s.turn()
 			if !c.gap && s.served("a", "web") < 1 {
-				t.Fatalf("%s: nobody serves, web is on %s", c.what, s.on("a", "web"))
+				t.Fatalf("%s: no instance of web serves, want at least one; it is on %s", c.what, s.on("a", "web"))
 			}
 		}
 		same(t, c.what, strings.Join(slices.Collect(maps.Keys(s.serving("a", "web"))), " ")+" "+s.on("a", "web"), c.want)
 	}
 }
 
-// TestRollbackStaysApart: what failed is replaced by the revision before on the same
-// board, which has its image, though its company is back on another.
-func TestRollbackStaysApart(t *testing.T) {
+// The current node is known to have the previous image.
+func TestRollbackDoesNotReuniteLinkedServices(t *testing.T) {
 	s := three()
 	s.deploy(app("a", service("db", "v1", 1, data("db"), pinned("board1")), service("web", "v1", 1, port(80), constraint("node.hostname", "board2"))))
 	s.turns(6)
@@ -203,13 +193,11 @@ func TestRollbackStaysApart(t *testing.T) {
 	s.turns(20)
 	same(t, "rolled back", s.on("a", "web"), "1@board2")
 	if s.serving("a", "web")["v2"] != 1 || state(s, "a") != workload.RolloutRolledBack {
-		t.Errorf("%+v", s.rollouts["a"])
+		t.Errorf("rollout = %+v, want RolledBack with one instance of v2 serving", s.rollouts["a"])
 	}
 }
 
-// TestBesideDataWithoutRoom: an update stays beside data where it fits in the place of
-// the one before, and runs elsewhere where it does not.
-func TestBesideDataWithoutRoom(t *testing.T) {
+func TestUpdateLeavesLinkedDataOnlyIfItDoesNotFit(t *testing.T) {
 	for mb, stays := range map[int64]bool{500: true, 700: false} {
 		s := three()
 		s.deploy(app("a", service("db", "v1", 1, memory(300), data("db")), service("web", "v1", 1, memory(500), beside("db"))))
@@ -223,9 +211,7 @@ func TestBesideDataWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestBesideDataWithoutDevice: it leaves its board once it suffers from a device that
-// is gone there.
-func TestBesideDataWithoutDevice(t *testing.T) {
+func TestLinkedServiceMovesOnceItFailsWithoutItsDevice(t *testing.T) {
 	s := three()
 	for _, b := range s.boards {
 		b.Devices = []string{"/dev/ttyUSB0"}
@@ -238,7 +224,7 @@ func TestBesideDataWithoutDevice(t *testing.T) {
 	s.turns(3)
 	same(t, "while it works", s.on("a", "web"), "1@"+home.Node.Name)
 	for _, c := range home.runs {
-		c.ill = c.Service == "web"
+		c.crashing = c.Service == "web"
 	}
 	s.turns(8)
 	if s.served("a", "web") != 1 || where(t, s, "a", "web") == home {
@@ -246,9 +232,7 @@ func TestBesideDataWithoutDevice(t *testing.T) {
 	}
 }
 
-// TestPinnedInMaintenance: what may run on one board only stops there, with what
-// reaches it.
-func TestPinnedInMaintenance(t *testing.T) {
+func TestDrainStopsAPinnedServiceAndItsClients(t *testing.T) {
 	s := three()
 	s.deploy(app("a", service("db", "v1", 1, pinned("board2")), service("web", "v1", 1, beside("db"))))
 	s.turns(6)
@@ -265,9 +249,7 @@ func TestPinnedInMaintenance(t *testing.T) {
 	}
 }
 
-// TestSharedNetwork: a service that uses the network of another one is where that is,
-// and nowhere else.
-func TestSharedNetwork(t *testing.T) {
+func TestServiceRunsWhereItsSharedNetworkIs(t *testing.T) {
 	shares := func(s *workload.Service) { s.Spec.NetworkMode = "service:vpn" }
 	s := three()
 	s.deploy(app("a", service("client", "v1", 1, shares), service("vpn", "v1", 1)))

@@ -12,9 +12,8 @@ func pinned(node string) func(*workload.Service) {
 	return func(s *workload.Service) { s.Placement.Node = node }
 }
 
-// TestBoundFirst: what may be on few boards gets its place before what may be
-// anywhere, of one app and of all that are placed at the same time.
-func TestBoundFirst(t *testing.T) {
+// This holds within an app, and across the apps of one schedule.
+func TestConstrainedServicesArePlacedFirst(t *testing.T) {
 	camera := func(s *workload.Service) { s.Spec.Devices = []workload.Device{{Source: "/dev/video0"}} }
 	for name, bound := range map[string]func(*workload.Service){
 		"pin": pinned("board2"), "constraint": constraint("node.hostname", "board2"), "device": camera,
@@ -43,9 +42,7 @@ func TestBoundFirst(t *testing.T) {
 	same(t, "a global one", s.on("a", "agent"), "n-1@board1 n-2@board2 n-3@board3")
 }
 
-// TestRoomForTheBound: what may be anywhere keeps off boards that something is
-// bound to, as long as others are as good.
-func TestRoomForTheBound(t *testing.T) {
+func TestUnconstrainedServiceAvoidsNodesThatOthersNeed(t *testing.T) {
 	for _, node := range []string{"board1", "board2", "board3"} {
 		s := three()
 		s.deploy(app("z", service("few", "v1", 0, pinned(node))))
@@ -53,13 +50,12 @@ func TestRoomForTheBound(t *testing.T) {
 		s.deploy(app("a", service("free", "v1", 2)))
 		s.turns(6)
 		if got := s.on("a", "free"); strings.Contains(got, node) {
-			t.Errorf("%s: %s", node, got)
+			t.Errorf("the unconstrained service should avoid %s, but is on %s", node, got)
 		}
 	}
 }
 
-// TestWhoTakesTheRoom names whom to move, where that would help.
-func TestWhoTakesTheRoom(t *testing.T) {
+func TestPendingReasonNamesTheServiceToMove(t *testing.T) {
 	for _, c := range []struct {
 		first func(*workload.Service)
 		bound []func(*workload.Service)

@@ -8,8 +8,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestFullPlan: what would make a board's plan too large for the store or for its report waits.
-func TestFullPlan(t *testing.T) {
+// The limits keep the plan small enough for the store and for the node's report.
+func TestInstanceIsPendingIfThePlanIsFull(t *testing.T) {
 	large := func(s *workload.Service) { s.Spec.Env = map[string]string{"A": strings.Repeat("x", 30<<10)} }
 	for _, c := range []struct {
 		service workload.Service

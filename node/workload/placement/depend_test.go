@@ -102,8 +102,7 @@ func TestOneReplicaMeetsDependency(t *testing.T) {
 	same(t, "without one", noWait(), false)
 }
 
-// TestDependencyWithoutHealthCheck: the deploy fails instead of waiting forever.
-func TestDependencyWithoutHealthCheck(t *testing.T) {
+func TestDependencyWithoutHealthCheckFailsTheDeploy(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024))
 	s.deploy(app("web", service("api", "v1", 1, constraint("node.hostname", "board2")),
 		service("front", "v1", 1, constraint("node.hostname", "board1"), dependsOn("api", workload.ConditionHealthy))))
@@ -129,10 +128,10 @@ func TestMissingDependencies(t *testing.T) {
 	s.turns(12)
 	missing := func() string { return fmt.Sprint(planned(t, b, "front").Missing) }
 	same(t, "while it works", missing(), "[]")
-	b.runs[planned(t, b, "front").ID].ill = true
+	b.runs[planned(t, b, "front").ID].crashing = true
 	s.turns(2)
 	same(t, "while it fails", missing(), "[db]")
-	s.boards["n-1"].runs[planned(t, b, "front").ID].ill = true
+	s.boards["n-1"].runs[planned(t, b, "front").ID].crashing = true
 	s.back("n-1", false)
 	s.turn()
 	same(t, "after the return", planned(t, where(t, s, "web", "front"), "front").Missing == nil, true)

@@ -48,8 +48,7 @@ func anyReplicated(t *rapid.T) workload.Service {
 	})
 }
 
-// TestDrainKeepsServing: a board's work is moved as an update replaces it, however
-// many boards are drained, and comes back to none by itself.
+// A drain of any number of nodes replaces instances as an update does. They do not move back automatically.
 func TestDrainKeepsServing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(board(1, 2048), board(2, 2048), board(3, 2048), board(4, 2048), board(5, 2048))
@@ -85,8 +84,7 @@ func TestDrainKeepsServing(t *testing.T) {
 	})
 }
 
-// TestDrainPauses as long as an update does.
-func TestDrainPauses(t *testing.T) {
+func TestDrainObservesTheUpdateDelay(t *testing.T) {
 	s := newSim(board(1, 2048))
 	s.deploy(app("web", service("front", "v1", 3, health, func(s *workload.Service) { s.Update.Delay = topology.Duration(6 * step) })))
 	s.turns(30)
@@ -108,9 +106,8 @@ func TestDrainPauses(t *testing.T) {
 	}
 }
 
-// TestReturn: whatever comes back, at whatever time, one instance of each slot is
-// left, what serves goes on, and nothing is started that need not be.
-func TestReturn(t *testing.T) {
+// Whenever a node returns, serving continues and no instance starts needlessly.
+func TestNodeReturnLeavesOneInstancePerSlot(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(board(1, 2048), board(2, 2048), board(3, 2048), board(4, 2048))
 		svc := anyReplicated(t)
@@ -169,14 +166,13 @@ func TestSpreadIsEven(t *testing.T) {
 		for what, count := range map[string]map[string]int{"zones": zones, "roof": boards["roof"], "cellar": boards["cellar"], "attic": boards["attic"]} {
 			all := slices.Sorted(maps.Values(count))
 			if len(all) > 0 && all[len(all)-1]-all[0] > 1 {
-				t.Fatalf("%s: %v", what, count)
+				t.Fatalf("%s: instance counts = %v, want them to differ by at most 1", what, count)
 			}
 		}
 	})
 }
 
-// TestGlobalFollowsItsConstraint: one on each board that takes work and is meant,
-// and none elsewhere, whatever the labels become.
+// As labels change, exactly the schedulable nodes that match have an instance.
 func TestGlobalFollowsItsConstraint(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(board(1, 1024), board(2, 1024), board(3, 1024), board(4, 1024))
@@ -211,8 +207,8 @@ func TestGlobalFollowsItsConstraint(t *testing.T) {
 	})
 }
 
-// TestSites: a service stays at its site, and a board that has none stands at the default one.
-func TestSites(t *testing.T) {
+// A node without a site belongs to the default one.
+func TestServiceStaysAtItsSite(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024), board(3, 1024))
 	s.boards["n-2"].Node.Labels = map[string]string{topology.SiteLabel: "farm"}
 	s.deploy(app("web", service("front", "v1", 2, constraint(workload.SiteConstraint, "farm")), service("back", "v1", 1, constraint(workload.SiteConstraint, topology.DefaultSite))))

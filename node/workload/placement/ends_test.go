@@ -33,9 +33,8 @@ func anyShape(t *rapid.T) func(image string, replicas int) workload.App {
 	}
 }
 
-// TestRolloutsEnd lets boards be off for long and images take long, and asks for more
-// than there is room for: a good revision is not given up, a rollback ends whatever is
-// off, and with all boards there an update does.
+// Despite long outages, slow pulls and too little capacity, a good revision is not abandoned, a rollback always
+// completes, and an update completes once all nodes are back.
 func TestRolloutsEnd(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, shape := anySim(t), anyShape(t)
@@ -83,7 +82,7 @@ func TestRolloutsEnd(t *testing.T) {
 // than a slow image takes, unless a board in Maintenance keeps what it is to replace.
 func (s *sim) endingTurn(t *rapid.T) {
 	s.turn()
-	if err := s.lawful(); err != nil {
+	if err := s.checkInvariants(); err != nil {
 		t.Fatal(err)
 	}
 	r := s.rollouts["a"]
@@ -129,7 +128,7 @@ func TestFailedRollbackPauses(t *testing.T) {
 		for range 50 {
 			s.turn()
 			for _, c := range s.boards[board(1, 0).ID].runs {
-				c.ill = want == workload.AppPaused
+				c.crashing = want == workload.AppPaused
 			}
 		}
 		got := workload.Describe(s.records["a"], workload.App{}, s.rollouts["a"], nil)

@@ -22,19 +22,17 @@ func (s *sim) halt(app string, stopped bool) {
 	s.records[app] = r
 }
 
-// lawfulTurns are turns after each of which everything is lawful.
-func (s *sim) lawfulTurns(t interface{ Fatal(...any) }, n int) {
+// checkedTurns runs turns, and checks the invariants after each.
+func (s *sim) checkedTurns(t interface{ Fatal(...any) }, n int) {
 	for range n {
 		s.turn()
-		if err := s.lawful(); err != nil {
+		if err := s.checkInvariants(); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// TestExclusiveStopIsMeantNow: that an instance has obeyed an earlier word to stop
-// says nothing about a later one.
-func TestExclusiveStopIsMeantNow(t *testing.T) {
+func TestEarlierStopDoesNotConfirmALaterOne(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("one", "v1", 1, exclusive, grace(2*step))))
 	s.turns(6)
@@ -43,30 +41,29 @@ func TestExclusiveStopIsMeantNow(t *testing.T) {
 	s.turns(5)
 	old.mute = 9
 	s.halt("web", false)
-	s.lawfulTurns(t, 4)
+	s.checkedTurns(t, 4)
 	old.Node.Status = topology.StatusMaintenance
-	s.lawfulTurns(t, 3)
+	s.checkedTurns(t, 3)
 	same(t, "while nothing is heard of it", s.on("web", "one"), "1@"+old.Node.Name+"!")
 	old.mute = 0
-	s.lawfulTurns(t, 3)
+	s.checkedTurns(t, 3)
 	if where(t, s, "web", "one") == old {
 		t.Error("it did not move when it had stopped")
 	}
 }
 
-// TestExclusiveNeverHeardOf: an instance that nobody has heard of keeps its slot
-// when its app is removed and deployed again, or scaled down and up again.
-func TestExclusiveNeverHeardOf(t *testing.T) {
+// It does so when its app is removed and redeployed, or scaled down and up again.
+func TestUnreportedExclusiveInstanceKeepsItsSlot(t *testing.T) {
 	for name, again := range map[string]func(s *sim){
 		"removed": func(s *sim) {
 			s.remove("web")
-			s.lawfulTurns(t, 1)
+			s.checkedTurns(t, 1)
 			s.deploy(app("web", service("one", "v2", 1, exclusive)))
 		},
 		"removed and left": func(s *sim) { s.remove("web") },
 		"scaled": func(s *sim) {
 			s.deploy(app("web", service("one", "v1", 0, exclusive)))
-			s.lawfulTurns(t, 1)
+			s.checkedTurns(t, 1)
 			s.deploy(app("web", service("one", "v1", 1, exclusive)))
 		},
 	} {
@@ -82,10 +79,10 @@ func TestExclusiveNeverHeardOf(t *testing.T) {
 			s.lose(old.Node.ID)
 			again(s)
 			for !old.Released {
-				s.lawfulTurns(t, 1)
+				s.checkedTurns(t, 1)
 				same(t, "before it has let go", s.on("web", "one"), "1@"+old.Node.Name+map[bool]string{true: "!"}[name == "removed and left"])
 			}
-			s.lawfulTurns(t, 2)
+			s.checkedTurns(t, 2)
 			if got := s.on("web", "one"); name == "removed and left" && got != "" || name != "removed and left" && where(t, s, "web", "one") == old {
 				t.Errorf("it is on %q", got)
 			}
@@ -93,9 +90,7 @@ func TestExclusiveNeverHeardOf(t *testing.T) {
 	}
 }
 
-// TestExclusiveGraceOfTheOneBefore: what takes the place of an instance that takes
-// long to end may not be moved sooner than that one has ended.
-func TestExclusiveGraceOfTheOneBefore(t *testing.T) {
+func TestExclusiveMoveWaitsForThePredecessorsGracePeriod(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("one", "v1", 1, exclusive, grace(time.Minute))))
 	s.turns(6)
@@ -104,15 +99,14 @@ func TestExclusiveGraceOfTheOneBefore(t *testing.T) {
 	s.deploy(app("web", service("one", "v2", 1, exclusive)))
 	s.turns(1)
 	s.lose(old.Node.ID)
-	s.lawfulTurns(t, 40)
+	s.checkedTurns(t, 40)
 	if where(t, s, "web", "one") == old {
 		t.Error("it did not move")
 	}
 }
 
-// TestExclusiveEndOfTheOneBefore: an instance that has stopped before it ran is no sign that the one before
-// has ended, which takes long.
-func TestExclusiveEndOfTheOneBefore(t *testing.T) {
+// An instance that stopped before it ever ran does not prove that its slow predecessor has exited.
+func TestExclusiveMoveWaitsForThePredecessorToExit(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("one", "v1", 1, exclusive, grace(4*step))))
 	s.turns(1)
@@ -124,15 +118,14 @@ func TestExclusiveEndOfTheOneBefore(t *testing.T) {
 	s.lose(old.Node.ID)
 	s.turns(5)
 	s.deploy(app("web", service("one", "v1", 1, exclusive)))
-	s.lawfulTurns(t, 20)
+	s.checkedTurns(t, 20)
 	if where(t, s, "web", "one") == old {
 		t.Error("it did not move")
 	}
 }
 
-// TestMadeExclusiveWhileLost: a board that was lost before does not end what it
-// runs, so nothing takes its place before it is back.
-func TestMadeExclusiveWhileLost(t *testing.T) {
+// The lost node has the old plan, and does not stop the instance.
+func TestServiceMadeExclusiveDuringALossDoesNotFailOver(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("one", "v1", 1, func(s *workload.Service) { s.MoveAfter = topology.Duration(time.Hour) })))
 	s.turns(6)
@@ -145,14 +138,13 @@ func TestMadeExclusiveWhileLost(t *testing.T) {
 	s.back(old.Node.ID, false)
 	s.turns(3)
 	s.lose(old.Node.ID)
-	s.lawfulTurns(t, 30)
+	s.checkedTurns(t, 30)
 	if where(t, s, "web", "one") == old {
-		t.Error("it does not move though its board was told")
+		t.Error("the instance did not move, although its node knows that it is exclusive")
 	}
 }
 
-// TestExclusiveAlone lets anything happen to services of which no two may run.
-func TestExclusiveAlone(t *testing.T) {
+func TestExclusiveInstancesNeverOverlap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(board(1, 1024), board(2, 1024), board(3, 1024))
 		for range rapid.IntRange(2, 20).Draw(t, "events") {
@@ -174,7 +166,7 @@ func TestExclusiveAlone(t *testing.T) {
 			default:
 				s.befall(t, b, what)
 			}
-			s.lawfulTurns(t, rapid.IntRange(0, 3).Draw(t, "turns"))
+			s.checkedTurns(t, rapid.IntRange(0, 3).Draw(t, "turns"))
 		}
 	})
 }

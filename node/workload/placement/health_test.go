@@ -9,11 +9,11 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// slowCheck is how many steps the health check of an image takes to tell that has one,
-// as its name's end "-checked" says: longer than any patience that does not know of it.
+// slowCheck is how many steps the health check of an image takes if its name ends in "-checked".
+// That exceeds every timeout that ignores the check.
 const slowCheck = 30
 
-// check is how many steps the container's health check takes to tell, 0 for none.
+// check is how many steps the container's health check takes, or 0 for none.
 func (c *simContainer) check() int {
 	h := c.Spec.Health
 	switch {
@@ -27,9 +27,8 @@ func (c *simContainer) check() int {
 	return 0
 }
 
-// TestImagesOwnCheck: a new version counts as good by the check that is made of it, be it
-// the file's or the image's, however long that takes.
-func TestImagesOwnCheck(t *testing.T) {
+// The check may come from the Compose file or the image, and may be slow.
+func TestUpdateWaitsForTheEffectiveHealthCheck(t *testing.T) {
 	for _, c := range []struct {
 		name, image string
 		health      *workload.HealthCheck
@@ -47,15 +46,13 @@ func TestImagesOwnCheck(t *testing.T) {
 			s.deploy(app("web", service("front", c.image, 1, func(s *workload.Service) { s.Spec.Health = c.health })))
 			s.servingTurns(t, slowCheck+20, 1)
 			if r := s.rollouts["web"]; r.State != c.want {
-				t.Errorf("%+v", r)
+				t.Errorf("rollout = %+v, want state %v", r, c.want)
 			}
 		})
 	}
 }
 
-// TestStoppedInTheMiddle: the time for which an app is stopped tries nobody's patience with
-// the revision that was being put in place.
-func TestStoppedInTheMiddle(t *testing.T) {
+func TestRolloutDoesNotTimeOutWhileTheAppIsStopped(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 1)))
 	s.turns(8)
@@ -67,6 +64,6 @@ func TestStoppedInTheMiddle(t *testing.T) {
 	s.halt("web", false)
 	s.turns(10)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || s.serving("web", "front")["v2"] != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want Done with one instance of v2 serving", r)
 	}
 }

@@ -54,7 +54,7 @@ func TestExclusiveFailoverWaitsForTheLease(t *testing.T) {
 	s.home(workload.Home{Node: "n-3", Dir: "/disk"})
 	s.turns(2)
 	same(t, "during the lease", s.on("shop", "db"), "1@board1!")
-	s.lawfulTurns(t, 20)
+	s.checkedTurns(t, 20)
 	same(t, "after it", s.on("shop", "db"), "1@board3")
 }
 
@@ -184,8 +184,8 @@ func TestFileServerVolumeFailsOverWithoutOverlap(t *testing.T) {
 	}
 	same(t, "instance", planned(t, first, "db").ID, before.ID)
 	s.lose(first.Node.ID)
-	s.lawfulTurns(t, 4)
+	s.checkedTurns(t, 4)
 	same(t, "serving during the lease", s.serving("shop", "db")["v1"], 0)
-	s.lawfulTurns(t, 20)
+	s.checkedTurns(t, 20)
 	same(t, "serving after it", s.serving("shop", "db")["v1"], 1)
 }

@@ -8,9 +8,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestUpdateWhileBoardIsLost: the revision is done without the lost board, whose
-// plan has it when the board is back.
-func TestUpdateWhileBoardIsLost(t *testing.T) {
+// The node's plan has the new revision when it returns.
+func TestUpdateCompletesWithoutALostNode(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("db", "v1", 1, data("db")), service("front", "v1", 2)))
 	s.turns(8)
@@ -20,7 +19,7 @@ func TestUpdateWhileBoardIsLost(t *testing.T) {
 	s.deploy(app("web", service("db", "v2", 1, data("db")), service("front", "v2", 2)))
 	s.turns(20)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Good != 2 || s.serving("web", "front")["v2"] != 2 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("rollout = %+v, want Done with good revision 2 and two instances of v2 serving", r)
 	}
 	s.back(home.Node.ID, true)
 	s.turns(6)
@@ -29,8 +28,7 @@ func TestUpdateWhileBoardIsLost(t *testing.T) {
 	}
 }
 
-// TestScaleUpThatFitsNowhere pends, and is no failure of the revision.
-func TestScaleUpThatFitsNowhere(t *testing.T) {
+func TestUnschedulableScaleUpDoesNotFailTheRevision(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 2, memory(600))))
 	s.turns(8)
@@ -45,8 +43,7 @@ func TestScaleUpThatFitsNowhere(t *testing.T) {
 	}
 }
 
-// TestDrainWithNowhereToGo: what fits nowhere else runs on, and says so.
-func TestDrainWithNowhereToGo(t *testing.T) {
+func TestDrainKeepsAndReportsAnInstanceThatFitsNowhere(t *testing.T) {
 	for _, change := range []func(*workload.Service){memory(10), exclusive} {
 		s := newSim(board(1, 1024), board(2, 1024))
 		s.lose("n-2")
@@ -62,8 +59,7 @@ func TestDrainWithNowhereToGo(t *testing.T) {
 	}
 }
 
-// TestIdleJob checks that a job that waits for its rule completes a rollout, and leaves a lost node.
-func TestIdleJob(t *testing.T) {
+func TestIdleJobCompletesARolloutAndFailsOver(t *testing.T) {
 	s := three()
 	for _, image := range []string{"v1", "v2"} {
 		s.deploy(app("web", service("dump", image, 1, health, func(s *workload.Service) {
@@ -96,9 +92,8 @@ func TestFinishedJobIsNotRunAgain(t *testing.T) {
 	same(t, "in Maintenance", s.on("web", "job"), before)
 }
 
-// TestCompletedWithoutContainer: a job whose container somebody has removed is completed
-// for what depends on it elsewhere, and waits for nobody itself.
-func TestCompletedWithoutContainer(t *testing.T) {
+// It satisfies its dependents on other nodes, and does not wait for its own dependencies.
+func TestJobStaysCompletedAfterItsContainerIsPruned(t *testing.T) {
 	on := func(board, needs string, c workload.Condition) func(*workload.Service) {
 		return func(s *workload.Service) {
 			s.Placement.Node, s.DependsOn = board, []workload.Dependency{{Service: needs, Condition: c}}
@@ -127,8 +122,7 @@ func TestCompletedWithoutContainer(t *testing.T) {
 	held("job")
 }
 
-// TestDeviceThatIsGone moves nothing while the instance works.
-func TestDeviceThatIsGone(t *testing.T) {
+func TestMissingDeviceDoesNotMoveAWorkingInstance(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024))
 	for _, b := range s.boards {
 		b.Devices = []string{"/dev/ttyUSB0"}
@@ -144,7 +138,7 @@ func TestDeviceThatIsGone(t *testing.T) {
 		t.Fatal("it moved while it worked")
 	}
 	for _, c := range before.runs {
-		c.ill = true
+		c.crashing = true
 	}
 	before.work()
 	out := s.turn()
@@ -153,8 +147,7 @@ func TestDeviceThatIsGone(t *testing.T) {
 	}
 }
 
-// TestModeChanges: a replicated service becomes a global one, and back.
-func TestModeChanges(t *testing.T) {
+func TestServiceSwitchesBetweenReplicatedAndGlobal(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 2)))
 	s.turns(8)
@@ -164,13 +157,11 @@ func TestModeChanges(t *testing.T) {
 	s.deploy(app("web", service("front", "v2", 1)))
 	s.turns(12)
 	if got := s.on("web", "front"); len(strings.Fields(got)) != 1 || !strings.HasPrefix(got, "1@") || state(s, "web") != workload.RolloutDone {
-		t.Errorf("%s, %+v", got, s.rollouts["web"])
+		t.Errorf("instances = %s, rollout = %+v; want only slot 1, and Done", got, s.rollouts["web"])
 	}
 }
 
-// TestLossDuringBadUpdate: what moves keeps its revision, so that a lost board
-// does not spread a bad one.
-func TestLossDuringBadUpdate(t *testing.T) {
+func TestFailoverDoesNotSpreadABadRevision(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024), board(3, 1024), board(4, 1024))
 	s.deploy(app("web", service("front", "v1", 3, health)))
 	s.turns(8)
@@ -217,8 +208,7 @@ func TestNotMovedBeforeItIsKnownToHaveStopped(t *testing.T) {
 	}
 }
 
-// TestGoodMustHaveWorked: a first revision is not done because nobody can see it.
-func TestGoodMustHaveWorked(t *testing.T) {
+func TestFirstRolloutIsNotDoneUntilSeenWorking(t *testing.T) {
 	s := newSim(board(1, 1024))
 	s.deploy(app("web", service("db", "v1", 1, data("db"))))
 	s.turn()
@@ -230,9 +220,8 @@ func TestGoodMustHaveWorked(t *testing.T) {
 	same(t, "back", string(state(s, "web")), "Done")
 }
 
-// TestGoodIsWhatHasRun: a revision that was deployed while its only board was away is judged when
-// the board is back. A rollback does not end there before.
-func TestGoodIsWhatHasRun(t *testing.T) {
+// Until then, it is not a rollback target.
+func TestRevisionIsJudgedWhenItsOnlyNodeReturns(t *testing.T) {
 	t.Parallel()
 	away := map[string][2]func(s *sim){
 		"lost":           {func(s *sim) { s.lose("n-1") }, func(s *sim) { s.back("n-1", true) }},
@@ -251,7 +240,7 @@ func TestGoodIsWhatHasRun(t *testing.T) {
 			s.deploy(app("web", service("db", image, 1, data("db"))))
 			s.turns(8)
 			if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Revision != 2 || r.Good != 1 {
-				t.Errorf("%s, %s: %+v", name, image, r)
+				t.Errorf("%s, %s: rollout = %+v, want revision 2 Done with good revision 1", name, image, r)
 			}
 			c[1](s)
 			s.turns(60)
@@ -262,9 +251,7 @@ func TestGoodIsWhatHasRun(t *testing.T) {
 	}
 }
 
-// TestMaintenanceDuringUpdate of a global service: one instance waits there, and
-// has the new revision in the end.
-func TestMaintenanceDuringUpdate(t *testing.T) {
+func TestGlobalInstanceOnADrainedNodeGetsTheUpdate(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("agent", "v1", 0, global)))
 	s.turns(8)
@@ -277,16 +264,14 @@ func TestMaintenanceDuringUpdate(t *testing.T) {
 	}
 	s.turns(25)
 	if got := s.on("web", "agent"); strings.Count(got, "!") != 1 || len(strings.Fields(got)) != 3 || state(s, "web") != workload.RolloutDone {
-		t.Errorf("%s, %s", got, state(s, "web"))
+		t.Errorf("instances = %s, rollout = %s; want three with one stopped, and Done", got, state(s, "web"))
 	}
 	if n := strings.Count(images(s), "v2"); n != 3 {
 		t.Errorf("%d of the new revision", n)
 	}
 }
 
-// TestRollbackWhileBoardIsLost: it ends without the board, which has had a plan since
-// that it has not seen.
-func TestRollbackWhileBoardIsLost(t *testing.T) {
+func TestRollbackCompletesWithoutALostNode(t *testing.T) {
 	s := three()
 	for _, image := range []string{"v1", "v2", "bad-pull"} {
 		s.deploy(app("web", service("agent", image, 0, global)))
@@ -296,7 +281,7 @@ func TestRollbackWhileBoardIsLost(t *testing.T) {
 		}
 	}
 	if r := s.rollouts["web"]; r.State != workload.RolloutRolledBack || r.Good != 2 {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want RolledBack to revision 2", r)
 	}
 	s.back("n-3", true)
 	s.turns(10)

@@ -7,10 +7,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestDataOnRemovedNode: a service whose volume was on a node that was removed starts nowhere
-// until a node comes with it, or somebody says that it may start without; an older volume of
-// the same name is not it.
-func TestDataOnRemovedNode(t *testing.T) {
+// It starts once a node reports the volume, or the user allows an empty one. An older volume of the same name does
+// not count.
+func TestServiceWaitsForTheVolumeOfARemovedNode(t *testing.T) {
 	t.Parallel()
 	s := three()
 	s.boards["n-3"].Volumes = []string{"piccolo-shop-db"}
@@ -34,9 +33,8 @@ func TestDataOnRemovedNode(t *testing.T) {
 	same(t, "when a node has it", s.on("shop", "db"), "1@board1")
 }
 
-// TestFilesOfRemovedNode: an instance that wrote to paths of a removed node is told so where it
-// runs next, and a node that would not understand that gets none.
-func TestFilesOfRemovedNode(t *testing.T) {
+// A node that is too old to support DataOn does not get the instance.
+func TestPlanNamesTheRemovedNodeThatHadTheFiles(t *testing.T) {
 	t.Parallel()
 	s := three()
 	bind := func(s *workload.Service) {
@@ -47,16 +45,16 @@ func TestFilesOfRemovedNode(t *testing.T) {
 	s.left = []workload.LeftData{{Node: "n-9", Name: "board9", Slots: []string{"shop/db/1"}}}
 	s.deploy(app("shop", service("db", "v1", 3, bind)))
 	s.turns(6)
-	told := 0
+	instances := 0
 	for id, b := range s.boards {
 		for _, i := range b.plan {
 			if (i.DataOn == "board9") != (i.Slot == "1") || i.Slot == "1" && id == "n-1" {
-				t.Errorf("slot %s on %s is told that its files are on %q", i.Slot, id, i.DataOn)
+				t.Errorf("slot %s on %s has DataOn %q; want board9 only for slot 1, which must not be on n-1", i.Slot, id, i.DataOn)
 			}
-			told++
+			instances++
 		}
 	}
-	if told != 3 {
-		t.Errorf("%d instances are planned, want 3", told)
+	if instances != 3 {
+		t.Errorf("%d instances are planned, want 3", instances)
 	}
 }

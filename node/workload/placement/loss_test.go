@@ -75,12 +75,11 @@ func TestExclusiveDrainAndUpdate(t *testing.T) {
 	}
 	s.turns(8)
 	if s.serving("web", "one")["v2"] != 1 || state(s, "web") != workload.RolloutDone {
-		t.Errorf("%+v", s.rollouts["web"])
+		t.Errorf("rollout = %+v, want Done with one instance of v2 serving", s.rollouts["web"])
 	}
 }
 
-// TestExclusiveTrace: what was taken out of a plan and still runs keeps the slot.
-func TestExclusiveTrace(t *testing.T) {
+func TestUnplannedExclusiveContainerHoldsItsSlot(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("one", "v1", 1, exclusive)))
 	s.turns(6)
@@ -181,8 +180,7 @@ func TestStoppedApp(t *testing.T) {
 	same(t, "started", s.on("web", "front"), before)
 }
 
-// TestNewLeader knows nothing of before, and moves nothing for that.
-func TestNewLeader(t *testing.T) {
+func TestNewLeaderMovesNothing(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 3), service("db", "v1", 1, data("db"))))
 	s.turns(8)
@@ -192,8 +190,7 @@ func TestNewLeader(t *testing.T) {
 	}
 }
 
-// TestMinimalDisturbance: an unrelated app, node or label moves nothing.
-func TestMinimalDisturbance(t *testing.T) {
+func TestUnrelatedChangesMoveNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := anySim(t)
 		good := []string{"v1", "v2"}

@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// deployOne deploys a service of one replica on a cluster, and tells where it
-// is, or why it pends.
+// deployOne deploys a service of one replica on a cluster, and returns where it
+// is, or why it is pending.
 func deployOne(s *sim, change ...func(*workload.Service)) string {
 	s.deploy(app("x", service("x", "v1", 1, change...)))
 	out := s.turn()
@@ -79,9 +79,8 @@ func TestWhereItMayRun(t *testing.T) {
 	}
 }
 
-// TestExternalNetwork: a service waits for a network that people make, and starts where it is.
-// Of an older node nobody knows.
-func TestExternalNetwork(t *testing.T) {
+// Older nodes do not report their networks.
+func TestServiceWaitsForANodeWithItsExternalNetwork(t *testing.T) {
 	t.Parallel()
 	s := newSim(board(1, 1024), board(2, 1024))
 	s.boards["n-1"].Networks, s.boards["n-2"].Networks = []string{"podman"}, []string{"podman"}
@@ -198,9 +197,7 @@ func TestLargestFirst(t *testing.T) {
 	}
 }
 
-// TestConstraintNoLongerMet: what may not stay moves, and its replacement is
-// there first.
-func TestConstraintNoLongerMet(t *testing.T) {
+func TestViolatedConstraintMovesAnInstanceStartFirst(t *testing.T) {
 	a, b := board(1, 1024), board(2, 1024)
 	a.Labels["zone"] = "roof"
 	s := newSim(a, b)

@@ -110,7 +110,7 @@ func TestStranded(t *testing.T) {
 		s.deploy(c.after)
 		got := s.situation().Stranded("iot", c.before)
 		if (got != nil) != c.stranded || got != nil && (got.Volume != "pgdata" || got.Node.Name != "board1") {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: Stranded() = %+v; want pgdata on board1: %t", name, got, c.stranded)
 		}
 	}
 }

@@ -57,8 +57,8 @@ func TestIndirectDependencyStays(t *testing.T) {
 	same(t, "radio", s.serving("fun", "radio")["v1"], 0)
 }
 
-// TestVictims checks which instances stop when a service of high priority needs 400 MB of a node's 922 MB.
-func TestVictims(t *testing.T) {
+// A service of high priority needs 400 MB of a node's 922 MB.
+func TestFewestInstancesOfLowestPriorityAreDisplaced(t *testing.T) {
 	of := func(name string, mb int64, change ...func(*workload.Service)) workload.Service {
 		return service(name, "v1", 1, append(change, memory(mb))...)
 	}
@@ -69,7 +69,7 @@ func TestVictims(t *testing.T) {
 		"the fewest":       {[]workload.Service{of("a", 200), of("b", 200), of("c", 500)}, "c"},
 		"the lowest first": {[]workload.Service{of("a", 200, low), of("b", 200, low), of("c", 500)}, "a b"},
 		"no equal":         {[]workload.Service{of("a", 900, high)}, ""},
-		"none in vain":     {[]workload.Service{of("a", 200, low), of("b", 700, high)}, ""},
+		"not enough":       {[]workload.Service{of("a", 200, low), of("b", 700, high)}, ""},
 		"an image's data":  {[]workload.Service{service("a", "volume-v1", 1, memory(400), low), of("b", 500)}, "a"},
 		"declared data":    {[]workload.Service{service("a", "volume-v1", 1, memory(400), low, data("a")), of("b", 500)}, "a"},
 		"not for a port":   {[]workload.Service{of("a", 900, low, port(80))}, ""},
@@ -97,7 +97,7 @@ func TestDisplacedImageVolume(t *testing.T) {
 		s.turns(10)
 		s.add(board(2, 512))
 		b := s.boards["n-1"]
-		b.runs[planned(t, b, "films").ID].ill = crashing
+		b.runs[planned(t, b, "films").ID].crashing = crashing
 		s.deploy(app("car", service("brakes", "v1", 1, memory(600), high)))
 		s.turns(10)
 		same(t, "brakes", s.serving("car", "brakes")["v1"], 1)
@@ -105,8 +105,8 @@ func TestDisplacedImageVolume(t *testing.T) {
 	}
 }
 
-// TestExtraInstancesDisplaceNobody covers updates, drains and replicas that a rule added.
-func TestExtraInstancesDisplaceNobody(t *testing.T) {
+// TestExtraInstancesDisplaceNothing covers updates, drains and replicas that a rule added.
+func TestExtraInstancesDisplaceNothing(t *testing.T) {
 	web := func(image string, n int) workload.App {
 		return app("web", service("front", image, n, memory(600), high, order(workload.OrderStartFirst)))
 	}
@@ -132,8 +132,7 @@ func TestExtraInstancesDisplaceNobody(t *testing.T) {
 	}
 }
 
-// TestUpdateOfDisplaced: a displaced service can be given a smaller reservation, and then runs.
-func TestUpdateOfDisplaced(t *testing.T) {
+func TestDisplacedServiceRunsWithASmallerReservation(t *testing.T) {
 	s := newSim(board(1, 1024))
 	s.deploy(app("fun", service("films", "v1", 1, memory(600), low, data("films"))))
 	s.turns(10)
@@ -146,9 +145,9 @@ func TestUpdateOfDisplaced(t *testing.T) {
 	same(t, "good revision", s.rollouts["fun"].Good, 2)
 }
 
-// TestPriorities: on crowded nodes, only lower priorities are displaced, data never moves, and the cluster comes to rest
-// with no instance waiting for room that lower priorities hold.
-func TestPriorities(t *testing.T) {
+// On crowded nodes, data never moves, and the cluster converges with no instance waiting for capacity that lower
+// priorities hold.
+func TestOnlyLowerPrioritiesAreDisplaced(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates many clusters")
 	}
@@ -226,7 +225,7 @@ func (s *sim) turnWithPriorities(homes map[string]string) error {
 			}
 		}
 	}
-	return s.lawful()
+	return s.checkInvariants()
 }
 
 // TestUnbalanced lists what a restart would spread, and nothing once it has.

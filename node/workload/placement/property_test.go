@@ -39,11 +39,11 @@ func shuffled(s placement.Situation, seed uint64) placement.Situation {
 	return s
 }
 
-// lawful checks what holds for the plans at any time.
-func (s *sim) lawful() error {
+// checkInvariants checks what holds for the plans at any time.
+func (s *sim) checkInvariants() error {
 	exclusive := map[string]int{}
 	for _, b := range s.boards {
-		if err := b.lawful(s); err != nil {
+		if err := b.checkInvariants(s); err != nil {
 			return err
 		}
 		for _, i := range b.plan {
@@ -73,8 +73,8 @@ func (s *sim) lawful() error {
 	return nil
 }
 
-// lawful: nothing is oversubscribed on the board.
-func (b *simBoard) lawful(s *sim) error {
+// checkInvariants: nothing is oversubscribed on the board.
+func (b *simBoard) checkInvariants(s *sim) error {
 	all := placement.Reservable(b.Node)
 	var memory int64
 	var cpu float64
@@ -235,10 +235,8 @@ func (s *sim) happen(t *rapid.T) {
 	}
 }
 
-// TestAlwaysLawful lets anything happen, and checks what must hold at each step:
-// nothing is oversubscribed, no two of an exclusive slot, and the order of what
-// is told does not matter.
-func TestAlwaysLawful(t *testing.T) {
+// No node is oversubscribed, no exclusive slot runs twice, and the order of the inputs does not matter.
+func TestInvariantsHoldAfterRandomEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := anySim(t)
 		for range rapid.IntRange(1, 12).Draw(t, "events") {
@@ -250,7 +248,7 @@ func TestAlwaysLawful(t *testing.T) {
 				if diff := cmp.Diff(out, again, cmpopts.EquateComparable(topology.NetworkRange{})); diff != "" {
 					t.Fatalf("in another order:\n%s", diff)
 				}
-				if err := s.lawful(); err != nil {
+				if err := s.checkInvariants(); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -258,9 +256,8 @@ func TestAlwaysLawful(t *testing.T) {
 	})
 }
 
-// TestConverges: when nothing happens any more, everything comes to rest, with
-// one instance of each slot that works, or a reason why not.
-func TestConverges(t *testing.T) {
+// Each slot then has one working instance, or a reason why it has none.
+func TestScheduleConvergesOnceEventsStop(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := anySim(t)
 		for range rapid.IntRange(1, 10).Draw(t, "events") {
@@ -321,7 +318,7 @@ func (s *sim) rests(name string) error {
 }
 
 // slots adds an app's instances on live boards, or those of lost ones that have
-// nobody in their place.
+// no replacement.
 func (s *sim) slots(app string, lost bool, out map[string][]*simContainer) {
 	for _, id := range slices.Sorted(maps.Keys(s.boards)) {
 		b := s.boards[id]

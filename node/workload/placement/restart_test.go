@@ -19,8 +19,8 @@ func (s *sim) restart(app, service string) {
 	s.records[app] = r
 }
 
-// TestRestartSpreads: a board that has come back gets its share when apps are restarted, and not before. What has data stays.
-func TestRestartSpreads(t *testing.T) {
+// A node that has returned gets its share only then.
+func TestRestartRebalancesInstancesWithoutData(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024))
 	s.lose("n-2")
 	s.deploy(app("shop", service("worker", "v1", 4), service("db", "v1", 1, data("db"))))
@@ -52,7 +52,7 @@ func TestRestartSpreads(t *testing.T) {
 	}
 }
 
-// TestRestartStaysWithFiles: what may start without its files on another board stays with them anyway.
+// This holds even for a service that may start on another node without them.
 func TestRestartStaysWithFiles(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024))
 	s.lose("n-2")

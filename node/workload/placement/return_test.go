@@ -24,18 +24,16 @@ func (s *sim) containers() map[string]*simContainer {
 	return out
 }
 
-// TestReturnAfterHours: what was moved away from a board, or changed meanwhile, stops
-// there when it returns; everything else, there and elsewhere, is left alone.
-func TestReturnAfterHours(t *testing.T) {
+func TestReturningNodeStopsOnlyMovedOrChangedInstances(t *testing.T) {
 	for name, meanwhile := range map[string]func(s *sim){
 		"nothing happened":     func(*sim) {},
 		"the plan has changed": func(s *sim) { s.deploy(stack("v2")) },
 		"both have changed": func(s *sim) {
 			s.deploy(stack("v2"))
 			home := s.boards["n-1"]
-			for id, c := range home.runs { // by the node's own word, or its fate
+			for id, c := range home.runs {
 				if c.Service == "agent" {
-					c.ill = true
+					c.crashing = true
 				}
 				if c.Service == "front" {
 					delete(home.runs, id)
@@ -95,9 +93,7 @@ func TestReturnAfterHours(t *testing.T) {
 	}
 }
 
-// TestDeployedAgain: what boards run of an app that the masters have lost goes on
-// where it is when the app is deployed again, wherever it would be placed else.
-func TestDeployedAgain(t *testing.T) {
+func TestRedeployAdoptsTheContainersOfALostApp(t *testing.T) {
 	s := three()
 	s.deploy(stack("v1"))
 	s.turns(20)

@@ -46,7 +46,7 @@ func TestFailureActions(t *testing.T) {
 		}
 		r := s.rollouts["web"]
 		if r.State != c.state || !strings.Contains(r.Reason, c.reason) {
-			t.Errorf("%s: %+v", c.name, r)
+			t.Errorf("%s: rollout = %+v, want state %v and a reason with %q", c.name, r, c.state, c.reason)
 		}
 		old, news := 0, 0
 		for _, b := range s.boards {
@@ -64,32 +64,30 @@ func TestFailureActions(t *testing.T) {
 	}
 }
 
-// TestFirstDeployFails: nothing to return to, so that it pauses, goes on trying,
-// and is done when it works after all.
-func TestFirstDeployFails(t *testing.T) {
+// There is no revision to roll back to.
+func TestFailedFirstDeployPausesUntilItWorks(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("db", "v1", 1), service("front", "bad-crash", 1)))
 	s.turns(10)
 	r := s.rollouts["web"]
 	if r.State != workload.RolloutPaused || !strings.Contains(r.Reason, "front 1 on board") || r.Log[0] != "last words of bad-crash" {
-		t.Fatalf("%+v", r)
+		t.Fatalf("rollout = %+v, want Paused with the failure and the log of front 1", r)
 	}
 	if s.on("web", "front") == "" || s.serving("web", "db")["v1"] != 1 {
 		t.Errorf("front %s, db %s", s.on("web", "front"), s.on("web", "db"))
 	}
 	for _, b := range s.boards {
 		for _, c := range b.runs {
-			c.mended = true
+			c.fixed = true
 		}
 	}
 	s.turns(5)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Good != 1 || r.Reason != "" {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want Done with good revision 1 and no reason", r)
 	}
 }
 
-// TestUnchangedServicesStay: a revision touches what it changes only, and a
-// service that was unwell before does not hold it up.
+// An unchanged service that was already unhealthy does not block the update.
 func TestUnchangedServicesStay(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("db", "v1", 2), service("front", "v1", 2)))
@@ -98,7 +96,7 @@ func TestUnchangedServicesStay(t *testing.T) {
 	for _, b := range s.boards {
 		for _, c := range b.runs {
 			if c.Service == "db" {
-				c.ill = true
+				c.crashing = true
 			}
 		}
 	}
@@ -106,13 +104,11 @@ func TestUnchangedServicesStay(t *testing.T) {
 	s.turns(20)
 	same(t, "db", s.on("web", "db"), before)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || s.serving("web", "front")["v2"] != 2 {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want Done with two instances of v2 serving", r)
 	}
 }
 
-// TestParallelismAndDelay: as many at a time as the update says, and the next
-// batch when the last one is through and the delay has passed.
-func TestParallelismAndDelay(t *testing.T) {
+func TestUpdateObservesParallelismAndDelay(t *testing.T) {
 	s := newSim(board(1, 4096), board(2, 4096))
 	slow := func(s *workload.Service) {
 		s.Update.Parallelism, s.Update.Delay = 2, topology.Duration(30*time.Second)
@@ -152,9 +148,7 @@ func images(s *sim) string {
 	return strings.Join(out, " ")
 }
 
-// TestOneWriter: an instance ends before the next one starts where both would write
-// the same files.
-func TestOneWriter(t *testing.T) {
+func TestUpdateStopsAWriterBeforeItsReplacementStarts(t *testing.T) {
 	for _, c := range []struct {
 		mount workload.Mount
 		want  int
@@ -181,8 +175,7 @@ func TestOneWriter(t *testing.T) {
 	}
 }
 
-// TestRestart: a turn replaces all instances, one after the other.
-func TestRestart(t *testing.T) {
+func TestRestartReplacesInstancesOneByOne(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("db", "v1", 1), service("front", "v1", 3)))
 	s.turns(8)
@@ -191,7 +184,7 @@ func TestRestart(t *testing.T) {
 	s.servingTurns(t, 30, 3)
 	same(t, "front", s.on("web", "front"), front)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Turns["front"] != 1 || r.GoodTurns["front"] != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want Done with one restart of front in Turns and GoodTurns", r)
 	}
 	for _, b := range s.boards {
 		for _, i := range b.plan {
@@ -202,9 +195,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestServiceReplacesService: the port of a service that the new revision does
-// not have is free for another one once nothing else is left to do.
-func TestServiceReplacesService(t *testing.T) {
+// It does so once the rollout has nothing else left to do.
+func TestRemovedServiceFreesItsPortForANewOne(t *testing.T) {
 	s := newSim(board(1, 1024))
 	s.deploy(app("web", service("apache", "v1", 1, port(80))))
 	s.turns(8)
@@ -253,7 +245,7 @@ func TestOldServesDuringBadUpdate(t *testing.T) {
 			}
 		}
 		if r := s.rollouts["web"]; r.State != workload.RolloutRolledBack || s.serving("web", "front")["v1"] != n {
-			t.Fatalf("%+v", r)
+			t.Fatalf("rollout = %+v, want RolledBack with %d instances of v1 serving", r, n)
 		}
 	})
 }
@@ -273,9 +265,8 @@ func TestServesUntilMoved(t *testing.T) {
 	}
 }
 
-// TestOneWriterMoves: what writes to paths of the boards, which may be one storage for all,
-// stops on one before it starts on another.
-func TestOneWriterMoves(t *testing.T) {
+// The path may be on storage that the nodes share.
+func TestHostPathWriterStopsBeforeItMoves(t *testing.T) {
 	s := newSim(board(1, 512), board(2, 2048))
 	s.boards["n-2"].Node.Status = topology.StatusMaintenance
 	writes := func(s *workload.Service) {
@@ -293,8 +284,7 @@ func TestOneWriterMoves(t *testing.T) {
 	same(t, "db", s.on("web", "db"), "1@board2")
 }
 
-// TestOneWriterDrains: nor where its board is taken out of work.
-func TestOneWriterDrains(t *testing.T) {
+func TestDrainStopsAWriterBeforeItMoves(t *testing.T) {
 	s := newSim(board(1, 2048), board(2, 2048))
 	s.deploy(app("web", service("db", "v1", 1, binds("/mnt/nas"), floating)))
 	s.turns(6)
@@ -308,8 +298,7 @@ func TestOneWriterDrains(t *testing.T) {
 	same(t, "db", s.on("web", "db"), "1@board1")
 }
 
-// TestBefore: what a rollback goes back to was good.
-func TestBefore(t *testing.T) {
+func TestRollbackTargetWasGood(t *testing.T) {
 	s := three()
 	for n, image := range []string{"v1", "v2", "bad-pull"} {
 		s.deploy(app("web", service("front", image, 3, health)))
@@ -322,9 +311,8 @@ func TestBefore(t *testing.T) {
 	}
 }
 
-// TestDeployedAnew: what was good of a removed app is nothing to return to, also where
-// no schedule was made in between.
-func TestDeployedAnew(t *testing.T) {
+// This holds even if no schedule ran between the removal and the new deploy.
+func TestRemovedAppsRevisionIsNoRollbackTarget(t *testing.T) {
 	s := three()
 	for _, image := range []string{"v1", "v2"} {
 		s.deploy(app("web", service("front", image, 1)))
@@ -334,7 +322,7 @@ func TestDeployedAnew(t *testing.T) {
 	s.deploy(app("web", service("front", "v3", 1)))
 	s.turn()
 	if r := s.rollouts["web"]; r.State != workload.RolloutUpdating || r.Good != 0 || r.Before != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want Updating without a good or previous revision", r)
 	}
 }
 
@@ -384,9 +372,8 @@ func TestRollbackOfWhatMoved(t *testing.T) {
 	}
 }
 
-// TestNetworkChangedAlone: a revision that differs by a network alone is done only when the
-// board has seen it, since it recreates the containers.
-func TestNetworkChangedAlone(t *testing.T) {
+// The node recreates the containers.
+func TestNetworkChangeIsDoneOnceTheNodeAppliesIt(t *testing.T) {
 	on := func(n workload.Network) workload.App {
 		a := app("web", service("db", "v1", 1, func(s *workload.Service) { s.Spec.Networks = []workload.NetworkUse{{Name: "net"}} }))
 		a.Networks = map[string]workload.Network{"net": n}

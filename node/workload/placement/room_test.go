@@ -8,20 +8,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestToleratedWithoutRoom: an update ends also where an instance that it may do without
-// fits nowhere.
-func TestToleratedWithoutRoom(t *testing.T) {
+func TestUpdateCompletesWithAToleratedUnschedulableSlot(t *testing.T) {
 	s := newSim(board(1, 512), board(2, 512))
 	s.deploy(app("web", service("front", "v1", 3, memory(400), action(workload.FailureContinue, 0))))
 	s.turns(60)
 	if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Good != 1 || !strings.Contains(r.Reason, "cannot be scheduled") {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want Done with good revision 1, reporting the unschedulable slot", r)
 	}
 }
 
-// TestUpdateWithoutRoomForAll: a replica that had no room before has none in the next
-// revision either, which is not its fault, and a rollback ends without it as well.
-func TestUpdateWithoutRoomForAll(t *testing.T) {
+func TestRolloutsSkipAReplicaThatNeverFit(t *testing.T) {
 	for _, kind := range []func(*workload.Service){func(*workload.Service) {}, global} {
 		s := three()
 		deploy := func(image string, n int) {
@@ -37,27 +33,24 @@ func TestUpdateWithoutRoomForAll(t *testing.T) {
 		}
 		deploy("bad-pull", 4)
 		if r := s.rollouts["web"]; r.State != workload.RolloutRolledBack || s.serving("web", "front")["v2"] != 3 {
-			t.Errorf("%+v", r)
+			t.Errorf("rollout = %+v, want RolledBack with three instances of v2 serving", r)
 		}
 	}
 }
 
-// TestFirstDeployWithoutRoomForAll: also where nothing was ever good, those that have
-// room get the next revision.
-func TestFirstDeployWithoutRoomForAll(t *testing.T) {
+func TestPlacedReplicasUpdateWithoutAGoodRevision(t *testing.T) {
 	s := three()
 	for _, image := range []string{"v1", "v2"} {
 		s.deploy(app("web", service("front", image, 4, memory(600))))
 		s.turns(60)
 		if r := s.rollouts["web"]; r.State != workload.RolloutPaused || !strings.Contains(r.Reason, "front 4 cannot be scheduled") || s.serving("web", "front")[image] != 3 {
-			t.Errorf("%+v, %s", r, images(s))
+			t.Errorf("rollout = %+v, images = %s; want Paused for front 4, with three instances of %s serving", r, images(s), image)
 		}
 	}
 }
 
-// TestSlowPull: room that instances of the same update take until they work is no
-// reason to give it up, however long their image takes.
-func TestSlowPull(t *testing.T) {
+// The update's own instances hold that capacity only until they are ready.
+func TestSlowPullDoesNotFailAnUpdateForLackOfCapacity(t *testing.T) {
 	parallel := func(n int) func(*workload.Service) {
 		return func(s *workload.Service) { s.Update.Parallelism = n }
 	}
@@ -87,14 +80,12 @@ func TestSlowPull(t *testing.T) {
 		}
 		s.turns(4 * slowPull)
 		if r := s.rollouts["web"]; r.State != workload.RolloutDone || r.Good != 2 {
-			t.Errorf("%s: %+v", c.what, r)
+			t.Errorf("%s: rollout = %+v, want Done with good revision 2", c.what, r)
 		}
 	}
 }
 
-// TestRollbackWithNowhereToGo: what was good and cannot leave a board in Maintenance does
-// not hold up a rollback.
-func TestRollbackWithNowhereToGo(t *testing.T) {
+func TestStuckDrainDoesNotBlockARollback(t *testing.T) {
 	s := newSim(board(1, 1024), board(2, 1024))
 	s.deploy(app("web", service("front", "v1", 2, memory(600))))
 	s.turns(8)

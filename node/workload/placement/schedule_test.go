@@ -171,7 +171,7 @@ func TestBadUpdateRollsBack(t *testing.T) {
 		same(t, kind, s.on("web", "front"), before)
 		r := s.rollouts["web"]
 		if r.State != workload.RolloutRolledBack || r.Good != 1 || r.Revision != 2 || !strings.Contains(r.Reason, "front 1 on board") || len(r.Log) == 0 {
-			t.Errorf("%s: %+v", kind, r)
+			t.Errorf("%s: rollout = %+v, want RolledBack from revision 2 to 1, with the failure and log of front 1", kind, r)
 		}
 		s.deploy(app("web", service("front", "v3", 3, health)))
 		s.turns(40)

@@ -62,11 +62,11 @@ type simBoard struct {
 type simContainer struct {
 	workload.Instance
 	age, failures int
-	// dying is for how many steps it has been told to end, and has not yet.
+	// dying is for how many steps it has been stopping.
 	dying int
-	// ending: it is no longer in the plan. ill and mended overrule what the image's
-	// name says. pruned: somebody removes its container once it has ended.
-	ending, ill, mended, pruned bool
+	// ending: it is no longer in the plan. crashing and fixed overrule what the image's
+	// name says. pruned: the user removes its container once it has exited.
+	ending, crashing, fixed, pruned bool
 	// waiting are the instances of its slot that lost boards have in their plans: a board
 	// keeps the old one until it is back and the new one works.
 	waiting []string
@@ -297,7 +297,7 @@ func (c *simContainer) status() workload.InstanceStatus {
 		st.Anonymous = []string{"/data"}
 	}
 	bad := func(kind string) bool {
-		return !c.mended && strings.HasPrefix(c.Spec.Image, "bad-"+kind) || c.ill && kind == "crash"
+		return !c.fixed && strings.HasPrefix(c.Spec.Image, "bad-"+kind) || c.crashing && kind == "crash"
 	}
 	if c.noImage {
 		st.Container = ""
@@ -334,7 +334,7 @@ func (c *simContainer) status() workload.InstanceStatus {
 	return st
 }
 
-// on tells where a service's instances are, "slot@board" in order, "!" for one
+// on returns where a service's instances are, "slot@board" in order, "!" for one
 // that is to stop.
 func (s *sim) on(app, service string) string {
 	var out []string
@@ -354,7 +354,7 @@ func (s *sim) on(app, service string) string {
 }
 
 // serving counts instances of a service that work, by image; boards that are
-// lost serve nobody.
+// lost do not count.
 func (s *sim) serving(app, service string) map[string]int {
 	out := map[string]int{}
 	for _, b := range s.boards {

@@ -7,10 +7,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestAfterARollback: who stops, starts or restarts an app whose wanted revision
-// has failed gets the one that came back, and no container is recreated but by a
-// restart.
-func TestAfterARollback(t *testing.T) {
+// Of stop, start and restart, only the last recreates containers.
+func TestCommandsAfterARollbackUseTheGoodRevision(t *testing.T) {
 	s := three()
 	s.deploy(app("web", service("front", "v1", 3, health)))
 	s.turns(8)
@@ -34,11 +32,11 @@ func TestAfterARollback(t *testing.T) {
 	same(t, "started", string(state(s, "web")), "Done")
 	same(t, "where", s.on("web", "front"), before)
 	if r := s.rollouts["web"]; r.Revision != 1 || r.Good != 1 || s.serving("web", "front")["v1"] != 3 {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want revision 1 to be good, with three instances of v1 serving", r)
 	}
 	edit(func(r *workload.AppRecord) {
 		if r.TakeBack(s.rollouts["web"]) {
-			t.Error("it is well, and was taken back")
+			t.Error("TakeBack() = true for a healthy revision, want false")
 		}
 		r.Turns = map[string]int{"front": 1}
 	})
@@ -47,9 +45,8 @@ func TestAfterARollback(t *testing.T) {
 	}
 }
 
-// TestSecretAfterARollback: another content goes to the revision that came back,
-// and what failed is not tried again.
-func TestSecretAfterARollback(t *testing.T) {
+// The failed revision is not retried.
+func TestNewSecretAfterARollbackUpdatesTheGoodRevision(t *testing.T) {
 	s := three()
 	uses := func(s *workload.Service) {
 		s.Spec.Secrets = []workload.SecretUse{{Name: "password", Target: "/password", Version: "one"}}
@@ -77,6 +74,6 @@ func TestSecretAfterARollback(t *testing.T) {
 		}
 	}
 	if r := s.rollouts["web"]; r.State != workload.RolloutRolledBack || r.Reason != why || s.serving("web", "front")["v1"] != 3 {
-		t.Errorf("%+v", r)
+		t.Errorf("rollout = %+v, want RolledBack for %q, with three instances of v1 serving", r, why)
 	}
 }

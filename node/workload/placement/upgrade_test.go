@@ -23,9 +23,8 @@ func namesOf(nodes []topology.Node) string {
 	return strings.Join(out, " ")
 }
 
-// TestOlderBoards: new instances go to boards that understand them. What runs on an older
-// one stays, and keeps what it has, until that board is upgraded.
-func TestOlderBoards(t *testing.T) {
+// An instance that already runs on one is unchanged until the node is upgraded.
+func TestNewInstancesAvoidNodesThatAreTooOld(t *testing.T) {
 	s := three()
 	older(s, "n-1", "n-2")
 	s.deploy(app("web", service("front", "v1", 2), service("agent", "v1", 0, global)))
@@ -52,8 +51,7 @@ func TestOlderBoards(t *testing.T) {
 	}
 }
 
-// TestUpgrade names the boards without whose upgrade an app cannot run.
-func TestUpgrade(t *testing.T) {
+func TestUpgradeNamesTheNodesThatAnAppNeeds(t *testing.T) {
 	for _, c := range []struct {
 		name, old string
 		service   func(*workload.Service)

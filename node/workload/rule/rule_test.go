@@ -58,7 +58,7 @@ func TestTriggers(t *testing.T) {
 	}
 }
 
-func TestWhenToLookAgain(t *testing.T) {
+func TestStepReturnsWhenToEvaluateAgain(t *testing.T) {
 	for want, r := range map[time.Duration]workload.Rule{
 		0:                {When: "signals.n == 0"},
 		2 * time.Second:  {When: "signals.n == 0", For: 2 * second},
@@ -110,7 +110,7 @@ func TestUnknownFacts(t *testing.T) {
 	} {
 		s, _, _ := compiled(t, workload.Rule{When: when}).Step(State{On: true}, f, Clocks{})
 		if strings.Join(s.Unknown, " ") != want || s.On != (want != "") || s.Problem != "" {
-			t.Errorf("%s: %+v", when, s)
+			t.Errorf("%s: state = %+v; want unknown facts %q, On only if there are any, and no problem", when, s, want)
 		}
 	}
 	if s, _, _ := compiled(t, workload.Rule{When: "nodes[3].lost"}).Step(State{On: true}, f, Clocks{}); s.Problem == "" || !s.On {
@@ -118,8 +118,8 @@ func TestUnknownFacts(t *testing.T) {
 	}
 }
 
-// Facts must be named literally, or Step could not tell whether they are known.
-func TestHiddenReads(t *testing.T) {
+// Facts must be named literally, or Step could not determine whether they are known.
+func TestIndirectReadsOfFactsAreRejected(t *testing.T) {
 	for _, when := range []string{"$env.signals.n > 1", "let s = signals; s.n > 1", `signals["n" + ""] > 1`, "now().Hour() > 1"} {
 		if _, err := Compile(workload.Rule{When: when}, workload.App{Signals: map[string]workload.Signal{"n": {Default: 0.0}}}); err == nil {
 			t.Errorf("%s was accepted", when)
@@ -138,7 +138,7 @@ func FuzzCondition(f *testing.F) {
 		r, err := Compile(workload.Rule{When: when, Do: do}, app)
 		if err != nil {
 			if strings.Contains(err.Error(), "goroutine ") {
-				t.Fatalf("%s: %v", when, err)
+				t.Fatalf("%s: the error contains a stack trace: %v", when, err)
 			}
 			return false
 		}

@@ -133,8 +133,8 @@ func TestClockAndDowntime(t *testing.T) {
 	}
 }
 
-// TestPowerCuts checks that after any downtime, exactly the latest due time is served, unless it is too late.
-func TestPowerCuts(t *testing.T) {
+// It is skipped if it is too late.
+func TestOnlyTheLatestDueTimeIsServedAfterDowntime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cron := rapid.SampledFrom([]string{"30 2 * * *", "0 */3 * * *", "15 * * * sun", "0 0 1,2 * *", "0 1-3 * * 0"}).Draw(t, "at")
 		r := scheduled(t, cron, rapid.SampledFrom(zones).Draw(t, "zone"))
