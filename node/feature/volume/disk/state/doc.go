@@ -1,5 +1,5 @@
 // Package state defines the masters' record of a mirrored disk, the status that its nodes report, and the rules for who
-// may write. It is pure: [Step] is the leader's side and [Local] is a node's.
+// may write. It is pure: [Step] is the leader's side and [Local] is a node's. failover.go decides a failover.
 //
 // Records travel in plans and statuses in reports. Both may be late, lost or repeated. Safety rests on four rules:
 //

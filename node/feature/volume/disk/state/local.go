@@ -43,7 +43,9 @@ const (
 // Start returns the state in which the writer has begun a new run.
 func (l Local) Start(random uint64) Local {
 	l.Runs++
-	l.Recent = append(slices.Clone(l.Recent[max(0, len(l.Recent)+1-recentRuns):]), l.Runs<<runShift|random%(1<<runShift)|1)
+	run := l.Runs<<runShift | random%(1<<runShift) | 1
+	dropped := max(0, len(l.Recent)+1-recentRuns)
+	l.Recent = append(slices.Clone(l.Recent[dropped:]), run)
 	return l
 }
 
@@ -70,7 +72,9 @@ func (l Local) Apply(r Record) (Local, bool) {
 		if r.Asking < l.Promised || r.Asking == l.Promised && l.Asked {
 			return l, false
 		}
-		l.Promised, l.Asked, l.Record.ID = r.Asking, true, r.ID
+		l.Promised = r.Asking
+		l.Asked = true
+		l.Record.ID = r.ID
 		return l, true
 	}
 	old := l.Record
@@ -78,10 +82,14 @@ func (l Local) Apply(r Record) (Local, bool) {
 		return l, false
 	}
 	diverged := l.Alone || l.Cloned() && !l.waits()
-	l.Record, l.Asked = r, false
+	l.Record = r
+	l.Asked = false
 	if r.Epoch != old.Epoch {
-		l.Tickets, l.Holds = nil, 0
-		l.Stale = r.Writer != l.Node && (l.Stale || diverged || old.Version != 0 && r.Forked > old.Version)
+		l.Tickets = nil
+		l.Holds = 0
+		forkedSince := old.Version != 0 && r.Forked > old.Version
+		mayHaveExtraWrites := l.Stale || diverged || forkedSince
+		l.Stale = r.Writer != l.Node && mayHaveExtraWrites
 	}
 	unknownTicket := func(c Copy) bool { return c.Current && l.Ticket(c.Node) == 0 }
 	if l.Writes() && r.Phase != Creating && (l.Missed(r.Run) || slices.ContainsFunc(r.Copies, unknownTicket)) {
@@ -113,7 +121,8 @@ func (l Local) Fenced() bool { return l.Record.Successor == l.Node }
 // them.
 func (l Local) Accepts(peer string, epoch uint64) bool {
 	_, isCopy := l.Record.Copy(l.Node)
-	return isCopy && peer == l.Record.Writer && epoch == l.Record.Epoch && !l.Fenced() && !l.Stale
+	fromWriter := peer == l.Record.Writer && epoch == l.Record.Epoch
+	return isCopy && fromWriter && !l.Fenced() && !l.Stale
 }
 
 // Ticket returns the writer's unreleased ticket for a copy, or 0 if flushes need not wait for that copy.
@@ -149,7 +158,8 @@ type Answer struct {
 
 // MayFlush reports whether a flush may complete, once the writer's own image is synced.
 func (l Local) MayFlush(answer func(node string) Answer) bool {
-	return l.Alone || l.answered(answer, func(a Answer) bool { return a.Covers || a.Age < time.Duration(l.Record.MaxLoss) })
+	withinMaxLoss := func(a Answer) bool { return a.Covers || a.Age < time.Duration(l.Record.MaxLoss) }
+	return l.Alone || l.answered(answer, withinMaxLoss)
 }
 
 // MayMount reports whether the writer may mount the disk. After a reboot its record may be outdated, so it first needs
@@ -177,12 +187,21 @@ func (l Local) answered(answer func(node string) Answer, enough func(Answer) boo
 
 // Status returns the part of the status that follows from l. The writer supplies silent, which decides [Link.Silent].
 func (l Local) Status(silent func(node string) bool) Status {
-	s := Status{ID: l.Record.ID, Epoch: l.Record.Epoch, Version: l.Record.Version, Holds: l.Holds, Keeps: l.Stale, Alone: l.Alone}
+	s := Status{
+		ID:      l.Record.ID,
+		Epoch:   l.Record.Epoch,
+		Version: l.Record.Version,
+		Holds:   l.Holds,
+		Keeps:   l.Stale,
+		Alone:   l.Alone,
+	}
 	if l.Writes() {
-		s.Run, s.Failed = l.Run(), l.Cloned()
+		s.Run = l.Run()
+		s.Failed = l.Cloned()
 	}
 	if l.Asked {
-		s.Promised, s.Record = l.Promised, &l.Record
+		s.Promised = l.Promised
+		s.Record = &l.Record
 	}
 	for _, c := range l.Record.Copies {
 		if t := l.Ticket(c.Node); t != 0 {

@@ -50,7 +50,8 @@ func (f Facts) up(id string) bool {
 // New returns the first record of a disk. Step adds the copies.
 func New(r Record, cluster uint64) Record {
 	r.Version = cluster<<clusterShift + 1
-	r.Epoch, r.Phase = r.Version, Creating
+	r.Epoch = r.Version
+	r.Phase = Creating
 	return r
 }
 
@@ -62,10 +63,13 @@ func (r Record) Verified(cluster uint64) bool {
 // Edit returns r as changed by change, with the next Version if anything differs. r must be verified.
 func (r Record) Edit(change func(*Record)) Record {
 	next := r
-	next.Copies, next.Former, next.Expires = slices.Clone(r.Copies), slices.Clone(r.Former), maps.Clone(r.Expires)
+	next.Copies = slices.Clone(r.Copies)
+	next.Former = slices.Clone(r.Former)
+	next.Expires = maps.Clone(r.Expires)
 	change(&next)
 	if next.Phase != Releasing {
-		next.Grace, next.Lossy = max(next.Grace, next.MaxLoss), next.Lossy || next.MaxLoss > 0
+		next.Grace = max(next.Grace, next.MaxLoss)
+		next.Lossy = next.Lossy || next.MaxLoss > 0
 	}
 	if !reflect.DeepEqual(next, r) {
 		next.Version++
@@ -77,15 +81,24 @@ func (r Record) Edit(change func(*Record)) Record {
 // known to have every acknowledged write.
 func (r *Record) Promote(node string, forked bool) {
 	nodes := r.Nodes()
-	r.Epoch, r.Writer, r.Phase, r.Copies = r.Version+1, node, Serving, nil
-	r.Successor, r.Fenced, r.Grace, r.Lossy, r.Stopping = "", false, 0, false, false
+	r.Epoch = r.Version + 1
+	r.Writer = node
+	r.Phase = Serving
+	r.Copies = nil
+	r.Successor = ""
+	r.Fenced = false
+	r.Grace = 0
+	r.Lossy = false
+	r.Stopping = false
 	r.reinstate(node)
 	for _, id := range nodes {
 		if id != node {
 			r.addCopy(id)
 		}
 	}
-	if r.Restore, r.Run = "", 0; forked {
+	r.Restore = ""
+	r.Run = 0
+	if forked {
 		r.Forked = r.Epoch
 	}
 }
@@ -165,19 +178,22 @@ func Unheard(r Record, f Facts) []string {
 		nodes = append(nodes, stored.Nodes()...)
 	}
 	slices.Sort(nodes)
-	return slices.DeleteFunc(slices.Compact(nodes), func(id string) bool { return f.Nodes[id].Status.Promised == f.Cluster })
+	answered := func(id string) bool { return f.Nodes[id].Status.Promised == f.Cluster }
+	return slices.DeleteFunc(slices.Compact(nodes), answered)
 }
 
 func verify(r Record, f Facts) Record {
 	r = newest(r, f)
-	if r.Asking = f.Cluster; len(Unheard(r, f)) > 0 {
+	r.Asking = f.Cluster
+	if len(Unheard(r, f)) > 0 {
 		return r
 	}
 	return verified(r, f.Cluster)
 }
 
 func verified(r Record, cluster uint64) Record {
-	r.Asking, r.Version = 0, max(r.Version+1, cluster<<clusterShift)
+	r.Asking = 0
+	r.Version = max(r.Version+1, cluster<<clusterShift)
 	return r
 }
 
@@ -197,36 +213,50 @@ func (s *step) elapsed(have, need time.Duration) bool {
 }
 
 func (s *step) run() {
-	r, writer := s.r, s.Nodes[s.r.Writer]
-	for i, c := range r.Copies {
-		status := s.Nodes[c.Node].Status
-		if c.Current = status.Holds > c.Released && (status.Run == 0 || status.Run >= c.Run); c.Current {
-			c.Run = status.Run
-		}
-		r.Copies[i] = c
-	}
-	_, member := s.Nodes[r.Writer]
-	failed := writer.Status.Failed && (writer.Status.Epoch == r.Epoch || writer.Status.Epoch == 0)
-	dead := !member || failed || writer.Lost && s.elapsed(writer.LostFor, s.MoveAfter)
+	r := s.r
+	s.markCurrentCopies()
+	writer := s.Nodes[r.Writer]
+	dead := s.writerIsDead()
 	switch {
 	case r.Successor != "":
-		s.succeed(dead || writer.Lost)
+		s.promoteSuccessor(dead || writer.Lost)
 	case dead && r.Phase != Creating:
-		s.failOver()
+		r.Successor = s.chooseSuccessor()
 	case !dead && !writer.Lost:
-		applied := writer.Status.Version == r.Version
-		if applied {
-			r.Grace, r.Run = r.MaxLoss, writer.Status.Run
+		s.maintain(writer.Status)
+	}
+}
+
+// markCurrentCopies decides from the nodes' reports which copies have every acknowledged write.
+func (s *step) markCurrentCopies() {
+	for i, c := range s.r.Copies {
+		status := s.Nodes[c.Node].Status
+		holdsTicket := status.Holds > c.Released
+		earlierClone := status.Run != 0 && status.Run < c.Run
+		c.Current = holdsTicket && !earlierClone
+		if c.Current {
+			c.Run = status.Run
 		}
-		// A writer with another run may be a clone. It finds that out when it applies the record.
-		if r.Run == writer.Status.Run {
-			s.release(writer.Status.Links)
-		}
-		s.replace()
-		s.advance(writer.Status, applied)
-		if applied && writer.Status.Mounted {
-			s.trim()
-		}
+		s.r.Copies[i] = c
+	}
+}
+
+// maintain manages the copies and the phase of a disk whose writer is available.
+func (s *step) maintain(writer Status) {
+	r := s.r
+	applied := writer.Version == r.Version
+	if applied {
+		r.Grace = r.MaxLoss
+		r.Run = writer.Run
+	}
+	// A writer with another run may be a clone. It finds that out when it applies the record.
+	if r.Run == writer.Run {
+		s.release(writer.Links)
+	}
+	s.replace()
+	s.advance(writer, applied)
+	if applied && writer.Mounted {
+		s.retireSurplusCopy()
 	}
 }
 
@@ -236,44 +266,11 @@ func (s *step) ready(node string) bool {
 	return c.Current && s.up(node)
 }
 
-// failOver names a successor, preferably the target of a move.
-func (s *step) failOver() {
-	nodes := append([]string{s.r.Target}, s.r.Nodes()...)
-	i := slices.IndexFunc(nodes, func(id string) bool {
-		return s.ready(id) && (!s.doubted(id) || s.elapsed(s.Nodes[s.r.Writer].LostFor, BootTime))
-	})
-	if i >= 0 {
-		s.r.Successor = nodes[i]
-	}
-}
-
-// doubted reports whether a copy could be a clone that only the lost writer would recognize.
-func (s *step) doubted(node string) bool {
-	return s.Nodes[node].Status.Unconfirmed && s.Nodes[s.r.Writer].Lost
-}
-
-// succeed promotes the successor, or gives up on it.
-func (s *step) succeed(writerLost bool) {
-	r := s.r
-	moving := r.Phase == Releasing && r.Grace == 0 && r.Successor == r.Target
-	forked := r.Lossy || s.doubted(r.Successor)
-	switch {
-	case !s.ready(r.Successor) || !writerLost && !moving:
-		r.Successor, r.Fenced = "", false
-	case !r.Fenced && s.Nodes[r.Successor].Status.Version != r.Version:
-	case r.Grace == 0:
-		r.Promote(r.Successor, forked)
-	case !r.Fenced:
-		r.Fenced = true
-	case s.elapsed(s.Unchanged, time.Duration(r.Grace+r.Grace/100)): // the writer's clock may be slow
-		r.Promote(r.Successor, forked)
-	}
-}
-
 // release lets the writer continue without its silent copies.
 func (s *step) release(links []Link) {
 	for i, c := range s.r.Copies {
-		if slices.ContainsFunc(links, func(l Link) bool { return l.Node == c.Node && l.Silent && l.Ticket > c.Released }) {
+		asksForRelease := func(l Link) bool { return l.Node == c.Node && l.Silent && l.Ticket > c.Released }
+		if slices.ContainsFunc(links, asksForRelease) {
 			s.r.Copies[i] = Copy{Node: c.Node, Released: s.r.Version}
 		}
 	}
@@ -288,7 +285,8 @@ func (s *step) replace() {
 		_, member := s.Nodes[id]
 		return !member || s.elapsed(0, time.Unix(at, 0).Sub(s.Now))
 	})
-	r.Former = slices.DeleteFunc(r.Former, func(id string) bool { return s.Nodes[id].Status.ID == "" && !r.Retired(id) })
+	hasDeletedCopy := func(id string) bool { return s.Nodes[id].Status.ID == "" && !r.Retired(id) }
+	r.Former = slices.DeleteFunc(r.Former, hasDeletedCopy)
 	if _, ok := r.Copy(r.Target); !ok && s.up(r.Target) && r.Target != r.Writer {
 		r.addCopy(r.Target)
 	}
@@ -307,41 +305,69 @@ func Missing(r Record, f Facts) (int, time.Duration) {
 }
 
 func (s *step) missing() int {
-	r, n := s.r, s.Copies
-	for _, c := range r.Copies {
-		node, member := s.Nodes[c.Node]
-		failing := !c.Current && node.Status.Problem != ""
-		gone := r.Restore != "" && node.Lost && node.Status.Epoch != r.Epoch // it was lost before the restore
-		if member && !failing && !gone && (!node.Lost || !s.elapsed(node.LostFor, ReplaceAfter)) {
+	n := s.Copies
+	for _, c := range s.r.Copies {
+		if !s.needsReplacement(c) {
 			n--
 		}
 	}
 	return n
 }
 
-// trim retires the first copy that can be spared, once enough others are current.
-func (s *step) trim() {
+// needsReplacement reports whether a copy no longer counts toward the wanted number.
+func (s *step) needsReplacement(c Copy) bool {
+	node, member := s.Nodes[c.Node]
+	failing := !c.Current && node.Status.Problem != ""
+	lostBeforeRestore := s.r.Restore != "" && node.Lost && node.Status.Epoch != s.r.Epoch
+	if !member || failing || lostBeforeRestore {
+		return true
+	}
+	return node.Lost && s.elapsed(node.LostFor, ReplaceAfter)
+}
+
+// surplusCopy returns the index of the copy that may be deleted, if there is one. Only the first candidate is
+// considered, and only while enough other copies are current.
+func (s *step) surplusCopy() (index int, ok bool) {
 	r := s.r
-	i := slices.IndexFunc(r.Copies, func(c Copy) bool {
+	if r.Target != "" { // a move may need the extra copy
+		return 0, false
+	}
+	index = slices.IndexFunc(r.Copies, func(c Copy) bool {
 		status := s.Nodes[c.Node].Status
-		return s.up(c.Node) && !status.Keeps && (status.Epoch == r.Epoch || status.Problem == "")
+		stuckInOtherEpoch := status.Epoch != r.Epoch && status.Problem != ""
+		return s.up(c.Node) && !status.Keeps && !stuckInOtherEpoch
 	})
-	if i < 0 || r.Target != "" || s.Nodes[r.Copies[i].Node].Status.Epoch != r.Epoch {
+	if index < 0 {
+		return 0, false
+	}
+	// A node learns only from this epoch's record whether it has writes that it must keep as a snapshot.
+	candidate := s.Nodes[r.Copies[index].Node]
+	if candidate.Status.Epoch != r.Epoch {
+		return 0, false
+	}
+	othersReady := 0
+	for i, c := range r.Copies {
+		if i != index && s.ready(c.Node) {
+			othersReady++
+		}
+	}
+	return index, othersReady >= s.Copies
+}
+
+// retireSurplusCopy makes a surplus copy a former one, which keeps its history for KeepHistory.
+func (s *step) retireSurplusCopy() {
+	i, ok := s.surplusCopy()
+	if !ok {
 		return
 	}
-	others, ready := slices.Delete(slices.Clone(r.Copies), i, i+1), 0
-	for _, c := range others {
-		if s.ready(c.Node) {
-			ready++
-		}
+	r := s.r
+	node := r.Copies[i].Node
+	if r.Expires == nil {
+		r.Expires = map[string]int64{}
 	}
-	if ready >= s.Copies {
-		if r.Expires == nil {
-			r.Expires = map[string]int64{}
-		}
-		r.Expires[r.Copies[i].Node] = s.Now.Add(KeepHistory).Unix()
-		r.Copies, r.Former = others, append(r.Former, r.Copies[i].Node)
-	}
+	r.Expires[node] = s.Now.Add(KeepHistory).Unix()
+	r.Copies = slices.Delete(slices.Clone(r.Copies), i, i+1)
+	r.Former = append(r.Former, node)
 }
 
 // advance takes the next step of creating or moving the disk.
@@ -358,12 +384,15 @@ func (s *step) advance(writer Status, applied bool) {
 			r.Phase = Serving
 		}
 	case !s.ready(r.Target):
-		r.Phase, r.Stopping = Serving, false
+		r.Phase = Serving
+		r.Stopping = false
 	case !r.Stopping:
 		r.Stopping = true
 	case r.Phase == Serving && !s.InUse:
 		r.Phase = Releasing
 	case r.Phase == Releasing && applied && writer.Drained:
-		r.Successor, r.Grace, r.Lossy = r.Target, 0, false
+		r.Successor = r.Target
+		r.Grace = 0
+		r.Lossy = false
 	}
 }

@@ -76,3 +76,30 @@ func TestRestoreOnAFormerCopy(t *testing.T) {
 		t.Errorf("the new writer would delete its image: %+v", r)
 	}
 }
+
+func TestCopyIsRetiredOnlyIfItCanBeSpared(t *testing.T) {
+	current := Node{Status: Status{Epoch: 5, Holds: 6}}
+	lost := Node{Lost: true, Status: current.Status}
+	withSnapshot := Node{Status: Status{Epoch: 5, Holds: 6, Keeps: true}}
+	behind := Node{Status: Status{Epoch: 5}}
+	inOldEpoch := Node{Status: Status{Epoch: 4}}
+	for name, test := range map[string]struct {
+		b, c   Node
+		target string
+		want   []string
+	}{
+		"both are current":             {b: current, c: current, want: []string{"b"}},
+		"the first has a snapshot":     {b: withSnapshot, c: current, want: []string{"c"}},
+		"the first is lost":            {b: lost, c: current},
+		"the first is in an old epoch": {b: inOldEpoch, c: current},
+		"the second is behind":         {b: current, c: behind},
+		"the writer is moving":         {b: current, c: current, target: "c"},
+	} {
+		r, f := serving("b", "c")
+		r.Target = test.target
+		f.Nodes["b"], f.Nodes["c"] = test.b, test.c
+		if next, _ := Step(r, f); !slices.Equal(next.Former, test.want) {
+			t.Errorf("%s: retired copies = %v, want %v", name, next.Former, test.want)
+		}
+	}
+}
