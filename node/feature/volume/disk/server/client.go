@@ -125,8 +125,11 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 		c.watch(ctx, disks, func(s snapshot) bool {
 			c.update(s.Disks, start)
 			c.installed = c.installed || s.Binary == binaryID()
-			pause, seen, unanswered = firstRetry, time.Time{}, false
-			outdated, idle = !c.installed, !kept && len(s.Disks) == 0
+			pause = firstRetry
+			seen = time.Time{}
+			unanswered = false
+			outdated = !c.installed
+			idle = !kept && len(s.Disks) == 0
 			return !outdated && !idle
 		})
 		if seen.IsZero() {
@@ -145,7 +148,8 @@ func (c *Client) follow(ctx context.Context, disks []Disk, start func(string, *m
 			if err = c.install(context.WithoutCancel(ctx), outdated); err == nil && unanswered {
 				err = fmt.Errorf("%s keeps exiting: see `journalctl --namespace piccolo -u %[1]s`", serviceName)
 			}
-			seen, unanswered = time.Now(), true
+			seen = time.Now()
+			unanswered = true
 		}
 		if err != nil {
 			c.opts.Logger.Warn("cannot start or stop the disk service", "error", err)
@@ -188,7 +192,8 @@ func (c *Client) install(ctx context.Context, restart bool) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
-	err := c.run(ctx, step{Do: doInstall, Options: &installOptions{c.opts.Node, c.opts.DataDir, c.opts.Program, restart}})
+	options := &installOptions{Node: c.opts.Node, DataDir: c.opts.DataDir, Program: c.opts.Program, Restart: restart}
+	err := c.run(ctx, step{Do: doInstall, Options: options})
 	// If the file is newer than the daemon, another restart would not make the two match either.
 	c.installed = c.installed || err == nil && restart
 	return err
@@ -233,15 +238,20 @@ func (c *Client) report() {
 	}
 	statuses := []state.Status{}
 	for _, id := range slices.Sorted(maps.Keys(c.views)) {
-		v, m := c.views[id], c.mounters[id]
+		v := c.views[id]
+		m := c.mounters[id]
 		s := v.Status
 		s.Problem = cmp.Or(s.Problem, m.problem)
 		if v.Device != "" && v.Device == m.mount.Device {
-			s.Mounted, s.Dirs, s.Capacity, s.NearlyFull = true, m.mount.Dirs, m.mount.Size, m.nearlyFull
+			s.Mounted = true
+			s.Dirs = m.mount.Dirs
+			s.Capacity = m.mount.Size
+			s.NearlyFull = m.nearlyFull
 			s.Full = m.full
 		}
 		if d, damaged := readDamage(id, v); damaged || s.Mounted && m.mount.Errors {
-			s.Corrupt, s.Problem = true, cmp.Or(v.Status.Problem, d.Failure)
+			s.Corrupt = true
+			s.Problem = cmp.Or(v.Status.Problem, d.Failure)
 		}
 		statuses = append(statuses, s)
 	}
@@ -261,7 +271,8 @@ func (c *Client) keepMounted(ctx context.Context, id string, m *mounter) {
 			return
 		}
 		if !reflect.DeepEqual(next, failed) {
-			pause, retryAt = firstRetry, time.Time{}
+			pause = firstRetry
+			retryAt = time.Time{}
 		}
 		if next.Do == "" || time.Now().Before(retryAt) {
 			var timer <-chan time.Time
@@ -279,7 +290,9 @@ func (c *Client) keepMounted(ctx context.Context, id string, m *mounter) {
 		}
 		err := c.run(ctx, next)
 		// Wait after a success too: the view that results from the step may not have arrived yet.
-		failed, retryAt, pause = next, time.Now().Add(pause), min(2*pause, lastRetry)
+		failed = next
+		retryAt = time.Now().Add(pause)
+		pause = min(2*pause, lastRetry)
 		c.mu.Lock()
 		m.problem = ""
 		if err != nil && ctx.Err() == nil {
@@ -298,10 +311,17 @@ func (c *Client) nextStep(id string, m *mounter) (next step, mounted, gone bool)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v, known := c.views[id]
-	reaches := func(percent int, before bool) bool { // ext4 counts a damaged block group as used
-		return !have.Errors && (use.percent >= percent || before && use.percent >= percent-clearMargin && have.Size == m.mount.Size)
+	reaches := func(percent int, before bool) bool {
+		if have.Errors { // ext4 counts a damaged block group as used
+			return false
+		}
+		if before && have.Size == m.mount.Size {
+			return use.percent >= percent-clearMargin
+		}
+		return use.percent >= percent
 	}
-	m.nearlyFull, m.full = reaches(nearlyFullPercent, m.nearlyFull), reaches(fullPercent, m.full)
+	m.nearlyFull = reaches(nearlyFullPercent, m.nearlyFull)
+	m.full = reaches(fullPercent, m.full)
 	m.mount = have
 	var dirs []Dir
 	if i := slices.IndexFunc(c.disks, func(d Disk) bool { return d.Record.ID == id }); i >= 0 {
@@ -321,8 +341,10 @@ func (c *Client) nextStep(id string, m *mounter) (next step, mounted, gone bool)
 func decide(id string, v view, dirs []Dir, have mount, leftover bool) step {
 	missing := slices.ContainsFunc(dirs, func(d Dir) bool { return !slices.Contains(have.Dirs, d.Name) })
 	current := v.Device != "" && v.Device == have.Device
+	matchesRecord := have.Size >= v.Size && have.SyncEvery == v.Record.MaxLoss
+	upToDate := current && matchesRecord && !missing && !have.Errors
 	switch {
-	case v.Unknown, v.Serve && current && !missing && !have.Errors && have.Size >= v.Size && have.SyncEvery == v.Record.MaxLoss:
+	case v.Unknown, v.Serve && upToDate:
 		return step{}
 	case v.Serve && (v.Ready || current):
 		return step{Do: doMount, ID: id, Dirs: dirs, Device: v.Device}
@@ -347,7 +369,11 @@ func usageOf(id string) usage {
 	}
 	used := st.Blocks - st.Bavail
 	percent := max(100*used/st.Blocks, 100*(st.Files-st.Ffree)/st.Files)
-	return usage{int64(used) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), int(percent)}
+	return usage{
+		used:    int64(used) * int64(st.Bsize),
+		total:   int64(st.Blocks) * int64(st.Bsize),
+		percent: int(percent),
+	}
 }
 
 // Live is the part of a disk's state that changes too often to be reported.
@@ -358,7 +384,7 @@ type Live struct {
 	Total int64 `json:"total,omitempty"`
 }
 
-// Live returns the current figures of a disk on this node.
+// Live returns the current metrics of a disk on this node.
 func (c *Client) Live(ctx context.Context, id string) (Live, error) {
 	live, err := call[Live](ctx, request{Op: opLive, ID: id})
 	if err == nil {

@@ -190,8 +190,9 @@ func (d *device) answer(slot []byte) uint32 {
 		}
 		switch {
 		case err != nil:
+			errno = unix.EIO
 			// After a lost write, ext4 stays read-only until it is mounted again.
-			if errno = unix.EIO; opcode != fuseRead && word(d.memory, failedAt).CompareAndSwap(0, 1) && d.broken != nil {
+			if opcode != fuseRead && word(d.memory, failedAt).CompareAndSwap(0, 1) && d.broken != nil {
 				go d.broken()
 			}
 		case opcode == fuseRead:

@@ -66,13 +66,16 @@ func (w *journalWatch) beforeFlush() {
 	w.readEvents()
 	for w.result != nil || len(w.pending) > 0 {
 		if w.result == nil {
-			dirs, result := w.pending, make(chan error, 1)
-			w.pending, w.result = nil, result
+			dirs := w.pending
+			result := make(chan error, 1)
+			w.pending = nil
+			w.result = result
 			go func() { result <- w.set(dirs) }()
 		}
 		select {
 		case err := <-w.result:
-			if w.result = nil; err != nil {
+			w.result = nil
+			if err != nil {
 				w.logger.Warn("cannot set dirsync on a directory; a power cut may undo SQLite's last commit there", "error", err)
 				clear(w.known) // the next write to a journal tries again
 			}
@@ -93,15 +96,19 @@ func (w *journalWatch) readEvents() {
 		}
 		for rest := w.buf[:n]; len(rest) > 0; queued -= unix.FAN_EVENT_METADATA_LEN {
 			event := rest[:binary.NativeEndian.Uint32(rest)]
-			if rest = rest[len(event):]; len(event) <= handleAt {
+			rest = rest[len(event):]
+			if len(event) <= handleAt {
 				continue
 			}
 			nameAt := handleAt + 8 + binary.NativeEndian.Uint32(event[handleAt:])
-			if dir := event[handleAt+4 : nameAt]; bytes.Contains(event[nameAt:], []byte("-journal\x00")) && !w.known[string(dir)] {
+			dir := event[handleAt+4 : nameAt]
+			isJournal := bytes.Contains(event[nameAt:], []byte("-journal\x00"))
+			if isJournal && !w.known[string(dir)] {
 				if len(w.known) >= maxDirs {
 					clear(w.known)
 				}
-				w.known[string(dir)], w.pending = true, append(w.pending, slices.Clone(dir))
+				w.known[string(dir)] = true
+				w.pending = append(w.pending, slices.Clone(dir))
 			}
 		}
 	}

@@ -72,13 +72,16 @@ func (k *keeper) parts() (*mirror.Disk, *device) {
 	return k.engine, k.device
 }
 
-// complain sets or clears the disk's problem.
-func (k *keeper) complain(err error) {
+// setProblem sets or clears the disk's problem.
+func (k *keeper) setProblem(err error) {
 	var problem, previous string
 	if err != nil {
 		problem = err.Error()
 	}
-	k.update(func() { previous, k.problem = k.problem, problem })
+	k.update(func() {
+		previous = k.problem
+		k.problem = problem
+	})
 	if err != nil && problem != previous { // not under the lock, because the journal may be slow
 		k.logger.Warn("disk has a problem", "disk", k.id, "error", err)
 	}
@@ -87,7 +90,11 @@ func (k *keeper) complain(err error) {
 func (k *keeper) view() view {
 	want, keep := k.want()
 	k.mu.Lock()
-	engine, d, drained, problem, portProblem := k.engine, k.device, k.drained, k.problem, k.portProblem
+	engine := k.engine
+	d := k.device
+	drained := k.drained
+	problem := k.problem
+	portProblem := k.portProblem
 	k.mu.Unlock()
 	v := view{Status: state.Status{Failed: keep && problem != "" && want.Record.Writer == k.node}}
 	if engine != nil {
@@ -101,7 +108,8 @@ func (k *keeper) view() view {
 	if d != nil {
 		v.Device = d.name
 	}
-	v.Status.ID, v.Status.Drained = k.id, drained != 0 && drained == v.Status.Version
+	v.Status.ID = k.id
+	v.Status.Drained = drained != 0 && drained == v.Status.Version
 	v.Status.Problem = cmp.Or(problem, v.Status.Problem, portProblem)
 	return v
 }
@@ -110,7 +118,7 @@ func (k *keeper) view() view {
 func (k *keeper) run() {
 	for _, keep := k.want(); keep && k.ctx.Err() == nil; _, keep = k.want() {
 		if err := k.open(); err != nil {
-			k.complain(err)
+			k.setProblem(err)
 			k.adopt(nil)
 			k.pause()
 		}
@@ -126,7 +134,7 @@ func (k *keeper) run() {
 	if k.removing() {
 		dir := DiskDir(k.dataDir, k.id)
 		if err := errors.Join(os.RemoveAll(dir), disk.SyncDir(filepath.Dir(dir))); err != nil {
-			k.complain(fmt.Errorf("cannot delete the disk: %w", err))
+			k.setProblem(fmt.Errorf("cannot delete the disk: %w", err))
 			k.pause()
 		}
 	}
@@ -157,7 +165,11 @@ func (k *keeper) open() (err error) {
 		return err
 	}
 	engine, err := mirror.Open(mirror.Options{
-		Dir: dir, Node: k.node, Memory: k.memory, Logger: k.logger.With("disk", k.id), Changed: func() { k.update(func() {}) },
+		Dir:     dir,
+		Node:    k.node,
+		Memory:  k.memory,
+		Logger:  k.logger.With("disk", k.id),
+		Changed: func() { k.update(func() {}) },
 		Dial: func(ctx context.Context, node string) (net.Conn, error) {
 			d, _ := k.want()
 			return k.dial(ctx, k.id, node, d.Addresses[node])
@@ -169,12 +181,16 @@ func (k *keeper) open() (err error) {
 	ctx, cancel := context.WithCancel(k.ctx)
 	result := make(chan error, 1)
 	go func() { defer cancel(); result <- engine.Run(ctx) }()
-	k.update(func() { k.engine, k.problem = engine, "" })
+	k.update(func() {
+		k.engine = engine
+		k.problem = ""
+	})
 	k.adopt(engine)
 	k.follow(ctx, engine)
 	k.retire(ctx, engine)
 	cancel()
-	if err = <-result; k.ctx.Err() != nil {
+	err = <-result
+	if k.ctx.Err() != nil {
 		return nil // the successor continues, so the last view stays true
 	}
 	k.changing.Lock()
@@ -214,7 +230,7 @@ func (k *keeper) follow(ctx context.Context, engine *mirror.Disk) {
 		}
 		err := engine.Apply(want.Record)
 		k.changing.Unlock()
-		k.complain(err)
+		k.setProblem(err)
 		var retry <-chan time.Time
 		if err != nil {
 			retry = time.After(retryEvery)

@@ -102,7 +102,8 @@ func (s *service) acceptPeers(l net.Listener) {
 		go func() {
 			defer raw.Close()
 			serve, err := s.handshake(raw)
-			if <-handshakes; err != nil {
+			<-handshakes
+			if err != nil {
 				s.logger.Debug("connection refused", "from", raw.RemoteAddr(), "error", err)
 				return
 			}

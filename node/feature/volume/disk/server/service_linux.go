@@ -219,7 +219,11 @@ func (s *service) serve(d *device) {
 // reconcile starts the missing keepers, and wakes all keepers and watchers. The caller holds s.mu.
 func (s *service) reconcile() {
 	for id, d := range s.wanted {
-		if s.keepers[id] == nil && !s.stopping && s.ctx.Err() == nil && (!d.Remove || exists(DiskDir(s.dataDir, id))) {
+		if s.keepers[id] != nil || s.stopping || s.ctx.Err() != nil {
+			continue
+		}
+		alreadyDeleted := d.Remove && !exists(DiskDir(s.dataDir, id))
+		if !alreadyDeleted {
 			s.keepers[id] = &keeper{service: s, id: id, changed: make(chan struct{}, 1)}
 			s.running.Go(s.keepers[id].run)
 		}
@@ -328,12 +332,14 @@ func (s *service) answer(r request, attached *os.File) (any, error) {
 func (s *service) unblock(app string) (count int, err error) {
 	for id, v := range s.snapshot().Disks {
 		k := s.keeper(id)
-		if k == nil || v.Record.App != app || !slices.ContainsFunc(v.Status.Links, func(l state.Link) bool { return l.Silent }) {
+		waitsForCopy := slices.ContainsFunc(v.Status.Links, func(l state.Link) bool { return l.Silent })
+		if k == nil || v.Record.App != app || !waitsForCopy {
 			continue
 		}
 		if engine, _ := k.parts(); engine != nil {
 			s.logger.Warn("root has told the disk to continue without its copies and the masters", "disk", id, "app", app)
-			count, err = count+1, errors.Join(err, engine.GoAlone())
+			count++
+			err = errors.Join(err, engine.GoAlone())
 		}
 	}
 	return count, err
@@ -347,9 +353,11 @@ func (s *service) keeper(id string) *keeper {
 
 // apply sets the wanted disks, and then sends snapshots until the connection ends.
 func (s *service) apply(conn *net.UnixConn, disks []Disk) (err error) {
-	wanted, changed := map[string]Disk{}, make(chan struct{}, 1)
+	wanted := map[string]Disk{}
+	changed := make(chan struct{}, 1)
 	for _, d := range disks {
-		wanted[d.Record.ID], err = d, errors.Join(err, checkID(d.Record.ID))
+		wanted[d.Record.ID] = d
+		err = errors.Join(err, checkID(d.Record.ID))
 	}
 	if err != nil {
 		return err
@@ -359,7 +367,8 @@ func (s *service) apply(conn *net.UnixConn, disks []Disk) (err error) {
 		if err := disk.WriteFile(wantedPath, text); err != nil {
 			s.logger.Warn("cannot save the list of disks for a restart", "error", err)
 		}
-		s.wanted, s.watchers[changed] = wanted, true
+		s.wanted = wanted
+		s.watchers[changed] = true
 		s.reconcile()
 	})
 	defer s.update(func() { delete(s.watchers, changed) })

@@ -153,7 +153,8 @@ func attach(ctx context.Context, id string, force bool) (view, error) {
 		return v, err
 	}
 	loop, err := openLoop(file)
-	if file.Close(); err != nil {
+	file.Close()
+	if err != nil {
 		return v, fmt.Errorf("attach a loop device: %w", err)
 	}
 	defer loop.Close()
@@ -199,7 +200,8 @@ func openFUSE(ctx context.Context, id string) (*os.File, view, error) {
 	}
 	defer unix.Close(root)
 	v, err := call[view](ctx, request{Op: opAttach, ID: id}, connection)
-	if unix.Close(connection); err != nil { // only the service may keep the connection alive
+	unix.Close(connection) // only the service may keep the connection alive
+	if err != nil {
 		return nil, v, err
 	}
 	fd, err := unix.Open("/proc/self/fd/"+strconv.Itoa(root), unix.O_RDWR|unix.O_CLOEXEC, 0)
@@ -247,7 +249,8 @@ func openLoop(file *os.File) (loop *os.File, err error) {
 		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &config); err == nil {
 			return loop, nil
 		}
-		if loop.Close(); !errors.Is(err, unix.EBUSY) {
+		loop.Close()
+		if !errors.Is(err, unix.EBUSY) {
 			return nil, err
 		}
 		time.Sleep(10 * time.Millisecond)
