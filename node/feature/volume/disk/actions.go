@@ -108,7 +108,8 @@ func (s *Service) followMove(ctx context.Context, id string, to topology.Node) e
 	for ctx.Err() == nil {
 		seen := s.records.Seen()
 		row, _ := s.records.Get(id)
-		r, status := row.Value, s.Status(to.ID, id)
+		r := row.Value
+		status := s.Status(to.ID, id)
 		progress := op.Progress{Text: "switching to " + to.Name}
 		switch i := slices.Index(r.Nodes()[1:], to.ID); {
 		case r.Writer == to.ID && r.Target == "":
@@ -148,7 +149,8 @@ func (s *Service) TakeOver(ctx context.Context, r Record, to topology.Node, dryR
 		return out, err
 	}
 	a, err := s.ask(ctx, to.ID, question{ID: r.ID})
-	if out.Written = a.Live.Written; err != nil || dryRun {
+	out.Written = a.Live.Written
+	if err != nil || dryRun {
 		return out, err
 	}
 	return out, s.update(ctx, records.Writer{}, r.ID, func(r Record) (Record, error) {

@@ -32,7 +32,8 @@ func (s *Service) admit(app workload.App) error {
 	for _, d := range app.Data() {
 		named := app.Volumes[d.Name].Name != "" || d.External // sharing a volume by name needs host access
 		if r, ok := s.Of(d.Key); ok && r.App != app.Name && (!named || d.Protection.Copies != nil) {
-			return api.Conflictf("volume %s/%s has the name of a protected volume of another app", d.App, d.Name).WithHint("rename the volume")
+			return api.Conflictf("volume %s/%s has the name of a protected volume of another app", d.App, d.Name).
+				WithHint("rename the volume")
 		} else if ok && r.App == app.Name && d.Protection.Copies == nil {
 			if err := s.canLeave(ctx, r, app, d); err != nil {
 				return err
@@ -44,7 +45,9 @@ func (s *Service) admit(app workload.App) error {
 	if slices.ContainsFunc(all, group.changes) {
 		pending = s.awaited(ctx, app.Name)
 	}
-	if added, used := newDisks(all), len(s.promised(pending)); added > 0 && used+added > maxDisks {
+	added := newDisks(all)
+	used := len(s.promised(pending))
+	if added > 0 && used+added > maxDisks {
 		return api.Conflictf("too many protected volumes: app %s needs %d new disks, and %d of the cluster's %d are in use", app.Name, added, used, maxDisks).
 			WithHint("remove copies from some volumes, or delete unused ones with `piccolo volume rm`")
 	}
@@ -128,8 +131,8 @@ func (s *Service) canLeave(ctx context.Context, r Record, app workload.App, d wo
 	}
 	node := transfer.On(s.h, r.Writer)
 	from, err := node.Stat(ctx, transfer.Place{Path: r.Path(v)})
-	to, other := node.Stat(ctx, transfer.PlaceOf(app, d))
-	if err != nil || other != nil {
+	to, toErr := node.Stat(ctx, transfer.PlaceOf(app, d))
+	if err != nil || toErr != nil {
 		return nil
 	}
 	where := fmt.Sprintf("on node %s to make %s/%s a plain volume", s.nameOf(r.Writer), d.App, d.Name)
@@ -172,13 +175,15 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 	if len(g.disks) > 0 {
 		r = g.disks[0]
 	}
+	newQuota := settings.Quota != 0 && settings.Quota != r.Settings.Quota
+	shrinks := newQuota && settings.Quota+sizeUnit <= r.Size
 	switch {
 	case len(g.disks) > 1:
 		return r, api.Conflictf("volumes %s and %s are on separate disks, so one service cannot use both", r.label(), g.disks[1].label()).
 			WithHint("remove copies from one of them and deploy, then add it to the other service")
 	case r.App != g.app.Name:
 		return r, api.Conflictf("volume %s is a protected volume of another app", g.label())
-	case settings.Quota != 0 && settings.Quota+sizeUnit <= r.Size && settings.Quota != r.Settings.Quota && len(g.data) >= len(r.Volumes):
+	case shrinks && len(g.data) >= len(r.Volumes):
 		return r, api.Invalidf("volume %s cannot shrink from %s to %s", g.label(), op.Bytes(r.Size), op.Bytes(settings.Quota)).
 			WithHint("remove copies and deploy, then add them again with the smaller size; the history stays with the old disk")
 	case len(g.disks) == 0 && len(s.records.All()) >= maxDisks:
@@ -193,7 +198,9 @@ func (s *Service) prepare(ctx context.Context, g group) (Record, error) {
 			WithHint("run `piccolo volume move %s %s` first", r.label(), s.nameOf(origin))
 	}
 	next := r
-	next.Settings, next.MaxLoss, next.Volumes = settings, maxLoss, slices.Clone(r.Volumes)
+	next.Settings = settings
+	next.MaxLoss = maxLoss
+	next.Volumes = slices.Clone(r.Volumes)
 	next.resize(settings.size(r.Size, diskShare(data)))
 	if err := s.checkFit(ctx, g, r, next.Size, data); err != nil {
 		return r, failIfRefused(err, g.added()...)
@@ -232,7 +239,8 @@ func (s *Service) survey(ctx context.Context, g group) (origin string, data tran
 			continue
 		}
 		if origin = cmp.Or(origin, node); origin != node {
-			return "", data, api.Conflictf("the volumes of %s are on different nodes", g.label()).WithHint("move them to one with `piccolo volume move`")
+			return "", data, api.Conflictf("the volumes of %s are on different nodes", g.label()).
+				WithHint("move them to one with `piccolo volume move`")
 		}
 		data = data.Plus(u.Needs())
 	}
@@ -289,12 +297,14 @@ func (s *Service) measure(ctx context.Context, app workload.App, d workload.Data
 	case err != nil:
 		return u, s.reattaching(node, err)
 	case u.File:
-		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).WithHint("mount its directory instead")
+		return u, api.Invalidf("%s is a single file, but only a directory can have copies", d.Path).
+			WithHint("mount its directory instead")
 	case !u.Exists && len(u.Kept) > 0:
 		return u, api.Conflictf("node %s has only an old copy of volume %s/%s, in %s", s.nameOf(node), d.App, d.Name, u.Kept[len(u.Kept)-1]).
 			WithHint("to start empty, delete it with `piccolo volume rm`; to use it, rename it to %s", u.Path)
 	case !u.Exists && d.Path != "" && len(s.places.Nodes(d)) > 0:
-		return u, api.Conflictf("node %s does not have %s", s.nameOf(node), d.Path).WithHint("mount its disk, or create the directory")
+		return u, api.Conflictf("node %s does not have %s", s.nameOf(node), d.Path).
+			WithHint("mount its disk, or create the directory")
 	}
 	return u, nil
 }
@@ -306,7 +316,8 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 		if err := s.hasRoom(ctx, origin, r.footprint(), g.pending...); err != nil {
 			return err
 		}
-		r.Writer, need = origin, need-1
+		r.Writer = origin
+		need--
 	}
 	nodes, err := s.spares(ctx, g, *r, need)
 	if err != nil {
@@ -324,7 +335,8 @@ func (s *Service) choose(ctx context.Context, g group, r *Record, origin string)
 		nodes, _ = s.spares(ctx, g, *r, need+1)
 		f.Copies++
 	}
-	f.Spare, f.Filled = nodes, false
+	f.Spare = nodes
+	f.Filled = false
 	r.Record, _ = state.Step(state.New(r.Record, f.Cluster), f)
 	return nil
 }
@@ -366,7 +378,8 @@ func (s *Service) spares(ctx context.Context, g group, r Record, n int) (found [
 	if err = cmp.Or(err, topology.Understood(s.h.Cluster.Nodes(), workload.FeatureFormat, "copies")); err != nil {
 		few.Message += ": " + strings.TrimSuffix(err.Error(), " ("+few.Hint+")")
 	}
-	if isTemporary(err) || s.expects(func(id string) bool { return !slices.Contains(found, id) && !slices.Contains(r.Nodes(), id) }) {
+	unused := func(id string) bool { return !slices.Contains(found, id) && !slices.Contains(r.Nodes(), id) }
+	if isTemporary(err) || s.expects(unused) {
 		return found, temporary{few}
 	}
 	return found, few

@@ -72,81 +72,120 @@ func (s *Service) Info(r Record) DiskInfo {
 	for _, v := range r.Volumes {
 		info.Volumes = append(info.Volumes, v.Name)
 	}
-	writer, member := f.Nodes[r.Writer]
-	down := !member || writer.Lost && writer.LostFor >= 0 || writer.Status.Failed
-	protected, why, failing := false, "it has no copy", ""
 	for _, c := range r.Copies {
-		n, member := f.Nodes[c.Node]
-		out := DiskCopy{Node: s.nameOf(c.Node), State: "catching up", Problem: n.Status.Problem}
-		switch {
-		case n.Lost || !member:
-			out.State = "lost"
-		case c.Current && r.Verified(f.Cluster):
-			out.State, out.Current, protected = "current", true, true
-		case out.Problem != "":
-			out.State = "failing"
-		case down || !r.Verified(f.Cluster):
-			out.State = "waiting"
-		}
-		info.Copies = append(info.Copies, out)
-		why = strings.TrimSuffix(fmt.Sprintf("the copy on %s is %s: %s", out.Node, out.State, out.Problem), ": ")
-		if out.State == "failing" {
-			failing = why
-		}
+		info.Copies = append(info.Copies, s.describeCopy(r, f, c))
 	}
-	if info.Problem = writer.Status.Problem; writer.Status.Mounted && !writer.Lost && !writer.Status.Failed {
-		info.Problem = cmp.Or(failing, info.Problem) // the copy knows the cause
+	info.Problem = s.reportedProblem(r, f, info.Copies)
+
+	writer, member := f.Nodes[r.Writer]
+	verdict := judge(conditionFacts{
+		unverified:     !r.Verified(f.Cluster),
+		creating:       r.Phase == state.Creating,
+		filling:        slices.ContainsFunc(r.Volumes, func(v Volume) bool { return !v.onDisk() }),
+		moving:         r.Target != "",
+		writerDown:     writerIsDown(r, f),
+		writerRemoved:  !member,
+		corrupt:        writer.Status.Corrupt,
+		repairing:      writer.Status.Corrupt && writer.Status.Problem == "",
+		cannotMount:    info.Problem != "" && !writer.Status.Mounted,
+		hasCurrentCopy: slices.ContainsFunc(info.Copies, func(c DiskCopy) bool { return c.Current }),
+		wantsCopies:    r.Settings.Copies != 0,
+	})
+	info.State = verdict.state()
+	s.explain(&info, verdict, r, f)
+	return info
+}
+
+// writerIsDown reports whether the writer was removed, is lost or cannot serve the disk.
+func writerIsDown(r Record, f state.Facts) bool {
+	writer, member := f.Nodes[r.Writer]
+	lost := writer.Lost && writer.LostFor >= 0 // Service.facts makes it negative if only the daemon is down
+	return !member || lost || writer.Status.Failed
+}
+
+func (s *Service) describeCopy(r Record, f state.Facts, c state.Copy) DiskCopy {
+	node, member := f.Nodes[c.Node]
+	out := DiskCopy{Node: s.nameOf(c.Node), Problem: node.Status.Problem}
+	switch {
+	case node.Lost || !member:
+		out.State = "lost"
+	case c.Current && r.Verified(f.Cluster):
+		out.State = "current"
+		out.Current = true
+	case out.Problem != "":
+		out.State = "failing"
+	case writerIsDown(r, f) || !r.Verified(f.Cluster):
+		out.State = "waiting"
+	default:
+		out.State = "catching up"
+	}
+	return out
+}
+
+// asProblem describes the copy as the cause of its disk's state.
+func (c DiskCopy) asProblem() string {
+	return strings.TrimSuffix(fmt.Sprintf("the copy on %s is %s: %s", c.Node, c.State, c.Problem), ": ")
+}
+
+// reportedProblem returns the most useful problem that the disk's nodes report, with names in place of node IDs.
+func (s *Service) reportedProblem(r Record, f state.Facts, copies []DiskCopy) string {
+	writer := f.Nodes[r.Writer]
+	problem := writer.Status.Problem
+	serving := writer.Status.Mounted && !writer.Lost && !writer.Status.Failed
+	for _, c := range copies {
+		if serving && c.State == "failing" {
+			problem = c.asProblem() // the copy knows the cause
+		}
 	}
 	for _, id := range r.Nodes() {
-		if id != r.Writer && f.Nodes[id].Lost && strings.Contains(info.Problem, id) {
-			info.Problem = "" // the writer can only guess why it has no connection
+		lostCopy := id != r.Writer && f.Nodes[id].Lost
+		if lostCopy && strings.Contains(problem, id) {
+			problem = "" // the writer can only guess why it has no connection
 		}
-		info.Problem = strings.ReplaceAll(info.Problem, id, s.nameOf(id))
+		problem = strings.ReplaceAll(problem, id, s.nameOf(id))
 	}
+	return problem
+}
+
+// explain sets the Problem and Hint for a condition. info.Problem must hold what the nodes report.
+func (s *Service) explain(info *DiskInfo, c condition, r Record, f state.Facts) {
 	cause := cmp.Or(info.Problem, "the node is lost")
-	switch {
-	case !r.Verified(f.Cluster):
+	switch c {
+	case blockedUnverified:
 		var names []string
 		for _, id := range state.Unheard(r.Record, f) {
 			names = append(names, s.nameOf(id))
 		}
-		info.State, info.Hint = StateBlocked, s.wayOut(r, f)
-		info.Problem = "the masters were recovered or restored, and newer data may be on " + cmp.Or(strings.Join(names, ", "), "another node")
-	case down && r.Phase == state.Creating:
-		info.State, info.Hint = StateBlocked, "bring the node back, or remove it"
+		where := cmp.Or(strings.Join(names, ", "), "another node")
+		info.Problem = "the masters were recovered or restored, and newer data may be on " + where
+		info.Hint = s.recoveryHint(r, f)
+	case blockedWhileCreating:
 		info.Problem = fmt.Sprintf("%s became unavailable while it was creating the disk: %s", info.Writer, cause)
-	case !member && !protected:
-		info.State, info.Hint = StateBlocked, s.wayOut(r, f)
+		info.Hint = "bring the node back, or remove it"
+	case blockedWriterRemoved:
 		info.Problem = "no copy is current, and its writer was removed from the cluster"
-	case down && !protected:
-		info.State, info.Hint = StateBlocked, s.wayOut(r, f)
+		info.Hint = s.recoveryHint(r, f)
+	case blockedWriterDown:
 		info.Problem = fmt.Sprintf("no copy is current, and its writer %s is unavailable: %s", info.Writer, cause)
-	case down:
-		info.State = stateFailingOver
-	case writer.Status.Corrupt && writer.Status.Problem == "":
-		info.State, info.Problem = StateBlocked, "its file system has errors, which "+info.Writer+" is repairing"
-	case writer.Status.Corrupt:
-		info.State, info.Problem = StateBlocked, "its file system has errors: "+info.Problem
+		info.Hint = s.recoveryHint(r, f)
+	case blockedRepairing:
+		info.Problem = "its file system has errors, which " + info.Writer + " is repairing"
+	case blockedCorrupt:
+		info.Problem = "its file system has errors: " + info.Problem
 		info.Hint = fmt.Sprintf("go back with `piccolo volume restore %s --at TIME`, or accept a loss of files with `piccolo volume repair %[1]s`", r.label())
-	case info.Problem != "" && !writer.Status.Mounted:
-		info.State = StateBlocked
+	case blockedCannotMount:
 		info.Hint = "run `ssh " + info.Writer + " sudo journalctl --namespace +piccolo -u piccolo -u piccolo-disk`"
-	case slices.ContainsFunc(r.Volumes, func(v Volume) bool { return !v.onDisk() }):
-		info.State = stateCreating
-	case r.Target != "":
-		info.State = stateMoving
-	case protected:
-		info.State = stateProtected
-	case r.Settings.Copies == 0: // as requested
-		info.State = stateUnprotected
-	default:
-		info.State, info.Problem = stateUnprotected, cmp.Or(info.Problem, why)
+	case unprotectedWithoutCopy:
+		why := "it has no copy"
+		if len(info.Copies) > 0 {
+			why = info.Copies[len(info.Copies)-1].asProblem()
+		}
+		info.Problem = cmp.Or(info.Problem, why)
 	}
-	return info
 }
 
-// wayOut returns the hint for a disk that has no writer.
-func (s *Service) wayOut(r Record, f state.Facts) string {
+// recoveryHint returns the hint for a disk that has no writer.
+func (s *Service) recoveryHint(r Record, f state.Facts) string {
 	heirs := s.Heirs(r)
 	if len(heirs) == 0 && canTakeOver(r, f, r.Writer) { // for example, an earlier clone
 		heirs = []string{s.nameOf(r.Writer)}
@@ -178,7 +217,8 @@ func (s *Service) Measure(ctx context.Context, r Record) DiskInfo {
 	info.Used = a.Live.Used
 	for _, l := range a.Live.Links {
 		if i := slices.Index(r.Nodes()[1:], l.Node); i >= 0 {
-			info.Copies[i].Lag, info.Copies[i].Progress = topology.Duration(l.Lag.Round(time.Millisecond)), l.Progress
+			info.Copies[i].Lag = topology.Duration(l.Lag.Round(time.Millisecond))
+			info.Copies[i].Progress = l.Progress
 		}
 	}
 	return info
@@ -220,7 +260,8 @@ func (s *Service) warnings() (list []workload.Alert) {
 			message := fmt.Sprintf("volume %s is unprotected: %s", r.label(), info.Problem)
 			list = append(list, alert("VolumeUnprotected", workload.SeverityWarning, r.App, r.ID, message, show))
 		} else if info.State != StateBlocked && info.Problem != "" && info.State != stateUnprotected {
-			list = append(list, alert("VolumeProblem", workload.SeverityWarning, r.App, r.ID, "volume "+r.label()+": "+info.Problem, show))
+			message := "volume " + r.label() + ": " + info.Problem
+			list = append(list, alert("VolumeProblem", workload.SeverityWarning, r.App, r.ID, message, show))
 		}
 		for _, id := range writer.Damaged {
 			message := fmt.Sprintf("the images of volume %s on %s and %s differ", r.label(), s.nameOf(r.Writer), s.nameOf(id))
@@ -240,8 +281,10 @@ func (s *Service) warnings() (list []workload.Alert) {
 	}
 	setbacks := s.currentSetbacks()
 	for _, task := range slices.Sorted(maps.Keys(setbacks)) {
-		b, e := setbacks[task], api.Classify(setbacks[task].err)
-		list = append(list, alert("VolumeProblem", workload.SeverityWarning, b.app, task, "cannot "+task+": "+e.Message, e.Hint))
+		failed := setbacks[task]
+		cause := api.Classify(failed.err)
+		message := "cannot " + task + ": " + cause.Message
+		list = append(list, alert("VolumeProblem", workload.SeverityWarning, failed.app, task, message, cause.Hint))
 	}
 	return list
 }

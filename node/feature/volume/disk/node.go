@@ -60,7 +60,8 @@ func (r *reporter) update(change func(*report)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last.Stored = stored(r.node.DataDir)
-	if change(&r.last); len(r.last.Stored)+len(r.last.Disks) > 0 {
+	change(&r.last)
+	if len(r.last.Stored)+len(r.last.Disks) > 0 {
 		r.node.Report(name, r.last)
 	} else {
 		r.node.Report(name, nil)
@@ -90,7 +91,8 @@ func ServeNode(n *feature.Node) *server.Client {
 		Changed: func(statuses []state.Status) {
 			reporter.update(func(r *report) {
 				auditUnblocked(n, *r, statuses)
-				r.Starting, r.Disks = false, statuses
+				r.Starting = false
+				r.Disks = statuses
 			})
 		},
 	})
@@ -111,7 +113,8 @@ func ServeNode(n *feature.Node) *server.Client {
 		reporter.update(func(r *report) {
 			contents := map[string]owned{}
 			for _, p := range list {
-				disks, contents[p.Record.ID] = append(disks, p.Disk), p.Contents
+				disks = append(disks, p.Disk)
+				contents[p.Record.ID] = p.Contents
 				if had := r.Contents[p.Record.ID]; p.Record.Asking != 0 && had.Version > p.Contents.Version {
 					contents[p.Record.ID] = had
 				}
@@ -148,10 +151,16 @@ func ServeNode(n *feature.Node) *server.Client {
 func reconcile(own, contested []planned) []planned {
 	list := slices.Clone(own)
 	for _, p := range contested {
-		switch i := slices.IndexFunc(own, func(o planned) bool { return o.Record.ID == p.Record.ID }); {
-		case i < 0 && p.Record.Asking != 0:
-			list = append(list, p)
-		case i >= 0 && !p.Remove && (p.Record.Asking != 0 || !own[i].Remove && p.Record.Version >= own[i].Record.Version):
+		asking := p.Record.Asking != 0
+		i := slices.IndexFunc(own, func(o planned) bool { return o.Record.ID == p.Record.ID })
+		if i < 0 {
+			if asking {
+				list = append(list, p)
+			}
+			continue
+		}
+		buildsOnOwn := !own[i].Remove && p.Record.Version >= own[i].Record.Version
+		if !p.Remove && (asking || buildsOnOwn) {
 			p.Dirs = own[i].Dirs
 			list[i] = p
 		}
@@ -162,10 +171,16 @@ func reconcile(own, contested []planned) []planned {
 // auditUnblocked records each `piccolo volume unblock` when its effect shows, because that command bypasses the daemon.
 func auditUnblocked(n *feature.Node, before report, statuses []state.Status) {
 	for _, s := range statuses {
-		if s.Alone && !slices.ContainsFunc(before.Disks, func(old state.Status) bool { return old.ID == s.ID && old.Alone }) {
+		wasAlone := func(old state.Status) bool { return old.ID == s.ID && old.Alone }
+		if s.Alone && !slices.ContainsFunc(before.Disks, wasAlone) {
 			app := before.Contents[s.ID].App
 			go n.Audit(auth.AuditEntry{
-				Principal: "root", Action: "volumes:takeover", Operation: "unblock volume", Resource: app, App: app, Outcome: auth.OutcomeOK,
+				Principal: "root",
+				Action:    "volumes:takeover",
+				Operation: "unblock volume",
+				Resource:  app,
+				App:       app,
+				Outcome:   auth.OutcomeOK,
 			})
 		}
 	}

@@ -65,7 +65,8 @@ func (s *Service) provision(ctx context.Context, w records.Writer) time.Duration
 	}
 	for _, r := range s.All() {
 		// A conversion that no app waits for would block its disk. Its original is untouched.
-		abandoned := slices.DeleteFunc(slices.Clone(r.Volumes), func(v Volume) bool { return v.onDisk() || mounted[v.Key] })
+		needed := func(v Volume) bool { return v.onDisk() || mounted[v.Key] }
+		abandoned := slices.DeleteFunc(slices.Clone(r.Volumes), needed)
 		if len(abandoned) > 0 && r.Verified(s.cluster()) && p.abandon(r, abandoned...) != nil {
 			p.again = loop.Earlier(p.again, retryDelay)
 		}
@@ -104,11 +105,13 @@ func (p *pass) try(app workload.App, volume, verb string, task func() error) {
 			return
 		}
 		if last.err == nil {
-			p.h.Event(workload.Event{Kind: "VolumeProblem", App: app.Name, Message: fmt.Sprintf("app %s: cannot %s: %s", app.Name, key, err)})
+			message := fmt.Sprintf("app %s: cannot %s: %s", app.Name, key, err)
+			p.h.Event(workload.Event{Kind: "VolumeProblem", App: app.Name, Message: message})
 		}
-		last = setback{app.Name, volume, app.Revision, err, time.Now()}
+		last = setback{app: app.Name, volume: volume, revision: app.Revision, err: err, at: time.Now()}
 	}
-	p.failed[key], p.again = last, loop.Earlier(p.again, max(probeDelay-time.Since(last.at), retryDelay))
+	p.failed[key] = last
+	p.again = loop.Earlier(p.again, max(probeDelay-time.Since(last.at), retryDelay))
 }
 
 func (p *pass) edit(id string, change func(*Record)) error {
@@ -160,7 +163,8 @@ func (p *pass) group(g group) {
 	}
 	p.try(g.app, g.label(), "change", func() error { return p.amend(g) })
 	missing, wait := state.Missing(r.Record, f)
-	if p.again = loop.Earlier(p.again, wait); missing > 0 {
+	p.again = loop.Earlier(p.again, wait)
+	if missing > 0 {
 		p.try(g.app, g.label(), "add a copy of", func() error { return p.addCopies(g, r, missing) })
 	}
 	if s := f.Nodes[r.Writer].Status; s.NearlyFull && s.Capacity == r.Size && r.Settings.Quota == 0 {
@@ -170,7 +174,8 @@ func (p *pass) group(g group) {
 		p.try(g.app, g.label(), "move", func() error { return p.edit(r.ID, func(r *Record) { r.Target = to }) })
 		return
 	}
-	if leaving := writer.Status == topology.StatusMaintenance || writer.Status == topology.StatusTerminating; leaving && r.Target == "" {
+	leaving := writer.Status == topology.StatusMaintenance || writer.Status == topology.StatusTerminating
+	if leaving && r.Target == "" {
 		p.try(g.app, g.label(), "move", func() error {
 			to, err := p.destination(p.ctx, g, r)
 			if err != nil {
@@ -214,7 +219,9 @@ func (p *pass) amend(g group) error {
 	}
 	added := next.Volumes[len(r.Volumes):]
 	return p.edit(r.ID, func(r *Record) {
-		r.Settings, r.MaxLoss, r.Volumes = next.Settings, next.MaxLoss, append(r.Volumes, added...)
+		r.Settings = next.Settings
+		r.MaxLoss = next.MaxLoss
+		r.Volumes = append(r.Volumes, added...)
 		r.resize(max(r.Size, next.Size))
 	})
 }
@@ -231,17 +238,23 @@ func (p *pass) addCopies(g group, r Record, missing int) error {
 // have all labels of the writer.
 func (p *pass) keepCopies(r Record) {
 	writer, err := p.h.Cluster.Node(r.Writer)
-	if err != nil || writer.Lost() || len(r.Volumes) == 0 || r.Phase != state.Serving || r.Successor != "" || !r.Verified(p.cluster()) {
+	if err != nil || writer.Lost() {
+		return
+	}
+	serving := !r.Deleted() && r.Phase == state.Serving && r.Successor == ""
+	if !serving || !r.Verified(p.cluster()) {
 		return
 	}
 	missing, wait := state.Missing(r.Record, p.facts(r))
-	if p.again = loop.Earlier(p.again, wait); missing <= 0 {
+	p.again = loop.Earlier(p.again, wait)
+	if missing <= 0 {
 		return
 	}
 	p.try(workload.App{Name: r.App}, r.label(), "add a copy of", func() error {
 		var refusal error
 		for _, n := range p.h.Cluster.Nodes() {
-			fits := n.Status == topology.StatusReady && n.Format >= writer.Format && !slices.Contains(r.Nodes(), n.ID) && !r.Deleting(n.ID)
+			hasDisk := slices.Contains(r.Nodes(), n.ID) || r.Deleting(n.ID)
+			fits := n.Status == topology.StatusReady && n.Format >= writer.Format && !hasDisk
 			for key, value := range writer.Labels {
 				fits = fits && n.Labels[key] == value
 			}
@@ -259,7 +272,8 @@ func (p *pass) keepCopies(r Record) {
 func (p *pass) copyTo(r Record, spare ...string) error {
 	return p.update(p.ctx, p.w, r.ID, func(r Record) (Record, error) {
 		f := p.facts(r)
-		f.Spare, f.InUse = spare, true // lead decides the rest
+		f.Spare = spare
+		f.InUse = true // lead decides the rest
 		r.Record, _ = state.Step(r.Record, f)
 		return r, nil
 	})
@@ -278,7 +292,8 @@ func (p *pass) grow(r Record) error {
 // convert takes the next step of converting a volume, in either direction.
 func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 	v, _ := r.Volume(d.Key)
-	writer, wanted := p.Status(r.Writer, r.ID), d.Protection.Copies != nil
+	writer := p.Status(r.Writer, r.ID)
+	wanted := d.Protection.Copies != nil
 	switch done := p.leaving[v.Dir]; {
 	case len(done) > 0:
 		delete(p.leaving, v.Dir)
@@ -295,7 +310,8 @@ func (p *pass) convert(r Record, app workload.App, d workload.Data) error {
 		if ok, err := p.prefetched(app, d); !ok {
 			return err
 		}
-		v.Stage, v.Origin, v.From = Leaving, "", ""
+		v.Stage = Leaving
+		v.Origin, v.From = "", ""
 	case v.Stage == Settled && v.Origin != "":
 		if err := p.setAside(v, app, d); err != nil {
 			return err
@@ -336,9 +352,12 @@ func (p *pass) fill(r Record, v Volume, app workload.App, d workload.Data) error
 	case node != "" && node != r.Writer && u.Exists && !u.Empty: // it has moved meanwhile, so start over
 		return p.abandon(r, v)
 	case u.Exists && (node == "" || node == r.Writer):
-		v.From, v.Converted, v.Created = u.Path, !u.Empty, u.Created
+		v.From = u.Path
+		v.Converted = !u.Empty
+		v.Created = u.Created
 	}
-	v.Stage, v.Origin = Filling, r.Writer
+	v.Stage = Filling
+	v.Origin = r.Writer
 	return p.edit(r.ID, func(r *Record) { r.set(v) })
 }
 
@@ -383,7 +402,8 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 		return err
 	}
 	defer lock.Release()
-	ctx, node := lock.Context(), transfer.On(p.h, r.Writer)
+	ctx := lock.Context()
+	node := transfer.On(p.h, r.Writer)
 	usage, err := node.Stat(ctx, transfer.Place{Path: r.Path(v)})
 	if err != nil {
 		return err
@@ -393,7 +413,8 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	go func() {
 		_ = w.CloseWithError(node.Export(ctx, transfer.Place{Path: r.Path(v)}, w))
 	}()
-	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, transfer.Options{Created: cmp.Or(v.Created, usage.Created)}); err != nil {
+	options := transfer.Options{Created: cmp.Or(v.Created, usage.Created)}
+	if _, err := node.Import(ctx, transfer.PlaceOf(app, d), archive, options); err != nil {
 		return failIfRefused(err, d)
 	}
 	if workload.IsOwnPath(app.Name, d.Path) {
@@ -404,14 +425,18 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	if err := lock.Set(r.Writer, d); err != nil {
 		return err
 	}
-	keep := slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps })
-	keep = keep || len(usage.Kept) > 0 // the files that deliveries have removed
+	facts := leavingFacts{
+		hasSnapshots: slices.ContainsFunc(r.Nodes(), func(id string) bool { return p.Status(id, r.ID).Keeps }),
+		hasKeptFiles: len(usage.Kept) > 0,
+	}
 	err = p.Edit(ctx, p.w, r.ID, func(now *Record) error {
 		if now.Epoch != r.Epoch {
 			return api.Unavailablef("its writer changed during the copy")
 		}
-		// Only the user deletes snapshots or the history, so the volume stays under a name that no service mounts.
-		if keep = keep || len(now.Volumes) == 1; keep {
+		if len(now.Volumes) == 1 {
+			facts.lastVolume = true
+		}
+		if !facts.mayDelete() { // the directory stays, under a name that no service mounts
 			now.Volumes = append(now.Volumes, Volume{Key: r.App + "/" + v.Dir, Name: v.Dir, Dir: v.Dir})
 			now.Volumes = slices.DeleteFunc(now.Volumes, func(other Volume) bool { return other.Key == v.Key })
 		} else {
@@ -422,7 +447,7 @@ func (p *pass) leave(r Record, v Volume, app workload.App, d workload.Data) erro
 	switch {
 	case err != nil:
 		return err
-	case keep:
+	case !facts.mayDelete():
 		p.h.Event(workload.Event{
 			Kind: "VolumeConverted", Node: p.nameOf(r.Writer), App: r.App,
 			Message: fmt.Sprintf("app %s: volume %[1]s/%s is no longer a protected volume; "+

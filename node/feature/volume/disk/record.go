@@ -119,7 +119,10 @@ func (r *Record) drop(volumes ...Volume) {
 		r.Volumes = slices.DeleteFunc(slices.Clone(r.Volumes), func(other Volume) bool { return other.Dir == v.Dir })
 	}
 	if r.Deleted() {
-		r.Former, r.Writer, r.Copies, r.Expires = slices.Concat(r.Former, r.Nodes()), "", nil, nil
+		r.Former = slices.Concat(r.Former, r.Nodes())
+		r.Writer = ""
+		r.Copies = nil
+		r.Expires = nil
 	}
 }
 
@@ -194,11 +197,14 @@ func (g group) added() []workload.Data {
 // settings combines the wishes of the group's data, and returns them with max_loss. The largest size applies to the
 // whole disk.
 func (g group) settings() (Settings, topology.Duration) {
-	s, maxLoss := Settings{}, g.data[0].Protection.MaxLoss
+	s := Settings{}
+	maxLoss := g.data[0].Protection.MaxLoss
 	for _, d := range g.data {
 		p := d.Protection
-		s.Copies, maxLoss = max(s.Copies, *p.Copies), min(maxLoss, p.MaxLoss)
-		s.Quota, s.History = max(s.Quota, p.Size), max(s.History, p.History)
+		s.Copies = max(s.Copies, *p.Copies)
+		maxLoss = min(maxLoss, p.MaxLoss)
+		s.Quota = max(s.Quota, p.Size)
+		s.History = max(s.History, p.History)
 	}
 	for _, name := range g.services {
 		s.MoveAfter = max(s.MoveAfter, g.app.Service(name).MoveAfter)
@@ -228,7 +234,10 @@ func (s Settings) size(have, data int64) int64 {
 }
 
 // resize sets the disk's size, and with it the room for its history.
-func (r *Record) resize(size int64) { r.Size, r.History = size, cmp.Or(r.Settings.History, 2*size) }
+func (r *Record) resize(size int64) {
+	r.Size = size
+	r.History = cmp.Or(r.Settings.History, 2*size)
+}
 
 // arrange orders candidates so that the first is the best writer and the next ones the best copies. Nodes whose loss
 // would also stop the masters come last, because no failover could follow it. If the disk needs such a node anyway,

@@ -144,9 +144,11 @@ func (s *Service) facts(r Record) state.Facts {
 func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Duration) {
 	seen := map[string]sighting{}
 	for _, row := range s.records.All() {
-		r, f := row.Value, s.facts(row.Value)
-		if seen[r.ID] = s.seen[r.ID]; seen[r.ID].version != r.Version {
-			seen[r.ID] = sighting{r.Version, time.Now()}
+		r := row.Value
+		f := s.facts(r)
+		seen[r.ID] = s.seen[r.ID]
+		if seen[r.ID].version != r.Version {
+			seen[r.ID] = sighting{version: r.Version, at: time.Now()}
 		}
 		f.Unchanged = time.Since(seen[r.ID].at)
 		f.InUse = r.Stopping && slices.ContainsFunc(r.Volumes, func(v Volume) bool { return s.inUse(r, v) })
@@ -154,16 +156,18 @@ func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Durati
 		switch {
 		case !r.Deleted():
 			next, wait := s.step(r, f)
+			again = loop.Earlier(again, wait)
 			// A container cannot stop while it waits for a copy that must be released.
-			again, err = loop.Earlier(again, wait), s.commit(ctx, w, row, next, store.ForRemoval())
-		case !slices.ContainsFunc(r.Former, func(id string) bool { return f.Nodes[id].Status.ID != "" }):
+			err = s.commit(ctx, w, row, next, store.ForRemoval())
+		case mayDeleteRecord(r, f.Nodes):
 			err = w.Commit(ctx, s.records.Delete(row.Key, row.Revision))
 		}
 		if err != nil {
 			again = loop.Earlier(again, retryDelay)
 		}
 	}
-	if s.seen = seen; s.adopt(ctx, w) != nil {
+	s.seen = seen
+	if s.adopt(ctx, w) != nil {
 		again = loop.Earlier(again, retryDelay)
 	}
 	return again
@@ -171,8 +175,10 @@ func (s *Service) lead(ctx context.Context, w records.Writer) (again time.Durati
 
 // step is state.Step, extended to the disk's contents.
 func (s *Service) step(r Record, f state.Facts) (_ Record, wait time.Duration) {
-	r, writer := s.recall(r), f.Nodes[r.Writer].Status
-	if r.Record, wait = state.Step(r.Record, f); r.Phase == state.Creating || !r.Verified(f.Cluster) {
+	writer := f.Nodes[r.Writer].Status
+	r = s.recall(r)
+	r.Record, wait = state.Step(r.Record, f)
+	if r.Phase == state.Creating || !r.Verified(f.Cluster) {
 		return r, wait
 	}
 	return r.edit(func(r *Record) { // in the write that ends Creating, because the writer may move right afterwards
@@ -193,7 +199,8 @@ func (s *Service) recall(r Record) Record {
 	for _, n := range s.h.Cluster.Nodes() {
 		rep, _ := feature.Reported[report](s.h, n.ID, name)
 		if c := rep.Contents[r.ID]; c.Version > newest && len(c.Volumes) > 0 {
-			newest, r.Contents = c.Version, c.Contents
+			newest = c.Version
+			r.Contents = c.Contents
 		}
 	}
 	return r
@@ -207,9 +214,19 @@ func (s *Service) adopt(ctx context.Context, w records.Writer) error {
 		rep, _ := feature.Reported[report](s.h, n.ID, name)
 		for _, status := range rep.Disks {
 			c := rep.Contents[status.ID]
-			r := Record{state.Record{ID: status.ID, App: c.App, Writer: n.ID, Version: status.Version}, c.Contents}
-			if n.Lost() || status.Version == 0 || r.Verified(s.cluster()) || r.Deleted() || s.records.Has(r.ID) ||
-				slices.ContainsFunc(r.Volumes, known) || len(s.records.All()) >= maxDisks {
+			r := Record{
+				Record:   state.Record{ID: status.ID, App: c.App, Writer: n.ID, Version: status.Version},
+				Contents: c.Contents,
+			}
+			if n.Lost() {
+				continue
+			}
+			predatesRestore := status.Version != 0 && !r.Verified(s.cluster())
+			if !predatesRestore || r.Deleted() {
+				continue
+			}
+			recorded := s.records.Has(r.ID) || slices.ContainsFunc(r.Volumes, known)
+			if recorded || len(s.records.All()) >= maxDisks {
 				continue
 			}
 			r.Version = 0
@@ -237,7 +254,8 @@ func (s *Service) commit(ctx context.Context, w records.Writer, row store.Record
 func (s *Service) update(ctx context.Context, w records.Writer, id string, next func(Record) (Record, error), opts ...store.WriteOption) error {
 	var before, after Record
 	changed, err := s.records.Update(ctx, w, id, func(r *Record) (err error) {
-		if before = *r; r.Deleted() {
+		before = *r
+		if r.Deleted() {
 			return store.ErrNotFound
 		}
 		if err = s.h.Fresh(ctx); err == nil { // next also reads nodes and reports
@@ -275,7 +293,8 @@ func (s *Service) Replace(ctx context.Context, w records.Writer, id, node string
 				WithHint("run `piccolo volume takeover %s %s` first, or choose another node", r.label(), s.nameOf(node))
 		}
 		r = s.recall(r)
-		r.Record, r.Volumes = state.Takeover(r.Record, s.facts(r), node), slices.Clone(r.Volumes)
+		r.Record = state.Takeover(r.Record, s.facts(r), node)
+		r.Volumes = slices.Clone(r.Volumes)
 		change(&r)
 		return r, nil
 	})
@@ -304,12 +323,15 @@ func (s *Service) homes() map[string]workload.Home {
 func (s *Service) plan(node string, instances []workload.Instance) any {
 	var disks []planned
 	for _, r := range s.records.Values() {
-		d, named := server.Disk{Record: r.Record, Addresses: map[string]string{}}, slices.Contains(r.HistoryNodes(), node) || s.sought(r, node)
+		d := server.Disk{Record: r.Record, Addresses: map[string]string{}}
+		named := slices.Contains(r.HistoryNodes(), node) || s.sought(r, node)
 		switch {
 		case !r.Deleted() && !r.Verified(s.cluster()):
 			// No node may act on a record that could be outdated, not even before the leader's first step.
 			d.Record.Asking = s.cluster()
-			if f := s.facts(r); !named && f.Nodes[node].Status.ID == "" && !slices.Contains(state.Unheard(r.Record, f), node) {
+			f := s.facts(r)
+			reportsDisk := f.Nodes[node].Status.ID != ""
+			if !named && !reportsDisk && !slices.Contains(state.Unheard(r.Record, f), node) {
 				continue
 			}
 		case r.Deleting(node):
@@ -329,7 +351,8 @@ func (s *Service) plan(node string, instances []workload.Instance) any {
 			}
 		}
 		d.StopGrace = stopGrace(r.ID, instances)
-		disks = append(disks, planned{d, owned{r.App, r.Version, r.Contents}})
+		contents := owned{App: r.App, Version: r.Version, Contents: r.Contents}
+		disks = append(disks, planned{Disk: d, Contents: contents})
 	}
 	return disks
 }

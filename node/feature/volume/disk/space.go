@@ -48,7 +48,8 @@ func (s *Service) hasRoom(ctx context.Context, node string, bytes int64, pending
 			continue
 		}
 		used, known := a.Allocated[r.ID]
-		if stored, _ := s.records.Get(r.ID); !known && s.Status(node, r.ID).Usable { // a node of format 2
+		stored, _ := s.records.Get(r.ID)
+		if !known && s.Status(node, r.ID).Usable { // a node of format 2
 			used = stored.Value.Size
 		}
 		owed += max(r.footprint()-used, 0)
