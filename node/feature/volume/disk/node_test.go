@@ -8,11 +8,15 @@ import (
 	"piccolo.io/piccolo/node/feature/volume/disk/state"
 )
 
-func TestContestedPlan(t *testing.T) {
+func TestContestedPlanNeitherAddsNorDeletesDisks(t *testing.T) {
 	plan := func(version, asking uint64, remove bool) []planned {
 		return []planned{{Disk: server.Disk{Record: state.Record{ID: "a", Version: version, Asking: asking}, Remove: remove}}}
 	}
-	own, older, newer, question, removal := plan(5, 0, false), plan(3, 0, false), plan(9, 0, false), plan(3, 2, false), plan(0, 0, true)
+	own := plan(5, 0, false)
+	older := plan(3, 0, false)
+	newer := plan(9, 0, false)
+	question := plan(3, 2, false)
+	removal := plan(0, 0, true)
 	for name, c := range map[string]struct{ own, contested, want []planned }{
 		"question":                    {own, question, question},
 		"question about another disk": {nil, question, question},
@@ -24,7 +28,7 @@ func TestContestedPlan(t *testing.T) {
 		"copy that a restart deletes": {removal, newer, removal},
 	} {
 		if got := reconcile(c.own, c.contested); !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%s: got %+v", name, got)
+			t.Errorf("%s: got disks %+v, want %+v", name, got, c.want)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func diskOf(volumes ...string) Record {
 	return r
 }
 
-func TestGroups(t *testing.T) {
+func TestVolumesThatShareAServiceOrDiskAreGrouped(t *testing.T) {
 	for _, c := range []struct {
 		app   workload.App
 		disks []Record
@@ -63,9 +63,9 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-func TestRefusalsWithoutNodes(t *testing.T) {
+func TestImpossibleGroupsAreRefusedWithoutAskingNodes(t *testing.T) {
 	if err := groups(appOf("a plain"), nil)[0].tied(); err == nil || !strings.Contains(err.Error(), "stays on one node") {
-		t.Errorf("a plain volume beside a protected one: got %v", err)
+		t.Errorf("a plain volume beside a protected one: got %v, want a refusal", err)
 	}
 	large, shrunk := diskOf("a"), appOf("a")
 	large.Size, shrunk.Protections["a"] = 2<<30, workload.Protection{Copies: new(1), Size: 1 << 30}
@@ -79,7 +79,7 @@ func TestRefusalsWithoutNodes(t *testing.T) {
 	}
 }
 
-func TestArrange(t *testing.T) {
+func TestCriticalMasterIsUsedLastOrAsTheWriter(t *testing.T) {
 	master := func(id string) bool { return id == "master" }
 	for _, c := range []struct {
 		candidates string
@@ -98,7 +98,7 @@ func TestArrange(t *testing.T) {
 	}
 }
 
-func TestSize(t *testing.T) {
+func TestSizeFollowsQuotaOrDataAndNeverShrinks(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct{ quota, have, data, want int64 }{
 		{0, 0, 0, 1024 * mib},
@@ -109,7 +109,7 @@ func TestSize(t *testing.T) {
 		{200 * mib, 300 * mib, 0, 300 * mib},
 	} {
 		if got := (Settings{Quota: c.quota}).size(c.have, c.data); got != c.want {
-			t.Errorf("%+v: got %d", c, got)
+			t.Errorf("size(%d, %d) with quota %d = %d, want %d", c.have, c.data, c.quota, got, c.want)
 		}
 	}
 }

@@ -180,7 +180,7 @@ func TestUnknownMemoryFormatIsRefused(t *testing.T) {
 	}
 }
 
-func TestDecide(t *testing.T) {
+func TestStepMakesTheMountMatchTheView(t *testing.T) {
 	mounted, dirs := mount{Device: "a", Size: 10, Dirs: []string{"db"}}, []Dir{{Name: "db"}}
 	for name, c := range map[string]struct {
 		view view
@@ -217,7 +217,7 @@ func enrolled(t *testing.T, ca *pki.CA) (dir, id string) {
 	return dir, node.ID()
 }
 
-func TestPeers(t *testing.T) {
+func TestOnlyTheDisksOwnNodesMayConnect(t *testing.T) {
 	// The certificates begin in the future, as they do for a board whose clock says 1970.
 	later := time.Now().AddDate(1, 0, 0)
 	clock := must(pki.NewClock(pki.ClockOptions{Build: later, Wall: func() time.Time { return later }}))
@@ -271,6 +271,6 @@ func TestMakeDirCopiesOnce(t *testing.T) {
 	must(0, os.Mkdir(from+"/later", 0o700))
 	must(0, makeDir(t.Context(), root+"/db", from))
 	if entries := must(os.ReadDir(root + "/db")); len(entries) != 1 || entries[0].Name() != "first" {
-		t.Errorf("got %v", entries)
+		t.Errorf("the copy contains %v, want only first", entries)
 	}
 }

@@ -268,7 +268,8 @@ func TestSimulationFindsBrokenRules(t *testing.T) {
 		seed := uint64(0)
 		for ; seed < 20000 && !strings.Contains(simulate(seed, b).failure, want); seed++ {
 		}
-		if t.Logf("%s: seed %d", b, seed); seed == 20000 {
+		t.Logf("%s: seed %d", b, seed)
+		if seed == 20000 {
 			t.Errorf("%s: no history reports %q", b, want)
 		}
 	}

@@ -35,11 +35,11 @@ func TestFormerCopyKeepsItsHistoryForAWeek(t *testing.T) {
 	r, _ = Step(r, f)
 	r, again := Step(r, f)
 	if !r.Retired("b") || r.Deleting("b") || again != KeepHistory {
-		t.Fatalf("got %+v, and another step after %s", r, again)
+		t.Fatalf("got %+v, and another step after %s; want b retired, and %s", r, again, KeepHistory)
 	}
 	f.Now = f.Now.Add(again)
 	if r, _ = Step(r, f); !r.Deleting("b") {
-		t.Errorf("after a week: got %+v", r)
+		t.Errorf("after a week: got %+v, want b to delete its copy", r)
 	}
 }
 
@@ -47,12 +47,12 @@ func TestRebootedCopyWaitsForTheWriterAndKeepsItsData(t *testing.T) {
 	r, f := serving("b")
 	f.Nodes["a"], f.Nodes["b"] = Node{Lost: true}, Node{Status: Status{Version: r.Version + 1, Holds: 6, Unconfirmed: true}}
 	if next, again := Step(r, f); next.Successor != "" || again != BootTime {
-		t.Fatalf("got %+v, and another step after %s", next, again)
+		t.Fatalf("got %+v, and another step after %s; want no successor, and %s", next, again, BootTime)
 	}
 	f.Nodes["a"] = Node{Lost: true, LostFor: BootTime}
 	r, _ = Step(r, f)
 	if r, _ = Step(r, f); r.Writer != "b" || r.Forked != r.Epoch {
-		t.Errorf("got %+v", r)
+		t.Errorf("got %+v, want b as the writer of a forked epoch", r)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestRestoreReplacesLostCopies(t *testing.T) {
 	wantNodes(t, r, f, "a", "b", "c")
 }
 
-func TestRestoreOnAFormerCopy(t *testing.T) {
+func TestFormerCopyThatTakesOverKeepsItsImage(t *testing.T) {
 	r := Takeover(Record{Writer: "a", Former: []string{"b"}, Expires: map[string]int64{"b": 1}}, Facts{}, "b")
 	if r.Retired("b") || r.Deleting("b") {
 		t.Errorf("the new writer would delete its image: %+v", r)
