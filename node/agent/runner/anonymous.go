@@ -60,7 +60,8 @@ func (a Anonymous) leave(now time.Time, match func(AnonymousVolume) bool) Anonym
 			stay = append(stay, v)
 			continue
 		}
-		v.Left, v.Problem = now, ""
+		v.Left = now
+		v.Problem = ""
 		left = append(left, v)
 	}
 	return append(stay, left...)
@@ -68,7 +69,8 @@ func (a Anonymous) leave(now time.Time, match func(AnonymousVolume) bool) Anonym
 
 // use makes v the current volume at its target, and the previous one an old copy.
 func (a Anonymous) use(now time.Time, v AnonymousVolume) Anonymous {
-	v.Left, v.Next = time.Time{}, false
+	v.Left = time.Time{}
+	v.Next = false
 	a = a.leave(now, func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == v.Target && o.Name != v.Name })
 	if at := a.Index(v.Name); at >= 0 {
 		a[at] = v
@@ -153,7 +155,11 @@ func (w *Runner) anonymousTargets(u *unit, i workload.Instance) (targets []strin
 // noteAnonymous records the anonymous volumes of the unit's container once it has run. Until then they hold no data, and
 // a power cut may leave them half created. Those of a one-off command are deleted with it.
 func (w *Runner) noteAnonymous(u *unit) {
-	if u.ctr == nil || len(u.ctr.VolumeAt) == 0 || u.ctr.StartedAt.IsZero() && !u.ctr.CutOff || u.noted == u.ctr.ID {
+	if u.ctr == nil || len(u.ctr.VolumeAt) == 0 {
+		return
+	}
+	neverRan := u.ctr.StartedAt.IsZero() && !u.ctr.CutOff
+	if neverRan || u.noted == u.ctr.ID {
 		return
 	}
 	u.noted = u.ctr.ID
@@ -172,7 +178,8 @@ func (w *Runner) noteAnonymous(u *unit) {
 // the container, they are unknown, and are kept too.
 func (w *Runner) keepsVolumes(u *unit) bool {
 	a := w.Anonymous()
-	return u.refused > 0 || len(a.of(slotOf(u.instance()))) > 0 || slices.ContainsFunc(u.ctr.Volumes, func(name string) bool { return a.Index(name) >= 0 })
+	recorded := func(name string) bool { return a.Index(name) >= 0 }
+	return u.refused > 0 || len(a.of(slotOf(u.instance()))) > 0 || slices.ContainsFunc(u.ctr.Volumes, recorded)
 }
 
 // anonymousInUse returns a reason if another planned instance of the unit's slot has the anonymous volumes. Two
@@ -183,7 +190,10 @@ func (w *Runner) anonymousInUse(u *unit) string {
 		return ""
 	}
 	for _, o := range w.order {
-		if o != u && !o.leaving() && slotOf(*o.want) == slot && (o.busy == opMake || o.ctr != nil && len(anonymousOf(o.ctr, *o.want)) > 0) {
+		if o == u || o.leaving() || slotOf(*o.want) != slot {
+			continue
+		}
+		if o.busy == opMake || o.ctr != nil && len(anonymousOf(o.ctr, *o.want)) > 0 {
 			return "waiting for " + o.id + " to release its anonymous volumes"
 		}
 	}
@@ -192,7 +202,7 @@ func (w *Runner) anonymousInUse(u *unit) string {
 
 // compareAnonymous marks a container as outdated if its anonymous volumes are to be replaced or protected.
 func (w *Runner) compareAnonymous(u *unit) {
-	if u.want == nil || u.ctr == nil || u.want.Stopped || w.older || u.outdated != "" {
+	if !w.mayMarkOutdated(u) {
 		return
 	}
 	has := func(match func(AnonymousVolume) bool) bool {
@@ -237,7 +247,8 @@ func (w *Runner) inherit(ctx context.Context, i workload.Instance, spec *podman.
 	}
 	spec.Mounts = slices.DeleteFunc(spec.Mounts, func(m podman.Mount) bool { return m.Type == podman.MountVolume && m.Source == "" })
 	for _, m := range fresh {
-		if m.Source = e.kept[m.Target].Name; !slices.Contains(e.enclosed, m.Target) {
+		m.Source = e.kept[m.Target].Name
+		if !slices.Contains(e.enclosed, m.Target) {
 			spec.Mounts = append(spec.Mounts, m)
 		}
 	}
@@ -255,7 +266,8 @@ func anonymousMounts(spec podman.Spec, image podman.Image) []podman.Mount {
 		all[path.Clean(declared)] = podman.Mount{Type: podman.MountVolume, Target: path.Clean(declared)}
 	}
 	for _, m := range spec.Mounts {
-		if all[m.Target] = m; m.Type != podman.MountVolume || m.Source != "" {
+		all[m.Target] = m
+		if m.Type != podman.MountVolume || m.Source != "" {
 			delete(all, m.Target)
 		}
 	}
@@ -270,13 +282,15 @@ func anonymousMounts(spec podman.Spec, image podman.Image) []podman.Mount {
 func (e *enclosure) record(a Anonymous, planned map[string]AnonymousVolume) Anonymous {
 	now := e.opts.Now()
 	for _, target := range slices.Sorted(maps.Keys(planned)) {
-		v, enclosed := cmp.Or(e.kept[target], planned[target]), slices.Contains(e.enclosed, target)
+		v := cmp.Or(e.kept[target], planned[target])
+		enclosed := slices.Contains(e.enclosed, target)
 		switch at := a.Index(v.Name); {
 		case at < 0: // deleted meanwhile
 		case e.kept[target].Name == "":
 			a = slices.Delete(a, at, at+1)
 		case enclosed:
-			a[at].Next, a[at].Problem = false, v.Problem
+			a[at].Next = false
+			a[at].Problem = v.Problem
 			a = a.leave(now, func(o AnonymousVolume) bool { return o.Slot == v.Slot && o.Target == target })
 		default:
 			a = a.use(now, v)

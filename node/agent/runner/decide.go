@@ -45,10 +45,17 @@ func (w *Runner) decide(u *unit) {
 
 // interrupt cancels the unit's operation if its result is no longer needed.
 func (w *Runner) interrupt(u *unit) {
-	early := u.busy == opFetch || u.busy == opMake
-	late := u.busy == opStart && u.was != nil && u.was.Exclusive // a hung Podman could start it at any later time
-	hook := u.busy == opHook && w.abandonsHooks(u)
-	if (hook || (early || late) && (u.leaving() || w.mayNotRun(u) != noReason)) && u.cancel != nil {
+	preparing := u.busy == opFetch || u.busy == opMake
+	// A hung Podman could start an exclusive instance at any later time.
+	startingExclusive := u.busy == opStart && u.was != nil && u.was.Exclusive
+	var unneeded bool
+	switch {
+	case u.busy == opHook:
+		unneeded = w.abandonsHooks(u)
+	case preparing, startingExclusive:
+		unneeded = u.leaving() || w.mayNotRun(u) != noReason
+	}
+	if unneeded && u.cancel != nil {
 		u.cancel()
 		u.cancel = nil
 	}
@@ -68,7 +75,7 @@ func (w *Runner) stopAndRemove(u *unit) {
 		w.forget(u)
 		return
 	}
-	if w.finishes(u) {
+	if w.mayFinishRun(u) {
 		w.setStopping(u, workload.Say("kept until its run ends"))
 		return
 	}
@@ -117,7 +124,8 @@ func (w *Runner) forget(u *unit) {
 // keepStopped stops a planned unit that may not run, and keeps it stopped.
 func (w *Runner) keepStopped(u *unit, reason workload.Text) {
 	u.stop()
-	u.restart, u.rested = false, u.rested || w.stoppedLocally(u)
+	u.rested = u.rested || w.stoppedLocally(u)
+	u.restart = false
 	if w.stoppedLocally(u) {
 		u.cold, u.coldUntil = true, 0
 	}
@@ -137,7 +145,7 @@ func (w *Runner) keepStopped(u *unit, reason workload.Text) {
 	if !u.runs() || u.ctr.State == podman.StatePaused {
 		w.signalOrExplain(u, workload.StateStopped, workload.LifeDone, reason)
 		if u.ctr != nil { // start without delay once allowed, however it exited
-			u.judged, u.ending, u.verdict, u.retryAt = u.ctr.StartedAt, endingNone, verdictRetry, 0
+			u.allowImmediateStart()
 		}
 		return
 	}
@@ -188,8 +196,14 @@ func (w *Runner) reconcileRunning(u *unit) {
 	if u.state != workload.StateUnhealthy {
 		w.setState(u, u.state, noReason)
 	}
-	u.judged, u.verdict, u.ending = time.Time{}, verdictNone, endingNone
-	if w.followLender(u) || w.restarted(u) || w.restoreRoutes(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
+	u.judged = time.Time{}
+	u.verdict = verdictNone
+	u.ending = endingNone
+	// Each of these steps reports whether it has handled the unit, in which case the rest must wait.
+	if w.followLender(u) || w.restarted(u) {
+		return
+	}
+	if w.restoreRoutes(u) || w.checkDNSAddresses(u) || w.fetchHealthCheck(u) {
 		return
 	}
 	if w.examine(u) {
@@ -330,7 +344,7 @@ func (w *Runner) keepUnderStalePlan(u *unit) {
 	case u.runs() && !u.state.Runs():
 		w.signal(u, workload.LifeStarted, workload.Say(left))
 	case !u.runs() && u.state == workload.StateStopping: // stopped as exclusive; start it once allowed
-		u.judged, u.ending, u.verdict, u.retryAt = u.ctr.StartedAt, endingNone, verdictRetry, 0
+		u.allowImmediateStart()
 		w.signal(u, workload.LifeDone, workload.Say(left))
 	default:
 		w.setState(u, u.state, workload.Say(left))

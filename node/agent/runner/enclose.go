@@ -79,15 +79,20 @@ func (e *enclosure) run(ctx context.Context, mounts []podman.Mount) error {
 	var failure error
 	for _, m := range mounts {
 		dir, sub, _ := e.locate(m.Target)
-		v, marked := e.kept[m.Target], dir != "" && e.keeper.Enclosed(dir, sub)
-		if marked && v.Next || !marked && dir != "" && e.protects(e.instance, m.Target) {
+		v := e.kept[m.Target]
+		marked := dir != "" && e.keeper.Enclosed(dir, sub)
+		refill := marked && v.Next
+		newlyProtected := !marked && dir != "" && e.protects(e.instance, m.Target)
+		if refill || newlyProtected {
 			if failure == nil { // or a volume that stays would hide the directories below it
 				failure = e.enclose(ctx, v, m.Target, dir, sub)
 				if failure != nil && (v.Name == "" || ctx.Err() != nil) {
 					return fmt.Errorf("set up %s in the protected data: %w", m.Target, failure)
 				}
 			}
-			if marked = marked || failure == nil; failure != nil && v.Name != "" {
+			if failure == nil {
+				marked = true
+			} else if v.Name != "" {
 				v.Problem = clip(failure.Error(), workload.MaxFailureLine)
 				e.kept[m.Target] = v
 			}
@@ -107,7 +112,8 @@ func (e *enclosure) locate(target string) (dir, sub string, above workload.Mount
 		return "", "", above
 	}
 	dir = above.Source
-	if v := i.Volumes[above.Source]; above.Type == workload.MountVolume {
+	if above.Type == workload.MountVolume {
+		v := i.Volumes[above.Source]
 		dir = cmp.Or(v.Bound(), e.dirs[workload.VolumeName(i.App, above.Source, v)])
 	}
 	return cmp.Or(i.Homes[above.Source].Dir, dir), path.Join(above.Subpath, strings.TrimPrefix(target, above.Target)), above

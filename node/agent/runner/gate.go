@@ -70,7 +70,8 @@ func (w *Runner) gated(u *unit) bool {
 	case u.want.Gate == "":
 		return false
 	case u.want.Gate == workload.GateJob:
-		if w.claim(u); u.runs() || u.job != nil && u.job.problem == noReason {
+		w.claim(u)
+		if u.runs() || u.job != nil && u.job.problem == noReason {
 			return false
 		}
 		w.idle(u, noReason)
@@ -92,12 +93,17 @@ func (w *Runner) gated(u *unit) bool {
 func (w *Runner) idle(u *unit, reason workload.Text) {
 	u.stop()
 	u.exitHistory.forget()
-	u.judged, u.ending, u.verdict, u.retryAt, u.restart, u.restarts = u.ctr.StartedAt, endingNone, verdictRetry, 0, false, 0
+	u.allowImmediateStart()
+	u.restart = false
+	u.restarts = 0
 	w.signalOrExplain(u, workload.StateIdle, workload.LifeIdle, reason)
 }
 
 func (j *job) isFor(i *workload.Instance) bool {
-	return i != nil && i.Gate == workload.GateJob && i.App == j.App && i.Service == j.Service && i.Slot == j.Slot
+	if i == nil || i.Gate != workload.GateJob {
+		return false
+	}
+	return i.App == j.App && i.Service == j.Service && i.Slot == j.Slot
 }
 
 // claim assigns a waiting job of the unit's slot to the unit.
@@ -109,7 +115,7 @@ func (w *Runner) claim(u *unit) {
 	j := w.jobs[at]
 	j.unit, u.job = u, j
 	w.turns++
-	u.judged, u.ending, u.verdict, u.retryAt = u.ctr.StartedAt, endingNone, verdictRetry, 0
+	u.allowImmediateStart()
 	switch {
 	case u.runs(), !j.Resume.IsZero() && !u.ctr.StartedAt.Before(j.Resume):
 		u.jobStarted()
@@ -122,7 +128,9 @@ func (w *Runner) claim(u *unit) {
 // jobStarted records that the container's current run belongs to the unit's job, if it has one.
 func (u *unit) jobStarted() {
 	if u.job != nil {
-		u.job.started, u.judged, u.verdict = true, time.Time{}, verdictNone
+		u.job.started = true
+		u.judged = time.Time{}
+		u.verdict = verdictNone
 	}
 }
 
@@ -133,7 +141,8 @@ func (w *Runner) supervise(j *job) {
 			w.deadline(at)
 		}
 	}
-	u, late := j.unit, w.now >= j.began+j.Timeout
+	u := j.unit
+	late := w.now >= j.began+j.Timeout
 	if u == nil {
 		w.awaitUnit(j, late)
 		return
@@ -144,7 +153,8 @@ func (w *Runner) supervise(j *job) {
 	barred := u.want == nil || w.mayNotRun(u) != noReason
 	switch {
 	case u.runs():
-		if j.started = true; late {
+		j.started = true
+		if late {
 			w.setStopping(u, workload.Say("timed out after "+span(j.Timeout)))
 			w.stop(u, endingRest, grace(u))
 		}
@@ -185,9 +195,11 @@ func (w *Runner) awaitUnit(j *job, late bool) {
 // endJob delivers a job's result, after reading the output of its container.
 func (w *Runner) endJob(j *job, problem workload.Text) {
 	w.jobs = slices.DeleteFunc(w.jobs, func(o *job) bool { return o == j })
-	run, u := workload.RuleRun{Error: problem.Plain, ErrorMarks: problem.Marks}, j.unit
+	run := workload.RuleRun{Error: problem.Plain, ErrorMarks: problem.Marks}
+	u := j.unit
 	if u != nil {
-		if u.job = nil; u.ctr != nil && !u.leaving() && w.mayNotRun(u) == noReason {
+		u.job = nil
+		if u.ctr != nil && !u.leaving() && w.mayNotRun(u) == noReason {
 			w.idle(u, noReason)
 		}
 	}
@@ -199,17 +211,27 @@ func (w *Runner) endJob(j *job, problem workload.Text) {
 	c := *u.ctr
 	since := slices.MinFunc([]time.Time{c.StartedAt, j.requested}, time.Time.Compare)
 	w.operation(u, opCollectExitReason, w.inspects, exitReasonTime, func(ctx context.Context) func() {
-		run.ExitCode, run.Output = c.ExitCode, w.lastLines(ctx, c.ID, since)
+		run.ExitCode = c.ExitCode
+		run.Output = w.lastLines(ctx, c.ID, since)
 		return func() { j.done <- run }
 	})
 }
 
-// finishes reports whether an unplanned unit may complete its run, because a job that does not need its resources has
+// mayFinishRun reports whether an unplanned unit may complete its run, because a job that does not need its resources has
 // replaced it on this node.
-func (w *Runner) finishes(u *unit) bool {
-	return u.want == nil && u.job != nil && u.runs() && slices.ContainsFunc(w.order, func(next *unit) bool {
-		return u.job.isFor(next.want) && (next.want.Finish || w.mayNotRun(next) == noReason) &&
-			reflect.DeepEqual(u.was.Networks, next.want.Networks) && !w.contended(u, next) && !u.predates(next)
+func (w *Runner) mayFinishRun(u *unit) bool {
+	if u.want != nil || u.job == nil || !u.runs() {
+		return false
+	}
+	return slices.ContainsFunc(w.order, func(next *unit) bool {
+		if !u.job.isFor(next.want) {
+			return false
+		}
+		if !next.want.Finish && w.mayNotRun(next) != noReason {
+			return false
+		}
+		sameNetworks := reflect.DeepEqual(u.was.Networks, next.want.Networks)
+		return sameNetworks && !w.contended(u, next) && !u.predates(next)
 	})
 }
 
@@ -220,7 +242,8 @@ func (u *unit) stopsNow() bool {
 
 // hideRun gives an Idle unit a constant status, which also covers the first seconds of a run that no drain waits for.
 func (w *Runner) hideRun(u *unit, s *workload.InstanceStatus) {
-	brief := u.job != nil && u.want != nil && !u.want.Finish && w.now < u.job.began+briefRun && w.mayNotRun(u) == noReason
+	justBegan := u.job != nil && w.now < u.job.began+briefRun
+	brief := justBegan && u.want != nil && !u.want.Finish && w.mayNotRun(u) == noReason
 	if !brief && u.state != workload.StateIdle {
 		u.idleSince = time.Time{}
 		return
@@ -229,6 +252,10 @@ func (w *Runner) hideRun(u *unit, s *workload.InstanceStatus) {
 		s.SetWhy(noReason)
 	}
 	u.idleSince = cmp.Or(u.idleSince, u.since)
-	s.State, s.Since, s.StartedAt, s.Log, s.NoVolumes = workload.StateIdle, u.idleSince, nil, nil, false
+	s.State = workload.StateIdle
+	s.Since = u.idleSince
+	s.StartedAt = nil
+	s.Log = nil
+	s.NoVolumes = false
 	s.ExitCode, s.Restarts, s.Failures = 0, 0, 0
 }

@@ -86,15 +86,19 @@ func effective(spec, image *workload.HealthCheck) *workload.HealthCheck {
 			return nil
 		}
 		c.Test = image.Test
-		c.Interval, c.Timeout = cmp.Or(c.Interval, image.Interval), cmp.Or(c.Timeout, image.Timeout)
-		c.StartPeriod, c.StartInterval = cmp.Or(c.StartPeriod, image.StartPeriod), cmp.Or(c.StartInterval, image.StartInterval)
+		c.Interval = cmp.Or(c.Interval, image.Interval)
+		c.Timeout = cmp.Or(c.Timeout, image.Timeout)
+		c.StartPeriod = cmp.Or(c.StartPeriod, image.StartPeriod)
+		c.StartInterval = cmp.Or(c.StartInterval, image.StartInterval)
 		c.Retries = cmp.Or(c.Retries, image.Retries)
 	}
 	if len(c.Test) == 0 || c.Test[0] == "NONE" {
 		return nil
 	}
-	c.Interval, c.Timeout = cmp.Or(c.Interval, topology.Duration(checkInterval)), cmp.Or(c.Timeout, topology.Duration(checkTimeout))
-	c.StartInterval, c.Retries = cmp.Or(c.StartInterval, topology.Duration(checkStartInterval)), cmp.Or(c.Retries, checkRetries)
+	c.Interval = cmp.Or(c.Interval, topology.Duration(checkInterval))
+	c.Timeout = cmp.Or(c.Timeout, topology.Duration(checkTimeout))
+	c.StartInterval = cmp.Or(c.StartInterval, topology.Duration(checkStartInterval))
+	c.Retries = cmp.Or(c.Retries, checkRetries)
 	return &c
 }
 
@@ -176,14 +180,16 @@ func (w *Runner) alive(u *unit) {
 // checkDue reports whether to start a check now. Otherwise it sets a deadline for the next one.
 func (w *Runner) checkDue(u *unit, p *probe, c *workload.HealthCheck) bool {
 	first := u.runsSince + time.Duration(c.Interval)
+	earlyCommand := func() bool { return !p.passed && !c.Dials() && w.now < first }
 	switch {
 	case p.cancelCheck != nil:
 	case p.next == 0:
-		p.next = due(c, false, u.runsSince, w.now, w.least(u))
+		p.next = due(c, false, u.runsSince, w.now, w.minCheckInterval(u))
 		w.deadline(p.next)
 	case w.now < p.next:
 		w.deadline(p.next)
-	case !p.passed && !c.Dials() && w.now < first && w.starting() && !w.awaited(u): // skip extra commands while containers start: each costs half as much as a start
+	case earlyCommand() && w.starting() && !w.awaited(u):
+		// Skip extra commands while containers start: each costs half as much as a start.
 		w.deadline(first)
 	default:
 		return true
@@ -191,8 +197,8 @@ func (w *Runner) checkDue(u *unit, p *probe, c *workload.HealthCheck) bool {
 	return false
 }
 
-// least returns the minimum interval between checks of a unit that has not passed one yet.
-func (w *Runner) least(u *unit) time.Duration {
+// minCheckInterval returns the minimum interval between checks of a unit that has not passed one yet.
+func (w *Runner) minCheckInterval(u *unit) time.Duration {
 	if w.awaited(u) {
 		return awaitedInterval
 	}
@@ -202,7 +208,9 @@ func (w *Runner) least(u *unit) time.Duration {
 // reset clears the state of the previous run.
 func (d *healthState) reset() {
 	d.stop()
-	d.probe, d.ready, d.unhealthyReason = probe{}, probe{}, noReason
+	d.probe = probe{}
+	d.ready = probe{}
+	d.unhealthyReason = noReason
 	d.mustRestart = false
 }
 
@@ -225,7 +233,8 @@ type checkFunc func(context.Context, podman.Container, []string, time.Duration) 
 // check runs one check in the background, independently of the unit's operations, and passes the result to record. A
 // check that could not run does not count as a failure.
 func (w *Runner) check(u *unit, p *probe, c workload.HealthCheck, do checkFunc, record func(*unit, workload.HealthCheck, finding)) {
-	container, run := *u.ctr, u.ctr.StartedAt
+	container := *u.ctr
+	run := u.ctr.StartedAt
 	next := p.checkHistory
 	last := p.failed < c.Retries && next.count(&c, false, w.now+time.Duration(c.Timeout)-u.runsSince)
 	ctx, cancel := context.WithCancel(w.ctx)
@@ -248,7 +257,7 @@ func (w *Runner) check(u *unit, p *probe, c workload.HealthCheck, do checkFunc, 
 				p.skipped = 0
 				record(u, c, f)
 			}
-			p.next = due(&c, p.passed, u.runsSince, w.now, w.least(u))
+			p.next = due(&c, p.passed, u.runsSince, w.now, w.minCheckInterval(u))
 		})
 	})
 }
@@ -303,7 +312,8 @@ func (w *Runner) checked(u *unit, c workload.HealthCheck, f finding) {
 	if u.unhealthyReason != noReason && !u.mustRestart { // report it only once, because the masters store every change
 		return
 	}
-	u.unhealthyReason, u.log = f.reason(c, u.failed), f.log
+	u.unhealthyReason = f.reason(c, u.failed)
+	u.log = f.log
 	why := u.unhealthyReason
 	if starting {
 		why = workload.Say(why, "; if it is still starting, raise start_period")

@@ -24,10 +24,19 @@ const homePrefix = "piccolo_home_"
 
 func isHome(volume string) bool { return strings.HasPrefix(volume, homePrefix) }
 
+// mayMarkOutdated reports whether the unit has a container whose mounts should be compared with the plan: the plan is
+// the latest and wants the unit to run, and the container is not outdated already.
+func (w *Runner) mayMarkOutdated(u *unit) bool {
+	if u.want == nil || u.ctr == nil {
+		return false
+	}
+	return !u.want.Stopped && !w.older && u.outdated == ""
+}
+
 // compareHomes marks a container as outdated if it mounts other directories than the plan says. A stale plan may name
 // an earlier location of the data, so it changes nothing. A stopped unit keeps its container until it may run again.
 func (w *Runner) compareHomes(u *unit) {
-	if u.want == nil || u.ctr == nil || u.ctr.Labels == nil || u.want.Stopped || w.older || u.outdated != "" {
+	if !w.mayMarkOutdated(u) || u.ctr.Labels == nil {
 		return
 	}
 	if u.ctr.Labels[workload.LabelHomes] != u.want.HomesMark() {
@@ -45,7 +54,8 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 	}
 	volumes := map[string]workload.Volume{}
 	maps.Copy(volumes, i.Volumes)
-	i.Spec.Mounts, i.Volumes = slices.Clone(i.Spec.Mounts), volumes
+	i.Spec.Mounts = slices.Clone(i.Spec.Mounts)
+	i.Volumes = volumes
 	for n, m := range i.Spec.Mounts {
 		h := i.Homes[m.Source]
 		if h.Dir == "" {
@@ -54,7 +64,8 @@ func (w *Runner) withHomes(ctx context.Context, i workload.Instance) (workload.I
 		empty, err := w.isEmpty(h.Dir)
 		switch {
 		case m.Type == workload.MountBind:
-			m.Source, m.CreatePath = h.Dir, false
+			m.Source = h.Dir
+			m.CreatePath = false
 		case err != nil:
 			return i, err
 		case empty || m.Subpath != "":

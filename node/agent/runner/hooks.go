@@ -84,7 +84,8 @@ func (w *Runner) sweepHooks() {
 		if !w.planned || !w.seen || slices.ContainsFunc(w.order, has) {
 			continue
 		}
-		if delete(w.hooks, id); w.opts.HookDir != "" {
+		delete(w.hooks, id)
+		if w.opts.HookDir != "" {
 			w.operations.Go(func() { _ = os.Remove(filepath.Join(w.opts.HookDir, id)) }) // or the next daemon removes it
 		}
 	}
@@ -95,7 +96,10 @@ func (w *Runner) hooksOfRun(u *unit) (r hookRecord, known bool) {
 	r = w.hooks[u.ctr.ID]
 	if known = r.Run.Equal(u.ctr.StartedAt) || u.ctr.StartedAt.IsZero(); !known { // zero if Podman cannot inspect the container
 		s := u.instance().Spec
-		r.Container, r.Run, r.PostStart, r.PreStop = u.ctr.ID, u.ctr.StartedAt, s.PostStart, s.PreStop
+		r.Container = u.ctr.ID
+		r.Run = u.ctr.StartedAt
+		r.PostStart = s.PostStart
+		r.PreStop = s.PreStop
 	}
 	return r, known
 }
@@ -171,7 +175,8 @@ func (w *Runner) preStop(u *unit) func(ctx context.Context, grace time.Duration)
 		return func(_ context.Context, grace time.Duration) time.Duration { return grace }
 	}
 	r, _ := w.hooksOfRun(u)
-	r.Container, r.Rested = u.ctr.ID, r.Rested || u.ending != endingUnhealthy
+	r.Container = u.ctr.ID
+	r.Rested = r.Rested || u.ending != endingUnhealthy
 	begun := r
 	begun.PreStop = nil // a repeated stop does not repeat them
 	w.hooks[r.Container] = begun
@@ -184,7 +189,8 @@ func (w *Runner) preStop(u *unit) func(ctx context.Context, grace time.Duration)
 			if errors.Is(err, context.Canceled) { // the next daemon repeats it
 				return grace
 			}
-			if r.PreStop = r.PreStop[1:]; why != noReason {
+			r.PreStop = r.PreStop[1:]
+			if why != noReason {
 				r.PreStop = nil
 				w.opts.HookFailed(i, workload.Say(i.App, "/", i.Service, ": ", why, "; stopping the container anyway"))
 			}

@@ -63,7 +63,12 @@ func (e *exitHistory) nextDelay(r workload.Restart) time.Duration {
 		if r.Delay > 0 {
 			first = time.Duration(r.Delay)
 		}
-		e.delays = &backoff.ExponentialBackOff{InitialInterval: first, Multiplier: 2, RandomizationFactor: jitter, MaxInterval: max(longestDelay, first)}
+		e.delays = &backoff.ExponentialBackOff{
+			InitialInterval:     first,
+			Multiplier:          2,
+			RandomizationFactor: jitter,
+			MaxInterval:         max(longestDelay, first),
+		}
 	}
 	return e.delays.NextBackOff()
 }
@@ -99,10 +104,22 @@ func span(d time.Duration) string {
 	return d.Round(time.Minute).String()
 }
 
+// allowImmediateStart marks the container's last run as judged without counting a failure, so that the next start has
+// no delay.
+func (u *unit) allowImmediateStart() {
+	u.judged = u.ctr.StartedAt
+	u.ending = endingNone
+	u.verdict = verdictRetry
+	u.retryAt = 0
+}
+
 // excused reports whether the container's last exit does not count as a failure, because it happened while the node or
 // the daemon was down.
 func (u *unit) excused(r workload.Restart) bool {
-	return u.ending == endingNone && !u.seenRunning && !u.touched && (u.ctr.CutOff || judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry)
+	if u.ending != endingNone || u.seenRunning || u.touched {
+		return false
+	}
+	return u.ctr.CutOff || judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry
 }
 
 // succeeded reports whether the container completed successfully, in which case its logs need not be read.
@@ -112,8 +129,10 @@ func (u *unit) succeeded() bool {
 
 // judge records the container's last exit and applies the restart policy.
 func (w *Runner) judge(u *unit, log []string) {
-	excused, cause := u.excused(u.want.Spec.Restart), u.ending
-	u.judged, u.ending = u.ctr.StartedAt, endingNone
+	excused := u.excused(u.want.Spec.Restart)
+	cause := u.ending
+	u.judged = u.ctr.StartedAt
+	u.ending = endingNone
 	u.exit = u.ctr.ExitCode
 	restart := u.want.Spec.Restart
 	switch {
@@ -129,9 +148,11 @@ func (w *Runner) judge(u *unit, log []string) {
 		}
 		return
 	}
-	why, failed := workload.Say(ended(u.ctr)), u.exit != 0
+	why := workload.Say(ended(u.ctr))
+	failed := u.exit != 0
 	if cause == endingUnhealthy {
-		why, failed = u.unhealthyReason, true
+		why = u.unhealthyReason
+		failed = true
 	}
 	u.failures++
 	u.verdict = judgement(restart, failed, u.failures)

@@ -143,7 +143,10 @@ func (w *Runner) stopExclusive() {
 			continue
 		}
 		u.ending = endingRest
-		id, ctr, limit, preStop := known.ID, *known, min(grace(u), surrenderGrace), w.preStop(u)
+		id := known.ID
+		ctr := *known
+		limit := min(grace(u), surrenderGrace)
+		preStop := w.preStop(u)
 		all.Go(func() {
 			err := w.opts.Podman.Stop(ctx, id, preStop(ctx, limit))
 			if err != nil && ctr.PID != 0 {
@@ -198,7 +201,8 @@ type guarded struct {
 // listed the containers, it sends nothing, and the fencer keeps the previous daemon's instructions.
 func (w *Runner) updateFencer() {
 	g := &w.guarded
-	if w.opts.Guard == nil || !w.planned || !w.seen || g.why != "" && w.now < g.retry {
+	backingOff := g.why != "" && w.now < g.retry
+	if w.opts.Guard == nil || !w.planned || !w.seen || backingOff {
 		return
 	}
 	grant := fencer.Lease{Until: max(w.lease.until(), w.lease.began)}
@@ -223,9 +227,13 @@ func (w *Runner) updateFencer() {
 	if g.known && reflect.DeepEqual(grant, g.sent) {
 		return
 	}
-	g.sent, g.known, g.why = grant, true, ""
+	g.sent = grant
+	g.known = true
+	g.why = ""
 	if err := w.opts.Guard.Hold(grant); err != nil {
-		g.known, g.why, g.retry = false, failure(err).Plain, w.now+fencerRetry
+		g.known = false
+		g.why = failure(err).Plain
+		g.retry = w.now + fencerRetry
 		w.opts.Logger.Error("exclusive containers are not guarded", "error", err)
 	}
 }

@@ -27,8 +27,10 @@ const (
 var errPermanent = errors.New("manual fix required")
 
 func permanent(i workload.ContainerSpec, err error) bool {
-	return errors.Is(err, errPermanent) || errors.Is(err, podman.ErrBadSpec) || errors.Is(err, podman.ErrWrongPlatform) ||
-		i.PullPolicy == workload.PullNever && errors.Is(err, podman.ErrImageNotFound)
+	if errors.Is(err, errPermanent) || errors.Is(err, podman.ErrBadSpec) || errors.Is(err, podman.ErrWrongPlatform) {
+		return true
+	}
+	return i.PullPolicy == workload.PullNever && errors.Is(err, podman.ErrImageNotFound)
 }
 
 // make takes the next step toward creating the unit's container. It pulls the image first, even while the unit is
@@ -50,13 +52,14 @@ func (w *Runner) make(u *unit) {
 		w.wait(u, why)
 		return
 	}
-	i, asOf := *u.want, w.pathChanges
+	i := *u.want
+	asOf := w.pathChanges
 	if !u.fetched {
 		suspect := u.suspect
 		w.operation(u, opFetch, nil, makeTime, func(ctx context.Context) func() {
-			if err := w.present(ctx, i); err != nil { // check first: images may be stored on the missing disk
+			if err := w.checkDataPresent(ctx, i); err != nil { // check first: images may be stored on the missing disk
 				return func() {
-					if !w.lacks(u, err, asOf) {
+					if !w.mustWaitForData(u, err, asOf) {
 						w.failed(u, err)
 					}
 				}
@@ -78,7 +81,7 @@ func (w *Runner) make(u *unit) {
 					return
 				}
 				u.fetched = true
-				u.knows(image)
+				u.recordImageCheck(image)
 			}
 		})
 		return
@@ -96,8 +99,8 @@ func (w *Runner) make(u *unit) {
 		id, err := w.create(ctx, i, network)
 		if err != nil {
 			return func() {
-				if !w.lacks(u, err, asOf) {
-					w.unmade(u, err)
+				if !w.mustWaitForData(u, err, asOf) {
+					w.createFailed(u, err)
 				}
 			}
 		}
@@ -105,7 +108,8 @@ func (w *Runner) make(u *unit) {
 			w.opts.Logger.Warn("instance data may be missing right after container creation", "instance", u.id, "error", err)
 		}
 		return w.after(ctx, u, id, func() {
-			u.fetched, w.unsettled = false, true
+			u.fetched = false
+			w.unsettled = true
 			if u.refused > 0 {
 				w.unreadable(u, id)
 			}
@@ -117,12 +121,13 @@ func (w *Runner) make(u *unit) {
 // unreadable handles a new container that Podman cannot inspect, as happens when its image is damaged.
 func (w *Runner) unreadable(u *unit, id string) {
 	u.ctr = &podman.Container{ID: id, Name: u.id, State: podman.StateCreated}
-	u.uncertain, u.notBefore = false, 0
-	w.unstarted(u, fmt.Errorf("create container %s: %w: Podman cannot inspect the new container", u.id, podman.ErrContainerDamaged))
+	u.uncertain = false
+	u.notBefore = 0
+	w.startFailed(u, fmt.Errorf("create container %s: %w: Podman cannot inspect the new container", u.id, podman.ErrContainerDamaged))
 }
 
-// unmade handles a failure to create a container.
-func (w *Runner) unmade(u *unit, err error) {
+// createFailed handles a failure to create a container.
+func (w *Runner) createFailed(u *unit, err error) {
 	u.touched, u.uncertain = true, true // the container may exist despite the error
 	u.fetched = false
 	w.suspectImage(u, err.Error())
@@ -136,7 +141,9 @@ func (w *Runner) fetch(ctx context.Context, u *unit, i workload.Instance, suspec
 	o.FromCluster = o.Policy == podman.PullNever && strings.Contains(i.Spec.Image, "@") // the masters pin a pushed image
 	if !suspect && o.Policy != podman.PullAlways {
 		image, err = w.opts.Podman.Pull(ctx, i.Spec.Image, podman.PullOptions{Policy: podman.PullNever, Platform: o.Platform}, func(string) {})
-		if o.Policy == podman.PullNever && !o.FromCluster || !errors.Is(err, podman.ErrImageNotFound) && !errors.Is(err, podman.ErrWrongPlatform) {
+		mayNotPull := o.Policy == podman.PullNever && !o.FromCluster
+		imageMissing := errors.Is(err, podman.ErrImageNotFound) || errors.Is(err, podman.ErrWrongPlatform)
+		if mayNotPull || !imageMissing {
 			return image, false, err
 		}
 	}
@@ -166,7 +173,7 @@ var errStalled = fmt.Errorf("no progress for %s", span(pullStall))
 // create creates the container and its networks, volumes and files. network is the ID of the container whose network it
 // shares, or empty.
 func (w *Runner) create(ctx context.Context, i workload.Instance, network string) (string, error) {
-	if err := w.present(ctx, i); err != nil {
+	if err := w.checkDataPresent(ctx, i); err != nil {
 		return "", err
 	}
 	if err := w.opts.Files.Provide(ctx, i); err != nil {
@@ -209,7 +216,8 @@ func (w *Runner) create(ctx context.Context, i workload.Instance, network string
 		spec.Labels[workload.LabelHostAccess] = "true"
 	}
 	if network != "" {
-		spec.NetworkMode, spec.Labels[workload.LabelNetwork] = podman.NetworkOf+network, network
+		spec.NetworkMode = podman.NetworkOf + network
+		spec.Labels[workload.LabelNetwork] = network
 	}
 	for try := 0; ; try++ {
 		servers, err := w.networks(ctx, i)
@@ -247,8 +255,8 @@ func (w *Runner) made(ctx context.Context, i workload.Instance, conflict error) 
 	return c.ID, nil
 }
 
-// knows records the image's health check.
-func (u *unit) knows(image podman.Image) {
+// recordImageCheck records the image's health check.
+func (u *unit) recordImageCheck(image podman.Image) {
 	u.imageKnown, u.image = true, nil
 	if c := image.HealthCheck; c != nil {
 		u.image = &workload.HealthCheck{
@@ -276,8 +284,8 @@ type prefetcher interface {
 	Prefetch(ctx context.Context, i workload.Instance, begin func()) error
 }
 
-// present checks that the host paths and volumes are available for an instance that has no container yet.
-func (w *Runner) present(ctx context.Context, i workload.Instance) error {
+// checkDataPresent checks that the host paths and volumes are available for an instance that has no container yet.
+func (w *Runner) checkDataPresent(ctx context.Context, i workload.Instance) error {
 	dirs := map[string]string{}
 	if w.opts.Paths != nil && len(i.Volumes) > 0 {
 		volumes, err := w.opts.Podman.Volumes(ctx)
@@ -294,9 +302,9 @@ func (w *Runner) present(ctx context.Context, i workload.Instance) error {
 	return w.opts.Paths.Check(i, dirs)
 }
 
-// lacks records the result of a path check made when pathChanges was asOf, and reports whether the unit must wait for
+// mustWaitForData records the result of a path check made when pathChanges was asOf, and reports whether the unit must wait for
 // its data.
-func (w *Runner) lacks(u *unit, err error, asOf int) bool {
+func (w *Runner) mustWaitForData(u *unit, err error, asOf int) bool {
 	u.missing, u.missingAt = "", asOf
 	if gone, ok := errors.AsType[*hostpath.MissingError](err); ok {
 		u.missing = gone.Error()
@@ -314,10 +322,11 @@ func (w *Runner) awaitData(u *unit) bool {
 	if u.missingAt == w.pathChanges {
 		return true
 	}
-	i, asOf := *u.want, w.pathChanges
+	i := *u.want
+	asOf := w.pathChanges
 	w.operation(u, opInspect, w.inspects, operationTimeout, func(ctx context.Context) func() {
-		err := w.present(ctx, i)
-		return func() { w.lacks(u, err, asOf) }
+		err := w.checkDataPresent(ctx, i)
+		return func() { w.mustWaitForData(u, err, asOf) }
 	})
 	return true
 }
@@ -336,7 +345,7 @@ func (w *Runner) suspectImage(u *unit, messages ...string) {
 	if !slices.ContainsFunc(messages, podman.Suspicious) && (w.opts.Unverified == nil || !w.opts.Unverified(image)) {
 		return
 	}
-	if slices.ContainsFunc(w.order, func(o *unit) bool { return w.examines(o, image) }) {
+	if slices.ContainsFunc(w.order, func(o *unit) bool { return w.dueToVerify(o, image) }) {
 		w.removeBroken(image)
 		return
 	}
@@ -350,8 +359,8 @@ func (w *Runner) suspectImage(u *unit, messages ...string) {
 	w.removeBroken(image)
 }
 
-// examines reports whether u is due to verify image.
-func (w *Runner) examines(u *unit, image string) bool {
+// dueToVerify reports whether u is due to verify image.
+func (w *Runner) dueToVerify(u *unit, image string) bool {
 	return u.suspect && u.want != nil && u.want.Spec.Image == image && w.mayNotRun(u) == noReason
 }
 
@@ -377,7 +386,7 @@ func (w *Runner) examined(u *unit) workload.Text {
 		case o == u || o.want == nil || o.want.Spec.Image != u.want.Spec.Image:
 		case u.suspect && (o.failsToRun() || o.busy == opMake):
 			return workload.Say("image may be damaged on this node's disk; waiting for ", workload.OtherInstance(o.id), " to release it for verification")
-		case !u.suspect && w.examines(o, o.want.Spec.Image):
+		case !u.suspect && w.dueToVerify(o, o.want.Spec.Image):
 			return workload.Say("image may be damaged on this node's disk; verifying it")
 		}
 	}

@@ -29,7 +29,8 @@ func (w *Runner) setObserved(s podman.Snapshot) {
 		return
 	}
 	w.seen = true
-	w.picture = slices.DeleteFunc(slices.Clone(s.Containers), func(c podman.Container) bool { return !w.belongsToCluster(c) || c.Labels[labelOneOff] == w.id })
+	ignored := func(c podman.Container) bool { return !w.belongsToCluster(c) || c.Labels[labelOneOff] == w.id }
+	w.picture = slices.DeleteFunc(slices.Clone(s.Containers), ignored)
 	w.observeSteps()
 	if w.planned {
 		w.assign(back)
@@ -149,7 +150,8 @@ func (w *Runner) compareShares() {
 
 func (w *Runner) surveyed(volumes []podman.Volume, networks []podman.Network) {
 	names, connected := []string{}, []string{}
-	before, anonymous := w.listed, w.Anonymous()
+	before := w.listed
+	anonymous := w.Anonymous()
 	w.listed = nil
 	for _, v := range volumes {
 		w.listed = append(w.listed, v.Name)

@@ -49,7 +49,8 @@ type Attach func(ctx context.Context, id string, start func() error) (int, error
 func (w *Runner) RunOnce(ctx context.Context, r workload.ExecRequest, attach Attach) (code int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	o, admitted := &oneOff{cancel: cancel}, make(chan error, 1)
+	o := &oneOff{cancel: cancel}
+	admitted := make(chan error, 1)
 	select {
 	case w.news <- func() { admitted <- w.admit(o, r.Container) }:
 	case <-ctx.Done():
@@ -77,7 +78,10 @@ func (w *Runner) admit(o *oneOff, container string) error {
 		return refusal("the container is not a current instance of a service")
 	}
 	u := w.order[at]
-	o.unit, o.of, o.barred, o.instead = u, *u.want, w.mayNotRun(u), !u.runs()
+	o.unit = u
+	o.of = *u.want
+	o.barred = w.mayNotRun(u)
+	o.instead = !u.runs()
 	switch lender := w.networkLender(o.of); {
 	case o.of.Exclusive:
 		return refusal("an exclusive service cannot have a second container: use `piccolo exec`")
@@ -101,17 +105,27 @@ func (w *Runner) admit(o *oneOff, container string) error {
 // instance describes the command's container. It has no service, so that nothing takes it for a replica.
 func (o *oneOff) instance(r workload.ExecRequest) workload.Instance {
 	i := o.of
-	i.ID, i.Service, i.Slot = fmt.Sprintf("%s-%s-run-%.8s", i.App, i.Service, strings.ToLower(rand.Text())), "", ""
+	i.ID = fmt.Sprintf("%s-%s-run-%.8s", i.App, i.Service, strings.ToLower(rand.Text()))
+	i.Service = ""
+	i.Slot = ""
 	s := &i.Spec
-	s.User, s.WorkingDir, s.TTY, s.StdinOpen = cmp.Or(r.User, s.User), cmp.Or(r.WorkDir, s.WorkingDir), r.TTY, r.Stdin
+	s.User = cmp.Or(r.User, s.User)
+	s.WorkingDir = cmp.Or(r.WorkDir, s.WorkingDir)
+	s.TTY = r.TTY
+	s.StdinOpen = r.Stdin
 	if r.NoEntrypoint {
 		s.Entrypoint, s.Command = r.Command, nil
 	} else if len(r.Command) > 0 {
 		s.Command = r.Command
 	}
-	s.Env, s.Labels, s.Ports, s.Expose, s.Logging = labelled(s.Env, r.Variables()), nil, nil, nil, &workload.Logging{Driver: "none"}
+	s.Env = labelled(s.Env, r.Variables())
+	s.Labels = nil
+	s.Ports = nil
+	s.Expose = nil
+	s.Logging = &workload.Logging{Driver: "none"}
 	if o.network != "" { // these settings come with the network
-		s.Networks, s.Egress, s.ExtraHosts, s.DNS, s.DNSSearch, s.DNSOptions = nil, nil, nil, nil, nil, nil
+		s.Networks, s.Egress, s.ExtraHosts = nil, nil, nil
+		s.DNS, s.DNSSearch, s.DNSOptions = nil, nil, nil
 		s.Sysctls = maps.Clone(s.Sysctls)
 		maps.DeleteFunc(s.Sysctls, func(name, _ string) bool { return strings.HasPrefix(name, "net.") })
 	}
@@ -142,11 +156,22 @@ func (u *unit) replaced() bool {
 	return slices.ContainsFunc(u.oneOffs, func(o *oneOff) bool { return o.instead })
 }
 
+// blocksChange reports whether the command o is in the way of its unit's removal, move or stop.
+func (w *Runner) blocksChange(o *oneOff, u *unit) bool {
+	if u.leaving() || u.want.Wait != "" || !maps.Equal(u.want.Homes, o.of.Homes) {
+		return true
+	}
+	if w.mayNotRun(u) == noReason {
+		return false
+	}
+	// A command that began while its unit was stopped may continue until the next stop.
+	return o.barred == noReason || u.want.StopMark != o.of.StopMark
+}
+
 // awaitOneOffs stops the commands that are in the way of a change to their unit, and reports whether the unit must wait.
 func (w *Runner) awaitOneOffs(u *unit) (waits bool) {
 	for _, o := range u.oneOffs {
-		if u.leaving() || u.want.Wait != "" || !maps.Equal(u.want.Homes, o.of.Homes) ||
-			w.mayNotRun(u) != noReason && (o.barred == noReason || u.want.StopMark != o.of.StopMark) {
+		if w.blocksChange(o, u) {
 			o.cancel(refusal("the command was stopped, because its service is being stopped, updated or moved"))
 			waits = true
 		}

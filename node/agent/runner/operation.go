@@ -135,7 +135,11 @@ func (w *Runner) put(u *unit, c *podman.Container) {
 		return
 	}
 	u.fetched = u.fetched || u.outdated != "" // skip the pull: the registry may not resolve while a DNS container is recreated
-	u.judged, u.failedStarts, u.refused, u.outdated, u.addressFailures = time.Time{}, 0, 0, "", 0
+	u.judged = time.Time{}
+	u.failedStarts = 0
+	u.refused = 0
+	u.outdated = ""
+	u.addressFailures = 0
 	if u.verdict != verdictDone { // a completed unit stays completed
 		u.verdict = verdictNone
 	}
@@ -163,19 +167,23 @@ func (w *Runner) after(ctx context.Context, u *unit, id string, then func()) fun
 func (w *Runner) start(u *unit) {
 	u.restart = false
 	w.signalOrExplain(u, workload.StateStarting, workload.LifeStart, noReason)
-	c, again := *u.ctr, !u.ctr.StartedAt.IsZero() && (u.want.Gate == "" || u.failures > 0)
-	i, asOf := *u.want, w.pathChanges
+	c := *u.ctr
+	again := !u.ctr.StartedAt.IsZero() && (u.want.Gate == "" || u.failures > 0)
+	i := *u.want
+	asOf := w.pathChanges
 	w.operation(u, opStart, w.starts, operationTimeout, func(ctx context.Context) func() {
 		err := w.launch(ctx, c, i)
 		return w.after(ctx, u, c.ID, func() {
-			if w.lacks(u, err, asOf) {
+			if w.mustWaitForData(u, err, asOf) {
 				return
 			}
 			if err != nil {
-				w.unstarted(u, err)
+				w.startFailed(u, err)
 				return
 			}
-			u.failedStarts, u.refusal, u.addressFailures = 0, noReason, 0
+			u.failedStarts = 0
+			u.refusal = noReason
+			u.addressFailures = 0
 			u.jobStarted()
 			if u.ctr != nil {
 				u.routed = u.ctr.StartedAt
@@ -211,8 +219,8 @@ func (w *Runner) launch(ctx context.Context, c podman.Container, i workload.Inst
 	return err
 }
 
-// unstarted handles a failure to start a container.
-func (w *Runner) unstarted(u *unit, err error) {
+// startFailed handles a failure to start a container.
+func (w *Runner) startFailed(u *unit, err error) {
 	damaged := errors.Is(err, podman.ErrContainerDamaged) && u.refusal == noReason && u.ctr != nil
 	if errors.Is(err, podman.ErrRejected) && !errors.Is(err, podman.ErrConflict) {
 		u.failedStarts++
@@ -236,7 +244,8 @@ func (w *Runner) unstarted(u *unit, err error) {
 
 // stop stops the unit's container and records why.
 func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
-	id, slots := u.ctr.ID, w.stops
+	id := u.ctr.ID
+	slots := w.stops
 	u.ending = why
 	if u.job != nil {
 		u.job.problem = u.reason
@@ -244,7 +253,8 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 	if why == endingRest {
 		slots = nil // do not queue: another node may take over after a fixed time
 	}
-	i, preStop := u.instance(), w.preStop(u)
+	i := u.instance()
+	preStop := w.preStop(u)
 	w.operation(u, opStop, slots, grace+operationTimeout, func(ctx context.Context) func() {
 		if why == endingGone {
 			w.opts.Drain(ctx, i)
@@ -260,7 +270,8 @@ func (w *Runner) stop(u *unit, why ending, grace time.Duration) {
 
 // remove removes the unit's container, and its anonymous volumes only if it has never run.
 func (w *Runner) remove(u *unit) {
-	id, keep := u.ctr.ID, w.keepsVolumes(u)
+	id := u.ctr.ID
+	keep := w.keepsVolumes(u)
 	w.operation(u, opRemove, w.stops, operationTimeout, func(ctx context.Context) func() {
 		_ = w.saveAnonymous() // a failure must not keep a full disk from being cleared
 		err := w.opts.Podman.Remove(ctx, id, true, !keep)
@@ -278,7 +289,8 @@ func (w *Runner) collectExitReason(u *unit) {
 	w.operation(u, opCollectExitReason, w.inspects, exitReasonTime, func(ctx context.Context) func() {
 		lines := w.lastLines(ctx, id, time.Time{})
 		return func() {
-			if u.want != nil && u.ctr != nil && u.ctr.ID == id && u.ctr.StartedAt.Equal(run) && !u.runs() {
+			sameRun := u.ctr != nil && u.ctr.ID == id && u.ctr.StartedAt.Equal(run)
+			if u.want != nil && sameRun && !u.runs() {
 				w.judge(u, lines)
 			}
 		}
@@ -332,7 +344,7 @@ func (w *Runner) fetchHealthCheck(u *unit) bool {
 		return func() {
 			switch {
 			case err == nil:
-				u.knows(image)
+				u.recordImageCheck(image)
 			case errors.Is(err, podman.ErrImageNotFound):
 				u.imageKnown = true
 			default:
@@ -372,10 +384,12 @@ func (w *Runner) failed(u *unit, err error) {
 		why = u.refusal
 	}
 	if permanent(u.want.Spec, err) {
-		delay, why = longestDelay, workload.Say(why, "; retrying alone will not fix this")
+		delay = longestDelay
+		why = workload.Say(why, "; retrying alone will not fix this")
 	}
 	if u.ctr != nil {
-		u.judged, u.verdict = u.ctr.StartedAt, verdictRetry
+		u.judged = u.ctr.StartedAt
+		u.verdict = verdictRetry
 	}
 	w.retry(u, why, delay)
 }

@@ -45,17 +45,21 @@ func (w *Runner) redefineNetworks() {
 			continue
 		}
 		had := u.addresses
-		if u.addresses = clusterAddresses(*u.want); u.ctr == nil {
+		u.addresses = clusterAddresses(*u.want)
+		if u.ctr == nil {
 			continue
 		}
 		if had != nil && !slices.Equal(had, u.addresses) { // moved to another network, which may already be in use
 			u.outdated = networkChanged
 		}
 		for name, n := range usedNetworks(*u.want) {
-			key, wanted := u.want.App+"/"+name, networkOf(w.opts.Cluster, u.want.App, name, n).Labels[workload.LabelDefinition]
-			before, guest := w.compared[key], w.guest(u.want.App, workload.NetworkName(u.want.App, name, n))
+			key := u.want.App + "/" + name
+			wanted := networkOf(w.opts.Cluster, u.want.App, name, n).Labels[workload.LabelDefinition]
+			before := w.compared[key]
+			guest := w.guest(u.want.App, workload.NetworkName(u.want.App, name, n))
 			if before != "" && before != wanted && guest == "" {
-				u.outdated, redefined[key] = networkChanged, wanted
+				u.outdated = networkChanged
+				redefined[key] = wanted
 			}
 		}
 	}
@@ -112,13 +116,15 @@ func (w *Runner) compareNetworks() {
 			delete(w.compared, key)
 		}
 	}
-	known, unknown := map[string]string{}, map[string]podman.Network{}
+	known := map[string]string{}
+	unknown := map[string]podman.Network{}
 	for _, u := range w.order {
 		if u.want == nil {
 			continue
 		}
 		for name, n := range usedNetworks(*u.want) {
-			key, wanted := u.want.App+"/"+name, networkOf(w.opts.Cluster, u.want.App, name, n)
+			key := u.want.App + "/" + name
+			wanted := networkOf(w.opts.Cluster, u.want.App, name, n)
 			known[key] = w.compared[key]
 			if u.ctr != nil && known[key] != wanted.Labels[workload.LabelDefinition] {
 				unknown[key] = wanted
@@ -367,7 +373,8 @@ func (u *unit) delayAfter(err error, s workload.ContainerSpec) time.Duration {
 // checkDNSAddresses periodically checks that a DNS container is published on the node's current addresses. It reports
 // whether it started a check.
 func (w *Runner) checkDNSAddresses(u *unit) bool {
-	has, refused := u.ctr.Ports, u.addressFailures >= addressWaits
+	has := u.ctr.Ports
+	refused := u.addressFailures >= addressWaits
 	if !podman.ServesDNS(portsOf(u.want.Spec)) || len(has) == 0 { // no ports: Podman has not reported them
 		return false
 	}

@@ -19,14 +19,15 @@ func (u *unit) rank() int {
 	return u.want.Priority.Rank()
 }
 
-// yields returns why u must wait for a unit of another priority, or "". It waits for displaced containers to free their
+// priorityWait returns why u must wait for a unit of another priority, or "". It waits for displaced containers to free their
 // memory and, before its first start, for containers of a higher priority that are being started.
-func (w *Runner) yields(u *unit) string {
+func (w *Runner) priorityWait(u *unit) string {
 	for _, o := range w.order {
+		firstStart := !o.seenRunning && (o.busy == opInspect || o.busy == opStart)
 		switch {
 		case o.was != nil && o.was.Displaced && o.state == workload.StateStopping && o.rank() < u.rank():
 			return "waiting for an instance with a lower priority to stop"
-		case o.want != nil && o.rank() > u.rank() && !u.seenRunning && !o.seenRunning && (o.busy == opInspect || o.busy == opStart):
+		case o.want != nil && o.rank() > u.rank() && !u.seenRunning && firstStart:
 			return "waiting for an instance with a higher priority to start"
 		}
 	}

@@ -34,7 +34,8 @@ func (w *Runner) showImpaired(u *unit, s *workload.InstanceStatus) {
 		}
 	}
 	if impaired := reason != ""; impaired != u.impaired {
-		u.impaired, u.since = impaired, w.opts.Now()
+		u.impaired = impaired
+		u.since = w.opts.Now()
 		s.Since = u.since
 	}
 	if u.impaired {
@@ -87,7 +88,8 @@ func (w *Runner) observeDirectly(u *unit) {
 // not restarted, because it may be working.
 func (w *Runner) unchecked(u *unit, p *probe, c workload.HealthCheck) {
 	decides := p == &u.ready || u.instance().Spec.Ready == nil
-	if p.skipped++; decides && p.skipped >= max(c.Retries, checkRetries) && u.state == workload.StateHealthy {
+	p.skipped++
+	if decides && p.skipped >= max(c.Retries, checkRetries) && u.state == workload.StateHealthy {
 		w.signal(u, workload.LifeIll, workload.ReasonImpaired.Say("its health is unknown, because its check cannot run"))
 	}
 }

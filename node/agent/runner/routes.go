@@ -19,7 +19,8 @@ func routesOf(i workload.Instance) (r podman.Routes, needed bool) {
 		}
 		local = local || !use.Cluster
 		if use.Cluster && i.Range.IsValid() && r.Via == "" {
-			r.Via, r.Ranges = name, i.Range.All()
+			r.Via = name
+			r.Ranges = i.Range.All()
 		}
 	}
 	if !local {
@@ -65,7 +66,8 @@ func (w *Runner) restoreRoutes(u *unit) bool {
 	}
 	u.routed = u.ctr.StartedAt
 	r, needed := routesOf(*u.want)
-	if id := u.ctr.ID; needed {
+	if needed {
+		id := u.ctr.ID
 		w.operation(u, opRoute, w.inspects, operationTimeout, func(ctx context.Context) func() {
 			w.route(ctx, u.id, id, r)
 			return func() {}

@@ -215,10 +215,24 @@ func New(o Options) (*Runner, error) {
 		o.Kill = killContainer
 	}
 	w := &Runner{
-		opts: o, id: rand.Text(), unseen: slices.Clone(o.Unfinished), unclaimed: slices.Clone(o.Completed), completed: o.Completed, units: map[string]*unit{}, imagesChecked: map[string]time.Duration{}, joined: map[string]string{}, news: make(chan func()), first: make(chan struct{}), wake: make(chan struct{}, 1),
-		pulls: semaphore.NewWeighted(maxPulls), starts: semaphore.NewWeighted(maxStarts), stops: semaphore.NewWeighted(maxStops),
-		checks: semaphore.NewWeighted(maxChecks), inspects: semaphore.NewWeighted(maxInspects), shares: o.Paths.Shares(),
-		impaired: map[string]map[string]string{},
+		opts:          o,
+		id:            rand.Text(),
+		unseen:        slices.Clone(o.Unfinished),
+		unclaimed:     slices.Clone(o.Completed),
+		completed:     o.Completed,
+		units:         map[string]*unit{},
+		imagesChecked: map[string]time.Duration{},
+		joined:        map[string]string{},
+		news:          make(chan func()),
+		first:         make(chan struct{}),
+		wake:          make(chan struct{}, 1),
+		pulls:         semaphore.NewWeighted(maxPulls),
+		starts:        semaphore.NewWeighted(maxStarts),
+		stops:         semaphore.NewWeighted(maxStops),
+		checks:        semaphore.NewWeighted(maxChecks),
+		inspects:      semaphore.NewWeighted(maxInspects),
+		shares:        o.Paths.Shares(),
+		impaired:      map[string]map[string]string{},
 	}
 	w.hooks = loadHooks(o)
 	w.anonymous.Store(new(o.Anonymous))
@@ -229,7 +243,11 @@ func New(o Options) (*Runner, error) {
 // first call. older marks a stale plan, used when the latest one cannot be read; containers in slots that it lacks are
 // left unchanged.
 func (w *Runner) Apply(instances []workload.Instance, older bool) {
-	w.changed(func(in *inbox) { in.plan, in.planned, in.older = slices.Clone(instances), true, older })
+	w.changed(func(in *inbox) {
+		in.plan = slices.Clone(instances)
+		in.planned = true
+		in.older = older
+	})
 }
 
 // Validate checks that the instances have their required fields and unique IDs.
@@ -318,7 +336,8 @@ func (w *Runner) Run(ctx context.Context) error {
 		return fmt.Errorf("run the plan's instances: %w", err)
 	}
 	defer alarm.Close()
-	w.lease.began, w.lease.before = w.opts.Clock.Now(), w.opts.Silent
+	w.lease.began = w.opts.Clock.Now()
+	w.lease.before = w.opts.Silent
 	for {
 		w.step()
 		alarm.Set(w.next)
@@ -343,7 +362,8 @@ func (w *Runner) Run(ctx context.Context) error {
 
 // step reads the inbox and reconciles all units until their states stop changing.
 func (w *Runner) step() {
-	w.now, w.next = w.opts.Clock.Now(), 0
+	w.now = w.opts.Clock.Now()
+	w.next = 0
 	w.read()
 	w.updateFencer()
 	for _, u := range w.order {
@@ -369,7 +389,8 @@ func (w *Runner) step() {
 	w.compareNetworks()
 	changed := w.publish()
 	if w.pictured && !w.begun {
-		w.begun, changed = true, true
+		w.begun = true
+		changed = true
 		close(w.first)
 	}
 	if changed {
@@ -501,7 +522,9 @@ func (w *Runner) stoppedLocally(u *unit) bool {
 
 // resetBackoff clears the failure state of a unit that the user restarts.
 func (u *unit) resetBackoff() {
-	u.restart, u.retryAt, u.missing = false, 0, ""
+	u.restart = false
+	u.retryAt = 0
+	u.missing = ""
 	u.exitHistory.forget()
 	if u.verdict != verdictNone {
 		u.verdict = verdictRetry

@@ -32,7 +32,8 @@ func (w *Runner) withShared(ctx context.Context, i workload.Instance, network st
 		lender, err = w.opts.Podman.Inspect(ctx, network)
 	}
 	owner := cmp.Or(lender.Labels[workload.LabelInstance], service.Labels[workload.LabelInstance], i.ID)
-	anonymous, volumes := anonymousOf(&service, workload.Instance{}), map[string]workload.Volume{}
+	anonymous := anonymousOf(&service, workload.Instance{})
+	volumes := map[string]workload.Volume{}
 	for n, m := range i.Spec.Mounts {
 		if err != nil || m.Type != workload.MountVolume {
 			continue
@@ -45,7 +46,8 @@ func (w *Runner) withShared(ctx context.Context, i workload.Instance, network st
 		if m.Source != "" {
 			volumes[m.Source] = i.Volumes[m.Source]
 		} else if name != "" {
-			i.Spec.Mounts[n].Source, volumes[name] = name, workload.Volume{Name: name}
+			i.Spec.Mounts[n].Source = name
+			volumes[name] = workload.Volume{Name: name}
 		}
 	}
 	i.Volumes = volumes

@@ -71,21 +71,53 @@ func labelled(own, piccolos map[string]string) map[string]string {
 func specOf(cluster string, i workload.Instance, files Files) (podman.Spec, error) {
 	s := i.Spec
 	out := podman.Spec{
-		Name: i.ID, Image: s.Image, Command: s.Command, Entrypoint: s.Entrypoint, Env: s.Env, Annotations: s.Annotations,
-		Hostname: s.Hostname, Domainname: s.Domainname, User: s.User, Groups: s.GroupAdd, WorkDir: s.WorkingDir, TTY: s.TTY, Stdin: s.StdinOpen,
-		Init: s.Init, Expose: s.Expose, NetworkMode: s.NetworkMode, ExtraHosts: s.ExtraHosts, DNS: s.DNS, DNSSearch: s.DNSSearch, DNSOptions: s.DNSOptions,
-		Privileged: s.Privileged, CapAdd: s.CapAdd, CapDrop: s.CapDrop, SecurityOpt: s.SecurityOpt, ReadOnly: s.ReadOnly,
-		PIDHost: s.PIDMode == "host", IPCHost: s.IPCMode == "host", Sysctls: s.Sysctls, ShmSize: s.ShmSize, OOMScoreAdj: s.OOMScoreAdj,
-		Limits:     podman.Limits{CPU: s.Limits.CPU, Memory: s.Limits.Memory, PIDs: s.Limits.PIDs},
-		StopSignal: s.StopSignal, StopTimeout: time.Duration(s.StopGrace), Labels: labels(cluster, i),
+		Name:        i.ID,
+		Image:       s.Image,
+		Command:     s.Command,
+		Entrypoint:  s.Entrypoint,
+		Env:         s.Env,
+		Annotations: s.Annotations,
+		Hostname:    s.Hostname,
+		Domainname:  s.Domainname,
+		User:        s.User,
+		Groups:      s.GroupAdd,
+		WorkDir:     s.WorkingDir,
+		TTY:         s.TTY,
+		Stdin:       s.StdinOpen,
+		Init:        s.Init,
+		Expose:      s.Expose,
+		NetworkMode: s.NetworkMode,
+		ExtraHosts:  s.ExtraHosts,
+		DNS:         s.DNS,
+		DNSSearch:   s.DNSSearch,
+		DNSOptions:  s.DNSOptions,
+		Privileged:  s.Privileged,
+		CapAdd:      s.CapAdd,
+		CapDrop:     s.CapDrop,
+		SecurityOpt: s.SecurityOpt,
+		ReadOnly:    s.ReadOnly,
+		PIDHost:     s.PIDMode == "host",
+		IPCHost:     s.IPCMode == "host",
+		Sysctls:     s.Sysctls,
+		ShmSize:     s.ShmSize,
+		OOMScoreAdj: s.OOMScoreAdj,
+		Limits:      podman.Limits{CPU: s.Limits.CPU, Memory: s.Limits.Memory, PIDs: s.Limits.PIDs},
+		StopSignal:  s.StopSignal,
+		StopTimeout: time.Duration(s.StopGrace),
+		Labels:      labels(cluster, i),
 	}
-	out.Ports, out.CDI = portsOf(s), s.CDI
+	out.Ports = portsOf(s)
+	out.CDI = s.CDI
 	if s.Egress != nil { // packet sockets bypass the rules
 		out.CapDrop = append(slices.Clone(s.CapDrop), "NET_RAW")
 	}
 	for _, n := range s.Networks {
 		out.Networks = append(out.Networks, podman.NetworkUse{
-			Name: workload.NetworkName(i.App, n.Name, i.Networks[n.Name]), Aliases: aliases(i, n), IPv4: n.IPv4Address, IPv6: n.IPv6Address, MAC: n.MACAddress,
+			Name:    workload.NetworkName(i.App, n.Name, i.Networks[n.Name]),
+			Aliases: aliases(i, n),
+			IPv4:    n.IPv4Address,
+			IPv6:    n.IPv6Address,
+			MAC:     n.MACAddress,
 		})
 	}
 	for _, d := range s.Devices {
@@ -143,7 +175,12 @@ func environment(s workload.ContainerSpec, files Files) (map[string]string, erro
 
 func portsOf(s workload.ContainerSpec) (out []podman.Port) {
 	for _, p := range s.Ports {
-		out = append(out, podman.Port{HostIP: p.HostIP, HostPort: uint16(p.HostPort), ContainerPort: uint16(p.ContainerPort), Protocol: p.Protocol})
+		out = append(out, podman.Port{
+			HostIP:        p.HostIP,
+			HostPort:      uint16(p.HostPort),
+			ContainerPort: uint16(p.ContainerPort),
+			Protocol:      p.Protocol,
+		})
 	}
 	return out
 }
@@ -192,8 +229,19 @@ func mounts(i workload.Instance, files Files) ([]podman.Mount, error) {
 			source = workload.VolumeName(i.App, source, i.Volumes[source])
 		}
 		out = append(out, podman.Mount{
-			Type: podman.MountType(m.Type), Source: source, Target: m.Target, ReadOnly: m.ReadOnly, CreatePath: m.CreatePath, Propagation: m.Propagation,
-			SELinux: m.SELinux, NoCopy: m.NoCopy, Subpath: m.Subpath, Size: m.Size, Mode: m.Mode, Group: m.Group, Options: m.Options,
+			Type:        podman.MountType(m.Type),
+			Source:      source,
+			Target:      m.Target,
+			ReadOnly:    m.ReadOnly,
+			CreatePath:  m.CreatePath,
+			Propagation: m.Propagation,
+			SELinux:     m.SELinux,
+			NoCopy:      m.NoCopy,
+			Subpath:     m.Subpath,
+			Size:        m.Size,
+			Mode:        m.Mode,
+			Group:       m.Group,
+			Options:     m.Options,
 		})
 	}
 	for kind, uses := range map[workload.FileKind][]workload.SecretUse{workload.KindSecret: i.Spec.Secrets, workload.KindConfig: i.Spec.Configs} {

@@ -63,10 +63,14 @@ func (w *Runner) preStart(u *unit) bool {
 		return false
 	}
 	r := w.hooks[u.ctr.ID]
-	if !r.After.Equal(u.ctr.StartedAt) && (r.Steps < len(u.want.Spec.PreStart) || r.Rested || u.ctr.CutOff || u.want.Gate == workload.GateJob) {
+	ranSinceSteps := !r.After.Equal(u.ctr.StartedAt)
+	incomplete := r.Steps < len(u.want.Spec.PreStart)
+	freshStart := r.Rested || u.ctr.CutOff || u.want.Gate == workload.GateJob
+	if ranSinceSteps && (incomplete || freshStart) {
 		r = hookRecord{After: u.ctr.StartedAt, Step: r.Step}
 	}
-	if r.Container = u.ctr.ID; r.Steps >= len(u.want.Spec.PreStart) {
+	r.Container = u.ctr.ID
+	if r.Steps >= len(u.want.Spec.PreStart) {
 		return false
 	}
 	if u.restart {
@@ -93,7 +97,10 @@ func (u *unit) stepInstance(s workload.ContainerSpec, inherits bool) workload.In
 		}
 	}
 	s.Labels = map[string]string{labelStepOf: u.ctr.ID}
-	i.ID, i.Service, i.Slot, i.Spec = stepName(u.id), "", "", s
+	i.ID = stepName(u.id)
+	i.Service = ""
+	i.Slot = ""
+	i.Spec = s
 	return i
 }
 
@@ -104,12 +111,16 @@ func (u *unit) step(r hookRecord) workload.Instance {
 // createStep creates the container of the next step. It is started only once the fencer knows its ID. The operation is not
 // interrupted, because the container could then appear after its removal.
 func (w *Runner) createStep(u *unit, r hookRecord) {
-	i, network, asOf, s := u.step(r), u.ctr.Labels[workload.LabelNetwork], w.pathChanges, u.want.Spec.Only(0)
+	i := u.step(r)
+	network := u.ctr.Labels[workload.LabelNetwork]
+	asOf := w.pathChanges
+	s := u.want.Spec.Only(0)
 	seed := u.stepInstance(workload.ContainerSpec{
 		Image: s.Image, Command: s.Command, Entrypoint: s.Entrypoint, User: s.User, Mounts: s.Mounts, NetworkMode: "none",
 	}, true)
 	r.StepUntil = 0
-	seeds := r.Steps == 0 && u.ctr.StartedAt.IsZero() && slices.ContainsFunc(u.ctr.Volumes, func(name string) bool { return !isScratch(name) })
+	persistent := func(name string) bool { return !isScratch(name) }
+	seeds := r.Steps == 0 && u.ctr.StartedAt.IsZero() && slices.ContainsFunc(u.ctr.Volumes, persistent)
 	w.operation(u, opStep, w.starts, 2*operationTimeout, func(ctx context.Context) func() {
 		err := w.opts.Podman.Remove(ctx, i.ID, true, true)
 		if err == nil && seeds {
@@ -126,7 +137,7 @@ func (w *Runner) createStep(u *unit, r hookRecord) {
 			if errors.Is(err, podman.ErrImageNotFound) { // a new container pulls it again
 				u.failedStarts = maxFailedStarts
 			}
-			if err != nil && !w.lacks(u, err, asOf) {
+			if err != nil && !w.mustWaitForData(u, err, asOf) {
 				w.failed(u, fmt.Errorf("%s: %w", r.stepTitle(), err))
 			}
 		}
@@ -146,7 +157,9 @@ func (w *Runner) seedVolumes(ctx context.Context, i workload.Instance) error {
 
 // runStep starts the container of a step, unless an earlier daemon has, waits until it exits, and removes it.
 func (w *Runner) runStep(u *unit, r hookRecord) {
-	i, name, asOf := u.step(r), r.stepTitle(), w.pathChanges
+	i := u.step(r)
+	name := r.stepTitle()
+	asOf := w.pathChanges
 	u.stepChanged = make(chan struct{}, 1)
 	changed := u.stepChanged
 	timeout := cmp.Or(time.Duration(u.want.Spec.PreStart[r.Steps].Timeout), preStartTimeout)
@@ -184,7 +197,8 @@ func (w *Runner) runStep(u *unit, r hookRecord) {
 			w.opts.Logger.Warn("cannot remove a temporary container", "container", i.ID, "error", err)
 		}
 		return func() {
-			if w.hooks[r.Container] = r; why != noReason && u.want != nil && !w.lacks(u, err, asOf) {
+			w.hooks[r.Container] = r
+			if why != noReason && u.want != nil && !w.mustWaitForData(u, err, asOf) {
 				w.stepFailed(u, why, log)
 			}
 		}
@@ -246,13 +260,17 @@ func (w *Runner) stepFailed(u *unit, why workload.Text, log []string) {
 // stopUnwantedStep stops a step whose start is no longer wanted, and keeps a unit Failed after its step has failed for good. It
 // reports whether it has handled the unit.
 func (w *Runner) stopUnwantedStep(u *unit) bool {
-	if u.stepGivenUp && (u.restart || u.ctr == nil || u.runs() || u.leaving() || w.stoppedLocally(u)) {
-		u.stepGivenUp = false
+	if u.stepGivenUp {
+		awaitsStart := u.ctr != nil && !u.runs() && !u.leaving()
+		if u.restart || !awaitsStart || w.stoppedLocally(u) {
+			u.stepGivenUp = false
+		}
 	}
 	if w.stepOf(u) == "" || !u.runs() && !w.abandonsHooks(u) {
 		return u.stepGivenUp
 	}
-	r, limit := w.hooks[u.ctr.ID], min(grace(u), unknownGrace)
+	r := w.hooks[u.ctr.ID]
+	limit := min(grace(u), unknownGrace)
 	w.operation(u, opStep, nil, limit+operationTimeout, func(ctx context.Context) func() {
 		_ = w.opts.Podman.Stop(ctx, r.Step, limit) // Remove kills it
 		if err := w.opts.Podman.Remove(ctx, r.Step, true, true); err != nil {

@@ -130,7 +130,13 @@ const (
 )
 
 func newUnit(id string) *unit {
-	return &unit{id: id, pause: &backoff.ExponentialBackOff{InitialInterval: time.Second, Multiplier: 2, RandomizationFactor: jitter, MaxInterval: time.Minute}}
+	pause := &backoff.ExponentialBackOff{
+		InitialInterval:     time.Second,
+		Multiplier:          2,
+		RandomizationFactor: jitter,
+		MaxInterval:         time.Minute,
+	}
+	return &unit{id: id, pause: pause}
 }
 
 // instance returns the last planned instance or, if there is none, one built from the container's labels.
@@ -142,7 +148,8 @@ func (u *unit) instance() workload.Instance {
 		return workload.Instance{ID: u.id}
 	}
 	i := workload.Labelled(u.ctr.Labels)
-	i.ID, i.Spec.Image = u.id, u.ctr.Image
+	i.ID = u.id
+	i.Spec.Image = u.ctr.Image
 	return i
 }
 
@@ -230,7 +237,9 @@ func (w *Runner) setState(u *unit, state workload.InstanceState, reason workload
 		u.since = w.opts.Now()
 		w.opts.Logger.Info("instance", "instance", u.id, "state", state, "was", u.state, "reason", reason.Plain)
 	}
-	u.state, u.reason, u.cause = state, reason, reason
+	u.state = state
+	u.reason = reason
+	u.cause = reason
 	w.turns++
 }
 
@@ -244,16 +253,35 @@ func (w *Runner) halted(u *unit) bool {
 	case opMake, opStart, opStop, opStep:
 		return false
 	}
-	still := !u.runs() || u.ctr.State == podman.StatePaused
-	return u.want != nil && u.stopsNow() && still && !u.uncertain && w.up && len(u.oneOffs) == 0 && w.stepOf(u) == ""
+	if u.want == nil || !u.stopsNow() {
+		return false
+	}
+	inactive := !u.runs() || u.ctr.State == podman.StatePaused
+	stateKnown := !u.uncertain && w.up
+	return inactive && stateKnown && len(u.oneOffs) == 0 && w.stepOf(u) == ""
 }
 
 func (w *Runner) status(u *unit) workload.InstanceStatus {
 	i := u.instance()
 	s := workload.InstanceStatus{
-		ID: u.id, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Image: i.Spec.Image, State: u.state,
-		Since: u.since, Halted: w.halted(u), StopMark: i.StopMark, HealthyWithin: u.healthyWithin(i.Spec.Readiness()), ExitCode: u.exit, Restarts: u.restarts, Failures: u.failures, Log: slices.Clone(u.log),
-		Completed: u.completed(), Homes: i.HomesMark(), Anonymous: w.anonymousTargets(u, i),
+		ID:            u.id,
+		App:           i.App,
+		Service:       i.Service,
+		Slot:          i.Slot,
+		Revision:      i.Revision,
+		Image:         i.Spec.Image,
+		State:         u.state,
+		Since:         u.since,
+		Halted:        w.halted(u),
+		StopMark:      i.StopMark,
+		HealthyWithin: u.healthyWithin(i.Spec.Readiness()),
+		ExitCode:      u.exit,
+		Restarts:      u.restarts,
+		Failures:      u.failures,
+		Log:           slices.Clone(u.log),
+		Completed:     u.completed(),
+		Homes:         i.HomesMark(),
+		Anonymous:     w.anonymousTargets(u, i),
 	}
 	s.SetWhy(cmp.Or(u.reason, w.unchanged(u.want)))
 	if u.replaced() {
@@ -263,9 +291,11 @@ func (w *Runner) status(u *unit) workload.InstanceStatus {
 		s.Container = u.ctr.ID
 	}
 	if u.runs() {
-		s.PID, s.Paused = u.ctr.PID, u.ctr.State == podman.StatePaused
+		s.PID = u.ctr.PID
+		s.Paused = u.ctr.State == podman.StatePaused
 		if at := u.ctr.StartedAt; !at.IsZero() { // zero if Podman cannot inspect the container
-			s.StartedAt, s.NoVolumes = &at, len(u.ctr.Volumes) == 0
+			s.StartedAt = &at
+			s.NoVolumes = len(u.ctr.Volumes) == 0
 		}
 	}
 	if i.Gate == workload.GateJob { // see examine

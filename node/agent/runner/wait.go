@@ -16,7 +16,10 @@ func (w *Runner) blockedBy(u *unit) workload.Text {
 		return workload.Say(u.want.Hold)
 	}
 	for _, o := range w.order {
-		if o != u && o.leaving() && o.held() && (u.ctr != nil || !w.finishes(o)) {
+		if o == u || !o.leaving() || !o.held() {
+			continue
+		}
+		if u.ctr != nil || !w.mayFinishRun(o) {
 			if why := collision(u.want, o); why != noReason {
 				return why
 			}
@@ -36,7 +39,7 @@ func (w *Runner) blockedBy(u *unit) workload.Text {
 	if name := u.want.Spec.SharesNetwork(); name != "" && w.networkLender(*u.want) == nil {
 		return workload.Say("waiting for ", name, " to start (shared network)")
 	}
-	return workload.Say(w.yields(u))
+	return workload.Say(w.priorityWait(u))
 }
 
 // prerequisites returns the dependencies that the unit's next start waits for. They apply to a deploy and a cold start,
@@ -52,7 +55,8 @@ func (u *unit) prerequisites() []workload.Dependency {
 // is back. The failures still count toward max_attempts.
 func (w *Runner) endBackOff(u *unit, next workload.Instance) {
 	if u.want != nil && slices.ContainsFunc(u.want.Missing, func(name string) bool { return !slices.Contains(next.Missing, name) }) {
-		u.retryAt, u.delays = min(u.retryAt, w.now), nil
+		u.retryAt = min(u.retryAt, w.now)
+		u.delays = nil
 	}
 }
 
@@ -127,7 +131,10 @@ func samePort(ports []workload.PublishedPort, o *unit) (workload.PublishedPort, 
 	}
 	for _, p := range ports {
 		for _, h := range held {
-			if p.HostPort != 0 && p.HostPort == h.HostPort && p.Protocol == h.Protocol && (anyAddress(p.HostIP) || anyAddress(h.HostIP) || p.HostIP == h.HostIP) {
+			if p.HostPort == 0 || p.HostPort != h.HostPort || p.Protocol != h.Protocol {
+				continue
+			}
+			if anyAddress(p.HostIP) || anyAddress(h.HostIP) || p.HostIP == h.HostIP {
 				return p, true
 			}
 		}
@@ -149,7 +156,7 @@ func (w *Runner) unmet(app string, d workload.Dependency) string {
 			return ""
 		}
 		found = true
-		failed = failed && misses(o, d.Condition)
+		failed = failed && failedToFulfil(o, d.Condition)
 	}
 	if !found || failed && d.Optional {
 		return ""
@@ -191,14 +198,14 @@ func fulfils(o *unit, c workload.Condition) bool {
 	return o.state != workload.StateStopping && o.state.Runs() || o.verdict == verdictDone && o.state == workload.StateStopped
 }
 
-// misses reports whether o has failed to fulfil c. Like Compose, a dependent then skips an optional dependency.
-func misses(o *unit, c workload.Condition) bool {
+// failedToFulfil reports whether o has failed to fulfil c. Like Compose, a dependent then skips an optional dependency.
+func failedToFulfil(o *unit, c workload.Condition) bool {
 	if o.state == workload.StateFailed || c == workload.ConditionCompleted {
 		return o.state == workload.StateFailed
 	}
 	within := o.healthyWithin(o.want.Spec.Readiness())
-	return o.failures > 0 || o.state == workload.StateUnhealthy || fulfils(o, workload.ConditionCompleted) ||
-		o.state == workload.StateRunning && within != nil && *within == 0
+	overdue := o.state == workload.StateRunning && within != nil && *within == 0
+	return o.failures > 0 || o.state == workload.StateUnhealthy || fulfils(o, workload.ConditionCompleted) || overdue
 }
 
 // dependent returns a unit that depends on u and must stop first, or nil. It ignores the order if there is a cycle.
@@ -215,10 +222,11 @@ func (w *Runner) before(u *unit, seen map[*unit]bool) *unit {
 	i := u.instance()
 	seen[u] = true
 	for _, o := range w.order {
-		if seen[o] || o.was == nil || o.was.App != i.App || !slices.ContainsFunc(o.was.DependsOn, func(d workload.Dependency) bool { return d.Service == i.Service }) {
+		onThisService := func(d workload.Dependency) bool { return d.Service == i.Service }
+		if seen[o] || o.was == nil || o.was.App != i.App || !slices.ContainsFunc(o.was.DependsOn, onThisService) {
 			continue
 		}
-		if w.ends(o) {
+		if w.dueToStop(o) {
 			return o
 		}
 		if further := w.before(o, seen); further != nil {
@@ -228,11 +236,13 @@ func (w *Runner) before(u *unit, seen map[*unit]bool) *unit {
 	return nil
 }
 
-// ends reports whether the unit is due to be removed or stopped on request, and has not been yet. A paused unit that
+// dueToStop reports whether the unit is due to be removed or stopped on request, and has not been yet. A paused unit that
 // stays in the plan counts as stopped.
-func (w *Runner) ends(u *unit) bool {
-	return u.want == nil && u.ctr != nil && !w.outlasts(u) && !w.finishes(u) ||
-		u.want != nil && w.stoppedLocally(u) && u.runs() && u.ctr.State != podman.StatePaused
+func (w *Runner) dueToStop(u *unit) bool {
+	if u.want == nil {
+		return u.ctr != nil && !w.outlasts(u) && !w.mayFinishRun(u)
+	}
+	return w.stoppedLocally(u) && u.runs() && u.ctr.State != podman.StatePaused
 }
 
 // dependencyCycle reports whether every stopping unit is waiting for another. That can happen when a new revision of an
@@ -240,7 +250,7 @@ func (w *Runner) ends(u *unit) bool {
 func (w *Runner) dependencyCycle() bool {
 	some := false
 	for _, o := range w.order {
-		if !w.ends(o) {
+		if !w.dueToStop(o) {
 			continue
 		}
 		some = true
@@ -256,10 +266,14 @@ func (w *Runner) dependencyCycle() bool {
 func (w *Runner) successor(u *unit) (next, lacks *unit) {
 	i := u.instance()
 	for _, o := range w.order {
-		if o == u || o.want == nil || o.want.App != i.App || o.want.Service != i.Service || o.want.Slot != i.Slot || u.predates(o) {
+		if o == u || o.want == nil {
 			continue
 		}
-		lacks = w.lacking(o, map[*unit]bool{})
+		sameSlot := o.want.App == i.App && o.want.Service == i.Service && o.want.Slot == i.Slot
+		if !sameSlot || u.predates(o) {
+			continue
+		}
+		lacks = w.startBlocker(o, map[*unit]bool{})
 		if lacks != nil && (!lacks.fetched || !w.contended(u, o)) {
 			return o, lacks
 		}
@@ -267,9 +281,9 @@ func (w *Runner) successor(u *unit) (next, lacks *unit) {
 	return nil, nil
 }
 
-// lacking returns the unit that keeps u from starting because it is waiting for its image or for a service on another
+// startBlocker returns the unit that keeps u from starting because it is waiting for its image or for a service on another
 // node. The result is u itself, one of its dependencies, or nil.
-func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
+func (w *Runner) startBlocker(u *unit, seen map[*unit]bool) *unit {
 	if seen[u] || u.want == nil || u.ctr != nil || w.mayNotRun(u) != noReason {
 		return nil
 	}
@@ -285,7 +299,7 @@ func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
 			if o.want == nil || o.want.App != u.want.App || o.want.Service != d.Service {
 				continue
 			}
-			if found := w.lacking(o, seen); found != nil {
+			if found := w.startBlocker(o, seen); found != nil {
 				return found
 			}
 		}
@@ -297,7 +311,11 @@ func (w *Runner) lacking(u *unit, seen map[*unit]bool) *unit {
 // next is waiting for may in turn depend on that unit.
 func (w *Runner) contended(u, next *unit) bool {
 	return slices.ContainsFunc(w.order, func(o *unit) bool {
-		return o != next && o.want != nil && o.fetched && o.want.Hold == "" && !o.settled() && w.mayNotRun(o) == noReason && collision(o.want, u) != noReason
+		if o == next || o.want == nil {
+			return false
+		}
+		readyToStart := o.fetched && o.want.Hold == "" && !o.settled() && w.mayNotRun(o) == noReason
+		return readyToStart && collision(o.want, u) != noReason
 	})
 }
 
@@ -336,7 +354,10 @@ func (w *Runner) keepForHandover(u, next, lacks *unit) {
 func (u *unit) interrupted(next, lacks *unit) bool {
 	r := next.want.Spec.Restart
 	gated := next.want.Gate != "" || u.instance().Gate != ""
-	if gated || u.exclusive() || r.Policy == workload.RestartNo || !u.ctr.CutOff && u.ctr.State != podman.StateExited {
+	if gated || u.exclusive() || r.Policy == workload.RestartNo {
+		return false
+	}
+	if !u.ctr.CutOff && u.ctr.State != podman.StateExited {
 		return false
 	}
 	return u.excused(r) || lacks.want.Hold != "" && u.ending == endingNone && judgement(r, u.ctr.ExitCode != 0, 0) == verdictRetry
@@ -397,7 +418,10 @@ func (w *Runner) networkLender(i workload.Instance) *unit {
 		return nil
 	}
 	for _, o := range w.order {
-		if o.want != nil && !o.leaving() && o.want.App == i.App && o.want.Service == name && o.runs() && o.state.Runs() && o.state != workload.StateStopping {
+		if o.want == nil || o.leaving() || o.want.App != i.App || o.want.Service != name {
+			continue
+		}
+		if o.runs() && o.state.Runs() && o.state != workload.StateStopping {
 			return o
 		}
 	}
