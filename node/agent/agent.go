@@ -177,7 +177,15 @@ type Agent struct {
 // New returns an Agent with the plan and view loaded from disk.
 func New(o Options) (*Agent, error) {
 	o.complete()
-	a := &Agent{opts: o, epoch: o.Epoch, loggedReasons: map[string]bool{}, warnings: map[string]warning{}, raised: map[string]moment{}, board: newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now), advertise: o.Identity.Advertise}
+	a := &Agent{
+		opts:          o,
+		epoch:         o.Epoch,
+		loggedReasons: map[string]bool{},
+		warnings:      map[string]warning{},
+		raised:        map[string]moment{},
+		board:         newBoardStats(o.Identity.DataDir, o.PodmanRoot, o.Now),
+		advertise:     o.Identity.Advertise,
+	}
 	a.refusals = &backoff.ExponentialBackOff{InitialInterval: 10 * time.Second, Multiplier: 2, MaxInterval: 10 * time.Minute}
 	a.streaming = make(chan struct{}, maxStreams)
 	a.watched.done, a.examined.done = make(chan struct{}), make(chan struct{})
@@ -194,11 +202,30 @@ func New(o Options) (*Agent, error) {
 	a.paths = a.openPaths()
 	var err error
 	a.work, err = runner.New(runner.Options{
-		Cluster: o.Identity.ClusterID, Silent: silent, Podman: o.Podman, Files: o.Files, Paths: a.paths, Guard: o.Guard, Drain: o.Node.Drain, Settle: o.Settle, Clock: o.Clock, Now: o.Now, Logger: o.Logger,
-		Unfinished: a.loadExitRecords(unfinishedName), Completed: a.loadExitRecords(completedName),
-		Starting: o.Starting, EnsureParent: o.EnsureParent, Exited: o.Exited, Unverified: o.Unverified, Anonymous: a.loadAnonymous(), KeepAnonymous: a.saveAnonymous,
-		MetElsewhere: o.MetElsewhere, Host: a.host,
-		HookDir: o.HookDir, BootID: o.BootID, HookFailed: func(i workload.Instance, why workload.Text) {
+		Cluster:       o.Identity.ClusterID,
+		Silent:        silent,
+		Podman:        o.Podman,
+		Files:         o.Files,
+		Paths:         a.paths,
+		Guard:         o.Guard,
+		Drain:         o.Node.Drain,
+		Settle:        o.Settle,
+		Clock:         o.Clock,
+		Now:           o.Now,
+		Logger:        o.Logger,
+		Unfinished:    a.loadExitRecords(unfinishedName),
+		Completed:     a.loadExitRecords(completedName),
+		Starting:      o.Starting,
+		EnsureParent:  o.EnsureParent,
+		Exited:        o.Exited,
+		Unverified:    o.Unverified,
+		Anonymous:     a.loadAnonymous(),
+		KeepAnonymous: a.saveAnonymous,
+		MetElsewhere:  o.MetElsewhere,
+		Host:          a.host,
+		HookDir:       o.HookDir,
+		BootID:        o.BootID,
+		HookFailed: func(i workload.Instance, why workload.Text) {
 			a.AppEvent("HookFailed", i.App, i.App+"/"+i.Service, workload.SeverityWarning, why)
 		},
 		OnChange: func() {
@@ -226,7 +253,8 @@ func (a *Agent) Run(ctx context.Context) error {
 		if err := a.applyPlan(kept); err != nil {
 			a.opts.Logger.Error("cannot apply the saved plan", "revision", kept.Revision, "error", err)
 			a.mu.Lock()
-			a.plan, a.status.ApplyError = workload.Plan{}, err.Error() // a master will resend it
+			a.plan = workload.Plan{}
+			a.status.ApplyError = err.Error() // a master will resend it
 			a.mu.Unlock()
 		}
 	}
@@ -286,8 +314,10 @@ func (a *Agent) Status() Status {
 	a.since = a.redated(a.since)
 	s := a.status
 	s.Since = a.since.at
-	s.PlanRevision, s.NewestRevision = a.plan.Revision, max(a.plan.Revision, a.newestPlan)
-	s.Waiting, s.PlanAsOf = waiting, a.takenAt
+	s.PlanRevision = a.plan.Revision
+	s.NewestRevision = max(a.plan.Revision, a.newestPlan)
+	s.Waiting = waiting
+	s.PlanAsOf = a.takenAt
 	if asOf := a.knownView().AsOf; asOf.After(s.PlanAsOf) && s.NewestRevision == s.PlanRevision && s.PlanTrouble == "" {
 		s.PlanAsOf = asOf
 	}

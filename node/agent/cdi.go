@@ -35,7 +35,8 @@ func (d *devices) scanCDI() (names, watch []string) {
 			if err != nil {
 				d.logger.Warn("cannot read a CDI file", "path", path, "error", err)
 			}
-			names, watch = append(names, found...), append(watch, path)
+			names = append(names, found...)
+			watch = append(watch, path)
 		}
 	}
 	slices.Sort(names)

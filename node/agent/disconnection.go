@@ -79,7 +79,9 @@ func (a *Agent) loadDisconnection() time.Duration {
 func (a *Agent) endDisconnection(sent time.Duration) {
 	a.mu.Lock()
 	s := &a.disconnection
-	s.from, s.heard, s.due = max(s.from, sent), true, silenceFirst
+	s.from = max(s.from, sent)
+	s.heard = true
+	s.due = silenceFirst
 	kept := s.kept
 	a.mu.Unlock()
 	if kept {
@@ -110,7 +112,10 @@ func (a *Agent) watchDisconnection(done <-chan struct{}) error {
 func (a *Agent) recordDisconnection() time.Duration {
 	now := a.opts.Clock.Now()
 	a.mu.Lock()
-	s, mode, since, longest := a.disconnection, a.status.Mode, a.redated(a.since), a.longestStopAfter()
+	s := a.disconnection
+	mode := a.status.Mode
+	since := a.redated(a.since)
+	longest := a.longestStopAfter()
 	a.mu.Unlock()
 	length := now - s.from
 	switch {
@@ -142,7 +147,9 @@ func (a *Agent) disconnectionSaved(err error, kept bool, due time.Duration) {
 		a.opts.Logger.Warn("cannot save the time spent offline", "error", err)
 		return
 	}
-	a.disconnection.kept, a.disconnection.heard, a.disconnection.counts = kept, false, due
+	a.disconnection.kept = kept
+	a.disconnection.heard = false
+	a.disconnection.counts = due
 }
 
 // longestStopAfter returns the largest StopAfter in the plan. The caller must hold mu.
@@ -183,7 +190,8 @@ func (a *Agent) publishLease() {
 	if a.agreed {
 		applied = max(applied, a.status.Contested)
 	}
-	w, counts := a.lease, a.lease.lasts > 0 && a.lease.revision <= applied
+	w := a.lease
+	counts := a.lease.lasts > 0 && a.lease.revision <= applied
 	a.mu.Unlock()
 	if counts {
 		a.work.Acknowledged(w.sent, w.lasts)

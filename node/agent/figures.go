@@ -65,7 +65,14 @@ func newBoardStats(dataDir, podmanRoot string, now func() time.Time) *boardStats
 	if err != nil {
 		p = nil
 	}
-	return &boardStats{dataDir: dataDir, written: []string{dataDir, cmp.Or(podmanRoot, dataDir), journalDir}, now: now, started: time.Now(), process: p, onCard: OnCard()}
+	return &boardStats{
+		dataDir: dataDir,
+		written: []string{dataDir, cmp.Or(podmanRoot, dataDir), journalDir},
+		now:     now,
+		started: time.Now(),
+		process: p,
+		onCard:  OnCard(),
+	}
 }
 
 // Resources returns the node's logical CPUs, its memory in MiB, and the size in GiB of the file system that contains
@@ -122,7 +129,8 @@ func (f *boardStats) usage(ctx context.Context) topology.Usage {
 // diskWritten returns the bytes written since boot to the disks that the cluster uses.
 func (f *boardStats) diskWritten() uint64 {
 	f.mu.Lock()
-	found, stale := f.disks, time.Since(f.disksAt) > scanTime
+	found := f.disks
+	stale := time.Since(f.disksAt) > scanTime
 	f.mu.Unlock()
 	if stale { // without the lock, because resolving a path may wait for the card
 		mounts, err := mountinfo.GetMounts(nil)

@@ -99,7 +99,11 @@ func (a *Agent) event(topic string, severity workload.Severity, message string) 
 // AppEvent records an event about a part of an app, such as a rule. Each subject has its own rate limit.
 func (a *Agent) AppEvent(topic, app, subject string, severity workload.Severity, message workload.Text) {
 	a.record(topic+" "+subject, outbox.Entry{
-		Kind: outbox.KindEvent, Topic: topic, Severity: string(severity), Message: message.Plain, Data: workload.Event{App: app, Marks: message.Marks}.Data(),
+		Kind:     outbox.KindEvent,
+		Topic:    topic,
+		Severity: string(severity),
+		Message:  message.Plain,
+		Data:     workload.Event{App: app, Marks: message.Marks}.Data(),
 	})
 }
 
@@ -121,7 +125,7 @@ func (a *Agent) recordInstances() {
 			now[s.ID] = before
 			continue
 		}
-		now[s.ID] = recordedInstance{s.State, s.Reason}
+		now[s.ID] = recordedInstance{state: s.State, reason: s.Reason}
 		if before.state == s.State && (s.State != workload.StateBackOff || before.reason == s.Reason) {
 			continue
 		}
@@ -136,7 +140,12 @@ func (a *Agent) recordInstances() {
 			continue
 		}
 		if a.instances[id].state != "" {
-			a.record("instance "+id, outbox.Entry{Kind: outbox.KindEvent, Topic: topicInstance, Message: id + " was removed", Data: map[string]string{"instance": id}})
+			a.record("instance "+id, outbox.Entry{
+				Kind:    outbox.KindEvent,
+				Topic:   topicInstance,
+				Message: id + " was removed",
+				Data:    map[string]string{"instance": id},
+			})
 		}
 		a.eventLimiters.forget("instance "+id, "failed "+id)
 	}
@@ -153,7 +162,12 @@ func worthRecording(s workload.InstanceState) bool {
 }
 
 func instanceEntry(s workload.InstanceStatus) outbox.Entry {
-	e := outbox.Entry{Kind: outbox.KindEvent, Topic: topicInstance, Severity: string(workload.SeverityInfo), Message: s.ID + " is " + string(s.State)}
+	e := outbox.Entry{
+		Kind:     outbox.KindEvent,
+		Topic:    topicInstance,
+		Severity: string(workload.SeverityInfo),
+		Message:  s.ID + " is " + string(s.State),
+	}
 	e.Data = map[string]string{"instance": s.ID, "app": s.App, "service": s.Service, "state": string(s.State), "revision": strconv.Itoa(s.Revision)}
 	if s.Reason != "" {
 		text := workload.Say(e.Message, ": ", s.Why())
@@ -292,8 +306,14 @@ func (s *session) history(ctx context.Context) error {
 // sendHistory retries until the master accepts the batch or ctx is done. It skips a batch that is rejected as invalid,
 // because a retry would fail too.
 func (s *session) sendHistory(ctx context.Context, h workload.History) (workload.HistoryReply, error) {
-	h.Node, h.Log = s.a.opts.Identity.ID, s.a.opts.Outbox.Log()
-	pause := &backoff.ExponentialBackOff{InitialInterval: historyRetryMin, Multiplier: 2, RandomizationFactor: 0.3, MaxInterval: historyRetryMax}
+	h.Node = s.a.opts.Identity.ID
+	h.Log = s.a.opts.Outbox.Log()
+	pause := &backoff.ExponentialBackOff{
+		InitialInterval:     historyRetryMin,
+		Multiplier:          2,
+		RandomizationFactor: 0.3,
+		MaxInterval:         historyRetryMax,
+	}
 	for {
 		var reply workload.HistoryReply
 		err := errors.New("checking whether the master is still reachable")

@@ -45,7 +45,9 @@ var errUnresponsive = errors.New("master is not responding")
 // stayConnected maintains a session with any one reachable master.
 func (a *Agent) stayConnected(ctx context.Context) error {
 	pause := backoff.NewExponentialBackOff()
-	pause.InitialInterval, pause.MaxInterval, pause.RandomizationFactor = retryMin, retryMax, 0.3
+	pause.InitialInterval = retryMin
+	pause.MaxInterval = retryMax
+	pause.RandomizationFactor = 0.3
 	defer a.awaitHandlers()
 	var rejected answer
 	for turn := 0; ; turn++ {
@@ -98,7 +100,8 @@ type answer struct {
 // over returns the error to report for a failed attempt, given the number of masters.
 func (w *answer) over(err error, masters int) error {
 	if errors.Is(err, topology.ErrUnknownNode) {
-		w.err, w.left = err, 2*masters
+		w.err = err
+		w.left = 2 * masters
 	} else if w.left--; w.left < 0 {
 		w.err = nil
 	}
@@ -174,8 +177,18 @@ func (a *Agent) session(ctx context.Context, master string) error {
 	a.leave = func() { leave(errUnresponsive) }
 	a.mu.Unlock()
 	g, ctx := errgroup.WithContext(ctx)
-	s := &session{a: a, link: link, master: master, attached: make(chan struct{}), removed: make(chan struct{}, 1), refused: make(chan error, 1), answers: make(chan workload.Answer, maxAnswers)}
-	s.timed.done, s.reported.done, s.planned.done = make(chan struct{}), make(chan struct{}), make(chan struct{})
+	s := &session{
+		a:        a,
+		link:     link,
+		master:   master,
+		attached: make(chan struct{}),
+		removed:  make(chan struct{}, 1),
+		refused:  make(chan error, 1),
+		answers:  make(chan workload.Answer, maxAnswers),
+	}
+	s.timed.done = make(chan struct{})
+	s.reported.done = make(chan struct{})
+	s.planned.done = make(chan struct{})
 	g.Go(func() error {
 		err := link.Attach(ctx, a.hello(own), func(n workload.Notice) { s.onNotice(ctx, n) }, s.answers)
 		if err == nil && ctx.Err() == nil {

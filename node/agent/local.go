@@ -123,7 +123,8 @@ func (a *Agent) setLocalStops(stops map[string]localStop) error {
 		_, err = cache.Save(a.opts.Cache, localName, stops)
 	}
 	a.mu.Lock()
-	a.stops, a.stopsUnsaved = stops, err != nil
+	a.stops = stops
+	a.stopsUnsaved = err != nil
 	a.mu.Unlock()
 	a.work.Suspend(slices.Collect(maps.Keys(stops)))
 	if err != nil {
@@ -165,7 +166,8 @@ func (a *Agent) endLocalStops(confirmed bool) {
 	a.acting.Lock()
 	defer a.acting.Unlock()
 	a.mu.Lock()
-	stops, wanted := maps.Clone(a.stops), map[string]bool{}
+	stops := maps.Clone(a.stops)
+	wanted := map[string]bool{}
 	for _, i := range a.plan.Instances {
 		wanted[i.ID] = !i.Stopped
 	}

@@ -131,7 +131,8 @@ func (a *Agent) applySignal(s Signal, master string, why error) {
 		return
 	}
 	a.setMode(s, mode, master, why)
-	st, news := a.status, false
+	st := a.status
+	news := false
 	first := len(a.loggedReasons) == 0
 	if mode != ModeSuspect && s != SignalAssured {
 		news = a.isNewReason(st.Reason)
@@ -147,11 +148,14 @@ func (a *Agent) applySignal(s Signal, master string, why error) {
 
 // setMode updates the mode and the related status fields. The caller must hold mu.
 func (a *Agent) setMode(s Signal, mode Mode, master string, why error) {
-	st, now := &a.status, a.moment()
+	st := &a.status
+	now := a.moment()
 	calm := mode == ModeOnline || mode == ModeCatchingUp
 	switch {
 	case s == SignalAttached:
-		a.attached, a.since, st.Master = now, now, master
+		a.attached = now
+		a.since = now
+		st.Master = master
 	case calm:
 		a.since = a.attached
 	case st.Mode != mode:
@@ -160,7 +164,9 @@ func (a *Agent) setMode(s Signal, mode Mode, master string, why error) {
 	if st.Mode != mode && mode != ModeSuspect && s != SignalAssured {
 		a.loggedReasons = map[string]bool{}
 	}
-	st.Mode, st.Reason, st.Code = mode, "", refusalCode(why)
+	st.Mode = mode
+	st.Reason = ""
+	st.Code = refusalCode(why)
 	if !mode.Attached() {
 		st.Master = ""
 	}
@@ -211,7 +217,8 @@ func (a *Agent) logMode(st Status, first bool, why error) {
 	if !first {
 		is = "agent is still "
 	}
-	level, attrs := slog.LevelInfo, []any{"master", st.Master, "reason", st.Reason}
+	level := slog.LevelInfo
+	attrs := []any{"master", st.Master, "reason", st.Reason}
 	switch {
 	case errors.Is(why, topology.ErrIdentityInUse):
 		level = slog.LevelError

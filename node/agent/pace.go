@@ -29,7 +29,8 @@ func paceReports(ctx context.Context, changed <-chan struct{}, next func() (work
 		if wait := debt - (reportBurst-1)*reportInterval; wait > 0 && onlyProgress(last, r, plan) {
 			due = time.After(wait)
 		} else {
-			last, refilled = r, time.Now().Add(min(debt+reportInterval, reportBurst*reportInterval))
+			last = r
+			refilled = time.Now().Add(min(debt+reportInterval, reportBurst*reportInterval))
 			if err := send(r); err != nil {
 				return err
 			}
@@ -51,11 +52,15 @@ func onlyProgress(last, r workload.Report, plan []workload.Instance) bool {
 		plain[i.ID] = !i.Exclusive && !i.Stopped && i.Hold == "" && len(i.DependsOn)+len(i.Spec.Mounts) == 0
 	}
 	starting := func(s workload.InstanceStatus) bool {
-		return plain[s.ID] && s.Failures == 0 && !s.Halted &&
-			(s.State == workload.StatePending || s.State == workload.StatePulling || s.State == workload.StateStarting)
+		if !plain[s.ID] || s.Failures != 0 || s.Halted {
+			return false
+		}
+		return s.State == workload.StatePending || s.State == workload.StatePulling || s.State == workload.StateStarting
 	}
 	rest := func(r workload.Report) workload.Report {
-		r.Sequence, r.At, r.Networks = 0, time.Time{}, nil
+		r.Sequence = 0
+		r.At = time.Time{}
+		r.Networks = nil
 		r.Instances = slices.DeleteFunc(append([]workload.InstanceStatus{}, r.Instances...), starting)
 		r.Containers = slices.DeleteFunc(append([]workload.Container{}, r.Containers...), func(c workload.Container) bool {
 			return plain[c.Labels[workload.LabelInstance]] && (c.State == string(podman.StateCreated) || c.State == string(podman.StateRunning))

@@ -36,7 +36,7 @@ type keptPlan struct {
 func (a *Agent) appliedPlan() keptPlan {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return keptPlan{a.plan, a.takenAt, a.status.PlanTrouble != ""}
+	return keptPlan{Plan: a.plan, TakenAt: a.takenAt, Older: a.status.PlanTrouble != ""}
 }
 
 // loadPlan loads the saved plan and view. A corrupt plan never prevents startup: loadPlan reports it and continues with
@@ -59,7 +59,8 @@ func (a *Agent) loadPlan() {
 	view, err := cache.Load[workload.View](a.opts.Cache, viewName)
 	switch {
 	case err == nil:
-		a.view, a.lastContact = view.Value, moment{at: view.Value.AsOf}
+		a.view = view.Value
+		a.lastContact = moment{at: view.Value.AsOf}
 	case !errors.Is(err, cache.ErrNotFound):
 		a.opts.Logger.Warn("cannot read the saved cluster view", "error", err)
 	}
@@ -109,8 +110,12 @@ func (a *Agent) setPlanConfirmed(confirmed bool) {
 func (a *Agent) fetchNewerPlan(revision int64) {
 	a.mu.Lock()
 	// Retry a rejected plan, since the cause may have been a full disk. Back off, because each attempt writes to disk.
-	again := !time.Now().Before(a.retryPlan)
-	fetch := revision > a.plan.Revision && (revision > a.newestPlan || again && a.status.ApplyError != "") || again && a.status.PlanTrouble != ""
+	retryDue := !time.Now().Before(a.retryPlan)
+	unapplied := revision > a.plan.Revision
+	unseen := revision > a.newestPlan
+	retryRejected := retryDue && a.status.ApplyError != ""
+	retryDamaged := retryDue && a.status.PlanTrouble != ""
+	fetch := retryDamaged || unapplied && (unseen || retryRejected)
 	a.newestPlan = max(a.newestPlan, revision)
 	a.mu.Unlock()
 	if fetch {
@@ -158,7 +163,11 @@ func (a *Agent) acceptKnownPlan(p keptPlan) (applied bool) {
 		a.event("Plan", workload.SeverityInfo, fmt.Sprintf("plan %d applied", p.Revision))
 	}
 	// The master is authoritative, even if its revision is lower than before.
-	a.plan, a.newestPlan, a.status.ApplyError, a.status.PlanTrouble, a.status.Contested = p.Plan, p.Revision, "", "", 0
+	a.plan = p.Plan
+	a.newestPlan = p.Revision
+	a.status.ApplyError = ""
+	a.status.PlanTrouble = ""
+	a.status.Contested = 0
 	if p.Older {
 		a.status.PlanTrouble = olderTrouble(p.Revision)
 	}
@@ -222,7 +231,8 @@ func (a *Agent) setView(v workload.View) {
 	v.AsOf = at.at
 	a.mu.Lock()
 	moved := membership(v) != membership(a.view)
-	a.view, a.lastContact = v, at
+	a.view = v
+	a.lastContact = at
 	a.mu.Unlock()
 	if moved {
 		a.saveView()
@@ -268,7 +278,8 @@ var ErrNotNewer = errors.New("plan is not newer than the applied plan")
 func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signed time.Time) error {
 	a.replacing.Lock()
 	defer a.replacing.Unlock()
-	alone, own := a.Isolated(), a.appliedPlan()
+	alone := a.Isolated()
+	own := a.appliedPlan()
 	switch {
 	case !alone, p.Revision <= own.Revision:
 		return ErrNotNewer
@@ -292,11 +303,14 @@ func (a *Agent) AcceptFromNeighbour(epoch workload.Epoch, p workload.Plan, signe
 // hold replacing.
 func (a *Agent) keepsOwnPlan(p workload.Plan) bool {
 	a.mu.Lock()
-	own, before := a.plan, a.status.Contested
+	own := a.plan
+	before := a.status.Contested
 	contested := own.Contests(p, a.epoch.Gaps)
 	a.agreed = contested && own.ExclusiveIn(p)
 	if contested {
-		a.newestPlan, a.status.Contested, a.status.ApplyError = p.Revision, p.Revision, ""
+		a.newestPlan = p.Revision
+		a.status.Contested = p.Revision
+		a.status.ApplyError = ""
 	}
 	a.mu.Unlock()
 	if contested && before == 0 {
@@ -346,7 +360,8 @@ func (a *Agent) saveEpoch(e workload.Epoch) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.epoch.Newer(e) {
-		a.epoch, a.epochUnsaved = e, err != nil
+		a.epoch = e
+		a.epochUnsaved = err != nil
 	}
 	return err
 }

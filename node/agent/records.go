@@ -132,7 +132,9 @@ func (a *Agent) Volumes() []string {
 	for _, i := range a.plan.Instances {
 		for _, m := range i.Spec.Mounts {
 			name := i.App + "/" + m.Source
-			if m.Type == workload.MountVolume && m.Source != "" && !i.Volumes[m.Source].Floating && i.Homes[m.Source].Dir == "" && !slices.Contains(out, name) {
+			namedVolume := m.Type == workload.MountVolume && m.Source != ""
+			storedByPodman := !i.Volumes[m.Source].Floating && i.Homes[m.Source].Dir == ""
+			if namedVolume && storedByPodman && !slices.Contains(out, name) {
 				out = append(out, name)
 			}
 		}

@@ -26,7 +26,7 @@ func (a *Agent) StaleMounts() (out []StaleMount, _ error) {
 	}
 	stale, err := a.paths.Stale(running)
 	for _, s := range stale {
-		out = append(out, StaleMount{s, statuses[s.Instance].Container})
+		out = append(out, StaleMount{Stale: s, Container: statuses[s.Instance].Container})
 	}
 	return out, err
 }
@@ -80,5 +80,10 @@ func (a *Agent) InstanceOf(container string) (_ workload.Instance, ok bool) {
 // Repaired records that Piccolo has undone a change by other software. Each dependency has its own rate limit.
 func (a *Agent) Repaired(dependency, message string) {
 	a.opts.Logger.Warn("repaired a change to the node", "change", message)
-	a.record("repaired "+dependency, outbox.Entry{Kind: outbox.KindEvent, Topic: "Repaired", Severity: string(workload.SeverityWarning), Message: message})
+	a.record("repaired "+dependency, outbox.Entry{
+		Kind:     outbox.KindEvent,
+		Topic:    "Repaired",
+		Severity: string(workload.SeverityWarning),
+		Message:  message,
+	})
 }

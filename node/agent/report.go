@@ -31,7 +31,9 @@ const maxReported = 1000
 
 // report builds the next report.
 func (a *Agent) report() workload.Report {
-	subnets, lans, addresses := a.opts.Node.Subnets(), a.opts.Node.LANs(), a.opts.Node.HeldAddresses()
+	subnets := a.opts.Node.Subnets()
+	lans := a.opts.Node.LANs()
+	addresses := a.opts.Node.HeldAddresses()
 	var features map[string]json.RawMessage
 	if a.opts.Features != nil {
 		features = a.opts.Features.Reports()
@@ -44,11 +46,31 @@ func (a *Agent) report() workload.Report {
 	}
 	a.reportSeq++
 	return workload.Report{
-		Sequence: a.reportSeq, Key: a.opts.Identity.Key, TunnelKey: a.opts.Identity.TunnelKey, Features: features, Shares: a.work.Shares(),
-		Node: a.opts.Identity.ID, At: a.opts.Now(), Conditions: a.conditions, Containers: a.withoutRuns(a.known(a.containers)),
-		Complete: a.complete, Alerts: a.alerts(), Resources: a.resources, Platform: a.opts.Identity.Platform,
-		Version: a.opts.Identity.Version, Format: topology.Format, PodmanVersion: a.podmanVer,
-		Instances: a.reportedInstances(), Devices: a.devices.known(), Volumes: a.work.Volumes(), Networks: a.work.Networks(), Subnets: subnets, LANs: lans, Addresses: addresses, Slot: slot, Upgrade: a.upgrade,
+		Sequence:      a.reportSeq,
+		Key:           a.opts.Identity.Key,
+		TunnelKey:     a.opts.Identity.TunnelKey,
+		Features:      features,
+		Shares:        a.work.Shares(),
+		Node:          a.opts.Identity.ID,
+		At:            a.opts.Now(),
+		Conditions:    a.conditions,
+		Containers:    a.withoutRuns(a.known(a.containers)),
+		Complete:      a.complete,
+		Alerts:        a.alerts(),
+		Resources:     a.resources,
+		Platform:      a.opts.Identity.Platform,
+		Version:       a.opts.Identity.Version,
+		Format:        topology.Format,
+		PodmanVersion: a.podmanVer,
+		Instances:     a.reportedInstances(),
+		Devices:       a.devices.known(),
+		Volumes:       a.work.Volumes(),
+		Networks:      a.work.Networks(),
+		Subnets:       subnets,
+		LANs:          lans,
+		Addresses:     addresses,
+		Slot:          slot,
+		Upgrade:       a.upgrade,
 	}
 }
 
@@ -92,8 +114,12 @@ func (a *Agent) podmanChanged(s podman.Snapshot) {
 	a.mu.Lock()
 	down := !s.Up
 	toggled := down != a.conditions.Has(topology.ReasonPodmanDown)
-	a.containers, a.processes, a.complete, a.podmanVer = containers, s.Containers, s.Up, s.Version
-	a.podmanErr, a.podmanHint = "", "run `ssh NODE sudo systemctl status podman.socket`"
+	a.containers = containers
+	a.processes = s.Containers
+	a.complete = s.Up
+	a.podmanVer = s.Version
+	a.podmanErr = ""
+	a.podmanHint = "run `ssh NODE sudo systemctl status podman.socket`"
 	if s.Err != nil {
 		a.podmanErr = s.Err.Error()
 	}
@@ -234,8 +260,9 @@ type warning struct{ message, hint string }
 func (a *Agent) Warn(kind, message, hint string) {
 	a.mu.Lock()
 	before := a.warnings[kind]
-	if delete(a.warnings, kind); message != "" {
-		a.warnings[kind] = warning{message, hint}
+	delete(a.warnings, kind)
+	if message != "" {
+		a.warnings[kind] = warning{message: message, hint: hint}
 	}
 	changed := a.warnings[kind] != before
 	a.mu.Unlock()
@@ -298,7 +325,12 @@ func fromPodman(c podman.Container) workload.Container {
 		FinishedAt: pointer(c.FinishedAt), Labels: c.Labels,
 	}
 	for _, p := range c.Ports {
-		out.Ports = append(out.Ports, workload.Port{HostIP: p.HostIP, HostPort: int(p.HostPort), ContainerPort: int(p.ContainerPort), Protocol: p.Protocol})
+		out.Ports = append(out.Ports, workload.Port{
+			HostIP:        p.HostIP,
+			HostPort:      int(p.HostPort),
+			ContainerPort: int(p.ContainerPort),
+			Protocol:      p.Protocol,
+		})
 	}
 	return out
 }
@@ -333,7 +365,10 @@ func (a *Agent) withoutRuns(list []workload.Container) []workload.Container {
 	for _, s := range a.work.Statuses() {
 		for n := 0; n < len(list) && s.State == workload.StateIdle; n++ {
 			if c := &list[n]; c.ID == s.Container {
-				c.State, c.ExitCode, c.StartedAt, c.FinishedAt = string(podman.StateCreated), 0, nil, nil
+				c.State = string(podman.StateCreated)
+				c.ExitCode = 0
+				c.StartedAt = nil
+				c.FinishedAt = nil
 			}
 		}
 	}
@@ -357,7 +392,8 @@ func addClusterPorts(list []workload.Container, plan []workload.Instance) {
 		for _, p := range plan[at].Spec.Ports {
 			port := workload.Port{HostIP: p.HostIP, HostPort: p.HostPort, ContainerPort: p.ContainerPort, Protocol: p.Protocol}
 			if left > 0 && plan[at].Spec.Everywhere(p) && !slices.Contains(c.Ports, port) {
-				c.Ports, left = append(c.Ports, port), left-1
+				c.Ports = append(c.Ports, port)
+				left--
 			}
 		}
 	}

@@ -30,7 +30,8 @@ func (a *Agent) scrape(ctx context.Context, to io.Writer, r workload.ScrapeReque
 	}
 	ctx, cancel := context.WithTimeout(ctx, scrapeTime)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+workload.HostPort(address.String(), r.Endpoint.Port)+r.Endpoint.Path, nil)
+	endpoint := "http://" + workload.HostPort(address.String(), r.Endpoint.Port) + r.Endpoint.Path
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
 	if err != nil {
 		return err
 	}

@@ -250,7 +250,8 @@ func (b *batch) run() {
 		b.mu.Unlock()
 		err := b.send(out)
 		b.mu.Lock()
-		if b.err = err; err != nil {
+		b.err = err
+		if err != nil {
 			b.moved.Broadcast()
 			return
 		}

@@ -88,7 +88,10 @@ func (g *Client) spawn() error {
 	defer f.Close()
 	child := exec.Command(g.command[0], g.command[1:]...)
 	child.Args[0] = filepath.Base(os.Args[0]) // the name shown by ps
-	child.Dir, child.Env, child.Stderr, child.ExtraFiles = "/", []string{}, os.Stderr, []*os.File{f}
+	child.Dir = "/"
+	child.Env = []string{}
+	child.Stderr = os.Stderr
+	child.ExtraFiles = []*os.File{f}
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // do not receive the terminal's Ctrl-C
 	if err := child.Start(); err != nil {
 		return err

@@ -55,7 +55,8 @@ type caller struct {
 
 // serve runs until no daemon is connected and no containers remain to be stopped.
 func serve(ctx context.Context, l net.Listener, w *state) error {
-	news, done := make(chan received), make(chan struct{})
+	news := make(chan received)
+	done := make(chan struct{})
 	var beside sync.WaitGroup
 	defer beside.Wait()
 	open := map[*caller]bool{}
@@ -91,10 +92,11 @@ func serve(ctx context.Context, l net.Listener, w *state) error {
 		}
 		select {
 		case <-ending:
-			w.hurried, ending = now, nil
+			w.hurried = now
+			ending = nil
 		case conn := <-conns:
 			calls++
-			c := &caller{conn, calls}
+			c := &caller{Conn: conn, number: calls}
 			open[c] = true
 			beside.Go(func() { read(c, news, done) })
 		case n := <-news:
@@ -121,7 +123,7 @@ const maxMessage = 1 << 20
 func read(c *caller, news chan<- received, done <-chan struct{}) {
 	pass := func(w *Lease) bool {
 		select {
-		case news <- received{c, w}:
+		case news <- received{conn: c, lease: w}:
 			return true
 		case <-done:
 			return false
@@ -183,7 +185,11 @@ type state struct {
 }
 
 // update replaces the lease deadline and its containers.
-func (w *state) update(lease Lease) { w.lease, w.held, w.asked = lease, true, map[string]bool{} }
+func (w *state) update(lease Lease) {
+	w.lease = lease
+	w.held = true
+	w.asked = map[string]bool{}
+}
 
 // step sends the signals that are due. It returns when to call it again (0 for never) and reports whether the fencer can
 // exit. While the daemon is connected, step leaves the stop signal to it and sends only SIGKILL.
@@ -191,9 +197,13 @@ func (w *state) step(now time.Duration) (time.Duration, bool) {
 	if len(w.lease.Targets) == 0 {
 		return 0, !w.held
 	}
-	until, longest, late := w.lease.Until, time.Duration(math.MaxInt64), lateStarts
+	until := w.lease.Until
+	longest := time.Duration(math.MaxInt64)
+	late := lateStarts
 	if w.hurried > 0 && !w.held {
-		until, longest, late = min(until, w.hurried), hurriedGrace, 0
+		until = min(until, w.hurried)
+		longest = hurriedGrace
+		late = 0
 	}
 	if now < until {
 		return until, false

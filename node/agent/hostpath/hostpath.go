@@ -121,7 +121,8 @@ func (p *Paths) adopt(plan []workload.Instance) {
 			}
 		}
 	}
-	p.memory, p.unsaved = found, true // Run saves it even if empty, so that the next daemon does not adopt again
+	p.memory = found
+	p.unsaved = true // Run saves it even if empty, so that the next daemon does not adopt again
 }
 
 // neverMade reports whether s is a volume that Podman has not created yet, perhaps because its instance is waiting for
@@ -194,7 +195,8 @@ func (p *Paths) check(i workload.Instance, volumes map[string]string) error {
 		return err
 	}
 	p.mu.Lock()
-	had, points := slices.Clone(p.memory.Had), union(plannedMounts(p.opts.Etc), p.memory.Mounts)
+	had := slices.Clone(p.memory.Had)
+	points := union(plannedMounts(p.opts.Etc), p.memory.Mounts)
 	p.mu.Unlock()
 	var found Memory
 	for _, s := range sources {
@@ -343,7 +345,7 @@ func (p *Paths) remember(found Memory) {
 	planned := plannedMounts(p.opts.Etc)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	next := Memory{union(p.memory.Had, found.Had), union(p.memory.Mounts, found.Mounts)}
+	next := Memory{Had: union(p.memory.Had, found.Had), Mounts: union(p.memory.Mounts, found.Mounts)}
 	next.Mounts = slices.DeleteFunc(next.Mounts, func(point string) bool { return slices.Contains(planned, point) })
 	next.Mounts = next.Mounts[max(0, len(next.Mounts)-maxMounts):]
 	p.keep(next)
@@ -376,7 +378,7 @@ func (p *Paths) Retain(plan []workload.Instance) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	had := slices.DeleteFunc(slices.Clone(p.memory.Had), func(key string) bool { return !used[key] })
-	p.keep(Memory{had, p.memory.Mounts})
+	p.keep(Memory{Had: had, Mounts: p.memory.Mounts})
 }
 
 // Run watches for changes until ctx is done. It does not poll.

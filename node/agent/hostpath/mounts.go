@@ -71,7 +71,7 @@ func (n near) Readlink(name string) (string, error) { return os.Readlink(name) }
 // lacking returns the first of points that is at or above path and not mounted, or "" if there is none.
 func (t mountTable) lacking(path string, points []string) string {
 	for _, point := range points {
-		at, err := securejoin.SecureJoinVFS("/", point, near{t, path})
+		at, err := securejoin.SecureJoinVFS("/", point, near{table: t, path: path})
 		if err == nil && within(path, at) && !t.has(at) {
 			return point
 		}

@@ -34,7 +34,8 @@ func isDisk(m *mountinfo.Info) bool {
 func (t mountTable) disks() map[device]string {
 	out := map[device]string{}
 	for point, m := range t {
-		if d := (device{m.Major, m.Minor}); isDisk(m) {
+		if isDisk(m) {
+			d := device{major: m.Major, minor: m.Minor}
 			out[d] = max(out[d], point)
 		}
 	}
@@ -56,17 +57,20 @@ func (p *Paths) Stale(running []Running) (stale []Stale, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	disks, intact := host.disks(), map[int]bool{}
+	disks := host.disks()
+	intact := map[int]bool{}
 	for _, r := range running {
-		if intact[r.PID] = p.intact[r.PID] && maps.Equal(disks, p.disks); intact[r.PID] {
+		intact[r.PID] = p.intact[r.PID] && maps.Equal(disks, p.disks)
+		if intact[r.PID] {
 			continue
 		}
 		inside, err := readMounts(fmt.Sprintf("%s/%d/mountinfo", p.opts.Proc, r.PID))
 		if err != nil { // it has exited
 			continue
 		}
-		found, ok := p.stale(r.Instance, host, inside)
-		if intact[r.PID] = !ok; ok {
+		found, isStale := p.stale(r.Instance, host, inside)
+		intact[r.PID] = !isStale
+		if isStale {
 			stale = append(stale, found)
 		}
 	}
@@ -96,8 +100,8 @@ func (p *Paths) stale(i workload.Instance, host, inside mountTable) (_ Stale, ok
 		over, _ := host.over(path)
 		for point, m := range host {
 			used := point == over && point != "/" || within(point, path) && slices.Contains(points, point)
-			if used && isDisk(m) && held[device{m.Major, m.Minor}] == "" {
-				return Stale{i.ID, point, true}, true
+			if used && isDisk(m) && held[device{major: m.Major, minor: m.Minor}] == "" {
+				return Stale{Instance: i.ID, Point: point, Returned: true}, true
 			}
 		}
 	}
