@@ -28,12 +28,12 @@ func accessOf(dir string) (access, error) {
 	if err != nil {
 		return access{}, err
 	}
-	return access{h.Uid, h.Gid, h.Mode & 0o7777}, nil
+	return access{uid: h.Uid, gid: h.Gid, mode: h.Mode & 0o7777}, nil
 }
 
 // with returns a with the Mode and Group of a volume's mount.
 func (a access) with(m Mount) access {
-	return access{a.uid, cmp.Or(m.Group, a.gid), a.mode | int64(m.Mode)}
+	return access{uid: a.uid, gid: cmp.Or(m.Group, a.gid), mode: a.mode | int64(m.Mode)}
 }
 
 // InitVolumes is like Init, and then applies the Mode and Group of the given mounts to the roots of their volumes. A mount's
@@ -46,16 +46,25 @@ func (e *Engine) InitVolumes(ctx context.Context, id string, mounts []Mount, kee
 	if err != nil {
 		return err
 	}
-	dirs, given, before := map[string]string{}, map[string]Mount{}, map[string]access{}
+	dirs := map[string]string{}
+	given := map[string]Mount{}
+	before := map[string]access{}
 	for target, name := range c.VolumeAt {
-		v, err := fetch(ctx, e, request{op: "inspect volume " + name, path: "/volumes/%s/json", values: []string{name}, missing: ErrVolumeNotFound}, decodeVolume)
+		v, err := fetch(ctx, e, request{
+			op:      "inspect volume " + name,
+			path:    "/volumes/%s/json",
+			values:  []string{name},
+			missing: ErrVolumeNotFound,
+		}, decodeVolume)
 		if err != nil {
 			return err
 		}
 		dirs[target] = v.localDir()
 	}
 	for _, m := range mounts {
-		if given[m.Target], dirs[m.Target] = m, cmp.Or(m.Source, dirs[m.Target]); m.ReadOnly || m.Subpath != "" {
+		given[m.Target] = m
+		dirs[m.Target] = cmp.Or(m.Source, dirs[m.Target])
+		if m.ReadOnly || m.Subpath != "" {
 			delete(dirs, m.Target)
 		}
 	}
@@ -84,7 +93,8 @@ func (e *Engine) InitVolumes(ctx context.Context, id string, mounts []Mount, kee
 func (e *Engine) setAccess(ctx context.Context, id, dir string, a access) error {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
-	if err := errors.Join(w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "./", Uid: a.uid, Gid: a.gid, Mode: a.mode, ModTime: time.Now()}), w.Close()); err != nil {
+	header := &tar.Header{Typeflag: tar.TypeDir, Name: "./", Uid: a.uid, Gid: a.gid, Mode: a.mode, ModTime: time.Now()}
+	if err := errors.Join(w.WriteHeader(header), w.Close()); err != nil {
 		return fmt.Errorf("set the owner and mode of %s: %w", dir, err)
 	}
 	return e.ask(ctx, request{

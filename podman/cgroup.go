@@ -24,7 +24,9 @@ func CgroupStats(ctx context.Context, root string, containers []Container) ([]Us
 		if !ok {
 			return nil, false
 		}
-		all, groups, before = append(all, Usage{ID: c.ID, Name: c.Name}), append(groups, g), append(before, cpu)
+		all = append(all, Usage{ID: c.ID, Name: c.Name})
+		groups = append(groups, g)
+		before = append(before, cpu)
 	}
 	if len(all) == 0 {
 		return nil, len(containers) == 0
@@ -45,7 +47,9 @@ func CgroupStats(ctx context.Context, root string, containers []Container) ([]Us
 		if limit == 0 || limit > board<<10 {
 			limit = board << 10
 		}
-		all[i].CPUPercent, all[i].MemoryBytes, all[i].MemoryLimit = 100*max(0, cpu-before[i]).Seconds()/time.Since(from).Seconds(), used, limit
+		all[i].CPUPercent = 100 * max(0, cpu-before[i]).Seconds() / time.Since(from).Seconds()
+		all[i].MemoryBytes = used
+		all[i].MemoryLimit = limit
 	}
 	return all, true
 }

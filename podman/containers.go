@@ -137,7 +137,7 @@ func (e *Engine) details(ctx context.Context, rows []row, limit time.Duration, t
 	for i := range rows {
 		g.Go(func() error {
 			c, err := e.inspect(ctx, rows[i].ID, &rows[i], limit)
-			out[i] = detail{c, err}
+			out[i] = detail{container: c, err: err}
 			if answered(err) || errors.Is(err, ErrNotFound) || errors.Is(err, tolerated) {
 				return nil
 			}
@@ -166,10 +166,13 @@ func (e *Engine) inspect(ctx context.Context, id string, listed *row, limit time
 		c.CutOff = !c.StartedAt.IsZero()
 	case c.State == StateExited && c.FinishedAt.IsZero():
 		c.CutOff = true
-	case c.State == StateExited && c.ExitCode == 0 && listed != nil && listed.Started == c.StartedAt.Unix() && toState(listed.State) == c.State:
-		c.CutOff = listed.container().CutOff
 	case c.State == StateExited && c.ExitCode == 0:
-		c.CutOff, err = e.cutOff(ctx, c.ID, limit)
+		listIsCurrent := listed != nil && listed.Started == c.StartedAt.Unix() && toState(listed.State) == c.State
+		if listIsCurrent {
+			c.CutOff = listed.container().CutOff
+		} else {
+			c.CutOff, err = e.cutOff(ctx, c.ID, limit)
+		}
 	}
 	return c, err
 }
@@ -260,7 +263,8 @@ func (r *row) container() Container {
 		Restarts: r.Restarts, CreatedAt: toTime(r.Created), Labels: withoutForged(r.Labels), PID: r.PID,
 	}
 	if c.State == StateExited {
-		c.ExitCode, c.CutOff = r.ExitCode, !r.Ended
+		c.ExitCode = r.ExitCode
+		c.CutOff = !r.Ended
 	}
 	return c
 }
@@ -350,12 +354,14 @@ func decodeInspect(body []byte) (Container, error) {
 			if c.VolumeAt == nil {
 				c.VolumeAt = map[string]string{}
 			}
-			c.Volumes, c.VolumeAt[m.Target] = append(c.Volumes, m.Name), m.Name
+			c.Volumes = append(c.Volumes, m.Name)
+			c.VolumeAt[m.Target] = m.Name
 		}
 	}
 	slices.Sort(c.Volumes)
 	if in.HostConfig.NetworkMode == "bridge" {
-		c.Networks, c.NetNS = slices.Sorted(maps.Keys(in.NetworkSettings.Networks)), in.NetworkSettings.SandboxKey
+		c.Networks = slices.Sorted(maps.Keys(in.NetworkSettings.Networks))
+		c.NetNS = in.NetworkSettings.SandboxKey
 	}
 	for inside, bindings := range in.NetworkSettings.Ports {
 		for _, b := range bindings {

@@ -121,7 +121,8 @@ const hostGateway = "host-gateway"
 // hosts returns ExtraHosts with host-gateway resolved. Podman 4.3 would write the placeholder literally into the
 // container's /etc/hosts.
 func (e *Engine) hosts(ctx context.Context, s Spec) ([]string, error) {
-	lines, gateway := slices.Clone(s.ExtraHosts), ""
+	lines := slices.Clone(s.ExtraHosts)
+	gateway := ""
 	for i, line := range lines {
 		name, address, _ := strings.Cut(line, ":")
 		if address != hostGateway {
@@ -223,10 +224,16 @@ func (s Spec) generator() (*createRequest, error) {
 	}
 	g := newCreateRequest(s.Image)
 	g.RawImageName = s.Image
-	g.Name, g.RestartPolicy = s.Name, "no"
+	g.Name = s.Name
+	g.RestartPolicy = "no"
 	g.Command, g.Entrypoint = s.Command, s.Entrypoint
-	g.Env, g.Labels, g.Annotations = s.Env, markOwn(s.Labels), s.Annotations
-	g.Hostname, g.User, g.Groups, g.WorkDir = s.Hostname, s.User, s.Groups, s.WorkDir
+	g.Env = s.Env
+	g.Labels = markOwn(s.Labels)
+	g.Annotations = s.Annotations
+	g.Hostname = s.Hostname
+	g.User = s.User
+	g.Groups = s.Groups
+	g.WorkDir = s.WorkDir
 	g.CreateWorkingDir = yes(s.WorkDir != "") // as Docker does
 	g.Terminal, g.Stdin = yes(s.TTY), yes(s.Stdin)
 	g.Init = yes(s.Init && !s.PIDHost) // Docker ignores it there, and Podman refuses it

@@ -22,7 +22,8 @@ func (e *Engine) watchDownload(progress func(string)) (report func(string), stop
 		defer mu.Unlock()
 		progress(line)
 	}
-	earlier, done := e.downloadDirs(), make(chan struct{})
+	earlier := e.downloadDirs()
+	done := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		defer e.downloaded.Store(0)
@@ -33,7 +34,8 @@ func (e *Engine) watchDownload(progress func(string)) (report func(string), stop
 			case <-tick:
 			}
 			n := sizeOfFiles(slices.DeleteFunc(e.downloadDirs(), func(dir string) bool { return slices.Contains(earlier, dir) }))
-			if e.downloaded.Store(n); n > last {
+			e.downloaded.Store(n)
+			if n > last {
 				report(fmt.Sprintf("received %d bytes", n))
 			}
 			last = n

@@ -213,7 +213,7 @@ func (e *Engine) once(ctx context.Context, r request, limit time.Duration, read 
 		return nil
 	}
 	if !resp.IsSuccess() {
-		return &refusedRequest{r.op, r.rejection(resp.StatusCode, body)}
+		return &refusedRequest{op: r.op, cause: r.rejection(resp.StatusCode, body)}
 	}
 	if err := read(resp.Header, body); err != nil {
 		return fmt.Errorf("%s: %w", op, err)

@@ -367,7 +367,8 @@ func findRuntime(proc string, c Container) (ociRuntime, error) {
 		return ociRuntime{}, fmt.Errorf("%w: the parent of process %d is in a container", errNoRuntime, c.PID)
 	}
 	var r ociRuntime
-	id, words := "", strings.Split(string(line), "\x00")
+	id := ""
+	words := strings.Split(string(line), "\x00")
 	for i, word := range words[:len(words)-1] {
 		to, known := map[string]*string{"-c": &id, "--cid": &id, "-r": &r.program, "--runtime": &r.program, "-b": &r.bundle, "--bundle": &r.bundle}[word]
 		if known && *to == "" {
@@ -452,7 +453,8 @@ func (h *HealthChecker) started(id string) (*healthShell, string, error) {
 		return nil, "", fmt.Errorf("create socket pair: %w", err)
 	}
 	_ = unix.SetNonblock(pair[0], true)
-	ours, theirs := os.NewFile(uintptr(pair[0]), "health checks"), os.NewFile(uintptr(pair[1]), "health checks")
+	ours := os.NewFile(uintptr(pair[0]), "health checks")
+	theirs := os.NewFile(uintptr(pair[1]), "health checks")
 	defer theirs.Close()
 	if err := h.opts.Launch([]string{"/bin/sh", "-c", healthScript, "piccolo-health", h.opts.Dir}, theirs); err != nil {
 		ours.Close()
@@ -470,7 +472,8 @@ func (h *HealthChecker) clear() error {
 	}
 	files, err := filepath.Glob(filepath.Join(h.opts.Dir, "*-*.*"))
 	for _, file := range files {
-		if id, _, _ := strings.Cut(filepath.Base(file), "-"); filepath.Ext(file) == ".pid" {
+		if filepath.Ext(file) == ".pid" {
+			id, _, _ := strings.Cut(filepath.Base(file), "-")
 			killNoted(file, id)
 		}
 		err = errors.Join(err, os.Remove(file))
@@ -548,7 +551,7 @@ func readProcess(proc string, pid int) (process, error) {
 	}
 	parent, err1 := strconv.Atoi(fields[1])
 	session, err2 := strconv.Atoi(fields[3])
-	return process{pid, parent, session}, errors.Join(err1, err2)
+	return process{pid: pid, parent: parent, session: session}, errors.Join(err1, err2)
 }
 
 // InContainer reports whether process pid is in the cgroup of container id. proc is the procfs mount point. conmon does

@@ -210,7 +210,9 @@ func (p Platform) Runs(image Platform) bool {
 }
 
 // Platform returns the platform that the image was built for.
-func (i Image) Platform() Platform { return Platform{i.OS, i.Architecture, i.Variant} }
+func (i Image) Platform() Platform {
+	return Platform{OS: i.OS, Architecture: i.Architecture, Variant: i.Variant}
+}
 
 // PullPolicy determines when Pull contacts the registry.
 type PullPolicy string
@@ -592,7 +594,7 @@ func ownLogins(root string) map[string]Login {
 		for registry, entry := range file.Auths {
 			user, password, ok := strings.Cut(string(entry.Auth), ":")
 			if _, known := out[registry]; ok && !known {
-				out[registry] = Login{user, password}
+				out[registry] = Login{Username: user, Password: password}
 			}
 		}
 	}

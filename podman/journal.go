@@ -245,7 +245,8 @@ func (r *journalReader) deliver(entry journalEntry) error {
 		return nil
 	}
 	r.last = entry
-	stream, text := StreamOut, strings.TrimSuffix(string(entry.Message), "\n")
+	stream := StreamOut
+	text := strings.TrimSuffix(string(entry.Message), "\n")
 	if entry.Priority == "3" {
 		stream = StreamErr
 	}

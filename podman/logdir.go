@@ -61,7 +61,8 @@ func NewLogDir(path string) *LogDir {
 	defer d.mu.Unlock()
 	for _, log := range d.logs() {
 		if !isHeld(log) { // it may have been rotated more than once, and readers must not join the parts
-			_, _ = os.Remove(log+heldSuffix), os.Remove(log+rotatedSuffix)
+			_ = os.Remove(log + heldSuffix)
+			_ = os.Remove(log + rotatedSuffix)
 		}
 		_ = d.watch(log) // conmon's limit still applies
 	}
@@ -115,7 +116,8 @@ func (d *LogDir) Assign(s *Spec) error {
 		return err
 	}
 	d.assigned[log] = time.Now()
-	s.LogDriver, s.LogOptions = "k8s-file", map[string]string{"path": log, "max-size": strconv.FormatInt(size, 10)}
+	s.LogDriver = "k8s-file"
+	s.LogOptions = map[string]string{"path": log, "max-size": strconv.FormatInt(size, 10)}
 	return nil
 }
 

@@ -48,7 +48,9 @@ func (e *Engine) followFile(ctx context.Context, id string, log *logFile) error 
 			if unless(err, ErrNotFound) != nil {
 				return err
 			}
-			if ended, due = ended || !source.running, (time.Time{}); len(checks) > 0 {
+			ended = ended || !source.running
+			due = time.Time{}
+			if len(checks) > 0 {
 				due, checks = time.Now().Add(checks[0]), checks[1:]
 			}
 		}
@@ -94,7 +96,15 @@ func openLog(path string, opts LogOptions, take func(Stream, io.Reader) error) *
 	if err != nil {
 		return nil
 	}
-	return &logFile{path: path, file: file, rotated: openRotated(file), from: bufio.NewReader(file), last: time.Now(), opts: opts, take: take}
+	return &logFile{
+		path:    path,
+		file:    file,
+		rotated: openRotated(file),
+		from:    bufio.NewReader(file),
+		last:    time.Now(),
+		opts:    opts,
+		take:    take,
+	}
 }
 
 func (l *logFile) close() {
@@ -163,7 +173,11 @@ func (l *logFile) deliver(record []byte) error {
 	stream, rest, _ := bytes.Cut(rest, []byte(" "))
 	kind, text, found := bytes.Cut(rest, []byte(" "))
 	at, err := time.Parse(time.RFC3339Nano, string(stamp))
-	if !found || err != nil || at.Before(l.opts.Since) || !l.opts.Until.IsZero() && at.After(l.opts.Until) {
+	if !found || err != nil {
+		return nil
+	}
+	tooLate := !l.opts.Until.IsZero() && at.After(l.opts.Until)
+	if at.Before(l.opts.Since) || tooLate {
 		return nil
 	}
 	l.last = at
@@ -197,7 +211,8 @@ func (l *logFile) catchUp(rotations int) error {
 		return err
 	}
 	l.file.Close()
-	if l.file = next; err != nil {
+	l.file = next
+	if err != nil {
 		return err
 	}
 	return l.readFrom(next)
@@ -226,7 +241,8 @@ func seekTail(file *os.File, lines int) (missing int, err error) {
 		if len(ends) > lines {
 			start = from + ends[0]
 		}
-		if missing = max(0, lines-len(ends)); len(ends) > lines || from == 0 {
+		missing = max(0, lines-len(ends))
+		if len(ends) > lines || from == 0 {
 			break
 		}
 	}
@@ -291,7 +307,8 @@ func (c *logChanges) wait(deadline time.Time) (closed bool, err error) {
 		for mask, name := range inotifyEvents(c.events[:n]) {
 			switch own := name == c.name; {
 			case own && mask&inMovedTo != 0:
-				closed, c.rotations = false, c.rotations+1
+				closed = false
+				c.rotations++
 			case own && mask&inCloseWrite != 0, mask&(inDelete|inOverflow) != 0:
 				closed = true // conmon deletes one of its own files after it reports the exit to Podman
 			case !own:

@@ -60,7 +60,8 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 	if err != nil && (opts.Follow || !answered(err)) { // Podman may have the log of a container that it cannot inspect
 		return fmt.Errorf("%s: %w", op, err)
 	}
-	opts.Follow, err = opts.Follow && source.running, nil
+	opts.Follow = opts.Follow && source.running
+	err = nil
 	lines := assembler{open: map[Stream]*openLine{}, deliver: deliver}
 	if log := openLog(source.file, opts, lines.readRecord); log != nil {
 		defer log.close()
@@ -86,7 +87,8 @@ func (e *Engine) Logs(ctx context.Context, id string, opts LogOptions, deliver f
 				answer.Close()
 			}
 			if err == nil && opts.Follow && source.driver == "journald" && !lines.some {
-				again, opts.Follow = true, e.awaitJournal(ctx, id, began)
+				again = true
+				opts.Follow = e.awaitJournal(ctx, id, began)
 			}
 		}
 	}
@@ -118,7 +120,8 @@ func (e *Engine) openLogs(ctx context.Context, op, id string, opts LogOptions, s
 			return nil, err
 		}
 		if sinceEndsFollowing(version) {
-			lines.since, opts.Since = opts.Since.Truncate(time.Second), time.Time{}
+			lines.since = opts.Since.Truncate(time.Second)
+			opts.Since = time.Time{}
 		}
 	}
 	query := url.Values{"stdout": {"true"}, "stderr": {"true"}, "timestamps": {"true"}, "follow": {strconv.FormatBool(opts.Follow)}}
@@ -197,7 +200,8 @@ func (a *assembler) readRecord(stream Stream, record io.Reader) error {
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return fmt.Errorf("%w: %w", errStreamEnded, err)
 		}
-		text, at := a.piece[:n], time.Time{}
+		text := a.piece[:n]
+		at := time.Time{}
 		if first {
 			at, text = stamped(text)
 		}

@@ -42,7 +42,7 @@ func (h *HealthChecker) RunAs(ctx context.Context, c Container, user string, com
 
 // account has Podman resolve a user, once for each run of the container. It returns nil if that fails.
 func (h *HealthChecker) account(ctx context.Context, c Container, user string, timeout time.Duration) *account {
-	key := accountKey{c.ID, user, c.PID}
+	key := accountKey{container: c.ID, user: user, pid: c.PID}
 	if known, ok := h.accounts.Load(key); ok {
 		return known.(*account)
 	}
@@ -73,7 +73,9 @@ func (h *HealthChecker) account(ctx context.Context, c Container, user string, t
 func (a *account) apply(process map[string]json.RawMessage) {
 	var env []string
 	var before struct{ Bounding []string }
-	_, _ = json.Unmarshal(process["env"], &env), json.Unmarshal(process["capabilities"], &before) // both are optional
+	// Both fields are optional.
+	_ = json.Unmarshal(process["env"], &env)
+	_ = json.Unmarshal(process["capabilities"], &before)
 	env = slices.DeleteFunc(env, func(v string) bool { return strings.HasPrefix(v, "HOME=") })
 	all := append([]string{}, before.Bounding...)
 	capabilities := map[string][]string{"bounding": all}

@@ -224,7 +224,9 @@ func (s Spec) capabilities() []string {
 }
 
 func (s Spec) security(g *createRequest) error {
-	g.Privileged, g.CapAdd, g.CapDrop = yes(s.Privileged), s.capabilities(), s.CapDrop
+	g.Privileged = yes(s.Privileged)
+	g.CapAdd = s.capabilities()
+	g.CapDrop = s.CapDrop
 	if s.ReadOnly {
 		g.ReadOnlyFilesystem, g.ReadWriteTmpfs = new(true), new(false)
 	}

@@ -22,7 +22,12 @@ func (e *Engine) provideSubpath(ctx context.Context, s Spec, m Mount) error {
 	if err := remove(); err != nil { // a power cut may have left it
 		return err
 	}
-	v, err := fetch(ctx, e, request{op: "inspect the volume", path: "/volumes/%s/json", values: []string{m.Source}, missing: ErrVolumeNotFound}, decodeVolume)
+	v, err := fetch(ctx, e, request{
+		op:      "inspect the volume",
+		path:    "/volumes/%s/json",
+		values:  []string{m.Source},
+		missing: ErrVolumeNotFound,
+	}, decodeVolume)
 	if err != nil {
 		return unless(err, ErrVolumeNotFound) // Podman decides about a missing volume
 	}

@@ -26,7 +26,8 @@ func (e *Engine) User(ctx context.Context, id string) (uid, gid int, err error) 
 	if uid, err = strconv.Atoi(user); err == nil {
 		return uid, gid, nil
 	}
-	r.path, r.query = "/containers/%s/archive", url.Values{"path": {"/etc/passwd"}}
+	r.path = "/containers/%s/archive"
+	r.query = url.Values{"path": {"/etc/passwd"}}
 	ids, err := fetch(ctx, e, r, func(body []byte) ([]string, error) {
 		archive := tar.NewReader(bytes.NewReader(body))
 		_, _ = archive.Next() // an invalid archive has no lines

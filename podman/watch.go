@@ -129,7 +129,9 @@ func (w *watcher) down(err error) {
 		return
 	}
 	w.log.Warn("podman is down", "error", err)
-	w.delivered, w.up, w.reason = true, false, err.Error()
+	w.delivered = true
+	w.up = false
+	w.reason = err.Error()
 	w.deliver(w.snapshot(err))
 }
 
@@ -140,7 +142,10 @@ func (w *watcher) publish() {
 	if !w.up {
 		w.log.Info("podman is up", "socket", w.engine.socket, "version", w.version, "containers", len(w.known))
 	}
-	w.delivered, w.up, w.reason, w.changed = true, true, "", false
+	w.delivered = true
+	w.up = true
+	w.reason = ""
+	w.changed = false
 	w.deliver(w.snapshot(nil))
 }
 
@@ -240,7 +245,7 @@ func (w *watcher) relist(ctx context.Context) error {
 func (w *watcher) remember(c Container, r rowKey, at time.Time) {
 	old, seen := w.known[c.ID]
 	w.changed = w.changed || !seen || !reflect.DeepEqual(old.container, c)
-	w.known[c.ID] = sighting{c, r, at}
+	w.known[c.ID] = sighting{container: c, row: r, at: at}
 }
 
 func (w *watcher) forget(id string) {
@@ -362,7 +367,8 @@ func (m mailbox) ended(x exit) {
 // keep delivers the first snapshot, calls delivered, and then tracks changes until ctx is done or Podman fails.
 func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 	limits := w.engine.limits
-	pending, full := map[string]time.Time{}, true
+	pending := map[string]time.Time{}
+	full := true
 	settled := time.NewTimer(limits.Settle) // debounces writes to Podman's database
 	settled.Stop()
 	defer settled.Stop()
@@ -381,7 +387,8 @@ func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 			if again {
 				wake(m.changes)
 			}
-			full, open = false, false
+			full = false
+			open = false
 			if delivered != nil {
 				delivered()
 				delivered = nil
@@ -394,7 +401,8 @@ func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 		case <-gate.C:
 			open = true
 		case x := <-m.exits:
-			if pending[x.id] = x.at; len(pending) > maxPending {
+			pending[x.id] = x.at
+			if len(pending) > maxPending {
 				clear(pending)
 				full = true
 			}
@@ -403,7 +411,8 @@ func (w *watcher) keep(ctx context.Context, m mailbox, delivered func()) error {
 			changes = nil
 			settled.Reset(limits.Settle)
 		case <-settled.C:
-			changes, full = m.changes, true
+			changes = m.changes
+			full = true
 		case <-w.engine.unlocked:
 			full = true
 		case <-listen.C:
@@ -602,7 +611,7 @@ func (t *traces) dispatch(mask uint32, name string, m mailbox) error {
 	case mask&inIgnored != 0:
 		return errStateMoved
 	case mask&inMovedTo != 0 && isID(name):
-		m.ended(exit{name, time.Now()})
+		m.ended(exit{id: name, at: time.Now()})
 	case mask&inModify != 0 && slices.Contains(databases, name):
 		wake(m.changes)
 	}

@@ -99,7 +99,9 @@ func (c *contract) service(t *testing.T) {
 	ok(t, err)
 	info, err := c.e.Info(ctx)
 	ok(t, err)
-	if version == "" || info.Store.GraphRoot == "" || info.Store.RunRoot == "" || info.Host.OS == "" || info.Host.Arch == "" || info.Host.NetworkBackend == "" {
+	hasStore := info.Store.GraphRoot != "" && info.Store.RunRoot != ""
+	hasHost := info.Host.OS != "" && info.Host.Arch != "" && info.Host.NetworkBackend != ""
+	if version == "" || !hasStore || !hasHost {
 		t.Errorf("version %q, info incomplete: %+v", version, info)
 	}
 	if backend, err := c.e.NetworkBackend(ctx); backend != info.Host.NetworkBackend {
@@ -119,7 +121,8 @@ func (c *contract) run(t *testing.T) {
 	id := c.start(t, Spec{Name: "web", Labels: map[string]string{"piccolo.test": "a b=c"}, Ports: ports})
 	got, err := c.e.Inspect(c.context(t), "web")
 	ok(t, err)
-	if got.ID != id || got.Name != "web" || got.Image != Image || len(got.ImageID) != 64 || got.PID <= 0 {
+	hasImage := got.Image == Image && len(got.ImageID) == 64
+	if got.ID != id || got.Name != "web" || !hasImage || got.PID <= 0 {
 		t.Errorf("identity of the container %s: %+v", id, got)
 	}
 	if got.State != podman.StateRunning || got.Health != podman.HealthNone || got.ExitCode != 0 || got.Restarts != 0 {
@@ -361,7 +364,8 @@ func (c *contract) acts(t *testing.T) {
 		Ports: []podman.Port{{HostPort: 8081, ContainerPort: 80, Protocol: "tcp"}},
 	})
 	got := c.inspect(t, "web")
-	if got.ID != id || got.State != podman.StateCreated || got.Labels["a"] != "b c" || got.Image != Image || got.Health != podman.HealthNone || got.StopTimeout != 3*time.Second {
+	matchesSpec := got.Labels["a"] == "b c" && got.Image == Image && got.StopTimeout == 3*time.Second
+	if got.ID != id || got.State != podman.StateCreated || got.Health != podman.HealthNone || !matchesSpec {
 		t.Errorf("a container that was created: %+v", got)
 	}
 	if _, err := c.e.Create(ctx, podman.Spec{Name: "web", Image: Image}); !errors.Is(err, podman.ErrConflict) {
@@ -450,8 +454,9 @@ func (c *contract) images(t *testing.T) {
 	ctx := c.context(t)
 	image, err := c.e.Image(ctx, Image)
 	ok(t, err)
-	if len(image.ID) != 64 || !strings.HasPrefix(image.Digest, "sha256:") || !slices.Contains(image.Names, Image) ||
-		image.Size == 0 || image.OS != "linux" || image.Architecture == "" || image.CreatedAt.IsZero() || image.HealthCheck != nil {
+	identified := len(image.ID) == 64 && strings.HasPrefix(image.Digest, "sha256:") && slices.Contains(image.Names, Image)
+	described := image.Size != 0 && image.OS == "linux" && image.Architecture != "" && !image.CreatedAt.IsZero()
+	if !identified || !described || image.HealthCheck != nil {
 		t.Errorf("the image is %+v", image)
 	}
 	if _, err := c.e.Image(ctx, "localhost/nothing:1"); !errors.Is(err, podman.ErrImageNotFound) || !errors.Is(err, podman.ErrNotFound) {
@@ -537,8 +542,8 @@ func (c *contract) networks(t *testing.T) {
 	for range 2 {
 		got, err := c.e.EnsureNetwork(ctx, want)
 		ok(t, err)
-		if got.Name != want.Name || got.Driver != "bridge" || !got.DNS || got.Internal || got.Labels["a"] != "b" ||
-			!slices.Equal(got.Subnets, want.Subnets) {
+		matchesSpec := got.Name == want.Name && got.Labels["a"] == "b" && slices.Equal(got.Subnets, want.Subnets)
+		if !matchesSpec || got.Driver != "bridge" || !got.DNS || got.Internal {
 			t.Errorf("the network is %+v", got)
 		}
 	}

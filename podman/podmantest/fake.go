@@ -110,7 +110,8 @@ func (f *Fake) Start() error {
 	}
 	// As after a SIGKILL, the socket's file stays behind when the service ends.
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
-	server, served := &http.Server{Handler: f.routes(), ReadHeaderTimeout: 10 * time.Second}, make(chan struct{})
+	server := &http.Server{Handler: f.routes(), ReadHeaderTimeout: 10 * time.Second}
+	served := make(chan struct{})
 	f.server, f.served = server, served
 	go func() {
 		defer close(served)

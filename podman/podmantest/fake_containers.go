@@ -37,7 +37,8 @@ func (f *Fake) Run(t testing.TB, s Spec) string {
 	if s.Health {
 		c.Health = podman.HealthStarting
 	}
-	f.containers[c.ID], f.restart[c.ID] = c, s.Restart
+	f.containers[c.ID] = c
+	f.restart[c.ID] = s.Restart
 	f.usage[c.ID] = podman.Usage{ID: c.ID, MemoryBytes: 1 << 20, MemoryLimit: 1 << 30, CPUPercent: 1}
 	f.start(c)
 	if s.Exit > 0 {
@@ -48,12 +49,19 @@ func (f *Fake) Run(t testing.TB, s Spec) string {
 
 func (f *Fake) start(c *podman.Container) {
 	f.serial++
-	c.State, c.PID, c.StartedAt, c.ExitCode, c.CutOff = podman.StateRunning, 1000+f.serial, time.Now(), 0, false
+	c.State = podman.StateRunning
+	c.PID = 1000 + f.serial
+	c.StartedAt = time.Now()
+	c.ExitCode = 0
+	c.CutOff = false
 	f.wrote()
 }
 
 func (f *Fake) end(c *podman.Container, code int) {
-	c.State, c.PID, c.FinishedAt, c.ExitCode = podman.StateExited, 0, time.Now(), code
+	c.State = podman.StateExited
+	c.PID = 0
+	c.FinishedAt = time.Now()
+	c.ExitCode = code
 	f.news.Broadcast()
 	f.wrote()
 }
@@ -94,7 +102,8 @@ func (f *Fake) Act(t testing.TB, a Act, id, name string) {
 	case Check:
 		f.check(c)
 	case Sicken, Heal:
-		f.sick[id], f.slow[id] = a == Sicken, false
+		f.sick[id] = a == Sicken
+		f.slow[id] = false
 		f.news.Broadcast()
 		f.wrote()
 	case Stall:
@@ -262,7 +271,8 @@ func (f *Fake) make(m *making, image *podman.Image) *podman.Container {
 		if c.VolumeAt == nil {
 			c.VolumeAt = map[string]string{}
 		}
-		c.Volumes, c.VolumeAt[v.Dest] = append(c.Volumes, v.Name), v.Name
+		c.Volumes = append(c.Volumes, v.Name)
+		c.VolumeAt[v.Dest] = v.Name
 	}
 	f.containers[c.ID], f.made[c.ID] = c, m
 	f.usage[c.ID] = podman.Usage{ID: c.ID, MemoryBytes: 1 << 20, MemoryLimit: 1 << 30, CPUPercent: 1}
@@ -470,7 +480,8 @@ func (f *Fake) serveLogs(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 		_ = http.NewResponseController(w).Flush()
-		if q.Get("follow") != "true" || c.State != podman.StateRunning || f.containers[c.ID] == nil || ctx.Err() != nil || f.server == nil {
+		running := c.State == podman.StateRunning && f.containers[c.ID] != nil
+		if q.Get("follow") != "true" || !running || ctx.Err() != nil || f.server == nil {
 			return
 		}
 		f.news.Wait()
@@ -587,7 +598,9 @@ func (f *Fake) serveExecStart(w http.ResponseWriter, r *http.Request) {
 // runCheck does what the health check of the container does, if that is the command. One that hangs ends with its caller.
 func (f *Fake) runCheck(x *running, stdin io.Reader, stdout io.Writer) (code int, isCheck bool) {
 	f.mu.Lock()
-	m, sick, slow := f.made[x.container], f.sick[x.container], f.slow[x.container]
+	m := f.made[x.container]
+	sick := f.sick[x.container]
+	slow := f.slow[x.container]
 	f.mu.Unlock()
 	if m == nil || len(m.Health.Test) < 2 || x.Cmd[len(x.Cmd)-1] != m.Health.Test[len(m.Health.Test)-1] {
 		return 0, false

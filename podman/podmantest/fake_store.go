@@ -319,7 +319,8 @@ func (f *Fake) serveRemoveVolume(w http.ResponseWriter, name string) {
 }
 
 func (f *Fake) removeVolume(name string) {
-	if delete(f.volumes, name); f.volumeDir != "" {
+	delete(f.volumes, name)
+	if f.volumeDir != "" {
 		_ = os.RemoveAll(filepath.Join(f.volumeDir, name)) // a test's own directory
 	}
 	f.wrote()

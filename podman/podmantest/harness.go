@@ -102,7 +102,8 @@ func Watch(t testing.TB, e *podman.Engine) *Watching {
 
 func (w *Watching) add(s podman.Snapshot) {
 	w.mu.Lock()
-	w.all, w.at = append(w.all, s), append(w.at, time.Now())
+	w.all = append(w.all, s)
+	w.at = append(w.at, time.Now())
 	w.mu.Unlock()
 	select {
 	case w.fresh <- struct{}{}:
@@ -187,7 +188,8 @@ func In(id string, state podman.State) func(podman.Snapshot) bool {
 // Eventually waits until ok is true; what completes the sentence "waited for …".
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	deadline, tick := time.After(patience), time.NewTicker(5*time.Millisecond)
+	deadline := time.After(patience)
+	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for !ok() {
 		select {
