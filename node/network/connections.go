@@ -126,12 +126,15 @@ func (c *connections) remember(s rules.State) {
 			silent[a] = !s.Runs(e)
 		}
 	}
-	c.routed, c.silent, c.before = routed, silent, s
+	c.routed = routed
+	c.silent = silent
+	c.before = s
 }
 
 // check deletes stale entries through forget and schedules probes. local lists this machine's addresses.
 func (c *connections) check(r review, local []netip.Addr, now time.Time, forget func(func(flow) bool) error) error {
-	missing, translated := maps.Clone(c.translated), map[ends]bool{}
+	missing := maps.Clone(c.translated)
+	translated := map[ends]bool{}
 	udp := r.udpTargets()
 	err := forget(func(f flow) bool {
 		delete(missing, f.ends)
@@ -157,7 +160,8 @@ func (c *connections) check(r review, local []netip.Addr, now time.Time, forget 
 	for e := range missing {
 		c.probe(r, e, now)
 	}
-	c.translated, c.checked = translated, now
+	c.translated = translated
+	c.checked = now
 	return nil
 }
 
@@ -171,8 +175,11 @@ func (r review) ended(f flow) bool {
 // needsProbe reports whether one end may have closed unnoticed, or the entry expires soon. The kernel
 // keeps an idle entry for five days, but only for five minutes after repeated ACKs without a reply.
 func (r review) needsProbe(f flow) bool {
-	return r.back[f.server.Addr()] || r.inSlots(f.server.Addr(), r.returned) || r.inSlots(f.client.Addr(), r.returned) ||
-		f.expiresIn < 2*checkEvery && f.dialed != f.server
+	if r.back[f.server.Addr()] || r.inSlots(f.server.Addr(), r.returned) || r.inSlots(f.client.Addr(), r.returned) {
+		return true
+	}
+	translated := f.dialed != f.server
+	return translated && f.expiresIn < 2*checkEvery
 }
 
 func (r review) inSlots(a netip.Addr, slots []int) bool {
@@ -190,7 +197,7 @@ func (r review) udpTargets() map[int]udpTarget {
 	for i, v := range r.Network.Services {
 		for _, p := range v.Ports {
 			if p.Protocol == "udp" {
-				out[p.HostPort] = udpTarget{&r.Network.Services[i], p.ContainerPort}
+				out[p.HostPort] = udpTarget{service: &r.Network.Services[i], port: p.ContainerPort}
 			}
 		}
 	}
@@ -242,9 +249,9 @@ func (c *connections) probe(r review, e ends, now time.Time) {
 		c.probes = map[segment]schedule{}
 	}
 	if client := e.client.Addr(); !r.Network.Range.Has(client) || r.Network.Range.OnNode(r.Network.Slot, client) {
-		c.probes[segment{from: e.dialed, to: e.client}] = schedule{now, repeats}
+		c.probes[segment{from: e.dialed, to: e.client}] = schedule{next: now, left: repeats}
 	}
-	c.probes[segment{from: e.peer, to: e.server}] = schedule{now.Add(repeatPause), repeats}
+	c.probes[segment{from: e.peer, to: e.server}] = schedule{next: now.Add(repeatPause), left: repeats}
 }
 
 // sendProbes sends the probes that are due and returns the first error.
@@ -256,7 +263,8 @@ func (c *connections) sendProbes(now time.Time, send func(segment) error) (err e
 		if failed := send(probe); failed != nil {
 			err = cmp.Or(err, fmt.Errorf("cannot probe the connection from %s to %s: %w", probe.from, probe.to, failed))
 		}
-		if c.probes[probe] = (schedule{now.Add(repeatPause), due.left - 1}); due.left == 1 {
+		c.probes[probe] = schedule{next: now.Add(repeatPause), left: due.left - 1}
+		if due.left == 1 {
 			delete(c.probes, probe)
 		}
 	}

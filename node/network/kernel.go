@@ -61,7 +61,8 @@ func (k *kernel) close() {
 
 // apply reconciles the kernel with s. It leaves correct settings untouched.
 func (k *kernel) apply(ctx context.Context, s rules.State) error {
-	k.applied, k.partial = s.Network, s.Network.Slot > 0
+	k.applied = s.Network
+	k.partial = s.Network.Slot > 0
 	if s.Network.Slot == 0 {
 		return k.remove(ctx)
 	}
@@ -84,7 +85,8 @@ func (k *kernel) apply(ctx context.Context, s rules.State) error {
 		if err := nft(ctx, table); err != nil {
 			return err
 		}
-		k.table, k.conns.checked = table, time.Time{}
+		k.table = table
+		k.conns.checked = time.Time{}
 	}
 	k.partial = false
 	return errors.Join(namesErr, k.conns.update(s, time.Now(), forget), resolveNeighbors(k.started(s)))
@@ -96,7 +98,8 @@ func (k *kernel) started(s rules.State) (out []netip.Addr) {
 	k.running = map[netip.Addr]bool{}
 	for a, e := range s.Leads() {
 		if e.Slot == s.Network.Slot && s.Runs(e) {
-			if k.running[a] = true; !before[a] {
+			k.running[a] = true
+			if !before[a] {
 				out = append(out, a)
 			}
 		}
@@ -197,7 +200,11 @@ func handshake(s rules.State) {
 // remove tears down the network of a previous plan.
 func (k *kernel) remove(ctx context.Context) error {
 	k.close()
-	k.tunnel, k.others, k.table, k.conns, k.taken = nil, nil, "", connections{}, nil
+	k.tunnel = nil
+	k.others = nil
+	k.table = ""
+	k.conns = connections{}
+	k.taken = nil
 	k.opts.OnPortsTaken(nil)
 	return Remove(ctx)
 }

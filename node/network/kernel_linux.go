@@ -104,7 +104,8 @@ func resolveNeighbors(addresses []netip.Addr) error {
 			continue
 		}
 		// The entry is reset and then used. Deleting it would drop the packets that wait for the container.
-		n.State, n.HardwareAddr = netlink.NUD_NONE, make([]byte, 6)
+		n.State = netlink.NUD_NONE
+		n.HardwareAddr = make([]byte, 6)
 		for _, n.Flags = range []int{0, netlink.NTF_USE} {
 			_ = netlink.NeighSet(&n) // its link may be gone
 		}

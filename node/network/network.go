@@ -84,9 +84,13 @@ func (n *Network) change(f func()) {
 // SetPlan sets the network part of the plan. plan is nil if the cluster has no network.
 func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.Instance) {
 	n.change(func() {
-		before, containers := n.plan.Nodes, n.containers()
+		before := n.plan.Nodes
+		containers := n.containers()
 		n.leaving = nil
-		n.planned, n.plan, n.local, n.hostUDP = true, workload.ClusterNetwork{}, nil, nil
+		n.planned = true
+		n.plan = workload.ClusterNetwork{}
+		n.local = nil
+		n.hostUDP = nil
 		if plan == nil {
 			return
 		}
@@ -107,7 +111,8 @@ func (n *Network) SetPlan(plan *workload.ClusterNetwork, instances []workload.In
 			}
 		}
 		for v, e := range plan.Unplanned(instances) { // a container that runs until its replacement can start
-			if at := slices.IndexFunc(n.local, func(c rules.Container) bool { return c.App == v.App && c.Instance.Service == v.Name }); at >= 0 && e.Host > 0 {
+			ofService := func(c rules.Container) bool { return c.App == v.App && c.Instance.Service == v.Name }
+			if at := slices.IndexFunc(n.local, ofService); at >= 0 && e.Host > 0 {
 				i := *n.local[at].Instance
 				i.ID, i.Host = e.Instance, e.Host
 				n.local = append(n.local, rules.Container{App: i.App, Host: i.Host, Networks: i.ClusterNetworks(), Instance: &i})
@@ -192,7 +197,8 @@ const drainTime = time.Second
 func (n *Network) Drain(ctx context.Context, i workload.Instance) {
 	s := n.State()
 	if slices.ContainsFunc(s.Network.Services, func(v workload.NetworkService) bool {
-		return v.App == i.App && v.Name == i.Service && slices.ContainsFunc(v.Endpoints, func(e workload.Endpoint) bool { return e.Instance != i.ID && s.Serves(e) })
+		otherServes := func(e workload.Endpoint) bool { return e.Instance != i.ID && s.Serves(e) }
+		return v.App == i.App && v.Name == i.Service && slices.ContainsFunc(v.Endpoints, otherServes)
 	}) {
 		wake.Sleep(ctx, drainTime)
 	}
@@ -270,8 +276,13 @@ func (n *Network) Run(ctx context.Context) error {
 			n.mu.Unlock()
 			continue
 		}
-		s, reload, renew, reset := n.state(), n.reload, n.renew, n.reset
-		n.reload, n.renew, n.reset = false, false, map[string]bool{}
+		s := n.state()
+		reload := n.reload
+		renew := n.renew
+		reset := n.reset
+		n.reload = false
+		n.renew = false
+		n.reset = map[string]bool{}
 		n.mu.Unlock()
 		if reload {
 			k.table = ""
@@ -284,7 +295,8 @@ func (n *Network) Run(ctx context.Context) error {
 			pause := wait.NextBackOff()
 			n.opts.Logger.Error("cannot configure the cluster network", "error", err, "again_in", pause.Round(time.Second))
 			again = time.After(pause)
-			if failingSince = cmp.Or(failingSince, time.Now()); !reported && time.Since(failingSince) >= failureDelay {
+			failingSince = cmp.Or(failingSince, time.Now())
+			if !reported && time.Since(failingSince) >= failureDelay {
 				reported = true
 				n.opts.OnFailure(err)
 			}
@@ -316,7 +328,8 @@ const takenAgain = 10 * time.Second
 // publish serves the published ports on localhost and IPv6. It returns s without the ports that other programs are
 // using, so that the rules do not capture their traffic.
 func (k *kernel) publish(s rules.State) rules.State {
-	own, want := s.Network.Range.Node(s.Network.Slot), map[ports.Port]netip.AddrPort{}
+	own := s.Network.Range.Node(s.Network.Slot)
+	want := map[ports.Port]netip.AddrPort{}
 	for _, v := range s.Network.Services {
 		for _, p := range v.Ports {
 			if len(v.Endpoints) > 0 {

@@ -27,7 +27,11 @@ func preferMainTable(r topology.NetworkRange) error {
 
 func addRoutingRule(r netip.Prefix) error {
 	rule := netlink.NewRule()
-	rule.Family, rule.Priority, rule.Protocol, rule.Table, rule.Dst = unix.AF_INET, rulePriority, ruleProtocol, unix.RT_TABLE_MAIN, ipNet(r)
+	rule.Family = unix.AF_INET
+	rule.Priority = rulePriority
+	rule.Protocol = ruleProtocol
+	rule.Table = unix.RT_TABLE_MAIN
+	rule.Dst = ipNet(r)
 	own, err := routingRules()
 	if err == nil && !slices.ContainsFunc(own, func(o netlink.Rule) bool { return o.Dst.String() == rule.Dst.String() }) {
 		err = netlink.RuleAdd(rule)

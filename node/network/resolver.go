@@ -75,7 +75,12 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 		defer cancel()
 		_ = owner.Wait() // killed on shutdown
 	})
-	r.at, r.works, r.stop = at, ctx, func() { cancel(); running.Wait() }
+	r.at = at
+	r.works = ctx
+	r.stop = func() {
+		cancel()
+		running.Wait()
+	}
 	if _, err = io.WriteString(input, fmt.Sprintf(diversion, s.Ranges(), at)); err == nil {
 		err = r.awaitTable(ctx, stderr)
 	}
@@ -89,14 +94,16 @@ func (r *resolver) set(ctx context.Context, s rules.State) error {
 // awaitTable waits until the diversion table is loaded. `nft -i` prints no confirmation, and keeps running after it
 // rejects a line.
 func (r *resolver) awaitTable(ctx context.Context, stderr <-chan string) error {
-	timeout, reason := time.After(nftTime), "timed out waiting for nft to load the table"
+	timeout := time.After(nftTime)
+	reason := "timed out waiting for nft to load the table"
 	for {
 		if there, err := r.loaded(namesTable); there || err != nil {
 			return err
 		}
 		select {
 		case text := <-stderr: // may be only a warning
-			reason, timeout = fmt.Sprintf("nft rejected the table: %.300s", strings.TrimSpace(text)), time.After(time.Second)
+			reason = fmt.Sprintf("nft rejected the table: %.300s", strings.TrimSpace(text))
+			timeout = time.After(time.Second)
 			stderr = nil
 		case <-timeout:
 			return errors.New(reason)
@@ -120,5 +127,6 @@ func (w firstWrite) Write(p []byte) (int, error) {
 
 func (r *resolver) close() {
 	r.stop()
-	r.at, r.stop = netip.AddrPort{}, func() {}
+	r.at = netip.AddrPort{}
+	r.stop = func() {}
 }

@@ -99,7 +99,8 @@ func resolve(l netmon.LAN, from, neighbour netip.Addr) error {
 		return err
 	}
 	defer conn.Close()
-	_, err = ipv4.NewPacketConn(conn).WriteTo(nil, &ipv4.ControlMessage{IfIndex: l.Interface, Src: from.AsSlice()}, &net.UDPAddr{IP: neighbour.AsSlice(), Port: discard})
+	source := &ipv4.ControlMessage{IfIndex: l.Interface, Src: from.AsSlice()}
+	_, err = ipv4.NewPacketConn(conn).WriteTo(nil, source, &net.UDPAddr{IP: neighbour.AsSlice(), Port: discard})
 	return err
 }
 

@@ -63,13 +63,20 @@ type Manager struct {
 
 // New returns a Manager. Call Run to start it.
 func New(o Options) *Manager {
-	return &Manager{opts: o, wake: make(chan struct{}, 1), wireless: isWireless, kept: map[netip.Addr]time.Time{}, promiscuous: map[int]bool{}}
+	return &Manager{
+		opts:        o,
+		wake:        make(chan struct{}, 1),
+		wireless:    isWireless,
+		kept:        map[netip.Addr]time.Time{},
+		promiscuous: map[int]bool{},
+	}
 }
 
 // SetPlan sets the network part of the plan. plan is nil if the cluster has no network.
 func (m *Manager) SetPlan(plan *workload.ClusterNetwork) {
 	m.mu.Lock()
-	m.hasPlan, m.plan = true, workload.ClusterNetwork{}
+	m.hasPlan = true
+	m.plan = workload.ClusterNetwork{}
 	if plan != nil {
 		m.plan = *plan
 	}
@@ -152,11 +159,13 @@ func (m *Manager) reconcile(ctx context.Context, waits map[netip.Addr]*wait) (ti
 		m.mu.Unlock()
 		return 0, nil
 	}
-	s, rejoined := observed{plan: m.plan}, m.rejoined
+	s := observed{plan: m.plan}
+	rejoined := m.rejoined
 	for _, a := range m.offers {
 		m.kept[a] = time.Now().Add(keepTime)
 	}
-	m.rejoined, m.offers = false, nil
+	m.rejoined = false
+	m.offers = nil
 	m.mu.Unlock()
 	defer func() { m.forgetOffers(s) }()
 	var err error
@@ -197,7 +206,8 @@ func (m *Manager) renew(s observed, rejoined bool) error {
 			continue
 		}
 		errs = append(errs, assign(a))
-		if l, _ := findLAN(s.lans, a); rejoined {
+		if rejoined {
+			l, _ := findLAN(s.lans, a)
 			errs = append(errs, announce(l, a))
 		}
 	}
@@ -236,7 +246,8 @@ func (m *Manager) assignFree(ctx context.Context, s observed, waits map[netip.Ad
 				w = &wait{since: time.Now()}
 				waits[a.Address] = w
 			}
-			if again = waitAgain; time.Since(w.since) < conflictTimeout {
+			again = waitAgain
+			if time.Since(w.since) < conflictTimeout {
 				continue
 			}
 			again = waitLonger

@@ -129,7 +129,7 @@ func (t *Table) watchProcesses() {
 		if s.PID == 0 {
 			continue
 		}
-		p := process{s.PID, s.Container}
+		p := process{pid: s.PID, container: s.Container}
 		now[p] = true
 		if _, known := t.processes[p]; known {
 			continue
@@ -162,7 +162,7 @@ func (t *Table) updateLocal() {
 	next := &report{}
 	t.mu.Lock()
 	for _, s := range t.statuses {
-		file, watched := t.processes[process{s.PID, s.Container}]
+		file, watched := t.processes[process{pid: s.PID, container: s.Container}]
 		switch {
 		case s.StartedAt == nil || s.Paused || watched && file == nil: // not running, regardless of its reported state
 		case s.State == workload.StateHealthy, s.State == workload.StateRunning && !s.Checked(nil):
@@ -189,7 +189,9 @@ func (t *Table) updateLocal() {
 func (t *Table) NodeJoined(id, run string) {
 	t.mu.Lock()
 	n := t.node(id)
-	n.run, n.state, n.outdated = run, Ready, true
+	n.run = run
+	n.state = Ready
+	n.outdated = true
 	maps.DeleteFunc(n.reports, func(of string, _ report) bool { return of != run })
 	wake.Up(n.suspected)
 	t.mu.Unlock()
@@ -306,7 +308,8 @@ func (t *Table) Run(ctx context.Context) error {
 		}
 		t.mu.Lock()
 		for id, n := range t.nodes {
-			if n.outdated && !n.sending && n.state == Ready && n.run != "" && t.local != nil {
+			canReceive := n.state == Ready && n.run != ""
+			if n.outdated && !n.sending && canReceive && t.local != nil {
 				n.sending = true
 				working.Go(func() { t.send(ctx, id) })
 			}
@@ -343,7 +346,8 @@ func (t *Table) probe(ctx context.Context, id string, n *node) {
 			state = Lost
 		}
 		changed := n.state != state
-		n.state, n.probing = state, state != Ready
+		n.state = state
+		n.probing = state != Ready
 		t.mu.Unlock()
 		if state == Unreachable {
 			again = time.After(min(firstProbePause/2, time.Until(lostAt)))
@@ -400,7 +404,9 @@ func (t *Table) next(id string) (r report, needed bool) {
 	n.outdated = false
 	t.number++
 	r = *t.local
-	r.Node, r.Run, r.Number = t.opts.Identity.ID(), run, t.number
+	r.Node = t.opts.Identity.ID()
+	r.Run = run
+	r.Number = t.number
 	return r, true
 }
 
@@ -408,7 +414,8 @@ func (t *Table) next(id string) (r report, needed bool) {
 func (t *Table) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.closed, t.statuses = true, nil
+	t.closed = true
+	t.statuses = nil
 	t.watchProcesses()
 }
 

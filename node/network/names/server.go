@@ -208,7 +208,8 @@ func found(h dnsmessage.Header, q dnsmessage.Question, addresses []netip.Addr, t
 	}
 	b := pack(m)
 	for udp && len(b) > plainUDP {
-		m.Truncated, m.Answers = true, m.Answers[:len(m.Answers)*plainUDP/len(b)]
+		m.Truncated = true
+		m.Answers = m.Answers[:len(m.Answers)*plainUDP/len(b)]
 		b = pack(m)
 	}
 	return b
@@ -223,7 +224,14 @@ func failure(h dnsmessage.Header, q *dnsmessage.Question, code dnsmessage.RCode)
 }
 
 func response(h dnsmessage.Header, code dnsmessage.RCode) dnsmessage.Header {
-	return dnsmessage.Header{ID: h.ID, Response: true, OpCode: h.OpCode, RecursionDesired: h.RecursionDesired, RecursionAvailable: true, RCode: code}
+	return dnsmessage.Header{
+		ID:                 h.ID,
+		Response:           true,
+		OpCode:             h.OpCode,
+		RecursionDesired:   h.RecursionDesired,
+		RecursionAvailable: true,
+		RCode:              code,
+	}
 }
 
 func pack(m dnsmessage.Message) []byte {

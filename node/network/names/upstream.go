@@ -94,16 +94,18 @@ func (u *upstream) ask(ctx context.Context, network string, servers []string, pa
 		err    error
 	}
 	servers = u.order(servers)
-	results, ended := make(chan result, len(servers)), map[int]bool{}
+	results := make(chan result, len(servers))
+	ended := map[int]bool{}
 	last := result{err: errNoServer}
 	for asked := 0; len(ended) < len(servers); {
 		var next <-chan time.Time
 		if at := asked; at < len(servers) {
 			asking.Go(func() {
 				answer, err := askOne(ctx, network, servers[at], packet)
-				results <- result{at, answer, err}
+				results <- result{server: at, answer: answer, err: err}
 			})
-			asked, next = asked+1, time.After(u.stagger)
+			asked++
+			next = time.After(u.stagger)
 		}
 		select {
 		case <-next:
@@ -165,7 +167,9 @@ func (u *upstream) search(ctx context.Context, network string, conf resolvConf, 
 				*owner = q.Name
 			}
 		}
-		m.Questions, m.Authorities, m.Additionals = []dnsmessage.Question{q}, nil, nil
+		m.Questions = []dnsmessage.Question{q}
+		m.Authorities = nil
+		m.Additionals = nil
 		if answer, err = m.Pack(); err == nil {
 			return answer
 		}

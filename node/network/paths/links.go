@@ -40,7 +40,13 @@ func (p *Paths) Links(ctx context.Context) ([]api.NetworkLink, error) {
 	}
 	out := make([]api.NetworkLink, len(others))
 	for i, other := range others {
-		l := api.NetworkLink{From: p.opts.Self.Name, To: known[other.ID].Name, Kind: kind, LossPercent: passages[i].Loss, RoundTripMS: float64(passages[i].RoundTrip.Microseconds()) / 1000}
+		l := api.NetworkLink{
+			From:        p.opts.Self.Name,
+			To:          known[other.ID].Name,
+			Kind:        kind,
+			LossPercent: passages[i].Loss,
+			RoundTripMS: float64(passages[i].RoundTrip.Microseconds()) / 1000,
+		}
 		at := slices.IndexFunc(device.Peers, func(x wgtypes.Peer) bool { return slices.Equal(x.PublicKey[:], other.Key) })
 		if at >= 0 {
 			peer := device.Peers[at]

@@ -170,7 +170,8 @@ func (p *Paths) observedEndpoints(ids ...string) (map[string]netip.AddrPort, err
 	if err != nil {
 		return nil, err
 	}
-	plan, out := p.opts.Plan(), map[string]netip.AddrPort{}
+	plan := p.opts.Plan()
+	out := map[string]netip.AddrPort{}
 	for _, p := range device.Peers {
 		for _, id := range ids {
 			if p.Endpoint != nil && string(p.PublicKey[:]) == string(keyOf(plan, id)) {

@@ -56,7 +56,15 @@ type Paths struct {
 
 // New returns a Paths. Call Run and Watch to start it.
 func New(o Options) *Paths {
-	return &Paths{opts: o, changed: make(chan struct{}, 1), found: make(chan struct{}, 1), passing: make(chan struct{}, maxPassed), runs: newRuns(time.Now()), direct: map[string]netip.AddrPort{}, tried: map[string]netip.AddrPort{}}
+	return &Paths{
+		opts:    o,
+		changed: make(chan struct{}, 1),
+		found:   make(chan struct{}, 1),
+		passing: make(chan struct{}, maxPassed),
+		runs:    newRuns(time.Now()),
+		direct:  map[string]netip.AddrPort{},
+		tried:   map[string]netip.AddrPort{},
+	}
 }
 
 // BehindNAT reports whether a node is reachable only through tunnels that it opens.
@@ -150,7 +158,8 @@ func chooseRelay(self, id string, direct bool, view workload.View, links []gossi
 		return ""
 	}
 	for _, m := range members() { // sorted by ID
-		if m.State == gossip.Alive && m.ID != id && m.ID != self && works(self, m.ID) && works(m.ID, id) {
+		candidate := m.State == gossip.Alive && m.ID != id && m.ID != self
+		if candidate && works(self, m.ID) && works(m.ID, id) {
 			return m.ID
 		}
 	}

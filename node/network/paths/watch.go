@@ -46,7 +46,13 @@ type runs struct {
 }
 
 func newRuns(now time.Time) runs {
-	return runs{started: now, wake: make(chan struct{}, 1), current: map[string]string{}, silent: map[string]time.Time{}, ended: map[string]time.Time{}}
+	return runs{
+		started: now,
+		wake:    make(chan struct{}, 1),
+		current: map[string]string{},
+		silent:  map[string]time.Time{},
+		ended:   map[string]time.Time{},
+	}
 }
 
 func (r *runs) joined(id, run string, now time.Time) {
@@ -134,7 +140,8 @@ func (p *Paths) Watch(ctx context.Context) error {
 			for _, id := range failed {
 				next[id] = failures[id] + 1
 			}
-			before, failures = now, next
+			before = now
+			failures = next
 			p.opts.Warn(tunnelAlert(p.opts.View().Nodes, failures))
 		}
 	}

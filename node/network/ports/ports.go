@@ -67,7 +67,7 @@ func (p *Ports) Set(want map[Port]netip.AddrPort) (taken map[Port]bool) {
 		case err != nil:
 			p.logger.Warn("cannot serve published port on localhost", "port", port, "error", err)
 		default:
-			p.open[port] = relay{to, closeAll}
+			p.open[port] = relay{to: to, close: closeAll}
 		}
 	}
 	return taken

@@ -52,7 +52,7 @@ func (all *clients) listen(family, host string, port int, to netip.AddrPort) (en
 	}
 	go func() {
 		all.receive(front, func(packet []byte, from netip.AddrPort) {
-			if socket := all.socket(client{front, from}, to); socket != nil {
+			if socket := all.socket(client{front: front, from: from}, to); socket != nil {
 				_, _ = socket.Write(packet) // best effort
 			}
 		})

@@ -143,8 +143,11 @@ func portGroups(v workload.NetworkService) []portGroup {
 			at = len(out)
 			out = append(out, portGroup{chain: fmt.Sprintf("ports_%d_%d", v.Number, at), hostIP: hostIP(p), protocol: p.Protocol})
 		}
-		if g, port := &out[at], strconv.Itoa(p.HostPort); !slices.Contains(g.ports, port) { // a Compose file may list both 0.0.0.0 and ::
-			g.ports, g.targets = append(g.ports, port), append(g.targets, port+" : "+strconv.Itoa(p.ContainerPort))
+		g := &out[at]
+		port := strconv.Itoa(p.HostPort)
+		if !slices.Contains(g.ports, port) { // a Compose file may list both 0.0.0.0 and ::
+			g.ports = append(g.ports, port)
+			g.targets = append(g.targets, port+" : "+strconv.Itoa(p.ContainerPort))
 		}
 	}
 	return out
@@ -243,7 +246,8 @@ func (s State) clients(v workload.NetworkService, network int) []string {
 // source writes the source NAT rules. They make replies take the same route back, and preserve a container's address
 // between nodes, where Podman would masquerade it.
 func (s State) source(w func(string, ...any)) {
-	r, own := s.Network.Range, s.Network.Range.Node(s.Network.Slot)
+	r := s.Network.Range
+	own := s.Network.Range.Node(s.Network.Slot)
 	w("\tchain postrouting {\n\t\ttype nat hook postrouting priority srcnat - 10; policy accept;")
 	for _, n := range s.Network.Networks {
 		for _, local := range r.Pieces(s.Network.Slot, n.Number) {
@@ -278,7 +282,9 @@ func (s State) eachCrossing(f func(from netip.Addr, to string, there netip.Addr)
 
 // filter writes the rules that isolate apps from each other and from outside traffic.
 func (s State) filter(w func(string, ...any)) {
-	r, all, inside := s.Network.Range, s.Ranges(), strings.Join(s.inside(), ", ")
+	r := s.Network.Range
+	all := s.Ranges()
+	inside := strings.Join(s.inside(), ", ")
 	w("\tchain forward {\n\t\ttype filter hook forward priority filter - 10; policy accept;")
 	w("\t\toifname %q tcp flags syn tcp option maxseg size set rt mtu", Tunnel)
 	w("\t\tct state established,related accept")

@@ -25,7 +25,10 @@ func Main(ctx context.Context, name string, log *slog.Logger) error {
 	if err != nil {
 		return fmt.Errorf("cannot create interface %s: %w", name, err)
 	}
-	logger := &device.Logger{Verbosef: device.DiscardLogf, Errorf: func(format string, args ...any) { log.Warn(fmt.Sprintf(format, args...)) }}
+	logger := &device.Logger{
+		Verbosef: device.DiscardLogf,
+		Errorf:   func(format string, args ...any) { log.Warn(fmt.Sprintf(format, args...)) },
+	}
 	d := device.NewDevice(t, &socket{}, logger)
 	defer d.Close()
 	file, err := ipc.UAPIOpen(name)
@@ -89,7 +92,8 @@ func (s *socket) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 		if err != nil {
 			return 0, err
 		}
-		sizes[0], from[0] = n, endpoint(netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()))
+		sizes[0] = n
+		from[0] = endpoint(netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()))
 		return 1, nil
 	}
 	return []conn.ReceiveFunc{receive}, uint16(c.LocalAddr().(*net.UDPAddr).Port), nil

@@ -99,7 +99,12 @@ type guesser struct {
 
 func guesserOf(client netip.Addr, a workload.WebAccess, name string) guesser {
 	network, _ := client.Prefix(min(client.BitLen(), 64)) // an IPv6 client can use any address of its network
-	return guesser{network, a.BasicAuth, a.Version, sha256.Sum256([]byte(name))}
+	return guesser{
+		network: network,
+		secret:  a.BasicAuth,
+		version: a.Version,
+		user:    sha256.Sum256([]byte(name)),
+	}
 }
 
 // guesses is the state of a guesser.
@@ -128,7 +133,8 @@ func (g *guard) guessesOf(who guesser, known bool) *guesses {
 
 // check returns the HTTP status for a password. u is nil for an unknown user.
 func (g *guard) check(ctx context.Context, who guesser, u *user, password string) int {
-	tried, sum := g.guessesOf(who, u != nil), sha256.Sum256([]byte(password))
+	tried := g.guessesOf(who, u != nil)
+	sum := sha256.Sum256([]byte(password))
 	fingerprint := binary.BigEndian.Uint64(sum[:])
 	tried.mu.Lock()
 	defer tried.mu.Unlock()
@@ -167,7 +173,8 @@ func (s *Server) loadUsers(ctx context.Context) (missing bool) {
 	for host, paths := range routes {
 		for _, r := range paths {
 			access := r.Web.Access
-			if next[access] = have[access]; access.BasicAuth == "" || next[access] != nil {
+			next[access] = have[access]
+			if access.BasicAuth == "" || next[access] != nil {
 				continue
 			}
 			var err error
@@ -196,7 +203,8 @@ func (s *Server) fetchUsers(ctx context.Context, access workload.WebAccess) (map
 	}
 	users := map[string]*user{}
 	for name, login := range logins {
-		if users[name] = new(user); login.Hashed {
+		users[name] = new(user)
+		if login.Hashed {
 			users[name].hash = []byte(login.Password)
 		} else {
 			users[name].known.Store(new(sha256.Sum256([]byte(login.Password))))

@@ -32,7 +32,8 @@ type Instance struct {
 func (s *Server) Update(state func() rules.State) {
 	s.updating.Lock()
 	defer s.updating.Unlock()
-	now, routes := state(), map[string]Route{}
+	now := state()
+	routes := map[string]Route{}
 	n := now.Network
 	for _, v := range n.Services {
 		if v.Web == nil || n.Slot == 0 {
@@ -40,7 +41,8 @@ func (s *Server) Update(state func() rules.State) {
 		}
 		route := Route{Web: *v.Web, From: n.Range.Node(n.Slot)}
 		for _, e := range now.Endpoints(v) {
-			route.To = append(route.To, Instance{netip.AddrPortFrom(n.Address(e, v.Networks[0].Number), uint16(v.Web.Target())), e})
+			address := netip.AddrPortFrom(n.Address(e, v.Networks[0].Number), uint16(v.Web.Target()))
+			route.To = append(route.To, Instance{Address: address, Endpoint: e})
 		}
 		routes[v.Web.Host+v.Web.Path] = route
 	}

@@ -52,7 +52,8 @@ func newTransport(current func(request) Route) *transport {
 // a connection, since the service may be restarting.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	known := r.Context().Value(target{}).(*request)
-	route, deadline := known.route, time.Now().Add(dialTimeout)
+	route := known.route
+	deadline := time.Now().Add(dialTimeout)
 	for turn := rand.IntN(1 << 30); ; turn++ {
 		err := errConnect
 		if len(route.To) > 0 {
@@ -88,11 +89,13 @@ func (a *attempt) Close() error {
 
 func (t *transport) send(r *http.Request, route Route, to Instance) (*http.Response, error) {
 	a := &attempt{ReadCloser: r.Body, to: to}
-	if r = r.WithContext(context.WithValue(r.Context(), attemptKey{}, a)); r.Body != nil {
+	r = r.WithContext(context.WithValue(r.Context(), attemptKey{}, a))
+	if r.Body != nil {
 		r.Body = a
 	}
 	url := *r.URL
-	r.URL, url.Host = &url, to.Address.String()
+	r.URL = &url
+	url.Host = to.Address.String()
 	if route.Web.TLS {
 		url.Scheme = "https"
 	}
@@ -117,16 +120,18 @@ func (c *connection) Close() error {
 }
 
 func (t *transport) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	a, dialer := ctx.Value(attemptKey{}).(*attempt), net.Dialer{Timeout: dialTime}
+	a := ctx.Value(attemptKey{}).(*attempt)
+	dialer := net.Dialer{Timeout: dialTime}
 	if from := ctx.Value(target{}).(*request).route.From; from.IsValid() {
-		dialer.LocalAddr, dialer.Control = &net.TCPAddr{IP: from.AsSlice()}, deferPortChoice
+		dialer.LocalAddr = &net.TCPAddr{IP: from.AsSlice()}
+		dialer.Control = deferPortChoice
 	}
 	tcp, err := dialer.DialContext(ctx, network, address)
 	if err != nil {
 		a.refused.Store(true)
 		return nil, fmt.Errorf("%w: %w", errConnect, err)
 	}
-	c := &connection{tcp.(*net.TCPConn), a.to, t}
+	c := &connection{TCPConn: tcp.(*net.TCPConn), to: a.to, of: t}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open[c] = true
@@ -141,7 +146,11 @@ func (t *transport) dialTLS(protocol string) func(ctx context.Context, network, 
 		if err != nil {
 			return nil, err
 		}
-		c := tls.Client(plain, &tls.Config{ServerName: ctx.Value(target{}).(*request).host, NextProtos: []string{protocol}, InsecureSkipVerify: true})
+		c := tls.Client(plain, &tls.Config{
+			ServerName:         ctx.Value(target{}).(*request).host,
+			NextProtos:         []string{protocol},
+			InsecureSkipVerify: true,
+		})
 		ctx, cancel := context.WithTimeout(ctx, headTime)
 		defer cancel()
 		if err := c.HandshakeContext(ctx); err != nil {

@@ -103,11 +103,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	route := routes[max(at, 0)] // all routes of a host have the same certificate and challenge
 	from := originOf(r, host, route.Web)
 	guarded := slices.ContainsFunc(routes, func(other Route) bool { return other.differs(route) })
+	trustedHTTPS := secure && route.Web.Trusted
+	needsPassword := at >= 0 && route.Web.Access.BasicAuth != ""
 	switch {
 	case route.Web.Challenge != nil && r.URL.Path == workload.ChallengePath+route.Web.Challenge.Token:
 		_, _ = io.WriteString(w, route.Web.Challenge.Response) // the ACME server retries
 		return
-	case from.scheme == "http" && (secure && route.Web.Trusted || at >= 0 && route.Web.Access.BasicAuth != ""):
+	case from.scheme == "http" && (trustedHTTPS || needsPassword):
 		http.Redirect(w, r, "https://"+name+r.URL.RequestURI(), http.StatusTemporaryRedirect) // browsers cache permanent redirects forever
 		return
 	case at < 0:
@@ -119,7 +121,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !s.admit(w, r, route.Web, from):
 		return
 	}
-	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, &request{route, from, name, host, guarded})))
+	routed := &request{route: route, from: from, host: name, hostHeader: host, guarded: guarded}
+	s.forward.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), target{}, routed)))
 }
 
 // Run listens while there are routes, until ctx is canceled.
@@ -152,7 +155,8 @@ func (s *Server) Run(ctx context.Context) error {
 		if f == nil {
 			f = s.open()
 		}
-		noUsers, noCertificate := s.loadUsers(ctx), s.load(ctx)
+		noUsers := s.loadUsers(ctx)
+		noCertificate := s.load(ctx)
 		err := f.listen(ctx)
 		s.opts.OnListen(err)
 		if err != nil || noUsers || noCertificate {
@@ -183,8 +187,12 @@ func (s *Server) open() *front {
 	protocols.SetUnencryptedHTTP2(true) // gRPC without TLS
 	f := &front{s: s, end: end, left: make(chan struct{}, 1), server: &http.Server{
 		Handler: s, ReadHeaderTimeout: headTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHead,
-		TLSConfig:   &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}, // without h2 here, HTTP/2 works only if https is served before http
-		HTTP2:       &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerConnection: streamBuffer * 2, MaxReceiveBufferPerStream: streamBuffer},
+		TLSConfig: &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}, // without h2 here, HTTP/2 works only if https is served before http
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams:          maxStreams,
+			MaxReceiveBufferPerConnection: streamBuffer * 2,
+			MaxReceiveBufferPerStream:     streamBuffer,
+		},
 		BaseContext: func(net.Listener) context.Context { return base },
 		Protocols:   protocols,
 		ErrorLog:    slog.NewLogLogger(s.opts.Logger.Handler(), slog.LevelDebug),
@@ -271,7 +279,8 @@ func (s *Server) load(ctx context.Context) (missing bool) {
 				s.opts.Logger.Warn("certificate is not available yet", "host", host, "error", err)
 				missing = true
 			} else {
-				c, known = certificate{r.Web.Certificate, pair}, true
+				c = certificate{version: r.Web.Certificate, pair: pair}
+				known = true
 			}
 		}
 		if known {
