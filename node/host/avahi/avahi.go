@@ -55,8 +55,12 @@ func (c *conn) Write(query []byte) (int, error) {
 
 func (c *conn) Read(response []byte) (int, error) {
 	n, err := c.UDPConn.Read(response)
+	if c.local == nil {
+		return n, err
+	}
 	var m dnsmessage.Message
-	if c.local == nil || err == nil && m.Unpack(response[:n]) == nil && (len(m.Answers) > 0 || m.Truncated) {
+	parsed := err == nil && m.Unpack(response[:n]) == nil
+	if parsed && (len(m.Answers) > 0 || m.Truncated) {
 		return n, err
 	}
 	q := c.local.Questions[0]

@@ -41,7 +41,8 @@ func adaptGC(ctx context.Context, calmAfter time.Duration) {
 			watch()
 			percent, scanned := readGC()
 			busy := time.Since(last) < busyWithin
-			if last = time.Now(); percent > IdleGCPercent || busy && percent == IdleGCPercent {
+			last = time.Now()
+			if percent > IdleGCPercent || busy && percent == IdleGCPercent {
 				percent = gcPercentFor(scanned)
 				debug.SetGCPercent(percent)
 			}
@@ -49,7 +50,8 @@ func adaptGC(ctx context.Context, calmAfter time.Duration) {
 				calm = time.After(calmAfter)
 			}
 		case <-calm:
-			if calm = nil; lowerGC() {
+			calm = nil
+			if lowerGC() {
 				last = time.Time{}
 				debug.FreeOSMemory()
 			}

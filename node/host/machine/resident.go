@@ -110,7 +110,7 @@ func (r *resident) pinAll(spare int64) error {
 		if pinned {
 			old.unpin()
 		}
-		r.pins[path] = pin{file, unpin}
+		r.pins[path] = pin{file: file, unpin: unpin}
 	}
 	return nil
 }

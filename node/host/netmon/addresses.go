@@ -31,7 +31,7 @@ func LANs() ([]LAN, error) {
 	for _, i := range linked {
 		for _, p := range Prefixes(i) {
 			if Dialable(p.Addr()) && p.Addr().Is4() && p.Bits() < 31 {
-				out = append(out, LAN{p.Masked(), i.Index, p.Addr()})
+				out = append(out, LAN{Prefix: p.Masked(), Interface: i.Index, Own: p.Addr()})
 			}
 		}
 	}
@@ -56,7 +56,7 @@ func Places() ([]Place, error) {
 	for _, i := range up {
 		for _, p := range Prefixes(i) {
 			if a := p.Addr().Unmap(); Dialable(a) {
-				out = append(out, Place{a, i.Name})
+				out = append(out, Place{Addr: a, Interface: i.Name})
 			}
 		}
 	}
@@ -120,6 +120,8 @@ func containers(name string) bool { return engines.MatchString(name) }
 
 // Dialable reports whether a is a unicast address that another machine could have.
 func Dialable(a netip.Addr) bool {
-	return a.IsValid() && a.Zone() == "" && !a.Is4In6() && !a.IsUnspecified() && !a.IsMulticast() && !a.IsLoopback() &&
-		!a.IsLinkLocalUnicast() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255})
+	plain := a.IsValid() && a.Zone() == "" && !a.Is4In6()
+	unicast := !a.IsUnspecified() && !a.IsMulticast() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255})
+	local := a.IsLoopback() || a.IsLinkLocalUnicast()
+	return plain && unicast && !local
 }

@@ -152,8 +152,13 @@ func (l Links) Reattach(path, bridge string) bool {
 		a := link.Attrs()
 		return link.Type() != "veth" || a.NetNsID != namespace || a.MasterIndex != 0 && a.MasterIndex != index
 	})
-	return err == nil && namespace >= 0 && index > 0 && len(loose) == 1 &&
-		netlink.LinkSetMasterByIndex(loose[0], index) == nil && netlink.LinkSetUp(loose[0]) == nil
+	if err != nil || namespace < 0 || index <= 0 || len(loose) != 1 {
+		return false
+	}
+	if err := netlink.LinkSetMasterByIndex(loose[0], index); err != nil {
+		return false
+	}
+	return netlink.LinkSetUp(loose[0]) == nil
 }
 
 // RestoreBridge sets a bridge up, and adds the gateways' addresses and routes.
@@ -171,7 +176,13 @@ func RestoreBridge(name string, gateways []netip.Prefix) error {
 			continue
 		}
 		to := &net.IPNet{IP: g.Masked().Addr().AsSlice(), Mask: mask}
-		err = netlink.RouteAppend(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: to, Src: g.Addr().AsSlice(), Scope: netlink.SCOPE_LINK, Protocol: unix.RTPROT_KERNEL})
+		err = netlink.RouteAppend(&netlink.Route{
+			LinkIndex: link.Attrs().Index,
+			Dst:       to,
+			Src:       g.Addr().AsSlice(),
+			Scope:     netlink.SCOPE_LINK,
+			Protocol:  unix.RTPROT_KERNEL,
+		})
 		if errors.Is(err, unix.EEXIST) {
 			err = nil
 		}

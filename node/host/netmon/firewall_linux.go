@@ -51,7 +51,8 @@ func followFirewall(ctx context.Context, logger *slog.Logger, repair func(contex
 	if err != nil {
 		return err
 	}
-	lost, none := false, false // none: a repair added no rules, as with macvlan or iptables-legacy
+	lost := false
+	none := false // a repair added no rules, as with macvlan or iptables-legacy
 	var repaired time.Time
 	check := time.After(0) // check for changes missed while unsubscribed; nil when no check is due
 	for {
@@ -92,7 +93,9 @@ func followFirewall(ctx context.Context, logger *slog.Logger, repair func(contex
 			if now, err = containerRules(); err != nil {
 				return err
 			}
-			repaired, lost, none = time.Now(), false, !failed && len(now) == 0
+			repaired = time.Now()
+			lost = false
+			none = !failed && len(now) == 0
 		}
 		known = now
 	}
@@ -199,7 +202,7 @@ func listFirewall(question int) ([]firewallItem, error) {
 		if err != nil {
 			return nil, fmt.Errorf("parse firewall ruleset: %w", err)
 		}
-		all = append(all, firewallItem{row[0], attributes})
+		all = append(all, firewallItem{family: row[0], attributes: attributes})
 	}
 	return all, nil
 }
@@ -235,7 +238,8 @@ func FirewallChanged(ctx context.Context, logger *slog.Logger, changed func(cont
 					due = time.After(max(0, changesPause-time.Since(called)))
 				}
 			case <-due:
-				due, called = nil, time.Now()
+				due = nil
+				called = time.Now()
 				if err := changed(ctx); err != nil && ctx.Err() == nil {
 					logger.Error("the firewall may block container traffic", "error", err)
 				}
@@ -309,7 +313,9 @@ func Marked() ([]string, error) {
 	var out []string
 	for _, r := range rules {
 		if marked(r) {
-			out = append(out, fmt.Sprintf("%s handle %d", chainOf(r, unix.NFTA_RULE_TABLE, unix.NFTA_RULE_CHAIN), binary.BigEndian.Uint64(r.attributes[unix.NFTA_RULE_HANDLE].Value)))
+			chain := chainOf(r, unix.NFTA_RULE_TABLE, unix.NFTA_RULE_CHAIN)
+			handle := binary.BigEndian.Uint64(r.attributes[unix.NFTA_RULE_HANDLE].Value)
+			out = append(out, fmt.Sprintf("%s handle %d", chain, handle))
 		}
 	}
 	return out, err

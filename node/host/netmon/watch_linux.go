@@ -101,7 +101,8 @@ func watch(ctx context.Context, changed func()) error {
 		return err
 	}
 	defer s.close()
-	since, settled := time.Now(), time.After(debounce)
+	since := time.Now()
+	settled := time.After(debounce)
 	for {
 		select {
 		case u, open := <-s.updates:
@@ -172,7 +173,8 @@ func followLinks(ctx context.Context, existing bool, changed func(netlink.LinkUp
 func reconnect(ctx context.Context, logger *slog.Logger, changed, back func()) error {
 	down, sizes := map[int]bool{}, map[int]int{} // by link index
 	return followLinks(ctx, false, func(u netlink.LinkUpdate) {
-		link, carrier := int(u.Index), u.IfInfomsg.Flags&unix.IFF_LOWER_UP != 0
+		link := int(u.Index)
+		carrier := u.IfInfomsg.Flags&unix.IFF_LOWER_UP != 0
 		switch {
 		case u.Header.Type == unix.RTM_DELLINK:
 			delete(down, link)

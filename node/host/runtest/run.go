@@ -80,7 +80,8 @@ func Run(t testing.TB, name string, part func(context.Context) error) (stop func
 // files from now on. Not for parallel tests.
 func NoTemporaryFiles(t testing.TB) {
 	t.Helper()
-	dir, before := t.TempDir(), time.Unix(0, 0)
+	dir := t.TempDir()
+	before := time.Unix(0, 0)
 	t.Setenv("TMPDIR", dir)
 	if err := os.Chtimes(dir, before, before); err != nil {
 		t.Fatal(err)

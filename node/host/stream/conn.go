@@ -44,7 +44,8 @@ func (c *Conn) grant(n uint32) {
 // PieceEnd or when the peer has closed the stream.
 func (c *Conn) Next() (workload.Piece, error) {
 	c.owed += c.last
-	if c.last = 0; c.owed >= Window/4 {
+	c.last = 0
+	if c.owed >= Window/4 {
 		c.in.allow(uint32(c.owed))
 		if err := c.send(workload.Piece{Kind: workload.PieceCredit, Credit: uint32(c.owed)}); err != nil {
 			if _, complete := c.Ending(); !complete { // otherwise all remaining pieces are queued
@@ -118,7 +119,7 @@ func (c *Conn) Write(kind workload.PieceKind, data []byte) error {
 }
 
 // Writer returns an io.Writer that sends pieces of the given kind.
-func (c *Conn) Writer(kind workload.PieceKind) io.Writer { return writer{c, kind} }
+func (c *Conn) Writer(kind workload.PieceKind) io.Writer { return writer{c: c, kind: kind} }
 
 type writer struct {
 	c    *Conn

@@ -111,9 +111,11 @@ func decode(r io.Reader) (p workload.Piece, err error) {
 
 // Pipe returns the two ends of an in-process wire.
 func Pipe() (a, b workload.Wire) {
-	there, back, over := make(chan workload.Piece), make(chan workload.Piece), make(chan struct{})
+	there := make(chan workload.Piece)
+	back := make(chan workload.Piece)
+	over := make(chan struct{})
 	end := sync.OnceFunc(func() { close(over) })
-	return &pipe{there, back, over, end}, &pipe{back, there, over, end}
+	return &pipe{out: there, in: back, over: over, end: end}, &pipe{out: back, in: there, over: over, end: end}
 }
 
 type pipe struct {

@@ -170,7 +170,8 @@ func (u *Unit) Disable(ctx context.Context) error {
 
 // enable enables or disables the service, and reloads systemd if the change must take effect before the next boot.
 func (u *Unit) enable(ctx context.Context, on bool) error {
-	what, reload := "disable", true
+	what := "disable"
+	reload := true
 	if on { // it may be started next; check first, because enabling marks all units as outdated
 		what = "enable"
 		outdated, err := u.opts.Manager.Outdated(ctx, Name)
@@ -179,7 +180,8 @@ func (u *Unit) enable(ctx context.Context, on bool) error {
 	if err := u.opts.Manager.Enable(ctx, Name, on); err != nil {
 		return fmt.Errorf("%s %s: %w", what, Name, err)
 	}
-	if u.needsReload = !reload; !reload {
+	u.needsReload = !reload
+	if !reload {
 		return nil
 	}
 	if err := u.opts.Manager.Reload(ctx); err != nil {
@@ -272,10 +274,10 @@ type directory struct{ path, base, key string }
 func (o Options) directories() []directory {
 	var out []directory
 	if o.DataDir != "" && o.DataDir != defaultDataDir {
-		out = append(out, directory{o.DataDir, "/var/lib", "StateDirectory"})
+		out = append(out, directory{path: o.DataDir, base: "/var/lib", key: "StateDirectory"})
 	}
 	if o.RunDir != "" && o.RunDir != defaultRunDir {
-		out = append(out, directory{o.RunDir, "/run", "RuntimeDirectory"})
+		out = append(out, directory{path: o.RunDir, base: "/run", key: "RuntimeDirectory"})
 	}
 	return out
 }

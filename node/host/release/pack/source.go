@@ -22,7 +22,8 @@ type Files map[string][]byte
 
 // Source reads the files common to all tarballs from the source tree at root.
 func Source(root string) (Files, error) {
-	source, files := os.DirFS(root), Files{}
+	source := os.DirFS(root)
+	files := Files{}
 	for _, pattern := range []string{
 		"LICENSE", "scripts/release/install.sh", "scripts/release/piccolo.yaml",
 		"node/host/unit/piccolo.service", "node/host/unit/podman.service.conf", "readiness/networkmanager.conf",

@@ -52,7 +52,8 @@ func Tarball(dir string, m *release.Manifest, arch string, files Files, level in
 // Repack writes the unpacked tarball in from, which must contain the running binary, into dir as an unsigned release for
 // one architecture. It includes only the files that SumsFile lists, and verifies them.
 func Repack(from, dir string) (*release.Set, error) {
-	source, files := os.DirFS(from), Files{}
+	source := os.DirFS(from)
+	files := Files{}
 	sums, err := fs.ReadFile(source, SumsFile)
 	for line := range strings.Lines(string(sums)) {
 		_, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "  ")
@@ -64,7 +65,8 @@ func Repack(from, dir string) (*release.Set, error) {
 		}
 	}
 	m := release.Manifest{Format: topology.Format, OldestFormat: oldestFormat, Tarballs: map[string]release.Tarball{}}
-	arch, seconds := "", int64(0)
+	arch := ""
+	seconds := int64(0)
 	if err == nil {
 		_, err = fmt.Sscanf(string(files[InfoFile]), infoFormat, &m.Version, &arch, &seconds)
 	}
@@ -88,7 +90,12 @@ func Archive(dir, top string, files Files, at time.Time, level int) (release.Tar
 	if err := errors.Join(err, out.Close(), zip.Close()); err != nil {
 		return release.Tarball{}, fmt.Errorf("pack %s: %w", top, err)
 	}
-	t := release.Tarball{File: top + ".tar.gz", Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(packed.Bytes())), Size: int64(packed.Len()), UnpackedSize: unpacked}
+	t := release.Tarball{
+		File:         top + ".tar.gz",
+		Digest:       fmt.Sprintf("sha256:%x", sha256.Sum256(packed.Bytes())),
+		Size:         int64(packed.Len()),
+		UnpackedSize: unpacked,
+	}
 	return t, os.WriteFile(filepath.Join(dir, t.File), packed.Bytes(), 0o644)
 }
 
