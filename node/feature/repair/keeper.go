@@ -213,7 +213,8 @@ func (r *row) step(ctx context.Context) time.Duration {
 		if time.Since(r.since) >= interval {
 			r.alert(faults)
 		}
-		if r.failure = r.repair(ctx, faults); errors.Is(r.failure, errPostponed) {
+		r.failure = r.repair(ctx, faults)
+		if errors.Is(r.failure, errPostponed) {
 			r.since = time.Time{}
 			return settleTime
 		}
@@ -235,7 +236,8 @@ func (r *row) repair(ctx context.Context, faults []Fault) error {
 		if errors.Is(err, errPostponed) {
 			return err
 		}
-		if failure = cmp.Or(failure, err); err != nil {
+		failure = cmp.Or(failure, err)
+		if err != nil {
 			r.opts.Logger.Warn("repair failed", "dependency", r.Name, "found", f.Found, "error", err)
 			continue
 		}
@@ -284,11 +286,16 @@ func (r *row) intact() time.Duration {
 			did = append(did, f.Did)
 		}
 		r.opts.Event(r.Name, describe(r.tried)+"; Piccolo "+strings.Join(slices.Compact(did), " and "))
-		if r.repairs, r.repaired = r.repairs+1, time.Now(); r.repairs <= contestedRepairs {
+		r.repairs++
+		r.repaired = time.Now()
+		if r.repairs <= contestedRepairs {
 			r.undone = describe(r.tried)
 		}
 	}
-	r.since, r.tried, r.failure, r.notBefore = time.Time{}, nil, nil, time.Time{}
+	r.since = time.Time{}
+	r.tried = nil
+	r.failure = nil
+	r.notBefore = time.Time{}
 	r.pause.Reset()
 	if r.repairs < contestedRepairs {
 		r.opts.Warn(AlertPrefix+r.Name, "", "")

@@ -109,7 +109,7 @@ func (b *Board) ask(ctx context.Context) ([]podman.Container, []podman.Network, 
 	}
 	networks, err := b.Podman.Networks(ctx)
 	if err == nil {
-		b.listed.Store(&listing{containers, networks})
+		b.listed.Store(&listing{containers: containers, networks: networks})
 	}
 	return containers, networks, err
 }

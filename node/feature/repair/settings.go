@@ -18,10 +18,10 @@ const sysctls = "/proc/sys/"
 // setting is a file below sysctls with its wanted value.
 type setting struct{ name, value string }
 
-var forwarding = setting{"net/ipv4/ip_forward", "1"}
+var forwarding = setting{name: "net/ipv4/ip_forward", value: "1"}
 
 func ofLink(link, name, value string) setting {
-	return setting{"net/ipv4/conf/" + link + "/" + name, value}
+	return setting{name: "net/ipv4/conf/" + link + "/" + name, value: value}
 }
 
 // differs reports whether the setting exists and has another value.
@@ -56,7 +56,7 @@ func wantedSettings(used []bridge, tunnel bool, lan string) []setting {
 			links = append(links, ofLink(n.Interface, "route_localnet", "1"))
 		}
 		if n.IPv6 {
-			general = append(general, setting{"net/ipv6/conf/all/forwarding", "1"})
+			general = append(general, setting{name: "net/ipv6/conf/all/forwarding", value: "1"})
 		}
 	}
 	return append(slices.Compact(general), links...)
