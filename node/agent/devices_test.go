@@ -23,9 +23,9 @@ func plug(t *testing.T, dir string, names ...string) {
 	}
 }
 
-// TestDevices: what containers ask for is told, what is no device of the board's
-// is not, and what is plugged in or out is told by itself.
-func TestDevices(t *testing.T) {
+// TestUsableDevicesAreReported: devices that containers can request are reported, others are not, and hotplugging
+// triggers a report.
+func TestUsableDevicesAreReported(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	plug(t, dir, "gpiochip0", "i2c-1", "ttyUSB0", "serial/by-id/usb-Radio-if00", "video0", "tty1", "null", "pts/3", "sda1", "ttyS0", "snd/pcmC0D0p", "dri/by-path/card",
@@ -42,12 +42,12 @@ func TestDevices(t *testing.T) {
 			}
 			return ""
 		})
-		eventually(t, what+": told", func() string {
+		eventually(t, what+": reported", func() string {
 			select {
 			case <-changes:
 				return ""
 			default:
-				return "nobody was told"
+				return "no change was reported"
 			}
 		})
 	}

@@ -82,10 +82,9 @@ func (b *board) silent(clock *handClock, boot string, stopAfter time.Duration) *
 	return a
 }
 
-// TestSilenceIsKept over any course of time, reboots and restarts of the daemon:
-// what an instance is told is never less than the time that it could have run, and
-// not much more.
-func TestSilenceIsKept(t *testing.T) {
+// TestDisconnectionTimeIsKept: across any reboots and daemon restarts, the disconnection time applied to an instance is
+// at least the time that it could have run, and not much more.
+func TestDisconnectionTimeIsKept(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	rapid.Check(t, func(rt *rapid.T) {
@@ -189,9 +188,8 @@ func TestSilenceKeepsTheLastWord(t *testing.T) {
 	}
 }
 
-// TestSilenceWrites: few, however long it lasts, none that nothing depends on, and
-// none for what is over soon.
-func TestSilenceWrites(t *testing.T) {
+// TestDisconnectionIsRarelySaved: a long disconnection causes few writes, and a short or irrelevant one causes none.
+func TestDisconnectionIsRarelySaved(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	clock := &handClock{now: time.Hour}
@@ -213,9 +211,9 @@ func TestSilenceWrites(t *testing.T) {
 	}
 }
 
-// TestSilenceEnds with a master's word: the record goes, and people are told since
-// when the node has been offline, over a reboot too.
-func TestSilenceEnds(t *testing.T) {
+// TestAcknowledgementEndsDisconnection: the record is deleted, and users see since when the node was offline, even
+// across a reboot.
+func TestAcknowledgementEndsDisconnection(t *testing.T) {
 	t.Parallel()
 	clock := &handClock{now: time.Hour}
 	b := newBoard(t, func(o *Options) {

@@ -58,15 +58,15 @@ func TestDisks(t *testing.T) {
 	}
 }
 
-// TestBrokenSensor: one without a probe tells nonsense.
-func TestBrokenSensor(t *testing.T) {
+// TestBrokenSensorIsIgnored: a sensor without a probe reports an impossible temperature.
+func TestBrokenSensorIsIgnored(t *testing.T) {
 	sys := t.TempDir()
 	for name, text := range map[string]string{"0/type": "cpu", "0/temp": "48000", "1/type": "none", "1/temp": "65535000"} {
 		write(t, filepath.Join(sys, "class/thermal/thermal_zone"+name), text)
 	}
 	ctx := context.WithValue(t.Context(), common.EnvKey, common.EnvMap{common.HostSysEnvKey: sys})
 	if u := newBoardStats(sys, sys, time.Now).usage(ctx); u.Temperature == nil || *u.Temperature != 48 {
-		t.Errorf("%v", u.Temperature)
+		t.Errorf("temperature = %v, want 48", u.Temperature)
 	}
 }
 

@@ -27,9 +27,8 @@ func (s slowChecker) Run(ctx context.Context, gate readiness.Gate) readiness.Rep
 	return s.checker.Run(ctx, gate)
 }
 
-// TestFirstReport waits for the first look at the board: a node that calls
-// itself fit before it knows would become Ready by it.
-func TestFirstReport(t *testing.T) {
+// TestFirstReportWaitsForChecks: a node that reported itself healthy before its checks had run would become Ready.
+func TestFirstReportWaitsForChecks(t *testing.T) {
 	t.Parallel()
 	b, hold := newBoard(t, nil), make(chan struct{})
 	b.checker.set(readiness.Result{Check: "disk", Severity: readiness.SeverityError, Condition: topology.ReasonDiskPressure, Found: "full"})
@@ -38,7 +37,7 @@ func TestFirstReport(t *testing.T) {
 	b.waitConfirm(3, "") // everything else goes on
 	b.master.edit(func(m *fakeMaster) {
 		if len(m.reports) > 0 {
-			t.Errorf("told before the checks had run: %+v", m.reports[0])
+			t.Errorf("reported before the checks had run: %+v", m.reports[0])
 		}
 	})
 	close(hold)

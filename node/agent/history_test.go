@@ -147,9 +147,8 @@ func TestHistoryTakenPartly(t *testing.T) {
 	}
 }
 
-// TestClockSet: what happened before the clock was set is sent with the time that
-// it had.
-func TestClockSet(t *testing.T) {
+// TestHistoryIsRedatedWhenClockIsSet: events from before the clock was set are sent with their true time.
+func TestHistoryIsRedatedWhenClockIsSet(t *testing.T) {
 	clock := outbox.Moment{At: time.Unix(0, 0)}
 	b := newBoard(t, remembering(t, &clock))
 	b.opts.Outbox.Add(outbox.Entry{Kind: outbox.KindEvent, Topic: "Early", Message: "in 1970"})
@@ -162,19 +161,19 @@ func TestClockSet(t *testing.T) {
 	}
 }
 
-// TestClockAhead: what happened by a clock that was ahead, and believed, is sent once the
-// master has told the time, and with the time that it had.
-func TestClockAhead(t *testing.T) {
+// TestFutureHistoryIsRedated: events dated by a trusted clock that was ahead are sent with their true time, once the
+// master has sent the time.
+func TestFutureHistoryIsRedated(t *testing.T) {
 	began, answer := time.Now(), make(chan struct{})
-	var told atomic.Bool
+	var reported atomic.Bool
 	b := newBoard(t, rememberingBy(t, func() outbox.Moment {
 		m := outbox.Moment{Up: time.Since(began), At: time.Now(), Trusted: true}
-		if !told.Load() {
+		if !reported.Load() {
 			m.At = m.At.Add(time.Hour)
 		}
 		return m
 	}))
-	b.node.observeTime = func(time.Time) { told.Store(true) }
+	b.node.observeTime = func(time.Time) { reported.Store(true) }
 	b.opts.Outbox.Add(outbox.Entry{Kind: outbox.KindEvent, Topic: "Early", Message: "an hour ahead"})
 	b.master.hang = answer
 	b.start()
@@ -186,9 +185,9 @@ func TestClockAhead(t *testing.T) {
 	}
 }
 
-// TestTellInstances: a container that ends again and again costs the card a bounded
-// number of entries, and that it is given up is told anyway.
-func TestTellInstances(t *testing.T) {
+// TestCrashLoopHistoryIsBounded: a container that keeps exiting causes a bounded number of entries, but its final
+// failure is always recorded.
+func TestCrashLoopHistoryIsBounded(t *testing.T) {
 	clock := outbox.Moment{Trusted: true}
 	b := newBoard(t, remembering(t, &clock))
 	b.start()
@@ -208,17 +207,17 @@ func TestTellInstances(t *testing.T) {
 		}
 	}
 	if count > eventBurst+1 || !failed {
-		t.Errorf("%d entries, given up told: %v", count, failed)
+		t.Errorf("%d entries, final failure recorded: %v", count, failed)
 	}
 	if ok, quiet := a.eventLimiters.allow("instance web", a.opts.Clock.Now()+eventEvery); !ok || quiet != 200-eventBurst {
-		t.Errorf("later: %v, %d were not told", ok, quiet)
+		t.Errorf("later: %v, %d were not reported", ok, quiet)
 	}
 }
 
-// TestTellersForget: what is gone takes no place from what comes, however many
-// revisions a node has seen.
-func TestTellersForget(t *testing.T) {
-	b := newBoard(t, nil) // not running, so that nobody else tells of instances
+// TestHistoryForgetsRemovedInstances: removed instances take no capacity from new ones, however many revisions a node
+// has seen.
+func TestHistoryForgetsRemovedInstances(t *testing.T) {
+	b := newBoard(t, nil) // not running, so that only the test records instances
 	a := b.newAgent()
 	for n := range 2 * maxSubjects {
 		id := fmt.Sprintf("shop-web-1-%08x", n)

@@ -45,10 +45,9 @@ func (b *board) waitInstance(service string, state workload.InstanceState) workl
 	return found
 }
 
-// TestInstances: a plan's instances run on Podman, are reported with the volumes,
-// and a daemon that comes back without any master goes on with the same
-// containers.
-func TestInstances(t *testing.T) {
+// TestInstancesRunAndSurviveRestart: a plan's instances run on Podman, are reported with the volumes, and a daemon that
+// comes back without any master goes on with the same containers.
+func TestInstancesRunAndSurviveRestart(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	web := instance("web", func(i *workload.Instance) {
@@ -62,7 +61,7 @@ func TestInstances(t *testing.T) {
 	b.waitConfirm(4, "")
 	status := b.waitInstance("web", workload.StateRunning)
 	if status.Node != "n-1" || status.NodeName != "kitchen" {
-		t.Errorf("%+v", status)
+		t.Errorf("status = %+v, want node n-1 named kitchen", status)
 	}
 	b.waitReport("the instances", func(r workload.Report) string {
 		running := slices.ContainsFunc(r.Instances, func(s workload.InstanceStatus) bool { return s.ID == web.ID && s.State == workload.StateRunning })
@@ -108,7 +107,7 @@ func TestCompletedIsKept(t *testing.T) {
 	b.podman.Drop(id)
 	b.start()
 	if s := b.waitInstance("job", workload.StateStopped); !s.Completed || s.Container != "" {
-		t.Errorf("%+v", s)
+		t.Errorf("job after the restart = %+v, want it completed and without a container", s)
 	}
 	if n := b.podman.Calls(podmantest.OpCreate); n != 1 {
 		t.Errorf("%d containers were made", n)
@@ -130,9 +129,7 @@ func TestExitRecordOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestRefusedInstances: a plan with instances that cannot be obeyed changes
-// nothing.
-func TestRefusedInstances(t *testing.T) {
+func TestInvalidInstancesChangeNothing(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.online()
@@ -161,7 +158,7 @@ func TestLeaseWaitsForThePlan(t *testing.T) {
 	runtest.Run(t, "the agent", b.Run)
 	b.waitInstance("web", workload.StateRunning)
 	if s := b.waitInstance("motor", workload.StatePending); !strings.Contains(s.Reason, "waiting for a master") {
-		t.Errorf("%+v", s)
+		t.Errorf("motor = %+v, want it waiting for a master", s)
 	}
 	newer := *p
 	newer.Revision = 4
@@ -199,7 +196,7 @@ func TestLeaseOfAContestedPlan(t *testing.T) {
 			if agreed {
 				b.waitInstance("motor", workload.StateRunning)
 			} else if s := b.waitInstance("motor", workload.StatePending); !strings.Contains(s.Reason, "waiting for a master") {
-				t.Errorf("%+v", s)
+				t.Errorf("motor = %+v, want it waiting for a master", s)
 			}
 		})
 	}

@@ -62,8 +62,8 @@ func offlineShop(t *testing.T) (b *board, db, web workload.Instance) {
 	return b, db, web
 }
 
-// TestHalt: what a leaving node has stopped is not started again.
-func TestHalt(t *testing.T) {
+// TestHaltedInstancesStayStopped: what a leaving node has stopped is not started again.
+func TestHaltedInstancesStayStopped(t *testing.T) {
 	t.Parallel()
 	b, db, web := offlineShop(t)
 	defer b.start()()
@@ -74,9 +74,9 @@ func TestHalt(t *testing.T) {
 	b.waitShop(db.ID, workload.StateStopped, "")
 }
 
-// TestStoppedOffline holds over a restart of the daemon, and ends when a master is
-// reached, because its plan wins.
-func TestStoppedOffline(t *testing.T) {
+// TestOfflineStopEndsOnReconnect: a local stop survives a daemon restart, and ends when a master is reached, because
+// its plan wins.
+func TestOfflineStopEndsOnReconnect(t *testing.T) {
 	t.Parallel()
 	b, db, web := offlineShop(t)
 	stop := b.start()
@@ -115,20 +115,20 @@ func TestStopOnABrokenDisk(t *testing.T) {
 	runtest.OK(t, os.Rename(disk, disk+".away"))
 	done, err := b.Act("shop", []string{"web"}, workload.LocalStop)
 	if err != nil || len(done.Instances) != 1 || !strings.Contains(done.Unkept, "save local stops: ") {
-		t.Errorf("%+v, %v", done, err)
+		t.Errorf("stop without the disk = %+v, %v, want one instance and a warning that the stop was not saved", done, err)
 	}
 	b.waitShop(web.ID, workload.StateStopped, workload.StoppedLocally)
 	runtest.OK(t, os.Rename(disk+".away", disk))
 	if done, err = b.Act("shop", []string{"web"}, workload.LocalStop); err != nil || done.Unkept != "" {
-		t.Errorf("%+v, %v", done, err)
+		t.Errorf("stop with the disk back = %+v, %v, want it saved", done, err)
 	}
 	if _, err := os.Stat(filepath.Join(disk, localName)); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestStoppedOnline holds until it is taken back, or the plan has another word.
-func TestStoppedOnline(t *testing.T) {
+// TestOnlineStopPersists: a local stop lasts until it is undone or the plan overrides it.
+func TestOnlineStopPersists(t *testing.T) {
 	t.Parallel()
 	b, db, web := offlineShop(t)
 	b.master.down = nil
@@ -158,10 +158,10 @@ func TestStoppedOnline(t *testing.T) {
 	b.act("shop", nil, workload.LocalRestart, web.ID)
 	b.waitShop(web.ID, workload.StateRunning, "")
 	if _, err := b.Act("shop", []string{"db"}, workload.LocalStart); !errors.Is(err, topology.ErrTransition) {
-		t.Errorf("%v", err)
+		t.Errorf("start of db = %v, want ErrTransition", err)
 	}
 	if _, err := b.Act("shop", []string{"none"}, workload.LocalStop); !errors.Is(err, ErrNoInstance) || !strings.Contains(err.Error(), "stop shop/none: ") {
-		t.Errorf("%v", err)
+		t.Errorf("stop of an unknown service = %v, want ErrNoInstance naming shop/none", err)
 	}
 }
 

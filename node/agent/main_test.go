@@ -221,8 +221,8 @@ func (l *fakeLink) Close() error {
 	return nil
 }
 
-// tell sends a notice down the newest session.
-func (m *fakeMaster) tell(n workload.Notice) {
+// notify sends a notice down the newest session.
+func (m *fakeMaster) notify(n workload.Notice) {
 	m.mu.Lock()
 	notices := m.notices
 	m.mu.Unlock()

@@ -136,7 +136,7 @@ func TestCatchingUp(t *testing.T) {
 	b.online(ModeCatchingUp)
 	s := b.Status()
 	if s.Waiting == 0 || s.Master != "10.0.0.1:7443" || s.Reason != "" {
-		t.Errorf("%+v", s)
+		t.Errorf("status = %+v, want waiting entries, master 10.0.0.1:7443 and no reason", s)
 	}
 	since := s.Since
 	hang := make(chan struct{})
@@ -160,11 +160,11 @@ func TestCatchingUp(t *testing.T) {
 // they end.
 func TestDoubtsAreNotSaid(t *testing.T) {
 	t.Parallel()
-	var told atomic.Int64
+	var reported atomic.Int64
 	b := newBoard(t, func(o *Options) {
 		o.Node.(*testNode).onEvent = func(kind, _ string) {
 			if kind == "Mode" {
-				told.Add(1)
+				reported.Add(1)
 			}
 		}
 		o.Now = func() time.Time { return time.Unix(1, 0) }
@@ -175,12 +175,12 @@ func TestDoubtsAreNotSaid(t *testing.T) {
 		b.applySignal(SignalDoubted, "", nil)
 		b.applySignal(SignalAssured, "", nil)
 	}
-	if n := told.Load(); n != 1 || b.Status().Mode != ModeOnline {
+	if n := reported.Load(); n != 1 || b.Status().Mode != ModeOnline {
 		t.Errorf("%d things said, %+v", n, b.Status())
 	}
 	b.applySignal(SignalDoubted, "", nil)
 	b.applySignal(SignalLost, "", errors.New("silence"))
-	if n := told.Load(); n != 2 || b.Status().Mode != ModeOffline || b.Status().Reason != "silence" || b.Status().Master != "" {
+	if n := reported.Load(); n != 2 || b.Status().Mode != ModeOffline || b.Status().Reason != "silence" || b.Status().Master != "" {
 		t.Errorf("%d things said, %+v", n, b.Status())
 	}
 }

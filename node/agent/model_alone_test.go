@@ -31,8 +31,7 @@ type modelAlone struct {
 	// node's lease holds at least, and returned when something might run again.
 	heard            bool
 	leased, returned time.Time
-	// The silence has lasted for least to most at from: over a reboot nobody knows it
-	// exactly.
+	// At from, the disconnection had lasted between least and most. A reboot makes the exact time unknown.
 	from        time.Time
 	least, most time.Duration
 	// crowded: the disk was full meanwhile, and may not have it.

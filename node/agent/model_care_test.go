@@ -20,7 +20,7 @@ const (
 	// modelInterval lies between two health checks, of which modelRetries must fail.
 	modelInterval = 10 * time.Second
 	modelRetries  = 3
-	// modelNeglect is how long a container may be ill before it is restarted.
+	// modelNeglect is how long a container may be unhealthy before it is restarted.
 	modelNeglect = (modelRetries + 1) * modelInterval
 	// modelSlowStart is the longest additional time for a run that has never passed its check.
 	modelSlowStart = 32 * time.Hour
@@ -39,29 +39,28 @@ func withCheck(i *workload.Instance) {
 // sicken has the health check of a container fail until it is restarted.
 func (e *modelEngine) sicken(w *modelWorld) {
 	for _, name := range e.running() {
-		if serviceOf(name) == "a" && !e.isIll(name) {
-			w.note("falls ill: %s", name)
+		if serviceOf(name) == "a" && !e.isUnhealthy(name) {
+			w.note("becomes unhealthy: %s", name)
 			e.mu.Lock()
-			e.ill[name] = time.Now()
+			e.unhealthy[name] = time.Now()
 			e.mu.Unlock()
 		}
 	}
 }
 
-func (e *modelEngine) isIll(name string) bool {
+func (e *modelEngine) isUnhealthy(name string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	_, ill := e.ill[name]
-	return ill
+	_, unhealthy := e.unhealthy[name]
+	return unhealthy
 }
 
-// neglected tells which containers are ill and run on anyway, under a daemon that
-// has run since a time.
+// neglected returns the unhealthy containers that still run, although the daemon has been up since the given time.
 func (e *modelEngine) neglected(since time.Time) (wrong []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, c := range e.sorted() {
-		from, ill := e.ill[c.Name]
+		from, unhealthy := e.unhealthy[c.Name]
 		if from.Before(since) {
 			from = since
 		}
@@ -69,8 +68,8 @@ func (e *modelEngine) neglected(since time.Time) (wrong []string) {
 		if !e.passed[c.Name] {
 			limit += modelSlowStart
 		}
-		if ill && e.checked[c.Name] && c.State == podman.StateRunning && time.Since(from) > limit {
-			wrong = append(wrong, fmt.Sprintf("%s runs, and has been ill for %s", c.Name, time.Since(from)))
+		if unhealthy && e.checked[c.Name] && c.State == podman.StateRunning && time.Since(from) > limit {
+			wrong = append(wrong, fmt.Sprintf("%s runs, and has been unhealthy for %s", c.Name, time.Since(from)))
 		}
 	}
 	return wrong
@@ -90,11 +89,11 @@ func (c modelClient) Healthcheck(ctx context.Context, container podman.Container
 	case box.State != podman.StateRunning:
 		return podman.HealthResult{}, podman.ErrNotRunning
 	}
-	_, ill := c.ill[box.Name]
-	if !ill {
+	_, unhealthy := c.unhealthy[box.Name]
+	if !unhealthy {
 		c.passed[box.Name] = true
 	}
-	return podman.HealthResult{Passed: !ill, Output: "no answer"}, nil
+	return podman.HealthResult{Passed: !unhealthy, Output: "no answer"}, nil
 }
 
 func (c modelClient) WasHealthy(container podman.Container) bool {

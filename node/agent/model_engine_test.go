@@ -18,7 +18,7 @@ import (
 
 const (
 	// modelCall is what each call of the engine takes, modelStop a stop, and
-	// modelLate how old a picture is when it is told.
+	// modelLate the age of a snapshot when it is delivered.
 	modelCall = 5 * time.Millisecond
 	modelStop = 30 * time.Millisecond
 	modelLate = 40 * time.Millisecond
@@ -35,14 +35,14 @@ type modelEngine struct {
 	changed chan struct{} // closed and replaced with each change
 	// acts counts what daemons did to containers.
 	acts int
-	// mounts are the files that containers have, by id, and mounted is told of them
+	// mounts are the files that containers have, by id, and mounted is called with them
 	// before a start.
 	mounts  map[string][]podman.Mount
 	mounted func(name string, mounts []podman.Mount)
-	// ill is since when a container's health check fails.
+	// unhealthy is since when a container's health check fails.
 	// checked has those that have one.
-	ill     map[string]time.Time
-	checked map[string]bool
+	unhealthy map[string]time.Time
+	checked   map[string]bool
 	// passed has the containers whose current run has passed a check.
 	passed map[string]bool
 	// judge is asked, before it is done, whether there is a cause for something.
@@ -52,11 +52,11 @@ type modelEngine struct {
 func newModelEngine() *modelEngine {
 	return &modelEngine{
 		boxes: map[string]*podman.Container{}, changed: make(chan struct{}), mounts: map[string][]podman.Mount{},
-		ill: map[string]time.Time{}, checked: map[string]bool{}, passed: map[string]bool{},
+		unhealthy: map[string]time.Time{}, checked: map[string]bool{}, passed: map[string]bool{},
 	}
 }
 
-// news tells that something has changed. The caller holds mu.
+// news signals a change. The caller holds mu.
 func (e *modelEngine) news() {
 	close(e.changed)
 	e.changed = make(chan struct{})
@@ -226,7 +226,7 @@ func (c modelClient) Start(ctx context.Context, id string) error {
 		return podman.ErrNotFound
 	case box.State != podman.StateRunning:
 		box.State, box.StartedAt, box.ExitCode, box.PID = podman.StateRunning, time.Now(), 0, 1000+c.serial
-		delete(c.ill, box.Name)
+		delete(c.unhealthy, box.Name)
 		delete(c.passed, box.Name)
 		c.news()
 	}

@@ -190,8 +190,8 @@ type modelLink struct {
 	address string
 	life    int
 	gone    <-chan struct{} // the daemon is
-	// confirmed is called when the node is told that it has the newest plan, and
-	// answered with each answer to a sign of life.
+	// confirmed is called when a master confirms that the node has the newest plan, and answered with each response to
+	// a heartbeat.
 	confirmed func()
 	closed    func(*modelLink)
 	answered  func(sent time.Time, lease time.Duration, revision int64)

@@ -376,9 +376,9 @@ func (w *modelWorld) compareHistory() {
 		}
 	}
 	var lost []uint64
-	told, absent := uint64(0), uint64(0)
+	reported, absent := uint64(0), uint64(0)
 	for _, g := range missing {
-		told += g.Count
+		reported += g.Count
 	}
 	for n, d := range w.durable {
 		if !there[n] && d.Gap == nil {
@@ -392,8 +392,8 @@ func (w *modelWorld) compareHistory() {
 	if len(lost) > 0 {
 		w.fail("%d of %d durable entries did not arrive, and no gap says so: %v…; gaps %+v", len(lost), len(w.durable), lost[:min(5, len(lost))], missing)
 	}
-	if absent > told {
-		w.fail("%d durable entries did not arrive, and gaps tell of %d: %+v", absent, told, missing)
+	if absent > reported {
+		w.fail("%d durable entries did not arrive, and gaps account for %d: %+v", absent, reported, missing)
 	}
 	w.t.Logf("%d boots, %d entries durable, %d arrived, %d gaps, %d acts on containers, plan %d", len(w.boots), len(w.durable), len(there), len(missing), w.engine.acts, w.master.newest)
 }

@@ -84,7 +84,7 @@ func newModelWorld(t *testing.T, seed uint64) *modelWorld {
 	return w
 }
 
-// note adds a line to what is told when something is wrong.
+// note adds a line to the trace that a failure prints.
 func (w *modelWorld) note(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -102,7 +102,7 @@ func (w *modelWorld) fail(format string, args ...any) {
 	}
 }
 
-// now is the board's clock: it begins in 1970 with each boot until a master has told
+// now is the board's clock: it begins in 1970 with each boot until a master has sent
 // the time.
 func (w *modelWorld) now() time.Time {
 	m := w.moment()
@@ -298,7 +298,7 @@ const (
 // judge says whether there is a cause for what a daemon is about to do to a container.
 func (w *modelWorld) judge(op, name string) {
 	w.note("%s %s", op, name)
-	ill := w.engine.isIll(name)
+	unhealthy := w.engine.isUnhealthy(name)
 	w.mu.Lock()
 	long := func(since map[string]time.Time) bool {
 		at, ok := since[name]
@@ -307,7 +307,7 @@ func (w *modelWorld) judge(op, name string) {
 	rests := op == "stop" && w.mayRest(name)
 	spared := w.older && !w.hasSlot(name) && !rests
 	asked := time.Since(w.asked[name]) < modelAsked
-	bad := op == "stop" && long(w.wanted) && !asked && !rests && !ill || op == "remove" && long(w.planned) || op != "create" && spared
+	bad := op == "stop" && long(w.wanted) && !asked && !rests && !unhealthy || op == "remove" && long(w.planned) || op != "create" && spared
 	late := ""
 	if op == "start" || op == "stop" {
 		late = w.mustRest(name)

@@ -22,9 +22,9 @@ func restored() workload.Epoch {
 	return workload.FirstEpoch().Next("n-9", "restored", time.Now(), 60, 1060)
 }
 
-// TestContestedPlan: what the masters have lost is kept, over a restart too, until
-// they say that it is given up, or say the same again.
-func TestContestedPlan(t *testing.T) {
+// TestContestedPlanIsKept: what the masters have lost is kept, over a restart too, until they say that it is given up,
+// or say the same again.
+func TestContestedPlanIsKept(t *testing.T) {
 	t.Parallel()
 	for name, settle := range map[string]func(*workload.Plan){
 		"given up":         func(p *workload.Plan) { p.Supersedes = 71 },

@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
-// TestNetworkMadeByHand: the masters are told of a network that somebody makes, and Podman is
-// asked for its networks only then.
+// TestNetworkMadeByHand: a network that the user creates is reported to the masters, and only then are Podman's
+// networks listed.
 func TestNetworkMadeByHand(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "networks")

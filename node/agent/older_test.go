@@ -61,7 +61,7 @@ func TestNeighbourOfADamagedPlan(t *testing.T) {
 	for range 2 {
 		b.waitLeft("shop-web-1")
 		if s := b.Status(); s.PlanRevision != 5 || !strings.Contains(s.PlanTrouble, "revision 5, which may be outdated, until a master sends the latest") {
-			t.Errorf("%+v", s)
+			t.Errorf("status = %+v, want revision 5 with a warning that it may be outdated", s)
 		}
 		stop()
 		stop = b.start()
@@ -112,7 +112,7 @@ func TestRefusedAfterDamage(t *testing.T) {
 			stop()
 			b.start()
 			if s := b.Status(); !strings.Contains(s.PlanTrouble, trouble) {
-				t.Errorf("%+v", s)
+				t.Errorf("status = %+v, want PlanTrouble to contain %q", s, trouble)
 			}
 		})
 	}

@@ -24,10 +24,10 @@ func (b *board) kept() workload.Plan {
 	return p.Value
 }
 
-// give makes the masters' newest plan p and tells the node.
+// give makes p the masters' newest plan and notifies the node.
 func (b *board) give(p *workload.Plan) {
 	b.master.edit(func(m *fakeMaster) { m.plan = p })
-	b.master.tell(workload.Notice{PlanRevision: p.Revision})
+	b.master.notify(workload.Notice{PlanRevision: p.Revision})
 }
 
 // waitConfirm waits for the newest confirmation.
@@ -96,8 +96,8 @@ func TestHeartbeatTellsOfAPlan(t *testing.T) {
 	b.waitConfirm(4, "")
 }
 
-// TestRefusedPlan keeps the one before, in force and on disk, and tells why.
-func TestRefusedPlan(t *testing.T) {
+// TestRejectedPlanKeepsPrevious: the previous plan stays applied and saved, and the reason is reported.
+func TestRejectedPlanKeepsPrevious(t *testing.T) {
 	t.Parallel()
 	foreign, short := plan(4, "info"), plan(4, "info")
 	foreign.Node, short.HeartbeatInterval = "n-2", topology.Duration(time.Millisecond)
@@ -118,7 +118,7 @@ func TestRefusedPlan(t *testing.T) {
 			b.give(try.plan)
 			b.waitConfirm(3, why)
 			if s := b.Status(); s.PlanRevision != 3 || !strings.Contains(s.ApplyError, why) || s.Mode != ModeOnline {
-				t.Errorf("%+v", s)
+				t.Errorf("status = %+v, want online at revision 3 with the error %q", s, why)
 			}
 			if p := b.kept(); p.Revision != 3 {
 				t.Errorf("on disk is plan %d", p.Revision)
@@ -170,8 +170,7 @@ func (b *board) waitObeyed(revision int64) {
 	})
 }
 
-// TestDamagedPlan never keeps a node from starting.
-func TestDamagedPlan(t *testing.T) {
+func TestNodeStartsWithDamagedPlan(t *testing.T) {
 	t.Parallel()
 	t.Run("the newest", func(t *testing.T) {
 		t.Parallel()
@@ -185,7 +184,7 @@ func TestDamagedPlan(t *testing.T) {
 		b.waitObeyed(2)
 		const trouble = "the latest saved plan is damaged: using revision 2, which may be outdated, until a master sends the latest; containers not in it are left unchanged"
 		if s := b.Status(); s.PlanTrouble != trouble || s.PlanRevision != 2 {
-			t.Errorf("%+v", s)
+			t.Errorf("status = %+v, want revision 2 and PlanTrouble %q", s, trouble)
 		}
 		eventually(t, "the event", func() string {
 			b.mu.Lock()
@@ -217,7 +216,7 @@ func TestDamagedPlan(t *testing.T) {
 			return ""
 		})
 		if r, err := cache.Load[workload.Plan](b.disk, planName); err != nil || r.Fallback || r.Value.Revision != 2 {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("saved plan = %+v, %v, want revision 2 without a fallback", r, err)
 		}
 	})
 	t.Run("both, and no master", func(t *testing.T) {
@@ -236,11 +235,11 @@ func TestDamagedPlan(t *testing.T) {
 		})
 		<-b.work.Listed()
 		if s := b.Status(); !strings.HasPrefix(s.PlanTrouble, "no usable saved plan: containers are left unchanged") || s.PlanRevision != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("status = %+v, want revision 0 and no usable saved plan", s)
 		}
 		b.waitLeft()
 		if list := b.Instances(); len(list) != 1 {
-			t.Errorf("%+v", list)
+			t.Errorf("instances = %+v, want one", list)
 		}
 		if n := b.podman.Calls("stop") + b.podman.Calls("remove"); n != 0 {
 			t.Errorf("%d containers stopped or removed without a plan", n)
@@ -293,7 +292,7 @@ func TestViewIsKept(t *testing.T) {
 	b.start()
 	v := b.View()
 	if v.ClusterName != "home" || len(v.Nodes) != 2 || v.Nodes[1].IP != "10.0.0.1" {
-		t.Errorf("%+v", v)
+		t.Errorf("view = %+v, want cluster home with two nodes, the second at 10.0.0.1", v)
 	}
 	if v.AsOf.Before(before.Add(-time.Second)) || v.AsOf.After(time.Now()) {
 		t.Errorf("as of %s", v.AsOf)
@@ -320,7 +319,7 @@ func TestStatesAreNoWrites(t *testing.T) {
 		v := view("10.0.0.1")
 		v.Revision = int64(10 + i)
 		v.Nodes[1].Status, v.Nodes[1].Reasons = topology.StatusNotReady, topology.Reasons{topology.ReasonUnreachable}
-		b.master.tell(workload.Notice{View: &v})
+		b.master.notify(workload.Notice{View: &v})
 	}
 	runtest.Until(t, "all views", func() bool { return seen() >= views+5 })
 	if got := b.View(); got.Nodes[1].Status != topology.StatusNotReady || got.Revision != 14 {
@@ -330,12 +329,12 @@ func TestStatesAreNoWrites(t *testing.T) {
 		t.Error("a change of state was written to the disk")
 	}
 	v := view("10.0.0.1", "10.0.0.9")
-	b.master.tell(workload.Notice{View: &v})
+	b.master.notify(workload.Notice{View: &v})
 	runtest.Until(t, "a node that came is kept", func() bool { return !os.SameFile(first, written()) })
 }
 
-// TestInterval: the plan's word counts from the moment it is obeyed.
-func TestInterval(t *testing.T) {
+// TestPlanSetsInterval: the plan's interval takes effect as soon as the plan is applied.
+func TestPlanSetsInterval(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.master.plan = nil
@@ -350,7 +349,7 @@ func TestInterval(t *testing.T) {
 	b.give(p)
 	b.waitConfirm(3, "")
 	if got := b.interval(); got != 7*time.Second {
-		t.Errorf("%s", got)
+		t.Errorf("interval = %s, want 7s", got)
 	}
 	b.waitMaster("a heartbeat at once", func(m *fakeMaster) bool {
 		return len(m.beats) > beats && m.beats[len(m.beats)-1].AppliedRevision == 3

@@ -64,8 +64,8 @@ func TestReportsCoalesce(t *testing.T) {
 	})
 }
 
-// TestPodmanDown is a condition of the node, and what was known last stays.
-func TestPodmanDown(t *testing.T) {
+// TestPodmanOutageIsANodeCondition: the last known containers are still reported.
+func TestPodmanOutageIsANodeCondition(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	id := b.podman.Run(t, podmantest.Spec{Name: "web"})
@@ -141,7 +141,7 @@ func TestReadinessBecomesConditionsAndAlerts(t *testing.T) {
 	})
 	raised := b.Alerts()
 	if raised[0].ID != "Readiness/data_disk-n-1" || raised[0].Severity != workload.SeverityError || raised[0].Hint != "free space (log in with `ssh "+b.host()+"`)" || raised[0].RaisedAt.IsZero() {
-		t.Errorf("%+v", raised[0])
+		t.Errorf("alert = %+v, want a dated error for data_disk with an ssh hint", raised[0])
 	}
 
 	// Figures that move are no change, and an alert keeps its time.
@@ -162,7 +162,7 @@ func TestReadinessBecomesConditionsAndAlerts(t *testing.T) {
 
 	b.checker.set(fine)
 	b.recheck()
-	b.waitReport("all is well", func(r workload.Report) string {
+	b.waitReport("a healthy node", func(r workload.Report) string {
 		if len(r.Conditions) > 0 || len(r.Alerts) > 0 {
 			return fmt.Sprintf("%v %+v", r.Conditions, r.Alerts)
 		}
@@ -194,8 +194,7 @@ func TestChecksDoNotJudgePodman(t *testing.T) {
 	}
 }
 
-// TestFromPodman: nothing of a container is lost.
-func TestFromPodman(t *testing.T) {
+func TestFromPodmanKeepsAllFields(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	id := b.podman.Run(t, podmantest.Spec{Name: "web", Exit: 3, Labels: map[string]string{"a": "b"},
@@ -203,7 +202,7 @@ func TestFromPodman(t *testing.T) {
 	b.online()
 	c := b.Containers()[0]
 	if c.ID != id || c.Name != "web" || c.Image != podmantest.Image || c.State != "exited" || c.ExitCode != 3 || c.Labels["a"] != "b" {
-		t.Errorf("%+v", c)
+		t.Errorf("container = %+v, want web with its ID, image and label, exited with code 3", c)
 	}
 	if c.CreatedAt.IsZero() || c.StartedAt == nil || c.FinishedAt == nil {
 		t.Errorf("times: %+v", c)

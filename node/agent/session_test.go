@@ -21,7 +21,7 @@ func TestSession(t *testing.T) {
 	b.online()
 	s := b.Status()
 	if s.Master != "10.0.0.1:7443" || s.Reason != "" || s.PlanRevision != 3 || s.ApplyError != "" {
-		t.Errorf("%+v", s)
+		t.Errorf("status = %+v, want master 10.0.0.1:7443, revision 3 and no error", s)
 	}
 	b.waitReport("the container", func(r workload.Report) string {
 		if len(r.Containers) != 1 || r.Containers[0].ID != id || r.Containers[0].State != "running" || r.PodmanVersion != "5.4.2" {
@@ -55,7 +55,7 @@ func TestAdvertisedAddressIsTold(t *testing.T) {
 	b.online()
 	b.master.edit(func(m *fakeMaster) {
 		if ip := m.hellos[0].IP; ip != "192.168.7.7" {
-			t.Errorf("it told %s", ip)
+			t.Errorf("the node reported %s", ip)
 		}
 	})
 }
@@ -115,9 +115,9 @@ func (e *elsewhere) Seek() {
 	}
 }
 
-// TestFoundElsewhere: it looks for other masters only when those that it knows
-// do not answer, and goes on trying both.
-func TestFoundElsewhere(t *testing.T) {
+// TestDiscoversMastersAsFallback: it looks for other masters only when those that it knows do not answer, and goes on
+// trying both.
+func TestDiscoversMastersAsFallback(t *testing.T) {
 	t.Parallel()
 	e := &elsewhere{make(chan struct{}), "10.0.0.7:7443"}
 	b := newBoard(t, func(o *Options) { o.Elsewhere = e })
@@ -146,9 +146,9 @@ func TestFoundElsewhere(t *testing.T) {
 	})
 }
 
-// TestFoundFirst: where masters were found, none is waited for any longer at an
-// address that it had once.
-func TestFoundFirst(t *testing.T) {
+// TestDiscoveredMastersComeFirst: where masters were found, none is waited for any longer at an address that it had
+// once.
+func TestDiscoveredMastersComeFirst(t *testing.T) {
 	t.Parallel()
 	e := &elsewhere{make(chan struct{}), "10.0.0.7:7443"}
 	b := newBoard(t, func(o *Options) {
@@ -200,8 +200,7 @@ func TestConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// TestOtherMaster: the masters of the view are tried as well as the first.
-func TestOtherMaster(t *testing.T) {
+func TestTriesAllMastersOfView(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.master.view = view("10.0.0.1", "10.0.0.9")
@@ -216,7 +215,7 @@ func TestRemovedByNotice(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.online()
-	b.master.tell(workload.Notice{Removed: "kitchen was removed by admin"})
+	b.master.notify(workload.Notice{Removed: "kitchen was removed by admin"})
 	b.checkRemoved("kitchen was removed by admin")
 }
 
@@ -242,13 +241,13 @@ func (b *board) checkRemoved(reason string) {
 		})
 		b.edit(func() {
 			if len(b.removed) != 1 || !strings.Contains(b.removed[0], reason) {
-				problem = fmt.Sprintf("told: %v", b.removed)
+				problem = fmt.Sprintf("reported: %v", b.removed)
 			}
 		})
 		return problem
 	})
 	if s := b.Status(); !strings.Contains(s.Reason, reason) {
-		b.t.Errorf("%+v", s)
+		b.t.Errorf("status = %+v, want the reason %q", s, reason)
 	}
 	dials := 0
 	b.master.edit(func(m *fakeMaster) { dials = len(m.dials) })
@@ -264,9 +263,8 @@ func (b *board) checkRemoved(reason string) {
 	})
 }
 
-// TestDoubt: whether a master lives is found out at once, and one that hangs
-// is given up.
-func TestDoubt(t *testing.T) {
+// TestSuspectedMasterIsProbed: a suspected master is probed immediately, and abandoned if it hangs.
+func TestSuspectedMasterIsProbed(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	b.online()
@@ -286,13 +284,13 @@ func TestDoubt(t *testing.T) {
 	})
 }
 
-func TestQuestions(t *testing.T) {
+func TestNoticesAreAnswered(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t, nil)
 	id := b.podman.Run(t, podmantest.Spec{Name: "web"})
 	b.online()
-	b.master.tell(workload.Notice{Ping: 7})
-	b.master.tell(workload.Notice{StatsQuery: 8})
+	b.master.notify(workload.Notice{Ping: 7})
+	b.master.notify(workload.Notice{StatsQuery: 8})
 	answered := func(ok func(workload.Answer) bool) func(*fakeMaster) bool {
 		return func(m *fakeMaster) bool { return slices.ContainsFunc(m.answers, ok) }
 	}
@@ -301,12 +299,12 @@ func TestQuestions(t *testing.T) {
 		return a.Stats != nil && a.Stats.Query == 8 && a.Stats.Error == "" && a.Stats.Stats[id].MemoryBytes == 1<<20
 	}))
 	b.podman.Fail(podmantest.OpStats, errors.New("no cgroup"))
-	b.master.tell(workload.Notice{StatsQuery: 9})
+	b.master.notify(workload.Notice{StatsQuery: 9})
 	b.waitMaster("why there are none", answered(func(a workload.Answer) bool {
 		return a.Stats != nil && a.Stats.Query == 9 && strings.Contains(a.Stats.Error, "no cgroup")
 	}))
-	b.master.tell(workload.Notice{Keyring: &workload.Keyring{Keys: [][]byte{{1}}}})
-	b.master.tell(workload.Notice{}) // of a newer master
+	b.master.notify(workload.Notice{Keyring: &workload.Keyring{Keys: [][]byte{{1}}}})
+	b.master.notify(workload.Notice{}) // of a newer master
 	runtest.Until(t, "the keys", func() bool {
 		b.mu.Lock()
 		defer b.mu.Unlock()

@@ -88,7 +88,7 @@ func TestOutcomesAreSaid(t *testing.T) {
 		b.dialled(2)
 	}
 	if got := log.lines("agent is"); len(got) != maxLoggedReasons {
-		t.Errorf("%d lines, at most %d are told: %q", len(got), maxLoggedReasons, got)
+		t.Errorf("%d lines, at most %d are allowed: %q", len(got), maxLoggedReasons, got)
 	}
 	b.master.edit(func(m *fakeMaster) { m.down = nil })
 	b.Retry()
@@ -104,23 +104,22 @@ func TestRefusedIdentityIsAnError(t *testing.T) {
 	b.start()
 	b.dialled(4)
 	if got := log.lines("level=ERROR"); len(got) != 1 || !strings.Contains(got[0], "in use by another machine") || !strings.Contains(got[0], "piccolo status") {
-		t.Errorf("%q", got)
+		t.Errorf("logged errors = %q, want one that mentions another machine and `piccolo status`", got)
 	}
 	if code := b.Status().Code; code != workload.ReasonIdentityInUse {
 		t.Errorf("got the code %q", code)
 	}
 }
 
-// TestEvents: what happens to the node itself is told on the spot.
-func TestEvents(t *testing.T) {
+func TestNodeEventsAreReportedAtOnce(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
-	var told []string
+	var reported []string
 	b := newBoard(t, func(o *Options) {
 		o.Node.(*testNode).onEvent = func(kind, message string) {
 			mu.Lock()
 			defer mu.Unlock()
-			told = append(told, kind+" "+message)
+			reported = append(reported, kind+" "+message)
 		}
 	})
 	wait := func(text string) {
@@ -128,8 +127,8 @@ func TestEvents(t *testing.T) {
 		eventually(t, text, func() string {
 			mu.Lock()
 			defer mu.Unlock()
-			if !slices.ContainsFunc(told, func(s string) bool { return strings.HasPrefix(s, text) }) {
-				return strings.Join(told, "\n")
+			if !slices.ContainsFunc(reported, func(s string) bool { return strings.HasPrefix(s, text) }) {
+				return strings.Join(reported, "\n")
 			}
 			return ""
 		})
@@ -147,9 +146,8 @@ func TestEvents(t *testing.T) {
 	wait("Mode Removed: ")
 }
 
-// TestAsOf is the masters' last word, not the moment in which their silence is
-// noticed.
-func TestAsOf(t *testing.T) {
+// TestAsOfIsLastContact: AsOf is the time of the masters' last response, not the time when their loss was detected.
+func TestAsOfIsLastContact(t *testing.T) {
 	t.Parallel()
 	clock := &handClock{now: time.Hour}
 	pass := func(d time.Duration) time.Time {
@@ -161,7 +159,7 @@ func TestAsOf(t *testing.T) {
 	hang := make(chan struct{})
 	defer close(hang)
 	later := pass(time.Minute)
-	b.master.tell(workload.Notice{PlanRevision: 3})
+	b.master.notify(workload.Notice{PlanRevision: 3})
 	eventually(t, "its word counts", func() string {
 		if got := b.View().AsOf; !got.Equal(later) {
 			return got.String()
@@ -231,8 +229,9 @@ func TestAnswerIsOver(t *testing.T) {
 	})
 }
 
-// TestAnswerOfAMaster tells more than that other masters are not reached.
-func TestAnswerOfAMaster(t *testing.T) {
+// TestMasterResponseIsPreferredReason: a master's response is a more useful reason than the failure to reach other
+// masters.
+func TestMasterResponseIsPreferredReason(t *testing.T) {
 	unknown, refused := fmt.Errorf("attach: %w", topology.ErrUnknownNode), errors.New("connection refused")
 	var w answer
 	for i, step := range []struct{ err, want error }{
@@ -280,10 +279,9 @@ func TestSinceFollowsTheClock(t *testing.T) {
 	})
 }
 
-// TestEnteringIsKept: who has come in is not taken for somebody who is still at the door
-// after a power cut, when nothing but the kept view tells, nor a master that has the data
-// for one that still fetches them.
-func TestEnteringIsKept(t *testing.T) {
+// TestCompletedJoinSurvivesPowerCut: after a power cut, the saved view alone shows that a node has finished joining,
+// and that a master has finished fetching the data.
+func TestCompletedJoinSurvivesPowerCut(t *testing.T) {
 	t.Parallel()
 	of := func(n topology.Node) string { return membership(workload.View{Nodes: []topology.Node{n}}) }
 	at := func(s topology.NodeStatus) string { return of(topology.Node{ID: "n-1", Status: s}) }

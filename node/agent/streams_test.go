@@ -17,7 +17,7 @@ import (
 // notFound is what Podman 5.4 reports for a missing command.
 const notFound = "Error: crun: executable file `nosuch` not found in $PATH: No such file or directory: OCI runtime attempted to invoke a command that was not found\n"
 
-// talker is an engine that does as it is told.
+// talker is an engine whose behaviour each request selects.
 type talker struct{}
 
 func (talker) Logs(_ context.Context, id string, o podman.LogOptions, deliver func(podman.LogLine) error) error {
@@ -116,12 +116,12 @@ func TestStreams(t *testing.T) {
 		if out.Len() > 0 {
 			var l workload.LogLine
 			if err := json.Unmarshal(out.Bytes(), &l); err != nil || l.Stream != "stderr" || len(l.Text) > workload.MaxLogText+8 || strings.Count(l.Text, "\uFFFD") > 1 {
-				t.Errorf("%s: %v, %.100s", name, err, &out)
+				t.Errorf("%s: error %v, output %.100s, want a bounded stderr line with at most one replacement character", name, err, &out)
 			}
 			text = l.Text
 		}
 		if !strings.HasPrefix(text, x.out) || (x.out == "") != (text == "") || errs.String() != x.errs || end != x.end {
-			t.Errorf("%s: %.80q, %q, %+v", name, text, &errs, end)
+			t.Errorf("%s: stdout, stderr and end = %.80q, %q, %+v, want %.80q, %q, %+v", name, text, &errs, end, x.out, x.errs, x.end)
 		}
 		_ = c.Close()
 	}
@@ -176,8 +176,8 @@ func TestStreamsAreBounded(t *testing.T) {
 func TestStreamOfASession(t *testing.T) {
 	b := newBoard(t, func(o *Options) { o.Streams = talker{} })
 	stop := b.online()
-	b.master.tell(workload.Notice{Open: &workload.Open{ID: 7, Request: exec("web", "ls")}})
-	b.master.tell(workload.Notice{Open: &workload.Open{ID: 8, Request: exec("web", "hang")}})
+	b.master.notify(workload.Notice{Open: &workload.Open{ID: 7, Request: exec("web", "ls")}})
+	b.master.notify(workload.Notice{Open: &workload.Open{ID: 8, Request: exec("web", "hang")}})
 	var done, hangs workload.Wire
 	b.waitMaster("the streams", func(m *fakeMaster) bool {
 		done, hangs = m.streams[7], m.streams[8]
@@ -185,7 +185,7 @@ func TestStreamOfASession(t *testing.T) {
 	})
 	c := stream.NewConn(done)
 	if _, _, end := outcome(t, c); end.ExitCode != 5 {
-		t.Errorf("%+v", end)
+		t.Errorf("end of the stream = %+v, want exit code 5", end)
 	}
 	_ = c.Close()
 	stop()
@@ -212,7 +212,7 @@ func TestReconnectingDoesNotWaitForAHandler(t *testing.T) {
 	defer close(handler.release)
 	b := newBoard(t, func(o *Options) { o.Streams = handler })
 	b.online()
-	b.master.tell(workload.Notice{Open: &workload.Open{ID: 1, Request: exec("web", "ls")}})
+	b.master.notify(workload.Notice{Open: &workload.Open{ID: 1, Request: exec("web", "ls")}})
 	<-handler.entered
 
 	sessions := 0

@@ -56,8 +56,8 @@ func noteIn(file string) func(string, unix.Signal) (int, error) {
 	}
 }
 
-// TestWard: what it does at which time.
-func TestWard(t *testing.T) {
+// TestSignalsOnTime: the fencer sends each signal at the expected time.
+func TestSignalsOnTime(t *testing.T) {
 	targets := []Target{{Container: "db", Grace: 10 * time.Second, Signal: "INT"}, {Container: "web"}}
 	for _, c := range []struct {
 		name    string
@@ -66,7 +66,7 @@ func TestWard(t *testing.T) {
 		want    string
 	}{
 		{"the daemon hangs", true, 0, "104s web SIGKILL, 105s web SIGKILL, 114s db SIGKILL, 115s db SIGKILL"},
-		{"the fencer is told to end, too", false, 60 * time.Second, "60s db SIGINT, 60s web SIGTERM, 64s web SIGKILL, 65s web SIGKILL, 74s db SIGKILL, 75s db SIGKILL, over 76s"},
+		{"the fencer is asked to exit too", false, 60 * time.Second, "60s db SIGINT, 60s web SIGTERM, 64s web SIGKILL, 65s web SIGKILL, 74s db SIGKILL, 75s db SIGKILL, over 76s"},
 		{"the daemon is gone", false, 0, "100s db SIGINT, 100s web SIGTERM, 104s web SIGKILL, 105s web SIGKILL, 114s db SIGKILL, 115s db SIGKILL, over 174s"},
 	} {
 		var did []string
@@ -83,7 +83,7 @@ func TestWard(t *testing.T) {
 		}}
 		w.update(Lease{Until: 50 * time.Second, Targets: targets})
 		if next, over := w.step(now); next != 50*time.Second || over {
-			t.Fatalf("%s: %s, %v", c.name, next, over)
+			t.Fatalf("%s: step = %s, %v, want 50s, false", c.name, next, over)
 		}
 		w.update(Lease{Until: 100 * time.Second, Targets: targets})
 		w.held, w.hurried, now = c.held, c.hurried, c.hurried
@@ -138,7 +138,7 @@ func (r rig) await(what string, is func() bool) {
 	}
 }
 
-// alive reports whether somebody listens.
+// alive reports whether the fencer accepts connections.
 func (r rig) alive() bool {
 	c, err := net.Dial("unix", filepath.Join(r.dir, "g"))
 	if err == nil {
@@ -180,12 +180,12 @@ func TestOutlivesItsDaemon(t *testing.T) {
 	r.await("it ends", func() bool { return !r.alive() })
 	var status unix.WaitStatus
 	if _, err := unix.Wait4(pid, &status, 0, nil); err != nil || status.ExitStatus() != 0 {
-		t.Errorf("%v, %v", status, err)
+		t.Errorf("wait for the fencer = %v, %v, want exit status 0", status, err)
 	}
 }
 
-// TestStartedAgain: a guard that is killed is replaced with the next word.
-func TestStartedAgain(t *testing.T) {
+// TestIsRestarted: a fencer that was killed is replaced with the next lease.
+func TestIsRestarted(t *testing.T) {
 	r := newGuardRig(t)
 	g := r.guard()
 	lease := Lease{Until: machine.Uptime() + time.Minute, Targets: []Target{{Container: "db"}}}
@@ -205,7 +205,7 @@ func TestStartedAgain(t *testing.T) {
 	g.drop()
 	broken := New(filepath.Join(r.dir, "g"), filepath.Join(r.dir, "nothing"))
 	if err := broken.Hold(lease); err == nil || !strings.Contains(err.Error(), "start the fencing process") {
-		t.Errorf("%v", err)
+		t.Errorf("Hold without an executable = %v, want a failure to start the fencing process", err)
 	}
 }
 

@@ -92,9 +92,9 @@ func (b *board) make(place string) {
 	runtest.OK(b.t, os.MkdirAll(filepath.Join(b.dir, place), 0o755))
 }
 
-// TestPlannedMount: what the board's configuration mounts is waited for from the first
-// time on, also where the mount point itself is the source.
-func TestPlannedMount(t *testing.T) {
+// TestConfiguredMountIsAwaited: what the board's configuration mounts is waited for from the first time on, also where
+// the mount point itself is the source.
+func TestConfiguredMountIsAwaited(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	b.write("etc/fstab", "# disks\nUUID=1 "+b.dir+"/mnt/usb ext4 nofail 0 2\nUUID=2 none swap sw 0 0\n")
@@ -109,9 +109,9 @@ func TestPlannedMount(t *testing.T) {
 	b.want(p, b.binds("srv/backup/x"), "")
 }
 
-// TestOtherDisks: nothing is asked of a disk that an instance does not use, as its server
-// may not answer. Here the answer would be a link to what the instance mounts.
-func TestOtherDisks(t *testing.T) {
+// TestUnusedDisksAreNotAccessed: nothing is asked of a disk that an instance does not use, as its server may not
+// answer. Here the answer would be a link to what the instance mounts.
+func TestUnusedDisksAreNotAccessed(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	for _, link := range []string{"mnt/nfs", "mnt/local"} {
@@ -124,9 +124,9 @@ func TestOtherDisks(t *testing.T) {
 	b.want(b.start(), b.binds("srv/db"), b.dir+"/mnt/local is not mounted")
 }
 
-// TestHad: a path that an instance has had is never made again, whichever instance and
-// daemon comes next; one that no instance of the plan has any more is.
-func TestHad(t *testing.T) {
+// TestLostPathIsNotRecreated: a path that an instance has used is not created again by any later instance or daemon,
+// until the plan no longer uses it.
+func TestLostPathIsNotRecreated(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	i := b.binds("srv/db")
@@ -144,8 +144,8 @@ func TestHad(t *testing.T) {
 	b.want(b.start(), i, "")
 }
 
-// TestSeenMount: a disk that was mounted by hand is missed when it is not there any more.
-func TestSeenMount(t *testing.T) {
+// TestManualMountIsRemembered: a disk that was mounted by hand is missed when it is not there any more.
+func TestManualMountIsRemembered(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	b.mount("mnt/usb")
@@ -173,8 +173,8 @@ func TestDiskGoneForGood(t *testing.T) {
 	b.want(p, b.binds("mnt/usb"), "")
 }
 
-// TestUpgrade: what the plan of an earlier release has was there.
-func TestUpgrade(t *testing.T) {
+// TestUpgradeAdoptsPlannedPaths: what the plan of an earlier release has was there.
+func TestUpgradeAdoptsPlannedPaths(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	i := b.binds("srv/db")
@@ -202,9 +202,9 @@ func TestUpgradeVolumes(t *testing.T) {
 	b.want(b.start(i), i, "volume piccolo-shop-data is missing")
 }
 
-// TestVolumes: a volume that is gone is not replaced by an empty one, and one that is a path
-// of the board needs its disk.
-func TestVolumes(t *testing.T) {
+// TestLostVolumeIsNotReplaced: a volume that is gone is not replaced by an empty one, and one that is a path of the
+// board needs its disk.
+func TestLostVolumeIsNotReplaced(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	i := volumeUser()
@@ -231,8 +231,8 @@ func TestVolumes(t *testing.T) {
 	b.want(b.start(), i, b.dir+"/volumes is not mounted")
 }
 
-// TestOwnMounts: what systemd mounts over itself for piccolo to write there is no disk.
-func TestOwnMounts(t *testing.T) {
+// TestSandboxMountsAreNotDisks: what systemd mounts over itself for piccolo to write there is no disk.
+func TestSandboxMountsAreNotDisks(t *testing.T) {
 	t.Parallel()
 	list := filepath.Join(t.TempDir(), "mountinfo")
 	runtest.OK(t, os.WriteFile(list, []byte("1 1 8:1 / / ro - ext4 a rw\n2 1 8:1 /srv /srv rw - ext4 a rw\n3 2 8:2 / /srv/disk rw - ext4 b rw\n4 1 8:1 /disks/one /mnt/one rw - ext4 a rw\n"), 0o600))
@@ -256,8 +256,8 @@ func (b *board) run(p *Paths) {
 	})
 }
 
-// TestChanged: a directory that is made by hand is noticed.
-func TestChanged(t *testing.T) {
+// TestNewDirectoryIsNoticed: a directory that is made by hand is noticed.
+func TestNewDirectoryIsNoticed(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	i := b.binds("srv/shop/db")
@@ -265,12 +265,12 @@ func TestChanged(t *testing.T) {
 	b.run(p)
 	b.want(p, i, "is missing")
 	b.make("srv/shop/db")
-	deadline := time.After(10 * time.Second) // the kernel tells at once; a busy machine may not
+	deadline := time.After(10 * time.Second) // the kernel notifies at once; a busy machine may not
 	for p.Check(i, nil) != nil {
 		select {
 		case <-p.Changed():
 		case <-deadline:
-			t.Fatal("nobody tells that the directory is there")
+			t.Fatal("no notification after the directory was created")
 		}
 	}
 }
@@ -287,31 +287,31 @@ func TestConfigurationWritten(t *testing.T) {
 			defer folders.Close()
 			p, i, text := b.start(), b.binds("mnt/usb"), fmt.Sprintf(format, b.dir)
 			p.folders = folders
-			told := func(what string) {
+			wantReported := func(what string) {
 				t.Helper()
 				select {
 				case <-folders.C:
-				case <-time.After(10 * time.Second): // the kernel tells at once; a busy machine may not
-					t.Fatalf("nobody tells that it is %s", what)
+				case <-time.After(10 * time.Second): // the kernel notifies at once; a busy machine may not
+					t.Fatalf("no notification after the file was %s", what)
 				}
 			}
 			b.write(name, text)
 			for range 2 { // the second time it is another file
 				b.want(p, i, "is not mounted")
 				b.write(name, "")
-				told("written in place")
+				wantReported("written in place")
 				b.want(p, i, "")
 				b.write("new", text)
 				runtest.OK(t, os.Rename(filepath.Join(b.dir, "new"), filepath.Join(b.dir, name)))
-				told("replaced")
+				wantReported("replaced")
 			}
 		})
 	}
 }
 
-// TestVolumeMade: a volume that is made by hand is noticed, also where Podman lists it only
-// some time after its directory is there.
-func TestVolumeMade(t *testing.T) {
+// TestNewVolumeIsNoticed: a volume that is made by hand is noticed, also where Podman lists it only some time after its
+// directory is there.
+func TestNewVolumeIsNoticed(t *testing.T) {
 	t.Parallel()
 	b := newBoard(t)
 	b.kept = &Memory{Had: []string{"volume piccolo-shop-data"}}
@@ -325,14 +325,14 @@ func TestVolumeMade(t *testing.T) {
 		select {
 		case <-p.Changed():
 		case <-deadline:
-			t.Fatal("nobody tells that Podman may list the volume")
+			t.Fatal("no notification that Podman may list the volume")
 		}
 	}
 }
 
-// TestWatchMounts: a change that comes while the one before is told is not lost. A pipe
-// stands for the kernel's list.
-func TestWatchMounts(t *testing.T) {
+// TestWatchMountsLosesNoChange: a change that arrives during the previous notification is delivered too. A pipe
+// replaces the kernel's mount list.
+func TestWatchMountsLosesNoChange(t *testing.T) {
 	t.Parallel()
 	name := filepath.Join(t.TempDir(), "mountinfo")
 	runtest.OK(t, unix.Mkfifo(name, 0o600))
@@ -344,10 +344,10 @@ func TestWatchMounts(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	told, next := make(chan struct{}), make(chan struct{})
+	reported, next := make(chan struct{}), make(chan struct{})
 	stop, err := watchMounts(name, func() {
 		select {
-		case told <- struct{}{}:
+		case reported <- struct{}{}:
 			<-next
 		case <-next: // the test has ended
 		}
@@ -359,7 +359,7 @@ func TestWatchMounts(t *testing.T) {
 	deadline := time.After(10 * time.Second) // a busy machine is late
 	for range 200 {
 		select {
-		case <-told:
+		case <-reported:
 		case <-deadline:
 			t.Fatal("a change was lost")
 		}

@@ -11,9 +11,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestNetworkChanged: a plan that changes nothing but a network has it recreated, with the containers on it and no
-// other. One that another app has joined stays as long as that is there, which is told, and all run on.
-func TestNetworkChanged(t *testing.T) {
+// TestChangedNetworkIsRecreated: only the containers on that network are recreated with it. While another app uses the
+// network, it stays, the status says so, and all containers keep running.
+func TestChangedNetworkIsRecreated(t *testing.T) {
 	run(t, func(r *rig) {
 		on := func(service, app string, n workload.Network) workload.Instance {
 			return instance(service, func(i *workload.Instance) {
@@ -73,14 +73,14 @@ func TestExternalNetworkStays(t *testing.T) {
 		r.obey(web(""))
 		r.after(time.Minute)
 		if s := r.want("web", workload.StateRunning, ""); s.Failures != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want no failures", s)
 		}
 	})
 }
 
-// TestReasonStays: of two networks that cannot change yet, the same is named each time. Else the node would report, and the
-// masters write, again and again.
-func TestReasonStays(t *testing.T) {
+// TestBlockedNetworkReasonIsStable: of two networks that cannot change yet, the same is named each time. Else the node
+// would report, and the masters write, again and again.
+func TestBlockedNetworkReasonIsStable(t *testing.T) {
 	i := instance("web", func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}, {Name: "back"}} })
 	w := &Runner{joined: map[string]string{"shop/front": "shop-front", "shop/back": "shop-back"}}
 	for range 30 {

@@ -21,8 +21,8 @@ func (r *rig) prune() {
 	})
 }
 
-// TestCompletedStaysSo: what has ended well is not done again because somebody removes its
-// container, and what depends on it starts anyway.
+// TestCompletedStaysSo: a completed instance does not run again if the user removes its container, and its dependents
+// still start.
 func TestCompletedStaysSo(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["seed"] = life{runs: time.Second}
@@ -36,7 +36,7 @@ func TestCompletedStaysSo(t *testing.T) {
 			t.Helper()
 			r.after(5 * time.Second)
 			if s := r.want("seed", workload.StateStopped, "exited with code 0"); !s.Completed || s.Container != "" || r.count("create "+seed.ID) != 1 {
-				t.Errorf("%s: %+v", when, s)
+				t.Errorf("%s: seed = %+v, want it completed, without a container, and created only once", when, s)
 			}
 			if s := r.want("web", workload.StateRunning, ""); s.ID != web(version).ID {
 				t.Errorf("%s: %s runs", when, s.ID)
@@ -62,9 +62,9 @@ func TestCompletedStaysSo(t *testing.T) {
 	})
 }
 
-// TestCompletedAnew: a person's word, and a plan that did not have it meanwhile, have what
-// is completed done again.
-func TestCompletedAnew(t *testing.T) {
+// TestCompletedInstanceCanRunAgain: a completed instance runs again at the user's request, or if it left the plan and
+// returned.
+func TestCompletedInstanceCanRunAgain(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["seed"] = life{runs: time.Second}
 		seed := instance("seed", policy(workload.RestartOnFailure, 0))

@@ -10,8 +10,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestDamagedImage: where the disk may have spoilt an image, it is checked, fetched again if it is damaged, and the container is recreated; once.
-func TestDamagedImage(t *testing.T) {
+// TestDamagedImageIsPulledAgain: where the disk may have spoilt an image, it is checked, fetched again if it is
+// damaged, and the container is recreated; once.
+func TestDamagedImageIsPulledAgain(t *testing.T) {
 	broken := func(says string) error { return fmt.Errorf("do it: %w: %s", podman.ErrRejected, says) }
 	for what, spoil := range map[string]func(r *rig){
 		"it cannot be looked up": func(r *rig) {
@@ -49,9 +50,9 @@ func TestDamagedImage(t *testing.T) {
 	}
 }
 
-// TestDamageStays: an image that is not mended by that is not looked at again and
-// again, and a failure of another kind is no reason to look.
-func TestDamageStays(t *testing.T) {
+// TestImageIsNotVerifiedRepeatedly: an image that stays damaged is not verified over and over, and other failures
+// trigger no verification.
+func TestImageIsNotVerifiedRepeatedly(t *testing.T) {
 	for says, want := range map[string]int64{"creating container storage: bad message": 1, "device /dev/gpiochip7 does not exist": 0} {
 		t.Run(says, func(t *testing.T) {
 			run(t, func(r *rig) {
@@ -74,9 +75,9 @@ func TestDamageStays(t *testing.T) {
 	}
 }
 
-// TestDamagedContainers: containers that a power cut has left half written are recreated without a pause and without reading their image; if that does not help, the
-// image is looked at.
-func TestDamagedContainers(t *testing.T) {
+// TestDamagedContainersAreRecreated: containers that a power cut has left half written are recreated without a pause
+// and without reading their image; if that does not help, the image is looked at.
+func TestDamagedContainersAreRecreated(t *testing.T) {
 	for what, spoilt := range map[string]bool{"the containers": false, "their image too": true} {
 		t.Run(what, func(t *testing.T) {
 			run(t, func(r *rig) {
@@ -117,9 +118,9 @@ func TestDamagedContainers(t *testing.T) {
 	}
 }
 
-// TestLostNetwork: a network whose file a power cut has emptied is recreated for the
-// containers that are whole.
-func TestLostNetwork(t *testing.T) {
+// TestLostNetworkIsRecreated: a network whose file a power cut has emptied is recreated for the containers that are
+// whole.
+func TestLostNetworkIsRecreated(t *testing.T) {
 	run(t, func(r *rig) {
 		web := instance("web", func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}} })
 		r.obey(web)

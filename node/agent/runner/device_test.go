@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestRewired: a container whose device has got another number is recreated before it starts again, and only then; one
-// whose device is gone is kept, and waits for it; one that does not tell its devices' numbers is kept, too.
-func TestRewired(t *testing.T) {
+// TestRenumberedDeviceRecreatesContainer: the container is recreated before its next start, and only then. It is kept
+// if its device is missing, in which case it waits, or if its device numbers are unknown.
+func TestRenumberedDeviceRecreatesContainer(t *testing.T) {
 	stick := filepath.Join(t.TempDir(), "stick")
 	plug := func(device string) {
 		t.Helper()

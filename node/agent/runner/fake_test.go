@@ -25,7 +25,7 @@ type engine struct {
 	volumes  map[string]podman.Volume
 	serial   int
 	down     error
-	// slow is what each call takes, late how old a picture is when it is told.
+	// slow is the duration of each call, and late the age of a snapshot when it is delivered.
 	slow, late time.Duration
 	// fails are errors by operation and name, such as "start web".
 	fails map[string]error
@@ -34,15 +34,15 @@ type engine struct {
 	calls []string
 	// made and gone count the containers, by name.
 	made, gone map[string]int
-	tell       func(podman.Snapshot)
+	notify     func(podman.Snapshot)
 	suspected  func() // is called when an image is to be looked at
 	address    string // of the machine
 	// spoilt: every container is damaged when it is made. stubborn: a start is finished
 	// also for who has gone.
 	spoilt, stubborn bool
-	// pictures taken, and the newest that was told.
-	pictures, told int
-	overlap        map[string]int // notes if two instances of one service ran at one time
+	// The number of snapshots taken, and of the newest one delivered.
+	pictures, reported int
+	overlap            map[string]int // notes if two instances of one service ran at one time
 }
 
 // fakeContainer is a container and what it was made of.
@@ -63,8 +63,8 @@ type life struct {
 	runs time.Duration // until it ends, 0 for ever
 	code int
 	says []string
-	// ill: its health check fails; hangs: it does not end.
-	ill, hangs bool
+	// unhealthy: its health check fails; hangs: it does not end.
+	unhealthy, hangs bool
 	// unready makes its ready probe fail.
 	unready bool
 	// slow is what it takes from the stop signal to its end.
@@ -76,7 +76,7 @@ func newEngine() *engine {
 		boxes: map[string]*fakeContainer{}, images: map[string]podman.Image{"app": {ID: "i-app"}, "checked": {ID: "i-checked", HealthCheck: &podman.HealthCheck{Test: []string{"CMD", "true"}, Interval: 10 * time.Second}}},
 		remote: map[string]podman.Image{}, networks: map[string]podman.Network{}, volumes: map[string]podman.Volume{},
 		made: map[string]int{}, gone: map[string]int{}, fails: map[string]error{}, lives: map[string]life{}, overlap: map[string]int{}, slow: 5 * time.Millisecond, late: 100 * time.Millisecond,
-		tell: func(podman.Snapshot) {},
+		notify: func(podman.Snapshot) {},
 	}
 }
 
@@ -111,22 +111,22 @@ func (e *engine) find(id string) *fakeContainer {
 	return nil
 }
 
-// changed tells the picture of now, later. The caller holds mu.
+// changed takes a snapshot now and delivers it later. The caller holds mu.
 func (e *engine) changed() {
 	s := podman.Snapshot{Up: e.down == nil, Err: e.down, Version: "5.4.2"}
 	for _, b := range e.boxes {
 		s.Containers = append(s.Containers, b.Container)
 	}
 	slices.SortFunc(s.Containers, func(a, b podman.Container) int { return strings.Compare(a.Name, b.Name) })
-	tell := e.tell
+	notify := e.notify
 	e.pictures++
 	number := e.pictures
 	time.AfterFunc(e.late, func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if number > e.told { // pictures come in order
-			e.told = number
-			tell(s)
+		if number > e.reported { // pictures come in order
+			e.reported = number
+			notify(s)
 		}
 	})
 }
@@ -390,7 +390,7 @@ func (e *engine) Healthcheck(ctx context.Context, c podman.Container, _ []string
 		return podman.HealthResult{}, err
 	case b.State != podman.StateRunning:
 		return podman.HealthResult{}, podman.ErrNotRunning
-	case life.ill:
+	case life.unhealthy:
 		return podman.HealthResult{Output: "trying\nno answer at port 80\n"}, nil
 	}
 	b.passed = b.StartedAt

@@ -58,7 +58,7 @@ func TestJobResults(t *testing.T) {
 		}{
 			{life{runs: 3 * time.Second, says: []string{"done"}}, ""},
 			{life{runs: 3 * time.Second, code: 3, says: []string{"no space"}}, "exited with code 3"},
-			{life{runs: 20 * time.Second, ill: true}, ""},
+			{life{runs: 20 * time.Second, unhealthy: true}, ""},
 			{life{}, "timed out after 1m0s"},
 		} {
 			r.behave("dump", c.life)

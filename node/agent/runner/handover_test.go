@@ -26,10 +26,9 @@ func (f *lastFiles) Provide(_ context.Context, i workload.Instance) error {
 	return nil
 }
 
-// TestBridge: after a power cut the old one serves again until the image is here of
-// what replaces it, also for those that depend on it. A job is not done again, and
-// nothing old is started where the image is here already.
-func TestBridge(t *testing.T) {
+// TestOldInstanceResumesDuringPull: after a power cut, the old instance serves again, also for its dependents, until
+// its replacement's image is pulled. A job is not repeated, and nothing old starts if the image is already present.
+func TestOldInstanceResumesDuringPull(t *testing.T) {
 	for _, state := range []podman.State{podman.StateExited, podman.StateCreated} {
 		t.Run(string(state), func(t *testing.T) { testBridge(t, state) })
 	}
@@ -58,7 +57,7 @@ func testBridge(t *testing.T, state podman.State) {
 		r.obey(plan...)
 		r.after(time.Hour)
 		if n := r.count("start " + old.ID); n > 25 {
-			t.Errorf("%d starts in vain in an hour", n)
+			t.Errorf("%d failed starts in an hour", n)
 		}
 		r.engine.edit(func() { clear(r.engine.fails) })
 		r.after(2 * longestDelay)
@@ -70,7 +69,7 @@ func testBridge(t *testing.T, state podman.State) {
 		}
 		for _, s := range r.Statuses() {
 			if s.ID == old.ID && (s.State != workload.StateRunning || !strings.Contains(s.Reason, "until the image for its replacement is pulled")) {
-				t.Errorf("%+v", s)
+				t.Errorf("old instance = %+v, want it running until its replacement's image is pulled", s)
 			}
 		}
 		starts := r.count("start " + old.ID)
@@ -127,7 +126,7 @@ func TestBridgeOverHold(t *testing.T) {
 		}
 		for _, s := range r.Statuses() {
 			if s.ID == old.ID && (s.State != workload.StateRunning || !strings.Contains(s.Reason, held.Hold)) {
-				t.Errorf("%+v", s)
+				t.Errorf("old instance = %+v, want it running with the reason %q", s, held.Hold)
 			}
 		}
 		r.obey(next)

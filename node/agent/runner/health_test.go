@@ -14,7 +14,7 @@ import (
 
 func TestHealth(t *testing.T) {
 	run(t, func(r *rig) {
-		r.engine.lives["web"] = life{ill: true}
+		r.engine.lives["web"] = life{unhealthy: true}
 		i := instance("web", health(5*time.Second))
 		r.obey(i)
 		r.after(time.Second)
@@ -26,7 +26,7 @@ func TestHealth(t *testing.T) {
 		}
 		s := r.want("web", workload.StateBackOff, "times in a row: no answer at port 80; attempt 2 in")
 		if s.Failures != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("unhealthy web = %+v, want 1 failure", s)
 		}
 		r.after(12 * time.Second)
 		r.want("web", workload.StateRunning, "") // the failures of the run before do not count
@@ -34,11 +34,11 @@ func TestHealth(t *testing.T) {
 		r.after(10 * time.Second)
 		s = r.want("web", workload.StateHealthy, "")
 		if s.Failures != 1 || s.Restarts != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("recovered web = %+v, want 1 failure and 1 restart", s)
 		}
 		r.after(steadyTime)
 		if s = r.status("web"); s.Failures != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("web after a steady run = %+v, want no failures", s)
 		}
 	})
 }
@@ -78,19 +78,18 @@ func TestTellsOfItsCheck(t *testing.T) {
 	})
 }
 
-// TestTally counts the failures that make a container unhealthy.
-func TestTally(t *testing.T) {
+func TestFailedChecksAreCounted(t *testing.T) {
 	check := &workload.HealthCheck{Interval: topology.Duration(10 * time.Second), StartPeriod: topology.Duration(time.Minute), Retries: 2}
 	for name, c := range map[string]struct {
 		results string // "+" passed, "-" failed; one every 10 s
 		after   int    // how many make it unhealthy, 0 for never
 	}{
-		"well":                            {"++++++++++", 0},
-		"fails once at a time":            {"+-+-+-+-+-", 0},
-		"falls ill":                       {"+-+--", 5},
-		"never well":                      {"----------", 7}, // the first that counts is made after a minute
-		"falls ill in its start period":   {"-+--", 4},
-		"slow to start, and well at last": {"------+-", 0},
+		"well":                                  {"++++++++++", 0},
+		"fails once at a time":                  {"+-+-+-+-+-", 0},
+		"becomes unhealthy":                     {"+-+--", 5},
+		"never well":                            {"----------", 7}, // the first that counts is made after a minute
+		"becomes unhealthy in its start period": {"-+--", 4},
+		"slow to start, and well at last":       {"------+-", 0},
 	} {
 		var got checkHistory
 		after := 0
@@ -105,14 +104,13 @@ func TestTally(t *testing.T) {
 	}
 }
 
-// TestFallsIll: what was well is restarted after as many failed checks as the file
-// says.
-func TestFallsIll(t *testing.T) {
+// TestFailedChecksRestartContainer: a healthy container is restarted after the configured number of failed checks.
+func TestFailedChecksRestartContainer(t *testing.T) {
 	run(t, func(r *rig) {
 		r.obey(instance("web", health(5*time.Second)))
 		r.after(10500 * time.Millisecond)
 		r.want("web", workload.StateHealthy, "")
-		r.engine.edit(func() { r.engine.lives["web"] = life{ill: true} })
+		r.engine.edit(func() { r.engine.lives["web"] = life{unhealthy: true} })
 		r.after(10 * time.Second)
 		r.want("web", workload.StateHealthy, "")
 		r.after(time.Second)
@@ -123,7 +121,7 @@ func TestFallsIll(t *testing.T) {
 // TestChecksWait: early checks do not compete with starts, except of what a start waits for.
 func TestChecksWait(t *testing.T) {
 	run(t, func(r *rig) {
-		r.engine.edit(func() { r.engine.slow, r.engine.lives["db"] = 500*time.Millisecond, life{ill: true} })
+		r.engine.edit(func() { r.engine.slow, r.engine.lives["db"] = 500*time.Millisecond, life{unhealthy: true} })
 		plan := []workload.Instance{instance("db", health(time.Minute)), instance("web", needs("db", workload.ConditionHealthy))}
 		r.obey(plan...)
 		r.after(3100 * time.Millisecond)
@@ -149,9 +147,8 @@ func TestChecksWait(t *testing.T) {
 	})
 }
 
-// TestRefusedQuestions: what Podman cannot tell of a container that runs keeps nobody from
-// stopping it.
-func TestRefusedQuestions(t *testing.T) {
+// TestFailedQueriesDoNotBlockStop: a running container can be stopped even if Podman rejects queries about it.
+func TestFailedQueriesDoNotBlockStop(t *testing.T) {
 	for _, question := range []string{"image i-app", "displaced"} {
 		t.Run(question, func(t *testing.T) {
 			run(t, func(r *rig) {

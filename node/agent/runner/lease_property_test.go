@@ -14,10 +14,10 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestExclusiveEnds: whatever is cut, hangs or is planned, an exclusive container
-// neither begins after the end of what masters have promised nor runs on longer
-// after it than its grace, and what it takes to give up on Podman.
-func TestExclusiveEnds(t *testing.T) {
+// TestExclusiveNeverOutlivesLease: whatever is cut, hangs or is planned, an exclusive container neither begins after
+// the end of what masters have promised nor runs on longer after it than its grace, and what it takes to give up on
+// Podman.
+func TestExclusiveNeverOutlivesLease(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		seed := rapid.SliceOfN(rapid.IntRange(0, 1<<20), 20, 60).Draw(rt, "steps")
@@ -39,7 +39,7 @@ func TestExclusiveEnds(t *testing.T) {
 			if c.problem != "" {
 				problem = c.problem + "\n" + strings.Join(c.trace, "\n")
 			}
-			c.mend()
+			c.restore()
 			c.stop()
 			time.Sleep(time.Hour) // the last pictures, and what hangs
 		})
@@ -66,7 +66,7 @@ func (c *cuts) kill(ctr podman.Container) error {
 	return nil
 }
 
-func (c *cuts) mend() {
+func (c *cuts) restore() {
 	c.engine.edit(func() { c.engine.slow, c.engine.down = 5*time.Millisecond, nil; c.engine.changed() })
 }
 
@@ -79,13 +79,13 @@ func (c *cuts) step(n int) {
 		c.promised = max(c.promised, sent+15*time.Second)
 		c.Acknowledged(sent, 15*time.Second)
 	case 6, 7:
-		c.mend()
+		c.restore()
 	case 8:
 		c.engine.edit(func() { c.engine.slow = time.Duration(n/16%60) * time.Second })
 	case 9:
 		c.engine.edit(func() { c.engine.down = podman.ErrRefused; c.engine.changed() })
 	case 10: // Podman answers: a daemon that is new knows no container without it
-		c.mend()
+		c.restore()
 		c.after(time.Minute)
 		c.stop()
 		c.start()

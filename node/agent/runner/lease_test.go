@@ -17,8 +17,7 @@ import (
 
 func (r *rig) ack(lasts time.Duration) { r.Acknowledged(r.opts.Clock.Now(), lasts) }
 
-// TestExclusive: it runs only as long as the lease lasts.
-func TestExclusive(t *testing.T) {
+func TestExclusiveRunsOnlyWithLease(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("motor", exclusive, func(i *workload.Instance) { i.Spec.StopGrace = topology.Duration(5 * time.Second) })
 		other := instance("web")
@@ -41,7 +40,7 @@ func TestExclusive(t *testing.T) {
 		r.ack(30 * time.Second)
 		r.after(time.Second)
 		if s := r.want("motor", workload.StateRunning, ""); s.Failures != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("motor = %+v, want no failures", s)
 		}
 		if r.count("create") != 2 {
 			t.Error("it was recreated")
@@ -135,9 +134,7 @@ func TestHeardWithoutALease(t *testing.T) {
 	})
 }
 
-// TestStopAfter: an instance that is to stop without masters after a time of its
-// own.
-func TestStopAfter(t *testing.T) {
+func TestStopAfterStopsDisconnectedInstance(t *testing.T) {
 	run(t, func(r *rig) {
 		r.obey(instance("web", func(i *workload.Instance) { i.Spec.StopAfter = topology.Duration(10 * time.Minute) }))
 		r.after(9 * time.Minute)
@@ -234,9 +231,9 @@ func (g *fakeGuard) heard() []fencer.Lease {
 
 func (g *fakeGuard) last() fencer.Lease { words := g.heard(); return words[len(words)-1] }
 
-// TestGuard: it knows of an exclusive container before that is started, and of
-// each lease; without it none is started.
-func TestGuard(t *testing.T) {
+// TestFencerIsUpdatedBeforeStart: the fencer receives each lease, and each exclusive container before it starts.
+// Without a fencer, none starts.
+func TestFencerIsUpdatedBeforeStart(t *testing.T) {
 	run(t, func(r *rig) {
 		r.stop()
 		g := &fakeGuard{fail: errors.New("no such program")}
@@ -343,9 +340,9 @@ func TestDoneIsDone(t *testing.T) {
 	})
 }
 
-// TestUnfinished: what piccolo has stopped at the daemon's end goes on although it is not
-// restarted by itself, also where Podman comes later than the daemon.
-func TestUnfinished(t *testing.T) {
+// TestUnfinishedInstanceResumes: what piccolo has stopped at the daemon's end goes on although it is not restarted by
+// itself, also where Podman comes later than the daemon.
+func TestUnfinishedInstanceResumes(t *testing.T) {
 	run(t, func(r *rig) {
 		motor := instance("motor", policy(workload.RestartNo, 0), exclusive)
 		r.obey(motor)

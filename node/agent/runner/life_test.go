@@ -32,20 +32,20 @@ func TestJudgement(t *testing.T) {
 		{workload.RestartUnlessStopped, 0, true, 50, verdictRetry},
 	} {
 		if got := judgement(workload.Restart{Policy: c.policy, MaxAttempts: c.attempts}, c.failed, c.failures); got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("judgement for %+v = %s, want %s", c, got, c.want)
 		}
 	}
 }
 
-// TestCrashLoop: the pause grows, and it says why, with the last lines.
-func TestCrashLoop(t *testing.T) {
+// TestCrashLoopBacksOff: the pause grows, and it says why, with the last lines.
+func TestCrashLoopBacksOff(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{runs: 2 * time.Second, code: 3, says: append(make([]string, 20), strings.Repeat("é", 300), "no database")}
 		r.obey(instance("web"))
 		r.after(2500 * time.Millisecond)
 		s := r.want("web", workload.StateBackOff, "exited with code 3 after 2s; attempt 2 in ")
 		if s.ExitCode != 3 || s.Failures != 1 || s.Restarts != 0 || len(s.Log) != workload.MaxFailureLog || s.Log[9] != "no database" || len(s.Log[8]) > workload.MaxFailureLine {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want exit code 3, 1 failure, no restarts and the clipped end of its log", s)
 		}
 		r.after(time.Hour)
 		if n := r.count("start"); n < 15 || n > 25 {
@@ -55,7 +55,7 @@ func TestCrashLoop(t *testing.T) {
 			t.Errorf("%d containers", n)
 		}
 		if s := r.status("web"); s.Failures < 15 || s.Restarts != s.Failures && s.Restarts != s.Failures-1 {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want at least 15 failures, and as many restarts or one fewer", s)
 		}
 	})
 }
@@ -63,8 +63,7 @@ func TestCrashLoop(t *testing.T) {
 // shortPause is the first one, of a second give or take a fifth.
 var shortPause = regexp.MustCompile(`attempt 2 in (\d{1,3}ms|1s|1\.\d+s)$`)
 
-// TestRecovers: after a good time the pause is as short as at first.
-func TestRecovers(t *testing.T) {
+func TestSteadyRunResetsBackoff(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["web"] = life{runs: time.Second, code: 1}
 		r.obey(instance("web"))
@@ -72,7 +71,7 @@ func TestRecovers(t *testing.T) {
 		r.engine.edit(func() { r.engine.lives["web"] = life{runs: steadyTime + 5*time.Second, code: 1} })
 		r.after(2 * time.Minute)
 		if s := r.status("web"); s.Failures > 1 || !shortPause.MatchString(s.Reason) && s.Reason != "" {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want at most 1 failure and a short delay", s)
 		}
 	})
 }
@@ -86,14 +85,13 @@ func TestRestartsAtOnce(t *testing.T) {
 		r.obey(instance("web"), instance("slow", func(i *workload.Instance) { i.Spec.Restart.Delay = topology.Duration(5 * time.Second) }))
 		r.after(steadyTime + 6*time.Second)
 		if s := r.want("web", workload.StateRunning, ""); s.Restarts != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want 1 restart", s)
 		}
 		r.want("slow", workload.StateBackOff, "attempt 2 in ")
 	})
 }
 
-// TestEnds by policy.
-func TestEnds(t *testing.T) {
+func TestExitFollowsRestartPolicy(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*workload.Instance)
 		code   int
@@ -130,9 +128,9 @@ func TestEnds(t *testing.T) {
 	}
 }
 
-// TestReboot: what ran runs again at once, also where the clock has gone back since its
-// last end. A job that was done is not done again, nor one that was cut off.
-func TestReboot(t *testing.T) {
+// TestRebootRestartsServicesButNotJobs: what ran runs again at once, also where the clock has gone back since its last
+// end. A job that was done is not done again, nor one that was cut off.
+func TestRebootRestartsServicesButNotJobs(t *testing.T) {
 	for _, state := range []podman.State{podman.StateExited, podman.StateCreated} {
 		t.Run(string(state), func(t *testing.T) { testReboot(t, state) })
 	}
@@ -156,7 +154,7 @@ func testReboot(t *testing.T, state podman.State) {
 		r.want("db", workload.StateRunning, "")
 		r.want("init", workload.StateStopped, "exited with code 0")
 		if s := r.status("web"); s.Failures != 0 || r.count("create") != 4 {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v after %d creations, want no failures and 4 creations", s, r.count("create"))
 		}
 		for _, line := range r.sight() {
 			if strings.Contains(line, "init") && !strings.Contains(line, "run 1") {
@@ -234,8 +232,8 @@ func TestBackOffEndsWhenDependencyReturns(t *testing.T) {
 	})
 }
 
-// TestRing: where two revisions turn a dependency round, both end.
-func TestRing(t *testing.T) {
+// TestDependencyCycleDoesNotBlockStop: if a revision reverses a dependency, both instances still stop.
+func TestDependencyCycleDoesNotBlockStop(t *testing.T) {
 	run(t, func(r *rig) {
 		a, b := instance("a", needs("b", workload.ConditionStarted)), instance("b")
 		r.obey(a, b)
@@ -246,13 +244,12 @@ func TestRing(t *testing.T) {
 		r.obey()
 		r.after(time.Minute)
 		if got := r.sight(); len(got) != 0 {
-			t.Errorf("%v", got)
+			t.Errorf("containers = %v, want none", got)
 		}
 	})
 }
 
-// TestOptional: one that has failed for good is passed over.
-func TestOptional(t *testing.T) {
+func TestFailedOptionalDependencyIsSkipped(t *testing.T) {
 	run(t, func(r *rig) {
 		r.engine.lives["seed"] = life{runs: time.Second, code: 1}
 		r.obey(instance("seed", policy(workload.RestartNo, 0)), instance("web", func(i *workload.Instance) {
@@ -270,10 +267,10 @@ func TestOptionalHealthy(t *testing.T) {
 		want  workload.InstanceState
 	}{
 		"no check":  {life{}, instance("cache"), workload.StateRunning},
-		"unhealthy": {life{ill: true}, instance("cache", health(time.Second)), workload.StateRunning},
-		"crashes":   {life{ill: true, runs: time.Second, code: 1}, instance("cache", health(time.Minute)), workload.StateRunning},
-		"exits":     {life{ill: true, runs: time.Second}, instance("cache", health(time.Minute), policy(workload.RestartNo, 0)), workload.StateRunning},
-		"starting":  {life{ill: true}, instance("cache", health(time.Minute)), workload.StatePending},
+		"unhealthy": {life{unhealthy: true}, instance("cache", health(time.Second)), workload.StateRunning},
+		"crashes":   {life{unhealthy: true, runs: time.Second, code: 1}, instance("cache", health(time.Minute)), workload.StateRunning},
+		"exits":     {life{unhealthy: true, runs: time.Second}, instance("cache", health(time.Minute), policy(workload.RestartNo, 0)), workload.StateRunning},
+		"starting":  {life{unhealthy: true}, instance("cache", health(time.Minute)), workload.StatePending},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
@@ -290,8 +287,8 @@ func TestOptionalHealthy(t *testing.T) {
 	}
 }
 
-// TestHold keeps a container from being made, and touches none that is there.
-func TestHold(t *testing.T) {
+// TestHoldBlocksOnlyCreation: existing containers are left alone.
+func TestHoldBlocksOnlyCreation(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		held := i
@@ -307,8 +304,8 @@ func TestHold(t *testing.T) {
 	})
 }
 
-// TestStopped: the containers stay, and run again when they may.
-func TestStopped(t *testing.T) {
+// TestStoppedContainersAreKept: the containers stay, and run again when they may.
+func TestStoppedContainersAreKept(t *testing.T) {
 	run(t, func(r *rig) {
 		plan := []workload.Instance{instance("db"), instance("web", needs("db", workload.ConditionStarted))}
 		r.obey(plan...)
@@ -326,7 +323,7 @@ func TestStopped(t *testing.T) {
 		r.obey(plan...)
 		r.after(5 * time.Second)
 		if s := r.want("web", workload.StateRunning, ""); s.Failures+s.Restarts != 0 || r.count("create") != 2 {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v after %d creations, want no failures or restarts, and 2 creations", s, r.count("create"))
 		}
 		r.engine.edit(func() { // frozen by hand, it keeps nothing else from stopping
 			r.engine.find(plan[1].ID).State = podman.StatePaused
@@ -342,9 +339,8 @@ func TestStopped(t *testing.T) {
 	})
 }
 
-// TestImagesCheck counts where the file has none, also for a container that was
-// there already.
-func TestImagesCheck(t *testing.T) {
+// TestImageHealthCheckIsDefault: the image's check applies if the spec has none, even to an existing container.
+func TestImageHealthCheckIsDefault(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web", func(i *workload.Instance) { i.Spec.Image = "checked" })
 		r.obey(i)
@@ -362,14 +358,14 @@ func TestImagesCheck(t *testing.T) {
 	})
 }
 
-// TestWellSoon: a long interval does not keep what is well from counting so, and
-// what needs some time for it is not blamed.
-func TestWellSoon(t *testing.T) {
+// TestHealthIsDetectedEarly: a long interval does not delay the Healthy state, and a slow start does not count as a
+// failure.
+func TestHealthIsDetectedEarly(t *testing.T) {
 	run(t, func(r *rig) {
 		r.obey(instance("web", health(time.Minute)))
 		r.after(1500 * time.Millisecond)
 		r.want("web", workload.StateHealthy, "")
-		r.engine.edit(func() { r.engine.lives["slow"] = life{ill: true} })
+		r.engine.edit(func() { r.engine.lives["slow"] = life{unhealthy: true} })
 		r.obey(instance("slow", health(time.Minute)))
 		r.after(50 * time.Second)
 		r.want("slow", workload.StateRunning, "")
@@ -385,7 +381,7 @@ func TestWellSoon(t *testing.T) {
 // TestPolicyNoIsNotRestarted for its health.
 func TestPolicyNoIsNotRestarted(t *testing.T) {
 	run(t, func(r *rig) {
-		r.engine.lives["web"] = life{ill: true}
+		r.engine.lives["web"] = life{unhealthy: true}
 		r.obey(instance("web", health(5*time.Second), policy(workload.RestartNo, 0)))
 		r.after(5 * time.Minute)
 		r.want("web", workload.StateUnhealthy, "its health check failed")
@@ -395,10 +391,9 @@ func TestPolicyNoIsNotRestarted(t *testing.T) {
 	})
 }
 
-// TestStartPeriod: failures in it do not count.
-func TestStartPeriod(t *testing.T) {
+func TestStartPeriodIgnoresFailures(t *testing.T) {
 	run(t, func(r *rig) {
-		r.engine.lives["web"] = life{ill: true}
+		r.engine.lives["web"] = life{unhealthy: true}
 		r.obey(instance("web", health(5*time.Second), func(i *workload.Instance) { i.Spec.Health.StartPeriod = topology.Duration(time.Minute) }))
 		r.after(55 * time.Second)
 		r.want("web", workload.StateRunning, "")
@@ -419,7 +414,7 @@ func TestHangingCheck(t *testing.T) {
 		r.want("web", workload.StateHealthy, "")
 		r.after(15 * time.Second)
 		if s := r.status("web"); s.Failures != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want 1 failure", s)
 		}
 		r.after(8 * time.Second)
 		r.obey()
@@ -459,7 +454,7 @@ func TestUnreadableContainer(t *testing.T) {
 				if wanted {
 					r.want("web", workload.StateRunning, "")
 				} else if got := r.Statuses(); len(got) > 0 {
-					t.Errorf("it is still told: %v", got)
+					t.Errorf("it is still reported: %v", got)
 				}
 			})
 		})

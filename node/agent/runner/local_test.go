@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestStoppedLocally: by a person's word on the machine, in order, until it is
-// taken back; it is no halt by the masters.
-func TestStoppedLocally(t *testing.T) {
+// TestLocalStopLastsUntilUndone: a user's stop on the node follows the dependency order, and is not reported as a halt
+// by the masters.
+func TestLocalStopLastsUntilUndone(t *testing.T) {
 	run(t, func(r *rig) {
 		db, web := instance("db"), instance("web", needs("db", workload.ConditionStarted))
 		r.obey(db, web)
@@ -34,7 +34,7 @@ func TestStoppedLocally(t *testing.T) {
 		r.after(5 * time.Second)
 		for _, service := range []string{"db", "web"} {
 			if s := r.want(service, workload.StateRunning, ""); s.Failures != 0 {
-				t.Errorf("%+v", s)
+				t.Errorf("status = %+v, want no failures", s)
 			}
 		}
 		if r.count("create") != 2 {
@@ -61,7 +61,7 @@ func TestRestartedLocally(t *testing.T) {
 			t.Errorf("before %+v, now %+v", before, s)
 		}
 		if s := r.status("broken"); s.Failures != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("status = %+v, want 1 failure", s)
 		}
 		r.want("halted", workload.StateStopped, "stopped by the node's plan")
 		if n := slices.Index(r.order("start"), "start once"); n < 0 || !slices.Contains(r.order("start")[n+1:], "start once") {

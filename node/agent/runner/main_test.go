@@ -114,7 +114,7 @@ func (r *rig) start() {
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(ctx) }()
 	r.engine.edit(func() {
-		r.engine.tell = w.Observe
+		r.engine.notify = w.Observe
 		r.engine.changed()
 	})
 	r.stop = func() {
@@ -122,7 +122,7 @@ func (r *rig) start() {
 		if err := <-ended; err != nil {
 			r.t.Error(err)
 		}
-		r.engine.edit(func() { r.engine.tell = func(podman.Snapshot) {} })
+		r.engine.edit(func() { r.engine.notify = func(podman.Snapshot) {} })
 		r.stop = func() {}
 	}
 }

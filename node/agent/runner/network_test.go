@@ -12,9 +12,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestSharedNetwork: whoever uses another container's network is always in that of its
-// newest run, and Podman, which removes no container whose network is used, can obey.
-func TestSharedNetwork(t *testing.T) {
+// TestSharedNetworkFollowsLatestRun: a container that shares another's network is always in that of its latest run, and
+// removals come in an order that Podman accepts.
+func TestSharedNetworkFollowsLatestRun(t *testing.T) {
 	run(t, func(r *rig) {
 		vpn := instance("vpn")
 		client := instance("client", func(i *workload.Instance) { i.Spec.NetworkMode = "service:vpn" })
@@ -58,9 +58,9 @@ func TestSharedNetwork(t *testing.T) {
 	})
 }
 
-// TestRoutes: a container on both kinds of network gets its routes before each start, and again after
+// TestRoutesAreSetAndRestored: a container on both kinds of network gets its routes before each start, and again after
 // Podman has reloaded its networks. Others cost no call.
-func TestRoutes(t *testing.T) {
+func TestRoutesAreSetAndRestored(t *testing.T) {
 	on := func(uses ...workload.NetworkUse) func(*workload.Instance) {
 		return func(i *workload.Instance) {
 			i.Spec.Networks, i.Range = uses, topology.NetworkRanges()[0]

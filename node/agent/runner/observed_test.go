@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestLatePicture: a picture from before a container's end, which a failed check
-// has told of already, does not bring it back to life.
-func TestLatePicture(t *testing.T) {
+// TestStaleSnapshotDoesNotUndoExit: once a failed check has detected an exit, an older snapshot does not mark the
+// container as running.
+func TestStaleSnapshotDoesNotUndoExit(t *testing.T) {
 	run(t, func(r *rig) {
 		web := instance("web", health(5*time.Second))
 		r.obey(web)
@@ -22,7 +22,7 @@ func TestLatePicture(t *testing.T) {
 		r.want("web", workload.StateHealthy, "")
 		var old podman.Snapshot
 		r.engine.edit(func() {
-			r.engine.tell = func(podman.Snapshot) {} // Podman's events are late
+			r.engine.notify = func(podman.Snapshot) {} // Podman's events are late
 			for _, b := range r.engine.boxes {
 				old = podman.Snapshot{Up: true, Containers: []podman.Container{b.Container}}
 				r.engine.finish(b, 3)
@@ -30,7 +30,7 @@ func TestLatePicture(t *testing.T) {
 		})
 		for r.status("web").State != workload.StateBackOff {
 			if r.after(10 * time.Millisecond); time.Since(r.from) > 2*time.Hour {
-				t.Fatal("the check has not told of the end")
+				t.Fatal("the health check did not detect the exit")
 			}
 		}
 		old.Containers[0].Health = podman.HealthHealthy

@@ -13,7 +13,7 @@ import (
 
 func TestSlowStartBecomesHealthyWithoutRestart(t *testing.T) {
 	run(t, func(r *rig) {
-		r.engine.lives["db"] = life{ill: true}
+		r.engine.lives["db"] = life{unhealthy: true}
 		r.obey(instance("db", health(5*time.Second)))
 		r.after(10 * time.Minute)
 		r.want("db", workload.StateUnhealthy, "failed 3 times")

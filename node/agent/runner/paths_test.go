@@ -75,8 +75,8 @@ func TestDiskNotMounted(t *testing.T) {
 	})
 }
 
-// TestVolumesByHand: a volume that somebody makes or removes with podman is told of, since a
-// service is placed where its volume lies.
+// TestVolumesByHand: a volume that the user creates or removes with podman is reported, because a service is placed
+// on the node that has its volume.
 func TestVolumesByHand(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -88,7 +88,7 @@ func TestVolumesByHand(t *testing.T) {
 	defer runtest.Run(t, "the paths", r.opts.Paths.Run)()
 	r.start()
 	defer func() { r.stop() }()
-	told := func(want ...string) {
+	wantReported := func(want ...string) {
 		t.Helper()
 		runtest.Eventually(t, fmt.Sprintf("the volumes are %v", want), func() string {
 			if got := r.Volumes(); !slices.Equal(got, want) {
@@ -100,8 +100,8 @@ func TestVolumesByHand(t *testing.T) {
 	data := filepath.Join(dir, "volumes/data")
 	r.engine.edit(func() { r.engine.volumes["data"] = podman.Volume{Name: "data"} })
 	runtest.OK(t, os.Mkdir(data, 0o700))
-	told("data")
+	wantReported("data")
 	r.engine.edit(func() { delete(r.engine.volumes, "data") })
 	runtest.OK(t, os.Remove(data))
-	told()
+	wantReported()
 }

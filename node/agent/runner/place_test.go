@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/podman"
 )
 
-// TestPlaced: a container that serves DNS is recreated when the node has another
-// address, and only then; after a power cut it starts soon after the address comes.
-func TestPlaced(t *testing.T) {
+// TestDNSContainerFollowsNodeAddress: a container that serves DNS is recreated when the node has another address, and
+// only then; after a power cut it starts soon after the address comes.
+func TestDNSContainerFollowsNodeAddress(t *testing.T) {
 	run(t, func(r *rig) {
 		address := func(ip string) { r.engine.edit(func() { r.engine.address = ip }) }
 		i := instance("dns", func(i *workload.Instance) {
@@ -24,7 +24,7 @@ func TestPlaced(t *testing.T) {
 		if n := r.count("create"); n != 1 {
 			t.Errorf("%d containers at one address", n)
 		}
-		r.engine.edit(func() { clear(r.engine.remote) }) // its name may be this container's to tell
+		r.engine.edit(func() { clear(r.engine.remote) }) // resolving the registry's name may need this container
 		address("10.0.0.2")
 		r.after(time.Hour)
 		r.want("dns", workload.StateRunning, "")

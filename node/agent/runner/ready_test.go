@@ -48,7 +48,7 @@ func TestReadinessNeverRestarts(t *testing.T) {
 		if n := r.count("start shop-web"); n != 1 {
 			t.Errorf("started %d times while it was live", n)
 		}
-		behave(life{unready: true, ill: true}, 20*time.Second)
+		behave(life{unready: true, unhealthy: true}, 20*time.Second)
 		if n := r.count("start shop-web"); n != 2 {
 			t.Errorf("started %d times after its live probe failed", n)
 		}

@@ -36,14 +36,14 @@ func TestFirstReasonStays(t *testing.T) {
 		refuse(fmt.Errorf("%w: bind", podman.ErrPortInUse))
 		r.after(5 * time.Second)
 		if s := r.want("web", workload.StateBackOff, "bind; attempt "); s.Reason[:len("no /bin")] == "no /bin" {
-			t.Errorf("what was mended is still the reason: %q", s.Reason)
+			t.Errorf("a fixed problem is still the reason: %q", s.Reason)
 		}
 	})
 }
 
-// TestMissingAddress: the reason names the address of `ports` that the board lacks, also when Podman 4.3 has kept the
-// other ports of the refused start.
-func TestMissingAddress(t *testing.T) {
+// TestReasonNamesMissingAddress: the reason names the address of `ports` that the board lacks, also when Podman 4.3 has
+// kept the other ports of the refused start.
+func TestReasonNamesMissingAddress(t *testing.T) {
 	for address, listen := range map[string]string{"10.0.0.15": "tcp4 10.0.0.15:80", "2001:DB8:0::5": "tcp6 [2001:db8::5]:80"} {
 		t.Run(address, func(t *testing.T) {
 			run(t, func(r *rig) {
@@ -69,17 +69,17 @@ func TestMissingAddress(t *testing.T) {
 	}
 }
 
-// TestLinesOfTheUnhealthy: the last lines are told with the state, before the container is stopped: a rollout is judged
-// by it.
-func TestLinesOfTheUnhealthy(t *testing.T) {
+// TestUnhealthyStatusIncludesLog: the last log lines are reported with the state, before the container is stopped,
+// because a rollout is judged by that status.
+func TestUnhealthyStatusIncludesLog(t *testing.T) {
 	run(t, func(r *rig) {
-		r.engine.lives["web"] = life{ill: true, says: []string{"no database"}, slow: 5 * time.Second}
+		r.engine.lives["web"] = life{unhealthy: true, says: []string{"no database"}, slow: 5 * time.Second}
 		r.obey(instance("web", health(2*time.Second)))
 		for r.status("web").State != workload.StateUnhealthy {
 			r.after(100 * time.Millisecond)
 		}
 		if s := r.status("web"); len(s.Log) != 1 || s.Log[0] != "no database" {
-			t.Errorf("it is told with %q", s.Log)
+			t.Errorf("it is reported with %q", s.Log)
 		}
 	})
 }

@@ -20,12 +20,12 @@ func TestBrings(t *testing.T) {
 			i.Networks = map[string]workload.Network{"lan": {Name: "lan"}}
 			i.Spec.Mounts = []workload.Mount{{Type: workload.MountVolume, Source: "data", Target: "/data"}}
 		})
-		r.engine.networks["lan"] = podman.Network{Name: "lan"} // somebody's own
+		r.engine.networks["lan"] = podman.Network{Name: "lan"} // created by the user
 		r.obey(i)
 		r.after(time.Second)
 		s := r.want("web", workload.StateRunning, "")
 		if s.Container == "" || s.StartedAt == nil || s.Restarts != 0 || s.Image != "app" {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want a started container of the image app without restarts", s)
 		}
 		if got := r.Volumes(); !slices.Equal(got, []string{"piccolo-shop-data"}) {
 			t.Errorf("volumes %v", got)
@@ -33,7 +33,7 @@ func TestBrings(t *testing.T) {
 		r.obey()
 		r.after(time.Second)
 		if got := r.sight(); len(got) != 0 || len(r.Statuses()) != 0 {
-			t.Errorf("%v, %v", got, r.Statuses())
+			t.Errorf("containers = %v and statuses = %v, want none", got, r.Statuses())
 		}
 		if _, stays := r.engine.networks["lan"]; !stays || len(r.engine.networks) != 1 || len(r.engine.volumes) != 1 {
 			t.Errorf("piccolo's networks go, others and volumes stay: %v, %v", r.engine.networks, r.engine.volumes)
@@ -44,13 +44,13 @@ func TestBrings(t *testing.T) {
 	})
 }
 
-// TestRemovedMeanwhile: an app that was removed while the daemon was off leaves no network,
-// whose addresses the next one may be given. One whose container went too leaves none either.
-func TestRemovedMeanwhile(t *testing.T) {
+// TestRemovedAppLeavesNoNetwork: an app that was removed while the daemon was off leaves no network, whose addresses
+// the next one may be given. One whose container went too leaves none either.
+func TestRemovedAppLeavesNoNetwork(t *testing.T) {
 	for name, alone := range map[string]bool{"with its container": false, "the network alone": true} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(r *rig) {
-				r.engine.networks["lan"] = podman.Network{Name: "lan"} // somebody's own
+				r.engine.networks["lan"] = podman.Network{Name: "lan"} // created by the user
 				front := func(i *workload.Instance) { i.Spec.Networks = []workload.NetworkUse{{Name: "front"}} }
 				r.obey(instance("web", front))
 				r.after(time.Second)
@@ -123,8 +123,8 @@ func TestAddressesOfAnotherCluster(t *testing.T) {
 	})
 }
 
-// TestForeign: what is not this cluster's is not touched, whatever its name.
-func TestForeign(t *testing.T) {
+// TestForeignContainersAreUntouched: what is not this cluster's is not touched, whatever its name.
+func TestForeignContainersAreUntouched(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.edit(func() {
@@ -144,8 +144,8 @@ func TestForeign(t *testing.T) {
 	})
 }
 
-// TestWithoutAPlan nothing is touched: it may be that it cannot be read.
-func TestWithoutAPlan(t *testing.T) {
+// TestNothingChangesWithoutPlan: the plan may only be unreadable.
+func TestNothingChangesWithoutPlan(t *testing.T) {
 	run(t, func(r *rig) {
 		r.obey(instance("web"))
 		r.after(time.Second)
@@ -153,7 +153,7 @@ func TestWithoutAPlan(t *testing.T) {
 		r.start()
 		r.after(time.Minute)
 		if got := r.sight(); len(got) != 1 || r.count("stop") != 0 {
-			t.Errorf("%v", got)
+			t.Errorf("containers = %v after %d stops, want one container and no stops", got, r.count("stop"))
 		}
 	})
 }
@@ -169,7 +169,7 @@ func TestStopFirst(t *testing.T) {
 		r.after(time.Second)
 		for _, s := range r.Statuses() {
 			if want := map[string]workload.InstanceState{old.ID: workload.StateStopping, next.ID: workload.StatePending}[s.ID]; s.State != want {
-				t.Errorf("%+v", s)
+				t.Errorf("status = %+v, want state %s", s, want)
 			}
 			if s.ID == next.ID && !strings.Contains(s.Reason, "waiting for previous instance "+old.ID+" to stop") {
 				t.Error(s.Reason)
@@ -178,7 +178,7 @@ func TestStopFirst(t *testing.T) {
 		r.after(5 * time.Second)
 		r.want("web", workload.StateRunning, "")
 		if len(r.Statuses()) != 1 || r.engine.overlap["web"] > 0 {
-			t.Errorf("%+v, %v", r.Statuses(), r.engine.overlap)
+			t.Errorf("statuses = %+v and overlaps = %v, want one status and no overlap", r.Statuses(), r.engine.overlap)
 		}
 	})
 }
@@ -192,13 +192,13 @@ func TestStartFirst(t *testing.T) {
 		r.obey(old, next)
 		r.after(time.Second)
 		if got := r.sight(); len(got) != 2 || r.engine.overlap["web"] != 1 {
-			t.Errorf("%v", got)
+			t.Errorf("containers = %v, want two that run at the same time", got)
 		}
 	})
 }
 
-// TestCollisions: a port or a device is free before the next one takes it.
-func TestCollisions(t *testing.T) {
+// TestStartWaitsForPortOrDevice: a port or a device is free before the next one takes it.
+func TestStartWaitsForPortOrDevice(t *testing.T) {
 	port := func(ip string, n int) func(*workload.Instance) {
 		return func(i *workload.Instance) {
 			i.Spec.Ports = []workload.PublishedPort{{HostIP: ip, HostPort: n, ContainerPort: 80, Protocol: "tcp"}}
@@ -253,13 +253,13 @@ func TestOfAnotherVersion(t *testing.T) {
 		r.after(5 * time.Second)
 		r.want("web", workload.StateRunning, "")
 		if r.count("create") != 0 || r.count("remove") != 0 || len(r.sight()) != 1 {
-			t.Errorf("%v", r.engine.calls)
+			t.Errorf("calls = %v, want one container and no creation or removal", r.engine.calls)
 		}
 	})
 }
 
-// TestTwins: a copy of a container with its labels goes, and the named one stays.
-func TestTwins(t *testing.T) {
+// TestDuplicateContainerIsRemoved: a copy of a container with its labels goes, and the named one stays.
+func TestDuplicateContainerIsRemoved(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.edit(func() {
@@ -270,14 +270,13 @@ func TestTwins(t *testing.T) {
 		r.obey(i)
 		r.after(5 * time.Second)
 		if got := r.sight(); len(got) != 1 || !strings.HasPrefix(got[0], i.ID+" running run 1") {
-			t.Errorf("%v", got)
+			t.Errorf("containers = %v, want only %s, in its first run", got, i.ID)
 		}
 	})
 }
 
-// TestPodmanDown: nothing is concluded from it, and when it is back all is
-// looked at again.
-func TestPodmanDown(t *testing.T) {
+// TestPodmanOutageChangesNothing: the runner concludes nothing from the outage, and checks everything again afterwards.
+func TestPodmanOutageChangesNothing(t *testing.T) {
 	run(t, func(r *rig) {
 		a, b := instance("a"), instance("b")
 		r.obey(a, b)
@@ -299,13 +298,13 @@ func TestPodmanDown(t *testing.T) {
 		r.want("b", workload.StateRunning, "")
 		r.want("c", workload.StateRunning, "")
 		if got := r.sight(); len(got) != 2 {
-			t.Errorf("%v", got)
+			t.Errorf("containers = %v, want two", got)
 		}
 	})
 }
 
-// TestPullFails: it says why and when it is tried again, and goes on trying.
-func TestPullFails(t *testing.T) {
+// TestFailedPullIsRetried: it says why and when it is tried again, and goes on trying.
+func TestFailedPullIsRetried(t *testing.T) {
 	run(t, func(r *rig) {
 		missing := func(i *workload.Instance) { i.Spec.Image = "registry/app:2" }
 		r.engine.fails["pull registry/app:2"] = fmt.Errorf("pull image registry/app:2: %w", podman.ErrNoRegistry)
@@ -313,7 +312,7 @@ func TestPullFails(t *testing.T) {
 		r.after(200 * time.Millisecond)
 		s := r.want("web", workload.StateBackOff, "the registry cannot be reached")
 		if s.Failures != 1 || !strings.Contains(s.Reason, "attempt 2 in ") {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want 1 failure and the time of attempt 2", s)
 		}
 		r.after(time.Hour)
 		if n := r.count("pull"); n < 15 || n > 25 {
@@ -324,13 +323,13 @@ func TestPullFails(t *testing.T) {
 		r.want("web", workload.StateRunning, "")
 		r.after(steadyTime)
 		if s := r.status("web"); s.Failures != 0 {
-			t.Errorf("%+v", s)
+			t.Errorf("web after a steady run = %+v, want no failures", s)
 		}
 	})
 }
 
-// TestLasting: what no attempt mends is tried slowly, and says so.
-func TestLasting(t *testing.T) {
+// TestPermanentErrorIsRetriedSlowly: the status says that retrying will not fix it.
+func TestPermanentErrorIsRetriedSlowly(t *testing.T) {
 	for name, c := range map[string]struct {
 		err   error
 		never bool
@@ -350,8 +349,8 @@ func TestLasting(t *testing.T) {
 	}
 }
 
-// TestStartFails: a port that somebody else has, for instance.
-func TestStartFails(t *testing.T) {
+// TestFailedStartIsRetried: another program may hold the port, for example.
+func TestFailedStartIsRetried(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.fails["start "+i.ID] = errors.New("port 80 is taken")
@@ -367,9 +366,9 @@ func TestStartFails(t *testing.T) {
 	})
 }
 
-// TestBrokenContainer: one that Podman cannot start, as after a power cut that left
-// it half written, is recreated.
-func TestBrokenContainer(t *testing.T) {
+// TestBrokenContainerIsRecreated: one that Podman cannot start, as after a power cut that left it half written, is
+// recreated.
+func TestBrokenContainerIsRecreated(t *testing.T) {
 	run(t, func(r *rig) {
 		i := instance("web")
 		r.engine.fails["start "+i.ID] = fmt.Errorf("%w: mounting storage", podman.ErrRejected)
@@ -396,9 +395,9 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// TestBadImage: the old one runs on while the new one's image does not come, and
-// until a newer plan has it again.
-func TestBadImage(t *testing.T) {
+// TestFailedPullKeepsOldInstance: the old one runs on while the new one's image does not come, and until a newer plan
+// has it again.
+func TestFailedPullKeepsOldInstance(t *testing.T) {
 	run(t, func(r *rig) {
 		old, next := instance("web"), instance("web", func(i *workload.Instance) { i.Spec.Image = "nowhere" })
 		r.obey(old)
@@ -407,21 +406,21 @@ func TestBadImage(t *testing.T) {
 		r.after(20 * time.Second)
 		for _, s := range r.Statuses() {
 			if s.ID == old.ID && (s.State != workload.StateRunning || s.Reason == "") || s.ID == next.ID && (s.State != workload.StateBackOff || s.Failures < 2 || s.Container != "") {
-				t.Errorf("%+v", s)
+				t.Errorf("status = %+v, want the old instance running with a reason, and the new one backing off without a container", s)
 			}
 		}
 		r.obey(old)
 		r.after(time.Second)
 		r.want("web", workload.StateRunning, "")
 		if got := r.sight(); len(got) != 1 || !strings.HasSuffix(got[0], "running run 1") {
-			t.Errorf("%v", got)
+			t.Errorf("containers = %v, want one, in its first run", got)
 		}
 		r.obey(next)
 		r.after(time.Second)
 		r.engine.edit(func() { r.engine.images["nowhere"] = podman.Image{ID: "i-2"} })
 		r.after(time.Minute)
 		if got := r.sight(); len(got) != 1 || !strings.HasPrefix(got[0], next.ID+" running") {
-			t.Errorf("%v", got)
+			t.Errorf("containers = %v, want only %s, running", got, next.ID)
 		}
 	})
 }

@@ -9,9 +9,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestSettle: what was made is written to the disk once, when the last of it runs; a
-// start alone makes nothing.
-func TestSettle(t *testing.T) {
+// TestStorageIsSyncedOnceAfterCreation: what was made is written to the disk once, when the last of it runs; a start
+// alone makes nothing.
+func TestStorageIsSyncedOnceAfterCreation(t *testing.T) {
 	run(t, func(r *rig) {
 		r.stop()
 		var started []int

@@ -7,10 +7,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestOlderPlan: what only the newest plan had is neither stopped nor removed,
-// whether it runs or not; what the older one has runs, in the place of a newer one
-// of its slot too. The newest plan counts in full.
-func TestOlderPlan(t *testing.T) {
+// TestStalePlanKeepsNewerContainers: what only the newest plan had is neither stopped nor removed, whether it runs or
+// not; what the older one has runs, in the place of a newer one of its slot too. The newest plan counts in full.
+func TestStalePlanKeepsNewerContainers(t *testing.T) {
 	run(t, func(r *rig) {
 		db, web, added, done := instance("db"), instance("web", env("V", "2")), instance("added"), instance("done")
 		r.engine.lives["done"] = life{runs: time.Second}
@@ -25,7 +24,7 @@ func TestOlderPlan(t *testing.T) {
 		r.after(10 * time.Second)
 		r.want("db", workload.StateRunning, "")
 		if s := r.want("web", workload.StateRunning, ""); s.ID != older.ID {
-			t.Errorf("%+v", s)
+			t.Errorf("web = %+v, want the instance %s", s, older.ID)
 		}
 		r.want("added", workload.StateRunning, "left unchanged until a master resends it")
 		r.want("done", workload.StatePending, "left unchanged until a master resends it")
