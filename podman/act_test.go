@@ -130,7 +130,7 @@ func TestPodmanRunsNoHealthChecksAndNoRestarts(t *testing.T) {
 		}
 		ok(t, json.Unmarshal(f.Made(create(t, e, s)), &made))
 		if len(made.Health.Test) == 0 || made.Health.Interval != 0 || made.Startup != nil || made.Restart != "no" {
-			t.Errorf("%s: Podman is told %+v", name, made)
+			t.Errorf("%s: Podman received %+v", name, made)
 		}
 		if name != "none" && made.Health.Timeout == 0 {
 			t.Errorf("%s: with no timeout every check fails in Podman", name)
@@ -228,7 +228,7 @@ func TestCauseOfARefusedStart(t *testing.T) {
 	err := e.Start(t.Context(), id)
 	const want = "the container has no such command: crun: executable file `nosuch` not found in $PATH: No such file or directory"
 	if !errors.Is(err, podman.ErrNoCommand) || podman.Cause(err) != want || err.Error() != "start container "+id+": "+want {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want ErrNoCommand with the cause %q", err, want)
 	}
 	if around := fmt.Errorf("web: %w", err); podman.Cause(around) != around.Error() {
 		t.Errorf("%q hides what is around it", podman.Cause(around))

@@ -28,7 +28,7 @@ func TestCgroupStats(t *testing.T) {
 	}
 	got, ok := CgroupStats(t.Context(), root, []Container{{ID: "aa", PID: 1}, {ID: "ended"}, {ID: "bb", PID: 2}})
 	if !ok || len(got) != 2 || got[0] != (Usage{ID: "aa", MemoryBytes: 7000, MemoryLimit: 1 << 20}) || got[1] != (Usage{ID: "bb", MemoryBytes: 500, MemoryLimit: 4096}) {
-		t.Errorf("%+v, %v", got, ok)
+		t.Errorf("CgroupStats = %+v, %v, want aa using 7000 bytes of 1 MiB and bb using 500 of 4096", got, ok)
 	}
 	if got, ok := CgroupStats(t.Context(), root, []Container{{ID: "cc", PID: 1}}); ok {
 		t.Errorf("the process is another container's by now: %+v", got)

@@ -151,7 +151,7 @@ func TestListening(t *testing.T) {
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	l.Close()
 	if listening(filepath.Join(link, "s")) {
-		t.Error("nobody listens any more")
+		t.Error("a closed socket is still reported as listening")
 	}
 }
 
@@ -165,7 +165,7 @@ func TestLookIsAsNewAsItsEvent(t *testing.T) {
 		t.Errorf("an event from before the last inspection: %v", err)
 	}
 	if err := w.inspectChanged(t.Context(), map[string]time.Time{"a": now.Add(time.Millisecond)}); !errors.Is(err, ErrDown) {
-		t.Errorf("an event from after the last inspection: %v, want the question that nobody answers", err)
+		t.Errorf("an event from after the last inspection: %v, want a failed request to the missing socket", err)
 	}
 }
 

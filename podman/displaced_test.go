@@ -7,7 +7,7 @@ import (
 	"piccolo.io/piccolo/podman/podmantest"
 )
 
-// TestDisplacedAsksOnce: as long as the machine has the same addresses, nobody wakes Podman's service for its networks.
+// TestDisplacedAsksOnce: Podman's networks are not listed again while the machine's addresses stay the same.
 func TestDisplacedAsksOnce(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	e := fakeEngine(t, f, podman.Timeouts{})

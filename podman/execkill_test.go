@@ -72,7 +72,7 @@ func TestInContainer(t *testing.T) {
 	} {
 		ok(t, os.WriteFile(filepath.Join(proc, "7/cgroup"), []byte(text), 0o600))
 		if got := InContainer(proc, 7, id); got != want {
-			t.Errorf("%s: %v", text, got)
+			t.Errorf("InContainer with cgroup %q = %v, want %v", text, got, want)
 		}
 	}
 }

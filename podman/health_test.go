@@ -111,7 +111,7 @@ func TestHealthcheckByTheRuntime(t *testing.T) {
 	}
 }
 
-// TestHealthcheckAfterASlowStart: the time that the shell's start takes is not the check's, and nobody else waits for it.
+// TestHealthcheckAfterASlowStart: the shell's startup does not count toward the check's timeout, and blocks no other caller.
 func TestHealthcheckAfterASlowStart(t *testing.T) {
 	c, dir := conmon(t)
 	ok(t, os.WriteFile(filepath.Join(dir, "check"), nil, 0o600))
@@ -139,7 +139,7 @@ func TestHealthcheckAfterASlowStart(t *testing.T) {
 func TestFindRuntime(t *testing.T) {
 	c, dir := conmon(t)
 	if r, err := findRuntime("/proc", c); err != nil || r != (ociRuntime{filepath.Join(dir, "runtime"), dir, nil}) {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("findRuntime = %+v, %v, want the runtime and bundle in %s", r, err, dir)
 	}
 	if _, err := findRuntime("/proc", Container{ID: "other", PID: c.PID}); !errors.Is(err, errNoRuntime) {
 		t.Errorf("another container's process: %v", err)

@@ -27,7 +27,7 @@ func TestRealPlacesAgain(t *testing.T) {
 			} {
 				for range 2 {
 					if found, err := e.EnsureNetwork(t.Context(), n); err != nil {
-						t.Errorf("%+v: %v", found, err)
+						t.Errorf("EnsureNetwork = %+v, %v, want no error", found, err)
 					}
 				}
 			}
@@ -43,7 +43,7 @@ func TestRealPlacesAgain(t *testing.T) {
 				v := podman.Volume{Name: fmt.Sprint("data", i), Options: map[string]string{"type": "tmpfs", "device": "tmpfs", "o": o}}
 				for range 2 {
 					if found, err := e.EnsureVolume(t.Context(), v); err != nil {
-						t.Errorf("%+v: %v", found, err)
+						t.Errorf("EnsureVolume = %+v, %v, want no error", found, err)
 					}
 				}
 			}

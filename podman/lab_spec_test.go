@@ -137,7 +137,7 @@ func TestRealPrivilegedDevice(t *testing.T) {
 			var out, errs bytes.Buffer
 			code, err := e.Exec(t.Context(), id, podman.ExecOptions{Command: []string{"/app", "show", "/dev/radio"}, Stdout: &out, Stderr: &errs})
 			if err != nil || code != 0 || !strings.Contains(out.String(), "radio <nil>") {
-				t.Errorf("%d, %v, %s%s", code, err, &errs, &out)
+				t.Errorf("Exec = %d, %v with output %s%s, want code 0 and an accessible /dev/radio", code, err, &errs, &out)
 			}
 		})
 	}
@@ -161,11 +161,11 @@ func TestRealModes(t *testing.T) {
 					err = e.Start(t.Context(), id)
 				}
 				if err != nil {
-					t.Errorf("%+v: %v", s, err)
+					t.Errorf("container with spec %+v: %v, want no error", s, err)
 				}
 				if s.LogDriver != "" {
 					if err := e.Logs(t.Context(), id, podman.LogOptions{}, func(podman.LogLine) error { return nil }); err != nil {
-						t.Errorf("%+v: %v", s, err)
+						t.Errorf("read the logs of %+v: %v", s, err)
 					}
 				}
 				if err := e.Remove(t.Context(), s.Name, true, true); err != nil {

@@ -37,8 +37,8 @@ func TestContractReal(t *testing.T) {
 	}
 }
 
-// TestRealBoot: after a power cut a container that was cut off is told from one that had ended before, and an
-// address that the machine has not been given yet is the reason why one does not start.
+// TestRealBoot: after a power cut, an interrupted container is distinguished from one that had already exited. A start
+// that needs an address which the machine does not have yet fails with that reason.
 func TestRealBoot(t *testing.T) {
 	for name, root := range roots(t) {
 		t.Run(name, func(t *testing.T) {

@@ -128,7 +128,7 @@ func TestSweepLogs(t *testing.T) {
 			return step.found, step.err
 		})
 		if _, err := os.Stat(filepath.Dir(c.LogFile)); (err == nil) != step.kept {
-			t.Errorf("%s: %v", step.name, err)
+			t.Errorf("%s: stat of the log directory = %v, want kept = %v", step.name, err, step.kept)
 		}
 	}
 }

@@ -54,6 +54,6 @@ func TestPortOfDNS(t *testing.T) {
 	}
 	ok(t, err)
 	if freeForDNS("127.0.0.9") || taken.Close() != nil || !freeForDNS("127.0.0.9") {
-		t.Error("an address is free while somebody serves there, or is not when he has gone")
+		t.Error("want the address taken while a server listens on it, and free afterwards")
 	}
 }

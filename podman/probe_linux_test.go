@@ -113,7 +113,7 @@ func TestSubpathStaysInItsVolume(t *testing.T) {
 	}
 	for _, subpath := range []string{"in", "in/new", "out", "out/new"} {
 		if found, err := v.contains(subpath); found != (subpath == "in") || (err != nil) != strings.HasPrefix(subpath, "out") {
-			t.Errorf("%s: %v, %v", subpath, found, err)
+			t.Errorf("contains(%q) = %v, %v, want true only for `in`, and an error only under `out`", subpath, found, err)
 		}
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestSources: an image comes from where Podman's registries.conf says, and only a place
-// that is called insecure is trusted without a certificate.
-func TestSources(t *testing.T) {
+// TestPullFollowsRegistriesConf: an image comes from where Podman's registries.conf says, and only a place that is
+// called insecure is trusted without a certificate.
+func TestPullFollowsRegistriesConf(t *testing.T) {
 	dir := t.TempDir()
 	const conf = `
 [[registry]]
@@ -54,8 +54,8 @@ blocked = true
 	}
 }
 
-// TestOwnLogins: what 'podman login' has kept is not lost when piccolo adds a login.
-func TestOwnLogins(t *testing.T) {
+// TestPodmanLoginsAreKept: what 'podman login' has kept is not lost when piccolo adds a login.
+func TestPodmanLoginsAreKept(t *testing.T) {
 	root := t.TempDir()
 	for name, text := range map[string]string{
 		"run/containers/0/auth.json": `{"auths": {"a.example": {"auth": "ZXZlOmh1bnRlcjI="}}}`,

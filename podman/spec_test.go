@@ -40,7 +40,7 @@ func TestSizeOf(t *testing.T) {
 }
 
 // Every field that cannot be is refused before Podman is asked, and the error names it.
-func TestBadSpec(t *testing.T) {
+func TestBadSpecNamesTheField(t *testing.T) {
 	for field, change := range map[string]func(*Spec){
 		"Name":        func(s *Spec) { s.Name = "" },
 		"NetworkMode": func(s *Spec) { s.NetworkMode = "bridge" },
@@ -83,7 +83,7 @@ func TestGeneratorLeavesPodmansDefaults(t *testing.T) {
 	}
 }
 
-// TestLogFilesAreBounded: a file that nobody has bounded does not fill the card.
+// TestLogFilesAreBounded: a log file without a configured limit does not fill the card.
 func TestLogFilesAreBounded(t *testing.T) {
 	for _, c := range []struct {
 		driver, size string
@@ -102,8 +102,8 @@ func TestLogFilesAreBounded(t *testing.T) {
 	}
 }
 
-// TestNetRaw: a container has it as with Docker, unless the spec settles that itself.
-func TestNetRaw(t *testing.T) {
+// TestNetRawIsGrantedByDefault: a container has it as with Docker, unless the spec settles that itself.
+func TestNetRawIsGrantedByDefault(t *testing.T) {
 	for _, c := range []struct {
 		spec Spec
 		want string
@@ -133,7 +133,7 @@ func TestLimitOfProcesses(t *testing.T) {
 	for n, want := range map[int64]int64{-1: 0, 50: 50} {
 		g, err := Spec{Name: "a", Image: "b", Limits: Limits{PIDs: n}}.generator()
 		if err != nil || g.ResourceLimits == nil || g.ResourceLimits.Pids == nil || g.ResourceLimits.Pids.Limit != want {
-			t.Errorf("%d: %+v, %v", n, g.ResourceLimits, err)
+			t.Errorf("limits for PIDs %d = %+v, %v, want a limit of %d", n, g.ResourceLimits, err, want)
 		}
 	}
 }
@@ -178,11 +178,11 @@ func TestWhatPodmanSaysOfAPull(t *testing.T) {
 		`reading manifest 1 in docker.io/library/nginx: toomanyrequests: You have reached your unauthenticated pull rate limit.`:            ErrPullLimit,
 		`something new`: ErrRejected,
 	} {
-		err, told := pullFailure(pullMeaning(text), text), text
+		err, wantText := pullFailure(pullMeaning(text), text), text
 		if want == ErrNoRegistry { // once which registry, and why
-			told = want.Error() + ": " + text[strings.Index(text, "dial "):]
+			wantText = want.Error() + ": " + text[strings.Index(text, "dial "):]
 		}
-		if !errors.Is(err, want) || !strings.Contains(err.Error(), told) {
+		if !errors.Is(err, want) || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("%s: %v, want %v", text, err, want)
 		}
 	}
@@ -211,7 +211,7 @@ func TestRejectionsAreKnownByTheirWords(t *testing.T) {
 		t.Errorf("a missing network: %v", err)
 	}
 	if err := (request{missing: ErrImageNotFound}).rejection(404, []byte("gone")); !errors.Is(err, ErrImageNotFound) || !errors.Is(err, ErrNotFound) || errors.Is(err, ErrRejected) {
-		t.Errorf("404: %v", err)
+		t.Errorf("error for a 404 = %v, want ErrImageNotFound and ErrNotFound, but not ErrRejected", err)
 	}
 }
 
@@ -233,8 +233,8 @@ func TestPlatforms(t *testing.T) {
 	}
 }
 
-// TestWithoutMissing: a container does without a file of the time zone that its board does not have.
-func TestWithoutMissing(t *testing.T) {
+// TestMissingTimeZoneFileIsSkipped: a container does without a file of the time zone that its board does not have.
+func TestMissingTimeZoneFileIsSkipped(t *testing.T) {
 	dir := t.TempDir()
 	there, missing := filepath.Join(dir, "localtime"), filepath.Join(dir, "timezone")
 	ok(t, os.WriteFile(there, []byte("x"), 0o644))
@@ -256,7 +256,7 @@ func TestProvideDir(t *testing.T) {
 	for path, mode := range map[string]os.FileMode{dir: os.ModeDir | 0o755, file: 0o600} {
 		ok(t, provideDir(path))
 		if info, err := os.Stat(path); err != nil || info.Mode() != mode {
-			t.Errorf("%s: %v, %v", path, info.Mode(), err)
+			t.Errorf("mode of %s = %v, %v, want %v", path, info.Mode(), err, mode)
 		}
 	}
 	if err := provideDir(filepath.Join(file, "below")); err == nil {

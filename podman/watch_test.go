@@ -178,8 +178,8 @@ func TestWatchAsksAgain(t *testing.T) {
 	w.Until(t, "what was done meanwhile", podmantest.In(id, podman.StateExited))
 }
 
-// TestWatchFirstPicture: after a power cut no container starts before it is there. Several are inspected at a time,
-// and one list tells which of those that have ended were cut off.
+// TestWatchFirstPicture: after a power cut, no container starts before the first snapshot. Containers are therefore
+// inspected concurrently, and one list request shows which of the exited ones were interrupted.
 func TestWatchFirstPicture(t *testing.T) {
 	f := podmantest.NewFake(t, "")
 	f.Hang(podmantest.OpInspect)
@@ -297,7 +297,7 @@ func TestWatchSeesAReturn(t *testing.T) {
 	w.Until(t, "the container to run again", podmantest.In(id, podman.StateRunning))
 }
 
-// TestWatchNoticesDisks: while Podman's disk is not mounted nobody asks Podman, and the watch follows the files of the
+// TestWatchNoticesDisks: while Podman's disk is not mounted Podman gets no requests, and the watch follows the files of the
 // disk that is mounted over the former ones. A pipe stands for the kernel's list of mounts.
 func TestWatchNoticesDisks(t *testing.T) {
 	f := podmantest.NewFake(t, "")
@@ -332,5 +332,5 @@ func TestWatchNoticesDisks(t *testing.T) {
 	podmantest.Eventually(t, "a new list", func() bool { return f.Calls(podmantest.OpList) > lists })
 	f.Put(podman.Container{ID: id, Name: "web", State: podman.StateExited, ExitCode: 9, FinishedAt: time.Now()})
 	exitFiles{t, exits}.ended(id)
-	w.Until(t, "an end that is told on the new disk", podmantest.In(id, podman.StateExited))
+	w.Until(t, "an exit recorded on the new disk", podmantest.In(id, podman.StateExited))
 }
