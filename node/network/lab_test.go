@@ -22,14 +22,14 @@ func run(t *testing.T, script string) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", script).CombinedOutput()
 	if err != nil {
-		t.Fatalf("%s: %v: %s", script, err, out)
+		t.Fatalf("script %s failed: %v: %s", script, err, out)
 	}
 	return string(out)
 }
 
-// TestOpen: firewalls that drop what they do not know let containers through, once, and forget
+// TestOpenAdmitsContainerTraffic: firewalls that drop what they do not know let containers through, once, and forget
 // that with the cluster's network. Others are left alone.
-func TestOpen(t *testing.T) {
+func TestOpenAdmitsContainerTraffic(t *testing.T) {
 	runtime.LockOSThread() // never unlocked: the thread ends with the test's goroutine, and the network with it
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatalf("make a network (needs root): %v", err)
@@ -61,8 +61,8 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// TestAddressStays: looking again whether a link has its address changes nothing, of which others would be told.
-func TestAddressStays(t *testing.T) {
+// TestAddressCheckCausesNoEvent: checking a link's address again changes nothing that the kernel would announce.
+func TestAddressCheckCausesNoEvent(t *testing.T) {
 	cable := wiretest.Wire(t)
 	updates, done := make(chan netlink.AddrUpdate, 100), make(chan struct{})
 	defer close(done)
@@ -78,10 +78,10 @@ func TestAddressStays(t *testing.T) {
 		select {
 		case u := <-updates:
 			if got := u.LinkAddress.String(); got != want {
-				t.Errorf("the kernel tells of %s, not of %s", got, want)
+				t.Errorf("the kernel reported %s, want %s", got, want)
 			}
 		case <-time.After(runtest.Patience):
-			t.Fatalf("the kernel does not tell of %s", want)
+			t.Fatalf("the kernel did not report %s", want)
 		}
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestPortsTaken: of a port that another program has by TCP and UDP, the same is told first each time. Else an alert would
-// change, and be written, again and again.
-func TestPortsTaken(t *testing.T) {
+// TestTakenPortsHaveStableOrder: if another program holds a port for both TCP and UDP, the order is always the same.
+// Otherwise the alert would keep changing and being written.
+func TestTakenPortsHaveStableOrder(t *testing.T) {
 	var tcp net.Listener
 	var udp net.PacketConn
 	err := errors.New("not tried")
-	for n := 0; err != nil; n++ { // somebody else may have the other port of that number
+	for n := 0; err != nil; n++ { // another process may have the other port of that number
 		if n == 100 {
 			t.Fatal(err)
 		}
@@ -30,16 +30,16 @@ func TestPortsTaken(t *testing.T) {
 	}
 	defer udp.Close()
 	port := tcp.Addr().(*net.TCPAddr).Port
-	var told []ports.Port
-	k := &kernel{ports: ports.New(slog.New(slog.DiscardHandler)), opts: Options{OnPortsTaken: func(taken []ports.Port) { told = taken }}}
+	var reported []ports.Port
+	k := &kernel{ports: ports.New(slog.New(slog.DiscardHandler)), opts: Options{OnPortsTaken: func(taken []ports.Port) { reported = taken }}}
 	defer k.ports.Close()
 	s := rules.State{Network: workload.ClusterNetwork{Range: topology.NetworkRanges()[0], Slot: 1, Services: []workload.NetworkService{{
 		Ports: []workload.PublishedPort{{HostPort: port, Protocol: "udp"}, {HostPort: port, Protocol: "tcp"}}, Endpoints: []workload.Endpoint{{}},
 	}}}}
 	k.publish(s)
 	for range 30 {
-		if k.publish(s); len(told) != 2 || told[0].Protocol != "tcp" {
-			t.Fatalf("%v", told)
+		if k.publish(s); len(reported) != 2 || reported[0].Protocol != "tcp" {
+			t.Fatalf("taken ports = %v, want two, with TCP first", reported)
 		}
 	}
 }

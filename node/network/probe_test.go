@@ -33,6 +33,6 @@ func TestProbe(t *testing.T) {
 	c.Close()
 	<-done
 	if got := probe(t.Context(), to); got.Loss != 0 || got.RoundTrip == 0 {
-		t.Errorf("the kernel answers that nobody listens, and the probe says %+v", got)
+		t.Errorf("unexpected result of probing a closed port: %+v", got)
 	}
 }

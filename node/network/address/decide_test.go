@@ -23,7 +23,7 @@ func TestDecide(t *testing.T) {
 		want    Step
 	}{
 		{name: "the address is new", nodes: plan, self: 2, hears: []int{1, 3}, want: Probe},
-		{name: "nobody answers for it", nodes: plan, self: 2, hears: []int{1, 3}, answer: Free, want: Assign},
+		{name: "no host answers for it", nodes: plan, self: 2, hears: []int{1, 3}, answer: Free, want: Assign},
 		{name: "it is held, and all live", nodes: plan, self: 2, hears: []int{1, 3}, has: true, want: Renew},
 		{name: "another one holds it", nodes: plan, self: 1, hears: []int{2, 3}, want: Nothing},
 		{name: "the address is removed", self: 2, hears: []int{1, 3}, has: true, want: Release},

@@ -73,7 +73,7 @@ func (s street) on(name string, f func() error) {
 		done <- err
 	}()
 	if err := <-done; err != nil {
-		s.t.Errorf("%s: %v", name, err)
+		s.t.Errorf("run in %s: %v", name, err)
 	}
 }
 
@@ -89,8 +89,8 @@ func (s street) hardware(board string) string {
 
 var shop = netip.MustParseAddr("10.9.0.50")
 
-// TestTakeover: an address moves when nobody answers for it any more, and its clients are told.
-func TestTakeover(t *testing.T) {
+// TestUnansweredAddressMoves: an address moves when no host answers for it any more, and its clients are notified.
+func TestUnansweredAddressMoves(t *testing.T) {
 	s := newStreet(t)
 	plan := workload.ClusterNetwork{
 		Nodes:     []workload.NetworkNode{{ID: "board1", Slot: 1}, {ID: "board2", Slot: 2}},
@@ -134,7 +134,7 @@ func TestTakeover(t *testing.T) {
 		}
 		return nil
 	})
-	check("board2 hears nobody, and board1 answers", look("board2", 2, false), false)
+	check("board2 sees no peers, and board1 answers", look("board2", 2, false), false)
 	s.ip("-n", s.prefix+"board1", "link", "set", "eth0", "down")
 	check("board1 is gone", look("board2", 2, false), true)
 	ctx, cancel := context.WithTimeout(t.Context(), runtest.Patience)
@@ -148,7 +148,7 @@ func TestTakeover(t *testing.T) {
 	}
 	check("board1 has no cable", look("board1", 1, false), false)
 	s.ip("-n", s.prefix+"board1", "link", "set", "eth0", "up")
-	check("board1 is back, and hears nobody yet", look("board1", 1, false), false)
+	check("board1 is back, and sees no peers yet", look("board1", 1, false), false)
 	plan.Addresses = nil
 	check("the address is removed", look("board2", 2, true), false)
 }

@@ -87,8 +87,8 @@ func (p *pair) want(what string, want State) {
 	})
 }
 
-// TestStates: each node knows of the others' instances whether they are ready.
-func TestStates(t *testing.T) {
+// TestReadinessReachesAllNodes: each node knows of the others' instances whether they are ready.
+func TestReadinessReachesAllNodes(t *testing.T) {
 	p, ca := newPair(t)
 	if got := p.two.State(p.one.opts.Identity.ID(), "web"); got != Draining {
 		t.Errorf("before the first report it is %d", got)
@@ -146,8 +146,8 @@ func TestResendReplacesALostReport(t *testing.T) {
 	p.want("the second report", Ready)
 }
 
-// TestGrace: a node is lost only if it is unreachable for the whole grace period.
-func TestGrace(t *testing.T) {
+// TestNodeIsLostOnlyAfterGrace: a node is lost only if it is unreachable for the whole grace period.
+func TestNodeIsLostOnlyAfterGrace(t *testing.T) {
 	p, _ := newPair(t)
 	synctest.Test(t, func(t *testing.T) {
 		var answer atomic.Int64
@@ -180,8 +180,8 @@ func TestGrace(t *testing.T) {
 	})
 }
 
-// TestProcessEnds: the others learn of the end of a container's process before Podman tells.
-func TestProcessEnds(t *testing.T) {
+// TestExitIsAnnouncedEarly: other nodes learn that a container's process has exited before Podman reports it.
+func TestExitIsAnnouncedEarly(t *testing.T) {
 	p, _ := newPair(t)
 	sleep := exec.Command("sleep", "1000")
 	if err := sleep.Start(); err != nil {

@@ -209,13 +209,13 @@ func TestServer(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		if got, err := r.LookupHost(ctx, "tasks.db.shop."); err != nil || !slices.Equal(got, []string{"10.210.8.34", "10.210.16.34"}) {
-			t.Errorf("%s: %v, %v", network, got, err)
+			t.Errorf("lookup of tasks.db.shop over %s = %v, %v, want 10.210.8.34 and 10.210.16.34", network, got, err)
 		}
 		if got, err := r.LookupHost(ctx, "db."); err != nil || !slices.Equal(got, []string{"10.210.0.17"}) {
 			t.Errorf("%s: a short name in the second search domain: %v, %v", network, got, err)
 		}
 		if got, err := r.LookupHost(ctx, "nobody."); err == nil || !strings.Contains(err.Error(), "no such host") {
-			t.Errorf("%s: %v, %v", network, got, err)
+			t.Errorf("lookup of an unknown name over %s = %v, %v, want no such host", network, got, err)
 		}
 	}
 }

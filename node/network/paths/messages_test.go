@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// TestPassed: what others have written is passed on whole, or not at all.
-func TestPassed(t *testing.T) {
+func TestMessageIsRelayedWholeOrRejected(t *testing.T) {
 	t.Parallel()
 	for message, want := range map[string]string{
 		"p\x03n-1s{}": "n-1 s{}", "p\x03n-1s": "n-1 s",
@@ -15,7 +14,7 @@ func TestPassed(t *testing.T) {
 	} {
 		id, rest, err := passed([]byte(message))
 		if got := id + " " + string(rest); (err == nil) != (want != "") || err == nil && got != want {
-			t.Errorf("%q: %q, %v", message, got, err)
+			t.Errorf("passed(%q) = %q, %v, want %q (an error if empty)", message, got, err, want)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func ask(network, address, what string) (string, error) {
 	return string(packet[:n]), err
 }
 
-// free is a port that nobody has.
+// free returns an unused port.
 func free(t *testing.T) int {
 	t.Helper()
 	l, err := net.Listen("tcp4", "0.0.0.0:0")
@@ -103,7 +103,7 @@ func TestPorts(t *testing.T) {
 			at := netip.AddrPortFrom(netip.MustParseAddr(host), uint16(number)).String()
 			for _, what := range []string{"hello", strings.Repeat("x", 1400)} {
 				if answer, err := ask(network, at, what); err != nil || answer != what {
-					t.Errorf("%s %s: %.20q, %v", network, at, answer, err)
+					t.Errorf("echo over %s from %s = %.20q, %v, want %.20q", network, at, answer, err, what)
 				}
 			}
 		}

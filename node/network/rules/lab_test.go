@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// serve tells each client who serves, and from where it came.
+// serve responds to each client with the server's name and the client's address.
 func serve(name string) {
 	l, err := net.Listen("tcp4", ":80")
 	if err != nil {
@@ -74,7 +74,7 @@ func (w *world) run(ns string, args ...string) string {
 	}
 	out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
 	if err != nil {
-		w.t.Fatalf("%s: %v: %s", strings.Join(args, " "), err, out)
+		w.t.Fatalf("command %s failed: %v: %s", strings.Join(args, " "), err, out)
 	}
 	return string(out)
 }
@@ -171,8 +171,7 @@ func (w *world) want(ns, address, want string) {
 	}
 }
 
-// TestWays has real kernels lead real connections by the table.
-func TestWays(t *testing.T) {
+func TestTableRoutesRealConnections(t *testing.T) {
 	w := &world{t: t, r: topology.NetworkRanges()[0], prefix: fmt.Sprintf("prt%d-", os.Getpid())}
 	w.add("lan")
 	w.sh("lan", "ip link add sw type bridge; ip link set sw up; ip addr add 192.168.1.100/24 dev sw")
@@ -224,7 +223,7 @@ func TestWays(t *testing.T) {
 			cmd := exec.Command("ip", "netns", "exec", fmt.Sprint(w.prefix, "b", slot), "nft", "-f", "-")
 			cmd.Stdin = strings.NewReader(rules.State{Network: network, Local: containers, Serves: serves, Unreachable: unreachable}.Table())
 			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Fatalf("%v: %s", err, out)
+				t.Fatalf("load the table: %v: %s", err, out)
 			}
 		}
 	}
@@ -236,7 +235,7 @@ func TestWays(t *testing.T) {
 	w.want("db", "10.210.0.17:80", "web to 10.210.16.66")     // back
 	w.want("web", "10.210.0.17:80", "web to ")                // itself
 	w.want("b2", "10.210.0.19:80", "blog to 10.210.16.1")     // the board itself
-	w.want("db", "10.210.0.20:80", "refused")                 // nobody serves it
+	w.want("db", "10.210.0.20:80", "refused")                 // no instance serves it
 	w.want("blog", "10.210.0.16:80", "refused")               // another app's
 	w.want("blog", "10.210.16.66:80", "timeout")              // nor by its own address
 	w.want("blog", "10.210.8.67:80", "timeout")               // on the same board

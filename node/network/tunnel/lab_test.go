@@ -82,7 +82,7 @@ func TestTunnel(t *testing.T) {
 	must := func(args ...string) {
 		t.Helper()
 		if out, err := run(args...); err != nil {
-			t.Fatalf("%s: %v: %s", strings.Join(args, " "), err, out)
+			t.Fatalf("command %s failed: %v: %s", strings.Join(args, " "), err, out)
 		}
 	}
 	a, b := fmt.Sprintf("ptt%d-a", os.Getpid()), fmt.Sprintf("ptt%d-b", os.Getpid())
@@ -130,7 +130,7 @@ func TestTunnel(t *testing.T) {
 		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 		daemons[ns] = cmd
 		if line, _ := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
-			t.Fatalf("%s: %q", ns, line)
+			t.Fatalf("the daemon in %s printed %q, want ready", ns, line)
 		}
 		must("ip", "-n", ns, "addr", "add", fmt.Sprintf("10.210.%d.1/32", 8*(i+1)), "dev", "piccolo0")
 		must("ip", "-n", ns, "route", "add", fmt.Sprintf("10.210.%d.0/21", 8*(2-i)), "dev", "piccolo0")

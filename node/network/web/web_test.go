@@ -75,12 +75,12 @@ func TestProxy(t *testing.T) {
 		fmt.Fprintf(w, "%s %s%s from %s, %d bytes", r.Method, r.Host, r.URL.RequestURI(), r.Header.Get("X-Forwarded-For"), n)
 	}))
 	defer service.Close()
-	nobody, err := net.Listen("tcp", "127.0.0.1:0")
+	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	gone := at(nobody)
-	nobody.Close()
+	gone := at(closed)
+	closed.Close()
 	s := New(Options{Logger: slog.New(slog.DiscardHandler)})
 	to := at(service.Listener)
 	s.Set(map[string]Route{"shop.example.org": {To: to}, "gone.example.org": {To: gone}})
@@ -112,11 +112,11 @@ func TestProxy(t *testing.T) {
 	from := bufio.NewReader(c)
 	answer, err := http.ReadResponse(from, nil)
 	if err != nil || answer.StatusCode != http.StatusSwitchingProtocols {
-		t.Fatalf("%v, %v", answer, err)
+		t.Fatalf("response to the upgrade = %v, %v, want status 101", answer, err)
 	}
 	fmt.Fprint(c, "hello\n")
 	if line, err := from.ReadString('\n'); err != nil || line != "heard hello\n" {
-		t.Errorf("%q, %v", line, err)
+		t.Errorf("reply = %q, %v, want `heard hello`", line, err)
 	}
 }
 
@@ -165,9 +165,9 @@ func TestBurstsReuseConnections(t *testing.T) {
 	}
 }
 
-// TestListen: it listens as long as there are hosts, shows each browser the certificate of its
-// host, and leads there those who come without where that is trusted.
-func TestListen(t *testing.T) {
+// TestListensWhileHostsExist: the proxy presents each host's certificate, and redirects HTTP to HTTPS if that is
+// trusted.
+func TestListensWhileHostsExist(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%s by %s", r.Header.Get("X-Forwarded-Proto"), r.Proto)
 	}))
@@ -217,7 +217,7 @@ func TestListen(t *testing.T) {
 	}
 	defer answer.Body.Close()
 	if text, err := io.ReadAll(answer.Body); err != nil || string(text) != "https by HTTP/1.1" || answer.Request.URL.String() != "https://shop.example.org/a?b=c" || answer.ProtoMajor != 2 {
-		t.Errorf("%s %s: %q, %v", answer.Request.URL, answer.Proto, text, err)
+		t.Errorf("response from %s over %s = %q, %v, want `https by HTTP/1.1` from https://shop.example.org/a?b=c over HTTP/2", answer.Request.URL, answer.Proto, text, err)
 	}
 	if _, err := client.Get("https://other.example.org/"); err == nil {
 		t.Error("a host without a certificate is served")
