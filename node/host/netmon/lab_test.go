@@ -21,9 +21,8 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-// TestWatch: after what was before it listened, a change of address is told once,
-// however many steps it has.
-func TestWatch(t *testing.T) {
+// TestAddressChangeIsReportedOnce: after the initial state, a change is reported once, however many steps it has.
+func TestAddressChangeIsReportedOnce(t *testing.T) {
 	cable := wiretest.Wire(t)
 	kernel, err := netlink.NewHandle() // of this network, for every thread
 	if err != nil {
@@ -54,7 +53,7 @@ func TestWatch(t *testing.T) {
 		}
 	})
 	if err = errors.Join(err, <-done); err != nil || calls != 2 {
-		t.Errorf("told %d times: %v", calls, err)
+		t.Errorf("reported %d times: %v", calls, err)
 	}
 }
 
@@ -86,8 +85,9 @@ func TestBridgeOfContainers(t *testing.T) {
 	}
 }
 
-// TestReconnect: a neighbour that was asked for in vain while the cable was out is asked for at once when it is back.
-func TestReconnect(t *testing.T) {
+// TestReconnectResolvesNeighbours: a neighbour that could not be resolved while the cable was out is resolved as soon
+// as it is back.
+func TestReconnectResolvesNeighbours(t *testing.T) {
 	cable := wiretest.Wire(t)
 	kernel, err := netlink.NewHandle() // of this network, for every thread
 	if err != nil {
@@ -140,7 +140,7 @@ func TestReconnect(t *testing.T) {
 				return
 			}
 			select {
-			case <-time.After(50 * time.Millisecond): // the kernel tells of it, and Reconnect acts
+			case <-time.After(50 * time.Millisecond): // the kernel reports it, and Reconnect acts
 			case <-ctx.Done():
 			}
 			if state(lost) == netlink.NUD_NONE {
@@ -148,12 +148,12 @@ func TestReconnect(t *testing.T) {
 			}
 		}
 	}()
-	told := 0
-	if err := reconnect(ctx, slog.New(slog.DiscardHandler), func() {}, func() { told++ }); err != nil {
+	reported := 0
+	if err := reconnect(ctx, slog.New(slog.DiscardHandler), func() {}, func() { reported++ }); err != nil {
 		t.Error(err)
 	}
-	if told == 0 {
-		t.Error("nobody was told that the cable is back")
+	if reported == 0 {
+		t.Error("no notification after the cable was reconnected")
 	}
 	if got := state(lost); got != netlink.NUD_NONE {
 		t.Errorf("the neighbour that did not answer is in the state %#x", got)
@@ -175,9 +175,9 @@ var netavark = map[string]string{
 	}`,
 }
 
-// TestFirewallLost: whoever empties the firewall, wholly or a chain of it, or loads it again, the containers' rules are
-// asked for; other rules may come and go.
-func TestFirewallLost(t *testing.T) {
+// TestLostFirewallRulesAreRequested: flushing the firewall or a chain, or reloading it, triggers a repair of the
+// containers' rules. Changes to other rules do not.
+func TestLostFirewallRulesAreRequested(t *testing.T) {
 	for _, test := range []struct{ rules, change string }{
 		{"nftables", "nft flush ruleset"},
 		{"iptables", "nft flush chain ip filter FORWARD"},
@@ -199,7 +199,7 @@ func TestFirewallLost(t *testing.T) {
 			if err := script("nft -f rules").Run(); err != nil {
 				t.Fatal(err)
 			}
-			// Somebody listens when a socket of netfilter's has joined the group of nftables.
+			// The watch is active when a socket of netfilter's has joined the group of nftables.
 			shell := script(`until grep -Eq '^[0-9a-f]+ +12 +[0-9]+ +0*40 ' /proc/self/net/netlink; do sleep 0.05; done
 				nft add table ip other; nft delete table ip other; ` + test.change)
 			if err := shell.Start(); err != nil {
@@ -218,8 +218,8 @@ func TestFirewallLost(t *testing.T) {
 	}
 }
 
-// TestFirewallChanged: each change is told, the first time without one.
-func TestFirewallChanged(t *testing.T) {
+// TestFirewallChangesAreReported: the callback runs once at the start, and after each change.
+func TestFirewallChangesAreReported(t *testing.T) {
 	wiretest.Wire(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -246,7 +246,7 @@ func TestCountRulesDuringOtherTransactions(t *testing.T) {
 	load := exec.Command("nft", "-f", "-")
 	load.Stdin = strings.NewReader("table inet other { chain c { }; }\ntable inet own { chain c {\n" + strings.Repeat("tcp dport 80 accept\n", want) + "}; }\n")
 	if out, err := load.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("load the rules: %v: %s", err, out)
 	}
 	other := exec.CommandContext(t.Context(), "sh", "-ec", `for i in $(seq 40); do echo "$0" | nft -f -; nft flush table inet other; done`,
 		strings.Repeat("add rule inet other c accept\n", 200))

@@ -23,7 +23,7 @@ func TestReadReleaseKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := release.ReadKeys(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
-			t.Errorf("%q: %v, %v", content, got, err)
+			t.Errorf("ReadKeys of %q = %v, %v, want %v (an error if empty)", content, got, err, want)
 		}
 	}
 }

@@ -75,7 +75,7 @@ func TestParse(t *testing.T) {
 		if test.says != "" {
 			refused(t, test.with, err, test.says)
 		} else if err != nil {
-			t.Errorf("%s: %v", test.with, err)
+			t.Errorf("with %s: %v, want no error", test.with, err)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestParseKey(t *testing.T) {
 	key := releasetest.NewKey(t).Public
 	for _, text := range []string{key, " " + key + "\t\n", "untrusted comment: mine\n" + key + "\n", "\ufeffuntrusted comment: mine\r\n" + key + "\r\n\r\n"} {
 		if line, err := release.ParseKey(text); line != key || len(release.KeyID(text)) != 16 {
-			t.Errorf("%q: %q, %v", text, line, err)
+			t.Errorf("ParseKey(%q) = %q, %v, want %q with a 16-character ID", text, line, err, key)
 		}
 	}
 	for _, text := range []string{"", key[1:], key + "\n" + key, "untrusted comment: " + key, "ssh-ed25519 AAAA"} {
@@ -103,7 +103,7 @@ func TestOpen(t *testing.T) {
 	tarball := releasetest.Write(t, dir, releasetest.Options{}).Manifest.Tarballs[release.OwnArch()].File
 	for _, name := range []string{".", release.ManifestFile, tarball} {
 		if s, err := release.Open(filepath.Join(dir, name)); err != nil || s.Dir != dir || len(s.Signature) == 0 {
-			t.Errorf("%s: %+v, %v", name, s, err)
+			t.Errorf("Open(%q) = %+v, %v, want a signed set in %s", name, s, err, dir)
 		}
 	}
 	releasetest.Write(t, dir, releasetest.Options{Version: "v2"})
@@ -139,7 +139,7 @@ func TestArch(t *testing.T) {
 		{"armv8l", 32, "armv7"}, {"armv7l", 32, "armv7"}, {"armv6l", 32, "armv6"}, {"mips", 32, ""},
 	} {
 		if arch, err := release.Arch(test.machine, test.bits); arch != test.want || (err != nil) != (test.want == "") {
-			t.Errorf("%+v: %q, %v", test, arch, err)
+			t.Errorf("Arch for %+v = %q, %v, want %q (an error if empty)", test, arch, err, test.want)
 		}
 	}
 }
@@ -149,7 +149,7 @@ func TestReleaseForTestsInstalls(t *testing.T) {
 	tarball, err := s.Check(release.OwnArch())
 	must(t, err)
 	if out, err := exec.Command("sh", filepath.Join(s.Dir, "install.sh"), "--destdir", root, tarball).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("install.sh failed: %v: %s", err, out)
 	}
 	if out, err := exec.Command(filepath.Join(root, "usr/local/bin/piccolo")).Output(); string(out) != "piccolo v7\n" {
 		t.Errorf("the installed program says %q, %v", out, err)

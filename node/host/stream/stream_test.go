@@ -115,7 +115,7 @@ func TestNobodyTakesMoreThanAWindow(t *testing.T) {
 			}
 		}
 		if bytes == 0 || bytes > stream.Window {
-			t.Errorf("%s: %d bytes were written for nobody", name, bytes)
+			t.Errorf("%s: %d bytes were written without a reader", name, bytes)
 		}
 		_ = asker.Close()
 		select {
@@ -127,8 +127,8 @@ func TestNobodyTakesMoreThanAWindow(t *testing.T) {
 	}
 }
 
-// TestOverrun: who sends more than it may is cut, by an end and on the way.
-func TestOverrun(t *testing.T) {
+// TestOverrunClosesStream: both the receiver and a relay cut off a sender that exceeds its credit.
+func TestOverrunClosesStream(t *testing.T) {
 	for name, make1 := range map[string]func(workload.Wire) workload.Wire{
 		"an end": func(w workload.Wire) workload.Wire { return connWire{stream.NewConn(w)} },
 		"a hop":  stream.Bounded,
@@ -143,7 +143,7 @@ func TestOverrun(t *testing.T) {
 		}
 		for err := error(nil); !errors.Is(err, stream.ErrOverrun); {
 			if _, err = w.Receive(); err != nil && !errors.Is(err, stream.ErrOverrun) {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s: Receive = %v, want ErrOverrun", name, err)
 			}
 		}
 	}
@@ -168,7 +168,7 @@ func TestRelayTellsOfALostNode(t *testing.T) {
 	c := stream.NewConn(near)
 	p, err := c.Next()
 	if err != nil || p.Kind != workload.PieceEnd || p.End.Fault != workload.FaultUnavailable {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("Next = %+v, %v, want an end with FaultUnavailable", p, err)
 	}
 	_ = c.Close()
 	if err := <-ended; err == nil {

@@ -86,10 +86,10 @@ func TestInstallTwiceChangesNothing(t *testing.T) {
 	}
 	// The second time the daemon can start before systemd reads Podman's unit.
 	if want := []string{"enable piccolo.service", "reload", "enable piccolo.service", "begin reload"}; !slices.Equal(f.did, want) {
-		t.Errorf("%q", f.did)
+		t.Errorf("systemd calls = %q, want %q", f.did, want)
 	}
 	if text, err := os.ReadFile(path); err != nil || !bytes.Equal(text, service) {
-		t.Errorf("%v: %s", err, text)
+		t.Errorf("read the unit file: %v, content %s, want the embedded unit", err, text)
 	}
 	if text, err := os.ReadFile(filepath.Join(u.opts.Root, journalDropIn)); err != nil || !bytes.Contains(text, []byte("\nAfter=systemd-journald@piccolo.service\n")) {
 		t.Errorf("the journal is not ordered for shutdown: %v: %s", err, text)
@@ -190,7 +190,7 @@ func TestDisable(t *testing.T) {
 	}
 	f.did = nil
 	if err := u.Disable(t.Context()); err != nil || !slices.Equal(f.did, []string{"stop piccolo.service", "disable piccolo.service", "reload"}) {
-		t.Errorf("%v, %q", err, f.did)
+		t.Errorf("Disable = %v with calls %q, want stop, disable and reload", err, f.did)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestErrorsSayWhatWasDone(t *testing.T) {
 	for state, want := range map[string]bool{"active": true, "activating": true, "failed": false, "inactive": false} {
 		f.state = state
 		if got, err := u.Running(t.Context()); err != nil || got != want {
-			t.Errorf("%s: %v, %v", state, got, err)
+			t.Errorf("Running in state %s = %v, %v, want %v", state, got, err, want)
 		}
 	}
 }
