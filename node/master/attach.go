@@ -270,12 +270,21 @@ func absent(err error) bool {
 func (m *Master) attached(ctx context.Context, h workload.Hello) error {
 	r, ok := m.nodes.Get(h.Node)
 	machine := cmp.Or(h.MachineID, r.Value.MachineID)
-	if ok && (r.Value.IP != h.IP || r.Value.GossipPort != h.GossipPort || r.Value.APIPort != h.APIPort || r.Value.Version != h.Version || r.Value.Format != h.Format || r.Value.FormatOf != h.Version || r.Value.MachineID != machine) {
+	addressChanged := r.Value.IP != h.IP || r.Value.GossipPort != h.GossipPort || r.Value.APIPort != h.APIPort
+	versionChanged := r.Value.Version != h.Version || r.Value.Format != h.Format || r.Value.FormatOf != h.Version
+	machineChanged := r.Value.MachineID != machine
+	if ok && (addressChanged || versionChanged || machineChanged) {
 		if _, err := m.changeNode(ctx, h.Node, func(n *topology.Node) error {
 			if n.IP != h.IP {
 				n.TunnelIP = "" // the node may be reachable at its new address
 			}
-			n.IP, n.GossipPort, n.APIPort, n.Version, n.Format, n.FormatOf, n.MachineID = h.IP, h.GossipPort, h.APIPort, h.Version, h.Format, h.Version, machine
+			n.IP = h.IP
+			n.GossipPort = h.GossipPort
+			n.APIPort = h.APIPort
+			n.Version = h.Version
+			n.Format = h.Format
+			n.FormatOf = h.Version
+			n.MachineID = machine
 			return nil
 		}, store.Urgent()); err != nil {
 			return err

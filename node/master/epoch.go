@@ -122,7 +122,13 @@ func (m *Master) ExchangeStatus(ctx context.Context, master string, theirs workl
 // takesOver reports whether this standby should take over. That is the case when the only voter reports that its own
 // data is damaged, so it cannot lead, and it could recover less than this standby has.
 func (m *Master) takesOver(ctx context.Context, master string, theirs, mine workload.Standing) (bool, error) {
-	if !theirs.Damaged || mine.Quorum || theirs.Revision >= mine.Revision || mine.Epoch.Newer(theirs.Epoch) || mine.Epoch.Rival(theirs.Epoch) {
+	if !theirs.Damaged || mine.Quorum {
+		return false, nil
+	}
+	if theirs.Revision >= mine.Revision {
+		return false, nil
+	}
+	if mine.Epoch.Newer(theirs.Epoch) || mine.Epoch.Rival(theirs.Epoch) {
 		return false, nil
 	}
 	peers, err := m.opts.Store.Peers(ctx)

@@ -83,7 +83,8 @@ func (m *Master) featureConditions() (out []condition) {
 			if strings.Contains(id, "/") || store.ValidateKey(featureAlert+id) != nil { // the ID is also part of a route
 				id = fmt.Sprintf("%s-%.6x", a.Kind, sha256.Sum256([]byte(id)))
 			}
-			if a.ID = id; source.Released == "" {
+			a.ID = id
+			if source.Released == "" {
 				a.ID = featureAlert + id
 			}
 			out = append(out, condition{a, source.Delay})

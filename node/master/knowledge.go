@@ -23,7 +23,8 @@ func (m *Master) Fresh(ctx context.Context) error {
 		return err
 	}
 	// Until the master is ready, the API answers from the node's cache, which may be stale.
-	if loop.Wait(ctx, m.ready, readyTimeout); !mirror.Closed(m.ready) {
+	loop.Wait(ctx, m.ready, readyTimeout)
+	if !mirror.Closed(m.ready) {
 		return fmt.Errorf("%w: this master is still starting: %w", topology.ErrBehind, store.ErrNoQuorum)
 	}
 	return nil

@@ -177,7 +177,8 @@ func (m *Master) revoke(ctx context.Context, id string, signal topology.Signal, 
 			return n, gone, err
 		}
 		ops = append(ops, m.nodes.Collection.OpUpdate(id, r.Revision, n, store.ForRemoval()))
-		if gone = (revocation{Name: n.Name, At: m.opts.Now(), By: by, Why: why}); why != "" {
+		gone = revocation{Name: n.Name, At: m.opts.Now(), By: by, Why: why}
+		if why != "" {
 			ops = append(ops, m.revoked.OpCreate(id, gone))
 		}
 		if r.Value.Status != topology.StatusPending {

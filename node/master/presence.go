@@ -110,8 +110,10 @@ func (m *Master) awaitSession(ctx context.Context, id string) {
 	for began := time.Now(); !m.sessions.Attached(id); {
 		n, ok := m.nodes.Get(id)
 		restarting, _ := m.restarting(id)
-		returns := !n.Value.Lost() && time.Since(began) < reattachTimeout ||
-			restarting && Expected(n.Value, m.opts.Now()) && time.Since(began) < roleChangeTime
+		returns := !n.Value.Lost() && time.Since(began) < reattachTimeout
+		if !returns && restarting {
+			returns = Expected(n.Value, m.opts.Now()) && time.Since(began) < roleChangeTime
+		}
 		if !ok || !returns || !wake.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}

@@ -124,10 +124,12 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 	down := map[string]workload.Alert{}
 	maps.Copy(down, loops)
 	for _, i := range workload.Unwell(instances, now) {
+		_, alreadyDown := down[i.App]
+		_, appAlertActive := standing[alertID(appDown, i.App)]
+		_, outageReported := standing[outageID(i.App, i.Service)]
 		// An instance that cannot be placed while a node is lost is covered by that node's alert.
-		_, stands := standing[alertID(appDown, i.App)]
-		_, reported := standing[outageID(i.App, i.Service)]
-		if _, known := down[i.App]; known || reported || lost && i.Node == "" && !stands {
+		coveredByNodeAlert := lost && i.Node == "" && !appAlertActive
+		if alreadyDown || outageReported || coveredByNodeAlert {
 			continue
 		}
 		s := outage[outageID(i.App, i.Service)]
@@ -139,9 +141,11 @@ func troubles(nodes []topology.Node, apps []workload.AppStatus, instances []work
 	}
 	for _, i := range instances {
 		id := alertID(appDown, i.App)
-		a, stands := standing[id]
+		a, active := standing[id]
+		// An instance that keeps crashing does not count as healthy between crashes.
+		crashing := i.Failures > 0 && i.State != workload.StateStopped
 		switch {
-		case stands && (i.Failures > 0 && i.State != workload.StateStopped || down[i.App].ID != ""): // an instance that keeps crashing does not count as healthy between crashes
+		case active && (crashing || down[i.App].ID != ""):
 			down[i.App] = a
 		case slices.Contains([]workload.InstanceState{workload.StateBackOff, workload.StateFailed, workload.StateUnhealthy}, i.State):
 			soon(i.Since)
@@ -195,7 +199,8 @@ type condition struct {
 func (m *Master) conditions(now time.Time) []condition {
 	config, _ := m.config()
 	out := slices.Concat(missingMasters(m.nodes.Masters(), config), unheldAddresses(m.apps.Addresses.Addresses()), m.featureConditions())
-	if newest := m.snapshot.Load(); len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
+	newest := m.snapshot.Load()
+	if len(m.backupHolders()) > 0 && m.recovery.Has(recoveryKey) {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
 	}
 	for app, files := range m.apps.OutdatedFiles() {

@@ -62,7 +62,8 @@ func (m *Manager) Addresses() []workload.ClusterAddress {
 	for _, r := range m.addresses.All() {
 		a := r.Value
 		for _, n := range m.onLAN(a.Address) {
-			if a.Nodes = append(a.Nodes, n.Name); a.Holder == "" && m.holds(n, a.Address) {
+			a.Nodes = append(a.Nodes, n.Name)
+			if a.Holder == "" && m.holds(n, a.Address) {
 				a.Holder = n.Name
 			}
 		}
@@ -214,7 +215,8 @@ func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress 
 	})
 	out := workload.SharedAddress{Address: a.Address, Follows: a.Follows, Nodes: []int{}}
 	for _, c := range all {
-		if out.Nodes = append(out.Nodes, c.slot); c.serves {
+		out.Nodes = append(out.Nodes, c.slot)
+		if c.serves {
 			out.Serving++
 		}
 	}

@@ -115,7 +115,7 @@ func (m *Manager) Assign(ctx context.Context, fence store.Op, n *workload.Cluste
 		have, known := m.certificates.Get(web.Host)
 		c := have.Value
 		web.Challenge = c.Challenge
-		if now := m.opts.Now(); known && (!now.Before(c.From) && now.Before(c.RenewAt()) || c.Trusted && now.Before(c.Until)) {
+		if now := m.opts.Now(); known && staysInUse(c, now) {
 			web.Certificate, web.Trusted = c.Version, c.Trusted
 			continue
 		}
@@ -141,8 +141,18 @@ func (m *Manager) Assign(ctx context.Context, fence store.Op, n *workload.Cluste
 			return 0, fmt.Errorf("store host certificates: %w", err)
 		}
 	}
-	if wake.Up(m.order); len(used) == 0 {
+	wake.Up(m.order)
+	if len(used) == 0 {
 		return 0, nil
 	}
 	return certificatesEvery, nil
+}
+
+// staysInUse reports whether a host keeps c instead of getting a new certificate from the cluster. A trusted
+// certificate is kept until it expires, even if its renewal is overdue.
+func staysInUse(c workload.Certificate, now time.Time) bool {
+	if c.Trusted && now.Before(c.Until) {
+		return true
+	}
+	return !now.Before(c.From) && now.Before(c.RenewAt())
 }

@@ -73,7 +73,8 @@ func (o failedOrder) pauses(now time.Time) bool { return now.Sub(o.at) < o.pause
 // add records a failure and returns the pause until the next attempt.
 func (f failedOrders) add(host, settings string, restarts int, now time.Time) time.Duration {
 	o := f[host]
-	if o.early++; !o.pauses(now) {
+	o.early++
+	if !o.pauses(now) {
 		o = failedOrder{settings: settings, at: now, pause: min(max(2*o.pause, certificatesEvery), maxOrderPause)}
 	}
 	o.restarts = restarts

@@ -146,7 +146,8 @@ func (a *Audit) close() {
 	defer a.mu.Unlock()
 	a.closed = true
 	for _, r := range a.denied {
-		if r.timer.Stop(); r.count > 0 {
+		r.timer.Stop()
+		if r.count > 0 {
 			a.put(r.summary())
 		}
 	}

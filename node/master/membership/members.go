@@ -137,7 +137,8 @@ func (o *leaderTerm) updateSeats(ctx context.Context, peers []store.Peer) error 
 			continue
 		}
 		_, err := o.m.opts.Cluster.ChangeNode(ctx, r.Key, func(n *topology.Node) error {
-			if n.Seat = seat; older {
+			n.Seat = seat
+			if older {
 				n.Format, n.FormatOf = 0, n.Version
 			}
 			return nil

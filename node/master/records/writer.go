@@ -63,7 +63,8 @@ func (w Writer) Ops(ctx context.Context, writes ...Write) ([]store.Op, error) {
 	var ops []store.Op
 	admitted := map[*core]bool{}
 	for _, x := range writes {
-		if ops = append(ops, x.op); admitted[x.of] {
+		ops = append(ops, x.op)
+		if admitted[x.of] {
 			continue
 		}
 		conditions, err := x.of.admit(ctx, writes)

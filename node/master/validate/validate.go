@@ -117,7 +117,9 @@ func tidyHeld(h *workload.Held) error {
 	if h == nil {
 		return nil
 	}
-	if h.Revision < 1 || h.Epoch < 1 || h.Bytes < 1 || h.Time.IsZero() || len(h.Recipient) > maxString || !strings.HasPrefix(h.Recipient, "age1") {
+	complete := h.Revision >= 1 && h.Epoch >= 1 && h.Bytes >= 1 && !h.Time.IsZero()
+	validRecipient := len(h.Recipient) <= maxString && strings.HasPrefix(h.Recipient, "age1")
+	if !complete || !validRecipient {
 		return topology.Invalidf("invalid description of the held backup")
 	}
 	return nil
