@@ -146,7 +146,10 @@ func (m *Member) transferLeadership(ctx context.Context) {
 	}
 	var successor Peer
 	for _, p := range r.peers {
-		if p.Learner || p.Leader || !p.ready() || successor.Name != "" && successor.Health.Match >= p.Health.Match {
+		if p.Learner || p.Leader || !p.ready() {
+			continue
+		}
+		if successor.Name != "" && successor.Health.Match >= p.Health.Match { // prefer the longest log
 			continue
 		}
 		full, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (bool, error) {

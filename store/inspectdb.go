@@ -356,7 +356,10 @@ func (t *pageTree) check(id uint64, from, to []byte) error {
 		if keys[i], below[i], err = element(page, kind, i); err != nil {
 			return fmt.Errorf("page %d, element %d: %w", id, i, err)
 		}
-		if from != nil && bytes.Compare(keys[i], from) < 0 || to != nil && bytes.Compare(keys[i], to) >= 0 || i > 0 && bytes.Compare(keys[i-1], keys[i]) >= 0 {
+		belowRange := from != nil && bytes.Compare(keys[i], from) < 0
+		aboveRange := to != nil && bytes.Compare(keys[i], to) >= 0
+		unsorted := i > 0 && bytes.Compare(keys[i-1], keys[i]) >= 0
+		if belowRange || aboveRange || unsorted {
 			return fmt.Errorf("page %d: the key of element %d is not in order", id, i)
 		}
 	}

@@ -307,7 +307,10 @@ func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte)
 		}
 		// An unreadable record is overwritten, since Raft has elected this member.
 		last, _, err := decodeRecord[leaderRecord](m.opts.Sealer, leaderKey, leaderKind, kv.Value)
-		if err == nil && last.Cluster == mine.Cluster && (last.Term > mine.Term || last.Term == mine.Term && last.Member != mine.Member) {
+		sameCluster := err == nil && last.Cluster == mine.Cluster
+		laterTerm := last.Term > mine.Term
+		termTaken := last.Term == mine.Term && last.Member != mine.Member
+		if sameCluster && (laterTerm || termTaken) {
 			return 0, fmt.Errorf("claim term %d: %s is the leader in term %d: %w", mine.Term, last.Member, last.Term, ErrDeposed)
 		}
 		rev = kv.ModRevision

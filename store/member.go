@@ -135,7 +135,8 @@ func (m *Member) Run(ctx context.Context) error {
 	if err != nil {
 		limit = min(limit, failedStopTimeout)
 	}
-	if stopErr := m.stop(limit); err == nil {
+	stopErr := m.stop(limit)
+	if err == nil {
 		err = stopErr
 	}
 	if err != nil {

@@ -156,7 +156,8 @@ func decideMove(peers []Peer, i int, c change) (bool, error) {
 		return false, err
 	}
 	if !p.Learner && p.reachable() && !p.Leader && p.Found != c.address { // the leader needs no address to reach itself
-		if v.healthy--; v.spare() < 0 {
+		v.healthy--
+		if v.spare() < 0 {
 			return false, fmt.Errorf("member is still reachable and the others have no quorum without it: %w", ErrQuorumAtRisk)
 		}
 	}

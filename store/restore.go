@@ -492,7 +492,10 @@ func unapplied(dir string, db dbState) ([]*raftpb.Entry, error) {
 func writes(entries []*raftpb.Entry) (n int64) {
 	for _, e := range entries {
 		var r etcdserverpb.InternalRaftRequest
-		if e.GetType() == raftpb.EntryNormal && proto.Unmarshal(e.GetData(), &r) == nil && (r.Put != nil || r.DeleteRange != nil || r.Txn != nil || r.LeaseRevoke != nil) {
+		if e.GetType() != raftpb.EntryNormal || proto.Unmarshal(e.GetData(), &r) != nil {
+			continue
+		}
+		if r.Put != nil || r.DeleteRange != nil || r.Txn != nil || r.LeaseRevoke != nil {
 			n++
 		}
 	}

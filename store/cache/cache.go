@@ -170,7 +170,11 @@ func (c *Cache) Remove(name string) error {
 }
 
 func (c *Cache) path(name string) (string, error) {
-	bad := func(r rune) bool { return !(r >= 'a' && r <= 'z' || r >= '0' && r <= '9' || r == '-') }
+	bad := func(r rune) bool {
+		letter := r >= 'a' && r <= 'z'
+		digit := r >= '0' && r <= '9'
+		return !letter && !digit && r != '-'
+	}
 	if name == "" || len(name) > maxNameBytes || strings.ContainsFunc(name, bad) {
 		return "", fmt.Errorf("cache name %.80q: must be 1 to %d characters from a-z, 0-9 and -: %w", name, maxNameBytes, ErrInvalid)
 	}
@@ -210,7 +214,10 @@ func (c *Cache) overwrite(path string, old, body []byte) (done bool, err error) 
 	fits := func(file fs.FileInfo, body []byte) bool {
 		return int64(headBytes+len(body)) <= file.Size() && file.Size() <= int64(min(2*sizeFor(body), headBytes+maxBytes))
 	}
-	if err != nil || prevErr != nil || os.SameFile(latest, prev) || !fits(latest, body) || !fits(prev, old) {
+	if err != nil || prevErr != nil || os.SameFile(latest, prev) {
+		return false, nil
+	}
+	if !fits(latest, body) || !fits(prev, old) {
 		return false, nil
 	}
 	if c.full() != nil || c.write(path+prevSuffix, padded(old, int(prev.Size()))) != nil {

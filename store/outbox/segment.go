@@ -184,7 +184,8 @@ func (b *Outbox) cut(s *segment, most int) {
 	b.opts.Logger.Warn("discarding a torn write at the end of the outbox", "file", s.path, "at", s.end)
 	if err := b.clearEnd(s); err != nil {
 		b.opts.Logger.Warn("cannot repair the outbox file; continuing in a new file", "damaged", s.path, "error", err)
-		if s.end = s.size; s.count == 0 { // the next file reuses its name
+		s.end = s.size
+		if s.count == 0 { // the next file reuses its name
 			b.segments = b.segments[:len(b.segments)-1]
 		}
 	}
