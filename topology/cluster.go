@@ -172,7 +172,9 @@ func (c Config) Validate() error {
 	case d > MaxReplaceAfter:
 		return fmt.Errorf("replace_after %s is too long: the maximum is %s", d, MaxReplaceAfter)
 	}
-	if u, err := url.Parse(c.ACMEDirectory); c.ACMEDirectory != "" && (err != nil || u.Scheme != "https" || u.Host == "" || len(c.ACMEDirectory) > maxURL) {
+	u, err := url.Parse(c.ACMEDirectory)
+	validDirectory := err == nil && u.Scheme == "https" && u.Host != "" && len(c.ACMEDirectory) <= maxURL
+	if c.ACMEDirectory != "" && !validDirectory {
 		return fmt.Errorf("invalid acme_directory %q: must be a URL such as https://acme-v02.api.letsencrypt.org/directory", Shorten(c.ACMEDirectory))
 	}
 	if err := c.ACMEDNS.validate(); err != nil {

@@ -73,7 +73,13 @@ func sameSerial(a, b string) bool {
 	if len(a) > len(b) {
 		a, b = b, a
 	}
-	return a != "" && (strings.TrimLeft(a, "0") == strings.TrimLeft(b, "0") || len(a) == 8 && len(b) == 16 && strings.HasSuffix(b, a))
+	if a == "" {
+		return false
+	}
+	if strings.TrimLeft(a, "0") == strings.TrimLeft(b, "0") {
+		return true
+	}
+	return len(a) == 8 && len(b) == 16 && strings.HasSuffix(b, a)
 }
 
 // SameBoard reports whether e and other have the same serial number or the same MAC address.

@@ -49,6 +49,9 @@ func (t LogTarget) String() string { return strings.TrimSpace(t.To + " " + t.URL
 // Validate returns an error that names the invalid field. It never quotes the URL, which may contain a password.
 func (t LogTarget) Validate() error {
 	u, err := url.Parse(t.URL)
+	validURL := func(scheme string) bool {
+		return err == nil && u.Scheme == scheme && u.Hostname() != "" && len(t.URL) <= maxURL
+	}
 	switch {
 	case t == LogTarget{}, t == LogTarget{To: LogsToFile}, t == LogTarget{To: LogsToNone}:
 		return nil
@@ -58,9 +61,9 @@ func (t LogTarget) Validate() error {
 		return fmt.Errorf("to: invalid value %q: must be loki, syslog, file or none", Shorten(t.To))
 	case err == nil && u.User != nil:
 		return errors.New("url: must not contain credentials, because every viewer can read them: use a secret instead")
-	case t.To == LogsToLoki && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || len(t.URL) > maxURL):
+	case t.To == LogsToLoki && !validURL("http") && !validURL("https"):
 		return errors.New("url: must be a URL such as http://192.168.1.5:3100")
-	case t.To == LogsToSyslog && (err != nil || u.Scheme != "tls" || u.Hostname() == "" || len(t.URL) > maxURL):
+	case t.To == LogsToSyslog && !validURL("tls"):
 		return errors.New("url: must be a URL such as tls://logs.example.org:6514")
 	}
 	return nil

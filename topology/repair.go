@@ -187,7 +187,10 @@ func longest(a, b Standing) int {
 
 // promotable reports whether n can be promoted: it is labeled as eligible, healthy, up to date and directly reachable.
 func (n Standing) promotable() bool {
-	return n.Labels[MasterEligible] == "true" && n.Status == StatusReady && !n.Lost() && n.Seat == SeatNone && !n.Outdated && n.TunnelIP == ""
+	eligible := n.Labels[MasterEligible] == "true" && n.Seat == SeatNone
+	healthy := n.Status == StatusReady && !n.Lost()
+	directlyReachable := n.TunnelIP == ""
+	return eligible && healthy && !n.Outdated && directlyReachable
 }
 
 // better orders candidates for promotion: those without broken links first, then by most memory, then oldest first.
