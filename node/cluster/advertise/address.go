@@ -85,7 +85,8 @@ func (a *Address) Follow(ctx context.Context, moved func() error, changed func()
 				return nil
 			}
 			hasMoved, again := a.update()
-			if late = nil; again > 0 {
+			late = nil
+			if again > 0 {
 				late = time.After(again)
 			}
 			if hasMoved {

@@ -25,7 +25,10 @@ func MasterAddress(s string) (string, error) {
 	if err != nil {
 		host, port = strings.Trim(s, "[]"), strconv.Itoa(DefaultAPIPort)
 	}
-	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 || host == "" || strings.ContainsAny(host, "/ ") {
+	n, err := strconv.Atoi(port)
+	validPort := err == nil && n >= 1 && n <= 65535
+	validHost := host != "" && !strings.ContainsAny(host, "/ ")
+	if !validPort || !validHost {
 		return "", fmt.Errorf("invalid master address %q: use HOST or HOST:PORT, such as 192.168.1.10:%d", s, DefaultAPIPort)
 	}
 	return net.JoinHostPort(host, port), nil

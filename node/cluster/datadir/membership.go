@@ -175,7 +175,8 @@ func (d *Dir) RaiseEpoch(e workload.Epoch) error {
 
 // Keep writes m to node.json.
 func (d *Dir) Keep(m Membership) error {
-	if m.Version = memberVersion; m.Role == topology.RoleMaster && m.Rekeyed() {
+	m.Version = memberVersion
+	if m.Role == topology.RoleMaster && m.Rekeyed() {
 		m.Version = rekeyedVersion
 	}
 	return d.WriteJSON(MemberFile, m)

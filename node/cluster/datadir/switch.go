@@ -67,7 +67,8 @@ func (d *Dir) install(entries []fs.DirEntry, installing func(name string)) error
 		if e.IsDir() {
 			err = os.RemoveAll(d.Join(e.Name()))
 		}
-		if installing(e.Name()); err == nil {
+		installing(e.Name())
+		if err == nil {
 			err = os.Rename(filepath.Join(next, e.Name()), d.Join(e.Name()))
 		}
 	}

@@ -109,7 +109,8 @@ func (f *Finder) Run(ctx context.Context) error {
 			first = now
 			pause.Reset()
 		}
-		if last = now; now.Sub(first) < seekDelay {
+		last = now
+		if now.Sub(first) < seekDelay {
 			continue
 		}
 		f.search(ctx)
@@ -309,7 +310,8 @@ func (l *peerSearch) try(ctx context.Context, p store.Peer, at []netip.Addr, api
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if delete(l.away, p.Name); len(l.away) == 0 {
+	delete(l.away, p.Name)
+	if len(l.away) == 0 {
 		l.end()
 	}
 }

@@ -48,7 +48,9 @@ func NewPeers(links *Links, status func(context.Context, *client.Agent) error, c
 func (p *Peers) SetMasters(v workload.View) {
 	masters := map[string]string{}
 	for _, n := range v.Nodes {
-		if n.Role == topology.RoleMaster && n.ID != p.links.opts.Member.ID && n.APIPort > 0 && n.Status != topology.StatusPending && n.Status != topology.StatusTerminating {
+		otherMaster := n.Role == topology.RoleMaster && n.ID != p.links.opts.Member.ID
+		member := n.Status != topology.StatusPending && n.Status != topology.StatusTerminating
+		if otherMaster && member && n.APIPort > 0 {
 			masters[n.ID] = workload.HostPort(n.IP, n.APIPort)
 		}
 	}
