@@ -35,7 +35,7 @@ type board struct {
 
 	mu     sync.Mutex
 	asleep bool
-	// keyrings are those that it was told, in order.
+	// keyrings are those that it received, in order.
 	keyrings []workload.Keyring
 	stats    func(query uint64) *workload.StatsAnswer
 }

@@ -49,12 +49,12 @@ func TestConditions(t *testing.T) {
 	}
 	due := failedUpdates([]workload.AppStatus{{Name: "a", State: workload.AppRunning}, {Name: "shop", Revision: 4, State: workload.AppRolledBack}})
 	if len(due) != 1 || due[0].App != "shop" || due[0].Message != "the update of app shop to revision 4 was rolled back" {
-		t.Errorf("%+v", due)
+		t.Errorf("failedUpdates = %+v, want one alert for the rollback of shop", due)
 	}
 	for state, want := range map[workload.AppState]int{workload.AppRollingBack: 1, workload.AppDegraded: 1, workload.AppStopped: 0} {
 		due := failedUpdates([]workload.AppStatus{{Name: "shop", State: state, LostRestrictions: []string{"it is open"}}})
 		if len(due) != want || want > 0 && due[0].Kind != restrictionLost {
-			t.Errorf("%s: %+v", state, due)
+			t.Errorf("failedUpdates in state %s = %+v, want %d alerts of kind %s", state, due, want, restrictionLost)
 		}
 	}
 }

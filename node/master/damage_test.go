@@ -31,8 +31,7 @@ func (c *cluster) damage(prefix, key string) {
 	}
 }
 
-// TestDamagedNodeRecord: the node is not told that it was removed, because
-// that would end its agent for good.
+// A removal notice would stop the node's agent permanently.
 func TestDamagedNodeRecord(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -79,8 +78,7 @@ func TestNewerThanTheStore(t *testing.T) {
 	}
 }
 
-// TestDamagedCluster: no plan is written from a configuration that nobody
-// gave, and nobody is let in by it.
+// An unreadable configuration is used neither to write plans nor to admit nodes.
 func TestDamagedCluster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, manual)

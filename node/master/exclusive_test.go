@@ -74,8 +74,7 @@ func (p exclusivePair) silence() {
 	})
 }
 
-// TestGivenAwayMeanwhile: a node that comes back after its instance was given away is
-// told so before it may go by a new lease.
+// A node that returns after its instance was reassigned is notified before it may use a new lease.
 func TestGivenAwayMeanwhile(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
@@ -154,13 +153,12 @@ func TestShorterLease(t *testing.T) {
 	holds(30*time.Second, 30*time.Second+leaseSlack)
 }
 
-// TestUnseenInstances: a node whose agent has restarted while Podman does not
-// answer may still run what it told of before.
+// A node whose agent restarted while Podman is unresponsive may still run the instances that it reported earlier.
 func TestUnseenInstances(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("one")
-	told := func(complete bool, instances ...workload.InstanceStatus) []workload.InstanceStatus {
+	report := func(complete bool, instances ...workload.InstanceStatus) []workload.InstanceStatus {
 		t.Helper()
 		r := b.report()
 		r.Complete, r.Instances = complete, instances
@@ -168,11 +166,11 @@ func TestUnseenInstances(t *testing.T) {
 		kept, _ := c.reports.Get(b.id)
 		return kept.Value.Instances
 	}
-	told(true, workload.InstanceStatus{ID: "motor", State: workload.StateRunning})
-	if got := told(false, workload.InstanceStatus{ID: "web", State: workload.StatePending}); len(got) != 2 || got[1].State != workload.StateRunning {
+	report(true, workload.InstanceStatus{ID: "motor", State: workload.StateRunning})
+	if got := report(false, workload.InstanceStatus{ID: "web", State: workload.StatePending}); len(got) != 2 || got[1].State != workload.StateRunning {
 		t.Errorf("without Podman: %+v", got)
 	}
-	if got := told(true); len(got) != 0 {
+	if got := report(true); len(got) != 0 {
 		t.Errorf("with Podman: %+v", got)
 	}
 }

@@ -79,7 +79,7 @@ func TestOnlyChangesAreWritten(t *testing.T) {
 	}
 	eventually(t, "the watchers' container", func() string {
 		if v, _ := c.watchers.value("container/" + b.id + "/c1"); v != nil {
-			return "still told"
+			return "still reported"
 		}
 		return ""
 	})
@@ -118,7 +118,7 @@ func TestReportRefused(t *testing.T) {
 			continue
 		}
 		if err := c.Report(t.Context(), b.connection, b.report(reason)); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), string(reason)) {
-			t.Errorf("%s: %v", reason, err)
+			t.Errorf("report with reason %s: got %v, want ErrInvalid naming the reason", reason, err)
 		}
 	}
 	r := b.report()
@@ -164,9 +164,9 @@ func TestMissedHeartbeats(t *testing.T) {
 		t.Helper()
 		eventually(t, "the node's own alert", func() string {
 			v, _ := c.watchers.value("alert/" + b.id + "/Hot")
-			told := v != nil
-			if listed := slices.ContainsFunc(c.Alerts(), func(a workload.Alert) bool { return a.Kind == "Hot" }); listed != want || told != want {
-				return fmt.Sprintf("listed %t, told %t", listed, told)
+			published := v != nil
+			if listed := slices.ContainsFunc(c.Alerts(), func(a workload.Alert) bool { return a.Kind == "Hot" }); listed != want || published != want {
+				return fmt.Sprintf("listed %t, published %t", listed, published)
 			}
 			return ""
 		})
@@ -277,8 +277,7 @@ func TestClockSkewIsAnAlert(t *testing.T) {
 	}
 }
 
-// TestReportFromElsewhere: what a node has told another master since is not replaced by
-// what was on its way here.
+// A delayed report does not replace a newer one that the node has sent to another master.
 func TestReportFromElsewhere(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -302,8 +301,7 @@ func TestReportFromElsewhere(t *testing.T) {
 	b.sendReport(topology.ReasonDiskPressure)
 }
 
-// TestOlderWordFromElsewhere: a master that a node has left tells of an older heartbeat than
-// the one that is known.
+// The node's previous master reports a heartbeat that is older than the known one.
 func TestOlderWordFromElsewhere(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -319,8 +317,7 @@ func TestOlderWordFromElsewhere(t *testing.T) {
 	}
 }
 
-// TestFormat: the record has the format that the node tells, also after a master that
-// knows of none has written it.
+// The record has the format that the node reports, even after a master that predates formats has written it.
 func TestFormat(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)

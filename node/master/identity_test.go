@@ -111,7 +111,7 @@ func TestCardOfTheOnlyMaster(t *testing.T) {
 	}
 }
 
-// TestResetOfAMaster may end the cluster, so nobody is sent there.
+// Resetting a master may destroy the cluster.
 func TestResetOfAMaster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -139,8 +139,8 @@ func TestInstanceProvesNothing(t *testing.T) {
 	b.beat()
 }
 
-// TestLastCallsOfTheOldConnection are refused without an alert: the node has
-// changed its network, nobody stole anything.
+// Late calls on the old connection are refused without an alert: the node changed networks, and its identity was
+// not stolen.
 func TestLastCallsOfTheOldConnection(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -164,21 +164,21 @@ func TestNodeAhead(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	known, stranger := c.join("kitchen"), newBoard(t, c, "stranger")
-	var told []string
-	c.opts.OnNodeAhead = func(node string, e workload.Epoch) { told = append(told, node+" "+e.String()) }
+	var reported []string
+	c.opts.OnNodeAhead = func(node string, e workload.Epoch) { reported = append(reported, node+" "+e.String()) }
 	newer := workload.FirstEpoch().Next("n-elsewhere", "recovered", c.wall.now(), 0, 0)
 	for _, b := range []*board{stranger, known} {
 		r := b.registration("")
 		r.Epoch, b.hello.Epoch = newer, newer
-		if _, err := c.Register(t.Context(), "", r); !errors.Is(err, topology.ErrSuperseded) || len(told) != 0 {
-			t.Errorf("%s without a proof: %v, and told was %q", b.name, err, told)
+		if _, err := c.Register(t.Context(), "", r); !errors.Is(err, topology.ErrSuperseded) || len(reported) != 0 {
+			t.Errorf("%s without a proof: got %v and reports %q, want ErrSuperseded and no report", b.name, err, reported)
 		}
 		if err := b.refused(); !errors.Is(err, topology.ErrSuperseded) {
 			t.Errorf("the session of %s: %v", b.name, err)
 		}
 	}
-	if !slices.Equal(told, []string{"kitchen 2"}) {
-		t.Errorf("told was %q", told)
+	if !slices.Equal(reported, []string{"kitchen 2"}) {
+		t.Errorf("nodes reported as ahead = %q, want only kitchen in epoch 2", reported)
 	}
 }
 
@@ -190,7 +190,7 @@ func TestComeBack(t *testing.T) {
 	b, stranger := c.join("kitchen"), newBoard(t, c, "stranger")
 	for name, proven := range map[string]string{"nothing proven": "", "another key proven": stranger.id} {
 		if a, err := c.Register(t.Context(), proven, b.registration(c.token(auth.JoinOptions{}))); !errors.Is(err, auth.ErrDenied) || len(a.Certificate) > 0 || len(a.Keyring.Keys) > 0 {
-			t.Errorf("%s: %+v, %v", name, a, err)
+			t.Errorf("%s: Register = %+v, %v; want ErrDenied without a certificate or keys", name, a, err)
 		}
 	}
 	a := must[workload.Admission](t)(c.Register(t.Context(), b.id, b.registration("")))
@@ -237,7 +237,7 @@ func TestRegisterWaitsNoLongerThanItsCaller(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := c.Register(ctx, "", newBoard(t, c, "kitchen").registration("")); !errors.Is(err, context.Canceled) {
-		t.Errorf("%v", err)
+		t.Errorf("Register with a canceled context = %v, want context.Canceled", err)
 	}
 }
 
@@ -249,7 +249,7 @@ func TestTroubleIsNoRemoval(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := c.member(ctx, "n-000000000000"); err == nil || errors.Is(err, topology.ErrRemoved) {
-		t.Errorf("%v", err)
+		t.Errorf("member with a canceled context = %v, want an error other than ErrRemoved", err)
 	}
 }
 

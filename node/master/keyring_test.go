@@ -59,7 +59,7 @@ func holds(keys [][]byte, key []byte) bool {
 	return slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-// rings are the keyrings that a board has been told, in order.
+// rings returns the keyrings that a board has received, in order.
 func (b *board) rings() []workload.Keyring {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -91,19 +91,18 @@ func TestKeyringAfterRemoval(t *testing.T) {
 	})
 	for _, r := range goes.rings() {
 		if holds(r.Keys, last) {
-			t.Error("the removed node was told the new key")
+			t.Error("the removed node received the new key")
 		}
 	}
 	late := c.join("late")
 	late.attach()
-	runtest.Until(t, "a node that attaches is told the keys", func() bool {
+	runtest.Until(t, "a node that attaches receives the keys", func() bool {
 		rings := late.rings()
 		return len(rings) != 0 && holds(rings[0].Keys, last)
 	})
 }
 
-// TestKeyringOfASlowNode: one that is removed while it has yet to take what it was to be
-// told before does not hear of the new key with that.
+// A node that is removed while notices are still queued for it does not receive the new key with them.
 func TestKeyringOfASlowNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -126,7 +125,7 @@ func TestKeyringOfASlowNode(t *testing.T) {
 	}
 	for _, r := range goes.rings() {
 		if slices.ContainsFunc(r.Keys, func(key []byte) bool { return !isOld(key) }) {
-			t.Error("the removed node was told the new key")
+			t.Error("the removed node received the new key")
 		}
 	}
 }

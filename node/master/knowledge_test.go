@@ -51,7 +51,7 @@ func TestFresh(t *testing.T) {
 	})
 }
 
-// frozen is a mirror that goes on when somebody waits for it.
+// frozen is a mirror that resumes when a caller waits for it.
 type frozen struct {
 	mirror.Any
 	thaw func()
@@ -62,9 +62,8 @@ func (f frozen) Wait(ctx context.Context, revision int64) error {
 	return f.Any.Wait(ctx, revision)
 }
 
-// TestPlanFromAnotherMaster: a master that was frozen while another one gave a node a newer
-// plan asks the others before it takes that plan for one that nobody knows, and gives the
-// node its own.
+// A master was frozen while another one gave a node a newer plan. It must ask the other masters before it treats
+// that plan as unknown and replaces it with its own.
 func TestPlanFromAnotherMaster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)

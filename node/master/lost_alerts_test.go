@@ -37,7 +37,7 @@ func TestTroubles(t *testing.T) {
 		want      []string
 		next      time.Duration
 	}{
-		"all is well":                       {nodes: []topology.Node{board("a", time.Time{})}, instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateHealthy, long, 0)}},
+		"all healthy":                       {nodes: []topology.Node{board("a", time.Time{})}, instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateHealthy, long, 0)}},
 		"a lost board with twenty apps":     {nodes: []topology.Node{board("a", time.Time{}), board("b", long)}, instances: twenty, want: []string{"NodeLost-n-b"}},
 		"a board that restarts":             {nodes: []topology.Node{board("b", just)}, next: 50 * time.Second},
 		"an app that crashes":               {instances: []workload.InstanceStatus{instance("shop", "n-a", workload.StateBackOff, long, 7)}, want: []string{"AppDown-shop"}},

@@ -92,7 +92,7 @@ func (n *mesh) Links() []gossip.Link {
 
 func (n *mesh) Profile(string) gossip.Profile { return gossip.ProfileLAN }
 
-// cut makes these links broken; the master is told with Rewired.
+// cut breaks the given links. Call Rewired to notify the master.
 func (n *mesh) cut(links ...gossip.Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -112,7 +112,7 @@ func (n *mesh) questions(id string) int {
 	return n.asked[id]
 }
 
-// watchers remember what they are told.
+// watchers records the notifications that it receives.
 type watchers struct {
 	mu    sync.Mutex
 	lines []string
@@ -294,7 +294,7 @@ func (c *cluster) waitStatus(id string, status topology.NodeStatus, reasons ...t
 func (c *cluster) revision() int64 {
 	c.t.Helper()
 	newest := must[int64](c.t)(c.store.Revision(c.t.Context()))
-	for _, t := range slices.Concat(c.mirrors()) { // etcd tells its watchers of a write a moment before it counts it
+	for _, t := range slices.Concat(c.mirrors()) { // etcd notifies its watchers of a write a moment before it counts it
 		newest = max(newest, t.Seen())
 	}
 	return newest

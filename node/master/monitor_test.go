@@ -12,7 +12,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// waitHeard waits for an event: watchers are told of a change after it can be read.
+// waitHeard waits for an event: watchers are notified of a change after it can be read.
 func (c *cluster) waitHeard(event string) {
 	c.t.Helper()
 	runtest.Until(c.t, "the event "+event, func() bool { return c.watchers.heard(event) })
@@ -64,8 +64,7 @@ func TestSessionBreaksOnly(t *testing.T) {
 	}
 }
 
-// TestOnlyTheSessionAnswers: the mesh's port is blocked. The node stays Ready,
-// and people are told until the mesh reaches it again.
+// The mesh's port is blocked. The node stays Ready, and users are warned until the mesh reaches it again.
 func TestOnlyTheSessionAnswers(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -119,8 +118,8 @@ func TestBrokenLinks(t *testing.T) {
 		if len(n.Degraded) != want || n.Status == topology.StatusNotReady {
 			t.Errorf("%s is %s, degraded: %v", n.Name, n.Status, n.Degraded)
 		}
-		if told, _ := c.watchers.value("node/" + id); len(told.(topology.Node).Degraded) != want {
-			t.Errorf("watchers were told of %s: %+v", n.Name, told)
+		if published, _ := c.watchers.value("node/" + id); len(published.(topology.Node).Degraded) != want {
+			t.Errorf("node %s was published as %+v, want %d degraded links", n.Name, published, want)
 		}
 	}
 	c.mesh.cut()

@@ -55,7 +55,7 @@ func TestEveryMasterTells(t *testing.T) {
 	other.keyringChanged(keyringKey, &meshKeyring{Step: keyringAnnounced}, &meshKeyring{})
 	other.keyringChanged(keyringKey, &meshKeyring{}, &meshKeyring{Due: true})
 	if all := strings.Join(heard.lines, "\n"); len(heard.lines) != 2 || !heard.heard("MasterMoved main address changed to 10.0.0.9:7443 (was 10.0.0.1)") || !heard.heard("KeysReplaced") {
-		t.Errorf("it tells:\n%s", all)
+		t.Errorf("want only MasterMoved and KeysReplaced, got:\n%s", all)
 	}
 }
 

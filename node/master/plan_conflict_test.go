@@ -105,7 +105,7 @@ func TestLetters(t *testing.T) {
 	c := newCluster(t, nil)
 	a, b := c.ready("one"), c.ready("two")
 	if got, _, err := c.SealedPlans(t.Context(), a.connection, a.id, nil); err != nil || len(got) != 0 {
-		t.Errorf("nobody has told a key, and it carries %q, %v", got, err)
+		t.Errorf("before any node has reported a key, the relayed plans = %q, %v; want none", got, err)
 	}
 	for _, x := range []*board{a, b} {
 		r := x.report()
@@ -119,7 +119,7 @@ func TestLetters(t *testing.T) {
 		t.Errorf("it carries %q, %v, %v; want %s", letters, more, err, want)
 	}
 	if reply := a.beat(); reply.NewestPlan != newest {
-		t.Errorf("it is told of plan %d, and the newest is %d", reply.NewestPlan, newest)
+		t.Errorf("NewestPlan = %d, want %d", reply.NewestPlan, newest)
 	}
 	if got, _, err := c.SealedPlans(t.Context(), a.connection, a.id, map[string]int64{b.id: newest}); err != nil || len(got) != 0 {
 		t.Errorf("it has it, and is given %q, %v", got, err)
@@ -170,8 +170,7 @@ func TestQuietTime(t *testing.T) {
 	}
 }
 
-// TestStrangerWithACertificate: who holds a certificate and has no record is told so, and an
-// administrator too.
+// If a node has a certificate but no record, both the node and the administrator are notified.
 func TestStrangerWithACertificate(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)

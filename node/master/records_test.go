@@ -51,7 +51,7 @@ func TestAuthenticate(t *testing.T) {
 	c := newCluster(t, nil)
 	p := must[auth.Principal](t)(c.Authenticate(t.Context(), c.admin.Reveal()))
 	if p.Kind != auth.KindAdmin || p.ID != "admin" {
-		t.Errorf("%+v", p)
+		t.Errorf("principal = %+v, want the administrator", p)
 	}
 	other, _, err := auth.NewAPIToken(auth.APIOptions{Fingerprint: c.ca.Fingerprint(), Now: c.wall.now()})
 	runtest.OK(t, err)
@@ -60,7 +60,7 @@ func TestAuthenticate(t *testing.T) {
 		"truncated": c.admin.Reveal()[:50], "huge": strings.Repeat("a", 1<<20),
 	} {
 		if _, err := c.Authenticate(t.Context(), bearer); !errors.Is(err, auth.ErrUnauthenticated) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Authenticate = %v, want ErrUnauthenticated", name, err)
 		} else if len(err.Error()) > 300 {
 			t.Errorf("%s: the message has %d bytes", name, len(err.Error()))
 		}
@@ -99,7 +99,7 @@ func TestTokens(t *testing.T) {
 	c.wall.advance(60 * 24 * time.Hour)
 	c.Master.opts.Clock = must[*pki.Clock](t)(pki.NewClock(pki.ClockOptions{Wall: func() time.Time { return time.Now().AddDate(10, 0, 0) }}))
 	if list := must[[]auth.JoinRecord](t)(c.ListTokens(t.Context())); len(list) > 0 || kept() != 2 {
-		t.Errorf("by a clock that nobody believes %d tokens are shown and %d kept", len(list), kept())
+		t.Errorf("with an untrusted clock, %d tokens are shown and %d kept", len(list), kept())
 	}
 	c.Master.opts.Clock = nil
 	eventually(t, "tokens that expired long ago are forgotten", func() string {
@@ -118,17 +118,17 @@ func TestPutTopology(t *testing.T) {
 	next.Name = "cabin"
 	got := must[topology.ClusterTopology](t)(c.PutTopology(t.Context(), next))
 	if got.Name != "cabin" || got.Revision <= first.Revision || len(got.MasterNodes) != 1 || got.MasterNodes[0] != "main" {
-		t.Errorf("%+v", got)
+		t.Errorf("PutTopology = %+v, want the name cabin, a newer revision and main as the only master", got)
 	}
 	if _, err := c.PutTopology(t.Context(), next); !errors.Is(err, topology.ErrTransition) {
 		t.Errorf("an old revision: %v", err)
 	}
 	next.Revision, next.Name = 0, "hut"
 	if got := must[topology.ClusterTopology](t)(c.PutTopology(t.Context(), next)); got.Name != "hut" {
-		t.Errorf("%+v", got)
+		t.Errorf("PutTopology without a revision = %+v, want the name hut", got)
 	}
 	if v, ok := c.watchers.value("topology/cluster"); !ok || v.(topology.ClusterTopology).Name == "" {
-		t.Errorf("the watchers were told %+v", v)
+		t.Errorf("the watchers received %+v", v)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestAlerts(t *testing.T) {
 	r.Alerts = []workload.Alert{{ID: "own", Kind: "Own", Message: "hot"}}
 	b.send(r)
 	if list := c.Alerts(); len(list) != 2 || list[1].NodeName != "kitchen" || list[1].Node != b.id {
-		t.Errorf("%+v", list)
+		t.Errorf("alerts = %+v, want two, the second from the node kitchen", list)
 	}
 	// They go with the node.
 	runtest.OK(t, c.Leave(t.Context(), b.connection, b.id))

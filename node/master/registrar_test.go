@@ -170,7 +170,7 @@ func TestRegisterRefuses(t *testing.T) {
 			t.Errorf("%s: %v; want %v with %q", name, err, try.want, try.hint)
 		}
 		if err != nil && (len(err.Error()) > 600 || strings.Contains(err.Error(), good[50:])) {
-			t.Errorf("%s: the message is too long or tells the token: %s", name, err)
+			t.Errorf("%s: the message is too long or reveals the token: %s", name, err)
 		}
 		if len(a.Certificate) > 0 || len(a.Keyring.Keys) > 0 || c.revision() != before || len(c.Nodes()) != 2 {
 			t.Errorf("%s: it was refused, but something was given or written", name)

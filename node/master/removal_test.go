@@ -22,7 +22,7 @@ func TestRemove(t *testing.T) {
 	}
 	notice := b.await("the notice", func(n workload.Notice) bool { return n.Removed != "" })
 	if !strings.Contains(notice.Removed, "removed by admin root") {
-		t.Errorf("it is told %q", notice.Removed)
+		t.Errorf("removal notice = %q, want it to name the administrator", notice.Removed)
 	}
 	if _, err := c.Heartbeat(t.Context(), b.connection, b.heartbeat()); !errors.Is(err, topology.ErrRemoved) || err.Error() != notice.Removed {
 		t.Errorf("its heartbeat: %v", err)
@@ -56,7 +56,7 @@ func TestRemoveWithoutSession(t *testing.T) {
 	b := c.join("kitchen")
 	must[topology.Node](t)(c.SignalNode(t.Context(), b.id, topology.SignalRemove, "admin"))
 	if n := c.node(b.id); n.ID != "" {
-		t.Errorf("nobody is attached, and yet it stays: %+v", n)
+		t.Errorf("the node has no session, but was not removed: %+v", n)
 	}
 }
 

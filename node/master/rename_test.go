@@ -9,7 +9,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestRename: a node keeps its old name for what is bound to it, and nobody else gets that. No master may forget it.
+// A renamed node keeps its old name for whatever is bound to it. No other node gets that name, and no master may
+// forget it.
 func TestRename(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
@@ -31,7 +32,7 @@ func TestRename(t *testing.T) {
 	masters(1)
 	n, err := rename(one.id, "kitchen")
 	if err != nil || n.Name != "kitchen" || !c.node(one.id).Called("one") {
-		t.Fatalf("%+v, %v", n, err)
+		t.Fatalf("rename = %+v, %v; want a node named kitchen that keeps its old name", n, err)
 	}
 	for name, want := range map[string]string{"kitchen": "belongs to node kitchen", "one": "belongs to node kitchen", "a b": "invalid name"} {
 		if n, err := rename(two.id, name); err == nil || !strings.Contains(err.Error(), want) || c.node(two.id).Name != "two" {

@@ -37,7 +37,7 @@ func TestJoinToReady(t *testing.T) {
 	}
 	eventually(t, "the watchers' container", func() string {
 		if v, ok := c.watchers.value("container/" + b.id + "/c1"); !ok || v == nil {
-			return "not told"
+			return "not notified"
 		}
 		return ""
 	})
@@ -136,7 +136,7 @@ func TestViewReachesTheNode(t *testing.T) {
 	n := b.await("a view with both", func(n workload.Notice) bool { return n.View != nil && len(n.View.Nodes) == 3 })
 	for _, other := range n.View.Nodes {
 		if other.MachineID != "" || other.Usage != nil {
-			t.Errorf("a node is told too much of another: %+v", other)
+			t.Errorf("the view reveals too much about another node: %+v", other)
 		}
 	}
 	if masters := n.View.Masters(); len(masters) != 1 || masters[0] != "10.0.0.1:7443" {
@@ -214,7 +214,7 @@ func TestStolenIdentity(t *testing.T) {
 		t.Error("every further attempt of the thief is written to the disk")
 	}
 
-	// The hardware itself differs: refused even when nobody is attached.
+	// The hardware itself differs: refused even when no node is attached.
 	b.detach()
 	thief.hello.MachineID = "m-thief"
 	if err := thief.refused(); !errors.Is(err, topology.ErrIdentityInUse) {
@@ -254,7 +254,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		"leave":     c.Leave(t.Context(), b.connection, b.id),
 	} {
 		if !errors.Is(err, store.ErrNotFound) || !errors.Is(err, topology.ErrUnknownNode) || errors.Is(err, topology.ErrRemoved) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrNotFound and ErrUnknownNode, but not ErrRemoved", name, err)
 		}
 	}
 	if c.revision() != before {
@@ -275,7 +275,7 @@ func TestContainerStats(t *testing.T) {
 	b.mu.Unlock()
 	stats := must[map[string]workload.ContainerStats](t)(c.ContainerStats(t.Context(), b.id))
 	if stats["c1"].CPUPercent != 12.5 || stats["c1"].MemoryBytes != 7 {
-		t.Errorf("%+v", stats)
+		t.Errorf("stats = %+v, want 12.5 percent CPU and 7 bytes for c1", stats)
 	}
 	b.mu.Lock()
 	b.stats = func(q uint64) *workload.StatsAnswer {

@@ -31,7 +31,7 @@ func TestHelloRefused(t *testing.T) {
 		b.hello = good
 		change(&b.hello)
 		if err := b.refused(); !errors.Is(err, topology.ErrInvalid) || len(err.Error()) > 500 || strings.ContainsFunc(err.Error(), unicode.IsControl) {
-			t.Errorf("%s: %.600v", name, err)
+			t.Errorf("%s: got %.600v, want a short, printable ErrInvalid", name, err)
 		}
 	}
 	if c.revision() != before || len(c.Alerts()) > 0 {
@@ -61,7 +61,7 @@ func TestWordsAreBounded(t *testing.T) {
 		h := b.heartbeat()
 		change(&h)
 		if _, err := c.Heartbeat(t.Context(), b.connection, h); !errors.Is(err, topology.ErrInvalid) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Heartbeat = %v, want ErrInvalid", name, err)
 		}
 	}
 	if _, err := c.NextPlan(t.Context(), b.connection, b.id, -1, ""); !errors.Is(err, topology.ErrInvalid) {
@@ -109,7 +109,7 @@ func TestRegistrationIsBounded(t *testing.T) {
 		r := b.registration(c.token(auth.JoinOptions{}))
 		change(&r)
 		if _, err := c.Register(t.Context(), r.NodeID, r); !errors.Is(err, topology.ErrInvalid) || len(err.Error()) > 500 {
-			t.Errorf("%s: %.600v", name, err)
+			t.Errorf("%s: Register = %.600v, want a short ErrInvalid", name, err)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestRouteDNS(t *testing.T) {
 		}
 	}
 	if n.Addresses[0].Serving != 0 || n.Addresses[1].Serving != 1 {
-		t.Errorf("%+v", n.Addresses)
+		t.Errorf("addresses = %+v, want 0 serving nodes for the first and 1 for the second", n.Addresses)
 	}
 }
 

@@ -141,7 +141,7 @@ func TestRefusalsInTheAudit(t *testing.T) {
 	})
 	got := list()
 	if got[0].Resource != "0" || got[1].Outcome != "ok" || !strings.Contains(got[2].Resource, "299 (last of 299 denied") {
-		t.Errorf("%+v", got)
+		t.Errorf("audit = %+v, want the first denial, the successful call and a summary of 299 denials", got)
 	}
 	runtest.Eventually(t, "the principal is forgotten", func() string {
 		c.opts.Audit.mu.Lock()

@@ -32,7 +32,7 @@ func TestDamagedCursor(t *testing.T) {
 	c.start(c.opts.Store)
 
 	if r := a.send("a", false); r.Received != 50 || r.Acknowledged != 50 || r.BootOf(50) != "b" {
-		t.Errorf("the node is told to go on at %+v, want 50", r)
+		t.Errorf("resume position = %+v, want 50", r)
 	}
 	a.send("a", true, pasts(41, 60, 0)...)
 	b.send("b", true, pasts(51, 60, 0)...)
@@ -73,7 +73,7 @@ func TestDamagedBatch(t *testing.T) {
 	c.start(c.opts.Store)
 	r := a.send("a", false)
 	if r.Acknowledged != 120 {
-		t.Errorf("the node is told to go on at %+v, want 120", r)
+		t.Errorf("resume position = %+v, want 120", r)
 	}
 	a.send("a", false, sent[r.Received:]...)
 	c.wantRemembered("kitchen", 1, 180)

@@ -59,11 +59,11 @@ func TestHistoryOnce(t *testing.T) {
 	b.send("log", false, pasts(1, 50, 100)...)
 	b.send("log", false, pasts(1, 50, 100)...)
 	if r := b.send("log", false, pasts(40, 60, 100)...); r.Received != 60 || r.Acknowledged != 60 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("receipt for an overlapping batch = %+v, want 60 received and acknowledged", r)
 	}
 	c.wantRemembered("kitchen", 1, 60)
 	if !c.heard("Test kitchen 60") || !c.heard("(late)") {
-		t.Error("watchers do not know what was told late")
+		t.Error("watchers did not receive the late entries")
 	}
 
 	c.restart()
@@ -82,8 +82,7 @@ func TestHistoryOnce(t *testing.T) {
 	}
 }
 
-// TestHistoryBatched: what happens on many nodes at once is told at once and
-// written once.
+// Simultaneous events of many nodes are published immediately and stored in one write.
 func TestHistoryBatched(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -95,11 +94,11 @@ func TestHistoryBatched(t *testing.T) {
 	for n := uint64(1); n <= 50; n++ {
 		a.send("a", true, pasts(n, n, 10)...)
 		if r := b.send("b", true, pasts(n, n, 10)...); r.Received != n || r.Acknowledged != 0 {
-			t.Fatalf("%+v", r)
+			t.Fatalf("receipt = %+v, want %d received and none acknowledged", r, n)
 		}
 	}
 	if !c.heard("Test roof 50") {
-		t.Error("watchers are not told at once")
+		t.Error("watchers were not notified immediately")
 	}
 	if now := c.revision(); now != before {
 		t.Errorf("%d writes before the linger's end", now-before)
@@ -160,8 +159,7 @@ func noise(n int, seed uint64) []byte {
 	return out
 }
 
-// TestHistoryAudit: what somebody did on a node itself is in the cluster's audit,
-// once.
+// An action that a user performed on the node itself appears once in the cluster's audit log.
 func TestHistoryAudit(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -221,7 +219,7 @@ func TestWriteInDoubt(t *testing.T) {
 		}
 	}
 	if fmt.Sprint(got) != "[before in doubt after]" {
-		t.Errorf("%q", got)
+		t.Errorf("entries = %q, want the uncertain write once, between the other two", got)
 	}
 	c.wantRemembered("kitchen", 1, 1)
 	runtest.Eventually(t, "the audit entry", func() string {
@@ -244,13 +242,12 @@ func TestHistoryRefused(t *testing.T) {
 		"too much":     {Node: b.n.ID, Log: "log", Entries: pasts(1, 2000, 1000)},
 	} {
 		if _, err := c.Keep(t.Context(), b.n, h); !errors.Is(err, topology.ErrInvalid) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("Keep(%s) = %v, want ErrInvalid", what, err)
 		}
 	}
 }
 
-// TestHistoryFromElsewhere: what a node has told another master is told to the
-// watchers of this one, too.
+// Entries that a node sent to another master also reach this master's watchers.
 func TestHistoryFromElsewhere(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -268,7 +265,7 @@ func TestHistoryFromElsewhere(t *testing.T) {
 	b.send("log", false, pasts(2, 4, 0)...)
 	c.wantRemembered("kitchen", 1, 4)
 
-	// It has lost its outbox and tells another master: nothing old is told again.
+	// The node has lost its outbox and reports to another master. Old entries are not published again.
 	b.send("other", false, pasts(1, 2, 9)...)
 	r, _ := c.cursors.Get(b.n.ID)
 	entries, err := c.present(t.Context(), r, 0)
@@ -315,7 +312,7 @@ func TestRememberPage(t *testing.T) {
 	}
 }
 
-// TestHistoryKeepsReasons: what the cluster itself tells ends with why it was done.
+// An entry that the cluster writes ends with the reason for the action.
 func TestHistoryKeepsReasons(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

@@ -28,7 +28,7 @@ type cluster struct {
 	stop func()
 
 	mu    sync.Mutex
-	lines []string // what the watchers were told
+	lines []string // what the watchers received
 }
 
 func newCluster(t testing.TB) *cluster {

@@ -11,8 +11,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestHistoryRestored: a master whose store was restored from an older copy tells how far
-// that is, and takes what it had lost, once.
+// A master restored from an older copy reports its position, and accepts each lost entry once.
 func TestHistoryRestored(t *testing.T) {
 	t.Parallel()
 	o := storetest.Options(t)

@@ -17,7 +17,7 @@ func TestEarlier(t *testing.T) {
 	}
 }
 
-// TestRetry: it goes on only where somebody else was faster, and not for ever.
+// Retry repeats a call only after a conflict, and a limited number of times.
 func TestRetry(t *testing.T) {
 	faster := errors.New("somebody else was faster")
 	for want, errs := range map[int][]error{
@@ -42,7 +42,7 @@ func TestMarks(t *testing.T) {
 	}
 	m.Remove("c")
 	if ids, ok := m.Next(t.Context()); !ok || !slices.Equal(slices.Sorted(slices.Values(ids)), []string{"a", "b"}) {
-		t.Errorf("%v, %v", ids, ok)
+		t.Errorf("Next = %v, %v; want a and b, true", ids, ok)
 	}
 	ctx, end := context.WithCancel(t.Context())
 	end()

@@ -25,7 +25,7 @@ func must[T any](t testing.TB) func(T, error) T {
 func TestLateMirrorTakesNoSeat(t *testing.T) {
 	t.Parallel()
 	member, logger := storetest.New(t), slog.New(slog.NewTextHandler(t.Output(), nil))
-	nodes := mirror.Nodes{Table: mirror.New[topology.Node](member, logger, "nodes", "node", nil)} // it stays empty: nobody follows it
+	nodes := mirror.Nodes{Table: mirror.New[topology.Node](member, logger, "nodes", "node", nil)} // it stays empty because it never follows the store
 	o := &leaderTerm{m: New(Options{Store: member, Nodes: nodes, Logger: logger})}
 	self := must[[]store.Peer](t)(member.Peers(t.Context()))[0].Name
 	must[int64](t)(nodes.Collection.Create(t.Context(), self, topology.Node{ID: self, Role: topology.RoleMaster}))
@@ -86,7 +86,7 @@ func TestLostOneGoesFirst(t *testing.T) {
 		return slices.ContainsFunc(must[[]store.Peer](t)(member.Peers(t.Context())), func(p store.Peer) bool { return p.Name == g.Name(lost) && !p.Health.Reachable })
 	})
 	if did, held, err := o.removeMember(t.Context(), must[[]store.Peer](t)(member.Peers(t.Context()))); !did || held != nil || err != nil {
-		t.Fatalf("nobody goes: %v, %v", held, err)
+		t.Fatalf("no member was removed: %v, %v", held, err)
 	}
 	left := must[[]store.Peer](t)(member.Peers(t.Context()))
 	if len(left) != 2 || slices.ContainsFunc(left, func(p store.Peer) bool { return p.Name == g.Name(lost) }) {

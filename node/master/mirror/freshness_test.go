@@ -12,11 +12,11 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// late is a mirror that reaches a revision when it is told to.
+// late is a mirror that reaches a revision when the test allows it.
 type late struct {
 	Any
 	at    atomic.Int64
-	asked atomic.Int64 // the revision that somebody waits for
+	asked atomic.Int64 // the revision that a caller waits for
 }
 
 func (l *late) position() *position {

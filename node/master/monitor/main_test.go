@@ -35,7 +35,7 @@ type cluster struct {
 	lost    map[string]error
 	asked   map[string]int
 	outside map[string]bool // of the mesh
-	strange map[string]bool // somebody else answers at its address
+	strange map[string]bool // another node answers at its address
 	// speechless nodes have a session by which nothing comes.
 	speechless map[string]bool
 	broken     []gossip.Link
@@ -153,7 +153,7 @@ func (c *cluster) revision() int64 {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	for _, n := range c.opts.Nodes.All() { // etcd tells its watchers of a write a moment before it counts it
+	for _, n := range c.opts.Nodes.All() { // etcd notifies its watchers of a write a moment before it counts it
 		newest = max(newest, n.Revision)
 	}
 	return newest

@@ -33,8 +33,7 @@ func TestMeshComplainsOnly(t *testing.T) {
 	}
 }
 
-// TestLostAgainAtOnce: a node that answers again, and goes before it takes part in the mesh,
-// is missed by nobody but the leader.
+// If a node returns and fails again before it rejoins the mesh, only the leader can detect the failure.
 func TestLostAgainAtOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Second)
@@ -107,7 +106,7 @@ func TestMuteNodeDies(t *testing.T) {
 // which is no fault, and at its address again once that leads to it.
 func TestBehindRouter(t *testing.T) {
 	t.Parallel()
-	for name, answer := range map[string]error{"nobody reaches it": gossip.ErrUnreachable, "its neighbours do": &gossip.DegradedError{By: []string{"n-1"}}} {
+	for name, answer := range map[string]error{"no node reaches it": gossip.ErrUnreachable, "its neighbours do": &gossip.DegradedError{By: []string{"n-1"}}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, 30*time.Second)
@@ -139,8 +138,8 @@ func TestBehindRouter(t *testing.T) {
 	}
 }
 
-// TestCutOneWay: what a node sends does not arrive, though its session still stands. No tunnel can
-// help there, and its broken link is told of at once.
+// A node's packets are lost while its session is still open. A tunnel cannot help, so the broken link is reported
+// immediately.
 func TestCutOneWay(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Second)
@@ -176,13 +175,13 @@ func TestFaultOfLinks(t *testing.T) {
 		for id, links := range faults {
 			for _, l := range links {
 				if name := c.opts.Nodes.NameOf(id); !all[l] || l.From != name && l.To != name {
-					t.Fatalf("%v is told of %s, of %v", l, name, cut)
+					t.Fatalf("link %v is wrongly attributed to %s; broken links: %v", l, name, cut)
 				}
 				delete(all, l)
 			}
 		}
 		if len(all) > 0 || len(faults) > len(ids)-1 {
-			t.Fatalf("of %v, not told: %v; faults: %v", cut, all, faults)
+			t.Fatalf("broken links %v: %v are missing from the faults %v", cut, all, faults)
 		}
 	})
 }
@@ -205,7 +204,7 @@ func TestLeaderWithARecentHeartbeatDismissesSuspicionsOfItself(t *testing.T) {
 		c.leads().monitor.examine(t.Context(), suspicion{"n-nobody", source})
 	}
 	if n := c.node(c.opts.Self); len(n.Reasons) != 0 || c.questions(c.opts.Self) != 0 {
-		t.Errorf("%+v", n)
+		t.Errorf("the leader's node = %+v, want no reasons and no probes of it", n)
 	}
 }
 

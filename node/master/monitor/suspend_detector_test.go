@@ -11,8 +11,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestLeaderWasStopped: leases that ran out meanwhile say nothing. Nobody else
-// is NotReady because of it, unless it stays away.
+// Leases that expired while the leader was suspended prove nothing. A node becomes NotReady only if it stays away.
 func TestLeaderWasStopped(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3*time.Second)

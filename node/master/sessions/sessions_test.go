@@ -12,16 +12,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// told is what the nodes are told now.
-type told struct{ revision int64 }
+// currentState is the state that is sent to the nodes.
+type currentState struct{ revision int64 }
 
-func (n *told) View() workload.View        { return workload.View{Revision: n.revision} }
-func (n *told) Keyring() *workload.Keyring { return &workload.Keyring{} }
+func (n *currentState) View() workload.View        { return workload.View{Revision: n.revision} }
+func (n *currentState) Keyring() *workload.Keyring { return &workload.Keyring{} }
 
 // TestMailbox: a node that takes nothing costs no memory, and what matters
 // most goes first when it does.
 func TestMailbox(t *testing.T) {
-	now := &told{}
+	now := &currentState{}
 	s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, now)
 	for i := range 3 * maxQueries {
 		if ok := s.Post(workload.Notice{Ping: uint64(i) + 1}); ok != (i < maxQueries) {
@@ -44,11 +44,11 @@ func TestMailbox(t *testing.T) {
 	if slices.ContainsFunc(got[:maxQueries], func(n workload.Notice) bool { return n.Ping == 0 }) || len(s.drain()) != 0 {
 		t.Error("the questions are not first, or the mailbox is not empty afterwards")
 	}
-	s.answer(workload.Answer{Pong: 99})                                     // nobody asked
-	s.answer(workload.Answer{Stats: &workload.StatsAnswer{Query: 1 << 63}}) // nobody asked
+	s.answer(workload.Answer{Pong: 99})                                     // unsolicited
+	s.answer(workload.Answer{Stats: &workload.StatsAnswer{Query: 1 << 63}}) // unsolicited
 }
 
-// TestQuestionInVain: one that nobody asks any more is forgotten.
+// A query is dropped when its caller stops waiting.
 func TestQuestionInVain(t *testing.T) {
 	all := New(nil, func(string) time.Duration { return time.Millisecond }, func() {})
 	s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)

@@ -12,17 +12,16 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestOpenInTime: a node that does not open a stream is not waited for, and its
-// late stream finds nobody.
+// The caller stops waiting for a node that does not open its stream, and the late stream is refused.
 func TestOpenInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 		began := time.Now()
 		if _, err := s.openStream(t.Context(), 1, workload.StreamRequest{}); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != openTimeout {
-			t.Errorf("%v after %s", err, time.Since(began))
+			t.Errorf("openStream = %v after %s, want a timeout after %s", err, time.Since(began), openTimeout)
 		}
 		if n := s.drain(); len(n) != 1 || n[0].Open == nil || n[0].Open.ID != 1 {
-			t.Errorf("told: %+v", n)
+			t.Errorf("notices = %+v, want one that opens stream 1", n)
 		}
 		late, _ := stream.Pipe()
 		if s.Accept(1, late) {
