@@ -25,7 +25,7 @@ import (
 
 // A process is one member of a cluster in a process of its own, with the times
 // that a real one has. It reads commands from its standard input, and answers
-// each with a line "= answer"; what it tells unasked begins with another word.
+// each with a line "= answer"; unsolicited lines have another prefix.
 type process struct {
 	name  string
 	env   []string // added to its environment
@@ -92,7 +92,7 @@ func (p *process) start(t testing.TB, dir string, cluster []string) {
 func (p *process) ask(t testing.TB, command string) string {
 	t.Helper()
 	if _, err := fmt.Fprintln(p.in, command); err != nil {
-		t.Fatalf("%s: %s: %v", p.name, command, err)
+		t.Fatalf("process %s: send command %s: %v", p.name, command, err)
 	}
 	select {
 	case answer := <-p.lines:

@@ -37,7 +37,7 @@ func mountDisk(dir string) (disk string, err error) {
 	return disk, syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=128m,mode=0700")
 }
 
-// runHistory is a child that writes until it is killed or told to stop.
+// runHistory is a child that writes until it is killed or asked to stop.
 func runHistory(dir string) int {
 	disk, err := mountDisk(dir)
 	if err != nil {
@@ -83,8 +83,7 @@ func runDump(dir string) int {
 	return 0
 }
 
-// historic is write i of a history that can be told again: what it leaves is
-// known for every i.
+// historic is write i of a reproducible history: the resulting state is known for every i.
 type historic int
 
 const historyKeys = 60

@@ -37,7 +37,7 @@ func TestReadsEverywhere(t *testing.T) {
 	ctx, cancel := context.WithTimeout(bg(), 300*time.Millisecond)
 	defer cancel()
 	_, err := fruits(g.Member(learner)).Get(ctx, "k0")
-	wantErr(t, "a read that reaches nobody", err, store.ErrNoQuorum)
+	wantErr(t, "a read that reaches no other member", err, store.ErrNoQuorum)
 	if p := peer(t, g, learner, 0); p.Name != g.Name(0) {
 		t.Error("a member that is cut off does not know the others any more")
 	}
@@ -82,7 +82,7 @@ func TestStandby(t *testing.T) {
 	must[int64](t)(c.Create(bg(), "b", fruit{"b", 2}))
 	g.Restart(standby)
 	if r := must[store.Record[fruit]](t)(fruits(g.Member(standby)).Get(bg(), "b")); r.Value.Count != 2 {
-		t.Errorf("%+v", r)
+		t.Errorf("record on the restarted standby = %+v, want count 2", r)
 	}
 	g.Kill(0)
 	_, err := fruits(g.Member(standby)).Create(bg(), "c", fruit{})
@@ -147,11 +147,11 @@ func (f *tracker) count(key string) int {
 	return f.seen[key]
 }
 
-// tally is what writers have been told.
+// tally counts the outcomes of writes.
 type tally struct{ acknowledged, unknown atomic.Int64 }
 
-// note fails the test if the store says that a write was refused which nobody else
-// can have made: its own earlier try, not recognised.
+// note fails the test if the store refuses a write that no other writer can have made. That would mean that the
+// store did not recognize its own earlier attempt.
 func (y *tally) note(t *testing.T, err error) {
 	switch {
 	case err == nil:

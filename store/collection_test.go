@@ -52,7 +52,7 @@ func TestCollection(t *testing.T) {
 	_, err = c.Update(bg(), "apple", rev, fruit{"apple", 3})
 	wantErr(t, "Update of an old revision", err, store.ErrConflict)
 	if !strings.Contains(err.Error(), "/piccolo/fruits/apple") || !strings.Contains(err.Error(), fmt.Sprint(rev2)) {
-		t.Errorf("%q tells neither record nor revision", err)
+		t.Errorf("error = %q, want it to name the record and the revision", err)
 	}
 	must[int64](t)(c.Create(bg(), "pear/green", fruit{"pear", 9}))
 	must[int64](t)(store.NewCollection[fruit](m, "fruits2", "fruit").Create(bg(), "other", fruit{}))
@@ -189,11 +189,11 @@ func TestCommit(t *testing.T) {
 
 	rev := must[int64](t)(m.Commit(bg(), c.OpCheck("c", 0), c.OpCheckAll(b), names.OpCheckAll(0), names.OpCreate("n", "x"), c.OpDelete("a", a), c.OpUpdate("b", store.AnyRevision, fruit{"b", 2})))
 	if r := must[store.Record[string]](t)(names.Get(bg(), "n")); r.Revision != rev || r.Value != "x" {
-		t.Errorf("%+v", r)
+		t.Errorf("created record = %+v, want x at revision %d", r, rev)
 	}
 	list, _, err := c.List(bg())
 	if err != nil || len(list) != 1 || list[0].Value.Count != 2 || list[0].Revision != rev {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("List = %v, %v; want one record with count 2 at revision %d", list, err, rev)
 	}
 }
 
@@ -259,7 +259,7 @@ func TestFull(t *testing.T) {
 				}
 			}
 			if try.read {
-				time.AfterFunc(3*store.BatchInterval, store.HoldRead(m)) // the first look for room is in vain
+				time.AfterFunc(3*store.BatchInterval, store.HoldRead(m)) // the first attempt to free space fails
 			}
 			eventually(t, "there is room again", func() bool {
 				_, _, err := c.Put(bg(), "small", "x")

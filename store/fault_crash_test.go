@@ -60,7 +60,7 @@ func cutPower(t testing.TB, cmd *exec.Cmd, image string, n int) (copied string, 
 		check(t, cmd.Process.Signal(syscall.SIGSTOP))
 		copied = filepath.Join(t.TempDir(), "copy.img")
 		if out, err := exec.Command("cp", "--sparse=always", image, copied).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("copy the disk image: %v: %s", err, out)
 		}
 		_ = cmd.Process.Kill()
 	}

@@ -95,7 +95,7 @@ func TestRandomDamage(t *testing.T) {
 		t.Logf("%s: %.300s", d.name, result)
 		switch {
 		case err != nil:
-			t.Errorf("%s: %v\n%s", d.name, err, out)
+			t.Errorf("%s: child process failed: %v\n%s", d.name, err, out)
 		case strings.HasPrefix(result, "result: ErrDamaged"):
 			if fingerprint(t, etcd) != before {
 				t.Errorf("%s: the directory was changed\n%s", d.name, out)

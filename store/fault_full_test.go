@@ -14,9 +14,8 @@ import (
 	"piccolo.io/piccolo/store"
 )
 
-// TestDiskFullAsRoot: writes are refused in time, reads go on, what etcd does by itself
-// too, a start on a full disk succeeds, and nobody has to do anything when there
-// is space again.
+// On a full disk, writes are refused in time, while reads, etcd's own writes and a restart succeed. The store
+// recovers by itself once space is freed.
 func TestDiskFullAsRoot(t *testing.T) {
 	runtest.Slow(t)
 	for _, disk := range []string{"tmpfs", "ext4"} {
@@ -29,7 +28,7 @@ func TestDiskFullAsRoot(t *testing.T) {
 			cmd.Env = append(cmd.Env, mountEnv+"="+disk)
 			out, err := cmd.CombinedOutput()
 			if err != nil {
-				t.Fatalf("%v\n%s", err, out)
+				t.Fatalf("child process failed: %v\n%s", err, out)
 			}
 			for _, want := range []string{
 				"first write: ok",
@@ -68,7 +67,7 @@ func TestDiskTooSmallAsRoot(t *testing.T) {
 	cmd.SysProcAttr = ownMounts(t)
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "result: ErrDiskFull") || !strings.Contains(string(out), "need at least") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("child process returned %v, want it to print ErrDiskFull and the required space:\n%s", err, out)
 	}
 }
 
@@ -107,7 +106,7 @@ func (f filler) free() uint64 {
 
 func (f filler) remove() { _ = os.Remove(f.path) }
 
-// runFull is a child whose disk is filled by somebody else.
+// runFull is a child whose disk is filled by another writer.
 func runFull(dir string) int {
 	disk, err := mountDisk(dir)
 	if err != nil {

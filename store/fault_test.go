@@ -164,7 +164,7 @@ func TestDamagedDirectory(t *testing.T) {
 	}
 }
 
-// TestHealsItself: what a power cut leaves needs nobody.
+// The store repairs the effects of a power cut without an operator.
 func TestHealsItself(t *testing.T) {
 	runtest.Slow(t)
 	good := goodDir(t)
@@ -253,7 +253,7 @@ func TestDatabaseFromTheLeader(t *testing.T) {
 	}
 	err := runMember(dir, func(m *store.Member) {
 		if r, err := fruits(m).Get(bg(), "k19"); err != nil || r.Value.Count != 1099 {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("Get(k19) = %+v, %v; want count 1099", r, err)
 		}
 	})
 	if err != nil {

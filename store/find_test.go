@@ -102,7 +102,7 @@ func (b *band) mute() {
 	defer cancel()
 	for i := range b.members {
 		_, _, err := fruits(b.members[i]).Put(ctx, "count", fruit{})
-		wantErr(b.t, "a write while nobody is where the others know him", err, store.ErrNoQuorum)
+		wantErr(b.t, "a write while every recorded address is outdated", err, store.ErrNoQuorum)
 	}
 }
 
@@ -122,8 +122,8 @@ func (b *band) find(addresses ...string) {
 	}
 }
 
-// settle has the leader write down where everybody is, one after the other, by way
-// of an address that is nobody's where somebody else is to be there still.
+// settle makes the leader record each member's address in turn. A member that is still recorded at another
+// member's new address gets a placeholder first.
 func (b *band) settle() {
 	b.t.Helper()
 	for _, to := range []func(int) string{func(i int) string { return fmt.Sprintf("[100::%d]:7", i+1) }, func(i int) string { return b.opts[i].PeerListen }} {
@@ -173,7 +173,7 @@ func TestAllRenumbered(t *testing.T) {
 
 	b.renumber([3]string{storetest.FreeAddr(), storetest.FreeAddr(), storetest.FreeAddr()})
 	b.mute()
-	for what, addresses := range map[string][]string{"nowhere": nil, "where nobody is": {dead}, "at a sub": {sub}, "at another master": {other, b.opts[2].PeerListen}} {
+	for what, addresses := range map[string][]string{"nowhere": nil, "at a closed port": {dead}, "at a sub": {sub}, "at another master": {other, b.opts[2].PeerListen}} {
 		_, err := b.members[0].Find(bg(), "n-1", addresses...)
 		wantErr(t, "found "+what, err, store.ErrNotFound)
 	}
@@ -196,8 +196,7 @@ func TestAllRenumbered(t *testing.T) {
 	}
 }
 
-// TestExchanged: three members that have got each other's addresses. What reaches
-// the wrong one is refused, and nobody stops because of that.
+// Three members have swapped addresses. A message that reaches the wrong member is refused, and stops no member.
 func TestExchanged(t *testing.T) {
 	runtest.Slow(t)
 	b := newBand(t)
@@ -221,7 +220,7 @@ func TestStandbyFound(t *testing.T) {
 		check(t, g.Stop(k))
 		g.NewAddress(k)
 	}
-	g.Start(0) // it needs nobody
+	g.Start(0) // it needs no other member
 	must[int64](t)(fruits(g.Member(0)).Create(bg(), "a", fruit{"a", 1}))
 	g.Launch(i)
 	eventually(t, "the voter finds its learner", func() bool {

@@ -38,8 +38,7 @@ func TestFullLeader(t *testing.T) {
 	eventually(t, "it is written through the first", func() bool { return put(full) == nil })
 }
 
-// TestFullLoneVoter: where nobody else can lead, what comes through others is
-// refused too, but for little that is urgent.
+// If no other member can lead, writes through other members are refused too, except for small urgent ones.
 func TestFullLoneVoter(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)

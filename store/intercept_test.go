@@ -10,7 +10,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestInterceptor: what it adds is written with the largest Commit that there is, and its conflicts are told from the caller's.
+// The interceptor's operations fit beside the largest Commit, and its conflicts are distinct from the caller's.
 func TestInterceptor(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)

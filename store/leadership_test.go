@@ -125,7 +125,7 @@ func TestDeposed(t *testing.T) {
 	_, err := fruits(g.Member(old)).Update(bg(), "a", store.AnyRevision, fruit{"a", 1}, store.WithTerm(first.term))
 	wantErr(t, "a late write", err, store.ErrDeposed)
 	if r := must[store.Record[fruit]](t)(fruits(g.Member(old)).Get(bg(), "a")); r.Value.Count != 2 {
-		t.Errorf("%+v", r)
+		t.Errorf("record after the deposed leader's write = %+v, want count 2", r)
 	}
 	terms := map[uint64]int{first.term.Number: old, second.term.Number: next}
 	for i, reigns := range all {

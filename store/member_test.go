@@ -30,7 +30,7 @@ func TestOptions(t *testing.T) {
 		o := good
 		change(&o)
 		if _, err := store.New(o); !errors.Is(err, store.ErrInvalid) || !strings.Contains(err.Error(), field) {
-			t.Errorf("%s: %v", field, err)
+			t.Errorf("New with an invalid %s = %v, want ErrInvalid naming the field", field, err)
 		}
 	}
 	if _, err := store.New(good); err != nil {
@@ -65,20 +65,20 @@ func TestNoQuorum(t *testing.T) {
 	}
 	eventually(t, "two members accept a write", put(1))
 	if r := must[store.Record[fruit]](t)(fruits(mb).Get(bg(), "x")); r.Value.Count != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("record on the second member = %+v, want count 1", r)
 	}
 	if peers := must[[]store.Peer](t)(ma.Peers(bg())); len(peers) != 2 {
-		t.Errorf("%+v", peers)
+		t.Errorf("peers = %+v, want two", peers)
 	}
 	if gone := ma.Leaderless(); gone != 0 {
-		t.Errorf("with two members nobody leads since %s", gone)
+		t.Errorf("two running members have had no leader for %s", gone)
 	}
 	stopB()
 	wantNoQuorum(t, ma)
-	eventually(t, "nobody leads", func() bool { return ma.Leaderless() > 0 })
+	eventually(t, "there is no leader", func() bool { return ma.Leaderless() > 0 })
 	_, _ = storetest.Start(t, b)
 	eventually(t, "accepted again", put(2))
-	eventually(t, "somebody leads", func() bool { return ma.Leaderless() == 0 })
+	eventually(t, "a leader is elected", func() bool { return ma.Leaderless() == 0 })
 }
 
 func wantNoQuorum(t *testing.T, m *store.Member) {

@@ -169,7 +169,7 @@ func (c *modelCluster) verdict(ch change) (needed, refused bool) {
 		}
 	case moveMember:
 		if !m.learner && ch.name != c.leader && m.found != ch.address {
-			after.members[ch.name].down = true // nobody may reach it there
+			after.members[ch.name].down = true // no member may reach it there
 		}
 		if !after.majority() {
 			return false, true
@@ -330,13 +330,13 @@ func (c *modelCluster) checkPossible(t *rapid.T) {
 	}
 	add, addErr := decide(c.seen(), change{kind: addLearner, name: "new", address: "new"})
 	if wellKnown && learners < maxLearners && (!add || addErr != nil) {
-		t.Fatalf("nobody can be added: %v", addErr)
+		t.Fatalf("no member can be added: %v", addErr)
 	}
 }
 
 // TestRefusals: each rule by an example, with the reason that is given.
 func TestRefusals(t *testing.T) {
-	healthy, ill := &Health{Reachable: true, CaughtUp: true}, &Health{}
+	healthy, unhealthy := &Health{Reachable: true, CaughtUp: true}, &Health{}
 	voter := func(name string, h *Health) Peer { return Peer{Name: name, Address: name, Started: true, Health: h} }
 	learner := func(name string, h *Health) Peer {
 		return Peer{Name: name, Address: name, Started: true, Learner: true, Health: h}
@@ -347,27 +347,27 @@ func TestRefusals(t *testing.T) {
 		c     change
 		want  error
 	}{
-		"add while one has not started":       {[]Peer{a, {Name: "l", Learner: true, Health: ill}}, change{addLearner, "n", "n"}, ErrChangePending},
+		"add while one has not started":       {[]Peer{a, {Name: "l", Learner: true, Health: unhealthy}}, change{addLearner, "n", "n"}, ErrChangePending},
 		"add a third learner":                 {[]Peer{a, learner("l", healthy), learner("m", healthy)}, change{addLearner, "n", "n"}, ErrChangePending},
 		"add at an address in use":            {[]Peer{a, b, c}, change{addLearner, "n", "b"}, ErrConflict},
 		"add what is there, elsewhere":        {[]Peer{a, b, c}, change{addLearner, "b", "n"}, ErrConflict},
-		"add without a majority":              {[]Peer{a, voter("b", ill)}, change{addLearner, "n", "n"}, ErrQuorumAtRisk},
+		"add without a majority":              {[]Peer{a, voter("b", unhealthy)}, change{addLearner, "n", "n"}, ErrQuorumAtRisk},
 		"promote a stranger":                  {[]Peer{a}, change{promoteMember, "n", ""}, ErrNotFound},
 		"promote the standby of two":          {[]Peer{a, learner("l", healthy)}, change{promoteMember, "l", ""}, ErrQuorumAtRisk},
 		"promote the standby, that lags":      {[]Peer{a, learner("l", &Health{Reachable: true, Behind: 1000})}, change{promoteMember, "l", ""}, ErrQuorumAtRisk},
-		"promote one that is silent":          {[]Peer{a, b, c, learner("l", ill)}, change{promoteMember, "l", ""}, ErrNotCaughtUp},
+		"promote one that is silent":          {[]Peer{a, b, c, learner("l", unhealthy)}, change{promoteMember, "l", ""}, ErrNotCaughtUp},
 		"promote one that lacks much":         {[]Peer{a, b, c, learner("l", &Health{Reachable: true, Behind: 1000})}, change{promoteMember, "l", ""}, ErrNotCaughtUp},
 		"remove the only voter":               {[]Peer{a, learner("l", healthy)}, change{removeMember, "a", ""}, ErrQuorumAtRisk},
-		"remove one of the two that are left": {[]Peer{a, b, voter("c", ill)}, change{removeMember, "b", ""}, ErrQuorumAtRisk},
-		"remove a healthy one of five":        {[]Peer{a, b, c, d, voter("e", ill)}, change{removeMember, "b", ""}, ErrQuorumAtRisk},
-		"move one that the other needs":       {[]Peer{a, b, voter("c", ill)}, change{moveMember, "b", "n"}, ErrQuorumAtRisk},
-		"displace one that the other needs":   {[]Peer{a, b, voter("c", ill)}, change{displaceMember, "b", "n"}, ErrQuorumAtRisk},
-		"move one to where it has proven to be": {[]Peer{a, {Name: "b", Address: "b", Found: "n", Started: true, Health: healthy}, voter("c", ill)},
+		"remove one of the two that are left": {[]Peer{a, b, voter("c", unhealthy)}, change{removeMember, "b", ""}, ErrQuorumAtRisk},
+		"remove a healthy one of five":        {[]Peer{a, b, c, d, voter("e", unhealthy)}, change{removeMember, "b", ""}, ErrQuorumAtRisk},
+		"move one that the other needs":       {[]Peer{a, b, voter("c", unhealthy)}, change{moveMember, "b", "n"}, ErrQuorumAtRisk},
+		"displace one that the other needs":   {[]Peer{a, b, voter("c", unhealthy)}, change{displaceMember, "b", "n"}, ErrQuorumAtRisk},
+		"move one to where it has proven to be": {[]Peer{a, {Name: "b", Address: "b", Found: "n", Started: true, Health: healthy}, voter("c", unhealthy)},
 			change{moveMember, "b", "n"}, nil},
-		"displace one that is off":     {[]Peer{a, b, voter("c", ill)}, change{displaceMember, "c", "n"}, nil},
+		"displace one that is off":     {[]Peer{a, b, voter("c", unhealthy)}, change{displaceMember, "c", "n"}, nil},
 		"move a stranger":              {[]Peer{a}, change{moveMember, "n", "n"}, ErrNotFound},
-		"remove the dead one of three": {[]Peer{a, b, voter("c", ill)}, change{removeMember, "c", ""}, nil},
-		"move the dead one of three":   {[]Peer{a, b, voter("c", ill)}, change{moveMember, "c", "n"}, nil},
+		"remove the dead one of three": {[]Peer{a, b, voter("c", unhealthy)}, change{removeMember, "c", ""}, nil},
+		"move the dead one of three":   {[]Peer{a, b, voter("c", unhealthy)}, change{moveMember, "c", "n"}, nil},
 		"promote one of two learners":  {[]Peer{a, learner("l", healthy), learner("m", healthy)}, change{promoteMember, "l", ""}, nil},
 		"promote to three":             {[]Peer{a, b, learner("l", healthy)}, change{promoteMember, "l", ""}, nil},
 		"make three smaller":           {[]Peer{a, b, c}, change{removeMember, "c", ""}, nil},

@@ -41,8 +41,8 @@ func add(t *testing.T, g *storetest.Group, changes ...func(*store.Options)) int 
 	return i
 }
 
-// TestJoinServesAtOnce: a new member is given a snapshot, and often that tells it
-// of its own announcement. It must not wait for an answer to that.
+// A new member receives a snapshot, which often contains its own announcement. It must not wait for a response
+// to that announcement.
 func TestJoinServesAtOnce(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 1)
@@ -110,7 +110,7 @@ func TestOneTwoThree(t *testing.T) {
 	promote(t, g, one)
 	promote(t, g, two)
 	if peers := must[[]store.Peer](t)(first.Peers(bg())); len(peers) != 3 || slices.ContainsFunc(peers, func(p store.Peer) bool { return p.Learner }) {
-		t.Errorf("%+v", peers)
+		t.Errorf("peers = %+v, want three voters", peers)
 	}
 	leader := g.Leader()
 	g.Kill(leader)
@@ -129,7 +129,7 @@ func TestOneTwoThree(t *testing.T) {
 	last := g.Leader()
 	wantErr(t, "the last voter", g.Member(last).Remove(bg(), g.Name(last)), store.ErrQuorumAtRisk)
 	if r := must[store.Record[fruit]](t)(fruits(g.Member(last)).Get(bg(), "by-standby")); r.Value.Count != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("record on the last member = %+v, want count 1", r)
 	}
 }
 
@@ -167,14 +167,14 @@ func TestChangesRepeated(t *testing.T) {
 		check(t, leader.AddLearner(bg(), name, addr))
 	}
 	if p := peer(t, g, 0, i); !p.Learner || p.Started || p.Address != addr {
-		t.Errorf("%+v", p)
+		t.Errorf("peer = %+v, want an unstarted learner at %s", p, addr)
 	}
 	wantErr(t, "another address", leader.AddLearner(bg(), name, "127.0.0.1:1"), store.ErrConflict)
 	wantErr(t, "another name", leader.AddLearner(bg(), "n-x", addr), store.ErrConflict)
 	wantErr(t, "a second one that has not started", leader.AddLearner(bg(), "n-x", "127.0.0.1:1"), store.ErrChangePending)
 	wantErr(t, "a vote for one that has not started", leader.Promote(bg(), name), store.ErrNotCaughtUp)
-	wantErr(t, "a vote for nobody", leader.Promote(bg(), "n-x"), store.ErrNotFound)
-	wantErr(t, "a new address for nobody", leader.Move(bg(), "n-x", "127.0.0.1:1"), store.ErrNotFound)
+	wantErr(t, "promoting an unknown member", leader.Promote(bg(), "n-x"), store.ErrNotFound)
+	wantErr(t, "moving an unknown member", leader.Move(bg(), "n-x", "127.0.0.1:1"), store.ErrNotFound)
 	wantErr(t, "the address of another", leader.Move(bg(), name, g.Options(0).PeerAdvertise), store.ErrConflict)
 	for _, bad := range []string{"", "0.0.0.0:1", "host:1", "127.0.0.1:0"} {
 		wantErr(t, "address "+bad, leader.AddLearner(bg(), "n-x", bad), store.ErrInvalid)
@@ -187,10 +187,10 @@ func TestChangesRepeated(t *testing.T) {
 	for range 2 {
 		check(t, leader.Displace(bg(), name))
 		if p := peer(t, g, 0, i); !p.Displaced() || !strings.HasSuffix(p.Address, ":1") {
-			t.Errorf("%+v", p)
+			t.Errorf("peer = %+v, want a placeholder address with port 1", p)
 		}
 	}
-	wantErr(t, "no address for nobody", leader.Displace(bg(), "n-x"), store.ErrNotFound)
+	wantErr(t, "displacing an unknown member", leader.Displace(bg(), "n-x"), store.ErrNotFound)
 	for range 2 {
 		check(t, leader.Remove(bg(), name))
 	}
@@ -283,16 +283,15 @@ func TestMove(t *testing.T) {
 	eventually(t, "it is moved", func() bool { return g.Member(g.Leader()).Move(bg(), g.Name(moved), addr) == nil })
 	g.Restart(moved)
 	if p := peer(t, g, moved, moved); p.Address != addr {
-		t.Errorf("%+v", p)
+		t.Errorf("moved peer = %+v, want the address %s", p, addr)
 	}
 	if r := must[store.Record[fruit]](t)(fruits(g.Member(moved)).Get(bg(), "a")); r.Value.Count != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("record on the moved member = %+v, want count 1", r)
 	}
 	eventually(t, "the leader reaches it", func() bool { h := peer(t, g, g.Leader(), moved).Health; return h != nil && h.CaughtUp })
 }
 
-// TestUnknownAddress: a member that the others cannot dial, because nobody has
-// told them its new address, dials them, and takes part.
+// The other members do not know this member's new address. It takes part by dialing them.
 func TestUnknownAddress(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)

@@ -26,7 +26,7 @@ func TestSetAside(t *testing.T) {
 		aside := must[store.Quarantined](t)(store.Quarantine(dir, now.Add(-time.Duration(i)*time.Hour)))
 		paths = append(paths, aside.Path)
 		if aside.Bytes < 100_000 || aside.Bytes > 200_000 {
-			t.Errorf("%+v", aside)
+			t.Errorf("quarantined directory = %+v, want 100 to 200 kB", aside)
 		}
 		if i >= 2 && (len(aside.Removed) != 1 || aside.Removed[0] != paths[i-2]) {
 			t.Errorf("%+v, want %s to be removed", aside, paths[i-2])
@@ -34,7 +34,7 @@ func TestSetAside(t *testing.T) {
 	}
 	left := must[[]os.DirEntry](t)(os.ReadDir(parent))
 	if len(left) != 2 || left[0].Name() != "etcd.aside-0003-20260102T010405Z" || left[1].Name() != "etcd.aside-0004-20260102T000405Z" {
-		t.Errorf("%v", left)
+		t.Errorf("remaining directories = %v, want numbers 3 and 4", left)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestNotWhileInUse(t *testing.T) {
 	wantErr(t, "Replace", err, store.ErrInUse)
 	stop()
 	if left := must[[]os.DirEntry](t)(os.ReadDir(filepath.Dir(l.opts.Dir))); len(left) != 2 {
-		t.Errorf("%v", left) // the directory and the key file
+		t.Errorf("remaining files = %v, want only the directory and the key file", left)
 	}
 }
 

@@ -30,7 +30,7 @@ func TestReplaceAfterKill(t *testing.T) {
 	}
 	done, _, err := store.Replace(bg(), r.From, opts, time.Now())
 	if err != nil || done.Behind != "" || done.Replayed == 0 {
-		t.Fatalf("%+v, %v", done, err)
+		t.Fatalf("Replace = %+v, %v; want replayed entries and no loss", done, err)
 	}
 	m, stop := storetest.Start(t, opts)
 	defer stop()
@@ -47,7 +47,7 @@ func TestReplaceAfterKill(t *testing.T) {
 	}
 }
 
-// TestReplaceWithoutLog: a log that cannot be read is told of.
+// Replace succeeds without the log, and reports that the result may be outdated.
 func TestReplaceWithoutLog(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
@@ -55,13 +55,12 @@ func TestReplaceWithoutLog(t *testing.T) {
 	edit(t, wal, func(b []byte) []byte { return lose(b, 300, 40) })
 	done, _, err := store.Replace(bg(), store.RestoreFrom{Directory: l.opts.Dir}, l.opts, time.Now())
 	if err != nil || done.Behind == "" || done.Replayed != 0 {
-		t.Errorf("%+v, %v", done, err)
+		t.Errorf("Replace = %+v, %v; want a reported loss and no replayed entries", done, err)
 	}
 }
 
-// TestDamagedDatabase: what a master has acknowledged after its newest snapshot is in
-// its log. Of a log that is damaged what comes before the damage counts, and what is
-// lost is told.
+// Writes acknowledged after the newest snapshot are in the log. A damaged log is replayed up to the damage, and
+// the loss is reported.
 func TestDamagedDatabase(t *testing.T) {
 	runtest.Slow(t)
 	const atSnapshot, writes = 100, 700 // etcd cuts the log after 250
@@ -125,7 +124,7 @@ func TestDamagedDatabase(t *testing.T) {
 			}
 			done, _, err := store.Replace(bg(), r.From, opts, time.Now())
 			if err != nil || (done.Behind == "") != r.Complete {
-				t.Fatalf("%+v, %v", done, err)
+				t.Fatalf("Replace = %+v, %v; want complete = %t", done, err, r.Complete)
 			}
 			m, stop := storetest.Start(t, opts)
 			defer stop()

@@ -35,7 +35,7 @@ func TestRecoverStandby(t *testing.T) {
 	check(t, g.Stop(one))
 	done, aside, err := store.Replace(bg(), store.RestoreFrom{Snapshot: snapshot}, *opts, time.Now())
 	if err != nil || done.From != newest || done.Records != 200 {
-		t.Fatalf("%+v, %+v, %v", done, aside, err)
+		t.Fatalf("Replace = %+v, %+v, %v; want 200 records from revision %d", done, aside, err, newest)
 	}
 	g.Start(one)
 	rev := must[int64](t)(fruits(g.Member(one)).Create(bg(), "after", fruit{"after", 1}))
@@ -53,7 +53,7 @@ func TestRecoverStandby(t *testing.T) {
 		}
 	}
 	if peers := must[[]store.Peer](t)(g.Member(one).Peers(bg())); len(peers) != 1 || peers[0].Learner || !peers[0].Leader {
-		t.Errorf("%+v", peers)
+		t.Errorf("peers = %+v, want only the leader", peers)
 	}
 
 	check(t, g.Stop(0))

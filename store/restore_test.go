@@ -104,7 +104,7 @@ func TestRestore(t *testing.T) {
 		}
 		done := must[store.Restored](t)(store.Restore(bg(), store.RestoreFrom{Snapshot: l.snapshot}, opts))
 		if done.From != l.taken.Revision || done.Revision != done.From+store.RevisionBump {
-			t.Errorf("%s: %+v", how, done)
+			t.Errorf("%s: Restore = %+v, want revision %d raised by RevisionBump", how, done, l.taken.Revision)
 		}
 		wantRestored(t, l, opts, done, 20)
 		// It is a directory like any other: it starts again, and again.
@@ -228,7 +228,7 @@ func TestReplace(t *testing.T) {
 		t.Errorf("replaced and lost: %s", got)
 	}
 	if !strings.HasPrefix(aside.Path, l.opts.Dir+".aside-0001-") || aside.Bytes < 8<<20 {
-		t.Errorf("%+v", aside)
+		t.Errorf("quarantined directory = %+v, want number 1 with at least 8 MiB", aside)
 	}
 	wantRestored(t, l, l.opts, done, 20)
 }
@@ -248,7 +248,7 @@ func TestReplaceFails(t *testing.T) {
 		t.Error("the old store has changed")
 	}
 	if left := must[[]os.DirEntry](t)(os.ReadDir(filepath.Dir(opts.Dir))); len(left) != 2 {
-		t.Errorf("%v", left) // the directory and the key file
+		t.Errorf("remaining files = %v, want only the directory and the key file", left)
 	}
 }
 
@@ -261,7 +261,7 @@ func TestReplacedButNotTidyAsRoot(t *testing.T) {
 	cmd.SysProcAttr = ownMounts(t)
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "replaced: <nil>, trouble: true") {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("child process returned %v, want a successful Replace that reports a cleanup error:\n%s", err, out)
 	}
 	wantSnapshot(t, dir)
 }

@@ -136,7 +136,7 @@ func TestEnvelope(t *testing.T) {
 		data := e.Data
 		if c.want == "" {
 			if err != nil || string(data) != `{"a":1}` {
-				t.Errorf("%s: %s, %v", c.plain, data, err)
+				t.Errorf("envelope %s: got %s, %v; want its data", c.plain, data, err)
 			}
 		} else if !errors.Is(err, ErrUnreadable) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.plain, err, c.want)

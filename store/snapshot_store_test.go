@@ -222,7 +222,7 @@ func TestShelfFails(t *testing.T) {
 	source.set(revs[0], nil)
 	must[store.StoredSnapshot](t)(snapshots.Save(bg(), source))
 	if files := must[[]os.DirEntry](t)(os.ReadDir(dir)); len(files) != 1 {
-		t.Errorf("%v", files)
+		t.Errorf("files after Save = %v, want one", files)
 	}
 }
 
@@ -342,8 +342,7 @@ func TestShelveStopped(t *testing.T) {
 	}
 }
 
-// TestShelfKeepsTheHours: snapshots that somebody takes all the time do not cost
-// those of the hours before.
+// Frequent snapshots do not evict those of earlier hours.
 func TestShelfKeepsTheHours(t *testing.T) {
 	source, _, sealer := can(t, 1)
 	now := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)

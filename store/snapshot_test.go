@@ -114,7 +114,7 @@ func TestSnapshotWithoutQuorum(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "snapshot")
 	snapshotTo(t, ma, path)
 	if got, err := store.VerifySnapshot(bg(), path, a.Sealer); err != nil || got.Records != 1 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("VerifySnapshot = %+v, %v; want one record", got, err)
 	}
 }
 

@@ -132,8 +132,8 @@ func TestPeerTLS(t *testing.T) {
 }
 
 // impostor listens where a member expects a peer, with name's certificate. It
-// tells of each handshake: the serial number of the certificate that the member
-// has shown, or why it has gone away.
+// reports each handshake: the serial number of the certificate that the member
+// presented, or why it disconnected.
 func (ca *testCA) impostor(t *testing.T, name string) (addr string, seen <-chan handshake) {
 	t.Helper()
 	pool := x509.NewCertPool()
@@ -179,8 +179,8 @@ func (ca *testCA) runBeside(t *testing.T, name, peer string) {
 	_, _ = storetest.Launch(t, opts)
 }
 
-// TestPeerTLSDialling: a member tells nothing to a sub that listens in the place
-// of a master, and shows its renewed certificate at the next connection.
+// A member sends nothing to a sub that listens at a master's address, and presents its renewed certificate on the
+// next connection.
 func TestPeerTLSDialling(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t)
@@ -227,6 +227,6 @@ func TestTwoMembersOverTLS(t *testing.T) {
 		return err == nil
 	})
 	if r := must[store.Record[fruit]](t)(fruits(mb).Get(bg(), "x")); r.Value.Count != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("record on the second member = %+v, want count 1", r)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestAnyRevisionTriedAgain: a write at any revision whose answer was lost is done
-// once, and never to a record that somebody else has made since.
+// A write with AnyRevision whose response was lost is applied once, and never to a record that another writer has
+// created since.
 func TestAnyRevisionTriedAgain(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)

@@ -139,7 +139,7 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := Load[plan](c, "plan"); err != nil || got.Value.Revision != 4 || got.Fallback {
-		t.Fatalf("%+v, %v", got, err)
+		t.Fatalf("Load = %+v, %v; want revision 4 without a fallback", got, err)
 	}
 }
 
@@ -275,7 +275,7 @@ func TestModel(t *testing.T) {
 						rt.Fatalf("%+v, %v, want fallback %v", got, err, prev)
 					}
 				case n == 0 && !errors.Is(err, ErrNotFound), n > 0 && !errors.Is(err, ErrDamaged):
-					rt.Fatalf("%+v, %v", got, err)
+					rt.Fatalf("Load = %+v, %v; want ErrNotFound if nothing was saved, otherwise ErrDamaged", got, err)
 				}
 			},
 		})
@@ -293,7 +293,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestNewer: the number of a later version is told, and the value before it serves.
+// Load reports the number of a newer version and returns the previous value.
 func TestNewer(t *testing.T) {
 	c := newCache(t)
 	save(t, c, plan{1, "a"}, true)

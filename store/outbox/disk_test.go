@@ -25,7 +25,7 @@ func (quickDisk) Replace(path string, data []byte) error {
 	return os.Rename(next, path)
 }
 
-// faultyDisk fails as it is told, and counts.
+// faultyDisk fails on demand and counts its operations.
 type faultyDisk struct {
 	quickDisk
 	writes, replaces atomic.Int64

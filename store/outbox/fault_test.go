@@ -59,8 +59,7 @@ func TestTornAnywhere(t *testing.T) {
 	r.open()
 }
 
-// TestFlippedBits: a flipped bit costs the entry that it lies in, and what is
-// missing is told.
+// A flipped bit loses only the entry that contains it, and the loss is reported.
 func TestFlippedBits(t *testing.T) {
 	r := newRig(t, nil)
 	const n = 40
@@ -111,8 +110,7 @@ func TestFlippedBits(t *testing.T) {
 	r.open()
 }
 
-// TestDiskFull: what cannot be made durable waits in memory, is told, and becomes
-// durable when there is room again.
+// An entry that cannot be written waits in memory and is still delivered. It is written once space is freed.
 func TestDiskFull(t *testing.T) {
 	d := &faultyDisk{}
 	trouble := make(chan error, 10)
@@ -123,11 +121,11 @@ func TestDiskFull(t *testing.T) {
 	if !errors.Is(err, ErrNotDurable) || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("Append to a full disk: %v", err)
 	}
-	if told := <-trouble; !errors.Is(told, syscall.ENOSPC) {
-		t.Fatalf("told %v", told)
+	if reported := <-trouble; !errors.Is(reported, syscall.ENOSPC) {
+		t.Fatalf("reported error = %v, want ENOSPC", reported)
 	}
 	if s := r.b.Stats(); s.Unwritten != 1 || s.Waiting != 2 || s.Trouble == nil {
-		t.Fatalf("%+v", s)
+		t.Fatalf("stats = %+v, want 1 unwritten, 2 waiting and an error", s)
 	}
 	for n := range 3 * maxPending {
 		r.b.Add(Entry{Kind: KindEvent, Message: fmt.Sprint(n)})
@@ -135,8 +133,8 @@ func TestDiskFull(t *testing.T) {
 	r.want("1 event before") // nothing is shown that is not on the disk
 	d.set(nil, false)
 	r.must(KindAudit, "room again")
-	if told := <-trouble; told != nil {
-		t.Fatalf("told %v", told)
+	if reported := <-trouble; reported != nil {
+		t.Fatalf("reported error after space was freed = %v, want nil", reported)
 	}
 	got := r.all()
 	if got[0] != "1 event before" || got[1] != "2 audit full" || !strings.HasPrefix(got[2], "") || len(got) > maxPending+5 {

@@ -136,7 +136,7 @@ func TestAppendAndReopen(t *testing.T) {
 	r.reopen()
 	r.want("2 audit b", "3 alert c")
 	if s := r.b.Stats(); s.Waiting != 2 || s.Last != 3 || s.Acknowledged != 1 {
-		t.Errorf("%+v", s)
+		t.Errorf("stats = %+v, want Waiting 2, Last 3 and Acknowledged 1", s)
 	}
 	if r.b.Ran() <= ran {
 		t.Errorf("the node's age went back over a reboot: %v, %v", ran, r.b.Ran())
@@ -189,23 +189,23 @@ func TestWhole(t *testing.T) {
 	}
 }
 
-// TestDurableFirst: who is told of an entry can read it from the disk.
+// An entry is on disk by the time the callback receives it.
 func TestDurableFirst(t *testing.T) {
-	told := make(chan Entry, 10)
+	notified := make(chan Entry, 10)
 	r := newRig(t, func(o *Options) {
 		o.OnDurable = func(all []Entry) {
 			for _, e := range all {
-				told <- e
+				notified <- e
 			}
 		}
 	})
 	r.b.Add(Entry{Kind: KindEvent, Message: "soon"})
 	r.b.Add(Entry{Kind: KindEvent, Message: "soon"})
-	e := <-told
+	e := <-notified
 	r.stop()
 	data, err := os.ReadFile(r.newest())
 	if err != nil || !strings.Contains(string(data), "soon") || e.Sequence != 1 {
-		t.Fatalf("told of %+v, which is not on the disk: %v", e, err)
+		t.Fatalf("notified of %+v, which is not on the disk: %v", e, err)
 	}
 	r.open()
 }
@@ -256,7 +256,7 @@ func TestTooOld(t *testing.T) {
 	r.reopen()
 	got := r.all()
 	if got[0] != "2 audit kept" {
-		t.Fatalf("%.80s", got[0])
+		t.Fatalf("first entry = %.80s, want the audit entry 2", got[0])
 	}
 	for _, g := range got {
 		if strings.Contains(g, "event old") {
@@ -365,8 +365,7 @@ func TestHuge(t *testing.T) {
 	}
 }
 
-// TestTimeNeverGoesBack: a board without a battery for its clock boots behind what it
-// has written down, and tells in order anyway.
+// A board without a clock battery boots with a time before its last entry. Its entries stay in order.
 func TestTimeNeverGoesBack(t *testing.T) {
 	now := Moment{Up: time.Hour, At: time.Unix(5000, 0), Trusted: true}
 	r := newRig(t, func(o *Options) { o.Now = func() Moment { return now } })

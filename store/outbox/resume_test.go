@@ -9,8 +9,8 @@ import (
 // bootOne is what a master says of the boots of a rig that was never booted again.
 func bootOne(uint64) string { return "one" }
 
-// TestMastersRestored: what the masters had acknowledged and have lost waits again, and
-// a gap tells of what the node did not keep, also after a restart.
+// Entries that the masters acknowledged and then lost are queued again. A gap marks those that the node no longer
+// has, also after a restart.
 func TestMastersRestored(t *testing.T) {
 	r := newRig(t, nil)
 	for range 150 {
