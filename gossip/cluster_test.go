@@ -119,7 +119,7 @@ func launch(t testing.TB, o gossip.Options) *node {
 	return n
 }
 
-// settled waits until every given node sees all the others, and nobody else, alive.
+// settled waits until every given node sees exactly the given nodes alive.
 func (c *cluster) settled(nodes ...*node) {
 	c.t.Helper()
 	for _, n := range nodes {
@@ -165,7 +165,7 @@ func never(t testing.TB, d time.Duration, what string, happened func() bool) {
 	}
 }
 
-// eventLog keeps what a follower was told.
+// eventLog records the events that a follower received.
 type eventLog struct {
 	mu     sync.Mutex
 	events []gossip.Event

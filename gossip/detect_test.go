@@ -19,7 +19,7 @@ var measure = flag.Bool("measure", false, "take many samples, and print them")
 // case's indexes, so that each value of each dimension is still tested.
 func sampled(index, n int) bool { return *measure || index%n == 0 }
 
-// faults by name; each is ended by mend.
+// faults lists the faults by name. clearFaults undoes them.
 var faults = map[string]func(*cluster, *node){
 	"freeze": func(c *cluster, n *node) { c.net.Freeze(n.host) },
 	"unplug": func(c *cluster, n *node) { c.net.Unplug(n.host) },
@@ -38,7 +38,7 @@ func (c *cluster) oneWay(n *node, says bool) {
 	}
 }
 
-func (c *cluster) mend() {
+func (c *cluster) clearFaults() {
 	c.net.Heal()
 	for _, n := range c.nodes {
 		c.net.Thaw(n.host)
@@ -90,7 +90,7 @@ func TestShortStallsAreNoLoss(t *testing.T) {
 	}
 }
 
-// Watchers that are lost together with whom they watch leave nobody to tell of it.
+// If a node fails together with its watchers, no watcher is left to report it.
 func TestSeveralBoardsAtOnce(t *testing.T) {
 	runtest.Slow(t)
 	for _, tc := range []struct{ size, from, n int }{{3, 1, 2}, {4, 1, 2}, {5, 1, 3}, {5, 2, 3}, {10, 1, 9}, {10, 3, 3}, {10, 4, 5}, {10, 8, 2}} {
@@ -117,7 +117,7 @@ func TestSeveralBoardsAtOnce(t *testing.T) {
 						t.Errorf("%s lives and is suspected by %s", e.Member.ID, e.By)
 					}
 				}
-				c.mend()
+				c.clearFaults()
 				c.agreed()
 			})
 		})
@@ -167,7 +167,7 @@ func TestMixedProfiles(t *testing.T) {
 	})
 }
 
-// An observer whose radio stalls takes that for nobody else's loss.
+// An observer whose radio stalls does not mistake that for the loss of another node.
 func TestOwnRadioStalls(t *testing.T) {
 	for _, others := range []int{1, 2, 5} {
 		profiles := append([]gossip.Profile{gossip.ProfileWiFi}, slices.Repeat([]gossip.Profile{gossip.ProfileLAN}, others)...)
@@ -187,7 +187,7 @@ func TestOwnRadioStalls(t *testing.T) {
 	}
 }
 
-// An observer that starts to lead later, or was stalled itself, is told of who is silent anyway.
+// An observer that starts to lead later, or was stalled itself, still learns which nodes are silent.
 func TestSilenceIsToldAgain(t *testing.T) {
 	watched(t, 5, gossip.ProfileLAN, func(t *testing.T, c *cluster, _ *judge) {
 		c.net.Freeze(c.nodes[0].host)
@@ -200,7 +200,7 @@ func TestSilenceIsToldAgain(t *testing.T) {
 			t.Errorf("the new observer knows nothing of it: %v", j.verdicts)
 		}
 		if silent, died := j.count(); died > 0 {
-			t.Errorf("%d silences and %d deaths were told; this should not need memberlist", silent, died)
+			t.Errorf("%d silences and %d deaths were reported; this should not need memberlist", silent, died)
 		}
 	})
 }
@@ -220,7 +220,7 @@ func mixed(t *testing.T, profiles []gossip.Profile, f func(*testing.T, *cluster)
 	})
 }
 
-// A report whose acknowledgement is lost comes again, and is told once.
+// A report whose acknowledgement is lost is resent, and delivered once.
 func TestReportIsToldOnce(t *testing.T) {
 	watched(t, 5, gossip.ProfileLAN, func(t *testing.T, c *cluster, j *judge) {
 		for _, watcher := range c.nodes[2:4] { // they watch the next
@@ -231,7 +231,7 @@ func TestReportIsToldOnce(t *testing.T) {
 		c.net.Unplug(c.nodes[1].host)
 		time.Sleep(1500 * time.Millisecond)
 		if silent, _ := j.count(); silent == 0 || silent > 5 {
-			t.Errorf("%d silences were told; 2 watchers tell each second", silent)
+			t.Errorf("%d silences were reported; 2 watchers report once per second", silent)
 		}
 	})
 }
@@ -244,6 +244,6 @@ func TestDeathDuringOwnStallIsToldInTheEnd(t *testing.T) {
 		c.net.Kill(other.host)
 		time.Sleep(20 * time.Second)
 		c.net.Thaw(me.host)
-		eventually(t, "the death is told", func() bool { return me.log.has(gossip.Died, other.id) })
+		eventually(t, "the death is reported", func() bool { return me.log.has(gossip.Died, other.id) })
 	})
 }

@@ -14,7 +14,7 @@ import (
 func idle(t *testing.T, near, far int, f func(*testing.T, *cluster)) {
 	profiles := slices.Concat(slices.Repeat([]gossip.Profile{gossip.ProfileLAN}, near), slices.Repeat([]gossip.Profile{gossip.ProfileWAN}, far))
 	mixed(t, profiles, func(t *testing.T, c *cluster) {
-		t.Cleanup(c.mend)
+		t.Cleanup(c.clearFaults)
 		time.Sleep(time.Minute)
 		f(t, c)
 	})

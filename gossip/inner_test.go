@@ -29,7 +29,7 @@ func TestLibraryLog(t *testing.T) {
 		"[":                                            {slog.LevelDebug, "gossip: ["},
 	} {
 		if level, text := parseLine([]byte(line)); level != want.level || text != want.text {
-			t.Errorf("%q: %v %q", line, level, text)
+			t.Errorf("parseLine(%q) = %v, %q; want %v, %q", line, level, text, want.level, want.text)
 		}
 	}
 	var out bytes.Buffer
@@ -79,7 +79,7 @@ func TestLossThatWasAGoodbye(t *testing.T) {
 	v.close()
 	v.gone("b")
 	if _, ok := f.next(); ok {
-		t.Error("a closed view still tells")
+		t.Error("a closed view still delivers events")
 	}
 }
 
@@ -108,7 +108,7 @@ func TestProfilesAreSound(t *testing.T) {
 	for _, p := range []Profile{ProfileLAN, ProfileWiFi, ProfileWAN} {
 		tune := p.tuning()
 		if tune.timeout >= tune.probe || tune.gossip >= tune.probe || tune.suspicion < 2 || tune.suspicionTo < 1 || tune.gossip >= leaveLimit || tune.silence < 3*tune.beat || tune.reach < 300*time.Millisecond {
-			t.Errorf("%s: %+v", p, tune)
+			t.Errorf("profile %s has inconsistent timings: %+v", p, tune)
 		}
 	}
 }

@@ -133,7 +133,7 @@ func watched(t *testing.T, n int, p gossip.Profile, f func(*testing.T, *cluster,
 		}
 		c.net.Delay(link, 0)
 		c.observed(0)
-		t.Cleanup(c.mend) // a frozen host's code can't end
+		t.Cleanup(c.clearFaults) // a frozen host's code can't end
 		j := appoint(t, c.nodes[0])
 		time.Sleep(3 * time.Second)
 		if silent, died := j.count(); silent+died > 0 {

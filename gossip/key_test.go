@@ -35,7 +35,7 @@ func TestKeysRotateWithoutALoss(t *testing.T) {
 			}
 			c.keys = gossip.Keyring{Primary: next}
 		}
-		never(t, time.Second, "somebody is lost", func() bool {
+		never(t, time.Second, "a node is lost", func() bool {
 			for _, n := range c.nodes {
 				if n.Stats().Lost > 0 {
 					return true

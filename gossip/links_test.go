@@ -65,7 +65,7 @@ func TestOwnCableIsOut(t *testing.T) {
 			if silent, _ := j.count(); silent > 0 {
 				t.Errorf("%d silences of %d nodes", silent, size)
 			}
-			time.Sleep(time.Minute) // memberlist tells deaths
+			time.Sleep(time.Minute) // memberlist reports deaths
 			if _, died := j.count(); died != size-1 || len(j.declaredLost()) > 0 {
 				t.Errorf("%d deaths of %d nodes, declared lost: %v", died, size, j.declaredLost())
 			}
@@ -92,7 +92,7 @@ func TestAnotherWayThanTheCable(t *testing.T) {
 		j, victim := appoint(t, c.nodes[0]), c.nodes[2]
 		time.Sleep(3 * time.Second)
 		j.forget()
-		t.Cleanup(c.mend) // a frozen host's code can't end
+		t.Cleanup(c.clearFaults) // a frozen host's code can't end
 		began := time.Now()
 		c.net.Freeze(victim.host)
 		eventually(t, "the loss is found", func() bool { return !j.lost(victim.id).IsZero() })

@@ -46,7 +46,7 @@ func TestLossIsFoundInTime(t *testing.T) {
 							if wrong := j.declaredLost(victim.id); len(wrong) > 0 {
 								t.Errorf("alive, and declared lost: %v", wrong)
 							}
-							c.mend()
+							c.clearFaults()
 							heal = append(heal, c.agreed())
 							time.Sleep(5 * time.Second)
 						}
@@ -95,7 +95,7 @@ func TestNobodyIsCondemnedForLostPackets(t *testing.T) {
 	}
 }
 
-// An observer that was stalled itself suspects nobody when it wakes.
+// An observer that was stalled itself suspects no node when it wakes.
 func TestObserverDoubtsItselfFirst(t *testing.T) {
 	runtest.Slow(t)
 	rounds := 2
@@ -137,7 +137,7 @@ func TestDelayAndJitterAreNoLossInWAN(t *testing.T) {
 
 func TestBrokenLinksAreKnownToAllUntilTheyAreMended(t *testing.T) {
 	runtest.Slow(t)
-	// A watcher finds its link broken in the time of a silence, and tells the other end. Otherwise it takes two rounds
+	// A watcher finds its link broken in the time of a silence, and notifies the other end. Otherwise it takes two rounds
 	// of memberlist's probes over nine others.
 	short := map[gossip.Profile]time.Duration{gossip.ProfileLAN: 4 * time.Second, gossip.ProfileWiFi: 7 * time.Second, gossip.ProfileWAN: 14 * time.Second}
 	limits := map[gossip.Profile]time.Duration{gossip.ProfileLAN: 25 * time.Second, gossip.ProfileWiFi: 36 * time.Second, gossip.ProfileWAN: 50 * time.Second}
@@ -173,12 +173,12 @@ func TestBrokenLinksAreKnownToAllUntilTheyAreMended(t *testing.T) {
 						began = time.Now()
 						c.net.Heal()
 						c.linked()
-						mended := time.Since(began)
-						if mended > 3*time.Second {
-							t.Errorf("told mended after %v", mended)
+						restored := time.Since(began)
+						if restored > 3*time.Second {
+							t.Errorf("the link was reported as restored after %v, want at most 3s", restored)
 						}
 						if *measure {
-							t.Logf("known to all after %v, mended after %v", known, mended)
+							t.Logf("known to all after %v, restored after %v", known, restored)
 						}
 					})
 				})

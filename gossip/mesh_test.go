@@ -37,7 +37,7 @@ func TestKilledNodeIsLostAndReturns(t *testing.T) {
 		dead := c.nodes[3]
 		c.net.Kill(dead.host)
 		for _, n := range c.nodes[:3] {
-			eventually(t, n.id+" is told of the death", func() bool { return n.log.has(gossip.Died, dead.id) })
+			eventually(t, n.id+" is notified of the death", func() bool { return n.log.has(gossip.Died, dead.id) })
 			if got := n.state(dead.id); got != gossip.Lost {
 				t.Errorf("%s holds the killed node for %v", n.id, got)
 			}
@@ -56,15 +56,15 @@ func TestGracefulLeaveIsDepartedAndNotDied(t *testing.T) {
 		gone := c.nodes[4]
 		gone.stop()
 		for _, n := range c.nodes[:4] {
-			eventually(t, n.id+" is told of the goodbye", func() bool { return n.log.has(gossip.Departed, gone.id) })
+			eventually(t, n.id+" is notified of the goodbye", func() bool { return n.log.has(gossip.Departed, gone.id) })
 			if n.log.has(gossip.Died, gone.id) {
-				t.Errorf("%s was told of a death", n.id)
+				t.Errorf("%s was notified of a death", n.id)
 			}
 		}
 		one := c.nodes[0]
 		synctest.Wait()
 		before := one.Stats().Dials
-		never(t, time.Second, "somebody who left was dialled", func() bool { return one.Stats().Dials != before })
+		never(t, time.Second, "a node that left was dialled", func() bool { return one.Stats().Dials != before })
 	})
 }
 
@@ -106,7 +106,7 @@ func TestMetaReachesEverybody(t *testing.T) {
 		for _, n := range c.nodes[1:] {
 			eventually(t, n.id+" has the new meta", func() bool { return n.Members()[0].Meta == next })
 			if !n.log.has(gossip.Updated, "n-01") {
-				eventually(t, "an event tells of it", func() bool { return n.log.has(gossip.Updated, "n-01") })
+				eventually(t, "an event reports the update", func() bool { return n.log.has(gossip.Updated, "n-01") })
 			}
 		}
 		if err := c.nodes[0].SetMeta(gossip.Meta{Role: strings.Repeat("x", 600)}); !errors.Is(err, gossip.ErrInvalid) {
@@ -130,7 +130,7 @@ func TestRestartTellsOfTheNewProcess(t *testing.T) {
 			t.Fatal("two processes have one instance id")
 		}
 		for _, n := range c.nodes[:2] {
-			eventually(t, n.id+" is told of the new process", func() bool {
+			eventually(t, n.id+" is notified of the new process", func() bool {
 				for _, e := range n.log.all() {
 					if e.Kind == gossip.Joined && e.Member.Meta.Instance == now {
 						return true
@@ -177,7 +177,7 @@ func TestSecondMachineWithTheSameIDIsAConflict(t *testing.T) {
 		real := c.nodes[2]
 		twin := c.start(real.id, "10.0.0.66", nil)
 		first := c.nodes[0]
-		eventually(t, "the conflict is told", func() bool { return first.log.has(gossip.Conflict, real.id) })
+		eventually(t, "the conflict is reported", func() bool { return first.log.has(gossip.Conflict, real.id) })
 		for _, e := range first.log.all() {
 			if e.Kind == gossip.Conflict && (e.Member.Addr != real.addr || e.Other != twin.addr) {
 				t.Errorf("conflict between %s and %s", e.Member.Addr, e.Other)
@@ -264,7 +264,7 @@ func TestOptionsNameTheField(t *testing.T) {
 		spoil(&o)
 		_, err := gossip.New(o)
 		if !errors.Is(err, gossip.ErrInvalid) || !strings.Contains(err.Error(), "gossip options: "+strings.TrimSpace(field)) {
-			t.Errorf("%s: %v", field, err)
+			t.Errorf("New with an invalid %s = %v, want ErrInvalid naming the field", field, err)
 		}
 	}
 	if _, err := gossip.New(good); err != nil {

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/gossip"
 )
 
-// TestTell: a word of any size reaches the member that it is for, and nobody else.
+// A message of any allowed size reaches its recipient and no other member.
 func TestTell(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -34,7 +34,7 @@ func TestTell(t *testing.T) {
 			t.Errorf("too long: %v", err)
 		}
 		if err := c.nodes[0].Tell(t.Context(), "n-66", []byte("x")); !errors.Is(err, gossip.ErrUnreachable) {
-			t.Errorf("to nobody: %v", err)
+			t.Errorf("Tell to an unknown member = %v, want ErrUnreachable", err)
 		}
 		c.net.Freeze(listener.host)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -43,13 +43,13 @@ func TestMetaOfOtherVersions(t *testing.T) {
 		`{"v":2,"a":"[2001:db8::1]:7443","r":"sub"}`: {API: netip.MustParseAddrPort("[2001:db8::1]:7443"), Role: "sub"},
 	} {
 		if got, err := gossip.DecodeMeta([]byte(in)); err != nil || got != want {
-			t.Errorf("%s: %+v, %v", in, got, err)
+			t.Errorf("DecodeMeta(%s) = %+v, %v; want %+v", in, got, err, want)
 		}
 	}
 	for _, in := range []string{``, `{}`, `[]`, `{"v":0}`, `{"v":1,"a":"nowhere"}`, `{"v":1,"a":"[fe80::1%x]:1"}`,
 		`{"v":1,"r":"` + strings.Repeat("x", 33) + `"}`, `{"v":1}` + strings.Repeat(" ", 600)} {
 		if _, err := gossip.DecodeMeta([]byte(in)); !errors.Is(err, gossip.ErrInvalid) {
-			t.Errorf("%.40s: %v", in, err)
+			t.Errorf("DecodeMeta(%.40s) = %v, want ErrInvalid", in, err)
 		}
 	}
 }

@@ -151,7 +151,7 @@ func (c *child) signal(t testing.TB, s os.Signal) {
 	check(t, c.cmd.Process.Signal(s))
 }
 
-// A judge that SIGSTOP has held for a while suspects nobody afterwards, but still sees who stops in truth.
+// A judge that was suspended by SIGSTOP suspects no node afterwards, but still detects a real failure.
 func TestStoppedProcesses(t *testing.T) {
 	t.Parallel()
 	stalls := []time.Duration{2 * time.Second}
@@ -164,8 +164,8 @@ func TestStoppedProcesses(t *testing.T) {
 		judge.signal(t, syscall.SIGSTOP)
 		<-time.After(stall)
 		judge.signal(t, syscall.SIGCONT)
-		// On a busy machine somebody may be late just then: a suspicion is a question, and the answer counts.
-		never(t, 3*time.Second, fmt.Sprintf("somebody is found dead after a stall of %v", stall), func() bool {
+		// On a busy machine a node may be late just then, so only a confirmed suspicion counts.
+		never(t, 3*time.Second, fmt.Sprintf("a node is found dead after a stall of %v", stall), func() bool {
 			found := slices.ContainsFunc(all[1:], func(c *child) bool { return judge.declaredLost(c.ID) > 0 })
 			if found {
 				t.Logf("%q", judge.out)
@@ -185,7 +185,7 @@ func TestStoppedProcesses(t *testing.T) {
 	}
 }
 
-// Where all processors are busy, nobody is declared lost for being slow.
+// When all processors are busy, no node is declared lost for being slow.
 func TestBusyMachine(t *testing.T) {
 	span := 3 * time.Second
 	if *measure {

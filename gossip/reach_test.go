@@ -140,7 +140,7 @@ func TestReachKnocksAgainAfterAReset(t *testing.T) {
 	}
 }
 
-// Nobody may keep Reach busy by accepting and closing.
+// A peer must not keep Reach busy by accepting and closing.
 func TestReachKnocksOnlyAFewTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -229,7 +229,7 @@ func TestProbe(t *testing.T) {
 			t.Errorf("a master that can be reached: %v", err)
 		}
 		if err := gossip.Probe(t.Context(), o, netip.AddrPortFrom(at.Addr(), 1), "n-01"); !errors.Is(err, gossip.ErrRefused) {
-			t.Errorf("a port where nobody listens: %v", err)
+			t.Errorf("Probe of a closed port = %v, want ErrRefused", err)
 		}
 		wrong := o
 		wrong.Keyring.Primary = gossip.NewKey()

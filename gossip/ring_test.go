@@ -64,7 +64,7 @@ func TestUnwatchedProperties(t *testing.T) {
 			switch {
 			case n.ID == g[0].ID || silent[n.ID]:
 				if blind {
-					t.Fatalf("%s is this node or silent already, and told again", n.ID)
+					t.Fatalf("%s is this node or silent already, but was reported again", n.ID)
 				}
 			case blind == eyes:
 				t.Fatalf("%s is unwatched %v, its watchers are %v, silent %v, unwatched %v", n.ID, blind, g.watchers(i), silent, out)
@@ -109,7 +109,7 @@ func FuzzDecodeBeat(f *testing.F) {
 	f.Add(append(bytes.Repeat([]byte{0xff}, 20), 'B'))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if got, ok := decodeBeat(b); ok && (checkID(got.id) != nil || got.limit < minSilence || got.limit > maxSilence) {
-			t.Fatalf("%+v", got)
+			t.Fatalf("decodeBeat accepted an invalid ID or limit: %+v", got)
 		}
 	})
 }
@@ -125,7 +125,7 @@ func FuzzDecodeMessage(f *testing.F) {
 		}
 		if checkID(q.To) != nil || q.Kind == kindReach && (!q.At.IsValid() || checkID(q.About) != nil) ||
 			q.Kind == kindSilent && (checkID(q.From) != nil || checkID(q.About) != nil) {
-			t.Fatalf("%+v", q)
+			t.Fatalf("a request with an invalid ID or address was accepted: %+v", q)
 		}
 	})
 }

@@ -16,7 +16,7 @@ type known struct {
 }
 
 // Whatever memberlist says in whatever order, a follower that has read all events believes what the view does, except
-// that a death which this node's own stall may have made is not told until it is released.
+// that a death which this node's own stall may have made is not reported until it is released.
 func TestViewProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := newView("me")
@@ -24,7 +24,7 @@ func TestViewProperties(t *testing.T) {
 		v.stalled = func() bool { return doubting }
 		f := &follower{ready: make(chan struct{}, 1), held: map[slot]Event{}}
 		v.follow(f)
-		told := map[string]known{}
+		reported := map[string]known{}
 		said := map[string]bool{} // instances that have said goodbye
 		ids := rapid.SampledFrom([]string{"a", "b", "c", "me"})
 		instances := rapid.SampledFrom([]string{"1", "2"})
@@ -55,17 +55,17 @@ func TestViewProperties(t *testing.T) {
 			"": func(t *rapid.T) {
 				for e, ok := f.next(); ok; e, ok = f.next() {
 					if e.Kind == Died && said[e.Member.ID+e.Member.Meta.Instance] {
-						t.Fatalf("%s has said goodbye and is told dead", e.Member.ID)
+						t.Fatalf("%s has said goodbye and is reported dead", e.Member.ID)
 					}
-					told[e.Member.ID] = known{e.Member.State, e.Member.Meta.Instance}
+					reported[e.Member.ID] = known{e.Member.State, e.Member.Meta.Instance}
 				}
 				for _, m := range v.list() {
 					held := v.members[m.ID].held
-					if m.ID == "me" || held && (m.State != Lost || told[m.ID].state != Alive) {
-						t.Fatalf("%s is %s, held back: %v, told as %s", m.ID, m.State, held, told[m.ID].state)
+					if m.ID == "me" || held && (m.State != Lost || reported[m.ID].state != Alive) {
+						t.Fatalf("%s is %s, held back: %v, reported as %s", m.ID, m.State, held, reported[m.ID].state)
 					}
-					if want := (known{m.State, m.Meta.Instance}); !held && told[m.ID] != want {
-						t.Fatalf("%s is %v, and told as %v", m.ID, want, told[m.ID])
+					if want := (known{m.State, m.Meta.Instance}); !held && reported[m.ID] != want {
+						t.Fatalf("%s is %v, and reported as %v", m.ID, want, reported[m.ID])
 					}
 				}
 			},
@@ -97,7 +97,7 @@ func TestDifferenceProperties(t *testing.T) {
 	})
 }
 
-// The broken links are a sorted set of bounded size, and whoever changes it is told so.
+// The broken links are a sorted set of bounded size, and each change is reported to the caller.
 func TestLinksProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := links{wake: make(chan struct{}, 1)}

@@ -113,21 +113,21 @@ func TestDelayedLinksHold(t *testing.T) {
 	})
 }
 
-// Measured: about one false death in 50 minutes, so zero would be asserted in vain.
+// Measured: about one false death in 50 minutes, so asserting zero would be flaky.
 func TestTenPercentLossIsRarelyADeathInTheWiFiProfile(t *testing.T) {
 	virtual(t, 5, gossip.ProfileWiFi, func(t *testing.T, c *cluster) {
 		c.net.Loss(0.10)
 		time.Sleep(2 * time.Minute)
-		if n := c.deaths(); n > 4 { // one death, told by each of the four others
-			t.Errorf("%d false deaths were told in two minutes", n)
+		if n := c.deaths(); n > 4 { // one death, reported by each of the four others
+			t.Errorf("%d false deaths were reported in two minutes", n)
 		}
 		c.net.Loss(0)
 		c.settled(c.nodes...)
 	})
 }
 
-// The lan profile does tell a false death now and then at 10 % loss (DESIGN.md). What must hold: it heals, and
-// whoever asks with Reach is not deceived.
+// The lan profile occasionally reports a false death at 10 % loss (DESIGN.md). The view must recover, and Reach
+// must give the right answer.
 func TestTenPercentLossInTheLANProfile(t *testing.T) {
 	virtual(t, 5, gossip.ProfileLAN, func(t *testing.T, c *cluster) {
 		c.net.Loss(0.10)
