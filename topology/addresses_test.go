@@ -61,11 +61,11 @@ func TestAddressesDiffer(t *testing.T) {
 		}
 	}
 	if len(pieces) != topology.MaxAppNetwork+1 {
-		t.Errorf("the mask tells %d networks apart", len(pieces))
+		t.Errorf("the mask distinguishes %d networks", len(pieces))
 	}
 }
 
-// TestOverflow: beyond the range too, addresses differ, and the mask tells a container's network.
+// Addresses beyond the range are unique too, and the mask identifies a container's network.
 func TestOverflow(t *testing.T) {
 	r := topology.NetworkRanges()[0]
 	if got := fmt.Sprint(r.Container(1, 1, 30), r.Container(1, 1, 31), r.Container(31, 1023, 254), r.Pieces(2, 64), r.Parts(1)); got != "10.210.8.62 244.4.1.31 244.127.255.254 [244.8.64.0/24] [10.210.8.0/21 244.4.0.0/14]" {
@@ -102,7 +102,7 @@ func TestNetworkRange(t *testing.T) {
 	}
 	used := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("10.210.4.0/24")}
 	if r, err := topology.ChooseNetworkRange(topology.NetworkRanges(), used); err != nil || r.String() != "10.143.0.0/16" {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("ChooseNetworkRange = %v, %v; want 10.143.0.0/16", r, err)
 	}
 	if _, err := topology.ChooseNetworkRange(topology.NetworkRanges(), []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12")}); err == nil {
 		t.Error("a range was chosen that is in use")

@@ -122,7 +122,7 @@ func TestCloneSharesNothing(t *testing.T) {
 func TestRoleValid(t *testing.T) {
 	for r, want := range map[Role]bool{RoleMaster: true, RoleSub: true, "": false, "Master": false, "boss": false} {
 		if r.Valid() != want {
-			t.Errorf("%q: %v", r, r.Valid())
+			t.Errorf("Role(%q).Valid() = %v, want %v", r, r.Valid(), want)
 		}
 	}
 }

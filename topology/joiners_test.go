@@ -105,7 +105,7 @@ func TestJoiners(t *testing.T) {
 			}
 			c.now += again
 			if i > 3*len(c.boards) {
-				t.Fatal("somebody is waited for without end")
+				t.Fatal("the cluster waits forever for a joining master")
 			}
 		}
 		for _, b := range c.boards {

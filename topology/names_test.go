@@ -10,7 +10,7 @@ import (
 func TestValidateName(t *testing.T) {
 	for _, good := range []string{"a", "7", "node-1", "raspberrypi", strings.Repeat("x", MaxNameLength), "a--b"} {
 		if err := ValidateName(good); err != nil {
-			t.Errorf("%q: %v", good, err)
+			t.Errorf("ValidateName(%q) = %v, want nil", good, err)
 		}
 	}
 	for name, hint := range map[string]string{
@@ -44,7 +44,7 @@ func TestValidateLabel(t *testing.T) {
 		{"a", ""}, {"zone", "kitchen"}, {"example.com/role", "door.1_x"}, {long, long}, {"A.b_C-d", "Z9"},
 	} {
 		if err := ValidateLabel(l[0], l[1]); err != nil {
-			t.Errorf("%s=%s: %v", l[0], l[1], err)
+			t.Errorf("ValidateLabel(%s, %s) = %v, want nil", l[0], l[1], err)
 		}
 	}
 	for _, l := range [][2]string{

@@ -41,7 +41,7 @@ func TestReasonsAreASet(t *testing.T) {
 func TestParseReason(t *testing.T) {
 	for _, r := range AllReasons() {
 		if got, err := ParseReason(string(r)); err != nil || got != r {
-			t.Errorf("%s: %q, %v", r, got, err)
+			t.Errorf("ParseReason(%s) = %q, %v; want the same reason", r, got, err)
 		}
 	}
 	for _, s := range []string{"", "unreachable", "Unreachable ", "Bored"} {

@@ -37,7 +37,7 @@ type modelCluster struct {
 	led    time.Duration
 	skewed bool
 	losses *topology.Losses
-	// changes are the role changes by node, since somebody has emptied them.
+	// changes are the role changes by node, since the map was last cleared.
 	changes map[string][]topology.Role
 }
 
@@ -192,7 +192,7 @@ func (c *modelCluster) replaced(t *rapid.T, b *modelBoard) {
 		t.Fatal("the membership is changed without a majority")
 	}
 	if isSeated(b) && c.count(isMaster) <= c.want && c.count(func(o *modelBoard) bool { return o.eligible && !o.down && !isMaster(o) && !o.member }) == 0 {
-		t.Fatalf("%s goes, and nobody comes", b.record.Name)
+		t.Fatalf("%s is removed without a replacement", b.record.Name)
 	}
 	up := c.count(func(b *modelBoard) bool { return isVoter(b) && !b.down })
 	b.member, b.voter, b.started = false, false, false
@@ -214,7 +214,7 @@ func (c *modelCluster) promoted(t *rapid.T, b *modelBoard) {
 		t.Fatal("two changes at a time")
 	}
 	if c.count(func(o *modelBoard) bool { return isVoter(o) && o.down }) > 0 {
-		t.Fatal("the store takes nobody in")
+		t.Fatal("the store cannot accept a new member")
 	}
 	if slices.ContainsFunc(c.boards, func(o *modelBoard) bool {
 		return !isMaster(o) && !o.down && o.eligible && !o.member && o.record.Resources.Memory > b.record.Resources.Memory
@@ -242,7 +242,8 @@ func TestRepair(t *testing.T) {
 				if b.down {
 					return
 				}
-				if b.down = true; !c.majority() { // without one there is nobody to decide
+				b.down = true
+				if !c.majority() { // without a majority there is no leader to decide
 					b.down = false
 					return
 				}

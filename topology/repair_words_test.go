@@ -84,12 +84,12 @@ func TestRepairWords(t *testing.T) {
 	}{
 		"off":                        {0, []topology.Standing{a, b, cGone, s}, topology.RepairNothing, "", ""},
 		"nothing known":              {3, nil, topology.RepairNothing, "", ""},
-		"all is well":                {3, []topology.Standing{a, b, c, s}, topology.RepairNothing, "", ""},
+		"all healthy":                {3, []topology.Standing{a, b, c, s}, topology.RepairNothing, "", ""},
 		"more than wanted":           {1, []topology.Standing{a, b, c, s}, topology.RepairNothing, "", ""},
 		"time left":                  {3, []topology.Standing{a, b, cLost, s}, topology.RepairWait, "c", "c has been lost for 3m: s will replace it in 7m unless it comes back"},
-		"time left, nobody":          {3, []topology.Standing{a, b, cLost, plain}, topology.RepairWait, "c", "no other node is eligible to replace it in 7m: run `piccolo node label NODE piccolo.io/master-eligible=true`"},
+		"time left, no candidate":    {3, []topology.Standing{a, b, cLost, plain}, topology.RepairWait, "c", "no other node is eligible to replace it in 7m: run `piccolo node label NODE piccolo.io/master-eligible=true`"},
 		"due":                        {3, []topology.Standing{a, b, cGone, s, big}, topology.RepairReplace, "c", "c has been lost for 12m: big is replacing it"},
-		"due, nobody":                {3, []topology.Standing{a, b, cGone, plain, ill}, topology.RepairStuck, "", "no other node is eligible to replace it (ill is NotReady): run `piccolo node label"},
+		"due, no candidate":          {3, []topology.Standing{a, b, cGone, plain, ill}, topology.RepairStuck, "", "no other node is eligible to replace it (ill is NotReady): run `piccolo node label"},
 		"due, a standby is there":    {3, []topology.Standing{a, b, cGone, standing("d", "M", "s", 0)}, topology.RepairReplace, "c", "it is being demoted"},
 		"due, and another is silent": {5, []topology.Standing{a, silent, cGone, standing("d", "M", "v", 0), standing("e", "M", "v", 0), s, big}, topology.RepairWait, "", "while b is also unreachable"},
 		"two of five, one spare":     {5, []topology.Standing{a, b, cGone, standing("d", "M", "v", 11*m), standing("e", "M", "v", 0), s}, topology.RepairStuck, "", "too few other nodes are eligible to replace it"},
@@ -101,14 +101,14 @@ func TestRepairWords(t *testing.T) {
 		"the second is on its way":   {3, []topology.Standing{a, standing("b", "M", "j", 0), s}, topology.RepairWait, "", "there are 2: b is becoming a master"},
 		"the second follows":         {3, []topology.Standing{a, standing("b", "M", "s", 0), s}, topology.RepairPromote, "s", ""},
 		"votes are due":              {5, []topology.Standing{a, standing("b", "M", "s", 0), standing("c", "M", "s", 0), s}, topology.RepairWait, "", "b is about to become a voter"},
-		"nobody to grow":             {3, []topology.Standing{a, plain}, topology.RepairStuck, "", "there is 1, and no other node is eligible to be promoted"},
+		"no candidate to promote":    {3, []topology.Standing{a, plain}, topology.RepairStuck, "", "there is 1, and no other node is eligible to be promoted"},
 		"one that leaves":            {3, []topology.Standing{a, standing("x", "s", "v", 0), s}, topology.RepairWait, "", "x is leaving the store"},
 		"the heir takes the seat":    {3, []topology.Standing{a, b, standing("d", "M", "j", 0), standing("c", "s", "-", 11*m)}, topology.RepairWait, "", "d is becoming a master"},
 		"died while it joined":       {3, []topology.Standing{a, b, standing("j", "M", "j", 11*m), s}, topology.RepairReplace, "j", ""},
 	} {
 		got := topology.Repair(topology.RepairFacts{Masters: x.masters, After: 10 * m, Nodes: x.nodes})
 		if got.Kind != x.kind || got.Node.Name != x.node || !strings.Contains(got.Words, x.words) || x.kind == topology.RepairNothing && got.Words != "" {
-			t.Errorf("%s: %s %s: %q", name, got.Kind, got.Node.Name, got.Words)
+			t.Errorf("%s: got %s %s: %q, want %s %s: %q", name, got.Kind, got.Node.Name, got.Words, x.kind, x.node, x.words)
 		}
 		if name == "time left" && got.Again != 7*m {
 			t.Errorf("to be looked at again after %s", got.Again)

@@ -18,7 +18,7 @@ func TestVoters(t *testing.T) {
 func TestSurvival(t *testing.T) {
 	for _, c := range []struct {
 		// masters by what they are: v voter, s standby, j joining, a capital
-		// letter where it is lost, ? where the seat is not told, ! where it is lost too.
+		// letter where it is lost, ? where its membership is unknown, ! where it is lost too.
 		masters, want string
 	}{
 		{"", ""}, {"v", "has one master"}, {"vj", "until the new master has replicated all data"}, {"vs", "its standby, but not of its active"}, {"vS", "The standby is lost. If the remaining master fails"},
@@ -45,7 +45,7 @@ func TestSurvival(t *testing.T) {
 			nodes = append(nodes, n)
 		}
 		if got := topology.Survival(nodes, ""); !strings.Contains(got, c.want) || c.want == "" && got != "" {
-			t.Errorf("%s: %q", c.masters, got)
+			t.Errorf("Survival(%s) = %q, want %q", c.masters, got, c.want)
 		}
 	}
 }
