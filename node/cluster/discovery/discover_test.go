@@ -31,11 +31,11 @@ func TestNearby(t *testing.T) {
 		says string
 		took time.Duration
 	}{
-		"ours among others":  {[]mdns.Master{theirs, ours, second}, nil, []string{"10.0.0.3:7443", "10.0.0.2:7443"}, "", lingerTime},
-		"only another's":     {[]mdns.Master{theirs}, nil, nil, "other clusters found: barn (main at 10.0.0.9:7443)", AnswerTime},
-		"nobody":             {nil, nil, nil, "no master was found on this network", AnswerTime},
-		"no network":         {nil, netmon.ErrNoNetwork, nil, netmon.ErrNoNetwork.Error(), 0},
-		"more than are told": {slices.Repeat([]mdns.Master{ours}, 30), nil, slices.Repeat([]string{"10.0.0.2:7443"}, MaxElsewhere), "", lingerTime},
+		"ours among others":   {[]mdns.Master{theirs, ours, second}, nil, []string{"10.0.0.3:7443", "10.0.0.2:7443"}, "", lingerTime},
+		"only another's":      {[]mdns.Master{theirs}, nil, nil, "other clusters found: barn (main at 10.0.0.9:7443)", AnswerTime},
+		"no master":           {nil, nil, nil, "no master was found on this network", AnswerTime},
+		"no network":          {nil, netmon.ErrNoNetwork, nil, netmon.ErrNoNetwork.Error(), 0},
+		"more than the limit": {slices.Repeat([]mdns.Master{ours}, 30), nil, slices.Repeat([]string{"10.0.0.2:7443"}, MaxElsewhere), "", lingerTime},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestNearby(t *testing.T) {
 					return c.err
 				}, func(string, bool) {})
 				if !slices.Equal(got, c.want) || (err == nil) != (c.want != nil) {
-					t.Errorf("%v, %v", got, err)
+					t.Errorf("masters = %v, %v; want %v, and an error only if there are none", got, err, c.want)
 				}
 				if err != nil && (!errors.Is(err, ErrNoneFound) || !strings.Contains(err.Error(), c.says)) {
 					t.Errorf("it says %v", err)

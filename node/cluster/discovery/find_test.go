@@ -43,7 +43,7 @@ func TestFound(t *testing.T) {
 		seen members
 		want []string
 	}{
-		"nobody":                      {nil, nil},
+		"no master":                   {nil, nil},
 		"subs are none":               {members{sub}, nil},
 		"it is there":                 {members{sub, master("10.0.0.1:7946", "10.0.0.1:7443", gossip.Alive)}, []string{"10.0.0.1:7443"}},
 		"it has moved, its meta not":  {members{master("10.0.0.7:7946", "10.0.0.1:7443", gossip.Alive)}, []string{"10.0.0.1:7443", "10.0.0.7:7443"}},
@@ -70,11 +70,11 @@ func TestSeek(t *testing.T) {
 		looks, found, verified := 0, 0, []string{}
 		var mu sync.Mutex // several are verified at once
 		o := Options{Mesh: members(nil), Fingerprint: "00112233445566778899aabbccddeeff", Logger: slog.New(slog.DiscardHandler)}
-		o.Browse = func(ctx context.Context, tell func(mdns.Master)) error {
+		o.Browse = func(ctx context.Context, report func(mdns.Master)) error {
 			looks++
-			tell(near("10.0.0.6", "0011223344556677"))
-			tell(near("10.0.0.7", "0011223344556677"))
-			tell(near("10.0.0.8", "ffff223344556677"))
+			report(near("10.0.0.6", "0011223344556677"))
+			report(near("10.0.0.7", "0011223344556677"))
+			report(near("10.0.0.8", "ffff223344556677"))
 			<-ctx.Done()
 			return nil
 		}
@@ -106,7 +106,7 @@ func TestSeek(t *testing.T) {
 		}
 		seek(4)
 		if got := f.Found(); looks == 0 || found != looks || !slices.Equal(got, []string{"10.0.0.7:7443"}) {
-			t.Errorf("%d looks, %d times told, found %v", looks, found, got)
+			t.Errorf("got %d searches, %d notifications and the masters %v", looks, found, got)
 		}
 		if slices.Contains(verified, "10.0.0.8:7443") {
 			t.Error("it dials a master of another cluster")

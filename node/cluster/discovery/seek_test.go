@@ -89,7 +89,7 @@ func TestSeekers(t *testing.T) {
 			t.Errorf("not found: %+v", away)
 		}
 		if got := k.Found(); !slices.Equal(got, []string{"10.0.0.4:7443"}) || met != 1 {
-			t.Errorf("on the network: %v, told %d times", got, met)
+			t.Errorf("on the network: %v, notified %d times", got, met)
 		}
 		s.mu.Lock()
 		for _, tried := range s.tried {
@@ -113,7 +113,7 @@ func TestSeekers(t *testing.T) {
 		wait(time.Minute)
 		before = looks
 		if wait(10 * time.Minute); looks != before {
-			t.Error("it looks around although nobody is missing")
+			t.Error("the network was searched although no master is missing")
 		}
 		s.mu.Lock()
 		s.away = []store.Peer{peer("n-off")}

@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// documented is the table of docs/dev/recovery.md that tells people what a master does by itself: the action by its
-// first two columns.
+// documented parses the table of a master's automatic actions in docs/dev/recovery.md. It returns the actions,
+// keyed by the first two columns.
 func documented(t *testing.T) map[string]Action {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/dev/recovery.md")
@@ -43,10 +43,10 @@ func TestDecide(t *testing.T) {
 		facts  Facts
 		reason string
 	}{
-		"all is well":                         {"Intact | Leading or gone", Facts{Others: two, Answers: leads}, ""},
+		"all healthy":                         {"Intact | Leading or gone", Facts{Others: two, Answers: leads}, ""},
 		"all others are gone":                 {"Intact | Leading or gone", Facts{Others: two}, ""},
 		"in the newest epoch":                 {"Intact | Leading or gone", Facts{Epoch: second, StoreEpoch: 2}, ""},
-		"the disk is full, nobody leads":      {"Intact | Leading or gone", Facts{Full: "no space", Others: two}, ""},
+		"the disk is full, no leader":         {"Intact | Leading or gone", Facts{Full: "no space", Others: two}, ""},
 		"the disk is full":                    {"Intact, disk full | Leading", Facts{Full: "no space", Answers: leads}, "no space"},
 		"a newer epoch leads":                 {"From an older epoch | Leading the newest epoch", Facts{Epoch: second, StoreEpoch: 1, Answers: newer}, ""},
 		"a newer epoch is lost":               {"From an older epoch | Not leading the newest epoch", Facts{Epoch: second, StoreEpoch: 1, Others: two}, "`piccolo recover`"},
@@ -84,7 +84,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// TestRecover: nobody parts a cluster that works, and a person can decide where masters cannot.
+// Recovery never splits a working cluster. An operator can decide when the masters cannot.
 func TestRecoveryRefusal(t *testing.T) {
 	t.Parallel()
 	second := workload.FirstEpoch().Next("n-2", "recovered on two", time.Unix(1e9, 0), 0, 0)

@@ -21,7 +21,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// alone is a node that reaches nobody.
+// alone is a node that reaches no other node.
 type alone struct{ at netip.Addr }
 
 func (a alone) Address() netip.Addr                          { return a.at }
@@ -34,7 +34,7 @@ func (alone) LastHeard(string) (at time.Time, now bool)      { return at, false 
 func (alone) Leaving() bool                                  { return false }
 func (alone) Log(string, string)                             {}
 
-// lonely is the controller of a master that reaches nobody.
+// lonely is the controller of a master that reaches no other node.
 func lonely(t *testing.T) *Controller {
 	t.Helper()
 	dir, err := datadir.Open(t.TempDir())
@@ -112,7 +112,7 @@ func TestNoSeatKeepsTheStore(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // they are gone
 	if err := newRejoin(c, "a test").followLeaders(ctx, []string{"127.0.0.1:1"}); err == nil {
-		t.Error("nobody has given a seat")
+		t.Error("got no error, although no leader has granted a membership")
 	}
 	if _, err := os.Stat(c.opts.Dir.Join(datadir.EtcdDir)); err != nil {
 		t.Errorf("the store is set aside already: %v", err)

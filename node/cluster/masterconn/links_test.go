@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/node/api"
 )
 
-// TestWatchSilence: pings that come keep the doubt away, however long; their
-// end raises it after limit, and again while nobody answers.
+// A link is not suspected while pings arrive. It is suspected once they have stopped for the limit, and again for
+// as long as there is no answer.
 func TestWatchSilence(t *testing.T) {
 	t.Parallel()
 	for link, late := range map[string]time.Duration{"": 200 * time.Millisecond, "wan": 3 * time.Second} {
@@ -49,6 +49,6 @@ func testWatchSilence(t *testing.T, limit, late time.Duration) {
 		time.Sleep(2 * time.Millisecond)
 		expect(1, "at the limit")
 		time.Sleep(2 * limit)
-		expect(3, "while nobody answers")
+		expect(3, "while there is no answer")
 	})
 }

@@ -28,11 +28,11 @@ func (l *slowListener) LosePresence(string) {
 	l.losing.Add(-1)
 }
 
-// TestMovedMaster: a master is followed at its new address when nothing more is told of the old one.
+// A master is followed at its new address, even without any further event for the old one.
 func TestMovedMaster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPeers(New(Options{Logger: slog.New(slog.DiscardHandler)}), nil, nil) // without a certificate it reaches nobody
+		p := NewPeers(New(Options{Logger: slog.New(slog.DiscardHandler)}), nil, nil) // without a certificate it reaches no master
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- p.Run(ctx, &slowListener{t: t}) }()

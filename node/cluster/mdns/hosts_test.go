@@ -8,7 +8,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// TestHostsAnswer: who asks for one of the names gets the address, and nobody else anything.
+// A query for one of the names gets the address. Other queries get no reply.
 func TestHostsAnswer(t *testing.T) {
 	t.Parallel()
 	hosts := Hosts{Names: "shop.local wiki.local", Address: netip.MustParseAddr("192.168.1.50")}
@@ -25,7 +25,7 @@ func TestHostsAnswer(t *testing.T) {
 		for _, a := range got {
 			var m dnsmessage.Message
 			if err := m.Unpack(a.packet); err != nil || len(m.Answers) != 1 || m.Answers[0].Body.(*dnsmessage.AResource).A != hosts.Address.As4() {
-				t.Errorf("%s: %+v, %v", name, m, err)
+				t.Errorf("%s: reply = %+v, %v; want one answer with %v", name, m, err, hosts.Address)
 			}
 			if len(m.Additionals) != 1 || !strings.HasSuffix(string(m.Additionals[0].Body.(*dnsmessage.UnknownResource).Data), "\x05local\x00\x00\x01\x40") {
 				t.Errorf("%s: that it has no IPv6 address: %+v", name, m.Additionals)

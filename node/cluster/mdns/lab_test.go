@@ -37,8 +37,8 @@ func browse(t *testing.T, want Master) {
 	}
 }
 
-// TestAnnounceAndBrowse: responder and question understand each other, also after the responder was told of another
-// address or its interface was plugged in again, and whatever was thrown at it.
+// Browsing finds the responder, also after its address has changed, its interface was reconnected, or it has
+// received invalid packets.
 func TestAnnounceAndBrowse(t *testing.T) {
 	cable := wiretest.Wire(t)
 	m := sample()

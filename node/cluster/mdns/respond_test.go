@@ -75,7 +75,7 @@ func TestResponderAnswers(t *testing.T) {
 			}
 			for _, x := range append(m.Answers, m.Additionals...) {
 				if c.legacy && (x.Header.TTL > legacyTTL || x.Header.Class != in) {
-					t.Errorf("%s: %s", name, x.GoString())
+					t.Errorf("%s: legacy reply contains %s, want class IN and at most legacyTTL", name, x.GoString())
 				}
 			}
 			if found := answer(r.packet, 7); !c.group && (len(found) != 1 || found[0] != sample()) {

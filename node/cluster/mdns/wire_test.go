@@ -58,7 +58,7 @@ func TestAnswer(t *testing.T) {
 	}
 	for name, spoil := range map[string]func(*dnsmessage.Message){
 		"a question":                 func(m *dnsmessage.Message) { m.Response = false },
-		"to somebody else's":         func(m *dnsmessage.Message) { m.ID = 8 },
+		"to another query":           func(m *dnsmessage.Message) { m.ID = 8 },
 		"another version":            text("v=2", "n=main", "c=home", "f=00112233445566ff"),
 		"no text":                    text(""),
 		"a name to trick a terminal": text("v=1", "n=\x1b[2Jmain", "c=home", "f=00112233445566ff"),
@@ -81,7 +81,7 @@ func TestAnswer(t *testing.T) {
 		"too many records": func(m *dnsmessage.Message) { m.Answers = slices.Repeat(m.Answers, maxRecords) },
 	} {
 		if got := answer(packet(t, sample(), spoil), 7); len(got) != 0 {
-			t.Errorf("%s: %+v", name, got)
+			t.Errorf("%s: answer = %+v, want none", name, got)
 		}
 	}
 	more := packet(t, sample(), text("v=1", "later=x", "c=home", "f=00112233445566ff", "n=main"))
@@ -100,7 +100,7 @@ func TestOf(t *testing.T) {
 	t.Parallel()
 	m := sample()
 	if !m.Of(m.Fingerprint+"0011223344556677") || m.Of("f"+m.Fingerprint) || m.Of("") || (Master{}).Of("0011") {
-		t.Error("the prefix of a fingerprint is not told from others")
+		t.Error("the prefix of a fingerprint is not distinguished from others")
 	}
 }
 

@@ -41,12 +41,12 @@ func TestIslandConverges(t *testing.T) {
 				t.Errorf("obeyed: %v and %v", late.obeyed, old.obeyed)
 			}
 		})
-		told := 0
-		in.edit(func() { told = late.told })
+		received := 0
+		in.edit(func() { received = late.received })
 		settle(time.Minute)
 		in.edit(func() {
-			if len(late.obeyed) != 1 || late.told-told > 6 {
-				t.Errorf("obeyed %v, and was told %d things in a quiet minute", late.obeyed, late.told-told)
+			if len(late.obeyed) != 1 || late.received-received > 6 {
+				t.Errorf("applied %v, and received %d messages in a quiet minute; want one plan and at most 6 messages", late.obeyed, late.received-received)
 			}
 		})
 	})

@@ -75,7 +75,7 @@ type islander struct {
 	epoch    uint64
 	revision int64
 	obeyed   []int64
-	told     int
+	received int
 }
 
 func newIsland(t *testing.T) *island { return &island{t: t, nodes: map[string]*islander{}} }
@@ -90,7 +90,7 @@ func (in *island) add(id *pki.Identity, revision int64, change func(*Options)) *
 
 func (in *island) start(n *islander, change func(*Options)) {
 	o := Options{
-		Identity: n.Identity, Cache: n.disk, Fetch: n.fetch, Own: n.own, Alone: n.isAlone, Apply: n.apply, Neighbors: n.neighbors, Send: n.tell,
+		Identity: n.Identity, Cache: n.disk, Fetch: n.fetch, Own: n.own, Alone: n.isAlone, Apply: n.apply, Neighbors: n.neighbors, Send: n.send,
 		Known: func(string) bool { return true }, Logger: slog.New(slog.NewTextHandler(in.t.Output(), nil)),
 	}
 	if change != nil {
@@ -156,12 +156,12 @@ func (n *islander) neighbors() (out []string) {
 	return out
 }
 
-func (n *islander) tell(_ context.Context, node string, message []byte) error {
+func (n *islander) send(_ context.Context, node string, message []byte) error {
 	var to *islander
 	n.in.edit(func() {
 		to = n.in.nodes[node]
 		if to != nil {
-			to.told++
+			to.received++
 		}
 	})
 	if to == nil {

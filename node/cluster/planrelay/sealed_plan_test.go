@@ -56,7 +56,7 @@ func TestSealedPlanOfNoMaster(t *testing.T) {
 		want error
 	}{
 		"a sub's":               {write(t, x, x, workload.FirstEpoch(), 60), pki.ErrNotAMaster},
-		"nobody's":              {alter(t, raw, func(l *SealedPlan) { l.Certificate = nil }), pki.ErrBadCertificate},
+		"no certificate":        {alter(t, raw, func(l *SealedPlan) { l.Certificate = nil }), pki.ErrBadCertificate},
 		"altered":               {alter(t, raw, func(l *SealedPlan) { l.Sealed[9]++ }), pki.ErrNotProven},
 		"older than it":         {old, pki.ErrExpired},
 		"dated back":            {alter(t, raw, func(l *SealedPlan) { l.Signed = l.Signed.Add(-1) }), pki.ErrNotProven},
