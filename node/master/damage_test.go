@@ -32,7 +32,7 @@ func (c *cluster) damage(prefix, key string) {
 }
 
 // A removal notice would stop the node's agent permanently.
-func TestDamagedNodeRecord(t *testing.T) {
+func TestDamagedNodeRecordIsNotARemoval(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -44,8 +44,8 @@ func TestDamagedNodeRecord(t *testing.T) {
 	}
 }
 
-// TestDamagedPlan is written again, and its node obeys.
-func TestDamagedPlan(t *testing.T) {
+// A damaged plan is rewritten, and its node applies it.
+func TestDamagedPlanIsRewritten(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -79,7 +79,7 @@ func TestNewerThanTheStore(t *testing.T) {
 }
 
 // An unreadable configuration is used neither to write plans nor to admit nodes.
-func TestDamagedCluster(t *testing.T) {
+func TestDamagedClusterRecordBlocksPlansAndJoins(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, manual)
 	b := c.join("kitchen")
@@ -102,9 +102,9 @@ func TestDamagedCluster(t *testing.T) {
 	}
 }
 
-// TestEmptyStore: a master without its data does not start. Its nodes would
+// A master without its data does not start. Its nodes would
 // find themselves unknown, and its people an empty cluster.
-func TestEmptyStore(t *testing.T) {
+func TestEmptyStorePreventsTheStart(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	c.store = storetest.New(t)

@@ -75,7 +75,7 @@ func (p exclusivePair) silence() {
 }
 
 // A node that returns after its instance was reassigned is notified before it may use a new lease.
-func TestGivenAwayMeanwhile(t *testing.T) {
+func TestNodeLearnsOfReassignmentBeforeItsLease(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	p.silence()
@@ -120,9 +120,9 @@ func TestExclusiveOfRemovedNode(t *testing.T) {
 	eventually(t, "the record goes", func() string { return p.node(p.has.id).ID })
 }
 
-// TestShorterLease: a node that need not have heard that its lease is shorter now
+// A node that need not have heard that its lease is shorter now
 // may go by the longer one, which lasts until it has surely ended.
-func TestShorterLease(t *testing.T) {
+func TestShorterLeaseWaitsForTheLongerOne(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, func(topo *topology.ClusterTopology) {
 		topo.Config.HeartbeatInterval = topology.Duration(time.Minute)
@@ -154,7 +154,7 @@ func TestShorterLease(t *testing.T) {
 }
 
 // A node whose agent restarted while Podman is unresponsive may still run the instances that it reported earlier.
-func TestUnseenInstances(t *testing.T) {
+func TestIncompleteReportKeepsKnownInstances(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("one")

@@ -11,8 +11,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestFailingApp checks that an app is not shown as Running between its crashes.
-func TestFailingApp(t *testing.T) {
+func TestFailingAppIsNotShownAsRunning(t *testing.T) {
 	c := newCluster(t, nil)
 	b := c.ready("one")
 	app := workload.App{Name: "shop", Services: []workload.Service{{

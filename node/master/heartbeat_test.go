@@ -131,8 +131,8 @@ func TestReportRefused(t *testing.T) {
 	}
 }
 
-// TestReportedAlertsAreTold, and that they are over.
-func TestReportedAlertsAreTold(t *testing.T) {
+// Watchers are notified when an alert is raised and when it is resolved.
+func TestReportedAlertsArePublished(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -278,7 +278,7 @@ func TestClockSkewIsAnAlert(t *testing.T) {
 }
 
 // A delayed report does not replace a newer one that the node has sent to another master.
-func TestReportFromElsewhere(t *testing.T) {
+func TestDelayedReportDoesNotReplaceANewerOne(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("one")
@@ -302,7 +302,7 @@ func TestReportFromElsewhere(t *testing.T) {
 }
 
 // The node's previous master reports a heartbeat that is older than the known one.
-func TestOlderWordFromElsewhere(t *testing.T) {
+func TestOlderHeartbeatFromAnotherMasterIsIgnored(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("one")
@@ -318,7 +318,7 @@ func TestOlderWordFromElsewhere(t *testing.T) {
 }
 
 // The record has the format that the node reports, even after a master that predates formats has written it.
-func TestFormat(t *testing.T) {
+func TestRecordKeepsTheReportedFormat(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := newBoard(t, c, "kitchen")
@@ -342,9 +342,9 @@ func TestFormat(t *testing.T) {
 	format("after it went back a release", 0)
 }
 
-// TestOlderMaster: a node whose piccolo does not know what the apps have becomes no master,
+// A node whose piccolo does not know what the apps have becomes no master,
 // neither by a person's word nor by its own.
-func TestOlderMaster(t *testing.T) {
+func TestOutdatedNodeCannotBecomeAMaster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

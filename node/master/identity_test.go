@@ -111,8 +111,8 @@ func TestCardOfTheOnlyMaster(t *testing.T) {
 	}
 }
 
-// Resetting a master may destroy the cluster.
-func TestResetOfAMaster(t *testing.T) {
+// Resetting a master may destroy the cluster, so neither the error nor the alert suggests it.
+func TestMasterIsNeverAdvisedToReset(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := newBoard(t, c, "copy")
@@ -141,7 +141,7 @@ func TestInstanceProvesNothing(t *testing.T) {
 
 // Late calls on the old connection are refused without an alert: the node changed networks, and its identity was
 // not stolen.
-func TestLastCallsOfTheOldConnection(t *testing.T) {
+func TestLastCallsOfTheOldConnectionRaiseNoAlert(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -158,9 +158,9 @@ func TestLastCallsOfTheOldConnection(t *testing.T) {
 	}
 }
 
-// TestNodeAhead: that a newer epoch has begun counts only from who has proven to be a node
+// That a newer epoch has begun counts only from who has proven to be a node
 // of this cluster.
-func TestNodeAhead(t *testing.T) {
+func TestNewerEpochCountsOnlyFromAProvenNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	known, stranger := c.join("kitchen"), newBoard(t, c, "stranger")
@@ -182,9 +182,9 @@ func TestNodeAhead(t *testing.T) {
 	}
 }
 
-// TestComeBack needs the key that the cluster knows and no token. Without a
+// Rejoining needs the key that the cluster knows and no token. Without a
 // proof a good token does not help.
-func TestComeBack(t *testing.T) {
+func TestRejoinNeedsTheKnownKey(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b, stranger := c.join("kitchen"), newBoard(t, c, "stranger")
@@ -199,8 +199,7 @@ func TestComeBack(t *testing.T) {
 	}
 }
 
-// TestTokenUses counts the nodes that joined, not how often they asked.
-func TestTokenUses(t *testing.T) {
+func TestTokenUsesCountNodesNotRequests(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	token := c.token(auth.JoinOptions{Description: "mine"})
@@ -253,9 +252,9 @@ func TestTroubleIsNoRemoval(t *testing.T) {
 	}
 }
 
-// TestMirrorBehind: a master that came up without a majority has not mirrored all
+// A master that came up without a majority has not mirrored all
 // nodes yet when the others are back. It knows them nevertheless.
-func TestMirrorBehind(t *testing.T) {
+func TestNodesAreKnownWhileTheMirrorLags(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

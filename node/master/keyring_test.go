@@ -15,10 +15,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestKeyringSteps: whatever the order of removals and steps, two nodes that
+// Whatever the order of removals and steps, two nodes that
 // are one step apart read each other, no ring grows, and a key that was known
 // at a removal is gone once everything has settled.
-func TestKeyringSteps(t *testing.T) {
+func TestKeyringStepsKeepNodesCompatible(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		k := meshKeyring{Keyring: workload.Keyring{Keys: [][]byte{key()}}}
 		var stale [][]byte
@@ -103,7 +103,7 @@ func TestKeyringAfterRemoval(t *testing.T) {
 }
 
 // A node that is removed while notices are still queued for it does not receive the new key with them.
-func TestKeyringOfASlowNode(t *testing.T) {
+func TestRemovedSlowNodeGetsNoNewKey(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	goes, first := c.ready("goes"), c.keyring().Keys[:1]

@@ -16,10 +16,10 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestFresh: what another master has written is known here after Fresh, whatever
+// What another master has written is known here after Fresh, whatever
 // collection it is in; the mirrors of the others do not hold it up. Asking writes
 // nothing.
-func TestFresh(t *testing.T) {
+func TestFreshSeesOtherMastersWrites(t *testing.T) {
 	c := newCluster(t, nil)
 	other := store.NewCollection[topology.Node](c.store, "nodes", "node") // as another master would
 	for i := range 20 {
@@ -64,7 +64,7 @@ func (f frozen) Wait(ctx context.Context, revision int64) error {
 
 // A master was frozen while another one gave a node a newer plan. It must ask the other masters before it treats
 // that plan as unknown and replaces it with its own.
-func TestPlanFromAnotherMaster(t *testing.T) {
+func TestPlanFromAnotherMasterIsNotOverwritten(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

@@ -10,9 +10,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestTroubles: one alert for each lost board and each app that is down, whatever ran
+// One alert for each lost board and each app that is down, whatever ran
 // there, and none for what passes by itself.
-func TestTroubles(t *testing.T) {
+func TestOneAlertPerLostNodeAndFailedApp(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	long, just := now.Add(-time.Hour), now.Add(-10*time.Second)
 	board := func(name string, lost time.Time) topology.Node {

@@ -20,9 +20,9 @@ func (c *cluster) addLearner(name, address string) {
 	runtest.OK(c.t, err)
 }
 
-// TestLostSeat: a new master that lost its data before it had caught up starts over. In
+// A new master that lost its data before it had caught up starts over. In
 // its old seat raft's leader would count on what it has acknowledged.
-func TestLostSeat(t *testing.T) {
+func TestJoiningMasterThatLostItsDataStartsOver(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("other")

@@ -28,8 +28,8 @@ func (c *cluster) degraded() bool {
 	return false
 }
 
-// TestProcessDies: the session breaks and the mesh's port is refused.
-func TestProcessDies(t *testing.T) {
+// The session breaks and the mesh's port is refused.
+func TestNodeIsLostWhenItsProcessDies(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -50,8 +50,8 @@ func TestProcessDies(t *testing.T) {
 	}
 }
 
-// TestSessionBreaksOnly: a node is marked lost only after a second check.
-func TestSessionBreaksOnly(t *testing.T) {
+// A node is marked lost only after a second check.
+func TestBrokenSessionAloneIsNoLoss(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -65,7 +65,7 @@ func TestSessionBreaksOnly(t *testing.T) {
 }
 
 // The mesh's port is blocked. The node stays Ready, and users are warned until the mesh reaches it again.
-func TestOnlyTheSessionAnswers(t *testing.T) {
+func TestNodeWithABlockedMeshPortStaysReady(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -98,9 +98,9 @@ func (c *cluster) alerted(want bool) {
 	})
 }
 
-// TestBrokenLinks are shown at both ends, and are one alert of the one that has
+// Broken links are shown at both ends, and are one alert of the one that has
 // most of them.
-func TestBrokenLinks(t *testing.T) {
+func TestBrokenLinksRaiseOneAlert(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	a, b := c.ready("attic"), c.ready("barn")
@@ -130,8 +130,8 @@ func TestBrokenLinks(t *testing.T) {
 	}
 }
 
-// TestOwnLinkDown: whoever cannot send says nothing of the others.
-func TestOwnLinkDown(t *testing.T) {
+// Whoever cannot send says nothing of the others.
+func TestOwnLinkDownBlamesNoOtherNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -145,9 +145,9 @@ func TestOwnLinkDown(t *testing.T) {
 	}
 }
 
-// TestFrozen: the board neither answers the mesh nor pings through its
+// The board neither answers the mesh nor pings through its
 // session, which stays open; when it wakes it is back by itself.
-func TestFrozen(t *testing.T) {
+func TestFrozenNodeIsLostAndReturns(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -160,9 +160,9 @@ func TestFrozen(t *testing.T) {
 	c.waitStatus(b.id, topology.StatusReady)
 }
 
-// TestReachableAgain: a node that the mesh reaches again is no longer
+// A node that the mesh reaches again is no longer
 // unreachable, before its agent has found a master.
-func TestReachableAgain(t *testing.T) {
+func TestReachableAgainBeforeTheAgentAttaches(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")
@@ -206,9 +206,9 @@ func TestMaintenanceNotesReasons(t *testing.T) {
 	c.waitStatus(b.id, topology.StatusReady)
 }
 
-// TestMasterRestarts: what was known is still known, and a node that died
+// What was known is still known, and a node that died
 // with the master away is asked after once the others had time to attach.
-func TestMasterRestarts(t *testing.T) {
+func TestMasterRestartsAndKeepsNodeStates(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	alive, dead := c.ready("alive"), c.ready("dead")

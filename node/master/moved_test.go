@@ -9,9 +9,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestMasterMoves: the store's membership follows the record of a master, at
+// The store's membership follows the record of a master, at
 // the port that it has, and says so once.
-func TestMasterMoves(t *testing.T) {
+func TestMembershipFollowsAMovedMaster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	at := func(ip string) {
@@ -39,9 +39,9 @@ func TestMasterMoves(t *testing.T) {
 	}
 }
 
-// TestEveryMasterTells what has happened to the cluster, not only the one that
+// Every master publishes what has happened to the cluster, not only the one that
 // leads.
-func TestEveryMasterTells(t *testing.T) {
+func TestEveryMasterPublishesEvents(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	o, heard := c.options(nil), &watchers{last: map[string]any{}}

@@ -58,8 +58,7 @@ func TestRemovedWhileItAttaches(t *testing.T) {
 	}
 }
 
-// TestReportBesideRemoval leaves nothing behind.
-func TestReportBesideRemoval(t *testing.T) {
+func TestReportBesideRemovalLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	for i := range 12 {
@@ -81,8 +80,8 @@ func TestReportBesideRemoval(t *testing.T) {
 	}
 }
 
-// TestAlertOfAnother: a node's alerts are its own, whatever it calls them.
-func TestAlertOfAnother(t *testing.T) {
+// A node's alerts are its own, whatever it calls them.
+func TestNodeCannotReplaceAnotherNodesAlert(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	victim, evil := c.ready("victim"), c.ready("evil")

@@ -14,9 +14,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestPace over a day: the first changes pass at once, what goes on for ever
+// Over a day: the first changes pass at once, what goes on for ever
 // is bounded by the slow bucket.
-func TestPace(t *testing.T) {
+func TestPaceAllowsBurstsAndLimitsSteadyChanges(t *testing.T) {
 	t.Parallel()
 	p, start := newRateLimit(reportEvery), time.Now()
 	passed := 0

@@ -40,9 +40,9 @@ func (b *board) relabel(value string) int64 {
 	return now
 }
 
-// TestContested: a node that obeys what the masters have lost is shown, with the
+// A node that obeys what the masters have lost is shown, with the
 // difference, until an administrator chooses for that very plan.
-func TestContested(t *testing.T) {
+func TestContestedPlanWaitsForAnAdministrator(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("one")
@@ -99,8 +99,8 @@ func TestContested(t *testing.T) {
 	}
 }
 
-// TestLetters: a node is given what others may need, once, and nothing of its own.
-func TestLetters(t *testing.T) {
+// A node is given what others may need, once, and nothing of its own.
+func TestNodeGetsOthersSealedPlansOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	a, b := c.ready("one"), c.ready("two")
@@ -135,9 +135,9 @@ func TestLetters(t *testing.T) {
 	}
 }
 
-// TestQuietTime: soon after a new epoch has begun, an exclusive instance starts
+// Soon after a new epoch has begun, an exclusive instance starts
 // nowhere, because masters of before may have given it to a node that is away.
-func TestQuietTime(t *testing.T) {
+func TestNewEpochDelaysExclusiveInstances(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
 	if lease := p.has.beat().Lease; lease == 0 {
@@ -171,7 +171,7 @@ func TestQuietTime(t *testing.T) {
 }
 
 // If a node has a certificate but no record, both the node and the administrator are notified.
-func TestStrangerWithACertificate(t *testing.T) {
+func TestStrangerWithACertificateIsReported(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	stranger := newBoard(t, c, "stranger")

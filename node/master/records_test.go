@@ -17,8 +17,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestNew names what is missing.
-func TestNew(t *testing.T) {
+func TestNewNamesTheMissingOption(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	for field, drop := range map[string]func(*Options){
@@ -33,8 +32,8 @@ func TestNew(t *testing.T) {
 	}
 }
 
-// TestPlantTwice: a power cut in the middle of the first start does no harm.
-func TestPlantTwice(t *testing.T) {
+// A power cut in the middle of the first start does no harm.
+func TestInterruptedFirstStartCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	must[topology.Node](t)(c.EditNode(t.Context(), c.self, func(n *topology.Node) error { n.Labels["mine"] = "yes"; return nil }))
@@ -132,8 +131,8 @@ func TestPutTopology(t *testing.T) {
 	}
 }
 
-// TestAlerts: an alert that stands is one record, whoever raises it how often.
-func TestAlerts(t *testing.T) {
+// An alert that stands is one record, whoever raises it how often.
+func TestRepeatedAlertIsOneRecord(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

@@ -10,8 +10,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestCarriers checks that each plan of a large cluster has maxCarriers carriers, which include the nodes of its site.
-func TestCarriers(t *testing.T) {
+// Each plan of a large cluster has maxCarriers carriers, which include the nodes of its site.
+func TestCarriersIncludeTheNodesOfTheSite(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	var ids []string

@@ -60,8 +60,8 @@ func TestRemoveWithoutSession(t *testing.T) {
 	}
 }
 
-// TestGrace: a node that does not let go is released without it.
-func TestGrace(t *testing.T) {
+// A node that does not let go is released without it.
+func TestRemovalCompletesAfterTheGracePeriod(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.ready("kitchen")

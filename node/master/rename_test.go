@@ -11,7 +11,7 @@ import (
 
 // A renamed node keeps its old name for whatever is bound to it. No other node gets that name, and no master may
 // forget it.
-func TestRename(t *testing.T) {
+func TestRenameReservesTheOldName(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	one, two := c.join("one"), c.join("two")

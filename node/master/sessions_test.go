@@ -56,9 +56,9 @@ func TestNotFitAtFirst(t *testing.T) {
 	c.waitStatus(b.id, topology.StatusReady)
 }
 
-// TestLate: a node that was not configured in its 30 s is forgiven when it is,
+// A node that was not configured in its 30 s is forgiven when it is,
 // and not before, whatever comes in which order.
-func TestLate(t *testing.T) {
+func TestLateNodeRecoversOnlyOnceConfigured(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)
 	b := c.join("kitchen")
@@ -240,7 +240,7 @@ func TestSameBoardAfterAPowerCut(t *testing.T) {
 }
 
 // TestStrangersAreRefused, and what they say is written nowhere. In a history that
-// has lost something they may be nodes: see TestStrangerWithACertificate.
+// has lost something they may be nodes: see TestStrangerWithACertificateIsReported.
 func TestStrangersAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, nil)

@@ -53,8 +53,8 @@ func TestAuditIsBounded(t *testing.T) {
 	}
 }
 
-// TestAuditShares: a user who fills the audit pushes out only his own entries.
-func TestAuditShares(t *testing.T) {
+// A user who fills the audit pushes out only his own entries.
+func TestUserEvictsOnlyOwnAuditEntries(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.stop()
@@ -181,8 +181,8 @@ func TestAuditOfSeveralMasters(t *testing.T) {
 	}
 }
 
-// TestDamagedAudit: damage is seen, and keeps no later entry out.
-func TestDamagedAudit(t *testing.T) {
+// Damage is seen, and keeps no later entry out.
+func TestDamagedAuditAcceptsLaterEntries(t *testing.T) {
 	t.Parallel()
 	rot := func(a *Audit, prefix, key string) error {
 		_, _, err := store.NewCollection[string](a.store, prefix, "rot").Put(t.Context(), key, "rot")

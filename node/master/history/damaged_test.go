@@ -16,9 +16,9 @@ func (c *cluster) damage(prefix, key string) {
 	}
 }
 
-// TestDamagedCursor: a master that starts and cannot read how far it has a node's history
+// A master that starts and cannot read how far it has a node's history
 // finds it out from the history itself, and goes on with that of all nodes.
-func TestDamagedCursor(t *testing.T) {
+func TestDamagedCursorIsRebuiltFromTheHistory(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	a, b := c.join("kitchen"), c.join("roof")
@@ -50,9 +50,9 @@ func TestDamagedCursor(t *testing.T) {
 	}
 }
 
-// TestDamagedBatch: what cannot be read of one node's history hides nothing else, and its
+// What cannot be read of one node's history hides nothing else, and its
 // number is not used again when the cursor is lost too.
-func TestDamagedBatch(t *testing.T) {
+func TestDamagedBatchHidesNoOtherEntries(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	a, b := c.join("kitchen"), c.join("roof")

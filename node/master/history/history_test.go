@@ -47,9 +47,9 @@ func (c *cluster) wantRemembered(node string, from, to uint64) {
 	}
 }
 
-// TestHistoryOnce: a batch that comes twice, as a whole or in part, over one
+// A batch that comes twice, as a whole or in part, over one
 // connection or another, has its effect once, and so after a restart of the master.
-func TestHistoryOnce(t *testing.T) {
+func TestRepeatedBatchIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")
@@ -83,7 +83,7 @@ func TestHistoryOnce(t *testing.T) {
 }
 
 // Simultaneous events of many nodes are published immediately and stored in one write.
-func TestHistoryBatched(t *testing.T) {
+func TestSimultaneousEventsShareOneWrite(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	a, b := c.join("kitchen"), c.join("roof")
@@ -114,8 +114,8 @@ func TestHistoryBatched(t *testing.T) {
 	c.wantRemembered("roof", 1, 50)
 }
 
-// TestHistoryBounded: the oldest goes first.
-func TestHistoryBounded(t *testing.T) {
+// The oldest goes first.
+func TestHistoryEvictsTheOldestEntries(t *testing.T) {
 	runtest.Slow(t)
 	c := newCluster(t)
 	b := c.join("kitchen")
@@ -160,7 +160,7 @@ func noise(n int, seed uint64) []byte {
 }
 
 // An action that a user performed on the node itself appears once in the cluster's audit log.
-func TestHistoryAudit(t *testing.T) {
+func TestLocalActionIsAuditedOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")
@@ -186,9 +186,9 @@ func TestHistoryAudit(t *testing.T) {
 	})
 }
 
-// TestWriteInDoubt: a write that has failed for this master, and is in the store all the
+// A write that has failed for this master, and is in the store all the
 // same, is not done again; what it brings into the audit is there.
-func TestWriteInDoubt(t *testing.T) {
+func TestWriteInDoubtIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")
@@ -231,7 +231,7 @@ func TestWriteInDoubt(t *testing.T) {
 	})
 }
 
-func TestHistoryRefused(t *testing.T) {
+func TestInvalidHistoryIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")
@@ -248,7 +248,7 @@ func TestHistoryRefused(t *testing.T) {
 }
 
 // Entries that a node sent to another master also reach this master's watchers.
-func TestHistoryFromElsewhere(t *testing.T) {
+func TestHistoryOfAnotherMasterIsPublished(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")
@@ -291,8 +291,8 @@ func BenchmarkHistoryReplay(b *testing.B) {
 	b.ReportMetric(float64(sent)/b.Elapsed().Seconds(), "entries/s")
 }
 
-// TestRememberPage: who asks for a page of a long history is given its end.
-func TestRememberPage(t *testing.T) {
+// Who asks for a page of a long history is given its end.
+func TestPageHoldsTheNewestEntries(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	b := c.join("kitchen")

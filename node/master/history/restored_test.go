@@ -12,7 +12,7 @@ import (
 )
 
 // A master restored from an older copy reports its position, and accepts each lost entry once.
-func TestHistoryRestored(t *testing.T) {
+func TestRestoredMasterAcceptsLostEntriesOnce(t *testing.T) {
 	t.Parallel()
 	o := storetest.Options(t)
 	member, _ := storetest.Start(t, o)

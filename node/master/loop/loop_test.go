@@ -18,7 +18,7 @@ func TestEarlier(t *testing.T) {
 }
 
 // Retry repeats a call only after a conflict, and a limited number of times.
-func TestRetry(t *testing.T) {
+func TestRetryRepeatsOnlyConflicts(t *testing.T) {
 	faster := errors.New("somebody else was faster")
 	for want, errs := range map[int][]error{
 		1:     {nil},
@@ -34,8 +34,8 @@ func TestRetry(t *testing.T) {
 	}
 }
 
-// TestMarks: what was marked twice is there once, and the end of ctx ends the wait.
-func TestMarks(t *testing.T) {
+// What was marked twice is there once, and the end of ctx ends the wait.
+func TestMarksAreDeduplicated(t *testing.T) {
 	m := NewMarks()
 	for _, id := range []string{"a", "b", "a", "c"} {
 		m.Add(id)

@@ -20,9 +20,9 @@ func must[T any](t testing.TB) func(T, error) T {
 	}
 }
 
-// TestLateMirrorTakesNoSeat: a leader whose mirror does not have a new master yet
+// A leader whose mirror does not have a new master yet
 // leaves it in the store.
-func TestLateMirrorTakesNoSeat(t *testing.T) {
+func TestLateMirrorRemovesNoMember(t *testing.T) {
 	t.Parallel()
 	member, logger := storetest.New(t), slog.New(slog.NewTextHandler(t.Output(), nil))
 	nodes := mirror.Nodes{Table: mirror.New[topology.Node](member, logger, "nodes", "node", nil)} // it stays empty because it never follows the store
@@ -67,9 +67,9 @@ func TestAddressOfALostStandby(t *testing.T) {
 	}
 }
 
-// TestLostOneGoesFirst: of two who are no masters any more, the one that is lost leaves the
+// Of two who are no masters any more, the one that is lost leaves the
 // store first, because it needs the vote of the other until then.
-func TestLostOneGoesFirst(t *testing.T) {
+func TestLostMemberIsRemovedFirst(t *testing.T) {
 	t.Parallel()
 	g, logger := storetest.Cluster(t, 3), slog.New(slog.NewTextHandler(t.Output(), nil))
 	leads := g.Leader()

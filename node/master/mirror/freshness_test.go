@@ -31,9 +31,9 @@ func (l *late) Wait(ctx context.Context, revision int64) error {
 	return ctx.Err()
 }
 
-// TestFreshRounds: a read never takes part in a question that was asked before it
+// A read never takes part in a question that was asked before it
 // came, and those that wait share the next one.
-func TestFreshRounds(t *testing.T) {
+func TestWaitingReadsShareTheNextRound(t *testing.T) {
 	member := storetest.New(t)
 	slow := &late{}
 	f := NewFreshness(member, slow)
@@ -68,9 +68,9 @@ func TestFreshRounds(t *testing.T) {
 	}
 }
 
-// TestFreshInVain: a mirror that does not come up makes the read fail in time,
+// A mirror that does not come up makes the read fail in time,
 // the next one at once, and what is known is as of an earlier time.
-func TestFreshInVain(t *testing.T) {
+func TestFreshFailsInTimeIfAMirrorLags(t *testing.T) {
 	member := storetest.New(t)
 	f := NewFreshness(member, &late{})
 	var wg sync.WaitGroup

@@ -16,9 +16,9 @@ import (
 
 func TestMain(m *testing.M) { storetest.VerifyMain(m) }
 
-// TestPutBehind: a master that has not seen yet what another one has changed in a row
+// A master that has not seen yet what another one has changed in a row
 // does not undo that with what it changes itself.
-func TestPutBehind(t *testing.T) {
+func TestStalePutKeepsAnotherMastersChange(t *testing.T) {
 	member := storetest.New(t)
 	behind := New(member, slog.New(slog.DiscardHandler), "plans", "plan", func(string, *map[string]string, *map[string]string) {})
 	key, check := "n-1", store.NewCollection[string](member, "nodes", "node")
@@ -62,8 +62,8 @@ func TestWaitForTheRevisionOfAnotherCollection(t *testing.T) {
 	}
 }
 
-// TestRefers: a row never appears before the row that it names, and a row that names a missing one still appears.
-func TestRefers(t *testing.T) {
+// A row never appears before the row that it names, and a row that names a missing one still appears.
+func TestRowAppearsAfterTheRowItRefersTo(t *testing.T) {
 	member, logger := storetest.New(t), slog.New(slog.DiscardHandler)
 	revisions := New(member, logger, "revisions", "revision", func(string, *int, *int) {})
 	apps := New(member, logger, "apps", "app", func(_ string, _, revision *string) {

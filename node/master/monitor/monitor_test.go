@@ -13,8 +13,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestMeshComplainsOnly: a suspicion that is not confirmed is none.
-func TestMeshComplainsOnly(t *testing.T) {
+// A suspicion that is not confirmed is none.
+func TestUnconfirmedSuspicionIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, answer := range map[string]error{"this master reaches it": nil, "only others reach it": &gossip.DegradedError{By: []string{"n-1"}}} {
 		t.Run(name, func(t *testing.T) {
@@ -34,7 +34,7 @@ func TestMeshComplainsOnly(t *testing.T) {
 }
 
 // If a node returns and fails again before it rejoins the mesh, only the leader can detect the failure.
-func TestLostAgainAtOnce(t *testing.T) {
+func TestSecondLossIsDetectedWithoutTheMesh(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Second)
 	b := c.ready("kitchen")
@@ -70,8 +70,8 @@ func TestStrangerAtItsAddress(t *testing.T) {
 	}
 }
 
-// TestMuteNodeDies: a link of a node that is lost is no link between living nodes.
-func TestMuteNodeDies(t *testing.T) {
+// A link of a node that is lost is no link between living nodes.
+func TestLinksOfALostNodeAreNotBrokenLinks(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Second)
 	b := c.ready("kitchen")
@@ -102,9 +102,9 @@ func TestMuteNodeDies(t *testing.T) {
 	alert(true)
 }
 
-// TestBehindRouter: a node that lives and is not reached at its address is reached by its tunnel,
+// A node that lives and is not reached at its address is reached by its tunnel,
 // which is no fault, and at its address again once that leads to it.
-func TestBehindRouter(t *testing.T) {
+func TestNodeBehindARouterUsesItsTunnel(t *testing.T) {
 	t.Parallel()
 	for name, answer := range map[string]error{"no node reaches it": gossip.ErrUnreachable, "its neighbours do": &gossip.DegradedError{By: []string{"n-1"}}} {
 		t.Run(name, func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestBehindRouter(t *testing.T) {
 
 // A node's packets are lost while its session is still open. A tunnel cannot help, so the broken link is reported
 // immediately.
-func TestCutOneWay(t *testing.T) {
+func TestOneWayCutIsReportedImmediately(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Second)
 	b := c.ready("kitchen")
@@ -154,8 +154,7 @@ func TestCutOneWay(t *testing.T) {
 	}
 }
 
-// TestFaultOfLinks is a cover of all of them.
-func TestFaultOfLinks(t *testing.T) {
+func TestFaultsCoverEveryBrokenLink(t *testing.T) {
 	c := newCluster(t, 30*time.Second)
 	ids := []string{c.opts.Self, c.ready("attic"), c.ready("barn"), c.ready("cellar")}
 	rapid.Check(t, func(t *rapid.T) {

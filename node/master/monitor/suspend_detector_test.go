@@ -12,7 +12,7 @@ import (
 )
 
 // Leases that expired while the leader was suspended prove nothing. A node becomes NotReady only if it stays away.
-func TestLeaderWasStopped(t *testing.T) {
+func TestSuspendedLeaderIgnoresExpiredLeases(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3*time.Second)
 	b := c.ready("kitchen")
@@ -27,9 +27,9 @@ func TestLeaderWasStopped(t *testing.T) {
 	c.waitStatus(b, topology.StatusNotReady, topology.ReasonHeartbeatMissed)
 }
 
-// TestStartWithoutLeases: a store that was restored has none. A node that has not
+// A store that was restored has none. A node that has not
 // found the master yet has the whole time of its heartbeats.
-func TestStartWithoutLeases(t *testing.T) {
+func TestStartWithoutLeasesGivesNodesTime(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Second)
 	b := c.ready("kitchen")

@@ -18,9 +18,9 @@ type currentState struct{ revision int64 }
 func (n *currentState) View() workload.View        { return workload.View{Revision: n.revision} }
 func (n *currentState) Keyring() *workload.Keyring { return &workload.Keyring{} }
 
-// TestMailbox: a node that takes nothing costs no memory, and what matters
+// A node that takes nothing costs no memory, and what matters
 // most goes first when it does.
-func TestMailbox(t *testing.T) {
+func TestMailboxIsBoundedAndPrioritized(t *testing.T) {
 	now := &currentState{}
 	s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, now)
 	for i := range 3 * maxQueries {
@@ -49,7 +49,7 @@ func TestMailbox(t *testing.T) {
 }
 
 // A query is dropped when its caller stops waiting.
-func TestQuestionInVain(t *testing.T) {
+func TestUnwatchedQueryIsDropped(t *testing.T) {
 	all := New(nil, func(string) time.Duration { return time.Millisecond }, func() {})
 	s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 	all.Put(s)

@@ -13,7 +13,7 @@ import (
 )
 
 // The caller stops waiting for a node that does not open its stream, and the late stream is refused.
-func TestOpenInTime(t *testing.T) {
+func TestUnopenedStreamTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSession(workload.Hello{Node: "n-1"}, "c", func(error) {}, nil)
 		began := time.Now()

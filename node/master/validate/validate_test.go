@@ -22,9 +22,9 @@ func TestOwnLabelsAreKept(t *testing.T) {
 	}
 }
 
-// TestTidy: whatever comes, what is kept is short, printable and stays the
+// Whatever comes, what is kept is short, printable and stays the
 // same when it comes again.
-func TestTidy(t *testing.T) {
+func TestTidyIsShortPrintableAndIdempotent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in := string(rapid.SliceOf(rapid.Byte()).Draw(t, "in")) + rapid.String().Draw(t, "text")
 		limit := rapid.IntRange(1, 64).Draw(t, "limit")
