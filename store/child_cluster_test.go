@@ -244,9 +244,9 @@ func execute(m *store.Member, words []string) string {
 	return "done"
 }
 
-// TestFrozenLeader: a leader's process is stopped, in the middle of its writes,
+// A leader's process is stopped, in the middle of its writes,
 // and goes on when another has led for a while. It believes that it leads still.
-func TestFrozenLeader(t *testing.T) {
+func TestFrozenLeaderIsFencedOff(t *testing.T) {
 	runtest.Slow(t)
 	old, others := leaderOf(t, processes(t, 3)...)
 	old.hear(t, "lead ")

@@ -70,9 +70,9 @@ func add4th(t *testing.T, g *storetest.Group) int {
 	return i
 }
 
-// TestStandby: one voter and one learner. The loss of the standby costs nothing;
+// One voter and one learner. The loss of the standby costs nothing;
 // after the loss of the voter the standby still shows what it knows.
-func TestStandby(t *testing.T) {
+func TestStandbyIsOptionalAndReadableAlone(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	standby := add(t, g)
@@ -92,9 +92,9 @@ func TestStandby(t *testing.T) {
 	eventually(t, "the standby shows what it knows", func() bool { return shown.count("a") == 1 && shown.count("b") == 2 })
 }
 
-// TestFollowCutOff: a follower on a member that is cut off shows what that knew,
+// A follower on a member that is cut off shows what that knew,
 // and catches up when it is healed, be it far behind.
-func TestFollowCutOff(t *testing.T) {
+func TestFollowerCatchesUpAfterAPartition(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
@@ -224,10 +224,10 @@ func TestNothingLostNothingTwice(t *testing.T) {
 	t.Logf("created %d (%d not known), counted %d (%d not known)", created.acknowledged.Load(), created.unknown.Load(), counted.acknowledged.Load(), counted.unknown.Load())
 }
 
-// TestLateProposals: what was on its way to a leader that was cut off arrives when
+// What was on its way to a leader that was cut off arrives when
 // that is healed, and is passed on to the new one. By then it is not wanted any
 // more: it was made again in the meantime, and others have deleted it.
-func TestLateProposals(t *testing.T) {
+func TestLateProposalsAreNotApplied(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	for i := range 3 {

@@ -230,9 +230,9 @@ func TestRefusedBeforeSending(t *testing.T) {
 	wantErr(t, "no JSON", err, store.ErrInvalid)
 }
 
-// TestFull: a store that is full of records takes deletes, and then writes again; one
+// A store that is full of records takes deletes, and then writes again; one
 // that is full of old values does so by itself.
-func TestFull(t *testing.T) {
+func TestFullStoreAcceptsDeletes(t *testing.T) {
 	t.Parallel()
 	for what, try := range map[string]struct {
 		records int

@@ -132,8 +132,8 @@ func TestKilledWriting(t *testing.T) {
 	}
 }
 
-// TestKilledRestoring: there is nothing, or all of it.
-func TestKilledRestoring(t *testing.T) {
+// There is nothing, or all of it.
+func TestKilledRestoreLeavesAllOrNothing(t *testing.T) {
 	runtest.Slow(t)
 	dir := snapshotDir(t)
 	for range 2 * crashes {
@@ -160,8 +160,8 @@ func TestKilledRestoring(t *testing.T) {
 	}
 }
 
-// TestKilledReplacing: there is the old one or the new one.
-func TestKilledReplacing(t *testing.T) {
+// There is the old one or the new one.
+func TestKilledReplaceLeavesTheOldOrNewStore(t *testing.T) {
 	runtest.Slow(t)
 	dir := snapshotDir(t)
 	for range 2 * crashes {
@@ -185,8 +185,8 @@ func TestPowerCutReplacingAsRoot(t *testing.T) {
 	}
 }
 
-// TestKilledShelving: every snapshot that bears a name is good.
-func TestKilledShelving(t *testing.T) {
+// Every snapshot that bears a name is good.
+func TestKillLeavesOnlyValidSnapshots(t *testing.T) {
 	runtest.Slow(t)
 	dir := t.TempDir()
 	for range crashes {

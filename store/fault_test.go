@@ -165,7 +165,7 @@ func TestDamagedDirectory(t *testing.T) {
 }
 
 // The store repairs the effects of a power cut without an operator.
-func TestHealsItself(t *testing.T) {
+func TestPowerCutDamageIsRepaired(t *testing.T) {
 	runtest.Slow(t)
 	good := goodDir(t)
 	for name, spoil := range map[string]func(t *testing.T, dir string){
@@ -273,8 +273,8 @@ func TestFirstStartInterrupted(t *testing.T) {
 	}
 }
 
-// TestNotDamage: what the system refuses says nothing of the files, and harms none.
-func TestNotDamage(t *testing.T) {
+// What the system refuses says nothing of the files, and harms none.
+func TestSystemErrorsAreNotDamage(t *testing.T) {
 	runtest.Slow(t)
 	dir := copyDir(t, goodDir(t))
 	for files := 6; files < 14; files++ {

@@ -161,7 +161,7 @@ func (b *band) known() {
 }
 
 // Three members whose addresses all changed find each other at the addresses passed to Find, and only there.
-func TestAllRenumbered(t *testing.T) {
+func TestAllRenumberedMembersFindEachOther(t *testing.T) {
 	runtest.Slow(t)
 	b := newBand(t)
 	first := b.addresses()
@@ -197,7 +197,7 @@ func TestAllRenumbered(t *testing.T) {
 }
 
 // Three members have swapped addresses. A message that reaches the wrong member is refused, and stops no member.
-func TestExchanged(t *testing.T) {
+func TestMembersSurviveSwappedAddresses(t *testing.T) {
 	runtest.Slow(t)
 	b := newBand(t)
 	was := b.addresses()
@@ -211,8 +211,8 @@ func TestExchanged(t *testing.T) {
 	b.allWrite()
 }
 
-// TestStandbyFound: a voter and its learner, both at other addresses.
-func TestStandbyFound(t *testing.T) {
+// A voter and its learner, both at other addresses.
+func TestStandbyFoundAfterBothAddressesChange(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	i := add(t, g)

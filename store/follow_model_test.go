@@ -143,9 +143,9 @@ func (v *view) waitFor(want map[string]Record[int]) string {
 	}
 }
 
-// TestFollowModel: after any mixture of writes, broken watches and compactions, a
+// After any mixture of writes, broken watches and compactions, a
 // follower's view becomes what is in the store, revisions and leases included.
-func TestFollowModel(t *testing.T) {
+func TestFollowerConvergesOnTheStore(t *testing.T) {
 	t.Parallel()
 	m := runMember(t)
 	ctx := context.Background()

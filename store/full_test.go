@@ -11,9 +11,9 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestFullLeader: a leader whose disk is full hands leadership to a member that
+// A leader whose disk is full hands leadership to a member that
 // has space, and everybody else goes on writing.
-func TestFullLeader(t *testing.T) {
+func TestFullLeaderTransfersLeadership(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	full := g.Leader()
@@ -39,7 +39,7 @@ func TestFullLeader(t *testing.T) {
 }
 
 // If no other member can lead, writes through other members are refused too, except for small urgent ones.
-func TestFullLoneVoter(t *testing.T) {
+func TestFullLoneVoterAcceptsOnlyUrgentWrites(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	// Large values take seconds with the race detector on a busy machine.

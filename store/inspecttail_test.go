@@ -121,9 +121,9 @@ func tempDir(t *rapid.T) string {
 	return dir
 }
 
-// TestPowerCut: of what was not synced, any sectors may be there and others not.
+// Of what was not synced, any sectors may be there and others not.
 // Nothing that was synced is lost, and it is no damage.
-func TestPowerCut(t *testing.T) {
+func TestPowerCutLosesNothingSynced(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		dir := tempDir(t)
 		alone := rapid.Bool().Draw(t, "alone")
@@ -159,9 +159,9 @@ func TestPowerCut(t *testing.T) {
 	})
 }
 
-// TestFlippedBits: everything was synced, then some bits turned. Either it is
+// Everything was synced, then some bits turned. Either it is
 // called damage, or nothing is missing.
-func TestFlippedBits(t *testing.T) {
+func TestFlippedBitsNeverLoseEntriesSilently(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		dir := tempDir(t)
 		alone := rapid.Bool().Draw(t, "alone")

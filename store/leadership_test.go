@@ -95,9 +95,9 @@ func TestLeadEnds(t *testing.T) {
 	}
 }
 
-// TestDeposed: a leader that is cut off loses its leadership by itself, another takes
+// A leader that is cut off loses its leadership by itself, another takes
 // over in a higher term, and what the first one still writes in the old one is refused.
-func TestDeposed(t *testing.T) {
+func TestDeposedLeaderCannotWrite(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 3)
 	all := make([]<-chan reign, 3)

@@ -11,7 +11,7 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-func TestOptions(t *testing.T) {
+func TestOptionsErrorsNameTheField(t *testing.T) {
 	good := storetest.Options(t)
 	for field, change := range map[string]func(*store.Options){
 		"Name ":            func(o *store.Options) { o.Name = "a b" },
@@ -38,8 +38,8 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// TestNoQuorum: two members; while one of them is missing every call ends in time.
-func TestNoQuorum(t *testing.T) {
+// Two members; while one of them is missing every call ends in time.
+func TestCallsEndInTimeWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	a, b := storetest.Options(t), storetest.Options(t)
 	a.Name, b.Name, b.Sealer = "n-a", "n-b", a.Sealer

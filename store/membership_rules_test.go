@@ -334,8 +334,8 @@ func (c *modelCluster) checkPossible(t *rapid.T) {
 	}
 }
 
-// TestRefusals: each rule by an example, with the reason that is given.
-func TestRefusals(t *testing.T) {
+// Each rule by an example, with the reason that is given.
+func TestRefusedChangesNameTheirReason(t *testing.T) {
 	healthy, unhealthy := &Health{Reachable: true, CaughtUp: true}, &Health{}
 	voter := func(name string, h *Health) Peer { return Peer{Name: name, Address: name, Started: true, Health: h} }
 	learner := func(name string, h *Health) Peer {

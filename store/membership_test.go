@@ -78,9 +78,9 @@ func promote(t *testing.T, g *storetest.Group, i int) {
 	})
 }
 
-// TestOneTwoThree: a cluster grows from one master over a standby to three, and
+// A cluster grows from one master over a standby to three, and
 // shrinks to one again.
-func TestOneTwoThree(t *testing.T) {
+func TestClusterGrowsToThreeAndShrinksToOne(t *testing.T) {
 	t.Parallel()
 	g := storetest.Cluster(t, 1)
 	first := g.Member(0)
@@ -203,8 +203,8 @@ func TestChangesRepeated(t *testing.T) {
 	g.Start(i)
 }
 
-// TestRemovedWhileAway: it learns so when it comes back, and can be added again.
-func TestRemovedWhileAway(t *testing.T) {
+// It learns so when it comes back, and can be added again.
+func TestMemberRemovedWhileAwayCanRejoin(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	away := (g.Leader() + 1) % 3
@@ -271,8 +271,8 @@ func TestEmptyMemberDoesNotJoin(t *testing.T) {
 	wantErr(t, "without its directory", g.Ended(i), store.ErrDamaged)
 }
 
-// TestMove: a member is found again at its new address.
-func TestMove(t *testing.T) {
+// A member is found again at its new address.
+func TestMovedMemberIsFoundAgain(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()
@@ -292,7 +292,7 @@ func TestMove(t *testing.T) {
 }
 
 // The other members do not know this member's new address. It takes part by dialing them.
-func TestUnknownAddress(t *testing.T) {
+func TestMemberAtAnUnknownAddressTakesPart(t *testing.T) {
 	runtest.Slow(t)
 	g := storetest.Cluster(t, 3)
 	leader := g.Leader()

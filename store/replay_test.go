@@ -14,9 +14,9 @@ import (
 	"piccolo.io/piccolo/store/storetest"
 )
 
-// TestReplaceAfterKill: what was acknowledged just before a kill is in the log only,
+// What was acknowledged just before a kill is in the log only,
 // and is there after a Replace.
-func TestReplaceAfterKill(t *testing.T) {
+func TestReplaceAfterKillKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	acknowledged := writeHistory(t, dir, 50, true)
@@ -48,7 +48,7 @@ func TestReplaceAfterKill(t *testing.T) {
 }
 
 // Replace succeeds without the log, and reports that the result may be outdated.
-func TestReplaceWithoutLog(t *testing.T) {
+func TestReplaceWithoutLogReportsTheLoss(t *testing.T) {
 	t.Parallel()
 	l := loseCluster(t)
 	wal := must[[]string](t)(filepath.Glob(filepath.Join(l.opts.Dir, "member", "wal", "*.wal")))[0]
@@ -61,7 +61,7 @@ func TestReplaceWithoutLog(t *testing.T) {
 
 // Writes acknowledged after the newest snapshot are in the log. A damaged log is replayed up to the damage, and
 // the loss is reported.
-func TestDamagedDatabase(t *testing.T) {
+func TestDamagedDatabaseIsRebuiltFromTheLog(t *testing.T) {
 	runtest.Slow(t)
 	const atSnapshot, writes = 100, 700 // etcd cuts the log after 250
 	dir := t.TempDir()

@@ -19,9 +19,9 @@ func comesUp(t *testing.T, c *store.Collection[fruit], seen *atomic.Int64, rev i
 	})
 }
 
-// TestProgress checks that a follower of unchanged records receives the newest revision on request, and only once,
+// TestProgressIsDeliveredOnceOnRequest checks that a follower of unchanged records receives the newest revision on request, and only once,
 // even while another follower starts.
-func TestProgress(t *testing.T) {
+func TestProgressIsDeliveredOnceOnRequest(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	ctx, cancel := context.WithCancel(bg())

@@ -95,7 +95,7 @@ func revisions(list []store.StoredSnapshot) (revs []int64) {
 	return revs
 }
 
-func TestShelf(t *testing.T) {
+func TestSnapshotStore(t *testing.T) {
 	source, revs, sealer := can(t, 5)
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -131,7 +131,7 @@ func TestShelf(t *testing.T) {
 	}
 }
 
-func TestShelfBytes(t *testing.T) {
+func TestSnapshotStoreLimitsItsSize(t *testing.T) {
 	source, revs, sealer := can(t, 3)
 	each := int64(len(source.files[revs[2]])) // the newest, which is saved
 	for limit, want := range map[int64]int{1: 1, 2*each + 10: 2} {
@@ -145,9 +145,9 @@ func TestShelfBytes(t *testing.T) {
 	}
 }
 
-// TestShelfMakesRoom: old snapshots go where the disk becomes full, before the store
+// Old snapshots go where the disk becomes full, before the store
 // refuses writes for them; what cannot be written is not begun.
-func TestShelfMakesRoom(t *testing.T) {
+func TestOldSnapshotsAreDeletedToFreeSpace(t *testing.T) {
 	source, _, sealer := can(t, 1)
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	const reserve = 32 << 20
@@ -200,8 +200,8 @@ func TestShelfMakesRoom(t *testing.T) {
 	}
 }
 
-// TestShelfFails: nothing is left under a good name, and what was there stays.
-func TestShelfFails(t *testing.T) {
+// Nothing is left under a good name, and what was there stays.
+func TestFailedSnapshotLeavesTheOthers(t *testing.T) {
 	source, revs, sealer := can(t, 2)
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	snapshots := newSnapshotStore(t, store.SnapshotStoreOptions{Dir: dir, Sealer: sealer, Keep: 1})
@@ -226,7 +226,7 @@ func TestShelfFails(t *testing.T) {
 	}
 }
 
-func TestShelfRun(t *testing.T) {
+func TestSnapshotStoreRun(t *testing.T) {
 	source, revs, sealer := can(t, 3)
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	synctest.Test(t, func(t *testing.T) {
@@ -285,9 +285,9 @@ func TestShelfRun(t *testing.T) {
 	})
 }
 
-// TestShelfOfRestored: the log of a store that was restored does not reach back to the
+// The log of a store that was restored does not reach back to the
 // snapshots from before, so it has one of its own soon.
-func TestShelfOfRestored(t *testing.T) {
+func TestRestoredStoreSoonTakesASnapshot(t *testing.T) {
 	l := loseCluster(t)
 	snapshots := newSnapshotStore(t, store.SnapshotStoreOptions{Sealer: l.opts.Sealer})
 	before := &canned{files: map[int64][]byte{l.taken.Revision: must[[]byte](t)(os.ReadFile(l.snapshot))}, rev: l.taken.Revision}
@@ -316,9 +316,9 @@ func TestShelfOfRestored(t *testing.T) {
 	})
 }
 
-// TestShelveStopped: what a member knew that does not run any more can be restored
+// What a member knew that does not run any more can be restored
 // from a snapshot; nothing is taken of one that runs, or of nothing.
-func TestShelveStopped(t *testing.T) {
+func TestSnapshotOfAStoppedMemberIsRestorable(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	o := storetest.Options(t)
@@ -343,7 +343,7 @@ func TestShelveStopped(t *testing.T) {
 }
 
 // Frequent snapshots do not evict those of earlier hours.
-func TestShelfKeepsTheHours(t *testing.T) {
+func TestFrequentSnapshotsKeepEarlierHours(t *testing.T) {
 	source, _, sealer := can(t, 1)
 	now := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	snapshots := newSnapshotStore(t, store.SnapshotStoreOptions{Sealer: sealer, Keep: 5, Now: func() time.Time { return now }})

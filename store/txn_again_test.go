@@ -11,7 +11,7 @@ import (
 
 // A write with AnyRevision whose response was lost is applied once, and never to a record that another writer has
 // created since.
-func TestAnyRevisionTriedAgain(t *testing.T) {
+func TestRetriedAnyRevisionWriteAppliesOnce(t *testing.T) {
 	t.Parallel()
 	m := storetest.New(t)
 	c := fruits(m)

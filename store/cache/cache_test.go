@@ -70,9 +70,9 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 }
 
-// TestDamage spoils the newest file in every way that a card can, and expects
+// TestDamageFallsBackToThePreviousVersion spoils the newest file in every way that a card can, and expects
 // the one before, with a reason; then the next Save heals it.
-func TestDamage(t *testing.T) {
+func TestDamageFallsBackToThePreviousVersion(t *testing.T) {
 	c := newCache(t)
 	one, two := plan{1, "first"}, plan{2, "second"}
 	save(t, c, one, true)
@@ -116,9 +116,9 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// TestFullDisk: the version before makes room for a new one, and where even that does
+// The version before makes room for a new one, and where even that does
 // not help the newest stays.
-func TestFullDisk(t *testing.T) {
+func TestFullDiskKeepsTheNewestVersion(t *testing.T) {
 	dir, full := filepath.Join(t.TempDir(), "plan"), 0
 	c, err := New(Options{Dir: dir, Full: func() error {
 		if _, err := os.Stat(filepath.Join(dir, "plan.prev")); full > 1 || full == 1 && err == nil {
@@ -161,8 +161,8 @@ func TestBothDamaged(t *testing.T) {
 	}
 }
 
-// TestInterrupted is what a power cut between any two steps of Save leaves.
-func TestInterrupted(t *testing.T) {
+// The cases are what a power cut between any two steps of Save leaves.
+func TestInterruptedSaveLeavesAReadableValue(t *testing.T) {
 	c := newCache(t)
 	save(t, c, plan{1, "a"}, true)
 	save(t, c, plan{2, "b"}, true)
@@ -188,7 +188,7 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidInputIsRefused(t *testing.T) {
 	for _, o := range []Options{{}, {Dir: "relative"}} {
 		if _, err := New(o); !errors.Is(err, ErrInvalid) {
 			t.Errorf("New(%+v): %v", o, err)
@@ -214,8 +214,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestFailedSave: what was there stays, and no temporary file is left.
-func TestFailedSave(t *testing.T) {
+// What was there stays, and no temporary file is left.
+func TestFailedSaveLeavesTheOldValue(t *testing.T) {
 	c := newCache(t)
 	save(t, c, plan{1, "a"}, true)
 	// A directory in the place of the previous version cannot be removed.
@@ -233,8 +233,8 @@ func TestFailedSave(t *testing.T) {
 	}
 }
 
-// TestModel: whatever is saved and spoiled, Load gives the newest intact value.
-func TestModel(t *testing.T) {
+// Whatever is saved and spoiled, Load gives the newest intact value.
+func TestLoadReturnsTheNewestIntactValue(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		c := newCache(t)
 		var newest, prev *plan
@@ -294,7 +294,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 // Load reports the number of a newer version and returns the previous value.
-func TestNewer(t *testing.T) {
+func TestNewerVersionFallsBackToThePrevious(t *testing.T) {
 	c := newCache(t)
 	save(t, c, plan{1, "a"}, true)
 	save(t, c, plan{2, "b"}, true)

@@ -60,7 +60,7 @@ func TestTornAnywhere(t *testing.T) {
 }
 
 // A flipped bit loses only the entry that contains it, and the loss is reported.
-func TestFlippedBits(t *testing.T) {
+func TestFlippedBitsLoseOnlyTheirEntry(t *testing.T) {
 	r := newRig(t, nil)
 	const n = 40
 	for i := range n {
@@ -111,7 +111,7 @@ func TestFlippedBits(t *testing.T) {
 }
 
 // An entry that cannot be written waits in memory and is still delivered. It is written once space is freed.
-func TestDiskFull(t *testing.T) {
+func TestDiskFullKeepsEntriesInMemory(t *testing.T) {
 	d := &faultyDisk{}
 	trouble := make(chan error, 10)
 	r := newRig(t, func(o *Options) { o.disk, o.OnTrouble = d, func(err error) { trouble <- err } })
@@ -149,8 +149,8 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestLostFiles: a file that is gone, or all of it damaged, is a gap.
-func TestLostFiles(t *testing.T) {
+// A file that is gone, or all of it damaged, is a gap.
+func TestLostFilesBecomeGaps(t *testing.T) {
 	for _, what := range []string{"gone", "rubbish", "empty"} {
 		t.Run(what, func(t *testing.T) {
 			r := newRig(t, nil)
@@ -177,9 +177,9 @@ func TestLostFiles(t *testing.T) {
 	}
 }
 
-// TestWornCard: what the card cannot read any more costs what stood there, while the node
+// What the card cannot read any more costs what stood there, while the node
 // runs and after a restart, and what is too much still goes.
-func TestWornCard(t *testing.T) {
+func TestWornCardLosesOnlyUnreadableEntries(t *testing.T) {
 	d := &faultyDisk{}
 	r := newRig(t, func(o *Options) { o.disk = d })
 	for len(r.b.segmentsNow()) < 3 {

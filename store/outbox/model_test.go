@@ -15,10 +15,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestModel: whatever is added, acknowledged, lost by the masters, restarted and
+// Whatever is added, acknowledged, lost by the masters, restarted and
 // evicted, each entry that was durable is there once or lies in a gap, in order, and no
 // number comes twice.
-func TestModel(t *testing.T) {
+func TestDurableEntriesAppearOnceOrInAGap(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		d := &faultyDisk{}
 		r := newRig(t, func(o *Options) { o.disk = d })

@@ -147,8 +147,8 @@ func TestAppendAndReopen(t *testing.T) {
 	}
 }
 
-// TestBatched: entries that come together cost one write.
-func TestBatched(t *testing.T) {
+// Entries that come together cost one write.
+func TestBatchedEntriesShareOneWrite(t *testing.T) {
 	d := &faultyDisk{}
 	r := newRig(t, func(o *Options) { o.disk, o.Linger = d, time.Hour })
 	for n := range 20 {
@@ -163,9 +163,9 @@ func TestBatched(t *testing.T) {
 	}
 }
 
-// TestWhole: whatever the entries weigh, a reader that takes them piece by piece
+// Whatever the entries weigh, a reader that takes them piece by piece
 // gets each, over the ends of files too.
-func TestWhole(t *testing.T) {
+func TestPagedReadsReturnEveryEntry(t *testing.T) {
 	for _, words := range []int{0, 5, 40} {
 		r := newRig(t, func(o *Options) {
 			o.Boot, o.MaxBytes = "0f4c0a5e-9f3a-4a35-8bb0-6a5a9f1d2c77", 4<<20
@@ -190,7 +190,7 @@ func TestWhole(t *testing.T) {
 }
 
 // An entry is on disk by the time the callback receives it.
-func TestDurableFirst(t *testing.T) {
+func TestEntryIsDurableBeforeItIsAnnounced(t *testing.T) {
 	notified := make(chan Entry, 10)
 	r := newRig(t, func(o *Options) {
 		o.OnDurable = func(all []Entry) {
@@ -210,9 +210,9 @@ func TestDurableFirst(t *testing.T) {
 	r.open()
 }
 
-// TestEviction: the oldest events go first, audit and gaps stay, and nothing is
+// The oldest events go first, audit and gaps stay, and nothing is
 // missing without a word.
-func TestEviction(t *testing.T) {
+func TestEvictionKeepsAuditEntriesAndGaps(t *testing.T) {
 	r := newRig(t, nil)
 	r.must(KindAudit, "first")
 	long := strings.Repeat("x", 1000)
@@ -244,8 +244,8 @@ func TestEviction(t *testing.T) {
 	check()
 }
 
-// TestTooOld: age is counted by the time that the node has run.
-func TestTooOld(t *testing.T) {
+// Age is counted by the time that the node has run.
+func TestAgeCountsOnlyRunningTime(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.MaxAge = time.Hour })
 	r.must(KindEvent, "old")
 	r.must(KindAudit, "kept")
@@ -271,8 +271,8 @@ func (b *Outbox) segmentsNow() []*segment {
 	return b.segments
 }
 
-// TestAckedGo: what a master has need not be kept, beyond what may stay.
-func TestAckedGo(t *testing.T) {
+// What a master has need not be kept, beyond what may stay.
+func TestAcknowledgedEntriesAreDeleted(t *testing.T) {
 	r := newRig(t, nil)
 	for range 150 {
 		r.must(KindEvent, strings.Repeat("x", 1000))
@@ -287,9 +287,9 @@ func TestAckedGo(t *testing.T) {
 	r.want("151 event one more")
 }
 
-// TestDiskLied: a master has entries of this node that its disk has lost. What got their
+// A master has entries of this node that its disk has lost. What got their
 // numbers meanwhile gets others, also after several boots, and nothing comes twice.
-func TestDiskLied(t *testing.T) {
+func TestEntriesAreRenumberedAfterLostWrites(t *testing.T) {
 	r := newRig(t, nil)
 	r.must(KindEvent, "a")
 	r.must(KindEvent, "b")
@@ -352,8 +352,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestHuge: whatever is said, an entry has its bounds.
-func TestHuge(t *testing.T) {
+// Whatever is said, an entry has its bounds.
+func TestEntrySizeIsBounded(t *testing.T) {
 	r := newRig(t, nil)
 	huge := strings.Repeat("<\x00\xff", 100_000)
 	if err := r.b.Append(context.Background(), Entry{Kind: "strange", Topic: huge, Severity: huge, Message: huge, Data: map[string]string{"x": huge}}); err != nil {

@@ -11,7 +11,7 @@ func bootOne(uint64) string { return "one" }
 
 // Entries that the masters acknowledged and then lost are queued again. A gap marks those that the node no longer
 // has, also after a restart.
-func TestMastersRestored(t *testing.T) {
+func TestEntriesLostByTheMastersAreResent(t *testing.T) {
 	r := newRig(t, nil)
 	for range 150 {
 		r.must(KindEvent, strings.Repeat("x", 1000))
