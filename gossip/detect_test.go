@@ -91,7 +91,7 @@ func TestShortStallsAreNoLoss(t *testing.T) {
 }
 
 // If a node fails together with its watchers, no watcher is left to report it.
-func TestSeveralBoardsAtOnce(t *testing.T) {
+func TestSeveralBoardsAtOnceAreDetectedAsLost(t *testing.T) {
 	runtest.Slow(t)
 	for _, tc := range []struct{ size, from, n int }{{3, 1, 2}, {4, 1, 2}, {5, 1, 3}, {5, 2, 3}, {10, 1, 9}, {10, 3, 3}, {10, 4, 5}, {10, 8, 2}} {
 		t.Run(fmt.Sprintf("%d of %d", tc.n, tc.size), func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestSeveralBoardsAtOnce(t *testing.T) {
 }
 
 // Boards that go one after the other are found, although the ring has not closed yet.
-func TestBoardsOneAfterTheOther(t *testing.T) {
+func TestSuccessiveLossesAreDetected(t *testing.T) {
 	watched(t, 10, gossip.ProfileLAN, func(t *testing.T, c *cluster, j *judge) {
 		for _, i := range []int{6, 5, 4, 3} { // each is a watcher of the next
 			began := time.Now()
@@ -142,7 +142,7 @@ func TestBoardsOneAfterTheOther(t *testing.T) {
 }
 
 // A node is judged by its own link where there are others to watch it whose links are no worse.
-func TestMixedProfiles(t *testing.T) {
+func TestNodeIsJudgedByItsOwnProfile(t *testing.T) {
 	profiles := []gossip.Profile{gossip.ProfileWiFi, gossip.ProfileLAN, gossip.ProfileWiFi, gossip.ProfileLAN, gossip.ProfileWAN, gossip.ProfileLAN, gossip.ProfileWiFi}
 	limits := map[gossip.Profile]time.Duration{gossip.ProfileLAN: time.Second, gossip.ProfileWiFi: 3 * time.Second, gossip.ProfileWAN: 10 * time.Second}
 	mixed(t, profiles, func(t *testing.T, c *cluster) {
@@ -168,7 +168,7 @@ func TestMixedProfiles(t *testing.T) {
 }
 
 // An observer whose radio stalls does not mistake that for the loss of another node.
-func TestOwnRadioStalls(t *testing.T) {
+func TestOwnRadioStallIsNotAnotherNodesLoss(t *testing.T) {
 	for _, others := range []int{1, 2, 5} {
 		profiles := append([]gossip.Profile{gossip.ProfileWiFi}, slices.Repeat([]gossip.Profile{gossip.ProfileLAN}, others)...)
 		mixed(t, profiles, func(t *testing.T, c *cluster) {
@@ -188,7 +188,7 @@ func TestOwnRadioStalls(t *testing.T) {
 }
 
 // An observer that starts to lead later, or was stalled itself, still learns which nodes are silent.
-func TestSilenceIsToldAgain(t *testing.T) {
+func TestSilenceIsReportedAgain(t *testing.T) {
 	watched(t, 5, gossip.ProfileLAN, func(t *testing.T, c *cluster, _ *judge) {
 		c.net.Freeze(c.nodes[0].host)
 		c.net.Freeze(c.nodes[3].host)
@@ -221,7 +221,7 @@ func mixed(t *testing.T, profiles []gossip.Profile, f func(*testing.T, *cluster)
 }
 
 // A report whose acknowledgement is lost is resent, and delivered once.
-func TestReportIsToldOnce(t *testing.T) {
+func TestResentReportIsDeliveredOnce(t *testing.T) {
 	watched(t, 5, gossip.ProfileLAN, func(t *testing.T, c *cluster, j *judge) {
 		for _, watcher := range c.nodes[2:4] { // they watch the next
 			c.net.CutOneWay(c.nodes[0].host, watcher.host)
@@ -237,7 +237,7 @@ func TestReportIsToldOnce(t *testing.T) {
 }
 
 // A death that happens while the observer is stalled is held back, not forgotten.
-func TestDeathDuringOwnStallIsToldInTheEnd(t *testing.T) {
+func TestDeathDuringOwnStallIsEventuallyReported(t *testing.T) {
 	watched(t, 3, gossip.ProfileLAN, func(t *testing.T, c *cluster, _ *judge) {
 		me, other := c.nodes[0], c.nodes[2]
 		c.net.Freeze(me.host)

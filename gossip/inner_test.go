@@ -16,7 +16,7 @@ func Linger(p Profile) time.Duration { return maxAwareness * p.tuning().probe }
 // Doubts reports whether the node takes itself for stalled.
 func (m *Mesh) Doubts() bool { return m.detector.recentlyStalled() }
 
-func TestLibraryLog(t *testing.T) {
+func TestLibraryLogLinesAreParsed(t *testing.T) {
 	for line, want := range map[string]struct {
 		level slog.Level
 		text  string

@@ -30,7 +30,7 @@ func (c *cluster) linked(want ...gossip.Link) {
 	}
 }
 
-func TestReachTellsWhoReachesANodeThatItDoesNot(t *testing.T) {
+func TestReachNamesTheNodesThatReachTheTarget(t *testing.T) {
 	watched(t, 5, gossip.ProfileLAN, func(t *testing.T, c *cluster, _ *judge) {
 		me, other := c.nodes[0], c.nodes[4]
 		c.net.Cut(me.host, other.host)

@@ -65,7 +65,7 @@ func TestLossIsFoundInTime(t *testing.T) {
 	}
 }
 
-func TestNobodyIsCondemnedForLostPackets(t *testing.T) {
+func TestPacketLossIsNotNodeLoss(t *testing.T) {
 	runtest.Slow(t)
 	span, losses := 2*time.Minute, []float64{0.2}
 	if *measure {
@@ -135,7 +135,7 @@ func TestDelayAndJitterAreNoLossInWAN(t *testing.T) {
 	}
 }
 
-func TestBrokenLinksAreKnownToAllUntilTheyAreMended(t *testing.T) {
+func TestBrokenLinksAreKnownToAllUntilRestored(t *testing.T) {
 	runtest.Slow(t)
 	// A watcher finds its link broken in the time of a silence, and notifies the other end. Otherwise it takes two rounds
 	// of memberlist's probes over nine others.

@@ -95,7 +95,7 @@ func TestTwoNodesMeetAgainWithoutConfiguredPeers(t *testing.T) {
 	})
 }
 
-func TestMetaReachesEverybody(t *testing.T) {
+func TestMetaReachesEveryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		was := c.nodes[0].Meta()
@@ -115,7 +115,7 @@ func TestMetaReachesEverybody(t *testing.T) {
 	})
 }
 
-func TestRestartTellsOfTheNewProcess(t *testing.T) {
+func TestRestartReportsTheNewProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		old := c.nodes[2]

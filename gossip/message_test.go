@@ -12,7 +12,7 @@ import (
 )
 
 // A message of any allowed size reaches its recipient and no other member.
-func TestTell(t *testing.T) {
+func TestTellReachesOnlyTheRecipient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		heard := make(chan []byte, 8)

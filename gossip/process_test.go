@@ -152,7 +152,7 @@ func (c *child) signal(t testing.TB, s os.Signal) {
 }
 
 // A judge that was suspended by SIGSTOP suspects no node afterwards, but still detects a real failure.
-func TestStoppedProcesses(t *testing.T) {
+func TestSuspendedJudgeDetectsOnlyRealFailures(t *testing.T) {
 	t.Parallel()
 	stalls := []time.Duration{2 * time.Second}
 	if *measure {
@@ -186,7 +186,7 @@ func TestStoppedProcesses(t *testing.T) {
 }
 
 // When all processors are busy, no node is declared lost for being slow.
-func TestBusyMachine(t *testing.T) {
+func TestBusyMachineLosesNoNode(t *testing.T) {
 	span := 3 * time.Second
 	if *measure {
 		span = 10 * time.Minute

@@ -65,7 +65,7 @@ func TestReach(t *testing.T) {
 }
 
 // A process that is just dying accepts, lets go of what it has accepted, and only then refuses.
-func TestReachKnocksAgain(t *testing.T) {
+func TestReachRedialsADyingProcess(t *testing.T) {
 	for name, gap := range map[string]time.Duration{"at once": 0, "after one more is accepted": 10 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -116,7 +116,7 @@ func (h hesitant) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 }
 
 // A process that is just dying resets a connection that is half made, or its kernel drops the request.
-func TestReachKnocksAgainAfterAReset(t *testing.T) {
+func TestReachRedialsAfterAReset(t *testing.T) {
 	reset := func(context.Context) error { return syscall.ECONNRESET }
 	dropped := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	for name, ends := range map[string][]func(context.Context) error{"reset": {reset}, "dropped": {dropped}, "both": {reset, dropped}} {
@@ -141,7 +141,7 @@ func TestReachKnocksAgainAfterAReset(t *testing.T) {
 }
 
 // A peer must not keep Reach busy by accepting and closing.
-func TestReachKnocksOnlyAFewTimes(t *testing.T) {
+func TestReachRedialsOnlyAFewTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.net.Delay(time.Millisecond, 0)
