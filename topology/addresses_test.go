@@ -66,7 +66,7 @@ func TestAddressesDiffer(t *testing.T) {
 }
 
 // Addresses beyond the range are unique too, and the mask identifies a container's network.
-func TestOverflow(t *testing.T) {
+func TestOverflowAddressesAreUnique(t *testing.T) {
 	r := topology.NetworkRanges()[0]
 	if got := fmt.Sprint(r.Container(1, 1, 30), r.Container(1, 1, 31), r.Container(31, 1023, 254), r.Pieces(2, 64), r.Parts(1)); got != "10.210.8.62 244.4.1.31 244.127.255.254 [244.8.64.0/24] [10.210.8.0/21 244.4.0.0/14]" {
 		t.Error(got)

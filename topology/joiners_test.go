@@ -13,10 +13,10 @@ import (
 
 const seatLimit = 10 * time.Minute
 
-// TestJoiners: whatever boards are promoted and never take their seat, and
+// Whatever boards are promoted and never take their seat, and
 // whatever fails meanwhile, none is waited for without end, none that votes loses
 // its seat, and none that had no chance is given up early.
-func TestJoiners(t *testing.T) {
+func TestJoinersAreNotAwaitedForever(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newModelCluster(t)
 		joiners, stubborn := new(topology.Joiners), map[string]bool{}
@@ -116,9 +116,9 @@ func TestJoiners(t *testing.T) {
 	})
 }
 
-// TestFailedHeirComesLast: self-repair tries another node first, and the one that
+// Self-repair tries another node first, and the one that
 // has failed again where there is no other.
-func TestFailedHeirComesLast(t *testing.T) {
+func TestFailedCandidateComesLast(t *testing.T) {
 	heir := func(name string, memory int, failed bool) topology.Standing {
 		return topology.Standing{Failed: failed, Node: topology.Node{
 			ID: name, Name: name, Role: topology.RoleSub, Status: topology.StatusReady, Resources: topology.Resources{Memory: memory},
@@ -137,9 +137,9 @@ func TestFailedHeirComesLast(t *testing.T) {
 	}
 }
 
-// TestUnfitHeir: a node with an older piccolo takes no master's place, nor does one
+// A node with an older piccolo takes no master's place, nor does one
 // behind a router.
-func TestUnfitHeir(t *testing.T) {
+func TestOutdatedOrTunneledNodeIsNotPromoted(t *testing.T) {
 	for reason, change := range map[string]func(*topology.Standing){
 		"runs an older version of piccolo": func(n *topology.Standing) { n.Outdated = true },
 		"is behind a router":               func(n *topology.Standing) { n.TunnelIP = "10.210.8.1" },
@@ -157,9 +157,9 @@ func TestUnfitHeir(t *testing.T) {
 	}
 }
 
-// TestHeirAtTheMastersSite: a master's place goes to a node of the masters' site, though one
+// A master's place goes to a node of the masters' site, though one
 // elsewhere has more memory.
-func TestHeirAtTheMastersSite(t *testing.T) {
+func TestCandidateAtTheMastersSiteIsPreferred(t *testing.T) {
 	at := func(name, site string, memory int) topology.Standing {
 		n := standing(name, "s", "-", 0, topology.MasterEligible)
 		n.Labels[topology.SiteLabel], n.Resources.Memory = site, memory

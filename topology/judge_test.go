@@ -22,10 +22,10 @@ var facts = rapid.Custom(func(t *rapid.T) topology.Facts {
 	return f
 })
 
-// TestJudge: whatever happens in whatever order, every step follows the table,
+// Whatever happens in whatever order, every step follows the table,
 // NotReady always has a reason and Ready none, judging twice changes nothing,
 // and a node of which nothing bad is known becomes Ready.
-func TestJudge(t *testing.T) {
+func TestJudgeFollowsTheTransitionTable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := topology.Node{ID: "n-1", Name: "kitchen", Status: rapid.SampledFrom(topology.Statuses()).Draw(t, "status")}
 		if n.Status == topology.StatusNotReady {

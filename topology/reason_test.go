@@ -51,9 +51,9 @@ func TestParseReason(t *testing.T) {
 	}
 }
 
-// TestWhoRaisesWhat: a node may not call itself reachable, nor a master judge
+// A node may not call itself reachable, nor a master judge
 // a node's memory.
-func TestWhoRaisesWhat(t *testing.T) {
+func TestNodesAndMastersRaiseOnlyTheirOwnReasons(t *testing.T) {
 	masters := Reasons{ReasonUnreachable, ReasonHeartbeatMissed, ReasonClockSkew, ReasonCertificateExpired}
 	for _, r := range AllReasons() {
 		if r.FromNode() == masters.Has(r) {

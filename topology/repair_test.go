@@ -225,10 +225,10 @@ func (c *modelCluster) promoted(t *rapid.T, b *modelBoard) {
 	c.changes[b.record.ID] = append(c.changes[b.record.ID], topology.RoleMaster)
 }
 
-// TestRepair: whatever fails and returns, in whatever order, self-repair never
+// Whatever fails and returns, in whatever order, self-repair never
 // costs the quorum, replaces only who is lost for long enough, does one change at
 // a time, and comes to an end.
-func TestRepair(t *testing.T) {
+func TestRepairNeverLosesTheQuorum(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newModelCluster(t)
 		any := func(what string) *modelBoard { return rapid.SampledFrom(c.boards).Draw(t, what) }

@@ -8,9 +8,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestLosses: a new leader goes on where the last one was, but looks for itself
+// A new leader goes on where the last one was, but looks for itself
 // for a tenth of the time; and a clock that is set moves nothing.
-func TestLosses(t *testing.T) {
+func TestLossesAreTimedAcrossLeadersAndClockSteps(t *testing.T) {
 	at := epoch
 	lost := []topology.Node{{ID: "n-1", Reasons: topology.Reasons{topology.ReasonUnreachable}, LostSince: &at}}
 	const after = 10 * time.Minute
@@ -61,8 +61,8 @@ func standing(name, role, seat string, lost time.Duration, labels ...string) top
 	return n
 }
 
-// TestRepairWords: each case by an example, with what a person reads.
-func TestRepairWords(t *testing.T) {
+// Each case by an example, with what a person reads.
+func TestRepairExplainsEachDecision(t *testing.T) {
 	const e, m = topology.MasterEligible, time.Minute
 	a, b, c := standing("a", "M", "v", 0), standing("b", "M", "v", 0), standing("c", "M", "v", 0)
 	cLost, cGone := standing("c", "M", "v", 3*m), standing("c", "M", "v", 12*m)
