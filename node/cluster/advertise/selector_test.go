@@ -19,9 +19,9 @@ func places(text string) []netmon.Place {
 	return out
 }
 
-// TestSelector: a node follows its interface at once, goes to another one or to another
+// A node follows its interface at once, goes to another one or to another
 // family only when its address stays away, and returns.
-func TestSelector(t *testing.T) {
+func TestSelectorPrefersItsInterface(t *testing.T) {
 	t.Parallel()
 	type step struct {
 		after time.Duration // since the step before

@@ -30,9 +30,9 @@ func open(t testing.TB, path string) *datadir.Dir {
 	return d
 }
 
-// TestOneHolder: a second process is refused while the first one holds the
+// A second process is refused while the first one holds the
 // directory, and a command waits for a daemon that is on its way out.
-func TestOneHolder(t *testing.T) {
+func TestSecondProcessCannotOpenTheDirectory(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "data")
 	first := open(t, path)
@@ -61,9 +61,9 @@ func TestSecretsAreNeverTemporaryFiles(t *testing.T) {
 	ok(t, d.Write(datadir.AdminTokenFile, []byte("x")))
 }
 
-// TestMembership: a node belongs to a cluster from node.json on and until it is
+// A node belongs to a cluster from node.json on and until it is
 // gone.
-func TestMembership(t *testing.T) {
+func TestMembershipLastsWhileItsFileExists(t *testing.T) {
 	t.Parallel()
 	d := open(t, t.TempDir())
 	if _, err := d.Membership(); !errors.Is(err, datadir.ErrNotMember) {
@@ -96,9 +96,9 @@ func TestMembership(t *testing.T) {
 	}
 }
 
-// TestHear: an epoch that the disk does not take counts for this process, and is written
+// An epoch that the disk does not take counts for this process, and is written
 // with the next change.
-func TestHear(t *testing.T) {
+func TestUnwrittenEpochIsSavedWithTheNextChange(t *testing.T) {
 	t.Parallel()
 	d := open(t, t.TempDir())
 	ok(t, d.Keep(datadir.Membership{ID: "n-1", Role: topology.RoleSub}))
@@ -126,9 +126,9 @@ func TestHear(t *testing.T) {
 	}
 }
 
-// TestLeftovers: the data of a cluster are in the way of a new membership, and not what
+// The data of a cluster are in the way of a new membership, and not what
 // the power has left of a restore, or of a node that was leaving.
-func TestLeftovers(t *testing.T) {
+func TestOnlyClusterDataBlocksANewMembership(t *testing.T) {
 	t.Parallel()
 	d := open(t, t.TempDir())
 	secrets := []string{pki.NodeKeyFile, pki.CAKeyFile, datadir.StoreKeyFile, datadir.AdminTokenFile}
@@ -156,8 +156,8 @@ func TestLeftovers(t *testing.T) {
 	}
 }
 
-// TestClear: what is not piccolo's stays, and so does what is to be kept.
-func TestClear(t *testing.T) {
+// What is not piccolo's stays, and so does what is to be kept.
+func TestClearSparesForeignAndKeptFiles(t *testing.T) {
 	t.Parallel()
 	d := open(t, t.TempDir())
 	ok(t, d.Write(".piccolo-check-123", nil)) // a power cut has ended a check of the disk

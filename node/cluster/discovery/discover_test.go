@@ -14,9 +14,9 @@ import (
 	"piccolo.io/piccolo/node/host/netmon"
 )
 
-// TestNearby: only masters of the token's cluster are taken, and what else was
+// Only masters of the token's cluster are taken, and what else was
 // heard is said.
-func TestNearby(t *testing.T) {
+func TestNearbyAcceptsOnlyTheTokensCluster(t *testing.T) {
 	t.Parallel()
 	const fingerprint = "00112233445566778899aabbccddeeff"
 	master := func(cluster, name, ip, fingerprint string) mdns.Master {

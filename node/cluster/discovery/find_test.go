@@ -59,9 +59,9 @@ func TestFound(t *testing.T) {
 	}
 }
 
-// TestSeek: this network is asked when masters have been missing for a while,
+// This network is asked when masters have been missing for a while,
 // ever more rarely, and who is named must prove to be one.
-func TestSeek(t *testing.T) {
+func TestSeekBacksOffAndVerifiesMasters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		near := func(ip, fingerprint string) mdns.Master {

@@ -49,9 +49,9 @@ func (s *movedMasters) Find(ctx context.Context, name string, addresses ...strin
 	return "", store.ErrNotFound
 }
 
-// TestSeekers: a master is looked for where the mesh, the view and the network say
+// A master is looked for where the mesh, the view and the network say
 // that it is, at the port that it has, and ever more rarely if it is nowhere.
-func TestSeekers(t *testing.T) {
+func TestSeekersTryEverySourceOfAddresses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peer := func(name string) store.Peer { return store.Peer{Name: name, Address: "10.0.0.1:2380"} }

@@ -26,7 +26,7 @@ func documented(t *testing.T) map[string]Action {
 	return out
 }
 
-func TestDecide(t *testing.T) {
+func TestDecideMatchesTheManual(t *testing.T) {
 	t.Parallel()
 	second := workload.FirstEpoch().Next("n-2", "recovered on two", time.Unix(1e9, 0), 0, 0)
 	left := Left{Source: "own database", Revision: 40, Lost: "nothing", OnlyVoter: true}
@@ -85,7 +85,7 @@ func TestDecide(t *testing.T) {
 }
 
 // Recovery never splits a working cluster. An operator can decide when the masters cannot.
-func TestRecoveryRefusal(t *testing.T) {
+func TestRecoveryNeverSplitsAWorkingCluster(t *testing.T) {
 	t.Parallel()
 	second := workload.FirstEpoch().Next("n-2", "recovered on two", time.Unix(1e9, 0), 0, 0)
 	third := workload.FirstEpoch().Next("n-3", "recovered on three", time.Unix(1e9, 0), 0, 0)

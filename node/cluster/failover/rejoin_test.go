@@ -101,9 +101,9 @@ func TestFullDiskAndANewerEpoch(t *testing.T) {
 	}
 }
 
-// TestNoSeatKeepsTheStore: masters that were about to give a seat and do not may be
+// Masters that were about to give a seat and do not may be
 // lost by now, and what is left here is what a recovery takes.
-func TestNoSeatKeepsTheStore(t *testing.T) {
+func TestFailedRejoinKeepsTheStore(t *testing.T) {
 	t.Parallel()
 	c := lonely(t)
 	if err := os.MkdirAll(c.opts.Dir.Join(datadir.EtcdDir), 0o700); err != nil {

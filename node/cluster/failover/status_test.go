@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// TestAbsence: others that a network does not reach yet are asked again for a while,
+// Others that a network does not reach yet are asked again for a while,
 // and not by every write.
-func TestAbsence(t *testing.T) {
+func TestAbsentMastersAreRetriedButNotOnEveryWrite(t *testing.T) {
 	t.Parallel()
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	var a outage
@@ -33,8 +33,8 @@ func TestAbsence(t *testing.T) {
 	}
 }
 
-// TestFullSince: a disk is full since it was found so first.
-func TestFullSince(t *testing.T) {
+// A disk is full since it was found so first.
+func TestFullSinceKeepsTheFirstTime(t *testing.T) {
 	t.Parallel()
 	ready := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	full := ready.Add(time.Hour)

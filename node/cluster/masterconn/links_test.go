@@ -12,7 +12,7 @@ import (
 
 // A link is not suspected while pings arrive. It is suspected once they have stopped for the limit, and again for
 // as long as there is no answer.
-func TestWatchSilence(t *testing.T) {
+func TestWatchSilenceFiresOnlyWithoutPings(t *testing.T) {
 	t.Parallel()
 	for link, late := range map[string]time.Duration{"": 200 * time.Millisecond, "wan": 3 * time.Second} {
 		testWatchSilence(t, silenceLimitOf(link), late)

@@ -29,7 +29,7 @@ func (l *slowListener) LosePresence(string) {
 }
 
 // A master is followed at its new address, even without any further event for the old one.
-func TestMovedMaster(t *testing.T) {
+func TestMovedMasterIsFollowed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPeers(New(Options{Logger: slog.New(slog.DiscardHandler)}), nil, nil) // without a certificate it reaches no master

@@ -9,7 +9,7 @@ import (
 )
 
 // A query for one of the names gets the address. Other queries get no reply.
-func TestHostsAnswer(t *testing.T) {
+func TestHostsAnswerOnlyTheirNames(t *testing.T) {
 	t.Parallel()
 	hosts := Hosts{Names: "shop.local wiki.local", Address: netip.MustParseAddr("192.168.1.50")}
 	if err := hosts.validate(); err != nil {

@@ -110,8 +110,8 @@ func throw(t *testing.T, whole []byte) {
 	}
 }
 
-// TestNobodyToAsk: without a network that is said at once.
-func TestNobodyToAsk(t *testing.T) {
+// Without a network that is said at once.
+func TestMissingNetworkIsReportedImmediately(t *testing.T) {
 	runtime.LockOSThread()
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatalf("make a network (needs root): %v", err)
@@ -124,9 +124,9 @@ func TestNobodyToAsk(t *testing.T) {
 	}
 }
 
-// TestGroupHearsAnswersOnceASecond: a responder of this machine that asks the
+// A responder of this machine that asks the
 // group, as mDNS responders do, hears the answer in the group.
-func TestGroupHearsAnswersOnceASecond(t *testing.T) {
+func TestAnswersAreMulticastOnceASecond(t *testing.T) {
 	wiretest.Wire(t)
 	m := sample()
 	m.API = netip.MustParseAddrPort("10.9.0.1:7443")
@@ -182,9 +182,9 @@ func TestGroupHearsAnswersOnceASecond(t *testing.T) {
 	}
 }
 
-// TestOnlyTheLink: direct queries are left to another responder of the machine, such as avahi, and an address outside the
+// Direct queries are left to another responder of the machine, such as avahi, and an address outside the
 // link gets no reply.
-func TestOnlyTheLink(t *testing.T) {
+func TestResponderIgnoresDirectAndOffLinkQueries(t *testing.T) {
 	wiretest.Wire(t)
 	listen := func(address string) net.PacketConn {
 		c, err := net.ListenPacket("udp4", address)

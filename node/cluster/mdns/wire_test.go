@@ -44,7 +44,7 @@ func packet(t testing.TB, m Master, spoil func(*dnsmessage.Message)) []byte {
 	return b
 }
 
-func TestAnswer(t *testing.T) {
+func TestAnswerIgnoresInvalidPackets(t *testing.T) {
 	t.Parallel()
 	v6 := sample()
 	v6.API = netip.MustParseAddrPort("[fd00::1]:7443")
@@ -96,7 +96,7 @@ func TestAnswer(t *testing.T) {
 	}
 }
 
-func TestOf(t *testing.T) {
+func TestOfMatchesTheFingerprintPrefix(t *testing.T) {
 	t.Parallel()
 	m := sample()
 	if !m.Of(m.Fingerprint+"0011223344556677") || m.Of("f"+m.Fingerprint) || m.Of("") || (Master{}).Of("0011") {

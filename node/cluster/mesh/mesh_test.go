@@ -13,10 +13,10 @@ import (
 	"piccolo.io/piccolo/node/host/runtest"
 )
 
-// TestMeshMoves: another node sees this one at its new address although it held
+// Another node sees this one at its new address although it held
 // it for alive at the old one, what was set goes along, and followers hear of
 // everybody again.
-func TestMeshMoves(t *testing.T) {
+func TestMeshMovesToANewAddressWithItsState(t *testing.T) {
 	t.Parallel()
 	key := gossip.NewKey()
 	at := netip.MustParseAddr("127.0.0.1")

@@ -13,9 +13,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestIslandConverges: a node that missed its newest plan has it from a neighbour
+// A node that missed its newest plan has it from a neighbour
 // once both have lost the masters, also after a power cut of the neighbour.
-func TestIslandConverges(t *testing.T) {
+func TestMissedPlanArrivesFromANeighbor(t *testing.T) {
 	ca := authority(t, "home")
 	m, x, y := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub), member(t, ca, topology.RoleSub)
 	synctest.Test(t, func(t *testing.T) {
@@ -52,9 +52,9 @@ func TestIslandConverges(t *testing.T) {
 	})
 }
 
-// TestCardIsSpared: a rolling update costs no write while the masters are there,
+// A rolling update costs no write while the masters are there,
 // and the loss of the masters one.
-func TestCardIsSpared(t *testing.T) {
+func TestPlansAreWrittenOnlyWhenMastersAreLost(t *testing.T) {
 	ca := authority(t, "home")
 	m, x, y := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub), member(t, ca, topology.RoleSub)
 	z := member(t, ca, topology.RoleSub)
@@ -97,8 +97,8 @@ func TestCardIsSpared(t *testing.T) {
 	})
 }
 
-// TestFullDisk: what the disk did not take is kept later, though nothing changes.
-func TestFullDisk(t *testing.T) {
+// What the disk did not take is kept later, though nothing changes.
+func TestPlansAreSavedOnceTheDiskHasSpace(t *testing.T) {
 	ca := authority(t, "home")
 	m, x, y := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub), member(t, ca, topology.RoleSub)
 	synctest.Test(t, func(t *testing.T) {
@@ -122,9 +122,9 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// TestRefused: what is not this node's, not a master's, or not newer changes
+// What is not this node's, not a master's, or not newer changes
 // nothing.
-func TestRefused(t *testing.T) {
+func TestForeignAndOldPlansAreRefused(t *testing.T) {
 	ca, foreign := authority(t, "home"), authority(t, "home")
 	m, x, y := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub), member(t, ca, topology.RoleSub)
 	first := workload.FirstEpoch()
@@ -167,8 +167,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestMasterWithoutMajority hands on what it holds itself.
-func TestMasterWithoutMajority(t *testing.T) {
+func TestMasterWithoutMajorityRelaysItsPlans(t *testing.T) {
 	ca := authority(t, "home")
 	m, x := member(t, ca, topology.RoleMaster), member(t, ca, topology.RoleSub)
 	synctest.Test(t, func(t *testing.T) {
