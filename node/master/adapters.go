@@ -22,16 +22,35 @@ func (m *Master) Apps() *apps.Manager { return m.apps }
 
 func (m *Master) newApps() *apps.Manager {
 	return apps.New(apps.Options{
-		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Plans: m.plans, Reports: m.reports, Leases: m.leases,
-		Sessions: adapters{m}, Contested: m.hasPlanConflict, MayCompress: m.mayCompress, Fresh: m.Fresh, Ready: m.ready, Watchers: m.opts.Publisher,
-		LogEvent: m.log, OnApps: func() { m.Notify(AppsChanged) }, OnImages: m.opts.OnImages,
-		Origin: m.opts.Origin, Registries: m.opts.Registries, Now: m.opts.Now, Logger: m.opts.Logger,
-		Wired:     func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
-		Failing:   func(app string) bool { return m.alerts.Has(alertID(appDown, app)) },
-		AlertsUse: func(secret string) bool { return m.Hooks.AlertsUse(secret) },
-		Network:   m.opts.Network, Range: m.opts.Range, OwnPorts: m.opts.OwnPorts, Issuers: certs.Issuers{SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey},
-		Rekeyed: m.opts.Rekeyed, OldKeys: m.oldKeys.Has,
-		Upgrade: func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
+		Store:       m.opts.Store,
+		Config:      m.config,
+		Nodes:       m.nodes,
+		Plans:       m.plans,
+		Reports:     m.reports,
+		Leases:      m.leases,
+		Sessions:    adapters{m},
+		Contested:   m.hasPlanConflict,
+		MayCompress: m.mayCompress,
+		Fresh:       m.Fresh,
+		Ready:       m.ready,
+		Watchers:    m.opts.Publisher,
+		LogEvent:    m.log,
+		OnApps:      func() { m.Notify(AppsChanged) },
+		OnImages:    m.opts.OnImages,
+		Origin:      m.opts.Origin,
+		Registries:  m.opts.Registries,
+		Now:         m.opts.Now,
+		Logger:      m.opts.Logger,
+		Wired:       func(node string) bool { return m.opts.Prober.Profile(node) == gossip.ProfileLAN },
+		Failing:     func(app string) bool { return m.alerts.Has(alertID(appDown, app)) },
+		AlertsUse:   func(secret string) bool { return m.Hooks.AlertsUse(secret) },
+		Network:     m.opts.Network,
+		Range:       m.opts.Range,
+		OwnPorts:    m.opts.OwnPorts,
+		Issuers:     certs.Issuers{SignHost: m.opts.CA.SignHost, Account: m.opts.CA.AccountKey},
+		Rekeyed:     m.opts.Rekeyed,
+		OldKeys:     m.oldKeys.Has,
+		Upgrade:     func(n topology.Node) *workload.UpgradeOrder { return m.Hooks.UpgradeOrder(n) },
 	})
 }
 
@@ -51,8 +70,15 @@ func (m *Master) UsageSince(node string, span time.Duration) workload.UsageHisto
 
 func (m *Master) newMonitor() *monitor.Manager {
 	return monitor.New(monitor.Options{
-		Self: m.opts.Self, Nodes: m.nodes, Leases: m.leases, Prober: m.opts.Prober, Sessions: m.sessions, Cluster: adapters{m},
-		Publish: m.publishNode, Now: m.opts.Now, Logger: m.opts.Logger,
+		Self:     m.opts.Self,
+		Nodes:    m.nodes,
+		Leases:   m.leases,
+		Prober:   m.opts.Prober,
+		Sessions: m.sessions,
+		Cluster:  adapters{m},
+		Publish:  m.publishNode,
+		Now:      m.opts.Now,
+		Logger:   m.opts.Logger,
 	})
 }
 
@@ -62,8 +88,17 @@ func (m *Master) Stopped() time.Time { return m.monitor.Stopped() }
 
 func (m *Master) newMembers() *membership.Manager {
 	return membership.New(membership.Options{
-		Store: m.opts.Store, Config: m.config, Nodes: m.nodes, Cluster: adapters{m}, Fresh: m.Fresh, LogEvent: m.log,
-		SeatLimit: m.opts.SeatLimit, ReplaceAfter: m.opts.ReplaceAfter, PairPatience: m.opts.PairPatience, Now: m.opts.Now, Logger: m.opts.Logger,
+		Store:        m.opts.Store,
+		Config:       m.config,
+		Nodes:        m.nodes,
+		Cluster:      adapters{m},
+		Fresh:        m.Fresh,
+		LogEvent:     m.log,
+		SeatLimit:    m.opts.SeatLimit,
+		ReplaceAfter: m.opts.ReplaceAfter,
+		PairPatience: m.opts.PairPatience,
+		Now:          m.opts.Now,
+		Logger:       m.opts.Logger,
 	})
 }
 
@@ -133,7 +168,8 @@ func (p adapters) Clear(ctx context.Context, kind, node string) bool {
 func (p adapters) Facts(n topology.Node) topology.Facts {
 	var f topology.Facts
 	if report, ok := p.reports.Get(n.ID); ok {
-		f.Reported, f.Conditions = true, report.Value.Conditions
+		f.Reported = true
+		f.Conditions = report.Value.Conditions
 	}
 	plan, planned := p.plans.Get(n.ID)
 	l, _ := p.stats.get(n.ID)

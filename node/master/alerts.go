@@ -41,7 +41,7 @@ func (m *Master) mayWrite(a workload.Alert) bool {
 
 // raise stores an alert and reports whether the stored alert is up to date. An active alert is rewritten only if its
 // message changed. Link alerts have their own rate limit.
-func (m *Master) raise(ctx context.Context, a workload.Alert) (stands bool) {
+func (m *Master) raise(ctx context.Context, a workload.Alert) (active bool) {
 	a.RaisedAt = m.opts.Now()
 	if a.ID == "" {
 		a.ID = alertID(a.Kind, a.Node)

@@ -36,7 +36,7 @@ func (m *Master) Attach(ctx context.Context, connection string, h workload.Hello
 	defer late.Wait()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	s := sessions.NewSession(h, connection, end, notices{m, h.Node})
+	s := sessions.NewSession(h, connection, end, notices{m: m, node: h.Node})
 	m.sessions.Put(s)
 	m.returned(h.Node)
 	m.sessions.Changed(h.Node)

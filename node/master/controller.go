@@ -94,18 +94,33 @@ func (m *Master) builtinControllers() []Controller {
 	signal := func(c chan struct{}) func() { return func() { wake.Up(c) } }
 	return []Controller{
 		{Mirrors: []mirror.Any{m.plans, m.reports, m.leases, m.alerts, m.keyrings, m.oldKeys}},
-		{Mirrors: m.apps.Mirrors(), Run: m.apps.Run, Lead: m.apps.Lead, Wake: m.apps.Replan, WakeOn: status | ConfigChanged | homes},
+		{
+			Mirrors: m.apps.Mirrors(),
+			Run:     m.apps.Run,
+			Lead:    m.apps.Lead,
+			Wake:    m.apps.Replan,
+			WakeOn:  status | ConfigChanged | homes,
+		},
 		{Wake: m.apps.Changed, WakeOn: status | homes}, // losing a node changes the state of its instances even if no plan changes
 		{Run: m.monitor.Run, Lead: m.monitor.Lead},
 		{Lead: m.members.Lead, Wake: m.members.Wake, WakeOn: NodesChanged | ConfigChanged},
 		{Mirrors: []mirror.Any{m.history.Mirror()}, Run: m.history.Run},
-		{Mirrors: []mirror.Any{m.recovery}, Run: m.assignBackups, Wake: signal(m.reassignBackups), WakeOn: NodesChanged},
+		{
+			Mirrors: []mirror.Any{m.recovery},
+			Run:     m.assignBackups,
+			Wake:    signal(m.reassignBackups),
+			WakeOn:  NodesChanged,
+		},
 		{Run: m.announceViews, Wake: signal(m.announce), WakeOn: NodesChanged | ConfigChanged | EpochChanged},
 		{Run: m.audit.Run},
 		{Run: m.expandRecords, Wake: signal(m.expand), WakeOn: status | PlansChanged},
 		{Lead: m.inTerm((*leaderTerm).keepEpoch)},
 		{Lead: m.inTerm((*leaderTerm).rotateKeys)},
-		{Lead: m.inTerm((*leaderTerm).watchTrouble), Wake: signal(m.trouble), WakeOn: status | ConfigChanged | AppsChanged | RecordsChanged | FeaturesChanged},
+		{
+			Lead:   m.inTerm((*leaderTerm).watchTrouble),
+			Wake:   signal(m.trouble),
+			WakeOn: status | ConfigChanged | AppsChanged | RecordsChanged | FeaturesChanged,
+		},
 	}
 }
 

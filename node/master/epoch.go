@@ -162,9 +162,15 @@ const storeRestored = "StoreRestored"
 func (m *Master) StoreBack(ctx context.Context, what string) error {
 	n, _ := m.nodes.Get(m.opts.Self)
 	a := workload.Alert{
-		ID: alertID(storeRestored, m.opts.Self), Kind: storeRestored, Node: m.opts.Self, NodeName: n.Value.Name, Severity: workload.SeverityWarning,
-		Message: what, Hint: "if files were damaged, check " + workload.SSHCommand(n.Value.IP, "dmesg") +
-			" for a failing SD card; verify that your latest changes are present, then run `piccolo alert ack " + alertID(storeRestored, m.opts.Self) + "`", RaisedAt: m.opts.Now(),
+		ID:       alertID(storeRestored, m.opts.Self),
+		Kind:     storeRestored,
+		Node:     m.opts.Self,
+		NodeName: n.Value.Name,
+		Severity: workload.SeverityWarning,
+		Message:  what,
+		Hint: "if files were damaged, check " + workload.SSHCommand(n.Value.IP, "dmesg") +
+			" for a failing SD card; verify that your latest changes are present, then run `piccolo alert ack " + alertID(storeRestored, m.opts.Self) + "`",
+		RaisedAt: m.opts.Now(),
 	}
 	_, _, err := m.alerts.Collection.Put(ctx, a.ID, a)
 	return err

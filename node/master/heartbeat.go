@@ -99,7 +99,8 @@ func (m *Master) keepLongerLease(id string, had attachment, ttl time.Duration) t
 		case before <= ttl:
 			f.shorter = time.Time{}
 		case f.shorter.IsZero() || had.Master != m.opts.Self:
-			f.shorter, out = time.Now(), before
+			f.shorter = time.Now()
+			out = before
 		case time.Since(f.shorter) <= before:
 			out = before
 		}
@@ -145,7 +146,13 @@ func (m *Master) Heartbeat(ctx context.Context, connection string, h workload.He
 	if !ok || !m.mayLease(s, p.Value) {
 		lease = 0 // it is not known what the node may run
 	}
-	return workload.HeartbeatReply{PlanRevision: p.Revision, MasterTime: m.opts.Now(), Lease: lease, NewestPlan: m.newestPlan(h.Node), History: m.history.Heard(h.Node)}, nil
+	return workload.HeartbeatReply{
+		PlanRevision: p.Revision,
+		MasterTime:   m.opts.Now(),
+		Lease:        lease,
+		NewestPlan:   m.newestPlan(h.Node),
+		History:      m.history.Heard(h.Node),
+	}, nil
 }
 
 // reportTries limits the attempts to write a report while the node's lease is changing.
@@ -330,7 +337,8 @@ func (m *Master) keepReport(ctx context.Context, r workload.Report) error {
 	}
 	if n.Resources != r.Resources || n.Platform != r.Platform {
 		_, err = m.changeNode(ctx, r.Node, func(n *topology.Node) error {
-			n.Resources, n.Platform = r.Resources, r.Platform
+			n.Resources = r.Resources
+			n.Platform = r.Platform
 			return nil
 		})
 	}
@@ -344,7 +352,8 @@ func (m *Master) putReport(ctx context.Context, r workload.Report, opts []store.
 		f, _ := m.stats.get(r.Node)
 		fences := []store.Op{m.nodes.Collection.OpCheck(r.Node, store.AnyRevision), m.leases.OpCheck(r.Node, f.lease)}
 		_, written, err = mirror.Put(ctx, m.reports, r.Node, func(workload.Report) workload.Report { return r }, fences, opts...)
-		if try == reportTries || !errors.Is(err, store.ErrConflict) && !errors.Is(err, store.ErrExists) && !errors.Is(err, store.ErrNotFound) {
+		raced := errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists) || errors.Is(err, store.ErrNotFound)
+		if try == reportTries || !raced {
 			return written, err
 		}
 		if err := m.Fresh(ctx); err != nil {

@@ -87,7 +87,7 @@ func (m *Master) featureConditions() (out []condition) {
 			if source.Released == "" {
 				a.ID = featureAlert + id
 			}
-			out = append(out, condition{a, source.Delay})
+			out = append(out, condition{Alert: a, delay: source.Delay})
 		}
 	}
 	return out

@@ -45,12 +45,16 @@ const (
 func (k meshKeyring) next(fresh []byte) meshKeyring {
 	switch k.Step {
 	case keyringAnnounced:
-		k.Keys, k.Step = [][]byte{k.Keys[1], k.Keys[0]}, keyringInUse
+		k.Keys = [][]byte{k.Keys[1], k.Keys[0]}
+		k.Step = keyringInUse
 	case keyringInUse:
-		k.Keys, k.Step = k.Keys[:1:1], keyringSettled
+		k.Keys = k.Keys[:1:1]
+		k.Step = keyringSettled
 	default:
 		if k.Due {
-			k.Keys, k.Step, k.Due = [][]byte{k.Keys[0], fresh}, keyringAnnounced, false
+			k.Keys = [][]byte{k.Keys[0], fresh}
+			k.Step = keyringAnnounced
+			k.Due = false
 		}
 	}
 	return k

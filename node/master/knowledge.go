@@ -42,14 +42,18 @@ func (m *Master) Nodes() []topology.Node {
 // withLive adds the state that is kept only in memory.
 func (m *Master) withLive(n topology.Node) topology.Node {
 	n = n.Clone()
-	n.Link, n.Degraded = string(m.opts.Prober.Profile(n.ID)), m.monitor.BadLinks(n.ID)
+	n.Link = string(m.opts.Prober.Profile(n.ID))
+	n.Degraded = m.monitor.BadLinks(n.ID)
 	if r, ok := m.plans.Get(n.ID); ok {
 		n.PlanRevision = r.Revision
 	}
 	if l, ok := m.stats.get(n.ID); ok {
-		n.AppliedRevision, n.ApplyError, n.Contested = l.applied, l.applyError, m.hasPlanConflict(n.ID)
+		n.AppliedRevision = l.applied
+		n.ApplyError = l.applyError
+		n.Contested = m.hasPlanConflict(n.ID)
 		if !l.at.IsZero() {
-			n.LastHeartbeat, n.Usage = new(l.at), new(l.usage)
+			n.LastHeartbeat = new(l.at)
+			n.Usage = new(l.usage)
 		}
 	}
 	return n
@@ -65,7 +69,9 @@ func (m *Master) Containers(node string) []workload.Container {
 		}
 		asOf := m.lastHeard(n.Value)
 		for _, c := range r.Value.Containers {
-			c.Node, c.NodeName, c.AsOf = r.Key, n.Value.Name, asOf
+			c.Node = r.Key
+			c.NodeName = n.Value.Name
+			c.AsOf = asOf
 			out = append(out, c)
 		}
 	}
@@ -85,7 +91,8 @@ func (m *Master) lastHeard(n topology.Node) *time.Time {
 }
 
 func (m *Master) publishContainers(id string, old, new *workload.Report) {
-	name, seen := m.nodes.NameOf(id), map[string]bool{}
+	name := m.nodes.NameOf(id)
+	seen := map[string]bool{}
 	if new != nil {
 		for _, c := range new.Containers {
 			c.Node, c.NodeName = id, name
@@ -154,12 +161,19 @@ func (m *Master) Alerts() []workload.Alert {
 // view returns the cluster view that is sent to every node.
 func (m *Master) view() workload.View {
 	c, _ := m.cluster.Get(clusterKey)
-	v := workload.View{ClusterID: c.Value.ID, ClusterName: c.Value.Name, Config: c.Value.Config, Epoch: m.Epoch(), Revision: c.Revision}
+	v := workload.View{
+		ClusterID:   c.Value.ID,
+		ClusterName: c.Value.Name,
+		Config:      c.Value.Config,
+		Epoch:       m.Epoch(),
+		Revision:    c.Revision,
+	}
 	nodes := m.nodes.All()
 	v.Nodes = make([]topology.Node, 0, len(nodes))
 	for _, r := range nodes {
 		n := r.Value.Clone()
-		n.MachineID, n.LogLevel = "", ""
+		n.MachineID = ""
+		n.LogLevel = ""
 		v.Nodes = append(v.Nodes, n)
 		v.Revision = max(v.Revision, r.Revision)
 	}

@@ -205,10 +205,19 @@ func New(o Options) (*Master, error) {
 	m.epochs = mirror.New(o.Store, o.Logger, "epoch", "epoch", func(string, *workload.Epoch, *workload.Epoch) { m.Notify(EpochChanged) })
 	m.recovery = mirror.New(o.Store, o.Logger, "recovery", "recovery-key", func(string, *workload.RecoveryKey, *workload.RecoveryKey) { wake.Up(m.reassignBackups) })
 	m.oldKeys = mirror.New(o.Store, o.Logger, oldKeysPrefix, oldKeysKind, func(string, *bool, *bool) { m.Notify(NodesChanged) })
-	m.apps, m.members = m.newApps(), m.newMembers()
+	m.apps = m.newApps()
+	m.members = m.newMembers()
 	m.audit = history.NewAudit(o.Store, o.Now, o.Logger)
 	m.history = history.New(history.Options{
-		Store: o.Store, Nodes: m.nodes, Leading: m.fence, Ready: m.ready, Watchers: o.Publisher, Audit: m.audit, Linger: o.HistoryLinger, Now: o.Now, Logger: o.Logger,
+		Store:    o.Store,
+		Nodes:    m.nodes,
+		Leading:  m.fence,
+		Ready:    m.ready,
+		Watchers: o.Publisher,
+		Audit:    m.audit,
+		Linger:   o.HistoryLinger,
+		Now:      o.Now,
+		Logger:   o.Logger,
 	})
 	pingTimeout := func(node string) time.Duration { return o.Prober.Profile(node).AnswerTime() }
 	// Exclusive instances wait for the end of their node's lease and of its session. Either may come last.

@@ -76,8 +76,12 @@ func (m *Master) EditNode(ctx context.Context, id string, edit func(*topology.No
 		}
 		after := *n
 		*n = before
-		n.Name, n.FormerNames, n.Labels, n.LogLevel = after.Name, after.FormerNames, after.Labels, after.LogLevel
-		if n.Ports = after.Ports; n.Ports != before.Ports {
+		n.Name = after.Name
+		n.FormerNames = after.FormerNames
+		n.Labels = after.Labels
+		n.LogLevel = after.LogLevel
+		n.Ports = after.Ports
+		if n.Ports != before.Ports {
 			if err := m.mayOffer(*n); err != nil {
 				return err
 			}
@@ -240,7 +244,11 @@ func (m *Master) releaseOnce(ctx context.Context, id string, fence []store.Op) e
 // PutTopology replaces the cluster's name and configuration.
 func (m *Master) PutTopology(ctx context.Context, t topology.ClusterTopology) (topology.ClusterTopology, error) {
 	revision := t.Revision
-	t.MasterNodes, t.SubNodes, t.ParentCluster, t.ChildClusters, t.Revision = nil, nil, "", nil, 0
+	t.MasterNodes = nil
+	t.SubNodes = nil
+	t.ParentCluster = ""
+	t.ChildClusters = nil
+	t.Revision = 0
 	if t.Config.ACMEDirectory != "" {
 		if err := topology.Understood(m.nodes.Masters(), 1, "acme_directory"); err != nil {
 			return t, err

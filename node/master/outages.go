@@ -30,18 +30,26 @@ func outages(apps []workload.AppStatus, instances []workload.InstanceStatus, sta
 				}
 				continue
 			}
-			c := condition{workload.Alert{
-				ID: outageID(app.Name, s.Name), Kind: appDown, App: app.Name, Severity: workload.SeverityError, Message: s.Down, MessageMarks: s.DownMarks, Hint: showHint(app.Name),
-			}, outageDelay}
+			c := condition{Alert: workload.Alert{
+				ID:           outageID(app.Name, s.Name),
+				Kind:         appDown,
+				App:          app.Name,
+				Severity:     workload.SeverityError,
+				Message:      s.Down,
+				MessageMarks: s.DownMarks,
+				Hint:         showHint(app.Name),
+			}, delay: outageDelay}
 			failing, pending := false, false
 			for _, i := range instances {
 				switch {
 				case i.App != app.Name || i.Service != s.Name:
 				case i.State == workload.StateLost:
-					c.Node, c.Hint = i.Node, "check the power, cable and Wi-Fi of "+i.NodeName+"; "+showHint(app.Name)
+					c.Node = i.Node
+					c.Hint = "check the power, cable and Wi-Fi of " + i.NodeName + "; " + showHint(app.Name)
 				case i.Node != "":
 					c.delay = workload.TroublePatience // a replacement is starting
-					failing, pending = failing || i.Failures > 0, pending || i.State == workload.StatePending
+					failing = failing || i.Failures > 0
+					pending = pending || i.State == workload.StatePending
 				default: // no node can run it
 					pending = true
 				}
@@ -78,7 +86,8 @@ type restartStreak struct {
 // observe returns the updated history, one alert for each app in a restart loop, and the time until a loop can end (0
 // for none).
 func (h restartHistory) observe(instances []workload.InstanceStatus, standing map[string]workload.Alert, now time.Time) (_ restartHistory, loops map[string]workload.Alert, next time.Duration) {
-	after, loops := restartHistory{}, map[string]workload.Alert{}
+	after := restartHistory{}
+	loops = map[string]workload.Alert{}
 	for _, i := range instances {
 		if i.State == workload.StateLost || i.State == workload.StateStopped || i.Node == "" {
 			continue
@@ -94,14 +103,17 @@ func (h restartHistory) observe(instances []workload.InstanceStatus, standing ma
 		}
 		switch {
 		case h == nil && i.Restarts >= loopRestarts && standing[alert.ID].Message == alert.Message: // the previous leader counted them
-			s.count, s.last = loopRestarts, now
+			s.count = loopRestarts
+			s.last = now
 		case known && i.Restarts > s.restarts && i.Failures <= 1: // consecutive failures have their own alert, which clears when they stop
-			s.count, s.last = s.count+1, now
+			s.count++
+			s.last = now
 		}
 		s.restarts = i.Restarts
 		after[key] = s
 		if s.count >= loopRestarts {
-			loops[i.App], next = alert, loop.Earlier(next, s.last.Add(loopGap).Sub(now))
+			loops[i.App] = alert
+			next = loop.Earlier(next, s.last.Add(loopGap).Sub(now))
 		}
 	}
 	return after, loops, next

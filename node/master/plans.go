@@ -30,8 +30,11 @@ func (m *Master) ensurePlan(ctx context.Context, n topology.Node) (workload.Plan
 	var want workload.Plan
 	revision, _, err := mirror.Put(ctx, m.plans, n.ID, func(have workload.Plan) workload.Plan {
 		want = workload.PlanFor(c.Value.Config, n)
-		want.Instances, want.Network, want.Upgrade = have.Instances, have.Network, have.Upgrade
-		want.Standby, want.Features = have.Standby, have.Features
+		want.Instances = have.Instances
+		want.Network = have.Network
+		want.Upgrade = have.Upgrade
+		want.Standby = have.Standby
+		want.Features = have.Features
 		if want.Network == nil { // the node is not on the network yet, and checks the range for conflicts
 			want.Network = m.apps.NetworkRange()
 		}
@@ -131,13 +134,20 @@ func (m *Master) NodePlan(ctx context.Context, id string) (workload.NodePlan, er
 	if err != nil {
 		return workload.NodePlan{}, err
 	}
-	out := workload.NodePlan{Node: id, Name: n.Name, Contested: m.hasPlanConflict(id), Start: []workload.PlanChange{}, Stop: []workload.PlanChange{}}
+	out := workload.NodePlan{
+		Node:      id,
+		Name:      n.Name,
+		Contested: m.hasPlanConflict(id),
+		Start:     []workload.PlanChange{},
+		Stop:      []workload.PlanChange{},
+	}
 	plan, ok := m.plans.Get(id)
 	if !ok {
 		return out, fmt.Errorf("plan of node %s: %w", n.Name, store.ErrNotFound)
 	}
 	l, _ := m.stats.get(id)
-	out.Revision, out.Applied = plan.Revision, l.applied
+	out.Revision = plan.Revision
+	out.Applied = l.applied
 	report, _ := m.reports.Get(id)
 	out.Compare(plan.Value.Instances, report.Value.Instances)
 	return out, nil
@@ -225,7 +235,8 @@ func (m *Master) SealedPlans(ctx context.Context, connection, id string, have ma
 			continue
 		}
 		b := m.SealedPlan(p.Key)
-		if total += len(b); total > maxSealedPlans {
+		total += len(b)
+		if total > maxSealedPlans {
 			return out, true, nil
 		}
 		if b != nil {
@@ -257,7 +268,12 @@ func (m *Master) SealedPlan(node string) []byte {
 		m.opts.Logger.Warn("cannot seal plan for relaying", "node", m.nodes.NameOf(node), "error", err)
 		b = nil // cached, so it is not retried
 	}
-	m.sealed.written[node] = sealedPlan{p.Revision, epoch.Known().Number, n.Value.Format, b}
+	m.sealed.written[node] = sealedPlan{
+		revision: p.Revision,
+		epoch:    epoch.Known().Number,
+		format:   n.Value.Format,
+		content:  b,
+	}
 	return b
 }
 

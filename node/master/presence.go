@@ -24,8 +24,15 @@ func (m *Master) FollowPresence(ctx context.Context, master string, send func(wo
 func (m *Master) presence(id string) workload.Presence {
 	p := workload.Presence{Node: id, Attached: m.sessions.Get(id) != nil}
 	if l, ok := m.stats.get(id); ok && !l.at.IsZero() && l.own {
-		p.Heard, p.HeardAgo = true, time.Since(l.came)
-		p.Heartbeat = workload.Heartbeat{Node: id, Usage: l.usage, AppliedRevision: l.applied, ApplyError: l.applyError, Held: l.held}
+		p.Heard = true
+		p.HeardAgo = time.Since(l.came)
+		p.Heartbeat = workload.Heartbeat{
+			Node:            id,
+			Usage:           l.usage,
+			AppliedRevision: l.applied,
+			ApplyError:      l.applyError,
+			Held:            l.held,
+		}
 	}
 	return p
 }

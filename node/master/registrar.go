@@ -103,7 +103,10 @@ func (m *Master) inRole(ctx context.Context, n topology.Node, r workload.Registr
 		return n, err
 	}
 	return m.changeNode(ctx, n.ID, func(n *topology.Node) error {
-		n.Role, n.RoleReason, n.Seat, n.APIPort = r.Role, "", topology.SeatJoining, r.APIPort
+		n.Role = r.Role
+		n.RoleReason = ""
+		n.Seat = topology.SeatJoining
+		n.APIPort = r.APIPort
 		if n.Lost() { // the node just made contact, so restart the self-repair timer
 			n.LostSince = new(m.opts.Now())
 		}
@@ -168,8 +171,20 @@ func (m *Master) create(ctx context.Context, r workload.Registration) (topology.
 	labels := map[string]string{}
 	maps.Copy(labels, r.Labels)
 	n := topology.Node{
-		ID: r.NodeID, Name: r.Name, IP: r.IP, Role: r.Role, Resources: r.Resources, CreatedAt: now, Labels: labels,
-		Version: r.Version, Format: r.Format, FormatOf: r.Version, Platform: r.Platform, GossipPort: r.GossipPort, APIPort: r.APIPort, MachineID: r.MachineID,
+		ID:         r.NodeID,
+		Name:       r.Name,
+		IP:         r.IP,
+		Role:       r.Role,
+		Resources:  r.Resources,
+		CreatedAt:  now,
+		Labels:     labels,
+		Version:    r.Version,
+		Format:     r.Format,
+		FormatOf:   r.Version,
+		Platform:   r.Platform,
+		GossipPort: r.GossipPort,
+		APIPort:    r.APIPort,
+		MachineID:  r.MachineID,
 	}
 	if n.Role == topology.RoleMaster && c.Value.Config.Approval != topology.ApprovalManual {
 		n.Seat = topology.SeatJoining
@@ -229,7 +244,9 @@ func (m *Master) admission(ctx context.Context, n topology.Node, r workload.Regi
 	if a.Plan, err = m.ensurePlan(ctx, n); err != nil {
 		return a, err
 	}
-	a.CA, a.Keyring, a.View = m.opts.CA.PEM(), m.keyring(), m.view()
+	a.CA = m.opts.CA.PEM()
+	a.Keyring = m.keyring()
+	a.View = m.view()
 	return a, nil
 }
 
@@ -240,7 +257,8 @@ func (m *Master) sign(n topology.Node, csr []byte, ip string) ([]byte, error) {
 	// A sub serves no clients, and its name and address are self-reported. Including them would let it pose as that
 	// server to browsers and curl.
 	if addr, err := netip.ParseAddr(ip); err == nil && n.Role == topology.RoleMaster {
-		p.IPs, p.DNSNames = append(p.IPs, addr), []string{n.Name}
+		p.IPs = append(p.IPs, addr)
+		p.DNSNames = []string{n.Name}
 	}
 	chain, err := m.opts.CA.SignNode(csr, p)
 	if errors.Is(err, pki.ErrBadCSR) || errors.Is(err, pki.ErrWrongKey) {

@@ -47,7 +47,10 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 	}
 	for _, n := range out.Others {
 		if n.Role == topology.RoleMaster {
-			n.Role, n.Seat, n.APIPort, n.RoleReason = topology.RoleSub, topology.SeatNone, 0, "the cluster got new keys"
+			n.Role = topology.RoleSub
+			n.Seat = topology.SeatNone
+			n.APIPort = 0
+			n.RoleReason = "the cluster got new keys"
 		}
 		if n, err = unreachable(n, now); err == nil {
 			err = cmp.Or(put(ctx, nodes, n.ID, n), put(ctx, store.NewCollection[bool](st, oldKeysPrefix, oldKeysKind), n.ID, true))
@@ -56,7 +59,8 @@ func Rekey(ctx context.Context, st *store.Member, self string, seed Seed, now ti
 			return out, err
 		}
 	}
-	tokens, admins := store.NewCollection[auth.JoinRecord](st, "tokens", "token"), store.NewCollection[auth.APIRecord](st, "users", "user")
+	tokens := store.NewCollection[auth.JoinRecord](st, "tokens", "token")
+	admins := store.NewCollection[auth.APIRecord](st, "users", "user")
 	return out, cmp.Or(
 		records.DeleteAll(ctx, tokens), put(ctx, tokens, seed.JoinToken.ID, seed.JoinToken),
 		records.DeleteAll(ctx, admins), put(ctx, admins, seed.AdminUser.ID, seed.AdminUser),
@@ -91,7 +95,9 @@ func (o *leaderTerm) forgetOldKeys(ctx context.Context) (done bool) {
 	done = true
 	for _, r := range o.m.oldKeys.All() {
 		if n, ok := o.m.nodes.Get(r.Key); !ok || o.m.leases.Has(r.Key) && !n.Value.Lost() {
-			done = o.m.oldKeys.Commit(ctx, o.term.Fence(), o.m.oldKeys.Collection.OpDelete(r.Key, r.Revision)) == nil && done
+			if err := o.m.oldKeys.Commit(ctx, o.term.Fence(), o.m.oldKeys.Collection.OpDelete(r.Key, r.Revision)); err != nil {
+				done = false
+			}
 		}
 	}
 	return done

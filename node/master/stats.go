@@ -79,7 +79,13 @@ func (l *runtimeStats) edit(id string, edit func(*nodeStats)) {
 func (l *runtimeStats) heartbeat(h workload.Heartbeat, at time.Time) {
 	l.heartbeats.Add(1)
 	l.edit(h.Node, func(f *nodeStats) {
-		f.at, f.came, f.usage, f.applied, f.applyError, f.held, f.own = at, time.Now(), h.Usage, h.AppliedRevision, h.ApplyError, h.Held, true
+		f.at = at
+		f.came = time.Now()
+		f.usage = h.Usage
+		f.applied = h.AppliedRevision
+		f.applyError = h.ApplyError
+		f.held = h.Held
+		f.own = true
 	})
 }
 
@@ -91,7 +97,13 @@ func (l *runtimeStats) heard(h workload.Heartbeat, ago time.Duration, now time.T
 		if came.Add(leaseSlack).Before(f.came) {
 			return
 		}
-		f.at, f.came, f.usage, f.applied, f.applyError, f.held, f.own = now.Add(-ago), came, h.Usage, h.AppliedRevision, h.ApplyError, h.Held, false
+		f.at = now.Add(-ago)
+		f.came = came
+		f.usage = h.Usage
+		f.applied = h.AppliedRevision
+		f.applyError = h.ApplyError
+		f.held = h.Held
+		f.own = false
 	})
 }
 
@@ -131,14 +143,18 @@ const (
 type rateLimit struct{ quick, steady *rate.Limiter }
 
 func newRateLimit(steady time.Duration) *rateLimit {
-	return &rateLimit{quick: rate.NewLimiter(rate.Every(quickEvery), quickBurst), steady: rate.NewLimiter(rate.Every(steady), steadyBurst)}
+	return &rateLimit{
+		quick:  rate.NewLimiter(rate.Every(quickEvery), quickBurst),
+		steady: rate.NewLimiter(rate.Every(steady), steadyBurst),
+	}
 }
 
 // reserve takes cost tokens and returns 0, or takes none and returns how long to wait. The cost is capped at the burst
 // size.
 func (p *rateLimit) reserve(now time.Time, cost int) time.Duration {
 	cost = max(1, min(cost, p.quick.Burst(), p.steady.Burst()))
-	quick, steady := p.quick.ReserveN(now, cost), p.steady.ReserveN(now, cost)
+	quick := p.quick.ReserveN(now, cost)
+	steady := p.steady.ReserveN(now, cost)
 	wait := max(quick.DelayFrom(now), steady.DelayFrom(now))
 	if wait > 0 {
 		quick.CancelAt(now)
@@ -190,8 +206,13 @@ func (p *rateLimits) of(id string) *nodeLimits {
 	n, ok := p.nodes[id]
 	if !ok {
 		n = &nodeLimits{
-			reports: newRateLimit(reportEvery), attaches: newRateLimit(attachEvery), alerts: newRateLimit(alertEvery), renewals: newRateLimit(renewEvery), returns: newRateLimit(returnEvery),
-			backlogs: rate.NewLimiter(rate.Every(backlogEvery), backlogBurst), links: rate.NewLimiter(rate.Every(linkAlertEvery), linkAlertBurst),
+			reports:  newRateLimit(reportEvery),
+			attaches: newRateLimit(attachEvery),
+			alerts:   newRateLimit(alertEvery),
+			renewals: newRateLimit(renewEvery),
+			returns:  newRateLimit(returnEvery),
+			backlogs: rate.NewLimiter(rate.Every(backlogEvery), backlogBurst),
+			links:    rate.NewLimiter(rate.Every(linkAlertEvery), linkAlertBurst),
 		}
 		p.nodes[id] = n
 	}

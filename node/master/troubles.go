@@ -54,7 +54,8 @@ func (o *leaderTerm) watchTrouble(ctx context.Context) error {
 
 // updateTroubleAlerts raises and clears alerts, and returns the delay until the next check.
 func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
-	m, standing := o.m, map[string]workload.Alert{}
+	m := o.m
+	standing := map[string]workload.Alert{}
 	for _, r := range m.alerts.All() {
 		if slices.Contains(troubleKinds, r.Value.Kind) || m.isFeatureAlert(r.Value) {
 			standing[r.Key] = r.Value
@@ -73,8 +74,11 @@ func (o *leaderTerm) updateTroubleAlerts(ctx context.Context) time.Duration {
 			hint = "check acme_dns in `piccolo topology show`, and secret " + config.ACMEDNS.Secret
 		}
 		due = append(due, workload.Alert{
-			ID: alertID(noCertificate, host), Kind: noCertificate, Severity: workload.SeverityWarning, Message: "browsers do not trust " + host + ": " + why,
-			Hint: hint + "; the request is retried automatically, and when you restart the website's service",
+			ID:       alertID(noCertificate, host),
+			Kind:     noCertificate,
+			Severity: workload.SeverityWarning,
+			Message:  "browsers do not trust " + host + ": " + why,
+			Hint:     hint + "; the request is retried automatically, and when you restart the website's service",
 		})
 	}
 	done := o.forgetOldKeys(ctx)
@@ -204,11 +208,11 @@ func (m *Master) conditions(now time.Time) []condition {
 		out = append(out, oldBackups(m.Held(), newest, now)...)
 	}
 	for app, files := range m.apps.OutdatedFiles() {
-		out = append(out, condition{workload.Alert{
+		out = append(out, condition{Alert: workload.Alert{
 			ID: alertID(outdatedFile, app), Kind: outdatedFile, App: app, Severity: workload.SeverityWarning,
 			Message: "app " + app + " uses the replaced content of " + strings.Join(files, ", "),
 			Hint:    "its next deploy uses the current content; store the right one with `piccolo secret create` or `piccolo config create`",
-		}, workload.TroublePatience})
+		}, delay: workload.TroublePatience})
 	}
 	for host, until := range m.apps.Expiries() {
 		if until.Sub(now) < certificateNotice {
@@ -244,13 +248,19 @@ func unheldAddresses(addresses []workload.ClusterAddress) (out []condition) {
 			continue
 		}
 		address := a.Address.String()
-		why, hint := "", "check that no other machine uses it, and that its nodes are connected: "+strings.Join(a.Nodes, ", ")
+		why := ""
+		hint := "check that no other machine uses it, and that its nodes are connected: " + strings.Join(a.Nodes, ", ")
 		if len(a.Nodes) == 0 {
-			why, hint = ": no node is in its subnet", "if the subnet has changed, run `piccolo address rm "+address+"` and add an address of the new one"
+			why = ": no node is in its subnet"
+			hint = "if the subnet has changed, run `piccolo address rm " + address + "` and add an address of the new one"
 		}
-		out = append(out, condition{workload.Alert{
-			ID: alertID(addressDown, address), Kind: addressDown, Severity: workload.SeverityError, Message: "no node holds the floating address " + address + why, Hint: hint,
-		}, workload.TroublePatience})
+		out = append(out, condition{Alert: workload.Alert{
+			ID:       alertID(addressDown, address),
+			Kind:     addressDown,
+			Severity: workload.SeverityError,
+			Message:  "no node holds the floating address " + address + why,
+			Hint:     hint,
+		}, delay: workload.TroublePatience})
 	}
 	return out
 }

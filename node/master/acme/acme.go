@@ -79,10 +79,12 @@ func (o Options) prove(ctx context.Context, client *acme.Client, host, url strin
 	if err != nil || authorization.Status == acme.StatusValid {
 		return err
 	}
-	kind, byDNS := "http-01", o.DNS.Config.ZoneOf(host) != ""
+	kind := "http-01"
+	byDNS := o.DNS.Config.ZoneOf(host) != ""
 	respond := client.HTTP01ChallengeResponse
 	if byDNS {
-		kind, respond = "dns-01", client.DNS01ChallengeRecord
+		kind = "dns-01"
+		respond = client.DNS01ChallengeRecord
 	}
 	i := slices.IndexFunc(authorization.Challenges, func(c *acme.Challenge) bool { return c.Type == kind })
 	if i < 0 {

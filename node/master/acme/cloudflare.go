@@ -34,7 +34,7 @@ func newCloudflare(client *http.Client, token string) (provider, error) {
 	if !regexp.MustCompile(`^[\w.-]+$`).MatchString(token) {
 		return nil, errors.New("the secret must contain only Cloudflare's API token")
 	}
-	return cloudflare{client, token}, nil
+	return cloudflare{client: client, token: token}, nil
 }
 
 // check writes a record, because a token cannot list its own permissions.
@@ -109,7 +109,8 @@ func (p cloudflare) call(ctx context.Context, method, path string, body []byte, 
 	if json.NewDecoder(io.LimitReader(response.Body, maxAnswer)).Decode(&answer) == nil && answer.Success {
 		return nil
 	}
-	why, advice := response.Status, "try again later"
+	why := response.Status
+	advice := "try again later"
 	if len(answer.Errors) > 0 {
 		why = answer.Errors[0].Message
 	}

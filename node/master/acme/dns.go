@@ -81,7 +81,8 @@ func (d DNS) withRecord(ctx context.Context, host, value string, validate func()
 	if err != nil {
 		return err
 	}
-	zone, name := d.Config.ZoneOf(host), "_acme-challenge."+host
+	zone := d.Config.ZoneOf(host)
+	name := "_acme-challenge." + host
 	if err := p.set(ctx, zone, name, value); err != nil {
 		return fmt.Errorf("create DNS record %s: %w", name, err)
 	}
@@ -106,7 +107,9 @@ func (d DNS) await(ctx context.Context, servers []string, name, value string) {
 	has := func(server string) bool {
 		question := new(dns.Msg).SetQuestion(name+".", dns.TypeTXT)
 		question.RecursionDesired = false
-		answer, _, err := (&dns.Client{Net: "tcp"}).ExchangeContext(ctx, question, cmp.Or(d.NameServer, net.JoinHostPort(server, "53")))
+		client := &dns.Client{Net: "tcp"}
+		address := cmp.Or(d.NameServer, net.JoinHostPort(server, "53"))
+		answer, _, err := client.ExchangeContext(ctx, question, address)
 		return err == nil && slices.ContainsFunc(answer.Answer, func(r dns.RR) bool {
 			txt, ok := r.(*dns.TXT)
 			return ok && slices.Contains(txt.Txt, value)

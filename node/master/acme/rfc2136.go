@@ -29,7 +29,8 @@ func newRFC2136(server, secret string) (provider, error) {
 	if key, err := base64.StdEncoding.DecodeString(p.key); err != nil || len(key) == 0 {
 		return nil, errors.New("the secret must be a TSIG key such as hmac-sha256:NAME:BASE64, or the output of tsig-keygen")
 	}
-	p.algorithm, p.name = dns.CanonicalName(p.algorithm), dns.CanonicalName(p.name)
+	p.algorithm = dns.CanonicalName(p.algorithm)
+	p.name = dns.CanonicalName(p.name)
 	return p, nil
 }
 
@@ -72,9 +73,11 @@ func (p rfc2136) send(ctx context.Context, m *dns.Msg) (*dns.Msg, error) {
 		}
 		return answer, nil
 	}
-	code, advice := answer.Rcode, "check that it is the zone's primary server, and lets the key update TXT records"
+	code := answer.Rcode
+	advice := "check that it is the zone's primary server, and lets the key update TXT records"
 	if signature := answer.IsTsig(); signature != nil && signature.Error != 0 {
-		code, advice = int(signature.Error), "check the key's name, algorithm and value, and that it may update the zone"
+		code = int(signature.Error)
+		advice = "check the key's name, algorithm and value, and that it may update the zone"
 	}
 	if code == dns.RcodeBadTime {
 		advice = "check its clock and those of the masters"

@@ -47,7 +47,7 @@ type Manager struct {
 // New returns a Manager. The caller must run its Mirror.
 func New(o Options) *Manager {
 	changed := func(string, *workload.ClusterAddress, *workload.ClusterAddress) { o.OnChange() }
-	return &Manager{o, mirror.New(o.Store, o.Logger, "addresses", "address", changed)}
+	return &Manager{opts: o, addresses: mirror.New(o.Store, o.Logger, "addresses", "address", changed)}
 }
 
 // Mirror returns the mirror of the addresses.
@@ -165,10 +165,16 @@ func (m *Manager) RemoveAddress(ctx context.Context, a netip.Addr) error {
 func (m *Manager) Shared(slots map[string]int, plans map[string][]workload.Instance) []workload.SharedAddress {
 	var out []workload.SharedAddress
 	for _, r := range m.addresses.All() {
-		a, before := r.Value, m.announcingNodes(r.Value.Address)
+		a := r.Value
+		before := m.announcingNodes(r.Value.Address)
 		var all []candidate
 		for _, n := range m.onLAN(a.Address) {
-			c := candidate{slot: slots[n.ID], open: n.Ports == "", holds: m.holds(n, a.Address), wired: m.opts.Wired != nil && m.opts.Wired(n.ID)}
+			c := candidate{
+				slot:  slots[n.ID],
+				open:  n.Ports == "",
+				holds: m.holds(n, a.Address),
+				wired: m.opts.Wired != nil && m.opts.Wired(n.ID),
+			}
 			if c.rank = slices.Index(before, c.slot); c.rank < 0 {
 				c.rank = topology.MaxSlot + c.slot
 			}
@@ -211,7 +217,14 @@ func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress 
 		return 1
 	}
 	lean.SortFunc(all, func(x, y candidate) int {
-		return cmp.Or(first(x.serves, y.serves), first(x.planned, y.planned), first(x.open, y.open), first(x.wired, y.wired), first(x.holds, y.holds), cmp.Compare(x.rank, y.rank))
+		return cmp.Or(
+			first(x.serves, y.serves),
+			first(x.planned, y.planned),
+			first(x.open, y.open),
+			first(x.wired, y.wired),
+			first(x.holds, y.holds),
+			cmp.Compare(x.rank, y.rank),
+		)
 	})
 	out := workload.SharedAddress{Address: a.Address, Follows: a.Follows, Nodes: []int{}}
 	for _, c := range all {
@@ -227,7 +240,9 @@ func ordered(a workload.ClusterAddress, all []candidate) workload.SharedAddress 
 // without a service follows DNS, because port 53 is published only on the nodes that run its service.
 func followed(service string, plan []workload.Instance, reported []workload.InstanceStatus) (planned, serves bool) {
 	for _, i := range plan {
-		if wanted := service == i.App+"/"+i.Service || service == "" && slices.ContainsFunc(i.Spec.Ports, isDNS); !wanted || i.Stopped {
+		followed := service == i.App+"/"+i.Service
+		followedByDefault := service == "" && slices.ContainsFunc(i.Spec.Ports, isDNS)
+		if i.Stopped || !(followed || followedByDefault) {
 			continue
 		}
 		planned = true

@@ -103,20 +103,24 @@ func (m *Manager) Assign(ctx context.Context, fence store.Op, n *workload.Cluste
 		passwords, _ := m.opts.Secrets.Get(web.Access.BasicAuth)
 		web.Access.Version = passwords.Value.Version
 		if first := used[web.Host]; first != nil { // another path of the host
-			web.Certificate, web.Trusted, web.Challenge = first.Certificate, first.Trusted, first.Challenge
+			web.Certificate = first.Certificate
+			web.Trusted = first.Trusted
+			web.Challenge = first.Challenge
 			continue
 		}
 		used[web.Host] = &web
 		if web.Secret != "" {
 			secret, _ := m.opts.Secrets.Get(web.Secret)
-			web.Certificate, web.Trusted = secret.Value.Version, true
+			web.Certificate = secret.Value.Version
+			web.Trusted = true
 			continue
 		}
 		have, known := m.certificates.Get(web.Host)
 		c := have.Value
 		web.Challenge = c.Challenge
 		if now := m.opts.Now(); known && staysInUse(c, now) {
-			web.Certificate, web.Trusted = c.Version, c.Trusted
+			web.Certificate = c.Version
+			web.Trusted = c.Trusted
 			continue
 		}
 		text, err := m.opts.SignHost(web.Host)

@@ -122,7 +122,10 @@ func (m *Manager) Uncertified() map[string]string {
 
 // public reports whether a hostname can be a public DNS name.
 func public(host string) bool {
-	return strings.Contains(host, ".") && !strings.HasSuffix(host, ".local") && !strings.HasSuffix(host, ".internal") && !strings.HasSuffix(host, ".home.arpa")
+	private := strings.HasSuffix(host, ".local") ||
+		strings.HasSuffix(host, ".internal") ||
+		strings.HasSuffix(host, ".home.arpa")
+	return strings.Contains(host, ".") && !private
 }
 
 // shown reports whether a node serves the cluster-managed certificate for a host.
@@ -158,10 +161,12 @@ func (m *Manager) request(ctx context.Context, term store.Term, host, directory 
 	}
 	saved := m.changeCertificate(context.WithoutCancel(ctx), term, host, func(c workload.Certificate) workload.Certificate {
 		if err != nil {
-			c.Challenge, c.Problem = nil, err.Error()
+			c.Challenge = nil
+			c.Problem = err.Error()
 			return c
 		}
-		next.Trusted, next.Directory = true, directory
+		next.Trusted = true
+		next.Directory = directory
 		return next
 	})
 	return errors.Join(err, saved)

@@ -57,7 +57,12 @@ type refusals struct {
 // NewAudit returns an Audit. It starts no goroutines.
 func NewAudit(m *store.Member, now func() time.Time, logger *slog.Logger) *Audit {
 	return &Audit{
-		chain: newChain(m), queue: make(chan auth.AuditEntry, auditQueue), every: deniedEvery, now: now, logger: logger, denied: map[string]*refusals{},
+		chain:  newChain(m),
+		queue:  make(chan auth.AuditEntry, auditQueue),
+		every:  deniedEvery,
+		now:    now,
+		logger: logger,
+		denied: map[string]*refusals{},
 	}
 }
 
@@ -104,14 +109,18 @@ func (a *Audit) first(e auth.AuditEntry) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if r, ok := a.denied[e.Principal]; ok {
-		r.last, r.count = e, r.count+1
+		r.last = e
+		r.count++
 		return false
 	}
 	if a.closed || len(a.denied) >= maxDenied {
 		a.logger.Debug("denial not audited", "principal", e.Principal, "action", e.Action, "resource", e.Resource)
 		return false
 	}
-	a.denied[e.Principal] = &refusals{window: a.every, timer: time.AfterFunc(a.every, func() { a.endWindow(e.Principal) })}
+	a.denied[e.Principal] = &refusals{
+		window: a.every,
+		timer:  time.AfterFunc(a.every, func() { a.endWindow(e.Principal) }),
+	}
 	return true
 }
 
@@ -128,7 +137,8 @@ func (a *Audit) endWindow(principal string) {
 		return
 	}
 	a.put(r.summary())
-	r.count, r.window = 0, min(2*r.window, deniedMax)
+	r.count = 0
+	r.window = min(2*r.window, deniedMax)
 	r.timer.Reset(r.window)
 }
 

@@ -43,8 +43,13 @@ type chain struct {
 
 func newChain(m *store.Member) *chain {
 	return &chain{
-		store: m, entries: store.NewCollection[auth.AuditEntry](m, "audit-chain", "audit"), head: store.NewCollection[auth.AuditHead](m, "audit-head", "audit-head"),
-		unchained: store.NewCollection[auth.AuditEntry](m, "audit", "audit"), kept: auditKept, turn: make(chan struct{}, 1), full: make(chan struct{}, 1),
+		store:     m,
+		entries:   store.NewCollection[auth.AuditEntry](m, "audit-chain", "audit"),
+		head:      store.NewCollection[auth.AuditHead](m, "audit-head", "audit-head"),
+		unchained: store.NewCollection[auth.AuditEntry](m, "audit", "audit"),
+		kept:      auditKept,
+		turn:      make(chan struct{}, 1),
+		full:      make(chan struct{}, 1),
 	}
 }
 
@@ -58,7 +63,8 @@ func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...st
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	read, before := c.head.GetStale, int64(-1)
+	read := c.head.GetStale
+	before := int64(-1)
 	for try := time.Duration(1); ; try++ {
 		r, err := read(ctx, headKey)
 		if errors.Is(err, store.ErrNotFound) {
@@ -82,7 +88,8 @@ func (c *chain) append(ctx context.Context, e auth.AuditEntry, commit func(...st
 		if !wake.Sleep(ctx, rand.N(min(try*auditPause, auditPauseMax))) {
 			return 0, ctx.Err()
 		}
-		read, before = c.head.Get, r.Revision
+		read = c.head.Get
+		before = r.Revision
 	}
 }
 
@@ -164,7 +171,8 @@ func (c *chain) prune(ctx context.Context) error {
 
 // surplus returns the rows before the chain's first entry that should be deleted, oldest first.
 func (c *chain) surplus(rows []store.Record[auth.AuditEntry], first uint64) (out []store.Record[auth.AuditEntry]) {
-	newer, outside := map[string]uint64{}, uint64(0)
+	newer := map[string]uint64{}
+	outside := uint64(0)
 	for _, row := range slices.Backward(rows) {
 		e := row.Value
 		switch newer[e.Principal]++; {
@@ -199,7 +207,8 @@ func (c *chain) Entries(ctx context.Context) ([]auth.AuditEntry, error) {
 	out := make([]auth.AuditEntry, 0, len(chained)+len(old))
 	for _, e := range chained {
 		for len(old) > 0 && !old[0].At.After(e.At) {
-			out, old = append(out, old[0]), old[1:]
+			out = append(out, old[0])
+			old = old[1:]
 		}
 		out = append(out, e)
 	}

@@ -106,10 +106,17 @@ type pastNode struct {
 func New(o Options) *History {
 	o.Linger = cmp.Or(o.Linger, historyLinger)
 	h := &History{
-		opts: o, run: rand.Text(), batches: store.NewCollection[pastBatch](o.Store, "history", "history"), turns: make(chan struct{}, historyTurns),
-		important: store.NewCollection[pastBatch](o.Store, "history-important", "history"), kept: historyKept,
-		wake: make(chan struct{}, 1), pace: rate.NewLimiter(rate.Every(historyEvery), historyBurst),
-		nodes: map[string]*pastNode{}, news: map[string]bool{}, auditing: map[string]*rate.Limiter{},
+		opts:      o,
+		run:       rand.Text(),
+		batches:   store.NewCollection[pastBatch](o.Store, "history", "history"),
+		turns:     make(chan struct{}, historyTurns),
+		important: store.NewCollection[pastBatch](o.Store, "history-important", "history"),
+		kept:      historyKept,
+		wake:      make(chan struct{}, 1),
+		pace:      rate.NewLimiter(rate.Every(historyEvery), historyBurst),
+		nodes:     map[string]*pastNode{},
+		news:      map[string]bool{},
+		auditing:  map[string]*rate.Limiter{},
 	}
 	h.cursors = mirror.New(o.Store, o.Logger, "cursors", "cursor", h.moved)
 	return h
@@ -236,7 +243,14 @@ func (h *History) LogEvent(event workload.Event) {
 	h.mu.Lock()
 	p := h.of(clusterPast, clusterPast)
 	if len(p.pending) < 1000 { // a longer queue means that the store is failing
-		e := workload.Past{At: h.opts.Now().Round(0).UTC(), Trusted: true, Kind: workload.PastEvent, Topic: event.Kind, Message: validate.Message(event.Message), Data: event.Data()}
+		e := workload.Past{
+			At:      h.opts.Now().Round(0).UTC(),
+			Trusted: true,
+			Kind:    workload.PastEvent,
+			Topic:   event.Kind,
+			Message: validate.Message(event.Message),
+			Data:    event.Data(),
+		}
 		e.Data["node"] = event.Node
 		p.pending = append(p.pending, e)
 		p.bytes += sizeOf(e)
@@ -365,8 +379,15 @@ func (h *History) recordAudit(id string, entries []workload.Past) {
 	for _, e := range entries {
 		if e.Kind == workload.PastAudit && h.audits(id).Allow() {
 			h.opts.Audit.put(auth.AuditEntry{
-				At: e.At, Principal: e.Data["principal"] + " on " + n.Value.Name, Action: e.Data["action"], Resource: e.Data["resource"], Outcome: e.Data["outcome"],
-				User: "root", From: n.Value.Name, Operation: e.Data["operation"], App: e.Data["app"],
+				At:        e.At,
+				Principal: e.Data["principal"] + " on " + n.Value.Name,
+				Action:    e.Data["action"],
+				Resource:  e.Data["resource"],
+				Outcome:   e.Data["outcome"],
+				User:      "root",
+				From:      n.Value.Name,
+				Operation: e.Data["operation"],
+				App:       e.Data["app"],
 			})
 		}
 	}

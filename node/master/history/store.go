@@ -241,9 +241,13 @@ func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[past
 	next := c.Value
 	next.Batches = slices.Clone(next.Batches)
 	if next.Log != w.log {
-		next.Log, next.Began, next.Boots = w.log, next.Next, nil
+		next.Log = w.log
+		next.Began = next.Next
+		next.Boots = nil
 	}
-	entries, number, revision := w.entries, next.Next, int64(0)
+	entries := w.entries
+	number := next.Next
+	revision := int64(0)
 	for range next.mergeable() {
 		n := len(next.Batches) - 1
 		have, err := h.batches.Get(ctx, batchKey(w.id, next.Batches[n].Number))
@@ -257,7 +261,9 @@ func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[past
 		if revision != 0 {
 			w.ops = append(w.ops, h.batches.OpDelete(batchKey(w.id, number), revision))
 		}
-		entries, number, revision = append(old, entries...), next.Batches[n].Number, have.Revision
+		entries = append(old, entries...)
+		number = next.Batches[n].Number
+		revision = have.Revision
 		next.Batches = next.Batches[:n]
 	}
 	packed, err := pack(entries)
@@ -274,13 +280,16 @@ func (h *History) prepare(ctx context.Context, w *pastWrite, c store.Record[past
 	var dropped []string
 	for sizes(next.Batches) > h.kept && len(next.Batches) > 1 {
 		key := batchKey(w.id, next.Batches[0].Number)
-		w.ops, dropped = append(w.ops, h.batches.OpDelete(key, store.AnyRevision)), append(dropped, key)
+		w.ops = append(w.ops, h.batches.OpDelete(key, store.AnyRevision))
+		dropped = append(dropped, key)
 		next.Batches = next.Batches[1:]
 	}
 	if err := h.keepImportant(ctx, w, dropped); err != nil {
 		return err
 	}
-	next.Writer, next.Sequence, next.Boots = h.run, last, workload.AddBoots(next.Boots, w.entries)
+	next.Writer = h.run
+	next.Sequence = last
+	next.Boots = workload.AddBoots(next.Boots, w.entries)
 	w.ops = append(w.ops, h.cursors.OpPut(w.id, c.Revision, next))
 	if w.id != clusterPast {
 		w.ops = append(w.ops, h.opts.Nodes.Collection.OpCheck(w.id, store.AnyRevision))
@@ -300,7 +309,8 @@ func (h *History) written(w pastWrite) {
 	h.mu.Lock()
 	if n := h.nodes[w.id]; n != nil && n.log == w.log {
 		n.pending = append([]workload.Past(nil), n.pending[min(w.taken, len(n.pending)):]...)
-		n.bytes, n.uncertain = 0, nil
+		n.bytes = 0
+		n.uncertain = nil
 		for _, e := range n.pending {
 			n.bytes += sizeOf(e)
 		}
@@ -331,14 +341,19 @@ func tidyHistory(in *workload.History) error {
 	if in.Log == "" || len(in.Log) > 64 || len(in.Entries) > maxPasts {
 		return topology.Invalidf("invalid log name (%d bytes) or too many entries (%d)", len(in.Log), len(in.Entries))
 	}
-	size, last := 0, uint64(0)
+	size := 0
+	last := uint64(0)
 	for k := range in.Entries {
 		e := &in.Entries[k]
 		if e.Sequence <= last {
 			return topology.Invalidf("entry %d is out of order: it follows entry %d", e.Sequence, last)
 		}
 		last = e.Sequence
-		e.Message, e.Topic, e.Severity, e.Kind, e.Boot = validate.Message(e.Message), topology.Shorten(e.Topic), topology.Shorten(e.Severity), topology.Shorten(e.Kind), topology.Shorten(e.Boot)
+		e.Message = validate.Message(e.Message)
+		e.Topic = topology.Shorten(e.Topic)
+		e.Severity = topology.Shorten(e.Severity)
+		e.Kind = topology.Shorten(e.Kind)
+		e.Boot = topology.Shorten(e.Boot)
 		if len(e.Data) > maxPastData {
 			return topology.Invalidf("entry %d has %d data fields: the limit is %d", e.Sequence, len(e.Data), maxPastData)
 		}
@@ -420,9 +435,12 @@ func (h *History) rebuild(ctx context.Context, id string, revision int64) (pastC
 			continue
 		}
 		if r.Value.Log != c.Log {
-			c.Log, c.Began, c.Boots = r.Value.Log, number, nil
+			c.Log = r.Value.Log
+			c.Began = number
+			c.Boots = nil
 		}
-		c.Sequence, c.Boots = r.Value.Last, workload.AddBoots(c.Boots, entries)
+		c.Sequence = r.Value.Last
+		c.Boots = workload.AddBoots(c.Boots, entries)
 		c.Batches = append(c.Batches, pastRef{Number: number, Last: r.Value.Last, Bytes: len(r.Value.Entries)})
 	}
 	return c, nil
@@ -463,7 +481,8 @@ func (h *History) read(ctx context.Context, c store.Record[pastCursor], limit in
 		if r.Last < newer.First && newer.First <= b.Value.Last { // the newer batch was merged into this one after it was read
 			out = nil
 		}
-		out, newer = append(entries, out...), b.Value
+		out = append(entries, out...)
+		newer = b.Value
 	}
 	return out, nil
 }
@@ -493,9 +512,11 @@ func (h *History) Events(ctx context.Context, node string, since time.Time, limi
 		}
 		workload.CorrectTimes(entries, workload.Past{})
 		for _, e := range entries {
-			r := Event{name, e}
+			r := Event{Node: name, Past: e}
 			if c.Key == clusterPast {
-				r.Node, r.Sequence, r.Data = e.Data["node"], 0, maps.Clone(e.Data)
+				r.Node = e.Data["node"]
+				r.Sequence = 0
+				r.Data = maps.Clone(e.Data)
 				delete(r.Data, "node")
 			}
 			if (node == "" || node == r.Node || node == c.Key) && !e.At.Before(since) {

@@ -24,7 +24,7 @@ type Cluster interface {
 	// CheckMasterFormat returns an error if a node's version is too old for the data that masters store.
 	CheckMasterFormat(n topology.Node) error
 	// Raise activates an alert until Clear is called.
-	Raise(ctx context.Context, a workload.Alert) (stands bool)
+	Raise(ctx context.Context, a workload.Alert) (active bool)
 	Clear(ctx context.Context, kind, node string) (gone bool)
 }
 
@@ -58,7 +58,8 @@ type Manager struct {
 
 // New returns a Manager. It starts no goroutines.
 func New(o Options) *Manager {
-	o.SeatLimit, o.PairPatience = cmp.Or(o.SeatLimit, seatLimit), cmp.Or(o.PairPatience, pairTimeout)
+	o.SeatLimit = cmp.Or(o.SeatLimit, seatLimit)
+	o.PairPatience = cmp.Or(o.PairPatience, pairTimeout)
 	return &Manager{opts: o, wake: make(chan struct{}, 1)}
 }
 

@@ -201,7 +201,9 @@ func (o *leaderTerm) placeMember(ctx context.Context, peers []store.Peer) (did, 
 	if moved, err := o.moveMember(ctx, peers); moved || err != nil {
 		return true, false, err
 	}
-	voters, learner, coming := 0, "", false
+	voters := 0
+	learner := ""
+	coming := false
 	for _, p := range peers {
 		n, _ := o.m.opts.Nodes.Get(p.Name)
 		switch {
@@ -355,7 +357,9 @@ func (m *Manager) MayRemove(ctx context.Context, n topology.Node) (rest []store.
 	if err != nil {
 		return nil, fmt.Errorf("remove master %s: %w", n.Name, err)
 	}
-	votes, reached, standby := false, 0, ""
+	votes := false
+	reached := 0
+	standby := ""
 	for _, p := range peers {
 		r, ok := m.opts.Nodes.Get(p.Name)
 		switch {

@@ -63,7 +63,8 @@ func (o *leaderTerm) repairFacts(c topology.Config, peers []store.Peer) (f topol
 		s.Seat = seatOf(n, peers)
 		for _, p := range peers {
 			if p.Name == n.ID && p.Started && !p.Health.Reachable {
-				s.Silent, silent = true, true
+				s.Silent = true
+				silent = true
 			}
 			if p.Name == n.ID && p.Leader { // even if its agent is silent, it must not remove itself from the store
 				s.LostFor = 0

@@ -100,7 +100,8 @@ func (f *Freshness) failure() error {
 func (f *Freshness) recordRound(err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.ended, f.cause = time.Now(), err
+	f.ended = time.Now()
+	f.cause = err
 	return err
 }
 

@@ -62,12 +62,24 @@ func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, chang
 			puts := make([]row, len(b.Puts))
 			for i := range b.Puts {
 				r := &b.Puts[i]
-				puts[i] = row{Key: r.Key, Value: copyOf[T](&r.Value), Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}
+				puts[i] = row{
+					Key:        r.Key,
+					Value:      copyOf[T](&r.Value),
+					Revision:   r.Revision,
+					Lease:      r.Lease,
+					Compressed: r.Compressed,
+				}
 			}
 			if at.awaitReferred(ctx, puts) != nil {
 				return nil // ctx is done
 			}
-			at.apply(store.Batch[any]{Reset: b.Reset, Puts: puts, Deletes: b.Deletes, Unreadable: b.Unreadable, Revision: b.Revision})
+			at.apply(store.Batch[any]{
+				Reset:      b.Reset,
+				Puts:       puts,
+				Deletes:    b.Deletes,
+				Unreadable: b.Unreadable,
+				Revision:   b.Revision,
+			})
 			return nil
 		})
 	}
@@ -77,7 +89,8 @@ func New[T any](s *store.Member, logger *slog.Logger, prefix, kind string, chang
 // Refers declares that each row of t names a row of other. Mirrors advance independently, so t then holds a row back
 // until other has caught up with it. It must be called before Follow, and both tables must be followed together.
 func Refers[T any](t *Table[T], other Any, key func(*T) string) {
-	t.at.referred, t.at.keyIn = other, func(value any) string { return key(value.(*T)) }
+	t.at.referred = other
+	t.at.keyIn = func(value any) string { return key(value.(*T)) }
 }
 
 func (p *position) awaitReferred(ctx context.Context, puts []row) error {
@@ -185,7 +198,13 @@ func (t *Table[T]) Get(key string) (store.Record[T], bool) {
 	if !ok {
 		return store.Record[T]{}, false
 	}
-	return store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}, true
+	return store.Record[T]{
+		Key:        r.Key,
+		Value:      *r.Value.(*T),
+		Revision:   r.Revision,
+		Lease:      r.Lease,
+		Compressed: r.Compressed,
+	}, true
 }
 
 func (p *position) get(key string) (row, bool) {
@@ -243,7 +262,13 @@ func (t *Table[T]) All() []store.Record[T] {
 	rows := t.at.all()
 	out := make([]store.Record[T], len(rows))
 	for i, r := range rows {
-		out[i] = store.Record[T]{Key: r.Key, Value: *r.Value.(*T), Revision: r.Revision, Lease: r.Lease, Compressed: r.Compressed}
+		out[i] = store.Record[T]{
+			Key:        r.Key,
+			Value:      *r.Value.(*T),
+			Revision:   r.Revision,
+			Lease:      r.Lease,
+			Compressed: r.Compressed,
+		}
 	}
 	return out
 }
@@ -267,7 +292,8 @@ const idleAfter = 500 * time.Millisecond
 func (p *position) wait(ctx context.Context, revision int64) error {
 	for {
 		p.mu.RLock()
-		seen, advanced := p.revision >= revision, p.advanced
+		seen := p.revision >= revision
+		advanced := p.advanced
 		p.mu.RUnlock()
 		if seen {
 			return nil

@@ -143,6 +143,8 @@ func (j *stateJudge) facts(n topology.Node) topology.Facts {
 	v := j.verdicts[n.ID]
 	j.mu.Unlock()
 	f := j.leader.m.opts.Cluster.Facts(n)
-	f.Unreachable, f.HeartbeatMissed, f.Late = v.unreachable, v.missed, v.late
+	f.Unreachable = v.unreachable
+	f.HeartbeatMissed = v.missed
+	f.Late = v.late
 	return f
 }

@@ -142,19 +142,20 @@ func (m *Manager) brokenLinks() map[string][]topology.Link {
 // alertOfLinks raises the alert for each node that is at fault and clears it for all others. It reports whether all
 // updates succeeded.
 func (m *Manager) alertOfLinks(ctx context.Context) bool {
-	faults, done := m.faultOfLinks(), true
+	faults := m.faultOfLinks()
+	done := true
 	for _, r := range m.opts.Nodes.All() {
 		n := r.Value
-		links, stands := faults[n.ID]
-		if !stands {
+		links, active := faults[n.ID]
+		if !active {
 			done = m.opts.Cluster.Clear(ctx, DegradedLink, n.ID) && done
 			continue
 		}
-		stands = m.opts.Cluster.Raise(ctx, workload.Alert{
+		active = m.opts.Cluster.Raise(ctx, workload.Alert{
 			Kind: DegradedLink, Node: n.ID, Severity: workload.SeverityWarning, Message: linkText(links),
 			Hint: "check the board's cable, Wi-Fi signal, power supply and firewall (TCP and UDP on the gossip port)",
 		})
-		done = done && stands
+		done = done && active
 	}
 	return done
 }

@@ -59,7 +59,7 @@ type Cluster interface {
 	// LeaseTTL returns how long a node may go without a heartbeat.
 	LeaseTTL() time.Duration
 	// Raise activates an alert until Clear is called.
-	Raise(ctx context.Context, a workload.Alert) (stands bool)
+	Raise(ctx context.Context, a workload.Alert) (active bool)
 	Clear(ctx context.Context, kind, node string) (gone bool)
 }
 

@@ -57,8 +57,14 @@ type suspicion struct {
 
 func newMonitor(o *leaderTerm) *monitor {
 	return &monitor{
-		leader: o, m: o.m, suspicions: make(chan suspicion, maxSuspicions), due: make(chan string), gone: make(chan struct{}, 1),
-		timers: map[string]stateTimer{}, lost: map[string]bool{}, recovering: map[string]recovery{},
+		leader:     o,
+		m:          o.m,
+		suspicions: make(chan suspicion, maxSuspicions),
+		due:        make(chan string),
+		gone:       make(chan struct{}, 1),
+		timers:     map[string]stateTimer{},
+		lost:       map[string]bool{},
+		recovering: map[string]recovery{},
 	}
 }
 
@@ -77,12 +83,14 @@ func (mo *monitor) run(ctx context.Context) error {
 	defer mo.stopTimers()
 	// busy holds the nodes being checked, and again the suspicions that arrived during a check. later holds the timers
 	// for follow-up checks, which do not delay new suspicions.
-	busy, again, later := map[string]bool{}, map[string]suspicion{}, map[string]*time.Timer{}
+	busy := map[string]bool{}
+	again := map[string]suspicion{}
+	later := map[string]*time.Timer{}
 	finished := make(chan examined)
 	examine := func(s suspicion) {
 		busy[s.node] = true
 		wg.Go(func() {
-			e := examined{s, mo.examine(ctx, s)}
+			e := examined{suspicion: s, next: mo.examine(ctx, s)}
 			select {
 			case finished <- e:
 			case <-ctx.Done():
@@ -141,7 +149,7 @@ func (mo *monitor) run(ctx context.Context) error {
 // suspect queues a check of a node. It never blocks.
 func (mo *monitor) suspect(id, source string) {
 	select {
-	case mo.suspicions <- suspicion{id, source}:
+	case mo.suspicions <- suspicion{node: id, source: source}:
 	default:
 		mo.m.opts.Logger.Warn("suspicion queue is full, relying on the heartbeat timeout", "node", id, "source", source)
 	}
@@ -175,7 +183,9 @@ func (mo *monitor) examine(ctx context.Context, s suspicion) (next string) {
 		return ""
 	}
 	known := n.Reasons.Has(topology.ReasonUnreachable)
-	if back := s.source == "session" && !expired && mo.m.opts.Sessions.Attached(n.ID) && mo.m.opts.Prober.Lives(n.ID); !known && !back {
+	sessionBrokeOnly := s.source == "session" && !expired
+	back := sessionBrokeOnly && mo.m.opts.Sessions.Attached(n.ID) && mo.m.opts.Prober.Lives(n.ID)
+	if !known && !back {
 		next = mo.confirm(ctx, n, s)
 	}
 	if next == "" && expired {
@@ -291,7 +301,7 @@ func (mo *monitor) statusChanged(n topology.Node) {
 		delete(mo.timers, n.ID)
 	}
 	if limit, limited := limits[n.Status]; limited {
-		mo.timers[n.ID] = stateTimer{mo.after(limit, n.ID), n.Status}
+		mo.timers[n.ID] = stateTimer{Timer: mo.after(limit, n.ID), status: n.Status}
 	}
 }
 
@@ -352,7 +362,7 @@ func (mo *monitor) expire(ctx context.Context, id string) {
 	mo.mu.Lock()
 	defer mo.mu.Unlock()
 	if t, ok := mo.timers[id]; ok && t.status == n.Status {
-		mo.timers[id] = stateTimer{mo.after(expireAgain, id), n.Status}
+		mo.timers[id] = stateTimer{Timer: mo.after(expireAgain, id), status: n.Status}
 	}
 }
 

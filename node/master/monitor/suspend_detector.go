@@ -36,7 +36,8 @@ func newSuspendDetector(up func() time.Duration) *suspendDetector {
 func (p *suspendDetector) begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.last, p.woke = p.up(), time.Now()
+	p.last = p.up()
+	p.woke = time.Now()
 }
 
 // run checks periodically until ctx is done.

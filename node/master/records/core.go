@@ -30,24 +30,24 @@ type core struct {
 
 func (c *core) put(revision int64, op store.Op) Write {
 	if revision == 0 {
-		return Write{c, creates, op}
+		return Write{of: c, effect: creates, op: op}
 	}
-	return Write{c, replaces, op}
+	return Write{of: c, effect: replaces, op: op}
 }
 
 // Delete returns a write that deletes the record read at revision.
 func (c *core) Delete(key string, revision int64) Write {
-	return Write{c, deletes, c.keys.OpDelete(key, revision)}
+	return Write{of: c, effect: deletes, op: c.keys.OpDelete(key, revision)}
 }
 
 // Check returns the condition that a record is at revision. See [store.Collection.OpCheck].
 func (c *core) Check(key string, revision int64) Write {
-	return Write{c, checks, c.keys.OpCheck(key, revision)}
+	return Write{of: c, effect: checks, op: c.keys.OpCheck(key, revision)}
 }
 
 // Unchanged returns the condition that no record has been created or replaced after revision.
 func (c *core) Unchanged(revision int64) Write {
-	return Write{c, checksAll, c.keys.OpCheckAll(revision)}
+	return Write{of: c, effect: checksAll, op: c.keys.OpCheckAll(revision)}
 }
 
 func (c *core) save(ctx context.Context, key string, check func(any) error, put func(revision int64) Write) error {

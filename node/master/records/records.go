@@ -59,11 +59,19 @@ type Kind struct {
 }
 
 func (k Kind) notFound(key string) error {
-	return &hintedError{store.ErrNotFound, fmt.Sprintf("%s %q not found", k.Noun, topology.Shorten(key)), k.listHint()}
+	return &hintedError{
+		cause:   store.ErrNotFound,
+		message: fmt.Sprintf("%s %q not found", k.Noun, topology.Shorten(key)),
+		hint:    k.listHint(),
+	}
 }
 
 func (k Kind) full() error {
-	return &hintedError{topology.ErrClusterFull, fmt.Sprintf("too many %ss: the limit is %d", k.Noun, k.Limit), cmp.Or(k.Full, k.listHint())}
+	return &hintedError{
+		cause:   topology.ErrClusterFull,
+		message: fmt.Sprintf("too many %ss: the limit is %d", k.Noun, k.Limit),
+		hint:    cmp.Or(k.Full, k.listHint()),
+	}
 }
 
 func (k Kind) listHint() string { return fmt.Sprintf("run `%s` to list the %ss", k.List, k.Noun) }
@@ -77,7 +85,7 @@ type hintedError struct {
 // Refusef formats an error that has a hint for the user.
 func Refusef(hint, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
-	return &hintedError{err, err.Error(), hint}
+	return &hintedError{cause: err, message: err.Error(), hint: hint}
 }
 
 func (e *hintedError) Error() string { return e.message }

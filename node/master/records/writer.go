@@ -71,7 +71,8 @@ func (w Writer) Ops(ctx context.Context, writes ...Write) ([]store.Op, error) {
 		if err != nil {
 			return nil, err
 		}
-		ops, admitted[x.of] = append(ops, conditions...), true
+		ops = append(ops, conditions...)
+		admitted[x.of] = true
 	}
 	if w != (Writer{}) {
 		ops = append(ops, w.Term.Fence())

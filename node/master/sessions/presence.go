@@ -51,7 +51,8 @@ func (s *Sessions) Changed(id string) {
 
 // Follow calls send for every node attached to this master and then for every change, until ctx is done or send fails.
 func (s *Sessions) Follow(ctx context.Context, send func(id string) error) error {
-	p, f := s.presences, loop.NewMarks()
+	p := s.presences
+	f := loop.NewMarks()
 	p.mu.Lock()
 	p.followers[f] = true
 	p.mu.Unlock()

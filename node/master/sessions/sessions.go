@@ -97,8 +97,16 @@ type News interface {
 func NewSession(h workload.Hello, connection string, end context.CancelCauseFunc, news News) *Session {
 	gone := make(chan struct{})
 	return &Session{
-		Hello: h, news: news, Connection: connection, End: end, wake: make(chan struct{}, 1), Reporting: make(chan struct{}, 1), Overdue: make(chan struct{}, 1),
-		waiting: map[uint64]chan workload.Answer{}, gone: gone, depart: sync.OnceFunc(func() { close(gone) }),
+		Hello:      h,
+		news:       news,
+		Connection: connection,
+		End:        end,
+		wake:       make(chan struct{}, 1),
+		Reporting:  make(chan struct{}, 1),
+		Overdue:    make(chan struct{}, 1),
+		waiting:    map[uint64]chan workload.Answer{},
+		gone:       gone,
+		depart:     sync.OnceFunc(func() { close(gone) }),
 	}
 }
 
@@ -151,7 +159,8 @@ func (s *Sessions) ask(ctx context.Context, id string, question func(number uint
 	if open == nil {
 		return workload.Answer{}, ErrNotAttached
 	}
-	number, answered := s.counter.Add(1), make(chan workload.Answer, 1)
+	number := s.counter.Add(1)
+	answered := make(chan workload.Answer, 1)
 	open.mu.Lock()
 	open.waiting[number] = answered
 	open.mu.Unlock()
@@ -256,7 +265,8 @@ func (s *Session) drain() []workload.Notice {
 	}
 	if s.holds != 0 {
 		out = append(out, workload.Notice{Hold: s.holds})
-		s.holds, s.mayFetch = 0, s.holds
+		s.mayFetch = s.holds
+		s.holds = 0
 	}
 	if s.keyring {
 		if keys := s.news.Keyring(); keys != nil {

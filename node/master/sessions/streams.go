@@ -69,7 +69,7 @@ func (s *Sessions) Open(ctx context.Context, node string, r workload.StreamReque
 		leave()
 		return nil, err
 	}
-	return &leased{w, leave}, nil
+	return &leased{Wire: w, leave: leave}, nil
 }
 
 func (s *Sessions) openSomewhere(ctx context.Context, node string, r workload.StreamRequest) (workload.Wire, error) {
@@ -89,7 +89,7 @@ func (s *Sessions) openSomewhere(ctx context.Context, node string, r workload.St
 		leave()
 		return nil, err
 	}
-	return &leased{w, leave}, nil
+	return &leased{Wire: w, leave: leave}, nil
 }
 
 // ErrAway means that no master has a session with the node.
@@ -151,7 +151,8 @@ func (o *pendingStreams) expect(id uint64) (<-chan workload.Wire, error) {
 	case len(o.waiting)+len(o.live) >= maxNodeStreams:
 		return nil, fmt.Errorf("%w: too many open streams to the node: the limit is %d", topology.ErrTooOften, maxNodeStreams)
 	case o.waiting == nil:
-		o.waiting, o.live = map[uint64]chan workload.Wire{}, map[uint64]workload.Wire{}
+		o.waiting = map[uint64]chan workload.Wire{}
+		o.live = map[uint64]workload.Wire{}
 	}
 	handed := make(chan workload.Wire, 1)
 	o.waiting[id] = handed
@@ -190,7 +191,9 @@ func (o *pendingStreams) forget(id uint64) {
 func (o *pendingStreams) end() {
 	o.mu.Lock()
 	live, waiting := o.live, o.waiting
-	o.live, o.waiting, o.over = nil, nil, true
+	o.live = nil
+	o.waiting = nil
+	o.over = true
 	o.mu.Unlock()
 	for _, handed := range waiting {
 		close(handed)

@@ -46,7 +46,13 @@ func (h *History) lines(key string, at time.Duration) (out []line) {
 		for figure, rings := range s.figures {
 			for _, r := range rings {
 				values, _ := binary.Append(nil, binary.LittleEndian, r.values) // float32 has a fixed size
-				out = append(out, line{key, figure, r.step, origin + at - time.Duration(r.last)*r.step - r.step/2, values})
+				out = append(out, line{
+					Key:    key,
+					Figure: figure,
+					Step:   r.step,
+					Age:    origin + at - time.Duration(r.last)*r.step - r.step/2,
+					Values: values,
+				})
 			}
 		}
 	}

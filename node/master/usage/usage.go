@@ -54,11 +54,14 @@ func (h *History) subject(key string) *subject {
 	if s := h.subjects[key]; s != nil {
 		return s
 	}
-	s, all := &subject{figures: map[string][]ring{}}, workload.UsageFigures()
+	s := &subject{figures: map[string][]ring{}}
+	all := workload.UsageFigures()
 	rings := []ring{{step: 10 * time.Second, most: 360}, {step: time.Minute, most: 1440}, {step: time.Hour, most: 31 * 24}}
-	figures, service := all[:], strings.Contains(key, "/")
+	figures := all[:]
+	service := strings.Contains(key, "/")
 	if service {
-		figures, rings = []string{"cpu_percent", "memory_used"}, rings[1:]
+		figures = []string{"cpu_percent", "memory_used"}
+		rings = rings[1:]
 	}
 	for _, name := range figures {
 		s.figures[name] = slices.Clone(rings)
@@ -118,12 +121,14 @@ func (h *History) Record(id string, u topology.Usage, at time.Duration) {
 
 func (s *subject) add(figure string, value float64, at time.Duration) {
 	for i := range s.figures[figure] {
-		r, v := &s.figures[figure][i], float32(value)
+		r := &s.figures[figure][i]
+		v := float32(value)
 		mean := r.slot(r.number(at))
 		if mean == nil || !known(v) {
 			continue
 		}
-		if r.count++; r.count == 1 {
+		r.count++
+		if r.count == 1 {
 			*mean = v
 		} else {
 			*mean += (v - *mean) / float32(r.count)
@@ -141,7 +146,8 @@ func (r *ring) slot(number int) *float32 {
 	}
 	if n := min(number-r.last, r.most); n > 0 {
 		r.values = append(slices.Delete(r.values, 0, max(0, len(r.values)+n-r.most)), unknown(n)...)
-		r.last, r.count = number, 0
+		r.last = number
+		r.count = 0
 	}
 	age := r.last - number
 	if age >= r.most {
@@ -171,9 +177,11 @@ func (h *History) Since(key string, span, at time.Duration, now time.Time) workl
 	}
 	newest := r.number(at)
 	first := max(r.last-len(r.values)+1, newest-int((span+r.step-1)/r.step)+1)
-	out.From, out.StepSeconds = now.Add(time.Duration(first)*r.step-origin-at), int(r.step.Seconds())
+	out.From = now.Add(time.Duration(first)*r.step - origin - at)
+	out.StepSeconds = int(r.step.Seconds())
 	for name, rings := range s.figures {
-		r, values := rings[level], make([]*float32, max(0, newest-first+1))
+		r := rings[level]
+		values := make([]*float32, max(0, newest-first+1))
 		for i, v := range r.values {
 			if number := r.last - len(r.values) + 1 + i; number >= first && number <= newest && known(v) {
 				values[number-first] = &v

@@ -150,20 +150,28 @@ func Report(r workload.Report) (workload.Report, error) {
 	if pki.CheckKey(r.Node, r.Key) != nil { // without a valid key, other nodes do not relay this node's plan
 		r.Key = nil
 	}
-	r.Containers, r.Alerts = slices.Clone(r.Containers), slices.Clone(r.Alerts)
+	r.Containers = slices.Clone(r.Containers)
+	r.Alerts = slices.Clone(r.Alerts)
 	for i := range r.Containers {
 		tidyContainer(&r.Containers[i])
 	}
 	tidyInstances(&r)
 	if u := r.Upgrade; u != nil {
-		r.Upgrade = &workload.UpgradeProgress{ID: tidy(u.ID, maxString), State: workload.StepState(tidy(string(u.State), maxString)), Message: tidy(u.Message, maxMessage)}
+		r.Upgrade = &workload.UpgradeProgress{
+			ID:      tidy(u.ID, maxString),
+			State:   workload.StepState(tidy(string(u.State), maxString)),
+			Message: tidy(u.Message, maxMessage),
+		}
 	}
 	for i := range r.Alerts {
 		a := &r.Alerts[i]
-		a.Kind, a.Node, a.NodeName = tidy(a.Kind, maxString), "", ""
+		a.Kind = tidy(a.Kind, maxString)
+		a.Node = ""
+		a.NodeName = ""
 		a.ID = r.Node + "/" + a.Kind // the prefix prevents collisions with the alerts of other nodes and of masters
 		a.Severity = workload.Severity(tidy(string(a.Severity), maxString))
-		a.Message, a.Hint = tidy(a.Message, maxMessage), tidy(a.Hint, maxMessage)
+		a.Message = tidy(a.Message, maxMessage)
+		a.Hint = tidy(a.Hint, maxMessage)
 	}
 	return r, nil
 }
@@ -175,7 +183,8 @@ func tidyContainer(c *workload.Container) {
 	c.Node, c.NodeName, c.Stats = "", "", nil // set by the master that serves the request
 	c.Ports = slices.Clone(c.Ports[:min(len(c.Ports), maxContainerPorts)])
 	for i := range c.Ports {
-		c.Ports[i].HostIP, c.Ports[i].Protocol = tidy(c.Ports[i].HostIP, maxString), tidy(c.Ports[i].Protocol, maxString)
+		c.Ports[i].HostIP = tidy(c.Ports[i].HostIP, maxString)
+		c.Ports[i].Protocol = tidy(c.Ports[i].Protocol, maxString)
 	}
 	if c.Labels == nil {
 		return
@@ -264,8 +273,16 @@ func validWork(r workload.Report) error {
 	for _, list := range []struct {
 		what       string
 		have, most int
-	}{{"instances", len(r.Instances), MaxInstances}, {"devices", len(r.Devices), maxDevices}, {"volumes", len(r.Volumes), maxVolumes}, {"networks", len(r.Networks), maxNetworks},
-		{"shares", len(r.Shares), workload.MaxShares}, {"subnets", len(r.Subnets), maxSubnets}, {"LANs", len(r.LANs), maxSubnets}, {"addresses", len(r.Addresses), maxSubnets}} {
+	}{
+		{"instances", len(r.Instances), MaxInstances},
+		{"devices", len(r.Devices), maxDevices},
+		{"volumes", len(r.Volumes), maxVolumes},
+		{"networks", len(r.Networks), maxNetworks},
+		{"shares", len(r.Shares), workload.MaxShares},
+		{"subnets", len(r.Subnets), maxSubnets},
+		{"LANs", len(r.LANs), maxSubnets},
+		{"addresses", len(r.Addresses), maxSubnets},
+	} {
 		if list.have > list.most {
 			return topology.Invalidf("too many %s in report (%d): the limit is %d", list.what, list.have, list.most)
 		}
@@ -294,8 +311,10 @@ func tidyInstances(r *workload.Report) {
 	for n := range r.Instances {
 		i := &r.Instances[n]
 		i.Node, i.NodeName = "", "" // set by the master that serves the request
-		i.Image, i.Reason = tidy(i.Image, maxString), tidy(i.Reason, maxMessage)
-		i.ReasonCode, i.ReasonMarks = workload.ReasonCode(tidy(string(i.ReasonCode), maxString)), workload.Marks(tidy(string(i.ReasonMarks), maxString))
+		i.Image = tidy(i.Image, maxString)
+		i.Reason = tidy(i.Reason, maxMessage)
+		i.ReasonCode = workload.ReasonCode(tidy(string(i.ReasonCode), maxString))
+		i.ReasonMarks = workload.Marks(tidy(string(i.ReasonMarks), maxString))
 		i.Anonymous = slices.Clone(i.Anonymous[:min(len(i.Anonymous), workload.MaxAnonymous)])
 		for n, target := range i.Anonymous {
 			i.Anonymous[n] = tidy(target, maxString)
