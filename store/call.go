@@ -126,7 +126,7 @@ func try[R any](ctx context.Context, m *Member, limit time.Duration, fn func(con
 		}()
 		m.countVoters()
 		r, err := fn(ctx, m.client)
-		results <- result{r, err}
+		results <- result{r: r, err: err}
 	}()
 	for ctx.Err() == nil {
 		select {

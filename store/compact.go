@@ -37,7 +37,8 @@ const (
 )
 
 func (m *Member) compactLoop(ctx context.Context) {
-	pause, next := countFirst, time.Time{}
+	pause := countFirst
+	next := time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -49,10 +50,12 @@ func (m *Member) compactLoop(ctx context.Context) {
 			m.opts.Logger.Warn("cannot compact the store's history; will retry after a later write", "err", err)
 		}
 		if did.compacted {
-			pause, next = countFirst, time.Time{}
+			pause = countFirst
+			next = time.Time{}
 		}
 		if did.full && !time.Now().Before(next) && !m.countFreed(ctx) && err == nil {
-			next, pause = time.Now().Add(pause), min(2*pause, countLast)
+			next = time.Now().Add(pause)
+			pause = min(2*pause, countLast)
 		}
 	}
 }
@@ -62,10 +65,13 @@ type compaction struct{ compacted, full bool }
 
 // compactHistory discards history that is no longer needed.
 func (m *Member) compactHistory(ctx context.Context, c *clientv3.Client) (did compaction, err error) {
-	kv, used, keep := m.etcd.Server.KV(), m.etcd.Server.Backend().SizeInUse(), int64(keepRevisions)
+	kv := m.etcd.Server.KV()
+	used := m.etcd.Server.Backend().SizeInUse()
+	keep := int64(keepRevisions)
 	switch {
 	case used > m.opts.MaxBytes:
-		did.full, keep = true, 0
+		did.full = true
+		keep = 0
 	case used > m.opts.MaxBytes/2:
 		keep = crowdedRevisions
 	}

@@ -143,7 +143,8 @@ func (m *Member) Stats() (Stats, error) {
 		return Stats{}, fmt.Errorf("read the store's metrics: %w", ErrClosed)
 	}
 	s, err := call(context.Background(), m, func(context.Context, *clientv3.Client) (Stats, error) {
-		kv, leader := m.etcd.Server.KV(), m.Leader()
+		kv := m.etcd.Server.KV()
+		leader := m.Leader()
 		s := Stats{Leader: leader.Self, Term: leader.Term, Revision: kv.Rev(), History: kv.Rev() - max(kv.FirstRev(), 0)}
 		for _, p := range m.etcd.Server.Cluster().Members() {
 			s.Members++

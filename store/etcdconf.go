@@ -100,7 +100,8 @@ func etcdConfig(o Options, joins map[string]string, lg *zap.Logger) *embed.Confi
 	}
 	members := o.InitialCluster
 	if joins != nil {
-		members, c.ClusterState = joins, embed.ClusterStateFlagExisting
+		members = joins
+		c.ClusterState = embed.ClusterStateFlagExisting
 	}
 	c.InitialCluster = initialCluster(o, members)
 	c.MaxLearners = maxLearners

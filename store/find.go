@@ -67,7 +67,13 @@ func (m *Member) Unreached(ctx context.Context) ([]Peer, error) {
 	out, err := call(ctx, m, func(context.Context, *clientv3.Client) (out []Peer, _ error) {
 		for _, p := range m.others() {
 			if m.transport.ActiveSince(p.ID).IsZero() {
-				out = append(out, Peer{Name: p.Name, Address: addressOf(p), Learner: p.IsLearner, Started: isStarted(p), Found: m.found(p)})
+				out = append(out, Peer{
+					Name:    p.Name,
+					Address: addressOf(p),
+					Learner: p.IsLearner,
+					Started: isStarted(p),
+					Found:   m.found(p),
+				})
 			}
 		}
 		return out, nil
@@ -139,7 +145,7 @@ func (m *Member) search(ctx context.Context, name string, addresses []string) (a
 	}
 	answers := make(chan answer, len(addresses))
 	for _, a := range addresses {
-		go func() { answers <- answer{a, m.identify(ctx, name, a)} }()
+		go func() { answers <- answer{address: a, err: m.identify(ctx, name, a)} }()
 	}
 	for range addresses {
 		a := <-answers
@@ -184,7 +190,8 @@ func (m *Member) identify(ctx context.Context, name, address string) error {
 // overrideAddress routes Raft traffic for p to at. If the address is unchanged, it reconnects only when p is
 // unreachable and the previous attempt has timed out.
 func (m *Member) overrideAddress(p *membership.Member, at string) {
-	s, known := m.seen, addressOf(p)
+	s := m.seen
+	known := addressOf(p)
 	s.mu.Lock()
 	before := s.at[p.ID]
 	if at == known {

@@ -53,7 +53,13 @@ func (c *Collection[T]) Follow(ctx context.Context, fn func(Batch[T]) error) err
 
 func typedBatches[T any](fn func(Batch[T]) error) func(Batch[any]) error {
 	return func(b Batch[any]) error {
-		return fn(Batch[T]{Reset: b.Reset, Puts: allTyped[T](b.Puts), Deletes: b.Deletes, Unreadable: b.Unreadable, Revision: b.Revision})
+		return fn(Batch[T]{
+			Reset:      b.Reset,
+			Puts:       allTyped[T](b.Puts),
+			Deletes:    b.Deletes,
+			Unreadable: b.Unreadable,
+			Revision:   b.Revision,
+		})
 	}
 }
 
@@ -147,7 +153,10 @@ func (f *follower) list(ctx context.Context) error {
 		// Fall back to the local copy and watch from there. Skip this on a new member that has not replicated anything
 		// yet, which would wrongly report an empty collection.
 		if r, u, known, staleErr := f.c.list(ctx, clientv3.WithSerializable()); staleErr == nil && known > 1 {
-			records, unreadable, rev, err = r, u, known, nil
+			records = r
+			unreadable = u
+			rev = known
+			err = nil
 		}
 	}
 	if err != nil {
@@ -189,7 +198,8 @@ func (f *follower) deliver(b Batch[any]) error {
 	if err := f.fn(b); err != nil {
 		return fnError{err}
 	}
-	f.next, f.moved = b.Revision+1, true
+	f.next = b.Revision + 1
+	f.moved = true
 	return nil
 }
 

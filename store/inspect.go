@@ -132,7 +132,8 @@ func (s *logState) fits(db dbState) error {
 
 // alone reports whether node is the only voter.
 func (s dbState) alone(node uint64) bool {
-	voters, found := 0, false
+	voters := 0
+	found := false
 	for _, m := range s.members {
 		if !m.IsLearner {
 			voters++

@@ -93,7 +93,14 @@ func readDB(ctx context.Context, path string, sealer *Sealer, visit visitor) (st
 		return dbState{}, explain(err, ErrAccess)
 	}
 	defer file.Close()
-	r := dbReader{ctx: ctx, file: file, fileBytes: info.Size(), sealer: sealer, visit: visit, state: dbState{exists: true, revision: 1}} // etcd's revisions start at 1
+	r := dbReader{
+		ctx:       ctx,
+		file:      file,
+		fileBytes: info.Size(),
+		sealer:    sealer,
+		visit:     visit,
+		state:     dbState{exists: true, revision: 1}, // etcd's revisions start at 1
+	}
 	err = db.View(r.read)
 	switch {
 	case err == nil:
@@ -347,11 +354,13 @@ func (t *pageTree) check(id uint64, from, to []byte) error {
 	if err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
-	kind, count := binary.NativeEndian.Uint16(page[8:]), int(binary.NativeEndian.Uint16(page[10:]))
+	kind := binary.NativeEndian.Uint16(page[8:])
+	count := int(binary.NativeEndian.Uint16(page[10:]))
 	if kind != branchPage && kind != leafPage || kind == branchPage && count == 0 {
 		return fmt.Errorf("page %d is invalid: kind %#x with %d elements", id, kind, count)
 	}
-	keys, below := make([][]byte, count), make([]uint64, count)
+	keys := make([][]byte, count)
+	below := make([]uint64, count)
 	for i := range count {
 		if keys[i], below[i], err = element(page, kind, i); err != nil {
 			return fmt.Errorf("page %d, element %d: %w", id, i, err)

@@ -74,7 +74,8 @@ func readLogAfter(dir string, entry uint64) (*logState, error) {
 func readLogInto(dir string, s *logState) (read *logState, err error) {
 	defer func() {
 		if p := recover(); p != nil { // etcd's unmarshaling panics on bad data
-			read, err = s, fmt.Errorf("%v", p)
+			read = s
+			err = fmt.Errorf("%v", p)
 		}
 	}()
 	files, err := segments(dir)
@@ -171,7 +172,7 @@ func (s *logState) addRecord(rec *walpb.Record) error {
 		e := wal.MustUnmarshalEntry(rec.Data)
 		// A new leader overwrites uncommitted entries.
 		at, _ := s.find(e.GetIndex())
-		s.entries = append(s.entries[:at], entryID{e.GetIndex(), e.GetTerm()})
+		s.entries = append(s.entries[:at], entryID{index: e.GetIndex(), term: e.GetTerm()})
 		if s.later != nil && e.GetIndex() > s.after {
 			s.later[e.GetIndex()] = e
 		}
@@ -182,7 +183,7 @@ func (s *logState) addRecord(rec *walpb.Record) error {
 		if err := proto.Unmarshal(rec.Data, &snap); err != nil {
 			return err
 		}
-		s.snapshots = append(s.snapshots, entryID{snap.GetIndex(), snap.GetTerm()})
+		s.snapshots = append(s.snapshots, entryID{index: snap.GetIndex(), term: snap.GetTerm()})
 	case wal.CrcType:
 	default:
 		return fmt.Errorf("unknown record type %d", rec.GetType())
@@ -195,7 +196,8 @@ func (s *logState) verify() error {
 	found := false
 	for _, snap := range s.snapshots {
 		if snap.index <= s.commit || snap.index == 0 {
-			s.snapshot, found = snap, true
+			s.snapshot = snap
+			found = true
 		}
 	}
 	if !found {
@@ -354,7 +356,10 @@ type record struct {
 
 // follows reports whether r's checksum continues from chain.
 func (r record) follows(chain uint32) bool {
-	return r.kind == wal.CrcType && r.crc == chain || r.kind != wal.CrcType && r.crc == crc32.Update(chain, castagnoli, r.data)
+	if r.kind == wal.CrcType {
+		return r.crc == chain
+	}
+	return r.crc == crc32.Update(chain, castagnoli, r.data)
 }
 
 // castagnoli is the CRC table that etcd's log uses.
@@ -412,7 +417,9 @@ func (s *logState) writtenLater(rest []byte) bool {
 			if !ok || !r.follows(before.crc) {
 				break
 			}
-			chain, before, next = append(chain, r), r, next+n
+			chain = append(chain, r)
+			before = r
+			next += n
 		}
 		if s.provesSync(chain) {
 			return true

@@ -105,7 +105,8 @@ func (l *leadership) set(v leaderView) {
 // because a deposed leader must find out even while its disk is stalled.
 func (m *Member) watchLeader() {
 	defer m.leads.set(leaderView{})
-	names, lone := make(map[uint64]string), false
+	names := make(map[uint64]string)
+	lone := false
 	for {
 		select {
 		case <-m.life.Done():
@@ -118,7 +119,12 @@ func (m *Member) watchLeader() {
 			m.paceTicks(lone)
 		}
 		_, learner := s.Config.Learners[s.ID]
-		v := leaderView{id: s.Lead, learner: learner, lone: lone, Leader: Leader{Term: s.GetTerm(), Self: s.RaftState == raft.StateLeader}}
+		v := leaderView{
+			id:      s.Lead,
+			learner: learner,
+			lone:    lone,
+			Leader:  Leader{Term: s.GetTerm(), Self: s.RaftState == raft.StateLeader},
+		}
 		if v.id != raft.None && names[v.id] == "" {
 			if peer := m.etcd.Server.Cluster().Member(types.ID(v.id)); peer != nil {
 				names[v.id] = peer.Name // a member's name never changes
@@ -316,7 +322,8 @@ func (m *Member) tryClaim(ctx context.Context, mine leaderRecord, sealed []byte)
 		rev = kv.ModRevision
 	}
 	txn, err := call(ctx, m, func(ctx context.Context, c *clientv3.Client) (*clientv3.TxnResponse, error) {
-		return c.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(leaderKey), "=", rev)).Then(clientv3.OpPut(leaderKey, string(sealed))).Commit()
+		unchanged := clientv3.Compare(clientv3.ModRevision(leaderKey), "=", rev)
+		return c.Txn(ctx).If(unchanged).Then(clientv3.OpPut(leaderKey, string(sealed))).Commit()
 	})
 	if err != nil {
 		return 0, fmt.Errorf("write %s: %w", leaderKey, err)
@@ -371,7 +378,7 @@ type raftLogHook struct {
 // withRaftLogHook adds a raftLogHook to etcd's logger.
 func withRaftLogHook(lg *zap.Logger, heard func()) *zap.Logger {
 	return lg.WithOptions(zap.WrapCore(func(c zapcore.Core) zapcore.Core {
-		return zapcore.NewTee(c, raftLogHook{zapcore.InfoLevel, heard})
+		return zapcore.NewTee(c, raftLogHook{LevelEnabler: zapcore.InfoLevel, heard: heard})
 	}))
 }
 

@@ -73,7 +73,9 @@ func (m *Member) KeepAlive(ctx context.Context, id LeaseID) error {
 	seconds, err := call(ctx, m, func(ctx context.Context, _ *clientv3.Client) (int64, error) {
 		return m.etcd.Server.LeaseRenew(ctx, lease.LeaseID(id))
 	})
-	if err == nil && seconds <= 0 || errors.Is(err, rpctypes.ErrLeaseNotFound) || errors.Is(err, lease.ErrLeaseNotFound) {
+	expired := err == nil && seconds <= 0
+	unknown := errors.Is(err, rpctypes.ErrLeaseNotFound) || errors.Is(err, lease.ErrLeaseNotFound)
+	if expired || unknown {
 		err = ErrNotFound
 	}
 	if err != nil {

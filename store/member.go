@@ -224,7 +224,7 @@ func (m *Member) startEtcd(joins map[string]string, results chan<- startResult) 
 	}()
 	lg := newZap(m.opts.Logger, func() bool { return m.life.Err() != nil }, m.report)
 	etcd, err := embed.StartEtcd(etcdConfig(m.opts, joins, withRaftLogHook(lg, m.leads.hear)))
-	results <- startResult{etcd, err}
+	results <- startResult{etcd: etcd, err: err}
 }
 
 // serve blocks until ctx is done or etcd stops.

@@ -301,15 +301,27 @@ func (m *Member) readMembership(ctx context.Context, current bool, earlier map[u
 			return roster{}, err
 		}
 		s := m.node.Status()
-		r := roster{ids: make(map[string]types.ID, len(members)), leads: s.RaftState == raft.StateLeader, active: make(map[uint64]bool, len(members))}
+		r := roster{
+			ids:    make(map[string]types.ID, len(members)),
+			leads:  s.RaftState == raft.StateLeader,
+			active: make(map[uint64]bool, len(members)),
+		}
 		for _, p := range members {
 			id := uint64(p.ID)
-			peer := Peer{Name: p.Name, Address: addressOf(p), Learner: p.IsLearner, Started: isStarted(p), Leader: s.Lead == id, Found: m.found(p)}
+			peer := Peer{
+				Name:    p.Name,
+				Address: addressOf(p),
+				Learner: p.IsLearner,
+				Started: isStarted(p),
+				Leader:  s.Lead == id,
+				Found:   m.found(p),
+			}
 			if pr, ok := s.Progress[id]; ok {
 				r.active[id] = earlier[id] || pr.RecentActive
 				peer.Health = healthOf(pr, s.Progress[s.ID].Match, r.active[id])
 			}
-			r.peers, r.ids[p.Name] = append(r.peers, peer), p.ID
+			r.peers = append(r.peers, peer)
+			r.ids[p.Name] = p.ID
 		}
 		lean.SortFunc(r.peers, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
 		return r, nil
@@ -364,7 +376,8 @@ func (m *Member) findCluster(ctx context.Context) (map[string]string, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.opts.StartTimeout)
 	defer cancel()
-	asked, refused := m.opts.Join, time.Time{}
+	asked := m.opts.Join
+	refused := time.Time{}
 	for {
 		members, err := m.agree(ctx, asked)
 		switch {
@@ -503,7 +516,7 @@ func (m *Member) ask(ctx context.Context, urls []string) ([]cluster, error) {
 	for _, u := range urls {
 		go func() {
 			c, err := askMembers(ctx, client, u)
-			answers <- answer{c, err}
+			answers <- answer{c: c, err: err}
 		}()
 	}
 	var found []cluster

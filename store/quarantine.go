@@ -187,7 +187,8 @@ func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Reme
 	r := Remedy{Newest: max(own.revision, snapshot.Revision)}
 	switch {
 	case ownErr == nil && own.revision >= snapshot.Revision:
-		r.Way, r.Voters = WayOwn, own.voters()
+		r.Way = WayOwn
+		r.Voters = own.voters()
 		r.From = RestoreFrom{Directory: dir, Snapshot: snapshot.Path}
 		r.addLog(dir, own, fmt.Sprintf("at most the writes of the last %v before the member stopped, after revision %d", batchInterval, own.revision))
 		if len(own.broken) > 0 {
@@ -199,14 +200,17 @@ func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Reme
 		if err != nil {
 			return Remedy{}, err
 		}
-		r.Way, r.Taken, r.Voters = WaySnapshot, snapshot.Time, snapshot.Voters
+		r.Way = WaySnapshot
+		r.Taken = snapshot.Time
+		r.Voters = snapshot.Voters
 		r.From = RestoreFrom{Snapshot: snapshot.Path, Log: dir}
 		r.addLog(dir, base, fmt.Sprintf("writes after the snapshot of %s (revision %d) that cannot be read from the log", r.Taken.UTC().Format(time.DateTime+" UTC"), snapshot.Revision))
 		if r.Newest > r.Revision {
 			r.Lost += fmt.Sprintf("; revision %d is known to have existed", r.Newest)
 		}
 	default:
-		r.Way, r.Lost = WayNone, fmt.Sprintf("everything: there is no valid snapshot, and the database cannot be used (%v)", ownErr)
+		r.Way = WayNone
+		r.Lost = fmt.Sprintf("everything: there is no valid snapshot, and the database cannot be used (%v)", ownErr)
 	}
 	return r, ctx.Err()
 }
@@ -214,7 +218,9 @@ func FindRemedy(ctx context.Context, dir string, snapshots *SnapshotStore) (Reme
 // addLog updates r with the writes that the log in dir adds to db. lost describes the loss if the log is incomplete.
 func (r *Remedy) addLog(dir string, db dbState, lost string) {
 	entries, err := unapplied(dir, db)
-	r.Revision, r.Lost, r.Complete = db.revision, "nothing", err == nil
+	r.Revision = db.revision
+	r.Lost = "nothing"
+	r.Complete = err == nil
 	if err != nil {
 		r.Lost = fmt.Sprintf("%s (%v)", lost, err)
 		return

@@ -33,9 +33,9 @@ func (a attempt) pending() bool { return time.Since(a.began) < a.grace }
 // next returns a new attempt. If it follows a closely, the grace period was too short and is doubled.
 func (a attempt) next(least time.Duration) attempt {
 	if time.Since(a.began) > 4*a.grace {
-		return attempt{time.Now(), least}
+		return attempt{began: time.Now(), grace: least}
 	}
-	return attempt{time.Now(), min(2*a.grace, maxReconnectPause)}
+	return attempt{began: time.Now(), grace: min(2*a.grace, maxReconnectPause)}
 }
 
 // Reconnect signals that the network may be back after an outage. A member without a leader then immediately reconnects
@@ -46,7 +46,12 @@ func (m *Member) Reconnect() { wake(m.reachable) }
 // long again before it retransmits (RFC 6298, 5.5), and etcd would wait for that.
 func (m *Member) keepConnected() {
 	grace := m.reconnectGrace()
-	pause := &backoff.ExponentialBackOff{InitialInterval: grace, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: maxReconnectPause}
+	pause := &backoff.ExponentialBackOff{
+		InitialInterval:     grace,
+		RandomizationFactor: 0.2,
+		Multiplier:          2,
+		MaxInterval:         maxReconnectPause,
+	}
 	due := time.NewTimer(pause.NextBackOff())
 	defer due.Stop()
 	leaderless := true

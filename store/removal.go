@@ -34,7 +34,9 @@ func removes(ops []Op) bool {
 	var marked, acts, puts bool
 	for _, op := range ops {
 		if !op.extra {
-			marked, acts, puts = marked || op.removal, acts || op.acts, puts || op.sealed != nil
+			marked = marked || op.removal
+			acts = acts || op.acts
+			puts = puts || op.sealed != nil
 		}
 	}
 	return marked || acts && !puts

@@ -215,7 +215,8 @@ func (r *restorer) choose() (err error) {
 	r.source = r.from.Snapshot
 	log := r.from.Log
 	if r.from.Directory != "" {
-		r.source, log = dbPath(r.from.Directory), r.from.Directory
+		r.source = dbPath(r.from.Directory)
+		log = r.from.Directory
 	}
 	if r.source == "" {
 		return fmt.Errorf("no source specified: %w", ErrInvalid)
@@ -389,7 +390,13 @@ func (w *recordWriter) put(key, value []byte) (err error) {
 			return err
 		}
 	}
-	data, err := proto.Marshal(&mvccpb.KeyValue{Key: key, Value: value, CreateRevision: w.revision, ModRevision: w.revision, Version: 1})
+	data, err := proto.Marshal(&mvccpb.KeyValue{
+		Key:            key,
+		Value:          value,
+		CreateRevision: w.revision,
+		ModRevision:    w.revision,
+		Version:        1,
+	})
 	if err != nil {
 		return err
 	}
@@ -400,7 +407,8 @@ func (w *recordWriter) put(key, value []byte) (err error) {
 		return err
 	}
 	w.sub++
-	if w.bytes += len(data); w.bytes >= restoreBatchBytes {
+	w.bytes += len(data)
+	if w.bytes >= restoreBatchBytes {
 		return w.commit()
 	}
 	return nil
@@ -529,7 +537,8 @@ func (r *restorer) catchUp(dir string) error {
 		r.done.Behind = fmt.Sprintf("the latest log entries could not be applied (%v)", err)
 		return nil
 	}
-	r.source, r.done.Replayed = path, len(entries)
+	r.source = path
+	r.done.Replayed = len(entries)
 	return nil
 }
 
@@ -578,7 +587,9 @@ func guardEtcd(fn func(*zap.Logger) error) error {
 // replay applies entries to the database at path.
 func replay(lg *zap.Logger, path string, entries []*raftpb.Entry) (err error) {
 	config := backend.DefaultBackendConfig(lg)
-	config.Path, config.Timeout, config.UnsafeNoFsync = path, lockWait, true // no fsync needed for a temporary copy
+	config.Path = path
+	config.Timeout = lockWait
+	config.UnsafeNoFsync = true // no fsync needed for a temporary copy
 	db := backend.New(config)
 	defer func() { err = errors.Join(err, db.Close()) }()
 	lessor := lease.NewLessor(lg, db, nil, lease.LessorConfig{})

@@ -190,7 +190,10 @@ func verifySnapshot(ctx context.Context, path string, sealer *Sealer) (SnapshotI
 	case len(db.broken) > 0:
 		return info, fmt.Errorf("records failed the integrity check: %s: %w", namesOf(db.broken), ErrBadSnapshot)
 	}
-	info.Revision, info.Records, info.Foreign, info.Voters = db.revision, db.live, db.foreign, db.voters()
+	info.Revision = db.revision
+	info.Records = db.live
+	info.Foreign = db.foreign
+	info.Voters = db.voters()
 	return info, nil
 }
 
@@ -223,7 +226,7 @@ func verifyChecksum(ctx context.Context, path string) (info SnapshotInfo, err er
 }
 
 // Stopped returns a Source that reads the database of a stopped member in dir.
-func Stopped(dir string, sealer *Sealer) Source { return stopped{dir, sealer} }
+func Stopped(dir string, sealer *Sealer) Source { return stopped{dir: dir, sealer: sealer} }
 
 type stopped struct {
 	dir    string

@@ -121,16 +121,18 @@ func NewSnapshotStore(opts SnapshotStoreOptions) (*SnapshotStore, error) {
 // restored store gets its first snapshot right away. Failures are logged and retried. When the disk fills up, Run
 // deletes old snapshots, except the newest two, before the store has to reject writes.
 func (s *SnapshotStore) Run(ctx context.Context, source Source) error {
-	due, early, look := time.NewTimer(s.firstWait()), time.NewTimer(newSnapshotAfter), time.NewTicker(snapshotCheck)
+	due := time.NewTimer(s.firstWait())
+	early := time.NewTimer(newSnapshotAfter)
+	check := time.NewTicker(snapshotCheck)
 	defer due.Stop()
 	defer early.Stop()
-	defer look.Stop()
+	defer check.Stop()
 	first := min(snapshotRetry, s.opts.Every)
 	for again := first; ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-look.C:
+		case <-check.C:
 			s.evictOldest()
 			continue
 		case <-early.C:
@@ -144,7 +146,8 @@ func (s *SnapshotStore) Run(ctx context.Context, source Source) error {
 		if err := s.saveChange(ctx, source); err == nil {
 			again = first
 		} else if ctx.Err() == nil {
-			wait, again = again, min(2*again, s.opts.Every)
+			wait = again
+			again = min(2*again, s.opts.Every)
 			s.opts.Logger.Warn("cannot take a snapshot of the store; will retry", "in", wait, "err", err)
 		}
 		due.Reset(wait)
@@ -425,7 +428,8 @@ func (s *SnapshotStore) prune() error {
 			break
 		}
 		err = errors.Join(err, os.Remove(one.Path))
-		left, total = left-1, total-one.Bytes
+		left--
+		total -= one.Bytes
 	}
 	return err
 }

@@ -93,7 +93,7 @@ func (m *Member) WithTimeout(parent context.Context, timeout time.Duration) (con
 			}
 		}
 	})
-	return expiring{longest, early}, func() { timer.Stop(); release() }
+	return expiring{Context: longest, early: early}, func() { timer.Stop(); release() }
 }
 
 // expiring is a context that can time out before its deadline. Its values bypass early, or derived contexts would

@@ -218,7 +218,9 @@ func (op Op) holds(kv *mvccpb.KeyValue) error {
 
 // with applies the options that affect the whole Commit.
 func (op Op) with(o writeOptions) Op {
-	op.urgent, op.removal, op.also = o.urgent, o.removal, o.also
+	op.urgent = o.urgent
+	op.removal = o.removal
+	op.also = o.also
 	if o.term == nil {
 		return op
 	}
@@ -270,7 +272,9 @@ type txn struct {
 func newTxn(ctx context.Context, m *Member, ops []Op, fence int64) *txn {
 	t := &txn{m: m, ops: ops, fence: fence}
 	for _, op := range ops {
-		t.puts, t.urgent, t.size = t.puts || op.sealed != nil && !op.extra, t.urgent || op.urgent, t.size+op.size
+		t.puts = t.puts || op.sealed != nil && !op.extra
+		t.urgent = t.urgent || op.urgent
+		t.size += op.size
 		t.guards = append(t.guards, op.guard())
 		t.looks = append(t.looks, op.conditionRead())
 		if op.acts {

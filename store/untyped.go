@@ -54,7 +54,13 @@ func (c *untyped) open(kv *mvccpb.KeyValue) (Record[any], []byte, error) {
 		value = nil
 	}
 	key := strings.TrimPrefix(string(kv.Key), c.prefix)
-	return Record[any]{Key: key, Value: value, Revision: kv.ModRevision, Lease: LeaseID(kv.Lease), Compressed: compressed}, data, err
+	return Record[any]{
+		Key:        key,
+		Value:      value,
+		Revision:   kv.ModRevision,
+		Lease:      LeaseID(kv.Lease),
+		Compressed: compressed,
+	}, data, err
 }
 
 func (c *untyped) list(ctx context.Context, opts ...clientv3.OpOption) ([]Record[any], []Unreadable, int64, error) {
@@ -144,7 +150,8 @@ func (c *untyped) put(verb, key string, rev int64, value any, opts []WriteOption
 	if op.err == nil {
 		op.sealed = sealData(c.m.opts.Sealer, op.key, c.kind, data)
 	}
-	op.size, op.acts = len(data), true
+	op.size = len(data)
+	op.acts = true
 	var etcdOpts []clientv3.OpOption
 	if o.setLease {
 		etcdOpts = append(etcdOpts, clientv3.WithLease(clientv3.LeaseID(o.lease)))
@@ -177,6 +184,7 @@ func (c *untyped) delete(key string, rev int64, opts []WriteOption) Op {
 	if rev == 0 && op.err == nil {
 		op.err = fmt.Errorf("revision 0: cannot delete a record that does not exist: %w", ErrInvalid)
 	}
-	op.act, op.acts = clientv3.OpDelete(op.key), true
+	op.act = clientv3.OpDelete(op.key)
+	op.acts = true
 	return op
 }

@@ -103,7 +103,8 @@ func Save[T any](c *Cache, name string, value T) (written bool, err error) {
 	var old T
 	oldBody, err := c.read(path, &old)
 	intact := err == nil
-	if oldBody = bytes.TrimRight(oldBody, " "); intact && bytes.Equal(oldBody, body) {
+	oldBody = bytes.TrimRight(oldBody, " ")
+	if intact && bytes.Equal(oldBody, body) {
 		return false, nil
 	}
 	if intact {
@@ -212,7 +213,9 @@ func (c *Cache) overwrite(path string, old, body []byte) (done bool, err error) 
 	latest, err := os.Stat(path)
 	prev, prevErr := os.Stat(path + prevSuffix)
 	fits := func(file fs.FileInfo, body []byte) bool {
-		return int64(headBytes+len(body)) <= file.Size() && file.Size() <= int64(min(2*sizeFor(body), headBytes+maxBytes))
+		smallest := int64(headBytes + len(body))
+		largest := int64(min(2*sizeFor(body), headBytes+maxBytes))
+		return smallest <= file.Size() && file.Size() <= largest
 	}
 	if err != nil || prevErr != nil || os.SameFile(latest, prev) {
 		return false, nil

@@ -86,7 +86,9 @@ const (
 
 // tidy enforces the limits on the fields set by the caller.
 func (e *Entry) tidy() {
-	e.Topic, e.Severity, e.Message = clip(e.Topic, maxLabel), clip(e.Severity, maxLabel), clip(e.Message, maxMessage)
+	e.Topic = clip(e.Topic, maxLabel)
+	e.Severity = clip(e.Severity, maxLabel)
+	e.Message = clip(e.Message, maxMessage)
 	if data, err := json.Marshal(e.Data); err != nil || len(data) > maxData {
 		e.Data = nil
 	}
@@ -135,7 +137,12 @@ func fold(entries []Entry, everything bool, why string) []Entry {
 				g.Why = gap.Gap.Why
 			}
 		}
-		e.Kind, e.Gap, e.Severity, e.Topic, e.Message, e.Data = KindGap, &g, "", "", "", nil
+		e.Kind = KindGap
+		e.Gap = &g
+		e.Severity = ""
+		e.Topic = ""
+		e.Message = ""
+		e.Data = nil
 		gap = &e
 	}
 	if gap != nil {
@@ -212,8 +219,12 @@ func frameAt(data []byte, at int) (frame, bool) {
 		return frame{}, false
 	}
 	return frame{
-		at: at, end: at + len(b), kind: b[12], sequence: binary.LittleEndian.Uint64(b[16:]), acked: binary.LittleEndian.Uint64(b[24:]),
-		payload: b[headBytes:],
+		at:       at,
+		end:      at + len(b),
+		kind:     b[12],
+		sequence: binary.LittleEndian.Uint64(b[16:]),
+		acked:    binary.LittleEndian.Uint64(b[24:]),
+		payload:  b[headBytes:],
 	}, true
 }
 
@@ -252,7 +263,8 @@ func (f frame) entry() (e Entry, ok bool) {
 	if int(f.kind) >= len(kinds) || json.Unmarshal(f.payload, &e) != nil {
 		return Entry{}, false
 	}
-	e.Sequence, e.Kind = f.sequence, kinds[f.kind]
+	e.Sequence = f.sequence
+	e.Kind = kinds[f.kind]
 	return e, true
 }
 

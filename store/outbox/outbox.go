@@ -192,7 +192,8 @@ func (b *Outbox) Append(ctx context.Context, e Entry) error {
 		return ErrClosed
 	}
 	w := waiter{sequence: b.push(e), done: make(chan error, 1)}
-	b.waiting, b.urgent = append(b.waiting, w), true
+	b.waiting = append(b.waiting, w)
+	b.urgent = true
 	b.mu.Unlock()
 	trigger(b.wake)
 	select {
@@ -208,8 +209,13 @@ func (b *Outbox) push(e Entry) uint64 {
 	now := b.opts.Now()
 	b.last++
 	e.tidy()
-	e.Sequence, e.Boot, e.Up, e.At, e.Trusted = b.last, b.opts.Boot, now.Up, now.At.Round(0).UTC(), now.Trusted
-	e.Run, e.Gap = b.ran(now.Up), nil
+	e.Sequence = b.last
+	e.Boot = b.opts.Boot
+	e.Up = now.Up
+	e.At = now.At.Round(0).UTC()
+	e.Trusted = now.Trusted
+	e.Run = b.ran(now.Up)
+	e.Gap = nil
 	e.follow(b.newest)
 	b.newest = e
 	b.pending = append(b.pending, e)
@@ -294,7 +300,9 @@ func (b *Outbox) drain() error {
 	var err error
 	for err == nil {
 		b.mu.Lock()
-		b.writing, b.pending, b.urgent = b.pending, nil, false
+		b.writing = b.pending
+		b.pending = nil
+		b.urgent = false
 		batch := b.writing
 		b.mu.Unlock()
 		if len(batch) == 0 {
@@ -317,7 +325,8 @@ func (b *Outbox) drain() error {
 // written records that the first done entries of batch are durable, requeues the rest and notifies waiters.
 func (b *Outbox) written(batch []Entry, done int, err error) {
 	b.mu.Lock()
-	b.writing, b.pending = nil, slices.Concat(batch[done:], b.pending)
+	b.writing = nil
+	b.pending = slices.Concat(batch[done:], b.pending)
 	b.bound()
 	changed := (err == nil) != (b.trouble == nil)
 	b.trouble = err

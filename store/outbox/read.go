@@ -27,7 +27,13 @@ type Stats struct {
 func (b *Outbox) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := Stats{Unwritten: len(b.pending) + len(b.writing), Bytes: b.bytes(), Acknowledged: b.acked, Last: b.last, Trouble: b.trouble}
+	s := Stats{
+		Unwritten:    len(b.pending) + len(b.writing),
+		Bytes:        b.bytes(),
+		Acknowledged: b.acked,
+		Last:         b.last,
+		Trouble:      b.trouble,
+	}
 	s.Waiting = s.Unwritten
 	if b.acked < b.through {
 		s.Waiting += b.kept
@@ -163,7 +169,8 @@ func (b *Outbox) after(after uint64, maxBytes int) ([]Entry, error) {
 			if e.Sequence <= after {
 				continue
 			}
-			if left -= e.size(); left < 0 && len(out) > 0 {
+			left -= e.size()
+			if left < 0 && len(out) > 0 {
 				return false
 			}
 			out = append(out, e)

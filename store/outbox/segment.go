@@ -154,7 +154,9 @@ func (b *Outbox) loadSegment(path string, newest bool) error {
 			head = f.head()
 			return
 		}
-		s.last, s.count, newestFrame = max(s.last, f.sequence), s.count+1, f
+		s.last = max(s.last, f.sequence)
+		s.count++
+		newestFrame = f
 		b.acked = max(b.acked, f.acked)
 	})
 	s.end = end
@@ -164,8 +166,10 @@ func (b *Outbox) loadSegment(path string, newest bool) error {
 		return b.opts.disk.Remove(path) // unused, or already merged into the kept file
 	}
 	if e, ok := newestFrame.entry(); s.count > 0 && ok {
-		s.ran, b.newest = e.Run, e
-		b.runBase, b.upBase = e.Run, b.opts.Now().Up
+		s.ran = e.Run
+		b.newest = e
+		b.runBase = e.Run
+		b.upBase = b.opts.Now().Up
 		if e.Boot == b.opts.Boot {
 			b.upBase = e.Up
 		}
@@ -193,8 +197,14 @@ func (b *Outbox) cut(s *segment, most int) {
 	from := b.last + 1
 	b.last += uint64(most)
 	e := Entry{
-		Sequence: b.last, Kind: KindGap, Boot: b.opts.Boot, Up: now.Up, At: now.At.Round(0).UTC(), Trusted: now.Trusted, Run: b.runBase,
-		Gap: &Gap{From: from, To: b.last, Why: whyTorn},
+		Sequence: b.last,
+		Kind:     KindGap,
+		Boot:     b.opts.Boot,
+		Up:       now.Up,
+		At:       now.At.Round(0).UTC(),
+		Trusted:  now.Trusted,
+		Run:      b.runBase,
+		Gap:      &Gap{From: from, To: b.last, Why: whyTorn},
 	}
 	e.follow(b.newest)
 	b.newest = e
@@ -271,7 +281,8 @@ func (b *Outbox) extend(s *segment, buf []byte, entries []Entry) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.end += len(buf)
-	s.last, s.ran = newest.Sequence, max(s.ran, newest.Run)
+	s.last = newest.Sequence
+	s.ran = max(s.ran, newest.Run)
 	s.count += len(entries)
 	return nil
 }
@@ -285,7 +296,13 @@ func (b *Outbox) roll(with Entry) (*segment, error) {
 	head := encodeHead(fileHead{Log: b.log, Size: b.opts.SegmentBytes})
 	data := make([]byte, b.opts.SegmentBytes)
 	copy(data, head)
-	s := &segment{path: filepath.Join(b.opts.Dir, fmt.Sprintf("%020d", first)+segmentSuffix), first: first, last: first - 1, size: len(data), end: len(head)}
+	s := &segment{
+		path:  filepath.Join(b.opts.Dir, fmt.Sprintf("%020d", first)+segmentSuffix),
+		first: first,
+		last:  first - 1,
+		size:  len(data),
+		end:   len(head),
+	}
 	if err := b.opts.disk.Replace(s.path, data); err != nil {
 		return nil, fmt.Errorf("create %s: %w", s.path, err)
 	}
@@ -383,7 +400,9 @@ func (b *Outbox) evict(why string) error {
 		return fmt.Errorf("save retained entries of %s: %w", s.path, err)
 	}
 	b.mu.Lock()
-	b.through, b.kept, b.keptBytes = s.last, len(entries), int64(len(data))
+	b.through = s.last
+	b.kept = len(entries)
+	b.keptBytes = int64(len(data))
 	b.mu.Unlock()
 	return b.drop()
 }
@@ -431,12 +450,15 @@ func (b *Outbox) loadKept() error {
 	b.keptBytes = int64(len(data))
 	scan(data, func(f frame) {
 		if f.kind != kindHead {
-			b.through, b.kept = max(b.through, f.sequence), max(b.kept, 1)
+			b.through = max(b.through, f.sequence)
+			b.kept = max(b.kept, 1)
 			b.acked = max(b.acked, f.acked)
 			return
 		}
 		h := f.head()
-		b.log, b.through, b.kept = h.Log, h.Through, h.Count
+		b.log = h.Log
+		b.through = h.Through
+		b.kept = h.Count
 	})
 	b.last = max(b.last, b.through)
 	return nil

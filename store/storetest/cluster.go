@@ -30,14 +30,14 @@ type Group struct {
 
 // node is one member, in its present life.
 type node struct {
-	opts   store.Options
-	unplug func() // its proxy
-	member *store.Member
-	cancel context.CancelFunc
-	ended  chan struct{}
-	err    error // of Run, once ended is closed
-	told   bool  // the test knows it
-	full   atomic.Bool
+	opts        store.Options
+	unplug      func() // its proxy
+	member      *store.Member
+	cancel      context.CancelFunc
+	ended       chan struct{}
+	err         error // of Run, once ended is closed
+	errReturned bool  // the test knows it
+	full        atomic.Bool
 }
 
 // Cluster runs n voting members, and waits until all of them serve. They are
@@ -69,7 +69,8 @@ func (g *Group) Prepare() int {
 	g.t.Helper()
 	i := len(g.nodes)
 	opts := Options(g.t)
-	opts.Name, opts.Label = g.Name(i), fmt.Sprint("board", i)
+	opts.Name = g.Name(i)
+	opts.Label = fmt.Sprint("board", i)
 	opts.Dir = filepath.Join(g.dir, opts.Name)
 	opts.Sealer = g.sealer
 	opts.Heartbeat = ClusterHeartbeat
@@ -119,7 +120,10 @@ func (g *Group) Launch(i int) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	n := g.nodes[i]
-	n.member, n.cancel, n.ended, n.told = m, cancel, make(chan struct{}), false
+	n.member = m
+	n.cancel = cancel
+	n.ended = make(chan struct{})
+	n.errReturned = false
 	go func() {
 		defer close(n.ended)
 		n.err = m.Run(ctx)
@@ -132,8 +136,8 @@ func (g *Group) wait(i int) {
 	case <-g.nodes[i].member.Ready():
 	case <-g.nodes[i].ended:
 		g.t.Fatalf("%s has ended instead of serving: %v", g.Name(i), g.nodes[i].err)
-	case <-time.After(patience):
-		g.t.Fatalf("%s does not serve after %v", g.Name(i), patience)
+	case <-time.After(waitTimeout):
+		g.t.Fatalf("%s does not serve after %v", g.Name(i), waitTimeout)
 	}
 }
 
@@ -149,10 +153,10 @@ func (g *Group) Ended(i int) error {
 	g.t.Helper()
 	select {
 	case <-g.nodes[i].ended:
-		g.nodes[i].told = true
+		g.nodes[i].errReturned = true
 		return g.nodes[i].err
-	case <-time.After(patience):
-		g.t.Fatalf("%s has not ended after %v", g.Name(i), patience)
+	case <-time.After(waitTimeout):
+		g.t.Fatalf("%s has not ended after %v", g.Name(i), waitTimeout)
 		return nil
 	}
 }
@@ -175,13 +179,14 @@ func (g *Group) Kill(i int) {
 // wait for an heir in vain.
 func (g *Group) resigned(i int) {
 	g.t.Helper()
-	tick, late := time.NewTicker(ClusterHeartbeat), time.After(patience)
+	tick := time.NewTicker(ClusterHeartbeat)
+	late := time.After(waitTimeout)
 	defer tick.Stop()
 	for g.nodes[i].member.Leader().Self {
 		select {
 		case <-tick.C:
 		case <-late:
-			g.t.Fatalf("%s still believes that it leads after %v", g.Name(i), patience)
+			g.t.Fatalf("%s still believes that it leads after %v", g.Name(i), waitTimeout)
 		}
 	}
 }
@@ -216,7 +221,7 @@ func (g *Group) Leader() int {
 	g.t.Helper()
 	tick := time.NewTicker(ClusterHeartbeat)
 	defer tick.Stop()
-	for deadline := time.After(patience); ; {
+	for deadline := time.After(waitTimeout); ; {
 		leader, term := -1, uint64(0)
 		for i, n := range g.nodes {
 			if n.member == nil || g.network.isCut(i) {
@@ -232,7 +237,7 @@ func (g *Group) Leader() int {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			g.t.Fatalf("nobody leads after %v", patience)
+			g.t.Fatalf("no leader after %v", waitTimeout)
 		}
 	}
 }
@@ -265,31 +270,31 @@ func (g *Group) stopAll() {
 func (g *Group) stopped(i int) {
 	select {
 	case <-g.nodes[i].ended:
-		if n := g.nodes[i]; n.err != nil && !n.told {
+		if n := g.nodes[i]; n.err != nil && !n.errReturned {
 			g.t.Errorf("%s: %v", g.Name(i), n.err)
 		}
-	case <-time.After(patience):
-		g.t.Errorf("%s has not ended after %v", g.Name(i), patience)
+	case <-time.After(waitTimeout):
+		g.t.Errorf("%s has not ended after %v", g.Name(i), waitTimeout)
 	}
 }
 
 // Heartbeat of the members that New makes: elections take a tenth of the usual time.
 const Heartbeat = 10 * time.Millisecond
 
-// patience is how long a member may take to serve or to stop before the test fails.
-const patience = time.Minute
+// waitTimeout is how long a member may take to serve or to stop before the test fails.
+const waitTimeout = time.Minute
 
 // Eventually waits until ok.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("not within %v: %s", waitTimeout, what)
 		}
 	}
 }
@@ -330,13 +335,13 @@ func Options(t testing.TB) store.Options {
 func Start(t testing.TB, opts store.Options) (m *store.Member, stop func()) {
 	t.Helper()
 	if opts.RequestTimeout == 0 && len(opts.InitialCluster)+len(opts.Join) == 0 {
-		opts.RequestTimeout = patience // a lone member is late only because the machine is busy
+		opts.RequestTimeout = waitTimeout // a lone member is late only because the machine is busy
 	}
 	m, stop = Launch(t, opts)
 	select {
 	case <-m.Ready():
-	case <-time.After(patience):
-		t.Fatalf("store member does not serve after %v", patience)
+	case <-time.After(waitTimeout):
+		t.Fatalf("store member does not serve after %v", waitTimeout)
 	}
 	return m, stop
 }
@@ -360,8 +365,8 @@ func Launch(t testing.TB, opts store.Options) (m *store.Member, stop func()) {
 		cancel()
 		select {
 		case <-ended:
-		case <-time.After(patience):
-			t.Errorf("store member has not stopped after %v", patience)
+		case <-time.After(waitTimeout):
+			t.Errorf("store member has not stopped after %v", waitTimeout)
 		}
 	}
 	t.Cleanup(stop)

@@ -31,7 +31,13 @@ type network struct {
 const unknown = -1
 
 func newNetwork(t testing.TB) *network {
-	n := &network{cut: map[int]bool{}, healed: make(chan struct{}), members: map[string]int{}, open: map[io.Closer]bool{}, closed: make(chan struct{})}
+	n := &network{
+		cut:     map[int]bool{},
+		healed:  make(chan struct{}),
+		members: map[string]int{},
+		open:    map[io.Closer]bool{},
+		closed:  make(chan struct{}),
+	}
 	t.Cleanup(n.close)
 	return n
 }
@@ -120,7 +126,8 @@ func (n *network) dialler(h http.Header) int {
 func (n *network) wait(a, b int) bool {
 	for {
 		n.mu.Lock()
-		blocked, healed := n.cut[a] || n.cut[b], n.healed
+		blocked := n.cut[a] || n.cut[b]
+		healed := n.healed
 		n.mu.Unlock()
 		if !blocked {
 			return true
