@@ -122,7 +122,8 @@ func (m *Mesh) ask(ctx context.Context, r *running, to netip.AddrPort, q message
 	defer timer.Stop()
 	var failed error
 	for left, late := how.span, 0; left > 0; {
-		step, began := min(how.every, left), time.Now()
+		step := min(how.every, left)
+		began := time.Now()
 		failed = r.wire.send(to, content)
 		timer.Reset(step)
 		select {
@@ -202,7 +203,8 @@ func (m *Mesh) relay(r *running, q message, from netip.AddrPort) {
 	}
 	r.wg.Go(func() {
 		defer end()
-		switch err := m.ping(r.wire.ctx, r, q.About, plain(q.At), retryPolicy{span / reachTries, span}); {
+		retry := retryPolicy{every: span / reachTries, span: span}
+		switch err := m.ping(r.wire.ctx, r, q.About, plain(q.At), retry); {
 		case err == nil:
 			r.answer(from, q, kindYes)
 		case errors.Is(err, ErrUnreachable): // not a local failure

@@ -49,7 +49,7 @@ func (d *delegate) advertised() bool {
 
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	select {
-	case d.m.conflicts <- idConflict{existing.Name, addrOf(existing), addrOf(other)}:
+	case d.m.conflicts <- idConflict{id: existing.Name, held: addrOf(existing), other: addrOf(other)}:
 	default:
 	}
 }

@@ -54,7 +54,8 @@ type subject struct {
 
 // heard restarts the silence timeout. Its last third is reserved for pings.
 func (s *subject) heard() {
-	s.due, s.deaf = time.Now().Add(s.limit-s.limit/3), false
+	s.due = time.Now().Add(s.limit - s.limit/3)
+	s.deaf = false
 	s.end()
 }
 
@@ -67,7 +68,9 @@ func (s *subject) end() {
 }
 
 // retryPolicy allows six pings in a third of the timeout.
-func (s *subject) retryPolicy() retryPolicy { return retryPolicy{s.limit / 18, s.limit / 3} }
+func (s *subject) retryPolicy() retryPolicy {
+	return retryPolicy{every: s.limit / 18, span: s.limit / 3}
+}
 
 func newFailureDetector(m *Mesh) *failureDetector {
 	return &failureDetector{m: m, born: time.Now(), wake: make(chan struct{}, 1), subjects: map[string]*subject{}}
@@ -101,7 +104,9 @@ func (w *failureDetector) turn() {
 	view := g.digest(w.m.raw)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.view, w.watchers, w.beaten = view, g.watchers(self), map[string]time.Time{}
+	w.view = view
+	w.watchers = g.watchers(self)
+	w.beaten = map[string]time.Time{}
 	w.next = time.Time{}
 	for _, s := range w.subjects {
 		s.mine = false
@@ -179,7 +184,8 @@ func (w *failureDetector) beat(r *running) outgoing {
 	w.turns.Store(int64(w.next.Sub(w.born)))
 	w.arm()
 	deaf := w.isDeaf(r)
-	return outgoing{beat{w.m.opts.ID, w.m.tune.silence, w.view, deaf}.encode(), w.waiting(now, deaf)}
+	b := beat{id: w.m.opts.ID, limit: w.m.tune.silence, view: w.view, deaf: deaf}
+	return outgoing{content: b.encode(), to: w.waiting(now, deaf)}
 }
 
 // waiting returns the watchers that are due a beat. A watcher on a slower link has a longer timeout, so it gets beats
@@ -189,7 +195,8 @@ func (w *failureDetector) waiting(now time.Time, all bool) (due []Member) {
 	for _, o := range w.watchers {
 		pace := w.m.beatInterval(o.Meta.Profile.tuning())
 		if all || pace <= own || now.Sub(w.beaten[o.ID]) > pace-own {
-			due, w.beaten[o.ID] = append(due, o), now
+			due = append(due, o)
+			w.beaten[o.ID] = now
 		}
 	}
 	return due
@@ -204,7 +211,8 @@ func (w *failureDetector) detectStall(now time.Time) {
 
 // stalled reports whether this node is stalled, or was less than d ago. It takes no lock.
 func (w *failureDetector) stalled(d time.Duration) bool {
-	now, woke := time.Since(w.born), time.Duration(w.woke.Load())
+	now := time.Since(w.born)
+	woke := time.Duration(w.woke.Load())
 	return now-time.Duration(w.turns.Load()) > lateness || woke > 0 && now-woke < d
 }
 
@@ -310,7 +318,8 @@ func (w *failureDetector) recordAnswer(ctx context.Context, r *running, o Member
 // suspect reports a silent subject. The caller holds mu.
 func (w *failureDetector) suspect(ctx context.Context, r *running, o Member, s *subject, deaf bool) {
 	if deaf {
-		w.deaf, w.next = time.Now(), time.Time{} // send a beat with the deaf flag immediately
+		w.deaf = time.Now()
+		w.next = time.Time{} // send a beat with the deaf flag immediately
 		w.m.reportSilenceLocally(o.ID)
 		return
 	}
@@ -417,7 +426,8 @@ func (g ring) unwatched(self string, silent func(id string) bool) (out []string)
 				continue
 			}
 			if !slices.ContainsFunc(g.watchers(i), func(w Member) bool { return !blind[w.ID] && !silent(w.ID) }) {
-				blind[n.ID], more = true, true
+				blind[n.ID] = true
+				more = true
 				out = append(out, n.ID)
 			}
 		}
@@ -461,11 +471,15 @@ func (d *difference) due(mine, theirs uint64, beats time.Duration) bool {
 		d.since = time.Time{}
 		return false
 	}
-	now, views := time.Now(), [2]uint64{mine, theirs}
+	now := time.Now()
+	views := [2]uint64{mine, theirs}
 	if d.since.IsZero() {
 		d.since = now
 	}
-	if now.Sub(d.since) < spreading-beats || now.Sub(d.at) < exchangeEvery || d.views == views && now.Sub(d.at) < exchangeAgain {
+	stillSpreading := now.Sub(d.since) < spreading-beats
+	tooSoon := now.Sub(d.at) < exchangeEvery
+	alreadyExchanged := d.views == views && now.Sub(d.at) < exchangeAgain
+	if stillSpreading || tooSoon || alreadyExchanged {
 		return false
 	}
 	d.views, d.at = views, now

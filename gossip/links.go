@@ -36,7 +36,7 @@ type links struct {
 func (m *Mesh) Links() []Link {
 	var out []Link
 	for _, id := range m.links.all() {
-		out = append(out, Link{m.opts.ID, id})
+		out = append(out, Link{From: m.opts.ID, To: id})
 	}
 	out = append(out, m.view.links()...)
 	lean.SortFunc(out, func(a, b Link) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
@@ -153,7 +153,7 @@ func (m *Mesh) recheckLinks(ctx context.Context, r *running, broken []string) {
 		}
 		wg.Go(func() {
 			span := m.link(id).reach / 2
-			if m.ping(ctx, r, id, o.Addr, retryPolicy{span / recheckTries, span}) == nil {
+			if m.ping(ctx, r, id, o.Addr, retryPolicy{every: span / recheckTries, span: span}) == nil {
 				m.reached(id)
 			}
 		})
@@ -168,7 +168,7 @@ func (v *view) links() (out []Link) {
 	for _, e := range v.members {
 		for _, to := range e.broken {
 			if o := v.members[to]; e.State == Alive && (to == v.self || o != nil && o.State == Alive) {
-				out = append(out, Link{e.ID, to})
+				out = append(out, Link{From: e.ID, To: to})
 			}
 		}
 	}

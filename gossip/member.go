@@ -139,7 +139,7 @@ func (m Meta) encode(broken []string) ([]byte, error) {
 		return nil, fmt.Errorf("encode gossip meta: %w", err)
 	}
 	for broken = broken[:min(len(broken), maxBroken)]; ; broken = broken[:len(broken)-1] {
-		b, err := json.Marshal(wireMeta{metaVersion, m, broken})
+		b, err := json.Marshal(wireMeta{Format: metaVersion, Meta: m, Broken: broken})
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("encode gossip meta: %w", err)

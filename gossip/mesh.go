@@ -186,7 +186,7 @@ func (m *Mesh) SetPeers(peers []netip.AddrPort) error {
 func (m *Mesh) Keys() Keyring {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return Keyring{m.keyring.Primary, slices.Clone(m.keyring.Others)}
+	return Keyring{Primary: m.keyring.Primary, Others: slices.Clone(m.keyring.Others)}
 }
 
 // SetKeys replaces the keyring without a restart. Keys that are not in r stop working immediately.
@@ -201,7 +201,7 @@ func (m *Mesh) SetKeys(r Keyring) error {
 			return fmt.Errorf("set gossip keys: %w", err)
 		}
 	}
-	m.keyring = Keyring{r.Primary, slices.Clone(r.Others)}
+	m.keyring = Keyring{Primary: r.Primary, Others: slices.Clone(r.Others)}
 	wake(m.redialNow) // peers with a different key may be reachable now
 	return nil
 }
@@ -247,18 +247,26 @@ func (m *Mesh) start() (*running, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &running{wire: wire, relays: relays{now: map[uint64]struct{}{}}, notes: &memberlist.TransmitLimitedQueue{RetransmitMult: retransmit, NumNodes: m.view.population}}
+	r := &running{
+		wire:   wire,
+		relays: relays{now: map[uint64]struct{}{}},
+		notes:  &memberlist.TransmitLimitedQueue{RetransmitMult: retransmit, NumNodes: m.view.population},
+	}
 	d := &delegate{m: m, wire: wire, notes: r.notes}
 	c := m.tune.config()
-	c.Name, c.Transport, c.Keyring = m.opts.ID, wire, ring
-	c.BindPort, c.AdvertisePort = int(wire.advertise.Port()), int(wire.advertise.Port())
+	c.Name = m.opts.ID
+	c.Transport = wire
+	c.Keyring = ring
+	c.BindPort = int(wire.advertise.Port())
+	c.AdvertisePort = int(wire.advertise.Port())
 	r.log = newLibraryLog(m.opts.Logger)
 	c.Logger = r.log
 	c.Delegate, c.Events, c.Conflict, c.Ping = d, d, d, d
 	if r.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(err, wire.Shutdown())
 	}
-	r.update, r.advertised = r.list.UpdateNode, d.advertised
+	r.update = r.list.UpdateNode
+	r.advertised = d.advertised
 	return r, nil
 }
 
@@ -322,7 +330,7 @@ func (m *Mesh) announceLeave(r *running) {
 		_ = r.list.SendToAddress(memberlist.Address{Addr: o.Addr.String(), Name: o.ID}, note)
 	}
 	if len(alive) > 0 {
-		r.notes.QueueBroadcast(broadcast{m.opts.ID, note})
+		r.notes.QueueBroadcast(broadcast{name: m.opts.ID, msg: note})
 		<-time.After(min(m.tune.gossip, noteAhead)) // let the note arrive before memberlist's leave
 	}
 }
@@ -346,7 +354,13 @@ func (m *Mesh) Stats() Stats {
 	for _, o := range m.view.list() {
 		count[o.State]++
 	}
-	s := Stats{Alive: count[Alive], Lost: count[Lost], Left: count[Left], Dials: m.dials.Load(), Rejoins: m.rejoins.Load()}
+	s := Stats{
+		Alive:   count[Alive],
+		Lost:    count[Lost],
+		Left:    count[Left],
+		Dials:   m.dials.Load(),
+		Rejoins: m.rejoins.Load(),
+	}
 	if r := m.run.Load(); r != nil {
 		s.Health = r.list.GetHealthScore()
 		s.BytesIn, s.BytesOut = r.wire.bytesIn.Load(), r.wire.bytesOut.Load()

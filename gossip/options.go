@@ -172,15 +172,28 @@ func (p Profile) tuning() tuning {
 	t := tuning{suspicion: 3, suspicionTo: 2, gossip: 500 * time.Millisecond, packet: 1400}
 	switch p {
 	case ProfileWiFi:
-		t.probe, t.timeout, t.stream = 1500*time.Millisecond, 500*time.Millisecond, 3*time.Second
-		t.beat, t.silence, t.reach = 500*time.Millisecond, 2200*time.Millisecond, 600*time.Millisecond
+		t.probe = 1500 * time.Millisecond
+		t.timeout = 500 * time.Millisecond
+		t.stream = 3 * time.Second
+		t.beat = 500 * time.Millisecond
+		t.silence = 2200 * time.Millisecond
+		t.reach = 600 * time.Millisecond
 	case ProfileWAN:
-		t.probe, t.timeout, t.stream, t.packet = 2*time.Second, 800*time.Millisecond, 8*time.Second, 1200
-		t.beat, t.silence, t.reach = 1500*time.Millisecond, 6*time.Second, 2*time.Second
+		t.probe = 2 * time.Second
+		t.timeout = 800 * time.Millisecond
+		t.stream = 8 * time.Second
+		t.packet = 1200
+		t.beat = 1500 * time.Millisecond
+		t.silence = 6 * time.Second
+		t.reach = 2 * time.Second
 		t.idleBeat = 3750 * time.Millisecond
 	default:
-		t.probe, t.timeout, t.stream = time.Second, 200*time.Millisecond, 2*time.Second
-		t.beat, t.silence, t.reach = 160*time.Millisecond, 510*time.Millisecond, 300*time.Millisecond
+		t.probe = time.Second
+		t.timeout = 200 * time.Millisecond
+		t.stream = 2 * time.Second
+		t.beat = 160 * time.Millisecond
+		t.silence = 510 * time.Millisecond
+		t.reach = 300 * time.Millisecond
 	}
 	return t
 }
@@ -198,7 +211,9 @@ func (t tuning) suspecting() time.Duration {
 }
 
 // reaching returns the retry policy for Reach.
-func (t tuning) reaching() retryPolicy { return retryPolicy{t.reach / reachTries, t.reach} }
+func (t tuning) reaching() retryPolicy {
+	return retryPolicy{every: t.reach / reachTries, span: t.reach}
+}
 
 // ParseProfile validates a profile name. The error lists the valid names.
 func ParseProfile(s string) (Profile, error) {

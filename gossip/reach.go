@@ -95,8 +95,10 @@ func (m *Mesh) Reach(ctx context.Context, id string, addr netip.AddrPort) error 
 func (m *Mesh) reach(ctx context.Context, r *running, id string, addr netip.AddrPort) error {
 	probing, cancel := context.WithCancel(ctx)
 	defer cancel()
-	asked, probed := make(chan error, 1), make(chan error, maxTCPProbes)
-	helped, how := m.askHelpers(probing, r, id, addr), m.link(id).reaching()
+	asked := make(chan error, 1)
+	probed := make(chan error, maxTCPProbes)
+	helped := m.askHelpers(probing, r, id, addr)
+	how := m.link(id).reaching()
 	first := time.Now().Add(how.every)
 	r.wg.Go(func() { asked <- m.ping(probing, r, id, addr, how) })
 	r.wg.Go(func() { r.probeTCP(probing, addr, m.link(id).reach/maxTCPProbes, probed) })
@@ -132,7 +134,7 @@ func (m *Mesh) PingOnce(ctx context.Context, id string, addr netip.AddrPort) err
 	}
 	defer r.end()
 	span := m.link(id).reach
-	if err := m.ping(ctx, r, id, plain(addr), retryPolicy{span / 2, span}); err != nil {
+	if err := m.ping(ctx, r, id, plain(addr), retryPolicy{every: span / 2, span: span}); err != nil {
 		return fmt.Errorf("ping node %s at %s: %w", id, addr, err)
 	}
 	m.reached(id)
@@ -177,7 +179,7 @@ func (m *Mesh) askHelpers(ctx context.Context, r *running, id string, addr netip
 		r.wg.Go(func() {
 			q := message{Kind: kindReach, To: o.ID, About: id, At: addr, Within: how.span * 2 / 3}
 			yes, err := m.ask(ctx, r, o.Addr, q, how)
-			out <- help{o.ID, yes, err}
+			out <- help{by: o.ID, yes: yes, err: err}
 		})
 	}
 	return out

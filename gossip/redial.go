@@ -52,7 +52,8 @@ func (m *Mesh) redial(ctx context.Context, r *running) {
 		case <-timer.C:
 		case <-m.redialNow:
 			for _, t := range targets {
-				t.answered, t.due = 0, time.Now()
+				t.answered = 0
+				t.due = time.Now()
 			}
 		case d := <-done:
 			busy--
@@ -66,7 +67,7 @@ func (m *Mesh) redial(ctx context.Context, r *running) {
 				t.due = time.Now().Add(redialEvery*9/10 + rand.N(redialEvery/5))
 				go func() {
 					defer r.end()
-					done <- dialResult{to, m.dial(r, to)}
+					done <- dialResult{to: to, err: m.dial(r, to)}
 				}()
 			}
 		}
@@ -125,7 +126,8 @@ func (m *Mesh) finish(t *target, d dialResult) {
 		m.opts.Logger.Debug("gossip: cannot reach peer", "peer", d.to, "error", d.err)
 		return
 	}
-	if t.answered++; t.answered >= answeredOften {
+	t.answered++
+	if t.answered >= answeredOften {
 		t.due = time.Now().Add(answeredEvery)
 	}
 }

@@ -297,7 +297,7 @@ type stream struct {
 }
 
 func (t *transport) track(c net.Conn) (*stream, error) {
-	s := &stream{c, t, maxReceived}
+	s := &stream{Conn: c, t: t, left: maxReceived}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open == nil {

@@ -93,8 +93,14 @@ func (v *view) alive(id string, addr netip.AddrPort, raw []byte) {
 		e.goodbye = e.goodbye && !restarted
 		e.Since = time.Now()
 	}
-	updated, rewired := addr != e.Addr || meta != e.Meta, !slices.Equal(broken, e.broken)
-	e.Addr, e.Meta, e.raw, e.broken, e.State, e.held = addr, meta, bytes.Clone(raw), broken, Alive, false
+	updated := addr != e.Addr || meta != e.Meta
+	rewired := !slices.Equal(broken, e.broken)
+	e.Addr = addr
+	e.Meta = meta
+	e.raw = bytes.Clone(raw)
+	e.broken = broken
+	e.State = Alive
+	e.held = false
 	switch {
 	case came || restarted:
 		v.publish(Event{Kind: Joined, Member: e.Member})
@@ -129,7 +135,8 @@ func (v *view) gone(id string) {
 		e.State = Left
 		v.publish(Event{Kind: Departed, Member: e.Member})
 	case v.stalled():
-		e.State, e.held = Lost, true
+		e.State = Lost
+		e.held = true
 		time.AfterFunc(settling, func() { v.release(id) })
 	default:
 		e.State = Lost
@@ -169,7 +176,8 @@ func (v *view) goodbye(id, instance string) bool {
 	e.goodbye = true
 	wake(v.turned)
 	if e.State == Lost {
-		e.State, e.held = Left, false
+		e.State = Left
+		e.held = false
 		v.publish(Event{Kind: Departed, Member: e.Member})
 		wake(v.changed)
 	}
@@ -318,7 +326,7 @@ func (v *view) departed() []farewell {
 	lean.SortFunc(left, func(a, b Member) int { return b.Since.Compare(a.Since) })
 	out := make([]farewell, 0, min(len(left), maxFarewells))
 	for _, e := range left[:min(len(left), maxFarewells)] {
-		out = append(out, farewell{e.ID, e.Meta.Instance})
+		out = append(out, farewell{ID: e.ID, Instance: e.Meta.Instance})
 	}
 	return out
 }

@@ -101,7 +101,8 @@ func (n *Network) Kill(h *Host) {
 	var broken []*conn
 	n.change(func() {
 		h.killed = true
-		h.packets, h.listeners = map[uint16]*packetConn{}, map[uint16]*listener{}
+		h.packets = map[uint16]*packetConn{}
+		h.listeners = map[uint16]*listener{}
 		for c := range h.streams {
 			broken = append(broken, c)
 		}
@@ -275,7 +276,7 @@ func (c *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	if !f.open || f.lost {
 		return len(b), nil
 	}
-	p := packet{net.UDPAddrFromAddrPort(c.host.Addr(c.port)), append([]byte(nil), b...)}
+	p := packet{from: net.UDPAddrFromAddrPort(c.host.Addr(c.port)), data: append([]byte(nil), b...)}
 	if f.delay <= 0 {
 		host.deliver(at.Port(), p)
 	} else {
@@ -443,7 +444,14 @@ func (h *Host) connect(peer *Host, port uint16) (*conn, error) {
 	}
 	h.nextPort++
 	near, far := net.Pipe()
-	mine := &conn{Conn: near, host: h, peer: peer, local: h.Addr(h.nextPort), remote: peer.Addr(port), done: make(chan struct{})}
+	mine := &conn{
+		Conn:   near,
+		host:   h,
+		peer:   peer,
+		local:  h.Addr(h.nextPort),
+		remote: peer.Addr(port),
+		done:   make(chan struct{}),
+	}
 	theirs := &conn{Conn: far, host: peer, peer: h, local: mine.remote, remote: mine.local, done: make(chan struct{})}
 	select {
 	case l.in <- theirs:
