@@ -38,7 +38,8 @@ func (e ExpectedNode) Normalize() (ExpectedNode, error) {
 	if err := cmp.Or(ValidateName(e.Name), ValidateLabels(e.Labels)); err != nil {
 		return e, Invalidf("%w", err)
 	}
-	serial, mac := strings.ToLower(strings.TrimSpace(e.Serial)), strings.TrimSpace(e.MAC)
+	serial := strings.ToLower(strings.TrimSpace(e.Serial))
+	mac := strings.TrimSpace(e.MAC)
 	switch {
 	case (serial == "") == (mac == ""):
 		return e, Invalidf("specify either the board's serial number or its MAC address")

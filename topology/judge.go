@@ -61,7 +61,8 @@ func Judge(n Node, f Facts, at time.Time) (Node, bool, error) {
 		case f.Configured && f.Reported:
 			signal = SignalStalled
 		case f.Late:
-			signal, reasons = SignalStalled, reasons.With(ReasonReadinessFailed)
+			signal = SignalStalled
+			reasons = reasons.With(ReasonReadinessFailed)
 		default:
 			return n, false, nil
 		}

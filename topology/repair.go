@@ -224,7 +224,12 @@ func (c census) replace() (RepairStep, bool) {
 		why := c.tooFewEligible("replace it")
 		return RepairStep{Kind: RepairStuck, Words: since + ", and " + why, Reason: "master " + lost.Name + " is lost, and " + why}, true
 	}
-	step := RepairStep{Kind: RepairReplace, Node: lost.Node, Words: since + ": it is being demoted.", Reason: "it was lost for " + Roughly(lost.LostFor)}
+	step := RepairStep{
+		Kind:   RepairReplace,
+		Node:   lost.Node,
+		Words:  since + ": it is being demoted.",
+		Reason: "it was lost for " + Roughly(lost.LostFor),
+	}
 	if need > 0 {
 		step.Words = since + ": " + c.candidates[0].Name + " is replacing it."
 		step.Reason += ", and " + c.candidates[0].Name + " replaces it"
@@ -274,7 +279,8 @@ func (c census) endangered(lost Standing, since string) (RepairStep, bool) {
 
 // promotionsFor returns the number of subs to promote when lost is removed. All overdue voters are removed together.
 func (c census) promotionsFor(lost Standing) int {
-	removed, keep := 1, min(c.f.Masters, len(c.masters))
+	removed := 1
+	keep := min(c.f.Masters, len(c.masters))
 	switch lost.Seat {
 	case SeatJoining:
 		return 0 // it holds no data and may be blocking other nodes from joining
@@ -352,7 +358,8 @@ func (c census) waitStep() RepairStep {
 	}
 	n := c.pending[0]
 	words := fmt.Sprintf("Master %s has been lost for %s", n.Name, Roughly(n.LostFor))
-	need, left := c.promotionsFor(n), Roughly(c.again)
+	need := c.promotionsFor(n)
+	left := Roughly(c.again)
 	switch {
 	case need > len(c.candidates):
 		words += ", and " + c.tooFewEligible("replace it in "+left)
@@ -404,7 +411,8 @@ type Joiners struct {
 // The timers restart while a voter is missing, because the store accepts no new members then. A joining master has no
 // vote, so giving up on it does not affect quorum.
 func (j *Joiners) Look(nodes []Standing, running, limit time.Duration) (late Node, again time.Duration) {
-	joining, missing := map[string]Standing{}, false
+	joining := map[string]Standing{}
+	missing := false
 	for _, n := range nodes {
 		switch {
 		case n.Role == RoleMaster && n.Seat == SeatJoining:
@@ -415,7 +423,8 @@ func (j *Joiners) Look(nodes []Standing, running, limit time.Duration) (late Nod
 		}
 	}
 	if j.since == nil {
-		j.since, j.failed = map[string]time.Duration{}, map[string]bool{}
+		j.since = map[string]time.Duration{}
+		j.failed = map[string]bool{}
 	}
 	maps.DeleteFunc(j.since, func(id string, _ time.Duration) bool { _, ok := joining[id]; return !ok })
 	for id, n := range joining {

@@ -144,7 +144,8 @@ type loss struct {
 // Look updates l from the current records and returns how long each lost node has been lost, by node ID. wall is the
 // wall clock time, steady is a monotonic time with a fixed origin, and after is replace_after.
 func (l *Losses) Look(nodes []Node, wall time.Time, steady, after time.Duration) map[string]time.Duration {
-	now, out := make(map[string]loss), make(map[string]time.Duration)
+	now := make(map[string]loss)
+	out := make(map[string]time.Duration)
 	for _, n := range nodes {
 		if !n.Lost() {
 			continue

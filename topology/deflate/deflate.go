@@ -45,7 +45,8 @@ func Parts(parts [][]byte) []byte {
 // Expand reverses Parts, and returns the parts joined.
 func Expand(compressed []byte) ([]byte, error) {
 	var out bytes.Buffer
-	in, dict := bytes.NewReader(compressed), []byte(dictionary)
+	in := bytes.NewReader(compressed)
+	dict := []byte(dictionary)
 	r := flate.NewReader(in)
 	for in.Len() > 0 {
 		err := r.(flate.Resetter).Reset(in, dict)
