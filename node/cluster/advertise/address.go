@@ -38,7 +38,10 @@ func Find(dir *datadir.Dir, m datadir.Membership, logger *slog.Logger) (*Address
 	}
 	left, _ := netip.ParseAddr(m.Left) // zero if m.Left is empty
 	a := &Address{dir: dir, m: m, logger: logger, attached: make(chan netip.Addr, 1)}
-	a.place = selector{current: netmon.Place{Addr: at, Interface: m.Interface}, previous: netmon.Place{Addr: left, Interface: m.LeftInterface}}
+	a.place = selector{
+		current:  netmon.Place{Addr: at, Interface: m.Interface},
+		previous: netmon.Place{Addr: left, Interface: m.LeftInterface},
+	}
 	if moved, _ := a.update(); moved {
 		logger.Info("node address changed since the last run", "from", at, "to", a.place.current.Addr)
 	}

@@ -33,7 +33,8 @@ func (a *selector) update(own []netmon.Place, preferred func() []netip.Addr, now
 		return 0
 	}
 	if p, ok := successor(a.current, own, preferred); ok {
-		a.current, a.since = p, time.Time{}
+		a.current = p
+		a.since = time.Time{}
 		return 0
 	}
 	if len(own) == 0 {
@@ -49,7 +50,8 @@ func (a *selector) update(own []netmon.Place, preferred func() []netip.Addr, now
 	if !a.previous.Addr.IsValid() {
 		a.previous = a.current
 	}
-	a.current, a.since = first(own, preferred()), time.Time{}
+	a.current = first(own, preferred())
+	a.since = time.Time{}
 	return 0
 }
 
@@ -78,7 +80,10 @@ func first(places []netmon.Place, preferred []netip.Addr) netmon.Place {
 }
 
 func (a selector) save(m *datadir.Membership) {
-	m.Address, m.Interface, m.LeftInterface, m.Left = a.current.Addr.String(), a.current.Interface, a.previous.Interface, ""
+	m.Address = a.current.Addr.String()
+	m.Interface = a.current.Interface
+	m.LeftInterface = a.previous.Interface
+	m.Left = ""
 	if a.previous.Addr.IsValid() {
 		m.Left = a.previous.Addr.String()
 	}

@@ -74,7 +74,9 @@ func (f *Finder) Found() []string {
 		}
 	}
 	for _, m := range f.opts.Mesh.Members() {
-		if m.State != gossip.Alive || m.Meta.Role != string(topology.RoleMaster) || m.Meta.API.Port() == 0 || !m.Meta.API.IsValid() {
+		liveMaster := m.State == gossip.Alive && m.Meta.Role == string(topology.RoleMaster)
+		hasAPI := m.Meta.API.Port() != 0 && m.Meta.API.IsValid()
+		if !liveMaster || !hasAPI {
 			continue
 		}
 		add(m.Meta.API.String())
@@ -96,7 +98,12 @@ func (f *Finder) Seek() { wake.Up(f.requested) }
 
 // Run searches the local network, with backoff, for as long as Seek keeps being called. It returns when ctx is done.
 func (f *Finder) Run(ctx context.Context) error {
-	pause := &backoff.ExponentialBackOff{InitialInterval: 2 * time.Second, RandomizationFactor: 0.5, Multiplier: 1.6, MaxInterval: time.Minute}
+	pause := &backoff.ExponentialBackOff{
+		InitialInterval:     2 * time.Second,
+		RandomizationFactor: 0.5,
+		Multiplier:          1.6,
+		MaxInterval:         time.Minute,
+	}
 	var first, last time.Time
 	for {
 		select {
@@ -197,7 +204,14 @@ type Seeker struct {
 // NewSeeker returns a Seeker. view returns this node's view of the cluster. met is called when mDNS finds a master at a
 // new address.
 func NewSeeker(o Options, members Members, view func() workload.View, met func()) *Seeker {
-	return &Seeker{opts: o, store: members, view: view, met: met, moved: make(chan struct{}, 1), near: map[string]string{}}
+	return &Seeker{
+		opts:  o,
+		store: members,
+		view:  view,
+		met:   met,
+		moved: make(chan struct{}, 1),
+		near:  map[string]string{},
+	}
 }
 
 // Moved triggers an immediate search because a master may have changed address.
@@ -205,7 +219,12 @@ func (s *Seeker) Moved() { wake.Up(s.moved) }
 
 // Run searches, with backoff, while any master is unreachable. It returns when ctx is done.
 func (s *Seeker) Run(ctx context.Context) error {
-	pause := &backoff.ExponentialBackOff{InitialInterval: time.Second, RandomizationFactor: 0.5, Multiplier: 1.6, MaxInterval: time.Minute}
+	pause := &backoff.ExponentialBackOff{
+		InitialInterval:     time.Second,
+		RandomizationFactor: 0.5,
+		Multiplier:          1.6,
+		MaxInterval:         time.Minute,
+	}
 	tick := time.NewTicker(unreachedEvery)
 	defer tick.Stop()
 	var next time.Time

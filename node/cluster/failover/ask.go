@@ -91,7 +91,7 @@ func (c *Controller) askMasters(ctx context.Context, addresses []string, mine wo
 				answers <- nil
 				return
 			}
-			answers <- &masterStatus{address, s}
+			answers <- &masterStatus{address: address, Standing: s}
 		}()
 	}
 	var out []masterStatus

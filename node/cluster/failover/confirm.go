@@ -67,7 +67,8 @@ func (c *Controller) ConfirmLeadership(ctx context.Context) error {
 	// The query serves all blocked callers, so one caller must not cancel it.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmTimeout)
 	defer cancel()
-	mine, others := c.master.Epoch(), c.reachable()
+	mine := c.master.Epoch()
+	others := c.reachable()
 	answers := c.askMasters(ctx, others, workload.Standing{Epoch: mine})
 	for _, s := range answers {
 		if s.Epoch.Newer(mine) {

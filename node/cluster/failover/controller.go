@@ -113,8 +113,14 @@ type Controller struct {
 // New returns a Controller. Call ChooseStore before any other method.
 func New(o Options) *Controller {
 	return &Controller{
-		opts: o, logger: o.Config.Logger, m: o.Membership, started: time.Now(),
-		role: make(chan topology.Role, 1), removed: make(chan struct{}), restart: make(chan struct{}, 1), checkEpochs: make(chan struct{}, 1),
+		opts:        o,
+		logger:      o.Config.Logger,
+		m:           o.Membership,
+		started:     time.Now(),
+		role:        make(chan topology.Role, 1),
+		removed:     make(chan struct{}),
+		restart:     make(chan struct{}, 1),
+		checkEpochs: make(chan struct{}, 1),
 	}
 }
 
@@ -188,7 +194,11 @@ func (c *Controller) RunStore(ctx context.Context) error {
 		return nil
 	case (errors.Is(err, store.ErrDamaged) || errors.Is(err, store.ErrNotJoined)) && !c.storeWasReady():
 		c.logger.Error("this master's store is unusable; starting recovery", "error", err)
-		if _, keepErr := c.opts.Dir.Change(func(m *datadir.Membership) { m.Damage, m.Joining = err.Error(), errors.Is(err, store.ErrNotJoined) }); keepErr != nil {
+		recordDamage := func(m *datadir.Membership) {
+			m.Damage = err.Error()
+			m.Joining = errors.Is(err, store.ErrNotJoined)
+		}
+		if _, keepErr := c.opts.Dir.Change(recordDamage); keepErr != nil {
 			return fmt.Errorf("record that the store is damaged: %w", keepErr)
 		}
 		return ErrRestart

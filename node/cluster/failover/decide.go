@@ -85,7 +85,9 @@ type Decision struct {
 	Reason string
 }
 
-func wait(format string, args ...any) Decision { return Decision{Wait, fmt.Sprintf(format, args...)} }
+func wait(format string, args ...any) Decision {
+	return Decision{Action: Wait, Reason: fmt.Sprintf(format, args...)}
+}
 
 // Leaders returns the addresses of the masters that have a quorum in an epoch that this master may follow.
 func (f Facts) Leaders() (addresses []string) {
@@ -121,7 +123,10 @@ func (f Facts) Decide() Decision {
 	case f.Damage == "" && !f.outdated():
 		return wait("%s", f.Full)
 	case len(f.Leaders()) > 0:
-		return Decision{Follow, "other masters have a quorum: " + strings.Join(f.Leaders(), ", ")}
+		return Decision{
+			Action: Follow,
+			Reason: "other masters have a quorum: " + strings.Join(f.Leaders(), ", "),
+		}
 	case f.outdated():
 		return wait("cannot reach a master with a quorum in epoch %s; if those masters are lost, run `piccolo recover` to make this node the master with the data from epoch %d", f.Epoch, max(f.StoreEpoch, 1))
 	}
@@ -152,7 +157,7 @@ func (f Facts) alone() Decision {
 	case f.Failed && f.Waited < RebuildPause:
 		return wait("cannot rebuild the store from the remaining data; retrying every %s", RebuildPause)
 	}
-	return Decision{Rebuild, f.Left.String()}
+	return Decision{Action: Rebuild, Reason: f.Left.String()}
 }
 
 // Refusal holds the reason for refusing an operation and a hint. The zero value means that the operation is allowed.
@@ -162,19 +167,31 @@ type Refusal struct{ Reason, Hint string }
 // local data remains.
 func (f Facts) RecoveryRefusal() Refusal {
 	if !f.Away && f.Majority && !f.Disputed {
-		return Refusal{"the masters have a quorum, so there is nothing to recover", "run `piccolo status` to list the masters, and `piccolo node rm` to remove one that is permanently lost"}
+		return Refusal{
+			Reason: "the masters have a quorum, so there is nothing to recover",
+			Hint:   "run `piccolo status` to list the masters, and `piccolo node rm` to remove one that is permanently lost",
+		}
 	}
 	for _, a := range f.Answers {
 		switch {
 		case !a.Leads:
 		case f.Away:
-			return Refusal{"the master at " + a.Address + " has a quorum, and this node will rejoin it automatically", "run `piccolo status` on this node to see the progress"}
+			return Refusal{
+				Reason: "the master at " + a.Address + " has a quorum, and this node will rejoin it automatically",
+				Hint:   "run `piccolo status` on this node to see the progress",
+			}
 		case a.Epoch.Newer(f.Epoch), !f.Disputed && !f.Epoch.Rival(a.Epoch):
-			return Refusal{"the master at " + a.Address + " is reachable and has a quorum; only this node's store is cut off from it", "check that the etcd port (2380 by default) is open between the masters"}
+			return Refusal{
+				Reason: "the master at " + a.Address + " is reachable and has a quorum; only this node's store is cut off from it",
+				Hint:   "check that the etcd port (2380 by default) is open between the masters",
+			}
 		}
 	}
 	if f.Away && f.Left.Source == "" {
-		return Refusal{"no copy of the data remains on this node; lost: " + f.Left.Lost, "run it on another surviving master; if there is none, restore a backup on a new board"}
+		return Refusal{
+			Reason: "no copy of the data remains on this node; lost: " + f.Left.Lost,
+			Hint:   "run it on another surviving master; if there is none, restore a backup on a new board",
+		}
 	}
 	return Refusal{}
 }

@@ -30,7 +30,8 @@ func (c *Controller) outdated() bool {
 
 // saveNewestEpoch saves and returns the newest epoch known to this master or found in answers.
 func (c *Controller) saveNewestEpoch(answers []masterStatus) workload.Epoch {
-	newest, rival := c.epoch(), ""
+	newest := c.epoch()
+	rival := ""
 	for _, s := range answers {
 		switch {
 		case s.Epoch.Newer(newest):
@@ -124,7 +125,7 @@ type newerEpochReport struct {
 // ReportNewerEpoch records that a node follows a newer epoch than this master.
 func (c *Controller) ReportNewerEpoch(node string, knows workload.Epoch) {
 	if knows.Number <= c.master.Epoch().Known().Number+EpochMargin {
-		c.reportedEpoch.Store(&newerEpochReport{node, knows, time.Now()})
+		c.reportedEpoch.Store(&newerEpochReport{node: node, epoch: knows, at: time.Now()})
 	}
 }
 

@@ -12,7 +12,15 @@ import (
 )
 
 func (c *Controller) facts(answers []masterStatus) Facts {
-	f := Facts{Damage: c.m.Damage, Full: c.diskFull(), Epoch: c.epoch(), StoreEpoch: c.m.StoreEpoch, Joining: c.m.Joining, Failed: c.failed != "", Away: c.rejoin != nil}
+	f := Facts{
+		Damage:     c.m.Damage,
+		Full:       c.diskFull(),
+		Epoch:      c.epoch(),
+		StoreEpoch: c.m.StoreEpoch,
+		Joining:    c.m.Joining,
+		Failed:     c.failed != "",
+		Away:       c.rejoin != nil,
+	}
 	for _, s := range answers {
 		f.Answers = append(f.Answers, Answer{Address: s.address, Epoch: s.Epoch, Revision: s.Revision, Leads: s.Quorum})
 	}
@@ -21,7 +29,12 @@ func (c *Controller) facts(answers []masterStatus) Facts {
 
 // leftOf describes the data that r would recover.
 func (c *Controller) leftOf(r store.Remedy) Left {
-	l := Left{Source: string(r.Way), Revision: r.Revision, Lost: r.Lost, OnlyVoter: slices.Equal(r.Voters, []string{c.m.ID})}
+	l := Left{
+		Source:    string(r.Way),
+		Revision:  r.Revision,
+		Lost:      r.Lost,
+		OnlyVoter: slices.Equal(r.Voters, []string{c.m.ID}),
+	}
 	if r.Way == store.WayNone {
 		l.Source = ""
 	}

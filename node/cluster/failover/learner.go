@@ -40,14 +40,16 @@ func (c *Controller) followAfterRemoval(ctx context.Context) (bool, error) {
 	}
 	soon, cancel := context.WithTimeout(ctx, reopenTimeout)
 	defer cancel()
-	peers, err := masterconn.JoinStore(soon, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort), true)
+	peerAddress := workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort)
+	peers, err := masterconn.JoinStore(soon, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, peerAddress, true)
 	if err != nil {
 		return false, err
 	}
 	// Save the peers first: with neither a directory nor peers, the store would bootstrap a new cluster. followLeaders
 	// uses the opposite order because its store stays marked unusable until the end.
 	_, err = c.opts.Dir.Change(func(m *datadir.Membership) {
-		m.Peers, m.Loss = peers, false
+		m.Peers = peers
+		m.Loss = false
 		m.Notice = "this master lost its vote and rejoined the store as a non-voter"
 	})
 	if err != nil {

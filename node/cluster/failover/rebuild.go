@@ -29,9 +29,12 @@ func (c *Controller) dropStaleRequest(ctx context.Context) error {
 		var err error
 		c.m, err = c.opts.Dir.Change(func(m *datadir.Membership) {
 			if m.Begin.From > 0 {
-				m.Damage, m.Joining = notice, true
+				m.Damage = notice
+				m.Joining = true
 			}
-			m.Begin, m.Notice, m.Loss = nil, notice, false
+			m.Begin = nil
+			m.Notice = notice
+			m.Loss = false
 		})
 		return err
 	}
@@ -41,7 +44,8 @@ func (c *Controller) dropStaleRequest(ctx context.Context) error {
 // rebuildStore rebuilds the store from the best local copy and starts a new epoch. On failure it leaves the node
 // unchanged and sets c.failed.
 func (c *Controller) rebuildStore(ctx context.Context) error {
-	o, reason := c.StoreOptions(), c.m.Begin.Reason
+	o := c.StoreOptions()
+	reason := c.m.Begin.Reason
 	o.Join = nil
 	remedy, err := store.FindRemedy(ctx, o.Dir, c.opts.Snapshots)
 	if err == nil && remedy.Way == store.WayNone {
@@ -73,13 +77,19 @@ func (c *Controller) rebuildStore(ctx context.Context) error {
 		}
 		if before.From > 0 { // an earlier attempt was interrupted
 			restored.From = min(restored.From, before.From)
-			remedy.Revision, remedy.Lost = restored.From, before.Lost+"; "+remedy.Lost
+			remedy.Revision = restored.From
+			remedy.Lost = before.Lost + "; " + remedy.Lost
 		}
 		c.logger.Warn("this master's store was recreated", "from", remedy.Way, "lost", remedy.Lost, "replayed", restored.Replayed, "records", restored.Records, "revision", restored.From, "aside", aside.Path, "trouble", aside.Trouble)
 		edit = func(m *datadir.Membership) {
 			m.BeginEpoch(m.Begin.After, restored.From, restored.Revision, reason, c.opts.Clock.Now())
-			m.Notice, m.Loss = describeRebuild(m.Epoch, remedy, aside), true
-			m.Audit, m.Begin, m.Damage, m.Joining, m.Peers = m.Begin.Audit, nil, "", false, nil
+			m.Notice = describeRebuild(m.Epoch, remedy, aside)
+			m.Loss = true
+			m.Audit = m.Begin.Audit
+			m.Begin = nil
+			m.Damage = ""
+			m.Joining = false
+			m.Peers = nil
 		}
 	}
 	c.m, err = c.opts.Dir.Change(edit)

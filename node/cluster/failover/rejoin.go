@@ -126,7 +126,8 @@ func (r *rejoin) tryOnce(ctx context.Context) error {
 			}
 			r.remedy = &left
 		}
-		mine.Damaged, mine.Revision = true, r.remedy.Revision
+		mine.Damaged = true
+		mine.Revision = r.remedy.Revision
 	}
 	answers := r.c.askMasters(ctx, r.c.reachable(), mine)
 	r.c.saveNewestEpoch(answers)
@@ -136,7 +137,8 @@ func (r *rejoin) tryOnce(ctx context.Context) error {
 // act carries out the decision. An error explains why this master still has no store.
 func (r *rejoin) act(ctx context.Context, answers []masterStatus) error {
 	f := r.c.facts(answers)
-	f.Others, f.Waited = r.c.otherMasters(), time.Since(r.began)
+	f.Others = r.c.otherMasters()
+	f.Waited = time.Since(r.began)
 	if r.remedy != nil {
 		f.Left = r.c.leftOf(*r.remedy)
 	}
@@ -159,7 +161,8 @@ func (r *rejoin) act(ctx context.Context, answers []masterStatus) error {
 // they have accepted this master.
 func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 	c := r.c
-	peers, err := masterconn.JoinStore(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort), true)
+	peerAddress := workload.HostPort(c.opts.Node.Address().String(), c.m.EtcdPeerPort)
+	peers, err := masterconn.JoinStore(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, lead, peerAddress, true)
 	if err != nil {
 		return err
 	}
@@ -167,14 +170,18 @@ func (r *rejoin) followLeaders(ctx context.Context, lead []string) error {
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return err
 	}
-	epoch, notice := c.epoch(), fmt.Sprintf("%s; the store was restored from the other masters", r.reason)
+	epoch := c.epoch()
+	notice := fmt.Sprintf("%s; the store was restored from the other masters", r.reason)
 	if aside.Path != "" {
 		c.logger.Warn("moved the local store aside", "path", aside.Path, "bytes", aside.Bytes, "removed", aside.Removed)
 		notice += ", and the old files are in " + aside.Path
 	}
 	_, err = c.opts.Dir.Change(func(m *datadir.Membership) {
 		m.Loss = m.Damage != "" && !m.Joining // no data is missing, but an SD card that corrupted files will do so again
-		m.Damage, m.Joining, m.Peers, m.Notice = "", false, peers, notice
+		m.Damage = ""
+		m.Joining = false
+		m.Peers = peers
+		m.Notice = notice
 		m.Follow(epoch)
 	})
 	return err

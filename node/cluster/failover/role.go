@@ -56,7 +56,12 @@ func (c *Controller) ChangeRole(ctx context.Context) error {
 // tryRole retries a role change until it succeeds, a newer plan cancels it, a restart is requested, or ctx is done. It
 // reports whether to restart.
 func (c *Controller) tryRole(ctx context.Context, want topology.Role) bool {
-	pause := &backoff.ExponentialBackOff{InitialInterval: 200 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: 10 * time.Second}
+	pause := &backoff.ExponentialBackOff{
+		InitialInterval:     200 * time.Millisecond,
+		RandomizationFactor: 0.5,
+		Multiplier:          1.5,
+		MaxInterval:         10 * time.Second,
+	}
 	for {
 		err := c.changeRole(ctx, want)
 		if err == nil {
@@ -95,7 +100,9 @@ func (c *Controller) changeRole(ctx context.Context, role topology.Role) error {
 	if err != nil {
 		return err
 	}
-	m.Role, m.Peers, m.Address = role, nil, c.opts.Node.Address().String()
+	m.Role = role
+	m.Peers = nil
+	m.Address = c.opts.Node.Address().String()
 	m.Masters = nil
 	for _, n := range c.opts.Node.View().Nodes {
 		if n.Role == topology.RoleMaster && n.ID != m.ID && n.APIPort > 0 {
@@ -111,7 +118,12 @@ func (c *Controller) changeRole(ctx context.Context, role topology.Role) error {
 		return err
 	}
 	_, err = c.opts.Dir.Change(func(now *datadir.Membership) {
-		now.Role, now.Address, now.Masters, now.Peers, now.APIPort, now.EtcdPeerPort = m.Role, m.Address, m.Masters, m.Peers, m.APIPort, m.EtcdPeerPort
+		now.Role = m.Role
+		now.Address = m.Address
+		now.Masters = m.Masters
+		now.Peers = m.Peers
+		now.APIPort = m.APIPort
+		now.EtcdPeerPort = m.EtcdPeerPort
 		now.Follow(now.Epoch)
 	})
 	return err
@@ -141,7 +153,8 @@ func (c *Controller) becomeMaster(ctx context.Context, m *datadir.Membership) er
 	if peer, err := pki.CertificatePeer(c.opts.Source.Current()); err != nil || peer.Role != topology.RoleMaster {
 		return fmt.Errorf("the new certificate does not have the master role: %w", errors.Join(err, topology.ErrTransition))
 	}
-	m.Peers, err = masterconn.JoinStore(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, m.Masters, workload.HostPort(m.Address, m.EtcdPeerPort), false)
+	peerAddress := workload.HostPort(m.Address, m.EtcdPeerPort)
+	m.Peers, err = masterconn.JoinStore(ctx, c.opts.Dir, c.opts.Source, c.opts.Clock, m.Masters, peerAddress, false)
 	return err
 }
 

@@ -148,7 +148,11 @@ func (c *Controller) Status() *api.StoreStatus {
 		return nil
 	}
 	if c.rejoin != nil {
-		return &api.StoreStatus{State: api.StoreAway, Since: &c.rejoin.since, Reason: joined(c.failed, c.rejoin.describe())}
+		return &api.StoreStatus{
+			State:  api.StoreAway,
+			Since:  &c.rejoin.since,
+			Reason: joined(c.failed, c.rejoin.describe()),
+		}
 	}
 	_, newer := c.newerEpochElsewhere()
 	s := &api.StoreStatus{State: api.StoreServing, Reason: joined(c.failed, c.health.conflict(), newer)}
@@ -157,7 +161,8 @@ func (c *Controller) Status() *api.StoreStatus {
 		s.Since = &c.started
 	}
 	if s.Since != nil {
-		s.State, s.Partial = api.StoreNoMajority, c.partial()
+		s.State = api.StoreNoMajority
+		s.Partial = c.partial()
 		s.Reason = joined(c.failed, c.whyNoMajority())
 	}
 	return s

@@ -13,10 +13,21 @@ import (
 // StoreOptions returns the options for a master's store member.
 func StoreOptions(dir *datadir.Dir, m datadir.Membership, sealer *store.Sealer, logger *slog.Logger) store.Options {
 	return store.Options{
-		Name: m.ID, Label: m.Name, Dir: dir.Join(datadir.EtcdDir), Sealer: sealer, Logger: logger,
-		PeerListen: netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(m.EtcdPeerPort)).String(), PeerAdvertise: workload.HostPort(m.Address, m.EtcdPeerPort),
-		PeerTLS: store.PeerTLS{CertFile: dir.Join(pki.NodeCrtFile), KeyFile: dir.Join(pki.NodeKeyFile), CAFile: dir.Join(pki.CACrtFile), PeerName: pki.MasterDNSName, Zone: pki.Zone},
-		Join:    m.Peers,
+		Name:          m.ID,
+		Label:         m.Name,
+		Dir:           dir.Join(datadir.EtcdDir),
+		Sealer:        sealer,
+		Logger:        logger,
+		PeerListen:    netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(m.EtcdPeerPort)).String(),
+		PeerAdvertise: workload.HostPort(m.Address, m.EtcdPeerPort),
+		PeerTLS: store.PeerTLS{
+			CertFile: dir.Join(pki.NodeCrtFile),
+			KeyFile:  dir.Join(pki.NodeKeyFile),
+			CAFile:   dir.Join(pki.CACrtFile),
+			PeerName: pki.MasterDNSName,
+			Zone:     pki.Zone,
+		},
+		Join: m.Peers,
 	}
 }
 

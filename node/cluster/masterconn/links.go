@@ -78,7 +78,12 @@ func (l *Links) Dial(ctx context.Context, address string) (*client.Agent, error)
 }
 
 func (l *Links) dial(ctx context.Context, address string, anonymous bool) (*client.Agent, error) {
-	config, err := pki.ClientTLS(pki.ClientOptions{Source: l.opts.Source, Anonymous: anonymous, Clock: l.opts.Clock, Doubting: l.opts.Member.Role == topology.RoleMaster})
+	config, err := pki.ClientTLS(pki.ClientOptions{
+		Source:    l.opts.Source,
+		Anonymous: anonymous,
+		Clock:     l.opts.Clock,
+		Doubting:  l.opts.Member.Role == topology.RoleMaster,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -111,8 +116,17 @@ func (l *Links) renewExpired(ctx context.Context, address string) error {
 		ip = link.Own
 	}
 	a, err := link.Register(ctx, l.opts.Identity, workload.Registration{
-		NodeID: l.opts.Member.ID, Name: l.opts.Member.Name, IP: ip, Role: l.opts.Member.Role, Platform: machine.Platform(), Version: l.opts.Version, Format: topology.Format,
-		MachineID: machine.ID(), GossipPort: l.opts.Member.GossipPort, APIPort: l.opts.Member.APIPort, Time: l.opts.Clock.Now(),
+		NodeID:     l.opts.Member.ID,
+		Name:       l.opts.Member.Name,
+		IP:         ip,
+		Role:       l.opts.Member.Role,
+		Platform:   machine.Platform(),
+		Version:    l.opts.Version,
+		Format:     topology.Format,
+		MachineID:  machine.ID(),
+		GossipPort: l.opts.Member.GossipPort,
+		APIPort:    l.opts.Member.APIPort,
+		Time:       l.opts.Clock.Now(),
 	})
 	if err != nil {
 		return err

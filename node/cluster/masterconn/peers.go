@@ -41,7 +41,15 @@ type Peers struct {
 // NewPeers returns a Peers. It does not connect. status checks a newly connected master and returns an error if it must
 // not be followed. clocks compares clocks with a followed master until its context is done.
 func NewPeers(links *Links, status func(context.Context, *client.Agent) error, clocks func(context.Context, *client.Agent)) *Peers {
-	return &Peers{links: links, status: status, clocks: clocks, fresh: make(chan struct{}, 1), masters: map[string]string{}, open: map[string]*client.Agent{}, heard: map[string]time.Time{}}
+	return &Peers{
+		links:   links,
+		status:  status,
+		clocks:  clocks,
+		fresh:   make(chan struct{}, 1),
+		masters: map[string]string{},
+		open:    map[string]*client.Agent{},
+		heard:   map[string]time.Time{},
+	}
 }
 
 // SetMasters updates the set of masters from a view.

@@ -77,7 +77,12 @@ func ask[T any](ctx context.Context, source *pki.Source, clock *pki.Clock, maste
 		defer func() { err = errors.Join(err, link.Close()) }()
 		return call(ctx, link)
 	}
-	wait := &backoff.ExponentialBackOff{InitialInterval: 200 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 1.5, MaxInterval: 2 * time.Second}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval:     200 * time.Millisecond,
+		RandomizationFactor: 0.5,
+		Multiplier:          1.5,
+		MaxInterval:         2 * time.Second,
+	}
 	return backoff.Retry(ctx, func() (T, error) {
 		var all error
 		for _, address := range masters {

@@ -30,7 +30,12 @@ type Subject interface {
 // nothing. A signal on changed reloads the subject and the machine's interfaces. If there is no network, Announce calls
 // failed once and keeps retrying.
 func Announce[S Subject](ctx context.Context, now func() S, changed <-chan struct{}, failed func(error)) error {
-	wait := &backoff.ExponentialBackOff{InitialInterval: time.Second, RandomizationFactor: 0.2, Multiplier: 2, MaxInterval: 10 * time.Minute}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval:     time.Second,
+		RandomizationFactor: 0.2,
+		Multiplier:          2,
+		MaxInterval:         10 * time.Minute,
+	}
 	reported := false
 	var server *announcer
 	for {
@@ -141,7 +146,14 @@ func listen[S Subject](s S, ifaces []net.Interface) (*announcer, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &announcer{subject: s, r: newResponder(s.zone()), networks: indexes(ifaces), conns: conns, stop: make(chan struct{}), prefixes: map[int][]netip.Prefix{}}
+	a := &announcer{
+		subject:  s,
+		r:        newResponder(s.zone()),
+		networks: indexes(ifaces),
+		conns:    conns,
+		stop:     make(chan struct{}),
+		prefixes: map[int][]netip.Prefix{},
+	}
 	for _, i := range ifaces {
 		a.prefixes[i.Index] = netmon.Prefixes(i)
 	}

@@ -81,7 +81,8 @@ func (b *browser) ask(ctx context.Context, conns []groupConn, networks []int) er
 	tick := time.NewTicker(askAgain)
 	defer tick.Stop()
 	for first := true; ; first = false {
-		asked, errs := false, []error(nil)
+		var errs []error
+		asked := false
 		for _, c := range conns {
 			for _, network := range networks {
 				err := c.sendToGroup(b.packet, network)
@@ -115,7 +116,8 @@ func (b *browser) read(ctx context.Context, c groupConn) {
 func (b *browser) readAnswer(ctx context.Context, packet []byte) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.answers++; b.answers > maxAnswers {
+	b.answers++
+	if b.answers > maxAnswers {
 		return false
 	}
 	for _, m := range answer(packet, b.id) {

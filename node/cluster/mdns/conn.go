@@ -60,7 +60,7 @@ func openConns(join []net.Interface) ([]groupConn, error) {
 				errs = errors.Join(errs, err)
 				continue
 			}
-			c := groupConn{f.wrap(socket), f.group}
+			c := groupConn{packetConn: f.wrap(socket), group: f.group}
 			if err := errors.Join(c.configure(), c.join(ifaces)); err != nil {
 				errs = errors.Join(errs, err, c.Close())
 				continue
@@ -77,9 +77,11 @@ func openConns(join []net.Interface) ([]groupConn, error) {
 // listenGroup binds a socket to the group address; index is the interface for an IPv6 group. Package net would bind the
 // wildcard address instead, which steals Avahi's unicast packets and receives queries from other networks.
 func listenGroup(group net.IP, index int) (net.PacketConn, error) {
-	family, at := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: mdnsPort, Addr: [16]byte(group), ZoneId: uint32(index)})
+	family := unix.AF_INET6
+	at := unix.Sockaddr(&unix.SockaddrInet6{Port: mdnsPort, Addr: [16]byte(group), ZoneId: uint32(index)})
 	if v4 := group.To4(); v4 != nil {
-		family, at = unix.AF_INET, &unix.SockaddrInet4{Port: mdnsPort, Addr: [4]byte(v4)}
+		family = unix.AF_INET
+		at = &unix.SockaddrInet4{Port: mdnsPort, Addr: [4]byte(v4)}
 	}
 	syscall.ForkLock.RLock()
 	fd, err := unix.Socket(family, unix.SOCK_DGRAM, 0)
@@ -104,7 +106,8 @@ func (c groupConn) join(ifaces []net.Interface) error {
 	some := false
 	for _, i := range ifaces {
 		err := c.JoinGroup(&i, &net.UDPAddr{IP: c.group})
-		some, errs = some || err == nil, errors.Join(errs, err)
+		some = some || err == nil
+		errs = errors.Join(errs, err)
 	}
 	if some {
 		return nil

@@ -49,7 +49,8 @@ func (m Master) validate() error {
 	if m.ID == "" || len(m.ID) > 63 || strings.ContainsFunc(m.ID, func(r rune) bool { return !lowerDigit(r) && r != '-' }) {
 		return fmt.Errorf("%w: node id %.70q", ErrInvalid, m.ID)
 	}
-	if len(m.Fingerprint) != FingerprintPrefix || strings.ContainsFunc(m.Fingerprint, func(r rune) bool { return !strings.ContainsRune("0123456789abcdef", r) }) {
+	notHex := func(r rune) bool { return !strings.ContainsRune("0123456789abcdef", r) }
+	if len(m.Fingerprint) != FingerprintPrefix || strings.ContainsFunc(m.Fingerprint, notHex) {
 		return fmt.Errorf("%w: fingerprint %.70q", ErrInvalid, m.Fingerprint)
 	}
 	for what, name := range map[string]string{"node": m.Name, "cluster": m.Cluster} {

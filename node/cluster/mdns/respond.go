@@ -137,7 +137,10 @@ func asksFor(q dnsmessage.Question, name string, types ...dnsmessage.Type) bool 
 
 // record builds a resource record. name must already be validated.
 func record(name string, class dnsmessage.Class, ttl uint32, body dnsmessage.ResourceBody) dnsmessage.Resource {
-	return dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: nameOf(name), Class: class, TTL: ttl}, Body: body}
+	return dnsmessage.Resource{
+		Header: dnsmessage.ResourceHeader{Name: nameOf(name), Class: class, TTL: ttl},
+		Body:   body,
+	}
 }
 
 func nameOf(text string) dnsmessage.Name { n, _ := dnsmessage.NewName(text); return n }
@@ -151,7 +154,11 @@ func addressRecord(name string, a netip.Addr, ttl uint32) dnsmessage.Resource {
 }
 
 func response(answers, additionals []dnsmessage.Resource) dnsmessage.Message {
-	return dnsmessage.Message{Header: dnsmessage.Header{Response: true, Authoritative: true}, Answers: answers, Additionals: additionals}
+	return dnsmessage.Message{
+		Header:      dnsmessage.Header{Response: true, Authoritative: true},
+		Answers:     answers,
+		Additionals: additionals,
+	}
 }
 
 // mayRepeat reports whether the answer may be multicast now and, if so, records the time.
@@ -234,7 +241,8 @@ func (z masterZone) isKnown(about topic, known []dnsmessage.Resource) bool {
 
 func (z masterZone) announced(ttl uint32) ([]topic, dnsmessage.Message) {
 	m := z.message(aboutService, ttl)
-	m.Answers, m.Additionals = append(m.Answers, m.Additionals...), nil
+	m.Answers = append(m.Answers, m.Additionals...)
+	m.Additionals = nil
 	return []topic{aboutService, aboutInstance, aboutHost}, m
 }
 
@@ -245,9 +253,11 @@ func (z masterZone) message(about topic, ttl uint32) dnsmessage.Message {
 	address := addressRecord(z.host, z.m.API.Addr(), ttl)
 	switch about {
 	case aboutTypes:
-		return response([]dnsmessage.Resource{record(serviceTypes, dnsmessage.ClassINET, ttl, &dnsmessage.PTRResource{PTR: nameOf(browsed)})}, nil)
+		pointer := record(serviceTypes, dnsmessage.ClassINET, ttl, &dnsmessage.PTRResource{PTR: nameOf(browsed)})
+		return response([]dnsmessage.Resource{pointer}, nil)
 	case aboutService:
-		return response([]dnsmessage.Resource{record(browsed, dnsmessage.ClassINET, ttl, &dnsmessage.PTRResource{PTR: nameOf(z.instance)})}, []dnsmessage.Resource{srv, text, address})
+		pointer := record(browsed, dnsmessage.ClassINET, ttl, &dnsmessage.PTRResource{PTR: nameOf(z.instance)})
+		return response([]dnsmessage.Resource{pointer}, []dnsmessage.Resource{srv, text, address})
 	case aboutInstance:
 		return response([]dnsmessage.Resource{srv, text}, []dnsmessage.Resource{address})
 	}
@@ -288,7 +298,7 @@ type hostZone struct {
 	address netip.Addr
 }
 
-func (h Hosts) zone() zone { return hostZone{strings.Fields(h.Names), h.Address} }
+func (h Hosts) zone() zone { return hostZone{names: strings.Fields(h.Names), address: h.Address} }
 
 func (z hostZone) topicOf(q dnsmessage.Question) topic {
 	for i, name := range z.names {
@@ -319,7 +329,8 @@ func noOtherAddress(name string, ttl uint32) dnsmessage.Resource {
 }
 
 func (z hostZone) announced(ttl uint32) ([]topic, dnsmessage.Message) {
-	m, topics := response(nil, nil), make([]topic, len(z.names))
+	m := response(nil, nil)
+	topics := make([]topic, len(z.names))
 	for i := range z.names {
 		topics[i] = topic(i + 1)
 		m.Answers = append(m.Answers, z.message(topics[i], ttl).Answers...)

@@ -39,7 +39,13 @@ func New(at netip.Addr, create func(netip.Addr) (*gossip.Mesh, error)) (*Mesh, e
 	if err != nil {
 		return nil, err
 	}
-	m := &Mesh{make: create, moved: make(chan struct{}, 1), at: at, now: g, settings: map[string]func(*gossip.Mesh) error{}}
+	m := &Mesh{
+		make:     create,
+		moved:    make(chan struct{}, 1),
+		at:       at,
+		now:      g,
+		settings: map[string]func(*gossip.Mesh) error{},
+	}
 	m.replaced, m.replace = context.WithCancel(context.Background())
 	return m, nil
 }

@@ -93,7 +93,12 @@ type Carrier struct {
 
 // New returns a Carrier. Run loads its saved plans.
 func New(o Options) *Carrier {
-	return &Carrier{opts: o, inbox: make(chan []byte, maxInbox), updated: make(chan struct{}, 1), woken: make(chan struct{}, 1)}
+	return &Carrier{
+		opts:    o,
+		inbox:   make(chan []byte, maxInbox),
+		updated: make(chan struct{}, 1),
+		woken:   make(chan struct{}, 1),
+	}
 }
 
 // Receive queues a message from another node. It does not block.
@@ -244,7 +249,8 @@ func (c *Carrier) answer(ctx context.Context, w request) {
 	if c.opts.Written != nil {
 		if written := c.opts.Written(w.From); written != nil {
 			if own, err := Read(c.opts.Identity.CA(), written); err == nil && (!ok || own.Newer(l.Epoch, l.Revision)) {
-				l.SealedPlan, raw = own, written
+				l.SealedPlan = own
+				raw = written
 			}
 		}
 	}
@@ -313,18 +319,19 @@ func (b *planCache) load(c *cache.Cache, ca *x509.Certificate) error {
 			all = errors.Join(all, err)
 			continue
 		}
-		b.plans[l.Node] = carried{l, raw}
+		b.plans[l.Node] = carried{SealedPlan: l, raw: raw}
 	}
 	return all
 }
 
 // put replaces a node's sealed plan, and evicts the oldest plans that exceed maxCarried.
 func (b *planCache) put(l SealedPlan, raw []byte) {
-	b.plans[l.Node] = carried{l, slices.Clone(raw)}
+	b.plans[l.Node] = carried{SealedPlan: l, raw: slices.Clone(raw)}
 	b.dirty = true
 	total := 0
 	for _, c := range b.sorted() {
-		if total += len(c.raw); total > maxCarried {
+		total += len(c.raw)
+		if total > maxCarried {
 			delete(b.plans, c.Node)
 		}
 	}

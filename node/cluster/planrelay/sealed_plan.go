@@ -52,14 +52,19 @@ type content struct {
 // if key is not the public key of the plan's node. format is that of the node.
 func Write(by *pki.Identity, key []byte, format int, epoch workload.Epoch, p workload.Plan, now time.Time) ([]byte, error) {
 	p, compressed := split.Compress(p, format)
-	inner, err := json.Marshal(content{epoch, p})
+	inner, err := json.Marshal(content{Epoch: epoch, Plan: p})
 	if err != nil {
 		return nil, fmt.Errorf("write plan %d of node %s: %w", p.Revision, p.Node, err)
 	}
 	if compressed != nil {
 		inner = append(append(inner, 0), compressed...)
 	}
-	l := SealedPlan{Node: p.Node, Revision: p.Revision, Epoch: epoch.Known().Number, Signed: now.UTC().Truncate(time.Second)}
+	l := SealedPlan{
+		Node:     p.Node,
+		Revision: p.Revision,
+		Epoch:    epoch.Known().Number,
+		Signed:   now.UTC().Truncate(time.Second),
+	}
 	if l.Sealed, err = pki.SealTo(p.Node, key, purpose, inner); err != nil {
 		return nil, fmt.Errorf("write plan %d of node %s: %w", p.Revision, p.Node, err)
 	}
@@ -122,7 +127,8 @@ func (l SealedPlan) Open(self *pki.Identity) (workload.Epoch, workload.Plan, err
 	if err != nil {
 		return c.Epoch, c.Plan, fmt.Errorf("%w: cannot decode the content: %w", ErrBadPlan, err)
 	}
-	if c.Plan.Node != l.Node || c.Plan.Revision != l.Revision || c.Epoch.Known().Number != l.Epoch || l.Node != self.ID() {
+	matchesHeader := c.Plan.Node == l.Node && c.Plan.Revision == l.Revision && c.Epoch.Known().Number == l.Epoch
+	if !matchesHeader || l.Node != self.ID() {
 		return c.Epoch, c.Plan, fmt.Errorf("%w: the content does not match the header", ErrBadPlan)
 	}
 	return c.Epoch, c.Plan, nil
