@@ -79,8 +79,11 @@ func (d *daemon) advertised() string {
 // announcement returns this master's mDNS record.
 func (d *daemon) announcement() mdns.Master {
 	return mdns.Master{
-		ID: d.m.ID, Name: d.m.Name, Cluster: d.m.Cluster, Fingerprint: d.m.Fingerprint[:min(len(d.m.Fingerprint), mdns.FingerprintPrefix)],
-		API: netip.AddrPortFrom(d.address.Get(), uint16(d.m.APIPort)),
+		ID:          d.m.ID,
+		Name:        d.m.Name,
+		Cluster:     d.m.Cluster,
+		Fingerprint: d.m.Fingerprint[:min(len(d.m.Fingerprint), mdns.FingerprintPrefix)],
+		API:         netip.AddrPortFrom(d.address.Get(), uint16(d.m.APIPort)),
 	}
 }
 

@@ -126,8 +126,16 @@ func (c *backups) prepare(complete bool, choose func() (store.StoredSnapshot, er
 		return nil, err
 	}
 	b := &bundle{m: backup.Manifest{
-		ClusterID: backup.ClusterIDOf(c.m.Fingerprint), Cluster: c.m.Cluster, Fingerprint: c.m.Fingerprint, Epoch: c.master.Epoch().Number, Revision: chosen.Revision,
-		Time: chosen.Time, Node: c.m.Name, Version: c.version, Complete: complete, Recipient: key.Recipient,
+		ClusterID:   backup.ClusterIDOf(c.m.Fingerprint),
+		Cluster:     c.m.Cluster,
+		Fingerprint: c.m.Fingerprint,
+		Epoch:       c.master.Epoch().Number,
+		Revision:    chosen.Revision,
+		Time:        chosen.Time,
+		Node:        c.m.Name,
+		Version:     c.version,
+		Complete:    complete,
+		Recipient:   key.Recipient,
 	}}
 	for name, part := range map[string]*[]byte{pki.CACrtFile: &b.parts.CACert, pki.CAKeyFile: &b.parts.CAKey, datadir.StoreKeyFile: &b.parts.StoreKey} {
 		if *part, err = c.dir.Read(name); err != nil {
@@ -142,7 +150,8 @@ func (c *backups) prepare(complete bool, choose func() (store.StoredSnapshot, er
 	if err != nil {
 		return nil, errors.Join(err, b.file.Close())
 	}
-	b.m.SnapshotBytes, b.parts.Snapshot = info.Size(), b.file
+	b.m.SnapshotBytes = info.Size()
+	b.parts.Snapshot = b.file
 	return b, nil
 }
 
@@ -177,13 +186,18 @@ func (d *daemon) runSnapshots(ctx context.Context) error {
 // why the holder refuses backups.
 func (d *daemon) buildHolder(board *readiness.Checker) agent.Checker {
 	d.held = backupreplica.New(backupreplica.Options{
-		Dir: d.dir.Join(datadir.HeldDir), Node: d.m.ID, Fingerprint: d.m.Fingerprint, RecoveryKey: d.dir.Join(datadir.RecoveryKeyFile),
+		Dir:         d.dir.Join(datadir.HeldDir),
+		Node:        d.m.ID,
+		Fingerprint: d.m.Fingerprint,
+		RecoveryKey: d.dir.Join(datadir.RecoveryKeyFile),
 		Master: func() backupreplica.Master {
 			if link := d.links.Current(); link != nil {
 				return link
 			}
 			return nil
-		}, Changed: func() { d.agent.SendHeartbeat() }, Logger: d.opts.Logger,
+		},
+		Changed: func() { d.agent.SendHeartbeat() },
+		Logger:  d.opts.Logger,
 	})
 	if d.m.Role == topology.RoleMaster {
 		return board

@@ -47,7 +47,16 @@ import (
 // build creates all components and decides whether a master may use its store.
 func (d *daemon) build(ctx context.Context) error {
 	for _, build := range []func(context.Context) error{
-		d.buildIdentity, d.buildFailover, d.buildMesh, d.buildNetwork, d.buildAgent, d.buildRepairs, d.buildMaster, d.buildInstaller, d.buildRenewer, d.buildService,
+		d.buildIdentity,
+		d.buildFailover,
+		d.buildMesh,
+		d.buildNetwork,
+		d.buildAgent,
+		d.buildRepairs,
+		d.buildMaster,
+		d.buildInstaller,
+		d.buildRenewer,
+		d.buildService,
 	} {
 		if err := build(ctx); err != nil {
 			return err
@@ -88,8 +97,16 @@ func (d *daemon) buildFailover(ctx context.Context) error {
 		}
 	}
 	d.failover = failover.New(failover.Options{
-		Config: d.opts, Dir: d.dir, Membership: d.m, Identity: d.ident, Source: d.source, Clock: d.clock, Links: d.links, Node: failoverNode{d},
-		Sealer: d.sealer, Snapshots: d.snapshots,
+		Config:     d.opts,
+		Dir:        d.dir,
+		Membership: d.m,
+		Identity:   d.ident,
+		Source:     d.source,
+		Clock:      d.clock,
+		Links:      d.links,
+		Node:       failoverNode{d},
+		Sealer:     d.sealer,
+		Snapshots:  d.snapshots,
 	})
 	var err error
 	d.m, err = d.failover.ChooseStore(ctx)
@@ -101,7 +118,14 @@ func (d *daemon) openSnapshots() (err error) {
 	if d.sealer, err = store.LoadKeyFile(d.dir.Join(datadir.StoreKeyFile)); err != nil {
 		return d.withHint(datadir.StoreKeyFile, err)
 	}
-	d.snapshots, err = store.NewSnapshotStore(store.SnapshotStoreOptions{Dir: d.dir.Join(datadir.SnapshotsDir), Sealer: d.sealer, Every: d.opts.SnapshotEvery, Saved: d.snapshotted, Now: d.clock.Now, Logger: d.opts.Logger})
+	d.snapshots, err = store.NewSnapshotStore(store.SnapshotStoreOptions{
+		Dir:    d.dir.Join(datadir.SnapshotsDir),
+		Sealer: d.sealer,
+		Every:  d.opts.SnapshotEvery,
+		Saved:  d.snapshotted,
+		Now:    d.clock.Now,
+		Logger: d.opts.Logger,
+	})
 	return err
 }
 
@@ -114,7 +138,8 @@ func (d *daemon) buildMesh(context.Context) error {
 	if err != nil {
 		return fmt.Errorf("link in %s: %w", datadir.MemberFile, err)
 	}
-	port, epoch := uint16(d.m.GossipPort), d.m.Epoch.Known().Number
+	port := uint16(d.m.GossipPort)
+	epoch := d.m.Epoch.Known().Number
 	d.mesh, err = mesh.New(d.gossipIP(masterconn.KeptView(d.dir)), func(at netip.Addr) (*gossip.Mesh, error) {
 		profile := profile
 		if profile == "" && at != d.address.Get() { // behind NAT, the link quality is unknown
@@ -179,10 +204,21 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 		d.buildWeb()
 	}
 	d.images, err = distribution.New(distribution.Options{
-		Self: d.m, Dir: d.dir.Join(datadir.ImagesDir), KeepAll: d.failover.UsesStore(), Port: d.opts.APIPort, Engine: engine, Source: d.source, Clock: d.clock,
-		View: func() workload.View { return d.agent.View() }, Attached: func() string { return d.agent.Status().Master },
-		Console: d.subConsole(), PodmanRoot: d.opts.PodmanRoot, Secret: d.files.Login, Registries: d.registries.Hosts, Logger: d.opts.Logger,
-		Origin: images.Origin{Config: podmanConfig, Proxy: d.opts.RegistryProxy},
+		Self:       d.m,
+		Dir:        d.dir.Join(datadir.ImagesDir),
+		KeepAll:    d.failover.UsesStore(),
+		Port:       d.opts.APIPort,
+		Engine:     engine,
+		Source:     d.source,
+		Clock:      d.clock,
+		View:       func() workload.View { return d.agent.View() },
+		Attached:   func() string { return d.agent.Status().Master },
+		Console:    d.subConsole(),
+		PodmanRoot: d.opts.PodmanRoot,
+		Secret:     d.files.Login,
+		Registries: d.registries.Hosts,
+		Logger:     d.opts.Logger,
+		Origin:     images.Origin{Config: podmanConfig, Proxy: d.opts.RegistryProxy},
 	})
 	if err != nil {
 		return err
@@ -195,10 +231,37 @@ func (d *daemon) buildAgent(ctx context.Context) error {
 	})
 	d.buildFeatures(engine, kept)
 	d.agent, err = agent.New(agent.Options{
-		Identity: identity, Masters: masters, Only: d.failover.UsesStore(), Elsewhere: d.finder, Connect: d.links.Connect, Podman: containers{d.images.Engine(), d.health, d.features}, PodmanRoot: d.opts.PodmanRoot, Streams: streams, Checker: checks, Cache: kept,
-		Features: d.features, Node: d, Epoch: d.m.Epoch, Outbox: d.outbox, Moment: d.moment, Now: d.clock.Now, Logger: d.opts.Logger, Files: d.files, Volumes: filepath.Join(d.opts.PodmanRoot, "volumes"), NetworkDirs: podman.NetworkDirs("/"), Guard: d.guard(), BootID: machine.BootID(),
-		HookDir: filepath.Join(d.dir.Join(datadir.CacheDir), "hooks"), MetElsewhere: d.metElsewhere,
-		CDIDirs: []string{"/etc/cdi", "/run/cdi"}, Attach: engine.Attach, Starting: d.features.Starting, EnsureParent: netmon.EnsureVLAN, Exited: d.exited, Settle: d.images.Sync, Unverified: d.images.Unverified,
+		Identity:     identity,
+		Masters:      masters,
+		Only:         d.failover.UsesStore(),
+		Elsewhere:    d.finder,
+		Connect:      d.links.Connect,
+		Podman:       containers{d.images.Engine(), d.health, d.features},
+		PodmanRoot:   d.opts.PodmanRoot,
+		Streams:      streams,
+		Checker:      checks,
+		Cache:        kept,
+		Features:     d.features,
+		Node:         d,
+		Epoch:        d.m.Epoch,
+		Outbox:       d.outbox,
+		Moment:       d.moment,
+		Now:          d.clock.Now,
+		Logger:       d.opts.Logger,
+		Files:        d.files,
+		Volumes:      filepath.Join(d.opts.PodmanRoot, "volumes"),
+		NetworkDirs:  podman.NetworkDirs("/"),
+		Guard:        d.guard(),
+		BootID:       machine.BootID(),
+		HookDir:      filepath.Join(d.dir.Join(datadir.CacheDir), "hooks"),
+		MetElsewhere: d.metElsewhere,
+		CDIDirs:      []string{"/etc/cdi", "/run/cdi"},
+		Attach:       engine.Attach,
+		Starting:     d.features.Starting,
+		EnsureParent: netmon.EnsureVLAN,
+		Exited:       d.exited,
+		Settle:       d.images.Sync,
+		Unverified:   d.images.Unverified,
 	})
 	return err
 }
@@ -247,7 +310,11 @@ func (d *daemon) buildFiles(engine *podman.Engine) error {
 	if err != nil {
 		return err
 	}
-	kept, err := sealedfiles.Open(sealedfiles.Options{Dir: d.dir.Join(datadir.SealedDir), Key: key, MaxBytes: workload.MaxFileBytes})
+	kept, err := sealedfiles.Open(sealedfiles.Options{
+		Dir:      d.dir.Join(datadir.SealedDir),
+		Key:      key,
+		MaxBytes: workload.MaxFileBytes,
+	})
 	if err != nil {
 		return err
 	}
@@ -306,10 +373,35 @@ func (d *daemon) buildMaster(context.Context) error {
 		return d.withHint(datadir.SeedFile, err)
 	}
 	d.master, err = master.New(master.Options{
-		Store: d.member, CA: d.ca, Self: d.m.ID, ClusterID: d.m.ClusterID, Rekeyed: d.m.Rekeyed(), Prober: d.mesh, Publisher: d.publisher(),
-		Peers: d.peers, Secrets: func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) }, Seal: d.seal, KeyringStep: d.opts.KeyringStep, ReplaceAfter: d.opts.ReplaceAfter, SeatLimit: d.opts.SeatLimit, PairPatience: d.opts.PairPatience, CertificateLifetime: d.opts.CertificateLifetime,
-		Clock: d.clock, Now: d.clock.Now, Logger: d.opts.Logger, Seed: seed, Epoch: d.m.Epoch, OnNewerEpoch: d.failover.CheckEpochs, OnNodeAhead: d.failover.ReportNewerEpoch, TakeOver: d.failover.TakeOver,
-		Network: len(d.opts.Tunnel) > 0, Range: d.opts.NetworkRange, OwnPorts: d.ownPorts(), OnImages: d.images.Wake, Origin: images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve, Registries: d.registries.Hosts,
+		Store:               d.member,
+		CA:                  d.ca,
+		Self:                d.m.ID,
+		ClusterID:           d.m.ClusterID,
+		Rekeyed:             d.m.Rekeyed(),
+		Prober:              d.mesh,
+		Publisher:           d.publisher(),
+		Peers:               d.peers,
+		Secrets:             func() (workload.Secrets, error) { return masterconn.Secrets(d.dir) },
+		Seal:                d.seal,
+		KeyringStep:         d.opts.KeyringStep,
+		ReplaceAfter:        d.opts.ReplaceAfter,
+		SeatLimit:           d.opts.SeatLimit,
+		PairPatience:        d.opts.PairPatience,
+		CertificateLifetime: d.opts.CertificateLifetime,
+		Clock:               d.clock,
+		Now:                 d.clock.Now,
+		Logger:              d.opts.Logger,
+		Seed:                seed,
+		Epoch:               d.m.Epoch,
+		OnNewerEpoch:        d.failover.CheckEpochs,
+		OnNodeAhead:         d.failover.ReportNewerEpoch,
+		TakeOver:            d.failover.TakeOver,
+		Network:             len(d.opts.Tunnel) > 0,
+		Range:               d.opts.NetworkRange,
+		OwnPorts:            d.ownPorts(),
+		OnImages:            d.images.Wake,
+		Origin:              images.Origin{Login: d.images.MasterLogin, Config: podmanConfig, Proxy: d.opts.RegistryProxy}.Resolve,
+		Registries:          d.registries.Hosts,
 	})
 	if err != nil {
 		return err
@@ -331,19 +423,36 @@ func (d *daemon) buildRenewer(context.Context) (err error) {
 func (d *daemon) buildService(context.Context) error {
 	h := &cachedView{m: d.m, agent: d.agent, mesh: d.mesh}
 	o := api.Options{Self: self{d, h}, Fingerprint: d.m.Fingerprint, Now: d.clock.Now, Logger: d.opts.Logger}
-	b := &backups{m: d.m, version: d.opts.Version, dir: d.dir, held: d.held, master: d.master, member: d.member, snapshots: d.snapshots, mesh: d.mesh}
-	o.Recovery, o.EventHistory, o.Backups = d.failover, ownHistory{d}, b
+	b := &backups{
+		m:         d.m,
+		version:   d.opts.Version,
+		dir:       d.dir,
+		held:      d.held,
+		master:    d.master,
+		member:    d.member,
+		snapshots: d.snapshots,
+		mesh:      d.mesh,
+	}
+	o.Recovery = d.failover
+	o.EventHistory = ownHistory{d}
+	o.Backups = b
 	if d.network != nil {
 		o.Networking = networking{d.paths, d.network, d.hears, d.m.ID}
 	}
 	if d.master != nil {
 		k := &knowledge{Master: d.master, before: h, failover: d.failover, self: d.m.ID}
 		wiring.Master(&o, d.master)
-		o.Knowledge, o.Figures, o.EventHistory = k, k, clusterHistory{d.master, ownHistory{d}}
-		o.MasterAddress, o.HeldBundles, o.Blobs = d.api, b, d.images
+		o.Knowledge = k
+		o.Figures = k
+		o.EventHistory = clusterHistory{d.master, ownHistory{d}}
+		o.MasterAddress = d.api
+		o.HeldBundles = b
+		o.Blobs = d.images
 	} else {
 		o.Knowledge, o.Figures = h, h
-		o.Streams, o.LocalWork, o.Recorder = d.agent, localWork{d.agent}, recorder{d}
+		o.Streams = d.agent
+		o.LocalWork = localWork{d.agent}
+		o.Recorder = recorder{d}
 	}
 	var err error
 	if d.service, err = api.New(o); err != nil {
@@ -353,7 +462,8 @@ func (d *daemon) buildService(context.Context) error {
 		d.uploads = deploy.NewReader(d.opts.ReadUpload, filepath.Join(d.opts.RunDir, workload.UploadDir))
 	}
 	d.serveFeatures()
-	d.features.Runner, d.features.Event = d.agent.Runner(), d.agent.AppEvent
+	d.features.Runner = d.agent.Runner()
+	d.features.Event = d.agent.AppEvent
 	d.features.Paths = d.agent.PathGuard()
 	serveNode(d.features)
 	if d.master != nil {

@@ -25,22 +25,35 @@ type cachedView struct {
 }
 
 func (h *cachedView) Nodes() []topology.Node {
-	v, st := h.agent.View(), h.agent.Status()
+	v := h.agent.View()
+	st := h.agent.Status()
 	seen := h.reachedPlans()
 	broken := brokenLinks(h.mesh.Links(), v.Nodes)
 	if !slices.ContainsFunc(v.Nodes, func(n topology.Node) bool { return n.ID == h.m.ID }) { // the saved view was lost
-		v.Nodes = append(slices.Clone(v.Nodes), topology.Node{ID: h.m.ID, Name: h.m.Name, Role: h.m.Role, IP: h.m.Address, GossipPort: h.m.GossipPort, APIPort: h.m.APIPort, Labels: map[string]string{}})
+		v.Nodes = append(slices.Clone(v.Nodes), topology.Node{
+			ID:         h.m.ID,
+			Name:       h.m.Name,
+			Role:       h.m.Role,
+			IP:         h.m.Address,
+			GossipPort: h.m.GossipPort,
+			APIPort:    h.m.APIPort,
+			Labels:     map[string]string{},
+		})
 	}
 	out := make([]topology.Node, len(v.Nodes))
 	for i, n := range v.Nodes {
 		out[i] = known(n)
-		out[i].Link, out[i].Degraded = string(h.mesh.Profile(n.ID)), broken[n.ID]
+		out[i].Link = string(h.mesh.Profile(n.ID))
+		out[i].Degraded = broken[n.ID]
 		if n.ID == h.m.ID {
-			out[i].PlanRevision, out[i].AppliedRevision, out[i].ApplyError = st.NewestRevision, st.PlanRevision, st.ApplyError
+			out[i].PlanRevision = st.NewestRevision
+			out[i].AppliedRevision = st.PlanRevision
+			out[i].ApplyError = st.ApplyError
 			out[i].Contested = st.Contested != 0
 		} else if st.Mode.Allows(agent.OperationNeighbour) {
 			plan, reached := seen[n.ID]
-			out[i].AppliedRevision, out[i].Reached = plan, &reached
+			out[i].AppliedRevision = plan
+			out[i].Reached = &reached
 		}
 	}
 	return out
@@ -69,7 +82,8 @@ func (h *cachedView) reachableNodes() *api.ReachableNodes {
 	if !st.Mode.Allows(agent.OperationNeighbour) {
 		return nil
 	}
-	out, seen := &api.ReachableNodes{Nodes: []api.Neighbour{}, NewestPlan: st.PlanRevision}, h.reachedPlans()
+	out := &api.ReachableNodes{Nodes: []api.Neighbour{}, NewestPlan: st.PlanRevision}
+	seen := h.reachedPlans()
 	for _, n := range h.agent.View().Nodes {
 		if plan, ok := seen[n.ID]; ok && n.ID != h.m.ID {
 			out.Nodes = append(out.Nodes, api.Neighbour{ID: n.ID, Name: n.Name, Role: n.Role, PlanRevision: plan})
@@ -84,20 +98,24 @@ func (h *cachedView) reachableNodes() *api.ReachableNodes {
 func known(n topology.Node) topology.Node {
 	n = n.Clone()
 	n.LastHeartbeat, n.Usage = nil, nil
-	n.PlanRevision, n.AppliedRevision, n.ApplyError = 0, 0, ""
+	n.PlanRevision = 0
+	n.AppliedRevision = 0
+	n.ApplyError = ""
 	return n
 }
 
 // brokenLinks indexes the broken links reported by gossip by the node ID of each end.
 func brokenLinks(links []gossip.Link, nodes []topology.Node) map[string][]topology.Link {
-	names, out := map[string]string{}, map[string][]topology.Link{}
+	names := map[string]string{}
+	out := map[string][]topology.Link{}
 	for _, n := range nodes {
 		names[n.ID] = n.Name
 	}
 	for _, l := range links {
 		if from, to := names[l.From], names[l.To]; from != "" && to != "" {
 			shown := topology.Link{From: from, To: to}
-			out[l.From], out[l.To] = append(out[l.From], shown), append(out[l.To], shown)
+			out[l.From] = append(out[l.From], shown)
+			out[l.To] = append(out[l.To], shown)
 		}
 	}
 	return out
@@ -108,7 +126,8 @@ func (h *cachedView) Containers(node string) []workload.Container {
 	if node != "" && node != h.m.ID {
 		return []workload.Container{}
 	}
-	list, stopped := append([]workload.Container{}, h.agent.Containers()...), h.agent.StoppedLocally()
+	list := append([]workload.Container{}, h.agent.Containers()...)
+	stopped := h.agent.StoppedLocally()
 	name := nameIn(h.agent.View(), h.m)
 	for i, c := range list {
 		list[i].NodeName = name
@@ -131,7 +150,12 @@ func (h *cachedView) Instances(app string) []workload.InstanceStatus {
 }
 
 func (h *cachedView) Topology() topology.ClusterTopology {
-	t := topology.ClusterTopology{ID: h.m.ClusterID, Name: h.m.Cluster, Type: topology.TypeBasic, Config: topology.DefaultConfig()}
+	t := topology.ClusterTopology{
+		ID:     h.m.ClusterID,
+		Name:   h.m.Cluster,
+		Type:   topology.TypeBasic,
+		Config: topology.DefaultConfig(),
+	}
 	v := h.agent.View()
 	if v.Config.Validate() == nil { // views from older masters have no config
 		t.Config = v.Config
@@ -140,7 +164,8 @@ func (h *cachedView) Topology() topology.ClusterTopology {
 }
 
 func (h *cachedView) Alerts() []workload.Alert {
-	list, name := h.agent.Alerts(), nameIn(h.agent.View(), h.m)
+	list := h.agent.Alerts()
+	name := nameIn(h.agent.View(), h.m)
 	for i := range list {
 		list[i].NodeName = name
 	}

@@ -35,7 +35,8 @@ func (e emitter) send(kind prometheus.ValueType, name, help string, value float6
 	for i := 0; i < len(more); i += 2 {
 		labels[more[i]] = more[i+1]
 	}
-	if m, err := prometheus.NewConstMetric(prometheus.NewDesc("piccolo_"+name, help, nil, labels), kind, value); err == nil { // fails only if a label is not valid UTF-8
+	desc := prometheus.NewDesc("piccolo_"+name, help, nil, labels)
+	if m, err := prometheus.NewConstMetric(desc, kind, value); err == nil { // fails only if a label is not valid UTF-8
 		e.to <- m
 	}
 }
@@ -50,7 +51,9 @@ func (e emitter) counter(name, help string, value float64) {
 
 // Collect implements prometheus.Collector.
 func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
-	nodes, apps, alerts := c.m.Nodes(), c.m.Apps().Apps(), c.m.Alerts()
+	nodes := c.m.Nodes()
+	apps := c.m.Apps().Apps()
+	alerts := c.m.Alerts()
 	for _, n := range nodes {
 		nodeMetrics(emitter{ch, prometheus.Labels{"node": n.Name}}, n)
 	}
@@ -71,12 +74,13 @@ func (c clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, i := range instances {
 		instanceMetrics(emitter{ch, prometheus.Labels{"app": i.App, "service": i.Service, "slot": i.Slot, "node": i.NodeName, "container": i.ID}}, i, stats)
 	}
-	e, standing := emitter{to: ch}, map[workload.Severity]int{}
+	e := emitter{to: ch}
+	active := map[workload.Severity]int{}
 	for _, a := range alerts {
-		standing[a.Severity]++
+		active[a.Severity]++
 	}
 	for _, s := range []workload.Severity{workload.SeverityInfo, workload.SeverityWarning, workload.SeverityError} {
-		e.gauge("alerts", "Number of active alerts.", float64(standing[s]), "severity", string(s))
+		e.gauge("alerts", "Number of active alerts.", float64(active[s]), "severity", string(s))
 	}
 	health := workload.HealthOf(c.m.Topology().Name, nodes, apps, alerts)
 	for kind, scores := range map[string][]workload.Score{"cluster": {health.Cluster}, "node": health.Nodes, "app": health.Apps} {

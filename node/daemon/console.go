@@ -30,7 +30,8 @@ func (t toMaster) RoundTrip(r *http.Request) (*http.Response, error) {
 		masters = append(masters, "https://"+status.Master)
 	}
 	for _, n := range t.d.agent.View().Nodes {
-		if url := "https://" + workload.HostPort(n.IP, n.APIPort); n.Role == topology.RoleMaster && n.APIPort > 0 && !slices.Contains(masters, url) {
+		url := "https://" + workload.HostPort(n.IP, n.APIPort)
+		if n.Role == topology.RoleMaster && n.APIPort > 0 && !slices.Contains(masters, url) {
 			masters = append(masters, url)
 		}
 	}

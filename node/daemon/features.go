@@ -32,8 +32,11 @@ import (
 // serveFeatures adds the features to the node's API and, on a master, to its control plane.
 func (d *daemon) serveFeatures() {
 	h := feature.NewHost(d.service, d.master)
-	h.Node, h.Identity, h.Uploads = d.features, d.ident, d.uploads
-	h.ReleaseKeys, h.Built = d.opts.ReleaseKeys, d.opts.BuildTime
+	h.Node = d.features
+	h.Identity = d.ident
+	h.Uploads = d.uploads
+	h.ReleaseKeys = d.opts.ReleaseKeys
+	h.Built = d.opts.BuildTime
 	Features(h)
 	d.host = h
 }

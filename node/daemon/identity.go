@@ -77,7 +77,13 @@ func (d *daemon) certified() bool {
 
 // profile returns the contents of this master's certificate.
 func (d *daemon) profile() pki.NodeProfile {
-	return pki.NodeProfile{ID: d.m.ID, Role: d.m.Role, DNSNames: []string{d.m.Name}, IPs: []netip.Addr{d.address.Get()}, Lifetime: d.opts.CertificateLifetime}
+	return pki.NodeProfile{
+		ID:       d.m.ID,
+		Role:     d.m.Role,
+		DNSNames: []string{d.m.Name},
+		IPs:      []netip.Addr{d.address.Get()},
+		Lifetime: d.opts.CertificateLifetime,
+	}
 }
 
 // clockEvery is the interval at which masters compare clocks.

@@ -30,7 +30,8 @@ func (d *daemon) toLeader() (func() (rest.Leader, error), error) {
 		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) { return pki.Dial(ctx, address, config) },
 	}
 	return func() (rest.Leader, error) {
-		changed, leader := d.member.LeaderChanged(), d.member.Leader()
+		changed := d.member.LeaderChanged()
+		leader := d.member.Leader()
 		if leader.Self {
 			return rest.Leader{}, nil
 		}

@@ -81,7 +81,9 @@ func (l liveness) run(ctx context.Context) {
 		go func() { answers <- l.ask(ctx) }()
 		return time.Now()
 	}
-	asked, waiting, shown := ask(), true, ""
+	asked := ask()
+	waiting := true
+	shown := ""
 	for {
 		select {
 		case text := <-answers:
@@ -92,7 +94,8 @@ func (l liveness) run(ctx context.Context) {
 			}
 		case <-tick.C:
 			if !waiting {
-				asked, waiting = ask(), true
+				asked = ask()
+				waiting = true
 			}
 			if late := time.Since(asked); late > aliveTimeout {
 				l.logger.Error("daemon components are not responding; the systemd watchdog will kill the daemon", "for", late.Round(time.Second))

@@ -68,10 +68,16 @@ func (l *logShipping) sources() (out []logship.Source, known bool) {
 		if !ok {
 			own, ok = l.targets[id]
 		}
-		src := logship.Source{Container: c.ID, App: c.Labels[workload.LabelApp], Service: c.Labels[workload.LabelService], Slot: c.Labels[workload.LabelSlot]}
+		src := logship.Source{
+			Container: c.ID,
+			App:       c.Labels[workload.LabelApp],
+			Service:   c.Labels[workload.LabelService],
+			Slot:      c.Labels[workload.LabelSlot],
+		}
 		if ok {
 			targets[id] = own
-			src.Target, src.Run = cmp.Or(own, view.Config.Logs), logship.Run{Start: fmt.Sprint(c.StartedAt), Running: c.State == "running"}
+			src.Target = cmp.Or(own, view.Config.Logs)
+			src.Run = logship.Run{Start: fmt.Sprint(c.StartedAt), Running: c.State == "running"}
 			out = append(out, src)
 		}
 	}

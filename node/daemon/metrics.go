@@ -46,7 +46,8 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
-	e, st := emitter{to: ch}, c.d.agent.Status()
+	e := emitter{to: ch}
+	st := c.d.agent.Status()
 	e.gauge("info", "Always 1, labeled with the version and role of this node.",
 		1, "version", c.d.opts.Version, "role", string(c.d.m.Role))
 	e.gauge("online", "1 if the agent is attached to a master.", truth(st.Mode.Attached()))

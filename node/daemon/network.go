@@ -41,19 +41,46 @@ func (d *daemon) buildNetwork(context.Context) error {
 	}
 	view := func() workload.View { return d.agent.View() }
 	d.paths = paths.New(paths.Options{
-		Self: topology.Node{ID: d.m.ID, Name: d.m.Name}, Mesh: d.mesh, View: view, Plan: func() workload.ClusterNetwork { return d.network.State().Network },
-		Refresh: func() { d.network.Refresh() }, Renew: func() { d.network.Renew() }, Reset: func(node string) { d.network.Reset(node) },
-		Warn: func(message, hint string) { d.agent.Warn(paths.AlertTunnel, message, hint) }, Logger: d.opts.Logger,
+		Self:    topology.Node{ID: d.m.ID, Name: d.m.Name},
+		Mesh:    d.mesh,
+		View:    view,
+		Plan:    func() workload.ClusterNetwork { return d.network.State().Network },
+		Refresh: func() { d.network.Refresh() },
+		Renew:   func() { d.network.Renew() },
+		Reset:   func(node string) { d.network.Reset(node) },
+		Warn:    func(message, hint string) { d.agent.Warn(paths.AlertTunnel, message, hint) },
+		Logger:  d.opts.Logger,
 	})
 	d.endpoints = endpoints.New(endpoints.Options{
-		Identity: d.ident, Run: d.mesh.Instance, Probe: d.paths.Probe, Send: d.paths.Send, OnChange: d.endpointsChanged, Logger: d.opts.Logger,
+		Identity: d.ident,
+		Run:      d.mesh.Instance,
+		Probe:    d.paths.Probe,
+		Send:     d.paths.Send,
+		OnChange: d.endpointsChanged,
+		Logger:   d.opts.Logger,
 	})
 	d.network = network.New(network.Options{
-		Key: [32]byte(key), Port: config.TunnelPort, StartTunnel: d.startTunnel, Forward: func() error { return repair.Forward(d.opts.Start) }, Address: d.paths.TunnelAddress, Behind: func() bool { return paths.BehindNAT(view(), d.m.ID) }, Relay: d.paths.Relay, Endpoints: d.endpoints, OnPortsTaken: d.portsTaken,
-		LANAddress: d.lanAddress, OnFailure: d.networkFailed, Logger: d.opts.Logger,
+		Key:          [32]byte(key),
+		Port:         config.TunnelPort,
+		StartTunnel:  d.startTunnel,
+		Forward:      func() error { return repair.Forward(d.opts.Start) },
+		Address:      d.paths.TunnelAddress,
+		Behind:       func() bool { return paths.BehindNAT(view(), d.m.ID) },
+		Relay:        d.paths.Relay,
+		Endpoints:    d.endpoints,
+		OnPortsTaken: d.portsTaken,
+		LANAddress:   d.lanAddress,
+		OnFailure:    d.networkFailed,
+		Logger:       d.opts.Logger,
 	})
 	drain := func(ctx context.Context) error { return d.web.Drain(ctx) } // the proxy is built later
-	d.addresses = address.New(address.Options{Hears: d.hears, Send: d.mesh.Tell, Drain: drain, OnChange: d.addressesChanged, Logger: d.opts.Logger})
+	d.addresses = address.New(address.Options{
+		Hears:    d.hears,
+		Send:     d.mesh.Tell,
+		Drain:    drain,
+		OnChange: d.addressesChanged,
+		Logger:   d.opts.Logger,
+	})
 	return nil
 }
 
@@ -159,7 +186,10 @@ func (d *daemon) startTunnel(name string) error {
 		return d.opts.Start("piccolo-tunnel", "Piccolo cluster network tunnel", command)
 	}
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stderr, cmd.SysProcAttr = "/", []string{}, os.Stderr, &syscall.SysProcAttr{Setsid: true}
+	cmd.Dir = "/"
+	cmd.Env = []string{}
+	cmd.Stderr = os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return err
 	}

@@ -19,9 +19,16 @@ import (
 // buildPlanRelay creates the component that relays plans between nodes when no master is reachable.
 func (d *daemon) buildPlanRelay(kept *cache.Cache) {
 	o := planrelay.Options{
-		Identity: d.ident, Cache: kept, Fetch: d.fetchPlans, Alone: func() bool { return d.agent.Isolated() }, Apply: d.applyRelayedPlan,
-		Own:   func() (uint64, int64) { return d.agent.Epoch().Known().Number, d.agent.Status().PlanRevision },
-		Known: d.knows, Neighbors: d.neighbors, Send: d.mesh.Tell, Logger: d.opts.Logger,
+		Identity:  d.ident,
+		Cache:     kept,
+		Fetch:     d.fetchPlans,
+		Alone:     func() bool { return d.agent.Isolated() },
+		Apply:     d.applyRelayedPlan,
+		Own:       func() (uint64, int64) { return d.agent.Epoch().Known().Number, d.agent.Status().PlanRevision },
+		Known:     d.knows,
+		Neighbors: d.neighbors,
+		Send:      d.mesh.Tell,
+		Logger:    d.opts.Logger,
 	}
 	if d.failover.UsesStore() {
 		o.Written = func(node string) []byte { return d.master.SealedPlan(node) }

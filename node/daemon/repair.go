@@ -22,7 +22,13 @@ func (d *daemon) buildRepairs(context.Context) error {
 	if d.ownsPodman() {
 		d.board.Podman = d.features.Podman
 	}
-	d.repairs = repair.New(repair.Options{Table: d.board.Table(), Event: d.agent.Repaired, Warn: d.agent.Warn, Impair: d.agent.Runner().Impair, Logger: d.opts.Logger})
+	d.repairs = repair.New(repair.Options{
+		Table:  d.board.Table(),
+		Event:  d.agent.Repaired,
+		Warn:   d.agent.Warn,
+		Impair: d.agent.Runner().Impair,
+		Logger: d.opts.Logger,
+	})
 	return nil
 }
 

@@ -92,9 +92,20 @@ func runAs(ctx context.Context, o config.Options, dir *datadir.Dir, parts *parts
 		}
 	}
 	d := &daemon{
-		opts: o, dir: dir, m: m, parts: parts, supervisor: newSupervisor(), asMember: newMembershipScope(), started: time.Now(), runID: rand.Text()[:16],
-		registries: &images.RegistryConfig{Dir: podmanConfig}, nodeLost: make(chan struct{}, 1),
-		announce: make(chan struct{}, 1), hostsChanged: make(chan struct{}, 1), suspectedMaster: make(chan gossip.Member, 1), containersChanged: make(chan struct{}, 1),
+		opts:              o,
+		dir:               dir,
+		m:                 m,
+		parts:             parts,
+		supervisor:        newSupervisor(),
+		asMember:          newMembershipScope(),
+		started:           time.Now(),
+		runID:             rand.Text()[:16],
+		registries:        &images.RegistryConfig{Dir: podmanConfig},
+		nodeLost:          make(chan struct{}, 1),
+		announce:          make(chan struct{}, 1),
+		hostsChanged:      make(chan struct{}, 1),
+		suspectedMaster:   make(chan gossip.Member, 1),
+		containersChanged: make(chan struct{}, 1),
 	}
 	if err := d.build(ctx); err != nil {
 		return fmt.Errorf("start node %s: %w", m.Name, err)
@@ -125,7 +136,14 @@ func (d *daemon) server() (*rest.Server, error) {
 	authenticate := func(context.Context, string) (auth.Principal, error) {
 		return auth.Principal{}, fmt.Errorf("%w: only masters can verify tokens", auth.ErrUnauthenticated)
 	}
-	options := rest.HandlerOptions{Service: d.service, Hub: d.hub, Authenticate: authenticate, Ready: d.notReady, Metrics: metrics, Logger: d.opts.Logger}
+	options := rest.HandlerOptions{
+		Service:      d.service,
+		Hub:          d.hub,
+		Authenticate: authenticate,
+		Ready:        d.notReady,
+		Metrics:      metrics,
+		Logger:       d.opts.Logger,
+	}
 	if d.master != nil {
 		options.Authenticate = d.master.Authenticate
 		if options.Leader, err = d.toLeader(); err != nil {
@@ -134,7 +152,8 @@ func (d *daemon) server() (*rest.Server, error) {
 		if options.Sealer, err = d.sealer.Derive("console sessions"); err != nil {
 			return nil, err
 		}
-		options.CA, options.Uploads = d.ca.PEM(), d.uploads
+		options.CA = d.ca.PEM()
+		options.Uploads = d.uploads
 	}
 	options.LocalUser = d.opts.LocalUser
 	h, err := rest.NewHandler(options)
@@ -147,7 +166,9 @@ func (d *daemon) server() (*rest.Server, error) {
 	}
 	o := rest.Options{Handler: h, Socket: d.opts.Socket(), Logger: d.opts.Logger}
 	if d.master != nil {
-		o.Listen, o.TLS, o.GRPC = machine.AnyAddress(uint16(d.m.APIPort)).String(), pki.ServerTLS(d.source, d.clock), rpc.New(d.service, h.Principal, d.opts.Logger)
+		o.Listen = machine.AnyAddress(uint16(d.m.APIPort)).String()
+		o.TLS = pki.ServerTLS(d.source, d.clock)
+		o.GRPC = rpc.New(d.service, h.Principal, d.opts.Logger)
 	}
 	return rest.New(o)
 }
@@ -181,8 +202,10 @@ func (d *daemon) run(ctx context.Context) error {
 }
 
 func (d *daemon) start(ctx context.Context, server *rest.Server) error {
-	s, waiting := d.supervisor, false
-	mesh, renewal := d.asMember.scoped(d.mesh.Run), d.asMember.scoped(d.renewer.Run)
+	s := d.supervisor
+	waiting := false
+	mesh := d.asMember.scoped(d.mesh.Run)
+	renewal := d.asMember.scoped(d.renewer.Run)
 	d.opts.Status("starting")
 	s.start("preflight checks", func(ctx context.Context) error {
 		if err := preflight.Start(ctx, d.opts, d.m); err != nil {

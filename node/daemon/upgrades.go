@@ -28,5 +28,9 @@ func (d *daemon) buildInstaller(context.Context) error {
 // planIsCurrent reports whether the node is attached to a master of the given epoch and has applied its latest plan.
 func (d *daemon) planIsCurrent(epoch uint64) bool {
 	s := d.agent.Status()
-	return s.Mode.Attached() && s.PlanConfirmed && s.PlanRevision == s.NewestRevision && s.Contested == 0 && d.agent.Epoch().Known().Number == epoch
+	hasNewestPlan := s.PlanConfirmed && s.PlanRevision == s.NewestRevision
+	if !s.Mode.Attached() || !hasNewestPlan || s.Contested != 0 {
+		return false
+	}
+	return d.agent.Epoch().Known().Number == epoch
 }
