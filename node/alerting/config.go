@@ -143,7 +143,8 @@ func (c Config) Validate(secrets Secrets) error {
 	for i, r := range c.Rules {
 		place := fmt.Sprintf("rules[%d]", i)
 		_, err := r.compile(place)
-		errs = append(errs, validateName(place, r.Name, slices.ContainsFunc(c.Rules[:i], func(o Rule) bool { return o.Name == r.Name })), err)
+		duplicate := slices.ContainsFunc(c.Rules[:i], func(o Rule) bool { return o.Name == r.Name })
+		errs = append(errs, validateName(place, r.Name, duplicate), err)
 	}
 	for i, r := range c.Routes {
 		errs = append(errs, c.validateRoute(fmt.Sprintf("routes[%d]", i), r))
@@ -152,7 +153,9 @@ func (c Config) Validate(secrets Secrets) error {
 		if h.URL != "" && h.Secret != "" {
 			errs = append(errs, invalid("heartbeat.secret", "cannot be combined with url: the secret holds the URL"))
 		}
-		errs = append(errs, Channel{Type: Webhook, URL: h.URL, Secret: h.Secret}.validate("heartbeat", secrets), between("heartbeat.every", h.Every, 10*time.Second, 24*time.Hour))
+		webhook := Channel{Type: Webhook, URL: h.URL, Secret: h.Secret}
+		errs = append(errs, webhook.validate("heartbeat", secrets))
+		errs = append(errs, between("heartbeat.every", h.Every, 10*time.Second, 24*time.Hour))
 	}
 	return cmp.Or(errs...)
 }
@@ -281,7 +284,8 @@ func (ch Channel) validate(place string, secrets Secrets) error {
 }
 
 func (ch Channel) validateURL(place string, need needs, secrets Secrets) error {
-	text, at := ch.URL, place+".url"
+	text := ch.URL
+	at := place + ".url"
 	if ch.SecretIsURL() {
 		text, _ = secrets(ch.Secret)
 		at = place + ".secret"
@@ -293,7 +297,9 @@ func (ch Channel) validateURL(place string, need needs, secrets Secrets) error {
 		schemes = []string{"smtp", "smtps"}
 	}
 	u, err := url.Parse(text)
-	if err != nil || !slices.Contains(schemes, u.Scheme) || u.Hostname() == "" || ch.Type == Ntfy && strings.Trim(u.Path, "/") == "" {
+	wellFormed := err == nil && slices.Contains(schemes, u.Scheme) && u.Hostname() != ""
+	lacksTopic := wellFormed && ch.Type == Ntfy && strings.Trim(u.Path, "/") == ""
+	if !wellFormed || lacksTopic {
 		return invalid(at, "invalid URL: expected a URL such as %s", cmp.Or(need.url, "https://example.org/path"))
 	}
 	if _, has := u.User.Password(); has && !ch.SecretIsURL() {

@@ -23,7 +23,8 @@ type (
 // FactsOf converts the cluster state to Facts. stats is keyed by container ID, and is nil if usage was not collected.
 func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workload.InstanceStatus, stats map[string]workload.ContainerStats) Facts {
 	var f Facts
-	nan, lost := math.NaN(), map[string]bool{}
+	nan := math.NaN()
+	lost := map[string]bool{}
 	for _, n := range nodes {
 		if n.Status == topology.StatusPending || n.Status == topology.StatusTerminating {
 			continue
@@ -33,13 +34,18 @@ func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workl
 			CPU: nan, Load: nan, Memory: nan, MemoryAvailable: nan, Disk: nan, Temperature: nan, Flash: nan,
 		}
 		if u := n.Usage; u != nil && !n.Lost() {
-			out.CPU, out.Load, out.Disk, out.Flash = u.CPUPercent, u.Load1, u.DiskUsedPercent, u.FlashMBPerDay
-			out.Memory, out.MemoryAvailable = workload.MemoryPercent(*u), float64(u.MemoryAvailable)
+			out.CPU = u.CPUPercent
+			out.Load = u.Load1
+			out.Disk = u.DiskUsedPercent
+			out.Flash = u.FlashMBPerDay
+			out.Memory = workload.MemoryPercent(*u)
+			out.MemoryAvailable = float64(u.MemoryAvailable)
 			if u.Temperature != nil {
 				out.Temperature = *u.Temperature
 			}
 		}
-		f.Nodes, lost[n.ID] = append(f.Nodes, out), n.Lost()
+		f.Nodes = append(f.Nodes, out)
+		lost[n.ID] = n.Lost()
 	}
 	for _, a := range apps {
 		wanted, good := a.Counts()
@@ -47,13 +53,22 @@ func FactsOf(nodes []topology.Node, apps []workload.AppStatus, instances []workl
 	}
 	for _, i := range instances {
 		out := Instance{
-			Slot: i.Slot, NodeID: i.Node, App: i.App, Service: i.Service, Node: i.NodeName, State: string(i.State), Restarts: i.Restarts, Failures: i.Failures,
-			CPU: nan, Memory: nan,
-			NoRoom: i.Node == "" && i.Why().Code == workload.ReasonNoRoom || i.Why().Code == workload.ReasonDisplaced,
+			Slot:     i.Slot,
+			NodeID:   i.Node,
+			App:      i.App,
+			Service:  i.Service,
+			Node:     i.NodeName,
+			State:    string(i.State),
+			Restarts: i.Restarts,
+			Failures: i.Failures,
+			CPU:      nan,
+			Memory:   nan,
+			NoRoom:   i.Node == "" && i.Why().Code == workload.ReasonNoRoom || i.Why().Code == workload.ReasonDisplaced,
 		}
 		s, measured := stats[i.Container]
 		if measured {
-			out.CPU, out.Memory = s.CPUPercent, float64(s.MemoryBytes)/(1<<20)
+			out.CPU = s.CPUPercent
+			out.Memory = float64(s.MemoryBytes) / (1 << 20)
 		}
 		out.NoData = lost[i.Node] || stats != nil && !measured && i.State.Runs()
 		f.Instances = append(f.Instances, out)

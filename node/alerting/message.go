@@ -51,20 +51,24 @@ func (c Config) Compose(cluster string, due []Notice, now time.Time) Message {
 	var lines []string
 	for i, n := range due {
 		fmt.Fprintln(id, n.Alert.ID, n.Due.UnixNano(), n.Count, n.Over.IsZero())
-		a, line := MessageAlert{Alert: n.Alert, State: "firing", ResolvedAt: n.Over}, n.line(now)
+		a := MessageAlert{Alert: n.Alert, State: "firing", ResolvedAt: n.Over}
+		line := n.line(now)
 		if !n.Over.IsZero() {
 			a.State = "resolved"
 		} else if a.Severity.Rank() > m.Severity.Rank() {
 			m.Severity = a.Severity
 		}
 		if waited := now.Sub(n.Due) - time.Duration(c.Gather); waited >= late {
-			a.LateSeconds, line = int(waited.Seconds()), line+" ("+topology.Roughly(waited)+" late)"
+			a.LateSeconds = int(waited.Seconds())
+			line += " (" + topology.Roughly(waited) + " late)"
 		}
-		if m.Alerts = append(m.Alerts, a); i == 0 {
+		m.Alerts = append(m.Alerts, a)
+		if i == 0 {
 			m.Title = "[" + OneLine(cluster) + "] " + Cut(line, maxTitle)
 		}
 		if i < maxLines {
-			if lines = append(lines, line); n.Over.IsZero() && a.Hint != "" {
+			lines = append(lines, line)
+			if n.Over.IsZero() && a.Hint != "" {
 				lines = append(lines, "  try: "+OneLine(a.Hint))
 			}
 		}
@@ -75,7 +79,8 @@ func (c Config) Compose(cluster string, due []Notice, now time.Time) Message {
 	if len(due) > maxLines {
 		lines = append(lines, fmt.Sprintf("and %d more: piccolo alert ls", len(due)-maxLines))
 	}
-	m.ID, m.Text = hex.EncodeToString(id.Sum(nil)[:12]), strings.Join(lines, "\n")
+	m.ID = hex.EncodeToString(id.Sum(nil)[:12])
+	m.Text = strings.Join(lines, "\n")
 	return m
 }
 
@@ -101,8 +106,13 @@ func (n Notice) line(now time.Time) string {
 // TestMessage returns the message that `piccolo alert test` sends.
 func TestMessage(cluster, by string, now time.Time) Message {
 	return Message{
-		ID: fmt.Sprintf("test-%d", now.UnixNano()), Cluster: cluster, Severity: workload.SeverityInfo, At: now.UTC(), Alerts: []MessageAlert{},
-		Title: "[" + OneLine(cluster) + "] test", Text: "This channel works. Test sent by " + OneLine(by) + ".",
+		ID:       fmt.Sprintf("test-%d", now.UnixNano()),
+		Cluster:  cluster,
+		Severity: workload.SeverityInfo,
+		At:       now.UTC(),
+		Alerts:   []MessageAlert{},
+		Title:    "[" + OneLine(cluster) + "] test",
+		Text:     "This channel works. Test sent by " + OneLine(by) + ".",
 	}
 }
 

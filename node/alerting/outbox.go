@@ -82,7 +82,8 @@ func (r Route) matches(a workload.Alert, labels map[string]string) bool {
 			return false
 		}
 	}
-	return a.Severity.Rank() >= cmp.Or(r.Severity, workload.SeverityWarning).Rank() && (len(r.Apps) == 0 || slices.Contains(r.Apps, a.App))
+	severeEnough := a.Severity.Rank() >= cmp.Or(r.Severity, workload.SeverityWarning).Rank()
+	return severeEnough && (len(r.Apps) == 0 || slices.Contains(r.Apps, a.App))
 }
 
 // Update returns the channel's outbox for the current situation. next is when to call Update again if nothing changes,
@@ -102,7 +103,8 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 		case s.Eclipsed(n.Alert):
 			n.Due = time.Time{}
 		default:
-			n.Over, n.Due = s.Now, cmp.Or(n.Due, s.Now)
+			n.Over = s.Now
+			n.Due = cmp.Or(n.Due, s.Now)
 			if n.Count > 0 {
 				n.Due = s.Now
 			}
@@ -117,7 +119,9 @@ func (c Config) Update(channel string, before Outbox, s Situation) (after Outbox
 			after[a.ID] = n
 			continue
 		}
-		if delete(after, a.ID); !routed || !had && len(after) >= maxNotices {
+		delete(after, a.ID)
+		overLimit := !had && len(after) >= maxNotices
+		if !routed || overLimit {
 			continue
 		}
 		n, again := n.updateActive(a, d, s)
@@ -137,9 +141,11 @@ func (n Notice) updateActive(a workload.Alert, d delivery, s Situation) (Notice,
 		n.Due = time.Time{}
 	}
 	if n.Count > 0 && a.Severity.Rank() > n.Alert.Severity.Rank() {
-		n.Count, n.Tried = 0, true
+		n.Count = 0
+		n.Tried = true
 	}
-	n.Alert, n.Over = a, time.Time{}
+	n.Alert = a
+	n.Over = time.Time{}
 	if why, until := s.Silenced(a); why != "" || s.Eclipsed(a) {
 		n.Due = time.Time{}
 		return n, until
@@ -179,7 +185,8 @@ func (o Outbox) Sending() (due []Notice) {
 	for id, n := range o {
 		if !n.Due.IsZero() {
 			n.Tried = true
-			o[id], due = n, append(due, n)
+			o[id] = n
+			due = append(due, n)
 		}
 	}
 	lean.SortFunc(due, func(a, b Notice) int {
@@ -196,7 +203,9 @@ func (o Outbox) Delivered(now time.Time) {
 		case !n.Over.IsZero():
 			delete(o, id)
 		default:
-			n.Due, n.Count, n.Sent = time.Time{}, n.Count+1, now
+			n.Due = time.Time{}
+			n.Count++
+			n.Sent = now
 			o[id] = n
 		}
 	}

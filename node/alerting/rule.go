@@ -85,7 +85,8 @@ func NewEvaluator(rules []Rule) (*Evaluator, error) {
 	var first error
 	for i, r := range rules {
 		c, err := r.compile(fmt.Sprintf("rules[%d]", i))
-		c.err, first = err, cmp.Or(first, err)
+		c.err = err
+		first = cmp.Or(first, err)
 		e.rules = append(e.rules, c)
 	}
 	return e, first
@@ -120,7 +121,8 @@ func (e *Evaluator) Evaluate(f Facts, active []workload.Alert, now time.Time) (d
 			due = append(append(due, slices.DeleteFunc(own, func(a workload.Alert) bool { return a.ID == failed.ID })...), failed)
 			continue
 		}
-		due = append(due, slices.DeleteFunc(slices.Clone(own), func(a workload.Alert) bool { return r.ends(a, f, holds, cleared) })...)
+		resolved := func(a workload.Alert) bool { return r.ends(a, f, holds, cleared) }
+		due = append(due, slices.DeleteFunc(slices.Clone(own), resolved)...)
 		pending := time.Minute
 		if r.For != nil {
 			pending = time.Duration(*r.For)
@@ -133,7 +135,8 @@ func (e *Evaluator) Evaluate(f Facts, active []workload.Alert, now time.Time) (d
 			delay := e.delays[a.ID]
 			next := delay
 			if on, _ := next.Switch(false, rule.Verdict{Holds: true}, pending, now.Sub(e.start)); on {
-				due, next = append(due, a), delay // stays due until the alert has been raised
+				due = append(due, a)
+				next = delay // stays due until the alert has been raised
 			}
 			delays[a.ID] = next
 		}

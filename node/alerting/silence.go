@@ -43,8 +43,11 @@ func (s Silence) Matches(a workload.Alert) bool {
 	if s.Alert != "" {
 		return s.Alert == a.ID
 	}
-	kind := s.Kind == "" || strings.EqualFold(s.Kind, a.Kind) || strings.HasPrefix(strings.ToLower(a.Kind), strings.ToLower(s.Kind)+"/")
-	return kind && (s.App == "" || s.App == a.App) && (s.Node == "" || s.Node == a.Node)
+	kindMatches := s.Kind == "" || strings.EqualFold(s.Kind, a.Kind) ||
+		strings.HasPrefix(strings.ToLower(a.Kind), strings.ToLower(s.Kind)+"/")
+	appMatches := s.App == "" || s.App == a.App
+	nodeMatches := s.Node == "" || s.Node == a.Node
+	return kindMatches && appMatches && nodeMatches
 }
 
 // Situation is the cluster state that determines which notifications are sent.
