@@ -183,8 +183,10 @@ func ParseCACertificate(b []byte) (*x509.Certificate, error) {
 
 // checkCA verifies that cert has the form that NewCA produces.
 func checkCA(cert *x509.Certificate) error {
-	if !cert.IsCA || !cert.BasicConstraintsValid || len(cert.Subject.Organization) != 1 ||
-		topology.ValidateName(cert.Subject.Organization[0]) != nil || cert.Subject.CommonName != caCommonName {
+	isCA := cert.IsCA && cert.BasicConstraintsValid
+	organization := cert.Subject.Organization
+	namesCluster := len(organization) == 1 && topology.ValidateName(organization[0]) == nil
+	if !isCA || !namesCluster || cert.Subject.CommonName != caCommonName {
 		return fmt.Errorf("%w: not a cluster CA certificate", ErrBadCertificate)
 	}
 	if _, err := p256(cert.PublicKey); err != nil {

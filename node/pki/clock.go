@@ -75,7 +75,14 @@ func NewClock(o ClockOptions) (*Clock, error) {
 	if o.Synced == nil {
 		o.Synced = func() bool { return false }
 	}
-	c := &Clock{build: o.Build.Round(0), path: o.Path, wall: o.Wall, synced: o.Synced, saved: o.Build.Round(0), readings: map[string]reading{}}
+	c := &Clock{
+		build:    o.Build.Round(0),
+		path:     o.Path,
+		wall:     o.Wall,
+		synced:   o.Synced,
+		saved:    o.Build.Round(0),
+		readings: map[string]reading{},
+	}
 	c.Raise(c.build)
 	if o.Path == "" {
 		return c, nil
@@ -176,7 +183,8 @@ func (c *Clock) Observe(t time.Time, master *x509.Certificate) error {
 	c.confirmed, c.confirmedAt = c.wall().Round(0), time.Now()
 	c.prove(t)
 	if c.floorNow().Sub(t) > clockTolerance && t.After(c.build) { // the master's clock has been corrected
-		c.floor, c.floorAt, c.proven = c.hint, c.hintAt, c.hint
+		c.floor, c.floorAt = c.hint, c.hintAt
+		c.proven = c.hint
 	}
 	if c.saved.After(c.proven) {
 		return c.save()
@@ -348,14 +356,16 @@ func (c *Clock) Confer(master string, w Word) {
 // agree marks the system clock as confirmed.
 func (c *Clock) agree(wall time.Time) {
 	now := time.Now()
-	c.hint, c.hintAt, c.confirmed, c.confirmedAt = wall, now, wall, now
+	c.hint, c.hintAt = wall, now
+	c.confirmed, c.confirmedAt = wall, now
 	c.prove(wall)
 }
 
 // follow adopts the time of other masters in place of the system clock. That time is not persisted.
 func (c *Clock) follow(t time.Time) {
 	now := time.Now()
-	c.hint, c.hintAt, c.confirmed, c.confirmedAt = t, now, t, now
+	c.hint, c.hintAt = t, now
+	c.confirmed, c.confirmedAt = t, now
 	c.raise(t)
 }
 

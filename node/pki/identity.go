@@ -246,7 +246,9 @@ func (i *Identity) saveCertificate(chainPEM, caPEM []byte, unsaved bool) error {
 			return err
 		}
 	}
-	i.leaf, i.ca, i.unsaved = leaf, ca, err
+	i.leaf = leaf
+	i.ca = ca
+	i.unsaved = err
 	return nil
 }
 
