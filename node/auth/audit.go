@@ -48,7 +48,9 @@ func (h AuditHead) Append(e AuditEntry) (AuditEntry, AuditHead) {
 	// Hash the entry as it will be read back: JSON replaces invalid UTF-8.
 	text, _ := json.Marshal(e) // cannot fail
 	_ = json.Unmarshal(text, &e)
-	e.At, e.Sequence, e.Previous = e.At.UTC(), h.Last+1, h.Hash
+	e.At = e.At.UTC()
+	e.Sequence = h.Last + 1
+	e.Previous = h.Hash
 	e.Hash = e.sum()
 	return e, AuditHead{First: max(h.First, 1), Last: e.Sequence, Hash: e.Hash}
 }
@@ -87,7 +89,8 @@ func (h AuditHead) Verify(entries []AuditEntry) AuditVerdict {
 			problem("entries %d to %d are missing", from, to)
 		}
 	}
-	next, previous := max(h.First, 1), ""
+	next := max(h.First, 1)
+	previous := ""
 	for _, e := range entries {
 		switch {
 		case e.Sequence < max(h.First, 1) || e.Sequence > h.Last:
@@ -103,7 +106,8 @@ func (h AuditHead) Verify(entries []AuditEntry) AuditVerdict {
 		if e.sum() != e.Hash || e.Sequence == h.Last && e.Hash != h.Hash {
 			problem("entry %d was changed", e.Sequence)
 		}
-		next, previous = e.Sequence+1, e.Hash
+		next = e.Sequence + 1
+		previous = e.Hash
 	}
 	if next <= h.Last {
 		missing(next, h.Last)

@@ -73,7 +73,8 @@ func (r JoinRecord) Use(nodeID string) (JoinRecord, error) {
 	if r.Once && r.UsedBy != "" {
 		return r, fmt.Errorf("check join token %s: %w (by node %s); create a new one with `piccolo card` or `piccolo token create`", r.ID, ErrTokenUsed, r.UsedBy)
 	}
-	if r.Uses++; r.Once {
+	r.Uses++
+	if r.Once {
 		r.UsedBy = nodeID
 	}
 	return r, nil
