@@ -12,7 +12,8 @@ import (
 func (c *Checker) checkClock(ctx context.Context, _ Gate) finding {
 	// systemd rejects set-time while NTP is enabled.
 	const remedy = "set the clock: timedatectl set-ntp false; timedatectl set-time 'YYYY-MM-DD HH:MM:SS UTC'; timedatectl set-ntp true"
-	now, floor := c.probe.now(), c.opts.BuildTime
+	now := c.probe.now()
+	floor := c.opts.BuildTime
 	shown := now.UTC().Format("2006-01-02 15:04:05 UTC")
 	if now.Before(floor.Add(-clockSkew)) {
 		return fail(remedy, "the clock shows %s, but this binary was built on %s", shown, floor.UTC().Format("2006-01-02"))

@@ -112,7 +112,9 @@ func (c *Checker) apply(ctx context.Context, r Result, remedy func(context.Conte
 		res.Detail = fmt.Sprintf("%v; to fix it manually: %s", err, r.Mend)
 		return res
 	}
-	res.Outcome, res.Detail, res.RebootNeeded = OutcomeUnchanged, detail, r.RebootNeeded
+	res.Outcome = OutcomeUnchanged
+	res.Detail = detail
+	res.RebootNeeded = r.RebootNeeded
 	if changed {
 		res.Outcome = OutcomeApplied
 	}

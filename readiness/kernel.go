@@ -44,7 +44,8 @@ func hasFilesystem(text, name string) bool {
 }
 
 func (c *Checker) checkFirewall(context.Context, Gate) finding {
-	nft, iptables := c.module("nf_tables", "CONFIG_NF_TABLES"), c.module("ip_tables", "CONFIG_IP_NF_IPTABLES")
+	nft := c.module("nf_tables", "CONFIG_NF_TABLES")
+	iptables := c.module("ip_tables", "CONFIG_IP_NF_IPTABLES")
 	switch {
 	case nft == featureAbsent && iptables == featureAbsent:
 		return fail("boot a kernel with CONFIG_NF_TABLES, such as your distribution's", "the kernel has neither nf_tables nor ip_tables; only containers on the host network would work")
@@ -407,7 +408,8 @@ func splitCmdline(line string) []token {
 		if word == "" {
 			return out
 		}
-		end, quoted := 0, false
+		end := 0
+		quoted := false
 		for end < len(word) && (quoted || !strings.ContainsRune(" \t\v\f", rune(word[end]))) {
 			if word[end] == '"' {
 				quoted = !quoted

@@ -94,7 +94,8 @@ func (c *Checker) checkPodmanNetwork(ctx context.Context, _ Gate) finding {
 	if driver != "nftables" && !c.program("nft") { // needed for the cluster network
 		missing = append(missing, "nftables")
 	}
-	found, install := strings.Join(missing, ", "), "apt-get install -y "+strings.Join(missing, " ")
+	found := strings.Join(missing, ", ")
+	install := "apt-get install -y " + strings.Join(missing, " ")
 	dns := c.podmanHelper("aardvark-dns") != ""
 	if !dns {
 		install += " aardvark-dns"

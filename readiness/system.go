@@ -86,7 +86,8 @@ func (c *Checker) radios(ctx context.Context) (all, saving []string) {
 		if strings.TrimSpace(c.read(dir+"/operstate")) != "up" {
 			continue
 		}
-		if all = append(all, filepath.Base(dir)); c.iw() != "" && c.probe.savesPower(ctx, c.path(c.iw()), filepath.Base(dir)) {
+		all = append(all, filepath.Base(dir))
+		if c.iw() != "" && c.probe.savesPower(ctx, c.path(c.iw()), filepath.Base(dir)) {
 			saving = append(saving, filepath.Base(dir))
 		}
 	}
@@ -123,7 +124,8 @@ func (c *Checker) fixWiFi(ctx context.Context) (string, bool, error) {
 	}
 	file, content := networkManagerFile, networkManagerConfig
 	if !c.usesNetworkManager() {
-		file, content = wifiRuleFile, `ACTION=="add", SUBSYSTEM=="net", ENV{DEVTYPE}=="wlan", RUN+="`+c.iw()+` dev $name set power_save off"`+"\n"
+		file = wifiRuleFile
+		content = `ACTION=="add", SUBSYSTEM=="net", ENV{DEVTYPE}=="wlan", RUN+="` + c.iw() + ` dev $name set power_save off"` + "\n"
 	}
 	if !c.exists(file) {
 		if err := c.install(file, content); err != nil {
@@ -143,7 +145,8 @@ func (c *Checker) checkPersistence(context.Context, Gate) finding {
 			dir = real
 		}
 		kind, options := mountOf(mounts, dir)
-		if _, upper, _ := strings.Cut(options, "upperdir="); kind == "overlay" {
+		if kind == "overlay" {
+			_, upper, _ := strings.Cut(options, "upperdir=")
 			upper, _, _ = strings.Cut(upper, ",")
 			if below, _ := mountOf(mounts, upper); inMemory(below) {
 				return fail("turn the overlay off ('raspi-config nonint disable_overlayfs' on a Raspberry Pi) and reboot, or mount a disk at "+dir,
