@@ -158,7 +158,8 @@ func (m *Manager) checkNetworkCapacity(app workload.App) error {
 			all = append(all, m.current(r.Value)...)
 		}
 	}
-	remove, spread := "remove an unused app with `piccolo app rm`, or let this app's services share networks", "put its services on several networks, or add a node"
+	remove := "remove an unused app with `piccolo app rm`, or let this app's services share networks"
+	spread := "put its services on several networks, or add a node"
 	old, outdated := errors.AsType[*topology.OutdatedError](m.overflowUnderstood())
 	if outdated {
 		remove, spread = old.Hint(), old.Hint()

@@ -87,7 +87,8 @@ func (m *Manager) withinLimits(app workload.App) error {
 	}
 	own := app.Footprint(nodes)
 	all := own.Plus(others)
-	more, larger := own.Instances > before.Instances, own.Bytes > before.Bytes
+	more := own.Instances > before.Instances
+	larger := own.Bytes > before.Bytes
 	const smaller = "use fewer replicas, or move long variables and commands into configs"
 	switch {
 	case more && own.Instances > workload.MaxAppInstances:

@@ -32,7 +32,8 @@ func (m *Manager) namesFree(app workload.App) error {
 		if !ok || owner == app.Name || slices.ContainsFunc(now, func(a workload.App) bool { return a.Claims(claim) }) {
 			continue
 		}
-		if slices.ContainsFunc(m.current(r.Value), func(a workload.App) bool { return a.Service(service) != nil && a.UsesNetwork(claim.Network) }) {
+		onNetwork := func(a workload.App) bool { return a.Service(service) != nil && a.UsesNetwork(claim.Network) }
+		if slices.ContainsFunc(m.current(r.Value), onNetwork) {
 			return records.Refusef("use another alias or hostname", "%w", topology.Invalidf("%s on network %s is the name of service %s of app %s", claim.Name, claim.Network, service, owner))
 		}
 	}

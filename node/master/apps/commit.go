@@ -36,7 +36,8 @@ func tableDigest(n *workload.ClusterNetwork) digest {
 
 // ownDigest covers the rest of a plan, except for the revision, which the store assigns.
 func ownDigest(p workload.Plan) digest {
-	if p.Revision = 0; p.Network != nil {
+	p.Revision = 0
+	if p.Network != nil {
 		p.Network = new(*p.Network)
 		p.Network.Networks, p.Network.Services = nil, nil
 	}
@@ -61,7 +62,8 @@ type planChange struct {
 // planChange returns the change that sets a node's plan to want, or false if it is unchanged. table is the tableDigest of
 // want. An unreadable plan is replaced.
 func (s *scheduler) planChange(ctx context.Context, m *Manager, b placement.Board, want workload.Plan, table digest) (planChange, bool) {
-	id, own := b.Node.ID, ownDigest(want)
+	id := b.Node.ID
+	own := ownDigest(want)
 	have, ok := m.opts.Plans.Get(id)
 	if ok && s.stored[id].revision != have.Revision {
 		s.stored[id] = storedPlan{have.Revision, ownDigest(have.Value), tableDigest(have.Value.Network)}
@@ -125,7 +127,8 @@ func hasInstance(instances []workload.Instance, id string) bool {
 func (o *leaderTerm) commitPlans(ctx context.Context, changes []planChange, fences ...store.Op) error {
 	lean.SortStableFunc(changes, func(x, y planChange) int { return x.rank - y.rank })
 	for len(changes) > 0 {
-		ops, n := append([]store.Op{o.scheduleFence()}, fences...), 0
+		ops := append([]store.Op{o.scheduleFence()}, fences...)
+		n := 0
 		for size := 0; n < min(len(changes), plansAtOnce); n++ {
 			if size += changes[n].own.size + changes[n].table.size; size > store.MaxTxnBytes && n > 0 {
 				break

@@ -19,7 +19,8 @@ func (m *Manager) Pinned(app workload.App) workload.App {
 // AsWritten returns an app whose deploy results in the given revision. It has no digests and architecture constraints
 // that the deploy would add again, so that the user can change a tag.
 func (m *Manager) AsWritten(revision workload.App) workload.App {
-	app, tags := revision.WithoutAssigned(), revision.Clone()
+	app := revision.WithoutAssigned()
+	tags := revision.Clone()
 	for i := range tags.Services {
 		s := &tags.Services[i]
 		s.Spec = s.Spec.MapImages(func(image string) string {
@@ -30,7 +31,8 @@ func (m *Manager) AsWritten(revision workload.App) workload.App {
 	}
 	pinned, _, untrusted := m.resolveImages(tags)
 	for i, p := range pinned.Services {
-		s, added := &app.Services[i], p.Placement.Constraints
+		s := &app.Services[i]
+		added := p.Placement.Constraints
 		for n, h := range p.Spec.PreStart {
 			if untrusted == nil && h.Image == s.Spec.PreStart[n].Image {
 				s.Spec.PreStart[n].Image = tags.Services[i].Spec.PreStart[n].Image

@@ -78,12 +78,16 @@ func (m *Manager) followedImages(next workload.App) map[string]workload.Image {
 	for _, s := range current.Services {
 		ref, _ := workload.ParseImageRef(s.Spec.Image)
 		i, known := m.Image(ref)
-		if to := next.Service(s.Name); to != nil && to.Does(workload.DoUpdate) && known && i.Registry != "" && newer(i, out[i.Ref]) > 0 {
+		to := next.Service(s.Name)
+		updatedByRule := to != nil && to.Does(workload.DoUpdate)
+		fromRegistry := known && i.Registry != ""
+		if updatedByRule && fromRegistry && newer(i, out[i.Ref]) > 0 {
 			out[i.Ref] = i
 		}
 	}
 	for _, s := range next.Services {
-		if ref, _ := workload.ParseImageRef(s.Spec.Image); s.Spec.PullPolicy == workload.PullAlways {
+		if s.Spec.PullPolicy == workload.PullAlways {
+			ref, _ := workload.ParseImageRef(s.Spec.Image)
 			delete(out, ref.Tagged())
 		}
 	}

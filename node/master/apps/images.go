@@ -39,7 +39,8 @@ func (m *Manager) Images() []workload.Image {
 
 // imageRecords is like Images but includes the store revisions.
 func (m *Manager) imageRecords() []store.Record[workload.Image] {
-	out, usersOf := m.images.All(), m.imageUsers()
+	out := m.images.All()
+	usersOf := m.imageUsers()
 	lean.SortFunc(out, func(a, b store.Record[workload.Image]) int {
 		return cmp.Or(strings.Compare(a.Value.Ref, b.Value.Ref), newer(b.Value, a.Value))
 	})
@@ -152,7 +153,9 @@ func (m *Manager) imageOps(i workload.Image, opts ...store.WriteOption) (_ workl
 	if !exists && len(m.images.All()) >= workload.MaxImages {
 		return i, nil, false, fmt.Errorf("store image %s: %w: the limit of %d images is reached: run `piccolo image prune` to remove unused images", i.Ref, topology.ErrTransition, workload.MaxImages)
 	}
-	i.PushedAt, i.Newest, i.UsedBy = m.opts.Now().UTC(), false, nil
+	i.PushedAt = m.opts.Now().UTC()
+	i.Newest = false
+	i.UsedBy = nil
 	if known && !i.PushedAt.After(now.PushedAt) {
 		// The name must refer to the latest push, even though masters' clocks differ and a board without a real-time
 		// clock runs behind after a power cut.
@@ -200,7 +203,8 @@ func (m *Manager) forgetImage(ctx context.Context, r store.Record[workload.Image
 		if used := m.imageUsers()(i); len(used) > 0 {
 			return fmt.Errorf("remove image %s: %w: in use by revisions of these apps: %s", i.Ref, topology.ErrTransition, strings.Join(used, ", "))
 		}
-		revision, err := m.opts.Store.Commit(ctx, append(fence, m.images.Collection.OpDelete(r.Key, r.Revision), m.revisions.Collection.OpCheckAll(seen))...)
+		ops := append(fence, m.images.Collection.OpDelete(r.Key, r.Revision), m.revisions.Collection.OpCheckAll(seen))
+		revision, err := m.opts.Store.Commit(ctx, ops...)
 		if err == nil {
 			m.opts.Logger.Info("image removed", "image", i.Ref, "digest", i.Digest)
 			return m.images.Wait(ctx, revision)
@@ -398,7 +402,9 @@ func (m *Manager) unknown(app workload.App) map[string]workload.ImageRef {
 				continue
 			}
 			i, known := m.FindImage(r.Tagged())
-			if known && i.Registry == "" || s.Spec.PullPolicy != workload.PullAlways && (known || loose[text]) {
+			pushed := known && i.Registry == ""
+			keepsCurrent := s.Spec.PullPolicy != workload.PullAlways && (known || loose[text])
+			if pushed || keepsCurrent {
 				continue
 			}
 			out[text] = r
@@ -425,7 +431,8 @@ func (m *Manager) loose(app string) map[string]bool {
 
 // finder returns a function that resolves an app's image name to a pushed image or a pinned digest.
 func (m *Manager) finder(app workload.App) func(ref string) (workload.Image, bool) {
-	loose, left := m.loose(app.Name), map[string]bool{}
+	loose := m.loose(app.Name)
+	left := map[string]bool{}
 	for _, s := range app.Services {
 		for _, image := range s.Spec.Images() {
 			if r, err := workload.ParseImageRef(image); err == nil && loose[image] && s.Spec.PullPolicy != workload.PullAlways {

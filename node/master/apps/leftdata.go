@@ -167,7 +167,8 @@ func (m *Manager) StartWithout(ctx context.Context, app string, c Change) (bool,
 			return missed, err
 		}
 		if changed {
-			missed, c.With = true, nil // it has been committed
+			missed = true
+			c.With = nil // it has been committed
 		}
 	}
 	return missed, nil
@@ -185,7 +186,9 @@ func (m *Manager) Volumes() []workload.KeptVolume {
 		plan, _ := m.opts.Plans.Get(n.Key)
 		asOf := m.opts.Sessions.LastHeard(n.Value)
 		for _, v := range workload.KeptVolumes(report.Value.Volumes, revisions, plan.Value.Instances) {
-			v.Node, v.NodeName, v.AsOf = n.Key, n.Value.Name, asOf
+			v.Node = n.Key
+			v.NodeName = n.Value.Name
+			v.AsOf = asOf
 			out = append(out, v)
 		}
 	}

@@ -99,10 +99,12 @@ func (o *leaderTerm) network(ctx context.Context, situation placement.Situation,
 		return nil, o.reserveRange(ctx, have)
 	}
 	nodes := m.networkNodes(have.Value)
-	ids, slots := make([]string, len(nodes)), map[string]int{}
+	ids := make([]string, len(nodes))
+	slots := map[string]int{}
 	for i, n := range nodes {
 		report, _ := m.opts.Reports.Get(n.ID)
-		ids[i], slots[n.ID] = n.ID, report.Value.Slot
+		ids[i] = n.ID
+		slots[n.ID] = report.Value.Slot
 	}
 	record := have.Value
 	record.Overflow = m.overflowUnderstood() == nil
@@ -258,7 +260,9 @@ func (m *Manager) spansAllNodes(app workload.App, name string, n workload.Networ
 	if n.Name == "" {
 		return true, ""
 	}
-	made, joined, note := false, false, ""
+	made := false
+	joined := false
+	note := ""
 	for _, r := range m.apps.All() {
 		other, err := m.standing(r.Key)
 		if err != nil || r.Key == app.Name || !other.UsesNetwork(n.Name) {

@@ -11,7 +11,8 @@ import (
 // dataNotes returns warnings about the data that the services of app would not have, or not keep, after its deploy.
 func (m *Manager) dataNotes(app workload.App) (notes []string) {
 	before, _ := m.standing(app.Name) // zero for a new app
-	placed, hasPaths := m.Placed(app.Name), false
+	placed := m.Placed(app.Name)
+	hasPaths := false
 	for _, s := range app.Services {
 		for _, now := range s.Spec.Only(0).Mounts {
 			hasPaths = hasPaths || now.HostPath(app.Volumes) != ""

@@ -121,7 +121,10 @@ func (m *Manager) keptReplicas(record workload.AppRecord, app workload.App) map[
 	kept := maps.Clone(record.Replicas)
 	maps.DeleteFunc(kept, func(name string, _ int) bool {
 		s, old := app.Service(name), before.App.Service(name)
-		return s == nil || old == nil || !s.ScaledByRules() || s.Autoscale == nil && s.Replicas != old.Replicas
+		if s == nil || old == nil || !s.ScaledByRules() {
+			return true
+		}
+		return s.Autoscale == nil && s.Replicas != old.Replicas
 	})
 	return kept
 }

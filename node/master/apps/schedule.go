@@ -72,7 +72,8 @@ func StopTime(instances []workload.Instance) time.Duration {
 // observe records which nodes are lost and which hold no lease.
 func (s *scheduler) observe(m *Manager) {
 	note := func(since map[string]time.Time, id string, is bool) {
-		if _, known := since[id]; !is {
+		_, known := since[id]
+		if !is {
 			delete(since, id)
 		} else if !known {
 			since[id] = time.Now()
@@ -133,7 +134,8 @@ var errBehind = fmt.Errorf("store mirror is out of date: %w", store.ErrConflict)
 func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 	out := placement.Situation{Now: m.opts.Now(), Left: m.MissingData()}
 	if s != nil {
-		out.Elapsed, out.Progress = time.Since(s.began), s.progress
+		out.Elapsed = time.Since(s.began)
+		out.Progress = s.progress
 	}
 	for _, d := range out.Left {
 		if n, ok := m.opts.Nodes.Get(d.Node); ok && n.Value.Status != topology.StatusTerminating {
@@ -156,19 +158,28 @@ func (m *Manager) situation(s *scheduler) (placement.Situation, error) {
 		if n.Status == topology.StatusPending || leaves && !HasExclusive(plan.Value.Instances) {
 			continue
 		}
-		b := placement.Board{Node: n, Statuses: map[string]workload.InstanceStatus{}, Lost: leaves || n.Lost(), Assigned: plan.Value.Instances}
+		b := placement.Board{
+			Node:     n,
+			Statuses: map[string]workload.InstanceStatus{},
+			Lost:     leaves || n.Lost(),
+			Assigned: plan.Value.Instances,
+		}
 		paths, _ := m.paths.Get(n.ID)
 		b.Paths = paths.Value.Paths
 		if report, ok := m.opts.Reports.Get(n.ID); ok {
 			b.Shares = report.Value.Shares
-			b.Reported, b.Devices, b.Volumes, b.Networks = true, report.Value.Devices, report.Value.Volumes, report.Value.Networks
+			b.Reported = true
+			b.Devices = report.Value.Devices
+			b.Volumes = report.Value.Volumes
+			b.Networks = report.Value.Networks
 			for _, i := range report.Value.Instances {
 				b.Statuses[i.ID] = i
 			}
 		}
 		if s != nil {
 			if since, ok := s.lost[n.ID]; ok {
-				b.LostFor, b.Answering = time.Since(since), s.stopped.answering(n.ID, b.Assigned)
+				b.LostFor = time.Since(since)
+				b.Answering = s.stopped.answering(n.ID, b.Assigned)
 			}
 			if m.opts.Rekeyed && m.opts.OldKeys(n.ID) { // its containers are still running
 				b.Answering = map[string]bool{}
@@ -218,7 +229,9 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 		return 0, ErrNoCluster
 	}
 	s.observe(m)
-	seen, pathsSeen, fences := m.left.Seen(), m.paths.Seen(), m.Hooks.fences()
+	seen := m.left.Seen()
+	pathsSeen := m.paths.Seen()
+	fences := m.Hooks.fences()
 	situation, err := m.situation(s)
 	if err != nil {
 		return 0, err
@@ -246,12 +259,14 @@ func (o *leaderTerm) schedule(ctx context.Context) (time.Duration, error) {
 	for _, b := range situation.Boards {
 		again = loop.Earlier(again, s.untilRelease(m, b))
 		want := workload.PlanFor(config, b.Node)
-		want.Instances, want.Network = decided.Plans[b.Node.ID], network.Of(b.Node.ID).Offering(b.Node.Ports).ForFormat(b.Node.Format)
+		want.Instances = decided.Plans[b.Node.ID]
+		want.Network = network.Of(b.Node.ID).Offering(b.Node.Ports).ForFormat(b.Node.Format)
 		if m.opts.Upgrade != nil {
 			want.Upgrade = m.opts.Upgrade(b.Node)
 		}
 		if b.Node.Format >= workload.FeatureFormat {
-			want.Standby, want.Features = decided.Standby[b.Node.ID], features[b.Node.ID]
+			want.Standby = decided.Standby[b.Node.ID]
+			want.Features = features[b.Node.ID]
 		}
 		key := tableKey{b.Node.Ports, b.Node.Format}
 		table, known := tables[key]
@@ -290,7 +305,8 @@ func (o *leaderTerm) keepRollouts(ctx context.Context, rollouts map[string]workl
 		if ok && sameRollout(have.Value, want) {
 			continue
 		}
-		ops, changed = append(ops, m.rollouts.OpPut(name, have.Revision, want)), append(changed, want)
+		ops = append(ops, m.rollouts.OpPut(name, have.Revision, want))
+		changed = append(changed, want)
 	}
 	if len(ops) == 1 {
 		return nil

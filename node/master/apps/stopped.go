@@ -114,7 +114,8 @@ func (m *Manager) outlivingDaemon(n topology.Node, report workload.Report) map[s
 	if restarting, _ := m.opts.Sessions.Restarting(n.ID); !n.Lost() || !restarting {
 		return nil
 	}
-	out, probes := map[string]bool{}, m.stopped.Load()
+	out := map[string]bool{}
+	probes := m.stopped.Load()
 	for _, i := range report.Instances {
 		out[i.ID] = (i.State.Runs() || i.State == workload.StateIdle) && (probes == nil || !probes.gone(n.ID, i.ID))
 	}
@@ -143,7 +144,8 @@ func (s *stoppedNodes) screen(n *stoppedNode, answers func() bool) bool {
 	answered := answers()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n.attached = false; !answered {
+	n.attached = false
+	if !answered {
 		n.board.misses = probeMisses
 	}
 	return answered

@@ -27,7 +27,8 @@ func (m *Manager) unplacedInstances() []workload.InstanceStatus {
 	for _, t := range m.Mirrors() {
 		revisions += t.Seen()
 	}
-	homes, c := m.Hooks.homes(), m.unplaced.Load()
+	homes := m.Hooks.homes()
+	c := m.unplaced.Load()
 	if c == nil || c.revisions != revisions || time.Since(c.made) > unplacedAge || !reflect.DeepEqual(c.homes, homes) {
 		c = &unplacedCache{revisions, time.Now(), homes, sync.OnceValue(func() []workload.InstanceStatus {
 			s, err := m.situation(nil)

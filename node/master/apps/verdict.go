@@ -10,7 +10,8 @@ import (
 func (m *Manager) verdict(record workload.AppRecord, rollout workload.Rollout, s workload.AppStatus, instances []workload.InstanceStatus) workload.Verdict {
 	resumes := func(i workload.InstanceStatus) bool { return m.resumes(record, i) }
 	untried := func(i workload.InstanceStatus) bool {
-		return i.Revision == s.Revision && !i.Ready() && !i.Halted && !i.Completed && i.State != workload.StateLost
+		settled := i.Ready() || i.Halted || i.Completed || i.State == workload.StateLost
+		return i.Revision == s.Revision && !settled
 	}
 	v, _ := s.Judge(instances, m.opts.Now())
 	switch {
@@ -26,7 +27,8 @@ func (m *Manager) verdict(record workload.AppRecord, rollout workload.Rollout, s
 
 // resumes reports whether an instance is stopped only because its node has yet to get the plan that starts it.
 func (m *Manager) resumes(record workload.AppRecord, i workload.InstanceStatus) bool {
-	if i.State != workload.StateStopped || i.StopMark == 0 || i.Completed || i.Why().Code != "" || record.Stops(i.Service) {
+	stoppedByPlan := i.State == workload.StateStopped && i.StopMark != 0 && !i.Completed
+	if !stoppedByPlan || i.Why().Code != "" || record.Stops(i.Service) {
 		return false
 	}
 	plan, _ := m.opts.Plans.Get(i.Node)

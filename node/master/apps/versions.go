@@ -28,7 +28,8 @@ func replacedKey(ref, version string) string {
 
 // replaceFile stores f and keeps the old content for the existing revisions. That changes no container.
 func (m *Manager) replaceFile(ctx context.Context, kind workload.FileKind, f workload.File) error {
-	t, ref := m.filesOf(kind), workload.FileRef(kind, f.Name)
+	t := m.filesOf(kind)
+	ref := workload.FileRef(kind, f.Name)
 	return loop.Retry(func() error {
 		if err := m.opts.Fresh(ctx); err != nil {
 			return err
@@ -141,7 +142,9 @@ func (m *Manager) forgetVersions(ctx context.Context) error {
 	for _, r := range m.apps.All() {
 		inUse = append(inUse, m.needed(r.Key)...)
 	}
-	needed, pinned, size := pinnedBy(inUse), pinnedBy(m.revisions.Values()), 0
+	needed := pinnedBy(inUse)
+	pinned := pinnedBy(m.revisions.Values())
+	size := 0
 	lean.SortFunc(all, func(a, b store.Record[workload.File]) int { return cmp.Compare(b.Revision, a.Revision) })
 	ops := []store.Op{m.apps.Collection.OpCheckAll(seen)} // a rollback may need a version again
 	for _, r := range all {
