@@ -26,7 +26,8 @@ func (p *project) decode(value any, fields map[string]any, path ...string) {
 		p.fail("must be a mapping", "valid keys are "+valid, path...)
 	}
 	for key, value := range keys {
-		if err := assign(fields[key], value); fields[key] == nil {
+		err := assign(fields[key], value)
+		if fields[key] == nil {
 			p.fail("unknown key: use "+valid, "", append(slices.Clone(path), key)...)
 		} else if err != nil {
 			p.fail(err.Error(), "", append(slices.Clone(path), key)...)
@@ -54,17 +55,24 @@ func assign(to, value any) error {
 		*to = text
 	case *int:
 		*to, err = strconv.Atoi(text)
-		ok, want = err == nil, "a whole number"
+		ok = err == nil
+		want = "a whole number"
 	case *float64:
-		if ok, want = isNumber, "a number without a unit"; ok {
+		ok = isNumber
+		want = "a number without a unit"
+		if ok {
 			*to = number
 		}
 	case *topology.Duration:
 		d, err := time.ParseDuration(text)
-		*to, ok, want = topology.Duration(d), err == nil, "a duration such as 30s, 5m or 72h"
+		*to = topology.Duration(d)
+		ok = err == nil
+		want = "a duration such as 30s, 5m or 72h"
 	case *[]string:
 		items, isList := value.([]any)
-		*to, ok, want = make([]string, len(items)), isList, `a list of strings, such as [sleep, "10"]`
+		*to = make([]string, len(items))
+		ok = isList
+		want = `a list of strings, such as [sleep, "10"]`
 		for i, item := range items {
 			var isText bool // YAML would turn 0644 into 420
 			(*to)[i], isText = item.(string)
@@ -114,7 +122,8 @@ func (p *project) broker(value any) {
 	b := &workload.Broker{}
 	p.decode(value, map[string]any{"service": &b.Service, "port": &b.Port, "url": &b.URL, "secret": &b.Secret}, extension, "mqtt")
 	if b.Service != "" {
-		b.Service, b.Port = cmp.Or(p.names[b.Service], b.Service), cmp.Or(b.Port, 1883)
+		b.Service = cmp.Or(p.names[b.Service], b.Service)
+		b.Port = cmp.Or(b.Port, 1883)
 	}
 	if o, defined := p.compose.Secrets[b.Secret]; defined {
 		b.Secret, _ = p.object(workload.KindSecret, b.Secret, types.FileObjectConfig(o))
@@ -177,7 +186,9 @@ func (s *service) autoscale(value any) {
 	s.decode(value, map[string]any{
 		"min": &a.Min, "max": &a.Max, "cpu": &a.CPU, "memory": &a.Memory, "signal": &a.Signal, "per_instance": &a.PerInstance,
 	}, "services", s.written, extension, "autoscale")
-	if s.out.Autoscale = a; s.out.Mode == workload.ModeReplicated && a.Min >= 1 && a.Min <= a.Max && a.Max <= workload.MaxReplicas {
+	s.out.Autoscale = a
+	validRange := a.Min >= 1 && a.Min <= a.Max && a.Max <= workload.MaxReplicas
+	if s.out.Mode == workload.ModeReplicated && validRange {
 		s.out.Replicas = min(max(s.out.Replicas, a.Min), a.Max)
 	}
 }
@@ -185,7 +196,8 @@ func (s *service) autoscale(value any) {
 // priority converts the service's priority, which also sets the default of oom_score_adj.
 func (s *service) priority(text string) bool {
 	if p := workload.Priority(text); p.Rank() != 0 {
-		s.out.Priority, s.out.Spec.OOMScoreAdj = p, cmp.Or(s.out.Spec.OOMScoreAdj, -500*p.Rank())
+		s.out.Priority = p
+		s.out.Spec.OOMScoreAdj = cmp.Or(s.out.Spec.OOMScoreAdj, -500*p.Rank())
 	}
 	return s.must(text == "normal" || s.out.Priority != "", "must be low, normal or high", "priority")
 }

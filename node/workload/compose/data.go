@@ -83,7 +83,8 @@ func backupPolicy(value any) (b workload.BackupPolicy, _ error) {
 		default:
 			return b, fmt.Errorf("unknown key %q: use to, every, keep or stop", topology.Shorten(key))
 		}
-		if err == nil && (key == "every" && b.Every == 0 || key == "keep" && b.Keep == 0) {
+		zeroDuration := (key == "every" && b.Every == 0) || (key == "keep" && b.Keep == 0)
+		if err == nil && zeroDuration {
 			err = errors.New("must be at least 1m")
 		}
 		if err != nil {
@@ -114,7 +115,10 @@ func (s *service) mirrors(m workload.Mount) bool {
 	m.Source = s.local(m.Source)
 	info, err := s.folder.stat(m.Source)
 	inProject := m.Source != s.dir && display(m.Source, s.dir) != m.Source
-	return s.settings(s.out.Name)["copies"] != nil && !m.ReadOnly && !onEveryBoard(m.Source) && inProject && (err != nil || info.IsDir())
+	if s.settings(s.out.Name)["copies"] == nil || m.ReadOnly || onEveryBoard(m.Source) {
+		return false
+	}
+	return inProject && (err != nil || info.IsDir())
 }
 
 // pathExtensions reads the top-level x-piccolo.paths, which holds the protectionKeys of bind mounts by host path.
@@ -142,13 +146,15 @@ func (p *project) pathExtensions(value any) {
 // protections sets the app's Protections. A volume's own keys take precedence over those of its services.
 func (p *project) protections() {
 	all := p.app.Data()
-	set, used := map[string]map[string]setting{}, map[string]bool{}
+	set := map[string]map[string]setting{}
+	used := map[string]bool{}
 	for _, d := range all {
 		keys := map[string]setting{}
 		own, _ := p.compose.Volumes[d.Source()].Extensions[extension].(map[string]any)
 		at := []string{"volumes", d.Name, extension}
 		if d.Path != "" {
-			own, at = p.paths[d.Path], []string{extension, "paths", d.Path}
+			own = p.paths[d.Path]
+			at = []string{extension, "paths", d.Path}
 		}
 		for _, key := range protectionKeys {
 			if value, ok := own[key]; ok {
@@ -258,7 +264,10 @@ const (
 
 // mobility sets a service's default move_after, and warns about data that keeps it from moving.
 func (p *project) mobility(s *workload.Service) {
-	after, mirrored, bound, behind := moveSoon, false, "", ""
+	after := moveSoon
+	mirrored := false
+	bound := ""
+	behind := ""
 	for _, m := range s.Spec.Mounts {
 		switch v := p.app.Volumes[m.Source]; {
 		case m.DataKey(p.app.Name, p.app.Volumes) == "", v.Remote() && v.Floating && !p.floating(m.Source):
@@ -269,7 +278,8 @@ func (p *project) mobility(s *workload.Service) {
 		case v.Floating:
 			after = moveEmpty
 		default:
-			after, bound = moveEmpty, m.Source
+			after = moveEmpty
+			bound = m.Source
 		}
 	}
 	path := []string{"services", p.written(s.Name)}

@@ -87,8 +87,10 @@ func nodeOf(v reflect.Value, optional bool) *yaml.Node {
 		n.Kind, n.Style = yaml.SequenceNode, yaml.FlowStyle
 		for _, element := range v.Seq2() {
 			item := nodeOf(element, false)
-			if n.Content = append(n.Content, item); item.Kind != yaml.ScalarNode {
-				n.Style, item.Style = 0, yaml.FlowStyle
+			n.Content = append(n.Content, item)
+			if item.Kind != yaml.ScalarNode {
+				n.Style = 0
+				item.Style = yaml.FlowStyle
 			}
 		}
 	case reflect.String:
@@ -115,7 +117,8 @@ func Diff(from, to workload.App) []workload.Difference {
 	for i := range from.Services {
 		old := &from.Services[i]
 		if now := to.Service(old.Name); now != nil && now.Spec.Image != old.Spec.Image { // the image explains its own constraints
-			old.Placement.Constraints, now.Placement.Constraints = old.OwnConstraints(), now.OwnConstraints()
+			old.Placement.Constraints = old.OwnConstraints()
+			now.Placement.Constraints = now.OwnConstraints()
 		}
 	}
 	tree := func(app workload.App) *yaml.Node {

@@ -19,14 +19,20 @@ func Export(app workload.App) (string, error) { return render(describe(app)) }
 
 // describe returns the sections of an app's Compose file, in order.
 func describe(app workload.App) []doc {
-	services, volumes, networks, paths, secrets, configs := doc{}, doc{}, doc{}, doc{}, doc{}, doc{}
+	services := doc{}
+	volumes := doc{}
+	networks := doc{}
+	paths := doc{}
+	secrets := doc{}
+	configs := doc{}
 	for i, implied := range implied(app) {
 		s := app.Services[i]
 		all := s
 		s.Spec = s.Spec.Only(0)
 		d := describeSpec(s, configs, secrets)
 		describeHooks(all, d, configs, secrets)
-		d["deploy"], d[extension] = describeDeploy(s), describeExtension(s, implied)
+		d["deploy"] = describeDeploy(s)
+		d[extension] = describeExtension(s, implied)
 		services[s.Name] = d
 	}
 	for key, v := range app.Volumes {
@@ -49,7 +55,8 @@ func describe(app workload.App) []doc {
 				outside := func(gateway string) bool { return !workload.Within(gateway, subnet) }
 				return doc{"subnet": subnet, "gateway": strings.Join(slices.DeleteFunc(slices.Clone(n.Gateways), outside), "")}
 			})}}
-		if networks[key] = d; key != "default" {
+		networks[key] = d
+		if key != "default" {
 			networks[key] = &d
 		}
 	}
@@ -63,12 +70,18 @@ func describe(app workload.App) []doc {
 // implied returns the app's services with the values of move_after and beside that Load derives if the exported file
 // does not set them.
 func implied(app workload.App) []workload.Service {
-	p := &project{app: app.Clone(), folder: os.DevNull, names: map[string]string{}, compose: &types.Project{Volumes: types.Volumes{}}}
+	p := &project{
+		app:     app.Clone(),
+		folder:  os.DevNull,
+		names:   map[string]string{},
+		compose: &types.Project{Volumes: types.Volumes{}},
+	}
 	for key, v := range app.Volumes {
 		p.compose.Volumes[key] = types.VolumeConfig{Extensions: types.Extensions{extension: map[string]any{"floating": v.Floating}}}
 	}
 	for i, s := range app.Services {
-		p.names[s.Name], p.app.Services[i].Placement.Beside = s.Name, nil
+		p.names[s.Name] = s.Name
+		p.app.Services[i].Placement.Beside = nil
 		p.mobility(&p.app.Services[i])
 	}
 	p.beside()
@@ -77,7 +90,8 @@ func implied(app workload.App) []workload.Service {
 
 // describeSpec also adds the service's files to configs and secrets.
 func describeSpec(service workload.Service, configs, secrets doc) doc {
-	s, dependencies := service.Spec, doc{}
+	s := service.Spec
+	dependencies := doc{}
 	for _, on := range service.DependsOn {
 		dependencies[on.Service] = doc{"condition": on.Condition, "required": unless(!on.Optional, true)}
 	}
@@ -104,7 +118,8 @@ func describeSpec(service workload.Service, configs, secrets doc) doc {
 	if short < 0 {
 		short = len(s.Mounts)
 	}
-	d["volumes"], d["tmpfs"] = mapped(s.Mounts[:short], describeMount), mapped(s.Mounts[short:], describeTmpfs)
+	d["volumes"] = mapped(s.Mounts[:short], describeMount)
+	d["tmpfs"] = mapped(s.Mounts[short:], describeTmpfs)
 	return d
 }
 
@@ -127,9 +142,15 @@ func describeNetworks(uses []workload.NetworkUse) doc {
 	out := doc{}
 	sorted := slices.IsSortedFunc(uses, func(a, b workload.NetworkUse) int { return strings.Compare(a.Name, b.Name) })
 	for i, n := range uses {
-		d := doc{"aliases": n.Aliases, "ipv4_address": n.IPv4Address, "ipv6_address": n.IPv6Address, "mac_address": n.MACAddress,
-			"priority": only(!sorted, len(uses)-i)}
-		if out[n.Name] = d; len(uses) > 1 || n.Name != "default" {
+		d := doc{
+			"aliases":      n.Aliases,
+			"ipv4_address": n.IPv4Address,
+			"ipv6_address": n.IPv6Address,
+			"mac_address":  n.MACAddress,
+			"priority":     only(!sorted, len(uses)-i),
+		}
+		out[n.Name] = d
+		if len(uses) > 1 || n.Name != "default" {
 			out[n.Name] = &d
 		}
 	}
@@ -138,7 +159,8 @@ func describeNetworks(uses []workload.NetworkUse) doc {
 
 func describeMount(m workload.Mount) any {
 	bind := m.Type == workload.MountBind
-	plain := m.Source != "" && m.CreatePath == bind && !m.NoCopy && m.Propagation+m.SELinux+m.Subpath == "" && !m.Shared()
+	hasOptions := m.CreatePath != bind || m.NoCopy || m.Propagation+m.SELinux+m.Subpath != ""
+	plain := m.Source != "" && !hasOptions && !m.Shared()
 	if plain && !strings.Contains(m.Source+m.Target, ":") {
 		return m.Source + ":" + m.Target + only(m.ReadOnly, ":ro")
 	}
@@ -212,9 +234,14 @@ func describeExtension(s, implied workload.Service) doc {
 		x["metrics"] = strconv.Itoa(m.Port) + m.Path
 	}
 	if w := s.Web; w != nil {
-		x["host"], x["path"], x["port"], x["certificate"] = w.Host, w.Path, w.Target(), w.Secret
-		x["allow_from"], x["basic_auth"] = w.Access.AllowFrom, w.Access.BasicAuth
-		x["protocol"], x["trusted_proxies"] = only(w.H2C, "h2c")+only(w.TLS, "https"), w.TrustedProxies
+		x["host"] = w.Host
+		x["path"] = w.Path
+		x["port"] = w.Target()
+		x["certificate"] = w.Secret
+		x["allow_from"] = w.Access.AllowFrom
+		x["basic_auth"] = w.Access.BasicAuth
+		x["protocol"] = only(w.H2C, "h2c") + only(w.TLS, "https")
+		x["trusted_proxies"] = w.TrustedProxies
 	}
 	return x
 }

@@ -25,14 +25,17 @@ func (s *service) keepMode(use *workload.SecretUse, file string) {
 	user, group, _ := strings.Cut(s.in.User, ":")
 	uid, err := strconv.Atoi(user)
 	numeric := err == nil && uid >= 0
-	switch private := mode&0o004 == 0; {
+	private := mode&0o004 == 0
+	isPrivateKey := func(f File) bool { return f.Name == use.Name && bytes.Contains(f.Content, []byte("PRIVATE KEY")) }
+	givenToContainerUser := func() bool { return f.Uid != project.Uid && (!numeric || uid == 0 || uid == f.Uid) }
+	switch {
 	case f == nil:
-	case private && f.Uid != project.Uid && (!numeric || uid == 0 || uid == f.Uid): // it was given to the container's user
+	case private && givenToContainerUser():
 		use.UID, use.GID, use.Mode = f.Uid, f.Gid, mode
 	case private && numeric:
 		gid, _ := strconv.Atoi(cmp.Or(group, user)) // 0 for a name
 		use.UID, use.GID, use.Mode = uid, max(gid, 0), mode|0o400
-	case private && slices.ContainsFunc(s.files, func(f File) bool { return f.Name == use.Name && bytes.Contains(f.Content, []byte("PRIVATE KEY")) }):
+	case private && slices.ContainsFunc(s.files, isPrivateKey):
 		s.warnAt(use.Target+" is readable for every user of the container, so programs such as ssh and PostgreSQL refuse the key",
 			"give the service a numeric user, or set uid and mode: 0400 for the file", "user")
 	case mode&0o100 != 0:

@@ -32,7 +32,9 @@ func addHookRules(service map[string]rule) {
 	exec := used("command", "user", "privileged", "working_dir", "environment")
 	step := with(used("image", "entrypoint", "per_replica", "secrets", "configs", "cap_add", "cap_drop", "security_opt", "read_only", "cpus", "mem_limit"), exec)
 	step["volumes"] = service["volumes"]
-	service["pre_start"], service["post_start"], service["pre_stop"] = rule{keys: step}, rule{keys: exec}, rule{keys: exec}
+	service["pre_start"] = rule{keys: step}
+	service["post_start"] = rule{keys: exec}
+	service["pre_stop"] = rule{keys: exec}
 }
 
 // hooks converts the service's hooks. model is the service in the merged files.
@@ -40,7 +42,13 @@ func (s *service) hooks(model any) {
 	spec := &s.out.Spec
 	for key, to := range map[string]*[]workload.Hook{"post_start": &spec.PostStart, "pre_stop": &spec.PreStop} {
 		for n, h := range map[string][]types.ServiceHook{"post_start": s.in.PostStart, "pre_stop": s.in.PreStop}[key] {
-			in := types.ServiceConfig{Command: h.Command, User: h.User, Privileged: h.Privileged, WorkingDir: h.WorkingDir, Environment: h.Environment}
+			in := types.ServiceConfig{
+				Command:     h.Command,
+				User:        h.User,
+				Privileged:  h.Privileged,
+				WorkingDir:  h.WorkingDir,
+				Environment: h.Environment,
+			}
 			converter, hook := s.hook(in, key, n)
 			converter.execExtension(h.Extensions[extension], &hook)
 			*to = append(*to, hook)
@@ -93,8 +101,10 @@ func (s *service) execExtension(value any, out *workload.Hook) {
 // hook converts the keys that all hooks have. It also returns the converter for the others.
 func (s *service) hook(in types.ServiceConfig, key string, n int) (*service, workload.Hook) {
 	h := &service{project: s.project, written: s.written, hookPath: []string{key, index(n)}, in: in}
-	h.in.Environment, h.out.Spec.Env = in.Environment.Resolve(s.env.Resolve), map[string]string{}
-	h.out.Spec.Command, h.out.Spec.Entrypoint = in.Command, in.Entrypoint
+	h.in.Environment = in.Environment.Resolve(s.env.Resolve)
+	h.out.Spec.Env = map[string]string{}
+	h.out.Spec.Command = in.Command
+	h.out.Spec.Entrypoint = in.Entrypoint
 	h.process()
 	h.environment()
 	h.templates()
@@ -103,7 +113,14 @@ func (s *service) hook(in types.ServiceConfig, key string, n int) (*service, wor
 	if len(spec.Env) == 0 {
 		spec.Env = nil
 	}
-	return h, workload.Hook{Command: spec.Command, Entrypoint: spec.Entrypoint, User: in.User, WorkingDir: in.WorkingDir, Env: spec.Env, Privileged: in.Privileged}
+	return h, workload.Hook{
+		Command:    spec.Command,
+		Entrypoint: spec.Entrypoint,
+		User:       in.User,
+		WorkingDir: in.WorkingDir,
+		Env:        spec.Env,
+		Privileged: in.Privileged,
+	}
 }
 
 // step converts the pre_start hook with the index n.
@@ -126,9 +143,14 @@ func (s *service) step(in types.ServiceConfig, n int) {
 		inherits, ok := boolean(x[key])
 		out.Isolated = h.must(key == "inherit", "unknown key: use inherit, secret_env or timeout", key) && h.must(ok, "must be true or false", key) && !inherits
 	}
-	own, spec := h.out.Spec, &s.out.Spec
-	out.Image, out.Limits = only(in.Image != spec.Image, in.Image), own.Limits // the service's image may be built, or updated by a rule
-	out.CapAdd, out.CapDrop, out.SecurityOpt, out.ReadOnly = in.CapAdd, in.CapDrop, in.SecurityOpt, in.ReadOnly
+	own := h.out.Spec
+	spec := &s.out.Spec
+	out.Image = only(in.Image != spec.Image, in.Image) // the service's image may be built, or updated by a rule
+	out.Limits = own.Limits
+	out.CapAdd = in.CapAdd
+	out.CapDrop = in.CapDrop
+	out.SecurityOpt = in.SecurityOpt
+	out.ReadOnly = in.ReadOnly
 	spec.PreStart = append(spec.PreStart, out)
 	for _, m := range own.Mounts {
 		if m.Type == workload.MountBind && !path.IsAbs(m.Source) {
@@ -159,10 +181,12 @@ func (s *service) mountExtension(in types.ServiceVolumeConfig, out *workload.Mou
 		var err error
 		switch key {
 		case "scratch":
-			out.Scratch, ok = text, ok && text != ""
+			out.Scratch = text
+			ok = ok && text != ""
 		case "mode":
 			n, err = strconv.ParseUint(text, 8, 12)
-			out.Mode, ok = uint32(n), ok && quoted
+			out.Mode = uint32(n)
+			ok = ok && quoted
 		case "group":
 			n, err = strconv.ParseUint(fmt.Sprint(value), 10, 31)
 			out.Group = int(n)
@@ -187,7 +211,8 @@ func describeHooks(service workload.Service, d, configs, secrets doc) {
 			if key != "pre_start" {
 				continue
 			}
-			own, variables := service.Spec.Only(n+1), doc{}
+			own := service.Spec.Only(n + 1)
+			variables := doc{}
 			for _, u := range own.Secrets {
 				if u.Env != "" {
 					variables[u.Env] = u.Name

@@ -66,7 +66,9 @@ func (l Layered) Write(add func(write func(io.Writer) error) error) error {
 				return err
 			}
 		}
-		if files = append(files, entry{h, file}); int64(crc32.ChecksumIEEE([]byte(h.Name)))%average < h.Size {
+		files = append(files, entry{h, file})
+		endsLayer := int64(crc32.ChecksumIEEE([]byte(h.Name)))%average < h.Size
+		if endsLayer {
 			return flush(&files)
 		}
 		return nil

@@ -34,7 +34,10 @@ func (s *service) networking() {
 	for _, name := range s.in.NetworksByPriority() {
 		use := workload.NetworkUse{Name: name}
 		if in := s.in.Networks[name]; in != nil {
-			use.Aliases, use.IPv4Address, use.IPv6Address, use.MACAddress = slices.Clone(in.Aliases), in.Ipv4Address, in.Ipv6Address, in.MacAddress
+			use.Aliases = slices.Clone(in.Aliases)
+			use.IPv4Address = in.Ipv4Address
+			use.IPv6Address = in.Ipv6Address
+			use.MACAddress = in.MacAddress
 		}
 		spec.Networks = append(spec.Networks, use)
 	}
@@ -45,7 +48,8 @@ func (s *service) networking() {
 // sharedNetwork returns the network mode of a service that shares another service's network, following chains of such
 // references.
 func (s *service) sharedNetwork() string {
-	mode, name := s.in.NetworkMode, ""
+	mode := s.in.NetworkMode
+	name := ""
 	for range s.compose.Services {
 		if of, ok := strings.CutPrefix(mode, "service:"); ok {
 			name = of
@@ -61,7 +65,13 @@ func (s *service) sharedNetwork() string {
 		}
 		mode = host.NetworkMode
 	}
-	for key, has := range map[string]bool{"ports": len(s.in.Ports) > 0, "extra_hosts": len(s.in.ExtraHosts) > 0, "dns": len(s.in.DNS) > 0, "dns_search": len(s.in.DNSSearch) > 0, "dns_opt": len(s.in.DNSOpts) > 0} {
+	for key, has := range map[string]bool{
+		"ports":       len(s.in.Ports) > 0,
+		"extra_hosts": len(s.in.ExtraHosts) > 0,
+		"dns":         len(s.in.DNS) > 0,
+		"dns_search":  len(s.in.DNSSearch) > 0,
+		"dns_opt":     len(s.in.DNSOpts) > 0,
+	} {
 		if has && name != s.written {
 			s.fail(fmt.Sprintf("must be set on service %s, whose network this service shares", name), "move it there", key)
 		}

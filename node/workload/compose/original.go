@@ -48,7 +48,8 @@ func (from Original) Align(ctx context.Context, o Options, app workload.App) str
 		if len(paths) > 0 {
 			text = encodeIndented(s.docs[0])
 		}
-		o.Files, o.Stdin = []string{"-"}, strings.NewReader(text)
+		o.Files = []string{"-"}
+		o.Stdin = strings.NewReader(text)
 		if paths, err = from.mismatches(ctx, o, p.want); err != nil {
 			break
 		} else if len(paths) == 0 {
@@ -123,7 +124,8 @@ func (p patcher) outsideValues() (paths [][]string) {
 			return
 		}
 		for i, c := range n.Content {
-			if name, _, _ := strings.Cut(c.Value, "="); n.Kind == yaml.SequenceNode {
+			if n.Kind == yaml.SequenceNode {
+				name, _, _ := strings.Cut(c.Value, "=")
 				walk(append(slices.Clip(path), name), c)
 			} else if i%2 == 1 {
 				walk(append(slices.Clip(path), n.Content[i-1].Value), c)

@@ -35,7 +35,8 @@ func (p patcher) patch(path []string) {
 
 // patchService takes a service's name in the cluster, which may differ from its key in the user's file.
 func (p patcher) patchService(name string, path []string) {
-	own, want := entry(p.own, "services"), entry(entry(p.want, "services"), name)
+	own := entry(p.own, "services")
+	want := entry(entry(p.want, "services"), name)
 	for _, key := range keysOf(own) {
 		if clusterName(key) == name {
 			name = key
@@ -55,7 +56,9 @@ func mappingOf(key string, value *yaml.Node) *yaml.Node {
 // patchAt changes the mapping own. want is the corresponding mapping of the export, or nil.
 func patchAt(own, want *yaml.Node, path []string) {
 	key := path[0]
-	at, have, value := 2*slices.Index(keysOf(own), key), entry(own, key), entry(want, key)
+	at := 2 * slices.Index(keysOf(own), key)
+	have := entry(own, key)
+	value := entry(want, key)
 	switch {
 	case have == nil && value == nil:
 	case have == nil:
@@ -88,7 +91,10 @@ func patchAssignment(list *yaml.Node, name string, value *yaml.Node) {
 func overwrite(n, with *yaml.Node) {
 	old := *n
 	*n = *copyNode(with)
-	n.Anchor, n.HeadComment, n.LineComment, n.FootComment = old.Anchor, old.HeadComment, old.LineComment, old.FootComment
+	n.Anchor = old.Anchor
+	n.HeadComment = old.HeadComment
+	n.LineComment = old.LineComment
+	n.FootComment = old.FootComment
 	if old.Kind != yaml.SequenceNode || n.Kind != yaml.SequenceNode {
 		return
 	}
@@ -100,7 +106,9 @@ func overwrite(n, with *yaml.Node) {
 	for _, item := range n.Content {
 		if i := slices.IndexFunc(old.Content, func(o *yaml.Node) bool { return target(o) == target(item) }); i >= 0 {
 			o := old.Content[i]
-			item.HeadComment, item.LineComment, item.FootComment = o.HeadComment, o.LineComment, o.FootComment
+			item.HeadComment = o.HeadComment
+			item.LineComment = o.LineComment
+			item.FootComment = o.FootComment
 			old.Content = slices.Delete(old.Content, i, i+1)
 		}
 	}

@@ -50,7 +50,9 @@ func (s *service) probe(name string, keys any) *workload.HealthCheck {
 	case command == nil && http+https == "":
 		h.Test = []string{"TCP", tcp}
 	}
-	h.Interval, h.Timeout, h.Retries = cmp.Or(h.Interval, probeInterval), cmp.Or(h.Timeout, probeTimeout), cmp.Or(h.Retries, probeRetries)
+	h.Interval = cmp.Or(h.Interval, probeInterval)
+	h.Timeout = cmp.Or(h.Timeout, probeTimeout)
+	h.Retries = cmp.Or(h.Retries, probeRetries)
 	return &h
 }
 

@@ -58,7 +58,8 @@ func (s *service) readEnvFiles(files []types.EnvFile) {
 			s.fail(err.Error(), "", "env_file")
 		}
 	}
-	s.in.Environment, s.in.EnvFiles = vars.ToMappingWithEquals().OverrideBy(s.in.Environment), files
+	s.in.Environment = vars.ToMappingWithEquals().OverrideBy(s.in.Environment)
+	s.in.EnvFiles = files
 }
 
 // parseRaw reads an env file as `docker run --env-file` does: a value is the rest of its line, and a name alone takes

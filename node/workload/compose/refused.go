@@ -45,7 +45,8 @@ func (p *project) complaint(text string) (again bool) {
 	}
 	if len(path) == 0 && unknown == nil {
 		f.File, f.Line = p.sources.mention(f.Message)
-		p.errors, p.partial = append(p.errors, f), true
+		p.errors = append(p.errors, f)
+		p.partial = true
 		return false
 	}
 	f.Key = strings.Join(path, ".")
@@ -62,11 +63,14 @@ func (p *project) complaint(text string) (again bool) {
 	case strings.HasSuffix(f.Key, ".oom_score_adj") && f.Message == "must be a string": // compose-go's message for a number out of range
 		f.Message = "must be a number between -1000 and 1000"
 	case strings.HasSuffix(f.Key, ".pull_policy") && value != nil:
-		f.Message, f.Hint = fmt.Sprintf("%q is not supported", value.Value), "use always, missing or never"
+		f.Message = fmt.Sprintf("%q is not supported", value.Value)
+		f.Hint = "use always, missing or never"
 	case strings.HasPrefix(f.Message, "must be a ") && value != nil && value.Tag == "!!null":
-		f.Message, f.Hint = "has no value", "set a value or remove the line"
+		f.Message = "has no value"
+		f.Hint = "set a value or remove the line"
 	case strings.HasPrefix(f.Message, "invalid interpolation format"):
-		f.Message, f.Hint = "invalid variable reference", "write $$ for a literal $"
+		f.Message = "invalid variable reference"
+		f.Hint = "write $$ for a literal $"
 	case f.Message == "must be a mapping":
 		f.Hint = "write KEY: VALUE, with a space after the colon"
 		if value == nil {
@@ -79,12 +83,14 @@ func (p *project) complaint(text string) (again bool) {
 	case f.Message == "must be a string":
 		f.Hint = "quote the value or add a unit, such as 30s or 512M"
 	case f.Message == "must be a array":
-		f.Message, f.Hint = "must be a list", "write it in brackets: [VALUE]"
+		f.Message = "must be a list"
+		f.Hint = "write it in brackets: [VALUE]"
 	}
 	if unknown == nil {
 		file, line, _ := p.sources.at(path...)
 		f.File, f.Line = file, cmp.Or(f.Line, line)
-		p.errors, p.partial = append(p.errors, f), true
+		p.errors = append(p.errors, f)
+		p.partial = true
 		return len(p.errors) < maxRefused && p.sources.drop(path)
 	}
 	for _, quoted := range strings.Split(unknown[1], ", ") {
@@ -146,7 +152,8 @@ func suggestKey(path []string) string {
 		if !ok {
 			r = rules["*"]
 		}
-		if rules = r.keys; name == "services" {
+		rules = r.keys
+		if name == "services" {
 			rules = map[string]rule{"*": {keys: serviceRules()}}
 		}
 	}
@@ -217,7 +224,9 @@ func (p *project) validate() {
 			continue // protections has reported it
 		}
 		f := p.placed(e.Error())
-		if failed && (f.Key == "" || f.Message == "is defined twice" || strings.HasPrefix(f.Message, "undefined ") || strings.HasSuffix(f.Key, ".image")) {
+		mayBeConsequence := f.Key == "" || strings.HasSuffix(f.Key, ".image") ||
+			f.Message == "is defined twice" || strings.HasPrefix(f.Message, "undefined ")
+		if failed && mayBeConsequence {
 			continue // follows from an earlier error
 		}
 		p.errors = append(p.errors, f)

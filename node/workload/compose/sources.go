@@ -51,7 +51,8 @@ func parse(path, name string, content []byte) (*source, error) {
 	if err := checkEncoding(name, content); err != nil {
 		return nil, err
 	}
-	s, reader := &source{path: path, name: name}, &bytewise{content: content}
+	s := &source{path: path, name: name}
+	reader := &bytewise{content: content}
 	decoder := yaml.NewDecoder(reader)
 	for {
 		var doc yaml.Node
@@ -170,12 +171,14 @@ func (all sources) drop(path []string) bool {
 			last := path[len(path)-1]
 			for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 				if n.Content[i].Value == last {
-					n.Content, done = slices.Delete(n.Content, i, i+2), true
+					n.Content = slices.Delete(n.Content, i, i+2)
+					done = true
 					break
 				}
 			}
 			if i, err := strconv.Atoi(last); err == nil && n.Kind == yaml.SequenceNode && i >= 0 && i < len(n.Content) {
-				n.Content, done = slices.Delete(n.Content, i, i+1), true
+				n.Content = slices.Delete(n.Content, i, i+1)
+				done = true
 			}
 		}
 	}
@@ -302,7 +305,9 @@ func descend(n *yaml.Node, path []string) (line, found int) {
 		if value == nil {
 			return line, found
 		}
-		line, found, n = value.Line, found+1, value
+		line = value.Line
+		found++
+		n = value
 		if key != nil {
 			line = key.Line
 		}
@@ -474,7 +479,8 @@ func checkEncoding(name string, content []byte) error {
 	}
 	line := 0
 	for text := range bytes.Lines(content) {
-		if line++; !utf8.Valid(text) {
+		line++
+		if !utf8.Valid(text) {
 			return wrong(Finding{File: name, Line: line, Message: "invalid UTF-8", Hint: saveAsUTF8})
 		}
 	}
@@ -528,21 +534,28 @@ func syntaxError(name string, r *bytewise, err error) error {
 	}
 	switch {
 	case strings.HasPrefix(text, "```"):
-		f.Message, f.Hint = "the line is a Markdown code fence", "remove it"
+		f.Message = "the line is a Markdown code fence"
+		f.Hint = "remove it"
 	case strings.Contains(indent(text), "\t"):
-		f.Message, f.Hint = "the line is indented with a tab", "indent with spaces"
+		f.Message = "the line is indented with a tab"
+		f.Hint = "indent with spaces"
 	case strings.Contains(indent(text), nonBreaking):
-		f.Message, f.Hint = webSpaces, useRegularSpaces
+		f.Message = webSpaces
+		f.Hint = useRegularSpaces
 	case strings.Contains(at.Message, "cannot start any token") && value != "":
-		f.Message, f.Hint = fmt.Sprintf("a value cannot begin with %c", []rune(value)[0]), "put it in quotes"
+		f.Message = fmt.Sprintf("a value cannot begin with %c", []rune(value)[0])
+		f.Hint = "put it in quotes"
 	case strings.Contains(at.Message, "mapping values are not allowed"):
-		f.Message, f.Hint = "unexpected \": \", or missing \":\" on the previous line", "quote values that contain a colon, and align the keys of a mapping"
+		f.Message = "unexpected \": \", or missing \":\" on the previous line"
+		f.Hint = "quote values that contain a colon, and align the keys of a mapping"
 	case strings.Contains(at.Message, "unexpected end of stream"):
-		f.Line, f.Message = max(at.Line, 1), "unterminated quoted string"
+		f.Line = max(at.Line, 1)
+		f.Message = "unterminated quoted string"
 	case strings.Contains(at.Message, "expected ',' or"):
 		f.Message = "missing comma or closing bracket"
 	case strings.Contains(at.Message, "did not find expected"):
-		f.Message, f.Hint = "unexpected indentation or text", "align the keys of a mapping and the items of a list, and check for text after a closing quote above this line"
+		f.Message = "unexpected indentation or text"
+		f.Hint = "align the keys of a mapping and the items of a list, and check for text after a closing quote above this line"
 	}
 	return wrong(f)
 }
@@ -576,7 +589,9 @@ func badKeys(name string, n *yaml.Node, found []Finding) []Finding {
 		}
 		_, again := first[c.Value]
 		if strings.HasPrefix(c.Value, nonBreaking) && c.Style == 0 {
-			f.Message, f.Hint, again = webSpaces, useRegularSpaces, true
+			f.Message = webSpaces
+			f.Hint = useRegularSpaces
+			again = true
 		}
 		if again {
 			found = append(found, f)
@@ -596,7 +611,8 @@ const (
 
 // webSpaceAfter returns f with the message for a non-breaking space after key.
 func webSpaceAfter(f Finding, key string) Finding {
-	f.Message, f.Hint = fmt.Sprintf("non-breaking space after %q, probably copied from a web page", key), "replace it with a regular space"
+	f.Message = fmt.Sprintf("non-breaking space after %q, probably copied from a web page", key)
+	f.Hint = "replace it with a regular space"
 	return f
 }
 

@@ -131,7 +131,8 @@ func (l traefikLabels) replacement(s workload.Service, app traefikLabels) string
 		middleware := "http.middlewares." + strings.TrimSuffix(strings.ToLower(name), "@docker")
 		switch ranges := split(app.values(middleware + ".ip*list.sourcerange")); {
 		case len(ranges) > 0 && !limited && len(app.keys(middleware+".*")) == 1:
-			line, limited = line+`, allow_from: ["`+strings.Join(ranges, `", "`)+`"]`, true
+			line += `, allow_from: ["` + strings.Join(ranges, `", "`) + `"]`
+			limited = true
 		case len(app.keys(middleware+".basicauth.*")) > 0 && secret == "":
 			secret = s.Name + "-users"
 			line += ", basic_auth: " + secret
