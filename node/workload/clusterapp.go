@@ -34,7 +34,11 @@ type ClusterFile struct {
 // child's name.
 func (a ClusterApp) For(name string, labels map[string]string) bool {
 	for key, value := range a.Selector {
-		if have, ok := labels[key]; key == "name" && value != name || key != "name" && (!ok || have != value) {
+		have, ok := labels[key]
+		if key == "name" {
+			have, ok = name, true
+		}
+		if !ok || have != value {
 			return false
 		}
 	}

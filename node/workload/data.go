@@ -74,7 +74,8 @@ func (m Mount) DataKey(app string, volumes map[string]Volume) string {
 
 // Data returns the app's named volumes and writable bind mounts, sorted by name.
 func (a App) Data() []Data {
-	found, written := map[string]*Data{}, map[string]bool{}
+	found := map[string]*Data{}
+	written := map[string]bool{}
 	for _, s := range a.Services {
 		for _, m := range s.Spec.Mounts {
 			key := m.DataKey(a.Name, a.Volumes)
@@ -84,8 +85,13 @@ func (a App) Data() []Data {
 			d := found[m.Source]
 			if d == nil {
 				d = &Data{Key: key, App: a.Name, Path: m.Source, Protection: a.Protections[m.Source]}
-				if v := a.Volumes[m.Source]; m.Type == MountVolume {
-					d.Name, d.Volume, d.Path, d.Remote, d.External = m.Source, key, "", v.Remote(), v.External
+				if m.Type == MountVolume {
+					v := a.Volumes[m.Source]
+					d.Name = m.Source
+					d.Volume = key
+					d.Path = ""
+					d.Remote = v.Remote()
+					d.External = v.External
 				}
 				found[m.Source] = d
 			}
@@ -116,7 +122,9 @@ func (a App) Data() []Data {
 // bindName returns the last element of a host path, reduced to the characters of a volume name.
 func bindName(hostPath string) string {
 	name := strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '_' {
+		letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+		digit := r >= '0' && r <= '9'
+		if letter || digit || r == '.' || r == '_' {
 			return r
 		}
 		return '-'
@@ -157,14 +165,22 @@ type Home struct {
 // Merge combines h with a later Home of the same data. The later one wins, except that no Wait or Standby is dropped
 // and that a Home without a location keeps that of h.
 func (h Home) Merge(later Home) Home {
-	wait, revision, standby := cmp.Or(h.Wait, later.Wait), cmp.Or(later.Revision, h.Revision), slices.Concat(later.Standby, h.Standby)
-	postponed, failure := h.Postponed || later.Postponed, cmp.Or(h.Failure, later.Failure)
+	wait := cmp.Or(h.Wait, later.Wait)
+	revision := cmp.Or(later.Revision, h.Revision)
+	standby := slices.Concat(later.Standby, h.Standby)
+	postponed := h.Postponed || later.Postponed
+	failure := cmp.Or(h.Failure, later.Failure)
 	restore := cmp.Or(h.Restore, later.Restore)
 	if later.Node != "" || later.Dir != "" {
 		h = later
 	}
-	h.Postponed, h.Failure, h.Restore = postponed, failure, restore
-	h.Wait, h.Revision, h.Standby, h.Generation = wait, revision, standby, cmp.Or(later.Generation, h.Generation)
+	h.Postponed = postponed
+	h.Failure = failure
+	h.Restore = restore
+	h.Wait = wait
+	h.Revision = revision
+	h.Standby = standby
+	h.Generation = cmp.Or(later.Generation, h.Generation)
 	return h
 }
 

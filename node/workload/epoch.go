@@ -47,7 +47,14 @@ func (e Epoch) Rival(other Epoch) bool {
 // Next returns the epoch that node by starts after e, in a store that has lost the revisions between from and to. Both
 // are 0 if the range is unknown.
 func (e Epoch) Next(by, reason string, now time.Time, from, to int64) Epoch {
-	return Epoch{Number: e.Known().Number + 1, ID: rand.Text()[:12], Since: now.UTC(), By: by, Reason: reason, Gaps: e.Gaps.With(from, to)}
+	return Epoch{
+		Number: e.Known().Number + 1,
+		ID:     rand.Text()[:12],
+		Since:  now.UTC(),
+		By:     by,
+		Reason: reason,
+		Gaps:   e.Gaps.With(from, to),
+	}
 }
 
 // String returns the epoch number.

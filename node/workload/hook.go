@@ -78,7 +78,8 @@ func (s ContainerSpec) Images() []string {
 
 // MapImages returns a copy of the spec in which f has replaced each of its Images.
 func (s ContainerSpec) MapImages(f func(image string) string) ContainerSpec {
-	s.Image, s.PreStart = f(s.Image), slices.Clone(s.PreStart)
+	s.Image = f(s.Image)
+	s.PreStart = slices.Clone(s.PreStart)
 	for n, h := range s.PreStart {
 		if h.Image != "" {
 			s.PreStart[n].Image = f(h.Image)
@@ -91,7 +92,9 @@ func (s ContainerSpec) MapImages(f func(image string) string) ContainerSpec {
 // step 0.
 func (s ContainerSpec) Only(step int) ContainerSpec {
 	all := s
-	s.Mounts, s.Secrets, s.Configs = nil, usesOfStep(all.Secrets, step), usesOfStep(all.Configs, step)
+	s.Mounts = nil
+	s.Secrets = usesOfStep(all.Secrets, step)
+	s.Configs = usesOfStep(all.Configs, step)
 	for _, m := range all.Mounts {
 		if m.Step == step {
 			m.Step = 0
@@ -113,39 +116,72 @@ func usesOfStep(uses []SecretUse, step int) (out []SecretUse) {
 
 // Declared returns what a step sets itself. Steps count from 1.
 func (s ContainerSpec) Declared(step int) ContainerSpec {
-	own, out := s.Only(step), s.PreStart[step-1].spec(s.Image)
-	out.Mounts, out.Secrets, out.Configs = own.Mounts, own.Secrets, own.Configs
+	own := s.Only(step)
+	out := s.PreStart[step-1].spec(s.Image)
+	out.Mounts = own.Mounts
+	out.Secrets = own.Secrets
+	out.Configs = own.Configs
 	return out
 }
 
 func (h Hook) spec(image string) ContainerSpec {
 	return ContainerSpec{
-		Image: cmp.Or(h.Image, image), Command: h.Command, Entrypoint: h.Entrypoint, User: h.User, WorkingDir: h.WorkingDir, Env: h.Env,
-		Privileged: h.Privileged, CapAdd: h.CapAdd, CapDrop: h.CapDrop, SecurityOpt: h.SecurityOpt, ReadOnly: h.ReadOnly, Limits: h.Limits,
+		Image:       cmp.Or(h.Image, image),
+		Command:     h.Command,
+		Entrypoint:  h.Entrypoint,
+		User:        h.User,
+		WorkingDir:  h.WorkingDir,
+		Env:         h.Env,
+		Privileged:  h.Privileged,
+		CapAdd:      h.CapAdd,
+		CapDrop:     h.CapDrop,
+		SecurityOpt: h.SecurityOpt,
+		ReadOnly:    h.ReadOnly,
+		Limits:      h.Limits,
 	}
 }
 
 // Step returns the spec of a step's container: what it declares, and what it inherits from the service.
 func (s ContainerSpec) Step(step int) ContainerSpec {
-	h, out := s.PreStart[step-1], s.Declared(step)
-	out.Hostname, out.Domainname, out.GroupAdd, out.PIDMode, out.IPCMode = s.Hostname, s.Domainname, s.GroupAdd, s.PIDMode, s.IPCMode
-	out.Networks, out.NetworkMode, out.ExtraHosts, out.Egress, out.Sysctls = s.Networks, s.NetworkMode, s.ExtraHosts, s.Egress, s.Sysctls
-	out.DNS, out.DNSSearch, out.DNSOptions, out.StopGrace, out.OOMScoreAdj = s.DNS, s.DNSSearch, s.DNSOptions, s.StopGrace, s.OOMScoreAdj
+	h := s.PreStart[step-1]
+	out := s.Declared(step)
+	out.Hostname = s.Hostname
+	out.Domainname = s.Domainname
+	out.GroupAdd = s.GroupAdd
+	out.PIDMode = s.PIDMode
+	out.IPCMode = s.IPCMode
+	out.Networks = s.Networks
+	out.NetworkMode = s.NetworkMode
+	out.ExtraHosts = s.ExtraHosts
+	out.Egress = s.Egress
+	out.Sysctls = s.Sysctls
+	out.DNS = s.DNS
+	out.DNSSearch = s.DNSSearch
+	out.DNSOptions = s.DNSOptions
+	out.StopGrace = s.StopGrace
+	out.OOMScoreAdj = s.OOMScoreAdj
 	out.Health = &HealthCheck{Test: []string{"NONE"}}
 	if h.Isolated {
 		return out
 	}
 	if h.Image == "" { // another image may have neither
-		out.User, out.WorkingDir = cmp.Or(h.User, s.User), cmp.Or(h.WorkingDir, s.WorkingDir)
+		out.User = cmp.Or(h.User, s.User)
+		out.WorkingDir = cmp.Or(h.WorkingDir, s.WorkingDir)
 	}
-	out.Devices, out.CDI, out.Ulimits, out.ShmSize, out.Limits = s.Devices, s.CDI, s.Ulimits, s.ShmSize, cmp.Or(h.Limits, s.Limits)
-	out.Privileged, out.ReadOnly = h.Privileged || s.Privileged, h.ReadOnly || s.ReadOnly
+	out.Devices = s.Devices
+	out.CDI = s.CDI
+	out.Ulimits = s.Ulimits
+	out.ShmSize = s.ShmSize
+	out.Limits = cmp.Or(h.Limits, s.Limits)
+	out.Privileged = h.Privileged || s.Privileged
+	out.ReadOnly = h.ReadOnly || s.ReadOnly
 	for to, from := range map[*[]string][]string{&out.CapAdd: s.CapAdd, &out.CapDrop: s.CapDrop, &out.SecurityOpt: s.SecurityOpt} {
 		if len(*to) == 0 {
 			*to = from
 		}
 	}
-	s, out.Env = s.Only(0), map[string]string{}
+	s = s.Only(0)
+	out.Env = map[string]string{}
 	maps.Copy(out.Env, s.Env)
 	maps.Copy(out.Env, h.Env)
 	taken := map[string]bool{} // targets and variables
@@ -183,11 +219,14 @@ func (s ContainerSpec) validateHooks(f findings) {
 			continue
 		}
 		for n, h := range hooks[key] {
-			f, own := f.at("%s: hook %d", key, n+1), h.spec(s.Image)
+			f := f.at("%s: hook %d", key, n+1)
+			own := h.spec(s.Image)
 			if key == "pre_start" {
 				own = s.Declared(n + 1)
 			}
-			if len(h.Command) == 0 && (key != "pre_start" || h.Image == "" && len(h.Entrypoint) == 0 && !h.Isolated) {
+			hasOwnProgram := h.Image != "" || len(h.Entrypoint) > 0 || h.Isolated
+			commandOptional := key == "pre_start" && hasOwnProgram
+			if len(h.Command) == 0 && !commandOptional {
 				f.add("needs a command")
 			}
 			if h.Timeout != 0 && key == "pre_stop" {

@@ -238,7 +238,8 @@ func (a App) LooseImages() []string {
 	for _, s := range a.Services {
 		for _, text := range s.Spec.Images() {
 			r, err := ParseImageRef(text)
-			if err == nil && r.Digest == "" && s.Spec.PullPolicy != PullNever && !strings.HasPrefix(text, "localhost/") && !slices.Contains(out, text) {
+			local := s.Spec.PullPolicy == PullNever || strings.HasPrefix(text, "localhost/")
+			if err == nil && r.Digest == "" && !local && !slices.Contains(out, text) {
 				out = append(out, text)
 			}
 		}
@@ -262,7 +263,13 @@ func (s Service) OwnConstraints() []Constraint {
 		return all[:n-1]
 	}
 	// notOn sorts its exclusions, so an earlier one that breaks the order is the user's.
-	for n > 0 && all[n-1].Key == archConstraint && all[n-1].Not && (n == len(all) || all[n-1].Value < all[n].Value) {
+	for n > 0 {
+		last := all[n-1]
+		excludesArch := last.Key == archConstraint && last.Not
+		inOrder := n == len(all) || last.Value < all[n].Value
+		if !excludesArch || !inOrder {
+			break
+		}
 		n--
 	}
 	return all[:n]

@@ -95,8 +95,17 @@ type Instance struct {
 
 // Instance returns an instance with the fields that all instances of s share in this revision.
 func (a App) Instance(s Service) Instance {
-	i := Instance{App: a.Name, Service: s.Name, Revision: a.Revision, Spec: s.Spec, DependsOn: s.DependsOn, Exclusive: s.Exclusive, Logs: s.Logs}
-	i.Gate, i.Priority = s.Gate(), s.Priority
+	i := Instance{
+		App:       a.Name,
+		Service:   s.Name,
+		Revision:  a.Revision,
+		Spec:      s.Spec,
+		DependsOn: s.DependsOn,
+		Exclusive: s.Exclusive,
+		Logs:      s.Logs,
+	}
+	i.Gate = s.Gate()
+	i.Priority = s.Priority
 	if w := s.Web; w != nil && (s.Spec.Live.requests(w.Target()) || s.Spec.Ready.requests(w.Target())) {
 		i.Website = Website{w.Host, w.Target()}
 	}

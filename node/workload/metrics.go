@@ -16,9 +16,10 @@ type MetricsEndpoint struct {
 
 // ParseMetricsEndpoint parses PORT or PORT/PATH. The path defaults to /metrics.
 func ParseMetricsEndpoint(text string) (MetricsEndpoint, error) {
-	port, path, own := strings.Cut(text, "/")
+	port, path, hasPath := strings.Cut(text, "/")
 	e := MetricsEndpoint{Path: "/metrics"}
-	if e.Port, _ = strconv.Atoi(port); own { // Validate rejects port 0
+	e.Port, _ = strconv.Atoi(port) // Validate rejects port 0
+	if hasPath {
 		e.Path = "/" + path
 	}
 	return e, e.Validate()
@@ -26,7 +27,10 @@ func ParseMetricsEndpoint(text string) (MetricsEndpoint, error) {
 
 // Validate checks the port and the path.
 func (e MetricsEndpoint) Validate() error {
-	if _, err := url.ParseRequestURI(e.Path); err != nil || e.Port < 1 || e.Port > 65535 || !strings.HasPrefix(e.Path, "/") || len(e.Path) > 256 || strings.Contains(e.Path, " ") {
+	_, err := url.ParseRequestURI(e.Path)
+	validPath := err == nil && strings.HasPrefix(e.Path, "/") && len(e.Path) <= 256 && !strings.Contains(e.Path, " ")
+	validPort := e.Port >= 1 && e.Port <= 65535
+	if !validPath || !validPort {
 		return errors.New("must be a container port and an optional path, such as 9100/metrics")
 	}
 	return nil

@@ -181,7 +181,9 @@ func (a App) JoinsCluster(network string) bool {
 // DefinesNetwork reports whether the app gives a network settings that a cluster-wide network does not support.
 func (a App) DefinesNetwork(network string) bool {
 	n, there := a.Networks[network]
-	if !there || len(n.Subnets)+len(n.Gateways) > 0 || n.IPv6 || n.Driver != "" && n.Driver != "bridge" {
+	ownAddresses := len(n.Subnets)+len(n.Gateways) > 0 || n.IPv6
+	ownDriver := n.Driver != "" && n.Driver != "bridge"
+	if !there || ownAddresses || ownDriver {
 		return true
 	}
 	for option := range n.DriverOpts {
@@ -196,11 +198,17 @@ func (a App) DefinesNetwork(network string) bool {
 
 // Reaches reports whether two services of the app can reach each other from any pair of nodes.
 func (a App) Reaches(s, o Service) bool {
-	ofNode := func(x, y Service) bool { // x must run on the same node as y
-		return x.Spec.SharesNetwork() == y.Name || y.Spec.NetworkMode == "host" && x.Spec.UsesHostGateway() ||
-			x.Spec.NetworkMode == "host" && slices.ContainsFunc(y.Spec.Ports, func(p PublishedPort) bool { return p.HostPort > 0 && !y.Spec.Everywhere(p) })
+	sameNode := func(x, y Service) bool { // x must run on the same node as y
+		if x.Spec.SharesNetwork() == y.Name {
+			return true
+		}
+		if y.Spec.NetworkMode == "host" && x.Spec.UsesHostGateway() {
+			return true
+		}
+		ownNodeOnly := func(p PublishedPort) bool { return p.HostPort > 0 && !y.Spec.Everywhere(p) }
+		return x.Spec.NetworkMode == "host" && slices.ContainsFunc(y.Spec.Ports, ownNodeOnly)
 	}
-	if ofNode(s, o) || ofNode(o, s) {
+	if sameNode(s, o) || sameNode(o, s) {
 		return false
 	}
 	on, to := a.reachedOn(s), a.reachedOn(o)
@@ -293,7 +301,8 @@ func (i Instance) ClusterNetworks() []int {
 }
 
 func (n ClusterNetwork) place(i *Instance) {
-	i.Networks, i.Spec.Networks = maps.Clone(i.Networks), slices.Clone(i.Spec.Networks)
+	i.Networks = maps.Clone(i.Networks)
+	i.Spec.Networks = slices.Clone(i.Spec.Networks)
 	joined := i.ClusterNetworks()
 	if len(joined) > 0 || i.Spec.NetworkMode == "host" {
 		i.Spec.ExtraHosts = n.hosts(*i)
@@ -309,9 +318,11 @@ func (n ClusterNetwork) place(i *Instance) {
 		if !use.Cluster || number == 0 {
 			continue
 		}
-		name, piece := n.podmanName(number), n.Range.Piece(n.Slot, number, i.Host)
+		name := n.podmanName(number)
+		piece := n.Range.Piece(n.Slot, number, i.Host)
 		if piece != n.Range.AppNetwork(n.Slot, number) { // overflow addresses need a second Podman network
-			use.Name, name = use.Name+"/overflow", name+"-overflow"
+			use.Name += "/overflow"
+			name += "-overflow"
 		}
 		i.Networks[use.Name] = Network{Name: name, Subnets: []string{piece.String()}, DriverOpts: map[string]string{"mtu": tunnelMTU}}
 		if i.Host > 0 {
@@ -342,14 +353,16 @@ func (n ClusterNetwork) podmanName(number int) string {
 // hosts returns the instance's /etc/hosts entries, which keep names resolving while the daemon is down. They start with
 // extra_hosts, followed by the services on its networks, or those of its app if it uses the host network.
 func (n ClusterNetwork) hosts(i Instance) []string {
-	out, known := slices.Clone(i.Spec.ExtraHosts), map[string]bool{}
+	out := slices.Clone(i.Spec.ExtraHosts)
+	known := map[string]bool{}
 	for _, line := range out {
 		name, _, _ := strings.Cut(line, ":")
 		known[strings.ToLower(name)] = true
 	}
 	for name := range n.Names(i) {
 		if key := strings.ToLower(name.Name); !known[key] {
-			out, known[key] = append(out, name.Name+":"+name.Address.String()), true
+			out = append(out, name.Name+":"+name.Address.String())
+			known[key] = true
 		}
 	}
 	return out

@@ -59,7 +59,15 @@ func PlanFor(config topology.Config, n topology.Node) Plan {
 	if n.Seat != topology.SeatNone {
 		role = topology.RoleMaster // until it has left the store's membership, which may need its vote
 	}
-	return Plan{Node: n.ID, Name: n.Name, Role: role, Labels: labels, HeartbeatInterval: config.HeartbeatInterval, LogLevel: level, Supersedes: n.Supersedes}
+	return Plan{
+		Node:              n.ID,
+		Name:              n.Name,
+		Role:              role,
+		Labels:            labels,
+		HeartbeatInterval: config.HeartbeatInterval,
+		LogLevel:          level,
+		Supersedes:        n.Supersedes,
+	}
 }
 
 // Contests reports whether a node should keep p instead of applying next. That is the case if p is from a part of the
@@ -184,7 +192,8 @@ func (p *NodePlan) Compare(plan []Instance, reported []InstanceStatus) {
 		case ok && !s.Halted && i.Stopped:
 			p.Stop = append(p.Stop, change)
 		case ok && s.Homes != i.HomesMark():
-			p.Stop, p.Start = append(p.Stop, change), append(p.Start, change)
+			p.Stop = append(p.Stop, change)
+			p.Start = append(p.Start, change)
 		default:
 			p.Same++
 		}

@@ -51,7 +51,8 @@ func (s ContainerSpec) probes(f findings) {
 		if probe == nil {
 			continue
 		}
-		f, h := f.at("%s", name), *probe
+		f := f.at("%s", name)
+		h := *probe
 		if len(h.Test) < 2 || h.Dials() && len(h.Test) > 2 {
 			f.add("must have exactly one of http, https, tcp and command")
 			continue
@@ -60,7 +61,9 @@ func (s ContainerSpec) probes(f findings) {
 			port, path, hasPath := strings.Cut(h.Test[1], "/")
 			n, badPort := strconv.ParseUint(port, 10, 16)
 			_, badPath := url.ParseRequestURI("/" + path)
-			if n == 0 || badPort != nil || badPath != nil || strings.Contains(path, " ") || hasPath && h.Test[0] == "TCP" {
+			validPort := badPort == nil && n != 0
+			validPath := badPath == nil && !strings.Contains(path, " ")
+			if !validPort || !validPath || (hasPath && h.Test[0] == "TCP") {
 				f.add("invalid target %.80q: use a container port without a host, such as tcp: 5432 or http: 8080/health", h.Test[1])
 			}
 			if s.NetworkMode == "none" {

@@ -42,7 +42,10 @@ func IsOwnPath(app, hostPath string) bool {
 // ValidOwnName reports whether name can be used in an app's own space. Names with ".piccolo-" belong to volume transfers.
 func ValidOwnName(name string) bool {
 	const longest = 200 // leaves room for their suffixes
-	return name != "" && name != "." && name != ".." && len(name) <= longest && !strings.ContainsAny(name, "/\x00") && !strings.Contains(name, ".piccolo-")
+	if name == "" || name == "." || name == ".." {
+		return false
+	}
+	return len(name) <= longest && !strings.ContainsAny(name, "/\x00") && !strings.Contains(name, ".piccolo-")
 }
 
 // DeliveryFormat is the first format whose nodes deliver edits to writable project paths, and unpack Layers.
@@ -73,7 +76,8 @@ func (s ContainerSpec) Deliveries(app string) (all map[string]string) {
 
 // WithDeliveriesOf returns s with the other container's version of the project paths that both mount.
 func (s ContainerSpec) WithDeliveriesOf(app string, other ContainerSpec) ContainerSpec {
-	s.Mounts, s.Secrets = slices.Clone(s.Mounts), slices.Clone(s.Secrets)
+	s.Mounts = slices.Clone(s.Mounts)
+	s.Secrets = slices.Clone(s.Secrets)
 	for name, id := range other.Deliveries(app) {
 		for n, m := range s.Mounts {
 			if m.Type == MountBind && PathWithin(m.Source, OwnPath(app, name)) {

@@ -23,7 +23,8 @@ func (a App) LostRestrictions(next App) (lost []string) {
 		if s.Web == nil {
 			continue
 		}
-		address, back := s.Web.Host+s.Web.Path, next.Revision > 0 && next.Revision < a.Revision
+		address := s.Web.Host + s.Web.Path
+		back := next.Revision > 0 && next.Revision < a.Revision
 		lost = append(lost, a.website(address).lost(s.Web, address, back)...)
 		if old != nil {
 			lost = append(lost, old.Web.lost(s.Web, address, back)...)

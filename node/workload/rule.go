@@ -141,7 +141,8 @@ func (s Service) Gate() Gate {
 // RuleCount returns the number of the app's rules. Autoscale counts as two.
 func (a App) RuleCount() (n int) {
 	for _, s := range a.Services {
-		if n += len(s.Rules); s.Autoscale != nil {
+		n += len(s.Rules)
+		if s.Autoscale != nil {
 			n += 2
 		}
 	}

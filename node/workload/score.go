@@ -67,7 +67,8 @@ func HealthOf(cluster string, nodes []topology.Node, apps []AppStatus, alerts []
 		for _, s := range half.scores {
 			lost += 100 - s.Score
 		}
-		if n := len(half.scores); lost > 0 {
+		if lost > 0 {
+			n := len(half.scores)
 			h.Cluster.deduct(true, (lost+2*n-1)/(2*n), "the %s have an average score of %d", half.what, 100-(lost+n-1)/n)
 		}
 	}
@@ -108,7 +109,8 @@ func appScore(a AppStatus, alerts []Alert) Score {
 // Counts returns the app's desired and ready instance counts.
 func (s AppStatus) Counts() (wanted, good int) {
 	for _, service := range s.Services {
-		wanted, good = wanted+service.Wanted, good+service.Good
+		wanted += service.Wanted
+		good += service.Good
 	}
 	return wanted, good
 }

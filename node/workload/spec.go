@@ -146,8 +146,10 @@ type PublishedPort struct {
 func (p PublishedPort) Meets(o PublishedPort) bool {
 	every := func(ip string) bool { return slices.Contains([]string{"", "0.0.0.0", "::", "[::]"}, ip) }
 	protocol := func(p PublishedPort) string { return cmp.Or(p.Protocol, "tcp") }
-	return p.HostPort == o.HostPort && p.HostPort > 0 && protocol(p) == protocol(o) &&
-		(every(p.HostIP) || every(o.HostIP) || p.HostIP == o.HostIP)
+	if p.HostPort != o.HostPort || p.HostPort <= 0 || protocol(p) != protocol(o) {
+		return false
+	}
+	return every(p.HostIP) || every(o.HostIP) || p.HostIP == o.HostIP
 }
 
 // NodePorts returns the ports that Piccolo itself uses on a node.

@@ -136,11 +136,16 @@ func (s AppStatus) recovery(instances []InstanceStatus, now time.Time) time.Dura
 			continue
 		}
 		left := recoveryTime - now.Sub(i.Since).Abs()
-		if changed = max(changed, left); i.State == StateLost {
+		changed = max(changed, left)
+		if i.State == StateLost {
 			lost = max(lost, left)
 		}
 		stopped := i.State == StateStopped && !i.Completed
-		stuck = stuck || stopped || i.State == StateLost || i.State == StateFailed || i.Node == "" || i.Failures > 3
+		failing := i.State == StateFailed || i.Failures > 3
+		withoutNode := i.State == StateLost || i.Node == ""
+		if stopped || failing || withoutNode {
+			stuck = true
+		}
 	}
 	if stuck {
 		return lost
@@ -150,7 +155,8 @@ func (s AppStatus) recovery(instances []InstanceStatus, now time.Time) time.Dura
 
 // RestartFailed reports whether what failed is a restart of the running revision, not a new revision.
 func (s AppStatus) RestartFailed() bool {
-	return s.Running > 0 && s.Running == s.Revision && (s.State == AppRollingBack || s.State == AppRolledBack || s.State == AppPaused)
+	failed := s.State == AppRollingBack || s.State == AppRolledBack || s.State == AppPaused
+	return failed && s.Running > 0 && s.Running == s.Revision
 }
 
 // Describe computes the status of an app. The instances must include all of the app's, even unscheduled ones.
@@ -164,12 +170,14 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 		s.Previous = rollout.Good
 	}
 	s.Unreachable = shown.unreachable(instances)
-	good, wanted, unwell, serving := 0, 0, 0, false
+	var good, wanted, unhealthy int
+	serving := false
 	rollingOut := !rollout.of(record) || rollout.State == RolloutUpdating || rollout.State == RolloutRollingBack
 	for _, service := range shown.Services {
 		d := ServiceStatus{Name: service.Name, Image: service.Spec.Image, Mode: service.Mode, Wanted: service.Replicas}
 		d.Stopped = slices.Contains(record.StoppedServices, service.Name)
-		slots, completed := map[string]bool{}, 0
+		slots := map[string]bool{}
+		completed := 0
 		for _, i := range instances {
 			if i.Service != service.Name {
 				continue
@@ -186,7 +194,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 					completed++
 				}
 			case !i.onTheWay() && !i.replaced(service, instances):
-				unwell++
+				unhealthy++
 			}
 		}
 		if d.Stopped {
@@ -201,12 +209,15 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 		}
 		serving = serving || d.Down == "" && d.Wanted > completed
 		d.Good = min(d.Good, d.Wanted) // an update may briefly run extra instances
-		good, wanted = good+d.Good, wanted+d.Wanted
+		good += d.Good
+		wanted += d.Wanted
 		s.Services = append(s.Services, d)
 	}
 	lean.SortFunc(s.Services, func(a, b ServiceStatus) int { return cmp.Compare(a.Name, b.Name) })
-	s.State, s.Log = stateOf(record, rollout, wanted-good, unwell), rollout.Log
-	down, why := outages(s), rollout.Why()
+	s.State = stateOf(record, rollout, wanted-good, unhealthy)
+	s.Log = rollout.Log
+	down := outages(s)
+	why := rollout.Why()
 	s.Down = len(down) > 0 && !serving
 	switch {
 	case s.State == AppPaused && rollout.Stalled != "":
@@ -221,7 +232,7 @@ func Describe(record AppRecord, shown App, rollout Rollout, instances []Instance
 	return s
 }
 
-func stateOf(record AppRecord, rollout Rollout, missing, unwell int) AppState {
+func stateOf(record AppRecord, rollout Rollout, missing, unhealthy int) AppState {
 	switch {
 	case record.Stopped:
 		return AppStopped
@@ -231,7 +242,7 @@ func stateOf(record AppRecord, rollout Rollout, missing, unwell int) AppState {
 		return AppPaused
 	case rollout.State == RolloutRollingBack:
 		return AppRollingBack
-	case missing > 0 && unwell > 0:
+	case missing > 0 && unhealthy > 0:
 		return AppDegraded
 	case missing > 0: // for example, after a restart
 		return AppDeploying

@@ -152,7 +152,10 @@ func (r StreamRequest) Validate() error {
 }
 
 func (r ExecRequest) validate() error {
-	if len(r.Command) == 0 && (!r.OneOff || r.NoEntrypoint) || len(r.Command) > 0 && r.Command[0] == "" {
+	hasDefault := r.OneOff && !r.NoEntrypoint
+	missing := len(r.Command) == 0 && !hasDefault
+	blank := len(r.Command) > 0 && r.Command[0] == ""
+	if missing || blank {
 		return topology.Invalidf("no command specified")
 	}
 	size := len(r.User) + len(r.WorkDir)

@@ -46,8 +46,10 @@ func (p Plan) withTemplates() []Instance {
 		if !i.Spec.Templates {
 			continue
 		}
-		spec, values := &out[n].Spec, templateValues(p, i)
-		spec.Hostname, spec.Env = fillIn(spec.Hostname, values), fillInAll(spec.Env, values)
+		spec := &out[n].Spec
+		values := templateValues(p, i)
+		spec.Hostname = fillIn(spec.Hostname, values)
+		spec.Env = fillInAll(spec.Env, values)
 		for _, hooks := range []*[]Hook{&spec.PreStart, &spec.PostStart, &spec.PreStop} {
 			*hooks = slices.Clone(*hooks)
 			for n, h := range *hooks {

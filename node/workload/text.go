@@ -39,7 +39,8 @@ func (s Marks) decode() (all []mark) {
 		if _, err := fmt.Fscanf(r, markFormat, &m.kind, &m.from, &m.to); err != nil || m.from < end || m.to < m.from {
 			return append(all, mark{'?', end, end})
 		}
-		all, end = append(all, m), m.to
+		all = append(all, m)
+		end = m.to
 	}
 	return all
 }
@@ -52,10 +53,12 @@ func Say(parts ...any) (t Text) {
 			p.Plain = strings.ToValidUTF8(fmt.Sprint(part), "\uFFFD")
 		}
 		for _, m := range p.Marks.decode() {
-			offset, length := utf8.RuneCountInString(t.Plain), utf8.RuneCountInString(p.Plain)
+			offset := utf8.RuneCountInString(t.Plain)
+			length := utf8.RuneCountInString(p.Plain)
 			t.Marks += mark{m.kind, offset + min(m.from, length), offset + min(m.to, length)}.encode()
 		}
-		t.Plain, t.Code = t.Plain+p.Plain, cmp.Or(t.Code, p.Code)
+		t.Plain += p.Plain
+		t.Code = cmp.Or(t.Code, p.Code)
 	}
 	return t
 }
@@ -94,7 +97,9 @@ func (t Text) without(output, others bool) Text {
 		return t
 	}
 	substitutes := map[rune]string{markApp: "another app", markInstance: "another instance", markDetail: ""}
-	runes, out, end := []rune(t.Plain), Text{Code: t.Code}, 0
+	runes := []rune(t.Plain)
+	out := Text{Code: t.Code}
+	end := 0
 	for _, m := range t.Marks.decode() {
 		if m.from >= len(runes) {
 			break

@@ -108,7 +108,9 @@ const (
 
 // Validate rejects durations so short that no node could pass, or so long that none would roll back.
 func (g UpgradeGate) Validate() error {
-	if g.Watch < topology.Duration(time.Second) || g.Timeout < topology.Duration(time.Second) || max(g.Watch, g.Timeout) > topology.Duration(maxGateTime) {
+	tooShort := min(g.Watch, g.Timeout) < topology.Duration(time.Second)
+	tooLong := max(g.Watch, g.Timeout) > topology.Duration(maxGateTime)
+	if tooShort || tooLong {
 		return topology.Invalidf("watch (%v) and timeout (%v) must each be between 1s and 1h", time.Duration(g.Watch), time.Duration(g.Timeout))
 	}
 	return nil

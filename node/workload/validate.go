@@ -205,7 +205,8 @@ func (a App) cycles(f findings) {
 		for _, next := range waits[name] {
 			visit(next)
 		}
-		chain, done[name] = chain[:len(chain)-1], true
+		chain = chain[:len(chain)-1]
+		done[name] = true
 	}
 	for _, s := range a.Services {
 		visit(s.Name)
@@ -574,7 +575,9 @@ func (s ContainerSpec) files(f findings) {
 			if !resourceName(use.Name) {
 				f.add("%s: invalid name %.70q: must be 1 to %d letters, digits, '.', '_' or '-', starting with a letter or digit", field, use.Name, maxResource)
 			}
-			if use.UID < 0 || use.UID > maxNumber || use.GID < 0 || use.GID > maxNumber || use.Mode > 0o7777 {
+			validUID := use.UID >= 0 && use.UID <= maxNumber
+			validGID := use.GID >= 0 && use.GID <= maxNumber
+			if !validUID || !validGID || use.Mode > 0o7777 {
 				f.add("%s: %.70s: uid, gid or mode is out of range", field, use.Name)
 			}
 			text(f, field, use.Version)
@@ -640,7 +643,9 @@ func (s ContainerSpec) kernel(f findings) {
 	entries(f, "ulimits", len(s.Ulimits))
 	for _, name := range slices.Sorted(maps.Keys(s.Ulimits)) {
 		u := s.Ulimits[name]
-		if name == "" || u.Soft < -1 || u.Hard < -1 || u.Hard != -1 && (u.Soft == -1 || u.Soft > u.Hard) {
+		const unlimited = -1
+		softAboveHard := u.Hard != unlimited && (u.Soft == unlimited || u.Soft > u.Hard)
+		if name == "" || u.Soft < unlimited || u.Hard < unlimited || softAboveHard {
 			f.add("ulimits: %.32s: invalid limits (soft %d, hard %d)", name, u.Soft, u.Hard)
 		}
 	}

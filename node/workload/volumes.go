@@ -103,7 +103,13 @@ func KeptVolumes(names []string, revisions []App, planned []Instance) []KeptVolu
 	owners := map[string][]KeptVolume{}
 	for _, a := range revisions {
 		for _, volume := range slices.Sorted(maps.Keys(a.Volumes)) {
-			v := KeptVolume{Name: VolumeName(a.Name, volume, a.Volumes[volume]), App: a.Name, Volume: volume, External: a.Volumes[volume].External, Floating: a.Volumes[volume].Floating}
+			v := KeptVolume{
+				Name:     VolumeName(a.Name, volume, a.Volumes[volume]),
+				App:      a.Name,
+				Volume:   volume,
+				External: a.Volumes[volume].External,
+				Floating: a.Volumes[volume].Floating,
+			}
 			if !slices.ContainsFunc(owners[v.Name], func(have KeptVolume) bool { return have.App == a.Name }) {
 				owners[v.Name] = append(owners[v.Name], v)
 			}

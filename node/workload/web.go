@@ -93,7 +93,12 @@ func NewCertificate(text []byte) (Certificate, error) {
 		return Certificate{}, err
 	}
 	sum := sha256.Sum256(text)
-	return Certificate{Version: hex.EncodeToString(sum[:6]), PEM: text, From: pair.Leaf.NotBefore, Until: pair.Leaf.NotAfter}, nil
+	return Certificate{
+		Version: hex.EncodeToString(sum[:6]),
+		PEM:     text,
+		From:    pair.Leaf.NotBefore,
+		Until:   pair.Leaf.NotAfter,
+	}, nil
 }
 
 // CheckCertificate returns an error unless text holds a PEM certificate chain and key that are valid for host and have
@@ -217,7 +222,8 @@ func (a App) hosts(f findings) {
 		} else if secret, shared := secrets[s.Web.Host]; shared && secret != s.Web.Secret {
 			f.add("service %s: all services of host %.70s must name the same certificate", s.Name, s.Web.Host)
 		}
-		of[route], secrets[s.Web.Host] = s.Name, s.Web.Secret
+		of[route] = s.Name
+		secrets[s.Web.Host] = s.Web.Secret
 	}
 }
 

@@ -63,7 +63,8 @@ func (n *ClusterNetwork) ForFormat(format int) *ClusterNetwork {
 	for i, v := range out.Services {
 		if v.Web != nil {
 			w := *v.Web
-			if w.TLS = false; format < accessFormat {
+			w.TLS = false
+			if format < accessFormat {
 				w.Access = WebAccess{}
 			}
 			out.Services[i].Web = &w
