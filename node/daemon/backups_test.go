@@ -31,7 +31,7 @@ func TestHeldBackupOfADamagedSnapshot(t *testing.T) {
 	v, err := setup.VerifyBackup(t.Context(), held, &key)
 	ok(t, err)
 	if !v.Opened {
-		t.Errorf("%+v", v)
+		t.Errorf("verification = %+v, want the backup opened", v)
 	}
 }
 
@@ -43,12 +43,12 @@ func TestRecoveryKeyOnASub(t *testing.T) {
 	list, err := sub.API().Backups(bounded(t))
 	ok(t, err)
 	if list.Value.KeyFile != "" {
-		t.Errorf("a key is told of that is not there: %s", list.Value.KeyFile)
+		t.Errorf("the list names a key file that does not exist: %s", list.Value.KeyFile)
 	}
 	path := sub.Path(datadir.RecoveryKeyFile)
 	ok(t, os.WriteFile(path, []byte("a secret"), 0o600))
 	if list, err = sub.API().Backups(bounded(t)); err != nil || list.Value.KeyFile != path {
-		t.Errorf("the key in %s is not told of, but %q: %v", path, list.Value.KeyFile, err)
+		t.Errorf("want key file %s in the list, got %q, %v", path, list.Value.KeyFile, err)
 	}
 	sub.Restart()
 	waitAlerts(t, c.Master(), "Readiness/recovery_key", 1)

@@ -74,7 +74,7 @@ func TestReturnAfterExpiry(t *testing.T) {
 		}
 	}
 
-	// A node that was removed while it was off is told so anyway.
+	// A node that was removed while it was off still learns of its removal.
 	sub := c.Node(1)
 	sub.Kill()
 	c.WaitStatus(sub, topology.StatusNotReady, topology.ReasonUnreachable)
@@ -132,7 +132,7 @@ func clockFarAhead(t *testing.T, c *nodetest.Cluster) {
 	later(n, 20*365*24*time.Hour)
 	_, err := setup.Join(bounded(t), c.JoinOptions(n))
 	if err == nil || !strings.Contains(err.Error(), "clock") {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want one about the clock", err)
 	}
 	if left := tree(t, n.Options.DataDir); len(left) > 0 {
 		t.Errorf("it left behind %v", left)

@@ -30,7 +30,7 @@ func TestCluster(t *testing.T) {
 	for i := range 3 {
 		n := c.WaitStatus(c.Node(i), topology.StatusReady)
 		if n.Name != c.Node(i).Name || n.AppliedRevision != n.PlanRevision || n.LastHeartbeat == nil || n.Usage == nil || n.Resources.CPU == 0 || n.Platform.Kernel == "" {
-			t.Errorf("%s: %+v", c.Node(i).Name, n)
+			t.Errorf("%s: node = %+v, want its name, an applied plan, a heartbeat, usage, resources and platform", c.Node(i).Name, n)
 		}
 	}
 	t.Run("status", func(t *testing.T) {
@@ -38,7 +38,7 @@ func TestCluster(t *testing.T) {
 		st, err := c.Master().API().Status(bounded(t))
 		ok(t, err)
 		if st.Value.Nodes[topology.StatusReady] != 3 || len(st.Value.Cluster.SubNodes) != 2 || st.AsOf != nil {
-			t.Errorf("%+v", st)
+			t.Errorf("status = %+v, want a current one with 3 ready nodes and 2 subs", st)
 		}
 	})
 	t.Run("containers", func(t *testing.T) { containers(t, c) })
@@ -55,7 +55,7 @@ func TestCluster(t *testing.T) {
 			o := c.Node(i).Options
 			o.RunDir = t.TempDir()
 			if err := daemon.Run(bounded(t), o); !errors.Is(err, datadir.ErrLocked) || !strings.Contains(err.Error(), o.DataDir) {
-				t.Errorf("%s: %v", c.Node(i).Name, err)
+				t.Errorf("%s: second Run = %v, want ErrLocked with the data directory", c.Node(i).Name, err)
 			}
 			if err := setup.Reset(bounded(t), o); !errors.Is(err, datadir.ErrLocked) {
 				t.Errorf("reset of %s under its daemon: %v", c.Node(i).Name, err)
@@ -107,7 +107,7 @@ func configuration(t *testing.T, c *nodetest.Cluster) {
 	n, err := api1.PatchNode(bounded(t), "sub-1", api.NodePatch{Labels: map[string]*string{"zone": new("kitchen")}, LogLevel: new("debug")})
 	ok(t, err)
 	if n.Labels["zone"] != "kitchen" {
-		t.Errorf("%+v", n)
+		t.Errorf("node = %+v, want the label zone=kitchen", n)
 	}
 	topo, err := api1.Topology(bounded(t))
 	ok(t, err)
@@ -128,7 +128,7 @@ func overTheNetwork(t *testing.T, c *nodetest.Cluster) {
 	admin := overTLS(t, c, c.Master())
 	list, err := admin.Nodes(bounded(t))
 	if err != nil || len(list.Value) != 3 {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf("list = %+v, %v, want 3 entries", list, err)
 	}
 	metrics, err := admin.Metrics(bounded(t))
 	ok(t, err)
@@ -146,7 +146,7 @@ func overTheNetwork(t *testing.T, c *nodetest.Cluster) {
 	// A deleted token admits no board.
 	created, err := admin.CreateToken(bounded(t), api.TokenRequest{Description: "garage"})
 	if err != nil || !strings.HasPrefix(created.JoinCommand, "piccolo join "+c.Init.API+" --token pic1.") {
-		t.Errorf("%+v, %v", created, err)
+		t.Errorf("created token = %+v, %v, want a join command for %s", created, err, c.Init.API)
 	}
 	ok(t, admin.DeleteToken(bounded(t), created.ID))
 	late := c.Prepare("late")
@@ -183,15 +183,15 @@ func onASub(t *testing.T, c *nodetest.Cluster) {
 	})
 	list, err := sub.Nodes(bounded(t))
 	if err != nil || len(list.Value) < 3 || list.AsOf == nil || time.Since(*list.AsOf).Abs() > time.Minute {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf("list = %+v, %v, want at least 3 entries, dated within a minute", list, err)
 	}
 	st, err := sub.Status(bounded(t))
 	if err != nil || st.Value.Self.Mode != "Online" || st.Value.Self.Master != c.Init.API || st.Value.Self.Role != topology.RoleSub {
-		t.Errorf("%+v, %v", st.Value.Self, err)
+		t.Errorf("own status = %+v, %v, want an online sub of %s", st.Value.Self, err, c.Init.API)
 	}
 	own, err := sub.Containers(bounded(t), "", false)
 	if err != nil || len(own.Value) != 1 {
-		t.Errorf("%+v, %v", own, err)
+		t.Errorf("the node's own list = %+v, %v, want 1 entry", own, err)
 	}
 	_, err = sub.RemoveNode(bounded(t), "sub-2")
 	refused(t, err, api.KindUnavailable, c.Init.API)

@@ -25,7 +25,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// browser keeps cookies, and has been told to go on despite a node's certificate.
+// browser keeps cookies and accepts a node's certificate.
 type browser struct {
 	t *testing.T
 	*http.Client
@@ -115,7 +115,7 @@ func TestConsoleSession(t *testing.T) {
 		b.expect(403, "anna", n, "GET", "/api/v1/clusters", "")           // a master that passes it to the leader may
 	}
 	if !slices.Contains(session.Actions, auth.AppsRead) || slices.Contains(session.Actions, auth.AppsWrite) || len(session.Masters) != 2 {
-		t.Errorf("%+v", session)
+		t.Errorf("session = %+v, want read-only access to apps and 2 masters", session)
 	}
 	moved := newBrowser(t)
 	moved.expect(200, "anna", first, "POST", sessionPath, `{"ticket":"`+session.Ticket+`"}`)

@@ -54,7 +54,7 @@ func keepers(t *testing.T) []string {
 }
 
 // TestFormats: each field that is stored or sent is listed with the format that brought it,
-// so that nobody adds one without a thought for older nodes.
+// so that the author of a new field has to consider older nodes.
 func TestFormats(t *testing.T) {
 	t.Parallel()
 	listed, found := listedFormats(t), map[string]int{}
@@ -104,7 +104,7 @@ func listedFormats(t *testing.T) map[string]int {
 		var name string
 		var format int
 		if _, err := fmt.Sscan(line, &name, &format); err != nil {
-			t.Fatalf("%s: %q: %v", formatsFile, line, err)
+			t.Fatalf("%s: cannot parse line %q: %v", formatsFile, line, err)
 		}
 		out[name] = format
 	}

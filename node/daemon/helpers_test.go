@@ -164,7 +164,7 @@ func waitDemoted(t testing.TB, n *nodetest.Node) {
 	waitStatus(t, n, "an online sub", func(s api.Status) bool { return s.Self.Role == topology.RoleSub && s.Self.Mode == "Online" })
 	for _, name := range []string{"ca.key", "store.key", "etcd"} {
 		if _, err := os.Stat(n.Path(name)); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("Stat(%s) = %v, want ErrNotExist", name, err)
 		}
 	}
 }

@@ -119,7 +119,7 @@ func TestJoinRefuses(t *testing.T) {
 				t.Errorf("%v; want %v with %q", err, try.want, try.hint)
 			}
 			if err != nil && (len(err.Error()) > 700 || strings.Contains(err.Error(), c.Init.JoinToken[50:])) {
-				t.Errorf("the message is too long or tells the token: %s", err)
+				t.Errorf("the message is too long or reveals the token: %s", err)
 			}
 			if _, err := os.Stat(n.Options.DataDir); !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("it left behind %v", tree(t, n.Options.DataDir))
@@ -131,7 +131,7 @@ func TestJoinRefuses(t *testing.T) {
 		o := c.JoinOptions(n)
 		o.Master = talker(t, "")
 		if _, err := setup.Join(bounded(t), o); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), o.Master) {
-			t.Errorf("%v", err)
+			t.Errorf("Join = %v, want DeadlineExceeded with the master's address", err)
 		}
 		if _, err := setup.Join(deadline, o); !errors.Is(err, context.Canceled) {
 			t.Errorf("cancelled: %v", err)
@@ -195,7 +195,7 @@ func TestInitRefuses(t *testing.T) {
 func TestDirectories(t *testing.T) {
 	t.Parallel()
 	o := machine(t)
-	// Somebody's home.
+	// A user's home directory.
 	home := filepath.Join(t.TempDir(), "home")
 	ok(t, os.MkdirAll(filepath.Join(home, "photos"), 0o755))
 	ok(t, os.WriteFile(filepath.Join(home, "photos", "cat.jpg"), []byte("cat"), 0o644))
@@ -204,13 +204,13 @@ func TestDirectories(t *testing.T) {
 	foreign.DataDir = home
 	_, err := setup.Init(bounded(t), foreign)
 	if err == nil || !strings.Contains(err.Error(), `"photos"`) || !strings.Contains(err.Error(), "--data-dir") {
-		t.Errorf("init in somebody's home: %v", err)
+		t.Errorf("init in a user's home directory: %v", err)
 	}
 	token, _, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: strings.Repeat("a", 32), Now: time.Now()})
 	ok(t, err)
 	_, err = setup.Join(bounded(t), setup.JoinOptions{Options: foreign.Options, Master: "127.0.0.1:1", Token: token.Reveal(), Name: "a"})
 	if err == nil || !strings.Contains(err.Error(), `"photos"`) {
-		t.Errorf("join in somebody's home: %v", err)
+		t.Errorf("join in a user's home directory: %v", err)
 	}
 	ok(t, setup.Reset(bounded(t), foreign.Options))
 	info, err := os.Stat(home)
@@ -244,7 +244,7 @@ func TestDirectories(t *testing.T) {
 	res, err := setup.Init(bounded(t), o)
 	ok(t, err)
 	if res.Name != "main" || res.Cluster != setup.DefaultCluster || !strings.HasPrefix(res.JoinCommand, "piccolo join 127.0.0.1:") {
-		t.Errorf("%+v", res)
+		t.Errorf("result = %+v, want node main in the default cluster, with a join command for 127.0.0.1", res)
 	}
 	private(t, o.DataDir)
 	traces(true)
@@ -373,7 +373,7 @@ func TestPortTaken(t *testing.T) {
 		l, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
 		ok(t, err)
 		if err := daemon.Run(bounded(t), m.Options); err == nil || !strings.Contains(err.Error(), fmt.Sprint(port)) || !strings.Contains(err.Error(), "in use") {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: Run = %v, want an error that port %v is in use", what, err, port)
 		}
 		ok(t, l.Close())
 	}

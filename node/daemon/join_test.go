@@ -42,9 +42,9 @@ func joinAgain(t *testing.T, c *nodetest.Cluster) {
 		res, err := setup.Join(bounded(t), o)
 		switch {
 		case try.want == "" && (err != nil || !res.Already || res.NodeID != sub.ID || res.Name != sub.Name || res.Role != topology.RoleSub || res.Warnings == nil):
-			t.Errorf("%s: %+v, %v", what, res, err)
+			t.Errorf("%s: join = %+v, %v, want the sub's existing membership", what, res, err)
 		case try.want != "" && (!errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), try.want)):
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: join = %v, want ErrMember with %q", what, err, try.want)
 		}
 	}
 	if after := tree(t, sub.Options.DataDir); before["node.json"] != after["node.json"] || before["node.key"] != after["node.key"] {
@@ -92,7 +92,7 @@ func TestInitWarnsOfAForeignAddress(t *testing.T) {
 		res, err := setup.Init(bounded(t), o)
 		ok(t, err)
 		if said := strings.Contains(strings.Join(res.Warnings, "\n"), "no interface of this machine has"); said != foreign {
-			t.Errorf("%s: %q", address, res.Warnings)
+			t.Errorf("%s: warnings = %q, want one about a foreign address: %t", address, res.Warnings, foreign)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func TestInitWithoutPodman(t *testing.T) {
 	_, err := setup.Init(bounded(t), o)
 	const want = "the Podman socket is not responding: podman socket not found (/nowhere/podman.sock)"
 	if !errors.Is(err, preflight.ErrNotReady) || strings.Contains(err.Error(), "try:") || strings.Count(err.Error(), "join") != 1 {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want ErrNotReady that mentions join once and has no hint", err)
 	}
 	if _, err := os.Stat(o.DataDir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it left behind %v, %v", tree(t, o.DataDir), err)
@@ -114,7 +114,7 @@ func TestInitWithoutPodman(t *testing.T) {
 	ok(t, err)
 	for _, r := range report.Results {
 		if r.Check == "podman" && (r.Severity != readiness.SeverityError || r.Found != want && !strings.Contains(r.Found, "not installed")) {
-			t.Errorf("%+v", r)
+			t.Errorf("podman check = %+v, want an error with %q, or that Podman is not installed", r, want)
 		}
 	}
 }
@@ -153,7 +153,7 @@ func checkOfAMember(t *testing.T, c *nodetest.Cluster) {
 	for _, r := range report.Results {
 		// The dependencies are those of the machine's own Podman, and this cluster has a fake one.
 		if skipped := r.Check == "ports" || r.Check == "master" || r.Check == "gossip" || r.Check == "dependencies"; skipped != (r.Severity == readiness.SeveritySkipped) {
-			t.Errorf("%+v", r)
+			t.Errorf("check = %+v, want skipped: %t", r, skipped)
 		}
 	}
 }

@@ -17,8 +17,8 @@ func keyring(t testing.TB, n *nodetest.Node) gossip.Keyring {
 	return k
 }
 
-// TestKeysAfterRemoval: a removed node's key of the mesh is worthless soon,
-// nobody else notices, and a node that was away meanwhile comes back.
+// TestKeysAfterRemoval: a removed node's gossip key soon stops working, the other nodes are unaffected,
+// and a node that was offline during the rotation reconnects.
 func TestKeysAfterRemoval(t *testing.T) {
 	t.Parallel()
 	c := nodetest.With(t, 4, nodetest.Options{KeyringStep: 200 * time.Millisecond})

@@ -53,7 +53,7 @@ func TestRemoved(t *testing.T) {
 	}
 	// It comes back with its old identity, then with a new one.
 	if _, err := setup.Join(bounded(t), c.JoinOptions(sub)); err != nil {
-		t.Errorf("join with the old identity is told: %v", err) // it belongs to that cluster already, by its own files
+		t.Errorf("join with the old identity returned %v", err) // it belongs to that cluster already, by its own files
 	}
 	ok(t, setup.Reset(bounded(t), sub.Options))
 	res, err := setup.Join(bounded(t), c.JoinOptions(sub))

@@ -44,15 +44,15 @@ func TestColdBootAlone(t *testing.T) {
 	waitRunning(t, sub, "shop")
 	placed, err := filepath.Glob(filepath.Join(sub.Options.RunDir, "files", "secret-db-password-*"))
 	if err != nil || len(placed) != 1 {
-		t.Fatalf("%v, %v", placed, err)
+		t.Fatalf("placed files = %v, %v, want 1", placed, err)
 	}
 	if content, err := os.ReadFile(placed[0]); err != nil || string(content) != "hunter2" {
-		t.Errorf("%q, %v", content, err)
+		t.Errorf("secret = %q, %v, want hunter2", content, err)
 	}
 	st, err := sub.API().Status(bounded(t))
 	ok(t, err)
 	if s := st.Value.Self; s.Mode != "Offline" || s.Attached || s.PlanRevision == 0 || s.PlanAsOf.IsZero() || s.PlanTrouble != "" || !s.CertificateExpires.Before(s.Now) {
-		t.Errorf("%+v", s)
+		t.Errorf("own status = %+v, want Offline with a usable plan and an expired certificate", s)
 	}
 	actAlone(t, sub)
 
@@ -91,7 +91,7 @@ func actAlone(t *testing.T, sub *nodetest.Node) {
 	})
 	st, err := sub.API().Status(bounded(t))
 	if ok(t, err); len(st.Value.Self.StoppedLocally) != 1 {
-		t.Errorf("%+v", st.Value.Self)
+		t.Errorf("own status = %+v, want 1 entry in StoppedLocally", st.Value.Self)
 	}
 	_, err = sub.API().StopApp(bounded(t), "other")
 	refused(t, err, api.KindNotFound, "")
@@ -109,6 +109,6 @@ func actAlone(t *testing.T, sub *nodetest.Node) {
 	}
 	events, err := sub.API().Events(bounded(t), api.EventQuery{})
 	if text := fmt.Sprint(events.Value); err != nil || !strings.Contains(text, "stop shop on "+sub.Name) || strings.Contains(text, "more") {
-		t.Errorf("%v, %s", err, text)
+		t.Errorf("error %v, events %s, want the local stop of shop without the word more", err, text)
 	}
 }

@@ -29,10 +29,10 @@ func clusterToken(t *testing.T, n *nodetest.Node) string {
 	return token.Token
 }
 
-// childIs waits until a child is as want says, as this node tells.
+// childIs waits until n reports a state of the child that satisfies want.
 func childIs(t *testing.T, n *nodetest.Node, name, what string, want func(workload.ChildCluster) bool) (c workload.ChildCluster) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%s tells that %s is %s", n.Name, name, what), func() (err error) {
+	eventually(t, fmt.Sprintf("%s reports that %s is %s", n.Name, name, what), func() (err error) {
 		if c, err = n.API().ChildCluster(bounded(t), name); err == nil && !want(c) {
 			err = fmt.Errorf("it is %+v", c)
 		}
@@ -83,7 +83,7 @@ func TestParentCluster(t *testing.T) {
 
 	for _, n := range []*nodetest.Node{parent.Master(), other} {
 		if c := childIs(t, n, "farm", "connected", live); len(c.Summary.Nodes) != 2 || c.Summary.Version != "test" {
-			t.Errorf("%s tells of it %+v", n.Name, c.Summary)
+			t.Errorf("%s reports the summary %+v", n.Name, c.Summary)
 		}
 		below := n.API().Below("farm")
 		upload := container.WriteRequest{Target: container.Target{App: "none", Service: "web"}, Path: "/tmp", Archive: strings.NewReader("")}
@@ -115,7 +115,7 @@ func TestParentCluster(t *testing.T) {
 	ok(t, child.Master().Stop())
 	away := childIs(t, other, "farm", "away", func(c workload.ChildCluster) bool { return !c.Connected })
 	if away.AsOf.IsZero() || len(away.Summary.Nodes) != 2 {
-		t.Errorf("what is told of it while it is away: %+v", away)
+		t.Errorf("unexpected state of the disconnected child: %+v", away)
 	}
 	_, err = other.API().Below("farm").Nodes(bounded(t))
 	refused(t, err, api.KindUnavailable, "last seen at")
@@ -141,7 +141,7 @@ func TestParentCluster(t *testing.T) {
 	childIs(t, parent.Master(), "farm", "a child again", live)
 }
 
-// clusterAppIs waits until a parent tells this of an app in its one child.
+// clusterAppIs waits until the parent reports a state of the app in its only child that satisfies want.
 func clusterAppIs(t *testing.T, parent *nodetest.Node, name, what string, want func(workload.ClusterAppState) bool) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s is %s", name, what), func() error {
@@ -163,7 +163,7 @@ func hasReason(reason string) func(workload.ClusterAppState) bool {
 	return func(s workload.ClusterAppState) bool { return strings.Contains(s.Reason, reason) }
 }
 
-// TestRestoredParent: what a child was given or has lost since the parent's backup stays so, until somebody deploys again.
+// TestRestoredParent: changes to a child's apps since the parent's backup remain until the next deploy.
 func TestRestoredParent(t *testing.T) {
 	runtest.Slow(t)
 	parent, child := nodetest.New(t, 1), nodetest.New(t, 1)
@@ -239,7 +239,7 @@ func TestClusterApps(t *testing.T) {
 	put("own", "1")
 	is("own", "the child's own", hasReason("its own app with this name"))
 	_, err = here.Below("farm").Deploy(bounded(t), environment(everywhere("own"), "9"), false)
-	ok(t, err) // that makes it nobody else's
+	ok(t, err) // this does not change its owner
 	put("own", "2")
 	put("shop", "1")
 	is("shop", "running", runsCurrent)

@@ -122,7 +122,7 @@ func TestRestoredFromOlderBackup(t *testing.T) {
 		}
 	}
 
-	// Who joined after the backup was made is told so, and goes on.
+	// A node that joined after the backup is notified of that, and keeps running.
 	waitMode(t, newcomer, "Offline", topology.ErrUnknownNode.Error())
 	if now := running(t, newcomer); !maps.Equal(now, ran) {
 		t.Errorf("on the newcomer %v runs, and before it was %v", now, ran)

@@ -105,7 +105,7 @@ func TestRestoreRefuses(t *testing.T) {
 	} {
 		_, err := setup.Restore(t.Context(), setup.RestoreOptions{InitOptions: setup.InitOptions{Options: n.Options, Name: "fresh"}, Backup: bytes.NewReader(x.data), Key: x.key})
 		if !errors.Is(err, x.want) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want %v", name, err, x.want)
 		}
 		if _, err := os.Stat(n.Options.DataDir); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s: something is left in the data directory: %v", name, err)

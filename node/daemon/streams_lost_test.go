@@ -28,7 +28,7 @@ func TestStreamsThroughAnotherMaster(t *testing.T) {
 	for _, at := range []*client.HTTP{conn, overTLS(t, c, c.Master())} {
 		got, err := appLogs(t, at, "shop", "", all)
 		if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout one,second web stdout two" {
-			t.Errorf("%v", got)
+			t.Errorf("log lines = %v, want one from sub-1 and two from second", got)
 		}
 		execution(t, at, c.Node(1), id)
 		execution(t, at, second, own)
@@ -37,8 +37,8 @@ func TestStreamsThroughAnotherMaster(t *testing.T) {
 	stalled(t, conn, c.Node(1), id)
 }
 
-// TestStreamsAndALostNode: whoever reads or waits is told, and the others' lines
-// go on.
+// TestStreamsAndALostNode: clients that read or wait are notified of the loss, and the other nodes' logs
+// continue.
 func TestStreamsAndALostNode(t *testing.T) {
 	t.Parallel()
 	c := nodetest.New(t, 3)
@@ -65,7 +65,7 @@ func TestStreamsAndALostNode(t *testing.T) {
 		t.Errorf("the command: %v", err)
 	}
 	if l := f.wait(t, "lost"); l.Stream != workload.FromPiccolo || l.NodeName != "sub-1" {
-		t.Errorf("%+v", l)
+		t.Errorf("line = %+v, want Piccolo's notice about sub-1", l)
 	}
 	c.Node(2).Talk.Write(other, line(3, "three"))
 	f.wait(t, "three")
@@ -74,7 +74,7 @@ func TestStreamsAndALostNode(t *testing.T) {
 	f.wait(t, "four")
 	late := instance(t, c.Node(2), "shop", "web", 3, 5, "five")
 	if l := f.wait(t, "five"); l.Slot != 3 || late == "" {
-		t.Errorf("%+v", l)
+		t.Errorf("line = %+v, want it from the late container in slot 3", l)
 	}
 	f.mu.Lock()
 	ones := 0
@@ -105,7 +105,7 @@ func TestLogsOfASilentNode(t *testing.T) {
 	c.Node(1).Talk.Silence()
 	got, err := appLogs(t, conn, "shop", "", all)
 	if ok(t, err); len(got) != 2 || !strings.HasPrefix(got[0], "sub-1 web piccolo ") || got[1] != "main db stdout two" {
-		t.Errorf("%q", got)
+		t.Errorf("log lines = %q, want Piccolo's notice about sub-1, then the line of db", got)
 	}
 	waitStreams(t, c.Node(1), 0)
 }

@@ -127,7 +127,7 @@ func TestLogsAndExec(t *testing.T) {
 		got, err := appLogs(t, conn, "shop", "", all)
 		want := "sub-1 web stdout one,sub-2 web stdout two,main db stdout three,sub-1 web stdout four,sub-2 web stdout five"
 		if ok(t, err); strings.Join(got, ",") != want {
-			t.Errorf("%v", got)
+			t.Errorf("log lines = %v, want %s", got, want)
 		}
 		got, err = appLogs(t, conn, "shop", "web", workload.LogRequest{Tail: 1})
 		if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout four,sub-2 web stdout five" {
@@ -143,7 +143,7 @@ func TestLogsAndExec(t *testing.T) {
 		for name, conn := range map[string]*client.HTTP{"network": conn, "socket": c.Master().API(), "the sub's own": c.Node(1).API()} {
 			got, err := texts(func(d func(workload.LogLine) error) error { _, err := conn.Logs(bounded(t), "sub-1", r, d); return err })
 			if ok(t, err); strings.Join(got, ",") != "sub-1 web stdout one,sub-1 web stdout four" {
-				t.Errorf("%s: %v", name, got)
+				t.Errorf("%s: log lines = %v, want one and four from sub-1", name, got)
 			}
 		}
 		if _, err := c.Node(1).API().Logs(bounded(t), "sub-2", r, nil); api.Classify(err).Kind != api.KindUnavailable {

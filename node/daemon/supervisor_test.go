@@ -55,7 +55,7 @@ func TestScopeEndsWithTheDaemon(t *testing.T) {
 		s, scope := newSupervisor(), newMembershipScope()
 		s.start("a", scope.scoped(fails))
 		if err := s.finish(); err == nil || !strings.Contains(err.Error(), "a: no way out") {
-			t.Errorf("%v", err)
+			t.Errorf("finish = %v, want the error of a", err)
 		}
 		s, scope = newSupervisor(), newMembershipScope()
 		s.start("b", scope.scoped(fails))
@@ -63,7 +63,7 @@ func TestScopeEndsWithTheDaemon(t *testing.T) {
 		<-s.ended
 		scope.leave(t.Context())
 		if err := s.finish(); err == nil || !strings.Contains(err.Error(), "c: cannot listen") {
-			t.Errorf("%v", err)
+			t.Errorf("finish = %v, want the error of c", err)
 		}
 	})
 }

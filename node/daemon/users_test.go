@@ -300,7 +300,7 @@ func TestUserFromFirstToLast(t *testing.T) {
 		t.Errorf("a viewer lists the users: %v", err)
 	}
 	if keys, err := admin.Keys(ctx); err != nil || keys[0].Name != "anna" || keys[0].LastUsed.IsZero() || keys[0].ExpiresAt.IsZero() || keys[0].Token != "" {
-		t.Errorf("%+v, %v", keys, err)
+		t.Errorf("Keys = %+v, %v, want anna's key with its last use and expiry, and without its token", keys, err)
 	}
 	signIn := func(password string) (s api.Session, err error) {
 		_, err = anna.Do(ctx, http.MethodPost, "/api/v1/sessions", api.SignInRequest{Name: "anna", Password: password}, &s)
@@ -349,6 +349,6 @@ func TestUserFromFirstToLast(t *testing.T) {
 		t.Errorf("the audit has a credential: %s", text)
 	}
 	if v, err := root.VerifyAudit(ctx); err != nil || len(v.Problems) > 0 || v.Last < 10 {
-		t.Errorf("%+v, %v", v, err)
+		t.Errorf("VerifyAudit = %+v, %v, want at least 10 entries and no problems", v, err)
 	}
 }
