@@ -202,8 +202,8 @@ func TestGatherRepeatResolve(t *testing.T) {
 	}
 }
 
-// TestLostBoard is one message, and what the board had said is not called over while nobody knows.
-func TestLostBoard(t *testing.T) {
+// TestLostBoardSendsOneMessage: the board's own alerts are not reported as resolved while their state is unknown.
+func TestLostBoardSendsOneMessage(t *testing.T) {
 	s := newStory(t, "{}", "phone")
 	s.raise("voltage", "")
 	s.until(1)
@@ -237,8 +237,8 @@ func TestRuleOfALostBoard(t *testing.T) {
 	s.expect(t, "2m10s error: gone")
 }
 
-// TestEndOfWhatIsNoLongerRouted is told to who has heard of its beginning.
-func TestEndOfWhatIsNoLongerRouted(t *testing.T) {
+// TestResolutionIsSentAfterRouteChanges: a channel that was notified of an alert is also notified when it resolves.
+func TestResolutionIsSentAfterRouteChanges(t *testing.T) {
 	s := newStory(t, `{'routes':[{'channels':['phone'],'severity':'error'}]}`, "phone")
 	s.raise("disk", "")
 	s.until(1)
@@ -249,8 +249,8 @@ func TestEndOfWhatIsNoLongerRouted(t *testing.T) {
 	s.expect(t, "10s error: disk", "10h0m10s resolved after 10h: disk")
 }
 
-// TestCutUplink: after an hour one message has the newest state of each alert, and says how late it is.
-func TestCutUplink(t *testing.T) {
+// TestOutageEndsWithOneLateMessage: after an hour one message has the newest state of each alert, and says how late it is.
+func TestOutageEndsWithOneLateMessage(t *testing.T) {
 	s := newStory(t, "{}", "phone")
 	s.raise("back", "")
 	s.until(1)
