@@ -34,16 +34,16 @@ func TestMastersConfer(t *testing.T) {
 		want   time.Time
 		doubt  bool
 	}{
-		"alone, years ahead":                      {ahead, nil, ahead, true},
-		"alone, some weeks ahead: nobody can say": {bit, nil, bit, false},
-		"years ahead, one other":                  {ahead, []Word{says(right)}, right, true},
-		"weeks ahead, two others":                 {bit, []Word{says(right), says(right.Add(time.Minute))}, right, true},
-		"weeks ahead, one other: undecided":       {bit, []Word{says(right)}, bit, false},
-		"right, one other years ahead":            {right, []Word{{Wall: ahead}}, right, false},
-		"right, one of two years ahead":           {right, []Word{{Wall: ahead}, says(right)}, right, false},
-		"all off for ten years":                   {ahead, []Word{{Wall: ahead}, {Wall: ahead}}, ahead, false},
-		"all in 1970":                             {year1970, []Word{{Wall: year1970}, {Wall: year1970}}, built, false},
-		"1970, one other right":                   {year1970, []Word{says(right)}, right, true},
+		"alone, years ahead":                    {ahead, nil, ahead, true},
+		"alone, some weeks ahead: undetectable": {bit, nil, bit, false},
+		"years ahead, one other":                {ahead, []Word{says(right)}, right, true},
+		"weeks ahead, two others":               {bit, []Word{says(right), says(right.Add(time.Minute))}, right, true},
+		"weeks ahead, one other: undecided":     {bit, []Word{says(right)}, bit, false},
+		"right, one other years ahead":          {right, []Word{{Wall: ahead}}, right, false},
+		"right, one of two years ahead":         {right, []Word{{Wall: ahead}, says(right)}, right, false},
+		"all off for ten years":                 {ahead, []Word{{Wall: ahead}, {Wall: ahead}}, ahead, false},
+		"all in 1970":                           {year1970, []Word{{Wall: year1970}, {Wall: year1970}}, built, false},
+		"1970, one other right":                 {year1970, []Word{says(right)}, right, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestTimeServerDecidesBetweenTwo(t *testing.T) {
 		wall = wall.AddDate(0, 0, 9)
 		c.Confer("other", Word{other, true})
 		if !c.Now().Equal(other) {
-			t.Errorf("it followed a jump that nobody confirmed: %s", c.Now())
+			t.Errorf("the clock followed an unconfirmed jump: %s", c.Now())
 		}
 		synced = true
 		c.Confer("other", Word{other, true})

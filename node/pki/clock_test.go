@@ -114,7 +114,7 @@ func TestClockDoesNotFollowAJump(t *testing.T) {
 		}
 		right := wall
 		wall = wall.AddDate(10, 0, 0)
-		expect(wall) // nobody has confirmed the former time
+		expect(wall) // the former time was never confirmed
 		wall = right
 		observe(right)
 		wall = right.AddDate(10, 0, 0)
@@ -129,9 +129,9 @@ func TestClockDoesNotFollowAJump(t *testing.T) {
 	})
 }
 
-// TestClockDate: masters correct the time for people in both directions. Only a clock that
-// nobody has confirmed is turned back, and a right one stays as it is.
-func TestClockDate(t *testing.T) {
+// TestMastersCorrectDisplayedTime: masters correct the displayed time in both directions. Only an unconfirmed
+// clock is turned back, and a correct one is unchanged.
+func TestMastersCorrectDisplayedTime(t *testing.T) {
 	now := built.AddDate(0, 0, 40)
 	master := &x509.Certificate{NotBefore: built, NotAfter: built.AddDate(0, 0, 90)}
 	hour, days := time.Hour, 10*24*time.Hour

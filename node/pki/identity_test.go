@@ -42,7 +42,7 @@ func TestIdentityLives(t *testing.T) {
 	for _, name := range []string{NodeKeyFile, NodeCrtFile, CACrtFile} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: %v, %v", name, info.Mode(), err)
+			t.Errorf("%s: mode = %v, %v, want 0600", name, info.Mode(), err)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestLoadRefuses(t *testing.T) {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
 			if c.want == ErrPermissions && !strings.Contains(err.Error(), "chmod 600") {
-				t.Errorf("the error does not say how to mend it: %v", err)
+				t.Errorf("the error does not say how to fix it: %v", err)
 			}
 		})
 	}
@@ -147,7 +147,7 @@ func TestSaveCertificateRefuses(t *testing.T) {
 		"with a node for a CA": {readFile(t, id.dir, NodeCrtFile), readFile(t, id.dir, NodeCrtFile), ErrBadCertificate},
 	} {
 		if err := id.SaveCertificate(c.chain, c.ca); !errors.Is(err, c.want) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: SaveCertificate = %v, want %v", name, err, c.want)
 		}
 	}
 	if !id.Certificate().Equal(before) {

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestLostCertificate: with a good key and CA it is told, not refused, is never
-// shown, and a new one takes its place.
+// TestLostCertificate: if the key and CA are valid, the identity loads and the loss is reported.
+// The damaged certificate is never presented, and a new one replaces it.
 func TestLostCertificate(t *testing.T) {
 	clock := newClock(t, nil)
 	ca := newCA(t, "home", clock)
@@ -30,7 +30,7 @@ func TestLostCertificate(t *testing.T) {
 		}
 		back, lost, err := LoadMember(id.dir)
 		if err != nil || lost == nil || back.Certificate() != nil || back.ID() != id.ID() {
-			t.Fatalf("%s: %v, %v", name, lost, err)
+			t.Fatalf("%s: loss = %v, error = %v, want a reported loss and the same identity without a certificate", name, lost, err)
 		}
 		source := newSource(t, back, clock)
 		shown, err := source.GetClientCertificate(nil)
@@ -72,7 +72,7 @@ func TestDamagedFilesAreNamed(t *testing.T) {
 		for what, err := range map[string]error{"LoadMember": third(LoadMember(id.dir)), "LoadIdentity": second(LoadIdentity(id.dir))} {
 			var file *FileError
 			if !errors.Is(err, try.want) || !errors.As(err, &file) || file.Name != name {
-				t.Errorf("%s: %s: %v", name, what, err)
+				t.Errorf("%s: %s: error = %v, want %v for that file", name, what, err, try.want)
 			}
 		}
 	}

@@ -42,7 +42,7 @@ func TestProof(t *testing.T) {
 		"no request":            {server, nil, proof, ErrBadCSR},
 	} {
 		if got, err := Proven(c.on.state, c.csr, c.proof); !errors.Is(err, c.want) || got != "" {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: Proven = %q, %v, want only the error %v", name, got, err, c.want)
 		}
 	}
 }

@@ -107,7 +107,7 @@ func TestBadRequests(t *testing.T) {
 		"huge": make(p256, strings.Repeat("a", MaxCSR)), "a certificate": ca.Certificate().Raw,
 	} {
 		if _, err := ca.SignNode(csr, NodeProfile{ID: "n-000000000000", Role: topology.RoleSub}); !errors.Is(err, ErrBadCSR) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: SignNode = %v, want ErrBadCSR", name, err)
 		}
 	}
 	if _, err := ca.SignNode(good, NodeProfile{ID: "n-000000000000", Role: topology.RoleSub}); !errors.Is(err, ErrWrongKey) {
@@ -138,7 +138,7 @@ func TestProfileIsChecked(t *testing.T) {
 		"too many":    {"DNSNames", NodeProfile{ID: id.ID(), Role: topology.RoleSub, DNSNames: many}},
 	} {
 		if _, err := ca.SignNode(request(t, id), c.p); err == nil || !strings.Contains(err.Error(), c.field) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: SignNode = %v, want an error about %s", name, err, c.field)
 		}
 	}
 }

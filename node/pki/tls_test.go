@@ -121,7 +121,7 @@ func TestWithoutCertificate(t *testing.T) {
 	} {
 		address, seen := serve(t, ServerTLS(master, clock))
 		if _, err := dial(t, address, clientTLS(t, o)); err != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: dial = %v, want success", name, err)
 		}
 		if _, err := PeerID((<-seen).state); !errors.Is(err, ErrNoCertificate) {
 			t.Errorf("%s: the server saw %v", name, err)
