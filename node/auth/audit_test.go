@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestChain: a chain of any texts is whole after it was stored, and no entry can go or change unseen.
-func TestChain(t *testing.T) {
+// TestAuditChainDetectsTampering: a chain of any texts is whole after it was stored, and no entry can go or change unseen.
+func TestAuditChainDetectsTampering(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var head AuditHead
 		var entries []AuditEntry
@@ -24,7 +24,7 @@ func TestChain(t *testing.T) {
 			entries = append(entries, read)
 		}
 		if v := head.Verify(entries); len(v.Problems) > 0 || v.First != 1 || int(v.Last) != len(entries) {
-			t.Fatalf("%+v", v)
+			t.Fatalf("Verify = %+v, want entries 1 to %d without problems", v, len(entries))
 		}
 		i := rapid.IntRange(0, len(entries)-1).Draw(t, "the entry that is harmed")
 		switch harm := rapid.SampledFrom([]string{"removed", "changed", "replaced", "doubled"}).Draw(t, "harm"); harm {

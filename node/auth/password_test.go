@@ -22,9 +22,9 @@ func TestSession(t *testing.T) {
 	anna := UserRecord{Name: "anna", Rights: Rights{Role: RoleViewer}, Password: "hash 1"}
 	session := anna.Session(now.Add(time.Hour)).Reveal()
 	if p, err := anna.CheckSession(session, now); err != nil || p.String() != "viewer anna" {
-		t.Errorf("%s, %v", p, err)
+		t.Errorf("CheckSession = %s, %v, want viewer anna", p, err)
 	}
-	nobody := UserRecord{Name: "anna"}
+	noPassword := UserRecord{Name: "anna"}
 	for name, x := range map[string]struct {
 		user    UserRecord
 		session string
@@ -34,10 +34,10 @@ func TestSession(t *testing.T) {
 		"with a later end":      {anna, strings.Replace(session, ".18", ".19", 1), now},
 		"for another user":      {UserRecord{Name: "ben", Password: "hash 1"}, strings.Replace(session, "anna", "ben", 1), now},
 		"with another password": {UserRecord{Name: "anna", Password: "hash 2"}, session, now},
-		"without a password":    {nobody, nobody.Session(now.Add(time.Hour)).Reveal(), now},
+		"without a password":    {noPassword, noPassword.Session(now.Add(time.Hour)).Reveal(), now},
 	} {
 		if _, err := x.user.CheckSession(x.session, x.at); !errors.Is(err, ErrUnauthenticated) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: CheckSession = %v, want ErrUnauthenticated", name, err)
 		}
 	}
 }
