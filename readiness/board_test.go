@@ -102,8 +102,8 @@ func find(t *testing.T, r Report, check string) Result {
 
 func TestBoards(t *testing.T) {
 	type expect struct {
-		severity    Severity
-		found, mend string // parts of the texts
+		severity      Severity
+		found, remedy string // parts of the texts
 	}
 	tests := []struct {
 		board  string
@@ -150,11 +150,11 @@ func TestBoards(t *testing.T) {
 				switch {
 				case wrong:
 				case res.Check == "master", res.Check == "gossip", res.Check == "ports", res.Check == "dependencies":
-					want.severity = SeveritySkipped // nobody has named any
+					want.severity = SeveritySkipped // none are configured
 				default:
 					want.severity = SeverityOK
 				}
-				if res.Severity != want.severity || !strings.Contains(res.Found, want.found) || !strings.Contains(res.Mend, want.mend) {
+				if res.Severity != want.severity || !strings.Contains(res.Found, want.found) || !strings.Contains(res.Mend, want.remedy) {
 					t.Errorf("%+v\nwant %+v", res, want)
 				}
 			}
@@ -183,7 +183,7 @@ func TestGates(t *testing.T) {
 					t.Errorf("%s: gate %s: an error and a raised condition go together only at running: %+v", board, gate, res)
 				}
 				if res.Severity.Bad() == (res.Mend == "") {
-					t.Errorf("%s: what is bad, and nothing else, has something to mend it: %+v", board, res)
+					t.Errorf("%s: result = %+v, want a remedy if and only if the severity is bad", board, res)
 				}
 			}
 			if gate == GateRunning && find(t, report, "clock").Severity != SeverityWarning {

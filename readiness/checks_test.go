@@ -21,17 +21,17 @@ import (
 // one is a table row: a change to a healthy Pi Zero 2 and what one check says
 // of it at the join gate.
 type one struct {
-	name, check string
-	change      func(*Options, *probe)
-	want        Severity
-	found, mend string
+	name, check   string
+	change        func(*Options, *probe)
+	want          Severity
+	found, remedy string
 }
 
 func (tt one) run(t *testing.T) {
 	t.Run(tt.check+"/"+tt.name, func(t *testing.T) {
 		res := find(t, boardChecker(t, "pi-zero-2", tt.change).Run(t.Context(), GateJoin), tt.check)
-		if res.Severity != tt.want || !strings.Contains(res.Found, tt.found) || !strings.Contains(res.Mend, tt.mend) {
-			t.Errorf("got %+v\nwant %s, found %q, mend %q", res, tt.want, tt.found, tt.mend)
+		if res.Severity != tt.want || !strings.Contains(res.Found, tt.found) || !strings.Contains(res.Mend, tt.remedy) {
+			t.Errorf("got %+v\nwant %s, found %q, remedy %q", res, tt.want, tt.found, tt.remedy)
 		}
 	})
 }
@@ -150,7 +150,7 @@ func TestPorts(t *testing.T) {
 		}
 	}
 	if strings.Contains(res.Found, "free") || !strings.Contains(res.Mend, "ss -Hlnpu sport = :") {
-		t.Errorf("%+v", res)
+		t.Errorf("result = %+v, want a port in use, with ss as the remedy", res)
 	}
 }
 
@@ -211,7 +211,7 @@ func TestHang(t *testing.T) {
 	})
 }
 
-// TestBusyBoardMayJoin: checks that are only slow refuse nobody.
+// TestBusyBoardMayJoin: checks that are only slow do not reject a board.
 func TestBusyBoardMayJoin(t *testing.T) {
 	for _, tc := range []struct {
 		check string
@@ -233,11 +233,11 @@ func TestBusyBoardMayJoin(t *testing.T) {
 // TestJoinWaitsForBusyPodman, but not for ever, and not where the board is refused anyway.
 func TestJoinWaitsForBusyPodman(t *testing.T) {
 	for name, tc := range map[string]struct {
-		busy    time.Duration
-		node    string
-		refused []string
-		told    []string
-		within  time.Duration
+		busy     time.Duration
+		node     string
+		refused  []string
+		reported []string
+		within   time.Duration
 	}{
 		"idle":          {0, "shed", nil, nil, time.Second},
 		"busy":          {20 * time.Second, "shed", nil, []string{"podman"}, 21 * time.Second},
@@ -256,12 +256,12 @@ func TestJoinWaitsForBusyPodman(t *testing.T) {
 					return "", ctx.Err()
 				}
 			}
-			var told, refused []string
-			for _, r := range c.RunJoin(t.Context(), func(checks []string) { told = append(told, checks...) }).Blocking() {
+			var reported, refused []string
+			for _, r := range c.RunJoin(t.Context(), func(checks []string) { reported = append(reported, checks...) }).Blocking() {
 				refused = append(refused, r.Check)
 			}
-			if took := time.Since(began); !slices.Equal(refused, tc.refused) || !slices.Equal(told, tc.told) || took > tc.within {
-				t.Errorf("%s: refused by %q, told of %q, after %s", name, refused, told, took)
+			if took := time.Since(began); !slices.Equal(refused, tc.refused) || !slices.Equal(reported, tc.reported) || took > tc.within {
+				t.Errorf("%s: refused by %q, reported %q, after %s", name, refused, reported, took)
 			}
 		})
 	}
@@ -300,7 +300,7 @@ func TestArchitecture(t *testing.T) {
 		goarch, goarm string
 		board         board
 		want          Severity
-		mend          string
+		remedy        string
 	}{
 		{"amd64", "", board{"x86_64", 64, 4096}, fine, ""},
 		{"arm64", "", board{"aarch64", 64, 4096}, fine, ""},
@@ -324,7 +324,7 @@ func TestArchitecture(t *testing.T) {
 		{"loong64", "", board{"loongarch64", 64, 16384}, e, "loongarch64"},
 	} {
 		f := judgeArchitecture(tt.goarch, tt.goarm, tt.board)
-		if f.severity != tt.want || !strings.Contains(f.remedy, tt.mend) {
+		if f.severity != tt.want || !strings.Contains(f.remedy, tt.remedy) {
 			t.Errorf("%s%s on %+v: %+v, want %s", tt.goarch, tt.goarm, tt.board, f, tt.want)
 		}
 	}
@@ -341,12 +341,12 @@ func TestOptions(t *testing.T) {
 		"Timeout":          {Timeout: time.Minute},
 	} {
 		if _, err := New(opts); err == nil || !strings.Contains(err.Error(), field) {
-			t.Errorf("%s: %v", field, err)
+			t.Errorf("invalid %s: New = %v, want an error that names the field", field, err)
 		}
 	}
 }
 
-// TestBusyBoardWithCNI: Podman tells its version in time and its network backend only later.
+// TestBusyBoardWithCNI: Podman reports its version in time and its network backend only later.
 func TestBusyBoardWithCNI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		idle := time.Now().Add(10 * time.Second)

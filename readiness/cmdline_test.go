@@ -35,7 +35,7 @@ func TestEnableMemoryCgroup(t *testing.T) {
 		"binary": "a\x00b", "open quote": `a="b c`, "long": strings.Repeat("x", maxCmdline-5),
 	} {
 		if got, err := EnableMemoryCgroup(text); !errors.Is(err, ErrCmdline) || got != text {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: EnableMemoryCgroup = %q, %v, want the text unchanged and ErrCmdline", name, got, err)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestMemoryDisabled(t *testing.T) {
 		"cgroup_disable=memory -- cgroup_enable=memory":    true,
 	} {
 		if got := memoryDisabled(text); got != want {
-			t.Errorf("%q: %v", text, got)
+			t.Errorf("memoryDisabled(%q) = %v, want %v", text, got, want)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func FuzzKernelText(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, m := range parseCgroupMounts(text) {
 			if m.point == "" || len(m.options) == 0 {
-				t.Errorf("%+v", m)
+				t.Errorf("mount = %+v, want a mount point and options", m)
 			}
 		}
 		if known, enabled := parseCgroups(text); enabled && !known {
@@ -134,7 +134,7 @@ func FuzzKernelText(f *testing.F) {
 func TestParsers(t *testing.T) {
 	for text, want := range map[string]int{"4.3.1": 4, "5.8.6-dev": 5, "v4.9.4-rhel": 4, "10.0": 10, "": 0, "4": 0, "-4.1": 0, "x.y": 0} {
 		if major, err := podmanMajor(text); major != want || (err == nil) != (want > 0) {
-			t.Errorf("%q: %d %v", text, major, err)
+			t.Errorf("podmanMajor(%q) = %d, %v, want %d (0 means an error)", text, major, err, want)
 		}
 	}
 	for text, want := range map[string]bool{
@@ -142,7 +142,7 @@ func TestParsers(t *testing.T) {
 		"kernel/net/ip-tables.ko\n": false, "x/y.ko: kernel/fs/overlay.ko\n": false, "overlay": false,
 	} {
 		if got := listsModule(text, "overlay"); got != want {
-			t.Errorf("%q: %v", text, got)
+			t.Errorf("listsModule(%q) = %v, want %v", text, got, want)
 		}
 	}
 }

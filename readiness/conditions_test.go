@@ -112,7 +112,7 @@ func TestReport(t *testing.T) {
 		{Check: "c", Severity: SeverityWarning, Found: "hm", Condition: topology.ReasonDiskPressure, Hold: true},
 	}}
 	if err := r.Err(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "b: broken. To fix it: repair it") {
-		t.Errorf("%v", err)
+		t.Errorf("Err = %v, want ErrNotReady with the finding and remedy of b", err)
 	}
 	below := Report{Gate: GateStart, Results: []Result{{Check: "z", Severity: SeveritySkipped}, {Check: "a", Severity: SeverityWarning}}}
 	if got := (Report{Gate: GateRunning, Results: r.Results[:1]}).Over(below); got.Gate != GateRunning || len(got.Results) != 2 || got.Results[0].Check != "z" || got.Results[1].Severity != SeverityOK || got.Worst() != SeverityOK {

@@ -52,7 +52,7 @@ func TestDocs(t *testing.T) {
 	}
 	for id := range (&Checker{}).remedies() {
 		if !strings.Contains(head+tail, "`"+string(id)+"`") {
-			t.Errorf("%s does not tell of the fix %s", docsFile, id)
+			t.Errorf("%s does not mention the fix %s", docsFile, id)
 		}
 	}
 }

@@ -108,7 +108,7 @@ func TestRunningFigures(t *testing.T) {
 // TestMachineSystem runs what the recorder of the other tests leaves out.
 func TestMachineSystem(t *testing.T) {
 	if out, err := (machineSystem{}).Run(t.Context(), "sh", "-c", "echo out; echo err >&2; exit 3"); err == nil || !strings.Contains(out, "out\nerr") {
-		t.Errorf("%q %v", out, err)
+		t.Errorf("Run = %q, %v, want both output streams and an error", out, err)
 	}
 }
 

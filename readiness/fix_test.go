@@ -91,7 +91,7 @@ func TestFix(t *testing.T) {
 	// A new look says that only the reboot is missing.
 	res := find(t, c.Run(t.Context(), GateJoin), "memory_cgroup")
 	if !res.RebootNeeded || res.Fix != "" || !strings.HasPrefix(res.Mend, "reboot") {
-		t.Errorf("%+v", res)
+		t.Errorf("result = %+v, want a reboot as the only remedy", res)
 	}
 	if left, _ := filepath.Glob(c.path("/boot/firmware/.*")); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
@@ -107,11 +107,11 @@ func TestFixFails(t *testing.T) {
 		switch f.Check {
 		case "memory_cgroup":
 			if f.Outcome != OutcomeFailed || !strings.Contains(f.Detail, "read-only") || !strings.Contains(f.Detail, "manually: add '") {
-				t.Errorf("%+v", f)
+				t.Errorf("fix = %+v, want a read-only failure with manual instructions", f)
 			}
 		case "podman", "time_service", "kernel_overlay":
 			if f.Outcome != OutcomeFailed || !strings.Contains(f.Detail, "exit status 1: said so") {
-				t.Errorf("%+v", f)
+				t.Errorf("fix = %+v, want a failure with the command's exit status and output", f)
 			}
 		}
 	}
@@ -137,7 +137,7 @@ func TestFixKeepsItsHands(t *testing.T) {
 	})
 	for _, f := range c.Fix(t.Context(), c.Run(t.Context(), GateJoin)) {
 		if f.Outcome != OutcomeManual || f.Detail == "" {
-			t.Errorf("%+v", f)
+			t.Errorf("fix = %+v, want a manual one with details", f)
 		}
 	}
 	if len(r.commands) > 0 {
@@ -150,11 +150,11 @@ func TestFixKeepsItsHands(t *testing.T) {
 		t.Fatal(err)
 	}
 	if res := find(t, c.Run(t.Context(), GateJoin), "memory_cgroup"); res.Fix != "" || !strings.Contains(res.Mend, "several lines") {
-		t.Errorf("%+v", res)
+		t.Errorf("result = %+v, want no automatic fix for a file with several lines", res)
 	}
 	forced := c.Fix(t.Context(), Report{Results: []Result{{Check: "memory_cgroup", Fix: FixMemoryCgroup, Mend: "by hand"}}})
 	if got, _ := os.ReadFile(c.path("/boot/firmware/cmdline.txt")); string(got) != odd || forced[0].Outcome != OutcomeFailed {
-		t.Errorf("%q %+v", got, forced)
+		t.Errorf("cmdline.txt = %q, fixes = %+v, want the file unchanged and a failure", got, forced)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestFixDataDir(t *testing.T) {
 	for _, want := range []Outcome{OutcomeApplied, OutcomeUnchanged} {
 		got := c.Fix(t.Context(), Report{Results: []Result{{Check: "data_directory", Fix: FixRestrictDataDir}}})
 		if info, err := os.Stat(c.opts.DataDir); err != nil || info.Mode().Perm() != 0o700 || got[0].Outcome != want {
-			t.Errorf("%+v %v %v", got, info.Mode(), err)
+			t.Errorf("fixes = %+v, mode = %v, %v, want outcome %v and mode 0700", got, info.Mode(), err, want)
 		}
 	}
 }
@@ -172,6 +172,6 @@ func TestFixJSON(t *testing.T) {
 	text, err := json.Marshal([]FixResult{{Check: "memory_cgroup", Fix: FixMemoryCgroup, Outcome: OutcomeApplied, Detail: "d", RebootNeeded: true}})
 	const want = `[{"check":"memory_cgroup","fix":"enable_memory_cgroup","outcome":"applied","detail":"d","reboot_needed":true}]`
 	if err != nil || string(text) != want {
-		t.Errorf("%s %v", text, err)
+		t.Errorf("got %s, %v, want %s", text, err, want)
 	}
 }

@@ -63,7 +63,7 @@ func expect(t *testing.T, c *Checker, gate Gate, check string, severity Severity
 	t.Helper()
 	report := c.Run(t.Context(), gate)
 	res := find(t, report, check)
-	t.Logf("%-8s %-14s %-8s %s; mend: %s", gate, res.Check, res.Severity, res.Found, res.Mend)
+	t.Logf("%-8s %-14s %-8s %s; remedy: %s", gate, res.Check, res.Severity, res.Found, res.Mend)
 	if res.Severity != severity || !strings.Contains(res.Found, found) || res.Condition != condition {
 		t.Errorf("%+v\nwant %s %q %q", res, severity, found, condition)
 	}
@@ -92,7 +92,7 @@ func TestFullDisk(t *testing.T) {
 	expect(t, c, GateJoin, "fsync_latency", SeverityWarning, "is full", "")
 	standing := Conditions(nil, expect(t, c, GateRunning, "data_disk", SeverityError, "limit", topology.ReasonDiskPressure))
 	if !standing.Has(topology.ReasonDiskPressure) {
-		t.Errorf("%s", standing)
+		t.Errorf("reasons = %s, want DiskPressure among them", standing)
 	}
 	if err := os.Truncate(fill, 150*MiB); err != nil { // between the limits
 		t.Fatal(err)

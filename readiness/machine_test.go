@@ -37,10 +37,10 @@ func TestThisMachine(t *testing.T) {
 		for _, res := range report.Results {
 			t.Logf("%-8s %-17s %-8s %s", gate, res.Check, res.Severity, res.Found)
 			if res.Mend != "" {
-				t.Logf("%36s mend: %s", "", res.Mend)
+				t.Logf("%36s remedy: %s", "", res.Mend)
 			}
 			if res.Found == "" {
-				t.Errorf("%+v", res)
+				t.Errorf("result = %+v, want a finding", res)
 			}
 		}
 		if gate == GateRunning {
@@ -48,7 +48,7 @@ func TestThisMachine(t *testing.T) {
 		}
 		for _, check := range []string{"memory_size", "memory_available", "cpu_load", "architecture"} {
 			if res := find(t, report, check); strings.Contains(res.Found, "cannot read") {
-				t.Errorf("%+v", res)
+				t.Errorf("result = %+v, want no read error", res)
 			}
 		}
 	}
