@@ -70,7 +70,7 @@ func TestRemovalIsTold(t *testing.T) {
 	before := c.changes.Load()
 	runtest.OK(t, c.RemoveApp(t.Context(), "shop", Change{}))
 	if c.changes.Load() == before {
-		t.Error("nobody was told")
+		t.Error("no change was reported")
 	}
 }
 
@@ -284,8 +284,8 @@ func TestAfterAFailedRestart(t *testing.T) {
 	}
 }
 
-// TestMovesHaveNames: people know boards by their names. A look at what a
-// deployment would do tells what it lacks.
+// TestMovesHaveNames: moves show node names, not IDs. A preview of a deploy
+// reports what the deploy lacks.
 func TestMovesHaveNames(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -305,12 +305,12 @@ func TestMovesHaveNames(t *testing.T) {
 	}
 	move := placement.Move{Instance: "x", From: b.ID, To: b.ID, Why: "revision 2"}
 	if got := describeMove(c.named(move)); got != "x replaces an instance on board: revision 2" {
-		t.Errorf("%q", got)
+		t.Errorf("move = %q, want x to replace an instance on board with revision 2", got)
 	}
 }
 
-// TestRolloutsAreEvents: how far an app is, with the last lines of what failed, is told by each master, whichever of them
-// leads.
+// TestRolloutsAreEvents: every master reports a rollout's progress and the last log lines of a failure,
+// whether or not it is the leader.
 func TestRolloutsAreEvents(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, false)

@@ -96,8 +96,8 @@ func (p exclusivePair) decide(s *scheduler) []planChange {
 	return changes
 }
 
-// TestExclusiveReturns: a node that comes back in the moment in which its
-// instance is given away keeps it, and one that comes later is told first.
+// TestExclusiveReturns: a node that returns while its instance is being reassigned keeps it.
+// A node that returns later is notified first.
 func TestExclusiveReturns(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
@@ -162,8 +162,8 @@ func TestReleased(t *testing.T) {
 	}
 }
 
-// TestExclusiveOfRemovedNode: it runs on until its lease is over, so nobody else
-// gets the instance before.
+// TestExclusiveOfRemovedNode: the instance may run until its lease expires, so no other node
+// gets it earlier.
 func TestExclusiveOfRemovedNode(t *testing.T) {
 	t.Parallel()
 	p := newExclusivePair(t)
@@ -179,8 +179,8 @@ func TestExclusiveOfRemovedNode(t *testing.T) {
 	}
 }
 
-// TestNoConfiguration: no plan is written from one that nobody gave.
-func TestNoConfiguration(t *testing.T) {
+// TestNoPlanWithoutConfiguration: the scheduler does not substitute defaults for the cluster's configuration.
+func TestNoPlanWithoutConfiguration(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.damaged.Store(true)

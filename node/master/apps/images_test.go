@@ -42,7 +42,7 @@ func TestImages(t *testing.T) {
 	first, second := image("app:1", "a"), image("app:1", "b")
 	for _, i := range []workload.Image{first, image("other:1", "c")} {
 		if _, changed, err := c.PutImage(t.Context(), i); err != nil || !changed {
-			t.Fatalf("%v, %v", changed, err)
+			t.Fatalf("PutImage = changed %v, %v, want a change", changed, err)
 		}
 	}
 	if _, changed, err := c.PutImage(t.Context(), first); err != nil || changed {
@@ -50,7 +50,7 @@ func TestImages(t *testing.T) {
 	}
 	app, _, err := c.PutApp(t.Context(), appOf("shop", "localhost/app:1"), Change{By: "eve", Reason: "deploy"})
 	if err != nil || app.Services[0].Spec.Image != "app:1@"+first.Digest {
-		t.Fatalf("%q, %v", app.Services[0].Spec.Image, err)
+		t.Fatalf("image = %q, %v, want app:1 pinned to %s", app.Services[0].Spec.Image, err, first.Digest)
 	}
 	if _, changed, err := c.PutApp(t.Context(), appOf("shop", "localhost/app:1"), Change{By: "eve", Reason: "deploy"}); err != nil || changed {
 		t.Errorf("the same file again: %v, %v", changed, err)
@@ -59,7 +59,7 @@ func TestImages(t *testing.T) {
 	c.mustPutImage(second)
 	list := c.Images()
 	if len(list) != 3 || list[0].Digest != second.Digest || !list[0].Newest || list[1].Newest || !slices.Equal(list[1].UsedBy, []string{"shop"}) || len(list[0].UsedBy) != 0 {
-		t.Errorf("%+v", list)
+		t.Errorf("images = %+v, want 3: the newest unused, then the older one used by shop", list)
 	}
 	app, changed, err := c.PutApp(t.Context(), appOf("shop", "app:1"), Change{By: "eve", Reason: "deploy"})
 	if err != nil || !changed || app.Services[0].Spec.Image != "app:1@"+second.Digest {
@@ -127,7 +127,7 @@ func TestImagePlatform(t *testing.T) {
 		c.mustPutImage(i)
 	}
 	if _, _, err := c.PutApp(t.Context(), appOf("shop", "amd:1"), Change{By: "eve", Reason: "deploy"}); !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "amd:1 is built for linux/amd64, but the nodes are arm64") {
-		t.Errorf("%v", err)
+		t.Errorf("PutApp = %v, want ErrInvalid that names both architectures", err)
 	}
 	for ref, want := range map[string]func([]workload.Constraint) bool{
 		"arm:1":       func(c []workload.Constraint) bool { return len(c) == 1 && c[0].Value == "arm64" && !c[0].Not },
@@ -136,7 +136,7 @@ func TestImagePlatform(t *testing.T) {
 	} {
 		app, _, err := c.PutApp(t.Context(), appOf("shop", ref), Change{By: "eve", Reason: "deploy"})
 		if err != nil || !want(app.Services[0].Placement.Constraints) {
-			t.Errorf("%s: %+v, %v", ref, app.Services[0].Placement, err)
+			t.Errorf("%s: unexpected constraints in placement %+v, or error %v", ref, app.Services[0].Placement, err)
 		}
 	}
 }
@@ -149,7 +149,7 @@ func TestPushAfterTheClockWentBack(t *testing.T) {
 	first, second := image("app:1", "a"), image("app:1", "b")
 	for _, i := range []workload.Image{first, second, first} {
 		if _, changed, err := c.PutImage(t.Context(), i); err != nil || !changed {
-			t.Fatalf("%v, %v", changed, err)
+			t.Fatalf("PutImage = changed %v, %v, want a change", changed, err)
 		}
 		if now, _ := c.FindImage("app:1"); now.Digest != i.Digest {
 			t.Errorf("after the push of %s the name means %s", i.Digest, now.Digest)
@@ -158,7 +158,7 @@ func TestPushAfterTheClockWentBack(t *testing.T) {
 	}
 }
 
-// another is a second master, which follows only what it is told to.
+// another returns a second master, which mirrors only the collections passed to follow.
 func (c *cluster) another() (m *Manager, follow func(...mirror.Any)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var g errgroup.Group
@@ -238,7 +238,7 @@ func TestPruneDuringPush(t *testing.T) {
 	c.mustPutImage(i)
 	read := c.imageRecords()[0]
 	if _, changed, err := c.PutImage(t.Context(), i); err != nil || changed {
-		t.Fatalf("%v, %v", changed, err)
+		t.Fatalf("PutImage = changed %v, %v, want no change", changed, err)
 	}
 	if err := c.forgetImage(t.Context(), read); !errors.Is(err, topology.ErrTransition) {
 		t.Errorf("it is removed although it was pushed again: %v", err)

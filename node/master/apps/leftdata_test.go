@@ -12,9 +12,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestRemovedWithVolume: a service whose node is removed with its volume waits, says for which
-// node, and starts elsewhere only at somebody's word. A master that would not wait is no place
-// for that.
+// TestRemovedWithVolume: a service whose node is removed with its volume waits, names that node,
+// and starts elsewhere only after the user confirms. This requires masters that support
+// the wait.
 func TestRemovedWithVolume(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -86,8 +86,8 @@ func TestRemovedBesideNewVolume(t *testing.T) {
 	}
 }
 
-// TestRemovedWithFiles: who wrote to paths of a removed node is told so on the next one, also
-// where it is seen to run on the old one for a while.
+// TestRemovedWithFiles: a service that wrote to paths of a removed node reports that on its next node,
+// even if it still appears to run on the old one for a while.
 func TestRemovedWithFiles(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -113,7 +113,7 @@ func TestRemovedWithFiles(t *testing.T) {
 	}
 	c.Replan()
 	c.change(shed.ID, func(n *topology.Node) { n.Status = topology.StatusTerminating })
-	runtest.Eventually(t, "it is told where its files are", func() string {
+	runtest.Eventually(t, "the service reports where its files are", func() string {
 		if list := on(barn.ID); len(list) != 1 || list[0].DataOn != "shed" {
 			return fmt.Sprintf("the plan is %+v", list)
 		}

@@ -8,14 +8,14 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestLostSince: an instance is Lost since its node is, whatever the age of its last state.
-func TestLostSince(t *testing.T) {
+// TestInstanceIsLostWithItsNode: an instance is Lost since its node is, whatever the age of its last state.
+func TestInstanceIsLostWithItsNode(t *testing.T) {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	n := topology.Node{Reasons: topology.Reasons{topology.ReasonUnreachable}, LostSince: &at}
 	report := workload.Report{Instances: []workload.InstanceStatus{{ID: "reported", State: workload.StateHealthy, Since: at.Add(-time.Hour)}}}
 	got := instancesOf(n, workload.Plan{Instances: []workload.Instance{{ID: "planned"}}}, report, true)
 	if len(got) != 2 {
-		t.Fatalf("%+v", got)
+		t.Fatalf("instances = %+v, want 2", got)
 	}
 	for _, i := range got {
 		if i.State != workload.StateLost || !i.Since.Equal(at) {

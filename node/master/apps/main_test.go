@@ -34,12 +34,12 @@ type cluster struct {
 	term   chan store.Term
 	// damaged: the cluster's configuration cannot be read.
 	damaged atomic.Bool
-	// changes counts what Options.OnApps was told.
+	// changes counts the calls of Options.OnApps.
 	changes atomic.Int32
 
 	mu    sync.Mutex
 	skip  time.Duration // of the clock
-	lines []string      // what the watchers were told
+	lines []string      // what the watchers received
 	// attached and leased are what other parts know of the nodes.
 	attached map[string]bool
 	leased   map[string]time.Time
@@ -112,7 +112,7 @@ func (c *cluster) leading() *leaderTerm {
 		c.term <- term
 		return &leaderTerm{m: c.Manager, term: term, scheduler: newScheduler()}
 	case <-time.After(runtest.Patience):
-		c.t.Fatalf("nobody leads after %s", runtest.Patience)
+		c.t.Fatalf("no leader after %s", runtest.Patience)
 		return nil
 	}
 }

@@ -66,7 +66,7 @@ func TestUpgradeToNetwork(t *testing.T) {
 	deploy() // the nodes are of format 0
 	c.isOnCluster("shop", false)
 	if _, app, _ := c.App("shop"); app.Services[0].Spec.Ports[0].OwnNode {
-		t.Error("an older node is told of what it does anyway")
+		t.Error("an older node received a setting that is already its default")
 	}
 	for _, id := range []string{c.self, board.ID} {
 		c.isOnCluster("shop", false)
@@ -152,8 +152,8 @@ func TestPortsAtOneTime(t *testing.T) {
 	}
 }
 
-// TestSharedNetworks: apps meet on a network with a name of its own, which nobody has to make,
-// unless somebody has.
+// TestSharedNetworks: apps share a named network. The cluster provides it,
+// unless the user has already created it.
 func TestSharedNetworks(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
@@ -211,14 +211,14 @@ func TestNetworkOfAnotherApp(t *testing.T) {
 	} {
 		app, notes := c.Adapt(x.app)
 		if app.Networks["default"].OfApp != x.joins || !app.OnCluster() || strings.Join(notes, "; ") != x.note {
-			t.Errorf("%s: %+v, %q", app.Name, app.Networks, notes)
+			t.Errorf("%s: networks = %+v, notes = %q, want a cluster network with OfApp %v and note %q", app.Name, app.Networks, notes, x.joins, x.note)
 		}
 		runtest.OK(t, c.deploy(x.app))
 	}
 }
 
-// TestFullNetwork: what has no place on the cluster's network is refused. It grows when all nodes are upgraded.
-func TestFullNetwork(t *testing.T) {
+// TestFullNetworkRefusesApps: what has no place on the cluster's network is refused. It grows when all nodes are upgraded.
+func TestFullNetworkRefusesApps(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	c.newNodes()
@@ -270,7 +270,7 @@ func TestNetworkRange(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	if r, err := c.networkRange(); err != nil || r != topology.NetworkRanges()[0] {
-		t.Errorf("%s, %v", r, err)
+		t.Errorf("networkRange = %s, %v, want the first default range", r, err)
 	}
 	report := workload.Report{Node: c.self, Complete: true, Subnets: []string{"10.210.4.0/24"}}
 	for _, next := range topology.NetworkRanges()[1:] {

@@ -16,9 +16,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestPinWithoutAnAnswer: however many registries say nothing, the deployment goes on while
-// somebody still waits for it.
-func TestPinWithoutAnAnswer(t *testing.T) {
+// TestDeploySkipsSilentRegistry: however many registries fail to respond, the deploy continues
+// before the caller times out.
+func TestDeploySkipsSilentRegistry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{}
@@ -39,15 +39,15 @@ func TestPinWithoutAnAnswer(t *testing.T) {
 		gone, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := m.pin(gone, app, Change{By: "eve"}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("nobody waits any more: %v", err)
+			t.Errorf("the caller has timed out: %v", err)
 		}
 	})
 }
 
-// TestPin: a name at a registry means in the cluster what it meant when it was
-// first deployed, until somebody asks for what it means now; a revision never
+// TestTagKeepsItsFirstDigest: a registry tag keeps the digest of its first deploy until the user
+// asks to resolve it again. A revision never
 // changes.
-func TestPin(t *testing.T) {
+func TestTagKeepsItsFirstDigest(t *testing.T) {
 	t.Parallel()
 	var means atomic.Pointer[workload.Image]
 	var asked, confirmed atomic.Int64
@@ -103,7 +103,7 @@ func TestPin(t *testing.T) {
 	wants("never", "local2", "mine:1", workload.PullNever, "mine:1", true, 0)
 	wants("never, and another app has it from a registry", "local3", "redis:7", workload.PullNever, "redis:7", true, 0)
 	wants("by its content", "exact", "redis@"+one.Digest, workload.PullAlways, "redis@"+one.Digest, true, 0)
-	// A rollback brings the content back that ran, and asks nobody.
+	// A rollback restores the digest that ran, without contacting a registry.
 	old := c.Revisions("shop")
 	back := func(app *workload.App) error {
 		*app = old[len(old)-1]
@@ -116,7 +116,7 @@ func TestPin(t *testing.T) {
 	wants("always, and no road", "other", "redis:7", workload.PullAlways, "redis:7@"+two.Digest, true, 1)
 	list := c.Images()
 	if len(list) != 2 || list[0].Registry != "docker.io" || strings.Join(list[0].UsedBy, " ") != "early local local3 other shop" {
-		t.Errorf("%+v", list)
+		t.Errorf("images = %+v, want 2, the first from docker.io and used by early, local, local3, other and shop", list)
 	}
 	amd := image("x", "c", "riscv64")
 	means.Store(&amd)

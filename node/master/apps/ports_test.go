@@ -9,8 +9,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestPortLimit: the ports of all apps count together, and an app's own only once.
-func TestPortLimit(t *testing.T) {
+// TestPortLimitCountsAllApps: the ports of all apps count together, and an app's own only once.
+func TestPortLimitCountsAllApps(t *testing.T) {
 	t.Parallel()
 	c := networked(t)
 	c.newNodes()

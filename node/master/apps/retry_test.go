@@ -12,9 +12,9 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// until has a board report that all instances run, but for those of the wanted revision
-// that ill names, until the rollout of the shop is in a state.
-func (c *cluster) until(state workload.RolloutState, board topology.Node, ill ...string) {
+// until makes a board report all instances as running, except those of the failing services in the wanted
+// revision, until the shop's rollout reaches state.
+func (c *cluster) until(state workload.RolloutState, board topology.Node, failing ...string) {
 	c.t.Helper()
 	runtest.Eventually(c.t, "the rollout is "+string(state), func() string {
 		record, _ := c.apps.Get("shop")
@@ -22,7 +22,7 @@ func (c *cluster) until(state workload.RolloutState, board topology.Node, ill ..
 		report := workload.Report{Node: board.ID, Complete: true}
 		for _, i := range plan.Value.Instances {
 			s := workload.InstanceStatus{ID: i.ID, App: i.App, Service: i.Service, Slot: i.Slot, Revision: i.Revision, Container: "c", State: workload.StateRunning}
-			if i.Revision == record.Value.Revision && slices.Contains(ill, i.Service) {
+			if i.Revision == record.Value.Revision && slices.Contains(failing, i.Service) {
 				s.State, s.Failures = workload.StateBackOff, 3
 			}
 			report.Instances = append(report.Instances, s)
@@ -37,8 +37,8 @@ func (c *cluster) until(state workload.RolloutState, board topology.Node, ill ..
 	})
 }
 
-// TestDeployAfterAPause: what has failed is tried once more, in new containers. What works
-// stays, and what was ill before the revision that failed is not made a part of it.
+// TestDeployAfterAPause: failed instances are retried in new containers. Healthy ones stay,
+// and those that were unhealthy before the failed revision are not part of the retry.
 func TestDeployAfterAPause(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -127,7 +127,7 @@ func TestStoppedStaysSo(t *testing.T) {
 		{"asked for what it went back from", scale(1), workload.AppRecord{Revision: 4, Generation: 6, Stopped: true}},
 	} {
 		if err := step.do(); err != nil {
-			t.Fatalf("%s: %v", step.what, err)
+			t.Fatalf("step %s failed: %v", step.what, err)
 		}
 		r, _ := c.apps.Get("shop")
 		if got := r.Value; got.Revision != step.want.Revision || got.Generation != step.want.Generation || got.Stopped != step.want.Stopped {

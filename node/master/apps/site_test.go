@@ -24,7 +24,7 @@ func TestSiteWithoutBoards(t *testing.T) {
 	} {
 		err := c.siteKnown(workload.App{Services: []workload.Service{{Name: "web", Placement: workload.Placement{Constraints: []workload.Constraint{constraint}}}}})
 		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "the sites are Farm, default") {
-			t.Errorf("%s: %v", constraint, err)
+			t.Errorf("%s: error = %v, want a refusal that lists the sites: %t", constraint, err, refused)
 		}
 	}
 }

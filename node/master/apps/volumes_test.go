@@ -32,7 +32,7 @@ func TestConstraintAwayFromVolume(t *testing.T) {
 	_, _, put := c.PutApp(t.Context(), on("barn"), Change{By: "admin", Reason: "deploy"})
 	for _, err := range []error{tried, put} {
 		if !errors.Is(err, topology.ErrInvalid) || !strings.Contains(err.Error(), "its volume data is on attic, which does not meet node.hostname==barn") {
-			t.Errorf("%v", err)
+			t.Errorf("error = %v, want ErrInvalid because the volume's node does not meet the constraint", err)
 		}
 	}
 	if n := len(c.Revisions("shop")); n != 1 {

@@ -120,7 +120,7 @@ func TestCertificates(t *testing.T) {
 		}
 		put(content, err)
 		if err := c.deploy(own); err == nil || !strings.Contains(err.Error(), "shop.example.org") {
-			t.Errorf("%s: %v", bad, err)
+			t.Errorf("%s: deploy = %v, want an error that names shop.example.org", bad, err)
 		}
 	}
 	put(ca.SignHost("shop.example.org"))
