@@ -48,11 +48,11 @@ func TestAllFindingsAtOnce(t *testing.T) {
 	r, err := compose.Load(t.Context(), compose.Options{Files: []string{apps + "/bad/unsupported.yaml"}})
 	var all *compose.Error
 	if !errors.As(err, &all) || len(all.Findings) != 6 {
-		t.Fatalf("%v", err)
+		t.Fatalf("error = %v, want 6 findings", err)
 	}
 	f := all.Findings[0]
 	if f.File != "unsupported.yaml" || f.Line != 4 || f.Service != "web" || f.Key != "services.web.uts" || f.Hint == "" {
-		t.Errorf("%+v", f)
+		t.Errorf("finding = %+v, want services.web.uts at unsupported.yaml:4, with a hint", f)
 	}
 	if r.App.Name != "" || r.Files != nil {
 		t.Errorf("a refused file made %+v", r)

@@ -17,7 +17,7 @@ func TestExpansionIsBounded(t *testing.T) {
 	} {
 		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", content, ".env", "ALL=1-65535")})
 		if err == nil || !strings.Contains(err.Error(), "expand to more than 100000 values") {
-			t.Errorf("%s: %.200v", name, err)
+			t.Errorf("%s: error = %.200v, want the limit of 100000 values", name, err)
 		}
 	}
 	load(t, compose.Options{}, "compose.yaml", "services: {a: {image: a, environment: {TCP: 1-65535, UDP: 1-65535}, ports: ['7000-7009:7000-7009']}}")
@@ -30,7 +30,7 @@ func TestFilesOfVariablesAreBounded(t *testing.T) {
 	} {
 		_, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", content, file, strings.Repeat("#", 1<<20+1))})
 		if err == nil || !strings.Contains(err.Error(), file+" is too large (1048577 bytes)") {
-			t.Errorf("%s: %.200v", file, err)
+			t.Errorf("%s: error = %.200v, want the file refused as too large", file, err)
 		}
 	}
 }

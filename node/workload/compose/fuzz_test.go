@@ -64,7 +64,7 @@ func TestTakenIsValid(t *testing.T) {
 			t.Skip(err) // parts that exclude each other
 		}
 		if err := r.App.Validate(); err != nil {
-			t.Errorf("%v\n%s", err, file)
+			t.Errorf("the loaded app is invalid: %v\n%s", err, file)
 		}
 	})
 }

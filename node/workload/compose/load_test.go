@@ -82,12 +82,12 @@ func TestFilesOfAProject(t *testing.T) {
 		".env", "TAG=7\nCOMPOSE_PROFILES=x\n")
 	r := load(t, compose.Options{Dir: dir, Env: map[string]string{"TAG": "8"}})
 	if r.App.Name != "my-shop" || len(r.App.Services) != 2 {
-		t.Errorf("%+v", r.App)
+		t.Errorf("app = %+v, want my-shop with 2 services", r.App)
 	}
 	web := service(t, r, "web").Spec
 	if web.Image != "web:8" || web.Env["LEVEL"] != "debug" || web.Env["COLOUR"] != "blue" || web.Restart.Policy != workload.RestartNo ||
 		len(web.Ports) != 1 || web.Ports[0].HostPort != 81 {
-		t.Errorf("%+v", web)
+		t.Errorf("unexpected spec of web: %+v", web)
 	}
 	if image := service(t, r, "cache").Spec.Image; image != "cache:8" {
 		t.Error(image)
@@ -113,7 +113,7 @@ func TestNameOfAnApp(t *testing.T) {
 		{compose.Options{ProjectName: "shed", Env: map[string]string{"COMPOSE_PROJECT_NAME": "barn"}}, file, "shed"},
 	} {
 		if got := load(t, c.o, "compose.yaml", c.file).App.Name; got != c.want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("%+v: app name = %s, want %s", c, got, c.want)
 		}
 	}
 }
@@ -134,14 +134,14 @@ services:
 func TestStandardInput(t *testing.T) {
 	r := load(t, compose.Options{Dir: project(t, ".keep", ""), Files: []string{"-"}, Stdin: strings.NewReader("services: {web: {image: a, attach: true}}")})
 	if len(r.App.Services) != 1 || !strings.HasPrefix(texts(r.Warnings), "standard input:1: services.web.attach: ") {
-		t.Errorf("%+v", r)
+		t.Errorf("result = %+v, want 1 service and a warning about attach in standard input", r)
 	}
 }
 
 func TestProfiles(t *testing.T) {
 	const file = "services:\n  web: {image: a}\n  debug: {image: b, profiles: [debug], uts: host}\n"
 	if r := load(t, compose.Options{}, "compose.yaml", file); len(r.App.Services) != 1 {
-		t.Errorf("%+v", r.App.Services)
+		t.Errorf("services = %+v, want 1", r.App.Services)
 	}
 	for _, o := range []compose.Options{{Profiles: []string{"debug"}}, {Env: map[string]string{"COMPOSE_PROFILES": "x,debug"}}} {
 		o.Dir = project(t, "compose.yaml", file)
@@ -152,7 +152,7 @@ func TestProfiles(t *testing.T) {
 func TestVariableWithoutValue(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", "services:\n  web:\n    image: a\n    user: \"$NOBODY\"\n    hostname: ${H:-h}\n")
 	if got, want := texts(r.Warnings), "compose.yaml:4: variable NOBODY is not set: defaulting to an empty string\n"; got != want {
-		t.Errorf("%q", got)
+		t.Errorf("warnings = %q, want %q", got, want)
 	}
 }
 
@@ -169,7 +169,7 @@ func TestRestart(t *testing.T) {
 	} {
 		r := load(t, compose.Options{}, "compose.yaml", "services:\n  web:\n    image: a\n    "+line+"\n")
 		if got := service(t, r, "web").Spec.Restart; got != want {
-			t.Errorf("%s: %+v", line, got)
+			t.Errorf("%s: restart = %+v, want %+v", line, got, want)
 		}
 	}
 }
@@ -185,10 +185,10 @@ func TestLimitOfProcesses(t *testing.T) {
 	} {
 		r := load(t, compose.Options{}, "compose.yaml", "services:\n  web:\n    image: a\n    "+line+"\n")
 		if got := service(t, r, "web").Spec.Limits.PIDs; got != want {
-			t.Errorf("%s: %d", line, got)
+			t.Errorf("%s: PID limit = %d, want %d", line, got, want)
 		}
 		if err := r.App.Validate(); err != nil {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("%s: Validate = %v, want nil", line, err)
 		}
 	}
 }
@@ -207,10 +207,10 @@ func TestExtension(t *testing.T) {
 	} {
 		r := load(t, compose.Options{}, "compose.yaml", file+line+"\nvolumes: {vol: {}}\n")
 		if s := service(t, r, "web"); !good(s) {
-			t.Errorf("%s: %+v", line, s)
+			t.Errorf("%s: not applied to service %+v", line, s)
 		}
 		if moves := strings.Contains(texts(r.Warnings), "cannot move"); moves != strings.HasPrefix(line, "move_after") {
-			t.Errorf("%s: %s", line, texts(r.Warnings))
+			t.Errorf("%s: warnings = %s, want one that it cannot move for move_after only", line, texts(r.Warnings))
 		}
 	}
 }
@@ -232,7 +232,7 @@ func TestConstraints(t *testing.T) {
 	} {
 		r := load(t, compose.Options{}, "compose.yaml", "services:\n  web:\n    image: a\n    deploy: {placement: {constraints: ['"+text+"']}}\n")
 		if got := service(t, r, "web").Placement.Constraints; len(got) != 1 || got[0] != want {
-			t.Errorf("%s: %+v", text, got)
+			t.Errorf("%s: constraints = %+v, want only %+v", text, got, want)
 		}
 	}
 }
@@ -242,7 +242,7 @@ func TestBindsOfTheProject(t *testing.T) {
 	r := load(t, compose.Options{Dir: dir})
 	mounts := service(t, r, "web").Spec.Mounts
 	if mounts[0].Source != filepath.Join(dir, "conf") || mounts[0].CreatePath || !mounts[1].CreatePath {
-		t.Errorf("%+v", mounts)
+		t.Errorf("mounts = %+v, want conf in the project first, and CreatePath on the second only", mounts)
 	}
 	if len(r.Warnings) != 3 || !strings.Contains(texts(r.Warnings), "./conf refers to "+dir+"/conf on the node that runs the service") {
 		t.Error(texts(r.Warnings))
@@ -290,14 +290,14 @@ configs:
 		got = append(got, string(f.Kind)+" "+f.Name+" "+string(f.Content))
 	}
 	if want := "config my-shop_own key\n|config web-text level 1|secret my-shop_own key\n|secret my-shop_pass word"; strings.Join(got, "|") != want {
-		t.Errorf("%q", got)
+		t.Errorf("files = %q, want %q", got, want)
 	}
 	spec := service(t, r, "web").Spec
 	if s := spec.Secrets[2]; s.Name != "cluster-key" || s.Target != "/run/secrets/theirs" || s.Mode != 0o444 {
-		t.Errorf("%+v", s)
+		t.Errorf("secret = %+v, want cluster-key at /run/secrets/theirs with mode 0444", s)
 	}
 	if c := spec.Configs[1]; c.Name != "my-shop_own" || c.Target != "/etc/own" || c.Mode != 0o640 {
-		t.Errorf("%+v", c)
+		t.Errorf("config = %+v, want my-shop_own at /etc/own with mode 0640", c)
 	}
 }
 
@@ -323,13 +323,13 @@ func TestLoggingOptions(t *testing.T) {
 `
 	r := load(t, compose.Options{}, "compose.yaml", file)
 	if l := service(t, r, "kept").Spec.Logging; l.Options["tag"] != "x" || l.Options["max-size"] != "10m" {
-		t.Errorf("%+v", l)
+		t.Errorf("logging of kept = %+v, want tag=x and max-size=10m", l)
 	}
 	if l := service(t, r, "left").Spec.Logging; l.Driver != "json-file" || len(l.Options) > 0 {
-		t.Errorf("%+v", l)
+		t.Errorf("logging of left = %+v, want json-file without options", l)
 	}
 	if l := service(t, r, "none").Spec.Logging; l != nil {
-		t.Errorf("%+v", l)
+		t.Errorf("logging of none = %+v, want nil", l)
 	}
 	contains(t, texts(r.Warnings),
 		"services.left.logging.options.max-size: the log file is limited to 10 MB",
@@ -341,7 +341,7 @@ func TestLoggingOptions(t *testing.T) {
 	}
 	r = load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, logging: {driver: loki, options: {loki-url: 'http://loki:3100', max-size: 10m}}}}")
 	if l := service(t, r, "web").Spec.Logging; l != nil || !strings.Contains(texts(r.Warnings), "services.web.logging.driver: Podman does not support the loki driver: using its default driver") {
-		t.Errorf("%+v, %s", l, texts(r.Warnings))
+		t.Errorf("logging = %+v, warnings = %s, want nil and a warning about the loki driver", l, texts(r.Warnings))
 	}
 	dir := project(t, "compose.yaml", "services: {web: {image: a, logging: {options: {max-size: much}}}}")
 	refused(t, compose.Options{Dir: dir}, `invalid size "much"; use a value such as 10m`)
@@ -360,7 +360,7 @@ func TestTakenAsComposeDoes(t *testing.T) {
 `)
 	web := service(t, r, "web")
 	if web.Spec.Limits.CPU != 0.5 || strings.Join(web.Placement.Spread, " ") != "zone" {
-		t.Errorf("%+v, %+v", web.Spec.Limits, web.Placement)
+		t.Errorf("limits = %+v, placement = %+v, want 0.5 CPUs and a spread by zone", web.Spec.Limits, web.Placement)
 	}
 	got := texts(r.Warnings)
 	if len(r.Warnings) != 2 || !strings.Contains(got, "services.web.memswap_limit: is not supported and is ignored; mem_limit still applies") || !strings.Contains(got, "services.web.device_cgroup_rules") {
@@ -368,7 +368,7 @@ func TestTakenAsComposeDoes(t *testing.T) {
 	}
 }
 
-// TestBuilds: an image without a name is built, one with a name where somebody asks for it.
+// TestBuilds: an unnamed image is always built, and a named one only on request.
 func TestBuilds(t *testing.T) {
 	dir := project(t, "src/Containerfile", "FROM a\n", "compose.yaml", `services:
   plain: {build: ./src, platform: linux/arm64}
@@ -384,19 +384,19 @@ func TestBuilds(t *testing.T) {
 			switch b.Service {
 			case "plain":
 				if b.Image != "localhost/my-shop-plain" || b.Dockerfile != dir+"/src/Containerfile" || b.Context != dir+"/src" || b.Platform != "linux/arm64" || service(t, r, "plain").Spec.Image != b.Image {
-					t.Errorf("%+v", b)
+					t.Errorf("build = %+v, want the service's image localhost/my-shop-plain from src/Containerfile for linux/arm64", b)
 				}
 			case "named":
 				if b.Image != "app:1" || len(b.Args) != 1 || b.Args["A"] != "1" {
-					t.Errorf("%+v", b)
+					t.Errorf("build = %+v, want app:1 with only the argument A=1", b)
 				}
 			case "remote":
 				if b.Context != "https://example.com/app.git" || b.Dockerfile != "" {
-					t.Errorf("%+v", b)
+					t.Errorf("build = %+v, want the Git URL as context and no Dockerfile", b)
 				}
 			case "always":
 				if b.Inline != "FROM b" || b.Dockerfile != "" || b.Context != dir {
-					t.Errorf("%+v", b)
+					t.Errorf("build = %+v, want the inline Dockerfile and the project as context", b)
 				}
 			}
 		}
@@ -426,7 +426,7 @@ func TestNothingWithinBraces(t *testing.T) {
 	r := load(t, compose.Options{Env: map[string]string{"TOKEN": "abc"}}, "compose.yaml",
 		"services: {a: {image: x, volumes: ['data:/data'], environment: {TOKEN: , EMPTY: ''}}}\nvolumes: {data: }\n")
 	if env := service(t, r, "a").Spec.Env; env["TOKEN"] != "abc" || env["EMPTY"] != "" || len(env) != 2 {
-		t.Errorf("%q", env)
+		t.Errorf("environment = %q, want TOKEN=abc and an empty EMPTY", env)
 	}
 }
 
@@ -485,9 +485,9 @@ func TestFilesThatAreCarried(t *testing.T) {
 		"conf/in it.sh", "text", "conf-in it.sh", "other")
 	web := service(t, r, "web").Spec
 	if len(r.Files) != 2 || r.Files[0].Name != "my-shop_conf-in-it.sh" || !r.Files[0].Own || string(r.Files[0].Content) != "text" || string(r.Files[1].Content) != "other" {
-		t.Errorf("%+v", r.Files)
+		t.Errorf("files = %+v, want the app's own my-shop_conf-in-it.sh with text, and another with other", r.Files)
 	}
 	if len(web.Configs) != 2 || web.Configs[0].Target != "/etc/init.sh" || web.Configs[0].Mode != 0o644 || len(web.Mounts) != 2 || web.Mounts[0].Target != "/w" {
-		t.Errorf("%+v, %+v", web.Configs, web.Mounts)
+		t.Errorf("configs = %+v, mounts = %+v, want 2 of each, starting with /etc/init.sh (0644) and /w", web.Configs, web.Mounts)
 	}
 }

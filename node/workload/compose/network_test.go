@@ -15,10 +15,10 @@ func TestNetworkModes(t *testing.T) {
 `)
 	plain, board := service(t, r, "plain").Spec, service(t, r, "board").Spec
 	if len(plain.Networks) != 1 || plain.Networks[0].Name != "default" || strings.Join(plain.Networks[0].Aliases, " ") != "known old" || plain.NetworkMode != "" {
-		t.Errorf("%+v", plain.Networks)
+		t.Errorf("networks = %+v, want only default, with the aliases known and old", plain.Networks)
 	}
 	if board.NetworkMode != "host" || board.Networks != nil || board.Ports != nil {
-		t.Errorf("%+v", board)
+		t.Errorf("spec = %+v, want host mode without networks or ports", board)
 	}
 }
 
@@ -74,7 +74,7 @@ networks:
   lan: {driver: macvlan, driver_opts: {parent: eth0}, ipam: {config: [{subnet: 192.168.1.0/24, gateway: 192.168.1.254}]}}
 `)
 	if n := r.App.Networks["lan"]; len(r.Warnings) > 0 || strings.Join(append(n.Subnets, n.Gateways...), " ") != "192.168.1.0/24 192.168.1.254" {
-		t.Errorf("%s%+v", texts(r.Warnings), n)
+		t.Errorf("warnings: %s, network = %+v, want no warnings and 192.168.1.0/24 with gateway 192.168.1.254", texts(r.Warnings), n)
 	}
 }
 
@@ -89,7 +89,7 @@ networks:
   lan: {driver: macvlan, driver_opts: {parent: eth0}, ipam: {config: [{subnet: 192.168.1.0/24, ip_range: 192.168.1.248/29}]}}
 `)
 	if options := r.App.Networks["n"].DriverOpts; len(r.Warnings) > 0 || len(options) != 1 || options["com.docker.network.bridge.name"] != "br-n" {
-		t.Errorf("%s%v", texts(r.Warnings), options)
+		t.Errorf("warnings: %s, driver options = %v, want no warnings and only the bridge name br-n", texts(r.Warnings), options)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestPortsOfOwnNode(t *testing.T) {
 `)
 	for _, p := range service(t, r, "web").Spec.Ports {
 		if p.OwnNode != (p.HostPort == 81) {
-			t.Errorf("%s: %t", p, p.OwnNode)
+			t.Errorf("%s: OwnNode = %t, want true for port 81 only", p, p.OwnNode)
 		}
 	}
 }

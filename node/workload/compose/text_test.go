@@ -54,7 +54,7 @@ func TestTextOfAFile(t *testing.T) {
 			r, err := compose.Load(t.Context(), compose.Options{Dir: project(t, "compose.yaml", c.content)})
 			switch {
 			case c.want == "" && (err != nil || len(r.App.Services) != 1 || r.App.Services[0].Spec.Image != "a"):
-				t.Errorf("%+v, %v", r.App.Services, err)
+				t.Errorf("services = %+v, %v, want one with image a", r.App.Services, err)
 			case c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)):
 				t.Errorf("got %v, want %s", err, c.want)
 			}
@@ -62,13 +62,13 @@ func TestTextOfAFile(t *testing.T) {
 	}
 }
 
-// TestTextOfANamedFile: what is wrong in a file that another includes is told of
+// TestErrorNamesIncludedFile: an error in an included file is reported with the name of
 // that file.
-func TestTextOfANamedFile(t *testing.T) {
+func TestErrorNamesIncludedFile(t *testing.T) {
 	for _, main := range []string{"include: [more.yaml]\n", "services: {a: {extends: {file: more.yaml, service: b}}}\n"} {
 		dir := project(t, "compose.yaml", main, "more.yaml", "services:\n\tb: {image: a}\n")
 		if _, err := compose.Load(t.Context(), compose.Options{Dir: dir}); err == nil || !strings.HasPrefix(err.Error(), "more.yaml:2: the line is indented with a tab") {
-			t.Errorf("%s%v", main, err)
+			t.Errorf("%serror = %v, want one about the tab at more.yaml:2", main, err)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestVariablesInOtherEncodings(t *testing.T) {
 				t.Fatal(err)
 			}
 			if env := r.App.Services[0].Spec.Env; env["PLACE"] != "Köln" || env["FOOD"] != "Käse" {
-				t.Errorf("%q", env)
+				t.Errorf("environment = %q, want PLACE=Köln and FOOD=Käse", env)
 			}
 		})
 	}
@@ -111,7 +111,7 @@ func TestVolumesOfOneLetter(t *testing.T) {
 	r := load(t, compose.Options{}, "compose.yaml", "services: {web: {image: a, volumes: ['d:/data', 'e:/etc/e:ro']}}\nvolumes: {d: , e: }\n")
 	mounts := service(t, r, "web").Spec.Mounts
 	if len(mounts) != 2 || mounts[0].Source != "d" || mounts[0].Target != "/data" || mounts[1].Source != "e" || mounts[1].Target != "/etc/e" || !mounts[1].ReadOnly {
-		t.Errorf("%+v", mounts)
+		t.Errorf("mounts = %+v, want d:/data and e:/etc/e:ro", mounts)
 	}
 	dir := project(t, "compose.yaml", "services:\n  web:\n    image: a\n    volumes: ['C:\\data:/data']\n")
 	refused(t, compose.Options{Dir: dir}, `compose.yaml:4: services.web.volumes: C:\data is a Windows path`)
