@@ -13,7 +13,7 @@ func TestEpoch(t *testing.T) {
 	case !a.Newer(first), first.Newer(a), a.Newer(a):
 		t.Errorf("Newer of %v and %v", first, a)
 	case a.Number != 2, b.Number != 2:
-		t.Errorf("what nobody named is the first: %v, %v", a, b)
+		t.Errorf("want an unset epoch to count as the first, got %v, %v", a, b)
 	case !a.Rival(b), a.Rival(a), a.Rival(first), first.Rival(Epoch{}):
 		t.Errorf("Rival of %v, %v and %v", first, a, b)
 	case a.Newer(b), !a.Next("n-b", "", now, 0, 0).Newer(b):

@@ -48,9 +48,9 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// TestContests: a node keeps what it knows and the masters do not, as long as that
-// makes a difference and nobody has chosen.
-func TestContests(t *testing.T) {
+// TestNodeKeepsPlanThatMastersLost: a node keeps a plan that the masters have lost, as long as it
+// differs from theirs and the user has not chosen between them.
+func TestNodeKeepsPlanThatMastersLost(t *testing.T) {
 	lost := workload.Gaps("").With(60, 1060)
 	a, b := workload.Instance{ID: "a"}, workload.Instance{ID: "b"}
 	stopped := workload.Instance{ID: "a", Stopped: true}
@@ -69,7 +69,7 @@ func TestContests(t *testing.T) {
 		"an older one given up":   {workload.Plan{Revision: 71, Instances: []workload.Instance{a}}, workload.Plan{Revision: 1090, Supersedes: 70}, true},
 	} {
 		if got := x.own.Contests(x.next, lost); got != x.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: Contests = %v, want %v", name, got, x.want)
 		}
 	}
 }

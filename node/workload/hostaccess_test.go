@@ -76,7 +76,7 @@ func TestRedacted(t *testing.T) {
 	app := appOf(t, `"env":{"PASSWORD":"hunter2"},"command":["--key","hunter2"],"entrypoint":["hunter2"],"health":{"test":["CMD","hunter2"]}`, `,"volumes":{"v":{"driver_opts":{"o":"password=hunter2"}}}`)
 	text, _ := json.Marshal(app.Redacted())
 	if strings.Contains(string(text), "hunter2") || !strings.Contains(string(text), "PASSWORD") || app.Services[0].Spec.Env["PASSWORD"] != "hunter2" {
-		t.Errorf("%s", text)
+		t.Errorf("redacted app = %s, want PASSWORD without its value, and the original unchanged", text)
 	}
 }
 

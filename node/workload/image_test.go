@@ -15,7 +15,7 @@ func TestParseImageRef(t *testing.T) {
 		r, err := ParseImageRef(text)
 		got := r.Tagged() + "|" + r.Host()
 		if (err != nil) != (want == "") || err == nil && got != want {
-			t.Errorf("%q: %q, %v", text, got, err)
+			t.Errorf("%q: got %q, %v, want %q (empty means an error)", text, got, err, want)
 		}
 	}
 	for ref, want := range map[string]string{
@@ -42,7 +42,7 @@ func TestPullsWith(t *testing.T) {
 	}
 	for secret, want := range map[string]bool{"registry-ghcr.io": true, "registry-docker.io": true, "registry-mirror.lan_5000": true, "registry-quay.io": false, "db": false} {
 		if p.PullsWith(secret, registries) != want {
-			t.Errorf("%s: %v", secret, !want)
+			t.Errorf("PullsWith(%s) = %v, want %v", secret, !want, want)
 		}
 	}
 }

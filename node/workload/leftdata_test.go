@@ -42,7 +42,7 @@ func TestLeftData(t *testing.T) {
 		have []workload.NodeVolumes
 		want []string
 	}{
-		{"nobody is back", []workload.NodeVolumes{older}, []string{"board3", "shop/db/1", "board4", "shop/db/1"}},
+		{"no node has returned", []workload.NodeVolumes{older}, []string{"board3", "shop/db/1", "board4", "shop/db/1"}},
 		{"it is seen still", []workload.NodeVolumes{older, on("n-3", "board3", volume)}, []string{"board3", "shop/db/1", "board4", "shop/db/1"}},
 		{"another board has it", []workload.NodeVolumes{older, on("n-5", "board5", volume)}, []string{"shop/db/1", "board4", "shop/db/1"}},
 		{"the same board is back", []workload.NodeVolumes{older, on("n-5", "board4", volume)}, []string{"board3", "shop/db/1", "shop/db/1"}},

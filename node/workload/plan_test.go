@@ -137,7 +137,7 @@ func TestSecretsStayOut(t *testing.T) {
 		b, err := json.Marshal(v)
 		runtest.OK(t, err)
 		if strings.Contains(string(b), "secret") || strings.Contains(string(b), "cGljMS5zZWNyZXQ") {
-			t.Errorf("%s tells a secret", b)
+			t.Errorf("%s reveals a secret", b)
 		}
 	}
 }

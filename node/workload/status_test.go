@@ -61,10 +61,10 @@ func TestGoodByItsCheck(t *testing.T) {
 	none, minute := topology.Duration(0), topology.Duration(time.Minute)
 	figures := &workload.HealthCheck{Interval: minute}
 	for _, c := range []struct {
-		name string
-		file *workload.HealthCheck
-		told *topology.Duration
-		good bool
+		name     string
+		file     *workload.HealthCheck
+		reported *topology.Duration
+		good     bool
 	}{
 		{"the image's", nil, &minute, false},
 		{"none", nil, &none, true},
@@ -75,7 +75,7 @@ func TestGoodByItsCheck(t *testing.T) {
 		{"older, figures", figures, nil, false},
 		{"older, the file's", &workload.HealthCheck{Test: []string{"CMD", "true"}}, nil, false},
 	} {
-		i := workload.InstanceStatus{State: workload.StateRunning, HealthyWithin: c.told}
+		i := workload.InstanceStatus{State: workload.StateRunning, HealthyWithin: c.reported}
 		if got := i.Good(workload.Service{Spec: workload.ContainerSpec{Health: c.file}}); got != c.good {
 			t.Errorf("%s: good is %t", c.name, got)
 		}

@@ -7,9 +7,9 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestServicesApart: an app tells which of its services do not reach each other, since
+// TestStatusListsUnreachableServices: an app's status lists the services that cannot reach each other because
 // they are on different nodes.
-func TestServicesApart(t *testing.T) {
+func TestStatusListsUnreachableServices(t *testing.T) {
 	service := func(name string, beside ...string) workload.Service {
 		s := workload.Service{Name: name, Mode: workload.ModeReplicated, Replicas: 1, Placement: workload.Placement{Beside: beside}}
 		s.Spec.Networks = []workload.NetworkUse{{Name: "default"}}

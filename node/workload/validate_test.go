@@ -35,7 +35,7 @@ func TestValidateTakesAnOrdinaryApp(t *testing.T) {
 	a.Services[0].Exclusive, a.Services[0].Replicas = true, 3
 	runtest.OK(t, a.Validate())
 	if id := InstanceID(strings.Repeat("a", 63), strings.Repeat("s", 63), strings.Repeat("1", 63), strings.Repeat("f", 12)); len(id) > 255 {
-		t.Errorf("%d", len(id))
+		t.Errorf("length of the longest instance ID = %d, want at most 255", len(id))
 	}
 }
 
@@ -46,7 +46,7 @@ func refuses(t *testing.T, changes map[string]func(*App)) {
 		a := validApp()
 		change(&a)
 		if err := a.Validate(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("want an error with %s, got %v", want, err)
 		}
 	}
 }
@@ -145,7 +145,7 @@ func TestValidateTellsAll(t *testing.T) {
 	a.Services[0].Spec.Image, a.Services[1].Replicas, a.Volumes["data"] = "", -1, Volume{Name: "/"}
 	err := a.Validate()
 	if lines := strings.Split(err.Error(), "\n"); len(lines) != 3 {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want 3 lines", err)
 	}
 }
 

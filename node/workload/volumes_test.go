@@ -7,8 +7,8 @@ import (
 	"piccolo.io/piccolo/node/workload"
 )
 
-// TestKeptVolumes: those that an app names, by whatever revision, and those that
-// were made for one that is gone; nobody else's.
+// TestKeptVolumes: the list has the volumes that any revision of an app names, and those
+// of removed apps, but no others.
 func TestKeptVolumes(t *testing.T) {
 	app := func(name string, volumes map[string]workload.Volume) workload.App {
 		return workload.App{Name: name, Volumes: volumes}
