@@ -32,7 +32,8 @@ func Ask[T any](ctx context.Context, h *Host, nodes []topology.Node, name string
 				defer s.Close()
 				err = json.NewDecoder(io.LimitReader(s, maxAnswer)).Decode(&answers[i].Value)
 			}
-			answers[i].Node, answers[i].Err = n, err
+			answers[i].Node = n
+			answers[i].Err = err
 		})
 	}
 	asking.Wait()

@@ -123,7 +123,8 @@ func (h *Host) Stats(ctx context.Context, nodes []topology.Node) map[string]work
 // Audited returns a context whose first store transaction also writes e to the audit log. It is for changes that no
 // user has requested.
 func (h *Host) Audited(ctx context.Context, e auth.AuditEntry) context.Context {
-	e.At, e.Outcome = h.Now(), auth.OutcomeOK
+	e.At = h.Now()
+	e.Outcome = auth.OutcomeOK
 	ctx, _ = h.master.Audit().Attach(ctx, e)
 	return ctx
 }

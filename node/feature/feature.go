@@ -69,15 +69,28 @@ type Host struct {
 
 // NewHost returns the Host of a node. m is nil on a sub, and otherwise must not be running yet.
 func NewHost(s *api.Service, m *master.Master) *Host {
-	h := &Host{Router: s.Router, Cluster: api.ViewOf(s), Hooks: &master.Hooks{}, Now: s.Now, Logger: s.Logger, master: m, service: s}
-	h.Backups, h.streams, h.APIHooks = s.Backups, s.Streams, &api.Hooks{}
+	h := &Host{
+		Router:  s.Router,
+		Cluster: api.ViewOf(s),
+		Hooks:   &master.Hooks{},
+		Now:     s.Now,
+		Logger:  s.Logger,
+		master:  m,
+		service: s,
+	}
+	h.Backups = s.Backups
+	h.streams = s.Streams
+	h.APIHooks = &api.Hooks{}
 	h.Upgrading = func() bool { return false }
-	h.InheritedRules, h.RulesChanged = func() []alerting.Rule { return nil }, func() {}
+	h.InheritedRules = func() []alerting.Rule { return nil }
+	h.RulesChanged = func() {}
 	h.Forecast = func() (loss.Forecast, error) { return loss.Forecast{}, nil }
 	h.DescribeData = func(*loss.Cluster) {}
 	h.ExpectedDisks = func(workload.App) []loss.Disk { return nil }
 	if m != nil {
-		h.Store, h.Hooks, h.APIHooks = m.Store(), &m.Hooks, &s.Hooks
+		h.Store = m.Store()
+		h.Hooks = &m.Hooks
+		h.APIHooks = &s.Hooks
 	}
 	return h
 }

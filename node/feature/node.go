@@ -223,7 +223,8 @@ func (n *Node) Serve(ctx context.Context, c *stream.Conn, r workload.FeatureRequ
 	if silent, ok := errors.AsType[*hostpath.SilentError](err); ok {
 		err = api.Conflictf("%v", silent).WithHint("check its server or disk, then try again")
 	}
-	e, end := api.Classify(err), api.ToStreamEnd(err)
+	e := api.Classify(err)
+	end := api.ToStreamEnd(err)
 	end.Message, end.Hint = e.Message, e.Hint
 	// During a shutdown, the services and mounts that a handler needs may be gone before the daemon is.
 	if errors.Is(e, op.ErrInterrupted) || e.Kind == api.KindInternal && n.Stopping != nil && n.Stopping() {

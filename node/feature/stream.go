@@ -40,7 +40,8 @@ func (d *duplex) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		d.rest, d.eof = p.Data, p.Kind == workload.PieceClosed || p.Kind == workload.PieceEnd
+		d.rest = p.Data
+		d.eof = p.Kind == workload.PieceClosed || p.Kind == workload.PieceEnd
 	}
 	n := copy(b, d.rest)
 	d.rest = d.rest[n:]
