@@ -22,8 +22,9 @@ func (m *manager) acknowledge(ctx context.Context, p auth.Principal, id string) 
 	return m.clearAlert(ctx, p, id, true)
 }
 
-func (m *manager) clearAlert(ctx context.Context, p auth.Principal, id string, standing bool) (out api.Acknowledgement, err error) {
-	alerts, app, node := m.h.Cluster.Alerts(), "", ""
+func (m *manager) clearAlert(ctx context.Context, p auth.Principal, id string, muteIfActive bool) (out api.Acknowledgement, err error) {
+	alerts := m.h.Cluster.Alerts()
+	var app, node string
 	if i := slices.IndexFunc(alerts, func(a workload.Alert) bool { return a.ID == id }); i >= 0 {
 		app, node = alerts[i].App, alerts[i].Node
 	}
@@ -32,12 +33,14 @@ func (m *manager) clearAlert(ctx context.Context, p auth.Principal, id string, s
 	}
 	switch err = m.h.DismissAlert(ctx, id); {
 	case errors.Is(err, store.ErrNotFound):
-		return out, api.NotFoundf("active alert %q not found", topology.Shorten(id)).WithHint("run `piccolo alert ls` to list the alerts")
-	case errors.Is(err, topology.ErrTransition) && standing:
+		return out, api.NotFoundf("active alert %q not found", topology.Shorten(id)).
+			WithHint("run `piccolo alert ls` to list the alerts")
+	case errors.Is(err, topology.ErrTransition) && muteIfActive:
 		err = m.silencer.muteAlert(ctx, alerting.Silence{Alert: id, App: app, Node: node, By: p.String()})
 		out.Stands = true
 	case errors.Is(err, topology.ErrTransition):
-		return out, api.Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).WithHint("run `piccolo alert ls` to see how to fix it")
+		return out, api.Conflictf("acknowledge alert %s: %w", topology.Shorten(id), err).
+			WithHint("run `piccolo alert ls` to see how to fix it")
 	}
 	return out, err
 }

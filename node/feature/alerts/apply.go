@@ -40,7 +40,8 @@ func ApplyFile(ctx context.Context, file string, v any, apply func() error) erro
 		return api.Invalidf("%w", cmp.Or(compose.SyntaxError(file, text), fmt.Errorf("%s: %w", file, err)))
 	}
 	if len(doc.Content) == 0 {
-		return api.Invalidf("%s is empty", file).WithHint("to remove what an earlier file has set, apply a file that contains {}")
+		return api.Invalidf("%s is empty", file).
+			WithHint("to remove what an earlier file has set, apply a file that contains {}")
 	}
 	if severalDocuments(text) {
 		return api.Invalidf("%s has more than one YAML document", file).WithHint("remove the --- between them")
@@ -51,7 +52,8 @@ func ApplyFile(ctx context.Context, file string, v any, apply func() error) erro
 	err = apply()
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid {
 		if place := cmp.Or(e.Field, legacyField(e)); place != "" {
-			return &api.Error{Kind: e.Kind, Message: fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message), Hint: e.Hint}
+			message := fmt.Sprintf("%s: line %d: %s", file, lineAt(doc.Content[0], place), e.Message)
+			return &api.Error{Kind: e.Kind, Message: message, Hint: e.Hint}
 		}
 	}
 	return err
@@ -124,14 +126,16 @@ func lineAt(n *yaml.Node, place string) int {
 			at = -1
 			for i := 0; i+1 < len(n.Content); i += 2 {
 				if n.Content[i].Value == step {
-					at, line = i+1, n.Content[i].Line
+					at = i + 1
+					line = n.Content[i].Line
 				}
 			}
 		}
 		if at < 0 || at >= len(n.Content) {
 			break
 		}
-		if n = n.Content[at]; err == nil {
+		n = n.Content[at]
+		if err == nil {
 			line = n.Line
 		}
 	}

@@ -40,7 +40,8 @@ type courier struct {
 func (c *courier) run(ctx, term context.Context) {
 	for {
 		r, err := c.outboxes.Read(ctx, c.channel.Name)
-		if c.outbox = r.Value; err == nil || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable) {
+		c.outbox = r.Value
+		if err == nil || errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrUnreadable) {
 			break
 		}
 		if !wake.Sleep(ctx, storeAgain) {
@@ -71,7 +72,9 @@ func (c *courier) step(ctx context.Context) time.Duration {
 	if at.IsZero() {
 		// All pending alerts are silenced or resolved, so the channel no longer counts as failing.
 		id := alerting.FailingID(c.channel.Name)
-		if c.failing = (time.Time{}); slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == id }) && !c.h.ClearAlert(ctx, id) {
+		c.failing = time.Time{}
+		raised := slices.ContainsFunc(s.Alerts, func(a workload.Alert) bool { return a.ID == id })
+		if raised && !c.h.ClearAlert(ctx, id) {
 			again = loop.Earlier(again, storeAgain)
 		}
 		return max(again, 0)
@@ -94,7 +97,9 @@ func (c *courier) step(ctx context.Context) time.Duration {
 		c.h.Logger.Warn("notification did not reach all recipients", "channel", c.channel.Name, "answer", answer)
 	}
 	c.outbox.Delivered(s.Now)
-	c.failing, c.retry, c.pause = time.Time{}, time.Time{}, 0
+	c.failing = time.Time{}
+	c.retry = time.Time{}
+	c.pause = 0
 	_ = c.save(ctx) // the next step retries
 	c.h.ClearAlert(ctx, alerting.FailingID(c.channel.Name))
 	return lookPause
@@ -123,7 +128,8 @@ func (c *courier) failed(ctx context.Context, err error) {
 	if time.Since(c.failing) >= failingTimeout {
 		c.h.RaiseAlert(ctx, workload.Alert{
 			ID: alerting.FailingID(c.channel.Name), Kind: alerting.ChannelFailing, Severity: workload.SeverityWarning,
-			Message: "channel " + c.channel.Name + " is failing: notifications are queued", Hint: "run `piccolo alert test " + c.channel.Name + "` to see the error",
+			Message: "channel " + c.channel.Name + " is failing: notifications are queued",
+			Hint:    "run `piccolo alert test " + c.channel.Name + "` to see the error",
 		})
 	}
 }

@@ -96,8 +96,9 @@ func (l *leader) evaluate(ctx context.Context) {
 		l.h.Logger.Error("cannot evaluate an alert rule", "error", err)
 	}
 	for apps := l.h.Status(); ; {
-		standing := slices.DeleteFunc(l.h.Cluster.Alerts(), func(a workload.Alert) bool { return !strings.HasPrefix(a.Kind, alerting.RuleKind) })
-		if len(standing)+len(l.c.Rules) == 0 {
+		notFromRule := func(a workload.Alert) bool { return !strings.HasPrefix(a.Kind, alerting.RuleKind) }
+		active := slices.DeleteFunc(l.h.Cluster.Alerts(), notFromRule)
+		if len(active)+len(l.c.Rules) == 0 {
 			return
 		}
 		nodes := l.h.Cluster.Nodes()
@@ -107,11 +108,11 @@ func (l *leader) evaluate(ctx context.Context) {
 		}
 		facts := alerting.FactsOf(nodes, apps.Apps(), apps.Instances(""), stats)
 		facts.Secrets = alerting.SecretsOf(apps.Files(workload.KindSecret), l.h.Now())
-		due := e.Evaluate(facts, standing, time.Now())
+		due := e.Evaluate(facts, active, time.Now())
 		for _, a := range due {
 			l.h.RaiseAlert(ctx, a) // the next round retries on failure
 		}
-		for _, a := range standing {
+		for _, a := range active {
 			if !slices.ContainsFunc(due, func(d workload.Alert) bool { return d.ID == a.ID }) {
 				l.h.ClearAlert(ctx, a.ID)
 			}
@@ -124,7 +125,8 @@ func (l *leader) evaluate(ctx context.Context) {
 
 // beat periodically calls the external heartbeat URL. It logs only the first of consecutive failures.
 func (l *leader) beat(ctx context.Context) {
-	h, failing := l.c.Heartbeat, false
+	h := l.c.Heartbeat
+	failing := false
 	for h != nil {
 		s, err := channel.New(alerting.Channel{Type: alerting.Webhook, URL: h.URL, Secret: h.Secret}, l.secret)
 		if err == nil {

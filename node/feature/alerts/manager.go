@@ -39,12 +39,19 @@ const configKey = "config"
 func Serve(h *feature.Host) {
 	m := &manager{h: h, silencer: serveSilences(h)}
 	m.config = feature.Open[alerting.Config](h, records.Kind{
-		Prefix: "alerting", Tag: "alerting", Noun: "alert configuration", List: "piccolo alert config", Format: 1, Limit: 1, Unplanned: true,
+		Prefix:    "alerting",
+		Tag:       "alerting",
+		Noun:      "alert configuration",
+		List:      "piccolo alert config",
+		Format:    1,
+		Limit:     1,
+		Unplanned: true,
 	})
 	m.config.Watch(m.reconfigured.send)
 	h.RulesChanged = m.reconfigured.send
 	// An outbox is deleted with its channel, so it needs no limit.
-	m.outboxes = feature.OpenDirect[alerting.Outbox](h, records.Kind{Prefix: "notices", Tag: "notices", Noun: "notification", Format: 1})
+	outboxKind := records.Kind{Prefix: "notices", Tag: "notices", Noun: "notification", Format: 1}
+	m.outboxes = feature.OpenDirect[alerting.Outbox](h, outboxKind)
 	op.HandleAction(h.Router, api.AcknowledgeAlert, m.acknowledgeAlert)
 	op.Handle(h.Router, api.Acknowledge, m.acknowledge)
 	op.Handle(h.Router, api.GetAlertConfig, m.getAlertConfig)
@@ -105,7 +112,8 @@ func (m *manager) putAlertConfig(ctx context.Context, _ auth.Principal, r api.Al
 	if err := topology.Understood(m.h.Masters(), 1, "alert channels and rules"); err != nil {
 		return c, err
 	}
-	have, read := m.current(), c.Revision
+	have := m.current()
+	read := c.Revision
 	if read != 0 && read != have.Revision {
 		return c, fmt.Errorf("%w: the configuration has changed since revision %d: run `piccolo alert config` to get the latest version", store.ErrConflict, read)
 	}
@@ -134,7 +142,8 @@ func sameJSON(a, b any) bool {
 func (m *manager) testChannel(ctx context.Context, p auth.Principal, name string) (none alerting.TestResult, _ error) {
 	c, ok := m.current().Channel(name)
 	if !ok {
-		return none, api.NotFoundf("channel %q not found", topology.Shorten(name)).WithHint("run `piccolo alert config` to see the channels")
+		return none, api.NotFoundf("channel %q not found", topology.Shorten(name)).
+			WithHint("run `piccolo alert config` to see the channels")
 	}
 	answer, err := m.send(ctx, c, alerting.TestMessage(m.h.Topology().Name, p.String(), m.h.Now()))
 	if err != nil {
@@ -153,7 +162,11 @@ func (m *manager) send(ctx context.Context, c alerting.Channel, message alerting
 
 func (m *manager) situation(alerts []workload.Alert) alerting.Situation {
 	s := alerting.Situation{
-		Alerts: alerts, Silences: m.silencer.active(), Nodes: map[string]topology.Node{}, Apps: map[string]workload.AppStatus{}, Now: m.h.Now().Round(0).UTC(),
+		Alerts:   alerts,
+		Silences: m.silencer.active(),
+		Nodes:    map[string]topology.Node{},
+		Apps:     map[string]workload.AppStatus{},
+		Now:      m.h.Now().Round(0).UTC(),
 	}
 	for _, n := range m.h.Cluster.Nodes() {
 		s.Nodes[n.ID] = n

@@ -60,7 +60,12 @@ type silencer struct {
 
 func serveSilences(h *feature.Host) silencer {
 	s := silencer{h, feature.Open[alerting.Silence](h, records.Kind{
-		Prefix: "silences", Tag: "silence", Noun: "silence", List: "piccolo alert silences", Format: 1, Limit: alerting.MaxSilences,
+		Prefix:    "silences",
+		Tag:       "silence",
+		Noun:      "silence",
+		List:      "piccolo alert silences",
+		Format:    1,
+		Limit:     alerting.MaxSilences,
 		Unplanned: true,
 	})}
 	op.Handle(h.Router, ListSilences, s.list)

@@ -50,7 +50,8 @@ type silenceFlags struct {
 
 // runSilence creates a silence, and warns if its kind may be mistyped.
 func runSilence(ctx context.Context, c op.Doer, f silenceFlags) (op.Output, error) {
-	s, err := AddSilence.Call(ctx, c, api.SilenceRequest{App: f.App, Node: f.Node, Kind: f.Kind, For: f.For, Comment: f.Comment})
+	request := api.SilenceRequest{App: f.App, Node: f.Node, Kind: f.Kind, For: f.For, Comment: f.Comment}
+	s, err := AddSilence.Call(ctx, c, request)
 	if err != nil {
 		return op.Output{}, err
 	}
