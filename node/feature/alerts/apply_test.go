@@ -44,7 +44,7 @@ func TestMistakesInAlertFilesHaveTheirLine(t *testing.T) {
 	}
 }
 
-func TestSeveralDocuments(t *testing.T) {
+func TestSeveralYAMLDocumentsAreDetected(t *testing.T) {
 	for text, want := range map[string]bool{"a: 1": false, "---\na: 1\n---\n# end\n": false, "a: 1\n---\nb: 2": true, "---\n---\n---\nb: [": true} {
 		if got := severalDocuments([]byte(text)); got != want {
 			t.Errorf("%q: got %t", text, got)
