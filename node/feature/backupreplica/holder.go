@@ -167,7 +167,13 @@ func (h *Holder) check(path string) (info backup.Info, err error) {
 func (h *Holder) keep(info backup.Info) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.have = &workload.Held{Revision: info.Revision, Epoch: info.Epoch, Time: info.Time, Bytes: info.Bytes, Recipient: info.Recipient}
+	h.have = &workload.Held{
+		Revision:  info.Revision,
+		Epoch:     info.Epoch,
+		Time:      info.Time,
+		Bytes:     info.Bytes,
+		Recipient: info.Recipient,
+	}
 }
 
 // fetch atomically replaces the stored backup with the latest one.
