@@ -53,9 +53,8 @@ func bundle(t *testing.T, snapshot int64) []byte {
 	return b.Bytes()
 }
 
-// TestKeyBesideTheBackup: a board on which the recovery key lies fetches no backup
-// that it opens, until somebody has moved it.
-func TestKeyBesideTheBackup(t *testing.T) {
+// A node that holds the recovery key fetches no backup that the key decrypts, until the user moves the key.
+func TestNoBackupIsStoredBesideItsKey(t *testing.T) {
 	from, dir := &master{bundle: bundle(t, 1000)}, t.TempDir()
 	key := filepath.Join(dir, "recovery.key")
 	if err := os.WriteFile(key, nil, 0o600); err != nil {
@@ -86,9 +85,8 @@ func TestKeyBesideTheBackup(t *testing.T) {
 	})
 }
 
-// TestLittleSpace: a backup for which the disk has no space is not written in part
-// whenever the node is asked, and one that is held already stays.
-func TestLittleSpace(t *testing.T) {
+// The node must not write a partial backup at every request, and it keeps the backup that it has.
+func TestBackupThatDoesNotFitIsNotWritten(t *testing.T) {
 	const reserve, snapshot = 128 << 20, 1 << 20
 	b := bundle(t, snapshot)
 	from, dir := &master{bundle: b}, t.TempDir()
