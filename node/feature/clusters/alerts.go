@@ -25,8 +25,12 @@ func lostChildren(children []workload.ChildCluster) (out []workload.Alert) {
 	for _, c := range children {
 		if !c.Connected {
 			out = append(out, workload.Alert{
-				ID: c.ID, Kind: childLost, Cluster: c.Name, Severity: workload.SeverityWarning, Message: "child cluster " + c.Name + " is not connected",
-				Hint: "check its power and network, or run `piccolo cluster rm " + c.Name + "` if it no longer exists",
+				ID:       c.ID,
+				Kind:     childLost,
+				Cluster:  c.Name,
+				Severity: workload.SeverityWarning,
+				Message:  "child cluster " + c.Name + " is not connected",
+				Hint:     "check its power and network, or run `piccolo cluster rm " + c.Name + "` if it no longer exists",
 			})
 		}
 	}
@@ -46,15 +50,15 @@ func (m *manager) childAlerts() (out []workload.Alert) {
 // stay as they are, because an unknown state is not a resolved one. An alert that the child has silenced is not raised,
 // but stays active.
 func repeated(cluster string, s *workload.ClusterSummary, active []workload.Alert) (out []workload.Alert) {
-	var standing []workload.Alert
+	var ofChild []workload.Alert
 	for _, a := range active {
 		if a.Kind == childAlert && a.Cluster == cluster {
 			a.ID = a.ID[strings.LastIndexByte(a.ID, '-')+1:] // the master adds a prefix
-			standing = append(standing, a)
+			ofChild = append(ofChild, a)
 		}
 	}
 	if s == nil {
-		return standing
+		return ofChild
 	}
 	seen := map[string]int{}
 	for _, a := range s.Alerts[:min(len(s.Alerts), maxSummaryAlerts)] {
@@ -64,17 +68,21 @@ func repeated(cluster string, s *workload.ClusterSummary, active []workload.Aler
 		if a.Severity.Rank() < 0 { // from a later release
 			a.Severity = workload.SeverityWarning
 		}
-		switch i := slices.IndexFunc(standing, func(o workload.Alert) bool { return o.ID == id }); {
+		switch i := slices.IndexFunc(ofChild, func(o workload.Alert) bool { return o.ID == id }); {
 		case i < 0 && a.Silenced:
 			continue
-		case i >= 0 && standing[i].Severity == a.Severity: // a measurement in the message must not cause a write each time
-			out = append(out, standing[i])
+		case i >= 0 && ofChild[i].Severity == a.Severity: // a measurement in the message must not cause a write each time
+			out = append(out, ofChild[i])
 			continue
 		}
 		a.Message = alerting.WithNode(a.Node, a.Message)
 		out = append(out, workload.Alert{
-			ID: id, Kind: childAlert, Cluster: cluster, Severity: a.Severity, Message: fmt.Sprintf("cluster %s: %.1000s", cluster, a.Message),
-			Hint: "run `piccolo --cluster " + cluster + " status` for advice",
+			ID:       id,
+			Kind:     childAlert,
+			Cluster:  cluster,
+			Severity: a.Severity,
+			Message:  fmt.Sprintf("cluster %s: %.1000s", cluster, a.Message),
+			Hint:     "run `piccolo --cluster " + cluster + " status` for advice",
 		})
 	}
 	return out

@@ -41,12 +41,20 @@ func (m *manager) listClusterApps(_ context.Context, p auth.Principal, _ op.None
 
 // appStates returns the apps deployed to child clusters, with their state on each child.
 func (m *manager) appStates() []workload.ClusterAppStatus {
-	out, children := []workload.ClusterAppStatus{}, m.childStates()
+	out := []workload.ClusterAppStatus{}
+	children := m.childStates()
 	for _, a := range m.apps.Values() {
 		if a.Removed {
 			continue
 		}
-		st := workload.ClusterAppStatus{Name: a.App.Name, Selector: a.Selector, Revision: a.Revision, By: a.By, CreatedAt: a.CreatedAt, Clusters: []workload.ClusterAppState{}}
+		st := workload.ClusterAppStatus{
+			Name:      a.App.Name,
+			Selector:  a.Selector,
+			Revision:  a.Revision,
+			By:        a.By,
+			CreatedAt: a.CreatedAt,
+			Clusters:  []workload.ClusterAppState{},
+		}
 		for _, c := range children {
 			if a.For(c.Name, c.Labels) {
 				st.Clusters = append(st.Clusters, m.appState(a, c))
@@ -62,7 +70,9 @@ func (m *manager) appState(a clusterApp, c workload.ChildCluster) workload.Clust
 	has, given := c.Summary.ParentApps[a.App.Name]
 	st.Current = given && !a.Revision.After(has)
 	there, runs := appOf(c.Summary, a.App.Name)
-	st.State, st.Down, st.Failing = there.State, there.Down, there.Failing
+	st.State = there.State
+	st.Down = there.Down
+	st.Failing = there.Failing
 	switch last := m.attempt(c.ID, a.App.Name); {
 	case st.Current && !runs:
 		st.Reason = "the app was removed on the child cluster"
@@ -74,8 +84,8 @@ func (m *manager) appState(a clusterApp, c workload.ChildCluster) workload.Clust
 		st.Reason, st.ReasonMarks = there.Reason, there.ReasonMarks
 	case m.lostSince(a.Revision, c.ID):
 		st.Reason = "the parent cluster was restored after the last deploy: deploy the app again"
-	case keeps(c.Summary, a.App.Name) != "":
-		st.Reason = keeps(c.Summary, a.App.Name)
+	case whyIgnored(c.Summary, a.App.Name) != "":
+		st.Reason = whyIgnored(c.Summary, a.App.Name)
 	case a.withheld(c.ID) && (c.Connected || a.Trial.Canary != ""):
 		st.Reason, _ = m.whyWithheld(a)
 	case !c.Connected:
@@ -94,8 +104,8 @@ func appOf(s workload.ClusterSummary, name string) (workload.AppSummary, bool) {
 	return s.Apps[i], true
 }
 
-// keeps returns the reason why a child ignores its parent's changes to an app, or "" if it accepts them.
-func keeps(s workload.ClusterSummary, name string) string {
+// whyIgnored returns the reason why a child ignores its parent's changes to an app, or "" if it accepts them.
+func whyIgnored(s workload.ClusterSummary, name string) string {
 	switch app, runs := appOf(s, name); {
 	case runs && app.Own:
 		return "the cluster has its own app with this name"
@@ -143,7 +153,8 @@ func (m *manager) putClusterApp(ctx context.Context, p auth.Principal, r api.Clu
 func (m *manager) removeClusterApp(ctx context.Context, p auth.Principal, name string) error {
 	have, ok := m.apps.Get(name)
 	if !ok || have.Value.Removed {
-		return api.NotFoundf("app %q is not deployed to child clusters from this cluster", topology.Shorten(name)).WithHint("run `piccolo cluster app ls` to list the apps")
+		return api.NotFoundf("app %q is not deployed to child clusters from this cluster", topology.Shorten(name)).
+			WithHint("run `piccolo cluster app ls` to list the apps")
 	}
 	removal := clusterApp{ClusterApp: workload.ClusterApp{App: workload.App{Name: name}, Removed: true}}
 	if err := m.writeApp(ctx, removal, userOf(p), store.ForRemoval()); err != nil {
@@ -177,7 +188,9 @@ func (m *manager) nextRevision(last workload.ClusterRevision) workload.ClusterRe
 func (m *manager) writeApp(ctx context.Context, a clusterApp, by string, opts ...store.WriteOption) error {
 	return loop.Retry(func() error {
 		have, _ := m.apps.Get(a.App.Name)
-		a.Revision, a.By, a.CreatedAt = m.nextRevision(have.Value.Revision), by, m.h.Now()
+		a.Revision = m.nextRevision(have.Value.Revision)
+		a.By = by
+		a.CreatedAt = m.h.Now()
 		return records.Commit(ctx, m.apps.Put(a.App.Name, have.Revision, a, opts...))
 	}, store.ErrConflict, store.ErrExists, store.ErrNotFound)
 }
@@ -188,16 +201,20 @@ func (m *manager) dueApps(c workload.ChildCluster, s *session) (out []delivery) 
 		a := stored.ClusterApp
 		has, given := c.Summary.ParentApps[a.App.Name]
 		app, runs := appOf(c.Summary, a.App.Name)
-		switch wanted := a.For(c.Name, c.Labels); {
+		wanted := a.For(c.Name, c.Labels)
+		outdated := !given || a.Revision.After(has)
+		runsFromParent := given && runs && !app.Own
+		switch {
 		case m.lostSince(a.Revision, c.ID):
 			continue
-		case wanted && (!given || a.Revision.After(has)) && keeps(c.Summary, a.App.Name) == "" && !stored.withheld(c.ID):
-		case !wanted && given && runs && !app.Own && !has.After(a.Revision):
+		case wanted && outdated && whyIgnored(c.Summary, a.App.Name) == "" && !stored.withheld(c.ID):
+		case !wanted && runsFromParent && !has.After(a.Revision):
 			a = workload.ClusterApp{App: workload.App{Name: a.App.Name}, Removed: true, Revision: a.Revision, By: a.By}
 		default:
 			continue
 		}
-		out = append(out, delivery{name: a.App.Name, version: version{a.Revision, a.Removed}, state: string(app.State), send: func(ctx context.Context) error {
+		v := version{revision: a.Revision, removed: a.Removed}
+		out = append(out, delivery{name: a.App.Name, version: v, state: string(app.State), send: func(ctx context.Context) error {
 			return m.sendApp(ctx, c.ID, childAPI{session: s, user: a.By}, a)
 		}})
 	}
@@ -241,8 +258,10 @@ func (m *manager) apply(ctx context.Context, a workload.ClusterApp) error {
 		if p.Apps == nil {
 			p.Apps = map[string]workload.ClusterRevision{}
 		}
-		if p.Apps[a.App.Name] = a.Revision; a.Removed {
+		if a.Removed {
 			delete(p.Apps, a.App.Name)
+		} else {
+			p.Apps[a.App.Name] = a.Revision
 		}
 		return nil
 	})
@@ -267,7 +286,8 @@ func (m *manager) deploy(ctx context.Context, parent string, a workload.ClusterA
 	}
 	app := a.App
 	for _, f := range a.Files {
-		kept, err := m.h.Cluster.PutFile(ctx, p, f.Kind, api.FileRequest{Name: f.Name, File: api.FileContent{Content: f.Content, App: app.Name}})
+		request := api.FileRequest{Name: f.Name, File: api.FileContent{Content: f.Content, App: app.Name}}
+		kept, err := m.h.Cluster.PutFile(ctx, p, f.Kind, request)
 		if err != nil {
 			return err
 		}

@@ -45,7 +45,8 @@ func healthy(a workload.AppSummary) bool { return a.State == workload.AppRunning
 
 // nextTrial returns the state of an update's trial, given the children that may receive the update.
 func nextTrial(a clusterApp, children []workload.ChildCluster) trial {
-	t, name := *a.Trial, a.App.Name
+	t := *a.Trial
+	name := a.App.Name
 	if t.Passed || t.FailedOn != "" {
 		return t
 	}
@@ -56,10 +57,11 @@ func nextTrial(a clusterApp, children []workload.ChildCluster) trial {
 		app, runs := appOf(c.Summary, name)
 		current := c.Summary.ParentApps[name] == a.Revision
 		switch {
-		case anyLabeled && !labeled(c), keeps(c.Summary, name) != "", current && !runs:
+		case anyLabeled && !labeled(c), whyIgnored(c.Summary, name) != "", current && !runs:
 		case c.ID == t.Canary:
 			t.Passed = current && healthy(app)
-			if current && slices.Contains([]workload.AppState{workload.AppRollingBack, workload.AppRolledBack, workload.AppPaused}, app.State) {
+			failedStates := []workload.AppState{workload.AppRollingBack, workload.AppRolledBack, workload.AppPaused}
+			if current && slices.Contains(failedStates, app.State) {
 				t.FailedOn = c.Name
 			}
 			return t
@@ -116,9 +118,12 @@ func (m *manager) stoppedUpdates() (out []workload.Alert) {
 		}
 		if why, stopped := m.whyWithheld(a); stopped {
 			out = append(out, workload.Alert{
-				ID: a.App.Name, Kind: "ClusterUpdateStopped", Cluster: m.name(a.Trial.Canary), Severity: workload.SeverityWarning,
-				Message: "app " + a.App.Name + ": " + why,
-				Hint:    "run `piccolo cluster app ls` for the cause, and deploy again; the label canary=true selects the child that is updated first",
+				ID:       a.App.Name,
+				Kind:     "ClusterUpdateStopped",
+				Cluster:  m.name(a.Trial.Canary),
+				Severity: workload.SeverityWarning,
+				Message:  "app " + a.App.Name + ": " + why,
+				Hint:     "run `piccolo cluster app ls` for the cause, and deploy again; the label canary=true selects the child that is updated first",
 			})
 		}
 	}

@@ -122,7 +122,15 @@ func (m *manager) tryRegister(ctx context.Context, r workload.ClusterRegistratio
 	if r.Labels == nil { // a rejoining cluster keeps its labels
 		r.Labels = before.Value.Labels
 	}
-	c := child{Name: r.Name, Credential: r.Credential, Labels: r.Labels, Epoch: m.h.Epoch().Number, JoinedAt: m.h.Now(), HeardAt: before.Value.HeardAt, Summary: before.Value.Summary}
+	c := child{
+		Name:       r.Name,
+		Credential: r.Credential,
+		Labels:     r.Labels,
+		Epoch:      m.h.Epoch().Number,
+		JoinedAt:   m.h.Now(),
+		HeardAt:    before.Value.HeardAt,
+		Summary:    before.Value.Summary,
+	}
 	ops, err := records.Writer{}.Ops(ctx, m.children.Unchanged(seen), m.children.Put(r.ID, before.Revision, c))
 	if err != nil {
 		return none, err
@@ -180,7 +188,8 @@ func (m *manager) getCluster(_ context.Context, p auth.Principal, name string) (
 }
 
 func noCluster(name string) error {
-	return api.NotFoundf("child cluster %q not found", topology.Shorten(name)).WithHint("run `piccolo cluster ls` to list the clusters")
+	return api.NotFoundf("child cluster %q not found", topology.Shorten(name)).
+		WithHint("run `piccolo cluster ls` to list the clusters")
 }
 
 // childStates returns the child clusters with their latest summaries, sorted by name.
@@ -190,9 +199,17 @@ func (m *manager) childStates() []workload.ChildCluster {
 	m.mu.Unlock()
 	out := []workload.ChildCluster{}
 	for _, r := range m.children.All() {
-		c := workload.ChildCluster{ID: r.Key, Name: r.Value.Name, Labels: r.Value.Labels, JoinedAt: r.Value.JoinedAt, AsOf: r.Value.HeardAt, Summary: r.Value.Summary}
+		c := workload.ChildCluster{
+			ID:       r.Key,
+			Name:     r.Value.Name,
+			Labels:   r.Value.Labels,
+			JoinedAt: r.Value.JoinedAt,
+			AsOf:     r.Value.HeardAt,
+			Summary:  r.Value.Summary,
+		}
 		if s := open[r.Key]; s != nil {
-			c.Connected, c.AsOf = true, time.Time{}
+			c.Connected = true
+			c.AsOf = time.Time{}
 			if summary := m.lastSummary(s); summary != nil {
 				c.Summary = *summary
 			}
@@ -270,7 +287,8 @@ func (m *manager) label(ctx context.Context, name string, labels map[string]*str
 		return err
 	}
 	_, err = m.children.Update(ctx, records.Writer{}, r.Key, func(c *child) error {
-		c.Labels, c.Epoch = maps.Clone(c.Labels), m.h.Epoch().Number
+		c.Labels = maps.Clone(c.Labels)
+		c.Epoch = m.h.Epoch().Number
 		if c.Labels == nil {
 			c.Labels = map[string]string{}
 		}
@@ -340,7 +358,8 @@ func (m *manager) Hold(ctx context.Context, id string, conn net.Conn) {
 		_ = before.conn.Close() // the child reconnected, so the old connection is dead
 	}
 	m.sessions[id] = s
-	maps.DeleteFunc(m.given, func(key [2]string, a attempt) bool { return key[0] == id && a.refusal == "" }) // the child may have been restored from a backup
+	// The child may have been restored from a backup.
+	maps.DeleteFunc(m.given, func(key [2]string, a attempt) bool { return key[0] == id && a.refusal == "" })
 	m.mu.Unlock()
 	name := m.name(id)
 	m.h.Logger.Info("child cluster connected", "cluster", name)
@@ -452,9 +471,9 @@ func (m *manager) Reach(p auth.Principal, name string) (http.RoundTripper, strin
 	if s := m.sessions[r.Key]; s != nil {
 		return s, userOf(p), nil
 	}
-	heard := "never seen"
+	lastSeen := "never seen"
 	if at := r.Value.HeardAt; !at.IsZero() {
-		heard = "last seen at " + at.UTC().Format(time.RFC3339)
+		lastSeen = "last seen at " + at.UTC().Format(time.RFC3339)
 	}
-	return nil, "", fmt.Errorf("cluster %s is %w: %s", r.Value.Name, topology.ErrNotConnected, heard)
+	return nil, "", fmt.Errorf("cluster %s is %w: %s", r.Value.Name, topology.ErrNotConnected, lastSeen)
 }

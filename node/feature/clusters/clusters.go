@@ -80,17 +80,40 @@ type manager struct {
 func Serve(h *feature.Host) {
 	m := &manager{h: h, news: make(chan struct{}, 1), moved: make(chan struct{}, 1)}
 	m.children = feature.Open[child](h, records.Kind{
-		Prefix: "clusters", Tag: "cluster-child", Noun: "child cluster", List: "piccolo cluster ls", Format: 1, Limit: maxChildren, Unplanned: true,
+		Prefix:    "clusters",
+		Tag:       "cluster-child",
+		Noun:      "child cluster",
+		List:      "piccolo cluster ls",
+		Format:    1,
+		Limit:     maxChildren,
+		Unplanned: true,
 	})
 	m.parent = feature.Open[parent](h, records.Kind{
-		Prefix: "parent", Tag: "cluster-parent", Noun: "parent cluster", List: "piccolo cluster ls", Format: 1, Limit: 1, Unplanned: true,
+		Prefix:    "parent",
+		Tag:       "cluster-parent",
+		Noun:      "parent cluster",
+		List:      "piccolo cluster ls",
+		Format:    1,
+		Limit:     1,
+		Unplanned: true,
 	})
 	// A removed app keeps a small record for children that are away, so removing apps could not clear a limit.
 	m.apps = feature.Open[clusterApp](h, records.Kind{
-		Prefix: "clusterapps", Tag: "cluster-app", Noun: "cluster app", List: "piccolo cluster app ls", Format: 1, Unplanned: true,
+		Prefix:    "clusterapps",
+		Tag:       "cluster-app",
+		Noun:      "cluster app",
+		List:      "piccolo cluster app ls",
+		Format:    1,
+		Unplanned: true,
 	})
 	m.policy = feature.Open[policyRecord](h, records.Kind{
-		Prefix: "clusterpolicy", Tag: "cluster-policy", Noun: "cluster policy", List: "piccolo cluster policy show", Format: 3, Limit: 1, Unplanned: true,
+		Prefix:    "clusterpolicy",
+		Tag:       "cluster-policy",
+		Noun:      "cluster policy",
+		List:      "piccolo cluster policy show",
+		Format:    3,
+		Limit:     1,
+		Unplanned: true,
 	})
 	m.children.OnChange(m.childChanged)
 	m.parent.OnChange(m.parentChanged)
@@ -116,7 +139,8 @@ func Serve(h *feature.Host) {
 	h.Reconcile(m.judgeTrials, 0, m.apps, m.children)
 	h.KeepImages(m.imageUsers)
 	h.InheritedRules = m.inheritedRules
-	h.Hooks.Related, h.APIHooks.Children = m.names, m
+	h.Hooks.Related = m.names
+	h.APIHooks.Children = m
 }
 
 func (m *manager) parentChanged(_ string, old, new *parent) {
@@ -148,7 +172,8 @@ func (m *manager) names() (parent string, children []string) {
 // lead accepts sessions from children and maintains the session with the parent until the term ends.
 func (m *manager) lead(ctx context.Context, term store.Term) error {
 	m.mu.Lock()
-	m.sessions, m.given = map[string]*session{}, map[[2]string]attempt{}
+	m.sessions = map[string]*session{}
+	m.given = map[[2]string]attempt{}
 	m.mu.Unlock()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.keepParent(ctx) })

@@ -85,7 +85,8 @@ func runLabel(ctx context.Context, c op.Doer, a labelArgs) (op.Output, error) {
 func runApps(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	list, err := api.ListClusterApps.Call(ctx, c, op.None{})
 	out := AppTable(list...)
-	out.Value, out.Text = list, "No apps for child clusters found. Run `piccolo deploy --clusters SELECTOR` to deploy one."
+	out.Value = list
+	out.Text = "No apps for child clusters found. Run `piccolo deploy --clusters SELECTOR` to deploy one."
 	return out, err
 }
 
@@ -100,7 +101,8 @@ func runApplyPolicy(ctx context.Context, c op.Doer, a policyArgs) (out op.Output
 		if key, value, ok := strings.Cut(pair, "="); ok {
 			r.Selector[key] = value
 		} else if a.Clusters != workload.AllClusters {
-			return out, api.Invalidf("flag --clusters must select the child clusters").WithHint("use KEY=VALUE, name=NAME or all")
+			return out, api.Invalidf("flag --clusters must select the child clusters").
+				WithHint("use KEY=VALUE, name=NAME or all")
 		}
 	}
 	var before, now PolicyStatus
@@ -139,7 +141,8 @@ func runShowPolicy(ctx context.Context, c op.Doer, _ op.None) (op.Output, error)
 func runList(ctx context.Context, c op.Doer, _ op.None) (op.Output, error) {
 	list, err := api.ListClusters.Call(ctx, c, op.None{})
 	out := Table(list.Children)
-	out.Value, out.Text = list, "No child clusters found. Run `piccolo cluster token` to add one."
+	out.Value = list
+	out.Text = "No child clusters found. Run `piccolo cluster token` to add one."
 	if p := list.Parent; p != nil {
 		state := "connected"
 		if !p.Connected {

@@ -97,14 +97,17 @@ func (m *manager) deliver(ctx context.Context, id string, s *session) {
 				next = loop.Earlier(next, wait)
 				continue
 			}
-			last.refusal, last.progress, last.state = "", "", d.state
+			last.refusal = ""
+			last.progress = ""
+			last.state = d.state
 			switch err := d.send(ctx); {
 			case ctx.Err() != nil || s.http.Err() != nil:
 				return // not a rejection: the next session resends it immediately
 			case errors.Is(err, errSuperseded):
 				last = attempt{}
 			case err != nil:
-				last.refusal, last.pause = err.Error(), min(2*last.pause, lastResend)
+				last.refusal = err.Error()
+				last.pause = min(2*last.pause, lastResend)
 				last.next = time.Now().Add(last.pause)
 				next = loop.Earlier(next, last.pause)
 				m.h.Logger.Info("child cluster rejected an app or policy", "cluster", m.name(id), "name", d.name, "error", err)

@@ -54,7 +54,8 @@ func mapImages(app workload.App, f func(image string) (string, error)) (_ worklo
 func (m *manager) imageUsers(digest string) (out []string) {
 	pinned := func(image string) bool { return strings.HasSuffix(image, "@"+digest) }
 	for _, a := range m.apps.Values() {
-		if slices.ContainsFunc(a.App.Services, func(s workload.Service) bool { return slices.ContainsFunc(s.Spec.Images(), pinned) }) {
+		usesPinned := func(s workload.Service) bool { return slices.ContainsFunc(s.Spec.Images(), pinned) }
+		if slices.ContainsFunc(a.App.Services, usesPinned) {
 			out = append(out, a.App.Name+" (child clusters)")
 		}
 	}
@@ -70,13 +71,18 @@ func childName(pinned string) string {
 
 // sendImages copies an app's pushed images to a child through its push routes, and returns the app with their names there.
 func (m *manager) sendImages(ctx context.Context, id string, child childAPI, a workload.ClusterApp) (workload.App, error) {
-	app, all := a.App, m.h.Images().Images()
+	app := a.App
+	all := m.h.Images().Images()
 	return mapImages(app, func(image string) (string, error) {
-		at := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && strings.HasSuffix(image, "@"+i.Digest) })
+		hasDigest := func(i workload.Image) bool {
+			return i.Registry == "" && strings.HasSuffix(image, "@"+i.Digest)
+		}
+		at := slices.IndexFunc(all, hasDigest)
 		if at < 0 {
 			return image, nil
 		}
-		if same := slices.IndexFunc(all, func(i workload.Image) bool { return i.Registry == "" && image == i.Ref+"@"+i.Digest }); same >= 0 {
+		isPushedImage := func(i workload.Image) bool { return i.Registry == "" && image == i.Ref+"@"+i.Digest }
+		if same := slices.IndexFunc(all, isPushedImage); same >= 0 {
 			at = same // another user may have pushed the same content under another name
 		}
 		name := childName(image)
@@ -108,7 +114,8 @@ func (m *manager) sendImage(ctx context.Context, child childAPI, i workload.Imag
 		return err
 	}
 	archs := i.Architectures()
-	if len(archs) > 0 && !slices.ContainsFunc(nodes, func(n topology.Node) bool { return slices.Contains(archs, n.Platform.Arch) }) {
+	canRunImage := func(n topology.Node) bool { return slices.Contains(archs, n.Platform.Arch) }
+	if len(archs) > 0 && !slices.ContainsFunc(nodes, canRunImage) {
 		return fmt.Errorf("it is built for %s, which no node of the cluster runs: push an image for their architecture", strings.Join(i.Platforms, ", "))
 	}
 	done := int64(0)
@@ -130,7 +137,8 @@ func (m *manager) sendImage(ctx context.Context, child childAPI, i workload.Imag
 func nameImage(ctx context.Context, child childAPI, i workload.Image, name string) error {
 	pusher := child
 	if i.ByOperator {
-		pusher.user, pusher.rights = i.By, &auth.Rights{Role: auth.RoleOperator}
+		pusher.user = i.By
+		pusher.rights = &auth.Rights{Role: auth.RoleOperator}
 	}
 	_, err := api.PutImage.Call(ctx, pusher, api.ImageRequest{Ref: name, Digest: i.Digest})
 	if err != nil && i.ByOperator { // an operator cannot repeat a name that an app with host access uses
@@ -157,7 +165,8 @@ func (m *manager) sendBlob(ctx context.Context, child childAPI, b workload.Blob,
 		return err
 	}
 	path := fmt.Sprintf("/api/v1/blobs/%s?offset=%d&size=%d", b.Digest, has.Offset, b.Size)
-	return child.send(ctx, http.MethodPatch, path, "application/octet-stream", &progressReader{f, has.Offset, progress}, nil)
+	body := &progressReader{Reader: f, offset: has.Offset, progress: progress}
+	return child.send(ctx, http.MethodPatch, path, "application/octet-stream", body, nil)
 }
 
 type progressReader struct {

@@ -56,7 +56,8 @@ type link struct {
 func (m *manager) setLink(l link) (same bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	same, m.link = m.link == l, l
+	same = m.link == l
+	m.link = l
 	return same
 }
 
@@ -68,7 +69,14 @@ func (m *manager) parentState() *workload.ParentCluster {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return &workload.ParentCluster{ID: r.Value.ID, Name: r.Value.Name, As: r.Value.As, JoinedAt: r.Value.JoinedAt, Connected: m.link.connected, Trouble: m.link.trouble}
+	return &workload.ParentCluster{
+		ID:        r.Value.ID,
+		Name:      r.Value.Name,
+		As:        r.Value.As,
+		JoinedAt:  r.Value.JoinedAt,
+		Connected: m.link.connected,
+		Trouble:   m.link.trouble,
+	}
 }
 
 // notTheParent allows only this cluster's own administrators to change its parent.
@@ -104,7 +112,13 @@ func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.
 		return none, fmt.Errorf("%w: %w", topology.ErrInvalid, err)
 	}
 	secret := auth.Secret(rand.Text() + rand.Text())
-	request := workload.ClusterRegistration{ID: own.ID, Name: r.Name, Token: token.Reveal(), Credential: auth.HashSecret(secret), Labels: r.Labels}
+	request := workload.ClusterRegistration{
+		ID:         own.ID,
+		Name:       r.Name,
+		Token:      token.Reveal(),
+		Credential: auth.HashSecret(secret),
+		Labels:     r.Labels,
+	}
 	// A cluster that joins again keeps its name, or it would lose the apps that select it by that name.
 	a, ca, err := register(ctx, r.Master, token, request)
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Kind == api.KindInvalid && r.Name == "" {
@@ -114,7 +128,15 @@ func (m *manager) joinParent(ctx context.Context, by auth.Principal, r workload.
 	if err != nil {
 		return none, err
 	}
-	p := parent{ID: a.ID, Name: a.Name, As: cmp.Or(a.As, request.Name), CA: ca, Masters: withFirst(r.Master, a.Masters), Secret: secret.Reveal(), JoinedAt: m.h.Now()}
+	p := parent{
+		ID:       a.ID,
+		Name:     a.Name,
+		As:       cmp.Or(a.As, request.Name),
+		CA:       ca,
+		Masters:  withFirst(r.Master, a.Masters),
+		Secret:   secret.Reveal(),
+		JoinedAt: m.h.Now(),
+	}
 	if err := records.Commit(ctx, m.parent.Put(parentKey, 0, p)); err != nil {
 		return none, fmt.Errorf("%s accepted this cluster, but the result could not be stored: run `piccolo cluster join` again with a new token: %w", a.Name, err)
 	}
@@ -155,7 +177,12 @@ func (m *manager) leaveParent(ctx context.Context, p auth.Principal, _ op.None) 
 
 // keepParent maintains a session with the parent, if there is one.
 func (m *manager) keepParent(ctx context.Context) error {
-	wait := &backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, RandomizationFactor: 0.2, MaxInterval: lastRetry}
+	wait := &backoff.ExponentialBackOff{
+		InitialInterval:     firstRetry,
+		Multiplier:          2,
+		RandomizationFactor: 0.2,
+		MaxInterval:         lastRetry,
+	}
 	wait.Reset()
 	for {
 		r, ok := m.parent.Get(parentKey)
@@ -268,7 +295,8 @@ func (m *manager) handler() http.Handler {
 
 // streamSummary sends this cluster's summary, and a new one after each change.
 func (m *manager) streamSummary(w http.ResponseWriter, r *http.Request) {
-	rc, budget := http.NewResponseController(w), rate.NewLimiter(rate.Every(summaryEvery), summaryBurst)
+	rc := http.NewResponseController(w)
+	budget := rate.NewLimiter(rate.Every(summaryEvery), summaryBurst)
 	for last := []byte(nil); ; {
 		if !bytes.Equal(m.summary(), last) {
 			if budget.Wait(r.Context()) != nil {
@@ -314,8 +342,13 @@ func (m *manager) status() workload.ClusterSummary {
 	for _, a := range m.h.Status().Apps() {
 		_, wanted, err := m.h.Revisions().App(a.Name)
 		s.Apps = append(s.Apps, workload.AppSummary{
-			Name: a.Name, State: a.State, Down: a.Down, Failing: a.Failing, Reason: topology.Shorten(a.Reason), ReasonMarks: a.ReasonMarks,
-			Own: err == nil && wanted.Parent != p.Value.ID,
+			Name:        a.Name,
+			State:       a.State,
+			Down:        a.Down,
+			Failing:     a.Failing,
+			Reason:      topology.Shorten(a.Reason),
+			ReasonMarks: a.ReasonMarks,
+			Own:         err == nil && wanted.Parent != p.Value.ID,
 		})
 	}
 	alerts := m.h.Cluster.Alerts()
@@ -327,7 +360,12 @@ func (m *manager) status() workload.ClusterSummary {
 	}
 	for _, a := range alerts {
 		s.Alerts = append(s.Alerts, workload.AlertSummary{
-			ID: a.ID, Severity: a.Severity, Node: a.NodeName, Message: a.Message, RaisedAt: a.RaisedAt, Silenced: a.Silenced != "",
+			ID:       a.ID,
+			Severity: a.Severity,
+			Node:     a.NodeName,
+			Message:  a.Message,
+			RaisedAt: a.RaisedAt,
+			Silenced: a.Silenced != "",
 		})
 	}
 	return s

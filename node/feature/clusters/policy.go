@@ -43,8 +43,10 @@ type PolicySettings struct {
 }
 
 func (s PolicySettings) over(c topology.Config) topology.Config {
-	c.LogLevel, c.Rebalance = cmp.Or(s.LogLevel, c.LogLevel), cmp.Or(s.Rebalance, c.Rebalance)
-	c.HeartbeatInterval, c.Reboot = *cmp.Or(s.HeartbeatInterval, &c.HeartbeatInterval), *cmp.Or(s.Reboot, &c.Reboot)
+	c.LogLevel = cmp.Or(s.LogLevel, c.LogLevel)
+	c.Rebalance = cmp.Or(s.Rebalance, c.Rebalance)
+	c.HeartbeatInterval = *cmp.Or(s.HeartbeatInterval, &c.HeartbeatInterval)
+	c.Reboot = *cmp.Or(s.Reboot, &c.Reboot)
 	return c
 }
 
@@ -147,16 +149,19 @@ func (m *manager) putPolicy(ctx context.Context, p auth.Principal, r PolicyReque
 // duePolicy returns the delivery of the policy or of its removal, if a child needs one.
 func (m *manager) duePolicy(c workload.ChildCluster, s *session) []delivery {
 	r, ok := m.policy.Get(policyKey)
-	p, has := r.Value, c.Summary.ParentPolicy
+	p := r.Value
+	has := c.Summary.ParentPolicy
 	switch wanted := p.selects(c.Name, c.Labels); {
 	case !ok || m.lostSince(p.Revision, c.ID) || has.After(p.Revision):
 		return nil
 	case wanted && has == p.Revision, !wanted && has == workload.ClusterRevision{}:
 		return nil
 	case !wanted:
-		p.Policy, p.Removed = Policy{}, true
+		p.Policy = Policy{}
+		p.Removed = true
 	}
-	return []delivery{{name: policyName, version: version{p.Revision, p.Removed}, state: c.Summary.Version, send: func(ctx context.Context) error {
+	v := version{revision: p.Revision, removed: p.Removed}
+	return []delivery{{name: policyName, version: v, state: c.Summary.Version, send: func(ctx context.Context) error {
 		_, err := childAPI{session: s, user: p.By}.Do(ctx, http.MethodPut, policyPath, p, nil)
 		return err
 	}}}
@@ -174,22 +179,30 @@ func (m *manager) applyPolicy(ctx context.Context, p policyRecord) error {
 	if err := cmp.Or(topology.Understood(m.h.Masters(), 3, "a policy"), p.Policy.validate()); err != nil {
 		return err
 	}
-	by, t := auth.Parent(p.By), m.h.Topology()
+	by := auth.Parent(p.By)
+	t := m.h.Topology()
 	if next := p.Policy.Config.over(t.Config); next != t.Config {
-		t.Config, t.MasterNodes, t.SubNodes = next, nil, nil
+		t.Config = next
+		t.MasterNodes, t.SubNodes = nil, nil
 		if _, err := api.PutTopology.Run(ctx, m.h.Router, by, api.TopologyChange{Topology: t}); err != nil {
 			return err
 		}
 	}
 	operation := "apply policy"
 	if p.Removed {
-		operation, p.Revision = "remove policy", workload.ClusterRevision{}
+		operation = "remove policy"
+		p.Revision = workload.ClusterRevision{}
 	}
 	ctx = m.h.Audited(ctx, auth.AuditEntry{
-		Principal: by.String(), User: by.User(), Action: auth.TopologyWrite.String(), Operation: operation, Resource: t.ParentCluster,
+		Principal: by.String(),
+		User:      by.User(),
+		Action:    auth.TopologyWrite.String(),
+		Operation: operation,
+		Resource:  t.ParentCluster,
 	})
 	_, err := m.parent.Update(ctx, records.Writer{}, parentKey, func(r *parent) error {
-		r.Policy, r.Rules = p.Revision, p.Policy.Rules
+		r.Policy = p.Revision
+		r.Rules = p.Policy.Rules
 		return nil
 	})
 	return err
@@ -210,7 +223,8 @@ func (m *manager) checkSelector(selector map[string]string) error {
 	if err := topology.ValidateLabels(selector); err != nil {
 		return api.Invalidf("selector: %w", err)
 	}
-	if !slices.ContainsFunc(m.children.Values(), func(c child) bool { return PolicyRequest{Selector: selector}.selects(c.Name, c.Labels) }) {
+	isSelected := func(c child) bool { return PolicyRequest{Selector: selector}.selects(c.Name, c.Labels) }
+	if !slices.ContainsFunc(m.children.Values(), isSelected) {
 		return api.Invalidf("no child cluster matches %s: run `piccolo cluster ls` to list their labels", workload.SelectorText(selector))
 	}
 	return nil

@@ -42,7 +42,13 @@ func serve(ctx context.Context, conn net.Conn, h http.Handler) error {
 	l := &oneConn{conn: make(chan net.Conn, 1), ended: make(chan struct{}), addr: conn.LocalAddr()}
 	l.conn <- &lastConn{Conn: conn, close: sync.OnceFunc(func() { close(l.ended) })}
 	s := &http.Server{
-		Handler: h, Protocols: onlyHTTP2(), HTTP2: &http.HTTP2Config{MaxConcurrentStreams: maxRequests, SendPingTimeout: 2 * pingEvery, PingTimeout: pingTimeout},
+		Handler:   h,
+		Protocols: onlyHTTP2(),
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams: maxRequests,
+			SendPingTimeout:      2 * pingEvery,
+			PingTimeout:          pingTimeout,
+		},
 		ReadHeaderTimeout: pingTimeout,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 	}
