@@ -14,7 +14,7 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-func TestLostChildren(t *testing.T) {
+func TestDisconnectedChildRaisesAnAlert(t *testing.T) {
 	got := lostChildren([]workload.ChildCluster{{ID: "c-1", Name: "barn", Connected: true}, {ID: "c-2", Name: "farm"}})
 	if len(got) != 1 || got[0].Message != "child cluster farm is not connected" {
 		t.Errorf("got %+v", got)
@@ -106,7 +106,7 @@ func TestNextTrial(t *testing.T) {
 	}
 }
 
-func TestOldRemovals(t *testing.T) {
+func TestOldRemovalExpiresUnlessAChildHasTheApp(t *testing.T) {
 	var apps []store.Record[clusterApp]
 	for i := range keptRemovals + 3 { // the first is deployed, and a child still has the second
 		apps = append(apps, store.Record[clusterApp]{Key: fmt.Sprint(i), Revision: int64(i), Value: clusterApp{ClusterApp: workload.ClusterApp{Removed: i > 0}}})

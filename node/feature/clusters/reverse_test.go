@@ -16,8 +16,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestReverse: who accepts a connection asks over it, also while as many requests as there may be take their time.
-func TestReverse(t *testing.T) {
+// The side that accepts a connection sends requests over it, even while the maximum number of slow ones is open.
+func TestAcceptingSideSendsRequests(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	runtest.OK(t, err)
@@ -45,7 +45,7 @@ func TestReverse(t *testing.T) {
 		}
 		res, err := over.RoundTrip(q)
 		if err != nil {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("request for %s failed: %v", path, err)
 			return
 		}
 		_, _ = io.Copy(io.Discard, res.Body)
