@@ -154,7 +154,8 @@ func nameOf(path string) string {
 
 // put creates one entry. A file is renamed into place when it is complete, with the owner and mode of its predecessor.
 func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (err error) {
-	uid, gid, mode := t.uid, t.gid, fs.FileMode(h.Mode).Perm()
+	uid, gid := t.uid, t.gid
+	mode := fs.FileMode(h.Mode).Perm()
 	temporary := filepath.Join(filepath.Dir(name), ".piccolo-cp-"+rand.Text())
 	defer func() { _ = dir.Remove(temporary) }() // fails after the rename
 	old, _ := dir.Lstat(name)                    // other errors recur below
@@ -174,7 +175,8 @@ func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (
 		}
 		_ = dir.Remove(temporary) // the file system may not support links
 		stat := old.Sys().(*syscall.Stat_t)
-		uid, gid, mode = int(stat.Uid), int(stat.Gid), old.Mode().Perm()
+		uid, gid = int(stat.Uid), int(stat.Gid)
+		mode = old.Mode().Perm()
 	case old != nil && old.Mode().Type() != fs.ModeSymlink:
 		return errors.New("it exists and is not a regular file")
 	}
@@ -186,7 +188,9 @@ func (t tree) put(dir *os.Root, name string, h *tar.Header, content io.Reader) (
 		if f, err = disk.OpenIn(dir, temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode); err != nil {
 			return err
 		}
-		if _ = f.Chown(uid, gid); replaces { // FAT has no owners or modes
+		// Errors are ignored, because FAT has no owners or modes.
+		_ = f.Chown(uid, gid)
+		if replaces {
 			_ = f.Chmod(mode)
 		}
 		err = cmp.Or(pour(f, content), f.Sync(), f.Close())

@@ -27,7 +27,11 @@ func Commands() []op.Command {
 		Examples: []string{"piccolo cp dump.sql shop/db:/tmp", "piccolo cp shop/web/2:/var/log/nginx ./logs"},
 		Action:   op.Custom(copyFiles),
 	}, {
-		Path: "port-forward", Args: "APP/SERVICE PORTS", Synopsis: "[APP/]SERVICE PORTS", Project: true, Usage: "forward a local TCP port to a container",
+		Path:     "port-forward",
+		Args:     "APP/SERVICE PORTS",
+		Synopsis: "[APP/]SERVICE PORTS",
+		Project:  true,
+		Usage:    "forward a local TCP port to a container",
 		Help: "PORTS is LOCAL:PORT, or one number for both. Listens on 127.0.0.1 until Ctrl-C; LOCAL 0 selects a free port. The " +
 			"container need not publish the port. APP/SERVICE/SLOT selects an instance. Requires the right to exec.",
 		Examples: []string{"piccolo port-forward shop/db 5432", "piccolo port-forward shop/web/2 8080:80"},
@@ -45,7 +49,7 @@ var targetPattern = lean.Regexp(`^([a-z0-9-]+)/([a-z0-9-]+)(?:/([\w.-]+))?$`)
 
 func parseTarget(text string) (Target, bool) {
 	if m := targetPattern.FindStringSubmatch(text); m != nil {
-		return Target{m[1], m[2], m[3]}, true
+		return Target{App: m[1], Service: m[2], Slot: m[3]}, true
 	}
 	return Target{}, false
 }
@@ -98,12 +102,13 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 	}
 	switch t := op.TerminalOf(ctx); {
 	case arg.First == "-" && t.InIsTerminal, arg.Second == "-" && t.OutIsTerminal:
-		return op.Output{}, api.Invalidf("- stands for a tar archive, which needs a pipe or a file").WithHint("to print a file, append `| tar xO`")
+		return op.Output{}, api.Invalidf("- stands for a tar archive, which needs a pipe or a file").
+			WithHint("to print a file, append `| tar xO`")
 	case arg.First == "-":
-		_, err := Write.Call(ctx, c, WriteRequest{destination, to, t.In})
+		_, err := Write.Call(ctx, c, WriteRequest{Target: destination, Path: to, Archive: t.In})
 		return op.Output{Quiet: true}, err
 	case arg.Second == "-":
-		_, err := Read.Call(ctx, c, ReadRequest{source, from, t.Out})
+		_, err := Read.Call(ctx, c, ReadRequest{Target: source, Path: from, Archive: t.Out})
 		return op.Output{Quiet: true}, err
 	}
 	local := tree{top: "/", open: os.OpenRoot, uid: -1, gid: -1}
@@ -113,12 +118,12 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 	counted := op.Counting(ctx, "copying "+arg.First, 0, w)
 	produce := func() error { return local.pack(counted, from) }
 	consume := func() error {
-		_, err := Write.Call(ctx, c, WriteRequest{destination, to, r})
+		_, err := Write.Call(ctx, c, WriteRequest{Target: destination, Path: to, Archive: r})
 		return err
 	}
 	if source.App != "" {
 		produce = func() error {
-			_, err := Read.Call(ctx, c, ReadRequest{source, from, counted})
+			_, err := Read.Call(ctx, c, ReadRequest{Target: source, Path: from, Archive: counted})
 			return err
 		}
 		consume = func() error {
@@ -140,7 +145,8 @@ func copyFiles(ctx context.Context, c op.Doer, arg arguments) (op.Output, error)
 	endedFirst := len(failed) > 0
 	cancel()
 	_ = r.Close()
-	if cause := <-failed; endedFirst {
+	cause := <-failed
+	if endedFirst {
 		err = cmp.Or(cause, err)
 	}
 	return op.Output{Value: op.Outcome{Done: "copied"}, Text: "Copied " + arg.First + " to " + arg.Second}, err
@@ -170,7 +176,8 @@ func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
 			WithHint("choose another local port, or write 0:%d for a free one", port)
 	}
 	defer listener.Close()
-	if _, err := Connect.Call(ctx, c, ConnectRequest{target, int(port), true, strings.NewReader(""), io.Discard}); err != nil {
+	probe := ConnectRequest{Target: target, Port: int(port), Check: true, In: strings.NewReader(""), Out: io.Discard}
+	if _, err := Connect.Call(ctx, c, probe); err != nil {
 		return op.Output{}, err
 	}
 	note := op.TerminalOf(ctx).Note
@@ -188,7 +195,8 @@ func forward(ctx context.Context, c op.Doer, arg arguments) (op.Output, error) {
 		open.Go(func() {
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-			if _, err := Connect.Call(ctx, c, ConnectRequest{target, int(port), false, conn, conn}); err != nil && ctx.Err() == nil {
+			request := ConnectRequest{Target: target, Port: int(port), Check: false, In: conn, Out: conn}
+			if _, err := Connect.Call(ctx, c, request); err != nil && ctx.Err() == nil {
 				note("connection from " + conn.RemoteAddr().String() + ": " + err.Error())
 			}
 		})

@@ -39,8 +39,10 @@ type ReadRequest struct {
 
 // Read downloads a file or directory as a tar archive.
 var Read = op.Op[ReadRequest, op.None]{
-	ID: "readContainerFiles", Route: "GET /api/v1/apps/{app}/services/{service}/files", Summary: "copy files from a container",
-	Needs: auth.ContainersExec, Flags: op.Long | op.HandlerAudits,
+	ID:      "readContainerFiles",
+	Route:   "GET /api/v1/apps/{app}/services/{service}/files",
+	Summary: "copy files from a container",
+	Needs:   auth.ContainersExec, Flags: op.Long | op.HandlerAudits,
 	On:    func(r ReadRequest) auth.Resource { return auth.OfApp(r.App) },
 	Audit: func(r ReadRequest) (string, string) { return "copy from", r.String() + ":" + r.Path },
 	Check: func(r ReadRequest) error { return checkPath(r.Path) },
@@ -57,8 +59,10 @@ type WriteRequest struct {
 // Write unpacks a tar archive of one file, or of a directory followed by its contents. A file is replaced only by a
 // complete copy.
 var Write = op.Op[WriteRequest, op.None]{
-	ID: "writeContainerFiles", Route: "PUT /api/v1/apps/{app}/services/{service}/files", Summary: "copy files to a container",
-	Needs: auth.ContainersExec, Flags: op.Long | op.HandlerAudits,
+	ID:      "writeContainerFiles",
+	Route:   "PUT /api/v1/apps/{app}/services/{service}/files",
+	Summary: "copy files to a container",
+	Needs:   auth.ContainersExec, Flags: op.Long | op.HandlerAudits,
 	On:    func(r WriteRequest) auth.Resource { return auth.OfApp(r.App) },
 	Audit: func(r WriteRequest) (string, string) { return "copy to", r.String() + ":" + r.Path },
 	Check: func(r WriteRequest) error { return checkPath(r.Path) },
@@ -87,8 +91,10 @@ type ConnectRequest struct {
 // Connect opens a TCP connection from inside a container to one of its ports. The bodies of the request and the
 // response carry the two directions at the same time.
 var Connect = op.Op[ConnectRequest, op.None]{
-	ID: "connectToContainer", Route: "POST /api/v1/apps/{app}/services/{service}/connect", Summary: "connect to a container's port",
-	Needs: auth.ContainersExec, Flags: op.Long | op.HandlerAudits,
+	ID:      "connectToContainer",
+	Route:   "POST /api/v1/apps/{app}/services/{service}/connect",
+	Summary: "connect to a container's port",
+	Needs:   auth.ContainersExec, Flags: op.Long | op.HandlerAudits,
 	On: func(r ConnectRequest) auth.Resource { return auth.OfApp(r.App) },
 	Audit: func(r ConnectRequest) (string, string) {
 		return "forward port", r.String() + ":" + strconv.Itoa(r.Port)
@@ -122,7 +128,8 @@ func Serve(h *feature.Host) {
 			enter = h.Cluster.Enter
 		}
 		return enter(ctx, p, t.App, t.Service, t.Slot, operation, resource, func(node, container string) error {
-			if j.Container = container; use == nil {
+			j.Container = container
+			if use == nil {
 				return nil
 			}
 			s, err := h.Open(ctx, node, Command, j)

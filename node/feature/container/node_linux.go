@@ -104,7 +104,8 @@ func privileged(ctx context.Context, program string, j job, use func(*net.UnixCo
 	status, _ := io.ReadAll(io.LimitReader(ours[1], 64<<10)) // a failed read leaves invalid JSON
 	var problem *api.Problem
 	if json.Unmarshal(status, &problem) != nil {
-		return api.Unavailablef("piccolo %s ended unexpectedly: %.300q", Command, status).WithHint("check the node's free memory")
+		return api.Unavailablef("piccolo %s ended unexpectedly: %.300q", Command, status).
+			WithHint("check the node's free memory")
 	} else if problem != nil {
 		return problem.Err()
 	}
@@ -164,7 +165,12 @@ func (j job) run(ctx context.Context) error {
 		return connect(ctx, network, j.Port)
 	}
 	owner := info.Sys().(*syscall.Stat_t)
-	files := tree{process + "/root", func(dir string) (*os.Root, error) { return root.OpenRoot("." + dir) }, int(owner.Uid), int(owner.Gid), "", ""}
+	files := tree{
+		top:  process + "/root",
+		open: func(dir string) (*os.Root, error) { return root.OpenRoot("." + dir) },
+		uid:  int(owner.Uid),
+		gid:  int(owner.Gid),
+	}
 	return j.copy(files)
 }
 
@@ -191,7 +197,8 @@ func connect(ctx context.Context, namespace *os.File, port int) error {
 	for _, a := range addresses {
 		host, _, _ := strings.Cut(a.String(), "/")
 		c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
-		if first = cmp.Or(first, err); err != nil {
+		if err != nil {
+			first = cmp.Or(first, err)
 			continue
 		}
 		f, err := c.(*net.TCPConn).File()
@@ -201,5 +208,6 @@ func connect(ctx context.Context, namespace *os.File, port int) error {
 		defer f.Close()
 		return unix.Sendmsg(unix.Stdin, []byte{0}, unix.UnixRights(int(f.Fd())), nil, 0)
 	}
-	return api.Conflictf("cannot connect to port %d in the container: %v", port, first).WithHint("check that the service listens on that port")
+	return api.Conflictf("cannot connect to port %d in the container: %v", port, first).
+		WithHint("check that the service listens on that port")
 }

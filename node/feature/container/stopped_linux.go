@@ -22,12 +22,17 @@ import (
 // because such a container may still name an earlier location of its data.
 func (j *job) findMount(ctx context.Context, engine *podman.Engine, plan []workload.Instance, c podman.Container) error {
 	at := slices.IndexFunc(plan, func(i workload.Instance) bool { return i.ID == c.Labels[workload.LabelInstance] })
-	if j.Source, j.Target = "", ""; j.Port != 0 || c.PID != 0 && (at < 0 || !plan[at].Stopped) {
+	j.Source, j.Target = "", ""
+	plannedToStop := at >= 0 && plan[at].Stopped
+	running := c.PID != 0 && !plannedToStop
+	if j.Port != 0 || running {
 		return nil
-	} else if at < 0 {
+	}
+	if at < 0 {
 		return api.Conflictf("the container is being removed")
 	}
-	i, file := plan[at], cmp.Or(j.Read, j.Write)
+	i := plan[at]
+	file := cmp.Or(j.Read, j.Write)
 	m, volume := mountOf(i, c, path.Clean(file))
 	switch {
 	case i.Wait != "":
@@ -46,7 +51,8 @@ func (j *job) findMount(ctx context.Context, engine *podman.Engine, plan []workl
 		}
 		n := slices.IndexFunc(all, func(v podman.Volume) bool { return v.Name == volume })
 		if n < 0 || all[n].Driver != "local" || all[n].Options["device"]+all[n].Options["type"] != "" {
-			return api.Conflictf("the volume at %s is mounted only while the service runs", m.Target).WithHint("run `piccolo app start %s` first", i.App)
+			return api.Conflictf("the volume at %s is mounted only while the service runs", m.Target).
+				WithHint("run `piccolo app start %s` first", i.App)
 		}
 		dir = all[n].Mountpoint
 	}
