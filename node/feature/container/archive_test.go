@@ -66,14 +66,14 @@ func TestCopy(t *testing.T) {
 			err = to.unpack(&archive, c.to, "")
 		}
 		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("copy %+v: error = %v, want refusal %q", c, err, c.refusal)
 		}
 	}
 	wantFiles(t, to, map[string]string{"link": "->/srv", "srv/old": "new", "srv/renamed/empty": "",
 		"srv/d/kept": "kept", "srv/d/a": "new", "srv/d/e/empty": "", "srv/d/l": "->/etc/passwd"})
 	for name, want := range map[string]fs.FileMode{"/srv/old": 0o600, "/srv/d/a": 0o700} {
 		if info, err := os.Stat(to.top + name); err != nil || info.Mode()&^0o055 != want {
-			t.Errorf("%s: %v, %v", name, info.Mode(), err)
+			t.Errorf("mode of %s = %v, %v; want %v, ignoring the bits 055", name, info.Mode(), err, want)
 		}
 	}
 }
