@@ -21,7 +21,10 @@ const maxExpected = 256
 
 // List lists the expected boards by name, including those that have joined.
 var List = op.Op[op.None, []topology.ExpectedNode]{
-	ID: "listExpectedNodes", Route: "GET /api/v1/expected-nodes", Summary: "list the expected boards", Needs: auth.TokensRead,
+	ID:      "listExpectedNodes",
+	Route:   "GET /api/v1/expected-nodes",
+	Summary: "list the expected boards",
+	Needs:   auth.TokensRead,
 }
 
 // Put allows a board to join once with a token for expected boards. It replaces any entry with the same name, which
@@ -47,7 +50,12 @@ type server struct {
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	s := server{h, feature.Open[topology.ExpectedNode](h, records.Kind{
-		Prefix: "expected", Tag: "expected-node", Noun: "expected board", List: "piccolo node expect ls", Format: 1, Limit: maxExpected,
+		Prefix:    "expected",
+		Tag:       "expected-node",
+		Noun:      "expected board",
+		List:      "piccolo node expect ls",
+		Format:    1,
+		Limit:     maxExpected,
 		Unplanned: true,
 	})}
 	op.Handle(h.Router, List, func(context.Context, auth.Principal, op.None) ([]topology.ExpectedNode, error) {
@@ -105,7 +113,9 @@ func (s server) claim(ctx context.Context, r workload.Registration) (workload.Re
 	if err := topology.ValidateLabels(labels); err != nil {
 		return r, nil, topology.Invalidf("combined labels of the SD card and expected board %s: %w", e.Name, err)
 	}
-	r.Name, r.Labels, e.NodeID = e.Name, labels, r.NodeID
+	r.Name = e.Name
+	r.Labels = labels
+	e.NodeID = r.NodeID
 	ops, err := records.Writer{}.Ops(ctx, s.boards.Put(rows[i].Key, rows[i].Revision, e))
 	return r, ops, err
 }
