@@ -65,7 +65,13 @@ func (a *agent) synchronize(ctx context.Context) {
 			plan = *p
 			a.node.Apply(plan)
 		}
-		r := workload.Report{Node: a.ID, Complete: true, Format: topology.Format, Platform: topology.Platform{Arch: arch}, Features: a.node.Reports()}
+		r := workload.Report{
+			Node:     a.ID,
+			Complete: true,
+			Format:   topology.Format,
+			Platform: topology.Platform{Arch: arch},
+			Features: a.node.Reports(),
+		}
 		if fill := a.fill.Load(); fill != nil {
 			(*fill)(plan, &r)
 		}

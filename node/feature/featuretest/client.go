@@ -33,7 +33,8 @@ func (n *Node) SubService() *api.Service {
 
 func (c *Cluster) client(s *api.Service, p auth.Principal) op.Doer {
 	return client{c.Handler(func(o *rest.HandlerOptions) {
-		o.Service, o.Authenticate = s, func(context.Context, string) (auth.Principal, error) { return p, nil }
+		o.Service = s
+		o.Authenticate = func(context.Context, string) (auth.Principal, error) { return p, nil }
 	})}
 }
 
@@ -47,7 +48,8 @@ func (c client) Do(ctx context.Context, method, path string, in, out any) (*time
 			return nil, err
 		}
 	}
-	r, w := httptest.NewRequestWithContext(ctx, method, "https://localhost"+path, &body), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(ctx, method, "https://localhost"+path, &body)
+	w := httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer test")
 	r.Header.Set("Content-Type", "application/json")
 	c.handler.ServeHTTP(w, r)

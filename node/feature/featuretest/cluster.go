@@ -67,7 +67,8 @@ func Start(t *testing.T, features ...func(*feature.Host)) *Cluster {
 	c.Main = c.firstNode()
 
 	storeOptions := storetest.Options(t)
-	storeOptions.Name, storeOptions.Logger = c.Main.ID, c.logger
+	storeOptions.Name = c.Main.ID
+	storeOptions.Logger = c.logger
 	storeOptions.FreeSpace = func(string) (uint64, error) {
 		if c.Full.Load() {
 			return 0, nil
@@ -113,7 +114,9 @@ func (c *Cluster) seed() *master.Seed {
 	c.Must(err)
 	join, joinRecord, err := auth.NewJoinToken(auth.JoinOptions{Fingerprint: c.CA.Fingerprint(), Now: c.Now()})
 	c.Must(err)
-	c.Token, c.tokenID, c.joinToken = auth.Secret(admin.Reveal()), admin.ID, join.Reveal()
+	c.Token = auth.Secret(admin.Reveal())
+	c.tokenID = admin.ID
+	c.joinToken = join.Reveal()
 	return &master.Seed{
 		Cluster: topology.ClusterTopology{ID: clusterID, Name: "home", Type: topology.TypeBasic, Config: topology.DefaultConfig()},
 		Node: topology.Node{
@@ -127,11 +130,14 @@ func (c *Cluster) seed() *master.Seed {
 }
 
 func (c *Cluster) serve(m *master.Master, o api.Options) *api.Service {
-	o.Knowledge, o.Fingerprint, o.Now = knowledge{c.Master, c.Now()}, c.CA.Fingerprint(), c.Now
+	o.Knowledge = knowledge{c.Master, c.Now()}
+	o.Fingerprint = c.CA.Fingerprint()
+	o.Now = c.Now
 	s, err := api.New(o)
 	c.Must(err)
 	h := feature.NewHost(s, m)
-	h.Identity, h.Node = c.Main.Identity, &feature.Node{ID: c.Main.ID}
+	h.Identity = c.Main.Identity
+	h.Node = &feature.Node{ID: c.Main.ID}
 	for _, serve := range c.features {
 		serve(h)
 	}
@@ -186,7 +192,8 @@ func (c *Cluster) WantAudit(want ...string) {
 		for _, e := range entries {
 			got = append(got, e.User+" "+e.Action+" "+e.Operation+" "+e.Resource+": "+e.Outcome)
 		}
-		if slices.Sort(got); slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		slices.Sort(got)
+		if slices.Equal(got, slices.Sorted(slices.Values(want))) {
 			return ""
 		}
 		return "it has:\n" + strings.Join(got, "\n")

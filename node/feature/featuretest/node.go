@@ -47,7 +47,8 @@ func (c *Cluster) NewNode(name string) *Node {
 
 func (c *Cluster) firstNode() *Node {
 	n := c.NewNode("main")
-	chain, err := c.CA.SignNode(n.Registration().CSR, pki.NodeProfile{ID: n.ID, Role: topology.RoleMaster, IPs: []netip.Addr{netip.MustParseAddr(ip)}})
+	profile := pki.NodeProfile{ID: n.ID, Role: topology.RoleMaster, IPs: []netip.Addr{netip.MustParseAddr(ip)}}
+	chain, err := c.CA.SignNode(n.Registration().CSR, profile)
 	c.Must(err)
 	n.certify(chain)
 	return n

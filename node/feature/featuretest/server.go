@@ -18,7 +18,13 @@ func (c *Cluster) Handler(changes ...func(*rest.HandlerOptions)) *rest.Handler {
 	c.t.Helper()
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "piccolo_test_total", Help: "Only for tests."}))
-	o := rest.HandlerOptions{Service: c.Service, Hub: c.Hub, Authenticate: c.Master.Authenticate, Metrics: metrics, LocalUser: uint32(os.Getuid())}
+	o := rest.HandlerOptions{
+		Service:      c.Service,
+		Hub:          c.Hub,
+		Authenticate: c.Master.Authenticate,
+		Metrics:      metrics,
+		LocalUser:    uint32(os.Getuid()),
+	}
 	for _, change := range changes {
 		change(&o)
 	}
