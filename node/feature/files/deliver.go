@@ -16,7 +16,8 @@ import (
 func (f *Files) deliver(ctx context.Context, i workload.Instance, settled bool) error {
 	for name, id := range i.Spec.Deliveries(i.App) {
 		own := workload.OwnPath(i.App, name)
-		path, d := cmp.Or(i.Homes[own].Dir, own), transfer.Delivery{ID: id, Plain: own, Revision: i.Revision}
+		path := cmp.Or(i.Homes[own].Dir, own)
+		d := transfer.Delivery{ID: id, Plain: own, Revision: i.Revision}
 		at := slices.IndexFunc(i.Spec.Secrets, func(u workload.SecretUse) bool { return u.Fills == name })
 		current, due := d.Due(path, at >= 0)
 		if !due {

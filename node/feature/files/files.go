@@ -321,7 +321,10 @@ func (f *Files) Login(ctx context.Context, secret string) ([]byte, error) {
 // Apply sets the instances that the node runs and the hosts that it serves. It removes unused files from RAM.
 func (f *Files) Apply(instances []workload.Instance, hosts []workload.Web) error {
 	f.mu.Lock()
-	f.instances, f.hosts, f.plan, f.whole = instances, hosts, f.plan+1, false
+	f.instances = instances
+	f.hosts = hosts
+	f.plan++
+	f.whole = false
 	f.mu.Unlock()
 	f.Wake()
 	used := map[string]bool{}
@@ -413,7 +416,8 @@ func (f *Files) gather(ctx context.Context) error {
 		return nil
 	}
 	var missing error
-	names, uses := map[string]bool{}, websiteFiles(hosts)
+	names := map[string]bool{}
+	uses := websiteFiles(hosts)
 	for _, i := range instances {
 		for _, image := range i.Spec.Images() {
 			if r, err := workload.ParseImageRef(image); err == nil {

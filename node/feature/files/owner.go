@@ -43,7 +43,8 @@ func (f *Files) giveToUser(ctx context.Context, i workload.Instance) error {
 		return err
 	}
 	// Root can read any file, and an entry point may hand over to the file's owner.
-	if uid == 0 && !slices.ContainsFunc(i.Spec.CapDrop, func(c string) bool { return c == "ALL" || strings.HasSuffix(c, "DAC_OVERRIDE") }) {
+	dropsOverride := func(c string) bool { return c == "ALL" || strings.HasSuffix(c, "DAC_OVERRIDE") }
+	if uid == 0 && !slices.ContainsFunc(i.Spec.CapDrop, dropsOverride) {
 		return nil
 	}
 	for _, dir := range empty {

@@ -79,7 +79,8 @@ func (f *Files) scratch() string { return filepath.Join(f.opts.Directories, ".pa
 func remove(dir string) error {
 	_ = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error { // RemoveAll reports what remains
 		if err == nil && d.IsDir() {
-			_, _ = os.Lchown(name, os.Geteuid(), -1), os.Chmod(name, 0o700)
+			_ = os.Lchown(name, os.Geteuid(), -1)
+			_ = os.Chmod(name, 0o700)
 		}
 		return nil
 	})
@@ -122,7 +123,9 @@ func (x *extractor) archive(compressed io.Reader) error {
 		} else if err != nil {
 			return err
 		}
-		if x.bytes, x.files = x.bytes-max(h.Size, 0), x.files-1; x.bytes < 0 || x.files < 0 {
+		x.bytes -= max(h.Size, 0)
+		x.files--
+		if x.bytes < 0 || x.files < 0 {
 			return errors.New("it is too large")
 		}
 		if err := x.entry(h, archive); err != nil {
@@ -172,7 +175,8 @@ func (x *extractor) finish() error {
 		name, _ := filepath.Rel(x.root.Name(), file) // file is below the root
 		h := cmp.Or(x.dirs[name], &tar.Header{Mode: 0o755})
 		if h.Mode&0o004 != 0 { // the daemon and Podman may have to create mount points
-			h.Uid, h.Gid, h.Mode = 0, 0, h.Mode|0o111
+			h.Uid, h.Gid = 0, 0
+			h.Mode |= 0o111
 		}
 		return x.attributes(name, h)
 	})
