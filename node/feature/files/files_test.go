@@ -102,9 +102,8 @@ func (b *board) provided(i workload.Instance) (string, error) {
 	return string(content), err
 }
 
-// TestFilesAfterAReboot: what was kept while a master was there is there without one,
-// sealed; what no instance uses is not.
-func TestFilesAfterAReboot(t *testing.T) {
+// The cache is encrypted, and holds only the files that an instance uses.
+func TestCachedFilesNeedNoMasterAfterAReboot(t *testing.T) {
 	t.Parallel()
 	disk := filepath.Join(t.TempDir(), "sealed")
 	b := &board{master: &fakeMaster{version: "v1", content: map[string]string{"db": "hunter2", "registry-ghcr.io": "eve:pw", "shop.example.org": "certificate"}}, here: true}
@@ -161,8 +160,8 @@ func TestFilesAfterAReboot(t *testing.T) {
 	}
 }
 
-// TestDamagedCopy is told of once, waits with the reason, and is mended by a master.
-func TestDamagedCopy(t *testing.T) {
+// The damage is reported once. Until a master is reachable, the instance waits with that reason.
+func TestDamagedCopyIsFetchedAgain(t *testing.T) {
 	t.Parallel()
 	disk := filepath.Join(t.TempDir(), "sealed")
 	b := &board{master: &fakeMaster{version: "v1", content: map[string]string{"db": "hunter2"}}, here: true}
@@ -174,7 +173,7 @@ func TestDamagedCopy(t *testing.T) {
 	path := filepath.Join(disk, "secret-db-v1")
 	sealed, err := os.ReadFile(path)
 	if err != nil || bytes.Contains(sealed, []byte("hunter2")) {
-		t.Fatalf("%q, %v", sealed, err)
+		t.Fatalf("cached copy = %q, %v; want a file without the plaintext", sealed, err)
 	}
 	if err := os.WriteFile(path, sealed[:20], 0o600); err != nil {
 		t.Fatal(err)
@@ -183,7 +182,7 @@ func TestDamagedCopy(t *testing.T) {
 	b.here = false
 	for range 3 {
 		if _, err := b.provided(i); err == nil || !strings.Contains(err.Error(), "provide secret db: this node's copy is damaged") || !strings.Contains(err.Error(), "no master is reachable") {
-			t.Fatalf("%v", err)
+			t.Fatalf("error = %v, want it to name the damaged copy and the unreachable masters", err)
 		}
 	}
 	if len(b.said) != 1 || !strings.HasPrefix(b.said[0], "FileDamaged this node's copy of secret db is damaged") {
@@ -191,15 +190,14 @@ func TestDamagedCopy(t *testing.T) {
 	}
 	b.here = true
 	if got, err := b.provided(i); err != nil || got != "hunter2" {
-		t.Fatalf("%q, %v", got, err)
+		t.Fatalf("provided secret = %q, %v; want hunter2", got, err)
 	}
-	if mended, err := os.ReadFile(path); err != nil || len(mended) != len(sealed) {
-		t.Errorf("%d bytes, %v", len(mended), err)
+	if repaired, err := os.ReadFile(path); err != nil || len(repaired) != len(sealed) {
+		t.Errorf("size of the repaired copy = %d, %v; want %d", len(repaired), err, len(sealed))
 	}
 }
 
-// TestCopyOnAFullDisk is made as soon as there is room.
-func TestCopyOnAFullDisk(t *testing.T) {
+func TestCopyIsWrittenOnceTheDiskHasSpace(t *testing.T) {
 	t.Parallel()
 	disk := filepath.Join(t.TempDir(), "sealed")
 	if err := os.WriteFile(disk, nil, 0o600); err != nil { // nothing can be put into it
@@ -225,8 +223,7 @@ func TestCopyOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestMountedFile: the copy of what an older container has stays until that is gone.
-func TestMountedFile(t *testing.T) {
+func TestCopyStaysWhileAnOldContainerMountsIt(t *testing.T) {
 	t.Parallel()
 	disk := filepath.Join(t.TempDir(), "sealed")
 	b := &board{master: &fakeMaster{version: "v1", content: map[string]string{"db": "old"}}, here: true}
@@ -253,9 +250,7 @@ func TestMountedFile(t *testing.T) {
 	}
 }
 
-// TestSupersededFile: an instance of an older version keeps nothing from being
-// looked after.
-func TestSupersededFile(t *testing.T) {
+func TestSupersededFileDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	disk := filepath.Join(t.TempDir(), "sealed")
 	b := &board{master: &fakeMaster{version: "v2", content: map[string]string{"db": "new"}}, here: true}
@@ -267,11 +262,11 @@ func TestSupersededFile(t *testing.T) {
 		t.Errorf("%v, kept %s", err, b.entries(t, disk))
 	}
 	if _, err := b.provided(withSecret("db", "v1")); !errors.Is(err, errSuperseded) {
-		t.Errorf("%v", err)
+		t.Errorf("error for the old version = %v, want errSuperseded", err)
 	}
 	kept := slices.Sorted(maps.Keys(b.reported))
 	if len(kept) != 0 {
-		t.Errorf("told of %v", kept)
+		t.Errorf("reported files = %v, want none", kept)
 	}
 }
 
