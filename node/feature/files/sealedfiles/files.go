@@ -150,7 +150,8 @@ func (s *Store) Keep(names map[string]bool) error {
 	removed := false
 	for _, e := range entries {
 		if !names[e.Name()] {
-			err, removed = errors.Join(err, os.Remove(filepath.Join(s.dir, e.Name()))), true
+			err = errors.Join(err, os.Remove(filepath.Join(s.dir, e.Name())))
+			removed = true
 		}
 	}
 	if removed {
