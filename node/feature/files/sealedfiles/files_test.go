@@ -28,18 +28,17 @@ func put(t testing.TB, v *Store, name, content string) bool {
 	return written
 }
 
-func TestOptions(t *testing.T) {
+func TestOpenRejectsInvalidOptions(t *testing.T) {
 	t.Parallel()
 	for _, o := range []Options{{Dir: "x", Key: make([]byte, KeyBytes), MaxBytes: 1}, {Dir: "/x", MaxBytes: 1}, {Dir: "/x", Key: make([]byte, KeyBytes)}} {
 		if _, err := Open(o); err == nil {
-			t.Errorf("%+v is taken", o)
+			t.Errorf("Open(%+v) succeeded, want an error", o)
 		}
 	}
 }
 
-// TestKept: another daemon of the same node reads it, nobody sees it on the disk,
-// and nothing is written twice.
-func TestKept(t *testing.T) {
+// Unchanged content must not be written a second time.
+func TestFilesAreEncryptedAndSurviveARestart(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "sealed")
 	v := open(t, dir, 1)
@@ -51,10 +50,10 @@ func TestKept(t *testing.T) {
 	}
 	got, err := open(t, dir, 1).Get("secret-db-1")
 	if err != nil || string(got) != "hunter3" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("Get = %q, %v; want hunter3", got, err)
 	}
 	if got, err := v.Get("empty"); err != nil || len(got) != 0 {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("Get of an empty file = %q, %v; want no content and no error", got, err)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 2 {
@@ -80,9 +79,7 @@ func TestKept(t *testing.T) {
 	}
 }
 
-// TestDamage: whatever becomes of a file, its content comes back whole or not at
-// all, and a Put mends it.
-func TestDamage(t *testing.T) {
+func TestDamagedFileIsRefusedUntilPutAgain(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "sealed")
 	v := open(t, dir, 1)
@@ -104,7 +101,7 @@ func TestDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := v.Get("a"); !errors.Is(err, ErrDamaged) {
-			t.Fatalf("%q, %v", got, err)
+			t.Fatalf("Get of a damaged file = %q, %v; want ErrDamaged", got, err)
 		}
 	})
 	if _, err := open(t, dir, 2).Get("b"); !errors.Is(err, ErrDamaged) {
@@ -120,11 +117,11 @@ func TestDamage(t *testing.T) {
 		t.Error("not written again")
 	}
 	if got, err := v.Get("a"); err != nil || string(got) != "the content" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("Get after the repair = %q, %v; want the content", got, err)
 	}
 }
 
-func TestKeep(t *testing.T) {
+func TestKeepRemovesAllOtherFiles(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "sealed")
 	v := open(t, dir, 1)
