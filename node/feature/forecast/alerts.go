@@ -86,7 +86,8 @@ func (w *watcher) step(term context.Context, _ records.Writer) (again time.Durat
 	alerts := w.memory.alerts(c, w.forecastFor(c), w.h.Cluster.Alerts(), w.h.Upgrading())
 	changed := !slices.Equal(alerts, w.list())
 	w.alertsMu.Lock()
-	w.alerts, w.term = alerts, term
+	w.alerts = alerts
+	w.term = term
 	w.alertsMu.Unlock()
 	if changed {
 		w.h.Changed()

@@ -101,7 +101,8 @@ func (s *server) forecastFor(c loss.Cluster) loss.Forecast {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !reflect.DeepEqual(&c, s.lastFacts) {
-		s.last, s.lastFacts = c.Nodes(), &c
+		s.last = c.Nodes()
+		s.lastFacts = &c
 	}
 	return s.last
 }

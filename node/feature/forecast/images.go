@@ -105,7 +105,8 @@ func (s *imageSurvey) nodes() []topology.Node {
 
 // incomplete reports whether a node has yet to confirm that it has all local images.
 func (s *imageSurvey) incomplete() bool {
-	images, nodes := s.localImages(), s.nodes()
+	images := s.localImages()
+	nodes := s.nodes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(nodes, func(n topology.Node) bool {
