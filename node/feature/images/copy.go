@@ -69,7 +69,10 @@ func verified(files [][]byte, digest string, want podman.Platform) (out copiedMa
 		children := m.children()
 		i := slices.IndexFunc(children, func(c v1.Descriptor) bool {
 			p := c.Platform
-			return byDigest[c.Digest.String()] != nil && (p == nil || want.Runs(podman.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant}))
+			if byDigest[c.Digest.String()] == nil {
+				return false
+			}
+			return p == nil || want.Runs(podman.Platform{OS: p.OS, Architecture: p.Architecture, Variant: p.Variant})
 		})
 		if i >= 0 {
 			digest = children[i].Digest.String()
@@ -82,7 +85,9 @@ func verified(files [][]byte, digest string, want podman.Platform) (out copiedMa
 	if err != nil {
 		return out, nil, fmt.Errorf("parse image configuration: %w", err)
 	}
-	out.SchemaVersion, out.MediaType, out.Config = 2, m.MediaType, *m.Config // Podman reads health checks only from Docker's type
+	out.SchemaVersion = 2
+	out.MediaType = m.MediaType // Podman reads health checks only from Docker's type
+	out.Config = *m.Config
 	layerType := types.OCIUncompressedLayer
 	if m.MediaType == types.DockerManifestSchema2 {
 		layerType = types.DockerUncompressedLayer
@@ -120,7 +125,8 @@ func (l *Local) fromNode(ctx context.Context, r workload.ImageRef, ref string, o
 	if err != nil {
 		return podman.Image{}, err
 	}
-	store, blobs := l.opts.Store, []string{m.Config.Digest.String()}
+	store := l.opts.Store
+	blobs := []string{m.Config.Digest.String()}
 	for _, layer := range m.Layers {
 		blobs = append(blobs, layer.Digest.String())
 	}

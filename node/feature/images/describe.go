@@ -29,7 +29,8 @@ func readManifest(b []byte) (manifest, error) {
 		return m, fmt.Errorf("parse manifest: %w", err)
 	}
 	if m.MediaType == "" { // optional in OCI
-		if m.MediaType = types.OCIManifestSchema1; m.Manifests != nil {
+		m.MediaType = types.OCIManifestSchema1
+		if m.Manifests != nil {
 			m.MediaType = types.OCIImageIndex
 		}
 	}

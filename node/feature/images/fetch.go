@@ -61,7 +61,10 @@ type Fetcher struct {
 func NewFetcher(store *Store, sources func(digest string) []Source, logger *slog.Logger) *Fetcher {
 	return &Fetcher{
 		store: store, sources: sources, slots: semaphore.NewWeighted(maxFetches), logger: logger, now: time.Now,
-		pause: fetchPause, neighbourPause: neighbourPause, flights: map[string]chan struct{}{}, shunned: map[string]time.Time{},
+		pause:          fetchPause,
+		neighbourPause: neighbourPause,
+		flights:        map[string]chan struct{}{},
+		shunned:        map[string]time.Time{},
 	}
 }
 
@@ -109,7 +112,9 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, sources func(string)
 	defer f.store.Hold(digest)()
 	var errs error
 	for idle := 0; idle < fetchRounds; {
-		before, absent, denied := f.store.Partial(digest), true, false
+		before := f.store.Partial(digest)
+		absent := true
+		denied := false
 		errs = nil
 		for _, s := range sources(digest) {
 			err := errNotAsked
@@ -126,7 +131,8 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, sources func(string)
 				return err
 			}
 			lacks := errors.Is(err, ErrNotFound)
-			absent, denied = absent && lacks, denied || lacks
+			absent = absent && lacks
+			denied = denied || lacks
 			errs = errors.Join(errs, fmt.Errorf("%s: %w", s.Name(), err))
 			f.logger.Debug("cannot fetch a blob from a node", "node", s.Name(), "digest", digest, "error", err)
 		}
@@ -142,7 +148,8 @@ func (f *Fetcher) fetch(ctx context.Context, digest string, sources func(string)
 			// pull.
 			break
 		}
-		if idle++; have > before {
+		idle++
+		if have > before {
 			idle = 0
 		}
 		if !wake.Sleep(ctx, f.pause) {
@@ -300,7 +307,8 @@ func (f *Fetcher) fromNeighbour(ctx context.Context, n Neighbour, digest string,
 // await waits for a neighbor to finish downloading a blob. It calls partial whenever the neighbor has a part of the blob.
 func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progress func(string), partial func()) error {
 	began := f.now()
-	moved, before := began, int64(-1)
+	moved := began
+	before := int64(-1)
 	for pause := f.neighbourPause / 16; ; pause = min(2*pause, f.neighbourPause) {
 		have, whole, coming, err := n.Progress(ctx, digest)
 		now := f.now()
@@ -312,7 +320,8 @@ func (f *Fetcher) await(ctx context.Context, n Neighbour, digest string, progres
 		case !coming:
 			return fmt.Errorf("node %s: blob %s: %w", n.Name(), Short(digest), ErrNotFound)
 		case have > before:
-			moved, before = now, have
+			moved = now
+			before = have
 		}
 		if now.Sub(moved) >= neighbourStall || now.Sub(began) >= neighbourTime {
 			return fmt.Errorf("wait for node %s to fetch blob %s: %d KiB received after %s: %w", n.Name(), Short(digest), have>>10, now.Sub(began).Round(time.Second), errSlow)
@@ -345,7 +354,8 @@ func (f *Fetcher) shun(n Neighbour, err error) {
 func (f *Fetcher) shuns() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now, out := f.now(), []string{}
+	now := f.now()
+	out := []string{}
 	for id, until := range f.shunned {
 		if !now.Before(until) {
 			delete(f.shunned, id)
@@ -425,7 +435,8 @@ func NewShares() *Shares { return &Shares{now: time.Now, all: map[shareKey]*shar
 func (s *Shares) Ask(place, digest string, who Sharer, not []string) []Sharer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, key := s.now(), shareKey{place, digest}
+	now := s.now()
+	key := shareKey{place, digest}
 	s.forget(now)
 	all := s.all[key]
 	if all == nil {
@@ -449,7 +460,8 @@ func (s *Shares) Ask(place, digest string, who Sharer, not []string) []Sharer {
 	switch {
 	case who.Address == "":
 	case known:
-		all.sharers[own].Sharer, all.sharers[own].at = who, now
+		all.sharers[own].Sharer = who
+		all.sharers[own].at = now
 	case own < maxSharers:
 		all.sharers = append(all.sharers, &sharer{Sharer: who, at: now})
 	}

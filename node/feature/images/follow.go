@@ -60,7 +60,8 @@ type follower struct {
 
 // ReadAt waits until the data may be read. It fails if the write ends without a complete blob.
 func (r *follower) ReadAt(p []byte, offset int64) (int, error) {
-	s, end := r.s, offset+int64(len(p))
+	s := r.s
+	end := offset + int64(len(p))
 	writing := func() bool { return s.writing[r.digest] && s.parts[r.digest] == r.part }
 	s.mu.Lock()
 	for writing() && (end > r.part.size || end == r.part.whole) {

@@ -105,7 +105,8 @@ func (l *Local) Pull(ctx context.Context, ref string, o podman.PullOptions, prog
 	if err != nil {
 		return podman.Image{}, fmt.Errorf("pull image %s: %w", ref, err)
 	}
-	pulls, interrupted := l.opts.Store.pulls, l.Unverified(ref)
+	pulls := l.opts.Store.pulls
+	interrupted := l.Unverified(ref)
 	if interrupted {
 		o.Suspect, err = l.repairInterrupted(ctx, ref, progress)
 	} else if o.Suspect {
@@ -386,9 +387,11 @@ func (l *Local) Prune(ctx context.Context, refs []string, grace time.Duration) (
 	}
 	wanted := map[string]bool{}
 	for _, r := range refs {
-		wanted[workload.LocalImage(r)], wanted[workload.LocalMark(r)] = true, true
+		wanted[workload.LocalImage(r)] = true
+		wanted[workload.LocalMark(r)] = true
 	}
-	now, seen := l.opts.Now(), map[string]time.Time{}
+	now := l.opts.Now()
+	seen := map[string]time.Time{}
 	var errs error
 	for _, i := range images {
 		for _, name := range i.Names {

@@ -120,7 +120,11 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 	}
 	defer direct.CloseIdleConnections()
 	var retryAfter atomic.Int64
-	registry, err := remote.NewPuller(remote.WithAuth(auth), remote.WithTransport(guarded{direct, place.Insecure, &retryAfter}), remote.WithRetryPredicate(func(error) bool { return false }))
+	registry, err := remote.NewPuller(
+		remote.WithAuth(auth),
+		remote.WithTransport(guarded{Transport: direct, insecure: place.Insecure, retryAfter: &retryAfter}),
+		remote.WithRetryPredicate(func(error) bool { return false }),
+	)
 	if err != nil {
 		return err
 	}
@@ -128,7 +132,8 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 		// Fall back to GET on failure: a HEAD response has no error message, and some registries do not support HEAD.
 		var head *v1.Descriptor
 		if head, err = registry.Head(ctx, ref); err == nil && head.Digest.String() == known {
-			out.Digest, out.Platforms = known, []string{}
+			out.Digest = known
+			out.Platforms = []string{}
 			return nil
 		}
 	}
@@ -137,11 +142,12 @@ func (o Origin) ask(ctx context.Context, place podman.Source, known string, out 
 		got, err = registry.Get(ctx, ref)
 	}
 	if after := time.Duration(retryAfter.Load()); err != nil && after > 0 {
-		return &RetryError{registryError(err), after}
+		return &RetryError{Err: registryError(err), After: after}
 	} else if err != nil {
 		return registryError(err)
 	}
-	out.Digest, out.Platforms = got.Digest.String(), []string{}
+	out.Digest = got.Digest.String()
+	out.Platforms = []string{}
 	return platformsOf(got, out)
 }
 

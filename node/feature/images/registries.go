@@ -79,7 +79,8 @@ func (c *RegistryConfig) Hosts(r workload.ImageRef) []string {
 	files, err := configFiles(c.Dir) // modification times would miss edits on a board without a clock
 	if err == nil && !slices.Equal(files, c.files) {
 		podman.ForgetSources()
-		c.files, c.parses = files, c.parses+1
+		c.files = files
+		c.parses++
 		c.parsed, c.err = parseRegistries(files)
 	}
 	if err != nil || c.err != nil {

@@ -152,7 +152,11 @@ func (g *registry) lend(logger *slog.Logger) (ref string, end func(), err error)
 		return "", nil, fmt.Errorf("start a temporary registry for Podman: %w", err)
 	}
 	g.name, g.tag = strings.ToLower(rand.Text())+"/image", "lent"
-	server := &http.Server{Handler: g, ReadHeaderTimeout: 5 * time.Second, ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug)}
+	server := &http.Server{
+		Handler:           g,
+		ReadHeaderTimeout: 5 * time.Second,
+		ErrorLog:          slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
+	}
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {

@@ -135,7 +135,9 @@ func (o Origin) connect(ctx context.Context, place podman.Source) (*upstream, er
 	}
 	direct.ForceAttemptHTTP2 = false // canceling a stalled request must close its connection
 	u := &upstream{repository: ref.Context(), close: direct.CloseIdleConnections}
-	u.transport, err = transport.NewWithContext(ctx, u.repository.Registry, auth, guarded{direct, place.Insecure, new(atomic.Int64)}, []string{ref.Scope(transport.PullScope)})
+	guard := guarded{Transport: direct, insecure: place.Insecure, retryAfter: new(atomic.Int64)}
+	scopes := []string{ref.Scope(transport.PullScope)}
+	u.transport, err = transport.NewWithContext(ctx, u.repository.Registry, auth, guard, scopes)
 	if err == nil {
 		u.root, err = u.get(ctx, ref.Identifier())
 	}
@@ -184,15 +186,19 @@ func (u *upstream) Blob(ctx context.Context, digest string, offset int64) (io.Re
 	ctx, cancel := context.WithCancel(ctx)
 	stall := time.AfterFunc(upstreamStall, cancel)
 	response, err := (&http.Client{Transport: u.transport}).Do(request.WithContext(ctx))
-	if stall.Stop(); err != nil {
+	stall.Stop()
+	if err != nil {
 		cancel()
 		return nil, 0, cmp.Or(errors.Unwrap(err), err) // without the URL, which may be signed
 	}
-	body := stallReader{response.Body, stall, cancel}
-	switch status := response.StatusCode; {
+	body := stallReader{body: response.Body, stall: stall, cancel: cancel}
+	status := response.StatusCode
+	wholeBlob := offset == 0 && status == http.StatusOK
+	restOfBlob := offset > 0 && status == http.StatusPartialContent
+	switch {
 	case status == http.StatusRequestedRangeNotSatisfiable:
 		err = ErrOffset
-	case response.ContentLength >= 0 && (offset == 0 && status == http.StatusOK || offset > 0 && status == http.StatusPartialContent):
+	case response.ContentLength >= 0 && (wholeBlob || restOfBlob):
 		return body, offset + response.ContentLength, nil
 	default: // not retried: Podman takes over, and reports what is wrong
 		err = fmt.Errorf("%w: status %d", ErrNotFound, status)

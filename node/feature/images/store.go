@@ -178,7 +178,8 @@ func (s *Store) Claim(digest string) (int64, bool) {
 	if !ok {
 		return 0, false
 	}
-	b.used, b.claimed = s.opts.Now(), !s.kept[digest] && !b.shared
+	b.used = s.opts.Now()
+	b.claimed = !s.kept[digest] && !b.shared
 	return b.size, true
 }
 
@@ -186,7 +187,8 @@ func (s *Store) markShared(digest string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if b := s.blobs[digest]; b != nil {
-		b.shared, b.claimed = true, false
+		b.shared = true
+		b.claimed = false
 	}
 }
 
@@ -415,7 +417,8 @@ func (s *Store) begin(digest string, offset, size int64) (done bool, have int64,
 		}
 		return false, offset, err
 	}
-	part.used, part.whole = s.opts.Now(), size
+	part.used = s.opts.Now()
+	part.whole = size
 	s.parts[digest] = part
 	return false, offset, nil
 }
@@ -460,7 +463,9 @@ func (s *Store) end(digest string, have int64) {
 		return
 	}
 	if p := s.parts[digest]; p != nil {
-		p.size, p.whole, p.used = have, 0, s.opts.Now()
+		p.size = have
+		p.whole = 0
+		p.used = s.opts.Now()
 	}
 }
 
@@ -513,7 +518,8 @@ func (w *partWriter) copyFrom(r io.Reader, size int64) error {
 	if err := w.f.Truncate(w.have); err != nil { // discard trailing data left by a crash
 		return err
 	}
-	buf, synced := make([]byte, 64<<10), w.have
+	buf := make([]byte, 64<<10)
+	synced := w.have
 	for {
 		n, err := r.Read(buf)
 		if int64(n) > size-w.have {

@@ -76,8 +76,10 @@ func (u *unsyncedPulls) end(ref string, intact bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	m := u.markers[u.path(ref)]
-	if m.ended++; intact {
-		m.inherited, u.due = false, true
+	m.ended++
+	if intact {
+		m.inherited = false
+		u.due = true
 	}
 	u.markers[u.path(ref)] = m
 }
@@ -92,7 +94,8 @@ func (l *Local) Unsynced() bool {
 
 // Sync flushes Podman's storage to disk. Images that were pulled before the call then need no verification after a restart.
 func (l *Local) Sync(ctx context.Context) error {
-	u, finished := l.opts.Store.pulls, map[string]pullMarker{}
+	u := l.opts.Store.pulls
+	finished := map[string]pullMarker{}
 	u.mu.Lock()
 	for path, m := range u.markers {
 		if u.due && m.started == m.ended && !m.inherited {
