@@ -21,8 +21,7 @@ func fetcher(t *testing.T, limit int64, peers ...*peer) (*Fetcher, *Store) {
 	return f, s
 }
 
-// TestTwoPeers: what one has sent before it was lost is not asked for again.
-func TestTwoPeers(t *testing.T) {
+func TestFetchResumesAtTheNextPeer(t *testing.T) {
 	b := content(1, 100_000)
 	d := digestOf(b)
 	blobs := map[string][]byte{d: b}
@@ -31,7 +30,7 @@ func TestTwoPeers(t *testing.T) {
 	var reportedAt []string
 	must(t, f.Fetch(t.Context(), d, func(text string) { reportedAt = append(reportedAt, text) }))
 	if digestOf(read(t, s, d)) != d || !slices.Equal(other.asked, []string{Short(d) + "@40000"}) || len(reportedAt) == 0 {
-		t.Errorf("b was asked for %v; told %v", other.asked, reportedAt)
+		t.Errorf("b was asked for %v; progress reported at %v; want an intact blob, one request from 40000, and progress", other.asked, reportedAt)
 	}
 	must(t, f.Fetch(t.Context(), d, nil))
 	if len(lost.asked) != 1 {
@@ -39,8 +38,7 @@ func TestTwoPeers(t *testing.T) {
 	}
 }
 
-// TestBadLink: a source that always breaks off is asked until all is there.
-func TestBadLink(t *testing.T) {
+func TestFetchCompletesOverAnUnreliableLink(t *testing.T) {
 	b := content(1, 100_000)
 	p := &peer{name: "a", blobs: map[string][]byte{digestOf(b): b}, cut: 9_000}
 	f, _ := fetcher(t, 1<<20, p)
@@ -50,8 +48,7 @@ func TestBadLink(t *testing.T) {
 	}
 }
 
-// TestLiar: what is not the blob is not kept, and the next one is asked.
-func TestLiar(t *testing.T) {
+func TestWrongDataIsDiscardedForTheNextSource(t *testing.T) {
 	b := content(1, 1000)
 	blobs := map[string][]byte{digestOf(b): b}
 	f, s := fetcher(t, 1<<20, &peer{name: "liar", blobs: blobs, bad: true}, &peer{name: "b", blobs: blobs})
@@ -63,9 +60,8 @@ func TestLiar(t *testing.T) {
 	}
 }
 
-// TestNothingFollows: a part that is as long as its blob, or longer, is the blob or
-// is begun again, and who has no more than that to give is not to blame.
-func TestNothingFollows(t *testing.T) {
+// A partial file may be as long as its blob, or longer. A source that has no further bytes has not failed.
+func TestFullLengthPartIsVerifiedOrRestarted(t *testing.T) {
 	b := content(1, 1000)
 	d := digestOf(b)
 	for name, x := range map[string]struct {
@@ -94,11 +90,11 @@ func TestNothingFollows(t *testing.T) {
 	}
 }
 
-func TestNobody(t *testing.T) {
+func TestFetchDistinguishesMissingFromUnreachable(t *testing.T) {
 	d := digestOf([]byte("x"))
 	f, _ := fetcher(t, 1<<20, &peer{}, &peer{})
 	if err := f.Fetch(t.Context(), d, nil); !errors.Is(err, ErrNotFound) {
-		t.Errorf("nobody has it: %v", err)
+		t.Errorf("no source has the blob: error = %v, want ErrNotFound", err)
 	}
 	f, _ = fetcher(t, 1<<20, &peer{}, &peer{down: errBroken})
 	if err := f.Fetch(t.Context(), d, nil); !errors.Is(err, ErrUnreached) || errors.Is(err, ErrNotFound) && !errors.Is(err, errBroken) {
@@ -106,7 +102,7 @@ func TestNobody(t *testing.T) {
 	}
 	f, _ = fetcher(t, 1<<20)
 	if err := f.Fetch(t.Context(), d, nil); !errors.Is(err, ErrUnreached) {
-		t.Errorf("nobody is known: %v", err)
+		t.Errorf("no source is known: error = %v, want ErrUnreached", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -116,9 +112,9 @@ func TestNobody(t *testing.T) {
 	}
 }
 
-// TestDeadMaster: one that does not answer is asked once at most for what another does
-// not have, and more where it may be the only one that does.
-func TestDeadMaster(t *testing.T) {
+// An unresponsive master is asked at most once for a blob that another master lacks, and more often if it may be the
+// only source.
+func TestDeadMasterIsRetriedOnlyAsSoleSource(t *testing.T) {
 	b := content(1, 1000)
 	d := digestOf(b)
 	blobs := map[string][]byte{d: b}
@@ -140,8 +136,7 @@ func TestDeadMaster(t *testing.T) {
 	}
 }
 
-// TestTogether: a blob that many want crosses the link once.
-func TestTogether(t *testing.T) {
+func TestConcurrentFetchesShareOneDownload(t *testing.T) {
 	b := content(1, 100_000)
 	p := &peer{name: "a", blobs: map[string][]byte{digestOf(b): b}}
 	f, _ := fetcher(t, 1<<20, p)

@@ -81,7 +81,7 @@ func TestFollowNeighbour(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			v := newVillage(t, 2, b)
 			first, second := v.boards[0], v.boards[1]
-			first.lame, first.older = true, name == "older" // lame reports that the blob is coming
+			first.stalled, first.older = true, name == "older" // stalled reports that the blob is coming
 			v.shares.Ask("here", digestOf(b), sharerOf(0), nil)
 			sent := b
 			if name == "corrupt" {

@@ -92,8 +92,7 @@ func newRig(t *testing.T) *rig {
 	return r
 }
 
-// TestFromTheCluster: by its content, and by its name alone.
-func TestFromTheCluster(t *testing.T) {
+func TestPushedImageIsPulledByDigestOrName(t *testing.T) {
 	r := newRig(t)
 	image := picture(t, "arm64")
 	digest := spread(t, r.peer, image)
@@ -112,7 +111,7 @@ func TestFromTheCluster(t *testing.T) {
 	i, err := Describe(r.store, "app:1", digest)
 	must(t, err)
 	if !slices.Equal(i.Platforms, []string{"linux/arm64"}) || len(i.Blobs) != 5 || i.Blobs[0].Digest != digest {
-		t.Errorf("%+v", i)
+		t.Errorf("image = %+v, want linux/arm64 with 5 blobs, starting with %s", i, digest)
 	}
 	r.index["app:1"] = i
 	_, err = r.Pull(t.Context(), "app:1", podman.PullOptions{}, nil)
@@ -122,8 +121,7 @@ func TestFromTheCluster(t *testing.T) {
 	}
 }
 
-// TestIndex: of an image for several platforms only this node's is brought.
-func TestIndex(t *testing.T) {
+func TestOnlyTheNodesPlatformIsFetched(t *testing.T) {
 	r := newRig(t)
 	arm, amd := picture(t, "arm64"), picture(t, "amd64")
 	spread(t, r.peer, arm)
@@ -145,11 +143,11 @@ func TestIndex(t *testing.T) {
 	}
 	i, err := Describe(r.store, "app:1", digestOf(raw))
 	if err != nil || len(i.Blobs) != 11 || !slices.Equal(i.Platforms, []string{"linux/arm64", "linux/amd64"}) {
-		t.Errorf("%+v, %v", i, err)
+		t.Errorf("index = %+v, %v; want 11 blobs for linux/arm64 and linux/amd64", i, err)
 	}
 }
 
-func TestWrongPlatform(t *testing.T) {
+func TestImageForAnotherPlatformIsRefused(t *testing.T) {
 	r := newRig(t)
 	digest := spread(t, r.peer, picture(t, "amd64"))
 	_, err := r.Pull(t.Context(), "app:1@"+digest, podman.PullOptions{}, nil)
@@ -173,7 +171,7 @@ func TestNeverFetchesPushedImage(t *testing.T) {
 	}
 }
 
-func TestPolicies(t *testing.T) {
+func TestPullFollowsItsPolicy(t *testing.T) {
 	r := newRig(t)
 	r.engine.remote["redis:7"] = podman.Image{ID: "1", OS: "linux", Architecture: "arm64"}
 	if _, err := r.Pull(t.Context(), "redis:7", podman.PullOptions{Policy: podman.PullNever}, nil); !errors.Is(err, podman.ErrImageNotFound) || len(r.engine.pulled) > 0 {
@@ -184,14 +182,13 @@ func TestPolicies(t *testing.T) {
 		must(t, err)
 		r.engine.pulled = r.engine.pulled[:1]
 		if _, err := r.Pull(t.Context(), "redis:7", podman.PullOptions{Policy: policy}, nil); err != nil || len(r.engine.pulled) != want {
-			t.Errorf("%s: %v, %v", policy, err, r.engine.pulled)
+			t.Errorf("policy %s: error %v, pulled %v; want %d pulls", policy, err, r.engine.pulled, want)
 		}
 	}
 }
 
-// TestRegistry: what the cluster does not have comes from where its name says, with
-// the credentials for it.
-func TestRegistry(t *testing.T) {
+// An image that the cluster lacks is pulled from the registry in its name, with that registry's credentials.
+func TestOtherImagesComeFromTheirRegistry(t *testing.T) {
 	r := newRig(t)
 	d := digestOf([]byte("x"))
 	r.engine.remote["ghcr.io/x/app:1"] = podman.Image{ID: "1", OS: "linux", Architecture: "arm64"}
@@ -216,8 +213,7 @@ func TestRegistry(t *testing.T) {
 	}
 }
 
-// TestDamagedAtHome: a blob that the disk has damaged comes again with the next try.
-func TestDamagedAtHome(t *testing.T) {
+func TestDamagedLocalBlobIsFetchedAgain(t *testing.T) {
 	r := newRig(t)
 	digest := spread(t, r.peer, picture(t, "arm64"))
 	for _, b := range r.peer.blobs {
@@ -234,19 +230,16 @@ func TestDamagedAtHome(t *testing.T) {
 	must(t, err)
 }
 
-// TestOwnImageThatIsNowhere: what was built on some machine and not pushed is asked
-// of no registry.
-func TestOwnImageThatIsNowhere(t *testing.T) {
+func TestUnpushedLocalImageContactsNoRegistry(t *testing.T) {
 	r := newRig(t)
 	_, err := r.Pull(t.Context(), "localhost/mine:1", podman.PullOptions{}, nil)
 	if !errors.Is(err, podman.ErrImageNotFound) || !strings.Contains(err.Error(), "piccolo image push localhost/mine:1") || len(r.engine.pulled) > 0 {
-		t.Errorf("%v, %q", err, r.engine.pulled)
+		t.Errorf("error %v, pulled %q; want ErrImageNotFound with the advice to push, and no pull", err, r.engine.pulled)
 	}
 }
 
-// TestRepair: an image that is damaged in Podman comes again, a sound one does not,
-// and one that piccolo has not brought, or that a container uses, stays.
-func TestRepair(t *testing.T) {
+// A damaged image stays if Piccolo did not pull it, or if a container uses it.
+func TestOnlyDamagedImagesArePulledAgain(t *testing.T) {
 	r := newRig(t)
 	image := picture(t, "arm64")
 	ref := "app:1@" + spread(t, r.peer, image)
@@ -283,7 +276,7 @@ func TestRepair(t *testing.T) {
 	r.engine.blind = false
 	r.engine.damaged["2"] = true
 	if n, err := pull("mine:1", true); n != 0 || !errors.Is(err, podman.ErrImageDamaged) || !strings.Contains(err.Error(), "load it again") {
-		t.Errorf("somebody else's: %d, %v", n, err)
+		t.Errorf("image loaded by the user: %d pulls, error %v; want none, and ErrImageDamaged with advice", n, err)
 	}
 	r.engine.damaged[id.Hex], r.engine.used[id.Hex] = true, true
 	if n, err := pull(ref, true); n != 0 || !errors.Is(err, podman.ErrImageDamaged) || !errors.Is(err, podman.ErrInUse) {
@@ -291,9 +284,7 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// TestPrune: what piccolo has brought goes when nothing wants it any more, and
-// nothing of anybody else's ever.
-func TestPrune(t *testing.T) {
+func TestPruneRemovesOnlyPiccolosUnusedImages(t *testing.T) {
 	r := newRig(t)
 	digest := spread(t, r.peer, picture(t, "arm64"))
 	ref := "app:1@" + digest

@@ -27,8 +27,8 @@ type board struct {
 	n       int
 	fetcher *Fetcher
 	store   *Store
-	// deaf cannot be reached; lame gets nothing more; liar sends something else.
-	deaf, lame, liar bool
+	// An unreachable board does not answer, a stalled one downloads nothing more, and a corrupt one sends wrong data.
+	unreachable, stalled, corrupt bool
 	// older serves only complete blobs.
 	older bool
 	asked atomic.Int64
@@ -56,7 +56,7 @@ func (v *village) fetch() {
 	for _, b := range v.boards {
 		for d := range v.blobs {
 			wg.Go(func() {
-				if err := b.fetcher.Fetch(v.t.Context(), d, nil); err != nil && !b.deaf && !b.lame {
+				if err := b.fetcher.Fetch(v.t.Context(), d, nil); err != nil && !b.unreachable && !b.stalled {
 					v.t.Errorf("board %d: %v", b.n, err)
 				}
 			})
@@ -95,7 +95,7 @@ func (c counted) Read(p []byte) (int, error) {
 
 func (h townHall) Blob(_ context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
 	b := h.b.v.blobs[digest]
-	if h.b.lame {
+	if h.b.stalled {
 		return nil, 0, errBroken
 	}
 	if ends(offset, int64(len(b))) {
@@ -111,14 +111,14 @@ func (b *board) Unreachable() bool { return false }
 
 func (b *board) Progress(_ context.Context, digest string) (int64, bool, bool, error) {
 	b.asked.Add(1)
-	if b.deaf {
+	if b.unreachable {
 		return 0, false, false, errBroken
 	}
 	coming := b.fetcher.Coming(digest)
 	if size, ok := b.store.Size(digest); ok {
 		return size, true, false, nil
 	}
-	return b.store.Partial(digest), false, b.lame || coming, nil
+	return b.store.Partial(digest), false, b.stalled || coming, nil
 }
 
 func (b *board) Blob(_ context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
@@ -135,7 +135,7 @@ func (b *board) Blob(_ context.Context, digest string, offset int64) (io.ReadClo
 	if ends(offset, size) {
 		return nil, 0, errors.Join(ErrOffset, f.Close())
 	}
-	if b.liar {
+	if b.corrupt {
 		_ = f.Close()
 		return io.NopCloser(strings.NewReader(strings.Repeat("x", int(size-offset)))), size, nil
 	}
@@ -143,9 +143,7 @@ func (b *board) Blob(_ context.Context, digest string, offset int64) (io.ReadClo
 	return f, size, err
 }
 
-// TestOnceOverTheUplink: whatever the number of boards, each layer leaves the
-// master once.
-func TestOnceOverTheUplink(t *testing.T) {
+func TestEachLayerLeavesTheMasterOnce(t *testing.T) {
 	for _, boards := range []int{1, 2, 9} {
 		layers := [][]byte{content(1, 400_000), content(2, 300_000), content(3, 200_000), content(4, 100_000)}
 		v := newVillage(t, boards, layers...)
@@ -164,14 +162,14 @@ func TestOnceOverTheUplink(t *testing.T) {
 	}
 }
 
-// TestBadNeighbours: who cannot be reached, has lost the blob or lies costs a way
-// from afar, and is asked no more for a while.
-func TestBadNeighbours(t *testing.T) {
+// A neighbor that is unreachable, has lost the blob or sends wrong data costs a download over the uplink, and is then
+// avoided for a while.
+func TestFailingNeighborIsAvoided(t *testing.T) {
 	b := content(1, 400_000)
 	for what, spoil := range map[string]func(*board){
-		"deaf": func(b *board) { b.deaf = true },
-		"liar": func(b *board) { b.liar = true },
-		"lost": func(b *board) { b.store.Verify(); b.store.remove(blobsDir, digestOf(content(1, 400_000))) },
+		"unreachable": func(b *board) { b.unreachable = true },
+		"corrupt":     func(b *board) { b.corrupt = true },
+		"lost":        func(b *board) { b.store.Verify(); b.store.remove(blobsDir, digestOf(content(1, 400_000))) },
 	} {
 		v := newVillage(t, 2, b)
 		must(t, v.boards[0].fetcher.Fetch(t.Context(), digestOf(b), nil))
@@ -186,12 +184,10 @@ func TestBadNeighbours(t *testing.T) {
 	}
 }
 
-// TestLameNeighbour: one that is to fetch a blob and gets nothing of it is waited
-// for until it is plain that nothing comes.
-func TestLameNeighbour(t *testing.T) {
+func TestWaitForAStalledNeighborTimesOut(t *testing.T) {
 	b := content(1, 400_000)
 	v := newVillage(t, 2, b)
-	v.boards[0].lame = true
+	v.boards[0].stalled = true
 	v.shares.Ask("here", digestOf(b), sharerOf(0), nil)
 	f, began := v.boards[1].fetcher, time.Now()
 	var looks atomic.Int64
@@ -203,7 +199,7 @@ func TestLameNeighbour(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	v = newVillage(t, 2, b)
-	v.boards[0].lame = true
+	v.boards[0].stalled = true
 	v.shares.Ask("here", digestOf(b), sharerOf(0), nil)
 	if err := v.boards[1].fetcher.Fetch(ctx, digestOf(b), nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended: %v", err)

@@ -56,8 +56,7 @@ func shop(t *testing.T) (host string, origin Origin, server *httptest.Server) {
 	return host, origin, server
 }
 
-// TestOrigin: what a name means at a registry with TLS and a password.
-func TestOrigin(t *testing.T) {
+func TestNameResolvesAtARegistryWithTLSAndLogin(t *testing.T) {
 	host, origin, server := shop(t)
 	arm, amd := picture(t, "arm64"), picture(t, "amd64")
 	index := mutate.AppendManifests(empty.Index,
@@ -110,7 +109,7 @@ func TestOrigin(t *testing.T) {
 	origin.Login = good
 	must(t, os.RemoveAll(filepath.Join(origin.Config, "certs.d")))
 	if _, err = resolve("arm"); err == nil || !strings.Contains(err.Error(), "certificate") {
-		t.Errorf("a certificate that nobody knows: %v", err)
+		t.Errorf("untrusted certificate: error = %v, want a refusal", err)
 	}
 	plain := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s %s without TLS", r.Method, r.URL) }))
 	defer plain.Close()
@@ -156,9 +155,8 @@ func TestUnchangedTagCostsNoPull(t *testing.T) {
 	}
 }
 
-// TestMirror: a mirror is asked first, without the login of the registry itself; what it
-// does not have the registry has.
-func TestMirror(t *testing.T) {
+// The mirror never gets the registry's login.
+func TestMirrorIsTriedBeforeTheRegistry(t *testing.T) {
 	host, origin, server := shop(t)
 	image := picture(t, "arm64")
 	tag, err := name.NewTag(host + "/app:1")
@@ -193,9 +191,8 @@ func TestMirror(t *testing.T) {
 	}
 }
 
-// TestLocation: where registries.conf puts another registry in the place of the image's own, that
-// gets its own login, and never the one of the registry in the image's name.
-func TestLocation(t *testing.T) {
+// registries.conf can replace the registry in an image's name with another location.
+func TestReplacementRegistryGetsOnlyItsOwnLogin(t *testing.T) {
 	var sent []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, _, ok := r.BasicAuth(); ok {
@@ -221,8 +218,7 @@ func TestLocation(t *testing.T) {
 	}
 }
 
-// TestRegistriesConf: names are completed as Podman does it.
-func TestRegistriesConf(t *testing.T) {
+func TestShortNamesAreCompletedAsInPodman(t *testing.T) {
 	dir := t.TempDir()
 	full := func(text string) string {
 		t.Helper()
@@ -256,8 +252,7 @@ func TestRegistriesConf(t *testing.T) {
 	}
 }
 
-// TestRegistries: a pull needs the logins of the places that registries.conf names.
-func TestRegistries(t *testing.T) {
+func TestPullNeedsLoginsForConfiguredLocations(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, "registries.conf"), []byte(`
 unqualified-search-registries = ["docker.io"]

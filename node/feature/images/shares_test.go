@@ -17,9 +17,9 @@ func namesOf(list []Sharer) (out []string) {
 	return out
 }
 
-// TestShares: the first of a place is to fetch from afar, the others are sent to
-// those before them, a few to each, and never to whom waits for them.
-func TestShares(t *testing.T) {
+// The first node of a place uses the uplink. Each node serves a few later ones, and none is sent to a node that waits
+// for it.
+func TestLaterNodesFetchFromEarlierOnes(t *testing.T) {
 	c := &clock{now: time.Now()}
 	s := NewShares()
 	s.now = func() time.Time { return c.now }
@@ -42,7 +42,7 @@ func TestShares(t *testing.T) {
 		}
 	}
 	if got := s.Ask("shed", "d", Sharer{ID: "mute"}, nil); len(got) > 0 {
-		t.Errorf("%v", got)
+		t.Errorf("sources for node mute = %v, want none", got)
 	}
 	if got := ask("shed", 1); got != "[]" {
 		t.Errorf("a node without a door is named: %s", got)

@@ -32,8 +32,7 @@ func TestWriteAndRead(t *testing.T) {
 	}
 }
 
-// TestResume: what came before a break stays, also over a restart.
-func TestResume(t *testing.T) {
+func TestPartialBlobSurvivesARestart(t *testing.T) {
 	s, _ := newStore(t, 1<<20)
 	b := content(1, 100_000)
 	d := digestOf(b)
@@ -60,9 +59,8 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// TestPowerCut: a part whose end never reached the disk is found out by its
-// digest, and begun again.
-func TestPowerCut(t *testing.T) {
+// The digest reveals that the end of a partial file never reached the disk.
+func TestPartTornByAPowerCutIsRestarted(t *testing.T) {
 	s, _ := newStore(t, 1<<20)
 	b := content(1, 100_000)
 	d := digestOf(b)
@@ -84,7 +82,7 @@ func TestDigestMismatch(t *testing.T) {
 	d := digestOf([]byte("right"))
 	for _, wrong := range []string{"wrong", "right and more"} {
 		if _, err := s.Write(d, 0, 5, strings.NewReader(wrong)); !errors.Is(err, ErrDigest) {
-			t.Errorf("%q: %v", wrong, err)
+			t.Errorf("Write(%q) = %v, want ErrDigest", wrong, err)
 		}
 	}
 	if used := s.used(); used != 0 {
@@ -98,8 +96,7 @@ func TestDigestMismatch(t *testing.T) {
 	put(t, s, []byte("right"))
 }
 
-// TestDamage at rest is found and removed.
-func TestDamage(t *testing.T) {
+func TestDamagedBlobIsDetectedAndRemoved(t *testing.T) {
 	s, _ := newStore(t, 1<<20)
 	good, bad := put(t, s, content(1, 1000)), put(t, s, content(2, 1000))
 	must(t, os.WriteFile(s.path(blobsDir, bad), content(3, 1000), 0o600))
@@ -110,9 +107,8 @@ func TestDamage(t *testing.T) {
 	read(t, s, good)
 }
 
-// TestLimit: what was not used for the longest time goes first; what is kept or
-// held stays, and where all is, there is no room.
-func TestLimit(t *testing.T) {
+// Kept and held blobs are never evicted. If there are no others, the store is full.
+func TestLeastRecentlyUsedBlobIsEvicted(t *testing.T) {
 	s, c := newStore(t, 3000)
 	var d [5]string
 	for n := range 3 {
@@ -144,9 +140,8 @@ func TestLimit(t *testing.T) {
 	}
 }
 
-// TestClaim: what came of a push makes no room for the rest of it. It does for others
-// once the push has failed, was given up, or its image is not needed any more.
-func TestClaim(t *testing.T) {
+// The blobs can be evicted once the push has failed or was abandoned, or its image is no longer needed.
+func TestPushDoesNotEvictItsOwnBlobs(t *testing.T) {
 	for name, x := range map[string]struct {
 		before func(*Store, *clock, []string)
 		full   bool
@@ -196,9 +191,8 @@ func (f *syncedFile) Sync() error {
 	return f.File.Sync()
 }
 
-// TestDiskKeepsUp: what comes faster than the disk takes it is not gathered in
-// memory, where the end of a blob would wait for all of it.
-func TestDiskKeepsUp(t *testing.T) {
+// Data that arrives faster than the disk writes must not pile up in memory, or the end of a blob would wait for it.
+func TestUnsyncedDataIsBounded(t *testing.T) {
 	s, _ := newStore(t, 1<<30)
 	file, err := os.Create(filepath.Join(t.TempDir(), "part"))
 	must(t, err)
@@ -211,8 +205,7 @@ func TestDiskKeepsUp(t *testing.T) {
 	}
 }
 
-// TestFullDisk: what is reserved for the node is not touched.
-func TestFullDisk(t *testing.T) {
+func TestStoreLeavesTheNodesReserveFree(t *testing.T) {
 	free := int64(reserve + 1500)
 	s, c := newStore(t, 1<<20, func(o *Options) { o.Free = func() (int64, error) { return free, nil } })
 	old := put(t, s, content(1, 1000))
@@ -226,18 +219,16 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestDiskFillsUp: a blob ends where the disk is full before all of it has come, and
-// the error tells why.
-func TestDiskFillsUp(t *testing.T) {
+func TestWriteReportsThatTheDiskFilledUp(t *testing.T) {
 	b := content(1, syncEvery+1000)
 	for name, x := range map[string]struct {
 		free      int64
 		err, want error
 		says      string
 	}{
-		"full":         {200 << 20, nil, ErrFull, "not enough space for images: 200 MiB are free on the disk, and 256 MiB must stay free"},
-		"not told":     {0, errBroken, errBroken, errBroken.Error()},
-		"room is left": {reserve, nil, nil, ""},
+		"full":               {200 << 20, nil, ErrFull, "not enough space for images: 200 MiB are free on the disk, and 256 MiB must stay free"},
+		"free space unknown": {0, errBroken, errBroken, errBroken.Error()},
+		"space is left":      {reserve, nil, nil, ""},
 	} {
 		asked := 0
 		s, _ := newStore(t, 1<<30, func(o *Options) {
@@ -250,12 +241,12 @@ func TestDiskFillsUp(t *testing.T) {
 		})
 		_, err := s.Write(digestOf(b), 0, int64(len(b)), bytes.NewReader(b))
 		if !errors.Is(err, x.want) || err != nil && !strings.HasSuffix(err.Error(), ": "+x.says) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error = %v, want %v ending in %q", name, err, x.want, x.says)
 		}
 	}
 }
 
-func TestSweep(t *testing.T) {
+func TestSweepRemovesOldBlobsUnlessKept(t *testing.T) {
 	s, c := newStore(t, 1<<20)
 	kept, old := put(t, s, content(1, 10)), put(t, s, content(2, 10))
 	_, err := s.Write(digestOf(content(3, 10)), 0, 10, io.MultiReader(bytes.NewReader(content(3, 5)), broken{}))
@@ -282,9 +273,8 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// TestProperty: whatever happens, a blob that is there is what its digest says, the
-// limit holds for what is not needed, and what is kept stays.
-func TestProperty(t *testing.T) {
+// Every blob matches its digest, unneeded blobs stay within the limit, and kept blobs are never removed.
+func TestStoreInvariantsHoldUnderRandomUse(t *testing.T) {
 	for seed := range uint64(30) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		s, c := newStore(t, 10_000)
