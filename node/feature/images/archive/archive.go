@@ -255,7 +255,9 @@ func (u *unpacker) pack(image v1.Image, known map[v1.Hash]Blob) (out Image, err 
 	if b, err = u.writeBytes(text); err != nil {
 		return out, err
 	}
-	out.Blobs, out.Digest, out.Platforms = append(out.Blobs, b), b.Digest, []string{own}
+	out.Blobs = append(out.Blobs, b)
+	out.Digest = b.Digest
+	out.Platforms = []string{own}
 	return out, nil
 }
 
