@@ -103,9 +103,8 @@ func whole(t *testing.T, i Image) {
 	}
 }
 
-// TestDocker: names, health check and content are kept, and the same image is the
-// same blobs each time.
-func TestDocker(t *testing.T) {
+// The names, the health check and the content are preserved.
+func TestDockerArchiveUnpacksReproducibly(t *testing.T) {
 	image := picture(t, "arm64")
 	file := dockerArchive(t, map[string]v1.Image{"app:1": image, "db:2": picture(t, "amd64")})
 	var digests []string
@@ -124,7 +123,7 @@ func TestDocker(t *testing.T) {
 			config, err := image.ConfigName()
 			must(t, err)
 			if i.Blobs[2].Digest != config.String() || !slices.Equal(i.Platforms, []string{"linux/arm64"}) {
-				t.Errorf("%+v", i)
+				t.Errorf("image = %+v, want linux/arm64 with config %s as its third blob", i, config)
 			}
 		}
 	}
@@ -147,7 +146,7 @@ func TestOCI(t *testing.T) {
 	must(t, err)
 	digest, _ := both.Digest()
 	if len(list) != 1 || list[0].Digest != digest.String() || len(list[0].Blobs) != 9 || !slices.Equal(list[0].Names, []string{"localhost/app:1"}) || len(list[0].Platforms) != 2 {
-		t.Errorf("%+v", list)
+		t.Errorf("images = %+v, want only localhost/app:1 with digest %s, 9 blobs and 2 platforms", list, digest)
 	}
 	whole(t, list[0])
 	list, err = Unpack(t.Context(), file, t.TempDir(), "linux/amd64")
@@ -170,9 +169,8 @@ func TestOCI(t *testing.T) {
 	}
 }
 
-// TestDockerSince25: what newer Dockers write is of both kinds: an OCI layout with a
-// manifest.json beside it, whose layers are packed or not.
-func TestDockerSince25(t *testing.T) {
+// Docker 25 and later write an OCI layout with a manifest.json beside it. The layers may be compressed.
+func TestDocker25ArchiveIsAccepted(t *testing.T) {
 	image := picture(t, "arm64")
 	config, err := image.RawConfigFile()
 	must(t, err)
