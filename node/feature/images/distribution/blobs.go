@@ -87,7 +87,8 @@ func blobError(err error) error {
 	case errors.Is(err, images.ErrOffset), errors.Is(err, images.ErrBusy):
 		return api.Conflictf("%w", err)
 	case errors.Is(err, images.ErrFull):
-		return (&api.Error{Kind: api.KindTooLarge, Message: err.Error(), Err: err}).WithHint("run `piccolo image prune` to remove unused images, or `podman image prune --all` to free disk space")
+		return (&api.Error{Kind: api.KindTooLarge, Message: err.Error(), Err: err}).
+			WithHint("run `piccolo image prune` to remove unused images, or `podman image prune --all` to free disk space")
 	}
 	return err
 }
@@ -190,7 +191,12 @@ func (d *blobServer) open() int {
 
 func (d *blobServer) serve() error {
 	var h http.Handler
-	h, err := rest.NewBlobsHandler(rest.BlobsOptions{Upload: d.k.Upload, Open: d.k.followBlob, Member: d.k.member, Logger: d.k.opts.Logger})
+	h, err := rest.NewBlobsHandler(rest.BlobsOptions{
+		Upload: d.k.Upload,
+		Open:   d.k.followBlob,
+		Member: d.k.member,
+		Logger: d.k.opts.Logger,
+	})
 	if err != nil {
 		return err
 	}
@@ -198,7 +204,9 @@ func (d *blobServer) serve() error {
 		h = d.k.opts.Console(h)
 	}
 	server, err := rest.New(rest.Options{
-		Handler: h, Listen: machine.AnyAddress(uint16(d.k.opts.Port)).String(), TLS: pki.ServerTLS(d.k.opts.Source, d.k.opts.Clock),
+		Handler:        h,
+		Listen:         machine.AnyAddress(uint16(d.k.opts.Port)).String(),
+		TLS:            pki.ServerTLS(d.k.opts.Source, d.k.opts.Clock),
 		MaxConnections: serverConnections, MaxConnectionsPerIP: serverPerIP, Logger: d.k.opts.Logger,
 	})
 	if err != nil {

@@ -136,8 +136,10 @@ func (e Engine) Create(ctx context.Context, s podman.Spec) (string, error) {
 // New opens the blob store on disk.
 func New(o Options) (*Images, error) {
 	k := &Images{opts: o, shares: images.NewShares(), changed: make(chan struct{}, 1), links: map[string]*client.HTTP{}}
-	k.blobs, k.applied = &blobServer{k: k}, make(chan struct{})
-	k.standbyChanged, k.standbyTurn = make(chan struct{}, 1), make(chan struct{}, 1)
+	k.blobs = &blobServer{k: k}
+	k.applied = make(chan struct{})
+	k.standbyChanged = make(chan struct{}, 1)
+	k.standbyTurn = make(chan struct{}, 1)
 	var err error
 	if k.store, err = images.Open(images.Options{Dir: o.Dir, Logger: o.Logger}); err != nil {
 		return nil, err
@@ -150,9 +152,15 @@ func New(o Options) (*Images, error) {
 	o.Origin.Login = k.login
 	k.local = images.NewLocal(images.LocalOptions{
 		Sharing: k.sharing, Origin: o.Origin, Export: k.export,
-		Flush:  func(ctx context.Context) error { return machine.Settle(ctx, o.PodmanRoot, "/etc/containers") }, // which holds the networks
-		Engine: o.Engine, Store: k.store, Fetcher: k.fetch, Resolve: k.resolve, Known: k.knows, Login: k.login, Registries: o.Registries,
-		Platform: podman.Platform{OS: p.OS, Architecture: p.Arch, Variant: p.Variant}, Logger: o.Logger,
+		Flush:      func(ctx context.Context) error { return machine.Settle(ctx, o.PodmanRoot, "/etc/containers") }, // which holds the networks
+		Engine:     o.Engine,
+		Store:      k.store,
+		Fetcher:    k.fetch,
+		Resolve:    k.resolve,
+		Known:      k.knows,
+		Login:      k.login,
+		Registries: o.Registries,
+		Platform:   podman.Platform{OS: p.OS, Architecture: p.Arch, Variant: p.Variant}, Logger: o.Logger,
 	})
 	return k, nil
 }
@@ -186,7 +194,9 @@ func (k *Images) Apply(p workload.Plan) {
 	}
 	slices.Sort(refs)
 	k.mu.Lock()
-	k.refs, k.shared, k.known = slices.Compact(refs), sharedImages(p), true
+	k.refs = slices.Compact(refs)
+	k.shared = sharedImages(p)
+	k.known = true
 	close(k.applied)
 	k.applied = make(chan struct{})
 	k.portClaimed = slices.ContainsFunc(p.Instances, func(i workload.Instance) bool { return mayListen(i.Spec, k.opts.Port) })
@@ -196,7 +206,8 @@ func (k *Images) Apply(p workload.Plan) {
 
 // mayListen reports whether a container may bind a TCP port on the host. With host networking, it may bind any port.
 func mayListen(s workload.ContainerSpec, port int) bool {
-	return s.NetworkMode == "host" || slices.ContainsFunc(s.Ports, func(p workload.PublishedPort) bool { return p.HostPort == port && p.Protocol == "tcp" })
+	publishesPort := func(p workload.PublishedPort) bool { return p.HostPort == port && p.Protocol == "tcp" }
+	return s.NetworkMode == "host" || slices.ContainsFunc(s.Ports, publishesPort)
 }
 
 // Wake signals Run that the set of images has changed.
@@ -368,7 +379,7 @@ func (k *Images) prune(ctx context.Context, refs []string, grace time.Duration) 
 	if due.IsZero() || time.Until(due) > limit {
 		due = time.Now().Add(limit)
 	}
-	k.pruned = pruning{refs, grace, due}
+	k.pruned = pruning{refs: refs, grace: grace, due: due}
 	return due
 }
 

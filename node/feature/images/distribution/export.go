@@ -51,7 +51,8 @@ func Serve(h *feature.Host) {
 		}
 		// A node gets a registry's credentials on the same condition.
 		plan := h.PlanOf(p.ID)
-		if !slices.ContainsFunc(slices.Concat(plan.Instances, plan.Standby), func(i workload.Instance) bool { return slices.Contains(i.Spec.Images(), r.Image) }) {
+		usesImage := func(i workload.Instance) bool { return slices.Contains(i.Spec.Images(), r.Image) }
+		if !slices.ContainsFunc(slices.Concat(plan.Instances, plan.Standby), usesImage) {
 			return api.NotFoundf("the node's plan has no image %s", topology.Shorten(r.Image))
 		}
 		caller, err := h.Cluster.Node(p.ID)
@@ -62,7 +63,8 @@ func Serve(h *feature.Host) {
 		var all, near []string
 		for _, a := range feature.Ask[bool](ctx, h, others, hasImage, r) {
 			if a.Value {
-				if all = append(all, a.Node.ID); a.Node.Site() == caller.Site() {
+				all = append(all, a.Node.ID)
+				if a.Node.Site() == caller.Site() {
 					near = append(near, a.Node.ID)
 				}
 			}

@@ -52,7 +52,7 @@ func (k *Images) guides() []imageSource {
 	guides := k.masters()
 	for _, n := range k.opts.View().Nodes {
 		if n.ID == k.opts.Self.ID && n.Role == topology.RoleMaster {
-			guides = slices.Insert(guides, 0, imageSource{k, n, workload.HostPort(n.IP, n.APIPort)})
+			guides = slices.Insert(guides, 0, imageSource{k: k, node: n, address: workload.HostPort(n.IP, n.APIPort)})
 		}
 	}
 	return guides

@@ -98,7 +98,11 @@ func (s imageSource) near(ctx context.Context, digest string, not []string, regi
 	}
 	ctx, cancel := context.WithTimeout(ctx, guideAsk)
 	defer cancel()
-	list, err := c.BlobSources(ctx, digest, api.BlobSourcesRequest{Port: s.k.blobs.open(), Not: not[:min(len(not), api.MaxBlobNot)], Registry: registry})
+	list, err := c.BlobSources(ctx, digest, api.BlobSourcesRequest{
+		Port:     s.k.blobs.open(),
+		Not:      not[:min(len(not), api.MaxBlobNot)],
+		Registry: registry,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -142,10 +146,12 @@ func (k *Images) masters() []imageSource {
 	var out []imageSource
 	near := k.opts.Attached()
 	for _, n := range k.opts.View().Nodes {
-		if n.Role != topology.RoleMaster || n.ID == k.opts.Self.ID || n.APIPort == 0 || n.Status == topology.StatusPending || n.Status == topology.StatusTerminating {
+		otherMaster := n.Role == topology.RoleMaster && n.ID != k.opts.Self.ID
+		joiningOrLeaving := n.Status == topology.StatusPending || n.Status == topology.StatusTerminating
+		if !otherMaster || n.APIPort == 0 || joiningOrLeaving {
 			continue
 		}
-		out = append(out, imageSource{k, n, workload.HostPort(n.IP, n.APIPort)})
+		out = append(out, imageSource{k: k, node: n, address: workload.HostPort(n.IP, n.APIPort)})
 	}
 	isNear := func(s imageSource) bool { return s.address == near }
 	if k.master == nil && near != "" && !slices.ContainsFunc(out, isNear) { // skipped on a master, which is attached to itself
@@ -186,7 +192,12 @@ func (k *Images) rank(list []imageSource, digest string) []imageSource {
 		return h.Sum64()
 	}
 	lean.SortStableFunc(list, func(a, b imageSource) int {
-		return cmp.Or(first(reachable(a.node), reachable(b.node)), first(network(a.node.IP) == own, network(b.node.IP) == own), first(a.node.ID == "", b.node.ID == ""), cmp.Compare(rank(a), rank(b)))
+		return cmp.Or(
+			first(reachable(a.node), reachable(b.node)),
+			first(network(a.node.IP) == own, network(b.node.IP) == own),
+			first(a.node.ID == "", b.node.ID == ""),
+			cmp.Compare(rank(a), rank(b)),
+		)
 	})
 	return list
 }

@@ -29,7 +29,8 @@ func (k *Images) FetchStandby(ctx context.Context) error {
 		if k.pullStandby(ctx) {
 			delay = standbyAgain
 		} else {
-			again, delay = time.After(delay), min(2*delay, time.Hour)
+			again = time.After(delay)
+			delay = min(2*delay, time.Hour)
 		}
 		select {
 		case <-k.standbyChanged:
@@ -89,7 +90,8 @@ func (k *Images) Prefetch(ctx context.Context, spec workload.ContainerSpec) erro
 	defer cancel()
 	for waiting.Err() == nil {
 		k.mu.Lock()
-		listed, applied := slices.Contains(k.refs, spec.Image), k.applied
+		listed := slices.Contains(k.refs, spec.Image)
+		applied := k.applied
 		k.mu.Unlock()
 		if listed {
 			break
