@@ -22,9 +22,8 @@ func layer(n byte) (digest string, content []byte) {
 	return "sha256:" + hex.EncodeToString(sum[:]), content
 }
 
-// TestPushWithoutRoom: a push that does not fit is refused at the first layer that has
-// no room, and not by the loss of those before it.
-func TestPushWithoutRoom(t *testing.T) {
+// The push fails at the first layer that does not fit, and does not evict the earlier ones.
+func TestOversizedPushIsRefused(t *testing.T) {
 	t.Parallel()
 	s, err := images.Open(images.Options{Dir: t.TempDir(), Limit: 3000, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -73,9 +72,8 @@ func (m slowMaster) Blob(context.Context, string, int64) (io.ReadCloser, int64, 
 	return io.NopCloser(bytes.NewReader(m.content)), int64(len(m.content)), nil
 }
 
-// TestPushDuringFetch: an image that is pushed to a master stays there although the
-// master is still fetching others, for which there is no room beside it.
-func TestPushDuringFetch(t *testing.T) {
+// The master is still fetching other images, which do not fit beside the pushed one.
+func TestFetchDoesNotEvictAPushedImage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, err := images.Open(images.Options{Dir: t.TempDir(), Limit: 1500, Logger: slog.New(slog.DiscardHandler)})

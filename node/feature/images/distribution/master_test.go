@@ -13,9 +13,8 @@ import (
 	"piccolo.io/piccolo/node/feature/images/distribution"
 )
 
-// TestBlobEnds: a node that has as much of a blob as there is, or more, hears from
-// the API that nothing follows, and not that no piccolo is there.
-func TestBlobEnds(t *testing.T) {
+// The response must not be mistaken for that of a server other than Piccolo.
+func TestOffsetPastTheBlobIsReportedAsItsEnd(t *testing.T) {
 	t.Parallel()
 	_, socket, _ := featuretest.Start(t).Serve()
 	c, err := client.NewHTTP(client.HTTPOptions{Socket: socket})

@@ -10,9 +10,8 @@ import (
 	"piccolo.io/piccolo/topology"
 )
 
-// TestPlace: nodes that share an uplink are in one place, and equal networks behind
-// different routers are two.
-func TestPlace(t *testing.T) {
+// Equal networks behind different routers are different places.
+func TestNodesWithOneUplinkShareAPlace(t *testing.T) {
 	t.Parallel()
 	at := func(ip, from string) string { return place(topology.Node{IP: ip}, netip.MustParseAddr(from)) }
 	home := at("192.168.1.10", "192.168.1.10")
@@ -38,8 +37,7 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-// TestAttachedMasterIsASource: a master behind a router has the images too, at the
-// address where this node is attached to it and which it does not advertise.
+// A master behind a router serves images at the address that this node is attached to, which it does not advertise.
 func TestAttachedMasterIsASource(t *testing.T) {
 	t.Parallel()
 	master := func(id, ip string) topology.Node {
@@ -85,6 +83,6 @@ func TestDeadMasterIsTheLastSource(t *testing.T) {
 	}}
 	list := k.sources("sha256:00")
 	if len(list) != 2 || list[0].Name() != "far" || list[0].Unreachable() || !list[1].Unreachable() {
-		t.Errorf("%+v", list)
+		t.Errorf("sources = %+v, want the reachable master far, then the unreachable one", list)
 	}
 }
