@@ -41,7 +41,9 @@ type forgetter struct {
 
 func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Duration) {
 	if f.seen == nil || f.term != w.Term {
-		f.term, f.seen, f.owed = w.Term, map[string]workload.App{}, map[string][]string{}
+		f.term = w.Term
+		f.seen = map[string]workload.App{}
+		f.owed = map[string][]string{}
 	}
 	nodes := f.h.Cluster.Nodes()
 	maps.DeleteFunc(f.owed, func(id string, _ []string) bool {
@@ -67,7 +69,8 @@ func (f *forgetter) step(ctx context.Context, w records.Writer) (again time.Dura
 		f.owed[n.ID] = nil
 		for _, name := range a.Value {
 			if _, known := f.seen[name]; !known { // the next step finds out whether it exists
-				f.seen[name], again = workload.App{}, time.Millisecond
+				f.seen[name] = workload.App{}
+				again = time.Millisecond
 			}
 		}
 	}
@@ -85,7 +88,10 @@ func (f *forgetter) removed() (names []string) {
 	for _, app := range f.h.Apps() {
 		record, _, _ := f.h.Rollout(app.Name)
 		was, ok := f.seen[app.Name]
-		if ok && app.Revision <= was.Revision && app.CreatedAt.After(was.CreatedAt) || 0 < was.Revision && was.Revision < record.FirstRevision {
+		// Either shows that the app was removed and deployed again since it was last seen.
+		revisionsRestarted := ok && app.Revision <= was.Revision && app.CreatedAt.After(was.CreatedAt)
+		seenBeforeFirstRevision := 0 < was.Revision && was.Revision < record.FirstRevision
+		if revisionsRestarted || seenBeforeFirstRevision {
 			names = append(names, app.Name)
 		}
 		f.seen[app.Name] = workload.App{Revision: app.Revision, CreatedAt: app.CreatedAt}
@@ -100,7 +106,8 @@ func (m *memory) forget(_ context.Context, request json.RawMessage, s io.ReadWri
 	if err := json.Unmarshal(request, &removed); err != nil {
 		return err
 	}
-	f, left := m.files, map[string]bool{}
+	f := m.files
+	left := map[string]bool{}
 	unwanted := func(file, _ string) bool {
 		app, _, _ := strings.Cut(file, ",")
 		app, _ = url.PathUnescape(app)

@@ -28,8 +28,10 @@ type PreviousLogQuery struct {
 // Read returns the last lines of the container that each node last removed from each slot, or of its last crash if its
 // log is in memory, in time order. A node that cannot be read is reported in a line with the stream "piccolo".
 var Read = op.Op[PreviousLogQuery, []workload.LogLine]{
-	ID: "readPreviousLogs", Route: "GET /api/v1/apps/{app}/previous-logs", Summary: "read the last output of replaced containers",
-	Needs: auth.LogsRead, On: func(q PreviousLogQuery) auth.Resource { return auth.OfApp(q.App) },
+	ID:      "readPreviousLogs",
+	Route:   "GET /api/v1/apps/{app}/previous-logs",
+	Summary: "read the last output of replaced containers",
+	Needs:   auth.LogsRead, On: func(q PreviousLogQuery) auth.Resource { return auth.OfApp(q.App) },
 }
 
 // Serve adds the feature to a node.

@@ -69,7 +69,8 @@ func serveMemory(n *feature.Node, f *files, onCard bool) *memory {
 		_ = json.Unmarshal(part, &storage) // without a setting, logs go to the journal
 		m.enabled.Store(storage == topology.LogStorageMemory || storage == topology.LogStorageAuto && onCard)
 		// An error only affects the advice of `piccolo check`.
-		if marker := filepath.Join(n.RunDir, memoryMarker); m.enabled.Load() {
+		marker := filepath.Join(n.RunDir, memoryMarker)
+		if m.enabled.Load() {
 			_ = os.WriteFile(marker, nil, 0o600)
 		} else {
 			_ = os.Remove(marker)
@@ -108,7 +109,8 @@ func (m *memory) run(ctx context.Context) error {
 			m.save(true)
 			return nil
 		}
-		if again = nil; m.save(false) {
+		again = nil
+		if m.save(false) {
 			again = time.After(saveEvery / 4)
 		}
 	}

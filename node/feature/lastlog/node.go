@@ -95,7 +95,9 @@ func lastOutput(c podman.Container, read func(deliver func(podman.LogLine) error
 	line := workload.LogLine{Container: c.Name, App: c.Labels[workload.LabelApp], Service: c.Labels[workload.LabelService]}
 	line.Slot, _ = strconv.Atoi(c.Labels[workload.LabelSlot]) // 0 for a global service
 	err = read(func(l podman.LogLine) error {
-		line.Time, line.Stream, line.Text = l.Time, string(l.Stream), fmt.Sprintf("%.*s", maxLine, l.Text)
+		line.Time = l.Time
+		line.Stream = string(l.Stream)
+		line.Text = fmt.Sprintf("%.*s", maxLine, l.Text)
 		b, err := json.Marshal(line)
 		for text += string(b) + "\n"; len(text) > maxBytes; {
 			_, text, _ = strings.Cut(text, "\n")
