@@ -121,7 +121,9 @@ func (q *queue) popBatch() (batch []line, cost int64) {
 	q.linesMu.Lock()
 	defer q.linesMu.Unlock()
 	for len(q.lines) > 0 && cost < batchBytes {
-		batch, cost, q.lines = append(batch, q.lines[0]), cost+q.lines[0].cost(), q.lines[1:]
+		batch = append(batch, q.lines[0])
+		cost += q.lines[0].cost()
+		q.lines = q.lines[1:]
 	}
 	if len(q.lines) == 0 {
 		q.lines = nil
@@ -175,7 +177,8 @@ func (q *queue) deliver(ctx context.Context, lines []line) bool {
 		case time.Since(q.failingSince) >= failingDelay:
 			q.setFailing(q.target, "cannot send logs to "+q.target.String()+": still retrying")
 		}
-		if q.disconnect(); !wake.Sleep(ctx, pause) {
+		q.disconnect()
+		if !wake.Sleep(ctx, pause) {
 			return false
 		}
 	}

@@ -88,7 +88,8 @@ func (r *reader) run(ctx context.Context) {
 // read queues the lines after the cursor until the container exits.
 func (r *reader) read(ctx context.Context) error {
 	o := podman.LogOptions{Follow: true, Background: true}
-	from, skip := r.at, r.at.Lines
+	from := r.at
+	skip := r.at.Lines
 	// After a power cut the clock may have jumped back, which makes new lines older than the cursor.
 	if skip > 0 && r.again && time.Now().Unix() >= from.Second {
 		o.Since = time.Unix(from.Second-1, 0)
@@ -120,7 +121,8 @@ func (r *reader) read(ctx context.Context) error {
 		caughtUp = true
 		next := cursor{Source: from.Source, Second: second, Lines: 1, First: nano}
 		if second == r.at.Second && r.at.Lines > 0 {
-			next.Lines, next.First = r.at.Lines+1, r.at.First
+			next.Lines = r.at.Lines + 1
+			next.First = r.at.First
 		}
 		if nano == 0 { // Loki would deduplicate identical lines with the same timestamp
 			l.Time = l.Time.Add(time.Duration(next.Lines))

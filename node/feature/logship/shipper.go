@@ -118,7 +118,8 @@ func (s *Shipper) Run(ctx context.Context) error {
 			due = nil
 			s.save()
 		case <-ctx.Done():
-			if w.all.Wait(); due != nil || len(s.moved) > 0 {
+			w.all.Wait()
+			if due != nil || len(s.moved) > 0 {
 				s.save()
 			}
 			return nil
@@ -144,7 +145,8 @@ func (s *Shipper) arrived(lines []line) {
 		if have, ok := s.cursors[id]; !ok || have.Source.Target != l.at.Source.Target {
 			continue
 		}
-		if s.cursors[id] = l.at; l.last {
+		s.cursors[id] = l.at
+		if l.last {
 			delete(s.cursors, id)
 			s.Wake() // the queue may now be unused
 		}
@@ -159,7 +161,8 @@ func (s *Shipper) setFailing(t topology.LogTarget, why string) {
 	if s.failing[t] == why {
 		return
 	}
-	if s.failing[t] = why; why == "" {
+	s.failing[t] = why
+	if why == "" {
 		delete(s.failing, t)
 	}
 	s.opts.Warn(append(slices.Sorted(maps.Values(s.failing)), "")[0])
@@ -194,13 +197,15 @@ func (w *work) reconcile(ctx context.Context, sources []Source) {
 		}
 		if w.readers[id] == nil {
 			at.Source = src
-			w.cursors[id], w.readers[id] = at, w.startReader(ctx, at)
+			w.cursors[id] = at
+			w.readers[id] = w.startReader(ctx, at)
 		}
 		w.readers[id].see(src.Run)
 	}
 	used := map[topology.LogTarget]bool{}
 	for id, at := range w.cursors {
-		if used[at.Source.Target] = true; there[id] {
+		used[at.Source.Target] = true
+		if there[id] {
 			continue
 		}
 		if w.readers[id] == nil { // removed while the daemon was down

@@ -97,13 +97,22 @@ func (l loki) send(ctx context.Context, cluster, node string, lines []line) erro
 	var streams []*stream
 	known := map[string]*stream{}
 	for _, line := range lines {
-		src, r := line.at.Source, line.record
+		src := line.at.Source
+		r := line.record
 		s := known[src.Container+r.Stream]
 		if s == nil {
-			s = &stream{Stream: map[string]string{"cluster": cluster, "node": node, "app": src.App, "service": src.Service, "slot": src.Slot, "stream": r.Stream}}
+			s = &stream{Stream: map[string]string{
+				"cluster": cluster,
+				"node":    node,
+				"app":     src.App,
+				"service": src.Service,
+				"slot":    src.Slot,
+				"stream":  r.Stream,
+			}}
 			// Loki rejects lines much older than the newest in their stream, so each container needs its own stream.
 			s.Stream["container_id"] = src.Container[:min(len(src.Container), 12)]
-			known[src.Container+r.Stream], streams = s, append(streams, s)
+			known[src.Container+r.Stream] = s
+			streams = append(streams, s)
 		}
 		s.Values = append(s.Values, [2]string{strconv.FormatInt(r.Time.UnixNano(), 10), r.Text})
 	}
@@ -150,7 +159,8 @@ func aboutLines(answer string) bool {
 func (l loki) quote(answer string) string {
 	password := l.credential[strings.Index(l.credential, ":")+1:]
 	if password != "" {
-		answer = strings.NewReplacer(base64.StdEncoding.EncodeToString([]byte(l.credential)), "[secret]", password, "[secret]").Replace(answer)
+		encoded := base64.StdEncoding.EncodeToString([]byte(l.credential))
+		answer = strings.NewReplacer(encoded, "[secret]", password, "[secret]").Replace(answer)
 	}
 	return fmt.Sprintf("%.500s", strings.ToValidUTF8(strings.Join(strings.Fields(answer), " "), ""))
 }
@@ -168,7 +178,15 @@ func (f files) send(_ context.Context, _, node string, lines []line) error {
 	for _, l := range lines {
 		src := l.at.Source
 		slot, _ := strconv.Atoi(src.Slot) // a global service has no slot
-		text, err := json.Marshal(workload.LogLine{NodeName: node, App: src.App, Service: src.Service, Slot: slot, Time: l.record.Time, Stream: l.record.Stream, Text: l.record.Text})
+		text, err := json.Marshal(workload.LogLine{
+			NodeName: node,
+			App:      src.App,
+			Service:  src.Service,
+			Slot:     slot,
+			Time:     l.record.Time,
+			Stream:   l.record.Stream,
+			Text:     l.record.Text,
+		})
 		if err != nil {
 			return err
 		}

@@ -67,7 +67,9 @@ func (s syslog) stillOpen(d time.Duration) error {
 
 // close discards unacknowledged data, which is resent on the next connection.
 func (s syslog) close() {
-	_, _ = s.tcp.SetLinger(0), s.tcp.Close() // the connection is abandoned either way
+	// The connection is abandoned either way.
+	_ = s.tcp.SetLinger(0)
+	_ = s.tcp.Close()
 }
 
 func (s syslog) send(ctx context.Context, _, node string, lines []line) error {
@@ -104,7 +106,8 @@ func split(text string, size int) (parts []string) {
 		for end > size-utf8.UTFMax && !utf8.RuneStart(text[end]) {
 			end--
 		}
-		parts, text = append(parts, text[:end]), text[end:]
+		parts = append(parts, text[:end])
+		text = text[end:]
 	}
 	return append(parts, text)
 }
