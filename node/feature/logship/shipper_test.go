@@ -30,7 +30,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// board has one container, whose log tells whole seconds as that of an older Podman does, and a Loki that can be cut off.
+// board has one container and a Loki that can be disconnected. The log has timestamps in whole seconds, as with an
+// older Podman.
 type board struct {
 	t       *testing.T
 	opts    Options
@@ -265,7 +266,7 @@ func TestTargetThatNobodyHasIsAbandoned(t *testing.T) {
 	})
 }
 
-func TestGaps(t *testing.T) {
+func TestLostLinesProduceOneGapRecord(t *testing.T) {
 	for name, x := range map[string]struct {
 		harm func(*board)
 		want string
@@ -290,7 +291,7 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-func TestFile(t *testing.T) {
+func TestFullLogFileIsRotated(t *testing.T) {
 	b := newBoard(t)
 	b.target = topology.LogTarget{To: topology.LogsToFile}
 	path := filepath.Join(b.opts.Dir, "shop.log")
@@ -306,8 +307,8 @@ func TestFile(t *testing.T) {
 	})
 }
 
-// TestSyslog: a server that ends its connection after two messages gets the next ones over another.
-func TestSyslog(t *testing.T) {
+// The server closes its connection after two messages.
+func TestSyslogReconnectsWithoutLoss(t *testing.T) {
 	b := newBoard(t)
 	https := httptest.NewTLSServer(nil) // for its certificate
 	https.Close()
@@ -346,6 +347,6 @@ func TestSyslog(t *testing.T) {
 		b.await("two more", func() bool { return ended == round })
 	}
 	if want := "<14>1 2001-09-09T01:46:40.000000Z roof shop/web 1 stdout - "; !slices.Equal(b.got, []string{want + "0", want + "1", want + "2", want + "3"}) {
-		t.Errorf("%q", b.got)
+		t.Errorf("messages = %q, want lines 0 to 3 with the prefix %q", b.got, want)
 	}
 }

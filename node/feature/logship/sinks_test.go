@@ -59,7 +59,7 @@ func TestLokiRefusals(t *testing.T) {
 	} {
 		err := pushTo(t, "", "anna:hunter2", func(w http.ResponseWriter, _ *http.Request) { http.Error(w, x.text, x.status) })
 		if err == nil || errors.Is(err, errRejected) != x.dropped || !strings.HasSuffix(err.Error(), strings.ReplaceAll(x.text, "hunter2", "[secret]")) {
-			t.Errorf("%+v: %v", x, err)
+			t.Errorf("%+v: error = %v, want the server's text without the secret, and rejected = %t", x, err, x.dropped)
 		}
 	}
 }
