@@ -32,13 +32,17 @@ var List = op.Op[string, []Pull]{
 // Serve adds the feature to a node.
 func Serve(h *feature.Host) {
 	op.Handle(h.Router, List, func(ctx context.Context, _ auth.Principal, app string) ([]Pull, error) {
-		instances, list := h.Status().Placed(app), []Pull{}
+		instances := h.Status().Placed(app)
+		list := []Pull{}
 		nodes := slices.DeleteFunc(h.Cluster.Nodes(), func(n topology.Node) bool {
-			return !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Node == n.ID && i.State == workload.StatePulling })
+			pullsHere := func(i workload.InstanceStatus) bool {
+				return i.Node == n.ID && i.State == workload.StatePulling
+			}
+			return !slices.ContainsFunc(instances, pullsHere)
 		})
 		for _, a := range feature.Ask[int64](ctx, h, nodes, name, op.None{}) {
 			if a.Err == nil {
-				list = append(list, Pull{a.Node.ID, a.Value})
+				list = append(list, Pull{Node: a.Node.ID, Bytes: a.Value})
 			}
 		}
 		return list, nil
