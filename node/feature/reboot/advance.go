@@ -127,17 +127,20 @@ func (f facts) advance(r *Reboot) (signal topology.Signal) {
 	case why != "" && r.Canceled && s.State == stateStarting:
 		next, why = stateDone, ""
 	case why != "" && f.waited >= stateTimeout+f.jobTimeout:
-		next, why = stateFailed, fmt.Sprintf("timed out after %.0f minutes: %s", (stateTimeout+f.jobTimeout).Minutes(), why)
+		next = stateFailed
+		why = fmt.Sprintf("timed out after %.0f minutes: %s", (stateTimeout + f.jobTimeout).Minutes(), why)
 	case why != "":
 		next = s.State
 	}
 	s.State, s.Message = next, why
 	switch {
 	case next == stateDraining && !maintained:
-		s.Drained, signal = true, topology.SignalMaintain
+		s.Drained = true
+		signal = topology.SignalMaintain
 	case next != stateDraining && next != stateRebooting && s.Drained:
 		// A node that has not returned is resumed too, because maintenance would silence its alerts.
-		if s.Drained = false; maintained {
+		s.Drained = false
+		if maintained {
 			signal = topology.SignalResume
 		}
 	}

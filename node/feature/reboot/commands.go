@@ -114,7 +114,8 @@ func WarnOfEmptyVolumes(ctx context.Context, c op.Doer, q RebootRequest) {
 
 // Follow prints the progress of a reboot until it ends. It polls, because the master that it asks may itself reboot.
 func Follow(ctx context.Context, c op.Doer, r Reboot) (op.Output, error) {
-	shown, heard := "", time.Now()
+	shown := ""
+	lastResponse := time.Now()
 	for s := r.current(); s != nil; s = r.current() {
 		if line := s.Name + "  " + s.text(); line != shown {
 			shown = line
@@ -126,16 +127,19 @@ func Follow(ctx context.Context, c op.Doer, r Reboot) (op.Output, error) {
 		}
 		switch now, err := Get.Call(ctx, c, op.None{}); {
 		case err == nil && now.ID != r.ID:
-			return op.Output{}, api.Conflictf("the reboot has ended, and another one has started").WithHint("run `piccolo events` for the result")
+			return op.Output{}, api.Conflictf("the reboot has ended, and another one has started").
+				WithHint("run `piccolo events` for the result")
 		case err == nil:
-			r, heard = now, time.Now()
-		case ctx.Err() == nil && (api.Classify(err).Kind != api.KindUnavailable || time.Since(heard) > stateTimeout):
+			r = now
+			lastResponse = time.Now()
+		case ctx.Err() == nil && (api.Classify(err).Kind != api.KindUnavailable || time.Since(lastResponse) > stateTimeout):
 			return op.Output{}, fmt.Errorf("cannot follow the reboot: %w", err)
 		}
 	}
 	var names []string
 	for i, s := range r.Steps {
-		if names = append(names, s.Name); s.State == stateFailed {
+		names = append(names, s.Name)
+		if s.State == stateFailed {
 			return op.Output{}, api.Conflictf("the reboot stopped at %s, after %d of %d nodes: %s", s.Name, i, len(r.Steps), s.Message).
 				WithHint("run `piccolo status` for advice")
 		}

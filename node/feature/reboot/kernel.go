@@ -18,12 +18,14 @@ var kernelFile = lean.Regexp(`^vmlinuz-([0-9.]+(?:(?:-|-rpi|\+deb)[0-9.]+)*)(.*)
 func newerKernel(dir, release string) string {
 	latest, flavor := parseKernel("vmlinuz-" + release)
 	files, _ := os.ReadDir(dir) // a system container has no kernels
-	installed, newer := false, ""
+	installed := false
+	newer := ""
 	for _, f := range files {
 		version, other := parseKernel(f.Name())
 		installed = installed || f.Name() == "vmlinuz-"+release
 		if other == flavor && slices.Compare(version, latest) > 0 {
-			latest, newer = version, strings.TrimPrefix(f.Name(), "vmlinuz-")
+			latest = version
+			newer = strings.TrimPrefix(f.Name(), "vmlinuz-")
 		}
 	}
 	if !installed {

@@ -60,7 +60,7 @@ func ServeNode(n *feature.Node) {
 			return err
 		}
 		if kernel := pendingKernel(); kernel != "" {
-			if _, err := cache.Save(n.Cache, name, attempt{current, kernel}); err != nil {
+			if _, err := cache.Save(n.Cache, name, attempt{Boot: current, Kernel: kernel}); err != nil {
 				n.Logger.Warn("cannot record the reboot; it may be repeated", "error", err)
 			}
 		}

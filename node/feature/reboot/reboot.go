@@ -49,7 +49,8 @@ var Start = op.Op[RebootRequest, Reboot]{
 	},
 	Check: func(r RebootRequest) error {
 		if r.All == (len(r.Nodes) > 0) {
-			return api.Invalidf("specify either a node or all nodes").WithHint("run `piccolo node reboot NODE` or `piccolo node reboot --all`")
+			return api.Invalidf("specify either a node or all nodes").
+				WithHint("run `piccolo node reboot NODE` or `piccolo node reboot --all`")
 		}
 		return nil
 	},
@@ -62,8 +63,11 @@ var Get = op.Op[op.None, Reboot]{
 
 // Cancel ends the reboot in progress. A node that has already been told to reboot finishes.
 var Cancel = op.Op[op.None, op.None]{
-	ID: "cancelReboot", Route: "DELETE /api/v1/reboots", Summary: "cancel the reboot of the remaining nodes", Needs: auth.NodesWrite,
-	Audit: func(op.None) (string, string) { return "cancel reboot", "" },
+	ID:      "cancelReboot",
+	Route:   "DELETE /api/v1/reboots",
+	Summary: "cancel the reboot of the remaining nodes",
+	Needs:   auth.NodesWrite,
+	Audit:   func(op.None) (string, string) { return "cancel reboot", "" },
 }
 
 type server struct {
@@ -151,7 +155,8 @@ func (s *server) begin(ctx context.Context, w records.Writer, last store.Record[
 	if err := topology.Understood(f.masters(), 2, "reboots"); err != nil {
 		return Reboot{}, err
 	}
-	nodes := slices.DeleteFunc(slices.Clone(f.nodes), func(n topology.Node) bool { return !q.All || n.Status == topology.StatusPending })
+	excluded := func(n topology.Node) bool { return !q.All || n.Status == topology.StatusPending }
+	nodes := slices.DeleteFunc(slices.Clone(f.nodes), excluded)
 	for _, ref := range q.Nodes {
 		n, err := s.Cluster.Node(ref)
 		if err != nil {

@@ -41,7 +41,8 @@ func (s *server) schedule(ctx context.Context, w records.Writer) time.Duration {
 		return 0
 	}
 	last, _ := s.reboots.Get(name)
-	nodes, q := s.Cluster.Nodes(), RebootRequest{}
+	nodes := s.Cluster.Nodes()
+	q := RebootRequest{}
 	for _, n := range s.required() {
 		q.Nodes = append(q.Nodes, n.Name)
 	}
@@ -65,7 +66,11 @@ func (s *server) schedule(ctx context.Context, w records.Writer) time.Duration {
 		err = fmt.Errorf("node %s is lost", nodes[lost].Name)
 	default:
 		_, err = s.begin(s.Audited(ctx, auth.AuditEntry{
-			Principal: "the reboot schedule", User: "schedule", Action: auth.NodesWrite.String(), Operation: "reboot", Resource: strings.Join(q.Nodes, " "),
+			Principal: "the reboot schedule",
+			User:      "schedule",
+			Action:    auth.NodesWrite.String(),
+			Operation: "reboot",
+			Resource:  strings.Join(q.Nodes, " "),
 		}), w, last, q)
 	}
 	if ctx.Err() == nil {
@@ -77,7 +82,8 @@ func (s *server) schedule(ctx context.Context, w records.Writer) time.Duration {
 // report adds an event if the reason why a scheduled reboot cannot start has changed.
 func (s *server) report(err error) {
 	before := s.obstacle
-	if s.obstacle = ""; err != nil {
+	s.obstacle = ""
+	if err != nil {
 		s.obstacle = err.Error()
 	}
 	if err != nil && s.obstacle != before {
