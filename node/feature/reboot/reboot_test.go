@@ -30,7 +30,7 @@ func healthy() facts {
 	return f
 }
 
-func TestOrder(t *testing.T) {
+func TestSubsRebootFirstAndTheLeaderLast(t *testing.T) {
 	f := healthy()
 	f.nodes[2].Role = topology.RoleSub
 	if s := f.plan(f.nodes, "a").Steps; s[0].Name+s[1].Name+s[2].Name != "cba" {

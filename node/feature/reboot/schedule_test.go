@@ -45,7 +45,7 @@ func TestWindowOpen(t *testing.T) {
 	}
 }
 
-func TestFailure(t *testing.T) {
+func TestFailedRebootSuspendsTheSchedule(t *testing.T) {
 	nodes, r := healthy().nodes, Reboot{Steps: []RebootStep{{Node: "a", State: stateDone}, {Node: "c", State: stateFailed}}}
 	if s := r.failure(nodes); s == nil || s.Node != "c" {
 		t.Errorf("got %+v", s)
@@ -125,7 +125,7 @@ func TestSchedule(t *testing.T) {
 		"admin topology:write apply topology home: invalid", "admin topology:write apply topology home: invalid", "admin topology:write apply topology home: invalid")
 }
 
-func TestNeed(t *testing.T) {
+func TestKernelThatDidNotBootIsNotRetried(t *testing.T) {
 	last := attempt{Boot: "first", Kernel: "6.12"}
 	for _, c := range []struct {
 		name         string
