@@ -13,7 +13,8 @@ import (
 func (s *server) alerts() (out []workload.Alert) {
 	for _, row := range s.rules.All() {
 		if parts := strings.Split(row.Key, "/"); row.Value.Failure != "" && len(parts) == 3 {
-			out = append(out, failed(Ref{parts[0], parts[1], parts[2]}, "", workload.Say(row.Value.Failure)))
+			ref := Ref{App: parts[0], Service: parts[1], Name: parts[2]}
+			out = append(out, failed(ref, "", workload.Say(row.Value.Failure)))
 		}
 	}
 	for _, f := range board.Failures(s.Host) {
@@ -21,7 +22,7 @@ func (s *server) alerts() (out []workload.Alert) {
 		if len(f.Output) > 0 {
 			why = workload.Say(why, workload.Output(api.LastOutput+strings.Join(f.Output, " | ")))
 		}
-		out = append(out, failed(Ref{f.App, f.Service, f.Name}, f.Node, why))
+		out = append(out, failed(Ref{App: f.App, Service: f.Service, Name: f.Name}, f.Node, why))
 	}
 	for _, state := range s.Status().States() {
 		s.eachLevel(state.App, workload.DoAlert, func(ref Ref, r workload.Rule, on bool) {
@@ -37,7 +38,8 @@ func (s *server) alerts() (out []workload.Alert) {
 func (s *server) eachLevel(app workload.App, do workload.RuleAction, f func(_ Ref, _ workload.Rule, on bool)) {
 	for _, service := range app.Services {
 		for _, r := range service.Rules {
-			if ref := (Ref{app.Name, service.Name, r.Name}); r.Do == do {
+			if r.Do == do {
+				ref := Ref{App: app.Name, Service: service.Name, Name: r.Name}
 				row, _ := s.rules.Get(ref.key())
 				f(ref, r, row.Value.On)
 			}
@@ -66,13 +68,17 @@ func failed(ref Ref, node string, why workload.Text) workload.Alert {
 	text := workload.Say("rule ", ref.String(), " failed: ", why)
 	a := alert(ref, "RuleFailed", workload.SeverityError, text.Plain)
 	a.MessageMarks = text.Marks
-	a.ID, a.Node = strings.TrimSuffix(a.ID+":"+node, ":"), node
+	a.ID = strings.TrimSuffix(a.ID+":"+node, ":")
+	a.Node = node
 	return a
 }
 
 func alert(ref Ref, kind string, severity workload.Severity, message string) workload.Alert {
 	return workload.Alert{
-		ID: strings.ReplaceAll(ref.String(), "/", ":"), Kind: kind, App: strings.TrimPrefix(ref.App, none), Severity: severity,
-		Message: message, Hint: "run `piccolo rule show " + ref.String() + "` for details",
+		ID:       strings.ReplaceAll(ref.String(), "/", ":"),
+		Kind:     kind,
+		App:      strings.TrimPrefix(ref.App, none),
+		Severity: severity,
+		Message:  message, Hint: "run `piccolo rule show " + ref.String() + "` for details",
 	}
 }

@@ -62,7 +62,8 @@ func runList(ctx context.Context, c op.Doer, app string) (op.Output, error) {
 		var last time.Time
 		var outcome string
 		if len(r.Runs) > 0 {
-			last, outcome = r.Runs[0].Start, topology.Shorten(result(r.Runs[0]))
+			last = r.Runs[0].Start
+			outcome = topology.Shorten(result(r.Runs[0]))
 		}
 		out.Rows = append(out.Rows, []any{nameOf(r), string(r.Do), r.Node, r.State, r.Next, last, outcome, r.Trigger})
 	}
@@ -76,7 +77,7 @@ func find(ctx context.Context, c op.Doer, name string) (Ref, error) {
 	case len(parts) > 3 || slices.Contains(parts, ""):
 		return Ref{}, api.Invalidf("invalid rule %q: use APP/SERVICE or APP/SERVICE/NAME", topology.Shorten(name))
 	case len(parts) == 3:
-		return Ref{parts[0], parts[1], parts[2]}, nil
+		return Ref{App: parts[0], Service: parts[1], Name: parts[2]}, nil
 	case len(parts) == 1:
 		return refOf("", "", name), nil
 	}
@@ -93,9 +94,10 @@ func find(ctx context.Context, c op.Doer, name string) (Ref, error) {
 	case 0:
 		return Ref{}, cmp.Or(err, notFound(name))
 	case 1:
-		return Ref{parts[0], parts[1], names[0]}, nil
+		return Ref{App: parts[0], Service: parts[1], Name: names[0]}, nil
 	}
-	return Ref{}, api.Invalidf("%s has several rules: %s", name, strings.Join(names, ", ")).WithHint("name one, such as %s/%s", name, names[0])
+	return Ref{}, api.Invalidf("%s has several rules: %s", name, strings.Join(names, ", ")).
+		WithHint("name one, such as %s/%s", name, names[0])
 }
 
 func runShow(ctx context.Context, c op.Doer, name string) (op.Output, error) {
@@ -121,7 +123,8 @@ func runShow(ctx context.Context, c op.Doer, name string) (op.Output, error) {
 		line("Value", fact+" = "+shown(r.Values[fact]), true)
 	}
 	for i, run := range r.Runs {
-		out.Rows = append(out.Rows, []any{run.Start, time.Duration(run.Duration).Round(time.Millisecond).String(), run.ExitCode, result(run)})
+		took := time.Duration(run.Duration).Round(time.Millisecond).String()
+		out.Rows = append(out.Rows, []any{run.Start, took, run.ExitCode, result(run)})
 		for _, text := range run.Output {
 			line("Output", text, i == 0)
 		}

@@ -42,7 +42,8 @@ func runOf(i workload.InstanceStatus) string { return fmt.Sprint(i.Container, " 
 // measure takes a sample if one is due, and returns the delay until the next one, or 0 if no rule needs any.
 func (l *leader) measure(ctx context.Context) time.Duration {
 	var wanted bool
-	usage, metrics := map[string]bool{}, map[string]workload.Signal{}
+	usage := map[string]bool{}
+	metrics := map[string]workload.Signal{}
 	l.mu.Lock()
 	before := l.sample
 	for ref, e := range l.entries {
@@ -53,7 +54,8 @@ func (l *leader) measure(ctx context.Context) time.Duration {
 		wanted = wanted || usage[ref.App] || e.rule.Reads("nodes") || e.autoscales()
 		for _, name := range e.rule.Signals() {
 			if s := e.app.App.Signals[name]; s.Metric != "" {
-				metrics[ref.App+"/"+name], wanted = s, true
+				metrics[ref.App+"/"+name] = s
+				wanted = true
 			}
 		}
 	}
@@ -75,7 +77,8 @@ func (l *leader) measure(ctx context.Context) time.Duration {
 		}
 	}
 	nodes := slices.DeleteFunc(l.Cluster.Nodes(), func(n topology.Node) bool {
-		return !slices.ContainsFunc(instances, func(i workload.InstanceStatus) bool { return i.Node == n.ID && usage[i.App] })
+		measuredHere := func(i workload.InstanceStatus) bool { return i.Node == n.ID && usage[i.App] }
+		return !slices.ContainsFunc(instances, measuredHere)
 	})
 	var asking sync.WaitGroup
 	asking.Go(func() { next.stats = l.Stats(ctx, nodes) })
@@ -116,7 +119,8 @@ func (l *leader) scrapeAll(ctx context.Context, metrics map[string]workload.Sign
 			defer mu.Unlock()
 			for key := range wanted {
 				value, ok := values[key]
-				if sums[key] += value; !ok {
+				sums[key] += value
+				if !ok {
 					sums[key] = math.NaN()
 				}
 			}
@@ -144,7 +148,8 @@ func sumMetrics(r io.Reader, wanted map[string]string) map[string]float64 {
 			}
 			fields := append(strings.Fields(rest[strings.LastIndexByte(rest, '}')+1:]), "")
 			value, err := strconv.ParseFloat(fields[0], 64)
-			if sums[key] += value; err != nil {
+			sums[key] += value
+			if err != nil {
 				return nil
 			}
 		}
@@ -168,18 +173,21 @@ func (l *leader) facts() func(*entry) rule.Facts {
 		if service == nil || e.rule.When == "" {
 			return f
 		}
-		f.Signals, f.Service.Replicas = l.values(e.app.App), service.Replicas
+		f.Signals = l.values(e.app.App)
+		f.Service.Replicas = service.Replicas
 		if !e.rule.NeedsStats() && !e.autoscales() && !slices.ContainsFunc([]string{"nodes", "apps", "instances"}, e.rule.Reads) {
 			return f
 		}
 		apps, instances := overview()
 		apps = slices.DeleteFunc(slices.Clone(apps), func(a workload.AppStatus) bool { return a.Name != e.ref.App })
-		instances = slices.DeleteFunc(slices.Clone(instances), func(i workload.InstanceStatus) bool { return i.App != e.ref.App })
+		ofOtherApp := func(i workload.InstanceStatus) bool { return i.App != e.ref.App }
+		instances = slices.DeleteFunc(slices.Clone(instances), ofOtherApp)
 		f.Cluster = alerting.FactsOf(l.Cluster.Nodes(), apps, instances, l.sample.stats)
 		var steady bool
 		f.Service, steady = l.sample.usage(*service, instances, e.rule.Do, time.Since(l.began))
 		if !steady || e.app.RollingOut() {
-			if f.Service.CPU, f.Service.Memory = math.NaN(), math.NaN(); e.autoscales() {
+			f.Service.CPU, f.Service.Memory = math.NaN(), math.NaN()
+			if e.autoscales() {
 				f.Signals = nil
 			}
 		}
@@ -192,23 +200,29 @@ func (l *leader) facts() func(*entry) rule.Facts {
 func (s sample) usage(service workload.Service, instances []workload.InstanceStatus,
 	do workload.RuleAction, now time.Duration,
 ) (rule.Service, bool) {
-	out, steady := rule.Service{Replicas: service.Replicas}, true
+	out := rule.Service{Replicas: service.Replicas}
+	steady := true
 	all, running := 0, 0.0
 	for _, i := range instances {
 		if i.Service != service.Name {
 			continue
 		}
-		if all++; i.Node == "" && do == workload.DoShrink {
+		all++
+		if i.Node == "" && do == workload.DoShrink {
 			continue
 		}
 		since, seen := s.since[runOf(i)]
 		steady = steady && i.State.Runs() && seen && now-since >= warmUp
 		stats, measured := s.stats[i.Container]
-		running, out.CPU, out.Memory = running+1, out.CPU+stats.CPUPercent, out.Memory+float64(stats.MemoryBytes)/(1<<20)
+		running++
+		out.CPU += stats.CPUPercent
+		out.Memory += float64(stats.MemoryBytes) / (1 << 20)
 		if !measured {
 			out.CPU, out.Memory = math.NaN(), math.NaN()
 		}
 	}
-	out.CPU, out.Memory = math.Round(10*out.CPU/running)/10, math.Round(10*out.Memory/running)/10 // NaN without instances
+	// The averages are NaN without instances.
+	out.CPU = math.Round(10*out.CPU/running) / 10
+	out.Memory = math.Round(10*out.Memory/running) / 10
 	return out, steady && (service.Mode == workload.ModeGlobal || all == service.Replicas)
 }

@@ -71,7 +71,12 @@ func (s *server) newLeader(term store.Term) *leader {
 		server: s, writer: records.Writer{Term: term}, began: time.Now(),
 		entries: map[Ref]*entry{}, busy: map[string]bool{}, writes: map[string]*rate.Limiter{},
 	}
-	l.mqtt = signal.New(signal.Options{Node: s.OwnPlan().Node + "-leader", Changed: s.wake, Secret: s.secret, Logger: s.Logger})
+	l.mqtt = signal.New(signal.Options{
+		Node:    s.OwnPlan().Node + "-leader",
+		Changed: s.wake,
+		Secret:  s.secret,
+		Logger:  s.Logger,
+	})
 	return l
 }
 
@@ -144,7 +149,9 @@ func (l *leader) load() {
 func (l *leader) define(e *entry, app apps.State, source action.Builtin) {
 	same := reflect.DeepEqual(e.source.Rule, source.Rule) && e.app.App.Timezone == app.App.Timezone &&
 		reflect.DeepEqual(e.app.App.Signals, app.App.Signals)
-	if e.app, e.source = app, source; same {
+	e.app = app
+	e.source = source
+	if same {
 		return
 	}
 	e.state = rule.State{}
@@ -184,7 +191,8 @@ func (e *entry) schedule() string { return e.source.Rule.At + " " + e.app.App.Ti
 func (e *entry) stored(s rule.State) stored {
 	out := stored{Failure: e.failure, On: s.On && isLevel(e.source.Rule)}
 	if e.active() && e.rule.Durable() && !s.Served.IsZero() {
-		out.Served, out.Schedule = s.Served.Unix(), e.schedule()
+		out.Served = s.Served.Unix()
+		out.Schedule = e.schedule()
 	}
 	return out
 }
@@ -194,12 +202,14 @@ func (e *entry) stored(s rule.State) stored {
 func (l *leader) step(ctx context.Context) (again time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	clocks, facts := l.clocks(), l.facts()
+	clocks := l.clocks()
+	facts := l.facts()
 	calls := map[string][]due{}
 	for _, e := range lean.SortedFunc(maps.Values(l.entries), byTurn) {
 		switch {
 		case e.suspended():
-			if e.failure, e.postponed = "", ""; e.rule != nil {
+			e.failure, e.postponed = "", ""
+			if e.rule != nil {
 				e.state = rule.State{}
 			}
 			continue
@@ -215,16 +225,18 @@ func (l *leader) step(ctx context.Context) (again time.Duration) {
 			act, wait = e.source.Due()
 			next.On = act
 		}
-		if again = loop.Earlier(again, wait); next.Problem != e.state.Problem {
+		again = loop.Earlier(again, wait)
+		if next.Problem != e.state.Problem {
 			e.state.Problem = next.Problem
 			l.Changed()
 		}
 		switch others := calls[e.ref.App]; {
 		case !act || isLevel(e.source.Rule):
-			e.state, e.postponed = next, ""
+			e.state = next
+			e.postponed = ""
 		case l.busy[e.ref.App]: // the end of that action triggers a pass
 		case len(others) == 0 || others[0].rule.Do == e.rule.Do && !scales(e.source.Rule):
-			calls[e.ref.App] = append(others, due{e, e.rule, next, row.Revision})
+			calls[e.ref.App] = append(others, due{entry: e, rule: e.rule, next: next, revision: row.Revision})
 		}
 	}
 	for _, rules := range calls {
@@ -308,7 +320,10 @@ func (l *leader) statuses(matches func(app string) bool) []workload.RuleStatus {
 func (e *entry) status() workload.RuleStatus {
 	s := workload.RuleStatus{
 		App: e.source.App, Service: e.service(), Name: e.ref.Name, Do: e.source.Rule.Do, Trigger: e.source.Trigger,
-		Problem: cmp.Or(e.state.Problem, e.postponed, e.failure), Next: e.state.Next, Values: e.state.Values, Runs: slices.Clone(e.runs),
+		Problem: cmp.Or(e.state.Problem, e.postponed, e.failure),
+		Next:    e.state.Next,
+		Values:  e.state.Values,
+		Runs:    slices.Clone(e.runs),
 	}
 	if e.rule != nil {
 		s.Trigger = cmp.Or(s.Trigger, e.rule.Trigger())
@@ -319,7 +334,8 @@ func (e *entry) status() workload.RuleStatus {
 	case e.running:
 		s.State = "running"
 	case e.rule == nil || len(e.state.Unknown) > 0:
-		s.State, s.Problem = "unknown", cmp.Or(s.Problem, "no value for "+strings.Join(e.state.Unknown, ", "))
+		s.State = "unknown"
+		s.Problem = cmp.Or(s.Problem, "no value for "+strings.Join(e.state.Unknown, ", "))
 	case e.source.Rule.When == "" || e.state.Pending || e.postponed != "":
 		s.State = "waiting"
 	case e.state.On:

@@ -37,7 +37,13 @@ type Ref struct {
 	Name    string `path:"name"`
 }
 
-func refOf(app, service, name string) Ref { return Ref{cmp.Or(app, none), cmp.Or(service, none), name} }
+func refOf(app, service, name string) Ref {
+	return Ref{
+		App:     cmp.Or(app, none),
+		Service: cmp.Or(service, none),
+		Name:    name,
+	}
+}
 
 func (r Ref) key() string { return r.App + "/" + r.Service + "/" + r.Name }
 
@@ -113,7 +119,8 @@ func serve(h *feature.Host) *server {
 	op.Handle(h.Router, Run, s.run)
 	op.Handle(h.Router, ListSignals, s.listSignals)
 	op.Handle(h.Router, SetSignal, s.setSignal)
-	h.Add(master.Controller{Lead: s.lead, Wake: s.wake, WakeOn: ^(master.AlertsChanged | master.PlansChanged)}) // built-in rules may read any record
+	// Built-in rules may read any record.
+	h.Add(master.Controller{Lead: s.lead, Wake: s.wake, WakeOn: ^(master.AlertsChanged | master.PlansChanged)})
 	rebalance.Serve(h, &s.table)
 	h.Admit(s.withinLimit)
 	h.Alerts(s.alerts)
@@ -198,10 +205,13 @@ func (s *server) get(ctx context.Context, p auth.Principal, ref Ref) (out worklo
 	}
 	out = all[0]
 	for _, r := range all[1:] {
-		out.Node, out.Runs, out.Problem = out.Node+","+r.Node, append(out.Runs, r.Runs...), cmp.Or(out.Problem, r.Problem)
+		out.Node += "," + r.Node
+		out.Runs = append(out.Runs, r.Runs...)
+		out.Problem = cmp.Or(out.Problem, r.Problem)
 	}
 	lean.SortStableFunc(out.Runs, func(a, b workload.RuleRun) int { return b.Start.Compare(a.Start) })
-	if out.Runs = out.Runs[:min(len(out.Runs), runsKept)]; auth.Authorize(p, auth.LogsRead, ref.resource()) != nil {
+	out.Runs = out.Runs[:min(len(out.Runs), runsKept)]
+	if auth.Authorize(p, auth.LogsRead, ref.resource()) != nil {
 		out.Runs = s.withoutOutput(p, out.Runs)
 	}
 	return out, nil

@@ -63,7 +63,8 @@ func (l *leader) runNow(ctx context.Context, p auth.Principal, ref Ref) (workloa
 	case isLevel(e.source.Rule):
 		err = api.Invalidf("cannot run rule %s: it only follows its condition", ref)
 	case e.suspended():
-		err = api.Conflictf("cannot run rule %s: its service is stopped", ref).WithHint("run `piccolo app start %s` first", ref.App)
+		err = api.Conflictf("cannot run rule %s: its service is stopped", ref).
+			WithHint("run `piccolo app start %s` first", ref.App)
 	case e.rule == nil:
 		err = api.Conflictf("cannot run rule %s: %s", ref, e.state.Problem)
 	case l.busy[ref.App]:
@@ -84,7 +85,8 @@ func (l *leader) runNow(ctx context.Context, p auth.Principal, ref Ref) (workloa
 func (l *leader) begin(rules []due, by string) action.Call {
 	c := action.Call{App: rules[0].app.App, By: by, Writer: l.writer}
 	for _, d := range rules {
-		d.running, l.busy[d.ref.App] = true, true
+		d.running = true
+		l.busy[d.ref.App] = true
 		c.Rules = append(c.Rules, action.Rule{Service: d.service(), Rule: d.rule.Rule})
 	}
 	return c
@@ -92,7 +94,8 @@ func (l *leader) begin(rules []due, by string) action.Call {
 
 // perform calls the action and records the result. It returns an error only if the action was postponed or canceled.
 func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workload.RuleRun, error) {
-	ref, began := rules[0].ref, time.Now()
+	ref := rules[0].ref
+	began := time.Now()
 	run := workload.RuleRun{Start: l.Now().UTC()}
 	err := errors.New("this version of piccolo does not support the action")
 	if do := l.table.Do[c.Rules[0].Do]; do != nil {
@@ -105,8 +108,9 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 	// After a store error the action may have taken effect, so it is retried only if its record would show that.
 	guarded := !c.Manual && !slices.ContainsFunc(rules, func(d due) bool { return !d.rule.Durable() })
 	unstored := errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrConflict) || errors.Is(err, store.ErrExists)
-	interrupted := errors.Is(err, store.ErrDeposed) || err != nil && ctx.Err() != nil ||
-		c.Manual && (errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrClosed))
+	canceled := err != nil && ctx.Err() != nil
+	storeUnavailable := errors.Is(err, store.ErrNoQuorum) || errors.Is(err, store.ErrClosed)
+	interrupted := errors.Is(err, store.ErrDeposed) || canceled || (c.Manual && storeUnavailable)
 	later := errors.Is(err, action.ErrLater) || interrupted || guarded && unstored
 	failures, partial := errors.AsType[action.Failures](err)
 	if err != nil && !partial {
@@ -123,13 +127,15 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 	for _, d := range rules {
 		switch d.running = false; {
 		case later && !c.Manual:
-			d.postponed, d.retryAt = err.Error(), time.Since(l.began)+retryDelay
+			d.postponed = err.Error()
+			d.retryAt = time.Since(l.began) + retryDelay
 		case !later:
 			d.finish(withFailure(run, failures[d.service()]), c.Manual)
 		}
 	}
 	if interrupted {
-		return run, api.Unavailablef("rule %s was interrupted: %w", ref, err).WithHint("run `piccolo rule show %s` to see its last run", ref)
+		return run, api.Unavailablef("rule %s was interrupted: %w", ref, err).
+			WithHint("run `piccolo rule show %s` to see its last run", ref)
 	} else if later {
 		return run, api.Conflictf("cannot run rule %s: %v", ref, err)
 	}
@@ -139,14 +145,17 @@ func (l *leader) perform(ctx context.Context, rules []due, c action.Call) (workl
 // withFailure marks a run as failed, unless err is nil.
 func withFailure(run workload.RuleRun, err error) workload.RuleRun {
 	if err != nil {
-		run.Message, run.ExitCode, run.Error = "", 1, fmt.Sprintf("%.*s", maxFailure, api.Classify(err).Message)
+		run.Message = ""
+		run.ExitCode = 1
+		run.Error = fmt.Sprintf("%.*s", maxFailure, api.Classify(err).Message)
 	}
 	return run
 }
 
 func (d due) finish(run workload.RuleRun, manual bool) {
 	if !manual && d.rule == d.entry.rule { // otherwise a deploy has changed the rule meanwhile
-		d.state, d.postponed = d.next, ""
+		d.state = d.next
+		d.postponed = ""
 	}
 	if run.Error == "" || d.failure == "" { // a new text for each failure would be a write for each
 		d.failure = run.Error

@@ -165,7 +165,8 @@ func (s *server) listSignals(ctx context.Context, _ auth.Principal, name string)
 	}
 	// Only the node or leader that evaluates a rule has its MQTT and metric signals.
 	rules, err := s.statuses(ctx, func(other string) bool { return other == name })
-	out, values := []Signal{}, s.storedValues(name)
+	out := []Signal{}
+	values := s.storedValues(name)
 	for _, key := range slices.Sorted(maps.Keys(app.Signals)) {
 		for _, r := range rules {
 			if values[key] == nil {
