@@ -28,14 +28,16 @@ func Status(ctx context.Context, h *feature.Host, app workload.App) (all []workl
 		var found []workload.RuleStatus
 		var err error
 		for _, a := range ask[[]workload.RuleStatus](ctx, h, nodes, statusCall, ref) {
-			found, err = append(found, a.value...), cmp.Or(err, a.problem())
+			found = append(found, a.value...)
+			err = cmp.Or(err, a.problem())
 		}
 		for _, r := range s.Rules {
 			if r.Do.OnNode() && !slices.ContainsFunc(found, func(st workload.RuleStatus) bool { return st.Name == r.Name }) {
-				e := entry{Ref: Ref{app.Name, s.Name, r.Name}}
+				e := entry{Ref: Ref{App: app.Name, Service: s.Name, Name: r.Name}}
 				e.define(r, app)
 				st := e.status()
-				st.State, st.Problem = stateUnknown, cmp.Or(err, errNoNode(e.Ref)).Error()
+				st.State = stateUnknown
+				st.Problem = cmp.Or(err, errNoNode(e.Ref)).Error()
 				found = append(found, st)
 			}
 		}
@@ -46,7 +48,7 @@ func Status(ctx context.Context, h *feature.Host, app workload.App) (all []workl
 
 // Run runs a rule on the nodes that have it, and waits for the runs to end. It returns a failed run if there is one.
 func Run(ctx context.Context, h *feature.Host, app, service, name string) (workload.RuleRun, error) {
-	ref := Ref{app, service, name}
+	ref := Ref{App: app, Service: service, Name: name}
 	return runOnce(ref, h.Cluster.Instances(app), func(nodes []string) []answer[workload.RuleRun] {
 		return ask[workload.RuleRun](ctx, h, nodes, runCall, ref)
 	})
@@ -66,16 +68,19 @@ func runOnce(ref Ref, instances []workload.InstanceStatus, call func(nodes []str
 		covered := slices.Clone(served)
 		for _, node := range nodes {
 			if needed(node, covered) {
-				now, covered = append(now, node), append(covered, slots[node]...)
+				now = append(now, node)
+				covered = append(covered, slots[node]...)
 			} else {
 				later = append(later, node)
 			}
 		}
-		if nodes = later; len(now) == 0 {
+		nodes = later
+		if len(now) == 0 {
 			break
 		}
 		for _, a := range call(now) {
-			if answers = append(answers, a); !declined(a) {
+			answers = append(answers, a)
+			if !declined(a) {
 				served = append(served, slots[a.node]...)
 			}
 		}
@@ -147,7 +152,10 @@ func ask[T any](ctx context.Context, h *feature.Host, nodes []string, handler st
 		calls.Go(func() {
 			a := &answers[n]
 			s, err := h.Open(ctx, node, handler, ref)
-			if a.node, a.err, a.refused = node, err, err != nil; err != nil {
+			a.node = node
+			a.err = err
+			a.refused = err != nil
+			if err != nil {
 				return
 			}
 			defer s.Close()

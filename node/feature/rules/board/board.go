@@ -46,7 +46,12 @@ type board struct {
 // ServeNode runs the rules in the node's plan.
 func ServeNode(n *feature.Node) {
 	b := &board{Node: n, began: time.Now(), plans: make(chan workload.Plan, 1), calls: make(chan func(context.Context))}
-	b.signals = signal.New(signal.Options{Node: n.ID, Changed: func() { wake.Up(n.Changed) }, Secret: n.Secret, Logger: n.Logger})
+	b.signals = signal.New(signal.Options{
+		Node:    n.ID,
+		Changed: func() { wake.Up(n.Changed) },
+		Secret:  n.Secret,
+		Logger:  n.Logger,
+	})
 	n.OnWholePlan(func(p workload.Plan) { wake.Latest(b.plans, p) })
 	n.Handle(statusCall, b.serveStatus)
 	n.Handle(runCall, b.serveRun)
@@ -74,7 +79,8 @@ func (b *board) run(ctx context.Context) error {
 			b.handOver()
 			return nil
 		}
-		if due = nil; b.plan.Revision > 0 {
+		due = nil
+		if b.plan.Revision > 0 {
 			if again := b.step(ctx); again > 0 {
 				due = time.After(again)
 			}
@@ -145,8 +151,12 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 			parts = b.parts
 		}
 	}
-	old, before, subscriptions := b.entries, b.plan, map[string]signal.App{}
-	b.plan, b.parts, b.entries = p, parts, nil
+	old := b.entries
+	before := b.plan
+	subscriptions := map[string]signal.App{}
+	b.plan = p
+	b.parts = parts
+	b.entries = nil
 	for _, app := range slices.Sorted(maps.Keys(parts)) {
 		part := parts[app]
 		if part.Broker != nil {
@@ -155,7 +165,7 @@ func (b *board) apply(ctx context.Context, p workload.Plan) {
 		}
 		for _, service := range slices.Sorted(maps.Keys(part.Rules)) {
 			for _, r := range part.Rules[service] {
-				e := &entry{Ref: Ref{app, service, r.Name}}
+				e := &entry{Ref: Ref{App: app, Service: service, Name: r.Name}}
 				if at := slices.IndexFunc(old, func(o *entry) bool { return o.Ref == e.Ref && o.def.Do == r.Do }); at >= 0 {
 					e = old[at]
 				} else {
@@ -218,7 +228,8 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 			}
 		}
 		f := e.failure(clocks.Mono)
-		if (f.Error != "" || len(e.runs) > 0 && b.moved(e.Ref)) && e.suspended != stopped && len(failures) < maxFailures {
+		reportable := f.Error != "" || (len(e.runs) > 0 && b.moved(e.Ref))
+		if reportable && e.suspended != stopped && len(failures) < maxFailures {
 			failures = append(failures, f)
 		}
 	}
@@ -241,7 +252,8 @@ func (b *board) step(ctx context.Context) (again time.Duration) {
 
 // values returns the current values of an app's signals. Unknown ones are absent.
 func (b *board) values(app string) map[string]any {
-	p, values := b.parts[app], map[string]any{}
+	p := b.parts[app]
+	values := map[string]any{}
 	for name, s := range p.Signals {
 		if s.Topic == "" {
 			values[name] = cmp.Or(p.Values[name], s.Default)
@@ -260,7 +272,9 @@ const (
 // awaitsData reports whether the rule's service is stopped for its data. Its due times stay open, because it may resume on
 // another node.
 func (b *board) awaitsData(e *entry) bool {
-	return slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool { return i.App == e.App && i.Service == e.Service && i.Wait != "" })
+	return slices.ContainsFunc(b.plan.Instances, func(i workload.Instance) bool {
+		return i.App == e.App && i.Service == e.Service && i.Wait != ""
+	})
 }
 
 // suspension returns why a rule may not act now, or "". A job that waits for its data is not suspended: a manual run waits.
@@ -270,7 +284,9 @@ func (b *board) suspension(e *entry) string {
 		local := func(s workload.InstanceStatus) bool {
 			return s.ID == i.ID && s.Why().Code == workload.ReasonStoppedLocally
 		}
-		return i.App == e.App && i.Service == e.Service && (!i.Stopped || i.Wait != "") && !slices.ContainsFunc(statuses, local)
+		sameService := i.App == e.App && i.Service == e.Service
+		activeOrWaiting := !i.Stopped || i.Wait != ""
+		return sameService && activeOrWaiting && !slices.ContainsFunc(statuses, local)
 	})
 	switch {
 	case !active:
@@ -297,7 +313,8 @@ func runs(s workload.InstanceStatus) bool { return s.PID != 0 }
 // ready reports whether a container has finished starting and is not being stopped.
 func ready(s workload.InstanceStatus) bool {
 	started := s.State == workload.StateRunning && !s.Checked(nil)
-	return runs(s) && !s.Paused && (started || s.State == workload.StateHealthy || s.State == workload.StateUnhealthy)
+	healthKnown := s.State == workload.StateHealthy || s.State == workload.StateUnhealthy
+	return runs(s) && !s.Paused && (started || healthKnown)
 }
 
 // busy reports whether the rule's previous run is in progress. All run rules of a service share its container.

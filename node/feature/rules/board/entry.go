@@ -58,7 +58,9 @@ func (e *entry) define(r workload.Rule, app workload.App) {
 		return
 	}
 	if schedule := r.At + " " + app.Timezone; schedule != e.Schedule {
-		e.Schedule, e.Served, e.state = schedule, time.Time{}, rule.State{On: e.state.On}
+		e.Schedule = schedule
+		e.Served = time.Time{}
+		e.state = rule.State{On: e.state.On}
 		e.Handover = handover{}
 	}
 	if e.rule == nil {
@@ -96,8 +98,11 @@ func (e *entry) handOver() {
 
 // request marks the rule as running. A job's container outlives the daemon, so its run is also recorded.
 func (e *entry) request() {
-	if e.running = true; e.def.Do == workload.DoRun {
-		e.Requested, e.Boot, e.Interrupted = time.Now().UTC().Round(0), machine.StartID(), false
+	e.running = true
+	if e.def.Do == workload.DoRun {
+		e.Requested = time.Now().UTC().Round(0)
+		e.Boot = machine.StartID()
+		e.Interrupted = false
 	}
 }
 
@@ -110,7 +115,8 @@ func (e *entry) failure(uptime time.Duration) Failure {
 	case e.Failed == nil:
 		return Failure{Ref: e.Ref}
 	}
-	return Failure{Ref: e.Ref, Error: e.Failed.Error, Marks: e.Failed.ErrorMarks, Output: e.Failed.Output[max(0, len(e.Failed.Output)-failureLines):]}
+	lastLines := e.Failed.Output[max(0, len(e.Failed.Output)-failureLines):]
+	return Failure{Ref: e.Ref, Error: e.Failed.Error, Marks: e.Failed.ErrorMarks, Output: lastLines}
 }
 
 func (e *entry) status() workload.RuleStatus {
@@ -128,7 +134,8 @@ func (e *entry) status() workload.RuleStatus {
 	case e.running:
 		s.State = "running"
 	case e.suspended != "":
-		s.State, s.Next = "suspended", time.Time{}
+		s.State = "suspended"
+		s.Next = time.Time{}
 	case e.rule == nil, len(e.state.Unknown) > 0:
 		s.State = stateUnknown
 	case e.def.When == "", e.state.Pending:

@@ -46,18 +46,21 @@ func (b *board) moved(ref Ref) bool {
 // findDeparted collects the jobs that have left the plan during a run, or after an interrupted one. old holds the entries
 // of the previous plan.
 func (b *board) findDeparted(old []*entry) {
-	old, b.departed = slices.Concat(old, b.departed), nil
+	old = slices.Concat(old, b.departed)
+	b.departed = nil
 	for _, key := range slices.Sorted(maps.Keys(b.stored)) {
 		named := func(e *entry) bool { return e.String() == key }
-		r, parts := b.stored[key], strings.Split(key, "/")
+		r := b.stored[key]
+		parts := strings.Split(key, "/")
 		if r.Requested.IsZero() && !r.Interrupted || len(parts) != 3 || slices.ContainsFunc(b.entries, named) {
 			continue
 		}
-		e := &entry{Ref: Ref{parts[0], parts[1], parts[2]}, record: r}
+		e := &entry{Ref: Ref{App: parts[0], Service: parts[1], Name: parts[2]}, record: r}
 		if i := slices.IndexFunc(old, named); i >= 0 {
 			e = old[i]
 		}
-		e.Interrupted, e.Served = true, time.Time{} // another node serves the due times now
+		e.Interrupted = true
+		e.Served = time.Time{} // another node serves the due times now
 		if !b.moved(e.Ref) {
 			b.departed = append(b.departed, e)
 		}
@@ -67,7 +70,8 @@ func (b *board) findDeparted(old []*entry) {
 // lostRuns returns the failures of departed jobs, and the time until one expires. date is zero if it is unknown.
 func (b *board) lostRuns(date time.Time) (failures []Failure, again time.Duration) {
 	b.departed = slices.DeleteFunc(b.departed, func(e *entry) bool {
-		at, left := e.Requested, lostFor
+		at := e.Requested
+		left := lostFor
 		if at.IsZero() && e.Failed != nil {
 			at = e.Failed.Start.Add(time.Duration(e.Failed.Duration))
 		}
@@ -79,7 +83,10 @@ func (b *board) lostRuns(date time.Time) (failures []Failure, again time.Duratio
 		case e.Requested.IsZero() && e.Failed == nil, left <= 0, len(failures) == maxFailures/2:
 			return true
 		default:
-			failures = append(failures, Failure{Ref: e.Ref, Error: "its last run on " + b.plan.Name + " was interrupted, and the job has moved"})
+			failures = append(failures, Failure{
+				Ref:   e.Ref,
+				Error: "its last run on " + b.plan.Name + " was interrupted, and the job has moved",
+			})
 			again = loop.Earlier(again, left)
 		}
 		return false

@@ -103,9 +103,11 @@ func partsByNode(
 		service string
 		do      workload.RuleAction
 	}
-	all, nodes := map[string]map[string]part{}, h.Cluster.Nodes()
+	all := map[string]map[string]part{}
+	nodes := h.Cluster.Nodes()
 	for _, state := range h.Status().States() {
-		app, on := state.App, map[action][]string{}
+		app := state.App
+		on := map[action][]string{}
 		var involved []string
 		for _, s := range app.Services {
 			for _, r := range s.Rules {

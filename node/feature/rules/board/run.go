@@ -30,11 +30,20 @@ const (
 // or zero. result, if not nil, must have room for the result.
 func (b *board) start(ctx context.Context, e *entry, resume time.Time, result chan<- workload.RuleRun) {
 	e.running = true
-	r, statuses, began := e.rule.Rule, b.statuses(e), time.Now()
+	r := e.rule.Rule
+	statuses := b.statuses(e)
+	began := time.Now()
 	sameBoot := !resume.IsZero() && e.Boot == machine.StartID()
 	var jobs []runner.Job
 	for _, i := range b.plan.Instances {
-		job := runner.Job{App: e.App, Service: e.Service, Slot: i.Slot, Timeout: time.Duration(r.Timeout), Resume: resume, SameBoot: sameBoot}
+		job := runner.Job{
+			App:      e.App,
+			Service:  e.Service,
+			Slot:     i.Slot,
+			Timeout:  time.Duration(r.Timeout),
+			Resume:   resume,
+			SameBoot: sameBoot,
+		}
 		if i.App == e.App && i.Service == e.Service && i.Gate == workload.GateJob && !slices.Contains(jobs, job) {
 			jobs = append(jobs, job)
 		}
@@ -54,7 +63,8 @@ func (b *board) start(ctx context.Context, e *entry, resume time.Time, result ch
 			took = max(took, time.Since(resume))
 		}
 		date, _ := b.Clock.Date()
-		run.Start, run.Duration = date.Add(-took).UTC().Round(time.Millisecond), topology.Duration(took.Round(time.Millisecond))
+		run.Start = date.Add(-took).UTC().Round(time.Millisecond)
+		run.Duration = topology.Duration(took.Round(time.Millisecond))
 		if b.do(ctx, func(context.Context) { b.finish(e, run) }) == nil && result != nil {
 			result <- run
 		}
@@ -81,7 +91,8 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 	if at < 0 {
 		return workload.RuleRun{Error: "not started: " + notAvailable}
 	}
-	c, timeout := podman.Container{ID: statuses[at].Container, PID: statuses[at].PID}, time.Duration(r.Timeout)
+	c := podman.Container{ID: statuses[at].Container, PID: statuses[at].PID}
+	timeout := time.Duration(r.Timeout)
 	result, err := b.Checker.RunAs(ctx, c, r.User, r.Command, timeout)
 	run := workload.RuleRun{ExitCode: result.ExitCode}
 	if result.Output != "" {
@@ -100,9 +111,12 @@ func (b *board) exec(ctx context.Context, r workload.Rule, statuses []workload.I
 
 // finish records the result of a run.
 func (b *board) finish(e *entry, run workload.RuleRun) {
-	e.running, e.Requested, e.Boot = false, time.Time{}, ""
+	e.running = false
+	e.Requested = time.Time{}
+	e.Boot = ""
 	e.runs = append([]workload.RuleRun{run}, e.runs[:min(len(e.runs), keptRuns-1)]...)
-	failed, message, severity := run.Error != "", workload.Say("succeeded"), workload.SeverityInfo
+	failed := run.Error != ""
+	message, severity := workload.Say("succeeded"), workload.SeverityInfo
 	if failed {
 		message, severity = workload.Say("failed: ", run.Why()), workload.SeverityError
 	}
@@ -130,7 +144,8 @@ func (b *board) serveStatus(ctx context.Context, request json.RawMessage, s io.R
 		for _, e := range b.entries {
 			if e.App == ref.App && e.Service == ref.Service {
 				st := e.status()
-				if st.Node = b.plan.Name; len(e.state.Values) > 0 {
+				st.Node = b.plan.Name
+				if len(e.state.Values) > 0 {
 					st.Problem = cmp.Or(st.Problem, b.signals.Problem(e.App))
 				}
 				list = append(list, st)
@@ -163,10 +178,16 @@ func (b *board) serveRun(ctx context.Context, request json.RawMessage, s io.Read
 
 func (b *board) runNow(ctx context.Context, ref Ref, result chan<- workload.RuleRun) error {
 	found := slices.DeleteFunc(slices.Clone(b.entries), func(e *entry) bool {
-		return e.App != ref.App || e.Service != ref.Service || e.Name != ref.Name && (ref.Name != "" || e.def.Do == workload.DoEnable)
+		if e.App != ref.App || e.Service != ref.Service {
+			return true
+		}
+		// A request without a name selects all of the service's rules, except those that enable it.
+		implied := ref.Name == "" && e.def.Do != workload.DoEnable
+		return e.Name != ref.Name && !implied
 	})
 	if len(found) == 0 {
-		return api.NotFoundf("rule %.200q not found on node %s", ref, b.plan.Name).WithHint("run it on a node that has its service")
+		return api.NotFoundf("rule %.200q not found on node %s", ref, b.plan.Name).
+			WithHint("run it on a node that has its service")
 	}
 	e := found[0]
 	switch {
@@ -175,7 +196,8 @@ func (b *board) runNow(ctx context.Context, ref Ref, result chan<- workload.Rule
 	case e.def.Do == workload.DoEnable:
 		return api.Invalidf("rule %s only follows its condition", e).WithHint("set its signals with `piccolo signal set`")
 	case e.rule == nil, e.suspended != "":
-		return api.Conflictf("cannot run rule %s: %s", e, e.status().Problem).WithHint("run `piccolo app show %s` for details", e.App)
+		return api.Conflictf("cannot run rule %s: %s", e, e.status().Problem).
+			WithHint("run `piccolo app show %s` for details", e.App)
 	case b.busy(e):
 		return api.Conflictf("rule %s is already running on %s", e, b.plan.Name).WithHint("wait for the run to end")
 	}
