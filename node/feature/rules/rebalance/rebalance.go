@@ -116,7 +116,8 @@ func (r *rebalancer) due() (bool, time.Duration) {
 // act restarts one service. A manual run also begins a new pass, whatever the setting.
 func (r *rebalancer) act(ctx context.Context, c action.Call) (string, error) {
 	r.mu.Lock()
-	if r.observe(); c.Manual {
+	r.observe()
+	if c.Manual {
 		r.pass = pass{app: r.pass.app}
 	}
 	var key string
@@ -126,7 +127,8 @@ func (r *rebalancer) act(ctx context.Context, c action.Call) (string, error) {
 	}
 	app, service, found := strings.Cut(key, "/")
 	if found { // also if the restart fails, so that it is not repeated
-		r.pass.restarted, r.pass.app = append(r.pass.restarted, key), app
+		r.pass.restarted = append(r.pass.restarted, key)
+		r.pass.app = app
 	}
 	r.mu.Unlock()
 	if !found {
