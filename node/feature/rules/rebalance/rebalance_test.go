@@ -26,8 +26,8 @@ func (s *stuck) restart(_ context.Context, _ action.Call, app, _ string) error {
 	return nil
 }
 
-// TestPasses: a pass begins after ten calm minutes, and restarts each service once, one at a time.
-func TestPasses(t *testing.T) {
+// A pass begins after ten minutes without changes, and restarts one service at a time.
+func TestPassRestartsEachServiceOnce(t *testing.T) {
 	c, now := &stuck{nodes: "1"}, time.Unix(0, 0)
 	r := &rebalancer{cluster: c, now: func() time.Time { return now }}
 	after := func(what string, d time.Duration, want ...string) {
