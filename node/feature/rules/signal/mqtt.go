@@ -51,7 +51,8 @@ func (s *Signals) follow(ctx context.Context, f *feed, to target) {
 			s.opts.Logger.Warn("lost the MQTT broker; reconnecting", "app", to.app, "error", err)
 		}
 		if errors.Is(err, errRejected) {
-			login, delay = nil, loginRetry // the secret may have changed
+			login = nil // the secret may have changed
+			delay = loginRetry
 		} else if time.Since(began) > maxRetry {
 			delay = minRetry
 		}
@@ -80,7 +81,8 @@ func (s *Signals) login(ctx context.Context, secret string) ([]byte, error) {
 func (s *Signals) setOffline(f *feed, why string) (wasOnline bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	wasOnline, f.offline = f.offline == "", why
+	wasOnline = f.offline == ""
+	f.offline = why
 	return wasOnline
 }
 
@@ -100,10 +102,16 @@ func (s *Signals) connect(ctx context.Context, f *feed, to target, login string)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	hello := packets.NewControlPacket(packets.Connect).(*packets.ConnectPacket)
-	hello.ProtocolName, hello.ProtocolVersion, hello.CleanSession, hello.Keepalive = "MQTT", 4, true, uint16(silence/time.Second)
+	hello.ProtocolName = "MQTT"
+	hello.ProtocolVersion = 4
+	hello.CleanSession = true
+	hello.Keepalive = uint16(silence / time.Second)
 	hello.ClientIdentifier = fmt.Sprintf("piccolo%.8x", sha256.Sum256([]byte(s.opts.Node+"/"+to.app))) // at most 23 characters
 	if user, password, ok := strings.Cut(strings.TrimRight(login, "\r\n"), ":"); ok {
-		hello.UsernameFlag, hello.Username, hello.PasswordFlag, hello.Password = true, user, true, []byte(password)
+		hello.UsernameFlag = true
+		hello.Username = user
+		hello.PasswordFlag = true
+		hello.Password = []byte(password)
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() }) // ends reads and writes
 	defer cancel()
@@ -138,7 +146,8 @@ func (s *Signals) listen(conn net.Conn, f *feed, topics []string) error {
 		case nil:
 			if err == nil {
 				s.mu.Lock()
-				f.ignored, f.fault = f.ignored+1, fmt.Sprintf("larger than %d KiB", maxPacket>>10)
+				f.ignored++
+				f.fault = fmt.Sprintf("larger than %d KiB", maxPacket>>10)
 				s.mu.Unlock()
 			}
 		case *packets.ConnackPacket:
@@ -146,7 +155,9 @@ func (s *Signals) listen(conn net.Conn, f *feed, topics []string) error {
 				return fmt.Errorf("%w (%s): check x-piccolo.mqtt.secret", errRejected, packets.ConnackReturnCodes[p.ReturnCode])
 			}
 			subscribe := packets.NewControlPacket(packets.Subscribe).(*packets.SubscribePacket)
-			subscribe.MessageID, subscribe.Topics, subscribe.Qoss = 1, topics, make([]byte, len(topics))
+			subscribe.MessageID = 1
+			subscribe.Topics = topics
+			subscribe.Qoss = make([]byte, len(topics))
 			err = send(conn, subscribe)
 		case *packets.SubackPacket:
 			if i := slices.Index(p.ReturnCodes, 0x80); i >= 0 && i < len(topics) {

@@ -101,17 +101,20 @@ func (s *Signals) Set(apps map[string]App) {
 	next := map[string]*feed{}
 	for name, app := range apps {
 		f := cmp.Or(s.apps[name], &feed{})
-		values, topics := map[string]*value{}, map[string]bool{}
+		values := map[string]*value{}
+		topics := map[string]bool{}
 		for key, signal := range app.Signals {
 			if signal.Topic == "" || app.Broker == nil {
 				continue
 			}
 			v := f.values[key]
 			if v == nil || v.Signal != signal {
-				v, f.target = &value{Signal: signal}, target{} // subscribe again, for the retained message
+				v = &value{Signal: signal}
+				f.target = target{} // subscribe again, for the retained message
 				s.expire(v, firstMessage)
 			}
-			values[key], topics[signal.Topic] = v, true
+			values[key] = v
+			topics[signal.Topic] = true
 		}
 		if len(values) == 0 {
 			continue
@@ -123,7 +126,8 @@ func (s *Signals) Set(apps map[string]App) {
 		if f.target != to {
 			f = &feed{target: to, offline: "connecting"}
 		}
-		f.values, next[name] = values, f
+		f.values = values
+		next[name] = f
 	}
 	s.apps = next
 	wake.Up(s.edited)
@@ -134,7 +138,8 @@ func (s *Signals) expire(v *value, d time.Duration) {
 	if v.expiry != nil {
 		v.expiry.Stop()
 	}
-	if v.expiry = nil; d == 0 {
+	v.expiry = nil
+	if d == 0 {
 		return
 	}
 	var timer *time.Timer
@@ -187,7 +192,8 @@ func (s *Signals) receive(f *feed, topic string, payload []byte, retained bool) 
 		}
 		next, err := decode(v.Signal, payload)
 		if err != nil {
-			f.ignored, f.fault = f.ignored+1, fmt.Sprintf("signal %s %v", name, err)
+			f.ignored++
+			f.fault = fmt.Sprintf("signal %s %v", name, err)
 		} else if !retained || next != v.last { // the broker repeats an old retained message after each reconnect
 			changed = changed || next != v.current
 			v.current, v.last = next, next
@@ -215,7 +221,8 @@ func (s *Signals) Run(ctx context.Context) error {
 			}
 		}
 		for _, f := range wanted {
-			if to := f.target; stops[f] == nil {
+			if stops[f] == nil {
+				to := f.target
 				var own context.Context
 				own, stops[f] = context.WithCancel(ctx)
 				running.Go(func() { s.follow(own, f, to) })
