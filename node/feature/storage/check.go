@@ -30,7 +30,8 @@ var suitable = []string{"ext4", "xfs", "btrfs", "f2fs"}
 // CheckPath returns an error if path cannot be the mount point of a disk.
 func CheckPath(path string) error {
 	if !strings.HasPrefix(path, "/") || len(path) > 200 || strings.ContainsFunc(path, unicode.IsControl) {
-		return api.Invalidf("invalid mount point %q", topology.Shorten(path)).WithHint("use an absolute path on the node, such as /mnt/ssd")
+		return api.Invalidf("invalid mount point %q", topology.Shorten(path)).
+			WithHint("use an absolute path on the node, such as /mnt/ssd")
 	}
 	return nil
 }
@@ -55,26 +56,34 @@ func (f facts) judge() error {
 	line := "UUID=… " + strings.ReplaceAll(f.disk, " ", `\040`) + " " + m.FSType + " defaults,noatime,nofail 0 2"
 	switch {
 	case m.Mountpoint != f.disk:
-		return api.Invalidf("no disk is mounted at %s", f.disk).WithHint("mount the disk on the node, and specify its mount point")
+		return api.Invalidf("no disk is mounted at %s", f.disk).
+			WithHint("mount the disk on the node, and specify its mount point")
 	case !slices.Contains(suitable, m.FSType):
-		return api.Invalidf("%s has the file system %s, which cannot hold containers", f.disk, m.FSType).WithHint("use one of %s", strings.Join(suitable, ", "))
+		return api.Invalidf("%s has the file system %s, which cannot hold containers", f.disk, m.FSType).
+			WithHint("use one of %s", strings.Join(suitable, ", "))
 	case slices.Contains(options, "ro") || slices.Contains(options, "noexec"):
-		return api.Invalidf("%s is mounted read-only or with noexec", f.disk).WithHint("remove ro, noexec and user from its options in /etc/fstab, and mount it again")
+		return api.Invalidf("%s is mounted read-only or with noexec", f.disk).
+			WithHint("remove ro, noexec and user from its options in /etc/fstab, and mount it again")
 	case f.disk != "/" && !f.configured:
-		return api.Invalidf("%s would not be mounted after a reboot", f.disk).WithHint("add it to /etc/fstab, with the UUID that `lsblk -f` shows: %s", line)
+		return api.Invalidf("%s would not be mounted after a reboot", f.disk).
+			WithHint("add it to /etc/fstab, with the UUID that `lsblk -f` shows: %s", line)
 	case f.disk != "/" && f.required:
-		return api.Invalidf("without the disk at %s, the node would stop booting before it has a network", f.disk).WithHint("add nofail to its options in /etc/fstab")
+		return api.Invalidf("without the disk at %s, the node would stop booting before it has a network", f.disk).
+			WithHint("add nofail to its options in /etc/fstab")
 	case f.nested != "":
-		return api.Conflictf("a move would hide %s, which is mounted inside the storage", f.nested).WithHint("mount that file system elsewhere first")
+		return api.Conflictf("a move would hide %s, which is mounted inside the storage", f.nested).
+			WithHint("mount that file system elsewhere first")
 	}
 	moves := false
 	for _, dir := range f.dirs {
 		from := mountOf(f.mounts, dir)
 		if workload.PathWithin(f.disk, dir) {
-			return api.Invalidf("%s is inside %s, which is to be moved", f.disk, dir).WithHint("mount the disk elsewhere, such as at /mnt/ssd")
+			return api.Invalidf("%s is inside %s, which is to be moved", f.disk, dir).
+				WithHint("mount the disk elsewhere, such as at /mnt/ssd")
 		}
 		if !slices.Contains(suitable, from.FSType) && from.FSType != "overlay" {
-			return api.Conflictf("%s is on %s, not on a local disk", dir, from.FSType).WithHint("mount that file system elsewhere first")
+			return api.Conflictf("%s is on %s, not on a local disk", dir, from.FSType).
+				WithHint("mount that file system elsewhere first")
 		}
 		moves = moves || from.Major != m.Major || from.Minor != m.Minor
 	}
@@ -82,7 +91,8 @@ func (f facts) judge() error {
 	case !moves:
 		return api.Conflictf("the storage is already on the disk at %s", f.disk)
 	case f.state.old != "":
-		return api.Conflictf("the files from before the last move still exist").WithHint("delete them with the flag --delete-old of `piccolo node storage`")
+		return api.Conflictf("the files from before the last move still exist").
+			WithHint("delete them with the flag --delete-old of `piccolo node storage`")
 	}
 	return nil
 }
@@ -101,7 +111,8 @@ func check(ctx context.Context, s state, point string, dirs []string) (size int6
 		return 0, err
 	}
 	if err := probe(ctx, point); err != nil {
-		return 0, api.Invalidf("%s cannot hold containers: %v", point, err).WithHint("use a writable ext4 file system with its default features")
+		return 0, api.Invalidf("%s cannot hold containers: %v", point, err).
+			WithHint("use a writable ext4 file system with its default features")
 	}
 	// du fails if a file disappears meanwhile, but still prints the total.
 	out, err := exec.CommandContext(ctx, "du", append([]string{"-sxcB1", "--"}, dirs...)...).Output()
@@ -112,7 +123,8 @@ func check(ctx context.Context, s state, point string, dirs []string) (size int6
 	size = number(words[len(words)-2])
 	free, _, err := disk.Space(point)
 	if err == nil && free < size+spareBytes {
-		err = api.Conflictf("not enough space: %s has %s free, and needs %s", point, op.Bytes(free), op.Bytes(size+spareBytes)).WithHint("free some space, or use a larger disk")
+		err = api.Conflictf("not enough space: %s has %s free, and needs %s", point, op.Bytes(free), op.Bytes(size+spareBytes)).
+			WithHint("free some space, or use a larger disk")
 	}
 	return size, err
 }

@@ -87,11 +87,13 @@ func listDisks(sys string, mounts []*mountinfo.Info, storage ...string) []NodeDi
 			continue
 		}
 		// Other loop devices are packages, or protected volumes, which have their own alerts.
-		loop, before := strings.HasPrefix(whole.Device, "loop"), len(disks)
+		loop := strings.HasPrefix(whole.Device, "loop")
+		before := len(disks)
 		partitions, _ := filepath.Glob(dir + "/" + whole.Device + "*") // as above
 		for _, partition := range append(partitions, dir) {
 			d := whole
-			if d.Device = filepath.Base(partition); d.findMount(read(partition, "dev"), mounts, storage) && (d.Storage || !loop) {
+			d.Device = filepath.Base(partition)
+			if d.findMount(read(partition, "dev"), mounts, storage) && (d.Storage || !loop) {
 				d.FileSystemErrors = number(read(sys, "fs/ext4", d.Device, "errors_count"))
 				disks = append(disks, d)
 			}

@@ -45,11 +45,16 @@ func ServeNode(n *feature.Node) {
 				disks[i] = d.measured(n.Paths)
 			}
 			return json.NewEncoder(s).Encode(NodeStorage{
-				Disks: disks, Location: state.current, Pending: diskOf(state.next), Failure: state.failure, OldFiles: state.old != "",
+				Disks:    disks,
+				Location: state.current,
+				Pending:  diskOf(state.next),
+				Failure:  state.failure,
+				OldFiles: state.old != "",
 			})
 		}
 		out, err := privileged(ctx, n, step)
-		if wake.Up(changed); err != nil {
+		wake.Up(changed)
+		if err != nil {
 			return err
 		}
 		return json.NewEncoder(s).Encode(out)
@@ -120,7 +125,8 @@ func privileged(ctx context.Context, n *feature.Node, step Step) (StorageMove, e
 		api.Problem
 	}
 	if n.Launch == nil {
-		return answer.StorageMove, api.Conflictf("the node does not run under systemd").WithHint("move its directories by hand")
+		return answer.StorageMove, api.Conflictf("the node does not run under systemd").
+			WithHint("move its directories by hand")
 	}
 	null, err := os.Open(os.DevNull)
 	if err != nil {
@@ -134,7 +140,8 @@ func privileged(ctx context.Context, n *feature.Node, step Step) (StorageMove, e
 	defer r.Close()
 	defer context.AfterFunc(ctx, func() { _ = r.Close() })()
 	step.DataDir = n.DataDir
-	err = unit.Attach(ctx, "piccolo-storage-step", "Check or change Piccolo's storage", []string{n.Program, "-o", "json", Command, step.String()}, null, w, w)
+	argv := []string{n.Program, "-o", "json", Command, step.String()}
+	err = unit.Attach(ctx, "piccolo-storage-step", "Check or change Piccolo's storage", argv, null, w, w)
 	if err = errors.Join(err, w.Close()); err == nil {
 		err = json.NewDecoder(r).Decode(&answer)
 	}

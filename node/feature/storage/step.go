@@ -178,7 +178,8 @@ func (s state) move(ctx context.Context, step Step) (out StorageMove, err error)
 	out.Disk = resolve(filepath.Clean(step.Disk))
 	dirs := disjoint(step.DataDir, podman, workload.AppsDir, deploy.AppsDir)
 	if s.current != "" && !slices.Equal(dirs, s.dirs) {
-		return out, api.Conflictf("the node's directories have changed since the last move").WithHint("configure these again: %s", strings.Join(s.dirs, ", "))
+		return out, api.Conflictf("the node's directories have changed since the last move").
+			WithHint("configure these again: %s", strings.Join(s.dirs, ", "))
 	}
 	if out.Bytes, err = check(ctx, s, out.Disk, dirs); err != nil || step.Do == doCheck {
 		return out, err
@@ -225,7 +226,11 @@ func install(ctx context.Context, dirs []string) error {
 	if err = cmp.Or(err, os.WriteFile(runDir+"/done", nil, 0o600), os.MkdirAll(stateDir, 0o700)); err != nil {
 		return err
 	}
-	err = errors.Join(disk.WriteFile(stateDir+"/dirs", []byte(strings.Join(dirs, "\n")+"\n")), disk.WriteFile(stateDir+"/storage.sh", []byte(script)), disk.SyncDir(filepath.Dir(stateDir)))
+	err = errors.Join(
+		disk.WriteFile(stateDir+"/dirs", []byte(strings.Join(dirs, "\n")+"\n")),
+		disk.WriteFile(stateDir+"/storage.sh", []byte(script)),
+		disk.SyncDir(filepath.Dir(stateDir)),
+	)
 	if err != nil {
 		return err
 	}
@@ -259,7 +264,8 @@ func (s state) deleteOld(ctx context.Context) error {
 	case s.old == "":
 		return api.NotFoundf("the node has no files from before a move")
 	case !s.attached():
-		return api.Conflictf("the disk at %s is not in use, so the old files may be the only ones", diskOf(s.current)).WithHint("reconnect the disk and reboot the node")
+		return api.Conflictf("the disk at %s is not in use, so the old files may be the only ones", diskOf(s.current)).
+			WithHint("reconnect the disk and reboot the node")
 	}
 	_, err := run(ctx, "sh", stateDir+"/storage.sh", doDeleteOld)
 	return err
@@ -276,7 +282,8 @@ func (s state) remember() error {
 	err := errors.Join(os.MkdirAll(identityDir, 0o700), disk.SyncDir(stateDir))
 	for _, name := range s.outdated() {
 		text, unread := os.ReadFile(filepath.Join(s.dirs[0], name))
-		if err = errors.Join(err, unread); unread == nil {
+		err = errors.Join(err, unread)
+		if unread == nil {
 			err = errors.Join(err, disk.WriteFile(filepath.Join(identityDir, name), text))
 		}
 	}

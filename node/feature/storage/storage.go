@@ -68,8 +68,10 @@ var Get = op.Op[string, NodeStorage]{
 
 // Move checks a disk, and starts the reboot during which the node moves its storage there.
 var Move = op.Op[StorageRequest, StorageMove]{
-	ID: "moveNodeStorage", Route: "POST /api/v1/nodes/{name}/storage/move", Summary: "move a node's storage to a mounted disk",
-	Needs: write, Flags: op.Long, Check: func(q StorageRequest) error { return CheckPath(q.Disk) },
+	ID:      "moveNodeStorage",
+	Route:   "POST /api/v1/nodes/{name}/storage/move",
+	Summary: "move a node's storage to a mounted disk",
+	Needs:   write, Flags: op.Long, Check: func(q StorageRequest) error { return CheckPath(q.Disk) },
 	Audit: func(q StorageRequest) (string, string) {
 		if q.DryRun {
 			return "check disk " + q.Disk, q.Node
@@ -80,20 +82,28 @@ var Move = op.Op[StorageRequest, StorageMove]{
 
 // Cancel makes a node forget a move that is pending or has failed.
 var Cancel = op.Op[string, op.None]{
-	ID: "cancelNodeStorageMove", Route: "DELETE /api/v1/nodes/{name}/storage/move", Summary: "forget a pending or failed move of a node's storage",
-	Needs: write, Audit: func(node string) (string, string) { return "cancel storage move", node },
+	ID:      "cancelNodeStorageMove",
+	Route:   "DELETE /api/v1/nodes/{name}/storage/move",
+	Summary: "forget a pending or failed move of a node's storage",
+	Needs:   write, Audit: func(node string) (string, string) { return "cancel storage move", node },
 }
 
 // DeleteOld deletes the files that a move has left behind.
 var DeleteOld = op.Op[string, op.None]{
-	ID: "deleteOldNodeStorage", Route: "DELETE /api/v1/nodes/{name}/storage/old", Summary: "delete the files from before a move of a node's storage",
-	Needs: write, Flags: op.Long, Audit: func(node string) (string, string) { return "delete old storage", node },
+	ID:      "deleteOldNodeStorage",
+	Route:   "DELETE /api/v1/nodes/{name}/storage/old",
+	Summary: "delete the files from before a move of a node's storage",
+	Needs:   write, Flags: op.Long, Audit: func(node string) (string, string) { return "delete old storage", node },
 }
 
 // Missing is repeated by a node for as long as it waits for its disk. Masters keep it in memory.
 var Missing = op.Op[MissingDisk, op.None]{
-	ID: "reportMissingDisk", Route: "POST /api/v1/nodes/{id}/storage/missing", Summary: "report that the calling node waits for its disk",
-	Needs: auth.SelfWrite, On: func(m MissingDisk) auth.Resource { return auth.OwnedBy(m.Node) }, Audit: op.Unaudited[MissingDisk],
+	ID:      "reportMissingDisk",
+	Route:   "POST /api/v1/nodes/{id}/storage/missing",
+	Summary: "report that the calling node waits for its disk",
+	Needs:   auth.SelfWrite,
+	On:      func(m MissingDisk) auth.Resource { return auth.OwnedBy(m.Node) },
+	Audit:   op.Unaudited[MissingDisk],
 }
 
 type server struct {
@@ -125,7 +135,7 @@ func Serve(h *feature.Host) {
 		if err := CheckPath(m.Disk); err != nil {
 			return err
 		}
-		s.waiting.Store(m.Node, notice{m.Disk, h.Now()})
+		s.waiting.Store(m.Node, notice{disk: m.Disk, at: h.Now()})
 		h.Changed()
 		return nil
 	})
@@ -156,7 +166,8 @@ func (s *server) move(ctx context.Context, p auth.Principal, q StorageRequest) (
 		return out, err
 	}
 	if last, _ := reboot.Get.Run(ctx, s.Router, p, op.None{}); last.InProgress() { // it may be making an earlier move
-		return out, api.Conflictf("a reboot is in progress").WithHint("run `piccolo node reboot` to follow it, then try again")
+		return out, api.Conflictf("a reboot is in progress").
+			WithHint("run `piccolo node reboot` to follow it, then try again")
 	}
 	step.Do = DoMove
 	for _, app := range s.Apps() {
@@ -186,7 +197,8 @@ func stillPending(node string, err error) error {
 func (s *server) alerts() (out []workload.Alert) {
 	nodes := s.Cluster.Nodes()
 	s.waiting.Range(func(id, value any) bool {
-		i, last := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == id }), value.(notice)
+		i := slices.IndexFunc(nodes, func(n topology.Node) bool { return n.ID == id })
+		last := value.(notice)
 		if i < 0 || !nodes[i].Lost() || last.at.Before(nodes[i].LostAt()) {
 			s.waiting.CompareAndDelete(id, value)
 			return true
@@ -220,14 +232,20 @@ func (r report) alerts(n topology.Node) (out []workload.Alert) {
 	}
 	if r.Dropped != "" {
 		out = append(out, workload.Alert{
-			Kind: "StorageMissing", Node: n.ID, Severity: workload.SeverityError, Message: "the disk at " + r.Dropped + ", which holds the node's storage, was disconnected",
-			Hint: "check the disk's cable and power, then reboot the node",
+			Kind:     "StorageMissing",
+			Node:     n.ID,
+			Severity: workload.SeverityError,
+			Message:  "the disk at " + r.Dropped + ", which holds the node's storage, was disconnected",
+			Hint:     "check the disk's cable and power, then reboot the node",
 		})
 	}
 	if r.Failure != "" {
 		out = append(out, workload.Alert{
-			Kind: "StorageMoveFailed", Node: n.ID, Severity: workload.SeverityWarning, Message: "the node's storage was not moved: " + r.Failure,
-			Hint: "fix the cause and move it again, or run `piccolo node storage " + n.Name + " --cancel`",
+			Kind:     "StorageMoveFailed",
+			Node:     n.ID,
+			Severity: workload.SeverityWarning,
+			Message:  "the node's storage was not moved: " + r.Failure,
+			Hint:     "fix the cause and move it again, or run `piccolo node storage " + n.Name + " --cancel`",
 		})
 	}
 	return out
