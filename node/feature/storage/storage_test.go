@@ -112,7 +112,7 @@ func TestMissingDiskIsNamed(t *testing.T) {
 	}
 }
 
-func TestJudge(t *testing.T) {
+func TestUnsuitableDisksAreRefused(t *testing.T) {
 	for want, change := range map[string]func(*facts, *mountinfo.Info){
 		"<nil>":                  func(*facts, *mountinfo.Info) {},
 		"no disk is mounted":     func(f *facts, _ *mountinfo.Info) { f.disk = "/mnt/ssd/sub" },
@@ -183,7 +183,7 @@ func TestMove(t *testing.T) {
 	}
 }
 
-func TestAlerts(t *testing.T) {
+func TestStorageFaultsRaiseAlerts(t *testing.T) {
 	t.Parallel()
 	c, ctx := featuretest.Start(t, Serve), t.Context()
 	alerts := func(what string, want ...string) {
